@@ -15,8 +15,8 @@ import (
 // inspectMax limits the volumes and versions in one InspectCopyset reply.
 const inspectMax = 16 << 10
 
-// leader returns the replica of a copyset if it leads and is current.
-func (v *versionService) leader(ctx context.Context, copyset uint64) (*multiraft.Group, error) {
+// leader returns the replica of a copyset if it leads and is current. closed permits a closed copyset.
+func (v *versionService) leader(ctx context.Context, copyset uint64, closed bool) (*multiraft.Group, error) {
 	g := v.p.host.Group(layout.CopysetID(copyset))
 	if g == nil {
 		return nil, status.Errorf(codes.Unavailable, "copyset %d has no peer here", copyset)
@@ -24,12 +24,15 @@ func (v *versionService) leader(ctx context.Context, copyset uint64) (*multiraft
 	if err := g.AwaitLease(ctx); err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
+	if g.Closed() && !closed {
+		return nil, status.Errorf(codes.Unavailable, "copyset %d is being salvaged", copyset)
+	}
 	return g, nil
 }
 
 // InspectCopyset implements chunkv1.VersionsServer.
 func (v *versionService) InspectCopyset(ctx context.Context, q *chunkv1.InspectCopysetRequest) (*chunkv1.InspectCopysetReply, error) {
-	g, err := v.leader(ctx, q.GetCopyset())
+	g, err := v.leader(ctx, q.GetCopyset(), q.GetClosed())
 	if err != nil {
 		return nil, err
 	}
@@ -41,11 +44,11 @@ func (v *versionService) InspectCopyset(ctx context.Context, q *chunkv1.InspectC
 	for _, info := range volumes {
 		m := &chunkv1.VolumeInCopyset{
 			Volume: uint64(info.ID), AccessGeneration: uint64(info.Access), Last: info.Last, Rebased: info.Rebased,
-			BaseVolume: uint64(info.Base.Volume), BaseVersion: info.Base.Version,
+			BaseVolume: uint64(info.Base.Volume), BaseVersion: info.Base.Version, Lost: info.Lost,
 		}
 		for _, x := range info.Versions {
 			m.Versions = append(m.Versions, &chunkv1.VersionInCopyset{
-				Number: x.Number, BaseVolume: uint64(x.Base.Volume), BaseVersion: x.Base.Version, Kept: x.Kept,
+				Number: x.Number, BaseVolume: uint64(x.Base.Volume), BaseVersion: x.Base.Version, Kept: x.Kept, Lost: x.Lost, Missed: x.Missed,
 			})
 		}
 		out.Volumes = append(out.Volumes, m)
@@ -55,7 +58,7 @@ func (v *versionService) InspectCopyset(ctx context.Context, q *chunkv1.InspectC
 
 // ListChunks implements chunkv1.VersionsServer.
 func (v *versionService) ListChunks(ctx context.Context, q *chunkv1.ListChunksRequest) (*chunkv1.ListChunksReply, error) {
-	if _, err := v.leader(ctx, q.GetCopyset()); err != nil {
+	if _, err := v.leader(ctx, q.GetCopyset(), false); err != nil {
 		return nil, err
 	}
 	out := &chunkv1.ListChunksReply{}

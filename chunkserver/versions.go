@@ -57,13 +57,18 @@ func (v *versionService) DiffVersions(ctx context.Context, q *chunkv1.DiffVersio
 	out, first := &chunkv1.DiffVersionsReply{}, layout.ChunkID{Volume: layout.VolumeID(q.GetVolume()), Index: q.GetFirst()}
 	err := v.work(ctx, q.GetCopyset(), func(h blockstore.History) error {
 		changes, next, err := h.Diff(q.GetFrom(), q.GetTo(), first, q.GetLeast())
-		for _, c := range changes {
-			out.Changes = append(out.Changes, &chunkv1.ChangedBlocks{Chunk: c.Chunk, Offset: c.Offset, Length: c.Length, Allocated: c.Allocated})
-		}
-		out.Next = next
+		out.Changes, out.Next = changedBlocks(changes), next
 		return err
 	})
 	return out, err
+}
+
+// changedBlocks converts changes to their messages.
+func changedBlocks(changes []blockstore.Change) (out []*chunkv1.ChangedBlocks) {
+	for _, c := range changes {
+		out = append(out, &chunkv1.ChangedBlocks{Chunk: c.Chunk, Offset: c.Offset, Length: c.Length, Allocated: c.Allocated, Lost: c.Lost})
+	}
+	return out
 }
 
 // CountVersions implements chunkv1.VersionsServer.
@@ -105,6 +110,8 @@ func (v *versionService) work(ctx context.Context, copyset uint64, f func(blocks
 	switch {
 	case errors.Is(err, blockstore.ErrNoVersion):
 		return status.Error(codes.NotFound, err.Error())
+	case errors.Is(err, blockstore.ErrLost):
+		return status.Error(codes.FailedPrecondition, err.Error())
 	case errors.As(err, &damaged):
 		return status.Error(codes.DataLoss, err.Error())
 	case err != nil:

@@ -88,6 +88,20 @@ func (r copysetClient) Rebase(ctx context.Context, c layout.CopysetID, v layout.
 	return r.send(ctx, &chunkwire.Request{Op: chunkwire.Rebase, Copyset: c, Chunk: layout.ChunkID{Volume: v}, Seq: layout.Seq(n), Data: cut.Base(base)})
 }
 
+// Salvage implements snapshots.CloneCopysets.
+func (r copysetClient) Salvage(ctx context.Context, c layout.CopysetID, salvage uint64, s snapshots.SalvageStep) error {
+	q := &chunkwire.Request{Copyset: c, Seq: layout.Seq(s.Number), Fence: layout.Fence{Epoch: layout.Epoch(salvage)}}
+	switch {
+	case s.Cut != 0:
+		q.Op, q.Data = cutOps[s.Cut], cut.Volumes([]layout.VolumeID{s.Volume})
+	case s.Base.Lost():
+		q.Op, q.Chunk.Volume, q.Data = chunkwire.Lose, s.Volume, cut.Base(s.Base)
+	default:
+		q.Op, q.Chunk.Volume, q.Data = chunkwire.Rebase, s.Volume, cut.Base(s.Base)
+	}
+	return r.send(ctx, q)
+}
+
 // Detach implements snapshots.CloneCopysets.
 func (r copysetClient) Detach(ctx context.Context, c layout.CopysetID, v layout.VolumeID, n uint64) error {
 	return r.send(ctx, &chunkwire.Request{Op: chunkwire.Detach, Copyset: c, Chunk: layout.ChunkID{Volume: v}, Seq: layout.Seq(n)})

@@ -149,6 +149,7 @@ func (t *term) volumeWork(ctx context.Context) error {
 	g.Go(func() error { return t.catalog.Trash.Run(ctx) })
 	g.Go(func() error { return t.catalog.Snapshots.Run(ctx) })
 	g.Go(func() error { return t.catalog.Clones.Run(ctx, t.replicas) })
+	g.Go(func() error { return t.catalog.Clones.Losses.Run(ctx, t.replicas) })
 	g.Go(func() error { return t.catalog.Restores.Run(ctx) })
 	return g.Wait()
 }

@@ -230,6 +230,17 @@ var (
 		Text:   "Volume {volume} was enlarged after the metadata backup, and hosts cannot reach its data beyond the old size.",
 		Remedy: "Resize the volume to its former size, which is at least the size in this command: ashlar volume resize {volume} --size {size}",
 	})
+	VolumeLostBlocks = row(Kind{
+		ID: "volume-lost-blocks", Severity: Critical, Title: "A volume has lost blocks",
+		Text: "{amount} of volume {volume} was lost in a salvage, and reads there fail.",
+		Remedy: "List the lost ranges with ashlar volume show {volume}. Overwrite or discard them on a host, for example by restoring a backup, " +
+			"roll back to a snapshot without lost blocks, or delete the volume (docs/snapshots.md, Lost blocks).",
+	})
+	VolumesLostBlocks = row(Kind{
+		ID: "volumes-lost-blocks", Severity: Critical, Title: "More volumes have lost blocks",
+		Text:   "{count} more volumes have blocks that were lost in a salvage.",
+		Remedy: "Find them in the field lost of ashlar volume list -o json.",
+	})
 	ImportUnknown = row(Kind{
 		ID: "import-unknown", Severity: Warning, Title: "A restored import may have finished",
 		Text:   "Volume {volume} was being imported at the time of the metadata backup.",

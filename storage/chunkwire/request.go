@@ -32,7 +32,7 @@ const (
 	Rebase
 	Detach
 	Fill
-	_
+	Lose
 	Open
 )
 

@@ -192,6 +192,7 @@ var methods = map[string]Right{
 	chunkv1.Versions_CountVersions_FullMethodName:  metaservers,
 	chunkv1.Versions_InspectCopyset_FullMethodName: metaservers,
 	chunkv1.Versions_ListChunks_FullMethodName:     metaservers,
+	chunkv1.Versions_ListLost_FullMethodName:       metaservers,
 
 	// Metaservers forward these calls to chunkservers. A request that starts work needs an operator: see Method.
 	chunkv1.Scrub_Scrub_FullMethodName:  view,
@@ -216,6 +217,7 @@ var operations = map[chunkv1.Op]Right{
 	chunkv1.Op_OP_REBASE:            metaservers,
 	chunkv1.Op_OP_DETACH:            metaservers,
 	chunkv1.Op_OP_FILL:              metaservers,
+	chunkv1.Op_OP_LOSE:              metaservers,
 }
 
 // Method returns the right needed for a request to a gRPC method, or nil for an unknown method. request may be nil.

@@ -74,8 +74,11 @@ const (
 	Op_OP_FILL Op = 17
 	// OP_LOSE and OP_OPEN complete a salvage, on behalf of the metaserver. They need feature level 5.
 	//
-	// OP_LOSE is like OP_REBASE, with a base in which every block is lost. Reading a lost block fails with
-	// STATUS_CHECKSUM until the block is written, zeroed or discarded.
+	// OP_LOSE is like OP_REBASE, with a base in which every block is lost (LostBase in package storage/layout). Reading a
+	// lost block, or changing part of it, fails with STATUS_CHECKSUM until the whole block is written, zeroed or
+	// discarded. With a LostVersionBase it leaves the content alone, and adds the version seq, in which every block is lost.
+	//
+	// A closed copyset rejects OP_HOLD to OP_LOSE with STATUS_BUSY, unless fence.epoch is the number of its salvage.
 	Op_OP_LOSE Op = 18
 	// OP_OPEN lets hosts use a copyset that the salvage with the number seq has closed.
 	Op_OP_OPEN Op = 19
@@ -169,7 +172,7 @@ const (
 	Status_STATUS_MISCOMPARE Status = 6
 	// STATUS_NO_SPACE: the disk of a quorum is full.
 	Status_STATUS_NO_SPACE Status = 7
-	// STATUS_CHECKSUM: a block is damaged and no peer has a good copy.
+	// STATUS_CHECKSUM: a block is damaged and no peer has a good copy, or it was lost in a salvage.
 	Status_STATUS_CHECKSUM Status = 8
 	// STATUS_BUSY: the server has reached a limit, and this request had no effect; retry later.
 	Status_STATUS_BUSY Status = 9

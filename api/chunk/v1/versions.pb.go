@@ -307,7 +307,10 @@ type ChangedBlocks struct {
 	Offset uint32                 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
 	Length uint32                 `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
 	// allocated reports whether the version "to" has the blocks.
-	Allocated     bool `protobuf:"varint,4,opt,name=allocated,proto3" json:"allocated,omitempty"`
+	Allocated bool `protobuf:"varint,4,opt,name=allocated,proto3" json:"allocated,omitempty"`
+	// lost means that the blocks are lost in the version "to". They count as allocated. Lost blocks are also reported for
+	// the chunks that the volume has in other copysets.
+	Lost          bool `protobuf:"varint,85,opt,name=lost,proto3" json:"lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -366,6 +369,13 @@ func (x *ChangedBlocks) GetLength() uint32 {
 func (x *ChangedBlocks) GetAllocated() bool {
 	if x != nil {
 		return x.Allocated
+	}
+	return false
+}
+
+func (x *ChangedBlocks) GetLost() bool {
+	if x != nil {
+		return x.Lost
 	}
 	return false
 }
@@ -548,7 +558,10 @@ type InspectCopysetRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Copyset uint64                 `protobuf:"varint,1,opt,name=copyset,proto3" json:"copyset,omitempty"`
 	// The reply begins with this volume, or the next higher one.
-	FirstVolume   uint64 `protobuf:"varint,2,opt,name=first_volume,json=firstVolume,proto3" json:"first_volume,omitempty"`
+	FirstVolume uint64 `protobuf:"varint,2,opt,name=first_volume,json=firstVolume,proto3" json:"first_volume,omitempty"`
+	// closed permits a copyset that a salvage has closed. Its state does not match the metadata yet, so it is otherwise
+	// UNAVAILABLE, as it is for ListChunks and ListLost.
+	Closed        bool `protobuf:"varint,85,opt,name=closed,proto3" json:"closed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -595,6 +608,13 @@ func (x *InspectCopysetRequest) GetFirstVolume() uint64 {
 		return x.FirstVolume
 	}
 	return 0
+}
+
+func (x *InspectCopysetRequest) GetClosed() bool {
+	if x != nil {
+		return x.Closed
+	}
+	return false
 }
 
 type InspectCopysetReply struct {
@@ -660,9 +680,12 @@ type VolumeInCopyset struct {
 	Last    uint64 `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
 	Rebased uint64 `protobuf:"varint,4,opt,name=rebased,proto3" json:"rebased,omitempty"`
 	// The base of the current content; version 0 for none.
-	BaseVolume    uint64              `protobuf:"varint,5,opt,name=base_volume,json=baseVolume,proto3" json:"base_volume,omitempty"`
-	BaseVersion   uint64              `protobuf:"varint,6,opt,name=base_version,json=baseVersion,proto3" json:"base_version,omitempty"`
-	Versions      []*VersionInCopyset `protobuf:"bytes,7,rep,name=versions,proto3" json:"versions,omitempty"`
+	BaseVolume  uint64              `protobuf:"varint,5,opt,name=base_volume,json=baseVolume,proto3" json:"base_volume,omitempty"`
+	BaseVersion uint64              `protobuf:"varint,6,opt,name=base_version,json=baseVersion,proto3" json:"base_version,omitempty"`
+	Versions    []*VersionInCopyset `protobuf:"bytes,7,rep,name=versions,proto3" json:"versions,omitempty"`
+	// lost means that the content may have lost blocks, because its bases end in a lost base. That one is not reported as
+	// a base.
+	Lost          bool `protobuf:"varint,85,opt,name=lost,proto3" json:"lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -746,13 +769,23 @@ func (x *VolumeInCopyset) GetVersions() []*VersionInCopyset {
 	return nil
 }
 
+func (x *VolumeInCopyset) GetLost() bool {
+	if x != nil {
+		return x.Lost
+	}
+	return false
+}
+
 type VersionInCopyset struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Number      uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	BaseVolume  uint64                 `protobuf:"varint,2,opt,name=base_volume,json=baseVolume,proto3" json:"base_volume,omitempty"`
 	BaseVersion uint64                 `protobuf:"varint,3,opt,name=base_version,json=baseVersion,proto3" json:"base_version,omitempty"`
 	// kept: the copyset has applied the OP_KEEP of the version, and no OP_DROP.
-	Kept          bool `protobuf:"varint,4,opt,name=kept,proto3" json:"kept,omitempty"`
+	Kept bool `protobuf:"varint,4,opt,name=kept,proto3" json:"kept,omitempty"`
+	// lost is as in VolumeInCopyset. missed means that all blocks are lost, because OP_LOSE added the version.
+	Lost          bool `protobuf:"varint,85,opt,name=lost,proto3" json:"lost,omitempty"`
+	Missed        bool `protobuf:"varint,86,opt,name=missed,proto3" json:"missed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -811,6 +844,20 @@ func (x *VersionInCopyset) GetBaseVersion() uint64 {
 func (x *VersionInCopyset) GetKept() bool {
 	if x != nil {
 		return x.Kept
+	}
+	return false
+}
+
+func (x *VersionInCopyset) GetLost() bool {
+	if x != nil {
+		return x.Lost
+	}
+	return false
+}
+
+func (x *VersionInCopyset) GetMissed() bool {
+	if x != nil {
+		return x.Missed
 	}
 	return false
 }
@@ -927,6 +974,127 @@ func (x *ListChunksReply) GetNext() uint32 {
 	return 0
 }
 
+type ListLostRequest struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Copyset uint64                 `protobuf:"varint,1,opt,name=copyset,proto3" json:"copyset,omitempty"`
+	Volume  uint64                 `protobuf:"varint,2,opt,name=volume,proto3" json:"volume,omitempty"`
+	// version is 0 for the current content.
+	Version       uint64 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	First         uint32 `protobuf:"varint,4,opt,name=first,proto3" json:"first,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListLostRequest) Reset() {
+	*x = ListLostRequest{}
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListLostRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListLostRequest) ProtoMessage() {}
+
+func (x *ListLostRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListLostRequest.ProtoReflect.Descriptor instead.
+func (*ListLostRequest) Descriptor() ([]byte, []int) {
+	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ListLostRequest) GetCopyset() uint64 {
+	if x != nil {
+		return x.Copyset
+	}
+	return 0
+}
+
+func (x *ListLostRequest) GetVolume() uint64 {
+	if x != nil {
+		return x.Volume
+	}
+	return 0
+}
+
+func (x *ListLostRequest) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *ListLostRequest) GetFirst() uint32 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+type ListLostReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Lost          []*ChangedBlocks       `protobuf:"bytes,1,rep,name=lost,proto3" json:"lost,omitempty"`
+	Next          uint32                 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"` // as in DiffVersionsReply
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListLostReply) Reset() {
+	*x = ListLostReply{}
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListLostReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListLostReply) ProtoMessage() {}
+
+func (x *ListLostReply) ProtoReflect() protoreflect.Message {
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListLostReply.ProtoReflect.Descriptor instead.
+func (*ListLostReply) Descriptor() ([]byte, []int) {
+	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ListLostReply) GetLost() []*ChangedBlocks {
+	if x != nil {
+		return x.Lost
+	}
+	return nil
+}
+
+func (x *ListLostReply) GetNext() uint32 {
+	if x != nil {
+		return x.Next
+	}
+	return 0
+}
+
 type StoredChunk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Chunk uint32                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
@@ -938,7 +1106,7 @@ type StoredChunk struct {
 
 func (x *StoredChunk) Reset() {
 	*x = StoredChunk{}
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[14]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -950,7 +1118,7 @@ func (x *StoredChunk) String() string {
 func (*StoredChunk) ProtoMessage() {}
 
 func (x *StoredChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[14]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -963,7 +1131,7 @@ func (x *StoredChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredChunk.ProtoReflect.Descriptor instead.
 func (*StoredChunk) Descriptor() ([]byte, []int) {
-	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{14}
+	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *StoredChunk) GetChunk() uint32 {
@@ -1004,12 +1172,13 @@ const file_api_chunk_v1_versions_proto_rawDesc = "" +
 	"\x05least\x18\x06 \x01(\rR\x05least\"a\n" +
 	"\x11DiffVersionsReply\x128\n" +
 	"\achanges\x18\x01 \x03(\v2\x1e.ashlar.chunk.v1.ChangedBlocksR\achanges\x12\x12\n" +
-	"\x04next\x18\x02 \x01(\rR\x04next\"s\n" +
+	"\x04next\x18\x02 \x01(\rR\x04next\"\x87\x01\n" +
 	"\rChangedBlocks\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\rR\x05chunk\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\rR\x06offset\x12\x16\n" +
 	"\x06length\x18\x03 \x01(\rR\x06length\x12\x1c\n" +
-	"\tallocated\x18\x04 \x01(\bR\tallocated\"^\n" +
+	"\tallocated\x18\x04 \x01(\bR\tallocated\x12\x12\n" +
+	"\x04lost\x18U \x01(\bR\x04lost\"^\n" +
 	"\x14CountVersionsRequest\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\x04R\x06volume\x12\x14\n" +
@@ -1020,14 +1189,15 @@ const file_api_chunk_v1_versions_proto_rawDesc = "" +
 	"\fVersionCount\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x12\n" +
 	"\x04used\x18\x02 \x01(\x04R\x04used\x12\x16\n" +
-	"\x06unique\x18\x03 \x01(\x04R\x06unique\"T\n" +
+	"\x06unique\x18\x03 \x01(\x04R\x06unique\"l\n" +
 	"\x15InspectCopysetRequest\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12!\n" +
-	"\ffirst_volume\x18\x02 \x01(\x04R\vfirstVolume\"r\n" +
+	"\ffirst_volume\x18\x02 \x01(\x04R\vfirstVolume\x12\x16\n" +
+	"\x06closed\x18U \x01(\bR\x06closed\"r\n" +
 	"\x13InspectCopysetReply\x12:\n" +
 	"\avolumes\x18\x01 \x03(\v2 .ashlar.chunk.v1.VolumeInCopysetR\avolumes\x12\x1f\n" +
 	"\vnext_volume\x18\x02 \x01(\x04R\n" +
-	"nextVolume\"\x87\x02\n" +
+	"nextVolume\"\x9b\x02\n" +
 	"\x0fVolumeInCopyset\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12+\n" +
 	"\x11access_generation\x18\x02 \x01(\x04R\x10accessGeneration\x12\x12\n" +
@@ -1036,30 +1206,42 @@ const file_api_chunk_v1_versions_proto_rawDesc = "" +
 	"\vbase_volume\x18\x05 \x01(\x04R\n" +
 	"baseVolume\x12!\n" +
 	"\fbase_version\x18\x06 \x01(\x04R\vbaseVersion\x12=\n" +
-	"\bversions\x18\a \x03(\v2!.ashlar.chunk.v1.VersionInCopysetR\bversions\"\x82\x01\n" +
+	"\bversions\x18\a \x03(\v2!.ashlar.chunk.v1.VersionInCopysetR\bversions\x12\x12\n" +
+	"\x04lost\x18U \x01(\bR\x04lost\"\xae\x01\n" +
 	"\x10VersionInCopyset\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1f\n" +
 	"\vbase_volume\x18\x02 \x01(\x04R\n" +
 	"baseVolume\x12!\n" +
 	"\fbase_version\x18\x03 \x01(\x04R\vbaseVersion\x12\x12\n" +
-	"\x04kept\x18\x04 \x01(\bR\x04kept\"[\n" +
+	"\x04kept\x18\x04 \x01(\bR\x04kept\x12\x12\n" +
+	"\x04lost\x18U \x01(\bR\x04lost\x12\x16\n" +
+	"\x06missed\x18V \x01(\bR\x06missed\"[\n" +
 	"\x11ListChunksRequest\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\x04R\x06volume\x12\x14\n" +
 	"\x05first\x18\x03 \x01(\rR\x05first\"[\n" +
 	"\x0fListChunksReply\x124\n" +
 	"\x06chunks\x18\x01 \x03(\v2\x1c.ashlar.chunk.v1.StoredChunkR\x06chunks\x12\x12\n" +
+	"\x04next\x18\x02 \x01(\rR\x04next\"s\n" +
+	"\x0fListLostRequest\x12\x18\n" +
+	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x16\n" +
+	"\x06volume\x18\x02 \x01(\x04R\x06volume\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x14\n" +
+	"\x05first\x18\x04 \x01(\rR\x05first\"W\n" +
+	"\rListLostReply\x122\n" +
+	"\x04lost\x18\x01 \x03(\v2\x1e.ashlar.chunk.v1.ChangedBlocksR\x04lost\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\rR\x04next\"5\n" +
 	"\vStoredChunk\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\rR\x05chunk\x12\x10\n" +
-	"\x03end\x18\x02 \x01(\rR\x03end2\xcc\x03\n" +
+	"\x03end\x18\x02 \x01(\rR\x03end2\x9a\x04\n" +
 	"\bVersions\x12U\n" +
 	"\vReadVersion\x12#.ashlar.chunk.v1.ReadVersionRequest\x1a!.ashlar.chunk.v1.ReadVersionReply\x12X\n" +
 	"\fDiffVersions\x12$.ashlar.chunk.v1.DiffVersionsRequest\x1a\".ashlar.chunk.v1.DiffVersionsReply\x12[\n" +
 	"\rCountVersions\x12%.ashlar.chunk.v1.CountVersionsRequest\x1a#.ashlar.chunk.v1.CountVersionsReply\x12^\n" +
 	"\x0eInspectCopyset\x12&.ashlar.chunk.v1.InspectCopysetRequest\x1a$.ashlar.chunk.v1.InspectCopysetReply\x12R\n" +
 	"\n" +
-	"ListChunks\x12\".ashlar.chunk.v1.ListChunksRequest\x1a .ashlar.chunk.v1.ListChunksReplyB7Z5github.com/ashlar-storage/ashlar/api/chunk/v1;chunkv1b\x06proto3"
+	"ListChunks\x12\".ashlar.chunk.v1.ListChunksRequest\x1a .ashlar.chunk.v1.ListChunksReply\x12L\n" +
+	"\bListLost\x12 .ashlar.chunk.v1.ListLostRequest\x1a\x1e.ashlar.chunk.v1.ListLostReplyB7Z5github.com/ashlar-storage/ashlar/api/chunk/v1;chunkv1b\x06proto3"
 
 var (
 	file_api_chunk_v1_versions_proto_rawDescOnce sync.Once
@@ -1073,7 +1255,7 @@ func file_api_chunk_v1_versions_proto_rawDescGZIP() []byte {
 	return file_api_chunk_v1_versions_proto_rawDescData
 }
 
-var file_api_chunk_v1_versions_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_api_chunk_v1_versions_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_api_chunk_v1_versions_proto_goTypes = []any{
 	(*ReadVersionRequest)(nil),    // 0: ashlar.chunk.v1.ReadVersionRequest
 	(*ReadVersionReply)(nil),      // 1: ashlar.chunk.v1.ReadVersionReply
@@ -1089,29 +1271,34 @@ var file_api_chunk_v1_versions_proto_goTypes = []any{
 	(*VersionInCopyset)(nil),      // 11: ashlar.chunk.v1.VersionInCopyset
 	(*ListChunksRequest)(nil),     // 12: ashlar.chunk.v1.ListChunksRequest
 	(*ListChunksReply)(nil),       // 13: ashlar.chunk.v1.ListChunksReply
-	(*StoredChunk)(nil),           // 14: ashlar.chunk.v1.StoredChunk
+	(*ListLostRequest)(nil),       // 14: ashlar.chunk.v1.ListLostRequest
+	(*ListLostReply)(nil),         // 15: ashlar.chunk.v1.ListLostReply
+	(*StoredChunk)(nil),           // 16: ashlar.chunk.v1.StoredChunk
 }
 var file_api_chunk_v1_versions_proto_depIdxs = []int32{
 	4,  // 0: ashlar.chunk.v1.DiffVersionsReply.changes:type_name -> ashlar.chunk.v1.ChangedBlocks
 	7,  // 1: ashlar.chunk.v1.CountVersionsReply.counts:type_name -> ashlar.chunk.v1.VersionCount
 	10, // 2: ashlar.chunk.v1.InspectCopysetReply.volumes:type_name -> ashlar.chunk.v1.VolumeInCopyset
 	11, // 3: ashlar.chunk.v1.VolumeInCopyset.versions:type_name -> ashlar.chunk.v1.VersionInCopyset
-	14, // 4: ashlar.chunk.v1.ListChunksReply.chunks:type_name -> ashlar.chunk.v1.StoredChunk
-	0,  // 5: ashlar.chunk.v1.Versions.ReadVersion:input_type -> ashlar.chunk.v1.ReadVersionRequest
-	2,  // 6: ashlar.chunk.v1.Versions.DiffVersions:input_type -> ashlar.chunk.v1.DiffVersionsRequest
-	5,  // 7: ashlar.chunk.v1.Versions.CountVersions:input_type -> ashlar.chunk.v1.CountVersionsRequest
-	8,  // 8: ashlar.chunk.v1.Versions.InspectCopyset:input_type -> ashlar.chunk.v1.InspectCopysetRequest
-	12, // 9: ashlar.chunk.v1.Versions.ListChunks:input_type -> ashlar.chunk.v1.ListChunksRequest
-	1,  // 10: ashlar.chunk.v1.Versions.ReadVersion:output_type -> ashlar.chunk.v1.ReadVersionReply
-	3,  // 11: ashlar.chunk.v1.Versions.DiffVersions:output_type -> ashlar.chunk.v1.DiffVersionsReply
-	6,  // 12: ashlar.chunk.v1.Versions.CountVersions:output_type -> ashlar.chunk.v1.CountVersionsReply
-	9,  // 13: ashlar.chunk.v1.Versions.InspectCopyset:output_type -> ashlar.chunk.v1.InspectCopysetReply
-	13, // 14: ashlar.chunk.v1.Versions.ListChunks:output_type -> ashlar.chunk.v1.ListChunksReply
-	10, // [10:15] is the sub-list for method output_type
-	5,  // [5:10] is the sub-list for method input_type
-	5,  // [5:5] is the sub-list for extension type_name
-	5,  // [5:5] is the sub-list for extension extendee
-	0,  // [0:5] is the sub-list for field type_name
+	16, // 4: ashlar.chunk.v1.ListChunksReply.chunks:type_name -> ashlar.chunk.v1.StoredChunk
+	4,  // 5: ashlar.chunk.v1.ListLostReply.lost:type_name -> ashlar.chunk.v1.ChangedBlocks
+	0,  // 6: ashlar.chunk.v1.Versions.ReadVersion:input_type -> ashlar.chunk.v1.ReadVersionRequest
+	2,  // 7: ashlar.chunk.v1.Versions.DiffVersions:input_type -> ashlar.chunk.v1.DiffVersionsRequest
+	5,  // 8: ashlar.chunk.v1.Versions.CountVersions:input_type -> ashlar.chunk.v1.CountVersionsRequest
+	8,  // 9: ashlar.chunk.v1.Versions.InspectCopyset:input_type -> ashlar.chunk.v1.InspectCopysetRequest
+	12, // 10: ashlar.chunk.v1.Versions.ListChunks:input_type -> ashlar.chunk.v1.ListChunksRequest
+	14, // 11: ashlar.chunk.v1.Versions.ListLost:input_type -> ashlar.chunk.v1.ListLostRequest
+	1,  // 12: ashlar.chunk.v1.Versions.ReadVersion:output_type -> ashlar.chunk.v1.ReadVersionReply
+	3,  // 13: ashlar.chunk.v1.Versions.DiffVersions:output_type -> ashlar.chunk.v1.DiffVersionsReply
+	6,  // 14: ashlar.chunk.v1.Versions.CountVersions:output_type -> ashlar.chunk.v1.CountVersionsReply
+	9,  // 15: ashlar.chunk.v1.Versions.InspectCopyset:output_type -> ashlar.chunk.v1.InspectCopysetReply
+	13, // 16: ashlar.chunk.v1.Versions.ListChunks:output_type -> ashlar.chunk.v1.ListChunksReply
+	15, // 17: ashlar.chunk.v1.Versions.ListLost:output_type -> ashlar.chunk.v1.ListLostReply
+	12, // [12:18] is the sub-list for method output_type
+	6,  // [6:12] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_api_chunk_v1_versions_proto_init() }
@@ -1125,7 +1312,7 @@ func file_api_chunk_v1_versions_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_chunk_v1_versions_proto_rawDesc), len(file_api_chunk_v1_versions_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

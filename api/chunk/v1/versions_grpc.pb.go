@@ -27,6 +27,7 @@ const (
 	Versions_CountVersions_FullMethodName  = "/ashlar.chunk.v1.Versions/CountVersions"
 	Versions_InspectCopyset_FullMethodName = "/ashlar.chunk.v1.Versions/InspectCopyset"
 	Versions_ListChunks_FullMethodName     = "/ashlar.chunk.v1.Versions/ListChunks"
+	Versions_ListLost_FullMethodName       = "/ashlar.chunk.v1.Versions/ListLost"
 )
 
 // VersionsClient is the client API for Versions service.
@@ -36,7 +37,7 @@ const (
 // Every call is background work: while hosts send requests, the chunkserver throttles it by delaying the response.
 //
 // Errors: NOT_FOUND if the replica lacks a version. DATA_LOSS if a block is damaged and no peer has it. UNAVAILABLE if
-// the replica is not serving.
+// the replica is not serving. FAILED_PRECONDITION if a block was lost in a salvage.
 type VersionsClient interface {
 	ReadVersion(ctx context.Context, in *ReadVersionRequest, opts ...grpc.CallOption) (*ReadVersionReply, error)
 	// DiffVersions compares the extent maps of two versions, for some chunks.
@@ -47,6 +48,8 @@ type VersionsClient interface {
 	InspectCopyset(ctx context.Context, in *InspectCopysetRequest, opts ...grpc.CallOption) (*InspectCopysetReply, error)
 	// ListChunks returns the chunks in which a volume or its versions have blocks of their own. Only the leader responds.
 	ListChunks(ctx context.Context, in *ListChunksRequest, opts ...grpc.CallOption) (*ListChunksReply, error)
+	// ListLost returns the lost blocks of a volume or a version, for some chunks. Only the leader responds.
+	ListLost(ctx context.Context, in *ListLostRequest, opts ...grpc.CallOption) (*ListLostReply, error)
 }
 
 type versionsClient struct {
@@ -107,6 +110,16 @@ func (c *versionsClient) ListChunks(ctx context.Context, in *ListChunksRequest, 
 	return out, nil
 }
 
+func (c *versionsClient) ListLost(ctx context.Context, in *ListLostRequest, opts ...grpc.CallOption) (*ListLostReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListLostReply)
+	err := c.cc.Invoke(ctx, Versions_ListLost_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // VersionsServer is the server API for Versions service.
 // All implementations must embed UnimplementedVersionsServer
 // for forward compatibility.
@@ -114,7 +127,7 @@ func (c *versionsClient) ListChunks(ctx context.Context, in *ListChunksRequest, 
 // Every call is background work: while hosts send requests, the chunkserver throttles it by delaying the response.
 //
 // Errors: NOT_FOUND if the replica lacks a version. DATA_LOSS if a block is damaged and no peer has it. UNAVAILABLE if
-// the replica is not serving.
+// the replica is not serving. FAILED_PRECONDITION if a block was lost in a salvage.
 type VersionsServer interface {
 	ReadVersion(context.Context, *ReadVersionRequest) (*ReadVersionReply, error)
 	// DiffVersions compares the extent maps of two versions, for some chunks.
@@ -125,6 +138,8 @@ type VersionsServer interface {
 	InspectCopyset(context.Context, *InspectCopysetRequest) (*InspectCopysetReply, error)
 	// ListChunks returns the chunks in which a volume or its versions have blocks of their own. Only the leader responds.
 	ListChunks(context.Context, *ListChunksRequest) (*ListChunksReply, error)
+	// ListLost returns the lost blocks of a volume or a version, for some chunks. Only the leader responds.
+	ListLost(context.Context, *ListLostRequest) (*ListLostReply, error)
 	mustEmbedUnimplementedVersionsServer()
 }
 
@@ -149,6 +164,9 @@ func (UnimplementedVersionsServer) InspectCopyset(context.Context, *InspectCopys
 }
 func (UnimplementedVersionsServer) ListChunks(context.Context, *ListChunksRequest) (*ListChunksReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListChunks not implemented")
+}
+func (UnimplementedVersionsServer) ListLost(context.Context, *ListLostRequest) (*ListLostReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListLost not implemented")
 }
 func (UnimplementedVersionsServer) mustEmbedUnimplementedVersionsServer() {}
 func (UnimplementedVersionsServer) testEmbeddedByValue()                  {}
@@ -261,6 +279,24 @@ func _Versions_ListChunks_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Versions_ListLost_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListLostRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(VersionsServer).ListLost(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Versions_ListLost_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(VersionsServer).ListLost(ctx, req.(*ListLostRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Versions_ServiceDesc is the grpc.ServiceDesc for Versions service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -287,6 +323,10 @@ var Versions_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListChunks",
 			Handler:    _Versions_ListChunks_Handler,
+		},
+		{
+			MethodName: "ListLost",
+			Handler:    _Versions_ListLost_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -372,7 +372,9 @@ type Volume struct {
 	// reconciling is set after a metadata restore, until the volume has been compared with its copysets.
 	Reconciling bool `protobuf:"varint,42,opt,name=reconciling,proto3" json:"reconciling,omitempty"`
 	// data_end is set while the volume has data beyond its size, because it was enlarged after the restored backup. In bytes.
-	DataEnd       uint64 `protobuf:"varint,43,opt,name=data_end,json=dataEnd,proto3" json:"data_end,omitempty"`
+	DataEnd uint64 `protobuf:"varint,43,opt,name=data_end,json=dataEnd,proto3" json:"data_end,omitempty"`
+	// lost is set while the volume has blocks that were lost in a salvage.
+	Lost          *LostBlocks `protobuf:"bytes,85,opt,name=lost,proto3" json:"lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -608,6 +610,13 @@ func (x *Volume) GetDataEnd() uint64 {
 		return x.DataEnd
 	}
 	return 0
+}
+
+func (x *Volume) GetLost() *LostBlocks {
+	if x != nil {
+		return x.Lost
+	}
+	return nil
 }
 
 type Range struct {
@@ -8320,10 +8329,10 @@ var File_api_meta_v1_meta_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
-	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/pool.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/watch.proto\"5\n" +
+	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/lost.proto\x1a\x16api/meta/v1/pool.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/watch.proto\"5\n" +
 	"\tNotActive\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\tR\x06active\x12\x10\n" +
-	"\x03why\x18\x02 \x01(\tR\x03why\"\x86\b\n" +
+	"\x03why\x18\x02 \x01(\tR\x03why\"\xb6\b\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -8356,7 +8365,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x0fdeleted_unix_ms\x18( \x01(\x03R\rdeletedUnixMs\x12\"\n" +
 	"\runtil_unix_ms\x18) \x01(\x03R\vuntilUnixMs\x12 \n" +
 	"\vreconciling\x18* \x01(\bR\vreconciling\x12\x19\n" +
-	"\bdata_end\x18+ \x01(\x04R\adataEnd\"Q\n" +
+	"\bdata_end\x18+ \x01(\x04R\adataEnd\x12.\n" +
+	"\x04lost\x18U \x01(\v2\x1a.ashlar.meta.v1.LostBlocksR\x04lost\"Q\n" +
 	"\x05Range\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\rR\x05first\x12\x16\n" +
 	"\x06chunks\x18\x02 \x01(\rR\x06chunks\x12\x1a\n" +
@@ -9202,53 +9212,54 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*Sanitize)(nil),                    // 110: ashlar.meta.v1.Sanitize
 	(*Base)(nil),                        // 111: ashlar.meta.v1.Base
 	(*Work)(nil),                        // 112: ashlar.meta.v1.Work
-	(*Alarm)(nil),                       // 113: ashlar.meta.v1.Alarm
-	(*Task)(nil),                        // 114: ashlar.meta.v1.Task
-	(*Links)(nil),                       // 115: ashlar.meta.v1.Links
-	(*Figures)(nil),                     // 116: ashlar.meta.v1.Figures
-	(*Scrubbing)(nil),                   // 117: ashlar.meta.v1.Scrubbing
-	(*Traffic)(nil),                     // 118: ashlar.meta.v1.Traffic
-	(*VolumeReservations)(nil),          // 119: ashlar.meta.v1.VolumeReservations
-	(*CreateSnapshotRequest)(nil),       // 120: ashlar.meta.v1.CreateSnapshotRequest
-	(*ListSnapshotsRequest)(nil),        // 121: ashlar.meta.v1.ListSnapshotsRequest
-	(*ShowSnapshotRequest)(nil),         // 122: ashlar.meta.v1.ShowSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),       // 123: ashlar.meta.v1.DeleteSnapshotRequest
-	(*SetScheduleRequest)(nil),          // 124: ashlar.meta.v1.SetScheduleRequest
-	(*ListSchedulesRequest)(nil),        // 125: ashlar.meta.v1.ListSchedulesRequest
-	(*DiffSnapshotsRequest)(nil),        // 126: ashlar.meta.v1.DiffSnapshotsRequest
-	(*ReadSnapshotRequest)(nil),         // 127: ashlar.meta.v1.ReadSnapshotRequest
-	(*CloneVolumeRequest)(nil),          // 128: ashlar.meta.v1.CloneVolumeRequest
-	(*FlattenVolumeRequest)(nil),        // 129: ashlar.meta.v1.FlattenVolumeRequest
-	(*RollbackVolumeRequest)(nil),       // 130: ashlar.meta.v1.RollbackVolumeRequest
-	(*WriteImportRequest)(nil),          // 131: ashlar.meta.v1.WriteImportRequest
-	(*FinishImportRequest)(nil),         // 132: ashlar.meta.v1.FinishImportRequest
-	(*ShowFiguresRequest)(nil),          // 133: ashlar.meta.v1.ShowFiguresRequest
-	(*ListTasksRequest)(nil),            // 134: ashlar.meta.v1.ListTasksRequest
-	(*ListPoolsRequest)(nil),            // 135: ashlar.meta.v1.ListPoolsRequest
-	(*ShowPoolRequest)(nil),             // 136: ashlar.meta.v1.ShowPoolRequest
-	(*CreatePoolRequest)(nil),           // 137: ashlar.meta.v1.CreatePoolRequest
-	(*SetPoolRequest)(nil),              // 138: ashlar.meta.v1.SetPoolRequest
-	(*DeletePoolRequest)(nil),           // 139: ashlar.meta.v1.DeletePoolRequest
-	(*ReserveRequest)(nil),              // 140: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),     // 141: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),           // 142: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),         // 143: ashlar.meta.v1.ResetAwaitedRequest
-	(*CreateSnapshotReply)(nil),         // 144: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),          // 145: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                    // 146: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),         // 147: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),          // 148: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),          // 149: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),           // 150: ashlar.meta.v1.ReadSnapshotReply
-	(*WriteImportReply)(nil),            // 151: ashlar.meta.v1.WriteImportReply
-	(*ShowFiguresReply)(nil),            // 152: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),              // 153: ashlar.meta.v1.ListTasksReply
-	(*ListPoolsReply)(nil),              // 154: ashlar.meta.v1.ListPoolsReply
-	(*Pool)(nil),                        // 155: ashlar.meta.v1.Pool
-	(*DeletePoolReply)(nil),             // 156: ashlar.meta.v1.DeletePoolReply
-	(*ReserveReply)(nil),                // 157: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),             // 158: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),           // 159: ashlar.meta.v1.ResetAwaitedReply
+	(*LostBlocks)(nil),                  // 113: ashlar.meta.v1.LostBlocks
+	(*Alarm)(nil),                       // 114: ashlar.meta.v1.Alarm
+	(*Task)(nil),                        // 115: ashlar.meta.v1.Task
+	(*Links)(nil),                       // 116: ashlar.meta.v1.Links
+	(*Figures)(nil),                     // 117: ashlar.meta.v1.Figures
+	(*Scrubbing)(nil),                   // 118: ashlar.meta.v1.Scrubbing
+	(*Traffic)(nil),                     // 119: ashlar.meta.v1.Traffic
+	(*VolumeReservations)(nil),          // 120: ashlar.meta.v1.VolumeReservations
+	(*CreateSnapshotRequest)(nil),       // 121: ashlar.meta.v1.CreateSnapshotRequest
+	(*ListSnapshotsRequest)(nil),        // 122: ashlar.meta.v1.ListSnapshotsRequest
+	(*ShowSnapshotRequest)(nil),         // 123: ashlar.meta.v1.ShowSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),       // 124: ashlar.meta.v1.DeleteSnapshotRequest
+	(*SetScheduleRequest)(nil),          // 125: ashlar.meta.v1.SetScheduleRequest
+	(*ListSchedulesRequest)(nil),        // 126: ashlar.meta.v1.ListSchedulesRequest
+	(*DiffSnapshotsRequest)(nil),        // 127: ashlar.meta.v1.DiffSnapshotsRequest
+	(*ReadSnapshotRequest)(nil),         // 128: ashlar.meta.v1.ReadSnapshotRequest
+	(*CloneVolumeRequest)(nil),          // 129: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),        // 130: ashlar.meta.v1.FlattenVolumeRequest
+	(*RollbackVolumeRequest)(nil),       // 131: ashlar.meta.v1.RollbackVolumeRequest
+	(*WriteImportRequest)(nil),          // 132: ashlar.meta.v1.WriteImportRequest
+	(*FinishImportRequest)(nil),         // 133: ashlar.meta.v1.FinishImportRequest
+	(*ShowFiguresRequest)(nil),          // 134: ashlar.meta.v1.ShowFiguresRequest
+	(*ListTasksRequest)(nil),            // 135: ashlar.meta.v1.ListTasksRequest
+	(*ListPoolsRequest)(nil),            // 136: ashlar.meta.v1.ListPoolsRequest
+	(*ShowPoolRequest)(nil),             // 137: ashlar.meta.v1.ShowPoolRequest
+	(*CreatePoolRequest)(nil),           // 138: ashlar.meta.v1.CreatePoolRequest
+	(*SetPoolRequest)(nil),              // 139: ashlar.meta.v1.SetPoolRequest
+	(*DeletePoolRequest)(nil),           // 140: ashlar.meta.v1.DeletePoolRequest
+	(*ReserveRequest)(nil),              // 141: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),     // 142: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),           // 143: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),         // 144: ashlar.meta.v1.ResetAwaitedRequest
+	(*CreateSnapshotReply)(nil),         // 145: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),          // 146: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                    // 147: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),         // 148: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),          // 149: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),          // 150: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),           // 151: ashlar.meta.v1.ReadSnapshotReply
+	(*WriteImportReply)(nil),            // 152: ashlar.meta.v1.WriteImportReply
+	(*ShowFiguresReply)(nil),            // 153: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),              // 154: ashlar.meta.v1.ListTasksReply
+	(*ListPoolsReply)(nil),              // 155: ashlar.meta.v1.ListPoolsReply
+	(*Pool)(nil),                        // 156: ashlar.meta.v1.Pool
+	(*DeletePoolReply)(nil),             // 157: ashlar.meta.v1.DeletePoolReply
+	(*ReserveReply)(nil),                // 158: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),             // 159: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),           // 160: ashlar.meta.v1.ResetAwaitedReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	6,   // 0: ashlar.meta.v1.Volume.ranges:type_name -> ashlar.meta.v1.Range
@@ -9257,211 +9268,212 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	110, // 3: ashlar.meta.v1.Volume.sanitize:type_name -> ashlar.meta.v1.Sanitize
 	111, // 4: ashlar.meta.v1.Volume.base:type_name -> ashlar.meta.v1.Base
 	112, // 5: ashlar.meta.v1.Volume.work:type_name -> ashlar.meta.v1.Work
-	5,   // 6: ashlar.meta.v1.ListVolumesReply.volumes:type_name -> ashlar.meta.v1.Volume
-	20,  // 7: ashlar.meta.v1.Target.luns:type_name -> ashlar.meta.v1.LUN
-	21,  // 8: ashlar.meta.v1.Target.initiators:type_name -> ashlar.meta.v1.Initiator
-	19,  // 9: ashlar.meta.v1.Target.redirects:type_name -> ashlar.meta.v1.Redirect
-	18,  // 10: ashlar.meta.v1.ListTargetsReply.targets:type_name -> ashlar.meta.v1.Target
-	21,  // 11: ashlar.meta.v1.AllowInitiatorRequest.initiator:type_name -> ashlar.meta.v1.Initiator
-	19,  // 12: ashlar.meta.v1.RedirectTargetRequest.redirect:type_name -> ashlar.meta.v1.Redirect
-	1,   // 13: ashlar.meta.v1.Chunkserver.state:type_name -> ashlar.meta.v1.ChunkserverState
-	34,  // 14: ashlar.meta.v1.Chunkserver.disk:type_name -> ashlar.meta.v1.DiskHealth
-	35,  // 15: ashlar.meta.v1.Chunkserver.space:type_name -> ashlar.meta.v1.DiskSpace
-	2,   // 16: ashlar.meta.v1.Peer.role:type_name -> ashlar.meta.v1.PeerRole
-	36,  // 17: ashlar.meta.v1.Copyset.peers:type_name -> ashlar.meta.v1.Peer
-	39,  // 18: ashlar.meta.v1.Copyset.operation:type_name -> ashlar.meta.v1.Operation
-	38,  // 19: ashlar.meta.v1.Copyset.comparison:type_name -> ashlar.meta.v1.Comparison
-	33,  // 20: ashlar.meta.v1.ListChunkserversReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
-	33,  // 21: ashlar.meta.v1.ShowChunkserverReply.chunkserver:type_name -> ashlar.meta.v1.Chunkserver
-	37,  // 22: ashlar.meta.v1.ShowChunkserverReply.copysets:type_name -> ashlar.meta.v1.Copyset
-	65,  // 23: ashlar.meta.v1.ListGatewaysReply.gateways:type_name -> ashlar.meta.v1.Gateway
-	37,  // 24: ashlar.meta.v1.ListCopysetsReply.copysets:type_name -> ashlar.meta.v1.Copyset
-	59,  // 25: ashlar.meta.v1.ListSessionsReply.sessions:type_name -> ashlar.meta.v1.Session
-	60,  // 26: ashlar.meta.v1.Session.connections:type_name -> ashlar.meta.v1.Connection
-	109, // 27: ashlar.meta.v1.Session.keys:type_name -> ashlar.meta.v1.Session.KeysEntry
-	64,  // 28: ashlar.meta.v1.ClusterStatusReply.metaservers:type_name -> ashlar.meta.v1.Metaserver
-	33,  // 29: ashlar.meta.v1.ClusterStatusReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
-	65,  // 30: ashlar.meta.v1.ClusterStatusReply.gateways:type_name -> ashlar.meta.v1.Gateway
-	63,  // 31: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
-	113, // 32: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
-	114, // 33: ashlar.meta.v1.ClusterStatusReply.tasks:type_name -> ashlar.meta.v1.Task
-	69,  // 34: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
-	73,  // 35: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
-	34,  // 36: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
-	35,  // 37: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
-	115, // 38: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	116, // 39: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
-	117, // 40: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
-	36,  // 41: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
-	75,  // 42: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
-	74,  // 43: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	78,  // 44: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
-	77,  // 45: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
-	80,  // 46: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
-	81,  // 47: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
-	83,  // 48: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
-	84,  // 49: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
-	85,  // 50: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
-	79,  // 51: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
-	36,  // 52: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
-	82,  // 53: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
-	3,   // 54: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
-	74,  // 55: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	115, // 56: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	118, // 57: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
-	90,  // 58: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
-	89,  // 59: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
-	92,  // 60: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
-	59,  // 61: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
-	18,  // 62: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
-	5,   // 63: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
-	37,  // 64: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
-	77,  // 65: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
-	65,  // 66: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
-	119, // 67: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	97,  // 68: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
-	102, // 69: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
-	102, // 70: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
-	102, // 71: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
-	8,   // 72: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	9,   // 73: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
-	11,  // 74: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
-	12,  // 75: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
-	15,  // 76: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
-	17,  // 77: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
-	14,  // 78: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
-	13,  // 79: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	120, // 80: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
-	121, // 81: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
-	122, // 82: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
-	123, // 83: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
-	124, // 84: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
-	125, // 85: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
-	126, // 86: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
-	127, // 87: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
-	128, // 88: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
-	129, // 89: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
-	130, // 90: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
-	8,   // 91: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	131, // 92: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
-	132, // 93: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
-	22,  // 94: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	23,  // 95: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	25,  // 96: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	26,  // 97: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	28,  // 98: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	29,  // 99: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	30,  // 100: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	31,  // 101: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	32,  // 102: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	57,  // 103: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	61,  // 104: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	133, // 105: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
-	134, // 106: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
-	135, // 107: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
-	136, // 108: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
-	137, // 109: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
-	138, // 110: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
-	139, // 111: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
-	40,  // 112: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	42,  // 113: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	44,  // 114: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	45,  // 115: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	47,  // 116: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	49,  // 117: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	53,  // 118: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	55,  // 119: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	56,  // 120: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	51,  // 121: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	66,  // 122: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	67,  // 123: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	103, // 124: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	105, // 125: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	70,  // 126: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	72,  // 127: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	86,  // 128: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	88,  // 129: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	93,  // 130: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	95,  // 131: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	98,  // 132: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	100, // 133: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	140, // 134: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	141, // 135: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	142, // 136: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	143, // 137: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	107, // 138: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	5,   // 139: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	10,  // 140: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	5,   // 141: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 142: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	16,  // 143: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	5,   // 144: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 145: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 146: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	144, // 147: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	145, // 148: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	146, // 149: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	147, // 150: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	148, // 151: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	148, // 152: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	149, // 153: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	150, // 154: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	5,   // 155: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 156: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 157: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 158: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	151, // 159: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	5,   // 160: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	18,  // 161: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	24,  // 162: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	18,  // 163: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	27,  // 164: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	18,  // 165: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 166: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 167: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 168: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 169: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	58,  // 170: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	62,  // 171: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	152, // 172: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	153, // 173: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	154, // 174: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
-	155, // 175: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
-	155, // 176: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
-	155, // 177: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
-	156, // 178: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
-	41,  // 179: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	43,  // 180: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	33,  // 181: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	46,  // 182: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	48,  // 183: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	50,  // 184: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	54,  // 185: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	37,  // 186: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	37,  // 187: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	52,  // 188: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	68,  // 189: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	68,  // 190: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	104, // 191: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	106, // 192: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	71,  // 193: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	76,  // 194: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	87,  // 195: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	91,  // 196: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	94,  // 197: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	96,  // 198: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	99,  // 199: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	101, // 200: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	157, // 201: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	119, // 202: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	158, // 203: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	159, // 204: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	108, // 205: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	139, // [139:206] is the sub-list for method output_type
-	72,  // [72:139] is the sub-list for method input_type
-	72,  // [72:72] is the sub-list for extension type_name
-	72,  // [72:72] is the sub-list for extension extendee
-	0,   // [0:72] is the sub-list for field type_name
+	113, // 6: ashlar.meta.v1.Volume.lost:type_name -> ashlar.meta.v1.LostBlocks
+	5,   // 7: ashlar.meta.v1.ListVolumesReply.volumes:type_name -> ashlar.meta.v1.Volume
+	20,  // 8: ashlar.meta.v1.Target.luns:type_name -> ashlar.meta.v1.LUN
+	21,  // 9: ashlar.meta.v1.Target.initiators:type_name -> ashlar.meta.v1.Initiator
+	19,  // 10: ashlar.meta.v1.Target.redirects:type_name -> ashlar.meta.v1.Redirect
+	18,  // 11: ashlar.meta.v1.ListTargetsReply.targets:type_name -> ashlar.meta.v1.Target
+	21,  // 12: ashlar.meta.v1.AllowInitiatorRequest.initiator:type_name -> ashlar.meta.v1.Initiator
+	19,  // 13: ashlar.meta.v1.RedirectTargetRequest.redirect:type_name -> ashlar.meta.v1.Redirect
+	1,   // 14: ashlar.meta.v1.Chunkserver.state:type_name -> ashlar.meta.v1.ChunkserverState
+	34,  // 15: ashlar.meta.v1.Chunkserver.disk:type_name -> ashlar.meta.v1.DiskHealth
+	35,  // 16: ashlar.meta.v1.Chunkserver.space:type_name -> ashlar.meta.v1.DiskSpace
+	2,   // 17: ashlar.meta.v1.Peer.role:type_name -> ashlar.meta.v1.PeerRole
+	36,  // 18: ashlar.meta.v1.Copyset.peers:type_name -> ashlar.meta.v1.Peer
+	39,  // 19: ashlar.meta.v1.Copyset.operation:type_name -> ashlar.meta.v1.Operation
+	38,  // 20: ashlar.meta.v1.Copyset.comparison:type_name -> ashlar.meta.v1.Comparison
+	33,  // 21: ashlar.meta.v1.ListChunkserversReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
+	33,  // 22: ashlar.meta.v1.ShowChunkserverReply.chunkserver:type_name -> ashlar.meta.v1.Chunkserver
+	37,  // 23: ashlar.meta.v1.ShowChunkserverReply.copysets:type_name -> ashlar.meta.v1.Copyset
+	65,  // 24: ashlar.meta.v1.ListGatewaysReply.gateways:type_name -> ashlar.meta.v1.Gateway
+	37,  // 25: ashlar.meta.v1.ListCopysetsReply.copysets:type_name -> ashlar.meta.v1.Copyset
+	59,  // 26: ashlar.meta.v1.ListSessionsReply.sessions:type_name -> ashlar.meta.v1.Session
+	60,  // 27: ashlar.meta.v1.Session.connections:type_name -> ashlar.meta.v1.Connection
+	109, // 28: ashlar.meta.v1.Session.keys:type_name -> ashlar.meta.v1.Session.KeysEntry
+	64,  // 29: ashlar.meta.v1.ClusterStatusReply.metaservers:type_name -> ashlar.meta.v1.Metaserver
+	33,  // 30: ashlar.meta.v1.ClusterStatusReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
+	65,  // 31: ashlar.meta.v1.ClusterStatusReply.gateways:type_name -> ashlar.meta.v1.Gateway
+	63,  // 32: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
+	114, // 33: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
+	115, // 34: ashlar.meta.v1.ClusterStatusReply.tasks:type_name -> ashlar.meta.v1.Task
+	69,  // 35: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
+	73,  // 36: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
+	34,  // 37: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
+	35,  // 38: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
+	116, // 39: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	117, // 40: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
+	118, // 41: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
+	36,  // 42: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
+	75,  // 43: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
+	74,  // 44: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	78,  // 45: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
+	77,  // 46: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
+	80,  // 47: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
+	81,  // 48: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
+	83,  // 49: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
+	84,  // 50: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
+	85,  // 51: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
+	79,  // 52: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
+	36,  // 53: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
+	82,  // 54: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
+	3,   // 55: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
+	74,  // 56: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	116, // 57: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	119, // 58: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
+	90,  // 59: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
+	89,  // 60: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
+	92,  // 61: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
+	59,  // 62: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
+	18,  // 63: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
+	5,   // 64: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
+	37,  // 65: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
+	77,  // 66: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
+	65,  // 67: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
+	120, // 68: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	97,  // 69: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
+	102, // 70: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
+	102, // 71: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
+	102, // 72: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
+	8,   // 73: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	9,   // 74: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
+	11,  // 75: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
+	12,  // 76: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
+	15,  // 77: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
+	17,  // 78: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
+	14,  // 79: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
+	13,  // 80: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
+	121, // 81: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
+	122, // 82: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
+	123, // 83: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
+	124, // 84: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
+	125, // 85: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
+	126, // 86: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
+	127, // 87: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
+	128, // 88: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
+	129, // 89: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
+	130, // 90: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
+	131, // 91: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
+	8,   // 92: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	132, // 93: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
+	133, // 94: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
+	22,  // 95: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	23,  // 96: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	25,  // 97: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	26,  // 98: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	28,  // 99: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	29,  // 100: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	30,  // 101: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	31,  // 102: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	32,  // 103: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	57,  // 104: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	61,  // 105: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	134, // 106: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
+	135, // 107: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
+	136, // 108: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
+	137, // 109: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
+	138, // 110: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
+	139, // 111: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
+	140, // 112: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
+	40,  // 113: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	42,  // 114: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	44,  // 115: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	45,  // 116: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	47,  // 117: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	49,  // 118: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	53,  // 119: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	55,  // 120: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	56,  // 121: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	51,  // 122: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	66,  // 123: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	67,  // 124: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	103, // 125: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	105, // 126: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	70,  // 127: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	72,  // 128: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	86,  // 129: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	88,  // 130: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	93,  // 131: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	95,  // 132: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	98,  // 133: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	100, // 134: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	141, // 135: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	142, // 136: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	143, // 137: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	144, // 138: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	107, // 139: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	5,   // 140: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	10,  // 141: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	5,   // 142: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 143: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	16,  // 144: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	5,   // 145: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 146: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 147: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	145, // 148: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	146, // 149: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	147, // 150: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	148, // 151: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	149, // 152: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	149, // 153: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	150, // 154: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	151, // 155: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	5,   // 156: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 157: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 158: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 159: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	152, // 160: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	5,   // 161: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	18,  // 162: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	24,  // 163: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	18,  // 164: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	27,  // 165: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	18,  // 166: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 167: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 168: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 169: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 170: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	58,  // 171: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	62,  // 172: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	153, // 173: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	154, // 174: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	155, // 175: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
+	156, // 176: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
+	156, // 177: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
+	156, // 178: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
+	157, // 179: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
+	41,  // 180: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	43,  // 181: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	33,  // 182: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	46,  // 183: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	48,  // 184: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	50,  // 185: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	54,  // 186: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	37,  // 187: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	37,  // 188: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	52,  // 189: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	68,  // 190: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	68,  // 191: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	104, // 192: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	106, // 193: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	71,  // 194: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	76,  // 195: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	87,  // 196: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	91,  // 197: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	94,  // 198: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	96,  // 199: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	99,  // 200: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	101, // 201: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	158, // 202: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	120, // 203: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	159, // 204: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	160, // 205: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	108, // 206: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	140, // [140:207] is the sub-list for method output_type
+	73,  // [73:140] is the sub-list for method input_type
+	73,  // [73:73] is the sub-list for extension type_name
+	73,  // [73:73] is the sub-list for extension extendee
+	0,   // [0:73] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_meta_proto_init() }
@@ -9470,6 +9482,7 @@ func file_api_meta_v1_meta_proto_init() {
 		return
 	}
 	file_api_meta_v1_clone_proto_init()
+	file_api_meta_v1_lost_proto_init()
 	file_api_meta_v1_pool_proto_init()
 	file_api_meta_v1_reservation_proto_init()
 	file_api_meta_v1_snapshot_proto_init()

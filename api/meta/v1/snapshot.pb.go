@@ -110,7 +110,10 @@ type Snapshot struct {
 	Serial string `protobuf:"bytes,11,opt,name=serial,proto3" json:"serial,omitempty"`
 	// clones names the volumes whose base is this snapshot, including its own volume after a rollback. Only ShowSnapshot
 	// sets it.
-	Clones        []string `protobuf:"bytes,12,rep,name=clones,proto3" json:"clones,omitempty"`
+	Clones []string `protobuf:"bytes,12,rep,name=clones,proto3" json:"clones,omitempty"`
+	// lost is set if the snapshot has blocks that were lost in a salvage. Only ShowSnapshot counts them, unless no_space
+	// is set.
+	Lost          *LostBlocks `protobuf:"bytes,85,opt,name=lost,proto3" json:"lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -225,6 +228,13 @@ func (x *Snapshot) GetSerial() string {
 func (x *Snapshot) GetClones() []string {
 	if x != nil {
 		return x.Clones
+	}
+	return nil
+}
+
+func (x *Snapshot) GetLost() *LostBlocks {
+	if x != nil {
+		return x.Lost
 	}
 	return nil
 }
@@ -1122,7 +1132,9 @@ type Change struct {
 	// length is the length of the range, in bytes.
 	Length uint64 `protobuf:"varint,2,opt,name=length,proto3" json:"length,omitempty"`
 	// data is true if the range holds data in the snapshot "to". Otherwise it reads as zeroes.
-	Data          bool `protobuf:"varint,3,opt,name=data,proto3" json:"data,omitempty"`
+	Data bool `protobuf:"varint,3,opt,name=data,proto3" json:"data,omitempty"`
+	// lost means that the data was lost in a salvage, and cannot be read. Such a range is listed even if it did not change.
+	Lost          bool `protobuf:"varint,85,opt,name=lost,proto3" json:"lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1174,6 +1186,13 @@ func (x *Change) GetLength() uint64 {
 func (x *Change) GetData() bool {
 	if x != nil {
 		return x.Data
+	}
+	return false
+}
+
+func (x *Change) GetLost() bool {
+	if x != nil {
+		return x.Lost
 	}
 	return false
 }
@@ -1319,7 +1338,7 @@ var File_api_meta_v1_snapshot_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x1aapi/meta/v1/snapshot.proto\x12\x0eashlar.meta.v1\"\xf5\x02\n" +
+	"\x1aapi/meta/v1/snapshot.proto\x12\x0eashlar.meta.v1\x1a\x16api/meta/v1/lost.proto\"\xa5\x03\n" +
 	"\bSnapshot\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x1b\n" +
 	"\tvolume_id\x18\x02 \x01(\x04R\bvolumeId\x12\x12\n" +
@@ -1333,7 +1352,8 @@ const file_api_meta_v1_snapshot_proto_rawDesc = "" +
 	"\btogether\x18\n" +
 	" \x03(\tR\btogether\x12\x16\n" +
 	"\x06serial\x18\v \x01(\tR\x06serial\x12\x16\n" +
-	"\x06clones\x18\f \x03(\tR\x06clones\"c\n" +
+	"\x06clones\x18\f \x03(\tR\x06clones\x12.\n" +
+	"\x04lost\x18U \x01(\v2\x1a.ashlar.meta.v1.LostBlocksR\x04lost\"c\n" +
 	"\rSnapshotSpace\x12\x12\n" +
 	"\x04used\x18\x01 \x01(\x04R\x04used\x12\x16\n" +
 	"\x06unique\x18\x02 \x01(\x04R\x06unique\x12&\n" +
@@ -1393,11 +1413,12 @@ const file_api_meta_v1_snapshot_proto_rawDesc = "" +
 	"\x06offset\x18\x04 \x01(\x04R\x06offset\"Z\n" +
 	"\x12DiffSnapshotsReply\x120\n" +
 	"\achanges\x18\x01 \x03(\v2\x16.ashlar.meta.v1.ChangeR\achanges\x12\x12\n" +
-	"\x04next\x18\x02 \x01(\x04R\x04next\"L\n" +
+	"\x04next\x18\x02 \x01(\x04R\x04next\"`\n" +
 	"\x06Change\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x04R\x06offset\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\x04R\x06length\x12\x12\n" +
-	"\x04data\x18\x03 \x01(\bR\x04data\"\xa2\x01\n" +
+	"\x04data\x18\x03 \x01(\bR\x04data\x12\x12\n" +
+	"\x04lost\x18U \x01(\bR\x04lost\"\xa2\x01\n" +
 	"\x13ReadSnapshotRequest\x12\x1b\n" +
 	"\tvolume_id\x18\x01 \x01(\x04R\bvolumeId\x12\x10\n" +
 	"\x03cut\x18\x02 \x01(\x04R\x03cut\x12.\n" +
@@ -1448,20 +1469,22 @@ var file_api_meta_v1_snapshot_proto_goTypes = []any{
 	(*Change)(nil),                // 16: ashlar.meta.v1.Change
 	(*ReadSnapshotRequest)(nil),   // 17: ashlar.meta.v1.ReadSnapshotRequest
 	(*ReadSnapshotReply)(nil),     // 18: ashlar.meta.v1.ReadSnapshotReply
+	(*LostBlocks)(nil),            // 19: ashlar.meta.v1.LostBlocks
 }
 var file_api_meta_v1_snapshot_proto_depIdxs = []int32{
 	0,  // 0: ashlar.meta.v1.Snapshot.state:type_name -> ashlar.meta.v1.SnapshotState
 	2,  // 1: ashlar.meta.v1.Snapshot.space:type_name -> ashlar.meta.v1.SnapshotSpace
-	1,  // 2: ashlar.meta.v1.CreateSnapshotReply.snapshots:type_name -> ashlar.meta.v1.Snapshot
-	1,  // 3: ashlar.meta.v1.ListSnapshotsReply.snapshots:type_name -> ashlar.meta.v1.Snapshot
-	10, // 4: ashlar.meta.v1.ListSchedulesReply.schedules:type_name -> ashlar.meta.v1.Schedule
-	16, // 5: ashlar.meta.v1.DiffSnapshotsReply.changes:type_name -> ashlar.meta.v1.Change
-	16, // 6: ashlar.meta.v1.ReadSnapshotRequest.ranges:type_name -> ashlar.meta.v1.Change
-	7,  // [7:7] is the sub-list for method output_type
-	7,  // [7:7] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	19, // 2: ashlar.meta.v1.Snapshot.lost:type_name -> ashlar.meta.v1.LostBlocks
+	1,  // 3: ashlar.meta.v1.CreateSnapshotReply.snapshots:type_name -> ashlar.meta.v1.Snapshot
+	1,  // 4: ashlar.meta.v1.ListSnapshotsReply.snapshots:type_name -> ashlar.meta.v1.Snapshot
+	10, // 5: ashlar.meta.v1.ListSchedulesReply.schedules:type_name -> ashlar.meta.v1.Schedule
+	16, // 6: ashlar.meta.v1.DiffSnapshotsReply.changes:type_name -> ashlar.meta.v1.Change
+	16, // 7: ashlar.meta.v1.ReadSnapshotRequest.ranges:type_name -> ashlar.meta.v1.Change
+	8,  // [8:8] is the sub-list for method output_type
+	8,  // [8:8] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_snapshot_proto_init() }
@@ -1469,6 +1492,7 @@ func file_api_meta_v1_snapshot_proto_init() {
 	if File_api_meta_v1_snapshot_proto != nil {
 		return
 	}
+	file_api_meta_v1_lost_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -201,7 +201,15 @@ func (d *replicaData) Write(ch layout.ChunkID, off uint32, data []byte, crcs []u
 	if d.blocks != nil && len(data) >= sideload.Min {
 		return d.cs.Adopt(ch, off, data, crcs, d.blocks)
 	}
-	return d.cs.Write(ch, off, data, crcs)
+	return lostOr(d.cs.Write(ch, off, data, crcs))
+}
+
+// lostOr converts the store's error for a lost block into the state machine's.
+func lostOr(err error) error {
+	if errors.Is(err, blockstore.ErrLost) {
+		return copyset.ErrLost
+	}
+	return err
 }
 
 // Compare implements copyset.Data.
@@ -225,7 +233,7 @@ func (d *replicaData) Compare(ch layout.ChunkID, off uint32, expect, update []by
 	}
 	have, err := d.read(ch, off, len(expect))
 	if err != nil {
-		return copyset.Comparison{}, err
+		return copyset.Comparison{}, lostOr(err)
 	}
 	found := copyset.Compare(have, expect, update)
 	d.remember(CompareResult{d.index, found})
@@ -242,7 +250,7 @@ func (d *replicaData) WriteZeroes(ch layout.ChunkID, off, n uint32) error {
 	if err := d.guardEdges(ch, off, n); err != nil {
 		return err
 	}
-	return d.cs.WriteZeroes(ch, off, n)
+	return lostOr(d.cs.WriteZeroes(ch, off, n))
 }
 
 // DeleteVolume implements copyset.Data.
@@ -261,6 +269,11 @@ func Probe(cs *blockstore.Copyset, ch layout.ChunkID, off, length uint32, all bo
 	}
 	if all {
 		_, err := cs.Read(ch, off, make([]byte, length), nil)
+		if half := length / layout.BlockSize / 2 * layout.BlockSize; half > 0 && errors.Is(err, blockstore.ErrLost) { // a FILL reads the others
+			if err = Probe(cs, ch, off, half, true); err == nil || errors.Is(err, blockstore.ErrLost) {
+				err = Probe(cs, ch, off+half, length-half, true)
+			}
+		}
 		return err
 	}
 	var buf [layout.BlockSize]byte

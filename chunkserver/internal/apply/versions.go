@@ -24,6 +24,11 @@ func (v versions) Take(id layout.VolumeID, n uint64) error {
 	return nil
 }
 
+// TakeLost implements copyset.Versions.
+func (v versions) TakeLost(id layout.VolumeID, n uint64, base layout.Base) error {
+	return v.d.cs.History().TakeLost(id, n, base)
+}
+
 // Rebase implements copyset.Versions.
 func (v versions) Rebase(id layout.VolumeID, n uint64, base layout.Base) error {
 	if err := v.d.cs.History().Rebase(id, n, base); err != nil {

@@ -128,6 +128,8 @@ func op(o chunkwire.Op) (copyset.Op, bool) {
 		return copyset.OpDetach, true
 	case chunkwire.Fill:
 		return copyset.OpFill, true
+	case chunkwire.Lose:
+		return copyset.OpLose, true
 	case chunkwire.Open:
 		return copyset.OpOpen, true
 	}
@@ -275,6 +277,8 @@ func outcome(p *chunkwire.Response, o *copyset.Outcome) {
 		p.Status = chunkwire.Forgotten
 	case copyset.Held:
 		p.Status, p.Message = chunkwire.Busy, "a snapshot of the volume is being taken"
+	case copyset.Lost:
+		p.Status, p.Message = chunkwire.Checksum, "the block was lost in a salvage"
 	case copyset.Closed:
 		p.Status, p.Message = chunkwire.Busy, "the copyset is being salvaged"
 	case copyset.StaleCut:

@@ -26,13 +26,13 @@ import (
 // fillMax limits the range of one OpFill, in bytes.
 const fillMax = 1 << 20
 
-// IsBaseOp reports whether the op belongs to clones and rollbacks. Such commands have no fences.
-func (o Op) IsBaseOp() bool { return o >= OpRebase && o <= OpFill }
+// IsBaseOp reports whether the op belongs to clones and rollbacks, or is OpLose. Such commands have no fences.
+func (o Op) IsBaseOp() bool { return o >= OpRebase && o <= OpLose }
 
 // validateBase is Validate for these ops.
 func (c *Command) validateBase() error {
 	payload := 0
-	if c.Op == OpRebase {
+	if c.Op == OpRebase || c.Op == OpLose {
 		payload = 16
 	}
 	switch {
@@ -42,13 +42,15 @@ func (c *Command) validateBase() error {
 		return fmt.Errorf("fill of %d bytes at %d", c.Length, c.Offset)
 	case c.Op == OpFill:
 		return CheckRange(c.Offset, c.Length)
+	case c.Op == OpLose && !c.base().Lost():
+		return errors.New("lose without a lost base")
 	case c.Seq == 0 || uint64(c.Seq) == ^uint64(0) || c.Op == OpRebase && c.base().Version >= uint64(c.Seq):
 		return errors.New("change of a base without a number above that of the base")
 	}
 	return nil
 }
 
-// base returns the base of an OpRebase.
+// base returns the base of an OpRebase or an OpLose.
 func (c *Command) base() layout.Base {
 	b := layout.Base{Volume: layout.VolumeID(binary.LittleEndian.Uint64(c.Payload)), Version: binary.LittleEndian.Uint64(c.Payload[8:])}
 	if !b.Is() {
@@ -64,24 +66,26 @@ func (s *State) runBase(c *Command, d Data) (Outcome, error) {
 	if v := s.volumes[id]; v != nil {
 		now = v.cuts
 	}
-	switch {
-	case c.Op == OpRebase && n > now.rebased:
+	switch replaces := c.Op == OpRebase || c.Op == OpLose; {
+	case c.Op == OpLose && c.base().OfLostVersion():
+		return s.loseVersion(id, n, c.base(), d)
+	case replaces && n > now.rebased:
 		base := c.base()
-		if b := s.volumes[base.Volume]; base.Is() && (b == nil || b.cuts.find(base.Version) < 0) {
+		if b := s.volumes[base.Volume]; c.Op == OpRebase && base.Is() && (b == nil || b.cuts.find(base.Version) < 0) {
 			return Outcome{Code: StaleCut}, nil
 		}
 		if now.last >= ^uint64(0)-1 {
 			return Outcome{Code: Invalid}, nil
 		}
 		return Outcome{Code: OK}, s.rebase(id, n, base, d)
-	case c.Op == OpRebase || !now.base.Is():
+	case replaces || !isVersion(now.base):
 	case c.Op == OpFill:
 		return Outcome{Code: OK}, d.Versions().Fill(c.Chunk, c.Offset, c.Length)
 	case n != now.rebased:
 		return Outcome{Code: StaleCut, Cut: now.rebased}, nil
 	default:
 		d.Versions().Detach(id)
-		s.volumes[id].cuts.base = layout.Base{}
+		s.volumes[id].cuts.base = s.lossOf(now.base)
 		s.release(now.base, d)
 	}
 	return Outcome{Code: OK}, nil
@@ -108,7 +112,7 @@ func (s *State) rebase(id layout.VolumeID, n uint64, base layout.Base, d Data) e
 
 // release drops a reference to a base.
 func (s *State) release(b layout.Base, d Data) {
-	if !b.Is() {
+	if !isVersion(b) {
 		return
 	}
 	if s.users[b]--; s.users[b] == 0 {
@@ -172,7 +176,7 @@ type users map[layout.Base]int
 
 // add counts a user of a base.
 func (u users) add(b layout.Base) {
-	if b.Is() {
+	if isVersion(b) {
 		u[b]++
 	}
 }

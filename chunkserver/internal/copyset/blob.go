@@ -42,7 +42,7 @@ var errBlob = errors.New("copyset: malformed state")
 //	         from version 2 on: exchanges[ initiator:v epoch:v seq:v chunk:v offset:v length:v digest:16 ], not sorted
 //	         from version 3 on: last cut:v versions[ number:v index:v (version 4: base dropped:1) ] the newest is held:1
 //	         version 4: base  number of the last rebase:v ]
-//	base: volume:v version:v
+//	base: volume:v version:v, which may be a lost base
 //	if the version has blobSalvaged: number of the salvage:v term:v closed:1
 //	CRC32C:4, little endian, of all bytes before it
 func (s *State) Marshal() []byte {
@@ -77,18 +77,18 @@ func (s *State) Marshal() []byte {
 
 // versionFor returns the lowest version of the encoding that the volumes fit in.
 func versionFor(volumes map[layout.VolumeID]*volume) byte {
-	version := byte(blobVersion)
+	least := byte(blobVersion)
 	for _, v := range volumes {
 		switch {
-		case v.cuts.rebased != 0:
+		case v.cuts.rebased != 0 || slices.ContainsFunc(v.cuts.versions, version.lost):
 			return blobBases
 		case v.cuts.last != 0:
-			version = blobCuts
+			least = blobCuts
 		case len(v.exchanges) > 0:
-			version = max(version, blobExchanges)
+			least = max(least, blobExchanges)
 		}
 	}
-	return version
+	return least
 }
 
 func (e *encoder) exchanges(list []exchange) {

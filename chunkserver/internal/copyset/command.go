@@ -33,6 +33,8 @@ const (
 	OpRebase Op = 15
 	OpDetach Op = 16
 	OpFill   Op = 17
+	// OpLose marks data as lost (lost.go).
+	OpLose Op = 18
 	// OpOpen lets hosts use a copyset after a salvage (salvage.go).
 	OpOpen Op = 19
 )
@@ -255,7 +257,7 @@ func (c *Command) Decode(data []byte, crcs []uint32) error {
 	}
 	switch c.Op {
 	case OpWrite, OpDiscard, OpWriteZeroes, OpCompareAndWrite, OpRaise, OpRaiseAccess, OpDeleteVolume, OpDigest, OpOpen:
-	case OpHold, OpKeep, OpDrop, OpAbandon, OpRebase, OpDetach, OpFill:
+	case OpHold, OpKeep, OpDrop, OpAbandon, OpRebase, OpDetach, OpFill, OpLose:
 	default:
 		return fmt.Errorf("%w: op %d", ErrVersion, data[1])
 	}

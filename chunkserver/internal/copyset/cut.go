@@ -19,7 +19,7 @@ const (
 	versionsMax = 512
 )
 
-// version is a version of a volume: the content at the index of the entry that took it.
+// version is a version of a volume: the content at the index of the entry that took it. A lost version has index 0.
 type version struct {
 	number, index uint64
 	// base is the content's base at that time.
@@ -169,16 +169,19 @@ func (s *State) drop(id layout.VolumeID, n uint64, d Data) {
 	}
 }
 
-// Versions returns each volume that was ever in a cut, with the numbers of its versions, ascending.
+// Versions returns each volume that was ever in a cut, with the numbers of its versions, ascending. Lost versions
+// are omitted.
 func (s *State) Versions() iter.Seq2[layout.VolumeID, []uint64] {
 	return func(yield func(layout.VolumeID, []uint64) bool) {
 		for id, v := range s.volumes {
 			if v.cuts.last == 0 {
 				continue
 			}
-			numbers := make([]uint64, len(v.cuts.versions))
-			for i, x := range v.cuts.versions {
-				numbers[i] = x.number
+			numbers := make([]uint64, 0, len(v.cuts.versions))
+			for _, x := range v.cuts.versions {
+				if !x.lost() {
+					numbers = append(numbers, x.number)
+				}
 			}
 			if !yield(id, numbers) {
 				return
@@ -232,7 +235,7 @@ func (d *decoder) cuts(c *cuts, bases bool) (held uint64) {
 		if bases {
 			v.base, v.dropped = d.base(), d.bool()
 		}
-		d.bad = d.bad || v.number <= held || v.number > c.last || v.base.Version >= v.number
+		d.bad = d.bad || v.number <= held || v.number > c.last || !v.base.Before(v.number)
 		c.versions, held = append(c.versions, v), v.number
 	}
 	holds := d.bool()

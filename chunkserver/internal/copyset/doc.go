@@ -53,6 +53,7 @@
 //
 // The steps of a cut, the write barrier of a snapshot (ops 11 to 14), name all its volumes in this copyset and have no
 // fences; see cut.go. The ops of clones and rollbacks (15 to 17) have none either; see base.go.
+// Op 18 marks data as lost; see lost.go.
 //
 // After a salvage, and until op 19 opens the copyset, the commands of hosts get CLOSED before step 1; see salvage.go.
 //

@@ -13,8 +13,10 @@ type VolumeInfo struct {
 	Access layout.AccessGeneration
 	// Last is the highest number of a version that was taken or dropped. Rebased is the number of the last OpRebase.
 	Last, Rebased uint64
-	Base          layout.Base
-	Versions      []VersionInfo
+	// Base is zero for a lost base. Lost means that the chain of bases ends in one.
+	Base     layout.Base
+	Lost     bool
+	Versions []VersionInfo
 }
 
 // VersionInfo describes a version. Kept is false while its cut holds the volume, and after it was dropped.
@@ -22,6 +24,8 @@ type VersionInfo struct {
 	Number uint64
 	Base   layout.Base
 	Kept   bool
+	// Lost is as in VolumeInfo. Missed means that it is a lost version.
+	Lost, Missed bool
 }
 
 // Inspect returns the volumes from first on, by id, until it has returned limit volumes and versions together. next is the
@@ -35,11 +39,22 @@ func (s *State) Inspect(first layout.VolumeID, limit int) (out []VolumeInfo, nex
 			return out, id
 		}
 		v := s.volumes[id]
-		info := VolumeInfo{ID: id, Access: v.access, Last: v.cuts.last, Rebased: v.cuts.rebased, Base: v.cuts.base}
+		info := VolumeInfo{ID: id, Access: v.access, Last: v.cuts.last, Rebased: v.cuts.rebased}
+		info.Base, info.Lost = s.describe(v.cuts.base)
 		for _, x := range v.cuts.versions {
-			info.Versions = append(info.Versions, VersionInfo{Number: x.number, Base: x.base, Kept: !x.dropped && s.holds[id] != x.number})
+			one := VersionInfo{Number: x.number, Kept: !x.dropped && s.holds[id] != x.number, Missed: x.lost()}
+			one.Base, one.Lost = s.describe(x.base)
+			info.Versions = append(info.Versions, one)
 		}
 		out, limit = append(out, info), limit-1-len(info.Versions)
 	}
 	return out, 0
+}
+
+// describe returns the version that a base names, if any, and whether its chain ends in a lost base.
+func (s *State) describe(b layout.Base) (version layout.Base, lost bool) {
+	if b.Lost() {
+		return layout.Base{}, true
+	}
+	return b, s.lossOf(b).Is()
 }

@@ -32,6 +32,8 @@ const (
 	StaleCut Code = 8
 	// Closed: the copyset is being salvaged. The command had no effect and may be retried.
 	Closed Code = 9
+	// Lost: the command changes part of a lost block, or compares one. It had no effect.
+	Lost Code = 10
 )
 
 // String names the code as the data protocol does.
@@ -55,6 +57,8 @@ func (c Code) String() string {
 		return "STALE_CUT"
 	case Closed:
 		return "CLOSED"
+	case Lost:
+		return "LOST"
 	}
 	return fmt.Sprintf("code %d", uint8(c))
 }

@@ -17,6 +17,8 @@ import (
 //  1. One entry changes the membership and closes the copyset, so the new membership never serves a host before OpOpen.
 //  2. A closed copyset rejects the commands of hosts before it looks at their fences, so they leave no trace.
 //  3. Holds stay as they are. Only the metaserver knows whether their snapshot was completed.
+//  4. Until OpOpen, only the salvage itself changes versions and bases. An operation that was waiting for the quorum would
+//     take a snapshot of missing data, or detach a base whose blocks this replica has not copied.
 
 // Salvage is the change that makes one peer the only voter.
 type Salvage struct {
@@ -89,8 +91,14 @@ func (s *State) salvage(c *Salvage, term uint64) {
 // Salvaged returns the copyset's last salvage.
 func (v *View) Salvaged() Salvaged { return v.salvaged }
 
-// OfHost reports whether the op is sent on behalf of an initiator. A closed copyset rejects these.
-func (o Op) OfHost() bool { return o.Mutates() || o == OpRaise }
+// Rejects reports whether the copyset is closed for a command: one of an initiator, or one that changes versions or bases
+// and is not part of the salvage. A step of the salvage has its number as the epoch.
+func (s Salvaged) Rejects(c *Command) bool {
+	if c.Op.IsCutOp() || c.Op.IsBaseOp() {
+		return s.Closed && uint64(c.Fence.Epoch) != s.Number
+	}
+	return s.Closed && (c.Op.Mutates() || c.Op == OpRaise)
+}
 
 // validateOpen is Validate for OpOpen, which has the salvage's number in Seq.
 func (c *Command) validateOpen() error {

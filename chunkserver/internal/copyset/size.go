@@ -42,7 +42,7 @@ func (v *volume) counted() int {
 // allows one extra outcome per initiator.
 func (v *View) Grows(c *Command) bool {
 	if c.Op.IsCutOp() || c.Op.IsBaseOp() {
-		return c.Op == OpHold || c.Op == OpRebase
+		return c.Op == OpHold || c.Op == OpRebase // not OpLose, for which a closed copyset could never make room
 	}
 	vol := v.volumes[c.Chunk.Volume]
 	if vol == nil {

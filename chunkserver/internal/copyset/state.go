@@ -23,6 +23,8 @@ type Data interface {
 type Versions interface {
 	// Take makes a volume's current content its version n. It does nothing if that version exists.
 	Take(v layout.VolumeID, n uint64) error
+	// TakeLost adds a version n in which all blocks are lost.
+	TakeLost(v layout.VolumeID, n uint64, base layout.Base) error
 	// Drop removes a version. The replica frees its blocks later.
 	Drop(v layout.VolumeID, n uint64)
 	// Rebase replaces a volume's content with that of base, which may be zero. The old content becomes the dropped
@@ -30,11 +32,11 @@ type Versions interface {
 	Rebase(v layout.VolumeID, n uint64, base layout.Base) error
 	// Fill copies the inherited blocks of a range into the volume. After an error some may be copied.
 	Fill(ch layout.ChunkID, off, length uint32) error
-	// Detach removes the base of a volume's content.
+	// Detach removes the bases of a volume's content, except for a lost one.
 	Detach(v layout.VolumeID)
 }
 
-// Blocks are the blocks of the replica's chunks.
+// Blocks are the blocks of the replica's chunks. A method that needs the content of a lost block returns ErrLost.
 type Blocks interface {
 	// Write writes data at offset off of the chunk. crcs has the checksums of the whole blocks; if it is nil, they are
 	// computed.
@@ -114,7 +116,7 @@ func (s *State) Apply(index, term uint64, data []byte, d Data) (Result, error) {
 			res.Outcome, res.Digest = Outcome{Code: OK}, true
 		case c.Op == OpOpen:
 			res.Outcome = s.open(uint64(c.Seq))
-		case s.salvaged.Closed && c.Op.OfHost():
+		case s.salvaged.Rejects(&c):
 			res.Outcome = Outcome{Code: Closed}
 		default:
 			out, err := s.run(&c, index, d)
@@ -325,7 +327,9 @@ func (v *volume) mutate(ini *initiator, c *Command, held uint64, d Data) (Outcom
 			out, err = ini.compareAndWrite(c, d)
 		}
 	}
-	if err != nil {
+	if errors.Is(err, ErrLost) {
+		out = Outcome{Code: Lost}
+	} else if err != nil {
 		return Outcome{}, err
 	}
 	if out.Code == OK && !c.Exact {

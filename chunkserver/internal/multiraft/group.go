@@ -83,7 +83,7 @@ func (g *Group) admit(c *copyset.Command) (Reply, bool) {
 		return r, false
 	}
 	switch {
-	case c.Op.OfHost() && g.content.View().Salvaged().Closed:
+	case g.content.View().Salvaged().Rejects(c):
 		return Reply{Status: Busy, Err: errClosed}, false
 	case held(g, c):
 		return Reply{Status: Busy, Err: errHeld}, false
@@ -159,6 +159,8 @@ func storeReply(err error) Reply {
 	switch {
 	case errors.As(err, new(*blockstore.ChecksumError)):
 		return Reply{Status: Damaged, Err: err}
+	case errors.Is(err, blockstore.ErrLost):
+		return Reply{Status: Done, Outcome: copyset.Outcome{Code: copyset.Lost}}
 	case errors.Is(err, blockstore.ErrRange):
 		return Reply{Status: Invalid, Err: err}
 	case errors.Is(err, blockstore.ErrRemoved):

@@ -25,6 +25,9 @@ func (g *Group) AwaitLease(ctx context.Context) error {
 	return nil
 }
 
+// Closed reports whether a salvage has closed the copyset.
+func (g *Group) Closed() bool { return g.content.View().Salvaged().Closed }
+
 // Inspect returns the state of the copyset's volumes; see copyset.State.Inspect.
 func (g *Group) Inspect(ctx context.Context, first layout.VolumeID, limit int) ([]copyset.VolumeInfo, layout.VolumeID, error) {
 	return g.content.Inspect(ctx, first, limit)

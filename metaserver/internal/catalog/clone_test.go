@@ -342,5 +342,5 @@ func TestImport(t *testing.T) {
 		r.must(err)
 		return all
 	})
-	r.asked("write 8192 under 1", "raise 2 to 2")
+	r.asked("write 8192 under 1", "drop 2@1", "raise 2 to 2")
 }

@@ -59,6 +59,9 @@ func (rs *Restores) reconcile(ctx context.Context, id layout.VolumeID, s *survey
 			}
 		}
 		r.base()
+		if r.next.Clone.Lost = r.states.Lost(0); r.moved() {
+			r.next.Clone.Replaced = snapshots.Replacement{} // its ranges are those of the old placement
+		}
 	}
 	if err := rs.cat.Snapshots.Replace(ctx, r.changed); err != nil {
 		return err
@@ -174,6 +177,7 @@ func (r *reconciliation) lacking(has func(layout.CopysetID) bool) []layout.Copys
 func (r *reconciliation) versions(ctx context.Context, records []*snapshots.Record) error {
 	for _, old := range records {
 		next := *old
+		next.Lost = r.states.Lost(old.Cut)
 		switch whole := r.kept(old.Cut, old.Map(&snapshots.Volume{Map: r.old.layoutMap()}).Copysets()); {
 		case !whole && old.State != snapshots.Incomplete || !r.keptAnywhere(old.Cut):
 			next.State = snapshots.Deleting
@@ -229,7 +233,7 @@ func (r *reconciliation) place(s *snapshots.Record) {
 func (r *reconciliation) recover(ctx context.Context, number uint64) (*snapshots.Record, error) {
 	s := &snapshots.Record{
 		Volume: r.old.ID, Cut: number, Name: fmt.Sprint("recovered-", number), State: r.stateOf(number), Recovered: true,
-		CreatedUnixMs: r.cat.o.Now().UnixMilli(),
+		CreatedUnixMs: r.cat.o.Now().UnixMilli(), Lost: r.states.Lost(number),
 	}
 	s.Bases = r.inv.Bases(s.Version())
 	r.place(s)

@@ -36,11 +36,11 @@ func before(states snapshots.CopysetStates, number uint64) (version uint64) {
 }
 
 // halfDone reports whether the REBASE with the given number missed a copyset. Such a copyset has the rollback's
-// snapshot, unlike one that joined the volume later.
+// snapshot, unlike one that joined the volume later or was salvaged.
 func halfDone(states snapshots.CopysetStates, number uint64) bool {
 	kept := before(states, number)
 	for _, in := range states {
-		if in.Rebased < number && in.Versions[kept].Kept {
+		if in.Rebased < number && in.Versions[kept].Kept && !in.Versions[kept].Missed {
 			return true
 		}
 	}

@@ -24,6 +24,8 @@ type View struct {
 	// snapshots.Clones.Errors.
 	BaseNames  map[layout.Base]string
 	WorkErrors map[layout.VolumeID]string
+	// Losses has the last count of each volume with lost blocks.
+	Losses map[layout.VolumeID]*snapshots.Loss
 	// ReconcileErrors maps each volume whose reconciliation cannot finish to the reason.
 	ReconcileErrors map[layout.VolumeID]string
 }
@@ -60,7 +62,7 @@ func (cat *Catalog) view(volumes, trash []*VolumeRecord, targets []*TargetRecord
 	v := &View{
 		Volumes: volumes, Trash: trash, Targets: targets, Mapped: map[layout.VolumeID][]string{}, WorkErrors: cat.Clones.Errors(),
 		Sanitizing: map[layout.VolumeID]*reservation.Sanitize{}, BaseNames: map[layout.Base]string{},
-		ReconcileErrors: cat.Restores.mu.errors,
+		ReconcileErrors: cat.Restores.mu.errors, Losses: cat.Clones.Losses.Last(),
 	}
 	for _, r := range slices.Concat(volumes, trash) {
 		if b := r.Clone.Origin.Base(); b.Is() && v.BaseNames[b] == "" {

@@ -76,6 +76,9 @@ func (v *VolumeRecord) layoutMap() *layout.Map {
 	}
 }
 
+// Content returns the volume's current content as a version.
+func (v *VolumeRecord) Content() snapshots.Version { return snapshots.Version{Map: v.layoutMap()} }
+
 // raised returns a copy of the record with the next access generation and all copysets pending.
 func (v *VolumeRecord) raised() *VolumeRecord {
 	next := *v

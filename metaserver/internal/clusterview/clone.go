@@ -16,6 +16,7 @@ func (p *View) addClone(out *metav1.Volume, v *catalog.VolumeRecord) {
 	if out.BeforeRollback = s.Before; v.Deleting {
 		return
 	}
+	out.Lost = LostBlocks(s.Lost, p.Catalog.Losses[v.ID])
 	if b := s.Origin.Base(); b.Is() {
 		name := p.Catalog.BaseNames[b]
 		out.Base = &metav1.Base{

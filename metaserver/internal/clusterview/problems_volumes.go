@@ -19,6 +19,7 @@ const movesMany = 10
 // volumeProblems raises the alarms about volumes that hosts cannot access.
 func (p *problems) volumeProblems() {
 	p.restoreProblems()
+	p.lostProblems()
 	waiting := 0
 	for _, v := range p.Catalog.Volumes {
 		switch v.NeedsConfirmation {

@@ -94,6 +94,9 @@ func (a *adminServer) ShowSnapshot(ctx context.Context, r *metav1.ShowSnapshotRe
 		counted, _ = countSpace(ctx, termOf(ctx).Counter, v)
 	}
 	out := clusterview.Snapshot(v.Volume, rec, counted)
+	if !r.GetNoSpace() {
+		out.Lost = countLost(ctx, snapshots.Version{Cut: rec.Cut, Map: rec.Map(v.Volume)}, rec.Lost, out.GetLost())
+	}
 	out.Together, out.Clones = together, clusterview.Clones(termOf(ctx).Catalog.View(), rec.Version())
 	return out, nil
 }

@@ -31,7 +31,7 @@ func (a *adminServer) DiffSnapshots(ctx context.Context, r *metav1.DiffSnapshots
 	changes, next, err := termOf(ctx).Replicas.Diff(ctx, from, to, int64(r.GetOffset()))
 	out := &metav1.DiffSnapshotsReply{Next: uint64(next)}
 	for _, c := range changes {
-		out.Changes = append(out.Changes, &metav1.Change{Offset: uint64(c.Offset), Length: uint64(c.Length), Data: c.Data})
+		out.Changes = append(out.Changes, &metav1.Change{Offset: uint64(c.Offset), Length: uint64(c.Length), Data: c.Data, Lost: c.Lost})
 	}
 	return out, err
 }

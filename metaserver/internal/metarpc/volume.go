@@ -42,7 +42,9 @@ func (a *adminServer) ShowVolume(ctx context.Context, r *metav1.ShowVolumeReques
 	p := a.s.view(ctx)
 	for _, v := range p.Catalog.Volumes {
 		if v.Name == r.GetName() && !v.Deleting {
-			return p.Volume(v, termOf(ctx).Catalog.Attachments.Of(v.ID)), nil
+			out := p.Volume(v, termOf(ctx).Catalog.Attachments.Of(v.ID))
+			out.Lost = countLost(ctx, v.Content(), v.Clone.Lost, out.GetLost())
+			return out, nil
 		}
 	}
 	return nil, apierr.New(apierr.NotFound, "there is no volume %q: see ashlar volume list", r.GetName())

@@ -149,6 +149,10 @@ func (c *Clones) rebase(ctx context.Context, v *CloneVolume) error {
 		if x.Quiet = s.Work.Kind == WorkClone; !x.Quiet {
 			s.Rollbacks, s.Before, next.Size = s.Rollbacks+1, s.Work.KeepAs, to.Size
 		}
+		s.Replaced, s.Lost = Replacement{to.Number, len(v.Map.Ranges)}, nil
+		if r := c.o.Snapshots.numbered(to.Base().Volume, to.Base().Version); r != nil {
+			s.Lost = r.Lost
+		}
 		s.Origin, s.Work, next.Fence = to, Work{}, trimmed // so that no delayed trim request overwrites a host's data
 	})
 }

@@ -94,6 +94,8 @@ type CloneCopysets interface {
 	Detach(ctx context.Context, c layout.CopysetID, v layout.VolumeID, n uint64) error
 	Fill(ctx context.Context, e layout.Extent) error
 	Write(ctx context.Context, w *ChunkWrite) error
+	// Salvage sends a step of the salvage with the given number.
+	Salvage(ctx context.Context, c layout.CopysetID, salvage uint64, step SalvageStep) error
 }
 
 // CloneOptions configure Clones.
@@ -111,6 +113,7 @@ type CloneOptions struct {
 // Clones runs the clones, rollbacks, flattens and imports of all volumes. It is safe for concurrent use.
 type Clones struct {
 	Imports  Imports
+	Losses   *Losses
 	o        CloneOptions
 	flattens chan struct{}
 	kick     chan struct{}
@@ -135,13 +138,14 @@ type cloneJob struct {
 // NewClones returns a Clones. The caller must pass every volume record to Follow.
 func NewClones(o CloneOptions) *Clones {
 	c := &Clones{o: o, flattens: make(chan struct{}, flattensMax), kick: make(chan struct{}, 1)}
-	c.Imports.o = &c.o
+	c.Imports.o, c.Losses = &c.o, newLosses(&c.o)
 	c.mu.jobs, c.mu.news = map[layout.VolumeID]*cloneJob{}, make(chan struct{})
 	return c
 }
 
 // Follow updates the state of a volume. A deleted volume has the zero CloneState. The caller holds the Writer's lock.
 func (c *Clones) Follow(id layout.VolumeID, s CloneState) {
+	c.Losses.follow(id, &s)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	j := c.mu.jobs[id]

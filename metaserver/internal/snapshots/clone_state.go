@@ -27,6 +27,17 @@ type CloneState struct {
 	// Request identifies the call that started the last operation. Failure is the reason if that operation was aborted.
 	Request string `json:"request,omitempty"`
 	Failure string `json:"failure,omitempty"`
+	// Replaced is the last clone, rollback or import. Unlike Origin it outlasts a flatten.
+	Replaced Replacement `json:"replaced,omitzero"`
+	// Lost are the copysets in which the volume may have lost blocks, ascending.
+	Lost []layout.CopysetID `json:"lost,omitempty"`
+}
+
+// Replacement lets a salvage find out that a replica has missed the replacement of a volume's content. Every copyset in
+// the first Ranges ranges of the placement has used Number, or a higher one, for the volume.
+type Replacement struct {
+	Number uint64 `json:"number"`
+	Ranges int    `json:"ranges"`
 }
 
 // Origin is the snapshot from which a volume inherits. The zero Origin means none.

@@ -266,6 +266,9 @@ func (c *creator) finish(term, call context.Context, all []VolumeSnapshots) erro
 	err := c.s.update(ctx, func(x *metastore.Tx) error {
 		for _, v := range all {
 			v.Records[0] = v.Records[0].in(Ready)
+			if now := c.s.o.Volumes.Get(v.Map.Volume); now != nil { // a salvage may have ended during the cut
+				v.Records[0].Lost = union(v.MayHaveLost, now.MayHaveLost...)
+			}
 			c.s.put(x, v.Records[0])
 		}
 		return nil

@@ -49,7 +49,7 @@ func (r *Replicas) Diff(ctx context.Context, from, to Version, offset int64) (ch
 func within(changes []Range, from, to int64) (out []Range) {
 	for _, c := range changes {
 		if begin, end := max(c.Offset, from), min(c.Offset+c.Length, to); begin < end {
-			out = append(out, Range{begin, end - begin, c.Data})
+			out = append(out, Range{begin, end - begin, c.Data, c.Lost})
 		}
 	}
 	return out
@@ -143,13 +143,13 @@ func place(m *layout.Map, blocks []*chunkv1.ChangedBlocks, end uint32) (changes 
 			for off, stop := b.GetOffset(), min(b.GetOffset()+b.GetLength(), m.ChunkSize); off < stop; {
 				n, at := min(stop-off, m.StripeUnit-off%m.StripeUnit), m.Offset(b.GetChunk(), off)
 				if off += n; at < m.Size {
-					pieces = append(pieces, Range{at, min(int64(n), m.Size-at), b.GetAllocated()})
+					pieces = append(pieces, Range{at, min(int64(n), m.Size-at), b.GetAllocated(), b.GetLost()})
 				}
 			}
 		}
 		slices.SortFunc(pieces, func(a, b Range) int { return cmp.Compare(a.Offset, b.Offset) })
 		for _, p := range pieces {
-			if k := len(changes) - 1; k >= 0 && changes[k].Data == p.Data && changes[k].Offset+changes[k].Length == p.Offset {
+			if k := len(changes) - 1; k >= 0 && changes[k].Data == p.Data && changes[k].Lost == p.Lost && changes[k].Offset+changes[k].Length == p.Offset {
 				changes[k].Length += p.Length
 			} else {
 				changes = append(changes, p)

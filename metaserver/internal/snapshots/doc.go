@@ -6,6 +6,7 @@
 //	hold.go                      protect a snapshot while it is exported
 //	replicas.go                  query chunkservers, for read.go, diff.go, space.go and inspect.go
 //	clone_jobs.go                run clone.go, rollback.go, flatten.go and import.go; it lists their steps and invariants
+//	salvage.go, lost.go          make a salvaged copyset match the metadata, and follow its lost blocks
 //
 // # Records
 //

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -70,12 +71,15 @@ func (c *Clones) flatten(ctx context.Context, v *CloneVolume, maps Differ, going
 		return ctx.Err()
 	}
 	base := v.Origin.Placed(v.Map)
+	if len(without(base.Copysets(), v.Origin.Absent...)) == 0 { // salvages have left no copyset with the base
+		return c.filled(ctx, v, v.Origin.Size)
+	}
 	stripe := int64(base.ChunkSize) * int64(base.StripeCount)
 	data, next, err := maps.Diff(ctx, Version{}, Version{Cut: v.Origin.Base().Version, Map: base}, v.Work.Done/stripe*stripe)
 	if err != nil {
 		return err
 	}
-	todo, err := windows(data, v.Work.Done)
+	todo, err := windows(slices.DeleteFunc(data, func(r Range) bool { return r.Lost }), v.Work.Done) // DETACH leaves them lost
 	if err != nil {
 		return err
 	}

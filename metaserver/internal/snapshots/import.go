@@ -9,6 +9,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -60,6 +61,9 @@ func (c *Imports) importing(id layout.VolumeID) (*CloneVolume, error) {
 		return nil, apierr.New(apierr.NotFound, "volume %d was deleted during its import", id)
 	case v.Work.Kind != WorkImport:
 		return nil, apierr.New(apierr.Precondition, "volume %q is not being imported", v.Name)
+	case v.Failure != "":
+		return nil, apierr.New(apierr.Precondition, "the import of volume %q cannot finish: %s. Delete the volume (ashlar volume delete %[1]s --now), "+
+			"and import it again", v.Name, v.Failure)
 	default:
 		return v, nil
 	}
@@ -114,16 +118,36 @@ func (c *Imports) write(ctx context.Context, w *ChunkWrite) (err error) {
 
 // Finish makes an imported volume available to hosts. It does nothing if the volume is not being imported.
 func (c *Imports) Finish(ctx context.Context, id layout.VolumeID) error {
+	marked := c.mark(ctx, id)
 	return c.o.Writer.Update(ctx, func(x *metastore.Tx) error {
-		v, err := c.importing(id)
-		switch {
-		case apierr.Is(err, apierr.Precondition):
+		if v := c.o.Volumes.Get(id); v != nil && v.Work.Kind != WorkImport {
 			return nil
-		case err != nil:
+		}
+		v, err := c.importing(id)
+		if err != nil {
 			return err
 		}
-		v.Work = Work{}
+		c.o.Snapshots.RecoverAfterRestore(x, firstNumber+1)
+		v.Work, v.Replaced = Work{}, marked
 		c.o.Volumes.Put(x, id, CloneChange{State: v.CloneState, Fence: true})
 		return nil
 	})
+}
+
+// mark leaves a trace of the end of an import in the logs of all copysets: the DROP of a version that never existed. If
+// one of them does not respond, the import finishes without it.
+func (c *Imports) mark(ctx context.Context, id layout.VolumeID) Replacement {
+	c.o.Writer.RLock()
+	v, err := c.importing(id)
+	c.o.Writer.RUnlock()
+	if err != nil || v.Reconciling { // after a restore the import may have finished long ago
+		return Replacement{}
+	}
+	err = askCopysets(ctx, v.Map.Copysets(), reachMax, func(ctx context.Context, in layout.CopysetID) error {
+		return c.o.Copysets.Step(ctx, in, cut.Drop, firstNumber, []layout.VolumeID{id})
+	})
+	if err != nil {
+		return Replacement{}
+	}
+	return Replacement{firstNumber, len(v.Map.Ranges)}
 }

@@ -23,6 +23,7 @@ type CopysetState struct {
 	Access        layout.AccessGeneration
 	Last, Rebased uint64
 	Base          layout.Base
+	Lost          bool
 	Versions      map[uint64]VersionState
 }
 
@@ -30,6 +31,8 @@ type CopysetState struct {
 type VersionState struct {
 	Base layout.Base
 	Kept bool
+	// Lost and Missed are as in chunkv1.VersionInCopyset.
+	Lost, Missed bool
 }
 
 // CopysetStates holds the state of one volume in each copyset that knows it. Other copysets have the zero CopysetState.
@@ -74,7 +77,7 @@ func (r *Replicas) Inspect(ctx context.Context, copysets []layout.CopysetID, inv
 	var mu sync.Mutex
 	failed := map[layout.CopysetID]error{}
 	_ = parallel(ctx, len(copysets), func(ctx context.Context, i int) error { // one failure must not cancel the other calls
-		volumes, err := r.inspect(ctx, copysets[i])
+		volumes, err := r.inspect(ctx, copysets[i], false)
 		mu.Lock()
 		defer mu.Unlock()
 		if err != nil {
@@ -92,10 +95,20 @@ func (r *Replicas) Inspect(ctx context.Context, copysets []layout.CopysetID, inv
 	return failed
 }
 
-func (r *Replicas) inspect(ctx context.Context, c layout.CopysetID) (volumes []*chunkv1.VolumeInCopyset, err error) {
+// InspectClosed returns the state of one copyset, even if a salvage has closed it.
+func (r *Replicas) InspectClosed(ctx context.Context, c layout.CopysetID) (Inventory, error) {
+	volumes, err := r.inspect(ctx, c, true)
+	inv := Inventory{}
+	for _, m := range volumes {
+		inv[layout.VolumeID(m.GetVolume())] = CopysetStates{c: stateOf(m)}
+	}
+	return inv, err
+}
+
+func (r *Replicas) inspect(ctx context.Context, c layout.CopysetID, closed bool) (volumes []*chunkv1.VolumeInCopyset, err error) {
 	for first := uint64(1); first != 0; {
 		err := r.askLeader(ctx, c, func(ctx context.Context, client chunkv1.VersionsClient) error {
-			a, err := client.InspectCopyset(ctx, &chunkv1.InspectCopysetRequest{Copyset: uint64(c), FirstVolume: first})
+			a, err := client.InspectCopyset(ctx, &chunkv1.InspectCopysetRequest{Copyset: uint64(c), FirstVolume: first, Closed: closed})
 			switch {
 			case err != nil:
 				return err
@@ -115,13 +128,18 @@ func (r *Replicas) inspect(ctx context.Context, c layout.CopysetID) (volumes []*
 func stateOf(m *chunkv1.VolumeInCopyset) CopysetState {
 	s := CopysetState{
 		Access: layout.AccessGeneration(m.GetAccessGeneration()), Last: m.GetLast(), Rebased: m.GetRebased(),
-		Base: layout.Base{Volume: layout.VolumeID(m.GetBaseVolume()), Version: m.GetBaseVersion()},
+		Base: layout.Base{Volume: layout.VolumeID(m.GetBaseVolume()), Version: m.GetBaseVersion()}, Lost: m.GetLost(),
+	}
+	if s.Rebased == firstNumber { // the lost base of a volume that never had a REBASE
+		s.Rebased = 0
 	}
 	for _, v := range m.GetVersions() {
 		if s.Versions == nil {
 			s.Versions = map[uint64]VersionState{}
 		}
-		s.Versions[v.GetNumber()] = VersionState{layout.Base{Volume: layout.VolumeID(v.GetBaseVolume()), Version: v.GetBaseVersion()}, v.GetKept()}
+		s.Versions[v.GetNumber()] = VersionState{
+			Base: layout.Base{Volume: layout.VolumeID(v.GetBaseVolume()), Version: v.GetBaseVersion()}, Kept: v.GetKept(), Lost: v.GetLost(), Missed: v.GetMissed(),
+		}
 	}
 	return s
 }

@@ -1,7 +1,11 @@
 package snapshots
 
 import (
+	"cmp"
 	"context"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
@@ -16,10 +20,10 @@ const (
 	readsMax = 16
 )
 
-// Range is a byte range of a volume. Data is true if a version has blocks there.
+// Range is a byte range of a volume. Data is true if a version has blocks there, and Lost if these are lost.
 type Range struct {
 	Offset, Length int64
-	Data           bool
+	Data, Lost     bool
 }
 
 func wholeBlocks(n int64) int64 {
@@ -56,10 +60,16 @@ func (r *Replicas) Read(ctx context.Context, m *layout.Map, n uint64, ranges []R
 	}
 	return data, crcs, parallel(ctx, len(extents), func(ctx context.Context, i int) error {
 		e := extents[i]
-		return r.ask(ctx, e.Copyset, func(ctx context.Context, c chunkv1.VersionsClient) error {
+		var lost error
+		err := r.ask(ctx, e.Copyset, func(ctx context.Context, c chunkv1.VersionsClient) error {
 			a, err := c.ReadVersion(ctx, &chunkv1.ReadVersionRequest{
 				Copyset: uint64(e.Copyset), Volume: uint64(m.Volume), Version: n, Chunk: e.Chunk.Index, Offset: e.Offset, Length: e.Length,
 			})
+			if status.Code(err) == codes.FailedPrecondition { // all replicas agree
+				lost = apierr.New(apierr.Precondition, "cannot read %d bytes at offset %d: blocks there were lost in a salvage of copyset %d. "+
+					"See ashlar volume snapshot show", e.Length, m.Offset(e.Chunk.Index, e.Offset), e.Copyset)
+				return nil
+			}
 			if err != nil {
 				return err
 			}
@@ -70,5 +80,6 @@ func (r *Replicas) Read(ctx context.Context, m *layout.Map, n uint64, ranges []R
 			copy(crcs[at[i]/layout.BlockSize:], a.GetCrcs())
 			return nil
 		})
+		return cmp.Or(lost, err)
 	})
 }

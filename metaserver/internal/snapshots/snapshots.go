@@ -57,6 +57,8 @@ type Record struct {
 	Ranges int   `json:"ranges"`
 	// Absent are the copysets of these ranges that do not have the version, because a metadata restore has changed the placement.
 	Absent []layout.CopysetID `json:"absent,omitempty"`
+	// Lost are the copysets in which the snapshot has lost blocks, ascending.
+	Lost []layout.CopysetID `json:"lost,omitempty"`
 	// DataEnd is the volume's DataEnd at the cut.
 	DataEnd int64 `json:"data_end,omitempty"`
 	// Recovered is true if the version was found in the copysets after a metadata restore.
@@ -98,6 +100,8 @@ type Volume struct {
 	InTrash bool
 	// Bases are as in Record.
 	Bases []layout.Base
+	// MayHaveLost is CloneState.Lost.
+	MayHaveLost []layout.CopysetID
 	// DataEnd is the end of the volume's data if a metadata restore left data beyond its size, and 0 otherwise.
 	DataEnd int64
 	// Reconciling is true after a metadata restore, until the volume has been compared with its copysets. No snapshot

@@ -39,6 +39,8 @@ type snapshotOut struct {
 	Together []string `json:"together,omitempty"`
 	// Clones are the volumes that inherit from the snapshot. They are also omitted from lists.
 	Clones []string `json:"clones,omitempty"`
+	// Lost is set if the snapshot has blocks that were lost in a salvage. Lists do not count them.
+	Lost *lostOut `json:"lost,omitempty"`
 }
 
 func newSnapshotOut(m *metav1.Snapshot) snapshotOut {
@@ -46,6 +48,7 @@ func newSnapshotOut(m *metav1.Snapshot) snapshotOut {
 		Volume: m.GetVolume(), VolumeID: m.GetVolumeId(), Name: m.GetName(), Cut: m.GetCut(), SizeBytes: m.GetSize(),
 		State:         strings.ToLower(strings.TrimPrefix(m.GetState().String(), "SNAPSHOT_STATE_")),
 		CreatedUnixMs: m.GetCreatedUnixMs(), Scheduled: m.GetScheduled(), Together: m.GetTogether(), Clones: m.GetClones(),
+		Lost: newLostOut(m.GetLost()),
 	}
 	if s := m.GetSpace(); s != nil {
 		o.UsedBytes, o.UniqueBytes, o.CountedUnixMs = &s.Used, &s.Unique, &s.CountedUnixMs
@@ -54,6 +57,14 @@ func newSnapshotOut(m *metav1.Snapshot) snapshotOut {
 }
 
 func (o *snapshotOut) String() string { return o.Volume + "@" + o.Name }
+
+// stateText returns the state for a table.
+func (o *snapshotOut) stateText() string {
+	if o.Lost != nil {
+		return o.State + ", has lost blocks"
+	}
+	return o.State
+}
 
 func bytesText(n *uint64) string {
 	if n == nil {
@@ -164,7 +175,7 @@ func snapshotList() *cobra.Command {
 				writeRow(w, []any{"SNAPSHOT", "TAKEN", "STATE", "SIZE", "USED", "UNIQUE"}[:columns]...)
 				for i := range out {
 					o := &out[i]
-					writeRow(w, []any{o, localTime(o.CreatedUnixMs), o.State, format.Size(o.SizeBytes), bytesText(o.UsedBytes), bytesText(o.UniqueBytes)}[:columns]...)
+					writeRow(w, []any{o, localTime(o.CreatedUnixMs), o.stateText(), format.Size(o.SizeBytes), bytesText(o.UsedBytes), bytesText(o.UniqueBytes)}[:columns]...)
 				}
 			})
 		})
@@ -196,6 +207,7 @@ func snapshotShow() *cobra.Command {
 			writeField(w, "Size", format.Size(o.SizeBytes))
 			writeField(w, "Used", bytesText(o.UsedBytes))
 			writeField(w, "Unique", bytesText(o.UniqueBytes))
+			o.Lost.write(w)
 		})
 	})
 	c.Long = c.Short + ".\n\n" + snapshotSpaceHelp

@@ -43,6 +43,8 @@ type volumeOut struct {
 	// Reconciling and DataEndBytes are set only after a metadata restore.
 	Reconciling  bool   `json:"reconciling,omitempty"`
 	DataEndBytes uint64 `json:"data_end_bytes,omitempty"`
+	// Lost is set while the volume has blocks that were lost in a salvage.
+	Lost *lostOut `json:"lost,omitempty"`
 	// PendingGateways is set only after a change that some gateways have not confirmed.
 	PendingGateways []string `json:"pending_gateways,omitempty"`
 	// DeletedUnixMs and UntilUnixMs are set for a volume in the trash.
@@ -74,7 +76,7 @@ func newVolumeOut(v *metav1.Volume) volumeOut {
 		Stalled: v.GetStalled(), Sanitize: sanitizeText(v.GetSanitize()), Ranges: []rangeOut{}, Attachments: []attachmentOut{},
 		Snapshots: v.GetSnapshots(), SnapshotBytes: v.GetSnapshotBytes(),
 		Base: newBaseOut(v.GetBase()), Work: newWorkOut(v.GetWork()), BeforeRollback: v.GetBeforeRollback(),
-		Reconciling: v.GetReconciling(), DataEndBytes: v.GetDataEnd(),
+		Reconciling: v.GetReconciling(), DataEndBytes: v.GetDataEnd(), Lost: newLostOut(v.GetLost()),
 		PendingGateways: v.GetPendingGateways(), DeletedUnixMs: v.GetDeletedUnixMs(), UntilUnixMs: v.GetUntilUnixMs(),
 	}
 	switch v.GetState() {
@@ -224,6 +226,7 @@ func (s *session) printVolume(v *metav1.Volume) error {
 		for _, a := range o.Attachments {
 			writeField(w, "Attached", a.Initiator+" through "+a.Gateway+", "+format.Age(a.SinceUnixMs))
 		}
+		o.Lost.write(w)
 	})
 }
 

@@ -110,6 +110,7 @@ func volumeClone() *cobra.Command {
 				return s.explainUnfinished(err, "clone", args[1])
 			}
 			s.warnDepth(v)
+			s.warnLost(v)
 			return s.printVolume(v)
 		})
 	c.Long = c.Short + `.
@@ -139,6 +140,7 @@ func volumeRollback() *cobra.Command {
 				return s.explainUnfinished(err, "rollback", q.GetName())
 			}
 			s.warnDepth(v)
+			s.warnLost(v)
 			s.warnPendingGateways(v.GetPendingGateways())
 			return s.Print(newVolumeOut(v), func(w io.Writer) {
 				writeRow(w, fmt.Sprintf("volume %s rolled back to %s (%s)", v.GetName(), q.GetSnapshot(), format.Size(v.GetSize())))

@@ -14,10 +14,11 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// changedRange is a byte range of a volume. data is set if the snapshot has data there.
+// changedRange is a byte range of a volume. data is set if the snapshot has data there, and lost if that data was
+// lost in a salvage.
 type changedRange struct {
 	offset, length int64
-	data           bool
+	data, lost     bool
 }
 
 func (c changedRange) end() int64 { return c.offset + c.length }
@@ -39,8 +40,8 @@ func changedRanges(ctx context.Context, s *session, from uint64, to *metav1.Snap
 				return
 			}
 			for _, m := range r.GetChanges() {
-				c := changedRange{int64(m.GetOffset()), int64(m.GetLength()), m.GetData()}
-				if c.data == last.data && c.offset == last.end() {
+				c := changedRange{int64(m.GetOffset()), int64(m.GetLength()), m.GetData(), m.GetLost()}
+				if c.data == last.data && c.lost == last.lost && c.offset == last.end() {
 					last.length += c.length
 					continue
 				}
@@ -76,7 +77,8 @@ func volumeDiff() *cobra.Command {
 
 Offsets and lengths are in bytes. A range is "data" if the second snapshot has
 data there, and "zero" if it was unmapped. No data is read, so a range that was
-overwritten with the same bytes is also listed.`
+overwritten with the same bytes is also listed. Data that was lost in a salvage
+is always listed, and marked "lost".`
 	c.Example = "  ashlar volume diff vm-1 --from monday --to tuesday"
 	c.Flags().StringVar(&from, "from", "", "`NAME` of the first snapshot (default: none, which lists all ranges with data)")
 	c.Flags().StringVar(&to, "to", "", "`NAME` of the second snapshot")
@@ -87,19 +89,24 @@ overwritten with the same bytes is also listed.`
 
 // printChanges streams the changes, because there may be millions. After an error the JSON array is left unterminated.
 func printChanges(w io.Writer, json bool, all iter.Seq2[changedRange, error]) error {
-	head, row, comma, tail := fmt.Sprintf("%-16s  %-16s  KIND\n", "OFFSET", "LENGTH"), "%-16d  %-16d  %s\n", "", ""
+	head, row, comma, tail := fmt.Sprintf("%-16s  %-16s  KIND\n", "OFFSET", "LENGTH"), "%-16d  %-16d  %s%s\n", "", ""
+	lost := " lost"
 	if json {
-		head, row, comma, tail = "[", "\n  {\"offset_bytes\": %d, \"length_bytes\": %d, \"kind\": %q}", ",", "\n]\n"
+		lost = `, "lost": true`
+		head, row, comma, tail = "[", "\n  {\"offset_bytes\": %d, \"length_bytes\": %d, \"kind\": %q%s}", ",", "\n]\n"
 	}
 	for c, err := range all {
 		if err != nil {
 			return err
 		}
-		kind := "zero"
+		kind, mark := "zero", ""
 		if c.data {
 			kind = "data"
 		}
-		if _, err := fmt.Fprintf(w, head+row, c.offset, c.length, kind); err != nil {
+		if c.lost {
+			mark = lost
+		}
+		if _, err := fmt.Fprintf(w, head+row, c.offset, c.length, kind, mark); err != nil {
 			return err
 		}
 		head = comma

@@ -35,7 +35,10 @@ const exportHelp = `Export a snapshot to a sparse raw image file, or to stdout i
 Every block is verified against the checksum stored when a host wrote it. The
 image is written to FILE.part and renamed when it is complete. To resume an
 interrupted export, run the same command again. Exports are throttled in favor
-of host I/O.`
+of host I/O.
+
+The export fails if part of the snapshot was lost in a salvage. To rescue the
+rest, use --zero-lost.`
 
 // exportOut is the result of an export in JSON.
 type exportOut struct {
@@ -45,6 +48,8 @@ type exportOut struct {
 	// ReadBytes is the amount that this run read from the cluster. ResumedBytes is the offset at which it started.
 	ReadBytes    int64 `json:"read_bytes"`
 	ResumedBytes int64 `json:"resumed_bytes"`
+	// Lost describes the lost blocks that were exported as zeroes.
+	Lost *lostOut `json:"lost,omitempty"`
 }
 
 // exportSink receives the data of an export, in order.
@@ -56,7 +61,7 @@ type exportSink interface {
 }
 
 func volumeExport() *cobra.Command {
-	force := false
+	var force, zeroLost bool
 	c := newCommand("export VOLUME@NAME FILE", "Export a snapshot to a raw image file or stdout", cobra.ExactArgs(2),
 		func(ctx context.Context, s *session, args []string) error {
 			volume, name, err := parseSnapshotName(args[0])
@@ -72,7 +77,10 @@ func volumeExport() *cobra.Command {
 				return err
 			}
 			defer release()
-			x := &exporter{s: s, m: m, out: exportOut{Snapshot: args[0], File: args[1], SizeBytes: m.GetSize()}}
+			x := &exporter{s: s, m: m, zeroLost: zeroLost, out: exportOut{Snapshot: args[0], File: args[1], SizeBytes: m.GetSize()}}
+			if err := x.checkLost(ctx); err != nil {
+				return err
+			}
 			if args[1] == "-" {
 				err = x.toStream(ctx)
 				s.Out = s.Err
@@ -82,14 +90,18 @@ func volumeExport() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			x.noteImport(ctx)
+			if x.noteImport(ctx); x.out.Lost != nil {
+				s.Err.Note("The image has zeroes in place of the lost ranges. To list all of them: ashlar volume diff %s --to %s", volume, name)
+			}
 			return s.Print(x.out, func(w io.Writer) {
 				writeRow(w, fmt.Sprintf("snapshot %s exported: %s, of which %s were read", args[0], format.Size(m.GetSize()), format.Size(uint64(x.out.ReadBytes))))
+				x.out.Lost.write(w)
 			})
 		})
 	c.Long = exportHelp
 	c.Example = "  ashlar volume export vm-1@monday vm-1.raw\n  ashlar volume export vm-1@monday - | zstd > vm-1.raw.zst"
 	c.Flags().BoolVar(&force, "force", false, "overwrite FILE, and start over if FILE.part cannot be resumed")
+	c.Flags().BoolVar(&zeroLost, "zero-lost", false, "write zeroes in place of blocks that were lost in a salvage, and list them")
 	markLongRunning(c)
 	return c
 }
@@ -99,6 +111,8 @@ type exporter struct {
 	s   *session
 	m   *metav1.Snapshot
 	out exportOut
+	// zeroLost exports lost blocks as zeroes.
+	zeroLost bool
 }
 
 func (x *exporter) toStream(ctx context.Context) error {
@@ -143,7 +157,7 @@ func (x *exporter) copy(ctx context.Context, to exportSink) error {
 	reads := make(chan *exportRead, exportReadsAhead-1)
 	g.Go(func() error {
 		defer close(reads)
-		for ranges, err := range splitReads(changedRanges(ctx, x.s, 0, x.m), x.out.ResumedBytes) {
+		for ranges, err := range splitReads(x.ranges(ctx), x.out.ResumedBytes) {
 			if err != nil {
 				return err
 			}
@@ -173,11 +187,12 @@ func rangeOrderError(offset, end int64) error {
 }
 
 // splitReads groups the data ranges after the offset from into reads. It rejects ranges that overlap or are out of
-// order.
+// order. No read touches a lost range.
 func splitReads(all iter.Seq2[changedRange, error], from int64) iter.Seq2[[]changedRange, error] {
 	return func(yield func([]changedRange, error) bool) {
 		var ranges []changedRange
 		room, end := int64(exportReadBytes), int64(0)
+		lostEnd := int64(0)
 		for c, err := range all {
 			if err == nil && (c.offset < end || c.end() < c.offset) {
 				err = rangeOrderError(c.offset, end)
@@ -186,10 +201,13 @@ func splitReads(all iter.Seq2[changedRange, error], from int64) iter.Seq2[[]chan
 				yield(nil, err)
 				return
 			}
-			end = c.end()
+			if end = c.end(); c.lost {
+				lostEnd = end
+				continue
+			}
 			for at := max(c.offset, from); at < c.end(); {
 				k := len(ranges) - 1
-				if k >= 0 && at-ranges[k].end() <= exportGapMax && at-ranges[k].end() < room {
+				if k >= 0 && ranges[k].offset >= lostEnd && at-ranges[k].end() <= exportGapMax && at-ranges[k].end() < room {
 					at = ranges[k].end()
 				} else {
 					ranges, k = append(ranges, changedRange{offset: at}), k+1
