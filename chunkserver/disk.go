@@ -40,6 +40,8 @@ type disk struct {
 	usage func() (blockstore.Usage, heartbeat.Space)
 	// margin is the free space, in bytes above the store's reserve, below which writes are rejected.
 	margin int64
+	// full reports whether writes are being rejected. Nil means never.
+	full func() bool
 	// yield transfers the leadership of all copysets led here, or only of those with committed entries that this disk
 	// has not applied.
 	yield func(ctx context.Context, all bool)
@@ -93,11 +95,14 @@ func (d *disk) Err() error {
 }
 
 // report returns the disk's report for the metaserver. Its capacity is the space available to hosts: once that is used
-// up, the disk rejects writes.
+// up, the disk rejects writes. Freed blocks do not count as used, because they are reclaimed before that happens.
 func (d *disk) report(failure error) heartbeat.Disk {
 	u, age := d.Usage()
 	capacity := max(u.Capacity-u.Reserve-d.margin, 1)
-	r := heartbeat.Disk{Capacity: capacity, Used: min(u.Used+u.PendingFree, capacity), Age: age, Health: d.watch.Health(), Err: failure}
+	r := heartbeat.Disk{Capacity: capacity, Used: min(u.Used, capacity), Age: age, Health: d.watch.Health(), Err: failure}
+	if d.full != nil && d.full() {
+		r.Used = capacity // a raft snapshot or the log may be holding freed blocks
+	}
 	r.Space = d.space()
 	if r.Err == nil {
 		r.Err = d.Err()

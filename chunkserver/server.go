@@ -155,6 +155,7 @@ func (s *Server) identify(ctx context.Context, p *parts) (err error) {
 	if p.log, err = raftlog.Open(p.watch.LogFS(s.opts.FS), s.cfg.Dir+"/log", opts); err != nil {
 		return refusedLog(s.cfg.Dir+"/log", err)
 	}
+	s.makeSpaceToStart(p.log)
 	p.id.Follow(p.log.Position)
 	if st := s.opts.Static; st != nil {
 		return p.id.Claim(st.Cluster, st.ID)
@@ -231,6 +232,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	}
 	p.scrub, p.defrag = s.newScrubber(p), s.newDefragmenter(p)
 	p.disk = newDisk(s.log, p.watch, p.usage, mcfg.SpaceMargin, func(ctx context.Context, all bool) { yield(ctx, p.host, all) })
+	p.disk.full = p.host.Full
 	p.net.Bind(p.host)
 	p.rpc = chunkrpc.New(p.host, s.cfg.Readers)
 	services := p.net.Streams()

@@ -2,10 +2,25 @@ package chunkserver
 
 import (
 	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/heartbeat"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
+	"github.com/ashlar-storage/ashlar/storage/raftlog"
 )
+
+// startBytes is the free space that opening the index and updating the small files may need.
+const startBytes = 16 << 20
+
+// makeSpaceToStart gives up a spare log segment if another program has filled the file system.
+func (s *Server) makeSpaceToStart(log *raftlog.Log) {
+	if space, err := s.opts.FS.Space(s.cfg.Dir); err != nil || space.Free >= startBytes {
+		return
+	}
+	if err := log.ReleaseSpare(); err != nil {
+		s.log.Warn("cannot release a spare log segment", zap.Error(err))
+	}
+}
 
 // usage queries the disk's current usage.
 func (p *parts) usage() (blockstore.Usage, heartbeat.Space) {

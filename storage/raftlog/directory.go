@@ -102,6 +102,36 @@ func (d *directory) PrepareSpare() (bool, error) {
 	return made, err
 }
 
+// TrimSpares deletes the freed segments that are kept beyond Options.Spares, for a disk that is short of space. Any
+// goroutine may call it. An error does not affect the log.
+func (d *directory) TrimSpares() error {
+	for {
+		if dropped, err := d.dropSpare(d.opts.Spares); !dropped {
+			return err
+		}
+	}
+}
+
+// ReleaseSpare deletes one spare, so that other files can be written on a full file system. It keeps the reserve. Any
+// goroutine may call it. An error does not affect the log.
+func (d *directory) ReleaseSpare() error {
+	_, err := d.dropSpare(1)
+	return err
+}
+
+// dropSpare deletes a spare if there are more than keep, and reports whether it did.
+func (d *directory) dropSpare(keep int) (bool, error) {
+	if n, _ := d.pool.count(); n <= keep || d.usable() != nil {
+		return false, nil
+	}
+	sp, ok := d.pool.take(false)
+	if !ok {
+		return false, nil
+	}
+	err := d.fs.Remove(d.path(sp.name)) // otherwise the next Open finds it
+	return err == nil, err
+}
+
 // obtainSpare returns a file of at least size bytes that can become a segment. It may delete spares to make space for
 // an oversized file.
 func (d *directory) obtainSpare(size int64, reserve bool) (spareFile, error) {

@@ -5694,7 +5694,12 @@ type CopysetReport struct {
 	// salvage is the number of the last SalvageCopyset that the replica has applied, or 0.
 	Salvage uint64 `protobuf:"varint,22,opt,name=salvage,proto3" json:"salvage,omitempty"`
 	// closed means that this salvage has not been ended by OP_OPEN yet.
-	Closed        bool `protobuf:"varint,23,opt,name=closed,proto3" json:"closed,omitempty"`
+	Closed bool `protobuf:"varint,23,opt,name=closed,proto3" json:"closed,omitempty"`
+	// out_of_space means that error is due to a full disk: the replica cannot store the entries or the raft snapshot that
+	// it needs to catch up. It still votes.
+	OutOfSpace bool `protobuf:"varint,95,opt,name=out_of_space,json=outOfSpace,proto3" json:"out_of_space,omitempty"`
+	// replica_bytes is the space that removing the replica would free. It is sent with out_of_space.
+	ReplicaBytes  uint64 `protobuf:"varint,96,opt,name=replica_bytes,json=replicaBytes,proto3" json:"replica_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5888,6 +5893,20 @@ func (x *CopysetReport) GetClosed() bool {
 		return x.Closed
 	}
 	return false
+}
+
+func (x *CopysetReport) GetOutOfSpace() bool {
+	if x != nil {
+		return x.OutOfSpace
+	}
+	return false
+}
+
+func (x *CopysetReport) GetReplicaBytes() uint64 {
+	if x != nil {
+		return x.ReplicaBytes
+	}
+	return 0
 }
 
 // ReplicaDigest is a checksum of a replica's content at an applied index. All replicas compute one at the same index,
@@ -8777,7 +8796,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rkeeps_records\x18( \x01(\bR\fkeepsRecords\x12\x1d\n" +
 	"\n" +
 	"lost_known\x18) \x01(\rR\tlostKnown\x12\x19\n" +
-	"\blost_sum\x18* \x01(\x04R\alostSum\"\xf8\x05\n" +
+	"\blost_sum\x18* \x01(\x04R\alostSum\"\xbf\x06\n" +
 	"\rCopysetReport\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\x04R\x04peer\x12\x16\n" +
@@ -8805,7 +8824,10 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rleaderless_ms\x18\x14 \x01(\x04R\fleaderlessMs\x12+\n" +
 	"\x11leaderless_longer\x18\x15 \x01(\bR\x10leaderlessLonger\x12\x18\n" +
 	"\asalvage\x18\x16 \x01(\x04R\asalvage\x12\x16\n" +
-	"\x06closed\x18\x17 \x01(\bR\x06closed\"O\n" +
+	"\x06closed\x18\x17 \x01(\bR\x06closed\x12 \n" +
+	"\fout_of_space\x18_ \x01(\bR\n" +
+	"outOfSpace\x12#\n" +
+	"\rreplica_bytes\x18` \x01(\x04R\freplicaBytes\"O\n" +
 	"\rReplicaDigest\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +
 	"\x06format\x18\x02 \x01(\rR\x06format\x12\x10\n" +

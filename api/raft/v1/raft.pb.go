@@ -90,7 +90,14 @@ type Message struct {
 	// process is still running. With a leader's heartbeat, whose index is then that of its last entry, it asks the
 	// follower to quiesce. In the response, the same number confirms that the follower does. A daemon that predates the
 	// field neither asks nor confirms.
-	Quiet         uint64 `protobuf:"varint,4,opt,name=quiet,proto3" json:"quiet,omitempty"`
+	Quiet uint64 `protobuf:"varint,4,opt,name=quiet,proto3" json:"quiet,omitempty"`
+	// space, in a liveness signal, is the state of the sender's disk: 0 if it accepts writes, 1 if they should wait while
+	// space is reclaimed, and 2 if it is full. It applies to all copysets that have a voter there, until the next signal
+	// or for two election timeouts. A daemon that predates the field neither sends nor obeys it.
+	Space uint32 `protobuf:"varint,5,opt,name=space,proto3" json:"space,omitempty"`
+	// space_share, if space is 0, is how many bytes the receiver may write to those copysets until the next signal. 0
+	// means any amount.
+	SpaceShare    int64 `protobuf:"varint,6,opt,name=space_share,json=spaceShare,proto3" json:"space_share,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -153,6 +160,20 @@ func (x *Message) GetQuiet() uint64 {
 	return 0
 }
 
+func (x *Message) GetSpace() uint32 {
+	if x != nil {
+		return x.Space
+	}
+	return 0
+}
+
+func (x *Message) GetSpaceShare() int64 {
+	if x != nil {
+		return x.SpaceShare
+	}
+	return 0
+}
+
 type ImagePart struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Version uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
@@ -162,7 +183,9 @@ type ImagePart struct {
 	FromPeer uint64 `protobuf:"varint,4,opt,name=from_peer,json=fromPeer,proto3" json:"from_peer,omitempty"`
 	ToPeer   uint64 `protobuf:"varint,5,opt,name=to_peer,json=toPeer,proto3" json:"to_peer,omitempty"`
 	// message is the marshalled raftpb.Message of type MsgSnap that the raft snapshot belongs to.
-	Message    []byte `protobuf:"bytes,6,opt,name=message,proto3" json:"message,omitempty"`
+	Message []byte `protobuf:"bytes,6,opt,name=message,proto3" json:"message,omitempty"`
+	// total_bytes is about the space that the raft snapshot needs, or 0 if it is unknown. A receiver that does not have
+	// it rejects the call.
 	TotalBytes uint64 `protobuf:"varint,7,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
 	// data is the next piece of the raft snapshot, in the format that storage/blockstore documents.
 	Data []byte `protobuf:"bytes,8,opt,name=data,proto3" json:"data,omitempty"`
@@ -580,12 +603,15 @@ const file_api_raft_v1_raft_proto_rawDesc = "" +
 	"\x16api/raft/v1/raft.proto\x12\x0eashlar.raft.v1\"h\n" +
 	"\x05Batch\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x123\n" +
-	"\bmessages\x18\x05 \x03(\v2\x17.ashlar.raft.v1.MessageR\bmessagesJ\x04\b\x02\x10\x03J\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"c\n" +
+	"\bmessages\x18\x05 \x03(\v2\x17.ashlar.raft.v1.MessageR\bmessagesJ\x04\b\x02\x10\x03J\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"\x9a\x01\n" +
 	"\aMessage\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x12\n" +
 	"\x04raft\x18\x02 \x01(\fR\x04raft\x12\x14\n" +
 	"\x05stamp\x18\x03 \x01(\x04R\x05stamp\x12\x14\n" +
-	"\x05quiet\x18\x04 \x01(\x04R\x05quiet\"\x9b\x02\n" +
+	"\x05quiet\x18\x04 \x01(\x04R\x05quiet\x12\x14\n" +
+	"\x05space\x18\x05 \x01(\rR\x05space\x12\x1f\n" +
+	"\vspace_share\x18\x06 \x01(\x03R\n" +
+	"spaceShare\"\x9b\x02\n" +
 	"\tImagePart\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\fR\acluster\x12\x18\n" +

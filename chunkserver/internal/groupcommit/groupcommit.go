@@ -21,6 +21,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
@@ -37,6 +38,8 @@ const (
 	compactIdleEvery = 5 * time.Second
 	// idleEvery is how often load checks for work without being woken.
 	idleEvery = time.Hour
+	// shrinkFor is how long the log is compacted after Shrink, so that the truncations that follow it take effect.
+	shrinkFor = time.Second
 	// compactStepsMax bounds the compactions of one check, so that appends do not wait long.
 	compactStepsMax = 4
 )
@@ -75,15 +78,16 @@ type request struct {
 
 // Writer batches updates to the log.
 type Writer struct {
-	log      Log
-	hooks    Hooks
-	segments int
-	large    int
-	clock    *sched.Clock
-	bell     *sched.Bell // of Run
-	loadBell *sched.Bell // of load
-	stopped  chan struct{}
-	mu       struct {
+	log         Log
+	hooks       Hooks
+	segments    int
+	large       int
+	clock       *sched.Clock
+	bell        *sched.Bell // of Run
+	loadBell    *sched.Bell // of load
+	stopped     chan struct{}
+	shrinkUntil atomic.Int64 // on the clock
+	mu          struct {
 		sync.Mutex
 		queue  []request // for Append
 		loads  []request // for Sideload
@@ -129,6 +133,29 @@ func (w *Writer) Post(u raftlog.Update, done Completion) {
 	if first {
 		bell.Ring()
 	}
+}
+
+// Queued returns the size of the entries that are posted but not being written yet, in bytes.
+func (w *Writer) Queued() (n int64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, reqs := range [][]request{w.mu.queue, w.mu.loads} {
+		for i := range reqs {
+			if reqs[i].loaded {
+				continue
+			}
+			for _, e := range reqs[i].update.Entries {
+				n += int64(len(e.GetData()))
+			}
+		}
+	}
+	return n
+}
+
+// Shrink asks for the log to be made as short as possible, because the disk is nearly full. It does not block.
+func (w *Writer) Shrink() {
+	w.shrinkUntil.Store(int64(w.clock.Now() + shrinkFor))
+	w.bell.Ring()
 }
 
 func (w *Writer) isLarge(u *raftlog.Update) bool {
@@ -336,8 +363,13 @@ func (w *Writer) fail(err error) {
 	}
 }
 
-// needsCompaction reports whether the log should free segments, because it is long or requests wait for space.
-func (w *Writer) needsCompaction() bool { return len(w.waiting) > 0 || w.log.Length() > w.segments/2 }
+// needsCompaction reports whether the log should free segments, because it is long or space is short.
+func (w *Writer) needsCompaction() bool { return w.log.Length() > w.segments/2 || w.short() }
+
+// short reports whether requests wait for space, or Shrink was called recently.
+func (w *Writer) short() bool {
+	return len(w.waiting) > 0 || w.clock.Now() < time.Duration(w.shrinkUntil.Load())
+}
 
 // pinnedTimes is the multiple of the target length beyond which the log must be pinned by copysets that cannot be
 // checkpointed. A log that is merely waiting for checkpoints also exceeds the target, but by less.
@@ -350,7 +382,10 @@ func (w *Writer) compact() {
 		return
 	}
 	steps, compact := compactStepsMax, w.log.Compact
-	if w.log.Length() > pinnedTimes*w.segments {
+	switch {
+	case w.short(): // a replica that waits for space cannot truncate its log, and must not block the others
+		compact = w.log.CompactPinned
+	case w.log.Length() > pinnedTimes*w.segments:
 		steps, compact = 1, w.log.CompactPinned
 	}
 	for range steps {

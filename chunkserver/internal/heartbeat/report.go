@@ -163,7 +163,7 @@ func copysetReport(g *multiraft.Report) *metav1.CopysetReport {
 		c.SnapshotPeer, c.SnapshotDone, c.SnapshotTotal = uint64(t.Peer), uint64(t.Sent.Load()), uint64(t.Total)
 	}
 	if g.Err != nil {
-		c.Error = g.Err.Error()
+		c.Error, c.OutOfSpace, c.ReplicaBytes = g.Err.Error(), g.OutOfSpace, uint64(g.Bytes)
 	}
 	return c
 }

@@ -10,14 +10,26 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Processes exchange beats in place of the raft heartbeats of their quiesced groups (package quiesce).
+// Processes exchange beats in place of the raft heartbeats of their quiesced groups (package quiesce). A beat also
+// reports the free space of a disk that is nearly full (package diskspace).
 
 // runBeats sends this process's beats and detects missing beats from others, until ctx is done.
 func (h *Host) runBeats(ctx context.Context) {
-	send := func(cs layout.ChunkserverID, in quiesce.Incarnation) {
-		h.cfg.Transport.Send(cs, []Message{{Quiet: in}})
+	var all []layout.ChunkserverID
+	list := func() []layout.ChunkserverID {
+		all = append(h.neighbours(), h.cfg.Self) // the leaders here get a share of the disk like any others
+		return all
 	}
-	h.nodes.Liveness().Run(ctx, h.clock, time.Duration(h.cfg.HeartbeatTicks)*h.cfg.Tick, h.neighbours, send, h.rouse)
+	send := func(cs layout.ChunkserverID, in quiesce.Incarnation) {
+		space := h.spaceReport(len(all))
+		if cs != h.cfg.Self {
+			h.cfg.Transport.Send(cs, []Message{{Quiet: in, Space: space}})
+			return
+		}
+		h.noteSpace(cs, space)
+		h.shares.Expire(h.now())
+	}
+	h.nodes.Liveness().Run(ctx, h.clock, time.Duration(h.cfg.HeartbeatTicks)*h.cfg.Tick, list, send, h.rouse)
 }
 
 // neighbours lists the chunkservers that share copysets with this one.

@@ -9,17 +9,14 @@ import (
 func (h *Host) newCheckpointer() *checkpoint.Checkpointer[*Group] {
 	return checkpoint.New(h.clock, h.cfg.Store, checkpoint.Options{Every: h.cfg.CheckpointEvery, Bytes: h.cfg.CheckpointBytes},
 		checkpoint.Hooks[*Group]{
-			Peers: func() []*Group { return h.groups.Load().all },
-			Poll: func() (u blockstore.Usage, reclaim, soon bool) {
-				if _, err := h.cfg.Log.PrepareSpare(); err != nil {
-					h.event("no spare log segment", nil, err)
-				}
-				u, reclaim, soon = h.space.Poll(h.now(), h.cfg.Store.Usage, h.cfg.SpaceMargin)
-				return u, reclaim, soon || u.Trash // the next poll finds more deleted blocks
-			},
+			Peers:   func() []*Group { return h.groups.Load().all },
+			Poll:    h.pollSpace,
 			Failed:  h.fail,
 			Stopped: func() bool { return h.Err() != nil },
-			NoSpace: func(err error) { h.event("no space for a checkpoint", nil, err) },
+			NoSpace: func(err error) {
+				h.event("no space for a checkpoint", nil, err)
+				h.releaseSpare(err)
+			},
 		})
 }
 
@@ -43,8 +40,8 @@ func (g *Group) Freeze(done func(*blockstore.Frozen)) {
 }
 
 // Truncate implements checkpoint.Peer. It keeps a tail of the log for lagging followers. When space is being reclaimed,
-// the tail is short and the truncation is synced immediately, because only then does the log free the blocks of its
-// entries.
+// the tail is as short as the live voters allow, and the truncation is synced immediately, because only then does the
+// log free the blocks of its entries.
 func (g *Group) Truncate(applied uint64, how checkpoint.TruncateOptions) {
 	g.truncation.Lock()
 	defer g.truncation.Unlock()
@@ -56,8 +53,12 @@ func (g *Group) Truncate(applied uint64, how checkpoint.TruncateOptions) {
 		return
 	}
 	applied = min(applied, g.node.RaftApplied()) // raft may read entries until it learns that they are applied
-	index := g.tail.Upto(applied, first, g.host.cfg.TailEntries, g.host.cfg.TailBytes, how.Reclaim, how.All)
-	r := g.node.Report()
+	entries, bytes, r := g.host.cfg.TailEntries, g.host.cfg.TailBytes, g.node.Report()
+	index := g.tail.Upto(applied, first, entries, bytes, false, how.All)
+	if how.Reclaim {
+		index = max(index, min(g.tail.Upto(applied, first, entries, bytes, true, false), g.neededFrom(r)))
+		g.host.writer.Shrink()
+	}
 	index = g.images.Keep(index, g.host.now(), r.Commit, r.Match)
 	if index < first {
 		if !how.Reclaim {

@@ -146,8 +146,9 @@ func (p *port) Send(to layout.ChunkserverID, msgs []Message) {
 	for _, m := range msgs {
 		if h := p.n.to(p.self, to); h != nil && !p.n.loses(to, m.Raft) {
 			for range p.n.copies() {
-				c := proto.Clone(m.Raft).(*raftpb.Message)
-				h.Deliver(p.self, []Message{{Copyset: m.Copyset, Raft: c, Stamp: m.Stamp, Quiet: m.Quiet}})
+				c := m
+				c.Raft = proto.Clone(m.Raft).(*raftpb.Message)
+				h.Deliver(p.self, []Message{c})
 			}
 		}
 	}
@@ -158,7 +159,7 @@ func (p *port) Install(ctx context.Context, to layout.ChunkserverID, m Message, 
 	if h == nil {
 		return errors.New("cut off")
 	}
-	in, err := h.ReceiveImage(Message{Copyset: m.Copyset, Raft: proto.Clone(m.Raft).(*raftpb.Message)})
+	in, err := h.ReceiveImage(Message{Copyset: m.Copyset, Raft: proto.Clone(m.Raft).(*raftpb.Message), ImageBytes: m.ImageBytes})
 	if err != nil {
 		return err
 	}

@@ -66,7 +66,7 @@ type Config struct {
 	// ImagesMax limits the raft snapshots sent concurrently.
 	ImagesMax int
 	// SpaceMargin is the free space, in bytes above the store's reserve, below which writes get NoSpace instead of
-	// being proposed. A write blocks a follower whose disk is fuller and has no space for it.
+	// being proposed, here and by the leaders of the voters here. It is kept for the entries that are already proposed.
 	SpaceMargin int64
 	// Digest receives, and takes ownership of, a frozen view of a replica that has applied a digest entry. It must not
 	// block. Nil disables digests.

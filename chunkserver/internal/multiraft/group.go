@@ -33,6 +33,7 @@ type Group struct {
 	// abandoned is when the group last proposed to abandon a cut, on the host's clock.
 	abandoned atomic.Int64
 	refusal   atomic.Pointer[refusal] // of the last salvage, or nil
+	shortfall atomic.Pointer[shortfall]
 	tail      checkpoint.LogTail
 	// truncation orders log truncations before the log's removal. A truncation names only the copyset, which may have
 	// another peer here afterwards.
@@ -50,7 +51,7 @@ func (g *Group) Peer() layout.PeerID { return g.peer }
 
 // Propose proposes the command, which it encodes before it returns. w always receives a reply. NotLeader and Busy mean
 // that the command was not proposed and never takes effect. NotReady means that leadership was lost and the command may
-// still take effect; it is safe to retry it with the same seq.
+// still take effect; it is safe to retry it with the same seq. Only an OpFill may block on the disk.
 func (g *Group) Propose(c *copyset.Command, w Waiter) {
 	if r, ok := g.admit(c); !ok {
 		w.Done(r)
@@ -89,15 +90,8 @@ func (g *Group) admit(c *copyset.Command) (Reply, bool) {
 		return Reply{Status: Busy, Err: errHeld}, false
 	case g.content.StateSize() >= int64(g.host.cfg.StateBytesMax) && g.content.View().Grows(c):
 		return Reply{Status: Busy, Err: errStateFull}, false
-	case c.Op == copyset.OpWrite || c.Op == copyset.OpCompareAndWrite || c.Op == copyset.OpWriteZeroes || c.Op == copyset.OpFill:
-		switch g.host.space.Verdict() {
-		case checkpoint.DiskLow:
-			return Reply{Status: Busy}, false
-		case checkpoint.DiskFull:
-			return Reply{Status: NoSpace}, false
-		}
 	}
-	return Reply{}, true
+	return g.admitSpace(c)
 }
 
 // Access identifies a reading initiator and its rights.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/checkpoint"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/diskspace"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/groupcommit"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/peerlist"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftnode"
@@ -41,8 +42,12 @@ type Host struct {
 	groups atomic.Pointer[groupSet]
 
 	receiving atomic.Int64
-	space     checkpoint.DiskSpace
 	failure   atomic.Pointer[error]
+
+	space    diskspace.Disk
+	shares   diskspace.Shares
+	promised atomic.Int64 // bytes of incoming raft snapshots that have yet to arrive
+	kicked   atomic.Int64 // when a shortfall last asked for space to be reclaimed
 }
 
 // groupSet is an immutable set of the local peers. all is sorted by copyset.
@@ -77,6 +82,9 @@ func New(cfg Config) (*Host, error) {
 	}
 	if err := h.recover(); err != nil {
 		return nil, err
+	}
+	if _, reclaim, _ := h.space.Poll(h.now(), h.sampleSpace, cfg.SpaceMargin); reclaim { // before the first entry arrives
+		h.checkpoints.Kick()
 	}
 	return h, nil
 }
@@ -157,10 +165,11 @@ func (h *Host) Deliver(from layout.ChunkserverID, msgs []Message) {
 	groups := h.groups.Load()
 	for _, m := range msgs {
 		if m.Copyset == 0 && m.Quiet != 0 {
+			h.noteSpace(from, m.Space)
 			h.receiveBeat(from, m.Quiet)
 			continue
 		}
-		if g := groups.byID[m.Copyset]; g != nil {
+		if g := groups.byID[m.Copyset]; g != nil && (len(m.Raft.GetEntries()) == 0 || g.fit(m.Raft)) {
 			g.node.Deliver(from, &m)
 		}
 	}

@@ -243,6 +243,13 @@ func (h *Host) Distrust(id layout.CopysetID, peer layout.PeerID) error {
 // Remove durably removes the peer with its data and log. It does nothing if the peer does not exist. The id is never
 // reused.
 func (h *Host) Remove(ctx context.Context, id layout.CopysetID, peer layout.PeerID) error {
+	err := h.remove(ctx, id, peer)
+	h.releaseSpare(err)   // for the next attempt
+	h.checkpoints.Hurry() // polls free the blocks
+	return err
+}
+
+func (h *Host) remove(ctx context.Context, id layout.CopysetID, peer layout.PeerID) error {
 	h.orders.Lock()
 	defer h.orders.Unlock()
 	have, g := h.peers.Peer(id), h.Group(id)

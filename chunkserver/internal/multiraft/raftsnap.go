@@ -45,7 +45,7 @@ func (g snapSource) Size() (n int64) {
 func (g snapSource) Leads(term uint64) bool { return g.node.Leading() && g.node.Report().Term == term }
 
 func (g snapSource) Send(ctx context.Context, to layout.ChunkserverID, m *raftpb.Message, im *blockstore.Image, sent *atomic.Int64) error {
-	return g.host.cfg.Transport.Install(ctx, to, Message{Copyset: g.id, Raft: m}, im, sent)
+	return g.host.cfg.Transport.Install(ctx, to, Message{Copyset: g.id, Raft: m, ImageBytes: g.Size()}, im, sent)
 }
 
 func (g snapSource) Sent(ctx context.Context, to layout.PeerID, err error) {
@@ -63,8 +63,9 @@ func (h *Host) newSender() *raftsnap.Sender {
 
 // Incoming receives a raft snapshot from another chunkserver. It is not safe for concurrent use.
 type Incoming struct {
-	g  *Group
-	in *raftsnap.Arrival
+	g     *Group
+	in    *raftsnap.Arrival
+	space *imageSpace
 }
 
 // ReceiveImage starts receiving the raft snapshot announced by m, a MsgSnap.
@@ -81,16 +82,27 @@ func (h *Host) ReceiveImage(m Message) (*Incoming, error) {
 		h.receiving.Add(-1)
 		return nil, errors.New("multiraft: too many incoming raft snapshots")
 	}
-	inst, err := h.cfg.Store.NewInstaller(m.Copyset)
+	space, err := g.reserveImage(&m)
 	if err != nil {
 		h.receiving.Add(-1)
 		return nil, err
 	}
-	return &Incoming{g, raftsnap.NewArrival(m.Raft, inst)}, nil
+	inst, err := h.cfg.Store.NewInstaller(m.Copyset)
+	if err != nil {
+		h.receiving.Add(-1)
+		space.release()
+		return nil, err
+	}
+	return &Incoming{g, raftsnap.NewArrival(m.Raft, inst), space}, nil
 }
 
 // Write writes the next bytes of the raft snapshot. It does not retain p.
-func (r *Incoming) Write(p []byte) (int, error) { return r.in.Write(p) }
+func (r *Incoming) Write(p []byte) (n int, err error) {
+	if err = r.space.take(int64(len(p))); err == nil {
+		n, err = r.in.Write(p)
+	}
+	return n, r.space.failed(err)
+}
 
 // Finish passes the complete raft snapshot to raft and waits until it is installed. It also returns nil if raft ignores
 // the snapshot because the log already covers it.
@@ -107,5 +119,6 @@ func (r *Incoming) Finish() error {
 // Close ends the transfer, and frees the raft snapshot's blocks unless it was installed.
 func (r *Incoming) Close() {
 	r.in.Abort()
+	r.space.release()
 	r.g.host.receiving.Add(-1)
 }

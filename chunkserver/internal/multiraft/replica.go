@@ -24,9 +24,6 @@ func (g replica) Append(u raftlog.Update, done groupcommit.Completion) {
 		bytes := raftnode.Payload(u.Entries)
 		g.logBytes.Add(bytes)
 		g.tail.Add(u.Entries[n-1].GetIndex(), bytes)
-		if g.host.space.Spend(bytes) {
-			g.host.checkpoints.Hurry()
-		}
 	}
 	g.host.writer.Post(u, done)
 }

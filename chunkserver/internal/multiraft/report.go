@@ -42,6 +42,9 @@ type Report struct {
 	Sending *raftsnap.Transfer
 	// Err is the reason why the group has stopped or is blocked, or nil.
 	Err error
+	// OutOfSpace is set if Err is due to a full disk. Bytes is then the space that the replica uses.
+	OutOfSpace bool
+	Bytes      int64
 }
 
 // Degraded reports whether the group is missing a replica. Only the leader knows.
@@ -63,11 +66,14 @@ func (g *Group) Report() Report {
 	if period%2 == 1 && r.MembersDurable && len(g.content.Store().History().Unswept()) == 0 {
 		r.QuietPeriod = period
 	}
-	r.Err = cmp.Or(g.content.Blocked(), g.refused())
+	r.Err = cmp.Or(g.content.Blocked(), g.refused(), g.spaceErr())
 	p := g.node.Report()
 	r.Leading, r.LeaderPeer, r.Term, r.Commit, r.Match = p.Leading, p.Leader, p.Term, p.Commit, p.Match
 	if err := g.node.Err(); err != nil {
 		r.Err, r.Leading = err, false
+	}
+	if r.OutOfSpace = outOfSpace(r.Err); r.OutOfSpace && g.content.Store() != nil {
+		r.Bytes = snapSource{g}.Size()
 	}
 	if r.Leading {
 		r.Usage, r.Versions = g.content.Store().Usage(), g.content.Store().History().Kept()

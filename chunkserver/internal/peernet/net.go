@@ -263,6 +263,7 @@ func (n *Net) Install(ctx context.Context, to layout.ChunkserverID, m multiraft.
 	part := &raftv1.ImagePart{
 		Version: Version, Cluster: n.cfg.Cluster[:], Copyset: uint64(m.Copyset),
 		FromPeer: m.Raft.GetFrom(), ToPeer: m.Raft.GetTo(), Message: raw, Chunkserver: uint64(n.cfg.Self),
+		TotalBytes: uint64(m.ImageBytes),
 	}
 	var buf []byte
 	for {

@@ -115,7 +115,7 @@ func (n *Net) install(stream grpc.ClientStreamingServer[raftv1.ImagePart, raftv1
 	if err != nil {
 		return err
 	}
-	m := multiraft.Message{Copyset: layout.CopysetID(part.GetCopyset())}
+	m := multiraft.Message{Copyset: layout.CopysetID(part.GetCopyset()), ImageBytes: int64(part.GetTotalBytes())}
 	own := batchSpace()
 	if m.Raft, err = own.decode(part.GetMessage()); err != nil {
 		return status.Errorf(codes.InvalidArgument, "peernet: %v", err)

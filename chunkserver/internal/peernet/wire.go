@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/diskspace"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiesce"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -26,6 +27,8 @@ const (
 	messageRaft    = 2
 	messageStamp   = 3
 	messageQuiet   = 4
+	messageSpace   = 5
+	messageShare   = 6
 )
 
 // The field numbers of raftpb.Message that steady replication uses, and of raftpb.Entry.
@@ -84,7 +87,9 @@ func (o *outgoing) reset() {
 func (o *outgoing) add(m *multiraft.Message) bool {
 	plain, n := true, 0
 	outer := protofield.SizeVarint(uint64(m.Copyset)) + protofield.SizeVarint(m.Stamp) + protofield.SizeVarint(uint64(m.Quiet))
-	if m.Raft != nil {
+	if m.Raft == nil {
+		outer += protofield.SizeVarint(uint64(m.Space.Verdict)) + protofield.SizeVarint(uint64(m.Space.Share))
+	} else {
 		plain = isPlain(m.Raft)
 		n = sizeRaft(m.Raft, plain)
 		outer += protofield.SizeBytes(n)
@@ -97,8 +102,10 @@ func (o *outgoing) add(m *multiraft.Message) bool {
 	b = protofield.AppendVarint(b, messageCopyset, uint64(m.Copyset))
 	b = protofield.AppendVarint(b, messageStamp, m.Stamp)
 	b = protofield.AppendVarint(b, messageQuiet, uint64(m.Quiet))
-	if o.frame.Buf = b; m.Raft == nil {
-		return true // a beat
+	if m.Raft == nil { // a beat
+		b = protofield.AppendVarint(b, messageSpace, uint64(m.Space.Verdict))
+		o.frame.Buf = protofield.AppendVarint(b, messageShare, uint64(m.Space.Share))
+		return true
 	}
 	o.frame.Buf = protofield.AppendPrefix(b, messageRaft, n)
 	if plain {
@@ -295,6 +302,10 @@ func (s *space) parseMessage(b []byte) (multiraft.Message, error) {
 			m.Stamp = f.Number
 		case f.Is(messageQuiet, protowire.VarintType):
 			m.Quiet = quiesce.Incarnation(f.Number)
+		case f.Is(messageSpace, protowire.VarintType):
+			m.Space.Verdict = min(diskspace.Verdict(f.Number), diskspace.Full)
+		case f.Is(messageShare, protowire.VarintType):
+			m.Space.Share = max(int64(f.Number), 0)
 		case f.Is(messageRaft, protowire.BytesType):
 			raw = f.Bytes
 		}

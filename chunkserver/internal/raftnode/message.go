@@ -3,6 +3,7 @@ package raftnode
 import (
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/diskspace"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiesce"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -18,6 +19,10 @@ type Message struct {
 	// Quiet makes a message for copyset 0 without Raft a beat. In a heartbeat it asks the follower to quiesce, and in
 	// the response it means that the follower agrees. It is 0 otherwise. See package quiesce.
 	Quiet quiesce.Incarnation
+	// Space, in a beat, is what the receiver may write to the sender's disk.
+	Space diskspace.Report
+	// ImageBytes, in a MsgSnap, is the space that the raft snapshot needs, or 0 if it is unknown.
+	ImageBytes int64
 }
 
 // Network carries messages to other chunkservers. It may drop, delay, duplicate and reorder them.

@@ -198,7 +198,7 @@ func (p *Process) take(m multiraft.Message, frames [][]byte) error {
 	p.Taking++
 	defer func() { p.Taking-- }()
 	cl.Park(func() bool { return p.syncing == 0 }, 0)
-	in, err := p.Host.ReceiveImage(multiraft.Message{Copyset: m.Copyset, Raft: clone(m.Raft)})
+	in, err := p.Host.ReceiveImage(multiraft.Message{Copyset: m.Copyset, Raft: clone(m.Raft), ImageBytes: m.ImageBytes})
 	if err != nil {
 		return err
 	}

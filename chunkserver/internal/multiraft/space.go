@@ -1,0 +1,256 @@
+package multiraft
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/diskspace"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftnode"
+	"github.com/ashlar-storage/ashlar/storage/blockstore"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
+)
+
+// This file connects the groups to package diskspace. A leader asks before it proposes a write, and a follower before
+// it appends entries or receives a raft snapshot.
+
+// Full reports whether the disk rejects writes for lack of space.
+func (h *Host) Full() bool { return h.space.Verdict() == diskspace.Full }
+
+// pollSpace checks the free space. It implements checkpoint.Hooks.Poll.
+func (h *Host) pollSpace() (_ blockstore.Usage, reclaim, soon bool) {
+	s, reclaim, low := h.space.Poll(h.now(), h.sampleSpace, h.cfg.SpaceMargin)
+	var err error
+	switch {
+	case low:
+		err = h.cfg.Log.TrimSpares()
+	case h.space.Left() > int64(h.cfg.Log.BatchBytes()): // otherwise the spare would fill the disk
+		_, err = h.cfg.Log.PrepareSpare()
+	}
+	if err != nil {
+		h.event("cannot adjust the spare log segments", nil, err)
+	}
+	return s.Usage, reclaim, low || s.Trash // the next poll finds more deleted blocks
+}
+
+func (h *Host) sampleSpace() diskspace.Sample {
+	s := diskspace.Sample{Queued: h.writer.Queued()}
+	s.Usage = h.cfg.Store.Usage()
+	s.Blocked = slices.ContainsFunc(h.groups.Load().all, func(g *Group) bool { return g.content.Blocked() != nil })
+	return s
+}
+
+// releaseSpare gives up a spare log segment if err is the result of a full file system. The operations that free space
+// need some themselves, and another program may have taken the reserve.
+func (h *Host) releaseSpare(err error) {
+	if !vfs.IsNoSpace(err) {
+		return
+	}
+	if err := h.cfg.Log.ReleaseSpare(); err != nil {
+		h.event("cannot release a spare log segment", nil, err)
+	}
+}
+
+// spend records that n bytes are about to be written.
+func (h *Host) spend(n int64) {
+	if h.space.Spend(n) {
+		h.checkpoints.Hurry()
+	}
+}
+
+// spaceReport returns this disk's report for one of so many chunkservers.
+func (h *Host) spaceReport(leaders int) diskspace.Report {
+	if h.Err() != nil {
+		return diskspace.Report{}
+	}
+	return h.space.Report(h.now(), leaders)
+}
+
+// noteSpace records a chunkserver's report. It expires after two election timeouts.
+func (h *Host) noteSpace(from layout.ChunkserverID, r diskspace.Report) {
+	h.shares.Note(from, r, h.now()+2*time.Duration(h.cfg.ElectionTicks)*h.cfg.Tick)
+}
+
+// admitSpace rejects a command unless every live voter has space for it.
+func (g *Group) admitSpace(c *copyset.Command) (Reply, bool) {
+	h, need := g.host, c.Need()
+	if need == 0 {
+		return Reply{}, true
+	}
+	verdict := max(h.space.Verdict(), h.shares.Take(g.Members(), need))
+	switch {
+	case verdict == diskspace.Open:
+		h.spend(need)
+	case c.Op == copyset.OpFill && !g.inherits(c):
+	case verdict == diskspace.Low:
+		return Reply{Status: Busy}, false
+	default:
+		return Reply{Status: NoSpace}, false
+	}
+	return Reply{}, true
+}
+
+// inherits reports whether a fill may have blocks to copy. It waits for the applier.
+func (g *Group) inherits(c *copyset.Command) bool {
+	found, ch, first, n := make(chan bool, 1), c.Chunk, c.Offset/layout.BlockSize, c.Length/layout.BlockSize
+	err := g.Own(context.Background(), func(cs *blockstore.Copyset) (err error) {
+		inherited := false
+		for i := uint32(0); i < n && !inherited && err == nil; i++ {
+			inherited, err = cs.History().Inherits(ch, first+i)
+		}
+		found <- inherited
+		return err
+	})
+	return err != nil || <-found
+}
+
+// shortfall records that a follower had no space for what its leader sent. It holds until the entry at index is applied,
+// or another leader is elected.
+type shortfall struct {
+	index, term uint64
+	err         error
+}
+
+// noSpace records a shortfall, and asks for space to be reclaimed.
+func (g *Group) noSpace(index, term uint64, err error) {
+	if g.spaceErr() == nil {
+		g.node.Event("replica is out of space", err)
+	}
+	g.shortfall.Store(&shortfall{index, term, err})
+	h := g.host
+	if now, last := int64(h.now()), h.kicked.Load(); now-last >= int64(apply.RetryEvery) && h.kicked.CompareAndSwap(last, now) {
+		h.checkpoints.Kick()
+	}
+}
+
+// spaceErr returns the reason why the replica cannot catch up, or nil.
+func (g *Group) spaceErr() error {
+	if r := g.shortfall.Load(); r != nil && g.Applied() < r.index && g.node.Report().Term <= r.term {
+		return r.err
+	}
+	return nil
+}
+
+// outOfSpace reports whether a group's error is due to a full disk.
+func outOfSpace(err error) bool { return errors.Is(err, blockstore.ErrNoSpace) && !vfs.IsShortage(err) }
+
+var errEntriesTooLarge = fmt.Errorf("%w for the writes that this replica has missed", blockstore.ErrNoSpace)
+
+// fit shortens a MsgApp to the entries that the disk has space for, and returns false if the message must be dropped.
+// To raft this is a lost message, which the leader resends.
+//
+// Entries that are not committed yet may wait in the log, up to the size of a segment, because no later entry can be
+// committed without them. Committed ones get half of that, so a replica that is far behind cannot use it all.
+func (g *Group) fit(m *raftpb.Message) bool {
+	h := g.host
+	applied, blocked, segment := g.Applied(), outOfSpace(g.content.Blocked()), int64(h.cfg.Log.BatchBytes())
+	for i, e := range m.GetEntries() {
+		need, most := copyset.PayloadNeed(e.GetData()), segment
+		if need == 0 || e.GetType() != raftpb.EntryNormal || e.GetIndex() <= applied {
+			continue
+		}
+		if e.GetIndex() <= m.GetCommit() {
+			most /= 2
+		}
+		if h.space.Accept(need, most, blocked) {
+			h.spend(need)
+			continue
+		}
+		g.noSpace(e.GetIndex(), m.GetTerm(), errEntriesTooLarge)
+		m.Entries = m.Entries[:i]
+		// The acknowledgement of an empty message would make the leader resend immediately. A rejection is needed.
+		return i > 0 || !g.hasEntry(m.GetIndex(), m.GetLogTerm())
+	}
+	return true
+}
+
+// hasEntry reports whether the log has an entry, or starts right after it.
+func (g *Group) hasEntry(index, term uint64) bool {
+	if g.log == nil {
+		return false
+	}
+	have, err := g.log.Term(index)
+	return err == nil && have == term
+}
+
+// neededFrom returns the index up to which all live voters have the leader's log. A voter that loses the rest needs a
+// raft snapshot, for which a full disk has no space.
+func (g *Group) neededFrom(r *raftnode.Report) uint64 {
+	index, m := uint64(math.MaxUint64), g.Members()
+	for p, match := range r.Match {
+		if p != g.peer && m.Voter(p) && g.host.nodes.Liveness().Alive(m.Chunkservers[p]) {
+			index = min(index, match)
+		}
+	}
+	return index
+}
+
+// imageSpace is the disk space promised to an incoming raft snapshot.
+type imageSpace struct {
+	g           *Group
+	index, term uint64
+	// left is the part that has not arrived yet, and keep the free space above the reserve that must remain, in bytes.
+	left, keep int64
+}
+
+// reserveImage promises space to the raft snapshot that m announces, unless it does not fit beside the old content. One
+// that enlarges the replica leaves half of the margin to the entries of other copysets.
+func (g *Group) reserveImage(m *Message) (*imageSpace, error) {
+	h, size := g.host, max(m.ImageBytes, 0)
+	s := &imageSpace{g: g, index: m.Raft.GetSnapshot().GetMetadata().GetIndex(), term: m.Raft.GetTerm()}
+	if size == 0 { // empty, or from a release that does not send the size
+		return s, nil
+	}
+	if size > (snapSource{g}).Size() {
+		s.keep = h.cfg.SpaceMargin / 2
+	}
+	others := h.promised.Add(size) - size
+	switch free := s.free(); {
+	case size > free:
+		h.promised.Add(-size)
+		return nil, s.failed(fmt.Errorf("%w for a raft snapshot of %d bytes: %d are free", blockstore.ErrNoSpace, size, max(free, 0)))
+	case size > free-others:
+		h.promised.Add(-size)
+		return nil, errors.New("multiraft: other incoming raft snapshots need the free space")
+	}
+	s.left = size
+	g.shortfall.Store(nil)
+	return s, nil
+}
+
+// free returns the space that the raft snapshot may use, in bytes.
+func (s *imageSpace) free() int64 {
+	u := s.g.host.cfg.Store.Usage()
+	return u.Free - u.Reserve - s.keep
+}
+
+// take accounts for the next n bytes. It fails if other writes have used the space in the meantime.
+func (s *imageSpace) take(n int64) error {
+	h := s.g.host
+	n = min(n, s.left) // the stream is a little longer than its blocks
+	s.left -= n
+	h.promised.Add(-n)
+	if h.spend(n); s.keep > 0 && h.space.Verdict() != diskspace.Open && n > max(s.free(), 0) {
+		return fmt.Errorf("%w for the rest of a raft snapshot", blockstore.ErrNoSpace)
+	}
+	return nil
+}
+
+// failed returns err, and records a shortfall if it is due to a full disk.
+func (s *imageSpace) failed(err error) error {
+	if outOfSpace(err) {
+		s.g.noSpace(s.index, s.term, err)
+	}
+	return err
+}
+
+// release returns the space that was not used.
+func (s *imageSpace) release() { s.g.host.promised.Add(-s.left) }
