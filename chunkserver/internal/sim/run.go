@@ -26,6 +26,8 @@ type Options struct {
 	// Lags makes a replica with damaged blocks lag while clones are flattened and their bases deleted. It implies
 	// Clones.
 	Lags bool
+	// Uneven makes the disks small and of different sizes, and fills them. With Steady, there are no other faults.
+	Uneven, Steady bool
 	// CrashAt, if not 0, crashes the first chunkserver at that disk modification, counted from its first start. The run
 	// has no other faults. With CrashLate, the crash follows the modification.
 	CrashAt   int
@@ -76,6 +78,9 @@ func (o *Options) choose() *cluster.Plan {
 	if lags {
 		p.WithLags()
 	}
+	if o.Uneven {
+		p.WithUneven(o.Seed)
+	}
 	if o.Bug == CommitForgotten { // the bug shows only when members change
 		p.Nodes = max(p.Nodes, 4)
 	}
@@ -104,6 +109,9 @@ func newSimulation(o Options) *simulation {
 	h.Opened = func(p *cluster.Process) error { return errors.Join(s.checker.Opened(p), b.opened(p)) }
 	h.Configure = func(p *cluster.Process, cfg *multiraft.Config) {
 		cfg.Digest = func(id layout.CopysetID, peer layout.PeerID, im *blockstore.Image) { s.checker.Digest(p, id, peer, im) }
+		if o.Uneven {
+			cfg.SpaceMargin = unevenMargin
+		}
 		b.configure(p, cfg)
 	}
 	h.Crashing = func(p *cluster.Process) {
@@ -147,7 +155,7 @@ func (s *simulation) live() {
 	if !s.Start(foundMax) {
 		return
 	}
-	if s.opts.CrashAt == 0 {
+	if s.opts.CrashAt == 0 && !s.opts.Steady {
 		s.Spawn(nil, "nemesis", s.nemesis.Run)
 	}
 	s.Spawn(nil, "compactor", s.Defragment)
@@ -167,6 +175,9 @@ func (s *simulation) live() {
 		s.Spawn(nil, "copies", s.disks.Copies)
 	}
 	s.Meta.Serve()
+	if s.opts.Uneven {
+		s.fillUneven()
+	}
 	s.Until(s.Now+faultsMax, s.Done)
 	s.nemesis.Heal()
 	s.checker.Check()

@@ -92,7 +92,10 @@ const BlocksFile = "store/blocks"
 var errCrashed = errors.New("sim: crashed")
 
 // Format gives the chunkserver an empty disk.
-func (n *Node) Format() { n.Mem, n.Index = vfs.NewMem(), pebblevfs.NewCrashableMem() }
+func (n *Node) Format() {
+	n.Mem, n.Index = vfs.NewMem(), pebblevfs.NewCrashableMem()
+	n.Mem.SetCapacity(n.Size())
+}
 
 // Start starts the process, unless it is running or the disk is out of use.
 func (n *Node) Start() {

@@ -56,6 +56,8 @@ type Plan struct {
 	Ill             DiskFault
 	Sick            int
 	Hopeless, Tight bool
+	// Sizes are those of the first chunkservers' disks, in bytes. The other disks are large.
+	Sizes []int64
 	// Moves: peers are replaced, if there is a chunkserver for that. Versions: replicas have versions of their own.
 	Moves, Versions bool
 	// Copies: a chunkserver's disk is copied and later restored, and chunkservers also start without a metaserver.

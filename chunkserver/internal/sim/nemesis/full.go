@@ -1,6 +1,8 @@
 package nemesis
 
 import (
+	"time"
+
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cluster"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -72,7 +74,7 @@ const ballastPiece = 128 << 10
 
 // room frees the space that squeeze took.
 func (x *Disks) room(n *cluster.Node) {
-	n.Mem.SetCapacity(capacity)
+	n.Mem.SetCapacity(n.Size())
 	d := x.disk(n)
 	d.full = false
 	if p := n.Process; p != nil && len(d.ballast) > 0 {
@@ -81,5 +83,27 @@ func (x *Disks) room(n *cluster.Node) {
 	}
 }
 
-// capacity is the size of a disk that is not full, in bytes.
-const capacity = 1 << 40
+// outageMin and outageMax bound the time for which Outages stops a chunkserver. Its space reports expire meanwhile.
+const (
+	outageMin = 3 * time.Second
+	outageMax = 8 * time.Second
+)
+
+// Outages repeatedly suspends the chunkserver with the smallest disk, so that the others write more than it can hold.
+// Sometimes it then restarts.
+func (x *Nemesis) Outages() {
+	n := x.Nodes[len(x.Plan.Sizes)-1]
+	for x.Sleep(x.Within(outageMin)); !x.Quiet; x.Sleep(outageMin + x.Within(outageMax)) {
+		p := n.Process
+		if p == nil {
+			continue
+		}
+		x.Say("chunkserver %d is suspended", n.ID)
+		x.Stats.Pauses++
+		p.Paused = true
+		x.Sleep(outageMin + x.Within(outageMax-outageMin))
+		if p.Paused = false; !x.Quiet && x.Dice.IntN(2) == 0 {
+			p.Crash()
+		}
+	}
+}

@@ -1,0 +1,266 @@
+package cluster
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/storage/blockstore"
+	"github.com/ashlar-storage/ashlar/storage/cut"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+const (
+	// fillVolume is the first volume of a Filler, and fillWriters the number of its writers in each copyset.
+	fillVolume  = layout.VolumeID(900)
+	fillWriters = 2
+	// fillSectors is the part of a chunk that each writer overwrites: two large writes.
+	fillSectors = 2 * 16 * BlockSectors
+	// fillMax is the longest time for which the disks stay full.
+	fillMax = 4 * time.Second
+)
+
+// WithUneven makes the plan that of three small disks, which a Filler fills. The last is the smallest.
+func (p *Plan) WithUneven(seed uint64) {
+	r := random(seed, planStream, 1)
+	p.Cure()
+	p.Nodes, p.Copysets, p.Moves, p.Versions, p.Tight = 3, 2+r.IntN(2), false, false, true
+	p.Sizes = []int64{6<<20 + r.Int64N(2<<20), 5<<20 + r.Int64N(3<<20), 7<<19 + r.Int64N(1<<20)}
+}
+
+// Size returns the size of the chunkserver's disk, in bytes.
+func (n *Node) Size() int64 {
+	if sizes := n.Cluster.Plan.Sizes; int(n.ID) <= len(sizes) {
+		return sizes[n.ID-1]
+	}
+	return 1 << 40
+}
+
+// Filler fills the disks by overwriting a volume between snapshots. Once a write is rejected, it deletes the snapshots
+// or the volume, and starts again. It stops when the faults end, after a last deletion.
+type Filler struct {
+	cl      *Cluster
+	cutter  *Cutter
+	writers []*Client
+	volume  layout.VolumeID
+	// Rounds counts how often the disks became full after successful writes.
+	Rounds int
+	done   bool
+	// replacing counts the replacements in progress.
+	replacing int
+}
+
+// StartFiller starts a Filler, with the sweep and the replacement of replicas that are out of space.
+func StartFiller(cl *Cluster) *Filler {
+	f := &Filler{cl: cl, cutter: &Cutter{cl: cl, client: newClient(cl, int(fillVolume))}, volume: fillVolume}
+	for i := range fillWriters * len(cl.Sets) {
+		f.writers = append(f.writers, newClient(cl, int(fillVolume)+1+i))
+	}
+	cl.Spawn(nil, "filler", f.run)
+	cl.Spawn(nil, "sweeper", f.sweep)
+	for _, s := range cl.Sets {
+		cl.Spawn(nil, "tend", func() { f.tend(s) })
+	}
+	return f
+}
+
+// Done reports whether the Filler has stopped, and all replicas are members without an error.
+func (f *Filler) Done() bool {
+	return f.done && f.replacing == 0 && !slices.ContainsFunc(f.cl.Sets, func(s *Copyset) bool { return len(f.troubled(s)) > 0 })
+}
+
+func (f *Filler) run() {
+	cl := f.cl
+	for !cl.Quiet {
+		first, passes := f.cutter.last+1, 0
+		for ; !cl.Quiet && f.overwrite(); passes++ {
+			f.cutter.last++
+			f.step(copyset.OpHold, f.cutter.last)
+			f.step(copyset.OpKeep, f.cutter.last)
+		}
+		if passes > 0 && !cl.Quiet {
+			f.Rounds++
+			cl.Say("the disks are full after %d snapshots", passes)
+		}
+		cl.Sleep(cl.Within(fillMax))
+		if cl.Dice.IntN(3) == 0 {
+			f.send(copyset.Command{Op: copyset.OpDeleteVolume, Chunk: layout.ChunkID{Volume: f.volume}})
+			f.volume++
+			continue
+		}
+		for n := first; n <= f.cutter.last; n++ {
+			f.step(copyset.OpDrop, n)
+		}
+	}
+	f.done = true
+}
+
+// step sends a step of a snapshot to all copysets.
+func (f *Filler) step(op copyset.Op, n uint64) {
+	f.send(copyset.Command{Op: op, Seq: layout.Seq(n), Payload: cut.Volumes([]layout.VolumeID{f.volume})})
+}
+
+func (f *Filler) send(cmd copyset.Command) {
+	for _, s := range f.cl.Sets {
+		f.cutter.Send(s, cmd, false)
+	}
+}
+
+// overwrite has all writers overwrite their parts concurrently. It returns false if a write was rejected.
+func (f *Filler) overwrite() bool {
+	ok, left := true, len(f.writers)
+	for i, c := range f.writers {
+		f.cl.Spawn(nil, "fill", func() {
+			for at := 0; at < fillSectors && ok; {
+				n := min([]int{3, 4 * BlockSectors, 16 * BlockSectors, 16 * BlockSectors}[c.rng.IntN(4)], fillSectors-at)
+				if !f.write(c, f.cl.Sets[i/fillWriters], &Operation{Kind: copyset.OpWrite, First: i%fillWriters*fillSectors + at, N: n}) {
+					ok = false
+				}
+				at += (n + BlockSectors - 1) / BlockSectors * BlockSectors
+			}
+			left--
+		})
+	}
+	f.cl.Park(func() bool { return left == 0 }, 0)
+	return ok
+}
+
+// write retries a write until it is applied or rejected for lack of space, or the faults end.
+func (f *Filler) write(c *Client, s *Copyset, o *Operation) bool {
+	c.seq++
+	f.cl.values++
+	o.Value = f.cl.values
+	cmd := c.command(s, o)
+	for cmd.Chunk.Volume = f.volume; !f.cl.Quiet; {
+		switch r, answered := c.propose(s, c.where(s), &cmd); {
+		case answered && r.Status == multiraft.Done:
+			return true
+		case answered && r.Status == multiraft.NoSpace:
+			f.cl.Stats.Refusals++
+			return false
+		case answered && r.Status == multiraft.Busy:
+		default:
+			c.leader[s] = 0
+		}
+		f.cl.Sleep(f.cl.Within(thinkMax))
+	}
+	return false
+}
+
+// sweep frees the blocks of deleted snapshots on all chunkservers.
+func (f *Filler) sweep() {
+	for {
+		f.cl.Sleep(f.cl.Within(sweepEvery))
+		for _, n := range f.cl.Nodes {
+			for _, s := range f.cl.Sets {
+				if p, g := n.Process, n.group(s); g != nil && !p.Paused {
+					f.cl.Spawn(p, "sweep", func() { p.Check("sweep", s, g.Own(f.cl.Ctx, sweepAll)) })
+				}
+			}
+		}
+	}
+}
+
+func sweepAll(cs *blockstore.Copyset) error {
+	for _, v := range cs.History().Unswept() {
+		if err := cs.History().Sweep(v, blockstore.SweepLeaves); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// group returns the chunkserver's peer of a copyset, or nil.
+func (n *Node) group(s *Copyset) *multiraft.Group {
+	if n.Process == nil || n.Process.Host == nil {
+		return nil
+	}
+	return n.Process.Host.Group(s.ID)
+}
+
+// troubled returns the reports of the peers that have an error, and an empty one for each peer that is down.
+func (f *Filler) troubled(s *Copyset) (all []multiraft.Report) {
+	for _, id := range s.Where() {
+		if g := f.cl.Nodes[id-1].group(s); g == nil {
+			all = append(all, multiraft.Report{})
+		} else if r := g.Report(); r.Err != nil {
+			all = append(all, r)
+		}
+	}
+	return all
+}
+
+// tend replaces a peer that has been out of space for a while, if the others are healthy.
+func (f *Filler) tend(s *Copyset) {
+	for since := f.cl.Now; ; f.cl.Sleep(moveStep) {
+		switch bad := f.troubled(s); {
+		case len(bad) != 1 || !bad[0].OutOfSpace:
+			since = f.cl.Now
+		case f.cl.Now-since > outMin:
+			f.replacing++
+			f.replace(s, bad[0].Peer)
+			f.replacing--
+			since = f.cl.Now
+		}
+	}
+}
+
+// replace replaces a peer in place: it is removed before a new one joins on the same chunkserver.
+func (f *Filler) replace(s *Copyset, old layout.PeerID) {
+	m, at := f.cl.Meta, s.At(old)
+	peer := movedPeers + old%movedPeers + movedPeers*layout.PeerID(len(s.joined))
+	m.Say("copyset %d: peer %d on %d is out of space, and is replaced by %d", s.ID, old, at, peer)
+	var left uint64
+	f.change(s, func(g *multiraft.Group) *copyset.MemberChange {
+		if g.Members().Has(old) {
+			return &copyset.MemberChange{Peer: old, Kind: copyset.Remove}
+		}
+		left = g.Applied()
+		return nil
+	})
+	for !m.settled(s, old, left) {
+		m.Sleep(moveStep)
+	}
+	s.gone[old], s.joined[peer] = true, at
+	m.wanted++
+	f.change(s, func(g *multiraft.Group) *copyset.MemberChange {
+		if g.Members().Has(peer) {
+			return nil
+		}
+		return &copyset.MemberChange{Peer: peer, Chunkserver: at, Kind: copyset.AddLearner}
+	})
+	for ready := false; !ready; m.Sleep(moveStep) {
+		g := m.Nodes[at-1].group(s)
+		ready = g != nil && g.Peer() == peer && g.Applied() > 0
+	}
+	f.change(s, func(g *multiraft.Group) *copyset.MemberChange {
+		if g.Members().Voter(peer) {
+			return nil
+		}
+		return &copyset.MemberChange{Peer: peer, Kind: copyset.Promote}
+	})
+	m.Stats.Replaced++
+}
+
+// change orders the leader to make the change that next returns, until that is nil.
+func (f *Filler) change(s *Copyset, next func(*multiraft.Group) *copyset.MemberChange) {
+	for done := false; !done; f.cl.Sleep(moveStep) {
+		for _, id := range s.Where() {
+			f.cl.call(Outside, int(id), "change", callMin, true, func(p *Process) {
+				g := p.Host.Group(s.ID)
+				if g == nil || !g.Leading() || done {
+					return
+				}
+				switch c := next(g); {
+				case c == nil:
+					done = true
+				case c.Peer == g.Peer():
+					_ = g.Yield(f.cl.Ctx) // retried
+				default:
+					_ = g.ChangeMembers(f.cl.Ctx, &copyset.Change{Replaces: g.Members().Version, Changes: []copyset.MemberChange{*c}}) // retried
+				}
+			})
+		}
+	}
+}
