@@ -42,6 +42,14 @@ func (s *Store) Space() Space {
 	return u
 }
 
+// RestoreReserve deallocates empty areas of the data file if the file system has less free space than Options.Reserve,
+// for example because the raft log has grown.
+func (s *Store) RestoreReserve() {
+	if s.ready() == nil {
+		s.file.RestoreReserve()
+	}
+}
+
 // GiveBack returns the data file's surplus disk space to the file system. It deallocates empty 1 MiB areas as long as
 // there are more than twice as many free blocks as blocks in use, and returns the number of bytes deallocated.
 func (s *Store) GiveBack() int64 {

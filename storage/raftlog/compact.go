@@ -75,6 +75,8 @@ func (l *Log) compact(pinned bool) (Compaction, error) {
 	damaged, err := l.move(&rel)
 	if damaged != nil {
 		out = Compaction{Pinning: []layout.CopysetID{damaged.Copyset}, Damaged: damaged}
+	}
+	if damaged != nil || rel.empty != l.floor && errors.As(err, new(*NoSpaceError)) { // free the empty segments at least
 		if rel = (relocation{floor: rel.empty, size: codec.BatchHeader}); rel.floor == l.floor {
 			return out, nil
 		}

@@ -390,6 +390,9 @@ func (w *Writer) compact() {
 	}
 	for range steps {
 		c, err := compact()
+		if errors.As(err, new(*raftlog.NoSpaceError)) {
+			c, err = w.log.Compact() // it moves less, and names the copysets to truncate
+		}
 		if err != nil {
 			if !errors.As(err, new(*raftlog.NoSpaceError)) {
 				w.fail(err)

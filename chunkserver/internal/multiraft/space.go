@@ -22,11 +22,16 @@ import (
 // This file connects the groups to package diskspace. A leader asks before it proposes a write, and a follower before
 // it appends entries or receives a raft snapshot.
 
+// The disk counts as full if the file system has less than 1/reserveFloor of the reserve, however many blocks are free
+// inside the data file. Another program has then taken the space that the log and the index need.
+const reserveFloor = 4
+
 // Full reports whether the disk rejects writes for lack of space.
 func (h *Host) Full() bool { return h.space.Verdict() == diskspace.Full }
 
 // pollSpace checks the free space. It implements checkpoint.Hooks.Poll.
 func (h *Host) pollSpace() (_ blockstore.Usage, reclaim, soon bool) {
+	h.cfg.Store.RestoreReserve()
 	s, reclaim, low := h.space.Poll(h.now(), h.sampleSpace, h.cfg.SpaceMargin)
 	var err error
 	switch {
@@ -44,6 +49,9 @@ func (h *Host) pollSpace() (_ blockstore.Usage, reclaim, soon bool) {
 func (h *Host) sampleSpace() diskspace.Sample {
 	s := diskspace.Sample{Queued: h.writer.Queued()}
 	s.Usage = h.cfg.Store.Usage()
+	if space, err := h.cfg.FS.Space(h.cfg.Dir); err == nil && space.Free < s.Reserve/reserveFloor {
+		s.Free = min(s.Free, space.Free)
+	}
 	s.Blocked = slices.ContainsFunc(h.groups.Load().all, func(g *Group) bool { return g.content.Blocked() != nil })
 	return s
 }

@@ -219,12 +219,30 @@ func (b *space) punch(r extent.Run) bool {
 // GiveBack returns the disk space of empty areas, which deleted volumes and defragmentation leave behind, to the file
 // system, starting at the end of the file. It stops when the free blocks no longer exceed what the Large stream may
 // keep (allocator.SpareOf) or one step of growth. It returns the number of blocks deallocated.
-func (b *space) GiveBack() (blocks int64) {
+func (b *space) GiveBack() int64 {
+	return b.giveBack(func(int64) int64 {
+		c := b.alloc.Counts()
+		return c.Free - max(allocator.SpareOf[allocator.Large]*(c.Used+c.Pending), b.growStep/layout.BlockSize)
+	})
+}
+
+// RestoreReserve returns the disk space of empty areas to the file system, as far as it has less than the reserve. The
+// raft log and the index cannot use free blocks inside the data file.
+func (b *space) RestoreReserve() {
+	space, err := b.fs.Space(b.dir)
+	if err != nil || space.Free >= b.reserve || b.growing.Load() != nil {
+		return
+	}
+	missing := (b.reserve-space.Free)/layout.BlockSize + allocator.AreaBlocks - 1 // rounded up to areas
+	b.giveBack(func(given int64) int64 { return missing - given })
+}
+
+// giveBack deallocates empty areas as long as wanted returns at least one area. All sizes are in blocks.
+func (b *space) giveBack(wanted func(given int64) int64) (blocks int64) {
 	b.settle.Do(b.markHoles)
 	at := b.alloc.Size()
 	for range surplusRuns {
-		c := b.alloc.Counts()
-		surplus := c.Free - max(allocator.SpareOf[allocator.Large]*(c.Used+c.Pending), b.growStep/layout.BlockSize)
+		surplus := wanted(blocks)
 		if surplus < allocator.AreaBlocks {
 			break
 		}
