@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
@@ -26,8 +27,13 @@ var (
 	pendingDesc      = desc("pending_raises", "Volumes whose access revocation has not reached all copysets yet.")
 	attachmentsDesc  = desc("attachments", "Stored attachments of initiators to volumes.")
 	initiatorsDesc   = desc("initiators", "Initiators that have a stored attachment.")
-	capacityDesc     = desc("capacity_bytes", "Capacity of all chunkservers.")
+	capacityDesc     = desc("capacity_bytes", "Capacity of all chunkservers, without failed and replaced disks.")
 	usedDesc         = desc("used_bytes", "Space in use on all chunkservers.")
+	poolReplicasDesc = desc("pool_replicas", "The replica count of a pool.", "pool")
+	taskDoneDesc     = desc("task_done_bytes", "Bytes copied by the running tasks of a kind: rebuild, replicas, drain or rebalance.", "kind")
+	taskTotalDesc    = desc("task_size_bytes", "Estimated bytes that the running tasks of a kind copy in all.", "kind")
+	taskRateDesc     = desc("task_bytes_per_second", "Rate of the running tasks of a kind, averaged over a minute.", "kind")
+	taskLeftDesc     = desc("task_remaining_seconds", "Time left for the longest running task of a kind; 0 if it is not known.", "kind")
 	etcdSizeDesc     = desc("etcd_size_bytes", "Size of an etcd member's database file.", "member")
 	etcdInUseDesc    = desc("etcd_in_use_bytes", "Space in use in an etcd member's database file.", "member")
 	etcdQuotaDesc    = desc("etcd_quota_bytes", "Database size at which an etcd member rejects changes.", "member")
@@ -46,6 +52,7 @@ func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		activeDesc, alarmsDesc, revisionDesc, chunkserversDesc, gatewaysDesc, copysetsDesc, operationsDesc, volumesDesc, deletedDesc, pendingDesc,
 		attachmentsDesc, initiatorsDesc, capacityDesc, usedDesc, differDesc, differencesDesc,
+		poolReplicasDesc, taskDoneDesc, taskTotalDesc, taskRateDesc, taskLeftDesc,
 		etcdSizeDesc, etcdInUseDesc, etcdQuotaDesc, etcdAnswersDesc, etcdFullDesc,
 	} {
 		ch <- d
@@ -85,12 +92,13 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(revisionDesc, float64(t.Topology.Revision()))
 	v := t.Topology.View()
 	servers, gateways := map[bool]int{}, map[bool]int{}
-	var capacity, used uint64
+
 	operations, differing := 0, 0
 	for _, s := range v.Chunkservers {
 		servers[s.Up]++
-		capacity += s.Capacity
-		used += s.Used
+	}
+	for _, p := range v.Pools {
+		gauge(poolReplicasDesc, float64(p.Replicas), p.Name)
 	}
 	for _, g := range v.Gateways {
 		gateways[g.Up]++
@@ -115,8 +123,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	attachments, initiators := t.Catalog.Attachments.Totals()
 	gauge(attachmentsDesc, float64(attachments))
 	gauge(initiatorsDesc, float64(initiators))
-	gauge(capacityDesc, float64(capacity))
-	gauge(usedDesc, float64(used))
+
 	gauge(differDesc, float64(differing))
 	ch <- prometheus.MustNewConstMetric(differencesDesc, prometheus.CounterValue, float64(t.Topology.Copysets.Differences()))
 }
@@ -126,6 +133,20 @@ func collectStatus(s *metav1.ClusterStatusReply, gauge func(*prometheus.Desc, fl
 	gauge(copysetsDesc, float64(s.GetCopysets()-s.GetCopysetsDegraded()-s.GetCopysetsWithoutQuorum()), "serving")
 	gauge(copysetsDesc, float64(s.GetCopysetsDegraded()), "degraded")
 	gauge(copysetsDesc, float64(s.GetCopysetsWithoutQuorum()), "no_quorum")
+	gauge(capacityDesc, float64(s.GetCapacity()))
+	gauge(usedDesc, float64(s.GetUsed()))
+	for _, kind := range topology.TaskKinds {
+		var done, total, rate, left uint64
+		for _, t := range s.GetTasks() {
+			if x := t.GetTransfer(); t.GetKind() == kind {
+				done, total, rate, left = done+x.GetDoneBytes(), total+x.GetTotalBytes(), rate+x.GetBytesPerSecond(), max(left, x.GetSecondsLeft())
+			}
+		}
+		gauge(taskDoneDesc, float64(done), kind)
+		gauge(taskTotalDesc, float64(total), kind)
+		gauge(taskRateDesc, float64(rate), kind)
+		gauge(taskLeftDesc, float64(left), kind)
+	}
 	raised := map[string]float64{}
 	for _, a := range s.GetAlarms() {
 		raised[a.GetId()]++

@@ -5,6 +5,7 @@ package alarm
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"strings"
 )
 
@@ -54,7 +55,23 @@ func (k *Kind) Raise(values With) Alarm { return Alarm{k, values} }
 func (a Alarm) Text() string { return a.fill(a.Kind.Text) }
 
 // Remedy returns what to do about the alarm.
-func (a Alarm) Remedy() string { return a.fill(a.Kind.Remedy) }
+func (a Alarm) Remedy() string {
+	if text, ok := a.With[remedyKey].(string); ok {
+		return text
+	}
+	return a.fill(a.Kind.Remedy)
+}
+
+// remedyKey is the key in With of a remedy that replaces the Kind's.
+const remedyKey = "remedy"
+
+// WithRemedy returns the alarm with a remedy for its particular cause, in place of the Kind's general one.
+func (a Alarm) WithRemedy(text string) Alarm {
+	values := With{}
+	maps.Copy(values, a.With)
+	values[remedyKey] = text
+	return Alarm{a.Kind, values}
+}
 
 // String returns the text and the remedy.
 func (a Alarm) String() string { return a.Text() + " " + a.Remedy() }

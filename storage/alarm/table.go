@@ -2,7 +2,8 @@ package alarm
 
 // All lists every kind of alarm, in the order of docs/reference/alarms.md.
 //
-// Each Remedy has to make sense next to the Title alone, because the manual and the Prometheus rules omit the Text.
+// Each Remedy has to make sense next to the Title alone, because the manual and the Prometheus rules omit the Text. If
+// the right remedy depends on the cause, the row has the general one, and the status replaces it (Alarm.WithRemedy).
 var All []*Kind
 
 func row(k Kind) *Kind {
@@ -15,18 +16,18 @@ var (
 	ChunkserverDown = row(Kind{
 		ID: "chunkserver-down", Severity: Warning, Title: "A chunkserver is down",
 		Text:   "Chunkserver {chunkserver} ({address}) is down, {since}.",
-		Remedy: "Restart the chunkserver or, if its disk is lost, drain it (ashlar chunkserver drain {chunkserver}).",
+		Remedy: "Restart the chunkserver. If its disk is lost, replace the disk and start the chunkserver with an empty directory.",
 	})
 	ChunkserverReplaced = row(Kind{
 		ID: "chunkserver-replaced", Severity: Warning, Title: "A chunkserver has lost its data directory",
 		Text: "Chunkserver {chunkserver} ({address}) has lost its directory: chunkserver {successor} runs in its place with a different one. " +
 			"{count} copysets still need a new replica.",
-		Remedy: "The cluster rebuilds the lost replicas automatically: see ashlar cluster tasks.",
+		Remedy: "Wait for the rebuild (ashlar cluster tasks). It needs a quorum, and a disk with enough space.",
 	})
 	NoChunkservers = row(Kind{
 		ID: "no-chunkservers", Severity: Warning, Title: "There are no chunkservers",
 		Text:   "No chunkserver has registered.",
-		Remedy: "Start chunkservers in at least three zones, with the metaservers' addresses in their configuration.",
+		Remedy: "Start chunkservers in one zone per replica (three by default), with the metaservers' addresses in their configuration.",
 	})
 	ChunkserverClock = row(Kind{
 		ID: "chunkserver-clock", Severity: Warning, Title: "A chunkserver's clock is off",
@@ -35,9 +36,13 @@ var (
 	})
 	DrainStuck = row(Kind{
 		ID: "drain-stuck", Severity: Warning, Title: "A drain is stuck",
-		Text: "Chunkserver {chunkserver} is being drained, but the drain is stuck: {count} copysets remain. No other chunkserver in a free " +
-			"zone of pool \"{pool}\" can take them.",
+		Text:   "Chunkserver {chunkserver} is being drained, but the drain is stuck: {count} copysets remain. {cause}.",
 		Remedy: "Add a chunkserver to the pool, or cancel the drain (ashlar chunkserver drain {chunkserver} --cancel).",
+	})
+	Draining = row(Kind{
+		ID: "drain-running", Severity: Warning, Title: "A chunkserver is being drained",
+		Text:   "Chunkserver {chunkserver} is being drained, and still has replicas of {count} copysets.",
+		Remedy: "Wait for the drain before you stop the chunkserver (ashlar cluster tasks).",
 	})
 	Strays = row(Kind{
 		ID: "stray-replicas", Severity: Warning, Title: "A chunkserver has replicas that are not in the metadata",
@@ -53,8 +58,8 @@ var (
 	DiskSlow = row(Kind{
 		ID: "disk-slow", Severity: Warning, Title: "A disk is slow",
 		Text: "The disk of chunkserver {chunkserver} ({address}) is slow: {cause}. Other chunkservers lead its copysets.",
-		Remedy: "Check the disk, its controller and other processes that use it. If it stays slow, drain the chunkserver (ashlar chunkserver " +
-			"drain {chunkserver}).",
+		Remedy: "Check the disk, its controller and other processes that use it. If it stays slow, add a chunkserver to its zone and " +
+			"drain the slow one (ashlar chunkserver drain {chunkserver}).",
 	})
 	DiskFilling = row(Kind{
 		ID: "disk-filling", Severity: Warning, Title: "A disk is 85 % full",
@@ -79,7 +84,7 @@ var (
 	IndexDamaged = row(Kind{
 		ID: "index-damaged", Severity: Warning, Title: "A chunkserver's index is damaged",
 		Text:   "The index of chunkserver {chunkserver} is damaged: {count} chunks cannot be read.",
-		Remedy: "Replace the chunkserver's replicas with ashlar chunkserver drain {chunkserver}.",
+		Remedy: "Add a chunkserver to the same zone, and drain the damaged one (ashlar chunkserver drain {chunkserver}).",
 	})
 )
 
@@ -120,7 +125,7 @@ var (
 	NoCopysets = row(Kind{
 		ID: "no-copysets", Severity: Warning, Title: "There are no copysets",
 		Text:   "There are no copysets, so no volume can be created.",
-		Remedy: "Start chunkservers in at least three zones (see ashlar chunkserver list). Copysets are then created automatically.",
+		Remedy: "Start chunkservers in one zone per replica (see ashlar chunkserver list). Copysets are then created automatically.",
 	})
 	NoQuorum = row(Kind{
 		ID: "no-quorum", Severity: Critical, Title: "Copysets have no quorum",
@@ -129,9 +134,28 @@ var (
 	})
 	Degraded = row(Kind{
 		ID: "copysets-degraded", Severity: Warning, Title: "Copysets are missing a replica",
-		Text: "{copysets} fewer replicas than they should have: data is safe, but one more failure may stop I/O. For example copyset " +
-			"{copyset}: {example}.",
-		Remedy: "Bring back the chunkservers with the missing replicas, or drain them.",
+		Text:   "{copysets} fewer replicas than they should have: {risk}. For example copyset {copyset}: {example}.",
+		Remedy: "Restart the chunkservers that are down. Lost replicas are rebuilt automatically if a free zone has a disk with enough space.",
+	})
+	ZoneShared = row(Kind{
+		ID: "zone-shared", Severity: Warning, Title: "Copysets have several replicas in one zone",
+		Text:   "{copysets} more than one replica in a zone, so the loss of that zone may stop I/O. For example copyset {copyset} in zone {zone}.",
+		Remedy: "The replicas move automatically if the pool has a chunkserver in a free zone. Otherwise add one, or correct the zone setting.",
+	})
+	WrongPool = row(Kind{
+		ID: "wrong-pool", Severity: Warning, Title: "Copysets have replicas outside their pool",
+		Text:   "{copysets} a replica outside their pool. For example chunkserver {chunkserver} is in pool \"{other}\", and has replicas of pool \"{pool}\".",
+		Remedy: "The replicas move automatically if their pool has a chunkserver in a free zone. Otherwise add one, or correct the pool setting.",
+	})
+	Surplus = row(Kind{
+		ID: "surplus-replicas", Severity: Warning, Title: "Copysets have more replicas than their pool",
+		Text:   "{copysets} more replicas than their pool's count, which is {count} for pool \"{pool}\".",
+		Remedy: "Set the replica count with ashlar pool set. Surplus replicas are deleted only after that.",
+	})
+	PoolBelowSetting = row(Kind{
+		ID: "pool-below-setting", Severity: Warning, Title: "A pool has fewer replicas than the metaserver's setting",
+		Text:   "Pool {pool} has a replica count of {count}. The metaserver's setting replicas: {replicas} applies only to new pools.",
+		Remedy: "Choose the pool's replica count with ashlar pool set.",
 	})
 	Lagging = row(Kind{
 		ID: "replicas-lagging", Severity: Warning, Title: "Replicas are lagging",
@@ -141,9 +165,8 @@ var (
 	})
 	MoveWaits = row(Kind{
 		ID: "move-waits", Severity: Warning, Title: "A replica move is waiting for a chunkserver that is down",
-		Text: "{copysets} due to get a replica on chunkserver {chunkserver}, which is down.",
-		Remedy: "After a minute the replica goes to another chunkserver, if one can take it. To skip the wait, drain the chunkserver that is " +
-			"down (ashlar chunkserver drain {chunkserver}).",
+		Text:   "{copysets} due to get a replica on chunkserver {chunkserver}, which is down.",
+		Remedy: "Restart the chunkserver that is down. Otherwise the replica goes to another chunkserver after a minute, if one can take it.",
 	})
 	ReplicaOdd = row(Kind{
 		ID: "replica-differs", Severity: Warning, Title: "A replica differs from the others",

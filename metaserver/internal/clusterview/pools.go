@@ -64,12 +64,17 @@ func (p *View) zones(pool string) (zones []string) {
 // poolWarnings returns what a pool lacks for its replica count. stored is the size of one replica of its data.
 func (p *View) poolWarnings(m *metav1.Pool, stored uint64) (out []string) {
 	if have, need := len(m.Zones), int(m.Replicas); have < need {
-		out = append(out, fmt.Sprintf("Pool %q has working chunkservers in %d %s, and needs %d for its replicas. Start chunkservers with this pool in %d more %s.",
-			m.Name, have, one(have, "zone", "zones"), need, need-have, one(need-have, "zone", "zones")))
+		out = append(out, zonesLacking(m.Name, have, need))
 	}
 	if fits := m.UsableCapacity / 100 * placement.FullShare; m.CopysetsBelow > 0 && stored > fits && !p.young {
 		out = append(out, fmt.Sprintf("Pool %q stores %s, but with %d replicas only %s fit below %d %% of its disks. Add chunkservers or delete data.",
 			m.Name, apierr.RoundBytes(stored), m.Replicas, apierr.RoundBytes(fits), placement.FullShare))
 	}
 	return out
+}
+
+// zonesLacking says that a pool has fewer zones than replicas, and what to do.
+func zonesLacking(pool string, have, need int) string {
+	return fmt.Sprintf("Pool %q has working chunkservers in %d %s, and needs %d for its replicas. Start chunkservers of this pool in %d more %s.",
+		pool, have, one(have, "zone", "zones"), need, need-have, one(need-have, "zone", "zones"))
 }

@@ -22,6 +22,13 @@ type problems struct {
 
 func (p *problems) raise(k *alarm.Kind, values alarm.With) { p.out = append(p.out, k.Raise(values)) }
 
+// advise replaces the general remedy of the last alarm, unless remedy is empty.
+func (p *problems) advise(remedy string) {
+	if last := &p.out[len(p.out)-1]; remedy != "" {
+		*last = last.WithRemedy(remedy)
+	}
+}
+
 // problems returns the alarms of the cluster.
 func (p *View) problems(cat *catalog.Catalog, m *Metaserver) []alarm.Alarm {
 	out := &problems{View: p, m: m}
@@ -33,6 +40,7 @@ func (p *View) problems(cat *catalog.Catalog, m *Metaserver) []alarm.Alarm {
 		out.chunkserverProblems()
 		out.gatewayProblems(out.silenceProblems())
 		out.copysetProblems()
+		out.poolProblems()
 		out.volumeProblems()
 		out.pendingProblems(cat.Access.Pending())
 	}

@@ -1,6 +1,7 @@
 package clusterview
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -19,7 +20,9 @@ const (
 	whole health = iota
 	// lagging: all replicas are working, but one is behind.
 	lagging
-	// lacking: the copyset serves I/O with fewer replicas than it should have.
+	// short: all replicas are working, but the pool's count is higher.
+	short
+	// lacking: the copyset serves I/O, but one of its replicas does not work.
 	lacking
 	// stopped: the copyset serves no I/O, and not just for the duration of an election.
 	stopped
@@ -43,6 +46,8 @@ func (p *View) health(c topology.Copyset) health {
 		return stopped
 	case live < c.Voters || c.Record.Lacks():
 		return lacking
+	case c.Voters < p.Cluster.Placement.Pools[c.Record.Pool].Replicas:
+		return short
 	case len(p.Cluster.Links.Behind[c.Record.ID]) > 0:
 		return lagging
 	}
@@ -68,8 +73,8 @@ func (p *problems) copysetProblems() {
 	if c, ok := examples[stopped]; ok {
 		p.raise(alarm.NoQuorum, alarm.With{"copysets": copysetList(ids[stopped]), "example": p.whyStalled(c.Record.ID, c, true)})
 	}
-	if c, ok := examples[lacking]; ok {
-		p.raise(alarm.Degraded, alarm.With{"copysets": copysetsHave(ids[lacking]), "copyset": c.Record.ID, "example": p.dead(c)})
+	if degraded := slices.Concat(ids[lacking], ids[short]); len(degraded) > 0 {
+		p.degradedProblem(degraded)
 	}
 	if c, ok := examples[lagging]; ok {
 		l := p.lag(c)
@@ -81,6 +86,28 @@ func (p *problems) copysetProblems() {
 	}
 	p.moveProblems()
 	p.digestProblems()
+}
+
+// degradedProblem raises the alarm about copysets that serve I/O with too few replicas. Its example is the copyset to
+// which the remedy applies.
+func (p *problems) degradedProblem(ids []layout.CopysetID) {
+	slices.Sort(ids)
+	vs := p.violationsWhere(func(v placement.Violation) bool {
+		_, degraded := slices.BinarySearch(ids, v.Copyset)
+		s, known := p.Servers[v.Chunkserver]
+		return degraded && !s.Silent && (v.Rule == placement.RuleReplicas || v.Rule == placement.RuleSurplus && (!known || !s.Up))
+	})
+	c := p.copysets[ids[0]]
+	if len(vs) > 0 {
+		c = p.copysets[mostUrgent(vs).Copyset]
+	}
+	example := cmp.Or(p.dead(c), fmt.Sprintf("it has %d of %d replicas", c.Voters, p.Cluster.Placement.Pools[c.Record.Pool].Replicas))
+	risk := "data is safe, but one more failure may stop I/O"
+	if slices.ContainsFunc(ids, func(id layout.CopysetID) bool { return p.copysets[id].Voters == 1 }) {
+		risk = "a disk failure may lose data"
+	}
+	p.raise(alarm.Degraded, alarm.With{"copysets": copysetsHave(ids), "risk": risk, "copyset": c.Record.ID, "example": example})
+	p.advise(p.remedy(vs))
 }
 
 // lag returns a replica of a lagging copyset that is behind.

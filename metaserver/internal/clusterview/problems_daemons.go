@@ -1,6 +1,7 @@
 package clusterview
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -30,6 +31,7 @@ func (p *problems) chunkserverProblems() {
 		p.raise(alarm.NoChunkservers, alarm.With{})
 	case len(p.Cluster.Copysets) == 0:
 		p.raise(alarm.NoCopysets, alarm.With{})
+		p.advise(p.noCopysetsRemedy())
 	}
 	for _, c := range p.Cluster.Chunkservers {
 		switch {
@@ -38,10 +40,46 @@ func (p *problems) chunkserverProblems() {
 		case retired(c) || c.Silent:
 		case c.Successor == 0:
 			p.raise(alarm.ChunkserverDown, alarm.With{"chunkserver": c.ID, "address": c.Address, "since": lastHeard(c.Last)})
+			p.advise(p.downRemedy(c))
 		default:
 			p.raise(alarm.ChunkserverReplaced, alarm.With{"chunkserver": c.ID, "address": c.Address, "successor": c.Successor, "count": c.Copysets})
+			p.advise(p.remedy(p.violationsOn(c.ID)))
 		}
 	}
+}
+
+// downRemedy returns the remedy for a chunkserver that is down.
+func (p *View) downRemedy(c topology.Chunkserver) string {
+	if c.Copysets == 0 && p.removable(c) {
+		return fmt.Sprintf("Restart chunkserver %d or, if it is permanently gone, remove it (ashlar chunkserver remove %d).", c.ID, c.ID)
+	}
+	return cmp.Or(p.remedy(p.violationsOn(c.ID)), fmt.Sprintf("Restart chunkserver %d.", c.ID))
+}
+
+// removable reports whether "chunkserver remove" accepts a chunkserver that is down.
+func (p *View) removable(c topology.Chunkserver) bool {
+	return topology.Needed(c.ChunkserverRecord, p.Cluster.Placement.Copysets) == nil
+}
+
+// retiredNotes returns a note for each chunkserver that is down on purpose.
+func (p *View) retiredNotes() (out []string) {
+	for _, c := range p.Cluster.Chunkservers {
+		if !retired(c) || p.young {
+			continue
+		}
+		next := "It can be removed once all replicas of its former copysets are up and have stored the change."
+		if p.removable(c) {
+			next = fmt.Sprintf("If it is permanently gone, remove it (ashlar chunkserver remove %d).", c.ID)
+		}
+		out = append(out, fmt.Sprintf("Chunkserver %d (%s) is down and has no replicas left. %s", c.ID, c.Address, next))
+	}
+	return out
+}
+
+// deadDisk reports whether a disk no longer counts towards the capacity: it has failed or was replaced, or its
+// chunkserver is down and has no replicas.
+func deadDisk(c topology.Chunkserver) bool {
+	return c.DiskError != "" || c.Successor != 0 || !c.Up && !c.Silent && c.Copysets == 0
 }
 
 // upProblems raises the alarms about a chunkserver that is up.
@@ -49,27 +87,10 @@ func (p *problems) upProblems(c topology.Chunkserver) {
 	if c.Skew.Abs() > skewMax {
 		p.raise(alarm.ChunkserverClock, alarm.With{"chunkserver": c.ID, "address": c.Address, "time": c.Skew.Round(time.Millisecond)})
 	}
-	if p.stuck(c) {
-		p.raise(alarm.DrainStuck, alarm.With{"chunkserver": c.ID, "count": c.Copysets, "pool": c.Pool})
-	}
+	p.drainProblems(c)
 	if c.Strays > 0 {
 		p.raise(alarm.Strays, alarm.With{"chunkserver": c.ID, "address": c.Address, "count": c.Strays})
 	}
-}
-
-// stuck reports whether a drain cannot proceed. While other copysets are changing, it may just be waiting for its turn.
-func (p *View) stuck(c topology.Chunkserver) bool {
-	return c.Draining && c.Copysets > 0 && !slices.ContainsFunc(p.Cluster.Copysets, func(s topology.Copyset) bool { return s.Record.Op != nil })
-}
-
-// leaving returns the operations that move replicas off a chunkserver.
-func (p *View) leaving(c topology.Chunkserver) (out []*placement.Operation) {
-	for _, cs := range p.Cluster.Copysets {
-		if op := cs.Record.Op; op != nil && op.OldChunkserver == c.ID {
-			out = append(out, op)
-		}
-	}
-	return out
 }
 
 // retired reports whether a chunkserver is intentionally down: it was drained or replaced, and no copyset has a peer on
@@ -136,7 +157,7 @@ func (p *problems) diskProblems() {
 		if n := p.m.Scrubs[c.ID].GetUnreadable(); n > 0 && c.Up {
 			p.raise(alarm.IndexDamaged, alarm.With{"chunkserver": c.ID, "count": n})
 		}
-		if c.Capacity == 0 || retired(c) {
+		if c.Capacity == 0 || deadDisk(c) {
 			continue
 		}
 		switch used := c.Used * 100 / c.Capacity; {
@@ -152,13 +173,14 @@ func (p *problems) diskProblems() {
 
 // moving describes the progress of rebuilding a failed disk's replicas on other disks.
 func (p *View) moving(c topology.Chunkserver) string {
-	if c.Copysets == 0 {
+	vs := p.violationsOn(c.ID)
+	switch {
+	case c.Copysets == 0:
 		return "All its replicas have moved to other chunkservers"
+	case len(vs) == 0 || proceeds(vs):
+		return fmt.Sprintf("Its replicas are being rebuilt on other chunkservers (%d left)", c.Copysets)
+	case mostUrgent(vs).Blocker == placement.Waiting:
+		return "If it does not respond within a minute, its replicas are rebuilt on other chunkservers"
 	}
-	for _, op := range p.leaving(c) {
-		if !op.Same() {
-			return fmt.Sprintf("Its replicas are being rebuilt on other chunkservers (%d left)", c.Copysets)
-		}
-	}
-	return fmt.Sprintf("%d copysets are missing a replica, and no other chunkserver in a free zone of pool %q can take them", c.Copysets, c.Pool)
+	return fmt.Sprintf("%d copysets are missing a replica, and %s", c.Copysets, obstacle(mostUrgent(vs)))
 }

@@ -1,7 +1,7 @@
 package clusterview
 
 import (
-	"fmt"
+	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
@@ -54,8 +54,10 @@ func (p *View) Status(cluster topology.ClusterID, cat *catalog.Catalog, m Metase
 	}
 	for _, c := range p.Cluster.Chunkservers {
 		out.Chunkservers = append(out.Chunkservers, Chunkserver(c))
-		out.Capacity += c.Capacity
-		out.Used += c.Used
+		if !deadDisk(c) {
+			out.Capacity += c.Capacity
+			out.Used += c.Used
+		}
 	}
 	for _, g := range p.Cluster.Gateways {
 		out.Gateways = append(out.Gateways, Gateway(g))
@@ -70,7 +72,7 @@ func (p *View) Status(cluster topology.ClusterID, cat *catalog.Catalog, m Metase
 		switch p.health(c) {
 		case stopped:
 			out.CopysetsWithoutQuorum++
-		case lacking, lagging:
+		case lacking, short, lagging:
 			out.CopysetsDegraded++
 		}
 	}
@@ -82,12 +84,8 @@ func (p *View) Status(cluster topology.ClusterID, cat *catalog.Catalog, m Metase
 	}
 	p.snapshots(out)
 	p.clones(out)
-	for _, c := range p.Cluster.Chunkservers {
-		if retired(c) && !p.young {
-			out.Notes = append(out.Notes, fmt.Sprintf("Chunkserver %d (%s) is down and has no replicas left. If it is permanently gone, remove it "+
-				"(ashlar chunkserver remove %d).", c.ID, c.Address, c.ID))
-		}
-	}
+	out.Tasks = p.transfers()
+	out.Notes = slices.Concat(out.Notes, p.retiredNotes(), p.poolNotes())
 	p.trash(out, cat)
 	p.restoreNotes(out)
 	if m.Restored {

@@ -9,17 +9,9 @@ import (
 
 // Tasks builds the response to ListTasks.
 func Tasks(p *View, scrubs map[layout.ChunkserverID]*metav1.Scrubbing) *metav1.ListTasksReply {
-	var out []*metav1.Task
+	out := p.transfers()
 	for _, c := range p.Cluster.Chunkservers {
 		subject := fmt.Sprintf("chunkserver %d", c.ID)
-		if c.Draining && c.Copysets > 0 {
-			total := max(c.DrainCopysets, c.Copysets)
-			t := &metav1.Task{Kind: "drain", Subject: subject, Done: uint64(total - c.Copysets), Total: uint64(total), StartedUnixMs: c.DrainUnixMs}
-			if p.stuck(c) {
-				t.Error = "no other chunkserver in a free zone can take its replicas: add a chunkserver, or cancel the drain"
-			}
-			out = append(out, t)
-		}
 		if s := scrubs[c.ID]; c.Up && s.GetBeganUnixMs() != 0 {
 			out = append(out, &metav1.Task{
 				Kind: "scrub", Subject: subject, Done: s.GetDoneBytes(), Total: max(c.Space.Content+c.Space.Versions, s.GetDoneBytes()), StartedUnixMs: s.GetBeganUnixMs(),

@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -24,6 +26,9 @@ type View struct {
 	// young is true if the metaserver became active too recently to tell whether a node without heartbeats is down.
 	young bool
 	grace time.Duration
+	// violations and work are computed on first use, because most responses need neither.
+	violations func() []placement.Violation
+	work       func() map[topology.TaskID]backlog
 }
 
 // New returns a View. A metaserver that has been active for less than grace cannot tell which nodes are down.
@@ -35,6 +40,8 @@ func New(c *topology.View, n *catalog.View, grace time.Duration) *View {
 		volumes:  map[layout.VolumeID]*catalog.VolumeRecord{},
 		gateways: map[uint64]string{},
 	}
+	p.violations = sync.OnceValue(p.findViolations)
+	p.work = sync.OnceValue(p.backlogs)
 	for _, s := range c.Chunkservers {
 		p.Servers[s.ID] = s
 		p.young = p.young || c.Age < grace && !s.Heard

@@ -36,6 +36,7 @@ func Advance(s *CopysetState) (*Copyset, bool) {
 	changed = s.adopt(r) || changed
 	changed = s.progress(r) || changed
 	changed = s.forget(r) || changed
+	changed = s.release(r) || changed
 	if !changed {
 		return s.Record, false
 	}
@@ -142,6 +143,19 @@ func (s *CopysetState) newLost(op *Operation) bool {
 		return true
 	}
 	return s.has(op.NewChunkserver, op.NewPeer) && s.failed(op.NewChunkserver)
+}
+
+// release records that no voter can need a former voter whose chunkserver is down, because all have stored a
+// membership without it. Otherwise each later change of the membership would delay that chunkserver's removal again.
+func (s *CopysetState) release(r *Copyset) bool {
+	changed := false
+	for i, p := range r.Removed {
+		_, up := s.Missing[p.Chunkserver]
+		if p.Role == Voter && !up && s.Reports[p.Chunkserver] == nil && slices.Contains(s.Record.Removed, p) && !s.unsure(0) {
+			r.Removed[i].Role, changed = Learner, true
+		}
+	}
+	return changed
 }
 
 // forget drops removed peers whose chunkserver reports that it does not have them.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -58,21 +59,26 @@ func (ss *Chunkservers) removable(s *server) error {
 	case s.beat.IsZero() && ss.t.young(now):
 		return ss.t.tooYoung(now)
 	}
-	peers := 0
+	return Needed(*s.rec, ss.t.state().Copysets)
+}
+
+// Needed returns the reason why the copysets still need a chunkserver, or nil if they do not.
+func Needed(s ChunkserverRecord, copysets []*placement.CopysetState) error {
+	id, peers := s.ID, 0
 	var moving, missing layout.CopysetID
-	for _, c := range ss.t.Copysets.all() {
-		if _, ok := c.rec.On(id); ok {
+	for _, c := range copysets {
+		if _, ok := c.Record.On(id); ok {
 			peers++
 		}
-		if c.rec.Op.Moves(id) {
-			moving = c.rec.ID
+		if c.Record.Op.Moves(id) {
+			moving = c.Record.ID
 		}
-		if ss.t.Copysets.state(c).Misses(id) {
-			missing = c.rec.ID
+		if c.Misses(id) {
+			missing = c.Record.ID
 		}
 	}
 	switch {
-	case peers > 0 && s.rec.Draining:
+	case peers > 0 && s.Draining:
 		return apierr.New(apierr.Precondition, "%d copysets still have a peer on chunkserver %d: wait until it is drained (ashlar chunkserver drain %d --wait)",
 			peers, id, id)
 	case peers > 0:

@@ -71,7 +71,9 @@ func (t *Topology) Tick(ctx context.Context) error {
 	if !t.planner.due() {
 		return nil
 	}
-	return t.planner.run(ctx)
+	err := t.planner.run(ctx)
+	t.measure()
+	return err
 }
 
 // downs marks chunkservers and gateways without recent heartbeats as down.

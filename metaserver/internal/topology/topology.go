@@ -112,6 +112,9 @@ type Topology struct {
 	ids *metastore.IDs[ids]
 	// ticking is held during Tick, and while copysets are deleted. Lock order: ticking, then the Writer.
 	ticking sync.Mutex
+	// metering guards meter. Lock order: the Writer's lock, then metering.
+	metering sync.Mutex
+	meter    meter
 	// kick wakes Run.
 	kick chan struct{}
 	// foreign is the cluster id of the last chunkserver that called from another cluster, or nil.
@@ -132,7 +135,7 @@ func Open(ctx context.Context, o Options) (*Topology, error) {
 	// The parts call o.Changed themselves, because most updates concern no gateway.
 	t := &Topology{o: o, began: o.Now(), w: metastore.NewWriter(o.Store, func() {}), kick: make(chan struct{}, 1)}
 	t.Chunkservers, t.Copysets, t.Gateways, t.planner = newChunkservers(t), newCopysets(t), newGateways(t), newPlanner(t)
-	t.Pools = newPools(t)
+	t.Pools, t.meter.tasks = newPools(t), map[TaskID]*metered{}
 	var err error
 	if t.ids, err = metastore.LoadIDs(ctx, o.Store, "topology", ids{Chunkserver: 1, Copyset: 1, Peer: 1, Gateway: 1}); err != nil {
 		return nil, err

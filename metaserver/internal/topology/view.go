@@ -72,6 +72,8 @@ type Copyset struct {
 	Step string
 	// Allocated is the usage of all volumes, in bytes per replica.
 	Allocated uint64
+	// Copied is the number of bytes that the operation has copied, if it belongs to a task.
+	Copied uint64
 	// Verdict is the result of comparing the replicas.
 	Verdict placement.DigestVerdict
 }
@@ -88,6 +90,8 @@ type View struct {
 	Pools        []Pool        // by name
 	// Replicas is the metaserver's setting: the count of a new pool.
 	Replicas int
+	// Progress has the tasks that have started an operation in this term.
+	Progress map[TaskID]Progress
 	// Placement is the same state as package placement sees it.
 	Placement *placement.Cluster
 	Links     placement.NetworkState
@@ -104,14 +108,16 @@ func (t *Topology) View() *View {
 	cl := t.state()
 	now := t.o.Now()
 	v := &View{Age: now.Sub(t.began), Links: t.links.State(cl, now), Usage: map[layout.VolumeID]uint64{}, Kept: map[layout.VolumeID]placement.VersionUsage{}}
-	v.Placement, v.Replicas = cl, t.o.Arrange.Replicas
+	t.metering.Lock()
+	defer t.metering.Unlock()
+	v.Placement, v.Replicas, v.Progress = cl, t.o.Arrange.Replicas, t.meter.progress()
 	v.Pools = slices.SortedFunc(maps.Values(t.Pools.all()), func(a, b Pool) int { return cmp.Compare(a.Name, b.Name) })
 	if f := t.foreign.Load(); f != nil {
 		v.Foreign = *f
 	}
 	leaders, members := map[layout.ChunkserverID]int{}, map[layout.ChunkserverID]int{}
 	for _, st := range cl.Copysets {
-		c := Copyset{CopysetState: st, Quorum: st.Quorum(cl)}
+		c := Copyset{CopysetState: st, Quorum: st.Quorum(cl), Copied: t.meter.copied(st.Record)}
 		c.Voters, c.Live = st.Voters(cl)
 		c.Step, _, _ = placement.Step(st)
 		mem := t.Copysets.mu.copysets[st.Record.ID]

@@ -18,11 +18,21 @@ type Progress struct {
 	Percent int
 }
 
-// NewProgress formats a task. Rate and remaining time are based on the average speed since it started.
+// NewProgress formats a task. Unless the metaserver has measured them, rate and remaining time are based on the average
+// speed since it started.
 func NewProgress(t *metav1.Task, now time.Time) Progress {
 	p := Progress{Task: t, Title: t.GetSubject(), Amount: "-", Rate: "-", Left: "-", Percent: -1}
-	if t.GetToChunkserver() != 0 {
-		p.Title += fmt.Sprintf(", from chunkserver %d to %d", t.GetFromChunkserver(), t.GetToChunkserver())
+	switch from, to := t.GetFromChunkserver(), t.GetToChunkserver(); {
+	case from != 0 && to != 0:
+		p.Title += fmt.Sprintf(", from chunkserver %d to %d", from, to)
+	case from != 0:
+		p.Title += fmt.Sprintf(", deleting the replica on chunkserver %d", from)
+	case to != 0:
+		p.Title += fmt.Sprintf(", new replica on chunkserver %d", to)
+	}
+	if t.GetTransfer() != nil {
+		p.setTransfer(t.GetTransfer())
+		return p
 	}
 	done, total := min(t.GetDone(), t.GetTotal()), t.GetTotal()
 	if total == 0 {
@@ -40,4 +50,30 @@ func NewProgress(t *metav1.Task, now time.Time) Progress {
 		}
 	}
 	return p
+}
+
+// setTransfer formats the progress of a task that copies many replicas.
+func (p *Progress) setTransfer(x *metav1.Transfer) {
+	if done, total := x.GetDoneBytes(), x.GetTotalBytes(); total > 0 {
+		p.Amount, p.Percent = format.Size(done)+" of "+format.Size(total), int(float64(done)*100/float64(total))
+	} else if n := x.GetReplicasLeft(); n > 0 {
+		p.Amount = fmt.Sprintf("replicas left: %d", n)
+	}
+	if rate := x.GetBytesPerSecond(); rate > 0 {
+		p.Rate = format.Megabytes(float64(rate)) + " MB/s"
+	}
+	if left := x.GetSecondsLeft(); left > 0 {
+		p.Left = format.Duration(time.Duration(min(left, 1e9)) * time.Second)
+	}
+}
+
+// Summary returns the task in one line, without the values that are not known.
+func (p Progress) Summary() string {
+	text := p.GetKind() + " of " + p.Title
+	for _, part := range []string{p.Amount, p.Rate, p.Left + " left", p.GetError()} {
+		if part != "" && part[0] != '-' {
+			text += ", " + part
+		}
+	}
+	return text
 }

@@ -5,12 +5,11 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
@@ -35,6 +34,7 @@ type statusOut struct {
 	Chunkservers          []chunkserverOut `json:"chunkservers"`
 	Gateways              []gatewayOut     `json:"gateways"`
 	Etcd                  []etcdOut        `json:"etcd"`
+	Tasks                 []taskOut        `json:"tasks"`
 }
 
 type etcdOut struct {
@@ -61,6 +61,7 @@ func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
 		CopysetsDegraded: r.GetCopysetsDegraded(), Metaservers: []metaserverOut{}, Chunkservers: []chunkserverOut{}, Gateways: []gatewayOut{},
 		Alarms: newAlarmsOut(r.GetAlarms()), Etcd: []etcdOut{}, Access: cmp.Or(r.GetAccess(), "open"),
 	}
+	out.Tasks = collectTasks(r.GetTasks())
 	for _, m := range r.GetEtcd() {
 		out.Etcd = append(out.Etcd, etcdOut{m.GetEndpoint(), m.GetAnswers(), m.GetSize(), m.GetInUse(), m.GetQuota()})
 	}
@@ -116,6 +117,9 @@ func (o *statusOut) table(w io.Writer) {
 	writeField(w, "Volumes", fmt.Sprintf("%d, %s provisioned", o.Volumes, format.Size(o.ProvisionedBytes)))
 	writeField(w, "Space", fmt.Sprintf("%s of %s in use, all copies counted", format.Size(o.UsedBytes), format.Size(o.CapacityBytes)))
 	writeField(w, "Copysets", fmt.Sprintf("%d, %d degraded, %d without quorum", o.Copysets, o.CopysetsDegraded, o.CopysetsWithoutQuorum))
+	for _, t := range o.Tasks {
+		writeField(w, "Task", t.progress.Summary())
+	}
 	for _, m := range o.Metaservers {
 		state := "standby"
 		if m.Active {
@@ -143,47 +147,4 @@ func (o *statusOut) table(w io.Writer) {
 	for _, n := range o.Notes {
 		writeField(w, "Note", n)
 	}
-}
-
-// taskOut is a long-running task in JSON.
-type taskOut struct {
-	Kind            string `json:"kind"`
-	Subject         string `json:"subject"`
-	Done            uint64 `json:"done"`
-	Total           uint64 `json:"total"`
-	StartedUnixMs   int64  `json:"started_unix_ms"`
-	Error           string `json:"error"`
-	FromChunkserver uint64 `json:"from_chunkserver"`
-	ToChunkserver   uint64 `json:"to_chunkserver"`
-}
-
-// clusterTasks returns the command "cluster tasks".
-func clusterTasks() *cobra.Command {
-	c := newCommand("tasks", "Show the progress of rebuilds, rebalancing and other tasks", cobra.NoArgs,
-		func(ctx context.Context, s *session, _ []string) error {
-			r, err := s.Admin.ListTasks(ctx, &metav1.ListTasksRequest{})
-			if err != nil {
-				return err
-			}
-			out := []taskOut{}
-			for _, t := range r.GetTasks() {
-				out = append(out, taskOut{
-					t.GetKind(), t.GetSubject(), t.GetDone(), t.GetTotal(), t.GetStartedUnixMs(), t.GetError(), t.GetFromChunkserver(), t.GetToChunkserver(),
-				})
-			}
-			return s.Print(out, func(w io.Writer) {
-				writeRow(w, "KIND", "SUBJECT", "DONE", "RATE", "TIME LEFT", "ERROR")
-				for _, t := range r.GetTasks() {
-					p := adminapi.NewProgress(t, time.Now())
-					writeRow(w, t.GetKind(), p.Title, p.Amount, p.Rate, p.Left, format.OrDash(t.GetError()))
-				}
-			})
-		})
-	c.Long = c.Short + `.
-
-Tasks are drains, replica moves, scrubs, SANITIZE commands, clones, rollbacks,
-flattens and imports. A rebuild or rebalance is listed as tasks of the kind
-"move". The metaserver starts both automatically.`
-	c.Example = "  ashlar cluster tasks"
-	return c
 }

@@ -81,10 +81,12 @@ func cluster(ctx context.Context, v *visit) (data, error) {
 	if err != nil {
 		return nil, err
 	}
-	tasks = slices.DeleteFunc(tasks, func(p adminapi.Progress) bool { return p.GetKind() != "move" })
+	tasks = slices.DeleteFunc(tasks, func(p adminapi.Progress) bool { return p.GetKind() != "move" && p.GetTransfer() == nil })
 	var moves []*metav1.Task
 	for _, p := range tasks {
-		moves = append(moves, p.Task)
+		if p.GetFromChunkserver() != 0 && p.GetToChunkserver() != 0 {
+			moves = append(moves, p.Task)
+		}
 	}
 	paths := map[string][]string{}
 	for _, h := range hosts {

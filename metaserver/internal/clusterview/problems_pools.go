@@ -1,0 +1,100 @@
+package clusterview
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// poolProblems raises the alarms about the rules of pools. copysetProblems covers missing replicas, and drainProblems
+// those on draining disks.
+func (p *problems) poolProblems() {
+	broken := func(rule placement.Rule) (vs []placement.Violation, ids []layout.CopysetID, example placement.Violation) {
+		vs = p.violationsWhere(func(v placement.Violation) bool { return v.Rule == rule && v.Blocker != placement.NoQuorum })
+		if len(vs) == 0 {
+			return nil, nil, example
+		}
+		for _, v := range vs {
+			ids = append(ids, v.Copyset)
+		}
+		slices.Sort(ids)
+		return vs, slices.Compact(ids), mostUrgent(vs)
+	}
+	if vs, ids, v := broken(placement.RuleZones); vs != nil {
+		p.raise(alarm.ZoneShared, alarm.With{"copysets": copysetsHave(ids), "copyset": v.Copyset, "zone": p.Servers[v.Chunkserver].Zone})
+		p.advise(p.remedy(vs))
+	}
+	if vs, ids, v := broken(placement.RulePool); vs != nil {
+		p.raise(alarm.WrongPool, alarm.With{"copysets": copysetsHave(ids), "chunkserver": v.Chunkserver, "other": p.Servers[v.Chunkserver].Pool, "pool": v.Pool})
+		p.advise(p.remedy(vs))
+	}
+	if vs, ids, v := broken(placement.RuleSurplus); vs != nil {
+		p.raise(alarm.Surplus, alarm.With{"copysets": copysetsHave(ids), "pool": v.Pool, "count": p.Cluster.Placement.Pools[v.Pool].Replicas})
+		p.advise(p.remedy(vs))
+	}
+	for _, pool := range p.Cluster.Pools {
+		if p.belowSetting(pool) {
+			p.raise(alarm.PoolBelowSetting, alarm.With{"pool": names.Shell(pool.Name), "count": pool.Replicas, "replicas": p.Cluster.Replicas})
+			p.advise(fmt.Sprintf("Add the replicas (ashlar pool set %s --replicas %d). To keep the count, set replicas: %d on the metaservers.",
+				names.Shell(pool.Name), p.Cluster.Replicas, pool.Replicas))
+		}
+	}
+}
+
+// belowSetting reports whether the metaserver's setting asks for more replicas than a pool has, and no administrator
+// has chosen the pool's count.
+func (p *View) belowSetting(pool topology.Pool) bool {
+	return !pool.Explicit && pool.Replicas < p.Cluster.Replicas
+}
+
+// drainProblems raises the alarms about the drain of a chunkserver that is up.
+func (p *problems) drainProblems(c topology.Chunkserver) {
+	if !c.Draining || c.Copysets == 0 || c.DiskError != "" {
+		return
+	}
+	vs := p.violationsOn(c.ID)
+	if len(vs) > 0 && !slices.Contains([]placement.Blocker{placement.Unblocked, placement.ReplicasBehind}, mostUrgent(vs).Blocker) {
+		p.raise(alarm.DrainStuck, alarm.With{"chunkserver": c.ID, "count": c.Copysets, "cause": capital(obstacle(mostUrgent(vs)))})
+	} else {
+		p.raise(alarm.Draining, alarm.With{"chunkserver": c.ID, "count": c.Copysets})
+	}
+	p.advise(p.remedy(vs))
+}
+
+// noCopysetsRemedy returns what a cluster without copysets lacks, or "" if they are about to be created.
+func (p *View) noCopysetsRemedy() string {
+	for _, pool := range p.Cluster.Pools {
+		if have := len(p.zones(pool.Name)); have > 0 && have < pool.Replicas {
+			return fmt.Sprintf("%s Or lower the replica count (ashlar pool set %s --replicas %d).",
+				zonesLacking(pool.Name, have, pool.Replicas), names.Shell(pool.Name), have-1+have%2)
+		}
+	}
+	return ""
+}
+
+// poolNotes returns notes about pools whose count differs from the metaserver's setting, or that lack zones for their
+// first copysets.
+func (p *View) poolNotes() (out []string) {
+	filled := map[string]bool{}
+	for _, c := range p.Cluster.Copysets {
+		filled[c.Record.Pool] = true
+	}
+	for _, pool := range p.Cluster.Pools {
+		if pool.Replicas != p.Cluster.Replicas && !p.belowSetting(pool) {
+			out = append(out, fmt.Sprintf("Pool %q has a replica count of %d. The metaserver's setting replicas: %d applies only to new pools; "+
+				"change a pool with ashlar pool set.", pool.Name, pool.Replicas, p.Cluster.Replicas))
+		}
+		if filled[pool.Name] || len(filled) == 0 {
+			continue
+		}
+		if have := len(p.zones(pool.Name)); have < pool.Replicas {
+			out = append(out, zonesLacking(pool.Name, have, pool.Replicas))
+		}
+	}
+	return first(out, listMax)
+}

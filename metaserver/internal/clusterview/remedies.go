@@ -1,0 +1,212 @@
+package clusterview
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// The remedy for a broken rule follows from the reason why the scheduler cannot repair it. All alarms about the same
+// replicas take it from here, so they cannot contradict each other.
+
+// urgency orders the blockers: first those that need an administrator, then those that pass.
+var urgency = []placement.Blocker{
+	placement.NoZone, placement.NoSpace, placement.LevelTooLow, placement.RecoveryOff, placement.NotExplicit,
+	placement.Waiting, placement.Unblocked, placement.ReplicasBehind, placement.NoQuorum,
+}
+
+// mostUrgent returns the violation whose remedy comes first. vs must not be empty.
+func mostUrgent(vs []placement.Violation) placement.Violation {
+	return slices.MinFunc(vs, func(a, b placement.Violation) int {
+		return slices.Index(urgency, a.Blocker) - slices.Index(urgency, b.Blocker)
+	})
+}
+
+// obstacle says why a violation is not being repaired.
+func obstacle(v placement.Violation) string {
+	switch v.Blocker {
+	case placement.NoZone:
+		return "no other chunkserver in a free zone can take the replicas"
+	case placement.NoSpace:
+		return fmt.Sprintf("the disks that could take the replicas would be more than %d %% full", placement.FullShare)
+	case placement.LevelTooLow:
+		return "the upgrade is not finished"
+	case placement.NoQuorum:
+		return "the copysets have no quorum"
+	}
+	return "other replicas of the copysets are down or behind"
+}
+
+// remedy returns what to do about some violations, or "" if there are none.
+func (p *View) remedy(vs []placement.Violation) string {
+	if len(vs) == 0 {
+		return ""
+	}
+	v := mostUrgent(vs)
+	s, known := p.Servers[v.Chunkserver]
+	down := known && !s.Up && s.Successor == 0
+	switch v.Blocker {
+	case placement.NoZone:
+		return p.zoneRemedy(v)
+	case placement.NoSpace:
+		text := fmt.Sprintf("%s, or free space (ashlar cluster space): %s.", p.addChunkserver(v), obstacle(v))
+		if down && !s.Draining {
+			return fmt.Sprintf("Restart chunkserver %d. If its disk is lost, %s", s.ID, text)
+		}
+		return capital(text)
+	case placement.LevelTooLow:
+		return "Finish the upgrade, which lets copysets gain and lose replicas (ashlar cluster upgrade finish)."
+	case placement.NotExplicit:
+		return p.surplusRemedy(v)
+	case placement.RecoveryOff:
+		return fmt.Sprintf("Restart chunkserver %d or, if its disk is lost, drain it (ashlar chunkserver drain %d).", s.ID, s.ID)
+	case placement.Waiting:
+		if !down {
+			return "If the replicas do not recover within a minute, they are rebuilt automatically."
+		}
+		wait := p.Cluster.Placement.Limits.RecoverAfter - p.Cluster.Placement.Servers[s.ID].Down
+		return fmt.Sprintf("Restart chunkserver %d. Otherwise its replicas are rebuilt in %s. If its disk is lost, drain it to rebuild them now "+
+			"(ashlar chunkserver drain %d).", s.ID, roughly(wait), s.ID)
+	case placement.Unblocked:
+		return p.progress(v)
+	}
+	switch {
+	case down:
+		return fmt.Sprintf("Restart chunkserver %d.", s.ID)
+	case v.Blocker == placement.NoQuorum:
+		return "Restore the quorum of the copysets first."
+	}
+	return "Wait until the other replicas of the copysets are up and have caught up."
+}
+
+// zoneRemedy returns the remedy for a violation whose replica no chunkserver can take.
+func (p *View) zoneRemedy(v placement.Violation) string {
+	add := p.addChunkserver(v)
+	switch s, known := p.Servers[v.Chunkserver]; {
+	case !known && v.Peer == 0:
+		pool, n := p.Cluster.Placement.Pools[v.Pool], max(p.copysets[v.Copyset].Voters, len(p.zones(v.Pool)))
+		if n -= 1 - n%2; n < pool.Replicas && pool.Explicit && n >= p.mostVoters(v.Pool) {
+			return fmt.Sprintf("%s, or lower the replica count (ashlar pool set %s --replicas %d).", capital(add), names.Shell(v.Pool), n)
+		}
+	case !known || s.Successor != 0:
+	case s.Draining && s.Up && s.DiskError == "":
+		return fmt.Sprintf("%s, or cancel the drain (ashlar chunkserver drain %d --cancel).", capital(add), s.ID)
+	case !s.Up && s.Draining:
+	case !s.Up:
+		return fmt.Sprintf("Restart chunkserver %d. If its disk is lost, replace the disk and start it with an empty directory: %s.", s.ID, obstacle(v))
+	case s.DiskError != "":
+		return fmt.Sprintf("Replace the disk of chunkserver %d and start it with an empty directory.", s.ID)
+	case v.Rule == placement.RuleZones:
+		return fmt.Sprintf("%s. If a chunkserver's zone is wrong, correct the setting and restart it.", capital(add))
+	case v.Rule == placement.RulePool:
+		return fmt.Sprintf("Restart chunkserver %d with the setting pool: %s, or %s.", s.ID, v.Pool, add)
+	}
+	return capital(add) + "."
+}
+
+// addChunkserver says how to get a chunkserver that can take a violation's replica.
+func (p *View) addChunkserver(v placement.Violation) string {
+	rec := p.copysets[v.Copyset].Record
+	var taken []string
+	for _, m := range rec.Peers {
+		if s, ok := p.Servers[m.Chunkserver]; ok && m.ID != v.Peer {
+			taken = append(taken, s.Zone)
+		}
+	}
+	slices.Sort(taken)
+	text := fmt.Sprintf("add a chunkserver to pool %q", v.Pool)
+	if taken = slices.Compact(taken); len(taken) > 0 {
+		text += " in a zone other than " + strings.Join(taken, ", ")
+	}
+	for _, s := range p.Cluster.Chunkservers {
+		if s.Pool == v.Pool && !s.Up && !s.Draining && s.Successor == 0 && !rec.Holds(s.ID) && !slices.Contains(taken, s.Zone) {
+			return fmt.Sprintf("restart chunkserver %d, or %s", s.ID, text)
+		}
+	}
+	return text
+}
+
+// mostVoters returns the highest number of voters among the copysets of a pool.
+func (p *View) mostVoters(pool string) (most int) {
+	for _, c := range p.Cluster.Copysets {
+		if c.Record.Pool == pool {
+			most = max(most, topology.SettledVoters(c.Record))
+		}
+	}
+	return most
+}
+
+// surplusRemedy returns the remedy for replicas whose removal no administrator has asked for.
+func (p *View) surplusRemedy(v placement.Violation) string {
+	pool, count, most := names.Shell(v.Pool), p.Cluster.Placement.Pools[v.Pool].Replicas, p.mostVoters(v.Pool)
+	remove := fmt.Sprintf("delete the surplus replicas (ashlar pool set %s --replicas %d --force).", pool, count)
+	if most%2 == 0 {
+		return capital(remove)
+	}
+	return fmt.Sprintf("Raise the replica count (ashlar pool set %s --replicas %d), or %s", pool, most, remove)
+}
+
+// progress describes the task that is repairing a violation.
+func (p *View) progress(v placement.Violation) string {
+	id, _ := topology.TaskOf(p.Cluster.Placement, v)
+	x := p.transfer(id)
+	text := fmt.Sprintf("%d %s left", x.GetReplicasLeft(), one(int(x.GetReplicasLeft()), "replica", "replicas"))
+	if x.GetTotalBytes() > 0 {
+		text = fmt.Sprintf("%.0f %% done, %s", float64(x.GetDoneBytes())*100/float64(x.GetTotalBytes()), text)
+	}
+	if x.GetSecondsLeft() > 0 {
+		text += ", about " + roughly(time.Duration(min(x.GetSecondsLeft(), 1<<30))*time.Second)
+	}
+	task := id.Kind
+	if task == topology.TaskReplicas {
+		task = "change of the replica count"
+	}
+	return fmt.Sprintf("Wait for the %s: %s (ashlar cluster tasks).", task, text)
+}
+
+// roughly formats a duration in one unit.
+func roughly(d time.Duration) string {
+	switch {
+	case d >= 2*time.Hour:
+		return fmt.Sprintf("%.0f h", d.Hours())
+	case d >= 2*time.Minute:
+		return fmt.Sprintf("%.0f min", d.Minutes())
+	}
+	return fmt.Sprintf("%.0f s", max(d.Seconds(), 1))
+}
+
+// findViolations returns the scheduler's violations. An election blocks a repair only briefly, so it does not count as
+// a lost quorum.
+func (p *View) findViolations() []placement.Violation {
+	all := placement.Violations(p.Cluster.Placement)
+	for i, v := range all {
+		switch {
+		case v.Blocker != placement.NoQuorum || p.health(p.copysets[v.Copyset]) == stopped:
+		case v.Running:
+			all[i].Blocker = placement.Unblocked
+		default:
+			all[i].Blocker = placement.ReplicasBehind
+		}
+	}
+	return all
+}
+
+// violationsOn returns the violations of a chunkserver's replicas.
+func (p *View) violationsOn(id layout.ChunkserverID) []placement.Violation {
+	return p.violationsWhere(func(v placement.Violation) bool { return v.Chunkserver == id })
+}
+
+func (p *View) violationsWhere(f func(placement.Violation) bool) (out []placement.Violation) {
+	for _, v := range p.violations() {
+		if f(v) {
+			out = append(out, v)
+		}
+	}
+	return out
+}
