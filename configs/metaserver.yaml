@@ -37,7 +37,8 @@ seal-key-file: ""
 # Whether the metaserver may become active although the CHAP secrets in etcd were encrypted with a different, lost seal
 # key. The affected hosts are refused until they get new secrets.
 accept-lost-secrets: false
-# Number of replicas of each copyset, each in a different zone. An odd number from 1 to 7.
+# Replica count of a new pool: an odd number from 1 to 7. Each replica is in a different zone. To change the count of an
+# existing pool, use ashlar pool set.
 replicas: 3
 # Number of copysets on a chunkserver of average capacity, from 1 to 1000.
 copysets-per-chunkserver: 100

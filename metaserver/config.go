@@ -49,7 +49,7 @@ type Config struct {
 	// AcceptLostSecrets lets the metaserver become active even if it cannot decrypt any of the stored CHAP secrets. The
 	// hosts that use them are then refused.
 	AcceptLostSecrets bool `yaml:"accept-lost-secrets"`
-	// Replicas is the number of replicas of all data, each in a different zone.
+	// Replicas is the replica count of a new pool.
 	Replicas int `yaml:"replicas"`
 	// CopysetsPerChunkserver is the number of copysets of a chunkserver with average capacity.
 	CopysetsPerChunkserver int `yaml:"copysets-per-chunkserver"`

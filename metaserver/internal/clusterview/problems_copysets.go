@@ -20,8 +20,8 @@ const (
 	whole health = iota
 	// lagging: all replicas are working, but one is behind.
 	lagging
-	// short: all replicas are working, but the pool's count is higher.
-	short
+	// belowCount: all replicas are working, but the pool's count is higher.
+	belowCount
 	// lacking: the copyset serves I/O, but one of its replicas does not work.
 	lacking
 	// stopped: the copyset serves no I/O, and not just for the duration of an election.
@@ -47,7 +47,7 @@ func (p *View) health(c topology.Copyset) health {
 	case live < c.Voters || c.Record.Lacks():
 		return lacking
 	case c.Voters < p.Cluster.Placement.Pools[c.Record.Pool].Replicas:
-		return short
+		return belowCount
 	case len(p.Cluster.Links.Behind[c.Record.ID]) > 0:
 		return lagging
 	}
@@ -73,7 +73,7 @@ func (p *problems) copysetProblems() {
 	if c, ok := examples[stopped]; ok {
 		p.raise(alarm.NoQuorum, alarm.With{"copysets": copysetList(ids[stopped]), "example": p.whyStalled(c.Record.ID, c, true)})
 	}
-	if degraded := slices.Concat(ids[lacking], ids[short]); len(degraded) > 0 {
+	if degraded := slices.Concat(ids[lacking], ids[belowCount]); len(degraded) > 0 {
 		p.degradedProblem(degraded)
 	}
 	if c, ok := examples[lagging]; ok {

@@ -99,9 +99,9 @@ func (p *View) zoneRemedy(v placement.Violation) string {
 		return fmt.Sprintf("%s, or cancel the drain (ashlar chunkserver drain %d --cancel).", capital(add), s.ID)
 	case !s.Up && s.Draining:
 	case !s.Up:
-		return fmt.Sprintf("Restart chunkserver %d. If its disk is lost, replace the disk and start it with an empty directory: %s.", s.ID, obstacle(v))
+		return fmt.Sprintf("Restart chunkserver %d. If its disk is lost, replace the disk and start the chunkserver with an empty directory: %s.", s.ID, obstacle(v))
 	case s.DiskError != "":
-		return fmt.Sprintf("Replace the disk of chunkserver %d and start it with an empty directory.", s.ID)
+		return fmt.Sprintf("Replace the disk, and start chunkserver %d with an empty directory.", s.ID)
 	case v.Rule == placement.RuleZones:
 		return fmt.Sprintf("%s. If a chunkserver's zone is wrong, correct the setting and restart it.", capital(add))
 	case v.Rule == placement.RulePool:

@@ -72,7 +72,7 @@ func (p *View) Status(cluster topology.ClusterID, cat *catalog.Catalog, m Metase
 		switch p.health(c) {
 		case stopped:
 			out.CopysetsWithoutQuorum++
-		case lacking, short, lagging:
+		case lacking, belowCount, lagging:
 			out.CopysetsDegraded++
 		}
 	}

@@ -71,7 +71,7 @@ func (p *View) Upgrade(m Metaserver) *metav1.UpgradeStatusReply {
 	switch {
 	case len(all) == 0:
 		out.Next = "All daemons run the new release. Finish the upgrade (ashlar cluster upgrade finish). After that, no daemon can be downgraded."
-	case slices.ContainsFunc(p.Cluster.Copysets, func(c topology.Copyset) bool { return p.health(c) != whole && p.health(c) != short }):
+	case slices.ContainsFunc(p.Cluster.Copysets, func(c topology.Copyset) bool { return p.health(c) != whole && p.health(c) != belowCount }):
 		out.Next = "Wait until all copysets have all their replicas (ashlar cluster status). " + all[0].remedy
 	default:
 		out.Next = all[0].remedy

@@ -145,7 +145,7 @@ func pendingTasks(c *placement.Cluster) map[TaskID]bool {
 		}
 	}
 	for pool, r := range placement.Rebalancing(c) {
-		if r.Pending {
+		if r.Pending || c.Balancing[pool] {
 			pending[TaskID{Kind: TaskRebalance, Pool: pool}] = true
 		}
 	}
@@ -204,7 +204,7 @@ func (t *Topology) measure() {
 	now := t.o.Now()
 	t.w.RLock()
 	var c *placement.Cluster
-	if t.allHeard() || !t.young(now) {
+	if (len(t.meter.tasks) > 0 || t.Copysets.changing()) && (t.allHeard() || !t.young(now)) { // only Tick modifies the meter
 		c = t.state()
 	}
 	t.w.RUnlock()
@@ -214,6 +214,16 @@ func (t *Topology) measure() {
 	t.metering.Lock()
 	defer t.metering.Unlock()
 	t.meter.observe(c, now)
+}
+
+// changing reports whether any copyset has an operation. The caller holds the lock.
+func (cs *Copysets) changing() bool {
+	for _, c := range cs.mu.copysets {
+		if c.rec.Op != nil {
+			return true
+		}
+	}
+	return false
 }
 
 // allHeard reports whether every chunkserver has sent a heartbeat in this term. The caller holds the lock.

@@ -59,6 +59,9 @@ func (p *Progress) setTransfer(x *metav1.Transfer) {
 	} else if n := x.GetReplicasLeft(); n > 0 {
 		p.Amount = fmt.Sprintf("replicas left: %d", n)
 	}
+	if p.GetKind() == "drain" {
+		p.Amount += fmt.Sprintf(" (%d of %d copysets)", p.GetDone(), p.GetTotal())
+	}
 	if rate := x.GetBytesPerSecond(); rate > 0 {
 		p.Rate = format.Megabytes(float64(rate)) + " MB/s"
 	}
