@@ -12,6 +12,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
+var oneBlock = &layout.Map{Size: layout.BlockSize, ChunkSize: layout.BlockSize, StripeUnit: layout.BlockSize, StripeCount: 1}
+
 // baseCommand parses "OP VOLUME [NUMBER [BASE-VOLUME BASE-VERSION]]".
 func baseCommand(line string) *Command {
 	var op string
@@ -25,6 +27,10 @@ func baseCommand(line string) *Command {
 		c.Op, c.Chunk.Volume, c.Payload = opNames[op], 0, cut.Volumes([]layout.VolumeID{id})
 	case "rebase":
 		c.Op, c.Payload = OpRebase, cut.Base(base)
+	case "lose":
+		c.Op, c.Payload = OpLose, cut.Base(layout.LostBase(oneBlock))
+	case "miss":
+		c.Op, c.Payload = OpLose, cut.Base(layout.LostVersionBase(oneBlock))
 	case "detach":
 		c.Op = OpDetach
 	case "fill":
@@ -61,6 +67,15 @@ func TestBases(t *testing.T) {
 		},
 		"the old content gets a free number": {
 			"hold 1 9: OK; ; 1@9", "rebase 1 7: OK; rebase 1 as 10 to 0@0; 1@9", "detach 1 7: OK; ; 1@9",
+		},
+		"a loss is not repeated, and outlasts a flatten": {
+			"lose 1 1: OK; rebase 1 as 1 to lost; ", "lose 1 1: OK; ; ", "fill 1: OK; ; ", "detach 1 7: OK; ; ", "hold 1 5: OK; ; 1@5",
+			"rebase 2 6 1 5: OK; rebase 2 as 6 to 1@5; 1@5", "drop 1 5: OK; ; 1@5", "detach 2 6: OK; detach 2; ", "detach 2 6: OK; ; ",
+			"lose 2 6: OK; ; ", "delete 2: OK; ; ", "lose 2 9: STALE_ACCESS; ; ", "lose 1: INVALID; ; ",
+		},
+		"a lost version is a version": {
+			"hold 1 3: OK; ; 1@3", "miss 1 5: OK; ; 1@5", "miss 1 5: OK; ; 1@5", "miss 1 4: STALE_CUT; ; 1@5",
+			"rebase 2 6 1 5: OK; rebase 2 as 6 to 1@5; 1@5", "drop 1 5: OK; ; 1@5", "delete 2: OK; ; ", "miss 1 5: STALE_CUT; ; ",
 		},
 		"refusals": {"rebase 2 6 1 5: STALE_CUT; ; ", "rebase 2 5 1 5: INVALID; ; ", "rebase 2: INVALID; ; ", "rebase 0 6: INVALID; ; "},
 	} {

@@ -121,12 +121,13 @@ func clone(c Command) Command {
 
 // Rebase, Fill and Detach note the calls. The tests of package blockstore have their effect on the data.
 func (m *mem) Rebase(v layout.VolumeID, n uint64, base layout.Base) error {
+	if base.Lost() {
+		return m.note(fmt.Sprintf("rebase %d as %d to lost", v, n))
+	}
 	return m.note(fmt.Sprintf("rebase %d as %d to %d@%d", v, n, base.Volume, base.Version))
 }
 
-func (m *mem) TakeLost(v layout.VolumeID, n uint64, _ layout.Base) error {
-	return m.note(fmt.Sprintf("lose %d@%d", v, n))
-}
+func (m *mem) TakeLost(v layout.VolumeID, n uint64, _ layout.Base) error { return m.Take(v, n) }
 
 func (m *mem) Fill(ch layout.ChunkID, _, _ uint32) error {
 	return m.note(fmt.Sprint("fill ", ch.Volume))

@@ -145,7 +145,7 @@ func TestDiff(t *testing.T) {
 func TestDiffAfterRestore(t *testing.T) {
 	r, smaller := serve(t, &replica{allocated: []bool{true, false, false, true}, stale: true, same: true}), *striped
 	smaller.Size = 2 * block
-	for from, want := range map[Version][]Range{{}: {{0, block, true}, {3 * block, block, true}}, {3, &smaller}: {{3 * block, block, true}}} {
+	for from, want := range map[Version][]Range{{}: {{0, block, true, false}, {3 * block, block, true, false}}, {3, &smaller}: {{3 * block, block, true, false}}} {
 		if got, _, err := r.Diff(t.Context(), from, Version{7, striped}, 0); err != nil || !slices.Equal(got, want) {
 			t.Errorf("from version %d: %v, %v; want %v", from.Cut, got, err, want)
 		}
