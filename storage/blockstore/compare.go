@@ -44,10 +44,10 @@ func (h History) Diff(from, to uint64, first layout.ChunkID, least uint32) (chan
 			return func() error { return err }
 		}
 		if len(a) > 1 || len(b) > 1 || content.LossOf(a).Is() || content.LossOf(b).Is() {
-			sides := [2]side{sideOf(m, a, first.Index), sideOf(m, b, first.Index)}
+			stacks := [2]stack{stackOf(m, a, first.Index), stackOf(m, b, first.Index)}
 			return func() (err error) {
 				changes = nil
-				next, err = eachPlace(sides, first.Index, least, func(at extent.LeafID, older, l *extent.Leaf) {
+				next, err = eachPlace(stacks, first.Index, least, func(at extent.LeafID, older, l *extent.Leaf) {
 					changed := extent.Moved(older, l) | older.Lost() | l.Lost()
 					if from == 0 {
 						changed |= l.Loss
@@ -77,15 +77,15 @@ type layer struct {
 	version uint64
 }
 
-// side is one of two versions that are compared: its layers, nearest first, and its lost base if it has one.
-type side struct {
+// stack is one of two versions that are compared: its layers, nearest first, and its lost base if it has one.
+type stack struct {
 	layers []layer
 	loss   layout.Base
 }
 
-// sideOf returns the side for a version and its bases, starting at chunk first.
-func sideOf(m content.Moment, bases []layout.Base, first uint32) side {
-	s := side{loss: content.LossOf(bases)}
+// stackOf returns the stack for a version and its bases, starting at chunk first.
+func stackOf(m content.Moment, bases []layout.Base, first uint32) stack {
+	s := stack{loss: content.LossOf(bases)}
 	for _, b := range bases {
 		if !b.Lost() {
 			s.layers = append(s.layers, layer{m.Walk(layout.ChunkID{Volume: b.Volume, Index: first}), b.Version})
@@ -99,10 +99,10 @@ type placeFunc func(at extent.LeafID, from, to *extent.Leaf)
 
 // eachPlace passes the places of one step to fn, in order. The step starts at chunk first, and ends at the earliest
 // chunk at which any layer's step ends.
-func eachPlace(sides [2]side, first, least uint32, fn placeFunc) (next uint32, err error) {
+func eachPlace(stacks [2]stack, first, least uint32, fn placeFunc) (next uint32, err error) {
 	next = NoChunk
 	places := map[extent.LeafID]*[2]extent.Leaf{}
-	for k, s := range sides {
+	for k, s := range stacks {
 		for _, y := range s.layers {
 			end, err := step(y.walk, least, func(c extent.Chain) bool {
 				at := c.Place()
@@ -117,8 +117,8 @@ func eachPlace(sides [2]side, first, least uint32, fn placeFunc) (next uint32, e
 			}
 		}
 	}
-	if sides[0].loss.Is() || sides[1].loss.Is() {
-		next = eachLosablePlace(sides, places, first, least, next, fn)
+	if stacks[0].loss.Is() || stacks[1].loss.Is() {
+		next = eachLosablePlace(stacks, places, first, least, next, fn)
 	}
 	for _, at := range slices.SortedFunc(maps.Keys(places), extent.LeafID.Compare) {
 		if l := places[at]; at.Chunk.Index < next {

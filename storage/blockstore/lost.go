@@ -32,9 +32,9 @@ func (h History) Lost(n uint64, first layout.ChunkID) (lost []Change, next uint3
 		if lost, next = nil, NoChunk; err != nil || !content.LossOf(bases).Is() {
 			return func() error { return err }
 		}
-		sides := [2]side{1: sideOf(m, bases, first.Index)}
+		stacks := [2]stack{1: stackOf(m, bases, first.Index)}
 		return func() (err error) {
-			next, err = eachPlace(sides, first.Index, 0, func(at extent.LeafID, _, l *extent.Leaf) {
+			next, err = eachPlace(stacks, first.Index, 0, func(at extent.LeafID, _, l *extent.Leaf) {
 				lost = appendChanges(lost, at, l.Lost(), l)
 			})
 			return err
@@ -43,10 +43,10 @@ func (h History) Lost(n uint64, first layout.ChunkID) (lost []Change, next uint3
 	return lost, next, err
 }
 
-// eachLosablePlace is the second half of eachPlace for sides with a lost base: it also visits the places that these
+// eachLosablePlace is the second half of eachPlace for stacks with a lost base: it also visits the places that these
 // cover and that have no stored leaf. It returns the chunk at which the step ends, which is at most next.
-func eachLosablePlace(sides [2]side, places map[extent.LeafID]*[2]extent.Leaf, first, least, next uint32, fn placeFunc) uint32 {
-	a, b := sides[0].loss, sides[1].loss
+func eachLosablePlace(stacks [2]stack, places map[extent.LeafID]*[2]extent.Leaf, first, least, next uint32, fn placeFunc) uint32 {
+	a, b := stacks[0].loss, stacks[1].loss
 	end := min(next, max(a.LostChunks(), b.LostChunks()))
 	stored := map[uint32]uint32{} // the number of leaves up to the last stored one, by chunk
 	for at := range places {
