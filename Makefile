@@ -206,6 +206,10 @@ bench-snapshots: build ## measure the pause of a cut and the cost of snapshots (
 bench-clones: build ## measure 100 clones of one image beside a volume of its own (ARGS: see scripts/bench/clones)
 	$(GO) run ./scripts/bench/clones $(ARGS)
 
+.PHONY: bench-rebuild
+bench-rebuild: build ## measure the rebuild of a replaced disk, idle and under load (ARGS: see scripts/bench/rebuild)
+	$(GO) run ./scripts/bench/rebuild $(ARGS)
+
 # ---- quality -----------------------------------------------------------------------------------------
 
 .PHONY: lint
