@@ -19,6 +19,12 @@ type Difference = image.Difference
 // FrameMax is the maximum length of one frame of an image stream, in bytes.
 const FrameMax = image.FrameMax
 
+// ImagePart is a piece of an image stream, with its block data in one aligned buffer.
+type ImagePart = image.Part
+
+// PartMax is the maximum length of an ImagePart's Frames and Data together, in bytes.
+const PartMax = image.PartMax
+
 // Image is a consistent view of a copyset's content at its applied index: the data of a raft snapshot.
 type Image struct {
 	*image.Reader
@@ -107,6 +113,14 @@ func (in *Installer) Write(p []byte) (int, error) {
 		return 0, errDone
 	}
 	return in.stream.Write(p)
+}
+
+// WritePart is like Write for the Frames and Data of the next ImagePart. It borrows both.
+func (in *Installer) WritePart(frames, data []byte) error {
+	if in.done.Load() {
+		return errDone
+	}
+	return in.stream.WritePart(frames, data)
 }
 
 // complete returns nil if the stream has ended and is valid. Otherwise it returns *ImageError or the error from Write.

@@ -686,7 +686,11 @@ func (h *harness) endImage() {
 		}
 		return
 	}
-	_, err = x.im.WriteTo(chopper{in, h.rng})
+	if way := h.rng.IntN(4); way < 2 {
+		err = sendParts(x.im, in, way == 0)
+	} else {
+		_, err = x.im.WriteTo(chopper{in, h.rng})
+	}
 	h.fail(err)
 	next := maps.Clone(h.durable)
 	next[id] = x.want.clone()

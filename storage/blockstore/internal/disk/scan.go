@@ -18,7 +18,16 @@ func (b *File) Scan(at extent.Addr, n int, fn func(p []byte)) error {
 	buf := buffer()
 	defer buffers.Put(buf)
 	all := (*buf)[:n*layout.BlockSize]
-	for p := all; len(p) > 0; {
+	if err := b.readUncached(at, all); err != nil {
+		return err
+	}
+	fn(all)
+	return nil
+}
+
+// readUncached is like Read, but bypasses the page cache if the file system allows. p must be aligned.
+func (b *File) readUncached(at extent.Addr, p []byte) error {
+	for len(p) > 0 {
 		here, absent := 0, len(p)/layout.BlockSize
 		if b.deferred.bytes.Load() > 0 {
 			here, absent = b.deferred.read(at, p)
@@ -31,7 +40,6 @@ func (b *File) Scan(at extent.Addr, n int, fn func(p []byte)) error {
 			p, at = p[absent*layout.BlockSize:], at+extent.Addr(absent)
 		}
 	}
-	fn(all)
 	return nil
 }
 

@@ -3,7 +3,7 @@
 // the store of another peer.
 //
 //	leaves that had changed ──┐ by place,
-//	                          ├─────────────► leaf ─► runs of blocks, read and verified ─► NextRun, Next
+//	                          ├─────────────► leaf ─► runs of blocks, read and verified ─► NextRun, Next, NextPart
 //	snapshot of the index   ──┘ the changed first
 //
 // The caller that creates a Reader must ensure that no block of the content is reused before Close.
@@ -27,4 +27,6 @@
 //	kind 3, blocks, ordered by volume, chunk, leaf, version, block; shared blocks are omitted:
 //	        volume:8  chunk:4  first block:4  count:4  zero:4  crc:4 × count  4096 bytes × count
 //	kind 4, end, the last: number of blocks in the stream:8
+//
+// A Part holds consecutive frames of this stream, with the block data of all of them moved to a buffer of its own.
 package image

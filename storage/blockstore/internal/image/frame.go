@@ -105,7 +105,8 @@ func AppendHeader(b []byte, id layout.CopysetID, index, term uint64, state int, 
 	return EndFrame(b, 0)
 }
 
-// AppendBlocks appends a frame with a run of blocks to b, which must be empty.
+// AppendBlocks appends a frame with a run of blocks to b, which must be empty. If the run has no Data, the frame is
+// complete except for that.
 func AppendBlocks(b []byte, r Run) []byte {
 	b = BeginFrame(b, KindBlocks)
 	b = binary.LittleEndian.AppendUint64(b, uint64(r.Chunk.Volume))
@@ -116,7 +117,9 @@ func AppendBlocks(b []byte, r Run) []byte {
 	for _, c := range r.CRCs {
 		b = binary.LittleEndian.AppendUint32(b, c)
 	}
-	return EndFrame(append(b, r.Data...), len(r.Data))
+	binary.LittleEndian.PutUint32(b, uint32(len(b)-frameHeader+len(r.CRCs)*layout.BlockSize))
+	binary.LittleEndian.PutUint32(b[8:], frameCRC(b, 0))
+	return append(b, r.Data...)
 }
 
 // appendVersions appends a frame with the versions of a volume to b, which must be empty.
@@ -187,27 +190,34 @@ func frameLen(b []byte) (int, error) {
 	return frameHeader + int(n), nil
 }
 
-// parseFrame checks a whole frame and returns its kind and payload.
+// frameSizes returns the lengths of the frame at the start of b without its block data, and of that data.
+func frameSizes(b []byte) (head, data int, err error) {
+	if len(b) < frameHeader {
+		return 0, 0, &Error{What: "the header of a frame is incomplete"}
+	}
+	all, err := frameLen(b)
+	if err != nil || b[4] != KindBlocks {
+		return all, 0, err
+	}
+	if min(all, len(b)) < frameHeader+blocksPayload {
+		return 0, 0, &Error{What: "a blocks frame is too short"}
+	}
+	n := binary.LittleEndian.Uint32(b[frameHeader+16:])
+	if n == 0 || n > extent.LeafBlocks || all != frameHeader+blocksPayload+int(n)*(4+layout.BlockSize) {
+		return 0, 0, &Error{What: fmt.Sprintf("a frame of %d blocks has the wrong length", n)}
+	}
+	return all - int(n)*layout.BlockSize, int(n) * layout.BlockSize, nil
+}
+
+// parseFrame checks a frame without its block data, and returns its kind and payload.
 func parseFrame(b []byte) (kind byte, payload []byte, err error) {
-	kind, payload = b[4], b[frameHeader:]
 	if b[5]|b[6]|b[7] != 0 {
 		return 0, nil, &Error{What: "the header of a frame is damaged"}
 	}
-	plain := 0
-	if kind == KindBlocks {
-		if len(payload) < blocksPayload {
-			return 0, nil, &Error{What: "a blocks frame is too short"}
-		}
-		n := binary.LittleEndian.Uint32(payload[16:])
-		if n == 0 || n > extent.LeafBlocks || len(payload) != blocksPayload+int(n)*(4+layout.BlockSize) {
-			return 0, nil, &Error{What: fmt.Sprintf("a frame of %d blocks has the wrong length", n)}
-		}
-		plain = int(n) * layout.BlockSize
-	}
-	if binary.LittleEndian.Uint32(b[8:]) != frameCRC(b, plain) {
+	if binary.LittleEndian.Uint32(b[8:]) != frameCRC(b, 0) {
 		return 0, nil, &Error{What: "the checksum of a frame does not match"}
 	}
-	return kind, payload, nil
+	return b[4], b[frameHeader:], nil
 }
 
 // parseHeader decodes the payload of the first frame.
@@ -231,9 +241,9 @@ func parseHeader(p []byte) (id layout.CopysetID, r extent.Record, state uint64, 
 	return id, r, state, nil
 }
 
-// parseBlocks decodes the payload of a blocks frame, whose length parseFrame has checked, and verifies each block. crcs
-// is a buffer for the checksums. The result's Data aliases p.
-func parseBlocks(p []byte, crcs []uint32) (Run, error) {
+// parseBlocks decodes the payload of a blocks frame, whose length frameSizes has checked, and verifies each block of
+// its data. crcs is a buffer for the checksums.
+func parseBlocks(p, data []byte, crcs []uint32) (Run, error) {
 	r := Run{
 		Chunk: layout.ChunkID{
 			Volume: layout.VolumeID(binary.LittleEndian.Uint64(p)),
@@ -246,7 +256,7 @@ func parseBlocks(p []byte, crcs []uint32) (Run, error) {
 		return r, &Error{What: fmt.Sprintf("%d blocks starting at block %d are not in one leaf", n, r.First)}
 	}
 	p = p[blocksPayload:]
-	r.Data = p[4*n:]
+	r.Data = data
 	r.CRCs = crcs[:0]
 	for i := range n {
 		crc := binary.LittleEndian.Uint32(p[4*i:])

@@ -12,6 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 // ErrClosed means that the image was closed, or that its copyset was removed from the index.
@@ -51,14 +52,25 @@ type Reader struct {
 	curID     extent.LeafID
 	todo      uint64
 	fromIndex extent.Leaf
-	data      []byte
 	crcs      [extent.LeafBlocks]uint32
+	// unread lists the blocks of the runs taken since the last read, and names has their places in the image. data and
+	// frame are buffers.
+	unread      []extent.Entry
+	names       []blockName
+	data, frame []byte
 	// stage is the stream's current stage. stateSent counts the bytes of state sent, and blocks the blocks sent. unsent
 	// lists the volumes whose versions have yet to be sent.
 	unsent    []layout.VolumeID
 	stage     stage
 	stateSent int
 	blocks    uint64
+}
+
+// blockName identifies a block of the image.
+type blockName struct {
+	chunk   layout.ChunkID
+	block   uint32
+	version uint64
 }
 
 type changedLeaf struct {
@@ -122,7 +134,17 @@ func (r *Reader) NextRun() (Run, error) {
 	if err := r.nextOfHeadLocked(); err != nil {
 		return Run{}, err
 	}
-	return r.readNextLocked()
+	todo := r.todo
+	run := r.takeRunLocked()
+	r.queueLocked(run)
+	data, err := r.readLocked(r.leafBuffer())
+	good := len(data) / layout.BlockSize
+	r.todo = todo &^ (^uint64(0) >> (64 - max(good, 1)) << (run.First % extent.LeafBlocks))
+	if good == 0 {
+		return Run{}, err
+	}
+	run.CRCs, run.Data = run.CRCs[:good], data
+	return run, nil
 }
 
 // NextSums is like NextRun without Data: it reads only the extent maps.
@@ -132,13 +154,18 @@ func (r *Reader) NextSums() (Run, error) {
 	if err := r.nextOfHeadLocked(); err != nil {
 		return Run{}, err
 	}
+	return r.takeRunLocked(), nil
+}
+
+// takeRunLocked returns the next run of the current leaf, without Data.
+func (r *Reader) takeRunLocked() Run {
 	i := bits.TrailingZeros64(r.todo)
 	n := bits.TrailingZeros64(^(r.todo >> i))
 	r.todo &^= ^uint64(0) >> (64 - n) << i
 	return Run{
 		Chunk: r.curID.Chunk, First: r.curID.Index*extent.LeafBlocks + uint32(i),
 		CRCs: r.crcs[:copy(r.crcs[:], r.cur.CRC[i:i+n])],
-	}, nil
+	}
 }
 
 // nextOfHeadLocked advances to a leaf of the current content that has unread blocks, unless it is already at one.
@@ -160,49 +187,35 @@ func (r *Reader) nextOfHeadLocked() error {
 // link returns the current leaf. The caller holds the lock.
 func (r *Reader) link() extent.Link { return r.src.Versions[r.curID.Chunk.Volume].Link(r.curID, r.cur) }
 
-// readNextLocked reads the next unread run of the current leaf.
-func (r *Reader) readNextLocked() (Run, error) {
-	if r.data == nil {
-		r.data = make([]byte, extent.LeafBlocks*layout.BlockSize)
+// queueLocked adds a run of the current leaf to the unread blocks.
+func (r *Reader) queueLocked(run Run) {
+	version := r.link().ID.Version
+	for k, crc := range run.CRCs {
+		block := run.First + uint32(k)
+		r.unread = append(r.unread, extent.Entry{Addr: r.cur.Addr[block%extent.LeafBlocks], CRC: crc})
+		r.names = append(r.names, blockName{run.Chunk, block, version})
 	}
-	i := bits.TrailingZeros64(r.todo)
-	n := bits.TrailingZeros64(^(r.todo >> i))
-	run := Run{Chunk: r.curID.Chunk, First: r.curID.Index*extent.LeafBlocks + uint32(i)}
-	good, err := r.readRunLocked(run, i, n)
-	if good == 0 {
-		r.todo &^= 1 << i
-		return Run{}, err
-	}
-	r.todo &^= ^uint64(0) >> (64 - good) << i
-	run.CRCs, run.Data = r.crcs[:good], r.data[:good*layout.BlockSize]
-	return run, nil
 }
 
-// readRunLocked reads n blocks of the current leaf, starting at i, with one read per contiguous run in the file. It
-// returns the number of intact blocks before the first bad one.
-func (r *Reader) readRunLocked(run Run, i, n int) (good int, err error) {
-	var ents [extent.LeafBlocks]extent.Entry
-	for j := range n {
-		ents[j] = extent.Entry{Addr: r.cur.Addr[i+j], CRC: r.cur.CRC[i+j]}
-		r.crcs[j] = ents[j].CRC
+// readLocked reads the unread blocks into p, which must be aligned. With *extent.ChecksumError, it returns the intact
+// blocks before the bad one.
+func (r *Reader) readLocked(p []byte) ([]byte, error) {
+	ents, names := r.unread, r.names
+	r.unread, r.names = ents[:0], names[:0]
+	good, err := r.src.File.ReadBulk(ents, p)
+	if good < len(ents) {
+		bad := names[good]
+		err = &extent.ChecksumError{Copyset: r.src.Copyset, Chunk: bad.chunk, Block: bad.block, Version: bad.version, Err: err}
 	}
-	for j := 0; j < n; {
-		k := 1
-		for j+k < n && ents[j+k].Addr == ents[j].Addr+extent.Addr(k) {
-			k++
-		}
-		p := r.data[j*layout.BlockSize : (j+k)*layout.BlockSize]
-		if err := r.src.File.ReadVerified(r.src.Copyset, run.Chunk, run.First+uint32(j), ents[j:j+k], p); err != nil {
-			var bad *extent.ChecksumError
-			if errors.As(err, &bad) {
-				bad.Version = r.link().ID.Version
-				return int(bad.Block - run.First), err
-			}
-			return 0, err
-		}
-		j += k
+	return p[:good*layout.BlockSize], err
+}
+
+// leafBuffer returns an aligned buffer for the blocks of one leaf.
+func (r *Reader) leafBuffer() []byte {
+	if r.data == nil {
+		r.data = vfs.Aligned(extent.LeafBlocks * layout.BlockSize)
 	}
-	return n, nil
+	return r.data
 }
 
 // nextLeafLocked advances to the next non-empty leaf.

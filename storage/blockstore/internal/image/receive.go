@@ -49,6 +49,8 @@ type Receiver struct {
 	key             []byte
 	value           []byte
 	crcs            [extent.LeafBlocks]uint32
+	// stored lists the written blocks that are in no leaf yet, in stream order.
+	stored []extent.Run
 }
 
 // Receive returns a receiver for the image of a copyset. It writes the blocks to file, at addresses from space, and the
@@ -65,7 +67,7 @@ func (in *Receiver) Write(p []byte) (int, error) {
 	if in.err != nil {
 		return 0, in.err
 	}
-	if in.err = in.splitter.write(p, in.handle); in.err != nil {
+	if in.err = in.splitter.write(p, in.whole); in.err != nil {
 		return 0, in.err
 	}
 	return len(p), nil
@@ -85,8 +87,17 @@ func (in *Receiver) Complete() error {
 // Close releases the receiver's memory.
 func (in *Receiver) Close() error { return in.batch.Close() }
 
-// handle processes one complete frame.
-func (in *Receiver) handle(b []byte) error {
+// whole processes a frame that includes its block data.
+func (in *Receiver) whole(b []byte) error {
+	head, _, err := frameSizes(b)
+	if err != nil {
+		return err
+	}
+	return in.handle(b[:head], b[head:])
+}
+
+// handle processes a frame and its block data.
+func (in *Receiver) handle(b, data []byte) error {
 	kind, p, err := parseFrame(b)
 	if err != nil {
 		return err
@@ -110,7 +121,7 @@ func (in *Receiver) handle(b []byte) error {
 	case kind == KindLeaf:
 		return in.begin(p)
 	case kind == KindBlocks:
-		r, err := parseBlocks(p, in.crcs[:])
+		r, err := parseBlocks(p, data, in.crcs[:])
 		if err != nil {
 			return err
 		}
@@ -175,11 +186,25 @@ func (in *Receiver) begin(p []byte) error {
 	return nil
 }
 
-// put writes a run of blocks, which must be within one leaf and after all earlier blocks.
-func (in *Receiver) put(r Run) error {
+// store writes whole blocks to free space.
+func (in *Receiver) store(data []byte) error {
 	if err := in.space.Ready(); err != nil {
 		return err
 	}
+	runs, err := in.space.Take(uint32(len(data)/layout.BlockSize), nil)
+	if err != nil {
+		return err
+	}
+	for _, t := range runs {
+		in.Taken = extent.AppendRun(in.Taken, t.Start, t.N)
+	}
+	in.stored = runs
+	return in.file.WriteRuns(runs, data)
+}
+
+// put adds a run of blocks, which must be within one leaf and after all earlier blocks. It stores them, unless they
+// were stored with their part.
+func (in *Receiver) put(r Run) error {
 	id := extent.LeafID{Chunk: r.Chunk, Index: r.First / extent.LeafBlocks}
 	if in.leaf == nil || in.leafID.Head() != id {
 		if err := in.endLeaf(false); err != nil {
@@ -194,26 +219,19 @@ func (in *Receiver) put(r Run) error {
 	if in.leaf.Own()>>at != 0 || (in.leaf.Shared|in.leaf.Zeroed)>>at&(^uint64(0)>>(extent.LeafBlocks-len(r.CRCs))) != 0 {
 		return &Error{What: fmt.Sprintf("chunk %v block %d is out of order", r.Chunk, r.First)}
 	}
-	var few [4]extent.Run
-	runs, err := in.space.Take(uint32(len(r.CRCs)), few[:0])
-	if err != nil {
-		return err
-	}
-	for _, t := range runs {
-		in.Taken = extent.AppendRun(in.Taken, t.Start, t.N)
-	}
-	if err := in.file.WriteRuns(runs, r.Data); err != nil {
-		return err
-	}
-	k := 0
-	for _, t := range runs {
-		for j := range t.N {
-			in.leaf.Set(at, extent.Entry{Addr: t.Start + extent.Addr(j), CRC: r.CRCs[k]})
-			at++
-			k++
+	if len(in.stored) == 0 {
+		if err := in.store(r.Data); err != nil {
+			return err
 		}
 	}
-	in.blocks += uint64(k)
+	for k, crc := range r.CRCs {
+		t := &in.stored[0]
+		in.leaf.Set(at+uint32(k), extent.Entry{Addr: t.Start, CRC: crc})
+		if t.Start, t.N = t.Start+1, t.N-1; t.N == 0 {
+			in.stored = in.stored[1:]
+		}
+	}
+	in.blocks += uint64(len(r.CRCs))
 	return nil
 }
 

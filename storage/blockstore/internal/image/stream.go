@@ -25,6 +25,20 @@ const (
 func (r *Reader) Next(buf []byte) ([]byte, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	buf, err := r.nextFrameLocked(buf)
+	if err != nil || len(r.unread) == 0 {
+		return buf, err
+	}
+	data, err := r.readLocked(r.leafBuffer())
+	if err != nil {
+		r.stage = stageDone
+		return nil, err
+	}
+	return append(buf, data...), nil
+}
+
+// nextFrameLocked returns the next frame without its block data, and adds those blocks to the unread ones.
+func (r *Reader) nextFrameLocked(buf []byte) ([]byte, error) {
 	buf = buf[:0]
 	switch r.stage {
 	case stageHeader:
@@ -75,10 +89,8 @@ func (r *Reader) nextBlocksLocked(buf []byte) ([]byte, error) {
 			return appendLeaf(buf, r.curID, r.cur), nil
 		}
 	}
-	run, err := r.readNextLocked()
-	if err != nil {
-		return nil, err
-	}
+	run := r.takeRunLocked()
+	r.queueLocked(run)
 	r.blocks += uint64(len(run.CRCs))
 	return AppendBlocks(buf, run), nil
 }
