@@ -2,6 +2,7 @@ package chunkserver
 
 import (
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 )
@@ -37,6 +38,8 @@ func (s *Server) register(p *parts) (func(), error) {
 			func() float64 { return float64(p.scrub.Status().Last.Skipped) }),
 		gauge("scrub_last_pass_timestamp_seconds", "Unix time at which the last complete scrub pass finished, or 0 if none has.",
 			func() float64 { return float64(unixMs(p.scrub.Status().Ended)) / 1000 }),
+		gauge("raft_snapshot_share", "Share of time that rebuilds and rebalancing may take here, from 0 to 1. It falls while they delay hosts.",
+			func() float64 { return p.pace.control.Share(time.Now()) }),
 		gauge("copysets", "Copyset replicas on this disk.", func() float64 { return float64(len(p.host.Groups())) }),
 		gauge("quiet_copysets", "Copyset replicas on this disk that are quiesced. They cost nothing until they are used.", func() float64 { return float64(p.host.Quiet()) }),
 		gauge("leaders", "Copysets led by this chunkserver.", func() float64 { return float64(leads(p.host)) }),

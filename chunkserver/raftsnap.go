@@ -5,13 +5,12 @@ import (
 	"math"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/peernet"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/throttle"
+	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 )
 
 const (
-	// imageFactor throttles raft snapshots under host load: after each part, all transfers pause for this multiple of
-	// the time that the part took.
-	imageFactor = 9
 	// degradedFactor multiplies Images.RateMin for a copyset that is missing a replica.
 	degradedFactor = 4
 	// logFactor lifts the throttle while the log exceeds this multiple of Config.LogBytes, because a transfer prevents
@@ -19,15 +18,12 @@ const (
 	logFactor = 2
 )
 
-// imagePace throttles incoming and outgoing raft snapshots in favor of host requests. It implements peernet.Pace.
+// imagePace throttles incoming and outgoing raft snapshots by the latency of hosts. It implements peernet.Pace and
+// chunkrpc.Observer.
 type imagePace struct {
-	p        *parts
-	cfg      *Config
-	throttle *throttle.Throttle
-}
-
-func newImagePace(p *parts, cfg *Config) *imagePace {
-	return &imagePace{p: p, cfg: cfg, throttle: throttle.New(imageFactor)}
+	p       *parts
+	cfg     *Config
+	control throttle.Controller
 }
 
 // RateMin implements peernet.Pace.
@@ -42,20 +38,59 @@ func (i *imagePace) RateMin(lacking bool) uint64 {
 	return rate
 }
 
-// Pause implements peernet.Pace.
-func (i *imagePace) Pause(ctx context.Context, bytes int, took time.Duration, rateMin uint64) {
-	if rateMin == 0 { // the sender runs an older release
-		rateMin = uint64(i.cfg.Images.RateMin)
+// Begin implements peernet.Pace.
+func (i *imagePace) Begin() peernet.Pause {
+	var transfer throttle.Transfer
+	return func(ctx context.Context, bytes int, took time.Duration, rateMin uint64) bool {
+		if rateMin == 0 { // the sender runs an older release
+			rateMin = uint64(i.cfg.Images.RateMin)
+		}
+		wait, short := i.control.Pause(&transfer, time.Now(), took, throttle.TransferTime(int64(bytes), int64(min(rateMin, math.MaxInt64))))
+		if wait <= 0 {
+			return short
+		}
+		t := time.NewTimer(wait)
+		defer t.Stop()
+		select {
+		case <-t.C:
+		case <-ctx.Done():
+		}
+		return short
 	}
-	most := throttle.TransferTime(int64(bytes), int64(min(rateMin, math.MaxInt64))) - took
-	wait := i.throttle.Pause(time.Now(), took, most, scrubDisk{i.p}.Requests())
-	if wait <= 0 {
-		return
+}
+
+// Timings implements chunkrpc.Observer.
+func (i *imagePace) Timings(timings []chunkwire.Timing) {
+	now := time.Now()
+	for _, t := range timings {
+		class := throttle.SmallRead
+		switch {
+		case t.Write && t.Large:
+			class = throttle.LargeWrite
+		case t.Write:
+			class = throttle.SmallWrite
+		case t.Large:
+			class = throttle.LargeRead
+		}
+		i.control.Observe(now, class, now.Add(-t.Age), t.Took)
 	}
-	t := time.NewTimer(wait)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
+}
+
+// Unmeasured implements chunkrpc.Observer.
+func (i *imagePace) Unmeasured() { i.control.Unmeasured(time.Now()) }
+
+// appended records the latency of a follower's append.
+func (i *imagePace) appended(bytes int64, took time.Duration) {
+	now, class := time.Now(), throttle.SmallAppend
+	if bytes >= chunkwire.LargeMin {
+		class = throttle.LargeAppend
+	}
+	i.control.Observe(now, class, now.Add(-took), took)
+}
+
+// transferred hurries the heartbeats after a raft snapshot, so that the metaserver orders the next step soon.
+func (p *parts) transferred() {
+	if b := p.beats.Load(); b != nil {
+		b.Stepped()
 	}
 }

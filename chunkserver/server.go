@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -103,6 +104,9 @@ type parts struct {
 	grpc    *grpc.Server
 	meta    *metaclient.Client
 	records *metadataCopier
+	pace    *imagePace
+	// beats is set once the heartbeats run.
+	beats atomic.Pointer[heartbeat.Beat]
 }
 
 // Run serves until ctx is done and then returns nil. It returns an error if the chunkserver cannot start or continue. A
@@ -212,11 +216,12 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	if p.store, err = blockstore.Open(data, s.cfg.Dir+"/store", blockstore.Identity{Cluster: cluster, Chunkserver: id}, bopts); err != nil {
 		return err
 	}
-	p.net = peernet.New(peernet.Config{Cluster: cluster, Self: id, Identity: s.opts.Identity, Pace: newImagePace(p, &s.cfg), Logger: s.log})
+	p.pace = &imagePace{p: p, cfg: &s.cfg}
+	p.net = peernet.New(peernet.Config{Cluster: cluster, Self: id, Identity: s.opts.Identity, Pace: p.pace, Transferred: p.transferred, Logger: s.log})
 	p.net.Refuse(p.id.Lost())
 	mcfg := multiraft.Default()
 	mcfg.Self, mcfg.Log, mcfg.Store, mcfg.Transport, mcfg.Logger = id, p.log, p.store, p.net, s.log
-	mcfg.Exact, mcfg.Clock = p.net.Exact, clock.New().Now
+	mcfg.Exact, mcfg.Clock, mcfg.Appended = p.net.Exact, clock.New().Now, p.pace.appended
 	mcfg.FS, mcfg.Dir = data, s.cfg.Dir
 	mcfg.DirUnconfirmed = p.meta != nil && !p.id.Confirmed()
 	mcfg.Tick, mcfg.ElectionTicks, mcfg.CheckpointEvery = s.cfg.Tick, s.cfg.ElectionTicks, s.cfg.CheckpointEvery
@@ -235,6 +240,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	p.disk.full = p.host.Full
 	p.net.Bind(p.host)
 	p.rpc = chunkrpc.New(p.host, s.cfg.Readers)
+	p.rpc.Observe(p.pace)
 	services := p.net.Streams()
 	services[stream.Chunk] = p.rpc.Service()
 	p.streams = stream.NewServer(lis, stream.Config{Cluster: cluster, Self: id, Services: services, Identity: s.opts.Identity, Logger: s.log})
@@ -293,6 +299,7 @@ func (s *Server) serve(ctx context.Context, p *parts) error {
 				copies.run(func(ctx context.Context) error { p.records.run(ctx, p.meta); return nil })
 			}
 			beats = heartbeat.New(p.meta.Node(), p.host, p.id, s.beatConfig(p))
+			p.beats.Store(beats)
 			beat.run(beats.Run)
 		}
 		scrubber.run(func(ctx context.Context) error { p.scrub.Run(ctx); return nil })

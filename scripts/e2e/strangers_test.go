@@ -278,7 +278,7 @@ func (v *visit) streams(s *stranger) {
 		patience = time.Minute
 	}
 	h := stream.Hello{Cluster: [16]byte(v.f.open("m1", trust.Metaserver).State().GetClusterId()), From: 2}
-	for h.Purpose = range stream.RaftData + 2 {
+	for h.Purpose = range stream.RaftSnapshot + 2 {
 		if served && h.Purpose == stream.Chunk && s.machine.Has(trust.Gateway) {
 			v.operations(s, h)
 			continue

@@ -101,7 +101,7 @@ var table = []rule{
 		inside: []string{"chunkserver/internal/lease", "chunkserver/internal/sched", "storage/layout"},
 		only:   "std", ban: noIO, why: "who goes quiet is decided here, not done",
 	},
-	{from: "chunkserver/internal/throttle", inside: none, only: "std", ban: noIO, why: "it says how long to rest, and does not"},
+	{from: "chunkserver/internal/throttle", inside: []string{"storage/latency"}, only: "std", ban: noIO, why: "it says how long to rest, and does not"},
 	{
 		from: "chunkserver/internal/raftnode",
 		inside: []string{

@@ -32,7 +32,9 @@ type Call struct {
 	// Err is set if there is no response: the link broke, and the request may or may not have taken effect.
 	Err error
 
-	done chan struct{}
+	// began is when the call was started on its link.
+	began time.Time
+	done  chan struct{}
 	// timer bounds the wait for done; nil before the first wait, and stopped between waits.
 	timer *time.Timer
 	mu    struct {

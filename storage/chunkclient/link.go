@@ -50,9 +50,10 @@ type streamLink struct {
 		sync.Mutex
 		nextID uint64
 		// queue holds the batches waiting for the stream. Requests are added to the last one while they fit.
-		queue  []batch
-		queued int // requests in queue
-		flight map[uint64]*Call
+		queue   []batch
+		queued  int // requests in queue
+		flight  map[uint64]*Call
+		timings timings
 		// down is the error with which calls fail immediately. It is nil while the stream is up, and during the first
 		// connection attempt.
 		down   error
@@ -89,6 +90,7 @@ func newLink(id *trust.Identity, address string, h stream.Hello) *streamLink {
 
 func (l *streamLink) Start(c *Call) {
 	size := c.Request.Size()
+	c.began = time.Now()
 	l.mu.Lock()
 	err := l.mu.down
 	switch {
@@ -105,7 +107,7 @@ func (l *streamLink) Start(c *Call) {
 	l.mu.nextID++
 	c.Request.ID = l.mu.nextID
 	l.mu.flight[c.Request.ID] = c
-	b := l.roomLocked(size + chunkwire.RequestOverhead)
+	b := l.roomLocked(size+chunkwire.RequestOverhead, c.began)
 	c.Request.AppendTo(b.frame, size)
 	b.requests++
 	l.mu.queued++
@@ -120,16 +122,17 @@ func (l *streamLink) Start(c *Call) {
 	}
 }
 
-// roomLocked returns a batch with space for n more bytes.
-func (l *streamLink) roomLocked(n int) *batch {
+// roomLocked returns a batch with space for n more bytes. A new batch takes the collected timings.
+func (l *streamLink) roomLocked(n int, now time.Time) *batch {
 	if last := len(l.mu.queue) - 1; last >= 0 {
 		b := &l.mu.queue[last]
 		if b.requests < batchRequests && n <= b.frame.Room() && b.frame.Len()+n <= batchBytes {
 			return b
 		}
 	}
-	f := stream.NewFrame(max(n, batchBytes))
+	f := stream.NewFrame(max(n+chunkwire.TimingsOverhead, batchBytes))
 	chunkwire.Begin(f)
+	l.mu.timings.moveTo(f, now)
 	l.mu.queue = append(l.mu.queue, batch{frame: f})
 	return &l.mu.queue[len(l.mu.queue)-1]
 }
@@ -209,6 +212,9 @@ func (l *streamLink) answered(p *chunkwire.Response) {
 	l.mu.Lock()
 	c := l.mu.flight[p.ID]
 	delete(l.mu.flight, p.ID)
+	if c != nil && p.Status == chunkwire.OK {
+		l.mu.timings.add(c)
+	}
 	l.mu.Unlock()
 	if c != nil {
 		c.finish(func(c *Call) { c.fill(p) })

@@ -191,7 +191,9 @@ type Requests struct {
 	Version uint32
 	// List aliases the receive buffer and the batch's own memory.
 	List []Request
-	crcs []uint32
+	// Timings has the latencies of earlier requests, in the batch's own memory.
+	Timings []Timing
+	crcs    []uint32
 }
 
 // Parse parses a batch. The result aliases b.
@@ -206,6 +208,8 @@ func (t *Requests) Parse(b []byte) error {
 		switch {
 		case f.Is(batchVersion, protowire.VarintType):
 			t.Version = uint32(f.Number)
+		case f.Is(batchTimings, protowire.BytesType):
+			t.Timings = parseTimings(t.Timings, f.Bytes)
 		case f.Is(batchList, protowire.BytesType):
 			if len(t.List) == RequestsMax {
 				return ErrRequests
@@ -222,5 +226,5 @@ func (t *Requests) Parse(b []byte) error {
 // Reset empties the batch and keeps its memory, except for an unusually large checksum buffer.
 func (t *Requests) Reset() {
 	clear(t.List)
-	*t = Requests{List: t.List[:0], crcs: reuse(t.crcs)}
+	*t = Requests{List: t.List[:0], Timings: t.Timings[:0], crcs: reuse(t.crcs)}
 }

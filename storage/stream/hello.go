@@ -28,6 +28,8 @@ const (
 	// RaftControl and RaftData carry Batches of api/raft/v1 in one direction: small messages, and entries.
 	RaftControl
 	RaftData
+	// RaftSnapshot carries one raft snapshot. It is encrypted whenever its connection uses TLS.
+	RaftSnapshot
 )
 
 // Code is a server's decision on a hello.

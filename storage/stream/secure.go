@@ -21,8 +21,8 @@ func knownFlags(nc *trust.Conn) uint32 {
 }
 
 // wantedFlags returns the flags that this machine wants on a connection.
-func wantedFlags(id *trust.Identity, nc *trust.Conn) uint32 {
-	if id.State().GetEncryptData() {
+func wantedFlags(id *trust.Identity, nc *trust.Conn, p Purpose) uint32 {
+	if p == RaftSnapshot || id.State().GetEncryptData() {
 		return knownFlags(nc)
 	}
 	return 0

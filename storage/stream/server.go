@@ -195,7 +195,7 @@ func (s *Server) check(nc *trust.Conn, h *Hello, a *answer) (service Service, er
 	if a.version, err = h.negotiate(knownFlags(nc)); err != nil {
 		return service, err
 	}
-	a.flags = h.flags | wantedFlags(s.cfg.Identity, nc)
+	a.flags = h.flags | wantedFlags(s.cfg.Identity, nc, h.Purpose)
 	service, ok := s.cfg.Services[h.Purpose]
 	switch {
 	case !ok:

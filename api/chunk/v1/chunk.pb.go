@@ -262,9 +262,14 @@ func (Status) EnumDescriptor() ([]byte, []int) {
 // Requests is a batch. version is the protocol version, currently 1. A server rejects an unknown version with
 // STATUS_VERSION for each request.
 type Requests struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Version       uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
-	Requests      []*Request             `protobuf:"bytes,2,rep,name=requests,proto3" json:"requests,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Version  uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
+	Requests []*Request             `protobuf:"bytes,2,rep,name=requests,proto3" json:"requests,omitempty"`
+	// timings has the latencies of up to 32 successful reads and writes on this stream since the last batch, by which the
+	// chunkserver throttles its raft snapshots. Each is two little-endian 32-bit numbers: the microseconds since the
+	// request was started, and those that it took. In the second, bit 31 marks a write, and bit 30 a request of 64 KiB
+	// or more. A server that predates the field ignores it.
+	Timings       []byte `protobuf:"bytes,4,opt,name=timings,proto3" json:"timings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -309,6 +314,13 @@ func (x *Requests) GetVersion() uint32 {
 func (x *Requests) GetRequests() []*Request {
 	if x != nil {
 		return x.Requests
+	}
+	return nil
+}
+
+func (x *Requests) GetTimings() []byte {
+	if x != nil {
+		return x.Timings
 	}
 	return nil
 }
@@ -765,10 +777,11 @@ var File_api_chunk_v1_chunk_proto protoreflect.FileDescriptor
 
 const file_api_chunk_v1_chunk_proto_rawDesc = "" +
 	"\n" +
-	"\x18api/chunk/v1/chunk.proto\x12\x0fashlar.chunk.v1\"`\n" +
+	"\x18api/chunk/v1/chunk.proto\x12\x0fashlar.chunk.v1\"z\n" +
 	"\bRequests\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x124\n" +
-	"\brequests\x18\x02 \x03(\v2\x18.ashlar.chunk.v1.RequestR\brequestsJ\x04\b\x03\x10\x04\"^\n" +
+	"\brequests\x18\x02 \x03(\v2\x18.ashlar.chunk.v1.RequestR\brequests\x12\x18\n" +
+	"\atimings\x18\x04 \x01(\fR\atimingsJ\x04\b\x03\x10\x04\"^\n" +
 	"\tResponses\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x127\n" +
 	"\tresponses\x18\x02 \x03(\v2\x19.ashlar.chunk.v1.ResponseR\tresponses\"=\n" +

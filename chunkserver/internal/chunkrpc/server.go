@@ -93,12 +93,17 @@ type Server struct {
 	readers int
 	jobs    chan job
 	stats   Stats
+	// observer may be nil.
+	observer Observer
 }
 
 // New returns a Server with the given number of reader goroutines. It serves streams only while Run is running.
 func New(host Host, readers int) *Server {
 	return &Server{groups: hosted{host}, readers: readers, jobs: make(chan job, readQueue)}
 }
+
+// Observe sets the receiver of the latencies that clients report. It must be called before the first stream is served.
+func (s *Server) Observe(o Observer) { s.observer = o }
 
 // Run serves reads until ctx is done. The caller must close all streams first, so that none is left waiting for a read.
 func (s *Server) Run(ctx context.Context) {
@@ -155,6 +160,9 @@ type session struct {
 	gate    trust.Gate
 	batch   chunkwire.Requests
 	command copyset.Command // of the request being started
+	// measured is set once the client has reported timings. unmeasured counts its batches of reads or writes before that.
+	measured   bool
+	unmeasured int
 	// Owned by the caller of Next.
 	frame *stream.Frame
 	taken []*chunkwire.Response
@@ -187,6 +195,7 @@ func (se *session) receive(b []byte) error {
 			return fmt.Errorf("chunkrpc: %w", err)
 		}
 	}
+	se.observe(t)
 	return se.take(t)
 }
 

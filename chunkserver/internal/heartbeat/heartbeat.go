@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -221,6 +222,8 @@ type Beat struct {
 	stores chan *response
 	moves  chan []*metav1.Order
 	nudge  chan struct{}
+	// stepped is the time of the last Stepped, or nil.
+	stepped atomic.Pointer[time.Time]
 
 	// Owned by Run.
 	cached map[layout.CopysetID]cachedReport
@@ -264,7 +267,9 @@ func (b *Beat) Run(ctx context.Context) error {
 		if err != nil && !failing && ctx.Err() == nil {
 			b.cfg.Logger.Warn("heartbeat failed", zap.Error(err))
 		}
-		failing = err != nil
+		if failing = err != nil; !failing && b.moving() {
+			pause = intervalMin
+		}
 		select {
 		case <-time.After(max(pause-time.Since(began), intervalMin)):
 		case <-b.nudge:
@@ -426,6 +431,9 @@ func (b *Beat) execute(ctx context.Context, orders []*metav1.Order) {
 		err := b.order(octx, o)
 		cancel()
 		done = done || err == nil
+		if err == nil && (o.GetChange() != nil || o.GetCreate().GetJoin()) {
+			b.Stepped()
+		}
 		if err != nil && ctx.Err() == nil {
 			b.cfg.Logger.Info("order failed", zap.Uint64("copyset", o.GetCopyset()), zap.Stringer("order", o), zap.Error(err))
 		}

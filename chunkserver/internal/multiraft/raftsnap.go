@@ -27,6 +27,7 @@ func (g snapSource) Image(ctx context.Context, offer func(*raftpb.SnapshotMetada
 		}
 		index, term := im.Applied()
 		offer(&raftpb.SnapshotMetadata{Index: &index, Term: &term, ConfState: proto.Clone(g.Members().Conf).(*raftpb.ConfState)})
+		g.node.Offered()
 		return nil
 	})
 	return im, err
@@ -102,6 +103,15 @@ func (r *Incoming) Write(p []byte) (n int, err error) {
 		n, err = r.in.Write(p)
 	}
 	return n, r.space.failed(err)
+}
+
+// WritePart is like Write for the next blockstore.ImagePart.
+func (r *Incoming) WritePart(frames, data []byte) error {
+	err := r.space.take(int64(len(frames) + len(data)))
+	if err == nil {
+		err = r.in.WritePart(frames, data)
+	}
+	return r.space.failed(err)
 }
 
 // Finish passes the complete raft snapshot to raft and waits until it is installed. It also returns nil if raft ignores

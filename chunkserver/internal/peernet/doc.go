@@ -5,9 +5,10 @@
 //	multiraft ─► Send ──►│                                                   ├─► Deliver ─► multiraft
 //	                     ├─ data ════ stream ═► MsgApp with entries, ────────┤
 //	                     │                      MsgTimeoutNow after them ────┘
-//	                     └─ bulk ════ calls ══► Install (raft snapshots), ReadBlocks (repair)
+//	                     ├─ bulk ════ calls ══► ReadBlocks (repair), Install (raft snapshots to older releases)
+//	                     └─ a stream for each raft snapshot (raftsnap.go)
 //
-// There are three connections to each chunkserver, so that a heartbeat never waits behind data, and data never waits
+// There are separate connections to each chunkserver, so that a heartbeat never waits behind data, and data never waits
 // behind a raft snapshot. All messages queued for a stream go into one batch, which Send writes itself unless messages
 // are arriving in bursts. Queues are limited in messages and bytes. Messages that do not fit, or that are queued when a
 // stream breaks, are dropped and reported as unreachable, and raft resends them.

@@ -64,9 +64,13 @@ type Pace interface {
 	// RateMin returns a raft snapshot's minimum rate in bytes per second, regardless of host load. lacking is set if
 	// its copyset is missing a replica.
 	RateMin(lacking bool) uint64
-	// Pause waits after a part of a raft snapshot whose read or write lasted took. It returns early if ctx is done.
-	Pause(ctx context.Context, bytes int, took time.Duration, rateMin uint64)
+	// Begin returns the Pause of a new transfer.
+	Begin() Pause
 }
+
+// Pause waits after a part of a raft snapshot whose read or write lasted took. It returns early if ctx is done. It
+// reports whether the next parts should be short.
+type Pause func(ctx context.Context, bytes int, took time.Duration, rateMin uint64) (short bool)
 
 // Config configures a Net.
 type Config struct {
@@ -77,6 +81,8 @@ type Config struct {
 	Identity *trust.Identity
 	// Pace may be nil, which disables throttling.
 	Pace Pace
+	// Transferred is called when a raft snapshot that was sent or received has been installed. It may be nil.
+	Transferred func()
 	// Logger may be nil.
 	Logger *zap.Logger
 }
@@ -254,23 +260,34 @@ func (n *Net) Install(ctx context.Context, to layout.ChunkserverID, m multiraft.
 	if err != nil {
 		return fmt.Errorf("peernet: %w", err)
 	}
+	part := &raftv1.ImagePart{
+		Version: Version, Cluster: n.cfg.Cluster[:], Copyset: uint64(m.Copyset),
+		FromPeer: m.Raft.GetFrom(), ToPeer: m.Raft.GetTo(), Message: raw, Chunkserver: uint64(n.cfg.Self),
+		TotalBytes: uint64(m.ImageBytes),
+	}
+	if err = n.sendSnapshot(ctx, to, p.address, part, im, sent); errors.Is(err, errNoStream) {
+		err = n.callInstall(ctx, p, part, im, sent)
+	}
+	if err == nil {
+		n.transferred()
+	}
+	return err
+}
+
+// callInstall sends a raft snapshot by gRPC, for a receiver of an older release. part is the first one.
+func (n *Net) callInstall(ctx context.Context, p *peer, part *raftv1.ImagePart, im *blockstore.Image, sent *atomic.Int64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := raftv1.NewRaftClient(p.bulk).Install(ctx)
 	if err != nil {
 		return fmt.Errorf("peernet: %w", err)
 	}
-	part := &raftv1.ImagePart{
-		Version: Version, Cluster: n.cfg.Cluster[:], Copyset: uint64(m.Copyset),
-		FromPeer: m.Raft.GetFrom(), ToPeer: m.Raft.GetTo(), Message: raw, Chunkserver: uint64(n.cfg.Self),
-		TotalBytes: uint64(m.ImageBytes),
-	}
 	var buf []byte
-	for {
-		began := time.Now()
+	for pause := n.begin(); ; {
 		if err := stream.Send(part); err != nil {
 			break // the reply says why
 		}
+		began := time.Now()
 		buf, err = im.Next(buf)
 		if errors.Is(err, io.EOF) {
 			break
@@ -279,8 +296,8 @@ func (n *Net) Install(ctx context.Context, to layout.ChunkserverID, m multiraft.
 			return fmt.Errorf("peernet: %w", err)
 		}
 		sent.Add(int64(len(buf)))
-		part = &raftv1.ImagePart{Version: Version, Data: buf, RateMin: n.rateMin(m.Copyset)}
-		n.pause(ctx, part, time.Since(began))
+		part = &raftv1.ImagePart{Version: Version, Data: buf, RateMin: n.rateMin(im.Copyset())}
+		pause(ctx, len(buf), time.Since(began), part.GetRateMin())
 	}
 	if _, err := stream.CloseAndRecv(); err != nil {
 		return fmt.Errorf("peernet: %w", err)
@@ -300,10 +317,17 @@ func (n *Net) rateMin(id layout.CopysetID) uint64 {
 	return n.cfg.Pace.RateMin(g != nil && g.Degraded())
 }
 
-// pause throttles a raft snapshot after a part that lasted took.
-func (n *Net) pause(ctx context.Context, part *raftv1.ImagePart, took time.Duration) {
-	if n.cfg.Pace != nil {
-		n.cfg.Pace.Pause(ctx, len(part.GetData()), took, part.GetRateMin())
+// begin returns the Pause of a new transfer.
+func (n *Net) begin() Pause {
+	if n.cfg.Pace == nil {
+		return func(context.Context, int, time.Duration, uint64) bool { return false }
+	}
+	return n.cfg.Pace.Begin()
+}
+
+func (n *Net) transferred() {
+	if n.cfg.Transferred != nil {
+		n.cfg.Transferred()
 	}
 }
 

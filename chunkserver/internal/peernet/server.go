@@ -57,8 +57,9 @@ func (n *Net) Streams() map[stream.Purpose]stream.Service {
 		return nil
 	}
 	return map[stream.Purpose]stream.Service{
-		stream.RaftControl: {Max: controlMax, Check: check, Serve: n.serve},
-		stream.RaftData:    {Max: payloadMax, Check: check, Serve: n.serve},
+		stream.RaftControl:  {Max: controlMax, Check: check, Serve: n.serve},
+		stream.RaftData:     {Max: payloadMax, Check: check, Serve: n.serve},
+		stream.RaftSnapshot: {Max: partHeader + blockstore.PartMax, Check: check, Serve: n.receiveSnapshot},
 	}
 }
 
@@ -105,25 +106,35 @@ func (s *Service) ReadBlocks(ctx context.Context, r *raftv1.ReadBlocksRequest) (
 	return s.n.readBlocks(ctx, r)
 }
 
-// install receives a raft snapshot and responds once it is installed.
+// accept starts receiving the raft snapshot that its first part announces.
+func (n *Net) accept(part *raftv1.ImagePart) (*multiraft.Incoming, error) {
+	h, err := n.check(part.GetVersion(), part.GetCluster(), part.GetChunkserver())
+	if err != nil {
+		return nil, err
+	}
+	m := multiraft.Message{Copyset: layout.CopysetID(part.GetCopyset()), ImageBytes: int64(part.GetTotalBytes())}
+	own := batchSpace()
+	if m.Raft, err = own.decode(part.GetMessage()); err != nil {
+		return nil, status.Errorf(codes.InvalidArgument, "peernet: %v", err)
+	}
+	in, err := h.ReceiveImage(m)
+	if err != nil {
+		return nil, status.Errorf(codes.FailedPrecondition, "peernet: %v", err)
+	}
+	return in, nil
+}
+
+// install receives a raft snapshot from a sender of an older release, and responds once it is installed.
 func (n *Net) install(stream grpc.ClientStreamingServer[raftv1.ImagePart, raftv1.InstallReply]) error {
 	part, err := stream.Recv()
 	if err != nil {
 		return err
 	}
-	h, err := n.check(part.GetVersion(), part.GetCluster(), part.GetChunkserver())
+	in, err := n.accept(part)
 	if err != nil {
 		return err
 	}
-	m := multiraft.Message{Copyset: layout.CopysetID(part.GetCopyset()), ImageBytes: int64(part.GetTotalBytes())}
-	own := batchSpace()
-	if m.Raft, err = own.decode(part.GetMessage()); err != nil {
-		return status.Errorf(codes.InvalidArgument, "peernet: %v", err)
-	}
-	in, err := h.ReceiveImage(m)
-	if err != nil {
-		return status.Errorf(codes.FailedPrecondition, "peernet: %v", err)
-	}
+	pause := n.begin()
 	defer in.Close()
 	for from := layout.ChunkserverID(part.GetChunkserver()); ; {
 		part, err := stream.Recv()
@@ -140,11 +151,12 @@ func (n *Net) install(stream grpc.ClientStreamingServer[raftv1.ImagePart, raftv1
 		if _, err := in.Write(part.GetData()); err != nil {
 			return status.Errorf(codes.Aborted, "peernet: %v", err)
 		}
-		n.pause(stream.Context(), part, time.Since(began))
+		pause(stream.Context(), len(part.GetData()), time.Since(began), part.GetRateMin())
 	}
 	if err := in.Finish(); err != nil {
 		return status.Errorf(codes.Aborted, "peernet: %v", err)
 	}
+	n.transferred()
 	return stream.SendAndClose(&raftv1.InstallReply{})
 }
 

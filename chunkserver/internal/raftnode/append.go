@@ -1,6 +1,10 @@
 package raftnode
 
 import (
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sideload"
@@ -20,6 +24,9 @@ type appendRequest struct {
 	update raftlog.Update
 	local  []*raftpb.Message
 	remote []outgoing
+	// began is set if Config.Appended measures the request, whose entries have a payload of bytes.
+	began time.Duration
+	bytes int64
 }
 
 // Written sends the responses. It runs on the log writer's goroutine.
@@ -36,6 +43,15 @@ func (r *appendRequest) Written(err error) {
 		n.w.post(event{n: n, kind: evLocal, msg: m})
 	}
 	n.appending.Add(-1)
+	if a := n.w.all; r.began != 0 {
+		a.cfg.Appended(r.bytes, a.now()-r.began)
+	}
+}
+
+// measured reports whether an append is one for Config.Appended.
+func (n *Node) measured(entries []*raftpb.Entry) bool {
+	return n.w.all.cfg.Appended != nil && n.state == raft.StateFollower && len(entries) > 0 &&
+		entries[0].GetType() == raftpb.EntryNormal && len(entries[0].GetData()) > 0 && slices.Contains(n.members.Conf.GetVoters(), uint64(n.peer))
 }
 
 // append passes a MsgStorageAppend to the log writer. If the message only advances the commit index and no append is
@@ -79,6 +95,9 @@ func (w *worker) append(n *Node, m *raftpb.Message) {
 			w.queue(o.to, o.m)
 		}
 	default:
+		if n.measured(r.update.Entries) {
+			r.began, r.bytes = w.now, Payload(r.update.Entries)
+		}
 		n.appending.Add(1)
 		n.replica.Append(r.update, r)
 	}

@@ -31,6 +31,9 @@ type Config struct {
 	ProposalsMax     int
 	ProposalBytesMax int64
 	TotalBytesMax    int64
+	// Appended receives the payload and the duration of each append of commands on a voting follower, which hosts may
+	// wait for. It must not block, and may be nil.
+	Appended func(bytes int64, took time.Duration)
 }
 
 // Default returns the configuration for production.

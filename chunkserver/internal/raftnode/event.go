@@ -21,6 +21,7 @@ const (
 	evUnreachable                  // messages to chunkserver from were lost
 	evWake                         // a read arrived at a quiesced group
 	evRouse                        // the process of chunkserver from has a new incarnation, or is lost
+	evSnapOffer                    // a raft snapshot is ready to be sent
 	evSnapStatus                   // the raft snapshot to peer was sent, or failed with err
 	evChange                       // change, reply
 	evTransfer                     // peer, reply

@@ -3,6 +3,7 @@ package raftnode
 import (
 	"errors"
 
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
@@ -11,6 +12,14 @@ import (
 
 // Receive offers raft a completely received raft snapshot. The result is reported through Arrival.End.
 func (n *Node) Receive(image *raftsnap.Arrival) { n.w.post(event{n: n, kind: evImage, image: image}) }
+
+// Offered reports that the raft snapshot that raft asked for is ready.
+func (n *Node) Offered() { n.w.post(event{n: n, kind: evSnapOffer}) }
+
+// beat makes a leader send its heartbeats early. Raft asks for the raft snapshot again when the follower responds.
+func (o *owned) beat() {
+	_ = o.raw.Step(&raftpb.Message{Type: raftpb.MsgBeat.Enum(), From: new(raft.LocalApplyThread)}) // only a leader reacts
+}
 
 // Sent reports that a peer has installed its raft snapshot, or why it has not.
 func (n *Node) Sent(to layout.PeerID, err error) {

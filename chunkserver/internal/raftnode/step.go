@@ -45,6 +45,9 @@ func (w *worker) step(n *Node, ev *event) {
 		n.seen[from] = ev.from
 	}
 	_ = n.raw.Step(m) // fails for a peer that is no longer a member
+	if m.GetType() == raftpb.MsgAppResp && !m.GetReject() && n.state == raft.StateLeader && n.Report().Match[from] == 0 {
+		w.publishReport(n) // a new peer has its raft snapshot, and the metaserver waits for that
+	}
 }
 
 // drain processes raft's next Ready.

@@ -226,6 +226,8 @@ func (w *worker) control(n *Node, ev *event) {
 	switch ev.kind {
 	case evAttach:
 		w.groups, w.awake = insert(w.groups, n), insert(w.awake, n)
+	case evSnapOffer:
+		n.beat()
 	case evRouse:
 		n.rouse(ev.from)
 	case evChange:

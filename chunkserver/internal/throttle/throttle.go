@@ -1,5 +1,6 @@
-// Package throttle slows down background work, such as scrubbing, defragmentation and raft snapshots, in favor of host
-// requests. The work runs in short steps and pauses after each:
+// Package throttle slows down background work in favor of host requests. The work runs in short steps and pauses after
+// each. A Controller sets the pauses of raft snapshots by the latency of hosts, because a rebuild is urgent. A Throttle,
+// for scrubbing, defragmentation and the like, only looks at whether there are requests:
 //
 //	step ──► any recent requests? ──► yes: pause for factor times the step's duration ──► step
 //	                              └──► no: continue immediately

@@ -1,0 +1,174 @@
+package peernet
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
+	"google.golang.org/grpc"
+
+	raftv1 "github.com/ashlar-storage/ashlar/api/raft/v1"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/storage/blockstore"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/raftlog"
+	"github.com/ashlar-storage/ashlar/storage/stream"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
+)
+
+// server is a Net with real replicas. It is its own Pace.
+type server struct {
+	*Net
+	host                                         *multiraft.Host
+	store                                        *blockstore.Store
+	address                                      string
+	calls, transfers, installed, paced, appended atomic.Int64
+	// failWrites and failReads are the numbers of large operations on the data file that are yet to fail.
+	failWrites, failReads atomic.Int64
+}
+
+func (s *server) RateMin(bool) uint64 { return 77 }
+
+func (s *server) Begin() Pause {
+	s.transfers.Add(1)
+	return func(_ context.Context, bytes int, _ time.Duration, rateMin uint64) bool {
+		if rateMin == 77 {
+			s.paced.Add(int64(bytes))
+		}
+		return s.paced.Load()>>20%2 == 0
+	}
+}
+
+func (s *server) fault(op vfs.Op) (f vfs.Fault) {
+	switch large := op.Base() == "blocks" && op.Length >= 64<<10; {
+	case large && op.Kind == vfs.OpWriteAt && s.failWrites.Add(-1) >= 0:
+		f.Err = errors.New("injected")
+	case large && op.Kind == vfs.OpReadAt && s.failReads.Add(-1) >= 0:
+		f.Flip = []int64{5}
+	}
+	return f
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// startServer starts a server. An older one has no streams for raft snapshots.
+func startServer(t *testing.T, id layout.ChunkserverID, older bool) *server {
+	t.Helper()
+	lis, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	s, cluster := &server{address: lis.Addr().String()}, [16]byte{9}
+	s.Net = New(Config{Cluster: cluster, Self: id, Pace: s, Transferred: func() { s.installed.Add(1) }})
+	cfg := multiraft.Default()
+	cfg.Self, cfg.Transport, cfg.FS, cfg.Dir, cfg.SpaceMargin = id, s.Net, vfs.NewFault(vfs.NewMem(), s.fault), "store", 0
+	cfg.Tick, cfg.ElectionTicks, cfg.Appended = 20*time.Millisecond, 50, func(bytes int64, _ time.Duration) { s.appended.Add(bytes) }
+	cfg.Log, err = raftlog.Open(cfg.FS, "log", raftlog.Options{Identity: cluster, SegmentSize: 1 << 20})
+	must(t, err)
+	cfg.Store, err = blockstore.Open(cfg.FS, "store", blockstore.Identity{Cluster: cluster, Chunkserver: id},
+		blockstore.Options{IndexFS: pebblevfs.NewMem(), GrowStep: 4 << 20, Capacity: 256 << 20})
+	must(t, err)
+	s.store = cfg.Store
+	s.host, err = multiraft.New(cfg)
+	must(t, err)
+	s.Bind(s.host)
+	services := s.Streams()
+	if older {
+		delete(services, stream.RaftSnapshot)
+	}
+	streams := stream.NewServer(lis, stream.Config{Cluster: cluster, Self: id, Services: services})
+	g := grpc.NewServer(grpc.WaitForHandlers(true), grpc.StreamInterceptor(func(srv any, ss grpc.ServerStream, _ *grpc.StreamServerInfo, h grpc.StreamHandler) error {
+		s.calls.Add(1)
+		return h(srv, ss)
+	}))
+	raftv1.RegisterRaftServer(g, s.Service())
+	var wg sync.WaitGroup
+	wg.Go(func() { _ = s.host.Run(t.Context()) })
+	wg.Go(func() { _ = streams.Run(t.Context()) })
+	wg.Go(func() { _ = g.Serve(streams.Others()) })
+	t.Cleanup(func() {
+		g.Stop()
+		wg.Wait()
+		s.Close()
+		must(t, errors.Join(cfg.Store.Close(), cfg.Log.Close()))
+	})
+	return s
+}
+
+type replies chan multiraft.Reply
+
+func (w replies) Done(r multiraft.Reply) { w <- r }
+
+var chunk = layout.ChunkID{Volume: 3}
+
+// write writes data to the start of chunk.
+func write(t *testing.T, g *multiraft.Group, seq layout.Seq, data []byte) {
+	t.Helper()
+	c := &copyset.Command{Op: copyset.OpWrite, Chunk: chunk, Length: uint32(len(data)), Initiator: 5, Fence: layout.Fence{Epoch: 1}, Access: 1, Seq: seq, Payload: data}
+	for at := 0; at < len(data); at += layout.BlockSize {
+		c.CRCs = append(c.CRCs, layout.CRC(data[at:at+layout.BlockSize]))
+	}
+	until(t, "a write", func() bool {
+		w := make(replies, 1)
+		g.Propose(c, w)
+		return (<-w).Status == multiraft.Done
+	})
+}
+
+// TestRaftSnapshot: a new peer gets its content on a stream, or by gRPC from and to an older release, also after a
+// transfer has failed at either end. Both ends pace it, and a failure leaves nothing behind.
+func TestRaftSnapshot(t *testing.T) {
+	data := make([]byte, 2<<20+3*layout.BlockSize)
+	for at := 0; at < len(data); at += 1000 {
+		data[at] = byte(at / 1000)
+	}
+	for name, x := range map[string]struct {
+		older                 bool
+		failReads, failWrites int64
+	}{
+		"stream": {}, "gRPC": {older: true}, "the sender fails": {failReads: 1}, "the receiver fails": {failWrites: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			a, b := startServer(t, 1, false), startServer(t, 2, x.older)
+			a.SetAddresses(map[layout.ChunkserverID]string{2: b.address})
+			b.SetAddresses(map[layout.ChunkserverID]string{1: a.address})
+			must(t, a.host.Found(t.Context(), 5, 51, map[layout.PeerID]layout.ChunkserverID{51: 1}))
+			g := a.host.Group(5)
+			write(t, g, 1, data)
+			a.failReads.Store(x.failReads)
+			b.failWrites.Store(x.failWrites)
+			must(t, b.host.Join(t.Context(), 5, 52))
+			change := func(kind copyset.MemberChange, done func() bool) {
+				c := &copyset.Change{Replaces: g.Members().Version, Changes: []copyset.MemberChange{kind}}
+				until(t, "a change", func() bool { _ = g.ChangeMembers(t.Context(), c); return done() })
+			}
+			change(copyset.MemberChange{Kind: copyset.AddLearner, Peer: 52, Chunkserver: 2}, func() bool { return a.installed.Load() > 0 })
+			c, err := b.store.Copyset(5)
+			must(t, err)
+			got := make([]byte, len(data))
+			if _, err = c.Read(chunk, 0, got, nil); err != nil || !bytes.Equal(got, data) || b.store.Space().Incoming != 0 {
+				t.Errorf("wrong content: %v, %+v", err, b.store.Space())
+			}
+			if (b.calls.Load() > 0) != x.older || b.transfers.Load() < 1+x.failReads+x.failWrites || b.installed.Load() == 0 ||
+				min(a.paced.Load(), b.paced.Load()) < int64(len(data)) {
+				t.Errorf("%d calls, %d transfers, %d installed; paced %d and %d bytes", b.calls.Load(), b.transfers.Load(), b.installed.Load(), a.paced.Load(), b.paced.Load())
+			}
+			change(copyset.MemberChange{Kind: copyset.Promote, Peer: 52, Chunkserver: 2}, func() bool { return len(b.host.Group(5).Members().Conf.GetVoters()) == 2 })
+			if n := b.appended.Load(); n != 0 {
+				t.Errorf("%d bytes of the move itself count as a host's", n)
+			}
+			until(t, "a measured append", func() bool { write(t, g, 2, data[:layout.BlockSize]); return b.appended.Load() >= layout.BlockSize })
+		})
+	}
+}
