@@ -109,10 +109,11 @@ func TestPoolGrowsAndShrinks(t *testing.T) {
 	atLevel(t, name, "4")
 	cfg := testConfig(name)
 	cfg.Replicas = 1
-	first := start(t, cfg, Options{})
+	w := newWorld(t, nil)
+	first := start(t, cfg, Options{Raiser: w})
 	eventually(t, "the first one is active", first.Active)
 	cfg.Replicas = 3
-	w := newWorld(t, dial(t, first.address, start(t, cfg, Options{}).address))
+	w.client = dial(t, first.address, start(t, cfg, Options{Raiser: w}).address)
 	admin := w.client.Admin()
 	w.add(1, "a")
 	awaitReplicas(t, admin, 1)
@@ -123,9 +124,13 @@ func TestPoolGrowsAndShrinks(t *testing.T) {
 	}
 
 	p := must(setReplicas(t, admin, 3, false))(t)
-	if len(p.GetWarnings()) != 1 || !strings.Contains(p.GetWarnings()[0], "in 2 more zones") || p.GetCopysetsBelow() != p.GetCopysets() || formatOf(t, name) != "5" {
+	if p.GetCopysetsBelow() != p.GetCopysets() || formatOf(t, name) != "5" {
 		t.Errorf("level %s, %v", formatOf(t, name), p)
 	}
+	eventually(t, "the pool lacks two zones", func() bool {
+		warnings := must(admin.ShowPool(t.Context(), &metav1.ShowPoolRequest{Name: "default"}))(t).GetWarnings()
+		return len(warnings) == 1 && strings.Contains(warnings[0], "in 2 more zones")
+	})
 	st := awaitRemedy(t, admin, "copysets-degraded", `Add a chunkserver to pool "default" in a zone other than a, or lower the replica count (ashlar pool set default --replicas 1).`)
 	if tasks := st.GetTasks(); len(tasks) != 1 || tasks[0].GetKind() != "replicas" || !strings.Contains(tasks[0].GetError(), "free zone") {
 		t.Errorf("tasks: %v", tasks)
@@ -149,8 +154,9 @@ func TestPoolRestored(t *testing.T) {
 	const name = "pool-restored"
 	cfg := testConfig(name)
 	cfg.Dir = t.TempDir()
-	d := start(t, cfg, Options{})
-	w := newWorld(t, dial(t, d.address))
+	w := newWorld(t, nil)
+	d := start(t, cfg, Options{Raiser: w})
+	w.client = dial(t, d.address)
 	admin := w.client.Admin()
 	must(admin.CreatePool(t.Context(), &metav1.CreatePoolRequest{Name: "default", Replicas: 1}))(t)
 	for i, zone := range []string{"a", "b", "c"} {
@@ -162,7 +168,7 @@ func TestPoolRestored(t *testing.T) {
 	awaitReplicas(t, admin, 3)
 	d.stop2(t)
 	must(etcdClient(t).Delete(t.Context(), "/ashlar/"+name+"/", clientv3.WithPrefix()))(t)
-	startAt(t, cfg, Options{}, d.address)
+	startAt(t, cfg, Options{Raiser: w}, d.address)
 	eventually(t, "the backup is restored", func() bool {
 		_, err := restore(t.Context(), admin, file, true)
 		return err == nil

@@ -66,7 +66,10 @@ func (p *View) poolWarnings(m *metav1.Pool, stored uint64) (out []string) {
 	if have, need := len(m.Zones), int(m.Replicas); have < need {
 		out = append(out, zonesLacking(m.Name, have, need))
 	}
-	if fits := m.UsableCapacity / 100 * placement.FullShare; m.CopysetsBelow > 0 && stored > fits && !p.young {
+	if p.young && slices.ContainsFunc(p.Cluster.Chunkservers, func(c topology.Chunkserver) bool { return c.Pool == m.Name && !c.Heard }) {
+		return append(out, "This metaserver has just become active, and the usable space lacks the disks that have not reported yet.")
+	}
+	if fits := m.UsableCapacity / 100 * placement.FullShare; m.CopysetsBelow > 0 && stored > fits {
 		out = append(out, fmt.Sprintf("Pool %q stores %s, but with %d replicas only %s fit below %d %% of its disks. Add chunkservers or delete data.",
 			m.Name, apierr.RoundBytes(stored), m.Replicas, apierr.RoundBytes(fits), placement.FullShare))
 	}

@@ -2,6 +2,7 @@ package metarpc
 
 import (
 	"context"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -14,12 +15,29 @@ import (
 // poolFeature names the feature in the error of requireLevel.
 const poolFeature = "changes to pools"
 
+// heardWait bounds the wait for the first heartbeats of a term, and heardPoll is its interval.
+const heardWait, heardPoll = 1500 * time.Millisecond, 50 * time.Millisecond
+
+// pools returns the pools. Early in a term, as after the feature level was raised, it first waits briefly for the disks
+// to report their space.
+func (s *Server) pools(ctx context.Context) []*metav1.Pool {
+	wait, cancel := context.WithTimeout(ctx, heardWait)
+	defer cancel()
+	for !termOf(ctx).Topology.Heard() && wait.Err() == nil {
+		select {
+		case <-wait.Done():
+		case <-time.After(heardPoll):
+		}
+	}
+	return s.view(ctx).Pools()
+}
+
 func (a *adminServer) ListPools(ctx context.Context, _ *metav1.ListPoolsRequest) (*metav1.ListPoolsReply, error) {
-	return &metav1.ListPoolsReply{Pools: a.s.view(ctx).Pools()}, nil
+	return &metav1.ListPoolsReply{Pools: a.s.pools(ctx)}, nil
 }
 
 func (a *adminServer) ShowPool(ctx context.Context, r *metav1.ShowPoolRequest) (*metav1.Pool, error) {
-	for _, p := range a.s.view(ctx).Pools() {
+	for _, p := range a.s.pools(ctx) {
 		if p.GetName() == r.GetName() {
 			return p, nil
 		}

@@ -204,7 +204,7 @@ func (t *Topology) measure() {
 	now := t.o.Now()
 	t.w.RLock()
 	var c *placement.Cluster
-	if (len(t.meter.tasks) > 0 || t.Copysets.changing()) && (t.allHeard() || !t.young(now)) { // only Tick modifies the meter
+	if (len(t.meter.tasks) > 0 || t.Copysets.changing()) && t.heard(now) { // only Tick modifies the meter
 		c = t.state()
 	}
 	t.w.RUnlock()
@@ -224,14 +224,4 @@ func (cs *Copysets) changing() bool {
 		}
 	}
 	return false
-}
-
-// allHeard reports whether every chunkserver has sent a heartbeat in this term. The caller holds the lock.
-func (t *Topology) allHeard() bool {
-	for _, s := range t.Chunkservers.mu.servers {
-		if s.beat.IsZero() {
-			return false
-		}
-	}
-	return true
 }

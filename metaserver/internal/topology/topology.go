@@ -198,6 +198,23 @@ func (t *Topology) Responded(id layout.ChunkserverID, list []string) {
 // young reports whether the term started so recently that a running node may not have been seen yet.
 func (t *Topology) young(now time.Time) bool { return now.Sub(t.began) <= t.o.DownAfter }
 
+// Heard reports whether every chunkserver has sent a heartbeat in this term, or has had the time to.
+func (t *Topology) Heard() bool {
+	t.w.RLock()
+	defer t.w.RUnlock()
+	return t.heard(t.o.Now())
+}
+
+// heard is Heard for a caller that holds the lock.
+func (t *Topology) heard(now time.Time) bool {
+	for _, s := range t.Chunkservers.mu.servers {
+		if s.beat.IsZero() {
+			return !t.young(now)
+		}
+	}
+	return true
+}
+
 // tooYoung returns the error for a removal while the term is too young to tell which nodes are down.
 func (t *Topology) tooYoung(now time.Time) error {
 	return apierr.New(apierr.Precondition, "this metaserver has just become active and cannot tell yet which nodes are down: retry in %v",
