@@ -55,8 +55,16 @@ func (v *versionService) ReadVersion(ctx context.Context, q *chunkv1.ReadVersion
 // DiffVersions implements chunkv1.VersionsServer.
 func (v *versionService) DiffVersions(ctx context.Context, q *chunkv1.DiffVersionsRequest) (*chunkv1.DiffVersionsReply, error) {
 	out, first := &chunkv1.DiffVersionsReply{}, layout.ChunkID{Volume: layout.VolumeID(q.GetVolume()), Index: q.GetFirst()}
+	diff := func(h blockstore.History) ([]blockstore.Change, uint32, error) {
+		return h.Diff(q.GetFrom(), q.GetTo(), first, q.GetLeast())
+	}
+	if v.inherits(ctx, q) {
+		diff = func(h blockstore.History) ([]blockstore.Change, uint32, error) {
+			return h.Inherited(layout.ChunkID{Volume: layout.VolumeID(q.GetInheritor()), Index: q.GetFirst()}, q.GetLeast())
+		}
+	}
 	err := v.work(ctx, q.GetCopyset(), func(h blockstore.History) error {
-		changes, next, err := h.Diff(q.GetFrom(), q.GetTo(), first, q.GetLeast())
+		changes, next, err := diff(h)
 		out.Changes, out.Next = changedBlocks(changes), next
 		return err
 	})
@@ -71,11 +79,27 @@ func changedBlocks(changes []blockstore.Change) (out []*chunkv1.ChangedBlocks) {
 	return out
 }
 
+// inherits reports whether the request names an inheritor whose OP_REBASE is the last one that this replica has applied.
+// Between two of them a volume only stops inheriting blocks, so even a lagging replica then omits none that is still
+// inherited. Before it, the volume's own blocks are those of an earlier content.
+func (v *versionService) inherits(ctx context.Context, q *chunkv1.DiffVersionsRequest) bool {
+	id, g := layout.VolumeID(q.GetInheritor()), v.p.host.Group(layout.CopysetID(q.GetCopyset()))
+	if id == 0 || q.GetFrom() != 0 || g == nil {
+		return false
+	}
+	found, _, err := g.Inspect(ctx, id, 1)
+	base := layout.Base{Volume: layout.VolumeID(q.GetVolume()), Version: q.GetTo()}
+	return err == nil && len(found) > 0 && found[0].ID == id && found[0].Rebased == q.GetRebased() && found[0].Base == base
+}
+
 // CountVersions implements chunkv1.VersionsServer.
 func (v *versionService) CountVersions(ctx context.Context, q *chunkv1.CountVersionsRequest) (*chunkv1.CountVersionsReply, error) {
 	out := &chunkv1.CountVersionsReply{}
 	err := v.work(ctx, q.GetCopyset(), func(h blockstore.History) error {
-		counts, next, err := h.Count(layout.ChunkID{Volume: layout.VolumeID(q.GetVolume()), Index: q.GetFirst()})
+		counts, lifetimes, next, err := h.CountLifetimes(layout.ChunkID{Volume: layout.VolumeID(q.GetVolume()), Index: q.GetFirst()})
+		for l, blocks := range lifetimes {
+			out.Lifetimes = append(out.Lifetimes, &chunkv1.BlockLifetime{First: l.First, Last: l.Last, Bytes: uint64(blocks) * layout.BlockSize})
+		}
 		for _, c := range counts {
 			out.Counts = append(out.Counts, &chunkv1.VersionCount{
 				Version: c.Version, Used: uint64(c.Used) * layout.BlockSize, Unique: uint64(c.Unique) * layout.BlockSize,

@@ -71,6 +71,32 @@ func (h History) Diff(from, to uint64, first layout.ChunkID, least uint32) (chan
 	return changes, next, err
 }
 
+// Inherited is like a Diff of a volume's base with version 0, but omits the blocks that the current content no longer
+// inherits. It omits none if there is a lost base, because a Fill then has to visit unallocated blocks too.
+func (h History) Inherited(first layout.ChunkID, least uint32) (changes []Change, next uint32, err error) {
+	var base layout.Base
+	var bases []layout.Base
+	err = h.c.content.ReadMaps(func(m content.Moment) func() error {
+		var err error
+		base = m.Live(first.Volume).Base
+		if bases, err = m.Bases(layout.Base{Volume: first.Volume, Version: extent.Now}); err != nil || content.LossOf(bases).Is() {
+			return func() error { return err }
+		}
+		sides := [2]side{sideOf(m, bases[:1], first.Index), sideOf(m, bases, first.Index)}
+		return func() (err error) {
+			changes = nil
+			next, err = eachPlace(sides, first.Index, least, func(at extent.LeafID, own, l *extent.Leaf) {
+				changes = appendChanges(changes, at, l.Allocated&^own.Allocated, l)
+			})
+			return err
+		}
+	})
+	if err == nil && content.LossOf(bases).Is() {
+		return h.Diff(0, base.Version, layout.ChunkID{Volume: base.Volume, Index: first.Index}, least)
+	}
+	return changes, next, err
+}
+
 // layer is a version, or one of its bases.
 type layer struct {
 	walk    *content.Walk
@@ -156,15 +182,25 @@ type Count = extent.Count
 // Count counts the blocks of each version of a volume, excluding inherited ones, for one step that starts at chunk
 // first. next is the chunk at which to continue.
 func (h History) Count(first layout.ChunkID) (counts []Count, next uint32, err error) {
+	counts, _, next, err = h.CountLifetimes(first)
+	return counts, next, err
+}
+
+// Lifetime is the range of versions that have a block. Last is the highest uint64 if the current content has it too.
+type Lifetime = extent.Lifetime
+
+// CountLifetimes is Count, and also returns the number of blocks with each lifetime.
+func (h History) CountLifetimes(first layout.ChunkID) (counts []Count, lifetimes map[Lifetime]int64, next uint32, err error) {
 	err = h.c.content.ReadMaps(func(m content.Moment) func() error {
 		live, w := m.Live(first.Volume), m.Walk(first)
 		return func() (err error) {
-			counts = make([]Count, len(live.Numbers))
+			counts, lifetimes = make([]Count, len(live.Numbers)), map[Lifetime]int64{}
 			for i, n := range live.Numbers {
 				counts[i].Version = n
 			}
 			next, err = step(w, 0, func(c extent.Chain) bool {
 				c.Count(counts)
+				c.Lifetimes(live.Numbers, lifetimes)
 				return true
 			})
 			for _, n := range live.LostNumbers() {
@@ -174,7 +210,7 @@ func (h History) Count(first layout.ChunkID) (counts []Count, next uint32, err e
 			return err
 		}
 	})
-	return counts, next, err
+	return counts, lifetimes, next, err
 }
 
 // step passes the places of one step to fn, which reports whether it can take another chunk.

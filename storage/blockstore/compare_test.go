@@ -1,6 +1,7 @@
 package blockstore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -80,14 +81,63 @@ func (m *model) checkCompared(c *Copyset, v layout.VolumeID) error {
 	if got, next, err := c.History().Count(layout.ChunkID{Volume: v}); err != nil || next != NoChunk || !slices.Equal(got, want) {
 		return errors.Join(err, fmt.Errorf("volume %d: counts %v, want %v", v, got, want))
 	}
+	return errors.Join(m.checkLifetimes(c, v), m.checkInherited(c, v))
+}
+
+// checkLifetimes compares CountLifetimes with the model, in which each write has a number.
+func (m *model) checkLifetimes(c *Copyset, v layout.VolumeID) error {
+	numbers, contents := m.numbers(v)
+	numbers, want := append(numbers, ^uint64(0)), map[Lifetime]int64{}
+	for i := range uint32(modelChunks) {
+		lives := map[[2]uint64]Lifetime{}
+		for k, n := range numbers {
+			data := contents[k].of(layout.ChunkID{Volume: v, Index: i})
+			for b := range modelBlocks {
+				if write := [2]uint64{uint64(b), data.own(b)}; write[1] != 0 {
+					lives[write] = Lifetime{First: cmp.Or(lives[write].First, n), Last: n}
+				}
+			}
+		}
+		for _, l := range lives {
+			want[l]++
+		}
+	}
+	delete(want, Lifetime{First: ^uint64(0), Last: ^uint64(0)})
+	if _, got, _, err := c.History().CountLifetimes(layout.ChunkID{Volume: v}); err != nil || !maps.Equal(got, want) {
+		return errors.Join(err, fmt.Errorf("volume %d: lifetimes %v, want %v", v, got, want))
+	}
+	return nil
+}
+
+// checkInherited compares Inherited with the model.
+func (m *model) checkInherited(c *Copyset, v layout.VolumeID) error {
+	want := map[[2]uint32]bool{}
+	for i := range uint32(modelChunks) {
+		data := m.chunks.of(layout.ChunkID{Volume: v, Index: i})
+		for b, wrote := range data.wrote {
+			if wrote != 0 && data.inherited[b] {
+				want[[2]uint32{i, uint32(b)}] = true
+			}
+		}
+	}
+	if got, err := changedBlocks(v, c.History().Inherited); err != nil || !maps.Equal(got, want) {
+		return errors.Join(err, fmt.Errorf("volume %d inherits %v, want %v", v, got, want))
+	}
 	return nil
 }
 
 // diffBlocks returns the blocks that differ, by chunk and number, each with whether it is allocated.
 func diffBlocks(c *Copyset, v layout.VolumeID, from, to uint64) (map[[2]uint32]bool, error) {
+	return changedBlocks(v, func(first layout.ChunkID, least uint32) ([]Change, uint32, error) {
+		return c.History().Diff(from, to, first, least)
+	})
+}
+
+// changedBlocks collects the blocks of all steps of a comparison.
+func changedBlocks(v layout.VolumeID, step func(layout.ChunkID, uint32) ([]Change, uint32, error)) (map[[2]uint32]bool, error) {
 	got := map[[2]uint32]bool{}
 	for at := uint32(0); at != NoChunk; {
-		changes, next, err := c.History().Diff(from, to, layout.ChunkID{Volume: v, Index: at}, 0)
+		changes, next, err := step(layout.ChunkID{Volume: v, Index: at}, 0)
 		if err != nil {
 			return nil, err
 		}

@@ -170,8 +170,12 @@ type DiffVersionsRequest struct {
 	From uint64 `protobuf:"varint,3,opt,name=from,proto3" json:"from,omitempty"`
 	To   uint64 `protobuf:"varint,4,opt,name=to,proto3" json:"to,omitempty"`
 	// The reply starts at the chunk first, and does not end before the chunk least.
-	First         uint32 `protobuf:"varint,5,opt,name=first,proto3" json:"first,omitempty"`
-	Least         uint32 `protobuf:"varint,6,opt,name=least,proto3" json:"least,omitempty"`
+	First uint32 `protobuf:"varint,5,opt,name=first,proto3" json:"first,omitempty"`
+	Least uint32 `protobuf:"varint,6,opt,name=least,proto3" json:"least,omitempty"`
+	// inheritor is a volume whose base is the version "to", since the OP_REBASE with the number rebased. If it is set, from
+	// must be 0, and the replica may omit the blocks that this volume no longer inherits. Earlier releases omit none.
+	Inheritor     uint64 `protobuf:"varint,75,opt,name=inheritor,proto3" json:"inheritor,omitempty"`
+	Rebased       uint64 `protobuf:"varint,76,opt,name=rebased,proto3" json:"rebased,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -244,6 +248,20 @@ func (x *DiffVersionsRequest) GetFirst() uint32 {
 func (x *DiffVersionsRequest) GetLeast() uint32 {
 	if x != nil {
 		return x.Least
+	}
+	return 0
+}
+
+func (x *DiffVersionsRequest) GetInheritor() uint64 {
+	if x != nil {
+		return x.Inheritor
+	}
+	return 0
+}
+
+func (x *DiffVersionsRequest) GetRebased() uint64 {
+	if x != nil {
+		return x.Rebased
 	}
 	return 0
 }
@@ -441,9 +459,11 @@ func (x *CountVersionsRequest) GetFirst() uint32 {
 }
 
 type CountVersionsReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Counts        []*VersionCount        `protobuf:"bytes,1,rep,name=counts,proto3" json:"counts,omitempty"`
-	Next          uint32                 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"` // as in DiffVersionsReply
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Counts []*VersionCount        `protobuf:"bytes,1,rep,name=counts,proto3" json:"counts,omitempty"`
+	Next   uint32                 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"` // as in DiffVersionsReply
+	// lifetimes divide up the blocks of all versions. Earlier releases send none.
+	Lifetimes     []*BlockLifetime `protobuf:"bytes,75,rep,name=lifetimes,proto3" json:"lifetimes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -492,6 +512,75 @@ func (x *CountVersionsReply) GetNext() uint32 {
 	return 0
 }
 
+func (x *CountVersionsReply) GetLifetimes() []*BlockLifetime {
+	if x != nil {
+		return x.Lifetimes
+	}
+	return nil
+}
+
+// BlockLifetime is the space of the blocks that exactly the versions from first to last have, in bytes. last is 2^64-1
+// if the current content has them too.
+type BlockLifetime struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	First         uint64                 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
+	Last          uint64                 `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`
+	Bytes         uint64                 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BlockLifetime) Reset() {
+	*x = BlockLifetime{}
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BlockLifetime) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BlockLifetime) ProtoMessage() {}
+
+func (x *BlockLifetime) ProtoReflect() protoreflect.Message {
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BlockLifetime.ProtoReflect.Descriptor instead.
+func (*BlockLifetime) Descriptor() ([]byte, []int) {
+	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *BlockLifetime) GetFirst() uint64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *BlockLifetime) GetLast() uint64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *BlockLifetime) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 // VersionCount is the space of a version, in bytes. unique is the part shared with neither another version nor the
 // current content.
 type VersionCount struct {
@@ -505,7 +594,7 @@ type VersionCount struct {
 
 func (x *VersionCount) Reset() {
 	*x = VersionCount{}
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[7]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -517,7 +606,7 @@ func (x *VersionCount) String() string {
 func (*VersionCount) ProtoMessage() {}
 
 func (x *VersionCount) ProtoReflect() protoreflect.Message {
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[7]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -530,7 +619,7 @@ func (x *VersionCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VersionCount.ProtoReflect.Descriptor instead.
 func (*VersionCount) Descriptor() ([]byte, []int) {
-	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{7}
+	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *VersionCount) GetVersion() uint64 {
@@ -568,7 +657,7 @@ type InspectCopysetRequest struct {
 
 func (x *InspectCopysetRequest) Reset() {
 	*x = InspectCopysetRequest{}
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[8]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -580,7 +669,7 @@ func (x *InspectCopysetRequest) String() string {
 func (*InspectCopysetRequest) ProtoMessage() {}
 
 func (x *InspectCopysetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[8]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -593,7 +682,7 @@ func (x *InspectCopysetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectCopysetRequest.ProtoReflect.Descriptor instead.
 func (*InspectCopysetRequest) Descriptor() ([]byte, []int) {
-	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{8}
+	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *InspectCopysetRequest) GetCopyset() uint64 {
@@ -628,7 +717,7 @@ type InspectCopysetReply struct {
 
 func (x *InspectCopysetReply) Reset() {
 	*x = InspectCopysetReply{}
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[9]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -640,7 +729,7 @@ func (x *InspectCopysetReply) String() string {
 func (*InspectCopysetReply) ProtoMessage() {}
 
 func (x *InspectCopysetReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[9]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -653,7 +742,7 @@ func (x *InspectCopysetReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectCopysetReply.ProtoReflect.Descriptor instead.
 func (*InspectCopysetReply) Descriptor() ([]byte, []int) {
-	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{9}
+	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *InspectCopysetReply) GetVolumes() []*VolumeInCopyset {
@@ -692,7 +781,7 @@ type VolumeInCopyset struct {
 
 func (x *VolumeInCopyset) Reset() {
 	*x = VolumeInCopyset{}
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[10]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -704,7 +793,7 @@ func (x *VolumeInCopyset) String() string {
 func (*VolumeInCopyset) ProtoMessage() {}
 
 func (x *VolumeInCopyset) ProtoReflect() protoreflect.Message {
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[10]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -717,7 +806,7 @@ func (x *VolumeInCopyset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeInCopyset.ProtoReflect.Descriptor instead.
 func (*VolumeInCopyset) Descriptor() ([]byte, []int) {
-	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{10}
+	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *VolumeInCopyset) GetVolume() uint64 {
@@ -792,7 +881,7 @@ type VersionInCopyset struct {
 
 func (x *VersionInCopyset) Reset() {
 	*x = VersionInCopyset{}
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[11]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -804,7 +893,7 @@ func (x *VersionInCopyset) String() string {
 func (*VersionInCopyset) ProtoMessage() {}
 
 func (x *VersionInCopyset) ProtoReflect() protoreflect.Message {
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[11]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -817,7 +906,7 @@ func (x *VersionInCopyset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VersionInCopyset.ProtoReflect.Descriptor instead.
 func (*VersionInCopyset) Descriptor() ([]byte, []int) {
-	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{11}
+	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *VersionInCopyset) GetNumber() uint64 {
@@ -873,7 +962,7 @@ type ListChunksRequest struct {
 
 func (x *ListChunksRequest) Reset() {
 	*x = ListChunksRequest{}
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[12]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -885,7 +974,7 @@ func (x *ListChunksRequest) String() string {
 func (*ListChunksRequest) ProtoMessage() {}
 
 func (x *ListChunksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[12]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -898,7 +987,7 @@ func (x *ListChunksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChunksRequest.ProtoReflect.Descriptor instead.
 func (*ListChunksRequest) Descriptor() ([]byte, []int) {
-	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{12}
+	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListChunksRequest) GetCopyset() uint64 {
@@ -932,7 +1021,7 @@ type ListChunksReply struct {
 
 func (x *ListChunksReply) Reset() {
 	*x = ListChunksReply{}
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[13]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -944,7 +1033,7 @@ func (x *ListChunksReply) String() string {
 func (*ListChunksReply) ProtoMessage() {}
 
 func (x *ListChunksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[13]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -957,7 +1046,7 @@ func (x *ListChunksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChunksReply.ProtoReflect.Descriptor instead.
 func (*ListChunksReply) Descriptor() ([]byte, []int) {
-	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{13}
+	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListChunksReply) GetChunks() []*StoredChunk {
@@ -987,7 +1076,7 @@ type ListLostRequest struct {
 
 func (x *ListLostRequest) Reset() {
 	*x = ListLostRequest{}
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[14]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -999,7 +1088,7 @@ func (x *ListLostRequest) String() string {
 func (*ListLostRequest) ProtoMessage() {}
 
 func (x *ListLostRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[14]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1012,7 +1101,7 @@ func (x *ListLostRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLostRequest.ProtoReflect.Descriptor instead.
 func (*ListLostRequest) Descriptor() ([]byte, []int) {
-	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{14}
+	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListLostRequest) GetCopyset() uint64 {
@@ -1053,7 +1142,7 @@ type ListLostReply struct {
 
 func (x *ListLostReply) Reset() {
 	*x = ListLostReply{}
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[15]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1065,7 +1154,7 @@ func (x *ListLostReply) String() string {
 func (*ListLostReply) ProtoMessage() {}
 
 func (x *ListLostReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[15]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1078,7 +1167,7 @@ func (x *ListLostReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLostReply.ProtoReflect.Descriptor instead.
 func (*ListLostReply) Descriptor() ([]byte, []int) {
-	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{15}
+	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListLostReply) GetLost() []*ChangedBlocks {
@@ -1106,7 +1195,7 @@ type StoredChunk struct {
 
 func (x *StoredChunk) Reset() {
 	*x = StoredChunk{}
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[16]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1118,7 +1207,7 @@ func (x *StoredChunk) String() string {
 func (*StoredChunk) ProtoMessage() {}
 
 func (x *StoredChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_api_chunk_v1_versions_proto_msgTypes[16]
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1131,7 +1220,7 @@ func (x *StoredChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredChunk.ProtoReflect.Descriptor instead.
 func (*StoredChunk) Descriptor() ([]byte, []int) {
-	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{16}
+	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *StoredChunk) GetChunk() uint32 {
@@ -1162,14 +1251,16 @@ const file_api_chunk_v1_versions_proto_rawDesc = "" +
 	"\x06length\x18\x06 \x01(\rR\x06length\":\n" +
 	"\x10ReadVersionReply\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x12\n" +
-	"\x04crcs\x18\x02 \x03(\aR\x04crcs\"\x97\x01\n" +
+	"\x04crcs\x18\x02 \x03(\aR\x04crcs\"\xcf\x01\n" +
 	"\x13DiffVersionsRequest\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04from\x18\x03 \x01(\x04R\x04from\x12\x0e\n" +
 	"\x02to\x18\x04 \x01(\x04R\x02to\x12\x14\n" +
 	"\x05first\x18\x05 \x01(\rR\x05first\x12\x14\n" +
-	"\x05least\x18\x06 \x01(\rR\x05least\"a\n" +
+	"\x05least\x18\x06 \x01(\rR\x05least\x12\x1c\n" +
+	"\tinheritor\x18K \x01(\x04R\tinheritor\x12\x18\n" +
+	"\arebased\x18L \x01(\x04R\arebased\"a\n" +
 	"\x11DiffVersionsReply\x128\n" +
 	"\achanges\x18\x01 \x03(\v2\x1e.ashlar.chunk.v1.ChangedBlocksR\achanges\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\rR\x04next\"\x87\x01\n" +
@@ -1182,10 +1273,15 @@ const file_api_chunk_v1_versions_proto_rawDesc = "" +
 	"\x14CountVersionsRequest\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\x04R\x06volume\x12\x14\n" +
-	"\x05first\x18\x03 \x01(\rR\x05first\"_\n" +
+	"\x05first\x18\x03 \x01(\rR\x05first\"\x9d\x01\n" +
 	"\x12CountVersionsReply\x125\n" +
 	"\x06counts\x18\x01 \x03(\v2\x1d.ashlar.chunk.v1.VersionCountR\x06counts\x12\x12\n" +
-	"\x04next\x18\x02 \x01(\rR\x04next\"T\n" +
+	"\x04next\x18\x02 \x01(\rR\x04next\x12<\n" +
+	"\tlifetimes\x18K \x03(\v2\x1e.ashlar.chunk.v1.BlockLifetimeR\tlifetimes\"O\n" +
+	"\rBlockLifetime\x12\x14\n" +
+	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x12\n" +
+	"\x04last\x18\x02 \x01(\x04R\x04last\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\"T\n" +
 	"\fVersionCount\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x12\n" +
 	"\x04used\x18\x02 \x01(\x04R\x04used\x12\x16\n" +
@@ -1255,7 +1351,7 @@ func file_api_chunk_v1_versions_proto_rawDescGZIP() []byte {
 	return file_api_chunk_v1_versions_proto_rawDescData
 }
 
-var file_api_chunk_v1_versions_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_api_chunk_v1_versions_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_api_chunk_v1_versions_proto_goTypes = []any{
 	(*ReadVersionRequest)(nil),    // 0: ashlar.chunk.v1.ReadVersionRequest
 	(*ReadVersionReply)(nil),      // 1: ashlar.chunk.v1.ReadVersionReply
@@ -1264,41 +1360,43 @@ var file_api_chunk_v1_versions_proto_goTypes = []any{
 	(*ChangedBlocks)(nil),         // 4: ashlar.chunk.v1.ChangedBlocks
 	(*CountVersionsRequest)(nil),  // 5: ashlar.chunk.v1.CountVersionsRequest
 	(*CountVersionsReply)(nil),    // 6: ashlar.chunk.v1.CountVersionsReply
-	(*VersionCount)(nil),          // 7: ashlar.chunk.v1.VersionCount
-	(*InspectCopysetRequest)(nil), // 8: ashlar.chunk.v1.InspectCopysetRequest
-	(*InspectCopysetReply)(nil),   // 9: ashlar.chunk.v1.InspectCopysetReply
-	(*VolumeInCopyset)(nil),       // 10: ashlar.chunk.v1.VolumeInCopyset
-	(*VersionInCopyset)(nil),      // 11: ashlar.chunk.v1.VersionInCopyset
-	(*ListChunksRequest)(nil),     // 12: ashlar.chunk.v1.ListChunksRequest
-	(*ListChunksReply)(nil),       // 13: ashlar.chunk.v1.ListChunksReply
-	(*ListLostRequest)(nil),       // 14: ashlar.chunk.v1.ListLostRequest
-	(*ListLostReply)(nil),         // 15: ashlar.chunk.v1.ListLostReply
-	(*StoredChunk)(nil),           // 16: ashlar.chunk.v1.StoredChunk
+	(*BlockLifetime)(nil),         // 7: ashlar.chunk.v1.BlockLifetime
+	(*VersionCount)(nil),          // 8: ashlar.chunk.v1.VersionCount
+	(*InspectCopysetRequest)(nil), // 9: ashlar.chunk.v1.InspectCopysetRequest
+	(*InspectCopysetReply)(nil),   // 10: ashlar.chunk.v1.InspectCopysetReply
+	(*VolumeInCopyset)(nil),       // 11: ashlar.chunk.v1.VolumeInCopyset
+	(*VersionInCopyset)(nil),      // 12: ashlar.chunk.v1.VersionInCopyset
+	(*ListChunksRequest)(nil),     // 13: ashlar.chunk.v1.ListChunksRequest
+	(*ListChunksReply)(nil),       // 14: ashlar.chunk.v1.ListChunksReply
+	(*ListLostRequest)(nil),       // 15: ashlar.chunk.v1.ListLostRequest
+	(*ListLostReply)(nil),         // 16: ashlar.chunk.v1.ListLostReply
+	(*StoredChunk)(nil),           // 17: ashlar.chunk.v1.StoredChunk
 }
 var file_api_chunk_v1_versions_proto_depIdxs = []int32{
 	4,  // 0: ashlar.chunk.v1.DiffVersionsReply.changes:type_name -> ashlar.chunk.v1.ChangedBlocks
-	7,  // 1: ashlar.chunk.v1.CountVersionsReply.counts:type_name -> ashlar.chunk.v1.VersionCount
-	10, // 2: ashlar.chunk.v1.InspectCopysetReply.volumes:type_name -> ashlar.chunk.v1.VolumeInCopyset
-	11, // 3: ashlar.chunk.v1.VolumeInCopyset.versions:type_name -> ashlar.chunk.v1.VersionInCopyset
-	16, // 4: ashlar.chunk.v1.ListChunksReply.chunks:type_name -> ashlar.chunk.v1.StoredChunk
-	4,  // 5: ashlar.chunk.v1.ListLostReply.lost:type_name -> ashlar.chunk.v1.ChangedBlocks
-	0,  // 6: ashlar.chunk.v1.Versions.ReadVersion:input_type -> ashlar.chunk.v1.ReadVersionRequest
-	2,  // 7: ashlar.chunk.v1.Versions.DiffVersions:input_type -> ashlar.chunk.v1.DiffVersionsRequest
-	5,  // 8: ashlar.chunk.v1.Versions.CountVersions:input_type -> ashlar.chunk.v1.CountVersionsRequest
-	8,  // 9: ashlar.chunk.v1.Versions.InspectCopyset:input_type -> ashlar.chunk.v1.InspectCopysetRequest
-	12, // 10: ashlar.chunk.v1.Versions.ListChunks:input_type -> ashlar.chunk.v1.ListChunksRequest
-	14, // 11: ashlar.chunk.v1.Versions.ListLost:input_type -> ashlar.chunk.v1.ListLostRequest
-	1,  // 12: ashlar.chunk.v1.Versions.ReadVersion:output_type -> ashlar.chunk.v1.ReadVersionReply
-	3,  // 13: ashlar.chunk.v1.Versions.DiffVersions:output_type -> ashlar.chunk.v1.DiffVersionsReply
-	6,  // 14: ashlar.chunk.v1.Versions.CountVersions:output_type -> ashlar.chunk.v1.CountVersionsReply
-	9,  // 15: ashlar.chunk.v1.Versions.InspectCopyset:output_type -> ashlar.chunk.v1.InspectCopysetReply
-	13, // 16: ashlar.chunk.v1.Versions.ListChunks:output_type -> ashlar.chunk.v1.ListChunksReply
-	15, // 17: ashlar.chunk.v1.Versions.ListLost:output_type -> ashlar.chunk.v1.ListLostReply
-	12, // [12:18] is the sub-list for method output_type
-	6,  // [6:12] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	8,  // 1: ashlar.chunk.v1.CountVersionsReply.counts:type_name -> ashlar.chunk.v1.VersionCount
+	7,  // 2: ashlar.chunk.v1.CountVersionsReply.lifetimes:type_name -> ashlar.chunk.v1.BlockLifetime
+	11, // 3: ashlar.chunk.v1.InspectCopysetReply.volumes:type_name -> ashlar.chunk.v1.VolumeInCopyset
+	12, // 4: ashlar.chunk.v1.VolumeInCopyset.versions:type_name -> ashlar.chunk.v1.VersionInCopyset
+	17, // 5: ashlar.chunk.v1.ListChunksReply.chunks:type_name -> ashlar.chunk.v1.StoredChunk
+	4,  // 6: ashlar.chunk.v1.ListLostReply.lost:type_name -> ashlar.chunk.v1.ChangedBlocks
+	0,  // 7: ashlar.chunk.v1.Versions.ReadVersion:input_type -> ashlar.chunk.v1.ReadVersionRequest
+	2,  // 8: ashlar.chunk.v1.Versions.DiffVersions:input_type -> ashlar.chunk.v1.DiffVersionsRequest
+	5,  // 9: ashlar.chunk.v1.Versions.CountVersions:input_type -> ashlar.chunk.v1.CountVersionsRequest
+	9,  // 10: ashlar.chunk.v1.Versions.InspectCopyset:input_type -> ashlar.chunk.v1.InspectCopysetRequest
+	13, // 11: ashlar.chunk.v1.Versions.ListChunks:input_type -> ashlar.chunk.v1.ListChunksRequest
+	15, // 12: ashlar.chunk.v1.Versions.ListLost:input_type -> ashlar.chunk.v1.ListLostRequest
+	1,  // 13: ashlar.chunk.v1.Versions.ReadVersion:output_type -> ashlar.chunk.v1.ReadVersionReply
+	3,  // 14: ashlar.chunk.v1.Versions.DiffVersions:output_type -> ashlar.chunk.v1.DiffVersionsReply
+	6,  // 15: ashlar.chunk.v1.Versions.CountVersions:output_type -> ashlar.chunk.v1.CountVersionsReply
+	10, // 16: ashlar.chunk.v1.Versions.InspectCopyset:output_type -> ashlar.chunk.v1.InspectCopysetReply
+	14, // 17: ashlar.chunk.v1.Versions.ListChunks:output_type -> ashlar.chunk.v1.ListChunksReply
+	16, // 18: ashlar.chunk.v1.Versions.ListLost:output_type -> ashlar.chunk.v1.ListLostReply
+	13, // [13:19] is the sub-list for method output_type
+	7,  // [7:13] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_api_chunk_v1_versions_proto_init() }
@@ -1312,7 +1410,7 @@ func file_api_chunk_v1_versions_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_chunk_v1_versions_proto_rawDesc), len(file_api_chunk_v1_versions_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

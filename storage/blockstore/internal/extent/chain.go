@@ -85,6 +85,37 @@ func (c Chain) Count(counts []Count) {
 	}
 }
 
+// Lifetime is the range of versions that have a block. Last is Now if the current content has it too.
+type Lifetime struct{ First, Last uint64 }
+
+// Lifetimes adds the blocks of this place that any version has to blocks. versions must list all existing versions in
+// ascending order.
+func (c Chain) Lifetimes(versions []uint64, blocks map[Lifetime]int64) {
+	var first [LeafBlocks]uint64
+	end := func(mask, last uint64) {
+		for mask != 0 {
+			born, n := first[bits.TrailingZeros64(mask)], int64(0)
+			for ; mask != 0 && first[bits.TrailingZeros64(mask)] == born; mask &= mask - 1 {
+				n++
+			}
+			blocks[Lifetime{born, last}] += n
+		}
+	}
+	older, last := noBlocks, uint64(0)
+	for _, n := range versions {
+		l := c.At(n)
+		moved := Moved(older, l)
+		end(older.Allocated&moved, last)
+		for m := l.Allocated & moved; m != 0; m &= m - 1 {
+			first[bits.TrailingZeros64(m)] = n
+		}
+		older, last = l, n
+	}
+	moved := Moved(older, c.At(Now))
+	end(older.Allocated&moved, last)
+	end(older.Allocated&^moved, Now)
+}
+
 // Chains groups leaves, which must arrive in index order, into chains.
 type Chains struct {
 	// Take is called with each chain, and may keep it. It is not called again after it returns false.
