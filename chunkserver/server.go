@@ -181,11 +181,12 @@ func (s *Server) beatConfig(p *parts) heartbeat.Config {
 		Disk:             func() heartbeat.Disk { return p.disk.report(p.host.Err()) },
 		Slow:             func(slow bool) { p.disk.slow.Store(slow) },
 		LacksCertificate: s.lacksCertificate, Metaservers: s.cfg.Metaservers,
-		Links:     func() map[layout.ChunkserverID]*stream.Break { return p.net.Links() },
-		Scrub:     func() scrub.State { return p.scrub.State() },
-		Confirmed: func() { p.host.ConfirmDir() },
-		Addresses: func(a map[layout.ChunkserverID]string) { p.net.SetAddresses(a) },
-		Lost:      func(ids []layout.ChunkserverID) { p.net.Refuse(ids) },
+		Links:         func() map[layout.ChunkserverID]*stream.Break { return p.net.Links() },
+		Scrub:         func() scrub.State { return p.scrub.State() },
+		Confirmed:     func() { p.host.ConfirmDir() },
+		PurgePossible: func(possible bool) { p.host.SetPurgePossible(possible) },
+		Addresses:     func(a map[layout.ChunkserverID]string) { p.net.SetAddresses(a) },
+		Lost:          func(ids []layout.ChunkserverID) { p.net.Refuse(ids) },
 		Digest: func(id layout.CopysetID) *digest.Result {
 			last, _ := p.digests.Last(id)
 			return last
@@ -236,7 +237,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 		return err
 	}
 	p.scrub, p.defrag = s.newScrubber(p), s.newDefragmenter(p)
-	p.disk = newDisk(s.log, p.watch, p.usage, mcfg.SpaceMargin, func(ctx context.Context, all bool) { yield(ctx, p.host, all) })
+	p.disk = newDisk(s.log, p.watch, s.withFileSystem(p.usage), mcfg.SpaceMargin, func(ctx context.Context, all bool) { yield(ctx, p.host, all) })
 	p.disk.full = p.host.Full
 	p.net.Bind(p.host)
 	p.rpc = chunkrpc.New(p.host, s.cfg.Readers)

@@ -1,6 +1,11 @@
 package chunkserver
 
 import (
+	"fmt"
+	"hash/fnv"
+	"os"
+	"syscall"
+
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
@@ -34,6 +39,31 @@ func (p *parts) usage() (blockstore.Usage, heartbeat.Space) {
 		out.Content, out.Versions = out.Content+v.Content, out.Versions+v.Versions
 	}
 	return u, out
+}
+
+// withFileSystem adds the file system of the data directory to the results of usage.
+func (s *Server) withFileSystem(usage func() (blockstore.Usage, heartbeat.Space)) func() (blockstore.Usage, heartbeat.Space) {
+	id := mountNumber(s.cfg.Dir)
+	return func() (blockstore.Usage, heartbeat.Space) {
+		u, out := usage()
+		if fs, err := s.opts.FS.Space(s.cfg.Dir); err == nil {
+			out.FileSystem, out.FileSystemSize, out.FileSystemFree = id, fs.Total, fs.Free
+		}
+		return u, out
+	}
+}
+
+// mountNumber returns a number that is equal for all directories on one device of a running machine, or 0 if it cannot
+// tell. A file system's UUID would not do, because cloned machines share it.
+func mountNumber(dir string) uint64 {
+	var st syscall.Stat_t
+	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	if err != nil || syscall.Stat(dir, &st) != nil {
+		return 0
+	}
+	h := fnv.New64a()
+	fmt.Fprintf(h, "%s %d", boot, st.Dev)
+	return h.Sum64()
 }
 
 // spaceMetrics returns the metrics of disk usage and defragmentation.

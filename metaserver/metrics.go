@@ -34,6 +34,10 @@ var (
 	taskTotalDesc    = desc("task_size_bytes", "Estimated bytes that the running tasks of a kind copy in all.", "kind")
 	taskRateDesc     = desc("task_bytes_per_second", "Rate of the running tasks of a kind, averaged over a minute.", "kind")
 	taskLeftDesc     = desc("task_remaining_seconds", "Time left for the longest running task of a kind; 0 if it is not known.", "kind")
+	usableFreeDesc   = desc("pool_usable_free_bytes", "Space that hosts can still write in a pool, given its replicas and zones.", "pool")
+	usableSizeDesc   = desc("pool_usable_capacity_bytes", "Space that hosts could write in a pool if it were empty.", "pool")
+	provisionedDesc  = desc("pool_provisioned_bytes", "Total size of a pool's volumes.", "pool")
+	growthDesc       = desc("pool_growth_bytes_per_day", "Sustained growth of a pool's data before replication; 0 while it is unknown.", "pool")
 	etcdSizeDesc     = desc("etcd_size_bytes", "Size of an etcd member's database file.", "member")
 	etcdInUseDesc    = desc("etcd_in_use_bytes", "Space in use in an etcd member's database file.", "member")
 	etcdQuotaDesc    = desc("etcd_quota_bytes", "Database size at which an etcd member rejects changes.", "member")
@@ -53,6 +57,7 @@ func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 		activeDesc, alarmsDesc, revisionDesc, chunkserversDesc, gatewaysDesc, copysetsDesc, operationsDesc, volumesDesc, deletedDesc, pendingDesc,
 		attachmentsDesc, initiatorsDesc, capacityDesc, usedDesc, differDesc, differencesDesc,
 		poolReplicasDesc, taskDoneDesc, taskTotalDesc, taskRateDesc, taskLeftDesc,
+		usableFreeDesc, usableSizeDesc, provisionedDesc, growthDesc,
 		etcdSizeDesc, etcdInUseDesc, etcdQuotaDesc, etcdAnswersDesc, etcdFullDesc,
 	} {
 		ch <- d
@@ -146,6 +151,12 @@ func collectStatus(s *metav1.ClusterStatusReply, gauge func(*prometheus.Desc, fl
 		gauge(taskTotalDesc, float64(total), kind)
 		gauge(taskRateDesc, float64(rate), kind)
 		gauge(taskLeftDesc, float64(left), kind)
+	}
+	for _, u := range s.GetUsable() {
+		gauge(usableFreeDesc, float64(u.GetFree()), u.GetPool())
+		gauge(usableSizeDesc, float64(u.GetCapacity()), u.GetPool())
+		gauge(provisionedDesc, float64(u.GetProvisioned()), u.GetPool())
+		gauge(growthDesc, float64(u.GetTrend().GetBytesPerDay()), u.GetPool())
 	}
 	raised := map[string]float64{}
 	for _, a := range s.GetAlarms() {

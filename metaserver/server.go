@@ -23,7 +23,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -258,7 +257,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 		return fmt.Errorf("loading the metadata: %w", err)
 	}
 	pub := &metarpc.Term{
-		Replicas: t.replicas, Counter: snapshots.NewSpaceCounter(t.replicas),
+		Replicas: t.replicas, Counter: t.counter,
 		Topology: t.topology, Catalog: t.catalog, Credentials: t.credentials, History: t.history, Exports: t.exports, Valid: e.Valid, End: e.End,
 		Audit: &store.Audit, Attempt: store.Attempt, Applied: store.Applied, Ping: store.Ping, Level: store.Level(), RaiseLevel: store.RaiseLevel,
 		EtcdProblem: store.Problem, Unreachable: t.reach.Unreachable, Began: time.Now(),
@@ -278,6 +277,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	g.Go(func() error { return t.catalog.Run(gctx) })
 	g.Go(func() error { return t.volumeWork(gctx) })
 	g.Go(func() error { return pub.Counter.Run(gctx) })
+	g.Go(func() error { return pub.Forecast(gctx) })
 	g.Go(func() error { return t.exports.Run(gctx, t.topology, t.catalog) })
 	g.Go(func() error { return t.credentials.Run(gctx) })
 	g.Go(func() error { return t.expireAudit(gctx, &store.Audit) })

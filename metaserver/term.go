@@ -40,6 +40,7 @@ type term struct {
 	// router is nil when the process passed its own Raiser.
 	router   *chunkclient.Router
 	replicas *snapshots.Replicas
+	counter  *snapshots.SpaceCounter
 	reach    topology.Reachability
 	kick     chan struct{}
 }
@@ -83,6 +84,7 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 		return err
 	}
 	t.replicas = snapshots.NewReplicas(t.s.o.Identity, t.topology.Readers)
+	t.counter = snapshots.NewSpaceCounter(t.replicas)
 	raiser := t.s.o.Raiser
 	var replicas catalog.Replicas
 	if raiser == nil {
@@ -92,7 +94,7 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	}
 	t.catalog, err = catalog.Open(ctx, catalog.Options{
 		Store: store, Log: t.s.log, Space: t.topology, Raiser: raiser, Sealer: sealer, Changed: t.changed, LeastEpoch: t.history.LeastEpoch(),
-		TrashKeep: t.s.cfg.TrashKeep, Copysets: copysetClient{t.router}, Revision: t.history.Revision(), Replicas: replicas,
+		TrashKeep: t.s.cfg.TrashKeep, Copysets: copysetClient{t.router}, Revision: t.history.Revision(), Replicas: replicas, Counter: t.counter,
 	})
 	if err == nil && !t.s.cfg.AcceptLostSecrets && t.catalog.Targets.SecretsLost() {
 		return &blocker{text: "the stored CHAP secrets were encrypted with another key: give this metaserver the seal-key-file of the others. " +

@@ -9,6 +9,7 @@ import (
 // inWords replaces values that a rule or the manual does not know.
 var inWords = strings.NewReplacer(
 	" in {time}", " shortly",
+	"zone {zone}", "the zone of that disk",
 	"disk of {chunkservers}", "disk of the chunkservers that are behind",
 	"Add {address} to", "Add the missing metaserver's address to",
 	"metaserver at {address}", "metaserver",

@@ -64,17 +64,22 @@ var (
 	DiskFilling = row(Kind{
 		ID: "disk-filling", Severity: Warning, Title: "A disk is 85 % full",
 		Text:   "The disk of chunkserver {chunkserver} ({address}) is {percent} % full and gets no new copysets.",
-		Remedy: "Add chunkservers or delete data.",
+		Remedy: "Free space with the commands that ashlar cluster space lists, or add a disk to zone {zone}.",
 	})
 	DiskNearlyFull = row(Kind{
 		ID: "disk-nearly-full", Severity: Critical, Title: "A disk is 95 % full",
 		Text:   "The disk of chunkserver {chunkserver} ({address}) is {percent} % full and will soon reject writes.",
-		Remedy: "Add chunkservers or delete data now.",
+		Remedy: "Free space now with the commands that ashlar cluster space lists, or add a disk to zone {zone}.",
 	})
 	DiskFull = row(Kind{
 		ID: "disk-full", Severity: Critical, Title: "A disk is full",
 		Text:   "The disk of chunkserver {chunkserver} ({address}) is full: writes to its copysets are rejected (07/27/07).",
-		Remedy: "Delete snapshots or data that use the full disk, unmap data, or add chunkservers so that the cluster rebalances.",
+		Remedy: "Free space with the commands that ashlar cluster space lists, which work on full disks, or add a disk to zone {zone}.",
+	})
+	PoolFilling = row(Kind{
+		ID: "pool-filling", Severity: Warning, Title: "A pool will be full within a day",
+		Text:   "Pool {pool} has {free} of usable space left and grows by {growth} a day, so it will be full in {time}.",
+		Remedy: "Free space with the commands that ashlar cluster space lists, or add a disk to each zone.",
 	})
 	BlocksDamaged = row(Kind{
 		ID: "blocks-damaged", Severity: Critical, Title: "Damaged blocks cannot be repaired",

@@ -100,6 +100,7 @@ var methods = map[string]Right{
 	metav1.Admin_ListSessions_FullMethodName:     view,
 	metav1.Admin_ClusterStatus_FullMethodName:    view,
 	metav1.Admin_ShowFigures_FullMethodName:      view,
+	metav1.Admin_ClusterSpace_FullMethodName:     view,
 	metav1.Admin_ListTasks_FullMethodName:        view,
 	metav1.Admin_ListPools_FullMethodName:        view,
 	metav1.Admin_ShowPool_FullMethodName:         view,

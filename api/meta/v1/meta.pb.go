@@ -2629,7 +2629,12 @@ type DiskSpace struct {
 	Moved     uint64 `protobuf:"varint,14,opt,name=moved,proto3" json:"moved,omitempty"`
 	GivenBack uint64 `protobuf:"varint,15,opt,name=given_back,json=givenBack,proto3" json:"given_back,omitempty"`
 	// reserved is the free space that is kept for the log, index and checkpoints. Reported capacities exclude it.
-	Reserved      uint64 `protobuf:"varint,16,opt,name=reserved,proto3" json:"reserved,omitempty"`
+	Reserved uint64 `protobuf:"varint,16,opt,name=reserved,proto3" json:"reserved,omitempty"`
+	// file_system_size and file_system_free describe the file system of the data directory. Earlier releases send 0.
+	FileSystemSize uint64 `protobuf:"varint,75,opt,name=file_system_size,json=fileSystemSize,proto3" json:"file_system_size,omitempty"`
+	FileSystemFree uint64 `protobuf:"varint,76,opt,name=file_system_free,json=fileSystemFree,proto3" json:"file_system_free,omitempty"`
+	// file_system is a number that is equal for chunkservers that share a file system, or 0 if unknown.
+	FileSystem    uint64 `protobuf:"varint,77,opt,name=file_system,json=fileSystem,proto3" json:"file_system,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2772,6 +2777,27 @@ func (x *DiskSpace) GetGivenBack() uint64 {
 func (x *DiskSpace) GetReserved() uint64 {
 	if x != nil {
 		return x.Reserved
+	}
+	return 0
+}
+
+func (x *DiskSpace) GetFileSystemSize() uint64 {
+	if x != nil {
+		return x.FileSystemSize
+	}
+	return 0
+}
+
+func (x *DiskSpace) GetFileSystemFree() uint64 {
+	if x != nil {
+		return x.FileSystemFree
+	}
+	return 0
+}
+
+func (x *DiskSpace) GetFileSystem() uint64 {
+	if x != nil {
+		return x.FileSystem
 	}
 	return 0
 }
@@ -4417,7 +4443,9 @@ type ClusterStatusReply struct {
 	// access is open, mixed or closed: see Access in trust.proto.
 	Access string `protobuf:"bytes,60,opt,name=access,proto3" json:"access,omitempty"`
 	// tasks are the tasks of the kinds rebuild, replicas, drain and rebalance, as in ListTasksReply.
-	Tasks         []*Task `protobuf:"bytes,70,rep,name=tasks,proto3" json:"tasks,omitempty"`
+	Tasks []*Task `protobuf:"bytes,70,rep,name=tasks,proto3" json:"tasks,omitempty"`
+	// usable is the usable space of each pool, sorted by name.
+	Usable        []*UsableSpace `protobuf:"bytes,75,rep,name=usable,proto3" json:"usable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4602,6 +4630,13 @@ func (x *ClusterStatusReply) GetAccess() string {
 func (x *ClusterStatusReply) GetTasks() []*Task {
 	if x != nil {
 		return x.Tasks
+	}
+	return nil
+}
+
+func (x *ClusterStatusReply) GetUsable() []*UsableSpace {
+	if x != nil {
+		return x.Usable
 	}
 	return nil
 }
@@ -6071,7 +6106,10 @@ type ChunkserverHeartbeatReply struct {
 	Records []byte `protobuf:"bytes,40,opt,name=records,proto3" json:"records,omitempty"`
 	// lost are the chunkservers that a salvage has removed, ascending. The chunkserver stores them, and refuses their
 	// messages from then on.
-	Lost          []uint64 `protobuf:"varint,41,rep,packed,name=lost,proto3" json:"lost,omitempty"`
+	Lost []uint64 `protobuf:"varint,41,rep,packed,name=lost,proto3" json:"lost,omitempty"`
+	// purge_possible means that the metaserver may free space on this disk by purging deleted volumes. A full disk then
+	// delays writes for longer before it rejects them.
+	PurgePossible bool `protobuf:"varint,75,opt,name=purge_possible,json=purgePossible,proto3" json:"purge_possible,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6174,6 +6212,13 @@ func (x *ChunkserverHeartbeatReply) GetLost() []uint64 {
 		return x.Lost
 	}
 	return nil
+}
+
+func (x *ChunkserverHeartbeatReply) GetPurgePossible() bool {
+	if x != nil {
+		return x.PurgePossible
+	}
+	return false
 }
 
 type ChunkserverAddress struct {
@@ -7260,7 +7305,7 @@ type VolumeSpace struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Volume uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
 	Used   uint64                 `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
-	// available is free on the chunkservers that hold the volume, shared with all other volumes there.
+	// available is what hosts can write to the volume before one of its disks is full. Other volumes share this space.
 	Available uint64 `protobuf:"varint,3,opt,name=available,proto3" json:"available,omitempty"`
 	// low means that one of those chunkservers is full enough to raise an alarm.
 	Low           bool `protobuf:"varint,4,opt,name=low,proto3" json:"low,omitempty"`
@@ -8348,7 +8393,7 @@ var File_api_meta_v1_meta_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
-	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/lost.proto\x1a\x16api/meta/v1/pool.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/watch.proto\"5\n" +
+	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/lost.proto\x1a\x16api/meta/v1/pool.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/space.proto\x1a\x17api/meta/v1/watch.proto\"5\n" +
 	"\tNotActive\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\tR\x06active\x12\x10\n" +
 	"\x03why\x18\x02 \x01(\tR\x03why\"\xb6\b\n" +
@@ -8532,7 +8577,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
 	"stalled_ms\x18\b \x01(\x04R\tstalledMs\x12 \n" +
 	"\fusage_age_ms\x18\t \x01(\x04R\n" +
-	"usageAgeMs\"\xbd\x03\n" +
+	"usageAgeMs\"\xb2\x04\n" +
 	"\tDiskSpace\x12\x1b\n" +
 	"\tdata_file\x18\x01 \x01(\x04R\bdataFile\x12\x18\n" +
 	"\acontent\x18\x02 \x01(\x04R\acontent\x12\x1a\n" +
@@ -8551,7 +8596,11 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x05moved\x18\x0e \x01(\x04R\x05moved\x12\x1d\n" +
 	"\n" +
 	"given_back\x18\x0f \x01(\x04R\tgivenBack\x12\x1a\n" +
-	"\breserved\x18\x10 \x01(\x04R\breserved\"\x8c\x01\n" +
+	"\breserved\x18\x10 \x01(\x04R\breserved\x12(\n" +
+	"\x10file_system_size\x18K \x01(\x04R\x0efileSystemSize\x12(\n" +
+	"\x10file_system_free\x18L \x01(\x04R\x0efileSystemFree\x12\x1f\n" +
+	"\vfile_system\x18M \x01(\x04R\n" +
+	"fileSystem\"\x8c\x01\n" +
 	"\x04Peer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12 \n" +
 	"\vchunkserver\x18\x02 \x01(\x04R\vchunkserver\x12,\n" +
@@ -8664,7 +8713,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rheader_digest\x18\x04 \x01(\tR\fheaderDigest\x12\x1f\n" +
 	"\vdata_digest\x18\x05 \x01(\tR\n" +
 	"dataDigest\"\x16\n" +
-	"\x14ClusterStatusRequest\"\xc1\x06\n" +
+	"\x14ClusterStatusRequest\"\xf6\x06\n" +
 	"\x12ClusterStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -8689,7 +8738,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rdeleted_bytes\x18) \x01(\x04R\fdeletedBytes\x12\x14\n" +
 	"\x05level\x182 \x01(\rR\x05level\x12\x16\n" +
 	"\x06access\x18< \x01(\tR\x06access\x12*\n" +
-	"\x05tasks\x18F \x03(\v2\x14.ashlar.meta.v1.TaskR\x05tasks\"\x83\x01\n" +
+	"\x05tasks\x18F \x03(\v2\x14.ashlar.meta.v1.TaskR\x05tasks\x123\n" +
+	"\x06usable\x18K \x03(\v2\x1b.ashlar.meta.v1.UsableSpaceR\x06usable\"\x83\x01\n" +
 	"\n" +
 	"EtcdMember\x12\x1a\n" +
 	"\bendpoint\x18\x01 \x01(\tR\bendpoint\x12\x18\n" +
@@ -8837,7 +8887,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\tallocated\x18\x02 \x01(\x04R\tallocated\x12\x12\n" +
 	"\x04kept\x18\x03 \x01(\x04R\x04kept\x12\x1a\n" +
 	"\bversions\x18\x04 \x01(\rR\bversions\x12\x14\n" +
-	"\x05based\x18\x05 \x01(\bR\x05based\"\xf8\x02\n" +
+	"\x05based\x18\x05 \x01(\bR\x05based\"\x9f\x03\n" +
 	"\x19ChunkserverHeartbeatReply\x12+\n" +
 	"\x11election_revision\x18\x01 \x01(\x03R\x10electionRevision\x12-\n" +
 	"\x06orders\x18\x02 \x03(\v2\x15.ashlar.meta.v1.OrderR\x06orders\x12@\n" +
@@ -8850,7 +8900,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x06copied\x18\a \x01(\bR\x06copied\x12\x18\n" +
 	"\ahistory\x18\x1e \x01(\fR\ahistory\x12\x18\n" +
 	"\arecords\x18( \x01(\fR\arecords\x12\x12\n" +
-	"\x04lost\x18) \x03(\x04R\x04lost\">\n" +
+	"\x04lost\x18) \x03(\x04R\x04lost\x12%\n" +
+	"\x0epurge_possible\x18K \x01(\bR\rpurgePossible\">\n" +
 	"\x12ChunkserverAddress\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\"\x88\x03\n" +
@@ -9030,7 +9081,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bPeerRole\x12\x19\n" +
 	"\x15PEER_ROLE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fPEER_ROLE_VOTER\x10\x01\x12\x15\n" +
-	"\x11PEER_ROLE_LEARNER\x10\x022\xec\"\n" +
+	"\x11PEER_ROLE_LEARNER\x10\x022\xc4#\n" +
 	"\x05Admin\x12K\n" +
 	"\fCreateVolume\x12#.ashlar.meta.v1.CreateVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12S\n" +
 	"\vListVolumes\x12\".ashlar.meta.v1.ListVolumesRequest\x1a .ashlar.meta.v1.ListVolumesReply\x12G\n" +
@@ -9066,7 +9117,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rDenyInitiator\x12$.ashlar.meta.v1.DenyInitiatorRequest\x1a\x16.ashlar.meta.v1.Target\x12O\n" +
 	"\x0eRedirectTarget\x12%.ashlar.meta.v1.RedirectTargetRequest\x1a\x16.ashlar.meta.v1.Target\x12V\n" +
 	"\fListSessions\x12#.ashlar.meta.v1.ListSessionsRequest\x1a!.ashlar.meta.v1.ListSessionsReply\x12Y\n" +
-	"\rClusterStatus\x12$.ashlar.meta.v1.ClusterStatusRequest\x1a\".ashlar.meta.v1.ClusterStatusReply\x12S\n" +
+	"\rClusterStatus\x12$.ashlar.meta.v1.ClusterStatusRequest\x1a\".ashlar.meta.v1.ClusterStatusReply\x12V\n" +
+	"\fClusterSpace\x12#.ashlar.meta.v1.ClusterSpaceRequest\x1a!.ashlar.meta.v1.ClusterSpaceReply\x12S\n" +
 	"\vShowFigures\x12\".ashlar.meta.v1.ShowFiguresRequest\x1a .ashlar.meta.v1.ShowFiguresReply\x12M\n" +
 	"\tListTasks\x12 .ashlar.meta.v1.ListTasksRequest\x1a\x1e.ashlar.meta.v1.ListTasksReply\x12M\n" +
 	"\tListPools\x12 .ashlar.meta.v1.ListPoolsRequest\x1a\x1e.ashlar.meta.v1.ListPoolsReply\x12A\n" +
@@ -9237,51 +9289,54 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*LostBlocks)(nil),                  // 113: ashlar.meta.v1.LostBlocks
 	(*Alarm)(nil),                       // 114: ashlar.meta.v1.Alarm
 	(*Task)(nil),                        // 115: ashlar.meta.v1.Task
-	(*Links)(nil),                       // 116: ashlar.meta.v1.Links
-	(*Figures)(nil),                     // 117: ashlar.meta.v1.Figures
-	(*Scrubbing)(nil),                   // 118: ashlar.meta.v1.Scrubbing
-	(*Traffic)(nil),                     // 119: ashlar.meta.v1.Traffic
-	(*VolumeReservations)(nil),          // 120: ashlar.meta.v1.VolumeReservations
-	(*CreateSnapshotRequest)(nil),       // 121: ashlar.meta.v1.CreateSnapshotRequest
-	(*ListSnapshotsRequest)(nil),        // 122: ashlar.meta.v1.ListSnapshotsRequest
-	(*ShowSnapshotRequest)(nil),         // 123: ashlar.meta.v1.ShowSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),       // 124: ashlar.meta.v1.DeleteSnapshotRequest
-	(*SetScheduleRequest)(nil),          // 125: ashlar.meta.v1.SetScheduleRequest
-	(*ListSchedulesRequest)(nil),        // 126: ashlar.meta.v1.ListSchedulesRequest
-	(*DiffSnapshotsRequest)(nil),        // 127: ashlar.meta.v1.DiffSnapshotsRequest
-	(*ReadSnapshotRequest)(nil),         // 128: ashlar.meta.v1.ReadSnapshotRequest
-	(*CloneVolumeRequest)(nil),          // 129: ashlar.meta.v1.CloneVolumeRequest
-	(*FlattenVolumeRequest)(nil),        // 130: ashlar.meta.v1.FlattenVolumeRequest
-	(*RollbackVolumeRequest)(nil),       // 131: ashlar.meta.v1.RollbackVolumeRequest
-	(*WriteImportRequest)(nil),          // 132: ashlar.meta.v1.WriteImportRequest
-	(*FinishImportRequest)(nil),         // 133: ashlar.meta.v1.FinishImportRequest
-	(*ShowFiguresRequest)(nil),          // 134: ashlar.meta.v1.ShowFiguresRequest
-	(*ListTasksRequest)(nil),            // 135: ashlar.meta.v1.ListTasksRequest
-	(*ListPoolsRequest)(nil),            // 136: ashlar.meta.v1.ListPoolsRequest
-	(*ShowPoolRequest)(nil),             // 137: ashlar.meta.v1.ShowPoolRequest
-	(*CreatePoolRequest)(nil),           // 138: ashlar.meta.v1.CreatePoolRequest
-	(*SetPoolRequest)(nil),              // 139: ashlar.meta.v1.SetPoolRequest
-	(*DeletePoolRequest)(nil),           // 140: ashlar.meta.v1.DeletePoolRequest
-	(*ReserveRequest)(nil),              // 141: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),     // 142: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),           // 143: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),         // 144: ashlar.meta.v1.ResetAwaitedRequest
-	(*CreateSnapshotReply)(nil),         // 145: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),          // 146: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                    // 147: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),         // 148: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),          // 149: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),          // 150: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),           // 151: ashlar.meta.v1.ReadSnapshotReply
-	(*WriteImportReply)(nil),            // 152: ashlar.meta.v1.WriteImportReply
-	(*ShowFiguresReply)(nil),            // 153: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),              // 154: ashlar.meta.v1.ListTasksReply
-	(*ListPoolsReply)(nil),              // 155: ashlar.meta.v1.ListPoolsReply
-	(*Pool)(nil),                        // 156: ashlar.meta.v1.Pool
-	(*DeletePoolReply)(nil),             // 157: ashlar.meta.v1.DeletePoolReply
-	(*ReserveReply)(nil),                // 158: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),             // 159: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),           // 160: ashlar.meta.v1.ResetAwaitedReply
+	(*UsableSpace)(nil),                 // 116: ashlar.meta.v1.UsableSpace
+	(*Links)(nil),                       // 117: ashlar.meta.v1.Links
+	(*Figures)(nil),                     // 118: ashlar.meta.v1.Figures
+	(*Scrubbing)(nil),                   // 119: ashlar.meta.v1.Scrubbing
+	(*Traffic)(nil),                     // 120: ashlar.meta.v1.Traffic
+	(*VolumeReservations)(nil),          // 121: ashlar.meta.v1.VolumeReservations
+	(*CreateSnapshotRequest)(nil),       // 122: ashlar.meta.v1.CreateSnapshotRequest
+	(*ListSnapshotsRequest)(nil),        // 123: ashlar.meta.v1.ListSnapshotsRequest
+	(*ShowSnapshotRequest)(nil),         // 124: ashlar.meta.v1.ShowSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),       // 125: ashlar.meta.v1.DeleteSnapshotRequest
+	(*SetScheduleRequest)(nil),          // 126: ashlar.meta.v1.SetScheduleRequest
+	(*ListSchedulesRequest)(nil),        // 127: ashlar.meta.v1.ListSchedulesRequest
+	(*DiffSnapshotsRequest)(nil),        // 128: ashlar.meta.v1.DiffSnapshotsRequest
+	(*ReadSnapshotRequest)(nil),         // 129: ashlar.meta.v1.ReadSnapshotRequest
+	(*CloneVolumeRequest)(nil),          // 130: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),        // 131: ashlar.meta.v1.FlattenVolumeRequest
+	(*RollbackVolumeRequest)(nil),       // 132: ashlar.meta.v1.RollbackVolumeRequest
+	(*WriteImportRequest)(nil),          // 133: ashlar.meta.v1.WriteImportRequest
+	(*FinishImportRequest)(nil),         // 134: ashlar.meta.v1.FinishImportRequest
+	(*ClusterSpaceRequest)(nil),         // 135: ashlar.meta.v1.ClusterSpaceRequest
+	(*ShowFiguresRequest)(nil),          // 136: ashlar.meta.v1.ShowFiguresRequest
+	(*ListTasksRequest)(nil),            // 137: ashlar.meta.v1.ListTasksRequest
+	(*ListPoolsRequest)(nil),            // 138: ashlar.meta.v1.ListPoolsRequest
+	(*ShowPoolRequest)(nil),             // 139: ashlar.meta.v1.ShowPoolRequest
+	(*CreatePoolRequest)(nil),           // 140: ashlar.meta.v1.CreatePoolRequest
+	(*SetPoolRequest)(nil),              // 141: ashlar.meta.v1.SetPoolRequest
+	(*DeletePoolRequest)(nil),           // 142: ashlar.meta.v1.DeletePoolRequest
+	(*ReserveRequest)(nil),              // 143: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),     // 144: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),           // 145: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),         // 146: ashlar.meta.v1.ResetAwaitedRequest
+	(*CreateSnapshotReply)(nil),         // 147: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),          // 148: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                    // 149: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),         // 150: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),          // 151: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),          // 152: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),           // 153: ashlar.meta.v1.ReadSnapshotReply
+	(*WriteImportReply)(nil),            // 154: ashlar.meta.v1.WriteImportReply
+	(*ClusterSpaceReply)(nil),           // 155: ashlar.meta.v1.ClusterSpaceReply
+	(*ShowFiguresReply)(nil),            // 156: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),              // 157: ashlar.meta.v1.ListTasksReply
+	(*ListPoolsReply)(nil),              // 158: ashlar.meta.v1.ListPoolsReply
+	(*Pool)(nil),                        // 159: ashlar.meta.v1.Pool
+	(*DeletePoolReply)(nil),             // 160: ashlar.meta.v1.DeletePoolReply
+	(*ReserveReply)(nil),                // 161: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),             // 162: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),           // 163: ashlar.meta.v1.ResetAwaitedReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	6,   // 0: ashlar.meta.v1.Volume.ranges:type_name -> ashlar.meta.v1.Range
@@ -9319,183 +9374,186 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	63,  // 32: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
 	114, // 33: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
 	115, // 34: ashlar.meta.v1.ClusterStatusReply.tasks:type_name -> ashlar.meta.v1.Task
-	69,  // 35: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
-	73,  // 36: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
-	34,  // 37: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
-	35,  // 38: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
-	116, // 39: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	117, // 40: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
-	118, // 41: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
-	36,  // 42: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
-	75,  // 43: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
-	74,  // 44: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	78,  // 45: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
-	77,  // 46: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
-	80,  // 47: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
-	81,  // 48: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
-	83,  // 49: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
-	84,  // 50: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
-	85,  // 51: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
-	79,  // 52: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
-	36,  // 53: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
-	82,  // 54: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
-	3,   // 55: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
-	74,  // 56: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	116, // 57: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	119, // 58: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
-	90,  // 59: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
-	89,  // 60: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
-	92,  // 61: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
-	59,  // 62: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
-	18,  // 63: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
-	5,   // 64: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
-	37,  // 65: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
-	77,  // 66: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
-	65,  // 67: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
-	120, // 68: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	97,  // 69: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
-	102, // 70: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
-	102, // 71: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
-	102, // 72: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
-	8,   // 73: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	9,   // 74: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
-	11,  // 75: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
-	12,  // 76: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
-	15,  // 77: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
-	17,  // 78: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
-	14,  // 79: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
-	13,  // 80: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	121, // 81: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
-	122, // 82: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
-	123, // 83: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
-	124, // 84: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
-	125, // 85: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
-	126, // 86: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
-	127, // 87: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
-	128, // 88: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
-	129, // 89: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
-	130, // 90: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
-	131, // 91: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
-	8,   // 92: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	132, // 93: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
-	133, // 94: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
-	22,  // 95: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	23,  // 96: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	25,  // 97: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	26,  // 98: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	28,  // 99: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	29,  // 100: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	30,  // 101: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	31,  // 102: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	32,  // 103: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	57,  // 104: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	61,  // 105: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	134, // 106: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
-	135, // 107: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
-	136, // 108: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
-	137, // 109: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
-	138, // 110: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
-	139, // 111: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
-	140, // 112: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
-	40,  // 113: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	42,  // 114: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	44,  // 115: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	45,  // 116: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	47,  // 117: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	49,  // 118: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	53,  // 119: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	55,  // 120: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	56,  // 121: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	51,  // 122: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	66,  // 123: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	67,  // 124: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	103, // 125: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	105, // 126: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	70,  // 127: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	72,  // 128: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	86,  // 129: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	88,  // 130: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	93,  // 131: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	95,  // 132: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	98,  // 133: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	100, // 134: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	141, // 135: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	142, // 136: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	143, // 137: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	144, // 138: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	107, // 139: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	5,   // 140: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	10,  // 141: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	5,   // 142: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 143: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	16,  // 144: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	5,   // 145: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 146: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 147: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	145, // 148: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	146, // 149: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	147, // 150: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	148, // 151: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	149, // 152: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	149, // 153: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	150, // 154: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	151, // 155: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	5,   // 156: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 157: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 158: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 159: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	152, // 160: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	5,   // 161: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	18,  // 162: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	24,  // 163: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	18,  // 164: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	27,  // 165: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	18,  // 166: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 167: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 168: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 169: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 170: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	58,  // 171: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	62,  // 172: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	153, // 173: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	154, // 174: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	155, // 175: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
-	156, // 176: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
-	156, // 177: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
-	156, // 178: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
-	157, // 179: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
-	41,  // 180: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	43,  // 181: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	33,  // 182: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	46,  // 183: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	48,  // 184: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	50,  // 185: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	54,  // 186: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	37,  // 187: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	37,  // 188: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	52,  // 189: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	68,  // 190: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	68,  // 191: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	104, // 192: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	106, // 193: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	71,  // 194: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	76,  // 195: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	87,  // 196: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	91,  // 197: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	94,  // 198: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	96,  // 199: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	99,  // 200: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	101, // 201: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	158, // 202: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	120, // 203: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	159, // 204: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	160, // 205: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	108, // 206: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	140, // [140:207] is the sub-list for method output_type
-	73,  // [73:140] is the sub-list for method input_type
-	73,  // [73:73] is the sub-list for extension type_name
-	73,  // [73:73] is the sub-list for extension extendee
-	0,   // [0:73] is the sub-list for field type_name
+	116, // 35: ashlar.meta.v1.ClusterStatusReply.usable:type_name -> ashlar.meta.v1.UsableSpace
+	69,  // 36: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
+	73,  // 37: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
+	34,  // 38: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
+	35,  // 39: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
+	117, // 40: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	118, // 41: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
+	119, // 42: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
+	36,  // 43: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
+	75,  // 44: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
+	74,  // 45: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	78,  // 46: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
+	77,  // 47: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
+	80,  // 48: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
+	81,  // 49: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
+	83,  // 50: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
+	84,  // 51: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
+	85,  // 52: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
+	79,  // 53: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
+	36,  // 54: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
+	82,  // 55: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
+	3,   // 56: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
+	74,  // 57: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	117, // 58: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	120, // 59: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
+	90,  // 60: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
+	89,  // 61: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
+	92,  // 62: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
+	59,  // 63: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
+	18,  // 64: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
+	5,   // 65: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
+	37,  // 66: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
+	77,  // 67: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
+	65,  // 68: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
+	121, // 69: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	97,  // 70: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
+	102, // 71: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
+	102, // 72: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
+	102, // 73: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
+	8,   // 74: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	9,   // 75: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
+	11,  // 76: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
+	12,  // 77: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
+	15,  // 78: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
+	17,  // 79: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
+	14,  // 80: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
+	13,  // 81: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
+	122, // 82: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
+	123, // 83: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
+	124, // 84: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
+	125, // 85: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
+	126, // 86: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
+	127, // 87: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
+	128, // 88: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
+	129, // 89: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
+	130, // 90: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
+	131, // 91: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
+	132, // 92: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
+	8,   // 93: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	133, // 94: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
+	134, // 95: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
+	22,  // 96: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	23,  // 97: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	25,  // 98: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	26,  // 99: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	28,  // 100: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	29,  // 101: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	30,  // 102: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	31,  // 103: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	32,  // 104: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	57,  // 105: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	61,  // 106: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	135, // 107: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
+	136, // 108: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
+	137, // 109: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
+	138, // 110: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
+	139, // 111: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
+	140, // 112: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
+	141, // 113: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
+	142, // 114: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
+	40,  // 115: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	42,  // 116: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	44,  // 117: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	45,  // 118: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	47,  // 119: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	49,  // 120: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	53,  // 121: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	55,  // 122: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	56,  // 123: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	51,  // 124: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	66,  // 125: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	67,  // 126: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	103, // 127: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	105, // 128: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	70,  // 129: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	72,  // 130: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	86,  // 131: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	88,  // 132: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	93,  // 133: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	95,  // 134: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	98,  // 135: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	100, // 136: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	143, // 137: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	144, // 138: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	145, // 139: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	146, // 140: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	107, // 141: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	5,   // 142: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	10,  // 143: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	5,   // 144: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 145: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	16,  // 146: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	5,   // 147: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 148: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 149: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	147, // 150: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	148, // 151: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	149, // 152: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	150, // 153: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	151, // 154: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	151, // 155: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	152, // 156: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	153, // 157: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	5,   // 158: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 159: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 160: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 161: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	154, // 162: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	5,   // 163: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	18,  // 164: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	24,  // 165: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	18,  // 166: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	27,  // 167: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	18,  // 168: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 169: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 170: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 171: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 172: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	58,  // 173: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	62,  // 174: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	155, // 175: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
+	156, // 176: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	157, // 177: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	158, // 178: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
+	159, // 179: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
+	159, // 180: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
+	159, // 181: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
+	160, // 182: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
+	41,  // 183: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	43,  // 184: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	33,  // 185: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	46,  // 186: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	48,  // 187: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	50,  // 188: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	54,  // 189: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	37,  // 190: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	37,  // 191: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	52,  // 192: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	68,  // 193: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	68,  // 194: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	104, // 195: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	106, // 196: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	71,  // 197: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	76,  // 198: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	87,  // 199: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	91,  // 200: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	94,  // 201: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	96,  // 202: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	99,  // 203: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	101, // 204: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	161, // 205: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	121, // 206: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	162, // 207: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	163, // 208: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	108, // 209: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	142, // [142:210] is the sub-list for method output_type
+	74,  // [74:142] is the sub-list for method input_type
+	74,  // [74:74] is the sub-list for extension type_name
+	74,  // [74:74] is the sub-list for extension extendee
+	0,   // [0:74] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_meta_proto_init() }
@@ -9508,6 +9566,7 @@ func file_api_meta_v1_meta_proto_init() {
 	file_api_meta_v1_pool_proto_init()
 	file_api_meta_v1_reservation_proto_init()
 	file_api_meta_v1_snapshot_proto_init()
+	file_api_meta_v1_space_proto_init()
 	file_api_meta_v1_watch_proto_init()
 	file_api_meta_v1_meta_proto_msgTypes[74].OneofWrappers = []any{
 		(*Order_Create)(nil),

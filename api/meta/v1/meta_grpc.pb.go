@@ -59,6 +59,7 @@ const (
 	Admin_RedirectTarget_FullMethodName    = "/ashlar.meta.v1.Admin/RedirectTarget"
 	Admin_ListSessions_FullMethodName      = "/ashlar.meta.v1.Admin/ListSessions"
 	Admin_ClusterStatus_FullMethodName     = "/ashlar.meta.v1.Admin/ClusterStatus"
+	Admin_ClusterSpace_FullMethodName      = "/ashlar.meta.v1.Admin/ClusterSpace"
 	Admin_ShowFigures_FullMethodName       = "/ashlar.meta.v1.Admin/ShowFigures"
 	Admin_ListTasks_FullMethodName         = "/ashlar.meta.v1.Admin/ListTasks"
 	Admin_ListPools_FullMethodName         = "/ashlar.meta.v1.Admin/ListPools"
@@ -209,8 +210,8 @@ type AdminClient interface {
 	// of an earlier snapshot. It first raises the cluster's feature level if that is too low for rollbacks.
 	//
 	// Errors: NOT_FOUND if the volume or the snapshot does not exist. INVALID_ARGUMENT if keep_as is invalid.
-	// ALREADY_EXISTS if it is taken. RESOURCE_EXHAUSTED if the chain of bases is too long, at the limit of snapshots, or
-	// if a disk is nearly full. FAILED_PRECONDITION if hosts may be using the volume and attached is not set, if the
+	// ALREADY_EXISTS if it is taken. RESOURCE_EXHAUSTED if the chain of bases is too long, or at the limit of
+	// snapshots. FAILED_PRECONDITION if hosts may be using the volume and attached is not set, if the
 	// snapshot is not ready, if the volume is busy with another operation or has data beyond its size, if a copyset is
 	// unavailable, or if the feature level cannot be raised yet.
 	RollbackVolume(ctx context.Context, in *RollbackVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
@@ -281,6 +282,10 @@ type AdminClient interface {
 	ListSessions(ctx context.Context, in *ListSessionsRequest, opts ...grpc.CallOption) (*ListSessionsReply, error)
 	// ClusterStatus returns the cluster's health, alarms, daemons and capacity.
 	ClusterStatus(ctx context.Context, in *ClusterStatusRequest, opts ...grpc.CallOption) (*ClusterStatusReply, error)
+	// ClusterSpace returns what uses the disks of each pool, and the commands that free the space.
+	//
+	// Errors: NOT_FOUND if the requested pool does not exist.
+	ClusterSpace(ctx context.Context, in *ClusterSpaceRequest, opts ...grpc.CallOption) (*ClusterSpaceReply, error)
 	// ShowFigures returns I/O statistics of volumes, gateways and disks for the last 2 s.
 	//
 	// Errors: NOT_FOUND if the requested volume does not exist.
@@ -705,6 +710,16 @@ func (c *adminClient) ClusterStatus(ctx context.Context, in *ClusterStatusReques
 	return out, nil
 }
 
+func (c *adminClient) ClusterSpace(ctx context.Context, in *ClusterSpaceRequest, opts ...grpc.CallOption) (*ClusterSpaceReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ClusterSpaceReply)
+	err := c.cc.Invoke(ctx, Admin_ClusterSpace_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminClient) ShowFigures(ctx context.Context, in *ShowFiguresRequest, opts ...grpc.CallOption) (*ShowFiguresReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ShowFiguresReply)
@@ -1054,8 +1069,8 @@ type AdminServer interface {
 	// of an earlier snapshot. It first raises the cluster's feature level if that is too low for rollbacks.
 	//
 	// Errors: NOT_FOUND if the volume or the snapshot does not exist. INVALID_ARGUMENT if keep_as is invalid.
-	// ALREADY_EXISTS if it is taken. RESOURCE_EXHAUSTED if the chain of bases is too long, at the limit of snapshots, or
-	// if a disk is nearly full. FAILED_PRECONDITION if hosts may be using the volume and attached is not set, if the
+	// ALREADY_EXISTS if it is taken. RESOURCE_EXHAUSTED if the chain of bases is too long, or at the limit of
+	// snapshots. FAILED_PRECONDITION if hosts may be using the volume and attached is not set, if the
 	// snapshot is not ready, if the volume is busy with another operation or has data beyond its size, if a copyset is
 	// unavailable, or if the feature level cannot be raised yet.
 	RollbackVolume(context.Context, *RollbackVolumeRequest) (*Volume, error)
@@ -1126,6 +1141,10 @@ type AdminServer interface {
 	ListSessions(context.Context, *ListSessionsRequest) (*ListSessionsReply, error)
 	// ClusterStatus returns the cluster's health, alarms, daemons and capacity.
 	ClusterStatus(context.Context, *ClusterStatusRequest) (*ClusterStatusReply, error)
+	// ClusterSpace returns what uses the disks of each pool, and the commands that free the space.
+	//
+	// Errors: NOT_FOUND if the requested pool does not exist.
+	ClusterSpace(context.Context, *ClusterSpaceRequest) (*ClusterSpaceReply, error)
 	// ShowFigures returns I/O statistics of volumes, gateways and disks for the last 2 s.
 	//
 	// Errors: NOT_FOUND if the requested volume does not exist.
@@ -1318,6 +1337,9 @@ func (UnimplementedAdminServer) ListSessions(context.Context, *ListSessionsReque
 }
 func (UnimplementedAdminServer) ClusterStatus(context.Context, *ClusterStatusRequest) (*ClusterStatusReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ClusterStatus not implemented")
+}
+func (UnimplementedAdminServer) ClusterSpace(context.Context, *ClusterSpaceRequest) (*ClusterSpaceReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ClusterSpace not implemented")
 }
 func (UnimplementedAdminServer) ShowFigures(context.Context, *ShowFiguresRequest) (*ShowFiguresReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ShowFigures not implemented")
@@ -1997,6 +2019,24 @@ func _Admin_ClusterStatus_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_ClusterSpace_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ClusterSpaceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).ClusterSpace(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_ClusterSpace_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).ClusterSpace(ctx, req.(*ClusterSpaceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Admin_ShowFigures_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ShowFiguresRequest)
 	if err := dec(in); err != nil {
@@ -2495,6 +2535,10 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ClusterStatus",
 			Handler:    _Admin_ClusterStatus_Handler,
+		},
+		{
+			MethodName: "ClusterSpace",
+			Handler:    _Admin_ClusterSpace_Handler,
 		},
 		{
 			MethodName: "ShowFigures",

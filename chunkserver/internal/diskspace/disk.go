@@ -10,6 +10,9 @@ import (
 const (
 	// reclaimWait is how long writes wait for space to be reclaimed before they are rejected.
 	reclaimWait = 2 * time.Second
+	// purgeWait replaces reclaimWait while the metaserver may purge deleted volumes. It covers a metaserver failover, and
+	// is below the 30 s after which hosts usually abort a command.
+	purgeWait = 20 * time.Second
 	// soonEvery is the interval between attempts to reclaim space while writes wait. laterEvery applies once they are
 	// rejected.
 	soonEvery, laterEvery = 500 * time.Millisecond, 10 * time.Second
@@ -51,6 +54,7 @@ const (
 // available space, writes wait for the next poll, which is triggered immediately.
 type Disk struct {
 	verdict atomic.Uint32
+	purge   atomic.Bool
 	// spent counts the bytes written since startup. upto is its limit until the next Poll, or 0 before the first.
 	spent, upto atomic.Int64
 	// end is the value of spent at which the margin is used up too. overdraft counts the bytes that Accept has let past
@@ -65,6 +69,9 @@ type Disk struct {
 
 // Verdict returns the current decision about writes.
 func (d *Disk) Verdict() Verdict { return Verdict(d.verdict.Load()) }
+
+// SetPurgePossible records whether the metaserver may free space by purging deleted volumes.
+func (d *Disk) SetPurgePossible(possible bool) { d.purge.Store(possible) }
 
 // Spend records that n bytes are being written. It returns true if they may exceed the available space. Writes then
 // wait, and Poll must be called soon.
@@ -138,7 +145,7 @@ func (d *Disk) Poll(now time.Duration, sample func() Sample, margin int64) (u Sa
 		d.since = now
 	}
 	verdict, every := Low, soonEvery
-	if now-d.since >= reclaimWait {
+	if waited := now - d.since; waited >= purgeWait || waited >= reclaimWait && !d.purge.Load() {
 		verdict, every = Full, laterEvery // a raft snapshot or a reader may be pinning the space
 	}
 	d.verdict.Store(uint32(verdict))

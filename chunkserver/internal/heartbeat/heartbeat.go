@@ -64,6 +64,8 @@ type Config struct {
 	Disk func() Disk
 	// Slow receives whether the metaserver considers the disk much slower than others. It may be nil.
 	Slow func(bool)
+	// PurgePossible receives whether the metaserver may free space on the disk by purging deleted volumes. It may be nil.
+	PurgePossible func(bool)
 	// Confirmed is called when a metaserver confirms a directory that was unconfirmed when the heartbeats began. It may
 	// be nil.
 	Confirmed func()
@@ -105,6 +107,8 @@ type Space struct {
 	RaftLog, Index                                                           int64
 	Blocks, Pieces, ScatteredChunks                                          int64
 	Moved, GivenBack, Reserved                                               int64
+	FileSystemSize, FileSystemFree                                           int64
+	FileSystem                                                               uint64
 }
 
 // confirmTimeout limits how long a chunkserver that has an id waits for a metaserver's confirmation. It then starts
@@ -318,6 +322,9 @@ func (b *Beat) once(ctx context.Context) (time.Duration, error) {
 	pause := interval
 	if ms := r.GetIntervalMs(); ms > 0 {
 		pause = min(max(time.Duration(ms)*time.Millisecond, intervalMin), intervalMax)
+	}
+	if b.cfg.PurgePossible != nil {
+		b.cfg.PurgePossible(r.GetPurgePossible())
 	}
 	if b.cfg.Slow != nil {
 		b.cfg.Slow(r.GetDiskSlow())

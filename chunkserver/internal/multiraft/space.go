@@ -262,3 +262,6 @@ func (s *imageSpace) failed(err error) error {
 
 // release returns the space that was not used.
 func (s *imageSpace) release() { s.g.host.promised.Add(-s.left) }
+
+// SetPurgePossible records whether the metaserver may free space on this disk by purging deleted volumes.
+func (h *Host) SetPurgePossible(possible bool) { h.space.SetPurgePossible(possible) }

@@ -36,12 +36,16 @@ type Space interface {
 	NearlyFull() map[layout.ChunkserverID]placement.NearlyFullDisk
 	// FullDisk returns a chunkserver of the given copysets whose disk is nearly full, or 0 if there is none.
 	FullDisk(in []layout.CopysetID) layout.ChunkserverID
+	// Shortage returns a disk on which more bytes in each replica of some copysets do not fit. Its Disk is 0 if they fit.
+	Shortage(more map[layout.CopysetID]uint64) placement.Shortage
 	// Holding returns the copysets that report data, versions or a base of a volume.
 	Holding(volume layout.VolumeID) []layout.CopysetID
 	// Versioned reports whether a copyset reports versions or a base of a volume.
 	Versioned(volume layout.VolumeID) bool
 	// Complete reports whether chunkservers have had enough time to report the copysets missing from restored metadata.
 	Complete() bool
+	// Stored returns the bytes of a volume's content in the given copysets, and those that only its versions use.
+	Stored(volume layout.VolumeID, in []layout.CopysetID) (content, kept uint64)
 	// Held returns the number of bytes of a volume on each disk, in the given copysets.
 	Held(volume layout.VolumeID, in []layout.CopysetID) placement.DiskBytes
 }
@@ -59,6 +63,8 @@ type Options struct {
 	Revision int64
 	// Replicas reads the state of copysets after a metadata restore. If it is nil, volumes are not reconciled.
 	Replicas Replicas
+	// Counter counts the space of versions. It may be nil.
+	Counter *snapshots.SpaceCounter
 	// Sealer encrypts CHAP secrets. If it is nil, secrets are rejected.
 	Sealer *seal.Sealer
 	// LeastEpoch is the lowest number that an epoch may have (layout.Epoch.AtLeast).

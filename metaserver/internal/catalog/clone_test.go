@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -40,6 +41,8 @@ type rig struct {
 	copysets int
 	restore  bool
 	held     heldData
+	// free is the free space of each disk, or nil if there is plenty.
+	free atomic.Pointer[uint64]
 }
 
 func newRig(t *testing.T) *rig {
@@ -88,10 +91,22 @@ func (r *rig) Candidates(string) (rooms []placement.Candidate, known bool) {
 	}
 	return rooms, true
 }
-func (r *rig) Holding(layout.VolumeID) []layout.CopysetID       { return nil }
-func (r *rig) Overcommit(string) (float64, uint64)              { return 0, 0 }
-func (r *rig) LastVolume() layout.VolumeID                      { return 0 }
-func (r *rig) FullDisk([]layout.CopysetID) layout.ChunkserverID { return 0 }
+func (r *rig) Holding(layout.VolumeID) []layout.CopysetID                        { return nil }
+func (r *rig) Overcommit(string) (float64, uint64)                               { return 0, 0 }
+func (r *rig) LastVolume() layout.VolumeID                                       { return 0 }
+func (r *rig) FullDisk([]layout.CopysetID) layout.ChunkserverID                  { return 0 }
+func (r *rig) Stored(layout.VolumeID, []layout.CopysetID) (content, kept uint64) { return 1, 0 }
+
+// Shortage says that each copyset is on a disk of its own, with the space in free.
+func (r *rig) Shortage(more map[layout.CopysetID]uint64) placement.Shortage {
+	for id, bytes := range more {
+		if free := r.free.Load(); free != nil && bytes > *free {
+			return placement.Shortage{Disk: layout.ChunkserverID(id), Need: bytes, Free: *free}
+		}
+	}
+	return placement.Shortage{}
+}
+
 func (r *rig) Held(layout.VolumeID, []layout.CopysetID) placement.DiskBytes {
 	return placement.DiskBytes{1: 1}
 }
@@ -146,7 +161,9 @@ func (r *rig) Write(_ context.Context, w *snapshots.ChunkWrite) error {
 
 // Diff says that a base has data in its first and third MiB.
 func (r *rig) Diff(_ context.Context, _, to snapshots.Version, _ int64) ([]snapshots.Range, int64, error) {
-	return []snapshots.Range{{Offset: 4096, Length: 4096}, {Offset: 16 << 10, Length: 4096}, {Offset: 2 << 20, Length: 1 << 20}}, to.Map.Size, nil
+	return []snapshots.Range{
+		{Offset: 4096, Length: 4096, Data: true}, {Offset: 16 << 10, Length: 4096, Data: true}, {Offset: 2 << 20, Length: 1 << 20, Data: true},
+	}, to.Map.Size, nil
 }
 
 func (r *rig) fail(prefix string) {

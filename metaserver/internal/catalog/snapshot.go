@@ -56,9 +56,9 @@ func (s snapshotVolumes) Blocker(id layout.VolumeID, rollback bool) error {
 	if v.NeedsConfirmation == ConfirmDeleted {
 		return apierr.New(apierr.Precondition, "volume %q was permanently deleted after the metadata backup was taken, and its data is gone", v.Name)
 	}
-	if disk := s.cat.o.Space.FullDisk(v.copysets()); disk != 0 {
+	if disk := s.cat.o.Space.FullDisk(v.copysets()); disk != 0 && !rollback {
 		return apierr.New(apierr.Exhausted, "volume %q uses chunkserver %d, whose disk is more than %d %% full. After another snapshot, every write "+
-			"would need new space: delete snapshots or volumes, or add a disk (ashlar chunkserver list)", v.Name, disk, placement.FullShare)
+			"would need new space: free some first (ashlar cluster space), or add a disk to the zone of that chunkserver", v.Name, disk, placement.FullShare)
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -62,6 +63,9 @@ type Trash struct {
 	kept time.Duration
 	// leaving is the space that permanently deleted volumes are about to free.
 	leaving placement.Purging
+	// count is the number of volumes, and outlook the result of the last check. Heartbeats read them.
+	count   atomic.Int64
+	outlook atomic.Pointer[purgeOutlook]
 
 	mu struct {
 		*sync.RWMutex // the Writer's
@@ -71,6 +75,7 @@ type Trash struct {
 
 func newTrash(cat *Catalog) *Trash {
 	t := &Trash{cat: cat, began: cat.o.Now(), leaving: placement.Purging{}}
+	t.outlook.Store(&purgeOutlook{})
 	t.mu.RWMutex = &cat.w.RWMutex
 	t.mu.volumes = map[layout.VolumeID]*VolumeRecord{}
 	return t
@@ -103,6 +108,7 @@ func (t *Trash) setLocked(v *VolumeRecord) {
 	} else {
 		delete(t.mu.volumes, v.ID)
 	}
+	t.count.Store(int64(len(t.mu.volumes)))
 }
 
 // clock returns the current value of the trash clock.
@@ -333,9 +339,10 @@ func (t *Trash) Run(ctx context.Context) error {
 
 func (t *Trash) empty(ctx context.Context) error {
 	var due []*VolumeRecord
+	holdings, complete := t.holdings(ctx)
 	err := t.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		x.Quiet = true
-		due = t.due()
+		due = t.due(holdings, complete)
 		if len(t.mu.volumes) > 0 && t.clock()-t.kept >= clockEvery {
 			t.putClock(x)
 		}
@@ -355,22 +362,4 @@ func (t *Trash) empty(ctx context.Context) error {
 		t.cat.revoker.wake()
 	}
 	return err
-}
-
-// due returns the volumes to purge. The caller holds the turn.
-func (t *Trash) due() []*VolumeRecord {
-	over := t.leaving.Needed(t.cat.o.Space.NearlyFull(), t.cat.o.Now(), func(id layout.VolumeID) bool { return t.cat.Volumes.get(id) == nil })
-	var all []placement.TrashedVolume
-	for _, v := range t.oldest() {
-		if left := v.Trash.Until - t.clock(); !v.reconciling() && (left <= 0 || !v.Trash.Restored) {
-			all = append(all, placement.TrashedVolume{ID: v.ID, Left: left, Attachments: t.cat.Attachments.count(v.ID)})
-		}
-	}
-	var out []*VolumeRecord
-	for _, id := range placement.DueForPurge(all, over, func(id layout.VolumeID) placement.DiskBytes {
-		return t.cat.o.Space.Held(id, t.mu.volumes[id].copysets())
-	}) {
-		out = append(out, t.mu.volumes[id])
-	}
-	return out
 }

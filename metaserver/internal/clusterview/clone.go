@@ -50,7 +50,7 @@ func (p *View) clones(out *metav1.ClusterStatusReply) {
 		}
 	}
 	if held > 0 {
-		out.Notes = append(out.Notes, fmt.Sprintf("Clones still use %s per replica from deleted volumes. The space is freed once each of these "+
-			"clones is deleted, or is flattened and has no older snapshots (ashlar volume flatten).", about(held)))
+		out.Notes = append(out.Notes, fmt.Sprintf("Clones still use %s per replica from deleted volumes. Clones in the trash count too. "+
+			"To see which they are and how to free the space: ashlar cluster space", about(held)))
 	}
 }

@@ -46,6 +46,7 @@ func (p *View) problems(cat *catalog.Catalog, m *Metaserver) []alarm.Alarm {
 	}
 	out.linkProblems()
 	out.diskProblems()
+	out.forecastProblems()
 	out.accessProblems(cat)
 	out.workProblems(cat)
 	out.controlProblems()

@@ -162,11 +162,11 @@ func (p *problems) diskProblems() {
 		}
 		switch used := c.Used * 100 / c.Capacity; {
 		case used >= 100:
-			p.raise(alarm.DiskFull, alarm.With{"chunkserver": c.ID, "address": c.Address})
+			p.raise(alarm.DiskFull, alarm.With{"chunkserver": c.ID, "zone": c.Zone, "address": c.Address})
 		case used >= fullUrgent:
-			p.raise(alarm.DiskNearlyFull, alarm.With{"chunkserver": c.ID, "address": c.Address, "percent": used})
+			p.raise(alarm.DiskNearlyFull, alarm.With{"chunkserver": c.ID, "zone": c.Zone, "address": c.Address, "percent": used})
 		case used >= fullPercent:
-			p.raise(alarm.DiskFilling, alarm.With{"chunkserver": c.ID, "address": c.Address, "percent": used})
+			p.raise(alarm.DiskFilling, alarm.With{"chunkserver": c.ID, "zone": c.Zone, "address": c.Address, "percent": used})
 		}
 	}
 }

@@ -1,69 +1,103 @@
 package clusterview
 
 import (
+	"maps"
+	"math"
+	"slices"
+
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// disk is the disk of a chunkserver.
-type disk struct {
-	free uint64
-	full bool // at least fullPercent full
-}
-
-// Spaces returns each volume's used space and the free space on its chunkservers, both per replica. A volume is omitted
-// while the capacity of one of its chunkservers is unknown.
+// Spaces returns the space that each volume uses, and what hosts can still write to it, both per replica. A volume is
+// omitted while the capacity of one of its chunkservers is unknown.
 func Spaces(cluster *topology.View, volumes []*catalog.VolumeRecord) []*metav1.VolumeSpace {
-	disks := map[layout.ChunkserverID]disk{}
-	for _, c := range cluster.Chunkservers {
-		if c.Capacity > 0 {
-			disks[c.ID] = disk{free: c.Capacity - min(c.Used, c.Capacity), full: c.Used*100/c.Capacity >= fullPercent}
-		}
+	copysets := map[layout.CopysetID]*placement.Copyset{}
+	for _, c := range cluster.Placement.Copysets {
+		copysets[c.Record.ID] = c.Record
 	}
-	peers := map[layout.CopysetID][]layout.ChunkserverID{}
-	for _, c := range cluster.Copysets {
-		for _, p := range c.Record.Peers {
-			peers[c.Record.ID] = append(peers[c.Record.ID], p.Chunkserver)
-		}
-	}
+	usable := placement.UsableSpace(cluster.Placement)
 	var out []*metav1.VolumeSpace
 	for _, v := range volumes {
 		if v.Deleting {
 			continue
 		}
-		if s := spaceOf(v, disks, peers); s != nil {
-			s.Used = cluster.Usage[v.ID]
+		if s := spaceOf(v, cluster.Placement.Servers, copysets); s != nil {
+			s.Used, s.Available = cluster.Usage[v.ID], min(s.GetAvailable(), usable[v.Pool].Free)
 			out = append(out, s)
 		}
 	}
 	return out
 }
 
-// spaceOf returns the free space for a volume, or nil if it is unknown.
-func spaceOf(v *catalog.VolumeRecord, disks map[layout.ChunkserverID]disk, peers map[layout.CopysetID][]layout.ChunkserverID) *metav1.VolumeSpace {
-	s := &metav1.VolumeSpace{Volume: uint64(v.ID)}
-	copies, seen := 0, map[layout.ChunkserverID]bool{}
+// spaceOf returns what fits into a volume's own copysets, or nil if that is unknown. A write needs space on every
+// replica that is working, so the disk that fills first decides.
+func spaceOf(
+	v *catalog.VolumeRecord, disks map[layout.ChunkserverID]*placement.Server, copysets map[layout.CopysetID]*placement.Copyset,
+) *metav1.VolumeSpace {
+	s := &metav1.VolumeSpace{Volume: uint64(v.ID), Available: math.MaxUint64}
+	replicas := map[layout.ChunkserverID]int{}
 	for _, r := range v.Ranges {
-		for _, c := range r.Copysets {
-			copies = max(copies, len(peers[c]))
-			for _, id := range peers[c] {
-				d, known := disks[id]
-				switch {
-				case !known:
-					return nil
-				case !seen[id]:
-					seen[id] = true
-					s.Available += d.free
-					s.Low = s.Low || d.full
-				}
+		clear(replicas)
+		for _, id := range r.Copysets {
+			if copysets[id] == nil {
+				return nil
+			}
+			for _, p := range copysets[id].Peers {
+				replicas[p.Chunkserver]++
+			}
+		}
+		for id, n := range replicas {
+			switch d := disks[id]; {
+			case d == nil || !d.Up || d.DiskError != "":
+			case d.Capacity == 0:
+				return nil
+			default:
+				_, free := d.Space()
+				s.Available = min(s.GetAvailable(), placement.Writable(free, v.ChunkSize, len(r.Copysets), n))
+				s.Low = s.GetLow() || d.Used*100/d.Capacity >= fullPercent
 			}
 		}
 	}
-	if copies == 0 {
+	if s.GetAvailable() == math.MaxUint64 {
 		return nil
 	}
-	s.Available /= uint64(copies)
 	return s
+}
+
+// Usable returns the usable space of each pool, by name. It returns none until the disks have had time to report.
+// forecasts may be nil.
+func (p *View) Usable(forecasts *Forecasts) (out []*metav1.UsableSpace) {
+	if p.young {
+		return nil
+	}
+	provisioned, usable, trash := map[string]uint64{}, placement.UsableSpace(p.Cluster.Placement), p.trashByPool()
+	for _, v := range p.Catalog.Volumes {
+		if !v.Deleting {
+			provisioned[v.Pool] += uint64(v.Size)
+		}
+	}
+	for _, pool := range slices.Sorted(maps.Keys(usable)) {
+		u := usable[pool]
+		out = append(out, &metav1.UsableSpace{
+			Pool: pool, Replicas: uint32(u.Replicas), Free: u.Free, Capacity: u.Capacity, Provisioned: provisioned[pool],
+			Trend: forecasts.trend(pool, u.Free+trash[pool]),
+		})
+	}
+	return out
+}
+
+// trashByPool returns the space of the volumes in the trash, per replica. It omits volumes that are inherited from,
+// because purging them may free nothing.
+func (p *View) trashByPool() map[string]uint64 {
+	out := map[string]uint64{}
+	for _, v := range p.Catalog.Trash {
+		if p.Catalog.Snapshots[v.ID].Bases == 0 {
+			out[v.Pool] += p.Cluster.Usage[v.ID] + p.Cluster.Kept[v.ID].Bytes
+		}
+	}
+	return out
 }

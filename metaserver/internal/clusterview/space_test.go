@@ -1,48 +1,54 @@
 package clusterview
 
 import (
+	"strings"
 	"testing"
+	"time"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// TestSpaces: each chunkserver counts once, the fullest decides whether a volume is low, and what is not known is not told.
-func TestSpaces(t *testing.T) {
-	server := func(id layout.ChunkserverID, capacity, used uint64) topology.Chunkserver {
-		c := topology.Chunkserver{Capacity: capacity, Used: used}
-		c.ID = id
-		return c
+// spaceView returns a cluster with a chunkserver in a zone of its own for each capacity and usage, and with copysets.
+// Both are numbered from 1.
+func spaceView(disks [][2]uint64, copysets ...[]layout.ChunkserverID) *topology.View {
+	v := &topology.View{Age: time.Hour, Placement: &placement.Cluster{Servers: map[layout.ChunkserverID]*placement.Server{}}}
+	for i, d := range disks {
+		id := layout.ChunkserverID(i + 1)
+		c := topology.Chunkserver{Up: true, Capacity: d[0], Used: d[1]}
+		c.ID, c.Zone = id, id.String()
+		v.Chunkservers = append(v.Chunkservers, c)
+		v.Placement.Servers[id] = &placement.Server{ID: id, Zone: c.Zone, Up: true, Capacity: d[0], Used: d[1]}
 	}
-	copyset := func(id layout.CopysetID, on ...layout.ChunkserverID) topology.Copyset {
-		c := topology.Copyset{CopysetState: &placement.CopysetState{Record: &placement.Copyset{}}}
-		c.Record.ID = id
-		for _, s := range on {
-			c.Record.Peers = append(c.Record.Peers, placement.Peer{Chunkserver: s})
+	for i, on := range copysets {
+		st := &placement.CopysetState{Record: &placement.Copyset{ID: layout.CopysetID(i + 1)}}
+		for _, id := range on {
+			st.Record.Peers = append(st.Record.Peers, placement.Peer{Chunkserver: id})
 		}
-		return c
+		v.Copysets, v.Placement.Copysets = append(v.Copysets, topology.Copyset{CopysetState: st}), append(v.Placement.Copysets, st)
 	}
+	return v
+}
+
+// TestSpaces: the disk that fills first decides what a volume can take, and what is not known is not reported.
+func TestSpaces(t *testing.T) {
+	type on = []layout.ChunkserverID
+	view := spaceView([][2]uint64{{1000, 100}, {1000, 200}, {1000, 849}, {1000, 850}, {0, 0}, {10, 20}, {1000, 1000}},
+		on{1, 2, 3}, on{1, 2, 4}, on{1, 2, 5}, on{6}, on{1, 3, 7})
+	view.Usage, view.Placement.Servers[7].Up = map[layout.VolumeID]uint64{1: 77}, false
 	volume := func(id layout.VolumeID, copysets ...layout.CopysetID) *catalog.VolumeRecord {
-		return &catalog.VolumeRecord{ID: id, Ranges: []layout.Range{{Chunks: 1, Copysets: copysets}}}
-	}
-	view := &topology.View{
-		Chunkservers: []topology.Chunkserver{
-			server(1, 1000, 100), server(2, 1000, 200), server(3, 1000, 849), server(4, 1000, 850), server(5, 0, 0), server(6, 10, 20),
-		},
-		Copysets: []topology.Copyset{copyset(1, 1, 2, 3), copyset(2, 1, 2, 4), copyset(3, 1, 2, 5), copyset(4, 6)},
-		Usage:    map[layout.VolumeID]uint64{1: 77},
+		return &catalog.VolumeRecord{ID: id, ChunkSize: 100, Ranges: []layout.Range{{Chunks: 20, Copysets: copysets}}}
 	}
 	deleting := volume(6, 1)
 	deleting.Deleting = true
-	got := Spaces(view, []*catalog.VolumeRecord{
-		volume(1, 1, 1), volume(2, 1, 2), volume(3, 3), volume(4, 4), volume(5, 9), deleting,
-	})
+	got := Spaces(view, []*catalog.VolumeRecord{volume(1, 1, 1), volume(2, 1, 2), volume(3, 3), volume(4, 4), volume(5, 9), deleting, volume(7, 5)})
 	want := []struct {
 		volume, used, available uint64
 		low                     bool
-	}{{1, 77, (900 + 800 + 151) / 3, false}, {2, 0, (900 + 800 + 151 + 150) / 3, true}, {4, 0, 0, true}}
+	}{{1, 77, 151, false}, {2, 0, 250, true}, {4, 0, 0, true}, {7, 0, 151, false}}
 	if len(got) != len(want) {
 		t.Fatalf("%v", got)
 	}
@@ -50,5 +56,57 @@ func TestSpaces(t *testing.T) {
 		if g := got[i]; g.GetVolume() != w.volume || g.GetUsed() != w.used || g.GetAvailable() != w.available || g.GetLow() != w.low {
 			t.Errorf("%v, want %+v", g, w)
 		}
+	}
+}
+
+// TestPoolFilling: steady growth raises the warning after three and a half hours, unless the trash makes up for it.
+func TestPoolFilling(t *testing.T) {
+	const gib = 1 << 30
+	for _, trash := range []uint64{0, 100 * gib} {
+		var forecasts Forecasts
+		for minute := range uint64(240) {
+			used := trash + minute*gib/60
+			disk := [2]uint64{trash + 14*gib, used}
+			cluster := spaceView([][2]uint64{disk, disk, disk}, []layout.ChunkserverID{1, 2, 3})
+			cluster.Copysets[0].Allocated, cluster.Usage = used, map[layout.VolumeID]uint64{1: trash}
+			view := New(cluster, &catalog.View{Trash: []*catalog.VolumeRecord{{ID: 1}}}, 0)
+			forecasts.Observe(view, time.Unix(int64(minute)*60, 0))
+			p := &problems{View: view, m: &Metaserver{Forecasts: &forecasts}}
+			if p.forecastProblems(); len(p.out) > 0 != (trash == 0 && minute >= 210) {
+				t.Fatalf("%d bytes in the trash, minute %d: %v", trash, minute, p.out)
+			}
+			if minute == 210 && trash == 0 && !strings.Contains(p.out[0].Text(), "10.5 GiB of usable space left and grows by 24.0 GiB a day, so it will be full in 11h") {
+				t.Error(p.out[0])
+			}
+		}
+	}
+}
+
+// TestSpaceOfSharedFileSystem: chunkservers on one file system count it once, and an earlier release does without it.
+func TestSpaceOfSharedFileSystem(t *testing.T) {
+	const k = layout.BlockSize
+	cluster := spaceView([][2]uint64{{700 * k, 101 * k}, {700 * k, 101 * k}, {300 * k, 101 * k}}, []layout.ChunkserverID{1, 2, 3})
+	cluster.Usage = map[layout.VolumeID]uint64{1: 100 * k}
+	cluster.Copysets[0].Allocated, cluster.Copysets[0].Usage = 100*k, cluster.Usage
+	for i := range cluster.Chunkservers {
+		s := topology.Space{DataFile: 101 * k, Content: 100 * k, RaftLog: 10 * k, Reserved: 21 * k}
+		if i < 2 {
+			s.FileSystem, s.FileSystemSize, s.FileSystemFree = 9, 1000*k, 620*k
+			cluster.Placement.Servers[layout.ChunkserverID(i+1)].Shared = 599 * k / 2
+		}
+		cluster.Chunkservers[i].Space = s
+	}
+	v := &catalog.VolumeRecord{ID: 1, Name: "db"}
+	view := New(cluster, &catalog.View{Volumes: []*catalog.VolumeRecord{v}}, 0)
+	got := view.PoolSpace(view.Usable(nil)[0], map[layout.VolumeID]*catalog.Holder{1: {ID: 1, Record: v}}, nil, false)
+	want := map[string]uint64{"volumes": 300, "logs": 30, "index": 3, "reserve": 42, "other-files": 158, "unusable": 201, "free": 597}
+	rows := map[string]*metav1.SpaceRow{}
+	for _, r := range got.GetRows() {
+		if rows[r.GetKind()] = r; r.GetBytes() != want[r.GetKind()]*k {
+			t.Errorf("%s: %d blocks, want %d", r.GetKind(), r.GetBytes()/k, want[r.GetKind()])
+		}
+	}
+	if got.GetTotal() != 1331*k || !strings.HasSuffix(rows["unusable"].GetRemedy(), "Add disks to zone 3.") {
+		t.Errorf("%v", got)
 	}
 }

@@ -39,6 +39,8 @@ type Metaserver struct {
 	Scrubs map[layout.ChunkserverID]*metav1.Scrubbing
 	// EtcdProblem is the reason why etcd rejects changes, or empty if none is known.
 	EtcdProblem string
+	// Forecasts has the growth of the pools. It may be nil.
+	Forecasts *Forecasts
 }
 
 // Status builds the response to ClusterStatus.
@@ -76,6 +78,7 @@ func (p *View) Status(cluster topology.ClusterID, cat *catalog.Catalog, m Metase
 			out.CopysetsDegraded++
 		}
 	}
+	out.Usable = p.Usable(m.Forecasts)
 	addAlarms(out, p.problems(cat, &m))
 	for _, e := range m.Etcd {
 		out.Etcd = append(out.Etcd, &metav1.EtcdMember{

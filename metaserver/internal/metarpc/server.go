@@ -56,6 +56,8 @@ type Term struct {
 	// Replicas reads snapshots from chunkservers, and Counter counts their space.
 	Replicas *snapshots.Replicas
 	Counter  *snapshots.SpaceCounter
+	// forecasts is kept up to date by Forecast.
+	forecasts clusterview.Forecasts
 	// Valid reports whether the term is certain not to have ended.
 	Valid func() bool
 	// End ends the term.

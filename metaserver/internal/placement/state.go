@@ -212,6 +212,9 @@ type Server struct {
 	Avoided        bool
 	Disk           Disk
 	Capacity, Used uint64
+	// Pending is the part of Used that is about to become free. Shared is the part of the free space that belongs to other
+	// chunkservers on the same file system.
+	Pending, Shared uint64
 }
 
 // usable reports whether new replicas may be placed on s.

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"slices"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -37,33 +38,72 @@ type TrashedVolume struct {
 	Attachments int
 }
 
-// DueForPurge returns the volumes to purge. all lists the volumes in the trash, oldest first. over is the space that
-// disks need to free, and held returns the space that a volume uses.
-func DueForPurge(all []TrashedVolume, over DiskBytes, held func(layout.VolumeID) DiskBytes) []layout.VolumeID {
-	volumes, attachments := len(all), 0
-	for _, v := range all {
-		attachments += v.Attachments
+// Holding is space that only the trash holds.
+type Holding struct {
+	// Of is the volume that has the blocks. It is not in the trash if they belong to a base of volumes that are.
+	Of layout.VolumeID
+	// Volumes all have to be purged to free the space.
+	Volumes []layout.VolumeID
+	On      DiskBytes
+}
+
+// DueForPurge returns the volumes to purge, and the holdings that this frees. all lists the volumes in the trash, oldest
+// first. over is the space that disks need to free; what will be freed is subtracted from it. A holding is as old as its
+// youngest volume.
+func DueForPurge(all []TrashedVolume, over DiskBytes, holdings []Holding) (volumes []layout.VolumeID, freed []Holding) {
+	due, position := overdue(all), map[layout.VolumeID]int{}
+	for i, v := range all {
+		position[v.ID] = i + 1
 	}
-	var out []layout.VolumeID
-	for _, v := range all {
-		goes := v.Left <= 0 || volumes > trashMax || attachments > trashMax && v.Attachments > 0
-		var on DiskBytes
-		if len(over) > 0 {
-			on = held(v.ID)
+	byAge := make([][]Holding, 1+len(all)) // those that are freed in any case come first
+	for _, h := range holdings {
+		if slices.ContainsFunc(h.Volumes, func(id layout.VolumeID) bool { return position[id] == 0 }) {
+			continue // undeleted in the meantime
 		}
-		for disk := range on {
-			goes = goes || over[disk] > 0
+		youngest := 0
+		for _, id := range h.Volumes {
+			if !due[id] {
+				youngest = max(youngest, position[id])
+			}
+		}
+		byAge[youngest] = append(byAge[youngest], h)
+	}
+	for _, h := range slices.Concat(byAge...) {
+		goes := !slices.ContainsFunc(h.Volumes, func(id layout.VolumeID) bool { return !due[id] })
+		for disk, bytes := range h.On {
+			goes = goes || bytes > 0 && over[disk] > 0
 		}
 		if !goes {
 			continue
 		}
-		out = append(out, v.ID)
-		volumes, attachments = volumes-1, attachments-v.Attachments
-		for disk, bytes := range on {
+		freed = append(freed, h)
+		for _, id := range h.Volumes {
+			due[id] = true
+		}
+		for disk, bytes := range h.On {
 			over.less(disk, bytes)
 		}
 	}
-	return out
+	for _, v := range all {
+		if due[v.ID] {
+			volumes = append(volumes, v.ID)
+		}
+	}
+	return volumes, freed
+}
+
+// overdue returns the volumes that have expired, or exceed the limits of the trash.
+func overdue(all []TrashedVolume) map[layout.VolumeID]bool {
+	volumes, attachments, due := len(all), 0, map[layout.VolumeID]bool{}
+	for _, v := range all {
+		attachments += v.Attachments
+	}
+	for _, v := range all {
+		if v.Left <= 0 || volumes > trashMax || attachments > trashMax && v.Attachments > 0 {
+			due[v.ID], volumes, attachments = true, volumes-1, attachments-v.Attachments
+		}
+	}
+	return due
 }
 
 // Purging holds recently purged volumes, whose space may still show up in disk usage.
@@ -76,9 +116,14 @@ type purgingVolume struct {
 	acked bool
 }
 
-// Add adds a volume that is being purged.
+// Add adds space that the purge of a volume frees.
 func (l Purging) Add(id layout.VolumeID, on DiskBytes, now time.Time) {
-	l[id] = &purgingVolume{on: on, until: now.Add(purgingMax)}
+	if l[id] == nil {
+		l[id] = &purgingVolume{on: DiskBytes{}, until: now.Add(purgingMax)}
+	}
+	for disk, bytes := range on {
+		l[id].on[disk] += bytes
+	}
 }
 
 // Needed returns the space that disks need to free beyond what is about to become free. acked reports whether all

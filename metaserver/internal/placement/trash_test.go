@@ -11,7 +11,14 @@ import (
 
 // TestDue: the oldest volumes go first, no more than make room, and those whose time is over.
 func TestDue(t *testing.T) {
-	held := map[layout.VolumeID]DiskBytes{1: {2: 40}, 2: {1: 30}, 3: {1: 30}, 4: {1: 40, 2: 40}, 5: nil}
+	var held []Holding
+	for id, on := range map[layout.VolumeID]DiskBytes{1: {2: 40}, 2: {1: 30}, 3: {1: 30}, 4: {1: 40, 2: 40}, 5: nil} {
+		held = append(held, Holding{Of: id, Volumes: []layout.VolumeID{id}, On: on})
+	}
+	held = append(held,
+		Holding{Of: 8, Volumes: []layout.VolumeID{1, 5}, On: DiskBytes{4: 10}}, // a base of two clones
+		Holding{Of: 9, Volumes: []layout.VolumeID{3}, On: DiskBytes{4: 10}},
+		Holding{Of: 10, Volumes: []layout.VolumeID{2, 6}, On: DiskBytes{4: 10}}) // volume 6 was undeleted
 	all := []TrashedVolume{{ID: 1, Left: 1}, {ID: 2, Left: 2}, {ID: 3, Left: 3}, {ID: 4, Left: 4}, {ID: 5, Left: 5}}
 	for _, c := range []struct {
 		over DiskBytes
@@ -23,13 +30,15 @@ func TestDue(t *testing.T) {
 		{DiskBytes{1: 31, 2: 40}, []layout.VolumeID{1, 2, 3}},
 		{DiskBytes{1: 61, 2: 41}, []layout.VolumeID{1, 2, 3, 4}},
 		{DiskBytes{1: 1000, 3: 5}, []layout.VolumeID{2, 3, 4}},
+		{DiskBytes{4: 10}, []layout.VolumeID{3}},
+		{DiskBytes{4: 1000}, []layout.VolumeID{1, 3, 5}},
 	} {
-		if got := DueForPurge(all, maps.Clone(c.over), func(v layout.VolumeID) DiskBytes { return held[v] }); !slices.Equal(got, c.want) {
+		if got, _ := DueForPurge(all, maps.Clone(c.over), held); !slices.Equal(got, c.want) {
 			t.Errorf("disks need %v: volumes %v are due, want %v", c.over, got, c.want)
 		}
 	}
 	all[4].Left = 0
-	if got := DueForPurge(all, nil, nil); !slices.Equal(got, []layout.VolumeID{5}) {
+	if got, _ := DueForPurge(all, nil, nil); !slices.Equal(got, []layout.VolumeID{5}) {
 		t.Errorf("the time of volume 5 is over, and %v are due", got)
 	}
 }
@@ -40,14 +49,14 @@ func TestBounds(t *testing.T) {
 	for i := range all {
 		all[i] = TrashedVolume{ID: layout.VolumeID(i), Left: 1}
 	}
-	if got := DueForPurge(all, nil, nil); !slices.Equal(got, []layout.VolumeID{0, 1}) {
+	if got, _ := DueForPurge(all, nil, nil); !slices.Equal(got, []layout.VolumeID{0, 1}) {
 		t.Errorf("of too many volumes %d go", len(got))
 	}
 	all = all[2:]
 	for _, i := range []int{10, 20, 30} {
 		all[i].Attachments = trashMax/2 - 1
 	}
-	if got := DueForPurge(all, nil, nil); !slices.Equal(got, []layout.VolumeID{12}) {
+	if got, _ := DueForPurge(all, nil, nil); !slices.Equal(got, []layout.VolumeID{12}) {
 		t.Errorf("of volumes with too many attachments %v go", got)
 	}
 }

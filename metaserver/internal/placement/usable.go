@@ -4,6 +4,8 @@ import (
 	"maps"
 	"math"
 	"slices"
+
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // Usable is the space of a pool as hosts see it, in bytes before replication.
@@ -12,6 +14,12 @@ type Usable struct {
 	Replicas int
 	// Capacity is what the pool could hold if it were empty. Free is what hosts can still write.
 	Capacity, Free uint64
+}
+
+// Shortage is a disk that has less free space than is needed, in bytes.
+type Shortage struct {
+	Disk       layout.ChunkserverID
+	Need, Free uint64
 }
 
 // UsableSpace returns the usable space of each pool that has a chunkserver or a copyset.
@@ -35,7 +43,7 @@ func UsableSpace(c *Cluster) map[string]Usable {
 	}
 	for _, s := range c.Servers {
 		if p := get(s.Pool); s.Up && !s.Draining && s.DiskError == "" {
-			capacity, free := s.space()
+			capacity, free := s.Space()
 			p.capacity[s.Zone] += capacity
 			p.free[s.Zone] += free
 		}
@@ -58,9 +66,17 @@ func UsableSpace(c *Cluster) map[string]Usable {
 	return out
 }
 
-// space returns the bytes that a disk can hold in total, and those that it can still take.
-func (s *Server) space() (capacity, free uint64) {
-	return s.Capacity, s.Capacity - min(s.Used, s.Capacity)
+// Space returns the bytes that a disk can hold in total, and those that it can still take.
+func (s *Server) Space() (capacity, free uint64) {
+	capacity = s.Capacity - min(s.Shared, s.Capacity)
+	return capacity, capacity - min(s.Used-min(s.Pending, s.Used), capacity)
+}
+
+// Writable returns the bytes that hosts can write to consecutive chunks of a range, wherever they start, before a disk
+// is full. The range takes turns among its copysets, and the disk has replicas of some of them.
+func Writable(free uint64, chunkSize uint32, copysets, onDisk int) uint64 {
+	rounds := free / (uint64(chunkSize) * uint64(onDisk))
+	return free + rounds*uint64(chunkSize)*uint64(copysets-onDisk)
 }
 
 // fit returns the largest amount of data that zones with the given space can hold, with each replica in another zone.

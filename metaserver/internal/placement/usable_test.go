@@ -69,3 +69,29 @@ func TestFitIsWhatCanBePlaced(t *testing.T) {
 		}
 	}
 }
+
+// TestWritableFits writes consecutive chunks from each possible start until a disk is full.
+func TestWritableFits(t *testing.T) {
+	const chunk, copysets = 4, 5
+	for onDisk := 1; onDisk <= copysets; onDisk++ {
+		for free := range uint64(60) {
+			least := uint64(1 << 62)
+			for start := range uint64(chunk * copysets) {
+				written := uint64(0)
+				for left := free; ; written++ {
+					if int((start+written)/chunk%copysets) >= onDisk {
+						continue
+					}
+					if left == 0 {
+						break
+					}
+					left--
+				}
+				least = min(least, written)
+			}
+			if got := Writable(free, chunk, copysets, onDisk); got != least {
+				t.Fatalf("%d free, %d copysets on the disk: got %d, but %d fit", free, onDisk, got, least)
+			}
+		}
+	}
+}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -78,9 +79,9 @@ type CloneVolumes interface {
 	// Fenced waits briefly, and reports whether all copysets have acknowledged the access generation. The caller holds
 	// neither the turn nor the lock.
 	Fenced(ctx context.Context, id layout.VolumeID) (bool, error)
-	// FullDisk returns a chunkserver of the given copysets whose disk is nearly full, or 0 if there is none. The caller
-	// holds neither the turn nor the lock.
-	FullDisk(in []layout.CopysetID) layout.ChunkserverID
+	// Shortage returns a disk on which more bytes in each replica of some copysets do not fit. Its Disk is 0 if they fit.
+	// The caller holds neither the turn nor the lock.
+	Shortage(more map[layout.CopysetID]uint64) placement.Shortage
 	// Reconcile requests the reconciliation of a volume whose copysets contradict its record. The caller holds neither
 	// the turn nor the lock.
 	Reconcile(ctx context.Context, id layout.VolumeID)
@@ -190,6 +191,7 @@ func (c *Clones) Run(ctx context.Context, maps Differ) error {
 
 // work runs the steps of a job. ctx is canceled when the operation ends.
 func (c *Clones) work(ctx context.Context, id layout.VolumeID, j *cloneJob, maps Differ) {
+	var left uncopied
 	for began := time.Now(); ctx.Err() == nil; {
 		v := c.get(id)
 		if v == nil || !v.same(&j.state) {
@@ -198,7 +200,7 @@ func (c *Clones) work(ctx context.Context, id layout.VolumeID, j *cloneJob, maps
 		var err error
 		switch {
 		case v.Work.Kind == WorkFlatten:
-			err = c.flatten(ctx, v, maps, func() { c.note(v, j, nil) })
+			err = c.flatten(ctx, v, maps, &left, func() { c.note(v, j, nil) })
 		case v.Work.Kind == WorkRollback && !v.Work.Decided:
 			err = c.decide(ctx, v, time.Since(began))
 		default:

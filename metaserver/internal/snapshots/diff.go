@@ -17,6 +17,10 @@ const changesMax = 128 << 10
 type Version struct {
 	Cut uint64
 	Map *layout.Map
+	// Inheritor, if set, is a volume that has had the version as its base since the REBASE with the number Rebased. A
+	// comparison with the zero Version may then omit the blocks that this volume no longer inherits.
+	Inheritor layout.VolumeID
+	Rebased   uint64
 }
 
 // Diff returns the changes from one version to another in order, starting at offset. next is the offset to continue
@@ -70,7 +74,7 @@ func (r *Replicas) compare(ctx context.Context, from, to Version, offset int64) 
 			q.From = from.Cut
 		}
 		if slices.Contains(newer, copysets[i]) {
-			q.To = to.Cut
+			q.To, q.Inheritor, q.Rebased = to.Cut, uint64(to.Inheritor), to.Rebased
 		}
 		return r.ask(ctx, copysets[i], func(ctx context.Context, c chunkv1.VersionsClient) (err error) {
 			replies[i], err = c.DiffVersions(ctx, q)

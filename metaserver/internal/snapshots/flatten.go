@@ -11,7 +11,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -60,7 +59,7 @@ func (c *Clones) Flatten(ctx context.Context, name string, cancel bool) (id layo
 }
 
 // flatten runs the next step of a flatten. It calls going whenever data has been copied.
-func (c *Clones) flatten(ctx context.Context, v *CloneVolume, maps Differ, going func()) error {
+func (c *Clones) flatten(ctx context.Context, v *CloneVolume, maps Differ, left *uncopied, going func()) error {
 	if v.Work.Done >= v.Origin.Size {
 		return c.detach(ctx, v)
 	}
@@ -70,33 +69,113 @@ func (c *Clones) flatten(ctx context.Context, v *CloneVolume, maps Differ, going
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	base := v.Origin.Placed(v.Map)
-	if len(without(base.Copysets(), v.Origin.Absent...)) == 0 { // salvages have left no copyset with the base
+	base, done := v.Origin.Inherited(v.Map), v.Work.Done
+	if len(without(base.Map.Copysets(), v.Origin.Absent...)) == 0 { // salvages have left no copyset with the base
 		return c.filled(ctx, v, v.Origin.Size)
 	}
-	stripe := int64(base.ChunkSize) * int64(base.StripeCount)
-	data, next, err := maps.Diff(ctx, Version{}, Version{Cut: v.Origin.Base().Version, Map: base}, v.Work.Done/stripe*stripe)
+	if err := c.fits(ctx, maps, base, done, left); err != nil {
+		return err
+	}
+	data, next, err := maps.Diff(ctx, Version{}, base, stripeStart(base.Map, done))
 	if err != nil {
 		return err
 	}
-	todo, err := windows(slices.DeleteFunc(data, func(r Range) bool { return r.Lost }), v.Work.Done) // DETACH leaves them lost
+	data = slices.DeleteFunc(data, func(r Range) bool { return r.Lost }) // DETACH leaves them lost
+	todo, err := windows(data, done)
 	if err != nil {
 		return err
 	}
 	own := *v.Map
-	own.Size = max(own.Size, base.Size) // after a metadata restore the volume may inherit data beyond its size
-	for ; len(todo) > 0; going() {
-		if disk := c.o.Volumes.FullDisk(base.Copysets()); disk != 0 {
-			return fmt.Errorf("the disk of chunkserver %d is more than %d %% full", disk, placement.FullShare)
+	own.Size = max(own.Size, base.Map.Size) // after a metadata restore the volume may inherit data beyond its size
+	for {
+		if todo, err = c.fill(ctx, &own, todo); err != nil {
+			return err
 		}
-		if todo, err = c.fill(ctx, &own, todo); err == nil && len(todo) > 0 {
-			err = c.filled(ctx, v, todo[0].offset)
+		reached := next
+		if len(todo) > 0 {
+			reached = todo[0].offset
 		}
-		if err != nil {
+		for id, bytes := range byCopyset(base.Map, within(data, done, reached)) {
+			left.bytes[id] -= min(bytes, left.bytes[id])
+		}
+		if done, err = reached, c.filled(ctx, v, reached); err != nil || len(todo) == 0 {
+			return err
+		}
+		going()
+		if err := c.fits(ctx, maps, base, done, left); err != nil {
 			return err
 		}
 	}
-	return c.filled(ctx, v, next)
+}
+
+// uncopied is the data that a flatten still has to copy.
+type uncopied struct {
+	// bytes is an upper bound for each copyset, because hosts may have overwritten data since it was counted.
+	bytes map[layout.CopysetID]uint64
+	// recount is the earliest time of the next count.
+	recount time.Time
+}
+
+// fits returns an error if the data that is inherited from offset on does not fit on the disks. Copying only a part of
+// it would free nothing, and take the space that hosts need.
+func (c *Clones) fits(ctx context.Context, maps Differ, base Version, offset int64, left *uncopied) error {
+	short := c.o.Volumes.Shortage(left.bytes)
+	if began := time.Now(); left.bytes == nil || short.Disk != 0 && began.After(left.recount) {
+		bytes, err := CountInherited(ctx, maps, base, offset)
+		if err != nil {
+			return err
+		}
+		*left = uncopied{bytes, time.Now().Add(min(goodShare*time.Since(began), goodMax))}
+		short = c.o.Volumes.Shortage(bytes)
+	}
+	if short.Disk == 0 {
+		return nil
+	}
+	return fmt.Errorf("the inherited data needs %d MiB on the disk of chunkserver %d, which has %d MiB free (ashlar cluster space)",
+		(short.Need+1<<20-1)>>20, short.Disk, short.Free>>20)
+}
+
+// Inherited returns the base of a volume with the placement m, for finding the blocks that the volume still inherits.
+func (o *Origin) Inherited(m *layout.Map) Version {
+	return Version{Cut: o.Base().Version, Map: o.Placed(m), Inheritor: m.Volume, Rebased: o.Number}
+}
+
+// CountInherited returns the bytes that a flatten from offset on has to copy in each copyset, at most. base is from
+// Origin.Inherited.
+func CountInherited(ctx context.Context, maps Differ, base Version, offset int64) (map[layout.CopysetID]uint64, error) {
+	sum := map[layout.CopysetID]uint64{}
+	for at := stripeStart(base.Map, offset); at < base.Map.Size; {
+		data, next, err := maps.Diff(ctx, Version{}, base, at)
+		if err != nil {
+			return nil, err
+		}
+		for id, bytes := range byCopyset(base.Map, within(data, offset, next)) {
+			sum[id] += bytes
+		}
+		at = next
+	}
+	return sum, nil
+}
+
+// stripeStart returns the start of the stripe that contains an offset.
+func stripeStart(m *layout.Map, offset int64) int64 {
+	return offset - offset%(int64(m.ChunkSize)*int64(m.StripeCount))
+}
+
+// byCopyset returns the bytes of data that some ranges have in each copyset.
+func byCopyset(m *layout.Map, data []Range) map[layout.CopysetID]uint64 {
+	out := map[layout.CopysetID]uint64{}
+	var extents []layout.Extent
+	for _, r := range data {
+		if r.Lost || !r.Data {
+			continue
+		}
+		extents, _ = m.Split(extents[:0], r.Offset, r.Length) // fill reports a range beyond the end
+		for _, e := range extents {
+			out[e.Copyset] += uint64(e.Length)
+		}
+	}
+	return out
 }
 
 // window is a range of a volume that takes one FILL per chunk. data is the amount of inherited data in it. All fields

@@ -62,7 +62,7 @@ func (c *Clones) plan(q *RollbackRequest) (*CloneVolume, Work, error) {
 		return nil, w, apierr.New(apierr.Precondition, "volume %q has data beyond its size, which this rollback would lose: "+
 			"enlarge the volume first (ashlar volume resize %[1]s --size %dKiB)", v.Name, v.DataEnd>>10)
 	}
-	if err := c.o.Snapshots.admit(&CreateRequest{Volumes: []string{v.Name}, Name: w.KeepAs}); err != nil {
+	if err := c.o.Snapshots.admit(&CreateRequest{Volumes: []string{v.Name}, Name: w.KeepAs, Rollback: true}); err != nil {
 		return nil, w, keeps(err)
 	}
 	return v, w, nil

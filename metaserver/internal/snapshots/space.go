@@ -25,9 +25,21 @@ const (
 // Space is the space usage of a version, in bytes before replication.
 type Space struct{ Used, Unique uint64 }
 
-// count returns the space usage of each version in a volume's copysets. m is the placement of the volume. A replica
+// Existing returns the records of a volume that are not being deleted, sorted by cut. The caller holds the turn or the
+// lock.
+func (s *Snapshots) Existing(id layout.VolumeID) []*Record {
+	return slices.DeleteFunc(slices.Clone(s.of(id)), func(r *Record) bool { return r.State == Deleting })
+}
+
+// Content is the number that stands for the current content among the versions of a volume.
+const Content = ^uint64(0)
+
+// Lifetime is the range of versions that have a block. Last may be Content.
+type Lifetime struct{ First, Last uint64 }
+
+// count adds the space usage of the versions in a volume's copysets to sum. m is the placement of the volume. A replica
 // that lacks one of the known versions is lagging, so another one is tried.
-func (r *Replicas) count(ctx context.Context, m *layout.Map, known []Version) (map[uint64]Space, error) {
+func (r *Replicas) count(ctx context.Context, m *layout.Map, known []Version, sum *SpaceCount) error {
 	copysets, due := m.Copysets(), map[layout.CopysetID]uint64{}
 	for _, v := range known {
 		for _, c := range v.Map.Copysets() {
@@ -35,8 +47,7 @@ func (r *Replicas) count(ctx context.Context, m *layout.Map, known []Version) (m
 		}
 	}
 	var mu sync.Mutex
-	sum := map[uint64]Space{}
-	return sum, parallel(ctx, len(copysets), func(ctx context.Context, i int) error {
+	return parallel(ctx, len(copysets), func(ctx context.Context, i int) error {
 		for first := uint32(0); first != noChunk; {
 			err := r.ask(ctx, copysets[i], func(ctx context.Context, c chunkv1.VersionsClient) error {
 				a, err := c.CountVersions(ctx, &chunkv1.CountVersionsRequest{Copyset: uint64(copysets[i]), Volume: uint64(m.Volume), First: first})
@@ -52,8 +63,15 @@ func (r *Replicas) count(ctx context.Context, m *layout.Map, known []Version) (m
 				mu.Lock()
 				defer mu.Unlock()
 				for _, c := range a.GetCounts() {
-					s := sum[c.GetVersion()]
-					sum[c.GetVersion()] = Space{s.Used + c.GetUsed(), s.Unique + c.GetUnique()}
+					s := sum.Space[c.GetVersion()]
+					sum.Space[c.GetVersion()] = Space{s.Used + c.GetUsed(), s.Unique + c.GetUnique()}
+					if len(a.GetLifetimes()) == 0 { // an earlier release
+						sum.Lifetimes[Lifetime{c.GetVersion(), c.GetVersion()}] += c.GetUnique()
+						sum.Partial = sum.Partial || c.GetUnique() < c.GetUsed()
+					}
+				}
+				for _, l := range a.GetLifetimes() {
+					sum.Lifetimes[Lifetime{l.GetFirst(), l.GetLast()}] += l.GetBytes()
 				}
 				first = a.GetNext()
 				return nil
@@ -69,11 +87,33 @@ func (r *Replicas) count(ctx context.Context, m *layout.Map, known []Version) (m
 // SpaceCount is the result of a count.
 type SpaceCount struct {
 	Space map[uint64]Space
-	Err   error
+	// Lifetimes divides up the bytes of all versions. Partial means that shared blocks are missing from it, because a
+	// chunkserver of an earlier release has not reported them.
+	Lifetimes map[Lifetime]uint64
+	Partial   bool
+	Err       error
 	// At is when the count finished, or zero if none has.
 	At   time.Time
 	took time.Duration
 	cuts []uint64
+}
+
+// Freed returns the space that deleting some versions frees at least. If goes is true for Content, the current content
+// is deleted too. content is its size.
+func (c *SpaceCount) Freed(goes func(version uint64) bool, content uint64) (bytes uint64) {
+	staying := slices.DeleteFunc(append(slices.Sorted(maps.Keys(c.Space)), Content), goes)
+	for l, n := range c.Lifetimes {
+		if l.Last == Content {
+			content -= min(n, content)
+		}
+		if i, _ := slices.BinarySearch(staying, l.First); i == len(staying) || staying[i] > l.Last {
+			bytes += n
+		}
+	}
+	if goes(Content) && !c.Partial {
+		bytes += content // what no version has
+	}
+	return bytes
 }
 
 // SpaceCounter counts in the background and caches the results, because a large volume takes longer than a call may.
@@ -155,11 +195,13 @@ func (c *SpaceCounter) count(ctx context.Context, m *layout.Map, known []Version
 		return
 	}
 	began := time.Now()
-	space, err := c.replicas.count(ctx, m, known)
+	sum := SpaceCount{Space: map[uint64]Space{}, Lifetimes: map[Lifetime]uint64{}, cuts: cuts}
+	sum.Err = c.replicas.count(ctx, m, known, &sum)
+	sum.At, sum.took = time.Now(), time.Since(began)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.mu.last, func(_ layout.VolumeID, old SpaceCount) bool { return time.Since(old.At) > 2*goodMax })
-	c.mu.last[m.Volume] = SpaceCount{Space: space, Err: err, At: time.Now(), took: time.Since(began), cuts: cuts}
+	c.mu.last[m.Volume] = sum
 	delete(c.mu.running, m.Volume)
 	close(done)
 }

@@ -153,6 +153,7 @@ func (ss *Chunkservers) states() map[layout.ChunkserverID]*placement.Server {
 	for id, s := range ss.mu.servers {
 		out[id] = ss.state(s)
 	}
+	ss.addSpace(out)
 	return out
 }
 

@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
@@ -13,7 +14,55 @@ func (s *server) over() uint64 {
 	if !s.up {
 		return 0
 	}
-	return placement.Excess(s.used-min(s.space.Reclaimable, s.used), s.capacity)
+	return placement.Excess(s.used-s.pending(), s.capacity)
+}
+
+// pending returns the part of the used space that has been freed, and waits for a checkpoint or for the raft log.
+func (s *server) pending() uint64 {
+	data := s.space.Content + s.space.Versions + s.space.Incoming // used is capped at the capacity
+	return min(s.space.Reclaimable+s.space.Logged, s.used-min(data, s.used))
+}
+
+// addSpace sets Pending and Shared. Chunkservers on one file system each report all its free space, so it is divided
+// among them. The caller holds the lock.
+func (ss *Chunkservers) addSpace(states map[layout.ChunkserverID]*placement.Server) {
+	users := map[uint64]uint64{}
+	for _, s := range ss.mu.servers {
+		if s.up && s.space.FileSystem != 0 {
+			users[s.space.FileSystem]++
+		}
+	}
+	for id, s := range ss.mu.servers {
+		st := states[id]
+		if st.Pending = s.pending(); users[s.space.FileSystem] > 1 {
+			own := s.space.Spare + (s.space.FileSystemFree-min(s.space.Reserved, s.space.FileSystemFree))/users[s.space.FileSystem]
+			free := s.capacity - min(s.used, s.capacity)
+			st.Shared = free - min(own, free)
+		}
+	}
+}
+
+// Shortage returns the disk that lacks the most space for more bytes in each replica of some copysets. Its Disk is 0 if
+// they fit.
+func (t *Topology) Shortage(more map[layout.CopysetID]uint64) (worst placement.Shortage) {
+	t.w.RLock()
+	defer t.w.RUnlock()
+	need, servers := placement.DiskBytes{}, t.Chunkservers.states()
+	for id, bytes := range more {
+		if c := t.Copysets.mu.copysets[id]; c != nil {
+			for _, p := range c.rec.Peers {
+				need[p.Chunkserver] += bytes
+			}
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(need)) {
+		if s := servers[id]; s != nil && s.Up && s.Capacity > 0 && s.DiskError == "" {
+			if _, free := s.Space(); need[id] > free+worst.Need-worst.Free {
+				worst = placement.Shortage{Disk: id, Need: need[id], Free: free}
+			}
+		}
+	}
+	return worst
 }
 
 // FullDisk returns a chunkserver of the given copysets whose disk holds more than placement.FullShare of its capacity,
@@ -105,6 +154,19 @@ func (t *Topology) Holding(volume layout.VolumeID) []layout.CopysetID {
 	}
 	slices.Sort(out)
 	return out
+}
+
+// Stored returns the bytes of a volume's current content in some copysets, and those that only its versions use, both
+// per replica.
+func (t *Topology) Stored(volume layout.VolumeID, in []layout.CopysetID) (content, kept uint64) {
+	t.w.RLock()
+	defer t.w.RUnlock()
+	for _, id := range in {
+		if c := t.Copysets.mu.copysets[id]; c != nil {
+			content, kept = content+c.usage[volume], kept+c.kept[volume].Bytes
+		}
+	}
+	return content, kept
 }
 
 // Held returns the bytes that a volume occupies on each chunkserver, counting every replica.

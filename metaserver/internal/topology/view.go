@@ -45,6 +45,7 @@ type Space struct {
 	RaftLog, Index                                                           uint64
 	Blocks, Pieces, FragmentedChunks                                         uint64
 	Moved, GivenBack, Reserved                                               uint64
+	FileSystem, FileSystemSize, FileSystemFree                               uint64
 }
 
 // Gateway is the state of a gateway in a View.
@@ -74,6 +75,9 @@ type Copyset struct {
 	Allocated uint64
 	// Copied is the number of bytes that the operation has copied, if it belongs to a task.
 	Copied uint64
+	// Usage and Kept are as in View, for this copyset. The caller must not modify them.
+	Usage map[layout.VolumeID]uint64
+	Kept  map[layout.VolumeID]placement.VersionUsage
 	// Verdict is the result of comparing the replicas.
 	Verdict placement.DigestVerdict
 }
@@ -122,6 +126,7 @@ func (t *Topology) View() *View {
 		c.Step, _, _ = placement.Step(st)
 		mem := t.Copysets.mu.copysets[st.Record.ID]
 		c.Verdict, c.Age = mem.digests.Verdict, now.Sub(mem.made)
+		c.Usage, c.Kept = mem.usage, mem.kept
 		for vol, n := range mem.usage {
 			v.Usage[vol] += n
 			c.Allocated += n

@@ -23,6 +23,7 @@ type statusOut struct {
 	Problems              []string         `json:"problems"`
 	Alarms                []alarmOut       `json:"alarms"`
 	Notes                 []string         `json:"notes"`
+	Pools                 []usableOut      `json:"pools"`
 	Volumes               uint32           `json:"volumes"`
 	ProvisionedBytes      uint64           `json:"provisioned_bytes"`
 	CapacityBytes         uint64           `json:"capacity_bytes"`
@@ -59,7 +60,10 @@ func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
 		Notes: orEmpty(r.GetNotes()), Volumes: r.GetVolumes(), ProvisionedBytes: r.GetProvisioned(), CapacityBytes: r.GetCapacity(),
 		UsedBytes: r.GetUsed(), Copysets: r.GetCopysets(), CopysetsWithoutQuorum: r.GetCopysetsWithoutQuorum(),
 		CopysetsDegraded: r.GetCopysetsDegraded(), Metaservers: []metaserverOut{}, Chunkservers: []chunkserverOut{}, Gateways: []gatewayOut{},
-		Alarms: newAlarmsOut(r.GetAlarms()), Etcd: []etcdOut{}, Access: cmp.Or(r.GetAccess(), "open"),
+		Alarms: newAlarmsOut(r.GetAlarms()), Etcd: []etcdOut{}, Access: cmp.Or(r.GetAccess(), "open"), Pools: []usableOut{},
+	}
+	for _, u := range r.GetUsable() {
+		out.Pools = append(out.Pools, newUsableOut(u))
 	}
 	out.Tasks = collectTasks(r.GetTasks())
 	for _, m := range r.GetEtcd() {
@@ -80,7 +84,7 @@ func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
 func clusterCommand() *cobra.Command {
 	return newGroup("cluster", "Manage cluster health, security, metadata backups and upgrades",
 		clusterInit(), clusterSettings(), clusterSet(), clusterRotateCA(), clusterAudit(),
-		clusterStatus(), clusterTasks(), clusterBackup(), clusterRestore(), clusterUpgrade())
+		clusterStatus(), clusterSpace(), clusterTasks(), clusterBackup(), clusterRestore(), clusterUpgrade())
 }
 
 func clusterStatus() *cobra.Command {
@@ -99,8 +103,9 @@ func clusterStatus() *cobra.Command {
 		})
 	c.Long = c.Short + `.
 
-The status lists the daemons, the space in use, and every alarm (alert) with its
-remedy. Use --check for a monitoring system such as Nagios.`
+The status lists the space that hosts can still write, the daemons, and every
+alarm (alert) with its remedy. Use --check for a monitoring system such as
+Nagios.`
 	c.Flags().BoolVar(&check, "check", false, "for monitoring: exit with 0 (healthy), 1 (warning), 2 (critical or no response) or 3 (check failed)")
 	return c
 }
@@ -114,6 +119,12 @@ func (o *statusOut) table(w io.Writer) {
 	writeField(w, "State", health)
 	writeField(w, "Version", o.Version)
 	writeField(w, "Access", explainAccess(o.Access))
+	for _, p := range o.Pools {
+		if len(o.Pools) > 1 {
+			p.text = "pool " + p.Pool + ": " + p.text
+		}
+		writeField(w, "Usable space", p.text)
+	}
 	writeField(w, "Volumes", fmt.Sprintf("%d, %s provisioned", o.Volumes, format.Size(o.ProvisionedBytes)))
 	writeField(w, "Space", fmt.Sprintf("%s of %s in use, all copies counted", format.Size(o.UsedBytes), format.Size(o.CapacityBytes)))
 	writeField(w, "Copysets", fmt.Sprintf("%d, %d degraded, %d without quorum", o.Copysets, o.CopysetsDegraded, o.CopysetsWithoutQuorum))

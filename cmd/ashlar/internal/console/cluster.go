@@ -12,7 +12,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
 // disk is a chunkserver in a table.
@@ -20,8 +19,6 @@ type disk struct {
 	*metav1.Chunkserver
 	Badge   badge
 	Figures *metav1.Figures
-	// Forecast says when the disk will be full.
-	Forecast string
 }
 
 func (d disk) share() float64 { return float64(d.GetUsed()) / float64(max(d.GetCapacity(), 1)) }
@@ -42,16 +39,8 @@ func byID(all []*metav1.NamedFigures) map[uint64]*metav1.Figures {
 func (v *visit) disks(s *metav1.ClusterStatusReply, f *metav1.ShowFiguresReply) (out []disk) {
 	figures := byID(f.GetDisks())
 	for _, c := range s.GetChunkservers() {
-		d := disk{Chunkserver: c, Figures: figures[c.GetId()], Forecast: "no trend yet"}
+		d := disk{Chunkserver: c, Figures: figures[c.GetId()]}
 		d.Badge.Word, d.Badge.Severity = chunkserverState(c, s.GetAlarms())
-		switch left, known := v.c.history.TimeToFull(c.GetId(), time.Now()); {
-		case d.share() >= 1:
-			d.Forecast = "now"
-		case left > 0:
-			d.Forecast = "in " + format.Duration(left)
-		case known:
-			d.Forecast = "not within a year"
-		}
 		out = append(out, d)
 	}
 	return out

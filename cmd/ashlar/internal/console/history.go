@@ -37,9 +37,6 @@ const (
 	// activityWeight is the weight of a sample in the moving average that decides which volumes have a history. The
 	// average spans about 10 minutes.
 	activityWeight = 1.0 / 300
-	// A forecast needs at least trendMin of samples and uses at most trendMax. It predicts no further than
-	// forecastHorizon.
-	trendMin, trendMax, forecastHorizon = 10 * time.Minute, 6 * time.Hour, 365 * 24 * time.Hour
 )
 
 // seriesKey names a series. Kind is "cluster", "volume", "gateway" or "disk".
@@ -92,8 +89,6 @@ type series struct {
 	points [len(timeRanges)]ring[point]
 	// busy is the moving average of IOPS.
 	busy float64
-	// free holds a disk's free bytes, plus 1, at the end of each step of lastDay.
-	free ring[float64]
 	seen time.Time
 }
 
@@ -130,9 +125,7 @@ func (h *statsHistory) Add(f *metav1.ShowFiguresReply, now time.Time) {
 		h.add(seriesKey{"gateway", g.GetId()}, g.GetFigures(), now)
 	}
 	for _, d := range f.GetDisks() {
-		if s := h.add(seriesKey{"disk", d.GetId()}, d.GetFigures(), now); d.GetFigures() != nil {
-			*s.free.at(h.step(lastDay, now), timeRanges[lastDay].steps) = float64(d.GetCapacity()-min(d.GetUsed(), d.GetCapacity())) + 1
-		}
+		h.add(seriesKey{"disk", d.GetId()}, d.GetFigures(), now)
 	}
 	h.addVolumes(f.GetVolumes(), now)
 	maps.DeleteFunc(h.series, func(_ seriesKey, s *series) bool { return now.Sub(s.seen) > 24*time.Hour })
@@ -206,30 +199,4 @@ func (h *statsHistory) Series(k seriesKey, r timeRange, now time.Time) (out []*p
 		out = append(out, &p)
 	}
 	return out
-}
-
-// TimeToFull estimates the time until a disk is full from the trend of the last hours. It returns 0 for a disk that
-// will not fill within a year. known is false while there are too few samples.
-func (h *statsHistory) TimeToFull(disk uint64, now time.Time) (left time.Duration, known bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	s := h.series[seriesKey{"disk", disk}]
-	if s == nil {
-		return 0, false
-	}
-	var n, sx, sy, sxx, sxy, free float64 // least-squares fit
-	last := h.step(lastDay, now)
-	for x := -int(trendMax / lastDay.Step()); x <= 0; x++ {
-		if y := s.free.get(last + x); y > 0 {
-			n, sx, sy, sxx, sxy, free = n+1, sx+float64(x), sy+y, sxx+float64(x*x), sxy+float64(x)*y, y
-		}
-	}
-	if n <= float64(trendMin/lastDay.Step()) {
-		return 0, false
-	}
-	loss := (sx*sy - n*sxy) / (n*sxx - sx*sx) // bytes per step
-	if steps := free / loss; loss >= 1 && steps < float64(forecastHorizon/lastDay.Step()) {
-		return max(time.Duration(steps*float64(lastDay.Step())), time.Second), true
-	}
-	return 0, true
 }

@@ -48,23 +48,3 @@ func TestBusiest(t *testing.T) {
 		t.Fatal(len(h.series))
 	}
 }
-
-func TestFull(t *testing.T) {
-	var h statsHistory
-	now := historyStart
-	for minute := range uint64(60) {
-		now = historyStart.Add(time.Duration(minute) * time.Minute)
-		h.Add(&metav1.ShowFiguresReply{Disks: []*metav1.NamedFigures{
-			{Id: 1, Figures: &metav1.Figures{}, Capacity: 659 << 30, Used: minute << 30}, {Id: 2, Figures: &metav1.Figures{}, Capacity: 1 << 40, Used: 1 << 39},
-		}}, now)
-		if _, known := h.TimeToFull(1, now); known != (minute >= 10) {
-			t.Fatal(minute, known)
-		}
-	}
-	if left, _ := h.TimeToFull(1, now); left.Round(time.Minute) != 10*time.Hour {
-		t.Error(left)
-	}
-	if left, known := h.TimeToFull(2, now); left != 0 || !known {
-		t.Error(left, known)
-	}
-}

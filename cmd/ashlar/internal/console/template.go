@@ -34,6 +34,8 @@ var templateFuncs = template.FuncMap{
 	"bytes":   func(f *metav1.Figures) string { return format.Megabytes(adminapi.Throughput(f)) },
 	"latency": func(us uint64) string { return format.Latency(float64(us)) },
 	"state":   volumeState,
+	"ratio":   adminapi.ProvisionedRatio,
+	"fullIn":  adminapi.FullIn,
 }
 
 // sections maps each page without a menu entry to the entry that is highlighted for it.

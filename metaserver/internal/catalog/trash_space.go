@@ -1,0 +1,96 @@
+package catalog
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// countWait bounds how long one check of the trash waits for the space of versions to be counted.
+const countWait = 500 * time.Millisecond
+
+// purgeable reports whether a volume may be purged to free space.
+func purgeable(v *VolumeRecord) bool { return v.Trash != nil && !v.Trash.Restored && !v.reconciling() }
+
+// holdings returns the space that only the trash holds, if a disk is short of space. complete is false if some of it is
+// still being counted. The caller holds neither the turn nor the lock.
+func (t *Trash) holdings(ctx context.Context) (out []placement.Holding, complete bool) {
+	if t.count.Load() == 0 {
+		return nil, true
+	}
+	if len(t.cat.o.Space.NearlyFull()) == 0 {
+		return nil, false
+	}
+	ctx, cancel := context.WithTimeout(ctx, countWait)
+	defer cancel()
+	count := func(h *Holder) *snapshots.SpaceCount { return t.cat.Count(ctx, h) }
+	holders, complete := t.cat.Holders(), true
+	for _, id := range slices.Sorted(maps.Keys(holders)) {
+		h := holders[id]
+		goes, volumes := h.Purged(purgeable)
+		if len(volumes) == 0 {
+			continue
+		}
+		copysets := h.copysets()
+		h.Content, h.Kept = t.cat.o.Space.Stored(id, copysets)
+		freed, known := h.Freed(goes, count)
+		if complete = complete && known; freed == 0 {
+			continue
+		}
+		held := placement.Holding{Of: id, On: t.cat.o.Space.Held(id, copysets)}
+		for disk, bytes := range held.On {
+			held.On[disk] = uint64(float64(bytes) * float64(freed) / float64(h.Content+h.Kept))
+		}
+		for _, v := range volumes {
+			held.Volumes = append(held.Volumes, v.ID)
+		}
+		out = append(out, held)
+	}
+	return out, complete
+}
+
+// due returns the volumes to purge. holdings and complete are from Trash.holdings. The caller holds the turn.
+func (t *Trash) due(holdings []placement.Holding, complete bool) (out []*VolumeRecord) {
+	nearlyFull, now := t.cat.o.Space.NearlyFull(), t.cat.o.Now()
+	over := t.leaving.Needed(nearlyFull, now, func(id layout.VolumeID) bool { return t.cat.Volumes.get(id) == nil })
+	var all []placement.TrashedVolume
+	for _, v := range t.oldest() {
+		if left := v.Trash.Until - t.clock(); purgeable(v) || left <= 0 && !v.reconciling() {
+			all = append(all, placement.TrashedVolume{ID: v.ID, Left: left, Attachments: t.cat.Attachments.count(v.ID)})
+		}
+	}
+	volumes, freed := placement.DueForPurge(all, over, holdings)
+	for _, id := range volumes {
+		out = append(out, t.mu.volumes[id])
+	}
+	for _, h := range freed {
+		if !slices.Contains(h.Volumes, h.Of) { // Trash.gone adds a volume's own space
+			t.leaving.Add(h.Volumes[0], h.On, now)
+		}
+	}
+	next := &purgeOutlook{purging: len(t.leaving) > 0 || len(out) > 0, exhausted: map[layout.ChunkserverID]bool{}}
+	for disk, d := range nearlyFull {
+		next.exhausted[disk] = complete && over[disk] == d.Over
+	}
+	t.outlook.Store(next)
+	return out
+}
+
+// purgeOutlook is the result of a check of the trash.
+type purgeOutlook struct {
+	// purging is true if volumes were purged recently.
+	purging bool
+	// exhausted is true for the nearly full disks on which purging frees nothing more.
+	exhausted map[layout.ChunkserverID]bool
+}
+
+// PurgePossible reports whether purging may free space on a disk, or is freeing it. It does not block.
+func (t *Trash) PurgePossible(disk layout.ChunkserverID) bool {
+	last := t.outlook.Load()
+	return (t.count.Load() > 0 || last.purging) && !last.exhausted[disk]
+}

@@ -1,0 +1,301 @@
+package clusterview
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// flattensMax is the number of volumes beyond which flattening them all is not considered a way to free their base.
+const flattensMax = 8
+
+// SpaceCounter gets the sizes that heartbeats do not carry.
+type SpaceCounter interface {
+	// Count returns the space of a volume's versions, or nil if it is not known in time.
+	Count(h *catalog.Holder) *snapshots.SpaceCount
+	// Inherited returns the bytes that a flatten would copy in each copyset, or nil if that is not known in time.
+	Inherited(v *catalog.VolumeRecord) map[layout.CopysetID]uint64
+	// Shortage returns a disk on which more bytes in each replica of some copysets do not fit.
+	Shortage(more map[layout.CopysetID]uint64) placement.Shortage
+}
+
+// spacePart is a part of a row. Its item is built only for the largest parts, because that may need a count.
+type spacePart struct {
+	bytes uint64
+	items func() []spacePart // set if the part is to be divided further
+	item  func() *metav1.SpaceItem
+}
+
+func largest(parts []spacePart) []spacePart {
+	parts = slices.DeleteFunc(parts, func(p spacePart) bool { return p.bytes == 0 })
+	slices.SortStableFunc(parts, func(a, b spacePart) int { return cmp.Compare(b.bytes, a.bytes) })
+	return first(parts, listMax)
+}
+
+func inTrash(v *catalog.VolumeRecord) bool { return v.Trash != nil }
+
+// raw converts bytes of a volume from one replica to all.
+func (r *spaceReport) raw(id layout.VolumeID, bytes uint64) uint64 {
+	return uint64(float64(bytes) * r.scale[id])
+}
+
+func (r *spaceReport) count(h *catalog.Holder) *snapshots.SpaceCount {
+	c := r.counter.Count(h)
+	r.uncounted = r.uncounted || c == nil || c.Partial
+	return c
+}
+
+// freed is Holder.Freed for all replicas.
+func (r *spaceReport) freed(h *catalog.Holder, goes func(uint64) bool) uint64 {
+	bytes, _ := h.Freed(goes, r.count)
+	return r.raw(h.ID, bytes)
+}
+
+// addVolumes fills the rows of volumes, snapshots, deleted bases and the trash. A block belongs to the first of these
+// that has it, except that it belongs to the trash only if purging frees it. It returns the bytes that it has added.
+func (r *spaceReport) addVolumes(restored bool) (sum uint64) {
+	var parts [rowFreeing + 1][]spacePart
+	for _, id := range r.weigh() {
+		h := r.holders[id]
+		if h == nil {
+			row, part := r.unknownVolume(id, restored)
+			parts[row] = append(parts[row], part)
+			continue
+		}
+		h.Content, h.Kept = r.Cluster.Usage[id], r.Cluster.Kept[id].Bytes
+		var trash uint64
+		goes, purged := h.Purged(inTrash)
+		if len(purged) > 0 {
+			trash = r.freed(h, goes)
+		}
+		bases := r.raw(id, h.Content+h.Kept)
+		if h.Record != nil && !inTrash(h.Record) {
+			bases = max(trash, r.freed(h, func(n uint64) bool { return len(h.Users[n]) > 0 && h.Snapshot(n) == nil }))
+			kept, row := r.raw(id, h.Kept)-bases, rowSnapshots
+			if len(h.Snapshots) == 0 && !restored {
+				row = rowFreeing
+			}
+			parts[row] = append(parts[row], spacePart{bytes: kept, items: func() []spacePart { return r.snapshotParts(h, kept) }})
+			parts[rowVolumes] = append(parts[rowVolumes], spacePart{bytes: r.raw(id, h.Content), item: func() *metav1.SpaceItem { return r.volumeItem(h) }})
+		}
+		bases -= trash
+		parts[rowBases] = append(parts[rowBases], spacePart{bytes: bases, item: func() *metav1.SpaceItem { return r.baseItem(h, bases) }})
+		parts[rowTrash] = append(parts[rowTrash], spacePart{bytes: trash, item: func() *metav1.SpaceItem { return r.trashItem(h, purged, trash) }})
+	}
+	for row, all := range parts {
+		for _, p := range all {
+			r.rows[row].Bytes, sum = r.rows[row].GetBytes()+p.bytes, sum+p.bytes
+		}
+		if row != rowFreeing {
+			r.rows[row].Items = spaceItems(all)
+		}
+	}
+	return sum
+}
+
+// spaceItems returns the items of the largest parts.
+func spaceItems(all []spacePart) (out []*metav1.SpaceItem) {
+	var parts []spacePart
+	for _, p := range largest(all) {
+		if p.items != nil {
+			parts = append(parts, p.items()...)
+		} else {
+			parts = append(parts, p)
+		}
+	}
+	for _, p := range largest(parts) {
+		item := p.item()
+		item.Bytes = p.bytes
+		out = append(out, item)
+	}
+	return out
+}
+
+// unknownVolume returns the row and the part of a volume that has data, but neither a record nor users.
+func (r *spaceReport) unknownVolume(id layout.VolumeID, restored bool) (row int, part spacePart) {
+	part.bytes = r.raw(id, r.Cluster.Usage[id]+r.Cluster.Kept[id].Bytes)
+	if !restored || r.volumes[id] != nil || r.Cluster.Usage[id] == 0 && r.Cluster.Kept[id].Versions == 0 {
+		return rowFreeing, part
+	}
+	item := &metav1.SpaceItem{
+		Name: fmt.Sprintf("volume %d", id), Commands: []string{fmt.Sprintf("ashlar volume purge %d", id)}, Frees: part.bytes,
+		Note: "not in the restored metadata",
+	}
+	part.item = func() *metav1.SpaceItem { return item }
+	return rowVolumes, part
+}
+
+func (r *spaceReport) volumeItem(h *catalog.Holder) *metav1.SpaceItem {
+	item := &metav1.SpaceItem{Name: h.Record.Name}
+	if mapped := r.Catalog.Mapped[h.ID]; len(mapped) > 0 {
+		item.Note = "mapped as " + mapped[0]
+		return item
+	}
+	item.Frees = r.freed(h, func(n uint64) bool {
+		return !slices.ContainsFunc(h.Users[n], func(u catalog.User) bool { return u.Volume.ID != h.ID })
+	})
+	switch command := "ashlar volume delete " + h.Record.Name + " --now"; {
+	case item.GetFrees() == 0:
+		item.Note = "clones inherit its data"
+	case len(h.Snapshots) > 0:
+		item.Commands = []string{command + " --with-snapshots"}
+	default:
+		item.Commands = []string{command}
+	}
+	return item
+}
+
+func deleteSnapshot(v *catalog.VolumeRecord, s *snapshots.Record) string {
+	return "ashlar volume snapshot delete " + v.Name + "@" + s.Name
+}
+
+// snapshotParts divides the space of a volume's snapshots, which is all. Snapshots that mostly share their blocks form
+// one part, because deleting only one of them frees little.
+func (r *spaceReport) snapshotParts(h *catalog.Holder, all uint64) (parts []spacePart) {
+	together := &metav1.SpaceItem{Frees: r.freed(h, func(n uint64) bool { return h.Snapshot(n) != nil && len(h.Users[n]) == 0 })}
+	if len(h.Snapshots) == 0 {
+		together.Name, together.Frees = "unrecorded snapshots of "+h.Record.Name, all
+		together.Commands = []string{"ashlar volume snapshot delete " + h.Record.Name + " --unrecorded"}
+		return []spacePart{{bytes: all, item: func() *metav1.SpaceItem { return together }}}
+	}
+	var single []spacePart
+	var unique uint64
+	counted := cmp.Or(r.count(h), &snapshots.SpaceCount{})
+	for _, s := range h.Snapshots {
+		bytes := min(r.raw(h.ID, counted.Space[s.Cut].Unique), all)
+		item := &metav1.SpaceItem{Name: h.Record.Name + "@" + s.Name, Commands: []string{deleteSnapshot(h.Record, s)}, Frees: bytes}
+		if users := h.Users[s.Cut]; len(users) > 0 {
+			parts = append(parts, spacePart{bytes: bytes, item: func() *metav1.SpaceItem { return r.release(item, users) }})
+			continue
+		}
+		together.Commands, unique = append(together.Commands, item.GetCommands()...), unique+bytes
+		single = append(single, spacePart{bytes: bytes, item: func() *metav1.SpaceItem { return item }})
+	}
+	if together.GetFrees() <= 2*unique {
+		return append(parts, single...)
+	}
+	together.Name = fmt.Sprintf("%d %s of %s", len(single), one(len(single), "snapshot", "snapshots"), h.Record.Name)
+	return append(parts, spacePart{bytes: together.GetFrees(), item: func() *metav1.SpaceItem { return together }})
+}
+
+// baseName names the deleted snapshots of a volume.
+func baseName(h *catalog.Holder) string {
+	var names []string
+	for version, users := range h.Users {
+		for _, u := range users {
+			if o := &u.Volume.Clone.Origin; o.Base() == (layout.Base{Volume: h.ID, Version: version}) && (h.Snapshot(version) == nil || inTrash(h.Record)) {
+				names = append(names, o.Name)
+			}
+		}
+	}
+	switch slices.Sort(names); {
+	case len(names) > 0:
+		return few(slices.Compact(names))
+	case h.Record != nil:
+		return "snapshots of " + h.Record.Name
+	}
+	return fmt.Sprintf("snapshots of volume %d", h.ID)
+}
+
+func (r *spaceReport) baseItem(h *catalog.Holder, bytes uint64) *metav1.SpaceItem {
+	item, trashed := &metav1.SpaceItem{Name: baseName(h), Frees: bytes}, h.Record != nil && inTrash(h.Record)
+	if trashed {
+		item.Commands = []string{r.purge(h.Record)}
+	}
+	var users []catalog.User
+	for _, version := range slices.Sorted(maps.Keys(h.Users)) {
+		if trashed || h.Snapshot(version) == nil {
+			users = append(users, h.Users[version]...)
+		}
+	}
+	return r.release(item, users)
+}
+
+func (r *spaceReport) trashItem(h *catalog.Holder, purged []*catalog.VolumeRecord, bytes uint64) *metav1.SpaceItem {
+	item := &metav1.SpaceItem{Name: baseName(h), Frees: bytes}
+	if h.Record != nil && inTrash(h.Record) {
+		item.Name = h.Record.Name
+	}
+	for _, v := range purged {
+		item.Commands = append(item.Commands, r.purge(v))
+	}
+	return item
+}
+
+// purge returns the command that purges a volume. It uses the name if that is unambiguous.
+func (r *spaceReport) purge(v *catalog.VolumeRecord) string {
+	if slices.ContainsFunc(r.Catalog.Trash, func(o *catalog.VolumeRecord) bool {
+		return o.ID != v.ID && (o.Name == v.Name || o.ID.String() == v.Name)
+	}) {
+		return "ashlar volume purge " + v.ID.String()
+	}
+	return "ashlar volume purge " + v.Name
+}
+
+// release adds the commands that remove the users of a base to its item, and subtracts the data that flattens copy. If
+// nothing is gained, or that data does not fit, it replaces the commands with a note.
+func (r *spaceReport) release(item *metav1.SpaceItem, users []catalog.User) *metav1.SpaceItem {
+	commands, heirs := item.GetCommands(), map[string]*catalog.VolumeRecord{}
+	for _, u := range users {
+		switch {
+		case inTrash(u.Volume):
+			commands = append(commands, r.purge(u.Volume))
+		case u.Snapshot != nil:
+			commands = append(commands, deleteSnapshot(u.Volume, u.Snapshot))
+		default:
+			heirs[u.Volume.Name] = u.Volume
+		}
+	}
+	slices.Sort(commands)
+	item.Commands = slices.Compact(commands)
+	if len(heirs) == 0 {
+		return item
+	}
+	names := slices.Sorted(maps.Keys(heirs))
+	copies, known := r.inherited(heirs)
+	var cost uint64
+	for id, bytes := range copies {
+		cost += uint64(float64(bytes) * r.replicas[id])
+	}
+	item.Note, item.Frees = "base of "+few(names), item.GetFrees()-min(cost, item.GetFrees())
+	switch short := r.counter.Shortage(copies); {
+	case !known && len(heirs) == 1:
+		item.Note, item.Frees = item.GetNote()+"; a flatten frees only the blocks that have been overwritten", 0
+	case !known || item.GetFrees() == 0:
+		item.Commands, item.Frees = nil, 0
+		return item
+	case short.Disk != 0:
+		item.Note += fmt.Sprintf("; a flatten first needs %s more on chunkserver %d", about(short.Need-short.Free), short.Disk)
+		item.Commands, item.Frees = nil, 0
+		return item
+	}
+	for _, name := range names {
+		item.Commands = append(item.Commands, "ashlar volume flatten "+name+" --wait")
+	}
+	return item
+}
+
+// inherited returns the bytes that flattening some volumes would copy in each copyset.
+func (r *spaceReport) inherited(volumes map[string]*catalog.VolumeRecord) (sum map[layout.CopysetID]uint64, known bool) {
+	if len(volumes) > flattensMax {
+		return nil, false
+	}
+	sum = map[layout.CopysetID]uint64{}
+	for _, v := range volumes {
+		copies := r.counter.Inherited(v)
+		if copies == nil {
+			return nil, false
+		}
+		for id, bytes := range copies {
+			sum[id] += bytes
+		}
+	}
+	return sum, true
+}
