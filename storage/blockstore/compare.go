@@ -82,10 +82,10 @@ func (h History) Inherited(first layout.ChunkID, least uint32) (changes []Change
 		if bases, err = m.Bases(layout.Base{Volume: first.Volume, Version: extent.Now}); err != nil || content.LossOf(bases).Is() {
 			return func() error { return err }
 		}
-		sides := [2]side{sideOf(m, bases[:1], first.Index), sideOf(m, bases, first.Index)}
+		stacks := [2]stack{stackOf(m, bases[:1], first.Index), stackOf(m, bases, first.Index)}
 		return func() (err error) {
 			changes = nil
-			next, err = eachPlace(sides, first.Index, least, func(at extent.LeafID, own, l *extent.Leaf) {
+			next, err = eachPlace(stacks, first.Index, least, func(at extent.LeafID, own, l *extent.Leaf) {
 				changes = appendChanges(changes, at, l.Allocated&^own.Allocated, l)
 			})
 			return err
