@@ -195,6 +195,7 @@ func (g *Gateway) register(ctx context.Context, node metav1.NodeClient) (*metav1
 
 // watch applies the initial exports and every later update.
 func (g *Gateway) watch(ctx context.Context, meta *metaclient.Client, router *chunkclient.Router, cluster []byte, first chan<- struct{}) error {
+	var salvaged salvages
 	return meta.WatchExports(ctx, g.id.Load(), func(m *metav1.Exports) error {
 		if id := m.GetClusterId(); len(id) > 0 && !bytes.Equal(id, cluster) {
 			g.log.Error("a metaserver sent exports of another cluster, keeping the previous exports: check whether etcd has lost the metadata",
@@ -207,6 +208,7 @@ func (g *Gateway) watch(ctx context.Context, meta *metaclient.Client, router *ch
 			return nil
 		}
 		router.SetDirectory(e.directory)
+		g.interrupt(&salvaged, m)
 		g.volumes.Update(e.volumes, e.allows)
 		switch err := g.registry.Apply(e.targets); {
 		case errors.Is(err, target.ErrShrink):

@@ -16,6 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/salvage"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
@@ -71,7 +72,7 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	if err != nil {
 		return err
 	}
-	o.Revision = t.history.Revision()
+	o.Revision, o.RestoredBelow = t.history.Revision(), t.history.RestoredBelow()
 	if t.topology, err = topology.Open(ctx, o); err != nil {
 		return cmp.Or(t.s.adopt(ctx, store, err), err)
 	}
@@ -93,7 +94,8 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 		raiser, replicas = copysetClient{t.router}, t.replicas
 	}
 	t.catalog, err = catalog.Open(ctx, catalog.Options{
-		Store: store, Log: t.s.log, Space: t.topology, Raiser: raiser, Sealer: sealer, Changed: t.changed, LeastEpoch: t.history.LeastEpoch(),
+		Raiser: salvage.Raiser{Raiser: raiser, Salvages: t.topology.Salvages}, Salvaging: t.topology.Salvages.Has,
+		Store: store, Log: t.s.log, Space: t.topology, Sealer: sealer, Changed: t.changed, LeastEpoch: t.history.LeastEpoch(),
 		TrashKeep: t.s.cfg.TrashKeep, Copysets: copysetClient{t.router}, Revision: t.history.Revision(), Replicas: replicas, Counter: t.counter,
 	})
 	if err == nil && !t.s.cfg.AcceptLostSecrets && t.catalog.Targets.SecretsLost() {
@@ -153,6 +155,7 @@ func (t *term) volumeWork(ctx context.Context) error {
 	g.Go(func() error { return t.catalog.Clones.Run(ctx, t.replicas) })
 	g.Go(func() error { return t.catalog.Clones.Losses.Run(ctx, t.replicas) })
 	g.Go(func() error { return t.catalog.Restores.Run(ctx) })
+	g.Go(func() error { return t.salvager().Run(ctx) })
 	return g.Wait()
 }
 
@@ -184,6 +187,7 @@ func (t *term) updateDirectory(ctx context.Context) error {
 // directory returns the members of all copysets and the addresses of chunkservers.
 func (t *term) directory() chunkclient.Directory {
 	d := chunkclient.Directory{Members: map[layout.CopysetID][]layout.ChunkserverID{}, Addresses: t.topology.Chunkservers.Addresses()}
+	d.Lost = t.topology.Salvages.Lost()
 	for _, c := range t.topology.Copysets.Members() {
 		for _, p := range c.Peers {
 			if p.Role == placement.Voter {

@@ -134,8 +134,19 @@ var (
 	})
 	NoQuorum = row(Kind{
 		ID: "no-quorum", Severity: Critical, Title: "Copysets have no quorum",
-		Text:   "{copysets} without quorum, so reads and writes there wait. For example {example}.",
-		Remedy: "Restart the chunkservers that are down.",
+		Text: "{copysets} without quorum, so reads and writes there wait. For example {example}.",
+		Remedy: "Restart the chunkservers that are down, with their original disks. If a majority of the disks is permanently lost, run " +
+			"the salvage command that ashlar cluster status names (docs/disaster-recovery.md).",
+	})
+	SalvageRunning = row(Kind{
+		ID: "salvage-running", Severity: Critical, Title: "Copysets are being salvaged",
+		Text:   "A salvage is in progress, and hosts cannot use its volumes: {done} of {count} copysets are done.",
+		Remedy: "Wait for the salvage to finish (ashlar cluster tasks).",
+	})
+	SalvageStuck = row(Kind{
+		ID: "salvage-stuck", Severity: Critical, Title: "A salvage cannot proceed",
+		Text:   "A salvage cannot proceed, and hosts cannot use its volumes: {done} of {count} copysets are done.",
+		Remedy: "Follow the advice that ashlar cluster tasks shows for the salvage.",
 	})
 	Degraded = row(Kind{
 		ID: "copysets-degraded", Severity: Warning, Title: "Copysets are missing a replica",
@@ -240,6 +251,12 @@ var (
 		Text: "Hosts cannot access volume {volume}: a host may have been fenced off after the metadata backup, and the restore would have " +
 			"undone that.",
 		Remedy: "Make sure that one side of the host cluster that shares the volume has stopped, then run: ashlar volume accept {volume}",
+	})
+	VolumeSalvaged = row(Kind{
+		ID: "volume-salvaged", Severity: Critical, Title: "Salvaged volumes need to be accepted",
+		Text: "Hosts cannot access {volumes} after a salvage: the last writes before the failure may be missing.",
+		Remedy: "Unmount the salvaged volumes on their hosts, release them (ashlar volume accept --all), and check their file systems " +
+			"before you use them.",
 	})
 	VolumeGone = row(Kind{
 		ID: "volume-gone", Severity: Warning, Title: "A restored volume has no data",

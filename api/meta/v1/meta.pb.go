@@ -37,7 +37,7 @@ const (
 	VolumeState_VOLUME_STATE_ACTIVE VolumeState = 1
 	// VOLUME_STATE_DELETING: the volume is permanently deleted, and its space is being freed.
 	VolumeState_VOLUME_STATE_DELETING VolumeState = 2
-	// VOLUME_STATE_DOUBTED: older metadata was restored, and hosts cannot use the volume until AcceptVolume confirms it.
+	// VOLUME_STATE_DOUBTED: after a salvage or a metadata restore, hosts cannot use the volume until AcceptVolume.
 	VolumeState_VOLUME_STATE_DOUBTED VolumeState = 3
 	// VOLUME_STATE_DELETED: the volume is in the trash. It is inaccessible, but can be restored.
 	VolumeState_VOLUME_STATE_DELETED VolumeState = 4
@@ -371,6 +371,10 @@ type Volume struct {
 	UntilUnixMs   int64 `protobuf:"varint,41,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
 	// reconciling is set after a metadata restore, until the volume has been compared with its copysets.
 	Reconciling bool `protobuf:"varint,42,opt,name=reconciling,proto3" json:"reconciling,omitempty"`
+	// salvage is the number of the last salvage that affected the volume, or 0.
+	Salvage uint64 `protobuf:"varint,80,opt,name=salvage,proto3" json:"salvage,omitempty"`
+	// withheld is set from that salvage until AcceptVolume.
+	Withheld bool `protobuf:"varint,81,opt,name=withheld,proto3" json:"withheld,omitempty"`
 	// data_end is set while the volume has data beyond its size, because it was enlarged after the restored backup. In bytes.
 	DataEnd uint64 `protobuf:"varint,43,opt,name=data_end,json=dataEnd,proto3" json:"data_end,omitempty"`
 	// lost is set while the volume has blocks that were lost in a salvage.
@@ -601,6 +605,20 @@ func (x *Volume) GetUntilUnixMs() int64 {
 func (x *Volume) GetReconciling() bool {
 	if x != nil {
 		return x.Reconciling
+	}
+	return false
+}
+
+func (x *Volume) GetSalvage() uint64 {
+	if x != nil {
+		return x.Salvage
+	}
+	return 0
+}
+
+func (x *Volume) GetWithheld() bool {
+	if x != nil {
+		return x.Withheld
 	}
 	return false
 }
@@ -5476,8 +5494,10 @@ type ChunkserverHeartbeatRequest struct {
 	KeepsRecords bool `protobuf:"varint,40,opt,name=keeps_records,json=keepsRecords,proto3" json:"keeps_records,omitempty"`
 	// lost_known is the number of chunkservers of ChunkserverHeartbeatReply.lost that are stored and refused, and
 	// lost_sum the sum of their ids.
-	LostKnown     uint32 `protobuf:"varint,41,opt,name=lost_known,json=lostKnown,proto3" json:"lost_known,omitempty"`
-	LostSum       uint64 `protobuf:"varint,42,opt,name=lost_sum,json=lostSum,proto3" json:"lost_sum,omitempty"`
+	LostKnown uint32 `protobuf:"varint,41,opt,name=lost_known,json=lostKnown,proto3" json:"lost_known,omitempty"`
+	LostSum   uint64 `protobuf:"varint,42,opt,name=lost_sum,json=lostSum,proto3" json:"lost_sum,omitempty"`
+	// lost are the stored lost chunkservers that the last reply did not list. Restored metadata learns of them this way.
+	Lost          []uint64 `protobuf:"varint,80,rep,packed,name=lost,proto3" json:"lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5692,6 +5712,13 @@ func (x *ChunkserverHeartbeatRequest) GetLostSum() uint64 {
 		return x.LostSum
 	}
 	return 0
+}
+
+func (x *ChunkserverHeartbeatRequest) GetLost() []uint64 {
+	if x != nil {
+		return x.Lost
+	}
+	return nil
 }
 
 type CopysetReport struct {
@@ -8393,10 +8420,10 @@ var File_api_meta_v1_meta_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
-	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/lost.proto\x1a\x16api/meta/v1/pool.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/space.proto\x1a\x17api/meta/v1/watch.proto\"5\n" +
+	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/lost.proto\x1a\x16api/meta/v1/pool.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x19api/meta/v1/salvage.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/space.proto\x1a\x17api/meta/v1/watch.proto\"5\n" +
 	"\tNotActive\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\tR\x06active\x12\x10\n" +
-	"\x03why\x18\x02 \x01(\tR\x03why\"\xb6\b\n" +
+	"\x03why\x18\x02 \x01(\tR\x03why\"\xec\b\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -8428,7 +8455,9 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x0fbefore_rollback\x18\x19 \x01(\tR\x0ebeforeRollback\x12&\n" +
 	"\x0fdeleted_unix_ms\x18( \x01(\x03R\rdeletedUnixMs\x12\"\n" +
 	"\runtil_unix_ms\x18) \x01(\x03R\vuntilUnixMs\x12 \n" +
-	"\vreconciling\x18* \x01(\bR\vreconciling\x12\x19\n" +
+	"\vreconciling\x18* \x01(\bR\vreconciling\x12\x18\n" +
+	"\asalvage\x18P \x01(\x04R\asalvage\x12\x1a\n" +
+	"\bwithheld\x18Q \x01(\bR\bwithheld\x12\x19\n" +
 	"\bdata_end\x18+ \x01(\x04R\adataEnd\x12.\n" +
 	"\x04lost\x18U \x01(\v2\x1a.ashlar.meta.v1.LostBlocksR\x04lost\"Q\n" +
 	"\x05Range\x12\x14\n" +
@@ -8811,7 +8840,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x18RegisterChunkserverReply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\x8f\a\n" +
+	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\xa3\a\n" +
 	"\x1bChunkserverHeartbeatRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
@@ -8846,7 +8875,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rkeeps_records\x18( \x01(\bR\fkeepsRecords\x12\x1d\n" +
 	"\n" +
 	"lost_known\x18) \x01(\rR\tlostKnown\x12\x19\n" +
-	"\blost_sum\x18* \x01(\x04R\alostSum\"\xbf\x06\n" +
+	"\blost_sum\x18* \x01(\x04R\alostSum\x12\x12\n" +
+	"\x04lost\x18P \x03(\x04R\x04lost\"\xbf\x06\n" +
 	"\rCopysetReport\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\x04R\x04peer\x12\x16\n" +
@@ -9081,7 +9111,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bPeerRole\x12\x19\n" +
 	"\x15PEER_ROLE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fPEER_ROLE_VOTER\x10\x01\x12\x15\n" +
-	"\x11PEER_ROLE_LEARNER\x10\x022\xc4#\n" +
+	"\x11PEER_ROLE_LEARNER\x10\x022\xdc$\n" +
 	"\x05Admin\x12K\n" +
 	"\fCreateVolume\x12#.ashlar.meta.v1.CreateVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12S\n" +
 	"\vListVolumes\x12\".ashlar.meta.v1.ListVolumesRequest\x1a .ashlar.meta.v1.ListVolumesReply\x12G\n" +
@@ -9131,7 +9161,9 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x10ListChunkservers\x12'.ashlar.meta.v1.ListChunkserversRequest\x1a%.ashlar.meta.v1.ListChunkserversReply\x12_\n" +
 	"\x0fShowChunkserver\x12&.ashlar.meta.v1.ShowChunkserverRequest\x1a$.ashlar.meta.v1.ShowChunkserverReply\x12X\n" +
 	"\x10DrainChunkserver\x12'.ashlar.meta.v1.DrainChunkserverRequest\x1a\x1b.ashlar.meta.v1.Chunkserver\x12e\n" +
-	"\x11RemoveChunkserver\x12(.ashlar.meta.v1.RemoveChunkserverRequest\x1a&.ashlar.meta.v1.RemoveChunkserverReply\x12V\n" +
+	"\x11RemoveChunkserver\x12(.ashlar.meta.v1.RemoveChunkserverRequest\x1a&.ashlar.meta.v1.RemoveChunkserverReply\x12N\n" +
+	"\vPlanSalvage\x12\".ashlar.meta.v1.PlanSalvageRequest\x1a\x1b.ashlar.meta.v1.SalvagePlan\x12F\n" +
+	"\aSalvage\x12\x1e.ashlar.meta.v1.SalvageRequest\x1a\x1b.ashlar.meta.v1.SalvagePlan\x12V\n" +
 	"\fListGateways\x12#.ashlar.meta.v1.ListGatewaysRequest\x1a!.ashlar.meta.v1.ListGatewaysReply\x12Y\n" +
 	"\rRemoveGateway\x12$.ashlar.meta.v1.RemoveGatewayRequest\x1a\".ashlar.meta.v1.RemoveGatewayReply\x12V\n" +
 	"\fListCopysets\x12#.ashlar.meta.v1.ListCopysetsRequest\x1a!.ashlar.meta.v1.ListCopysetsReply\x12J\n" +
@@ -9316,27 +9348,30 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*CreatePoolRequest)(nil),           // 140: ashlar.meta.v1.CreatePoolRequest
 	(*SetPoolRequest)(nil),              // 141: ashlar.meta.v1.SetPoolRequest
 	(*DeletePoolRequest)(nil),           // 142: ashlar.meta.v1.DeletePoolRequest
-	(*ReserveRequest)(nil),              // 143: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),     // 144: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),           // 145: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),         // 146: ashlar.meta.v1.ResetAwaitedRequest
-	(*CreateSnapshotReply)(nil),         // 147: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),          // 148: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                    // 149: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),         // 150: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),          // 151: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),          // 152: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),           // 153: ashlar.meta.v1.ReadSnapshotReply
-	(*WriteImportReply)(nil),            // 154: ashlar.meta.v1.WriteImportReply
-	(*ClusterSpaceReply)(nil),           // 155: ashlar.meta.v1.ClusterSpaceReply
-	(*ShowFiguresReply)(nil),            // 156: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),              // 157: ashlar.meta.v1.ListTasksReply
-	(*ListPoolsReply)(nil),              // 158: ashlar.meta.v1.ListPoolsReply
-	(*Pool)(nil),                        // 159: ashlar.meta.v1.Pool
-	(*DeletePoolReply)(nil),             // 160: ashlar.meta.v1.DeletePoolReply
-	(*ReserveReply)(nil),                // 161: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),             // 162: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),           // 163: ashlar.meta.v1.ResetAwaitedReply
+	(*PlanSalvageRequest)(nil),          // 143: ashlar.meta.v1.PlanSalvageRequest
+	(*SalvageRequest)(nil),              // 144: ashlar.meta.v1.SalvageRequest
+	(*ReserveRequest)(nil),              // 145: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),     // 146: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),           // 147: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),         // 148: ashlar.meta.v1.ResetAwaitedRequest
+	(*CreateSnapshotReply)(nil),         // 149: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),          // 150: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                    // 151: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),         // 152: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),          // 153: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),          // 154: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),           // 155: ashlar.meta.v1.ReadSnapshotReply
+	(*WriteImportReply)(nil),            // 156: ashlar.meta.v1.WriteImportReply
+	(*ClusterSpaceReply)(nil),           // 157: ashlar.meta.v1.ClusterSpaceReply
+	(*ShowFiguresReply)(nil),            // 158: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),              // 159: ashlar.meta.v1.ListTasksReply
+	(*ListPoolsReply)(nil),              // 160: ashlar.meta.v1.ListPoolsReply
+	(*Pool)(nil),                        // 161: ashlar.meta.v1.Pool
+	(*DeletePoolReply)(nil),             // 162: ashlar.meta.v1.DeletePoolReply
+	(*SalvagePlan)(nil),                 // 163: ashlar.meta.v1.SalvagePlan
+	(*ReserveReply)(nil),                // 164: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),             // 165: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),           // 166: ashlar.meta.v1.ResetAwaitedReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	6,   // 0: ashlar.meta.v1.Volume.ranges:type_name -> ashlar.meta.v1.Range
@@ -9458,99 +9493,103 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	42,  // 116: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
 	44,  // 117: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
 	45,  // 118: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	47,  // 119: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	49,  // 120: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	53,  // 121: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	55,  // 122: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	56,  // 123: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	51,  // 124: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	66,  // 125: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	67,  // 126: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	103, // 127: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	105, // 128: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	70,  // 129: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	72,  // 130: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	86,  // 131: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	88,  // 132: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	93,  // 133: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	95,  // 134: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	98,  // 135: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	100, // 136: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	143, // 137: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	144, // 138: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	145, // 139: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	146, // 140: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	107, // 141: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	5,   // 142: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	10,  // 143: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	5,   // 144: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 145: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	16,  // 146: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	5,   // 147: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 148: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 149: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	147, // 150: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	148, // 151: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	149, // 152: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	150, // 153: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	151, // 154: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	151, // 155: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	152, // 156: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	153, // 157: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	5,   // 158: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 159: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 160: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 161: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	154, // 162: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	5,   // 163: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	18,  // 164: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	24,  // 165: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	18,  // 166: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	27,  // 167: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	18,  // 168: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 169: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 170: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 171: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 172: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	58,  // 173: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	62,  // 174: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	155, // 175: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
-	156, // 176: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	157, // 177: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	158, // 178: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
-	159, // 179: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
-	159, // 180: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
-	159, // 181: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
-	160, // 182: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
-	41,  // 183: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	43,  // 184: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	33,  // 185: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	46,  // 186: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	48,  // 187: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	50,  // 188: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	54,  // 189: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	37,  // 190: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	37,  // 191: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	52,  // 192: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	68,  // 193: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	68,  // 194: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	104, // 195: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	106, // 196: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	71,  // 197: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	76,  // 198: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	87,  // 199: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	91,  // 200: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	94,  // 201: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	96,  // 202: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	99,  // 203: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	101, // 204: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	161, // 205: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	121, // 206: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	162, // 207: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	163, // 208: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	108, // 209: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	142, // [142:210] is the sub-list for method output_type
-	74,  // [74:142] is the sub-list for method input_type
+	143, // 119: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
+	144, // 120: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
+	47,  // 121: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	49,  // 122: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	53,  // 123: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	55,  // 124: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	56,  // 125: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	51,  // 126: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	66,  // 127: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	67,  // 128: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	103, // 129: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	105, // 130: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	70,  // 131: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	72,  // 132: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	86,  // 133: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	88,  // 134: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	93,  // 135: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	95,  // 136: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	98,  // 137: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	100, // 138: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	145, // 139: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	146, // 140: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	147, // 141: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	148, // 142: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	107, // 143: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	5,   // 144: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	10,  // 145: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	5,   // 146: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 147: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	16,  // 148: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	5,   // 149: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 150: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 151: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	149, // 152: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	150, // 153: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	151, // 154: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	152, // 155: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	153, // 156: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	153, // 157: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	154, // 158: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	155, // 159: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	5,   // 160: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 161: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 162: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 163: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	156, // 164: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	5,   // 165: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	18,  // 166: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	24,  // 167: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	18,  // 168: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	27,  // 169: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	18,  // 170: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 171: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 172: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 173: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 174: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	58,  // 175: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	62,  // 176: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	157, // 177: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
+	158, // 178: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	159, // 179: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	160, // 180: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
+	161, // 181: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
+	161, // 182: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
+	161, // 183: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
+	162, // 184: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
+	41,  // 185: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	43,  // 186: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	33,  // 187: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	46,  // 188: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	163, // 189: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
+	163, // 190: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
+	48,  // 191: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	50,  // 192: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	54,  // 193: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	37,  // 194: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	37,  // 195: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	52,  // 196: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	68,  // 197: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	68,  // 198: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	104, // 199: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	106, // 200: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	71,  // 201: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	76,  // 202: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	87,  // 203: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	91,  // 204: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	94,  // 205: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	96,  // 206: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	99,  // 207: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	101, // 208: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	164, // 209: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	121, // 210: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	165, // 211: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	166, // 212: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	108, // 213: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	144, // [144:214] is the sub-list for method output_type
+	74,  // [74:144] is the sub-list for method input_type
 	74,  // [74:74] is the sub-list for extension type_name
 	74,  // [74:74] is the sub-list for extension extendee
 	0,   // [0:74] is the sub-list for field type_name
@@ -9565,6 +9604,7 @@ func file_api_meta_v1_meta_proto_init() {
 	file_api_meta_v1_lost_proto_init()
 	file_api_meta_v1_pool_proto_init()
 	file_api_meta_v1_reservation_proto_init()
+	file_api_meta_v1_salvage_proto_init()
 	file_api_meta_v1_snapshot_proto_init()
 	file_api_meta_v1_space_proto_init()
 	file_api_meta_v1_watch_proto_init()

@@ -71,6 +71,8 @@ const (
 	Admin_ShowChunkserver_FullMethodName   = "/ashlar.meta.v1.Admin/ShowChunkserver"
 	Admin_DrainChunkserver_FullMethodName  = "/ashlar.meta.v1.Admin/DrainChunkserver"
 	Admin_RemoveChunkserver_FullMethodName = "/ashlar.meta.v1.Admin/RemoveChunkserver"
+	Admin_PlanSalvage_FullMethodName       = "/ashlar.meta.v1.Admin/PlanSalvage"
+	Admin_Salvage_FullMethodName           = "/ashlar.meta.v1.Admin/Salvage"
 	Admin_ListGateways_FullMethodName      = "/ashlar.meta.v1.Admin/ListGateways"
 	Admin_RemoveGateway_FullMethodName     = "/ashlar.meta.v1.Admin/RemoveGateway"
 	Admin_ListCopysets_FullMethodName      = "/ashlar.meta.v1.Admin/ListCopysets"
@@ -138,12 +140,12 @@ type AdminClient interface {
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if the new name is invalid. ALREADY_EXISTS if it
 	// is taken. FAILED_PRECONDITION during a clone, rollback or import of the volume.
 	RenameVolume(ctx context.Context, in *RenameVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
-	// AcceptVolume confirms a volume after a metadata restore, so that hosts can use it. Each call clears one blocker, in
-	// this order: VOLUME_STATE_DOUBTED, a reconciliation that cannot finish, an import with an unknown outcome. Other
-	// volumes are left unchanged.
+	// AcceptVolume confirms a volume after a salvage or a metadata restore, so that hosts can use it. Each call clears one
+	// blocker, in this order: a salvage, reservations that the restore may have set back, a reconciliation that cannot
+	// finish, an import with an unknown outcome. Other volumes are left unchanged.
 	//
-	// Errors: NOT_FOUND if the volume does not exist. FAILED_PRECONDITION if it was deleted after the backup, or if its
-	// reconciliation has not failed.
+	// Errors: NOT_FOUND if the volume does not exist. FAILED_PRECONDITION if one of its copysets is still being salvaged,
+	// if it was deleted after the backup, or if its reconciliation has not failed.
 	AcceptVolume(ctx context.Context, in *AcceptVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
 	// CreateSnapshot takes a crash-consistent snapshot of one or more volumes at the same instant. It first raises the
 	// cluster's feature level if that is too low for snapshots.
@@ -331,6 +333,18 @@ type AdminClient interface {
 	// Errors: NOT_FOUND if the chunkserver does not exist. FAILED_PRECONDITION if it is up, if a copyset still has or may
 	// need a replica on it, or if the metaserver has only just become active.
 	RemoveChunkserver(ctx context.Context, in *RemoveChunkserverRequest, opts ...grpc.CallOption) (*RemoveChunkserverReply, error)
+	// PlanSalvage returns what Salvage would do, and changes nothing.
+	//
+	// Errors: NOT_FOUND if a chunkserver does not exist.
+	PlanSalvage(ctx context.Context, in *PlanSalvageRequest, opts ...grpc.CallOption) (*SalvagePlan, error)
+	// Salvage permanently removes lost chunkservers, and starts to recover the copysets that have no quorum without them
+	// from the surviving replicas. Acknowledged writes may be lost. Hosts cannot use the affected volumes until
+	// AcceptVolume. The call first raises the cluster's feature level if that is too low. It returns the plan immediately,
+	// and ListTasks shows the progress.
+	//
+	// Errors: NOT_FOUND if a chunkserver does not exist. FAILED_PRECONDITION if the plan has obstacles, if no copyset needs
+	// a salvage, or if a copyset without a survivor is not listed in the request.
+	Salvage(ctx context.Context, in *SalvageRequest, opts ...grpc.CallOption) (*SalvagePlan, error)
 	// ListGateways lists all gateways.
 	ListGateways(ctx context.Context, in *ListGatewaysRequest, opts ...grpc.CallOption) (*ListGatewaysReply, error)
 	// RemoveGateway removes a gateway that is down. Its target port group is never reused.
@@ -830,6 +844,26 @@ func (c *adminClient) RemoveChunkserver(ctx context.Context, in *RemoveChunkserv
 	return out, nil
 }
 
+func (c *adminClient) PlanSalvage(ctx context.Context, in *PlanSalvageRequest, opts ...grpc.CallOption) (*SalvagePlan, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SalvagePlan)
+	err := c.cc.Invoke(ctx, Admin_PlanSalvage_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) Salvage(ctx context.Context, in *SalvageRequest, opts ...grpc.CallOption) (*SalvagePlan, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SalvagePlan)
+	err := c.cc.Invoke(ctx, Admin_Salvage_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminClient) ListGateways(ctx context.Context, in *ListGatewaysRequest, opts ...grpc.CallOption) (*ListGatewaysReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListGatewaysReply)
@@ -997,12 +1031,12 @@ type AdminServer interface {
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if the new name is invalid. ALREADY_EXISTS if it
 	// is taken. FAILED_PRECONDITION during a clone, rollback or import of the volume.
 	RenameVolume(context.Context, *RenameVolumeRequest) (*Volume, error)
-	// AcceptVolume confirms a volume after a metadata restore, so that hosts can use it. Each call clears one blocker, in
-	// this order: VOLUME_STATE_DOUBTED, a reconciliation that cannot finish, an import with an unknown outcome. Other
-	// volumes are left unchanged.
+	// AcceptVolume confirms a volume after a salvage or a metadata restore, so that hosts can use it. Each call clears one
+	// blocker, in this order: a salvage, reservations that the restore may have set back, a reconciliation that cannot
+	// finish, an import with an unknown outcome. Other volumes are left unchanged.
 	//
-	// Errors: NOT_FOUND if the volume does not exist. FAILED_PRECONDITION if it was deleted after the backup, or if its
-	// reconciliation has not failed.
+	// Errors: NOT_FOUND if the volume does not exist. FAILED_PRECONDITION if one of its copysets is still being salvaged,
+	// if it was deleted after the backup, or if its reconciliation has not failed.
 	AcceptVolume(context.Context, *AcceptVolumeRequest) (*Volume, error)
 	// CreateSnapshot takes a crash-consistent snapshot of one or more volumes at the same instant. It first raises the
 	// cluster's feature level if that is too low for snapshots.
@@ -1190,6 +1224,18 @@ type AdminServer interface {
 	// Errors: NOT_FOUND if the chunkserver does not exist. FAILED_PRECONDITION if it is up, if a copyset still has or may
 	// need a replica on it, or if the metaserver has only just become active.
 	RemoveChunkserver(context.Context, *RemoveChunkserverRequest) (*RemoveChunkserverReply, error)
+	// PlanSalvage returns what Salvage would do, and changes nothing.
+	//
+	// Errors: NOT_FOUND if a chunkserver does not exist.
+	PlanSalvage(context.Context, *PlanSalvageRequest) (*SalvagePlan, error)
+	// Salvage permanently removes lost chunkservers, and starts to recover the copysets that have no quorum without them
+	// from the surviving replicas. Acknowledged writes may be lost. Hosts cannot use the affected volumes until
+	// AcceptVolume. The call first raises the cluster's feature level if that is too low. It returns the plan immediately,
+	// and ListTasks shows the progress.
+	//
+	// Errors: NOT_FOUND if a chunkserver does not exist. FAILED_PRECONDITION if the plan has obstacles, if no copyset needs
+	// a salvage, or if a copyset without a survivor is not listed in the request.
+	Salvage(context.Context, *SalvageRequest) (*SalvagePlan, error)
 	// ListGateways lists all gateways.
 	ListGateways(context.Context, *ListGatewaysRequest) (*ListGatewaysReply, error)
 	// RemoveGateway removes a gateway that is down. Its target port group is never reused.
@@ -1373,6 +1419,12 @@ func (UnimplementedAdminServer) DrainChunkserver(context.Context, *DrainChunkser
 }
 func (UnimplementedAdminServer) RemoveChunkserver(context.Context, *RemoveChunkserverRequest) (*RemoveChunkserverReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveChunkserver not implemented")
+}
+func (UnimplementedAdminServer) PlanSalvage(context.Context, *PlanSalvageRequest) (*SalvagePlan, error) {
+	return nil, status.Error(codes.Unimplemented, "method PlanSalvage not implemented")
+}
+func (UnimplementedAdminServer) Salvage(context.Context, *SalvageRequest) (*SalvagePlan, error) {
+	return nil, status.Error(codes.Unimplemented, "method Salvage not implemented")
 }
 func (UnimplementedAdminServer) ListGateways(context.Context, *ListGatewaysRequest) (*ListGatewaysReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListGateways not implemented")
@@ -2235,6 +2287,42 @@ func _Admin_RemoveChunkserver_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_PlanSalvage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PlanSalvageRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).PlanSalvage(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_PlanSalvage_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).PlanSalvage(ctx, req.(*PlanSalvageRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_Salvage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SalvageRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).Salvage(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_Salvage_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).Salvage(ctx, req.(*SalvageRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Admin_ListGateways_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListGatewaysRequest)
 	if err := dec(in); err != nil {
@@ -2583,6 +2671,14 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RemoveChunkserver",
 			Handler:    _Admin_RemoveChunkserver_Handler,
+		},
+		{
+			MethodName: "PlanSalvage",
+			Handler:    _Admin_PlanSalvage_Handler,
+		},
+		{
+			MethodName: "Salvage",
+			Handler:    _Admin_Salvage_Handler,
 		},
 		{
 			MethodName: "ListGateways",

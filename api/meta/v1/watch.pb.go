@@ -863,11 +863,11 @@ func (x *ListTasksReply) GetTasks() []*Task {
 type Task struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// kind is rebuild, replicas (a change of the replica count), drain, rebalance, move, scrub, sanitize, clone,
-	// rollback, flatten or import.
+	// rollback, flatten, import or salvage. A salvage is listed first.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// subject is, for example, "pool default", "chunkserver 3", "copyset 7" or "volume db".
 	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
-	// done and total are in bytes; total is 0 while it is not known. For a drain they count copysets.
+	// done and total are in bytes; total is 0 while it is not known. For a drain or a salvage they count copysets.
 	Done          uint64 `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`
 	Total         uint64 `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`
 	StartedUnixMs int64  `protobuf:"varint,5,opt,name=started_unix_ms,json=startedUnixMs,proto3" json:"started_unix_ms,omitempty"` // 0: not known

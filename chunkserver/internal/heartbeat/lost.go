@@ -52,6 +52,12 @@ func (l *lostList) confirm() (n uint32, sum uint64) {
 	return n, sum
 }
 
+// unlisted returns the stored ids that the metaserver's list lacks.
+func (l *lostList) unlisted() []layout.ChunkserverID {
+	stored, told := l.lists()
+	return slices.DeleteFunc(slices.Clone(stored), func(id layout.ChunkserverID) bool { return slices.Contains(told, id) })
+}
+
 // persist stores the metaserver's list, and reports whether it had new ids. Only one goroutine may call it.
 func (l *lostList) persist() (bool, error) {
 	stored, told := l.lists()

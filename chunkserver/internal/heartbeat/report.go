@@ -28,6 +28,7 @@ func (b *Beat) report() *metav1.ChunkserverHeartbeatRequest {
 	}
 	r.Run, r.LogOrigin, r.LogPosition = b.id.origin.report()
 	r.LostKnown, r.LostSum = b.id.lost.confirm()
+	r.Lost = layout.Numbers(b.id.lost.unlisted())
 	if d.Err != nil {
 		r.DiskError = d.Err.Error()
 	}

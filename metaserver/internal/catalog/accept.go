@@ -3,6 +3,7 @@ package catalog
 import (
 	"context"
 	mrand "math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -94,15 +95,20 @@ func (vs *Volumes) confirmReason(ctx context.Context, v *VolumeRecord) ConfirmRe
 func (vs *Volumes) Access(id layout.VolumeID) layout.AccessGeneration {
 	vs.mu.RLock()
 	defer vs.mu.RUnlock()
-	if v := vs.mu.records[id]; v != nil && !v.Deleting && v.NeedsConfirmation == "" {
+	if v := vs.mu.records[id]; v != nil && !v.Deleting && !v.AwaitsAcceptance() {
 		return v.Access
 	}
 	return layout.DeletedAccess
 }
 
-// Accept makes a restored volume available to its hosts. Each call clears one blocker, because each needs its own
-// decision: first ConfirmReserved, then a reconciliation that cannot finish, then an import. A volume without blockers
-// is left unchanged.
+// AwaitsAcceptance reports whether hosts must not use the volume before Accept.
+func (v *VolumeRecord) AwaitsAcceptance() bool {
+	return v.NeedsConfirmation != "" || v.Salvage.Withheld
+}
+
+// Accept makes a salvaged or restored volume available to its hosts. Each call clears one blocker, because each needs
+// its own decision: first a salvage, then ConfirmReserved, then a reconciliation that cannot finish, then an import. A
+// volume without blockers is left unchanged.
 func (vs *Volumes) Accept(ctx context.Context, name string) (*VolumeRecord, error) {
 	var rec *VolumeRecord
 	err := vs.cat.w.Update(ctx, func(x *metastore.Tx) error {
@@ -115,6 +121,10 @@ func (vs *Volumes) Accept(ctx context.Context, name string) (*VolumeRecord, erro
 		case old.NeedsConfirmation == ConfirmDeleted:
 			return apierr.New(apierr.Precondition, "volume %q was deleted after the metadata backup was taken, and its data is gone: delete it (ashlar volume delete %s --now)",
 				name, name)
+		case slices.ContainsFunc(old.copysets(), vs.cat.o.Salvaging):
+			return apierr.New(apierr.Precondition, "volume %q is still being salvaged: accept it when that has finished (ashlar cluster tasks)", name)
+		case old.Salvage.Withheld:
+			next.Salvage.Withheld = false
 		case old.NeedsConfirmation != "":
 			next.NeedsConfirmation = ""
 		case old.reconciling():

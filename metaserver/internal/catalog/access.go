@@ -44,7 +44,7 @@ func (a *Access) right(volume layout.VolumeID, initiator string) (accessRight, e
 	if err != nil {
 		return accessRight{}, err
 	}
-	if v.NeedsConfirmation != "" {
+	if v.AwaitsAcceptance() {
 		return accessRight{}, apierr.New(apierr.Precondition, "volume %q must be accepted first (ashlar volume accept %s)", v.Name, v.Name)
 	}
 	by := a.cat.Targets.allowed(volume, initiator)

@@ -65,6 +65,8 @@ type Options struct {
 	Replicas Replicas
 	// Counter counts the space of versions. It may be nil.
 	Counter *snapshots.SpaceCounter
+	// Salvaging reports whether a copyset is being salvaged. It may be nil.
+	Salvaging func(layout.CopysetID) bool
 	// Sealer encrypts CHAP secrets. If it is nil, secrets are rejected.
 	Sealer *seal.Sealer
 	// LeastEpoch is the lowest number that an epoch may have (layout.Epoch.AtLeast).
@@ -116,6 +118,9 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 	}
 	if o.Changed == nil {
 		o.Changed = func() {}
+	}
+	if o.Salvaging == nil {
+		o.Salvaging = func(layout.CopysetID) bool { return false }
 	}
 	if o.RaiseWait <= 0 {
 		o.RaiseWait = 2 * time.Second

@@ -61,6 +61,7 @@ type VolumeRecord struct {
 	Request string               `json:"request,omitempty"`
 	Clone   snapshots.CloneState `json:"clone,omitzero"`
 	Restore Restore              `json:"restore,omitzero"`
+	Salvage Salvage              `json:"salvage,omitzero"`
 	// DataEnd is the end of the volume's data, in bytes, if a metadata restore left data beyond Size. Otherwise it is
 	// 0.
 	DataEnd int64 `json:"data_end,omitempty"`
@@ -308,7 +309,11 @@ func (vs *Volumes) identity() ([16]byte, string) {
 // place chooses copysets for a range of chunks.
 func (vs *Volumes) place(pool string, chunks uint32) ([]layout.CopysetID, error) {
 	candidates, known := vs.cat.o.Space.Candidates(pool)
-	return placement.PlaceChunks(pool, candidates, known, chunks)
+	open := slices.DeleteFunc(slices.Clone(candidates), func(c placement.Candidate) bool { return vs.cat.o.Salvaging(c.ID) })
+	if len(open) == 0 && len(candidates) > 0 {
+		return nil, apierr.New(apierr.Precondition, "all copysets of pool %q are being salvaged: wait for that to finish (ashlar cluster tasks)", pool)
+	}
+	return placement.PlaceChunks(pool, open, known, chunks)
 }
 
 // Rename renames a volume. Renaming it to its current name is a no-op.

@@ -50,6 +50,7 @@ func (p *View) problems(cat *catalog.Catalog, m *Metaserver) []alarm.Alarm {
 	out.accessProblems(cat)
 	out.workProblems(cat)
 	out.controlProblems()
+	out.salvageProblems()
 	return out.out
 }
 

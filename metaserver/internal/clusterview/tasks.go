@@ -42,5 +42,5 @@ func Tasks(p *View, scrubs map[layout.ChunkserverID]*metav1.Scrubbing) *metav1.L
 			out = append(out, t)
 		}
 	}
-	return &metav1.ListTasksReply{Tasks: out}
+	return &metav1.ListTasksReply{Tasks: p.withSalvage(out)}
 }

@@ -9,6 +9,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
@@ -16,9 +17,10 @@ import (
 type late struct{ why, remedy string }
 
 // lateDaemons returns the daemons that do not support the newest feature level, metaservers first. A chunkserver that
-// is down counts as long as it has replicas, because it would come back with them.
-func (p *View) lateDaemons(m Metaserver) []late {
+// is down counts as long as it has replicas, because it would come back with them, unless it is lost.
+func (p *View) lateDaemons(m Metaserver, lost ...layout.ChunkserverID) []late {
 	var out []late
+	quorum := p.lostQuorum()
 	older := func(name, address, version string, knows level.Level) {
 		out = append(out, late{
 			fmt.Sprintf("%s (%s) runs an older release (version %s, feature level %d).", name, address, version, knows),
@@ -35,12 +37,13 @@ func (p *View) lateDaemons(m Metaserver) []late {
 		case c.Level >= level.Newest:
 		case c.Up:
 			older(fmt.Sprintf("Chunkserver %d", c.ID), c.Address, c.Version, c.Level)
-		case c.Copysets > 0:
-			out = append(out, late{
-				fmt.Sprintf("Chunkserver %d (%s) is down and has replicas. It may have an older release.", c.ID, c.Address),
-				fmt.Sprintf("Start chunkserver %d (%s) with the new release. If its disk is lost, drain it (ashlar chunkserver drain %d).",
-					c.ID, c.Address, c.ID),
-			})
+		case c.Copysets > 0 && !slices.Contains(lost, c.ID):
+			remedy := fmt.Sprintf("Start chunkserver %d (%s) with the new release. If its disk is lost, drain it (ashlar chunkserver drain %d).",
+				c.ID, c.Address, c.ID)
+			if slices.Contains(quorum.missing, c.ID) {
+				remedy = quorum.remedy
+			}
+			out = append(out, late{fmt.Sprintf("Chunkserver %d (%s) is down and has replicas. It may have an older release.", c.ID, c.Address), remedy})
 		}
 	}
 	for _, g := range p.Cluster.Gateways {
@@ -68,9 +71,11 @@ func (p *View) Upgrade(m Metaserver) *metav1.UpgradeStatusReply {
 	for _, l := range all {
 		out.Obstacles = append(out.Obstacles, l.why)
 	}
-	switch {
+	switch quorum := p.lostQuorum().remedy; {
 	case len(all) == 0:
 		out.Next = "All daemons run the new release. Finish the upgrade (ashlar cluster upgrade finish). After that, no daemon can be downgraded."
+	case quorum != "":
+		out.Next = "Some copysets have no quorum. " + quorum
 	case slices.ContainsFunc(p.Cluster.Copysets, func(c topology.Copyset) bool { return p.health(c) != whole && p.health(c) != belowCount }):
 		out.Next = "Wait until all copysets have all their replicas (ashlar cluster status). " + all[0].remedy
 	default:

@@ -65,14 +65,14 @@ func Exported(v *catalog.VolumeRecord) *metav1.Volume {
 		Id: uint64(v.ID), Name: v.Name, Size: uint64(v.Size), ChunkSize: v.ChunkSize, StripeUnit: v.StripeUnit,
 		StripeCount: v.StripeCount, LogicalBlock: v.LogicalBlock, Naa: v.NAA[:], Serial: v.Serial,
 		AccessGeneration: uint64(v.Access), CreatedUnixMs: v.CreatedUnixMs, State: metav1.VolumeState_VOLUME_STATE_ACTIVE,
-		Rollbacks: v.Clone.Rollbacks,
+		Rollbacks: v.Clone.Rollbacks, Salvage: v.Salvage.Number, Withheld: v.Withheld(),
 	}
 	switch {
 	case v.Deleting:
 		out.State = metav1.VolumeState_VOLUME_STATE_DELETING
 	case v.Trash != nil:
 		out.State = metav1.VolumeState_VOLUME_STATE_DELETED
-	case v.NeedsConfirmation != "":
+	case v.AwaitsAcceptance():
 		out.State = metav1.VolumeState_VOLUME_STATE_DOUBTED
 	case v.Clone.Preparing():
 		out.State = metav1.VolumeState_VOLUME_STATE_PREPARING
@@ -157,6 +157,8 @@ func (p *View) dead(c topology.Copyset) string {
 	for _, m := range c.Record.Peers {
 		rep := c.Reports[m.Chunkserver]
 		switch s, ok := p.Servers[m.Chunkserver]; {
+		case slices.Contains(p.Cluster.Salvage.Lost, m.Chunkserver):
+			out = append(out, fmt.Sprintf("chunkserver %d is lost", m.Chunkserver))
 		case !ok:
 			out = append(out, fmt.Sprintf("chunkserver %d is not in the metadata", m.Chunkserver))
 		case s.Silent:

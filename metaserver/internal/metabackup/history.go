@@ -206,6 +206,10 @@ func (h *History) Above() uint64 { return h.own.Number << layout.EraShift }
 // Restored reports whether the metadata was ever found to be older than the cluster.
 func (h *History) Restored() bool { return h.numbers.Since > 0 }
 
+// RestoredBelow returns the lowest id of a volume or copyset that was created after the last restore, or 0 if there was
+// no restore.
+func (h *History) RestoredBelow() uint64 { return h.numbers.Since << layout.EraShift }
+
 // RecoveryCause returns the reason why this term must recover from a restore, or "" if it need not.
 func (h *History) RecoveryCause() string {
 	if h.recovery == nil {

@@ -92,5 +92,10 @@ func (s *Server) requireLevel(ctx context.Context, l level.Level, feature string
 	if r := s.view(ctx).Upgrade(clusterview.Metaserver{Level: t.Level, Candidates: s.o.Candidates()}); len(r.GetObstacles()) > 0 {
 		return apierr.New(apierr.Precondition, "%s require the new release on all daemons. %s\n%s", feature, strings.Join(r.GetObstacles(), " "), r.GetNext())
 	}
-	return s.raiseLevel(metastore.WithRequest(ctx, "")) // the call has yet to make its own change
+	return s.raiseLevelFirst(ctx)
+}
+
+// raiseLevelFirst is raiseLevel for a call that has yet to make its own change.
+func (s *Server) raiseLevelFirst(ctx context.Context) error {
+	return s.raiseLevel(metastore.WithRequest(ctx, ""))
 }

@@ -133,7 +133,7 @@ func (e *Exports) Run(ctx context.Context, t *topology.Topology, cat *catalog.Ca
 func (e *Exports) build(t *topology.Topology, cat *catalog.Catalog) *metav1.Exports {
 	p := clusterview.New(t.View(), cat.View(), 0)
 	cluster := t.Cluster()
-	x := &metav1.Exports{ClusterId: cluster[:]}
+	x := &metav1.Exports{ClusterId: cluster[:], LostChunkservers: layout.Numbers(p.Cluster.Salvage.Lost)}
 	used := map[layout.CopysetID]bool{}
 	for _, tg := range p.Catalog.Targets {
 		x.Targets = append(x.Targets, e.target(p, cat, tg))

@@ -87,7 +87,7 @@ func (n *nodeServer) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkse
 		ID: layout.ChunkserverID(r.GetId()), Cluster: cluster, Address: r.GetAddress(), AdminAddress: r.GetAdminAddress(),
 		Version: r.GetVersion(), Level: level.Told(r.GetLevel()), Time: wallTime(r.GetTimeUnixMs()), Capacity: r.GetCapacity(), Used: r.GetUsed(),
 		DiskError: r.GetDiskError(), Disk: clusterview.DiskHealth(r.GetDisk()), Space: clusterview.DiskSpace(r.GetSpace()), Revision: r.GetElectionRevision(),
-		Stopping: r.GetStopping(),
+		Stopping: r.GetStopping(), Lost: clusterview.LostReport(r),
 		DirReport: topology.DirReport{
 			Run: r.GetRun(), Origin: r.GetLogOrigin(), Position: r.GetLogPosition(), Generation: r.GetGeneration(), From: remoteAddress(ctx),
 		},
@@ -116,6 +116,7 @@ func (n *nodeServer) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkse
 	out := &metav1.ChunkserverHeartbeatReply{
 		ElectionRevision: t.Topology.Revision(), IntervalMs: uint32(a.Interval.Milliseconds()), DiskSlow: a.Slow,
 		KeepsUsage: true, Copied: a.Copied, History: t.History.Mark(), PurgePossible: t.Catalog.Trash.PurgePossible(b.ID),
+		Lost: layout.Numbers(a.Lost),
 	}
 	if r.GetKeepsRecords() && r.GetDiskError() == "" && t.keepers.Chosen(b.ID, t.Topology.Chunkservers.Zone(b.ID), time.Now()) {
 		if f, _, ok := n.s.o.LatestBackup(); ok {
@@ -124,6 +125,9 @@ func (n *nodeServer) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkse
 	}
 	for _, o := range a.Orders {
 		out.Orders = append(out.Orders, clusterview.Order(o))
+	}
+	for _, o := range a.Salvages {
+		out.Orders = append(out.Orders, clusterview.SalvageOrder(o))
 	}
 	for id, a := range t.Topology.Chunkservers.Addresses() {
 		out.Addresses = append(out.Addresses, &metav1.ChunkserverAddress{Id: uint64(id), Address: a})

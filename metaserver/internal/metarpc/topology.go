@@ -42,8 +42,9 @@ func (a *adminServer) DrainChunkserver(ctx context.Context, r *metav1.DrainChunk
 }
 
 func (a *adminServer) RemoveChunkserver(ctx context.Context, r *metav1.RemoveChunkserverRequest) (*metav1.RemoveChunkserverReply, error) {
-	if err := termOf(ctx).Topology.Chunkservers.Remove(ctx, layout.ChunkserverID(r.GetId())); err != nil && !alreadyApplied(ctx, err) {
-		return nil, err
+	id := layout.ChunkserverID(r.GetId())
+	if err := termOf(ctx).Topology.Chunkservers.Remove(ctx, id); err != nil && !alreadyApplied(ctx, err) {
+		return nil, a.s.explainRemoval(ctx, id, err)
 	}
 	return &metav1.RemoveChunkserverReply{}, nil
 }

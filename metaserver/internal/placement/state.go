@@ -171,6 +171,7 @@ type ReplicaReport struct {
 	// SnapshotPeer is the peer to which a raft snapshot is being sent, or 0.
 	SnapshotPeer                layout.PeerID
 	SnapshotDone, SnapshotTotal uint64
+	SalvageReport
 	// Error is the reason why the replica is unhealthy, or empty.
 	Error string
 	// OutOfSpace is true if that reason is a full disk. Bytes is then the space that removing the replica would free.

@@ -275,8 +275,11 @@ func (r *Registration) identify(x *metastore.Tx, ss *Chunkservers) (layout.Chunk
 	byID := ss.mu.servers[r.ID]
 	n := len(ss.mu.servers)
 	_, removed := ss.mu.removed[r.ID]
+	lost := ss.t.Salvages.lost(r.ID)
 	ss.mu.RUnlock()
 	switch {
+	case lost:
+		return 0, errLost(r.ID)
 	case removed:
 		return 0, apierr.New(apierr.Denied, "chunkserver %d was removed from the cluster, and its replicas were replaced, so it must not serve: "+
 			"start it with an empty directory to get a new id", r.ID)
@@ -365,6 +368,7 @@ type Heartbeat struct {
 	// Revision is the highest election revision that the chunkserver has persisted.
 	Revision int64
 	Copysets []CopysetReport
+	Lost     LostReport
 	// Stopping marks the last heartbeat of a process that is shutting down cleanly.
 	Stopping bool
 }
@@ -385,6 +389,9 @@ type CopysetReport struct {
 type HeartbeatReply struct {
 	Orders   []placement.Order
 	Interval time.Duration
+	// Lost are the chunkservers that salvages have removed, and Salvages the replicas that become only voters.
+	Lost     []layout.ChunkserverID
+	Salvages []placement.SalvageOrder
 	// Slow is true if the disk is much slower than the others in its pool.
 	Slow bool
 	// Copied is true if a copy of the directory was rejected, so the chunkserver has to raise its generation
@@ -417,12 +424,14 @@ func (ss *Chunkservers) Heartbeat(ctx context.Context, b *Heartbeat) (HeartbeatR
 		ss.mu.Unlock()
 		return HeartbeatReply{}, nil
 	}
+	ss.t.Salvages.take(s, b)
 	changed := ss.take(s, b) || b.Stopping
 	if b.Stopping {
 		ss.stop(s, b.Run)
 	}
 	a := HeartbeatReply{Orders: ss.t.Copysets.orders(s), Slow: s.slow.Slow(), Copied: s.dir.wasCopied(b.Generation)}
 	a.Interval = ss.interval(s, a.Orders)
+	ss.t.Salvages.reply(s, &a)
 	ss.mu.Unlock()
 	if changed {
 		ss.t.o.Changed()

@@ -9,6 +9,9 @@
 //	Copysets       table "copyset"      key ID      placement.Copyset
 //	Gateways       table "gateway"      key ID      GatewayRecord
 //	Pools          table "pool"         key name    Pool
+//	Salvages       table "salvage"      key "state" the lost chunkservers, and the salvage in progress
+//	               table "survivor"     key ID      placement.SalvageOrder of a copyset that is being salvaged
+//	               table "retired"      key ID      tombstone of a retired copyset
 //	planner        no table                         starts the changes to copysets that package placement decides on
 //
 // The table "cluster" holds the cluster's 16-byte id under the key "id"; it is created once. The table "ids" holds the

@@ -28,6 +28,7 @@ func (t *Topology) RecoverAfterRestore(ctx context.Context, above uint64) error 
 		ids.Gateway = min(ids.Gateway+idStep, max(ids.Gateway, gatewaysMax-idStep))
 		ids.Copyset = max(ids.Copyset, layout.CopysetID(above))
 		ids.Peer = max(ids.Peer, layout.PeerID(above))
+		t.Salvages.recoverAfterRestore(x)
 		return nil
 	})
 	if err != nil {

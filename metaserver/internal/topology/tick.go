@@ -55,6 +55,9 @@ func (t *Topology) Tick(ctx context.Context) error {
 	t.ticking.Lock()
 	defer t.ticking.Unlock()
 	t.downs()
+	if err := t.Salvages.learnLost(ctx); err != nil {
+		return err
+	}
 	t.planner.look()
 	if err := t.Pools.storeDerived(ctx); err != nil {
 		return err

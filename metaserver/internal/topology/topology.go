@@ -51,6 +51,9 @@ type Options struct {
 	LeaderMoves time.Duration
 	// Revision is the election revision of this term. Orders carry it.
 	Revision int64
+	// RestoredBelow is 0 unless the metadata was ever restored. The metadata may not know all volumes with lower ids, nor
+	// all that is stored in copysets with lower ids.
+	RestoredBelow uint64
 	// Changed is called when the exports for gateways may have changed. It must not block. It may be nil.
 	Changed func()
 	// Now is the clock, and defaults to time.Now. Decisions depend only on differences of the monotonic clock.
@@ -101,6 +104,7 @@ type Topology struct {
 	Copysets     *Copysets
 	Gateways     *Gateways
 	Pools        *Pools
+	Salvages     *Salvages
 	planner      *planner
 	links        placement.Links
 
@@ -135,12 +139,14 @@ func Open(ctx context.Context, o Options) (*Topology, error) {
 	// The parts call o.Changed themselves, because most updates concern no gateway.
 	t := &Topology{o: o, began: o.Now(), w: metastore.NewWriter(o.Store, func() {}), kick: make(chan struct{}, 1)}
 	t.Chunkservers, t.Copysets, t.Gateways, t.planner = newChunkservers(t), newCopysets(t), newGateways(t), newPlanner(t)
-	t.Pools, t.meter.tasks = newPools(t), map[TaskID]*metered{}
+	t.Pools, t.Salvages, t.meter.tasks = newPools(t), newSalvages(t), map[TaskID]*metered{}
 	var err error
 	if t.ids, err = metastore.LoadIDs(ctx, o.Store, "topology", ids{Chunkserver: 1, Copyset: 1, Peer: 1, Gateway: 1}); err != nil {
 		return nil, err
 	}
-	for _, load := range []func(context.Context) error{t.Chunkservers.load, t.Copysets.load, t.Pools.load, t.Gateways.load, t.planner.load, t.ensureCluster} {
+	for _, load := range []func(context.Context) error{
+		t.Chunkservers.load, t.Copysets.load, t.Pools.load, t.Salvages.load, t.Gateways.load, t.planner.load, t.ensureCluster,
+	} {
 		if err := load(ctx); err != nil {
 			return nil, err
 		}

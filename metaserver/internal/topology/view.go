@@ -99,6 +99,7 @@ type View struct {
 	// Placement is the same state as package placement sees it.
 	Placement *placement.Cluster
 	Links     placement.NetworkState
+	Salvage   SalvageView
 	// Usage is the usage of each volume, in bytes per replica.
 	Usage map[layout.VolumeID]uint64
 	// Kept has the volumes that have versions.
@@ -116,6 +117,7 @@ func (t *Topology) View() *View {
 	defer t.metering.Unlock()
 	v.Placement, v.Replicas, v.Progress = cl, t.o.Arrange.Replicas, t.meter.progress()
 	v.Pools = slices.SortedFunc(maps.Values(t.Pools.all()), func(a, b Pool) int { return cmp.Compare(a.Name, b.Name) })
+	v.Salvage = t.Salvages.view()
 	if f := t.foreign.Load(); f != nil {
 		v.Foreign = *f
 	}

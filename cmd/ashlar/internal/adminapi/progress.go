@@ -38,14 +38,14 @@ func NewProgress(t *metav1.Task, now time.Time) Progress {
 	if total == 0 {
 		return p
 	}
-	drain := t.GetKind() == "drain"
+	copysets := t.GetKind() == "drain" || t.GetKind() == "salvage"
 	p.Amount, p.Percent = format.Size(done)+" of "+format.Size(total), int(float64(done)*100/float64(total))
-	if drain {
+	if copysets {
 		p.Amount = fmt.Sprintf("%d of %d copysets", done, total)
 	}
 	if age := now.Sub(time.UnixMilli(t.GetStartedUnixMs())); t.GetStartedUnixMs() != 0 && done > 0 && age >= time.Second {
 		rate := float64(done) / age.Seconds()
-		if p.Left = format.Duration(time.Duration(min(float64(total-done)/rate, 1e9) * float64(time.Second))); !drain {
+		if p.Left = format.Duration(time.Duration(min(float64(total-done)/rate, 1e9) * float64(time.Second))); !copysets {
 			p.Rate = format.Megabytes(rate) + " MB/s"
 		}
 	}

@@ -84,7 +84,7 @@ func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
 func clusterCommand() *cobra.Command {
 	return newGroup("cluster", "Manage cluster health, security, metadata backups and upgrades",
 		clusterInit(), clusterSettings(), clusterSet(), clusterRotateCA(), clusterAudit(),
-		clusterStatus(), clusterSpace(), clusterTasks(), clusterBackup(), clusterRestore(), clusterUpgrade())
+		clusterStatus(), clusterSpace(), clusterTasks(), clusterBackup(), clusterRestore(), clusterSalvage(), clusterUpgrade())
 }
 
 func clusterStatus() *cobra.Command {

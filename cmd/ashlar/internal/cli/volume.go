@@ -45,6 +45,8 @@ type volumeOut struct {
 	DataEndBytes uint64 `json:"data_end_bytes,omitempty"`
 	// Lost is set while the volume has blocks that were lost in a salvage.
 	Lost *lostOut `json:"lost,omitempty"`
+	// Withheld is set after a salvage, until the volume is accepted.
+	Withheld bool `json:"withheld,omitempty"`
 	// PendingGateways is set only after a change that some gateways have not confirmed.
 	PendingGateways []string `json:"pending_gateways,omitempty"`
 	// DeletedUnixMs and UntilUnixMs are set for a volume in the trash.
@@ -76,7 +78,7 @@ func newVolumeOut(v *metav1.Volume) volumeOut {
 		Stalled: v.GetStalled(), Sanitize: sanitizeText(v.GetSanitize()), Ranges: []rangeOut{}, Attachments: []attachmentOut{},
 		Snapshots: v.GetSnapshots(), SnapshotBytes: v.GetSnapshotBytes(),
 		Base: newBaseOut(v.GetBase()), Work: newWorkOut(v.GetWork()), BeforeRollback: v.GetBeforeRollback(),
-		Reconciling: v.GetReconciling(), DataEndBytes: v.GetDataEnd(), Lost: newLostOut(v.GetLost()),
+		Reconciling: v.GetReconciling(), DataEndBytes: v.GetDataEnd(), Lost: newLostOut(v.GetLost()), Withheld: v.GetWithheld(),
 		PendingGateways: v.GetPendingGateways(), DeletedUnixMs: v.GetDeletedUnixMs(), UntilUnixMs: v.GetUntilUnixMs(),
 	}
 	switch v.GetState() {
@@ -301,29 +303,5 @@ func volumeRename() *cobra.Command {
 
 Hosts are not affected, and I/O continues.`
 	c.Example = "  ashlar volume rename vm-1 web-1"
-	return c
-}
-
-func volumeAccept() *cobra.Command {
-	c := newCommand("accept NAME", "Release a volume to its hosts after a metadata restore", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
-			v, err := s.Admin.AcceptVolume(ctx, &metav1.AcceptVolumeRequest{Name: args[0]})
-			if err != nil {
-				return err
-			}
-			return s.printVolume(v)
-		})
-	c.Long = c.Short + `.
-
-Clustered hosts, such as a Windows Failover Cluster, fence each other with
-reservations. If a host was fenced after the backup was taken, both sides could
-write after the restore. The volume is therefore withheld from all hosts until
-you have checked that only one side is running, and accepted it.
-
-The command also finishes an import that was in progress at the time of the
-backup, and skips a comparison of the volume with its copysets that cannot
-finish. "ashlar cluster status" lists the volumes that need to be accepted, and
-why.`
-	c.Example = "  ashlar volume accept shared-1"
 	return c
 }

@@ -249,6 +249,7 @@ func (c *Console) routes() http.Handler {
 		"/cluster": {name: "cluster", show: cluster, actions: actions{"drain": drain}},
 		"/pools":   {name: "pools", show: poolsPage, actions: actions{"create": createPool, "set": setPool, "delete": deletePool}},
 		"/space":   {name: "space", show: spacePage},
+		"/salvage": {name: "salvage", show: salvagePage, actions: actions{"apply": applySalvage, "accept": acceptSalvaged}},
 		"/charts":  {name: "charts", show: chartsPage},
 		"/work":    {name: "work", show: tasksPage},
 		"/users":   {name: "users", show: users, actions: actions{"create": createUser, "remove": removeUser}},

@@ -25,6 +25,7 @@
 //	volumes.go volume.go              all volumes and the trash; one volume
 //	bind.go confirm.go                binding a volume to a host; the actions that destroy data
 //	pools.go                          pools and their replica counts
+//	salvage.go                        the plan of a salvage, its progress, and accepting its volumes
 //	users.go                          sign-in, users, the audit log
 //	history.go                        statistics over time, in memory
 //	chart.go diagram.go               geometry of the charts and of the cluster diagram, which templates turn into SVG

@@ -39,7 +39,7 @@ var templateFuncs = template.FuncMap{
 }
 
 // sections maps each page without a menu entry to the entry that is highlighted for it.
-var sections = map[string]string{"volume": "volumes", "export": "volumes", "connect": "volumes", "confirm": "volumes", "charts": "cluster"}
+var sections = map[string]string{"volume": "volumes", "export": "volumes", "connect": "volumes", "confirm": "volumes", "charts": "cluster", "salvage": "cluster"}
 
 // parsePages returns a template for each file in pages, with the layout and the shared parts.
 func parsePages() map[string]*template.Template {

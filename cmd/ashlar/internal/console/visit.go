@@ -89,6 +89,7 @@ var successMessages = map[string]string{
 	"unbind-pending": "Host unbound. Some copysets have no quorum, so writes that were in flight may still take effect there.",
 	"undeleted":      "Volume restored.", "drain": "Drain started. The Tasks page shows its progress.", "undrain": "Drain canceled.",
 	"pool-created": "Pool created.", "pool-set": "Pool changed.", "pool-deleted": "Pool deleted.",
+	"salvage": "Salvage started.", "accepted": "Volume accepted. Check its file system before you mount it.",
 	"removed": "User removed.", "password": "Password set.",
 }
 

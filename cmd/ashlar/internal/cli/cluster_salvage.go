@@ -1,0 +1,315 @@
+package cli
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+)
+
+// salvageOut is the plan of a salvage in JSON. See metav1.SalvagePlan for the fields.
+type salvageOut struct {
+	Lost      []uint64            `json:"lost"`
+	Needed    bool                `json:"needed"`
+	Applied   bool                `json:"applied"`
+	Obstacles []string            `json:"obstacles"`
+	Effects   []string            `json:"effects"`
+	Warnings  []string            `json:"warnings"`
+	Copysets  []salvageCopysetOut `json:"copysets"`
+	Volumes   []salvageVolumeOut  `json:"volumes"`
+	Next      []string            `json:"next"`
+}
+
+type salvageCopysetOut struct {
+	ID              uint64        `json:"id"`
+	Survivors       []survivorOut `json:"survivors"`
+	WithoutSurvivor bool          `json:"without_survivor"`
+	Waits           string        `json:"waits"`
+}
+
+type survivorOut struct {
+	Chunkserver      uint64 `json:"chunkserver"`
+	LastTerm         uint64 `json:"last_term"`
+	LastIndex        uint64 `json:"last_index"`
+	LeaderlessMs     uint64 `json:"leaderless_ms"`
+	LeaderlessLonger bool   `json:"leaderless_longer"`
+}
+
+type salvageVolumeOut struct {
+	ID              uint64   `json:"id"`
+	Name            string   `json:"name"`
+	Deleted         bool     `json:"deleted"`
+	Snapshots       uint32   `json:"snapshots"`
+	Copysets        uint32   `json:"copysets"`
+	WithoutSurvivor uint32   `json:"without_survivor"`
+	MappedTo        []string `json:"mapped_to"`
+}
+
+func newSalvageOut(p *metav1.SalvagePlan) *salvageOut {
+	o := &salvageOut{
+		Lost: orEmpty(p.GetLost()), Needed: p.GetNeeded(), Obstacles: orEmpty(p.GetObstacles()), Effects: orEmpty(p.GetEffects()),
+		Warnings: orEmpty(p.GetWarnings()), Copysets: []salvageCopysetOut{}, Volumes: []salvageVolumeOut{}, Next: []string{},
+	}
+	for _, c := range p.GetCopysets() {
+		out := salvageCopysetOut{c.GetId(), []survivorOut{}, c.GetWithoutSurvivor(), c.GetWaits()}
+		for _, s := range c.GetSurvivors() {
+			out.Survivors = append(out.Survivors, survivorOut{s.GetChunkserver(), s.GetLastTerm(), s.GetLastIndex(), s.GetLeaderlessMs(), s.GetLeaderlessLonger()})
+		}
+		o.Copysets = append(o.Copysets, out)
+	}
+	for _, v := range p.GetVolumes() {
+		o.Volumes = append(o.Volumes, salvageVolumeOut{
+			v.GetId(), v.GetName(), v.GetDeleted(), v.GetSnapshots(), v.GetCopysets(), v.GetWithoutSurvivor(), orEmpty(v.GetMappedTo()),
+		})
+	}
+	return o
+}
+
+// writeSalvagePlan prints a plan, without its obstacles.
+func writeSalvagePlan(w io.Writer, p *metav1.SalvagePlan) {
+	if !p.GetNeeded() {
+		for _, e := range p.GetEffects() {
+			writeRow(w, e)
+		}
+		return
+	}
+	rows := adminapi.SalvageRows(p)
+	writeRow(w, "COPYSETS", "CONTINUE FROM", "LAST HEARD FROM A LEADER", "OTHER SURVIVORS")
+	for _, r := range rows {
+		writeRow(w, r.Copysets, r.From, r.Contact, r.Others)
+	}
+	if len(p.GetVolumes()) > 0 {
+		writeRow(w)
+		writeRow(w, "VOLUME", "SNAPSHOTS", "SALVAGED COPYSETS", "WITHOUT SURVIVOR", "MAPPED TO")
+	}
+	for _, v := range p.GetVolumes() {
+		name := v.GetName()
+		if v.GetDeleted() {
+			name += " (in the trash)"
+		}
+		writeRow(w, name, v.GetSnapshots(), v.GetCopysets(), v.GetWithoutSurvivor(), format.List(v.GetMappedTo()))
+	}
+	warnings := slices.Clone(p.GetWarnings())
+	for _, r := range rows {
+		if r.Waits != "" && len(p.GetObstacles()) == 0 {
+			warnings = append(warnings, r.Waits)
+		}
+	}
+	writeList(w, "What the salvage does:", p.GetEffects())
+	writeList(w, "Before you apply it:", warnings)
+}
+
+func writeList(w io.Writer, title string, items []string) {
+	if len(items) == 0 {
+		return
+	}
+	writeRow(w)
+	writeRow(w, title)
+	for _, item := range items {
+		writeRow(w, "- "+item)
+	}
+}
+
+func clusterSalvage() *cobra.Command {
+	var lost string
+	var apply, yes bool
+	var c *cobra.Command
+	c = newCommand("salvage --lost ID,ID", "Recover copysets whose quorum is permanently lost", cobra.NoArgs,
+		func(ctx context.Context, s *session, _ []string) error {
+			ids, err := adminapi.ParseIDs(lost)
+			if err != nil {
+				return fmt.Errorf("--lost: %w", err)
+			}
+			plan, err := s.planSalvage(ctx, ids)
+			if err != nil {
+				return err
+			}
+			if !apply || !plan.GetNeeded() || len(plan.GetObstacles()) > 0 {
+				return s.showSalvage(plan, apply)
+			}
+			if !s.JSON {
+				if err := s.Print(nil, func(w io.Writer) { writeSalvagePlan(w, plan) }); err != nil {
+					return err
+				}
+			}
+			if in, ok := c.InOrStdin().(*os.File); ok && !yes {
+				if _, terminal := terminalSize(in); terminal {
+					if err := s.confirmSalvage(ctx, in, plan); err != nil {
+						return err
+					}
+				}
+			}
+			return s.applySalvage(ctx, plan)
+		})
+	c.Long = c.Short + `.
+
+Use it when a majority of a copyset's disks will never come back. If they can be
+mounted or repaired, do that instead: it loses nothing. Without --apply, the
+command prints its plan and changes nothing.
+
+With --apply, the lost chunkservers are removed permanently, and each copyset
+continues from the surviving replica with the most recent log. Acknowledged
+writes that had not reached that replica are lost. The affected volumes are
+unavailable until "ashlar volume accept". On a terminal, the command first asks
+for confirmation. If it is interrupted, the salvage continues.
+
+Chunkservers of an earlier salvage need not be named again.`
+	c.Example = "  ashlar cluster salvage --lost 1,2\n  ashlar cluster salvage --lost 1,2 --apply"
+	c.Flags().StringVar(&lost, "lost", "", "the chunkservers whose data is permanently gone, as `ID,ID`")
+	c.Flags().BoolVar(&apply, "apply", false, "carry out the plan (requires the role admin)")
+	c.Flags().BoolVar(&yes, "yes", false, "with --apply, do not ask for confirmation on a terminal")
+	markLongRunning(c)
+	setDefaultTimeout(c, 3*time.Minute) // a failing replica gets a minute to recover
+	return c
+}
+
+// planSalvage returns a plan. It waits while a metaserver that has just become active cannot make one.
+func (s *session) planSalvage(ctx context.Context, lost []uint64) (plan *metav1.SalvagePlan, err error) {
+	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+	defer cancel()
+	noted := false
+	err = pollUntil(ctx, func() (bool, error) {
+		ask, cancel := context.WithTimeout(ctx, callTimeout)
+		defer cancel()
+		if plan, err = s.Admin.PlanSalvage(ask, &metav1.PlanSalvageRequest{Lost: lost}); plan.GetRetry() && !noted {
+			noted = true
+			s.Err.Note("waiting for the metaserver to hear from all chunkservers")
+		}
+		return !plan.GetRetry(), err
+	})
+	return plan, err
+}
+
+// showSalvage prints a plan that is not applied.
+func (s *session) showSalvage(plan *metav1.SalvagePlan, apply bool) error {
+	o := newSalvageOut(plan)
+	if o.Needed && len(o.Obstacles) == 0 {
+		command := "ashlar cluster salvage"
+		if len(o.Lost) > 0 {
+			command += " --lost " + adminapi.JoinIDs(o.Lost)
+		}
+		o.Next = []string{"Nothing was changed. To carry out this plan: " + command + " --apply"}
+	}
+	err := s.Print(o, func(w io.Writer) {
+		writeSalvagePlan(w, plan)
+		for _, n := range o.Next {
+			writeRow(w)
+			writeRow(w, n)
+		}
+	})
+	switch {
+	case err != nil:
+		return err
+	case len(o.Obstacles) > 0:
+		return errors.New("the salvage cannot start, and nothing was changed.\n" + strings.Join(o.Obstacles, "\n"))
+	case apply:
+		return errors.New("nothing was changed, because no copyset needs a salvage")
+	}
+	return nil
+}
+
+// confirmSalvage has the administrator type the lost chunkservers.
+func (s *session) confirmSalvage(ctx context.Context, in *os.File, plan *metav1.SalvagePlan) error {
+	want := adminapi.SalvageConfirmation(plan)
+	_, _ = fmt.Fprintf(s.Err, "\nThis cannot be undone. To continue, type %q: ", want)
+	typed := make(chan string, 1)
+	go func() { // a read from a terminal cannot be canceled, and ends with the process
+		line, _ := bufio.NewReader(in).ReadString('\n') // without input, nothing is confirmed
+		typed <- strings.TrimSpace(line)
+	}()
+	select {
+	case <-ctx.Done():
+	case line := <-typed:
+		if line == want {
+			return nil
+		}
+	}
+	return errors.New("not confirmed, so nothing was changed")
+}
+
+// applySalvage starts a salvage, waits for its end, and prints the next steps.
+func (s *session) applySalvage(ctx context.Context, plan *metav1.SalvagePlan) error {
+	q := &metav1.SalvageRequest{Lost: plan.GetLost(), WithoutSurvivor: adminapi.WithoutSurvivor(plan)}
+	begin := func() (*metav1.SalvagePlan, error) {
+		ask, cancel := context.WithTimeout(ctx, s.Timeout)
+		defer cancel()
+		return s.Admin.Salvage(ask, q)
+	}
+	_, err := begin()
+	if status.Code(err) == codes.FailedPrecondition { // raising the feature level starts a new term, which cannot plan at first
+		if _, err = s.planSalvage(ctx, q.GetLost()); err == nil {
+			_, err = begin()
+		}
+	}
+	if err != nil {
+		return err
+	}
+	if err := s.awaitSalvage(ctx); err != nil {
+		return err
+	}
+	o := newSalvageOut(plan)
+	o.Applied, o.Next = true, nextAfterSalvage(plan)
+	return s.Print(o, func(w io.Writer) { writeList(w, "The salvage is complete. Next:", o.Next) })
+}
+
+// salvageStuckMax is how long the command waits for a salvage that needs an administrator.
+const salvageStuckMax = 20 * time.Second
+
+// awaitSalvage waits until no salvage is running, and prints its progress on stderr.
+func (s *session) awaitSalvage(ctx context.Context) error {
+	last, progressed, working := "", time.Now(), time.Now()
+	return pollUntil(ctx, func() (bool, error) {
+		ask, cancel := context.WithTimeout(ctx, s.Timeout)
+		defer cancel()
+		r, err := s.Admin.ListTasks(ask, &metav1.ListTasksRequest{})
+		if err != nil {
+			return false, fmt.Errorf("the salvage continues in the background, see ashlar cluster tasks: %w", err)
+		}
+		at := slices.IndexFunc(r.GetTasks(), func(t *metav1.Task) bool { return t.GetKind() == "salvage" })
+		if at < 0 {
+			return true, nil
+		}
+		t := r.GetTasks()[at]
+		if text := fmt.Sprintf("%d of %d copysets are salvaged", t.GetDone(), t.GetTotal()); text != last {
+			last, progressed, working = text, time.Now(), time.Now()
+			s.Err.Note("%s", text)
+		}
+		switch {
+		case t.GetError() == "":
+			working = time.Now()
+		case time.Since(working) > min(salvageStuckMax, s.Timeout):
+			return false, fmt.Errorf("%s, and the others are waiting.\n%s", last, t.GetError())
+		}
+		if time.Since(progressed) > s.Timeout {
+			return false, fmt.Errorf("%s, and the salvage continues in the background: see ashlar cluster tasks", last)
+		}
+		return false, nil
+	})
+}
+
+func nextAfterSalvage(plan *metav1.SalvagePlan) (next []string) {
+	if slices.ContainsFunc(plan.GetVolumes(), func(v *metav1.SalvageOfVolume) bool { return !v.GetDeleted() }) {
+		next = append(next,
+			"Unmount the affected volumes on their hosts, or shut the hosts down: their caches no longer match the disks.",
+			"Release the volumes: ashlar volume accept --all",
+			"Check each file system (fsck, chkdsk) before you mount it, and let databases run their own checks.")
+	}
+	if len(adminapi.WithoutSurvivor(plan)) > 0 {
+		next = append(next, "Restore the data that had no survivor from a backup. To see the lost ranges: ashlar volume show NAME")
+	}
+	return append(next, "The salvaged data has a single replica until it is rebuilt. Start chunkservers with new disks in place of the lost "+
+		"ones, if you have not yet, and follow the rebuild: ashlar cluster status")
+}
