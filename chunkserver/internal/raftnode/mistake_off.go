@@ -4,3 +4,6 @@ package raftnode
 
 // answersOldMembers is a deliberate bug that only a build with the tag invariants can have.
 const answersOldMembers = false
+
+// AnswerOldMembers does nothing in this build.
+func AnswerOldMembers(bool) {}

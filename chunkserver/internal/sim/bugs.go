@@ -12,6 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/peerlist"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftnode"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sideload"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cluster"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/nemesis"
@@ -22,8 +23,8 @@ import (
 )
 
 // Bug is a deliberate bug, which the simulation must find. Most are injected at the chunkserver's boundary with its
-// disk, the network and its clients. A few are inside the lease or the applier, and need the invariants build tag
-// (lease.Mistake, apply.InheritAhead).
+// disk, the network and its clients. A few are inside the lease, the applier or the raft node, and need the invariants
+// build tag (lease.Mistake, apply.InheritAhead, raftnode.AnswerOldMembers).
 type Bug uint8
 
 // The bugs.
@@ -94,6 +95,16 @@ const (
 	NewerInVersion
 	// AheadInherited: a flatten or a partial write takes a repaired block with later entries from a base.
 	AheadInherited
+	// TailDropped: a survivor that restarts before its salvage drops the entries that it does not know to be committed.
+	TailDropped
+	// TermTooLow: a salvage starts in the survivor's next term.
+	TermTooLow
+	// OldMembersAnswered: a salvaged peer rejects the messages of the old members, and so tells them its term.
+	OldMembersAnswered
+	// OpenedEarly: a host's command opens a closed copyset.
+	OpenedEarly
+	// LostUnchecked: lost chunkservers restart without the directory check.
+	LostUnchecked
 	bugs
 )
 
@@ -103,6 +114,7 @@ var bugNames = [bugs]string{
 	"WritesLost", "ListNotSynced", "BlocksReusedEarly", "WrongByte", "ReplicaChanged", "LeaseTooLong", "ClockDrifts", "NoQuarantine",
 	"TicksMadeUp", "LeaseInTransfer", "CommitForgotten", "PromiseForgotten",
 	"OlderServes", "KeepEarly", "HoldLost", "AbandonUnnoticed", "HoldFirst", "NewerInVersion", "AheadInherited",
+	"TailDropped", "TermTooLow", "OldMembersAnswered", "OpenedEarly", "LostUnchecked",
 }
 
 func (b Bug) String() string { return bugNames[b] }
@@ -151,10 +163,13 @@ func (b *bugHooks) disk(p *cluster.Process, fs vfs.FS) vfs.FS {
 
 // opened is called when a chunkserver that starts has opened its disk.
 func (b *bugHooks) opened(p *cluster.Process) error {
-	if b.Bug != CommitForgotten {
-		return nil
+	switch b.Bug {
+	case CommitForgotten:
+		return forgetCommits(p.Log, p.Store)
+	case TailDropped:
+		return dropTail(p)
 	}
-	return forgetCommits(p.Log, p.Store)
+	return nil
 }
 
 // added is called with each new chunkserver.
@@ -168,6 +183,7 @@ func (b *bugHooks) added(n *cluster.Node) {
 func (b *bugHooks) configure(p *cluster.Process, cfg *multiraft.Config) {
 	lease.Make(mistakes[b.Bug])
 	apply.InheritAhead(b.Bug == AheadInherited)
+	raftnode.AnswerOldMembers(b.Bug == OldMembersAnswered)
 	switch {
 	case b.Bug == LeaseTooLong && p.Node.ID%2 == 1:
 		cfg.ElectionTicks += cfg.ElectionTicks / 2
@@ -179,7 +195,7 @@ func (b *bugHooks) configure(p *cluster.Process, cfg *multiraft.Config) {
 			}
 			return p.Clock()
 		}
-	case b.Bug == OlderServes:
+	case b.Bug == OlderServes, b.Bug == LostUnchecked:
 		cfg.DirUnconfirmed = false
 	}
 }
@@ -250,6 +266,8 @@ func (b *bugHooks) propose(p *cluster.Process, g *multiraft.Group, cmd *copyset.
 	cl := p.Node.Cluster
 	ok := multiraft.Reply{Status: multiraft.Done, Outcome: copyset.Outcome{Code: copyset.OK}}
 	switch {
+	case b.Bug == OpenedEarly:
+		openEarly(p, g, cmd)
 	case cmd.Seq == 0:
 	case b.Bug == AckBeforeCommit && cmd.Op == copyset.OpWrite && g.Leading():
 		g.Propose(cmd, &cluster.Waiter{})

@@ -12,7 +12,7 @@ import (
 )
 
 // cuts reports whether the bug is one of cuts.
-func (b Bug) cuts() bool { return b >= KeepEarly }
+func (b Bug) cuts() bool { return b >= KeepEarly && b <= AheadInherited }
 
 // answered changes the reply to a command by a bug of cuts.
 func (b *bugHooks) answered(p *cluster.Process, g *multiraft.Group, cmd *copyset.Command, r multiraft.Reply) multiraft.Reply {

@@ -28,6 +28,8 @@ type Options struct {
 	Lags bool
 	// Uneven makes the disks small and of different sizes, and fills them. With Steady, there are no other faults.
 	Uneven, Steady bool
+	// Salvage loses the quorum of a copyset, and salvages it. A bug in salvages implies it.
+	Salvage bool
 	// CrashAt, if not 0, crashes the first chunkserver at that disk modification, counted from its first start. The run
 	// has no other faults. With CrashLate, the crash follows the modification.
 	CrashAt   int
@@ -81,6 +83,9 @@ func (o *Options) choose() *cluster.Plan {
 	if o.Uneven {
 		p.WithUneven(o.Seed)
 	}
+	if o.Salvage || o.Bug.salvage() {
+		p.WithSalvage()
+	}
 	if o.Bug == CommitForgotten { // the bug shows only when members change
 		p.Nodes = max(p.Nodes, 4)
 	}
@@ -125,7 +130,7 @@ func newSimulation(o Options) *simulation {
 		b.crashed(n)
 	}
 	h.Snapshot, h.Copy = s.checker.Snapshot, b.copyBlocks
-	h.Left = s.nemesis.Relapse
+	h.Left, h.Salvage = s.nemesis.Relapse, b.order
 	h.Sent, h.Received, h.Read, h.Propose = b.sent, b.received, b.read, b.propose
 	return s
 }
@@ -173,6 +178,9 @@ func (s *simulation) live() {
 	}
 	if s.Plan.Copies {
 		s.Spawn(nil, "copies", s.disks.Copies)
+	}
+	if s.Plan.Salvage {
+		s.StartSalvage()
 	}
 	s.Meta.Serve()
 	if s.opts.Uneven {

@@ -82,6 +82,12 @@ func TestSimLags(t *testing.T) {
 	simulate(t, Options{Cuts: true, Clones: true, Lags: true}, seedsClones)
 }
 
+// TestSimSalvage loses the quorum of a copyset at a random moment, and salvages it while the lost chunkservers return.
+func TestSimSalvage(t *testing.T) {
+	skipIfRacedAndShort(t)
+	simulate(t, Options{Salvage: true}, seedsCuts)
+}
+
 // skipIfRacedAndShort skips a test that the simulation layer runs anyway. A simulation runs one goroutine at a time, so the race
 // detector slows it down and adds little; TestSim and TestSimClones still run under it.
 func skipIfRacedAndShort(t *testing.T) {
@@ -94,7 +100,7 @@ func skipIfRacedAndShort(t *testing.T) {
 // simulate runs the seeds that the environment asks for, and so many if it names only the first.
 func simulate(t *testing.T, o Options, seeds uint64) {
 	switch {
-	case testing.Short() && o.Cuts:
+	case testing.Short() && (o.Cuts || o.Salvage):
 		seeds = seedsShort
 	case testing.Short():
 		seeds = seedsBrief
@@ -124,6 +130,9 @@ func simulate(t *testing.T, o Options, seeds uint64) {
 	if n >= seedsShort && o.Clones && min(sum.Clones, sum.Rollbacks, sum.Flattens) == 0 {
 		t.Error("nothing was cloned, rolled back, or flattened")
 	}
+	if n >= seedsShort && o.Salvage && (sum.SalvagesCurrent == 0 || sum.SalvagesCurrent == sum.Salvages) {
+		t.Error("the survivors of salvages were not both current and behind")
+	}
 	t.Logf("%d seeds from %d, %.0f per minute: %v", n, first, float64(n)/time.Since(begin).Minutes(), &sum)
 }
 
@@ -151,7 +160,7 @@ func TestSimRepeats(t *testing.T) {
 		last = 4
 	}
 	for seed := uint64(1); seed <= last; seed++ {
-		o := Options{Seed: seed, Cuts: seed%4 == 0}
+		o := Options{Seed: seed, Cuts: seed%4 == 0, Salvage: seed%4 == 3}
 		a, b := run(t, o), run(t, o)
 		if a.Trace != b.Trace || a.Stats != b.Stats {
 			t.Errorf("seed %d: %x and %x\n%v\n%v", seed, a.Trace, b.Trace, &a.Stats, &b.Stats)
@@ -214,7 +223,7 @@ func TestSimBugs(t *testing.T) {
 		if raced && bug > LogNotSynced {
 			break
 		}
-		if (mistakes[bug] != 0 || bug == AheadInherited) && !lease.Mistakes {
+		if (mistakes[bug] != 0 || bug == AheadInherited || bug == OldMembersAnswered) && !lease.Mistakes {
 			t.Logf("%v: only a build with the tag invariants can have it", bug)
 			continue
 		}

@@ -22,6 +22,8 @@
 //     changes nothing once the new one is known.
 //   - If a copyset loses its majority, or a block loses all its good copies (loss.go), the history of the completed
 //     operations is still linearizable.
+//   - After a salvage, each sector has a value that was once written to it, and no acknowledged write is missing if the
+//     survivor was current (salvage.go). All other guarantees then hold for the history that starts with this content.
 package checker
 
 import (
@@ -95,7 +97,7 @@ func (k *Checker) Check() {
 	case k.Finding != nil:
 	case missing == "":
 		k.rest()
-	case !k.Plan.Hopeless && !k.Meta.Doomed() && !(k.Plan.Sick > 1 && k.spoiled()):
+	case !k.Plan.Hopeless && (k.Plan.Salvage || !k.Meta.Doomed()) && !(k.Plan.Sick > 1 && k.spoiled()):
 		k.Find("no %s within %v after the last fault", missing, progressMax)
 	default: // some blocks, or most replicas, are lost: the answers given must still be right
 		k.Stats.Hopeless++
@@ -111,6 +113,8 @@ func (k *Checker) Check() {
 func (k *Checker) missing() string {
 	switch {
 	case k.Plan.Hopeless || !k.Until(k.Now+progressMax, func() bool { return k.Done() && k.Meta.Moved() && k.cutsDone() }):
+		return "progress"
+	case k.Plan.Hopeless: // a salvage has found that meanwhile
 		return "progress"
 	case !k.last(k.Clients[0]):
 		return "read"
@@ -240,6 +244,9 @@ func (k *Checker) account(n *cluster.Node) {
 func (k *Checker) judge() {
 	if k.Finding != nil {
 		return
+	}
+	if v := k.Salvage; v != nil && v.At != 0 {
+		k.salvaged(v)
 	}
 	for _, s := range k.Sets {
 		switch err := checkHistory(s.History); {

@@ -18,6 +18,8 @@ const digestMax = 500 * time.Millisecond
 type moment struct {
 	copyset layout.CopysetID
 	index   uint64
+	// salvages tells the log after a salvage from that of the lost peers, which may continue.
+	salvages uint64
 }
 
 // Digest computes the digest of a replica that has applied a digest entry, and compares it with those of the other
@@ -34,7 +36,8 @@ func (k *Checker) Digest(p *cluster.Process, id layout.CopysetID, peer layout.Pe
 			return
 		}
 		k.Stats.Digests++
-		at := moment{id, d.Index}
+		_, term := im.Applied()
+		at := moment{id, d.Index, term / cluster.SalvageTerm}
 		if k.digests[at] == nil {
 			k.digests[at] = map[layout.PeerID]*digest.Result{}
 		}

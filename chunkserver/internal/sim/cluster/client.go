@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
@@ -38,6 +39,8 @@ type Client struct {
 	epoch layout.Epoch
 	seq   layout.Seq
 	Done  bool
+	// access is the volume's access generation when the client started.
+	access layout.AccessGeneration
 	// now is the operation in flight, at its copyset.
 	now *Operation
 	at  *Copyset
@@ -46,7 +49,9 @@ type Client struct {
 }
 
 func newClient(cl *Cluster, id int) *Client {
-	return &Client{cl: cl, id: id, rng: cl.rand(clientStream, uint64(id)), epoch: 1, leader: map[*Copyset]layout.ChunkserverID{}}
+	return &Client{
+		cl: cl, id: id, rng: cl.rand(clientStream, uint64(id)), epoch: 1, access: cl.access, leader: map[*Copyset]layout.ChunkserverID{},
+	}
 }
 
 // SpareClient returns the client that the cluster does not run itself.
@@ -62,15 +67,23 @@ func (c *Client) run(n int) {
 	for range n {
 		c.cl.Sleep(1 + time.Duration(c.rng.Int64N(int64(thinkMax))))
 		c.cl.Park(func() bool { return c.cl.Now >= c.cl.Lull }, c.cl.Lull)
-		c.One(c.cl.Sets[c.rng.IntN(len(c.cl.Sets))], drawOperation(c.rng))
+		c.One(c.sets()[c.rng.IntN(len(c.sets()))], drawOperation(c.rng))
 	}
 	c.Done = true
+}
+
+// sets returns the copysets as the client knows them.
+func (c *Client) sets() []*Copyset {
+	if v := c.cl.Salvage; v != nil && slices.Contains(v.clients, c) {
+		return []*Copyset{v.Old}
+	}
+	return c.cl.Sets
 }
 
 // command encodes a mutation.
 func (c *Client) command(s *Copyset, o *Operation) copyset.Command {
 	cmd := o.Command()
-	cmd.Chunk, cmd.Access, cmd.Initiator, cmd.Fence = s.Chunk, access, layout.InitiatorID(c.id), c.fence()
+	cmd.Chunk, cmd.Access, cmd.Initiator, cmd.Fence = s.Chunk, c.access, layout.InitiatorID(c.id), c.fence()
 	cmd.Seq, cmd.LowWater = c.seq, c.seq
 	return cmd
 }
@@ -85,7 +98,7 @@ func (c *Client) One(s *Copyset, o *Operation) {
 		}
 		o.Expect = append([]uint32(nil), r.Seen...)
 	}
-	if o.Kind != 0 {
+	if c.expire(); o.Kind != 0 {
 		c.seq++
 		c.cl.values++
 		o.Value = c.cl.values
@@ -140,6 +153,7 @@ func (c *Client) repeat(s *Copyset, o *Operation) bool {
 			o.HeldBy = append(o.HeldBy, r.Outcome.Cut)
 			c.cl.Sleep(1 + time.Duration(c.rng.Int64N(int64(callMin))))
 		case r.Status == multiraft.Done && r.Outcome.Code == copyset.StaleAccess, r.Status == multiraft.Invalid, r.Status == multiraft.Done:
+			c.expire()
 			c.cl.Find("client %d: %v is answered %v %v: %v", c.id, o, r.Status, r.Outcome.Code, r.Err)
 			return true
 		case r.Status == multiraft.Behind:
@@ -208,7 +222,7 @@ func (c *Client) ask(s *Copyset, o *Operation) (r multiraft.Reply, answered bool
 		return c.propose(s, to, &cmd)
 	}
 	var seen []uint32
-	a := &multiraft.Access{Initiator: layout.InitiatorID(c.id), Fence: c.fence(), Access: access}
+	a := &multiraft.Access{Initiator: layout.InitiatorID(c.id), Fence: c.fence(), Access: c.access}
 	answered = c.cl.call(Outside, to, taskRead, c.timeout(), true, func(p *Process) {
 		r, seen = p.read(s, o, a)
 	})
@@ -228,7 +242,9 @@ func (p *Process) read(s *Copyset, o *Operation, a *multiraft.Access) (r multira
 	cl := p.Node.Cluster
 	dst := make([]byte, o.N*copyset.SectorSize)
 	for range RepairsMax {
+		replied := cl.Salvage.watch(p, g)
 		r = cl.hooks.Read(p, s, o, a, dst, g)
+		replied(r)
 		if r.Status != multiraft.Done || r.Outcome.Code != copyset.OK {
 			if r.Status == multiraft.Damaged && p.Repair(g, r.Err) {
 				continue
@@ -278,7 +294,12 @@ func (p *Process) propose(s *Copyset, cmd *copyset.Command) multiraft.Reply {
 			}
 		}
 	}
-	return p.Node.Cluster.hooks.Propose(p, g, cmd)
+	replied := p.Node.Cluster.Salvage.watch(p, g)
+	r := p.Node.Cluster.hooks.Propose(p, g, cmd)
+	if cmd.Op.OfHost() {
+		replied(r)
+	}
+	return r
 }
 
 // ProposeOnce proposes a command and waits for the reply.
@@ -292,13 +313,14 @@ func (p *Process) ProposeOnce(g *multiraft.Group, cmd *copyset.Command) multiraf
 // Raise makes the client's epoch known to the copyset.
 func (c *Client) Raise(s *Copyset) {
 	cmd := copyset.Command{
-		Op: copyset.OpRaise, Chunk: layout.ChunkID{Volume: s.Chunk.Volume}, Initiator: layout.InitiatorID(c.id), Fence: c.fence(), Access: access,
+		Op: copyset.OpRaise, Chunk: layout.ChunkID{Volume: s.Chunk.Volume}, Initiator: layout.InitiatorID(c.id), Fence: c.fence(), Access: c.access,
 	}
 	for {
 		r, answered := c.propose(s, c.where(s), &cmd)
 		switch {
 		case answered && r.Status == multiraft.Done:
 			if r.Outcome.Code != copyset.OK {
+				c.expire()
 				c.cl.Find("client %d: epoch %d is answered %v", c.id, c.epoch, r.Outcome.Code)
 			}
 			return
@@ -322,7 +344,7 @@ func (c *Client) move(s *Copyset, o *Operation) {
 	o.Ret = c.cl.Steps
 	s.History = append(s.History, o)
 	c.now = nil
-	for _, other := range c.cl.Sets {
+	for _, other := range c.sets() {
 		if other != s {
 			c.Raise(other)
 		}

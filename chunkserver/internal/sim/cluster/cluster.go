@@ -62,7 +62,9 @@ type Cluster struct {
 	Meta    *Metaserver
 	Ring    *Ring // nil without cuts, as Cutter is
 	Cutter  *Cutter
-	Ctx     context.Context //nolint:containedctx // never ends
+	Salvage *Salvage                // nil without one
+	access  layout.AccessGeneration // of new clients; a salvage raises it
+	Ctx     context.Context         //nolint:containedctx // never ends
 	values  uint32
 	Epochs  map[layout.InitiatorID]layout.Epoch // the newest of each client
 	logf    func(format string, args ...any)
@@ -202,7 +204,7 @@ type Options struct {
 func New(opts Options) *Cluster {
 	cl := &Cluster{
 		opts: opts, Plan: opts.Plan, hooks: opts.Hooks, logf: opts.Log, Ctx: context.Background(),
-		Epochs: map[layout.InitiatorID]layout.Epoch{},
+		Epochs: map[layout.InitiatorID]layout.Epoch{}, access: access,
 	}
 	cl.Meta = &Metaserver{Cluster: cl}
 	cl.Loop = loop.New(time.Second, cl.rand(tasksStream, 0), cl.bury, cl.wrong)

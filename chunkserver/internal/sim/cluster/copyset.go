@@ -20,9 +20,11 @@ type Copyset struct {
 	joined map[layout.PeerID]layout.ChunkserverID
 	gone   map[layout.PeerID]bool
 	// moves: a healthy peer is to be replaced. change is the replacement under way.
-	moves   bool
-	change  *Replacement
-	History []*Operation
+	moves  bool
+	change *Replacement
+	// salvaged: it has lost its quorum, and another Copyset with its id has taken its place.
+	salvaged bool
+	History  []*Operation
 }
 
 // Peers lists the current and joining peers in order.

@@ -39,6 +39,8 @@ type Hooks struct {
 	Copy func(ctx context.Context, g *multiraft.Group, ch layout.ChunkID, off, length uint32, from uint64) (apply.Copy, error)
 	// Snapshot: a snapshot is ready to be read.
 	Snapshot func(*Snapshot)
+	// Salvage changes the order of a salvage before a chunkserver gets it.
+	Salvage func(*multiraft.Salvage)
 }
 
 // NewHooks returns hooks that change nothing.
@@ -63,5 +65,6 @@ func NewHooks() *Hooks {
 			return g.ReadBlocks(ctx, ch, off, length, from)
 		},
 		Snapshot: func(*Snapshot) {},
+		Salvage:  func(*multiraft.Salvage) {},
 	}
 }

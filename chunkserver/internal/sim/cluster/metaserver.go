@@ -43,7 +43,9 @@ func (m *Metaserver) tend(s *Copyset) {
 	moveAt := m.Now + m.Within(moveAfter)
 	since := map[layout.PeerID]time.Duration{}
 	for {
-		m.Sleep(moveStep)
+		if m.Sleep(moveStep); s.salvaged {
+			return
+		}
 		if s.change != nil {
 			m.order(s)
 			continue
@@ -230,6 +232,9 @@ func (m *Metaserver) Serve() {
 
 // place orders the host to make and remove peers, as a metaserver does. It returns true when no order is left.
 func (m *Metaserver) place(p *Process) bool {
+	if m.Salvage.isLost(p.Node.ID) {
+		return true // a metaserver refuses it
+	}
 	done := true
 	obeyed := func(what string, s *Copyset, err error) {
 		if err != nil {
@@ -250,6 +255,8 @@ func (m *Metaserver) place(p *Process) bool {
 		for _, peer := range s.Peers() {
 			switch {
 			case s.At(peer) != p.Node.ID:
+			case s.Members[peer] != 0 && m.Salvage != nil && s != m.Salvage.Old:
+				obeyed("salvage", s, m.Salvage.obey(p))
 			case s.Members[peer] != 0:
 				obeyed("found", s, p.Host.Found(m.Ctx, s.ID, peer, s.Members))
 			default:

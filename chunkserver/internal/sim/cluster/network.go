@@ -56,7 +56,7 @@ func (n *Network) delay() time.Duration {
 func (n *Network) send(from, to int, once bool, f func()) bool {
 	st := &n.cl.Stats
 	st.Packets++
-	if n.Cut[from][to] || n.Loss > 0 && n.rng.Float64() < n.Loss {
+	if n.Cut[from][to] || n.cl.Salvage.cuts(from, to) || n.Loss > 0 && n.rng.Float64() < n.Loss {
 		st.Lost++
 		return false
 	}
@@ -67,7 +67,7 @@ func (n *Network) send(from, to int, once bool, f func()) bool {
 	}
 	for range copies {
 		n.cl.After(n.delay(), func() {
-			if n.Cut[from][to] {
+			if n.Cut[from][to] || n.cl.Salvage.cuts(from, to) {
 				st.Lost++
 				return
 			}

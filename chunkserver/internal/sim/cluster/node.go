@@ -329,13 +329,17 @@ const judgeMax = 5 * time.Second
 // (raftnode/dircheck.go).
 func (p *Process) judge(cfg *multiraft.Config) {
 	cl, n := p.Node.Cluster, p.Node
-	if !cl.Plan.Copies || cl.Older != n && cl.Dice.IntN(2) == 0 {
+	if cl.Salvage.isLost(n.ID) { // no metaserver ever confirms it
+		cfg.DirUnconfirmed = true
+		return
+	}
+	if !cl.Plan.Copies && !cl.Plan.Salvage || cl.Older != n && cl.Dice.IntN(2) == 0 {
 		return
 	}
 	cfg.DirUnconfirmed = true
 	cl.After(cl.Within(judgeMax), func() {
 		switch {
-		case p.dead || cl.over:
+		case p.dead || cl.over || cl.Salvage.isLost(n.ID):
 		case cl.Older == n:
 			n.Lost = errors.New("sim: a metaserver refuses an older copy")
 			p.Crash()

@@ -68,6 +68,8 @@ type Plan struct {
 	Clones bool
 	// Lags: a replica with damaged blocks lags while clones are flattened and their bases deleted.
 	Lags bool
+	// Salvage: the only copyset loses its quorum and is salvaged. Chunkservers also start without a metaserver.
+	Salvage bool
 }
 
 // NewPlan returns the plan of a seed.
@@ -126,6 +128,12 @@ func (p *Plan) WithLags() {
 	// Each write reaches the disk, and the cloner has time for many steps between two faults.
 	p.DeferBelow, p.Slow, p.NemesisMax = -1, 0, 3*p.NemesisMax
 	p.Copysets, p.Clients, p.Operations, p.Moves = 2, 1, 4*p.Operations, false
+}
+
+// WithSalvage adds a salvage to the plan. The clients are still busy at the time of the loss.
+func (p *Plan) WithSalvage() {
+	p.Salvage, p.Copysets, p.Nodes, p.Operations = true, 1, 4, 2*p.Operations
+	p.Sick, p.Hopeless, p.Versions, p.Copies = min(p.Sick, 1), false, false, false
 }
 
 // Calm reduces the plan to a short run without faults.

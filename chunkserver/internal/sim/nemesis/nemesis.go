@@ -130,7 +130,9 @@ func (x *Nemesis) fault() {
 	case 20:
 		x.CompareReplicas(x.Sets[x.Dice.IntN(len(x.Sets))])
 	case 21, 22:
-		x.duel(x.Sets[x.Dice.IntN(len(x.Sets))])
+		if !x.Plan.Salvage { // its clients would outlive their access
+			x.duel(x.Sets[x.Dice.IntN(len(x.Sets))])
+		}
 	default:
 		x.lead(n)
 	}
