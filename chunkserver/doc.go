@@ -18,6 +18,7 @@
 //	CHUNKSERVER  the chunkserver's identity (internal/heartbeat)
 //	GENERATION   a counter that exposes copies of the directory (internal/heartbeat)
 //	HISTORY      a mark that exposes restored metadata (internal/heartbeat)
+//	LOST         optional: the chunkservers that salvages have removed (internal/heartbeat)
 //	ORIGIN       optional: the log position since which no metaserver has confirmed the directory (internal/heartbeat)
 //	NEWEST       created by an administrator: accept the directory even if data may be missing (internal/heartbeat)
 //	PEERS        the copysets that have a peer here (internal/peerlist)

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -268,5 +269,60 @@ func TestSalvageRefused(t *testing.T) {
 		if err := c.servers[3].host.Salvage(c.ctx(), testCopyset, o); err == nil || c.group(3) != nil {
 			t.Errorf("%+v was executed", o)
 		}
+	}
+}
+
+// TestSalvageWithDamage: the last entry of the survivor changes a part of a damaged block. If the survivor knows that
+// the entry is committed, it is blocked and refuses the order. Otherwise it is blocked during the salvage. It reports
+// that, and continues with another survivor's copy, unless the copy has entries that the salvaged log lacks.
+func TestSalvageWithDamage(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"committed", "uncommitted", "newer copy"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery, cfg.ElectionTicks, cfg.QuietTicks = time.Hour, 200, 0 })
+			c.found(1, 2, 3)
+			c.retry(c.command(0, 11))
+			c.equal(1, 2, 3)
+			lead := c.leader()
+			at, other := lead%3+1, (lead+1)%3+1
+			g, h, before := c.group(at), c.servers[at].host, c.group(at).Applied()
+			c.checkpointed(at)
+			c.until("the block is in the file", func() bool { return c.servers[at].store.Usage().Deferred == 0 })
+			c.damage(at, 11)
+			c.net.cut(at, lead, true)
+			c.net.cut(at, other, true)
+			c.net.lose(func(to layout.ChunkserverID, m *raftpb.Message) bool {
+				return kind != "committed" && to == at && m.GetCommit() > before
+			})
+			part := c.command(0, 33)
+			part.Length, part.Payload, part.CRCs = 512, part.Payload[:512], nil
+			c.retry(part)
+			if kind != "uncommitted" {
+				c.retry(c.command(0, 44))
+			}
+			c.equal(lead, other)
+			c.until("the entry", func() bool { r := g.Report(); return r.LastIndex > before && (kind != "committed" || r.Err != nil) })
+			c.halt(lead)
+			if err := h.Salvage(c.ctx(), testCopyset, salvageOrder(1, g.Peer())); (err != nil) != (kind == "committed") {
+				t.Fatal(err)
+			}
+			c.until("the report of the damage", func() bool { return errors.As(g.Report().Err, new(*blockstore.ChecksumError)) })
+			if r := g.Report(); r.Salvaged.Number != 0 || r.Leading {
+				t.Fatalf("a blocked replica: %+v", r)
+			}
+			c.net.cut(at, other, false)
+			switch kind {
+			case "uncommitted":
+				c.closed(at, 1)
+				c.open(at, 1)
+				c.mustRead(0, 33)
+			case "newer copy":
+				c.until("the replica stops", func() bool { return g.node.Err() != nil || g.Report().Salvaged.Number != 0 })
+				if r := g.Report(); r.Salvaged.Number != 0 {
+					t.Fatalf("a block is newer than the salvaged log: %+v", r)
+				}
+			}
+		})
 	}
 }
