@@ -13,6 +13,7 @@ import (
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	raftv1 "github.com/ashlar-storage/ashlar/api/raft/v1"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/heartbeat"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/metaclient/metatest"
@@ -153,6 +154,15 @@ func TestSalvage(t *testing.T) {
 		}
 	}
 	apart()
+	for id, want := range map[layout.ChunkserverID]codes.Code{survivor: codes.OK, lost[0]: codes.FailedPrecondition} {
+		c := b.dial(id)
+		_, err := raftv1.NewRaftClient(c.conn).ReadBlocks(t.Context(), &raftv1.ReadBlocksRequest{
+			Version: 1, Cluster: testCluster[:], Copyset: 1, Volume: 9, Length: layout.BlockSize, MinApplied: 1, Salvage: 2,
+		})
+		if c.close(); status.Code(err) != want {
+			t.Errorf("a repair after the salvage, from chunkserver %d: %v", id, err)
+		}
+	}
 	m = meta(&metav1.ChunkserverHeartbeatReply{Lost: []uint64{uint64(min(lost[0], lost[1])), uint64(max(lost[0], lost[1]))}})
 	must(b.restartWith(survivor, m))
 	m.await(t, "the fence", func(r *metav1.ChunkserverHeartbeatRequest, c *metav1.CopysetReport) bool {

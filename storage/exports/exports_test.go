@@ -117,7 +117,9 @@ func TestLost(t *testing.T) {
 	var old *metav1.Exports
 	set := Set{}
 	for _, now := range []*metav1.Exports{
-		{}, {LostChunkservers: []uint64{1, 2}}, {LostChunkservers: []uint64{1, 2}, Volumes: []*metav1.Volume{{Id: 1}}},
+		{},
+		{LostChunkservers: []uint64{1, 2}},
+		{LostChunkservers: []uint64{1, 2}, Volumes: []*metav1.Volume{{Id: 1}}},
 		{Volumes: []*metav1.Volume{{Id: 1}}},
 	} {
 		var got *metav1.Exports

@@ -349,6 +349,9 @@ type ReadBlocksRequest struct {
 	// content_version is the version of the volume to read, or 0 for the current content. A replica that predates the
 	// field returns the current content, which the caller detects by its checksum.
 	ContentVersion uint64 `protobuf:"varint,9,opt,name=content_version,json=contentVersion,proto3" json:"content_version,omitempty"`
+	// salvage is the number of the last salvage that the sender's replica has applied, or 0. If min_applied is set, the
+	// replica must have the same number: after a salvage, the same index is a different entry on the old members.
+	Salvage uint64 `protobuf:"varint,91,opt,name=salvage,proto3" json:"salvage,omitempty"`
 	// chunkserver is the sender. Releases below feature level 5 leave it 0.
 	Chunkserver   uint64 `protobuf:"varint,90,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -444,6 +447,13 @@ func (x *ReadBlocksRequest) GetMinApplied() uint64 {
 func (x *ReadBlocksRequest) GetContentVersion() uint64 {
 	if x != nil {
 		return x.ContentVersion
+	}
+	return 0
+}
+
+func (x *ReadBlocksRequest) GetSalvage() uint64 {
+	if x != nil {
+		return x.Salvage
 	}
 	return 0
 }
@@ -625,7 +635,7 @@ const file_api_raft_v1_raft_proto_rawDesc = "" +
 	"\x04data\x18\b \x01(\fR\x04data\x12\x19\n" +
 	"\brate_min\x18\t \x01(\x04R\arateMin\x12 \n" +
 	"\vchunkserver\x18Z \x01(\x04R\vchunkserver\"\x0e\n" +
-	"\fInstallReply\"\xab\x02\n" +
+	"\fInstallReply\"\xc5\x02\n" +
 	"\x11ReadBlocksRequest\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\fR\acluster\x12\x18\n" +
@@ -636,7 +646,8 @@ const file_api_raft_v1_raft_proto_rawDesc = "" +
 	"\x06length\x18\a \x01(\rR\x06length\x12\x1f\n" +
 	"\vmin_applied\x18\b \x01(\x04R\n" +
 	"minApplied\x12'\n" +
-	"\x0fcontent_version\x18\t \x01(\x04R\x0econtentVersion\x12 \n" +
+	"\x0fcontent_version\x18\t \x01(\x04R\x0econtentVersion\x12\x18\n" +
+	"\asalvage\x18[ \x01(\x04R\asalvage\x12 \n" +
 	"\vchunkserver\x18Z \x01(\x04R\vchunkserver\"\xa7\x01\n" +
 	"\x0fReadBlocksReply\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x12\n" +

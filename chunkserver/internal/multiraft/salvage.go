@@ -40,7 +40,7 @@ func (h *Host) Salvage(ctx context.Context, id layout.CopysetID, o Salvage) erro
 	if g == nil || g.peer != o.Peer {
 		return cmp.Or(err, ErrNoGroup)
 	}
-	if o.Number <= g.content.View().Salvaged().Number {
+	if o.Number <= g.Salvage() {
 		return nil
 	}
 	if err = cmp.Or(err, g.node.Err()); err == nil {
@@ -54,6 +54,9 @@ func (h *Host) Salvage(ctx context.Context, id layout.CopysetID, o Salvage) erro
 	g.refusal.Store(&refusal{err, g.Applied()})
 	return err
 }
+
+// Salvage returns the number of the last salvage that the replica has applied, or 0.
+func (g *Group) Salvage() uint64 { return g.content.View().Salvaged().Number }
 
 // refusal is the reason why a peer did not execute a salvage, and its applied index at that time.
 type refusal struct {

@@ -83,6 +83,16 @@ func (s *lostSet) add(ids []layout.ChunkserverID) (added []layout.ChunkserverID)
 	return added
 }
 
+// salvageOf returns the number of the last salvage that the local replica has applied, or 0.
+func (n *Net) salvageOf(id layout.CopysetID) uint64 {
+	if h := n.host.Load(); h != nil {
+		if g := (*h).Group(id); g != nil {
+			return g.Salvage()
+		}
+	}
+	return 0
+}
+
 // Refuse permanently ends all traffic with chunkservers that a salvage has removed, in both directions.
 func (n *Net) Refuse(ids []layout.ChunkserverID) {
 	n.mu.Lock()

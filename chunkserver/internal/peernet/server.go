@@ -187,6 +187,8 @@ func (n *Net) readBlocks(ctx context.Context, r *raftv1.ReadBlocksRequest) (*raf
 		c, err = g.ReadBlocks(ctx, ch, r.GetOffset(), r.GetLength(), r.GetMinApplied())
 	}
 	switch {
+	case r.GetMinApplied() != 0 && r.GetSalvage() != g.Salvage():
+		return nil, status.Errorf(codes.FailedPrecondition, "peernet: the replica has salvage %d, not %d", g.Salvage(), r.GetSalvage())
 	case errors.As(err, new(*blockstore.ChecksumError)):
 		return nil, status.Errorf(codes.DataLoss, "peernet: %v", err)
 	case err != nil:

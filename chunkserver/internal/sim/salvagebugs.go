@@ -42,7 +42,7 @@ func dropTail(p *cluster.Process) error {
 
 // openEarly opens a closed copyset for a host's command.
 func openEarly(p *cluster.Process, g *multiraft.Group, cmd *copyset.Command) {
-	if s := g.Report().Salvaged; s.Closed && cmd.Op.OfHost() {
+	if s := g.Report().Salvaged; s.Rejects(cmd) {
 		p.ProposeOnce(g, &copyset.Command{Op: copyset.OpOpen, Seq: layout.Seq(s.Number)})
 	}
 }

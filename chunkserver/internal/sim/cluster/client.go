@@ -296,7 +296,7 @@ func (p *Process) propose(s *Copyset, cmd *copyset.Command) multiraft.Reply {
 	}
 	replied := p.Node.Cluster.Salvage.watch(p, g)
 	r := p.Node.Cluster.hooks.Propose(p, g, cmd)
-	if cmd.Op.OfHost() {
+	if cmd.Initiator != 0 {
 		replied(r)
 	}
 	return r
