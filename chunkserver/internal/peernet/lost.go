@@ -15,7 +15,8 @@ import (
 // errLost is the response to a lost chunkserver.
 var errLost = errors.New("the caller was removed by a salvage; it can only join again with an empty directory")
 
-// lostSet holds the chunkservers that salvages have removed, and ends their incoming streams. Its zero value is empty.
+// lostSet holds the chunkservers that salvages have removed, and ends their incoming streams and raft snapshots. Its
+// zero value is empty.
 type lostSet struct {
 	ids atomic.Pointer[map[layout.ChunkserverID]bool] // nil while there is none
 	mu  struct {

@@ -78,6 +78,8 @@ type snapSender struct {
 
 // sendSnapshot sends a raft snapshot on a stream of its own, or returns errNoStream before it has read any of it.
 func (n *Net) sendSnapshot(ctx context.Context, to layout.ChunkserverID, address string, first *raftv1.ImagePart, im *blockstore.Image, sent *atomic.Int64) error {
+	ctx, done := n.lost.watch(ctx, to)
+	defer done()
 	conn, err := stream.Dial(ctx, n.cfg.Identity, address, stream.Hello{Purpose: stream.RaftSnapshot, Cluster: n.cfg.Cluster, From: n.cfg.Self, To: to}, 1)
 	if r := (*stream.RefusedError)(nil); errors.As(err, &r) && r.Code == stream.BadPurpose {
 		return errNoStream
