@@ -214,7 +214,7 @@ var seeds = [bugs]uint64{
 	WritesLost: 1, ListNotSynced: 4, BlocksReusedEarly: 1, WrongByte: 1, ReplicaChanged: 1, LeaseTooLong: 362, ClockDrifts: 83,
 	NoQuarantine: 5102, TicksMadeUp: 11, LeaseInTransfer: 9, CommitForgotten: 95, PromiseForgotten: 16, OlderServes: 144,
 	KeepEarly: 6, HoldLost: 11, AbandonUnnoticed: 1, HoldFirst: 10, NewerInVersion: 71, AheadInherited: 36,
-	TailDropped: 37, TermTooLow: 11, OldMembersAnswered: 1, OpenedEarly: 5, LostUnchecked: 3,
+	TailDropped: 37, TermTooLow: 11, OldMembersAnswered: 21, OpenedEarly: 5, LostUnchecked: 3,
 }
 
 // TestSimBugs: the simulation finds what is wrong.
