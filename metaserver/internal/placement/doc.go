@@ -15,6 +15,7 @@
 //	links.go           Links              network faults, and the chunkservers that leaders should avoid
 //	digests.go         compareDigests     replicas that differ from the majority
 //	trash.go           DueForPurge        deleted volumes to purge: expired ones, and the oldest when space is short
+//	usable.go          UsableSpace        what hosts can still write; usable_forecast.go estimates for how long
 //	recover_map.go     RecoverMap         the chunk map of a volume after a metadata restore
 //
 // The inputs are the stored records of copysets and the reports of chunkservers (state.go). A changed record must be stored
