@@ -48,7 +48,7 @@ UNIT_PKGS = ./storage/blockstore $(shell $(GO) list ./... | grep -vE '/(scripts/
 # each run, and multiraft depends on real time and scheduling. The other seeds are fixed.
 SIM_PKGS  = $(addprefix ./,storage/raftlog storage/blockstore/... storage/volume chunkserver/internal/copyset \
             chunkserver/internal/multiraft chunkserver/internal/sim chunkserver/internal/sim/hosts gateway/internal/iscsi/session \
-            gateway/internal/iscsi/portal)
+            gateway/internal/iscsi/portal metaserver/internal/placement)
 SIM_RUN   = ^Test(Crash.*|Model|AllocatorModel|MoveKeepsContentAndSpace|AgainstModel|CompareAndWriteTakesEffectOnce|Replicas|PowerCut|Linearizable|Random|Sim.*|Hosts.*|Allocations|NoAllocation)$$
 SIM_COUNT ?= 20
 
@@ -197,6 +197,10 @@ bench-engine: ## measure the iSCSI engine alone, over memory, beside tgt and got
 .PHONY: bench-scale
 bench-scale: build ## measure a cluster with thousands of volumes and sessions (ARGS: see scripts/bench/scale)
 	$(GO) run ./scripts/bench/scale $(ARGS)
+
+.PHONY: bench-scheduler
+bench-scheduler: ## simulate the scheduler on 3 to 1,100 disks, and print convergence, bytes copied and CPU time
+	$(GO) test -count=1 -v -run '^TestSimScenarios$$' ./metaserver/internal/placement -table
 
 .PHONY: bench-snapshots
 bench-snapshots: build ## measure the pause of a cut and the cost of snapshots (ARGS: see scripts/bench/snapshots)

@@ -79,6 +79,8 @@ type Options struct {
 	RaiseRetry time.Duration
 	// Changed is called when the exports for gateways may have changed. It must not block. It may be nil.
 	Changed func()
+	// Seed determines the placement of chunks.
+	Seed uint64
 	// Now returns the current time. The default is time.Now.
 	Now func() time.Time
 }

@@ -8,7 +8,9 @@ import (
 	"encoding/hex"
 	"iter"
 	"slices"
+	mrand "math/rand/v2"
 	"sync"
+	"sync/atomic"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -91,6 +93,8 @@ func (v *VolumeRecord) raised() *VolumeRecord {
 // Volumes holds the records of the volumes outside the trash.
 type Volumes struct {
 	cat *Catalog
+	// placed counts the calls of place, so that each has a random source of its own.
+	placed atomic.Uint64
 
 	mu struct {
 		*sync.RWMutex // the Writer's
@@ -313,7 +317,7 @@ func (vs *Volumes) place(pool string, chunks uint32) ([]layout.CopysetID, error)
 	if len(open) == 0 && len(candidates) > 0 {
 		return nil, apierr.New(apierr.Precondition, "all copysets of pool %q are being salvaged: wait for that to finish (ashlar cluster tasks)", pool)
 	}
-	return placement.PlaceChunks(pool, open, known, chunks)
+	return placement.PlaceChunks(pool, open, known, chunks, mrand.New(mrand.NewPCG(vs.cat.o.Seed, vs.placed.Add(1))))
 }
 
 // Rename renames a volume. Renaming it to its current name is a no-op.

@@ -26,7 +26,7 @@ const (
 	startSpread = 0.10
 	// stopSpread ends it. It is below the 5 points that are promised, because the raft log and the index of new
 	// replicas reduce their disk's capacity afterwards.
-	stopSpread = 0.04
+	stopSpread = 0.045
 )
 
 // overshootMax bounds the change in the difference between two disks, as a multiple of that difference. A move that

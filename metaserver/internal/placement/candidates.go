@@ -13,6 +13,7 @@ func Candidates(cl *Cluster, pool string) (candidates []Candidate, known bool) {
 		for _, p := range st.Record.Peers {
 			if s := cl.Servers[p.Chunkserver]; s != nil && s.Capacity > 0 {
 				r.Free = min(r.Free, s.Capacity-min(s.Used, s.Capacity))
+				r.NearlyFull = r.NearlyFull || s.nearlyFull()
 			}
 		}
 		candidates = append(candidates, r)

@@ -2,12 +2,14 @@
 // where a replica is rebuilt or moved, and which replica leads. It only decides; packages topology and catalog store and carry
 // out the decisions.
 //
-// The package has no clock, no goroutine and no I/O. Time is passed as a value. Decisions about copysets take a seeded
-// source of randomness; only PlaceChunks uses the global one.
+// The package has no clock, no goroutine and no I/O. Time is passed as a value. Randomness comes from a seeded source.
 //
 //	volume_chunks.go   PlaceChunks        the copysets for the chunks of a new or resized volume
 //	new_copysets.go    PlanCopysets       the chunkservers of new copysets
-//	replacements.go    PlanReplacements   the replicas to move, and where: drain, rebuild, rebalance
+//	violations.go      Violations         the copysets that break a rule of their pool, and what blocks each repair
+//	replacements.go    PlanReplacements   the operations to start or abort, and their destinations
+//	balance.go         Rebalancing        the moves that even out utilization; balance_counts.go: numbers of copysets
+//	loads.go           loads              what each disk holds once the running operations are done
 //	orders.go          Step, Orders       the next step of a replacement, and the orders of one chunkserver
 //	advance.go         Advance            the record of a copyset after the latest reports
 //	leaders.go         BalanceLeaders     one leader to move

@@ -14,7 +14,7 @@ type loads struct {
 	disks map[layout.ChunkserverID]*diskLoad
 	pools map[string]*poolLoad
 	sets  []*setLoad // by id
-	// running is the number of operations.
+	// running is the number of operations that can make progress.
 	running int
 }
 
@@ -52,6 +52,11 @@ type diskLoad struct {
 	stored uint64
 	// copies is the number of running copies from or to the disk.
 	copies int
+	// reserved is the space that repairs will take which have not started yet. surplus and surplusBytes describe the
+	// replicas whose removal has not started yet.
+	reserved     int64
+	surplus      int
+	surplusBytes float64
 	// target is the utilization that the disk would have in a perfectly balanced pool.
 	target float64
 }
@@ -150,21 +155,30 @@ func (l *loads) count(s *setLoad) {
 	if s.Record.Op == nil {
 		return
 	}
-	l.running++
+	// An operation that cannot continue may wait forever, so it does not count against the limits.
 	op := s.Record.Op.Last()
+	to := l.disks[op.NewChunkserver]
+	works := s.changeable(true) && (to == nil || to.Up)
+	if works {
+		l.running++
+	}
 	if op.Abort {
 		return
 	}
 	if from := l.disks[op.OldChunkserver]; from != nil && s.Record.votes(op.OldPeer) {
 		from.gain(s, -1)
 	}
-	if op.Kind == KindBalance {
+	if op.Kind == KindBalance && works {
 		s.pool.moves++
 		s.pool.moving += s.remaining(op)
 	}
-	if to := l.disks[op.NewChunkserver]; to != nil && !s.Record.votes(op.NewPeer) {
+	if to != nil && !s.Record.votes(op.NewPeer) {
 		to.gain(s, 1)
-		s.copyTo(to, s.remaining(op))
+		if works {
+			s.copyTo(to, s.remaining(op))
+		} else {
+			to.peak += s.remaining(op)
+		}
 		if !op.Same() || !s.hasOther(to.ID, op.NewPeer) {
 			to.stored += s.Bytes
 		}
@@ -275,6 +289,9 @@ func sorted(c *Cluster) []*Server {
 // rankDisks returns an empty ranking of disks by ascending key.
 func rankDisks(key func(*diskLoad) float64) *ranking[*diskLoad] {
 	return newRanking(func(d *diskLoad) string { return d.Zone }, func(a, b *diskLoad) int {
-		return cmp.Or(cmp.Compare(key(a), key(b)), cmp.Compare(a.ID, b.ID))
+		if x, y := key(a), key(b); x != y {
+			return cmp.Compare(x, y)
+		}
+		return cmp.Compare(a.ID, b.ID)
 	})
 }

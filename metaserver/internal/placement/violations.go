@@ -139,7 +139,7 @@ const (
 
 // repairs returns the repairs in order of priority, each with its blocker.
 func (l *loads) repairs() []*repair {
-	a := &audit{loads: l, reserved: map[*diskLoad]int64{}, shed: map[*diskLoad]shed{}, spaces: map[*poolLoad]*ranking[*diskLoad]{}}
+	a := &audit{loads: l, spaces: map[*poolLoad]*ranking[*diskLoad]{}}
 	var all []*repair
 	for _, s := range l.sets {
 		if s.Record.Founded && !a.obeys(s) {
@@ -162,16 +162,8 @@ func (l *loads) repairs() []*repair {
 // audit is the state of loads.repairs.
 type audit struct {
 	*loads
-	// reserved is the space that earlier repairs will take, and shed what earlier removals will free.
-	reserved map[*diskLoad]int64
-	shed     map[*diskLoad]shed
 	// spaces ranks the healthy disks of each pool by the space that is left.
 	spaces map[*poolLoad]*ranking[*diskLoad]
-}
-
-type shed struct {
-	bytes float64
-	count int
 }
 
 // obeys reports whether a copyset certainly follows all rules. It is the fast path.
@@ -228,12 +220,15 @@ func (a *audit) examine(s *setLoad) []*repair {
 		if !pool.Explicit || a.c.Level < level.Pools {
 			break // the replica stays, so the other rules apply to it
 		}
-		a.shed[v.disk], voters = shed{a.shed[v.disk].bytes + float64(s.Bytes), a.shed[v.disk].count + 1}, voters[1:]
+		if voters = voters[1:]; v.disk != nil && !out[len(out)-1].Running {
+			v.disk.surplusBytes += float64(s.Bytes)
+			v.disk.surplus++
+		}
 	}
 	removals := len(out)
 	for i, v := range a.order(s, voters) {
 		switch rule, kind := misplaced(s, v, voters[i+1:]); {
-		case a.broken(s.CopysetState, v.Peer):
+		case a.gone(s, v):
 			add(RuleReplicas, KindRecover, v.Peer, urgency())
 		case !v.live && rule != 0:
 			add(RuleReplicas, kind, v.Peer, urgency())
@@ -279,25 +274,35 @@ func misplaced(s *setLoad, v voter, later []voter) (Rule, string) {
 
 // order sorts voters in place so that the one that the copyset would miss least comes first, and returns them.
 func (a *audit) order(s *setLoad, voters []voter) []voter {
-	all := slices.Clone(voters)
-	worth := func(v voter) float64 {
+	type ranked struct {
+		voter
+		class    int
+		fullness float64
+	}
+	all := make([]ranked, 0, 8)
+	for i, v := range voters {
+		r := ranked{voter: v}
 		switch op := s.Record.Op; {
 		case op != nil && !op.Last().Abort && op.Last().OldPeer == v.ID:
-			return -6e3
-		case a.broken(s.CopysetState, v.Peer):
-			return -5e3
+			r.class = 5
+		case a.gone(s, v):
+			r.class = 4
 		case !v.live:
-			return -4e3
+			r.class = 3
 		case v.disk.pool != s.pool || v.disk.Draining:
-			return -3e3
+			r.class = 2
+		case shares(v, voters[:i]) || shares(v, voters[i+1:]):
+			r.class = 1
 		}
-		w := -v.disk.fullness(-a.shed[v.disk].bytes, -a.shed[v.disk].count)
-		if slices.ContainsFunc(all, func(o voter) bool { return o.ID != v.ID && o.disk != nil && o.disk.Zone == v.disk.Zone }) {
-			w -= 2e3
+		if v.disk != nil {
+			r.fullness = v.disk.fullness(-v.disk.surplusBytes, -v.disk.surplus)
 		}
-		return w
+		all = append(all, r)
 	}
-	slices.SortStableFunc(voters, func(x, y voter) int { return cmp.Compare(worth(x), worth(y)) })
+	slices.SortStableFunc(all, func(x, y ranked) int { return cmp.Or(cmp.Compare(y.class, x.class), cmp.Compare(y.fullness, x.fullness)) })
+	for i, r := range all {
+		voters[i] = r.voter
+	}
 	return voters
 }
 
@@ -349,14 +354,14 @@ func (a *audit) reserve(r *repair) Blocker {
 		if r.zones.taken(z.name, r.Peer) {
 			continue
 		}
-		if why == NoSpace && !holds(a.left(z.items[0]), s.CopysetState) {
+		if why == NoSpace && !holds(z.items[0].left(), s.CopysetState) {
 			break // the other zones have even less
 		}
 		for _, d := range z.items {
 			if s.on(d) {
 				continue
 			}
-			if !holds(a.left(d), s.CopysetState) {
+			if !holds(d.left(), s.CopysetState) {
 				why = max(why, NoSpace)
 				break
 			}
@@ -372,7 +377,7 @@ func (a *audit) reserve(r *repair) Blocker {
 	if r.Rule != RuleReplicas || d == nil || d.pool != s.pool || !d.healthy() {
 		return why
 	}
-	growth, ok := d.inPlace(s.CopysetState, a.reserved[d])
+	growth, ok := d.inPlace(s.CopysetState, d.reserved)
 	switch {
 	case !ok:
 		return NoSpace
@@ -383,19 +388,20 @@ func (a *audit) reserve(r *repair) Blocker {
 	return Unblocked
 }
 
-func (a *audit) left(d *diskLoad) int64 { return d.free() - a.reserved[d] }
+// left returns the free space after the repairs that were examined so far.
+func (d *diskLoad) left() int64 { return d.free() - d.reserved }
 
 func (a *audit) take(r *repair, d *diskLoad, bytes int64) {
 	spaces := a.space(d.pool)
 	spaces.remove(d)
-	a.reserved[d] += bytes
+	d.reserved += bytes
 	spaces.add(d)
 	r.zones.replace(r.Peer, d)
 }
 
 func (a *audit) space(p *poolLoad) *ranking[*diskLoad] {
 	if a.spaces[p] == nil {
-		a.spaces[p] = rankDisks(func(d *diskLoad) float64 { return -float64(a.left(d)) })
+		a.spaces[p] = rankDisks(func(d *diskLoad) float64 { return -float64(d.left()) })
 		for _, d := range p.disks {
 			if d.healthy() {
 				a.spaces[p].add(d)
@@ -419,9 +425,12 @@ func (d *diskLoad) inPlace(s *CopysetState, reserved int64) (growth int64, ok bo
 	return growth, growth <= max(int64(d.Capacity)-int64(d.peak)-reserved, 0)
 }
 
-// broken reports whether a member must be replaced because its replica is lost.
-func (l *loads) broken(s *CopysetState, m Peer) bool {
-	srv := l.c.Servers[m.Chunkserver]
+// gone reports whether a voter must be replaced because its replica is lost.
+func (l *loads) gone(s *setLoad, m voter) bool {
+	srv := m.disk
+	if m.live && srv.DiskError == "" {
+		return false
+	}
 	rep := s.Reports[m.Chunkserver]
 	switch {
 	case srv == nil || srv.Successor != 0:

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"math"
 	"math/bits"
-	mrand "math/rand/v2"
+	"math/rand/v2"
 	"slices"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
@@ -80,12 +80,18 @@ type Candidate struct {
 	Free uint64
 	// Live is true if the copyset has a quorum.
 	Live bool
+	// NearlyFull is true if one of its disks has reached FullShare.
+	NearlyFull bool
 }
+
+// spreadShare: a volume may use at least one in so many copysets, even if they are nearly full. Otherwise it would make
+// the few others too large to move.
+const spreadShare = 8
 
 // PlaceChunks chooses distinct copysets of a pool for a range of chunks. It picks at random among the copysets that
 // have a quorum and free space, weighted by free space. Copysets without a quorum are chosen only if there are no
-// others.
-func PlaceChunks(pool string, candidates []Candidate, known bool, chunks uint32) ([]layout.CopysetID, error) {
+// others, and nearly full ones only if there are too few others.
+func PlaceChunks(pool string, candidates []Candidate, known bool, chunks uint32, rnd *rand.Rand) ([]layout.CopysetID, error) {
 	switch {
 	case !known:
 		return nil, apierr.New(apierr.NotFound, "there is no pool %q: a pool is created when its first chunkserver registers (see ashlar "+
@@ -97,13 +103,20 @@ func PlaceChunks(pool string, candidates []Candidate, known bool, chunks uint32)
 	type choice struct {
 		id     layout.CopysetID
 		weight float64
+		// full is 1 for a copyset that is nearly full.
+		full int
 	}
 	var choices []choice
+	full := 0
 	for _, live := range []bool{true, false} {
 		for _, r := range candidates {
 			if r.Live == live && r.Free > 0 {
 				// Efraimidis-Spirakis keys: the largest ones form a sample without replacement, weighted by free space.
-				choices = append(choices, choice{r.ID, math.Log(1-mrand.Float64()) / float64(r.Free)})
+				c := choice{id: r.ID, weight: math.Log(1-rnd.Float64()) / float64(r.Free)}
+				if r.NearlyFull {
+					c.full = 1
+				}
+				choices, full = append(choices, c), full+c.full
 			}
 		}
 		if len(choices) > 0 {
@@ -114,12 +127,15 @@ func PlaceChunks(pool string, candidates []Candidate, known bool, chunks uint32)
 		return nil, apierr.New(apierr.Exhausted, "no copyset of pool %q has free space: delete data, free up space on the disks of its "+
 			"chunkservers (see ashlar chunkserver list), or add chunkservers", pool)
 	}
-	slices.SortFunc(choices, func(a, b choice) int { return cmp.Compare(b.weight, a.weight) })
+	slices.SortFunc(choices, func(a, b choice) int { return cmp.Or(cmp.Compare(a.full, b.full), cmp.Compare(b.weight, a.weight)) })
+	if full < len(choices) {
+		choices = choices[:max(len(choices)-full, len(choices)/spreadShare)]
+	}
 	choices = choices[:min(len(choices), rangeCopysetsMax, int(chunks))]
 	list := make([]layout.CopysetID, 0, len(choices))
 	for _, c := range choices {
 		list = append(list, c.id)
 	}
-	mrand.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
+	rnd.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
 	return list, nil
 }
