@@ -53,7 +53,7 @@ type diskLoad struct {
 	// copies is the number of running copies from or to the disk.
 	copies int
 	// reserved is the space that repairs will take which have not started yet. surplus and surplusBytes describe the
-	// replicas whose removal has not started yet.
+	// replicas that are expected to leave, but have no operation yet.
 	reserved     int64
 	surplus      int
 	surplusBytes float64

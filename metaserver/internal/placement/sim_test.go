@@ -119,10 +119,10 @@ func (s *sim) spread() float64 {
 // state, to follow the rules and end with a given spread. Every missing or misplaced replica is copied once. Besides,
 // what a disk holds above the final band must leave it, and what it lacks below the band must arrive. The bound treats
 // copysets as divisible, and takes the best band. Either of two replicas in one zone may leave, and cannot stay in that
-// zone, so the disks of such a zone count as one.
+// zone, so the disks of such a zone count as one, except that each keeps its other replicas.
 func (s *sim) necessary() func(spread float64) float64 {
 	forced, held := 0.0, map[layout.ChunkserverID]float64{}
-	shared, leaving := "", 0.0
+	shared, leaving, kept := "", 0.0, map[layout.ChunkserverID]float64{}
 	for _, set := range s.sets {
 		if len(set.members) > s.c.Pools["p"].Replicas {
 			return func(float64) float64 { return 0 } // the choice of the surplus replicas may be enough
@@ -130,6 +130,9 @@ func (s *sim) necessary() func(spread float64) float64 {
 		gone := s.misplaced(set)
 		forced += float64(set.Bytes) * float64(max(s.c.Pools["p"].Replicas-len(set.members)+len(gone), 0))
 		for _, m := range set.members {
+			if len(gone) == 0 {
+				kept[m.Chunkserver] += float64(set.Bytes)
+			}
 			if !slices.Contains(gone, m) {
 				held[m.Chunkserver] += float64(set.Bytes)
 			} else if d := s.disks[m.Chunkserver]; d.Up && !d.Draining {
@@ -141,17 +144,20 @@ func (s *sim) necessary() func(spread float64) float64 {
 	return func(spread float64) float64 {
 		best := math.Inf(1)
 		for i := range 501 {
-			low, out, in, lack := -spread*float64(i)/500, forced, 0.0, 0.0
+			// The shared zone lacks what is missing to the band, and at least the overflow of the other disks.
+			low, out, in, lack, overflow := -spread*float64(i)/500, forced, 0.0, 0.0, 0.0
 			for _, d := range disks {
 				size := float64(d.Capacity)
 				if d.Zone == shared {
-					lack += (ideal[d.Zone]+low)*size - held[d.ID]
+					lack += max((ideal[d.Zone]+low)*size, kept[d.ID]) - held[d.ID]
+					overflow += ideal[d.Zone]*size - held[d.ID]
 					continue
 				}
+				overflow -= (low + spread) * size
 				out += max(held[d.ID]-(ideal[d.Zone]+low+spread)*size, 0)
 				in += max((ideal[d.Zone]+low)*size-held[d.ID], 0)
 			}
-			best = min(best, max(out, max(in, leaving)+max(lack, 0)))
+			best = min(best, max(out, max(in, leaving)+max(lack, overflow, 0)))
 		}
 		return best
 	}

@@ -140,11 +140,22 @@ const (
 // repairs returns the repairs in order of priority, each with its blocker.
 func (l *loads) repairs() []*repair {
 	a := &audit{loads: l, spaces: map[*poolLoad]*ranking[*diskLoad]{}}
-	var all []*repair
+	var suspects []*setLoad
 	for _, s := range l.sets {
-		if s.Record.Founded && !a.obeys(s) {
-			all = append(all, a.examine(s)...)
+		if !s.Record.Founded || a.obeys(s) {
+			continue
 		}
+		suspects = append(suspects, s)
+		// Either of two replicas in one zone may leave. Counting half of each spares a disk that has many of them.
+		for i, v := range s.voters {
+			if !s.busy && (shares(v, s.voters[:i]) || shares(v, s.voters[i+1:])) {
+				v.disk.surplusBytes += float64(s.Bytes) / 2
+			}
+		}
+	}
+	var all []*repair
+	for _, s := range suspects {
+		all = append(all, a.examine(s)...)
 	}
 	slices.SortStableFunc(all, func(x, y *repair) int { return cmp.Compare(x.rank, y.rank) })
 	for _, r := range all {
@@ -191,7 +202,12 @@ func (a *audit) examine(s *setLoad) []*repair {
 	op := a.progressing(s)
 	if op != nil {
 		if s.Record.votes(op.NewPeer) && op.OldPeer != 0 { // only the old peer is left to remove
-			voters = slices.DeleteFunc(voters, func(v voter) bool { return v.ID == op.NewPeer })
+			// The copyset depends on both until then, so one that has failed is listed.
+			spare := op.NewPeer
+			if !s.works(op.NewChunkserver, op.NewPeer) {
+				spare = op.OldPeer
+			}
+			voters = slices.DeleteFunc(voters, func(v voter) bool { return v.ID == spare })
 		}
 		zones.replace(op.OldPeer, a.disks[op.NewChunkserver])
 	}
