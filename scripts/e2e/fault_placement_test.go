@@ -44,7 +44,7 @@ func (s rackStatus) utilizations() (least, most float64) {
 // evenly, also across a failover of the metaserver, and the old volume must be writable again.
 func TestFaultNewDisksRelieveFullOnes(t *testing.T) {
 	long(t)
-	const size = 448 << 20
+	const size = 576 << 20
 	r := newRack(t, "copysets-per-chunkserver: 24")
 	for _, zone := range []string{"a", "b", "c"} {
 		r.addDisk(zone, size)
@@ -77,7 +77,7 @@ func TestFaultNewDisksRelieveFullOnes(t *testing.T) {
 	l.check("rebalance", 0)
 	l.verify("rebalance")
 	if f.write(128) {
-		t.Error("the old volume is still full")
+		t.Errorf("the old volume is still full\n%s", r.run("chunkserver list"))
 	}
 	f.verify("after the rebalance")
 }

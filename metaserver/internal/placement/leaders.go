@@ -28,16 +28,16 @@ func BalanceLeaders(c *Cluster, avoid func(layout.CopysetID) bool) (LeaderMove, 
 		if s.Leader == nil || s.Record.Op != nil || from == nil || from.Slow || from.Avoided || avoid(s.Record.ID) {
 			continue
 		}
+		load := leads[from.ID]
+		if from.Draining {
+			load += len(c.Copysets) + 2
+		}
 		for _, m := range s.Leader.Members {
-			to := c.Servers[m.Chunkserver]
-			if to == nil || to == from || !to.leads() || !ready(c, s, m) {
+			g := load - leads[m.Chunkserver]
+			if g <= gain {
 				continue
 			}
-			g := leads[from.ID] - leads[to.ID]
-			if from.Draining {
-				g += len(c.Copysets) + 2
-			}
-			if g > gain {
+			if to := c.Servers[m.Chunkserver]; to != nil && to != from && to.leads() && ready(c, s, m) {
 				best, gain = LeaderMove{Copyset: s.Record.ID, To: m.ID}, g
 			}
 		}

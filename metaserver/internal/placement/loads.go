@@ -34,6 +34,8 @@ type poolLoad struct {
 	queued, repairing bool
 	// unsure is true while the sizes of copysets, or the disks that hold them, are not known.
 	unsure bool
+	// hindered is true while a copyset cannot move freely: a replica is unavailable, moving, or not deleted yet.
+	hindered bool
 }
 
 // diskLoad is a chunkserver in loads.
@@ -138,6 +140,7 @@ func (l *loads) describe(s *CopysetState) *setLoad {
 func (l *loads) count(s *setLoad) {
 	s.pool.bytes += float64(s.Bytes)
 	s.pool.unsure = s.pool.unsure || s.Estimated && s.Leader != nil
+	s.pool.hindered = s.pool.hindered || s.busy || s.live < len(s.voters) || s.leader == nil
 	for _, v := range s.voters {
 		if d := v.disk; d != nil {
 			d.gain(s, 1)
@@ -150,6 +153,7 @@ func (l *loads) count(s *setLoad) {
 	for _, p := range s.Record.Removed {
 		if d := l.disks[p.Chunkserver]; d != nil && s.has(d.ID, p.ID) {
 			d.stored += s.Bytes
+			s.pool.hindered = true
 		}
 	}
 	if s.Record.Op == nil {

@@ -88,7 +88,8 @@ func PlanReplacements(c *Cluster) Plan {
 		pool := p.pools[name]
 		b := p.newBalancer(pool)
 		pending := b.plan(true)
-		if b.active || c.Balancing[name] && (pool.unsure || pool.queued || pool.moves > 0) {
+		// Rebalancing ends at its goal, or when no move helps although every copyset could move.
+		if b.active && pending || c.Balancing[name] && (pool.unsure || pool.queued || pool.moves > 0 || b.active && pool.hindered) {
 			plan.Balancing[name] = true
 		}
 		if pending || pool.repairing || c.Limits.Balance && pool.unsure {

@@ -336,7 +336,11 @@ func simFirstCopysets(t *testing.T) {
 		s.grow(n, 3)
 		largest := slices.MaxFunc(s.sets, func(a, b *simSet) int { return cmp.Compare(a.Bytes, b.Bytes) }).Bytes
 		share := float64(largest) / diskBytes
-		s.measure(fmt.Sprintf("only the first copysets hold data, up to %.0f %% of a disk each", 100*share), goal{max(promisedSpread, share), wasteMax, true})
+		want := goal{promisedSpread, wasteMax, true}
+		if share > startSpread { // beyond what the manual promises
+			want.spread, want.waste = share, 1.5
+		}
+		s.measure(fmt.Sprintf("only the first copysets hold data, up to %.0f %% of a disk each", 100*share), want)
 	}
 }
 

@@ -391,7 +391,7 @@ func (r *Copyset) founding() bool { return !r.Founded || r.ConfVersion == r.Foun
 
 // Involved returns the chunkservers that have a replica, are getting one, or should remove one.
 func (r *Copyset) Involved() []layout.ChunkserverID {
-	var out []layout.ChunkserverID
+	out := make([]layout.ChunkserverID, 0, 8) // small enough for the caller's stack
 	for _, p := range r.Peers {
 		out = append(out, p.Chunkserver)
 	}

@@ -182,32 +182,37 @@ func (cs *Copysets) state(c *copyset) *placement.CopysetState {
 	st := &placement.CopysetState{
 		Record:  c.rec,
 		Reports: make(map[layout.ChunkserverID]*placement.ReplicaReport, len(c.reports)),
-		Missing: map[layout.ChunkserverID]time.Duration{},
-		Failing: map[layout.ChunkserverID]time.Duration{},
-
-		Provisioned: cs.t.planner.mu.provisioned[c.rec.ID],
 	}
+	st.Provisioned = cs.t.planner.mu.provisioned[c.rec.ID]
 	st.Bytes, st.Estimated = cs.size(c)
 	for id, r := range c.reports {
 		if s := cs.t.Chunkservers.get(id); s != nil && s.up {
 			st.Reports[id] = r
 			if since := c.failing[id]; !since.IsZero() {
-				st.Failing[id] = s.beat.Sub(since)
+				note(&st.Failing, id, s.beat.Sub(since))
 			}
 			if c.digests.Disproved(r.Peer).Index != 0 && r.Error != "" {
-				st.Failing[id] = forGood
+				note(&st.Failing, id, forGood)
 			}
 		}
 	}
 	for _, id := range c.rec.Involved() {
 		if s := cs.t.Chunkservers.get(id); s != nil && s.up && !s.missing[c.rec.ID].IsZero() {
-			st.Missing[id] = s.beat.Sub(s.missing[c.rec.ID])
+			note(&st.Missing, id, s.beat.Sub(s.missing[c.rec.ID]))
 		}
 	}
 	if c.leader != 0 {
 		st.Leader, st.LeaderOn = st.Reports[c.leader], c.leader
 	}
 	return st
+}
+
+// note sets a duration in a map that is created on demand, because most copysets need none.
+func note(m *map[layout.ChunkserverID]time.Duration, id layout.ChunkserverID, d time.Duration) {
+	if *m == nil {
+		*m = map[layout.ChunkserverID]time.Duration{}
+	}
+	(*m)[id] = d
 }
 
 // advance stores the changes to copysets that the reports show.

@@ -12,7 +12,7 @@
 //	Salvages       table "salvage"      key "state" the lost chunkservers, and the salvage in progress
 //	               table "survivor"     key ID      placement.SalvageOrder of a copyset that is being salvaged
 //	               table "retired"      key ID      tombstone of a retired copyset
-//	planner        no table                         starts the changes to copysets that package placement decides on
+//	planner        table "balance"      key "pools" the pools being rebalanced; it starts what package placement decides
 //
 // The table "cluster" holds the cluster's 16-byte id under the key "id"; it is created once. The table "ids" holds the
 // next free ids under the key "topology"; an id is never reused. Ids in keys are 16 hexadecimal digits.
