@@ -200,7 +200,7 @@ bench-scale: build ## measure a cluster with thousands of volumes and sessions (
 
 .PHONY: bench-scheduler
 bench-scheduler: ## simulate the scheduler on 3 to 1,100 disks, and print convergence, bytes copied and CPU time
-	$(GO) test -count=1 -v -run '^TestSimScenarios$$' ./metaserver/internal/placement -table
+	$(GO) test -count=1 -v -run '^TestScenarios$$' ./metaserver/internal/placement -table
 
 .PHONY: bench-snapshots
 bench-snapshots: build ## measure the pause of a cut and the cost of snapshots (ARGS: see scripts/bench/snapshots)

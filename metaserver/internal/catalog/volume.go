@@ -7,8 +7,8 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"iter"
-	"slices"
 	mrand "math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 

@@ -214,8 +214,8 @@ func (s *sim) random() *simDisk {
 	return all[s.rnd.IntN(len(all))]
 }
 
-// TestSimScenarios has the rows of the table in docs/performance.md.
-func TestSimScenarios(t *testing.T) {
+// TestScenarios has the rows of the table in docs/performance.md.
+func TestScenarios(t *testing.T) {
 	if *printTable {
 		fmt.Println("| event | disks | copysets | rounds | parallel | copied, TiB | minimum, TiB | ratio | spread, points | ms per round: mean, max |")
 		fmt.Println("|---|--:|--:|--:|--:|--:|--:|--:|--:|--:|")
@@ -262,6 +262,11 @@ func simGrowth(t *testing.T) {
 	if !testing.Short() {
 		s.grow(1100, 10)
 		s.measure("100 new disks", balanced)
+		// The rebuild does not wait for the one new disk, so that disk is filled by a second copy.
+		failed := s.random()
+		s.setUp(failed, false)
+		s.add(failed.Zone, diskBytes)
+		s.measure("a disk fails, and a new one is there", goal{spread: promisedSpread, waste: 2.5})
 	}
 }
 

@@ -315,7 +315,9 @@ func (a *audit) order(s *setLoad, voters []voter) []voter {
 		}
 		all = append(all, r)
 	}
-	slices.SortStableFunc(all, func(x, y ranked) int { return cmp.Or(cmp.Compare(y.class, x.class), cmp.Compare(y.fullness, x.fullness)) })
+	slices.SortStableFunc(all, func(x, y ranked) int {
+		return cmp.Or(cmp.Compare(y.class, x.class), cmp.Compare(y.fullness, x.fullness))
+	})
 	for i, r := range all {
 		voters[i] = r.voter
 	}
