@@ -65,6 +65,7 @@ func (r *rack) awaitRemedy(id, text string) rackStatus {
 // TestFaultPoolGrows grows one machine with one replica to three machines with three, while a host reads and writes.
 // The cluster then loses the first machine, rebuilds it, and goes back to one replica.
 func TestFaultPoolGrows(t *testing.T) {
+	long(t)
 	r := newRack(t, "replicas: 1", "operations: 1")
 	first := r.addDisk("a", diskSize)
 	host := startLoadOn(t, r.volume("db", "256M"), mixed)
