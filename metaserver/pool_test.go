@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
@@ -311,4 +312,42 @@ func TestDeletePool(t *testing.T) {
 	must(0, remove(true))(t)
 	_, err = admin.CreatePool(ctx, &metav1.CreatePoolRequest{Name: "default"})
 	wantCode(t, err, codes.AlreadyExists, "already exists")
+}
+
+// TestRemedyFollowsTheCause: the alarms about one chunkserver that is down have one remedy, which depends on what
+// prevents the rebuild.
+func TestRemedyFollowsTheCause(t *testing.T) {
+	t.Parallel()
+	cfg := testConfig("remedies")
+	cfg.RecoverAfter, cfg.Balance = time.Hour, false
+	w := newWorld(t, nil)
+	w.client = dial(t, start(t, cfg, Options{Raiser: w}).address)
+	admin := w.client.Admin()
+	for i, zone := range []string{"a", "b", "c"} {
+		w.add(byte(i+1), zone)
+	}
+	awaitReplicas(t, admin, 3)
+	fill := func(used uint64) {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.alter = func(q *metav1.ChunkserverHeartbeatRequest) {
+			if q.GetId() == 4 {
+				q.Used = used
+			}
+		}
+	}
+	expect := func(remedy string) {
+		t.Helper()
+		awaitRemedy(t, admin, "chunkserver-down", remedy)
+		awaitRemedy(t, admin, "copysets-degraded", remedy)
+	}
+	w.lose(3)
+	expect("Restart chunkserver 3. If its disk is lost, replace the disk")
+	fill(9 << 40 / 10)
+	w.add(4, "c")
+	expect(`If its disk is lost, add a chunkserver to pool "default" in a zone other than a, b, or free space`)
+	fill(1 << 30)
+	expect("min. If its disk is lost, drain it to rebuild them now (ashlar chunkserver drain 3).")
+	must(admin.DrainChunkserver(t.Context(), &metav1.DrainChunkserverRequest{Id: 3}))(t)
+	awaitReplicas(t, admin, 3)
 }

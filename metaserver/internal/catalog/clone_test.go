@@ -43,6 +43,8 @@ type rig struct {
 	held     heldData
 	// free is the free space of each disk, or nil if there is plenty.
 	free atomic.Pointer[uint64]
+	// overcommit is the pool's limit, as a multiple of the size of the volume a.
+	overcommit float64
 }
 
 func newRig(t *testing.T) *rig {
@@ -92,7 +94,7 @@ func (r *rig) Candidates(string) (rooms []placement.Candidate, known bool) {
 	return rooms, true
 }
 func (r *rig) Holding(layout.VolumeID) []layout.CopysetID                        { return nil }
-func (r *rig) Overcommit(string) (float64, uint64)                               { return 0, 0 }
+func (r *rig) Overcommit(string) (float64, uint64)                               { return r.overcommit, 4 << 20 }
 func (r *rig) LastVolume() layout.VolumeID                                       { return 0 }
 func (r *rig) FullDisk([]layout.CopysetID) layout.ChunkserverID                  { return 0 }
 func (r *rig) Stored(layout.VolumeID, []layout.CopysetID) (content, kept uint64) { return 1, 0 }
