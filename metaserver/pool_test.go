@@ -351,3 +351,27 @@ func TestRemedyFollowsTheCause(t *testing.T) {
 	must(admin.DrainChunkserver(t.Context(), &metav1.DrainChunkserverRequest{Id: 3}))(t)
 	awaitReplicas(t, admin, 3)
 }
+
+// TestRebalanceTask: the moves to a new disk are one task, which comes first and leaves the cluster healthy.
+func TestRebalanceTask(t *testing.T) {
+	_, w, admin := cluster(t, "rebalance-task")
+	w.mu.Lock()
+	w.written = 1
+	w.alter = func(q *metav1.ChunkserverHeartbeatRequest) { // the new replicas never catch up
+		for _, c := range q.GetCopysets() {
+			for _, p := range c.GetPeers() {
+				if p.GetChunkserver() == 4 {
+					p.Match = 0
+				}
+			}
+		}
+	}
+	w.mu.Unlock()
+	w.add(4, "a")
+	eventually(t, "a rebalance with its moves", func() bool {
+		tasks := must(admin.ListTasks(t.Context(), &metav1.ListTasksRequest{}))(t).GetTasks()
+		st := must(admin.ClusterStatus(t.Context(), &metav1.ClusterStatusRequest{}))(t)
+		return len(tasks) > 1 && tasks[0].GetKind() == "rebalance" && tasks[0].GetTransfer().GetTotalBytes() >= 4096 && tasks[1].GetKind() == "move" &&
+			st.GetHealthy() && len(st.GetTasks()) == 1
+	})
+}
