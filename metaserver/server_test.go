@@ -282,7 +282,7 @@ func TestStatus(t *testing.T) {
 	})
 	all := strings.Join(st.GetProblems(), "\n")
 	for _, want := range []string{
-		"Chunkserver 1 (127.0.0.1:1) is down, last seen", "Restart chunkserver 2.",
+		"Chunkserver 1 (127.0.0.1:1) is down, last seen", "Start chunkservers 1, 2.",
 		"4 copysets (1, 2, 3, 4) are without quorum", "I/O to part of volume wait is stalled: copyset",
 	} {
 		if !strings.Contains(all, want) {

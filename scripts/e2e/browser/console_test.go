@@ -281,7 +281,7 @@ func clusterFlow(b *tab) {
 	b.press("Tasks", "drain", "chunkserver 4", fmt.Sprintf("of %d copysets", drained.Copysets), "move")
 	b.await(`document.querySelector("#verdict .critical")?.innerText.includes("problems")`)
 	b.check("work")
-	b.press("Overview", "problems", "2 of 4 up", "A chunkserver is down", "Restart chunkserver", "Copysets have no quorum")
+	b.press("Overview", "problems", "2 of 4 up", "A chunkserver is down", "Start chunkservers 1, 2", "Copysets have no quorum")
 	b.check("overview-problems")
 	b.toggle("Pause")
 	must(b.t, b.cl.Signal("chunkserver-1", syscall.SIGCONT))

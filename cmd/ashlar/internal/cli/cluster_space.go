@@ -104,7 +104,7 @@ The rows of a pool count every replica, and add up to the size of its file
 systems. Below a row are its largest items, with the commands that free them.
 Those commands delete data permanently. This command changes nothing.`
 	c.Example = "  ashlar cluster space\n  ashlar cluster space --pool default -o json"
-	c.Flags().StringVar(&pool, "pool", "", "show only this pool")
+	c.Flags().StringVar(&pool, "pool", "", "show only the pool `NAME`")
 	return c
 }
 

@@ -72,7 +72,7 @@ func TestComplete(t *testing.T) {
 		"volume show ": "v", "volume delete ": "v", "target map x --volume ": "v", "gateway remove ": "g", "copyset show ": "3",
 		"target deny x --initiator ": "iqn.h", "target unmap x --lun ": "3\tv", "copyset replace-peer 3 --peer ": "1\ton chunkserver 1",
 		"session list --gateway ": "g", "volume list -o ": "table", "volume unbind v --from ": "iqn.h",
-		"volume create ": "--size", "volume create v --pool ": ":4", "target allow x --chap-secret-file ": ":0",
+		"volume create ": "--size", "volume create v --size ": ":4", "pool set p --replicas ": "1", "target allow x --chap-secret-file ": ":0",
 	} {
 		words := strings.Fields(line)
 		args := append([]string{cobra.ShellCompRequestCmd, words[0], words[1], "--meta", address}, words[2:]...)
