@@ -57,8 +57,8 @@ type Disk struct {
 	purge   atomic.Bool
 	// spent counts the bytes written since startup. upto is its limit until the next Poll, or 0 before the first.
 	spent, upto atomic.Int64
-	// end is the value of spent at which the margin is used up too. overdraft counts the bytes that Accept has let past
-	// it, since no replica was blocked.
+	// end is the value of spent at which the margin is used up too. overdraft counts the bytes that Overdraw has
+	// accepted since a poll found no entry waiting.
 	end, overdraft atomic.Int64
 	polled         atomic.Int64 // the time of the last Poll
 	low            bool
@@ -80,14 +80,13 @@ func (d *Disk) Spend(n int64) bool {
 	return upto > 0 && spent > upto && d.verdict.CompareAndSwap(uint32(Open), uint32(Low))
 }
 
-// Accept reports whether a follower may append an entry that needs n bytes. blocked is set if its replica is already
-// waiting for space. Entries that do not fit in the data file are accepted up to a total of overdraftMax bytes, and the
-// first one regardless of its size. They wait in the raft log, which all copysets of the disk share.
-func (d *Disk) Accept(n, overdraftMax int64, blocked bool) bool {
-	if !blocked && d.spent.Load()+n <= d.end.Load() {
-		return true
-	}
-	if total := d.overdraft.Add(n); total > n && total > overdraftMax {
+// Fits reports whether the data file has space for an entry that needs n bytes. The entry may use the margin.
+func (d *Disk) Fits(n int64) bool { return d.spent.Load()+n <= d.end.Load() }
+
+// Overdraw reports whether an entry that does not fit may wait in the raft log, which all copysets of the disk share.
+// Such entries are accepted up to a total of most bytes, and the first one regardless of its size.
+func (d *Disk) Overdraw(n, most int64) bool {
+	if total := d.overdraft.Add(n); total > n && total > most {
 		d.overdraft.Add(-n)
 		return false
 	}
@@ -114,10 +113,10 @@ func (d *Disk) Report(now time.Duration, leaders int) Report {
 // Sample is the state of a disk at a poll.
 type Sample struct {
 	blockstore.Usage
-	// Queued is the size of the entries that wait for the log writer and take no space yet, in bytes.
+	// Queued is the size of the entries that are on their way to the log and take no space yet, in bytes.
 	Queued int64
-	// Blocked is set if a replica cannot apply its next entry.
-	Blocked bool
+	// Overdrawn is set if an entry that Overdraw has accepted may not be applied yet.
+	Overdrawn bool
 }
 
 // Poll evaluates a disk on which margin bytes above the reserve must stay free. It returns the sample and whether space
@@ -130,7 +129,7 @@ func (d *Disk) Poll(now time.Duration, sample func() Sample, margin int64) (u Sa
 	d.upto.Store(max(1, spent+u.Free-u.Queued-limit))
 	d.end.Store(spent + u.Free - u.Queued - u.Reserve)
 	d.polled.Store(int64(now))
-	if !u.Blocked {
+	if !u.Overdrawn {
 		d.overdraft.Store(0)
 	}
 	if u.Free >= limit {

@@ -2,6 +2,7 @@ package diskspace
 
 import (
 	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -58,6 +59,17 @@ func (s *Shares) Expire(now time.Duration) {
 	s.limited.Store(len(s.mu.of) > 0)
 }
 
+// Full reports whether a chunkserver has reported that its disk is full.
+func (s *Shares) Full(cs layout.ChunkserverID) bool {
+	if !s.limited.Load() {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	x := s.mu.of[cs]
+	return x != nil && x.Verdict == Full
+}
+
 // Take returns the worst verdict of the voters' disks. If that is Open, it takes n bytes from the share of each. The
 // last write of a share may exceed it, so that a write larger than any share is not delayed forever.
 func (s *Shares) Take(m *copyset.Members, n int64) Verdict {
@@ -67,13 +79,15 @@ func (s *Shares) Take(m *copyset.Members, n int64) Verdict {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	worst, limits := Open, make([]*share, 0, copyset.PeersMax)
-	for p, cs := range m.Chunkservers {
-		x := s.mu.of[cs]
-		if x == nil || !m.Voter(p) {
-			continue
-		}
-		if worst, limits = max(worst, x.Verdict), append(limits, x); x.Share <= 0 {
-			worst = max(worst, Low)
+	for _, voters := range [...][]uint64{m.Conf.GetVoters(), m.Conf.GetVotersOutgoing()} {
+		for _, p := range voters {
+			x := s.mu.of[m.Chunkservers[layout.PeerID(p)]]
+			if x == nil || slices.Contains(limits, x) {
+				continue
+			}
+			if worst, limits = max(worst, x.Verdict), append(limits, x); x.Share <= 0 {
+				worst = max(worst, Low)
+			}
 		}
 	}
 	if worst == Open {

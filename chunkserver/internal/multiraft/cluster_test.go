@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -207,8 +208,10 @@ type server struct {
 	host  *Host
 	// deferred is blockstore's Options.DeferredBytes from the next start on.
 	deferred int64
-	stop     context.CancelFunc
-	done     chan struct{}
+	// capacity, if not 0, and reserve are the store's from the next start on.
+	capacity, reserve int64
+	stop              context.CancelFunc
+	done              chan struct{}
 }
 
 type cluster struct {
@@ -274,7 +277,8 @@ func (c *cluster) start(id layout.ChunkserverID) {
 
 func (s *server) openStore(t *testing.T) *blockstore.Store {
 	t.Helper()
-	opts := blockstore.Options{IndexFS: wrapIndex(s.index), GrowStep: 4 << 20, Capacity: 256 << 20, DeferredBytes: s.deferred}
+	opts := blockstore.Options{IndexFS: wrapIndex(s.index), GrowStep: 4 << 20, DeferredBytes: s.deferred}
+	opts.Capacity, opts.Reserve = cmp.Or(s.capacity, 256<<20), s.reserve
 	st, err := blockstore.Open(wrapFS(s.fs), "store", blockstore.Identity{Cluster: [16]byte{1}, Chunkserver: s.id}, opts)
 	if err != nil {
 		t.Fatal(err)

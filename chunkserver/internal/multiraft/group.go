@@ -33,8 +33,11 @@ type Group struct {
 	// abandoned is when the group last proposed to abandon a cut, on the host's clock.
 	abandoned atomic.Int64
 	refusal   atomic.Pointer[refusal] // of the last salvage, or nil
-	shortfall atomic.Pointer[shortfall]
-	tail      checkpoint.LogTail
+	// shortfall is the last entry or raft snapshot rejected for lack of space, and overdrawn the last entry accepted
+	// despite it.
+	shortfall, overdrawn atomic.Pointer[shortfall]
+	resends              map[layout.ChunkserverID]resend // owned by the node's worker
+	tail                 checkpoint.LogTail
 	// truncation orders log truncations before the log's removal. A truncation names only the copyset, which may have
 	// another peer here afterwards.
 	truncation struct {

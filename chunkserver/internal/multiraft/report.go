@@ -72,8 +72,8 @@ func (g *Group) Report() Report {
 	if err := g.node.Err(); err != nil {
 		r.Err, r.Leading = err, false
 	}
-	if r.OutOfSpace = outOfSpace(r.Err); r.OutOfSpace && g.content.Store() != nil {
-		r.Bytes = snapSource{g}.Size()
+	if r.OutOfSpace = outOfSpace(r.Err); r.OutOfSpace {
+		r.Bytes = g.storedBytes()
 	}
 	if r.Leading {
 		r.Usage, r.Versions = g.content.Store().Usage(), g.content.Store().History().Kept()

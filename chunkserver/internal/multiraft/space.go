@@ -47,12 +47,14 @@ func (h *Host) pollSpace() (_ blockstore.Usage, reclaim, soon bool) {
 }
 
 func (h *Host) sampleSpace() diskspace.Sample {
-	s := diskspace.Sample{Queued: h.writer.Queued()}
+	s := diskspace.Sample{Queued: h.nodes.Received() + h.writer.Queued()}
 	s.Usage = h.cfg.Store.Usage()
 	if space, err := h.cfg.FS.Space(h.cfg.Dir); err == nil && space.Free < s.Reserve/reserveFloor {
 		s.Free = min(s.Free, space.Free)
 	}
-	s.Blocked = slices.ContainsFunc(h.groups.Load().all, func(g *Group) bool { return g.content.Blocked() != nil })
+	s.Overdrawn = slices.ContainsFunc(h.groups.Load().all, func(g *Group) bool {
+		return g.lacks(g.overdrawn.Load()) || g.content.Blocked() != nil
+	})
 	return s
 }
 
@@ -141,10 +143,32 @@ func (g *Group) noSpace(index, term uint64, err error) {
 
 // spaceErr returns the reason why the replica cannot catch up, or nil.
 func (g *Group) spaceErr() error {
-	if r := g.shortfall.Load(); r != nil && g.Applied() < r.index && g.node.Report().Term <= r.term {
-		return r.err
+	if s := g.shortfall.Load(); g.lacks(s) {
+		return s.err
 	}
 	return nil
+}
+
+// lacks reports whether a shortfall, which may be nil, still holds.
+func (g *Group) lacks(s *shortfall) bool {
+	return s != nil && g.Applied() < s.index && g.node.Report().Term <= s.term
+}
+
+// storedBytes returns the space that removing the replica frees: its content, and the payloads of unapplied entries.
+func (g *Group) storedBytes() int64 {
+	if g.log == nil { // it could not be recovered
+		return 0
+	}
+	n := snapSource{g}.Size()
+	for i := g.Applied() + 1; ; i++ {
+		term, err := g.log.Term(i)
+		if err != nil {
+			return n
+		}
+		for _, x := range g.log.Extents(i, term) {
+			n += int64(x.Blocks) * layout.BlockSize
+		}
+	}
 }
 
 // outOfSpace reports whether a group's error is due to a full disk.
@@ -168,14 +192,17 @@ func (g *Group) fit(m *raftpb.Message) bool {
 		if e.GetIndex() <= m.GetCommit() {
 			most /= 2
 		}
-		if h.space.Accept(need, most, blocked) {
-			h.spend(need)
-			continue
+		switch {
+		case !blocked && h.space.Fits(need):
+		case h.space.Overdraw(need, most):
+			g.overdrawn.Store(&shortfall{index: e.GetIndex(), term: m.GetTerm()})
+		default:
+			g.noSpace(e.GetIndex(), m.GetTerm(), errEntriesTooLarge)
+			m.Entries = m.Entries[:i]
+			// Acknowledging an empty message would make the leader resend immediately, but it must get a rejection.
+			return i > 0 || !g.hasEntry(m.GetIndex(), m.GetLogTerm())
 		}
-		g.noSpace(e.GetIndex(), m.GetTerm(), errEntriesTooLarge)
-		m.Entries = m.Entries[:i]
-		// The acknowledgement of an empty message would make the leader resend immediately. A rejection is needed.
-		return i > 0 || !g.hasEntry(m.GetIndex(), m.GetLogTerm())
+		h.spend(need)
 	}
 	return true
 }
@@ -265,3 +292,44 @@ func (s *imageSpace) release() { s.g.host.promised.Add(-s.left) }
 
 // SetPurgePossible records whether the metaserver may free space on this disk by purging deleted volumes.
 func (h *Host) SetPurgePossible(possible bool) { h.space.SetPurgePossible(possible) }
+
+// resendEvery is how often a leader sends the same committed entries to a full disk.
+const resendEvery = 5 * time.Second
+
+// resend records when the entries after index were last sent.
+type resend struct {
+	index uint64
+	at    time.Duration
+}
+
+// pacedNetwork implements raftnode.Network. It drops most retransmissions to a full disk, because raft would resend the
+// entries that a follower drops with every heartbeat.
+type pacedNetwork struct{ h *Host }
+
+// Send implements raftnode.Network.
+func (n pacedNetwork) Send(to layout.ChunkserverID, msgs []Message) {
+	if n.h.shares.Full(to) {
+		msgs = slices.DeleteFunc(msgs, func(m Message) bool {
+			g := n.h.Group(m.Copyset)
+			return g != nil && g.sentRecently(to, m.Raft)
+		})
+	}
+	n.h.cfg.Transport.Send(to, msgs)
+}
+
+// sentRecently reports whether m repeats a recent message that starts with a committed write. Only the group's worker
+// sends entries.
+func (g *Group) sentRecently(to layout.ChunkserverID, m *raftpb.Message) bool {
+	if len(m.GetEntries()) == 0 || m.GetIndex() >= m.GetCommit() || copyset.PayloadNeed(m.GetEntries()[0].GetData()) == 0 {
+		return false
+	}
+	now := g.host.now()
+	if last, ok := g.resends[to]; ok && last.index == m.GetIndex() && now-last.at < resendEvery {
+		return true
+	}
+	if g.resends == nil {
+		g.resends = map[layout.ChunkserverID]resend{}
+	}
+	g.resends[to] = resend{m.GetIndex(), now}
+	return false
+}

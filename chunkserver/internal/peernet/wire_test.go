@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	raftv1 "github.com/ashlar-storage/ashlar/api/raft/v1"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/diskspace"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiesce"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -96,7 +97,9 @@ func TestBatchEncoding(t *testing.T) {
 	for i, m := range append(append(samples(), newer(t)...), entries(1, lendMin).Raft, entries(2, 300<<10).Raft, entries(3, lendMin-1).Raft) {
 		msgs = append(msgs, multiraft.Message{Copyset: layout.CopysetID(i * 100), Stamp: uint64(i) << 50, Quiet: quiesce.Incarnation(i%2) << 63, Raft: m})
 	}
-	msgs = append(msgs, multiraft.Message{Quiet: 7}) // a beat
+	for _, space := range []diskspace.Report{{}, {Verdict: diskspace.Low}, {Verdict: diskspace.Full}, {Share: 1 << 30}} {
+		msgs = append(msgs, multiraft.Message{Quiet: 7, Space: space}) // a beat
+	}
 	out := &outgoing{}
 	out.reset()
 	for i := range msgs {
@@ -133,6 +136,9 @@ func check(t *testing.T, b []byte, want multiraft.Message) {
 	in := &incoming{}
 	if err := in.parse(b, false); err != nil || len(in.messages) != 1 {
 		t.Fatal(err)
+	}
+	if s := want.Space; in.messages[0].Space != s || m.GetSpace() != uint32(s.Verdict) || m.GetSpaceShare() != s.Share {
+		t.Fatalf("got %v and %+v, want %+v", m, in.messages[0].Space, s)
 	}
 	if got := in.messages[0]; got.Copyset != want.Copyset || got.Stamp != want.Stamp || got.Quiet != want.Quiet || !proto.Equal(got.Raft, want.Raft) {
 		t.Fatalf("parsed %v, want %v", got.Raft, want.Raft)

@@ -27,6 +27,6 @@ type Message struct {
 
 // Network carries messages to other chunkservers. It may drop, delay, duplicate and reorder them.
 type Network interface {
-	// Send queues messages without blocking. It retains the slice's elements, but not the slice.
+	// Send queues messages without blocking. It retains the slice's elements, but not the slice, which it may modify.
 	Send(to layout.ChunkserverID, msgs []Message)
 }

@@ -53,6 +53,9 @@ func (a *Workers) Liveness() *quiesce.Liveness { return a.liveness }
 // Proposed returns the total size of the pending proposals, in bytes.
 func (a *Workers) Proposed() int64 { return a.proposed.Bytes() }
 
+// Received returns the size of the received entries that no worker has processed yet, in bytes.
+func (a *Workers) Received() int64 { return a.inbox.Load() }
+
 // Run starts the workers as tasks.
 func (a *Workers) Run(tasks *sched.Tasks) {
 	for _, w := range a.workers {

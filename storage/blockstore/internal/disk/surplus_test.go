@@ -64,3 +64,26 @@ func TestGiveBack(t *testing.T) {
 		t.Errorf("all of it: %v, %+v", err, b.Counts())
 	}
 }
+
+// TestRestoreReserve: empty areas go back to the file system as far as something else has taken the reserve.
+func TestRestoreReserve(t *testing.T) {
+	const area = allocator.AreaBlocks * layout.BlockSize
+	mem := vfs.NewMem()
+	b := NewFile(mem, "/", 0, 4*area, area, 1)
+	if err := errors.Join(b.Format([16]byte{1}), b.Open([16]byte{1})); err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close() //nolint:errcheck // a test's
+	runs, err := b.Allocate(16*allocator.AreaBlocks-1, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b.Unallocate(runs)
+	for _, x := range []struct{ free, holes int64 }{{4 * area, 0}, {area + area/2, 3}} {
+		s, _ := mem.Space("/")
+		mem.SetCapacity(s.Total - s.Free + x.free)
+		if b.RestoreReserve(); b.Counts().Holes != x.holes*allocator.AreaBlocks {
+			t.Errorf("with %d bytes free: %+v", x.free, b.Counts())
+		}
+	}
+}
