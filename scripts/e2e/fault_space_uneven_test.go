@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"encoding/json"
 	"slices"
 	"strings"
 	"testing"
@@ -72,7 +73,7 @@ func TestFaultSmallerDisk(t *testing.T) {
 	f.unmap(first / pieceLen)
 	r.awaitStatus("healthy", time.Minute, func(s rackStatus) bool { return s.Healthy })
 	f.verify("healthy")
-	r.run("copyset verify --all")
+	r.compareAllReplicas()
 }
 
 // TestFaultSmallerDiskMissesWrites writes more than the smallest disk holds while its chunkserver is down. It comes back
@@ -101,7 +102,7 @@ func TestFaultSmallerDiskMissesWrites(t *testing.T) {
 	f.unmap(pieces - 64)
 	r.awaitStatus("healthy", 3*time.Minute, func(s rackStatus) bool { return s.Healthy })
 	t.Logf("healthy %v after the UNMAP", time.Since(began).Round(100*time.Millisecond))
-	r.run("copyset verify --all")
+	r.compareAllReplicas()
 
 	r.kill(r.disks[0].name) // every write now needs the small disk
 	host.begin((*load.Load).Run)
@@ -109,4 +110,14 @@ func TestFaultSmallerDiskMissesWrites(t *testing.T) {
 	host.stop()
 	host.verify("with the small disk")
 	f.verify("with the small disk")
+}
+
+// compareAllReplicas fails the test unless the replicas of each copyset are identical.
+func (r *rack) compareAllReplicas() {
+	r.t.Helper()
+	var all []struct{ ID uint64 }
+	must(r.t, json.Unmarshal([]byte(r.run("copyset list -o json")), &all))
+	for _, c := range all {
+		r.run("copyset verify %d", c.ID)
+	}
 }

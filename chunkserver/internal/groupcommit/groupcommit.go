@@ -38,7 +38,7 @@ const (
 	compactIdleEvery = 5 * time.Second
 	// idleEvery is how often load checks for work without being woken.
 	idleEvery = time.Hour
-	// shrinkFor is how long the log is compacted after Shrink, so that the truncations that follow it take effect.
+	// shrinkFor is how long the log is compacted after Shrink.
 	shrinkFor = time.Second
 	// compactStepsMax bounds the compactions of one check, so that appends do not wait long.
 	compactStepsMax = 4

@@ -57,7 +57,6 @@ func (g *Group) Truncate(applied uint64, how checkpoint.TruncateOptions) {
 	index := g.tail.Upto(applied, first, entries, bytes, false, how.All)
 	if how.Reclaim {
 		index = max(index, min(g.tail.Upto(applied, first, entries, bytes, true, false), g.neededFrom(r)))
-		g.host.writer.Shrink()
 	}
 	index = g.images.Keep(index, g.host.now(), r.Commit, r.Match)
 	if index < first {

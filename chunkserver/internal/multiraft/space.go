@@ -33,9 +33,11 @@ func (h *Host) Full() bool { return h.space.Verdict() == diskspace.Full }
 func (h *Host) pollSpace() (_ blockstore.Usage, reclaim, soon bool) {
 	h.cfg.Store.RestoreReserve()
 	s, reclaim, low := h.space.Poll(h.now(), h.sampleSpace, h.cfg.SpaceMargin)
+	low = low || slices.ContainsFunc(h.groups.Load().all, func(g *Group) bool { return g.spaceErr() != nil })
 	var err error
 	switch {
 	case low:
+		h.writer.Shrink()
 		err = h.cfg.Log.TrimSpares()
 	case h.space.Left() > int64(h.cfg.Log.BatchBytes()): // otherwise the spare would fill the disk
 		_, err = h.cfg.Log.PrepareSpare()

@@ -284,3 +284,20 @@ func TestForeignFiles(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// TestLogShrinks: the space that the log has taken since it was opened comes back while the disk is full.
+func TestLogShrinks(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, func(cfg *Config) { cfg.SpaceMargin, cfg.CheckpointEvery = 16*smallMargin, time.Hour })
+	c.found(1)
+	s := c.servers[1]
+	for s.log.Length() < 6 {
+		cmd := c.large(0, 1)
+		cmd.Offset, cmd.CRCs = copyset.SectorSize, nil // not sideloaded
+		c.retry(cmd)
+	}
+	c.halt(1)
+	s.capacity = 16 * smallMargin
+	c.start(1)
+	c.until("a short log", func() bool { u := s.log.Usage(); return u.Segments == 1 && u.Spares <= 2 })
+}
