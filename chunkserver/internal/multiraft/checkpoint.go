@@ -53,6 +53,7 @@ func (g *Group) Truncate(applied uint64, how checkpoint.TruncateOptions) {
 		return
 	}
 	applied = min(applied, g.node.RaftApplied()) // raft may read entries until it learns that they are applied
+	how.Reclaim = how.Reclaim || g.host.Full()
 	entries, bytes, r := g.host.cfg.TailEntries, g.host.cfg.TailBytes, g.node.Report()
 	index := g.tail.Upto(applied, first, entries, bytes, false, how.All)
 	if how.Reclaim {

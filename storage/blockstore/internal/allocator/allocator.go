@@ -12,6 +12,7 @@ package allocator
 
 import (
 	"math/bits"
+	"slices"
 	"sync"
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
@@ -305,6 +306,13 @@ func (a *Allocator) MarkHoles(least uint32) {
 		a.mu.holes = append(a.mu.holes, extent.Run{Start: b, N: n})
 		a.mu.holeBlocks += uint64(n)
 	}
+}
+
+// Holes returns the free runs without disk space.
+func (a *Allocator) Holes() []extent.Run {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.Clone(a.mu.holes)
 }
 
 // Size returns the size of the data file in blocks.

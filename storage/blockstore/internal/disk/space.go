@@ -270,11 +270,22 @@ func (b *space) ReserveRun(r extent.Run) bool { return b.alloc.Reserve(r.Start, 
 
 // markHoles runs after the last ReserveRun and Hold. If the file is sparse, it treats all long free runs as holes,
 // because it is unknown which of them have disk space. That leaves only short runs, so large writes are fragmented
-// until the holes are filled.
+// until the holes are filled. The runs are then deallocated: any disk space that they kept would count as free neither
+// here nor in the file system.
 func (b *space) markHoles() {
 	b.alloc.Settle()
-	if info, err := b.fs.Stat(path.Join(b.dir, BlocksName)); err != nil || info.Allocated < info.Size {
-		b.alloc.MarkHoles(punchMin)
+	info, err := b.fs.Stat(path.Join(b.dir, BlocksName))
+	if err == nil && info.Allocated >= info.Size {
+		return
+	}
+	b.alloc.MarkHoles(punchMin)
+	if err == nil && info.Allocated <= info.Size-b.alloc.Counts().Holes*layout.BlockSize {
+		return // all of them are holes already
+	}
+	for _, r := range b.alloc.Holes() {
+		if !b.punch(r) {
+			return
+		}
 	}
 }
 

@@ -87,3 +87,32 @@ func TestRestoreReserve(t *testing.T) {
 		}
 	}
 }
+
+// TestSparseFileReopened: the free blocks of a file with holes are still available after a restart.
+func TestSparseFileReopened(t *testing.T) {
+	const area = allocator.AreaBlocks * layout.BlockSize
+	mem := vfs.NewMem()
+	mem.SetCapacity(20 * area)
+	b := NewFile(mem, "/", 0, 4*area, 16*area, 1)
+	if err := errors.Join(b.Format([16]byte{1}), b.Open([16]byte{1})); err != nil {
+		t.Fatal(err)
+	}
+	runs, err := b.Allocate(allocator.AreaBlocks, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b.Retire(allocator.AreaBlocks)
+	b.Release(runs, true)
+	had, before := b.Usage()
+	again := NewFile(mem, "/", 0, 4*area, 16*area, 1)
+	if err := errors.Join(b.Close(), again.Open([16]byte{1})); err != nil || had.Holes == 0 {
+		t.Fatal(err, had)
+	}
+	defer again.Close() //nolint:errcheck // a test's
+	if _, now := again.Usage(); now != before {
+		t.Errorf("%d bytes were free, and %d are after the restart", before, now)
+	}
+	if _, err := again.Allocate(15*allocator.AreaBlocks, nil); err != nil {
+		t.Error(err)
+	}
+}
