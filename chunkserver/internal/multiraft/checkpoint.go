@@ -2,6 +2,7 @@ package multiraft
 
 import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/checkpoint"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/diskspace"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
 )
@@ -53,7 +54,7 @@ func (g *Group) Truncate(applied uint64, how checkpoint.TruncateOptions) {
 		return
 	}
 	applied = min(applied, g.node.RaftApplied()) // raft may read entries until it learns that they are applied
-	how.Reclaim = how.Reclaim || g.host.Full()
+	how.Reclaim = how.Reclaim || g.host.space.Verdict() != diskspace.Open
 	entries, bytes, r := g.host.cfg.TailEntries, g.host.cfg.TailBytes, g.node.Report()
 	index := g.tail.Upto(applied, first, entries, bytes, false, how.All)
 	if how.Reclaim {
