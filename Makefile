@@ -161,6 +161,10 @@ soak-status: build ## an hour of load with restarts, in which the status must ra
 soak-restore: build ## random operations and metadata restores against a model, on E2E_ROUNDS clusters (20) from E2E_SEED on
 	E2E_ROUNDS=$(or $(E2E_ROUNDS),20) $(GO) test -v -count=1 -tags e2e -timeout 0 -run '^TestFaultRestoreModel$$' ./scripts/e2e
 
+.PHONY: soak-capacity
+soak-capacity: build ## disks that fill, arrive, fail and change zones at random, on E2E_ROUNDS clusters (10) from E2E_SEED on
+	E2E_ROUNDS=$(or $(E2E_ROUNDS),10) $(GO) test -v -count=1 -tags e2e -timeout 0 -run '^TestFaultCapacityModel$$' ./scripts/e2e
+
 .PHONY: sim
 sim: ## the simulations, SIM_COUNT times (20), each with another seed from SIM_SEED on (the clock); RUN=regexp selects
 	$(call find-test,$(TAGS),$(SIM_PKGS))
