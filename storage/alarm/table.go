@@ -48,7 +48,8 @@ var (
 		ID: "stray-replicas", Severity: Warning, Title: "A chunkserver has replicas that are not in the metadata",
 		Text: "Chunkserver {chunkserver} ({address}) holds {count} replicas that are not in the cluster's metadata, and keeps them. This " +
 			"happens after etcd is restored from an older backup.",
-		Remedy: "Compare ashlar copyset list with the chunkserver's disk before you delete anything.",
+		Remedy: "Start all chunkservers, so that the metadata can be completed. If this is then the only alarm left, restart the " +
+			"chunkserver with an empty directory, and keep the old one until you have checked your volumes.",
 	})
 	DiskFailed = row(Kind{
 		ID: "disk-failed", Severity: Warning, Title: "A disk has failed",

@@ -371,7 +371,8 @@ func TestLeaves(t *testing.T) {
 	t.Setenv(MetaEnv, "m:1,m:2")
 	for _, c := range Commands() {
 		for _, leaf := range leaves(c) {
-			if c.Name() == "context" || leaf.CommandPath() == "machine join" { // they need no cluster, or their token names it
+			// These need no cluster, or their token names it.
+			if c.Name() == "context" || leaf.CommandPath() == "machine join" || leaf.CommandPath() == "chunkserver init" {
 				continue
 			}
 			for _, flag := range []string{"meta", "output", "timeout"} {
