@@ -47,11 +47,11 @@ scrub:
 compaction:
   # Maximum rate at which defragmentation reads and writes, in bytes per second. At least 64 KiB, or 0 to disable it.
   rate-max-bytes: 16777216
-# Raft snapshots copy replicas to other chunkservers, for a rebuild or a rebalance. They are throttled in favor of host
-# I/O.
+# Raft snapshots copy replicas to other chunkservers, for a rebuild or a rebalance. They are throttled when they
+# increase the latency of hosts.
 images:
   # Rate below which the copying of a replica (rebuild or rebalance) is never throttled, in bytes per second for each
-  # replica. It is four times as high if the copyset is missing a replica. At least 64 KiB.
+  # replica. It is four times as high if the copyset is missing a replica or has fewer than three. At least 64 KiB.
   rate-min-bytes: 8388608
 # HOST:PORT of the HTTP server for metrics, health checks and profiles. Empty disables it.
 admin-listen: 127.0.0.1:7450

@@ -4,9 +4,11 @@ package e2e
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -28,6 +30,8 @@ type background struct {
 	cl   *cluster.Cluster
 	r    *loaded
 	seen []measured
+	// shares has the samples of the chunkservers' shares for raft snapshots, taken while replicas moved.
+	shares []float64
 }
 
 // measured is what a load was like meanwhile.
@@ -55,6 +59,7 @@ func (b *background) moved(limit time.Duration, wanted func(replicas int) bool, 
 	b.t.Helper()
 	replicas := -1
 	for end := time.Now().Add(limit); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+		b.sampleShares()
 		replicas = 0
 		moving := false
 		for _, c := range copysets(b.t, b.cl) {
@@ -70,10 +75,27 @@ func (b *background) moved(limit time.Duration, wanted func(replicas int) bool, 
 	b.t.Fatalf("not in time: chunkserver %d has %d replicas", id, replicas)
 }
 
+// sampleShares reads each chunkserver's share for raft snapshots.
+func (b *background) sampleShares() {
+	b.t.Helper()
+	var list []struct {
+		AdminAddress string `json:"admin_address"`
+	}
+	must(b.t, json.Unmarshal([]byte(admin(b.t, b.cl, "chunkserver", "list", "-o", "json")), &list))
+	for _, s := range list {
+		_, rest, _ := strings.Cut(httpText(s.AdminAddress, "/metrics"), "\nashlar_chunkserver_raft_snapshot_share ")
+		var share float64
+		_, err := fmt.Sscan(rest, &share)
+		must(b.t, err)
+		b.shares = append(b.shares, share)
+	}
+}
+
 // TestFaultBackground runs a verified load beside what the cluster does in the background: replicas that are copied to other
 // chunkservers, with images and changes of membership, and back for balance; a scrub of everything; the deletion of a volume that
 // is much larger than the load. No operation fails or takes longer than backgroundPause. With E2E_QUIET=1 the volume is larger, and
-// p99 may be backgroundRatio times what it is without.
+// p99 may be backgroundRatio times what it is without. The moves are measured only while they last, so that a fast move
+// cannot hide its harm in the calm after it.
 func TestFaultBackground(t *testing.T) {
 	long(t)
 	quiet := os.Getenv("E2E_QUIET") != ""
@@ -96,14 +118,18 @@ func TestFaultBackground(t *testing.T) {
 	time.Sleep(least)
 	b.beside("nothing", 3*least, func() {})
 	id := busiest(t, cl)
-	b.beside("a chunkserver is drained", least, func() {
+	b.beside("a chunkserver is drained", 0, func() {
 		admin(t, cl, "chunkserver", "drain", fmt.Sprint(id))
 		b.moved(3*time.Minute, func(n int) bool { return n == 0 }, id)
 	})
-	b.beside("replicas move back", least, func() {
+	b.beside("replicas move back", 0, func() {
 		admin(t, cl, "chunkserver", "drain", fmt.Sprint(id), "--cancel")
 		b.moved(3*time.Minute, func(n int) bool { return n > 0 }, id)
 	})
+	const unmeasured = 0.1 // the share while a gateway reports no latencies
+	if slices.Min(b.shares) == 1 || slices.Contains(b.shares, unmeasured) {
+		t.Errorf("the moves did not follow the latency of the load: shares %v", b.shares)
+	}
 	b.beside("a scrub", least, func() {
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 		defer cancel()

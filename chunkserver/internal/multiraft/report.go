@@ -47,8 +47,10 @@ type Report struct {
 	Bytes      int64
 }
 
-// Degraded reports whether the group is missing a replica. Only the leader knows.
-func (g *Group) Degraded() bool { return g.node.Report().Degraded }
+// Degraded reports whether the group is missing a replica, which only the leader knows, or has too few voters to lose one.
+func (g *Group) Degraded() bool {
+	return g.node.Report().Degraded || len(g.Members().Conf.GetVoters()) < 3
+}
 
 // Report returns the group's current state. Some fields are up to five ticks old.
 func (g *Group) Report() Report {

@@ -34,7 +34,13 @@ type server struct {
 	failWrites, failReads atomic.Int64
 }
 
-func (s *server) RateMin(bool) uint64 { return 77 }
+// RateMin expects that a single voter counts as degraded.
+func (s *server) RateMin(lacking bool) uint64 {
+	if lacking {
+		return 77
+	}
+	return 1
+}
 
 func (s *server) Begin() Pause {
 	s.transfers.Add(1)
