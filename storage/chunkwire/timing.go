@@ -2,6 +2,7 @@ package chunkwire
 
 import (
 	"encoding/binary"
+	"math"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/storage/protofield"
@@ -13,14 +14,15 @@ const (
 	batchTimings = 4
 	// timingSize is the length of an encoded Timing, in bytes.
 	timingSize = 8
-	// TimingsMax is the most timings that a batch reports, and TimingsOverhead their maximum length, in bytes.
-	TimingsMax      = 32
+	// TimingsMax is the most timings that a batch reports.
+	TimingsMax = 32
+	// TimingsOverhead is their maximum length in a batch, in bytes.
 	TimingsOverhead = 3 + TimingsMax*timingSize
 	// LargeMin is the length from which a request counts as large, in bytes.
 	LargeMin = 64 << 10
 
 	timingWrite, timingLarge = 1 << 31, 1 << 30
-	// microsMax is the longest time that a timing can express, in µs.
+	// microsMax is the longest Took that a timing can express, in µs.
 	microsMax = timingLarge - 1
 )
 
@@ -37,17 +39,17 @@ func AppendTimings(f *stream.Frame, timings []Timing) {
 	if len(timings) == 0 {
 		return
 	}
-	micros := func(d time.Duration) uint32 { return uint32(min(max(d.Microseconds(), 0), microsMax)) }
+	micros := func(d time.Duration, most int64) uint32 { return uint32(min(max(d.Microseconds(), 0), most)) }
 	f.Buf = protofield.AppendPrefix(f.Buf, batchTimings, len(timings)*timingSize)
 	for _, t := range timings {
-		took := micros(t.Took)
+		took := micros(t.Took, microsMax)
 		if t.Write {
 			took |= timingWrite
 		}
 		if t.Large {
 			took |= timingLarge
 		}
-		f.Buf = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(f.Buf, micros(t.Age)), took)
+		f.Buf = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(f.Buf, micros(t.Age, math.MaxUint32)), took)
 	}
 }
 

@@ -148,9 +148,12 @@ func sameRequests(t *testing.T, batch *Requests, b []byte) {
 	}
 	plainRequests(want)
 	want.ProtoReflect().SetUnknown(nil)
+	want.Timings = want.GetTimings()[:min(len(want.GetTimings())/timingSize, TimingsMax)*timingSize] // the rest is ignored
 	got := &chunkv1.Requests{Version: batch.Version}
 	f := stream.NewFrame(0)
 	Begin(f)
+	AppendTimings(f, batch.Timings)
+	got.Timings = bytes.Clone(f.Buf[len(f.Buf)-len(batch.Timings)*timingSize:])
 	for i := range batch.List {
 		r := &batch.List[i]
 		got.Requests = append(got.Requests, generatedRequest(r))
@@ -243,6 +246,7 @@ func strangeRequests() [][]byte {
 		{0x12, 4, 0x0a, 2, 8, 1},                                               // an id with a length
 		{0x20, 1, 0x2a, 1, 5, 0x12, 4, 0x78, 1, 0x78, 2},                       // fields that are not known
 		{0x12, 4, 0x4a, 2, 0x20, 1},
+		append([]byte{0x22, 0xac, 2}, bytes.Repeat([]byte{0xff}, 300)...), // too many timings
 	}
 }
 
