@@ -121,7 +121,7 @@ func TestDiff(t *testing.T) {
 		}
 		r, got, end := serve(t, &replica{allocated: want}), make([]bool, len(want)), int64(0)
 		for at := int64(0); at < striped.Size; {
-			changes, next, err := r.Diff(t.Context(), Version{3, &older}, Version{7, striped}, at)
+			changes, next, err := r.Diff(t.Context(), Version{Cut: 3, Map: &older}, Version{Cut: 7, Map: striped}, at)
 			if err != nil || next <= at {
 				t.Fatalf("seed %d at %d: next %d, %v", seed, at, next, err)
 			}
@@ -145,8 +145,8 @@ func TestDiff(t *testing.T) {
 func TestDiffAfterRestore(t *testing.T) {
 	r, smaller := serve(t, &replica{allocated: []bool{true, false, false, true}, stale: true, same: true}), *striped
 	smaller.Size = 2 * block
-	for from, want := range map[Version][]Range{{}: {{0, block, true, false}, {3 * block, block, true, false}}, {3, &smaller}: {{3 * block, block, true, false}}} {
-		if got, _, err := r.Diff(t.Context(), from, Version{7, striped}, 0); err != nil || !slices.Equal(got, want) {
+	for from, want := range map[Version][]Range{{}: {{0, block, true, false}, {3 * block, block, true, false}}, {Cut: 3, Map: &smaller}: {{3 * block, block, true, false}}} {
+		if got, _, err := r.Diff(t.Context(), from, Version{Cut: 7, Map: striped}, 0); err != nil || !slices.Equal(got, want) {
 			t.Errorf("from version %d: %v, %v; want %v", from.Cut, got, err, want)
 		}
 	}
@@ -183,8 +183,8 @@ func TestCounter(t *testing.T) {
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait)
 	wg.Go(func() { _ = c.Run(t.Context()) })
-	known := []Version{{7, striped}}
-	for _, known := range [][]Version{known, append(known, Version{3, striped})} {
+	known := []Version{{Cut: 7, Map: striped}}
+	for _, known := range [][]Version{known, append(known, Version{Cut: 3, Map: striped})} {
 		before := good.counts.Load()
 		if got, ok := c.Count(t.Context(), striped, known); !ok || got.Err != nil || got.Space[7] != (Space{80, 8}) || good.counts.Load() != before+8 {
 			t.Errorf("%+v, %v, %d calls", got, ok, good.counts.Load()-before)
