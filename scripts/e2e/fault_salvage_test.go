@@ -7,6 +7,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
+	"net/url"
 	"os"
 	"regexp"
 	"strings"
@@ -16,6 +19,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
+	"github.com/ashlar-storage/ashlar/scripts/freeport"
 )
 
 // salvageRack returns a rack with three disks in three zones.
@@ -81,7 +85,9 @@ func TestFaultTwoDisksLost(t *testing.T) {
 	r.kill(r.disks[1].name)
 	r.replaceDisk(r.disks[0])
 	r.replaceDisk(r.disks[1])
+	bystander.flow(200)
 	says(t, r.salvage("1,2"), "ashlar volume accept --all", "fsck")
+	bystander.flow(200)
 	r.refused("m1", "cluster salvage --lost 1,2 --apply", "No copyset needs a salvage")
 	says(t, r.run("volume list"), "to be accepted")
 	says(t, r.run("cluster audit"), "Salvage: finish")
@@ -212,7 +218,7 @@ func TestFaultStaleSurvivor(t *testing.T) {
 	expectChunks(t, db, 4)
 }
 
-// TestFaultAllDisksLost salvages copysets without a survivor. Their blocks fail until they are written.
+// TestFaultAllDisksLost salvages copysets without a survivor, in the console. Their blocks fail until they are written.
 func TestFaultAllDisksLost(t *testing.T) {
 	long(t)
 	r := salvageRack(t)
@@ -223,8 +229,23 @@ func TestFaultAllDisksLost(t *testing.T) {
 	for _, d := range r.disks {
 		r.replaceDisk(d)
 	}
-	says(t, r.salvage("1,2,3"), "ALL DATA THERE IS LOST")
-	r.run("volume accept --all")
+	console := r.console()
+	var plan string
+	r.await("the console has a plan", func() bool {
+		plan = httpText(console, "/salvage?lost=1,2,3")
+		return strings.Contains(plan, "to confirm")
+	})
+	says(t, plan, "ALL DATA THERE IS LOST", "salvage 1,2,3")
+	form := url.Values{"do": {"apply"}, "lost": {"1,2,3"}, "typed": {"yes"}}
+	says(t, postForm(t, console, form), "Nothing was changed")
+	form.Set("typed", "salvage 1,2,3")
+	says(t, postForm(t, console, form), "does not agree to lose its data")
+	form.Set("empty", regexp.MustCompile(`name="empty" value="([0-9,]+)"`).FindStringSubmatch(plan)[1])
+	says(t, postForm(t, console, form), "Salvage started")
+	r.await("the volume is accepted", func() bool {
+		return strings.Contains(httpText(console, "/salvage"), "Volumes to accept") &&
+			strings.Contains(postForm(t, console, url.Values{"do": {"accept"}, "name": {"db"}}), "Volume accepted")
+	})
 	eachChunk(t, db, func(ctx context.Context, s *initiator.Session, lba uint64) error {
 		if err := s.Read(ctx, lba, 512, make([]byte, salvageProbe)); !errors.As(err, new(*initiator.StatusError)) || initiator.Retryable(err) {
 			return fmt.Errorf("reading lost block %d: %w", lba, err)
@@ -236,6 +257,26 @@ func TestFaultAllDisksLost(t *testing.T) {
 	r.run("target unmap iqn.2026-11.dev.ashlar.test:db --lun 0")
 	r.run("volume delete db --now")
 	r.awaitHealthy()
+}
+
+// console starts a console, and returns its address.
+func (r *rack) console() string {
+	address := freeport.Address(r.t)
+	cmd := r.command("m1", "console --listen "+address)
+	must(r.t, cmd.Start())
+	r.t.Cleanup(func() { _ = cmd.Wait() }) // the test's context has ended it
+	return address
+}
+
+// postForm submits a form of the console's Salvage page, and returns the next page.
+func postForm(t *testing.T, console string, form url.Values) string {
+	t.Helper()
+	r, err := http.PostForm("http://"+console+"/salvage", form)
+	must(t, err)
+	defer r.Body.Close()
+	page, err := io.ReadAll(r.Body)
+	must(t, err)
+	return string(page)
 }
 
 // loseEtcd starts etcd again without its data.

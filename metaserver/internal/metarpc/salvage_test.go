@@ -1,6 +1,8 @@
 package metarpc
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,8 +12,10 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/salvage"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 func (w *site) plan(lost ...uint64) *metav1.SalvagePlan {
@@ -248,6 +252,7 @@ func TestSalvageLosesItsSurvivor(t *testing.T) {
 	})
 	t.Run("data vanishes", func(t *testing.T) {
 		w := begin(t)
+		w.pass(10)
 		clear(w.disks[4].replicas)
 		clear(w.disks[5].replicas)
 		w.paused = false
@@ -412,6 +417,28 @@ func TestRetireUnusedCopysets(t *testing.T) {
 		w.pass(1)
 		w.must(remove(w))
 	})
+}
+
+// TestSalvageRaisesLevel: the lost chunkservers have not reported in this term, and do not block the upgrade.
+func TestSalvageRaisesLevel(t *testing.T) {
+	w := newSite(t, 4, 3)
+	w.stop(1, 2, 4)
+	w.elect(false)
+	w.pass(7)
+	var raised level.Level
+	w.term().Level, w.term().End = level.Clones, func() {}
+	w.term().RaiseLevel = func(_ context.Context, l level.Level) error { raised = l; return nil }
+	w.refuses("4", 1, 2)
+	w.disks[4].down = false
+	w.pass(1)
+	w.says(w.plan(1, 2).GetWarnings(), "feature level is raised")
+	if raised != 0 {
+		t.Error("a plan or a rejected salvage raised the level")
+	}
+	_, err := w.s.admin.Salvage(w.ctx, &metav1.SalvageRequest{Lost: []uint64{1, 2}})
+	if !errors.Is(err, metastore.ErrFenced) || raised < level.Salvage || !w.finished() {
+		t.Errorf("level %d: %v", raised, err)
+	}
 }
 
 func TestSalvageFailsImport(t *testing.T) {

@@ -316,7 +316,7 @@ func (w *site) salvage(d *siteDisk, id uint64, o *metav1.SalvageCopyset) {
 		r = &siteReplica{peer: o.GetPeer(), access: map[layout.VolumeID]layout.AccessGeneration{}}
 		d.replicas[id] = r
 	}
-	if r.peer != o.GetPeer() || r.failure != "" || r.salvage >= o.GetNumber() {
+	if r == nil || r.peer != o.GetPeer() || r.failure != "" || r.salvage >= o.GetNumber() {
 		return
 	}
 	for _, other := range w.disks {

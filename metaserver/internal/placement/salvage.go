@@ -205,10 +205,10 @@ func (s *CopysetState) Salvaged(c *Cluster, o *SalvageOrder) bool {
 	return s.Quorum(c) && s.Leader.ConfVersion == s.Record.ConfVersion && (o == nil || s.Leader.Salvage >= o.Number)
 }
 
-// Superseded reports whether another peer has to be chosen: the chunkserver of the order is lost, or its replica has
-// failed permanently and there is another survivor.
+// Superseded reports whether another peer has to be chosen: the chunkserver of the order is lost, its replica is gone,
+// or the replica has failed permanently and there is another survivor.
 func (l *Loss) Superseded(s *CopysetState, r *Remains, o *SalvageOrder) bool {
-	return l.has(o.Chunkserver) || len(r.Survivors) > 0 && (s.failed(o.Chunkserver) || !o.Empty && s.lost(o.Chunkserver))
+	return l.has(o.Chunkserver) || !o.Empty && s.lost(o.Chunkserver) || len(r.Survivors) > 0 && s.failed(o.Chunkserver)
 }
 
 // Destination returns the chunkserver for the first peer of a copyset that has no survivor, or 0 if there is none. load

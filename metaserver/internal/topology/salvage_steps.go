@@ -162,7 +162,7 @@ func (ss *Salvages) Retired(id layout.CopysetID) bool {
 func (ss *Salvages) Abandoned() (out []layout.CopysetID) {
 	ss.mu.RLock()
 	defer ss.mu.RUnlock()
-	if ss.t.young(ss.t.o.Now()) {
+	if ss.t.young(ss.t.o.Now()) || !ss.anyIncomplete() {
 		return nil
 	}
 	cl, v := ss.t.state(), ss.view()
@@ -172,6 +172,21 @@ func (ss *Salvages) Abandoned() (out []layout.CopysetID) {
 		}
 	}
 	return out
+}
+
+// anyIncomplete reports whether any copyset lacks a leader or has a member that does not work. It is much cheaper than
+// building the cluster's state. The caller holds the lock.
+func (ss *Salvages) anyIncomplete() bool {
+	broken := func(p placement.Peer) bool {
+		s := ss.t.Chunkservers.get(p.Chunkserver)
+		return s == nil || !s.up || s.diskError != ""
+	}
+	for _, c := range ss.t.Copysets.all() {
+		if c.leader == 0 || len(c.failing) > 0 || slices.ContainsFunc(c.rec.Peers, broken) {
+			return true
+		}
+	}
+	return false
 }
 
 // Retire deletes up to SalvageBatch copysets. The caller ensures that no volume uses them.
