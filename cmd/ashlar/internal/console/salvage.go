@@ -37,7 +37,7 @@ func salvagePage(ctx context.Context, v *visit) (data, error) {
 	plan, err := v.salvagePlan(ctx)
 	if err != nil {
 		v.Error = sentence(err)
-		return out, nil //nolint:nilerr // the form stays, so that the ids can be corrected
+		return out, nil // the form stays, so that the ids can be corrected
 	}
 	out["Plan"], out["Rows"], out["Confirmation"] = plan, adminapi.SalvageRows(plan), adminapi.SalvageConfirmation(plan)
 	out["Empty"] = adminapi.JoinIDs(adminapi.WithoutSurvivor(plan))
