@@ -109,7 +109,7 @@ func TestView(t *testing.T) {
 			first := viewPlace.Index*extent.LeafBlocks - before
 			ents := make([]extent.Entry, before+extent.LeafBlocks)
 			v := newView(src, n, viewPlace.Chunk, first, uint32(len(ents)))
-			if err := (viewStack{v}).fill(first, ents); err != nil {
+			if err := (viewStack{views: []*view{v}}).fill(first, ents); err != nil {
 				t.Fatal(err)
 			}
 			for j, e := range ents {
