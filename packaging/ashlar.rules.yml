@@ -9,7 +9,7 @@ groups:
         labels: {id: chunkserver-down, severity: warning}
         annotations:
           summary: "A chunkserver is down"
-          description: "Restart the chunkserver or, if its disk is lost, drain it (ashlar chunkserver drain ID). Run ashlar cluster status for the details."
+          description: "Restart the chunkserver. If its disk is lost, replace the disk and start the chunkserver with an empty directory. Run ashlar cluster status for the details."
       - alert: AshlarChunkserverReplaced
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"chunkserver-replaced\"}) > 0"
         for: 2m
@@ -17,7 +17,7 @@ groups:
         labels: {id: chunkserver-replaced, severity: warning}
         annotations:
           summary: "A chunkserver has lost its data directory"
-          description: "The cluster rebuilds the lost replicas automatically: see ashlar cluster tasks. Run ashlar cluster status for the details."
+          description: "Wait for the rebuild (ashlar cluster tasks). It needs a quorum, and a disk with enough space. Run ashlar cluster status for the details."
       - alert: AshlarNoChunkservers
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"no-chunkservers\"}) > 0"
         for: 2m
@@ -25,7 +25,7 @@ groups:
         labels: {id: no-chunkservers, severity: warning}
         annotations:
           summary: "There are no chunkservers"
-          description: "Start chunkservers in at least three zones, with the metaservers' addresses in their configuration. Run ashlar cluster status for the details."
+          description: "Start chunkservers in one zone per replica (three by default), with the metaservers' addresses in their configuration. Run ashlar cluster status for the details."
       - alert: AshlarChunkserverClock
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"chunkserver-clock\"}) > 0"
         for: 2m
@@ -42,6 +42,14 @@ groups:
         annotations:
           summary: "A drain is stuck"
           description: "Add a chunkserver to the pool, or cancel the drain (ashlar chunkserver drain ID --cancel). Run ashlar cluster status for the details."
+      - alert: AshlarDrainRunning
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"drain-running\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: drain-running, severity: warning}
+        annotations:
+          summary: "A chunkserver is being drained"
+          description: "Wait for the drain before you stop the chunkserver (ashlar cluster tasks). Run ashlar cluster status for the details."
       - alert: AshlarStrayReplicas
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"stray-replicas\"}) > 0"
         for: 2m
@@ -49,7 +57,7 @@ groups:
         labels: {id: stray-replicas, severity: warning}
         annotations:
           summary: "A chunkserver has replicas that are not in the metadata"
-          description: "Compare ashlar copyset list with the chunkserver's disk before you delete anything. Run ashlar cluster status for the details."
+          description: "Start all chunkservers, so that the metadata can be completed. If this is then the only alarm left, restart the chunkserver with an empty directory, and keep the old one until you have checked your volumes. Run ashlar cluster status for the details."
       - alert: AshlarDiskFailed
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"disk-failed\"}) > 0"
         for: 2m
@@ -65,7 +73,7 @@ groups:
         labels: {id: disk-slow, severity: warning}
         annotations:
           summary: "A disk is slow"
-          description: "Check the disk, its controller and other processes that use it. If it stays slow, drain the chunkserver (ashlar chunkserver drain ID). Run ashlar cluster status for the details."
+          description: "Check the disk, its controller and other processes that use it. If it stays slow, add a chunkserver to its zone and drain the slow one (ashlar chunkserver drain ID). Run ashlar cluster status for the details."
       - alert: AshlarDiskFilling
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"disk-filling\"}) > 0"
         for: 2m
@@ -73,7 +81,7 @@ groups:
         labels: {id: disk-filling, severity: warning}
         annotations:
           summary: "A disk is 85 % full"
-          description: "Add chunkservers or delete data. Run ashlar cluster status for the details."
+          description: "Free space with the commands that ashlar cluster space lists, or add a disk to the zone of that disk. Run ashlar cluster status for the details."
       - alert: AshlarDiskNearlyFull
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"disk-nearly-full\"}) > 0"
         for: 30s
@@ -81,7 +89,7 @@ groups:
         labels: {id: disk-nearly-full, severity: critical}
         annotations:
           summary: "A disk is 95 % full"
-          description: "Add chunkservers or delete data now. Run ashlar cluster status for the details."
+          description: "Free space now with the commands that ashlar cluster space lists, or add a disk to the zone of that disk. Run ashlar cluster status for the details."
       - alert: AshlarDiskFull
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"disk-full\"}) > 0"
         for: 30s
@@ -89,7 +97,15 @@ groups:
         labels: {id: disk-full, severity: critical}
         annotations:
           summary: "A disk is full"
-          description: "Delete snapshots or data that use the full disk, unmap data, or add chunkservers so that the cluster rebalances. Run ashlar cluster status for the details."
+          description: "Free space with the commands that ashlar cluster space lists, which work on full disks, or add a disk to the zone of that disk. Run ashlar cluster status for the details."
+      - alert: AshlarPoolFilling
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"pool-filling\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: pool-filling, severity: warning}
+        annotations:
+          summary: "A pool will be full within a day"
+          description: "Free space with the commands that ashlar cluster space lists, or add a disk to each zone. Run ashlar cluster status for the details."
       - alert: AshlarBlocksDamaged
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"blocks-damaged\"}) > 0"
         for: 30s
@@ -105,7 +121,7 @@ groups:
         labels: {id: index-damaged, severity: warning}
         annotations:
           summary: "A chunkserver's index is damaged"
-          description: "Replace the chunkserver's replicas with ashlar chunkserver drain ID. Run ashlar cluster status for the details."
+          description: "Add a chunkserver to the same zone, and drain the damaged one (ashlar chunkserver drain ID). Run ashlar cluster status for the details."
       - alert: AshlarChunkserverUnreached
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"chunkserver-unreached\"}) > 0"
         for: 2m
@@ -153,7 +169,7 @@ groups:
         labels: {id: no-copysets, severity: warning}
         annotations:
           summary: "There are no copysets"
-          description: "Start chunkservers in at least three zones (see ashlar chunkserver list). Copysets are then created automatically. Run ashlar cluster status for the details."
+          description: "Start chunkservers in one zone per replica (see ashlar chunkserver list). Copysets are then created automatically. Run ashlar cluster status for the details."
       - alert: AshlarNoQuorum
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"no-quorum\"}) > 0"
         for: 30s
@@ -161,7 +177,23 @@ groups:
         labels: {id: no-quorum, severity: critical}
         annotations:
           summary: "Copysets have no quorum"
-          description: "Restart the chunkservers that are down. Run ashlar cluster status for the details."
+          description: "Restart the chunkservers that are down, with their original disks. If a majority of the disks is permanently lost, run the salvage command that ashlar cluster status names (docs/disaster-recovery.md). Run ashlar cluster status for the details."
+      - alert: AshlarSalvageRunning
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"salvage-running\"}) > 0"
+        for: 30s
+        keep_firing_for: 2m
+        labels: {id: salvage-running, severity: critical}
+        annotations:
+          summary: "Copysets are being salvaged"
+          description: "Wait for the salvage to finish (ashlar cluster tasks). Run ashlar cluster status for the details."
+      - alert: AshlarSalvageStuck
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"salvage-stuck\"}) > 0"
+        for: 30s
+        keep_firing_for: 2m
+        labels: {id: salvage-stuck, severity: critical}
+        annotations:
+          summary: "A salvage cannot proceed"
+          description: "Follow the advice that ashlar cluster tasks shows for the salvage. Run ashlar cluster status for the details."
       - alert: AshlarCopysetsDegraded
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"copysets-degraded\"}) > 0"
         for: 2m
@@ -169,7 +201,39 @@ groups:
         labels: {id: copysets-degraded, severity: warning}
         annotations:
           summary: "Copysets are missing a replica"
-          description: "Bring back the chunkservers with the missing replicas, or drain them. Run ashlar cluster status for the details."
+          description: "Restart the chunkservers that are down. Lost replicas are rebuilt automatically if a free zone has a disk with enough space. Run ashlar cluster status for the details."
+      - alert: AshlarZoneShared
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"zone-shared\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: zone-shared, severity: warning}
+        annotations:
+          summary: "Copysets have several replicas in one zone"
+          description: "The replicas move automatically if the pool has a chunkserver in a free zone. Otherwise add one, or correct the zone setting. Run ashlar cluster status for the details."
+      - alert: AshlarWrongPool
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"wrong-pool\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: wrong-pool, severity: warning}
+        annotations:
+          summary: "Copysets have replicas outside their pool"
+          description: "The replicas move automatically if their pool has a chunkserver in a free zone. Otherwise add one, or correct the pool setting. Run ashlar cluster status for the details."
+      - alert: AshlarSurplusReplicas
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"surplus-replicas\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: surplus-replicas, severity: warning}
+        annotations:
+          summary: "Copysets have more replicas than their pool"
+          description: "Set the replica count with ashlar pool set. Surplus replicas are deleted only after that. Run ashlar cluster status for the details."
+      - alert: AshlarPoolBelowSetting
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"pool-below-setting\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: pool-below-setting, severity: warning}
+        annotations:
+          summary: "A pool has fewer replicas than the metaserver's setting"
+          description: "Choose the pool's replica count with ashlar pool set. Run ashlar cluster status for the details."
       - alert: AshlarReplicasLagging
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"replicas-lagging\"}) > 0"
         for: 2m
@@ -185,7 +249,7 @@ groups:
         labels: {id: move-waits, severity: warning}
         annotations:
           summary: "A replica move is waiting for a chunkserver that is down"
-          description: "After a minute the replica goes to another chunkserver, if one can take it. To skip the wait, drain the chunkserver that is down (ashlar chunkserver drain ID). Run ashlar cluster status for the details."
+          description: "Restart the chunkserver that is down. Otherwise the replica goes to another chunkserver after a minute, if one can take it. Run ashlar cluster status for the details."
       - alert: AshlarReplicaDiffers
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"replica-differs\"}) > 0"
         for: 2m
@@ -274,6 +338,14 @@ groups:
         annotations:
           summary: "A restored volume needs confirmation"
           description: "Make sure that one side of the host cluster that shares the volume has stopped, then run: ashlar volume accept VOLUME. Run ashlar cluster status for the details."
+      - alert: AshlarVolumeSalvaged
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"volume-salvaged\"}) > 0"
+        for: 30s
+        keep_firing_for: 2m
+        labels: {id: volume-salvaged, severity: critical}
+        annotations:
+          summary: "Salvaged volumes need to be accepted"
+          description: "Unmount the salvaged volumes on their hosts, release them (ashlar volume accept --all), and check their file systems before you use them. Run ashlar cluster status for the details."
       - alert: AshlarVolumeGone
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"volume-gone\"}) > 0"
         for: 2m
@@ -298,6 +370,22 @@ groups:
         annotations:
           summary: "A restored volume has data beyond its size"
           description: "Resize the volume to its former size, which is at least the size in this command: ashlar volume resize VOLUME --size SIZE. Run ashlar cluster status for the details."
+      - alert: AshlarVolumeLostBlocks
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"volume-lost-blocks\"}) > 0"
+        for: 30s
+        keep_firing_for: 2m
+        labels: {id: volume-lost-blocks, severity: critical}
+        annotations:
+          summary: "A volume has lost blocks"
+          description: "List the lost ranges with ashlar volume show VOLUME. Overwrite or discard them on a host, for example by restoring a backup, roll back to a snapshot without lost blocks, or delete the volume (docs/snapshots.md, Lost blocks). Run ashlar cluster status for the details."
+      - alert: AshlarVolumesLostBlocks
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"volumes-lost-blocks\"}) > 0"
+        for: 30s
+        keep_firing_for: 2m
+        labels: {id: volumes-lost-blocks, severity: critical}
+        annotations:
+          summary: "More volumes have lost blocks"
+          description: "Find them in the field lost of ashlar volume list -o json. Run ashlar cluster status for the details."
       - alert: AshlarImportUnknown
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"import-unknown\"}) > 0"
         for: 2m
