@@ -12,7 +12,7 @@ func TestSpaceMessage(t *testing.T) {
 	var s Space
 	v := reflect.ValueOf(&s).Elem()
 	for i := range v.NumField() {
-		v.Field(i).SetInt(int64(i+1) << 33)
+		v.Field(i).Set(reflect.ValueOf(int64(i+1) << 33).Convert(v.Field(i).Type()))
 	}
 	m := reflect.ValueOf(space(&s)).Elem()
 	for i := range v.NumField() {
