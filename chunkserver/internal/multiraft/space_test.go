@@ -288,7 +288,9 @@ func TestForeignFiles(t *testing.T) {
 // TestLogShrinks: the space that the log has taken since it was opened comes back while the disk is full.
 func TestLogShrinks(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 1, func(cfg *Config) { cfg.SpaceMargin, cfg.CheckpointEvery = 16*smallMargin, 100*time.Millisecond })
+	c := newCluster(t, 1, func(cfg *Config) {
+		cfg.SpaceMargin, cfg.CheckpointEvery, cfg.TailEntries = 16*smallMargin, 100*time.Millisecond, 1
+	})
 	c.found(1)
 	s := c.servers[1]
 	for s.log.Length() < 6 {
