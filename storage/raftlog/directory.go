@@ -121,7 +121,7 @@ func (d *directory) ReleaseSpare() error {
 
 // dropSpare deletes a spare if there are more than keep, and reports whether it did.
 func (d *directory) dropSpare(keep int) (bool, error) {
-	if n, _ := d.pool.count(); n <= keep || d.usable() != nil {
+	if n, _ := d.pool.count(); n <= keep || d.failed.Load() != nil || d.done.Load() {
 		return false, nil
 	}
 	sp, ok := d.pool.take(false)
