@@ -3,7 +3,11 @@ package sim
 import (
 	"time"
 
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cluster"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 const (
@@ -25,6 +29,9 @@ const (
 func (s *simulation) fillUneven() {
 	f := cluster.StartFiller(s.Cluster)
 	if s.opts.Steady {
+		s.Net.Take = func(from, _ layout.ChunkserverID, m multiraft.Message) bool { // the smallest disk only follows
+			return int(from) == len(s.Plan.Sizes) && m.Raft.GetType() == raftpb.MsgPreVote
+		}
 		s.Spawn(nil, "watch", s.watchReplicas)
 	} else {
 		s.Spawn(nil, "outages", s.nemesis.Outages)
