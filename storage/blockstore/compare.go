@@ -204,9 +204,9 @@ func (h History) CountLifetimes(first layout.ChunkID) (counts []Count, lifetimes
 				return true
 			})
 			for _, n := range live.LostNumbers() {
-				counts = append(counts, Count{Version: n})
+				at, _ := slices.BinarySearchFunc(counts, n, func(c Count, n uint64) int { return cmp.Compare(c.Version, n) })
+				counts = slices.Insert(counts, at, Count{Version: n})
 			}
-			slices.SortFunc(counts, func(a, b Count) int { return cmp.Compare(a.Version, b.Version) })
 			return err
 		}
 	})

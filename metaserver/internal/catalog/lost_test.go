@@ -19,7 +19,8 @@ func (r *rig) Salvage(_ context.Context, c layout.CopysetID, _ uint64, step snap
 	id, n, base := step.Volume, step.Number, step.Base
 	s, from := r.held.inv[id][c], r.held.inv[base.Volume][c].Versions
 	r.mu.Unlock()
-	versions, text := map[uint64]snapshots.VersionState{}, ""
+	var text string
+	versions := map[uint64]snapshots.VersionState{}
 	for number, v := range s.Versions {
 		versions[number] = v
 	}
