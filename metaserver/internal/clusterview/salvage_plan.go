@@ -29,6 +29,8 @@ type salvagePlan struct {
 	// absent are the chunkservers that may have a better replica. needed are those without which other copysets have no
 	// quorum.
 	absent, needed []layout.ChunkserverID
+	// ahead describes each failed replica that has a more recent log than the survivors of its copyset.
+	ahead []string
 }
 
 // SalvagePlan returns what a salvage would do if the named chunkservers are lost.
@@ -133,6 +135,9 @@ func (b *salvagePlan) copyset(c topology.Copyset, used bool) {
 	m := &metav1.SalvageOfCopyset{Id: uint64(id), Waits: b.salvageWaits(&b.loss, c, &r, v.Orders[id], b.named)}
 	if o := v.Orders[id]; r.Hopeless && (o == nil || b.loss.Superseded(c.CopysetState, &r, o)) {
 		b.absent, m.WithoutSurvivor = append(b.absent, r.Absent...), r.Nothing()
+		if r.FailedAhead() {
+			b.ahead = append(b.ahead, fmt.Sprintf("copyset %d on chunkserver %d: %s", id, r.Failed[0].Chunkserver, r.Failed[0].Error))
+		}
 		if m.GetWaits() == "" && r.Unsettled {
 			m.Waits = fmt.Sprintf("A replica of copyset %d has only just stopped working, and gets up to a minute to recover.", id)
 		}
@@ -240,6 +245,10 @@ func (b *salvagePlan) warnings() {
 	if n := len(b.fresh); n > 0 {
 		b.warn("Make sure that %s cannot run with the old %s: power off any machine that is only unreachable. A chunkserver that "+
 			"is merely cut off could keep serving old data.", chunkserverList(b.fresh), one(n, "disk", "disks"))
+	}
+	if n := len(b.ahead); n > 0 {
+		b.warn("%s a replica that does not work, but has more recent data than the survivors (%s). The salvage deletes such replicas. "+
+			"To keep their writes, fix that first, restart the chunkserver, and check the plan again.", counted(n, "has", "have"), b.ahead[0])
 	}
 	var gateways []string
 	for _, g := range b.Cluster.Gateways {

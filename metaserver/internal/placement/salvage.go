@@ -85,6 +85,15 @@ func (r *Remains) Ready() bool {
 // Nothing reports whether it is certain that no replica is left.
 func (r *Remains) Nothing() bool { return r.Ready() && len(r.Survivors) == 0 }
 
+// FailedAhead reports whether the first failed replica has a more recent log than the survivor that a salvage chooses.
+func (r *Remains) FailedAhead() bool {
+	if len(r.Failed) == 0 || len(r.Survivors) == 0 {
+		return false
+	}
+	f, s := r.Failed[0], r.Survivors[0]
+	return cmp.Or(cmp.Compare(f.LastTerm, s.LastTerm), cmp.Compare(f.LastIndex, s.LastIndex)) > 0
+}
+
 // reports returns the reports of all chunkservers that are up and not lost.
 func (l *Loss) reports(s *CopysetState) map[layout.ChunkserverID]*ReplicaReport {
 	all := map[layout.ChunkserverID]*ReplicaReport{}

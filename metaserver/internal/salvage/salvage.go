@@ -45,6 +45,8 @@ const (
 	closedMin = 5 * time.Second
 	// failingMin is how long rounds must fail before the status reports it. The first requests may precede the leader.
 	failingMin = 10 * time.Second
+	// deletionPoll is how often a waiting deletion checks for a salvage. A survivor needs several heartbeats to lead.
+	deletionPoll = 20 * time.Millisecond
 )
 
 // Copysets sends requests to the leaders of closed copysets. All methods are idempotent.
@@ -298,5 +300,18 @@ func (r Raiser) DeleteVolume(ctx context.Context, c layout.CopysetID, v layout.V
 	case r.Salvages.Has(c):
 		return errSalvaging
 	}
+	// The request is retried while the copyset has no leader, so it must end if a salvage begins meanwhile.
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		defer cancel()
+		for !r.Salvages.Has(c) {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(deletionPoll):
+			}
+		}
+	}()
 	return r.Raiser.DeleteVolume(ctx, c, v)
 }

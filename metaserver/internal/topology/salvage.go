@@ -107,7 +107,8 @@ func (ss *Salvages) load(ctx context.Context) error {
 		return err
 	}
 	return metastore.LoadAll(ctx, store, retiredTable, func(_ string, v *retirement) error {
-		ss.mu.retired[v.ID] = true
+		// An earlier release ignores the tombstone, and takes the copyset back if its replicas return.
+		ss.mu.retired[v.ID] = ss.t.Copysets.get(v.ID) == nil
 		return nil
 	})
 }
