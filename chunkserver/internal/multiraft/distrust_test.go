@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/raft/v3/raftpb"
+
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -42,6 +44,13 @@ func TestDistrust(t *testing.T) {
 		}
 		if err := h.Join(c.ctx(), testCopyset, peer); !errors.Is(err, ErrExists) {
 			t.Errorf("it is made again: %v", err)
+		}
+		snap := &raftpb.Message{
+			Type: raftpb.MsgSnap.Enum(), To: new(uint64(peer)), Snapshot: &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(1000))}},
+		}
+		if in, err := h.ReceiveImage(Message{Copyset: testCopyset, Raft: snap, ImageBytes: layout.BlockSize}); err == nil {
+			in.Close()
+			t.Error("it receives a raft snapshot")
 		}
 	}
 	check()

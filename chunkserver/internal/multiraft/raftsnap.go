@@ -79,6 +79,9 @@ func (h *Host) ReceiveImage(m Message) (*Incoming, error) {
 		g.node.Deliver(0, &Message{Copyset: m.Copyset, Raft: m.Raft}) // raft notifies the leader, which missed the response to an earlier one
 		return nil, fmt.Errorf("multiraft: copyset %d has already applied the raft snapshot's entries", g.id)
 	}
+	if err := g.node.Err(); err != nil { // it may have no content
+		return nil, err
+	}
 	if h.receiving.Add(1) > int64(2*h.cfg.ImagesMax) {
 		h.receiving.Add(-1)
 		return nil, errors.New("multiraft: too many incoming raft snapshots")
