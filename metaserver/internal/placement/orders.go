@@ -150,11 +150,10 @@ func Step(s *CopysetState) (string, layout.ChunkserverID, Order) {
 		return StepLearn, s.LeaderOn, change(MemberChange{op.NewPeer, op.NewChunkserver, AddLearner})
 	case neu.Role == Learner && !caughtUp(l, neu):
 		return StepCatchUp, 0, Order{}
+	case (neu.Role == Learner || old && l.voters() == 2) && !s.works(op.NewChunkserver, op.NewPeer):
+		// The quorum may need the new voter from now on, or it would have the only copy.
+		return StepWait, 0, Order{}
 	case neu.Role == Learner && (op.OldPeer == 0 || old && l.voters() == 1):
-		// The quorum grows, and may need the new voter from now on.
-		if !s.works(op.NewChunkserver, op.NewPeer) {
-			return StepWait, 0, Order{}
-		}
 		return StepAdd, s.LeaderOn, change(promote)
 	case neu.Role == Learner && !old:
 		return StepPromote, s.LeaderOn, change(promote)
