@@ -145,12 +145,16 @@ func (ps *Pools) CheckDelete(name string, force bool) error {
 		}
 	}
 	servers := ps.servers(name)
+	others := slices.DeleteFunc(ps.t.state().Copysets, func(c *placement.CopysetState) bool { return c.Record.Pool == name })
 	for _, s := range servers {
 		switch now := ps.t.o.Now(); {
 		case s.up:
 			return apierr.New(apierr.Precondition, "chunkserver %d of pool %q is up: stop all chunkservers of the pool first (ashlar chunkserver list)", s.rec.ID, name)
 		case s.beat.IsZero() && ps.t.young(now):
 			return ps.t.tooYoung(now)
+		}
+		if err := Needed(*s.rec, others); err != nil { // it may have been in another pool before
+			return err
 		}
 	}
 	if len(servers) > 0 && !force {
