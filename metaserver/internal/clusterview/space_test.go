@@ -110,3 +110,14 @@ func TestSpaceOfSharedFileSystem(t *testing.T) {
 		t.Errorf("%v", got)
 	}
 }
+
+// TestPurgeCommand: volume purge takes a number for the id of an unrecorded volume first, so such a name is not used.
+func TestPurgeCommand(t *testing.T) {
+	for name, want := range map[string]string{"db": "db", "12": "7"} {
+		v := &catalog.VolumeRecord{ID: 7, Name: name}
+		r := &spaceReport{View: &View{Catalog: &catalog.View{Trash: []*catalog.VolumeRecord{v}}}}
+		if got := r.purge(v); got != "ashlar volume purge "+want {
+			t.Errorf("volume %q: %s", name, got)
+		}
+	}
+}

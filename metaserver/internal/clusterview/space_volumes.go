@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
@@ -231,9 +232,8 @@ func (r *spaceReport) trashItem(h *catalog.Holder, purged []*catalog.VolumeRecor
 
 // purge returns the command that purges a volume. It uses the name if that is unambiguous.
 func (r *spaceReport) purge(v *catalog.VolumeRecord) string {
-	if slices.ContainsFunc(r.Catalog.Trash, func(o *catalog.VolumeRecord) bool {
-		return o.ID != v.ID && (o.Name == v.Name || o.ID.String() == v.Name)
-	}) {
+	_, err := strconv.ParseUint(v.Name, 10, 64) // a number may be the id of another volume, even an unrecorded one
+	if err == nil || slices.ContainsFunc(r.Catalog.Trash, func(o *catalog.VolumeRecord) bool { return o.ID != v.ID && o.Name == v.Name }) {
 		return "ashlar volume purge " + v.ID.String()
 	}
 	return "ashlar volume purge " + v.Name
