@@ -172,7 +172,7 @@ func (m *capacityModel) followRemedies() {
 
 var (
 	remedyStart   = regexp.MustCompile(`(?:Restart|restart|Start) chunkservers? (\d+(?:, \d+)*)`)
-	remedyCommand = regexp.MustCompile(`ashlar (cluster salvage(?: --lost [\d,]+)?|volume accept --all|chunkserver drain \d+)(?:$|[).;:])`)
+	remedyCommand = regexp.MustCompile(`ashlar (cluster salvage(?: --lost [\d,]+)?|volume accept --all|chunkserver (?:drain|remove) \d+)(?:$|[).;:])`)
 	remedyReplace = regexp.MustCompile(`Restart chunkserver (\d+)\. If its disk is lost, replace the disk`)
 	remedyOther   = regexp.MustCompile(`[Aa]dd a chunkserver to pool "default"(?: in a zone other than (\w(?:, \w\b)*))?|Start one with a new disk`)
 	remedyZone    = regexp.MustCompile(`add a disk to zone (\w)`)
