@@ -6,6 +6,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -34,8 +35,9 @@ func sendParts(im *Image, in *Installer, short bool) error {
 // tracedFS records the I/O on a data file, and fails the reads that include the byte at bad.
 type tracedFS struct {
 	vfs.FS
-	direct, prefetched, unannounced, writes int
-	announced                               map[int64]bool
+	direct, prefetched, unannounced int
+	writes                          atomic.Int64 // a checkpoint writes in parallel
+	announced                       map[int64]bool
 	// last is the offset of the last direct read.
 	bad, last int64
 }
@@ -71,7 +73,7 @@ func (f *tracedFile) ReadAt(p []byte, off int64) (int, error) {
 }
 
 func (f *tracedFile) WriteAt(p []byte, off int64) (int, error) {
-	f.fs.writes++
+	f.fs.writes.Add(1)
 	return f.File.WriteAt(p, off)
 }
 
@@ -149,8 +151,8 @@ func TestImageIO(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if source.direct > x.directMax || source.prefetched > x.prefetchedMax || source.unannounced > 0 || destination.writes > 2 {
-				t.Errorf("reads: %d direct, %d prefetched, %d others; %d writes", source.direct, source.prefetched, source.unannounced, destination.writes)
+			if source.direct > x.directMax || source.prefetched > x.prefetchedMax || source.unannounced > 0 || destination.writes.Load() > 2 {
+				t.Errorf("reads: %d direct, %d prefetched, %d others; %d writes", source.direct, source.prefetched, source.unannounced, destination.writes.Load())
 			}
 			mustRead(t, got, chunk0, 0, data)
 		})

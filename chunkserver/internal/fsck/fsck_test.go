@@ -68,7 +68,7 @@ func TestPrevented(t *testing.T) {
 				t.Fatal(err)
 			}
 			state := copyset.New(nil, 0, 0).Marshal()
-			state[min(c.flip, len(state)-1)] ^= 0x80
+			state[min(c.flip, len(state)-1)] ^= 0x40
 			if err := errors.Join(s.Commit([]*blockstore.Frozen{p.Freeze(state)}), s.Close()); err != nil {
 				t.Fatal(err)
 			}
