@@ -260,7 +260,7 @@ func TestFaultLostBlocks(t *testing.T) {
 
 	// Metadata from before the salvage learns of the loss from the copysets.
 	r.loseEtcd()
-	r.run("cluster restore %s", r.path("backup.gz"))
+	r.run("cluster restore %s --older", r.path("backup.gz"))
 	r.awaitLossAlarm("a", true)
 	r.awaitLossAlarm("b", true)
 	r.await("the volumes are reconciled", func() bool { return !strings.Contains(r.run("volume list --deleted -o json"), "reconciling") })

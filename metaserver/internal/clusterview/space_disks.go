@@ -139,8 +139,8 @@ func (r *spaceReport) addFileSystem(disks []topology.Chunkserver) {
 		empty = free + reserve
 	}
 	empty = min(empty, cmp.Or(size-min(files, size), empty)) // the numbers were not sampled at one instant
-	free = min(free, empty)
-	reserve = min(reserve, empty-free)
+	reserve = min(reserve, empty)
+	free = min(free, empty-reserve)
 	r.rows[rowFree].Bytes += free
 	r.rows[rowReserve].Bytes += reserve
 	r.rows[rowOverLimit].Bytes += empty - free - reserve
