@@ -121,8 +121,8 @@ func (d *directory) ReleaseSpare() error {
 
 // dropSpare deletes a spare if there are more than keep, and reports whether it did.
 func (d *directory) dropSpare(keep int) (bool, error) {
-	if n, _ := d.pool.count(); n <= keep || d.failed.Load() != nil || d.done.Load() {
-		return false, nil
+	if n, _ := d.pool.count(); n <= keep || d.usable() != nil {
+		return false, nil //nolint:nilerr // a failed or closed log changes no files, and its appends report the error
 	}
 	sp, ok := d.pool.take(false)
 	if !ok {
