@@ -175,6 +175,10 @@ func TestPoolRestored(t *testing.T) {
 		return err == nil
 	})
 	awaitRemedy(t, admin, "surplus-replicas", "Raise the replica count (ashlar pool set default --replicas 3), or delete")
+	eventually(t, "the leaders on all chunkservers have reported their three members", func() bool {
+		all := must(admin.ListCopysets(t.Context(), &metav1.ListCopysetsRequest{}))(t).GetCopysets()
+		return !slices.ContainsFunc(all, func(c *metav1.Copyset) bool { return len(c.GetPeers()) != 3 })
+	})
 	_, err := setReplicas(t, admin, 1, false)
 	wantCode(t, err, codes.FailedPrecondition, "pass --force")
 	if p := must(setReplicas(t, admin, 3, false))(t); p.GetCopysetsBelow() > 0 {
