@@ -18,7 +18,7 @@ import (
 )
 
 // cluster starts a metaserver and three chunkservers and waits for copysets.
-func cluster(t *testing.T, name string) (*daemon, *world, metav1.AdminClient) {
+func cluster(t *testing.T, name string, changes ...func(*Config)) (*daemon, *world, metav1.AdminClient) {
 	t.Helper()
 	t.Parallel()
 	w := newWorld(t, nil)
@@ -28,6 +28,9 @@ func cluster(t *testing.T, name string) (*daemon, *world, metav1.AdminClient) {
 	}
 	cfg := testConfig(name)
 	cfg.SealKeyFile = key
+	for _, change := range changes {
+		change(&cfg)
+	}
 	d := start(t, cfg, Options{Raiser: w, Version: "1"})
 	w.client = dial(t, d.address)
 	for i := range byte(3) {
@@ -72,7 +75,7 @@ func wantCode(t *testing.T, err error, code codes.Code, text string) {
 
 // TestCluster goes the whole way: chunkservers, copysets, a volume, a target, exports, attaching, unmapping, deleting.
 func TestCluster(t *testing.T) {
-	_, w, admin := cluster(t, "whole")
+	_, w, admin := cluster(t, "whole", func(c *Config) { c.LeaderMoves = 0 }) // exports name no leader during a transfer
 	ctx := t.Context()
 	if n := serving(t, admin); n != 4 {
 		t.Errorf("%d copysets, want 4: one per round of the three zones", n)
