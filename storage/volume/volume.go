@@ -111,6 +111,7 @@ type Client struct {
 	outage     outage
 	numbers    numbers
 	refused    refused
+	weights    weights
 }
 
 // New returns a client. inFlight limits the bytes of data in flight, and must be at least 1. If moved is not nil, it is
