@@ -23,6 +23,9 @@ const (
 	// batch is flushed on its own.
 	indexMemtable    = 16 << 20
 	indexMemtableMin = 256 << 10
+	// indexMemtablesKept is the number of memtables that Pebble keeps between flushes: the current one and one for
+	// reuse. It subtracts them from its block cache.
+	indexMemtablesKept = 2
 	// indexMemtables is the number of unflushed memtables at which Pebble stalls writes. That must not happen; see
 	// CheckSpace.
 	indexMemtables = 64
@@ -77,7 +80,7 @@ func (l indexLogger) Fatalf(format string, args ...any) {
 }
 
 // OpenIndex opens the Pebble store under dir. If create is set, it creates a new one, replacing any incomplete one left
-// by a crash.
+// by a crash. cacheSize is the memory for cached blocks, in bytes; the memtables come on top.
 func OpenIndex(dir string, fs pebblevfs.FS, cacheSize int64, create bool, p *Poison) (*Index, error) {
 	x := &Index{poison: p}
 	x.full.ended(nil)
@@ -87,7 +90,8 @@ func OpenIndex(dir string, fs pebblevfs.FS, cacheSize int64, create bool, p *Poi
 			return nil, &IOError{Op: "index", Err: err}
 		}
 	}
-	cache := pebble.NewCache(cacheSize)
+	memtable := min(indexMemtable, max(cacheSize, indexMemtableMin))
+	cache := pebble.NewCache(cacheSize + indexMemtablesKept*memtable)
 	defer cache.Unref()
 	po := &pebble.Options{
 		FS:                          manifestFS{fs, &x.full},
@@ -95,7 +99,7 @@ func OpenIndex(dir string, fs pebblevfs.FS, cacheSize int64, create bool, p *Poi
 		DisableWAL:                  true,
 		ErrorIfNotExists:            !create,
 		FormatMajorVersion:          indexFormat,
-		MemTableSize:                uint64(min(indexMemtable, max(cacheSize, indexMemtableMin))),
+		MemTableSize:                uint64(memtable),
 		MemTableStopWritesThreshold: indexMemtables,
 		L0CompactionThreshold:       indexFlushes,
 		L0StopWritesThreshold:       indexFlushesMax,

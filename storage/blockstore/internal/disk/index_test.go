@@ -1,0 +1,56 @@
+package disk
+
+import (
+	"testing"
+
+	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
+	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// TestIndexCacheHoldsBlocks reads an index that is smaller than its cache twice. The second pass must not miss, although
+// Pebble subtracts its memtables from the cache.
+func TestIndexCacheHoldsBlocks(t *testing.T) {
+	const (
+		cacheSize = indexMemtableMin // the memtables have their full size from the start
+		flushes   = 2
+		leaves    = 100
+	)
+	x, err := OpenIndex("", pebblevfs.NewMem(), cacheSize, true, NewPoison(zap.NewNop()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer x.Close()
+	id := func(i int) extent.LeafID {
+		return extent.LeafID{Chunk: layout.ChunkID{Volume: 1, Index: uint32(i % leaves)}, Index: uint32(i / leaves)}
+	}
+	for f := range flushes {
+		b := x.DB.NewBatch()
+		for i := f * leaves; i < (f+1)*leaves; i++ {
+			var l extent.Leaf
+			for k := range uint32(extent.LeafBlocks) {
+				l.Set(k, extent.Entry{Addr: extent.Addr(1 + i*extent.LeafBlocks + int(k)), CRC: k})
+			}
+			if err := b.Set(extent.AppendLeafKey(nil, 1, id(i)), l.AppendTo(nil), nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := x.Write(b); err != nil {
+			t.Fatal(err)
+		}
+	}
+	misses := func() int64 {
+		before := x.DB.Metrics().BlockCache.Misses
+		for i := range flushes * leaves {
+			if l, err := x.Leaf(1, id(i)); l == nil || err != nil {
+				t.Fatalf("leaf %d: %v, %v", i, l, err)
+			}
+		}
+		return x.DB.Metrics().BlockCache.Misses - before
+	}
+	if first, second := misses(), misses(); first == 0 || second != 0 {
+		t.Errorf("%d lookups missed the cache %d times, and %d times when repeated", flushes*leaves, first, second)
+	}
+}
