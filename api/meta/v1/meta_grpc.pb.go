@@ -33,6 +33,7 @@ const (
 	Admin_DeleteVolume_FullMethodName      = "/ashlar.meta.v1.Admin/DeleteVolume"
 	Admin_UndeleteVolume_FullMethodName    = "/ashlar.meta.v1.Admin/UndeleteVolume"
 	Admin_RenameVolume_FullMethodName      = "/ashlar.meta.v1.Admin/RenameVolume"
+	Admin_LimitVolume_FullMethodName       = "/ashlar.meta.v1.Admin/LimitVolume"
 	Admin_AcceptVolume_FullMethodName      = "/ashlar.meta.v1.Admin/AcceptVolume"
 	Admin_CreateSnapshot_FullMethodName    = "/ashlar.meta.v1.Admin/CreateSnapshot"
 	Admin_ListSnapshots_FullMethodName     = "/ashlar.meta.v1.Admin/ListSnapshots"
@@ -140,6 +141,12 @@ type AdminClient interface {
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if the new name is invalid. ALREADY_EXISTS if it
 	// is taken. FAILED_PRECONDITION during a clone, rollback or import of the volume.
 	RenameVolume(ctx context.Context, in *RenameVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
+	// LimitVolume sets, changes or removes the I/O limit and the weight of a volume. It first raises the cluster's feature
+	// level if that is too low for limits.
+	//
+	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if a value is out of range, if no field is
+	// present, or for a burst without a limit. FAILED_PRECONDITION if the feature level cannot be raised yet.
+	LimitVolume(ctx context.Context, in *LimitVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
 	// AcceptVolume confirms a volume after a salvage or a metadata restore, so that hosts can use it. Each call clears one
 	// blocker, in this order: a salvage, reservations that the restore may have set back, a reconciliation that cannot
 	// finish, an import with an unknown outcome. Other volumes are left unchanged.
@@ -458,6 +465,16 @@ func (c *adminClient) RenameVolume(ctx context.Context, in *RenameVolumeRequest,
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Volume)
 	err := c.cc.Invoke(ctx, Admin_RenameVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) LimitVolume(ctx context.Context, in *LimitVolumeRequest, opts ...grpc.CallOption) (*Volume, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Volume)
+	err := c.cc.Invoke(ctx, Admin_LimitVolume_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1031,6 +1048,12 @@ type AdminServer interface {
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if the new name is invalid. ALREADY_EXISTS if it
 	// is taken. FAILED_PRECONDITION during a clone, rollback or import of the volume.
 	RenameVolume(context.Context, *RenameVolumeRequest) (*Volume, error)
+	// LimitVolume sets, changes or removes the I/O limit and the weight of a volume. It first raises the cluster's feature
+	// level if that is too low for limits.
+	//
+	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if a value is out of range, if no field is
+	// present, or for a burst without a limit. FAILED_PRECONDITION if the feature level cannot be raised yet.
+	LimitVolume(context.Context, *LimitVolumeRequest) (*Volume, error)
 	// AcceptVolume confirms a volume after a salvage or a metadata restore, so that hosts can use it. Each call clears one
 	// blocker, in this order: a salvage, reservations that the restore may have set back, a reconciliation that cannot
 	// finish, an import with an unknown outcome. Other volumes are left unchanged.
@@ -1305,6 +1328,9 @@ func (UnimplementedAdminServer) UndeleteVolume(context.Context, *UndeleteVolumeR
 }
 func (UnimplementedAdminServer) RenameVolume(context.Context, *RenameVolumeRequest) (*Volume, error) {
 	return nil, status.Error(codes.Unimplemented, "method RenameVolume not implemented")
+}
+func (UnimplementedAdminServer) LimitVolume(context.Context, *LimitVolumeRequest) (*Volume, error) {
+	return nil, status.Error(codes.Unimplemented, "method LimitVolume not implemented")
 }
 func (UnimplementedAdminServer) AcceptVolume(context.Context, *AcceptVolumeRequest) (*Volume, error) {
 	return nil, status.Error(codes.Unimplemented, "method AcceptVolume not implemented")
@@ -1599,6 +1625,24 @@ func _Admin_RenameVolume_Handler(srv interface{}, ctx context.Context, dec func(
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServer).RenameVolume(ctx, req.(*RenameVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_LimitVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(LimitVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).LimitVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_LimitVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).LimitVolume(ctx, req.(*LimitVolumeRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -2521,6 +2565,10 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Admin_RenameVolume_Handler,
 		},
 		{
+			MethodName: "LimitVolume",
+			Handler:    _Admin_LimitVolume_Handler,
+		},
+		{
 			MethodName: "AcceptVolume",
 			Handler:    _Admin_AcceptVolume_Handler,
 		},
@@ -2735,6 +2783,7 @@ const (
 	Node_RegisterGateway_FullMethodName      = "/ashlar.meta.v1.Node/RegisterGateway"
 	Node_GatewayHeartbeat_FullMethodName     = "/ashlar.meta.v1.Node/GatewayHeartbeat"
 	Node_ReportSessions_FullMethodName       = "/ashlar.meta.v1.Node/ReportSessions"
+	Node_ShareLimits_FullMethodName          = "/ashlar.meta.v1.Node/ShareLimits"
 	Node_WatchExports_FullMethodName         = "/ashlar.meta.v1.Node/WatchExports"
 	Node_Attach_FullMethodName               = "/ashlar.meta.v1.Node/Attach"
 	Node_Number_FullMethodName               = "/ashlar.meta.v1.Node/Number"
@@ -2757,6 +2806,9 @@ type NodeClient interface {
 	GatewayHeartbeat(ctx context.Context, in *GatewayHeartbeatRequest, opts ...grpc.CallOption) (*GatewayHeartbeatReply, error)
 	// ReportSessions replaces the list of a gateway's sessions. The list is for display, and is kept only in memory.
 	ReportSessions(ctx context.Context, in *ReportSessionsRequest, opts ...grpc.CallOption) (*ReportSessionsReply, error)
+	// ShareLimits reports a gateway's use of the volumes' limits, and returns its shares of them. A gateway calls it every
+	// second while it serves a volume with a limit, and once more after that. Nothing is stored in etcd.
+	ShareLimits(ctx context.Context, in *ShareLimitsRequest, opts ...grpc.CallOption) (*ShareLimitsReply, error)
 	// WatchExports streams everything that a gateway exports: immediately, and again after each change.
 	WatchExports(ctx context.Context, in *WatchExportsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Exports], error)
 	// Attach issues a new epoch for (volume, initiator), which moves the initiator's path to this gateway. A gateway that
@@ -2833,6 +2885,16 @@ func (c *nodeClient) ReportSessions(ctx context.Context, in *ReportSessionsReque
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ReportSessionsReply)
 	err := c.cc.Invoke(ctx, Node_ReportSessions_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeClient) ShareLimits(ctx context.Context, in *ShareLimitsRequest, opts ...grpc.CallOption) (*ShareLimitsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ShareLimitsReply)
+	err := c.cc.Invoke(ctx, Node_ShareLimits_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -2949,6 +3011,9 @@ type NodeServer interface {
 	GatewayHeartbeat(context.Context, *GatewayHeartbeatRequest) (*GatewayHeartbeatReply, error)
 	// ReportSessions replaces the list of a gateway's sessions. The list is for display, and is kept only in memory.
 	ReportSessions(context.Context, *ReportSessionsRequest) (*ReportSessionsReply, error)
+	// ShareLimits reports a gateway's use of the volumes' limits, and returns its shares of them. A gateway calls it every
+	// second while it serves a volume with a limit, and once more after that. Nothing is stored in etcd.
+	ShareLimits(context.Context, *ShareLimitsRequest) (*ShareLimitsReply, error)
 	// WatchExports streams everything that a gateway exports: immediately, and again after each change.
 	WatchExports(*WatchExportsRequest, grpc.ServerStreamingServer[Exports]) error
 	// Attach issues a new epoch for (volume, initiator), which moves the initiator's path to this gateway. A gateway that
@@ -2995,6 +3060,9 @@ func (UnimplementedNodeServer) GatewayHeartbeat(context.Context, *GatewayHeartbe
 }
 func (UnimplementedNodeServer) ReportSessions(context.Context, *ReportSessionsRequest) (*ReportSessionsReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReportSessions not implemented")
+}
+func (UnimplementedNodeServer) ShareLimits(context.Context, *ShareLimitsRequest) (*ShareLimitsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ShareLimits not implemented")
 }
 func (UnimplementedNodeServer) WatchExports(*WatchExportsRequest, grpc.ServerStreamingServer[Exports]) error {
 	return status.Error(codes.Unimplemented, "method WatchExports not implemented")
@@ -3127,6 +3195,24 @@ func _Node_ReportSessions_Handler(srv interface{}, ctx context.Context, dec func
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(NodeServer).ReportSessions(ctx, req.(*ReportSessionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Node_ShareLimits_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ShareLimitsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServer).ShareLimits(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Node_ShareLimits_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServer).ShareLimits(ctx, req.(*ShareLimitsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -3287,6 +3373,10 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ReportSessions",
 			Handler:    _Node_ReportSessions_Handler,
+		},
+		{
+			MethodName: "ShareLimits",
+			Handler:    _Node_ShareLimits_Handler,
 		},
 		{
 			MethodName: "Attach",

@@ -327,8 +327,11 @@ type Figures struct {
 	Waiting uint64 `protobuf:"varint,7,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	// held_ms_per_second is the time for which the gateway throttled operations, summed over all of them.
 	HeldMsPerSecond float64 `protobuf:"fixed64,8,opt,name=held_ms_per_second,json=heldMsPerSecond,proto3" json:"held_ms_per_second,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// limited is the fraction of the time, from 0 to 1, during which commands waited for the volume's I/O limit. For
+	// several gateways it is the highest of theirs. It is set only for a volume, or for a gateway's part of one.
+	Limited       float64 `protobuf:"fixed64,100,opt,name=limited,proto3" json:"limited,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Figures) Reset() {
@@ -413,6 +416,13 @@ func (x *Figures) GetWaiting() uint64 {
 func (x *Figures) GetHeldMsPerSecond() float64 {
 	if x != nil {
 		return x.HeldMsPerSecond
+	}
+	return 0
+}
+
+func (x *Figures) GetLimited() float64 {
+	if x != nil {
+		return x.Limited
 	}
 	return 0
 }
@@ -706,8 +716,10 @@ type NamedFigures struct {
 	// figures is absent for a daemon that has not reported recently.
 	Figures *Figures `protobuf:"bytes,3,opt,name=figures,proto3" json:"figures,omitempty"`
 	// used and capacity are set for a disk, in bytes.
-	Used          uint64 `protobuf:"varint,4,opt,name=used,proto3" json:"used,omitempty"`
-	Capacity      uint64 `protobuf:"varint,5,opt,name=capacity,proto3" json:"capacity,omitempty"`
+	Used     uint64 `protobuf:"varint,4,opt,name=used,proto3" json:"used,omitempty"`
+	Capacity uint64 `protobuf:"varint,5,opt,name=capacity,proto3" json:"capacity,omitempty"`
+	// limit is set for a volume, as in Volume.
+	Limit         *VolumeLimit `protobuf:"bytes,100,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -775,6 +787,13 @@ func (x *NamedFigures) GetCapacity() uint64 {
 		return x.Capacity
 	}
 	return 0
+}
+
+func (x *NamedFigures) GetLimit() *VolumeLimit {
+	if x != nil {
+		return x.Limit
+	}
+	return nil
 }
 
 type ListTasksRequest struct {
@@ -1063,7 +1082,7 @@ var File_api_meta_v1_watch_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\n" +
-	"\x17api/meta/v1/watch.proto\x12\x0eashlar.meta.v1\"\x97\x01\n" +
+	"\x17api/meta/v1/watch.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/limit.proto\"\x97\x01\n" +
 	"\x05Alarm\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bseverity\x18\x02 \x01(\tR\bseverity\x12\x14\n" +
@@ -1087,7 +1106,7 @@ const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"unreadable\x12\"\n" +
 	"\rbegan_unix_ms\x18\x03 \x01(\x03R\vbeganUnixMs\x12\x1d\n" +
 	"\n" +
-	"done_bytes\x18\x04 \x01(\x04R\tdoneBytes\"\xc0\x02\n" +
+	"done_bytes\x18\x04 \x01(\x04R\tdoneBytes\"\xda\x02\n" +
 	"\aFigures\x12(\n" +
 	"\x10reads_per_second\x18\x01 \x01(\x01R\x0ereadsPerSecond\x12*\n" +
 	"\x11writes_per_second\x18\x02 \x01(\x01R\x0fwritesPerSecond\x121\n" +
@@ -1096,7 +1115,8 @@ const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\x06p50_us\x18\x05 \x01(\x04R\x05p50Us\x12\x15\n" +
 	"\x06p99_us\x18\x06 \x01(\x04R\x05p99Us\x12\x18\n" +
 	"\awaiting\x18\a \x01(\x04R\awaiting\x12+\n" +
-	"\x12held_ms_per_second\x18\b \x01(\x01R\x0fheldMsPerSecond\"[\n" +
+	"\x12held_ms_per_second\x18\b \x01(\x01R\x0fheldMsPerSecond\x12\x18\n" +
+	"\alimited\x18d \x01(\x01R\alimited\"[\n" +
 	"\aTraffic\x12\x17\n" +
 	"\aspan_ms\x18\x01 \x01(\x04R\x06spanMs\x127\n" +
 	"\avolumes\x18\x02 \x03(\v2\x1d.ashlar.meta.v1.VolumeTrafficR\avolumes\"\x8d\x02\n" +
@@ -1117,13 +1137,14 @@ const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\avolumes\x18\x01 \x03(\v2\x1c.ashlar.meta.v1.NamedFiguresR\avolumes\x128\n" +
 	"\bgateways\x18\x02 \x03(\v2\x1c.ashlar.meta.v1.NamedFiguresR\bgateways\x122\n" +
 	"\x05disks\x18\x03 \x03(\v2\x1c.ashlar.meta.v1.NamedFiguresR\x05disks\x12-\n" +
-	"\x05total\x18\x04 \x01(\v2\x17.ashlar.meta.v1.FiguresR\x05total\"\x95\x01\n" +
+	"\x05total\x18\x04 \x01(\v2\x17.ashlar.meta.v1.FiguresR\x05total\"\xc8\x01\n" +
 	"\fNamedFigures\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x121\n" +
 	"\afigures\x18\x03 \x01(\v2\x17.ashlar.meta.v1.FiguresR\afigures\x12\x12\n" +
 	"\x04used\x18\x04 \x01(\x04R\x04used\x12\x1a\n" +
-	"\bcapacity\x18\x05 \x01(\x04R\bcapacity\"\x12\n" +
+	"\bcapacity\x18\x05 \x01(\x04R\bcapacity\x121\n" +
+	"\x05limit\x18d \x01(\v2\x1b.ashlar.meta.v1.VolumeLimitR\x05limit\"\x12\n" +
 	"\x10ListTasksRequest\"<\n" +
 	"\x0eListTasksReply\x12*\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x14.ashlar.meta.v1.TaskR\x05tasks\"\xa4\x02\n" +
@@ -1174,6 +1195,7 @@ var file_api_meta_v1_watch_proto_goTypes = []any{
 	(*ListTasksReply)(nil),     // 11: ashlar.meta.v1.ListTasksReply
 	(*Task)(nil),               // 12: ashlar.meta.v1.Task
 	(*Transfer)(nil),           // 13: ashlar.meta.v1.Transfer
+	(*VolumeLimit)(nil),        // 14: ashlar.meta.v1.VolumeLimit
 }
 var file_api_meta_v1_watch_proto_depIdxs = []int32{
 	2,  // 0: ashlar.meta.v1.Links.broken:type_name -> ashlar.meta.v1.BrokenLink
@@ -1183,13 +1205,14 @@ var file_api_meta_v1_watch_proto_depIdxs = []int32{
 	9,  // 4: ashlar.meta.v1.ShowFiguresReply.disks:type_name -> ashlar.meta.v1.NamedFigures
 	4,  // 5: ashlar.meta.v1.ShowFiguresReply.total:type_name -> ashlar.meta.v1.Figures
 	4,  // 6: ashlar.meta.v1.NamedFigures.figures:type_name -> ashlar.meta.v1.Figures
-	12, // 7: ashlar.meta.v1.ListTasksReply.tasks:type_name -> ashlar.meta.v1.Task
-	13, // 8: ashlar.meta.v1.Task.transfer:type_name -> ashlar.meta.v1.Transfer
-	9,  // [9:9] is the sub-list for method output_type
-	9,  // [9:9] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	14, // 7: ashlar.meta.v1.NamedFigures.limit:type_name -> ashlar.meta.v1.VolumeLimit
+	12, // 8: ashlar.meta.v1.ListTasksReply.tasks:type_name -> ashlar.meta.v1.Task
+	13, // 9: ashlar.meta.v1.Task.transfer:type_name -> ashlar.meta.v1.Transfer
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_watch_proto_init() }
@@ -1197,6 +1220,7 @@ func file_api_meta_v1_watch_proto_init() {
 	if File_api_meta_v1_watch_proto != nil {
 		return
 	}
+	file_api_meta_v1_limit_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
