@@ -344,6 +344,15 @@ func (c *cluster) until(what string, f func() bool) {
 	c.t.Fatalf("not in time: %s", what)
 }
 
+// leased reports whether g is a leader with a lease. A quiesced leader has none, so it is woken, as by a read.
+func leased(g *Group) bool {
+	if g.node.Leased() {
+		return true
+	}
+	g.node.NoLease()
+	return false
+}
+
 // leader waits for a leader with a lease among the servers that are not in except.
 func (c *cluster) leader(except ...layout.ChunkserverID) layout.ChunkserverID {
 	c.t.Helper()
@@ -355,7 +364,7 @@ func (c *cluster) leader(except ...layout.ChunkserverID) layout.ChunkserverID {
 			for _, e := range except {
 				skip = skip || e == id
 			}
-			if !skip && g.node.Leased() {
+			if !skip && leased(g) {
 				found = id
 				return true
 			}

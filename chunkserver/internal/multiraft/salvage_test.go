@@ -43,7 +43,7 @@ func (c *cluster) closed(at layout.ChunkserverID, number uint64) {
 		if _, r := c.read(at, 0); salvaged && r.Status == Done {
 			c.t.Fatal("a closed copyset served a read")
 		}
-		return salvaged && g.node.Leased()
+		return salvaged && leased(g)
 	})
 	before := g.Applied()
 	raise := copyset.Command{Op: copyset.OpRaise, Chunk: layout.ChunkID{Volume: 3}, Initiator: 5, Fence: layout.Fence{Epoch: 9}, Access: 1}
@@ -120,7 +120,7 @@ func TestSalvage(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.grow(at, 4, 40, true)
-	c.until("the new peer leads", func() bool { _ = c.group(at).TransferLeader(c.ctx(), 40); return c.group(4).node.Leased() })
+	c.until("the new peer leads", func() bool { _ = c.group(at).TransferLeader(c.ctx(), 40); return leased(c.group(4)) })
 	c.closed(4, 2)
 	if out := c.retry(copyset.Command{Op: copyset.OpOpen, Seq: 1}); out.Code != copyset.StaleCut || out.Cut != 2 {
 		t.Errorf("the number of an earlier salvage: %+v", out)
