@@ -182,7 +182,7 @@ conformance: build ## libiscsi's iscsi-test-cu, each test alone, with a table
 	E2E_CONFORMANCE=1 $(GO) test -v -count=1 -tags e2e -timeout 60m -run '^TestConformance$$' ./scripts/e2e
 
 .PHONY: bench
-bench: build ## measure against Debian's tgt in the same run (ARGS: see scripts/bench)
+bench: build ## measure against Debian's tgt, and with ARGS='-other FILE' against another build (ARGS: see scripts/bench)
 	$(GO) run ./scripts/bench $(ARGS)
 
 PARTS  = ^Benchmark(Append|AppendCPU|Write4K|Write1M|Read4K|Read1M|Checksum)$$

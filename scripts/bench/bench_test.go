@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -72,8 +73,8 @@ func TestSumAndTable(t *testing.T) {
 	for range 100 {
 		w.hist.Add(time.Millisecond)
 	}
-	before := cpuTimes{roles: map[string]time.Duration{"a": 0, "b": time.Second}}
-	after := cpuTimes{roles: map[string]time.Duration{"a": 10 * time.Millisecond, "b": time.Second}, own: time.Second}
+	before := usage{roles: map[string]time.Duration{"a": 0, "b": time.Second}}
+	after := usage{roles: map[string]time.Duration{"a": 10 * time.Millisecond, "b": time.Second}, own: time.Second}
 	r := sum([]*worker{w}, workload{name: "x", block: 4096}, time.Second, before, after)
 	if r.IOPS != 100 || r.CPUMicros != 100 || r.OwnMicros != 10000 || r.Errors != 1 || r.MBps != 0.4096 {
 		t.Errorf("%+v", r)
@@ -86,5 +87,43 @@ func TestSumAndTable(t *testing.T) {
 	}
 	if m := median([]float64{5, 1, 3}); m != 3 {
 		t.Errorf("median %v", m)
+	}
+}
+
+func TestOther(t *testing.T) {
+	if opt, err := parse([]string{"-other", "old"}); err != nil || strings.Join(opt.targets, " ") != "ashlar other tgt-sync" {
+		t.Errorf("%v, %v", opt.targets, err)
+	}
+	if _, err := parse([]string{"-targets", "ashlar,other"}); err == nil {
+		t.Error("the target other without a binary")
+	}
+}
+
+func TestRatios(t *testing.T) {
+	opt, err := parse([]string{"-workloads", "rw4k-q1,sw1m-s4q32-neighbour,rw4k-q1-busy"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	err = table(&out, opt, []result{
+		{Target: "ashlar", Workload: "rw4k-q1", IOPS: 1000, P50Micros: 800, P99Micros: 2000, CPUMicros: 900},
+		{Target: "tgt-sync", Workload: "rw4k-q1", IOPS: 4000, P50Micros: 200, P99Micros: 1000, CPUMicros: 100},
+		{Target: "ashlar", Workload: "sw1m-s4q32-neighbour", MBps: 200},
+		{Target: "ashlar", Workload: "rw4k-q1-busy", IOPS: 250, P50Micros: 2400, P99Micros: 16000, NeighbourMBps: 190},
+	})
+	text := strings.Join(strings.Fields(out.String()), " ")
+	for _, want := range []string{"rw4k-q1 0.25 4.00 2.00 9.00", "rw4k-q1-busy rw4k-q1 ashlar 0.25 3.00 8.00 - 0.95"} {
+		if err != nil || !strings.Contains(text, want) {
+			t.Errorf("no %q (%v) in\n%s", want, err, out.String())
+		}
+	}
+}
+
+// TestMachineIsNotLimited: outside its own namespace, the benchmark must not touch the loopback device.
+func TestMachineIsNotLimited(t *testing.T) {
+	t.Setenv(namespaceVar, "")
+	t.Setenv("PATH", t.TempDir())
+	if _, err := limitLoopback(t.Context(), 1); !errors.Is(err, errSkipped) {
+		t.Errorf("got %v", err)
 	}
 }

@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
@@ -136,7 +138,7 @@ func fillWith(ctx context.Context, opt options, tg target) error {
 	return cmd.Run()
 }
 
-// fillMax is the time limit for that.
+// fillMax is the time limit for one pass over the unit.
 const fillMax = 10 * time.Minute
 
 // measureWith runs one workload with another load generator.
@@ -149,11 +151,26 @@ func measureWith(ctx context.Context, opt options, tg target, wl workload) (resu
 			pids = append(pids, strconv.Itoa(p))
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, opt.ramp+opt.seconds+time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, opt.ramp+opt.seconds+fillMax)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, opt.load, append(wl.loadArgs(opt, tg), "--pids", strings.Join(pids, ","))...)
+	args := append(wl.loadArgs(opt, tg), "--pids", strings.Join(pids, ","))
+	if wl.condition == cold {
+		args = append(args, "--once")
+	}
+	cmd := exec.CommandContext(ctx, opt.load, args...)
 	cmd.Stderr = os.Stderr
+	var written float64
+	var g errgroup.Group
+	if wl.write {
+		g.Go(func() (err error) {
+			written, err = tg.writtenDuring(opt.ramp, opt.seconds)
+			return err
+		})
+	}
 	out, err := cmd.Output()
+	if werr := g.Wait(); werr != nil {
+		return result{}, errors.Join(err, werr)
+	}
 	var rep loadReport
 	if jerr := json.Unmarshal(out, &rep); jerr != nil {
 		return result{}, errors.Join(err, jerr)
@@ -163,6 +180,7 @@ func measureWith(ctx context.Context, opt options, tg target, wl workload) (resu
 		Seconds: opt.seconds.Seconds(), IOPS: rep.Total.IOPS, MBps: rep.Total.MBps, Errors: rep.Errors,
 		MeanMicros: rep.Total.Lat.Mean, P50Micros: rep.Total.Lat.P50, P99Micros: rep.Total.Lat.P99,
 		MaxMicros: rep.Total.Lat.Max, OwnMicros: rep.Own * 1e6 / n, RoleMicros: map[string]float64{},
+		Amplification: written / (n * float64(wl.block)),
 	}
 	for _, s := range rep.Servers {
 		if s.CPU < 0 {

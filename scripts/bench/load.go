@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,66 +15,6 @@ import (
 	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
 )
-
-// workload is one pattern of access.
-type workload struct {
-	name     string
-	write    bool
-	random   bool
-	block    int
-	depth    int
-	sessions int
-}
-
-// workloads are all that exist, in the order in which they run.
-var workloads = []workload{
-	{"rw4k-q1", true, true, 4 << 10, 1, 1},
-	{"rr4k-q1", false, true, 4 << 10, 1, 1},
-	{"rw4k-q32", true, true, 4 << 10, 32, 1},
-	{"rr4k-q32", false, true, 4 << 10, 32, 1},
-	{"rw4k-s4q32", true, true, 4 << 10, 32, 4},
-	{"rr4k-s4q32", false, true, 4 << 10, 32, 4},
-	{"sw1m-q8", true, false, 1 << 20, 8, 1},
-	{"sr1m-q8", false, false, 1 << 20, 8, 1},
-}
-
-// engineWorkloads are the workloads for targets over memory.
-var engineWorkloads = []workload{
-	{"rw4k-q1", true, true, 4 << 10, 1, 1},
-	{"rr4k-q1", false, true, 4 << 10, 1, 1},
-	{"rw4k-q32", true, true, 4 << 10, 32, 1},
-	{"rr4k-q32", false, true, 4 << 10, 32, 1},
-	{"rw4k-q128", true, true, 4 << 10, 128, 1},
-	{"rr4k-q128", false, true, 4 << 10, 128, 1},
-	{"rw4k-s4q32", true, true, 4 << 10, 32, 4},
-	{"rr4k-s4q32", false, true, 4 << 10, 32, 4},
-	{"sw128k-q16", true, false, 128 << 10, 16, 1},
-	{"sr128k-q16", false, false, 128 << 10, 16, 1},
-	{"sw1m-q8", true, false, 1 << 20, 8, 1},
-	{"sr1m-q8", false, false, 1 << 20, 8, 1},
-	{"sw1m-s4q8", true, false, 1 << 20, 8, 4},
-	{"sr1m-s4q8", false, false, 1 << 20, 8, 4},
-}
-
-// choose picks workloads by name; none is all of them.
-func choose(names string, all []workload) ([]workload, error) {
-	if names == "" {
-		return all, nil
-	}
-	var out []workload
-	for n := range strings.SplitSeq(names, ",") {
-		found := false
-		for _, w := range all {
-			if w.name == n {
-				out, found = append(out, w), true
-			}
-		}
-		if !found {
-			return nil, fmt.Errorf("unknown workload %q", n)
-		}
-	}
-	return out, nil
-}
 
 const (
 	stampEvery = 4096
@@ -212,7 +151,11 @@ func (w *worker) run(ctx context.Context, begin, end time.Time) {
 	rnd := rand.New(rand.NewPCG(uint64(w.id), uint64(begin.UnixNano())))
 	slots := w.length / int64(w.wl.block)
 	for ctx.Err() == nil {
-		slot := (w.cursor.Add(1) - 1) % slots
+		slot := w.cursor.Add(1) - 1
+		if slot >= slots && w.wl.condition == cold {
+			return
+		}
+		slot %= slots
 		if w.wl.random {
 			slot = rnd.Int64N(slots)
 		}
@@ -277,6 +220,9 @@ func measureHere(ctx context.Context, opt options, tg target, wl workload) (resu
 			ws = append(ws, &worker{s: s, lb: lb, wl: wl, id: i<<16 | j, base: base, length: length, cursor: cursor})
 		}
 	}
+	if wl.condition == cold {
+		return measureOnce(ctx, tg, wl, ws)
+	}
 	begin := time.Now().Add(opt.ramp)
 	end := begin.Add(opt.seconds)
 	var wg sync.WaitGroup
@@ -294,20 +240,40 @@ func measureHere(ctx context.Context, opt options, tg target, wl workload) (resu
 	return sum(ws, wl, opt.seconds, before, after), nil
 }
 
-// cpuTimes are the processor times of the target's roles and of this process.
-type cpuTimes struct {
-	roles map[string]time.Duration
-	own   time.Duration
+// measureOnce lets the workers pass over the unit once, because a second pass would find it cached.
+func measureOnce(ctx context.Context, tg target, wl workload, ws []*worker) (result, error) {
+	before, err := snapshot(tg)
+	begin := time.Now()
+	var wg sync.WaitGroup
+	for _, w := range ws {
+		wg.Go(func() { w.run(ctx, begin, begin.Add(fillMax)) })
+	}
+	wg.Wait()
+	took := time.Since(begin)
+	after, err2 := snapshot(tg)
+	if err := errors.Join(err, err2, ctx.Err()); err != nil {
+		return result{}, err
+	}
+	return sum(ws, wl, took, before, after), nil
 }
 
-func snapshot(tg target) (cpuTimes, error) {
+// usage is the CPU time of the target's roles and of this process, and what the target has written.
+type usage struct {
+	roles map[string]time.Duration
+	own   time.Duration
+	// written is the number of bytes that the target has written to the disk, for each of its replicas.
+	written float64
+}
+
+func snapshot(tg target) (usage, error) {
 	roles, err := tg.cpu()
 	own, err2 := cluster.CPU([]int{os.Getpid()})
-	return cpuTimes{roles, own}, errors.Join(err, err2)
+	written, err3 := tg.written()
+	return usage{roles, own, written}, errors.Join(err, err2, err3)
 }
 
 // sum makes the result out of the workers' counts.
-func sum(ws []*worker, wl workload, window time.Duration, before, after cpuTimes) result {
+func sum(ws []*worker, wl workload, window time.Duration, before, after usage) result {
 	var h load.Hist
 	r := result{Seconds: window.Seconds(), RoleMicros: map[string]float64{}}
 	for _, w := range ws {
@@ -328,6 +294,9 @@ func sum(ws []*worker, wl workload, window time.Duration, before, after cpuTimes
 		r.CPUMicros += us
 	}
 	r.OwnMicros = micros(after.own-before.own) / n
+	if wl.write {
+		r.Amplification = (after.written - before.written) / (n * float64(wl.block))
+	}
 	return r
 }
 

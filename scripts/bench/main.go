@@ -5,6 +5,7 @@
 // Targets, one running at a time:
 //
 //	ashlar     "ashlar dev --separate": three replicas, each synced before a write is acknowledged
+//	other      the same with the binary of -other, such as an earlier build
 //	clear      the same without certificates
 //	encrypted  the same with encrypt-data on
 //	tgt-sync   tgtd on a local file, write cache off: fdatasync after each write, one copy
@@ -16,9 +17,16 @@
 //
 // Workloads are named by access (s sequential, r random), direction, block size and queue depth. So rw4k-q32 is 4 KiB
 // random writes with 32 outstanding on one session. Each runs for -ramp and then -seconds. A round runs all workloads
-// of all targets, and the table has the median of the rounds. Every 4 KiB that is written carries its place, and
+// of all targets, in alternating order, and the tables have the medians of the rounds and their ratios. Every 4 KiB that is written carries its place, and
 // every read checks it. Latency is from handing the command to the initiator to its response. CPU is user and system
 // time of the target's processes out of /proc/PID/stat, per completed command.
+//
+// A suffix names a condition. A target skips the conditions that do not apply to it.
+//
+//	-cold    one pass after a restart, with the target's files evicted from the page cache
+//	-busy    beside a neighbour: a second volume with 4 sessions of 32 writes of 1 MiB. sw1m-s4q32-neighbour is that alone
+//	-1gbit   on a network like 1 Gbit/s Ethernet: the loopback device of a network namespace, limited with tc; needs root
+//	-large   with the smallest cache of extent maps, as on a disk whose maps do not fit in memory; see "make bench-large"
 //
 // -engine measures the last three with workloads of their own; "make bench-engine" builds their programs. A target
 // that dies has no results for the remaining workloads, and the run continues.
@@ -44,6 +52,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -53,6 +62,7 @@ import (
 // options are the flags.
 type options struct {
 	binary    string
+	other     string
 	dir       string
 	targets   []string
 	workloads []workload
@@ -68,13 +78,18 @@ type options struct {
 	ramp      time.Duration
 	rounds    int
 	keep      bool
+	filled    bool
 }
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	opt, err := parse(os.Args[1:])
-	if err == nil {
+	switch {
+	case err != nil:
+	case needsNamespace(opt):
+		err = rerunInNamespace(ctx)
+	default:
 		err = bench(ctx, opt, os.Stdout)
 	}
 	if err != nil && !errors.Is(err, flag.ErrHelp) {
@@ -89,8 +104,9 @@ func parse(args []string) (options, error) {
 	var opt options
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	f.StringVar(&opt.binary, "binary", "bin/ashlar", "the program to measure")
+	f.StringVar(&opt.other, "other", "", "another ashlar binary to compare with; adds the target other")
 	f.StringVar(&opt.dir, "dir", "bin/bench", "folder for data, on the disk to measure; removed at the end")
-	targets := f.String("targets", "", "targets to measure (default: ashlar,tgt-sync,tgt-wb)")
+	targets := f.String("targets", "", "targets to measure (default: ashlar,tgt-sync)")
 	engine := f.Bool("engine", false, "measure engines over memory: ram,tgt-ram,gotgt")
 	f.StringVar(&opt.ramtarget, "ramtarget", "bin/ramtarget", "the program of target ram")
 	f.StringVar(&opt.gotgt, "gotgt", "bin/gotgt", "the program of target gotgt")
@@ -99,6 +115,7 @@ func parse(args []string) (options, error) {
 	names := f.String("workloads", "", "only these workloads, comma separated (default: all)")
 	f.StringVar(&opt.url, "url", "", "measure this logical unit instead; its content is ERASED")
 	pids := f.String("pids", "", "with -url: pids of the target's processes, comma separated")
+	f.BoolVar(&opt.filled, "filled", false, "with -url: an earlier run has filled the unit; restart the target in between to measure cold reads")
 	f.StringVar(&opt.out, "o", "bin/bench.jsonl", "file to which the results are appended")
 	f.Int64Var(&opt.size, "mib", 0, "MiB of the unit to use (default: 1024, with -engine 256)")
 	sec := f.Float64("seconds", 10, "measured seconds per workload")
@@ -127,6 +144,11 @@ func parse(args []string) (options, error) {
 	if opt.url != "" {
 		opt.targets = []string{"url"}
 	}
+	if named := slices.Contains(opt.targets, "other"); named && opt.other == "" {
+		return opt, errors.New("the target other needs a binary: add -other FILE")
+	} else if !named && opt.other != "" {
+		opt.targets = slices.Insert(opt.targets, 1, "other")
+	}
 	var err error
 	opt.workloads, err = choose(*names, all)
 	return opt, err
@@ -135,7 +157,7 @@ func parse(args []string) (options, error) {
 // setDefaults sets the targets and the size that the flags leave open.
 func (o *options) setDefaults(engine bool, targets *string) {
 	if *targets == "" {
-		*targets = "ashlar,tgt-sync,tgt-wb"
+		*targets = "ashlar,tgt-sync"
 		if engine {
 			*targets = "ram,tgt-ram,gotgt"
 		}
@@ -166,6 +188,12 @@ type result struct {
 	RoleMicros  map[string]float64 `json:"cpu_us_per_io_by_role,omitempty"`
 	OwnMicros   float64            `json:"generator_cpu_us_per_io"`
 	FirstErrors []string           `json:"first_errors,omitempty"`
+	// Amplification is the number of bytes that each replica wrote to the disk, per byte that the host wrote.
+	Amplification float64 `json:"write_amplification,omitempty"`
+	// NeighbourMBps is the neighbour's throughput meanwhile.
+	NeighbourMBps float64 `json:"neighbour_mb_s,omitempty"`
+	// Retries counts the requests that the gateway sent again after a timeout. It is nil if the target does not tell.
+	Retries *float64 `json:"retries,omitempty"`
 }
 
 // bench runs all rounds.
@@ -186,13 +214,17 @@ func bench(ctx context.Context, opt options, w io.Writer) (err error) {
 	defer func() { err = errors.Join(err, f.Close()) }()
 	var all []result
 	for round := 1; round <= opt.rounds; round++ {
-		for _, name := range opt.targets {
+		order := slices.Clone(opt.targets)
+		if round%2 == 0 {
+			slices.Reverse(order)
+		}
+		for _, name := range order {
 			got, err := measureTarget(ctx, opt, name, round, func(r result) error {
 				b, err := json.Marshal(r)
 				if err != nil {
 					return err
 				}
-				fmt.Fprintf(os.Stderr, "round %d %-9s %-10s %9.0f IOPS %8.1f MB/s p50 %7.0f us p99 %8.0f us cpu %5.0f us/io errors %d\n",
+				fmt.Fprintf(os.Stderr, "round %d %-9s %-20s %9.0f IOPS %8.1f MB/s p50 %7.0f us p99 %8.0f us cpu %5.0f us/io errors %d\n",
 					r.Round, r.Target, r.Workload, r.IOPS, r.MBps, r.P50Micros, r.P99Micros, r.CPUMicros, r.Errors)
 				_, err = f.Write(append(b, '\n'))
 				return err
@@ -218,19 +250,33 @@ func bench(ctx context.Context, opt options, w io.Writer) (err error) {
 	return nil
 }
 
-// measureTarget starts a target, fills its unit, runs all workloads and stops it. It fills the unit in each round.
-// Targets in memory lose their data at a stop, and a read of a block that was never written is an error.
+// measureTarget starts a target without data, fills its unit, runs all workloads and stops it. So each round begins
+// with unfragmented data.
 func measureTarget(ctx context.Context, opt options, name string, round int, each func(result) error) (all []result, err error) {
+	if err := os.RemoveAll(filepath.Join(opt.dir, name)); err != nil {
+		return nil, err
+	}
 	tg, err := startTarget(ctx, opt, name)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, tg.stop()) }()
-	if err := fill(ctx, opt, tg); err != nil {
-		return nil, fmt.Errorf("fill: %w", err)
+	run := &trial{opt: opt, tg: tg}
+	defer func() {
+		if err = errors.Join(err, run.stop()); !opt.keep {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(opt.dir, name)))
+		}
+	}()
+	if !opt.filled || name != "url" {
+		if err := fill(ctx, opt, tg); err != nil {
+			return nil, fmt.Errorf("fill: %w", err)
+		}
 	}
 	for _, wl := range opt.workloads {
-		r, err := measure(ctx, opt, tg, wl)
+		r, err := run.measure(ctx, wl)
+		if errors.Is(err, errSkipped) {
+			fmt.Fprintf(os.Stderr, "round %d %-9s %-20s %v\n", round, name, wl.name, err)
+			continue
+		}
 		if err != nil {
 			return all, fmt.Errorf("%s: %w", wl.name, err)
 		}

@@ -21,46 +21,114 @@ func median(v []float64) float64 {
 	return (v[m-1] + v[m]) / 2
 }
 
-// table prints the medians of the rounds, a row per workload and target.
+// series are the results of one workload on one target.
+type series []result
+
+func seriesOf(all []result, workload, target string) series {
+	return slices.DeleteFunc(slices.Clone(all), func(r result) bool { return r.Workload != workload || r.Target != target })
+}
+
+// median returns the median of one figure.
+func (s series) median(figure func(result) float64) float64 {
+	var v []float64
+	for _, r := range s {
+		v = append(v, figure(r))
+	}
+	return median(v)
+}
+
+// The figures of a result.
+func iops(r result) float64          { return r.IOPS }
+func mbps(r result) float64          { return r.MBps }
+func p50(r result) float64           { return r.P50Micros }
+func p99(r result) float64           { return r.P99Micros }
+func cpu(r result) float64           { return r.CPUMicros }
+func generator(r result) float64     { return r.OwnMicros }
+func amplification(r result) float64 { return r.Amplification }
+func neighbourMBps(r result) float64 { return r.NeighbourMBps }
+
+// retries returns the sum over all rounds, or "-" if the target does not tell.
+func (s series) retries() string {
+	total := 0.0
+	for _, r := range s {
+		if r.Retries == nil {
+			return "-"
+		}
+		total += *r.Retries
+	}
+	return fmt.Sprintf("%.0f", total)
+}
+
+// optional formats a number that only some workloads have.
+func optional(v float64) string {
+	if v == 0 {
+		return "-"
+	}
+	return fmt.Sprintf("%.2f", v)
+}
+
+// ratio formats a / b.
+func ratio(a, b float64) string {
+	if b == 0 {
+		return "-"
+	}
+	return optional(a / b)
+}
+
+// table prints the medians of the rounds, the ratios between the targets, and the effect of each condition.
 func table(w io.Writer, opt options, all []result) error {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintf(w, "\nmedian of %d rounds, %v each; CPU is that of all the target's processes\n\n", opt.rounds, opt.seconds)
-	fmt.Fprintln(tw, "workload\ttarget\tIOPS\tMB/s\tp50 µs\tp99 µs\tCPU µs/IO\tIOPS/CPU-s\tgenerator µs/IO\tby role\t")
+	fmt.Fprintf(tw, "\nmedian of %d rounds, %v each; CPU is that of all the target's processes\n\n", opt.rounds, opt.seconds)
+	fmt.Fprintln(tw, "workload\ttarget\tIOPS\tMB/s\tp50 µs\tp99 µs\tCPU µs/IO\twritten ×\tretries\tgenerator µs/IO\tby role\t")
 	for _, wl := range opt.workloads {
 		for _, name := range opt.targets {
-			var rs []result
-			for _, r := range all {
-				if r.Workload == wl.name && r.Target == name {
-					rs = append(rs, r)
-				}
+			if s := seriesOf(all, wl.name, name); len(s) > 0 {
+				fmt.Fprintf(tw, "%s\t%s\t%.0f\t%.1f\t%.0f\t%.0f\t%.1f\t%s\t%s\t%.1f\t%s\t\n", wl.name, name,
+					s.median(iops), s.median(mbps), s.median(p50), s.median(p99), s.median(cpu),
+					optional(s.median(amplification)), s.retries(), s.median(generator), roles(s))
 			}
-			col := func(f func(result) float64) float64 {
-				var v []float64
-				for _, r := range rs {
-					v = append(v, f(r))
-				}
-				return median(v)
-			}
-			fmt.Fprintf(tw, "%s\t%s\t%.0f\t%.1f\t%.0f\t%.0f\t%.1f\t%.0f\t%.1f\t%s\t\n", wl.name, name,
-				col(func(r result) float64 { return r.IOPS }), col(func(r result) float64 { return r.MBps }),
-				col(func(r result) float64 { return r.P50Micros }), col(func(r result) float64 { return r.P99Micros }),
-				col(func(r result) float64 { return r.CPUMicros }), col(result.perCPUSecond), col(func(r result) float64 { return r.OwnMicros }),
-				roles(rs, col))
 		}
 	}
+	for _, name := range opt.targets[1:] {
+		fmt.Fprintf(tw, "\n%s divided by %s\n\nworkload\tIOPS\tp50\tp99\tCPU\t\n", opt.targets[0], name)
+		for _, wl := range opt.workloads {
+			if a, b := seriesOf(all, wl.name, opt.targets[0]), seriesOf(all, wl.name, name); len(a) > 0 && len(b) > 0 {
+				fmt.Fprintf(tw, "%s\t%s\t\n", wl.name, ratios(a, b))
+			}
+		}
+	}
+	conditionTable(tw, opt, all)
 	return tw.Flush()
 }
 
-// perCPUSecond is the number of commands for each second of the target's CPU time.
-func (r result) perCPUSecond() float64 {
-	if r.CPUMicros == 0 {
-		return 0
+// ratios formats the ratios of IOPS, p50, p99 and CPU time as cells.
+func ratios(a, b series) string {
+	var cells []string
+	for _, figure := range []func(result) float64{iops, p50, p99, cpu} {
+		cells = append(cells, ratio(a.median(figure), b.median(figure)))
 	}
-	return 1e6 / r.CPUMicros
+	return strings.Join(cells, "\t")
+}
+
+// conditionTable compares each workload that has a baseline with it, on the same target.
+func conditionTable(w io.Writer, opt options, all []result) {
+	head := "\nconditions divided by their baselines\n\nworkload\tbaseline\ttarget\tIOPS\tp50\tp99\tCPU\tneighbour's MB/s\t\n"
+	for _, wl := range opt.workloads {
+		for _, name := range opt.targets {
+			s, base := seriesOf(all, wl.name, name), seriesOf(all, wl.baseline, name)
+			if len(s) == 0 || len(base) == 0 {
+				continue
+			}
+			alone := seriesOf(all, neighbourLoad.name, name)
+			fmt.Fprintf(w, "%s%s\t%s\t%s\t%s\t%s\t\n", head, wl.name, wl.baseline, name, ratios(s, base),
+				ratio(s.median(neighbourMBps), alone.median(mbps)))
+			head = ""
+		}
+	}
 }
 
 // roles prints the CPU of each role when there is more than one.
-func roles(rs []result, col func(func(result) float64) float64) string {
+func roles(rs series) string {
 	if len(rs) == 0 || len(rs[0].RoleMicros) < 2 {
 		return ""
 	}
@@ -71,7 +139,7 @@ func roles(rs []result, col func(func(result) float64) float64) string {
 	slices.Sort(names)
 	var out []string
 	for _, role := range names {
-		if v := col(func(r result) float64 { return r.RoleMicros[role] }); v >= 1 {
+		if v := rs.median(func(r result) float64 { return r.RoleMicros[role] }); v >= 1 {
 			out = append(out, fmt.Sprintf("%s %.0f", role, v))
 		}
 	}

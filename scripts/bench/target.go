@@ -2,9 +2,9 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/url"
+	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -19,6 +19,17 @@ type target struct {
 	unit initiator.Config
 	pids map[string][]int
 	stop func() error
+	// disks are the processes that store one replica each. Their writes to the disk are counted.
+	disks []int
+	// dir holds the target's files, if they are known.
+	dir string
+	// metrics is the URL of an ashlar gateway's metrics.
+	metrics string
+	// restart stops the target, and starts it again with these additional environment variables. It is nil for targets
+	// without caches of their own.
+	restart func(ctx context.Context, env ...string) (target, error)
+	// neighbour returns a second unit on the same disks. It is nil if the target cannot have one.
+	neighbour func(ctx context.Context) (target, error)
 }
 
 // initiatorName is the bench's own.
@@ -31,17 +42,10 @@ func startTarget(ctx context.Context, opt options, name string) (target, error) 
 		return target{}, err
 	}
 	switch name {
-	case "ashlar", "clear", "encrypted":
+	case "ashlar", "other", "clear", "encrypted":
 		return startAshlar(ctx, opt, name, dir)
 	case "tgt-sync", "tgt-wb":
-		t, err := cluster.StartTGT(ctx, cluster.TGTOptions{Dir: dir, Size: opt.size, WriteThrough: name == "tgt-sync"})
-		if err != nil {
-			return target{}, err
-		}
-		return target{
-			unit: initiator.Config{Portal: t.Portal, Target: t.Target, LUN: t.LUN, Name: initiatorName},
-			pids: map[string][]int{"tgtd": {t.PID}}, stop: t.Stop,
-		}, nil
+		return startTGT(ctx, cluster.TGTOptions{Dir: dir, Size: opt.size, WriteThrough: name == "tgt-sync"})
 	case "tgt-ram":
 		return startTGTRAM(ctx, opt)
 	case "ram":
@@ -52,40 +56,21 @@ func startTarget(ctx context.Context, opt options, name string) (target, error) 
 		unit, err := parseURL(opt.url)
 		return target{unit: unit, pids: map[string][]int{"target": opt.pids}, stop: func() error { return nil }}, err
 	}
-	return target{}, fmt.Errorf("unknown target %q: use ashlar, clear, encrypted, tgt-sync, tgt-wb, ram, tgt-ram or gotgt", name)
+	return target{}, fmt.Errorf("unknown target %q: use ashlar, other, clear, encrypted, tgt-sync, tgt-wb, ram, tgt-ram or gotgt", name)
 }
 
-// startAshlar starts a cluster of separate processes.
-func startAshlar(ctx context.Context, opt options, name, dir string) (target, error) {
-	bin, err := filepath.Abs(opt.binary)
+// startTGT starts tgtd on a file. Its neighbour is another tgtd on the same disk.
+func startTGT(ctx context.Context, o cluster.TGTOptions) (target, error) {
+	t, err := cluster.StartTGT(ctx, o)
 	if err != nil {
 		return target{}, err
 	}
-	o := cluster.Options{Binary: bin, Dir: dir, Volume: fmt.Sprintf("demo=%dMiB", opt.size>>20)}
-	if name == "clear" {
-		o.Env = []string{"ASHLAR_IDENTITY_DIR="}
-	}
-	c, err := cluster.Start(ctx, o)
-	if err != nil {
-		return target{}, err
-	}
-	if name == "encrypted" {
-		if _, err := c.Admin(ctx, "cluster", "set", "encrypt-data", "on", "--identity-dir", filepath.Join(dir, "identity")); err != nil {
-			return target{}, errors.Join(err, c.Stop())
-		}
-	}
-	pids := map[string][]int{}
-	for _, role := range c.Roles("") {
-		kind, _, _ := strings.Cut(role, "-")
-		pid, err := c.PID(role)
-		if err != nil {
-			return target{}, err
-		}
-		pids[kind] = append(pids[kind], pid)
-	}
+	second := o
+	second.Dir, second.Size = filepath.Join(o.Dir, "neighbour"), neighbourBytes
 	return target{
-		unit: initiator.Config{Portal: c.Portals[0], Target: c.Target, LUN: c.LUN, Name: initiatorName},
-		pids: pids, stop: c.Stop,
+		unit: initiator.Config{Portal: t.Portal, Target: t.Target, LUN: t.LUN, Name: initiatorName},
+		pids: map[string][]int{"tgtd": {t.PID}}, stop: t.Stop, disks: []int{t.PID}, dir: o.Dir,
+		neighbour: func(ctx context.Context) (target, error) { return startTGT(ctx, second) },
 	}, nil
 }
 
@@ -117,4 +102,41 @@ func (t target) cpu() (map[string]time.Duration, error) {
 		out[role] = d
 	}
 	return out, nil
+}
+
+// written returns the bytes that the target has written to the disk so far, as the mean of its replicas.
+func (t target) written() (float64, error) {
+	var total float64
+	for _, pid := range t.disks {
+		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid))
+		if err != nil {
+			return 0, err
+		}
+		n, _ := sumLines(string(text), "write_bytes:")
+		total += n / float64(len(t.disks))
+	}
+	return total, nil
+}
+
+// writtenDuring waits, and returns the bytes written in the window that follows.
+func (t target) writtenDuring(wait, window time.Duration) (float64, error) {
+	time.Sleep(wait)
+	before, err := t.written()
+	if err != nil {
+		return 0, err
+	}
+	time.Sleep(window)
+	after, err := t.written()
+	return after - before, err
+}
+
+// sumLines adds up the numbers that end the lines with a prefix, and reports whether there was one.
+func sumLines(text, prefix string) (total float64, found bool) {
+	for line := range strings.Lines(text) {
+		if fields := strings.Fields(line); strings.HasPrefix(line, prefix) {
+			n, err := strconv.ParseFloat(fields[len(fields)-1], 64)
+			total, found = total+n, found || err == nil
+		}
+	}
+	return total, found
 }

@@ -102,6 +102,9 @@ func Start(ctx context.Context, opt Options) (*Cluster, error) {
 	return c, nil
 }
 
+// SetEnv replaces Options.Env from the next Restart on.
+func (c *Cluster) SetEnv(env []string) { c.opt.Env = env }
+
 // Restart starts the cluster again on its directory with its addresses. It must be stopped.
 func (c *Cluster) Restart(ctx context.Context) error {
 	if err := os.MkdirAll(c.opt.Dir, 0o750); err != nil {

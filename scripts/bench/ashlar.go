@@ -1,0 +1,117 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
+	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
+)
+
+// gatewayAdminOffset is the distance of the first gateway's admin port from the first metaserver's port in "ashlar dev".
+const gatewayAdminOffset = 80
+
+// startAshlar starts a cluster of separate processes.
+func startAshlar(ctx context.Context, opt options, name, dir string) (target, error) {
+	program := opt.binary
+	if name == "other" {
+		program = opt.other
+	}
+	bin, err := filepath.Abs(program)
+	if err != nil {
+		return target{}, err
+	}
+	var env []string
+	if name == "clear" {
+		env = []string{"ASHLAR_IDENTITY_DIR="}
+	}
+	c, err := cluster.Start(ctx, cluster.Options{Binary: bin, Dir: dir, Volume: fmt.Sprintf("demo=%dMiB", opt.size>>20), Env: env})
+	if err != nil {
+		return target{}, err
+	}
+	if name == "encrypted" {
+		if _, err := c.Admin(ctx, "cluster", "set", "encrypt-data", "on", "--identity-dir", filepath.Join(dir, "identity")); err != nil {
+			return target{}, errors.Join(err, c.Stop())
+		}
+	}
+	return ashlarTarget(c, env)
+}
+
+// ashlarTarget describes a running cluster whose daemons normally have env. It stops the cluster if it fails.
+func ashlarTarget(c *cluster.Cluster, env []string) (target, error) {
+	pids := map[string][]int{}
+	for _, role := range c.Roles("") {
+		kind, _, _ := strings.Cut(role, "-")
+		pid, err := c.PID(role)
+		if err != nil {
+			return target{}, errors.Join(err, c.Stop())
+		}
+		pids[kind] = append(pids[kind], pid)
+	}
+	meta, err := netip.ParseAddrPort(c.Meta[0])
+	if err != nil {
+		return target{}, errors.Join(err, c.Stop())
+	}
+	t := target{
+		unit: initiator.Config{Portal: c.Portals[0], Target: c.Target, LUN: c.LUN, Name: initiatorName},
+		pids: pids, stop: c.Stop, disks: pids["chunkserver"], dir: c.Dir(),
+		metrics: fmt.Sprintf("http://%s:%d/metrics", meta.Addr(), meta.Port()+gatewayAdminOffset),
+	}
+	t.neighbour = func(ctx context.Context) (target, error) { return addNeighbour(ctx, c, t) }
+	t.restart = func(ctx context.Context, more ...string) (target, error) {
+		if err := c.Stop(); err != nil {
+			return target{}, err
+		}
+		c.SetEnv(slices.Concat(env, more))
+		if err := c.Restart(ctx); err != nil {
+			return target{}, err
+		}
+		return ashlarTarget(c, env)
+	}
+	return t, nil
+}
+
+// addNeighbour creates a second volume with a target of its own. The result is t with that unit.
+func addNeighbour(ctx context.Context, c *cluster.Cluster, t target) (target, error) {
+	t.unit.Target, t.unit.LUN, t.stop = t.unit.Target+"-neighbour", 0, func() error { return nil }
+	if _, err := c.Admin(ctx, "volume", "show", "neighbour"); err == nil { // from before a restart
+		return t, nil
+	}
+	for _, args := range [][]string{
+		{"volume", "create", "neighbour", "--size", fmt.Sprint(neighbourBytes)},
+		{"target", "create", t.unit.Target},
+		{"target", "map", t.unit.Target, "--lun", "0", "--volume", "neighbour"},
+		{"target", "allow", t.unit.Target, "--initiator", "*"},
+	} {
+		if _, err := c.Admin(ctx, args...); err != nil {
+			return target{}, err
+		}
+	}
+	return t, nil
+}
+
+// retries returns the number of requests that the gateway has sent again after a timeout, or nil if it does not tell.
+func (t target) retries(ctx context.Context) *float64 {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, t.metrics, http.NoBody)
+	if t.metrics == "" || err != nil {
+		return nil
+	}
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return nil
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	n, found := sumLines(string(text), `ashlar_gateway_request_retries_total{reason="timeout"}`)
+	if err != nil || !found {
+		return nil
+	}
+	return &n
+}

@@ -1,0 +1,178 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// neighbourBytes is the size of the neighbour's volume.
+	neighbourBytes = 512 * mib
+	// neighbourLead is how long a neighbour writes before and after the workload beside it.
+	neighbourLead = 500 * time.Millisecond
+	// smallMapCache gives the chunkservers the smallest cache of extent maps that they accept.
+	smallMapCache = "ASHLAR_MAP_CACHE_BYTES=1048576"
+)
+
+// errSkipped means that a workload's condition cannot be created for a target.
+var errSkipped = errors.New("skipped")
+
+// trial is a running target, which it puts into the condition that each workload asks for.
+type trial struct {
+	opt options
+	tg  target
+	// second is the neighbour, once it was needed.
+	second *target
+	// smallCache is set while the target runs with smallMapCache.
+	smallCache bool
+}
+
+func (t *trial) stop() error { return errors.Join(t.stopNeighbour(), t.tg.stop()) }
+
+func (t *trial) stopNeighbour() error {
+	second := t.second
+	if t.second = nil; second == nil {
+		return nil
+	}
+	return second.stop()
+}
+
+// measure runs a workload under its condition.
+func (t *trial) measure(ctx context.Context, wl workload) (r result, err error) {
+	if err := t.prepare(ctx, wl.condition); err != nil {
+		return r, err
+	}
+	before := t.tg.retries(ctx)
+	switch wl.condition {
+	case onNeighbour:
+		r, err = measure(ctx, t.neighbourOptions(0), *t.second, wl)
+	case busy:
+		r, err = t.besideNeighbour(ctx, wl)
+	case slowNetwork:
+		r, err = t.onSlowNetwork(ctx, wl)
+	default:
+		r, err = measure(ctx, t.opt, t.tg, wl)
+	}
+	if after := t.tg.retries(ctx); before != nil && after != nil {
+		r.Retries = new(*after - *before)
+	}
+	return r, err
+}
+
+// prepare restarts the target, evicts its files and adds the neighbour, as far as c needs it.
+func (t *trial) prepare(ctx context.Context, c condition) error {
+	switch {
+	case c == largeDisk && t.tg.restart == nil:
+		return fmt.Errorf("%w: the target has no cache of extent maps", errSkipped)
+	case c == cold && t.tg.dir == "" && !t.opt.filled:
+		return fmt.Errorf("%w: restart the target, and run again with -filled", errSkipped)
+	case (c == busy || c == onNeighbour) && t.tg.neighbour == nil:
+		return fmt.Errorf("%w: the target has no second volume", errSkipped)
+	}
+	if t.tg.restart != nil && (c == cold || t.smallCache != (c == largeDisk)) {
+		if err := t.restart(ctx, c == largeDisk); err != nil {
+			return fmt.Errorf("restart: %w", err)
+		}
+	}
+	switch {
+	case c == cold && t.tg.dir != "":
+		return evict(t.tg.dir)
+	case (c == busy || c == onNeighbour) && t.second == nil:
+		second, err := t.tg.neighbour(ctx)
+		if err != nil {
+			return err
+		}
+		t.second = &second
+		return fill(ctx, t.neighbourOptions(0), second)
+	}
+	return nil
+}
+
+// restart restarts the target, and waits until all of the unit can be read, so that elections are not measured.
+func (t *trial) restart(ctx context.Context, smallCache bool) error {
+	var env []string
+	if smallCache {
+		env = []string{smallMapCache}
+	}
+	if err := t.stopNeighbour(); err != nil {
+		return err
+	}
+	tg, err := t.tg.restart(ctx, env...)
+	if err != nil {
+		return err
+	}
+	t.tg, t.smallCache = tg, smallCache
+	s, lb, err := dial(ctx, tg.unit, 0, t.opt.size)
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	const chunk = 16 * mib
+	block := make([]byte, lb)
+	for at := int64(0); at < t.opt.size && err == nil; at += chunk {
+		err = again(ctx, func() error { return s.Read(ctx, uint64(at)/uint64(lb), lb, block) })
+	}
+	return err
+}
+
+// evict drops the files below dir from the page cache.
+func evict(dir string) error {
+	return filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
+		if err == nil && d.Type().IsRegular() {
+			var f *os.File
+			if f, err = os.Open(name); err == nil {
+				err = errors.Join(f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED), f.Close())
+			}
+		}
+		if errors.Is(err, fs.ErrNotExist) { // the running target has deleted it
+			return nil
+		}
+		return err
+	})
+}
+
+// neighbourOptions returns the options for the neighbour's volume, with a window that is longer by lead at each end.
+func (t *trial) neighbourOptions(lead time.Duration) options {
+	opt := t.opt
+	opt.size, opt.seconds = neighbourBytes, opt.seconds+2*lead
+	return opt
+}
+
+// besideNeighbour runs a workload while the neighbour writes. The CPU time and the bytes written cannot be told apart
+// from the neighbour's, and are left out.
+func (t *trial) besideNeighbour(ctx context.Context, wl workload) (result, error) {
+	var other result
+	var g errgroup.Group
+	g.Go(func() (err error) {
+		other, err = measure(ctx, t.neighbourOptions(neighbourLead), *t.second, neighbourLoad)
+		return err
+	})
+	time.Sleep(neighbourLead)
+	r, err := measure(ctx, t.opt, t.tg, wl)
+	err = errors.Join(err, g.Wait())
+	r.CPUMicros, r.RoleMicros, r.OwnMicros, r.Amplification = 0, nil, 0, 0
+	r.NeighbourMBps, r.Errors, r.FirstErrors = other.MBps, r.Errors+other.Errors, append(r.FirstErrors, other.FirstErrors...)
+	return r, err
+}
+
+// onSlowNetwork runs a workload while each hop of a write has 1 Gbit/s. All hops share the loopback device.
+func (t *trial) onSlowNetwork(ctx context.Context, wl workload) (result, error) {
+	hops := 1
+	if t.tg.metrics != "" {
+		hops = 4 // to the gateway, the leader and two followers
+	}
+	restore, err := limitLoopback(ctx, hops)
+	if err != nil {
+		return result{}, err
+	}
+	r, err := measure(ctx, t.opt, t.tg, wl)
+	return r, errors.Join(err, restore())
+}

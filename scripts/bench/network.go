@@ -1,0 +1,50 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"syscall"
+)
+
+// namespaceVar is set in a process that rerunInNamespace has started. Only there may the loopback device be limited.
+const namespaceVar = "BENCH_IN_NAMESPACE"
+
+// needsNamespace reports whether the run has to be repeated in a network namespace of its own, and can be.
+func needsNamespace(opt options) bool {
+	slow := slices.ContainsFunc(opt.workloads, func(w workload) bool { return w.condition == slowNetwork })
+	return slow && opt.url == "" && os.Geteuid() == 0 && os.Getenv(namespaceVar) == ""
+}
+
+// rerunInNamespace runs this program again, in a new network namespace.
+func rerunInNamespace(ctx context.Context) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	cmd := exec.CommandContext(ctx, "sh", append([]string{"-c", `ip link set lo up && exec "$@"`, "sh", self}, os.Args[1:]...)...)
+	cmd.Stdout, cmd.Stderr, cmd.Env = os.Stdout, os.Stderr, append(os.Environ(), namespaceVar+"=1")
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGTERM}
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // it stops its targets
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("in a network namespace: %w", err)
+	}
+	return nil
+}
+
+// limitLoopback limits the namespace's loopback device to so many Gbit/s, until restore is called.
+func limitLoopback(ctx context.Context, gbits int) (restore func() error, err error) {
+	if os.Getenv(namespaceVar) == "" {
+		return nil, fmt.Errorf("%w: a slow network needs root, and a target that this program starts", errSkipped)
+	}
+	tc := func(ctx context.Context, args ...string) error {
+		if out, err := exec.CommandContext(ctx, "tc", args...).CombinedOutput(); err != nil {
+			return fmt.Errorf("tc %v: %w: %s", args, err, out)
+		}
+		return nil
+	}
+	err = tc(ctx, "qdisc", "add", "dev", "lo", "root", "tbf", "rate", fmt.Sprint(gbits, "gbit"), "burst", "1mb", "latency", "100ms")
+	return func() error { return tc(context.WithoutCancel(ctx), "qdisc", "del", "dev", "lo", "root") }, err
+}
