@@ -192,6 +192,14 @@ bench-parts: $(TOOLS)/benchstat ## measure log append, apply, read and CRC alone
 	$(GO) test -run xxx -bench '$(PARTS)' -benchtime 0.3s -count $(COUNT) ./storage/raftlog ./storage/blockstore | tee bin/bench-parts.txt
 	$(TOOLS)/benchstat $(BEFORE) bin/bench-parts.txt
 
+.PHONY: bench-large
+bench-large: ## measure writes and a restart on a small and a large fragmented disk (ARGS: see BenchmarkLarge in storage/blockstore)
+	@mkdir -p bin
+	$(GO) test -run xxx -bench '^BenchmarkLarge$$' -benchtime 1x -timeout 0 ./storage/blockstore -args $(ARGS) >bin/bench-large.txt || { cat bin/bench-large.txt; exit 1; }
+	@awk '/^BenchmarkLarge\/.*-ms/ { sub(/.*=/, "", $$1); sub(/-.*/, "", $$1); head = head sprintf("%12s", $$1); \
+		for (i = 3; i < NF; i += 2) { if (!($$(i+1) in row)) unit[n++] = $$(i+1); row[$$(i+1)] = row[$$(i+1)] sprintf("%12s", $$i) } } \
+		END { print head; for (i = 0; i < n; i++) print row[unit[i]] "  " unit[i] }' bin/bench-large.txt
+
 .PHONY: bench-engine
 bench-engine: ## measure the iSCSI engine alone, over memory, beside tgt and gotgt (ARGS: see scripts/bench)
 	$(GO) build -o bin/ramtarget ./gateway/ramtarget
