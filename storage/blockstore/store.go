@@ -29,8 +29,11 @@ type Store struct {
 	incoming atomic.Int64
 	// pressure is signaled when deferred writes need a checkpoint.
 	pressure chan struct{}
-	buffers  sync.Pool // of *[BlockSize]byte
-	entries  sync.Pool // of *[]extent.Entry
+	// pressureShift moves the limit for pressure away from Options.DeferredBytes, in bytes.
+	pressureShift atomic.Int64
+
+	buffers sync.Pool // of *[BlockSize]byte
+	entries sync.Pool // of *[]extent.Entry
 
 	// commitMu serializes the index changes of checkpoints, creations, removals and installations.
 	commitMu sync.Mutex
@@ -77,6 +80,12 @@ func (s *Store) Poisoned() <-chan struct{} { return s.poison.Done() }
 // Pressure returns a channel that receives a value when the deferred writes reach Options.DeferredBytes and a
 // checkpoint should follow soon. The store never blocks on it.
 func (s *Store) Pressure() <-chan struct{} { return s.pressure }
+
+// ScalePressure makes Pressure fire at factor times Options.DeferredBytes, so that stores that get the same writes do
+// not ask for checkpoints together. factor should be below 2, where writes are no longer deferred.
+func (s *Store) ScalePressure(factor float64) {
+	s.pressureShift.Store(int64((factor - 1) * float64(s.opts.DeferredBytes)))
+}
 
 // Copysets returns the copysets in the store, in ascending order.
 func (s *Store) Copysets() []layout.CopysetID {

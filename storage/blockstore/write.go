@@ -76,7 +76,7 @@ func (c *Copyset) Write(ch layout.ChunkID, off uint32, data []byte, crcs []uint3
 // memory.
 func (s *Store) canDefer() bool {
 	have := s.file.Deferred()
-	if have >= s.opts.DeferredBytes {
+	if have >= s.opts.DeferredBytes+s.pressureShift.Load() {
 		select {
 		case s.pressure <- struct{}{}:
 		default:

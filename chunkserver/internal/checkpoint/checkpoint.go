@@ -6,6 +6,9 @@
 //
 // All peers with changes are checkpointed together, so that their changes are adjacent in the data file and share the
 // syncs.
+//
+// The replicas of a copyset get the same writes, so with equal limits they would checkpoint at the same moment, and no
+// quorum could hide the delay. Each Checkpointer therefore draws its limits again after every checkpoint.
 package checkpoint
 
 import (
@@ -13,6 +16,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,6 +31,8 @@ const (
 	pollEvery, idleEvery = 200 * time.Millisecond, 5 * time.Second
 	// overlayMax is the memory used by non-durable changes, in bytes, above which all peers are checkpointed.
 	overlayMax = 128 << 20
+	// spread is the fraction by which the limits vary. It is small, because earlier checkpoints write more.
+	spread = 0.25
 )
 
 // Peer is one copyset's peer.
@@ -55,6 +61,7 @@ type TruncateOptions struct {
 type Store interface {
 	Commit(fs []*blockstore.Frozen) error
 	Pressure() <-chan struct{}
+	ScalePressure(factor float64)
 	Poisoned() <-chan struct{}
 	Err() error
 }
@@ -73,11 +80,18 @@ type Hooks[P Peer] struct {
 	NoSpace func(error)
 }
 
-// Options determine when a peer is due: Every after its first change since the last checkpoint, or once its log has
-// grown by Bytes.
+// Options determine when a peer is due at the latest: Every after its first change since the last checkpoint, or once
+// its log has grown by Bytes. Seed selects how much earlier each checkpoint comes, and must differ between disks.
 type Options struct {
 	Every time.Duration
 	Bytes int64
+	Seed  uint64
+}
+
+// limits make the next checkpoint due.
+type limits struct {
+	every             time.Duration
+	logBytes, overlay int64
 }
 
 // Checkpointer schedules and runs the checkpoints of one disk.
@@ -99,6 +113,8 @@ type Checkpointer[P Peer] struct {
 	since    map[P]time.Duration // owned by Run: when each dirty peer was first seen dirty
 	before   map[P]time.Duration // owned by Run: since, as of the previous poll
 	pending  []frozen[P]         // owned by Run: a Commit that found no space
+	limits   limits              // owned by Run
+	random   *rand.Rand          // owned by Run
 }
 
 // Activity states of a Checkpointer. Each poll sets unchanged. If that still holds at the next poll, only time can make
@@ -119,10 +135,21 @@ type frozen[P Peer] struct {
 func New[P Peer](clock *sched.Clock, store Store, opts Options, hooks Hooks[P]) *Checkpointer[P] {
 	c := &Checkpointer[P]{
 		store: store, clock: clock, bell: clock.NewBell(), opts: opts, hooks: hooks,
-		since: map[P]time.Duration{}, before: map[P]time.Duration{},
+		since: map[P]time.Duration{}, before: map[P]time.Duration{}, random: rand.New(rand.NewPCG(opts.Seed, 0)),
 	}
 	c.mu.forced = map[layout.CopysetID]bool{}
+	c.drawLimits()
 	return c
+}
+
+// drawLimits chooses the limits of the next checkpoint. Options and overlayMax are upper bounds. The store's limit has
+// headroom, so it varies around its setting, and checkpoints under load keep their mean size.
+func (c *Checkpointer[P]) drawLimits() {
+	f := 1 - spread*c.random.Float64()
+	c.limits = limits{
+		every: time.Duration(f * float64(c.opts.Every)), logBytes: int64(math.Ceil(f * float64(c.opts.Bytes))), overlay: int64(f * overlayMax),
+	}
+	c.store.ScalePressure(f + spread/2)
 }
 
 // Kick asks for space to be reclaimed soon.
@@ -188,7 +215,7 @@ func (c *Checkpointer[P]) poll(ctx context.Context) (next time.Duration) {
 	reclaim = reclaim || c.mu.reclaim
 	c.mu.forced, c.mu.reclaim, c.mu.changed = map[layout.CopysetID]bool{}, false, false
 	c.mu.Unlock()
-	all := reclaim || u.Overlay > overlayMax
+	all := reclaim || u.Overlay > c.limits.overlay
 	peers := c.hooks.Peers()
 	now := c.clock.Now()
 	next = now + idleEvery
@@ -230,10 +257,10 @@ func (c *Checkpointer[P]) due(p P, now time.Duration) time.Duration {
 		since = now
 	}
 	c.since[p] = since
-	if ok && p.LogBytes() >= c.opts.Bytes {
+	if ok && p.LogBytes() >= c.limits.logBytes {
 		return now
 	}
-	return since + c.opts.Every
+	return since + c.limits.every
 }
 
 // checkpoint freezes the peers, commits them together, and truncates their logs.
@@ -264,5 +291,10 @@ func (c *Checkpointer[P]) checkpoint(ctx context.Context, due []P, forced map[la
 		f.p.Truncate(applied, TruncateOptions{All: forced[f.p.ID()], Reclaim: reclaim})
 	}
 	c.pending = nil
+	c.drawLimits()
+	select {
+	case <-c.store.Pressure(): // from before the commit released the memory; the next write repeats it if it still holds
+	default:
+	}
 	return nil
 }

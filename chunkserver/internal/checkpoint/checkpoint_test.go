@@ -29,6 +29,7 @@ type peer struct {
 	behind  bool
 	bytes   int64
 	stopped bool
+	busy    bool // always has changes
 	freezes int
 	cuts    []TruncateOptions
 	// grown may be set while the checkpointer runs: there are changes, and a long log.
@@ -36,7 +37,7 @@ type peer struct {
 }
 
 func (p *peer) ID() layout.CopysetID { return p.cs.ID() }
-func (p *peer) Dirty() bool          { return p.behind || p.grown.Load() }
+func (p *peer) Dirty() bool          { return p.behind || p.busy || p.grown.Load() }
 func (p *peer) LogBytes() int64 {
 	if p.grown.Load() {
 		return testBytes
@@ -67,10 +68,16 @@ type counting struct {
 	err     error
 	usage   blockstore.Usage
 	poison  chan struct{}
+	// pressure is signaled during each commit, as writes do until the commit has released their memory.
+	pressure chan struct{}
+	factors  []float64
+	times    []time.Time // of the commits
 }
 
+func (s *counting) ScalePressure(f float64) { s.factors = append(s.factors, f) }
+
 func (s *counting) Poisoned() <-chan struct{} { return s.poison }
-func (s *counting) Pressure() <-chan struct{} { return nil }
+func (s *counting) Pressure() <-chan struct{} { return s.pressure }
 func (s *counting) Err() error                { return s.err }
 
 func (s *counting) Commit(fs []*blockstore.Frozen) error {
@@ -78,7 +85,11 @@ func (s *counting) Commit(fs []*blockstore.Frozen) error {
 		s.full--
 		return blockstore.ErrNoSpace
 	}
-	s.commits = append(s.commits, len(fs))
+	s.commits, s.times = append(s.commits, len(fs)), append(s.times, time.Now())
+	select {
+	case s.pressure <- struct{}{}:
+	default:
+	}
 	return s.err
 }
 
@@ -89,6 +100,7 @@ type bench struct {
 	failed []error
 	full   int
 	short  bool
+	seed   uint64
 	looks  atomic.Int64
 }
 
@@ -116,7 +128,7 @@ func (b *bench) run(t *testing.T, d time.Duration, with func()) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		b.store.poison = make(chan struct{}) // of this bubble
-		b.c = New(sched.NewClock(nil), b.store, Options{Every: 10 * time.Second, Bytes: testBytes}, Hooks[*peer]{
+		b.c = New(sched.NewClock(nil), b.store, Options{Every: 10 * time.Second, Bytes: testBytes, Seed: b.seed}, Hooks[*peer]{
 			Peers: func() []*peer { return b.peers },
 			Poll: func() (blockstore.Usage, bool, bool) {
 				b.looks.Add(1)
@@ -139,7 +151,7 @@ func (b *bench) run(t *testing.T, d time.Duration, with func()) {
 func TestDue(t *testing.T) {
 	b := newBench(t, 3)
 	b.peers[0].behind, b.peers[2].behind = true, true
-	b.run(t, 9*time.Second, nil)
+	b.run(t, (1-spread)*10000*time.Millisecond, nil)
 	if len(b.store.commits) != 0 {
 		t.Fatalf("too early: %v", b.store.commits)
 	}
@@ -151,6 +163,57 @@ func TestDue(t *testing.T) {
 	b.run(t, time.Second, nil)
 	if !slices.Equal(b.store.commits, []int{2, 1}) {
 		t.Errorf("a long log: %v", b.store.commits)
+	}
+}
+
+// TestReplicasCheckpointApart: disks with the same writes rarely checkpoint together, and never later than configured.
+func TestReplicasCheckpointApart(t *testing.T) {
+	var times []time.Time
+	var first []float64
+	for seed := range uint64(3) {
+		b := newBench(t, 1)
+		b.seed, b.peers[0].busy = seed+1, true
+		b.run(t, 10*time.Minute, nil)
+		for i, at := range b.store.times[1:] {
+			if gap := at.Sub(b.store.times[i]); gap > 10*time.Second+2*pollEvery || gap < (1-spread)*10000*time.Millisecond {
+				t.Errorf("%v between two checkpoints", gap)
+			}
+		}
+		sum := 0.0
+		for _, f := range b.store.factors {
+			sum += f
+		}
+		if mean := sum / float64(len(b.store.factors)); mean < 0.97 || mean > 1.03 {
+			t.Errorf("the store's limit is scaled by %.2f on average", mean)
+		}
+		times, first = append(times, b.store.times...), append(first, b.store.factors[0])
+	}
+	slices.SortFunc(times, time.Time.Compare)
+	together := 0
+	for i, at := range times[1:] {
+		if at.Sub(times[i]) < pollEvery {
+			together++
+		}
+	}
+	if together > len(times)/10 {
+		t.Errorf("%d of %d checkpoints began with another disk's", together, len(times))
+	}
+	if slices.Sort(first); len(slices.Compact(first)) != 3 {
+		t.Errorf("the stores' limits are scaled by %v", first)
+	}
+}
+
+// TestPressureOnce: a request from before the commit has ended does not cause a second checkpoint.
+func TestPressureOnce(t *testing.T) {
+	b := newBench(t, 1)
+	b.peers[0].busy = true
+	b.run(t, time.Second, func() {
+		b.store.pressure = make(chan struct{}, 1)
+		b.store.pressure <- struct{}{}
+		time.AfterFunc(time.Second/2, b.c.Hurry)
+	})
+	if len(b.store.commits) != 1 {
+		t.Errorf("%d checkpoints", len(b.store.commits))
 	}
 }
 

@@ -8,7 +8,8 @@ import (
 )
 
 func (h *Host) newCheckpointer() *checkpoint.Checkpointer[*Group] {
-	return checkpoint.New(h.clock, h.cfg.Store, checkpoint.Options{Every: h.cfg.CheckpointEvery, Bytes: h.cfg.CheckpointBytes},
+	opts := checkpoint.Options{Every: h.cfg.CheckpointEvery, Bytes: h.cfg.CheckpointBytes, Seed: uint64(h.cfg.Self)}
+	return checkpoint.New(h.clock, h.cfg.Store, opts,
 		checkpoint.Hooks[*Group]{
 			Peers:   func() []*Group { return h.groups.Load().all },
 			Poll:    h.pollSpace,
