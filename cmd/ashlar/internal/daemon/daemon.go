@@ -164,6 +164,10 @@ func Run(ctx context.Context, name string, cfg Config, log *zap.Logger) error {
 	}
 	group.Go(func() error { return cfg.member().follow(ctx, identity) })
 	group.Go(func() error {
+		touchHeapAhead(ctx)
+		return nil
+	})
+	group.Go(func() error {
 		if err := d.Run(ctx); err != nil && !errors.Is(err, context.Canceled) {
 			return withRole(name, err)
 		}

@@ -1,13 +1,9 @@
 package daemon
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"math"
 	"os"
-	"runtime"
-	"runtime/debug"
 	"strconv"
 	"strings"
 	"sync"
@@ -15,34 +11,6 @@ import (
 
 	"golang.org/x/sys/unix"
 )
-
-const (
-	// heapSpace is how much of the heap may use huge pages, in bytes. It is only address space: memory is committed as
-	// the heap grows.
-	heapSpace = 512 << 20
-	// heapPiece is the size of each allocation that reserves heapSpace, in bytes. It is small because the runtime
-	// zeroes a whole allocation if it contains recycled memory.
-	heapPiece = 4 << 20
-	// hugePagesFile holds the kernel's transparent huge page setting.
-	hugePagesFile = "/sys/kernel/mm/transparent_hugepage/enabled"
-)
-
-// useHugePages backs a daemon's heap with huge pages, if the kernel provides them on request. A payload is then one
-// contiguous segment for the disk instead of one per 4 KiB, and heap growth costs one page fault per 2 MiB. The runtime
-// neither requests huge pages nor announces growth, so useHugePages grows the heap once, without touching the memory,
-// and requests huge pages for all of it. Later allocations reuse that space.
-var useHugePages = sync.OnceFunc(func() {
-	if !hugePagesAvailable() {
-		return
-	}
-	space := make([][]byte, heapSpace/heapPiece)
-	for i := range space {
-		space[i] = make([]byte, heapPiece)
-		_ = unix.Madvise(space[i], unix.MADV_HUGEPAGE) // a hint, which may fail
-	}
-	runtime.KeepAlive(space)
-	runtime.GC() // returns the space to the heap, and keeps it from delaying the next collection
-})
 
 // KeepFreedMemory makes the process keep freed memory until the kernel needs it (MADV_FREE). By default the runtime
 // releases it immediately. Faulting it in again costs more than the writes that use it, especially in a virtual
@@ -72,17 +40,6 @@ func KeepFreedGODEBUG(have string) string {
 		return have
 	}
 	return strings.TrimPrefix(have+","+setting+"0", ",")
-}
-
-// hugePagesAvailable reports whether the kernel provides huge pages on request and no limit applies to address space.
-func hugePagesAvailable() bool {
-	mode, err := os.ReadFile(hugePagesFile)
-	if err != nil || !bytes.Contains(mode, []byte("[madvise]")) || debug.SetMemoryLimit(-1) != math.MaxInt64 {
-		return false
-	}
-	commit, err := os.ReadFile("/proc/sys/vm/overcommit_memory")
-	var limit unix.Rlimit
-	return err == nil && !bytes.HasPrefix(commit, []byte("2")) && unix.Getrlimit(unix.RLIMIT_AS, &limit) == nil && limit.Cur == unix.RLIM_INFINITY
 }
 
 // monitorPause is the timer slack of the runtime's monitor thread: how late it may wake up.

@@ -6,10 +6,14 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
 )
 
 // inChild says that a test runs in a process of its own, which alone makes the process's heap.
@@ -48,6 +52,48 @@ func TestHugeHeap(t *testing.T) {
 	}
 	if b[size-1] != 1 {
 		t.Error("lost")
+	}
+}
+
+// TestTouchAhead: a growing heap finds its pages present, and a heap at rest takes little more memory.
+func TestTouchAhead(t *testing.T) {
+	if os.Getenv(inChild) == "" {
+		if !hugePagesAvailable() {
+			t.Skip("there are no huge pages for the asking here")
+		}
+		rerunInChild(t, "GODEBUG="+KeepFreedGODEBUG(""))
+		return
+	}
+	useHugePages()
+	h, before := <-idleHugeHeap, memory(t, "Rss")
+	for range 10 {
+		if _, err := h.touch(heapInUse()); err != nil {
+			t.Skip("the kernel cannot fault in pages on request: ", err)
+		}
+	}
+	if grown := memory(t, "Rss") - before; grown > 3*touchAheadMin && !raceEnabled {
+		t.Errorf("a heap at rest took %d MiB", grown>>20)
+	}
+	var kept [][]byte
+	absent := 0
+	for range 32 {
+		for range 32 {
+			b := make([]byte, 64<<10)
+			var present [16]byte
+			_, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)), uintptr(unsafe.Pointer(&present)))
+			huge := slices.ContainsFunc(h.pieces, func(p uintptr) bool { return uintptr(unsafe.Pointer(&b[0]))-p < heapPiece })
+			if errno == 0 && present[0]&1 == 0 && huge {
+				absent++
+			}
+			b[0] = 1
+			kept = append(kept, b)
+		}
+		if _, err := h.touch(heapInUse()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if absent > 0 {
+		t.Errorf("%d of %d allocations met a page that was not present", absent, len(kept))
 	}
 }
 
