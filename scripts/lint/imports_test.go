@@ -34,9 +34,14 @@ var table = []rule{
 	{from: "storage/latency", inside: none, only: "std", ban: noIO, why: "buckets are arithmetic"},
 	{from: "storage/protofield", inside: none, ban: noIO, why: "a codec"},
 	{from: "storage/chunkwire", inside: []string{"storage/layout", "storage/protofield", "storage/stream"}, ban: noIO, why: "a codec"},
-	{from: "storage/stream", inside: []string{"storage/clock", "storage/layout", "storage/socket", "storage/trust", "storage/vfs"}, ban: []string{"google.golang.org/grpc"}, why: "streams know no batch"},
+	{from: "internal/payload", inside: none, only: "std", ban: noIO, why: "memory knows no holder"},
+	{
+		from:   "storage/stream",
+		inside: []string{"internal/payload", "storage/clock", "storage/layout", "storage/socket", "storage/trust", "storage/vfs"},
+		ban:    []string{"google.golang.org/grpc"}, why: "streams know no batch",
+	},
 	{from: "storage/linearizability", inside: none, ban: noIO, why: "answers are judged by their text"},
-	{from: "storage/...", inside: []string{"storage/...", "api/..."}, why: "the library never knows a daemon"},
+	{from: "storage/...", inside: []string{"storage/...", "api/...", "internal/payload"}, why: "the library never knows a daemon"},
 
 	{from: "gateway/internal/iscsi/pdu", inside: none, only: "std", ban: noIO, why: "pdu is a codec"},
 	{
@@ -107,7 +112,7 @@ var table = []rule{
 		inside: []string{
 			"chunkserver/internal/copyset", "chunkserver/internal/groupcommit", "chunkserver/internal/raftsnap", "chunkserver/internal/lease",
 			"chunkserver/internal/quiesce", "chunkserver/internal/sched", "chunkserver/internal/sideload", "storage/layout", "storage/raftlog",
-			"chunkserver/internal/diskspace",
+			"chunkserver/internal/diskspace", "internal/payload",
 		},
 		ban: noIO, why: "a raft node reaches the data through its Replica",
 	},
@@ -136,7 +141,7 @@ var table = []rule{
 		why:  "hosts know neither their faults nor their checks",
 	},
 	{
-		from: "chunkserver/...", inside: []string{"chunkserver/...", "storage/...", "api/...", "configs"},
+		from: "chunkserver/...", inside: []string{"chunkserver/...", "storage/...", "api/...", "configs", "internal/payload"},
 		why: "daemons meet through api/",
 	},
 

@@ -98,7 +98,35 @@ func (r *Request) Size() int {
 const exceptMin = 16 << 10
 
 // AppendTo appends the request to a batch; size is the result of Size.
-func (r *Request) AppendTo(f *stream.Frame, size int) {
+func (r *Request) AppendTo(f *stream.Frame, size int) { r.encode(f, size, false) }
+
+// lendMin is the minimum length of the whole blocks that LendTo does not copy, in bytes.
+const lendMin = 64 << 10
+
+// Lent returns how many bytes of Size need no space in the frame of LendTo.
+func (r *Request) Lent() int {
+	if _, blocks := r.blocks(); blocks >= lendMin {
+		return blocks
+	}
+	return 0
+}
+
+// LendTo is like AppendTo, but does not copy the blocks of a large write. Data is borrowed until End is called on the
+// result, which may be nil.
+func (r *Request) LendTo(f *stream.Frame, size int) *stream.Loan {
+	return r.encode(f, size, r.Lent() > 0)
+}
+
+// blocks returns the offset and the length of the whole blocks in the data of a write.
+func (r *Request) blocks() (at, n int) {
+	at, n = int(-r.Offset%layout.BlockSize), len(r.CRCs)*layout.BlockSize
+	if r.Op != Write || at+n > len(r.Data) {
+		return 0, 0
+	}
+	return at, n
+}
+
+func (r *Request) encode(f *stream.Frame, size int, lend bool) (loan *stream.Loan) {
 	b := protofield.AppendPrefix(f.Buf, batchList, protofield.SizeVarint(r.ID)+size)
 	b = protofield.AppendVarint(b, requestID, r.ID)
 	b = protofield.AppendVarint(b, requestOp, uint64(r.Op))
@@ -115,15 +143,19 @@ func (r *Request) AppendTo(f *stream.Frame, size int) {
 	if len(r.Data) > 0 {
 		b = protofield.AppendPrefix(b, requestData, len(r.Data))
 		rest := r.Data
-		blocks, skip := len(r.CRCs)*layout.BlockSize, int(-r.Offset%layout.BlockSize)
-		if end := skip + blocks; r.Op == Write && blocks >= exceptMin && end <= len(rest) {
-			f.Buf = append(b, rest[:end]...)
-			f.Except(blocks)
-			b, rest = f.Buf, rest[end:]
+		if at, n := r.blocks(); n >= exceptMin {
+			if f.Buf = append(b, rest[:at]...); lend {
+				loan = f.Borrow(rest[at : at+n])
+			} else {
+				f.Buf = append(f.Buf, rest[at:at+n]...)
+			}
+			f.Except(n)
+			b, rest = f.Buf, rest[at+n:]
 		}
 		b = append(b, rest...)
 	}
 	f.Buf = protofield.AppendFixed32s(b, requestCRCs, r.CRCs)
+	return loan
 }
 
 // parse parses a request. Its checksums are appended to crcs, which is returned.

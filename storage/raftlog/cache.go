@@ -95,6 +95,16 @@ func (g *Group) slotOfLocked(r cacheRef) *slot {
 	return s
 }
 
+// Evict removes the entries in [lo, hi) from the cache, so that the log no longer refers to their data. Later calls of
+// Entries read them from the disk.
+func (g *Group) Evict(lo, hi uint64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for i := max(lo, g.mu.trunc+1); i < hi && i <= g.lastLocked(); i++ {
+		g.log.cache.forget(&g.mu.slots[i-g.mu.trunc-1])
+	}
+}
+
 func (g *Group) evict(r cacheRef, c *cache) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -22,7 +22,7 @@ type Update struct {
 	HardState *raftpb.HardState
 	// Entries are appended. Their indexes must be consecutive, and the first must be above the truncation point and at
 	// most LastIndex+1. They replace all existing entries from that index on. The cache keeps references to the entries
-	// and their Data, so the caller must not modify or reuse them.
+	// and their Data, so the caller must not modify them, nor reuse them before Group.Evict.
 	Entries []*raftpb.Entry
 	// Reset, if set, drops all entries and restarts the log after an installed raft snapshot.
 	Reset *ResetPoint

@@ -12,18 +12,18 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/payload"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/socket"
 	"github.com/ashlar-storage/ashlar/storage/trust"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 const (
-	// readSize is the size of the read buffer, in bytes. A longer frame gets its own buffer, which is reused for the
-	// next long frame if it is at most keepMax.
-	readSize = 128 << 10
-	keepMax  = 2<<20 + vfs.DirectAlign
-	// growMin is the initial size of a long frame's buffer, in bytes. The buffer doubles each time it fills.
+	// readSize is the size of the read buffer, in bytes. A longer frame gets its own buffer, and so does a frame with
+	// blocks that is longer than blocksMin.
+	readSize  = 128 << 10
+	blocksMin = 64 << 10
+	// growMin is the approximate initial size of a long frame's buffer, in bytes. The buffer doubles each time it fills.
 	growMin = 2 << 20
 )
 
@@ -60,10 +60,9 @@ type Conn struct {
 	// in is owned by recv.
 	in struct {
 		buf        []byte
-		start, end int // bytes that have been read but not returned
-		long       []byte
-		lies       bool   // the last payload returned is in long
-		apart      []span // buffer for the spans of a frame
+		start, end int             // bytes that have been read but not returned
+		long       *payload.Buffer // of the last payload returned; nil if that is in buf
+		apart      []span          // buffer for the spans of a frame
 		// step is readStep, for raw.Read. into is its buffer; n and err are its result.
 		step func(fd uintptr) bool
 		into []byte
@@ -161,7 +160,7 @@ func (c *Conn) takeAll(take func([]byte) error) error {
 // or ErrFrame for an invalid frame.
 func (c *Conn) recv() ([]byte, error) {
 	for {
-		h, payload, err := c.next()
+		h, b, err := c.next()
 		if err != nil {
 			return nil, c.failure(err)
 		}
@@ -170,19 +169,18 @@ func (c *Conn) recv() ([]byte, error) {
 			if c.late > 0 && c.in.wait+ticks.Now()-c.in.read > c.late {
 				return nil, errLate
 			}
-			return payload, nil
+			return b, nil
 		case kindEnd:
-			return nil, &EndError{readable(payload)}
+			return nil, &EndError{readable(b)}
 		}
 	}
 }
 
 // next reads a frame.
-func (c *Conn) next() (h header, payload []byte, err error) {
+func (c *Conn) next() (h header, b []byte, err error) {
 	in := &c.in
-	if in.lies = false; cap(in.long) > keepMax {
-		in.long = nil
-	}
+	in.long.Release()
+	in.long = nil
 	in.wait = in.gap
 	if in.start == in.end {
 		in.start, in.end, in.wait = 0, 0, 0
@@ -196,10 +194,10 @@ func (c *Conn) next() (h header, payload []byte, err error) {
 		return h, nil, err
 	}
 	in.start += headerSize
-	if payload, err = c.payload(&h, n); errors.Is(err, io.EOF) {
+	if b, err = c.payload(&h, n); errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF
 	}
-	return h, payload, err
+	return h, b, err
 }
 
 // payload reads the n bytes after a header and verifies their checksum.
@@ -220,7 +218,7 @@ func (c *Conn) payload(h *header, n int) ([]byte, error) {
 	}
 	in.start += table
 	var b []byte
-	if n > readSize {
+	if n > readSize || n > blocksMin && len(apart) > 0 {
 		b, err = c.nextLong(n)
 	} else if err = c.fill(n); err == nil {
 		b = in.buf[in.start : in.start+n : in.start+n]
@@ -239,12 +237,14 @@ func (c *Conn) payload(h *header, n int) ([]byte, error) {
 // Keep transfers ownership of the current batch to the running take. It returns false for a short batch, which shares a
 // reused buffer with others.
 func (c *Conn) Keep() bool {
-	if !c.in.lies {
-		return false
-	}
-	c.in.lies, c.in.long = false, nil
-	return true
+	long := c.in.long
+	c.in.long = nil // never released
+	return long != nil
 }
+
+// Buffer returns the pooled buffer of the current batch to the running take, or nil for a short batch. The batch stays
+// valid after take has returned if take retains the buffer.
+func (c *Conn) Buffer() *payload.Buffer { return c.in.long }
 
 // fill reads until the buffer holds at least n bytes.
 func (c *Conn) fill(n int) error {
@@ -269,36 +269,34 @@ func (c *Conn) fill(n int) error {
 	return nil
 }
 
-// nextLong reads a payload that does not fit in the buffer. It aligns the first blocks that the frame's checksum skips,
-// so that direct I/O can write them in place. Memory is allocated as the payload arrives.
+// nextLong reads a payload into a buffer of its own. It aligns the first blocks that the frame's checksum skips, so that
+// direct I/O can write them in place. Memory is allocated as the payload arrives.
 func (c *Conn) nextLong(n int) ([]byte, error) {
 	in := &c.in
 	first := 0
 	if len(in.apart) > 0 {
 		first = in.apart[0].at
 	}
-	size := min(n, growMin)
-	b := vfs.AlignedAt(in.long, size, first)
-	if b == nil {
-		in.long = make([]byte, size+vfs.DirectAlign-1)
-		b = vfs.AlignedAt(in.long, size, first)
+	size := n
+	for size > growMin+growMin/2 { // so that the last doubling fits n exactly
+		size = (size + 1) / 2
 	}
+	var b []byte
+	in.long, b = payload.New(size, first)
 	have := copy(b, in.buf[in.start:in.end])
-	in.start, in.end = 0, 0
+	in.start += have
 	for have < n {
 		if have == len(b) {
-			size = min(n, 2*len(b))
-			in.long = make([]byte, size+vfs.DirectAlign-1)
-			more := vfs.AlignedAt(in.long, size, first)
+			long, more := payload.New(min(n, 2*len(b)), first)
 			copy(more, b)
-			b = more
+			in.long.Release()
+			in.long, b = long, more
 		}
 		k, err := c.read(b[have:])
 		if have += k; err != nil && have < n {
 			return nil, err
 		}
 	}
-	in.lies = true
 	return b, nil
 }
 

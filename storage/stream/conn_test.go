@@ -143,7 +143,7 @@ func (r *running) end(t testing.TB, within time.Duration) error {
 	}
 }
 
-func payload(n int) []byte {
+func patterned(n int) []byte {
 	b := make([]byte, n)
 	for i := range min(n, 256) {
 		b[i] = byte(i*7 + n)
@@ -173,7 +173,7 @@ func TestFrames(t *testing.T) {
 		s := run(t, conn(t, a), nil)
 		s.lend = lend
 		for i, n := range sizes {
-			want := payload(n)
+			want := patterned(n)
 			s.put(want)
 			if i%2 == 0 {
 				s.Flush()
@@ -238,7 +238,7 @@ func TestSlowReader(t *testing.T) {
 	live(t, r)
 	for _, n := range []int{1000, hereMax / 2, hereMax + 1, 1 << 20} {
 		for range 64 {
-			s.put(payload(n))
+			s.put(patterned(n))
 			began := time.Now()
 			s.Flush()
 			if d := time.Since(began); d > patience {
@@ -253,12 +253,12 @@ func TestSlowReader(t *testing.T) {
 	for _, n := range []int{1000, hereMax / 2, hereMax + 1, 1 << 20} {
 		for range 64 {
 			p, err := r.recv()
-			if err != nil || !bytes.Equal(p, payload(n)) {
+			if err != nil || !bytes.Equal(p, patterned(n)) {
 				t.Fatalf("%d bytes became %d: %v", n, len(p), err)
 			}
 		}
 	}
-	s.put(payload(5)) // and it goes on as before
+	s.put(patterned(5)) // and it goes on as before
 	s.Flush()
 	if p, err := r.recv(); err != nil || len(p) != 5 {
 		t.Fatalf("%d bytes: %v", len(p), err)
@@ -271,12 +271,12 @@ func TestStopSendsWhatWaits(t *testing.T) {
 	s := run(t, conn(t, a), nil)
 	const n = 40
 	for range n {
-		s.put(payload(1000))
+		s.put(patterned(1000))
 	}
 	s.stop()
 	r := conn(t, b)
 	for i := range n {
-		if p, err := r.recv(); err != nil || !bytes.Equal(p, payload(1000)) {
+		if p, err := r.recv(); err != nil || !bytes.Equal(p, patterned(1000)) {
 			t.Fatalf("%d: %d bytes, %v", i, len(p), err)
 		}
 	}
@@ -286,7 +286,7 @@ func TestStopSendsWhatWaits(t *testing.T) {
 	if err := s.end(t, patience); !errors.Is(err, context.Canceled) {
 		t.Errorf("it says: %v", err)
 	}
-	s.put(payload(1))
+	s.put(patterned(1))
 	s.Flush()
 	s.Wake()
 	if s.left() != 1 {
@@ -339,14 +339,14 @@ func TestBrokenWhileTaking(t *testing.T) {
 	s := run(t, conn(t, a), func([]byte) error { close(taking); <-goOn; return nil })
 	release := sync.OnceFunc(func() { close(goOn) })
 	t.Cleanup(release)
-	if _, err := b.Write(framed(kindBatch, payload(1))); err != nil {
+	if _, err := b.Write(framed(kindBatch, patterned(1))); err != nil {
 		t.Fatal(err)
 	}
 	<-taking
 	_ = b.SetLinger(0) // what fails here fails below too
 	_ = b.Close()
 	for end := time.Now().Add(patience); s.ended.Load() == nil && time.Now().Before(end); time.Sleep(time.Millisecond) {
-		s.put(payload(100))
+		s.put(patterned(100))
 		s.Flush()
 	}
 	time.Sleep(tick) // it may be that Run is still about to take note
@@ -370,7 +370,7 @@ func TestReason(t *testing.T) {
 	s := run(t, c, nil)
 	wrong := fmt.Errorf("that is %w\xff", errors.New("not what I like"))
 	r := run(t, conn(t, b), func([]byte) error { return wrong })
-	s.put(payload(3))
+	s.put(patterned(3))
 	s.Flush()
 	var end *EndError
 	if err := s.end(t, patience); !errors.As(err, &end) || end.Reason != "that is not what I like\uFFFD" {
@@ -467,7 +467,7 @@ func TestDamage(t *testing.T) {
 			t.Errorf("%d bytes: %q, %v", i, got, err)
 		}
 	}
-	long := framed(kindBatch, payload(readSize+100))
+	long := framed(kindBatch, patterned(readSize+100))
 	if got, err := received(t, testMax, long[:len(long)-1]); len(got) > 0 || !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("a long one: %d, %v", len(got), err)
 	}
@@ -570,8 +570,8 @@ func TestSilence(t *testing.T) {
 	d, a := run(t, conn(t, dead), nil), run(t, conn(t, alive), nil)
 	live(t, conn(t, other))
 	for range 64 {
-		d.put(payload(1 << 20)) // more than the sockets take
-		a.put(payload(1 << 20))
+		d.put(patterned(1 << 20)) // more than the sockets take
+		a.put(patterned(1 << 20))
 	}
 	d.Flush()
 	a.Flush()
@@ -625,7 +625,7 @@ func TestLate(t *testing.T) {
 				return nil
 			})
 			for _, pause := range []time.Duration{to.late + tick, tick, 0} { // the third one comes while the second is taken
-				from.put(payload(size))
+				from.put(patterned(size))
 				from.Flush()
 				time.Sleep(pause)
 			}
@@ -667,11 +667,11 @@ func TestWatch(t *testing.T) {
 
 // FuzzRecv: what comes in is frames, or ends the stream, as a plain reading of the format says.
 func FuzzRecv(f *testing.F) {
-	f.Add(slices.Concat(framed(kindBatch, []byte("a")), framed(kindAlive, nil), framed(kindBatch, payload(300)), framed(kindEnd, []byte("why"))))
-	f.Add(framed(kindBatch, payload(2000)))
+	f.Add(slices.Concat(framed(kindBatch, []byte("a")), framed(kindAlive, nil), framed(kindBatch, patterned(300)), framed(kindEnd, []byte("why"))))
+	f.Add(framed(kindBatch, patterned(2000)))
 	apart := NewFrame(0)
 	for range 3 {
-		apart.Buf = append(apart.Buf, payload(100)...)
+		apart.Buf = append(apart.Buf, patterned(100)...)
 		apart.Except(60)
 	}
 	f.Add(slices.Concat(apart.finish(kindBatch, nil)...))

@@ -27,7 +27,8 @@ type Frame struct {
 	Buf []byte
 	// lent holds the pieces that are sent without copying, in encoding order.
 	lent []lent
-	size int // of lent, in bytes
+	size int   // of lent, in bytes
+	loan *Loan // of one of lent, or nil
 	// apart holds the spans that the checksum skips, in encoding order.
 	apart []span
 	// head is space for a header with spans.
@@ -51,6 +52,10 @@ type lent struct {
 
 // Reset makes the frame an empty batch.
 func (f *Frame) Reset() {
+	if f.loan != nil {
+		f.loan.drop()
+		f.loan = nil
+	}
 	clear(f.lent)
 	f.Buf, f.lent, f.size, f.apart = f.Buf[:headerSize], f.lent[:0], 0, f.apart[:0]
 }
@@ -80,6 +85,10 @@ func (f *Frame) Except(n int) {
 
 // Payload appends the payload to b.
 func (f *Frame) Payload(b []byte) []byte {
+	if f.loan != nil {
+		f.loan.mu.Lock()
+		defer f.loan.mu.Unlock()
+	}
 	for i, p := range f.pieces(nil) {
 		if i == 0 {
 			p = p[headerSize:]
@@ -89,12 +98,15 @@ func (f *Frame) Payload(b []byte) []byte {
 	return b
 }
 
-// pieces appends all pieces to dst, in order.
+// pieces appends all pieces to dst, in order. The caller must hold the lock of the frame's loan.
 func (f *Frame) pieces(dst [][]byte) [][]byte {
 	at := 0
-	for _, l := range f.lent {
+	for i, l := range f.lent {
 		if l.at > at {
 			dst = append(dst, f.Buf[at:l.at])
+		}
+		if f.loan != nil && f.loan.lent == i {
+			l.data, f.loan.piece = f.loan.data, len(dst)
 		}
 		dst, at = append(dst, l.data), l.at
 	}
@@ -106,6 +118,10 @@ func (f *Frame) pieces(dst [][]byte) [][]byte {
 
 // finish completes the frame and appends its pieces to dst.
 func (f *Frame) finish(kind byte, dst [][]byte) [][]byte {
+	if f.loan != nil {
+		f.loan.mu.Lock()
+		defer f.loan.mu.Unlock()
+	}
 	head, first := f.Buf[:headerSize], len(dst)
 	if len(f.apart) > 0 {
 		f.head = append(f.head[:0], head...)

@@ -31,14 +31,14 @@ func TestRaftSnapshotIsEncrypted(t *testing.T) {
 		}
 		got := make(chan struct{}, 1)
 		r := run(t, c, func([]byte) error { got <- struct{}{}; return nil })
-		r.put(payload(4096))
+		r.put(patterned(4096))
 		r.Flush()
 		select {
 		case <-got:
 		case <-time.After(patience):
 			t.Fatal("no response")
 		}
-		if plain := bytes.Contains(seen(), payload(4096)[:64]); plain != (p == RaftData) {
+		if plain := bytes.Contains(seen(), patterned(4096)[:64]); plain != (p == RaftData) {
 			t.Errorf("purpose %d in plaintext: %v", p, plain)
 		}
 	}

@@ -77,20 +77,20 @@ func TestEncryption(t *testing.T) {
 		r := dialAs(t, gateway, address, func(b []byte) error { got <- bytes.Clone(b); return nil })
 		r.lend = wants[0]
 		for _, n := range sizes {
-			r.put(payload(n))
+			r.put(patterned(n))
 			r.Flush()
 		}
 		for _, n := range sizes {
 			select {
 			case b := <-got:
-				if !bytes.Equal(b, payload(n)) {
+				if !bytes.Equal(b, patterned(n)) {
 					t.Fatalf("%v: %d bytes became %d others", wants, n, len(b))
 				}
 			case <-time.After(patience):
 				t.Fatalf("%v: no answer to %d bytes", wants, n)
 			}
 		}
-		if wire := seen(); bytes.Contains(wire, payload(4096)[:64]) == (wants[0] || wants[1]) || bytes.Contains(wire, []byte(magic)) {
+		if wire := seen(); bytes.Contains(wire, patterned(4096)[:64]) == (wants[0] || wants[1]) || bytes.Contains(wire, []byte(magic)) {
 			t.Errorf("%v: the wrong parts are in the clear", wants)
 		}
 	}
@@ -106,7 +106,7 @@ func TestLateEncrypted(t *testing.T) {
 		ended <- c.Run(ctx, &lines{}, func([]byte) error { return errors.New("it was taken") }, nil)
 	}}), nil)
 	time.Sleep(2 * tick)
-	r.put(payload(10))
+	r.put(patterned(10))
 	r.Flush()
 	time.Sleep(3 * tick)
 	close(sent)
@@ -128,7 +128,7 @@ func BenchmarkStream(b *testing.B) {
 				if mode != "clear" {
 					gateway, server = machines(b, mode == "encrypted", false)
 				}
-				got, p := make(chan struct{}, 1), payload(size)
+				got, p := make(chan struct{}, 1), patterned(size)
 				r := dialAs(b, gateway, serveAs(b, server, Service{Max: testMax, Serve: answer}), func([]byte) error { got <- struct{}{}; return nil })
 				b.SetBytes(int64(size))
 				for b.Loop() {

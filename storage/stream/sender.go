@@ -60,6 +60,7 @@ type sender struct {
 	source Source
 	rest   [][]byte // of the frame that is being written
 	pieces [][]byte // backing array of rest
+	loan   *Loan    // of that frame, or nil
 	alive  *Frame
 	step   func(fd uintptr) bool // write, for raw.Write
 	wait   bool                  // step waits for the socket
@@ -142,7 +143,7 @@ func (s *sender) load() bool {
 	if s.due.CompareAndSwap(true, false) {
 		s.rest = s.alive.finish(kindAlive, s.pieces[:0])
 	} else if f := s.source.Next(); f != nil {
-		s.rest = f.finish(kindBatch, s.pieces[:0])
+		s.rest, s.loan = f.finish(kindBatch, s.pieces[:0]), f.loan
 	} else {
 		return false
 	}
@@ -181,6 +182,22 @@ const iovMax = 1024
 
 // write writes as much of rest as the socket accepts. It returns false to be called again when the socket is writable.
 func (s *sender) write(fd uintptr) bool {
+	l := s.loan
+	if l == nil {
+		return s.writeRest(fd)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	p := &s.pieces[l.piece]
+	*p = l.data[len(l.data)-len(*p):] // the loan may have ended since the last call
+	done := s.writeRest(fd)
+	if len(s.rest) == 0 {
+		l.data, s.loan = nil, nil
+	}
+	return done
+}
+
+func (s *sender) writeRest(fd uintptr) bool {
 	for len(s.rest) > 0 {
 		var n int
 		var err error

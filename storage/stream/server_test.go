@@ -74,11 +74,11 @@ func TestEcho(t *testing.T) {
 	got := make(chan []byte, 1)
 	r := run(t, c, func(b []byte) error { got <- bytes.Clone(b); return nil })
 	for n := range 2000 {
-		r.put(payload(n))
+		r.put(patterned(n))
 		r.Flush()
 		select {
 		case b := <-got:
-			if !bytes.Equal(b, payload(n)) {
+			if !bytes.Equal(b, patterned(n)) {
 				t.Fatalf("%d bytes became %d", n, len(b))
 			}
 		case <-time.After(patience):
@@ -214,7 +214,7 @@ func TestStalledNeighbour(t *testing.T) {
 	sent := make(chan struct{})
 	l := &lines{}
 	for range 64 {
-		l.put(payload(1 << 20)) // echoed, and not read
+		l.put(patterned(1 << 20)) // echoed, and not read
 	}
 	go func() { defer close(sent); stalled.send(ctx, l) }()
 	defer func() { cancel(); <-sent }()
@@ -226,7 +226,7 @@ func TestStalledNeighbour(t *testing.T) {
 	got := make(chan struct{}, 1)
 	r := run(t, c, func([]byte) error { got <- struct{}{}; return nil })
 	for range 100 {
-		r.put(payload(100))
+		r.put(patterned(100))
 		r.Flush()
 		select {
 		case <-got:

@@ -11,7 +11,8 @@
 //
 // Package chunkwire parses and encodes the batches. A batch is parsed in the stream's receive buffer, which is borrowed
 // until all its requests have started. By then Propose has encoded each command, and reads no longer need their
-// requests. A request that waits for a reader has its own copy. Large read data is sent without copying.
+// requests. A request that waits for a reader has its own copy. A large write is encoded in place, around its payload, and
+// retains the buffer. Large read data is sent without copying.
 //
 // A mutation's fences are checked when it is applied; a read's are checked before and after the read. If a read has a
 // newer fence than the copyset, an entry raises the copyset's fence and the read is retried. A damaged block is

@@ -39,6 +39,9 @@ func (se *session) begin(r *chunkwire.Request, here bool) {
 	m := mutations.Get().(*mutation)
 	*m = mutation{se: se, id: r.ID, weight: w}
 	if !partial(c) {
+		if len(se.batch.List) == 1 { // the proposal overwrites the bytes before its payload
+			c.Buffer = se.buffer
+		}
 		g.Propose(c, m)
 		return
 	}

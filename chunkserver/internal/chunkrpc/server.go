@@ -8,6 +8,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/internal/payload"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -137,7 +138,11 @@ func (s *Server) serve(ctx context.Context, conn *stream.Conn) {
 	defer cancel() // cancels reads in flight
 	se := newSession(s, conn)
 	se.ctx, se.gate = ctx, conn.Gate
-	_ = conn.Run(ctx, se, se.receive, se.drain) // the client knows the error, or is gone
+	take := func(b []byte) error {
+		se.buffer = conn.Buffer()
+		return se.receive(b)
+	}
+	_ = conn.Run(ctx, se, take, se.drain) // the client knows the error, or is gone
 	se.close()
 }
 
@@ -159,6 +164,7 @@ type session struct {
 	// Owned by receive.
 	gate    trust.Gate
 	batch   chunkwire.Requests
+	buffer  *payload.Buffer // of a long batch
 	command copyset.Command // of the request being started
 	// measured is set once the client has reported timings. unmeasured counts its batches of reads or writes before that.
 	measured   bool
@@ -180,12 +186,12 @@ func newSession(s *Server, conn outlet) *session {
 	return &session{s: s, conn: conn, room: make(chan struct{}, 1), frame: stream.NewFrame(batchBytes)}
 }
 
-// receive handles a batch. When it returns, every request has either completed or copied the bytes of b that it needs.
+// receive handles a batch. When it returns, every request has completed, copied what it needs of b, or retained b's buffer.
 func (se *session) receive(b []byte) error {
 	t := &se.batch
 	defer func() { // nothing may point to b any more
 		t.Reset()
-		se.command = copyset.Command{}
+		se.command, se.buffer = copyset.Command{}, nil
 	}()
 	if err := t.Parse(b); err != nil {
 		return fmt.Errorf("chunkrpc: %w", err)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/ashlar-storage/ashlar/internal/payload"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -85,6 +86,9 @@ type Command struct {
 	CRCs []uint32
 	// Payload is borrowed by AppendTo until it returns. After Decode it aliases the input.
 	Payload []byte
+	// Buffer may be set if Payload is in it and nothing before Payload is still needed. A proposal then retains the
+	// buffer instead of copying the payload.
+	Buffer *payload.Buffer
 }
 
 // WholeBlocks returns the number of blocks that the range covers completely.
@@ -125,12 +129,12 @@ func (c *Command) Validate() error {
 	if c.Access == layout.DeletedAccess && c.Op != OpDeleteVolume {
 		return errors.New("access generation of a deleted volume")
 	}
-	payload, sequenced := uint64(0), true
+	want, sequenced := uint64(0), true
 	switch c.Op {
 	case OpWrite:
-		payload = uint64(c.Length)
+		want = uint64(c.Length)
 	case OpCompareAndWrite:
-		if payload = 2 * uint64(c.Length); c.Length > compareMax {
+		if want = 2 * uint64(c.Length); c.Length > compareMax {
 			return fmt.Errorf("compare and write of %d bytes", c.Length)
 		}
 	case OpDiscard, OpWriteZeroes:
@@ -145,8 +149,8 @@ func (c *Command) Validate() error {
 		}
 	}
 	switch {
-	case payload > 2*WriteMax || payload != uint64(len(c.Payload)):
-		return fmt.Errorf("payload of %d bytes, want %d", len(c.Payload), payload)
+	case want > 2*WriteMax || want != uint64(len(c.Payload)):
+		return fmt.Errorf("payload of %d bytes, want %d", len(c.Payload), want)
 	case len(c.CRCs) != 0 && len(c.CRCs) != c.blocks():
 		return fmt.Errorf("%d checksums for %d whole blocks", len(c.CRCs), c.blocks())
 	case sequenced && c.Seq == 0:
@@ -169,7 +173,10 @@ func (c *Command) blocks() int {
 func (c *Command) Size() int { return commandHeader + 4*len(c.CRCs) + len(c.Payload) }
 
 // AppendTo appends the encoding to dst.
-func (c *Command) AppendTo(dst []byte) []byte {
+func (c *Command) AppendTo(dst []byte) []byte { return append(c.AppendHead(dst), c.Payload...) }
+
+// AppendHead appends the part of the encoding that precedes the payload.
+func (c *Command) AppendHead(dst []byte) []byte {
 	le := binary.LittleEndian
 	var h [commandHeader]byte
 	h[0], h[1] = commandVersion, byte(c.Op)
@@ -197,16 +204,11 @@ func (c *Command) AppendTo(dst []byte) []byte {
 	for _, crc := range c.CRCs {
 		dst = le.AppendUint32(dst, crc)
 	}
-	return append(dst, c.Payload...)
+	return dst
 }
 
-// ProposalOf returns the proposer and proposal number of an encoded command, or zeros if it has none.
-func ProposalOf(data []byte) (layout.PeerID, uint64) {
-	if len(data) < commandHeader {
-		return 0, 0
-	}
-	return layout.PeerID(binary.LittleEndian.Uint64(data[72:])), binary.LittleEndian.Uint64(data[80:])
-}
+// Header returns the start of an encoded command: all fields but the checksums and the payload.
+func Header(data []byte) []byte { return data[:commandHeader] }
 
 // Decode parses an entry's data into c. The payload aliases data. crcs is scratch space for the checksums and may be
 // nil. Decode returns ErrVersion for an entry from a newer release; any other error is the same on every replica.

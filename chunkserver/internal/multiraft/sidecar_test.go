@@ -85,7 +85,9 @@ func TestPayloadsLieAsProposed(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
 	c.found(1, 2, 3)
-	g := c.group(c.leader())
+	lead := c.leader()
+	g := c.group(lead)
+	c.net.isolate(lead%3+1, true) // the leader keeps the entries in memory for it
 	for i := range 4 {
 		c.retry(c.large(i*largeBlocks, byte(i+1)))
 	}

@@ -73,8 +73,7 @@ func (n *Net) serve(ctx context.Context, conn *stream.Conn) {
 		if n.lost.has(conn.From) {
 			return errLost
 		}
-		// A long batch is one message with large entries, which stay in the receive buffer.
-		if err := in.parse(b, conn.Keep()); err != nil {
+		if err := in.receive(b, conn.Buffer()); err != nil {
 			return fmt.Errorf("peernet: %w", err)
 		}
 		host.Deliver(conn.From, in.messages)

@@ -13,6 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/diskspace"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiesce"
+	"github.com/ashlar-storage/ashlar/internal/payload"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/protofield"
 	"github.com/ashlar-storage/ashlar/storage/stream"
@@ -71,11 +72,14 @@ const lendMin = 32 << 10
 type outgoing struct {
 	frame *stream.Frame // nil for none
 	count int           // of messages
+	lent  []*payload.Buffer
 }
 
-// reset begins the next batch.
+// reset begins the next batch. The stream must be done with the last one, whose buffers it releases.
 func (o *outgoing) reset() {
-	o.count = 0
+	payload.Release(o.lent)
+	clear(o.lent)
+	o.count, o.lent = 0, o.lent[:0]
 	if o.frame == nil {
 		o.frame = stream.NewFrame(batchBytes)
 	}
@@ -98,6 +102,7 @@ func (o *outgoing) add(m *multiraft.Message) bool {
 		return false
 	}
 	o.count++
+	o.lent = append(o.lent, m.Lent...)
 	b := protofield.AppendPrefix(o.frame.Buf, batchMessages, outer)
 	b = protofield.AppendVarint(b, messageCopyset, uint64(m.Copyset))
 	b = protofield.AppendVarint(b, messageStamp, m.Stamp)
@@ -240,6 +245,18 @@ type incoming struct {
 func (in *incoming) reset() {
 	clear(in.messages)
 	in.messages = in.messages[:0]
+}
+
+// receive parses a batch. If it is in a buffer, the entries stay there. That is normally one message with large
+// entries, which gets a reference. If there are several, none does, and the buffer is never reused.
+func (in *incoming) receive(b []byte, buffer *payload.Buffer) error {
+	if err := in.parse(b, buffer != nil); err != nil || buffer == nil {
+		return err
+	}
+	if buffer.Retain(); len(in.messages) == 1 {
+		in.messages[0].Buffer = buffer
+	}
+	return nil
 }
 
 // parse parses a batch. If theirs is set, the entries take ownership of b and alias it.

@@ -7,7 +7,6 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/sideload"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
 )
@@ -58,7 +57,6 @@ func (n *Node) measured(entries []*raftpb.Entry) bool {
 // pending, it is acknowledged immediately, and the commit index becomes durable with the next entries. It must not be
 // any later, or a peer could forget that a membership change is committed and be elected by the old members.
 func (w *worker) append(n *Node, m *raftpb.Message) {
-	sideload.Restore(m.GetEntries(), n.peer, n.proposals.Data) // before another goroutine sees them
 	r := &appendRequest{n: n, update: raftlog.Update{Copyset: n.id, Entries: m.GetEntries()}}
 	voted := false
 	if m.Term != nil && (m.GetTerm() != 0 || m.GetVote() != 0 || m.GetCommit() != 0) {

@@ -21,6 +21,8 @@
 //	transfer.go     leadership transfer
 //	commitindex.go  deferring messages that carry only a commit index
 //	proposals.go    pending proposals
+//	large.go        proposing a large write without a copy
+//	buffers.go      reusing the buffers of large entries
 //	resume.go       where a node resumes after a restart
 //	dircheck.go     a peer whose directory may be a stale copy
 //	raftsnap.go     installing a raft snapshot

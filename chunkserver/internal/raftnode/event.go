@@ -7,6 +7,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiesce"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
+	"github.com/ashlar-storage/ashlar/internal/payload"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -41,6 +42,7 @@ type event struct {
 	n       *Node
 	kind    eventKind
 	msg     *raftpb.Message
+	buffer  *payload.Buffer // of the entries of an evMessage, or nil
 	stamp   lease.Stamp
 	quiet   quiesce.Incarnation
 	from    layout.ChunkserverID

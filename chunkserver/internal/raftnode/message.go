@@ -6,6 +6,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/diskspace"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiesce"
+	"github.com/ashlar-storage/ashlar/internal/payload"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -23,6 +24,12 @@ type Message struct {
 	Space diskspace.Report
 	// ImageBytes, in a MsgSnap, is the space that the raft snapshot needs, or 0 if it is unknown.
 	ImageBytes int64
+	// Lent, in an outgoing message, has references to the buffers of its entries. The network may release them once,
+	// when it no longer reads the entries. It need not, for example if it drops the message.
+	Lent []*payload.Buffer
+	// Buffer, in an incoming message, is nil or a reference to a buffer that holds only this message's entries. The
+	// receiving node takes it over.
+	Buffer *payload.Buffer
 }
 
 // Network carries messages to other chunkservers. It may drop, delay, duplicate and reorder them.

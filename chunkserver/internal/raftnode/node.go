@@ -79,6 +79,8 @@ type owned struct {
 	commits lateCommits      // leader
 	retries raftsnap.Retries // leader
 
+	buffers
+	largeProposals
 	readLease
 	leaderTransfer
 	quiescence
@@ -181,7 +183,7 @@ func (n *Node) Deliver(from layout.ChunkserverID, m *Message) {
 		inbox.Add(-bytes)
 		return
 	}
-	n.w.post(event{n: n, kind: evMessage, msg: m.Raft, stamp: m.Stamp, quiet: m.Quiet, from: from})
+	n.w.post(event{n: n, kind: evMessage, msg: m.Raft, buffer: m.Buffer, stamp: m.Stamp, quiet: m.Quiet, from: from})
 }
 
 // Unreachable reports that messages to a chunkserver were lost, so that a leader only probes it until it responds.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sideload"
+	"github.com/ashlar-storage/ashlar/internal/payload"
 )
 
 // Waiter receives a reply exactly once. Done runs on a goroutine shared with other groups and must not block.
@@ -17,10 +18,11 @@ type Waiter interface{ Done(Reply) }
 type Proposal struct {
 	// ID is unique among the expected proposals.
 	ID uint64
-	// Data is the entry's data.
-	Data []byte
-	size int64
-	w    Waiter
+	// Data is the entry's data, until raft has it. buffer holds the data of a large write, and is nil otherwise.
+	Data   []byte
+	buffer *payload.Buffer
+	size   int64
+	w      Waiter
 }
 
 // proposalLimits bound the waiting proposals: Count and Bytes those of one group, TotalBytes those of all groups.
@@ -83,16 +85,6 @@ func (s *proposals) Expect(p *Proposal) bool {
 	return true
 }
 
-// Data returns the entry of a proposal that is expected, or nil.
-func (s *proposals) Data(id uint64) []byte {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if p := s.mu.m[id]; p != nil {
-		return p.Data
-	}
-	return nil
-}
-
 // Take removes and returns a proposal, or nil if it was already taken or abandoned.
 func (s *proposals) Take(id uint64) *Proposal {
 	s.mu.Lock()
@@ -145,19 +137,15 @@ func (n *Node) Admit(bytes int, w Waiter) *Proposal {
 // Propose proposes an admitted command, which it encodes before it returns.
 func (n *Node) Propose(p *Proposal, c *copyset.Command) {
 	c.Proposer, c.Proposal = n.peer, p.ID
-	p.Data = sideload.Encode(c)
+	p.Data, p.buffer = sideload.Encode(c)
 	n.w.post(event{n: n, kind: evPropose, prop: p})
 }
 
 // Waiting returns the number and size of the pending proposals.
 func (n *Node) Waiting() (count, bytes int64) { return n.proposals.Waiting() }
 
-// propose steps the proposals of the round as one message.
+// propose steps the proposals of the round, in order. Consecutive small ones share a message.
 func (w *worker) propose(n *Node) {
-	if len(n.props) == 0 {
-		return
-	}
-	m := &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(n.peer)), Entries: make([]*raftpb.Entry, 0, len(n.props))}
 	expected := n.props[:0]
 	for _, p := range n.props {
 		if n.transferTicks > 0 || !n.proposals.Expect(p) {
@@ -165,17 +153,46 @@ func (w *worker) propose(n *Node) {
 			continue
 		}
 		expected = append(expected, p)
-		m.Entries = append(m.Entries, &raftpb.Entry{Data: p.Data})
 	}
-	if len(m.Entries) > 0 {
-		err := n.raw.Step(m) // makes a copy of the entries
-		for _, p := range expected {
-			p.Data = sideload.Free(p.Data)
-			if err != nil && n.proposals.Take(p.ID) != nil {
-				n.proposals.Finish(p, n.notLeader())
-			}
+	defer clear(n.props)
+	n.props = n.props[:0] // they are expected now, so a stop abandons them
+	for len(expected) > 0 {
+		small := 0
+		for small < len(expected) && expected[small].buffer == nil {
+			small++
+		}
+		if small == 0 {
+			w.proposeLarge(n, expected[0])
+		} else {
+			n.proposeSmall(expected[:small])
+		}
+		expected = expected[max(small, 1):]
+	}
+}
+
+// proposeSmall steps proposals whose data raft copies.
+func (n *Node) proposeSmall(props []*Proposal) {
+	entries := make([]*raftpb.Entry, len(props))
+	for i, p := range props {
+		entries[i] = &raftpb.Entry{Data: p.Data}
+	}
+	n.stepProposals(props, entries)
+	for _, p := range props {
+		sideload.Free(p.Data)
+		p.Data = nil
+	}
+}
+
+// stepProposals gives raft the entries of expected proposals, which it copies. If raft refuses them, it finishes the
+// proposals and returns false.
+func (n *Node) stepProposals(props []*Proposal, entries []*raftpb.Entry) bool {
+	if n.raw.Step(&raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(n.peer)), Entries: entries}) == nil {
+		return true
+	}
+	for _, p := range props {
+		if n.proposals.Take(p.ID) != nil {
+			n.proposals.Finish(p, n.notLeader())
 		}
 	}
-	clear(n.props)
-	n.props = n.props[:0]
+	return false
 }

@@ -45,6 +45,9 @@ func (w *worker) step(n *Node, ev *event) {
 		n.seen[from] = ev.from
 	}
 	_ = n.raw.Step(m) // fails for a peer that is no longer a member
+	if ev.buffer != nil && len(m.GetEntries()) > 0 {
+		n.arrivals = append(n.arrivals, arrival{ev.buffer, m.GetEntries()})
+	}
 	if m.GetType() == raftpb.MsgAppResp && !m.GetReject() && n.state == raft.StateLeader && n.Report().Match[from] == 0 {
 		w.publishReport(n) // a new peer has its raft snapshot, and the metaserver waits for that
 	}
@@ -61,6 +64,8 @@ func (w *worker) drain(n *Node) {
 		rd := n.raw.Ready()
 		n.applying = false
 		w.observe(n, &rd)
+		w.completeLarge(n, rd.Entries)
+		w.keepArrivals(n, rd.Entries)
 		agrees := n.agrees()
 		var store *raftpb.Message
 		for _, m := range rd.Messages {
@@ -83,7 +88,9 @@ func (w *worker) drain(n *Node) {
 		}
 	} else {
 		n.arrive()
+		w.keepArrivals(n, nil)
 	}
+	w.recycle(n)
 	n.settle()
 	if w.ticked {
 		w.flushCommits(n)
@@ -100,6 +107,9 @@ func (w *worker) observe(n *Node, rd *raft.Ready) {
 	}
 	if !raft.IsEmptyHardState(rd.HardState) {
 		n.term, n.commit = rd.HardState.GetTerm(), rd.HardState.GetCommit()
+	}
+	if term != n.term || !raft.IsEmptySnap(rd.Snapshot) {
+		w.forget(n, len(n.pooled))
 	}
 	if state != n.state || term != n.term {
 		if state == raft.StateLeader {
@@ -146,6 +156,6 @@ func (w *worker) flushCommits(n *Node) {
 // send queues a message for the end of the round.
 func (w *worker) send(n *Node, m *raftpb.Message) {
 	if to := n.locate(m); to != 0 {
-		w.queue(to, Message{Copyset: n.id, Raft: m, Stamp: n.stampFor(m), Quiet: n.askWith(m)})
+		w.queue(to, Message{Copyset: n.id, Raft: m, Stamp: n.stampFor(m), Quiet: n.askWith(m), Lent: n.lend(m.GetEntries())})
 	}
 }

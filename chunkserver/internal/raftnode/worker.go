@@ -283,7 +283,8 @@ func (w *worker) stop(n *Node, err error) {
 	for _, p := range n.props {
 		n.proposals.Finish(p, n.failed())
 	}
-	n.props = nil
+	n.props, n.arrivals, n.stepped = nil, nil, nil
+	w.forget(n, len(n.pooled))
 	n.proposals.Abandon(n.failed(), true)
 	if n.image != nil {
 		n.image.End(err)

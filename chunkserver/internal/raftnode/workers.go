@@ -30,6 +30,7 @@ type Workers struct {
 	nextProposal atomic.Uint64
 	proposed     proposalBytes
 	inbox        atomic.Int64 // bytes of received entries that no worker has processed yet
+	pooled       atomic.Int64 // bytes of the entries whose buffers wait to be reused
 }
 
 // New returns workers that are idle until Run. now is the clock for leases; it must be monotonic and never 0. Blocked

@@ -8,10 +8,10 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+	"github.com/ashlar-storage/ashlar/internal/payload"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 // Min is the minimum length of a sideloaded write, in bytes. A shorter write goes to the log and stays in memory until
@@ -21,43 +21,28 @@ const Min = 64 << 10
 // short pools the buffers returned to Free, as *[]byte.
 var short sync.Pool
 
-// Encode encodes a command. The payload of a large write is aligned for direct I/O.
-func Encode(c *copyset.Command) []byte {
+// Encode encodes a command. A large write is encoded in a buffer, with its payload aligned for direct I/O, and the
+// caller gets a reference. If the payload is in c.Buffer, it stays there. Other commands have no buffer.
+func Encode(c *copyset.Command) ([]byte, *payload.Buffer) {
 	n := c.Size()
 	if len(c.Payload) < Min {
 		if b, ok := short.Get().(*[]byte); ok && cap(*b) >= n {
-			return c.AppendTo((*b)[:0])
+			return c.AppendTo((*b)[:0]), nil
 		}
-		return c.AppendTo(make([]byte, 0, n))
+		return c.AppendTo(make([]byte, 0, n)), nil
 	}
-	return c.AppendTo(vfs.AlignedAt(make([]byte, n+vfs.DirectAlign-1), n, n-len(c.Payload))[:0])
+	b := c.Buffer
+	c.Buffer = nil // a second encoding must not overwrite this one
+	if data := b.Widen(c.Payload, n-len(c.Payload)); data != nil {
+		c.AppendHead(data[:0])
+		return data, b.Retain()
+	}
+	b, data := payload.New(n, n-len(c.Payload))
+	return c.AppendTo(data[:0]), b
 }
 
-// Free releases a command's encoding after raft has copied it. The encoding of a large write is returned, because
-// Restore needs it. A shorter one is reused, so the caller must not retain it.
-func Free(data []byte) []byte {
-	if len(data) >= Min {
-		return data
-	}
-	short.Put(&data)
-	return nil
-}
-
-// Restore replaces raft's copies of large writes with the original encodings, because the copies are not aligned for
-// direct I/O and take extra memory. sent returns this peer's proposal with the given number, or nil if it is no longer
-// known.
-func Restore(entries []*raftpb.Entry, peer layout.PeerID, sent func(uint64) []byte) {
-	for _, e := range entries {
-		if e.GetType() != raftpb.EntryNormal || len(e.GetData()) < Min {
-			continue
-		}
-		if proposer, n := copyset.ProposalOf(e.GetData()); proposer == peer {
-			if data := sent(n); len(data) == len(e.GetData()) {
-				e.Data = data
-			}
-		}
-	}
-}
+// Free releases an encoding without a buffer for reuse, after raft has copied it.
+func Free(data []byte) { short.Put(&data) }
 
 // Sidecar keeps the payloads of large writes in the store. Only the log writer calls it, but any goroutine may call
 // Load.

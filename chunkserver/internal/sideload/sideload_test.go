@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+	"github.com/ashlar-storage/ashlar/internal/payload"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
@@ -41,7 +42,7 @@ func TestTail(t *testing.T) {
 		{"small", write(8192, Min-layout.BlockSize, true), false, true},
 		{"a part of a block", write(512, Min, false), false, false},
 	} {
-		data := Encode(x.c)
+		data, _ := Encode(x.c)
 		n, crc := New(nil).Tail(&raftpb.Entry{Data: data})
 		if want := map[bool]int{true: len(x.c.Payload)}[x.tail]; n != want {
 			t.Errorf("%s: a tail of %d bytes, want %d", x.what, n, want)
@@ -63,49 +64,37 @@ func TestTail(t *testing.T) {
 	}
 }
 
-// TestRestore: the entries of large writes that were proposed here get back what was proposed.
-func TestRestore(t *testing.T) {
-	const here, there = 3, 4
-	sent := map[uint64][]byte{}
-	var entries []*raftpb.Entry
-	add := func(typ raftpb.EntryType, n int, proposer layout.PeerID, proposal uint64) {
-		c := write(0, n, true)
-		c.Proposer, c.Proposal = proposer, proposal
-		data := Encode(c)
-		sent[proposal] = data
-		entries = append(entries, &raftpb.Entry{Type: typ.Enum(), Data: bytes.Clone(data)})
+// TestEncodeInPlace: a payload in a buffer stays where it is, once. A payload elsewhere is copied.
+func TestEncodeInPlace(t *testing.T) {
+	c := write(0, 1<<20, true)
+	want := c.AppendTo(nil)
+	received, space := payload.New(len(c.Payload), 0)
+	c.Buffer = received
+	if data, b := Encode(c); b == received || !bytes.Equal(data, want) {
+		t.Error("a payload outside the buffer was not copied")
 	}
-	add(raftpb.EntryNormal, Min, here, 10)
-	add(raftpb.EntryNormal, Min-layout.BlockSize, here, 11)
-	add(raftpb.EntryNormal, Min, there, 12)
-	add(raftpb.EntryNormal, Min, here, 13)
-	add(raftpb.EntryConfChangeV2, Min, here, 14)
-	delete(sent, 13) // it was answered, or abandoned
-	Restore(entries, here, func(n uint64) []byte { return sent[n] })
-	for i, e := range entries {
-		data := sent[uint64(10+i)]
-		if restored := data != nil && &data[0] == &e.Data[0]; restored != (i == 0) {
-			t.Errorf("entry %d: restored %v", i, restored)
-		}
+	copy(space, c.Payload)
+	c.Payload, c.Buffer = space, received
+	data, b := Encode(c)
+	if b != received || b.Refs() != 2 || &data[len(data)-len(space)] != &space[0] {
+		t.Error("the payload was copied, or its buffer not retained")
+	}
+	c.Proposal++
+	if _, b = Encode(c); b == received || !bytes.Equal(data, want) {
+		t.Error("the first encoding is wrong after a second one")
 	}
 }
 
-// TestFree: the memory of a short command is used for the next one, that of a large write stays where it is.
+// TestFree: the memory of a short command is used for the next one.
 func TestFree(t *testing.T) {
-	large := Encode(write(0, Min, true))
-	if kept := Free(large); len(kept) != len(large) || &kept[0] != &large[0] {
-		t.Error("the encoding of a large write is gone")
-	}
 	c := write(8192, 4096, true)
-	want := bytes.Clone(Encode(c))
+	want := c.AppendTo(nil)
 	if n := testing.AllocsPerRun(100, func() {
-		data := Encode(c)
-		if !bytes.Equal(data, want) {
+		data, b := Encode(c)
+		if !bytes.Equal(data, want) || b != nil {
 			t.Fatal("another encoding")
 		}
-		if Free(data) != nil {
-			t.Fatal("the encoding of a short command is kept")
-		}
+		Free(data)
 	}); n > 1 { // what the pool holds is a pointer to it
 		t.Errorf("%v allocations", n)
 	}

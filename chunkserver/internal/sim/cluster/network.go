@@ -95,6 +95,7 @@ func (n *Network) Deliver(from, to layout.ChunkserverID, msgs []multiraft.Messag
 		for i, m := range msgs {
 			in[i] = m
 			in[i].Raft = clone(m.Raft)
+			in[i].Buffer = pool(in[i].Raft.GetEntries())
 		}
 		p.Host.Deliver(from, in)
 		n.cl.hooks.Received(p, from, msgs)
@@ -115,7 +116,8 @@ func (t *port) Send(to layout.ChunkserverID, msgs []multiraft.Message) {
 		return
 	}
 	msgs = append([]multiraft.Message(nil), msgs...)
-	for _, m := range msgs {
+	for i, m := range msgs {
+		t.giveBack(&msgs[i])
 		if id := layout.PeerID(m.Raft.GetFrom()); t.process.Node.Erased[id] {
 			t.cl.Find("chunkserver %d: peer %d was removed and says %v", t.process.Node.ID, id, m.Raft.GetType())
 		}

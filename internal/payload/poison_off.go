@@ -1,0 +1,5 @@
+//go:build !invariants
+
+package payload
+
+func poison([]byte) {}
