@@ -54,6 +54,8 @@ type Op struct {
 	// Offset and Length are the byte range of a read, write, preallocation or hole; Offset is the new size of a
 	// truncation.
 	Offset, Length int64
+	// NoWait marks the OpReadAt of a ReadCached. An injected error makes it a cache miss.
+	NoWait bool
 }
 
 // Base returns the last element of the path.
@@ -216,6 +218,30 @@ func (f *faultFile) ReadAt(p []byte, off int64) (int, error) {
 	n, err := f.below.ReadAt(p, off)
 	flip(p[:n], ft.Flip)
 	return n, err
+}
+
+// Cached implements CacheReader. It is only a hint, so the injector does not see it.
+func (f *faultFile) Cached(off, length int64) bool { return Cached(f.below, off, length) }
+
+// ReadCached implements CacheReader.
+func (f *faultFile) ReadCached(p []byte, off int64) bool {
+	ft := f.fs.inject(Op{Kind: OpReadAt, Path: f.name, Offset: off, Length: int64(len(p)), NoWait: true})
+	if ft.Err != nil || !ReadCached(f.below, p, off) {
+		return false
+	}
+	flip(p, ft.Flip)
+	return true
+}
+
+// ReadBatch implements BatchReader. The injector sees an OpReadAt for each range.
+func (f *faultFile) ReadBatch(ranges []Range) bool {
+	if _, ok := f.below.(BatchReader); !ok {
+		return false
+	}
+	for i := range ranges {
+		_, ranges[i].Err = f.ReadAt(ranges[i].Data, ranges[i].Offset)
+	}
+	return true
 }
 
 func (f *faultFile) WriteAt(p []byte, off int64) (int, error) {

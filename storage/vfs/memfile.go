@@ -217,6 +217,23 @@ func (f *memFile) ReadAt(p []byte, off int64) (int, error) {
 	return n, nil
 }
 
+// Cached implements CacheReader. A Mem has no page cache, so callers take their path for cold data.
+func (f *memFile) Cached(_, _ int64) bool { return false }
+
+// ReadCached implements CacheReader. No read of a Mem waits.
+func (f *memFile) ReadCached(p []byte, off int64) bool {
+	_, err := f.ReadAt(p, off)
+	return err == nil && !f.direct
+}
+
+// ReadBatch implements BatchReader.
+func (f *memFile) ReadBatch(ranges []Range) bool {
+	for i := range ranges {
+		_, ranges[i].Err = f.ReadAt(ranges[i].Data, ranges[i].Offset)
+	}
+	return f.direct
+}
+
 func (f *memFile) WriteAt(p []byte, off int64) (int, error) {
 	if f.direct && !IsAligned(p, off) {
 		return 0, pathErr("write", f.name, syscall.EINVAL)

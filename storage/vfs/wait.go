@@ -16,7 +16,7 @@ import (
 // intervals of 20 µs or more, takes it away. Calls that wait for a disk nearly always take that long, and a daemon
 // with few processors does nothing else in the meantime. These calls therefore release their processor immediately:
 //
-//	Sync, WriteSync, WriteAt with direct I/O   always
+//	Sync, WriteSync, direct I/O                always
 //	ReadAt                                     only for bytes that are not in the page cache, as RWF_NOWAIT shows
 //
 // Other calls reach only the page cache or are rare. cmd/ashlar relies on this when it lets the monitor sleep longer.

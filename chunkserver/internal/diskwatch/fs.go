@@ -36,7 +36,7 @@ func (f *watchedFS) Create(name string) (file vfs.File, err error) {
 	return f.watch(file, err, Background, Background)
 }
 
-// Open opens a file. Direct I/O, which fills spares and scrubs, is Background except on log segments.
+// Open opens a file. Direct I/O, which fills spares and scrubs, is Background except on log segments and in ReadBatch.
 func (f *watchedFS) Open(name string, flags vfs.OpenFlags) (file vfs.File, err error) {
 	read, write := Read, Background
 	switch direct := flags&vfs.Direct != 0; {
@@ -92,6 +92,39 @@ func (f *watchedFile) ReadAt(p []byte, off int64) (int, error) {
 	defer f.w.leave(op, h)
 	f.w.in.add(len(p))
 	return f.File.ReadAt(p, off)
+}
+
+// Cached passes the question on.
+func (f *watchedFile) Cached(off, length int64) bool { return vfs.Cached(f.File, off, length) }
+
+// ReadCached implements vfs.CacheReader. A miss is not counted, because a ReadAt follows.
+func (f *watchedFile) ReadCached(p []byte, off int64) bool {
+	op := f.w.enter(f.read)
+	var h *histogram
+	ok := vfs.ReadCached(f.File, p, off)
+	if ok {
+		f.w.in.add(len(p))
+		if f.read == Read {
+			h = &f.w.reads
+		}
+	}
+	f.w.leave(op, h)
+	return ok
+}
+
+// ReadBatch implements vfs.BatchReader. A batch serves a host's read. It is one sample of the latency, and each range
+// counts as an operation.
+func (f *watchedFile) ReadBatch(ranges []vfs.Range) bool {
+	op := f.w.enter(Read)
+	if !vfs.ReadBatch(f.File, ranges) {
+		f.w.leave(op, nil)
+		return false
+	}
+	f.w.leave(op, &f.w.reads)
+	for i := range ranges {
+		f.w.in.add(len(ranges[i].Data))
+	}
+	return true
 }
 
 func (f *watchedFile) WriteAt(p []byte, off int64) (int, error) {

@@ -1,6 +1,7 @@
 package diskwatch
 
 import (
+	"errors"
 	"path"
 	"sync"
 	"testing"
@@ -68,6 +69,8 @@ func TestStalled(t *testing.T) {
 		{w.LogFS(below), "1.log", vfs.ReadWrite, vfs.OpReadAt, readBlock, Background},
 		{w.DataFS(below), "blocks", vfs.ReadWrite, vfs.OpReadAt, readBlock, Read},
 		{w.DataFS(below), "blocks", vfs.ReadWrite | vfs.Direct, vfs.OpReadAt, readBlock, Background},
+		{w.DataFS(below), "blocks", vfs.ReadWrite | vfs.Direct, vfs.OpReadAt, readBatch, Read},
+		{w.DataFS(below), "blocks", vfs.ReadWrite, vfs.OpReadAt, readCached, Read},
 		{w.DataFS(below), "blocks", vfs.ReadWrite, vfs.OpSync, vfs.File.Sync, Background},
 		{w.DataFS(below), "blocks", vfs.ReadWrite, vfs.OpPunchHole, func(f vfs.File) error { return f.PunchHole(0, 4096) }, Background},
 	} {
@@ -109,6 +112,21 @@ func writeBlock(f vfs.File) error {
 func readBlock(f vfs.File) error {
 	_, err := f.ReadAt(vfs.Aligned(4096), 0)
 	return err
+}
+
+func readBatch(f vfs.File) error {
+	ranges := []vfs.Range{{Data: vfs.Aligned(4096)}}
+	if !vfs.ReadBatch(f, ranges) {
+		return errors.ErrUnsupported
+	}
+	return ranges[0].Err
+}
+
+func readCached(f vfs.File) error {
+	if !vfs.ReadCached(f, make([]byte, 4096), 0) {
+		return errors.ErrUnsupported
+	}
+	return nil
 }
 
 // TestStopped: the time in which the process was stopped is no time in which the disk did not answer, whoever looks first.

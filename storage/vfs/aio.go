@@ -1,0 +1,162 @@
+//go:build linux
+
+package vfs
+
+import (
+	"io"
+	"runtime"
+	"slices"
+	"sync"
+	"syscall"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// Batches use Linux AIO (io_submit(2)). For direct reads it does what io_uring does, needs no shared rings, and is
+// allowed in containers, whose default profiles forbid io_uring.
+
+const (
+	// aioDepth is the number of reads that one batch has in flight.
+	aioDepth = 64
+	// aioContextsMax limits the concurrent batches of the process. Each context takes aioDepth from the system's
+	// fs.aio-max-nr, which is 65,536 by default.
+	aioContextsMax = 16
+)
+
+// iocb is struct iocb of linux/aio_abi.h. The opcode 0 is a read.
+type iocb struct {
+	data   uint64
+	_      [2]uint32 // key, flags of preadv2
+	opcode uint16
+	_      int16 // priority
+	fd     uint32
+	buf    uint64
+	bytes  uint64
+	offset int64
+	_      [2]uint64
+}
+
+// ioEvent is struct io_event.
+type ioEvent struct {
+	data, _   uint64
+	result, _ int64
+}
+
+// aioContext is a kernel context with space for the arguments of its calls. One goroutine at a time uses it.
+type aioContext struct {
+	id     uintptr
+	blocks [aioDepth]iocb
+	list   [aioDepth]*iocb
+	events [aioDepth]ioEvent
+}
+
+// aioPool creates contexts on demand and keeps them, because destroying one takes milliseconds.
+type aioPool struct {
+	sync.Mutex
+	free []*aioContext
+	// left is how many more contexts may be created.
+	left int
+}
+
+var aioContexts = aioPool{left: aioContextsMax}
+
+// get returns an idle context, or nil. If the kernel refuses one, the pool stays at its present size.
+func (p *aioPool) get() *aioContext {
+	p.Lock()
+	defer p.Unlock()
+	if last := len(p.free) - 1; last >= 0 {
+		c := p.free[last]
+		p.free = p.free[:last]
+		return c
+	}
+	if p.left == 0 {
+		return nil
+	}
+	c := &aioContext{}
+	if _, _, errno := syscall.Syscall(unix.SYS_IO_SETUP, aioDepth, uintptr(unsafe.Pointer(&c.id)), 0); errno != 0 {
+		p.left = 0
+		return nil
+	}
+	p.left--
+	return c
+}
+
+func (p *aioPool) put(c *aioContext) {
+	p.Lock()
+	defer p.Unlock()
+	p.free = append(p.free, c)
+}
+
+// ReadBatch implements BatchReader.
+func (o *osFile) ReadBatch(ranges []Range) (done bool) {
+	if !o.direct {
+		return false
+	}
+	if len(ranges) == 1 {
+		_, ranges[0].Err = o.ReadAt(ranges[0].Data, ranges[0].Offset)
+		return true
+	}
+	c := aioContexts.get()
+	if c == nil {
+		return false
+	}
+	_ = o.raw.Control(func(fd uintptr) { // for a closed file, the caller's ReadAt reports the error
+		for part := range slices.Chunk(ranges, aioDepth) {
+			if done = c.read(fd, part, o.f.Name()); !done {
+				return
+			}
+		}
+	})
+	if c.id != 0 {
+		aioContexts.put(c)
+	}
+	return done
+}
+
+// read reads up to aioDepth ranges, and returns false if the kernel did not accept them all. In either case none is in
+// flight when it returns.
+func (c *aioContext) read(fd uintptr, ranges []Range, name string) bool {
+	var pinner runtime.Pinner // the kernel holds the addresses between the calls
+	defer pinner.Unpin()
+	for i, r := range ranges {
+		buf := unsafe.SliceData(r.Data)
+		pinner.Pin(buf)
+		c.blocks[i] = iocb{data: uint64(i), fd: uint32(fd), buf: uint64(uintptr(unsafe.Pointer(buf))), bytes: uint64(len(r.Data)), offset: r.Offset}
+		c.list[i] = &c.blocks[i]
+	}
+	submitted, errno := waitingCall(unix.SYS_IO_SUBMIT, c.id, uintptr(len(ranges)), uintptr(unsafe.Pointer(&c.list)), 0)
+	if errno != 0 {
+		return false
+	}
+	for left := submitted; left > 0; {
+		n, errno := waitingCall(unix.SYS_IO_GETEVENTS, c.id, uintptr(left), uintptr(left), uintptr(unsafe.Pointer(&c.events)))
+		if errno == syscall.EINTR {
+			continue
+		}
+		if errno != 0 {
+			c.destroy()
+			return false
+		}
+		for _, e := range c.events[:n] {
+			switch r := &ranges[e.data]; {
+			case e.result < 0:
+				r.Err = pathError("read", name, syscall.Errno(-e.result))
+			case e.result < int64(len(r.Data)):
+				r.Err = io.EOF
+			default:
+				r.Err = nil
+			}
+		}
+		left -= n
+	}
+	return submitted == len(ranges)
+}
+
+// destroy waits for the reads in flight and frees the context.
+func (c *aioContext) destroy() {
+	if _, errno := waitingCall(unix.SYS_IO_DESTROY, c.id, 0, 0, 0); errno != 0 {
+		panic("vfs: reads are in flight, and both io_getevents and io_destroy fail: " + errno.Error())
+	}
+	c.id = 0
+}

@@ -1,0 +1,142 @@
+//go:build linux
+
+package vfs
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"path"
+	"sync"
+	"syscall"
+	"testing"
+)
+
+// randomFile creates a synced file of n pages, and opens it again with flags.
+func randomFile(t *testing.T, fs FS, dir string, n int, flags OpenFlags) (File, []byte) {
+	t.Helper()
+	want := make([]byte, n*DirectAlign)
+	_, _ = rand.NewChaCha8([32]byte{2}).Read(want) // never fails
+	w := create(t, fs, path.Join(dir, "f"), string(want))
+	must(t, errors.Join(w.Sync(), w.Close()))
+	f, err := fs.Open(path.Join(dir, "f"), flags)
+	if errors.Is(err, syscall.EINVAL) {
+		t.Skip("this file system has no direct I/O")
+	}
+	must(t, err)
+	t.Cleanup(func() { _ = f.Close() })
+	return f, want
+}
+
+// TestReadBatch: each range of concurrent batches gets its own bytes and its own error.
+func TestReadBatch(t *testing.T) {
+	each(t, func(t *testing.T, fs FS, dir string) {
+		const size = 64
+		f, want := randomFile(t, fs, dir, size, Direct)
+		if !ReadBatch(f, []Range{{Data: Aligned(DirectAlign)}, {Data: Aligned(DirectAlign)}}) {
+			t.Skip("this system has no asynchronous I/O")
+		}
+		var wg sync.WaitGroup
+		for _, n := range []int{1, 2, aioDepth, 2*aioDepth + 1} {
+			wg.Go(func() {
+				rng, ranges := rand.New(rand.NewPCG(1, uint64(n))), make([]Range, n)
+				for i := range ranges {
+					ranges[i] = Range{Data: Aligned((1 + rng.IntN(4)) * DirectAlign), Offset: rng.Int64N(size+2) * DirectAlign, Err: syscall.EIO}
+				}
+				if !ReadBatch(f, ranges) {
+					t.Errorf("a batch of %d was refused", n)
+				}
+				for _, r := range ranges {
+					end := int(r.Offset) + len(r.Data)
+					if end > len(want) && !errors.Is(r.Err, io.EOF) || end <= len(want) && (r.Err != nil || !bytes.Equal(r.Data, want[r.Offset:end])) {
+						t.Errorf("%d bytes at %d in a batch of %d: %v", len(r.Data), r.Offset, n, r.Err)
+					}
+				}
+			})
+		}
+		wg.Wait()
+	})
+}
+
+// TestReadBatchWithoutAIO: without a context, only a single range is read.
+func TestReadBatchWithoutAIO(t *testing.T) {
+	f, want := randomFile(t, OS(), t.TempDir(), 2, Direct)
+	for c := aioContexts.get(); c != nil; c = aioContexts.get() {
+		defer aioContexts.put(c)
+	}
+	ranges := []Range{{Data: Aligned(DirectAlign)}, {Data: Aligned(DirectAlign)}}
+	if ReadBatch(f, ranges) {
+		t.Error("two ranges were read without a context")
+	}
+	if !ReadBatch(f, ranges[:1]) || ranges[0].Err != nil || !bytes.Equal(ranges[0].Data, want[:DirectAlign]) {
+		t.Errorf("a single range: %v", ranges[0].Err)
+	}
+}
+
+// TestReadCached: a hit has the file's bytes, and a range beyond the end is a miss.
+func TestReadCached(t *testing.T) {
+	each(t, func(t *testing.T, fs FS, dir string) {
+		f, want := randomFile(t, fs, dir, 4, ReadOnly)
+		p := make([]byte, 5000)
+		if !ReadCached(f, p, 100) {
+			if _, real := f.(*osFile); real {
+				t.Skip("this file system does not support RWF_NOWAIT")
+			}
+			t.Fatal("a miss")
+		}
+		if !bytes.Equal(p, want[100:5100]) || ReadCached(f, p, int64(len(want)-100)) {
+			t.Error("wrong bytes, or a hit beyond the end")
+		}
+	})
+}
+
+// TestMissReadsNothing: neither a question nor a miss brings pages into the cache, and a random read only its own.
+func TestMissReadsNothing(t *testing.T) {
+	const size = 256 * DirectAlign
+	f, _ := randomFile(t, OS(), t.TempDir(), size/DirectAlign, Random)
+	fd := f.(*osFile).f.Fd()
+	forget(t, f, 0, size)
+	if n, ok := cachedPages(fd, 0, size); !ok || n > 0 {
+		t.Skip("this system has no cachestat, or keeps the file in memory")
+	}
+	p := make([]byte, size/4)
+	if ReadCached(f, p, 0) || Cached(f, 0, size) {
+		t.Error("a hit in an evicted file")
+	}
+	_, err := f.ReadAt(p, size/2)
+	must(t, err)
+	if n, _ := cachedPages(fd, 0, size); n != pages(size/2, size/4) || residentPages(fd, 0, size) != n {
+		t.Errorf("cachestat finds %d pages and mincore %d, after %d were read", n, residentPages(fd, 0, size), pages(size/2, size/4))
+	}
+	defer noCachestat.Store(false)
+	for _, missing := range []bool{false, true} {
+		if noCachestat.Store(missing); !Cached(f, size/2+1, size/4) || Cached(f, 1, size-1) || !ReadCached(f, p, size/2) {
+			t.Errorf("wrong answers; without cachestat: %v", missing)
+		}
+	}
+}
+
+// TestReadFaults: faults reach cached reads, and single ranges of a batch.
+func TestReadFaults(t *testing.T) {
+	fs := NewFault(NewMem(), func(op Op) Fault {
+		switch {
+		case op.Kind == OpReadAt && op.Offset == DirectAlign:
+			return Fault{Err: syscall.EIO}
+		case op.NoWait:
+			return Fault{Flip: []int64{0}}
+		}
+		return Fault{}
+	})
+	direct, want := randomFile(t, fs, "/", 2, Direct)
+	ranges := []Range{{Data: Aligned(DirectAlign), Offset: DirectAlign}, {Data: Aligned(DirectAlign)}}
+	if !ReadBatch(direct, ranges) || !errors.Is(ranges[0].Err, syscall.EIO) || ranges[1].Err != nil || !bytes.Equal(ranges[1].Data, want[:DirectAlign]) {
+		t.Errorf("batch: %v, %v", ranges[0].Err, ranges[1].Err)
+	}
+	f, err := fs.Open("/f", ReadOnly)
+	must(t, err)
+	p := make([]byte, 1)
+	if ReadCached(f, p, DirectAlign) || !ReadCached(f, p, 0) || p[0] != want[0]^1 {
+		t.Error("a fault did not reach a cached read")
+	}
+}
