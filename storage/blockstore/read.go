@@ -41,6 +41,27 @@ func (c *Copyset) Read(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32)
 	return appendCRCs(crcs, ents[from:from+n]), nil
 }
 
+// ReadCached is Read for a caller that must not wait for the disk. It serves up to 32 KiB of whole blocks whose data
+// and extent maps are in memory. For any other read, and after any error, it returns false and crcs unchanged, and the
+// content of dst is undefined. Read then has the result.
+func (c *Copyset) ReadCached(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32) ([]uint32, bool) {
+	sp, err := extent.NewSpan(off, len(dst))
+	if err != nil || sp.N >= fewBlocks || len(dst) != int(sp.N)*layout.BlockSize {
+		return crcs, false
+	}
+	var few [fewBlocks]extent.Entry
+	ents := few[:sp.N]
+	slot, ok := c.content.LookupCached(ch, sp.First, ents)
+	if !ok {
+		return crcs, false
+	}
+	defer c.content.Unpin(slot)
+	if checkLost(ents) != nil || !c.s.file.ReadCached(ents, dst) {
+		return crcs, false
+	}
+	return appendCRCs(crcs, ents), true
+}
+
 // appendCRCs appends the checksums of the entries' blocks. An unallocated block has the checksum of zeroes.
 func appendCRCs(crcs []uint32, ents []extent.Entry) []uint32 {
 	for _, e := range ents {

@@ -17,6 +17,7 @@ import (
 type File struct {
 	space
 	deferred deferredBlocks
+	recent   recentReads
 }
 
 // NewFile returns the data file in dir, which must then be formatted or opened. The sizes are in bytes. writers is the
@@ -119,9 +120,12 @@ func (b *File) Prefetch(at extent.Addr, n uint32) {
 }
 
 // Read fills p with whole blocks. It returns the file's errors unwrapped.
-func (b *File) Read(at extent.Addr, p []byte) error {
+func (b *File) Read(at extent.Addr, p []byte) error { return b.eachStored(at, p, b.readFile) }
+
+// eachStored copies the deferred blocks from at on into p, and calls read for each other part of p until it fails.
+func (b *File) eachStored(at extent.Addr, p []byte, read func(extent.Addr, []byte) error) error {
 	if b.deferred.bytes.Load() == 0 {
-		return b.readFile(at, p)
+		return read(at, p)
 	}
 	for len(p) > 0 {
 		// Absent blocks are already in the file, and stay in place while the caller may read them.
@@ -129,7 +133,7 @@ func (b *File) Read(at extent.Addr, p []byte) error {
 		p, at = p[here*layout.BlockSize:], at+extent.Addr(here)
 		if absent > 0 {
 			n := absent * layout.BlockSize
-			if err := b.readFile(at, p[:n]); err != nil {
+			if err := read(at, p[:n]); err != nil {
 				return err
 			}
 			p, at = p[n:], at+extent.Addr(absent)

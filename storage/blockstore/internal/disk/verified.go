@@ -1,8 +1,11 @@
 package disk
 
 import (
+	"errors"
+
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 // prefetchMin is the minimum length of a read whose fragments are prefetched, in blocks.
@@ -10,6 +13,9 @@ const prefetchMin = 10
 
 // ReadSpan reads and verifies the blocks of a span, with one read per contiguous run in the file.
 func (b *File) ReadSpan(id layout.CopysetID, ch layout.ChunkID, sp extent.Span, ents []extent.Entry, dst []byte) error {
+	if done, err := b.readDirect(ents, dst); done {
+		return b.verify(id, ch, sp.First, ents, dst, err)
+	}
 	b.prefetch(ents)
 	for i := uint32(0); i < sp.N; {
 		from, to := sp.Part(i)
@@ -41,30 +47,56 @@ func (b *File) ReadSpan(id layout.CopysetID, ch layout.ChunkID, sp extent.Span, 
 	return nil
 }
 
+// errUncached ends a ReadCached.
+var errUncached = errors.New("disk: the blocks are not in memory")
+
+// ReadCached fills dst with whole blocks without waiting for the disk. It returns false unless all of them are in
+// memory and match their checksums.
+func (b *File) ReadCached(ents []extent.Entry, dst []byte) bool {
+	read := func(at extent.Addr, p []byte) error {
+		if !vfs.ReadCached(b.f, p, int64(at)*layout.BlockSize) {
+			return errUncached
+		}
+		return nil
+	}
+	for len(ents) > 0 {
+		n := runLen(ents)
+		if p := dst[:n*layout.BlockSize]; ents[0].Addr == 0 {
+			clear(p)
+		} else if b.eachStored(ents[0].Addr, p, read) != nil || b.verify(0, layout.ChunkID{}, 0, ents[:n], p, nil) != nil {
+			return false
+		}
+		ents, dst = ents[n:], dst[n*layout.BlockSize:]
+	}
+	return true
+}
+
 // prefetch starts reading all runs of a long, fragmented read, because ReadSpan reads them one at a time.
 func (b *File) prefetch(ents []extent.Entry) {
-	if len(ents) < prefetchMin {
+	if len(ents) < prefetchMin || runLen(ents) == len(ents) {
 		return
 	}
-	for from, i := 0, 1; i <= len(ents); i++ {
-		if i < len(ents) && (ents[i].Addr == ents[i-1].Addr+1 || ents[i].Addr == 0 && ents[i-1].Addr == 0) {
-			continue
+	for len(ents) > 0 {
+		n := runLen(ents)
+		if ents[0].Addr != 0 {
+			b.Prefetch(ents[0].Addr, uint32(n))
 		}
-		if from == 0 && i == len(ents) {
-			return // one run
-		}
-		if ents[from].Addr != 0 {
-			b.Prefetch(ents[from].Addr, uint32(i-from))
-		}
-		from = i
+		ents = ents[n:]
 	}
 }
 
 // ReadVerified reads and verifies whole blocks that are contiguous both in the file and in the chunk, starting at block
 // first. It returns *extent.ChecksumError for the first bad one.
 func (b *File) ReadVerified(id layout.CopysetID, ch layout.ChunkID, first uint32, ents []extent.Entry, p []byte) error {
-	whole := b.Read(ents[0].Addr, p)
+	return b.verify(id, ch, first, ents, p, b.Read(ents[0].Addr, p))
+}
+
+// verify checks the allocated blocks in p, whose read ended with the error whole.
+func (b *File) verify(id layout.CopysetID, ch layout.ChunkID, first uint32, ents []extent.Entry, p []byte, whole error) error {
 	for i, e := range ents {
+		if e.Addr == 0 {
+			continue
+		}
 		block := p[i*layout.BlockSize : (i+1)*layout.BlockSize]
 		err := whole
 		if err != nil && len(ents) > 1 {
