@@ -47,7 +47,7 @@ type Config struct {
 	LogBytes        int64         `yaml:"log-bytes"`
 	// MapCache is the size of the extent map cache, in bytes. On a miss, a read first loads the map from the index.
 	MapCache int64 `yaml:"map-cache-bytes"`
-	// Readers is the number of concurrent reads, not counting those served directly by a stream's goroutine.
+	// Readers is the number of concurrent small reads that are not cached. Large reads have as many workers of their own.
 	Readers int `yaml:"readers"`
 	// Scrub configures the periodic verification of all blocks.
 	Scrub Scrub `yaml:"scrub"`

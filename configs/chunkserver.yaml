@@ -35,7 +35,8 @@ log-bytes: 1073741824
 # Size of the cache for extent maps, which locate data on the disk, in bytes. Maps that are not cached are read from the
 # index. At least 1 MiB.
 map-cache-bytes: 268435456
-# Number of workers that serve reads concurrently, from 1 to 4096.
+# Number of concurrent reads below 64 KiB, from 1 to 4096. Larger reads have as many workers of their own, and about
+# 256 KiB in flight per worker. Cached reads of up to 32 KiB need no worker.
 readers: 16
 # Scrubbing reads and verifies every block in the background.
 scrub:

@@ -52,6 +52,11 @@ func (f *fake) Read(_ layout.ChunkID, _ uint32, dst []byte, crcs []uint32, _ *mu
 	return crcs, multiraft.Reply{Status: multiraft.Done, Outcome: copyset.Outcome{Code: copyset.OK}}
 }
 
+func (f *fake) ReadCached(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32, a *multiraft.Access) ([]uint32, multiraft.Reply, bool) {
+	crcs, r := f.Read(ch, off, dst, crcs, a)
+	return crcs, r, true
+}
+
 func (f *fake) Allocated(layout.ChunkID, uint32, uint32, []layout.Run, *multiraft.Access) ([]layout.Run, multiraft.Reply) {
 	return nil, multiraft.Reply{Status: multiraft.Done, Outcome: copyset.Outcome{Code: copyset.OK}}
 }

@@ -1,13 +1,18 @@
 // Package chunkrpc serves gateway requests (api/chunk/v1) on streams (storage/stream) and passes them to multiraft.
 //
 //	stream ─► receive ─┬─ mutation ─► Propose … applier ─► Done ─┐
-//	                   ├─ read (one of a batch) ─► inline ───────┤
-//	                   └─ other reads ─► readers ────────────────┴─► responses ─► stream
+//	                   ├─ short read, cached ─► inline ──────────┤
+//	                   ├─ other small reads ─► readers ──────────┤
+//	                   └─ large reads ─► other readers ──────────┴─► responses ─► stream
 //
-// Each stream has a receiving and a sending goroutine. Responses are queued and sent in batches. The goroutine that
-// completes a request sends the batch itself if no other request is in flight; otherwise the sender does. A stream has
-// at most inflightMax requests and inflightBytes of data between receipt and response. Beyond that the receiver blocks,
-// and TCP flow control pushes back on the client.
+// Each stream has a receiving and a sending goroutine. The receiver never waits for the disk: it serves the short reads
+// that are in memory, and sends their responses together. Other reads, and the read before a partial write, wait for a
+// reader in a queue in which the volumes take turns.
+//
+// Responses are queued and sent in batches, and small ones pass large ones. The goroutine that completes a request
+// sends the batch itself if no other request is in flight; otherwise the sender does. A stream has at most inflightMax
+// requests and inflightBytes of data between receipt and response. Beyond that the receiver blocks, and TCP flow control
+// pushes back on the client.
 //
 // Package chunkwire parses and encodes the batches. A batch is parsed in the stream's receive buffer, which is borrowed
 // until all its requests have started. By then Propose has encoded each command, and reads no longer need their

@@ -1,18 +1,18 @@
 package chunkrpc
 
 import (
+	"math/bits"
 	"sync"
 	"sync/atomic"
+	"unsafe"
 
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-const (
-	// keepData is the largest buffer that a pooled response retains, in bytes.
-	keepData = 256 << 10
-	// keepLong is the size of the pooled buffers for larger responses, in bytes.
-	keepLong = 1 << 20
-)
+// Buffers of 2^longMin to 2^longMax bytes are aligned for direct I/O, and pooled by size. A shorter one stays with its
+// pooled response.
+const longMin, longMax = 16, 24
 
 var responses = sync.Pool{New: func() any { return new(chunkwire.Response) }}
 
@@ -28,29 +28,31 @@ func refuse(id uint64, status chunkwire.Status) *chunkwire.Response {
 
 // release returns a sent or unused response to the pool.
 func release(p *chunkwire.Response) {
-	data, crcs := p.Data, p.CRCs
-	*p = chunkwire.Response{}
-	switch {
-	case cap(data) <= keepData:
-		p.Data, p.CRCs = data[:0], crcs[:0]
-	case cap(data) == keepLong:
-		long.Put((*[keepLong]byte)(data[:keepLong]))
-		p.CRCs = crcs[:0]
+	data, crcs := p.Data[:0], p.CRCs[:0]
+	if cap(data) >= 1<<longMin {
+		long[bits.Len(uint(cap(data)-1))-longMin].Put(unsafe.SliceData(data))
+		data = nil
 	}
+	*p = chunkwire.Response{Data: data, CRCs: crcs}
 	responses.Put(p)
 }
 
-var long = sync.Pool{New: func() any { return new([keepLong]byte) }}
+// long holds the first bytes of buffers, which unlike slices fit in an interface without an allocation.
+var long [longMax - longMin + 1]sync.Pool
 
-// reserve sets the length of p.Data to n. The content is undefined.
+// reserve sets the length of p.Data to n, which is at most readMax. The content is undefined.
 func reserve(p *chunkwire.Response, n int) {
-	switch {
+	switch size := bits.Len(uint(n - 1)); {
 	case n <= cap(p.Data):
 		p.Data = p.Data[:n]
-	case n > keepData && n <= keepLong:
-		p.Data = long.Get().(*[keepLong]byte)[:n]
-	default:
+	case size < longMin:
 		p.Data = make([]byte, n)
+	default:
+		if first, ok := long[size-longMin].Get().(*byte); ok {
+			p.Data = unsafe.Slice(first, 1<<size)[:n]
+		} else {
+			p.Data = vfs.Aligned(1 << size)[:n]
+		}
 	}
 }
 

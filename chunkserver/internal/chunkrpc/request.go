@@ -18,7 +18,7 @@ import (
 
 // begin starts a request. Its response goes to session.answer exactly once. r and its data are borrowed until begin
 // returns.
-func (se *session) begin(r *chunkwire.Request, here bool) {
+func (se *session) begin(r *chunkwire.Request) {
 	g := se.s.groups.find(r.Copyset)
 	w := weight(r)
 	if g == nil {
@@ -28,7 +28,7 @@ func (se *session) begin(r *chunkwire.Request, here bool) {
 	se.s.stats.count(r)
 	switch r.Op {
 	case chunkwire.Read, chunkwire.Allocation:
-		se.read(g, r, w, here)
+		se.read(g, r, w)
 		return
 	}
 	c := &se.command
@@ -45,9 +45,7 @@ func (se *session) begin(r *chunkwire.Request, here bool) {
 		g.Propose(c, m)
 		return
 	}
-	select {
-	case se.s.jobs <- &probe{m: m, g: g, c: clone(c)}:
-	default:
+	if !se.s.readers.add(&probe{m: m, g: g, c: clone(c)}, c.Chunk.Volume, probed(c)) {
 		m.Done(multiraft.Reply{Status: multiraft.Busy})
 	}
 }
@@ -61,6 +59,19 @@ func partial(c *copyset.Command) bool {
 	return c.Op == copyset.OpFill
 }
 
+// probesAll reports whether a command depends on all of its blocks, and not only on those at its ends.
+func probesAll(c *copyset.Command) bool {
+	return c.Op == copyset.OpCompareAndWrite || c.Op == copyset.OpFill
+}
+
+// probed returns the most bytes that a command's probe reads.
+func probed(c *copyset.Command) uint32 {
+	if probesAll(c) {
+		return c.Length
+	}
+	return 2 * layout.BlockSize
+}
+
 // probe is a mutation that depends on a block's content. The block is read, and repaired if necessary, before the
 // mutation is proposed. An unrepairable block thus fails only this command; at apply time it would block the whole
 // copyset.
@@ -72,7 +83,7 @@ type probe struct {
 
 func (p *probe) run(ctx context.Context) {
 	for try := 0; p.g.Leading(); try++ {
-		err := p.g.Probe(p.c.Chunk, p.c.Offset, p.c.Length, p.c.Op == copyset.OpCompareAndWrite || p.c.Op == copyset.OpFill)
+		err := p.g.Probe(p.c.Chunk, p.c.Offset, p.c.Length, probesAll(p.c))
 		var damaged *blockstore.ChecksumError
 		if !errors.As(err, &damaged) {
 			break // healthy, or an error that Propose and apply will also hit
@@ -290,125 +301,4 @@ func outcome(p *chunkwire.Response, o *copyset.Outcome) {
 		p.Status = chunkwire.Invalid
 	}
 	p.Fence, p.AccessGeneration, p.Offset = o.Fence, o.Access, o.Offset
-}
-
-// read is a read or allocation query in flight.
-type read struct {
-	se     *session
-	g      group
-	access multiraft.Access
-	chunk  layout.ChunkID
-	off, n uint32
-	id     uint64
-	weight int
-	alloc  bool
-	tries  int
-}
-
-// read starts a read, either inline or on a reader goroutine.
-func (se *session) read(g group, p *chunkwire.Request, weight int, here bool) {
-	r := reads.Get().(*read)
-	*r = read{
-		se: se, g: g, id: p.ID, weight: weight, off: p.Offset, n: p.Length, alloc: p.Op == chunkwire.Allocation,
-		chunk: p.Chunk, access: multiraft.Access{Initiator: p.Initiator, Access: p.AccessGeneration, Fence: p.Fence},
-	}
-	err := copyset.CheckRange(r.off, r.n)
-	switch {
-	case err == nil && !r.alloc && r.n > readMax:
-		err = fmt.Errorf("read of %d bytes", r.n)
-	case err == nil && (r.access.Fence.Epoch == 0 || r.access.Initiator == 0 || r.chunk.Volume == 0 || r.access.Access == layout.DeletedAccess):
-		err = errors.New("no volume, fence or access generation")
-	}
-	if err != nil {
-		se.invalid(p, weight, err)
-		return
-	}
-	if here {
-		r.run(se.ctx)
-		return
-	}
-	r.queue()
-}
-
-var reads = sync.Pool{New: func() any { return new(read) }}
-
-// queue hands the read to a reader.
-func (r *read) queue() {
-	select {
-	case r.se.s.jobs <- r:
-	default:
-		r.finish(reply(r.id, &multiraft.Reply{Status: multiraft.Busy}))
-	}
-}
-
-func (r *read) finish(p *chunkwire.Response) {
-	se, weight := r.se, r.weight
-	*r = read{}
-	reads.Put(r)
-	se.answer(weight, p)
-}
-
-// run performs the read, and retries it after raising the copyset's fence or repairing a damaged block.
-func (r *read) run(ctx context.Context) {
-	for {
-		p, res := r.once()
-		r.tries++
-		switch {
-		case res.Status == multiraft.Behind && r.tries < triesMax:
-			release(p)
-			r.raise()
-			return
-		case res.Status == multiraft.Damaged && r.tries < triesMax && r.repair(ctx, res.Err):
-			release(p)
-			continue
-		}
-		r.finish(p)
-		return
-	}
-}
-
-// once makes a single attempt.
-func (r *read) once() (*chunkwire.Response, multiraft.Reply) {
-	p := acquire()
-	var res multiraft.Reply
-	if r.alloc {
-		p.Runs, res = r.g.Allocated(r.chunk, r.off, r.n, nil, &r.access)
-	} else {
-		reserve(p, int(r.n))
-		p.CRCs, res = r.g.Read(r.chunk, r.off, p.Data, p.CRCs[:0], &r.access)
-	}
-	if res.Status == multiraft.Done && res.Outcome.Code == copyset.OK {
-		p.ID, p.Status = r.id, chunkwire.OK
-		return p, res
-	}
-	release(p)
-	return reply(r.id, &res), res
-}
-
-// raise proposes raising the copyset's fence to the read's. Done then retries the read.
-func (r *read) raise() {
-	r.g.Propose(&copyset.Command{
-		Op: copyset.OpRaise, Chunk: layout.ChunkID{Volume: r.chunk.Volume},
-		Initiator: r.access.Initiator, Fence: r.access.Fence, Access: r.access.Access,
-	}, r)
-}
-
-// Done resumes the read after a raise.
-func (r *read) Done(res multiraft.Reply) {
-	if res.Status == multiraft.Done && res.Outcome.Code == copyset.OK {
-		r.queue()
-		return
-	}
-	r.finish(reply(r.id, &res))
-}
-
-// repair replaces a damaged block with another peer's copy.
-func (r *read) repair(ctx context.Context, err error) bool {
-	var damaged *blockstore.ChecksumError
-	if !errors.As(err, &damaged) {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, repairTimeout)
-	defer cancel()
-	return r.se.s.groups.repair(ctx, r.g, damaged) == nil
 }

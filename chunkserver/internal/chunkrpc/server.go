@@ -39,10 +39,9 @@ const (
 	// responseOverhead approximates the encoded size of a response without data, checksums and runs. runLength is the
 	// maximum size of a run. Both are in bytes.
 	responseOverhead, runLength = 32, 14
-	// inlineReadMax is the longest read that the receiving goroutine serves itself, in bytes.
-	inlineReadMax = 32 << 10
-	// readQueue bounds the jobs that wait for a reader.
-	readQueue = 16 << 10
+	// inlineReadMax is the longest read that the receiving goroutine serves itself if it is cached, and inlineBytesMax
+	// the total of such reads in a batch, in bytes. More would delay the next batch.
+	inlineReadMax, inlineBytesMax = 32 << 10, 256 << 10
 	// triesMax limits the attempts of a read, including retries after a raise or a repair.
 	triesMax = 4
 	// repairTimeout limits the repair of a block hit by a read.
@@ -59,6 +58,7 @@ type Host interface {
 type group interface {
 	Propose(c *copyset.Command, w multiraft.Waiter)
 	Read(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32, a *multiraft.Access) ([]uint32, multiraft.Reply)
+	ReadCached(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32, a *multiraft.Access) ([]uint32, multiraft.Reply, bool)
 	Allocated(ch layout.ChunkID, off, length uint32, runs []layout.Run, a *multiraft.Access) ([]layout.Run, multiraft.Reply)
 	Probe(ch layout.ChunkID, off, length uint32, all bool) error
 	Leading() bool
@@ -85,44 +85,26 @@ func (h hosted) repair(ctx context.Context, g group, e *blockstore.ChecksumError
 	return h.host.Repair(ctx, g.(*multiraft.Group), e) // the only type that find returns
 }
 
-// job is a request that waits for a reader.
-type job interface{ run(ctx context.Context) }
-
 // Server serves the requests of api/chunk/v1.
 type Server struct {
 	groups  groups
-	readers int
-	jobs    chan job
+	readers *readers
 	stats   Stats
 	// observer may be nil.
 	observer Observer
 }
 
-// New returns a Server with the given number of reader goroutines. It serves streams only while Run is running.
+// New returns a Server with the given number of reader goroutines for small reads, and as many for large ones. It
+// serves streams only while Run is running.
 func New(host Host, readers int) *Server {
-	return &Server{groups: hosted{host}, readers: readers, jobs: make(chan job, readQueue)}
+	return &Server{groups: hosted{host}, readers: newReaders(readers)}
 }
 
 // Observe sets the receiver of the latencies that clients report. It must be called before the first stream is served.
 func (s *Server) Observe(o Observer) { s.observer = o }
 
 // Run serves reads until ctx is done. The caller must close all streams first, so that none is left waiting for a read.
-func (s *Server) Run(ctx context.Context) {
-	var wg sync.WaitGroup
-	for range s.readers {
-		wg.Go(func() {
-			for {
-				select {
-				case j := <-s.jobs:
-					j.run(ctx)
-				case <-ctx.Done():
-					return
-				}
-			}
-		})
-	}
-	wg.Wait()
-}
+func (s *Server) Run(ctx context.Context) { s.readers.run(ctx) }
 
 // Stats returns the counters.
 func (s *Server) Stats() *Stats { return &s.stats }
@@ -135,7 +117,7 @@ func (s *Server) Service() stream.Service {
 // serve serves one stream.
 func (s *Server) serve(ctx context.Context, conn *stream.Conn) {
 	ctx, cancel := context.WithCancel(ctx)
-	defer cancel() // cancels reads in flight
+	defer cancel() // ends a wait for capacity
 	se := newSession(s, conn)
 	se.ctx, se.gate = ctx, conn.Gate
 	take := func(b []byte) error {
@@ -153,7 +135,7 @@ type session struct {
 	conn outlet
 	mu   struct {
 		sync.Mutex
-		queue    []*chunkwire.Response
+		queue    responseQueue
 		inflight int  // requests without a response yet
 		held     int  // inflight plus unsent responses
 		bytes    int  // of held: request weights plus response lengths
@@ -166,14 +148,16 @@ type session struct {
 	batch   chunkwire.Requests
 	buffer  *payload.Buffer // of a long batch
 	command copyset.Command // of the request being started
+	// short holds the reads that wait for serveCached, and served its unsent responses.
+	short      []*read
+	shortBytes int
+	served     []*chunkwire.Response
 	// measured is set once the client has reported timings. unmeasured counts its batches of reads or writes before that.
 	measured   bool
 	unmeasured int
 	// Owned by the caller of Next.
 	frame *stream.Frame
-	taken []*chunkwire.Response
-	sent  int // how many of taken are in the last frame
-	spare []*chunkwire.Response
+	sent  []*chunkwire.Response // in the last frame
 }
 
 // outlet is the sending side of a stream.
@@ -208,41 +192,25 @@ func (se *session) receive(b []byte) error {
 // errNotTaken closes a stream whose client keeps sending requests without reading responses.
 var errNotTaken = fmt.Errorf("chunkrpc: client has not read a response for %v", takeMax)
 
-// take starts the requests of a batch, as capacity allows.
+// take starts the requests of a batch, as capacity allows. Short reads come last, because the receiver serves them
+// itself if they are cached.
 func (se *session) take(t *chunkwire.Requests) error {
-	last := -1
-	if t.Version == chunkwire.Version {
-		last = lastRead(t.List)
-	}
-	for at := 0; at < len(t.List); {
-		n, err := se.reserve(t.List[at:])
+	for list := t.List; len(list) > 0; {
+		n, err := se.reserve(list)
 		if err != nil {
 			return err
 		}
-		for end := at + n; at < end; at++ {
-			switch r := &t.List[at]; {
-			case t.Version != chunkwire.Version:
+		for i := range list[:n] {
+			if r := &list[i]; t.Version != chunkwire.Version {
 				se.answer(weight(r), refuse(r.ID, chunkwire.BadVersion))
-			case at != last:
-				se.begin(r, false)
+			} else {
+				se.begin(r)
 			}
 		}
-	}
-	if last >= 0 {
-		se.begin(&t.List[last], true)
+		se.serveCached()
+		list = list[n:]
 	}
 	return nil
-}
-
-// lastRead returns the index of the last short read, or -1. The receiving goroutine would otherwise be idle, so it
-// serves that read itself after starting the others. A long read would delay the next batch.
-func lastRead(reqs []chunkwire.Request) int {
-	for i := len(reqs) - 1; i >= 0; i-- {
-		if reqs[i].Op == chunkwire.Read && reqs[i].Length <= inlineReadMax {
-			return i
-		}
-	}
-	return -1
 }
 
 // weight returns a request's share of inflightBytes, which is always far below the limit.
@@ -284,26 +252,35 @@ func (se *session) reserve(reqs []chunkwire.Request) (int, error) {
 // answer queues the response to a request of the given weight. It does not block. The response to the last pending
 // request is sent immediately; others are batched by the stream's goroutine.
 func (se *session) answer(weight int, r *chunkwire.Response) {
-	se.mu.Lock()
-	first := len(se.mu.queue) == 0
-	if !se.mu.closed {
-		se.mu.queue = append(se.mu.queue, r)
-	}
-	se.mu.inflight--
-	se.mu.bytes += length(r) - weight
-	last := se.mu.inflight == 0
-	waiting := se.mu.waiting
-	se.mu.waiting = false
-	se.mu.Unlock()
-	switch {
+	switch first, last := se.enqueue(weight, r); {
 	case last:
 		se.conn.Flush()
 	case first:
 		se.conn.Wake()
 	}
+}
+
+// enqueue queues responses, whose requests had the given total weight. It reports whether the queue was empty, and
+// whether no request is pending any more.
+func (se *session) enqueue(weight int, list ...*chunkwire.Response) (first, last bool) {
+	se.mu.Lock()
+	first = se.mu.queue.len() == 0
+	for _, r := range list {
+		if !se.mu.closed {
+			se.mu.queue.push(r)
+		}
+		se.mu.bytes += length(r)
+	}
+	se.mu.inflight -= len(list)
+	se.mu.bytes -= weight
+	last = se.mu.inflight == 0
+	waiting := se.mu.waiting
+	se.mu.waiting = false
+	se.mu.Unlock()
 	if waiting {
 		signal(se.room)
 	}
+	return first, last
 }
 
 func signal(c chan struct{}) {
@@ -315,13 +292,12 @@ func signal(c chan struct{}) {
 
 // Next returns the next batch of responses; see stream.Source.
 func (se *session) Next() *stream.Frame {
-	sent, bytes := se.sent, 0
-	for i, r := range se.taken[:sent] {
+	sent, bytes := len(se.sent), 0
+	for _, r := range se.sent {
 		bytes += length(r)
 		release(r)
-		se.taken[i] = nil
 	}
-	se.taken, se.sent = se.taken[sent:], 0
+	clear(se.sent)
 	se.mu.Lock()
 	se.mu.held -= sent
 	se.mu.bytes -= bytes
@@ -329,20 +305,16 @@ func (se *session) Next() *stream.Frame {
 	if waiting {
 		se.mu.waiting = false
 	}
-	if len(se.taken) == 0 {
-		se.taken, se.mu.queue = se.mu.queue, se.spare[:0]
-		se.spare = se.taken
-	}
+	se.sent = se.mu.queue.batch(se.sent[:0])
 	se.mu.Unlock()
 	if waiting {
 		signal(se.room)
 	}
-	if len(se.taken) == 0 {
+	if len(se.sent) == 0 {
 		return nil
 	}
-	se.sent = fill(se.taken)
 	se.frame.Reset()
-	write(se.frame, se.taken[:se.sent])
+	write(se.frame, se.sent)
 	return se.frame
 }
 
@@ -370,20 +342,9 @@ func (se *session) drain() {
 func (se *session) close() {
 	se.mu.Lock()
 	defer se.mu.Unlock()
-	se.mu.closed, se.mu.queue = true, nil
+	se.mu.closed, se.mu.queue = true, responseQueue{}
 	se.frame.Free()
 	se.frame = nil
-}
-
-// fill returns how many responses go into one batch.
-func fill(q []*chunkwire.Response) int {
-	size := 0
-	for i, r := range q {
-		if size += length(r); size > batchBytes && i > 0 {
-			return i
-		}
-	}
-	return len(q)
 }
 
 // length approximates a response's size in bytes, both encoded and in memory.

@@ -147,15 +147,15 @@ func TestBorrowedBytes(t *testing.T) {
 			break
 		}
 	}
-	if se.mu.inflight != 0 || se.mu.held != 20 || se.mu.bytes != 20*responseOverhead || len(se.mu.queue) != 20 {
-		t.Fatalf("%d requests and answers of %d bytes in flight, %d answers", se.mu.held, se.mu.bytes, len(se.mu.queue))
+	if se.mu.inflight != 0 || se.mu.held != 20 || se.mu.bytes != 20*responseOverhead || se.mu.queue.len() != 20 {
+		t.Fatalf("%d requests and answers of %d bytes in flight, %d answers", se.mu.held, se.mu.bytes, se.mu.queue.len())
 	}
 	for seq, data := range n.got {
 		if !bytes.Equal(data, bytes.Repeat([]byte{byte(seq)}, len(data))) || len(data) == 0 {
 			t.Errorf("the data of %d has changed", seq)
 		}
 	}
-	for _, p := range se.mu.queue {
+	for _, p := range se.mu.queue.batch(nil) {
 		if p.Status != chunkwire.OK {
 			t.Errorf("%d: %v %s", p.ID, p.Status, p.Message)
 		}
@@ -208,6 +208,10 @@ func (s *stuck) Read(layout.ChunkID, uint32, []byte, []uint32, *multiraft.Access
 	return nil, multiraft.Reply{Status: multiraft.NotReady}
 }
 
+func (s *stuck) ReadCached(layout.ChunkID, uint32, []byte, []uint32, *multiraft.Access) ([]uint32, multiraft.Reply, bool) {
+	return nil, multiraft.Reply{}, false
+}
+
 // within runs f on a session of a server of these groups, on simulated time; take has the session receive a batch, and tells
 // its error when that has been received.
 func within(t *testing.T, g groups, f func(t *testing.T, se *session, take func(batch *chunkv1.Requests) chan error)) {
@@ -255,8 +259,8 @@ func TestHeavyBatch(t *testing.T) {
 		}
 		close(g.hold)
 		synctest.Wait()
-		if len(done) != 1 || <-done != nil || se.mu.inflight != 0 || len(se.mu.queue) != n {
-			t.Errorf("%d in flight, %d answers", se.mu.inflight, len(se.mu.queue))
+		if len(done) != 1 || <-done != nil || se.mu.inflight != 0 || se.mu.queue.len() != n {
+			t.Errorf("%d in flight, %d answers", se.mu.inflight, se.mu.queue.len())
 		}
 	})
 }
@@ -275,8 +279,8 @@ func TestAnswersNotTaken(t *testing.T) {
 		}
 		more := take(one)
 		time.Sleep(takeMax / 2)
-		if len(more) > 0 || len(se.mu.queue) != inflightMax {
-			t.Fatalf("%d answers are held", len(se.mu.queue))
+		if len(more) > 0 || se.mu.queue.len() != inflightMax {
+			t.Fatalf("%d answers are held", se.mu.queue.len())
 		}
 		for range 2 { // the second time it is the answer to what waited
 			for se.Next() != nil {
@@ -318,13 +322,16 @@ func TestFill(t *testing.T) {
 		list[i] = &chunkwire.Response{ID: 1 << 62, Result: chunkwire.Result{Status: chunkwire.OK}, Data: make([]byte, i%70*1000), CRCs: make([]uint32, i%70/4)}
 	}
 	out := stream.NewFrame(batchBytes)
-	for rest := list; len(rest) > 0; {
-		n := fill(rest)
+	var q responseQueue
+	for _, p := range list {
+		q.push(p)
+	}
+	for q.len() > 0 {
+		batch := q.batch(nil)
 		out.Reset()
-		if write(out, rest[:n]); n == 0 || n > 1 && out.Len() > batchBytes {
-			t.Fatalf("%d responses in %d bytes", n, out.Len())
+		if write(out, batch); len(batch) == 0 || len(batch) > 1 && out.Len() > batchBytes {
+			t.Fatalf("%d responses in %d bytes", len(batch), out.Len())
 		}
-		rest = rest[n:]
 	}
 }
 

@@ -57,7 +57,10 @@ func NewHooks() *Hooks {
 		Sent:      func(*Process, layout.ChunkserverID, []multiraft.Message) {},
 		Received:  func(*Process, layout.ChunkserverID, []multiraft.Message) {},
 		Read: func(_ *Process, s *Copyset, o *Operation, a *multiraft.Access, dst []byte, g *multiraft.Group) multiraft.Reply {
-			_, r := g.Read(s.Chunk, o.Offset(), dst, nil, a)
+			_, r, cached := g.ReadCached(s.Chunk, o.Offset(), dst, nil, a) // as the data path does
+			if !cached {
+				_, r = g.Read(s.Chunk, o.Offset(), dst, nil, a)
+			}
 			return r
 		},
 		Propose: (*Process).ProposeOnce,

@@ -1,0 +1,186 @@
+package chunkrpc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/storage/blockstore"
+	"github.com/ashlar-storage/ashlar/storage/chunkwire"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// read is a read or allocation query in flight.
+type read struct {
+	se     *session
+	g      group
+	access multiraft.Access
+	chunk  layout.ChunkID
+	off, n uint32
+	id     uint64
+	weight int
+	alloc  bool
+	tries  int
+}
+
+// read starts a read. A short one is left to serveCached.
+func (se *session) read(g group, p *chunkwire.Request, weight int) {
+	r := reads.Get().(*read)
+	*r = read{
+		se: se, g: g, id: p.ID, weight: weight, off: p.Offset, n: p.Length, alloc: p.Op == chunkwire.Allocation,
+		chunk: p.Chunk, access: multiraft.Access{Initiator: p.Initiator, Access: p.AccessGeneration, Fence: p.Fence},
+	}
+	err := copyset.CheckRange(r.off, r.n)
+	switch {
+	case err == nil && !r.alloc && r.n > readMax:
+		err = fmt.Errorf("read of %d bytes", r.n)
+	case err == nil && (r.access.Fence.Epoch == 0 || r.access.Initiator == 0 || r.chunk.Volume == 0 || r.access.Access == layout.DeletedAccess):
+		err = errors.New("no volume, fence or access generation")
+	}
+	if err != nil {
+		se.invalid(p, weight, err)
+		return
+	}
+	if r.alloc || r.n > inlineReadMax || se.shortBytes+weight > inlineBytesMax {
+		r.queue()
+		return
+	}
+	se.short, se.shortBytes = append(se.short, r), se.shortBytes+weight
+}
+
+// serveCached serves the short reads whose data is in memory, and sends their responses together. It hands the others
+// to the readers, so it never waits for the disk.
+func (se *session) serveCached() {
+	weight, size := 0, 0
+	for _, r := range se.short {
+		p := r.cached()
+		if p == nil {
+			r.queue()
+			continue
+		}
+		if size+length(p) > batchBytes {
+			se.sendServed(weight)
+			weight, size = 0, 0
+		}
+		se.served, weight, size = append(se.served, p), weight+r.weight, size+length(p)
+		r.free()
+	}
+	if len(se.served) > 0 {
+		se.sendServed(weight)
+	}
+	clear(se.short)
+	se.short, se.shortBytes = se.short[:0], 0
+}
+
+// sendServed sends the responses in se.served, whose requests had the given total weight.
+func (se *session) sendServed(weight int) {
+	se.enqueue(weight, se.served...)
+	clear(se.served)
+	se.served = se.served[:0]
+	se.conn.Flush()
+}
+
+// cached returns the response if the read needs neither the disk nor a raise, and nil otherwise.
+func (r *read) cached() *chunkwire.Response {
+	p := acquire()
+	reserve(p, int(r.n))
+	crcs, res, ok := r.g.ReadCached(r.chunk, r.off, p.Data, p.CRCs[:0], &r.access)
+	if p.CRCs = crcs; !ok || res.Status == multiraft.Behind {
+		release(p)
+		return nil
+	}
+	return r.response(p, &res)
+}
+
+var reads = sync.Pool{New: func() any { return new(read) }}
+
+// queue hands the read to a reader.
+func (r *read) queue() {
+	if !r.se.s.readers.add(r, r.chunk.Volume, r.n) {
+		r.finish(reply(r.id, &multiraft.Reply{Status: multiraft.Busy}))
+	}
+}
+
+func (r *read) finish(p *chunkwire.Response) {
+	se, weight := r.se, r.weight
+	r.free()
+	se.answer(weight, p)
+}
+
+func (r *read) free() {
+	*r = read{}
+	reads.Put(r)
+}
+
+// run performs the read, and retries it after raising the copyset's fence or repairing a damaged block.
+func (r *read) run(ctx context.Context) {
+	for {
+		p, res := r.once()
+		r.tries++
+		switch {
+		case res.Status == multiraft.Behind && r.tries < triesMax:
+			release(p)
+			r.raise()
+			return
+		case res.Status == multiraft.Damaged && r.tries < triesMax && r.repair(ctx, res.Err):
+			release(p)
+			continue
+		}
+		r.finish(p)
+		return
+	}
+}
+
+// once makes a single attempt.
+func (r *read) once() (*chunkwire.Response, multiraft.Reply) {
+	p := acquire()
+	var res multiraft.Reply
+	if r.alloc {
+		p.Runs, res = r.g.Allocated(r.chunk, r.off, r.n, nil, &r.access)
+	} else {
+		reserve(p, int(r.n))
+		p.CRCs, res = r.g.Read(r.chunk, r.off, p.Data, p.CRCs[:0], &r.access)
+	}
+	return r.response(p, &res), res
+}
+
+// response returns p, which has the data of an attempt, if that succeeded. Otherwise it releases p and returns a refusal.
+func (r *read) response(p *chunkwire.Response, res *multiraft.Reply) *chunkwire.Response {
+	if res.Status == multiraft.Done && res.Outcome.Code == copyset.OK {
+		p.ID, p.Status = r.id, chunkwire.OK
+		return p
+	}
+	release(p)
+	return reply(r.id, res)
+}
+
+// raise proposes raising the copyset's fence to the read's. Done then retries the read.
+func (r *read) raise() {
+	r.g.Propose(&copyset.Command{
+		Op: copyset.OpRaise, Chunk: layout.ChunkID{Volume: r.chunk.Volume},
+		Initiator: r.access.Initiator, Fence: r.access.Fence, Access: r.access.Access,
+	}, r)
+}
+
+// Done resumes the read after a raise.
+func (r *read) Done(res multiraft.Reply) {
+	if res.Status == multiraft.Done && res.Outcome.Code == copyset.OK {
+		r.queue()
+		return
+	}
+	r.finish(reply(r.id, &res))
+}
+
+// repair replaces a damaged block with another peer's copy.
+func (r *read) repair(ctx context.Context, err error) bool {
+	var damaged *blockstore.ChecksumError
+	if !errors.As(err, &damaged) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, repairTimeout)
+	defer cancel()
+	return r.se.s.groups.repair(ctx, r.g, damaged) == nil
+}
