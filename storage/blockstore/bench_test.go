@@ -1,12 +1,14 @@
 package blockstore
 
 import (
+	"errors"
 	"fmt"
 	"path"
 	"runtime"
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/summary"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
@@ -178,7 +180,7 @@ func fillIndex(b *testing.B, dir string, opts Options, gib int) {
 			batch.Reset()
 		}
 	}
-	if err := s.index.Write(batch); err != nil {
+	if err := errors.Join(batch.Delete(summary.MarkerKey(), nil), s.index.Write(batch)); err != nil {
 		b.Fatal(err)
 	}
 	if err := s.Close(); err != nil {

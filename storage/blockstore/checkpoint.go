@@ -61,9 +61,12 @@ func (s *Store) Commit(frozen []*Frozen) error {
 	b := s.index.DB.NewBatch()
 	defer b.Close() //nolint:errcheck // Close cannot fail here
 	for _, f := range parts {
-		if err := f.AddTo(b); err != nil {
-			return &IOError{Op: "index", Err: err}
+		if err := f.AddTo(b, s.journal); err != nil {
+			return s.poison.Set(&IOError{Op: "index", Err: err})
 		}
+	}
+	if err := s.journal.AddTo(b); err != nil {
+		return s.poison.Set(&IOError{Op: "index", Err: err})
 	}
 	if err := s.index.Commit(b); err != nil {
 		return err

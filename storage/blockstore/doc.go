@@ -98,6 +98,15 @@
 // and Open finds the blocks of a deleted volume free. Every release that supports this version of the directory can
 // read it.
 //
+// # Restart
+//
+// Open reads no leaves. Each checkpoint also updates a summary in the index: the blocks in use, the leaves that each
+// chunk has, and the blocks of each volume (internal/summary has the format and the invariants). Open rebuilds the
+// summary from the leaves, on all cores, if a release without summaries has used the store, or if it is not valid. If
+// the store was closed before deleted content was swept, the summary has blocks that no leaf has. A large store then
+// finds them in the background, and counts them as pending until then. The scan of the leaves, and package inspect,
+// check that no block is in use twice.
+//
 // # Images
 //
 // An image is the content of a copyset at one log index: the data of a raft snapshot. Copyset.Image reads it on the
@@ -112,6 +121,7 @@
 //	internal/content    a copyset's extent maps with their readers, checkpoints and versions; reclaims freed blocks
 //	internal/extentmap  the extent maps themselves
 //	internal/image      sends and receives images
+//	internal/summary    what Open needs to know about the leaves
 //	internal/disk       the data file and the index
 //	internal/allocator  the free blocks of the data file
 //	internal/extent     the formats of the index
@@ -119,7 +129,8 @@
 // # Memory
 //
 // Only the leaves in the overlay must be in memory; clean ones are in a cache bounded by Options.CacheSize. In
-// addition, each chunk has a pointer and a bit per leaf, and the allocator has three bits per block of the data file.
+// addition, each chunk has a pointer and a bit per leaf, and each block of the data file has three bits in the allocator
+// and one in the summary.
 //
 // # Lock order
 //
@@ -130,6 +141,7 @@
 //	Index.mu           shared while the index is read, exclusive to close it
 //	Store.freed        freed blocks that are waiting; one goroutine at a time releases them, and takes the locks below
 //	Store.bin          deleted content; the lock of a Trash is held while the index is read
+//	Journal.mu         the summary's bitmap
 //	File.growMu        growth of the data file; held across fallocate
 //	deferredBlocks.mu  deferred blocks
 //	Allocator.mu       free blocks

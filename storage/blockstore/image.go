@@ -200,6 +200,9 @@ func (in *Installer) commit() error {
 	if err := s.index.CheckSpace(); err != nil {
 		return err
 	}
+	if err := in.summarize(); err != nil {
+		return err
+	}
 	err := s.setRecord(in.id, in.stream.Record)
 	in.kept = err != nil
 	return err

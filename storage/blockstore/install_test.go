@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/summary"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -104,9 +105,9 @@ func TestReadBesideTheSwitch(t *testing.T) {
 // expectNoLeaves checks that the index has nothing of the incarnations up to last.
 func expectNoLeaves(t *testing.T, s *Store, last uint64) {
 	t.Helper()
-	for _, kind := range []byte{extent.KeyLeaf, extent.KeyVolume} {
+	for _, kind := range []byte{extent.KeyLeaf, extent.KeyVolume, summary.KeyMap} {
 		if err := s.index.EachIncarnation(kind, func(incarnation uint64) error {
-			if incarnation <= last {
+			if incarnation <= last && incarnation != summary.MarkerIncarnation {
 				t.Errorf("the index has keys of kind %d of incarnation %d", kind, incarnation)
 			}
 			return nil

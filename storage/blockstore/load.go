@@ -1,12 +1,28 @@
 package blockstore
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"maps"
+	"runtime"
+	"slices"
 
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
+	"github.com/cockroachdb/pebble/v2"
+	"go.uber.org/zap"
+
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/summary"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+const (
+	// progressLeaves is the number of leaves between two log messages of a scan: those of 256 GiB.
+	progressLeaves = 1 << 20
+	// searchAbove is the number of blocks in use above which Open does not wait for a scan that only finds free blocks.
+	// Scanning that many takes about a second.
+	searchAbove = 32 << 30 / layout.BlockSize
 )
 
 // found is a copyset in the index.
@@ -19,19 +35,31 @@ type found struct {
 // loader reads the index when a store is opened.
 type loader struct {
 	s *Store
-	// live are the copysets, by incarnation.
+	// live are the copysets, by incarnation. size is the length of the data file, in blocks.
 	live map[uint64]*found
+	size extent.Addr
 }
 
 // load finds the copysets, which of their leaves exist, and which blocks are in use.
 func (l *loader) load() error {
-	for _, read := range []func() error{l.records, l.dropOrphans, l.versions, l.leaves} {
+	l.size = extent.Addr(l.s.file.Counts().File)
+	for _, read := range []func() error{l.records, l.dropOrphans, l.versions} {
 		if err := read(); err != nil {
 			return err
 		}
 	}
-	for _, c := range l.live {
+	sum, err := l.summary()
+	if err != nil {
+		return err
+	}
+	l.s.journal = sum.Journal
+	l.s.file.ReserveAll(sum.Used)
+	for incarnation, c := range l.live {
+		c.leaves.Restore(sum.Maps[incarnation])
 		l.s.add(c.id, c.record, c.leaves)
+	}
+	if sum.Surplus > 0 {
+		return l.search(sum)
 	}
 	return nil
 }
@@ -49,46 +77,27 @@ func (l *loader) records() error {
 	})
 }
 
-// leaves reads all leaves and marks their blocks as in use.
-func (l *loader) leaves() error {
-	var runs []extent.Run
-	var places extent.Lineage
-	return disk.EachLeaf(l.s.index.DB, []byte{extent.KeyLeaf}, []byte{extent.KeyLeaf + 1}, func(inc uint64, id extent.LeafID, leaf *extent.Leaf) error {
-		c := l.live[inc]
-		if err := places.Next(inc, id, leaf); err != nil {
-			return fmt.Errorf("copyset %d chunk %v: %w", c.id, id.Chunk, err)
-		}
-		runs = leaf.AppendRuns(runs[:0], leaf.Own())
-		for _, r := range runs {
-			if !l.s.file.ReserveRun(r) {
-				return &CorruptError{What: fmt.Sprintf("index: copyset %d chunk %v leaf %d: blocks %d+%d are in use twice or beyond the file",
-					c.id, id.Chunk, id.Index, r.Start, r.N)}
-			}
-		}
-		c.leaves.Note(id, leaf)
-		return nil
-	})
-}
-
 // versions reads the versions of all volumes.
 func (l *loader) versions() error {
 	return l.s.index.EachVersions(func(inc uint64, v layout.VolumeID, n extent.Versions) error {
-		l.live[inc].leaves.Versions[v] = n
+		if inc != summary.MarkerIncarnation {
+			l.live[inc].leaves.Versions[v] = n
+		}
 		return nil
 	})
 }
 
-// dropOrphans deletes the leaves and versions of incarnations that no copyset record refers to.
+// dropOrphans deletes the keys of incarnations that no copyset record refers to.
 func (l *loader) dropOrphans() error {
 	b := l.s.index.DB.NewBatch()
 	defer b.Close() //nolint:errcheck // Close cannot fail here
-	for _, kind := range []byte{extent.KeyLeaf, extent.KeyVolume} {
+	for _, kind := range []byte{extent.KeyLeaf, extent.KeyVolume, summary.KeyMap} {
 		err := l.s.index.EachIncarnation(kind, func(incarnation uint64) error {
 			l.s.mu.incarnation = max(l.s.mu.incarnation, incarnation)
-			if l.live[incarnation] != nil {
+			if l.live[incarnation] != nil || incarnation == summary.MarkerIncarnation {
 				return nil
 			}
-			return disk.DeleteIncarnation(b, incarnation)
+			return deleteIncarnation(b, incarnation)
 		})
 		if err != nil {
 			return err
@@ -98,4 +107,96 @@ func (l *loader) dropOrphans() error {
 		return nil
 	}
 	return l.s.index.Write(b)
+}
+
+// summary reads the summary of the index, or rebuilds it if it cannot be used.
+func (l *loader) summary() (*summary.Summary, error) {
+	log := l.s.opts.Logger
+	sum, err := summary.Read(l.s.index, l.size, slices.Collect(maps.Keys(l.live)))
+	if checkSummary && err == nil {
+		leaves, err := l.scan(l.s.index.DB).Run(context.Background())
+		if err != nil {
+			return nil, err
+		}
+		if err := sum.Check(leaves); err != nil {
+			panic(err)
+		}
+	}
+	switch {
+	case errors.Is(err, summary.ErrInvalid):
+		log.Warn("reading all extent maps", zap.NamedError("reason", err))
+	case errors.Is(err, summary.ErrNone):
+		if len(l.live) > 0 {
+			log.Info("reading all extent maps", zap.NamedError("reason", err))
+		}
+	case err != nil:
+		return nil, err
+	case sum.Surplus == 0 || l.s.concurrent() && sum.Used.Count() > l.s.opts.searchAbove:
+		return sum, nil
+	default:
+		log.Info("reading all extent maps", zap.String("reason", "the space of deleted content has yet to be freed"))
+	}
+	return l.rebuild()
+}
+
+// scan returns a scan of all copysets that logs its progress.
+func (l *loader) scan(index pebble.Reader) *summary.Scan {
+	log, all := l.s.opts.Logger, len(l.live)
+	scan := &summary.Scan{Index: index, Size: l.size, Workers: 1, ProgressLeaves: progressLeaves}
+	if l.s.concurrent() {
+		scan.Workers = runtime.GOMAXPROCS(0)
+	}
+	for _, incarnation := range slices.Sorted(maps.Keys(l.live)) {
+		c := l.live[incarnation]
+		scan.Copysets = append(scan.Copysets, summary.Copyset{ID: c.id, Incarnation: incarnation, Versions: maps.Clone(c.leaves.Versions)})
+	}
+	scan.Progress = func(leaves int64, copysets int) {
+		log.Info("still reading extent maps", zap.Int64("mapped_gib", leaves*extent.LeafBlocks*layout.BlockSize>>30),
+			zap.Int("copysets_done", copysets), zap.Int("copysets", all))
+	}
+	return scan
+}
+
+// rebuild derives the summary from the leaves, and writes it to the index.
+func (l *loader) rebuild() (*summary.Summary, error) {
+	x := l.s.index
+	sum, err := l.scan(x.DB).Run(context.Background())
+	if err != nil {
+		return nil, err
+	}
+	b := x.DB.NewBatch()
+	defer b.Close() //nolint:errcheck // Close cannot fail here
+	sum.Journal, err = summary.Replace(b, sum.Used)
+	for incarnation, m := range sum.Maps {
+		err = errors.Join(err, summary.AddMap(b, incarnation, m))
+	}
+	if err != nil {
+		return nil, &IOError{Op: "index", Err: err}
+	}
+	if err := x.CheckSpace(); err != nil {
+		return nil, err
+	}
+	if err := x.Commit(b); err != nil {
+		return nil, err
+	}
+	if err := x.Flush(); err != nil && !errors.Is(err, ErrNoSpace) { // then it becomes durable with the next batch
+		return nil, err
+	}
+	return sum, nil
+}
+
+// search starts looking for the blocks of content that was deleted, but not swept, before the store was closed. They
+// are pending until Store.reclaim gets them.
+func (l *loader) search(sum *summary.Summary) error {
+	snap, err := l.s.index.Snapshot()
+	if err != nil {
+		return err
+	}
+	l.s.opts.Logger.Info("reading all extent maps in the background to free the space of deleted content",
+		zap.Uint64("bytes", sum.Surplus*layout.BlockSize))
+	l.s.file.Retire(sum.Surplus)
+	scan := l.scan(snap)
+	scan.Workers = 1 // hosts are waiting for the other cores
+	l.s.search = sum.Search(scan)
+	return nil
 }

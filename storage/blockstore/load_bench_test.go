@@ -16,6 +16,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/summary"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
@@ -121,6 +122,7 @@ func (d *largeDisk) fill(b *testing.B, dir string) {
 			}
 		}
 	}
+	check(b, batch.Delete(summary.MarkerKey(), nil)) // the first Open reads all leaves, as after an upgrade
 	check(b, s.index.Write(batch))
 	check(b, s.index.DB.Compact(b.Context(), []byte{0}, []byte{0xff}, false))
 	check(b, s.Close())

@@ -19,8 +19,8 @@ import (
 
 // Open opens the store in dir, or creates one if dir is missing or empty. It rejects a directory that belongs to
 // another cluster or chunkserver (*ForeignError), has an unsupported format (*VersionError), is in use (*LockedError)
-// or is damaged (*CorruptError), and does not modify it. Open reads the whole index once. All files are in fs, except
-// for the index, which is under dir/index in Options.IndexFS.
+// or is damaged (*CorruptError), and does not modify it. Open reads only the summary of the index, unless it has to
+// rebuild that from the leaves. All files are in fs, except for the index, which is under dir/index in Options.IndexFS.
 func Open(fs vfs.FS, dir string, id Identity, opts Options) (*Store, error) {
 	if err := opts.Validate(); err != nil {
 		return nil, err
@@ -53,6 +53,7 @@ func setDefaults(o *Options) {
 	o.CacheSize, o.IndexCacheSize = cmp.Or(o.CacheSize, d.CacheSize), cmp.Or(o.IndexCacheSize, d.IndexCacheSize)
 	o.DeferBelow, o.DeferredBytes = cmp.Or(o.DeferBelow, d.DeferBelow), cmp.Or(o.DeferredBytes, d.DeferredBytes)
 	o.FlushWriters = cmp.Or(o.FlushWriters, disk.FlushWriters)
+	o.searchAbove = cmp.Or(o.searchAbove, searchAbove)
 	if o.IndexFS == nil {
 		o.IndexFS = pebblevfs.Default
 	}
@@ -63,6 +64,9 @@ func setDefaults(o *Options) {
 		o.Logger = zap.NewNop()
 	}
 }
+
+// concurrent reports whether the store may start goroutines.
+func (s *Store) concurrent() bool { return s.opts.FlushWriters > 1 }
 
 func newStore(fs vfs.FS, dir string, opts Options, lock io.Closer) *Store {
 	s := &Store{opts: opts, lock: lock, pressure: make(chan struct{}, 1)}

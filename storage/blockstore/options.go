@@ -40,6 +40,9 @@ type Options struct {
 	Random io.Reader
 	// Logger receives the store's few log messages, such as poisoning. nil: no logging.
 	Logger *zap.Logger
+
+	// searchAbove replaces the constant in tests.
+	searchAbove uint64
 }
 
 // Limits and defaults of Options.

@@ -12,6 +12,10 @@ import (
 func (s *Store) reclaim() (more bool) {
 	looked := false
 	s.freed.Run(func(f *content.Freed) {
+		if len(f.Deleted) > 0 { // the content may have been replaced before a checkpoint recorded these
+			s.journal.Free(f.Overwritten)
+			s.journal.Free(f.Discarded)
+		}
 		s.file.Release(f.Overwritten, false)
 		s.file.Release(extent.JoinRuns(f.Discarded), true)
 		f.Overwritten, f.Discarded = nil, nil
@@ -23,13 +27,15 @@ func (s *Store) reclaim() (more bool) {
 		}
 		more = more || len(f.Deleted) > 0
 	})
-	return more
+	return s.freeSurplus() || more
 }
 
 // sweep frees a batch of deleted content. It returns false after the last.
 func (s *Store) sweep(t *content.Trash) bool {
 	runs, more, err := t.Next()
-	s.file.Release(extent.JoinRuns(runs), true)
+	runs = extent.JoinRuns(runs)
+	s.journal.Free(runs)
+	s.file.Release(runs, true)
 	if err != nil {
 		s.opts.Logger.Error("cannot free the blocks of deleted content until the next restart", zap.Error(err))
 	}

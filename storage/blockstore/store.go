@@ -12,6 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/summary"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -25,6 +26,9 @@ type Store struct {
 	freed  content.FreeQueue // freed blocks that wait for readers and images
 	bin    content.TrashBin  // deleted content whose blocks have yet to be found
 	cache  *content.Cache
+	// journal records the blocks in use for the next Open. search is nil unless Open left blocks to be found.
+	journal *summary.Journal
+	search  *summary.Search
 	// incoming counts the blocks of installers and of defragmentation copies.
 	incoming atomic.Int64
 	// pressure is signaled when deferred writes need a checkpoint.
@@ -220,7 +224,7 @@ func (s *Store) Remove(id layout.CopysetID) error {
 func (s *Store) forgetLeaves(incarnation uint64) bool {
 	b := s.index.DB.NewBatch()
 	defer b.Close() //nolint:errcheck // Close cannot fail here
-	if err := disk.DeleteIncarnation(b, incarnation); err != nil {
+	if err := deleteIncarnation(b, incarnation); err != nil {
 		_ = s.poison.Set(err)
 		return false
 	}
@@ -251,6 +255,9 @@ func (s *Store) Close() error {
 	}
 	s.freed.CloseHolds()
 	s.bin.Close()
+	if s.search != nil {
+		s.search.Close()
+	}
 	return s.closeFiles()
 }
 

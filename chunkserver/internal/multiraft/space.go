@@ -45,6 +45,9 @@ func (h *Host) pollSpace() (_ blockstore.Usage, reclaim, soon bool) {
 	if err != nil {
 		h.event("cannot adjust the spare log segments", nil, err)
 	}
+	if !s.Trash {
+		h.cfg.Store.SaveFreed()
+	}
 	return s.Usage, reclaim, low || s.Trash // the next poll finds more deleted blocks
 }
 

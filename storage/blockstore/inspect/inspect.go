@@ -11,7 +11,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"math/bits"
+	"runtime"
+	"slices"
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -19,6 +22,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/summary"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
@@ -125,13 +129,48 @@ func (s *Store) Copysets() []*Copyset {
 // Blocks returns the number of blocks that Walk found, including those of versions.
 func (s *Store) Blocks() int64 { return s.blocks }
 
-// Walk reads the whole index and passes each problem to found: unreadable values, and blocks that are in use twice or
-// outside the data file. held maps the blocks of raft log entries to their copyset; another copyset's content must not
+// Walk reads the whole index and passes each problem to found: unreadable values, blocks that are in use twice or
+// outside the data file, and a summary that contradicts the leaves. held maps the blocks of raft log entries to their copyset; another copyset's content must not
 // reference them. Walk returns only the error of ctx, or one for which Prevents is true.
 func (s *Store) Walk(ctx context.Context, held map[uint64]layout.CopysetID, found func(Finding)) error {
-	if err := s.records(found); err != nil {
+	damaged := false
+	note := func(f Finding) { damaged = true; found(f) }
+	if err := s.records(note); err != nil {
 		return err
 	}
+	if err := s.leaves(ctx, held, note); err != nil || damaged { // the summary would only repeat the findings
+		return err
+	}
+	err := s.checkSummary(ctx)
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return report(err, Finding{}, found)
+}
+
+// checkSummary compares the summary, from which the store starts, with the leaves. One that the store would not use is
+// no problem.
+func (s *Store) checkSummary(ctx context.Context) error {
+	scan := summary.Scan{Index: s.index.DB, Size: s.size, Workers: runtime.GOMAXPROCS(0)}
+	for n, c := range s.live {
+		scan.Copysets = append(scan.Copysets, summary.Copyset{ID: c.ID, Incarnation: n, Versions: c.volumes})
+	}
+	sum, err := summary.Read(s.index, s.size, slices.Collect(maps.Keys(s.live)))
+	if errors.Is(err, summary.ErrNone) || errors.Is(err, summary.ErrInvalid) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	leaves, err := scan.Run(ctx)
+	if err != nil {
+		return err
+	}
+	return sum.Check(leaves)
+}
+
+// leaves is the part of Walk that checks the leaves.
+func (s *Store) leaves(ctx context.Context, held map[uint64]layout.CopysetID, found func(Finding)) error {
 	twice := map[extent.Addr]bool{}
 	var places extent.Lineage
 	err := s.eachLeaf(ctx, found, func(c *Copyset, id extent.LeafID, l *extent.Leaf) {

@@ -196,6 +196,13 @@ func TestIndex(t *testing.T) {
 		s.expect(out, fmt.Sprintf("copyset 1: 3/8 block 9 at %d: in use more than once", first.Addr[9]),
 			fmt.Sprintf("copyset 2: 3/8 block 67 at %d: in use more than once", first.Addr[9]))
 	})
+	t.Run("summary", func(t *testing.T) {
+		s := newSample(t)
+		const free = 2*blocks + 50
+		s.leaf(1, 0, func(l *extent.Leaf) { l.Addr[9], l.CRC[9] = free, extent.ZeroCRC })
+		out, _ := s.check(nil)
+		s.expect(out, fmt.Sprintf("copyset 0: blockstore: damaged: index: block %d is in use, but free in the summary", free))
+	})
 	t.Run("outside", func(t *testing.T) {
 		s := newSample(t)
 		s.leaf(1, 0, func(l *extent.Leaf) { l.Addr[9] = 1 << 40 })

@@ -20,7 +20,7 @@ import (
 
 const wordBlocks = 64
 
-// Allocator tracks which blocks of the data file may be written. It is not persistent and is rebuilt when the store is
+// Allocator tracks which blocks of the data file may be written. It is rebuilt from the index when the store is
 // opened. A block is in one of four states: free (its bit is set), hole (free, but without disk space), in use, or
 // pending (freed but not yet reusable). Invariant: blocks in the file = free + holes + allocated, where allocated
 // includes pending.
@@ -292,6 +292,9 @@ func (a *Allocator) MarkHoles(least uint32) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for from := extent.Addr(0); ; {
+		if least >= 2*wordBlocks {
+			from = a.skipShortLocked(from)
+		}
 		b, ok := a.nextFreeLocked(from, a.mu.blocks)
 		if !ok {
 			return
@@ -306,6 +309,20 @@ func (a *Allocator) MarkHoles(least uint32) {
 		a.mu.holes = append(a.mu.holes, extent.Run{Start: b, N: n})
 		a.mu.holeBlocks += uint64(n)
 	}
+}
+
+// skipShortLocked returns the start of the first free run at or after from that includes a whole word, or the end of the
+// file. A fragmented file has hundreds of millions of shorter runs.
+func (a *Allocator) skipShortLocked(from extent.Addr) extent.Addr {
+	w := int((from + wordBlocks - 1) / wordBlocks)
+	k := slices.Index(a.mu.free[w:], ^uint64(0))
+	if k < 0 {
+		return a.mu.blocks
+	}
+	if w += k; w == 0 {
+		return 0
+	}
+	return max(from, extent.Addr(w*wordBlocks-bits.LeadingZeros64(^a.mu.free[w-1])))
 }
 
 // Holes returns the free runs without disk space.

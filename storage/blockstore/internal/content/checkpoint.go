@@ -9,6 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/image"
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/summary"
 )
 
 // Frozen is the set of a content's changes that one checkpoint makes durable.
@@ -51,10 +52,13 @@ func (f *Frozen) Pending(last uint64) (parts []*Frozen) {
 func (f *Frozen) Deferred() []extent.Run { return f.overlay.Deferred }
 
 // AddTo adds the changes to an index batch. The content must not be replaced or removed concurrently.
-func (f *Frozen) AddTo(b *pebble.Batch) error {
+func (f *Frozen) AddTo(b *pebble.Batch, j *summary.Journal) error {
 	r, _, _ := f.c.State()
 	r.Index, r.Term, r.State = f.Index, f.Term, f.State
 	if err := disk.AddOverlay(b, r.Incarnation, &f.overlay); err != nil {
+		return err
+	}
+	if err := j.AddOverlay(b, r.Incarnation, &f.overlay); err != nil {
 		return err
 	}
 	return b.Set(extent.AppendCopysetKey(nil, f.c.ID), r.AppendTo(nil), nil)

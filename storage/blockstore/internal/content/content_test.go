@@ -10,6 +10,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/summary"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
@@ -61,7 +62,7 @@ func settle(t *testing.T, c *Content) {
 	f := c.Freeze(nil)
 	b := c.Index.DB.NewBatch()
 	defer b.Close() //nolint:errcheck // Close cannot fail here
-	if err := errors.Join(f.AddTo(b), c.Index.Write(b)); err != nil {
+	if err := errors.Join(f.AddTo(b, new(summary.Journal)), c.Index.Write(b)); err != nil {
 		t.Fatal(err)
 	}
 	f.Done()

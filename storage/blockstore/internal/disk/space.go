@@ -268,6 +268,9 @@ func (b *space) Retire(n uint64) { b.alloc.Retire(n) }
 // file.
 func (b *space) ReserveRun(r extent.Run) bool { return b.alloc.Reserve(r.Start, r.N) }
 
+// ReserveAll marks a set of free blocks as in use, after Open.
+func (b *space) ReserveAll(used allocator.Bitmap) { b.alloc.ReserveAll(used) }
+
 // markHoles runs after the last ReserveRun and Hold. If the file is sparse, it treats all long free runs as holes,
 // because it is unknown which of them have disk space. That leaves only short runs, so large writes are fragmented
 // until the holes are filled. The runs are then deallocated: any disk space that they kept would count as free neither

@@ -17,8 +17,7 @@ import (
 func (m *Map) Rebase(v layout.VolumeID, n uint64, base layout.Base) {
 	m.reshape(v, func(now extent.Versions) extent.Versions { return now.Rebase(n, base) })
 	m.DropVersion(v, n)
-	count(m.Kept, v, m.Usage[v])
-	delete(m.Usage, v)
+	m.recount(v, -m.Usage[v], m.Usage[v])
 }
 
 // TakeLost adds the lost version n, which must be greater than all earlier ones.

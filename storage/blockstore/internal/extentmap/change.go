@@ -41,6 +41,7 @@ func (m *Map) Prepare(c *Change) (missing uint32, ok bool) {
 			}
 			ch = m.chunk(id)
 			ch.setPresent(i)
+			m.Active.Summary.Present[id] = nil
 			l = extent.NewLeaf(m.Gen, m.Seq)
 			l.Born = versions.Last
 			m.setDirty(ch, i, l)
@@ -120,6 +121,7 @@ func (m *Map) Switch(c *Change) (freed uint64) {
 			old, shared := l.Set(b, e)
 			if e.Addr != 0 {
 				grown++
+				o.Added = extent.AppendRun(o.Added, e.Addr, 1)
 				if c.Deferred {
 					o.Deferred = extent.AppendRun(o.Deferred, e.Addr, 1)
 				}
@@ -149,8 +151,7 @@ func (m *Map) Switch(c *Change) (freed uint64) {
 		}
 		return true
 	})
-	count(m.Usage, c.Chunk.Volume, grown)
-	count(m.Kept, c.Chunk.Volume, kept)
+	m.recount(c.Chunk.Volume, grown, kept)
 	return freed
 }
 

@@ -49,12 +49,16 @@ type Overlay struct {
 	Overwritten, Discarded []extent.Run
 	// Deferred lists the blocks that have yet to be written to the data file.
 	Deferred []extent.Run
+	// Added lists the blocks that the changes put to use.
+	Added []extent.Run
+	// Summary has the chunks that gained or lost a leaf, and the volumes whose counts changed. Freeze sets the values.
+	Summary Summary
 }
 
 func newOverlay() Overlay {
 	return Overlay{
 		Leaves: make(map[extent.LeafID]*extent.Leaf), Versions: make(map[layout.VolumeID]extent.Versions),
-		Void: make(map[layout.VolumeID]struct{}),
+		Void: make(map[layout.VolumeID]struct{}), Summary: NewSummary(),
 	}
 }
 
@@ -70,7 +74,9 @@ func New(c *Counters) Map {
 
 // Freeze returns the overlay and starts a new one. Its leaves are immutable from now on.
 func (m *Map) Freeze() Overlay {
+	m.dropUnused()
 	o := m.Active
+	m.fill(o.Summary)
 	m.Active = newOverlay()
 	m.Seq++
 	m.Gen++
@@ -90,7 +96,7 @@ func (m *Map) Replace(n *Map) {
 		m.counters.Resident.Add(-int64(ch.resident))
 		ch.Changes++
 	}
-	m.Cached, m.Bases = nil, nil
+	m.Cached, m.Bases, m.Active = nil, nil, Overlay{}
 	_ = m.Freeze()
 	clear(m.Dropping)
 	m.Reshaped++
@@ -186,6 +192,7 @@ func (m *Map) addDirty(id extent.LeafID, l *extent.Leaf) {
 // drop marks leaf i of ch as empty, and removes the chunk if it has no leaves left.
 func (m *Map) drop(ch *Chunk, i uint32) {
 	m.SetLeaf(ch, i, nil)
+	m.Active.Summary.Present[ch.id] = nil
 	ch.Changes++
 	if ch.Has(i) {
 		ch.present[i/64] &^= 1 << (i % 64)

@@ -93,7 +93,7 @@ func (m *Map) SweepVersion(v layout.VolumeID, chains []extent.Chain, next *exten
 		m.Active.Discarded = l.AppendRuns(m.Active.Discarded, mask)
 		freed += uint64(bits.OnesCount64(mask))
 	}
-	count(m.Kept, v, -int64(freed))
+	m.recount(v, 0, -int64(freed))
 	m.Reshaped++
 	if next != nil {
 		d.Next = *next
@@ -127,6 +127,7 @@ func (m *Map) Relocate(c extent.Chain, from *extent.Leaf, to *[extent.LeafBlocks
 	for i, a := range to {
 		if a != 0 {
 			mask |= 1 << i
+			m.Active.Added = extent.AppendRun(m.Active.Added, a, 1)
 		}
 	}
 	if mask == 0 {

@@ -1,0 +1,6 @@
+//go:build invariants
+
+package blockstore
+
+// checkSummary makes Open compare the summary with the leaves, and panic if they differ.
+const checkSummary = true
