@@ -29,6 +29,8 @@ const (
 	hugePage = 2 << 20
 	// touchEvery is the interval between checks of a growing heap, and touchIdleEvery that of a heap at rest.
 	touchEvery, touchIdleEvery = 100 * time.Millisecond, time.Second
+	// growthMin is the growth between two checks, in bytes, below which the heap is at rest and nothing is touched.
+	growthMin = 256 << 10
 	// touchAheadMin and touchAheadMax bound how far pages are touched beyond the part of the heap that is in use, in
 	// bytes.
 	touchAheadMin, touchAheadMax = 4 << 20, 64 << 20
@@ -39,7 +41,7 @@ type hugeHeap struct {
 	pieces  []uintptr // addresses, ascending
 	below   int       // bytes of the heap that were in use before the pieces existed
 	peak    int       // the most bytes of the pieces that were seen in use
-	touched int       // bytes at the start of the pieces
+	touched int       // offset in the pieces below which no page needs to be touched
 }
 
 // idleHugeHeap holds the process's hugeHeap while no touchHeapAhead works on it. Several daemons may share a process.
@@ -88,6 +90,7 @@ func touchHeapAhead(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
+	h.peak = max(h.peak, heapInUse()-h.below) // what the start has allocated does not predict growth
 	for h.touched < heapSpace {
 		pause, err := h.touch(heapInUse())
 		if err != nil {
@@ -106,6 +109,10 @@ func touchHeapAhead(ctx context.Context) {
 func (h *hugeHeap) touch(inUse int) (time.Duration, error) {
 	grown := max(inUse-h.below-h.peak, 0)
 	h.peak += grown
+	if grown < growthMin {
+		return touchIdleEvery, nil
+	}
+	h.touched = max(h.touched, h.peak/hugePage*hugePage)
 	ahead := min(touchAheadMin+h.peak/8+2*grown, touchAheadMax)
 	for ; h.touched < min(h.peak+ahead, heapSpace); h.touched += hugePage {
 		// The call does not change the content, so the runtime may be using the page already.
@@ -113,9 +120,6 @@ func (h *hugeHeap) touch(inUse int) (time.Duration, error) {
 		if _, _, errno := unix.Syscall(unix.SYS_MADVISE, at, hugePage, unix.MADV_POPULATE_WRITE); errno != 0 && errno != unix.EINTR {
 			return 0, errno
 		}
-	}
-	if grown < hugePage/16 {
-		return touchIdleEvery, nil
 	}
 	return touchEvery, nil
 }
