@@ -47,6 +47,8 @@ func (s *Server) register(p *parts) (func(), error) {
 		gauge("used_bytes", "Space used by data.", func() float64 { u, _ := p.disk.Usage(); return float64(u.Used) }),
 		gauge("overlay_bytes", "Memory used by changes that have not been checkpointed yet.", func() float64 { u, _ := p.disk.Usage(); return float64(u.Overlay) }),
 		gauge("log_bytes", "Disk space used by the raft log.", func() float64 { return float64(p.log.Bytes()) }),
+		counter("append_rejections_total", "Raft appends that followers rejected because they lacked the preceding entry. The leader resends the entries. Expected only after elections, restarts and lost messages.",
+			func() float64 { return float64(p.net.Rejections()) }),
 		counter("log_syncs_total", "Raft log syncs. Concurrent writes share one sync.", func() float64 { return float64(p.log.Syncs()) }),
 		counter("log_entries_total", "Entries appended to the raft log.", func() float64 { return float64(p.log.Usage().Written) }),
 	}

@@ -30,7 +30,7 @@ func (a *answering) Deliver(from layout.ChunkserverID, msgs []multiraft.Message)
 	}
 	out := make([]multiraft.Message, 0, len(msgs))
 	for i := range msgs {
-		if m := &msgs[i]; bulky(m) {
+		if m := &msgs[i]; ordered(m) {
 			out = append(out, multiraft.Message{Copyset: m.Copyset, Stamp: m.Stamp, Raft: &raftpb.Message{
 				Type: raftpb.MsgAppResp.Enum(), To: new(m.Raft.GetFrom()), From: new(m.Raft.GetTo()), Term: new(m.Raft.GetTerm()), Index: new(m.Raft.GetIndex() + 1),
 			}})

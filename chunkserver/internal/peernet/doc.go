@@ -1,17 +1,17 @@
 // Package peernet carries raft messages, raft snapshots and blocks between chunkservers. It implements api/raft/v1 on
 // streams (storage/stream) and gRPC.
 //
-//	                     ┌─ control ═ stream ═► heartbeats, votes, responses ┐   and the process's beats
-//	multiraft ─► Send ──►│                                                   ├─► Deliver ─► multiraft
-//	                     ├─ data ════ stream ═► MsgApp with entries, ────────┤
-//	                     │                      MsgTimeoutNow after them ────┘
-//	                     ├─ bulk ════ calls ══► ReadBlocks (repair), Install (raft snapshots to older releases)
+//	                     ┌─ control ═ stream ══► heartbeats, votes, responses, beats ┐
+//	multiraft ─► Send ──►├─ small ═══ streams ═► MsgApp, and MsgTimeoutNow           ├─► Deliver ─► multiraft
+//	                     ├─ large ═══ streams ═► behind them (route.go)              ┘
+//	                     ├─ bulk ════ calls ═══► ReadBlocks (repair), Install (raft snapshots to older releases)
 //	                     └─ a stream for each raft snapshot (raftsnap.go)
 //
-// There are separate connections to each chunkserver, so that a heartbeat never waits behind data, and data never waits
-// behind a raft snapshot. All messages queued for a stream go into one batch, which Send writes itself unless messages
-// are arriving in bursts. Queues are limited in messages and bytes. Messages that do not fit, or that are queued when a
-// stream breaks, are dropped and reported as unreachable, and raft resends them.
+// There are separate connections to each chunkserver, so that a heartbeat never waits behind entries, small entries do
+// not wait behind the large ones of other copysets, and no entry waits behind a raft snapshot. All messages queued for a
+// stream go into one batch, which Send writes itself unless messages are arriving in bursts. Queues are limited in
+// messages and bytes. Messages that do not fit, or that are queued when a stream breaks, are dropped and reported as
+// unreachable, and raft resends them.
 //
 // Batches use a hand-written codec for the format of api/raft/v1 (wire.go). The memory used by a received batch is
 // bounded. The entries of a message share one allocation, which nothing else shares. Entries are immutable, so the data

@@ -26,7 +26,9 @@ type link struct {
 	contact stream.Contact
 	// version is the protocol version of the last stream, or 0 before the first.
 	version atomic.Uint32
-	mu      struct {
+	// ended is set when runOnce has returned.
+	ended atomic.Bool
+	mu    struct {
 		sync.Mutex
 		queue []multiraft.Message
 		bytes int
@@ -64,44 +66,57 @@ func (p *pace) burst(now time.Time) bool {
 	return p.still > 0
 }
 
-// newLink starts a link.
-func newLink(n *Net, to layout.ChunkserverID, address string, purpose stream.Purpose) *link {
+// newLink starts a link with run or runOnce.
+func newLink(n *Net, to layout.ChunkserverID, address string, purpose stream.Purpose, run func(*link, context.Context)) *link {
 	ctx, cancel := context.WithCancel(n.ctx)
 	l := &link{net: n, to: to, address: address, purpose: purpose, cancel: cancel}
-	n.wg.Go(func() { l.run(ctx) })
+	n.wg.Go(func() { run(l, ctx) })
 	return l
 }
 
-// push queues the bulky messages if data is true, and the others if not.
-func (l *link) push(msgs []multiraft.Message, data bool) {
-	lost := false
-	l.mu.Lock()
-	first := len(l.mu.queue) == 0
-	for i := range msgs {
-		if bulky(&msgs[i]) != data {
-			continue
-		}
-		size := 64
-		for _, e := range msgs[i].Raft.GetEntries() {
-			size += len(e.GetData())
-		}
-		if len(l.mu.queue) >= queueMessages || l.mu.bytes+size > queueBytes {
-			lost = true
-			continue
-		}
-		l.mu.bytes += size
-		l.mu.queue = append(l.mu.queue, msgs[i])
+// queued says what calls of add have left for start to do.
+type queued uint8
+
+const (
+	queuedAny   queued = 1 << iota
+	queuedFirst        // the queue was empty, so no other goroutine has it written
+	queuedLost         // the queue was full
+)
+
+// add queues a message. The caller must pass the result to start.
+func (l *link) add(m *multiraft.Message) queued {
+	size := 64
+	for _, e := range m.Raft.GetEntries() {
+		size += len(e.GetData())
 	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.mu.queue) >= queueMessages || l.mu.bytes+size > queueBytes {
+		return queuedLost
+	}
+	l.mu.bytes += size
+	if l.mu.queue = append(l.mu.queue, *m); len(l.mu.queue) == 1 {
+		return queuedAny | queuedFirst
+	}
+	return queuedAny
+}
+
+// start has the added messages written. l may be nil if q is 0.
+func (l *link) start(q queued) {
+	if q == 0 {
+		return
+	}
+	l.mu.Lock()
 	crowd := l.mu.pace.burst(time.Now())
 	l.mu.Unlock()
 	switch conn := l.conn.Load(); {
-	case conn == nil || !first:
+	case conn == nil || q&queuedFirst == 0:
 	case crowd:
 		conn.Wake()
 	default:
 		conn.Flush()
 	}
-	if lost {
+	if q&queuedLost != 0 {
 		l.unreachable()
 	}
 }
@@ -161,6 +176,23 @@ func (l *link) run(ctx context.Context) {
 		case <-time.After(pause):
 		}
 		pause = min(2*pause, redialMax)
+	}
+}
+
+// runOnce runs one stream. Messages are queued only while it is up, so none are lost if it cannot be opened. It returns
+// after a pause, which limits the rate of attempts.
+func (l *link) runOnce(ctx context.Context) {
+	defer l.ended.Store(true)
+	defer l.cancel()
+	err := l.session(ctx)
+	if l.version.Load() != 0 && ctx.Err() == nil {
+		l.net.log.Debug("additional stream to chunkserver ended", zap.Uint64("to", uint64(l.to)), zap.Error(err))
+		l.drop()
+		l.unreachable()
+	}
+	select {
+	case <-ctx.Done():
+	case <-time.After(redialMax):
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	raftv1 "github.com/ashlar-storage/ashlar/api/raft/v1"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 )
 
 // stamps returns the stamps of a link's next batch.
@@ -34,7 +33,7 @@ func TestQueueArrays(t *testing.T) {
 	next := uint64(0)
 	push := func() {
 		next++
-		l.push([]multiraft.Message{heartbeat(next)}, false)
+		l.start(l.add(new(heartbeat(next))))
 	}
 	for round := range 8 {
 		push()
@@ -71,7 +70,7 @@ func TestWaitingHoldsLittle(t *testing.T) {
 	l := &link{}
 	before := inUse()
 	for i := range uint64(n) {
-		l.push([]multiraft.Message{heartbeat(i)}, false)
+		l.start(l.add(new(heartbeat(i))))
 	}
 	if held := int64(inUse()) - int64(before); held > 1<<10*n {
 		t.Errorf("%d messages hold %d bytes", n, held)

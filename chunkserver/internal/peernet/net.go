@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
@@ -102,13 +101,8 @@ type Net struct {
 	lost   lostSet
 	// peersMax is the number of peers above which those that are no longer listed are forgotten.
 	peersMax int
-}
-
-// peer is the three connections to one chunkserver.
-type peer struct {
-	address       string
-	control, data *link
-	bulk          *grpc.ClientConn
+	// rejections counts the MsgAppResp that were rejections.
+	rejections atomic.Uint64
 }
 
 // New returns a Net that drops everything until Bind and SetAddresses are called. The caller must Close it.
@@ -192,42 +186,30 @@ func (n *Net) dial(id layout.ChunkserverID, address string) (*peer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &peer{
-		address: address, bulk: bulk,
-		control: newLink(n, id, address, stream.RaftControl), data: newLink(n, id, address, stream.RaftData),
-	}, nil
-}
-
-func (p *peer) close() {
-	p.control.cancel()
-	p.data.cancel()
-	_ = p.bulk.Close() // nothing is lost with it
+	return newPeer(n, id, address, bulk), nil
 }
 
 // Send queues messages; see multiraft.Transport.
 func (n *Net) Send(to layout.ChunkserverID, msgs []multiraft.Message) {
-	p := (*n.peers.Load())[to]
-	if p == nil {
-		return
-	}
-	var control, data int
-	for i := range msgs {
-		if bulky(&msgs[i]) {
-			data++
-		} else {
-			control++
-		}
-	}
-	if control > 0 {
-		p.control.push(msgs, false)
-	}
-	if data > 0 {
-		p.data.push(msgs, true)
+	if p := (*n.peers.Load())[to]; p != nil {
+		p.send(msgs)
 	}
 }
 
+// received passes the responses among incoming messages to the router of their sender.
+func (n *Net) received(from layout.ChunkserverID, msgs []multiraft.Message) {
+	if p := (*n.peers.Load())[from]; p != nil {
+		if rejections := p.received(msgs); rejections > 0 {
+			n.rejections.Add(rejections)
+		}
+	}
+}
+
+// Rejections returns how many MsgApp followers have rejected because they lacked the preceding entry.
+func (n *Net) Rejections() uint64 { return n.rejections.Load() }
+
 // Links returns the state of the connection to each other chunkserver, nil if it is reachable. It uses the control
-// stream, because the data stream may be busy for a long time.
+// stream, because a data stream may be busy for a long time.
 func (n *Net) Links() map[layout.ChunkserverID]*stream.Break {
 	out := map[layout.ChunkserverID]*stream.Break{}
 	for id, p := range *n.peers.Load() {
@@ -240,14 +222,6 @@ func (n *Net) Links() map[layout.ChunkserverID]*stream.Break {
 func (n *Net) Exact(cs layout.ChunkserverID) bool {
 	p := (*n.peers.Load())[cs]
 	return p != nil && p.control.version.Load() >= stream.VersionExact
-}
-
-// bulky reports whether a message uses the data connection: one with entries, or MsgTimeoutNow, which makes a leader's
-// successor campaign. The successor would lose the election if that message overtook entries that other peers have
-// received by then.
-func bulky(m *multiraft.Message) bool {
-	t := m.Raft.GetType()
-	return t == raftpb.MsgApp && len(m.Raft.GetEntries()) > 0 || t == raftpb.MsgTimeoutNow
 }
 
 // Install sends a raft snapshot; see multiraft.Transport.

@@ -109,11 +109,11 @@ func heartbeat(i uint64) multiraft.Message {
 	return multiraft.Message{Copyset: 5, Stamp: i, Raft: &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), To: new(uint64(2)), From: new(uint64(1)), Term: &i}}
 }
 
+// entries returns the i-th MsgApp of a copyset, with i as its stamp.
 func entries(i uint64, size int) multiraft.Message {
-	return multiraft.Message{Copyset: 5, Raft: &raftpb.Message{
-		Type: raftpb.MsgApp.Enum(), To: new(uint64(2)), From: new(uint64(1)), Term: &i,
-		Entries: []*raftpb.Entry{{Index: &i, Data: make([]byte, size)}},
-	}}
+	m := app(5, i, make([]byte, size))
+	m.Stamp = i
+	return m
 }
 
 func TestSend(t *testing.T) {
@@ -136,10 +136,10 @@ func TestSend(t *testing.T) {
 	}
 	last := map[raftpb.MessageType]uint64{}
 	for _, m := range b.sink.got[before:] {
-		if m.Raft.GetTerm() < last[m.Raft.GetType()] {
-			t.Errorf("%v %d after %d", m.Raft.GetType(), m.Raft.GetTerm(), last[m.Raft.GetType()])
+		if m.Stamp < last[m.Raft.GetType()] {
+			t.Errorf("%v %d after %d", m.Raft.GetType(), m.Stamp, last[m.Raft.GetType()])
 		}
-		last[m.Raft.GetType()] = m.Raft.GetTerm()
+		last[m.Raft.GetType()] = m.Stamp
 		if m.Raft.GetType() == raftpb.MsgHeartbeat && m.Stamp != m.Raft.GetTerm() {
 			t.Errorf("stamp %d of heartbeat %d", m.Stamp, m.Raft.GetTerm())
 		}
@@ -151,12 +151,13 @@ func TestTimeoutNowBehindEntries(t *testing.T) {
 	a, b := start(t, 1, 9, "127.0.0.1:0"), start(t, 2, 9, "127.0.0.1:0")
 	a.SetAddresses(map[layout.ChunkserverID]string{2: b.addr, 1: a.addr})
 	a.awaitStreams(t, 2)
+	a.awaitLarge(t, 2)
 	const rounds, size = 16, 4 << 20
 	before, _ := b.sink.count()
 	for i := range uint64(rounds) {
 		a.Send(2, []multiraft.Message{entries(i+2, size)})
-		now := heartbeat(i + 2)
-		now.Raft.Type = raftpb.MsgTimeoutNow.Enum()
+		now := timeoutNow(5)
+		now.Stamp = i + 2
 		a.Send(2, []multiraft.Message{now})
 	}
 	until(t, "all messages", func() bool { n, _ := b.sink.count(); return n >= before+2*rounds })
@@ -164,12 +165,12 @@ func TestTimeoutNowBehindEntries(t *testing.T) {
 	defer b.sink.mu.Unlock()
 	last := uint64(0)
 	for _, m := range b.sink.got[before:] {
-		switch term := m.Raft.GetTerm(); m.Raft.GetType() {
+		switch round := m.Stamp; m.Raft.GetType() {
 		case raftpb.MsgApp:
-			last = term
+			last = round
 		case raftpb.MsgTimeoutNow:
-			if term != last {
-				t.Errorf("the message of round %d came after the entries of round %d", term, last)
+			if round != last {
+				t.Errorf("the message of round %d came after the entries of round %d", round, last)
 			}
 		}
 	}
@@ -217,7 +218,7 @@ func TestQueueBound(t *testing.T) {
 	a := start(t, 1, 9, "127.0.0.1:0")
 	l := &link{net: a.Net, to: 2}
 	for range queueBytes/(1<<20) + 10 {
-		l.push([]multiraft.Message{entries(1, 1<<20)}, true)
+		l.start(l.add(new(entries(1, 1<<20))))
 	}
 	if _, lost := a.sink.count(); lost == 0 || l.mu.bytes > queueBytes {
 		t.Errorf("%d bytes wait, %d times told", l.mu.bytes, lost)

@@ -76,6 +76,7 @@ func (n *Net) serve(ctx context.Context, conn *stream.Conn) {
 		if err := in.receive(b, conn.Buffer()); err != nil {
 			return fmt.Errorf("peernet: %w", err)
 		}
+		n.received(conn.From, in.messages)
 		host.Deliver(conn.From, in.messages)
 		return nil
 	}, nil)
