@@ -23,6 +23,10 @@ type exports struct {
 	directory chunkclient.Directory
 	volumes   map[layout.VolumeID]volumes.State
 	targets   target.Config
+	// limits has an entry for each volume, nil if it has no limit or weight. gatewaysUp counts the gateways that may
+	// serve them.
+	limits     map[layout.VolumeID]*metav1.VolumeLimit
+	gatewaysUp int
 	// allowed holds the initiators that may use each volume. target.AnyInitiator matches all.
 	allowed map[layout.VolumeID]map[string]bool
 }
@@ -37,6 +41,7 @@ func newExports(m *metav1.Exports, self uint64) (*exports, error) {
 	e := &exports{
 		revision: m.GetRevision(), cluster: m.GetClusterId(),
 		volumes: map[layout.VolumeID]volumes.State{}, allowed: map[layout.VolumeID]map[string]bool{},
+		limits: map[layout.VolumeID]*metav1.VolumeLimit{}, gatewaysUp: countUp(m.GetGateways(), self),
 		directory: newDirectory(m),
 	}
 	e.targets.Volumes = map[uint64]lu.Config{}
@@ -59,7 +64,7 @@ func newExports(m *metav1.Exports, self uint64) (*exports, error) {
 		}
 		e.targets.Reservations[v.GetId()] = now
 		e.volumes[placement.Volume] = volumes.State{Placement: placement, Reservations: now}
-		e.targets.Volumes[v.GetId()] = newUnit(v)
+		e.targets.Volumes[v.GetId()], e.limits[placement.Volume] = newUnit(v), v.GetLimit()
 	}
 	var here *metav1.Gateway
 	var down []target.Portal // listed last, because hosts try the portals in order
@@ -92,6 +97,17 @@ func newExports(m *metav1.Exports, self uint64) (*exports, error) {
 		e.targets.Targets = append(e.targets.Targets, out)
 	}
 	return e, nil
+}
+
+// countUp returns the number of gateways that are up, including self.
+func countUp(gateways []*metav1.Gateway, self uint64) int {
+	n := 1
+	for _, g := range gateways {
+		if g.GetUp() && g.GetId() != self {
+			n++
+		}
+	}
+	return n
 }
 
 func newDirectory(m *metav1.Exports) chunkclient.Directory {

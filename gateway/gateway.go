@@ -210,6 +210,7 @@ func (g *Gateway) watch(ctx context.Context, meta *metaclient.Client, router *ch
 		router.SetDirectory(e.directory)
 		g.interrupt(&salvaged, m)
 		g.volumes.Update(e.volumes, e.allows)
+		g.volumes.SetLimits(e.limits, e.gatewaysUp)
 		switch err := g.registry.Apply(e.targets); {
 		case errors.Is(err, target.ErrShrink):
 			g.log.Error("cannot apply part of the exports", zap.Error(err))

@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/qos"
+	"github.com/ashlar-storage/ashlar/gateway/internal/throttle"
 	"github.com/ashlar-storage/ashlar/storage/latency"
 )
 
@@ -39,6 +40,15 @@ var (
 	descHeld       = prometheus.NewDesc("ashlar_gateway_volume_held_seconds_total", "Time that the operations of a volume were throttled by the limit on bytes in flight.", []string{"volume"}, nil)
 )
 
+// Metrics of each volume that has a limit or a weight.
+var (
+	descLimit    = prometheus.NewDesc("ashlar_gateway_volume_limit", "Limit of a volume on all gateways together, in commands or bytes per second.", []string{"volume", "unit"}, nil)
+	descShare    = prometheus.NewDesc("ashlar_gateway_volume_limit_share", "This gateway's share of the limit of a volume, from 0 to 1.", []string{"volume", "unit"}, nil)
+	descWeight   = prometheus.NewDesc("ashlar_gateway_volume_weight", "Weight of a volume that has a limit or a weight other than the default.", []string{"volume"}, nil)
+	descLimited  = prometheus.NewDesc("ashlar_gateway_volume_limited_seconds_total", "Time during which at least one command waited for the limit of a volume.", []string{"volume"}, nil)
+	descOverruns = prometheus.NewDesc("ashlar_gateway_volume_limit_overruns_total", "Number of commands that were executed beyond the limit of a volume, because they had waited for 15 s.", []string{"volume"}, nil)
+)
+
 var descAllLatency = prometheus.NewDesc("ashlar_gateway_latency_seconds", "Latency of the store for the reads and writes of all volumes.", nil, nil)
 
 // The latency histograms cover 64 µs to 17 s. The gateway's histogram has four buckets per doubling. A volume's has
@@ -62,8 +72,27 @@ func buckets(n *qos.Counts, every int) (uint64, map[float64]uint64) {
 // Describe implements prometheus.Collector.
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 	prometheus.DescribeByCollect(c, ch)
+	for _, d := range []*prometheus.Desc{descLimit, descShare, descWeight, descLimited, descOverruns} {
+		ch <- d
+	}
 	for _, d := range []*prometheus.Desc{descMoves, descOperations, descMoved, descLatency, descAllLatency, descWaiting, descHeld} {
 		ch <- d
+	}
+}
+
+// limits sends the metrics of the limits and weights.
+func (c *collector) limits(ch chan<- prometheus.Metric) {
+	for id, s := range c.g.volumes.Limits() {
+		name := strconv.FormatUint(uint64(id), 10)
+		for u, unit := range [...]string{throttle.Commands: "commands", throttle.Bytes: "bytes"} {
+			if s.PerSecond[u] != 0 {
+				ch <- prometheus.MustNewConstMetric(descLimit, prometheus.GaugeValue, float64(s.PerSecond[u]), name, unit)
+				ch <- prometheus.MustNewConstMetric(descShare, prometheus.GaugeValue, s.Shares[u], name, unit)
+			}
+		}
+		ch <- prometheus.MustNewConstMetric(descWeight, prometheus.GaugeValue, float64(s.Weight), name)
+		ch <- prometheus.MustNewConstMetric(descLimited, prometheus.CounterValue, s.Limited.Seconds(), name)
+		ch <- prometheus.MustNewConstMetric(descOverruns, prometheus.CounterValue, float64(s.Overruns), name)
 	}
 }
 
@@ -108,6 +137,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	if c.g.portal.Load() != nil { // g.volumes is set
 		count(descMoves, c.g.volumes.Moves())
 		c.volumes(ch)
+		c.limits(ch)
 	}
 	count(descAborted, s.Session.Aborted)
 	count(descFailed, s.Session.Failed)

@@ -45,8 +45,9 @@ var table = []rule{
 
 	{from: "gateway/internal/iscsi/pdu", inside: none, only: "std", ban: noIO, why: "pdu is a codec"},
 	{
-		from: "gateway/internal/scsi", inside: []string{"gateway/internal/backend", "gateway/internal/scsi/...", "storage/reservation"},
-		only: "std", ban: noIO, why: "scsi never knows iSCSI",
+		from:   "gateway/internal/scsi",
+		inside: []string{"gateway/internal/backend", "gateway/internal/scsi/...", "gateway/internal/throttle", "storage/reservation"},
+		only:   "std", ban: noIO, why: "scsi never knows iSCSI",
 	},
 	{
 		from:   "gateway/internal/scsi/...",
@@ -56,7 +57,7 @@ var table = []rule{
 	},
 	{
 		from:   "gateway/internal/backend",
-		inside: []string{"gateway/internal/scsi/sam", "gateway/internal/scsi/sanitize", "gateway/internal/scsi/sense", "storage/reservation"},
+		inside: []string{"gateway/internal/scsi/sam", "gateway/internal/scsi/sanitize", "gateway/internal/scsi/sense", "gateway/internal/throttle", "storage/reservation"},
 		only:   "std", ban: noIO, why: "a Backend knows no command",
 	},
 	{from: "gateway/internal/backend", ban: []string{module + "/gateway/internal/iscsi"}, why: "backend serves every front end"},
@@ -78,11 +79,13 @@ var table = []rule{
 		only: "std", ban: noIO, why: "login is a pure state machine",
 	},
 	{from: "gateway/internal/iscsi/isns", inside: none, only: "std", ban: noIO, why: "isns is a codec"},
+	{from: "gateway/internal/throttle", inside: none, only: "std", ban: noIO, why: "throttle is pure"},
 	{from: "gateway/internal/bufferpool", inside: none, only: "std", ban: noIO, why: "memory knows no session"},
 	{
 		from: "gateway/internal/iscsi/session",
 		inside: []string{
 			"gateway/internal/backend", "gateway/internal/bufferpool", "gateway/internal/iscsi/pdu", "gateway/internal/iscsi/login", "gateway/internal/scsi/...",
+			"gateway/internal/throttle",
 		},
 		only: "std", ban: noIO, why: "session knows no socket, file or clock",
 	},

@@ -11,6 +11,7 @@ import (
 var pure = []string{
 	"gateway/internal/iscsi/session",
 	"gateway/internal/iscsi/login",
+	"gateway/internal/throttle",
 	"chunkserver/internal/copyset",
 	"metaserver/internal/placement",
 	"storage/layout",

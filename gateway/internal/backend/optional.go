@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sanitize"
+	"github.com/ashlar-storage/ashlar/gateway/internal/throttle"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
@@ -22,6 +23,13 @@ type SpaceReporter interface {
 	// Space returns the bytes allocated to the volume, and the bytes that the shared pool still has for it. A negative
 	// value means unknown. Space starts no I/O and returns soon after ctx is done.
 	Space(ctx context.Context) (used, available int64)
+}
+
+// Limited is a Backend whose volume can have a limit. The Backend does not enforce it: the front end makes a command
+// wait before the command takes any resources.
+type Limited interface {
+	// Limiter returns the limiter that all backends of the volume share. It always returns the same one.
+	Limiter() *throttle.Limiter
 }
 
 // Fencer is a Backend that can be fenced. Once done is called, no write whose context had ended before the call of

@@ -11,6 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/thirdparty"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/vpd"
+	"github.com/ashlar-storage/ashlar/gateway/internal/throttle"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
@@ -72,6 +73,8 @@ type attachment struct {
 	groups   []PortGroup
 	// sanitizer is the Backend, nil if the Backend is no Sanitizer.
 	sanitizer backend.Sanitizer
+	// flow is the nexus' queue at the limit of the volume, nil if the Backend cannot have one.
+	flow *throttle.Flow
 }
 
 // NewNexus connects a session to the logical units of luns. Close disconnects it.
@@ -212,10 +215,21 @@ func (n *Nexus) build(mappings []Mapping, old *view) *view {
 			}
 			m.Unit.Attach(&a.listener.Listener)
 		}
+		if limited, ok := m.Backend.(backend.Limited); ok {
+			a.flow = old.flow(m.LUN, limited.Limiter())
+		}
 		v.byLUN[m.LUN] = a
 		v.sorted = append(v.sorted, a)
 	}
 	return v
+}
+
+// flow returns the flow of a LUN at l: the one that v has, or a new one.
+func (v *view) flow(lun uint16, l *throttle.Limiter) *throttle.Flow {
+	if was := v.byLUN[lun]; was != nil && was.flow != nil && was.flow.Limiter() == l {
+		return was.flow
+	}
+	return l.NewFlow()
 }
 
 // Execute runs c to completion on the calling goroutine and fills in its outcome. It returns nil if c has a Status. If
@@ -232,7 +246,7 @@ func (n *Nexus) Execute(ctx context.Context, c *Command) error {
 		return nil
 	}
 	a := n.lookup(c.LUN)
-	if a == nil {
+	if a == nil || c.remapped(a) {
 		n.executeAbsent(c)
 		return nil
 	}

@@ -123,7 +123,10 @@ func (a *attachment) admit(c *Command) *operation {
 		c.refuse(sense.InvalidOperationCode, sense.InCDB(0, 7))
 		return nil
 	}
-	if c.content = a.unit.Content(); op.traits&ignoreUA == 0 {
+	if c.content = c.arrival.content; c.arrival.unit == nil {
+		c.content = a.unit.Content()
+	}
+	if op.traits&ignoreUA == 0 {
 		if code, ok := a.Attentions.Take(); ok {
 			c.fail(sense.Data{Code: code})
 			return nil

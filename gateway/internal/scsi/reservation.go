@@ -58,6 +58,9 @@ func (a *attachment) perform(ctx context.Context, op *operation, c *Command) {
 			return
 		}
 		a = now
+		if op.traits&blocking != 0 && a.interrupted(c, c.arrival.reservations) { // while it waited for a limit
+			return
+		}
 		reserver, _ := a.backend.(backend.Reserver)
 		if !ok {
 			if !asked && op.traits&blocking != 0 && reserver != nil {
@@ -100,8 +103,11 @@ func (a *attachment) perform(ctx context.Context, op *operation, c *Command) {
 // reset the logical unit, or preempted the nexus and aborted its commands. If the command is certain to have preceded
 // the response to a reset, it is aborted. Otherwise it may have been sent after that response, so it reports the event.
 func (a *attachment) interrupted(c *Command, seen *backend.Reservations) bool {
+	if seen == nil {
+		return false
+	}
 	now := a.unit.Reservations()
-	if seen == nil || now == seen {
+	if now == seen {
 		return false
 	}
 	news, abort := sense.NoSense, false

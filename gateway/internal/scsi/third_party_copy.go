@@ -148,6 +148,10 @@ func (a *attachment) copyOut(
 	if !ok {
 		return
 	}
+	if c.arrival.declined {
+		c.fail(sense.Data{Code: thirdparty.SenseInsufficient})
+		return
+	}
 	r := &thirdparty.Request{
 		Self: a.copyUnit(), Find: a.nexus.copyUnit, Results: &a.results, Running: &c.running,
 		ID: c.u32(id), Owner: a.nexus.config.InitiatorName, Explain: explainCopy,

@@ -25,7 +25,7 @@ func (n *Nexus) Try(c *Command) bool {
 		return false
 	}
 	a := n.lookup(c.LUN)
-	if a == nil || a.nonBlocking == nil || !tries(c.CDB[0]) {
+	if a == nil || a.nonBlocking == nil || !tries(c.CDB[0]) || c.remapped(a) {
 		return false
 	}
 	c.buffer = nil

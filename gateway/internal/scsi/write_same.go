@@ -1,7 +1,6 @@
 package scsi
 
 import (
-	"bytes"
 	"context"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
@@ -39,7 +38,7 @@ func (b *blockDevice) writeSame(ctx context.Context, c *Command, e extent, ndob 
 		block = c.DataOut
 	}
 	var err error
-	if unmap := c.CDB[1]&0x08 != 0; unmap && bytes.Equal(block, backend.Zeroes[:len(block)]) {
+	if c.deallocates(block) {
 		err = b.deallocate(ctx, b.offset(e), b.bytes(e))
 	} else {
 		err = backend.Fill(ctx, b.backend, &b.unit.Buffers, b.offset(e), b.bytes(e), block)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/qos"
+	"github.com/ashlar-storage/ashlar/gateway/internal/throttle"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/volume"
 )
@@ -22,9 +23,10 @@ import (
 type volumeBackend struct {
 	owner *backends
 	backendKey
-	// sanitize and meter are shared by all backends of the volume.
+	// sanitize, meter and limiter are shared by all backends of the volume.
 	sanitize *sanitizeState
 	meter    *qos.Meter
+	limiter  *throttle.Limiter
 
 	// uses is the reference count. While it is 0 and the backend is cached, place is its element in backends.unused.
 	// Both are guarded by owner.mu.
@@ -50,7 +52,11 @@ var (
 	_ backend.Backend  = (*volumeBackend)(nil)
 	_ backend.Fencer   = (*volumeBackend)(nil)
 	_ backend.Reserver = (*volumeBackend)(nil)
+	_ backend.Limited  = (*volumeBackend)(nil)
 )
+
+// Limiter implements backend.Limited.
+func (b *volumeBackend) Limiter() *throttle.Limiter { return b.limiter }
 
 // open returns the handle, or the error that the backend was closed with.
 func (b *volumeBackend) open() (*volume.Handle, error) {

@@ -46,6 +46,7 @@ type backends struct {
 	fences    fences
 	// Meters count host I/O.
 	Meters qos.Meters
+	limits *limits
 	// space is the metaserver's latest space report, or nil before the first.
 	space atomic.Pointer[map[layout.VolumeID]volumeSpace]
 
@@ -75,6 +76,7 @@ func newBackends(doer volume.Doer, attacher volume.Attacher, inFlight int64) *ba
 	bs.moves.log, bs.hangProof.proof = zap.NewNop(), &backend.Proof{Arrival: true}
 	bs.client = volume.New(doer, attacher, inFlight, bs.moves.note)
 	bs.client.Held = func(id layout.VolumeID, d time.Duration) { bs.Meters.Of(id).Held(d) }
+	bs.limits = newLimits(bs.client)
 	bs.sanitizer.open = bs.openForSanitize
 	bs.mu.volumes = map[layout.VolumeID]State{}
 	bs.mu.open = map[backendKey]*volumeBackend{}
@@ -99,6 +101,7 @@ func (bs *backends) open(id layout.VolumeID, initiator string) *volumeBackend {
 			return nil
 		}
 		m = &volumeBackend{owner: bs, backendKey: key, sanitize: bs.sanitizer.of(id), meter: bs.Meters.Of(id), refreshing: make(chan struct{}, 1)}
+		m.limiter = bs.limits.of(id)
 		m.mu.access = layout.AccessGeneration(v.Reservations.Access)
 		m.mu.handle = bs.client.Open(v.Placement, initiator, m.mu.access, bs.newProof)
 		m.mu.handle.Prepare()
@@ -110,6 +113,19 @@ func (bs *backends) open(id layout.VolumeID, initiator string) *volumeBackend {
 	}
 	m.uses++
 	return m
+}
+
+// inUse returns the volumes that are a logical unit of a session.
+func (bs *backends) inUse() map[layout.VolumeID]bool {
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	out := map[layout.VolumeID]bool{}
+	for key, m := range bs.mu.open {
+		if m.uses > 0 {
+			out[key.volume] = true
+		}
+	}
+	return out
 }
 
 // openForSanitize returns a handle for the gateways' own access to a volume, or nil if the volume is not exported.

@@ -11,6 +11,7 @@
 //	inflight.go proof.go                aborts and liveness checks of reservation changes
 //	sanitize.go sanitize_worker.go      SANITIZE
 //	space.go                            space usage
+//	limits.go                           limits and weights; shares from the metaserver
 package volumes
 
 import (
@@ -43,13 +44,13 @@ type Config struct {
 // Volumes are the volumes that a gateway serves. The registry opens their backends (target.Backends).
 type Volumes struct {
 	*backends
-	port uint16
+	cfg Config
 }
 
 // New returns an empty Volumes. Update populates it.
 func New(cfg Config) *Volumes {
 	id, port := func() uint64 { return cfg.Gateway }, func() uint16 { return cfg.Port }
-	v := &Volumes{newBackends(cfg.Store, &attacher{node: cfg.Meta, gateway: id}, cfg.InFlight), cfg.Port}
+	v := &Volumes{newBackends(cfg.Store, &attacher{node: cfg.Meta, gateway: id}, cfg.InFlight), cfg}
 	v.reserver = newReserver(cfg.Meta, id, cfg.Log)
 	v.reserver.unit, v.reserver.port = cfg.Unit, port
 	v.reserver.access, v.reserver.fences, v.reserver.sanitizer = v.access, &v.fences, v.sanitizer
@@ -64,6 +65,7 @@ func (v *Volumes) Run(ctx context.Context) error {
 	group.Go(func() error { return v.reserver.run(ctx) })
 	group.Go(func() error { return v.sanitizer.run(ctx) })
 	group.Go(func() error { return v.client.Watch(ctx) })
+	group.Go(func() error { return v.shareLimits(ctx) })
 	return group.Wait()
 }
 
@@ -84,7 +86,7 @@ func (v *Volumes) CheckResets(ctx context.Context, all map[uint64]*backend.Reser
 func (v *Volumes) ExportsApplied(all map[uint64]*backend.Reservations, hasNexus func(reservation.Nexus) bool) {
 	v.reserver.setExported()
 	for id, r := range all {
-		if l := r.State.Legacy; l != nil && l.Port == v.port && !hasNexus(l.Nexus) {
+		if l := r.State.Legacy; l != nil && l.Port == v.cfg.Port && !hasNexus(l.Nexus) {
 			v.reserver.releaseLegacy(layout.VolumeID(id), &reservation.Request{Nexus: l.Nexus, Action: reservation.NexusLost, Since: l.Since})
 		}
 	}

@@ -6,7 +6,7 @@
 //	   Conn.Claim ──► data read into Place ──► Conn.Receive        Conn.Take
 //	                                              │                      │
 //	┌─ Session ───────────────────────────────────▼──────────────────────┴───────────┐
-//	│ window (CmdSN) ─► taskSet ─► dataOut, R2T ─► Task is ready ─────► sendQueue    │
+//	│ window (CmdSN) ─► taskSet ─► gate ─► dataOut, R2T ─► ready ─────► sendQueue    │
 //	└──────────────────────────────────────────────────────────────┬──────────▲──────┘
 //	                                               Effects.Start   ▼          │ Complete
 //	                                                            Task.Run (backend)
@@ -17,6 +17,7 @@
 //	Task         task.go        one command from arrival to status; tasks.go and taskset.go hold all of them
 //	dataOut      dataout.go     the write data of a command; command.go handles SCSI Command and Data-Out PDUs
 //	memory       memory.go      the session's share of the gateway's buffers
+//	gate         gate.go        holds back commands for the limits of volumes, and adapts the window to them
 //	taskManager  management.go  aborts, resets and their fences
 //	pendingSet   pending.go     responses that wait for fences
 //	sendQueue    sendqueue.go   Data-In, responses and StatSN of a connection; fence.go orders several connections

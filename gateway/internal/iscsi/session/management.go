@@ -289,6 +289,7 @@ func (s *Session) RemoveUnit(lun sam.LUN) {
 	if fence {
 		s.manager.fenceUnit(lun)
 	}
+	s.gate.release(match)
 }
 
 // UADE DEPTH, in bits 4 and 5 of the first byte of the additional response information of QUERY ASYNCHRONOUS EVENT

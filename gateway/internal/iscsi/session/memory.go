@@ -19,7 +19,8 @@ func BurstBytes(firstBurst uint32) int64 {
 }
 
 // memory is a session's share of the gateway's buffer pool: a reservation with one slot per command of the window, and
-// shared buffers for commands that need more. Tasks wait for shared buffers in FIFO order.
+// shared buffers for commands that need more. The tasks of a logical unit wait for shared buffers in FIFO order, and
+// the logical unit that holds the least is served first.
 //
 // Invariants:
 //
@@ -125,11 +126,17 @@ func (m *memory) acquire(t *Task, n int) *bufferpool.Buffer {
 func (m *memory) charge(t *Task, size int64) {
 	t.shared += size
 	m.bytes += size
+	if t.set != nil {
+		t.set.shared += size
+	}
 }
 
 // uncharge reverses charge. The buffer itself returns to the pool when its last reference is released.
 func (m *memory) uncharge(t *Task) {
 	m.bytes -= t.shared
+	if t.set != nil {
+		t.set.shared -= t.shared
+	}
 	t.shared = 0
 }
 
@@ -153,7 +160,7 @@ func (m *memory) await(t *Task, need int) {
 // pump grants memory to the queued tasks for as long as there is some.
 func (m *memory) pump() {
 	for len(m.queue) > 0 && !m.closed {
-		t := m.queue[0]
+		t := m.next()
 		if t.aborted { // it is about to be retired
 			m.forget(t)
 			continue
@@ -171,6 +178,21 @@ func (m *memory) pump() {
 		t.need = 0
 		t.granted(b)
 	}
+}
+
+// next moves the task to serve next to the head of the queue, and returns it. The head stays while it waits in the
+// pool's queue.
+func (m *memory) next() *Task {
+	at := 0
+	for i, t := range m.queue {
+		if !m.waiting && t.set.shared < m.queue[at].set.shared {
+			at = i
+		}
+	}
+	t := m.queue[at]
+	copy(m.queue[1:], m.queue[:at])
+	m.queue[0] = t
+	return t
 }
 
 // take returns a buffer of need bytes, or joins the pool's queue and returns nil.

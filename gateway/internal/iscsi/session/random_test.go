@@ -3,11 +3,14 @@ package session
 import (
 	"bytes"
 	"testing"
+	"time"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/bufferpool"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
+	"github.com/ashlar-storage/ashlar/gateway/internal/throttle"
+	"github.com/ashlar-storage/ashlar/gateway/internal/throttle/throttletest"
 	"pgregory.net/rapid"
 )
 
@@ -78,6 +81,9 @@ func TestRandom(t *testing.T) {
 		o.params.TaskReporting = login.TaskReporting(rapid.IntRange(0, 2).Draw(rt, "TaskReporting"))
 		p := newPeer(t, o)
 		p.slow = rapid.Bool().Draw(rt, "slow")
+		var clock throttletest.Clock
+		limiter := throttle.New(&clock)
+		p.limit(limiter)
 		i := &initiator{cmdSN: firstSN, status: map[pdu.ITT]int{}, maxSN: firstSN, stat: map[*Conn]pdu.StatSN{p.conns[0]: firstStat}}
 		for cid := range rapid.IntRange(0, 2).Draw(rt, "connections") {
 			i.stat[p.join(t, o, pdu.CID(cid+1))] = firstStat
@@ -94,6 +100,7 @@ func TestRandom(t *testing.T) {
 			p.hold = rapid.Bool().Draw(rt, "hold")
 			c := rapid.SampledFrom(p.conns).Draw(rt, "connection")
 			i.step(rt, p, c)
+			throttleStep(rt, p, limiter, &clock)
 			if rapid.Bool().Draw(rt, "take") {
 				see()
 			}
@@ -116,11 +123,28 @@ func TestRandom(t *testing.T) {
 		p.finish(pdu.ReservedTag)
 		i.drain(rt, p, see)
 		p.over(t)
+		if u := limiter.Usage(); p.s.gate.held != 0 || u.Buckets[throttle.Commands].Waiting != 0 {
+			rt.Fatalf("%d tasks are held: %+v", p.s.gate.held, u)
+		}
 		p.fenced(len(p.fences))
 		if n, open := p.s.manager.pending.waiting(), len(p.s.Fences()); n != 0 || open != 0 {
 			rt.Fatalf("%d answers wait for %d fences that are done", n, open)
 		}
 	})
+}
+
+// throttleStep may make the commands of LUN 0 wait for a limit, let some of them continue, or remove the limit.
+func throttleStep(t *rapid.T, p *peer, l *throttle.Limiter, clock *throttletest.Clock) {
+	switch rapid.IntRange(0, 15).Draw(t, "throttle") {
+	case 13:
+		l.SetLimit(lowestLimit, 1)
+		drain(l)
+	case 14:
+		clock.Advance(110 * time.Millisecond)
+	case 15:
+		l.SetLimit(throttle.Limit{}, 1)
+	}
+	p.settle()
 }
 
 // drain acknowledges what comes until nothing comes any more: no connection is held up then.

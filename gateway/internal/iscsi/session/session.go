@@ -73,8 +73,8 @@ type Config struct {
 	// out the resulting Effects, and return the channel. It may be nil if no command uses a backend.Proof.
 	Prove func(*Conn, backend.Mark) <-chan struct{}
 
-	// Wake is called when the session has been granted memory, or a fence or reset has completed. The owner then calls
-	// Poll. Wake runs on any goroutine and must not block or call into the Session.
+	// Wake is called when the session has been granted memory, a throttled command may continue, or a fence or reset has
+	// completed. The owner then calls Poll. Wake runs on any goroutine and must not block or call into the Session.
 	Wake func()
 }
 
@@ -106,6 +106,7 @@ type Session struct {
 	memory  memory
 	tags    transferTags
 	tasks   tasks
+	gate    gate
 	manager taskManager
 	fences  responseFences
 	// wasReset puts a response fence on the next status, which reports a reset by another nexus.
@@ -157,7 +158,7 @@ func New(cfg Config) (*Session, error) {
 		tasks:  tasks{byTag: make(map[pdu.ITT]*Task), sets: make(map[sam.LUN]*taskSet)},
 		memory: memory{pool: cfg.Pool, limit: cfg.Bytes, slot: bufferpool.SizeMin},
 	}
-	s.manager.s = s
+	s.manager.s, s.gate.s = s, s
 	if discovery {
 		s.cfg.Window = WindowMin
 	} else if s.params.ImmediateData || !s.params.InitialR2T {
@@ -167,6 +168,8 @@ func New(cfg Config) (*Session, error) {
 		return nil, err
 	}
 	s.window.start(cfg.Login.ExpCmdSN, s.memory.slots, s.cfg.Window)
+	s.gate.fit()
+	s.window.advance()
 	s.memory.waiter.Wake, s.manager.pending.wake = cfg.Wake, cfg.Wake
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s, nil
@@ -176,8 +179,8 @@ func New(cfg Config) (*Session, error) {
 func (s *Session) Numbers() (exp, last pdu.CmdSN) { return s.window.exp, s.window.max }
 
 // Window returns the number of commands that the session may have outstanding. While memory is short, the window starts
-// small and grows when the initiator fills it.
-func (s *Session) Window() int { return s.window.size }
+// small and grows when the initiator fills it. It also follows the limits of volumes; see gate.fit.
+func (s *Session) Window() int { return s.window.allowed() }
 
 // Stats returns the counters.
 func (s *Session) Stats() Stats { return s.stats }
@@ -290,9 +293,10 @@ func (s *Session) Complete(t *Task) {
 	s.releaseIfIdle()
 }
 
-// Poll handles a call of Config.Wake: memory was granted, or a fence or reset has completed.
+// Poll handles a call of Config.Wake.
 func (s *Session) Poll() {
 	s.memory.pump()
+	s.gate.poll()
 	s.manager.pending.poll()
 }
 
@@ -304,6 +308,7 @@ func (s *Session) Tick() {
 		c.asked += min(c.asked, 1)
 	}
 	s.manager.pending.tick()
+	s.gate.poll()
 	s.window.narrow(&s.memory)
 	s.fences.update(s.conns)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
+	"github.com/ashlar-storage/ashlar/gateway/internal/throttle"
 )
 
 // stage is the progress of a task. It only advances until the task is recycled.
@@ -17,8 +18,8 @@ type stage uint8
 
 const (
 	stageOrder   stage = iota // waits for its CmdSN turn; unsolicited data may come in
-	stageData                 // waits for data, or for memory for data
-	stageReady                // has its data; waits in the task set
+	stageData                 // waits for data, or for a limit or memory before it solicits data
+	stageReady                // has its data; waits in the task set or for a limit
 	stageMemory               // waits for memory for data-in
 	stageRunning              // handed out in Effects.Start
 	stageSending              // its status is queued
@@ -48,6 +49,11 @@ type Task struct {
 	class     scsi.Class
 
 	wanted atomic.Uint32 // Session.ticks when the task had all its data, or at its last liveness check
+
+	passage    passage // see gate
+	arrived    uint32  // Session.ticks when its turn came, if a limit applies
+	throttling scsi.Throttling
+	request    throttle.Request
 
 	entered bool // is in set
 	waits   bool // ... and may not run yet
@@ -108,6 +114,7 @@ func (t *Task) recycle() {
 	}
 	s := t.s
 	s.tasks.forget(t)
+	s.gate.pass(t)
 	s.memory.uncharge(t)
 	if t.counted {
 		s.window.leave()
@@ -159,7 +166,11 @@ func (t *Task) enter() {
 	}
 	t.set = s.tasks.set(t.cmd.LUN)
 	t.set.enter(t)
+	limited := s.gate.arrive(t)
 	t.collect()
+	if limited {
+		s.gate.fit()
+	}
 }
 
 // collect starts receiving the data of t, soliciting what is not sent unsolicited.
@@ -187,6 +198,7 @@ func (t *Task) advance() {
 	case t.waits && t.out.wanted() > m.slot: // its data is solicited when it may run
 		m.yield(t)
 	case t.need > 0: // waits for memory
+	case !t.waits && t.s.gate.holds(t):
 	case t.out.fits():
 		t.solicit()
 	default:
@@ -241,7 +253,7 @@ func (t *Task) ready() {
 		t.wanted.Store(s.ticks.Load())
 	}
 	t.stage = stageReady
-	if t.waits {
+	if t.waits || s.gate.holds(t) {
 		return
 	}
 	if t.out.isSpoiled() {

@@ -13,11 +13,13 @@ type taskSet struct {
 	enabled   int     // tasks that entered, do not wait, and have not ended
 	exclusive *Task   // the ORDERED task among them; then enabled counts only it and HEAD OF QUEUE tasks
 	waiting   []*Task // in the order in which they entered
+	shared    int64   // bytes of shared memory that its tasks hold
 }
 
 // enter puts t into the set.
 func (u *taskSet) enter(t *Task) {
 	t.entered = true
+	u.shared += t.shared
 	switch {
 	case t.attr == pdu.AttrHeadOfQueue:
 		u.enabled++

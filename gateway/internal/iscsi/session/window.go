@@ -19,6 +19,8 @@ type window struct {
 	max    pdu.CmdSN // the last one that may be sent
 	size   int       // commands that may be outstanding
 	limit  int       // the configured size
+	most   int       // the bound that a volume's limit puts on size; 0 if there is none
+	extra  int       // commands beyond size, in place of throttled ones
 	frozen bool      // max does not advance
 	active int       // non-immediate commands that were accepted and not yet recycled
 	peak   int       // maximum of active since the last tick
@@ -36,9 +38,10 @@ type held struct {
 	skip  bool  // counts as received and does nothing
 }
 
-func (w *window) start(exp pdu.CmdSN, size, most int) {
-	w.exp, w.size, w.limit = exp, size, most
-	w.max = exp.Add(uint32(size)) - 1
+// start opens the window as far as a login has promised. advance opens the rest.
+func (w *window) start(exp pdu.CmdSN, size, limit int) {
+	w.exp, w.size, w.limit = exp, size, limit
+	w.max = exp.Add(WindowMin) - 1
 	w.held = make(map[pdu.CmdSN]held)
 }
 
@@ -47,10 +50,32 @@ func (w *window) advance() {
 	if w.frozen {
 		return
 	}
-	free := max(w.size-w.active, 0)
+	free := max(w.allowed()-w.active, 0)
 	if to := w.exp.Add(uint32(free)) - 1; w.max.Less(to) {
 		w.max = to
 	}
+}
+
+// allowed returns the number of commands that may be outstanding now.
+func (w *window) allowed() int {
+	if w.most > 0 {
+		return min(w.size, w.most)
+	}
+	return w.size + w.extra
+}
+
+// adapt sets most and extra, and reports whether the window became larger. extra is bounded by twice the configured
+// size, which exceeds the default queue depth of one logical unit in common hosts, and by the memory for its slots.
+func (w *window) adapt(most, extra int, m *memory) (wider bool) {
+	before := w.allowed()
+	if extra = min(extra, 2*w.limit, WindowMax-w.limit); !m.grow(w.size + extra) {
+		extra = m.slots - w.size
+	}
+	if w.most, w.extra = most, extra; w.allowed() <= before {
+		return false
+	}
+	w.advance()
+	return true
 }
 
 // promised returns the number of commands that are active or that the initiator may still send.
@@ -130,7 +155,7 @@ func (w *window) clear() {
 func (w *window) enter(m *memory) (wider bool) {
 	w.active++
 	w.peak = max(w.peak, w.active)
-	return w.active >= w.size && w.widen(m)
+	return w.active >= w.size+w.extra && w.widen(m)
 }
 
 // leave counts a command that has ended.
@@ -142,7 +167,7 @@ func (w *window) leave() {
 // widen doubles the window, which is full, as far as the configuration and the memory allow.
 func (w *window) widen(m *memory) bool {
 	to := min(2*w.size, w.limit)
-	if to <= w.size || !m.grow(to) {
+	if to <= w.size || !m.grow(to+w.extra) {
 		return false
 	}
 	w.size = to
@@ -159,5 +184,5 @@ func (w *window) narrow(m *memory) {
 	if w.size > WindowMin && 4*peak < w.size && !m.pool.HasHeadroom(0) {
 		w.size = max(w.size/2, WindowMin)
 	}
-	m.shrink(max(w.size, w.promised()))
+	m.shrink(max(w.size+w.extra, w.promised()))
 }
