@@ -14,6 +14,7 @@ var pure = []string{
 	"gateway/internal/throttle",
 	"chunkserver/internal/copyset",
 	"metaserver/internal/placement",
+	"metaserver/internal/qos",
 	"storage/layout",
 }
 

@@ -5,7 +5,8 @@
 //	2  each access list entry is a separate record; the cluster can be closed
 //	3  snapshots: their records, write barrier steps in logs, versions in the state of copysets
 //	4  clones, rollbacks and imports: bases in records, logs, states and extent maps; volumes that are not ready
-//	5  pools and salvage: records of pools, changes to the number of replicas, forced memberships, lost blocks
+//	5  pools and salvage: records of pools, changes to the number of replicas, forced memberships, lost blocks;
+//	   I/O limits and weights in the records of volumes
 //
 // Rules for a new level:
 //
@@ -33,6 +34,8 @@ const (
 	Pools Level = 5
 	// Salvage is the level at which copysets without a quorum can be salvaged.
 	Salvage Level = 5
+	// Limits is the level at which volumes can have I/O limits and weights.
+	Limits Level = 5
 	// Newest is the newest level that this release supports. New clusters start at it.
 	Newest = Salvage
 )

@@ -380,7 +380,10 @@ type Volume struct {
 	// lost is set while the volume has blocks that were lost in a salvage.
 	Lost *LostBlocks `protobuf:"bytes,85,opt,name=lost,proto3" json:"lost,omitempty"`
 	// limit is absent if the volume has no I/O limit and the default weight. Otherwise its burst_ms and weight are set.
-	Limit         *VolumeLimit `protobuf:"bytes,100,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit *VolumeLimit `protobuf:"bytes,100,opt,name=limit,proto3" json:"limit,omitempty"`
+	// limited is the fraction of the last second, from 0 to 1, during which commands waited for the limit. For several
+	// gateways it is the highest of theirs. Only ShowVolume sets it.
+	Limited       float64 `protobuf:"fixed64,101,opt,name=limited,proto3" json:"limited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -644,6 +647,13 @@ func (x *Volume) GetLimit() *VolumeLimit {
 		return x.Limit
 	}
 	return nil
+}
+
+func (x *Volume) GetLimited() float64 {
+	if x != nil {
+		return x.Limited
+	}
+	return 0
 }
 
 type Range struct {
@@ -8432,7 +8442,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/clone.proto\x1a\x17api/meta/v1/limit.proto\x1a\x16api/meta/v1/lost.proto\x1a\x16api/meta/v1/pool.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x19api/meta/v1/salvage.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/space.proto\x1a\x17api/meta/v1/watch.proto\"5\n" +
 	"\tNotActive\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\tR\x06active\x12\x10\n" +
-	"\x03why\x18\x02 \x01(\tR\x03why\"\x9f\t\n" +
+	"\x03why\x18\x02 \x01(\tR\x03why\"\xb9\t\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -8469,7 +8479,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bwithheld\x18Q \x01(\bR\bwithheld\x12\x19\n" +
 	"\bdata_end\x18+ \x01(\x04R\adataEnd\x12.\n" +
 	"\x04lost\x18U \x01(\v2\x1a.ashlar.meta.v1.LostBlocksR\x04lost\x121\n" +
-	"\x05limit\x18d \x01(\v2\x1b.ashlar.meta.v1.VolumeLimitR\x05limit\"Q\n" +
+	"\x05limit\x18d \x01(\v2\x1b.ashlar.meta.v1.VolumeLimitR\x05limit\x12\x18\n" +
+	"\alimited\x18e \x01(\x01R\alimited\"Q\n" +
 	"\x05Range\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\rR\x05first\x12\x16\n" +
 	"\x06chunks\x18\x02 \x01(\rR\x06chunks\x12\x1a\n" +

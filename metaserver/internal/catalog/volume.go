@@ -16,6 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -64,6 +65,7 @@ type VolumeRecord struct {
 	Clone   snapshots.CloneState `json:"clone,omitzero"`
 	Restore Restore              `json:"restore,omitzero"`
 	Salvage Salvage              `json:"salvage,omitzero"`
+	Limit   qos.Limit            `json:"limit,omitzero"`
 	// DataEnd is the end of the volume's data, in bytes, if a metadata restore left data beyond Size. Otherwise it is
 	// 0.
 	DataEnd int64 `json:"data_end,omitempty"`

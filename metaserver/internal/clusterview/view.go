@@ -65,7 +65,7 @@ func Exported(v *catalog.VolumeRecord) *metav1.Volume {
 		Id: uint64(v.ID), Name: v.Name, Size: uint64(v.Size), ChunkSize: v.ChunkSize, StripeUnit: v.StripeUnit,
 		StripeCount: v.StripeCount, LogicalBlock: v.LogicalBlock, Naa: v.NAA[:], Serial: v.Serial,
 		AccessGeneration: uint64(v.Access), CreatedUnixMs: v.CreatedUnixMs, State: metav1.VolumeState_VOLUME_STATE_ACTIVE,
-		Rollbacks: v.Clone.Rollbacks, Salvage: v.Salvage.Number, Withheld: v.Withheld(),
+		Rollbacks: v.Clone.Rollbacks, Salvage: v.Salvage.Number, Withheld: v.Withheld(), Limit: Limit(v.Limit),
 	}
 	switch {
 	case v.Deleting:

@@ -3,6 +3,7 @@ package metarpc
 import (
 	"context"
 	"strings"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -43,7 +44,7 @@ func (s *Server) Status(ctx context.Context) *metav1.ClusterStatusReply {
 
 func (a *adminServer) ShowFigures(ctx context.Context, r *metav1.ShowFiguresRequest) (*metav1.ShowFiguresReply, error) {
 	t := termOf(ctx)
-	return t.stats.show(t.Topology.View(), t.Catalog.View().Volumes, r.GetVolume())
+	return t.stats.show(t.Topology.View(), t.Catalog.View().Volumes, t.shares.Limited(time.Now()), r.GetVolume())
 }
 
 func (a *adminServer) ListTasks(ctx context.Context, _ *metav1.ListTasksRequest) (*metav1.ListTasksReply, error) {

@@ -172,6 +172,7 @@ func (n *nodeServer) GatewayHeartbeat(ctx context.Context, r *metav1.GatewayHear
 		}
 	}
 	if r.GetLeaving() {
+		t.shares.Release(r.GetId())
 		return &metav1.GatewayHeartbeatReply{}, t.Topology.Gateways.Leave(r.GetId())
 	}
 	interval, err := t.Topology.Gateways.Heartbeat(r.GetId(), wallTime(r.GetTimeUnixMs()), topology.GatewayHeartbeat{

@@ -26,6 +26,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -130,6 +131,7 @@ type activeTerm struct {
 
 	sessions sessionTable
 	stats    statsTable
+	shares   *qos.Shares
 	resets   *resets
 	waiting  callsInFlight
 	keepers  metabackup.Keepers
@@ -174,7 +176,7 @@ func (s *Server) Begin(t *Term) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.term = &activeTerm{Term: t, ctx: ctx, cancel: cancel, resets: newResets()}
+	s.mu.term = &activeTerm{Term: t, ctx: ctx, cancel: cancel, resets: newResets(), shares: qos.NewShares(time.Now())}
 }
 
 // End ends the term: it rejects new calls, cancels those in flight and waits for them.

@@ -10,6 +10,8 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/latency"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -71,17 +73,18 @@ func (t *statsTable) lastScrubs() map[layout.ChunkserverID]*metav1.Scrubbing {
 }
 
 // show builds the response to ShowFigures for the named volume, or for all if volume is empty.
-func (t *statsTable) show(cluster *topology.View, volumes []*catalog.VolumeRecord, volume string) (*metav1.ShowFiguresReply, error) {
-	names, sums := map[uint64]string{}, map[uint64]*statsSum{}
+func (t *statsTable) show(cluster *topology.View, volumes []*catalog.VolumeRecord, limited qos.Limited, volume string) (*metav1.ShowFiguresReply, error) {
+	shown, sums := map[uint64]*catalog.VolumeRecord{}, map[uint64]*statsSum{}
+	var only *catalog.VolumeRecord
 	for _, v := range volumes {
 		if !v.Deleting && (volume == "" || v.Name == volume) {
-			names[uint64(v.ID)] = v.Name
+			shown[uint64(v.ID)] = v
 		}
 		if !v.Deleting && v.Name == volume {
-			sums[uint64(v.ID)] = &statsSum{} // listed even if it has no I/O
+			only, sums[uint64(v.ID)] = v, &statsSum{} // listed even if it has no I/O
 		}
 	}
-	if volume != "" && len(names) == 0 {
+	if volume != "" && only == nil {
 		return nil, apierr.New(apierr.NotFound, "there is no volume %q: see ashlar volume list", volume)
 	}
 	t.mu.Lock()
@@ -91,7 +94,7 @@ func (t *statsTable) show(cluster *topology.View, volumes []*catalog.VolumeRecor
 	for _, g := range cluster.Gateways {
 		row, own, traffic := &metav1.NamedFigures{Id: g.ID, Name: g.Name}, &statsSum{}, gateways[g.ID].fresh()
 		for _, v := range traffic.GetVolumes() {
-			if id := v.GetVolume(); names[id] != "" {
+			if id := v.GetVolume(); shown[id] != nil {
 				if sums[id] == nil {
 					sums[id] = &statsSum{}
 				}
@@ -102,11 +105,18 @@ func (t *statsTable) show(cluster *topology.View, volumes []*catalog.VolumeRecor
 		}
 		if traffic != nil {
 			row.Figures = own.message()
+			if only != nil && only.Limit.Limited() {
+				row.Figures.Limited = limited[g.ID][only.ID]
+			}
 		}
 		out.Gateways = append(out.Gateways, row)
 	}
 	for id, s := range sums {
-		out.Volumes = append(out.Volumes, &metav1.NamedFigures{Id: id, Name: names[id], Figures: s.message()})
+		v, figures := shown[id], s.message()
+		if v.Limit.Limited() {
+			figures.Limited = limited.Of(v.ID)
+		}
+		out.Volumes = append(out.Volumes, &metav1.NamedFigures{Id: id, Name: v.Name, Figures: figures, Limit: clusterview.Limit(v.Limit)})
 	}
 	slices.SortFunc(out.Volumes, busiestFirst)
 	for _, c := range cluster.Chunkservers {

@@ -33,18 +33,18 @@ func TestShow(t *testing.T) {
 			ReadsPerSecond: 48, ReadBytesPerSecond: 48 << 12, WritesPerSecond: 1, WrittenBytesPerSecond: 1024, Waiting: 3, HeldMsPerSecond: 2,
 			P50Us: uint64(latency.Upper(quick).Microseconds()), P99Us: uint64(latency.Upper(slow).Microseconds()),
 		}
-		r, err := table.show(cluster, volumes, "")
+		r, err := table.show(cluster, volumes, nil, "")
 		if err != nil || len(r.Volumes) != 1 || !proto.Equal(r.Volumes[0].Figures, want) || !proto.Equal(r.Total, want) || r.Gateways[1].Figures.ReadsPerSecond != 0 {
 			t.Fatal(r, err)
 		}
-		if r, err = table.show(cluster, volumes, "idle"); err != nil || r.Volumes[0].Name != "idle" || !proto.Equal(r.Total, &metav1.Figures{}) {
+		if r, err = table.show(cluster, volumes, nil, "idle"); err != nil || r.Volumes[0].Name != "idle" || !proto.Equal(r.Total, &metav1.Figures{}) {
 			t.Fatal(r, err)
 		}
-		if _, err = table.show(cluster, volumes, "gone"); !apierr.Is(err, apierr.NotFound) {
+		if _, err = table.show(cluster, volumes, nil, "gone"); !apierr.Is(err, apierr.NotFound) {
 			t.Fatal(err)
 		}
 		time.Sleep(3 * time.Second)
-		if r, _ = table.show(cluster, volumes, ""); r.Gateways[0].Figures != nil || r.Total.ReadsPerSecond != 0 || r.Total.WritesPerSecond != 1 {
+		if r, _ = table.show(cluster, volumes, nil, ""); r.Gateways[0].Figures != nil || r.Total.ReadsPerSecond != 0 || r.Total.WritesPerSecond != 1 {
 			t.Fatal(r)
 		}
 	})

@@ -2,6 +2,7 @@ package metarpc
 
 import (
 	"context"
+	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
@@ -44,6 +45,9 @@ func (a *adminServer) ShowVolume(ctx context.Context, r *metav1.ShowVolumeReques
 		if v.Name == r.GetName() && !v.Deleting {
 			out := p.Volume(v, termOf(ctx).Catalog.Attachments.Of(v.ID))
 			out.Lost = countLost(ctx, v.Content(), v.Clone.Lost, out.GetLost())
+			if v.Limit.Limited() {
+				out.Limited = termOf(ctx).shares.Limited(time.Now()).Of(v.ID)
+			}
 			return out, nil
 		}
 	}
@@ -51,9 +55,16 @@ func (a *adminServer) ShowVolume(ctx context.Context, r *metav1.ShowVolumeReques
 }
 
 func (a *adminServer) ResizeVolume(ctx context.Context, r *metav1.ResizeVolumeRequest) (*metav1.Volume, error) {
+	return a.changeVolume(ctx, r.GetName(), func(cat *catalog.Catalog) (*catalog.VolumeRecord, error) {
+		return cat.Volumes.Resize(ctx, r.GetName(), r.GetSize())
+	})
+}
+
+// changeVolume calls change, waits for the gateways to apply the volume's new record, and returns the volume.
+func (a *adminServer) changeVolume(ctx context.Context, name string, change func(*catalog.Catalog) (*catalog.VolumeRecord, error)) (*metav1.Volume, error) {
 	var v *catalog.VolumeRecord
 	pending, err := confirmed(ctx, func(cat *catalog.Catalog) (err error) {
-		v, err = cat.Volumes.Resize(ctx, r.GetName(), r.GetSize())
+		v, err = change(cat)
 		return err
 	})
 	if err != nil {
@@ -62,7 +73,7 @@ func (a *adminServer) ResizeVolume(ctx context.Context, r *metav1.ResizeVolumeRe
 	var out *metav1.Volume
 	if v != nil {
 		out = a.volumeMessage(ctx, v)
-	} else if out, err = a.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: r.GetName()}); err != nil {
+	} else if out, err = a.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: name}); err != nil {
 		return nil, err // an earlier attempt made the change
 	}
 	out.PendingGateways = pending

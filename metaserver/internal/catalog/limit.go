@@ -1,0 +1,48 @@
+package catalog
+
+import (
+	"context"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Limit returns the I/O limit of a volume. It is zero for a volume that is unknown or in the trash.
+func (vs *Volumes) Limit(id layout.VolumeID) qos.Limit {
+	vs.mu.RLock()
+	defer vs.mu.RUnlock()
+	if v := vs.get(id); v != nil {
+		return v.Limit
+	}
+	return qos.Limit{}
+}
+
+// CheckExists returns an error if there is no volume with the given name.
+func (vs *Volumes) CheckExists(name string) error {
+	vs.mu.RLock()
+	defer vs.mu.RUnlock()
+	_, err := vs.named(name)
+	return err
+}
+
+// ChangeLimit replaces the I/O limit of a volume with the result of change. It writes nothing if that is the same. Any
+// limit other than the zero one needs level.Limits.
+func (vs *Volumes) ChangeLimit(ctx context.Context, name string, change func(qos.Limit) (qos.Limit, error)) (*VolumeRecord, error) {
+	var rec *VolumeRecord
+	err := vs.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		old, err := vs.named(name)
+		if err != nil {
+			return err
+		}
+		rec = new(*old)
+		if rec.Limit, err = change(old.Limit); err == nil && rec.Limit != old.Limit {
+			vs.put(x, rec)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return rec, nil
+}
