@@ -89,7 +89,8 @@ func TestVolumeCommands(t *testing.T) {
     }
   ],
   "base": null,
-  "work": null
+  "work": null,
+  "limit": null
 }
 `
 	if out != want {

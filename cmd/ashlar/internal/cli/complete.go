@@ -43,8 +43,8 @@ var argCompleters = map[string]completer{
 var flagCompleters = map[string]completer{
 	"volume": volumeNames, "target": targetNames, "gateway": gatewayNames, "pool": poolNames, "replicas": fixedValues("1", "3", "5", "7"),
 	"deny initiator": initiatorNames, "unmap lun": lunNumbers, "unbind from": boundHosts, "replace-peer peer": peerIDs, "replace-peer to": chunkserverIDs,
-	"salvage lost": chunkserverIDs,
-	"diff from":    snapshotsOf, "diff to": snapshotsOf, "rollback to": snapshotsOf, "create format": fixedValues("raw", "qcow2"),
+	"salvage lost": chunkserverIDs, "limit iops": fixedValues(adminapi.NoLimit), "limit bandwidth": fixedValues(adminapi.NoLimit),
+	"diff from": snapshotsOf, "diff to": snapshotsOf, "rollback to": snapshotsOf, "create format": fixedValues("raw", "qcow2"),
 	"commands": fixedValues("linux", "windows", "esxi", "qemu"), "output": fixedValues("table", "json"), "context": contextNames,
 	"role": fixedValues("viewer", "operator", "admin"), "roles": fixedValues("metaserver", "chunkserver", "gateway"),
 }

@@ -35,6 +35,7 @@ func (z *sizeFlag) Type() string { return "SIZE" }
 var nonEmptyFlags = map[string]bool{
 	"unbind from": true, "diff from": true, "create from": true, "redirect gateway": true, "chap-user": true, "chap-secret-file": true, "chap-old-secret-file": true,
 	"context": true, "mutual-user": true, "mutual-secret-file": true,
+	"limit iops": true, "limit bandwidth": true, "limit burst": true, "limit weight": true,
 }
 
 // checkArgs rejects empty arguments, empty values for nonEmptyFlags, and values with stray characters (see

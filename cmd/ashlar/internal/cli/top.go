@@ -98,7 +98,7 @@ func fetchScreen(ctx context.Context, s *session, order func(statsOut) float64, 
 	}
 	o := &topScreen{
 		Healthy: st.GetHealthy(), Problems: orEmpty(st.GetProblems()),
-		Volumes: newStatsOut(r.GetVolumes()), Gateways: newStatsOut(r.GetGateways()), Disks: newStatsOut(r.GetDisks()),
+		Volumes: newStatsOut(r.GetVolumes(), nil), Gateways: newStatsOut(r.GetGateways(), nil), Disks: newStatsOut(r.GetDisks(), nil),
 	}
 	for _, list := range [][]statsOut{o.Volumes, o.Gateways, o.Disks} {
 		slices.SortStableFunc(list, func(a, b statsOut) int { return cmp.Compare(order(b), order(a)) })

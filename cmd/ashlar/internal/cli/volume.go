@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -40,6 +41,10 @@ type volumeOut struct {
 	Base           *baseOut `json:"base"`
 	Work           *workOut `json:"work"`
 	BeforeRollback string   `json:"before_rollback,omitempty"`
+	// Limit is null for a volume with no I/O limit and the default weight. Limited is the fraction of the time in which the
+	// limit was reached. It is set only when one volume with a limit is shown.
+	Limit   *limitOut `json:"limit"`
+	Limited *float64  `json:"limited,omitempty"`
 	// Reconciling and DataEndBytes are set only after a metadata restore.
 	Reconciling  bool   `json:"reconciling,omitempty"`
 	DataEndBytes uint64 `json:"data_end_bytes,omitempty"`
@@ -77,7 +82,7 @@ func newVolumeOut(v *metav1.Volume) volumeOut {
 		AccessGeneration: v.GetAccessGeneration(), CreatedUnixMs: v.GetCreatedUnixMs(), MappedTo: orEmpty(v.GetMappedTo()),
 		Stalled: v.GetStalled(), Sanitize: sanitizeText(v.GetSanitize()), Ranges: []rangeOut{}, Attachments: []attachmentOut{},
 		Snapshots: v.GetSnapshots(), SnapshotBytes: v.GetSnapshotBytes(),
-		Base: newBaseOut(v.GetBase()), Work: newWorkOut(v.GetWork()), BeforeRollback: v.GetBeforeRollback(),
+		Base: newBaseOut(v.GetBase()), Work: newWorkOut(v.GetWork()), BeforeRollback: v.GetBeforeRollback(), Limit: newLimitOut(v.GetLimit()),
 		Reconciling: v.GetReconciling(), DataEndBytes: v.GetDataEnd(), Lost: newLostOut(v.GetLost()), Withheld: v.GetWithheld(),
 		PendingGateways: v.GetPendingGateways(), DeletedUnixMs: v.GetDeletedUnixMs(), UntilUnixMs: v.GetUntilUnixMs(),
 	}
@@ -126,7 +131,7 @@ func sanitizeText(z *metav1.Sanitize) string {
 func volumeCommand() *cobra.Command {
 	return newGroup("volume", "Manage volumes, snapshots and clones",
 		volumeCreate(), volumeList(), volumeShow(), volumeStats(), volumeResize(), volumeRename(), volumeAccept(), volumeDelete(), volumeUndelete(), volumePurge(),
-		volumeBind(), volumeUnbind(), volumeClone(), volumeRollback(), volumeFlatten(), snapshotCommand(), volumeDiff(), volumeExport())
+		volumeBind(), volumeUnbind(), volumeLimit(), volumeClone(), volumeRollback(), volumeFlatten(), snapshotCommand(), volumeDiff(), volumeExport())
 }
 
 // smallVolumeSize is the size below which a new volume is probably a mistake: no file system is that small.
@@ -189,8 +194,9 @@ the size of the image.`
 }
 
 // printVolume prints one volume.
-func (s *session) printVolume(v *metav1.Volume) error {
-	o := newVolumeOut(v)
+func (s *session) printVolume(v *metav1.Volume) error { return s.printVolumeOut(newVolumeOut(v)) }
+
+func (s *session) printVolumeOut(o volumeOut) error {
 	s.warnPendingGateways(o.PendingGateways)
 	return s.Print(o, func(w io.Writer) {
 		writeField(w, "Name", o.Name)
@@ -210,6 +216,10 @@ func (s *session) printVolume(v *metav1.Volume) error {
 		if o.Work != nil {
 			writeField(w, "Under way", o.Work)
 		}
+		if o.Limit != nil {
+			writeField(w, "Limit", o.Limit)
+		}
+		o.writeLimited(w)
 		writeField(w, "Logical block", o.LogicalBlock)
 		writeField(w, "Chunk size", format.Size(uint64(o.ChunkSizeBytes)))
 		if o.StripeCount > 1 {
@@ -247,7 +257,11 @@ func volumeList() *cobra.Command {
 			out = append(out, newVolumeOut(v))
 		}
 		return s.Print(out, func(w io.Writer) {
-			writeRow(w, "NAME", "SIZE", "ALLOCATED", "STATE", "MAPPED TO")
+			heads := []any{"NAME", "SIZE", "ALLOCATED", "STATE", "MAPPED TO"}
+			if slices.ContainsFunc(out, func(v volumeOut) bool { return v.Limit != nil }) {
+				heads = append(heads, "LIMIT")
+			}
+			writeRow(w, heads...)
 			for _, v := range out {
 				state := v.State
 				switch {
@@ -256,7 +270,8 @@ func volumeList() *cobra.Command {
 				case v.Work != nil && v.Work.TotalBytes > 0:
 					state = fmt.Sprintf("flattening, %d %%", v.Work.percent())
 				}
-				writeRow(w, v.Name, format.Size(v.SizeBytes), format.Size(v.AllocatedBytes), state, format.List(v.MappedTo))
+				cells := []any{v.Name, format.Size(v.SizeBytes), format.Size(v.AllocatedBytes), state, format.List(v.MappedTo), v.Limit}
+				writeRow(w, cells[:len(heads)]...)
 			}
 		})
 	})
@@ -266,11 +281,11 @@ func volumeList() *cobra.Command {
 
 func volumeShow() *cobra.Command {
 	return newCommand("show NAME", "Show a volume", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
-		v, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: args[0]})
+		o, err := s.showVolume(ctx, args[0])
 		if err != nil {
 			return err
 		}
-		return s.printVolume(v)
+		return s.printVolumeOut(o)
 	})
 }
 

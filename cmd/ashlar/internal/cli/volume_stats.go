@@ -1,13 +1,16 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
@@ -25,34 +28,57 @@ type statsOut struct {
 	P99Us                 uint64  `json:"p99_us"`
 	Waiting               uint64  `json:"waiting"`
 	HeldMsPerSecond       float64 `json:"held_ms_per_second"`
+	// Limit is set for a volume with an I/O limit or a weight. Limited is the fraction of the time in which the limit was
+	// reached. It is set for a volume with a limit, and for each gateway's part of it.
+	Limit   *limitOut `json:"limit,omitempty"`
+	Limited *float64  `json:"limited,omitempty"`
 }
 
-func newStatsOut(all []*metav1.NamedFigures) []statsOut {
+// newStatsOut converts rows of statistics. If they are the gateways' parts of one volume, limit is its limit.
+func newStatsOut(all []*metav1.NamedFigures, limit *metav1.VolumeLimit) []statsOut {
 	out := []statsOut{}
 	for _, n := range all {
 		f := n.GetFigures()
+		var limited *float64
+		if adminapi.Limited(cmp.Or(n.GetLimit(), limit)) {
+			limited = new(f.GetLimited())
+		}
 		out = append(out, statsOut{
 			n.GetId(), n.GetName(), f != nil, f.GetReadsPerSecond(), f.GetWritesPerSecond(), f.GetReadBytesPerSecond(), f.GetWrittenBytesPerSecond(),
-			f.GetP50Us(), f.GetP99Us(), f.GetWaiting(), f.GetHeldMsPerSecond(),
+			f.GetP50Us(), f.GetP99Us(), f.GetWaiting(), f.GetHeldMsPerSecond(), newLimitOut(n.GetLimit()), limited,
 		})
 	}
 	return out
 }
 
-// writeStats writes a table of up to most rows. kind is the heading of the first column.
+// writeStats writes a table of up to most rows. kind is the heading of the first column. The columns about limits
+// appear only if a row has one.
 func writeStats(w io.Writer, kind string, all []statsOut, most int) {
-	writeRow(w, kind, "R/s", "W/s", "R MB/s", "W MB/s", "P50", "P99", "WAITING", "HELD ms/s")
-	for _, f := range all[:min(len(all), most)] {
+	heads, shown := []any{kind, "R/s", "W/s", "R MB/s", "W MB/s", "P50", "P99", "WAITING", "HELD ms/s"}, all[:min(len(all), most)]
+	if slices.ContainsFunc(shown, func(f statsOut) bool { return f.Limit != nil }) {
+		heads = append(heads, "AT LIMIT", "LIMIT")
+	} else if slices.ContainsFunc(shown, func(f statsOut) bool { return f.Limited != nil }) {
+		heads = append(heads, "AT LIMIT")
+	}
+	writeRow(w, heads...)
+	for _, f := range shown {
 		name, held := f.Name, format.Count(f.HeldMsPerSecond)
 		if kind == "DISK" {
 			name, held = fmt.Sprintf("%d %s", f.ID, f.Name), "-"
 		}
 		if !f.Reported {
-			writeRow(w, name, "-", "-", "-", "-", "-", "-", "-", "-")
+			writeRow(w, append([]any{name}, slices.Repeat([]any{"-"}, len(heads)-1)...)...)
 			continue
 		}
-		writeRow(w, name, format.Count(f.ReadsPerSecond), format.Count(f.WritesPerSecond), format.Megabytes(f.ReadBytesPerSecond), format.Megabytes(f.WrittenBytesPerSecond),
-			format.Latency(float64(f.P50Us)), format.Latency(float64(f.P99Us)), f.Waiting, held)
+		limited := "-"
+		if f.Limited != nil {
+			limited = adminapi.LimitedText(*f.Limited)
+		}
+		cells := []any{
+			name, format.Count(f.ReadsPerSecond), format.Count(f.WritesPerSecond), format.Megabytes(f.ReadBytesPerSecond), format.Megabytes(f.WrittenBytesPerSecond),
+			format.Latency(float64(f.P50Us)), format.Latency(float64(f.P99Us)), f.Waiting, held, limited, f.Limit,
+		}
+		writeRow(w, cells[:len(heads)]...)
 	}
 	if len(all) > most {
 		writeRow(w, fmt.Sprintf("and %d more", len(all)-most), "", "", "", "", "", "", "", "")
@@ -80,7 +106,7 @@ func volumeStats() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			volumes := newStatsOut(r.GetVolumes())
+			volumes := newStatsOut(r.GetVolumes(), nil)
 			if len(args) == 0 || len(volumes) != 1 {
 				return s.Print(volumes, func(w io.Writer) {
 					if writeStats(w, "VOLUME", volumes, len(volumes)); len(volumes) == 0 {
@@ -88,7 +114,7 @@ func volumeStats() *cobra.Command {
 					}
 				})
 			}
-			o := volumeStatsOut{volumes[0], newStatsOut(r.GetGateways())}
+			o := volumeStatsOut{volumes[0], newStatsOut(r.GetGateways(), r.GetVolumes()[0].GetLimit())}
 			return s.Print(o, func(w io.Writer) {
 				writeStats(w, "VOLUME", volumes, 1)
 				writeStatsGap(w)

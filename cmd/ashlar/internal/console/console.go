@@ -240,7 +240,7 @@ func (c *Console) routes() http.Handler {
 	for path, p := range map[string]page{
 		"/{$}":     {name: "overview", show: overview},
 		"/volumes": {name: "volumes", show: volumes, actions: actions{"create": createVolume}},
-		"/volume":  {name: "volume", show: volume, actions: actions{"resize": resize, "snapshot": snapshot, "clone": clone, "flatten": flatten}},
+		"/volume":  {name: "volume", show: volume, actions: actions{"resize": resize, "snapshot": snapshot, "clone": clone, "flatten": flatten, "limit": setLimit}},
 		"/export":  {name: "export", show: bindPage, actions: actions{"bind": bind}},
 		"/connect": {name: "connect", show: connectPage},
 		"/confirm": {name: "confirm", show: confirmation, actions: actions{"confirm": confirm}},

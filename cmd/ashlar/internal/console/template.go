@@ -36,6 +36,9 @@ var templateFuncs = template.FuncMap{
 	"state":   volumeState,
 	"ratio":   adminapi.ProvisionedRatio,
 	"fullIn":  adminapi.FullIn,
+	"limit":   adminapi.LimitText,
+	"limited": adminapi.Limited,
+	"atLimit": adminapi.LimitedText,
 }
 
 // sections maps each page without a menu entry to the entry that is highlighted for it.

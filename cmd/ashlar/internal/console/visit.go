@@ -83,7 +83,7 @@ func (v *visit) With(name string, value any) string {
 // successMessages are shown after actions. The URL carries only the key, so a link cannot inject text into the page.
 var successMessages = map[string]string{
 	"created": "Volume created. Now bind it to a host.", "resized": "Volume resized. Hosts see the new size after they rescan their disks.",
-	"snapshot": "Snapshot created.", "cloned": "Clone created.", "flatten": "Flatten started.",
+	"snapshot": "Snapshot created.", "cloned": "Clone created.", "flatten": "Flatten started.", "limit": "Limit and weight saved.",
 	"rollback": "Volume rolled back. Its previous content was saved as a new snapshot.", "delete-snapshot": "Snapshot deleted.",
 	"unbind": "Host unbound.", "delete": "Volume moved to the trash.", "purge": "Volume deleted permanently.",
 	"unbind-pending": "Host unbound. Some copysets have no quorum, so writes that were in flight may still take effect there.",

@@ -77,7 +77,7 @@ func volume(ctx context.Context, v *visit) (data, error) {
 	slices.Reverse(ready)
 	return data{
 		"Volume": m, "Accesses": paged(v, accesses), "Figures": f.GetTotal(), "Snapshots": ready, "Charts": v.charts("volume", m.GetId()), "Unmaps": unmaps(m),
-		"Schedule": schedule(schedules.GetSchedules(), m),
+		"Schedule": schedule(schedules.GetSchedules(), m), "LimitForm": v.limitForm(m.GetLimit()),
 	}, err
 }
 
