@@ -1,6 +1,9 @@
 package portal
 
-import "time"
+import (
+	"runtime"
+	"time"
+)
 
 // writer sends the engine's PDUs on a connection. Its goroutine sends what the socket did not take immediately.
 type writer struct {
@@ -60,6 +63,9 @@ func (w *writer) write() {
 			return
 		}
 		<-w.wake
+		// A woken goroutine runs next, so each status would get a system call of its own. Let the workers that are
+		// ready add theirs first.
+		runtime.Gosched()
 	}
 }
 
