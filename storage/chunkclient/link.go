@@ -54,6 +54,9 @@ type streamLink struct {
 		queued  int // requests in queue
 		flight  map[uint64]*Call
 		timings timings
+		// overlapped is set if the last request found others in flight. The next one is then likely to be the first of
+		// several, so it does not get a frame of its own even if the link is idle.
+		overlapped bool
 		// down is the error with which calls fail immediately. It is nil while the stream is up, and during the first
 		// connection attempt.
 		down   error
@@ -111,7 +114,8 @@ func (l *streamLink) Start(c *Call) {
 	c.Request.AppendTo(b.frame, size)
 	b.requests++
 	l.mu.queued++
-	first, alone := l.mu.queued == 1, len(l.mu.flight) == 1
+	first, alone := l.mu.queued == 1, len(l.mu.flight) == 1 && !l.mu.overlapped
+	l.mu.overlapped = len(l.mu.flight) > 1
 	l.mu.Unlock()
 	switch conn := l.conn.Load(); {
 	case conn == nil: // the queued batches are sent once the stream is up

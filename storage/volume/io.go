@@ -502,7 +502,7 @@ func appendRuns(dst []Run, runs []layout.Run, off int64, e layout.Extent) []Run 
 }
 
 func (o *operation) release() {
-	for i := range o.pieces {
+	for i := range min(len(o.pieces), len(o.extents)) {
 		o.pieces[i].dst, o.pieces[i].buf = nil, nil
 		o.pieces[i].request.Data = nil
 	}
