@@ -26,6 +26,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/clock"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
 	"github.com/ashlar-storage/ashlar/storage/stream"
@@ -185,6 +186,7 @@ func (s *Server) beatConfig(p *parts) heartbeat.Config {
 		Scrub:         func() scrub.State { return p.scrub.State() },
 		Confirmed:     func() { p.host.ConfirmDir() },
 		PurgePossible: func(possible bool) { p.host.SetPurgePossible(possible) },
+		Upgrade:       func(l level.Level) error { return upgrade(p.store, l) },
 		Addresses:     func(a map[layout.ChunkserverID]string) { p.net.SetAddresses(a) },
 		Lost:          func(ids []layout.ChunkserverID) { p.net.Refuse(ids) },
 		Digest: func(id layout.CopysetID) *digest.Result {
@@ -196,6 +198,14 @@ func (s *Server) beatConfig(p *parts) heartbeat.Config {
 		c.Records = p.records.notify
 	}
 	return c
+}
+
+// upgrade switches the store to the formats that the cluster's feature level allows.
+func upgrade(store *blockstore.Store, l level.Level) error {
+	if l < level.Deltas {
+		return nil
+	}
+	return store.Upgrade()
 }
 
 // lacksCertificate reports whether the chunkserver has no certificate. Unreadable files count as none.

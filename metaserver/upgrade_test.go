@@ -86,6 +86,12 @@ func TestUpgrade(t *testing.T) {
 	if s := status(); !strings.Contains(s.GetNext(), "ashlar cluster upgrade finish") || formatOf(t, "upgrade") != "1" {
 		t.Errorf("%v, format %s", s, formatOf(t, "upgrade"))
 	}
+	told := func() uint32 {
+		return must(node.ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Level: known, Id: 1, Capacity: 1 << 40}))(t).GetLevel()
+	}
+	if l := told(); l != 1 {
+		t.Errorf("before the upgrade a chunkserver is told level %d", l)
+	}
 	for range 2 { // the second time nothing is left to do
 		if s := must(admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{}))(t); s.GetLevel() != known || s.GetNext() != "Nothing is left to do." {
 			t.Errorf("%v", s)
@@ -93,6 +99,9 @@ func TestUpgrade(t *testing.T) {
 	}
 	if f := formatOf(t, "upgrade"); f != "5" {
 		t.Errorf("format %s", f)
+	}
+	if l := told(); l != known {
+		t.Errorf("after the upgrade a chunkserver is told level %d", l)
 	}
 
 	const sentence = "The cluster is at level 5, which cannot be lowered. Install the release that the metaservers run, and restart it"

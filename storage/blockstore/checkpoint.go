@@ -58,17 +58,7 @@ func (s *Store) Commit(frozen []*Frozen) error {
 	if err := s.file.Sync(); err != nil {
 		return s.poison.Set(err)
 	}
-	b := s.index.DB.NewBatch()
-	defer b.Close() //nolint:errcheck // Close cannot fail here
-	for _, f := range parts {
-		if err := f.AddTo(b, s.journal); err != nil {
-			return s.poison.Set(&IOError{Op: "index", Err: err})
-		}
-	}
-	if err := s.journal.AddTo(b); err != nil {
-		return s.poison.Set(&IOError{Op: "index", Err: err})
-	}
-	if err := s.index.Commit(b); err != nil {
+	if err := s.addToIndex(parts); err != nil {
 		return err
 	}
 	if err := s.index.Flush(); err != nil {
@@ -79,6 +69,31 @@ func (s *Store) Commit(frozen []*Frozen) error {
 	}
 	s.reclaim()
 	s.cache.Trim()
+	return nil
+}
+
+// addToIndex applies the changes to the index as one batch. It skips those that an earlier attempt has applied but could
+// not flush: the index may have later changes by now, and a delta is valid only on top of the checkpoint before it.
+func (s *Store) addToIndex(parts []*content.Frozen) error {
+	b := s.index.DB.NewBatch()
+	defer b.Close() //nolint:errcheck // Close cannot fail here
+	for _, f := range parts {
+		if f.InIndex {
+			continue
+		}
+		if err := f.AddTo(b, s.journal, s.header.Deltas); err != nil {
+			return s.poison.Set(&IOError{Op: "index", Err: err})
+		}
+	}
+	if err := s.journal.AddTo(b); err != nil {
+		return s.poison.Set(&IOError{Op: "index", Err: err})
+	}
+	if err := s.index.Commit(b); err != nil {
+		return err
+	}
+	for _, f := range parts {
+		f.InIndex = true
+	}
 	return nil
 }
 

@@ -14,9 +14,9 @@ func TestIndexBounded(t *testing.T) {
 	const (
 		blocks = 8192
 		writes = 256 // of a checkpoint: most leaves change
-		// A checkpoint writes about 10 bytes per block of the volume, and after 24 of them the index merges: without that it would
-		// come to 2400. Gathered a block takes its checksum and a part of its leaf.
-		scatteredMax, gatheredMax = 256, 8 // bytes per block
+		// A scattered block takes about 10 bytes, twice during a compaction. Each checkpoint adds about 1 until it is
+		// compacted. Gathered a block takes its checksum and a part of its leaf.
+		scatteredMax, gatheredMax = 48, 8 // bytes per block
 	)
 	s := newDisk(t).open(t)
 	c := create(t, s, 1)

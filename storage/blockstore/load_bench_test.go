@@ -26,6 +26,7 @@ var (
 	largeMaps   = flag.Int64("large-maps-mib", 32, "Options.CacheSize of BenchmarkLarge, in MiB; the maps take 3.6 MiB per GiB")
 	largeIndex  = flag.Int64("large-index-mib", DefaultIndexCacheSize>>20, "Options.IndexCacheSize of BenchmarkLarge, in MiB")
 	largeWrites = flag.Int("large-writes", 200000, "writes that BenchmarkLarge measures, after half as many to warm up")
+	largeDeltas = flag.Bool("large-deltas", true, "whether BenchmarkLarge upgrades its stores, so that checkpoints write deltas")
 	largeDir    = flag.String("large-dir", "", "directory in which BenchmarkLarge keeps its stores for the next run; empty: a temporary one")
 )
 
@@ -49,6 +50,9 @@ func BenchmarkLarge(b *testing.B) {
 			d := newLargeDisk(b, gib)
 			for b.Loop() {
 				d.open(b, "open")
+				if *largeDeltas {
+					check(b, d.s.Upgrade())
+				}
 				d.write(b, *largeWrites/2)
 				d.measureWrites(b, *largeWrites)
 				d.close(b)

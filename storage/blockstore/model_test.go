@@ -8,8 +8,10 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
@@ -298,6 +300,9 @@ type harness struct {
 	nextIndex uint64
 	// exchanged counts the blocks that were moved.
 	exchanged int
+	// deltas is not 0 once the index has had deltas. While full is set, it cannot create tables.
+	deltas uint64
+	full   atomic.Bool
 
 	// mu guards what follows: Pebble's goroutines do file operations too. It is held while a crash is noted, so that
 	// both file systems crash at one moment.
@@ -353,6 +358,9 @@ func (h *harness) open() {
 	opts.IndexFS = errorfs.Wrap(h.d.index, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
 			h.strike()
+		}
+		if h.full.Load() && op.Kind == errorfs.OpCreate && strings.HasSuffix(op.Path, ".sst") {
+			return syscall.ENOSPC
 		}
 		return nil
 	}))
@@ -464,7 +472,12 @@ func (h *harness) operate() {
 		h.gather(id)
 	case k < 82:
 		h.freeze(id, m)
+	case k < 87:
+		h.commit()
+	case k < 88:
+		h.commitWhileFull(id, m)
 	case k < 90:
+		h.fail(h.s.Upgrade())
 		h.commit()
 	case k < 94:
 		h.snapshot(id, m)
@@ -634,15 +647,40 @@ func (h *harness) commitAll() { h.commitFirst(len(h.frozen)) }
 
 func (h *harness) commit() { h.commitFirst(h.rng.IntN(len(h.frozen) + 1)) }
 
-func (h *harness) commitFirst(n int) {
+func (h *harness) commitFirst(n int) { h.commitWith(n, h.s.Commit) }
+
+// commitWhileFull commits all that was frozen, first without space for the index. The copyset changes meanwhile.
+func (h *harness) commitWhileFull(id layout.CopysetID, m *model) {
+	h.freeze(id, m)
+	h.commitWith(len(h.frozen), func(fs []*Frozen) error {
+		h.full.Store(true)
+		if err := h.s.Commit(fs); !errors.Is(err, ErrNoSpace) {
+			return fmt.Errorf("a checkpoint without space: %v", err) //nolint:errorlint // it may be nil
+		}
+		for range 4 {
+			h.mutate(id, m)
+			h.read(id, m)
+		}
+		h.full.Store(false)
+		return errors.Join(commitPatiently(h.s, fs[:1+h.rng.IntN(len(fs))]), h.s.Commit(fs))
+	})
+}
+
+func (h *harness) commitWith(n int, commit func([]*Frozen) error) {
 	next := maps.Clone(h.durable)
 	var fs []*Frozen
 	for _, f := range h.frozen[:n] {
 		fs = append(fs, f.f)
 		next[f.f.Copyset().ID()] = f.want
 	}
-	h.transition(next, func() error { return h.s.Commit(fs) })
+	h.transition(next, func() error { return commit(fs) })
 	h.frozen = h.frozen[n:]
+	if !h.s.header.Deltas || h.deltas == 0 {
+		h.deltas = countDeltas(h.t, h.s)
+	}
+	if !h.s.header.Deltas && h.deltas > 0 {
+		h.t.Fatal("a store in the old format has deltas")
+	}
 }
 
 func (h *harness) snapshot(id layout.CopysetID, m *model) {
@@ -867,7 +905,7 @@ type readerFunc func(p []byte) (int, error)
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
 func TestModel(t *testing.T) {
-	exchanged, seeds := 0, simScaled(6, 2)
+	exchanged, deltas, seeds := 0, uint64(0), simScaled(6, 2)
 	for seed := range uint64(seeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			h := newHarness(t, seed)
@@ -880,7 +918,11 @@ func TestModel(t *testing.T) {
 			h.reopen()
 			h.fail(h.s.Close())
 			exchanged += h.exchanged
+			deltas += h.deltas
 		})
+	}
+	if deltas == 0 {
+		t.Error("no checkpoint wrote a delta")
 	}
 	if exchanged < 100*seeds/6 {
 		t.Errorf("only %d blocks were gathered", exchanged)

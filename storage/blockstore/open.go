@@ -69,7 +69,7 @@ func setDefaults(o *Options) {
 func (s *Store) concurrent() bool { return s.opts.FlushWriters > 1 }
 
 func newStore(fs vfs.FS, dir string, opts Options, lock io.Closer) *Store {
-	s := &Store{opts: opts, lock: lock, pressure: make(chan struct{}, 1)}
+	s := &Store{opts: opts, fs: fs, dir: dir, lock: lock, pressure: make(chan struct{}, 1)}
 	s.file = disk.NewFile(fs, dir, opts.Capacity, opts.Reserve, opts.GrowStep, opts.FlushWriters)
 	s.poison = disk.NewPoison(opts.Logger)
 	s.cache = content.NewCache(opts.CacheSize, s.all)
@@ -87,11 +87,16 @@ func (s *Store) open(fs vfs.FS, dir string, id Identity) error {
 		return err
 	}
 	if !ok || i.State == disk.StateFormatting {
-		if _, err = s.format(fs, dir, id); err != nil {
+		if i, err = s.format(fs, dir, id); err != nil {
 			return err
 		}
 	} else if err := s.openFiles(dir, i.Store); err != nil {
 		return err
+	}
+	if s.header = i; i.Deltas { // the last process may have ended in the middle of Upgrade
+		if err := vfs.SyncDir(fs, dir); err != nil {
+			return disk.WrapIO("identity", err)
+		}
 	}
 	s.file.ProbeMaxSize()
 	l := loader{s: s, live: make(map[uint64]*found)}

@@ -14,11 +14,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/summary"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 // Store is the block store of one disk. It is safe for concurrent use.
 type Store struct {
 	opts   Options
+	fs     vfs.FS
+	dir    string
 	lock   io.Closer
 	file   *disk.File
 	index  *disk.Index
@@ -41,6 +44,8 @@ type Store struct {
 
 	// commitMu serializes the index changes of checkpoints, creations, removals and installations.
 	commitMu sync.Mutex
+	// header is the content of IDENTITY. It is guarded by commitMu.
+	header disk.Header
 
 	mu struct {
 		sync.RWMutex

@@ -34,10 +34,13 @@ func newDisk(t testing.TB) *testDisk {
 	return d
 }
 
-// open opens the store on the disk.
+// open opens the store on the disk, in the newest format.
 func (d *testDisk) open(t testing.TB) *Store {
 	t.Helper()
 	s, err := d.tryOpen(d.fs)
+	if err == nil {
+		err = s.Upgrade()
+	}
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,7 +6,8 @@
 //	3  snapshots: their records, write barrier steps in logs, versions in the state of copysets
 //	4  clones, rollbacks and imports: bases in records, logs, states and extent maps; volumes that are not ready
 //	5  pools and salvage: records of pools, changes to the number of replicas, forced memberships, lost blocks;
-//	   I/O limits and weights in the records of volumes
+//	   I/O limits and weights in the records of volumes;
+//	   deltas in the index of a disk
 //
 // Rules for a new level:
 //
@@ -36,6 +37,8 @@ const (
 	Salvage Level = 5
 	// Limits is the level at which volumes can have I/O limits and weights.
 	Limits Level = 5
+	// Deltas is the level at which the index of a disk may store single changed blocks instead of whole leaves.
+	Deltas Level = 5
 	// Newest is the newest level that this release supports. New clusters start at it.
 	Newest = Salvage
 )

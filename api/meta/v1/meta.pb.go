@@ -6156,6 +6156,9 @@ type ChunkserverHeartbeatReply struct {
 	// purge_possible means that the metaserver may free space on this disk by purging deleted volumes. A full disk then
 	// delays writes for longer before it rejects them.
 	PurgePossible bool `protobuf:"varint,75,opt,name=purge_possible,json=purgePossible,proto3" json:"purge_possible,omitempty"`
+	// level is the cluster's feature level. The chunkserver starts to use the disk formats of that level. Releases below
+	// level 5 omit it.
+	Level         uint32 `protobuf:"varint,120,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6265,6 +6268,13 @@ func (x *ChunkserverHeartbeatReply) GetPurgePossible() bool {
 		return x.PurgePossible
 	}
 	return false
+}
+
+func (x *ChunkserverHeartbeatReply) GetLevel() uint32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
 }
 
 type ChunkserverAddress struct {
@@ -8938,7 +8948,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\tallocated\x18\x02 \x01(\x04R\tallocated\x12\x12\n" +
 	"\x04kept\x18\x03 \x01(\x04R\x04kept\x12\x1a\n" +
 	"\bversions\x18\x04 \x01(\rR\bversions\x12\x14\n" +
-	"\x05based\x18\x05 \x01(\bR\x05based\"\x9f\x03\n" +
+	"\x05based\x18\x05 \x01(\bR\x05based\"\xb5\x03\n" +
 	"\x19ChunkserverHeartbeatReply\x12+\n" +
 	"\x11election_revision\x18\x01 \x01(\x03R\x10electionRevision\x12-\n" +
 	"\x06orders\x18\x02 \x03(\v2\x15.ashlar.meta.v1.OrderR\x06orders\x12@\n" +
@@ -8952,7 +8962,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\ahistory\x18\x1e \x01(\fR\ahistory\x12\x18\n" +
 	"\arecords\x18( \x01(\fR\arecords\x12\x12\n" +
 	"\x04lost\x18) \x03(\x04R\x04lost\x12%\n" +
-	"\x0epurge_possible\x18K \x01(\bR\rpurgePossible\">\n" +
+	"\x0epurge_possible\x18K \x01(\bR\rpurgePossible\x12\x14\n" +
+	"\x05level\x18x \x01(\rR\x05level\">\n" +
 	"\x12ChunkserverAddress\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\"\x88\x03\n" +

@@ -69,6 +69,9 @@ type Config struct {
 	// Confirmed is called when a metaserver confirms a directory that was unconfirmed when the heartbeats began. It may
 	// be nil.
 	Confirmed func()
+	// Upgrade receives the cluster's feature level, once for each new level, and again after an error. It may wait for
+	// the disk. It may be nil.
+	Upgrade func(level.Level) error
 	// Records receives the content of the latest metadata file, if this chunkserver should keep a copy. It must not
 	// block. If it is nil, the chunkserver keeps no copies.
 	Records func(recordcopy.Content)
@@ -228,6 +231,8 @@ type Beat struct {
 	nudge  chan struct{}
 	// stepped is the time of the last Stepped, or nil.
 	stepped atomic.Pointer[time.Time]
+	// upgraded is the last level for which Config.Upgrade has succeeded.
+	upgraded atomic.Uint32
 
 	// Owned by Run.
 	cached map[layout.CopysetID]cachedReport
@@ -241,6 +246,7 @@ type response struct {
 	copied    bool // a copy of the directory was rejected: increment the generation now
 	addresses map[layout.ChunkserverID]string
 	orders    []*metav1.Order
+	upgrade   level.Level // the cluster's level if it is new, otherwise 0
 }
 
 // New returns a Beat for a chunkserver that has an id.
@@ -356,8 +362,12 @@ func (b *Beat) dispatch(r *metav1.ChunkserverHeartbeatReply) error {
 			a.orders = append(a.orders, o)
 		}
 	}
+	if b.cfg.Upgrade != nil && r.GetLevel() > b.upgraded.Load() {
+		a.upgrade = level.Level(r.GetLevel())
+	}
 	marked := b.id.history.update(r.GetHistory())
-	if a.revision > have || len(a.orders) > 0 || b.id.generation.due() || marked || lost || a.copied || !b.id.Confirmed() || b.id.hasNew(a.addresses) {
+	if a.revision > have || len(a.orders) > 0 || b.id.generation.due() || marked || lost || a.copied || a.upgrade != 0 ||
+		!b.id.Confirmed() || b.id.hasNew(a.addresses) {
 		select {
 		case b.stores <- a:
 		default:
@@ -381,14 +391,30 @@ func (b *Beat) store(ctx context.Context) {
 			return
 		case a := <-b.stores:
 			err := b.persist(a)
+			if err == nil {
+				if len(a.orders) > 0 {
+					b.execute(ctx, a.orders)
+				}
+				err = b.upgrade(a.upgrade) // last, because on a full disk it fails until an order has freed space
+			}
 			if err != nil && !failing {
 				b.cfg.Logger.Warn("cannot store the metaserver's response", zap.Error(err))
 			}
-			if failing = err != nil; !failing && len(a.orders) > 0 {
-				b.execute(ctx, a.orders)
-			}
+			failing = err != nil
 		}
 	}
+}
+
+// upgrade passes a level to Config.Upgrade if it is new.
+func (b *Beat) upgrade(l level.Level) error {
+	if uint32(l) <= b.upgraded.Load() {
+		return nil
+	}
+	if err := b.cfg.Upgrade(l); err != nil {
+		return fmt.Errorf("upgrade to feature level %d: %w", l, err)
+	}
+	b.upgraded.Store(uint32(l))
+	return nil
 }
 
 // persist makes a response durable. Only then may its orders be executed.

@@ -116,7 +116,7 @@ func (n *nodeServer) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkse
 	out := &metav1.ChunkserverHeartbeatReply{
 		ElectionRevision: t.Topology.Revision(), IntervalMs: uint32(a.Interval.Milliseconds()), DiskSlow: a.Slow,
 		KeepsUsage: true, Copied: a.Copied, History: t.History.Mark(), PurgePossible: t.Catalog.Trash.PurgePossible(b.ID),
-		Lost: layout.Numbers(a.Lost),
+		Lost: layout.Numbers(a.Lost), Level: uint32(t.Level),
 	}
 	if r.GetKeepsRecords() && r.GetDiskError() == "" && t.keepers.Chosen(b.ID, t.Topology.Chunkservers.Zone(b.ID), time.Now()) {
 		if f, _, ok := n.s.o.LatestBackup(); ok {

@@ -65,6 +65,27 @@ func newSample(t *testing.T) *sample {
 	return s
 }
 
+// TestDeltas: the inspection folds deltas, and so finds the blocks at their new addresses.
+func TestDeltas(t *testing.T) {
+	s := newSample(t)
+	st, err := blockstore.Open(s.fs, dir, owner, blockstore.Options{GrowStep: blockstore.GrowStepMin, IndexFS: s.index})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := st.Copyset(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = errors.Join(st.Upgrade(), c.Write(chunk, 0, bytes.Repeat([]byte{1}, layout.BlockSize), nil),
+		c.Discard(chunk, layout.BlockSize, layout.BlockSize), st.Commit([]*blockstore.Frozen{c.Freeze(nil)}), st.Close())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if found, read := s.check(nil); len(found) > 0 || read != 2*blocks-1 {
+		t.Errorf("read %d blocks, found %q", read, found)
+	}
+}
+
 // check inspects the store and returns the findings as text, and the store's numbers.
 func (s *sample) check(held map[uint64]layout.CopysetID) (out []string, read int) {
 	s.t.Helper()

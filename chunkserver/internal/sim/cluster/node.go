@@ -152,6 +152,9 @@ func (p *Process) run() (err error) {
 	if err != nil {
 		return fmt.Errorf("store: %w", err)
 	}
+	if n.ID%3 != 0 || n.starts > 1 { // every third disk has the old format until its first restart
+		_ = p.Store.Upgrade() // after a fault the store keeps the old format
+	}
 	if err = n.Cluster.hooks.Opened(p); err != nil {
 		return err
 	}

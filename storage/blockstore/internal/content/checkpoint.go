@@ -20,6 +20,9 @@ type Frozen struct {
 	Seq, Index, Term uint64
 	State            []byte
 	deleted          []*Trash
+	// InIndex means that the index has the changes, although they may not be durable yet. It belongs to the caller of
+	// AddTo.
+	InIndex bool
 }
 
 // Freeze captures the changes since the last Freeze, with the applied index and state. The Frozen takes ownership of
@@ -51,11 +54,12 @@ func (f *Frozen) Pending(last uint64) (parts []*Frozen) {
 // Deferred returns the blocks that must be written to the data file before AddTo.
 func (f *Frozen) Deferred() []extent.Run { return f.overlay.Deferred }
 
-// AddTo adds the changes to an index batch. The content must not be replaced or removed concurrently.
-func (f *Frozen) AddTo(b *pebble.Batch, j *summary.Journal) error {
+// AddTo adds the changes to an index batch, as deltas if that is allowed. The content must not be replaced or removed
+// concurrently.
+func (f *Frozen) AddTo(b *pebble.Batch, j *summary.Journal, deltas bool) error {
 	r, _, _ := f.c.State()
 	r.Index, r.Term, r.State = f.Index, f.Term, f.State
-	if err := disk.AddOverlay(b, r.Incarnation, &f.overlay); err != nil {
+	if err := disk.AddOverlay(b, r.Incarnation, &f.overlay, deltas); err != nil {
 		return err
 	}
 	if err := j.AddOverlay(b, r.Incarnation, &f.overlay); err != nil {

@@ -7,8 +7,9 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
 )
 
-// AddOverlay adds the changes of an incarnation to a batch.
-func AddOverlay(b *pebble.Batch, incarnation uint64, o *extentmap.Overlay) error {
+// AddOverlay adds the changes of an incarnation to a batch. The index or the batch must have all earlier overlays. If
+// deltas is set, a leaf with few changes is added as a delta.
+func AddOverlay(b *pebble.Batch, incarnation uint64, o *extentmap.Overlay, deltas bool) error {
 	for v := range o.Void { // before any leaves that the volume got after its deletion
 		from, to := extent.VolumeRange(incarnation, v)
 		if err := b.DeleteRange(from, to, nil); err != nil {
@@ -18,14 +19,18 @@ func AddOverlay(b *pebble.Batch, incarnation uint64, o *extentmap.Overlay) error
 	var key, value []byte
 	for id, l := range o.Leaves {
 		key = extent.AppendLeafKey(key[:0], incarnation, id)
-		if l.Empty() {
-			if err := b.Delete(key, nil); err != nil {
-				return err
-			}
-			continue
+		var err error
+		switch {
+		case l.Empty():
+			err = b.Delete(key, nil)
+		case deltas && id.Version == 0 && l.FewChanges():
+			value = l.AppendDelta(value[:0])
+			err = b.Merge(key, value, nil)
+		default:
+			value = l.AppendTo(value[:0])
+			err = b.Set(key, value, nil)
 		}
-		value = l.AppendTo(value[:0])
-		if err := b.Set(key, value, nil); err != nil {
+		if err != nil {
 			return err
 		}
 	}

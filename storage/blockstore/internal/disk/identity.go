@@ -21,9 +21,11 @@ const (
 	identityTemp = "IDENTITY.tmp"
 	lostFound    = "lost+found" // in the root of an empty ext4 file system
 
-	identityMagic   = "ashlarbs"
-	identityVersion = 2
-	identityLen     = 60
+	identityMagic = "ashlarbs"
+	identityLen   = 60
+	// The format versions of the directory: the oldest that can be read, and the one whose index may have deltas.
+	formatOldest = 2
+	formatDeltas = 3
 
 	StateFormatting = 1
 	StateFormatted  = 2
@@ -42,13 +44,19 @@ type Header struct {
 	Owner Identity
 	State uint8
 	Store [16]byte
+	// Deltas means that the index may have deltas.
+	Deltas bool
 }
 
 // appendTo appends the encoding to b.
 func (i *Header) appendTo(b []byte) []byte {
 	start := len(b)
 	b = append(b, identityMagic...)
-	b = binary.LittleEndian.AppendUint16(b, identityVersion)
+	format := uint16(formatOldest)
+	if i.Deltas {
+		format = formatDeltas
+	}
+	b = binary.LittleEndian.AppendUint16(b, format)
 	b = append(b, i.State, 0, 0, 0, 0, 0)
 	b = append(b, i.Owner.Cluster[:]...)
 	b = binary.LittleEndian.AppendUint64(b, uint64(i.Owner.Chunkserver))
@@ -62,13 +70,14 @@ func parseIdentity(b []byte) (Header, error) {
 		return Header{}, &extent.CorruptError{What: "IDENTITY: not a block store identity file"}
 	}
 	// A newer format may have another length or checksum, so check the version first.
-	if v := binary.LittleEndian.Uint16(b[8:]); v != identityVersion {
-		return Header{}, &extent.VersionError{What: "IDENTITY", Have: uint32(v), Knows: identityVersion}
+	format := uint32(binary.LittleEndian.Uint16(b[8:]))
+	if format < formatOldest || format > formatDeltas {
+		return Header{}, &extent.VersionError{What: "IDENTITY", Have: format, Knows: formatDeltas}
 	}
 	if len(b) != identityLen || binary.LittleEndian.Uint32(b[56:]) != extent.Checksum(b[:56]) {
 		return Header{}, &extent.CorruptError{What: "IDENTITY: the checksum does not match"}
 	}
-	i := Header{State: b[10], Store: [16]byte(b[40:56])}
+	i := Header{State: b[10], Store: [16]byte(b[40:56]), Deltas: format == formatDeltas}
 	i.Owner.Cluster = [16]byte(b[16:32])
 	i.Owner.Chunkserver = layout.ChunkserverID(binary.LittleEndian.Uint64(b[32:]))
 	if i.State != StateFormatting && i.State != StateFormatted {

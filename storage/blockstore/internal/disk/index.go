@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
+	"github.com/cockroachdb/pebble/v2/sstable"
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
@@ -29,15 +30,15 @@ const (
 	// indexMemtables is the number of unflushed memtables at which Pebble stalls writes. That must not happen; see
 	// CheckSpace.
 	indexMemtables = 64
-	// indexFlushes is the number of flushes that accumulate in level 0 before they are compacted together, so that a
-	// leaf that changes in every checkpoint is written to the lower levels only once. indexFlushesMax stalls
-	// checkpoints that outrun compaction.
-	indexFlushes    = 24
-	indexFlushesMax = 3 * indexFlushes
-	// indexBase is the size up to which the index has only one level below level 0, in bytes. That is the index of 100
-	// GiB of fragmented data. Compacting level 0 temporarily needs as much space again, and a full disk has only the
-	// reserve for that (Options.Reserve).
-	indexBase = 256 << 20
+	// indexFlushes is the number of flushes that accumulate in level 0 before they are compacted together. Each one
+	// costs a lookup about 1 µs. indexFlushesMax stalls checkpoints that outrun compaction.
+	indexFlushes    = 4
+	indexFlushesMax = 72
+	// indexBase is the size of the first level below level 0, in bytes. Each compaction of level 0 rewrites it, so it
+	// is only a few times the size of the deltas of indexFlushes checkpoints. The deltas then gather in the levels below,
+	// and reach the leaves in the last level when they amount to about a tenth of it. No compaction needs much temporary
+	// space, for which a full disk has only the reserve (Options.Reserve).
+	indexBase = 8 << 20
 	// indexFilterBits is the number of bits per key in the Bloom filters of level 0, which let a lookup skip tables
 	// that do not have the leaf.
 	indexFilterBits = 10
@@ -96,12 +97,13 @@ func OpenIndex(dir string, fs pebblevfs.FS, cacheSize int64, create bool, p *Poi
 	po := &pebble.Options{
 		FS:                          manifestFS{fs, &x.full},
 		Cache:                       cache,
+		Merger:                      leafMerger,
 		DisableWAL:                  true,
 		ErrorIfNotExists:            !create,
 		FormatMajorVersion:          indexFormat,
 		MemTableSize:                uint64(memtable),
 		MemTableStopWritesThreshold: indexMemtables,
-		L0CompactionThreshold:       indexFlushes,
+		L0CompactionThreshold:       2 * indexFlushes, // Pebble compacts at half the threshold
 		L0StopWritesThreshold:       indexFlushesMax,
 		LBaseMaxBytes:               indexBase,
 		CompactionConcurrencyRange:  func() (lower, upper int) { return indexCompactions, indexCompactions },
@@ -118,6 +120,9 @@ func OpenIndex(dir string, fs pebblevfs.FS, cacheSize int64, create bool, p *Poi
 	po.Levels[0].FilterPolicy = bloom.FilterPolicy(indexFilterBits)
 	for i := range po.Levels[1:] {
 		po.Levels[1+i].FilterPolicy = pebble.NoFilterPolicy // a lookup reads only one file per level
+	}
+	for i := range po.Levels { // checksums and scattered addresses do not compress
+		po.Levels[i].Compression = func() *sstable.CompressionProfile { return sstable.NoCompression }
 	}
 	db, err := pebble.Open(dir, po)
 	switch {

@@ -61,6 +61,7 @@ func ReadIndex(dir string, fs pebblevfs.FS, cacheSize int64) (*Index, error) {
 	defer cache.Unref()
 	db, err := pebble.Open(dir+"/"+indexName, &pebble.Options{
 		FS: readOnlyIndex{fs}, Cache: cache, DisableWAL: true, ErrorIfNotExists: true, ReadOnly: true, Logger: indexLogger{x.poison},
+		Merger: leafMerger,
 		// Readers get an error anyway; without a listener Pebble would exit the process.
 		EventListener: &pebble.EventListener{
 			BackgroundError: func(error) {},

@@ -23,10 +23,15 @@
 //	base            volume:8  version:8 (0: none), or a lost base (layout.LostBase)
 //	leaf            version:1 (2)  flags:1  allocated:8 (bit i: block i)  [zeroed:8]  [born:8  shared:8]  runs…  crc:4 × allocated blocks
 //	run             flags uvarint (0)  address uvarint  blocks uvarint; the runs cover the allocated blocks in order
+//	delta           version:1 (0x81)  change of each changed block, ascending
+//	change          state × 64 + block:1  [address uvarint  crc:4]; state 0: unallocated, 1: zeroed, 2: allocated
 //
 // Leaf flag 1 means that born and shared are present; otherwise they are 0. Born is the last version that had been
 // taken when the leaf was created: the versions above it, up to the one in the key, have the leaf. Bit i of shared
 // means that the previous leaf of the same place also has block i, at the same address. The oldest leaf that has a
 // block owns it. Flag 2 means that zeroed is present: the blocks that the leaf does not inherit from its volume's base.
 // A reader rejects a value with an unknown flag.
+//
+// A delta is a merge operand on the key of a head's leaf. Each change replaces the state of one block and clears its
+// shared bit. The index folds deltas into their leaf (Fold), so readers see only leaves.
 package extent

@@ -20,7 +20,7 @@ type VersionError struct {
 
 func (e *VersionError) Error() string {
 	if e.Have < e.Knows {
-		return fmt.Sprintf("blockstore: %s has format %d from an earlier release, but this release reads only format %d: run "+
+		return fmt.Sprintf("blockstore: %s has format %d from an earlier release, which this release (format %d) cannot read: run "+
 			"the earlier release, or give the chunkserver an empty directory to rebuild its replicas from the others", e.What, e.Have, e.Knows)
 	}
 	return fmt.Sprintf("blockstore: %s has format %d, but this release supports only formats up to %d", e.What, e.Have, e.Knows)

@@ -26,6 +26,8 @@ const (
 	// flagZeroed means that zeroed is present, with a length of leafZeroed bytes.
 	flagZeroed = 2
 	leafZeroed = 8
+	// addrMax is the highest valid address.
+	addrMax = 1 << 51
 	// LeafMemory is the approximate memory use of a leaf in bytes, including its entry in the cache or the overlay.
 	LeafMemory = int64(unsafe.Sizeof(Leaf{})) + 96
 )
@@ -105,6 +107,10 @@ type Leaf struct {
 	// Born is the last version of the volume that had been taken when the leaf was created. That version and older ones
 	// do not have the leaf.
 	Born uint64
+	// Clean marks the blocks that are as the previous checkpoint left them, so that a delta can omit them. It is 0 if
+	// the leaf is new, or was changed other than by Set. It is valid only for a head's leaf in an overlay, and is not
+	// stored.
+	Clean uint64
 	// Gen is the copyset's generation in which the leaf was created, or 0 if it was read from the index.
 	Gen uint64
 	// Seq is the checkpoint that makes the leaf durable, or 0 if it was read from the index.
@@ -119,6 +125,7 @@ func (l *Leaf) Set(i uint32, e Entry) (old Addr, shared bool) {
 	l.Addr[i], l.CRC[i] = e.Addr, e.CRC
 	l.Shared &^= 1 << i
 	l.Zeroed &^= 1 << i
+	l.Clean &^= 1 << i
 	if e.Addr == 0 {
 		l.Allocated &^= 1 << i
 	} else {
@@ -246,6 +253,9 @@ func (l *Leaf) Parse(b []byte) error {
 // parseHeader decodes the part before the runs, and returns the rest.
 func (l *Leaf) parseHeader(b []byte) ([]byte, error) {
 	l.Allocated, l.Shared, l.Zeroed, l.Born = 0, 0, 0, 0
+	if isDelta(b) {
+		return nil, &CorruptError{What: "leaf: a delta is damaged, or its leaf is missing"}
+	}
 	if len(b) < leafHeader {
 		return nil, &CorruptError{What: "leaf: the value is too short"}
 	}
@@ -291,7 +301,7 @@ func (l *Leaf) parseRuns(b []byte) ([]byte, error) {
 			return nil, &CorruptError{What: "leaf: a run is damaged"}
 		}
 		n, k2 := binary.Uvarint(b[k+k1:])
-		if k2 <= 0 || n == 0 || n > LeafBlocks || start == 0 || start > 1<<51 {
+		if k2 <= 0 || n == 0 || n > LeafBlocks || start == 0 || start > addrMax {
 			return nil, &CorruptError{What: "leaf: a run is damaged"}
 		}
 		b = b[k+k1+k2:]

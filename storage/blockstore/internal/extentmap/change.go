@@ -52,7 +52,11 @@ func (m *Map) Prepare(c *Change) (missing uint32, ok bool) {
 			l.Born, l.Shared = versions.Last, l.Allocated
 			m.setDirty(ch, i, l)
 		case l.Gen != m.Gen:
-			m.setDirty(ch, i, l.Clone(m.Gen, m.Seq))
+			next := l.Clone(m.Gen, m.Seq)
+			if next.Clean = allClean(l); l.Seq == m.Seq { // an image has made it immutable within this checkpoint
+				next.Clean = l.Clean
+			}
+			m.setDirty(ch, i, next)
 		}
 		return true
 	})
@@ -66,8 +70,17 @@ func (m *Map) Load(id layout.ChunkID, i uint32, l *extent.Leaf) {
 	if ch == nil || ch.Leaf(i) != nil {
 		return
 	}
-	l.Gen, l.Seq = m.Gen, m.Seq
+	l.Gen, l.Seq, l.Clean = m.Gen, m.Seq, allClean(l)
 	m.setDirty(ch, i, l)
+}
+
+// allClean returns Clean for an unchanged copy of a leaf from an earlier checkpoint. An empty leaf is not in the index,
+// so a delta would have nothing to apply to.
+func allClean(l *extent.Leaf) uint64 {
+	if l.Empty() {
+		return 0
+	}
+	return ^uint64(0)
 }
 
 // allNowhere reports whether no entry is allocated.
