@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"sync"
@@ -16,7 +17,8 @@ import (
 type Extent = codec.Extent
 
 // Sidecar stores the tails of large entries, their payloads, where they will stay once applied, so that they are
-// written only once. Sideload calls Tail, Store and Sync; the log writer calls Release; any goroutine may call Load.
+// written only once. Sideload calls Tail, Store and Sync, and Sync may overlap the other two. The log writer calls
+// Release; any goroutine may call Load.
 type Sidecar interface {
 	// Tail returns how many bytes at the end of the entry's data the sidecar should store (0 for none), and their
 	// CRC32C. The CRC may be derived from checksums in the entry, which saves a second pass over the bytes.
@@ -85,6 +87,15 @@ type sideloads struct {
 // no space, the entries are written to the log in full. If its sync fails, the Append fails. An update that ends up not
 // being appended must be passed to Unload.
 func (l *Log) Sideload(updates []Update) {
+	l.StoreTails(updates)
+	l.SyncTails(updates)
+}
+
+// errTailsUnsynced fails the Append of an update that SyncTails has not seen.
+var errTailsUnsynced = errors.New("StoreTails was not followed by SyncTails")
+
+// StoreTails is the first half of Sideload: it writes the tails. It may run concurrently with SyncTails of other updates.
+func (l *Log) StoreTails(updates []Update) {
 	if l.side == nil || l.failed.Load() != nil {
 		return
 	}
@@ -100,20 +111,31 @@ func (l *Log) Sideload(updates []Update) {
 		return
 	}
 	extents, err := l.side.Store(tails)
-	stored := err == nil
-	if stored {
-		err = l.side.Sync()
-	}
 	for i := range updates {
 		u := &updates[i]
-		if !stored {
+		if err != nil {
 			u.refs = nil
 		}
 		for _, r := range u.refs {
 			if r != nil {
 				r.Extents, extents = extents[0], extents[1:]
-				u.unsynced = err
+				u.unsynced = errTailsUnsynced
 			}
+		}
+	}
+}
+
+// SyncTails is the second half of Sideload: one sync makes the tails durable that earlier calls of StoreTails have
+// written for the updates.
+func (l *Log) SyncTails(updates []Update) {
+	var err error
+	synced := false
+	for i := range updates {
+		if u := &updates[i]; u.refs != nil {
+			if !synced {
+				err, synced = l.side.Sync(), true
+			}
+			u.unsynced = err
 		}
 	}
 }

@@ -261,6 +261,22 @@ func TestSideFails(t *testing.T) {
 	_ = l.Close()
 }
 
+// TestTailsUnsynced: no record points to a tail that no sync has covered.
+func TestTailsUnsynced(t *testing.T) {
+	l, _ := openSide(t, vfs.NewMem())
+	first, second := []Update{{Copyset: 1, Entries: run(1, 1, 1, 5000)}}, []Update{{Copyset: 2, Entries: run(1, 1, 1, 5000)}}
+	l.StoreTails(first)
+	l.StoreTails(second)
+	l.SyncTails(first)
+	if err := l.Append(first); err != nil {
+		t.Fatal(err)
+	}
+	if err := l.Append(second); !errors.Is(err, errTailsUnsynced) {
+		t.Fatalf("append: %v", err)
+	}
+	_ = l.Close()
+}
+
 // TestSideNoRoom: when the log has no room for the record, the tail stays stored for the next try, and Unload gives it back.
 func TestSideNoRoom(t *testing.T) {
 	fs := vfs.NewMem()

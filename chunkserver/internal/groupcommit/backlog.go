@@ -12,44 +12,28 @@ import (
 // backlog tracks each copyset's waiting updates, which are written in order. Only a truncation may overtake entries
 // above it, since the resulting log is the same. On a full disk it must, because it frees the space that the entries
 // wait for.
-type backlog map[layout.CopysetID]pending
-
-// pending summarizes one copyset's backlog.
-type pending struct {
-	updates int
-	// first is the lowest index of the waiting entries, or 0 if nothing may overtake them.
-	first uint64
-}
+//
+// The value is the lowest index of the waiting entries, or 0 if nothing may overtake them.
+type backlog map[layout.CopysetID]uint64
 
 func (l backlog) add(u *raftlog.Update) {
-	p, ok := l[u.Copyset]
+	first, ok := l[u.Copyset]
 	if !ok {
-		p.first = math.MaxUint64
+		first = math.MaxUint64
 	}
 	switch {
 	case u.Reset != nil || u.Remove:
-		p.first = 0
+		first = 0
 	case len(u.Entries) > 0:
-		p.first = min(p.first, u.Entries[0].GetIndex())
+		first = min(first, u.Entries[0].GetIndex())
 	}
-	p.updates++
-	l[u.Copyset] = p
-}
-
-// leave removes one of the copyset's updates.
-func (l backlog) leave(id layout.CopysetID) {
-	p := l[id]
-	if p.updates--; p.updates == 0 {
-		delete(l, id)
-		return
-	}
-	l[id] = p
+	l[u.Copyset] = first
 }
 
 // passes reports whether an update may be written ahead of the backlog.
 func (l backlog) passes(u *raftlog.Update) bool {
-	p, ok := l[u.Copyset]
-	return !ok || len(u.Entries) == 0 && u.HardState == nil && u.Reset == nil && !u.Remove && u.TruncateTo < p.first
+	first, ok := l[u.Copyset]
+	return !ok || len(u.Entries) == 0 && u.HardState == nil && u.Reset == nil && !u.Remove && u.TruncateTo < first
 }
 
 // wait parks requests until there is space.

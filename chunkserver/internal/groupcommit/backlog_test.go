@@ -99,10 +99,8 @@ func TestNothingPassesAReset(t *testing.T) {
 		if l.passes(&raftlog.Update{Copyset: 1, TruncateTo: 1}) {
 			t.Errorf("a truncation passes a %s", name)
 		}
-		l.leave(1)
-		l.leave(1)
-		if !l.passes(&raftlog.Update{Copyset: 1, HardState: vote(1)}) {
-			t.Error("nobody is in line, and it stands there")
+		if !l.passes(&raftlog.Update{Copyset: 2, HardState: vote(1)}) {
+			t.Error("another copyset waits too")
 		}
 	}
 }

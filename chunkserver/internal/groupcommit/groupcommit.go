@@ -4,12 +4,10 @@
 //	group 1 ─┐                              ┌─► Written(nil)
 //	group 2 ─┼─► Post ────────► one Append ─┼─► Written(nil)
 //	group 3 ─┘     │        ▲               └─► Written(nil)
-//	               └► Sideload   (the next batch builds up during the sync)
+//	               └► store, sync   (the next batch builds up during the sync)
 //
-// Large entries first pass through a second goroutine that stores their payloads, so that they do not delay the small
-// entries of other groups. A group's updates that follow a large entry take the same path, to stay in order. The next
-// payloads are stored only once the previous ones are in the log. This makes batches larger, and one sync for many
-// payloads is cheaper than one for each.
+// Large entries first pass through two goroutines that store and sync their payloads, so that they do not delay the
+// small entries of other groups (payloads.go).
 //
 // The Writer owns the log: no other goroutine appends to it or compacts it. If the log is full, entries wait for space,
 // and updates that free space or need none overtake them (backlog.go). Any other failure is permanent and fails all
@@ -36,8 +34,6 @@ const (
 	compactEvery = 100 * time.Millisecond
 	// compactIdleEvery replaces compactEvery while the log is short.
 	compactIdleEvery = 5 * time.Second
-	// idleEvery is how often load checks for work without being woken.
-	idleEvery = time.Hour
 	// shrinkFor is how long the log is compacted after Shrink.
 	shrinkFor = time.Second
 	// compactStepsMax bounds the compactions of one check, so that appends do not wait long.
@@ -46,7 +42,8 @@ const (
 
 // Log is the log to write, implemented by *raftlog.Log.
 type Log interface {
-	Sideload(updates []raftlog.Update)
+	StoreTails(updates []raftlog.Update)
+	SyncTails(updates []raftlog.Update)
 	Unload(u *raftlog.Update)
 	Append(updates []raftlog.Update) error
 	Compact() (raftlog.Compaction, error)
@@ -73,7 +70,15 @@ type Hooks struct {
 type request struct {
 	update raftlog.Update
 	done   Completion
-	loaded bool // by load
+	loaded bool // store has taken it
+}
+
+// bytes returns the size of the request's entries.
+func (r *request) bytes() (n int64) {
+	for _, e := range r.update.Entries {
+		n += int64(len(e.GetData()))
+	}
+	return n
 }
 
 // Writer batches updates to the log.
@@ -84,15 +89,14 @@ type Writer struct {
 	large       int
 	clock       *sched.Clock
 	bell        *sched.Bell // of Run
-	loadBell    *sched.Bell // of load
+	storeBell   *sched.Bell // of store
+	syncBell    *sched.Bell // of sync
 	stopped     chan struct{}
 	shrinkUntil atomic.Int64 // on the clock
 	mu          struct {
 		sync.Mutex
-		queue  []request // for Append
-		loads  []request // for Sideload
-		behind backlog   // the requests in loads or being sideloaded
-		loaded int       // requests that load has passed on but that are not written yet
+		queue []request // for Append
+		payloads
 	}
 
 	// Owned by Run.
@@ -111,8 +115,8 @@ type Writer struct {
 // bytes of data are sideloaded.
 func New(clock *sched.Clock, log Log, segments, large int, hooks Hooks) *Writer {
 	w := &Writer{
-		log: log, segments: segments, large: large, hooks: hooks, clock: clock, bell: clock.NewBell(), loadBell: clock.NewBell(),
-		stopped: make(chan struct{}), held: backlog{},
+		log: log, segments: segments, large: large, hooks: hooks, clock: clock, bell: clock.NewBell(),
+		storeBell: clock.NewBell(), syncBell: clock.NewBell(), stopped: make(chan struct{}), held: backlog{},
 	}
 	w.mu.behind = backlog{}
 	return w
@@ -121,16 +125,17 @@ func New(clock *sched.Clock, log Log, segments, large int, hooks Hooks) *Writer 
 // Post queues an update without blocking. done may be nil. A copyset's updates are written in order, except that a
 // truncation may overtake entries above it.
 func (w *Writer) Post(u raftlog.Update, done Completion) {
+	var bell *sched.Bell
 	w.mu.Lock()
-	queue, bell := &w.mu.queue, w.bell
-	if w.isLarge(&u) || !w.mu.behind.passes(&u) {
-		w.mu.behind.add(&u)
-		queue, bell = &w.mu.loads, w.loadBell
+	if large := w.isLarge(&u); large || !w.mu.behind.passes(&u) {
+		if w.mu.add(request{update: u, done: done}, large) {
+			bell = w.storeBell
+		}
+	} else if w.mu.queue = append(w.mu.queue, request{update: u, done: done}); len(w.mu.queue) == 1 {
+		bell = w.bell
 	}
-	*queue = append(*queue, request{update: u, done: done})
-	first := len(*queue) == 1
 	w.mu.Unlock()
-	if first {
+	if bell != nil {
 		bell.Ring()
 	}
 }
@@ -139,14 +144,14 @@ func (w *Writer) Post(u raftlog.Update, done Completion) {
 func (w *Writer) Queued() (n int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, reqs := range [][]request{w.mu.queue, w.mu.loads} {
-		for i := range reqs {
-			if reqs[i].loaded {
-				continue
-			}
-			for _, e := range reqs[i].update.Entries {
-				n += int64(len(e.GetData()))
-			}
+	for i := range w.mu.queue {
+		if r := &w.mu.queue[i]; !r.loaded {
+			n += r.bytes()
+		}
+	}
+	for _, a := range w.mu.aside {
+		if !a.loaded {
+			n += a.bytes()
 		}
 	}
 	return n
@@ -167,50 +172,6 @@ func (w *Writer) isLarge(u *raftlog.Update) bool {
 	return false
 }
 
-// load sideloads the requests in loads and passes them on, until ctx is done and none is left.
-func (w *Writer) load(ctx context.Context) {
-	for {
-		ended := ctx.Err() != nil // Run then writes nothing until all are passed on
-		var reqs []request
-		w.mu.Lock()
-		if w.mu.loaded == 0 || ended {
-			reqs, w.mu.loads = w.mu.loads, nil
-		}
-		w.mu.Unlock()
-		if len(reqs) == 0 {
-			if ended {
-				return
-			}
-			w.loadBell.Wait(ctx, w.clock.Now()+idleEvery)
-			continue
-		}
-		updates := make([]raftlog.Update, len(reqs))
-		for i := range reqs {
-			updates[i] = reqs[i].update
-		}
-		w.log.Sideload(updates)
-		for i := range reqs {
-			reqs[i].update, reqs[i].loaded = updates[i], true
-		}
-		w.pass(reqs)
-	}
-}
-
-// pass queues sideloaded requests for Append.
-func (w *Writer) pass(reqs []request) {
-	w.mu.Lock()
-	first := len(w.mu.queue) == 0
-	w.mu.queue = append(w.mu.queue, reqs...)
-	w.mu.loaded += len(reqs)
-	for i := range reqs {
-		w.mu.behind.leave(reqs[i].update.Copyset)
-	}
-	w.mu.Unlock()
-	if first {
-		w.bell.Ring()
-	}
-}
-
 type result chan error
 
 func (r result) Written(err error) { r <- err }
@@ -229,8 +190,9 @@ func (w *Writer) Do(ctx context.Context, u raftlog.Update) error {
 // Run serves until ctx is done, and then writes all updates that were already posted.
 func (w *Writer) Run(ctx context.Context) {
 	defer close(w.stopped)
-	loads := w.clock.NewTasks()
-	loads.Run(w.load)
+	stores, syncs := w.clock.NewTasks(), w.clock.NewTasks()
+	stores.Run(w.store)
+	syncs.Run(w.sync)
 	ended := false
 	for {
 		if len(w.waiting) > 0 && (ended || w.clock.Now()-w.tried >= compactEvery) {
@@ -246,7 +208,8 @@ func (w *Writer) Run(ctx context.Context) {
 				return
 			}
 			if ctx.Err() != nil {
-				loads.Stop() // load passes on its requests first
+				stores.Stop() // each passes on its requests first
+				syncs.Stop()
 				ended = true
 				continue
 			}
@@ -266,26 +229,6 @@ func (w *Writer) Run(ctx context.Context) {
 		if w.compactDue() {
 			w.compact()
 		}
-	}
-}
-
-// wrote resumes load once all requests that it passed on are written.
-func (w *Writer) wrote(reqs []request) {
-	loaded := 0
-	for i := range reqs {
-		if reqs[i].loaded {
-			loaded++
-		}
-	}
-	if loaded == 0 {
-		return
-	}
-	w.mu.Lock()
-	w.mu.loaded -= loaded
-	last := w.mu.loaded == 0
-	w.mu.Unlock()
-	if last {
-		w.loadBell.Ring()
 	}
 }
 

@@ -24,7 +24,8 @@ const testLarge = appendBytesMax
 // fakeLog takes updates as told.
 type fakeLog struct {
 	mu       sync.Mutex
-	loading  func(updates []raftlog.Update) // called by Sideload
+	loading  func(updates []raftlog.Update) // called by StoreTails
+	syncing  func(updates []raftlog.Update) // called by SyncTails
 	unloaded []layout.CopysetID
 	appends  [][]raftlog.Update
 	answer   func(updates []raftlog.Update) error
@@ -46,7 +47,13 @@ func (l *fakeLog) Append(u []raftlog.Update) error {
 	return nil
 }
 
-func (l *fakeLog) Sideload(us []raftlog.Update) {
+func (l *fakeLog) SyncTails(us []raftlog.Update) {
+	if l.syncing != nil {
+		l.syncing(us)
+	}
+}
+
+func (l *fakeLog) StoreTails(us []raftlog.Update) {
 	if l.loading != nil {
 		l.loading(us)
 	}
@@ -177,8 +184,8 @@ func TestLargeGoAside(t *testing.T) {
 		t.Errorf("%d more loads, want one for all that waited", n)
 	}
 	w.mu.Lock()
-	if len(w.mu.behind) != 0 || w.mu.loaded != 0 {
-		t.Errorf("copysets %v are thought to be behind, %d updates to be loaded", w.mu.behind, w.mu.loaded)
+	if len(w.mu.behind) != 0 || w.mu.unwritten != 0 {
+		t.Errorf("copysets %v are thought to be behind, %d updates to be loaded", w.mu.behind, w.mu.unwritten)
 	}
 	w.mu.Unlock()
 	seen := 0

@@ -44,8 +44,8 @@ func Encode(c *copyset.Command) ([]byte, *payload.Buffer) {
 // Free releases an encoding without a buffer for reuse, after raft has copied it.
 func Free(data []byte) { short.Put(&data) }
 
-// Sidecar keeps the payloads of large writes in the store. Only the log writer calls it, but any goroutine may call
-// Load.
+// Sidecar keeps the payloads of large writes in the store. Calls of Tail must not overlap; the other methods are
+// safe for concurrent use.
 type Sidecar struct {
 	store *blockstore.Store
 	crcs  []uint32
