@@ -46,7 +46,10 @@ type Config struct {
 	CheckpointEvery time.Duration `yaml:"checkpoint-every"`
 	LogBytes        int64         `yaml:"log-bytes"`
 	// MapCache is the size of the extent map cache, in bytes. On a miss, a read first loads the map from the index.
+	// 0 chooses it from the size of the disk and the memory of the machine.
 	MapCache int64 `yaml:"map-cache-bytes"`
+	// IndexCache is the size of the index's block cache, in bytes. 0 chooses it like MapCache.
+	IndexCache int64 `yaml:"index-cache-bytes"`
 	// Readers is the number of concurrent small reads that are not cached. Large reads have as many workers of their own.
 	Readers int `yaml:"readers"`
 	// Scrub configures the periodic verification of all blocks.
@@ -115,7 +118,7 @@ func Default() Config {
 		Reserve: blockstore.DefaultReserve,
 		Tick:    100 * time.Millisecond, ElectionTicks: 8, QuietAfter: 10 * time.Second,
 		CheckpointEvery: 30 * time.Second, LogBytes: 1 << 30,
-		MapCache: blockstore.DefaultCacheSize, Readers: 16,
+		Readers:    16,
 		Scrub:      Scrub{Interval: 7 * 24 * time.Hour, RateMax: 64 << 20},
 		Compaction: Compaction{RateMax: 16 << 20},
 		Images:     Images{RateMin: 8 << 20},
@@ -151,8 +154,10 @@ func (c *Config) Validate() error {
 		return configs.Errorf("checkpoint-every", "%v is less than 10ms", c.CheckpointEvery)
 	case c.LogBytes < 4*segmentSize:
 		return configs.Errorf("log-bytes", "%d is less than %d", c.LogBytes, 4*segmentSize)
-	case c.MapCache < 1<<20:
-		return configs.Errorf("map-cache-bytes", "%d is less than %d", c.MapCache, 1<<20)
+	case c.MapCache != 0 && c.MapCache < 1<<20:
+		return configs.Errorf("map-cache-bytes", "%d is neither 0 nor at least %d", c.MapCache, 1<<20)
+	case c.IndexCache != 0 && c.IndexCache < 1<<20:
+		return configs.Errorf("index-cache-bytes", "%d is neither 0 nor at least %d", c.IndexCache, 1<<20)
 	case c.Readers < 1 || c.Readers > 4096:
 		return configs.Errorf("readers", "%d is not in [1, 4096]", c.Readers)
 	case c.Scrub.Interval != 0 && (c.Scrub.Interval < time.Minute || c.Scrub.Interval > scrubIntervalMax):

@@ -54,6 +54,7 @@ func (s *Server) register(p *parts) (func(), error) {
 	}
 	all = append(all, diskMetrics(p, counter, gauge)...)
 	all = append(all, s.spaceMetrics(p)...)
+	all = append(all, cacheMetrics(p, counter, gauge)...)
 	all = append(all, digestMetrics(p.digests.Counters(), counter)...)
 	var done []prometheus.Collector
 	undo := func() {

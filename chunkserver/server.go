@@ -168,11 +168,7 @@ func (s *Server) identify(ctx context.Context, p *parts) (err error) {
 	if p.meta, err = metaclient.Dial(s.cfg.Metaservers, metaclient.Options{Log: s.log, Identity: s.opts.Identity}); err != nil {
 		return err
 	}
-	capacity := s.cfg.Capacity
-	if space, err := s.opts.FS.Space(s.cfg.Dir); err == nil && (capacity == 0 || capacity > space.Total) {
-		capacity = space.Total
-	}
-	return heartbeat.Register(ctx, p.meta.Node(), p.id, s.beatConfig(p), capacity)
+	return heartbeat.Register(ctx, p.meta.Node(), p.id, s.beatConfig(p), s.capacity())
 }
 
 func (s *Server) beatConfig(p *parts) heartbeat.Config {
@@ -222,8 +218,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 		s.log.Warn("found a damaged raft log record", zap.Error(e))
 	}
 	data := p.watch.DataFS(s.opts.FS)
-	bopts := blockstore.DefaultOptions()
-	bopts.Capacity, bopts.Reserve, bopts.CacheSize, bopts.Logger = s.cfg.Capacity, s.cfg.Reserve, s.cfg.MapCache, s.log
+	bopts := s.storeOptions()
 	if p.store, err = blockstore.Open(data, s.cfg.Dir+"/store", blockstore.Identity{Cluster: cluster, Chunkserver: id}, bopts); err != nil {
 		return err
 	}

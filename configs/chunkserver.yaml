@@ -33,8 +33,11 @@ checkpoint-every: 30s
 # Maximum amount of raft log that a restart has to replay, in bytes. At least 256 MiB.
 log-bytes: 1073741824
 # Size of the cache for extent maps, which locate data on the disk, in bytes. Maps that are not cached are read from the
-# index. At least 1 MiB.
-map-cache-bytes: 268435456
+# index. At least 1 MiB. With 0, the size follows the disk's capacity and the machine's memory per disk.
+map-cache-bytes: 0
+# Size of the block cache of the index, in bytes. At least 1 MiB. With 0, the size follows the disk's capacity and the
+# machine's memory per disk.
+index-cache-bytes: 0
 # Number of concurrent reads below 64 KiB, from 1 to 4096. Larger reads have as many workers of their own, and about
 # 256 KiB in flight per worker. Cached reads of up to 32 KiB need no worker.
 readers: 16

@@ -147,6 +147,9 @@
 // addition, each chunk has a pointer and a bit per leaf, and each block of the data file has three bits in the allocator
 // and one in the summary.
 //
+// Copyset.Preload reads the leaves of a write into the cache while its raft log entry is being synced, so that applying
+// it does not wait for the index. It is only a hint, served by a bounded queue.
+//
 // # Lock order
 //
 //	Store.commitMu     serializes checkpoints, creations, removals and Installer.Finish; held across I/O

@@ -22,12 +22,14 @@ import (
 )
 
 var (
-	largeGiB    = flag.String("large-gib", "4,64", "sizes of the disks of BenchmarkLarge, in GiB; the index takes 3 MiB per GiB")
-	largeMaps   = flag.Int64("large-maps-mib", 32, "Options.CacheSize of BenchmarkLarge, in MiB; the maps take 3.6 MiB per GiB")
-	largeIndex  = flag.Int64("large-index-mib", DefaultIndexCacheSize>>20, "Options.IndexCacheSize of BenchmarkLarge, in MiB")
-	largeWrites = flag.Int("large-writes", 200000, "writes that BenchmarkLarge measures, after half as many to warm up")
-	largeDeltas = flag.Bool("large-deltas", true, "whether BenchmarkLarge upgrades its stores, so that checkpoints write deltas")
-	largeDir    = flag.String("large-dir", "", "directory in which BenchmarkLarge keeps its stores for the next run; empty: a temporary one")
+	largeGiB     = flag.String("large-gib", "4,64", "sizes of the disks of BenchmarkLarge, in GiB; the index takes 3 MiB per GiB")
+	largeMaps    = flag.Int64("large-maps-mib", 32, "Options.CacheSize of BenchmarkLarge, in MiB; the maps take 3.6 MiB per GiB")
+	largeIndex   = flag.Int64("large-index-mib", DefaultIndexCacheSize>>20, "Options.IndexCacheSize of BenchmarkLarge, in MiB")
+	largeWrites  = flag.Int("large-writes", 200000, "writes that BenchmarkLarge measures, after half as many to warm up")
+	largeSync    = flag.Duration("large-sync", 500*time.Microsecond, "duration of a sync of the raft log in BenchmarkLarge")
+	largePreload = flag.Bool("large-preload", true, "BenchmarkLarge preloads the maps during the sync")
+	largeDeltas  = flag.Bool("large-deltas", true, "whether BenchmarkLarge upgrades its stores, so that checkpoints write deltas")
+	largeDir     = flag.String("large-dir", "", "directory in which BenchmarkLarge keeps its stores for the next run; empty: a temporary one")
 )
 
 const (
@@ -180,6 +182,13 @@ func (d *largeDisk) write(b *testing.B, n int) (applier time.Duration) {
 		for i := range blocks {
 			blocks[i] = d.rng.Uint64N(d.blocks)
 		}
+		if *largePreload {
+			for _, block := range blocks {
+				c, ch, off := place(block)
+				c.Preload(ch, off, layout.BlockSize)
+			}
+		}
+		time.Sleep(*largeSync)
 		start := cpuTime(unix.CLOCK_THREAD_CPUTIME_ID)
 		for _, block := range blocks[:min(n, largeDepth)] {
 			c, ch, off := place(block)
@@ -220,7 +229,8 @@ func (d *largeDisk) measureWrites(b *testing.B, n int) {
 		flushed, compacted := indexWrites(d.s)
 		return map[string]float64{
 			"cpu-µs": cpuTime(unix.CLOCK_PROCESS_CPUTIME_ID).Seconds() * 1e6, "allocs": float64(mem.Mallocs),
-			"index-misses": float64(d.s.index.DB.Metrics().BlockCache.Misses),
+			"map-misses": float64(d.s.MapCache().Misses), "preloads": float64(d.s.MapCache().Preloads),
+			"index-misses": float64(d.s.IndexCache().Misses),
 			"flushed-B":    float64(flushed), "compacted-B": float64(compacted),
 		}
 	}

@@ -43,6 +43,9 @@ func Open(fs vfs.FS, dir string, id Identity, opts Options) (*Store, error) {
 	if err := s.open(fs, dir, id); err != nil {
 		return nil, errors.Join(err, s.closeFiles())
 	}
+	if s.concurrent() {
+		s.preloader.start()
+	}
 	return s, nil
 }
 

@@ -32,6 +32,8 @@ type Store struct {
 	// journal records the blocks in use for the next Open. search is nil unless Open left blocks to be found.
 	journal *summary.Journal
 	search  *summary.Search
+	// preloader fills the cache ahead of writes.
+	preloader preloader
 	// incoming counts the blocks of installers and of defragmentation copies.
 	incoming atomic.Int64
 	// pressure is signaled when deferred writes need a checkpoint.
@@ -258,6 +260,7 @@ func (s *Store) Close() error {
 	if s.closed.Swap(true) {
 		return nil
 	}
+	s.preloader.stop()
 	s.freed.CloseHolds()
 	s.bin.Close()
 	if s.search != nil {

@@ -210,6 +210,16 @@ func (c *Command) AppendHead(dst []byte) []byte {
 // Header returns the start of an encoded command: all fields but the checksums and the payload.
 func Header(data []byte) []byte { return data[:commandHeader] }
 
+// RangeOf returns the bytes that an entry's data changes for an initiator, without decoding or validating the rest.
+func RangeOf(data []byte) (ch layout.ChunkID, off, n uint32, ok bool) {
+	if len(data) < commandHeader || data[0] != commandVersion || !Op(data[1]).Mutates() {
+		return ch, 0, 0, false
+	}
+	le := binary.LittleEndian
+	ch = layout.ChunkID{Volume: layout.VolumeID(le.Uint64(data[8:])), Index: le.Uint32(data[4:])}
+	return ch, le.Uint32(data[64:]), le.Uint32(data[68:]), true
+}
+
 // Decode parses an entry's data into c. The payload aliases data. crcs is scratch space for the checksums and may be
 // nil. Decode returns ErrVersion for an entry from a newer release; any other error is the same on every replica.
 func (c *Command) Decode(data []byte, crcs []uint32) error {

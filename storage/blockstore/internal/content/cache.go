@@ -1,7 +1,10 @@
 package content
 
 import (
+	"cmp"
+	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
@@ -22,9 +25,22 @@ type Cache struct {
 	// all returns the contents, in no particular order.
 	all    func() []*Content
 	leaves extentmap.Counters
-	// mu lets one goroutine at a time evict. hand is the clock hand, where eviction resumes.
-	mu   sync.Mutex
-	hand int
+	// Hits and Misses count the lookups and changes that did and did not find all their leaves in memory. Preloads
+	// counts the leaves that Preload read.
+	Hits, Misses, Preloads atomic.Uint64
+	// mu lets one goroutine at a time evict. The clock hand is at chunk at of round[0]; round has the contents that it
+	// has yet to pass. A leaf thus stays for a whole round after it was used.
+	mu    sync.Mutex
+	round []*Content
+	at    int
+}
+
+func (k *Cache) count(hit bool) {
+	if hit {
+		k.Hits.Add(1)
+	} else {
+		k.Misses.Add(1)
+	}
 }
 
 // NewCache returns a cache of the given size for the contents that all returns.
@@ -47,18 +63,16 @@ func (k *Cache) Trim() {
 		return
 	}
 	defer k.mu.Unlock()
-	all := k.all()
-	// Two rounds, because the first may find only recently used leaves.
-	for range 2 * len(all) {
-		k.hand++
-		c := all[k.hand%len(all)]
-		for at := 0; ; {
-			if !over() {
+	for rounds := 0; over(); {
+		if len(k.round) == 0 {
+			// Two whole rounds, because the first may find only recently used leaves.
+			if rounds++; rounds > 2 {
 				return
 			}
-			if at = c.evict(at); at < 0 {
-				break
-			}
+			k.round = k.all()
+			slices.SortFunc(k.round, func(a, b *Content) int { return cmp.Compare(a.ID, b.ID) })
+		} else if k.at = k.round[0].evict(k.at); k.at < 0 {
+			k.round[0], k.round, k.at = nil, k.round[1:], 0
 		}
 	}
 }

@@ -21,12 +21,15 @@ func (c *Content) Remap(id layout.ChunkID, first, n uint32, ents []extent.Entry,
 		change.Inherited = inherited
 	}
 	c.mu.Lock()
-	for {
+	for attempt := 0; ; attempt++ {
 		if c.mu.removed {
 			c.mu.Unlock()
 			return ErrRemoved
 		}
 		missing, ok := c.mu.Prepare(&change)
+		if attempt == 0 {
+			c.Cache.count(ok)
+		}
 		if ok {
 			break
 		}

@@ -21,9 +21,12 @@ type absent struct {
 // Lookup fills ents with a consistent view of the entries for consecutive blocks of a chunk, including inherited ones,
 // and pins the blocks. The caller must pass the returned slot to Unpin after reading them.
 func (c *Content) Lookup(id layout.ChunkID, first uint32, ents []extent.Entry) (slot int, err error) {
-	for range loadAttemptsMax + 2*(len(ents)/extent.LeafBlocks) {
+	for attempt := range loadAttemptsMax + 2*(len(ents)/extent.LeafBlocks) {
 		c.mu.RLock()
 		slot, missing, err := c.fillLocked(id, first, ents)
+		if attempt == 0 && err == nil {
+			c.Cache.count(slot >= 0)
+		}
 		if slot >= 0 || err != nil {
 			c.mu.RUnlock()
 			return slot, err
@@ -36,15 +39,9 @@ func (c *Content) Lookup(id layout.ChunkID, first uint32, ents []extent.Entry) (
 			}
 			continue
 		}
-		ch, inc := c.mu.Chunks[id], c.mu.record.Incarnation
-		changes := ch.Changes
-		c.mu.RUnlock()
-		l, err := c.Index.Leaf(inc, extent.LeafID{Chunk: id, Index: missing.leaf})
-		if err != nil {
+		if _, err := c.loadAndUnlock(id, missing.leaf); err != nil {
 			return -1, err
 		}
-		c.insert(ch, changes, missing.leaf, l)
-		c.Cache.Trim()
 	}
 	return c.lookupSlow(id, first, ents)
 }
@@ -75,14 +72,31 @@ func (c *Content) lookupSlow(id layout.ChunkID, first uint32, ents []extent.Entr
 	}
 }
 
-// insert caches a leaf that was read from the index, unless ch.Changes no longer equals changes, in which case the leaf
-// may be stale.
-func (c *Content) insert(ch *extentmap.Chunk, changes uint64, i uint32, l *extent.Leaf) {
+// loadAndUnlock releases the shared lock, under which leaf i of a chunk was found absent, and reads the leaf from the
+// index into the cache.
+func (c *Content) loadAndUnlock(id layout.ChunkID, i uint32) (cached bool, err error) {
+	ch, inc := c.mu.Chunks[id], c.mu.record.Incarnation
+	changes := ch.Changes
+	c.mu.RUnlock()
+	l, err := c.Index.Leaf(inc, extent.LeafID{Chunk: id, Index: i})
+	if err != nil {
+		return false, err
+	}
+	cached = c.insert(ch, changes, i, l)
+	c.Cache.Trim()
+	return cached, nil
+}
+
+// insert caches a leaf that was read from the index. It returns false if ch.Changes no longer equals changes, in which
+// case the leaf may be stale.
+func (c *Content) insert(ch *extentmap.Chunk, changes uint64, i uint32, l *extent.Leaf) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.mu.Chunks[ch.ID()] == ch && ch.Changes == changes && ch.Leaf(i) == nil {
+	current := c.mu.Chunks[ch.ID()] == ch && ch.Changes == changes
+	if current && ch.Leaf(i) == nil {
 		c.insertLocked(ch, i, l)
 	}
+	return current
 }
 
 // insertLocked caches a leaf that was read from the index. l is nil if the index has no such leaf.

@@ -217,6 +217,17 @@ func (x *Index) Size() int64 {
 	return int64(x.DB.Metrics().DiskSpaceUsage())
 }
 
+// CacheCounts returns the hits and misses of the block cache, or 0 if the index is closed.
+func (x *Index) CacheCounts() (hits, misses int64) {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	if x.closed {
+		return 0, 0
+	}
+	m := x.DB.Metrics().BlockCache
+	return m.Hits, m.Misses
+}
+
 // Close closes the index.
 func (x *Index) Close() error {
 	x.mu.Lock()
