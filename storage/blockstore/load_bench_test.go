@@ -1,11 +1,13 @@
 package blockstore
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"path"
+	"path/filepath"
 	"runtime"
 	"strconv"
 	"strings"
@@ -14,8 +16,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/allocator"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/summary"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
@@ -28,6 +32,7 @@ var (
 	largeWrites  = flag.Int("large-writes", 200000, "writes that BenchmarkLarge measures, after half as many to warm up")
 	largeSync    = flag.Duration("large-sync", 500*time.Microsecond, "duration of a sync of the raft log in BenchmarkLarge")
 	largePreload = flag.Bool("large-preload", true, "BenchmarkLarge preloads the maps during the sync")
+	restartGiB   = flag.Int("restart-gib", 256, "size of the disk of BenchmarkRestart, in GiB")
 	largeDeltas  = flag.Bool("large-deltas", true, "whether BenchmarkLarge upgrades its stores, so that checkpoints write deltas")
 	largeDir     = flag.String("large-dir", "", "directory in which BenchmarkLarge keeps its stores for the next run; empty: a temporary one")
 )
@@ -41,7 +46,8 @@ const (
 
 // BenchmarkLarge measures full disks on which no two blocks are adjacent: 4 KiB random writes, and a restart after
 // them. The index is synthetic and the data file is sparse, so only the index takes space. The default cache is scaled
-// down, so that the maps of the first disk fit and those of the second do not.
+// down, so that the maps of the first disk fit and those of the second do not. The first open of a new store reads all
+// leaves, as after an upgrade.
 func BenchmarkLarge(b *testing.B) {
 	for size := range strings.SplitSeq(*largeGiB, ",") {
 		gib, err := strconv.Atoi(size)
@@ -65,6 +71,69 @@ func BenchmarkLarge(b *testing.B) {
 			b.ReportMetric(0, "ns/op")
 		})
 	}
+}
+
+// BenchmarkRestart opens a disk of -restart-gib with the page cache cold, and the summary at its worst: the bitmap is
+// random, and the journal nearly at its longest. The store has no leaves, which Open does not read, so 4 TiB take less
+// than 1 GiB.
+func BenchmarkRestart(b *testing.B) {
+	if checkSummary {
+		b.Skip("with the tag invariants, Open compares the summary with the leaves")
+	}
+	d := &largeDisk{dir: b.TempDir(), opts: DefaultOptions(), blocks: uint64(*restartGiB) << 30 / layout.BlockSize}
+	d.rng = rand.New(rand.NewPCG(1, 2))
+	d.fillSummary(b)
+	for b.Loop() {
+		files, err := filepath.Glob(path.Join(d.dir, "index", "*"))
+		check(b, err)
+		for _, name := range files {
+			f, err := os.Open(name)
+			check(b, err)
+			check(b, errors.Join(unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED), f.Close()))
+		}
+		before := heap()
+		d.open(b, "restart")
+		b.ReportMetric(float64(heap()-before)/(1<<20), "heap-MiB")
+		b.ReportMetric(float64(d.s.Space().Volumes[1].Content)/(1<<30), "used-GiB")
+		d.close(b)
+	}
+	b.ReportMetric(0, "ns/op")
+}
+
+// fillSummary creates a store with nothing but a summary, in which seven of eight blocks are in use.
+func (d *largeDisk) fillSummary(b *testing.B) {
+	b.Helper()
+	s, err := Open(dropFS{vfs.OS()}, d.dir, testID, d.opts)
+	check(b, err)
+	incarnation := create(b, s, 1).content.Incarnation()
+	used := allocator.NewBitmap(extent.Addr(d.blocks))
+	for i := 1; i < len(used); i++ {
+		used[i] = d.rng.Uint64() | d.rng.Uint64() | d.rng.Uint64()
+	}
+	batch := s.index.DB.NewBatch()
+	j, err := summary.Replace(batch, used)
+	check(b, errors.Join(err, s.index.Write(batch)))
+	runs := make([]extent.Run, 1<<14)
+	// A cycle writes the pages and half as much journal. Stop shortly before the end of the second.
+	for written := 0; written < 8*len(used)*28/10; {
+		for i := range runs {
+			runs[i] = extent.Run{Start: extent.Addr(1 + d.rng.Uint64N(d.blocks-1)), N: 1}
+		}
+		j.Free(runs[:len(runs)/8])
+		j.Use(runs[len(runs)/8:])
+		batch = s.index.DB.NewBatch()
+		check(b, j.AddTo(batch))
+		written += batch.Len()
+		check(b, s.index.Commit(batch))
+	}
+	m := extentmap.NewSummary()
+	m.Counts[1] = extentmap.Counts{Usage: int64(used.Count())}
+	for i := range uint32(d.blocks / chunkBlocks) {
+		m.Present[layout.ChunkID{Volume: 1, Index: i}] = []uint64{^uint64(0)}
+	}
+	batch = s.index.DB.NewBatch()
+	check(b, errors.Join(summary.AddMap(batch, incarnation, m), s.index.Write(batch), s.Close()))
+	check(b, os.Truncate(path.Join(d.dir, disk.BlocksName), int64(d.blocks)*layout.BlockSize))
 }
 
 // largeDisk is a store of BenchmarkLarge. It has one volume, whose chunks are dealt to the copysets in turn.
