@@ -15,6 +15,8 @@ var pure = []string{
 	"chunkserver/internal/copyset",
 	"metaserver/internal/placement",
 	"metaserver/internal/qos",
+	"storage/internal/congestion",
+	"storage/internal/fair",
 	"storage/layout",
 }
 
