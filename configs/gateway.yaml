@@ -11,7 +11,7 @@ advertise: []
 # HOST:PORT of every metaserver.
 metaservers:
   - 127.0.0.1:7400
-# Limit on the data in flight to and from the chunkservers, for all volumes together, in bytes. At least 16 MiB.
+# Limit on the reads and writes of 64 KiB or more in flight to the chunkservers, for all volumes together, in bytes. At least 16 MiB.
 in-flight-bytes: 268435456
 # Registration of the targets with an iSNS server.
 isns:

@@ -19,7 +19,7 @@ type Config struct {
 	Advertise []string `yaml:"advertise"`
 	// Metaservers lists the HOST:PORT addresses of all metaservers.
 	Metaservers []string `yaml:"metaservers"`
-	// InFlight limits the bytes in flight to and from the store, across all volumes.
+	// InFlight limits the bytes of large reads and writes in flight to and from the store, across all volumes.
 	InFlight int64 `yaml:"in-flight-bytes"`
 	// ISNS configures the registration of targets with an iSNS server. It is off by default.
 	ISNS ISNSConfig `yaml:"isns"`

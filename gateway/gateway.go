@@ -58,6 +58,7 @@ type Gateway struct {
 	cfg      Config
 	opts     Options
 	log      *zap.Logger
+	router   *chunkclient.Router
 	volumes  *volumes.Volumes
 	registry *target.Registry
 	portal   atomic.Pointer[portal.Portal]
@@ -132,6 +133,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	}
 	g.id.Store(reg.GetId())
 	router := chunkclient.NewRouter(chunkclient.Options{Cluster: reg.GetClusterId(), Identity: g.opts.Identity})
+	g.router = router
 	g.volumes = volumes.New(volumes.Config{
 		Log: g.log, Store: router, Meta: meta.Node(), Gateway: reg.GetId(), Port: uint16(reg.GetRelativePort()), InFlight: g.cfg.InFlight,
 		Unit: func(id layout.VolumeID) *lu.Unit { return g.registry.Unit(uint64(id)) },

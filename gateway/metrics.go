@@ -37,7 +37,7 @@ var (
 	descMoved      = prometheus.NewDesc("ashlar_gateway_volume_bytes_total", "Bytes read from and written to a volume.", []string{"volume", "direction"}, nil)
 	descLatency    = prometheus.NewDesc("ashlar_gateway_volume_latency_seconds", "Latency of the store for the reads and writes of a volume.", []string{"volume"}, nil)
 	descWaiting    = prometheus.NewDesc("ashlar_gateway_volume_waiting_operations", "Number of reads and writes of a volume in flight.", []string{"volume"}, nil)
-	descHeld       = prometheus.NewDesc("ashlar_gateway_volume_held_seconds_total", "Time that the operations of a volume were throttled by the limit on bytes in flight.", []string{"volume"}, nil)
+	descHeld       = prometheus.NewDesc("ashlar_gateway_volume_held_seconds_total", "Time that the operations of a volume waited for the congestion window of a chunkserver, or for the limit on bytes in flight.", []string{"volume"}, nil)
 )
 
 // Metrics of each volume that has a limit or a weight.
@@ -73,6 +73,9 @@ func buckets(n *qos.Counts, every int) (uint64, map[float64]uint64) {
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 	prometheus.DescribeByCollect(c, ch)
 	for _, d := range []*prometheus.Desc{descLimit, descShare, descWeight, descLimited, descOverruns} {
+		ch <- d
+	}
+	for _, d := range flowDescs {
 		ch <- d
 	}
 	for _, d := range []*prometheus.Desc{descMoves, descOperations, descMoved, descLatency, descAllLatency, descWaiting, descHeld} {
@@ -138,6 +141,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 		count(descMoves, c.g.volumes.Moves())
 		c.volumes(ch)
 		c.limits(ch)
+		c.flow(ch)
 	}
 	count(descAborted, s.Session.Aborted)
 	count(descFailed, s.Session.Failed)

@@ -26,8 +26,8 @@ func (r *Router) Broken() map[layout.ChunkserverID]stream.Break {
 			if address != "" {
 				_, _ = r.connect(cs, address) // the next call checks the link
 			}
-		} else if s, ok := l.Link.(*streamLink); ok {
-			if b := s.contact.Broken(); b != nil {
+		} else if s, ok := l.Link.(*pair); ok {
+			if b := s.small.contact.Broken(); b != nil {
 				out[cs] = *b
 			}
 		}

@@ -1,16 +1,20 @@
-// Package chunkclient sends requests to the leaders of copysets. It keeps one connection per chunkserver, which carries
+// Package chunkclient sends requests to the leaders of copysets. It keeps one link per chunkserver, which carries
 // batched requests for all copysets, and caches the leader of each copyset.
 //
-//	Router.Do ── leader cache ──► link to chunkserver 3 ══ one stream, batches ══► api/chunk/v1
-//	    ▲                                                                             │
-//	    └────────── status: done, or "not leader, ask 5", or try again ◄──────────────┘
+//	Router.Do ── leader cache ──► queue, window ──► link to chunkserver 3 ══ two streams, batches ══► api/chunk/v1
+//	    ▲                                                                                                │
+//	    └────────── status: done, or "not leader, ask 5", or try again ◄─────────────────────────────────┘
+//
+// Each link has a congestion window that is sized by the measured delay. Requests that do not fit wait in a queue, where
+// volumes take turns by weight and small requests pass large ones. Small and large requests have separate streams.
 //
 // The goroutine that starts a request encodes it into the pending batch, using package chunkwire. Responses are parsed
 // in place in the stream's buffer. If no other request is in flight, the caller writes the batch itself. Otherwise the
 // link first lets runnable goroutines add their requests, so batches grow with the load.
 //
 // A request is retried until it gets a final response or its context is done. Retries are safe, because the copyset
-// recognizes a mutation by its sequence number.
+// recognizes a mutation by its sequence number. A request times out only if it makes no progress, never because it
+// waited in the queue.
 package chunkclient
 
 import (
@@ -35,9 +39,9 @@ type Call struct {
 	// began is when the call was started on its link.
 	began time.Time
 	done  chan struct{}
-	// timer bounds the wait for done; nil before the first wait, and stopped between waits.
-	timer *time.Timer
-	mu    struct {
+	// ticket is the zero value for a call that was not started by a router.
+	ticket ticket
+	mu     struct {
 		sync.Mutex
 		// over is set once the call is finished or forgotten. Dst is not touched after that.
 		over bool
@@ -49,24 +53,25 @@ func NewCall() *Call { return &Call{done: make(chan struct{}, 1)} }
 
 // reset clears a call that is done or was never started. A forgotten call must be left to the garbage collector
 // instead.
-func (c *Call) reset() { *c = Call{done: c.done, timer: c.timer} }
+func (c *Call) reset() { *c = Call{done: c.done} }
 
 // Done returns a channel that receives one value when Response or Err has been set.
 func (c *Call) Done() <-chan struct{} { return c.done }
 
-// within returns a channel that fires after d. The caller must stop c.timer afterwards.
-func (c *Call) within(d time.Duration) <-chan time.Time {
-	if c.timer == nil {
-		c.timer = time.NewTimer(d)
-	} else {
-		c.timer.Reset(d)
+// finish is how a link ends a call. result is nil if there is no response.
+func (c *Call) finish(result *chunkwire.Result, fill func(c *Call)) {
+	if f := c.ticket.flow; f != nil {
+		f.done(c, result)
 	}
-	return c.timer.C
+	c.complete(fill)
 }
 
-// finish completes the call unless it is already over. fill runs while Dst still belongs to the call. The caller may
+// fail finishes the call without a response.
+func (c *Call) fail(err error) { c.finish(nil, func(c *Call) { c.Err = err }) }
+
+// complete completes the call unless it is already over. fill runs while Dst still belongs to the call. The caller may
 // reuse c as soon as Done fires, so that comes last.
-func (c *Call) finish(fill func(c *Call)) {
+func (c *Call) complete(fill func(c *Call)) {
 	c.mu.Lock()
 	over := c.mu.over
 	if !over {
@@ -82,7 +87,11 @@ func (c *Call) finish(fill func(c *Call)) {
 // Finish completes the call with a response, whose data it copies to Dst, or with err. It does nothing if the call is
 // already over.
 func (c *Call) Finish(data []byte, resp chunkwire.Result, err error) {
-	c.finish(func(c *Call) {
+	result := &resp
+	if err != nil {
+		result = nil
+	}
+	c.finish(result, func(c *Call) {
 		c.Response, c.Err = resp, err
 		copy(c.Dst, data)
 	})

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
-	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/stream"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -74,14 +73,6 @@ type batch struct {
 	requests int
 }
 
-// dial creates a link. It connects in the background, and keeps retrying while the chunkserver is down. If cs is not 0,
-// any other chunkserver at the address refuses the stream.
-func (r *Router) dial(cs layout.ChunkserverID, address string) (Link, error) {
-	h := stream.Hello{Purpose: stream.Chunk, To: cs}
-	copy(h.Cluster[:], r.opts.Cluster)
-	return newLink(r.opts.Identity, address, h), nil
-}
-
 // newLink starts a link.
 func newLink(id *trust.Identity, address string, h stream.Hello) *streamLink {
 	ctx, cancel := context.WithCancel(context.Background())
@@ -104,7 +95,7 @@ func (l *streamLink) Start(c *Call) {
 	}
 	if err != nil {
 		l.mu.Unlock()
-		c.finish(func(c *Call) { c.Err = err })
+		c.fail(err)
 		return
 	}
 	l.mu.nextID++
@@ -221,7 +212,7 @@ func (l *streamLink) answered(p *chunkwire.Response) {
 	}
 	l.mu.Unlock()
 	if c != nil {
-		c.finish(func(c *Call) { c.fill(p) })
+		c.finish(&p.Result, func(c *Call) { c.fill(p) })
 	}
 }
 
@@ -233,6 +224,6 @@ func (l *streamLink) fail(err error) {
 	l.mu.down = err
 	l.mu.Unlock()
 	for _, c := range flight {
-		c.finish(func(c *Call) { c.Err = err })
+		c.fail(err)
 	}
 }

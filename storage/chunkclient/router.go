@@ -1,31 +1,26 @@
 package chunkclient
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-const (
-	// backoffMin and backoffMax bound the exponential, jittered backoff before a retry.
-	backoffMin, backoffMax = 2 * time.Millisecond, 200 * time.Millisecond
-	// hintsMax is the number of leader hints that are followed without backoff.
-	hintsMax = 3
-)
-
 // Options tune a Router. The zero value of a field means its default.
 type Options struct {
-	// Attempt is how long to wait for one chunkserver's response before trying another. The default is 1.5 s.
+	// Attempt is how long a request may make no progress before another chunkserver is tried. Responses to earlier
+	// requests to the same chunkserver count as progress. The default is 1.5 s.
 	Attempt time.Duration
+	// WindowMax limits each chunkserver's congestion window, in bytes. One small and one large request always fit. By
+	// default there is no limit.
+	WindowMax int64
 	// Cluster is the cluster id. Chunkservers of other clusters refuse the connection.
 	Cluster []byte
 	// Identity authenticates this machine to the chunkservers. If nil, streams do not use TLS.
@@ -51,9 +46,12 @@ type Directory struct {
 type Router struct {
 	opts Options
 	// streams is set unless the caller has replaced Options.Dial.
-	streams bool
-	calls   sync.Pool // of cleared *Call
-	mu      struct {
+	streams  bool
+	calls    sync.Pool // of cleared *Call
+	created  time.Time
+	sharing  sharing
+	counters counters
+	mu       struct {
 		sync.RWMutex
 		dir     Directory
 		leaders map[layout.CopysetID]layout.ChunkserverID
@@ -65,6 +63,7 @@ type Router struct {
 
 type link struct {
 	Link
+	flow    flow
 	address string
 	// named is set if the stream names its chunkserver. All do once there is a lost chunkserver, which may return at
 	// the address of its replacement.
@@ -76,7 +75,10 @@ func NewRouter(opts Options) *Router {
 	if opts.Attempt == 0 {
 		opts.Attempt = 1500 * time.Millisecond
 	}
-	r := &Router{opts: opts, streams: opts.Dial == nil}
+	if opts.WindowMax == 0 {
+		opts.WindowMax = math.MaxInt64
+	}
+	r := &Router{opts: opts, streams: opts.Dial == nil, created: time.Now()}
 	if r.streams {
 		r.opts.Dial = func(address string) (Link, error) { return r.dial(0, address) }
 	}
@@ -174,7 +176,7 @@ func (r *Router) route(id layout.CopysetID, past layout.ChunkserverID) (*link, l
 // connect creates the link to a chunkserver, or returns the one that another caller created concurrently.
 func (r *Router) connect(cs layout.ChunkserverID, address string) (*link, error) {
 	r.mu.RLock()
-	l := &link{address: address, named: len(r.mu.lost) > 0}
+	l := &link{flow: flow{router: r}, address: address, named: len(r.mu.lost) > 0}
 	r.mu.RUnlock()
 	var err error
 	if l.named && r.streams {
@@ -218,192 +220,13 @@ func (r *Router) setLeader(id layout.CopysetID, was, cs layout.ChunkserverID) {
 	r.mu.Unlock()
 }
 
-// Attempt holds the retry state of a request in flight.
-type Attempt struct {
-	router  *Router
-	call    *Call
-	cs      layout.ChunkserverID
-	past    layout.ChunkserverID // the last chunkserver that failed; try another next
-	hints   int
-	backoff time.Duration
-	err     error
-	open    bool
-}
-
-// Open reports whether an earlier try of the request may have taken effect, or still may, because it got no response or
-// an inconclusive one.
-func (a *Attempt) Open() bool { return a.open }
-
-// Begin sends req for the first time. dst receives the data of a read. The caller must then call End.
-func (r *Router) Begin(a *Attempt, req *chunkwire.Request, dst []byte) {
-	*a = Attempt{router: r, backoff: backoffMin}
-	a.start(req, dst)
-}
-
-func (a *Attempt) start(req *chunkwire.Request, dst []byte) {
-	a.call, _ = a.router.calls.Get().(*Call)
-	if a.call == nil {
-		a.call = NewCall()
-	}
-	a.call.Request, a.call.Dst = *req, dst
-	l, cs, err := a.router.route(req.Copyset, a.past)
-	a.cs = cs
-	if err != nil {
-		a.call.finish(func(c *Call) { c.Err = err })
-		return
-	}
-	l.Start(a.call)
-}
-
-// End waits for a final response, retrying as often as needed. It returns an error if ctx is done, stop is closed
-// (ErrStopped) or the router is closed. A mutation may or may not have taken effect in those cases.
-//
-// If again is not nil, it is called before each retry to update the request. An error from it stops the retries.
-func (a *Attempt) End(ctx context.Context, stop <-chan struct{}, again func(*chunkwire.Request) error) (chunkwire.Result, error) {
-	for {
-		resp, answered, err := a.wait(ctx, stop)
-		if err != nil {
-			return chunkwire.Result{}, err
-		}
-		if answered {
-			return resp, nil
-		}
-		req, dst := a.call.Request, a.call.Dst
-		if err := a.pause(ctx, stop); err != nil {
-			return chunkwire.Result{}, err
-		}
-		if again != nil {
-			if err := again(&req); err != nil {
-				return chunkwire.Result{}, err
-			}
-		}
-		a.start(&req, dst)
-	}
-}
-
-// Do calls Begin and End.
-func (r *Router) Do(ctx context.Context, req *chunkwire.Request, dst []byte) (chunkwire.Result, error) {
-	var a Attempt
-	r.Begin(&a, req, dst)
-	return a.End(ctx, nil, nil)
-}
-
-// wait waits for one response. answered is false if the request has to be retried.
-func (a *Attempt) wait(ctx context.Context, stop <-chan struct{}) (resp chunkwire.Result, answered bool, err error) {
-	c := a.call
-	if over, err := a.await(ctx, stop); !over {
-		return chunkwire.Result{}, false, err
-	}
-	if c.Err == nil {
-		return a.judge(c)
-	}
-	if errors.Is(c.Err, ErrClosed) && a.router.isClosed() {
-		return chunkwire.Result{}, false, ErrClosed
-	}
-	a.err, a.open = c.Err, true
-	a.router.setLeader(c.Request.Copyset, a.cs, 0)
-	a.past = a.cs
-	return chunkwire.Result{}, false, nil
-}
-
-// await waits until the call is over, or abandons it: permanently if it returns an error, otherwise to retry elsewhere.
-func (a *Attempt) await(ctx context.Context, stop <-chan struct{}) (over bool, err error) {
-	c := a.call
-	select {
-	case <-c.done:
-		return true, nil
-	default:
-	}
-	late := c.within(a.router.opts.Attempt)
-	defer c.timer.Stop()
-	select {
-	case <-c.done:
-		return true, nil
-	case <-ctx.Done():
-		err = fmt.Errorf("chunkclient: copyset %d: %w (last: %w)", c.Request.Copyset, context.Cause(ctx), a.last())
-	case <-stop:
-		err = ErrStopped
-	case <-late:
-	}
-	if !c.Forget() {
-		<-c.done
-		return true, nil
-	}
-	// The link may still hold the forgotten call, so continue with a copy.
-	a.call = &Call{Request: c.Request, Dst: c.Dst, done: make(chan struct{}, 1)}
-	if err == nil {
-		a.err, a.open = fmt.Errorf("chunkserver %d did not answer within %v", a.cs, a.router.opts.Attempt), true
-		a.router.setLeader(c.Request.Copyset, a.cs, 0)
-		a.past = a.cs
-	}
-	return false, err
-}
-
 func (r *Router) isClosed() bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	return r.mu.closed
 }
 
-// judge decides whether a response is final.
-func (a *Attempt) judge(c *Call) (chunkwire.Result, bool, error) {
-	id := c.Request.Copyset
-	switch c.Response.Status {
-	case chunkwire.NotLeader:
-		a.err = fmt.Errorf("chunkserver %d does not lead copyset %d", a.cs, id)
-		a.router.setLeader(id, a.cs, c.Response.Leader)
-		if c.Response.Leader != 0 && c.Response.Leader != a.cs && a.hints < hintsMax {
-			a.hints++
-			a.backoff = 0
-		}
-		a.past = a.cs
-		return chunkwire.Result{}, false, nil
-	case chunkwire.NoSuchCopyset:
-		a.err = fmt.Errorf("chunkserver %d has no peer of copyset %d", a.cs, id)
-		a.router.setLeader(id, a.cs, 0)
-		a.past = a.cs
-		return chunkwire.Result{}, false, nil
-	case chunkwire.Busy, chunkwire.NotReady:
-		a.open = a.open || c.Response.Status == chunkwire.NotReady
-		a.err = fmt.Errorf("chunkserver %d: copyset %d: %s", a.cs, id, c.Response.Message)
-		return chunkwire.Result{}, false, nil
-	case chunkwire.IO:
-		a.open = true
-		a.err = fmt.Errorf("chunkserver %d: copyset %d: disk: %s", a.cs, id, c.Response.Message)
-		a.router.setLeader(id, a.cs, 0)
-		a.past = a.cs
-		return chunkwire.Result{}, false, nil
-	}
-	a.router.setLeader(id, a.cs, a.cs)
-	resp := c.Response
-	c.reset()
-	a.router.calls.Put(c)
-	a.call = nil
-	return resp, true, nil
-}
-
-func (a *Attempt) pause(ctx context.Context, stop <-chan struct{}) error {
-	if a.backoff == 0 {
-		a.backoff = backoffMin
-		return nil
-	}
-	d := a.backoff/2 + a.router.opts.Below(a.backoff)
-	a.backoff = min(2*a.backoff, backoffMax)
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-stop:
-		return ErrStopped
-	case <-ctx.Done():
-		return fmt.Errorf("chunkclient: %w (last: %w)", context.Cause(ctx), a.last())
-	}
-}
-
-func (a *Attempt) last() error {
-	if a.err == nil {
-		return errors.New("no answer yet")
-	}
-	return a.err
+// now returns the time since the Unix epoch. It ignores changes of the wall clock after the router was created.
+func (r *Router) now() time.Duration {
+	return time.Duration(r.created.UnixNano()) + time.Since(r.created)
 }

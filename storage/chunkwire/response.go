@@ -46,6 +46,8 @@ type Result struct {
 	Runs    []layout.Run
 	// Cut is the highest write barrier number used so far.
 	Cut uint64
+	// Shared reports that the chunkserver is serving several volumes.
+	Shared bool
 }
 
 // Response is the response to a Request.
@@ -71,6 +73,7 @@ const (
 	responseMessage          = 9
 	responseRuns             = 10
 	responseCut              = 11
+	responseShared           = 12
 )
 
 // LendMin is the minimum size, in bytes, at which a response's data is sent without copying. Smaller data is cheaper to
@@ -80,7 +83,8 @@ const LendMin = 16 << 10
 // Size returns the length of the response's content, in bytes.
 func (p *Response) Size() int {
 	n := protofield.SizeVarint(p.ID) + protofield.SizeVarint(uint64(p.Status)) + protofield.SizeVarint(uint64(p.Leader)) +
-		protofield.SizeVarint(uint64(p.AccessGeneration)) + protofield.SizeVarint(uint64(p.Offset)) + protofield.SizeVarint(p.Cut)
+		protofield.SizeVarint(uint64(p.AccessGeneration)) + protofield.SizeVarint(uint64(p.Offset)) + protofield.SizeVarint(p.Cut) +
+		protofield.SizeVarint(protowire.EncodeBool(p.Shared))
 	if len(p.Data) > 0 {
 		n += protofield.SizeBytes(len(p.Data))
 	}
@@ -129,7 +133,8 @@ func (p *Response) AppendTo(f *stream.Frame) {
 	for i := range p.Runs {
 		b = appendRun(b, &p.Runs[i])
 	}
-	f.Buf = protofield.AppendVarint(b, responseCut, p.Cut)
+	b = protofield.AppendVarint(b, responseCut, p.Cut)
+	f.Buf = protofield.AppendVarint(b, responseShared, protowire.EncodeBool(p.Shared))
 }
 
 // parse parses a response into p, reusing only its checksum buffer.
@@ -180,6 +185,8 @@ func (p *Response) number(num protowire.Number, v uint64) {
 		p.Offset = uint32(v)
 	case responseCut:
 		p.Cut = v
+	case responseShared:
+		p.Shared = v != 0
 	}
 }
 

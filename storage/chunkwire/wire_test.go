@@ -109,7 +109,7 @@ func generatedRequest(r *Request) *chunkv1.Request {
 func generatedResponse(p *Response) *chunkv1.Response {
 	out := &chunkv1.Response{
 		Id: p.ID, Status: chunkv1.Status(p.Status), Data: bytes.Clone(p.Data), Crcs: slices.Clone(p.CRCs), Leader: uint64(p.Leader),
-		Fence: fenceOf(p.Fence), AccessGeneration: uint64(p.AccessGeneration), Offset: p.Offset, Message: p.Message, Cut: p.Cut,
+		Fence: fenceOf(p.Fence), AccessGeneration: uint64(p.AccessGeneration), Offset: p.Offset, Message: p.Message, Cut: p.Cut, Shared: p.Shared,
 	}
 	for _, r := range p.Runs {
 		out.Runs = append(out.Runs, &chunkv1.Run{Offset: r.Offset, Length: r.Length, Allocated: r.Allocated})

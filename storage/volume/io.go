@@ -51,7 +51,12 @@ type operation struct {
 	// showed that it wants the operation.
 	tenancy tenancy
 	wanted  wanted
-	charge  int64 // bytes acquired from Client.bytes
+	volume  layout.VolumeID
+	// bytes is the operation's share of Client.budget. It has that share while charged is set.
+	bytes   int64
+	charged bool
+	// waited is how long the operation has waited for the budget and for windows.
+	waited  time.Duration
 	extents []layout.Extent
 	pieces  []piece
 }
@@ -140,15 +145,11 @@ func (o *operation) do(ctx context.Context, op chunkwire.Op, data []byte, off, l
 	if err := o.enter(ctx); err != nil {
 		return nil, err
 	}
-	charge := min(int64(len(data)), h.client.most)
-	if err := h.client.take(ctx, h, charge); err != nil {
-		return nil, err
-	}
-	o.charge = charge
-	defer h.client.free(o)
 	h.mu.Lock()
 	placement := h.mu.placement
 	h.mu.Unlock()
+	o.volume, o.bytes, o.waited = placement.Volume, h.client.chargeFor(data), 0
+	defer h.client.free(o)
 	var ok bool
 	if o.extents, ok = placement.Split(o.extents[:0], off, length); !ok {
 		return nil, fmt.Errorf("%w: %d bytes at %d of %d", ErrOutOfRange, length, off, placement.Size)
@@ -165,34 +166,6 @@ func (o *operation) do(ctx context.Context, op chunkwire.Op, data []byte, off, l
 
 // piecesAtOnce limits the pieces of one operation in flight. A large discard has many.
 const piecesAtOnce = 32
-
-// take waits until an operation of h may put more bytes in flight.
-func (c *Client) take(ctx context.Context, h *Handle, bytes int64) error {
-	if ctx.Err() == nil && c.bytes.TryAcquire(bytes) {
-		return nil
-	}
-	began := time.Now()
-	err := c.bytes.Acquire(ctx, bytes)
-	if c.Held != nil {
-		h.mu.Lock()
-		id := h.mu.placement.Volume
-		h.mu.Unlock()
-		c.Held(id, time.Since(began))
-	}
-	if err != nil {
-		return context.Cause(ctx)
-	}
-	return nil
-}
-
-// free releases the operation's share of the bytes in flight. An operation that is waiting for a leader, its initiator
-// or a sequence number holds no share. Otherwise one copyset without a quorum would stall all volumes.
-func (c *Client) free(o *operation) {
-	if o.charge > 0 {
-		c.bytes.Release(o.charge)
-		o.charge = 0
-	}
-}
 
 func (o *operation) runPieces(ctx context.Context, op chunkwire.Op, data []byte, off int64) ([]Run, error) {
 	var runs []Run
@@ -266,17 +239,6 @@ func (o *operation) begin(ctx context.Context, p *piece, op chunkwire.Op, e layo
 	return nil
 }
 
-// send sends a piece that has no request in flight.
-func (o *operation) send(ctx context.Context, p *piece) error {
-	h := o.handle
-	if err := o.stamp(ctx, p, &p.request); err != nil {
-		return err
-	}
-	p.sent = true
-	h.client.doer.Begin(&p.attempt, &p.request, p.buf)
-	return nil
-}
-
 // stamp puts the handle's current fencing numbers into a request. An operation that was canceled before a call to Fence
 // gets none, so Fence covers all its requests. It returns errNotProven if the operation has to go through prove first.
 func (o *operation) stamp(ctx context.Context, p *piece, r *chunkwire.Request) error {
@@ -315,16 +277,15 @@ func (h *Handle) stampAccessLocked(ctx context.Context, r *chunkwire.Request) {
 }
 
 // prepareRetry updates a request for a retry. A mutation stays in its epoch even if that has been superseded, because only
-// there does its sequence number show whether it took effect. A read is resent in the next epoch.
+// there does its sequence number show whether it took effect. A read is resent in the next epoch. prepareRetry does not
+// wait for a liveness check, but returns chunkclient.ErrNoTurn.
 func (o *operation) prepareRetry(ctx context.Context, p *piece, r *chunkwire.Request) error {
 	h := o.handle
 	if r.Seq == 0 {
 		return o.stamp(ctx, p, r)
 	}
-	for h.late(o.wanted) {
-		if err := o.checkLiveness(ctx); err != nil {
-			return err
-		}
+	if h.late(o.wanted) {
+		return chunkclient.ErrNoTurn
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -376,10 +337,6 @@ func (h *Handle) progress(t tenancy) {
 func (o *operation) finish(ctx context.Context, p *piece) (chunkwire.Result, error) {
 	h := o.handle
 	defer h.settlePiece(p)
-	again := func(r *chunkwire.Request) error {
-		h.client.free(o)
-		return o.prepareRetry(ctx, p, r)
-	}
 	for {
 		if !p.sent {
 			err := o.send(ctx, p)
@@ -392,7 +349,7 @@ func (o *operation) finish(ctx context.Context, p *piece) (chunkwire.Result, err
 			}
 			continue
 		}
-		resp, err := p.attempt.End(ctx, h.lost, again)
+		resp, err := o.await(ctx, p)
 		switch {
 		case errors.Is(err, errNotProven):
 		case err != nil:

@@ -52,8 +52,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/clock"
@@ -97,16 +95,15 @@ const sectorSize = 512
 
 // Client opens handles, which share one limit on the bytes in flight.
 type Client struct {
-	// Held, if not nil, is called with the time for which that limit throttled an operation. Set it before the first
-	// Open.
+	// Held, if not nil, is called with the time for which an operation waited for that limit, or for the window of a
+	// chunkserver. Set it before the first Open.
 	Held func(layout.VolumeID, time.Duration)
 
 	doer       Doer
 	attacher   Attacher
 	moved      func(Move)
 	hangs      hangs
-	bytes      *semaphore.Weighted
-	most       int64
+	budget     budget
 	background sync.WaitGroup
 	outage     outage
 	numbers    numbers
@@ -114,14 +111,14 @@ type Client struct {
 	weights    weights
 }
 
-// New returns a client. inFlight limits the bytes of data in flight, and must be at least 1. If moved is not nil, it is
-// called for each Move, by the operation that requested the epoch.
+// New returns a client. inFlight limits the bytes in flight of operations of 64 KiB or more, and must be at least 1. If
+// moved is not nil, it is called for each Move, by the operation that requested the epoch.
 func New(doer Doer, attacher Attacher, inFlight int64, moved func(Move)) *Client {
 	if moved == nil {
 		moved = func(Move) {}
 	}
 	return &Client{
-		doer: doer, attacher: attacher, moved: moved, hangs: hangs{clock: clock.New()}, bytes: semaphore.NewWeighted(inFlight), most: inFlight,
+		doer: doer, attacher: attacher, moved: moved, hangs: hangs{clock: clock.New()}, budget: budget{most: inFlight},
 	}
 }
 

@@ -3,13 +3,14 @@ package volume
 import (
 	"sync"
 
+	"github.com/ashlar-storage/ashlar/storage/chunkclient"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // The range and the default of a volume's weight.
 const (
 	WeightMin     = 1
-	WeightDefault = 100
+	WeightDefault = chunkclient.WeightDefault
 	WeightMax     = 10000
 )
 

@@ -600,7 +600,10 @@ type Response struct {
 	// runs is the result of OP_ALLOCATION.
 	Runs []*Run `protobuf:"bytes,10,rep,name=runs,proto3" json:"runs,omitempty"`
 	// cut, for an OP_HOLD that fails with STATUS_STALE_CUT, is the highest number used so far.
-	Cut           uint64 `protobuf:"varint,11,opt,name=cut,proto3" json:"cut,omitempty"`
+	Cut uint64 `protobuf:"varint,11,opt,name=cut,proto3" json:"cut,omitempty"`
+	// shared reports that the chunkserver has served several volumes since the stream's previous batch of responses. It
+	// asks the client to keep fewer requests in flight, and may be ignored.
+	Shared        bool `protobuf:"varint,12,opt,name=shared,proto3" json:"shared,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -712,6 +715,13 @@ func (x *Response) GetCut() uint64 {
 	return 0
 }
 
+func (x *Response) GetShared() bool {
+	if x != nil {
+		return x.Shared
+	}
+	return false
+}
+
 // Run is a run of blocks in the same state.
 type Run struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -805,7 +815,7 @@ const file_api_chunk_v1_chunk_proto_rawDesc = "" +
 	"\x03seq\x18\v \x01(\x04R\x03seq\x12\x1b\n" +
 	"\tlow_water\x18\f \x01(\x04R\blowWater\x12\x12\n" +
 	"\x04data\x18\r \x01(\fR\x04data\x12\x12\n" +
-	"\x04crcs\x18\x0e \x03(\aR\x04crcs\"\xd4\x02\n" +
+	"\x04crcs\x18\x0e \x03(\aR\x04crcs\"\xec\x02\n" +
 	"\bResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12/\n" +
 	"\x06status\x18\x02 \x01(\x0e2\x17.ashlar.chunk.v1.StatusR\x06status\x12\x12\n" +
@@ -818,7 +828,8 @@ const file_api_chunk_v1_chunk_proto_rawDesc = "" +
 	"\amessage\x18\t \x01(\tR\amessage\x12(\n" +
 	"\x04runs\x18\n" +
 	" \x03(\v2\x14.ashlar.chunk.v1.RunR\x04runs\x12\x10\n" +
-	"\x03cut\x18\v \x01(\x04R\x03cut\"S\n" +
+	"\x03cut\x18\v \x01(\x04R\x03cut\x12\x16\n" +
+	"\x06shared\x18\f \x01(\bR\x06shared\"S\n" +
 	"\x03Run\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\rR\x06offset\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\rR\x06length\x12\x1c\n" +

@@ -26,6 +26,7 @@ func (se *session) begin(r *chunkwire.Request) {
 		return
 	}
 	se.s.stats.count(r)
+	se.s.sharing.note(r)
 	switch r.Op {
 	case chunkwire.Read, chunkwire.Allocation:
 		se.read(g, r, w)

@@ -90,6 +90,7 @@ type Server struct {
 	groups  groups
 	readers *readers
 	stats   Stats
+	sharing sharing
 	// observer may be nil.
 	observer Observer
 }
@@ -158,6 +159,8 @@ type session struct {
 	// Owned by the caller of Next.
 	frame *stream.Frame
 	sent  []*chunkwire.Response // in the last frame
+	// changes is the count of Server.sharing at the last frame.
+	changes uint64
 }
 
 // outlet is the sending side of a stream.
@@ -167,7 +170,7 @@ type outlet interface {
 }
 
 func newSession(s *Server, conn outlet) *session {
-	return &session{s: s, conn: conn, room: make(chan struct{}, 1), frame: stream.NewFrame(batchBytes)}
+	return &session{s: s, conn: conn, room: make(chan struct{}, 1), frame: stream.NewFrame(batchBytes), changes: s.sharing.changes.Load()}
 }
 
 // receive handles a batch. When it returns, every request has completed, copied what it needs of b, or retained b's buffer.
@@ -313,6 +316,7 @@ func (se *session) Next() *stream.Frame {
 	if len(se.sent) == 0 {
 		return nil
 	}
+	se.sent[0].Shared = se.s.sharing.changed(&se.changes)
 	se.frame.Reset()
 	write(se.frame, se.sent)
 	return se.frame

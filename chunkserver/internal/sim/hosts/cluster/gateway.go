@@ -48,9 +48,13 @@ func (cl *Cluster) gateway(id int) *Gateway {
 		process: process{cl: cl}, watch: process{cl: cl}, ID: id, Links: make([]*link, Servers), units: map[int]*unit{},
 		sessions: map[int]*session{}, known: cl.Meta.state,
 	}
-	gw.router = chunkclient.NewRouter(chunkclient.Options{Attempt: attemptMax, Dial: gw.dial, Below: func(d time.Duration) time.Duration {
+	opts := chunkclient.Options{Attempt: attemptMax, Dial: gw.dial, Below: func(d time.Duration) time.Duration {
 		return time.Duration(cl.Draw(uint64(id)) % uint64(d))
-	}})
+	}}
+	if id%2 == 1 { // one request at a time for each chunkserver, so that the others wait in the gateway's queue
+		opts.WindowMax = 1
+	}
+	gw.router = chunkclient.NewRouter(opts)
 	d := chunkclient.Directory{Members: map[layout.CopysetID][]layout.ChunkserverID{}, Addresses: map[layout.ChunkserverID]string{}}
 	for i := range cl.Servers {
 		s := layout.ChunkserverID(i + 1)
