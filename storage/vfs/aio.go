@@ -5,7 +5,6 @@ package vfs
 import (
 	"io"
 	"runtime"
-	"slices"
 	"sync"
 	"syscall"
 	"unsafe"
@@ -101,36 +100,31 @@ func (o *osFile) ReadBatch(ranges []Range) (done bool) {
 	if c == nil {
 		return false
 	}
-	_ = o.raw.Control(func(fd uintptr) { // for a closed file, the caller's ReadAt reports the error
-		for part := range slices.Chunk(ranges, aioDepth) {
-			if done = c.read(fd, part, o.f.Name()); !done {
-				return
-			}
-		}
-	})
+	_ = o.raw.Control(func(fd uintptr) { done = c.read(fd, ranges, o.f.Name()) }) // the caller's ReadAt reports a closed file
 	if c.id != 0 {
 		aioContexts.put(c)
 	}
 	return done
 }
 
-// read reads up to aioDepth ranges, and returns false if the kernel did not accept them all. In either case none is in
-// flight when it returns.
+// read reads the ranges, up to aioDepth at a time, and returns false if the kernel did not accept them all. In either
+// case none is in flight when it returns.
 func (c *aioContext) read(fd uintptr, ranges []Range, name string) bool {
 	var pinner runtime.Pinner // the kernel holds the addresses between the calls
 	defer pinner.Unpin()
-	for i, r := range ranges {
-		buf := unsafe.SliceData(r.Data)
-		pinner.Pin(buf)
-		c.blocks[i] = iocb{data: uint64(i), fd: uint32(fd), buf: uint64(uintptr(unsafe.Pointer(buf))), bytes: uint64(len(r.Data)), offset: r.Offset}
-		c.list[i] = &c.blocks[i]
-	}
-	submitted, errno := waitingCall(unix.SYS_IO_SUBMIT, c.id, uintptr(len(ranges)), uintptr(unsafe.Pointer(&c.list)), 0)
-	if errno != 0 {
-		return false
-	}
-	for left := submitted; left > 0; {
-		n, errno := waitingCall(unix.SYS_IO_GETEVENTS, c.id, uintptr(left), uintptr(left), uintptr(unsafe.Pointer(&c.events)))
+	next, end, flying := 0, len(ranges), 0
+	for next < end || flying > 0 {
+		if n := min(end-next, aioDepth-flying); n > 0 {
+			taken := c.submit(fd, ranges, next, n, &pinner)
+			if next, flying = next+taken, flying+taken; taken < n {
+				end = next
+			}
+		}
+		least := flying
+		if next < end {
+			least = aioDepth / 2 // the other half keeps the disk busy
+		}
+		n, errno := waitingCall(unix.SYS_IO_GETEVENTS, c.id, uintptr(least), aioDepth, uintptr(unsafe.Pointer(&c.events)))
 		if errno == syscall.EINTR {
 			continue
 		}
@@ -139,18 +133,38 @@ func (c *aioContext) read(fd uintptr, ranges []Range, name string) bool {
 			return false
 		}
 		for _, e := range c.events[:n] {
-			switch r := &ranges[e.data]; {
-			case e.result < 0:
-				r.Err = pathError("read", name, syscall.Errno(-e.result))
-			case e.result < int64(len(r.Data)):
-				r.Err = io.EOF
-			default:
-				r.Err = nil
-			}
+			r := &ranges[e.data]
+			r.Err = e.err(len(r.Data), name)
 		}
-		left -= n
+		flying -= n
 	}
-	return submitted == len(ranges)
+	return end == len(ranges)
+}
+
+// submit starts n ranges from first on, and returns how many the kernel has accepted.
+func (c *aioContext) submit(fd uintptr, ranges []Range, first, n int, pinner *runtime.Pinner) int {
+	for i, r := range ranges[first : first+n] {
+		buf := unsafe.SliceData(r.Data)
+		pinner.Pin(buf)
+		c.blocks[i] = iocb{data: uint64(first + i), fd: uint32(fd), buf: uint64(uintptr(unsafe.Pointer(buf))), bytes: uint64(len(r.Data)), offset: r.Offset}
+		c.list[i] = &c.blocks[i]
+	}
+	taken, errno := waitingCall(unix.SYS_IO_SUBMIT, c.id, uintptr(n), uintptr(unsafe.Pointer(&c.list)), 0)
+	if errno != 0 {
+		return 0
+	}
+	return taken
+}
+
+// err returns the error of a read of length bytes.
+func (e ioEvent) err(length int, name string) error {
+	switch {
+	case e.result < 0:
+		return pathError("read", name, syscall.Errno(-e.result))
+	case e.result < int64(length):
+		return io.EOF
+	}
+	return nil
 }
 
 // destroy waits for the reads in flight and frees the context.

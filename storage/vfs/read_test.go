@@ -74,6 +74,25 @@ func TestReadBatchWithoutAIO(t *testing.T) {
 	}
 }
 
+// TestReadBatchRefused: a batch ends when the kernel refuses one of its reads, and leaves no event for the next batch.
+func TestReadBatchRefused(t *testing.T) {
+	f, want := randomFile(t, OS(), t.TempDir(), 1, Direct)
+	ranges := make([]Range, 2*aioDepth)
+	for i := range ranges {
+		ranges[i].Data = Aligned(DirectAlign)
+	}
+	for _, bad := range []int{0, 3, aioDepth, aioDepth + 3} {
+		if ranges[bad].Offset = -DirectAlign; ReadBatch(f, ranges) {
+			t.Errorf("range %d has a negative offset, and was accepted", bad)
+		}
+		ranges[bad].Offset = 0
+		next := []Range{{Data: Aligned(DirectAlign)}, {Data: Aligned(DirectAlign), Offset: DirectAlign}}
+		if ReadBatch(f, next) && (next[0].Err != nil || !bytes.Equal(next[0].Data, want) || !errors.Is(next[1].Err, io.EOF)) {
+			t.Errorf("the next batch: %v, %v", next[0].Err, next[1].Err)
+		}
+	}
+}
+
 // TestReadCached: a hit has the file's bytes, and a range beyond the end is a miss.
 func TestReadCached(t *testing.T) {
 	each(t, func(t *testing.T, fs FS, dir string) {
