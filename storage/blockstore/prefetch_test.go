@@ -75,4 +75,9 @@ func TestPrefetch(t *testing.T) {
 	if len(fs.hints) > 0 {
 		t.Errorf("a short read prefetched %v", fs.hints)
 	}
+	c.Prefetch(chunk0, 5*layout.BlockSize, 3*layout.BlockSize)
+	c.Prefetch(chunk0, blocks*layout.BlockSize, layout.BlockSize) // a hole
+	if want := []extent.Run{{Start: addrOf(t, c, chunk0, 5), N: 1}, {Start: addrOf(t, c, chunk0, 6), N: 2}}; !slices.Equal(fs.hints, want) {
+		t.Errorf("Prefetch announced %v, want %v", fs.hints, want)
+	}
 }

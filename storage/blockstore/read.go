@@ -62,6 +62,24 @@ func (c *Copyset) ReadCached(ch layout.ChunkID, off uint32, dst []byte, crcs []u
 	return appendCRCs(crcs, ents), true
 }
 
+// Prefetch starts reading the first 32 KiB of a range into the page cache, so that one goroutine can have several reads
+// in flight. It may wait for the index. It is only a hint: Read reports the errors.
+func (c *Copyset) Prefetch(ch layout.ChunkID, off, length uint32) {
+	sp, err := extent.NewSpan(off, int(length))
+	if err != nil {
+		return
+	}
+	var few [fewBlocks]extent.Entry
+	ents := few[:min(sp.N, fewBlocks)]
+	slot, err := c.content.Lookup(ch, sp.First, ents)
+	if err != nil {
+		return
+	}
+	// The pin keeps the blocks from being rewritten until their pages are in the cache, where a direct write drops them.
+	defer c.content.Unpin(slot)
+	c.s.file.PrefetchRuns(ents)
+}
+
 // appendCRCs appends the checksums of the entries' blocks. An unallocated block has the checksum of zeroes.
 func appendCRCs(crcs []uint32, ents []extent.Entry) []uint32 {
 	for _, e := range ents {

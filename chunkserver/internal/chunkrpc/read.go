@@ -54,11 +54,11 @@ func (se *session) read(g group, p *chunkwire.Request, weight int) {
 // serveCached serves the short reads whose data is in memory, and sends their responses together. It hands the others
 // to the readers, so it never waits for the disk.
 func (se *session) serveCached() {
-	weight, size := 0, 0
+	weight, size, missed := 0, 0, se.short[:0]
 	for _, r := range se.short {
 		p := r.cached()
 		if p == nil {
-			r.queue()
+			missed = append(missed, r)
 			continue
 		}
 		if size+length(p) > batchBytes {
@@ -68,6 +68,7 @@ func (se *session) serveCached() {
 		se.served, weight, size = append(se.served, p), weight+r.weight, size+length(p)
 		r.free()
 	}
+	queueCold(missed)
 	if len(se.served) > 0 {
 		se.sendServed(weight)
 	}
@@ -100,9 +101,12 @@ var reads = sync.Pool{New: func() any { return new(read) }}
 // queue hands the read to a reader.
 func (r *read) queue() {
 	if !r.se.s.readers.add(r, r.chunk.Volume, r.n) {
-		r.finish(reply(r.id, &multiraft.Reply{Status: multiraft.Busy}))
+		r.refuse()
 	}
 }
+
+// refuse ends a read that found the queue full.
+func (r *read) refuse() { r.finish(reply(r.id, &multiraft.Reply{Status: multiraft.Busy})) }
 
 func (r *read) finish(p *chunkwire.Response) {
 	se, weight := r.se, r.weight

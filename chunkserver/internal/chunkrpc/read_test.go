@@ -1,27 +1,41 @@
 package chunkrpc
 
 import (
+	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// cachedChunk is the only chunk that a gated disk has in memory.
-const cachedChunk = 1
+// The chunks of a gated disk, besides chunk 0. Only cachedChunk is in memory.
+const cachedChunk, damagedChunk, fastChunk = 1, 2, 3
 
-// gated is a disk on which each read and probe waits for a value from gate.
+// gated is a disk on which each probe, repair and read of chunk 0 waits for a value from gate.
 type gated struct {
 	*fake
 	gate  chan struct{}
 	mu    sync.Mutex
 	began []layout.VolumeID
+	// prefetched counts the calls of Prefetch. damaged makes reads of damagedChunk fail until it is repaired.
+	prefetched atomic.Int32
+	damaged    atomic.Bool
+}
+
+func (g *gated) Prefetch(layout.ChunkID, uint32, uint32) { g.prefetched.Add(1) }
+
+func (g *gated) repair(context.Context, group, *blockstore.ChecksumError) error {
+	<-g.gate
+	g.damaged.Store(false)
+	return nil
 }
 
 func (g *gated) find(layout.CopysetID) group { return g }
@@ -44,7 +58,10 @@ func (g *gated) started() []layout.VolumeID {
 func (g *gated) Probe(ch layout.ChunkID, _, _ uint32, _ bool) error { g.wait(ch); return nil }
 
 func (g *gated) Read(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32, a *multiraft.Access) ([]uint32, multiraft.Reply) {
-	if ch.Index != cachedChunk {
+	if ch.Index == damagedChunk && g.damaged.Load() {
+		return crcs, multiraft.Reply{Status: multiraft.Damaged, Err: &blockstore.ChecksumError{Chunk: ch}}
+	}
+	if ch.Index == 0 {
 		g.wait(ch)
 	}
 	return g.fake.Read(ch, off, dst, crcs, a)
@@ -139,6 +156,39 @@ func TestFreedSlotsAreUsed(t *testing.T) {
 		g.gate <- struct{}{}
 		if got := g.started(); len(got) != 3 {
 			t.Errorf("%d of 3 reads began", len(got))
+		}
+	})
+}
+
+// TestColdReadsShareAReader: the cold reads of a batch are in flight together on one reader, and those of another volume
+// do not wait for them.
+func TestColdReadsShareAReader(t *testing.T) {
+	onGatedDisk(t, func(t *testing.T, g *gated, se *session, send func(...*chunkv1.Request)) {
+		batch := slices.Repeat([]*chunkv1.Request{readOf(1, 8, 0, 4096)}, coldReadsMax)
+		send(slices.Insert(batch, 3, readOf(2, 9, fastChunk, 4096))...)
+		if got := answered(t, se); !slices.Equal(got, []uint64{2}) || g.prefetched.Load() != coldReadsMax || len(g.started()) != 1 {
+			t.Errorf("the responses are %v, after %d prefetches and the reads %v", got, g.prefetched.Load(), g.started())
+		}
+		for range coldReadsMax {
+			g.gate <- struct{}{}
+		}
+		if got := answered(t, se); len(got) != coldReadsMax {
+			t.Errorf("%d responses", len(got))
+		}
+	})
+}
+
+// TestRepairDelaysNoOtherRead: a damaged block is repaired, and neither the receiver nor the reads of its batch wait.
+func TestRepairDelaysNoOtherRead(t *testing.T) {
+	onGatedDisk(t, func(t *testing.T, g *gated, se *session, send func(...*chunkv1.Request)) {
+		g.damaged.Store(true)
+		send(readOf(1, 9, damagedChunk, 4096), readOf(2, 9, fastChunk, 4096))
+		if got := answered(t, se); !slices.Equal(got, []uint64{2}) {
+			t.Errorf("during the repair, the responses are %v", got)
+		}
+		g.gate <- struct{}{}
+		if got := answered(t, se); !slices.Equal(got, []uint64{1}) {
+			t.Errorf("after the repair, the responses are %v", got)
 		}
 	})
 }

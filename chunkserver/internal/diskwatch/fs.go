@@ -171,9 +171,11 @@ func (f *watchedFile) PunchHole(off, length int64) error {
 	return f.File.PunchHole(off, length)
 }
 
-// Prefetch passes the hint on.
+// Prefetch passes the hint on. It blocks while the disk's queue is full. The ReadAt that follows counts the bytes.
 func (f *watchedFile) Prefetch(off, length int64) {
 	if p, ok := f.File.(vfs.Prefetcher); ok {
+		op := f.w.enter(f.read)
+		defer f.w.leave(op, nil)
 		p.Prefetch(off, length)
 	}
 }

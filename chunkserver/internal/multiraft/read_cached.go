@@ -14,3 +14,8 @@ func (g *Group) ReadCached(ch layout.ChunkID, off uint32, dst []byte, crcs []uin
 	}
 	return crcs, g.readable(ch.Volume, a), true
 }
+
+// Prefetch starts reading a short range for which ReadCached has returned false. It may wait for the index.
+func (g *Group) Prefetch(ch layout.ChunkID, off, length uint32) {
+	g.content.Store().Prefetch(ch, off, length)
+}

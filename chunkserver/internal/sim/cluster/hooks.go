@@ -59,6 +59,7 @@ func NewHooks() *Hooks {
 		Read: func(_ *Process, s *Copyset, o *Operation, a *multiraft.Access, dst []byte, g *multiraft.Group) multiraft.Reply {
 			_, r, cached := g.ReadCached(s.Chunk, o.Offset(), dst, nil, a) // as the data path does
 			if !cached {
+				g.Prefetch(s.Chunk, o.Offset(), uint32(len(dst)))
 				_, r = g.Read(s.Chunk, o.Offset(), dst, nil, a)
 			}
 			return r

@@ -16,7 +16,9 @@ func (b *File) ReadSpan(id layout.CopysetID, ch layout.ChunkID, sp extent.Span, 
 	if done, err := b.readDirect(ents, dst); done {
 		return b.verify(id, ch, sp.First, ents, dst, err)
 	}
-	b.prefetch(ents)
+	if len(ents) >= prefetchMin && runLen(ents) < len(ents) {
+		b.PrefetchRuns(ents) // they are read one at a time
+	}
 	for i := uint32(0); i < sp.N; {
 		from, to := sp.Part(i)
 		at := sp.At(i)
@@ -71,11 +73,8 @@ func (b *File) ReadCached(ents []extent.Entry, dst []byte) bool {
 	return true
 }
 
-// prefetch starts reading all runs of a long, fragmented read, because ReadSpan reads them one at a time.
-func (b *File) prefetch(ents []extent.Entry) {
-	if len(ents) < prefetchMin || runLen(ents) == len(ents) {
-		return
-	}
+// PrefetchRuns starts reading the allocated blocks of ents.
+func (b *File) PrefetchRuns(ents []extent.Entry) {
 	for len(ents) > 0 {
 		n := runLen(ents)
 		if ents[0].Addr != 0 {
