@@ -105,7 +105,11 @@ type Usage struct {
 }
 
 // Length returns the number of segments. Unlike Usage, it is cheap regardless of the number of groups.
-func (l *Log) Length() int { return len(l.segments()) }
+func (l *Log) Length() int {
+	l.kept.RLock()
+	defer l.kept.RUnlock()
+	return len(l.kept.segments)
+}
 
 // Syncs returns Usage.Syncs without the cost of Usage.
 func (l *Log) Syncs() uint64 { return l.syncs.Load() }

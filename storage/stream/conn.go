@@ -63,6 +63,7 @@ type Conn struct {
 		start, end int             // bytes that have been read but not returned
 		long       *payload.Buffer // of the last payload returned; nil if that is in buf
 		apart      []span          // buffer for the spans of a frame
+		header     header          // of the current frame
 		// step is readStep, for raw.Read. into is its buffer; n and err are its result.
 		step func(fd uintptr) bool
 		into []byte
@@ -160,11 +161,11 @@ func (c *Conn) takeAll(take func([]byte) error) error {
 // or ErrFrame for an invalid frame.
 func (c *Conn) recv() ([]byte, error) {
 	for {
-		h, b, err := c.next()
+		kind, b, err := c.next()
 		if err != nil {
 			return nil, c.failure(err)
 		}
-		switch h.kind() {
+		switch kind {
 		case kindBatch:
 			if c.late > 0 && c.in.wait+ticks.Now()-c.in.read > c.late {
 				return nil, errLate
@@ -177,7 +178,7 @@ func (c *Conn) recv() ([]byte, error) {
 }
 
 // next reads a frame.
-func (c *Conn) next() (h header, b []byte, err error) {
+func (c *Conn) next() (kind byte, b []byte, err error) {
 	in := &c.in
 	in.long.Release()
 	in.long = nil
@@ -186,18 +187,18 @@ func (c *Conn) next() (h header, b []byte, err error) {
 		in.start, in.end, in.wait = 0, 0, 0
 	}
 	if err := c.fill(headerSize); err != nil {
-		return h, nil, err
+		return 0, nil, err
 	}
-	h = header(in.buf[in.start:])
-	n, err := h.check(c.max)
+	in.header = header(in.buf[in.start:])
+	n, err := in.header.check(c.max)
 	if err != nil {
-		return h, nil, err
+		return 0, nil, err
 	}
 	in.start += headerSize
-	if b, err = c.payload(&h, n); errors.Is(err, io.EOF) {
+	if b, err = c.payload(&in.header, n); errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF
 	}
-	return h, b, err
+	return in.header.kind(), b, err
 }
 
 // payload reads the n bytes after a header and verifies their checksum.

@@ -22,9 +22,10 @@
 // socket: the stream's goroutine (Run) writes the remainder. A single response thus costs no goroutine switch at either
 // end, while concurrent responses share one frame.
 //
-// One goroutine reads frames into one buffer and parses them in place. A long frame gets its own buffer, which the
-// receiver can keep instead of copying it (Conn.Keep). The spans precede the payload, so that the receiver can align
-// the first blocks for direct I/O.
+// One goroutine reads frames into one buffer and parses them in place. A long frame gets a pooled buffer, which the
+// receiver can retain instead of copying it (Conn.Buffer). The spans precede the payload, so that the receiver can align
+// the first blocks for direct I/O. A sender need not copy either: a frame can refer to immutable data (Frame.Lend), or
+// to memory that its owner may take back (Frame.Borrow).
 //
 // Between machines with certificates, a stream starts with TLS 1.3 (storage/trust), which carries the hello and the
 // answer. Frames then use the bare socket, unless the answer has flag 1, in which case they use TLS too. The hello

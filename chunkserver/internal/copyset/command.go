@@ -207,6 +207,11 @@ func (c *Command) AppendHead(dst []byte) []byte {
 	return dst
 }
 
+// IsWrite reports whether an encoded command is a write.
+func IsWrite(data []byte) bool {
+	return len(data) >= commandHeader && data[0] == commandVersion && Op(data[1]) == OpWrite
+}
+
 // Header returns the start of an encoded command: all fields but the checksums and the payload.
 func Header(data []byte) []byte { return data[:commandHeader] }
 

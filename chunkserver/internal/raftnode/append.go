@@ -7,22 +7,24 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/sideload"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
 )
-
-// outgoing is a message with its destination.
-type outgoing struct {
-	to layout.ChunkserverID
-	m  Message
-}
 
 // appendRequest is the update of a MsgStorageAppend, with the responses to send once it is durable.
 type appendRequest struct {
 	n      *Node
 	update raftlog.Update
 	local  []*raftpb.Message
-	remote []outgoing
+	// remote[i] goes to chunkserver to[i]. The arrays save allocations for the usual single response.
+	remote    []Message
+	to        []layout.ChunkserverID
+	oneRemote [1]Message
+	oneTo     [1]layout.ChunkserverID
+	// unhurried is set if no host waits for the local responses.
+	unhurried bool
 	// began is set if Config.Appended measures the request, whose entries have a payload of bytes.
 	began time.Duration
 	bytes int64
@@ -35,16 +37,23 @@ func (r *appendRequest) Written(err error) {
 		n.w.post(event{n: n, kind: evFail, err: err})
 		return
 	}
-	for _, o := range r.remote {
-		n.w.all.net.Send(o.to, []Message{o.m})
+	for i, to := range r.to {
+		n.w.all.net.Send(to, r.remote[i:i+1])
 	}
 	for _, m := range r.local {
-		n.w.post(event{n: n, kind: evLocal, msg: m})
+		n.w.enqueue(event{n: n, kind: evLocal, msg: m}, !r.unhurried)
 	}
 	n.appending.Add(-1)
 	if a := n.w.all; r.began != 0 {
 		a.cfg.Appended(r.bytes, a.now()-r.began)
 	}
+}
+
+// smallWrites reports whether there are entries, and all of them are small writes.
+func smallWrites(entries []*raftpb.Entry) bool {
+	return len(entries) > 0 && !slices.ContainsFunc(entries, func(e *raftpb.Entry) bool {
+		return e.GetType() != raftpb.EntryNormal || len(e.GetData()) >= sideload.Min || !copyset.IsWrite(e.GetData())
+	})
 }
 
 // measured reports whether an append is one for Config.Appended.
@@ -57,20 +66,23 @@ func (n *Node) measured(entries []*raftpb.Entry) bool {
 // pending, it is acknowledged immediately, and the commit index becomes durable with the next entries. It must not be
 // any later, or a peer could forget that a membership change is committed and be elected by the old members.
 func (w *worker) append(n *Node, m *raftpb.Message) {
-	r := &appendRequest{n: n, update: raftlog.Update{Copyset: n.id, Entries: m.GetEntries()}}
 	voted := false
 	if m.Term != nil && (m.GetTerm() != 0 || m.GetVote() != 0 || m.GetCommit() != 0) {
 		voted = m.GetVote() != n.hard.GetVote() || m.GetTerm() != n.hard.GetTerm()
 		n.hard = &raftpb.HardState{Term: m.Term, Vote: m.Vote, Commit: m.Commit}
 	}
-	r.update.HardState = n.hard
-	for _, resp := range m.GetResponses() {
-		if resp.GetTo() == uint64(n.peer) {
-			r.local = append(r.local, resp)
-		} else if to := n.locate(resp); to != 0 {
-			r.remote = append(r.remote, outgoing{to, Message{Copyset: n.id, Raft: resp, Stamp: n.stampFor(resp)}})
+	if len(m.GetEntries()) == 0 && m.GetSnapshot() == nil && !voted && !n.installing && n.appending.Load() == 0 {
+		for _, resp := range m.GetResponses() {
+			if resp.GetTo() == uint64(n.peer) {
+				w.post(event{n: n, kind: evLocal, msg: resp})
+			} else if to := n.locate(resp); to != 0 {
+				w.queue(to, Message{Copyset: n.id, Raft: resp, Stamp: n.stampFor(resp)})
+			}
 		}
+		return
 	}
+	r := n.newAppend(m)
+	r.unhurried = n.state == raft.StateFollower && !voted && smallWrites(m.GetEntries())
 	if m.GetSnapshot() != nil {
 		n.installing = true
 		at := m.GetSnapshot().GetMetadata()
@@ -81,22 +93,28 @@ func (w *worker) append(n *Node, m *raftpb.Message) {
 	if all := m.GetEntries(); len(all) > 0 {
 		n.end = position{LogTerm: all[len(all)-1].GetTerm(), Last: all[len(all)-1].GetIndex()}
 	}
-	switch {
-	case n.installing:
-		n.appending.Add(1)
+	n.appending.Add(1)
+	if n.installing {
+		r.unhurried = false
 		n.held = append(n.held, r)
-	case len(r.update.Entries) == 0 && !voted && n.appending.Load() == 0:
-		for _, resp := range r.local {
-			w.post(event{n: n, kind: evLocal, msg: resp})
-		}
-		for _, o := range r.remote {
-			w.queue(o.to, o.m)
-		}
-	default:
-		if n.measured(r.update.Entries) {
-			r.began, r.bytes = w.now, Payload(r.update.Entries)
-		}
-		n.appending.Add(1)
-		n.replica.Append(r.update, r)
+		return
 	}
+	if n.measured(r.update.Entries) {
+		r.began, r.bytes = w.now, Payload(r.update.Entries)
+	}
+	n.replica.Append(r.update, r)
+}
+
+// newAppend returns the request for a MsgStorageAppend, whose list of responses it reuses.
+func (n *Node) newAppend(m *raftpb.Message) *appendRequest {
+	r := &appendRequest{n: n, update: raftlog.Update{Copyset: n.id, Entries: m.GetEntries(), HardState: n.hard}}
+	r.local, r.remote, r.to = m.GetResponses()[:0], r.oneRemote[:0], r.oneTo[:0]
+	for _, resp := range m.GetResponses() {
+		if resp.GetTo() == uint64(n.peer) {
+			r.local = append(r.local, resp)
+		} else if to := n.locate(resp); to != 0 {
+			r.remote, r.to = append(r.remote, Message{Copyset: n.id, Raft: resp, Stamp: n.stampFor(resp)}), append(r.to, to)
+		}
+	}
+	return r
 }

@@ -4,12 +4,18 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/sideload"
 )
 
 // These methods implement apply.Node, through which the applier reports to the worker and to the waiters of proposals.
 
-// Applied notifies raft that entries have been applied.
-func (n *Node) Applied(resp *raftpb.Message) { n.w.post(event{n: n, kind: evLocal, msg: resp}) }
+// Applied notifies raft that entries have been applied. Nothing waits for that after small writes: a leader's lease
+// depends on the empty entry that starts its term. Only a backlog may have reached raft's limit on entries being applied.
+func (n *Node) Applied(resp *raftpb.Message) {
+	entries := resp.GetEntries()
+	urgent := !smallWrites(entries) || Payload(entries) >= sideload.Min
+	n.w.enqueue(event{n: n, kind: evLocal, msg: resp}, urgent)
+}
 
 // Changed reports an applied membership change and the resulting members.
 func (n *Node) Changed(cc *raftpb.ConfChangeV2, m *copyset.Members) {

@@ -46,7 +46,7 @@ func (w *worker) proposeLarge(n *Node, p *Proposal) {
 	if short {
 		given = copyset.Header(given)
 	}
-	if !n.stepProposals([]*Proposal{p}, []*raftpb.Entry{{Data: given}}) {
+	if !w.stepProposals(n, []*Proposal{p}, func(*Proposal) []byte { return given }) {
 		return
 	}
 	if short {

@@ -164,29 +164,37 @@ func (w *worker) propose(n *Node) {
 		if small == 0 {
 			w.proposeLarge(n, expected[0])
 		} else {
-			n.proposeSmall(expected[:small])
+			w.proposeSmall(n, expected[:small])
 		}
 		expected = expected[max(small, 1):]
 	}
 }
 
 // proposeSmall steps proposals whose data raft copies.
-func (n *Node) proposeSmall(props []*Proposal) {
-	entries := make([]*raftpb.Entry, len(props))
-	for i, p := range props {
-		entries[i] = &raftpb.Entry{Data: p.Data}
-	}
-	n.stepProposals(props, entries)
+func (w *worker) proposeSmall(n *Node, props []*Proposal) {
+	w.stepProposals(n, props, func(p *Proposal) []byte { return p.Data })
 	for _, p := range props {
 		sideload.Free(p.Data)
 		p.Data = nil
 	}
 }
 
-// stepProposals gives raft the entries of expected proposals, which it copies. If raft refuses them, it finishes the
+// stepProposals gives raft the data of expected proposals, which it copies. If raft refuses them, it finishes the
 // proposals and returns false.
-func (n *Node) stepProposals(props []*Proposal, entries []*raftpb.Entry) bool {
-	if n.raw.Step(&raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(n.peer)), Entries: entries}) == nil {
+func (w *worker) stepProposals(n *Node, props []*Proposal, data func(*Proposal) []byte) bool {
+	for len(w.entries) < len(props) {
+		w.entries = append(w.entries, &raftpb.Entry{})
+	}
+	m := w.proposal
+	*m.From, m.Entries = uint64(n.peer), w.entries[:len(props)]
+	for i, p := range props {
+		m.Entries[i].Data = data(p)
+	}
+	err := n.raw.Step(m)
+	for _, e := range m.Entries {
+		e.Data = nil
+	}
+	if err == nil {
 		return true
 	}
 	for _, p := range props {

@@ -23,6 +23,7 @@ type worker struct {
 	mu  struct {
 		sync.Mutex
 		queue  []event
+		rung   bool // for an event in queue
 		closed bool
 	}
 	bell *sched.Bell
@@ -37,14 +38,24 @@ type worker struct {
 	lastTick time.Duration
 	now      time.Duration // read once per round
 	ticked   bool          // this round includes a tick
+	// proposal is the message of all proposals, and entries are its entries. Raft keeps neither.
+	proposal *raftpb.Message
+	entries  []*raftpb.Entry
 }
 
 func newWorker(a *Workers) *worker {
-	return &worker{all: a, bell: a.clock.NewBell(), out: map[layout.ChunkserverID][]Message{}}
+	return &worker{
+		all: a, bell: a.clock.NewBell(), out: map[layout.ChunkserverID][]Message{},
+		proposal: &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64)},
+	}
 }
 
 // post gives the worker an event. It does not block.
-func (w *worker) post(ev event) {
+func (w *worker) post(ev event) { w.enqueue(ev, true) }
+
+// enqueue is like post. An event that is not urgent does not wake the worker, and waits for the next event or tick.
+func (w *worker) enqueue(ev event, urgent bool) {
+	urgent = urgent || ev.n.Quiet() // it has no ticks
 	w.mu.Lock()
 	if w.mu.closed {
 		w.mu.Unlock()
@@ -52,9 +63,10 @@ func (w *worker) post(ev event) {
 		return
 	}
 	w.mu.queue = append(w.mu.queue, ev)
-	first := len(w.mu.queue) == 1
+	ring := urgent && !w.mu.rung
+	w.mu.rung = w.mu.rung || urgent
 	w.mu.Unlock()
-	if first {
+	if ring {
 		w.bell.Ring()
 	}
 }
@@ -84,7 +96,7 @@ func (w *worker) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		w.mu.Lock()
 		events := w.mu.queue
-		w.mu.queue = w.spare[:0]
+		w.mu.queue, w.mu.rung = w.spare[:0], false
 		w.mu.Unlock()
 		if len(events) == 0 && w.all.now() < w.nextTick() {
 			w.spare = events
