@@ -7,8 +7,16 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // CRC returns the CRC32C (Castagnoli) of p, the checksum that every block carries.
 func CRC(p []byte) uint32 { return crc32.Checksum(p, castagnoli) }
 
+// groupBlocks is the number of blocks whose checksums are computed together.
+const groupBlocks = 8
+
 // AppendCRCs appends to dst the CRC32C of each whole block in p, the first of which starts skip bytes into p.
 func AppendCRCs(dst []uint32, p []byte, skip int) []uint32 {
+	for ; interleaves && skip+groupBlocks*BlockSize <= len(p); skip += groupBlocks * BlockSize {
+		var group [groupBlocks]uint32
+		crcGroup((*[groupBlocks * BlockSize]byte)(p[skip:]), &group)
+		dst = append(dst, group[:]...)
+	}
 	for ; skip+BlockSize <= len(p); skip += BlockSize {
 		dst = append(dst, CRC(p[skip:skip+BlockSize]))
 	}
@@ -21,9 +29,13 @@ func VerifyBlocks(p []byte, crcs []uint32) int {
 	if len(p) != len(crcs)*BlockSize {
 		return len(crcs)
 	}
-	for i, crc := range crcs {
-		if CRC(p[i*BlockSize:(i+1)*BlockSize]) != crc {
-			return i
+	var group [groupBlocks]uint32
+	for at := 0; at < len(crcs); at += groupBlocks {
+		end := min(at+groupBlocks, len(crcs))
+		for i, crc := range AppendCRCs(group[:0], p[at*BlockSize:end*BlockSize], 0) {
+			if crc != crcs[at+i] {
+				return at + i
+			}
 		}
 	}
 	return -1

@@ -21,11 +21,11 @@ func EntryBlocks(data []byte) (blocks []byte, at int) {
 // VerifyEntry compares the blocks of EntryBlocks with their checksums. It returns ErrDamaged if they differ.
 func VerifyEntry(data []byte) error {
 	blocks, crcs, _ := entryBlocks(data)
-	for i := 0; len(blocks) > 0; i++ {
-		if layout.CRC(blocks[:layout.BlockSize]) != binary.LittleEndian.Uint32(crcs[4*i:]) {
+	var space [256]uint32 // enough for 1 MiB
+	for i, crc := range layout.AppendCRCs(space[:0], blocks, 0) {
+		if crc != binary.LittleEndian.Uint32(crcs[4*i:]) {
 			return fmt.Errorf("%w: block %d", ErrDamaged, i)
 		}
-		blocks = blocks[layout.BlockSize:]
 	}
 	return nil
 }
