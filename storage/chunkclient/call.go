@@ -24,11 +24,12 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/stream"
 )
 
 // Call is one request in flight to one chunkserver.
 type Call struct {
-	// Request's Data and CRCs are borrowed until Start returns.
+	// Request's Data and CRCs are borrowed until the call is done or forgotten.
 	Request chunkwire.Request
 	// Dst receives the data of a read. The link may write to it until the call is done or forgotten.
 	Dst      []byte
@@ -45,6 +46,20 @@ type Call struct {
 		sync.Mutex
 		// over is set once the call is finished or forgotten. Dst is not touched after that.
 		over bool
+		// loan is set if the link sends Request.Data without copying it. It ends before the call does.
+		loan *stream.Loan
+	}
+}
+
+// lend records that the link uses the request's data until loan ends. loan may be nil.
+func (c *Call) lend(loan *stream.Loan) {
+	if loan == nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.loan = loan; c.mu.over {
+		loan.End()
 	}
 }
 
@@ -75,6 +90,7 @@ func (c *Call) complete(fill func(c *Call)) {
 	c.mu.Lock()
 	over := c.mu.over
 	if !over {
+		c.mu.loan.End()
 		fill(c)
 		c.mu.over = true
 	}
@@ -105,6 +121,7 @@ func (c *Call) Forget() bool {
 	if c.mu.over {
 		return false
 	}
+	c.mu.loan.End()
 	c.mu.over = true
 	return true
 }

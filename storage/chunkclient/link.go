@@ -101,13 +101,14 @@ func (l *streamLink) Start(c *Call) {
 	l.mu.nextID++
 	c.Request.ID = l.mu.nextID
 	l.mu.flight[c.Request.ID] = c
-	b := l.roomLocked(size+chunkwire.RequestOverhead, c.began)
-	c.Request.AppendTo(b.frame, size)
+	b := l.roomLocked(size+chunkwire.RequestOverhead, c.Request.Lent(), c.began)
+	loan := c.Request.LendTo(b.frame, size)
 	b.requests++
 	l.mu.queued++
 	first, alone := l.mu.queued == 1, len(l.mu.flight) == 1 && !l.mu.overlapped
 	l.mu.overlapped = len(l.mu.flight) > 1
 	l.mu.Unlock()
+	c.lend(loan)
 	switch conn := l.conn.Load(); {
 	case conn == nil: // the queued batches are sent once the stream is up
 	case alone:
@@ -117,15 +118,16 @@ func (l *streamLink) Start(c *Call) {
 	}
 }
 
-// roomLocked returns a batch with space for n more bytes. A new batch takes the collected timings.
-func (l *streamLink) roomLocked(n int, now time.Time) *batch {
+// roomLocked returns a batch with space for n more bytes, of which lent are not copied. A new batch takes the collected
+// timings.
+func (l *streamLink) roomLocked(n, lent int, now time.Time) *batch {
 	if last := len(l.mu.queue) - 1; last >= 0 {
 		b := &l.mu.queue[last]
 		if b.requests < batchRequests && n <= b.frame.Room() && b.frame.Len()+n <= batchBytes {
 			return b
 		}
 	}
-	f := stream.NewFrame(max(n+chunkwire.TimingsOverhead, batchBytes))
+	f := stream.NewFrame(max(n-lent+chunkwire.TimingsOverhead, batchBytes))
 	chunkwire.Begin(f)
 	l.mu.timings.moveTo(f, now)
 	l.mu.queue = append(l.mu.queue, batch{frame: f})
