@@ -25,6 +25,7 @@ import (
 // TestMonitoring holds the figures against a known load, and the files of packaging/ against the metrics of real daemons.
 func TestMonitoring(t *testing.T) {
 	cl := startCluster(t, cluster.Options{})
+	admin(t, cl, "volume", "limit", "demo", "--iops", "1000000") // only a volume with a limit has the metrics of limits
 	r := startLoad(t, cl, mixed)
 	t.Run("figures", func(t *testing.T) { figures(t, cl) })
 	r.stop()

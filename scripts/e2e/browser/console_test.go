@@ -58,6 +58,7 @@ func TestConsole(t *testing.T) {
 		{"snapshots", snapshots},
 		{"trash", trash},
 		{"pools", pools},
+		{"limits", limits},
 		{"hostile names", hostileNames},
 		{"another site", anotherSite},
 		{"users", users},
