@@ -106,6 +106,7 @@ func newReplica(b *testing.B) *replica {
 	if r.store, err = Open(fs, dir+"/store", testID, opts); err != nil {
 		b.Fatal(err)
 	}
+	check(b, r.store.Upgrade())
 	if r.log, err = raftlog.Open(fs, dir+"/log", raftlog.Options{Identity: [16]byte{1}}); err != nil {
 		b.Fatal(err)
 	}
@@ -184,17 +185,9 @@ func (r *replica) write(n int, at ...uint64) {
 		r.checkpoint()
 	default:
 	}
-	for r.log.Length() > 3 {
-		c, err := r.log.Compact()
-		if err != nil {
-			r.b.Fatal(err)
-		}
-		if !c.More {
-			break
-		}
-	}
-	if _, err := r.log.PrepareSpare(); err != nil {
-		r.b.Fatal(err)
+	if r.log.NeedsSpare() {
+		_, err := r.log.PrepareSpare()
+		check(r.b, err)
 	}
 }
 
@@ -216,9 +209,11 @@ func (r *replica) checkpoint() {
 			}
 		}
 	}
-	r.log.Sideload(updates)
-	if err := r.log.Append(updates); err != nil {
-		r.b.Fatal(err)
+	check(r.b, r.log.Append(updates))
+	for more := true; more; {
+		c, err := r.log.CompactUnused()
+		check(r.b, err)
+		more = c.More
 	}
 }
 

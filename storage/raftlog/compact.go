@@ -11,6 +11,9 @@ import (
 // Compact moves the live entries of a segment only if they take up at most 1/moveShare of the segment size.
 const moveShare = 4
 
+// moveAll is the limit with which any live entry may be moved, even one that was moved before.
+const moveAll = math.MaxInt64
+
 // Compaction is the result of one Compact.
 type Compaction struct {
 	// Freed is the number of segments freed.
@@ -48,14 +51,19 @@ type movedEntry struct {
 // end of the log, from at most one segment per call; see the package comment. It is cheap when there is nothing to do.
 // An entry that cannot be read back does not fail the log, but pins its segment (Compaction.Damaged). The errors are
 // those of Append.
-func (l *Log) Compact() (Compaction, error) { return l.compact(false) }
+func (l *Log) Compact() (Compaction, error) { return l.compact(l.opts.SegmentSize / moveShare) }
+
+// CompactUnused is like Compact, but moves no entries: it frees only the oldest segments that have none. Reusing them
+// saves filling new spares with zeros.
+func (l *Log) CompactUnused() (Compaction, error) { return l.compact(0) }
 
 // CompactPinned is like Compact, for a log that stays too long although the pinning copysets were asked to truncate,
 // for example because a peer has stopped. It rewrites any amount of live entries, including ones that were moved
 // before, unless more than half of the log is live, in which case the rewriting would never end.
-func (l *Log) CompactPinned() (Compaction, error) { return l.compact(true) }
+func (l *Log) CompactPinned() (Compaction, error) { return l.compact(moveAll) }
 
-func (l *Log) compact(pinned bool) (Compaction, error) {
+// compact moves at most limit bytes of entries.
+func (l *Log) compact(limit int64) (Compaction, error) {
 	l.w.Lock()
 	defer l.w.Unlock()
 	if err := l.usable(); err != nil {
@@ -68,7 +76,10 @@ func (l *Log) compact(pinned bool) (Compaction, error) {
 	if pinning, err := l.rotateEarly(); pinning != nil || err != nil {
 		return Compaction{Pinning: pinning}, err
 	}
-	rel, out := l.planCompaction(pinned && l.mostlyDead())
+	if limit == moveAll && !l.mostlyDead() {
+		limit = l.opts.SegmentSize / moveShare
+	}
+	rel, out := l.planCompaction(limit)
 	if rel.floor == l.floor {
 		return out, nil
 	}
@@ -119,19 +130,16 @@ func (l *Log) mostlyDead() bool {
 	return 2*live <= size
 }
 
-// planCompaction decides which segments can be freed and which records must be moved first. If all is set, any live
-// record may be moved.
-func (l *Log) planCompaction(all bool) (relocation, Compaction) {
+// planCompaction decides which segments can be freed and which records must be moved first, with at most limit
+// bytes of entries.
+func (l *Log) planCompaction(limit int64) (relocation, Compaction) {
 	rel := relocation{floor: l.floor, empty: l.floor, size: codec.BatchHeader}
 	var out Compaction
 	segs := l.segments()
 	if len(segs) == 1 {
 		return rel, out
 	}
-	groups, limit := l.groups(), l.opts.SegmentSize/moveShare
-	if all {
-		limit = math.MaxInt64
-	}
+	groups := l.groups()
 	for _, s := range segs[:len(segs)-1] {
 		if s.records.Load() == 0 {
 			rel.floor = s.number + 1
@@ -144,7 +152,7 @@ func (l *Log) planCompaction(all bool) (relocation, Compaction) {
 			out.More = true
 			break
 		}
-		states, entries, pinning := liveIn(s, groups, limit, all)
+		states, entries, pinning := liveIn(s, groups, limit, limit == moveAll)
 		if pinning != nil {
 			if rel.floor == l.floor {
 				out.Pinning = pinning

@@ -78,6 +78,9 @@
 // pin the segment, and the owner checkpoints and truncates them. If that does not help, CompactPinned rewrites the
 // entries whenever the log has grown by the size of its live data.
 //
+// CompactUnused moves only state records. It is cheap enough to follow every checkpoint, and keeps the log from growing
+// into new files while old ones have no entries left.
+//
 // The new floor is durable before a file is freed. Freed files become spares: overwriting blocks that were written
 // before needs no file system metadata update, which halves the latency of a sync. New spares are filled with zeros.
 // Batches are written with direct I/O in whole pages. The last page of a batch is padded with zeros and rewritten with

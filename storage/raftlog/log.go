@@ -111,6 +111,13 @@ func (l *Log) Length() int {
 	return len(l.kept.segments)
 }
 
+// NeedsSpare reports whether PrepareSpare is worth its writes: only the reserve is left, or the log has no more than
+// Options.Spares files in all. A log whose segments are freed in time thus keeps reusing its first files.
+func (l *Log) NeedsSpare() bool {
+	spares, _ := l.pool.count()
+	return spares <= 1 || spares+l.Length() <= l.opts.Spares
+}
+
 // Syncs returns Usage.Syncs without the cost of Usage.
 func (l *Log) Syncs() uint64 { return l.syncs.Load() }
 

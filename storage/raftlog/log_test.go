@@ -282,6 +282,50 @@ func TestCompactMovesOnce(t *testing.T) {
 	mustClose(t, l)
 }
 
+// TestReusesFirstFiles: a log that is truncated in time neither moves an entry nor fills another file with zeros.
+func TestReusesFirstFiles(t *testing.T) {
+	opts := testOptions()
+	opts.Spares = 4
+	l := mustOpen(t, vfs.NewMem(), opts)
+	prepare := func() (made int) {
+		for ; l.NeedsSpare(); made++ {
+			if ok, err := l.PrepareSpare(); !ok || err != nil {
+				t.Fatalf("a needed spare is not made: %v", err)
+			}
+		}
+		return made
+	}
+	prepare()
+	if u := l.Usage(); u.Spares != opts.Spares {
+		t.Fatalf("a new log has %d spares", u.Spares)
+	}
+	mustAppend(t, l, Update{Copyset: 1, HardState: hard(1, 1, 0)}) // its state must not pin a segment
+	i := uint64(0)
+	write := func() {
+		i++
+		mustAppend(t, l, Update{Copyset: 2, Entries: run(i, i, 1, 3000), HardState: hard(1, 1, i)})
+	}
+	for l.active.number < 20 {
+		if write(); i%4 == 0 {
+			mustAppend(t, l, Update{Copyset: 2, TruncateTo: i - 1})
+			if c, err := l.CompactUnused(); err != nil || c.Moved >= 3000 {
+				t.Fatalf("entry %d: %+v, %v", i, c, err)
+			}
+		}
+		if prepare() > 0 {
+			t.Fatalf("entry %d: another spare was made: %+v", i, l.Usage())
+		}
+	}
+	for l.active.number < 30 { // without truncations it grows, and always has a spare beside the reserve
+		write()
+		if prepare(); l.Usage().Spares < 2 {
+			t.Fatalf("entry %d: %+v", i, l.Usage())
+		}
+	}
+	checkCounters(t, l)
+	mustClose(t, l)
+}
+
 // TestCompactPinned: entries of a copyset that nobody truncates are moved whenever the log is mostly dead, and are the same after each.
 func TestCompactPinned(t *testing.T) {
 	fs := vfs.NewMem()

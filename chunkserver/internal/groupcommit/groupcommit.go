@@ -48,6 +48,7 @@ type Log interface {
 	Append(updates []raftlog.Update) error
 	Compact() (raftlog.Compaction, error)
 	CompactPinned() (raftlog.Compaction, error)
+	CompactUnused() (raftlog.Compaction, error)
 	Length() int
 	BatchBytes() int
 }
@@ -107,6 +108,7 @@ type Writer struct {
 	tried        time.Duration // when they were last retried
 	updates      []raftlog.Update
 	compacted    time.Duration
+	truncated    bool // a log was truncated since the last compaction
 	failure      error
 	damaged      raftlog.CorruptError // the last one that was reported
 }
@@ -292,6 +294,7 @@ func (w *Writer) write(ctx context.Context, reqs []request) {
 
 func (w *Writer) complete(reqs []request, err error) {
 	for i := range reqs {
+		w.truncated = w.truncated || reqs[i].update.TruncateTo != 0
 		if reqs[i].done != nil {
 			reqs[i].done.Written(err)
 		}
@@ -321,11 +324,14 @@ const pinnedTimes = 3
 // compact frees segments.
 func (w *Writer) compact() {
 	w.compacted = w.clock.Now()
-	if w.failure != nil || !w.needsCompaction() {
+	needed, truncated := w.needsCompaction(), w.truncated
+	if w.truncated = false; w.failure != nil || !needed && !truncated {
 		return
 	}
 	steps, compact := compactStepsMax, w.log.Compact
 	switch {
+	case !needed:
+		compact = w.log.CompactUnused
 	case w.short(): // a replica that waits for space cannot truncate its log, and must not block the others
 		compact = w.log.CompactPinned
 	case w.log.Length() > pinnedTimes*w.segments:

@@ -33,6 +33,8 @@ type fakeLog struct {
 	compact  raftlog.Compaction
 	// compacted counts the calls of Compact and CompactPinned, pinned those of the latter.
 	compacted, pinned int
+	// unused counts the calls of CompactUnused.
+	unused int
 }
 
 func (l *fakeLog) Append(u []raftlog.Update) error {
@@ -69,6 +71,11 @@ func (l *fakeLog) Compact() (raftlog.Compaction, error) {
 func (l *fakeLog) CompactPinned() (raftlog.Compaction, error) {
 	l.pinned++
 	return l.Compact()
+}
+
+func (l *fakeLog) CompactUnused() (raftlog.Compaction, error) {
+	l.unused++
+	return l.compact, nil
 }
 
 func (l *fakeLog) Length() int     { return l.segments }
@@ -341,6 +348,18 @@ func TestStopped(t *testing.T) {
 	}
 	if err := w.Do(context.Background(), raftlog.Update{Copyset: 1}); !errors.Is(err, sched.ErrStopped) {
 		t.Errorf("after it: %v", err)
+	}
+}
+
+// TestShortLogIsReused: a short log frees its unused segments once after a truncation, and moves no entries.
+func TestShortLogIsReused(t *testing.T) {
+	l := &fakeLog{segments: 2}
+	w := New(sched.NewClock(nil), l, 16, testLarge, Hooks{})
+	for i, step := range []struct{ truncateTo, unused int }{{0, 0}, {7, 1}, {0, 1}} {
+		w.write(t.Context(), []request{{update: raftlog.Update{Copyset: 1, TruncateTo: uint64(step.truncateTo)}}})
+		if w.compact(); l.unused != step.unused || l.compacted != 0 {
+			t.Errorf("step %d: %d calls of CompactUnused, %d of Compact", i, l.unused, l.compacted)
+		}
 	}
 }
 

@@ -39,7 +39,7 @@ func (h *Host) pollSpace() (_ blockstore.Usage, reclaim, soon bool) {
 	case low:
 		h.writer.Shrink()
 		err = h.cfg.Log.TrimSpares()
-	case h.space.Left() > int64(h.cfg.Log.BatchBytes()): // otherwise the spare would fill the disk
+	case h.cfg.Log.NeedsSpare() && h.space.Left() > int64(h.cfg.Log.BatchBytes()): // otherwise the spare would fill the disk
 		_, err = h.cfg.Log.PrepareSpare()
 	}
 	if err != nil {
