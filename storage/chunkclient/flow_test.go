@@ -126,7 +126,7 @@ func TestChunkserverShortensTheQueue(t *testing.T) {
 func TestSmallHasItsOwnStream(t *testing.T) {
 	release := make(chan struct{})
 	e := &echo{answer: func(r *chunkv1.Request) *chunkv1.Response {
-		if len(r.GetData()) >= chunkwire.LargeMin {
+		if r.GetSeq() == 1 {
 			<-release
 		}
 		return &chunkv1.Response{Status: chunkv1.Status_STATUS_OK}
@@ -135,11 +135,21 @@ func TestSmallHasItsOwnStream(t *testing.T) {
 	r := routerTo(map[layout.ChunkserverID]string{1: address})
 	defer r.Close()
 	defer close(release)
-	var a Attempt
-	r.Begin(&a, &chunkwire.Request{Op: chunkwire.Write, Copyset: 1, Data: make([]byte, chunkwire.LargeMin)}, nil)
-	await(t, "the large request arrives", func() bool { return e.count() == 1 })
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+	write := chunkwire.Request{Op: chunkwire.Write, Copyset: 1, Data: make([]byte, chunkwire.LargeMin)}
+	if _, err := r.Do(ctx, &write, nil); err != nil {
+		t.Fatal(err)
+	}
+	await(t, "the second stream is up", func() bool { return r.mu.links[1].Link.(*pair).large.conn.Load() != nil })
+	var a Attempt
+	write.Seq = 1
+	r.Begin(&a, &write, nil)
+	await(t, "the large request arrives", func() bool {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		return e.seen[len(e.seen)-1].GetSeq() == 1
+	})
 	if _, err := r.Do(ctx, &chunkwire.Request{Op: chunkwire.Write, Copyset: 1, Data: block(1)}, nil); err != nil {
 		t.Fatal(err)
 	}

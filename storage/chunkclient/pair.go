@@ -11,7 +11,8 @@ import (
 // the chunkserver they are two clients. The order of requests never matters, because each carries its fence.
 type pair struct {
 	small *streamLink
-	// large is connected for the first large request. It is nil if Close came first.
+	// large is dialed for the first large request, and is nil if Close came first. While it is down, small carries all
+	// requests: one that has been stamped must not wait for a connection.
 	large *streamLink
 	once  sync.Once
 }
@@ -25,16 +26,14 @@ func (r *Router) dial(cs layout.ChunkserverID, address string) (Link, error) {
 }
 
 func (p *pair) Start(c *Call) {
-	if !large(&c.Request) {
-		p.small.Start(c)
-		return
+	if large(&c.Request) {
+		p.once.Do(func() { p.large = newLink(p.small.id, p.small.address, p.small.hello) })
+		if p.large != nil && p.large.conn.Load() != nil {
+			p.large.Start(c)
+			return
+		}
 	}
-	p.once.Do(func() { p.large = newLink(p.small.id, p.small.address, p.small.hello) })
-	if p.large == nil {
-		c.fail(ErrClosed)
-		return
-	}
-	p.large.Start(c)
+	p.small.Start(c)
 }
 
 func (p *pair) Close() {
