@@ -93,8 +93,8 @@ type ticket struct {
 	// sent is when the call was sent. progress is when it last came closer to its response: when it arrived, or when a
 	// call that was sent before it got a response. That of an earlier call in the list applies if it is later.
 	sent, progress time.Duration
-	// listed is set while the call is in flight, and waited if it went through the queue.
-	listed, waited, stalled bool
+	// listed is set while the call is in flight.
+	listed, stalled bool
 	// expired is set once the timer has taken the call. It must not be reused after that.
 	expired bool
 }
@@ -192,7 +192,7 @@ func (f *flow) send(c *Call, w *waiter, now time.Duration) {
 	defer f.mu.Unlock()
 	f.listLocked(c, w.charge(), now)
 	// Time that the call spent behind a chunkserver without progress counts, so that waiting does not delay a failover.
-	c.ticket.progress, c.ticket.waited = max(w.item.Since, f.mu.progress), true
+	c.ticket.progress = max(w.item.Since, f.mu.progress)
 	f.wakeLocked(c.ticket.progress+f.router.opts.Attempt, now)
 }
 

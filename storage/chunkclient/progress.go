@@ -99,16 +99,17 @@ func (f *flow) scanLocked(now time.Duration) (expired []*Call) {
 	return expired
 }
 
-// stuckLocked returns the copysets of expired calls, except those that have responded recently. Their other calls in
-// flight may have been delayed by the queue, so it adds them to expired.
+// stuckLocked returns the copysets of expired calls that have stalled and not responded recently. Their other calls in
+// flight may have been held back by the stall, so it adds them to expired.
 func (f *flow) stuckLocked(expired []*Call, now time.Duration) (map[layout.CopysetID]bool, []*Call) {
 	stuck := map[layout.CopysetID]bool{}
 	for _, c := range expired {
-		stuck[c.Request.Copyset] = now-f.mu.stalled[c.Request.Copyset].responded > f.router.opts.Attempt/2
+		s, stalled := f.mu.stalled[c.Request.Copyset]
+		stuck[c.Request.Copyset] = stalled && now-s.responded > f.router.opts.Attempt/2
 		c.ticket.expired = true
 	}
 	for c := f.mu.first; c != nil; c = c.ticket.next {
-		if t := &c.ticket; t.waited && !t.expired && stuck[c.Request.Copyset] {
+		if t := &c.ticket; !t.expired && stuck[c.Request.Copyset] {
 			t.expired, expired = true, append(expired, c)
 		}
 	}
