@@ -119,7 +119,9 @@ func TestLimit(t *testing.T) {
 			return v.Limited > 0.5
 		})
 	})
-	r.holds("one busy gateway", 100, time.Second)
+	if !testing.Short() {
+		r.holds("one busy gateway", 100, limitSpan)
+	}
 	r.read(second)
 	r.holds("two busy gateways", 100, limitSpan)
 	eventually(t, "top has the limit", func() bool { return strings.Contains(admin(t, cl, "top"), "AT LIMIT") })
