@@ -35,20 +35,26 @@ func (f *Flow) Limiter() *Limiter { return f.limiter }
 // Limited reports whether f has a limit, with one atomic load. f may be nil.
 func (f *Flow) Limited() bool { return f != nil && f.limiter.active.Load() }
 
-// Pace returns the time that the limit allows f for a typical request, beside the flows that are waiting now. It is 0
-// without a limit.
-func (f *Flow) Pace() time.Duration {
+// Pace returns the time that a typical request of f takes of the limit: now, with this gateway's share and beside the
+// flows that are waiting, and at best, with the whole limit. Both are 0 without a limit.
+func (f *Flow) Pace() (now, best time.Duration) {
 	l := f.limiter
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	flows := l.mu.queue.Len()
+	flows, scale := float64(l.mu.queue.Len()), float64(time.Second)
 	if len(f.waiting) == 0 {
 		flows++
 	}
 	if l.secondsLocked(l.mu.buckets[Commands].debt, l.mu.buckets[Bytes].debt) > 1 {
-		flows *= 2 // half of the rate repays the debt, for some seconds
+		scale *= 2 // half of the rate repays the debt, for some seconds
 	}
-	return time.Duration(l.secondsLocked(f.average[Commands], f.average[Bytes]) * float64(flows) * float64(time.Second))
+	for u := range Units {
+		if b := &l.mu.buckets[u]; b.limit != 0 {
+			now = max(now, time.Duration(b.seconds(f.average[u])*flows*scale))
+			best = max(best, time.Duration(f.average[u]/b.limit*scale))
+		}
+	}
+	return now, best
 }
 
 // submit pays c, or queues it. It reports whether c is paid.

@@ -16,8 +16,8 @@ const waitTicks = uint32(throttle.WaitMax / (time.Second / 4))
 const (
 	// windowWork is the work that the window holds, unless that is less than WindowMin commands.
 	windowWork = time.Second
-	// windowWorkMax is the most work that it holds, unless that is less than windowLeast commands. With more, commands
-	// would reach throttle.WaitMax and exceed the limit.
+	// windowWorkMax is the most that it holds of the volume's whole limit, unless that is less than windowLeast commands.
+	// Otherwise very large commands, such as WRITE SAME and copies, would reach throttle.WaitMax and evade the limit.
 	windowWorkMax = 10 * time.Second
 	windowLeast   = 2
 )
@@ -151,8 +151,9 @@ func (g *gate) fit() {
 	}
 	most, extra := 0, g.held
 	if f := s.cfg.Nexus.OwnFlow(); f != nil {
-		pace := max(f.Pace(), windowWork/WindowMax)
-		most, extra = int(max(windowWork/pace, min(WindowMin, windowWorkMax/pace), windowLeast)), 0
+		now, best := f.Pace()
+		least := max(min(WindowMin, windowWorkMax/max(best, 1)), windowLeast)
+		most, extra = int(max(windowWork/max(now, 1), least)), 0
 	}
 	if s.window.adapt(most, extra, &s.memory) {
 		s.announce()

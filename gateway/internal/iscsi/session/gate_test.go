@@ -2,10 +2,12 @@ package session
 
 import (
 	"encoding/binary"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
+	"github.com/ashlar-storage/ashlar/gateway/internal/bufferpool"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"github.com/ashlar-storage/ashlar/gateway/internal/throttle"
@@ -125,9 +127,9 @@ func writeOf(n int) pdu.SCSICommand {
 	return pdu.SCSICommand{Write: true, ExpectedDataTransferLength: uint32(n), CDB: rw10(0x2a, 0, uint16(n/blockSize))}
 }
 
-// costing returns a command that costs n bytes and takes no time: it starts beyond the end of the volume.
+// costing returns a WRITE SAME that costs n bytes and takes no time: it starts beyond the end of the volume.
 func costing(n int) pdu.SCSICommand {
-	return pdu.SCSICommand{CDB: rw10(0x2f, 1<<30, uint16(n/blockSize))}
+	return pdu.SCSICommand{CDB: rw10(0x41, 1<<30, uint16(n/blockSize))}
 }
 
 func (h *host) receive() {
@@ -292,20 +294,23 @@ func TestThrottledWriteIsChecked(t *testing.T) {
 // host.
 func TestWindowFollowsLimit(t *testing.T) {
 	for name, c := range map[string]struct {
-		hosts, size, perSecond, window int
-		wait                           time.Duration
+		hosts, size int
+		perSecond   float64
+		window      int
+		wait        time.Duration
 	}{
 		"small commands":   {1, 4096, 100, 100, 1100 * time.Millisecond},
 		"large commands":   {1, mib, 10, 16, 1700 * time.Millisecond},
 		"several sessions": {8, 4096, 100, 16, 1400 * time.Millisecond},
-		"many sessions":    {20, mib, 10, 5, 12 * time.Second}, // 10 s of work, and one turn of all sessions
+		"large sessions":   {4, mib, 10, 16, 7 * time.Second},
+		"huge commands":    {1, 16 * mib, 0.625, 6, 10 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newLimitRig(t)
 			for range c.hosts {
 				r.host(1).keep(256, costing(c.size))
 			}
-			r.run(time.Minute) // the windows were open before the limit was set
+			r.run(2 * time.Minute) // the windows were open before the limit was set
 			for _, h := range r.hosts {
 				if h.longest > throttle.WaitMax {
 					t.Errorf("a command waited for %v", h.longest)
@@ -315,7 +320,7 @@ func TestWindowFollowsLimit(t *testing.T) {
 			overruns := r.limiter.Status().Overruns
 			r.run(40 * time.Second)
 			for i, h := range r.hosts {
-				want := 40 * c.perSecond / c.hosts
+				want := int(40*c.perSecond) / c.hosts
 				if n := len(h.ended); n < want-2 || n > want+2 || h.longest > c.wait || h.s.Window() != c.window {
 					t.Errorf("host %d: %d commands, want %d; longest wait %v; window %d", i, n, want, h.longest, h.s.Window())
 				}
@@ -356,6 +361,21 @@ func TestWaitIsBounded(t *testing.T) {
 		r.run(40 * time.Second)
 		if h.longest > throttle.WaitMax || len(h.ended) < 400 || r.limiter.Status().Overruns == 0 {
 			t.Errorf("%v: %d commands, the longest took %v", attr, len(h.ended), h.longest)
+		}
+	}
+}
+
+// TestManySessions: sessions whose smallest windows hold more than WaitMax of work keep those windows, and no command
+// waits longer.
+func TestManySessions(t *testing.T) {
+	r := newLimitRig(t)
+	for range 32 {
+		r.host(1).keep(32, costing(mib))
+	}
+	r.run(time.Minute)
+	for i, h := range r.hosts {
+		if h.longest > throttle.WaitMax || h.s.Window() != WindowMin || len(h.ended) < 4*WindowMin {
+			t.Errorf("host %d: %d commands, longest wait %v, window %d", i, len(h.ended), h.longest, h.s.Window())
 		}
 	}
 }
@@ -404,6 +424,29 @@ func TestThrottledCopy(t *testing.T) {
 		if len(h.ended) != 1 || (h.longest-want.wait).Abs() > time.Second/4 || want.declined != (string(h.failed) == "\x55") {
 			t.Errorf("%d segments: ended %v after %v, sense %x", segments, h.ended, h.longest, h.failed)
 		}
+	}
+}
+
+// TestMemoryIsLeftToOthers: with a gateway's default memory, 8 sessions of 32 x 1 MiB make no other session wait.
+func TestMemoryIsLeftToOthers(t *testing.T) {
+	o := defaults()
+	o.window, o.bytes, o.params.FirstBurstLength, o.pool = 128, 128*mib, 64<<10, bufferpool.New(1<<30)
+	o.pool.ReserveBases(2048, BaseBytes)
+	start := func(sizes ...int) int {
+		p := newPeer(t, o)
+		o.disk, p.hold = p.disk, true
+		for i, n := range sizes {
+			c := readOf(n)
+			c.Final, c.ITT, c.CmdSN = true, pdu.ITT(i), p.s.window.exp
+			check(p.send(p.conns[0], header(&c, 0), nil, nil))
+		}
+		return len(p.tasks)
+	}
+	for range 8 {
+		start(slices.Repeat([]int{mib}, 32)...)
+	}
+	if n := start(4096, 128<<10, mib); n != 3 {
+		t.Errorf("%d of 3 commands have their memory", n)
 	}
 }
 
