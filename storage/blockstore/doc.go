@@ -40,7 +40,8 @@
 // (Store.HoldBlocks).
 //
 // The data file is written with direct I/O if the file system supports it, and read through the page cache.
-// Copyset.Verify bypasses the cache, because it has to check the disk.
+// Copyset.Verify bypasses the cache, because it has to check the disk. So does a large read into an aligned buffer, unless
+// its data is cached or was read lately.
 //
 // # Directory
 //

@@ -11,7 +11,8 @@ import (
 // prefetchMin is the minimum length of a read whose fragments are prefetched, in blocks.
 const prefetchMin = 10
 
-// ReadSpan reads and verifies the blocks of a span, with one read per contiguous run in the file.
+// ReadSpan reads and verifies the blocks of a span, with one read per contiguous run in the file. A large cold span
+// bypasses the page cache if dst is aligned.
 func (b *File) ReadSpan(id layout.CopysetID, ch layout.ChunkID, sp extent.Span, ents []extent.Entry, dst []byte) error {
 	if done, err := b.readDirect(ents, dst); done {
 		return b.verify(id, ch, sp.First, ents, dst, err)
@@ -65,7 +66,7 @@ func (b *File) ReadCached(ents []extent.Entry, dst []byte) bool {
 		n := runLen(ents)
 		if p := dst[:n*layout.BlockSize]; ents[0].Addr == 0 {
 			clear(p)
-		} else if b.eachStored(ents[0].Addr, p, read) != nil || b.verify(0, layout.ChunkID{}, 0, ents[:n], p, nil) != nil {
+		} else if b.eachStored(ents[0].Addr, p, read) != nil || firstMismatch(ents[:n], p) >= 0 {
 			return false
 		}
 		ents, dst = ents[n:], dst[n*layout.BlockSize:]
@@ -92,13 +93,18 @@ func (b *File) ReadVerified(id layout.CopysetID, ch layout.ChunkID, first uint32
 
 // verify checks the allocated blocks in p, whose read ended with the error whole.
 func (b *File) verify(id layout.CopysetID, ch layout.ChunkID, first uint32, ents []extent.Entry, p []byte, whole error) error {
+	if whole == nil {
+		if i := firstMismatch(ents, p); i >= 0 {
+			return &extent.ChecksumError{Copyset: id, Chunk: ch, Block: first + uint32(i)}
+		}
+		return nil
+	}
 	for i, e := range ents {
 		if e.Addr == 0 {
 			continue
 		}
-		block := p[i*layout.BlockSize : (i+1)*layout.BlockSize]
-		err := whole
-		if err != nil && len(ents) > 1 {
+		block, err := p[i*layout.BlockSize:(i+1)*layout.BlockSize], whole
+		if len(ents) > 1 {
 			// Find the unreadable block. Reads are safe to retry.
 			err = b.Read(e.Addr, block)
 		}
@@ -107,4 +113,18 @@ func (b *File) verify(id layout.CopysetID, ch layout.ChunkID, first uint32, ents
 		}
 	}
 	return nil
+}
+
+// firstMismatch returns the index of the first allocated block in p that does not match its checksum, or -1.
+func firstMismatch(ents []extent.Entry, p []byte) int {
+	var sums [32]uint32 // several blocks are summed faster than one at a time
+	for at := 0; at < len(ents); at += len(sums) {
+		end := min(at+len(sums), len(ents))
+		for i, sum := range layout.AppendCRCs(sums[:0], p[at*layout.BlockSize:end*layout.BlockSize], 0) {
+			if e := ents[at+i]; e.Addr != 0 && e.CRC != sum {
+				return at + i
+			}
+		}
+	}
+	return -1
 }
