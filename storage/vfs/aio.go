@@ -27,8 +27,7 @@ const (
 type iocb struct {
 	data   uint64
 	_      [2]uint32 // key, flags of preadv2
-	opcode uint16
-	_      int16 // priority
+	_      [2]uint16 // opcode, priority
 	fd     uint32
 	buf    uint64
 	bytes  uint64
