@@ -34,7 +34,7 @@ var (
 	largePreload = flag.Bool("large-preload", true, "BenchmarkLarge preloads the maps during the sync")
 	restartGiB   = flag.Int("restart-gib", 256, "size of the disk of BenchmarkRestart, in GiB")
 	largeDeltas  = flag.Bool("large-deltas", true, "whether BenchmarkLarge upgrades its stores, so that checkpoints write deltas")
-	largeDir     = flag.String("large-dir", "", "directory in which BenchmarkLarge keeps its stores for the next run; empty: a temporary one")
+	largeDir     = flag.String("large-dir", "", "directory in which BenchmarkLarge and BenchmarkRestart keep their stores for the next run; empty: a temporary one")
 )
 
 const (
@@ -55,7 +55,7 @@ func BenchmarkLarge(b *testing.B) {
 			b.Fatalf("-large-gib: %q is not a number of GiB", size)
 		}
 		b.Run(fmt.Sprintf("disk=%dGiB", gib), func(b *testing.B) {
-			d := newLargeDisk(b, gib)
+			d := newLargeDisk(b, "leaves", gib, (*largeDisk).fill)
 			for b.Loop() {
 				d.open(b, "open")
 				if *largeDeltas {
@@ -80,9 +80,7 @@ func BenchmarkRestart(b *testing.B) {
 	if checkSummary {
 		b.Skip("with the tag invariants, Open compares the summary with the leaves")
 	}
-	d := &largeDisk{dir: b.TempDir(), opts: DefaultOptions(), blocks: uint64(*restartGiB) << 30 / layout.BlockSize}
-	d.rng = rand.New(rand.NewPCG(1, 2))
-	d.fillSummary(b)
+	d := newLargeDisk(b, "summary", *restartGiB, (*largeDisk).fillSummary)
 	for b.Loop() {
 		files, err := filepath.Glob(path.Join(d.dir, "index", "*"))
 		check(b, err)
@@ -101,9 +99,9 @@ func BenchmarkRestart(b *testing.B) {
 }
 
 // fillSummary creates a store with nothing but a summary, in which seven of eight blocks are in use.
-func (d *largeDisk) fillSummary(b *testing.B) {
+func (d *largeDisk) fillSummary(b *testing.B, dir string) {
 	b.Helper()
-	s, err := Open(dropFS{vfs.OS()}, d.dir, testID, d.opts)
+	s, err := Open(dropFS{vfs.OS()}, dir, testID, d.opts)
 	check(b, err)
 	incarnation := create(b, s, 1).content.Incarnation()
 	used := allocator.NewBitmap(extent.Addr(d.blocks))
@@ -133,7 +131,7 @@ func (d *largeDisk) fillSummary(b *testing.B) {
 	}
 	batch = s.index.DB.NewBatch()
 	check(b, errors.Join(summary.AddMap(batch, incarnation, m), s.index.Write(batch), s.Close()))
-	check(b, os.Truncate(path.Join(d.dir, disk.BlocksName), int64(d.blocks)*layout.BlockSize))
+	check(b, os.Truncate(path.Join(dir, disk.BlocksName), int64(d.blocks)*layout.BlockSize))
 }
 
 // largeDisk is a store of BenchmarkLarge. It has one volume, whose chunks are dealt to the copysets in turn.
@@ -146,7 +144,8 @@ type largeDisk struct {
 	sets   []*Copyset
 }
 
-func newLargeDisk(b *testing.B, gib int) *largeDisk {
+// newLargeDisk returns the store of a kind and size, and calls fill unless an earlier run has left it.
+func newLargeDisk(b *testing.B, kind string, gib int, fill func(d *largeDisk, b *testing.B, dir string)) *largeDisk {
 	b.Helper()
 	d := &largeDisk{dir: *largeDir, opts: DefaultOptions(), blocks: uint64(gib) << 30 / layout.BlockSize}
 	d.opts.CacheSize, d.opts.IndexCacheSize = *largeMaps<<20, *largeIndex<<20
@@ -154,11 +153,11 @@ func newLargeDisk(b *testing.B, gib int) *largeDisk {
 	if d.dir == "" {
 		d.dir = b.TempDir()
 	}
-	d.dir = path.Join(d.dir, fmt.Sprintf("%dGiB", gib))
+	d.dir = path.Join(d.dir, fmt.Sprintf("%s-%dGiB", kind, gib))
 	if _, err := os.Stat(d.dir); err != nil {
 		partial := d.dir + ".partial"
 		check(b, os.RemoveAll(partial))
-		d.fill(b, partial)
+		fill(d, b, partial)
 		check(b, os.Rename(partial, d.dir))
 	}
 	return d

@@ -2,6 +2,7 @@ package allocator
 
 import (
 	"math/bits"
+	"slices"
 	"sync/atomic"
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
@@ -42,13 +43,30 @@ func cut(r *extent.Run) (word extent.Addr, mask uint64) {
 	return word, mask
 }
 
-// Put adds a run to the set, or removes it. The set must have space for it.
-func (m Bitmap) Put(r extent.Run, in bool) {
-	for r.N > 0 {
-		if w, mask := cut(&r); in {
-			m[w] |= mask
-		} else {
-			m[w] &^= mask
+// Put adds runs to the set, or removes them. The set must have space for them.
+func (m Bitmap) Put(runs []extent.Run, in bool) {
+	for part := range slices.Chunk(runs, touchMax) {
+		m.touch(part)
+		for _, r := range part {
+			for r.N > 0 {
+				if w, mask := cut(&r); in {
+					m[w] |= mask
+				} else {
+					m[w] &^= mask
+				}
+			}
+		}
+	}
+}
+
+// touchMax is a number of runs whose words fit the CPU's caches.
+const touchMax = 256
+
+// touch loads the first word of each run. In a large set each is a cache miss, and in so short a loop they overlap.
+func (m Bitmap) touch(runs []extent.Run) {
+	for _, r := range runs {
+		if w := r.Start / wordBlocks; w < extent.Addr(len(m)) {
+			atomic.LoadUint64(&m[w])
 		}
 	}
 }
@@ -56,14 +74,11 @@ func (m Bitmap) Put(r extent.Run, in bool) {
 // Claim adds runs to the set, and returns the first one that overlaps it or ends after block end. Calls may be
 // concurrent.
 func (m Bitmap) Claim(runs []extent.Run, end extent.Addr) (bad extent.Run, ok bool) {
+	m.touch(runs)
 	for _, r := range runs {
 		if r.Start+extent.Addr(r.N) > end {
 			return r, false
 		}
-		// The cache misses of loads overlap, those of atomic changes do not.
-		atomic.LoadUint64(&m[r.Start/wordBlocks])
-	}
-	for _, r := range runs {
 		for rest := r; rest.N > 0; {
 			if w, mask := cut(&rest); atomic.OrUint64(&m[w], mask)&mask != 0 {
 				return r, false

@@ -20,6 +20,8 @@ const (
 	// to two cycles, so it is about as large as the bitmap at most.
 	pageFactor  = 2
 	entryHeader = 8 + 8
+	// replayRuns is the number of changes that are decoded before they are applied.
+	replayRuns = 256
 	// A change has these flags below its distance.
 	flagUsed = 1
 	flagLong = 2
@@ -58,7 +60,7 @@ func (j *Journal) record(runs []extent.Run, used int64) {
 		if more := int(end+63)/64 - len(j.used); more > 0 {
 			j.used = append(j.used, make([]uint64, more)...)
 		}
-		j.used.Put(r, used != 0)
+
 		head := int64(r.Start-j.end)<<flagBits | used
 		switch j.end = end; {
 		case j.whole:
@@ -68,6 +70,7 @@ func (j *Journal) record(runs []extent.Run, used int64) {
 			j.changes = binary.AppendUvarint(binary.AppendVarint(j.changes, head|flagLong), uint64(r.N))
 		}
 	}
+	j.used.Put(runs, used != 0)
 	if uint64(pageFactor*len(j.changes)) > j.pagesLocked()*pageBytes {
 		j.changes, j.whole = nil, true
 	}
@@ -138,6 +141,7 @@ func (j *Journal) replay(n uint64, v []byte) error {
 		return errors.New("a journal entry is damaged")
 	}
 	end, size := extent.Addr(0), extent.Addr(len(j.used))*64
+	runs, were := make([]extent.Run, 0, replayRuns), false // changes that have yet to be applied, and their flag
 	for v = v[entryHeader:]; len(v) > 0; {
 		head, k := binary.Varint(v)
 		blocks := uint64(1)
@@ -151,8 +155,12 @@ func (j *Journal) replay(n uint64, v []byte) error {
 			return errors.New("a journal entry is damaged or beyond the data file")
 		}
 		r.N = uint32(min(end, size) - min(r.Start, size))
-		j.used.Put(r, used)
-		v = v[k:]
+		if used != were || len(runs) == replayRuns {
+			j.used.Put(runs, were)
+			runs, were = runs[:0], used
+		}
+		runs, v = append(runs, r), v[k:]
 	}
+	j.used.Put(runs, were)
 	return nil
 }
