@@ -12,7 +12,7 @@ import (
 
 // TestPreload: announced writes do not read the index, although the cache is full of other leaves.
 func TestPreload(t *testing.T) {
-	const chunks, cached, depth = 600, 256, 8
+	const chunks, cached, depth = 1600, 512, 100
 	for _, writers := range []int{1, 0} { // without goroutines, and with them
 		d := newDisk(t)
 		d.opts.FlushWriters, d.opts.CacheSize = writers, cached*extent.LeafMemory
