@@ -30,8 +30,8 @@ const (
 	// indexMemtables is the number of unflushed memtables at which Pebble stalls writes. That must not happen; see
 	// CheckSpace.
 	indexMemtables = 64
-	// indexFlushes is the number of flushes that accumulate in level 0 before they are compacted together. Each one
-	// costs a lookup about 1 µs. indexFlushesMax stalls checkpoints that outrun compaction.
+	// indexFlushes is the number of flushes that accumulate in level 0 before they are compacted together. A lookup
+	// has to probe each one. indexFlushesMax stalls checkpoints that outrun compaction.
 	indexFlushes    = 4
 	indexFlushesMax = 72
 	// indexBase is the size of the first level below level 0, in bytes. Each compaction of level 0 rewrites it, so it
