@@ -53,6 +53,7 @@ type Command struct {
 	unit     *lu.Unit   // the logical unit of LUN, from Execute on
 	content  lu.Content // of unit, when the command began
 	arrival  arrival    // see Nexus.Arrive
+	declined bool       // see Decline
 	senseLen int
 	sense    [sense.Max]byte
 	aborted  error
@@ -72,7 +73,7 @@ const replyInline = 512
 func (c *Command) Reset() {
 	alloc := c.Alloc
 	c.LUN, c.CDB, c.DataOut, c.MaxDataIn, c.unit = 0, nil, nil, 0, nil
-	c.arrival = arrival{}
+	c.arrival, c.declined = arrival{}, false
 	c.clearResult()
 	c.running.Forget()
 	c.Alloc = alloc

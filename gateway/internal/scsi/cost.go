@@ -4,7 +4,6 @@ import (
 	"bytes"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/thirdparty"
 	"github.com/ashlar-storage/ashlar/gateway/internal/throttle"
@@ -23,27 +22,13 @@ const (
 	NeedsData                   // its cost depends on its data-out
 )
 
-// arrival is the state of a logical unit when a command arrived that may have to wait for a limit. The command is
-// checked against it as if it had been running since then.
-type arrival struct {
-	unit         *lu.Unit // nil if nothing was recorded
-	content      lu.Content
-	reservations *backend.Reservations
-	declined     bool
-}
-
 // opCopyOut is the operation code of EXTENDED COPY, POPULATE TOKEN and WRITE USING TOKEN.
 const opCopyOut = 0x83
 
-// Arrive reports whether a limit applies to c, which has its LUN and a CDB of at least 16 bytes. If so, it binds c to the
-// logical unit as it is now: however long c waits, it does not outlive a reset, a preemption, a rollback or its mapping.
-func (n *Nexus) Arrive(c *Command) bool {
-	a := n.lookup(c.LUN)
-	if a == nil || !a.flow.Limited() && (c.CDB[0] != opCopyOut || !n.anyLimited()) {
-		return false
-	}
-	c.arrival = arrival{unit: a.unit, content: a.unit.Content(), reservations: a.unit.Reservations()}
-	return true
+// Limited reports whether a limit applies to c. It follows Arrive.
+func (n *Nexus) Limited(c *Command) bool {
+	a := c.arrival.at
+	return a != nil && (a.flow.Limited() || c.CDB[0] == opCopyOut && n.anyLimited())
 }
 
 func (n *Nexus) anyLimited() bool {
@@ -64,15 +49,10 @@ func (n *Nexus) OwnFlow() *throttle.Flow {
 }
 
 // Decline makes Execute reject a copy with INSUFFICIENT RESOURCES, before it has any effect.
-func (c *Command) Decline() { c.arrival.declined = true }
+func (c *Command) Decline() { c.declined = true }
 
-// remapped reports whether a is not the logical unit at which c arrived.
-func (c *Command) remapped(a *attachment) bool {
-	return c.arrival.unit != nil && c.arrival.unit != a.unit
-}
-
-// Cost adds the cost of c to r, unless it returns NeedsData. It follows Arrive. hasData is true if c.DataOut is
-// complete.
+// Cost adds the cost of c to r, unless it returns NeedsData. It follows Arrive. c.CDB has at least 16 bytes, and
+// hasData is true if c.DataOut is complete.
 func (n *Nexus) Cost(c *Command, hasData bool, r *throttle.Request) Throttling {
 	a := n.lookup(c.LUN)
 	if a == nil || c.remapped(a) {
@@ -189,7 +169,7 @@ func (a *attachment) copyCost(c *Command, r *throttle.Request) bool {
 	if n == 0 || uint64(len(c.DataOut)) < n {
 		return false
 	}
-	m, request := a.nexus.config.Copies, &thirdparty.Request{Self: a.copyUnit(), Find: a.nexus.copyUnit}
+	m, request := a.nexus.config.Copies, &thirdparty.Request{Self: a.copyUnit(c), Find: a.nexus.copyUnits(c)}
 	var accesses []thirdparty.Access
 	switch c.CDB[1] & serviceActionMask {
 	case 0x00:

@@ -58,7 +58,7 @@ func (a *attachment) perform(ctx context.Context, op *operation, c *Command) {
 			return
 		}
 		a = now
-		if op.traits&blocking != 0 && a.interrupted(c, c.arrival.reservations) { // while it waited for a limit
+		if op.traits&blocking != 0 && a.interrupted(c, c.arrival.reservations) { // while it waited
 			return
 		}
 		reserver, _ := a.backend.(backend.Reserver)

@@ -25,7 +25,7 @@ func (c *Command) FenceElsewhere(done func()) { c.running.Fence(done) }
 // command.
 type copyBackend struct {
 	a *attachment
-	// content is that of the logical unit when the copy began.
+	// content is that of the logical unit when the copy arrived.
 	content lu.Content
 }
 
@@ -99,12 +99,12 @@ func (m copyBackend) checked(ctx context.Context, class reservation.Class, acces
 	}
 }
 
-// copyUnit describes the logical unit as a source or destination.
-func (a *attachment) copyUnit() *thirdparty.Unit {
+// copyUnit describes the logical unit as a source or destination of c.
+func (a *attachment) copyUnit(c *Command) *thirdparty.Unit {
 	u := &thirdparty.Unit{
 		ID: a.unit, NAA: a.unit.Config().Identity.NAA, Shift: a.unit.Shift(), Blocks: a.unit.Blocks(),
 		Physical:  byte(bits.TrailingZeros(backend.Block) - int(a.unit.Shift())),
-		Backend:   copyBackend{a, a.unit.Content()},
+		Backend:   copyBackend{a, c.copyContent(a.unit)},
 		Protected: a.protection() != sense.NoSense,
 		Copies:    &a.unit.Copies,
 		Fence:     func(done func()) { done() },
@@ -119,19 +119,21 @@ func (a *attachment) copyUnit() *thirdparty.Unit {
 	return u
 }
 
-// copyUnit finds the logical unit of a NAA designator among the nexus' own logical units. It never finds those of
-// other targets or initiators. If several LUNs lead to the logical unit, a writable one is preferred.
-func (n *Nexus) copyUnit(naa []byte) *thirdparty.Unit {
-	var found *attachment
-	for _, a := range n.view.Load().sorted {
-		if id := a.unit.Config().Identity.NAA; string(id[:]) == string(naa) && (found == nil || found.readOnly) {
-			found = a
+// copyUnits returns how c finds the logical unit of a NAA designator among the nexus' own logical units. It never finds
+// those of other targets or initiators. If several LUNs lead to the logical unit, a writable one is preferred.
+func (n *Nexus) copyUnits(c *Command) thirdparty.Find {
+	return func(naa []byte) *thirdparty.Unit {
+		var found *attachment
+		for _, a := range n.view.Load().sorted {
+			if id := a.unit.Config().Identity.NAA; string(id[:]) == string(naa) && (found == nil || found.readOnly) {
+				found = a
+			}
 		}
+		if found == nil {
+			return nil
+		}
+		return found.copyUnit(c)
 	}
-	if found == nil {
-		return nil
-	}
-	return found.copyUnit()
 }
 
 // copyOut runs a third-party copy command, whose list identifier begins at byte id of the CDB. It keeps the result
@@ -148,12 +150,12 @@ func (a *attachment) copyOut(
 	if !ok {
 		return
 	}
-	if c.arrival.declined {
+	if c.declined {
 		c.fail(sense.Data{Code: thirdparty.SenseInsufficient})
 		return
 	}
 	r := &thirdparty.Request{
-		Self: a.copyUnit(), Find: a.nexus.copyUnit, Results: &a.results, Running: &c.running,
+		Self: a.copyUnit(c), Find: a.nexus.copyUnits(c), Results: &a.results, Running: &c.running,
 		ID: c.u32(id), Owner: a.nexus.config.InitiatorName, Explain: explainCopy,
 	}
 	failure := run(a.nexus.config.Copies, ctx, r, list)

@@ -75,6 +75,7 @@ func (c *Conn) receiveCommand(h *pdu.Header, ahs []byte, pl Place) (*Task, error
 	t.cmd.LUN = sam.LUN(binary.BigEndian.Uint64(p.LUN[:]))
 	t.cmd.CDB = t.cdb[:p.CDBLen()]
 	t.class = scsi.Classify(t.cmd.CDB)
+	s.cfg.Nexus.Arrive(&t.cmd)
 	t.out.begin(pl.buf, pl.n, p.Write && !p.Final)
 	if pl.buf != nil {
 		s.memory.charge(t, pl.buf.Charged())

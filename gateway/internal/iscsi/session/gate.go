@@ -48,7 +48,7 @@ type gate struct {
 
 // arrive is called when the turn of t has come. It reports whether a limit applies.
 func (g *gate) arrive(t *Task) bool {
-	if !g.s.cfg.Nexus.Arrive(&t.cmd) {
+	if !g.s.cfg.Nexus.Limited(&t.cmd) {
 		return false
 	}
 	t.passage, t.arrived = approaches, g.s.ticks.Load()

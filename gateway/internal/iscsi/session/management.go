@@ -275,7 +275,8 @@ func (s *Session) AbortUnit(lun sam.LUN, reset uint32) {
 }
 
 // RemoveUnit ends the session's tasks on lun, which is no longer mapped. Running tasks are fenced and fail with LOGICAL
-// UNIT NOT SUPPORTED unless they have already finished. The others find the logical unit missing when they run.
+// UNIT NOT SUPPORTED unless they have already finished. The others fail in that way when they run, whatever is
+// mapped at lun by then.
 func (s *Session) RemoveUnit(lun sam.LUN) {
 	match, fence := on(lun), false
 	for _, t := range s.tasks.byTag {

@@ -7,7 +7,7 @@ import "github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 //
 //  1. A rollback starts with a new access generation, and the copysets reject older ones before it changes anything.
 //  2. A gateway adopts that generation only with the exports that have the new Content, and sets the Content first.
-//  3. A command records the Content when it starts, and compares it after reading the generation that it is bound to.
+//  3. A command records the Content when it arrives, and compares it after reading the generation that it is bound to.
 type Content struct {
 	// Rollbacks counts the completed rollbacks.
 	Rollbacks uint64

@@ -1,0 +1,47 @@
+package scsi
+
+import (
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
+)
+
+// arrival is the state of a LUN when a command arrived. The command is checked against it as if it had been running
+// since then.
+type arrival struct {
+	recorded     bool
+	at           *attachment // nil if the LUN was absent
+	content      lu.Content
+	reservations *backend.Reservations
+	// contents is set for a copy, which may access every logical unit of the nexus.
+	contents map[*lu.Unit]lu.Content
+}
+
+// Arrive binds c, which has its LUN and CDB, to the logical unit as it is now. However long c then waits for its turn, its
+// data, memory or a limit, it does not outlive a reset, a preemption, a rollback or its mapping.
+func (n *Nexus) Arrive(c *Command) {
+	a := n.lookup(c.LUN)
+	if c.arrival = (arrival{recorded: true, at: a}); a == nil {
+		return
+	}
+	c.arrival.content, c.arrival.reservations = a.unit.Content(), a.unit.Reservations()
+	if c.CDB[0] == opCopyOut {
+		all := n.view.Load().sorted
+		c.arrival.contents = make(map[*lu.Unit]lu.Content, len(all))
+		for _, o := range all {
+			c.arrival.contents[o.unit] = o.unit.Content()
+		}
+	}
+}
+
+// remapped reports whether a is not the mapping at which c arrived.
+func (c *Command) remapped(a *attachment) bool {
+	return c.arrival.recorded && (c.arrival.at == nil || c.arrival.at.listener != a.listener)
+}
+
+// copyContent returns the content of u to which the copy c is bound.
+func (c *Command) copyContent(u *lu.Unit) lu.Content {
+	if content, ok := c.arrival.contents[u]; ok {
+		return content
+	}
+	return u.Content()
+}
