@@ -150,13 +150,9 @@ func (a *attachment) copyOut(
 	if !ok {
 		return
 	}
-	if c.declined {
-		c.fail(sense.Data{Code: thirdparty.SenseInsufficient})
-		return
-	}
 	r := &thirdparty.Request{
 		Self: a.copyUnit(c), Find: a.nexus.copyUnits(c), Results: &a.results, Running: &c.running,
-		ID: c.u32(id), Owner: a.nexus.config.InitiatorName, Explain: explainCopy,
+		ID: c.u32(id), Owner: a.nexus.config.InitiatorName, Explain: explainCopy, Declined: c.declined,
 	}
 	failure := run(a.nexus.config.Copies, ctx, r, list)
 	switch {
