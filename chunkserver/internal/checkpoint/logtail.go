@@ -63,15 +63,20 @@ func (t *LogTail) Index(applied, entries uint64, bytes int64) uint64 {
 	return min(index, applied)
 }
 
-// Upto is like Index for a log that begins at first. If reclaim is set, only a short tail is retained. If all is set
-// and nothing could be truncated otherwise, it returns applied.
-func (t *LogTail) Upto(applied, first, entries uint64, bytes int64, reclaim, all bool) uint64 {
-	if reclaim {
-		entries, bytes = short(entries, bytes)
-	}
+// Upto is like Index for a log that begins at first, and that the live voters have up to needed.
+//
+// With how.Reclaim, the tail is as short as the voters allow. With how.All, a tail that pins the oldest segment is given
+// up: first the part that the voters have, and the rest only if it still pins the segment.
+func (t *LogTail) Upto(applied, first, needed, entries uint64, bytes int64, how TruncateOptions) uint64 {
 	index := t.Index(applied, entries, bytes)
-	if all && index < first {
-		index = applied // few entries, but they pin the oldest segment
+	if how.All && index < first {
+		if index = applied; needed >= first {
+			index = min(applied, needed)
+		}
+	}
+	if how.Reclaim {
+		entries, bytes = short(entries, bytes)
+		index = max(index, min(t.Index(applied, entries, bytes), needed))
 	}
 	return index
 }

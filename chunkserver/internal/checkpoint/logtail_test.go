@@ -31,17 +31,19 @@ func TestLogTailUpto(t *testing.T) {
 		l.Add(i, 100)
 	}
 	for _, c := range []struct {
-		first        uint64
-		reclaim, all bool
-		want         uint64
+		first, needed uint64
+		reclaim, all  bool
+		want          uint64
 	}{
-		{1, false, false, 0},
-		{1, true, false, 150 - shortEntries},
-		{1, false, true, 150}, // it keeps the oldest segment
-		{1, true, true, 150 - shortEntries},
-		{100, true, true, 150},
+		{1, 200, false, false, 0},
+		{1, 200, true, false, 150 - shortEntries},
+		{1, 20, true, false, 20},
+		{1, 200, false, true, 150}, // it keeps the oldest segment
+		{1, 140, false, true, 140}, // a voter that barely lags needs no raft snapshot
+		{141, 140, false, true, 150},
+		{100, 200, true, true, 150},
 	} {
-		if got := l.Upto(150, c.first, 1024, 16<<20, c.reclaim, c.all); got != c.want {
+		if got := l.Upto(150, c.first, c.needed, 1024, 16<<20, TruncateOptions{Reclaim: c.reclaim, All: c.all}); got != c.want {
 			t.Errorf("%+v: cut at %d", c, got)
 		}
 	}

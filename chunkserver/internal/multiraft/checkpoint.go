@@ -57,10 +57,7 @@ func (g *Group) Truncate(applied uint64, how checkpoint.TruncateOptions) {
 	applied = min(applied, g.node.RaftApplied()) // raft may read entries until it learns that they are applied
 	how.Reclaim = how.Reclaim || g.host.space.Verdict() != diskspace.Open
 	entries, bytes, r := g.host.cfg.TailEntries, g.host.cfg.TailBytes, g.node.Report()
-	index := g.tail.Upto(applied, first, entries, bytes, false, how.All)
-	if how.Reclaim {
-		index = max(index, min(g.tail.Upto(applied, first, entries, bytes, true, false), g.neededFrom(r)))
-	}
+	index := g.tail.Upto(applied, first, g.neededFrom(r), entries, bytes, how)
 	index = g.images.Keep(index, g.host.now(), r.Commit, r.Match)
 	if index < first {
 		if !how.Reclaim {
