@@ -13,6 +13,9 @@ import (
 const (
 	// unevenMargin is the margin of uneven disks, in bytes. As in production, it exceeds the writes in flight.
 	unevenMargin = 768 << 10
+	// steadyTailEntries is the log's tail in runs without faults; its size is unevenMargin. A follower that lags by more
+	// needs a raft snapshot, for which a nearly full disk has no space.
+	steadyTailEntries = 256
 	// unevenRounds is how often the disks are filled, and unevenMax the time limit for that.
 	unevenRounds = 3
 	unevenMax    = 40 * time.Second
@@ -29,6 +32,7 @@ const (
 func (s *simulation) fillUneven() {
 	f := cluster.StartFiller(s.Cluster)
 	if s.opts.Steady {
+		s.Net.Ordered = true                                                        // after a rejected append, a follower lags for a heartbeat, in which these disks can fill
 		s.Net.Take = func(from, _ layout.ChunkserverID, m multiraft.Message) bool { // the smallest disk only follows
 			return int(from) == len(s.Plan.Sizes) && m.Raft.GetType() == raftpb.MsgPreVote
 		}

@@ -117,6 +117,9 @@ func newSimulation(o Options) *simulation {
 		if o.Uneven {
 			cfg.SpaceMargin = unevenMargin
 		}
+		if o.Steady {
+			cfg.TailEntries, cfg.TailBytes = steadyTailEntries, unevenMargin
+		}
 		b.configure(p, cfg)
 	}
 	h.Crashing = func(p *cluster.Process) {

@@ -33,6 +33,9 @@ type Network struct {
 	Dup  float64
 	// Far is the longest extra delay of a packet. One packet in farEvery is delayed so.
 	Far time.Duration
+	// Ordered delivers the packets between two addresses in order, as a stream does. last is their latest arrival.
+	Ordered bool
+	last    [NodesMax + 1][NodesMax + 1]time.Duration
 	// Take, if not nil, selects raft messages that are taken out of their packet and do not arrive.
 	Take func(from, to layout.ChunkserverID, m multiraft.Message) bool
 }
@@ -66,7 +69,12 @@ func (n *Network) send(from, to int, once bool, f func()) bool {
 		copies = 2
 	}
 	for range copies {
-		n.cl.After(n.delay(), func() {
+		delay := n.delay()
+		if n.Ordered {
+			delay = max(delay, n.last[from][to]+1-n.cl.Now)
+			n.last[from][to] = n.cl.Now + delay
+		}
+		n.cl.After(delay, func() {
 			if n.Cut[from][to] || n.cl.Salvage.cuts(from, to) {
 				st.Lost++
 				return
