@@ -121,7 +121,8 @@
 // summary from the leaves, on all cores, if a release without summaries has used the store, or if it is not valid. If
 // the store was closed before deleted content was swept, the summary has blocks that no leaf has. A large store then
 // finds them in the background, and counts them as pending until then. The scan of the leaves, and package inspect,
-// check that no block is in use twice.
+// check that no block is in use twice. A rebuilt summary that would take much of the file system's free space is not
+// stored, because it would block the checkpoints that free space; the next Open then rebuilds it again.
 //
 // # Images
 //

@@ -23,6 +23,10 @@ const (
 	// searchAbove is the number of blocks in use above which Open does not wait for a scan that only finds free blocks.
 	// Scanning that many takes about a second.
 	searchAbove = 32 << 30 / layout.BlockSize
+	// A new summary may take 1/summaryShare of the file system's free space, or summarySmall bytes, which is no more
+	// than a checkpoint needs.
+	summaryShare = 4
+	summarySmall = 64 << 10
 )
 
 // found is a copyset in the index.
@@ -157,7 +161,7 @@ func (l *loader) scan(index pebble.Reader) *summary.Scan {
 	return scan
 }
 
-// rebuild derives the summary from the leaves, and writes it to the index.
+// rebuild derives the summary from the leaves, and writes it to the index if it fits.
 func (l *loader) rebuild() (*summary.Summary, error) {
 	x := l.s.index
 	sum, err := l.scan(x.DB).Run(context.Background())
@@ -173,8 +177,12 @@ func (l *loader) rebuild() (*summary.Summary, error) {
 	if err != nil {
 		return nil, &IOError{Op: "index", Err: err}
 	}
-	if err := x.CheckSpace(); err != nil {
-		return nil, err
+	if !l.fits(b) {
+		l.s.opts.Logger.Warn("no space for a summary of the index: the next start reads all extent maps again", zap.Int("bytes", b.Len()))
+		b.Reset()
+		if sum.Journal, err = summary.Drop(b); err != nil {
+			return nil, &IOError{Op: "index", Err: err}
+		}
 	}
 	if err := x.Commit(b); err != nil {
 		return nil, err
@@ -183,6 +191,19 @@ func (l *loader) rebuild() (*summary.Summary, error) {
 		return nil, err
 	}
 	return sum, nil
+}
+
+// fits reports whether the index has space for a batch with a new summary. A batch cannot be undone, and until it is
+// flushed no checkpoint succeeds, so nothing could be deleted to make space for it.
+func (l *loader) fits(b *pebble.Batch) bool {
+	if l.s.index.CheckSpace() != nil {
+		return false
+	}
+	if b.Len() <= summarySmall {
+		return true
+	}
+	space, err := l.s.fs.Space(l.s.dir)
+	return err == nil && int64(b.Len()) <= space.Free/summaryShare
 }
 
 // search starts looking for the blocks of content that was deleted, but not swept, before the store was closed. They

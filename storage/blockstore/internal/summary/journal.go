@@ -30,6 +30,9 @@ const (
 
 // Journal maintains the bitmap of the blocks in use. It is safe for concurrent use.
 type Journal struct {
+	// dropped means that the index has no summary to maintain. It is constant.
+	dropped bool
+
 	mu sync.Mutex
 	// used is the bitmap, including the changes.
 	used allocator.Bitmap
@@ -49,7 +52,7 @@ func (j *Journal) Use(runs []extent.Run) { j.record(runs, flagUsed) }
 func (j *Journal) Free(runs []extent.Run) { j.record(runs, 0) }
 
 func (j *Journal) record(runs []extent.Run, used int64) {
-	if len(runs) == 0 {
+	if len(runs) == 0 || j.dropped {
 		return
 	}
 	runs = extent.JoinRuns(slices.Clone(runs)) // short distances take fewer bytes

@@ -18,7 +18,7 @@ import (
 
 var (
 	// ErrNone means that the index has no summary, or one that was not maintained.
-	ErrNone = errors.New("the index has no summary, because it was last used by another release")
+	ErrNone = errors.New("the index has no summary, because it was last used by another release or had no space for one")
 	// ErrInvalid means that the summary contradicts itself or the data file.
 	ErrInvalid = errors.New("the summary of the index is not valid")
 )

@@ -62,6 +62,11 @@ func Replace(b *pebble.Batch, used allocator.Bitmap) (*Journal, error) {
 	return j, cmp.Or(b.DeleteRange([]byte{KeyMap}, []byte{keyEntry + 1}, nil), b.Set(MarkerKey(), markerValue(), nil), j.AddTo(b))
 }
 
+// Drop adds the deletion of the summary to a batch, and returns a journal that records nothing.
+func Drop(b *pebble.Batch) (*Journal, error) {
+	return &Journal{dropped: true}, cmp.Or(b.DeleteRange([]byte{KeyMap}, []byte{keyEntry + 1}, nil), b.Delete(MarkerKey(), nil))
+}
+
 // AddMap adds the summary of an incarnation, or changes to it, to a batch.
 func AddMap(b *pebble.Batch, incarnation uint64, s extentmap.Summary) error {
 	var key, value []byte
