@@ -258,5 +258,5 @@ func (f *flow) done(c *Call, result *chunkwire.Result) {
 }
 
 func sizeOf(c *Call) congestion.Request {
-	return congestion.Request{Cost: c.ticket.cost, Write: c.Request.Op != chunkwire.Read}
+	return congestion.Request{Cost: c.ticket.cost, Write: c.Request.Op != chunkwire.Read, Large: c.ticket.large}
 }

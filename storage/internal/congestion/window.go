@@ -57,8 +57,8 @@ const (
 // Request is what the delay of a request depends on.
 type Request struct {
 	// Cost is the cost as package fair defines it.
-	Cost  int64
-	Write bool
+	Cost         int64
+	Write, Large bool
 }
 
 // base holds the lowest delays of the current period, and of the last earlier one with a response. 0 means none.
@@ -88,7 +88,9 @@ type round struct {
 	responses int
 	// load is the ratio of delay to target. Both load and delay are weighted by cost.
 	cost, load, delay float64
-	full              bool
+	// smallLoad is the sum of that ratio over the smallWrites.
+	smallWrites, smallLoad float64
+	full                   bool
 }
 
 // Size returns the cost that may be in flight.
@@ -161,16 +163,21 @@ func (w *Window) Done(r Request, sent, now time.Duration, shared bool) {
 	o.responses++
 	o.cost += cost
 	o.delay += cost * float64(delay)
-	o.load += cost * min(float64(delay)/float64(w.Target(r, shared)), ratioMax)
+	ratio := min(float64(delay)/float64(w.Target(r, shared)), ratioMax)
+	o.load += cost * ratio
+	if r.Write && !r.Large {
+		o.smallWrites++
+		o.smallLoad += ratio
+	}
 	size := Min + w.extra
 	if o.responses < roundMin || o.cost < float64(size)/2 {
 		return
 	}
-	step := int64(aloneStep)
-	if shared {
-		step = sharedStep
+	step, load := int64(aloneStep), max(o.load/o.cost, 1.0/ratioMax)
+	if shared { // small writes are a small part of the cost, but the queue is kept short for them
+		step, load = sharedStep, max(load, o.smallLoad/max(o.smallWrites, 1))
 	}
-	next := int64(float64(size)*math.Sqrt(min(o.cost/o.load, ratioMax))) + step
+	next := int64(float64(size)/math.Sqrt(load)) + step
 	if !o.full {
 		next = min(next, size)
 	}

@@ -9,7 +9,7 @@ import (
 
 const ms = time.Millisecond
 
-var mibWrite = Request{Cost: Min, Write: true}
+var mibWrite = Request{Cost: Min, Write: true, Large: true}
 
 // path is a bottleneck that serves requests first in, first out, and the rest of their way.
 type path struct {
@@ -154,6 +154,27 @@ func TestFollowsChanges(t *testing.T) {
 	p.run(2*period + 2*time.Second)
 	if busy, _ := p.run(period); busy < 0.85 {
 		t.Errorf("farther: %.2f busy", busy)
+	}
+}
+
+// TestSmallWritesCount: slow small writes keep the window small although the large ones meet their target, but only if
+// several volumes are in use.
+func TestSmallWritesCount(t *testing.T) {
+	small := Request{Cost: 20 << 10, Write: true}
+	for _, c := range []struct {
+		delay         time.Duration
+		shared, grows bool
+	}{{ms, true, true}, {4 * ms, true, false}, {4 * ms, false, true}} {
+		var w Window
+		w.Done(small, time.Second, time.Second+ms/2, c.shared)
+		for now := 2 * time.Second; now < 3*time.Second; now += 10 * ms {
+			w.Full()
+			w.Done(small, now, now+c.delay, c.shared)
+			w.Done(mibWrite, now, now+5*ms, c.shared)
+		}
+		if size := w.Size(3 * time.Second); (size >= 2*Min) != c.grows {
+			t.Errorf("%+v: size %d", c, size)
+		}
 	}
 }
 
