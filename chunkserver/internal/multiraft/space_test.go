@@ -268,6 +268,11 @@ func TestForeignFiles(t *testing.T) {
 	c.equal(1, 2, 3)
 	c.until("spare segments", func() bool { return s.log.Usage().Spares > 1 })
 	s.fs.SetCapacity(0) // whatever becomes free is taken too
+	// A fast leader would use up the free blocks before the next poll.
+	c.until("the follower's report", func() bool {
+		s.host.checkpoints.Hurry()
+		return c.servers[c.leader()].host.shares.Full(small)
+	})
 	c.fill()
 	c.equal(1, 2, 3)
 	s.fs.SetCapacity(1 << 40)
