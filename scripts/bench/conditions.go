@@ -33,6 +33,8 @@ type trial struct {
 	second *target
 	// smallCache is set while the target runs with smallMapCache.
 	smallCache bool
+	// warm is set while nothing has been written since the unit was read into the caches.
+	warm bool
 }
 
 func (t *trial) stop() error { return errors.Join(t.stopNeighbour(), t.tg.stop()) }
@@ -49,6 +51,9 @@ func (t *trial) stopNeighbour() error {
 func (t *trial) measure(ctx context.Context, wl workload) (r result, err error) {
 	if err := t.prepare(ctx, wl.condition); err != nil {
 		return r, err
+	}
+	if err := t.warmUp(ctx, wl); err != nil {
+		return r, fmt.Errorf("warm up: %w", err)
 	}
 	before := t.tg.retries(ctx)
 	switch wl.condition {
@@ -96,6 +101,19 @@ func (t *trial) prepare(ctx context.Context, c condition) error {
 	return nil
 }
 
+// warmUp fills the target's caches before a workload that reads. It passes over the unit twice, because ashlar caches
+// large reads only when they are repeated.
+func (t *trial) warmUp(ctx context.Context, wl workload) error {
+	wanted := !wl.write && wl.condition != cold
+	for pass := 0; wanted && !t.warm && pass < 2; pass++ {
+		if _, err := measure(ctx, t.opt, t.tg, coldRead); err != nil {
+			return err
+		}
+	}
+	t.warm = wanted
+	return nil
+}
+
 // restart restarts the target, and waits until all of the unit can be read, so that elections are not measured.
 func (t *trial) restart(ctx context.Context, smallCache bool) error {
 	var env []string
@@ -109,7 +127,7 @@ func (t *trial) restart(ctx context.Context, smallCache bool) error {
 	if err != nil {
 		return err
 	}
-	t.tg, t.smallCache = tg, smallCache
+	t.tg, t.smallCache, t.warm = tg, smallCache, false
 	s, lb, err := dial(ctx, tg.unit, 0, t.opt.size)
 	if err != nil {
 		return err

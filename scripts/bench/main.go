@@ -21,7 +21,8 @@
 // every read checks it. Latency is from handing the command to the initiator to its response. CPU is user and system
 // time of the target's processes out of /proc/PID/stat, per completed command.
 //
-// A suffix names a condition. A target skips the conditions that do not apply to it.
+// Before a workload reads, the unit is read twice, so that it is cached. A suffix names another condition.
+// A target skips the conditions that do not apply to it.
 //
 //	-cold    one pass after a restart, with the target's files evicted from the page cache
 //	-busy    beside a neighbour: a second volume with 4 sessions of 32 writes of 1 MiB. sw1m-s4q32-neighbour is that alone

@@ -53,10 +53,13 @@ func (w workload) under(c condition, baseline string) workload {
 // neighbourLoad is what a busy neighbour does.
 var neighbourLoad = sequentialIO("sw1m-s4q32-neighbour", mib, 4, 32).under(onNeighbour, "")
 
+// coldRead reads the unit once.
+var coldRead = sequentialIO("sr1m-q8-cold", mib, 1, 8).under(cold, "sr1m-q8")
+
 // workloads are all that exist, in the order in which they run. Large requests come first, because random writes
 // fragment the volume.
 var workloads = []workload{
-	sequentialIO("sr1m-q8-cold", mib, 1, 8).under(cold, "sr1m-q8"),
+	coldRead,
 	sequentialIO("sr1m-q8", mib, 1, 8),
 	sequentialIO("sw1m-q8", mib, 1, 8),
 	sequentialIO("sw1m-s8q2-1gbit", mib, 8, 2).under(slowNetwork, ""),
@@ -65,9 +68,9 @@ var workloads = []workload{
 	neighbourLoad,
 	randomIO("rw4k-q1-busy", 4*kib, 1, 1).under(busy, "rw4k-q1"),
 	randomIO("rw4k-q32", 4*kib, 1, 32),
-	randomIO("rr4k-q32", 4*kib, 1, 32),
-	randomIO("rr4k-q1", 4*kib, 1, 1),
 	randomIO("rw4k-s4q32", 4*kib, 4, 32),
+	randomIO("rr4k-q1", 4*kib, 1, 1),
+	randomIO("rr4k-q32", 4*kib, 1, 32),
 	randomIO("rr4k-s4q32", 4*kib, 4, 32),
 	randomIO("rw4k-q32-large", 4*kib, 1, 32).under(largeDisk, "rw4k-q32"),
 	randomIO("rr4k-q32-large", 4*kib, 1, 32).under(largeDisk, "rr4k-q32"),
