@@ -181,7 +181,7 @@ func startDaemon(t *testing.T, c Config) *prometheus.Registry {
 	return e.registry
 }
 
-// useVolume creates a volume and reads from it. The host stays logged in until the test ends.
+// useVolume creates a volume with a limit, and reads from it. The host stays logged in until the test ends.
 func useVolume(t *testing.T, meta, portal string) {
 	const iqn = "iqn.2026-11.com.example:t"
 	client, err := metaclient.Dial([]string{meta}, metaclient.Options{})
@@ -195,6 +195,7 @@ func useVolume(t *testing.T, meta, portal string) {
 		return failure(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 20, LogicalBlock: 512}))
 	})
 	if err := errors.Join(
+		failure(admin.LimitVolume(ctx, &metav1.LimitVolumeRequest{Name: "v", Iops: new(uint64(1000))})),
 		failure(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn})),
 		failure(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"})),
 		failure(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: "*"}})),
