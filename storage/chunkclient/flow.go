@@ -36,7 +36,7 @@ type flow struct {
 		first, last *Call
 		// progress is the time of the last response, or when the flow last stopped being idle.
 		progress time.Duration
-		// stalls is how often calls have stalled since the last response.
+		// stalls is how often calls have stalled since the last response or expiry.
 		stalls int
 		// timer fires at due. due is 0 while it is stopped.
 		timer *time.Timer

@@ -19,7 +19,7 @@ const (
 	// checkEvery is how often a flow with waiting calls looks for stalled ones.
 	checkEvery = 25 * time.Millisecond
 	// A call stalls after stallTargets times its target delay, and no sooner than stallMin. That time doubles up to
-	// stallDoublings times while there is no response, which bounds what is sent to a chunkserver that hangs.
+	// stallDoublings times until a response or an expiry, which bounds what is sent to a chunkserver that hangs.
 	stallMin, stallTargets, stallDoublings = 50 * time.Millisecond, 2, 8
 	// A call expires after Options.Attempt. If even the fastest large calls of a size are nearly that slow, those expire
 	// after expiryBases times that delay, and no later than expiryAttempts times Options.Attempt.
@@ -59,6 +59,7 @@ func (f *flow) check() {
 		var stuck map[layout.CopysetID]bool
 		stuck, expired = f.stuckLocked(expired, now)
 		f.evictLocked(stuck, now)
+		f.mu.stalls = 0 // or the retries to one stuck copyset would come to hold the window until they expire
 	}
 	for _, c := range expired {
 		f.unlistLocked(c)
