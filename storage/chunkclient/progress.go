@@ -81,7 +81,7 @@ func (f *flow) scanLocked(now time.Duration) (expired []*Call) {
 		progress = max(progress, t.progress)
 		expiry := progress + attempt
 		if t.large {
-			expiry = max(expiry, progress+min(expiryBases*f.mu.window.Base(sizeOf(c)), expiryAttempts*attempt))
+			expiry = max(expiry, progress+min(expiryBases*f.mu.window.BaseAt(sizeOf(c), t.sent), expiryAttempts*attempt))
 		}
 		if expiry <= now {
 			expired = append(expired, c)

@@ -36,3 +36,26 @@ func TestLongStuckDoesNotHoldOthers(t *testing.T) {
 		})
 	}
 }
+
+// TestOldDelayDoesNotDelayFailover: one slow response long ago does not make a large request wait longer for a leader
+// that has stopped responding.
+func TestOldDelayDoesNotDelayFailover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t, gigabit, 256*mib)
+		h := n.open(1, alwaysWanted)
+		must(t, h.WriteAt(n.ctx, zeroes[:mib], 0))
+		time.Sleep(time.Minute)
+		n.change(func() { n.free = time.Now().Add(1400 * time.Millisecond) })
+		must(t, h.WriteAt(n.ctx, zeroes[:mib], 0))
+		time.Sleep(time.Minute)
+		n.change(func() {
+			n.leaders[1] = 2
+			n.drop = func(cs layout.ChunkserverID, _ *chunkwire.Request) bool { return cs == 1 }
+		})
+		began := time.Now()
+		must(t, h.WriteAt(n.ctx, zeroes[:mib], 0))
+		if took := time.Since(began); took > 1600*time.Millisecond {
+			t.Errorf("the write took %v", took)
+		}
+	})
+}

@@ -62,7 +62,11 @@ type Request struct {
 }
 
 // base holds the lowest delays of the current period, and of the last earlier one with a response. 0 means none.
-type base struct{ now, before time.Duration }
+type base struct {
+	now, before time.Duration
+	// last is the time of the last response.
+	last time.Duration
+}
 
 func (b *base) value() time.Duration {
 	if b.now == 0 || b.before != 0 && b.before < b.now {
@@ -115,7 +119,7 @@ func (w *Window) advance(now time.Duration) {
 	for i := range classes {
 		for _, b := range [...]*base{&w.reads[i], &w.writes[i]} {
 			if b.now != 0 {
-				*b = base{before: b.now}
+				b.now, b.before = 0, b.now
 			}
 		}
 	}
@@ -133,6 +137,15 @@ func (w *Window) base(r Request) *base {
 
 // Base returns the lowest recent delay of requests like r, or 0 if there were none.
 func (w *Window) Base(r Request) time.Duration { return w.base(r).value() }
+
+// BaseAt is like Base, but returns 0 if the last response came more than two periods before the given time. The base of
+// an idle link may be a single slow response.
+func (w *Window) BaseAt(r Request, at time.Duration) time.Duration {
+	if at-w.base(r).last > 2*period {
+		return 0
+	}
+	return w.Base(r)
+}
 
 // Target returns the delay at which requests like r neither grow nor shrink the window. shared says whether several
 // volumes are in use.
@@ -152,7 +165,8 @@ func (w *Window) Target(r Request, shared bool) time.Duration {
 func (w *Window) Done(r Request, sent, now time.Duration, shared bool) {
 	w.advance(now)
 	delay := max(now-sent, 1)
-	if b := w.base(r); b.now == 0 || delay < b.now {
+	b := w.base(r)
+	if b.last = now; b.now == 0 || delay < b.now {
 		b.now = delay
 	}
 	o := &w.round
