@@ -157,6 +157,7 @@ func (f *flow) grantLocked(now time.Duration) {
 	for it := f.mu.queue.Pop(fits); it != nil; it = f.mu.queue.Pop(fits) {
 		if w := it.Value; f.blockedLocked(w.copyset, w.charge(), window) {
 			f.mu.blocked = append(f.mu.blocked, w)
+			f.blockAllLocked(window)
 		} else {
 			*f.mu.load.of(w.charge()) += it.Cost
 			w.granted <- true
@@ -165,6 +166,16 @@ func (f *flow) grantLocked(now time.Duration) {
 	if f.mu.queue.Len() > 0 {
 		f.mu.window.Full()
 		f.wakeLocked(now+checkEvery, now)
+	}
+}
+
+// blockAllLocked moves the blocked waiters out of the queue. Otherwise each would use up a turn of its volume.
+func (f *flow) blockAllLocked(window int64) {
+	for _, it := range f.mu.queue.Items() {
+		if w := it.Value; f.blockedLocked(w.copyset, w.charge(), window) {
+			f.mu.queue.Remove(it)
+			f.mu.blocked = append(f.mu.blocked, w)
+		}
 	}
 }
 

@@ -59,3 +59,21 @@ func TestOldDelayDoesNotDelayFailover(t *testing.T) {
 		}
 	})
 }
+
+// TestStuckDoesNotUseUpShare: the requests that wait for a stuck copyset do not take their volume's turns, so its other
+// copysets keep their share beside a busy volume.
+func TestStuckDoesNotUseUpShare(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t, gigabit, 256*mib)
+		h, other := n.open(1, alwaysWanted), n.open(2, alwaysWanted)
+		n.change(func() {
+			n.drop = func(cs layout.ChunkserverID, r *chunkwire.Request) bool { return cs == 1 && r.Copyset == 1 }
+		})
+		n.load(h.WriteAt, mib, 128, 1)
+		n.load(h.WriteAt, mib, 8, 4)
+		n.load(other.WriteAt, mib, 8, 4)
+		if all := n.watch(6 * time.Second); 2*count(all, of(1)) < count(all, of(2)) {
+			t.Errorf("%d writes, and %d of the other volume", count(all, of(1)), count(all, of(2)))
+		}
+	})
+}
