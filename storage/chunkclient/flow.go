@@ -37,7 +37,9 @@ type flow struct {
 		// progress is the time of the last response, or when the flow last stopped being idle.
 		progress time.Duration
 		// stalls is how often calls have stalled since the last response or expiry.
-		stalls int
+		// doubled is when it last grew.
+		stalls  int
+		doubled time.Duration
 		// timer fires at due. due is 0 while it is stopped.
 		timer *time.Timer
 		due   time.Duration

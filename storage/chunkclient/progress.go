@@ -91,7 +91,9 @@ func (f *flow) scanLocked(now time.Duration) (expired []*Call) {
 		patience := max(stallMin, stallTargets*f.mu.window.Target(sizeOf(c), shared)) << stalls
 		if f.mu.queue.Len() > 0 && t.cost > 0 && !t.stalled && now-max(progress, t.sent) >= patience {
 			f.stallLocked(c)
-			f.mu.stalls = min(stalls+1, stallDoublings)
+			if t.sent >= f.mu.doubled { // calls that were in flight together count once
+				f.mu.stalls, f.mu.doubled = min(stalls+1, stallDoublings), now
+			}
 		}
 	}
 	if next != math.MaxInt64 {
