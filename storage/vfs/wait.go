@@ -62,6 +62,15 @@ func waitingWriteSync(fd, p, length, off uintptr) (n uintptr, synced bool, errno
 	return n, synced, errno
 }
 
+// FaultIn has the kernel provide the pages of n bytes of memory at a page boundary, without changing their content. It
+// releases its processor, because a huge page takes milliseconds in a virtual machine. It needs Linux 5.14.
+func FaultIn(at, n uintptr) error {
+	if _, errno := waitingCall(unix.SYS_MADVISE, at, n, unix.MADV_POPULATE_WRITE, 0); errno != 0 && errno != unix.EINTR {
+		return errno
+	}
+	return nil
+}
+
 // transfer is one ReadAt, WriteAt, WriteSync or Sync of an osFile. Transfers are pooled with call already bound, so
 // these methods do not allocate.
 type transfer struct {

@@ -14,6 +14,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 const (
@@ -117,8 +119,8 @@ func (h *hugeHeap) touch(inUse int) (time.Duration, error) {
 	for ; h.touched < min(h.peak+ahead, heapSpace); h.touched += hugePage {
 		// The call does not change the content, so the runtime may be using the page already.
 		at := h.pieces[h.touched/heapPiece] + uintptr(h.touched%heapPiece)
-		if _, _, errno := unix.Syscall(unix.SYS_MADVISE, at, hugePage, unix.MADV_POPULATE_WRITE); errno != 0 && errno != unix.EINTR {
-			return 0, errno
+		if err := vfs.FaultIn(at, hugePage); err != nil {
+			return 0, err
 		}
 	}
 	return touchEvery, nil
