@@ -210,11 +210,11 @@ func TestSimEveryCrash(t *testing.T) {
 // finds the bug quickly: one that ends in a livelock can take minutes.
 var seeds = [bugs]uint64{
 	LogNotSynced: 3, BlocksNotSynced: 3, NamesNotSynced: 3, AckBeforeQuorum: 1, AckBeforeSync: 1, AckBeforeCommit: 1,
-	VoteForgotten: 8, EpochUnchecked: 3, RetryTwice: 5, WriteSplit: 1, CompareApart: 12, FollowerReads: 1, LeaseUnchecked: 2,
-	WritesLost: 1, ListNotSynced: 4, BlocksReusedEarly: 1, WrongByte: 1, ReplicaChanged: 2, LeaseTooLong: 510, ClockDrifts: 83,
-	NoQuarantine: 5102, TicksMadeUp: 42, LeaseInTransfer: 9, CommitForgotten: 115, PromiseForgotten: 16, OlderServes: 159,
-	KeepEarly: 6, HoldLost: 30, AbandonUnnoticed: 5, HoldFirst: 16, NewerInVersion: 152, AheadInherited: 44,
-	TailDropped: 37, TermTooLow: 11, OldMembersAnswered: 21, OpenedEarly: 5, LostUnchecked: 3,
+	VoteForgotten: 8, EpochUnchecked: 3, RetryTwice: 5, WriteSplit: 5, CompareApart: 19, FollowerReads: 1, LeaseUnchecked: 2,
+	WritesLost: 1, ListNotSynced: 4, BlocksReusedEarly: 1, WrongByte: 1, ReplicaChanged: 2, LeaseTooLong: 565, ClockDrifts: 92,
+	NoQuarantine: 5138, TicksMadeUp: 122, LeaseInTransfer: 9, CommitForgotten: 137, PromiseForgotten: 20, OlderServes: 213,
+	KeepEarly: 20, HoldLost: 37, AbandonUnnoticed: 7, HoldFirst: 17, NewerInVersion: 209, AheadInherited: 45,
+	TailDropped: 134, TermTooLow: 12, OldMembersAnswered: 142, OpenedEarly: 5, LostUnchecked: 3,
 }
 
 // TestSimBugs: the simulation finds what is wrong.
