@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/diskspace"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -342,13 +343,23 @@ func TestSpaceComesBack(t *testing.T) {
 	if full := largeBlocks * layout.BlockSize * n; full < room/2 || full > room+4*largeBlocks*layout.BlockSize {
 		t.Fatalf("full with %d bytes, there was room for %d", full, room)
 	}
+	// Each disk decides at its own polls. One that still waits would become full before it has noticed the discard.
+	noDisk := func(v diskspace.Verdict) bool {
+		for _, s := range c.servers {
+			if s.host.space.Verdict() == v {
+				return false
+			}
+		}
+		return true
+	}
+	c.until("the end of all waits", func() bool { return noDisk(diskspace.Low) })
 	discard := c.large(0, 0)
 	discard.Op, discard.Payload, discard.CRCs = copyset.OpDiscard, nil, nil
 	discard.Length = uint32(n * largeBlocks * layout.BlockSize)
 	if r := c.propose(lead, discard); r.Status != Done {
 		t.Fatalf("a discard: %v", r)
 	}
-	c.until("that it is known", func() bool { return c.propose(lead, c.large(0, 2)).Status != NoSpace })
+	c.until("that it is known", func() bool { return noDisk(diskspace.Full) && c.propose(lead, c.large(0, 2)).Status != NoSpace })
 	c.until("room", func() bool {
 		r := c.propose(lead, c.large(0, 2))
 		if r.Status == NoSpace {
