@@ -1,0 +1,54 @@
+//go:build e2e
+
+package machines
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+)
+
+// site is a subnet with machines. The test process has an address in it, and acts as the hosts.
+type site struct {
+	t *testing.T
+	// number is unique among the sites of a test run.
+	number int
+	dir    string
+	// machines counts the machines that were added.
+	machines int
+}
+
+var sites atomic.Int32
+
+func newSite(t *testing.T) *site {
+	t.Helper()
+	s := &site{t: t, number: int(sites.Add(1)), dir: t.TempDir()}
+	check(t, os.Mkdir(filepath.Join(s.dir, "bin"), 0o755))
+	check(t, os.Symlink(underTest(t), filepath.Join(s.dir, "bin", "ashlar")))
+	system(t, "ip", "link", "set", "lo", "up")
+	system(t, "ip", "link", "add", s.bridge(), "type", "bridge")
+	system(t, "ip", "address", "add", s.address(100)+"/24", "dev", s.bridge())
+	system(t, "ip", "link", "set", s.bridge(), "up")
+	return s
+}
+
+func (s *site) bridge() string { return fmt.Sprintf("br%d", s.number) }
+
+// address returns the IP address with the given last number.
+func (s *site) address(n int) string { return fmt.Sprintf("10.%d.0.%d", s.number, n) }
+
+// cutPower turns machines off at the same moment. They lose everything that they have not synced.
+func cutPower(machines ...*machine) {
+	for _, m := range machines {
+		m.t.Helper()
+		system(m.t, "ip", "link", "set", m.link, "down") // nobody sees the disk errors that follow
+	}
+	for _, m := range machines {
+		m.dropUnsynced()
+	}
+	for _, m := range machines {
+		m.kill()
+	}
+}
