@@ -21,11 +21,25 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 // certificateLife is the validity of the console's self-signed certificate. It is long because clients pin the
 // fingerprint.
 const certificateLife = 10 * 365 * 24 * time.Hour
+
+// certificateFile holds the self-signed certificate and its key, in Options.Dir.
+const certificateFile = "console.pem"
+
+// StoredFingerprint returns the SHA-256 of the self-signed certificate that a console keeps in dir.
+func StoredFingerprint(dir string) (string, error) {
+	file := filepath.Join(dir, certificateFile)
+	p := &keyPair{certFile: file, keyFile: file}
+	if _, err := p.load(); err != nil {
+		return "", err
+	}
+	return p.fingerprint(), nil
+}
 
 // certificate returns the configured certificate or, if there is none, the console's self-signed one, which it creates
 // on first use. host is the host that the console listens on.
@@ -33,7 +47,7 @@ func (o *Options) certificate(host string) (*keyPair, error) {
 	if (o.CertFile == "") != (o.KeyFile == "") {
 		return nil, errors.New("--tls-cert and --tls-key must be used together")
 	}
-	own := filepath.Join(o.Dir, "console.pem")
+	own := filepath.Join(o.Dir, certificateFile)
 	if _, err := os.Stat(own); o.CertFile == "" && errors.Is(err, os.ErrNotExist) {
 		if err := makeCertificate(own, host); err != nil {
 			return nil, fmt.Errorf("cannot create a certificate: %w: choose another --dir", err)
@@ -81,7 +95,11 @@ func makeCertificate(path, host string) error {
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
-	return os.Rename(f.Name(), path)
+	if err := os.Rename(f.Name(), path); err != nil {
+		return err
+	}
+	// The fingerprint must survive a power cut. The directory may be new too.
+	return errors.Join(vfs.SyncDir(vfs.OS(), filepath.Dir(path)), vfs.SyncDir(vfs.OS(), filepath.Dir(filepath.Dir(path))))
 }
 
 // renewEvery is the interval at which the certificate files are read again.

@@ -44,3 +44,19 @@ func TestCertificateFollowsFiles(t *testing.T) {
 		}
 	})
 }
+
+func TestFingerprintSurvivesNewAddress(t *testing.T) {
+	o := &Options{Dir: filepath.Join(t.TempDir(), "console")}
+	if _, err := StoredFingerprint(o.Dir); err == nil {
+		t.Error("a fingerprint before the first start")
+	}
+	_, err := o.certificate("192.0.2.1")
+	check(t, err)
+	printed, err := StoredFingerprint(o.Dir)
+	check(t, err)
+	moved, err := o.certificate("192.0.2.2")
+	check(t, err)
+	if moved.fingerprint() != printed {
+		t.Errorf("the fingerprint was %s, and is %s", printed, moved.fingerprint())
+	}
+}
