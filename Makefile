@@ -53,7 +53,7 @@ SIM_RUN   = ^Test(Crash.*|Model|AllocatorModel|MoveKeepsContentAndSpace|AgainstM
 SIM_COUNT ?= 20
 
 # The packages with tests of real processes.
-E2E_PKGS = ./scripts/e2e ./scripts/e2e/disks ./scripts/e2e/browser
+E2E_PKGS = ./scripts/e2e ./scripts/e2e/disks ./scripts/e2e/browser ./scripts/e2e/machines
 
 .DEFAULT_GOAL := help
 .PHONY: help
@@ -141,7 +141,7 @@ test-fault: $(LAYER) ## fault layer: kill, stop and restart real processes, and 
 test-e2e: $(LAYER) ## end to end: libiscsi and QEMU on this host, open-iscsi in a Linux VM, the console in Chromium
 	@$(MAKE) --no-print-directory -k build $(AXE) || true
 	@$(LAYER) -name e2e -budget $(E2E_BUDGET) -results $(RESULTS) -- \
-	  env E2E_CONFORMANCE=1 $(GO) test -json $(SHORT) -vet=off -count=1 -tags e2e -skip '^TestFault' -timeout $(E2E_BUDGET) ./scripts/e2e ./scripts/e2e/browser
+	  env E2E_CONFORMANCE=1 $(GO) test -json $(SHORT) -vet=off -count=1 -tags e2e -skip '^TestFault' -timeout $(E2E_BUDGET) ./scripts/e2e ./scripts/e2e/browser ./scripts/e2e/machines
 
 # $(call find-test,tags,packages) fails if RUN matches no test. The part of RUN before a slash is the test, the rest its subtests.
 find-test = $(if $(RUN),@$(GO) test -vet=off -tags $(1) -list '$(firstword $(subst /, ,$(RUN)))' $(2) | grep -q ^Test \
