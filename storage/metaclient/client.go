@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -33,12 +34,15 @@ const (
 	RequestKey = "ashlar-request"
 )
 
+// MetaserversKey is the key in the gRPC trailer of a response under which the active metaserver lists all metaservers.
+const MetaserversKey = "ashlar-metaservers"
+
 // AdminTimeout bounds an administration call whose context has no deadline.
 const AdminTimeout = 15 * time.Second
 
 // Limits.
 const (
-	// addressesMax limits a client's addresses: those passed to Dial and those learned from metaservers.
+	// addressesMax limits a client's addresses from each source.
 	addressesMax = 16
 	// hopsMax limits how many NotActive redirects in a row a call follows without backoff.
 	hopsMax = 3
@@ -64,6 +68,8 @@ type Options struct {
 	AttemptTimeout time.Duration
 	// Identity authenticates the caller to the metaservers. If nil, connections do not use TLS.
 	Identity *trust.Identity
+	// Stored makes the client also use the addresses in the directory of Identity, and notice when they change.
+	Stored bool
 	// DialOptions are added to those of every connection.
 	DialOptions []grpc.DialOption
 }
@@ -73,18 +79,19 @@ type Client struct {
 	log      *zap.Logger
 	attempt  time.Duration
 	dial     []grpc.DialOption
+	id       *trust.Identity
+	stored   bool
+	started  atomic.Bool // set by the first call
 	distrust distrust
 	waits    chan struct{} // semaphore for calls that wait for copysets
 	seeking  chan struct{} // held while a call searches for the active metaserver
 
 	mu struct {
 		sync.Mutex
-		// addresses are those passed to Dial, followed by those learned from metaservers.
-		addresses []string
-		given     int
+		addresses addresses
 		conns     map[string]*grpc.ClientConn
-		// current is the index of the address to try first.
-		current int
+		// current is the address to try first.
+		current string
 		// active is the address that last responded as the active metaserver, and answer is when.
 		active string
 		answer time.Time
@@ -96,9 +103,12 @@ type Client struct {
 }
 
 // Dial returns a client of the metaservers at addresses, each HOST:PORT. It connects lazily, so it fails only if the
-// addresses are invalid.
+// addresses are invalid, or if there are neither given nor stored ones.
 func Dial(addresses []string, o Options) (*Client, error) {
-	c := &Client{log: o.Log, attempt: o.AttemptTimeout, waits: make(chan struct{}, waitsMax), seeking: make(chan struct{}, 1)}
+	c := &Client{
+		log: o.Log, attempt: o.AttemptTimeout, id: o.Identity, stored: o.Stored,
+		waits: make(chan struct{}, waitsMax), seeking: make(chan struct{}, 1),
+	}
 	if c.log == nil {
 		c.log = zap.NewNop()
 	}
@@ -106,7 +116,7 @@ func Dial(addresses []string, o Options) (*Client, error) {
 		c.attempt = 4 * time.Second
 	}
 	c.dial = slices.Concat(o.Identity.DialOptions(trust.Metaserver), []grpc.DialOption{
-		grpc.WithContextDialer(c.distrust.dialer(o.Identity)),
+		grpc.WithContextDialer(c.connect),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: pauseMin, Multiplier: 1.6, Jitter: 0.2, MaxDelay: pauseMax},
 			MinConnectTimeout: 2 * time.Second,
@@ -118,18 +128,18 @@ func Dial(addresses []string, o Options) (*Client, error) {
 		if _, _, err := net.SplitHostPort(a); err != nil {
 			return nil, fmt.Errorf("metaclient: %q is not HOST:PORT: %w", a, err)
 		}
-		if !slices.Contains(c.mu.addresses, a) {
-			c.mu.addresses = append(c.mu.addresses, a)
-		}
 	}
-	switch n := len(c.mu.addresses); {
-	case n == 0:
-		return nil, ErrNoAddress
-	case n > addressesMax:
-		return nil, fmt.Errorf("metaclient: %d addresses given, the limit is %d", n, addressesMax)
+	given := usable(addresses)
+	if len(given) > addressesMax {
+		return nil, fmt.Errorf("metaclient: %d addresses given, the limit is %d", len(given), addressesMax)
 	}
-	c.mu.given = len(c.mu.addresses)
 	c.mu.conns = map[string]*grpc.ClientConn{}
+	c.mu.addresses.given = given
+	all := c.Addresses()
+	if len(all) == 0 {
+		return nil, ErrNoAddress
+	}
+	c.mu.current = all[0]
 	return c, nil
 }
 
@@ -177,13 +187,6 @@ func (c *Client) Node() metav1.NodeClient {
 	return metav1.NewNodeClient(&follower{c: c})
 }
 
-// Addresses returns the addresses that the client knows, those given to Dial first.
-func (c *Client) Addresses() []string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return slices.Clone(c.mu.addresses)
-}
-
 // errClosed is returned by calls on a closed client.
 var errClosed = status.Error(codes.Canceled, "metaclient: the client is closed")
 
@@ -191,7 +194,7 @@ var errClosed = status.Error(codes.Canceled, "metaclient: the client is closed")
 func (c *Client) conn() (string, *grpc.ClientConn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	addr := c.mu.addresses[c.mu.current]
+	addr := c.mu.current
 	conn, err := c.connToLocked(addr)
 	return addr, conn, err
 }
@@ -215,50 +218,6 @@ func (c *Client) connToLocked(addr string) (*grpc.ClientConn, error) {
 		c.mu.conns[addr] = conn
 	}
 	return conn, err
-}
-
-// next advances from addr to the next address, unless another call already has.
-func (c *Client) next(addr string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.mu.addresses[c.mu.current] == addr {
-		c.mu.current = (c.mu.current + 1) % len(c.mu.addresses)
-	}
-}
-
-// follow makes active the current address. It returns false if active is addr itself or is unusable.
-func (c *Client) follow(addr, active string) bool {
-	if active == addr || !c.learn(active) {
-		return false
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.useLocked(active)
-	return true
-}
-
-// learn adds an address reported by a metaserver. It returns false if the address is unusable.
-func (c *Client) learn(addr string) bool {
-	if _, _, err := net.SplitHostPort(addr); err != nil {
-		return false
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !slices.Contains(c.mu.addresses, addr) {
-		if len(c.mu.addresses) >= addressesMax {
-			return false
-		}
-		c.mu.addresses = append(c.mu.addresses, addr)
-	}
-	return true
-}
-
-// useLocked makes a known address the current one.
-func (c *Client) useLocked(addr string) {
-	if from := c.mu.addresses[c.mu.current]; from != addr {
-		c.log.Info("following the active metaserver", zap.String("from", from), zap.String("active", addr))
-		c.mu.current = slices.Index(c.mu.addresses, addr)
-	}
 }
 
 // WatchExports calls f with everything that gateways export: immediately, and again after each change. It runs until
@@ -296,6 +255,7 @@ func (e *stopError) Error() string { return e.err.Error() }
 
 // watchOnce reads one stream to its end, and reports whether it received anything.
 func (c *Client) watchOnce(ctx context.Context, gateway uint64, seen *int64, f func(*metav1.Exports) error) (bool, error) {
+	c.start(ctx)
 	addr, conn, err := c.conn()
 	if err != nil {
 		return false, err

@@ -1,9 +1,7 @@
 package metaclient
 
 import (
-	"context"
 	"errors"
-	"net"
 	"sync"
 
 	"google.golang.org/grpc/codes"
@@ -16,23 +14,16 @@ import (
 // own.
 type distrust struct{ why sync.Map }
 
-// dialer returns a function that connects to metaservers and records the outcome.
-func (d *distrust) dialer(id *trust.Identity) func(context.Context, string) (net.Conn, error) {
-	return func(ctx context.Context, address string) (net.Conn, error) {
-		c, err := id.Dial(ctx, &net.Dialer{}, address, trust.Metaserver)
-		var certificate *trust.CertificateError
-		switch {
-		case errors.As(err, &certificate):
-			d.why.Store(address, certificate)
-		case errors.Is(err, trust.ErrNoTLS):
-			d.why.Store(address, err)
-		default:
-			d.why.Delete(address)
-		}
-		if err != nil {
-			return nil, err
-		}
-		return c, nil
+// record notes the outcome of an attempt to connect.
+func (d *distrust) record(address string, err error) {
+	var certificate *trust.CertificateError
+	switch {
+	case errors.As(err, &certificate):
+		d.why.Store(address, certificate)
+	case errors.Is(err, trust.ErrNoTLS):
+		d.why.Store(address, err)
+	default:
+		d.why.Delete(address)
 	}
 }
 

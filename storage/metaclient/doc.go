@@ -9,6 +9,11 @@
 //	            │ NotActive{}, unavailable, no response    (next address, after 50 ms … 1 s, with jitter)
 //	            └ any other error: returned as is
 //
+// Each response of the active metaserver lists all metaservers, so a running client follows them when they move. The
+// list replaces the previous one, and is ignored if it arrives in plaintext at a client that knows a certificate
+// authority. With Options.Stored, the client also uses the addresses in its machine's identity directory. The first
+// call goes to the first address that accepts a connection.
+//
 // A hung metaserver is abandoned as soon as another one is active. A call that has waited for a second probes the
 // others twice a second. When one of them responds as active, all waiting calls and the exports stream move to it.
 //

@@ -7,16 +7,19 @@ import (
 	"errors"
 	"fmt"
 	mrand "math/rand/v2"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // follower is a grpc.ClientConnInterface that sends each call to the active metaserver.
@@ -87,6 +90,7 @@ func (f *follower) Invoke(ctx context.Context, method string, args, reply any, o
 
 // attempt sends a call once and returns the address that it went to.
 func (f *follower) attempt(ctx context.Context, method string, args, reply any, opts []grpc.CallOption) (string, error) {
+	f.c.start(ctx)
 	addr, conn, err := f.c.conn()
 	if err != nil {
 		return addr, err
@@ -109,10 +113,13 @@ func (f *follower) attempt(ctx context.Context, method string, args, reply any, 
 		defer close(left)
 		f.c.leave(ctx, addr, sent, func() { f.c.seek(ctx, addr) }, cancel)
 	})
-	err = conn.Invoke(ctx, method, args, reply, opts...)
+	var trailer metadata.MD
+	var from peer.Peer
+	err = conn.Invoke(ctx, method, args, reply, append(slices.Clip(opts), grpc.Trailer(&trailer), grpc.Peer(&from))...)
 	switch {
 	case active(err):
 		f.c.answered(addr)
+		f.c.listed(trailer.Get(MetaserversKey), trust.CallerOf(peer.NewContext(ctx, &from)).Secure)
 	case ctx.Err() != nil && !waits(args):
 		f.c.unanswered(addr, sent)
 	}
@@ -125,6 +132,7 @@ func (f *follower) attempt(ctx context.Context, method string, args, reply any, 
 
 // NewStream opens a stream to the metaserver that is believed to be active. It does not retry.
 func (f *follower) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	f.c.start(ctx)
 	addr, conn, err := f.c.conn()
 	if err != nil {
 		return nil, err

@@ -107,7 +107,7 @@ func (c *Client) seek(ctx context.Context, addr string) {
 				c.answered(other)
 				cancel()
 			}
-			c.learn(activeOf(err))
+			c.redirected(activeOf(err))
 		})
 	}
 }

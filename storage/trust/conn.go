@@ -127,6 +127,16 @@ func (i *Identity) Accept(nc net.Conn) (*Conn, error) {
 // Dial connects to a machine with the given role at address, HOST:PORT. It uses TLS if the Identity knows a certificate
 // authority. Unless the cluster is closed, it falls back to plaintext if the machine does not support TLS.
 func (i *Identity) Dial(ctx context.Context, d *net.Dialer, address string, role Role) (*Conn, error) {
+	return i.dial(ctx, d, address, role, true)
+}
+
+// DialTLS is like Dial, but an Identity that knows a certificate authority never falls back to plaintext. It is for
+// learned addresses, which may belong to another cluster by now.
+func (i *Identity) DialTLS(ctx context.Context, d *net.Dialer, address string, role Role) (*Conn, error) {
+	return i.dial(ctx, d, address, role, false)
+}
+
+func (i *Identity) dial(ctx context.Context, d *net.Dialer, address string, role Role, fallBack bool) (*Conn, error) {
 	i.refresh()
 	k := i.now()
 	for secure := k.trusts(); ; secure = false {
@@ -142,7 +152,7 @@ func (i *Identity) Dial(ctx context.Context, d *net.Dialer, address string, role
 			return c.watched(), nil
 		}
 		_ = nc.Close() // the error is irrelevant
-		if k.closed() || !errors.Is(err, ErrNoTLS) {
+		if k.closed() || !fallBack || !errors.Is(err, ErrNoTLS) {
 			return nil, err
 		}
 	}

@@ -4,11 +4,12 @@
 //
 // A daemon has an Identity, which reads the files that "ashlar machine join" wrote:
 //
-//	machine.pem   the machine's certificate, the chain of its authority, and its private key
-//	trust.json    the last state received from a metaserver: authorities, removed machines, settings
-//	seal.key      the key for secrets in etcd, on metaservers only
-//	request.json  the request of the last join, so that an interrupted join can be retried
-//	etcd-ADDRESS  empty; a metaserver has seen an etcd with a certificate at that address
+//	machine.pem     the machine's certificate, the chain of its authority, and its private key
+//	trust.json      the last state received from a metaserver: authorities, removed machines, settings
+//	addresses.json  the addresses of the metaservers, the etcd members and the machines
+//	seal.key        the key for secrets in etcd, on metaservers only
+//	request.json    the request of the last join, so that an interrupted join can be retried
+//	etcd-ADDRESS    empty; a metaserver has seen an etcd with a certificate at that address
 //
 // Without these files the Identity has no certificate, and all connections are plaintext, as in an open cluster.
 //
@@ -21,7 +22,10 @@
 //     only once.
 //  4. A wrong clock does not stop I/O. A machine checks expiry only while its own certificate looks fresh
 //     (known.judge), and not during the state's grace period.
-//  5. A daemon accepts a state only from a metaserver that has presented its certificate.
+//  5. A daemon accepts a state or addresses only from a metaserver that has presented its certificate.
 //  6. Each authority signs its successor, so a user's context still recognizes the cluster after a rotation
 //     (known.judgeServer).
+//  7. A stored address is only a hint. Whoever responds there has to present a certificate of the cluster, even in a
+//     mixed cluster (DialTLS).
+//  8. An older list of addresses does not replace a newer one (MergeAddresses).
 package trust

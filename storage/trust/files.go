@@ -22,6 +22,7 @@ const (
 	stateFile   = "trust.json"
 	sealFile    = "seal.key"
 	requestFile = "request.json"
+	addressFile = "addresses.json"
 	lockFile    = "LOCK"
 )
 

@@ -1,6 +1,7 @@
 package trust
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -29,7 +30,7 @@ const (
 	warnEvery = 10 * time.Minute
 )
 
-// Follow applies changes to the files and to the cluster's state, and renews the certificate when it is due. daemon
+// Follow applies changes to the files, the cluster's state and its addresses, and renews the certificate when it is due. daemon
 // identifies the caller (see FollowRequest). If cluster is nil, only the files are watched. Follow returns nil when ctx
 // is done, and ErrRemoved when the daemon has to exit.
 func (i *Identity) Follow(ctx context.Context, cluster metav1.TrustClient, daemon string) error {
@@ -60,8 +61,10 @@ type follower struct {
 	// refused counts the calls that were refused because this machine was removed, since the last successful one.
 	refused int
 	// tried is the time of the last attempt to renew.
-	tried  time.Time
-	warned map[string]time.Time
+	tried time.Time
+	// addresses is the list that was received last.
+	addresses *metav1.ClusterAddresses
+	warned    map[string]time.Time
 }
 
 // turn fetches the state, and renews a stale certificate. It reports whether the machine was removed.
@@ -81,6 +84,10 @@ func (f *follower) turn(ctx context.Context) (removed bool) {
 		f.warn("cannot fetch the trust state from a metaserver: continuing with the previous state", err)
 	}
 	f.warn("cannot save the trust state to disk", f.id.Learn(r.GetTrust()))
+	if err == nil { // also without a change, which repairs a file that was lost or edited
+		f.addresses = cmp.Or(r.GetAddresses(), f.addresses)
+		f.warn("cannot save the cluster's addresses to disk", f.id.LearnAddresses(f.addresses))
+	}
 	if err == nil && f.id.now().stale(clock()) && time.Since(f.tried) > renewPause {
 		f.tried = time.Now()
 		f.warn("cannot renew this machine's certificate yet", f.renew(ctx))
@@ -92,6 +99,7 @@ func (f *follower) ask(ctx context.Context) (*metav1.FollowReply, error) {
 	k := f.id.now()
 	q := &metav1.FollowRequest{
 		Daemon: f.daemon, Revision: k.state.GetRevision(), ExpiresUnixMs: k.certificate.Leaf.NotAfter.UnixMilli(), TimeUnixMs: clock().UnixMilli(),
+		AddressesVersion: f.addresses.GetVersion(),
 	}
 	if a := k.issuer(k.certificate.Leaf); a != nil {
 		sum := Sum(a.Raw)

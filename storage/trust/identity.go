@@ -31,6 +31,7 @@ type Identity struct {
 	turns    turns
 	conns    conns
 	refusals refusals
+	stored   storedAddresses
 
 	mu   sync.Mutex // serializes changes to known and to the files
 	seen stamps     // of the files that known was read from

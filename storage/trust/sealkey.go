@@ -53,6 +53,15 @@ func ReplyProof(sealKey []byte, r *metav1.JoinReply) []byte {
 	return proof(sealKey, fmt.Appendf(nil, "reply %x %x %d %d %q", r.GetCertificate(), s.GetAuthorities(), s.GetRevision(), s.GetAccess(), s.GetRemoved()))
 }
 
+// AddressesProof is like ReplyProof for the addresses in the reply, which earlier releases do not know.
+func AddressesProof(sealKey []byte, r *metav1.JoinReply) []byte {
+	text := fmt.Appendf(nil, "addresses %x %q", r.GetCertificate(), r.GetAddresses().GetMetaservers())
+	for _, m := range r.GetAddresses().GetMachines() {
+		text = fmt.Appendf(text, " %q %q %q %q %q %d %t", m.GetId(), m.GetName(), m.GetAddress(), m.GetMetaservers(), m.GetEtcd(), m.GetChangedUnixMs(), m.GetConfirmed())
+	}
+	return proof(sealKey, text)
+}
+
 func proof(key, text []byte) []byte {
 	h := hmac.New(sha256.New, key)
 	_, _ = h.Write(text) // it never fails

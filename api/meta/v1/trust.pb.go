@@ -315,9 +315,11 @@ type FollowRequest struct {
 	Authority     []byte `protobuf:"bytes,3,opt,name=authority,proto3" json:"authority,omitempty"`
 	ExpiresUnixMs int64  `protobuf:"varint,4,opt,name=expires_unix_ms,json=expiresUnixMs,proto3" json:"expires_unix_ms,omitempty"`
 	// time_unix_ms is the clock of the machine.
-	TimeUnixMs    int64 `protobuf:"varint,5,opt,name=time_unix_ms,json=timeUnixMs,proto3" json:"time_unix_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	TimeUnixMs int64 `protobuf:"varint,5,opt,name=time_unix_ms,json=timeUnixMs,proto3" json:"time_unix_ms,omitempty"`
+	// addresses_version is the version of the ClusterAddresses that the daemon received last.
+	AddressesVersion uint64 `protobuf:"fixed64,160,opt,name=addresses_version,json=addressesVersion,proto3" json:"addresses_version,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *FollowRequest) Reset() {
@@ -385,12 +387,21 @@ func (x *FollowRequest) GetTimeUnixMs() int64 {
 	return 0
 }
 
+func (x *FollowRequest) GetAddressesVersion() uint64 {
+	if x != nil {
+		return x.AddressesVersion
+	}
+	return 0
+}
+
 type FollowReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// trust is set when the daemon does not have the latest state.
 	Trust *TrustState `protobuf:"bytes,1,opt,name=trust,proto3" json:"trust,omitempty"`
 	// leave means that the machine is being removed. The daemon has a few seconds to shut down gracefully.
-	Leave         bool `protobuf:"varint,2,opt,name=leave,proto3" json:"leave,omitempty"`
+	Leave bool `protobuf:"varint,2,opt,name=leave,proto3" json:"leave,omitempty"`
+	// addresses is set when the daemon has another version.
+	Addresses     *ClusterAddresses `protobuf:"bytes,160,opt,name=addresses,proto3" json:"addresses,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -437,6 +448,13 @@ func (x *FollowReply) GetLeave() bool {
 		return x.Leave
 	}
 	return false
+}
+
+func (x *FollowReply) GetAddresses() *ClusterAddresses {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
 }
 
 // Removed is the detail of the error that a removed machine gets.
@@ -721,9 +739,13 @@ type JoinReply struct {
 	Lineage [][]byte `protobuf:"bytes,6,rep,name=lineage,proto3" json:"lineage,omitempty"`
 	// proof is the counterpart of InitRequest.proof. It authenticates the reply, because the caller of Init knows no
 	// authority yet.
-	Proof         []byte `protobuf:"bytes,7,opt,name=proof,proto3" json:"proof,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Proof []byte `protobuf:"bytes,7,opt,name=proof,proto3" json:"proof,omitempty"`
+	// addresses are the addresses of the cluster.
+	Addresses *ClusterAddresses `protobuf:"bytes,160,opt,name=addresses,proto3" json:"addresses,omitempty"`
+	// addresses_proof authenticates addresses in the reply to Init, as proof does the other fields.
+	AddressesProof []byte `protobuf:"bytes,161,opt,name=addresses_proof,json=addressesProof,proto3" json:"addresses_proof,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *JoinReply) Reset() {
@@ -801,6 +823,20 @@ func (x *JoinReply) GetLineage() [][]byte {
 func (x *JoinReply) GetProof() []byte {
 	if x != nil {
 		return x.Proof
+	}
+	return nil
+}
+
+func (x *JoinReply) GetAddresses() *ClusterAddresses {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
+}
+
+func (x *JoinReply) GetAddressesProof() []byte {
+	if x != nil {
+		return x.AddressesProof
 	}
 	return nil
 }
@@ -2349,7 +2385,7 @@ var File_api_meta_v1_trust_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\n" +
-	"\x17api/meta/v1/trust.proto\x12\x0eashlar.meta.v1\"\xe8\x03\n" +
+	"\x17api/meta/v1/trust.proto\x12\x0eashlar.meta.v1\x1a\x19api/meta/v1/address.proto\"\xe8\x03\n" +
 	"\n" +
 	"TrustState\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1d\n" +
@@ -2371,17 +2407,19 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\x15expired_after_unix_ms\x18\x01 \x01(\x03R\x12expiredAfterUnixMs\x12 \n" +
 	"\ffrom_unix_ms\x18\x02 \x01(\x03R\n" +
 	"fromUnixMs\x12\"\n" +
-	"\runtil_unix_ms\x18\x03 \x01(\x03R\vuntilUnixMs\"\xab\x01\n" +
+	"\runtil_unix_ms\x18\x03 \x01(\x03R\vuntilUnixMs\"\xd9\x01\n" +
 	"\rFollowRequest\x12\x16\n" +
 	"\x06daemon\x18\x01 \x01(\tR\x06daemon\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x1c\n" +
 	"\tauthority\x18\x03 \x01(\fR\tauthority\x12&\n" +
 	"\x0fexpires_unix_ms\x18\x04 \x01(\x03R\rexpiresUnixMs\x12 \n" +
 	"\ftime_unix_ms\x18\x05 \x01(\x03R\n" +
-	"timeUnixMs\"U\n" +
+	"timeUnixMs\x12,\n" +
+	"\x11addresses_version\x18\xa0\x01 \x01(\x06R\x10addressesVersion\"\x96\x01\n" +
 	"\vFollowReply\x120\n" +
 	"\x05trust\x18\x01 \x01(\v2\x1a.ashlar.meta.v1.TrustStateR\x05trust\x12\x14\n" +
-	"\x05leave\x18\x02 \x01(\bR\x05leave\"\t\n" +
+	"\x05leave\x18\x02 \x01(\bR\x05leave\x12?\n" +
+	"\taddresses\x18\xa0\x01 \x01(\v2 .ashlar.meta.v1.ClusterAddressesR\taddresses\"\t\n" +
 	"\aRemoved\"\x8d\x01\n" +
 	"\vInitRequest\x12<\n" +
 	"\amachine\x18\x01 \x01(\v2\".ashlar.meta.v1.CertificateRequestR\amachine\x12\x14\n" +
@@ -2397,7 +2435,7 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\amachine\x18\x01 \x01(\v2\".ashlar.meta.v1.CertificateRequestR\amachine\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\tR\x06secret\"L\n" +
 	"\fRenewRequest\x12<\n" +
-	"\amachine\x18\x01 \x01(\v2\".ashlar.meta.v1.CertificateRequestR\amachine\"\xff\x01\n" +
+	"\amachine\x18\x01 \x01(\v2\".ashlar.meta.v1.CertificateRequestR\amachine\"\xea\x02\n" +
 	"\tJoinReply\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x120\n" +
 	"\x05trust\x18\x02 \x01(\v2\x1a.ashlar.meta.v1.TrustStateR\x05trust\x121\n" +
@@ -2405,7 +2443,9 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\vmetaservers\x18\x04 \x03(\tR\vmetaservers\x12\x19\n" +
 	"\bseal_key\x18\x05 \x01(\fR\asealKey\x12\x18\n" +
 	"\alineage\x18\x06 \x03(\fR\alineage\x12\x14\n" +
-	"\x05proof\x18\a \x01(\fR\x05proof\"\xfd\x01\n" +
+	"\x05proof\x18\a \x01(\fR\x05proof\x12?\n" +
+	"\taddresses\x18\xa0\x01 \x01(\v2 .ashlar.meta.v1.ClusterAddressesR\taddresses\x12(\n" +
+	"\x0faddresses_proof\x18\xa1\x01 \x01(\fR\x0eaddressesProof\"\xfd\x01\n" +
 	"\aMachine\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -2585,6 +2625,7 @@ var file_api_meta_v1_trust_proto_goTypes = []any{
 	(*ListAuditReply)(nil),         // 38: ashlar.meta.v1.ListAuditReply
 	(*AuditEntry)(nil),             // 39: ashlar.meta.v1.AuditEntry
 	nil,                            // 40: ashlar.meta.v1.TrustState.ChunkserversEntry
+	(*ClusterAddresses)(nil),       // 41: ashlar.meta.v1.ClusterAddresses
 }
 var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	0,  // 0: ashlar.meta.v1.TrustState.access:type_name -> ashlar.meta.v1.Access
@@ -2592,58 +2633,60 @@ var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	2,  // 2: ashlar.meta.v1.TrustState.user_credentials:type_name -> ashlar.meta.v1.UserCredentials
 	3,  // 3: ashlar.meta.v1.TrustState.grace:type_name -> ashlar.meta.v1.ExpiryGrace
 	1,  // 4: ashlar.meta.v1.FollowReply.trust:type_name -> ashlar.meta.v1.TrustState
-	8,  // 5: ashlar.meta.v1.InitRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
-	8,  // 6: ashlar.meta.v1.JoinRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
-	8,  // 7: ashlar.meta.v1.RenewRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
-	1,  // 8: ashlar.meta.v1.JoinReply.trust:type_name -> ashlar.meta.v1.TrustState
-	12, // 9: ashlar.meta.v1.JoinReply.machine:type_name -> ashlar.meta.v1.Machine
-	0,  // 10: ashlar.meta.v1.SetTrustRequest.access:type_name -> ashlar.meta.v1.Access
-	1,  // 11: ashlar.meta.v1.TrustReply.trust:type_name -> ashlar.meta.v1.TrustState
-	12, // 12: ashlar.meta.v1.ListMachinesReply.machines:type_name -> ashlar.meta.v1.Machine
-	23, // 13: ashlar.meta.v1.ListUsersReply.users:type_name -> ashlar.meta.v1.User
-	27, // 14: ashlar.meta.v1.ListUsersReply.restored:type_name -> ashlar.meta.v1.RestoredUsers
-	39, // 15: ashlar.meta.v1.ListAuditReply.entries:type_name -> ashlar.meta.v1.AuditEntry
-	7,  // 16: ashlar.meta.v1.Trust.Init:input_type -> ashlar.meta.v1.InitRequest
-	9,  // 17: ashlar.meta.v1.Trust.Join:input_type -> ashlar.meta.v1.JoinRequest
-	10, // 18: ashlar.meta.v1.Trust.Renew:input_type -> ashlar.meta.v1.RenewRequest
-	4,  // 19: ashlar.meta.v1.Trust.Follow:input_type -> ashlar.meta.v1.FollowRequest
-	13, // 20: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
-	14, // 21: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
-	16, // 22: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
-	17, // 23: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
-	19, // 24: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
-	21, // 25: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
-	24, // 26: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
-	25, // 27: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
-	28, // 28: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
-	30, // 29: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
-	32, // 30: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
-	34, // 31: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
-	36, // 32: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
-	37, // 33: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
-	11, // 34: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
-	11, // 35: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
-	11, // 36: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
-	5,  // 37: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
-	15, // 38: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
-	15, // 39: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
-	15, // 40: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
-	18, // 41: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
-	20, // 42: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
-	22, // 43: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
-	18, // 44: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
-	26, // 45: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
-	29, // 46: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
-	31, // 47: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
-	33, // 48: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
-	35, // 49: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
-	23, // 50: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
-	38, // 51: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
-	34, // [34:52] is the sub-list for method output_type
-	16, // [16:34] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	41, // 5: ashlar.meta.v1.FollowReply.addresses:type_name -> ashlar.meta.v1.ClusterAddresses
+	8,  // 6: ashlar.meta.v1.InitRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
+	8,  // 7: ashlar.meta.v1.JoinRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
+	8,  // 8: ashlar.meta.v1.RenewRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
+	1,  // 9: ashlar.meta.v1.JoinReply.trust:type_name -> ashlar.meta.v1.TrustState
+	12, // 10: ashlar.meta.v1.JoinReply.machine:type_name -> ashlar.meta.v1.Machine
+	41, // 11: ashlar.meta.v1.JoinReply.addresses:type_name -> ashlar.meta.v1.ClusterAddresses
+	0,  // 12: ashlar.meta.v1.SetTrustRequest.access:type_name -> ashlar.meta.v1.Access
+	1,  // 13: ashlar.meta.v1.TrustReply.trust:type_name -> ashlar.meta.v1.TrustState
+	12, // 14: ashlar.meta.v1.ListMachinesReply.machines:type_name -> ashlar.meta.v1.Machine
+	23, // 15: ashlar.meta.v1.ListUsersReply.users:type_name -> ashlar.meta.v1.User
+	27, // 16: ashlar.meta.v1.ListUsersReply.restored:type_name -> ashlar.meta.v1.RestoredUsers
+	39, // 17: ashlar.meta.v1.ListAuditReply.entries:type_name -> ashlar.meta.v1.AuditEntry
+	7,  // 18: ashlar.meta.v1.Trust.Init:input_type -> ashlar.meta.v1.InitRequest
+	9,  // 19: ashlar.meta.v1.Trust.Join:input_type -> ashlar.meta.v1.JoinRequest
+	10, // 20: ashlar.meta.v1.Trust.Renew:input_type -> ashlar.meta.v1.RenewRequest
+	4,  // 21: ashlar.meta.v1.Trust.Follow:input_type -> ashlar.meta.v1.FollowRequest
+	13, // 22: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
+	14, // 23: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
+	16, // 24: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
+	17, // 25: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
+	19, // 26: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
+	21, // 27: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
+	24, // 28: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
+	25, // 29: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
+	28, // 30: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
+	30, // 31: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
+	32, // 32: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
+	34, // 33: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
+	36, // 34: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
+	37, // 35: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
+	11, // 36: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
+	11, // 37: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
+	11, // 38: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
+	5,  // 39: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
+	15, // 40: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
+	15, // 41: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
+	15, // 42: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
+	18, // 43: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
+	20, // 44: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
+	22, // 45: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
+	18, // 46: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
+	26, // 47: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
+	29, // 48: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
+	31, // 49: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
+	33, // 50: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
+	35, // 51: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
+	23, // 52: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
+	38, // 53: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
+	36, // [36:54] is the sub-list for method output_type
+	18, // [18:36] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_trust_proto_init() }
@@ -2651,6 +2694,7 @@ func file_api_meta_v1_trust_proto_init() {
 	if File_api_meta_v1_trust_proto != nil {
 		return
 	}
+	file_api_meta_v1_address_proto_init()
 	file_api_meta_v1_trust_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

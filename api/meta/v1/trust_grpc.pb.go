@@ -70,7 +70,7 @@ type TrustClient interface {
 	// is invalid. FAILED_PRECONDITION if the metaserver has no usable seal key, if the clocks differ by more than an
 	// hour, or if too few machines have confirmed the metaserver's clock.
 	Renew(ctx context.Context, in *RenewRequest, opts ...grpc.CallOption) (*JoinReply, error)
-	// Follow returns the latest TrustState to a daemon. Every daemon with a certificate calls it once a second.
+	// Follow returns the latest TrustState and addresses to a daemon. Every daemon with a certificate calls it once a second.
 	//
 	// Errors: FAILED_PRECONDITION if the cluster is open. RESOURCE_EXHAUSTED if the machine has too many daemons or the
 	// daemon's name is too long.
@@ -350,7 +350,7 @@ type TrustServer interface {
 	// is invalid. FAILED_PRECONDITION if the metaserver has no usable seal key, if the clocks differ by more than an
 	// hour, or if too few machines have confirmed the metaserver's clock.
 	Renew(context.Context, *RenewRequest) (*JoinReply, error)
-	// Follow returns the latest TrustState to a daemon. Every daemon with a certificate calls it once a second.
+	// Follow returns the latest TrustState and addresses to a daemon. Every daemon with a certificate calls it once a second.
 	//
 	// Errors: FAILED_PRECONDITION if the cluster is open. RESOURCE_EXHAUSTED if the machine has too many daemons or the
 	// daemon's name is too long.
