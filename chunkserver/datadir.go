@@ -6,12 +6,27 @@ import (
 	"path"
 	"syscall"
 
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/heartbeat"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 // probeName is a file that is created and removed at every startup.
 const probeName = "probe"
+
+// DirOwner identifies the chunkserver whose data is in a directory.
+type DirOwner struct {
+	Cluster [16]byte
+	ID      layout.ChunkserverID
+}
+
+// ReadDir returns the owner of a data directory. It is zero if no chunkserver has registered with the directory, or if
+// the directory does not exist. ReadDir writes nothing, and the chunkserver may be running.
+func ReadDir(dir string) (DirOwner, error) {
+	cluster, id, err := heartbeat.ReadOwner(vfs.OS(), dir)
+	return DirOwner{Cluster: cluster, ID: id}, err
+}
 
 // checkDir rejects a directory whose file system cannot hold a store. Otherwise the store, and all its replicas, would
 // fail on the first write.

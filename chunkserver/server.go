@@ -174,7 +174,7 @@ func (s *Server) identify(ctx context.Context, p *parts) (err error) {
 func (s *Server) beatConfig(p *parts) heartbeat.Config {
 	c := heartbeat.Config{
 		Address: s.address, AdminAddress: s.opts.AdminAddress, Pool: s.cfg.Pool, Zone: s.cfg.Zone, Server: s.cfg.Server,
-		Version: s.opts.Version, Logger: s.log,
+		Version: s.opts.Version, Logger: s.log, Location: s.location(),
 		Disk:             func() heartbeat.Disk { return p.disk.report(p.host.Err()) },
 		Slow:             func(slow bool) { p.disk.slow.Store(slow) },
 		LacksCertificate: s.lacksCertificate, Metaservers: s.cfg.Metaservers,

@@ -34,6 +34,7 @@ var table = []rule{
 	{from: "storage/latency", inside: none, only: "std", ban: noIO, why: "buckets are arithmetic"},
 	{from: "storage/protofield", inside: none, ban: noIO, why: "a codec"},
 	{from: "storage/chunkwire", inside: []string{"storage/layout", "storage/protofield", "storage/stream"}, ban: noIO, why: "a codec"},
+	{from: "internal/blockdev", inside: none, only: "std", why: "it reads sysfs, for daemons and commands alike"},
 	{from: "internal/payload", inside: none, only: "std", ban: noIO, why: "memory knows no holder"},
 	{
 		from:   "storage/stream",
@@ -144,7 +145,7 @@ var table = []rule{
 		why:  "hosts know neither their faults nor their checks",
 	},
 	{
-		from: "chunkserver/...", inside: []string{"chunkserver/...", "storage/...", "api/...", "configs", "internal/payload"},
+		from: "chunkserver/...", inside: []string{"chunkserver/...", "storage/...", "api/...", "configs", "internal/blockdev", "internal/payload"},
 		why: "daemons meet through api/",
 	},
 
@@ -154,7 +155,7 @@ var table = []rule{
 	},
 	{
 		from: "metaserver/...", except: []string{"metaserver/internal/etcdtest"}, // for tests
-		inside: []string{"metaserver/...", "storage/...", "api/...", "configs"},
+		inside: []string{"metaserver/...", "storage/...", "api/...", "configs", "internal/blockdev"},
 		why:    "daemons meet through api/",
 	},
 

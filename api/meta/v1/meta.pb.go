@@ -2340,6 +2340,10 @@ type Chunkserver struct {
 	Space *DiskSpace `protobuf:"bytes,18,opt,name=space,proto3" json:"space,omitempty"`
 	// silent means that the chunkserver serves I/O but its heartbeats do not arrive, so state is DOWN.
 	Silent bool `protobuf:"varint,19,opt,name=silent,proto3" json:"silent,omitempty"`
+	// location identifies the disk, also while the chunkserver is down. Chunkservers of earlier releases report none.
+	Location *DiskLocation `protobuf:"bytes,170,opt,name=location,proto3" json:"location,omitempty"`
+	// removing means that the chunkserver is removed automatically once it is drained and down.
+	Removing bool `protobuf:"varint,171,opt,name=removing,proto3" json:"removing,omitempty"`
 	// level is the newest feature level that the daemon supports (package storage/level), 0 until it has reported one.
 	Level         uint32 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2505,6 +2509,20 @@ func (x *Chunkserver) GetSpace() *DiskSpace {
 func (x *Chunkserver) GetSilent() bool {
 	if x != nil {
 		return x.Silent
+	}
+	return false
+}
+
+func (x *Chunkserver) GetLocation() *DiskLocation {
+	if x != nil {
+		return x.Location
+	}
+	return nil
+}
+
+func (x *Chunkserver) GetRemoving() bool {
+	if x != nil {
+		return x.Removing
 	}
 	return false
 }
@@ -3431,7 +3449,12 @@ type DrainChunkserverRequest struct {
 	// id is the id of the chunkserver.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	// cancel stops a drain.
-	Cancel        bool `protobuf:"varint,2,opt,name=cancel,proto3" json:"cancel,omitempty"`
+	Cancel bool `protobuf:"varint,2,opt,name=cancel,proto3" json:"cancel,omitempty"`
+	// if_possible refuses the drain unless the other chunkservers have the zones and the space for all replicas.
+	IfPossible bool `protobuf:"varint,170,opt,name=if_possible,json=ifPossible,proto3" json:"if_possible,omitempty"`
+	// remove makes the metaserver remove the chunkserver once it is drained and down. It is refused while a copyset
+	// would have no quorum without the chunkserver. It needs the role admin and feature level 5.
+	Remove        bool `protobuf:"varint,171,opt,name=remove,proto3" json:"remove,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3476,6 +3499,20 @@ func (x *DrainChunkserverRequest) GetId() uint64 {
 func (x *DrainChunkserverRequest) GetCancel() bool {
 	if x != nil {
 		return x.Cancel
+	}
+	return false
+}
+
+func (x *DrainChunkserverRequest) GetIfPossible() bool {
+	if x != nil {
+		return x.IfPossible
+	}
+	return false
+}
+
+func (x *DrainChunkserverRequest) GetRemove() bool {
+	if x != nil {
+		return x.Remove
 	}
 	return false
 }
@@ -5266,6 +5303,8 @@ type RegisterChunkserverRequest struct {
 	Newest bool `protobuf:"varint,14,opt,name=newest,proto3" json:"newest,omitempty"`
 	// log_position as in the heartbeat, for a process that registers again. Earlier releases send none.
 	LogPosition uint64 `protobuf:"varint,15,opt,name=log_position,json=logPosition,proto3" json:"log_position,omitempty"`
+	// location identifies the disk. Earlier releases send none.
+	Location *DiskLocation `protobuf:"bytes,170,opt,name=location,proto3" json:"location,omitempty"`
 	// level is the newest feature level that the daemon supports. Releases at the first level omit it.
 	Level uint32 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"`
 	// history is the newest mark received from a metaserver. It shows how far the metadata had advanced.
@@ -5409,6 +5448,13 @@ func (x *RegisterChunkserverRequest) GetLogPosition() uint64 {
 	return 0
 }
 
+func (x *RegisterChunkserverRequest) GetLocation() *DiskLocation {
+	if x != nil {
+		return x.Location
+	}
+	return nil
+}
+
 func (x *RegisterChunkserverRequest) GetLevel() uint32 {
 	if x != nil {
 		return x.Level
@@ -5506,9 +5552,10 @@ type ChunkserverHeartbeatRequest struct {
 	Figures *Figures   `protobuf:"bytes,19,opt,name=figures,proto3" json:"figures,omitempty"`
 	Scrub   *Scrubbing `protobuf:"bytes,20,opt,name=scrub,proto3" json:"scrub,omitempty"`
 	// stopping marks the last heartbeat of a graceful shutdown. The chunkserver is down from then on.
-	Stopping bool   `protobuf:"varint,21,opt,name=stopping,proto3" json:"stopping,omitempty"`
-	Level    uint32 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"`    // as in RegisterChunkserverRequest
-	History  []byte `protobuf:"bytes,30,opt,name=history,proto3" json:"history,omitempty"` // as in RegisterChunkserverRequest
+	Stopping bool          `protobuf:"varint,21,opt,name=stopping,proto3" json:"stopping,omitempty"`
+	Location *DiskLocation `protobuf:"bytes,170,opt,name=location,proto3" json:"location,omitempty"` // as in RegisterChunkserverRequest, which a chunkserver may skip if no metaserver responds
+	Level    uint32        `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"`       // as in RegisterChunkserverRequest
+	History  []byte        `protobuf:"bytes,30,opt,name=history,proto3" json:"history,omitempty"`    // as in RegisterChunkserverRequest
 	// keeps_records means that the chunkserver supports ChunkserverHeartbeatReply.records.
 	KeepsRecords bool `protobuf:"varint,40,opt,name=keeps_records,json=keepsRecords,proto3" json:"keeps_records,omitempty"`
 	// lost_known is the number of chunkservers of ChunkserverHeartbeatReply.lost that are stored and refused, and
@@ -5696,6 +5743,13 @@ func (x *ChunkserverHeartbeatRequest) GetStopping() bool {
 		return x.Stopping
 	}
 	return false
+}
+
+func (x *ChunkserverHeartbeatRequest) GetLocation() *DiskLocation {
+	if x != nil {
+		return x.Location
+	}
+	return nil
 }
 
 func (x *ChunkserverHeartbeatRequest) GetLevel() uint32 {
@@ -8449,7 +8503,7 @@ var File_api_meta_v1_meta_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
-	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/clone.proto\x1a\x17api/meta/v1/limit.proto\x1a\x16api/meta/v1/lost.proto\x1a\x16api/meta/v1/pool.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x19api/meta/v1/salvage.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/space.proto\x1a\x17api/meta/v1/watch.proto\"5\n" +
+	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/disk.proto\x1a\x17api/meta/v1/limit.proto\x1a\x16api/meta/v1/lost.proto\x1a\x16api/meta/v1/pool.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x19api/meta/v1/salvage.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/space.proto\x1a\x17api/meta/v1/watch.proto\"5\n" +
 	"\tNotActive\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\tR\x06active\x12\x10\n" +
 	"\x03why\x18\x02 \x01(\tR\x03why\"\xb9\t\n" +
@@ -8601,7 +8655,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\tinitiator\x18\x02 \x01(\tR\tinitiator\"_\n" +
 	"\x15RedirectTargetRequest\x12\x10\n" +
 	"\x03iqn\x18\x01 \x01(\tR\x03iqn\x124\n" +
-	"\bredirect\x18\x02 \x01(\v2\x18.ashlar.meta.v1.RedirectR\bredirect\"\xf8\x04\n" +
+	"\bredirect\x18\x02 \x01(\v2\x18.ashlar.meta.v1.RedirectR\bredirect\"\xd0\x05\n" +
 	"\vChunkserver\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x12\n" +
@@ -8623,7 +8677,9 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x04disk\x18\x10 \x01(\v2\x1a.ashlar.meta.v1.DiskHealthR\x04disk\x12\x1b\n" +
 	"\tdisk_slow\x18\x11 \x01(\tR\bdiskSlow\x12/\n" +
 	"\x05space\x18\x12 \x01(\v2\x19.ashlar.meta.v1.DiskSpaceR\x05space\x12\x16\n" +
-	"\x06silent\x18\x13 \x01(\bR\x06silent\x12\x14\n" +
+	"\x06silent\x18\x13 \x01(\bR\x06silent\x129\n" +
+	"\blocation\x18\xaa\x01 \x01(\v2\x1c.ashlar.meta.v1.DiskLocationR\blocation\x12\x1b\n" +
+	"\bremoving\x18\xab\x01 \x01(\bR\bremoving\x12\x14\n" +
 	"\x05level\x182 \x01(\rR\x05level\"\xb9\x02\n" +
 	"\n" +
 	"DiskHealth\x12\x1b\n" +
@@ -8707,10 +8763,13 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\"\x8a\x01\n" +
 	"\x14ShowChunkserverReply\x12=\n" +
 	"\vchunkserver\x18\x01 \x01(\v2\x1b.ashlar.meta.v1.ChunkserverR\vchunkserver\x123\n" +
-	"\bcopysets\x18\x02 \x03(\v2\x17.ashlar.meta.v1.CopysetR\bcopysets\"A\n" +
+	"\bcopysets\x18\x02 \x03(\v2\x17.ashlar.meta.v1.CopysetR\bcopysets\"|\n" +
 	"\x17DrainChunkserverRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
-	"\x06cancel\x18\x02 \x01(\bR\x06cancel\"*\n" +
+	"\x06cancel\x18\x02 \x01(\bR\x06cancel\x12 \n" +
+	"\vif_possible\x18\xaa\x01 \x01(\bR\n" +
+	"ifPossible\x12\x17\n" +
+	"\x06remove\x18\xab\x01 \x01(\bR\x06remove\"*\n" +
 	"\x18RemoveChunkserverRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\"\x18\n" +
 	"\x16RemoveChunkserverReply\"/\n" +
@@ -8844,7 +8903,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\tR\aversion\x12\x14\n" +
 	"\x05level\x18\x05 \x01(\rR\x05level\x12\x0e\n" +
-	"\x02up\x18\x06 \x01(\bR\x02up\"\xd0\x03\n" +
+	"\x02up\x18\x06 \x01(\bR\x02up\"\x8b\x04\n" +
 	"\x1aRegisterChunkserverRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
@@ -8865,13 +8924,14 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
 	"log_origin\x18\r \x01(\x04R\tlogOrigin\x12\x16\n" +
 	"\x06newest\x18\x0e \x01(\bR\x06newest\x12!\n" +
-	"\flog_position\x18\x0f \x01(\x04R\vlogPosition\x12\x14\n" +
+	"\flog_position\x18\x0f \x01(\x04R\vlogPosition\x129\n" +
+	"\blocation\x18\xaa\x01 \x01(\v2\x1c.ashlar.meta.v1.DiskLocationR\blocation\x12\x14\n" +
 	"\x05level\x182 \x01(\rR\x05level\x12\x18\n" +
 	"\ahistory\x18\x1e \x01(\fR\ahistory\"I\n" +
 	"\x18RegisterChunkserverReply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\xa3\a\n" +
+	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\xde\a\n" +
 	"\x1bChunkserverHeartbeatRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
@@ -8900,7 +8960,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x05links\x18\x12 \x01(\v2\x15.ashlar.meta.v1.LinksR\x05links\x121\n" +
 	"\afigures\x18\x13 \x01(\v2\x17.ashlar.meta.v1.FiguresR\afigures\x12/\n" +
 	"\x05scrub\x18\x14 \x01(\v2\x19.ashlar.meta.v1.ScrubbingR\x05scrub\x12\x1a\n" +
-	"\bstopping\x18\x15 \x01(\bR\bstopping\x12\x14\n" +
+	"\bstopping\x18\x15 \x01(\bR\bstopping\x129\n" +
+	"\blocation\x18\xaa\x01 \x01(\v2\x1c.ashlar.meta.v1.DiskLocationR\blocation\x12\x14\n" +
 	"\x05level\x182 \x01(\rR\x05level\x12\x18\n" +
 	"\ahistory\x18\x1e \x01(\fR\ahistory\x12#\n" +
 	"\rkeeps_records\x18( \x01(\bR\fkeepsRecords\x12\x1d\n" +
@@ -9354,62 +9415,63 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*Work)(nil),                        // 112: ashlar.meta.v1.Work
 	(*LostBlocks)(nil),                  // 113: ashlar.meta.v1.LostBlocks
 	(*VolumeLimit)(nil),                 // 114: ashlar.meta.v1.VolumeLimit
-	(*Alarm)(nil),                       // 115: ashlar.meta.v1.Alarm
-	(*Task)(nil),                        // 116: ashlar.meta.v1.Task
-	(*UsableSpace)(nil),                 // 117: ashlar.meta.v1.UsableSpace
-	(*Links)(nil),                       // 118: ashlar.meta.v1.Links
-	(*Figures)(nil),                     // 119: ashlar.meta.v1.Figures
-	(*Scrubbing)(nil),                   // 120: ashlar.meta.v1.Scrubbing
-	(*Traffic)(nil),                     // 121: ashlar.meta.v1.Traffic
-	(*VolumeReservations)(nil),          // 122: ashlar.meta.v1.VolumeReservations
-	(*LimitVolumeRequest)(nil),          // 123: ashlar.meta.v1.LimitVolumeRequest
-	(*CreateSnapshotRequest)(nil),       // 124: ashlar.meta.v1.CreateSnapshotRequest
-	(*ListSnapshotsRequest)(nil),        // 125: ashlar.meta.v1.ListSnapshotsRequest
-	(*ShowSnapshotRequest)(nil),         // 126: ashlar.meta.v1.ShowSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),       // 127: ashlar.meta.v1.DeleteSnapshotRequest
-	(*SetScheduleRequest)(nil),          // 128: ashlar.meta.v1.SetScheduleRequest
-	(*ListSchedulesRequest)(nil),        // 129: ashlar.meta.v1.ListSchedulesRequest
-	(*DiffSnapshotsRequest)(nil),        // 130: ashlar.meta.v1.DiffSnapshotsRequest
-	(*ReadSnapshotRequest)(nil),         // 131: ashlar.meta.v1.ReadSnapshotRequest
-	(*CloneVolumeRequest)(nil),          // 132: ashlar.meta.v1.CloneVolumeRequest
-	(*FlattenVolumeRequest)(nil),        // 133: ashlar.meta.v1.FlattenVolumeRequest
-	(*RollbackVolumeRequest)(nil),       // 134: ashlar.meta.v1.RollbackVolumeRequest
-	(*WriteImportRequest)(nil),          // 135: ashlar.meta.v1.WriteImportRequest
-	(*FinishImportRequest)(nil),         // 136: ashlar.meta.v1.FinishImportRequest
-	(*ClusterSpaceRequest)(nil),         // 137: ashlar.meta.v1.ClusterSpaceRequest
-	(*ShowFiguresRequest)(nil),          // 138: ashlar.meta.v1.ShowFiguresRequest
-	(*ListTasksRequest)(nil),            // 139: ashlar.meta.v1.ListTasksRequest
-	(*ListPoolsRequest)(nil),            // 140: ashlar.meta.v1.ListPoolsRequest
-	(*ShowPoolRequest)(nil),             // 141: ashlar.meta.v1.ShowPoolRequest
-	(*CreatePoolRequest)(nil),           // 142: ashlar.meta.v1.CreatePoolRequest
-	(*SetPoolRequest)(nil),              // 143: ashlar.meta.v1.SetPoolRequest
-	(*DeletePoolRequest)(nil),           // 144: ashlar.meta.v1.DeletePoolRequest
-	(*PlanSalvageRequest)(nil),          // 145: ashlar.meta.v1.PlanSalvageRequest
-	(*SalvageRequest)(nil),              // 146: ashlar.meta.v1.SalvageRequest
-	(*ShareLimitsRequest)(nil),          // 147: ashlar.meta.v1.ShareLimitsRequest
-	(*ReserveRequest)(nil),              // 148: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),     // 149: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),           // 150: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),         // 151: ashlar.meta.v1.ResetAwaitedRequest
-	(*CreateSnapshotReply)(nil),         // 152: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),          // 153: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                    // 154: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),         // 155: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),          // 156: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),          // 157: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),           // 158: ashlar.meta.v1.ReadSnapshotReply
-	(*WriteImportReply)(nil),            // 159: ashlar.meta.v1.WriteImportReply
-	(*ClusterSpaceReply)(nil),           // 160: ashlar.meta.v1.ClusterSpaceReply
-	(*ShowFiguresReply)(nil),            // 161: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),              // 162: ashlar.meta.v1.ListTasksReply
-	(*ListPoolsReply)(nil),              // 163: ashlar.meta.v1.ListPoolsReply
-	(*Pool)(nil),                        // 164: ashlar.meta.v1.Pool
-	(*DeletePoolReply)(nil),             // 165: ashlar.meta.v1.DeletePoolReply
-	(*SalvagePlan)(nil),                 // 166: ashlar.meta.v1.SalvagePlan
-	(*ShareLimitsReply)(nil),            // 167: ashlar.meta.v1.ShareLimitsReply
-	(*ReserveReply)(nil),                // 168: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),             // 169: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),           // 170: ashlar.meta.v1.ResetAwaitedReply
+	(*DiskLocation)(nil),                // 115: ashlar.meta.v1.DiskLocation
+	(*Alarm)(nil),                       // 116: ashlar.meta.v1.Alarm
+	(*Task)(nil),                        // 117: ashlar.meta.v1.Task
+	(*UsableSpace)(nil),                 // 118: ashlar.meta.v1.UsableSpace
+	(*Links)(nil),                       // 119: ashlar.meta.v1.Links
+	(*Figures)(nil),                     // 120: ashlar.meta.v1.Figures
+	(*Scrubbing)(nil),                   // 121: ashlar.meta.v1.Scrubbing
+	(*Traffic)(nil),                     // 122: ashlar.meta.v1.Traffic
+	(*VolumeReservations)(nil),          // 123: ashlar.meta.v1.VolumeReservations
+	(*LimitVolumeRequest)(nil),          // 124: ashlar.meta.v1.LimitVolumeRequest
+	(*CreateSnapshotRequest)(nil),       // 125: ashlar.meta.v1.CreateSnapshotRequest
+	(*ListSnapshotsRequest)(nil),        // 126: ashlar.meta.v1.ListSnapshotsRequest
+	(*ShowSnapshotRequest)(nil),         // 127: ashlar.meta.v1.ShowSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),       // 128: ashlar.meta.v1.DeleteSnapshotRequest
+	(*SetScheduleRequest)(nil),          // 129: ashlar.meta.v1.SetScheduleRequest
+	(*ListSchedulesRequest)(nil),        // 130: ashlar.meta.v1.ListSchedulesRequest
+	(*DiffSnapshotsRequest)(nil),        // 131: ashlar.meta.v1.DiffSnapshotsRequest
+	(*ReadSnapshotRequest)(nil),         // 132: ashlar.meta.v1.ReadSnapshotRequest
+	(*CloneVolumeRequest)(nil),          // 133: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),        // 134: ashlar.meta.v1.FlattenVolumeRequest
+	(*RollbackVolumeRequest)(nil),       // 135: ashlar.meta.v1.RollbackVolumeRequest
+	(*WriteImportRequest)(nil),          // 136: ashlar.meta.v1.WriteImportRequest
+	(*FinishImportRequest)(nil),         // 137: ashlar.meta.v1.FinishImportRequest
+	(*ClusterSpaceRequest)(nil),         // 138: ashlar.meta.v1.ClusterSpaceRequest
+	(*ShowFiguresRequest)(nil),          // 139: ashlar.meta.v1.ShowFiguresRequest
+	(*ListTasksRequest)(nil),            // 140: ashlar.meta.v1.ListTasksRequest
+	(*ListPoolsRequest)(nil),            // 141: ashlar.meta.v1.ListPoolsRequest
+	(*ShowPoolRequest)(nil),             // 142: ashlar.meta.v1.ShowPoolRequest
+	(*CreatePoolRequest)(nil),           // 143: ashlar.meta.v1.CreatePoolRequest
+	(*SetPoolRequest)(nil),              // 144: ashlar.meta.v1.SetPoolRequest
+	(*DeletePoolRequest)(nil),           // 145: ashlar.meta.v1.DeletePoolRequest
+	(*PlanSalvageRequest)(nil),          // 146: ashlar.meta.v1.PlanSalvageRequest
+	(*SalvageRequest)(nil),              // 147: ashlar.meta.v1.SalvageRequest
+	(*ShareLimitsRequest)(nil),          // 148: ashlar.meta.v1.ShareLimitsRequest
+	(*ReserveRequest)(nil),              // 149: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),     // 150: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),           // 151: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),         // 152: ashlar.meta.v1.ResetAwaitedRequest
+	(*CreateSnapshotReply)(nil),         // 153: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),          // 154: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                    // 155: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),         // 156: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),          // 157: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),          // 158: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),           // 159: ashlar.meta.v1.ReadSnapshotReply
+	(*WriteImportReply)(nil),            // 160: ashlar.meta.v1.WriteImportReply
+	(*ClusterSpaceReply)(nil),           // 161: ashlar.meta.v1.ClusterSpaceReply
+	(*ShowFiguresReply)(nil),            // 162: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),              // 163: ashlar.meta.v1.ListTasksReply
+	(*ListPoolsReply)(nil),              // 164: ashlar.meta.v1.ListPoolsReply
+	(*Pool)(nil),                        // 165: ashlar.meta.v1.Pool
+	(*DeletePoolReply)(nil),             // 166: ashlar.meta.v1.DeletePoolReply
+	(*SalvagePlan)(nil),                 // 167: ashlar.meta.v1.SalvagePlan
+	(*ShareLimitsReply)(nil),            // 168: ashlar.meta.v1.ShareLimitsReply
+	(*ReserveReply)(nil),                // 169: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),             // 170: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),           // 171: ashlar.meta.v1.ResetAwaitedReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	6,   // 0: ashlar.meta.v1.Volume.ranges:type_name -> ashlar.meta.v1.Range
@@ -9430,212 +9492,215 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	1,   // 15: ashlar.meta.v1.Chunkserver.state:type_name -> ashlar.meta.v1.ChunkserverState
 	34,  // 16: ashlar.meta.v1.Chunkserver.disk:type_name -> ashlar.meta.v1.DiskHealth
 	35,  // 17: ashlar.meta.v1.Chunkserver.space:type_name -> ashlar.meta.v1.DiskSpace
-	2,   // 18: ashlar.meta.v1.Peer.role:type_name -> ashlar.meta.v1.PeerRole
-	36,  // 19: ashlar.meta.v1.Copyset.peers:type_name -> ashlar.meta.v1.Peer
-	39,  // 20: ashlar.meta.v1.Copyset.operation:type_name -> ashlar.meta.v1.Operation
-	38,  // 21: ashlar.meta.v1.Copyset.comparison:type_name -> ashlar.meta.v1.Comparison
-	33,  // 22: ashlar.meta.v1.ListChunkserversReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
-	33,  // 23: ashlar.meta.v1.ShowChunkserverReply.chunkserver:type_name -> ashlar.meta.v1.Chunkserver
-	37,  // 24: ashlar.meta.v1.ShowChunkserverReply.copysets:type_name -> ashlar.meta.v1.Copyset
-	65,  // 25: ashlar.meta.v1.ListGatewaysReply.gateways:type_name -> ashlar.meta.v1.Gateway
-	37,  // 26: ashlar.meta.v1.ListCopysetsReply.copysets:type_name -> ashlar.meta.v1.Copyset
-	59,  // 27: ashlar.meta.v1.ListSessionsReply.sessions:type_name -> ashlar.meta.v1.Session
-	60,  // 28: ashlar.meta.v1.Session.connections:type_name -> ashlar.meta.v1.Connection
-	109, // 29: ashlar.meta.v1.Session.keys:type_name -> ashlar.meta.v1.Session.KeysEntry
-	64,  // 30: ashlar.meta.v1.ClusterStatusReply.metaservers:type_name -> ashlar.meta.v1.Metaserver
-	33,  // 31: ashlar.meta.v1.ClusterStatusReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
-	65,  // 32: ashlar.meta.v1.ClusterStatusReply.gateways:type_name -> ashlar.meta.v1.Gateway
-	63,  // 33: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
-	115, // 34: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
-	116, // 35: ashlar.meta.v1.ClusterStatusReply.tasks:type_name -> ashlar.meta.v1.Task
-	117, // 36: ashlar.meta.v1.ClusterStatusReply.usable:type_name -> ashlar.meta.v1.UsableSpace
-	69,  // 37: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
-	73,  // 38: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
-	34,  // 39: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
-	35,  // 40: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
-	118, // 41: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	119, // 42: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
-	120, // 43: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
-	36,  // 44: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
-	75,  // 45: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
-	74,  // 46: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	78,  // 47: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
-	77,  // 48: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
-	80,  // 49: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
-	81,  // 50: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
-	83,  // 51: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
-	84,  // 52: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
-	85,  // 53: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
-	79,  // 54: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
-	36,  // 55: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
-	82,  // 56: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
-	3,   // 57: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
-	74,  // 58: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	118, // 59: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	121, // 60: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
-	90,  // 61: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
-	89,  // 62: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
-	92,  // 63: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
-	59,  // 64: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
-	18,  // 65: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
-	5,   // 66: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
-	37,  // 67: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
-	77,  // 68: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
-	65,  // 69: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
-	122, // 70: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	97,  // 71: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
-	102, // 72: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
-	102, // 73: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
-	102, // 74: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
-	8,   // 75: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	9,   // 76: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
-	11,  // 77: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
-	12,  // 78: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
-	15,  // 79: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
-	17,  // 80: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
-	14,  // 81: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
-	123, // 82: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
-	13,  // 83: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	124, // 84: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
-	125, // 85: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
-	126, // 86: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
-	127, // 87: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
-	128, // 88: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
-	129, // 89: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
-	130, // 90: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
-	131, // 91: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
-	132, // 92: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
-	133, // 93: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
-	134, // 94: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
-	8,   // 95: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	135, // 96: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
-	136, // 97: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
-	22,  // 98: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	23,  // 99: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	25,  // 100: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	26,  // 101: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	28,  // 102: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	29,  // 103: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	30,  // 104: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	31,  // 105: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	32,  // 106: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	57,  // 107: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	61,  // 108: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	137, // 109: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
-	138, // 110: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
-	139, // 111: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
-	140, // 112: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
-	141, // 113: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
-	142, // 114: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
-	143, // 115: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
-	144, // 116: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
-	40,  // 117: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	42,  // 118: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	44,  // 119: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	45,  // 120: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	145, // 121: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
-	146, // 122: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
-	47,  // 123: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	49,  // 124: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	53,  // 125: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	55,  // 126: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	56,  // 127: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	51,  // 128: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	66,  // 129: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	67,  // 130: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	103, // 131: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	105, // 132: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	70,  // 133: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	72,  // 134: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	86,  // 135: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	88,  // 136: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	93,  // 137: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	147, // 138: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
-	95,  // 139: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	98,  // 140: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	100, // 141: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	148, // 142: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	149, // 143: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	150, // 144: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	151, // 145: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	107, // 146: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	5,   // 147: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	10,  // 148: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	5,   // 149: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 150: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	16,  // 151: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	5,   // 152: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 153: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 154: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 155: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	152, // 156: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	153, // 157: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	154, // 158: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	155, // 159: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	156, // 160: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	156, // 161: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	157, // 162: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	158, // 163: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	5,   // 164: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 165: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 166: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 167: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	159, // 168: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	5,   // 169: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	18,  // 170: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	24,  // 171: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	18,  // 172: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	27,  // 173: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	18,  // 174: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 175: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 176: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 177: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 178: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	58,  // 179: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	62,  // 180: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	160, // 181: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
-	161, // 182: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	162, // 183: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	163, // 184: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
-	164, // 185: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
-	164, // 186: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
-	164, // 187: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
-	165, // 188: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
-	41,  // 189: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	43,  // 190: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	33,  // 191: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	46,  // 192: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	166, // 193: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
-	166, // 194: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
-	48,  // 195: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	50,  // 196: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	54,  // 197: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	37,  // 198: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	37,  // 199: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	52,  // 200: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	68,  // 201: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	68,  // 202: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	104, // 203: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	106, // 204: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	71,  // 205: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	76,  // 206: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	87,  // 207: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	91,  // 208: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	94,  // 209: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	167, // 210: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
-	96,  // 211: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	99,  // 212: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	101, // 213: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	168, // 214: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	122, // 215: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	169, // 216: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	170, // 217: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	108, // 218: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	147, // [147:219] is the sub-list for method output_type
-	75,  // [75:147] is the sub-list for method input_type
-	75,  // [75:75] is the sub-list for extension type_name
-	75,  // [75:75] is the sub-list for extension extendee
-	0,   // [0:75] is the sub-list for field type_name
+	115, // 18: ashlar.meta.v1.Chunkserver.location:type_name -> ashlar.meta.v1.DiskLocation
+	2,   // 19: ashlar.meta.v1.Peer.role:type_name -> ashlar.meta.v1.PeerRole
+	36,  // 20: ashlar.meta.v1.Copyset.peers:type_name -> ashlar.meta.v1.Peer
+	39,  // 21: ashlar.meta.v1.Copyset.operation:type_name -> ashlar.meta.v1.Operation
+	38,  // 22: ashlar.meta.v1.Copyset.comparison:type_name -> ashlar.meta.v1.Comparison
+	33,  // 23: ashlar.meta.v1.ListChunkserversReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
+	33,  // 24: ashlar.meta.v1.ShowChunkserverReply.chunkserver:type_name -> ashlar.meta.v1.Chunkserver
+	37,  // 25: ashlar.meta.v1.ShowChunkserverReply.copysets:type_name -> ashlar.meta.v1.Copyset
+	65,  // 26: ashlar.meta.v1.ListGatewaysReply.gateways:type_name -> ashlar.meta.v1.Gateway
+	37,  // 27: ashlar.meta.v1.ListCopysetsReply.copysets:type_name -> ashlar.meta.v1.Copyset
+	59,  // 28: ashlar.meta.v1.ListSessionsReply.sessions:type_name -> ashlar.meta.v1.Session
+	60,  // 29: ashlar.meta.v1.Session.connections:type_name -> ashlar.meta.v1.Connection
+	109, // 30: ashlar.meta.v1.Session.keys:type_name -> ashlar.meta.v1.Session.KeysEntry
+	64,  // 31: ashlar.meta.v1.ClusterStatusReply.metaservers:type_name -> ashlar.meta.v1.Metaserver
+	33,  // 32: ashlar.meta.v1.ClusterStatusReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
+	65,  // 33: ashlar.meta.v1.ClusterStatusReply.gateways:type_name -> ashlar.meta.v1.Gateway
+	63,  // 34: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
+	116, // 35: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
+	117, // 36: ashlar.meta.v1.ClusterStatusReply.tasks:type_name -> ashlar.meta.v1.Task
+	118, // 37: ashlar.meta.v1.ClusterStatusReply.usable:type_name -> ashlar.meta.v1.UsableSpace
+	69,  // 38: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
+	115, // 39: ashlar.meta.v1.RegisterChunkserverRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	73,  // 40: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
+	34,  // 41: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
+	35,  // 42: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
+	119, // 43: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	120, // 44: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
+	121, // 45: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
+	115, // 46: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	36,  // 47: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
+	75,  // 48: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
+	74,  // 49: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	78,  // 50: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
+	77,  // 51: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
+	80,  // 52: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
+	81,  // 53: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
+	83,  // 54: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
+	84,  // 55: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
+	85,  // 56: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
+	79,  // 57: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
+	36,  // 58: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
+	82,  // 59: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
+	3,   // 60: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
+	74,  // 61: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	119, // 62: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	122, // 63: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
+	90,  // 64: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
+	89,  // 65: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
+	92,  // 66: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
+	59,  // 67: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
+	18,  // 68: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
+	5,   // 69: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
+	37,  // 70: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
+	77,  // 71: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
+	65,  // 72: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
+	123, // 73: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	97,  // 74: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
+	102, // 75: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
+	102, // 76: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
+	102, // 77: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
+	8,   // 78: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	9,   // 79: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
+	11,  // 80: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
+	12,  // 81: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
+	15,  // 82: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
+	17,  // 83: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
+	14,  // 84: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
+	124, // 85: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
+	13,  // 86: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
+	125, // 87: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
+	126, // 88: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
+	127, // 89: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
+	128, // 90: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
+	129, // 91: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
+	130, // 92: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
+	131, // 93: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
+	132, // 94: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
+	133, // 95: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
+	134, // 96: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
+	135, // 97: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
+	8,   // 98: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	136, // 99: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
+	137, // 100: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
+	22,  // 101: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	23,  // 102: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	25,  // 103: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	26,  // 104: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	28,  // 105: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	29,  // 106: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	30,  // 107: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	31,  // 108: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	32,  // 109: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	57,  // 110: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	61,  // 111: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	138, // 112: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
+	139, // 113: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
+	140, // 114: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
+	141, // 115: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
+	142, // 116: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
+	143, // 117: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
+	144, // 118: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
+	145, // 119: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
+	40,  // 120: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	42,  // 121: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	44,  // 122: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	45,  // 123: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	146, // 124: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
+	147, // 125: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
+	47,  // 126: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	49,  // 127: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	53,  // 128: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	55,  // 129: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	56,  // 130: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	51,  // 131: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	66,  // 132: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	67,  // 133: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	103, // 134: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	105, // 135: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	70,  // 136: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	72,  // 137: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	86,  // 138: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	88,  // 139: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	93,  // 140: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	148, // 141: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
+	95,  // 142: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	98,  // 143: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	100, // 144: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	149, // 145: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	150, // 146: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	151, // 147: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	152, // 148: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	107, // 149: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	5,   // 150: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	10,  // 151: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	5,   // 152: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 153: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	16,  // 154: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	5,   // 155: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 156: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 157: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 158: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	153, // 159: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	154, // 160: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	155, // 161: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	156, // 162: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	157, // 163: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	157, // 164: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	158, // 165: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	159, // 166: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	5,   // 167: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 168: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 169: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 170: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	160, // 171: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	5,   // 172: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	18,  // 173: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	24,  // 174: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	18,  // 175: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	27,  // 176: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	18,  // 177: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 178: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 179: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 180: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 181: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	58,  // 182: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	62,  // 183: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	161, // 184: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
+	162, // 185: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	163, // 186: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	164, // 187: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
+	165, // 188: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
+	165, // 189: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
+	165, // 190: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
+	166, // 191: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
+	41,  // 192: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	43,  // 193: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	33,  // 194: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	46,  // 195: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	167, // 196: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
+	167, // 197: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
+	48,  // 198: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	50,  // 199: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	54,  // 200: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	37,  // 201: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	37,  // 202: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	52,  // 203: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	68,  // 204: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	68,  // 205: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	104, // 206: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	106, // 207: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	71,  // 208: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	76,  // 209: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	87,  // 210: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	91,  // 211: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	94,  // 212: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	168, // 213: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
+	96,  // 214: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	99,  // 215: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	101, // 216: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	169, // 217: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	123, // 218: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	170, // 219: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	171, // 220: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	108, // 221: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	150, // [150:222] is the sub-list for method output_type
+	78,  // [78:150] is the sub-list for method input_type
+	78,  // [78:78] is the sub-list for extension type_name
+	78,  // [78:78] is the sub-list for extension extendee
+	0,   // [0:78] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_meta_proto_init() }
@@ -9644,6 +9709,7 @@ func file_api_meta_v1_meta_proto_init() {
 		return
 	}
 	file_api_meta_v1_clone_proto_init()
+	file_api_meta_v1_disk_proto_init()
 	file_api_meta_v1_limit_proto_init()
 	file_api_meta_v1_lost_proto_init()
 	file_api_meta_v1_pool_proto_init()

@@ -333,7 +333,7 @@ type AdminClient interface {
 	ShowChunkserver(ctx context.Context, in *ShowChunkserverRequest, opts ...grpc.CallOption) (*ShowChunkserverReply, error)
 	// DrainChunkserver starts or cancels moving all replicas off a chunkserver, and returns immediately.
 	//
-	// Errors: NOT_FOUND if the chunkserver does not exist.
+	// Errors: NOT_FOUND if the chunkserver does not exist. FAILED_PRECONDITION if if_possible or remove is refused.
 	DrainChunkserver(ctx context.Context, in *DrainChunkserverRequest, opts ...grpc.CallOption) (*Chunkserver, error)
 	// RemoveChunkserver removes a chunkserver that is down and drained. Its id is never reused.
 	//
@@ -1240,7 +1240,7 @@ type AdminServer interface {
 	ShowChunkserver(context.Context, *ShowChunkserverRequest) (*ShowChunkserverReply, error)
 	// DrainChunkserver starts or cancels moving all replicas off a chunkserver, and returns immediately.
 	//
-	// Errors: NOT_FOUND if the chunkserver does not exist.
+	// Errors: NOT_FOUND if the chunkserver does not exist. FAILED_PRECONDITION if if_possible or remove is refused.
 	DrainChunkserver(context.Context, *DrainChunkserverRequest) (*Chunkserver, error)
 	// RemoveChunkserver removes a chunkserver that is down and drained. Its id is never reused.
 	//

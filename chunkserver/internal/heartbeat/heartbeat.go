@@ -60,6 +60,8 @@ type Config struct {
 	Address, AdminAddress string
 	Pool, Zone, Server    string
 	Version               string
+	// Location identifies the disk. It may be nil.
+	Location *metav1.DiskLocation
 	// Disk returns the state of the disk. It must not wait for the disk.
 	Disk func() Disk
 	// Slow receives whether the metaserver considers the disk much slower than others. It may be nil.
@@ -201,7 +203,7 @@ func register(ctx context.Context, meta Meta, i *Identity, c Config, capacity in
 	req := &metav1.RegisterChunkserverRequest{
 		Id: uint64(i.Chunkserver()), Uuid: uuid[:], Address: c.Address, AdminAddress: c.AdminAddress,
 		Pool: c.Pool, Zone: c.Zone, Server: c.Server, Version: c.Version, Level: uint32(level.Newest), Capacity: uint64(max(capacity, 0)),
-		Generation: i.Generation(), History: i.history.latest(),
+		Generation: i.Generation(), History: i.history.latest(), Location: c.Location,
 	}
 	req.Run, req.LogOrigin, req.LogPosition = i.origin.report()
 	req.Newest = i.origin.newest != ""

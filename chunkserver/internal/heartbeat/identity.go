@@ -74,6 +74,21 @@ func ReadUUID(fs vfs.FS, dir string) (uuid [16]byte, err error) {
 	return uuid, nil
 }
 
+// ReadOwner returns the cluster and the chunkserver of a data directory. Both are zero if it has not registered. It
+// writes nothing.
+func ReadOwner(fs vfs.FS, dir string) (cluster [16]byte, id layout.ChunkserverID, err error) {
+	file := identityFile(fs, dir)
+	b, err := file.Read()
+	if err != nil || b == nil {
+		return cluster, 0, err
+	}
+	r := record{addresses: map[layout.ChunkserverID]string{}}
+	if !r.parse(b) {
+		return cluster, 0, fmt.Errorf("the identity in %s is damaged", dir)
+	}
+	return r.cluster, r.id, nil
+}
+
 // OpenIdentity reads the identity in dir, or creates one if there is none.
 func OpenIdentity(fs vfs.FS, dir string) (*Identity, error) {
 	i := &Identity{file: identityFile(fs, dir)}

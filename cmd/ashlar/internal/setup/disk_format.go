@@ -1,0 +1,280 @@
+package setup
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/blockdev"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
+)
+
+// A device becomes a disk in these steps. The next run recognizes each of them:
+//
+//  1. A marker file records a random UUID.
+//  2. mkfs.xfs makes a file system with that UUID and the label diskLabel. Until it is done, the superblock has a flag
+//     with which the kernel refuses to mount it. A file system with the flag and the UUID of a marker has therefore
+//     never held data, and is the only one that is formatted again.
+//  3. The marker is removed.
+//  4. The file system is mounted, and its content is checked like that of a directory.
+//  5. fstab gets a line.
+
+// diskLabel is the label of the file systems that ashlar makes. It permits mounting a device, never formatting it.
+const diskLabel = "ashlar"
+
+// superblock has the fields of an XFS superblock that identify the file system.
+type superblock struct {
+	uuid, label string
+	inProgress  bool
+}
+
+// parseSuperblock decodes the first sector of a device (struct xfs_dsb), and reports whether it holds XFS.
+func parseSuperblock(b []byte) (superblock, bool) {
+	if string(b[:4]) != "XFSB" {
+		return superblock{}, false
+	}
+	return superblock{uuid: uuidText(b[32:48]), label: string(bytes.TrimRight(b[108:120], "\x00")), inProgress: b[126] != 0}, true
+}
+
+func readSuperblock(d blockdev.Device) (superblock, error) {
+	f, err := openDevice(d, 0)
+	if err != nil {
+		return superblock{}, err
+	}
+	b := vfs.Aligned(vfs.DirectAlign)
+	_, err = f.ReadAt(b, 0)
+	sb, _ := parseSuperblock(b) // zero for other content
+	return sb, errors.Join(err, f.Close())
+}
+
+func uuidText(b []byte) string {
+	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:16])
+}
+
+func (h diskHost) marker(uuid string) string { return filepath.Join(h.mounts, ".formatting-"+uuid) }
+
+func (h diskHost) isFormatting(uuid string) bool {
+	_, err := os.Lstat(h.marker(uuid))
+	return err == nil
+}
+
+// ownMount returns the directory disk-N at which a device is mounted, or "".
+func (h diskHost) ownMount(mounts blockdev.Mounts, d blockdev.Device) string {
+	for _, point := range h.mountPoints(mounts, d) {
+		if h.mountNumber(point) != 0 && mounts.Of(point).Number == d.Number {
+			return point
+		}
+	}
+	return ""
+}
+
+// examine is like probe, but also accepts a device that ashlar has mounted, and returns its mount point.
+func (h diskHost) examine(ctx context.Context, mounts blockdev.Mounts, d *PlannedDisk) (c deviceContent, mounted string, err error) {
+	if point := h.ownMount(mounts, d.device); point != "" {
+		if sb, err := readSuperblock(d.device); err == nil && sb.label == diskLabel {
+			return deviceContent{uuid: sb.uuid}, point, nil
+		}
+	}
+	if c, err = h.probe(ctx, d.device); err != nil {
+		return c, "", fmt.Errorf("%s %w", d.Path, err)
+	}
+	return c, "", nil
+}
+
+// checkDevice checks the device of d, and chooses its mount point.
+func (p *DiskPlan) checkDevice(ctx context.Context, d *PlannedDisk) error {
+	c, mounted, err := p.host.examine(ctx, p.mounts, d)
+	if err != nil {
+		return err
+	}
+	if d.Format = c.uuid == ""; d.Format {
+		if !p.request.Format {
+			return fmt.Errorf("%s has no file system: add --format to format it with XFS", d.Path)
+		}
+		if _, err := findTool("mkfs.xfs", "xfsprogs"); err != nil {
+			return err
+		}
+	}
+	d.Dir = mounted
+	if line, ok := p.fstab.of(c.uuid); ok && !d.Format && mounted == "" {
+		if d.Dir = line.point; p.host.mountNumber(d.Dir) == 0 || p.mounts.Of(d.Dir).Point == d.Dir {
+			return fmt.Errorf("%s mounts the file system of %s at %s: specify that directory instead, or remove the line", p.host.fstab, d.Path, d.Dir)
+		}
+	}
+	if d.Dir == "" {
+		d.Dir = p.host.mountPoint(p.freeNumber(p.vacant))
+	}
+	if p.recognize(d); !d.Known {
+		if n := p.host.mountNumber(d.Dir); !p.taken(n) {
+			d.Number = n
+		}
+		if overlap(p.host.drives(d.device), p.storage(p.mounts.Of("/"))) {
+			p.warn("%s is on the system disk, so volumes can slow the system down. Use a separate disk in production.", d.Path)
+		}
+	}
+	switch {
+	case mounted != "":
+		return p.checkContent(d, mounted)
+	case !d.Format:
+		return peek(d.Device, func(dir string) error { return p.checkContent(d, dir) })
+	}
+	return nil
+}
+
+// vacant reports whether nothing claims the mount point with a number, and a mount there would hide nothing.
+func (p *DiskPlan) vacant(number int) bool {
+	point := p.host.mountPoint(number)
+	if _, listed := p.fstab.at(point); listed || p.mounts.Of(point).Point == point {
+		return false
+	}
+	entries, _ := os.ReadDir(point) // it usually does not exist
+	return len(entries) == 0 && !slices.ContainsFunc(p.Config(), func(d machine.Disk) bool { return blockdev.Within(d.Dir, point) })
+}
+
+// peek calls f with a directory that shows the XFS on a device. The mount is read-only, does not replay the log, and
+// is in no mount table. If it fails, for example before Linux 5.2, f is not called: Apply repeats the check.
+func peek(device string, f func(dir string) error) error {
+	config, err := unix.Fsopen("xfs", unix.FSOPEN_CLOEXEC)
+	if err != nil {
+		return nil //nolint:nilerr // see above
+	}
+	defer func() { _ = unix.Close(config) }() // nothing was written
+	err = errors.Join(unix.FsconfigSetString(config, "source", device), unix.FsconfigSetFlag(config, "ro"), unix.FsconfigSetFlag(config, "norecovery"))
+	if err != nil || unix.FsconfigCreate(config) != nil {
+		return nil //nolint:nilerr // see above
+	}
+	root, err := unix.Fsmount(config, unix.FSMOUNT_CLOEXEC, unix.MOUNT_ATTR_RDONLY)
+	if err != nil {
+		return nil //nolint:nilerr // see above
+	}
+	defer func() { _ = unix.Close(root) }() // nothing was written
+	return f(fmt.Sprintf("/proc/self/fd/%d", root))
+}
+
+// applyDevice formats and mounts the device of d. It probes the device again, because much time may have passed.
+func (p *DiskPlan) applyDevice(ctx context.Context, d *PlannedDisk) error {
+	h := p.host
+	now, err := h.sys.ByNumber(d.device.Number)
+	before, after := d.location, h.sys.Describe(now)
+	if err != nil || now.Size != d.device.Size || now.Medium != d.device.Medium || !before.Equal(&after) {
+		return fmt.Errorf("%s is no longer the device that was checked: see ashlar machine disk list, and run the command again", d.Path)
+	}
+	d.device = now
+	mounts, err := h.sys.Mounts()
+	if err != nil {
+		return err
+	}
+	c, mounted, err := h.examine(ctx, mounts, d)
+	switch {
+	case err != nil:
+		return err
+	case c.uuid == "" && !d.Format, mounted != "" && mounted != d.Dir:
+		return fmt.Errorf("%s has changed since it was checked: run the command again", d.Path)
+	case c.uuid == "":
+		if c.uuid, err = h.format(ctx, d.device, c.unfinished); err != nil {
+			return fmt.Errorf("cannot format %s: %w. Check the device, and run the command again", d.Path, err)
+		}
+	}
+	if err := h.unmark(c.uuid); err != nil {
+		return err
+	}
+	if mounted == "" {
+		if err := p.mount(d); err != nil {
+			return err
+		}
+	}
+	return h.addToFstab(c.uuid, d.Dir)
+}
+
+// format makes a file system and returns its UUID. unfinished is that of an interrupted attempt, or empty.
+func (h diskHost) format(ctx context.Context, d blockdev.Device, unfinished string) (uuid string, err error) {
+	args := []string{"-q", "-f"}
+	if uuid = unfinished; uuid == "" {
+		args = []string{"-q"} // mkfs.xfs looks for signatures too
+		b := make([]byte, 16)
+		_, _ = rand.Read(b)                         // Read never fails
+		b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80 // RFC 9562, version 4
+		uuid = uuidText(b)
+		if err := makeDiskDir(h.mounts); err != nil {
+			return "", err
+		}
+		if err := errors.Join(os.WriteFile(h.marker(uuid), nil, 0o600), vfs.SyncDir(vfs.OS(), h.mounts)); err != nil {
+			return "", err
+		}
+	}
+	if _, _, err := runTool(ctx, "mkfs.xfs", "xfsprogs", append(args, "-L", diskLabel, "-m", "uuid="+uuid, d.Path)...); err != nil {
+		if sb, unreadable := readSuperblock(d); unreadable == nil && sb.uuid != uuid {
+			err = errors.Join(err, h.unmark(uuid))
+		}
+		return "", err
+	}
+	f, err := openDevice(d, 0)
+	if err != nil {
+		return "", err
+	}
+	return uuid, errors.Join(f.Sync(), f.Close())
+}
+
+// unmark durably removes the marker of a file system, if there is one.
+func (h diskHost) unmark(uuid string) error {
+	if err := os.Remove(h.marker(uuid)); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return vfs.SyncDir(vfs.OS(), h.mounts)
+}
+
+// mount mounts the device of d, unless its content is refused. The mount point belongs to root, so the service cannot
+// write to it while the disk is missing.
+func (p *DiskPlan) mount(d *PlannedDisk) error {
+	if err := makeDiskDir(d.Dir); err != nil {
+		return err
+	}
+	if err := unix.Mount(d.Device, d.Dir, "xfs", unix.MS_NOATIME, ""); err != nil {
+		_ = os.Remove(d.Dir) // only if it is empty
+		return fmt.Errorf("cannot mount %s: %w. See dmesg for the reason. If its data is no longer needed, %s", d.Path, err, d.HowToErase())
+	}
+	if err := p.checkContent(d, d.Dir); err != nil {
+		return errors.Join(err, unix.Unmount(d.Dir, 0), os.Remove(d.Dir))
+	}
+	return nil
+}
+
+// ReleaseDisk unmounts the directory of a stopped chunkserver and removes its line from fstab, if ashlar has mounted it.
+// It reports whether that was the case. It erases nothing, and works if the disk has failed or is missing.
+func ReleaseDisk(dir string) (bool, error) { return thisHost.release(dir) }
+
+func (h diskHost) release(dir string) (bool, error) {
+	t, err := readFstab(h.fstab)
+	if err != nil {
+		return false, err
+	}
+	own := func(l fstabLine) bool { return l.point == dir && l.has(ownOption) }
+	if !slices.ContainsFunc(t, own) {
+		return false, nil
+	}
+	mounts, err := h.sys.Mounts()
+	if err != nil {
+		return false, err
+	}
+	if mounts.Of(dir).Point == dir {
+		if err := unix.Unmount(dir, 0); err != nil {
+			return false, fmt.Errorf("cannot unmount %s: %w. Stop the processes that use it (fuser -vm %s), and run the command again", dir, err, dir)
+		}
+	}
+	if err := h.writeFstab(slices.DeleteFunc(t, own)); err != nil {
+		return false, err
+	}
+	_ = os.Remove(dir) // only if it is empty
+	return true, nil
+}
