@@ -98,12 +98,13 @@ func (d *disk) Err() error {
 // up, the disk rejects writes. Freed blocks do not count as used, because they are reclaimed before that happens.
 func (d *disk) report(failure error) heartbeat.Disk {
 	u, age := d.Usage()
-	capacity := max(u.Capacity-u.Reserve-d.margin, 1)
+	space := d.space()
+	capacity := max(u.Capacity-space.Reserved-indexGrowth(u.Free, space), 1)
 	r := heartbeat.Disk{Capacity: capacity, Used: min(u.Used, capacity), Age: age, Health: d.watch.Health(), Err: failure}
 	if d.full != nil && d.full() {
 		r.Used = capacity // a raft snapshot or the log may be holding freed blocks
 	}
-	r.Space = d.space()
+	r.Space = space
 	if r.Err == nil {
 		r.Err = d.Err()
 	}
@@ -113,6 +114,16 @@ func (d *disk) report(failure error) heartbeat.Disk {
 		}
 	}
 	return r
+}
+
+// indexGrowth returns how much of the store's free space the index may take while the rest fills. The index needs up to 1 %
+// of the data's size. It costs nothing where the file system has space beyond what the store may use.
+func indexGrowth(free int64, s heartbeat.Space) int64 {
+	if s.FileSystemSize == 0 {
+		return 0
+	}
+	beyond := max(s.FileSystemFree+s.Spare-free, 0)
+	return max((free-s.Reserved)/100-beyond, 0)
 }
 
 // Run monitors the disk until ctx is done. It cannot return while the disk is stalled.

@@ -118,3 +118,24 @@ func guard(t *testing.T, class diskwatch.Class, all bool, yield, told time.Durat
 		t.Errorf("asked after %v", first)
 	}
 }
+
+// TestDiskReportLeavesSpaceForIndex: the index shares the file system with the data, so hosts cannot write all that is free.
+func TestDiskReportLeavesSpaceForIndex(t *testing.T) {
+	for _, c := range []struct {
+		name                       string
+		free, fileSystemFree, want int64
+	}{
+		{"the whole file system", 10150, 10100, 10900},
+		{"a capacity just below it", 10150, 10160, 10960},
+		{"a capacity far below it", 10150, 50000, 11000},
+		{"full", 150, 100, 1000},
+	} {
+		d := newDisk(zap.NewNop(), diskwatch.New(), func() (blockstore.Usage, heartbeat.Space) {
+			return blockstore.Usage{Capacity: 1000 + c.free, Used: 1000, Free: c.free, Reserve: 100},
+				heartbeat.Space{Spare: 50, FileSystemSize: 60000, FileSystemFree: c.fileSystemFree}
+		}, 50, nil)
+		if got := d.report(nil).Capacity; got != c.want {
+			t.Errorf("%s: capacity %d, want %d", c.name, got, c.want)
+		}
+	}
+}

@@ -36,6 +36,7 @@ func (ss *Chunkservers) addSpace(states map[layout.ChunkserverID]*placement.Serv
 		st := states[id]
 		if st.Pending = s.pending(); users[s.space.FileSystem] > 1 {
 			own := s.space.Spare + (s.space.FileSystemFree-min(s.space.Reserved, s.space.FileSystemFree))/users[s.space.FileSystem]
+			own -= own / 100 // for the index, as in the capacity that a chunkserver reports
 			free := s.capacity - min(s.used, s.capacity)
 			st.Shared = free - min(own, free)
 		}
