@@ -257,7 +257,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 		return fmt.Errorf("loading the metadata: %w", err)
 	}
 	pub := &metarpc.Term{
-		Replicas: t.replicas, Counter: t.counter,
+		Replicas: t.replicas, Counter: t.counter, Inventory: t.inventory,
 		Topology: t.topology, Catalog: t.catalog, Credentials: t.credentials, History: t.history, Exports: t.exports, Valid: e.Valid, End: e.End,
 		Audit: &store.Audit, Attempt: store.Attempt, Applied: store.Applied, Ping: store.Ping, Level: store.Level(), RaiseLevel: store.RaiseLevel,
 		EtcdProblem: store.Problem, Unreachable: t.reach.Unreachable, Began: time.Now(),
@@ -280,6 +280,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	g.Go(func() error { return pub.Forecast(gctx) })
 	g.Go(func() error { return t.exports.Run(gctx, t.topology, t.catalog) })
 	g.Go(func() error { return t.credentials.Run(gctx) })
+	g.Go(func() error { return t.inventory.Run(gctx) })
 	g.Go(func() error { return t.expireAudit(gctx, &store.Audit) })
 	g.Go(func() error { return t.updateDirectory(gctx) })
 	g.Go(func() error { return t.copy(gctx, store) })

@@ -12,6 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -37,6 +38,7 @@ type term struct {
 	catalog  *catalog.Catalog
 	// credentials holds the machines and users.
 	credentials *auth.Credentials
+	inventory   *inventory.Inventory
 	exports     *metarpc.Exports
 	// router is nil when the process passed its own Raiser.
 	router   *chunkclient.Router
@@ -82,6 +84,12 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 		return &blocker{text: err.Error()}
 	}
 	if err := t.openCredentials(ctx, store, sealer); err != nil {
+		return err
+	}
+	t.inventory, err = inventory.Open(ctx, inventory.Options{
+		Store: store, Log: t.s.log, Credentials: t.credentials, Candidates: t.s.election.Candidates, Gateways: t.topology.Gateways.States,
+	})
+	if err != nil {
 		return err
 	}
 	t.replicas = snapshots.NewReplicas(t.s.o.Identity, t.topology.Readers)

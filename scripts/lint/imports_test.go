@@ -201,6 +201,7 @@ var apiImporters = []string{
 	"metaserver/internal/metarpc",
 	"metaserver/internal/metastore",
 	"metaserver/internal/clusterview",
+	"metaserver/internal/inventory",
 	"metaserver/internal/topology",
 	"metaserver/internal/snapshots",
 	"cmd/ashlar/...",

@@ -149,6 +149,7 @@ var methods = map[string]Right{
 	metav1.Admin_SetPool_FullMethodName:           admin,
 	metav1.Admin_DeletePool_FullMethodName:        admin,
 	metav1.Admin_RemoveGateway_FullMethodName:     admin,
+	metav1.Admin_RemoveMetaserver_FullMethodName:  admin,
 	metav1.Admin_Salvage_FullMethodName:           admin,
 	metav1.Admin_FinishUpgrade_FullMethodName:     admin,
 	metav1.Admin_Backup_FullMethodName:            admin,
@@ -173,6 +174,7 @@ var methods = map[string]Right{
 	metav1.Trust_Join_FullMethodName:            bySecret, // it needs the secret of an invitation
 	metav1.Trust_Renew_FullMethodName:           machines,
 	metav1.Trust_Follow_FullMethodName:          machines,
+	metav1.Trust_ReportMachine_FullMethodName:   machines,
 	metav1.Trust_ShowTrust_FullMethodName:       view,
 	metav1.Trust_ListMachines_FullMethodName:    view,
 	metav1.Trust_SetTrust_FullMethodName:        keys,

@@ -76,6 +76,7 @@ const (
 	Admin_Salvage_FullMethodName           = "/ashlar.meta.v1.Admin/Salvage"
 	Admin_ListGateways_FullMethodName      = "/ashlar.meta.v1.Admin/ListGateways"
 	Admin_RemoveGateway_FullMethodName     = "/ashlar.meta.v1.Admin/RemoveGateway"
+	Admin_RemoveMetaserver_FullMethodName  = "/ashlar.meta.v1.Admin/RemoveMetaserver"
 	Admin_ListCopysets_FullMethodName      = "/ashlar.meta.v1.Admin/ListCopysets"
 	Admin_ShowCopyset_FullMethodName       = "/ashlar.meta.v1.Admin/ShowCopyset"
 	Admin_ReplacePeer_FullMethodName       = "/ashlar.meta.v1.Admin/ReplacePeer"
@@ -359,6 +360,11 @@ type AdminClient interface {
 	// Errors: NOT_FOUND if the gateway does not exist. FAILED_PRECONDITION if it is up, or if the metaserver has only
 	// just become active.
 	RemoveGateway(ctx context.Context, in *RemoveGatewayRequest, opts ...grpc.CallOption) (*RemoveGatewayReply, error)
+	// RemoveMetaserver removes a metaserver that is down from its machine's daemons, which ends its alarm. It is listed
+	// again if it is started.
+	//
+	// Errors: NOT_FOUND if no machine has such a metaserver. FAILED_PRECONDITION if it is up.
+	RemoveMetaserver(ctx context.Context, in *RemoveMetaserverRequest, opts ...grpc.CallOption) (*RemoveMetaserverReply, error)
 	// ListCopysets lists all copysets with their peers.
 	ListCopysets(ctx context.Context, in *ListCopysetsRequest, opts ...grpc.CallOption) (*ListCopysetsReply, error)
 	// ShowCopyset returns a copyset with its peers and any membership change in progress.
@@ -901,6 +907,16 @@ func (c *adminClient) RemoveGateway(ctx context.Context, in *RemoveGatewayReques
 	return out, nil
 }
 
+func (c *adminClient) RemoveMetaserver(ctx context.Context, in *RemoveMetaserverRequest, opts ...grpc.CallOption) (*RemoveMetaserverReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RemoveMetaserverReply)
+	err := c.cc.Invoke(ctx, Admin_RemoveMetaserver_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminClient) ListCopysets(ctx context.Context, in *ListCopysetsRequest, opts ...grpc.CallOption) (*ListCopysetsReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListCopysetsReply)
@@ -1266,6 +1282,11 @@ type AdminServer interface {
 	// Errors: NOT_FOUND if the gateway does not exist. FAILED_PRECONDITION if it is up, or if the metaserver has only
 	// just become active.
 	RemoveGateway(context.Context, *RemoveGatewayRequest) (*RemoveGatewayReply, error)
+	// RemoveMetaserver removes a metaserver that is down from its machine's daemons, which ends its alarm. It is listed
+	// again if it is started.
+	//
+	// Errors: NOT_FOUND if no machine has such a metaserver. FAILED_PRECONDITION if it is up.
+	RemoveMetaserver(context.Context, *RemoveMetaserverRequest) (*RemoveMetaserverReply, error)
 	// ListCopysets lists all copysets with their peers.
 	ListCopysets(context.Context, *ListCopysetsRequest) (*ListCopysetsReply, error)
 	// ShowCopyset returns a copyset with its peers and any membership change in progress.
@@ -1457,6 +1478,9 @@ func (UnimplementedAdminServer) ListGateways(context.Context, *ListGatewaysReque
 }
 func (UnimplementedAdminServer) RemoveGateway(context.Context, *RemoveGatewayRequest) (*RemoveGatewayReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveGateway not implemented")
+}
+func (UnimplementedAdminServer) RemoveMetaserver(context.Context, *RemoveMetaserverRequest) (*RemoveMetaserverReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method RemoveMetaserver not implemented")
 }
 func (UnimplementedAdminServer) ListCopysets(context.Context, *ListCopysetsRequest) (*ListCopysetsReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListCopysets not implemented")
@@ -2403,6 +2427,24 @@ func _Admin_RemoveGateway_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_RemoveMetaserver_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RemoveMetaserverRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).RemoveMetaserver(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_RemoveMetaserver_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).RemoveMetaserver(ctx, req.(*RemoveMetaserverRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Admin_ListCopysets_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListCopysetsRequest)
 	if err := dec(in); err != nil {
@@ -2735,6 +2777,10 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RemoveGateway",
 			Handler:    _Admin_RemoveGateway_Handler,
+		},
+		{
+			MethodName: "RemoveMetaserver",
+			Handler:    _Admin_RemoveMetaserver_Handler,
 		},
 		{
 			MethodName: "ListCopysets",

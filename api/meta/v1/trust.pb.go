@@ -855,12 +855,32 @@ type Machine struct {
 	ExpiresUnixMs int64 `protobuf:"varint,5,opt,name=expires_unix_ms,json=expiresUnixMs,proto3" json:"expires_unix_ms,omitempty"`
 	// authority is the SHA-256 of the authority that signed the latest certificate.
 	Authority []byte `protobuf:"bytes,6,opt,name=authority,proto3" json:"authority,omitempty"`
-	// address is the one from which the machine joined.
+	// address is the one that the machine has reported last, or else the one from which it called.
 	Address string `protobuf:"bytes,7,opt,name=address,proto3" json:"address,omitempty"`
-	// daemons are the daemons that run with the certificate.
+	// daemons are the daemons that run with the certificate now. known_daemons includes those that are down.
 	Daemons []string `protobuf:"bytes,8,rep,name=daemons,proto3" json:"daemons,omitempty"`
 	// leaving means that the machine is being removed.
-	Leaving       bool `protobuf:"varint,9,opt,name=leaving,proto3" json:"leaving,omitempty"`
+	Leaving bool `protobuf:"varint,9,opt,name=leaving,proto3" json:"leaving,omitempty"`
+	// state is up, degraded (a daemon or disk does not work), down, leaving, idle (no daemon is known), or unknown (the
+	// metaserver has just become active). This field and the following ones are not set in a JoinReply.
+	State string `protobuf:"bytes,130,opt,name=state,proto3" json:"state,omitempty"`
+	// zone is the machine's failure domain. Without a supervisor, it lists the zones of its chunkservers.
+	Zone string `protobuf:"bytes,131,opt,name=zone,proto3" json:"zone,omitempty"`
+	// version is the version of the supervisor or, without one, of a daemon.
+	Version string `protobuf:"bytes,132,opt,name=version,proto3" json:"version,omitempty"`
+	// console_url is the address of the machine's console, or empty.
+	ConsoleUrl string `protobuf:"bytes,133,opt,name=console_url,json=consoleUrl,proto3" json:"console_url,omitempty"`
+	// supervised means that "ashlar machine run" runs the daemons.
+	Supervised bool `protobuf:"varint,134,opt,name=supervised,proto3" json:"supervised,omitempty"`
+	// last_seen_unix_ms is the time of the last call from the machine, or 0 if none is known. After a metaserver
+	// failover it may be about 10 s too early.
+	LastSeenUnixMs int64 `protobuf:"varint,135,opt,name=last_seen_unix_ms,json=lastSeenUnixMs,proto3" json:"last_seen_unix_ms,omitempty"`
+	// known_daemons are the daemons that should run, whatever their state.
+	KnownDaemons []*MachineDaemon `protobuf:"bytes,136,rep,name=known_daemons,json=knownDaemons,proto3" json:"known_daemons,omitempty"`
+	// disks has one entry for each registered chunkserver of the machine, sorted by id.
+	Disks []*MachineDisk `protobuf:"bytes,137,rep,name=disks,proto3" json:"disks,omitempty"`
+	// config_error is as in ReportMachineRequest.
+	ConfigError   string `protobuf:"bytes,138,opt,name=config_error,json=configError,proto3" json:"config_error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -956,6 +976,69 @@ func (x *Machine) GetLeaving() bool {
 		return x.Leaving
 	}
 	return false
+}
+
+func (x *Machine) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *Machine) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
+func (x *Machine) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *Machine) GetConsoleUrl() string {
+	if x != nil {
+		return x.ConsoleUrl
+	}
+	return ""
+}
+
+func (x *Machine) GetSupervised() bool {
+	if x != nil {
+		return x.Supervised
+	}
+	return false
+}
+
+func (x *Machine) GetLastSeenUnixMs() int64 {
+	if x != nil {
+		return x.LastSeenUnixMs
+	}
+	return 0
+}
+
+func (x *Machine) GetKnownDaemons() []*MachineDaemon {
+	if x != nil {
+		return x.KnownDaemons
+	}
+	return nil
+}
+
+func (x *Machine) GetDisks() []*MachineDisk {
+	if x != nil {
+		return x.Disks
+	}
+	return nil
+}
+
+func (x *Machine) GetConfigError() string {
+	if x != nil {
+		return x.ConfigError
+	}
+	return ""
 }
 
 type ShowTrustRequest struct {
@@ -2385,7 +2468,7 @@ var File_api_meta_v1_trust_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\n" +
-	"\x17api/meta/v1/trust.proto\x12\x0eashlar.meta.v1\x1a\x19api/meta/v1/address.proto\"\xe8\x03\n" +
+	"\x17api/meta/v1/trust.proto\x12\x0eashlar.meta.v1\x1a\x19api/meta/v1/address.proto\x1a\x19api/meta/v1/machine.proto\"\xe8\x03\n" +
 	"\n" +
 	"TrustState\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1d\n" +
@@ -2445,7 +2528,7 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\alineage\x18\x06 \x03(\fR\alineage\x12\x14\n" +
 	"\x05proof\x18\a \x01(\fR\x05proof\x12?\n" +
 	"\taddresses\x18\xa0\x01 \x01(\v2 .ashlar.meta.v1.ClusterAddressesR\taddresses\x12(\n" +
-	"\x0faddresses_proof\x18\xa1\x01 \x01(\fR\x0eaddressesProof\"\xfd\x01\n" +
+	"\x0faddresses_proof\x18\xa1\x01 \x01(\fR\x0eaddressesProof\"\xd0\x04\n" +
 	"\aMachine\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -2455,7 +2538,19 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\tauthority\x18\x06 \x01(\fR\tauthority\x12\x18\n" +
 	"\aaddress\x18\a \x01(\tR\aaddress\x12\x18\n" +
 	"\adaemons\x18\b \x03(\tR\adaemons\x12\x18\n" +
-	"\aleaving\x18\t \x01(\bR\aleaving\"\x12\n" +
+	"\aleaving\x18\t \x01(\bR\aleaving\x12\x15\n" +
+	"\x05state\x18\x82\x01 \x01(\tR\x05state\x12\x13\n" +
+	"\x04zone\x18\x83\x01 \x01(\tR\x04zone\x12\x19\n" +
+	"\aversion\x18\x84\x01 \x01(\tR\aversion\x12 \n" +
+	"\vconsole_url\x18\x85\x01 \x01(\tR\n" +
+	"consoleUrl\x12\x1f\n" +
+	"\n" +
+	"supervised\x18\x86\x01 \x01(\bR\n" +
+	"supervised\x12*\n" +
+	"\x11last_seen_unix_ms\x18\x87\x01 \x01(\x03R\x0elastSeenUnixMs\x12C\n" +
+	"\rknown_daemons\x18\x88\x01 \x03(\v2\x1d.ashlar.meta.v1.MachineDaemonR\fknownDaemons\x122\n" +
+	"\x05disks\x18\x89\x01 \x03(\v2\x1b.ashlar.meta.v1.MachineDiskR\x05disks\x12\"\n" +
+	"\fconfig_error\x18\x8a\x01 \x01(\tR\vconfigError\"\x12\n" +
 	"\x10ShowTrustRequest\"\xa0\x01\n" +
 	"\x0fSetTrustRequest\x123\n" +
 	"\x06access\x18\x01 \x01(\x0e2\x16.ashlar.meta.v1.AccessH\x00R\x06access\x88\x01\x01\x12&\n" +
@@ -2544,13 +2639,13 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\x06Access\x12\x0f\n" +
 	"\vACCESS_OPEN\x10\x00\x12\x10\n" +
 	"\fACCESS_MIXED\x10\x01\x12\x11\n" +
-	"\rACCESS_CLOSED\x10\x022\xea\n" +
-	"\n" +
+	"\rACCESS_CLOSED\x10\x022\xc5\v\n" +
 	"\x05Trust\x12>\n" +
 	"\x04Init\x12\x1b.ashlar.meta.v1.InitRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12>\n" +
 	"\x04Join\x12\x1b.ashlar.meta.v1.JoinRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12@\n" +
 	"\x05Renew\x12\x1c.ashlar.meta.v1.RenewRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12D\n" +
-	"\x06Follow\x12\x1d.ashlar.meta.v1.FollowRequest\x1a\x1b.ashlar.meta.v1.FollowReply\x12I\n" +
+	"\x06Follow\x12\x1d.ashlar.meta.v1.FollowRequest\x1a\x1b.ashlar.meta.v1.FollowReply\x12Y\n" +
+	"\rReportMachine\x12$.ashlar.meta.v1.ReportMachineRequest\x1a\".ashlar.meta.v1.ReportMachineReply\x12I\n" +
 	"\tShowTrust\x12 .ashlar.meta.v1.ShowTrustRequest\x1a\x1a.ashlar.meta.v1.TrustReply\x12G\n" +
 	"\bSetTrust\x12\x1f.ashlar.meta.v1.SetTrustRequest\x1a\x1a.ashlar.meta.v1.TrustReply\x12U\n" +
 	"\x0fRotateAuthority\x12&.ashlar.meta.v1.RotateAuthorityRequest\x1a\x1a.ashlar.meta.v1.TrustReply\x12R\n" +
@@ -2626,6 +2721,10 @@ var file_api_meta_v1_trust_proto_goTypes = []any{
 	(*AuditEntry)(nil),             // 39: ashlar.meta.v1.AuditEntry
 	nil,                            // 40: ashlar.meta.v1.TrustState.ChunkserversEntry
 	(*ClusterAddresses)(nil),       // 41: ashlar.meta.v1.ClusterAddresses
+	(*MachineDaemon)(nil),          // 42: ashlar.meta.v1.MachineDaemon
+	(*MachineDisk)(nil),            // 43: ashlar.meta.v1.MachineDisk
+	(*ReportMachineRequest)(nil),   // 44: ashlar.meta.v1.ReportMachineRequest
+	(*ReportMachineReply)(nil),     // 45: ashlar.meta.v1.ReportMachineReply
 }
 var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	0,  // 0: ashlar.meta.v1.TrustState.access:type_name -> ashlar.meta.v1.Access
@@ -2640,53 +2739,57 @@ var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	1,  // 9: ashlar.meta.v1.JoinReply.trust:type_name -> ashlar.meta.v1.TrustState
 	12, // 10: ashlar.meta.v1.JoinReply.machine:type_name -> ashlar.meta.v1.Machine
 	41, // 11: ashlar.meta.v1.JoinReply.addresses:type_name -> ashlar.meta.v1.ClusterAddresses
-	0,  // 12: ashlar.meta.v1.SetTrustRequest.access:type_name -> ashlar.meta.v1.Access
-	1,  // 13: ashlar.meta.v1.TrustReply.trust:type_name -> ashlar.meta.v1.TrustState
-	12, // 14: ashlar.meta.v1.ListMachinesReply.machines:type_name -> ashlar.meta.v1.Machine
-	23, // 15: ashlar.meta.v1.ListUsersReply.users:type_name -> ashlar.meta.v1.User
-	27, // 16: ashlar.meta.v1.ListUsersReply.restored:type_name -> ashlar.meta.v1.RestoredUsers
-	39, // 17: ashlar.meta.v1.ListAuditReply.entries:type_name -> ashlar.meta.v1.AuditEntry
-	7,  // 18: ashlar.meta.v1.Trust.Init:input_type -> ashlar.meta.v1.InitRequest
-	9,  // 19: ashlar.meta.v1.Trust.Join:input_type -> ashlar.meta.v1.JoinRequest
-	10, // 20: ashlar.meta.v1.Trust.Renew:input_type -> ashlar.meta.v1.RenewRequest
-	4,  // 21: ashlar.meta.v1.Trust.Follow:input_type -> ashlar.meta.v1.FollowRequest
-	13, // 22: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
-	14, // 23: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
-	16, // 24: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
-	17, // 25: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
-	19, // 26: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
-	21, // 27: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
-	24, // 28: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
-	25, // 29: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
-	28, // 30: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
-	30, // 31: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
-	32, // 32: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
-	34, // 33: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
-	36, // 34: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
-	37, // 35: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
-	11, // 36: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
-	11, // 37: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
-	11, // 38: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
-	5,  // 39: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
-	15, // 40: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
-	15, // 41: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
-	15, // 42: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
-	18, // 43: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
-	20, // 44: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
-	22, // 45: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
-	18, // 46: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
-	26, // 47: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
-	29, // 48: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
-	31, // 49: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
-	33, // 50: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
-	35, // 51: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
-	23, // 52: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
-	38, // 53: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
-	36, // [36:54] is the sub-list for method output_type
-	18, // [18:36] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	42, // 12: ashlar.meta.v1.Machine.known_daemons:type_name -> ashlar.meta.v1.MachineDaemon
+	43, // 13: ashlar.meta.v1.Machine.disks:type_name -> ashlar.meta.v1.MachineDisk
+	0,  // 14: ashlar.meta.v1.SetTrustRequest.access:type_name -> ashlar.meta.v1.Access
+	1,  // 15: ashlar.meta.v1.TrustReply.trust:type_name -> ashlar.meta.v1.TrustState
+	12, // 16: ashlar.meta.v1.ListMachinesReply.machines:type_name -> ashlar.meta.v1.Machine
+	23, // 17: ashlar.meta.v1.ListUsersReply.users:type_name -> ashlar.meta.v1.User
+	27, // 18: ashlar.meta.v1.ListUsersReply.restored:type_name -> ashlar.meta.v1.RestoredUsers
+	39, // 19: ashlar.meta.v1.ListAuditReply.entries:type_name -> ashlar.meta.v1.AuditEntry
+	7,  // 20: ashlar.meta.v1.Trust.Init:input_type -> ashlar.meta.v1.InitRequest
+	9,  // 21: ashlar.meta.v1.Trust.Join:input_type -> ashlar.meta.v1.JoinRequest
+	10, // 22: ashlar.meta.v1.Trust.Renew:input_type -> ashlar.meta.v1.RenewRequest
+	4,  // 23: ashlar.meta.v1.Trust.Follow:input_type -> ashlar.meta.v1.FollowRequest
+	44, // 24: ashlar.meta.v1.Trust.ReportMachine:input_type -> ashlar.meta.v1.ReportMachineRequest
+	13, // 25: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
+	14, // 26: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
+	16, // 27: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
+	17, // 28: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
+	19, // 29: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
+	21, // 30: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
+	24, // 31: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
+	25, // 32: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
+	28, // 33: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
+	30, // 34: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
+	32, // 35: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
+	34, // 36: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
+	36, // 37: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
+	37, // 38: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
+	11, // 39: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
+	11, // 40: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
+	11, // 41: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
+	5,  // 42: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
+	45, // 43: ashlar.meta.v1.Trust.ReportMachine:output_type -> ashlar.meta.v1.ReportMachineReply
+	15, // 44: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
+	15, // 45: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
+	15, // 46: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
+	18, // 47: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
+	20, // 48: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
+	22, // 49: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
+	18, // 50: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
+	26, // 51: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
+	29, // 52: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
+	31, // 53: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
+	33, // 54: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
+	35, // 55: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
+	23, // 56: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
+	38, // 57: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
+	39, // [39:58] is the sub-list for method output_type
+	20, // [20:39] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_trust_proto_init() }
@@ -2695,6 +2798,7 @@ func file_api_meta_v1_trust_proto_init() {
 		return
 	}
 	file_api_meta_v1_address_proto_init()
+	file_api_meta_v1_machine_proto_init()
 	file_api_meta_v1_trust_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

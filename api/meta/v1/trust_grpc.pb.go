@@ -25,6 +25,7 @@ const (
 	Trust_Join_FullMethodName            = "/ashlar.meta.v1.Trust/Join"
 	Trust_Renew_FullMethodName           = "/ashlar.meta.v1.Trust/Renew"
 	Trust_Follow_FullMethodName          = "/ashlar.meta.v1.Trust/Follow"
+	Trust_ReportMachine_FullMethodName   = "/ashlar.meta.v1.Trust/ReportMachine"
 	Trust_ShowTrust_FullMethodName       = "/ashlar.meta.v1.Trust/ShowTrust"
 	Trust_SetTrust_FullMethodName        = "/ashlar.meta.v1.Trust/SetTrust"
 	Trust_RotateAuthority_FullMethodName = "/ashlar.meta.v1.Trust/RotateAuthority"
@@ -75,6 +76,12 @@ type TrustClient interface {
 	// Errors: FAILED_PRECONDITION if the cluster is open. RESOURCE_EXHAUSTED if the machine has too many daemons or the
 	// daemon's name is too long.
 	Follow(ctx context.Context, in *FollowRequest, opts ...grpc.CallOption) (*FollowReply, error)
+	// ReportMachine replaces the state of the caller's machine. "ashlar machine run" calls it once a second. Long text is
+	// truncated, and invisible characters are replaced.
+	//
+	// Errors: FAILED_PRECONDITION if the caller has no certificate. RESOURCE_EXHAUSTED if the report has more than 256
+	// daemons or an oversized etcd offer.
+	ReportMachine(ctx context.Context, in *ReportMachineRequest, opts ...grpc.CallOption) (*ReportMachineReply, error)
 	// ShowTrust returns the access settings, the certificate authorities and the progress of a rotation.
 	ShowTrust(ctx context.Context, in *ShowTrustRequest, opts ...grpc.CallOption) (*TrustReply, error)
 	// SetTrust changes the settings that are present in the request.
@@ -93,7 +100,7 @@ type TrustClient interface {
 	// FAILED_PRECONDITION if the cluster is open or the metaserver has no usable seal key. RESOURCE_EXHAUSTED if there
 	// are too many unexpired invitations.
 	InviteMachine(ctx context.Context, in *InviteMachineRequest, opts ...grpc.CallOption) (*InviteReply, error)
-	// ListMachines lists the machines that have joined the cluster.
+	// ListMachines lists the machines that have joined the cluster, with their state, daemons and disks.
 	ListMachines(ctx context.Context, in *ListMachinesRequest, opts ...grpc.CallOption) (*ListMachinesReply, error)
 	// RemoveMachine stops a machine's daemons. Within 4 s its certificate is revoked and its connections are closed.
 	//
@@ -175,6 +182,16 @@ func (c *trustClient) Follow(ctx context.Context, in *FollowRequest, opts ...grp
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(FollowReply)
 	err := c.cc.Invoke(ctx, Trust_Follow_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *trustClient) ReportMachine(ctx context.Context, in *ReportMachineRequest, opts ...grpc.CallOption) (*ReportMachineReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReportMachineReply)
+	err := c.cc.Invoke(ctx, Trust_ReportMachine_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -355,6 +372,12 @@ type TrustServer interface {
 	// Errors: FAILED_PRECONDITION if the cluster is open. RESOURCE_EXHAUSTED if the machine has too many daemons or the
 	// daemon's name is too long.
 	Follow(context.Context, *FollowRequest) (*FollowReply, error)
+	// ReportMachine replaces the state of the caller's machine. "ashlar machine run" calls it once a second. Long text is
+	// truncated, and invisible characters are replaced.
+	//
+	// Errors: FAILED_PRECONDITION if the caller has no certificate. RESOURCE_EXHAUSTED if the report has more than 256
+	// daemons or an oversized etcd offer.
+	ReportMachine(context.Context, *ReportMachineRequest) (*ReportMachineReply, error)
 	// ShowTrust returns the access settings, the certificate authorities and the progress of a rotation.
 	ShowTrust(context.Context, *ShowTrustRequest) (*TrustReply, error)
 	// SetTrust changes the settings that are present in the request.
@@ -373,7 +396,7 @@ type TrustServer interface {
 	// FAILED_PRECONDITION if the cluster is open or the metaserver has no usable seal key. RESOURCE_EXHAUSTED if there
 	// are too many unexpired invitations.
 	InviteMachine(context.Context, *InviteMachineRequest) (*InviteReply, error)
-	// ListMachines lists the machines that have joined the cluster.
+	// ListMachines lists the machines that have joined the cluster, with their state, daemons and disks.
 	ListMachines(context.Context, *ListMachinesRequest) (*ListMachinesReply, error)
 	// RemoveMachine stops a machine's daemons. Within 4 s its certificate is revoked and its connections are closed.
 	//
@@ -432,6 +455,9 @@ func (UnimplementedTrustServer) Renew(context.Context, *RenewRequest) (*JoinRepl
 }
 func (UnimplementedTrustServer) Follow(context.Context, *FollowRequest) (*FollowReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Follow not implemented")
+}
+func (UnimplementedTrustServer) ReportMachine(context.Context, *ReportMachineRequest) (*ReportMachineReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReportMachine not implemented")
 }
 func (UnimplementedTrustServer) ShowTrust(context.Context, *ShowTrustRequest) (*TrustReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ShowTrust not implemented")
@@ -564,6 +590,24 @@ func _Trust_Follow_Handler(srv interface{}, ctx context.Context, dec func(interf
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(TrustServer).Follow(ctx, req.(*FollowRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Trust_ReportMachine_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReportMachineRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TrustServer).ReportMachine(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Trust_ReportMachine_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TrustServer).ReportMachine(ctx, req.(*ReportMachineRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -842,6 +886,10 @@ var Trust_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Follow",
 			Handler:    _Trust_Follow_Handler,
+		},
+		{
+			MethodName: "ReportMachine",
+			Handler:    _Trust_ReportMachine_Handler,
 		},
 		{
 			MethodName: "ShowTrust",

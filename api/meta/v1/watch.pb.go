@@ -37,7 +37,12 @@ type Alarm struct {
 	Text   string `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"`
 	Remedy string `protobuf:"bytes,5,opt,name=remedy,proto3" json:"remedy,omitempty"`
 	// chunkserver is set for an alarm about one chunkserver.
-	Chunkserver   uint64 `protobuf:"varint,6,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
+	Chunkserver uint64 `protobuf:"varint,6,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
+	// machine is the name of the machine that the alarm is about, or empty.
+	Machine string `protobuf:"bytes,130,opt,name=machine,proto3" json:"machine,omitempty"`
+	// part_of is the id of another alarm in the list that has caused this one and describes it, such as machine-down.
+	// The command line and the console then show only that other alarm.
+	PartOf        string `protobuf:"bytes,131,opt,name=part_of,json=partOf,proto3" json:"part_of,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -112,6 +117,20 @@ func (x *Alarm) GetChunkserver() uint64 {
 		return x.Chunkserver
 	}
 	return 0
+}
+
+func (x *Alarm) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+func (x *Alarm) GetPartOf() string {
+	if x != nil {
+		return x.PartOf
+	}
+	return ""
 }
 
 // Links is a daemon's report about its streams to chunkservers.
@@ -1082,14 +1101,16 @@ var File_api_meta_v1_watch_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\n" +
-	"\x17api/meta/v1/watch.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/limit.proto\"\x97\x01\n" +
+	"\x17api/meta/v1/watch.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/limit.proto\"\xcc\x01\n" +
 	"\x05Alarm\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bseverity\x18\x02 \x01(\tR\bseverity\x12\x14\n" +
 	"\x05title\x18\x03 \x01(\tR\x05title\x12\x12\n" +
 	"\x04text\x18\x04 \x01(\tR\x04text\x12\x16\n" +
 	"\x06remedy\x18\x05 \x01(\tR\x06remedy\x12 \n" +
-	"\vchunkserver\x18\x06 \x01(\x04R\vchunkserver\"w\n" +
+	"\vchunkserver\x18\x06 \x01(\x04R\vchunkserver\x12\x19\n" +
+	"\amachine\x18\x82\x01 \x01(\tR\amachine\x12\x18\n" +
+	"\apart_of\x18\x83\x01 \x01(\tR\x06partOf\"w\n" +
 	"\x05Links\x12\x18\n" +
 	"\areached\x18\x01 \x03(\x04R\areached\x122\n" +
 	"\x06broken\x18\x02 \x03(\v2\x1a.ashlar.meta.v1.BrokenLinkR\x06broken\x12 \n" +

@@ -122,6 +122,18 @@ func (r *Followers) Daemons(machine string) (names []string) {
 	return names
 }
 
+// LastCall returns when a daemon of a machine last reported, or the zero time if none has in this term.
+func (r *Followers) LastCall(machine string) (last time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, d := range r.machines[machine] {
+		if d.at.After(last) {
+			last = d.at
+		}
+	}
+	return last
+}
+
 // behind returns the names of the machines with a daemon that is not done. If silent is set, it includes machines
 // without a running daemon. It does so too early in a term, when they may still report, and always for etcd's machine.
 func (r *Followers) behind(silent bool, done func(*Report) bool) (names []string) {

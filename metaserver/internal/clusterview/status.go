@@ -64,6 +64,7 @@ func (p *View) Status(cluster topology.ClusterID, cat *catalog.Catalog, m Metase
 	for _, g := range p.Cluster.Gateways {
 		out.Gateways = append(out.Gateways, Gateway(g))
 	}
+	out.Machines, out.DownMetaservers = p.Machines(), p.machines().downMetaservers
 	for _, v := range p.Catalog.Volumes {
 		if !v.Deleting {
 			out.Volumes++

@@ -9,6 +9,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -29,6 +30,9 @@ type View struct {
 	// violations and work are computed on first use, because most responses need neither.
 	violations func() []placement.Violation
 	work       func() map[topology.TaskID]backlog
+	// machines and lostPaths are computed on first use too. They are empty without WithInventory.
+	machines  func() *machineIndex
+	lostPaths func(stopping ...uint64) []inventory.LostPath
 }
 
 // New returns a View. A metaserver that has been active for less than grace cannot tell which nodes are down.
@@ -42,6 +46,7 @@ func New(c *topology.View, n *catalog.View, grace time.Duration) *View {
 	}
 	p.violations = sync.OnceValue(p.findViolations)
 	p.work = sync.OnceValue(p.backlogs)
+	p.machines, p.lostPaths = func() *machineIndex { return &machineIndex{} }, func(...uint64) []inventory.LostPath { return nil }
 	for _, s := range c.Chunkservers {
 		p.Servers[s.ID] = s
 		p.young = p.young || c.Age < grace && !s.Heard
@@ -224,8 +229,8 @@ func Chunkserver(c topology.Chunkserver) *metav1.Chunkserver {
 	case c.Draining:
 		out.State = metav1.ChunkserverState_CHUNKSERVER_STATE_DRAINING
 	}
-	if !c.Last.IsZero() {
-		out.LastHeartbeatUnixMs = c.Last.UnixMilli()
+	if !c.Seen.IsZero() {
+		out.LastHeartbeatUnixMs = c.Seen.UnixMilli()
 	}
 	return out
 }
@@ -271,8 +276,8 @@ func Gateway(g topology.Gateway) *metav1.Gateway {
 		Version: g.Version, Up: g.Up, Sessions: g.Sessions, ClockSkewMs: g.Skew.Milliseconds(), AdminAddress: g.AdminAddress,
 		Level: uint32(g.Level), CutOff: g.CutOff,
 	}
-	if !g.Last.IsZero() {
-		out.LastHeartbeatUnixMs = g.Last.UnixMilli()
+	if !g.Seen.IsZero() {
+		out.LastHeartbeatUnixMs = g.Seen.UnixMilli()
 	}
 	return out
 }

@@ -8,11 +8,12 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
-// excludedTables are the tables that a backup omits. The hosts' paths get new numbers after a restore; the other tables
-// describe etcd itself.
+// excludedTables are the tables that a backup omits. The hosts' paths get new numbers after a restore. Reports fill
+// the tables of the second line again, and the others describe etcd itself.
 var excludedTables = map[string]bool{
-	"attachment": true, "initiator": true, "directory": true, historyTable: true, "election": true, blockedTable: true, "request": true,
-	restoreTable: true,
+	"attachment": true, "initiator": true,
+	"directory": true, "statistics": true, "inventory": true, "path": true,
+	historyTable: true, "election": true, blockedTable: true, "request": true, restoreTable: true,
 }
 
 // Includes reports whether a backup contains a table.

@@ -117,6 +117,24 @@ func (ts *trustServer) Follow(ctx context.Context, r *metav1.FollowRequest) (*me
 	return out, nil
 }
 
+// ReportMachine implements metav1.TrustServer.
+func (ts *trustServer) ReportMachine(ctx context.Context, r *metav1.ReportMachineRequest) (*metav1.ReportMachineReply, error) {
+	t, from := termOf(ctx), new(trust.CallerOf(ctx).Machine)
+	if err := t.Inventory.Report(from, r); err != nil {
+		return nil, err
+	}
+	m := t.Credentials.Find(from.ID)
+	return &metav1.ReportMachineReply{Leave: m != nil && m.Leaving}, nil
+}
+
+// RemoveMetaserver implements metav1.AdminServer.
+func (a *adminServer) RemoveMetaserver(ctx context.Context, r *metav1.RemoveMetaserverRequest) (*metav1.RemoveMetaserverReply, error) {
+	if err := termOf(ctx).Inventory.RemoveMetaserver(ctx, r.GetName()); err != nil && !alreadyApplied(ctx, err) {
+		return nil, err
+	}
+	return &metav1.RemoveMetaserverReply{}, nil
+}
+
 // InviteMachine implements metav1.TrustServer.
 func (ts *trustServer) InviteMachine(ctx context.Context, r *metav1.InviteMachineRequest) (*metav1.InviteReply, error) {
 	roles, err := rolesOf(r.GetRoles())
@@ -137,13 +155,7 @@ func (ts *trustServer) InviteMachine(ctx context.Context, r *metav1.InviteMachin
 
 // ListMachines implements metav1.TrustServer.
 func (ts *trustServer) ListMachines(ctx context.Context, _ *metav1.ListMachinesRequest) (*metav1.ListMachinesReply, error) {
-	out, c := &metav1.ListMachinesReply{}, termOf(ctx).Credentials
-	for _, rec := range c.Machines() {
-		m := clusterview.Machine(rec)
-		m.Daemons = c.Followers.Daemons(rec.ID)
-		out.Machines = append(out.Machines, m)
-	}
-	return out, nil
+	return &metav1.ListMachinesReply{Machines: ts.s.viewOf(ctx).Machines()}, nil
 }
 
 // RemoveMachine implements metav1.TrustServer.

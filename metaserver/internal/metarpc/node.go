@@ -147,7 +147,7 @@ func (n *nodeServer) RegisterGateway(ctx context.Context, r *metav1.RegisterGate
 	t := termOf(ctx)
 	g, err := t.Topology.Gateways.Register(ctx, topology.GatewayRegistration{
 		Name: r.GetName(), Portals: r.GetPortals(), AdminAddress: r.GetAdminAddress(), Version: r.GetVersion(),
-		Level: level.Told(r.GetLevel()), From: callerAddress(ctx),
+		Level: level.Told(r.GetLevel()), From: callerAddress(ctx), Machine: trust.CallerOf(ctx).ID,
 	})
 	if err != nil {
 		return nil, err
@@ -187,6 +187,9 @@ func (n *nodeServer) GatewayHeartbeat(ctx context.Context, r *metav1.GatewayHear
 	}
 	t.stats.gateway(r.GetId(), r.GetTraffic())
 	t.Exports.confirmed(r.GetId(), r.GetExportsRevision())
+	if err := t.Topology.Gateways.Bind(ctx, r.GetId(), trust.CallerOf(ctx).ID); err != nil { // the next heartbeat retries
+		n.s.o.Log.Debug("cannot store the machine of a gateway yet", zap.Error(err))
+	}
 	reply := &metav1.GatewayHeartbeatReply{IntervalMs: uint32(interval.Milliseconds()), History: t.History.Mark()}
 	if r.GetSpace() {
 		reply.Space = clusterview.Spaces(t.Topology.View(), t.Catalog.View().Volumes)

@@ -21,6 +21,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
@@ -155,7 +156,10 @@ func (w *site) elect(restored bool) {
 	}
 	t.Credentials, err = auth.Open(ctx, auth.Options{Store: store, Log: log, Changed: func(*auth.State) {}})
 	w.must(err)
-	w.s = New(Options{Log: log, Candidates: func() []election.Candidate { return nil }, StartGrace: 5 * time.Second})
+	none := func() []election.Candidate { return nil }
+	t.Inventory, err = inventory.Open(ctx, inventory.Options{Store: store, Log: log, Credentials: t.Credentials, Candidates: none, Gateways: t.Topology.Gateways.States})
+	w.must(err)
+	w.s = New(Options{Log: log, Candidates: none, StartGrace: 5 * time.Second})
 	w.s.Begin(t)
 	w.ctx = context.WithValue(ctx, termKey{}, w.s.mu.term)
 	w.salvager = salvage.New(salvage.Options{

@@ -24,6 +24,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
@@ -51,9 +52,11 @@ type Term struct {
 	Catalog  *catalog.Catalog
 	// Credentials holds the machines and users.
 	Credentials *auth.Credentials
-	Audit       *metastore.Audit
-	History     *metabackup.History
-	Exports     *Exports
+	// Inventory holds the machines' reports and the hosts' paths.
+	Inventory *inventory.Inventory
+	Audit     *metastore.Audit
+	History   *metabackup.History
+	Exports   *Exports
 	// Replicas reads snapshots from chunkservers, and Counter counts their space.
 	Replicas *snapshots.Replicas
 	Counter  *snapshots.SpaceCounter

@@ -14,7 +14,11 @@ func (n *nodeServer) ReportSessions(ctx context.Context, r *metav1.ReportSession
 	if name == "" {
 		return nil, apierr.New(apierr.NotFound, "gateway %d is not registered: register first", r.GetGateway())
 	}
-	return &metav1.ReportSessionsReply{}, t.sessions.report(r.GetGateway(), name, r.GetSessions())
+	if err := t.sessions.report(r.GetGateway(), name, r.GetSessions()); err != nil {
+		return nil, err
+	}
+	t.Inventory.Paths.Report(r.GetGateway(), r.GetSessions())
+	return &metav1.ReportSessionsReply{}, nil
 }
 
 // ListSessions implements metav1.AdminServer.

@@ -20,6 +20,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
@@ -137,9 +138,14 @@ func (w *world) elect(names ...string) {
 	w.must(err)
 	t.Catalog, err = catalog.Open(ctx, catalog.Options{Store: store, Log: log, Space: t.Topology})
 	w.must(err)
-	t.Credentials, err = auth.Open(ctx, auth.Options{Store: store, Log: log, Changed: func(*auth.State) {}})
+	now, candidates := func() time.Time { return w.now }, func() []election.Candidate { return w.servers }
+	t.Credentials, err = auth.Open(ctx, auth.Options{Store: store, Log: log, Now: now})
 	w.must(err)
-	w.s = New(Options{Log: log, Address: w.servers[0].Address, Candidates: func() []election.Candidate { return w.servers }, StartGrace: 5 * time.Second})
+	t.Inventory, err = inventory.Open(ctx, inventory.Options{
+		Store: store, Log: log, Credentials: t.Credentials, Candidates: candidates, Gateways: t.Topology.Gateways.States, Now: now,
+	})
+	w.must(err)
+	w.s = New(Options{Log: log, Address: w.servers[0].Address, Candidates: candidates, StartGrace: 5 * time.Second})
 	w.s.Begin(t)
 	w.ctx = context.WithValue(ctx, termKey{}, w.s.mu.term)
 }

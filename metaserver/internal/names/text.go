@@ -26,3 +26,15 @@ func Shell(name string) string {
 	}
 	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
 }
+
+// Clean returns text that is safe to display: invisible characters are replaced by blanks, and it is truncated to limit
+// bytes.
+func Clean(text string, limit int) string {
+	text = strings.Map(func(r rune) rune {
+		if !unicode.IsGraphic(r) {
+			return ' '
+		}
+		return r
+	}, text[:min(len(text), limit)])
+	return strings.TrimSpace(strings.ToValidUTF8(text[:min(len(text), limit)], ""))
+}

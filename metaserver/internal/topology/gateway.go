@@ -34,6 +34,8 @@ type GatewayRecord struct {
 	// ever changes.
 	TPGT         uint16 `json:"tpgt"`
 	RelativePort uint16 `json:"relative_port"`
+	// Machine is the id of the machine whose certificate the gateway has presented, or empty.
+	Machine string `json:"machine,omitempty"`
 }
 
 // gateway is the in-memory state of a gateway.
@@ -94,8 +96,8 @@ type GatewayRegistration struct {
 	AdminAddress string
 	Version      string
 	Level        level.Level
-	// From is the caller's address, without the port.
-	From string
+	// From is the caller's address, without the port. Machine is as in GatewayRecord.
+	From, Machine string
 }
 
 // taken rejects the name of another gateway that is up, because hosts would lose their reservations there. A gateway
@@ -152,7 +154,7 @@ func (gs *Gateways) Register(ctx context.Context, r GatewayRegistration) (Gatewa
 			old = &GatewayRecord{ID: id, Name: r.Name, TPGT: uint16(id), RelativePort: uint16(id)}
 		}
 		rec = *old
-		rec.Portals, rec.AdminAddress = slices.Clone(r.Portals), r.AdminAddress
+		rec.Portals, rec.AdminAddress, rec.Machine = slices.Clone(r.Portals), r.AdminAddress, r.Machine
 		stored := rec
 		x.Put(gatewayTable, key(rec.ID), &stored)
 		x.Apply(func() {
@@ -307,6 +309,41 @@ func (gs *Gateways) MayServe() []Serving {
 	}
 	slices.SortFunc(out, func(a, b Serving) int { return cmp.Compare(a.ID, b.ID) })
 	return out
+}
+
+// States returns the ids of all gateways, each with whether it may be serving.
+func (gs *Gateways) States() map[uint64]bool {
+	gs.mu.RLock()
+	defer gs.mu.RUnlock()
+	now, out := gs.t.o.Now(), make(map[uint64]bool, len(gs.mu.gateways))
+	for id, g := range gs.mu.gateways {
+		out[id] = gs.mayServe(g, now)
+	}
+	return out
+}
+
+// Bind records the machine on which a gateway runs. machine is empty if it has no certificate.
+func (gs *Gateways) Bind(ctx context.Context, id uint64, machine string) error {
+	outdated := func() *gateway {
+		gs.mu.RLock()
+		defer gs.mu.RUnlock()
+		if g := gs.mu.gateways[id]; g != nil && g.rec.Machine != machine {
+			return g
+		}
+		return nil
+	}
+	if outdated() == nil {
+		return nil
+	}
+	return gs.t.w.Update(ctx, func(x *metastore.Tx) error {
+		if g := outdated(); g != nil {
+			rec := *g.rec
+			rec.Machine = machine
+			x.Put(gatewayTable, key(id), &rec)
+			x.Apply(func() { g.rec = &rec })
+		}
+		return nil
+	})
 }
 
 // mayServe reports whether a gateway is up, or may be for all that this metaserver knows yet.

@@ -119,6 +119,9 @@ type Topology struct {
 	// metering guards meter. Lock order: the Writer's lock, then metering.
 	metering sync.Mutex
 	meter    meter
+	// statistics mirrors statisticsTable, under the Writer's lock. ticking guards statisticsChecked.
+	statistics        map[string]statistics
+	statisticsChecked time.Time
 	// kick wakes Run.
 	kick chan struct{}
 	// foreign is the cluster id of the last chunkserver that called from another cluster, or nil.
@@ -145,7 +148,7 @@ func Open(ctx context.Context, o Options) (*Topology, error) {
 		return nil, err
 	}
 	for _, load := range []func(context.Context) error{
-		t.Chunkservers.load, t.Copysets.load, t.Pools.load, t.Salvages.load, t.Gateways.load, t.planner.load, t.ensureCluster,
+		t.Chunkservers.load, t.Copysets.load, t.Pools.load, t.Salvages.load, t.Gateways.load, t.planner.load, t.loadStatistics, t.ensureCluster,
 	} {
 		if err := load(ctx); err != nil {
 			return nil, err

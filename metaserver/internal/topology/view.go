@@ -19,9 +19,10 @@ type Chunkserver struct {
 	Silent bool
 	// Heard is true if a heartbeat has arrived in this term.
 	Heard bool
-	// Last is the wall-clock time of the last heartbeat, or zero if there was none.
-	Last    time.Time
-	Version string
+	// Last is the wall-clock time of the last heartbeat, or zero if there was none in this term. Seen includes earlier
+	// terms, and so do Version, Capacity, Used and DiskError.
+	Last, Seen time.Time
+	Version    string
 	// Level is the chunkserver's feature level, or 0 until it has reported one in this term.
 	Level          level.Level
 	Capacity, Used uint64
@@ -54,7 +55,8 @@ type Gateway struct {
 	Up       bool
 	MayServe bool // up, or not seen yet in a term so young that it may be up
 	CutOff   bool // hosts are directed to other gateways; see package placement
-	Last     time.Time
+	// Last and Seen are as in Chunkserver.
+	Last, Seen time.Time
 	GatewayHeartbeat
 	Skew time.Duration
 }
@@ -86,6 +88,8 @@ type Copyset struct {
 type View struct {
 	// Age is the time since this metaserver became active.
 	Age time.Duration
+	// Now is the moment of the view.
+	Now time.Time
 	// Foreign is the cluster id of the last chunkserver that called from another cluster, or zero.
 	Foreign      ClusterID
 	Chunkservers []Chunkserver // by id
@@ -112,7 +116,7 @@ func (t *Topology) View() *View {
 	defer t.w.RUnlock()
 	cl := t.state()
 	now := t.o.Now()
-	v := &View{Age: now.Sub(t.began), Links: t.links.State(cl, now), Usage: map[layout.VolumeID]uint64{}, Kept: map[layout.VolumeID]placement.VersionUsage{}}
+	v := &View{Now: now, Age: now.Sub(t.began), Links: t.links.State(cl, now), Usage: map[layout.VolumeID]uint64{}, Kept: map[layout.VolumeID]placement.VersionUsage{}}
 	t.metering.Lock()
 	defer t.metering.Unlock()
 	v.Placement, v.Replicas, v.Progress = cl, t.o.Arrange.Replicas, t.meter.progress()
@@ -146,17 +150,20 @@ func (t *Topology) View() *View {
 		v.Copysets = append(v.Copysets, c)
 	}
 	for id, s := range t.Chunkservers.mu.servers {
+		last := t.chunkserverStatistics(s)
 		v.Chunkservers = append(v.Chunkservers, Chunkserver{
-			ChunkserverRecord: *s.rec, Up: s.up, Heard: !s.beat.IsZero(), Last: s.wall, Version: s.version, Level: s.level,
-			Capacity: s.capacity, Used: s.used, DiskError: s.diskError, Slow: s.slow.Why, Disk: s.disk, Space: s.space, Skew: s.skew.value(),
+			ChunkserverRecord: *s.rec, Up: s.up, Heard: !s.beat.IsZero(), Last: s.wall, Seen: last.seen(), Version: cmp.Or(s.version, last.Version), Level: s.level,
+			Capacity: last.Capacity, Used: last.Used, DiskError: last.DiskError, Slow: s.slow.Why, Disk: s.disk, Space: s.space, Skew: s.skew.value(),
 			Copysets: members[id], Leaders: leaders[id], Strays: s.strays, Successor: cl.Servers[id].Successor, Silent: v.Links.Silent[id],
 		})
 	}
 	slices.SortFunc(v.Chunkservers, func(a, b Chunkserver) int { return cmp.Compare(a.ID, b.ID) })
 	for _, g := range t.Gateways.mu.gateways {
+		said, last := g.said, t.gatewayStatistics(g)
+		said.Version = last.Version
 		v.Gateways = append(v.Gateways, Gateway{
-			GatewayRecord: *g.rec, Up: g.up, MayServe: t.Gateways.mayServe(g, now), Last: g.wall, GatewayHeartbeat: g.said, Skew: g.skew.value(),
-			CutOff: v.Links.CutOff[g.rec.ID],
+			GatewayRecord: *g.rec, Up: g.up, MayServe: t.Gateways.mayServe(g, now), Last: g.wall, Seen: last.seen(), GatewayHeartbeat: said,
+			Skew: g.skew.value(), CutOff: v.Links.CutOff[g.rec.ID],
 		})
 	}
 	slices.SortFunc(v.Gateways, func(a, b Gateway) int { return cmp.Compare(a.ID, b.ID) })

@@ -1,0 +1,277 @@
+package clusterview
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// The states of machines, daemons and disks in API messages.
+const (
+	StateUp       = "up"
+	StateDown     = "down"
+	stateUnknown  = "unknown"
+	stateDegraded = "degraded"
+	stateLeaving  = "leaving"
+	stateIdle     = "idle"
+	stateFailed   = "failed"
+	stateReplaced = "replaced"
+)
+
+// The roles of daemons.
+const (
+	roleEtcd        = "etcd"
+	roleMetaserver  = "metaserver"
+	roleChunkserver = "chunkserver"
+	roleGateway     = "gateway"
+	roleConsole     = "console"
+)
+
+// roleOrder is the order in which a machine's daemons are listed.
+var roleOrder = []string{roleEtcd, roleMetaserver, roleChunkserver, roleGateway, roleConsole}
+
+const (
+	// silenceMin is the shortest silence after which a machine is down. Its daemons call once a second.
+	silenceMin = 5 * time.Second
+	// silenceSpread is how far apart the daemons of a machine that fails are found to be down. The machine is down with
+	// the first of them, so that they raise one alarm.
+	silenceSpread = 1500 * time.Millisecond
+)
+
+// machineIndex has the machines as API messages.
+type machineIndex struct {
+	all             []*metav1.Machine
+	byID            map[string]*metav1.Machine
+	byChunkserver   map[layout.ChunkserverID]*metav1.Machine
+	downMetaservers []*metav1.Metaserver
+}
+
+// WithInventory adds the machines and the hosts' paths to the view, and returns it.
+func (p *View) WithInventory(v *inventory.Inventory, candidates func() []election.Candidate) *View {
+	p.machines = sync.OnceValue(func() *machineIndex { return p.indexMachines(v.Machines(), candidates()) })
+	p.lostPaths = v.Paths.Lost
+	return p
+}
+
+// Machines returns all machines, sorted by name.
+func (p *View) Machines() []*metav1.Machine { return p.machines().all }
+
+// MachineOf returns the machine of a chunkserver, or nil if it has none.
+func (p *View) MachineOf(id layout.ChunkserverID) *metav1.Machine {
+	return p.machines().byChunkserver[id]
+}
+
+func (p *View) indexMachines(all []*inventory.Machine, candidates []election.Candidate) *machineIndex {
+	x := &machineIndex{byID: map[string]*metav1.Machine{}, byChunkserver: map[layout.ChunkserverID]*metav1.Machine{}}
+	gateways := map[string][]topology.Gateway{}
+	for _, g := range p.Cluster.Gateways {
+		gateways[g.Machine] = append(gateways[g.Machine], g)
+	}
+	for _, m := range all {
+		b := &machineBuilder{View: p, in: m, out: Machine(m.Machine), heard: m.Heard, silent: m.Silent}
+		b.out.Address, b.out.Daemons, b.out.LastSeenUnixMs = cmp.Or(m.Address, m.From), m.Following, m.SeenUnixMs
+		b.out.Supervised, b.out.Zone, b.out.Version, b.out.ConsoleUrl, b.out.ConfigError = m.Supervised, m.Zone, m.Version, m.ConsoleURL, m.ConfigError
+		x.downMetaservers = append(x.downMetaservers, b.addMetaservers(candidates)...)
+		b.addChunkservers()
+		b.addGateways(gateways[m.ID])
+		down := b.down()
+		b.addSupervised()
+		b.setState(down)
+		x.all, x.byID[m.ID] = append(x.all, b.out), b.out
+		for _, id := range m.Chunkservers {
+			x.byChunkserver[id] = b.out
+		}
+	}
+	return x
+}
+
+// machineBuilder joins what a machine reports with what the cluster knows of its daemons.
+type machineBuilder struct {
+	*View
+	in  *inventory.Machine
+	out *metav1.Machine
+	// heard and silent are as in inventory.Machine, but include heartbeats.
+	heard  bool
+	silent time.Duration
+	// serving is true if a chunkserver responds although its heartbeats do not arrive.
+	serving bool
+}
+
+// add adds a daemon that has registered. last and seen are as in topology.Chunkserver.
+func (b *machineBuilder) add(d *metav1.MachineDaemon, up bool, version string, last, seen time.Time) {
+	switch {
+	case up:
+		d.State = StateUp
+	case last.IsZero() && b.Cluster.Age <= b.grace:
+		d.State = stateUnknown
+	default:
+		d.State = StateDown
+	}
+	if !last.IsZero() {
+		b.heard, b.silent = true, min(b.silent, b.Cluster.Now.Sub(last))
+	}
+	if !seen.IsZero() {
+		b.out.LastSeenUnixMs = max(b.out.GetLastSeenUnixMs(), seen.UnixMilli())
+	}
+	b.out.Version = cmp.Or(b.out.GetVersion(), version)
+	b.out.KnownDaemons = append(b.out.KnownDaemons, d)
+}
+
+// addMetaservers adds the metaservers, and returns those that are not candidates.
+func (b *machineBuilder) addMetaservers(candidates []election.Candidate) (missing []*metav1.Metaserver) {
+	for _, s := range b.in.Metaservers {
+		at := slices.IndexFunc(candidates, s.Is)
+		b.add(&metav1.MachineDaemon{Role: roleMetaserver, Name: s.Name, Address: s.Address, Active: at == 0}, at >= 0, s.Version, time.Time{}, time.Time{})
+		if at < 0 {
+			missing = append(missing, &metav1.Metaserver{Name: s.Name, Address: s.Address, Version: s.Version})
+		}
+	}
+	return missing
+}
+
+// addChunkservers adds the disks, and the chunkservers that should be running.
+func (b *machineBuilder) addChunkservers() {
+	var zones []string
+	for _, id := range b.in.Chunkservers {
+		c, ok := b.Servers[id]
+		if !ok {
+			continue
+		}
+		zones, b.serving = append(zones, c.Zone), b.serving || c.Silent
+		b.out.Disks = append(b.out.Disks, &metav1.MachineDisk{Chunkserver: uint64(id), Pool: c.Pool, State: b.diskState(c), Capacity: c.Capacity, Used: c.Used})
+		if !retired(c) && c.Successor == 0 {
+			b.add(&metav1.MachineDaemon{Role: roleChunkserver, Chunkserver: uint64(id), Address: c.Address}, c.Up || c.Silent, c.Version, c.Last, c.Seen)
+		}
+	}
+	slices.Sort(zones)
+	b.out.Zone = cmp.Or(b.out.GetZone(), strings.Join(slices.Compact(zones), ","))
+}
+
+func (p *View) diskState(c topology.Chunkserver) string {
+	switch {
+	case c.Successor != 0:
+		return stateReplaced
+	case !c.Heard && (c.Silent || p.Cluster.Age <= p.grace):
+		return stateUnknown
+	case c.DiskError != "":
+		return stateFailed
+	case !c.Up && !c.Silent:
+		return StateDown
+	case c.Draining:
+		return "draining"
+	case c.Slow != "":
+		return "slow"
+	}
+	return "ok"
+}
+
+func (b *machineBuilder) addGateways(all []topology.Gateway) {
+	for _, g := range all {
+		b.add(&metav1.MachineDaemon{Role: roleGateway, Name: g.Name, Address: strings.Join(g.Portals, ",")}, g.Up, g.Version, g.Last, g.Seen)
+	}
+}
+
+// has reports whether the machine has a daemon in a state.
+func (b *machineBuilder) has(state string) bool {
+	return slices.ContainsFunc(b.out.GetKnownDaemons(), func(d *metav1.MachineDaemon) bool { return d.GetState() == state })
+}
+
+// down reports whether nothing on the machine shows a sign of life.
+func (b *machineBuilder) down() bool {
+	limit := max(b.grace, silenceMin)
+	if b.serving || slices.ContainsFunc(b.out.GetKnownDaemons(), (*metav1.MachineDaemon).GetActive) {
+		return false
+	}
+	return b.silent > limit && !b.has(StateUp) || b.silent > limit-silenceSpread && b.has(StateDown)
+}
+
+// addSupervised adds what the supervisor knows of each daemon, and the daemons that have not registered.
+func (b *machineBuilder) addSupervised() {
+	registered := slices.Clone(b.out.GetKnownDaemons())
+	for i, s := range b.in.Daemons {
+		d := &metav1.MachineDaemon{Role: s.Role, Address: s.Address, State: stateUnknown}
+		if known := match(registered, s); known != nil {
+			d = known
+		} else {
+			b.out.KnownDaemons = append(b.out.KnownDaemons, d)
+		}
+		d.Dir = s.Dir
+		if b.in.Processes != nil {
+			addProcess(d, b.in.Processes[i])
+		}
+		for _, disk := range b.out.GetDisks() {
+			if disk.GetChunkserver() == d.GetChunkserver() {
+				disk.Dir = s.Dir
+			}
+		}
+	}
+	for _, name := range b.in.Following {
+		if address, ok := strings.CutPrefix(name, roleEtcd+" "); ok && !b.in.Supervised {
+			b.out.KnownDaemons = append(b.out.KnownDaemons, &metav1.MachineDaemon{Role: roleEtcd, Address: address, State: StateUp})
+		}
+	}
+	slices.SortStableFunc(b.out.KnownDaemons, func(x, y *metav1.MachineDaemon) int {
+		return slices.Index(roleOrder, x.GetRole()) - slices.Index(roleOrder, y.GetRole())
+	})
+}
+
+// match returns the registered daemon that a supervised one is, or nil. A supervisor runs one metaserver and one gateway.
+// Its chunkservers have a port each, which stays when the machine's address changes; the newest at a port is the one.
+func match(registered []*metav1.MachineDaemon, s inventory.Daemon) *metav1.MachineDaemon {
+	port := func(address string) string { return address[strings.LastIndex(address, ":")+1:] }
+	for _, d := range slices.Backward(registered) {
+		if d.GetRole() == s.Role && (s.Role != roleChunkserver || port(d.GetAddress()) == port(s.Address)) {
+			return d
+		}
+	}
+	return nil
+}
+
+// addProcess adds the state of a daemon's process. For a daemon that has registered, running is not enough to be up.
+func addProcess(d *metav1.MachineDaemon, p inventory.Process) {
+	d.Failing, d.Error, d.Restarts = p.Failing, p.Error, p.Restarts
+	switch {
+	case p.State == inventory.Failed:
+		d.State = stateFailed
+	case p.State != inventory.Running && d.GetState() != StateUp:
+		d.State = inventory.Starting
+	case d.GetState() == stateUnknown:
+		d.State = StateUp
+	}
+}
+
+func (b *machineBuilder) setState(down bool) {
+	m := b.out
+	broken := slices.ContainsFunc(m.GetKnownDaemons(), (*metav1.MachineDaemon).GetFailing) || b.has(StateDown) || b.has(stateFailed) ||
+		b.has(inventory.Starting) || slices.ContainsFunc(m.GetDisks(), func(d *metav1.MachineDisk) bool { return d.GetState() == stateFailed })
+	switch {
+	case m.GetLeaving():
+		m.State = stateLeaving
+	case !m.GetSupervised() && len(m.GetKnownDaemons()) == 0 && (down || !b.heard):
+		m.State = stateIdle
+	case down:
+		m.State = StateDown
+		for _, d := range m.GetKnownDaemons() {
+			d.State = StateDown
+		}
+		for _, d := range m.GetDisks() {
+			if d.GetState() != stateFailed && d.GetState() != stateReplaced {
+				d.State = StateDown
+			}
+		}
+	case !b.heard && !b.serving && !b.has(StateUp):
+		m.State = stateUnknown
+	case broken:
+		m.State = stateDegraded
+	default:
+		m.State = StateUp
+	}
+}

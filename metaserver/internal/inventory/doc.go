@@ -1,0 +1,14 @@
+// Package inventory remembers what runs on each machine, and which hosts are logged in at each gateway. The status
+// needs both when the machine is gone, and the active metaserver may have gone with it.
+//
+//	inventory/ID                   Record: what is known of the machine with that id
+//	path/TARGET INITIATOR          the gateways at which the initiator has a session with the target
+//
+// Invariants:
+//
+//   - Reports change memory only, and never wait for etcd. Run stores the changes, and retries while etcd rejects them.
+//   - The records are a cache. Reports replace them, backups omit them, and earlier releases ignore them.
+//   - Only a report removes a daemon or a path from its record; silence does not. The exceptions are an administrator's
+//     removal of the machine, metaserver or gateway, and a host that ends another session (see Paths).
+//   - All text from reports is printable and of bounded length.
+package inventory

@@ -1,0 +1,98 @@
+package inventory
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+)
+
+// Tables of the store.
+const (
+	machineTable = "inventory"
+	pathTable    = "path"
+)
+
+// stepEvery is the interval at which changes are stored.
+const stepEvery = 250 * time.Millisecond
+
+// Options configure an Inventory.
+type Options struct {
+	Store       *metastore.Store
+	Log         *zap.Logger
+	Credentials *auth.Credentials
+	// Candidates returns the metaservers that take part in the election.
+	Candidates func() []election.Candidate
+	// Gateways returns the ids of all gateways, each with whether it may be serving.
+	Gateways func() map[uint64]bool
+	// Now is the clock. It defaults to time.Now.
+	Now func() time.Time
+}
+
+// Inventory holds the machines' reports and the hosts' paths during one term. It is safe for concurrent use.
+type Inventory struct {
+	Paths *Paths
+
+	o     Options
+	began time.Time
+	w     *metastore.Writer
+
+	mu struct {
+		*sync.RWMutex // the Writer's
+		// stored and supervisors are keyed by machine id.
+		stored      map[string]*Record
+		supervisors map[string]*supervisor
+	}
+}
+
+// Open loads the inventory.
+func Open(ctx context.Context, o Options) (*Inventory, error) {
+	if o.Now == nil {
+		o.Now = time.Now
+	}
+	v := &Inventory{o: o, began: o.Now(), w: metastore.NewWriter(o.Store, func() {})}
+	v.mu.RWMutex, v.mu.stored, v.mu.supervisors = &v.w.RWMutex, map[string]*Record{}, map[string]*supervisor{}
+	v.Paths = newPaths(o)
+	return v, cmp.Or(v.Paths.load(ctx), metastore.LoadAll(ctx, o.Store, machineTable, func(id string, r *Record) error {
+		v.mu.stored[id] = r
+		return nil
+	}))
+}
+
+// Run calls Step until ctx is done or the term ends.
+func (v *Inventory) Run(ctx context.Context) error {
+	tick := time.NewTicker(stepEvery)
+	defer tick.Stop()
+	for failing := false; ; {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-tick.C:
+		}
+		err := v.Step(ctx)
+		if metastore.Final(err) {
+			return err
+		}
+		if err != nil && !failing && ctx.Err() == nil {
+			v.o.Log.Warn("cannot store the state of machines and hosts, retrying", zap.Error(err))
+		}
+		failing = err != nil
+	}
+}
+
+// Step stores the changes since the last call, in at most one transaction for machines and one for paths.
+func (v *Inventory) Step(ctx context.Context) error {
+	return errors.Join(v.storeMachines(ctx), v.Paths.store(ctx))
+}
+
+// full reports whether a transaction should take no more records. A record has less than half of etcd's limit.
+func full(x *metastore.Tx) bool {
+	return x.Len() >= metastore.BatchMax || x.Bytes() >= metastore.BytesMax/2
+}
