@@ -2,6 +2,7 @@
 // single-machine cluster, and the administrative commands.
 //
 //	ashlar dev                                   a whole cluster on this machine
+//	ashlar machine run                           all daemons of one machine of a cluster
 //	ashlar metaserver|chunkserver|gateway|etcd   one daemon each, --config FILE
 //	ashlar volume|target|cluster|chunkserver|gateway|copyset …   administration
 //	ashlar machine|user|context …                certificates and tokens
@@ -14,6 +15,8 @@
 //	internal/cli        the administrative commands, one file per noun; console, selftest and fsck
 //	internal/daemon     a daemon as a process: configuration, log, metrics and health
 //	internal/dev        a whole cluster on one machine
+//	internal/machine    machine.yaml, and the supervisor of a machine's daemons
+//	internal/child      a daemon as a child process, for dev and machine
 //	internal/console    the web console
 //	internal/adminapi   the HTTP API, contexts and bindings, shared by cli and console
 //	internal/format     parsing and formatting of sizes, durations and text
@@ -36,6 +39,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/dev"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 )
 
 func main() {
@@ -119,6 +123,9 @@ func newRoot() *cobra.Command {
 				}
 			}
 			continue
+		}
+		if c.Name() == "machine" {
+			c.AddCommand(machine.Command())
 		}
 		c.GroupID = "admin"
 		root.AddCommand(c)

@@ -84,6 +84,9 @@ func (k *known) tls() *tls.Config {
 // Accept performs a TLS handshake if the caller starts one, and identifies the caller's machine by its certificate. It
 // reads the first byte, so nc needs a deadline. It does not close nc on failure.
 func (i *Identity) Accept(nc net.Conn) (*Conn, error) {
+	if err := i.checkLocal(nc); err != nil {
+		return nil, err
+	}
 	first := make([]byte, 1)
 	if _, err := io.ReadFull(nc, first); err != nil {
 		return nil, err

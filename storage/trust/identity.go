@@ -32,6 +32,8 @@ type Identity struct {
 	conns    conns
 	refusals refusals
 	stored   storedAddresses
+	// local is set by LocalUntilJoined.
+	local atomic.Bool
 
 	mu   sync.Mutex // serializes changes to known and to the files
 	seen stamps     // of the files that known was read from

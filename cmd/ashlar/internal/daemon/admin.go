@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/pprof"
-	"net/netip"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -65,10 +64,8 @@ func newAdminServer(address string, e env, ready func() error) (*adminServer, er
 // checks the address of the connection and ignores headers.
 func guard(id *trust.Identity, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		from, err := netip.ParseAddrPort(r.RemoteAddr)
-		if id.State().GetAccess() == metav1.Access_ACCESS_CLOSED && (err != nil || !from.Addr().Unmap().IsLoopback()) {
-			http.Error(w, "this cluster is closed, so profiles are only served to this machine: "+
-				"log in to it and use a loopback address such as 127.0.0.1, which admin-listen must include", http.StatusForbidden)
+		if id.State().GetAccess() == metav1.Access_ACCESS_CLOSED && !trust.IsLocal(r.RemoteAddr) {
+			http.Error(w, "this cluster is closed, so profiles are only served to this machine: log in to it, and fetch them there", http.StatusForbidden)
 			return
 		}
 		h.ServeHTTP(w, r)

@@ -30,7 +30,10 @@ var envNames = strings.NewReplacer(".", "_", "-", "_")
 type valueOrigins map[string]string
 
 // Explain adds the value's origin to a configuration error.
-func (p valueOrigins) Explain(err error) error {
+func (p valueOrigins) Explain(err error) error { return p.explainIn("configuration", err) }
+
+// explainIn is like Explain, and names source for a key that is not set.
+func (p valueOrigins) explainIn(source string, err error) error {
 	var e *configs.Error
 	if !errors.As(err, &e) {
 		return err
@@ -38,7 +41,7 @@ func (p valueOrigins) Explain(err error) error {
 	if at, ok := p[e.Key]; ok {
 		return fmt.Errorf("%s: key %q: %s", at, e.Key, e.Why)
 	}
-	return fmt.Errorf("configuration: key %q, which is not set: %s", e.Key, e.Why)
+	return fmt.Errorf("%s: key %q, which is not set: %s", source, e.Key, e.Why)
 }
 
 // loadConfig fills cfg, a pointer to a daemon's configuration with its defaults. Values come from the file (if path is
@@ -194,6 +197,10 @@ func (f *configFile) mapping(prefix string, node *yaml.Node, known, into map[str
 			continue // a key without a value keeps its default
 		}
 		f.origins[name] = fmt.Sprintf("%s:%d", f.path, value.Line)
+		if want == nil { // the caller reads it
+			into[key.Value] = value
+			continue
+		}
 		got, err := scalar(name, value, want)
 		if err != nil {
 			errs = append(errs, f.origins.Explain(configs.Errorf(name, "%v", err)))

@@ -135,7 +135,7 @@ var pathKey = regexp.MustCompile(`(^|[-.])(dir|file|ca|cert|key)$`)
 
 // checkPath rejects a path that needs shell expansion, and a data directory that cannot be a directory.
 func checkPath(key, path string) error {
-	if !pathKey.MatchString(key) || path == "" {
+	if !pathKey.MatchString(key) || path == "" || key != dirKey && filepath.IsAbs(path) { // without touching a disk that may hang
 		return nil
 	}
 	const mount = "use a directory on a mounted disk, such as /srv/disk-1/ashlar"

@@ -60,7 +60,14 @@ type Common struct {
 	// IdentityDir holds this machine's certificate, as written by "ashlar machine join". If it is empty, the daemon
 	// never uses a certificate.
 	IdentityDir string `yaml:"identity-dir"`
+
+	// localUntilJoined is the flag LocalUntilJoinedFlag.
+	localUntilJoined bool
 }
+
+// LocalUntilJoinedFlag makes a daemon refuse other machines while its own has no certificate. "ashlar machine run" sets it, so
+// that a new cluster is never open to the network.
+const LocalUntilJoinedFlag = "local-until-joined"
 
 // validate returns an error for the first invalid value.
 func (c *Common) validate() error {
@@ -95,7 +102,7 @@ func (r Role) check(file string, flags *pflag.FlagSet) (cfg Config, warnings []e
 // Command returns the command that runs a role.
 func Command(r Role) *cobra.Command {
 	var file string
-	var check bool
+	var check, local bool
 	cmd := &cobra.Command{
 		Use:   r.Name,
 		Short: r.Short,
@@ -128,11 +135,14 @@ override the file, and flags override both. --check-config prints the effective 
 			if err := KeepFreedMemory(); err != nil {
 				log.Info("freed memory is returned to the kernel immediately, which costs CPU time: set GODEBUG=madvdontneed=0", zap.Error(err))
 			}
+			cfg.Base().localUntilJoined = local
 			return Run(cmd.Context(), r.Name, cfg, log)
 		},
 	}
 	cmd.Flags().StringVar(&file, "config", "", "configuration `FILE` (YAML)")
 	cmd.Flags().BoolVar(&check, "check-config", false, "print the effective configuration and exit")
+	cmd.Flags().BoolVar(&local, LocalUntilJoinedFlag, false, "refuse connections from other machines until this one has a certificate")
+	_ = cmd.Flags().MarkHidden(LocalUntilJoinedFlag) // the flag exists
 	cmd.Flags().String("log-level", "", "`LEVEL`: debug, info, warn or error")
 	cmd.Flags().String("admin-listen", "", "`HOST:PORT` for metrics, health checks and profiles")
 	return cmd
@@ -147,6 +157,9 @@ func Run(ctx context.Context, name string, cfg Config, log *zap.Logger) error {
 	identity, err := trust.Open(cfg.Base().IdentityDir, cfg.member().role, log)
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
+	}
+	if cfg.Base().localUntilJoined {
+		identity.LocalUntilJoined()
 	}
 	e := env{log: log, registry: newRegistry(), identity: identity}
 	registerTrust(e)

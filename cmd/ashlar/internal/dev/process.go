@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/child"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 )
 
@@ -25,12 +26,8 @@ func daemonProcess(binary, dir, roleName string, number int) (*exec.Cmd, *os.Fil
 	if err != nil {
 		return nil, nil, err
 	}
-	//nolint:noctx // the caller stops daemons in order, with signals; "dev start" leaves it running
-	cmd := exec.Command(binary, roleName, "--config", filepath.Join(dir, "conf", name+".yaml"))
+	cmd := child.Command(binary, os.Environ(), roleName, "--config", filepath.Join(dir, "conf", name+".yaml"))
 	cmd.Stdout, cmd.Stderr = out, out
-	// Setting GODEBUG here saves the daemon from re-executing itself (daemon.KeepFreedMemory), after which the kernel
-	// would no longer terminate it with its parent.
-	cmd.Env = append(os.Environ(), "GODEBUG="+daemon.KeepFreedGODEBUG(os.Getenv("GODEBUG")))
 	if os.Getenv("GOMAXPROCS") == "" {
 		cmd.Env = append(cmd.Env, fmt.Sprintf("GOMAXPROCS=%d", processors(runtime.GOMAXPROCS(0), len(daemonsOf(dir)))))
 	}
@@ -90,11 +87,10 @@ func (i *instance) stop(dir string, hurry <-chan struct{}) error {
 	if !alive {
 		return nil
 	}
-	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil && !errors.Is(err, syscall.ESRCH) {
+	p, _ := os.FindProcess(pid) // never fails on Linux
+	if err := child.Terminate(p); err != nil {
 		return fmt.Errorf("stop %s: %w", i.name(), err)
 	}
-	// A suspended process acts on the signal only after SIGCONT.
-	_ = syscall.Kill(pid, syscall.SIGCONT)
 	late := time.After(stopTimeout)
 	for {
 		if _, alive = i.running(dir); !alive {

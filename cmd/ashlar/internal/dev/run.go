@@ -7,16 +7,15 @@ import (
 	"io"
 	"io/fs"
 	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/child"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -195,27 +194,9 @@ func awaitReady(ctx context.Context, o *options, r runner, inst *instance, repor
 	}
 }
 
-// readyProbeTimeout is the timeout of one readiness probe.
-const readyProbeTimeout = time.Second
-
 // ready probes an instance's /readyz. It reports whether the instance responded and, if it is not ready, why.
 func (i *instance) ready(ctx context.Context) (answers bool, why error) {
-	ctx, cancel := context.WithTimeout(ctx, readyProbeTimeout)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+i.cfg.Base().AdminListen+"/readyz", http.NoBody)
-	if err != nil {
-		return false, err
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return false, err
-	}
-	defer resp.Body.Close() //nolint:errcheck // only read from
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10))
-	if resp.StatusCode != http.StatusOK {
-		return true, errors.New(strings.TrimSpace(string(text)))
-	}
-	return true, nil
+	return child.Ready(ctx, i.cfg.Base().AdminListen)
 }
 
 // waitReporter prints what the cluster is waiting for, once per reason.

@@ -3,10 +3,11 @@ package dev
 import (
 	"fmt"
 	"io"
-	"runtime"
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/child"
 )
 
 // restartPause is the delay before --restart restarts a daemon that has exited.
@@ -18,9 +19,7 @@ type separate struct {
 	hurry   <-chan struct{}
 	stderr  io.Writer
 	endings chan endedInstance
-	// spawn starts processes on one thread that lives as long as the cluster, because the kernel sends Pdeathsig to a
-	// child when the thread that started it exits.
-	spawn chan func()
+	parent  *child.Parent
 	// stopping is closed when the first daemon is stopped. No daemon is started after that.
 	stopping chan struct{}
 	waits    sync.WaitGroup
@@ -33,23 +32,16 @@ type separate struct {
 }
 
 func newSeparate(o *options, hurry <-chan struct{}, stderr io.Writer) *separate {
-	r := &separate{
+	return &separate{
 		opts: o, hurry: hurry, stderr: stderr,
-		endings: make(chan endedInstance, 64), spawn: make(chan func()), stopping: make(chan struct{}),
+		endings: make(chan endedInstance, 64), parent: child.NewParent(), stopping: make(chan struct{}),
 	}
-	go func() {
-		runtime.LockOSThread()
-		for f := range r.spawn {
-			f()
-		}
-	}()
-	return r
 }
 
 // close waits for the goroutines that watch the children, all of which have been stopped.
 func (r *separate) close() {
 	r.waits.Wait()
-	close(r.spawn)
+	r.parent.Close()
 }
 
 // start starts an instance, unless the cluster is being stopped.
@@ -67,11 +59,7 @@ func (r *separate) start(inst *instance) error {
 		return err
 	}
 	defer out.Close() //nolint:errcheck // the child has its own descriptor
-	// The child gets its own process group, so that Ctrl-C reaches only this process, which stops the cluster in order.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM, Setpgid: true}
-	result := make(chan error)
-	r.spawn <- func() { result <- inst.launch(cmd, r.opts.dir) }
-	if err := <-result; err != nil {
+	if err := r.parent.Start(cmd, syscall.SIGTERM, func() error { return inst.launch(cmd, r.opts.dir) }); err != nil {
 		return err
 	}
 	r.waits.Go(func() { r.watch(inst, cmd.Wait) })

@@ -1,8 +1,21 @@
-// Package machine runs all daemons of one machine as child processes, from one configuration file.
 package machine
 
-// DefaultFile is the configuration file that "ashlar setup" writes.
-const DefaultFile = "/etc/ashlar/machine.yaml"
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+const (
+	// DefaultFile is the configuration file that "ashlar setup" writes.
+	DefaultFile = "/etc/ashlar/machine.yaml"
+	// DefaultDir is the default of Config.Dir.
+	DefaultDir = "/var/lib/ashlar"
+	// DisksMax is the highest number of a disk.
+	DisksMax = 100
+)
 
 // Config is the content of machine.yaml.
 type Config struct {
@@ -22,6 +35,10 @@ type Config struct {
 	IdentityDir string `yaml:"identity-dir"`
 	// Etcd lists the endpoints of an external etcd. If empty, the cluster uses the built-in one.
 	Etcd []string `yaml:"etcd,omitempty"`
+	// Open lets the daemons run without a certificate, as in an adopted cluster that was never closed.
+	Open bool `yaml:"open,omitempty"`
+	// StandaloneEtcd runs the single-member etcd of an adopted cluster, which the metaservers reach as an external one.
+	StandaloneEtcd bool `yaml:"standalone-etcd,omitempty"`
 	// Disks has one entry for each chunkserver.
 	Disks []Disk `yaml:"disks"`
 	// Overrides replaces keys in the generated configuration of the daemons, by role.
@@ -39,3 +56,33 @@ type Disk struct {
 	// Overrides replaces keys in the generated configuration of this chunkserver.
 	Overrides map[string]any `yaml:"overrides,omitempty"`
 }
+
+// Default returns a configuration that still needs a name, a zone and an address.
+func Default() *Config {
+	c := &Config{Dir: DefaultDir, IdentityDir: trust.DefaultDir}
+	for _, r := range trust.Roles {
+		c.Roles = append(c.Roles, string(r))
+	}
+	return c
+}
+
+// Has reports whether the machine has a role.
+func (c *Config) Has(r trust.Role) bool { return slices.Contains(c.Roles, string(r)) }
+
+// NextDisk returns the lowest number that no disk has.
+func (c *Config) NextDisk() int {
+	n := 1
+	for slices.ContainsFunc(c.Disks, func(d Disk) bool { return d.Number == n }) {
+		n++
+	}
+	return n
+}
+
+// Name returns the name of the disk's daemon.
+func (d Disk) Name() string { return fmt.Sprintf("%s-%d", roleChunkserver, d.Number) }
+
+// ConsoleDir returns the directory with the console's certificate.
+func (c *Config) ConsoleDir() string { return filepath.Join(c.Dir, "console") }
+
+// runFile returns the path of a file that the supervisor writes.
+func (c *Config) runFile(name string) string { return filepath.Join(c.Dir, "run", name) }

@@ -1,0 +1,193 @@
+package machine
+
+import (
+	"cmp"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/configs"
+)
+
+// The kinds of daemons, as in DaemonStatus.Role.
+const (
+	roleEtcd        = "etcd"
+	roleMetaserver  = "metaserver"
+	roleChunkserver = "chunkserver"
+	roleGateway     = "gateway"
+	roleConsole     = "console"
+)
+
+// stopOrder has the step in which each kind of daemon stops. A gateway needs the chunkservers to finish its commands, and
+// tells a metaserver that it leaves. A metaserver needs etcd to hand over to a standby.
+var stopOrder = map[string]int{roleGateway: 0, roleConsole: 0, roleChunkserver: 1, roleMetaserver: 2, roleEtcd: 3}
+
+// spec describes a daemon that a machine may run.
+type spec struct {
+	name, role string
+	// disk is the index of a chunkserver in Config.Disks.
+	disk int
+	// dir is the data directory, admin the address of /readyz, and advertised the address that the cluster knows, if that
+	// is not the first port. All may be empty.
+	dir, admin, advertised string
+	ports                  []Port
+	// args follow the role on the command line. text is the configuration file, empty for the console.
+	args []string
+	text string
+	// offer is set for the built-in etcd.
+	offer *metav1.EtcdOffer
+	// check validates the daemon's configuration.
+	check func() error
+}
+
+// same reports whether a daemon that was started for s needs no restart for o.
+func (s *spec) same(o *spec) bool {
+	return o != nil && s.text == o.text && slices.Equal(s.args, o.args)
+}
+
+// consoleConfig holds the flags of the console that machine.yaml can override.
+type consoleConfig struct {
+	Listen string `yaml:"listen"`
+	Cert   string `yaml:"tls-cert"`
+	Key    string `yaml:"tls-key"`
+}
+
+// defaults returns a pointer to the default configuration of a kind of daemon.
+func defaults(role string) any {
+	for _, r := range daemon.Roles {
+		if r.Name == role {
+			return r.Config()
+		}
+	}
+	return &consoleConfig{}
+}
+
+// plan returns the daemons in start order.
+func (c *Config) plan() ([]*spec, error) {
+	var specs []*spec
+	var first error
+	add := func(s *spec, err error) { specs, first = append(specs, s), cmp.Or(first, err) }
+	if c.StandaloneEtcd || c.RunsEtcd() {
+		add(c.etcdSpec())
+	}
+	if c.Has(roleMetaserver) {
+		add(c.metaserverSpec())
+	}
+	for i := range c.Disks {
+		add(c.chunkserverSpec(i))
+	}
+	if c.Has(roleGateway) {
+		add(c.gatewaySpec())
+	}
+	if c.Has(roleMetaserver) {
+		add(c.consoleSpec())
+	}
+	if first != nil {
+		return nil, first
+	}
+	return specs, nil
+}
+
+// metaservers returns the metaservers in a generated configuration. Daemons learn the others from the identity directory.
+func (c *Config) metaservers() []string { return []string{c.MetaAddress()} }
+
+// override applies overrides, which the file has at key, to a daemon's configuration.
+func override(key string, keys map[string]any, cfg any) error {
+	if len(keys) == 0 {
+		return nil
+	}
+	return daemon.NewDecoder("configuration").Into(key, nodeOf(keys), cfg)
+}
+
+// generate completes the spec and the configuration of a daemon.
+func (c *Config) generate(s *spec, cfg daemon.Config, adminPort int) error {
+	cfg.Base().AdminListen, cfg.Base().IdentityDir = c.HostPort(adminPort), c.IdentityDir
+	err := override("overrides."+s.role, c.Overrides[s.role], cfg)
+	if s.role == roleChunkserver {
+		err = cmp.Or(err, override(diskKey(s.disk)+".overrides", c.Disks[s.disk].Overrides, cfg))
+	}
+	if !c.Open && (s.role == roleEtcd || s.role == roleMetaserver) {
+		s.args = []string{"--" + daemon.LocalUntilJoinedFlag}
+	}
+	text, bad := daemon.MarshalConfig(cfg)
+	s.text, s.admin, s.check = string(text), cfg.Base().AdminListen, func() error { return daemon.Check(cfg) }
+	return cmp.Or(err, bad)
+}
+
+// listens adds addresses to the ports of a daemon.
+func (s *spec) listens(key, purpose string, addresses ...string) {
+	for _, a := range addresses {
+		if a != "" {
+			s.ports = append(s.ports, Port{Daemon: s.name, Purpose: purpose, Address: a, key: key})
+		}
+	}
+}
+
+// forMetrics is the purpose of an admin port.
+const forMetrics = "metrics and health checks"
+
+func (c *Config) etcdSpec() (*spec, error) {
+	s, cfg := &spec{name: roleEtcd, role: roleEtcd}, c.EtcdConfig()
+	if c.StandaloneEtcd {
+		cfg = daemon.Etcd.Config().(*daemon.EtcdConfig)
+		cfg.Dir = c.EtcdDir()
+	}
+	err := c.generate(s, cfg, PortEtcdAdmin)
+	s.dir = cfg.Dir
+	s.listens("listen", "machines with the role metaserver", cfg.Listen)
+	if !c.StandaloneEtcd {
+		s.offer = etcdOffer(cfg)
+	}
+	s.listens("admin-listen", forMetrics, s.admin)
+	return s, err
+}
+
+func (c *Config) metaserverSpec() (*spec, error) {
+	s, cfg := &spec{name: roleMetaserver, role: roleMetaserver}, daemon.Metaserver.Config().(*daemon.MetaserverConfig)
+	cfg.Name, cfg.Listen, cfg.Dir = c.Name, c.HostPort(PortMetaserver), filepath.Join(c.Dir, "metaserver")
+	c.UseEtcd(&cfg.Config)
+	err := c.generate(s, cfg, PortMetaserverAdmin)
+	s.dir, s.advertised = cfg.Dir, cfg.Advertise
+	s.listens("listen", "all machines and administrators", cfg.Listen)
+	s.listens("admin-listen", forMetrics, s.admin)
+	return s, err
+}
+
+func (c *Config) chunkserverSpec(index int) (*spec, error) {
+	d := c.Disks[index]
+	s, cfg := &spec{name: d.Name(), role: roleChunkserver, disk: index, dir: d.Dir}, daemon.Chunkserver.Config().(*daemon.ChunkserverConfig)
+	cfg.Dir, cfg.Listen, cfg.Metaservers = d.Dir, c.HostPort(PortChunkserver+d.Number-1), c.metaservers()
+	cfg.Pool, cfg.Zone, cfg.Server = cmp.Or(d.Pool, cfg.Pool), c.Zone, c.Name
+	err := c.generate(s, cfg, PortChunkserverAdmin+d.Number-1)
+	s.advertised = cfg.Advertise
+	s.listens("listen", "all machines", cfg.Listen)
+	s.listens("admin-listen", forMetrics, s.admin)
+	return s, err
+}
+
+func (c *Config) gatewaySpec() (*spec, error) {
+	s, cfg := &spec{name: roleGateway, role: roleGateway}, daemon.Gateway.Config().(*daemon.GatewayConfig)
+	cfg.Name, cfg.Portals, cfg.Metaservers = c.Name, slices.Clone(c.Portals), c.metaservers()
+	if len(c.Portals) == 0 {
+		cfg.Portals = []string{c.HostPort(PortGateway)}
+	}
+	err := c.generate(s, cfg, PortGatewayAdmin)
+	s.listens("portals", "hosts", cfg.Portals...)
+	s.listens("admin-listen", forMetrics, s.admin)
+	return s, err
+}
+
+// consoleSpec never passes --anonymous. The console uses the machine's certificate only for its charts.
+func (c *Config) consoleSpec() (*spec, error) {
+	s, cfg := &spec{name: roleConsole, role: roleConsole, dir: c.ConsoleDir()}, &consoleConfig{Listen: c.HostPort(PortConsole)}
+	err := override("overrides.console", c.Overrides[roleConsole], cfg)
+	s.args = []string{"--listen", cfg.Listen, "--meta", strings.Join(c.metaservers(), ","), "--identity-dir", c.IdentityDir, "--dir", s.dir}
+	if cfg.Cert != "" || cfg.Key != "" {
+		s.args = append(s.args, "--tls-cert", cfg.Cert, "--tls-key", cfg.Key)
+	}
+	s.check = func() error { return configs.Listen("listen", cfg.Listen) }
+	s.listens("listen", "administrators", cfg.Listen)
+	return s, err
+}

@@ -1,0 +1,280 @@
+package machine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sys/unix"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/child"
+)
+
+const (
+	// The delay before a restart doubles from delayMin to delayMax. It starts over once a daemon has run for stableAfter.
+	delayMin    = 250 * time.Millisecond
+	delayMax    = 10 * time.Second
+	stableAfter = time.Minute
+	// stopMax is how long a daemon may take to stop before it is killed, and killMax how long it may then take to exit.
+	// The four steps of stopOrder stay below the 90 s that systemd allows by default.
+	stopMax = 20 * time.Second
+	killMax = 2 * time.Second
+)
+
+// process is the state of one daemon, across its restarts. The supervisor's loop owns it.
+type process struct {
+	spec *spec
+	// running is nil between two runs. stopping is when it was asked to stop, or zero.
+	running           *os.Process
+	started, stopping time.Time
+	// next is the earliest time of the next start, and delay the last delay.
+	next  time.Time
+	delay time.Duration
+
+	state, reason string
+	since         time.Time
+	restarts      uint32
+	// exited is the reason for the last unplanned exit, until the daemon is ready again.
+	exited string
+}
+
+func (p *process) set(state, reason string) (changed bool) {
+	if state != p.state {
+		p.since = time.Now()
+	}
+	changed = state != p.state || reason != p.reason
+	p.state, p.reason = state, reason
+	return changed
+}
+
+func (p *process) status() *metav1.DaemonStatus {
+	return &metav1.DaemonStatus{
+		Name: p.spec.name, Role: p.spec.role, State: p.state, Error: p.reason, Restarts: p.restarts, SinceUnixMs: p.since.UnixMilli(),
+		Address: cmp.Or(p.spec.advertised, p.spec.ports[0].Address), Dir: p.spec.dir,
+	}
+}
+
+// stuck reports whether the process has survived SIGKILL. Nothing waits for it then.
+func (s *supervisor) stuck(p *process) bool {
+	return p.running != nil && !p.stopping.IsZero() && time.Since(p.stopping) > s.stopMax+killMax
+}
+
+// stop takes the next step in stopping a running daemon.
+func (s *supervisor) stop(p *process) {
+	log := s.log.With(zap.String("name", p.spec.name))
+	switch {
+	case p.stopping.IsZero():
+		p.stopping = time.Now()
+		log.Info("stopping a daemon", zap.Error(child.Terminate(p.running)))
+	case s.stuck(p):
+		if p.set(Failed, "it does not exit even after SIGKILL, probably because a disk hangs: see dmesg") {
+			log.Error("a daemon does not exit", zap.String("why", p.reason))
+		}
+	case time.Since(p.stopping) > s.stopMax:
+		if p.set(Failed, fmt.Sprintf("it did not stop within %v, and was killed", s.stopMax)) {
+			log.Warn("killing a daemon that did not stop in time", zap.Error(p.running.Kill()))
+		}
+	}
+}
+
+// start starts a daemon if it is due and can run.
+func (s *supervisor) start(p *process) {
+	if time.Now().Before(p.next) {
+		return
+	}
+	state, err := Starting, s.checkCertificate(p.spec.role)
+	if err == nil {
+		state, err = Failed, s.cfg.checkPorts(p.spec)
+	}
+	if err != nil {
+		if p.set(state, err.Error()) {
+			s.log.Warn("a daemon cannot start yet", zap.String("name", p.spec.name), zap.String("why", p.reason))
+		}
+		return
+	}
+	p.started = time.Now()
+	if err := s.spawn(p); err != nil {
+		s.failed(p, fmt.Sprintf("cannot start its process: %v", err))
+		return
+	}
+	p.set(Starting, p.exited)
+	s.log.Info("started a daemon", zap.String("name", p.spec.name), zap.Int("pid", p.running.Pid))
+}
+
+// failed schedules the restart of a daemon.
+func (s *supervisor) failed(p *process, reason string) {
+	if time.Since(p.started) > stableAfter {
+		p.delay = 0
+	}
+	p.delay = min(max(2*p.delay, delayMin), delayMax)
+	p.next, p.exited = time.Now().Add(p.delay), reason
+	p.restarts++
+	p.set(Failed, reason)
+	s.log.Error("a daemon has failed", zap.String("name", p.spec.name), zap.String("why", reason), zap.Duration("restart in", p.delay))
+}
+
+// checkPorts explains why a daemon could not listen.
+func (c *Config) checkPorts(s *spec) error {
+	for _, p := range s.ports {
+		host, port, _ := net.SplitHostPort(p.Address)
+		if _, err := netip.ParseAddr(host); err != nil && host != "" {
+			continue // resolving a name could block
+		}
+		l, err := (&net.ListenConfig{}).Listen(context.Background(), "tcp", p.Address)
+		switch {
+		case err == nil:
+			_ = l.Close() // it had no connections
+		case errors.Is(err, unix.EADDRINUSE):
+			return fmt.Errorf("another program listens on %s: find it with \"ss -ltnp sport = :%s\", and stop it", p.Address, port)
+		case errors.Is(err, unix.EADDRNOTAVAIL) && host == c.Address:
+			return fmt.Errorf("the machine does not have the address %s: bring up its network or, if the address has changed, run ashlar setup --address NEW", host)
+		case errors.Is(err, unix.EADDRNOTAVAIL):
+			return fmt.Errorf("the machine does not have the address %s: bring up its network, or change the key %s in machine.yaml", host, c.sourceOf(s, p.key))
+		}
+	}
+	return nil
+}
+
+// spawn starts the process of a daemon, and the goroutines that watch it.
+func (s *supervisor) spawn(p *process) error {
+	cmd := child.Command(self(), environment(), append([]string{p.spec.role}, p.spec.args...)...)
+	cmd.Args[0], cmd.Dir = "ashlar", "/"
+	if p.spec.text != "" {
+		done, err := s.passConfig(cmd, p.spec)
+		if err != nil {
+			return err
+		}
+		defer done()
+	}
+	output, w, err := os.Pipe()
+	if err != nil {
+		return err
+	}
+	defer w.Close() //nolint:errcheck // the child has its own descriptor
+	cmd.Stdout, cmd.Stderr = w, w
+	// SIGKILL, because a daemon that hangs would keep its ports from the next supervisor. Daemons survive a crash.
+	if err := s.parent.Start(cmd, syscall.SIGKILL, cmd.Start); err != nil {
+		return errors.Join(err, output.Close())
+	}
+	p.running = cmd.Process
+	spec := p.spec
+	ctx, cancel := context.WithCancel(context.Background())
+	go s.awaitReady(ctx, p, cmd.Process, spec) // ends with the process
+	go func() {                                // the loop waits for its event, unless the process is stuck
+		printed := forward(spec.name, output, s.output)
+		_, _ = output.Close(), cmd.Wait() // ProcessState has the result
+		cancel()
+		s.post(func() { s.exited(p, exitReason(cmd.ProcessState, printed)) })
+	}()
+	return nil
+}
+
+// exited handles the exit of a daemon.
+func (s *supervisor) exited(p *process, reason string) {
+	planned := !p.stopping.IsZero()
+	p.running, p.stopping = nil, time.Time{}
+	if planned {
+		p.set(Starting, "")
+		return
+	}
+	s.failed(p, reason)
+}
+
+// awaitReady probes one run of a daemon until it is ready.
+func (s *supervisor) awaitReady(ctx context.Context, p *process, run *os.Process, spec *spec) {
+	for pause := tickEvery / 2; sleep(ctx, pause); pause = min(pause+tickEvery/10, time.Second) {
+		responds, why := probe(ctx, spec)
+		if !responds {
+			continue
+		}
+		s.post(func() {
+			switch {
+			case p.running != run || !p.stopping.IsZero():
+			case why != nil:
+				p.set(Starting, cmp.Or(p.exited, strings.TrimPrefix(why.Error(), spec.role+": ")))
+			default:
+				p.exited = ""
+				p.set(Running, "")
+				s.log.Info("a daemon is ready", zap.String("name", spec.name))
+			}
+		})
+		if why == nil {
+			return
+		}
+	}
+}
+
+// probe asks a daemon whether it is ready. One without an admin address is ready when it listens.
+func probe(ctx context.Context, s *spec) (responds bool, why error) {
+	if s.admin != "" {
+		return child.Ready(ctx, s.admin)
+	}
+	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", s.ports[0].Address)
+	if err != nil {
+		return false, err
+	}
+	_ = conn.Close() // nothing was sent
+	return true, nil
+}
+
+// passConfig adds --config to a command. If the file cannot be written, the daemon gets a file in memory. The caller calls
+// done after the start.
+func (s *supervisor) passConfig(cmd *exec.Cmd, spec *spec) (done func(), err error) {
+	file := s.cfg.runFile(spec.name + ".yaml")
+	text := "# Generated by ashlar machine run. To change a key, set it under overrides in " + s.source.file + ".\n" + spec.text
+	if err = updateFile(file, []byte(text)); err == nil {
+		cmd.Args = append(cmd.Args, "--config", file)
+		return func() {}, nil
+	}
+	s.log.Warn("cannot write the configuration of a daemon, so it is passed in memory", zap.String("name", spec.name), zap.Error(err))
+	fd, err := unix.MemfdCreate(spec.name+".yaml", unix.MFD_CLOEXEC)
+	if err != nil {
+		return nil, os.NewSyscallError("memfd_create", err)
+	}
+	f := os.NewFile(uintptr(fd), spec.name+".yaml")
+	if _, err := f.WriteString(text); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	cmd.Args, cmd.ExtraFiles = append(cmd.Args, "--config", "/proc/self/fd/3"), []*os.File{f}
+	return func() { _ = f.Close() }, nil
+}
+
+// updateFile replaces a file unless it already has the content.
+func updateFile(file string, content []byte) error {
+	if old, err := os.ReadFile(file); err == nil && slices.Equal(old, content) {
+		return nil
+	}
+	return replaceFile(file, content)
+}
+
+// self returns a path of the running program. After a package upgrade the usual path has another release, which a daemon must
+// not get just because it has crashed. That path is preferred otherwise, because it gives the process its name.
+func self() string {
+	const running = "/proc/self/exe"
+	path, _ := os.Executable()
+	a, errA := os.Stat(path)
+	b, errB := os.Stat(running)
+	if errA == nil && errB == nil && os.SameFile(a, b) {
+		return path
+	}
+	return running
+}
+
+// environment returns the environment of the daemons. It has no variable that would override machine.yaml, select other
+// credentials, or let a daemon speak to systemd.
+func environment() []string {
+	return slices.DeleteFunc(os.Environ(), func(v string) bool {
+		return strings.HasPrefix(v, "ASHLAR_") || strings.HasPrefix(v, "NOTIFY_SOCKET=")
+	})
+}

@@ -1,0 +1,147 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/storage/metaclient"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+const (
+	// reportEvery is the interval between reports, and reportMax bounds one.
+	reportEvery = time.Second
+	reportMax   = 3 * time.Second
+	// warnEvery is the interval between warnings about reports that fail.
+	warnEvery = 10 * time.Minute
+)
+
+// link is the supervisor's connection to the cluster. It follows the trust state, and sends the reports.
+type link struct {
+	// key has what the link was made for: the machine's id and the configured metaservers.
+	key    string
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+}
+
+// close waits for the goroutines of a link, which may be nil.
+func (l *link) close() {
+	if l != nil {
+		l.cancel()
+		l.wg.Wait()
+	}
+}
+
+// checkCertificate says why a daemon has to wait for the machine's certificate.
+func (s *supervisor) checkCertificate(role string) error {
+	holder, needs := s.identity.Holder(), trust.Role(role)
+	if role == roleConsole {
+		needs = trust.Metaserver
+	}
+	switch {
+	case role == roleEtcd || role == roleMetaserver || holder.Has(needs) || s.cfg.Open:
+		return nil
+	case s.certificateError != nil:
+		return s.certificateError
+	case holder.ID == "":
+		return fmt.Errorf("it waits for the machine's certificate in %s: if ashlar setup was interrupted, run it again", s.cfg.IdentityDir)
+	}
+	return fmt.Errorf("the machine's certificate lacks the role %s: remove it from roles in %s, or join again with a token that has it", needs, s.source.file)
+}
+
+// removed reports whether the machine's current certificate was removed from the cluster.
+func (s *supervisor) removed() bool {
+	id := s.identity.Holder().ID
+	return id != "" && (id == s.removedID || slices.Contains(s.identity.State().GetRemoved(), id))
+}
+
+// followCertificate keeps a link while the machine has a certificate.
+func (s *supervisor) followCertificate() {
+	s.certificateError = s.identity.Reload()
+	holder, key := s.identity.Holder(), ""
+	if len(holder.Roles) > 0 && !s.removed() {
+		key = fmt.Sprint(holder.ID, s.cfg.linkAddresses())
+	}
+	if s.link != nil && s.link.key != key {
+		s.link.close()
+		s.link = nil
+	}
+	if s.link != nil || key == "" {
+		return
+	}
+	id, err := trust.Open(s.cfg.IdentityDir, holder.Roles[0], s.log)
+	if err != nil {
+		return // the daemons report it
+	}
+	client, err := metaclient.Dial(s.cfg.linkAddresses(), metaclient.Options{Identity: id, Stored: true})
+	if err != nil {
+		return // the daemons report it
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	s.link = &link{key: key, cancel: cancel}
+	s.link.wg.Go(func() {
+		defer client.Close() //nolint:errcheck // no data can be lost
+		var wg sync.WaitGroup
+		wg.Go(func() { s.sendReports(ctx, client.Conn()) })
+		if errors.Is(id.Follow(ctx, client.Trust(), "supervisor"), trust.ErrRemoved) {
+			s.postUnless(ctx, func() { s.markRemoved(holder.ID) })
+		}
+		wg.Wait()
+	})
+}
+
+// linkAddresses returns the metaservers that the daemons are configured with.
+func (c *Config) linkAddresses() []string {
+	lists := []map[string]any{c.Overrides[roleGateway], c.Overrides[roleChunkserver]}
+	for _, d := range c.Disks {
+		lists = append(lists, d.Overrides)
+	}
+	addresses := c.metaservers()
+	for _, keys := range lists {
+		addresses = append(addresses, value[[]string](keys, "metaservers", nil)...)
+	}
+	slices.Sort(addresses)
+	return slices.Compact(addresses)
+}
+
+// postUnless is like post for a goroutine that the loop may be waiting for.
+func (s *supervisor) postUnless(ctx context.Context, f func()) {
+	select {
+	case s.events <- f:
+	case <-ctx.Done():
+	}
+}
+
+// markRemoved stops the daemons until the machine has another certificate.
+func (s *supervisor) markRemoved(id string) {
+	s.removedID = id
+	if err := replaceFile(s.cfg.runFile("removed"), []byte(id)); err != nil {
+		s.log.Warn("cannot record the removal: after a restart, the daemons run until a metaserver refuses them", zap.Error(err))
+	}
+}
+
+// sendReports reports the machine's state until ctx is done.
+func (s *supervisor) sendReports(ctx context.Context, cluster grpc.ClientConnInterface) {
+	var warned time.Time
+	for pause := tickEvery; sleep(ctx, pause); pause = reportEvery {
+		call, cancel := context.WithTimeout(ctx, reportMax)
+		err := cluster.Invoke(call, "/ashlar.meta.v1.Trust/ReportMachine", s.published.Load().report, &metav1.ReportMachineReply{})
+		cancel()
+		switch {
+		case err == nil || ctx.Err() != nil || status.Code(err) == codes.Unimplemented: // a metaserver of an earlier release
+		case time.Since(warned) > warnEvery:
+			warned = time.Now()
+			s.log.Warn("cannot report to the active metaserver", zap.String("why", status.Convert(err).Message()))
+		}
+	}
+}

@@ -1,0 +1,186 @@
+package machine
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+)
+
+// The values of DaemonStatus.State.
+const (
+	// Starting means that the daemon is not ready yet, or waits for the machine's certificate.
+	Starting = "starting"
+	// Running means that the daemon has become ready.
+	Running = "running"
+	// Failed means that the daemon has exited or cannot start. It is retried.
+	Failed = "failed"
+)
+
+// State is the state of a machine's supervisor.
+type State struct {
+	Running bool `json:"running"`
+	PID     int  `json:"pid"`
+	// Applied is the Version of the configuration in use. It changes when the daemons of the previous one have stopped.
+	Applied string `json:"applied"`
+	// ConfigError says why the file is not used, or is empty.
+	ConfigError string `json:"config_error"`
+	// Removed means that the machine was removed from the cluster.
+	Removed bool                   `json:"removed"`
+	Daemons []*metav1.DaemonStatus `json:"daemons"`
+}
+
+// removedMessage explains why a removed machine runs no daemons.
+const removedMessage = "this machine was removed from the cluster, so its daemons stay stopped. " +
+	"To add it again, run ashlar machine token on another machine, and then the command that it prints here"
+
+// Daemon returns the daemon with the given name, or nil.
+func (s *State) Daemon(name string) *metav1.DaemonStatus {
+	for _, d := range s.Daemons {
+		if d.GetName() == name {
+			return d
+		}
+	}
+	return nil
+}
+
+// Ready returns nil if all daemons are running. Otherwise it describes the first one that has failed, or else the first
+// one that is starting.
+func (s *State) Ready() error {
+	switch {
+	case !s.Running:
+		return errors.New("ashlar machine run is not running")
+	case s.Removed:
+		return errors.New(removedMessage)
+	case s.ConfigError != "":
+		return errors.New(s.ConfigError)
+	}
+	var starting error
+	for _, d := range s.Daemons {
+		switch d.GetState() {
+		case Failed:
+			return fmt.Errorf("%s has failed: %s", d.GetName(), d.GetError())
+		case Starting:
+			starting = cmp.Or(starting, fmt.Errorf("%s is starting: %s", d.GetName(), cmp.Or(d.GetError(), "it is not ready yet")))
+		}
+	}
+	return starting
+}
+
+// statusMax bounds the exchange on the status socket.
+const statusMax = 10 * time.Second
+
+// Status asks the supervisor of a configuration for its state. It is not an error if none is running.
+func Status(c *Config) (*State, error) {
+	var conn net.Conn
+	err := atSocket(c, func(path string) (err error) {
+		conn, err = (&net.Dialer{Timeout: statusMax}).Dial("unix", path)
+		return err
+	})
+	switch {
+	case errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ECONNREFUSED):
+		return &State{}, nil
+	case errors.Is(err, fs.ErrPermission):
+		return nil, fmt.Errorf("no permission for %s: run the command as root", c.runFile("status"))
+	case err != nil:
+		return nil, fmt.Errorf("connect to %s: %w", c.runFile("status"), err)
+	}
+	defer conn.Close()                              //nolint:errcheck // only read from
+	_ = conn.SetDeadline(time.Now().Add(statusMax)) // Decode reports any error again
+	s := &State{}
+	switch err := json.NewDecoder(io.LimitReader(conn, fileMax)).Decode(s); {
+	case errors.Is(err, io.EOF) || errors.Is(err, unix.ECONNRESET): // it has just exited
+		return &State{}, nil
+	case err != nil:
+		return nil, fmt.Errorf("ashlar machine run does not respond (%w): restart it", err)
+	}
+	return s, nil
+}
+
+// atSocket calls f with a path to the status socket. The path leads through a file descriptor, because it is limited to 107
+// bytes.
+func atSocket(c *Config, f func(path string) error) error {
+	dir, err := os.Open(c.runFile(""))
+	if err != nil {
+		return err
+	}
+	defer dir.Close() //nolint:errcheck // only read from
+	return f(fmt.Sprintf("/proc/self/fd/%d/status", dir.Fd()))
+}
+
+// listenStatus creates the status socket. The caller holds the lock.
+func listenStatus(c *Config) (l *net.UnixListener, err error) {
+	if err := makeDir(c.runFile("")); err != nil {
+		return nil, err
+	}
+	err = atSocket(c, func(path string) error {
+		_ = os.Remove(path) // ListenUnix reports what remains
+		l, err = net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
+		return err
+	})
+	if err == nil {
+		l.SetUnlinkOnClose(false) // the path is no longer valid
+	}
+	return l, err
+}
+
+// serveStatus sends the state to each caller until ctx is done. If the disk has no space for the socket, it retries.
+func (s *supervisor) serveStatus(ctx context.Context, c *Config, l *net.UnixListener) {
+	for l == nil {
+		if !sleep(ctx, time.Second) {
+			return
+		}
+		l, _ = listenStatus(c)
+	}
+	context.AfterFunc(ctx, func() { _ = l.Close() })
+	for ctx.Err() == nil {
+		conn, err := l.Accept()
+		if err != nil {
+			sleep(ctx, tickEvery)
+			continue
+		}
+		_ = conn.SetDeadline(time.Now().Add(time.Second))
+		_ = json.NewEncoder(conn).Encode(s.published.Load().state) // the caller reports errors
+		_ = conn.Close()
+	}
+}
+
+// sleep waits for d, and reports whether ctx is still active.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}
+
+// lock excludes other supervisors until the result is closed. It locks the directory itself, which needs no space on the disk.
+func lock(c *Config) (io.Closer, error) {
+	if err := makeDir(c.Dir); err != nil {
+		return nil, fmt.Errorf("cannot create the directory of the machine (%w): create it for the user of the service", err)
+	}
+	dir, err := os.Open(c.Dir)
+	if err != nil {
+		return nil, fmt.Errorf("%w: run the command as the owner of that directory", err)
+	}
+	if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+		_ = dir.Close()
+		process := ""
+		if s, err := Status(c); err == nil && s.Running {
+			process = fmt.Sprintf(" as process %d", s.PID)
+		}
+		return nil, fmt.Errorf("ashlar machine run is already running for %s%s: it applies changes of its file without a restart", c.Dir, process)
+	}
+	return dir, nil
+}

@@ -1,0 +1,43 @@
+package trust
+
+import (
+	"errors"
+	"net"
+	"net/netip"
+	"slices"
+)
+
+// LocalUntilJoined makes Accept refuse other machines as long as this one knows no certificate authority.
+func (i *Identity) LocalUntilJoined() {
+	if i != nil {
+		i.local.Store(true)
+	}
+}
+
+// checkLocal enforces LocalUntilJoined.
+func (i *Identity) checkLocal(nc net.Conn) error {
+	if i == nil || !i.local.Load() || i.now().trusts() || IsLocal(nc.RemoteAddr().String()) {
+		return nil
+	}
+	if i.refresh(); i.now().trusts() {
+		return nil
+	}
+	return errors.New("trust: this machine has no certificate yet, so it accepts only its own connections")
+}
+
+// IsLocal reports whether an IP:PORT belongs to this machine.
+func IsLocal(address string) bool {
+	from, err := netip.ParseAddrPort(address)
+	if err != nil {
+		return false
+	}
+	ip := net.IP(from.Addr().AsSlice())
+	if ip.IsLoopback() {
+		return true
+	}
+	own, _ := net.InterfaceAddrs() // without the list, only loopback is local
+	return slices.ContainsFunc(own, func(a net.Addr) bool {
+		n, ok := a.(*net.IPNet)
+		return ok && n.IP.Equal(ip)
+	})
+}
