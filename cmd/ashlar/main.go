@@ -21,6 +21,8 @@
 //	internal/adminapi   the HTTP API, contexts and bindings, shared by cli and console
 //	internal/format     parsing and formatting of sizes, durations and text
 //	internal/imagefile  the disk image formats that a volume can be created from
+//	internal/manpage    manual pages from the help texts
+//	internal/systemd    the connection to the packages' systemd unit
 //	internal/selftest   the checks of an iSCSI target
 package main
 
@@ -40,6 +42,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/dev"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/manpage"
 )
 
 func main() {
@@ -98,10 +101,7 @@ func newRoot() *cobra.Command {
 
 		DisableFlagsInUseLine: true,
 	}
-	root.AddCommand(&cobra.Command{
-		Use: "version", Short: "Print the version", Args: cobra.NoArgs,
-		Run: func(c *cobra.Command, _ []string) { fmt.Fprintln(c.OutOrStdout(), "ashlar version "+daemon.Version) },
-	})
+	root.AddCommand(cli.VersionCommand(), manpage.Command(daemon.ThisBuild.Time))
 	root.AddCommand(dev.Command(), cli.SelftestCommand(), cli.FsckCommand(), cli.ConsoleCommand())
 	daemons := map[string]*cobra.Command{}
 	for _, r := range daemon.Roles {

@@ -1,6 +1,7 @@
 package clusterview
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -58,7 +59,7 @@ func (p *View) lateDaemons(m Metaserver, lost ...layout.ChunkserverID) []late {
 func (p *View) Upgrade(m Metaserver) *metav1.UpgradeStatusReply {
 	out := &metav1.UpgradeStatusReply{Level: uint32(m.Level), Newest: uint32(level.Newest), Daemons: p.daemons(m)}
 	if m.Level >= level.Newest {
-		out.Next = "Nothing is left to do."
+		out.Next = cmp.Or(mixedBuilds(out.Daemons), "Nothing is left to do.")
 		return out
 	}
 	if p.young {
@@ -73,7 +74,8 @@ func (p *View) Upgrade(m Metaserver) *metav1.UpgradeStatusReply {
 	}
 	switch quorum := p.lostQuorum().remedy; {
 	case len(all) == 0:
-		out.Next = "All daemons run the new release. Finish the upgrade (ashlar cluster upgrade finish). After that, no daemon can be downgraded."
+		out.Next = cmp.Or(mixedBuilds(out.Daemons), "All daemons run the new release.") +
+			" Finish the upgrade (ashlar cluster upgrade finish). After that, no daemon can be downgraded."
 	case quorum != "":
 		out.Next = "Some copysets have no quorum. " + quorum
 	case slices.ContainsFunc(p.Cluster.Copysets, func(c topology.Copyset) bool { return p.health(c) != whole && p.health(c) != belowCount }):
@@ -107,16 +109,10 @@ func (p *View) daemons(m Metaserver) []*metav1.UpgradeDaemon {
 // upgradeNotes returns a note during an upgrade. It is not an alarm, because daemons of two releases can run side by
 // side.
 func (p *View) upgradeNotes(m Metaserver) []string {
-	versions := map[string]bool{}
-	for _, d := range p.daemons(m) {
-		if d.GetUp() && d.GetVersion() != "" {
-			versions[d.GetVersion()] = true
-		}
-	}
 	switch {
 	case m.Level < level.Newest:
 		return []string{fmt.Sprintf("The cluster is at feature level %d, and this metaserver supports level %d: see ashlar cluster upgrade status.", m.Level, level.Newest)}
-	case len(versions) > 1:
+	case mixedBuilds(p.daemons(m)) != "":
 		return []string{"The daemons run different versions: see ashlar cluster upgrade status."}
 	}
 	return nil

@@ -203,8 +203,5 @@ func withRole(name string, err error) error {
 	return fmt.Errorf("%s: %w", name, err)
 }
 
-// Version is the release that --version prints and daemons report to the cluster.
-const Version = "0.3.0-dev"
-
 // errStopped cancels the errgroup of a daemon that stopped cleanly.
 var errStopped = errors.New("stopped")
