@@ -24,6 +24,7 @@ PROTOC_GEN_GO_VERSION      := v1.36.11
 PROTOC_GEN_GO_GRPC_VERSION := v1.6.2
 GOLANGCI_LINT_VERSION      := v2.15.0
 BENCHSTAT_VERSION          := v0.0.0-20260929162123-406019bb8b68
+NFPM_VERSION               := v2.48.0
 # axe-core checks the pages of the console for accessibility.
 AXE_VERSION := 4.14.1
 AXE_SHA256  := 29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f51d4a9ed95c
@@ -55,6 +56,11 @@ SIM_COUNT ?= 20
 # The packages with tests of real processes.
 E2E_PKGS = ./scripts/e2e ./scripts/e2e/disks ./scripts/e2e/browser ./scripts/e2e/machines
 
+# The stamp becomes the version: see cmd/ashlar/internal/daemon/version.go. It is empty outside a git clone.
+STAMP ?= $(shell test -e .git && commit=$$(git log -1 --no-show-signature --format=%H,%ct 2>/dev/null) && \
+  echo "$$(git describe --tags --match 'v[0-9]*' 2>/dev/null),$$commit$$(test -z "$$(git status --porcelain)" || echo ,dirty)")
+LDFLAGS = $(addprefix -X github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon.stamp=,$(STAMP))
+
 .DEFAULT_GOAL := help
 .PHONY: help
 help: ## list the targets
@@ -64,7 +70,13 @@ help: ## list the targets
 
 .PHONY: build
 build: ## build bin/ashlar
-	$(GO) build -o bin/ashlar ./cmd/ashlar
+	$(GO) build -ldflags '$(LDFLAGS)' -o bin/ashlar ./cmd/ashlar
+
+ARCH ?= amd64 arm64
+DIST ?= bin/dist
+.PHONY: package
+package: $(TOOLS)/nfpm ## build .deb, .rpm and .tar.gz with checksums in bin/dist (ARCH=amd64 or arm64 selects; see packaging/README.md)
+	GO='$(GO)' LDFLAGS='$(LDFLAGS)' bash packaging/build.sh '$(DIST)' $(ARCH)
 
 .PHONY: run
 run: build ## build and run a whole cluster on this machine in the foreground (ashlar dev)
@@ -142,6 +154,12 @@ test-e2e: $(LAYER) ## end to end: libiscsi and QEMU on this host, open-iscsi in 
 	@$(MAKE) --no-print-directory -k build $(AXE) || true
 	@$(LAYER) -name e2e -budget $(E2E_BUDGET) -results $(RESULTS) -- \
 	  env E2E_CONFORMANCE=1 $(GO) test -json $(SHORT) -vet=off -count=1 -tags e2e -skip '^TestFault' -timeout $(E2E_BUDGET) ./scripts/e2e ./scripts/e2e/browser ./scripts/e2e/machines
+
+.PHONY: test-package test-package-deps
+test-package: test-package-deps ## not in make test: inspect the packages, then install, reboot, upgrade and remove in a VM with systemd
+	MAKE='$(MAKE)' bash scripts/e2e/vm/test-package.sh
+test-package-deps:
+	@bash scripts/test-deps.sh --package
 
 # $(call find-test,tags,packages) fails if RUN matches no test. The part of RUN before a slash is the test, the rest its subtests.
 find-test = $(if $(RUN),@$(GO) test -vet=off -tags $(1) -list '$(firstword $(subst /, ,$(RUN)))' $(2) | grep -q ^Test \
@@ -263,6 +281,8 @@ $(TOOLS)/protoc-gen-go:
 	GOBIN=$(TOOLS) $(GO) install google.golang.org/protobuf/cmd/protoc-gen-go@$(PROTOC_GEN_GO_VERSION)
 $(TOOLS)/protoc-gen-go-grpc:
 	GOBIN=$(TOOLS) $(GO) install google.golang.org/grpc/cmd/protoc-gen-go-grpc@$(PROTOC_GEN_GO_GRPC_VERSION)
+$(TOOLS)/nfpm:
+	GOBIN=$(TOOLS) $(GO) install github.com/goreleaser/nfpm/v2/cmd/nfpm@$(NFPM_VERSION)
 $(TOOLS)/benchstat:
 	GOBIN=$(TOOLS) $(GO) install golang.org/x/perf/cmd/benchstat@$(BENCHSTAT_VERSION)
 $(TOOLS)/golangci-lint:

@@ -1,0 +1,27 @@
+#!/bin/sh
+# Runs after an installation or an upgrade, for all three formats. It never restarts a running service.
+set -e
+root=${DPKG_ROOT-}
+
+getent group ashlar >/dev/null || groupadd --system ashlar
+getent passwd ashlar >/dev/null ||
+  useradd --system --gid ashlar --home-dir /var/lib/ashlar --no-create-home --shell /usr/sbin/nologin --comment Ashlar ashlar
+[ -e "$root/var/lib/ashlar" ] || install -d -o ashlar -g ashlar "$root/var/lib/ashlar"
+
+booted() { [ -d "$root/run/systemd/system" ]; }
+! booted || systemctl daemon-reload
+
+if [ -e "$root/etc/ashlar/enable-on-install" ] && [ -e "$root/etc/ashlar/machine.yaml" ]; then
+  # The service was enabled when the package was removed. deb-systemd-invoke obeys Debian's policy-rc.d.
+  if systemctl enable ashlar.service && { ! booted || "$(command -v deb-systemd-invoke || echo systemctl)" start ashlar.service; }; then
+    echo "ashlar: the service is enabled again, with the existing configuration and data."
+  else
+    echo "ashlar: the service did not start. See: journalctl -u ashlar" >&2
+  fi
+elif booted && systemctl --quiet is-active ashlar.service; then
+  echo "ashlar: the daemons were not restarted. To run this version, use \"systemctl restart ashlar\" on one machine at a time,"
+  echo "and wait until \"ashlar cluster status\" is healthy before the next."
+elif [ ! -e "$root/etc/ashlar/machine.yaml" ]; then
+  echo "ashlar: to create a cluster or join one, run: ashlar setup"
+fi
+rm -f "$root/etc/ashlar/enable-on-install"
