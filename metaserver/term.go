@@ -86,12 +86,6 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	if err := t.openCredentials(ctx, store, sealer); err != nil {
 		return err
 	}
-	t.inventory, err = inventory.Open(ctx, inventory.Options{
-		Store: store, Log: t.s.log, Credentials: t.credentials, Candidates: t.s.election.Candidates, Gateways: t.topology.Gateways.States,
-	})
-	if err != nil {
-		return err
-	}
 	t.replicas = snapshots.NewReplicas(t.s.o.Identity, t.topology.Readers)
 	t.counter = snapshots.NewSpaceCounter(t.replicas)
 	raiser := t.s.o.Raiser
@@ -115,6 +109,13 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 		return err
 	}
 	t.topology.SetProvisioned(t.catalog.ProvisionedByCopyset)
+	t.inventory, err = inventory.Open(ctx, inventory.Options{
+		Store: store, Log: t.s.log, Credentials: t.credentials, Candidates: t.s.election.Candidates, Gateways: t.topology.Gateways.States,
+		Serves: t.catalog.Targets.Serves,
+	})
+	if err != nil {
+		return err
+	}
 	return t.recoverAfterRestore(ctx)
 }
 

@@ -39,7 +39,8 @@ func (k *Kind) Expression() string {
 	return cmp.Or(k.Metric, fmt.Sprintf(`max without (instance) (ashlar_metaserver_alarms{id=%q}) > 0`, k.ID))
 }
 
-// With holds the values for the placeholders in a Kind's texts. The key "chunkserver" is reserved for a chunkserver id.
+// With holds the values for the placeholders in a Kind's texts. The key "chunkserver" is reserved for a chunkserver id,
+// and "machine" for a machine's name.
 type With map[string]any
 
 // Alarm is a raised alarm.
@@ -66,10 +67,24 @@ func (a Alarm) Remedy() string {
 const remedyKey = "remedy"
 
 // WithRemedy returns the alarm with a remedy for its particular cause, in place of the Kind's general one.
-func (a Alarm) WithRemedy(text string) Alarm {
+func (a Alarm) WithRemedy(text string) Alarm { return a.with(remedyKey, text) }
+
+// machineKey is the key in With of a machine's name.
+const machineKey = "machine"
+
+// On returns the alarm with the name of the machine that it is about.
+func (a Alarm) On(machine string) Alarm { return a.with(machineKey, machine) }
+
+// Machine returns the name of the machine that the alarm is about, or "".
+func (a Alarm) Machine() string {
+	name, _ := a.With[machineKey].(string)
+	return name
+}
+
+func (a Alarm) with(key, text string) Alarm {
 	values := With{}
 	maps.Copy(values, a.With)
-	values[remedyKey] = text
+	values[key] = text
 	return Alarm{a.Kind, values}
 }
 

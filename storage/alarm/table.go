@@ -11,6 +11,27 @@ func row(k Kind) *Kind {
 	return &k
 }
 
+// Machines.
+var (
+	MachineDown = row(Kind{
+		ID: "machine-down", Severity: Warning, Title: "A machine is down",
+		Text: "Machine {machine} ({address}) is down, {since}{daemons}.{effects}",
+		Remedy: "Start the machine and its service (systemctl start ashlar), and check its network. If it is permanently lost, remove it " +
+			"(ashlar machine remove {machine}) and set up another one (ashlar machine token).",
+	})
+	DaemonFailing = row(Kind{
+		ID: "daemon-failing", Severity: Warning, Title: "A daemon keeps failing",
+		Text:   "On machine {machine}, {daemon} keeps failing: {cause}.",
+		Remedy: "Fix the cause; the service keeps restarting the daemon. Its log is on that machine (journalctl -u ashlar).",
+	})
+	MachineConfig = row(Kind{
+		ID: "machine-config-invalid", Severity: Warning, Title: "A machine's configuration file is invalid",
+		Text: "Machine {machine} runs with its previous configuration, and would not start with the current file: {cause}.",
+		Remedy: "Correct /etc/ashlar/machine.yaml on that machine (ashlar machine run --check-config tests it). The service applies it " +
+			"without a restart.",
+	})
+)
+
 // Chunkservers and their disks.
 var (
 	ChunkserverDown = row(Kind{
@@ -203,8 +224,14 @@ var (
 var (
 	GatewayDown = row(Kind{
 		ID: "gateway-down", Severity: Warning, Title: "A gateway is down",
-		Text:   "Gateway {gateway} ({portals}) is down, {since}. Its initiators use their other paths.",
+		Text:   "Gateway {gateway} ({portals}) is down, {since}.{effect}",
 		Remedy: "Restart the gateway or, if it is permanently gone, remove it (ashlar gateway remove {gateway}).",
+	})
+	HostWithoutPath = row(Kind{
+		ID: "host-without-path", Severity: Critical, Title: "A host has lost its last path",
+		Text: "{hosts} last path to {volumes}: {cause}.",
+		Remedy: "Bring the gateway back, or log the host in at another one (ashlar gateway list has the portals). Use multipath to survive " +
+			"the loss of a gateway (docs/hosts.md). If the host no longer needs a volume, unbind it.",
 	})
 	NoGateway = row(Kind{
 		ID: "no-gateway", Severity: Critical, Title: "No gateway is up",
@@ -347,6 +374,12 @@ var (
 		ID: "metaserver-young", Severity: Warning, Title: "The metaserver has just become active",
 		Text:   "This metaserver became active {age} ago and is still waiting for heartbeats, so it cannot tell which nodes are down.",
 		Remedy: "Check the status again in {time}.",
+	})
+	MetaserverDown = row(Kind{
+		ID: "metaserver-down", Severity: Warning, Title: "A metaserver is down",
+		Text: "Metaserver {name} ({address}) on machine {machine} is down or cannot reach etcd, so it cannot take over.",
+		Remedy: "Restart the metaserver, or check its log. If it is permanently gone, remove it " +
+			"(ashlar cluster remove-metaserver {name}).",
 	})
 	Hindered = row(Kind{
 		ID: "metaserver-hindered", Severity: Warning, Title: "A metaserver cannot take over",

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -77,6 +78,18 @@ func (ts *Targets) Deny(ctx context.Context, iqn, initiator string) (*TargetReco
 	}
 	pending, err := ts.cat.Access.await(ctx, raised...)
 	return t, pending, err
+}
+
+// Serves reports whether a target has a LUN and allows an initiator.
+func (ts *Targets) Serves(target, initiator string) bool {
+	ts.mu.RLock()
+	defer ts.mu.RUnlock()
+	t := ts.mu.targets[target]
+	has := func(name string) bool {
+		_, ok := slices.BinarySearchFunc(t.Grants, name, func(g SealedGrant, name string) int { return strings.Compare(g.Name, name) })
+		return ok
+	}
+	return t != nil && len(t.LUNs) > 0 && (has(initiator) || has(anyInitiator))
 }
 
 // admission is the kind of access entry that allows an initiator.

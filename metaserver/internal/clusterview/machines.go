@@ -16,8 +16,8 @@ import (
 
 // The states of machines, daemons and disks in API messages.
 const (
-	StateUp       = "up"
-	StateDown     = "down"
+	stateUp       = "up"
+	stateDown     = "down"
 	stateUnknown  = "unknown"
 	stateDegraded = "degraded"
 	stateLeaving  = "leaving"
@@ -54,6 +54,13 @@ type machineIndex struct {
 	downMetaservers []*metav1.Metaserver
 }
 
+// missing reports whether a metaserver has been a candidate, and is none now.
+func (x *machineIndex) missing(d *metav1.MachineDaemon) bool {
+	return slices.ContainsFunc(x.downMetaservers, func(m *metav1.Metaserver) bool {
+		return m.GetName() == d.GetName() && m.GetAddress() == d.GetAddress()
+	})
+}
+
 // WithInventory adds the machines and the hosts' paths to the view, and returns it.
 func (p *View) WithInventory(v *inventory.Inventory, candidates func() []election.Candidate) *View {
 	p.machines = sync.OnceValue(func() *machineIndex { return p.indexMachines(v.Machines(), candidates()) })
@@ -67,6 +74,11 @@ func (p *View) Machines() []*metav1.Machine { return p.machines().all }
 // MachineOf returns the machine of a chunkserver, or nil if it has none.
 func (p *View) MachineOf(id layout.ChunkserverID) *metav1.Machine {
 	return p.machines().byChunkserver[id]
+}
+
+// supervised reports whether any machine was set up with "ashlar setup".
+func (p *View) supervised() bool {
+	return slices.ContainsFunc(p.Machines(), (*metav1.Machine).GetSupervised)
 }
 
 func (p *View) indexMachines(all []*inventory.Machine, candidates []election.Candidate) *machineIndex {
@@ -109,11 +121,11 @@ type machineBuilder struct {
 func (b *machineBuilder) add(d *metav1.MachineDaemon, up bool, version string, last, seen time.Time) {
 	switch {
 	case up:
-		d.State = StateUp
+		d.State = stateUp
 	case last.IsZero() && b.Cluster.Age <= b.grace:
 		d.State = stateUnknown
 	default:
-		d.State = StateDown
+		d.State = stateDown
 	}
 	if !last.IsZero() {
 		b.heard, b.silent = true, min(b.silent, b.Cluster.Now.Sub(last))
@@ -164,7 +176,7 @@ func (p *View) diskState(c topology.Chunkserver) string {
 	case c.DiskError != "":
 		return stateFailed
 	case !c.Up && !c.Silent:
-		return StateDown
+		return stateDown
 	case c.Draining:
 		return "draining"
 	case c.Slow != "":
@@ -190,7 +202,7 @@ func (b *machineBuilder) down() bool {
 	if b.serving || slices.ContainsFunc(b.out.GetKnownDaemons(), (*metav1.MachineDaemon).GetActive) {
 		return false
 	}
-	return b.silent > limit && !b.has(StateUp) || b.silent > limit-silenceSpread && b.has(StateDown)
+	return b.silent > limit && !b.has(stateUp) || b.silent > limit-silenceSpread && b.has(stateDown)
 }
 
 // addSupervised adds what the supervisor knows of each daemon, and the daemons that have not registered.
@@ -215,7 +227,7 @@ func (b *machineBuilder) addSupervised() {
 	}
 	for _, name := range b.in.Following {
 		if address, ok := strings.CutPrefix(name, roleEtcd+" "); ok && !b.in.Supervised {
-			b.out.KnownDaemons = append(b.out.KnownDaemons, &metav1.MachineDaemon{Role: roleEtcd, Address: address, State: StateUp})
+			b.out.KnownDaemons = append(b.out.KnownDaemons, &metav1.MachineDaemon{Role: roleEtcd, Address: address, State: stateUp})
 		}
 	}
 	slices.SortStableFunc(b.out.KnownDaemons, func(x, y *metav1.MachineDaemon) int {
@@ -241,16 +253,16 @@ func addProcess(d *metav1.MachineDaemon, p inventory.Process) {
 	switch {
 	case p.State == inventory.Failed:
 		d.State = stateFailed
-	case p.State != inventory.Running && d.GetState() != StateUp:
+	case p.State != inventory.Running && d.GetState() != stateUp:
 		d.State = inventory.Starting
 	case d.GetState() == stateUnknown:
-		d.State = StateUp
+		d.State = stateUp
 	}
 }
 
 func (b *machineBuilder) setState(down bool) {
 	m := b.out
-	broken := slices.ContainsFunc(m.GetKnownDaemons(), (*metav1.MachineDaemon).GetFailing) || b.has(StateDown) || b.has(stateFailed) ||
+	broken := slices.ContainsFunc(m.GetKnownDaemons(), (*metav1.MachineDaemon).GetFailing) || b.has(stateDown) || b.has(stateFailed) ||
 		b.has(inventory.Starting) || slices.ContainsFunc(m.GetDisks(), func(d *metav1.MachineDisk) bool { return d.GetState() == stateFailed })
 	switch {
 	case m.GetLeaving():
@@ -258,20 +270,20 @@ func (b *machineBuilder) setState(down bool) {
 	case !m.GetSupervised() && len(m.GetKnownDaemons()) == 0 && (down || !b.heard):
 		m.State = stateIdle
 	case down:
-		m.State = StateDown
+		m.State = stateDown
 		for _, d := range m.GetKnownDaemons() {
-			d.State = StateDown
+			d.State = stateDown
 		}
 		for _, d := range m.GetDisks() {
 			if d.GetState() != stateFailed && d.GetState() != stateReplaced {
-				d.State = StateDown
+				d.State = stateDown
 			}
 		}
-	case !b.heard && !b.serving && !b.has(StateUp):
+	case !b.heard && !b.serving && !b.has(stateUp):
 		m.State = stateUnknown
 	case broken:
 		m.State = stateDegraded
 	default:
-		m.State = StateUp
+		m.State = stateUp
 	}
 }

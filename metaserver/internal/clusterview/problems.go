@@ -32,6 +32,7 @@ func (p *problems) advise(remedy string) {
 // problems returns the alarms of the cluster.
 func (p *View) problems(cat *catalog.Catalog, m *Metaserver) []alarm.Alarm {
 	out := &problems{View: p, m: m}
+	out.machineProblems()
 	if p.young {
 		out.raise(alarm.Young, alarm.With{
 			"age": p.Cluster.Age.Round(100 * time.Millisecond), "time": (p.grace - p.Cluster.Age).Round(time.Second) + time.Second,
@@ -51,6 +52,7 @@ func (p *View) problems(cat *catalog.Catalog, m *Metaserver) []alarm.Alarm {
 	out.workProblems(cat)
 	out.controlProblems()
 	out.salvageProblems()
+	out.nameMachines()
 	return out.out
 }
 
@@ -61,6 +63,7 @@ func addAlarms(out *metav1.ClusterStatusReply, alarms []alarm.Alarm) {
 		out.Problems = append(out.Problems, a.String())
 		out.Alarms = append(out.Alarms, &metav1.Alarm{
 			Id: a.Kind.ID, Severity: string(a.Kind.Severity), Title: a.Kind.Title, Text: a.Text(), Remedy: a.Remedy(), Chunkserver: uint64(id),
+			Machine: a.Machine(),
 		})
 	}
 	out.Healthy = len(out.Problems) == 0

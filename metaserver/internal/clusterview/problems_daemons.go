@@ -109,13 +109,13 @@ func lastHeard(last time.Time) string {
 // gatewayProblems raises the alarms about gateways. If unknown is set, a gateway that was never seen may not be
 // configured with this metaserver, so it is not reported as down.
 func (p *problems) gatewayProblems(unknown bool) {
-	down := 0
+	var down []string
 	for _, g := range p.Cluster.Gateways {
 		switch {
 		case !g.Up && unknown && g.Last.IsZero():
 		case !g.Up:
-			down++
-			p.raise(alarm.GatewayDown, alarm.With{"gateway": names.Shell(g.Name), "portals": strings.Join(g.Portals, ", "), "since": lastHeard(g.Last)})
+			down = append(down, g.Name)
+			p.gatewayDown(g)
 		case g.Skew.Abs() > skewMax:
 			p.raise(alarm.GatewayClock, alarm.With{"gateway": g.Name, "time": g.Skew.Round(time.Millisecond)})
 		}
@@ -123,10 +123,25 @@ func (p *problems) gatewayProblems(unknown bool) {
 			p.raise(alarm.GatewayRefuses, alarm.With{"gateway": g.Name, "limit": g.Refusing})
 		}
 	}
-	if down > 0 && down == len(p.Cluster.Gateways) && len(p.Catalog.Mapped) > 0 {
+	if len(down) > 0 && len(down) == len(p.Cluster.Gateways) && len(p.Catalog.Mapped) > 0 {
 		p.raise(alarm.NoGateway, alarm.With{})
 	}
+	p.hostProblems(down)
 	p.nameConflicts()
+}
+
+func (p *problems) gatewayDown(g topology.Gateway) {
+	p.raise(alarm.GatewayDown, alarm.With{
+		"gateway": names.Shell(g.Name), "portals": strings.Join(g.Portals, ", "), "since": lastHeard(g.Seen), "effect": p.otherPaths(g.Name),
+	})
+	m := p.machines().byID[g.Machine]
+	if m == nil {
+		return
+	}
+	p.out[len(p.out)-1] = p.out[len(p.out)-1].On(m.GetName())
+	if m.GetSupervised() {
+		p.advise(fmt.Sprintf("%s. If the machine no longer runs this gateway, remove it (ashlar gateway remove %s).", capital(checkService(m)), names.Shell(g.Name)))
+	}
 }
 
 // nameConflicts raises one alarm for each initiator name that two hosts use, however many gateways report it.

@@ -43,6 +43,14 @@ type Metaserver struct {
 	Forecasts *Forecasts
 }
 
+// addMetaserver says how to get a standby metaserver.
+func (p *View) addMetaserver() string {
+	if p.supervised() {
+		return "Set up more machines for failover (ashlar machine token)."
+	}
+	return "Start a second metaserver for fast failover."
+}
+
 // Status builds the response to ClusterStatus.
 func (p *View) Status(cluster topology.ClusterID, cat *catalog.Catalog, m Metaserver) *metav1.ClusterStatusReply {
 	out := &metav1.ClusterStatusReply{
@@ -64,7 +72,7 @@ func (p *View) Status(cluster topology.ClusterID, cat *catalog.Catalog, m Metase
 	for _, g := range p.Cluster.Gateways {
 		out.Gateways = append(out.Gateways, Gateway(g))
 	}
-	out.Machines, out.DownMetaservers = p.Machines(), p.machines().downMetaservers
+	out.Machines, out.DownMetaservers, out.LostPaths = p.Machines(), p.machines().downMetaservers, p.lastPathsFirst()
 	for _, v := range p.Catalog.Volumes {
 		if !v.Deleting {
 			out.Volumes++
@@ -96,9 +104,9 @@ func (p *View) Status(cluster topology.ClusterID, cat *catalog.Catalog, m Metase
 		p.unrecorded(out)
 	}
 	out.Notes = append(out.Notes, p.upgradeNotes(m)...)
-	if len(out.Metaservers) < 2 {
+	if len(out.Metaservers)+len(out.DownMetaservers) < 2 {
 		out.Notes = append(out.Notes, "There is no standby metaserver. If this one stops, I/O continues, but volumes cannot be created or "+
-			"attached until it restarts. Start a second metaserver for fast failover.")
+			"attached until it restarts. "+p.addMetaserver())
 	}
 	return out
 }

@@ -33,6 +33,8 @@ type View struct {
 	// machines and lostPaths are computed on first use too. They are empty without WithInventory.
 	machines  func() *machineIndex
 	lostPaths func(stopping ...uint64) []inventory.LostPath
+	// lost is LostPaths, computed once.
+	lost func() []*metav1.LostPath
 }
 
 // New returns a View. A metaserver that has been active for less than grace cannot tell which nodes are down.
@@ -47,6 +49,7 @@ func New(c *topology.View, n *catalog.View, grace time.Duration) *View {
 	p.violations = sync.OnceValue(p.findViolations)
 	p.work = sync.OnceValue(p.backlogs)
 	p.machines, p.lostPaths = func() *machineIndex { return &machineIndex{} }, func(...uint64) []inventory.LostPath { return nil }
+	p.lost = sync.OnceValue(func() []*metav1.LostPath { return p.LostPaths() })
 	for _, s := range c.Chunkservers {
 		p.Servers[s.ID] = s
 		p.young = p.young || c.Age < grace && !s.Heard

@@ -32,6 +32,8 @@ type Options struct {
 	Candidates func() []election.Candidate
 	// Gateways returns the ids of all gateways, each with whether it may be serving.
 	Gateways func() map[uint64]bool
+	// Serves reports whether a target has a LUN and allows an initiator.
+	Serves func(target, initiator string) bool
 	// Now is the clock. It defaults to time.Now.
 	Now func() time.Time
 }

@@ -117,7 +117,8 @@ func (p *Paths) Report(gateway uint64, sessions []*metav1.Session) {
 	}
 }
 
-// pruneLocked drops the paths through gateways that were removed, and those that their hosts no longer wait for.
+// pruneLocked drops the paths through gateways that were removed, and the lost paths of hosts that were unbound or have
+// logged out.
 func (p *Paths) pruneLocked(serving map[uint64]bool) {
 	for gateway, logins := range p.mu.logins {
 		up, known := serving[gateway]
@@ -125,7 +126,7 @@ func (p *Paths) pruneLocked(serving map[uint64]bool) {
 			continue
 		}
 		for l, ended := range logins {
-			if !known || ended && !slices.ContainsFunc(p.mu.gateways[l], func(g uint64) bool { return serving[g] && !p.mu.logins[g][l] }) {
+			if !known || !p.o.Serves(l.Target, l.Initiator) || ended && !slices.ContainsFunc(p.mu.gateways[l], func(g uint64) bool { return serving[g] && !p.mu.logins[g][l] }) {
 				p.dropLocked(l, gateway)
 			}
 		}

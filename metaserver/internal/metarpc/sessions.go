@@ -2,6 +2,8 @@ package metarpc
 
 import (
 	"context"
+	"slices"
+	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
@@ -23,7 +25,11 @@ func (n *nodeServer) ReportSessions(ctx context.Context, r *metav1.ReportSession
 
 // ListSessions implements metav1.AdminServer.
 func (a *adminServer) ListSessions(ctx context.Context, r *metav1.ListSessionsRequest) (*metav1.ListSessionsReply, error) {
-	t := termOf(ctx)
-	list, err := t.sessions.list(t.Topology.View().Gateways, r)
-	return &metav1.ListSessionsReply{Sessions: list}, err
+	p := a.s.viewOf(ctx)
+	list, err := termOf(ctx).sessions.list(p.Cluster.Gateways, r)
+	lost := slices.DeleteFunc(p.LostPaths(), func(l *metav1.LostPath) bool {
+		differs := func(filter, name string) bool { return filter != "" && !strings.EqualFold(filter, name) }
+		return differs(r.GetTarget(), l.GetTarget()) || differs(r.GetInitiator(), l.GetInitiator()) || differs(r.GetGateway(), l.GetGateway())
+	})
+	return &metav1.ListSessionsReply{Sessions: list, LostPaths: lost}, err
 }

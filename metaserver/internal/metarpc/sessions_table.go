@@ -55,8 +55,7 @@ func (t *sessionTable) of(gateway uint64) sessionReport {
 	return t.mu.reports[gateway]
 }
 
-// list returns the sessions that match a request. A gateway that is down has none, because its initiators use other
-// paths.
+// list returns the sessions that match a request. A gateway that is down has none.
 func (t *sessionTable) list(gateways []topology.Gateway, r *metav1.ListSessionsRequest) (out []*metav1.Session, err error) {
 	known := func(g topology.Gateway) bool { return g.Name == r.GetGateway() }
 	if r.GetGateway() != "" && !slices.ContainsFunc(gateways, known) {

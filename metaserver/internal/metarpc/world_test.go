@@ -143,6 +143,7 @@ func (w *world) elect(names ...string) {
 	w.must(err)
 	t.Inventory, err = inventory.Open(ctx, inventory.Options{
 		Store: store, Log: log, Credentials: t.Credentials, Candidates: candidates, Gateways: t.Topology.Gateways.States, Now: now,
+		Serves: t.Catalog.Targets.Serves,
 	})
 	w.must(err)
 	w.s = New(Options{Log: log, Address: w.servers[0].Address, Candidates: candidates, StartGrace: 5 * time.Second})

@@ -15,27 +15,30 @@ import (
 
 // statusOut is the state of the cluster in JSON.
 type statusOut struct {
-	ClusterID             string           `json:"cluster_id"`
-	Version               string           `json:"version"`
-	Level                 uint32           `json:"level"`
-	Access                string           `json:"access"`
-	Healthy               bool             `json:"healthy"`
-	Problems              []string         `json:"problems"`
-	Alarms                []alarmOut       `json:"alarms"`
-	Notes                 []string         `json:"notes"`
-	Pools                 []usableOut      `json:"pools"`
-	Volumes               uint32           `json:"volumes"`
-	ProvisionedBytes      uint64           `json:"provisioned_bytes"`
-	CapacityBytes         uint64           `json:"capacity_bytes"`
-	UsedBytes             uint64           `json:"used_bytes"`
-	Copysets              uint32           `json:"copysets"`
-	CopysetsWithoutQuorum uint32           `json:"copysets_without_quorum"`
-	CopysetsDegraded      uint32           `json:"copysets_degraded"`
-	Metaservers           []metaserverOut  `json:"metaservers"`
-	Chunkservers          []chunkserverOut `json:"chunkservers"`
-	Gateways              []gatewayOut     `json:"gateways"`
-	Etcd                  []etcdOut        `json:"etcd"`
-	Tasks                 []taskOut        `json:"tasks"`
+	ClusterID             string            `json:"cluster_id"`
+	Version               string            `json:"version"`
+	Level                 uint32            `json:"level"`
+	Access                string            `json:"access"`
+	Healthy               bool              `json:"healthy"`
+	Problems              []string          `json:"problems"`
+	Alarms                []alarmOut        `json:"alarms"`
+	Notes                 []string          `json:"notes"`
+	Pools                 []usableOut       `json:"pools"`
+	Volumes               uint32            `json:"volumes"`
+	ProvisionedBytes      uint64            `json:"provisioned_bytes"`
+	CapacityBytes         uint64            `json:"capacity_bytes"`
+	UsedBytes             uint64            `json:"used_bytes"`
+	Copysets              uint32            `json:"copysets"`
+	CopysetsWithoutQuorum uint32            `json:"copysets_without_quorum"`
+	CopysetsDegraded      uint32            `json:"copysets_degraded"`
+	Machines              []machineStateOut `json:"machines"`
+	Metaservers           []metaserverOut   `json:"metaservers"`
+	DownMetaservers       []metaserverOut   `json:"down_metaservers"`
+	LostPaths             []lostPathOut     `json:"lost_paths"`
+	Chunkservers          []chunkserverOut  `json:"chunkservers"`
+	Gateways              []gatewayOut      `json:"gateways"`
+	Etcd                  []etcdOut         `json:"etcd"`
+	Tasks                 []taskOut         `json:"tasks"`
 }
 
 type etcdOut struct {
@@ -72,6 +75,10 @@ func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
 	for _, m := range r.GetMetaservers() {
 		out.Metaservers = append(out.Metaservers, metaserverOut{m.GetName(), m.GetAddress(), m.GetActive(), m.GetVersion(), m.GetSinceUnixMs()})
 	}
+	out.Machines, out.DownMetaservers, out.LostPaths = newMachinesOut(r.GetMachines()), []metaserverOut{}, newLostPathsOut(r.GetLostPaths())
+	for _, m := range r.GetDownMetaservers() {
+		out.DownMetaservers = append(out.DownMetaservers, metaserverOut{Name: m.GetName(), Address: m.GetAddress(), Version: m.GetVersion()})
+	}
 	for _, c := range r.GetChunkservers() {
 		out.Chunkservers = append(out.Chunkservers, newChunkserverOut(c))
 	}
@@ -84,7 +91,7 @@ func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
 func clusterCommand() *cobra.Command {
 	return newGroup("cluster", "Manage cluster health, security, metadata backups and upgrades",
 		clusterInit(), clusterSettings(), clusterSet(), clusterRotateCA(), clusterAudit(),
-		clusterStatus(), clusterSpace(), clusterTasks(), clusterBackup(), clusterRestore(), clusterSalvage(), clusterUpgrade())
+		clusterStatus(), clusterRemoveMetaserver(), clusterSpace(), clusterTasks(), clusterBackup(), clusterRestore(), clusterSalvage(), clusterUpgrade())
 }
 
 func clusterStatus() *cobra.Command {
@@ -103,9 +110,10 @@ func clusterStatus() *cobra.Command {
 		})
 	c.Long = c.Short + `.
 
-The status lists the space that hosts can still write, the daemons, and every
-alarm (alert) with its remedy. Use --check for a monitoring system such as
-Nagios.`
+The status lists the space that hosts can still write, the machines with their
+daemons, and every alarm (alert) with its remedy. A machine that is down is one
+problem; -o json also has the alarms of its daemons, marked with part_of. Use
+--check for a monitoring system such as Nagios.`
 	c.Flags().BoolVar(&check, "check", false, "for monitoring: exit with 0 (healthy), 1 (warning), 2 (critical or no response) or 3 (check failed)")
 	return c
 }
@@ -113,7 +121,7 @@ Nagios.`
 func (o *statusOut) table(w io.Writer) {
 	health := "healthy"
 	if !o.Healthy {
-		health = fmt.Sprintf("problems: %d", len(o.Problems))
+		health = fmt.Sprintf("problems: %d", len(o.causes()))
 	}
 	writeField(w, "Cluster", o.ClusterID)
 	writeField(w, "State", health)
@@ -131,28 +139,8 @@ func (o *statusOut) table(w io.Writer) {
 	for _, t := range o.Tasks {
 		writeField(w, "Task", t.progress.Summary())
 	}
-	for _, m := range o.Metaservers {
-		state := "standby"
-		if m.Active {
-			state = "active"
-		}
-		writeField(w, "Metaserver "+m.Name, m.Address+", "+state)
-	}
-	for _, m := range o.Etcd {
-		state := fmt.Sprintf("%s of %s", format.Size(m.SizeBytes), format.Size(m.QuotaBytes))
-		if !m.Answers {
-			state = "does not answer"
-		}
-		writeField(w, "Etcd "+m.Endpoint, state)
-	}
-	for _, c := range o.Chunkservers {
-		writeField(w, fmt.Sprintf("Chunkserver %d", c.ID), fmt.Sprintf("%s, %s, zone %s, %s of %s in use", c.Address, c.state(), c.Zone,
-			format.Size(c.UsedBytes), format.Size(c.CapacityBytes)))
-	}
-	for _, g := range o.Gateways {
-		writeField(w, "Gateway "+g.Name, fmt.Sprintf("%s, %s, %d sessions", format.List(g.Portals), g.state(), g.Sessions))
-	}
-	for _, p := range o.Problems {
+	o.writeDaemons(w)
+	for _, p := range o.causes() {
 		writeField(w, "Problem", p)
 	}
 	for _, n := range o.Notes {

@@ -32,12 +32,24 @@ type alarmOut struct {
 	Remedy   string `json:"remedy"`
 	// Chunkserver is 0 unless the alarm is about one.
 	Chunkserver uint64 `json:"chunkserver"`
+	// Machine is empty unless the alarm is about one. PartOf is the id of the alarm that has caused this one, if any.
+	Machine string `json:"machine"`
+	PartOf  string `json:"part_of"`
+}
+
+// causes returns the problems without those that are part of another one.
+func (o *statusOut) causes() []string {
+	parts := map[string]bool{}
+	for _, a := range o.Alarms {
+		parts[a.Text+" "+a.Remedy] = a.PartOf != ""
+	}
+	return slices.DeleteFunc(slices.Clone(o.Problems), func(p string) bool { return parts[p] })
 }
 
 func newAlarmsOut(all []*metav1.Alarm) []alarmOut {
 	out := []alarmOut{}
 	for _, a := range all {
-		out = append(out, alarmOut{a.GetId(), a.GetSeverity(), a.GetTitle(), a.GetText(), a.GetRemedy(), a.GetChunkserver()})
+		out = append(out, alarmOut{a.GetId(), a.GetSeverity(), a.GetTitle(), a.GetText(), a.GetRemedy(), a.GetChunkserver(), a.GetMachine(), a.GetPartOf()})
 	}
 	return out
 }
@@ -55,7 +67,7 @@ func (o *statusOut) addDamage(scrubs map[uint64]*scrubOut) {
 	for _, c := range o.Chunkservers {
 		add := func(a alarm.Alarm) {
 			o.Problems = append(o.Problems, a.String())
-			o.Alarms = append(o.Alarms, alarmOut{a.Kind.ID, string(a.Kind.Severity), a.Kind.Title, a.Text(), a.Remedy(), c.ID})
+			o.Alarms = append(o.Alarms, alarmOut{ID: a.Kind.ID, Severity: string(a.Kind.Severity), Title: a.Kind.Title, Text: a.Text(), Remedy: a.Remedy(), Chunkserver: c.ID})
 		}
 		if s := scrubs[c.ID]; s != nil && len(s.Unrepairable) > 0 {
 			add(alarm.BlocksDamaged.Raise(alarm.With{"chunkserver": c.ID, "count": len(s.Unrepairable)}))
@@ -91,7 +103,7 @@ func (o *statusOut) printCheck(s *session) error {
 		summary = fmt.Sprintf("problems: %d", len(o.Problems))
 	}
 	err := s.Print(o, func(w io.Writer) {
-		for _, line := range append([]string{word + ": " + summary}, o.Problems...) {
+		for _, line := range append([]string{word + ": " + summary}, o.causes()...) {
 			writeRow(w, line)
 		}
 	})

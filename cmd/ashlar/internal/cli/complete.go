@@ -36,7 +36,7 @@ var argCompleters = map[string]completer{
 	"NAME|ID": deletedVolumeNames, "MACHINE": machineNames, "USER": userNames, "CONTEXT": contextNames,
 	"VOLUME": volumeNames, "[VOLUME]": volumeNames, "VOLUME[,VOLUME...]": volumeNames, "[VOLUME[,VOLUME...]]": volumeNames,
 	"VOLUME@NAME": snapshotNames, "VOLUME[,VOLUME...]@NAME": snapshotNames,
-	"POOL": poolNames, "SETTING": fixedValues("access", "encrypt-data"),
+	"METASERVER": downMetaserverNames, "POOL": poolNames, "SETTING": fixedValues("access", "encrypt-data"),
 }
 
 // flagCompleters holds the completers for flags, keyed by command and flag name, or by flag name alone.

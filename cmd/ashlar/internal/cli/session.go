@@ -76,11 +76,33 @@ func sessionCommand() *cobra.Command {
 	return newGroup("session", "Show iSCSI sessions", sessionList())
 }
 
-// listSessions returns the sessions that match a request.
+// lostPathOut is a path through a gateway that is down, in JSON.
+type lostPathOut struct {
+	Initiator   string `json:"initiator"`
+	Target      string `json:"target"`
+	Gateway     string `json:"gateway"`
+	Last        bool   `json:"last"`
+	SinceUnixMs int64  `json:"since_unix_ms"`
+}
+
+func newLostPathsOut(all []*metav1.LostPath) []lostPathOut {
+	out := []lostPathOut{}
+	for _, l := range all {
+		out = append(out, lostPathOut{l.GetInitiator(), l.GetTarget(), l.GetGateway(), l.GetLast(), l.GetSinceUnixMs()})
+	}
+	return out
+}
+
+// listSessions returns the sessions that match a request. It reports the matching hosts that have lost their last path.
 func (s *session) listSessions(ctx context.Context, r *metav1.ListSessionsRequest) ([]sessionOut, error) {
 	reply, err := s.Admin.ListSessions(ctx, r)
 	if err != nil {
 		return nil, err
+	}
+	for _, l := range reply.GetLostPaths() {
+		if l.GetLast() {
+			s.Err.Note("Host %s has no path to %s: gateway %s is down.", l.GetInitiator(), l.GetTarget(), l.GetGateway())
+		}
 	}
 	out := []sessionOut{}
 	for _, m := range reply.GetSessions() {

@@ -1,0 +1,212 @@
+package clusterview
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// A machine that is down is one alarm for people. The alarms of its daemons stay in the status and the metrics, because
+// programs watch their ids, but they are marked as part of it.
+
+// downAlarms has the role of the daemon that each of these alarms reports as down.
+var downAlarms = map[string]string{
+	alarm.ChunkserverDown.ID: roleChunkserver, alarm.GatewayDown.ID: roleGateway, alarm.MetaserverDown.ID: roleMetaserver, alarm.EtcdSilent.ID: roleEtcd,
+}
+
+// effectAlarms are the other warnings that follow from a machine that is down.
+var effectAlarms = []string{alarm.Degraded.ID, alarm.MoveWaits.ID, alarm.Unreached.ID}
+
+// machineProblems raises the alarms about machines and their supervised daemons.
+func (p *problems) machineProblems() {
+	for _, m := range p.Machines() {
+		switch m.GetState() {
+		case stateLeaving:
+			continue
+		case stateDown:
+			p.machineDown(m)
+		}
+		if m.GetConfigError() != "" {
+			p.raise(alarm.MachineConfig, alarm.With{"machine": m.GetName(), "cause": sentence(m.GetConfigError())})
+		}
+		for _, d := range m.GetKnownDaemons() {
+			if d.GetFailing() && m.GetState() != stateDown {
+				p.daemonFailing(m, d)
+			}
+			blocked := slices.ContainsFunc(p.m.Blocked, func(b Blocked) bool { return b.Name == d.GetName() })
+			if d.GetRole() == roleMetaserver && p.Cluster.Age > p.grace && p.machines().missing(d) && !blocked {
+				p.raise(alarm.MetaserverDown, alarm.With{"name": names.Shell(d.GetName()), "address": d.GetAddress(), "machine": m.GetName()})
+				if m.GetSupervised() {
+					p.advise(capital(checkService(m)) + ".")
+				}
+			}
+		}
+	}
+}
+
+// sentence returns text without a full stop, for a template that adds one.
+func sentence(text string) string { return strings.TrimRight(text, ". ") }
+
+// checkService says where to find the reason why a supervised daemon is not working.
+func checkService(m *metav1.Machine) string {
+	return fmt.Sprintf("check the service on %s (systemctl status ashlar; journalctl -u ashlar)", m.GetName())
+}
+
+// daemonName formats a daemon as "gateway m2", "chunkserver 3" or "etcd".
+func daemonName(d *metav1.MachineDaemon) string {
+	switch {
+	case d.GetChunkserver() != 0:
+		return fmt.Sprint(d.GetRole(), " ", d.GetChunkserver())
+	case d.GetRole() == roleChunkserver:
+		return "the chunkserver for " + d.GetDir()
+	}
+	return strings.TrimSpace(d.GetRole() + " " + d.GetName())
+}
+
+func (p *problems) daemonFailing(m *metav1.Machine, d *metav1.MachineDaemon) {
+	p.raise(alarm.DaemonFailing, alarm.With{
+		"machine": m.GetName(), "daemon": daemonName(d), "cause": sentence(cmp.Or(d.GetError(), "it has exited several times within minutes")),
+	})
+	if c, ok := p.Servers[layout.ChunkserverID(d.GetChunkserver())]; ok && !c.Up && !p.young {
+		p.advise(cmp.Or(p.QuorumRemedy(c.ID), p.downRemedy(c)))
+	}
+}
+
+// daemonsMax bounds the daemons that the alarm of a machine lists.
+const daemonsMax = 30
+
+func (p *problems) machineDown(m *metav1.Machine) {
+	var daemons []string
+	effects := ""
+	for _, d := range first(m.GetKnownDaemons(), daemonsMax) {
+		if d.GetRole() == roleGateway && d.GetName() != "" {
+			effects += fmt.Sprintf(" Gateway %s (%s) is down too.%s", d.GetName(), d.GetAddress(), p.otherPaths(d.GetName()))
+		} else {
+			daemons = append(daemons, daemonName(d))
+		}
+	}
+	if n := len(m.GetKnownDaemons()) - daemonsMax; n > 0 {
+		daemons = append(daemons, fmt.Sprintf("%d more daemons", n))
+	}
+	with := ""
+	if n := len(daemons); n > 0 {
+		with = ", with " + strings.TrimPrefix(strings.Join(daemons[:n-1], ", ")+" and "+daemons[n-1], " and ")
+	}
+	vs := p.violationsWhere(func(v placement.Violation) bool { return p.MachineOf(v.Chunkserver) == m })
+	if n := len(slices.DeleteFunc(slices.Clone(vs), func(v placement.Violation) bool { return p.health(p.copysets[v.Copyset]) != lacking })); n > 0 {
+		effects += fmt.Sprintf(" %d %s missing a replica: data is safe, but one more failure may stop I/O.", n, one(n, "copyset is", "copysets are"))
+	}
+	var seen time.Time
+	if m.GetLastSeenUnixMs() != 0 {
+		seen = time.UnixMilli(m.GetLastSeenUnixMs())
+	}
+	p.raise(alarm.MachineDown, alarm.With{"machine": m.GetName(), "address": m.GetAddress(), "since": lastHeard(seen), "daemons": with, "effects": effects})
+	p.advise(p.machineRemedy(m, vs))
+}
+
+// machineRemedy returns the remedy for a machine that is down. vs are the violations of its replicas.
+func (p *View) machineRemedy(m *metav1.Machine, vs []placement.Violation) string {
+	start := fmt.Sprintf("Start %s and its daemons, and check its network.", m.GetName())
+	if m.GetSupervised() {
+		start = fmt.Sprintf("Start %s and check its network. If it is running, start the service there (systemctl start ashlar; journalctl -u ashlar has its log).",
+			m.GetName())
+	}
+	if q := p.lostQuorum(); slices.ContainsFunc(q.missing, func(id layout.ChunkserverID) bool { return p.MachineOf(id) == m }) {
+		return start + " " + p.giveUp(q.missing) + "see what a salvage can recover: " + salvageCommand(q.missing, nil)
+	}
+	remove := fmt.Sprintf(" If it is permanently lost, remove it (ashlar machine remove %s)", names.Shell(m.GetName()))
+	if len(vs) == 0 {
+		return start + remove + "."
+	}
+	switch v := mostUrgent(vs); v.Blocker {
+	case placement.NoZone, placement.NoSpace:
+		if m.GetSupervised() {
+			return start + remove + " and set up another one (ashlar machine token prints the command ashlar setup --join for it)."
+		}
+		return start + remove + " and " + p.addChunkserver(v) + "."
+	case placement.Waiting:
+		wait := p.Cluster.Placement.Limits.RecoverAfter - p.Cluster.Placement.Servers[v.Chunkserver].Down
+		return start + " Otherwise its replicas are rebuilt in " + roughly(wait) + "." + remove + ", which rebuilds them now."
+	case placement.Unblocked:
+		return start + remove + ". Its replicas are being rebuilt (ashlar cluster tasks)."
+	}
+	return start + remove + "."
+}
+
+// nameMachines names the machine in each alarm about a chunkserver or an etcd member. The alarm about degraded copysets
+// gets a machine that is down, if such machines are its only cause.
+func (p *problems) nameMachines() {
+	for i, a := range p.out {
+		var m *metav1.Machine
+		switch id, ok := a.With["chunkserver"].(layout.ChunkserverID); {
+		case ok:
+			m = p.MachineOf(id)
+		case a.Kind == alarm.EtcdSilent:
+			m = p.machineAt(fmt.Sprint(a.With["address"]))
+		case a.Kind == alarm.Degraded:
+			m = p.degradedBy()
+		}
+		if m != nil {
+			p.out[i] = a.On(m.GetName())
+		}
+	}
+}
+
+// machineAt returns the only machine at the host of an address or URL, or nil.
+func (p *View) machineAt(address string) (found *metav1.Machine) {
+	host, _, _ := net.SplitHostPort(address[strings.LastIndex(address, "/")+1:])
+	for _, m := range p.Machines() {
+		if m.GetAddress() != host {
+			continue
+		}
+		if found != nil {
+			return nil
+		}
+		found = m
+	}
+	return found
+}
+
+// degradedBy returns a machine that is down, if all missing replicas are on such machines.
+func (p *View) degradedBy() (m *metav1.Machine) {
+	for _, v := range p.violations() {
+		if h := p.health(p.copysets[v.Copyset]); v.Rule != placement.RuleReplicas || h != lacking && h != belowCount {
+			continue
+		}
+		if m = p.MachineOf(v.Chunkserver); m.GetState() != stateDown {
+			return nil
+		}
+	}
+	return m
+}
+
+// MarkConsequences marks the warnings that the alarm of a machine or a failing daemon describes. Call it when the status
+// has all its alarms.
+func MarkConsequences(out *metav1.ClusterStatusReply) {
+	machines := map[string]*metav1.Machine{}
+	for _, m := range out.GetMachines() {
+		machines[m.GetName()] = m
+	}
+	for _, a := range out.GetAlarms() {
+		m := machines[a.GetMachine()]
+		role, down := downAlarms[a.GetId()]
+		failing := func(d *metav1.MachineDaemon) bool {
+			return d.GetFailing() && d.GetRole() == role && d.GetChunkserver() == a.GetChunkserver()
+		}
+		switch {
+		case m.GetState() == stateDown && (down || slices.Contains(effectAlarms, a.GetId())):
+			a.PartOf = alarm.MachineDown.ID
+		case down && m.GetState() != stateLeaving && slices.ContainsFunc(m.GetKnownDaemons(), failing):
+			a.PartOf = alarm.DaemonFailing.ID
+		}
+	}
+}
