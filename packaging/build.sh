@@ -70,6 +70,7 @@ stage_files() {
     "$VERSION" "$MAINTAINER" "$(date -Ru -d "@$SOURCE_DATE_EPOCH")" | gzip -9n | put changelog.gz
   cp -r packaging "$stage/"
   chmod -R a+rX "$stage"
+  find "$stage" -exec touch -d "@$SOURCE_DATE_EPOCH" {} +
 }
 
 # archive ARCH builds the .tar.gz, which installs into /usr/local.

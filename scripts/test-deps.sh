@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # test-deps.sh - install the Debian packages that the tests need, and build the test VM. It changes nothing if both
-# are there. It needs root or sudo, and says what it will do first.
+# are there. It needs root or sudo, and says what it will do first. With --package, it adds what "make test-package" needs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 PATH=$PATH:/usr/sbin:/sbin
@@ -22,6 +22,12 @@ declare -A packages=(
   # the console; npm downloads axe-core
   [chromium]=chromium [npm]=npm
 )
+
+builders=(build.sh)
+if [ "${1-}" = --package ]; then
+  packages+=([lintian]=lintian [rpm]=rpm)
+  builders+=(build-systemd.sh)
+fi
 
 # package → a service that it starts. The tests start their own, and tgt would occupy the port of "ashlar dev".
 declare -A services=([tgt]=tgt [prometheus]=prometheus [open-isns-server]=isnsd)
@@ -67,7 +73,9 @@ if [ ${#missing[@]} -gt 0 ]; then
   done
 fi
 
-if ! bash scripts/e2e/vm/build.sh --check; then
-  echo "test-deps: building the test VM in scripts/e2e/cache, as root"
-  as_root timeout --foreground 1800 bash scripts/e2e/vm/build.sh >/dev/null
-fi
+for builder in "${builders[@]}"; do
+  if ! bash "scripts/e2e/vm/$builder" --check; then
+    echo "test-deps: building a test VM in scripts/e2e/cache with $builder, as root"
+    as_root timeout --foreground 1800 bash "scripts/e2e/vm/$builder" >/dev/null
+  fi
+done

@@ -4,10 +4,13 @@
 #   --accel tcg|kvm  default tcg       --smp N   default 2       --mem MB   default 768
 #   --disk FILE      keep the changes to the image in FILE; the next run with it is a reboot
 #   --verbose        kernel messages on the console
+#   --systemd        boot the image of build-systemd.sh, which has a loopback interface of its own
+#   --drive FILE     add a raw disk, /dev/disk/by-id/virtio-NAME, where NAME is the file's name; can be repeated
+#   --share DIR      offer DIR read-only, for "mount -t 9p share /mnt" (with --systemd)
 # The status is 125 when the VM ended without reporting one. Without --disk, changes to the image are dropped.
 set -uo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-accel=tcg smp=2 mem=768 limit=300 log=4 disk=
+accel=tcg smp=2 mem=768 limit=300 log=4 disk= build=build.sh devices=() options=
 while [[ ${1-} == --* ]]; do
   case $1 in
     --accel) accel=$2; shift ;;
@@ -16,6 +19,18 @@ while [[ ${1-} == --* ]]; do
     --timeout) limit=$2; shift ;;
     --disk) disk=$2; shift ;;
     --verbose) log=7 ;;
+    --systemd)
+      build=build-systemd.sh
+      # On a busy host the guest miscalibrates its TSC, and its clock runs several times too fast. BogoMIPS is twice
+      # the host's TSC frequency in MHz.
+      options="systemd.show_status=error $(awk '/^bogomips/ { printf "tsc_early_khz=%d", $3 * 500; exit }' /proc/cpuinfo)"
+      ;;
+    --drive)
+      id=d${#devices[@]}
+      devices+=(-drive "file=${2//,/,,},format=raw,if=none,id=$id" -device "virtio-blk-pci,drive=$id,serial=${2##*/}")
+      shift
+      ;;
+    --share) devices+=(-virtfs "local,path=${2//,/,,},mount_tag=share,security_model=none,readonly=on"); shift ;;
     *) sed -n '2,/^# The status/s/^# \?//p' "$0"; exit 125 ;;
   esac
   shift
@@ -23,7 +38,7 @@ done
 script=${1-}
 [ -r "$script" ] || { echo "run.sh: no script ${script:-given}" >&2; exit 125; }
 shift
-image=$("$here/build.sh") || exit 125
+image=$("$here/$build") || exit 125
 root=file=$image/root.img,format=raw,snapshot=on
 if [ -n "$disk" ]; then
   [ -e "$disk" ] || qemu-img create -q -f qcow2 -F raw -b "$image/root.img" "$disk" || exit 125
@@ -39,8 +54,8 @@ esac
 kernel="console=ttyS0 loglevel=$log panic=-1 net.ifnames=0 nokaslr mitigations=off nowatchdog random.trust_cpu=on tsc=reliable"
 timeout -k 5 "$limit" qemu-system-x86_64 -M q35 "${machine[@]}" -smp "$smp" -m "$mem" \
   -nodefaults -no-user-config -display none -no-reboot \
-  -kernel "$image/vmlinux" -initrd "$image/initrd" -append "$kernel" \
-  -drive "$root,if=virtio" \
+  -kernel "$image/vmlinux" -initrd "$image/initrd" -append "$kernel $options" \
+  -drive "$root,if=none,id=root" -device virtio-blk-pci,drive=root "${devices[@]}" \
   -netdev user,id=n0,net=10.0.2.0/24,host=10.0.2.2 -device virtio-net-pci,netdev=n0,romfile= -device virtio-rng-pci \
   -chardev stdio,id=console,signal=off -serial chardev:console -serial "file:$tmp/status" \
   -fw_cfg "name=opt/ashlar/script,file=$script" -fw_cfg "name=opt/ashlar/args,file=$tmp/args" </dev/null &

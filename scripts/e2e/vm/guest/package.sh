@@ -1,0 +1,199 @@
+#!/bin/bash
+# package.sh STEP - one boot of a machine that runs ashlar from its package, and attaches one of its own volumes. The
+# share has the packages in old/ and new/.
+#   install   install, set up with --format, attach, write; ends with a reboot while the volume is mounted
+#   grow      read, add a device and a directory, upgrade; ends with a power cut
+#   missing   boot without the second device
+#   remove    read, mount a disk late, purge, install again, read; then the same with the .tar.gz
+set -eEuo pipefail
+trap 'echo "line $LINENO: $BASH_COMMAND"; ashlar cluster status || true; journalctl -b -u ashlar -n 40 --no-pager -o cat' ERR
+export DEBIAN_FRONTEND=noninteractive
+mountpoint -q /mnt || mount -t 9p -o msize=512000 share /mnt
+
+say() { echo "--- $* ($SECONDS s)"; }
+not() { ! "$@"; }
+has() { grep "$@" >/dev/null; } # unlike grep -q, it reads its whole input
+await() {
+  local end=$((SECONDS + 300))
+  until "$@" >/dev/null 2>&1; do
+    [ $SECONDS -lt $end ] || { "$@" && return; return 1; }
+    sleep 2
+  done
+}
+state() { systemctl show --value --property ActiveState ashlar; }
+pids() { sort /sys/fs/cgroup/system.slice/ashlar.service/cgroup.procs; }
+still_running() { [ -n "$1" ] && [ -z "$(comm -23 <(echo "$1") <(pids))" ]; }
+disks_up() { [ "$(ashlar chunkserver list -o json | jq '[.. | objects | select(.state? == "up")] | length')" = "$1" ]; }
+serving() { disks_up "$1" && ashlar gateway list -o json | jq -e '[.. | objects | select(.up? == true)] | length == 1'; }
+versions() { ashlar cluster upgrade status -o json | jq -r '[.daemons[].version] | unique | join(" ")'; }
+runs() { [ "$(versions)" = "$1" ]; }
+
+# attach runs the commands that "volume bind" has printed, and sets lun.
+attach() {
+  sh -e attach.sh
+  await compgen -G '/dev/disk/by-path/*-lun-0'
+  lun=$(compgen -G '/dev/disk/by-path/*-lun-0')
+}
+detach() {
+  umount /volume
+  iscsiadm -m node --logout >/dev/null
+  iscsiadm -m node -o delete
+}
+write() {
+  head -c 4M /dev/urandom >"/volume/$1"
+  sha256sum "/volume/$1" >>sums
+}
+read_back() {
+  await serving 3
+  attach
+  mount "$lun" /volume
+  sha256sum --check sums
+  detach
+}
+
+step_install() {
+  say install
+  apt-get -qq install /mnt/old/*.deb
+  systemd-analyze verify --man=no ashlar.service 2>&1 | not grep .
+  ls /usr/share/man/man1/ashlar-setup.1.gz /usr/share/ashlar/ashlar.{rules.yml,dashboard.json}
+  bash -c '. /usr/share/bash-completion/bash_completion && __load_completion ashlar && complete -p ashlar'
+  not systemctl is-enabled ashlar
+  systemctl start ashlar # before setup, this does nothing
+  [ "$(state)" = inactive ]
+
+  say setup
+  ashlar setup --disk /dev/disk/by-id/virtio-one --format
+  [ "$(state)" = active ]
+  [ "$(findmnt -no FSTYPE /srv/ashlar/disk-1)" = xfs ]
+  check_sandbox
+
+  say attach
+  ashlar volume create v --size 256MiB
+  ashlar volume bind v --to iqn.2026-11.dev.ashlar.test:vm --commands linux | tee attach.sh
+  attach
+  mkfs.ext4 -q "$lun"
+  mkdir /volume
+  echo "$lun /volume ext4 _netdev,nofail,x-systemd.device-timeout=300s" >>/etc/fstab
+  mount /volume
+  sysctl -qw vm.dirty_writeback_centisecs=0
+  write before-reboot # stays in the page cache until the shutdown unmounts the volume
+}
+
+# check_sandbox: the daemons have no more than CAP_SYS_NICE, cannot write elsewhere, and can still tune themselves and use
+# asynchronous I/O.
+check_sandbox() {
+  local pid
+  for pid in $(pids); do
+    [ "$(stat -c %U "/proc/$pid")" = ashlar ]
+    has '^CapEff:.0*800000$' "/proc/$pid/status"
+    not touch "/proc/$pid/root/var/probe" 2>/dev/null
+  done
+  pid=$(pgrep -f 'ashlar chunkserver')
+  has -z madvdontneed=0 "/proc/$pid/environ"
+  for task in "/proc/$pid/task"/*; do cat "/proc/${task##*/}/timerslack_ns" || true; done | has -x 2000000
+  has '\[aio\]' "/proc/$pid/maps"
+  journalctl -u ashlar -o cat | not grep -iE 'permission denied|not permitted|read-only file system|not supported by protocol'
+}
+
+step_grow() {
+  say after the reboot
+  await serving 1
+  await mountpoint /volume
+  sha256sum --check sums
+  journalctl -b -1 -o cat _PID=1 | grep -E '^(Unmounted (volume|srv-ashlar)|Stopped ashlar|ashlar.service:.*(Fail|Kill|time))' | cut -c1-14 |
+    diff - <(printf '%s\n' 'Unmounted volu' 'Stopped ashlar' 'Unmounted srv-')
+
+  say add disks
+  before=$(pids)
+  ashlar machine disk add /dev/disk/by-id/virtio-two --format
+  mkdir -p /data/three # the service sees it read-only so far
+  ashlar machine disk add /data/three
+  await serving 3
+  still_running "$before"
+  ashlar machine disk list | tee /dev/stderr | has -w two # the serial number
+
+  say upgrade
+  before=$(pids) old=$(ashlar version -o json | jq -r .version)
+  apt-get -qq install /mnt/new/*.deb
+  new=$(ashlar version -o json | jq -r .version)
+  [ "$old" != "$new" ]
+  write after-upgrade
+  sync
+  still_running "$before"
+  runs "$old"
+
+  say a daemon that crashes keeps its version
+  kill -9 "$(pgrep -f 'ashlar gateway')"
+  write after-crash
+  sync
+  runs "$old"
+
+  say restart
+  systemctl restart ashlar
+  await runs "$new"
+  write after-restart
+  sed -i '/ \/volume /d' /etc/fstab
+  detach
+
+  say power cut
+  sync -f /root
+  echo 0 >/dev/ttyS1
+  echo b >/proc/sysrq-trigger
+}
+
+step_missing() {
+  say without the second device
+  [ "$(state)" = active ]
+  await serving 2
+  names_disk() { ashlar cluster status | has /srv/ashlar/disk-2; }
+  await names_disk
+  ashlar cluster status || true
+  ashlar machine disk list
+  [ -z "$(ls -A /srv/ashlar/disk-2)" ]
+}
+
+step_remove() {
+  say the device is back
+  read_back
+
+  say a disk that is mounted after the service has started
+  systemctl stop ashlar
+  umount /srv/ashlar/disk-2
+  systemctl start ashlar
+  mount /srv/ashlar/disk-2
+  await serving 3
+
+  say purge
+  apt-get -qq purge ashlar
+  check_removed
+
+  say install again
+  apt-get -qq install /mnt/new/*.deb
+  systemctl is-enabled ashlar
+  read_back
+
+  say the archive
+  apt-get -qq remove ashlar
+  tar xzf /mnt/old/*.tar.gz
+  tar xzf /mnt/new/*.tar.gz
+  ./ashlar_*dev*/install.sh
+  read_back
+  before=$(pids)
+  ./ashlar_*+g000000000000*/install.sh
+  still_running "$before"
+  ashlar version | has -F +g000000000000
+  /usr/local/share/ashlar/uninstall.sh
+  check_removed
+  find /usr/local -name '*ashlar*' | not grep .
+}
+
+check_removed() {
+  hash -r
+  not command -v ashlar
+  [ "$(state)" = inactive ]
+  not pgrep -u ashlar
+  ls /etc/ashlar/machine.yaml /srv/ashlar/disk-{1,2}/IDENTITY /data/three/IDENTITY
+}
+
+"step_$1"
+say "done"
