@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"runtime"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -33,7 +34,7 @@ func VersionCommand() *cobra.Command {
 			Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH,
 		}
 		if !b.Time.IsZero() {
-			o.CommitTime = utcTime(b.Time.UnixMilli())
+			o.CommitTime = b.Time.UTC().Format(time.RFC3339)
 		}
 		return s.Print(o, func(w io.Writer) { writeRow(w, "ashlar version "+o.Version) })
 	})
