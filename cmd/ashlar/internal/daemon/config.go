@@ -56,23 +56,19 @@ func loadConfig(cfg any, path string, flags *pflag.FlagSet) (valueOrigins, error
 // running.
 func checkConfig(cfg any, path string, flags *pflag.FlagSet) (places valueOrigins, warnings []error, err error) {
 	f := &configFile{path: path, origins: valueOrigins{}, values: map[string]any{}}
-	if err := f.load(cfg, flags); err != nil {
+	if err := f.load(cfg, os.LookupEnv, flags); err != nil {
 		return nil, nil, err
 	}
 	return f.origins, f.warnings, nil
 }
 
-func (f *configFile) load(cfg any, flags *pflag.FlagSet) error {
+func (f *configFile) load(cfg any, env func(string) (string, bool), flags *pflag.FlagSet) error {
 	known, err := toMap(cfg)
 	if err != nil {
 		return err
 	}
 	leaves, places := flatten("", known), f.origins
 	v := viper.New()
-	v.SetEnvPrefix(envPrefix)
-	v.SetEnvKeyReplacer(envNames)
-	v.AllowEmptyEnv(true)
-	v.AutomaticEnv()
 	for key, value := range leaves {
 		v.SetDefault(key, value)
 	}
@@ -87,16 +83,13 @@ func (f *configFile) load(cfg any, flags *pflag.FlagSet) error {
 	var errs []error
 	for key, want := range leaves {
 		name := envPrefix + "_" + strings.ToUpper(envNames.Replace(key))
-		if _, ok := os.LookupEnv(name); ok {
+		if text, ok := env(name); ok {
 			places[key] = "environment variable " + name
+			v.Set(key, text)
 		}
-		if flags != nil {
-			if flag := flags.Lookup(key); flag != nil && flag.Changed {
-				places[key] = "--" + key
-				if err := v.BindPFlag(key, flag); err != nil {
-					return err
-				}
-			}
+		if flags != nil && flags.Changed(key) {
+			places[key] = "--" + key
+			v.Set(key, flags.Lookup(key).Value.String())
 		}
 		text, ok := v.Get(key).(string)
 		if !ok {

@@ -3,7 +3,6 @@ package daemon
 import (
 	"fmt"
 
-	"github.com/go-viper/mapstructure/v2"
 	"go.yaml.in/yaml/v3"
 )
 
@@ -32,11 +31,7 @@ func (d *Decoder) Into(prefix string, node *yaml.Node, cfg any) error {
 	if err != nil {
 		return err
 	}
-	dec, err := mapstructure.NewDecoder(&mapstructure.DecoderConfig{TagName: keyTag, ZeroFields: true, Result: cfg})
-	if err != nil {
-		return err
-	}
-	return dec.Decode(values)
+	return setValues(cfg, values)
 }
 
 // Note records the line of a key that has no single value, for Explain.

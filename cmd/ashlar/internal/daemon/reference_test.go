@@ -43,7 +43,31 @@ func TestReferenceConfiguration(t *testing.T) {
 	if len(daemons) != len(Roles) {
 		t.Errorf("the page has %d of %d daemons: add the new one here and to TestReferenceMetrics, then run make reference", len(daemons), len(Roles))
 	}
-	reference.Page(t, "configuration.md", daemons)
+	reference.Page(t, "configuration.md", map[string]any{"Machine": machineKeys(t), "Daemons": daemons})
+}
+
+// machineKeys describes the keys of configs/machine.yaml. A test of package machine checks that the file has all keys, with
+// their defaults.
+func machineKeys(t *testing.T) (keys []configKey) {
+	text, err := os.ReadFile(reference.Path(t, "configs/machine.yaml"))
+	var file yaml.Node
+	if err := errors.Join(err, yaml.Unmarshal(text, &file)); err != nil {
+		t.Fatal(err)
+	}
+	for pair := range slices.Chunk(file.Content[0].Content, 2) {
+		key := configKey{Name: pair[0].Value, Comment: strings.TrimPrefix(strings.ReplaceAll(pair[0].HeadComment, "\n# ", " "), "# ")}
+		var list []string
+		switch {
+		case strings.Contains(key.Comment, "Required."):
+			key.Default = "none"
+		case pair[1].Decode(&list) == nil:
+			key.Default = configDefault(key.Name, list)
+		default:
+			key.Default = configDefault(key.Name, pair[1].Value)
+		}
+		keys = append(keys, key)
+	}
+	return keys
 }
 
 // configSections describes the keys that a daemon accepts, in the order and with the comments of its file in configs/.

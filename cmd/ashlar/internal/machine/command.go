@@ -2,14 +2,12 @@ package machine
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"os"
 	"os/signal"
-	"os/user"
 	"path/filepath"
-	"strconv"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 	"go.uber.org/zap"
@@ -33,7 +31,7 @@ concerns. An invalid file is reported and ignored.
 
 A daemon that exits is restarted within 10 seconds, or immediately after SIGHUP.
 SIGTERM stops the gateway first and etcd last. The logs of all daemons go to
-stderr.`,
+stderr. Started as root, it switches to the user who has run the daemons before.`,
 		Example: "  ashlar machine run\n  ashlar machine run --check-config --config machine.yaml.new",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -44,7 +42,7 @@ stderr.`,
 			if err != nil {
 				return err
 			}
-			return run(cmd.Context(), path, cmd.ErrOrStderr())
+			return run(cmd.Context(), path, stopMax, cmd.ErrOrStderr())
 		},
 	}
 	cmd.Flags().StringVar(&file, "config", DefaultFile, "configuration `FILE` (YAML)")
@@ -69,10 +67,13 @@ func checkConfig(file string, out io.Writer) error {
 }
 
 // run supervises the daemons of a file until ctx is done.
-func run(ctx context.Context, file string, stderr io.Writer) error {
+func run(ctx context.Context, file string, stopMax time.Duration, stderr io.Writer) error {
 	from := &source{file: file}
 	c, err := from.first()
 	if err != nil {
+		return err
+	}
+	if err := becomeOwner(c); err != nil {
 		return err
 	}
 	hangup, broken := make(chan os.Signal, 1), make(chan os.Signal, 1)
@@ -91,9 +92,6 @@ func run(ctx context.Context, file string, stderr io.Writer) error {
 		}
 	}
 	for c != nil && ctx.Err() == nil {
-		if err := checkUser(c); err != nil {
-			return err
-		}
 		s := &supervisor{source: from, log: log, output: queue, notify: notify, stopMax: stopMax}
 		if err := s.run(ctx, c, hangup); err != nil {
 			return err
@@ -102,18 +100,4 @@ func run(ctx context.Context, file string, stderr io.Writer) error {
 	}
 	log.Info("stopped")
 	return nil
-}
-
-// checkUser refuses to run as root on another user's files. The daemons would create files that the service cannot open later.
-func checkUser(c *Config) error {
-	var dir syscall.Stat_t
-	if os.Geteuid() != 0 || syscall.Stat(c.runFile(""), &dir) != nil || dir.Uid == 0 {
-		return nil
-	}
-	name := strconv.Itoa(int(dir.Uid))
-	if u, err := user.LookupId(name); err == nil {
-		name = u.Username
-	}
-	return fmt.Errorf("the daemons of this machine run as the user %s, who could not use files that root creates: "+
-		"run systemctl start ashlar or, without systemd, runuser -u %s ashlar machine run", name, name)
 }

@@ -29,5 +29,6 @@
 //	command.go supervisor.go source.go      "ashlar machine run"; its loop; following the file
 //	process.go output.go                    one daemon; its log and the reason for its exit
 //	report.go etcd.go                       the connection to the cluster; the member of the built-in etcd
+//	adopt.go user.go                        the configuration for daemons that were started by hand; dropping root
 //	status.go                               the state for local commands, and the lock
 package machine

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"go.uber.org/zap"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -92,7 +91,7 @@ func (s *supervisor) followCertificate() {
 	s.link.wg.Go(func() {
 		defer client.Close() //nolint:errcheck // no data can be lost
 		var wg sync.WaitGroup
-		wg.Go(func() { s.sendReports(ctx, client.Conn()) })
+		wg.Go(func() { s.sendReports(ctx, client.Trust()) })
 		if errors.Is(id.Follow(ctx, client.Trust(), "supervisor"), trust.ErrRemoved) {
 			s.postUnless(ctx, func() { s.markRemoved(holder.ID) })
 		}
@@ -130,12 +129,12 @@ func (s *supervisor) markRemoved(id string) {
 	}
 }
 
-// sendReports reports the machine's state until ctx is done.
-func (s *supervisor) sendReports(ctx context.Context, cluster grpc.ClientConnInterface) {
+// sendReports reports the machine's state until ctx is done. A removal is left to Follow, which accepts it only over TLS.
+func (s *supervisor) sendReports(ctx context.Context, cluster metav1.TrustClient) {
 	var warned time.Time
 	for pause := tickEvery; sleep(ctx, pause); pause = reportEvery {
 		call, cancel := context.WithTimeout(ctx, reportMax)
-		err := cluster.Invoke(call, "/ashlar.meta.v1.Trust/ReportMachine", s.published.Load().report, &metav1.ReportMachineReply{})
+		_, err := cluster.ReportMachine(call, s.published.Load().report)
 		cancel()
 		switch {
 		case err == nil || ctx.Err() != nil || status.Code(err) == codes.Unimplemented: // a metaserver of an earlier release

@@ -13,8 +13,6 @@ import (
 	"slices"
 
 	"go.yaml.in/yaml/v3"
-
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
 // fileComment heads a new file.
@@ -27,13 +25,12 @@ func (c *Config) Save(file string) error {
 	if err := root.Encode(c); err != nil {
 		return err
 	}
-	root.HeadComment = fileComment
-	if old, err := readFile(file); err == nil {
-		if doc, err := format.ParseYAML(file, old); err == nil && doc.Root != nil {
-			copyComments(&root, doc.Root)
-		}
+	doc, old := yaml.Node{Kind: yaml.DocumentNode, HeadComment: fileComment, Content: []*yaml.Node{&root}}, yaml.Node{}
+	if text, err := readFile(file); err == nil && yaml.Unmarshal(text, &old) == nil && len(old.Content) == 1 {
+		doc.HeadComment, doc.FootComment = old.HeadComment, old.FootComment
+		copyComments(&root, old.Content[0])
 	}
-	text, err := encode(&root)
+	text, err := encode(&doc)
 	if err == nil {
 		err = c.Validate()
 	}

@@ -139,7 +139,7 @@ func (s *supervisor) step(ending bool) {
 			s.use(c)
 		}
 		if s.followCertificate(); !s.removed() && s.successor == nil {
-			wanted = s.specs
+			wanted = s.wanted()
 		}
 	}
 	if s.reconcile(wanted) && !ending {
@@ -158,6 +158,14 @@ func (s *supervisor) use(c *Config) {
 		_ = os.Remove(c.runFile("machine.yaml")) // an older one must not come back
 		s.log.Warn("cannot keep a copy of the configuration", zap.Error(err))
 	}
+}
+
+// wanted returns the daemons that should run. A console has no users to sign in until the cluster has certificates.
+func (s *supervisor) wanted() []*spec {
+	if holder := s.identity.Holder(); s.cfg.Open && !holder.Has(trust.Metaserver) {
+		return slices.DeleteFunc(slices.Clone(s.specs), func(s *spec) bool { return s.role == roleConsole })
+	}
+	return s.specs
 }
 
 // reconcile stops the daemons that are not wanted as they are, and starts the others. It reports whether nothing is left to stop.
@@ -206,7 +214,10 @@ func (s *supervisor) publish() {
 		state.Daemons = append(state.Daemons, p.status())
 	}
 	report := &metav1.ReportMachineRequest{
-		Address: s.cfg.Address, Zone: s.cfg.Zone, Version: daemon.Version, Daemons: state.Daemons, ConsoleUrl: s.cfg.ConsoleURL(),
+		Address: s.cfg.Address, Zone: s.cfg.Zone, Version: daemon.Version, Daemons: state.Daemons, ConfigError: state.ConfigError,
+	}
+	if state.Daemon(roleConsole) != nil {
+		report.ConsoleUrl = s.cfg.ConsoleURL()
 	}
 	if len(s.specs) > 0 {
 		report.Etcd = s.specs[0].offer
