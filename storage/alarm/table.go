@@ -36,12 +36,12 @@ var (
 var (
 	ChunkserverDown = row(Kind{
 		ID: "chunkserver-down", Severity: Warning, Title: "A chunkserver is down",
-		Text:   "Chunkserver {chunkserver} ({address}) is down, {since}.",
+		Text:   "Chunkserver {chunkserver} ({disk}) is down, {since}.",
 		Remedy: "Restart the chunkserver. If its disk is lost, replace the disk and start the chunkserver with an empty directory.",
 	})
 	ChunkserverReplaced = row(Kind{
 		ID: "chunkserver-replaced", Severity: Warning, Title: "A chunkserver has lost its data directory",
-		Text: "Chunkserver {chunkserver} ({address}) has lost its directory: chunkserver {successor} runs in its place with a different one. " +
+		Text: "Chunkserver {chunkserver} ({disk}) has lost its directory: chunkserver {successor} runs in its place with a different one. " +
 			"{count} copysets still need a new replica.",
 		Remedy: "Wait for the rebuild (ashlar cluster tasks). It needs a quorum, and a disk with enough space.",
 	})
@@ -57,45 +57,45 @@ var (
 	})
 	DrainStuck = row(Kind{
 		ID: "drain-stuck", Severity: Warning, Title: "A drain is stuck",
-		Text:   "Chunkserver {chunkserver} is being drained, but the drain is stuck: {count} copysets remain. {cause}.",
+		Text:   "Chunkserver {chunkserver} ({disk}) is being drained, but the drain is stuck: {count} copysets remain. {cause}.",
 		Remedy: "Add a chunkserver to the pool, or cancel the drain (ashlar chunkserver drain {chunkserver} --cancel).",
 	})
 	Draining = row(Kind{
 		ID: "drain-running", Severity: Warning, Title: "A chunkserver is being drained",
-		Text:   "Chunkserver {chunkserver} is being drained, and still has replicas of {count} copysets.",
+		Text:   "Chunkserver {chunkserver} ({disk}) is being drained, and still has replicas of {count} copysets.",
 		Remedy: "Wait for the drain before you stop the chunkserver (ashlar cluster tasks).",
 	})
 	Strays = row(Kind{
 		ID: "stray-replicas", Severity: Warning, Title: "A chunkserver has replicas that are not in the metadata",
-		Text: "Chunkserver {chunkserver} ({address}) holds {count} replicas that are not in the cluster's metadata, and keeps them. This " +
+		Text: "Chunkserver {chunkserver} ({disk}) holds {count} replicas that are not in the cluster's metadata, and keeps them. This " +
 			"happens after etcd is restored from an older backup.",
 		Remedy: "Start all chunkservers, so that the metadata can be completed. If this is then the only alarm left, restart the " +
 			"chunkserver with an empty directory, and keep the old one until you have checked your volumes.",
 	})
 	DiskFailed = row(Kind{
 		ID: "disk-failed", Severity: Warning, Title: "A disk has failed",
-		Text:   "The disk of chunkserver {chunkserver} ({address}) has failed: {cause}. {progress}.",
+		Text:   "The disk of chunkserver {chunkserver} ({disk}) has failed: {cause}. {progress}.",
 		Remedy: "Replace the disk and start the chunkserver with an empty directory.",
 	})
 	DiskSlow = row(Kind{
 		ID: "disk-slow", Severity: Warning, Title: "A disk is slow",
-		Text: "The disk of chunkserver {chunkserver} ({address}) is slow: {cause}. Other chunkservers lead its copysets.",
+		Text: "The disk of chunkserver {chunkserver} ({disk}) is slow: {cause}. Other chunkservers lead its copysets.",
 		Remedy: "Check the disk, its controller and other processes that use it. If it stays slow, add a chunkserver to its zone and " +
 			"drain the slow one (ashlar chunkserver drain {chunkserver}).",
 	})
 	DiskFilling = row(Kind{
 		ID: "disk-filling", Severity: Warning, Title: "A disk is 85 % full",
-		Text:   "The disk of chunkserver {chunkserver} ({address}) is {percent} % full and gets no new copysets.",
+		Text:   "The disk of chunkserver {chunkserver} ({disk}) is {percent} % full and gets no new copysets.",
 		Remedy: "Free space with the commands that ashlar cluster space lists, or add a disk to zone {zone}.",
 	})
 	DiskNearlyFull = row(Kind{
 		ID: "disk-nearly-full", Severity: Critical, Title: "A disk is 95 % full",
-		Text:   "The disk of chunkserver {chunkserver} ({address}) is {percent} % full and will soon reject writes.",
+		Text:   "The disk of chunkserver {chunkserver} ({disk}) is {percent} % full and will soon reject writes.",
 		Remedy: "Free space now with the commands that ashlar cluster space lists, or add a disk to zone {zone}.",
 	})
 	DiskFull = row(Kind{
 		ID: "disk-full", Severity: Critical, Title: "A disk is full",
-		Text:   "The disk of chunkserver {chunkserver} ({address}) is full: writes to its copysets are rejected (07/27/07).",
+		Text:   "The disk of chunkserver {chunkserver} ({disk}) is full: writes to its copysets are rejected (07/27/07).",
 		Remedy: "Free space with the commands that ashlar cluster space lists, which work on full disks, or add a disk to zone {zone}.",
 	})
 	PoolFilling = row(Kind{
@@ -105,12 +105,12 @@ var (
 	})
 	BlocksDamaged = row(Kind{
 		ID: "blocks-damaged", Severity: Critical, Title: "Damaged blocks cannot be repaired",
-		Text:   "Chunkserver {chunkserver} has damaged blocks that no replica could repair: {count}.",
+		Text:   "Chunkserver {chunkserver} ({disk}) has damaged blocks that no replica could repair: {count}.",
 		Remedy: "List the damaged blocks with ashlar chunkserver show {chunkserver}.",
 	})
 	IndexDamaged = row(Kind{
 		ID: "index-damaged", Severity: Warning, Title: "A chunkserver's index is damaged",
-		Text:   "The index of chunkserver {chunkserver} is damaged: {count} chunks cannot be read.",
+		Text:   "The index of chunkserver {chunkserver} ({disk}) is damaged: {count} chunks cannot be read.",
 		Remedy: "Add a chunkserver to the same zone, and drain the damaged one (ashlar chunkserver drain {chunkserver}).",
 	})
 )

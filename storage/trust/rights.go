@@ -236,6 +236,9 @@ func Method(name string, request any) *Right {
 	if q, ok := request.(interface{ GetStart() bool }); ok && q.GetStart() && r.Least == Viewer {
 		r = operate
 	}
+	if q, ok := request.(*metav1.DrainChunkserverRequest); ok && q.GetRemove() {
+		r = methods[metav1.Admin_RemoveChunkserver_FullMethodName]
+	}
 	if q, ok := request.(*metav1.ShowReservationsRequest); ok && q.GetVolume() == 0 { // it only finds the active metaserver
 		r = Right{Machines: Roles, Least: Viewer}
 	}

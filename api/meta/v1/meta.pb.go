@@ -3453,8 +3453,9 @@ type DrainChunkserverRequest struct {
 	Cancel bool `protobuf:"varint,2,opt,name=cancel,proto3" json:"cancel,omitempty"`
 	// if_possible refuses the drain unless the other chunkservers have the zones and the space for all replicas.
 	IfPossible bool `protobuf:"varint,170,opt,name=if_possible,json=ifPossible,proto3" json:"if_possible,omitempty"`
-	// remove makes the metaserver remove the chunkserver once it is drained and down. It is refused while a copyset
-	// would have no quorum without the chunkserver. It needs the role admin and feature level 5.
+	// remove makes the metaserver remove the chunkserver once it is drained and down. It needs the role admin, and is
+	// refused unless the chunkserver may be stopped now: a working one must be drained already, and the copysets of one
+	// that is down or has a failed disk must have a quorum without it.
 	Remove        bool `protobuf:"varint,171,opt,name=remove,proto3" json:"remove,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -39,10 +39,10 @@ func (p *problems) chunkserverProblems() {
 			p.upProblems(c)
 		case retired(c) || c.Silent:
 		case c.Successor == 0:
-			p.raise(alarm.ChunkserverDown, alarm.With{"chunkserver": c.ID, "address": c.Address, "since": lastHeard(c.Last)})
+			p.raise(alarm.ChunkserverDown, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "since": lastHeard(c.Last)})
 			p.advise(p.downRemedy(c))
 		default:
-			p.raise(alarm.ChunkserverReplaced, alarm.With{"chunkserver": c.ID, "address": c.Address, "successor": c.Successor, "count": c.Copysets})
+			p.raise(alarm.ChunkserverReplaced, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "successor": c.Successor, "count": c.Copysets})
 			p.advise(p.remedy(p.violationsOn(c.ID)))
 		}
 	}
@@ -68,10 +68,12 @@ func (p *View) retiredNotes() (out []string) {
 			continue
 		}
 		next := "It can be removed once all replicas of its former copysets are up and have stored the change."
-		if p.removable(c) {
+		if c.Removing {
+			next = "It is removed automatically once all replicas of its former copysets are up and have stored the change."
+		} else if p.removable(c) {
 			next = fmt.Sprintf("If it is permanently gone, remove it (ashlar chunkserver remove %d).", c.ID)
 		}
-		out = append(out, fmt.Sprintf("Chunkserver %d (%s) is down and has no replicas left. %s", c.ID, c.Address, next))
+		out = append(out, fmt.Sprintf("Chunkserver %d (%s) is down and has no replicas left. %s", c.ID, diskName(c), next))
 	}
 	return out
 }
@@ -89,7 +91,7 @@ func (p *problems) upProblems(c topology.Chunkserver) {
 	}
 	p.drainProblems(c)
 	if c.Strays > 0 {
-		p.raise(alarm.Strays, alarm.With{"chunkserver": c.ID, "address": c.Address, "count": c.Strays})
+		p.raise(alarm.Strays, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": c.Strays})
 	}
 }
 
@@ -162,26 +164,26 @@ func (p *problems) diskProblems() {
 	for _, c := range p.Cluster.Chunkservers {
 		switch {
 		case c.DiskError != "" && c.Up:
-			p.raise(alarm.DiskFailed, alarm.With{"chunkserver": c.ID, "address": c.Address, "cause": c.DiskError, "progress": p.moving(c)})
+			p.raise(alarm.DiskFailed, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "cause": c.DiskError, "progress": p.moving(c)})
 		case c.Slow != "" && c.Up:
-			p.raise(alarm.DiskSlow, alarm.With{"chunkserver": c.ID, "address": c.Address, "cause": c.Slow})
+			p.raise(alarm.DiskSlow, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "cause": c.Slow})
 		}
 		if n := p.m.Scrubs[c.ID].GetUnrepairable(); n > 0 && c.Up {
-			p.raise(alarm.BlocksDamaged, alarm.With{"chunkserver": c.ID, "count": n})
+			p.raise(alarm.BlocksDamaged, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": n})
 		}
 		if n := p.m.Scrubs[c.ID].GetUnreadable(); n > 0 && c.Up {
-			p.raise(alarm.IndexDamaged, alarm.With{"chunkserver": c.ID, "count": n})
+			p.raise(alarm.IndexDamaged, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": n})
 		}
 		if c.Capacity == 0 || deadDisk(c) {
 			continue
 		}
 		switch used := c.Used * 100 / c.Capacity; {
 		case used >= 100:
-			p.raise(alarm.DiskFull, alarm.With{"chunkserver": c.ID, "zone": c.Zone, "address": c.Address})
+			p.raise(alarm.DiskFull, alarm.With{"chunkserver": c.ID, "zone": c.Zone, "disk": diskName(c)})
 		case used >= fullUrgent:
-			p.raise(alarm.DiskNearlyFull, alarm.With{"chunkserver": c.ID, "zone": c.Zone, "address": c.Address, "percent": used})
+			p.raise(alarm.DiskNearlyFull, alarm.With{"chunkserver": c.ID, "zone": c.Zone, "disk": diskName(c), "percent": used})
 		case used >= fullPercent:
-			p.raise(alarm.DiskFilling, alarm.With{"chunkserver": c.ID, "zone": c.Zone, "address": c.Address, "percent": used})
+			p.raise(alarm.DiskFilling, alarm.With{"chunkserver": c.ID, "zone": c.Zone, "disk": diskName(c), "percent": used})
 		}
 	}
 }

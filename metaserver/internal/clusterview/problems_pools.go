@@ -59,9 +59,9 @@ func (p *problems) drainProblems(c topology.Chunkserver) {
 	}
 	vs := p.violationsOn(c.ID)
 	if len(vs) > 0 && !slices.Contains([]placement.Blocker{placement.Unblocked, placement.ReplicasBehind}, mostUrgent(vs).Blocker) {
-		p.raise(alarm.DrainStuck, alarm.With{"chunkserver": c.ID, "count": c.Copysets, "cause": capital(obstacle(mostUrgent(vs)))})
+		p.raise(alarm.DrainStuck, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": c.Copysets, "cause": capital(obstacle(mostUrgent(vs)))})
 	} else {
-		p.raise(alarm.Draining, alarm.With{"chunkserver": c.ID, "count": c.Copysets})
+		p.raise(alarm.Draining, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": c.Copysets})
 	}
 	p.advise(p.remedy(vs))
 }

@@ -44,7 +44,7 @@ func (n *nodeServer) RegisterChunkserver(ctx context.Context, r *metav1.Register
 	reg := topology.Registration{
 		ID: layout.ChunkserverID(r.GetId()), Cluster: cluster, Address: r.GetAddress(), AdminAddress: r.GetAdminAddress(),
 		Pool: r.GetPool(), Zone: r.GetZone(), Server: r.GetServer(), Version: r.GetVersion(), Capacity: r.GetCapacity(),
-		Level: level.Told(r.GetLevel()), Remote: isRemote(ctx), Newest: r.GetNewest(),
+		Level: level.Told(r.GetLevel()), Remote: isRemote(ctx), Newest: r.GetNewest(), Location: clusterview.DiskLocation(r.GetLocation()),
 		DirReport: topology.DirReport{
 			Run: r.GetRun(), Origin: r.GetLogOrigin(), Position: max(r.GetLogOrigin(), r.GetLogPosition()), OriginOnly: r.GetLogPosition() == 0,
 			Generation: r.GetGeneration(), From: remoteAddress(ctx),
@@ -87,7 +87,7 @@ func (n *nodeServer) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkse
 		ID: layout.ChunkserverID(r.GetId()), Cluster: cluster, Address: r.GetAddress(), AdminAddress: r.GetAdminAddress(),
 		Version: r.GetVersion(), Level: level.Told(r.GetLevel()), Time: wallTime(r.GetTimeUnixMs()), Capacity: r.GetCapacity(), Used: r.GetUsed(),
 		DiskError: r.GetDiskError(), Disk: clusterview.DiskHealth(r.GetDisk()), Space: clusterview.DiskSpace(r.GetSpace()), Revision: r.GetElectionRevision(),
-		Stopping: r.GetStopping(), Lost: clusterview.LostReport(r),
+		Stopping: r.GetStopping(), Lost: clusterview.LostReport(r), Location: clusterview.DiskLocation(r.GetLocation()),
 		DirReport: topology.DirReport{
 			Run: r.GetRun(), Origin: r.GetLogOrigin(), Position: r.GetLogPosition(), Generation: r.GetGeneration(), From: remoteAddress(ctx),
 		},

@@ -7,6 +7,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -35,7 +36,8 @@ func (a *adminServer) ShowChunkserver(ctx context.Context, r *metav1.ShowChunkse
 
 func (a *adminServer) DrainChunkserver(ctx context.Context, r *metav1.DrainChunkserverRequest) (*metav1.Chunkserver, error) {
 	id := layout.ChunkserverID(r.GetId())
-	if err := termOf(ctx).Topology.Chunkservers.Drain(ctx, id, r.GetCancel()); err != nil && !alreadyApplied(ctx, err) {
+	o := topology.DrainOptions{Cancel: r.GetCancel(), IfPossible: r.GetIfPossible(), Remove: r.GetRemove(), IfDispensable: r.GetRemove()}
+	if err := termOf(ctx).Topology.Chunkservers.DrainWith(ctx, id, o); err != nil && !alreadyApplied(ctx, err) {
 		return nil, err
 	}
 	return clusterview.Chunkserver(a.s.viewOf(ctx).Servers[id]), nil

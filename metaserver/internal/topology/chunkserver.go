@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -9,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/blockdev"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
@@ -45,6 +47,10 @@ type ChunkserverRecord struct {
 	DrainUnixMs   int64 `json:"drain_unix_ms,omitempty"`
 	// Generation is a lower bound of the data directory's generation; see DirReport.
 	Generation uint64 `json:"generation,omitempty"`
+	// Removing means that the chunkserver is removed once it is drained and down.
+	Removing bool `json:"removing,omitempty"`
+	// Location is nil until the chunkserver has reported it. Earlier releases ignore it.
+	Location *blockdev.Location `json:"location,omitempty"`
 }
 
 // generationStep is how far the generation advances before a chunkserver's record is stored again. A metaserver that
@@ -67,6 +73,8 @@ type server struct {
 	disk           placement.Disk
 	space          Space
 	slow           placement.Slowness
+	// location is the last one reported. Tick copies it to rec.
+	location *blockdev.Location
 	// dir is the data directory, and kept its stored state.
 	dir      DataDir
 	kept     DirState
@@ -81,7 +89,7 @@ type server struct {
 
 func newServer(rec *ChunkserverRecord) *server {
 	return &server{
-		rec: rec, capacity: rec.Capacity, dir: DataDir{DirState: DirState{ID: rec.ID, Generation: rec.Generation}},
+		rec: rec, location: rec.Location, capacity: rec.Capacity, dir: DataDir{DirState: DirState{ID: rec.ID, Generation: rec.Generation}},
 		copysets: map[layout.CopysetID]struct{}{}, missing: map[layout.CopysetID]time.Time{},
 	}
 }
@@ -193,6 +201,7 @@ type Registration struct {
 	Version               string
 	Level                 level.Level
 	Capacity              uint64
+	Location              *blockdev.Location
 	DirReport
 	// Newest is true if an administrator confirms that no newer copy of the directory exists.
 	Newest bool
@@ -312,13 +321,16 @@ func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.Chunk
 	}
 	rec := &ChunkserverRecord{
 		ID: id, UUID: r.UUID, Address: r.Address, AdminAddress: r.AdminAddress,
-		Pool: r.Pool, Zone: r.Zone, Server: r.Server, Capacity: r.Capacity, Generation: r.Generation,
+		Pool: r.Pool, Zone: r.Zone, Server: r.Server, Capacity: r.Capacity, Generation: r.Generation, Location: r.Location,
 	}
 	ss.mu.Lock()
 	old := ss.mu.servers[id]
 	if old != nil {
 		rec.Draining, rec.Generation = old.rec.Draining, max(r.Generation, old.dir.Generation)
-		rec.DrainCopysets, rec.DrainUnixMs = old.rec.DrainCopysets, old.rec.DrainUnixMs
+		rec.DrainCopysets, rec.DrainUnixMs, rec.Removing = old.rec.DrainCopysets, old.rec.DrainUnixMs, old.rec.Removing
+		if r.Location == nil || r.Location.Equal(old.rec.Location) {
+			rec.Location = old.rec.Location
+		}
 		err = ss.claim(old, &r.DirReport, r.Address)
 	}
 	ss.mu.Unlock()
@@ -340,7 +352,7 @@ func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.Chunk
 			ss.mu.registered = ss.t.o.Now()
 			ss.t.Copysets.involve(s)
 		}
-		s.rec, s.version, s.level = rec, r.Version, r.Level
+		s.rec, s.version, s.level, s.location = rec, r.Version, r.Level, rec.Location
 		if s.beat.IsZero() { // heartbeats exclude the reserve, and so report less
 			s.capacity = r.Capacity
 		}
@@ -364,6 +376,7 @@ type Heartbeat struct {
 	DiskError      string
 	Disk           placement.Disk
 	Space          Space
+	Location       *blockdev.Location
 	DirReport
 	// Revision is the highest election revision that the chunkserver has persisted.
 	Revision int64
@@ -512,7 +525,7 @@ func (ss *Chunkservers) take(s *server, b *Heartbeat) bool {
 	}
 	s.beat, s.wall, s.up = now, now, true
 	s.version, s.level, s.used, s.revision, s.disk = b.Version, b.Level, b.Used, b.Revision, b.Disk
-	s.space = b.Space
+	s.space, s.location = b.Space, cmp.Or(b.Location, s.location)
 	s.dir.Observe(&b.DirReport, now)
 	if b.Capacity > 0 {
 		s.capacity = b.Capacity
@@ -561,33 +574,6 @@ func (ss *Chunkservers) state(s *server) *placement.Server {
 		out.Down = ss.t.o.Now().Sub(last)
 	}
 	return out
-}
-
-// Drain starts or cancels moving all replicas off a chunkserver.
-func (ss *Chunkservers) Drain(ctx context.Context, id layout.ChunkserverID, cancel bool) error {
-	err := ss.t.w.Update(ctx, func(x *metastore.Tx) error {
-		ss.mu.RLock()
-		defer ss.mu.RUnlock()
-		s := ss.mu.servers[id]
-		if s == nil {
-			return apierr.New(apierr.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", id)
-		}
-		rec := *s.rec
-		if rec.Draining == !cancel {
-			return nil
-		}
-		if rec.Draining, rec.DrainCopysets, rec.DrainUnixMs = !cancel, 0, 0; !cancel {
-			rec.DrainCopysets, rec.DrainUnixMs = len(s.copysets), ss.t.o.Now().UnixMilli()
-		}
-		x.Put(chunkserverTable, key(uint64(id)), &rec)
-		x.Apply(func() {
-			s.rec = &rec
-			ss.t.planner.hurryLocked()
-		})
-		return nil
-	})
-	ss.t.wake()
-	return err
 }
 
 // Addresses returns the addresses of all registered chunkservers.

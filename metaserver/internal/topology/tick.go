@@ -79,7 +79,13 @@ func (t *Topology) Tick(ctx context.Context) error {
 	}
 	err := t.planner.run(ctx)
 	t.measure()
-	return err
+	if err != nil {
+		return err
+	}
+	if err := t.Chunkservers.removeDrained(ctx); err != nil {
+		return err
+	}
+	return t.Chunkservers.storeLocations(ctx)
 }
 
 // downs marks chunkservers and gateways without recent heartbeats as down.

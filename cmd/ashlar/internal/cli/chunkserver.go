@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,6 +40,53 @@ type chunkserverOut struct {
 	ClockSkewMs         int64         `json:"clock_skew_ms"`
 	LastHeartbeatUnixMs int64         `json:"last_heartbeat_unix_ms"`
 	AdminAddress        string        `json:"admin_address"`
+	// Location is null for a chunkserver of an earlier release.
+	Location *locationOut `json:"location"`
+	// Removing means that the chunkserver is removed automatically once it is drained and down.
+	Removing bool `json:"removing"`
+}
+
+// locationOut identifies a disk in JSON. See metav1.DiskLocation for the fields.
+type locationOut struct {
+	Machine string     `json:"machine"`
+	Dir     string     `json:"dir"`
+	Device  string     `json:"device"`
+	Drives  []driveOut `json:"drives"`
+	Summary string     `json:"summary"`
+}
+
+type driveOut struct {
+	Device string `json:"device"`
+	Model  string `json:"model"`
+	Serial string `json:"serial"`
+}
+
+func newLocationOut(l *metav1.DiskLocation) *locationOut {
+	if l == nil {
+		return nil
+	}
+	out := &locationOut{Machine: l.GetMachine(), Dir: l.GetDir(), Device: l.GetDevice(), Drives: []driveOut{}, Summary: l.GetSummary()}
+	for _, d := range l.GetDrives() {
+		out.Drives = append(out.Drives, driveOut{Device: d.GetDevice(), Model: d.GetModel(), Serial: d.GetSerial()})
+	}
+	return out
+}
+
+// text describes the location in a line.
+func (l *locationOut) text() string {
+	if l == nil {
+		return "-"
+	}
+	return l.Summary
+}
+
+func (l *locationOut) table(w io.Writer) {
+	writeField(w, "Machine", format.OrDash(l.Machine))
+	writeField(w, "Directory", l.Dir)
+	writeField(w, "Device", format.OrDash(l.Device))
+	for _, d := range l.Drives {
+		writeField(w, "Drive", fmt.Sprintf("%s, model %s, serial %s", d.Device, cmp.Or(d.Model, "unknown"), cmp.Or(d.Serial, "unknown")))
+	}
 }
 
 // diskOut holds a disk's latencies over the last few seconds, in JSON. They are 0 if there were no operations.
@@ -91,6 +139,8 @@ func (c chunkserverOut) diskState() string {
 	switch {
 	case c.DiskError != "":
 		return "failed"
+	case c.State == "down":
+		return "unknown"
 	case c.DiskSlow != "":
 		return "slow"
 	}
@@ -104,6 +154,7 @@ func newChunkserverOut(c *metav1.Chunkserver) chunkserverOut {
 		Leaders: c.GetLeaders(), DiskError: c.GetDiskError(), ClockSkewMs: c.GetClockSkewMs(),
 		LastHeartbeatUnixMs: c.GetLastHeartbeatUnixMs(), AdminAddress: c.GetAdminAddress(),
 		DiskSlow: c.GetDiskSlow(), Disk: newDiskOut(c.GetDisk()), Space: newDiskSpaceOut(c.GetSpace()), Silent: c.GetSilent(),
+		Location: newLocationOut(c.GetLocation()), Removing: c.GetRemoving(),
 	}
 	switch c.GetState() {
 	case metav1.ChunkserverState_CHUNKSERVER_STATE_UP:
@@ -132,16 +183,19 @@ func chunkserverList() *cobra.Command {
 			out = append(out, newChunkserverOut(c))
 		}
 		return s.Print(out, func(w io.Writer) {
-			writeRow(w, "ID", "ADDRESS", "STATE", "POOL", "ZONE", "USED", "CAPACITY", "COPYSETS", "LEADERS", "DISK", "HEARTBEAT")
+			writeRow(w, "ID", "ADDRESS", "STATE", "POOL", "ZONE", "USED", "CAPACITY", "COPYSETS", "LEADERS", "DISK", "HEARTBEAT", "LOCATION")
 			for _, c := range out {
 				writeRow(w, c.ID, c.Address, c.state(), c.Pool, c.Zone, format.Size(c.UsedBytes), format.Size(c.CapacityBytes), c.Copysets, c.Leaders,
-					c.diskState(), format.Age(c.LastHeartbeatUnixMs))
+					c.diskState(), format.Age(c.LastHeartbeatUnixMs), c.Location.text())
 			}
 		})
 	})
 	c.Long = c.Short + `.
 
-A chunkserver stores replicas on one disk. To add capacity, start another
+A chunkserver stores replicas on one disk. LOCATION has the machine, directory,
+device and serial number of that disk, also while the chunkserver is down.
+
+To add capacity, run "ashlar machine disk add" on a machine, or start another
 chunkserver: the cluster rebalances copysets onto it. If a chunkserver stays
 down for the metaserver's recover-after (10 minutes by default), its replicas
 are rebuilt on other chunkservers. "ashlar cluster tasks" shows the progress of
@@ -166,6 +220,9 @@ func (c chunkserverOut) table(w io.Writer) {
 	writeField(w, "Pool", c.Pool)
 	writeField(w, "Zone", c.Zone)
 	writeField(w, "Server", c.Server)
+	if c.Location != nil {
+		c.Location.table(w)
+	}
 	writeField(w, "Version", format.OrDash(c.Version))
 	writeField(w, "Space", format.Size(c.UsedBytes)+" of "+format.Size(c.CapacityBytes)+" in use")
 	if c.Space != nil {
@@ -178,6 +235,8 @@ func (c chunkserverOut) table(w io.Writer) {
 	switch {
 	case c.DiskError != "":
 		writeField(w, "Disk", "failed: "+c.DiskError)
+	case c.State == "down":
+		writeField(w, "Disk", c.diskState())
 	case c.DiskSlow != "":
 		writeField(w, "Disk", "slow: "+c.DiskSlow+"; "+c.Disk.text())
 	default:
@@ -252,8 +311,9 @@ func chunkserverDrain() *cobra.Command {
 	c.Long = c.Short + `.
 
 The replicas are moved in the background, while I/O continues. To decommission a
-chunkserver or replace its disk, drain it, stop it, and run
-"ashlar chunkserver remove".`
+chunkserver or replace its disk, run "ashlar machine disk remove" on its
+machine, which also drains it. If the chunkserver was started by hand, drain it,
+stop it, and run "ashlar chunkserver remove".`
 	c.Example = "  ashlar chunkserver drain 3\n  ashlar chunkserver drain 3 --cancel"
 	c.Flags().BoolVar(&q.Cancel, "cancel", false, "cancel the drain")
 	c.Flags().BoolVar(&wait, "wait", false, "wait for completion and show progress (--timeout then defaults to 6h)")

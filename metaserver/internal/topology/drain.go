@@ -1,0 +1,161 @@
+package topology
+
+import (
+	"context"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// DrainOptions modify a drain.
+type DrainOptions struct {
+	// Cancel ends a drain, and the removal after it.
+	Cancel bool
+	// Remove removes the chunkserver once it is down and no copyset needs it.
+	Remove bool
+	// IfPossible refuses the drain unless the other chunkservers can take all replicas.
+	IfPossible bool
+	// IfDispensable refuses the drain unless the chunkserver may be stopped now.
+	IfDispensable bool
+}
+
+// Drain starts or cancels moving all replicas off a chunkserver.
+func (ss *Chunkservers) Drain(ctx context.Context, id layout.ChunkserverID, cancel bool) error {
+	return ss.DrainWith(ctx, id, DrainOptions{Cancel: cancel})
+}
+
+// DrainWith is Drain with options.
+func (ss *Chunkservers) DrainWith(ctx context.Context, id layout.ChunkserverID, o DrainOptions) error {
+	err := ss.t.w.Update(ctx, func(x *metastore.Tx) error {
+		ss.mu.RLock()
+		defer ss.mu.RUnlock()
+		s := ss.mu.servers[id]
+		if s == nil {
+			return apierr.New(apierr.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", id)
+		}
+		if err := ss.checkDrain(s, o); err != nil {
+			return err
+		}
+		rec := *s.rec
+		switch {
+		case o.Cancel:
+			rec.Draining, rec.DrainCopysets, rec.DrainUnixMs = false, 0, 0
+		case !rec.Draining:
+			rec.Draining, rec.DrainCopysets, rec.DrainUnixMs = true, len(s.copysets), ss.t.o.Now().UnixMilli()
+		}
+		if rec.Removing = !o.Cancel && (rec.Removing || o.Remove); rec == *s.rec {
+			return nil
+		}
+		x.Put(chunkserverTable, key(uint64(id)), &rec)
+		x.Apply(func() {
+			s.rec = &rec
+			ss.t.planner.hurryLocked()
+		})
+		return nil
+	})
+	ss.t.wake()
+	return err
+}
+
+// checkDrain tests the conditions of a drain. The caller holds the lock.
+func (ss *Chunkservers) checkDrain(s *server, o DrainOptions) error {
+	if o.Cancel || !o.IfPossible && !o.IfDispensable {
+		return nil
+	}
+	if now := ss.t.o.Now(); ss.t.young(now) {
+		for _, other := range ss.mu.servers {
+			if other.beat.IsZero() {
+				return ss.t.tooYoung(now)
+			}
+		}
+	}
+	c := ss.t.state()
+	if o.IfDispensable {
+		if err := dispensable(s, c); err != nil {
+			return err
+		}
+	}
+	if o.IfPossible {
+		return drainable(s, c)
+	}
+	return nil
+}
+
+// dispensable returns why a chunkserver must not be stopped for good. One that works has to be unneeded. One that does
+// not work can be given up if its replicas can be rebuilt, even if no disk is available for that yet.
+func dispensable(s *server, c *placement.Cluster) error {
+	if s.up && s.diskError == "" {
+		return Needed(*s.rec, c.Copysets)
+	}
+	for _, cs := range c.Copysets {
+		if !cs.Record.Holds(s.rec.ID) {
+			continue
+		}
+		voters, live := 0, 0
+		for _, p := range cs.Record.Peers {
+			if p.Role != placement.Voter {
+				continue
+			}
+			voters++
+			if on, r := c.Servers[p.Chunkserver], cs.Reports[p.Chunkserver]; on != nil && on.Up && on.DiskError == "" && r != nil && r.Peer == p.ID && r.Error == "" {
+				live++
+			}
+		}
+		if live <= voters/2 {
+			return apierr.New(apierr.Precondition, "copyset %d has no quorum without chunkserver %d, so its disk may have the only copy of some data: "+
+				"keep the disk, and follow the advice of ashlar cluster status", cs.Record.ID, s.rec.ID)
+		}
+	}
+	return nil
+}
+
+// drainable returns why the other chunkservers cannot take the replicas of s. It modifies c.
+func drainable(s *server, c *placement.Cluster) error {
+	id := s.rec.ID
+	c.Servers[id].Draining = true
+	all := placement.Violations(c)
+	blocked := func(b placement.Blocker) bool {
+		return slices.ContainsFunc(all, func(v placement.Violation) bool { return v.Chunkserver == id && v.Blocker == b })
+	}
+	switch {
+	case blocked(placement.NoZone):
+		return apierr.New(apierr.Precondition, "the data of chunkserver %d has nowhere to go, because no other chunkserver is up in a zone that lacks a replica: "+
+			"first add a disk to pool %q in zone %s", id, s.rec.Pool, s.rec.Zone)
+	case blocked(placement.NoSpace):
+		return apierr.New(apierr.Precondition, "the data of chunkserver %d has nowhere to go, because the other disks would be more than %d %% full: "+
+			"first free space (ashlar cluster space), or add a disk to pool %q in zone %s", id, placement.FullShare, s.rec.Pool, s.rec.Zone)
+	case blocked(placement.NoQuorum) && slices.ContainsFunc(c.Copysets, func(cs *placement.CopysetState) bool {
+		voters, live := cs.Voters(c)
+		return cs.Record.Holds(id) && live <= voters/2 // not just an election
+	}):
+		return apierr.New(apierr.Precondition, "the data of chunkserver %d cannot move, because copysets have no quorum: see ashlar cluster status", id)
+	}
+	return nil
+}
+
+// removeDrained removes the chunkservers whose drain had the option Remove, once that is safe.
+func (ss *Chunkservers) removeDrained(ctx context.Context) error {
+	var removed layout.ChunkserverID
+	err := ss.t.w.Update(ctx, func(x *metastore.Tx) error {
+		ss.mu.RLock()
+		defer ss.mu.RUnlock()
+		for id, s := range ss.mu.servers {
+			if s.rec.Removing && !s.up && ss.removable(s) == nil {
+				removed = id
+				ss.remove(x, s)
+				break
+			}
+		}
+		return nil
+	})
+	if err == nil && removed != 0 {
+		ss.t.o.Log.Info("drained chunkserver removed", zap.Uint64("chunkserver", uint64(removed)))
+		ss.t.o.Changed()
+	}
+	return err
+}
