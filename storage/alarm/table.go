@@ -32,12 +32,14 @@ var (
 	})
 )
 
+const replaceDisk = "replace the disk with ashlar machine disk remove and add or, if the chunkserver was started by hand, start it with an empty directory."
+
 // Chunkservers and their disks.
 var (
 	ChunkserverDown = row(Kind{
 		ID: "chunkserver-down", Severity: Warning, Title: "A chunkserver is down",
 		Text:   "Chunkserver {chunkserver} ({disk}) is down, {since}.",
-		Remedy: "Restart the chunkserver. If its disk is lost, replace the disk and start the chunkserver with an empty directory.",
+		Remedy: "Restart the chunkserver. If its disk is lost, " + replaceDisk,
 	})
 	ChunkserverReplaced = row(Kind{
 		ID: "chunkserver-replaced", Severity: Warning, Title: "A chunkserver has lost its data directory",
@@ -48,7 +50,7 @@ var (
 	NoChunkservers = row(Kind{
 		ID: "no-chunkservers", Severity: Warning, Title: "There are no chunkservers",
 		Text:   "No chunkserver has registered.",
-		Remedy: "Start chunkservers in one zone per replica (three by default), with the metaservers' addresses in their configuration.",
+		Remedy: "Add disks (ashlar machine disk add). Chunkservers that are started by hand need the metaservers' addresses in their configuration.",
 	})
 	ChunkserverClock = row(Kind{
 		ID: "chunkserver-clock", Severity: Warning, Title: "A chunkserver's clock is off",
@@ -75,7 +77,7 @@ var (
 	DiskFailed = row(Kind{
 		ID: "disk-failed", Severity: Warning, Title: "A disk has failed",
 		Text:   "The disk of chunkserver {chunkserver} ({disk}) has failed: {cause}. {progress}.",
-		Remedy: "Replace the disk and start the chunkserver with an empty directory.",
+		Remedy: "On the chunkserver's machine, " + replaceDisk,
 	})
 	DiskSlow = row(Kind{
 		ID: "disk-slow", Severity: Warning, Title: "A disk is slow",

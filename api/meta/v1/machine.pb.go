@@ -417,8 +417,10 @@ type MachineDisk struct {
 	// state is ok, slow, draining, failed, replaced, down or unknown.
 	State string `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
 	// capacity and used are as in Chunkserver.
-	Capacity      uint64 `protobuf:"varint,5,opt,name=capacity,proto3" json:"capacity,omitempty"`
-	Used          uint64 `protobuf:"varint,6,opt,name=used,proto3" json:"used,omitempty"`
+	Capacity uint64 `protobuf:"varint,5,opt,name=capacity,proto3" json:"capacity,omitempty"`
+	Used     uint64 `protobuf:"varint,6,opt,name=used,proto3" json:"used,omitempty"`
+	// location is as in Chunkserver.
+	Location      *DiskLocation `protobuf:"bytes,170,opt,name=location,proto3" json:"location,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -493,6 +495,13 @@ func (x *MachineDisk) GetUsed() uint64 {
 		return x.Used
 	}
 	return 0
+}
+
+func (x *MachineDisk) GetLocation() *DiskLocation {
+	if x != nil {
+		return x.Location
+	}
+	return nil
 }
 
 // LostPath is a session that a host had with a gateway when that gateway went down.
@@ -662,7 +671,7 @@ var File_api_meta_v1_machine_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_machine_proto_rawDesc = "" +
 	"\n" +
-	"\x19api/meta/v1/machine.proto\x12\x0eashlar.meta.v1\x1a\x16api/meta/v1/etcd.proto\"\x89\x02\n" +
+	"\x19api/meta/v1/machine.proto\x12\x0eashlar.meta.v1\x1a\x16api/meta/v1/disk.proto\x1a\x16api/meta/v1/etcd.proto\"\x89\x02\n" +
 	"\x14ReportMachineRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04zone\x18\x02 \x01(\tR\x04zone\x12\x18\n" +
@@ -694,14 +703,15 @@ const file_api_meta_v1_machine_proto_rawDesc = "" +
 	"\x05error\x18\b \x01(\tR\x05error\x12\x1a\n" +
 	"\brestarts\x18\t \x01(\rR\brestarts\x12\x10\n" +
 	"\x03dir\x18\n" +
-	" \x01(\tR\x03dir\"\x9b\x01\n" +
+	" \x01(\tR\x03dir\"\xd6\x01\n" +
 	"\vMachineDisk\x12 \n" +
 	"\vchunkserver\x18\x01 \x01(\x04R\vchunkserver\x12\x10\n" +
 	"\x03dir\x18\x02 \x01(\tR\x03dir\x12\x12\n" +
 	"\x04pool\x18\x03 \x01(\tR\x04pool\x12\x14\n" +
 	"\x05state\x18\x04 \x01(\tR\x05state\x12\x1a\n" +
 	"\bcapacity\x18\x05 \x01(\x04R\bcapacity\x12\x12\n" +
-	"\x04used\x18\x06 \x01(\x04R\x04used\"\x92\x01\n" +
+	"\x04used\x18\x06 \x01(\x04R\x04used\x129\n" +
+	"\blocation\x18\xaa\x01 \x01(\v2\x1c.ashlar.meta.v1.DiskLocationR\blocation\"\x92\x01\n" +
 	"\bLostPath\x12\x1c\n" +
 	"\tinitiator\x18\x01 \x01(\tR\tinitiator\x12\x16\n" +
 	"\x06target\x18\x02 \x01(\tR\x06target\x12\x18\n" +
@@ -735,15 +745,17 @@ var file_api_meta_v1_machine_proto_goTypes = []any{
 	(*RemoveMetaserverRequest)(nil), // 6: ashlar.meta.v1.RemoveMetaserverRequest
 	(*RemoveMetaserverReply)(nil),   // 7: ashlar.meta.v1.RemoveMetaserverReply
 	(*EtcdOffer)(nil),               // 8: ashlar.meta.v1.EtcdOffer
+	(*DiskLocation)(nil),            // 9: ashlar.meta.v1.DiskLocation
 }
 var file_api_meta_v1_machine_proto_depIdxs = []int32{
 	2, // 0: ashlar.meta.v1.ReportMachineRequest.daemons:type_name -> ashlar.meta.v1.DaemonStatus
 	8, // 1: ashlar.meta.v1.ReportMachineRequest.etcd:type_name -> ashlar.meta.v1.EtcdOffer
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	9, // 2: ashlar.meta.v1.MachineDisk.location:type_name -> ashlar.meta.v1.DiskLocation
+	3, // [3:3] is the sub-list for method output_type
+	3, // [3:3] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_machine_proto_init() }
@@ -751,6 +763,7 @@ func file_api_meta_v1_machine_proto_init() {
 	if File_api_meta_v1_machine_proto != nil {
 		return
 	}
+	file_api_meta_v1_disk_proto_init()
 	file_api_meta_v1_etcd_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

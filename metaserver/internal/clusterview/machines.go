@@ -158,7 +158,9 @@ func (b *machineBuilder) addChunkservers() {
 			continue
 		}
 		zones, b.serving = append(zones, c.Zone), b.serving || c.Silent
-		b.out.Disks = append(b.out.Disks, &metav1.MachineDisk{Chunkserver: uint64(id), Pool: c.Pool, State: b.diskState(c), Capacity: c.Capacity, Used: c.Used})
+		b.out.Disks = append(b.out.Disks, &metav1.MachineDisk{
+			Chunkserver: uint64(id), Pool: c.Pool, State: b.diskState(c), Capacity: c.Capacity, Used: c.Used, Location: locationMessage(c.Location),
+		})
 		if !retired(c) && c.Successor == 0 {
 			b.add(&metav1.MachineDaemon{Role: roleChunkserver, Chunkserver: uint64(id), Address: c.Address}, c.Up || c.Silent, c.Version, c.Last, c.Seen)
 		}

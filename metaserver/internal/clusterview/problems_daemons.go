@@ -51,7 +51,7 @@ func (p *problems) chunkserverProblems() {
 // downRemedy returns the remedy for a chunkserver that is down.
 func (p *View) downRemedy(c topology.Chunkserver) string {
 	if c.Copysets == 0 && p.removable(c) {
-		return fmt.Sprintf("Restart chunkserver %d or, if it is permanently gone, remove it (ashlar chunkserver remove %d).", c.ID, c.ID)
+		return fmt.Sprintf("Restart chunkserver %d or, if it is permanently gone, remove it (%s).", c.ID, p.commandFor(c, "remove"))
 	}
 	return cmp.Or(p.remedy(p.violationsOn(c.ID)), fmt.Sprintf("Restart chunkserver %d.", c.ID))
 }
@@ -71,7 +71,7 @@ func (p *View) retiredNotes() (out []string) {
 		if c.Removing {
 			next = "It is removed automatically once all replicas of its former copysets are up and have stored the change."
 		} else if p.removable(c) {
-			next = fmt.Sprintf("If it is permanently gone, remove it (ashlar chunkserver remove %d).", c.ID)
+			next = fmt.Sprintf("If it is permanently gone, remove it (%s).", p.commandFor(c, "remove"))
 		}
 		out = append(out, fmt.Sprintf("Chunkserver %d (%s) is down and has no replicas left. %s", c.ID, diskName(c), next))
 	}
@@ -92,6 +92,8 @@ func (p *problems) upProblems(c topology.Chunkserver) {
 	p.drainProblems(c)
 	if c.Strays > 0 {
 		p.raise(alarm.Strays, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": c.Strays})
+		p.adviseManaged(c, "Bring all chunkservers up, so that the metadata can be completed. If this is then the only alarm left, "+swapDisk+
+			" Keep the old disk until you have checked your volumes.")
 	}
 }
 
@@ -165,14 +167,17 @@ func (p *problems) diskProblems() {
 		switch {
 		case c.DiskError != "" && c.Up:
 			p.raise(alarm.DiskFailed, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "cause": c.DiskError, "progress": p.moving(c)})
+			p.advise(capital(p.replaceDisk(c)) + ".")
 		case c.Slow != "" && c.Up:
 			p.raise(alarm.DiskSlow, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "cause": c.Slow})
+			p.adviseManaged(c, "Check the disk, its controller and other processes that use it. If it stays slow, "+swapDisk)
 		}
 		if n := p.m.Scrubs[c.ID].GetUnrepairable(); n > 0 && c.Up {
 			p.raise(alarm.BlocksDamaged, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": n})
 		}
 		if n := p.m.Scrubs[c.ID].GetUnreadable(); n > 0 && c.Up {
 			p.raise(alarm.IndexDamaged, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": n})
+			p.adviseManaged(c, capital(swapDisk))
 		}
 		if c.Capacity == 0 || deadDisk(c) {
 			continue
@@ -184,7 +189,10 @@ func (p *problems) diskProblems() {
 			p.raise(alarm.DiskNearlyFull, alarm.With{"chunkserver": c.ID, "zone": c.Zone, "disk": diskName(c), "percent": used})
 		case used >= fullPercent:
 			p.raise(alarm.DiskFilling, alarm.With{"chunkserver": c.ID, "zone": c.Zone, "disk": diskName(c), "percent": used})
+		default:
+			continue
 		}
+		p.adviseManaged(c, freeSpace)
 	}
 }
 

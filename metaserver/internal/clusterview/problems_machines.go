@@ -73,8 +73,12 @@ func daemonName(d *metav1.MachineDaemon) string {
 }
 
 func (p *problems) daemonFailing(m *metav1.Machine, d *metav1.MachineDaemon) {
+	name := daemonName(d)
+	if c := p.Servers[layout.ChunkserverID(d.GetChunkserver())]; c.Location != nil {
+		name += " (" + diskName(c) + ")"
+	}
 	p.raise(alarm.DaemonFailing, alarm.With{
-		"machine": m.GetName(), "daemon": daemonName(d), "cause": sentence(cmp.Or(d.GetError(), "it has exited several times within minutes")),
+		"machine": m.GetName(), "daemon": name, "cause": sentence(cmp.Or(d.GetError(), "it has exited several times within minutes")),
 	})
 	if c, ok := p.Servers[layout.ChunkserverID(d.GetChunkserver())]; ok && !c.Up && !p.young {
 		p.advise(cmp.Or(p.QuorumRemedy(c.ID), p.downRemedy(c)))

@@ -65,14 +65,14 @@ func (p *View) remedy(vs []placement.Violation) string {
 	case placement.NotExplicit:
 		return p.surplusRemedy(v)
 	case placement.RecoveryOff:
-		return fmt.Sprintf("Restart chunkserver %d or, if its disk is lost, drain it (ashlar chunkserver drain %d).", s.ID, s.ID)
+		return fmt.Sprintf("Restart chunkserver %d or, if its disk is lost, drain it (%s).", s.ID, p.commandFor(s, "drain"))
 	case placement.Waiting:
 		if !down {
 			return "If the replicas do not recover within a minute, they are rebuilt automatically."
 		}
 		wait := p.Cluster.Placement.Limits.RecoverAfter - p.Cluster.Placement.Servers[s.ID].Down
 		return fmt.Sprintf("Restart chunkserver %d. Otherwise its replicas are rebuilt in %s. If its disk is lost, drain it to rebuild them now "+
-			"(ashlar chunkserver drain %d).", s.ID, roughly(wait), s.ID)
+			"(%s).", s.ID, roughly(wait), p.commandFor(s, "drain"))
 	case placement.Unblocked:
 		return p.progress(v)
 	}
@@ -88,7 +88,8 @@ func (p *View) remedy(vs []placement.Violation) string {
 // zoneRemedy returns the remedy for a violation whose replica no chunkserver can take.
 func (p *View) zoneRemedy(v placement.Violation) string {
 	add := p.addChunkserver(v)
-	switch s, known := p.Servers[v.Chunkserver]; {
+	s, known := p.Servers[v.Chunkserver]
+	switch d, managed := p.managed(s); {
 	case !known && v.Peer == 0:
 		pool, n := p.Cluster.Placement.Pools[v.Pool], max(p.copysets[v.Copyset].Voters, len(p.zones(v.Pool)))
 		if n -= 1 - n%2; n < pool.Replicas && pool.Explicit && n >= p.mostVoters(v.Pool) {
@@ -97,13 +98,17 @@ func (p *View) zoneRemedy(v placement.Violation) string {
 	case !known || s.Successor != 0:
 	case s.Draining && s.Up && s.DiskError == "":
 		return fmt.Sprintf("%s, or cancel the drain (ashlar chunkserver drain %d --cancel).", capital(add), s.ID)
+	case managed && (s.DiskError != "" || !s.Up && (s.Draining || d.dir == "")):
+		return capital(p.replaceDisk(s)) + "."
 	case !s.Up && s.Draining:
 	case !s.Up:
-		return fmt.Sprintf("Restart chunkserver %d. If its disk is lost, replace the disk and start the chunkserver with an empty directory: %s.", s.ID, obstacle(v))
+		return fmt.Sprintf("Restart chunkserver %d. If its disk is lost, %s: %s.", s.ID, p.replaceDisk(s), obstacle(v))
 	case s.DiskError != "":
 		return fmt.Sprintf("Replace the disk, and start chunkserver %d with an empty directory.", s.ID)
 	case v.Rule == placement.RuleZones:
 		return fmt.Sprintf("%s. If a chunkserver's zone is wrong, correct the setting and restart it.", capital(add))
+	case v.Rule == placement.RulePool && d.dir != "":
+		return fmt.Sprintf("Set pool: %s for the disk %s in machine.yaml on %s, or %s.", v.Pool, d.dir, d.machine, add)
 	case v.Rule == placement.RulePool:
 		return fmt.Sprintf("Restart chunkserver %d with the setting pool: %s, or %s.", s.ID, v.Pool, add)
 	}

@@ -99,7 +99,13 @@ func (p *View) bringBack(ids []layout.ChunkserverID) string {
 func (p *View) giveUp(ids []layout.ChunkserverID) string {
 	text := fmt.Sprintf("If %s permanently lost, ", one(len(ids), "that disk is", "those disks are"))
 	if up := slices.DeleteFunc(slices.Clone(ids), func(id layout.ChunkserverID) bool { return !p.Servers[id].Up }); len(up) > 0 {
-		text += "stop " + chunkserverList(up) + " and "
+		text += "stop " + chunkserverList(up)
+		for _, id := range up {
+			if d, _ := p.managed(p.Servers[id]); d.dir != "" {
+				text += fmt.Sprintf(" (on %s: ashlar machine disk remove %s --force)", d.machine, d.dir)
+			}
+		}
+		text += " and "
 	}
 	return text
 }

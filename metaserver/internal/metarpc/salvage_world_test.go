@@ -63,6 +63,7 @@ type siteDisk struct {
 	deaf       bool
 	lost, told []uint64
 	replicas   map[uint64]*siteReplica
+	location   *metav1.DiskLocation
 }
 
 type siteReplica struct {
@@ -238,7 +239,7 @@ func (w *site) leads(copyset uint64, r *siteReplica) bool {
 }
 
 func (w *site) beat(d *siteDisk) {
-	q := &metav1.ChunkserverHeartbeatRequest{Id: d.id, Level: uint32(level.Newest), Capacity: 1 << 40}
+	q := &metav1.ChunkserverHeartbeatRequest{Id: d.id, Level: uint32(level.Newest), Capacity: 1 << 40, Location: d.location}
 	for _, id := range d.lost {
 		if slices.Contains(d.told, id) {
 			q.LostKnown, q.LostSum = q.GetLostKnown()+1, q.GetLostSum()+id

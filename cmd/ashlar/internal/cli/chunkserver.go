@@ -80,6 +80,14 @@ func (l *locationOut) text() string {
 	return l.Summary
 }
 
+// suffix returns the location in parentheses, to follow other text, or "" if it is unknown.
+func (l *locationOut) suffix() string {
+	if l == nil {
+		return ""
+	}
+	return " (" + l.Summary + ")"
+}
+
 func (l *locationOut) table(w io.Writer) {
 	writeField(w, "Machine", format.OrDash(l.Machine))
 	writeField(w, "Directory", l.Dir)

@@ -151,7 +151,8 @@ func TestDamageIsShown(t *testing.T) {
 	}
 	f.damaged = true
 	out, _, err = run(t, f.address, "cluster", "status")
-	if err != nil || !strings.Contains(out, "Chunkserver 4 has damaged blocks that no replica could repair: 1.") || strings.Contains(out, "healthy") {
+	if err != nil || !strings.Contains(out, "Chunkserver 4 ("+f.address+") has damaged blocks that no replica could repair: 1.") ||
+		strings.Contains(out, "healthy") {
 		t.Errorf("%v\n%s", err, out)
 	}
 	out, _, err = run(t, f.address, "chunkserver", "show", "4")

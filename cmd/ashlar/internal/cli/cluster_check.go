@@ -57,6 +57,7 @@ func newAlarmsOut(all []*metav1.Alarm) []alarmOut {
 // addDamage replaces the alarms about disk damage with what the chunkservers report directly. Their heartbeats may be a
 // second old, and in the first release do not include damage.
 func (o *statusOut) addDamage(scrubs map[uint64]*scrubOut) {
+	reported := slices.Clone(o.Alarms)
 	o.Alarms = slices.DeleteFunc(o.Alarms, func(a alarmOut) bool {
 		old := scrubs[a.Chunkserver] != nil && (a.ID == alarm.BlocksDamaged.ID || a.ID == alarm.IndexDamaged.ID)
 		if old {
@@ -65,15 +66,22 @@ func (o *statusOut) addDamage(scrubs map[uint64]*scrubOut) {
 		return old
 	})
 	for _, c := range o.Chunkservers {
+		disk := c.Address
+		if c.Location != nil {
+			disk += ", " + c.Location.Summary
+		}
 		add := func(a alarm.Alarm) {
+			if i := slices.IndexFunc(reported, func(r alarmOut) bool { return r.ID == a.Kind.ID && r.Chunkserver == c.ID }); i >= 0 {
+				a = a.WithRemedy(reported[i].Remedy) // the metaserver knows whether the machine is supervised
+			}
 			o.Problems = append(o.Problems, a.String())
 			o.Alarms = append(o.Alarms, alarmOut{ID: a.Kind.ID, Severity: string(a.Kind.Severity), Title: a.Kind.Title, Text: a.Text(), Remedy: a.Remedy(), Chunkserver: c.ID})
 		}
 		if s := scrubs[c.ID]; s != nil && len(s.Unrepairable) > 0 {
-			add(alarm.BlocksDamaged.Raise(alarm.With{"chunkserver": c.ID, "count": len(s.Unrepairable)}))
+			add(alarm.BlocksDamaged.Raise(alarm.With{"chunkserver": c.ID, "disk": disk, "count": len(s.Unrepairable)}))
 		}
 		if s := scrubs[c.ID]; s != nil && s.Last.SkippedChunks > 0 {
-			add(alarm.IndexDamaged.Raise(alarm.With{"chunkserver": c.ID, "count": s.Last.SkippedChunks}))
+			add(alarm.IndexDamaged.Raise(alarm.With{"chunkserver": c.ID, "disk": disk, "count": s.Last.SkippedChunks}))
 		}
 	}
 	o.Healthy = len(o.Problems) == 0

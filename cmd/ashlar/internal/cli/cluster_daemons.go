@@ -41,8 +41,8 @@ func (o *statusOut) daemonRows() (rows []daemonRow) {
 		rows = append(rows, daemonRow{"etcd", m.Endpoint[strings.LastIndex(m.Endpoint, "/")+1:], "Etcd " + m.Endpoint, state})
 	}
 	for _, c := range o.Chunkservers {
-		rows = append(rows, daemonRow{"chunkserver", fmt.Sprint(c.ID), fmt.Sprintf("Chunkserver %d", c.ID), fmt.Sprintf("%s, %s, zone %s, %s of %s in use",
-			c.Address, c.state(), c.Zone, format.Size(c.UsedBytes), format.Size(c.CapacityBytes))})
+		rows = append(rows, daemonRow{"chunkserver", fmt.Sprint(c.ID), fmt.Sprintf("Chunkserver %d", c.ID), fmt.Sprintf("%s, %s, zone %s, %s of %s in use%s",
+			c.Address, c.state(), c.Zone, format.Size(c.UsedBytes), format.Size(c.CapacityBytes), c.Location.suffix())})
 	}
 	for _, g := range o.Gateways {
 		text := format.List(g.Portals) + ", " + g.state()

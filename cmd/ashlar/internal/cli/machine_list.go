@@ -64,6 +64,8 @@ type listedDiskOut struct {
 	State         string `json:"state"`
 	CapacityBytes uint64 `json:"capacity_bytes"`
 	UsedBytes     uint64 `json:"used_bytes"`
+	// Location is null for a chunkserver of an earlier release.
+	Location *locationOut `json:"location"`
 }
 
 func newMachinesOut(all []*metav1.Machine) []machineStateOut {
@@ -79,7 +81,9 @@ func newMachinesOut(all []*metav1.Machine) []machineStateOut {
 			})
 		}
 		for _, d := range m.GetDisks() {
-			o.Disks = append(o.Disks, listedDiskOut{d.GetChunkserver(), d.GetDir(), d.GetPool(), d.GetState(), d.GetCapacity(), d.GetUsed()})
+			o.Disks = append(o.Disks, listedDiskOut{
+				d.GetChunkserver(), d.GetDir(), d.GetPool(), d.GetState(), d.GetCapacity(), d.GetUsed(), newLocationOut(d.GetLocation()),
+			})
 		}
 		out = append(out, o)
 	}
@@ -212,7 +216,11 @@ func (m *machineStateOut) table(w io.Writer) {
 		writeRow(w, "CHUNKSERVER", "STATE", "POOL", "USED", "CAPACITY", "DISK")
 	}
 	for _, d := range m.Disks {
-		writeRow(w, d.Chunkserver, d.State, d.Pool, format.Size(d.UsedBytes), format.Size(d.CapacityBytes), format.OrDash(d.Dir))
+		disk := format.OrDash(d.Dir)
+		if d.Location != nil {
+			disk = d.Location.Summary
+		}
+		writeRow(w, d.Chunkserver, d.State, d.Pool, format.Size(d.UsedBytes), format.Size(d.CapacityBytes), disk)
 	}
 }
 
