@@ -14,6 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // Tables of the store.
@@ -42,6 +43,11 @@ type Options struct {
 	// HasEtcd reports whether the embedded etcd runs on a machine. No metaserver can work without that machine's
 	// certificate.
 	HasEtcd func(machine string) bool
+	// Needed reports whether a machine that is leaving still has a member of the built-in etcd. It may be nil.
+	Needed func(machine string) bool
+	// Release gives up the gateways and chunkservers of a machine before its removal completes. It may be called several
+	// times, and may be nil.
+	Release func(ctx context.Context, machine string, chunkservers []layout.ChunkserverID) error
 	// CertificateEnd returns when this machine's certificate expires, or the zero time if it has none. It may be nil.
 	CertificateEnd func() time.Time
 	// Now is the clock. It defaults to time.Now.
@@ -74,6 +80,12 @@ func Open(ctx context.Context, o Options) (*Credentials, error) {
 	}
 	if o.HasEtcd == nil {
 		o.HasEtcd = func(string) bool { return false }
+	}
+	if o.Needed == nil {
+		o.Needed = func(string) bool { return false }
+	}
+	if o.Release == nil {
+		o.Release = func(context.Context, string, []layout.ChunkserverID) error { return nil }
 	}
 	if o.CertificateEnd == nil {
 		o.CertificateEnd = func() time.Time { return time.Time{} }

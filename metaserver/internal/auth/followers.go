@@ -67,7 +67,7 @@ func (r *Followers) Follow(ctx context.Context, from *trust.Caller, p *Report) (
 	}
 	m, ahead := c.Find(from.ID), p.Revision > c.State().Revision && !r.outrun.Load()
 	if m != nil && !ahead {
-		return m.Leaving, nil
+		return c.Removals.Stopping(m), nil
 	}
 	return false, c.update(ctx, func(x *metastore.Tx) error {
 		if ahead {

@@ -184,8 +184,8 @@ func (c *Credentials) Recertify(ctx context.Context, r *CertificateRequest, id s
 
 // taken returns the error for a name that m already has.
 func taken(m *Machine) error {
-	return apierr.New(apierr.Exists, "machine %s already exists at %s: choose another name (--name), or remove that machine first (ashlar machine remove %s)",
-		m.Name, m.From, m.Name)
+	return apierr.New(apierr.Exists, "machine %s already exists at %s: if this machine replaces it, first run ashlar machine remove %s on another machine; "+
+		"otherwise choose another name (--name)", m.Name, m.From, m.Name)
 }
 
 // Find returns the machine with the given id or name, or nil.

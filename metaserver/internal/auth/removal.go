@@ -9,6 +9,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 const (
@@ -19,18 +20,23 @@ const (
 	leaveTime = 3 * time.Second
 )
 
-// Removals removes machines in two steps. First their daemons are told to stop, so that hosts notice no pause. After
-// leaveTime the certificate is revoked, whether or not the daemons have stopped.
+// Removals removes machines in steps, each of which follows from the machine's record:
+//
+//  1. The record is marked as leaving, and the machine's member leaves the built-in etcd.
+//  2. Its daemons are told to stop, so that hosts notice no pause. They get leaveTime for that.
+//  3. Its chunkservers and gateways are given up (Options.Release).
+//  4. Its certificate is revoked and its record deleted, whether or not the daemons have stopped.
 type Removals struct {
 	c *Credentials
-	// since records when this term first saw that a machine is leaving. Only Run uses it.
+	// since records when this term first told a machine to stop. Only Run uses it.
 	since map[string]time.Time
 }
 
 // RemoveMachine starts removing the machine with the given name or id. check can veto the removal.
 func (rs *Removals) RemoveMachine(ctx context.Context, name string, check func(*Machine) error) error {
 	c := rs.c
-	return c.update(ctx, func(x *metastore.Tx) error {
+	var leaving Machine
+	err := c.update(ctx, func(x *metastore.Tx) error {
 		m := c.Find(name)
 		if m == nil {
 			return apierr.New(apierr.NotFound, "there is no machine %q: see ashlar machine list", name)
@@ -41,14 +47,49 @@ func (rs *Removals) RemoveMachine(ctx context.Context, name string, check func(*
 		if err := check(m); err != nil {
 			return err
 		}
-		if c.Followers.Complete() && len(c.Followers.Daemons(m.ID)) == 0 {
-			return rs.revoke(x, m.ID)
-		}
-		leaving := *m
+		leaving = *m
 		leaving.Leaving = true
 		c.putMachine(x, &leaving)
 		return nil
 	})
+	if err != nil || !rs.Stopping(&leaving) || !rs.silent(&leaving) {
+		return err
+	}
+	return rs.finish(ctx, &leaving)
+}
+
+// Stopping reports whether the daemons of a machine have to stop. m may be nil.
+func (rs *Removals) Stopping(m *Machine) bool { return m != nil && m.Leaving && !rs.c.o.Needed(m.ID) }
+
+// silent reports whether a machine has no daemons to stop.
+func (rs *Removals) silent(m *Machine) bool {
+	return rs.c.Followers.Complete() && len(rs.c.Followers.Daemons(m.ID)) == 0
+}
+
+// finish takes the last two steps of a removal. A machine that has joined again keeps its daemons.
+func (rs *Removals) finish(ctx context.Context, m *Machine) error {
+	c := rs.c
+	err := c.update(ctx, func(x *metastore.Tx) error {
+		if c.Find(m.ID) == nil {
+			return nil
+		}
+		if m.Leaving { // the turn keeps the chunkservers on this machine meanwhile
+			var ids []layout.ChunkserverID
+			for id, machine := range c.State().Chunkservers {
+				if machine == m.ID {
+					ids = append(ids, layout.ChunkserverID(id))
+				}
+			}
+			if err := c.o.Release(ctx, m.ID, ids); err != nil {
+				return err
+			}
+		}
+		return rs.revoke(x, m.ID)
+	})
+	if err == nil {
+		c.o.Log.Info("machine removed", zap.String("machine", m.Name), zap.String("id", m.ID))
+	}
+	return err
 }
 
 // revoke revokes a machine's certificates and deletes its record.
@@ -73,17 +114,17 @@ func (rs *Removals) revoke(x *metastore.Tx, id string) error {
 func (rs *Removals) step(ctx context.Context) error {
 	c, now := rs.c, rs.c.o.Now()
 	for _, m := range c.Machines() {
-		if m.Leaving && rs.since[m.ID].IsZero() {
+		stopping := rs.Stopping(m)
+		if stopping && rs.since[m.ID].IsZero() {
 			rs.since[m.ID] = now
 		}
-		if due := m.Leaving && now.Sub(rs.since[m.ID]) >= leaveTime; !due && !c.State().HasRemoved(m.ID) {
+		if due := stopping && (now.Sub(rs.since[m.ID]) >= leaveTime || rs.silent(m)); !due && !c.State().HasRemoved(m.ID) {
 			continue
 		}
-		if err := c.update(ctx, func(x *metastore.Tx) error { return rs.revoke(x, m.ID) }); err != nil {
+		if err := rs.finish(ctx, m); err != nil {
 			return err
 		}
 		delete(rs.since, m.ID)
-		c.o.Log.Info("machine removed", zap.String("machine", m.Name), zap.String("id", m.ID))
 	}
 	return nil
 }

@@ -76,6 +76,18 @@ func (p *View) MachineOf(id layout.ChunkserverID) *metav1.Machine {
 	return p.machines().byChunkserver[id]
 }
 
+// Leaving reports whether the machine with an id is being removed.
+func (p *View) Leaving(machine string) bool { return p.machines().byID[machine].GetLeaving() }
+
+// HasStandbyBesides reports whether a metaserver could take over on a machine that stays, other than the one with an id.
+func (p *View) HasStandbyBesides(machine string) bool {
+	return slices.ContainsFunc(p.Machines(), func(m *metav1.Machine) bool {
+		return m.GetId() != machine && !m.GetLeaving() && slices.ContainsFunc(m.GetKnownDaemons(), func(d *metav1.MachineDaemon) bool {
+			return d.GetRole() == roleMetaserver && d.GetState() == stateUp
+		})
+	})
+}
+
 // supervised reports whether any machine was set up with "ashlar setup".
 func (p *View) supervised() bool {
 	return slices.ContainsFunc(p.Machines(), (*metav1.Machine).GetSupervised)

@@ -11,8 +11,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
-	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -123,8 +121,7 @@ func (ts *trustServer) ReportMachine(ctx context.Context, r *metav1.ReportMachin
 	if err := t.Inventory.Report(from, r); err != nil {
 		return nil, err
 	}
-	m := t.Credentials.Find(from.ID)
-	return &metav1.ReportMachineReply{Leave: m != nil && m.Leaving}, nil
+	return &metav1.ReportMachineReply{Leave: t.Credentials.Removals.Stopping(t.Credentials.Find(from.ID))}, nil
 }
 
 // RemoveMetaserver implements metav1.AdminServer.
@@ -156,50 +153,4 @@ func (ts *trustServer) InviteMachine(ctx context.Context, r *metav1.InviteMachin
 // ListMachines implements metav1.TrustServer.
 func (ts *trustServer) ListMachines(ctx context.Context, _ *metav1.ListMachinesRequest) (*metav1.ListMachinesReply, error) {
 	return &metav1.ListMachinesReply{Machines: ts.s.viewOf(ctx).Machines()}, nil
-}
-
-// RemoveMachine implements metav1.TrustServer.
-func (ts *trustServer) RemoveMachine(ctx context.Context, r *metav1.RemoveMachineRequest) (*metav1.RemoveMachineReply, error) {
-	t := termOf(ctx)
-	err := t.Credentials.Removals.RemoveMachine(ctx, r.GetName(), func(m *auth.Machine) error {
-		if m.ID == ts.s.o.Identity.Machine().ID {
-			return apierr.New(apierr.Precondition, "the active metaserver runs on %s: stop it so that a metaserver on another machine takes over, "+
-				"then run the command there", m.Name)
-		}
-		if n := t.copysetsNeeding(m.ID); n > 0 && !r.GetForce() {
-			return apierr.New(apierr.Precondition, "%d copysets would have no quorum without the chunkservers of %s, and I/O would stall: "+
-				"drain those chunkservers first (ashlar chunkserver drain), or add --force", n, m.Name)
-		}
-		return nil
-	})
-	if err != nil && !alreadyApplied(ctx, err) {
-		return nil, err
-	}
-	return &metav1.RemoveMachineReply{}, nil
-}
-
-// copysetsNeeding returns the number of copysets with a voter on a machine and no quorum elsewhere.
-func (t *activeTerm) copysetsNeeding(machine string) (n int) {
-	v, s := t.Topology.View(), t.Credentials.State()
-	stays := map[layout.ChunkserverID]bool{}
-	for _, c := range v.Chunkservers {
-		m := t.Credentials.Find(s.Chunkservers[uint64(c.ID)])
-		stays[c.ID] = c.Up && c.DiskError == "" && (m == nil && s.Access != auth.AccessClosed || m != nil && !m.Leaving)
-	}
-	for _, c := range v.Copysets {
-		here, elsewhere := 0, 0
-		for _, p := range c.Record.Peers {
-			switch {
-			case p.Role != placement.Voter:
-			case s.Chunkservers[uint64(p.Chunkserver)] == machine:
-				here++
-			case stays[p.Chunkserver]:
-				elsewhere++
-			}
-		}
-		if here > 0 && elsewhere <= c.Voters/2 {
-			n++
-		}
-	}
-	return n
 }

@@ -263,7 +263,12 @@ func (n *nodeServer) ownChunkserver(ctx context.Context, id uint64) error {
 
 // bind records the machine of a chunkserver. If that fails, the next heartbeat retries.
 func (n *nodeServer) bind(ctx context.Context, id layout.ChunkserverID) {
-	if err := termOf(ctx).Credentials.Bind(ctx, uint64(id), trust.CallerOf(ctx).ID); err != nil {
+	t, machine := termOf(ctx), trust.CallerOf(ctx).ID
+	err := t.Credentials.Bind(ctx, uint64(id), machine)
+	if m := t.Credentials.Find(machine); err == nil && (m == nil || !m.Leaving) && !t.Credentials.State().HasRemoved(machine) {
+		err = t.Topology.Chunkservers.TakeBack(ctx, id)
+	}
+	if err != nil {
 		n.s.o.Log.Debug("cannot store the machine of a chunkserver yet", zap.Error(err))
 	}
 }

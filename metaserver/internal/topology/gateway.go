@@ -36,6 +36,8 @@ type GatewayRecord struct {
 	RelativePort uint16 `json:"relative_port"`
 	// Machine is the id of the machine whose certificate the gateway has presented, or empty.
 	Machine string `json:"machine,omitempty"`
+	// Removing means that Machine was removed, and the gateway is removed once it is down.
+	Removing bool `json:"removing,omitempty"`
 }
 
 // gateway is the in-memory state of a gateway.
@@ -155,6 +157,7 @@ func (gs *Gateways) Register(ctx context.Context, r GatewayRegistration) (Gatewa
 		}
 		rec = *old
 		rec.Portals, rec.AdminAddress, rec.Machine = slices.Clone(r.Portals), r.AdminAddress, r.Machine
+		rec.Removing = old.Removing && old.Machine == r.Machine
 		stored := rec
 		x.Put(gatewayTable, key(rec.ID), &stored)
 		x.Apply(func() {
@@ -338,7 +341,7 @@ func (gs *Gateways) Bind(ctx context.Context, id uint64, machine string) error {
 	return gs.t.w.Update(ctx, func(x *metastore.Tx) error {
 		if g := outdated(); g != nil {
 			rec := *g.rec
-			rec.Machine = machine
+			rec.Machine, rec.Removing = machine, false
 			x.Put(gatewayTable, key(id), &rec)
 			x.Apply(func() { g.rec = &rec })
 		}

@@ -65,6 +65,9 @@ func (t *Topology) Tick(ctx context.Context) error {
 	if err := t.Chunkservers.keepDirectories(ctx); err != nil {
 		return err
 	}
+	if err := t.Gateways.removeReleased(ctx); err != nil {
+		return err
+	}
 	if err := t.storeStatistics(ctx); err != nil {
 		return err
 	}

@@ -10,18 +10,29 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 func machineRemove() *cobra.Command {
 	force := false
-	c := newCommand("remove MACHINE", "Stop a machine's daemons and revoke its certificate", cobra.ExactArgs(1),
+	c := newCommand("remove MACHINE", "Remove a dead or running machine with its daemons, disks and certificate", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			return removeMachine(ctx, s, args[0], force)
 		})
-	c.Example = "  ashlar machine remove machine-21"
-	c.Flags().BoolVar(&force, "force", false, "remove the machine even if copysets lose their quorum")
+	c.Long = c.Short + `.
+
+The machine's daemons stop, its certificate is revoked, and its gateway,
+metaserver and etcd member are removed. The replicas on its disks are rebuilt on
+other machines, or on its replacement once that has joined; its chunkservers
+then disappear. A replacement with the same name can join only afterwards.
+
+The command refuses if copysets or etcd would lose their quorum, or a host its
+last path. To keep all replicas while you retire a running machine, first drain
+its chunkservers with "ashlar chunkserver drain".`
+	c.Example = "  ashlar machine remove m2"
+	c.Flags().BoolVar(&force, "force", false, "remove the machine even if copysets lose their quorum, or hosts their last path")
 	setDefaultTimeout(c, time.Minute)
 	return c
 }
@@ -40,7 +51,7 @@ func removeMachine(ctx context.Context, s *session, name string, force bool) err
 	if len(m.GetDaemons()) > 0 {
 		s.Err.Note("Stopping these daemons: %s.", format.List(m.GetDaemons()))
 	}
-	end := awaited.On(ctx, awaited.Named("the daemons of "+name+" to stop"))
+	end := awaited.On(ctx, awaited.Named(name+" to leave etcd and stop its daemons"))
 	err = pollUntil(ctx, func() (bool, error) {
 		left, err := findMachine(ctx, s, m.GetId())
 		return left == nil, err
@@ -58,5 +69,30 @@ func removeMachine(ctx context.Context, s *session, name string, force bool) err
 	if slices.Contains(m.GetRoles(), string(trust.Metaserver)) {
 		s.Err.Note("The machine had the seal key. If it may be compromised, replace the keys: see docs/security.md.")
 	}
+	explainRemoval(ctx, s, m)
 	return printRemovedName(s, "Machine", name)
+}
+
+// explainRemoval says what is left to do after the removal of m.
+func explainRemoval(ctx context.Context, s *session, m *metav1.Machine) {
+	if m.GetSupervised() && m.GetState() != "down" {
+		s.Err.Note("The service on %s is now idle. To turn it off, run there: systemctl disable --now ashlar", m.GetName())
+	}
+	if len(m.GetDisks()) == 0 {
+		return
+	}
+	r, err := s.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
+	if err != nil { // the removal has succeeded
+		return
+	}
+	for _, c := range r.GetChunkservers() {
+		if c.GetCopysets() > 0 && slices.ContainsFunc(m.GetDisks(), func(d *metav1.MachineDisk) bool { return d.GetChunkserver() == c.GetId() }) {
+			s.Err.Note("Chunkserver %d is removed once its %d replicas are rebuilt. Keep its disk until ashlar cluster status is healthy.", c.GetId(), c.GetCopysets())
+		}
+	}
+	for _, a := range r.GetAlarms() {
+		if a.GetId() == alarm.Degraded.ID {
+			s.Err.Note("%s", a.GetRemedy())
+		}
+	}
 }
