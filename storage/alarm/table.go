@@ -15,7 +15,7 @@ func row(k Kind) *Kind {
 var (
 	MachineDown = row(Kind{
 		ID: "machine-down", Severity: Warning, Title: "A machine is down",
-		Text: "Machine {machine} ({address}) is down, {since}{daemons}.{effects}",
+		Text: "Machine {machine} is down, {since}{daemons}.{effects}",
 		Remedy: "Start the machine and its service (systemctl start ashlar), and check its network. If it is permanently lost, remove it " +
 			"(ashlar machine remove {machine}) and set up another one (ashlar machine token).",
 	})

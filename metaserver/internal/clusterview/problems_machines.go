@@ -113,7 +113,7 @@ func (p *problems) machineDown(m *metav1.Machine) {
 	if m.GetLastSeenUnixMs() != 0 {
 		seen = time.UnixMilli(m.GetLastSeenUnixMs())
 	}
-	p.raise(alarm.MachineDown, alarm.With{"machine": m.GetName(), "address": m.GetAddress(), "since": lastHeard(seen), "daemons": with, "effects": effects})
+	p.raise(alarm.MachineDown, alarm.With{"machine": m.GetName(), "since": lastHeard(seen), "daemons": with, "effects": effects})
 	p.advise(p.machineRemedy(m, vs))
 }
 

@@ -21,6 +21,13 @@ import (
 //	grow A…              its disk becomes larger by a quarter, so copysets are made
 //	drain, undrain A…    a drain is ordered, and ended
 //	idle                 hosts stop writing
+//	certify, supervise   the daemons get machines, started by hand or with supervisors (see box)
+//	off, on MACHINE…     its daemons stop and start; elect and standbys change the metaservers
+//	standbys M…          the candidates besides the active one
+//	crash A to TEXT      the process exits with an error
+//	misconfigure MACHINE to TEXT
+//	login, logout H… to G…; unbind H
+//	remove NAME [--force]   a machine, gateway or metaserver
 //
 // The output has each change of the alarms with its second, and the status at the end.
 func TestScenarios(t *testing.T) {
@@ -33,6 +40,10 @@ func TestScenarios(t *testing.T) {
 				w.change(strings.TrimSpace(line))
 			}
 			var out strings.Builder
+			for _, line := range w.said {
+				fmt.Fprintln(&out, line)
+			}
+			w.said = nil
 			for second := 1; second <= seconds; second++ {
 				w.second()
 				var ids []string
@@ -51,8 +62,13 @@ func TestScenarios(t *testing.T) {
 					fmt.Fprintf(&out, "hosts are told: %s is unavailable\n", g.GetName())
 				}
 			}
+			out.WriteString(describeMachines(s))
 			for i, p := range s.GetProblems() {
-				fmt.Fprintf(&out, "%s: %s\n", s.GetAlarms()[i].GetSeverity(), p)
+				if a := s.GetAlarms()[i]; a.GetPartOf() != "" {
+					fmt.Fprintf(&out, "part of %s on %s: %s\n", a.GetPartOf(), a.GetMachine(), a.GetId())
+				} else {
+					fmt.Fprintf(&out, "%s: %s\n", a.GetSeverity(), p)
+				}
 			}
 			return out.String()
 		})

@@ -24,9 +24,11 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 func TestMain(m *testing.M) { os.Exit(etcdtest.Main(m)) }
@@ -46,6 +48,12 @@ type world struct {
 	broken   map[[2]string]time.Time // since
 	copysets map[uint64]*group
 	idle     bool
+
+	boxes map[string]*box // by name
+	// authority is the hash of the certificate authority, once there are machines.
+	authority []byte
+	// said has the errors of the scenario's commands.
+	said []string
 }
 
 // model is a chunkserver or a gateway.
@@ -55,6 +63,11 @@ type model struct {
 	// slow: its replicas take no entries.
 	slow bool
 	list []string
+	// hosts are logged in at a gateway.
+	hosts []string
+	// cause and restarts are what a supervisor reports.
+	cause    string
+	restarts uint32
 }
 
 // group is a copyset.
@@ -74,7 +87,7 @@ func (w *world) must(err error) {
 
 func newWorld(t *testing.T) *world {
 	w := &world{
-		t: t, now: time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC),
+		t: t, now: time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC), boxes: map[string]*box{},
 		daemons: map[string]*model{}, dropped: map[[2]string]bool{}, broken: map[[2]string]time.Time{}, copysets: map[uint64]*group{},
 	}
 	var err error
@@ -109,7 +122,7 @@ func newWorld(t *testing.T) *world {
 
 // register registers a chunkserver.
 func (w *world) register(name string, capacity uint64) {
-	r, err := (&nodeServer{s: w.s}).RegisterChunkserver(w.ctx, &metav1.RegisterChunkserverRequest{
+	r, err := (&nodeServer{s: w.s}).RegisterChunkserver(w.from(name), &metav1.RegisterChunkserverRequest{
 		Uuid: append(make([]byte, 15), name[1]), Address: fmt.Sprintf("192.0.2.1%c:7500", name[1]), Zone: name, Level: uint32(level.Newest), Capacity: capacity,
 	})
 	w.must(err)
@@ -139,7 +152,9 @@ func (w *world) elect(names ...string) {
 	t.Catalog, err = catalog.Open(ctx, catalog.Options{Store: store, Log: log, Space: t.Topology})
 	w.must(err)
 	now, candidates := func() time.Time { return w.now }, func() []election.Candidate { return w.servers }
-	t.Credentials, err = auth.Open(ctx, auth.Options{Store: store, Log: log, Now: now})
+	sealer, err := seal.New(make([]byte, trust.SealKeySize))
+	w.must(err)
+	t.Credentials, err = auth.Open(ctx, auth.Options{Store: store, Log: log, Now: now, Sealer: sealer, Release: t.Topology.Release})
 	w.must(err)
 	t.Inventory, err = inventory.Open(ctx, inventory.Options{
 		Store: store, Log: log, Credentials: t.Credentials, Candidates: candidates, Gateways: t.Topology.Gateways.States, Now: now,
@@ -182,12 +197,13 @@ func (w *world) second() {
 		switch links := w.links(name); {
 		case !w.heard(name):
 		case name[0] == 'g':
-			_, err := (&nodeServer{s: w.s}).GatewayHeartbeat(w.ctx, &metav1.GatewayHeartbeatRequest{Id: d.id, Level: uint32(level.Newest), Links: links})
+			_, err := (&nodeServer{s: w.s}).GatewayHeartbeat(w.from(name), &metav1.GatewayHeartbeatRequest{Id: d.id, Level: uint32(level.Newest), Links: links})
 			w.must(err)
 		default:
 			w.beat(d, links)
 		}
 	}
+	w.report()
 	w.must(t.Tick(w.ctx))
 	for id := range t.Chunkservers.Overdue() {
 		if name := fmt.Sprint("c", uint64(id)); w.reaches("m", name) {
@@ -244,6 +260,9 @@ func (w *world) links(from string) *metav1.Links {
 // beat sends the heartbeat of a chunkserver, and obeys the orders.
 func (w *world) beat(d *model, links *metav1.Links) {
 	q := &metav1.ChunkserverHeartbeatRequest{Id: d.id, Level: uint32(level.Newest), Run: d.run, Links: links, Capacity: d.size}
+	if len(w.boxes) > 0 {
+		q.Used = d.size / 4
+	}
 	for id, g := range w.copysets {
 		if g.term == 0 { // it is being made
 			continue
@@ -253,7 +272,7 @@ func (w *world) beat(d *model, links *metav1.Links) {
 			Copyset: id, Peer: own.Id, Leader: g.leader == d.id, Term: g.term, Commit: own.Match, ConfVersion: 1, ConfKept: true, Peers: g.peers,
 		})
 	}
-	r, err := (&nodeServer{s: w.s}).ChunkserverHeartbeat(w.ctx, q)
+	r, err := (&nodeServer{s: w.s}).ChunkserverHeartbeat(w.from(fmt.Sprint("c", d.id)), q)
 	w.must(err)
 	for _, o := range r.GetOrders() {
 		switch g := w.copysets[o.GetCopyset()]; {
@@ -269,6 +288,9 @@ func (w *world) beat(d *model, links *metav1.Links) {
 func (w *world) change(line string) {
 	verb, rest, _ := strings.Cut(line, " ")
 	subjects, objects, _ := strings.Cut(rest, " to ")
+	if w.changeMachines(verb, strings.Fields(subjects), objects) {
+		return
+	}
 	switch verb {
 	case "idle":
 		w.idle = true
