@@ -134,7 +134,7 @@ func (b *machineBuilder) add(d *metav1.MachineDaemon, up bool, version string, l
 	switch {
 	case up:
 		d.State = stateUp
-	case last.IsZero() && b.Cluster.Age <= b.grace:
+	case last.IsZero() && b.Cluster.Age < b.grace:
 		d.State = stateUnknown
 	default:
 		d.State = stateDown
@@ -185,7 +185,7 @@ func (p *View) diskState(c topology.Chunkserver) string {
 	switch {
 	case c.Successor != 0:
 		return stateReplaced
-	case !c.Heard && (c.Silent || p.Cluster.Age <= p.grace):
+	case !c.Heard && (c.Silent || p.Cluster.Age < p.grace):
 		return stateUnknown
 	case c.DiskError != "":
 		return stateFailed

@@ -123,5 +123,8 @@ func one(n int, singular, plural string) string {
 	return plural
 }
 
+// uncapital is the inverse of capital.
+func uncapital(text string) string { return strings.ToLower(text[:1]) + text[1:] }
+
 // capital capitalizes the first letter of text.
 func capital(text string) string { return strings.ToUpper(text[:1]) + text[1:] }

@@ -37,9 +37,9 @@ func (p *problems) chunkserverProblems() {
 		switch {
 		case c.Up:
 			p.upProblems(c)
-		case retired(c) || c.Silent:
+		case retired(c) || c.Silent || c.Orphaned: // the alarms about its copysets cover an orphan
 		case c.Successor == 0:
-			p.raise(alarm.ChunkserverDown, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "since": lastHeard(c.Last)})
+			p.raise(alarm.ChunkserverDown, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "since": lastHeard(c.Seen)})
 			p.advise(p.downRemedy(c))
 		default:
 			p.raise(alarm.ChunkserverReplaced, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "successor": c.Successor, "count": c.Copysets})
@@ -51,9 +51,9 @@ func (p *problems) chunkserverProblems() {
 // downRemedy returns the remedy for a chunkserver that is down.
 func (p *View) downRemedy(c topology.Chunkserver) string {
 	if c.Copysets == 0 && p.removable(c) {
-		return fmt.Sprintf("Restart chunkserver %d or, if it is permanently gone, remove it (%s).", c.ID, p.commandFor(c, "remove"))
+		return fmt.Sprintf("%s or, if it is permanently gone, remove it (%s).", p.restart(c.ID), p.commandFor(c, "remove"))
 	}
-	return cmp.Or(p.remedy(p.violationsOn(c.ID)), fmt.Sprintf("Restart chunkserver %d.", c.ID))
+	return cmp.Or(p.remedy(p.violationsOn(c.ID)), p.restart(c.ID)+".")
 }
 
 // removable reports whether "chunkserver remove" accepts a chunkserver that is down.
@@ -64,6 +64,10 @@ func (p *View) removable(c topology.Chunkserver) bool {
 // retiredNotes returns a note for each chunkserver that is down on purpose.
 func (p *View) retiredNotes() (out []string) {
 	for _, c := range p.Cluster.Chunkservers {
+		if c.Orphaned && !retired(c) {
+			out = append(out, fmt.Sprintf("Chunkserver %d (%s) belonged to a machine that was removed. It disappears once its %d replicas are rebuilt.",
+				c.ID, diskName(c), c.Copysets))
+		}
 		if !retired(c) || p.young {
 			continue
 		}
@@ -78,10 +82,10 @@ func (p *View) retiredNotes() (out []string) {
 	return out
 }
 
-// deadDisk reports whether a disk no longer counts towards the capacity: it has failed or was replaced, or its
-// chunkserver is down and has no replicas.
+// deadDisk reports whether a disk no longer counts towards the capacity: it has failed or was replaced, its machine
+// was removed, or its chunkserver is down and has no replicas.
 func deadDisk(c topology.Chunkserver) bool {
-	return c.DiskError != "" || c.Successor != 0 || !c.Up && !c.Silent && c.Copysets == 0
+	return c.DiskError != "" || c.Successor != 0 || c.Orphaned || !c.Up && !c.Silent && c.Copysets == 0
 }
 
 // upProblems raises the alarms about a chunkserver that is up.

@@ -43,7 +43,7 @@ func (p *problems) machineProblems() {
 				p.daemonFailing(m, d)
 			}
 			blocked := slices.ContainsFunc(p.m.Blocked, func(b Blocked) bool { return b.Name == d.GetName() })
-			if d.GetRole() == roleMetaserver && p.Cluster.Age > p.grace && p.machines().missing(d) && !blocked {
+			if d.GetRole() == roleMetaserver && p.Cluster.Age >= p.grace && p.machines().missing(d) && !blocked {
 				p.raise(alarm.MetaserverDown, alarm.With{"name": names.Shell(d.GetName()), "address": d.GetAddress(), "machine": m.GetName()})
 				if m.GetSupervised() {
 					p.advise(capital(checkService(m)) + ".")
@@ -125,7 +125,7 @@ func (p *View) machineRemedy(m *metav1.Machine, vs []placement.Violation) string
 			m.GetName())
 	}
 	if q := p.lostQuorum(); slices.ContainsFunc(q.missing, func(id layout.ChunkserverID) bool { return p.MachineOf(id) == m }) {
-		return start + " " + p.giveUp(q.missing) + "see what a salvage can recover: " + salvageCommand(q.missing, nil)
+		return q.remedy
 	}
 	remove := fmt.Sprintf(" If it is permanently lost, remove it (ashlar machine remove %s)", names.Shell(m.GetName()))
 	if len(vs) == 0 {
@@ -134,7 +134,7 @@ func (p *View) machineRemedy(m *metav1.Machine, vs []placement.Violation) string
 	switch v := mostUrgent(vs); v.Blocker {
 	case placement.NoZone, placement.NoSpace:
 		if m.GetSupervised() {
-			return start + remove + " and set up another one (ashlar machine token prints the command ashlar setup --join for it)."
+			return start + remove + " and replace it (" + newMachine + ")."
 		}
 		return start + remove + " and " + p.addChunkserver(v) + "."
 	case placement.Waiting:
@@ -144,6 +144,38 @@ func (p *View) machineRemedy(m *metav1.Machine, vs []placement.Violation) string
 		return start + remove + ". Its replicas are being rebuilt (ashlar cluster tasks)."
 	}
 	return start + remove + "."
+}
+
+// startAll says how to bring some chunkservers back that are down.
+func (p *View) startAll(ids []layout.ChunkserverID) (out []string) {
+	var machines []string
+	var others, orphans []layout.ChunkserverID
+	service := ""
+	for _, id := range ids {
+		switch m := p.MachineOf(id); {
+		case p.Servers[id].Orphaned:
+			orphans = append(orphans, id)
+		case m.GetState() == stateDown:
+			machines = append(machines, m.GetName())
+			if m.GetSupervised() {
+				service = " (systemctl start ashlar)"
+			}
+		case m.GetSupervised():
+			out = append(out, p.restart(id)+".")
+		default:
+			others = append(others, id)
+		}
+	}
+	if machines = distinct(machines); len(machines) > 0 {
+		out = append(out, fmt.Sprintf(one(len(machines), "Start machine %s and its daemons%s.", "Start machines %s and their daemons%s."), few(machines), service))
+	}
+	if len(others) > 0 {
+		out = append(out, fmt.Sprintf("Start %s.", chunkserverList(others)))
+	}
+	if len(orphans) > 0 {
+		out = append(out, fmt.Sprintf("Join a machine with the data of %s again (ashlar machine token).", chunkserverList(orphans)))
+	}
+	return out
 }
 
 // nameMachines names the machine in each alarm about a chunkserver or an etcd member. The alarm about degraded copysets

@@ -57,7 +57,7 @@ func (p *View) remedy(vs []placement.Violation) string {
 	case placement.NoSpace:
 		text := fmt.Sprintf("%s, or free space (ashlar cluster space): %s.", p.addChunkserver(v), obstacle(v))
 		if down && !s.Draining {
-			return fmt.Sprintf("Restart chunkserver %d. If its disk is lost, %s", s.ID, text)
+			return fmt.Sprintf("%s. If its disk is lost, %s", p.restart(s.ID), text)
 		}
 		return capital(text)
 	case placement.LevelTooLow:
@@ -65,24 +65,35 @@ func (p *View) remedy(vs []placement.Violation) string {
 	case placement.NotExplicit:
 		return p.surplusRemedy(v)
 	case placement.RecoveryOff:
-		return fmt.Sprintf("Restart chunkserver %d or, if its disk is lost, drain it (%s).", s.ID, p.commandFor(s, "drain"))
+		return fmt.Sprintf("%s or, if its disk is lost, drain it (%s).", p.restart(s.ID), p.commandFor(s, "drain"))
 	case placement.Waiting:
 		if !down {
 			return "If the replicas do not recover within a minute, they are rebuilt automatically."
 		}
 		wait := p.Cluster.Placement.Limits.RecoverAfter - p.Cluster.Placement.Servers[s.ID].Down
-		return fmt.Sprintf("Restart chunkserver %d. Otherwise its replicas are rebuilt in %s. If its disk is lost, drain it to rebuild them now "+
-			"(%s).", s.ID, roughly(wait), p.commandFor(s, "drain"))
+		return fmt.Sprintf("%s. Otherwise its replicas are rebuilt in %s. If its disk is lost, drain it to rebuild them now "+
+			"(%s).", p.restart(s.ID), roughly(wait), p.commandFor(s, "drain"))
 	case placement.Unblocked:
 		return p.progress(v)
 	}
 	switch {
 	case down:
-		return fmt.Sprintf("Restart chunkserver %d.", s.ID)
+		return p.restart(s.ID) + "."
 	case v.Blocker == placement.NoQuorum:
 		return "Restore the quorum of the copysets first."
 	}
 	return "Wait until the other replicas of the copysets are up and have caught up."
+}
+
+// newMachine says how to add a machine to a cluster of supervised ones.
+const newMachine = "ashlar machine token prints the ashlar setup --join command for a new machine"
+
+// restart says how to bring a chunkserver back, in the first words of a sentence. A supervisor keeps restarting its own.
+func (p *View) restart(id layout.ChunkserverID) string {
+	if m := p.MachineOf(id); m.GetSupervised() {
+		return fmt.Sprintf("Bring chunkserver %d back (journalctl -u ashlar on %s says why it is down)", id, m.GetName())
+	}
+	return fmt.Sprintf("Restart chunkserver %d", id)
 }
 
 // zoneRemedy returns the remedy for a violation whose replica no chunkserver can take.
@@ -102,7 +113,7 @@ func (p *View) zoneRemedy(v placement.Violation) string {
 		return capital(p.replaceDisk(s)) + "."
 	case !s.Up && s.Draining:
 	case !s.Up:
-		return fmt.Sprintf("Restart chunkserver %d. If its disk is lost, %s: %s.", s.ID, p.replaceDisk(s), obstacle(v))
+		return fmt.Sprintf("%s. If its disk is lost, %s: %s.", p.restart(s.ID), p.replaceDisk(s), obstacle(v))
 	case s.DiskError != "":
 		return fmt.Sprintf("Replace the disk, and start chunkserver %d with an empty directory.", s.ID)
 	case v.Rule == placement.RuleZones:
@@ -129,9 +140,12 @@ func (p *View) addChunkserver(v placement.Violation) string {
 	if taken = slices.Compact(taken); len(taken) > 0 {
 		text += " in a zone other than " + strings.Join(taken, ", ")
 	}
+	if p.supervised() {
+		text += " (" + newMachine + "; ashlar machine disk add adds a disk to a machine)"
+	}
 	for _, s := range p.Cluster.Chunkservers {
 		if s.Pool == v.Pool && !s.Up && !s.Draining && s.Successor == 0 && !rec.Holds(s.ID) && !slices.Contains(taken, s.Zone) {
-			return fmt.Sprintf("restart chunkserver %d, or %s", s.ID, text)
+			return uncapital(p.restart(s.ID)) + ", or " + text
 		}
 	}
 	return text

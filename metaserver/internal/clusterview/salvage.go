@@ -89,9 +89,7 @@ func (p *View) bringBack(ids []layout.ChunkserverID) string {
 		out = append(out, fmt.Sprintf("Try to fix the %s of %s without erasing %s, and restart %[3]s.", one(n, "disk", "disks"),
 			chunkserverList(failed), one(n, "it", "them")))
 	}
-	if len(down) > 0 {
-		out = append(out, fmt.Sprintf("Start %s.", chunkserverList(down)))
-	}
+	out = append(out, p.startAll(down)...)
 	return strings.Join(out, " ")
 }
 

@@ -49,6 +49,8 @@ type ChunkserverRecord struct {
 	Generation uint64 `json:"generation,omitempty"`
 	// Removing means that the chunkserver is removed once it is drained and down.
 	Removing bool `json:"removing,omitempty"`
+	// Orphaned means that the chunkserver is Removing because its machine was removed.
+	Orphaned bool `json:"orphaned,omitempty"`
 	// Location is nil until the chunkserver has reported it. Earlier releases ignore it.
 	Location *blockdev.Location `json:"location,omitempty"`
 }
@@ -327,7 +329,7 @@ func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.Chunk
 	old := ss.mu.servers[id]
 	if old != nil {
 		rec.Draining, rec.Generation = old.rec.Draining, max(r.Generation, old.dir.Generation)
-		rec.DrainCopysets, rec.DrainUnixMs, rec.Removing = old.rec.DrainCopysets, old.rec.DrainUnixMs, old.rec.Removing
+		rec.DrainCopysets, rec.DrainUnixMs, rec.Removing, rec.Orphaned = old.rec.DrainCopysets, old.rec.DrainUnixMs, old.rec.Removing, old.rec.Orphaned
 		if r.Location == nil || r.Location.Equal(old.rec.Location) {
 			rec.Location = old.rec.Location
 		}

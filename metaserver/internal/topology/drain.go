@@ -41,25 +41,35 @@ func (ss *Chunkservers) DrainWith(ctx context.Context, id layout.ChunkserverID, 
 		if err := ss.checkDrain(s, o); err != nil {
 			return err
 		}
-		rec := *s.rec
-		switch {
-		case o.Cancel:
-			rec.Draining, rec.DrainCopysets, rec.DrainUnixMs = false, 0, 0
-		case !rec.Draining:
-			rec.Draining, rec.DrainCopysets, rec.DrainUnixMs = true, len(s.copysets), ss.t.o.Now().UnixMilli()
+		if rec := ss.drained(s, o); rec != *s.rec {
+			ss.put(x, s, &rec)
 		}
-		if rec.Removing = !o.Cancel && (rec.Removing || o.Remove); rec == *s.rec {
-			return nil
-		}
-		x.Put(chunkserverTable, key(uint64(id)), &rec)
-		x.Apply(func() {
-			s.rec = &rec
-			ss.t.planner.hurryLocked()
-		})
 		return nil
 	})
 	ss.t.wake()
 	return err
+}
+
+// drained returns the record of a chunkserver after a drain has started or ended. The caller holds the lock.
+func (ss *Chunkservers) drained(s *server, o DrainOptions) ChunkserverRecord {
+	rec := *s.rec
+	switch {
+	case o.Cancel:
+		rec.Draining, rec.DrainCopysets, rec.DrainUnixMs, rec.Orphaned = false, 0, 0, false
+	case !rec.Draining:
+		rec.Draining, rec.DrainCopysets, rec.DrainUnixMs = true, len(s.copysets), ss.t.o.Now().UnixMilli()
+	}
+	rec.Removing = !o.Cancel && (rec.Removing || o.Remove)
+	return rec
+}
+
+// put adds a change of a chunkserver's drain to x.
+func (ss *Chunkservers) put(x *metastore.Tx, s *server, rec *ChunkserverRecord) {
+	x.Put(chunkserverTable, key(uint64(rec.ID)), rec)
+	x.Apply(func() {
+		s.rec = rec
+		ss.t.planner.hurryLocked()
+	})
 }
 
 // checkDrain tests the conditions of a drain. The caller holds the lock.

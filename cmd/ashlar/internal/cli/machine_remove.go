@@ -45,6 +45,11 @@ func removeMachine(ctx context.Context, s *session, name string, force bool) err
 	if m != nil && m.GetId() == s.Identity.Machine().ID {
 		return fmt.Errorf("this command is authenticated with the certificate of %s: run it on another metaserver's machine, or use a token", m.GetName())
 	}
+	for _, d := range m.GetKnownDaemons() {
+		if d.GetRole() == string(trust.Gateway) && d.GetName() != "" { // the removal ends the alarm about its hosts, so name them once more
+			_, _ = s.listSessions(ctx, &metav1.ListSessionsRequest{Gateway: d.GetName()})
+		}
+	}
 	if _, err := s.Trust.RemoveMachine(ctx, &metav1.RemoveMachineRequest{Name: name, Force: force}); err != nil {
 		return err
 	}
