@@ -1,11 +1,17 @@
-# ashlar etcd runs a single embedded etcd member, for trying out ashlar on one machine. The values below are the
-# defaults.
+# ashlar etcd runs the built-in etcd: a single member, or under ashlar machine run one of three. The values below are
+# the defaults.
 
 # Data directory of etcd.
 dir: /var/lib/ashlar/etcd
-# HOST:PORT to listen on for the metaservers, which are the clients of etcd.
+# HOST:PORT to listen on for the metaservers, which are the clients of etcd, and for the other members.
 listen: 127.0.0.1:2379
-# HOST:PORT that identifies this member in its data. There are no other members, so nothing listens on the port.
+# HOST:PORT at which they reach this daemon. Empty means listen. Required if managed is set and listen is a wildcard.
+advertise: ""
+# Whether the active metaserver decides if this daemon runs a member, and with which others. ashlar machine run sets it.
+# The directory of a single member is converted, and needs this setting from then on. If false, the daemon runs a single
+# member, and an empty directory becomes a new etcd.
+managed: false
+# HOST:PORT that identifies a single member in its data. Nothing listens on the port.
 peer-listen: 127.0.0.1:2380
 # HOST:PORT of every metaserver, from which etcd learns which certificates to trust. Required only if no other daemon
 # shares identity-dir.

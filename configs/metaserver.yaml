@@ -15,6 +15,9 @@ dir: /var/lib/ashlar/metaserver
 # HOST:PORT or URL of every etcd member. Use https://HOST:PORT for an etcd with its own TLS certificates.
 etcd:
   - 127.0.0.1:2379
+# Whether etcd names a daemon of the built-in etcd that the cluster manages. The metaserver then finds the members by
+# itself, even while that daemon is down. ashlar machine run sets it.
+builtin-etcd: false
 # PEM file with the certificate authorities that sign the certificates of an etcd reached over https://. If empty, the
 # system's authorities are used.
 etcd-ca: ""

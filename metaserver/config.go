@@ -29,6 +29,8 @@ type Config struct {
 	Dir string `yaml:"dir"`
 	// Etcd lists the etcd members, each as HOST:PORT or a URL.
 	Etcd []string `yaml:"etcd"`
+	// BuiltinEtcd means that Etcd names a daemon of the built-in etcd. The other members are learned from the cluster.
+	BuiltinEtcd bool `yaml:"builtin-etcd"`
 	// EtcdCA is a PEM file with the certificate authorities that sign etcd's certificates; empty means the system's.
 	// EtcdCert and EtcdKey are the files with the client certificate for etcd and its private key; empty means none.
 	EtcdCA   string `yaml:"etcd-ca"`
@@ -157,7 +159,7 @@ func (c *Config) Validate() error {
 func (c *Config) etcd(id *trust.Identity, log *zap.Logger) etcdclient.Options {
 	return etcdclient.Options{
 		Endpoints: c.Etcd, CA: c.EtcdCA, Cert: c.EtcdCert, Key: c.EtcdKey, User: c.EtcdUser, PasswordFile: c.EtcdPasswordFile,
-		Identity: id, Log: log,
+		Builtin: c.BuiltinEtcd, Identity: id, Log: log,
 	}
 }
 

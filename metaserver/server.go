@@ -101,7 +101,7 @@ func New(cfg Config, o Options) (*Server, error) {
 		return nil, err
 	}
 	s.etcd = etcd
-	s.maintainer = etcdclient.NewMaintainer(etcd.Balanced(), cfg.Etcd, s.prefix()+"/format", s.log)
+	s.maintainer = etcdclient.NewMaintainer(etcd.Balanced(), etcd.Endpoints, s.prefix()+"/format", s.log)
 	s.election = election.New(election.Options{
 		Etcd: etcd, Prefix: s.prefix() + "/election", TTL: cfg.Lease, Log: s.log,
 		Self: election.Candidate{
@@ -173,6 +173,7 @@ func (s *Server) Run(ctx context.Context) error {
 	g.Go(func() error { s.learnCluster(ctx); return nil })
 	g.Go(func() error { s.followCopies(ctx); return nil })
 	g.Go(func() error { s.logStandby(ctx); return nil })
+	g.Go(func() error { s.etcd.Follow(ctx); return nil })
 	g.Go(func() error { s.maintainer.Run(ctx); return nil })
 	g.Go(func() error { return s.serve(ctx, server, listener) })
 	g.Go(func() error { return s.election.Run(ctx, termFile, s.lead) })
@@ -252,12 +253,13 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 		return nil
 	}
 	t := &term{s: s, reach: topology.Reachability{Identity: s.o.Identity}, kick: make(chan struct{}, 1)}
+	t.etcdMembers = t.newEtcdMembers(e.Valid)
 	defer t.close() // recovery after a restore may have connected to chunkservers before it failed
 	if err := s.opened(ctx, t.open(ctx, store)); err != nil {
 		return fmt.Errorf("loading the metadata: %w", err)
 	}
 	pub := &metarpc.Term{
-		Replicas: t.replicas, Counter: t.counter, Inventory: t.inventory,
+		Replicas: t.replicas, Counter: t.counter, Inventory: t.inventory, EtcdMembers: t.etcdMembers,
 		Topology: t.topology, Catalog: t.catalog, Credentials: t.credentials, History: t.history, Exports: t.exports, Valid: e.Valid, End: e.End,
 		Audit: &store.Audit, Attempt: store.Attempt, Applied: store.Applied, Ping: store.Ping, Level: store.Level(), RaiseLevel: store.RaiseLevel,
 		EtcdProblem: store.Problem, Unreachable: t.reach.Unreachable, Began: time.Now(),
@@ -281,6 +283,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	g.Go(func() error { return t.exports.Run(gctx, t.topology, t.catalog) })
 	g.Go(func() error { return t.credentials.Run(gctx) })
 	g.Go(func() error { return t.inventory.Run(gctx) })
+	g.Go(func() error { return t.etcdMembers.Run(gctx) })
 	g.Go(func() error { return t.expireAudit(gctx, &store.Audit) })
 	g.Go(func() error { return t.updateDirectory(gctx) })
 	g.Go(func() error { return t.copy(gctx, store) })

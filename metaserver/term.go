@@ -12,6 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
@@ -39,6 +40,7 @@ type term struct {
 	// credentials holds the machines and users.
 	credentials *auth.Credentials
 	inventory   *inventory.Inventory
+	etcdMembers *etcdmembers.Controller
 	exports     *metarpc.Exports
 	// router is nil when the process passed its own Raiser.
 	router   *chunkclient.Router

@@ -155,7 +155,7 @@ var table = []rule{
 	},
 	{
 		from: "metaserver/...", except: []string{"metaserver/internal/etcdtest"}, // for tests
-		inside: []string{"metaserver/...", "storage/...", "api/...", "configs", "internal/blockdev"},
+		inside: []string{"metaserver/...", "storage/...", "api/...", "configs", "internal/blockdev", "internal/etcdwire"},
 		why:    "daemons meet through api/",
 	},
 
@@ -199,6 +199,9 @@ var apiImporters = []string{
 	"chunkserver/internal/heartbeat",
 	"metaserver",
 	"metaserver/internal/metarpc",
+	"metaserver/internal/etcdclient",
+	"metaserver/internal/etcdmembers",
+	"internal/etcdwire",
 	"metaserver/internal/metastore",
 	"metaserver/internal/clusterview",
 	"metaserver/internal/inventory",

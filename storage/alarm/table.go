@@ -401,8 +401,13 @@ var (
 	})
 	EtcdSilent = row(Kind{
 		ID: "etcd-member-down", Severity: Warning, Title: "An etcd member is not responding",
-		Text:   "The etcd member at {address} is not responding.",
+		Text:   "The etcd member {member} is not responding.",
 		Remedy: "Restart the etcd member. Administration continues while more than half of the members respond.",
+	})
+	EtcdNotRedundant = row(Kind{
+		ID: "etcd-not-redundant", Severity: Warning, Title: "The built-in etcd has fewer than three voters",
+		Text:   "Etcd has fewer than three voters, so administration stops if {machines} fails. I/O would continue.",
+		Remedy: "Add machines until three have the role metaserver: ashlar machine token prints the command for one.",
 	})
 	EtcdFilling = row(Kind{
 		ID: "etcd-filling", Severity: Warning, Title: "Etcd's database is nearly full",

@@ -4763,9 +4763,13 @@ type EtcdMember struct {
 	Answers bool `protobuf:"varint,2,opt,name=answers,proto3" json:"answers,omitempty"`
 	// size is the size of its database file, in_use the size of the content, and quota the size at which it refuses
 	// changes, all in bytes.
-	Size          uint64 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
-	InUse         uint64 `protobuf:"varint,4,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`
-	Quota         uint64 `protobuf:"varint,5,opt,name=quota,proto3" json:"quota,omitempty"`
+	Size  uint64 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
+	InUse uint64 `protobuf:"varint,4,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`
+	Quota uint64 `protobuf:"varint,5,opt,name=quota,proto3" json:"quota,omitempty"`
+	// machine_name is the machine of a member of the built-in etcd.
+	MachineName string `protobuf:"bytes,150,opt,name=machine_name,json=machineName,proto3" json:"machine_name,omitempty"`
+	// learner is set for a member of the built-in etcd that has no vote. Its sizes are 0.
+	Learner       bool `protobuf:"varint,151,opt,name=learner,proto3" json:"learner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4833,6 +4837,20 @@ func (x *EtcdMember) GetQuota() uint64 {
 		return x.Quota
 	}
 	return 0
+}
+
+func (x *EtcdMember) GetMachineName() string {
+	if x != nil {
+		return x.MachineName
+	}
+	return ""
+}
+
+func (x *EtcdMember) GetLearner() bool {
+	if x != nil {
+		return x.Learner
+	}
+	return false
 }
 
 type Metaserver struct {
@@ -8903,14 +8921,16 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bmachines\x18\x82\x01 \x03(\v2\x17.ashlar.meta.v1.MachineR\bmachines\x12F\n" +
 	"\x10down_metaservers\x18\x83\x01 \x03(\v2\x1a.ashlar.meta.v1.MetaserverR\x0fdownMetaservers\x128\n" +
 	"\n" +
-	"lost_paths\x18\x84\x01 \x03(\v2\x18.ashlar.meta.v1.LostPathR\tlostPaths\"\x83\x01\n" +
+	"lost_paths\x18\x84\x01 \x03(\v2\x18.ashlar.meta.v1.LostPathR\tlostPaths\"\xc2\x01\n" +
 	"\n" +
 	"EtcdMember\x12\x1a\n" +
 	"\bendpoint\x18\x01 \x01(\tR\bendpoint\x12\x18\n" +
 	"\aanswers\x18\x02 \x01(\bR\aanswers\x12\x12\n" +
 	"\x04size\x18\x03 \x01(\x04R\x04size\x12\x15\n" +
 	"\x06in_use\x18\x04 \x01(\x04R\x05inUse\x12\x14\n" +
-	"\x05quota\x18\x05 \x01(\x04R\x05quota\"\xa6\x01\n" +
+	"\x05quota\x18\x05 \x01(\x04R\x05quota\x12\"\n" +
+	"\fmachine_name\x18\x96\x01 \x01(\tR\vmachineName\x12\x19\n" +
+	"\alearner\x18\x97\x01 \x01(\bR\alearner\"\xa6\x01\n" +
 	"\n" +
 	"Metaserver\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +

@@ -77,10 +77,14 @@ func (p *problems) controlProblems() {
 	if p.m.EtcdProblem != "" {
 		p.raise(alarm.EtcdRefuses, alarm.With{"cause": p.m.EtcdProblem})
 	}
+	if p.m.EtcdMembers != nil {
+		p.etcdMemberProblems(p.m.EtcdMembers)
+	}
 	for _, m := range p.m.Etcd {
 		switch {
+		case m.Silent && p.m.EtcdMembers != nil:
 		case m.Silent:
-			p.raise(alarm.EtcdSilent, alarm.With{"address": m.Endpoint})
+			p.raise(alarm.EtcdSilent, alarm.With{"address": m.Endpoint, "member": "at " + m.Endpoint})
 		case p.m.EtcdFull || m.Full() >= etcdUrgent:
 			p.raise(alarm.EtcdFilling, alarm.With{"address": m.Endpoint, "size": m.Size >> 20, "used": m.InUse >> 20, "quota": m.Quota >> 20})
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
@@ -30,6 +31,8 @@ type Metaserver struct {
 	// Etcd lists the etcd members. EtcdFull is true if etcd is full and rejects every change.
 	Etcd     []etcdclient.MemberStatus
 	EtcdFull bool
+	// EtcdMembers is nil unless etcd is the built-in one.
+	EtcdMembers *etcdmembers.View
 	// Unreachable lists the chunkservers that are up but unreachable, with the reason for each.
 	Unreachable map[layout.ChunkserverID]string
 	// Address is this metaserver's address. Lacks reports whether no entry of list resolves to address.
@@ -94,6 +97,7 @@ func (p *View) Status(cluster topology.ClusterID, cat *catalog.Catalog, m Metase
 			Endpoint: e.Endpoint, Size: uint64(e.Size), InUse: uint64(e.InUse), Quota: uint64(e.Quota), Answers: !e.Silent,
 		})
 	}
+	addEtcdMembers(out, m.EtcdMembers)
 	p.snapshots(out)
 	p.clones(out)
 	out.Tasks = p.transfers()

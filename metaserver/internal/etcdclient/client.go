@@ -34,24 +34,40 @@ const connectPause = 500 * time.Millisecond
 
 // Client sends calls to the members of one etcd cluster. It is safe for concurrent use.
 type Client struct {
-	clients []*clientv3.Client
+	o Options
+	// members is replaced when the built-in etcd gets other voters (follow.go).
+	members atomic.Pointer[members]
 	whole   *clientv3.Client
 	// turn, modulo the number of clients, selects the current member.
 	turn    atomic.Uint64
 	problem problem
 	// machines maps a member's address to the machine id in its certificate, or to "" if it does not use TLS.
 	machines sync.Map
+	// builtin is nil unless the endpoints belong to the built-in etcd.
+	builtin atomic.Pointer[builtin]
 }
+
+// members are the endpoints that receive calls, and their clients. They are never modified.
+type members struct {
+	endpoints []string
+	clients   []*clientv3.Client
+}
+
+func (m *Client) clients() []*clientv3.Client { return m.members.Load().clients }
+
+// Endpoints returns the members that receive calls. The caller must not modify them.
+func (m *Client) Endpoints() []string { return m.members.Load().endpoints }
 
 // New returns a Client with one connection per endpoint. Each connects on its first call.
 func New(o Options) (*Client, error) {
-	m := &Client{problem: problem{log: o.Log}}
+	m, all := &Client{o: o, problem: problem{log: o.Log}}, &members{endpoints: o.Endpoints}
+	m.members.Store(all)
 	for _, e := range o.Endpoints {
 		c, err := m.connect(&o, e)
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("etcd %s: %w", e, err), m.Close())
 		}
-		m.clients = append(m.clients, c)
+		all.clients = append(all.clients, c)
 	}
 	var err error
 	if m.whole, err = m.connect(&o, o.Endpoints...); err != nil {
@@ -65,7 +81,7 @@ func (m *Client) connect(o *Options, endpoints ...string) (*clientv3.Client, err
 		Backoff:           backoff.Config{BaseDelay: attemptPause, Multiplier: 1.6, Jitter: 0.2, MaxDelay: connectPause},
 		MinConnectTimeout: 2 * time.Second,
 	})}
-	c := &connection{o: o, problem: &m.problem, machines: &m.machines}
+	c := &connection{o: o, problem: &m.problem, machines: &m.machines, builtin: m.Builtin}
 	dial = append(dial, c.options(endpoints[0])...)
 	dial = append(dial, newLogin(o, &m.problem).options()...)
 	return clientv3.New(clientv3.Config{
@@ -82,12 +98,16 @@ func (m *Client) connect(o *Options, endpoints ...string) (*clientv3.Client, err
 func (m *Client) Balanced() *clientv3.Client { return m.whole }
 
 // Of returns a Client that wraps one or more etcd clients. Close closes them.
-func Of(clients ...*clientv3.Client) *Client { return &Client{clients: clients} }
+func Of(clients ...*clientv3.Client) *Client {
+	m := &Client{}
+	m.members.Store(&members{clients: clients})
+	return m
+}
 
 // Close closes all connections.
 func (m *Client) Close() error {
 	var errs []error
-	for _, c := range m.clients {
+	for _, c := range m.clients() {
 		errs = append(errs, c.Close())
 	}
 	if m.whole != nil {
@@ -99,7 +119,10 @@ func (m *Client) Close() error {
 // Current returns the client of the member that currently receives the calls.
 func (m *Client) Current() *clientv3.Client { return m.at(m.turn.Load()) }
 
-func (m *Client) at(turn uint64) *clientv3.Client { return m.clients[turn%uint64(len(m.clients))] }
+func (m *Client) at(turn uint64) *clientv3.Client {
+	clients := m.clients()
+	return clients[turn%uint64(len(clients))]
+}
 
 // AttemptTimeout tracks the timeout for the attempts of one call. It starts at attemptMax, and doubles each time as
 // many attempts as there are members have timed out. The zero value is for the first attempt.
@@ -107,10 +130,11 @@ type AttemptTimeout struct{ late int }
 
 // Timeout returns the timeout for the next attempt.
 func (m *Client) Timeout(p *AttemptTimeout) time.Duration {
-	if len(m.clients) == 1 {
+	n := len(m.clients())
+	if n == 1 {
 		return aloneMax
 	}
-	return attemptMax << min(p.late/len(m.clients), doublingsMax)
+	return attemptMax << min(p.late/n, doublingsMax)
 }
 
 // After counts an attempt that ended with err.
@@ -144,12 +168,13 @@ func (m *Client) All(ctx context.Context, timeout time.Duration, f func(context.
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	responses := make(chan error, len(m.clients))
-	for _, c := range m.clients {
+	clients := m.clients()
+	responses := make(chan error, len(clients))
+	for _, c := range clients {
 		wg.Go(func() { responses <- f(ctx, c) })
 	}
 	var err, refusal error
-	for range m.clients {
+	for range clients {
 		switch err = <-responses; {
 		case Refused(err):
 			refusal = err

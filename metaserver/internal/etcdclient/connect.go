@@ -28,6 +28,7 @@ type connection struct {
 	o        *Options
 	problem  *problem
 	machines *sync.Map // the Client's map
+	builtin  func() bool
 }
 
 func (c *connection) options(endpoint string) []grpc.DialOption {
@@ -48,6 +49,9 @@ func dialTCP(ctx context.Context, address string) (net.Conn, error) {
 // even in a closed cluster. An etcd that has presented a certificate once must always do so; an empty marker file
 // records that.
 func (c *connection) dial(ctx context.Context, address string) (net.Conn, error) {
+	if c.builtin() {
+		return c.dialBuiltin(ctx, address)
+	}
 	nc, err := c.o.Identity.Dial(ctx, &net.Dialer{}, address, trust.Metaserver)
 	mark := filepath.Join(c.o.Identity.Dir(), "etcd-"+url.PathEscape(address))
 	if errors.Is(err, trust.ErrNoTLS) {
@@ -72,9 +76,21 @@ func (c *connection) dial(ctx context.Context, address string) (net.Conn, error)
 	return nc, nil
 }
 
+// dialBuiltin never falls back to plain text: the address may be an old one that another host has by now.
+func (c *connection) dialBuiltin(ctx context.Context, address string) (net.Conn, error) {
+	nc, err := c.o.Identity.DialTLS(ctx, &net.Dialer{}, address, trust.Metaserver)
+	if err != nil {
+		return nil, err
+	}
+	return nc, nil
+}
+
 // On returns the sorted addresses of the members that presented a machine's certificate. For an empty id, it returns
-// the members that are reached without TLS.
+// the members that are reached without TLS. It returns nothing for members that the cluster manages.
 func (m *Client) On(machine string) (addresses []string) {
+	if m.Builtin() {
+		return nil
+	}
 	for address, id := range m.machines.Range {
 		if id == machine {
 			addresses = append(addresses, address.(string))

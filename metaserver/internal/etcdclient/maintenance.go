@@ -3,6 +3,7 @@ package etcdclient
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -79,9 +80,10 @@ type maintenanceClient interface {
 
 // Maintainer keeps one etcd small.
 type Maintainer struct {
-	c   maintenanceClient
-	key string
-	log *zap.Logger
+	c         maintenanceClient
+	endpoints func() []string
+	key       string
+	log       *zap.Logger
 
 	// Owned by Run.
 	marks        []revisionMark // of the last minutes, oldest first
@@ -102,13 +104,24 @@ type revisionMark struct {
 }
 
 // NewMaintainer returns a Maintainer that does nothing until Run is called. The client is borrowed, and must be allowed
-// to read key.
-func NewMaintainer(c maintenanceClient, endpoints []string, key string, log *zap.Logger) *Maintainer {
-	u := &Maintainer{c: c, key: key, log: log}
-	for _, e := range endpoints {
-		u.members = append(u.members, MemberStatus{Endpoint: e, Quota: defaultQuota})
-	}
+// to read key. endpoints returns the current members.
+func NewMaintainer(c maintenanceClient, endpoints func() []string, key string, log *zap.Logger) *Maintainer {
+	u := &Maintainer{c: c, endpoints: endpoints, key: key, log: log}
+	u.members = u.current()
 	return u
+}
+
+// current returns the last state of each current member.
+func (u *Maintainer) current() (members []MemberStatus) {
+	before, _ := u.Members()
+	for _, e := range u.endpoints() {
+		m := MemberStatus{Endpoint: e, Quota: defaultQuota}
+		if i := slices.IndexFunc(before, func(m MemberStatus) bool { return m.Endpoint == e }); i >= 0 {
+			m = before[i]
+		}
+		members = append(members, m)
+	}
+	return members
 }
 
 // Members returns the state of the members, and whether etcd is full and rejects all changes.
@@ -138,7 +151,7 @@ func (u *Maintainer) Run(ctx context.Context) {
 
 // poll queries all members. It returns the current revision, or 0 if none responds.
 func (u *Maintainer) poll(ctx context.Context) int64 {
-	members, _ := u.Members()
+	members := u.current()
 	var revision int64
 	var wg sync.WaitGroup
 	responses := make([]*clientv3.StatusResponse, len(members))

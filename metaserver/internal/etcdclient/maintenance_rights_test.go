@@ -63,7 +63,7 @@ func (e *oldEtcd) AlarmDisarm(context.Context, *clientv3.AlarmMember) (*clientv3
 func TestUnknownQuota(t *testing.T) {
 	for _, e := range []*oldEtcd{{size: 2 << 20, inUse: 1 << 10}, {size: 8 << 30, inUse: 3 << 30}} {
 		e.revision, e.full = 10, true
-		u := NewMaintainer(e, []string{"a"}, "record", zap.NewNop())
+		u := NewMaintainer(e, fixed("a"), "record", zap.NewNop())
 		u.poll(t.Context())
 		if all, _ := u.Members(); !all[0].QuotaGuessed || all[0].Quota != e.size {
 			t.Errorf("while it is full: %+v", all[0])
@@ -77,7 +77,7 @@ func TestUnknownQuota(t *testing.T) {
 // TestDefragmentationDenied: etcd 3.4 lets any user compact, and denies the defragmentation in its own words.
 func TestDefragmentationDenied(t *testing.T) {
 	e := &oldEtcd{size: 2 << 20, revision: 10, full: true, denial: status.Error(codes.Unknown, "auth: permission denied")}
-	u := NewMaintainer(e, []string{"a"}, "record", zap.NewNop())
+	u := NewMaintainer(e, fixed("a"), "record", zap.NewNop())
 	u.poll(t.Context())
 	u.freeSpace(t.Context(), time.Now().Add(fullFor))
 	u.reportDenied()
@@ -89,7 +89,7 @@ func TestDefragmentationDenied(t *testing.T) {
 // TestCompactionDenied: a user without the role root is reported, unless etcd compacts itself and has free space.
 func TestCompactionDenied(t *testing.T) {
 	e := &oldEtcd{size: 1 << 20, revision: 10, denial: rpctypes.ErrPermissionDenied}
-	u, now := NewMaintainer(e, []string{"a"}, "record", zap.NewNop()), time.Now()
+	u, now := NewMaintainer(e, fixed("a"), "record", zap.NewNop()), time.Now()
 	u.compact(t.Context(), now, e.revision)
 	for _, step := range []struct {
 		name   string

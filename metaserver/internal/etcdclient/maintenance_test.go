@@ -35,7 +35,7 @@ func start(t *testing.T, quota int64) (*Maintainer, *clientv3.Client) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	u := NewMaintainer(c, []string{client.Host}, "record", zap.NewNop())
+	u := NewMaintainer(c, fixed(client.Host), "record", zap.NewNop())
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() { defer close(done); u.Run(ctx) }()
@@ -117,7 +117,7 @@ func (c *compactions) Compact(_ context.Context, revision int64, _ ...clientv3.C
 // TestRestored: an etcd that was restored from a backup, with lower revisions, is compacted as before.
 func TestRestored(t *testing.T) {
 	c := &compactions{}
-	u, now := NewMaintainer(c, []string{"a"}, "record", zap.NewNop()), time.Now()
+	u, now := NewMaintainer(c, fixed("a"), "record", zap.NewNop()), time.Now()
 	for _, first := range []int64{1000, 10, 500} {
 		c.last = 0
 		for i := range int64(3) {
@@ -129,3 +129,6 @@ func TestRestored(t *testing.T) {
 		}
 	}
 }
+
+// fixed returns endpoints that never change.
+func fixed(endpoints ...string) func() []string { return func() []string { return endpoints } }

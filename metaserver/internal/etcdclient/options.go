@@ -20,6 +20,8 @@ import (
 type Options struct {
 	// Endpoints are the members, HOST:PORT or URLs.
 	Endpoints []string
+	// Builtin means that Endpoints belong to the built-in etcd, whose other members are learned from the cluster.
+	Builtin bool
 	// CA is a PEM file with the certificate authorities that sign etcd's certificates; empty means the system's.
 	CA string
 	// Cert and Key are PEM files with a client certificate and its private key; empty means none.
@@ -37,6 +39,9 @@ func (o *Options) Check() error {
 	for _, e := range o.Endpoints {
 		if err := configs.Endpoint("etcd", e); err != nil {
 			return err
+		}
+		if o.Builtin && (o.secure(e) || strings.Contains(e, "://")) {
+			return configs.Errorf("builtin-etcd", "the built-in etcd uses the machine's certificate: write HOST:PORT in etcd, and leave out etcd-ca and etcd-cert")
 		}
 		if strings.HasPrefix(e, "http://") && o.CA+o.Cert != "" {
 			return configs.Errorf("etcd", "%s is unencrypted, but etcd-ca and etcd-cert require TLS: write https://", e)

@@ -29,6 +29,9 @@ func (t *problem) clear() {
 
 // Problem returns the reason why etcd is unusable if an administrator has to intervene, and nil otherwise.
 func (m *Client) Problem() error {
+	if b := m.builtin.Load(); b != nil && b.problem != nil {
+		return b.problem
+	}
 	if e := m.problem.last.Load(); e != nil {
 		return *e
 	}

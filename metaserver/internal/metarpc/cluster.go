@@ -21,6 +21,7 @@ func (a *adminServer) ClusterStatus(ctx context.Context, _ *metav1.ClusterStatus
 		Restored: t.History.Restored(), Address: a.s.o.Address, Lacks: a.s.names.Lacks, Scrubs: t.stats.lastScrubs(), Forecasts: &t.forecasts,
 	}
 	m.Etcd, m.EtcdFull = a.s.o.Etcd()
+	m.EtcdMembers = t.EtcdMembers.View()
 	if t.Unreachable != nil {
 		m.Unreachable = t.Unreachable()
 	}

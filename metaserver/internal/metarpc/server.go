@@ -24,6 +24,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -54,9 +55,11 @@ type Term struct {
 	Credentials *auth.Credentials
 	// Inventory holds the machines' reports and the hosts' paths.
 	Inventory *inventory.Inventory
-	Audit     *metastore.Audit
-	History   *metabackup.History
-	Exports   *Exports
+	// EtcdMembers manages the built-in etcd. It may be nil.
+	EtcdMembers *etcdmembers.Controller
+	Audit       *metastore.Audit
+	History     *metabackup.History
+	Exports     *Exports
 	// Replicas reads snapshots from chunkservers, and Counter counts their space.
 	Replicas *snapshots.Replicas
 	Counter  *snapshots.SpaceCounter

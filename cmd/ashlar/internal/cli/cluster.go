@@ -47,6 +47,8 @@ type etcdOut struct {
 	SizeBytes  uint64 `json:"size_bytes"`
 	InUseBytes uint64 `json:"in_use_bytes"`
 	QuotaBytes uint64 `json:"quota_bytes"`
+	Machine    string `json:"machine,omitempty"`
+	Learner    bool   `json:"learner"`
 }
 
 type metaserverOut struct {
@@ -70,7 +72,7 @@ func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
 	}
 	out.Tasks = collectTasks(r.GetTasks())
 	for _, m := range r.GetEtcd() {
-		out.Etcd = append(out.Etcd, etcdOut{m.GetEndpoint(), m.GetAnswers(), m.GetSize(), m.GetInUse(), m.GetQuota()})
+		out.Etcd = append(out.Etcd, etcdOut{m.GetEndpoint(), m.GetAnswers(), m.GetSize(), m.GetInUse(), m.GetQuota(), m.GetMachineName(), m.GetLearner()})
 	}
 	for _, m := range r.GetMetaservers() {
 		out.Metaservers = append(out.Metaservers, metaserverOut{m.GetName(), m.GetAddress(), m.GetActive(), m.GetVersion(), m.GetSinceUnixMs()})
@@ -91,7 +93,8 @@ func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
 func clusterCommand() *cobra.Command {
 	return newGroup("cluster", "Manage cluster health, security, metadata backups and upgrades",
 		clusterInit(), clusterSettings(), clusterSet(), clusterRotateCA(), clusterAudit(),
-		clusterStatus(), clusterRemoveMetaserver(), clusterSpace(), clusterTasks(), clusterBackup(), clusterRestore(), clusterSalvage(), clusterUpgrade())
+		clusterStatus(), clusterRemoveMetaserver(), clusterSpace(), clusterTasks(), clusterBackup(), clusterRestore(), clusterSalvage(),
+		clusterRecoverEtcd(), clusterUpgrade())
 }
 
 func clusterStatus() *cobra.Command {

@@ -35,8 +35,13 @@ func (o *statusOut) daemonRows() (rows []daemonRow) {
 	}
 	for _, m := range o.Etcd {
 		state := fmt.Sprintf("%s of %s", format.Size(m.SizeBytes), format.Size(m.QuotaBytes))
-		if !m.Answers {
+		switch {
+		case !m.Answers:
 			state = "does not answer"
+		case m.Learner:
+			state = "learner (no vote)"
+		case m.QuotaBytes == 0: // not measured yet
+			state = "voter"
 		}
 		rows = append(rows, daemonRow{"etcd", m.Endpoint[strings.LastIndex(m.Endpoint, "/")+1:], "Etcd " + m.Endpoint, state})
 	}

@@ -223,7 +223,11 @@ func (s *session) showSalvage(plan *metav1.SalvagePlan, apply bool) error {
 
 // confirmSalvage has the administrator type the lost chunkservers.
 func (s *session) confirmSalvage(ctx context.Context, in *os.File, plan *metav1.SalvagePlan) error {
-	want := adminapi.SalvageConfirmation(plan)
+	return s.confirmByTyping(ctx, in, adminapi.SalvageConfirmation(plan))
+}
+
+// confirmByTyping returns an error unless the user types want.
+func (s *session) confirmByTyping(ctx context.Context, in *os.File, want string) error {
 	_, _ = fmt.Fprintf(s.Err, "\nThis cannot be undone. To continue, type %q: ", want)
 	typed := make(chan string, 1)
 	go func() { // a read from a terminal cannot be canceled, and ends with the process

@@ -1,4 +1,4 @@
-package daemon
+package etcdmember
 
 import (
 	"errors"
@@ -14,7 +14,8 @@ import (
 
 // TestEtcdGivesUp: etcd that can not go on is an error of its daemon. By itself it ends the process, or panics.
 func TestEtcdGivesUp(t *testing.T) {
-	cfg := &EtcdConfig{Dir: filepath.Join(t.TempDir(), "etcd"), Listen: freeport.Address(t), PeerListen: freeport.Address(t)}
+	address := freeport.Address(t)
+	o := Options{Dir: filepath.Join(t.TempDir(), "etcd"), Listen: address, Advertise: address, Log: zap.NewNop()}
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
 		t.Fatal(err)
@@ -29,11 +30,7 @@ func TestEtcdGivesUp(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	d, err := cfg.build(env{log: zap.NewNop()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := d.Run(t.Context()); !errors.Is(err, errEtcdFatal) || !strings.Contains(err.Error(), "file descriptor limit") {
+	if err := RunSingle(t.Context(), o, "127.0.0.1:2380", func() {}); !errors.Is(err, ErrFatal) || !strings.Contains(err.Error(), "file descriptor limit") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -1,0 +1,36 @@
+package metaserver
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
+)
+
+// offerMax is how long a machine's offer to run an etcd member lasts. Machines report once a second.
+const offerMax = 5 * time.Second
+
+// newEtcdMembers returns the term's controller of the built-in etcd. It must not run before the term is open.
+func (t *term) newEtcdMembers(valid func() bool) *etcdmembers.Controller {
+	return etcdmembers.New(etcdmembers.Options{
+		Etcd: t.s.etcd, Identity: t.s.o.Identity, Log: t.s.log, Valid: valid, Machines: t.etcdMachines,
+		Removed: func(machine string) bool { return t.credentials.State().HasRemoved(machine) },
+	})
+}
+
+// etcdMachines returns the registered machines, oldest first.
+func (t *term) etcdMachines() (out []etcdmembers.Machine) {
+	reports := t.inventory.Reports()
+	byAge := func(a, b *auth.Machine) int { return cmp.Compare(a.JoinedUnixMs, b.JoinedUnixMs) }
+	for _, m := range slices.SortedStableFunc(slices.Values(t.credentials.Machines()), byAge) {
+		r := reports[m.ID]
+		next := etcdmembers.Machine{ID: m.ID, Name: m.Name, Zone: r.GetZone(), Leaving: m.Leaving}
+		if time.Since(r.At) < offerMax {
+			next.Offer = r.GetEtcd().GetClientAddress()
+		}
+		out = append(out, next)
+	}
+	return out
+}

@@ -1,0 +1,80 @@
+package clusterview
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+)
+
+const (
+	// memberDownAfter is how long a voter of the built-in etcd may be unhealthy without an alarm. A restart is shorter.
+	memberDownAfter = 5 * time.Second
+	// learnerDownAfter is the same for a learner whose daemon responds, and which may still be joining.
+	learnerDownAfter = 30 * time.Second
+)
+
+// etcdMemberProblems raises the alarms about the members of the built-in etcd.
+func (p *problems) etcdMemberProblems(v *etcdmembers.View) {
+	for _, m := range v.Members {
+		if m.Down < memberDownAfter || m.Learner && m.Responds && m.Down < learnerDownAfter {
+			continue
+		}
+		name := cmp.Or(m.MachineName, "an unknown machine")
+		a := alarm.EtcdSilent.Raise(alarm.With{"address": m.Address, "member": fmt.Sprintf("on %s (%s)", name, cmp.Or(m.Address, m.Name))})
+		switch {
+		case m.Gone:
+			a = a.WithRemedy("The cluster replaces this member by itself, as soon as that leaves a quorum.")
+		case m.Responds:
+			a = a.WithRemedy(fmt.Sprintf("Its daemon runs, but does not keep up with the leader: check that %s and the other members can reach each "+
+				"other's etcd port, and read the log of etcd on %[1]s.", name))
+		default:
+			a = a.WithRemedy(fmt.Sprintf("Start the service ashlar on %s, and read the log of etcd there. If the machine is lost, remove it: "+
+				"ashlar machine remove %[1]s. Administration continues while more than half of the voters respond.", name))
+		}
+		p.out = append(p.out, a)
+	}
+	if voters := etcdVoters(v); len(voters) < etcdmembers.Wanted && v.Machines > 1 {
+		a := alarm.EtcdNotRedundant.Raise(alarm.With{"machines": strings.Join(voters, " or ")})
+		if staying := slices.DeleteFunc(slices.Clone(v.Members), func(m etcdmembers.Member) bool { return m.Gone }); len(staying)+len(v.Spares) >= etcdmembers.Wanted {
+			a = a.WithRemedy("The cluster is adding members. They get their votes once all three are running and have caught up.")
+		}
+		p.out = append(p.out, a)
+	}
+}
+
+// etcdVoters returns the sorted names of the voters' machines.
+func etcdVoters(v *etcdmembers.View) (names []string) {
+	for _, m := range v.Members {
+		if !m.Learner {
+			names = append(names, cmp.Or(m.MachineName, m.Name))
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// addEtcdMembers adds the machines and the learners of the built-in etcd to the status. v is nil for any other etcd.
+func addEtcdMembers(out *metav1.ClusterStatusReply, v *etcdmembers.View) {
+	if v == nil {
+		return
+	}
+	polled := out.GetEtcd()
+	out.Etcd = nil
+	for _, m := range v.Members {
+		e := &metav1.EtcdMember{Endpoint: m.Address, Answers: m.Down < memberDownAfter && (m.Healthy || m.Responds), Learner: m.Learner, MachineName: m.MachineName}
+		if i := slices.IndexFunc(polled, func(p *metav1.EtcdMember) bool { return p.GetEndpoint() == m.Address }); i >= 0 {
+			e.Size, e.InUse, e.Quota = polled[i].GetSize(), polled[i].GetInUse(), polled[i].GetQuota()
+		}
+		out.Etcd = append(out.Etcd, e)
+	}
+	slices.SortFunc(out.Etcd, func(a, b *metav1.EtcdMember) int { return cmp.Compare(a.GetMachineName(), b.GetMachineName()) })
+	if v.Machines <= 1 {
+		out.Notes = append(out.Notes, "The metadata is on one machine only. It survives the loss of a machine once the cluster has three: ashlar machine token.")
+	}
+}

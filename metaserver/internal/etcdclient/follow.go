@@ -1,0 +1,193 @@
+package etcdclient
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/etcdwire"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+const (
+	// followEvery is the pause between two surveys of the built-in etcd.
+	followEvery = time.Second
+	// probeRounds is the number of rounds between two checks whether an "ashlar etcd" has become managed.
+	probeRounds = 3
+	// searchMax is the number of other daemons that a survey asks while it knows no leader.
+	searchMax = 16
+	// leaderWait is how long members may take to start and to elect a leader before that is a problem.
+	leaderWait = 8 * time.Second
+)
+
+// builtin is the result of a survey of the built-in etcd. It is never modified.
+type builtin struct {
+	// best is the last known state of the member that knew most, or nil.
+	best *metav1.EtcdState
+	// leaderless is when the surveys stopped finding a leader. It is zero if there is one.
+	leaderless time.Time
+	problem    error
+}
+
+// Builtin reports whether the Client is connected to the built-in etcd, whose members the cluster manages.
+func (m *Client) Builtin() bool { return m.builtin.Load() != nil }
+
+// Members returns the last known members of the built-in etcd. The caller must not modify them.
+func (m *Client) Members() []*metav1.EtcdPeer {
+	if b := m.builtin.Load(); b != nil {
+		return b.best.GetMembers()
+	}
+	return nil
+}
+
+// At returns the client of the voter at an address, or nil.
+func (m *Client) At(address string) *clientv3.Client {
+	all := m.members.Load()
+	if i := slices.Index(all.endpoints, address); i >= 0 {
+		return all.clients[i]
+	}
+	return nil
+}
+
+// Follow sends the calls to the current voters of the built-in etcd, until ctx is done. It does nothing unless
+// Options.Builtin is set or an endpoint is a managed daemon, so an external etcd is never replaced.
+func (m *Client) Follow(ctx context.Context) {
+	var rotation etcdwire.Rotation
+	for round := 0; ; round++ {
+		if m.o.Identity.Certified() && (m.o.Builtin || m.Builtin() || round%probeRounds == 0 && m.probe(ctx)) {
+			m.survey(ctx, &rotation)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(followEvery):
+		}
+	}
+}
+
+// probe reports whether a configured endpoint is a managed daemon. It asks only those that have presented a certificate
+// of this cluster.
+func (m *Client) probe(ctx context.Context) bool {
+	ours := slices.DeleteFunc(slices.Clone(m.o.Endpoints), func(e string) bool {
+		id, ok := m.machines.Load(e)
+		return !ok || id == ""
+	})
+	return len(etcdwire.Ask(ctx, m.o.Identity, ours, &metav1.EtcdRequest{})) > 0
+}
+
+func (m *Client) survey(ctx context.Context, rotation *etcdwire.Rotation) {
+	b := builtin{leaderless: time.Now()}
+	if last := m.builtin.Load(); last != nil {
+		b = *last
+	}
+	search := 0
+	if !b.leaderless.IsZero() {
+		search = searchMax
+	}
+	always := append(etcdwire.Addresses(b.best.GetMembers()), m.o.Endpoints...)
+	addresses := rotation.Next(always, trust.EtcdAddresses(m.o.Identity.Addresses()), search)
+	states := etcdwire.Ask(ctx, m.o.Identity, addresses, &metav1.EtcdRequest{})
+	if ctx.Err() != nil {
+		return
+	}
+	if best := etcdwire.Newest(states); len(best.GetMembers()) > 0 {
+		b.best = best
+	}
+	led := slices.ContainsFunc(states, func(s *metav1.EtcdState) bool { return s.GetLeader() != 0 && s.GetClusterId() == b.best.GetClusterId() })
+	if led {
+		b.leaderless, b.problem = time.Time{}, nil
+	} else {
+		b.leaderless = cmp.Or(b.leaderless, time.Now())
+		b.problem = noQuorum(b.best, states, time.Since(b.leaderless) > leaderWait)
+	}
+	if last := m.builtin.Swap(&b); b.problem != nil && (last == nil || last.problem == nil || last.problem.Error() != b.problem.Error()) {
+		m.o.Log.Error("cannot use etcd", zap.Error(b.problem))
+	}
+	m.use(voterAddresses(b.best, states))
+}
+
+// voterAddresses returns the addresses of the voters, except where another daemon has responded in their place.
+func voterAddresses(best *metav1.EtcdState, states []*metav1.EtcdState) (out []string) {
+	for _, v := range etcdwire.Voters(best.GetMembers()) {
+		taken := slices.ContainsFunc(states, func(s *metav1.EtcdState) bool { return s.GetSelf().GetAddress() == v.GetAddress() })
+		if s := etcdwire.Running(states, v.GetName()); s != nil {
+			out = append(out, s.GetSelf().GetAddress())
+		} else if !taken && v.GetAddress() != "" {
+			out = append(out, v.GetAddress())
+		}
+	}
+	slices.Sort(out)
+	return slices.Compact(out)
+}
+
+// use replaces the endpoints, unless there are none. Calls stay with the current member if it remains.
+func (m *Client) use(endpoints []string) {
+	old, next := m.members.Load(), &members{endpoints: endpoints}
+	if len(endpoints) == 0 || slices.Equal(old.endpoints, endpoints) {
+		return
+	}
+	for _, e := range endpoints {
+		c := m.At(e)
+		if c == nil {
+			var err error
+			if c, err = m.connect(&m.o, e); err != nil {
+				m.o.Log.Warn("cannot use an etcd member", zap.String("address", e), zap.Error(err))
+				closeOthers(next.clients, old.clients)
+				return
+			}
+		}
+		next.clients = append(next.clients, c)
+	}
+	current := m.Current()
+	m.members.Store(next)
+	m.turn.Store(uint64(max(slices.Index(next.clients, current), 0)))
+	m.whole.SetEndpoints(endpoints...)
+	closeOthers(old.clients, next.clients)
+	m.o.Log.Info("etcd has other voters", zap.Strings("addresses", endpoints))
+}
+
+// closeOthers closes the clients that are not in keep. Their calls end with a transient error.
+func closeOthers(clients, keep []*clientv3.Client) {
+	for _, c := range clients {
+		if !slices.Contains(keep, c) {
+			_ = c.Close() // nothing is lost
+		}
+	}
+}
+
+// noQuorum says which machines etcd needs, and what to do without them. best may be nil. Unless the lack of a
+// leader is lasting, it returns nil for a state that is normal during a start or an election.
+func noQuorum(best *metav1.EtcdState, states []*metav1.EtcdState, lasting bool) error {
+	survivor := etcdwire.Newest(states)
+	voters := etcdwire.Voters(best.GetMembers())
+	missing := slices.DeleteFunc(slices.Clone(voters), func(m *metav1.EtcdPeer) bool { return etcdwire.Running(states, m.GetName()) != nil })
+	needed := len(voters)/2 + 1 - (len(voters) - len(missing))
+	if !lasting && (survivor == nil || needed <= 0 || len(voters) == 0) {
+		return nil
+	}
+	if survivor == nil || len(voters) == 0 {
+		where := "the machines that have one"
+		if len(best.GetMembers()) > 0 {
+			where = etcdwire.Machines(best.GetMembers())
+		}
+		return fmt.Errorf("no etcd member responds: start %s, or check the network. I/O continues meanwhile. If all members are lost for good, "+
+			"run ashlar cluster recover-etcd --empty as root on this metaserver's machine, and restore a backup (docs/disaster-recovery.md)", where)
+	}
+	if needed <= 0 {
+		return errors.New("etcd has no leader, although enough of its members are running (" + etcdwire.Machines(voters) +
+			"): check that these machines can reach each other's etcd port, and the log of etcd on each")
+	}
+	which := etcdwire.Machines(missing)
+	if needed < len(missing) {
+		which = fmt.Sprintf("at least %d of the machines %s", needed, which)
+	}
+	return fmt.Errorf("etcd has no quorum: bring back %s. I/O continues meanwhile. If that is impossible, "+
+		"run ashlar cluster recover-etcd as root on %s (docs/disaster-recovery.md)", which, survivor.GetSelf().GetMachine())
+}
