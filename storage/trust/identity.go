@@ -68,6 +68,16 @@ func User(v *Invitation) *Identity {
 	return i
 }
 
+// Pin makes an Identity from Invited or User expect another authority, and closes the connections that were verified with
+// the previous one. It does nothing for other identities.
+func (i *Identity) Pin(authority [sha256.Size]byte) {
+	if old := i.now(); old.pin != nil && *old.pin != authority {
+		i.mu.Lock()
+		defer i.mu.Unlock()
+		i.take(&known{state: old.state, pin: &authority})
+	}
+}
+
 // Met returns the SHA-256 of the cluster's current authority, or nil before a user's first connection.
 func (i *Identity) Met() *[sha256.Size]byte { return i.met.Load() }
 
