@@ -29,9 +29,12 @@ type Binding struct {
 	gateways, down []string
 }
 
+// BindingPrefix begins the name of each target that holds bindings.
+const BindingPrefix = "iqn.2026-11.dev.ashlar:v."
+
 // BindingTarget returns the name of the target that holds a volume's bindings.
 func BindingTarget(v *metav1.Volume) string {
-	return "iqn.2026-11.dev.ashlar:v." + hex.EncodeToString(v.GetNaa())
+	return BindingPrefix + hex.EncodeToString(v.GetNaa())
 }
 
 // NewBinding returns the binding that corresponds to an access list entry.

@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -74,8 +72,8 @@ func snapshotSchedule() *cobra.Command {
 			case every == "" || q.GetKeep() == "":
 				return errors.New("a schedule needs both --every and --keep, such as --every 1h --keep 24h,7d")
 			}
-			if q.EverySeconds, q.EveryMonths, err = parseEvery(every); err != nil {
-				return err
+			if q.EverySeconds, q.EveryMonths, err = adminapi.ParseEvery(every); err != nil {
+				return fmt.Errorf("--every %w", err)
 			}
 			return setSchedule(ctx, s, q)
 		})
@@ -90,24 +88,6 @@ func snapshotSchedule() *cobra.Command {
 	c.Flags().BoolVar(&off, "off", false, "remove the volumes from their schedules and keep their snapshots")
 	setDefaultTimeout(c, snapshotTimeout)
 	return c
-}
-
-// parseEvery parses --every. For months it returns both results, counting a month as 30 days.
-func parseEvery(text string) (seconds uint64, months uint32, err error) {
-	const day = 24 * 3600
-	unit := strings.TrimLeft(text, "0123456789")
-	switch n, err := strconv.ParseUint(strings.TrimSuffix(text, unit), 10, 15); {
-	case err != nil || n == 0:
-	case unit == "w":
-		return n * 7 * day, 0, nil
-	case unit == "mo":
-		return n * 30 * day, uint32(n), nil
-	}
-	span, err := parseDurationFlag("every", text)
-	if err != nil {
-		return 0, 0, fmt.Errorf("--every %q: expected a duration with a unit, such as 15m, 1h, 1d, 1w or 1mo", text)
-	}
-	return uint64(span / time.Second), 0, nil
 }
 
 func removeSchedule(ctx context.Context, s *session, q *metav1.SetScheduleRequest) error {
