@@ -57,15 +57,19 @@ func TestConsole(t *testing.T) {
 		{"bind", bind},
 		{"snapshots", snapshots},
 		{"trash", trash},
+		{"schedule", schedule},
+		{"targets", targets},
 		{"pools", pools},
 		{"limits", limits},
 		{"hostile names", hostileNames},
 		{"another site", anotherSite},
 		{"users", users},
+		{"dead machine", deadMachine},
+		{"machines", machines},
 		{"cluster", clusterFlow},
 		{"no metaserver", noMetaserver},
 	} {
-		if !t.Run(flow.name, func(t *testing.T) { flow.run(&tab{t, b.ctx, b.cl, b.axe}) }) {
+		if !t.Run(flow.name, func(t *testing.T) { flow.run(&tab{t, b.ctx, b.cl, b.axe, b.console}) }) {
 			return
 		}
 	}
@@ -81,7 +85,7 @@ func bind(b *tab) {
 	b.check("volumes-refused")
 	b.fill("Size", "64M")
 	b.press("Create", "Volume created", "cat /etc/iscsi/initiatorname.iscsi")
-	b.check("export")
+	b.check("bind")
 	b.fill("Linux", kb.ArrowRight)
 	b.see("Get-InitiatorPort")
 	b.fill("Initiator name", "InitiatorName="+hostName)
@@ -127,7 +131,7 @@ func bind(b *tab) {
 	b.press("Overview", hostName, "4 of 4 up", "2 of 2 up")
 	b.await(`document.getElementById("slow-volumes").innerText.includes("db")`)
 	b.check("overview")
-	b.press("disk", "Disk of chunkserver", "Latency")
+	b.press("chunkserver", "Directory", "Last heartbeat", "Latency")
 	b.check("charts")
 }
 
@@ -164,7 +168,7 @@ func trash(b *tab) {
 		b.fill("Type the volume name", "db")
 		b.press("Delete", "Volume moved to the trash", "Kept until")
 	}
-	b.open("/volume?name=demo", "ashlar target unmap "+b.cl.Target+" --lun 0")
+	b.open("/volume?name=demo", "Unmap from "+b.cl.Target)
 	b.open("/volume?name=db", "Unbind its hosts first")
 	b.press("Unbind", "loses access to this volume immediately")
 	b.fill("Type the volume name", "db")
@@ -191,7 +195,7 @@ func hostileNames(b *tab) {
 	b.check("hostile-hosts")
 	b.open("/", name)
 	b.check("hostile-overview")
-	b.open("/cluster", "$(id)")
+	b.open("/cluster", `"'><img s`)
 	b.check("hostile-cluster")
 	b.open("/volumes")
 	b.fill("Name", hostile)
@@ -236,11 +240,11 @@ func users(b *tab) {
 	b.open("/users", "This page is for admins")
 	b.press("Sign in", "No password yet?")
 	b.check("sign-in")
-	b.fill("Token", b.admin("user", "create", "anna", "--role", "admin"))
+	b.paste("Token", b.admin("user", "create", "anna", "--role", "admin"))
 	b.press("Sign in with the token", "anna (admin)")
 	b.press("Users", "New user")
 	b.fill("Name", "anna")
-	b.press("Create", "remove the user and create it again")
+	b.press("Create", "choose “New token”")
 	b.fill("Name", "ben")
 	b.press("Create", "Token for ben")
 	b.check("users")
@@ -251,7 +255,7 @@ func users(b *tab) {
 	b.fill("Confirm new password", "a long password")
 	b.press("Set password", "Password set")
 	b.press("Sign out", "No password yet?")
-	b.fill("Token", token)
+	b.paste("Token", token)
 	b.press("Sign in with the token", "ben (viewer)")
 	b.await(`!document.body.innerText.includes("New volume")`)
 	b.open("/sign-in")
@@ -261,9 +265,18 @@ func users(b *tab) {
 	b.press("Users")
 	b.toggle("Remove ben")
 	b.press("Yes, remove ben", "User removed")
-	b.press("Audit", "RemoveUser", "SetPassword", "user anna", "onerror")
+	b.toggle("New token for anna")
+	b.press("Replace the token of anna", "Token for anna", "Your sign-in has ended")
+	token = b.eval(`document.getElementById("token").textContent`)
+	b.open("/users", "No password yet?")
+	b.paste("Token", token)
+	b.press("Sign in with the token", "anna (admin)")
+	b.press("Audit", "Remove user", "Set password", "user anna", "onerror")
 	b.await(`!document.body.innerText.includes("a long password")`)
 	b.check("audit")
+	b.fill("Volume", "db")
+	b.press("Search", "Resize volume volume db size 128 MiB", "Delete volume now yes volume id")
+	b.await(`!document.body.innerText.includes("Remove user")`)
 }
 
 // clusterFlow drains a chunkserver while the others hang for a moment, so that a move lasts.
@@ -304,7 +317,7 @@ func noMetaserver(b *tab) {
 	b.open("/volumes", "Hosts can still read and write")
 	b.check("no-metaserver")
 	must(b.t, b.cl.StartRole(b.t.Context(), "metaserver-1"))
-	b.see("demo", "anna (admin)")
+	b.see("demo", "carl (admin)")
 }
 
 // TestPicture makes the picture of the README: the first page of a small cluster after a minute of load.

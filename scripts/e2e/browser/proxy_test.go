@@ -44,7 +44,7 @@ func TestBelowPrefix(t *testing.T) {
 	}
 
 	visit(proxy.URL+"/ashlar/", "No password yet?")
-	b.fill("Token", b.admin("user", "create", "anna", "--role", "admin"))
+	b.paste("Token", b.admin("user", "create", "anna", "--role", "admin"))
 	b.press("Sign in with the token", "anna (admin)")
 	b.press("New volume", "demo")
 	b.fill("Name", "db")

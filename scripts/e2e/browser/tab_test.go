@@ -29,6 +29,15 @@ type tab struct {
 	ctx context.Context
 	cl  *cluster.Cluster
 	axe string
+	// console is the address below which open finds its pages.
+	console string
+}
+
+// binary returns the path of the program under test.
+func binary(t *testing.T) string {
+	path, err := filepath.Abs(cmp.Or(os.Getenv("E2E_BINARY"), "../../../bin/ashlar"))
+	must(t, err)
+	return path
 }
 
 func must(t *testing.T, err error) {
@@ -51,9 +60,7 @@ func newTab(t *testing.T, opt cluster.Options) *tab {
 	if err != nil {
 		t.Fatalf("run make e2e, which fetches axe-core: %v", err)
 	}
-	opt.Dir = filepath.Join(t.TempDir(), "data")
-	opt.Binary, err = filepath.Abs(cmp.Or(os.Getenv("E2E_BINARY"), "../../../bin/ashlar"))
-	must(t, err)
+	opt.Dir, opt.Binary = filepath.Join(t.TempDir(), "data"), binary(t)
 	cl, err := cluster.Start(t.Context(), opt)
 	must(t, err)
 	t.Cleanup(func() { must(t, cl.Stop()) })
@@ -62,7 +69,7 @@ func newTab(t *testing.T, opt cluster.Options) *tab {
 	ctx, closeTab := chromedp.NewContext(ctx)
 	var wg sync.WaitGroup
 	t.Cleanup(func() { closeTab(); end(); timeout(); wg.Wait() })
-	b := &tab{t, ctx, cl, string(axe)}
+	b := &tab{t, ctx, cl, string(axe), cl.Console()}
 	b.look(1280, "light")
 	messages := chromedp.Console(ctx)
 	wg.Go(func() {
@@ -106,7 +113,7 @@ func (b *tab) eval(format string, args ...any) string {
 
 func (b *tab) open(path string, texts ...string) {
 	b.t.Helper()
-	must(b.t, chromedp.Do(b.ctx, chromedp.Navigate(b.cl.Console()+path)))
+	must(b.t, chromedp.Do(b.ctx, chromedp.Navigate(b.console+path)))
 	b.see(texts...)
 }
 
@@ -149,6 +156,13 @@ func (b *tab) fill(label, text string) {
 	b.keys(text)
 }
 
+// paste is fill for a text that would take long to type.
+func (b *tab) paste(label, text string) {
+	b.t.Helper()
+	b.reach("input", label)
+	b.eval(`document.activeElement.value = %q`, text)
+}
+
 // press uses a link or a button that leads to another page, and waits for the texts there.
 func (b *tab) press(name string, texts ...string) {
 	b.t.Helper()
@@ -185,6 +199,9 @@ func (b *tab) check(name string) {
 		}
 		if b.eval(`[...document.querySelectorAll("table")].some((t) => t.parentElement.scrollWidth > t.parentElement.clientWidth)`) != "false" {
 			b.t.Errorf("%s has a table that is cut off in a window of %d", name, v.width)
+		}
+		if b.eval(`[...document.querySelectorAll(".picture")].some((p) => p.parentElement.scrollWidth > p.parentElement.clientWidth)`) != "false" {
+			b.t.Errorf("%s has a diagram that is cut off in a window of %d", name, v.width)
 		}
 		if dir := os.Getenv("E2E_PICTURES"); dir != "" {
 			b.picture(filepath.Join(dir, name+"-"+v.colours+".png"))

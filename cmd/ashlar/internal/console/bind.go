@@ -24,17 +24,24 @@ func bindPage(ctx context.Context, v *visit) (data, error) {
 	return data{"Volume": m, "Systems": adminapi.HostSystems, "System": v.system()}, err
 }
 
+// initiator returns the access list entry in a form. People paste the whole line of /etc/iscsi/initiatorname.iscsi.
+func (v *visit) initiator() *metav1.Initiator {
+	return &metav1.Initiator{Name: strings.TrimPrefix(v.Field("host"), "InitiatorName="), ChapUser: v.Field("chap-user"), ChapSecret: v.r.PostForm.Get("chap-secret")}
+}
+
+func alreadyMapped(mapping string) error {
+	return fmt.Errorf("the volume is already mapped as %s. Two hosts corrupt each other's data unless they use a cluster file system. "+
+		"If they do, choose “Share the volume”", mapping)
+}
+
 func bind(ctx context.Context, v *visit) (string, error) {
 	m, err := v.volume(ctx)
 	if err != nil {
 		return "", err
 	}
-	// People paste the whole line of /etc/iscsi/initiatorname.iscsi.
-	i := &metav1.Initiator{Name: strings.TrimPrefix(v.Field("host"), "InitiatorName="), ChapUser: v.Field("chap-user"), ChapSecret: v.r.PostForm.Get("chap-secret")}
-	shared, own := v.Field("shared") != "", adminapi.BindingTarget(m)+"/0"
+	i, shared, own := v.initiator(), v.Field("shared") != "", adminapi.BindingTarget(m)+"/0"
 	if at := slices.IndexFunc(m.GetMappedTo(), func(lun string) bool { return lun != own }); at >= 0 && !shared {
-		return "", fmt.Errorf("the volume is already mapped as %s. Two hosts corrupt each other's data unless they use a cluster file system. "+
-			"If they do, choose “Share the volume”", m.GetMappedTo()[at])
+		return "", alreadyMapped(m.GetMappedTo()[at])
 	}
 	_, err = adminapi.Bind(ctx, v.admin, m, i, shared)
 	var taken *adminapi.AlreadyBoundError

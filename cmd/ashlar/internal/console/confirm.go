@@ -14,7 +14,9 @@ import (
 
 // destructiveActions are the actions that destroy data or take a volume away from a host, keyed by the form field
 // "loss". The user confirms each by typing the volume name.
-var destructiveActions = actions{"delete": deleteVolume, "purge": purge, "rollback": rollback, "delete-snapshot": deleteSnapshot, "unbind": unbind}
+var destructiveActions = actions{
+	"delete": deleteVolume, "purge": purge, "rollback": rollback, "delete-snapshot": deleteSnapshot, "unbind": unbind, "unmap": unmap,
+}
 
 // affectedVolume returns the volume that a destructive action applies to. A deleted volume is identified by its id,
 // because its name may not be unique.

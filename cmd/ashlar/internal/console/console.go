@@ -42,8 +42,10 @@ type Options struct {
 	// Listen is HOST:PORT.
 	Listen      string
 	Metaservers []string
-	// Identity is used to fetch statistics for the charts and the cluster's certificate authority. It may be nil unless
-	// the cluster is closed.
+	// Stored adds the metaservers in the directory of Identity, and follows their changes.
+	Stored bool
+	// Identity is used to fetch statistics, alarms and the cluster's certificate authority, and never for a visitor. It may
+	// be nil unless the cluster is closed.
 	Identity *trust.Identity
 	// CertFile and KeyFile enable HTTPS. Without them, a console that does not listen on loopback keeps a self-signed
 	// certificate in Dir.
@@ -60,11 +62,12 @@ type Console struct {
 	keys    *keyPair
 	pages   map[string]*template.Template
 	history statsHistory
+	alarms  alarmHistory
 	slots   chan struct{}
 	// own uses the console's credentials, and open uses none. signed carries visitors' tokens; it is nil until the
 	// cluster's certificate authority is known.
 	own, open *metaclient.Client
-	signed    atomic.Pointer[metaclient.Client]
+	signed    atomic.Pointer[pinnedClient]
 	// statsError is a string that explains why the charts get no statistics, or is empty.
 	statsError atomic.Value
 }
@@ -84,10 +87,10 @@ func Listen(o Options) (*Console, error) {
 			return nil, err
 		}
 	}
-	if c.own, err = metaclient.Dial(o.Metaservers, metaclient.Options{Identity: o.Identity}); err != nil {
+	if c.own, err = metaclient.Dial(o.Metaservers, metaclient.Options{Identity: o.Identity, Stored: o.Stored}); err != nil {
 		return nil, err
 	}
-	if c.open, err = metaclient.Dial(o.Metaservers, metaclient.Options{}); err != nil {
+	if c.open, err = metaclient.Dial(c.own.Addresses()[:1], metaclient.Options{}); err != nil {
 		return nil, err
 	}
 	if c.listener, err = net.Listen("tcp", o.Listen); err != nil {
@@ -123,6 +126,7 @@ func (c *Console) Run(ctx context.Context) error {
 	}
 	var wg sync.WaitGroup
 	wg.Go(func() { c.sample(ctx) })
+	wg.Go(func() { c.watch(ctx) })
 	wg.Go(func() {
 		<-ctx.Done()
 		_ = server.Close() // no data can be lost
@@ -130,10 +134,9 @@ func (c *Console) Run(ctx context.Context) error {
 	err := server.Serve(c.listener)
 	cancel()
 	wg.Wait()
-	for _, client := range []*metaclient.Client{c.own, c.open, c.signed.Load()} {
-		if client != nil {
-			_ = client.Close() // no data can be lost
-		}
+	_, _ = c.own.Close(), c.open.Close() // no data can be lost
+	if signed := c.signed.Load(); signed != nil {
+		_ = signed.Close()
 	}
 	if errors.Is(err, http.ErrServerClosed) {
 		return nil
@@ -164,31 +167,30 @@ func (c *Console) sample(ctx context.Context) {
 	}
 }
 
-// trusted returns the client that may carry visitors' tokens and passwords.
-func (c *Console) trusted(ctx context.Context) (*metaclient.Client, error) {
-	if client := c.signed.Load(); client != nil {
-		return client, nil
+// watch follows the cluster's alarms and its certificate authority until ctx is done.
+func (c *Console) watch(ctx context.Context) {
+	for {
+		ask, cancel := context.WithTimeout(ctx, 2*pageTimeout)
+		c.followAuthority(ask)
+		switch s, err := c.own.Admin().ClusterStatus(ask, &metav1.ClusterStatusRequest{}); status.Code(err) {
+		case codes.OK:
+			c.alarms.Add(shownAlarms(s), time.Now())
+		case codes.Unavailable, codes.DeadlineExceeded:
+			c.alarms.AddOutage(time.Now())
+		}
+		cancel()
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(watchEvery):
+		}
 	}
-	r, err := c.own.Trust().ShowTrust(ctx, &metav1.ShowTrustRequest{})
-	switch {
-	case status.Code(err) == codes.Unauthenticated:
-		return nil, status.Error(codes.FailedPrecondition, "the console does not know the cluster's certificate authority: start it with a viewer's context (--context)")
-	case err != nil:
-		return nil, err
-	case len(r.GetTrust().GetAuthorities()) == 0:
-		return nil, status.Error(codes.Unauthenticated, "this cluster is open and has no users: close it with ashlar cluster init, or start the console with --anonymous")
-	}
-	id := trust.Invited(&trust.Invitation{Authority: trust.Sum(r.GetTrust().GetAuthorities()[0])})
-	client, err := metaclient.Dial(c.o.Metaservers, metaclient.Options{Identity: id})
-	if err == nil && !c.signed.CompareAndSwap(nil, client) {
-		err = client.Close()
-	}
-	return c.signed.Load(), err
 }
 
 // connect is an adminapi.ConnectFunc.
 func (c *Console) connect(ctx context.Context, secret string) (context.Context, grpc.ClientConnInterface, error) {
 	if secret == "" && c.o.Anonymous {
+		c.open.Learn(c.own.Addresses())
 		return ctx, c.open.Conn(), nil
 	}
 	if secret == "" {
@@ -235,29 +237,42 @@ func rejectBusy(w http.ResponseWriter, r *http.Request, err error) {
 	http.Error(w, sentence(err), adminapi.HTTPStatus(err))
 }
 
+// allPages has each page by its path.
+var allPages = map[string]page{
+	"/{$}":     {name: "overview", show: overview},
+	"/volumes": {name: "volumes", show: volumes, actions: actions{"create": createVolume}},
+	"/volume": {name: "volume", show: volume, actions: actions{
+		"resize": resize, "rename": rename, "snapshot": snapshot, "clone": clone, "flatten": flatten, "limit": setLimit,
+		"schedule": setSchedule, "unschedule": stopSchedule,
+	}},
+	"/bind":     {name: "bind", show: bindPage, actions: actions{"bind": bind}},
+	"/export":   {name: "bind", show: bindPage, actions: actions{"bind": bind}}, // its address in earlier releases
+	"/targets":  {name: "targets", show: targetsPage, actions: actions{"create": createTarget}},
+	"/target":   {name: "target", show: targetPage, actions: actions{"map": mapVolume, "allow": allowHost, "delete": deleteTarget}},
+	"/remove":   {name: "remove", show: removePage, actions: actions{"remove": remove}},
+	"/machines": {name: "machines", show: machinesPage, actions: actions{"invite": inviteMachine}},
+	"/machine":  {name: "machine", show: machinePage},
+	"/alarms":   {name: "alarms", show: alarmsPage},
+	"/connect":  {name: "connect", show: connectPage},
+	"/confirm":  {name: "confirm", show: confirmation, actions: actions{"confirm": confirm}},
+	"/trash":    {name: "trash", show: trash, actions: actions{"undelete": undelete}},
+	"/hosts":    {name: "hosts", show: hostsPage},
+	"/cluster":  {name: "cluster", show: cluster, actions: actions{"drain": drain}},
+	"/pools":    {name: "pools", show: poolsPage, actions: actions{"create": createPool, "set": setPool, "delete": deletePool}},
+	"/space":    {name: "space", show: spacePage},
+	"/salvage":  {name: "salvage", show: salvagePage, actions: actions{"apply": applySalvage, "accept": acceptSalvaged}},
+	"/charts":   {name: "charts", show: chartsPage},
+	"/work":     {name: "work", show: tasksPage},
+	"/users":    {name: "users", show: users, actions: actions{"create": createUser, "renew": renewUser, "remove": removeUser}},
+	"/audit":    {name: "audit", show: audit},
+	"/account":  {name: "account", show: account, actions: actions{"password": setPassword, "sign-out": signOut}},
+	"/link":     {name: "link", show: link, public: true},
+	"/sign-in":  {name: "sign-in", show: signInPage, actions: actions{"password": signIn, "token": signIn}, public: true},
+}
+
 func (c *Console) routes() http.Handler {
 	mux := http.NewServeMux()
-	for path, p := range map[string]page{
-		"/{$}":     {name: "overview", show: overview},
-		"/volumes": {name: "volumes", show: volumes, actions: actions{"create": createVolume}},
-		"/volume":  {name: "volume", show: volume, actions: actions{"resize": resize, "snapshot": snapshot, "clone": clone, "flatten": flatten, "limit": setLimit}},
-		"/export":  {name: "export", show: bindPage, actions: actions{"bind": bind}},
-		"/connect": {name: "connect", show: connectPage},
-		"/confirm": {name: "confirm", show: confirmation, actions: actions{"confirm": confirm}},
-		"/trash":   {name: "trash", show: trash, actions: actions{"undelete": undelete}},
-		"/hosts":   {name: "hosts", show: hostsPage},
-		"/cluster": {name: "cluster", show: cluster, actions: actions{"drain": drain}},
-		"/pools":   {name: "pools", show: poolsPage, actions: actions{"create": createPool, "set": setPool, "delete": deletePool}},
-		"/space":   {name: "space", show: spacePage},
-		"/salvage": {name: "salvage", show: salvagePage, actions: actions{"apply": applySalvage, "accept": acceptSalvaged}},
-		"/charts":  {name: "charts", show: chartsPage},
-		"/work":    {name: "work", show: tasksPage},
-		"/users":   {name: "users", show: users, actions: actions{"create": createUser, "remove": removeUser}},
-		"/audit":   {name: "audit", show: audit},
-		"/account": {name: "account", show: account, actions: actions{"password": setPassword, "sign-out": signOut}},
-		"/link":    {name: "link", show: link, public: true},
-		"/sign-in": {name: "sign-in", show: signInPage, actions: actions{"password": signIn, "token": signIn}, public: true},
-	} {
+	for path, p := range allPages {
 		mux.HandleFunc("GET "+path, c.serve(p))
 		if p.actions != nil {
 			mux.HandleFunc("POST "+path, c.serve(p))

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,25 +13,33 @@ import (
 // Dimensions of the diagram, in SVG units.
 const (
 	boxWidth, boxHeight, diskHeight = 190, 48, 62
-	columnWidth, rowGap, margin     = 250, 56, 12
-	zoneHead, diskGap               = 32, 10
-	// boxesPerRow limits the boxes in a row, and disksPerZone the chunkservers shown in a zone. The tables list all of
-	// them.
-	boxesPerRow, disksPerZone = 6, 8
-	// boxNameMax bounds a name in a box, in characters.
-	boxNameMax = 22
+	columnWidth, rowGap, margin     = 260, 56, 12
+	// frameHead is the height of the name of a zone or machine, and inset the gap around the boxes inside it.
+	frameHead, inset = 32, 8
+	// boxesPerRow limits the boxes in a row, and boxesPerZone the machines and disks shown in a zone. The tables list all
+	// of them.
+	boxesPerRow, boxesPerZone = 6, 12
 )
 
-// diagramBox is a host, a gateway, a zone or a chunkserver.
+// diagramBox is a host, a gateway, a zone, a machine or a disk.
 type diagramBox struct {
+	// Kind is "gateway", "zone", "machine" or, for the others, "box".
+	Kind                string
 	X, Y, Width, Height int
-	// Name is shortened to fit the box; Title is the full text.
-	Name, Title, Detail string
-	// State is "", "warning" or "critical".
+	// Name is shortened to fit the box; Title is the full text. URL is the page with the details, or empty.
+	Name, Title, Detail, URL string
+	// State is the severity of a badge.
 	State string
 	// Fill is the width of the bar for the used space, -1 without a bar.
 	Fill int
+	// Inside are the machines and disks of a zone, or the disks of a machine.
+	Inside []*diagramBox
+	// chunkserver is the id of a disk.
+	chunkserver uint64
 }
+
+// TextWidth returns the width at which text is clipped.
+func (b *diagramBox) TextWidth() int { return b.Width - 6 }
 
 // diagramLink is a line between two boxes.
 type diagramLink struct {
@@ -40,42 +49,34 @@ type diagramLink struct {
 	X, Y  int
 }
 
-// diagram shows hosts above gateways above zones.
+// diagram shows hosts above gateways above zones. A zone contains machines, and a machine its disks.
 type diagram struct {
-	Width, Height int
-	Zones, Boxes  []diagramBox
-	Wires, Moves  []diagramLink
+	Width, Height          int
+	Hosts, Gateways, Zones []*diagramBox
+	Wires, Moves           []diagramLink
 }
 
-// newDiagram lays out the diagram of a cluster. hosts maps each host to its gateways.
-func newDiagram(s *metav1.ClusterStatusReply, hosts map[string][]string, tasks []*metav1.Task) *diagram {
-	zones := map[string][]*metav1.Chunkserver{}
-	for _, c := range s.GetChunkservers() {
-		name := c.GetZone()
-		if c.GetPool() != "default" {
-			name = c.GetPool() + " / " + name
+// newDiagram lays out the diagram of a cluster.
+func newDiagram(s *metav1.ClusterStatusReply, hosts []*host, tasks []*metav1.Task) *diagram {
+	p := &diagram{Hosts: hostBoxes(hosts), Gateways: gatewayBoxes(s), Zones: zoneBoxes(s)}
+	p.Width = columnWidth * max(len(p.Hosts), len(p.Gateways), len(p.Zones), 3)
+	disks, y := map[uint64]*diagramBox{}, margin
+	for _, row := range [][]*diagramBox{p.Hosts, p.Gateways, p.Zones} {
+		for i, b := range row {
+			b.place((p.Width-len(row)*columnWidth)/2+i*columnWidth+columnWidth/2, y, disks)
+			p.Height = max(p.Height, y+b.Height+margin)
 		}
-		zones[name] = append(zones[name], c)
+		if len(row) > 0 {
+			y += boxHeight + rowGap
+		}
 	}
-	p := &diagram{Width: columnWidth * min(max(len(zones), len(hosts), len(s.GetGateways()), 3), boxesPerRow)}
-	names, y := slices.Sorted(maps.Keys(hosts)), margin
-	hostBoxes := p.row(len(names), &y, "hosts", func(i int, b *diagramBox) {
-		b.Title, b.Detail = names[i], countText(len(hosts[names[i]]), "path")
-	})
-	gateways := p.row(len(s.GetGateways()), &y, "gateways", func(i int, b *diagramBox) {
-		g := s.GetGateways()[i]
-		b.Title, b.Detail = g.GetName(), "gateway, "+countText(int(g.GetSessions()), "session")
-		if !g.GetUp() {
-			b.Detail, b.State = "gateway, down", "critical"
-		} else if g.GetCutOff() {
-			b.Detail, b.State = "gateway, cut off", "critical"
-		}
-	})
-	disks := p.zones(zones, y, s.GetAlarms())
-	for _, g := range gateways {
-		for _, h := range hostBoxes {
-			if slices.Contains(hosts[h.Title], g.Title) {
-				p.Wires = append(p.Wires, newDiagramLink(h, g, ""))
+	for _, g := range p.Gateways {
+		for _, b := range p.Hosts {
+			at := slices.IndexFunc(hosts, func(h *host) bool { return h.Name == b.Title })
+			if at >= 0 && slices.Contains(hosts[at].Gateways, g.Title) {
+				p.Wires = append(p.Wires, newDiagramLink(b, g, ""))
+			} else if at >= 0 && slices.Contains(hosts[at].Lost, g.Title) {
+				p.Wires = append(p.Wires, newDiagramLink(b, g, "critical"))
 			}
 		}
 		for _, z := range p.Zones {
@@ -86,6 +87,22 @@ func newDiagram(s *metav1.ClusterStatusReply, hosts map[string][]string, tasks [
 	return p
 }
 
+// place sets the position and the size of a box and of those inside it, and collects the disks.
+func (b *diagramBox) place(center, y int, disks map[uint64]*diagramBox) {
+	b.Y, b.Width, b.Height = y, boxWidth, boxHeight
+	switch {
+	case b.chunkserver != 0:
+		b.Height, disks[b.chunkserver] = diskHeight, b
+	case b.Kind == "zone":
+		b.Height = frameHead
+	}
+	for _, inner := range b.Inside {
+		inner.place(center, y+b.Height, disks)
+		b.Width, b.Height = max(b.Width, inner.Width+2*inset), b.Height+inner.Height+inset
+	}
+	b.X = center - b.Width/2
+}
+
 func countText(n int, thing string) string {
 	if n != 1 {
 		thing += "s"
@@ -93,107 +110,134 @@ func countText(n int, thing string) string {
 	return fmt.Sprintf("%d %s", n, thing)
 }
 
-// shortName truncates a name at the front, because host names differ at the end.
-func shortName(name string) string {
-	if r := []rune(name); len(r) > boxNameMax {
-		return "…" + string(r[len(r)-boxNameMax+1:])
+func newBox(kind, title, detail, state, url string) *diagramBox {
+	return &diagramBox{Kind: kind, Name: shortName(title), Title: title, Detail: detail, State: state, URL: url, Fill: -1}
+}
+
+// worst returns the highest severity of a box and of those inside it, from 0 to 2.
+func (b *diagramBox) worst() int {
+	n := slices.Index([]string{"warning", "critical"}, b.State) + 1
+	for _, inner := range b.Inside {
+		n = max(n, inner.worst())
 	}
-	return name
+	return n
 }
 
-// left returns the left edge of box i of n in a row.
-func (p *diagram) left(i, n, width int) int {
-	return (p.Width-n*columnWidth)/2 + i*columnWidth + (columnWidth-width)/2
+// atMost returns at most n boxes, in their order. If there are more, those with a problem are kept, and the last box
+// stands for the others.
+func atMost(n int, all []*diagramBox, things, url string) []*diagramBox {
+	if len(all) <= n {
+		return all
+	}
+	kept := slices.SortedStableFunc(slices.Values(all), func(a, b *diagramBox) int { return b.worst() - a.worst() })[:n-1]
+	more := newBox("box", fmt.Sprintf("%d more", len(all)-len(kept)), things, "", url)
+	return append(slices.DeleteFunc(all, func(b *diagramBox) bool { return !slices.Contains(kept, b) }), more)
 }
 
-// row adds a row of boxes at y, and moves y below it. The last box stands for all that do not fit.
-func (p *diagram) row(n int, y *int, kind string, describe func(int, *diagramBox)) (out []diagramBox) {
-	for i := range min(n, boxesPerRow) {
-		b := diagramBox{X: p.left(i, min(n, boxesPerRow), boxWidth), Y: *y, Width: boxWidth, Height: boxHeight, Fill: -1}
-		if n > boxesPerRow && i == boxesPerRow-1 {
-			b.Title, b.Detail = fmt.Sprintf("%d more", n-i), kind
-		} else {
-			describe(i, &b)
+func hostBoxes(hosts []*host) (out []*diagramBox) {
+	for _, h := range hosts {
+		b := newBox("box", h.Name, countText(len(h.Gateways), "path"), "", "/hosts")
+		if len(h.Stranded) > 0 {
+			b.Detail, b.State = "no path", "critical"
+			if len(h.Gateways) > 0 {
+				b.Detail += " to a target"
+			}
+		} else if len(h.Lost) > 0 {
+			b.Detail, b.State = fmt.Sprintf("%s, %d lost", b.Detail, len(h.Lost)), "warning"
 		}
-		b.Name = shortName(b.Title)
 		out = append(out, b)
 	}
-	if n > 0 {
-		*y += boxHeight + rowGap
+	out = atMost(boxesPerRow, out, "hosts", "/hosts")
+	label := hostLabels(hosts)
+	for _, b := range out {
+		if at := slices.IndexFunc(hosts, func(h *host) bool { return h.Name == b.Title }); at >= 0 {
+			b.Name = label(at)
+		}
 	}
-	p.Boxes = append(p.Boxes, out...)
 	return out
 }
 
-// zones adds the zones at y, and returns the boxes of the chunkservers.
-func (p *diagram) zones(zones map[string][]*metav1.Chunkserver, y int, alarms []*metav1.Alarm) map[uint64]diagramBox {
-	const width = boxWidth + 2*diskGap
-	disks, n := map[uint64]diagramBox{}, min(len(zones), boxesPerRow)
-	p.Height = y
-	for i, name := range slices.Sorted(maps.Keys(zones))[:n] {
-		shown := zones[name][:min(len(zones[name]), disksPerZone)]
-		z := diagramBox{X: p.left(i, n, width), Y: y, Width: width, Title: name, Name: shortName(name)}
-		if len(zones) > boxesPerRow && i == boxesPerRow-1 {
-			z.Name, shown = fmt.Sprintf("%d more zones", len(zones)-i), nil
-		} else if more := len(zones[name]) - disksPerZone; more > 0 {
-			z.Detail = fmt.Sprintf("+%d", more)
+func gatewayBoxes(s *metav1.ClusterStatusReply) (out []*diagramBox) {
+	for _, g := range gateways(s, nil) {
+		detail := g.Badge.Word
+		if g.Badge.Severity == "" {
+			detail = countText(int(g.GetSessions()), "session")
 		}
-		z.Height = zoneHead + len(shown)*(diskHeight+diskGap)
-		for k, c := range shown {
-			b := diskBox(c, alarms)
-			b.X, b.Y = z.X+diskGap, y+zoneHead+k*(diskHeight+diskGap)
-			p.Boxes, disks[c.GetId()] = append(p.Boxes, b), b
-		}
-		p.Zones, p.Height = append(p.Zones, z), max(p.Height, y+z.Height+margin)
+		out = append(out, newBox("gateway", g.GetName(), detail, g.Badge.Severity, g.URL()))
 	}
-	return disks
+	return atMost(boxesPerRow, out, "gateways", "/cluster#gateways")
 }
 
-// chunkserverState returns the state of a chunkserver in a word, and "", "warning" or "critical".
-func chunkserverState(c *metav1.Chunkserver, alarms []*metav1.Alarm) (word, severity string) {
-	switch {
-	case c.GetSilent():
-		return "silent", "warning"
-	case c.GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN:
-		return "down", "critical"
-	case c.GetDiskError() != "":
-		return "failed", "critical"
-	case c.GetDiskSlow() != "":
-		return "slow", "warning"
-	case c.GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DRAINING:
-		return "draining", "warning"
+// zoneBoxes returns the zones with their machines and disks. A machine without a supervisor appears in each zone in which it
+// has a disk, and one without disks in its own zone.
+func zoneBoxes(s *metav1.ClusterStatusReply) (out []*diagramBox) {
+	zones, frames := map[string][]*diagramBox{}, map[[2]string]*diagramBox{}
+	frame := func(zone string, m machine) *diagramBox {
+		key := [2]string{zone, m.GetId()}
+		if frames[key] == nil {
+			frames[key] = newBox("machine", m.GetName(), "machine, "+m.GetState(), m.Badge().Severity, m.URL())
+			zones[zone] = append(zones[zone], frames[key])
+		}
+		return frames[key]
 	}
-	for _, a := range alarms {
-		if a.GetChunkserver() == c.GetId() {
-			return "alarm", a.GetSeverity()
+	owners := map[uint64]machine{}
+	for _, m := range machines(s) {
+		for _, d := range m.GetDisks() {
+			owners[d.GetChunkserver()] = m
+		}
+		if len(m.GetDisks()) == 0 {
+			frame(m.GetZone(), m)
 		}
 	}
-	return "up", ""
+	for _, d := range disks(s, nil) {
+		if m, ok := owners[d.GetId()]; ok {
+			f := frame(d.GetZone(), m)
+			f.Inside = append(f.Inside, diskBox(d))
+		} else {
+			zones[d.GetZone()] = append(zones[d.GetZone()], diskBox(d))
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(zones)) {
+		z := newBox("zone", titled("zone", name), "", "", "")
+		if name == "" {
+			z = newBox("zone", "no zone", "", "", "")
+		}
+		z.Inside = atMost(boxesPerZone/2, zones[name], "in this zone", "/cluster#disks")
+		for _, f := range z.Inside {
+			f.Inside = atMost(boxesPerZone/len(z.Inside), f.Inside, "disks", f.URL)
+		}
+		out = append(out, z)
+	}
+	return atMost(boxesPerRow, out, "zones", "/cluster#disks")
 }
 
-func diskBox(c *metav1.Chunkserver, alarms []*metav1.Alarm) diagramBox {
+func diskBox(d disk) *diagramBox {
 	const bar = boxWidth - 24
-	word, severity := chunkserverState(c, alarms)
-	share := float64(min(c.GetUsed(), c.GetCapacity())) / float64(max(c.GetCapacity(), 1))
-	return diagramBox{
-		Width: boxWidth, Height: diskHeight, Name: fmt.Sprintf("chunkserver %d", c.GetId()), Title: c.GetAddress(), State: severity,
-		Detail: fmt.Sprintf("%s, %.0f %% full", word, share*100), Fill: int(share * bar),
+	b := newBox("box", d.Name(), d.Badge.Word, d.Badge.Severity, d.URL())
+	b.Title, b.chunkserver = cmp.Or(d.GetLocation().GetSummary(), d.GetAddress()), d.GetId()
+	if d.GetCapacity() > 0 {
+		share := min(d.share(), 1)
+		b.Detail, b.Fill = fmt.Sprintf("%s, %d %% full", b.Detail, int(share*100)), int(share*bar)
 	}
+	if d.GetPool() != "default" {
+		b.Detail += ", " + d.GetPool()
+	}
+	return b
 }
 
-func newDiagramLink(from, to diagramBox, state string) diagramLink {
+func newDiagramLink(from, to *diagramBox, state string) diagramLink {
 	x0, y0, x1, y1 := from.X+from.Width/2, from.Y+from.Height, to.X+to.Width/2, to.Y
 	return diagramLink{Path: fmt.Sprintf("M%d,%d C%[1]d,%[3]d %[4]d,%[3]d %[4]d,%[5]d", x0, y0, (y0+y1)/2, x1, y1), State: state}
 }
 
 // moves adds a line for each pair of chunkservers between which replicas are moving. The lines run below the zones.
-func (p *diagram) moves(tasks []*metav1.Task, disks map[uint64]diagramBox) {
+func (p *diagram) moves(tasks []*metav1.Task, disks map[uint64]*diagramBox) {
 	type pair struct{ from, to uint64 }
 	var pairs []pair
 	sums := map[pair][3]uint64{}
 	for _, t := range tasks {
 		k := pair{t.GetFromChunkserver(), t.GetToChunkserver()}
-		if disks[k.from].Width == 0 || disks[k.to].Width == 0 {
+		if disks[k.from] == nil || disks[k.to] == nil {
 			continue
 		}
 		if _, ok := sums[k]; !ok {
@@ -203,7 +247,7 @@ func (p *diagram) moves(tasks []*metav1.Task, disks map[uint64]diagramBox) {
 	}
 	for i, k := range pairs[:min(len(pairs), boxesPerRow)] {
 		from, to, sum, y := disks[k.from], disks[k.to], sums[k], p.Height+18
-		x0, x1 := from.X+boxWidth+diskGap+5+2*i, to.X-diskGap-5-2*i
+		x0, x1 := from.X+boxWidth+2*inset+5+2*i, to.X-2*inset-5-2*i
 		label := fmt.Sprintf("%d → %d: %s", k.from, k.to, countText(int(sum[0]), "replica"))
 		if sum[2] > 0 {
 			label += ", " + format.Size(sum[1]) + " of " + format.Size(sum[2])

@@ -3,14 +3,16 @@
 //
 //	browser ── cookie ──► pages ────┐                     the visitor's token
 //	program ── token ───► HTTP API ─┴───────────────────────────────────────► active metaserver, which authorizes
-//	                      history ◄── every 2 s: statistics ── the console's own token or certificate
+//	                      history ◄── statistics and alarms ── the console's own token or certificate
 //
 // Rules:
 //
-//  1. A page or a call has only the visitor's rights. The console uses its own credentials to fetch statistics and the
-//     cluster's certificate authority.
+//  1. A page or a call has only the visitor's rights. The console uses its own credentials to fetch statistics,
+//     alarms and the cluster's certificate authority. They may be a metaserver's certificate, which permits everything,
+//     so visitors have a separate client whose identity holds no credentials.
 //  2. The console keeps no sessions. The cookie holds a token that a metaserver issued, so any console accepts it.
 //  3. Tokens and passwords are sent only over TLS, and only to metaservers with a certificate of the cluster's authority.
+//     An authority that a rotation has replaced is no longer trusted.
 //  4. On an address other than loopback, the console serves HTTPS and requires a token, unless Options.Anonymous is set.
 //  5. Every page works without JavaScript. The script refetches the page and replaces the parts marked data-live.
 //  6. A request body is read only after its caller is authenticated. The exception is the sign-in form, which is small.
@@ -19,15 +21,20 @@
 // The files:
 //
 //	console.go certificate.go         listener, routes and guards; the HTTPS certificate and its reloading
+//	authority.go                      the client for visitors' tokens, and the authority that it trusts
 //	visit.go template.go              one request, from the cookie to the template; template functions
 //	address.go cookie.go              addresses below a path prefix; the cookie, and links from other sites
 //	overview.go cluster.go hosts.go   the pages that show the cluster
-//	volumes.go volume.go              all volumes and the trash; one volume
-//	bind.go confirm.go                binding a volume to a host; the actions that destroy data
+//	machines.go                       all machines, one machine, and adding one
+//	remedy.go alarms.go               buttons for the commands in a remedy; the alarms that have ended, in memory
+//	volumes.go volume*.go             all volumes and the trash; one volume
+//	bind.go targets.go                binding a volume to a host; the other targets
+//	confirm.go remove.go              the actions that destroy a volume's data; those that remove something else
 //	pools.go                          pools and their replica counts
 //	salvage.go                        the plan of a salvage, its progress, and accepting its volumes
-//	users.go                          sign-in, users, the audit log
+//	users.go audit.go                 sign-in and users; the audit log in words
 //	history.go                        statistics over time, in memory
 //	chart.go diagram.go               geometry of the charts and of the cluster diagram, which templates turn into SVG
+//	host_names.go                     short names for the diagram
 //	pages/ static/                    templates; the style sheet and the script
 package console

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net"
@@ -14,8 +15,10 @@ import (
 type host struct {
 	Name, Alias                           string
 	Gateways, Addresses, Targets, Volumes []string
-	SinceUnixMs                           int64
-	ReadBytes, WrittenBytes               uint64
+	// Lost are the gateways that went down while the host was logged in, and Stranded the targets to which it has no path left.
+	Lost, Stranded          []string
+	SinceUnixMs             int64
+	ReadBytes, WrittenBytes uint64
 }
 
 // addOnce inserts s into a sorted list, unless it is already there.
@@ -25,7 +28,7 @@ func addOnce(list *[]string, s string) {
 	}
 }
 
-// hosts returns the hosts that are logged in to a target, sorted by name.
+// hosts returns the hosts that are logged in to a target or have lost their paths, sorted by name.
 func (v *visit) hosts(ctx context.Context, q *metav1.ListSessionsRequest) ([]*host, error) {
 	r, err := v.admin.ListSessions(ctx, q)
 	all := map[string]*host{}
@@ -45,6 +48,14 @@ func (v *visit) hosts(ctx context.Context, q *metav1.ListSessionsRequest) ([]*ho
 			addOnce(&h.Addresses, from)
 		}
 		h.SinceUnixMs, h.ReadBytes, h.WrittenBytes = min(h.SinceUnixMs, s.GetSinceUnixMs()), h.ReadBytes+s.GetReadBytes(), h.WrittenBytes+s.GetWriteBytes()
+	}
+	for _, p := range r.GetLostPaths() {
+		h := cmp.Or(all[p.GetInitiator()], &host{Name: p.GetInitiator()})
+		all[h.Name] = h
+		addOnce(&h.Lost, p.GetGateway())
+		if p.GetLast() {
+			addOnce(&h.Stranded, p.GetTarget())
+		}
 	}
 	return slices.SortedFunc(maps.Values(all), func(a, b *host) int { return strings.Compare(a.Name, b.Name) }), err
 }
@@ -67,7 +78,7 @@ func hostsPage(ctx context.Context, v *visit) (data, error) {
 		luns[t.GetIqn()] = t.GetLuns()
 	}
 	for _, h := range hosts {
-		for _, t := range h.Targets {
+		for _, t := range slices.Concat(h.Targets, h.Stranded) {
 			for _, l := range luns[t] {
 				addOnce(&h.Volumes, l.GetVolume())
 			}

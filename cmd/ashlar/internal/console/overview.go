@@ -35,17 +35,33 @@ func overview(ctx context.Context, v *visit) (data, error) {
 	if err != nil {
 		return nil, err
 	}
-	alarms := slices.Concat(slices.DeleteFunc(slices.Clone(s.GetAlarms()), func(a *metav1.Alarm) bool { return !critical(a) }),
-		slices.DeleteFunc(slices.Clone(s.GetAlarms()), critical))
-	disks := v.disks(s, f)
-	slices.SortStableFunc(disks, func(a, b disk) int { return cmp.Compare(b.share(), a.share()) })
-	slices.SortStableFunc(hosts, func(a, b *host) int { return cmp.Compare(len(a.Gateways), len(b.Gateways)) })
+	fullest, slow := disks(s, f), disks(s, f)
+	slices.SortStableFunc(fullest, func(a, b disk) int { return cmp.Compare(b.share(), a.share()) })
+	slices.SortStableFunc(slow, func(a, b disk) int { return cmp.Compare(slowness(b.Figures), slowness(a.Figures)) })
+	past, began := v.c.alarms.Past()
+	slices.SortStableFunc(hosts, func(a, b *host) int {
+		return cmp.Or(cmp.Compare(len(b.Stranded), len(a.Stranded)), cmp.Compare(len(a.Gateways), len(b.Gateways)))
+	})
 	return data{
 		"ChunkserversUp": countIf(s.GetChunkservers(), serves), "GatewaysUp": countIf(s.GetGateways(), (*metav1.Gateway).GetUp),
-		"Status": s, "Alarms": alarms, "Charts": v.charts("cluster", 0), "Fullest": first(disks), "Tasks": first(tasks),
-		"Volumes": slowest(f.GetVolumes()), "Disks": slowest(f.GetDisks()), "Hosts": first(hosts), "HostCount": len(hosts),
+		"Machines": overviewMachines(s), "MachinesUp": countIf(s.GetMachines(), running),
+		"Status": s, "Alarms": shownAlarms(s), "Charts": v.charts("cluster", 0), "Fullest": first(fullest), "Tasks": first(tasks),
+		"Past": first(past), "Began": began, "Volumes": slowest(f.GetVolumes()), "Disks": first(slow), "Hosts": first(hosts), "HostCount": len(hosts),
 	}, nil
 }
+
+// overviewMachines returns the machines for the overview. If there are too many, those that are not up come first.
+func overviewMachines(s *metav1.ClusterStatusReply) []machine {
+	const most = 24
+	all := machines(s)
+	if len(all) <= most {
+		return all
+	}
+	up := func(m machine) bool { return m.GetState() == "up" }
+	return slices.Concat(slices.DeleteFunc(slices.Clone(all), up), slices.DeleteFunc(all, func(m machine) bool { return !up(m) }))[:most]
+}
+
+func running(m *metav1.Machine) bool { return m.GetState() == "up" || m.GetState() == "degraded" }
 
 // status returns the cluster status, which is fetched once per visit.
 func (v *visit) status(ctx context.Context) (s *metav1.ClusterStatusReply, err error) {
@@ -55,16 +71,21 @@ func (v *visit) status(ctx context.Context) (s *metav1.ClusterStatusReply, err e
 	return v.health, err
 }
 
+// shownAlarms returns the alarms, the critical ones first, without those that another one describes.
+func shownAlarms(s *metav1.ClusterStatusReply) []*metav1.Alarm {
+	own := slices.DeleteFunc(slices.Clone(s.GetAlarms()), func(a *metav1.Alarm) bool { return a.GetPartOf() != "" })
+	return slices.Concat(slices.DeleteFunc(slices.Clone(own), func(a *metav1.Alarm) bool { return !critical(a) }), slices.DeleteFunc(own, critical))
+}
+
 // Verdict summarizes the cluster's health, or returns nil if the status has not been fetched.
 func (v *visit) Verdict() *badge {
 	if v.health == nil {
 		return nil
 	}
 	b := &badge{Word: "Healthy"}
-	if n := len(v.health.GetProblems()); n == 1 {
-		b = &badge{"1 problem", string(alarm.Warning)}
-	} else if n > 1 {
-		b = &badge{text(n) + " problems", string(alarm.Warning)}
+	// Metaservers of the first release send problems without alarms.
+	if n := len(v.health.GetProblems()) - len(v.health.GetAlarms()) + len(shownAlarms(v.health)); n > 0 {
+		b = &badge{countText(n, "problem"), string(alarm.Warning)}
 	}
 	if slices.ContainsFunc(v.health.GetAlarms(), critical) {
 		b.Severity = string(alarm.Critical)

@@ -22,8 +22,7 @@ func poolsPage(ctx context.Context, v *visit) (data, error) {
 	for _, p := range r.GetPools() {
 		pools = append(pools, pool{p, adminapi.Overcommit(p), adminapi.PoolCopysets(p)})
 	}
-	role := v.User.GetRole()
-	return data{"Pools": paged(v, pools), "Counts": []uint32{1, 3, 5, 7}, "Admin": role != "viewer" && role != "operator"}, err
+	return data{"Pools": paged(v, pools), "Counts": []uint32{1, 3, 5, 7}}, err
 }
 
 // poolFields returns the replica count and the overcommit limit of a form.

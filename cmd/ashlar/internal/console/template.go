@@ -1,6 +1,7 @@
 package console
 
 import (
+	"encoding/hex"
 	"fmt"
 	"html/template"
 	"io/fs"
@@ -26,7 +27,11 @@ var templateFuncs = template.FuncMap{
 	"size":    sizeText,
 	"ago":     format.Age,
 	"date":    func(ms int64) string { return time.UnixMilli(ms).UTC().Format("2006-01-02 15:04 UTC") },
-	"moment":  func(ms int64) string { return time.UnixMilli(ms).UTC().Format(time.DateTime + " UTC") },
+	"moment":  moment,
+	"titled":  titled,
+	"span":    format.Duration,
+	"hex":     hex.EncodeToString,
+	"every":   adminapi.ScheduleText,
 	"section": func(page string) string { return sections[page] },
 	"percent": func(part, whole uint64) int { return int(float64(min(part, whole)) * 100 / float64(max(whole, 1))) },
 	"count":   format.Count,
@@ -42,7 +47,10 @@ var templateFuncs = template.FuncMap{
 }
 
 // sections maps each page without a menu entry to the entry that is highlighted for it.
-var sections = map[string]string{"volume": "volumes", "export": "volumes", "connect": "volumes", "confirm": "volumes", "charts": "cluster", "salvage": "cluster"}
+var sections = map[string]string{
+	"volume": "volumes", "bind": "volumes", "connect": "volumes", "confirm": "volumes", "charts": "cluster", "salvage": "cluster",
+	"targets": "hosts", "target": "hosts", "alarms": "overview", "machine": "machines",
+}
 
 // parsePages returns a template for each file in pages, with the layout and the shared parts.
 func parsePages() map[string]*template.Template {
@@ -56,6 +64,16 @@ func parsePages() map[string]*template.Template {
 }
 
 func text(v any) string { return fmt.Sprint(v) }
+
+// titled puts the kind of a thing before its name, unless the name begins with it.
+func titled(kind, name string) string {
+	if strings.HasPrefix(name, kind) {
+		return name
+	}
+	return strings.TrimSpace(kind + " " + name)
+}
+
+func moment(unixMs int64) string { return time.UnixMilli(unixMs).UTC().Format(time.DateTime + " UTC") }
 
 func capital(s string) string {
 	first, n := utf8.DecodeRuneInString(s)
@@ -71,8 +89,9 @@ var flagsToForms = strings.NewReplacer(
 	"To confirm, pass --force", "To confirm, type the pool name in the form",
 	"pass --attached", "choose “Hosts may stay logged in”",
 	"give --attached", "choose “Hosts may stay logged in”",
-	"add --replace, which revokes the old token", "remove the user and create it again",
-	"add --replace, and the old token counts no more", "remove the user and create it again",
+	"add --replace, which revokes the old token", "choose “New token” in the user's row",
+	"add --replace, and the old token counts no more", "choose “New token” in the user's row",
+	"specify --keep rules that keep them, or add --delete-snapshots", "enter a retention that keeps them, or type the volume name in the form",
 	"--long-secrets permits", "ashlar target allow --long-secrets permits",
 )
 

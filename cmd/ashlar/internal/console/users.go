@@ -66,17 +66,39 @@ func setPassword(ctx context.Context, v *visit) (string, error) {
 
 func users(ctx context.Context, v *visit) (data, error) {
 	r, err := v.trust.ListUsers(ctx, &metav1.ListUsersRequest{})
+	if v.Token != "" { // it cannot be shown later, and the visitor's own new token has ended the sign-in
+		err = nil
+	}
 	return data{"Users": r.GetUsers()}, err
 }
 
-// createUser shows the new token in the response itself, without a redirect: the token must not appear in a URL, and
-// cannot be retrieved later.
 func createUser(ctx context.Context, v *visit) (string, error) {
+	return v.issueToken(ctx, &metav1.CreateUserRequest{Name: v.Field("user"), Role: v.Field("role")})
+}
+
+// renewUser gives a user a new token, with the role that the user has now.
+func renewUser(ctx context.Context, v *visit) (string, error) {
+	r, err := v.trust.ListUsers(ctx, &metav1.ListUsersRequest{})
+	if err != nil {
+		return "", err
+	}
+	for _, u := range r.GetUsers() {
+		if u.GetName() == v.Field("user") {
+			return v.issueToken(ctx, &metav1.CreateUserRequest{Name: u.GetName(), Role: u.GetRole(), Replace: true})
+		}
+	}
+	return "", errors.New("this user has been removed: create the user again")
+}
+
+// issueToken shows the new token in the response itself, without a redirect: the token must not appear in a URL, and
+// cannot be retrieved later.
+func (v *visit) issueToken(ctx context.Context, q *metav1.CreateUserRequest) (string, error) {
 	days, err := strconv.ParseUint(v.Field("days"), 10, 16) // 0 means never
 	if err != nil {
 		return "", errors.New("choose when the user expires")
 	}
-	r, err := v.trust.CreateUser(ctx, &metav1.CreateUserRequest{Name: v.Field("user"), Role: v.Field("role"), ValidSeconds: days * 24 * 3600})
+	q.ValidSeconds = days * 24 * 3600
+	r, err := v.trust.CreateUser(ctx, q)
 	v.Token = r.GetInvitation()
 	return "", err
 }
@@ -84,10 +106,4 @@ func createUser(ctx context.Context, v *visit) (string, error) {
 func removeUser(ctx context.Context, v *visit) (string, error) {
 	_, err := v.trust.RemoveUser(ctx, &metav1.RemoveUserRequest{Name: v.Field("removed")})
 	return "/users?done=removed", err
-}
-
-func audit(ctx context.Context, v *visit) (data, error) {
-	before, _ := strconv.ParseUint(v.Field("before"), 10, 64) // 0 starts at the newest entry
-	r, err := v.trust.ListAudit(ctx, &metav1.ListAuditRequest{Limit: rowsMax, Before: before, Caller: v.Field("by")})
-	return data{"Audit": r}, err
 }

@@ -59,7 +59,7 @@ type visit struct {
 	Data data
 	// Error explains why an action failed or why the page cannot be shown.
 	Error string
-	// Token is the token of a new user.
+	// Token is a token that the action has created.
 	Token string
 }
 
@@ -71,6 +71,9 @@ func (v *visit) Done() string { return successMessages[v.r.URL.Query().Get("done
 
 // Changes reports whether the visitor's role may change volumes. The metaserver still authorizes every change.
 func (v *visit) Changes() bool { return v.User.GetRole() != "viewer" }
+
+// Administers reports whether the visitor's role may change pools and remove daemons.
+func (v *visit) Administers() bool { return v.Changes() && v.User.GetRole() != "operator" }
 
 // With returns the URL of this page with one query parameter replaced.
 func (v *visit) With(name string, value any) string {
@@ -90,7 +93,15 @@ var successMessages = map[string]string{
 	"undeleted":      "Volume restored.", "drain": "Drain started. The Tasks page shows its progress.", "undrain": "Drain canceled.",
 	"pool-created": "Pool created.", "pool-set": "Pool changed.", "pool-deleted": "Pool deleted.",
 	"salvage": "Salvage started.", "accepted": "Volume accepted. Check its file system before you mount it.",
-	"removed": "User removed.", "password": "Password set.",
+	"removed": "User removed.", "password": "Password set.", "renamed": "Volume renamed. Hosts are not affected.",
+	"schedule": "Schedule saved.", "unschedule": "Schedule stopped. The snapshots are kept.",
+	"target-created": "Target created. Now map volumes and allow hosts.", "target-deleted": "Target deleted.",
+	"mapped": "Volume mapped. Hosts see it after they rescan their disks.", "unmapped": "Volume unmapped.",
+	"allowed": "Host allowed.", "denied": "Host denied.",
+	"revoke-pending": "Target changed. Some copysets have no quorum, so revoked writes that were in flight may still take effect there.",
+	"disk-removed":   "Chunkserver removed.", "gateway-removed": "Gateway removed.",
+	"disk-removing":   "The chunkserver is removed once its replicas are rebuilt. The Tasks page shows the progress.",
+	"machine-removed": "The machine is being removed. Its disks stay listed until their replicas are rebuilt.",
 }
 
 // identify connects the visit to the metaservers and looks up its user.

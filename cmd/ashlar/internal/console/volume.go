@@ -2,7 +2,6 @@ package console
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -26,6 +25,8 @@ type access struct {
 	Bound bool
 	// Hosts are the hosts that are logged in through this entry.
 	Hosts []*host
+	// Stranded counts the hosts of this entry that have lost their last path.
+	Stranded int
 }
 
 // accesses returns the entries of all targets that map a volume.
@@ -36,23 +37,37 @@ func (v *visit) accesses(ctx context.Context, m *metav1.Volume) (out []access, e
 		if err != nil {
 			return nil, err
 		}
-		hosts, err := v.hosts(ctx, &metav1.ListSessionsRequest{Target: iqn})
+		entries, err := v.accessList(ctx, t)
 		if err != nil {
 			return nil, err
 		}
-		by := map[string][]*host{}
-		for _, h := range hosts {
-			entry := "*"
-			if slices.ContainsFunc(t.GetInitiators(), func(i *metav1.Initiator) bool { return i.GetName() == h.Name }) {
-				entry = h.Name
-			}
-			by[entry] = append(by[entry], h)
-		}
-		for _, i := range t.GetInitiators() {
-			out = append(out, access{i, iqn, iqn == adminapi.BindingTarget(m), by[i.GetName()]})
+		for _, a := range entries {
+			a.Bound = iqn == adminapi.BindingTarget(m)
+			out = append(out, a)
 		}
 	}
 	return out, nil
+}
+
+// accessList returns the entries of a target.
+func (v *visit) accessList(ctx context.Context, t *metav1.Target) (out []access, err error) {
+	hosts, err := v.hosts(ctx, &metav1.ListSessionsRequest{Target: t.GetIqn()})
+	by, stranded := map[string][]*host{}, map[string]int{}
+	for _, h := range hosts {
+		entry := "*"
+		if slices.ContainsFunc(t.GetInitiators(), func(i *metav1.Initiator) bool { return i.GetName() == h.Name }) {
+			entry = h.Name
+		}
+		if len(h.Gateways) > 0 {
+			by[entry] = append(by[entry], h)
+		} else if len(h.Stranded) > 0 {
+			stranded[entry]++
+		}
+	}
+	for _, i := range t.GetInitiators() {
+		out = append(out, access{Initiator: i, Target: t.GetIqn(), Hosts: by[i.GetName()], Stranded: stranded[i.GetName()]})
+	}
+	return out, err
 }
 
 func volume(ctx context.Context, v *visit) (data, error) {
@@ -75,30 +90,26 @@ func volume(ctx context.Context, v *visit) (data, error) {
 	r, err := v.admin.ListSnapshots(ctx, &metav1.ListSnapshotsRequest{Volume: m.GetName()})
 	ready := slices.DeleteFunc(r.GetSnapshots(), func(s *metav1.Snapshot) bool { return s.GetState() != metav1.SnapshotState_SNAPSHOT_STATE_READY })
 	slices.Reverse(ready)
+	schedule := scheduleOf(schedules, m.GetName())
 	return data{
-		"Volume": m, "Accesses": paged(v, accesses), "Figures": f.GetTotal(), "Snapshots": ready, "Charts": v.charts("volume", m.GetId()), "Unmaps": unmaps(m),
-		"Schedule": schedule(schedules.GetSchedules(), m), "LimitForm": v.limitForm(m.GetLimit()),
+		"Volume": m, "Accesses": paged(v, accesses), "Figures": f.GetTotal(), "Snapshots": ready, "Charts": v.charts("volume", m.GetId()),
+		"Targets": otherTargets(m), "Schedule": schedule, "ScheduleForm": v.scheduleForm(schedule), "LimitForm": v.limitForm(m.GetLimit()),
 	}, err
 }
 
-// schedule describes the snapshot schedule of a volume, or returns "" if it has none.
-func schedule(all []*metav1.Schedule, m *metav1.Volume) string {
-	for _, c := range all {
-		if slices.Contains(c.GetVolumes(), m.GetName()) {
-			return fmt.Sprintf("Snapshots are scheduled every %s, with a retention of %s.", adminapi.ScheduleText(c), c.GetKeep())
-		}
-	}
-	return ""
-}
-
-// unmaps returns the commands that unmap a volume from all targets except that of its binding.
-func unmaps(m *metav1.Volume) (out []string) {
+// otherTargets returns the targets that map a volume, except that of its binding.
+func otherTargets(m *metav1.Volume) (out []string) {
 	for _, mapping := range m.GetMappedTo() {
-		if iqn, lun := cutMapping(mapping); iqn != adminapi.BindingTarget(m) {
-			out = append(out, "ashlar target unmap "+iqn+" --lun "+lun)
+		if iqn, _ := cutMapping(mapping); iqn != adminapi.BindingTarget(m) {
+			out = append(out, iqn)
 		}
 	}
 	return out
+}
+
+func rename(ctx context.Context, v *visit) (string, error) {
+	m, err := v.admin.RenameVolume(ctx, &metav1.RenameVolumeRequest{Name: v.Field("name"), NewName: v.Field("new-name")})
+	return address("/volume", "name", m.GetName(), "done", "renamed"), err
 }
 
 func resize(ctx context.Context, v *visit) (string, error) {

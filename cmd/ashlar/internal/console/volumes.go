@@ -99,7 +99,7 @@ func createVolume(ctx context.Context, v *visit) (string, error) {
 	if err == nil {
 		_, err = v.admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: v.Field("name"), Size: n})
 	}
-	return address("/export", "name", v.Field("name"), "done", "created"), err
+	return address("/bind", "name", v.Field("name"), "done", "created"), err
 }
 
 func trash(ctx context.Context, v *visit) (data, error) {

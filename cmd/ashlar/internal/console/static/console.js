@@ -21,7 +21,7 @@ function fetchPage() {
 
 // label gives each cell the heading of its column, for the narrow layout.
 function label(page) {
-  for (const cell of page.querySelectorAll("td")) {
+  for (const cell of page.querySelectorAll("table:not(.brief) td")) {
     const heading = cell.closest("table").tHead.rows[0].cells[cell.cellIndex];
     cell.dataset.label = heading.querySelector(".unseen") ? "" : heading.textContent;
   }

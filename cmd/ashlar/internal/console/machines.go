@@ -1,0 +1,214 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// machine is a machine on a page.
+type machine struct{ *metav1.Machine }
+
+// stateSeverities has the severity of each state of a machine or daemon, except up.
+var stateSeverities = map[string]string{
+	"down": "critical", "failed": "critical", "degraded": "warning", "starting": "warning", "leaving": "warning", "unknown": "idle", "idle": "idle",
+}
+
+// Badge returns the machine's state.
+func (m machine) Badge() badge { return badge{m.GetState(), stateSeverities[m.GetState()]} }
+
+// URL returns the address of the machine's page.
+func (m machine) URL() string { return machineAddress(m.GetName()) }
+
+func machineAddress(name string) string { return address("/machine", "name", name) }
+
+// Summary returns the machine's state and the number of its disks.
+func (m machine) Summary() string {
+	if len(m.GetDisks()) == 0 {
+		return m.GetState()
+	}
+	return m.GetState() + ", " + strings.Replace(countText(len(m.GetDisks()), "disk"), " ", "\u00a0", 1)
+}
+
+// Space returns the used and the total bytes of the machine's disks, without those that were replaced.
+func (m machine) Space() (out struct{ Used, Capacity uint64 }) {
+	for _, d := range m.GetDisks() {
+		if d.GetState() != "replaced" {
+			out.Used, out.Capacity = out.Used+d.GetUsed(), out.Capacity+d.GetCapacity()
+		}
+	}
+	return out
+}
+
+// HasSealKey reports whether the machine was given the seal key.
+func (m machine) HasSealKey() bool { return slices.Contains(m.GetRoles(), string(trust.Metaserver)) }
+
+// Expired reports whether the machine's certificate has expired.
+func (m machine) Expired() bool { return time.Now().UnixMilli() > m.GetExpiresUnixMs() }
+
+// Troubled returns the names of the daemons that do not work, unless the whole machine is down.
+func (m machine) Troubled() (out []string) {
+	for _, d := range m.GetKnownDaemons() {
+		if m.GetState() == "degraded" && (daemon{MachineDaemon: d}).Badge().Severity != "" {
+			out = append(out, daemon{MachineDaemon: d}.Title())
+		}
+	}
+	return out
+}
+
+func (m machine) hasDisk(id uint64) bool {
+	return slices.ContainsFunc(m.GetDisks(), func(d *metav1.MachineDisk) bool { return d.GetChunkserver() == id })
+}
+
+func (m machine) runs(role, name string) bool {
+	return slices.ContainsFunc(m.GetKnownDaemons(), func(d *metav1.MachineDaemon) bool { return d.GetRole() == role && d.GetName() == name })
+}
+
+func machines(s *metav1.ClusterStatusReply) (out []machine) {
+	for _, m := range s.GetMachines() {
+		out = append(out, machine{m})
+	}
+	slices.SortStableFunc(out, func(a, b machine) int { return strings.Compare(a.GetName(), b.GetName()) })
+	return out
+}
+
+// findMachine returns the first machine that matches, or nil.
+func findMachine(s *metav1.ClusterStatusReply, matches func(machine) bool) *machine {
+	for _, m := range s.GetMachines() {
+		if matches(machine{m}) {
+			return &machine{m}
+		}
+	}
+	return nil
+}
+
+// daemon is a daemon of a machine in a table.
+type daemon struct {
+	*metav1.MachineDaemon
+	// URL is the address of the daemon's page, or empty. Detail is its part in the cluster.
+	URL, Detail string
+}
+
+// Title returns the name of the daemon.
+func (d daemon) Title() string {
+	switch {
+	case d.GetChunkserver() != 0:
+		return d.GetRole() + " " + text(d.GetChunkserver())
+	case d.GetRole() == "etcd":
+		return "etcd member"
+	}
+	return titled(d.GetRole(), d.GetName())
+}
+
+// Badge returns the daemon's state.
+func (d daemon) Badge() badge {
+	if d.GetFailing() && d.GetState() == "up" {
+		return badge{"unstable", "warning"}
+	}
+	return badge{d.GetState(), stateSeverities[d.GetState()]}
+}
+
+// daemons returns the daemons of a machine, with what the status says about each.
+func (m machine) daemons(s *metav1.ClusterStatusReply) (out []daemon) {
+	for _, known := range m.GetKnownDaemons() {
+		d := daemon{MachineDaemon: known}
+		switch up := d.GetState() == "up"; {
+		case d.GetChunkserver() != 0:
+			d.URL = diskAddress(d.GetChunkserver())
+		case d.GetRole() == "gateway":
+			if at := slices.IndexFunc(s.GetGateways(), func(g *metav1.Gateway) bool { return g.GetName() == d.GetName() }); at >= 0 {
+				g := s.GetGateways()[at]
+				d.URL, d.Detail = gatewayAddress(g.GetId()), countText(int(g.GetSessions()), "session")
+			}
+		case d.GetRole() == "metaserver" && d.GetActive():
+			d.Detail = "active"
+		case d.GetRole() == "metaserver" && up:
+			d.Detail = "standby"
+		}
+		out = append(out, d)
+	}
+	return out
+}
+
+func machinesPage(ctx context.Context, v *visit) (data, error) {
+	s, err := v.status(ctx)
+	if v.Token != "" { // it cannot be shown later
+		err = nil
+	}
+	all := machines(s)
+	alone := slices.DeleteFunc(disks(s, nil), func(d disk) bool {
+		return slices.ContainsFunc(all, func(m machine) bool { return m.hasDisk(d.GetId()) })
+	})
+	return data{"Machines": paged(v, all), "Access": s.GetAccess(), "Alone": len(alone), "Roles": trust.Roles}, err
+}
+
+// Checked reports whether the box of a form field with this value was checked.
+func (v *visit) Checked(name string, value any) bool {
+	return slices.Contains(v.r.PostForm[name], text(value))
+}
+
+// inviteMachine shows the token in the response itself, like issueToken.
+func inviteMachine(ctx context.Context, v *visit) (string, error) {
+	if len(v.r.PostForm["role"]) == 0 {
+		return "", errors.New("choose at least one role")
+	}
+	r, err := v.trust.InviteMachine(ctx, &metav1.InviteMachineRequest{Roles: v.r.PostForm["role"]})
+	v.Token = r.GetInvitation()
+	return "", err
+}
+
+func (v *visit) machine(ctx context.Context) (*machine, error) {
+	s, err := v.status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if m := findMachine(s, func(m machine) bool { return m.GetName() == v.Field("name") }); m != nil {
+		return m, nil
+	}
+	return nil, status.Error(codes.NotFound, "the cluster has no machine with this name")
+}
+
+func machinePage(ctx context.Context, v *visit) (data, error) {
+	m, err := v.machine(ctx)
+	if err != nil {
+		return nil, err
+	}
+	f, err := v.admin.ShowFigures(ctx, &metav1.ShowFiguresRequest{})
+	own := slices.DeleteFunc(disks(v.health, f), func(d disk) bool { return !m.hasDisk(d.GetId()) })
+	alarms := slices.DeleteFunc(shownAlarms(v.health), func(a *metav1.Alarm) bool { return a.GetMachine() != m.GetName() && !m.hasDisk(a.GetChunkserver()) })
+	return data{"Machine": m, "Daemons": m.daemons(v.health), "Disks": own, "Alarms": alarms}, err
+}
+
+// leavingMachine is the subject of a machine's removal.
+type leavingMachine struct {
+	*machine
+	// Here is set if this console runs on the machine. Elsewhere is then the address of another console, or empty.
+	Here      bool
+	Elsewhere string
+}
+
+func (v *visit) machineRemoval(ctx context.Context) (*removal, error) {
+	m, err := v.machine(ctx)
+	if err != nil {
+		return nil, err
+	}
+	subject := leavingMachine{machine: m, Here: m.GetId() == v.c.o.Identity.Machine().ID && m.GetSupervised()}
+	for _, other := range machines(v.health) {
+		if other.GetId() != m.GetId() && other.GetState() == "up" {
+			subject.Elsewhere = cmp.Or(subject.Elsewhere, other.GetConsoleUrl())
+		}
+	}
+	return &removal{subject, "Remove machine " + m.GetName(), m.GetName(), m.URL(), func(ctx context.Context) (string, error) {
+		_, err := v.trust.RemoveMachine(ctx, &metav1.RemoveMachineRequest{Name: m.GetId()})
+		return "/machines?done=machine-removed", err
+	}}, nil
+}

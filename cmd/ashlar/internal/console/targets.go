@@ -1,0 +1,109 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+)
+
+// namedTargets returns the targets that do not belong to a binding.
+func namedTargets(all []*metav1.Target) []*metav1.Target {
+	return slices.DeleteFunc(slices.Clone(all), func(t *metav1.Target) bool { return strings.HasPrefix(t.GetIqn(), adminapi.BindingPrefix) })
+}
+
+func targetsPage(ctx context.Context, v *visit) (data, error) {
+	r, err := v.admin.ListTargets(ctx, &metav1.ListTargetsRequest{})
+	return data{"Targets": paged(v, namedTargets(r.GetTargets()))}, err
+}
+
+func createTarget(ctx context.Context, v *visit) (string, error) {
+	t, err := v.admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: v.Field("iqn")})
+	return address("/target", "iqn", t.GetIqn(), "done", "target-created"), err
+}
+
+func (v *visit) target(ctx context.Context) (*metav1.Target, error) {
+	return v.admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: v.Field("iqn")})
+}
+
+// targetChanged returns the URL of a target's page after a change, with a success message.
+func targetChanged(t *metav1.Target, done string) string {
+	if len(t.GetPendingCopysets()) > 0 {
+		done = "revoke-pending"
+	}
+	return address("/target", "iqn", t.GetIqn(), "done", done)
+}
+
+func targetPage(ctx context.Context, v *visit) (data, error) {
+	t, err := v.target(ctx)
+	if err != nil {
+		return nil, err
+	}
+	accesses, err := v.accessList(ctx, t)
+	free := uint32(0)
+	for _, l := range t.GetLuns() {
+		if l.GetLun() == free {
+			free++
+		}
+	}
+	return data{"Target": t, "Accesses": paged(v, accesses), "FreeLUN": free}, err
+}
+
+func mapVolume(ctx context.Context, v *visit) (string, error) {
+	lun, err := strconv.ParseUint(v.Field("lun"), 10, 8)
+	if err != nil {
+		return "", errors.New("enter a LUN from 0 to 255")
+	}
+	m, err := v.admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: v.Field("volume")})
+	if err != nil {
+		return "", err
+	}
+	elsewhere := func(mapping string) bool { iqn, _ := cutMapping(mapping); return iqn != v.Field("iqn") }
+	if at := slices.IndexFunc(m.GetMappedTo(), elsewhere); at >= 0 && v.Field("shared") == "" {
+		return "", alreadyMapped(m.GetMappedTo()[at])
+	}
+	t, err := v.admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: v.Field("iqn"), Lun: uint32(lun), Volume: m.GetName(), ReadOnly: v.Field("read-only") != ""})
+	return targetChanged(t, "mapped"), err
+}
+
+// unmap takes the LUN from the confirmed volume, so that an old page cannot unmap another one.
+func unmap(ctx context.Context, v *visit) (string, error) {
+	t, err := v.target(ctx)
+	if err != nil {
+		return "", err
+	}
+	at := slices.IndexFunc(t.GetLuns(), func(l *metav1.LUN) bool { return l.GetVolume() == v.Field("name") })
+	if at < 0 {
+		return "", fmt.Errorf("volume %s is not mapped in this target", v.Field("name"))
+	}
+	t, err = v.admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: t.GetIqn(), Lun: t.GetLuns()[at].GetLun()})
+	return targetChanged(t, "unmapped"), err
+}
+
+// allowHost adds or replaces an entry of the access list. It does not let empty fields turn CHAP off.
+func allowHost(ctx context.Context, v *visit) (string, error) {
+	t, err := v.target(ctx)
+	if err != nil {
+		return "", err
+	}
+	i := v.initiator()
+	i.MutualUser, i.MutualSecret = v.Field("mutual-user"), v.r.PostForm.Get("mutual-secret")
+	for _, old := range t.GetInitiators() {
+		weaker := old.GetChapUser() != "" && i.GetChapUser() == "" || old.GetMutualUser() != "" && i.GetMutualUser() == ""
+		if weaker && strings.EqualFold(old.GetName(), i.GetName()) {
+			return "", errors.New("this host is already allowed, with CHAP: enter all of its credentials to replace them, or deny it first")
+		}
+	}
+	t, err = v.admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: t.GetIqn(), Initiator: i})
+	return targetChanged(t, "allowed"), err
+}
+
+func deleteTarget(ctx context.Context, v *visit) (string, error) {
+	_, err := v.admin.DeleteTarget(ctx, &metav1.DeleteTargetRequest{Iqn: v.Field("iqn")})
+	return "/targets?done=target-deleted", err
+}

@@ -1,0 +1,66 @@
+//go:build e2e
+
+package browser
+
+import (
+	"strings"
+	"time"
+)
+
+// targets changes a target that was created on the command line.
+func targets(b *tab) {
+	const iqn = "iqn.2026-12.com.example:esx"
+	b.admin("target", "create", iqn)
+	b.open("/hosts")
+	b.press("Targets", iqn)
+	b.check("targets")
+	b.press(iqn, "No volume is mapped")
+	b.fill("Volume to map", "demo")
+	b.press("Map", "corrupt each other's data")
+	b.fill("Volume to map", "aaa")
+	b.press("Map", "Volume mapped", "read-write")
+	b.fill("Initiator name", hostName)
+	b.toggle("CHAP")
+	b.fill("CHAP user", "anna")
+	b.fill("CHAP secret", "twelve bytes")
+	b.press("Allow", "Host allowed", "anna")
+	b.fill("Initiator name", hostName)
+	b.press("Allow", "already allowed, with CHAP")
+	b.check("target")
+	if out := b.admin("target", "show", iqn); !strings.Contains(out, "aaa") || !strings.Contains(out, "anna") {
+		b.t.Errorf("after the changes:\n%s", out)
+	}
+	b.press("Deny", "loses access to the volumes")
+	b.fill("Type", hostName)
+	b.press("Deny", "Host denied", "No host is allowed")
+	b.press("Unmap aaa", "lose access to this volume immediately")
+	b.fill("Type the volume name", "aaa")
+	b.press("Unmap", "Volume unmapped", "No volume is mapped")
+	b.press("Delete target", "Target deleted")
+}
+
+// schedule changes the schedule of two volumes on the page of one, and renames that volume.
+func schedule(b *tab) {
+	for end := time.Now().Add(patience); !strings.Contains(b.admin("volume", "snapshot", "list", "aaa"), "auto-"); time.Sleep(100 * time.Millisecond) {
+		if time.Now().After(end) {
+			b.t.Fatal("aaa has no scheduled snapshot")
+		}
+	}
+	b.admin("volume", "create", "log", "--size", "32M")
+	b.admin("volume", "snapshot", "schedule", "aaa,log", "--every", "60h", "--keep", "10")
+	b.open("/volume?name=log", "A change applies to aaa, log", "naa.6")
+	b.fill("Every", "often")
+	b.press("Save schedule", "expected a duration")
+	b.fill("Every", "1w")
+	b.fill("Retention", "1")
+	b.fill("Time of day", "03:30")
+	b.press("Save schedule", "would delete snapshots", "type the volume name in the form") // those of aaa's first schedule
+	b.check("schedule")
+	b.fill("To delete snapshots", "log")
+	b.press("Save schedule", "Schedule saved", "every 7d at 03:30 UTC")
+	b.press("Stop schedule", "Schedule stopped")
+	b.await(`!document.body.innerText.includes("Snapshots are scheduled")`)
+	b.fill("New name", "wal")
+	b.press("Rename", "Volume renamed", "wal")
+	b.open("/volume?name=aaa", "every 7d at 03:30 UTC")
+}
