@@ -43,7 +43,7 @@ type Client struct {
 	problem problem
 	// machines maps a member's address to the machine id in its certificate, or to "" if it does not use TLS.
 	machines sync.Map
-	// builtin is nil unless the endpoints belong to the built-in etcd.
+	// builtin is the last survey of the built-in etcd, or nil.
 	builtin atomic.Pointer[builtin]
 }
 

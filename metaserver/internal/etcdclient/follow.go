@@ -37,7 +37,9 @@ type builtin struct {
 }
 
 // Builtin reports whether the Client is connected to the built-in etcd, whose members the cluster manages.
-func (m *Client) Builtin() bool { return m.builtin.Load() != nil }
+func (m *Client) Builtin() bool {
+	return m.builtin.Load() != nil || m.o.Builtin && m.o.Identity.Certified()
+}
 
 // Members returns the last known members of the built-in etcd. The caller must not modify them.
 func (m *Client) Members() []*metav1.EtcdPeer {
@@ -61,7 +63,7 @@ func (m *Client) At(address string) *clientv3.Client {
 func (m *Client) Follow(ctx context.Context) {
 	var rotation etcdwire.Rotation
 	for round := 0; ; round++ {
-		if m.o.Identity.Certified() && (m.o.Builtin || m.Builtin() || round%probeRounds == 0 && m.probe(ctx)) {
+		if m.o.Identity.Certified() && (m.Builtin() || round%probeRounds == 0 && m.probe(ctx)) {
 			m.survey(ctx, &rotation)
 		}
 		select {

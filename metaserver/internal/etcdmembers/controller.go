@@ -234,7 +234,7 @@ func (c *Controller) Has(machine string) bool {
 		return false
 	}
 	if c.View() == nil {
-		return c.o.Etcd.Builtin() && slices.ContainsFunc(c.o.Etcd.Members(), func(m *metav1.EtcdPeer) bool { return m.GetMachineId() == machine })
+		return c.o.Etcd.Builtin()
 	}
 	return slices.ContainsFunc(c.Members(), func(m Member) bool { return m.Machine == machine })
 }
