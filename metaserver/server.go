@@ -110,7 +110,7 @@ func New(cfg Config, o Options) (*Server, error) {
 	})
 	s.rpc = metarpc.New(metarpc.Options{
 		Log: s.log, Version: o.Version, Address: cfg.advertised(), Candidates: s.election.Candidates, StartGrace: cfg.DownAfter,
-		Blocker: s.why, Blocked: s.blockedOthers, Etcd: s.maintainer.Members,
+		Blocker: s.why, Blocked: s.blockedOthers, Etcd: s.maintainer.Members, ExternalEtcd: cfg.externalEtcd(),
 		Restore: s.restorer.restore, LatestBackup: s.copies.last, Identity: o.Identity, ClearEtcd: func() []string { return etcd.On("") },
 	})
 	if o.Registry != nil {
@@ -121,7 +121,7 @@ func New(cfg Config, o Options) (*Server, error) {
 	return s, nil
 }
 
-func (s *Server) prefix() string { return "/ashlar/" + s.cfg.Cluster }
+func (s *Server) prefix() string { return s.cfg.Prefix() }
 
 // Ready returns nil if this metaserver is active or knows of another one that is.
 func (s *Server) Ready() error {

@@ -81,6 +81,10 @@ func (t *term) certify(ctx context.Context) error {
 	if held.Name != "" && (t.credentials.Find(held.ID) != nil || t.credentials.Find(held.Name) == nil) {
 		name = held.Name
 	}
+	from, _, _ := net.SplitHostPort(t.s.cfg.advertised())
+	if all := t.credentials.Machines(); len(all) == 1 && all[0].Name == t.s.cfg.Name && all[0].From == from {
+		name = all[0].Name // a setup was interrupted before it saved the cluster's first certificate
+	}
 	r, err := trust.NewRequest(name)
 	if err = cmp.Or(err, trust.Writable(id.Dir())); err != nil {
 		return err
@@ -90,7 +94,6 @@ func (t *term) certify(ctx context.Context) error {
 			return err
 		}
 	}
-	from, _, _ := net.SplitHostPort(t.s.cfg.advertised())
 	ctx = metastore.WithEntry(ctx, &metastore.Entry{TimeUnixMs: r.GetTimeUnixMs(), Caller: "machine " + r.GetName(), Address: from, Call: "Init", Request: "{}"})
 	q := &auth.CertificateRequest{Name: r.GetName(), CSR: r.GetRequest(), Time: time.Now(), From: from}
 	signed, err := t.credentials.Recertify(ctx, q, held.ID)

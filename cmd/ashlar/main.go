@@ -2,6 +2,7 @@
 // single-machine cluster, and the administrative commands.
 //
 //	ashlar dev                                   a whole cluster on this machine
+//	ashlar setup                                 creates a cluster on this machine, or joins one
 //	ashlar machine run                           all daemons of one machine of a cluster
 //	ashlar metaserver|chunkserver|gateway|etcd   one daemon each, --config FILE
 //	ashlar volume|target|cluster|chunkserver|gateway|copyset …   administration
@@ -15,6 +16,7 @@
 //	internal/cli        the administrative commands, one file per noun; console, selftest and fsck
 //	internal/daemon     a daemon as a process: configuration, log, metrics and health
 //	internal/dev        a whole cluster on one machine
+//	internal/setup      the checks and steps that prepare a machine and its disks
 //	internal/machine    machine.yaml, and the supervisor of a machine's daemons
 //	internal/child      a daemon as a child process, for dev and machine
 //	internal/console    the web console
@@ -102,7 +104,7 @@ func newRoot() *cobra.Command {
 		DisableFlagsInUseLine: true,
 	}
 	root.AddCommand(cli.VersionCommand(), manpage.Command(daemon.ThisBuild.Time))
-	root.AddCommand(dev.Command(), cli.SelftestCommand(), cli.FsckCommand(), cli.ConsoleCommand())
+	root.AddCommand(cli.SetupCommand(), dev.Command(), cli.SelftestCommand(), cli.FsckCommand(), cli.ConsoleCommand())
 	daemons := map[string]*cobra.Command{}
 	for _, r := range daemon.Roles {
 		daemons[r.Name] = daemon.Command(r)

@@ -172,6 +172,7 @@ var methods = map[string]Right{
 
 	metav1.Trust_Init_FullMethodName:            bySecret, // it needs a proof of the seal key
 	metav1.Trust_Join_FullMethodName:            bySecret, // it needs the secret of an invitation
+	metav1.Trust_CheckJoin_FullMethodName:       bySecret, // it needs that secret, or the certificate of a machine
 	metav1.Trust_Renew_FullMethodName:           machines,
 	metav1.Trust_Follow_FullMethodName:          machines,
 	metav1.Trust_ReportMachine_FullMethodName:   machines,

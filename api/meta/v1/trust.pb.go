@@ -1448,7 +1448,7 @@ func (x *ListMachinesReply) GetMachines() []*Machine {
 type RemoveMachineRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // name or id
-	// force removes the machine even if copysets lose their quorum.
+	// force removes the machine even if copysets lose their quorum, or hosts their last path.
 	Force         bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2468,7 +2468,7 @@ var File_api_meta_v1_trust_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\n" +
-	"\x17api/meta/v1/trust.proto\x12\x0eashlar.meta.v1\x1a\x19api/meta/v1/address.proto\x1a\x19api/meta/v1/machine.proto\"\xe8\x03\n" +
+	"\x17api/meta/v1/trust.proto\x12\x0eashlar.meta.v1\x1a\x19api/meta/v1/address.proto\x1a\x16api/meta/v1/join.proto\x1a\x19api/meta/v1/machine.proto\"\xe8\x03\n" +
 	"\n" +
 	"TrustState\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1d\n" +
@@ -2639,10 +2639,11 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\x06Access\x12\x0f\n" +
 	"\vACCESS_OPEN\x10\x00\x12\x10\n" +
 	"\fACCESS_MIXED\x10\x01\x12\x11\n" +
-	"\rACCESS_CLOSED\x10\x022\xc5\v\n" +
+	"\rACCESS_CLOSED\x10\x022\x94\f\n" +
 	"\x05Trust\x12>\n" +
 	"\x04Init\x12\x1b.ashlar.meta.v1.InitRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12>\n" +
-	"\x04Join\x12\x1b.ashlar.meta.v1.JoinRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12@\n" +
+	"\x04Join\x12\x1b.ashlar.meta.v1.JoinRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12M\n" +
+	"\tCheckJoin\x12 .ashlar.meta.v1.CheckJoinRequest\x1a\x1e.ashlar.meta.v1.CheckJoinReply\x12@\n" +
 	"\x05Renew\x12\x1c.ashlar.meta.v1.RenewRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12D\n" +
 	"\x06Follow\x12\x1d.ashlar.meta.v1.FollowRequest\x1a\x1b.ashlar.meta.v1.FollowReply\x12Y\n" +
 	"\rReportMachine\x12$.ashlar.meta.v1.ReportMachineRequest\x1a\".ashlar.meta.v1.ReportMachineReply\x12I\n" +
@@ -2723,8 +2724,10 @@ var file_api_meta_v1_trust_proto_goTypes = []any{
 	(*ClusterAddresses)(nil),       // 41: ashlar.meta.v1.ClusterAddresses
 	(*MachineDaemon)(nil),          // 42: ashlar.meta.v1.MachineDaemon
 	(*MachineDisk)(nil),            // 43: ashlar.meta.v1.MachineDisk
-	(*ReportMachineRequest)(nil),   // 44: ashlar.meta.v1.ReportMachineRequest
-	(*ReportMachineReply)(nil),     // 45: ashlar.meta.v1.ReportMachineReply
+	(*CheckJoinRequest)(nil),       // 44: ashlar.meta.v1.CheckJoinRequest
+	(*ReportMachineRequest)(nil),   // 45: ashlar.meta.v1.ReportMachineRequest
+	(*CheckJoinReply)(nil),         // 46: ashlar.meta.v1.CheckJoinReply
+	(*ReportMachineReply)(nil),     // 47: ashlar.meta.v1.ReportMachineReply
 }
 var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	0,  // 0: ashlar.meta.v1.TrustState.access:type_name -> ashlar.meta.v1.Access
@@ -2749,44 +2752,46 @@ var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	39, // 19: ashlar.meta.v1.ListAuditReply.entries:type_name -> ashlar.meta.v1.AuditEntry
 	7,  // 20: ashlar.meta.v1.Trust.Init:input_type -> ashlar.meta.v1.InitRequest
 	9,  // 21: ashlar.meta.v1.Trust.Join:input_type -> ashlar.meta.v1.JoinRequest
-	10, // 22: ashlar.meta.v1.Trust.Renew:input_type -> ashlar.meta.v1.RenewRequest
-	4,  // 23: ashlar.meta.v1.Trust.Follow:input_type -> ashlar.meta.v1.FollowRequest
-	44, // 24: ashlar.meta.v1.Trust.ReportMachine:input_type -> ashlar.meta.v1.ReportMachineRequest
-	13, // 25: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
-	14, // 26: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
-	16, // 27: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
-	17, // 28: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
-	19, // 29: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
-	21, // 30: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
-	24, // 31: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
-	25, // 32: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
-	28, // 33: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
-	30, // 34: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
-	32, // 35: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
-	34, // 36: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
-	36, // 37: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
-	37, // 38: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
-	11, // 39: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
-	11, // 40: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
-	11, // 41: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
-	5,  // 42: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
-	45, // 43: ashlar.meta.v1.Trust.ReportMachine:output_type -> ashlar.meta.v1.ReportMachineReply
-	15, // 44: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
-	15, // 45: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
-	15, // 46: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
-	18, // 47: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
-	20, // 48: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
-	22, // 49: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
-	18, // 50: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
-	26, // 51: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
-	29, // 52: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
-	31, // 53: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
-	33, // 54: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
-	35, // 55: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
-	23, // 56: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
-	38, // 57: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
-	39, // [39:58] is the sub-list for method output_type
-	20, // [20:39] is the sub-list for method input_type
+	44, // 22: ashlar.meta.v1.Trust.CheckJoin:input_type -> ashlar.meta.v1.CheckJoinRequest
+	10, // 23: ashlar.meta.v1.Trust.Renew:input_type -> ashlar.meta.v1.RenewRequest
+	4,  // 24: ashlar.meta.v1.Trust.Follow:input_type -> ashlar.meta.v1.FollowRequest
+	45, // 25: ashlar.meta.v1.Trust.ReportMachine:input_type -> ashlar.meta.v1.ReportMachineRequest
+	13, // 26: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
+	14, // 27: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
+	16, // 28: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
+	17, // 29: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
+	19, // 30: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
+	21, // 31: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
+	24, // 32: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
+	25, // 33: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
+	28, // 34: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
+	30, // 35: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
+	32, // 36: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
+	34, // 37: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
+	36, // 38: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
+	37, // 39: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
+	11, // 40: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
+	11, // 41: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
+	46, // 42: ashlar.meta.v1.Trust.CheckJoin:output_type -> ashlar.meta.v1.CheckJoinReply
+	11, // 43: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
+	5,  // 44: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
+	47, // 45: ashlar.meta.v1.Trust.ReportMachine:output_type -> ashlar.meta.v1.ReportMachineReply
+	15, // 46: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
+	15, // 47: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
+	15, // 48: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
+	18, // 49: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
+	20, // 50: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
+	22, // 51: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
+	18, // 52: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
+	26, // 53: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
+	29, // 54: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
+	31, // 55: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
+	33, // 56: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
+	35, // 57: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
+	23, // 58: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
+	38, // 59: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
+	40, // [40:60] is the sub-list for method output_type
+	20, // [20:40] is the sub-list for method input_type
 	20, // [20:20] is the sub-list for extension type_name
 	20, // [20:20] is the sub-list for extension extendee
 	0,  // [0:20] is the sub-list for field type_name
@@ -2798,6 +2803,7 @@ func file_api_meta_v1_trust_proto_init() {
 		return
 	}
 	file_api_meta_v1_address_proto_init()
+	file_api_meta_v1_join_proto_init()
 	file_api_meta_v1_machine_proto_init()
 	file_api_meta_v1_trust_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}

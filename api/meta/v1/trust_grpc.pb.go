@@ -23,6 +23,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	Trust_Init_FullMethodName            = "/ashlar.meta.v1.Trust/Init"
 	Trust_Join_FullMethodName            = "/ashlar.meta.v1.Trust/Join"
+	Trust_CheckJoin_FullMethodName       = "/ashlar.meta.v1.Trust/CheckJoin"
 	Trust_Renew_FullMethodName           = "/ashlar.meta.v1.Trust/Renew"
 	Trust_Follow_FullMethodName          = "/ashlar.meta.v1.Trust/Follow"
 	Trust_ReportMachine_FullMethodName   = "/ashlar.meta.v1.Trust/ReportMachine"
@@ -65,6 +66,13 @@ type TrustClient interface {
 	// the metaserver has no usable seal key, or if the clocks differ by more than an hour. RESOURCE_EXHAUSTED if the
 	// cluster has reached its limit of machines.
 	Join(ctx context.Context, in *JoinRequest, opts ...grpc.CallOption) (*JoinReply, error)
+	// CheckJoin checks whether a machine can join, and whether the metaserver can connect to it. It changes nothing, and
+	// does not use up the invitation.
+	//
+	// Errors: PERMISSION_DENIED without TLS, if the invitation is unknown, used or expired, or if there is none and the
+	// caller's machine was removed. UNAUTHENTICATED if there is neither an invitation nor a valid certificate.
+	// INVALID_ARGUMENT if the name or a port is invalid. ALREADY_EXISTS if another machine has the name or the address.
+	CheckJoin(ctx context.Context, in *CheckJoinRequest, opts ...grpc.CallOption) (*CheckJoinReply, error)
 	// Renew issues a new certificate to a machine that presents its current one.
 	//
 	// Errors: PERMISSION_DENIED if the machine is unknown or being removed. INVALID_ARGUMENT if the certificate request
@@ -102,11 +110,14 @@ type TrustClient interface {
 	InviteMachine(ctx context.Context, in *InviteMachineRequest, opts ...grpc.CallOption) (*InviteReply, error)
 	// ListMachines lists the machines that have joined the cluster, with their state, daemons and disks.
 	ListMachines(ctx context.Context, in *ListMachinesRequest, opts ...grpc.CallOption) (*ListMachinesReply, error)
-	// RemoveMachine stops a machine's daemons. Within 4 s its certificate is revoked and its connections are closed.
+	// RemoveMachine removes a machine, dead or running, in the background. Its member leaves the built-in etcd, and its
+	// daemons stop. Within 4 s more, its certificate is revoked and its connections are closed. Its gateways are removed,
+	// and so are its chunkservers once their replicas are rebuilt. If it runs the active metaserver, that steps down, and
+	// the caller retries.
 	//
-	// Errors: NOT_FOUND if the machine does not exist. FAILED_PRECONDITION if it runs the active metaserver or the
-	// embedded etcd, or if copysets would lose their quorum and force is not set. RESOURCE_EXHAUSTED if too many machines
-	// were removed under the current certificate authority.
+	// Errors: NOT_FOUND if the machine does not exist. FAILED_PRECONDITION if it runs the only metaserver or "ashlar etcd",
+	// if etcd would lose its quorum, or if force is not set and copysets would lose their quorum or a host its last path.
+	// RESOURCE_EXHAUSTED if too many machines were removed under the current certificate authority.
 	RemoveMachine(ctx context.Context, in *RemoveMachineRequest, opts ...grpc.CallOption) (*RemoveMachineReply, error)
 	// CreateUser creates a user and returns the user's token.
 	//
@@ -162,6 +173,16 @@ func (c *trustClient) Join(ctx context.Context, in *JoinRequest, opts ...grpc.Ca
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(JoinReply)
 	err := c.cc.Invoke(ctx, Trust_Join_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *trustClient) CheckJoin(ctx context.Context, in *CheckJoinRequest, opts ...grpc.CallOption) (*CheckJoinReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CheckJoinReply)
+	err := c.cc.Invoke(ctx, Trust_CheckJoin_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -361,6 +382,13 @@ type TrustServer interface {
 	// the metaserver has no usable seal key, or if the clocks differ by more than an hour. RESOURCE_EXHAUSTED if the
 	// cluster has reached its limit of machines.
 	Join(context.Context, *JoinRequest) (*JoinReply, error)
+	// CheckJoin checks whether a machine can join, and whether the metaserver can connect to it. It changes nothing, and
+	// does not use up the invitation.
+	//
+	// Errors: PERMISSION_DENIED without TLS, if the invitation is unknown, used or expired, or if there is none and the
+	// caller's machine was removed. UNAUTHENTICATED if there is neither an invitation nor a valid certificate.
+	// INVALID_ARGUMENT if the name or a port is invalid. ALREADY_EXISTS if another machine has the name or the address.
+	CheckJoin(context.Context, *CheckJoinRequest) (*CheckJoinReply, error)
 	// Renew issues a new certificate to a machine that presents its current one.
 	//
 	// Errors: PERMISSION_DENIED if the machine is unknown or being removed. INVALID_ARGUMENT if the certificate request
@@ -398,11 +426,14 @@ type TrustServer interface {
 	InviteMachine(context.Context, *InviteMachineRequest) (*InviteReply, error)
 	// ListMachines lists the machines that have joined the cluster, with their state, daemons and disks.
 	ListMachines(context.Context, *ListMachinesRequest) (*ListMachinesReply, error)
-	// RemoveMachine stops a machine's daemons. Within 4 s its certificate is revoked and its connections are closed.
+	// RemoveMachine removes a machine, dead or running, in the background. Its member leaves the built-in etcd, and its
+	// daemons stop. Within 4 s more, its certificate is revoked and its connections are closed. Its gateways are removed,
+	// and so are its chunkservers once their replicas are rebuilt. If it runs the active metaserver, that steps down, and
+	// the caller retries.
 	//
-	// Errors: NOT_FOUND if the machine does not exist. FAILED_PRECONDITION if it runs the active metaserver or the
-	// embedded etcd, or if copysets would lose their quorum and force is not set. RESOURCE_EXHAUSTED if too many machines
-	// were removed under the current certificate authority.
+	// Errors: NOT_FOUND if the machine does not exist. FAILED_PRECONDITION if it runs the only metaserver or "ashlar etcd",
+	// if etcd would lose its quorum, or if force is not set and copysets would lose their quorum or a host its last path.
+	// RESOURCE_EXHAUSTED if too many machines were removed under the current certificate authority.
 	RemoveMachine(context.Context, *RemoveMachineRequest) (*RemoveMachineReply, error)
 	// CreateUser creates a user and returns the user's token.
 	//
@@ -449,6 +480,9 @@ func (UnimplementedTrustServer) Init(context.Context, *InitRequest) (*JoinReply,
 }
 func (UnimplementedTrustServer) Join(context.Context, *JoinRequest) (*JoinReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Join not implemented")
+}
+func (UnimplementedTrustServer) CheckJoin(context.Context, *CheckJoinRequest) (*CheckJoinReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method CheckJoin not implemented")
 }
 func (UnimplementedTrustServer) Renew(context.Context, *RenewRequest) (*JoinReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Renew not implemented")
@@ -554,6 +588,24 @@ func _Trust_Join_Handler(srv interface{}, ctx context.Context, dec func(interfac
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(TrustServer).Join(ctx, req.(*JoinRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Trust_CheckJoin_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CheckJoinRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TrustServer).CheckJoin(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Trust_CheckJoin_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TrustServer).CheckJoin(ctx, req.(*CheckJoinRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -878,6 +930,10 @@ var Trust_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Join",
 			Handler:    _Trust_Join_Handler,
+		},
+		{
+			MethodName: "CheckJoin",
+			Handler:    _Trust_CheckJoin_Handler,
 		},
 		{
 			MethodName: "Renew",

@@ -2,6 +2,8 @@ package topology
 
 import (
 	"context"
+	"maps"
+	"slices"
 
 	"go.uber.org/zap"
 
@@ -91,6 +93,13 @@ func Needed(s ChunkserverRecord, copysets []*placement.CopysetState) error {
 			"start the chunkservers that are down, or wait half a minute (ashlar copyset show %d)", missing, id, missing)
 	}
 	return nil
+}
+
+// RemovedIDs returns the ids of the removed chunkservers, sorted.
+func (ss *Chunkservers) RemovedIDs() []layout.ChunkserverID {
+	ss.mu.RLock()
+	defer ss.mu.RUnlock()
+	return slices.Sorted(maps.Keys(ss.mu.removed))
 }
 
 // drop removes a chunkserver from memory.

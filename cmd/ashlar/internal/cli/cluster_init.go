@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"context"
-	"crypto/hmac"
 	"errors"
 	"fmt"
 	"os"
@@ -12,6 +11,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/setup"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -33,21 +33,9 @@ func (j *Joiner) Init(ctx context.Context, cluster metav1.TrustClient, sealKeyFi
 	if err := j.prepare(); err != nil {
 		return nil, err
 	}
-	r, err := trust.NewRequest(j.Name)
+	r, reply, err := setup.Init(ctx, cluster, key, j.Name, mixed)
 	if err != nil {
 		return nil, err
-	}
-	q := &metav1.InitRequest{Machine: r.CertificateRequest, Mixed: mixed}
-	for _, role := range trust.Roles { // the metaserver role already permits everything
-		q.Roles = append(q.Roles, string(role))
-	}
-	q.Proof = trust.RequestProof(key, q)
-	reply, err := cluster.Init(ctx, q)
-	if err != nil {
-		return nil, err
-	}
-	if !hmac.Equal(reply.GetProof(), trust.ReplyProof(key, reply)) {
-		return nil, errors.New("the response is not from a metaserver with this seal key, so nothing was saved: check --meta")
 	}
 	return reply, j.save(r, reply)
 }

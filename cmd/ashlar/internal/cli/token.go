@@ -17,16 +17,26 @@ const tokenMax = 64 << 10
 // readToken parses the token in arg, or reads it from standard input if arg is "-".
 func readToken(ctx context.Context, arg string, stdin io.Reader) (*trust.Invitation, error) {
 	if arg == "-" {
-		defer awaited.On(ctx, awaited.Named("the token on standard input"))()
-		text, err := io.ReadAll(io.LimitReader(stdin, tokenMax))
-		if err != nil {
+		var err error
+		if arg, err = readStdin(ctx, stdin); err != nil {
 			return nil, err
-		}
-		if arg, err = format.DecodeText(text); err != nil {
-			return nil, fmt.Errorf("standard input %w", err)
 		}
 	}
 	return trust.ParseInvitation(arg)
+}
+
+// readStdin returns the text on standard input, which should be a token.
+func readStdin(ctx context.Context, stdin io.Reader) (string, error) {
+	defer awaited.On(ctx, awaited.Named("the token on standard input"))()
+	content, err := io.ReadAll(io.LimitReader(stdin, tokenMax))
+	if err != nil {
+		return "", err
+	}
+	text, err := format.DecodeText(content)
+	if err != nil {
+		return "", fmt.Errorf("standard input %w", err)
+	}
+	return text, nil
 }
 
 // tokenOut is a new token in JSON.

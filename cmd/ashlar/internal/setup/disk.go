@@ -1,4 +1,3 @@
-// Package setup prepares a machine for "ashlar machine run".
 package setup
 
 import (

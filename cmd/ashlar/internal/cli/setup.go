@@ -1,0 +1,194 @@
+package cli
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"golang.org/x/sys/unix"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/setup"
+)
+
+const setupHelp = `.
+
+Run it as root. Without --join it creates a closed cluster, and prints the
+console's address, the password of the user admin, and the join commands for the
+next two machines. Without --disk it asks questions, if it has a terminal.
+
+It checks the ports, the disks, the clock, the token and the network before it
+changes anything. If it is interrupted, run the same command again. On a machine
+that is set up, the same command changes nothing.
+
+--address moves a machine that is set up to a new address. If several machines
+move at once, run it on each, and name the others with --peer.
+
+--reset undoes a setup if no data can be lost: the machine was removed from its
+cluster, or it is the only machine of a cluster without volumes.`
+
+const setupExample = `  ashlar setup --disk /srv/d1
+  ashlar setup --join TOKEN --disk /dev/nvme1n1 --disk /dev/nvme2n1 --format
+  ashlar setup --join - --zone rack-2 --portal 10.1.0.12 --disk /srv/d1 < token
+  ashlar setup --address 10.0.0.9
+  ashlar setup --address 10.2.0.1 --peer m2=10.2.0.2 --peer m3=10.2.0.3
+  ashlar setup --reset`
+
+// setupFlags are the flags of "setup" that are not in setup.Options.
+type setupFlags struct {
+	join  string
+	reset bool
+}
+
+// SetupCommand returns the command "setup".
+func SetupCommand() *cobra.Command {
+	var c *cobra.Command
+	var o setup.Options
+	var f setupFlags
+	c = newLocalCommand("setup", "Create a cluster on this machine, or join it to one", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+		if err := checkSetupFlags(c.Flags(), &o, f.reset); err != nil {
+			return err
+		}
+		o.Timeout, o.Note, o.Print = s.Timeout, s.Err.Note, s.printSetup
+		if isTerminal(c.InOrStdin()) && !s.JSON {
+			o.Ask = asker(c.InOrStdin(), s.Err)
+		}
+		if f.reset {
+			return setup.Reset(ctx, &o)
+		}
+		if err := f.readToken(ctx, &o, c.InOrStdin()); err != nil {
+			return err
+		}
+		return setup.Run(ctx, &o)
+	})
+	c.Long, c.Example = c.Short+setupHelp, setupExample
+	c.Args = func(c *cobra.Command, args []string) error {
+		if strings.HasPrefix(f.join, "--") { // it has taken the next flag as its value, which readToken explains
+			return nil
+		}
+		return cobra.NoArgs(c, args)
+	}
+	markLongRunning(c)
+	setDefaultTimeout(c, 2*time.Minute)
+	f.add(c.Flags(), &o)
+	for _, name := range []string{"disk", "etcd-ca", "etcd-cert", "etcd-key"} {
+		_ = c.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault)) // it fails only for an unknown flag
+	}
+	_ = c.RegisterFlagCompletionFunc("pool", cobra.NoFileCompletions) // there is no cluster to ask yet
+	addCompletion(c)
+	return c
+}
+
+func (f *setupFlags) add(flags *pflag.FlagSet, o *setup.Options) {
+	flags.StringVar(&f.join, "join", "", "join the cluster that issued `TOKEN`, or - to read it from stdin")
+	flags.StringArrayVar(&o.Disks, "disk", nil, "store data in `PATH`: a directory on a mounted disk, or a device (repeatable)")
+	flags.BoolVar(&o.Format, "format", false, "format the devices among the disks with XFS, unless they have a signature")
+	flags.BoolVar(&o.Erase, "erase", false, "delete what chunkservers that the cluster has removed left on the disks")
+	flags.StringVar(&o.Pool, "pool", "", "put the disks into the pool `NAME` (default: default)")
+	flags.StringVar(&o.Name, "name", "", "`NAME` of this machine (default: the host name)")
+	flags.StringVar(&o.Zone, "zone", "", "`NAME` of the machine's failure domain, such as its rack (default: the machine's name)")
+	flags.StringVar(&o.Address, "address", "", "`IP` address for traffic within the cluster (default: the only one, or the one that reaches the cluster)")
+	flags.StringSliceVar(&o.Portals, "portal", nil, "serve hosts at `IP[:PORT]` (repeatable; default: port 3260 of the address)")
+	flags.StringSliceVar(&o.Peers, "peer", nil, "record that another machine has moved, as `NAME=IP` (repeatable)")
+	flags.StringSliceVar(&o.Meta, "meta", nil, "look for the cluster's metaservers at `HOST:PORT[,...]` (default: those in the token)")
+	flags.BoolVar(&o.Force, "force", false, "change the address without checking it, for example before the machine has it")
+	flags.BoolVar(&f.reset, "reset", false, "undo the setup of this machine, if no data can be lost")
+	flags.StringSliceVar(&o.Etcd.Endpoints, "etcd", nil, "use the external etcd at `URL[,...]` instead of the built-in one")
+	flags.StringVar(&o.Etcd.CA, "etcd-ca", "", "read the certificate authority of that etcd from `FILE`")
+	flags.StringVar(&o.Etcd.Cert, "etcd-cert", "", "read the client certificate for that etcd from `FILE`")
+	flags.StringVar(&o.Etcd.Key, "etcd-key", "", "read the private key for --etcd-cert from `FILE`")
+	flags.StringVar(&o.Etcd.User, "etcd-user", "", "log in to that etcd as `USER`")
+	flags.StringVar(&o.Etcd.PasswordFile, "etcd-password-file", "", "read the password of --etcd-user from `FILE`")
+}
+
+// checkSetupFlags rejects empty values, which usually come from an unset shell variable: an empty --join would create a
+// second cluster.
+func checkSetupFlags(flags *pflag.FlagSet, o *setup.Options, reset bool) (err error) {
+	flags.Visit(func(f *pflag.Flag) {
+		values := []string{f.Value.String()}
+		if list, ok := f.Value.(pflag.SliceValue); ok {
+			values = list.GetSlice()
+		}
+		switch {
+		case len(values) == 0 || slices.Contains(values, ""):
+			err = fmt.Errorf("--%s is empty: specify a value or omit the flag", f.Name)
+		case reset && !slices.Contains([]string{"reset", "output", "timeout"}, f.Name):
+			err = fmt.Errorf("--reset cannot be combined with --%s: reset the machine first, and then set it up", f.Name)
+		}
+	})
+	for _, address := range o.Meta {
+		if _, _, bad := net.SplitHostPort(address); bad != nil {
+			return fmt.Errorf("--meta %q: expected HOST:PORT of a metaserver, such as 10.0.0.1:7400", address)
+		}
+	}
+	return err
+}
+
+// readToken sets the token of --join.
+func (f *setupFlags) readToken(ctx context.Context, o *setup.Options, stdin io.Reader) (err error) {
+	text := f.join
+	switch {
+	case text == "":
+		return nil
+	case strings.HasPrefix(text, "--"):
+		return errors.New(`--join lacks its token: "ashlar machine token" on a machine of the cluster prints a join command`)
+	case text == "-" && o.Ask != nil:
+		text, err = o.Ask(ctx, "Token", "")
+	case text == "-":
+		text, err = readStdin(ctx, stdin)
+	}
+	if err == nil {
+		o.Token, err = setup.ParseToken(text)
+	}
+	return err
+}
+
+// isTerminal reports whether a standard stream is a terminal.
+func isTerminal(stream any) bool {
+	f, ok := stream.(*os.File)
+	if !ok {
+		return false
+	}
+	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
+	return err == nil
+}
+
+// asker returns a function for setup.Options.Ask. It repeats a question that has neither an answer nor a proposal.
+func asker(in io.Reader, out io.Writer) func(context.Context, string, string) (string, error) {
+	lines := bufio.NewScanner(in)
+	return func(ctx context.Context, question, proposal string) (answer string, err error) {
+		if proposal != "" {
+			question += " [" + proposal + "]"
+		}
+		for answer == "" {
+			fmt.Fprintf(out, "%s: ", question)
+			read := make(chan bool, 1)
+			go func() { read <- lines.Scan() }() // a read from a terminal cannot be cancelled; it ends with the process
+			select {
+			case <-ctx.Done():
+				fmt.Fprintln(out)
+				return "", ctx.Err()
+			case ok := <-read:
+				if !ok {
+					fmt.Fprintln(out)
+					return "", errors.New("the input has ended, and nothing was changed: answer the questions, or use flags (ashlar setup --help)")
+				}
+			}
+			answer = cmp.Or(strings.TrimSpace(lines.Text()), proposal)
+		}
+		if err := format.CheckText(answer); err != nil {
+			return "", fmt.Errorf("%q %w", answer, err)
+		}
+		return answer, nil
+	}
+}

@@ -1,0 +1,107 @@
+package cli
+
+import (
+	"encoding/hex"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/setup"
+)
+
+// setupOut is the result of "setup" in JSON.
+type setupOut struct {
+	// Outcome is created, joined, moved, reset or unchanged.
+	Outcome            string   `json:"outcome"`
+	Changed            bool     `json:"changed"`
+	ClusterID          string   `json:"cluster_id"`
+	Name               string   `json:"name"`
+	Zone               string   `json:"zone"`
+	Address            string   `json:"address"`
+	Roles              []string `json:"roles"`
+	Portals            []string `json:"portals"`
+	Disks              []string `json:"disks"`
+	Redundancy         string   `json:"redundancy"`
+	ConsoleURL         string   `json:"console_url"`
+	ConsoleFingerprint string   `json:"console_fingerprint"`
+	// The next five are set only for a new cluster.
+	AdminUser         string   `json:"admin_user"`
+	AdminPassword     string   `json:"admin_password"`
+	JoinTokens        []string `json:"join_tokens"`
+	JoinCommands      []string `json:"join_commands"`
+	JoinExpiresUnixMs int64    `json:"join_expires_unix_ms"`
+	Next              []string `json:"next"`
+}
+
+func newSetupOut(r *setup.Result) setupOut {
+	o := setupOut{
+		Outcome: string(r.Outcome), Changed: r.Outcome != setup.Unchanged, ClusterID: hex.EncodeToString(r.ClusterID), Roles: []string{},
+		Portals: orEmpty(r.Portals), Disks: []string{}, Redundancy: r.Redundancy, ConsoleURL: r.ConsoleURL, ConsoleFingerprint: r.ConsoleFingerprint,
+		AdminPassword: r.Password, JoinTokens: []string{}, JoinCommands: []string{}, Next: orEmpty(r.Next),
+	}
+	if cfg := r.Config; cfg != nil {
+		o.Name, o.Zone, o.Address, o.Roles = cfg.Name, cfg.Zone, cfg.Address, cfg.Roles
+		for _, d := range cfg.Disks {
+			o.Disks = append(o.Disks, d.Dir)
+		}
+	}
+	if r.Password != "" {
+		o.AdminUser = setup.AdminUser
+	}
+	for _, v := range r.Invitations {
+		o.JoinTokens, o.JoinCommands, o.JoinExpiresUnixMs = append(o.JoinTokens, v.Token), append(o.JoinCommands, v.Command), v.ExpiresUnixMs
+	}
+	return o
+}
+
+// setupHeadlines has the first line of the output for each outcome.
+var setupHeadlines = map[setup.Outcome]string{
+	setup.Created:   "The cluster is ready.",
+	setup.Joined:    "This machine has joined the cluster.",
+	setup.Moved:     "The addresses are changed.",
+	setup.Unchanged: "This machine is already set up. Nothing was changed.",
+	setup.WasReset:  "This machine is no longer set up.",
+}
+
+func (s *session) printSetup(r *setup.Result) error {
+	o := newSetupOut(r)
+	return s.Print(o, func(w io.Writer) {
+		if r.Config == nil && !o.Changed {
+			writeRow(w, "This machine is not set up. Nothing was changed.")
+			return
+		}
+		if writeRow(w, setupHeadlines[r.Outcome]); r.Config != nil {
+			o.writeMachine(w)
+		}
+		if len(o.JoinCommands) > 0 {
+			fmt.Fprintf(w, "\nRun one of these commands as root on each of the next two machines. It asks for\n"+
+				"the disks, unless you add --disk. Each works once, until %s;\n\"ashlar machine token\" prints another.\n", utcTime(o.JoinExpiresUnixMs))
+		}
+		for _, command := range o.JoinCommands {
+			writeRow(w)
+			writeRow(w, "  "+command)
+		}
+		for _, line := range o.Next {
+			if !strings.HasPrefix(line, " ") {
+				writeRow(w)
+			}
+			writeRow(w, line)
+		}
+	})
+}
+
+func (o *setupOut) writeMachine(w io.Writer) {
+	writeRow(w)
+	writeField(w, "Machine", fmt.Sprintf("%s at %s, in the zone %s", o.Name, o.Address, o.Zone))
+	writeField(w, "Disks", format.List(o.Disks))
+	writeField(w, "Portals", format.List(o.Portals))
+	for _, field := range [][2]string{{"Redundancy", o.Redundancy}, {"Console", o.ConsoleURL}, {"Fingerprint", o.ConsoleFingerprint}, {"User", o.AdminUser}} {
+		if field[1] != "" {
+			writeField(w, field[0], field[1])
+		}
+	}
+	if o.AdminPassword != "" {
+		writeField(w, "Password", o.AdminPassword+" (shown only once)")
+	}
+}

@@ -1,0 +1,95 @@
+package setup
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
+)
+
+// The journals, which only root can write.
+var (
+	setupFile = filepath.Join(filepath.Dir(machine.DefaultFile), "setup.json")
+	resetFile = filepath.Join(filepath.Dir(machine.DefaultFile), "reset.json")
+)
+
+// setupJournal marks an unfinished setup. It holds no secret.
+type setupJournal struct {
+	// Join is false on the machine that creates the cluster.
+	Join bool `json:"join"`
+	// Command is for an administrator who no longer knows it.
+	Command string `json:"command"`
+	// Previous is the configuration of a removed machine that is joining again.
+	Previous *machine.Config `json:"previous,omitempty"`
+}
+
+// readJournal returns nil if the file does not exist.
+func readJournal[T any](file string) (*T, error) {
+	text, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil //nolint:nilnil // no journal
+	} else if err != nil {
+		return nil, err
+	}
+	j := new(T)
+	if err := json.Unmarshal(text, j); err != nil {
+		return nil, fmt.Errorf("%s is damaged (%w): remove it", file, err)
+	}
+	return j, nil
+}
+
+// writeJournal replaces a file atomically and durably.
+func writeJournal(file string, journal any) error {
+	text, err := json.MarshalIndent(journal, "", "  ")
+	if err != nil {
+		return err
+	}
+	if err := makeDir(filepath.Dir(file)); err != nil {
+		return err
+	}
+	f, err := os.OpenFile(file+".new", os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(append(text, '\n'))
+	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
+		err = os.Rename(f.Name(), file)
+	}
+	if err != nil {
+		_ = os.Remove(f.Name()) // the next attempt replaces it anyway
+		return err
+	}
+	return syncDir(filepath.Dir(file))
+}
+
+// removeFile removes a file durably, if it exists.
+func removeFile(file string) error {
+	if err := os.Remove(file); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return syncDir(filepath.Dir(file))
+}
+
+// makeDir durably creates a directory that the service can read, whatever the umask is.
+func makeDir(dir string) error {
+	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
+		if err := errors.Join(os.MkdirAll(dir, 0o755), os.Chmod(dir, 0o755)); err != nil {
+			return err
+		}
+	}
+	return syncDir(filepath.Dir(dir))
+}
+
+func syncDir(dir string) error {
+	f, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}

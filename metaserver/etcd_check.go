@@ -1,0 +1,45 @@
+package metaserver
+
+import (
+	"cmp"
+	"context"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
+)
+
+// Prefix returns the key in etcd below which all metadata is stored.
+func (c *Config) Prefix() string { return "/ashlar/" + c.Cluster }
+
+// externalEtcd returns the endpoints of etcd, or nil for the built-in one.
+func (c *Config) externalEtcd() []string {
+	if c.BuiltinEtcd {
+		return nil
+	}
+	return c.Etcd
+}
+
+// HasMetadata connects to etcd without a machine's certificate, and reports whether it has keys below Prefix. It retries
+// until ctx is done.
+func (c *Config) HasMetadata(ctx context.Context) (found bool, err error) {
+	o := c.etcd(nil, zap.NewNop())
+	if err := o.Check(); err != nil {
+		return false, err
+	}
+	etcd, err := etcdclient.New(o)
+	if err != nil {
+		return false, err
+	}
+	defer etcd.Close() //nolint:errcheck // nothing is lost
+	err = etcd.Do(ctx, func(ctx context.Context, client *clientv3.Client) error {
+		r, err := client.Get(ctx, c.Prefix()+"/", clientv3.WithPrefix(), clientv3.WithCountOnly())
+		found = err == nil && r.Count > 0
+		return err
+	})
+	if err != nil {
+		return false, cmp.Or(etcd.Problem(), err)
+	}
+	return found, nil
+}

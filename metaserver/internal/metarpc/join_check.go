@@ -1,0 +1,91 @@
+package metarpc
+
+import (
+	"context"
+	"math"
+	"net"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+const (
+	// callerPortsMax bounds the ports of one CheckJoin.
+	callerPortsMax = 256
+	// callerDialMax bounds the connections to them. It allows for one lost packet, and is shorter than a client's attempt.
+	callerDialMax = 2500 * time.Millisecond
+)
+
+// CheckJoin implements metav1.TrustServer.
+func (ts *trustServer) CheckJoin(ctx context.Context, r *metav1.CheckJoinRequest) (*metav1.CheckJoinReply, error) {
+	t := termOf(ctx)
+	roles, err := t.joinRoles(ctx, r)
+	if apierr.Is(err, apierr.Denied) {
+		return nil, ts.s.o.Identity.Refuse(new(trust.CallerOf(ctx)), "CheckJoin", err)
+	} else if err != nil {
+		return nil, err
+	}
+	if len(r.GetPorts()) > callerPortsMax || slices.ContainsFunc(r.GetPorts(), func(p uint32) bool { return p == 0 || p > math.MaxUint16 }) {
+		return nil, apierr.New(apierr.Invalid, "specify at most %d ports, each from 1 to %d", callerPortsMax, math.MaxUint16)
+	}
+	cluster, view := t.Topology.Cluster(), t.Topology.View()
+	out := &metav1.CheckJoinReply{
+		ClusterId: cluster[:], Level: uint32(t.Level), Version: ts.s.o.Version, CallerAddress: callerAddress(ctx), Daemons: ts.s.metaserverAddresses(),
+	}
+	for _, role := range roles {
+		out.Roles = append(out.Roles, string(role))
+	}
+	for _, c := range view.Chunkservers {
+		if c.Up && c.Heard {
+			out.Daemons = append(out.Daemons, c.Address)
+		}
+	}
+	for _, id := range t.Topology.Chunkservers.RemovedIDs() {
+		out.RemovedChunkservers = append(out.RemovedChunkservers, uint64(id))
+	}
+	for _, p := range view.Pools {
+		out.Pools = append(out.Pools, p.Name)
+	}
+	if slices.Contains(roles, trust.Metaserver) {
+		out.ExternalEtcd = ts.s.o.ExternalEtcd
+	}
+	out.UnreachablePorts = unreachablePorts(ctx, out.GetCallerAddress(), r.GetPorts())
+	out.TimeUnixMs = time.Now().UnixMilli()
+	return out, nil
+}
+
+// joinRoles authenticates the caller of CheckJoin, and returns its roles.
+func (t *activeTerm) joinRoles(ctx context.Context, r *metav1.CheckJoinRequest) ([]trust.Role, error) {
+	caller := trust.CallerOf(ctx)
+	switch {
+	case !caller.Secure:
+		return nil, apierr.New(apierr.Denied, "a machine must join over TLS: use ashlar setup --join")
+	case r.GetSecret() == "":
+		return t.Credentials.CheckMember(&caller)
+	}
+	return t.Credentials.CheckJoin(&auth.CertificateRequest{Name: r.GetName(), CSR: r.GetRequest(), From: callerAddress(ctx)}, r.GetSecret())
+}
+
+// unreachablePorts returns the ports of a host that accept no connection. It sends no data. host must be the caller's
+// own address, so that nobody can use a metaserver to scan another machine.
+func unreachablePorts(ctx context.Context, host string, ports []uint32) []uint32 {
+	failed := slices.Clone(ports)
+	var wg sync.WaitGroup
+	for n, port := range ports {
+		wg.Go(func() {
+			d := net.Dialer{Timeout: callerDialMax}
+			if conn, err := d.DialContext(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(int(port)))); err == nil {
+				_ = conn.Close() // nothing was written
+				failed[n] = 0
+			}
+		})
+	}
+	wg.Wait()
+	return slices.DeleteFunc(failed, func(port uint32) bool { return port == 0 })
+}
