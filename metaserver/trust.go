@@ -39,7 +39,8 @@ func (s *Server) warnOfSealKey() {
 func (t *term) openCredentials(ctx context.Context, store *metastore.Store, sealer *seal.Sealer) (err error) {
 	id, cluster := t.s.o.Identity, t.topology.Cluster()
 	t.credentials, err = auth.Open(ctx, auth.Options{
-		Store: store, Log: t.s.log, Sealer: sealer, Cluster: cluster, Changed: t.trusted, CertificateEnd: id.Expires, Release: t.topology.Release,
+		Store: store, Log: t.s.log, Sealer: sealer, Cluster: cluster, Changed: t.trusted, CertificateEnd: id.Expires,
+		Needed: t.etcdMembers.Has, Release: t.topology.Release,
 		HasEtcd: func(machine string) bool { return len(t.s.etcd.On(machine)) > 0 },
 	})
 	if err != nil {

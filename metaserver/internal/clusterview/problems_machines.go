@@ -186,7 +186,7 @@ func (p *problems) nameMachines() {
 		switch id, ok := a.With["chunkserver"].(layout.ChunkserverID); {
 		case ok:
 			m = p.MachineOf(id)
-		case a.Kind == alarm.EtcdSilent:
+		case a.Kind == alarm.EtcdSilent && p.m.EtcdMembers == nil:
 			m = p.machineAt(fmt.Sprint(a.With["address"]))
 		case a.Kind == alarm.Degraded:
 			m = p.degradedBy()

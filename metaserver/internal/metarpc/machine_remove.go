@@ -29,6 +29,11 @@ func (ts *trustServer) RemoveMachine(ctx context.Context, r *metav1.RemoveMachin
 	if err := t.awaitHeartbeats(ctx); err != nil {
 		return nil, err
 	}
+	if m := t.Credentials.Find(r.GetName()); m != nil && !m.Leaving { // this may wait, so it does not hold up other changes
+		if err := t.EtcdMembers.CheckRemoval(ctx, m.ID, m.Name); err != nil {
+			return nil, err
+		}
+	}
 	err := t.Credentials.Removals.RemoveMachine(ctx, r.GetName(), func(m *auth.Machine) error { return ts.s.checkRemoval(ctx, m, r.GetForce()) })
 	switch {
 	case err == nil || alreadyApplied(ctx, err):

@@ -68,7 +68,7 @@ func (t *Topology) Tick(ctx context.Context) error {
 	if err := t.Gateways.removeReleased(ctx); err != nil {
 		return err
 	}
-	if err := t.storeStatistics(ctx); err != nil {
+	if err := t.storeStatistics(ctx); metastore.Final(err) { // otherwise they are retried, and must not delay a repair
 		return err
 	}
 	if err := t.Copysets.takeBack(ctx); err != nil {
