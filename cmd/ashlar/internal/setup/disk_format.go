@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -84,11 +85,19 @@ func (h diskHost) examine(ctx context.Context, mounts blockdev.Mounts, d *Planne
 			return deviceContent{uuid: sb.uuid}, point, nil
 		}
 	}
-	if c, err = h.probe(ctx, d.device); err != nil {
-		return c, "", fmt.Errorf("%s %w", d.Path, err)
+	for end := time.Now().Add(busyMax); ; time.Sleep(busyMax / 20) {
+		if c, err = h.probe(ctx, d.device); err == nil {
+			return c, "", nil
+		}
+		if refusal := (*unusableError)(nil); !errors.As(err, &refusal) || !refusal.busy || time.Now().After(end) {
+			return c, "", fmt.Errorf("%s %w", d.Path, err)
+		}
 	}
-	return c, "", nil
 }
+
+// busyMax is how long a device may be open elsewhere before it is refused. udev, blkid and monitoring agents open devices
+// for a moment.
+const busyMax = time.Second
 
 // checkDevice checks the device of d, and chooses its mount point.
 func (p *DiskPlan) checkDevice(ctx context.Context, d *PlannedDisk) error {
@@ -251,30 +260,30 @@ func (p *DiskPlan) mount(d *PlannedDisk) error {
 }
 
 // ReleaseDisk unmounts the directory of a stopped chunkserver and removes its line from fstab, if ashlar has mounted it.
-// It reports whether that was the case. It erases nothing, and works if the disk has failed or is missing.
-func ReleaseDisk(dir string) (bool, error) { return thisHost.release(dir) }
+// It erases nothing, and works if the disk has failed or is missing.
+func ReleaseDisk(dir string) error { return thisHost.release(dir) }
 
-func (h diskHost) release(dir string) (bool, error) {
+func (h diskHost) release(dir string) error {
 	t, err := readFstab(h.fstab)
 	if err != nil {
-		return false, err
+		return err
 	}
 	own := func(l fstabLine) bool { return l.point == dir && l.has(ownOption) }
 	if !slices.ContainsFunc(t, own) {
-		return false, nil
+		return nil
 	}
 	mounts, err := h.sys.Mounts()
 	if err != nil {
-		return false, err
+		return err
 	}
 	if mounts.Of(dir).Point == dir {
 		if err := unix.Unmount(dir, 0); err != nil {
-			return false, fmt.Errorf("cannot unmount %s: %w. Stop the processes that use it (fuser -vm %s), and run the command again", dir, err, dir)
+			return fmt.Errorf("cannot unmount %s: %w. Stop the processes that use it (fuser -vm %s), and run the command again", dir, err, dir)
 		}
 	}
 	if err := h.writeFstab(slices.DeleteFunc(t, own)); err != nil {
-		return false, err
+		return err
 	}
 	_ = os.Remove(dir) // only if it is empty
-	return true, nil
+	return nil
 }

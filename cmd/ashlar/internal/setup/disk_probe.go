@@ -35,6 +35,8 @@ const (
 type unusableError struct {
 	// reason and remedy complete the sentence "DEVICE reason: remedy".
 	reason, remedy string
+	// busy means that the device is open elsewhere, which may pass.
+	busy bool
 }
 
 func (e *unusableError) Error() string { return e.reason + ": " + e.remedy }
@@ -156,10 +158,8 @@ func (diskHost) checkUnopened(d blockdev.Device) error {
 				continue
 			}
 			comm, _ := os.ReadFile(dir + "/comm") // only for the message
-			// udev reads every device for a moment after it has changed.
-			if name := strings.TrimSpace(string(comm)); name != "systemd-udevd" && name != "(udev-worker)" {
-				return unusable("stop that process, or "+useAnother, "is open in process %s (%s)", p.Name(), name)
-			}
+			reason := fmt.Sprintf("is open in process %s (%s)", p.Name(), format.Escape(strings.TrimSpace(string(comm))))
+			return &unusableError{reason: reason, remedy: "stop that process, or " + useAnother, busy: true}
 		}
 	}
 	return nil
@@ -181,7 +181,11 @@ func (h diskHost) readContent(ctx context.Context, d blockdev.Device) (deviceCon
 	// The exclusive open fails for swap, and for a mount in any namespace.
 	f, err := openDevice(d, unix.O_EXCL)
 	if errors.Is(err, unix.EBUSY) {
-		return deviceContent{}, unusable(useAnother, "is in use, for example as swap or by a mount in a container")
+		return deviceContent{}, &unusableError{reason: "is in use, for example as swap or by a mount in a container", remedy: useAnother, busy: true}
+	}
+	if err == nil {
+		_ = f.Close() // holding it would make a mount or mkfs fail while the devices are listed
+		f, err = openDevice(d, 0)
 	}
 	if err != nil {
 		return deviceContent{}, err
