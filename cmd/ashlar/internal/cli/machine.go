@@ -4,5 +4,5 @@ import "github.com/spf13/cobra"
 
 func machineCommand() *cobra.Command {
 	return newGroup("machine", "Manage machines, their disks and their certificates",
-		machineToken(), machineJoin(), machineList(), machineShow(), machineRemove())
+		machineToken(), machineJoin(), machineList(), machineShow(), machineRemove(), machineDiskCommand())
 }

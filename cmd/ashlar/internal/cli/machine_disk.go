@@ -1,0 +1,306 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/setup"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/systemd"
+	"github.com/ashlar-storage/ashlar/internal/blockdev"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// listClusterTimeout limits how long "machine disk list" waits for the cluster, which it can do without.
+const listClusterTimeout = 3 * time.Second
+
+func machineDiskCommand() *cobra.Command {
+	remove := machineDiskRemove()
+	add := machineDiskAdd()
+	c := newGroup("disk", "Manage the disks of this machine", machineDiskList(), add, remove)
+	add.ValidArgsFunction, remove.ValidArgsFunction = nil, completeDiskDirs
+	return c
+}
+
+func completeDiskDirs(_ *cobra.Command, args []string, _ string) (dirs []string, _ cobra.ShellCompDirective) {
+	if cfg, err := machine.Load(machine.DefaultFile); err == nil && len(args) == 0 {
+		dirs = slices.DeleteFunc(diskDirs(cfg), func(dir string) bool { return !completableName.MatchString(dir) })
+	}
+	return dirs, cobra.ShellCompDirectiveNoFileComp
+}
+
+func diskDirs(cfg *machine.Config) []string {
+	return collect(cfg.Disks, func(d machine.Disk) string { return d.Dir })
+}
+
+// loadSetUpMachine reads the configuration of a machine whose disks are to be changed.
+func loadSetUpMachine() (*machine.Config, error) {
+	cfg, err := machine.Load(machine.DefaultFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, errors.New("this machine is not set up: run ashlar setup, or run this command on the machine that has the disk")
+	}
+	return cfg, err
+}
+
+// saveDisks stores a new list of disks, and gives the service access to them. The sandbox is opened before a
+// chunkserver starts, and closed by a later call of systemd.SetDisks.
+func saveDisks(ctx context.Context, cfg *machine.Config, disks []machine.Disk) error {
+	next := *cfg
+	if next.Disks = disks; len(disks) >= len(cfg.Disks) {
+		if err := systemd.SetDisks(ctx, diskDirs(&next)); err != nil {
+			return err
+		}
+	}
+	if err := next.Save(machine.DefaultFile); err != nil {
+		return err
+	}
+	*cfg = next
+	return nil
+}
+
+// ownClusterID returns the id of the machine's cluster, or nil if neither its certificate nor its disks have one.
+func ownClusterID(cfg *machine.Config) []byte {
+	if id, err := trust.Open(cfg.IdentityDir, trust.Chunkserver, nil); err == nil && len(id.State().GetClusterId()) > 0 {
+		return id.State().GetClusterId()
+	}
+	for _, d := range cfg.Disks {
+		if owner := setup.InspectDisk(d.Dir).Owner; owner.ID != 0 {
+			return owner.Cluster[:]
+		}
+	}
+	return nil
+}
+
+// ownStatus returns the status of the machine's cluster. A context or a flag may select another cluster, whose
+// chunkservers have the same ids.
+func (s *session) ownStatus(ctx context.Context, cfg *machine.Config, timeout time.Duration) (*metav1.ClusterStatusReply, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	r, err := s.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
+	if err != nil {
+		return nil, err
+	}
+	if own := ownClusterID(cfg); own != nil && hex.EncodeToString(own) != r.GetClusterId() {
+		return nil, fmt.Errorf("this machine belongs to cluster %x, but the command has reached cluster %s: specify --identity-dir %s, or another --context",
+			own, r.GetClusterId(), cfg.IdentityDir)
+	}
+	return r, nil
+}
+
+// lacksRights reports whether the cluster has responded, but refuses the caller. Root is an administrator only on a
+// machine with a metaserver.
+func lacksRights(err error) bool {
+	return status.Code(err) == codes.Unauthenticated || status.Code(err) == codes.PermissionDenied
+}
+
+func findChunkserver(r *metav1.ClusterStatusReply, id uint64) *metav1.Chunkserver {
+	if i := slices.IndexFunc(r.GetChunkservers(), func(c *metav1.Chunkserver) bool { return c.GetId() == id }); i >= 0 {
+		return r.GetChunkservers()[i]
+	}
+	return nil
+}
+
+func isDown(c *metav1.Chunkserver) bool {
+	return c.GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN && !c.GetSilent()
+}
+
+// chunkserverOfDisk returns the chunkserver of a disk, or nil if it has none. id is the one stored on the disk, or 0 if
+// the disk does not tell. A chunkserver whose disk has moved to another machine no longer belongs to this entry.
+func chunkserverOfDisk(r *metav1.ClusterStatusReply, cfg *machine.Config, d machine.Disk, id uint64) *metav1.Chunkserver {
+	dir, ports := blockdev.Location{Dir: d.Dir}.Clean().Dir, diskPorts(cfg, d)
+	for _, c := range slices.Backward(r.GetChunkservers()) { // the newest first
+		// A chunkserver that is down may have the machine's former address. One without a certificate has the host name.
+		address := len(ports) > 0 && c.GetAddress() == ports[0].Address || d.Overrides["advertise"] == c.GetAddress()
+		l := c.GetLocation()
+		if (id == 0 || id == c.GetId()) && (l == nil && address || l.GetDir() == dir && (address || l.GetMachine() == cfg.Name)) {
+			return c
+		}
+	}
+	return nil
+}
+
+func diskPorts(cfg *machine.Config, d machine.Disk) []machine.Port {
+	return slices.DeleteFunc(cfg.Ports(), func(p machine.Port) bool { return p.Daemon != d.Name() })
+}
+
+// localDiskOut is a disk of this machine in JSON.
+type localDiskOut struct {
+	// Chunkserver is 0 if the disk has not registered, or if its id is not known.
+	Chunkserver uint64 `json:"chunkserver"`
+	// State is up, draining, starting, stopped, failed, missing or unknown. Error is the reason why it is not up.
+	State  string `json:"state"`
+	Error  string `json:"error"`
+	Pool   string `json:"pool"`
+	Dir    string `json:"dir"`
+	Device string `json:"device"`
+	Model  string `json:"model"`
+	Serial string `json:"serial"`
+	// UsedBytes and SizeBytes describe the file system. They are 0 if it cannot be read.
+	UsedBytes uint64 `json:"used_bytes"`
+	SizeBytes uint64 `json:"size_bytes"`
+}
+
+// newLocalDiskOut joins what the disk, the service and the cluster report. service and cluster may be nil.
+func newLocalDiskOut(cfg *machine.Config, d machine.Disk, disk setup.DiskState, service *machine.State, cluster *metav1.ClusterStatusReply) localDiskOut {
+	c := chunkserverOfDisk(cluster, cfg, d, uint64(disk.Owner.ID))
+	l := disk.Location
+	if disk.Owner.ID == 0 && c.GetLocation() != nil && (disk.Err != nil && l.Device == "" || disk.Err == nil) {
+		l = blockdev.Location{Device: c.GetLocation().GetDevice()} // where the disk was
+		for _, drive := range c.GetLocation().GetDrives() {
+			l.Drives = append(l.Drives, blockdev.Drive{Model: drive.GetModel(), Serial: drive.GetSerial()})
+		}
+	}
+	o := localDiskOut{
+		Chunkserver: cmp.Or(uint64(disk.Owner.ID), c.GetId()), State: "up", Pool: cmp.Or(d.Pool, "default"), Dir: d.Dir,
+		Device: l.Device, Model: l.Models(), Serial: l.Serials(), UsedBytes: uint64(disk.Space.Total - disk.Space.Free), SizeBytes: uint64(disk.Space.Total),
+	}
+	switch {
+	case disk.Missing:
+		o.State, o.Error = "missing", "the disk is not mounted"
+	case c.GetDiskError() != "" && !isDown(c):
+		o.State, o.Error = "failed", c.GetDiskError()
+	case disk.Err != nil && !errors.Is(disk.Err, fs.ErrPermission):
+		o.State, o.Error = "failed", disk.Err.Error()
+	case service == nil:
+		o.State = "unknown"
+	case !service.Running || service.Removed:
+		o.State, o.Error = "stopped", service.Ready().Error()
+	case service.Daemon(d.Name()).GetState() != machine.Running:
+		daemon := service.Daemon(d.Name())
+		o.State, o.Error = cmp.Or(daemon.GetState(), machine.Starting), daemon.GetError()
+	case c.GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DRAINING:
+		o.State = "draining"
+	}
+	return o
+}
+
+func localDiskTable(w io.Writer, disks []localDiskOut) {
+	writeRow(w, "CHUNKSERVER", "STATE", "POOL", "DIRECTORY", "DEVICE", "MODEL", "SERIAL", "USED", "SIZE")
+	for _, d := range disks {
+		id, used, size := "-", "-", "-"
+		if d.Chunkserver != 0 {
+			id = fmt.Sprint(d.Chunkserver)
+		}
+		if d.SizeBytes != 0 {
+			used, size = format.Size(d.UsedBytes), format.Size(d.SizeBytes)
+		}
+		writeRow(w, id, d.State, d.Pool, d.Dir, format.OrDash(d.Device), format.OrDash(d.Model), format.OrDash(d.Serial), used, size)
+	}
+}
+
+// otherDeviceOut is a block device that is not a disk of the machine, in JSON.
+type otherDeviceOut struct {
+	Device    string `json:"device"`
+	SizeBytes int64  `json:"size_bytes"`
+	Model     string `json:"model"`
+	Serial    string `json:"serial"`
+	// Usable means that "machine disk add" may take the device. Otherwise Reason says why not.
+	Usable bool   `json:"usable"`
+	Reason string `json:"reason"`
+	// Formatted means that ashlar has formatted the device, which may hold a chunkserver's data.
+	Formatted bool `json:"formatted"`
+}
+
+// diskListOut is the result of "machine disk list" in JSON.
+type diskListOut struct {
+	Disks   []localDiskOut   `json:"disks"`
+	Devices []otherDeviceOut `json:"devices"`
+}
+
+func (o diskListOut) table(w io.Writer) {
+	if len(o.Disks) == 0 {
+		writeRow(w, "This machine has no disks.")
+	} else {
+		localDiskTable(w, o.Disks)
+	}
+	for _, d := range o.Disks {
+		if d.Error != "" {
+			writeRow(w, d.Dir+": "+d.Error)
+		}
+	}
+	if len(o.Devices) == 0 {
+		return
+	}
+	writeRow(w)
+	writeRow(w, "OTHER DEVICE", "SIZE", "MODEL", "SERIAL", "USABLE")
+	for _, d := range o.Devices {
+		usable := "yes, with --format"
+		switch {
+		case !d.Usable:
+			usable = "no: " + d.Reason
+		case d.Formatted:
+			usable = "formatted by ashlar; adding it keeps its data"
+		}
+		writeRow(w, d.Device, format.Size(uint64(d.SizeBytes)), format.OrDash(d.Model), format.OrDash(d.Serial), usable)
+	}
+}
+
+func machineDiskList() *cobra.Command {
+	c := newCommand("list", "List the disks of this machine, and the devices that can be added", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+		o := diskListOut{Disks: []localDiskOut{}, Devices: []otherDeviceOut{}}
+		var used []string
+		if cfg, err := machine.Load(machine.DefaultFile); err == nil && len(cfg.Disks) > 0 {
+			service, err := machine.Status(cfg)
+			if err != nil {
+				s.Err.Note("The state of the chunkservers is unknown: %v", err)
+			}
+			cluster, err := s.ownStatus(ctx, cfg, min(s.Timeout, listClusterTimeout))
+			if err != nil && !lacksRights(err) {
+				s.Err.Note("The cluster's status is not available, so this list has only what the machine knows.")
+			}
+			for _, d := range cfg.Disks {
+				disk := setup.InspectDisk(d.Dir)
+				o.Disks, used = append(o.Disks, newLocalDiskOut(cfg, d, disk, service, cluster)), append(used, disk.Location.Device)
+			}
+		} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		devices, err := setup.FreeDevices(ctx)
+		if err != nil {
+			return err
+		}
+		for _, d := range devices {
+			if !slices.Contains(used, d.Path) {
+				o.Devices = append(o.Devices, otherDeviceOut{d.Path, d.Size, d.Model, d.Serial, d.Unusable == "", d.Unusable, d.Formatted})
+			}
+		}
+		return s.Print(o, o.table)
+	})
+	c.Long = c.Short + `.
+
+Run it as root. It also works before "ashlar setup", and while the cluster is
+down. USED and SIZE describe the file system. For a disk that is missing, the
+device, model and serial number are those that the cluster has last seen.
+
+"ashlar chunkserver list" shows the disks of all machines.`
+	c.Example = "  ashlar machine disk list"
+	markLongRunning(c)
+	return c
+}
+
+// pollWithin calls done until it reports true or fails. It returns ctx.Err() if ctx ends first.
+func pollWithin(ctx context.Context, done func() (bool, error)) error {
+	for {
+		if ok, err := done(); ok || err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(pollEvery):
+		}
+	}
+}
