@@ -45,6 +45,10 @@ func (o absence) explains(a raised, at time.Time) bool {
 		return kind == "chunkserver" && strings.Contains(a.Text, "chunkserver "+number+" ")
 	case "gateway-down":
 		return strings.Contains(a.Text, "Gateway "+o.role+" ")
+	case "host-without-path": // the load has one session at a time
+		return strings.Contains(a.Text, "gateway "+o.role+" is down")
+	case "metaserver-down":
+		return strings.Contains(a.Text, "Metaserver "+o.role+" ")
 	case "metaserver-young":
 		return kind == "metaserver"
 	}
