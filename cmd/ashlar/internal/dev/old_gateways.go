@@ -1,13 +1,18 @@
 package dev
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"path/filepath"
 	"sync"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 )
 
 // startGatewayCleanup runs cleanUpGateways in the background. The returned function cancels it and waits for it.
@@ -16,7 +21,7 @@ func startGatewayCleanup(ctx context.Context, o *options, stderr io.Writer) (end
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		if err := cleanUpGateways(ctx, o); err != nil && ctx.Err() == nil {
-			fmt.Fprintf(stderr, "ashlar dev: a gateway from an earlier run is still registered (see ashlar gateway list): %v\n", err)
+			fmt.Fprintf(stderr, "ashlar dev: a daemon from an earlier run is still registered (see ashlar cluster status): %v\n", err)
 		}
 	})
 	return func() {
@@ -25,8 +30,8 @@ func startGatewayCleanup(ctx context.Context, o *options, stderr io.Writer) (end
 	}
 }
 
-// cleanUpGateways unregisters the gateways of an earlier run that are not part of this one. The metaserver refuses
-// until it knows that they are down, so cleanUpGateways retries for up to readyTimeout.
+// cleanUpGateways unregisters the gateways and metaservers of an earlier run that are not part of this one. The metaserver
+// refuses until it knows that they are down, so cleanUpGateways retries for up to readyTimeout.
 func cleanUpGateways(ctx context.Context, o *options) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
@@ -35,7 +40,21 @@ func cleanUpGateways(ctx context.Context, o *options) error {
 		return err
 	}
 	defer client.Close() //nolint:errcheck // no data can be lost
-	return retryUntilReady(ctx, func(error) {}, func(ctx context.Context) error { return removeOldGateways(ctx, client.Admin(), o) })
+	return retryUntilReady(ctx, func(error) {}, func(ctx context.Context) error {
+		return cmp.Or(removeOldGateways(ctx, client.Admin(), o), removeOldMetaservers(ctx, client.Admin(), o))
+	})
+}
+
+func removeOldMetaservers(ctx context.Context, admin metav1.AdminClient, o *options) error {
+	for n := o.metaservers + 1; ; n++ {
+		name := (&instance{role: daemon.Metaserver, number: n}).name()
+		if !exists(filepath.Join(o.dir, "conf", name+".yaml")) {
+			return nil
+		}
+		if _, err := admin.RemoveMetaserver(ctx, &metav1.RemoveMetaserverRequest{Name: name}); err != nil && status.Code(err) != codes.NotFound {
+			return err
+		}
+	}
 }
 
 func removeOldGateways(ctx context.Context, admin metav1.AdminClient, o *options) error {

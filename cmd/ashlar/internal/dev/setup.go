@@ -84,7 +84,7 @@ func (o *options) isOwnGateway(problem string) bool {
 			return true
 		}
 	}
-	return false
+	return strings.HasPrefix(problem, "Host") // hosts of the previous run have no path yet
 }
 
 // allStarted adds a likely cause to err, if an earlier run had more chunkservers.
