@@ -133,8 +133,12 @@ func (s *supervisor) markRemoved(id string) {
 func (s *supervisor) sendReports(ctx context.Context, cluster metav1.TrustClient) {
 	var warned time.Time
 	for pause := tickEvery; sleep(ctx, pause); pause = reportEvery {
+		state := s.published.Load()
+		if state == nil { // the first daemons are still being started
+			continue
+		}
 		call, cancel := context.WithTimeout(ctx, reportMax)
-		_, err := cluster.ReportMachine(call, s.published.Load().report)
+		_, err := cluster.ReportMachine(call, state.report)
 		cancel()
 		switch {
 		case err == nil || ctx.Err() != nil || status.Code(err) == codes.Unimplemented: // a metaserver of an earlier release
