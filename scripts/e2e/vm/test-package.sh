@@ -42,4 +42,7 @@ boot install one two
 boot grow two one # the devices swap their names
 boot missing one
 boot remove one two
+rm "$work/root.qcow2"
+boot adopt
+boot adopted
 echo "test-package.sh: PASS in $SECONDS s"

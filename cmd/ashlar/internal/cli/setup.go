@@ -34,6 +34,11 @@ that is set up, the same command changes nothing.
 --address moves a machine that is set up to a new address. If several machines
 move at once, run it on each, and name the others with --peer.
 
+--adopt hands daemons that were started by hand to the service, with their names,
+ports, directories and settings. Run it on one machine at a time. It restarts each
+daemon when no copyset and no host depends on it. If the cluster used "ashlar etcd",
+--builtin-etcd then lets that member grow to three: run it on its machine first.
+
 --reset undoes a setup if no data can be lost: the machine was removed from its
 cluster, or it is the only machine of a cluster without volumes.`
 
@@ -42,12 +47,15 @@ const setupExample = `  ashlar setup --disk /srv/d1
   ashlar setup --join - --zone rack-2 --portal 10.1.0.12 --disk /srv/d1 < token
   ashlar setup --address 10.0.0.9
   ashlar setup --address 10.2.0.1 --peer m2=10.2.0.2 --peer m3=10.2.0.3
+  ashlar setup --adopt
+  ashlar setup --adopt --config /etc/ashlar/chunkserver-2.yaml
   ashlar setup --reset`
 
 // setupFlags are the flags of "setup" that are not in setup.Options.
 type setupFlags struct {
-	join  string
-	reset bool
+	join                      string
+	reset, adopt, builtinEtcd bool
+	configs                   []string
 }
 
 // SetupCommand returns the command "setup".
@@ -56,15 +64,20 @@ func SetupCommand() *cobra.Command {
 	var o setup.Options
 	var f setupFlags
 	c = newLocalCommand("setup", "Create a cluster on this machine, or join it to one", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
-		if err := checkSetupFlags(c.Flags(), &o, f.reset); err != nil {
+		if err := checkSetupFlags(c.Flags(), &o); err != nil {
 			return err
 		}
 		o.Timeout, o.Note, o.Print = s.Timeout, s.Err.Note, s.printSetup
 		if isTerminal(c.InOrStdin()) && !s.JSON {
 			o.Ask = asker(c.InOrStdin(), s.Err)
 		}
-		if f.reset {
+		switch {
+		case f.reset:
 			return setup.Reset(ctx, &o)
+		case f.adopt:
+			return setup.Adopt(ctx, &o, f.configs)
+		case f.builtinEtcd:
+			return setup.UseBuiltinEtcd(ctx, &o)
 		}
 		if err := f.readToken(ctx, &o, c.InOrStdin()); err != nil {
 			return err
@@ -81,7 +94,7 @@ func SetupCommand() *cobra.Command {
 	markLongRunning(c)
 	setDefaultTimeout(c, 2*time.Minute)
 	f.add(c.Flags(), &o)
-	for _, name := range []string{"disk", "etcd-ca", "etcd-cert", "etcd-key"} {
+	for _, name := range []string{"disk", "config", "etcd-ca", "etcd-cert", "etcd-key"} {
 		_ = c.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault)) // it fails only for an unknown flag
 	}
 	_ = c.RegisterFlagCompletionFunc("pool", cobra.NoFileCompletions) // there is no cluster to ask yet
@@ -101,7 +114,10 @@ func (f *setupFlags) add(flags *pflag.FlagSet, o *setup.Options) {
 	flags.StringSliceVar(&o.Portals, "portal", nil, "serve hosts at `IP[:PORT]` (repeatable; default: port 3260 of the address)")
 	flags.StringSliceVar(&o.Peers, "peer", nil, "record that another machine has moved, as `NAME=IP` (repeatable)")
 	flags.StringSliceVar(&o.Meta, "meta", nil, "look for the cluster's metaservers at `HOST:PORT[,...]` (default: those in the token)")
-	flags.BoolVar(&o.Force, "force", false, "change the address without checking it, for example before the machine has it")
+	flags.BoolVar(&o.Force, "force", false, "change the address without checking it, for example before the machine has it; with --adopt, do not wait until a restart is safe")
+	flags.BoolVar(&f.adopt, "adopt", false, "let the service take over the daemons that were started by hand")
+	flags.StringArrayVar(&f.configs, "config", nil, "with --adopt, include the stopped daemon that `[ROLE=]FILE` configures (repeatable)")
+	flags.BoolVar(&f.builtinEtcd, "builtin-etcd", false, "switch an adopted machine from \"ashlar etcd\" to the built-in etcd")
 	flags.BoolVar(&f.reset, "reset", false, "undo the setup of this machine, if no data can be lost")
 	flags.StringSliceVar(&o.Etcd.Endpoints, "etcd", nil, "use the external etcd at `URL[,...]` instead of the built-in one")
 	flags.StringVar(&o.Etcd.CA, "etcd-ca", "", "read the certificate authority of that etcd from `FILE`")
@@ -113,7 +129,8 @@ func (f *setupFlags) add(flags *pflag.FlagSet, o *setup.Options) {
 
 // checkSetupFlags rejects empty values, which usually come from an unset shell variable: an empty --join would create a
 // second cluster.
-func checkSetupFlags(flags *pflag.FlagSet, o *setup.Options, reset bool) (err error) {
+func checkSetupFlags(flags *pflag.FlagSet, o *setup.Options) (err error) {
+	set := func(name string) bool { return flags.Lookup(name).Value.String() == "true" }
 	flags.Visit(func(f *pflag.Flag) {
 		values := []string{f.Value.String()}
 		if list, ok := f.Value.(pflag.SliceValue); ok {
@@ -122,8 +139,14 @@ func checkSetupFlags(flags *pflag.FlagSet, o *setup.Options, reset bool) (err er
 		switch {
 		case len(values) == 0 || slices.Contains(values, ""):
 			err = fmt.Errorf("--%s is empty: specify a value or omit the flag", f.Name)
-		case reset && !slices.Contains([]string{"reset", "output", "timeout"}, f.Name):
+		case set("reset") && !slices.Contains([]string{"reset", "output", "timeout"}, f.Name):
 			err = fmt.Errorf("--reset cannot be combined with --%s: reset the machine first, and then set it up", f.Name)
+		case set("adopt") && !slices.Contains([]string{"adopt", "config", "name", "address", "force", "output", "timeout"}, f.Name):
+			err = fmt.Errorf("--adopt cannot be combined with --%s: the daemons keep their settings", f.Name)
+		case set("builtin-etcd") && !slices.Contains([]string{"builtin-etcd", "output", "timeout"}, f.Name):
+			err = fmt.Errorf("--builtin-etcd cannot be combined with --%s: run it on its own", f.Name)
+		case f.Name == "config" && !set("adopt"):
+			err = errors.New("--config names a daemon to adopt: add --adopt")
 		}
 	})
 	for _, address := range o.Meta {

@@ -57,11 +57,13 @@ func newSetupOut(r *setup.Result) setupOut {
 
 // setupHeadlines has the first line of the output for each outcome.
 var setupHeadlines = map[setup.Outcome]string{
-	setup.Created:   "The cluster is ready.",
-	setup.Joined:    "This machine has joined the cluster.",
-	setup.Moved:     "The addresses are changed.",
-	setup.Unchanged: "This machine is already set up. Nothing was changed.",
-	setup.WasReset:  "This machine is no longer set up.",
+	setup.Created:      "The cluster is ready.",
+	setup.Joined:       "This machine has joined the cluster.",
+	setup.Moved:        "The addresses are changed.",
+	setup.Adopted:      "The service now runs this machine's daemons.",
+	setup.SwitchedEtcd: "This machine now uses the built-in etcd.",
+	setup.Unchanged:    "This machine is already set up. Nothing was changed.",
+	setup.WasReset:     "This machine is no longer set up.",
 }
 
 func (s *session) printSetup(r *setup.Result) error {

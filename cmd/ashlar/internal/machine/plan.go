@@ -90,8 +90,8 @@ func (c *Config) plan() ([]*spec, error) {
 	return specs, nil
 }
 
-// metaservers returns the metaservers in a generated configuration. Daemons learn the others from the identity directory.
-func (c *Config) metaservers() []string { return []string{c.MetaAddress()} }
+// ownMetaserver returns the metaservers in a generated configuration. Daemons learn the others from the identity directory.
+func (c *Config) ownMetaserver() []string { return []string{c.MetaAddress()} }
 
 // override applies overrides, which the file has at key, to a daemon's configuration.
 func override(key string, keys map[string]any, cfg any) error {
@@ -158,7 +158,7 @@ func (c *Config) metaserverSpec() (*spec, error) {
 func (c *Config) chunkserverSpec(index int) (*spec, error) {
 	d := c.Disks[index]
 	s, cfg := &spec{name: d.Name(), role: roleChunkserver, disk: index, dir: d.Dir}, daemon.Chunkserver.Config().(*daemon.ChunkserverConfig)
-	cfg.Dir, cfg.Listen, cfg.Metaservers = d.Dir, c.HostPort(PortChunkserver+d.Number-1), c.metaservers()
+	cfg.Dir, cfg.Listen, cfg.Metaservers = d.Dir, c.HostPort(PortChunkserver+d.Number-1), c.ownMetaserver()
 	cfg.Pool, cfg.Zone, cfg.Server = cmp.Or(d.Pool, cfg.Pool), c.Zone, c.Name
 	err := c.generate(s, cfg, PortChunkserverAdmin+d.Number-1)
 	s.advertised = cfg.Advertise
@@ -169,7 +169,7 @@ func (c *Config) chunkserverSpec(index int) (*spec, error) {
 
 func (c *Config) gatewaySpec() (*spec, error) {
 	s, cfg := &spec{name: roleGateway, role: roleGateway}, daemon.Gateway.Config().(*daemon.GatewayConfig)
-	cfg.Name, cfg.Portals, cfg.Metaservers = c.Name, slices.Clone(c.Portals), c.metaservers()
+	cfg.Name, cfg.Portals, cfg.Metaservers = c.Name, slices.Clone(c.Portals), c.ownMetaserver()
 	if len(c.Portals) == 0 {
 		cfg.Portals = []string{c.HostPort(PortGateway)}
 	}
@@ -183,7 +183,7 @@ func (c *Config) gatewaySpec() (*spec, error) {
 func (c *Config) consoleSpec() (*spec, error) {
 	s, cfg := &spec{name: roleConsole, role: roleConsole, dir: c.ConsoleDir()}, &consoleConfig{Listen: c.HostPort(PortConsole)}
 	err := override("overrides.console", c.Overrides[roleConsole], cfg)
-	s.args = []string{"--listen", cfg.Listen, "--meta", strings.Join(c.metaservers(), ","), "--identity-dir", c.IdentityDir, "--dir", s.dir}
+	s.args = []string{"--listen", cfg.Listen, "--meta", strings.Join(c.ownMetaserver(), ","), "--identity-dir", c.IdentityDir, "--dir", s.dir}
 	if cfg.Cert != "" || cfg.Key != "" {
 		s.args = append(s.args, "--tls-cert", cfg.Cert, "--tls-key", cfg.Key)
 	}

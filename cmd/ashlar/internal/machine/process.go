@@ -98,8 +98,12 @@ func (s *supervisor) start(p *process) {
 		state, err = Failed, s.cfg.checkPorts(p.spec)
 	}
 	if err != nil {
+		level := zap.WarnLevel
+		if state == Starting { // usual during setup
+			level = zap.InfoLevel
+		}
 		if p.set(state, err.Error()) {
-			s.log.Warn("a daemon cannot start yet", zap.String("name", p.spec.name), zap.String("why", p.reason))
+			s.log.Log(level, "a daemon cannot start yet", zap.String("name", p.spec.name), zap.String("why", p.reason))
 		}
 		return
 	}

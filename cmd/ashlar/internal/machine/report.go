@@ -69,7 +69,7 @@ func (s *supervisor) followCertificate() {
 	s.certificateError = s.identity.Reload()
 	holder, key := s.identity.Holder(), ""
 	if len(holder.Roles) > 0 && !s.removed() {
-		key = fmt.Sprint(holder.ID, s.cfg.linkAddresses())
+		key = fmt.Sprint(holder.ID, s.cfg.Metaservers())
 	}
 	if s.link != nil && s.link.key != key {
 		s.link.close()
@@ -82,7 +82,7 @@ func (s *supervisor) followCertificate() {
 	if err != nil {
 		return // the daemons report it
 	}
-	client, err := metaclient.Dial(s.cfg.linkAddresses(), metaclient.Options{Identity: id, Stored: true})
+	client, err := metaclient.Dial(s.cfg.Metaservers(), metaclient.Options{Identity: id, Stored: true})
 	if err != nil {
 		return // the daemons report it
 	}
@@ -99,13 +99,13 @@ func (s *supervisor) followCertificate() {
 	})
 }
 
-// linkAddresses returns the metaservers that the daemons are configured with.
-func (c *Config) linkAddresses() []string {
+// Metaservers returns the metaservers that the daemons are configured with.
+func (c *Config) Metaservers() []string {
 	lists := []map[string]any{c.Overrides[roleGateway], c.Overrides[roleChunkserver]}
 	for _, d := range c.Disks {
 		lists = append(lists, d.Overrides)
 	}
-	addresses := c.metaservers()
+	addresses := c.ownMetaserver()
 	for _, keys := range lists {
 		addresses = append(addresses, value[[]string](keys, "metaservers", nil)...)
 	}

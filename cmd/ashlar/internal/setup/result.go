@@ -11,11 +11,13 @@ type Outcome string
 
 // The outcomes.
 const (
-	Created   Outcome = "created"
-	Joined    Outcome = "joined"
-	Moved     Outcome = "moved"
-	Unchanged Outcome = "unchanged"
-	WasReset  Outcome = "reset"
+	Created      Outcome = "created"
+	Joined       Outcome = "joined"
+	Moved        Outcome = "moved"
+	Adopted      Outcome = "adopted"
+	SwitchedEtcd Outcome = "switched-etcd"
+	Unchanged    Outcome = "unchanged"
+	WasReset     Outcome = "reset"
 )
 
 // Result describes the machine after a command.

@@ -63,6 +63,9 @@ func Run(ctx context.Context, o *Options) error {
 }
 
 func (r *run) dispatch(ctx context.Context) error {
+	if err := r.pointToAdoption(); err != nil {
+		return err
+	}
 	if _, err := os.Stat(resetFile); err == nil && r.current == nil {
 		return errors.New(`a reset of this machine was interrupted: finish it with "ashlar setup --reset", then run this command again`)
 	}

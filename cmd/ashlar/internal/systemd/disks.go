@@ -50,6 +50,15 @@ func SetDisks(ctx context.Context, dirs []string) error {
 	return nil
 }
 
+// SetDropIn writes a drop-in for any unit, and makes systemd read it.
+func SetDropIn(ctx context.Context, unit, name, text string) error {
+	if err := replaceFile(filepath.Join("/etc/systemd/system", unit+".d", name), text); err != nil {
+		return err
+	}
+	_, err := systemctl(ctx, "daemon-reload")
+	return err
+}
+
 // dropIn returns the content of disksFile. It only orders the service after the mounts and does not require them, so
 // that a missing disk does not keep the other daemons from running.
 func dropIn(dirs []string, onNetwork bool) string {

@@ -5,6 +5,8 @@
 #   grow      read, add a device and a directory, upgrade; ends with a power cut
 #   missing   boot without the second device
 #   remove    read, mount a disk late, purge, install again, read; then the same with the .tar.gz
+#   adopt     on a new system: adopt daemons that have units of their own
+#   adopted   they run after a reboot, and their units do not
 set -eEuo pipefail
 trap 'echo "line $LINENO: $BASH_COMMAND"; ashlar cluster status || true; journalctl -b -u ashlar -n 40 --no-pager -o cat' ERR
 export DEBIAN_FRONTEND=noninteractive
@@ -185,6 +187,48 @@ step_remove() {
   /usr/local/share/ashlar/uninstall.sh
   check_removed
   find /usr/local -name '*ashlar*' | not grep .
+}
+
+# own_unit ROLE CONFIGURATION [REQUIRED] writes the file and the unit of a daemon, as an administrator would have.
+own_unit() {
+  echo "{identity-dir: /opt/storage/identity, $2}" >"/opt/storage/$1.yaml"
+  printf '%s\n' '[Unit]' "${3:+Requires=own-$3.service}" '[Service]' User=storage Restart=always \
+    "ExecStart=/usr/bin/ashlar $1 --config /opt/storage/$1.yaml" >"/etc/systemd/system/own-$1.service"
+  systemctl add-wants own.target "own-$1.service"
+}
+own_daemons() { pgrep -f 'config /opt/storage'; }
+known() { ashlar cluster status -o json | jq -ce '[.chunkservers[] | select(.state == "up").id], [.gateways[] | select(.up).name] | select(length == 1)'; }
+known_is() { [ "$(known)" = "$1" ]; }
+
+step_adopt() {
+  say start by hand
+  apt-get -qq install /mnt/new/*.deb
+  user=storage
+  useradd --system $user
+  install -d -o storage /opt/storage /home/$user /data
+  printf '[Install]\nWantedBy=multi-user.target\n' >/etc/systemd/system/own.target
+  own_unit etcd 'dir: /opt/storage/etcd'
+  own_unit metaserver "dir: /home/$user/meta, replicas: 1, copysets-per-chunkserver: 2, lease: 30s, down-after: 30s" etcd
+  own_unit chunkserver 'dir: /data/disk' metaserver
+  own_unit gateway 'name: old-gateway' metaserver
+  systemctl enable --now own.target
+  await ashlar volume create v --size 64M
+  await known_is $'[1]\n["old-gateway"]'
+
+  say adopt
+  ashlar setup --adopt --timeout 5m
+  not own_daemons
+  systemctl restart own.target
+  not own_daemons
+  [ "$(pgrep -cu storage)" = 5 ]
+}
+
+step_adopted() {
+  await known_is $'[1]\n["old-gateway"]'
+  ashlar volume show v
+  not own_daemons
+  [ "$(pgrep -cu storage)" = 5 ]
+  journalctl -b -u ashlar -o cat | not grep -i 'read-only\|permission denied'
 }
 
 check_removed() {
