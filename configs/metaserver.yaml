@@ -43,6 +43,9 @@ accept-lost-secrets: false
 # Replica count of a new pool: an odd number from 1 to 7. Each replica is in a different zone. To change the count of an
 # existing pool, use ashlar pool set.
 replicas: 3
+# Whether a new pool that lacks the zones for this count starts with one replica, and gains the others by itself as zones
+# are added. ashlar setup turns this on. ashlar pool set --replicas ends it for a pool.
+grow-replicas: false
 # Number of copysets on a chunkserver of average capacity, from 1 to 1000.
 copysets-per-chunkserver: 100
 # Duration to wait after the last new chunkserver has registered before creating copysets, up to 1h.

@@ -53,6 +53,9 @@ type Config struct {
 	AcceptLostSecrets bool `yaml:"accept-lost-secrets"`
 	// Replicas is the replica count of a new pool.
 	Replicas int `yaml:"replicas"`
+	// GrowReplicas lets a new pool start with one replica if it lacks the zones for Replicas. It gains the others by
+	// itself as zones are added.
+	GrowReplicas bool `yaml:"grow-replicas"`
 	// CopysetsPerChunkserver is the number of copysets of a chunkserver with average capacity.
 	CopysetsPerChunkserver int `yaml:"copysets-per-chunkserver"`
 	// CopysetSettle is how long no new chunkserver must have registered before copysets are created.
@@ -170,7 +173,9 @@ func (c *Config) sealer() (*seal.Sealer, error) {
 	}
 	key, err := os.ReadFile(c.SealKeyFile)
 	if err != nil {
-		return nil, configs.Errorf("seal-key-file", "%v: create one with \"(umask 077; openssl rand -hex 32 > FILE)\" and use it on every metaserver", err)
+		return nil, configs.Errorf("seal-key-file", "%v: if this machine has joined with the role metaserver, remove this setting: the cluster's key is "+
+			"seal.key in identity-dir. Otherwise copy the file from another metaserver or, for the first metaserver of a new cluster, "+
+			"create one with \"(umask 077; openssl rand -hex 32 > FILE)\" and use it on every metaserver", err)
 	}
 	s, err := seal.New(key)
 	if err != nil {

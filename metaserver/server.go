@@ -324,6 +324,6 @@ func (s *Server) topologyOptions(store *metastore.Store, changed func()) topolog
 	return topology.Options{
 		Store: store, Level: store.Level(), Log: s.log, Changed: changed, Limits: s.limits(),
 		Arrange:   placement.CopysetTargets{Replicas: s.cfg.Replicas, PerServer: s.cfg.CopysetsPerChunkserver},
-		DownAfter: s.cfg.DownAfter, CopysetSettle: s.cfg.CopysetSettle, LeaderMoves: s.cfg.LeaderMoves,
+		DownAfter: s.cfg.DownAfter, CopysetSettle: s.cfg.CopysetSettle, LeaderMoves: s.cfg.LeaderMoves, GrowReplicas: s.cfg.GrowReplicas,
 	}
 }

@@ -134,13 +134,13 @@ var (
 		ID: "list-lacks-active", Severity: Warning, Title: "Daemons are not configured with the active metaserver",
 		Text: "{daemons} the list of metaservers [{list}], which lacks the active one, {name}. I/O continues, but no heartbeat comes from " +
 			"there.{gateways}",
-		Remedy: "Add {address} to metaservers in the daemons' configuration, and restart them one at a time.",
+		Remedy: listRemedy,
 	})
 	ListLacks = row(Kind{
 		ID: "list-lacks-metaserver", Severity: Warning, Title: "Daemons are not configured with every metaserver",
-		Text: "{daemons} the list of metaservers [{list}], which lacks {name}. If that metaserver takes over, it will receive no heartbeats " +
-			"from there.",
-		Remedy: "Add {address} to metaservers in the daemons' configuration, and restart them one at a time.",
+		Text: "{daemons} the list of metaservers [{list}], which lacks {name}. A daemon that restarts while that metaserver is active may " +
+			"not find it.",
+		Remedy: listRemedy,
 	})
 	GatewayCutOff = row(Kind{
 		ID: "gateway-cut-off", Severity: Critical, Title: "A gateway cannot reach some copysets",
@@ -191,6 +191,17 @@ var (
 		ID: "surplus-replicas", Severity: Warning, Title: "Copysets have more replicas than their pool",
 		Text:   "{copysets} more replicas than their pool's count, which is {count} for pool \"{pool}\".",
 		Remedy: "Set the replica count with ashlar pool set. Surplus replicas are deleted only after that.",
+	})
+	NoRedundancy = row(Kind{
+		ID: "no-redundancy", Severity: Warning, Title: "A pool has no redundancy",
+		Text: "Pool {pool} has no redundancy: it keeps one replica, so a failed disk loses data.",
+		Remedy: "Add machines until three zones have disks with enough space: the pool then goes to three replicas by itself. To stay at one " +
+			"replica, run ashlar pool set {pool} --replicas 1.",
+	})
+	PoolGrowing = row(Kind{
+		ID: "pool-growing", Severity: Warning, Title: "A pool is gaining its replicas",
+		Text:   "Pool {pool} is going to {count} replicas. Until it is done, a failed disk may stop I/O or lose data.",
+		Remedy: "Wait for the change of the replica count (ashlar cluster tasks).",
 	})
 	PoolBelowSetting = row(Kind{
 		ID: "pool-below-setting", Severity: Warning, Title: "A pool has fewer replicas than the metaserver's setting",
@@ -369,6 +380,10 @@ var (
 		Remedy: "Find the stuck tasks with ashlar cluster tasks.",
 	})
 )
+
+// listRemedy is the remedy for a daemon whose configuration lacks a metaserver.
+const listRemedy = "Give all machines a certificate (ashlar machine join), and their daemons store the addresses by themselves. Or add " +
+	"{address} to metaservers in the daemons' configuration, and restart them one at a time."
 
 // Metaservers, etcd and certificates.
 var (

@@ -31,7 +31,7 @@ type Pool struct {
 	// replicas is the number of replicas that each copyset should have, each in a different zone.
 	Replicas uint32 `protobuf:"varint,2,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	// explicit is true if an administrator has chosen replicas. Otherwise it comes from the metaserver's setting at the
-	// time when the pool got its first copysets.
+	// time when the pool got its first copysets, or from the pool's growth towards it.
 	Explicit bool `protobuf:"varint,3,opt,name=explicit,proto3" json:"explicit,omitempty"`
 	// overcommit_max limits provisioned, as a multiple of usable_capacity. 0 means no limit.
 	OvercommitMax float64 `protobuf:"fixed64,4,opt,name=overcommit_max,json=overcommitMax,proto3" json:"overcommit_max,omitempty"`
@@ -54,7 +54,10 @@ type Pool struct {
 	// copysets_above is the number of copysets whose membership has more voters than replicas.
 	CopysetsAbove uint32 `protobuf:"varint,13,opt,name=copysets_above,json=copysetsAbove,proto3" json:"copysets_above,omitempty"`
 	// warnings are sentences that say which zones or how much space the pool lacks for its replica count.
-	Warnings      []string `protobuf:"bytes,14,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []string `protobuf:"bytes,14,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// replicas_goal is the count to which the pool grows by itself as zones are added. It is 0 if the pool has reached it,
+	// or does not grow.
+	ReplicasGoal  uint32 `protobuf:"varint,160,opt,name=replicas_goal,json=replicasGoal,proto3" json:"replicas_goal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -185,6 +188,13 @@ func (x *Pool) GetWarnings() []string {
 		return x.Warnings
 	}
 	return nil
+}
+
+func (x *Pool) GetReplicasGoal() uint32 {
+	if x != nil {
+		return x.ReplicasGoal
+	}
+	return 0
 }
 
 type ListPoolsRequest struct {
@@ -380,7 +390,7 @@ type SetPoolRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// name is the pool's name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// replicas is 1, 3, 5 or 7. If it is absent, the count stays.
+	// replicas is 1, 3, 5 or 7. If it is absent, the count stays. Setting it ends the growth towards replicas_goal.
 	Replicas *uint32 `protobuf:"varint,2,opt,name=replicas,proto3,oneof" json:"replicas,omitempty"`
 	// overcommit_max is as in Pool. If it is absent, the limit stays.
 	OvercommitMax *float64 `protobuf:"fixed64,3,opt,name=overcommit_max,json=overcommitMax,proto3,oneof" json:"overcommit_max,omitempty"`
@@ -542,7 +552,7 @@ var File_api_meta_v1_pool_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_pool_proto_rawDesc = "" +
 	"\n" +
-	"\x16api/meta/v1/pool.proto\x12\x0eashlar.meta.v1\"\xbf\x03\n" +
+	"\x16api/meta/v1/pool.proto\x12\x0eashlar.meta.v1\"\xe5\x03\n" +
 	"\x04Pool\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\breplicas\x18\x02 \x01(\rR\breplicas\x12\x1a\n" +
@@ -559,7 +569,8 @@ const file_api_meta_v1_pool_proto_rawDesc = "" +
 	"\bcopysets\x18\v \x01(\rR\bcopysets\x12%\n" +
 	"\x0ecopysets_below\x18\f \x01(\rR\rcopysetsBelow\x12%\n" +
 	"\x0ecopysets_above\x18\r \x01(\rR\rcopysetsAbove\x12\x1a\n" +
-	"\bwarnings\x18\x0e \x03(\tR\bwarnings\"\x12\n" +
+	"\bwarnings\x18\x0e \x03(\tR\bwarnings\x12$\n" +
+	"\rreplicas_goal\x18\xa0\x01 \x01(\rR\freplicasGoal\"\x12\n" +
 	"\x10ListPoolsRequest\"<\n" +
 	"\x0eListPoolsReply\x12*\n" +
 	"\x05pools\x18\x01 \x03(\v2\x14.ashlar.meta.v1.PoolR\x05pools\"%\n" +

@@ -19,6 +19,9 @@ func (p *View) Pools() []*metav1.Pool {
 			Name: pool.Name, Replicas: uint32(pool.Replicas), Explicit: pool.Explicit, OvercommitMax: pool.OvercommitMax,
 			UsableFree: usable[pool.Name].Free, UsableCapacity: usable[pool.Name].Capacity, Zones: p.zones(pool.Name),
 		}
+		if pool.Replicas < pool.Goal {
+			m.ReplicasGoal, m.Warnings = uint32(pool.Goal), []string{p.growthRemedy(pool)}
+		}
 		out, byName[pool.Name] = append(out, m), m
 	}
 	for _, c := range p.Cluster.Chunkservers {
@@ -44,7 +47,7 @@ func (p *View) Pools() []*metav1.Pool {
 		}
 	}
 	for _, m := range out {
-		m.Warnings = p.poolWarnings(m, stored[m.Name])
+		m.Warnings = append(m.Warnings, p.poolWarnings(m, stored[m.Name])...)
 	}
 	return out
 }

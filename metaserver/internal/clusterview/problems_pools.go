@@ -37,6 +37,7 @@ func (p *problems) poolProblems() {
 		p.raise(alarm.Surplus, alarm.With{"copysets": copysetsHave(ids), "pool": v.Pool, "count": p.Cluster.Placement.Pools[v.Pool].Replicas})
 		p.advise(p.remedy(vs))
 	}
+	p.redundancyProblems()
 	for _, pool := range p.Cluster.Pools {
 		if p.belowSetting(pool) {
 			p.raise(alarm.PoolBelowSetting, alarm.With{"pool": names.Shell(pool.Name), "count": pool.Replicas, "replicas": p.Cluster.Replicas})
@@ -49,7 +50,7 @@ func (p *problems) poolProblems() {
 // belowSetting reports whether the metaserver's setting asks for more replicas than a pool has, and no administrator
 // has chosen the pool's count.
 func (p *View) belowSetting(pool topology.Pool) bool {
-	return !pool.Explicit && pool.Replicas < p.Cluster.Replicas
+	return !pool.Explicit && max(pool.Replicas, pool.Goal) < p.Cluster.Replicas
 }
 
 // drainProblems raises the alarms about the drain of a chunkserver that is up.
@@ -85,7 +86,11 @@ func (p *View) poolNotes() (out []string) {
 		filled[c.Record.Pool] = true
 	}
 	for _, pool := range p.Cluster.Pools {
-		if pool.Replicas != p.Cluster.Replicas && !p.belowSetting(pool) {
+		switch {
+		case unreplicated(pool): // an alarm
+		case pool.Replicas < pool.Goal:
+			out = append(out, fmt.Sprintf("Pool %q has %d of %d replicas. %s", pool.Name, pool.Replicas, pool.Goal, p.growthRemedy(pool)))
+		case pool.Replicas != p.Cluster.Replicas && !p.belowSetting(pool):
 			out = append(out, fmt.Sprintf("Pool %q has a replica count of %d. The metaserver's setting replicas: %d applies only to new pools; "+
 				"change a pool with ashlar pool set.", pool.Name, pool.Replicas, p.Cluster.Replicas))
 		}

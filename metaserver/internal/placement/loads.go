@@ -14,8 +14,9 @@ type loads struct {
 	disks map[layout.ChunkserverID]*diskLoad
 	pools map[string]*poolLoad
 	sets  []*setLoad // by id
-	// running is the number of operations that can make progress.
-	running int
+	// running is the number of operations that can make progress, apart from smallCopies.
+	running     int
+	smallCopies smallCopies
 }
 
 // poolLoad is a pool in loads.
@@ -163,7 +164,10 @@ func (l *loads) count(s *setLoad) {
 	op := s.Record.Op.Last()
 	to := l.disks[op.NewChunkserver]
 	works := s.changeable(true) && (to == nil || to.Up)
-	if works {
+	small := l.small(s, op.Kind)
+	if works && small {
+		l.smallCopies.add(s)
+	} else if works {
 		l.running++
 	}
 	if op.Abort {
@@ -178,7 +182,7 @@ func (l *loads) count(s *setLoad) {
 	}
 	if to != nil && !s.Record.votes(op.NewPeer) {
 		to.gain(s, 1)
-		if works {
+		if works && !small {
 			s.copyTo(to, s.remaining(op))
 		} else {
 			to.peak += s.remaining(op)
@@ -222,7 +226,9 @@ func (d *diskLoad) gain(s *setLoad, n int) {
 }
 
 // member reports whether the disk is meant to hold its share of the pool.
-func (d *diskLoad) member() bool { return d.Up && !d.Draining && d.DiskError == "" && d.Capacity > 0 }
+func (d *diskLoad) member() bool {
+	return d.Up && !d.Draining && !d.Spare && d.DiskError == "" && d.Capacity > 0
+}
 
 func (d *diskLoad) size() float64 { return float64(max(d.Capacity, 1)) }
 

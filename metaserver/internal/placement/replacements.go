@@ -143,6 +143,10 @@ func (p *planner) repair() {
 		}
 		s.busy = true
 		switch {
+		case p.small(s, r.kind):
+			if p.startSmall(s) {
+				continue
+			}
 		case p.running >= p.limit:
 		case r.kind == KindRemove:
 			p.start(s, r.kind, r.Peer, nil)
@@ -185,7 +189,7 @@ func (p *planner) start(s *setLoad, kind string, old layout.PeerID, to *diskLoad
 // many disks, and any amount if only one replica is left.
 func (p *planner) destination(r *repair) *diskLoad {
 	s := r.set
-	best := s.emptiest(r.Peer, func(*diskLoad) bool { return true })
+	best := s.best(r.Peer)
 	if best == nil {
 		from := p.disks[r.Chunkserver]
 		if r.Rule == RuleReplicas && p.idle(from) && s.fitsInPlace(from) && s.spare(r.Peer) {
@@ -199,9 +203,17 @@ func (p *planner) destination(r *repair) *diskLoad {
 	bytes := float64(s.Bytes)
 	most := best.fullness(bytes, 1) + stopSpread
 	return s.emptiest(r.Peer, func(d *diskLoad) bool {
-		return p.idle(d) && (d.fullness(bytes, 1) <= most ||
+		return p.idle(d) && (!d.Spare || best.Spare && d.Zone == best.Zone) && (d.fullness(bytes, 1) <= most ||
 			r.Rule == RuleReplicas && (s.live == 1 && r.kind == KindRecover || d.deviation()+bytes/d.size() <= stopSpread/2))
 	})
+}
+
+// best returns the least full disk that can take over from peer old, a spare one only if no other can, or nil.
+func (s *setLoad) best(old layout.PeerID) *diskLoad {
+	if d := s.emptiest(old, func(d *diskLoad) bool { return !d.Spare }); d != nil {
+		return d
+	}
+	return s.emptiest(old, func(d *diskLoad) bool { return d.Spare })
 }
 
 // emptiest returns the least full of the wanted disks that can take over from peer old, which may be 0, or nil if there
@@ -238,7 +250,7 @@ func (s *setLoad) fitsInPlace(d *diskLoad) bool {
 
 // choose returns the best disk to take over from a peer, whatever the limits. The peer's own disk is the last resort.
 func (l *loads) choose(s *setLoad, old Peer) *diskLoad {
-	if to := s.emptiest(old.ID, func(*diskLoad) bool { return true }); to != nil {
+	if to := s.best(old.ID); to != nil {
 		return to
 	}
 	if from := l.disks[old.Chunkserver]; s.fitsInPlace(from) {

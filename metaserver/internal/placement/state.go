@@ -209,6 +209,8 @@ type Server struct {
 	DiskError string
 	// Slow is true if the disk is much slower than the others in its pool.
 	Slow bool
+	// Spare is true if the disk stays empty until its pool has more than one replica.
+	Spare bool
 	// Avoided is true if a gateway cannot reach the chunkserver.
 	Avoided        bool
 	Disk           Disk
@@ -290,6 +292,8 @@ type Pool struct {
 	Replicas int
 	// Explicit is true if an administrator chose Replicas. Only then are surplus replicas removed.
 	Explicit bool
+	// Goal is the count to which the pool grows by itself, or 0.
+	Goal int
 }
 
 // live reports whether a member's replica is known to be healthy.

@@ -25,8 +25,8 @@ type Shortage struct {
 // UsableSpace returns the usable space of each pool that has a chunkserver or a copyset.
 //
 // A zone holds at most one replica of a byte, so a zone that is larger than the others may never fill. Disks that are
-// down, failed or draining do not count, and the space that their data will need on the other disks is not free. If
-// fewer zones than replicas remain, each of them holds one replica. The result assumes that rebalancing spreads the
+// down, failed, draining or spare do not count, and the space that their data will need on the other disks is not free.
+// If fewer zones than replicas remain, each of them holds one replica. The result assumes that rebalancing spreads the
 // data over the disks.
 func UsableSpace(c *Cluster) map[string]Usable {
 	type pool struct {
@@ -42,7 +42,7 @@ func UsableSpace(c *Cluster) map[string]Usable {
 		return pools[name]
 	}
 	for _, s := range c.Servers {
-		if p := get(s.Pool); s.Up && !s.Draining && s.DiskError == "" {
+		if p := get(s.Pool); s.Up && !s.Draining && !s.Spare && s.DiskError == "" {
 			capacity, free := s.Space()
 			p.capacity[s.Zone] += capacity
 			p.free[s.Zone] += free

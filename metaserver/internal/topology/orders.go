@@ -19,6 +19,7 @@ func (t *Topology) state() *placement.Cluster {
 		c.Copysets = append(c.Copysets, t.Copysets.state(cs))
 	}
 	slices.SortFunc(c.Copysets, func(a, b *placement.CopysetState) int { return cmp.Compare(a.Record.ID, b.Record.ID) })
+	placement.SetSpares(c)
 	return c
 }
 

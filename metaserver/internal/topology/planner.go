@@ -128,8 +128,13 @@ func (p *planner) run(ctx context.Context) error {
 	p.provision(began)
 	p.mu.RLock()
 	cl := p.t.state()
-	settled := p.settled(began)
+	settled, heard := p.settled(began), p.t.heard(began)
 	p.mu.RUnlock()
+	if settled && heard {
+		if grown, err := p.t.Pools.grow(ctx, cl); grown || err != nil {
+			return err
+		}
+	}
 	// Disks that are added together should be filled together.
 	cl.Limits.Balance = cl.Limits.Balance && settled
 	plan := placement.PlanReplacements(cl)

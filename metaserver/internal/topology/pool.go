@@ -18,6 +18,9 @@ type Pool struct {
 	Replicas int `json:"replicas"`
 	// Explicit is true if an administrator chose Replicas.
 	Explicit bool `json:"explicit,omitempty"`
+	// Goal is the count to which the pool grows as zones are added. It is 0 for a pool that does not, and stays set when
+	// Replicas has reached it.
+	Goal int `json:"goal,omitempty"`
 	// Restored is true if older metadata was restored after Replicas was chosen. The count may have been raised since
 	// the backup, so no replica is removed until an administrator sets it again.
 	Restored bool `json:"restored,omitempty"`
@@ -27,9 +30,11 @@ type Pool struct {
 
 // Pools holds the desired states of the pools. A pool exists if it has a record, a chunkserver or a copyset.
 //
-//  1. Until a pool has copysets or an explicit count, its count is the metaserver's setting.
-//  2. After that, only an administrator changes the count. The record is written with the pool's first copysets. For
-//     copysets that precede their pool's record, it is derived at the start of the term, before any can change.
+//  1. Until a pool has copysets or an explicit count, its count is the metaserver's setting or, with
+//     Options.GrowReplicas, as much of it as the pool's zones allow.
+//  2. After that, only an administrator lowers the count, and only a pool with a Goal raises it by itself. The record is
+//     written with the pool's first copysets. For copysets that precede their pool's record, it is derived at the start
+//     of the term, before any can change.
 //  3. Below level.Pools, records are kept in memory only.
 type Pools struct {
 	t *Topology
@@ -75,7 +80,7 @@ func (ps *Pools) derive() {
 		votes[c.rec.Pool][SettledVoters(c.rec)]++
 	}
 	for name, copysets := range votes {
-		p, most := Pool{Name: name, Replicas: ps.t.o.Arrange.Replicas}, 1
+		p, most := Pool{Name: name, Replicas: ps.t.o.Arrange.Replicas, Goal: ps.goal()}, 1
 		// An even count is left by a replacement whose record a restore has dropped.
 		for _, n := range slices.Sorted(maps.Keys(copysets)) {
 			if n%2 == 1 && copysets[n] >= most {
@@ -159,12 +164,21 @@ func (ps *Pools) pin(x *metastore.Tx, name string) {
 // all returns the pools by name. The caller holds the lock.
 func (ps *Pools) all() map[string]Pool {
 	out := make(map[string]Pool, len(ps.mu.records))
+	zones := map[string]map[string]bool{}
 	for _, s := range ps.t.Chunkservers.mu.servers {
-		out[s.rec.Pool] = Pool{Name: s.rec.Pool, Replicas: ps.t.o.Arrange.Replicas}
+		if zones[s.rec.Pool] == nil {
+			zones[s.rec.Pool] = map[string]bool{}
+		}
+		if s.up && !s.rec.Draining && s.diskError == "" {
+			zones[s.rec.Pool][s.rec.Zone] = true
+		}
+	}
+	for name, working := range zones {
+		out[name] = ps.fresh(Pool{Name: name}, working)
 	}
 	for name, p := range ps.mu.records {
 		if !p.Explicit {
-			p.Replicas = ps.t.o.Arrange.Replicas
+			p = ps.fresh(p, zones[name])
 		}
 		out[name] = p
 	}
@@ -188,7 +202,7 @@ func (ps *Pools) Get(name string) (Pool, bool) {
 func (ps *Pools) states() map[string]placement.Pool {
 	out := map[string]placement.Pool{}
 	for name, p := range ps.all() {
-		out[name] = placement.Pool{Replicas: p.Replicas, Explicit: p.Explicit && !p.Restored}
+		out[name] = placement.Pool{Replicas: p.Replicas, Explicit: p.Explicit && !p.Restored, Goal: p.Goal}
 	}
 	return out
 }

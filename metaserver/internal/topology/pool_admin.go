@@ -94,7 +94,7 @@ func (ps *Pools) changed(q PoolChange) (Pool, error) {
 		if err := ps.confirmed(p, *q.Replicas); err != nil && !q.Force {
 			return p, err
 		}
-		p.Replicas, p.Explicit, p.Restored = *q.Replicas, true, false
+		p.Replicas, p.Explicit, p.Restored, p.Goal = *q.Replicas, true, false, 0
 	}
 	if q.OvercommitMax != nil {
 		p.OvercommitMax = *q.OvercommitMax

@@ -40,6 +40,8 @@ type Options struct {
 	Level level.Level
 	// Arrange sets the number of replicas of a new pool, and the number of copysets per chunkserver.
 	Arrange placement.CopysetTargets
+	// GrowReplicas lets a new pool start with fewer replicas than Arrange has, and gain them as zones are added.
+	GrowReplicas bool
 	// Limits bound membership changes.
 	Limits placement.Limits
 	// DownAfter is the time without a heartbeat after which a chunkserver or gateway is down.

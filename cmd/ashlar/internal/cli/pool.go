@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 
 	"github.com/spf13/cobra"
@@ -20,6 +21,7 @@ type poolOut struct {
 	ProvisionedBytes    uint64   `json:"provisioned_bytes"`
 	OvercommitMax       float64  `json:"overcommit_max"`
 	Replicas            uint32   `json:"replicas"`
+	ReplicasGoal        uint32   `json:"replicas_goal"`
 	Explicit            bool     `json:"explicit"`
 	Zones               []string `json:"zones"`
 	Chunkservers        uint32   `json:"chunkservers"`
@@ -35,8 +37,16 @@ func newPoolOut(p *metav1.Pool) poolOut {
 		Name: p.GetName(), UsableFreeBytes: p.GetUsableFree(), UsableCapacityBytes: p.GetUsableCapacity(), ProvisionedBytes: p.GetProvisioned(),
 		OvercommitMax: p.GetOvercommitMax(), Replicas: p.GetReplicas(), Explicit: p.GetExplicit(), Zones: orEmpty(p.GetZones()),
 		Chunkservers: p.GetChunkservers(), Volumes: p.GetVolumes(), Copysets: p.GetCopysets(), CopysetsBelow: p.GetCopysetsBelow(),
-		CopysetsAbove: p.GetCopysetsAbove(), Warnings: orEmpty(p.GetWarnings()),
+		CopysetsAbove: p.GetCopysetsAbove(), Warnings: orEmpty(p.GetWarnings()), ReplicasGoal: p.GetReplicasGoal(),
 	}
+}
+
+// poolReplicas returns a pool's replica count, with the count to which it will grow.
+func poolReplicas(p *metav1.Pool) string {
+	if p.GetReplicasGoal() > 0 {
+		return fmt.Sprintf("%d (goal: %d)", p.GetReplicas(), p.GetReplicasGoal())
+	}
+	return fmt.Sprint(p.GetReplicas())
 }
 
 func (s *session) printPool(p *metav1.Pool) error {
@@ -45,7 +55,7 @@ func (s *session) printPool(p *metav1.Pool) error {
 		writeField(w, "Usable space", format.Size(p.GetUsableFree())+" free of "+format.Size(p.GetUsableCapacity()))
 		writeField(w, "Provisioned", format.Size(p.GetProvisioned()))
 		writeField(w, "Overcommit", adminapi.Overcommit(p))
-		writeField(w, "Replicas", p.GetReplicas())
+		writeField(w, "Replicas", poolReplicas(p))
 		writeField(w, "Zones", format.List(p.GetZones()))
 		writeField(w, "Chunkservers", p.GetChunkservers())
 		writeField(w, "Volumes", p.GetVolumes())
@@ -79,7 +89,7 @@ func poolList() *cobra.Command {
 			writeRow(w, "NAME", "USABLE FREE", "USABLE CAPACITY", "PROVISIONED", "OVERCOMMIT", "REPLICAS", "ZONES", "CHUNKSERVERS", "COPYSETS")
 			for _, p := range r.GetPools() {
 				writeRow(w, p.GetName(), format.Size(p.GetUsableFree()), format.Size(p.GetUsableCapacity()), format.Size(p.GetProvisioned()),
-					adminapi.Overcommit(p), p.GetReplicas(), len(p.GetZones()), p.GetChunkservers(), adminapi.PoolCopysets(p))
+					adminapi.Overcommit(p), poolReplicas(p), len(p.GetZones()), p.GetChunkservers(), adminapi.PoolCopysets(p))
 			}
 		})
 	})
@@ -168,7 +178,8 @@ func poolSet() *cobra.Command {
 
 Replicas are added or deleted in the background, while I/O continues. Each needs
 a zone of its own. Lowering the count reduces the number of failures that the
-data survives, and requires --force.
+data survives, and requires --force. A pool that was growing by itself stays at
+the count that you set.
 
 The overcommit limit applies when a volume is created, resized, cloned, imported
 or undeleted. Existing volumes and their writes are not affected.`

@@ -147,6 +147,7 @@ func (c *Config) etcdSpec() (*spec, error) {
 func (c *Config) metaserverSpec() (*spec, error) {
 	s, cfg := &spec{name: roleMetaserver, role: roleMetaserver}, daemon.Metaserver.Config().(*daemon.MetaserverConfig)
 	cfg.Name, cfg.Listen, cfg.Dir = c.Name, c.HostPort(PortMetaserver), filepath.Join(c.Dir, "metaserver")
+	cfg.GrowReplicas = true
 	c.UseEtcd(&cfg.Config)
 	err := c.generate(s, cfg, PortMetaserverAdmin)
 	s.dir, s.advertised = cfg.Dir, cfg.Advertise

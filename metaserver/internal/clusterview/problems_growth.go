@@ -1,0 +1,84 @@
+package clusterview
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// unreplicated reports whether a pool has one replica, and is waiting for the zones for more.
+func unreplicated(pool topology.Pool) bool { return pool.Replicas == 1 && pool.Goal > 1 }
+
+// redundancyProblems raises the alarm about each pool that is waiting for more than one replica.
+func (p *problems) redundancyProblems() {
+	for _, pool := range p.Cluster.Pools {
+		if unreplicated(pool) && slices.ContainsFunc(p.Cluster.Chunkservers, func(c topology.Chunkserver) bool { return c.Pool == pool.Name }) {
+			p.raise(alarm.NoRedundancy, alarm.With{"pool": pool.Name})
+			p.advise(p.growthRemedy(pool))
+		}
+	}
+}
+
+// growthRemedy says what a pool that is below its goal needs for two more replicas.
+func (p *View) growthRemedy(pool topology.Pool) string {
+	g, next := placement.Grow(p.Cluster.Placement, pool.Name), pool.Replicas+2
+	switch lack := next - len(g.Zones); {
+	case lack > 0:
+		text := fmt.Sprintf("Add %s (ashlar machine token prints the command): the pool then goes to %d replicas by itself.",
+			one(lack, "one more machine with a disk, in a zone of its own", fmt.Sprintf("%d more machines with disks, each in a zone of its own", lack)), next)
+		if pool.Name != defaultPool {
+			text += fmt.Sprintf(" Give the disks --pool %s.", names.Shell(pool.Name))
+		}
+		if spare := p.spareZones(pool.Name); len(spare) > 0 {
+			text += fmt.Sprintf(" Until then the disks in zone %s stay empty, so that their failure loses nothing.", strings.Join(spare, ", "))
+		}
+		return text + fmt.Sprintf(" To stay at %d %s instead, run ashlar pool set %s --replicas %d.",
+			pool.Replicas, one(pool.Replicas, "replica", "replicas"), names.Shell(pool.Name), pool.Replicas)
+	case g.Stored > g.Fits:
+		return fmt.Sprintf("Add disks to the smallest zones, or delete data: the pool stores %s, but with %d replicas only %s fit below %d %% of its disks. "+
+			"It goes to %d replicas by itself when they fit.", apierr.RoundBytes(g.Stored), next, apierr.RoundBytes(g.Fits), placement.GrowShare, next)
+	}
+	return fmt.Sprintf("Wait a few seconds: the pool has disks in %d zones, and is about to go to %d replicas.", len(g.Zones), next)
+}
+
+// defaultPool is the pool of a chunkserver that names none.
+const defaultPool = "default"
+
+// spareZones returns the zones of a pool whose disks stay empty, sorted by name.
+func (p *View) spareZones(pool string) (zones []string) {
+	for _, s := range p.Cluster.Placement.Servers {
+		if s.Pool == pool && s.Spare && s.Up && !s.Draining {
+			zones = append(zones, s.Zone)
+		}
+	}
+	slices.Sort(zones)
+	return slices.Compact(zones)
+}
+
+// growthProblems raises the alarm about each pool that is gaining its replicas without a hitch. below are the copysets
+// whose replicas all work but are too few. It returns those that the alarms do not cover.
+func (p *problems) growthProblems(below []layout.CopysetID) []layout.CopysetID {
+	for _, pool := range p.Cluster.Pools {
+		if pool.Goal == 0 {
+			continue
+		}
+		inPool := func(id layout.CopysetID) bool { return p.copysets[id].Record.Pool == pool.Name }
+		vs := p.violationsWhere(func(v placement.Violation) bool {
+			return v.Pool == pool.Name && v.Rule == placement.RuleReplicas && v.Peer == 0
+		})
+		if len(vs) == 0 || !slices.ContainsFunc(below, inPool) || mostUrgent(vs).Blocker != placement.Unblocked {
+			continue
+		}
+		p.raise(alarm.PoolGrowing, alarm.With{"pool": pool.Name, "count": pool.Replicas})
+		p.advise(p.remedy(vs))
+		below = slices.DeleteFunc(below, inPool)
+	}
+	return below
+}
