@@ -23,7 +23,7 @@ type Config struct {
 	// Advertise is the HOST:PORT at which other daemons reach Listen. It defaults to the listening address, and is
 	// required if that is a wildcard. A metaserver on another machine rejects a loopback address.
 	Advertise string `yaml:"advertise"`
-	// Metaservers lists the HOST:PORT of every metaserver.
+	// Metaservers lists the HOST:PORT addresses of the metaservers. A machine with a certificate also uses the learned ones.
 	Metaservers []string `yaml:"metaservers"`
 	// Pool, Zone and Server locate the chunkserver in the topology. A copyset's peers are in different zones (failure
 	// domains).

@@ -165,7 +165,7 @@ func (s *Server) identify(ctx context.Context, p *parts) (err error) {
 	if st := s.opts.Static; st != nil {
 		return p.id.Claim(st.Cluster, st.ID)
 	}
-	if p.meta, err = metaclient.Dial(s.cfg.Metaservers, metaclient.Options{Log: s.log, Identity: s.opts.Identity}); err != nil {
+	if p.meta, err = metaclient.Dial(s.cfg.Metaservers, metaclient.Options{Log: s.log, Identity: s.opts.Identity, Stored: true}); err != nil {
 		return err
 	}
 	return heartbeat.Register(ctx, p.meta.Node(), p.id, s.beatConfig(p), s.capacity())
@@ -177,7 +177,7 @@ func (s *Server) beatConfig(p *parts) heartbeat.Config {
 		Version: s.opts.Version, Logger: s.log, Location: s.location(),
 		Disk:             func() heartbeat.Disk { return p.disk.report(p.host.Err()) },
 		Slow:             func(slow bool) { p.disk.slow.Store(slow) },
-		LacksCertificate: s.lacksCertificate, Metaservers: s.cfg.Metaservers,
+		LacksCertificate: s.lacksCertificate, Metaservers: p.meta.Reported,
 		Links:         func() map[layout.ChunkserverID]*stream.Break { return p.net.Links() },
 		Scrub:         func() scrub.State { return p.scrub.State() },
 		Confirmed:     func() { p.host.ConfirmDir() },
@@ -253,7 +253,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	p.grpc = newGRPCServer(s.opts.Identity)
 	raftv1.RegisterRaftServer(p.grpc, p.net.Service())
 	chunkv1.RegisterVersionsServer(p.grpc, newVersionService(p))
-	chunkv1.RegisterPresenceServer(p.grpc, &presenceService{cluster: cluster, self: id, metaservers: s.cfg.Metaservers})
+	chunkv1.RegisterPresenceServer(p.grpc, &presenceService{cluster: cluster, self: id, meta: p.meta, identity: s.opts.Identity, log: s.log})
 	chunkv1.RegisterScrubServer(p.grpc, &scrubService{
 		self: id, scrub: p.scrub, digests: p.digests, ready: s.Ready, compare: p.compare,
 	})

@@ -7,7 +7,8 @@ listen: 127.0.0.1:7500
 # HOST:PORT at which other daemons reach this chunkserver. If empty, the value of listen is used. Required if listen is
 # a wildcard address (0.0.0.0, [::] or no host).
 advertise: ""
-# HOST:PORT of every metaserver.
+# HOST:PORT of the metaservers. On a machine with a certificate one is enough: the others are learned, and stored in
+# identity-dir.
 metaservers:
   - 127.0.0.1:7400
 # Pool that this chunkserver belongs to. All replicas of a copyset are in one pool.

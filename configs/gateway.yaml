@@ -8,7 +8,8 @@ portals:
   - 127.0.0.1:3260
 # HOST:PORT addresses to announce instead of portals, if hosts reach the gateway at different addresses (NAT).
 advertise: []
-# HOST:PORT of every metaserver.
+# HOST:PORT of the metaservers. On a machine with a certificate one is enough: the others are learned, and stored in
+# identity-dir.
 metaservers:
   - 127.0.0.1:7400
 # Limit on the reads and writes of 64 KiB or more in flight to the chunkservers, for all volumes together, in bytes. At least 16 MiB.

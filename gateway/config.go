@@ -17,7 +17,7 @@ type Config struct {
 	// Advertise lists HOST:PORT addresses to announce instead of Portals, if hosts reach the gateway at other
 	// addresses.
 	Advertise []string `yaml:"advertise"`
-	// Metaservers lists the HOST:PORT addresses of all metaservers.
+	// Metaservers lists the HOST:PORT addresses of the metaservers. A machine with a certificate also uses the learned ones.
 	Metaservers []string `yaml:"metaservers"`
 	// InFlight limits the bytes of large reads and writes in flight to and from the store, across all volumes.
 	InFlight int64 `yaml:"in-flight-bytes"`

@@ -119,7 +119,7 @@ func (g *Gateway) Ready() error {
 
 // Run serves until ctx ends.
 func (g *Gateway) Run(ctx context.Context) error {
-	meta, err := metaclient.Dial(g.cfg.Metaservers, metaclient.Options{Log: g.log, Identity: g.opts.Identity})
+	meta, err := metaclient.Dial(g.cfg.Metaservers, metaclient.Options{Log: g.log, Identity: g.opts.Identity, Stored: true})
 	if err != nil {
 		return err
 	}
@@ -151,7 +151,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	group.Go(func() error { return g.volumes.Run(gctx) })
 	first := make(chan struct{})
 	group.Go(func() error { return g.watch(gctx, meta, router, reg.GetClusterId(), first) })
-	group.Go(func() error { return g.heartbeat(gctx, meta.Node(), router) })
+	group.Go(func() error { return g.heartbeat(gctx, meta, router) })
 	group.Go(func() error { return g.reportSessions(gctx, meta.Node()) })
 	group.Go(func() error {
 		select {
@@ -242,8 +242,9 @@ func (g *Gateway) watch(ctx context.Context, meta *metaclient.Client, router *ch
 
 // heartbeat sends heartbeats to the metaserver. It reports newly applied exports immediately, because administrative
 // commands wait for that.
-func (g *Gateway) heartbeat(ctx context.Context, node metav1.NodeClient, router *chunkclient.Router) error {
-	reports := reports{router: router, meters: &g.volumes.Meters, metaservers: g.cfg.Metaservers, counted: time.Now()}
+func (g *Gateway) heartbeat(ctx context.Context, meta *metaclient.Client, router *chunkclient.Router) error {
+	node := meta.Node()
+	reports := reports{router: router, meters: &g.volumes.Meters, metaservers: meta.Reported, counted: time.Now()}
 	tick := time.NewTicker(heartbeatInterval)
 	defer tick.Stop()
 	var asked time.Time

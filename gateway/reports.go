@@ -21,7 +21,7 @@ const linksEvery = heartbeatInterval / 4
 type reports struct {
 	router      *chunkclient.Router
 	meters      *qos.Meters
-	metaservers []string
+	metaservers func() []string
 
 	looked, counted time.Time
 	counts          map[layout.VolumeID]*qos.Counts
@@ -33,7 +33,7 @@ func (r *reports) links() *metav1.Links {
 		return nil
 	}
 	r.looked = time.Now()
-	out := &metav1.Links{Metaservers: r.metaservers}
+	out := &metav1.Links{Metaservers: r.metaservers()}
 	for id, b := range r.router.Broken() {
 		out.Broken = append(out.Broken, &metav1.BrokenLink{
 			Chunkserver: uint64(id), ForMs: uint64(b.For.Milliseconds()), Cause: strings.ToValidUTF8(b.Cause, "\uFFFD"),

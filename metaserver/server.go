@@ -267,6 +267,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 			return metabackup.Backup(ctx, store, t.header(), w)
 		},
 	}
+	pub.Addresses = t.newAddresses()
 	s.setTerm(pub)
 	defer s.setTerm(nil)
 	s.rpc.Begin(pub)
@@ -282,6 +283,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	g.Go(func() error { return pub.Forecast(gctx) })
 	g.Go(func() error { return t.exports.Run(gctx, t.topology, t.catalog) })
 	g.Go(func() error { return t.credentials.Run(gctx) })
+	g.Go(func() error { return pub.Addresses.Run(gctx) })
 	g.Go(func() error { return t.inventory.Run(gctx) })
 	g.Go(func() error { return t.etcdMembers.Run(gctx) })
 	g.Go(func() error { return t.expireAudit(gctx, &store.Audit) })

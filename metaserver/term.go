@@ -174,7 +174,7 @@ func (t *term) volumeWork(ctx context.Context) error {
 // presence returns the prober for chunkservers whose heartbeats are overdue.
 func (t *term) presence() *topology.PresenceProber {
 	return &topology.PresenceProber{
-		Identity: t.s.o.Identity, Cluster: t.topology.Cluster(), Overdue: t.topology.Chunkservers.Overdue,
+		Identity: t.s.o.Identity, Cluster: t.topology.Cluster(), Address: t.s.cfg.advertised(), Overdue: t.topology.Chunkservers.Overdue,
 		Responded: func(id layout.ChunkserverID, list []string) { t.topology.Responded(id, clusterview.Metaservers(list)) },
 	}
 }

@@ -245,7 +245,13 @@ func TestFaultNetwork(t *testing.T) {
 	r.await(truthMax, "m2 left the lists", "Chunkservers 1, 2, 3 and gateway g2 have "+list+"m2")
 	r.kill("m1")
 	r.await(truthMax+takeOver, "the kill of m1", "WARNING") // the term of m1 has to end first
-	out, _ = r.await(truthMax, "m2 became active", "Chunkservers 1, 2, 3 have "+list+"the active one, m2", "None comes from gateway g2")
+	out, _ = r.await(truthMax, "m2 became active", "Chunkservers 1, 2, 3 and gateway g2 have "+list+"m2")
+	if strings.Contains(out, "silent") || strings.Contains(out, "the active one") { // the running daemons have learned its address
+		t.Error(out)
+	}
+	r.kill("c1")
+	r.start("c1", "m1")
+	out, _ = r.await(truthMax, "chunkserver 1 forgot m2", "Chunkserver 1 has "+list+"the active one, m2")
 	if strings.Contains(out, "quorum") || strings.Contains(out, "is down") {
 		t.Error(out)
 	}

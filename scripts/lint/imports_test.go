@@ -204,6 +204,7 @@ var apiImporters = []string{
 	"internal/etcdwire",
 	"metaserver/internal/metastore",
 	"metaserver/internal/clusterview",
+	"metaserver/internal/addresses",
 	"metaserver/internal/inventory",
 	"metaserver/internal/topology",
 	"metaserver/internal/snapshots",

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -21,7 +22,7 @@ const headStart = 200 * time.Millisecond
 type addresses struct {
 	// given were passed to Dial. They always stay.
 	given []string
-	// redirects were named by standbys since the last list, the newest last.
+	// redirects were named by standbys, the newest last.
 	redirects []string
 	// listed is the last list of the active metaserver.
 	listed []string
@@ -58,6 +59,23 @@ func (c *Client) Addresses() []string {
 	return c.mu.addresses.all()
 }
 
+// Reported returns the list of metaservers that a daemon reports to the cluster, which warns if one is missing. These are
+// the addresses that the daemon would find after a restart. It reports none if it stores all of them by itself.
+func (c *Client) Reported() []string {
+	c.mu.Lock()
+	given := c.mu.addresses.given
+	c.mu.Unlock()
+	if !c.stored || !c.id.Certified() {
+		return given
+	}
+	stored := c.id.Addresses()
+	if len(stored.GetMachines()) > 0 && c.id.State().GetAccess() == metav1.Access_ACCESS_CLOSED {
+		return nil
+	}
+	// A stored address is of no use for a metaserver without a certificate, which belongs to no machine.
+	return bounded(usable(slices.Concat(given, trust.MetaserverAddresses(&metav1.ClusterAddresses{Machines: stored.GetMachines()}))))
+}
+
 // Listed returns the cluster's metaservers as the active one last listed them, or nil if none has.
 func (c *Client) Listed() []string {
 	c.mu.Lock()
@@ -68,14 +86,20 @@ func (c *Client) Listed() []string {
 // Learn replaces the client's list of the cluster's metaservers, as a response of the active one does. The addresses
 // given to Dial stay, and an empty list changes nothing.
 func (c *Client) Learn(list []string) {
+	// Only a closed cluster's list has all metaservers that are down, so only that one supersedes the redirects.
+	complete := c.id.State().GetAccess() == metav1.Access_ACCESS_CLOSED
 	c.mu.Lock()
-	same := slices.Equal(list, c.mu.addresses.listed) && len(c.mu.addresses.redirects) == 0
+	same := slices.Equal(list, c.mu.addresses.listed) && (!complete || len(c.mu.addresses.redirects) == 0)
 	c.mu.Unlock()
 	if same {
 		return
 	}
 	if list = bounded(list); len(list) > 0 {
-		c.change(func(a *addresses) { a.listed, a.redirects = list, nil })
+		c.change(func(a *addresses) {
+			if a.listed = list; complete {
+				a.redirects = nil
+			}
+		})
 	}
 }
 

@@ -56,10 +56,13 @@ func stamp(dir string) (seen stamps, err error) {
 }
 
 // read reads the files. A machine that has lost its certificate still knows that the cluster is closed.
-func read(dir string) (*known, error) {
+func read(dir string, withCertificate bool) (*known, error) {
 	s, err := readState(workingDir, filepath.Join(dir, stateFile))
 	if err != nil {
 		return nil, err
+	}
+	if !withCertificate {
+		return newKnown(s, nil)
 	}
 	path := filepath.Join(dir, machineFile)
 	text, err := ReadFile(path)

@@ -22,7 +22,7 @@ var clock = time.Now
 // neither, and all its connections are plaintext. It is safe for concurrent use.
 type Identity struct {
 	dir   string
-	role  Role
+	role  Role // empty: the certificate is not read
 	log   *zap.Logger
 	token string
 	known atomic.Pointer[known]
@@ -55,6 +55,10 @@ func Open(dir string, role Role, log *zap.Logger) (*Identity, error) {
 	i.dir, i.role = dir, role
 	return i, i.Reload()
 }
+
+// OpenAnonymous returns an Identity that verifies the cluster of the machine, but presents no certificate. It needs only
+// the files that every user can read.
+func OpenAnonymous(dir string) (*Identity, error) { return Open(dir, "", nil) }
 
 // Invited returns the Identity of a machine that has only an invitation. It connects only to the invitation's cluster.
 func Invited(v *Invitation) *Identity {
@@ -149,7 +153,7 @@ func (i *Identity) reloadLocked() error {
 	if err != nil || seen == i.seen || seen == (stamps{}) {
 		return err
 	}
-	k, err := read(i.dir)
+	k, err := read(i.dir, i.role != "")
 	if err != nil {
 		return err
 	}

@@ -24,9 +24,11 @@ const (
 )
 
 type ShowPresenceRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId     []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Chunkserver   uint64                 `protobuf:"varint,2,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId   []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Chunkserver uint64                 `protobuf:"varint,2,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
+	// metaserver is the caller's HOST:PORT. The chunkserver stores it if the caller has presented its certificate.
+	Metaserver    string `protobuf:"bytes,160,opt,name=metaserver,proto3" json:"metaserver,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -75,9 +77,16 @@ func (x *ShowPresenceRequest) GetChunkserver() uint64 {
 	return 0
 }
 
+func (x *ShowPresenceRequest) GetMetaserver() string {
+	if x != nil {
+		return x.Metaserver
+	}
+	return ""
+}
+
 type ShowPresenceReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// metaservers is the list in the chunkserver's configuration.
+	// metaservers is the list that the chunkserver would have after a restart, or empty if it stores all addresses.
 	Metaservers   []string `protobuf:"bytes,1,rep,name=metaservers,proto3" json:"metaservers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -124,11 +133,14 @@ var File_api_chunk_v1_presence_proto protoreflect.FileDescriptor
 
 const file_api_chunk_v1_presence_proto_rawDesc = "" +
 	"\n" +
-	"\x1bapi/chunk/v1/presence.proto\x12\x0fashlar.chunk.v1\"V\n" +
+	"\x1bapi/chunk/v1/presence.proto\x12\x0fashlar.chunk.v1\"w\n" +
 	"\x13ShowPresenceRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12 \n" +
-	"\vchunkserver\x18\x02 \x01(\x04R\vchunkserver\"5\n" +
+	"\vchunkserver\x18\x02 \x01(\x04R\vchunkserver\x12\x1f\n" +
+	"\n" +
+	"metaserver\x18\xa0\x01 \x01(\tR\n" +
+	"metaserver\"5\n" +
 	"\x11ShowPresenceReply\x12 \n" +
 	"\vmetaservers\x18\x01 \x03(\tR\vmetaservers2d\n" +
 	"\bPresence\x12X\n" +

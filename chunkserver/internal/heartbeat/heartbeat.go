@@ -88,8 +88,8 @@ type Config struct {
 	// Links returns the state of the streams to other chunkservers, and Scrub that of the scrub. Both may be nil.
 	Links func() map[layout.ChunkserverID]*stream.Break
 	Scrub func() scrub.State
-	// Metaservers is the list in the configuration.
-	Metaservers []string
+	// Metaservers returns the list of metaservers to report. It may be nil.
+	Metaservers func() []string
 	Logger      *zap.Logger
 }
 

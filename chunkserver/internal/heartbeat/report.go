@@ -111,7 +111,10 @@ func (c *Config) links() *metav1.Links {
 	if c.Links == nil {
 		return nil
 	}
-	out := &metav1.Links{Metaservers: c.Metaservers}
+	out := &metav1.Links{}
+	if c.Metaservers != nil {
+		out.Metaservers = c.Metaservers()
+	}
 	for id, b := range c.Links() {
 		if b == nil {
 			out.Reached = append(out.Reached, uint64(id))

@@ -147,7 +147,7 @@ func (c *Credentials) Run(ctx context.Context) error {
 			return ctx.Err()
 		case <-tick.C:
 		}
-		err := errors.Join(c.grantGrace(ctx), c.Removals.step(ctx), c.Rotation.step(ctx), c.AnonymousCallers.step(ctx))
+		err := errors.Join(c.grantGrace(ctx), c.Removals.step(ctx), c.Rotation.step(ctx), c.AnonymousCallers.step(ctx), c.Followers.recordMoves(ctx))
 		if metastore.Final(err) {
 			return err
 		}

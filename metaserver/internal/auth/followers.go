@@ -35,6 +35,8 @@ type Report struct {
 	Authority     []byte
 	ExpiresUnixMs int64
 	Time          time.Time
+	// From is the caller's address, without the port.
+	From string
 }
 
 // report is a Report with its arrival time.

@@ -127,7 +127,7 @@ type Machine struct {
 	ID    string       `json:"id"`
 	Name  string       `json:"name"`
 	Roles []trust.Role `json:"roles"`
-	// From is the address from which the machine joined, without the port.
+	// From is the address from which the machine joined or, after a move, calls, without the port.
 	From         string `json:"from"`
 	JoinedUnixMs int64  `json:"joined_unix_ms"`
 	// ExpiresUnixMs is the expiry of the latest certificate, and Authority the SHA-256 of the authority that signed it.

@@ -36,7 +36,7 @@ func (ts *trustServer) CheckJoin(ctx context.Context, r *metav1.CheckJoinRequest
 	}
 	cluster, view := t.Topology.Cluster(), t.Topology.View()
 	out := &metav1.CheckJoinReply{
-		ClusterId: cluster[:], Level: uint32(t.Level), Version: ts.s.o.Version, CallerAddress: callerAddress(ctx), Daemons: ts.s.metaserverAddresses(),
+		ClusterId: cluster[:], Level: uint32(t.Level), Version: ts.s.o.Version, CallerAddress: callerAddress(ctx), Daemons: ts.s.RunningMetaservers(),
 	}
 	for _, role := range roles {
 		out.Roles = append(out.Roles, string(role))

@@ -40,7 +40,7 @@ func (ts *trustServer) joinReply(ctx context.Context, m *auth.Signed, err error)
 	}
 	t := termOf(ctx)
 	out := clusterview.Joined(t.Topology.Cluster(), t.Credentials.State(), m)
-	out.Metaservers = ts.s.metaserverAddresses()
+	out.Metaservers, out.Addresses = ts.s.RunningMetaservers(), t.Addresses.Update()
 	return out, nil
 }
 
@@ -50,7 +50,7 @@ func (ts *trustServer) Init(ctx context.Context, r *metav1.InitRequest) (*metav1
 	m, err := t.initCluster(ctx, r)
 	out, err := ts.joinReply(ctx, m, err) // without the seal key: the caller has it, and the connection is not encrypted
 	if err == nil {
-		out.Proof = trust.ReplyProof(t.Credentials.SealKey(), out)
+		out.Proof, out.AddressesProof = trust.ReplyProof(t.Credentials.SealKey(), out), trust.AddressesProof(t.Credentials.SealKey(), out)
 	}
 	return out, err
 }
@@ -103,7 +103,7 @@ func (ts *trustServer) Follow(ctx context.Context, r *metav1.FollowRequest) (*me
 	t := termOf(ctx)
 	leave, err := t.Credentials.Followers.Follow(ctx, new(trust.CallerOf(ctx)), &auth.Report{
 		Daemon: r.GetDaemon(), Revision: r.GetRevision(), Authority: r.GetAuthority(), ExpiresUnixMs: r.GetExpiresUnixMs(),
-		Time: time.UnixMilli(r.GetTimeUnixMs()),
+		Time: time.UnixMilli(r.GetTimeUnixMs()), From: callerAddress(ctx),
 	})
 	if err != nil {
 		return nil, err
@@ -111,6 +111,9 @@ func (ts *trustServer) Follow(ctx context.Context, r *metav1.FollowRequest) (*me
 	out := &metav1.FollowReply{Leave: leave}
 	if r.GetRevision() < t.Credentials.State().Revision {
 		out.Trust = t.trustState()
+	}
+	if all := t.Addresses.Current(); all.GetVersion() != r.GetAddressesVersion() {
+		out.Addresses = all
 	}
 	return out, nil
 }

@@ -18,6 +18,7 @@ import (
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/addresses"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
@@ -41,6 +42,8 @@ import (
 const (
 	protocolKey = "ashlar-protocol"
 	requestKey  = "ashlar-request"
+	// metaserversKey lists the metaservers in the trailer of a response.
+	metaserversKey = "ashlar-metaservers"
 	// protocol is the protocol version of this metaserver. A newer caller that still supports it sends this number.
 	protocol = "1"
 	// requestMax bounds the request's name in bytes.
@@ -60,6 +63,8 @@ type Term struct {
 	Audit       *metastore.Audit
 	History     *metabackup.History
 	Exports     *Exports
+	// Addresses are handed to callers. It may be nil.
+	Addresses *addresses.List
 	// Replicas reads snapshots from chunkservers, and Counter counts their space.
 	Replicas *snapshots.Replicas
 	Counter  *snapshots.SpaceCounter
@@ -252,6 +257,7 @@ func (s *Server) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 		// retries and finds it done.
 		return nil, s.notActive()
 	}
+	_ = grpc.SetTrailer(ctx, metadata.MD{metaserversKey: t.listedMetaservers()}) // it fails only if the caller is gone
 	return r, nil
 }
 

@@ -3,14 +3,23 @@ package metarpc
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"google.golang.org/grpc"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 )
 
-// metaserverAddresses returns the addresses of the metaservers, this one first.
-func (s *Server) metaserverAddresses() []string {
+// listedMetaservers returns the metaservers for the trailer of a response. A header with other than printable ASCII would
+// fail the call.
+func (t *activeTerm) listedMetaservers() []string {
+	return slices.DeleteFunc(slices.Clone(t.Addresses.Metaservers()), func(address string) bool {
+		return strings.ContainsFunc(address, func(r rune) bool { return r <= ' ' || r > '~' })
+	})
+}
+
+// RunningMetaservers returns the addresses of the running metaservers, this one first.
+func (s *Server) RunningMetaservers() []string {
 	out := []string{s.o.Address}
 	for _, c := range s.o.Candidates() {
 		if !slices.Contains(out, c.Address) {

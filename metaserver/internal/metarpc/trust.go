@@ -49,7 +49,8 @@ func (t *activeTerm) trustState() *metav1.TrustState {
 
 // invitation encodes the token with which a machine or user joins the cluster.
 func (ts *trustServer) invitation(t *activeTerm, secret string) string {
-	v := trust.Invitation{Metaservers: ts.s.metaserverAddresses(), Secret: secret, Authority: t.Credentials.State().Pin()}
+	t.Addresses.Update()
+	v := trust.Invitation{Metaservers: t.Addresses.Metaservers(), Secret: secret, Authority: t.Credentials.State().Pin()}
 	return v.String()
 }
 

@@ -44,7 +44,7 @@ func (ts *trustServer) uncertifiedCallers(t *activeTerm) (out []string) {
 			shown[d] = true
 		}
 	}
-	for _, address := range ts.s.metaserverAddresses() {
+	for _, address := range ts.s.RunningMetaservers() {
 		if name := "metaserver " + address; !shown[name] {
 			out = append(out, name)
 		}

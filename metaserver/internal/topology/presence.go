@@ -28,6 +28,8 @@ type PresenceProber struct {
 	// Identity authenticates this machine to the chunkservers. It may be nil.
 	Identity *trust.Identity
 	Cluster  [16]byte
+	// Address is this metaserver's address, which a chunkserver may not know.
+	Address string
 	// Overdue returns the addresses of the chunkservers whose heartbeat is late.
 	Overdue func() map[layout.ChunkserverID]string
 	// Responded is called for each chunkserver that is running, with its configured list of metaservers.
@@ -84,6 +86,6 @@ func (p *PresenceProber) ask(ctx context.Context, id layout.ChunkserverID, addre
 		return nil, err
 	}
 	defer conn.Close() //nolint:errcheck // nothing is lost
-	r, err := chunkv1.NewPresenceClient(conn).ShowPresence(ctx, &chunkv1.ShowPresenceRequest{ClusterId: p.Cluster[:], Chunkserver: uint64(id)})
+	r, err := chunkv1.NewPresenceClient(conn).ShowPresence(ctx, &chunkv1.ShowPresenceRequest{ClusterId: p.Cluster[:], Chunkserver: uint64(id), Metaserver: p.Address})
 	return r.GetMetaservers(), err
 }

@@ -25,6 +25,9 @@ const ContextEnv = "ASHLAR_CONTEXT"
 // Context holds the addresses and credentials for one cluster.
 type Context struct {
 	Metaservers []string `yaml:"metaservers"`
+	// Listed is the last list of metaservers that came from the cluster. The other addresses in Metaservers were entered
+	// by the user, perhaps for a tunnel.
+	Listed []string `yaml:"listed,omitempty"`
 	// Authority is the hex-encoded SHA-256 of the cluster's certificate authority.
 	Authority string `yaml:"authority"`
 	Token     string `yaml:"token"`
@@ -179,4 +182,33 @@ func (f *ContextFile) Get(name string) (*trust.Invitation, error) {
 // Set creates or replaces a context from a token.
 func (f *ContextFile) Set(name string, v *trust.Invitation) {
 	f.Contexts[name] = Context{Metaservers: v.Metaservers, Authority: hex.EncodeToString(v.Authority[:]), Token: v.Secret}
+}
+
+// SetListed records which addresses of a context came from the cluster.
+func (f *ContextFile) SetListed(name string, listed []string) {
+	c := f.Contexts[name]
+	c.Listed = listed
+	f.Contexts[name] = c
+}
+
+// metaserversMax is the number of addresses that a client accepts.
+const metaserversMax = 16
+
+// Learn stores the cluster's list of metaservers and its certificate authority in a context. Either may be nil.
+func (f *ContextFile) Learn(name string, listed []string, authority *[sha256.Size]byte) {
+	c := f.Contexts[name]
+	if authority != nil {
+		c.Authority = hex.EncodeToString(authority[:])
+	}
+	if len(listed) > 0 {
+		own := slices.DeleteFunc(slices.Clone(c.Metaservers), func(a string) bool { return slices.Contains(c.Listed, a) || slices.Contains(listed, a) })
+		all := slices.Concat(own, listed)
+		c.Metaservers, c.Listed = all[:min(len(all), metaserversMax)], listed
+	}
+	f.Contexts[name] = c
+}
+
+// SameCluster reports whether a token has the certificate authority of the context, or one of its addresses.
+func (c *Context) SameCluster(v *trust.Invitation) bool {
+	return c.Authority == hex.EncodeToString(v.Authority[:]) || slices.ContainsFunc(c.Metaservers, func(a string) bool { return slices.Contains(v.Metaservers, a) })
 }

@@ -34,8 +34,9 @@ type session struct {
 	// Client owns the connections. Identity is nil for a caller without a certificate or token.
 	Client   *metaclient.Client
 	Identity *trust.Identity
-	// Meta are the addresses of the metaservers.
-	Meta []string
+	// Meta are the addresses of the metaservers. Stored is set if they come from the directory of Identity.
+	Meta   []string
+	Stored bool
 	// Console is set if calls go through a console (--api). Meta then holds the console's address.
 	Console bool
 	Out     io.Writer
@@ -74,11 +75,15 @@ func newCommand(use, short string, args cobra.PositionalArgs, f func(context.Con
 		if err != nil {
 			return err
 		}
-		if err := s.connect(w.meta, w.id); err != nil {
+		client, err := w.dial()
+		if err != nil {
 			return err
 		}
+		s.use(client, client.Addresses(), w.id)
+		s.Stored = w.stored
+		stop := w.followContext(ctx, client)
 		err = f(ctx, s, args)
-		if kept := w.saveAuthority(); kept != nil {
+		if kept := stop(); kept != nil {
 			s.Err.Note("The cluster has a new certificate authority, but it could not be saved in the context: %v", kept)
 		}
 		if w.token != nil && status.Code(err) == codes.Unauthenticated {
@@ -134,10 +139,7 @@ func (o *commonFlags) run(c *cobra.Command, args []string, f func(context.Contex
 
 // Connect replaces the connection of the session. id may be nil.
 func (s *session) Connect(addresses []string, id *trust.Identity) error {
-	return s.connect(strings.Join(addresses, ","), id)
-}
-
-func (s *session) connect(meta string, id *trust.Identity) error {
+	meta := strings.Join(addresses, ",")
 	client, err := dialMeta(meta, id)
 	if err != nil {
 		return err

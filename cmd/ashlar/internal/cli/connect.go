@@ -23,16 +23,20 @@ const identityEnv = "ASHLAR_IDENTITY_DIR"
 type caller struct {
 	// meta is the comma-separated list of metaserver addresses.
 	meta string
-	// id is nil without a certificate or token.
+	// stored is set instead of meta if the addresses are those in the identity directory.
+	stored bool
+	// id is nil without a certificate or token, unless stored is set.
 	id *trust.Identity
 	// context and token are set for a user.
 	context string
 	token   *trust.Invitation
+	// listed is the cluster's list of metaservers as the context has stored it.
+	listed []string
 }
 
 // addMetaFlag adds --meta to a command.
 func addMetaFlag(c *cobra.Command) {
-	c.Flags().String("meta", cmp.Or(os.Getenv(MetaEnv), metaDefault), "metaserver addresses as `HOST:PORT[,...]` (or $"+MetaEnv+")")
+	c.Flags().String("meta", cmp.Or(os.Getenv(MetaEnv), metaDefault), "metaserver addresses as `HOST:PORT[,...]` (or $"+MetaEnv+"); not needed with a context or on a joined machine")
 }
 
 // metaAddresses returns the addresses in --meta, and reports whether the user set them.
@@ -55,6 +59,8 @@ func addIdentityFlag(c *cobra.Command) {
 //  2. the context named by --context or ASHLAR_CONTEXT
 //  3. a context with an address in --meta or ASHLAR_META or, if neither is set, the current context
 //  4. this machine's certificate, if the user can read it and it has the metaserver role
+//
+// Without --meta and ASHLAR_META, the addresses come from the same place as the credentials.
 func callerOf(c *cobra.Command) (*caller, error) {
 	w := &caller{meta: c.Flag("meta").Value.String(), context: c.Flag("context").Value.String()}
 	dir := c.Flag("identity-dir")
@@ -66,14 +72,8 @@ func callerOf(c *cobra.Command) (*caller, error) {
 			return w, err
 		}
 	}
-	id, err := trust.Open(dir.Value.String(), trust.Metaserver, nil)
-	switch {
-	case err == nil && id.Machine().ID != "":
-		w.id = id
-	case dir.Changed && dir.Value.String() != "":
-		return nil, cmp.Or(err, fmt.Errorf("--identity-dir: %s has no certificate with the role metaserver", dir.Value))
-	}
-	return w, nil
+	_, given := metaAddresses(c)
+	return w, w.asMachine(dir.Value.String(), dir.Changed, given)
 }
 
 // asUser loads the token of a context, if one applies.
@@ -97,25 +97,10 @@ func (w *caller) asUser(c *cobra.Command) error {
 	if w.token, err = file.Get(w.context); err != nil {
 		return err
 	}
-	if w.id = trust.User(w.token); !given {
+	if w.id, w.listed = trust.User(w.token), file.Contexts[w.context].Listed; !given {
 		w.meta = strings.Join(w.token.Metaservers, ",")
 	}
 	return nil
-}
-
-// saveAuthority stores the cluster's new certificate authority in the context after a rotation, which invalidates the
-// old one.
-func (w *caller) saveAuthority() error {
-	if w.token == nil || w.id.Met() == nil || *w.id.Met() == w.token.Authority {
-		return nil
-	}
-	w.token.Authority = *w.id.Met()
-	return adminapi.UpdateContexts(func(f *adminapi.ContextFile) error {
-		if f.Contexts[w.context].Token == w.token.Secret {
-			f.Set(w.context, w.token)
-		}
-		return nil
-	})
 }
 
 // dial returns a client for the cluster that a command's flags select.
@@ -129,6 +114,14 @@ func dial(c *cobra.Command) (*metaclient.Client, error) {
 	w, err := callerOf(c)
 	if err != nil {
 		return nil, err
+	}
+	return w.dial()
+}
+
+// dial returns a client for the caller's cluster.
+func (w *caller) dial() (*metaclient.Client, error) {
+	if w.stored {
+		return metaclient.Dial(nil, metaclient.Options{Identity: w.id, Stored: true})
 	}
 	return dialMeta(w.meta, w.id)
 }

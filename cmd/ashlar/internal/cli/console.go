@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console"
 )
@@ -26,6 +27,11 @@ func ConsoleCommand() *cobra.Command {
 			}
 			s.Err.Stop() // the pages report an unresponsive metaserver
 			o.Metaservers, o.Identity = s.Meta, s.Identity
+			if s.Stored {
+				o.Metaservers = nil
+			}
+			// In a closed cluster, --meta cannot name another cluster than the machine's.
+			o.Stored = s.Stored || s.Identity.State().GetAccess() == metav1.Access_ACCESS_CLOSED
 			server, err := console.Listen(o)
 			if errors.Is(err, syscall.EADDRINUSE) {
 				return fmt.Errorf("%s is in use, perhaps by the console of ashlar dev: choose another address with --listen", o.Listen)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -35,6 +34,7 @@ func contextAdd() *cobra.Command {
 			if err = cmp.Or(err, trust.CheckName(args[0])); err != nil {
 				return err
 			}
+			listed := v.Metaservers
 			if c.Flag("meta").Changed {
 				v.Metaservers, _ = metaAddresses(c)
 			}
@@ -45,10 +45,11 @@ func contextAdd() *cobra.Command {
 				return err
 			}
 			return changeContexts(s, func(f *adminapi.ContextFile) error {
-				if old, ok := f.Contexts[args[0]]; ok && !slices.ContainsFunc(old.Metaservers, func(a string) bool { return slices.Contains(v.Metaservers, a) }) {
+				if old, ok := f.Contexts[args[0]]; ok && !old.SameCluster(v) {
 					return fmt.Errorf("the context %q already exists for the cluster at %s: choose another name, or remove it first", args[0], format.List(old.Metaservers))
 				}
 				f.Set(args[0], v)
+				f.SetListed(args[0], listed)
 				f.Current = cmp.Or(f.Current, args[0])
 				return nil
 			})
@@ -56,7 +57,11 @@ func contextAdd() *cobra.Command {
 	c.Long = c.Short + `.
 
 The token is verified with the cluster before it is saved. If TOKEN is -, it is
-read from stdin.`
+read from stdin.
+
+Each command that uses the context stores the cluster's current metaservers in
+it. Addresses that you give here with --meta stay. If all metaservers have moved
+since the last command, run one with --context CONTEXT --meta HOST:PORT.`
 	c.Example = "  ashlar context add production - < token.txt"
 	addMetaFlag(c)
 	metaOfToken(c)

@@ -73,7 +73,8 @@ func newMachinesOut(all []*metav1.Machine) []machineStateOut {
 	for _, m := range all {
 		o := machineStateOut{
 			newMachineOut(m), m.GetState(), m.GetZone(), m.GetVersion(), m.GetConsoleUrl(), m.GetSupervised(), m.GetLastSeenUnixMs(), m.GetConfigError(),
-			[]machineDaemonOut{}, []listedDiskOut{},
+			[]machineDaemonOut{},
+			[]listedDiskOut{},
 		}
 		for _, d := range m.GetKnownDaemons() {
 			o.KnownDaemons = append(o.KnownDaemons, machineDaemonOut{

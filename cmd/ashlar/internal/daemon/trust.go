@@ -16,7 +16,7 @@ type member struct {
 	role trust.Role
 	// name identifies the daemon to the metaservers (metav1.FollowRequest).
 	name string
-	// metaservers provide the state. If there are none, only the local files are used.
+	// metaservers provide the state, together with the stored ones. If there are none, only the local files are used.
 	metaservers []string
 }
 
@@ -42,7 +42,7 @@ func (m member) follow(ctx context.Context, id *trust.Identity) error {
 	if len(m.metaservers) == 0 {
 		return id.Follow(ctx, nil, m.name)
 	}
-	client, err := metaclient.Dial(m.metaservers, metaclient.Options{Identity: id})
+	client, err := metaclient.Dial(m.metaservers, metaclient.Options{Identity: id, Stored: true})
 	if err != nil {
 		return err
 	}

@@ -29,5 +29,8 @@ func Init(ctx context.Context, cluster metav1.TrustClient, sealKey []byte, name 
 	if !hmac.Equal(reply.GetProof(), trust.ReplyProof(sealKey, reply)) {
 		return nil, nil, errors.New("the response is not from a metaserver with this seal key, so nothing was saved: check --meta")
 	}
+	if !hmac.Equal(reply.GetAddressesProof(), trust.AddressesProof(sealKey, reply)) { // the daemons will learn them over TLS
+		reply.Addresses = &metav1.ClusterAddresses{ClusterId: reply.GetTrust().GetClusterId()}
+	}
 	return r, reply, nil
 }
