@@ -48,7 +48,7 @@ func (ts *trustServer) RemoveMachine(ctx context.Context, r *metav1.RemoveMachin
 
 // awaitHeartbeats waits until the term is old enough to tell which chunkservers are down.
 func (t *activeTerm) awaitHeartbeats(ctx context.Context) error {
-	defer awaited.On(ctx, awaited.Named("the first heartbeats of the chunkservers"))()
+	defer awaited.On(ctx, awaited.Named("the chunkservers"))()
 	for !t.Topology.Heard() {
 		select {
 		case <-ctx.Done():

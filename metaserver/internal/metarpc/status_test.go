@@ -23,6 +23,7 @@ import (
 //	idle                 hosts stop writing
 //	certify, supervise   the daemons get machines, started by hand or with supervisors (see box)
 //	off, on MACHINE…     its daemons stop and start; elect and standbys change the metaservers
+//	rejoin MACHINE       it starts with a new certificate
 //	standbys M…          the candidates besides the active one
 //	crash A to TEXT      the process exits with an error
 //	misconfigure MACHINE to TEXT

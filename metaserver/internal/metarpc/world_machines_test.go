@@ -55,9 +55,9 @@ func (w *world) certify(supervised bool) {
 	signed, err := termOf(w.ctx).Credentials.Init(w.ctx, q, trust.Roles, auth.AccessMixed)
 	w.must(err)
 	w.authority = signed.Machine.Authority
-	c := trusttest.Closed(w.t)
+	w.signer = trusttest.Closed(w.t)
 	for n := range byte(3) {
-		id := c.Machine(w.t, trust.Roles...)
+		id := w.signer.Machine(w.t, trust.Roles...)
 		w.boxes[id.Machine().Name] = &box{n: '1' + n, caller: w.callerOf(id), supervised: supervised}
 	}
 }
@@ -138,6 +138,11 @@ func (w *world) changeMachines(verb string, subjects []string, objects string) b
 		for _, name := range subjects {
 			w.power(w.boxes[name], verb == "on")
 		}
+	case "rejoin":
+		b := w.boxes[subjects[0]]
+		b.caller = w.callerOf(w.signer.Machine(w.t, trust.Roles...))
+		w.power(b, true)
+		w.registerGateway(fmt.Sprintf("g%c", b.n))
 	case "standbys":
 		w.servers = w.servers[:1]
 		for _, name := range subjects {

@@ -29,6 +29,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/trust"
+	"github.com/ashlar-storage/ashlar/storage/trust/trusttest"
 )
 
 func TestMain(m *testing.M) { os.Exit(etcdtest.Main(m)) }
@@ -52,6 +53,7 @@ type world struct {
 	boxes map[string]*box // by name
 	// authority is the hash of the certificate authority, once there are machines.
 	authority []byte
+	signer    *trusttest.Cluster
 	// said has the errors of the scenario's commands.
 	said []string
 }
@@ -98,11 +100,7 @@ func newWorld(t *testing.T) *world {
 	for _, name := range []string{"c1", "c2", "c3", "g1", "g2"} {
 		d := &model{run: 1, size: 1 << 40, list: []string{metaservers["m1"], metaservers["m2"]}}
 		if w.daemons[name] = d; name[0] == 'g' {
-			r, err := (&nodeServer{s: w.s}).RegisterGateway(w.ctx, &metav1.RegisterGatewayRequest{
-				Name: name, Portals: []string{fmt.Sprintf("198.51.100.%c:3260", name[1])}, Level: uint32(level.Newest),
-			})
-			w.must(err)
-			d.id = r.GetId()
+			w.registerGateway(name)
 			continue
 		}
 		w.register(name, d.size)
@@ -118,6 +116,14 @@ func newWorld(t *testing.T) *world {
 	_, err = cat.Targets.MapLUN(w.ctx, "iqn.2026-12.com.example:db", 0, "db", false)
 	w.must(err)
 	return w
+}
+
+func (w *world) registerGateway(name string) {
+	r, err := (&nodeServer{s: w.s}).RegisterGateway(w.from(name), &metav1.RegisterGatewayRequest{
+		Name: name, Portals: []string{fmt.Sprintf("198.51.100.%c:3260", name[1])}, Level: uint32(level.Newest),
+	})
+	w.must(err)
+	w.daemons[name].id = r.GetId()
 }
 
 // register registers a chunkserver.

@@ -18,7 +18,8 @@ type deadMachine struct {
 func (deadMachine) ClusterStatus(context.Context, *metav1.ClusterStatusRequest) (*metav1.ClusterStatusReply, error) {
 	return &metav1.ClusterStatusReply{
 		Machines: []*metav1.Machine{{Name: "m2", Address: "b", State: "down", KnownDaemons: []*metav1.MachineDaemon{
-			{Role: "metaserver", Name: "meta-2", Address: "b:1", State: "down"}, {Role: "gateway", Name: "m2", State: "down"},
+			{Role: "metaserver", Name: "meta-2", Address: "b:1", State: "down"},
+			{Role: "gateway", Name: "m2", State: "down"},
 			{Role: "console", Address: "b:3", State: "down"},
 		}}},
 		DownMetaservers: []*metav1.Metaserver{{Name: "meta-2", Address: "b:1"}},
