@@ -133,9 +133,7 @@ func TestFaultInstalledCluster(t *testing.T) {
 	m2.awaitStatus("Machine m1 is down")
 	m2.run(readme(t, "ashlar machine remove"))
 	m4 := s.add("m4")
-	out, notes, err := m3.try(readme(t, "ashlar machine token"))
-	check(t, err)
-	m4.join(joinTokens(t, out+notes, 1)[0])
+	m4.join(strings.TrimSpace(m3.run(readme(t, "ashlar machine token")))) // without a terminal, stdout has only the token
 	m4.awaitCluster(m2, m3, m4)
 	h.verify(step("replacement"))
 
