@@ -15,7 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver"
 )
 
-// The ports of a dev cluster, as offsets from the meta port. docs/install.md lists them.
+// The ports of a dev cluster, as offsets from the meta port. docs/dev.md lists them.
 const (
 	portEtcd             = 10
 	portEtcdPeer         = 11
