@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
 // TestEveryMethodHasARight: each method in api/ has a line in the table, and the table has no line for anything else.
@@ -50,6 +51,14 @@ func TestEveryOperationHasARight(t *testing.T) {
 }
 
 // TestRights: the decisions that a mistake in the table would change.
+func TestDrainWithRemovalNeedsAdmin(t *testing.T) {
+	for remove, want := range map[bool]Rank{false: Operator, true: Admin} {
+		if r := Method(metav1.Admin_DrainChunkserver_FullMethodName, &metav1.DrainChunkserverRequest{Remove: remove}); r.Least != want {
+			t.Errorf("remove %v: %v", remove, r)
+		}
+	}
+}
+
 func TestRights(t *testing.T) {
 	m := func(roles ...Role) *Machine { return &Machine{ID: "1", Roles: roles} }
 	for _, c := range []struct {

@@ -3,6 +3,7 @@
 package machines
 
 import (
+	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
@@ -58,13 +59,17 @@ func (m *machine) awaitDisks(want string) {
 	m.t.Helper()
 	eventually(m.t, "the disks "+want, func() error {
 		var all []struct{ Location struct{ Machine, Dir string } }
-		m.runJSON("ashlar chunkserver list", &all)
+		out, _, err := m.try("ashlar chunkserver list -o json")
+		if err != nil {
+			return err
+		}
+		check(m.t, json.Unmarshal([]byte(out), &all))
 		var got []string
 		for _, c := range all {
 			got = append(got, c.Location.Machine+":"+c.Location.Dir)
 		}
 		if strings.Join(got, " ") != want {
-			return fmt.Errorf("the cluster has %q\n%s", got, m.run("ashlar cluster status"))
+			return fmt.Errorf("the cluster has %q", got)
 		}
 		return nil
 	})

@@ -39,9 +39,11 @@ type session struct {
 	Stored bool
 	// Console is set if calls go through a console (--api). Meta then holds the console's address.
 	Console bool
-	Out     io.Writer
-	Err     *statusWriter
-	JSON    bool
+	// NoCredentials says why there is no connection. Only a command with the annotation credentialsOptional runs then.
+	NoCredentials error
+	Out           io.Writer
+	Err           *statusWriter
+	JSON          bool
 	// Timeout is the value of --timeout. A long-running command bounds each of its calls by it.
 	Timeout time.Duration
 }
@@ -72,6 +74,10 @@ func newCommand(use, short string, args cobra.PositionalArgs, f func(context.Con
 			return f(ctx, s, args)
 		}
 		w, err := callerOf(c)
+		if err != nil && c.Annotations[credentialsOptional] != "" && !c.Flag("context").Changed && !c.Flag("identity-dir").Changed {
+			s.NoCredentials = err
+			return f(ctx, s, args)
+		}
 		if err != nil {
 			return err
 		}
@@ -165,6 +171,9 @@ func setDefaultTimeout(c *cobra.Command, d time.Duration) {
 	f.DefValue = d.String()
 	_ = f.Value.Set(f.DefValue) // a valid duration
 }
+
+// credentialsOptional is the annotation of a command that can do part of its work without the cluster.
+const credentialsOptional = "credentials-optional"
 
 // longRunning is the annotation that markLongRunning sets.
 const longRunning = "long-running"

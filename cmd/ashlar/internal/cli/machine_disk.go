@@ -28,9 +28,12 @@ import (
 const listClusterTimeout = 3 * time.Second
 
 func machineDiskCommand() *cobra.Command {
-	remove := machineDiskRemove()
-	add := machineDiskAdd()
+	add, remove := machineDiskAdd(), machineDiskRemove()
 	c := newGroup("disk", "Manage the disks of this machine", machineDiskList(), add, remove)
+	for _, leaf := range c.Commands() {
+		markLongRunning(leaf)
+		leaf.Annotations[credentialsOptional] = "yes" // root is an administrator only on a machine with a metaserver
+	}
 	add.ValidArgsFunction, remove.ValidArgsFunction = nil, completeDiskDirs
 	return c
 }
@@ -87,6 +90,9 @@ func ownClusterID(cfg *machine.Config) []byte {
 // ownStatus returns the status of the machine's cluster. A context or a flag may select another cluster, whose
 // chunkservers have the same ids.
 func (s *session) ownStatus(ctx context.Context, cfg *machine.Config, timeout time.Duration) (*metav1.ClusterStatusReply, error) {
+	if s.NoCredentials != nil {
+		return nil, status.Error(codes.Unauthenticated, s.NoCredentials.Error())
+	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	r, err := s.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
@@ -100,8 +106,7 @@ func (s *session) ownStatus(ctx context.Context, cfg *machine.Config, timeout ti
 	return r, nil
 }
 
-// lacksRights reports whether the cluster has responded, but refuses the caller. Root is an administrator only on a
-// machine with a metaserver.
+// lacksRights reports whether the caller has no credentials that the cluster accepts for a call.
 func lacksRights(err error) bool {
 	return status.Code(err) == codes.Unauthenticated || status.Code(err) == codes.PermissionDenied
 }
@@ -287,7 +292,6 @@ device, model and serial number are those that the cluster has last seen.
 
 "ashlar chunkserver list" shows the disks of all machines.`
 	c.Example = "  ashlar machine disk list"
-	markLongRunning(c)
 	return c
 }
 

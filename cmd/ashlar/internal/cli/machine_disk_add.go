@@ -61,7 +61,6 @@ A disk from another machine of this cluster is added with its data, and needs no
 	c.Example = "  ashlar machine disk add /dev/sdb --format\n  ashlar machine disk add /srv/d2 /srv/d3 --pool fast"
 	c.Flags().BoolVar(&request.Format, "format", false, "format blank devices with XFS")
 	c.Flags().StringVar(&request.Pool, "pool", "", "add the disks to the pool `NAME` (default: the pool that a disk was in, or \"default\")")
-	markLongRunning(c)
 	return c
 }
 
@@ -186,7 +185,7 @@ func (a *diskAddition) await(ctx context.Context, d setup.PlannedDisk) error {
 		if err := a.dropDisk(ctx, a.cfg, a.service, d.Disk); err != nil {
 			return fmt.Errorf("the chunkserver of %s has failed (%s), and cannot be removed: %w", d.Path, reason, err)
 		}
-		if d.Chunkserver != 0 {
+		if d.Chunkserver != 0 && d.Device != "" {
 			reason += ". To use the disk as a new one, " + d.HowToErase()
 		}
 		return fmt.Errorf("%s was not added: %s", d.Path, reason)

@@ -48,7 +48,11 @@ func machineDiskRemove() *cobra.Command {
 				return err
 			}
 			return s.Print(o, func(w io.Writer) {
-				writeRow(w, fmt.Sprintf("The disk %s%s is removed. It was not erased.", o.Removed, o.Location.suffix()))
+				name := o.Removed
+				if o.Location != nil {
+					name = o.Location.Summary
+				}
+				writeRow(w, "The disk "+name+" is removed. It was not erased.")
 				if o.Next != "" {
 					writeRow(w, o.Next)
 				}
@@ -66,12 +70,14 @@ A failed or missing disk is removed immediately, provided that its copysets have
 a quorum without it. Its replicas are rebuilt as soon as there is a disk for
 them, so you can add the replacement before or after.
 
+On a machine without a metaserver, the command needs an administrator's token:
+see "ashlar context add".
+
 --force only stops the chunkserver and unmounts the disk. The cluster then has
 fewer replicas, and some volumes may stop. Use it to move a disk with its data
 to another machine, or before a salvage.`
 	c.Example = "  ashlar machine disk remove /srv/ashlar/disk-1\n  ashlar machine disk remove /dev/sdb --force"
 	c.Flags().BoolVar(&force, "force", false, "do not drain the disk, and do not ask the cluster whether its data is needed")
-	markLongRunning(c)
 	return c
 }
 
@@ -96,7 +102,7 @@ func (s *session) removeDisk(ctx context.Context, path string, force bool) (o di
 	var c *metav1.Chunkserver
 	if d.Number != 0 && !force {
 		if c, err = s.retireDisk(ctx, cfg, d); err != nil {
-			return o, explainRetirement(ctx, err, d.Dir, c)
+			return o, explainRetirement(ctx, err, c)
 		}
 	}
 	if unlock, err = setup.Lock(); err != nil {
@@ -119,18 +125,20 @@ func (s *session) removeDisk(ctx context.Context, path string, force bool) (o di
 	return o, nil
 }
 
-// explainRetirement adds what an administrator can do about an error of retireDisk. c is set once the drain has begun.
-func explainRetirement(ctx context.Context, err error, dir string, c *metav1.Chunkserver) error {
-	switch {
-	case c != nil && ctx.Err() != nil:
-		return &callError{fmt.Sprintf("interrupted, but the drain continues: run the command again to finish, or keep the disk with "+
-			"ashlar chunkserver drain %d --cancel", c.GetId()), err}
-	case lacksRights(err):
-		return &callError{fmt.Sprintf("removing %s needs the role admin, which root has only on a machine with a metaserver: "+
-			"save an administrator's token first (ashlar context add). The cluster responded: %s", dir, status.Convert(err).Message()), err}
+// explainRetirement adds to an error of retireDisk that the drain of c, if it has begun, does not end with the command.
+func explainRetirement(ctx context.Context, err error, c *metav1.Chunkserver) error {
+	if c == nil || errors.Is(err, errDrainCanceled) {
+		return err
 	}
-	return err
+	cause := status.Convert(err).Message()
+	if ctx.Err() != nil {
+		cause = "interrupted"
+	}
+	return &callError{fmt.Sprintf("%s\nThe drain continues: run the command again to finish, or keep the disk with ashlar chunkserver drain %d --cancel",
+		cause, c.GetId()), err}
 }
+
+var errDrainCanceled = errors.New("the drain was canceled, so the disk stays")
 
 // retireDisk returns once the chunkserver of a disk may be stopped for good. It returns nil if the disk has none. With
 // an error, it returns the chunkserver if its drain has begun.
@@ -173,7 +181,7 @@ func (s *session) retireDisk(ctx context.Context, cfg *machine.Config, d machine
 			return false, nil
 		}
 		if !isDown(now) && now.GetState() != metav1.ChunkserverState_CHUNKSERVER_STATE_DRAINING {
-			return false, fmt.Errorf("the drain of chunkserver %d was canceled, so %s stays", now.GetId(), d.Dir)
+			return false, errDrainCanceled
 		}
 		progress.show(drainProgress(r, now))
 		return false, nil

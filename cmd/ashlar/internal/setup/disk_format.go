@@ -213,17 +213,11 @@ func (h diskHost) format(ctx context.Context, d blockdev.Device, unfinished stri
 		_, _ = rand.Read(b)                         // Read never fails
 		b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80 // RFC 9562, version 4
 		uuid = uuidText(b)
-		if err := makeDiskDir(h.mounts); err != nil {
-			return "", err
-		}
-		if err := errors.Join(os.WriteFile(h.marker(uuid), nil, 0o600), vfs.SyncDir(vfs.OS(), h.mounts)); err != nil {
+		if err := h.mark(uuid, d); err != nil {
 			return "", err
 		}
 	}
 	if _, _, err := runTool(ctx, "mkfs.xfs", "xfsprogs", append(args, "-L", diskLabel, "-m", "uuid="+uuid, d.Path)...); err != nil {
-		if sb, unreadable := readSuperblock(d); unreadable == nil && sb.uuid != uuid {
-			err = errors.Join(err, h.unmark(uuid))
-		}
 		return "", err
 	}
 	f, err := openDevice(d, 0)
@@ -231,6 +225,21 @@ func (h diskHost) format(ctx context.Context, d blockdev.Device, unfinished stri
 		return "", err
 	}
 	return uuid, errors.Join(f.Sync(), f.Close())
+}
+
+// mark durably creates the marker for a blank device. It removes those of earlier attempts on that device, which were
+// interrupted before they wrote a superblock.
+func (h diskHost) mark(uuid string, d blockdev.Device) error {
+	if err := makeDiskDir(h.mounts); err != nil {
+		return err
+	}
+	earlier, _ := filepath.Glob(h.marker("*")) // a marker that stays does no harm
+	for _, file := range earlier {
+		if number, err := os.ReadFile(file); err == nil && string(number) == d.Number {
+			_ = os.Remove(file)
+		}
+	}
+	return errors.Join(os.WriteFile(h.marker(uuid), []byte(d.Number), 0o600), vfs.SyncDir(vfs.OS(), h.mounts))
 }
 
 // unmark durably removes the marker of a file system, if there is one.
