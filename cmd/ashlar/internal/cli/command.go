@@ -92,11 +92,7 @@ func newCommand(use, short string, args cobra.PositionalArgs, f func(context.Con
 		if kept := stop(); kept != nil {
 			s.Err.Note("The cluster has a new certificate authority, but it could not be saved in the context: %v", kept)
 		}
-		if w.token != nil && status.Code(err) == codes.Unauthenticated {
-			return &callError{fmt.Sprintf("%s\nThe token is from the context %q. To use this machine's certificate instead, specify --identity-dir DIR.",
-				status.Convert(err).Message(), w.context), err}
-		}
-		return err
+		return w.explain(err, s.Meta)
 	})
 	addMetaFlag(c)
 	addIdentityFlag(c)

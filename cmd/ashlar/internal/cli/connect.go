@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
@@ -25,6 +27,8 @@ type caller struct {
 	meta string
 	// stored is set instead of meta if the addresses are those in the identity directory.
 	stored bool
+	// ifMoved says how to replace addresses that were not given with the command.
+	ifMoved string
 	// id is nil without a certificate or token, unless stored is set.
 	id *trust.Identity
 	// context and token are set for a user.
@@ -99,8 +103,22 @@ func (w *caller) asUser(c *cobra.Command) error {
 	}
 	if w.id, w.listed = trust.User(w.token), file.Contexts[w.context].Listed; !given {
 		w.meta = strings.Join(w.token.Metaservers, ",")
+		w.ifMoved = "run the command once with --context " + w.context + " --meta HOST:PORT"
 	}
 	return nil
+}
+
+// explain adds advice to an error that may be due to the caller's credentials, or to addresses that it has stored.
+func (w *caller) explain(err error, addresses []string) error {
+	st := status.Convert(err)
+	if w.token != nil && st.Code() == codes.Unauthenticated {
+		return &callError{fmt.Sprintf("%s\nThe token is from the context %q. To use this machine's certificate instead, specify --identity-dir DIR.",
+			st.Message(), w.context), err}
+	}
+	if w.ifMoved == "" || st.Code() != codes.DeadlineExceeded && st.Code() != codes.Unavailable || len(st.Details()) > 0 || errors.As(err, new(*callError)) {
+		return err
+	}
+	return &callError{fmt.Sprintf("%s\nAre the metaservers running at %s? If all of them have moved, %s.", st.Message(), strings.Join(addresses, ","), w.ifMoved), err}
 }
 
 // dial returns a client for the cluster that a command's flags select.
