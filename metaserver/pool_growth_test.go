@@ -2,6 +2,7 @@ package metaserver
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -51,6 +52,15 @@ func TestPoolGrowsByItself(t *testing.T) {
 		}
 	}
 	w.add(3, "c")
+	eventually(t, "the pool has grown", func() bool {
+		st := must(admin.ClusterStatus(t.Context(), &metav1.ClusterStatusRequest{}))(t)
+		if slices.ContainsFunc(st.GetAlarms(), func(a *metav1.Alarm) bool {
+			return a.GetId() == "copysets-degraded" && strings.Contains(a.GetText(), "does not have the data yet")
+		}) {
+			t.Fatalf("the growth is reported as a fault: %q", st.GetProblems())
+		}
+		return st.GetHealthy()
+	})
 	if st := awaitReplicas(t, admin, 3); defaultPool(t, admin).GetReplicasGoal() != 0 {
 		t.Errorf("%v, notes %q", defaultPool(t, admin), st.GetNotes())
 	}

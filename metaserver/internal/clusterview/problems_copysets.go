@@ -73,7 +73,7 @@ func (p *problems) copysetProblems() {
 	if c, ok := examples[stopped]; ok {
 		p.raise(alarm.NoQuorum, alarm.With{"copysets": copysetList(ids[stopped]), "example": p.whyStalled(c.Record.ID, c, true)})
 	}
-	if degraded := slices.Concat(ids[lacking], p.growthProblems(ids[belowCount])); len(degraded) > 0 {
+	if degraded := p.growthProblems(slices.Concat(ids[lacking], ids[belowCount])); len(degraded) > 0 {
 		p.degradedProblem(degraded)
 	}
 	if c, ok := examples[lagging]; ok {

@@ -62,23 +62,26 @@ func (p *View) spareZones(pool string) (zones []string) {
 	return slices.Compact(zones)
 }
 
-// growthProblems raises the alarm about each pool that is gaining its replicas without a hitch. below are the copysets
-// whose replicas all work but are too few. It returns those that the alarms do not cover.
-func (p *problems) growthProblems(below []layout.CopysetID) []layout.CopysetID {
+// growthProblems raises the alarm about each pool that is gaining its replicas unhindered. It returns those of the
+// degraded copysets that the alarms do not cover.
+func (p *problems) growthProblems(degraded []layout.CopysetID) []layout.CopysetID {
 	for _, pool := range p.Cluster.Pools {
 		if pool.Goal == 0 {
 			continue
 		}
-		inPool := func(id layout.CopysetID) bool { return p.copysets[id].Record.Pool == pool.Name }
 		vs := p.violationsWhere(func(v placement.Violation) bool {
 			return v.Pool == pool.Name && v.Rule == placement.RuleReplicas && v.Peer == 0
 		})
-		if len(vs) == 0 || !slices.ContainsFunc(below, inPool) || mostUrgent(vs).Blocker != placement.Unblocked {
+		growing := func(id layout.CopysetID) bool {
+			c := p.copysets[id]
+			return c.Record.Pool == pool.Name && c.Live == c.Voters && (c.Record.Op == nil || c.Record.Op.OldPeer == 0)
+		}
+		if len(vs) == 0 || !slices.ContainsFunc(degraded, growing) || mostUrgent(vs).Blocker != placement.Unblocked {
 			continue
 		}
 		p.raise(alarm.PoolGrowing, alarm.With{"pool": pool.Name, "count": pool.Replicas})
 		p.advise(p.remedy(vs))
-		below = slices.DeleteFunc(below, inPool)
+		degraded = slices.DeleteFunc(degraded, growing)
 	}
-	return below
+	return degraded
 }
