@@ -14,11 +14,11 @@ import (
 func (c *Config) Prefix() string { return "/ashlar/" + c.Cluster }
 
 // externalEtcd returns the endpoints of etcd, or nil for the built-in one.
-func (c *Config) externalEtcd() []string {
-	if c.BuiltinEtcd {
+func (s *Server) externalEtcd() []string {
+	if s.etcd.Builtin() {
 		return nil
 	}
-	return c.Etcd
+	return s.cfg.Etcd
 }
 
 // HasMetadata connects to etcd without a machine's certificate, and reports whether it has keys below Prefix. It retries

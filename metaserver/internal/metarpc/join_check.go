@@ -53,7 +53,7 @@ func (ts *trustServer) CheckJoin(ctx context.Context, r *metav1.CheckJoinRequest
 		out.Pools = append(out.Pools, p.Name)
 	}
 	if slices.Contains(roles, trust.Metaserver) {
-		out.ExternalEtcd = ts.s.o.ExternalEtcd
+		out.ExternalEtcd = ts.s.o.ExternalEtcd()
 	}
 	out.UnreachablePorts = unreachablePorts(ctx, out.GetCallerAddress(), r.GetPorts())
 	out.TimeUnixMs = time.Now().UnixMilli()

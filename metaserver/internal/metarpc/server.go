@@ -112,8 +112,8 @@ type Options struct {
 	Etcd func() (members []etcdclient.MemberStatus, full bool)
 	// ClearEtcd returns the etcd members that are reached without TLS. It may be nil.
 	ClearEtcd func() []string
-	// ExternalEtcd lists the endpoints of etcd, unless it is the built-in one.
-	ExternalEtcd []string
+	// ExternalEtcd returns the endpoints of etcd, unless it is the built-in one.
+	ExternalEtcd func() []string
 	// Restore serves Admin.Restore.
 	Restore RestoreFunc
 	// LatestBackup returns the newest backup file and its path, or false if there is none. It may be nil.

@@ -88,7 +88,7 @@ func (c *clusterState) grown(cfg *machine.Config) error {
 		return errors.New("etcd is adding members")
 	}
 	for _, p := range c.pools {
-		if !p.GetExplicit() && p.GetReplicas() < replicasSafe && len(p.GetZones()) >= replicasSafe {
+		if p.GetReplicasGoal() > 0 && p.GetReplicas() < replicasSafe && len(p.GetZones()) >= replicasSafe {
 			return errors.New("a pool is about to add replicas")
 		}
 	}
@@ -112,8 +112,10 @@ func (c *clusterState) redundancy(cfg *machine.Config) string {
 	for _, p := range c.pools {
 		var text string
 		switch replicas, zones := int(p.GetReplicas()), len(p.GetZones()); {
-		case replicas == 1 && p.GetExplicit():
+		case replicas == 1 && p.GetReplicasGoal() == 0:
 			text, single = "none: data has one replica", true
+		case replicas == 1 && zones >= replicasSafe:
+			text, single = "none yet: the pool is about to go to three replicas (see ashlar cluster status)", true
 		case replicas == 1:
 			text, single = fmt.Sprintf("none: data has one replica until there are disks in three zones (now %d)", zones), true
 		case zones < replicas:

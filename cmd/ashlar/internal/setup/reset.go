@@ -93,7 +93,8 @@ func (r *run) checkReset(ctx context.Context) (*resetJournal, error) {
 		return nil, remove
 	case s.GetVolumes()+s.GetDeletedVolumes() > 0:
 		return nil, fmt.Errorf("this machine is the only one of a cluster with volumes (%d, and %d in the trash), which a reset would destroy: "+
-			`see "ashlar volume list", and delete them for good first`, s.GetVolumes(), s.GetDeletedVolumes())
+			`if they are not needed, run "ashlar volume delete NAME --now" for each, after "ashlar volume undelete NAME" for those in the trash`,
+			s.GetVolumes(), s.GetDeletedVolumes())
 	}
 	return &resetJournal{Config: cfg, Cluster: id.State().GetClusterId()}, nil
 }
