@@ -174,7 +174,8 @@ func TestFaultResetInterrupted(t *testing.T) {
 	for _, step := range []string{"Creating the cluster's keys", "Starting the service", "Creating the user"} {
 		m.interrupt("ashlar setup --disk /srv/d1", step, kill9)
 		m.interrupt("ashlar setup --reset", "Stopping the service", powerCut)
-		m.setup("--reset", "reset")
+		m.interrupt("ashlar setup --reset", "Deleting the machine's keys", kill9)
+		m.run("ashlar setup --reset")
 		if left := m.run("ls -A /srv/d1; find /etc/ashlar /var/lib/ashlar -mindepth 1; ss -Hltn"); left != "lost+found\n" {
 			t.Errorf("after %q the reset has left %q", step, left)
 		}

@@ -3,6 +3,7 @@ package setup
 import (
 	"context"
 	"net"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -123,6 +124,22 @@ func TestSetAddresses(t *testing.T) {
 		if got != c.want || strings.Join(old.Portals, " ") != c.old {
 			t.Errorf("%+v: %s, and the old portals are %v", c, got, old.Portals)
 		}
+	}
+}
+
+// TestOverridesFollowAddress: an adopted machine has overrides with its address.
+func TestOverridesFollowAddress(t *testing.T) {
+	at := func(host string) *machine.Config {
+		return &machine.Config{
+			Address: host, StandaloneEtcd: true, Etcd: []string{host + ":2379"},
+			Overrides: map[string]map[string]any{"etcd": {"listen": host + ":2379", "admin-listen": "127.0.0.1:7412"}},
+			Disks:     []machine.Disk{{Overrides: map[string]any{"advertise": host + ":7777"}}},
+		}
+	}
+	old := at("10.0.0.1")
+	cfg := new(*old)
+	if err := setAddresses(cfg, "10.0.0.9", nil); err != nil || !reflect.DeepEqual(cfg, at("10.0.0.9")) || !reflect.DeepEqual(old, at("10.0.0.1")) {
+		t.Errorf("%v: the new configuration is %+v, and the old one %+v", err, cfg, old)
 	}
 }
 

@@ -1,7 +1,6 @@
 package setup
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -97,19 +96,23 @@ func (r *run) closeCluster(ctx context.Context, cfg *machine.Config) error {
 	if err != nil {
 		return err
 	}
+	err = awaitState(ctx, cfg, func(s *machine.State) error {
+		if s.Daemon(string(trust.Metaserver)).GetState() == machine.Running {
+			return nil
+		}
+		return s.Ready()
+	})
+	if err != nil {
+		return r.withLog(err)
+	}
 	client, err := metaclient.Dial([]string{cfg.MetaAddress()}, metaclient.Options{})
 	if err != nil {
 		return err
 	}
 	defer client.Close() //nolint:errcheck // nothing to flush
 	request, reply, err := Init(ctx, client.Trust(), key, cfg.Name, false)
-	if status.Code(err) == codes.DeadlineExceeded {
-		if state, unknown := machine.Status(cfg); unknown == nil {
-			return r.withLog(cmp.Or(state.Ready(), errors.New(status.Convert(err).Message())))
-		}
-	}
 	if err != nil {
-		return callError(err)
+		return r.withLog(errors.New(status.Convert(err).Message()))
 	}
 	return request.Save(cfg.IdentityDir, reply)
 }

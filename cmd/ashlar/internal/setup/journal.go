@@ -11,14 +11,11 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 )
 
-// The journals, which only root can write.
-var (
-	setupFile = filepath.Join(filepath.Dir(machine.DefaultFile), "setup.json")
-	resetFile = filepath.Join(filepath.Dir(machine.DefaultFile), "reset.json")
-)
+// setupFile holds the journal, in a directory that only root can write to.
+var setupFile = filepath.Join(filepath.Dir(machine.DefaultFile), "setup.json")
 
-// setupJournal marks an unfinished setup. It holds no secret.
-type setupJournal struct {
+// journal marks an unfinished setup. It holds no secret.
+type journal struct {
 	// Join is false on the machine that creates the cluster.
 	Join bool `json:"join"`
 	// Command is for an administrator who no longer knows it.
@@ -28,23 +25,24 @@ type setupJournal struct {
 }
 
 // readJournal returns nil if the file does not exist.
-func readJournal[T any](file string) (*T, error) {
-	text, err := os.ReadFile(file)
+func readJournal() (*journal, error) {
+	text, err := os.ReadFile(setupFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil //nolint:nilnil // no journal
 	} else if err != nil {
 		return nil, err
 	}
-	j := new(T)
+	j := &journal{}
 	if err := json.Unmarshal(text, j); err != nil {
-		return nil, fmt.Errorf("%s is damaged (%w): remove it", file, err)
+		return nil, fmt.Errorf("%s is damaged (%w): remove it", setupFile, err)
 	}
 	return j, nil
 }
 
-// writeJournal replaces a file atomically and durably.
-func writeJournal(file string, journal any) error {
-	text, err := json.MarshalIndent(journal, "", "  ")
+// write replaces the file atomically and durably.
+func (j *journal) write() error {
+	file := setupFile
+	text, err := json.MarshalIndent(j, "", "  ")
 	if err != nil {
 		return err
 	}

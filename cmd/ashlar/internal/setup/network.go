@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -156,8 +157,40 @@ func setAddresses(cfg *machine.Config, address string, portals []string) error {
 			cfg.Portals = append(cfg.Portals, portal)
 		}
 	}
+	cfg.Overrides, cfg.Disks = maps.Clone(cfg.Overrides), slices.Clone(cfg.Disks)
+	for role, keys := range cfg.Overrides {
+		cfg.Overrides[role] = moveKeys(keys, cfg.Address, address)
+	}
+	for n, d := range cfg.Disks {
+		cfg.Disks[n].Overrides = moveKeys(d.Overrides, cfg.Address, address)
+	}
+	if cfg.StandaloneEtcd {
+		cfg.Etcd = slices.Clone(cfg.Etcd)
+		for n := range cfg.Etcd {
+			cfg.Etcd[n] = moveHost(cfg.Etcd[n], cfg.Address, address)
+		}
+	}
 	cfg.Address = address
 	return nil
+}
+
+// moveKeys returns overrides in which a daemon's own addresses have moved from one host to another.
+func moveKeys(overrides map[string]any, from, to string) map[string]any {
+	overrides = maps.Clone(overrides)
+	for _, key := range []string{"listen", "advertise", "admin-listen"} {
+		if address, ok := overrides[key].(string); ok {
+			overrides[key] = moveHost(address, from, to)
+		}
+	}
+	return overrides
+}
+
+// moveHost replaces the host of a HOST:PORT if it is from.
+func moveHost(address, from, to string) string {
+	if host, port, err := net.SplitHostPort(address); err == nil && host == from {
+		return net.JoinHostPort(to, port)
+	}
+	return address
 }
 
 // portals returns the addresses at which hosts reach the machine.
@@ -195,7 +228,7 @@ func listen(ctx context.Context, ports []machine.Port) (release func(), err erro
 			return release, fmt.Errorf(`another program is listening on %s, the port for iSCSI: stop it ("ss -ltnp sport = :%s" names it), `+
 				"or choose another --portal", p.Address, port)
 		case errors.Is(err, syscall.EADDRINUSE):
-			return release, fmt.Errorf(`another program is listening on %s, which the %s needs: stop it ("ss -ltnp sport = :%s" names it)`,
+			return release, fmt.Errorf(`another program is listening on %s, which the daemon %s needs: stop it ("ss -ltnp sport = :%s" names it)`,
 				p.Address, p.Daemon, port)
 		case errors.Is(err, syscall.EADDRNOTAVAIL):
 			return release, fmt.Errorf("%s is not an address of this machine, which has %s: correct --portal or --address", host, listOwnAddresses())

@@ -44,7 +44,7 @@ func readCluster(ctx context.Context, admin metav1.AdminClient) (*clusterState, 
 func (r *run) awaitUse(ctx context.Context, admin metav1.AdminClient, cfg *machine.Config) (string, error) {
 	var c *clusterState
 	wait := func(ctx context.Context, check func() error) error {
-		return await(ctx, func() error {
+		return await(ctx, "the cluster", func() error {
 			next, err := readCluster(ctx, admin)
 			if err != nil {
 				return err

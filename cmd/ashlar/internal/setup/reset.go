@@ -1,10 +1,14 @@
 package setup
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
+	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/chunkserver"
@@ -14,12 +18,24 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// resetJournal is a reset that has passed its checks. It counts only once machine.yaml is gone: until then the machine
-// can run, and the checks are repeated.
-type resetJournal struct {
-	Config *machine.Config `json:"config"`
-	// Cluster is the id of the empty cluster that ends with this machine, or nil if the disks keep their data.
-	Cluster []byte `json:"cluster,omitempty"`
+// A reset commits by renaming machine.yaml. The new name says what becomes of the disks, so that an interrupted reset can
+// continue without the cluster. Until then the machine can run, and the checks are repeated.
+const (
+	resetKeeping = machine.DefaultFile + ".reset"
+	resetErasing = machine.DefaultFile + ".reset-with-disks"
+)
+
+// interruptedReset returns the file of an unfinished reset, or "".
+func interruptedReset() string {
+	if _, err := os.Stat(machine.DefaultFile); err == nil {
+		return ""
+	}
+	for _, file := range []string{resetKeeping, resetErasing} {
+		if _, err := os.Stat(file); err == nil {
+			return file
+		}
+	}
+	return ""
 }
 
 // Reset undoes the setup of a machine, if no data can be lost: the setup has not got as far as a certificate, the
@@ -34,17 +50,17 @@ func Reset(ctx context.Context, o *Options) error {
 	if err != nil {
 		return err
 	}
-	j, err := readJournal[resetJournal](resetFile)
+	file, cfg := interruptedReset(), cmp.Or(r.previous(), machine.Default())
 	switch {
-	case err != nil:
-		return err
-	case j == nil && r.current == nil && r.journal == nil:
+	case file != "":
+		cfg, err = machine.Load(file)
+	case r.current == nil && r.journal == nil:
 		return r.Print(&Result{Outcome: Unchanged})
-	case j == nil || r.current != nil:
-		j, err = r.checkReset(ctx)
+	default:
+		file, err = r.beginReset(ctx, cfg)
 	}
 	if err == nil {
-		err = r.reset(ctx, j)
+		err = r.reset(ctx, cfg, file)
 	}
 	if err != nil && ctx.Err() != nil {
 		return errors.New("the reset was interrupted: run the same command again")
@@ -52,14 +68,34 @@ func Reset(ctx context.Context, o *Options) error {
 	return err
 }
 
-func (r *run) checkReset(ctx context.Context) (*resetJournal, error) {
-	cfg := r.previous()
-	if cfg == nil {
-		cfg = machine.Default()
+// beginReset checks the reset, stops the service, and returns the new name of machine.yaml.
+func (r *run) beginReset(ctx context.Context, cfg *machine.Config) (file string, err error) {
+	erase, err := r.checkReset(ctx, cfg)
+	if err != nil {
+		return "", err
 	}
+	if file = resetKeeping; erase {
+		file = resetErasing
+	}
+	err = r.step(ctx, "Stopping the service", func(ctx context.Context) error { return r.service.Stop(ctx, cfg) })
+	if err != nil || r.current == nil {
+		return file, err
+	}
+	if err := os.Rename(machine.DefaultFile, file); err != nil {
+		return "", err
+	}
+	return file, syncDir(filepath.Dir(file))
+}
+
+// checkReset returns an error if a reset could lose data. erase means that an empty cluster ends with this machine.
+func (r *run) checkReset(ctx context.Context, cfg *machine.Config) (erase bool, err error) {
 	id := identity(cfg)
-	if id.Machine().ID == "" && r.journal != nil {
-		return &resetJournal{Config: cfg}, nil
+	used := slices.ContainsFunc(cfg.Disks, func(d machine.Disk) bool {
+		held, err := chunkserver.ReadDir(d.Dir)
+		return err != nil || held.ID != 0
+	})
+	if id.Machine().ID == "" && r.journal != nil && (r.journal.Join || !used) {
+		return false, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
 	defer cancel()
@@ -67,55 +103,47 @@ func (r *run) checkReset(ctx context.Context) (*resetJournal, error) {
 	metaservers := trust.MetaserverAddresses(id.Addresses())
 	switch {
 	case id.Machine().ID == "":
-		return nil, fmt.Errorf("this machine has no certificate, so it cannot check that its cluster holds no data: "+
+		return false, fmt.Errorf("this machine has no certificate, so it cannot check that its cluster holds no data: "+
 			"to discard it anyway, stop the service, and remove %s and the contents of %s", machine.DefaultFile, cfg.Dir)
 	case askMembership(ctx, cfg, metaservers) == removed:
-		return &resetJournal{Config: cfg}, nil
+		return false, nil
 	case !cfg.Has(trust.Metaserver) || r.current == nil:
-		return nil, remove
+		return false, remove
 	case !running(cfg):
-		return nil, fmt.Errorf(`the service must run to show that no data would be lost: start it with "%s"`, r.service.StartCommand())
+		return false, fmt.Errorf(`the service must run to show that no data would be lost: start it with "%s"`, r.service.StartCommand())
 	}
 	client, err := dialCluster(cfg)
 	if err != nil {
-		return nil, err
+		return false, err
 	}
 	defer client.Close() //nolint:errcheck // nothing to flush
 	machines, err := client.Trust().ListMachines(ctx, &metav1.ListMachinesRequest{})
 	if err != nil {
-		return nil, fmt.Errorf("cannot check that no data would be lost: %w", callError(err))
+		return false, fmt.Errorf("cannot check that no data would be lost: %w", callError(err))
 	}
 	s, err := client.Admin().ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("cannot check that no data would be lost: %w", callError(err))
+		return false, fmt.Errorf("cannot check that no data would be lost: %w", callError(err))
 	case len(machines.GetMachines()) > 1 || len(s.GetChunkservers()) > len(cfg.Disks):
-		return nil, remove
+		return false, remove
 	case s.GetVolumes()+s.GetDeletedVolumes() > 0:
-		return nil, fmt.Errorf("this machine is the only one of a cluster with volumes (%d, and %d in the trash), which a reset would destroy: "+
+		return false, fmt.Errorf("this machine is the only one of a cluster with volumes (%d, and %d in the trash), which a reset would destroy: "+
 			`if they are not needed, run "ashlar volume delete NAME --now" for each, after "ashlar volume undelete NAME" for those in the trash`,
 			s.GetVolumes(), s.GetDeletedVolumes())
 	}
-	return &resetJournal{Config: cfg, Cluster: id.State().GetClusterId()}, nil
+	return true, nil
 }
 
-func (r *run) reset(ctx context.Context, j *resetJournal) error {
-	cfg := j.Config
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	if err := writeJournal(resetFile, j); err != nil {
-		return err
-	}
-	if err := r.step(ctx, "Stopping the service", func(ctx context.Context) error { return r.leave(ctx, cfg) }); err != nil {
-		return err
-	}
+// reset deletes what setup has created. The identity goes after the disks, because it tells whose data they hold.
+func (r *run) reset(ctx context.Context, cfg *machine.Config, file string) error {
+	erase, cluster := file == resetErasing, identity(cfg).State().GetClusterId()
 	r.Note("Deleting the machine's keys and metadata")
 	result := &Result{Outcome: WasReset}
 	for _, d := range cfg.Disks {
 		switch held, err := chunkserver.ReadDir(d.Dir); {
 		case err == nil && held.ID == 0:
-		case err == nil && string(held.Cluster[:]) == string(j.Cluster):
+		case err == nil && erase && bytes.Equal(held.Cluster[:], cluster):
 			if err := chunkserver.EraseDir(d.Dir); err != nil {
 				return err
 			}
@@ -123,7 +151,7 @@ func (r *run) reset(ctx context.Context, j *resetJournal) error {
 			result.Next = append(result.Next, d.Dir+" keeps its data. Empty it before you use it in another cluster.")
 		}
 	}
-	if len(cfg.Etcd) > 0 && (j.Cluster != nil || r.journal != nil && !r.journal.Join) {
+	if len(cfg.Etcd) > 0 && (erase || r.journal != nil && !r.journal.Join) {
 		result.Next = append(result.Next, "The external etcd still has the cluster's keys. Delete them:",
 			"  etcdctl del --prefix "+new(metaserver.Default()).Prefix()+"/")
 	}
@@ -139,7 +167,7 @@ func (r *run) reset(ctx context.Context, j *resetJournal) error {
 	if err := removeFile(setupFile); err != nil {
 		return err
 	}
-	if err := removeFile(resetFile); err != nil {
+	if err := removeFile(file); err != nil {
 		return err
 	}
 	return r.Print(result)

@@ -265,5 +265,5 @@ func hostAdvice(before, after []string) []string {
 		text += " They have lost their paths through " + strings.Join(gone, " and ") + "."
 	}
 	return slices.Concat([]string{text + " On each Linux host, run:"}, lines,
-		[]string{`For Windows, ESXi and hosts with CHAP, "ashlar volume bind" prints the commands with the current portals.`})
+		[]string{`For Windows, ESXi or CHAP, repeat the host's "ashlar volume bind" with the same flags: it prints the commands for the current portals.`})
 }

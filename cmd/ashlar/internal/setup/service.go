@@ -12,11 +12,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/systemd"
+	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
 
 const (
@@ -134,7 +136,7 @@ func (s *Service) Stop(ctx context.Context, cfg *machine.Config) error {
 		}
 	}
 	signalled := false
-	return await(ctx, func() error {
+	return await(ctx, "the service", func() error {
 		state, err := machine.Status(cfg)
 		if err != nil || !state.Running {
 			return err
@@ -165,7 +167,7 @@ func AwaitDaemons(ctx context.Context, cfg *machine.Config) error {
 func awaitState(ctx context.Context, cfg *machine.Config, check func(*machine.State) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	return await(ctx, func() error {
+	return await(ctx, "the daemons", func() error {
 		state, err := machine.Status(cfg)
 		switch {
 		case err != nil:
@@ -185,8 +187,10 @@ func awaitState(ctx context.Context, cfg *machine.Config, check func(*machine.St
 }
 
 // await calls try until it succeeds. When ctx is done, it returns the last error that ctx has not caused.
-func await(ctx context.Context, try func() error) error {
+func await(ctx context.Context, what string, try func() error) error {
 	var last error
+	var shown atomic.Value
+	defer awaited.On(ctx, func(context.Context) string { text, _ := shown.Load().(string); return text })()
 	for {
 		err := try()
 		if err == nil {
@@ -194,6 +198,7 @@ func await(ctx context.Context, try func() error) error {
 		}
 		if last == nil || ctx.Err() == nil || errors.Is(err, errRemoved) {
 			last = err
+			shown.Store(what + ": " + err.Error())
 		}
 		select {
 		case <-ctx.Done():

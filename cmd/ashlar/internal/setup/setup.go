@@ -24,7 +24,7 @@ type run struct {
 	service *Service
 	// current is the content of machine.yaml, and journal that of setup.json. Each is nil without its file.
 	current *machine.Config
-	journal *setupJournal
+	journal *journal
 }
 
 // start reads the state of the machine. The caller holds the lock.
@@ -38,7 +38,7 @@ func start(ctx context.Context, o *Options) (r *run, err error) {
 	} else if err != nil {
 		return nil, err
 	}
-	r.journal, err = readJournal[setupJournal](setupFile)
+	r.journal, err = readJournal()
 	return r, err
 }
 
@@ -66,7 +66,7 @@ func (r *run) dispatch(ctx context.Context) error {
 	if err := r.pointToAdoption(); err != nil {
 		return err
 	}
-	if _, err := os.Stat(resetFile); err == nil && r.current == nil {
+	if interruptedReset() != "" {
 		return errors.New(`a reset of this machine was interrupted: finish it with "ashlar setup --reset", then run this command again`)
 	}
 	switch j := r.journal; {
@@ -113,8 +113,8 @@ func (r *run) apply(ctx context.Context, p *plan) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	j := &setupJournal{Join: r.Token != nil, Command: r.command(), Previous: r.previous()}
-	if err := writeJournal(setupFile, j); err != nil {
+	j := &journal{Join: r.Token != nil, Command: r.command(), Previous: r.previous()}
+	if err := j.write(); err != nil {
 		return fmt.Errorf("%w: make sure that the file system is writable and not full", err)
 	}
 	r.journal = j
