@@ -298,10 +298,10 @@ func TestSetupExternalEtcd(t *testing.T) {
 	s := newSite(t)
 	m1, m2, other := s.add("m1"), s.add("m2"), s.add("other")
 	etcd := "--disk /srv/d1 --etcd http://" + other.address + ":2379"
-	m1.refuses(etcd, "cannot use etcd", "connection refused")
-	m1.refuses("--disk /srv/d1 --etcd https://"+other.address+":2379 --etcd-ca /etc/missing.pem", "/etc/missing.pem")
+	m1.refuses(etcd, "cannot reach etcd", "connection refused")
 	other.run("printf 'listen: " + other.address + ":2379' >/run/etcd.yaml; setsid -f ashlar etcd --config /run/etcd.yaml >/var/log/etcd.log 2>&1 </dev/null")
 	eventually(t, "etcd", func() error { _, _, err := other.try("ss -Hltn sport = :2379 | grep ."); return err })
+	m1.refuses("--disk /srv/d1 --etcd https://"+other.address+":2379 --etcd-ca /etc/missing.pem", "/etc/missing.pem")
 	first := m1.setup(etcd, "created")
 	m2.refuses(etcd, "already holds the metadata of a cluster")
 	m2.refuses("--disk /srv/d1 --join "+first.Tokens[0], "add --etcd http://"+other.address+":2379")

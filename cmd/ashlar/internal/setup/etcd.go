@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -101,24 +104,36 @@ func (r *run) checkEtcd(ctx context.Context, p *plan) error {
 			return fmt.Errorf("--%s: the service cannot read %s: put the file into %s, and give it to the user ashlar", k.name, *k.value, filepath.Dir(machine.DefaultFile))
 		}
 	}
+	return e.check(ctx, p.cluster)
+}
+
+// check connects to etcd. It must hold the metadata of the cluster, or none if that is nil.
+func (e *ExternalEtcd) check(ctx context.Context, cluster *metav1.CheckJoinReply) error {
 	m := metaserver.Default()
 	m.Etcd, m.EtcdCA, m.EtcdCert, m.EtcdKey, m.EtcdUser, m.EtcdPasswordFile = e.Endpoints, e.CA, e.Cert, e.Key, e.User, e.PasswordFile
-	ctx, cancel := context.WithTimeout(ctx, min(r.Timeout, 2*dialMax))
+	var addresses []string
+	for _, endpoint := range e.Endpoints {
+		if u, err := url.Parse(endpoint); err == nil && u.Host != "" {
+			endpoint = u.Host
+		}
+		addresses = append(addresses, endpoint)
+	}
+	if errs := connectAll(ctx, "", addresses); !slices.Contains(errs, nil) {
+		return fmt.Errorf("cannot reach etcd at %s (%s): check that it is running, and check --etcd and the firewalls", strings.Join(addresses, ", "), reason(errs[0]))
+	}
+	if cluster != nil && slices.Equal(addresses, e.Endpoints) && e.CA+e.Cert == "" {
+		return nil // it may be "ashlar etcd", which accepts only machines that have joined
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*dialMax)
 	defer cancel()
 	switch used, err := m.HasMetadata(ctx); {
-	case err != nil && p.cluster != nil && !strings.Contains(e.Endpoints[0], "://"):
-		// "ashlar etcd" accepts only a machine that has joined.
-		if errs := connectAll(ctx, "", e.Endpoints); errs[0] == nil {
-			return nil
-		}
-		fallthrough
 	case err != nil:
-		return fmt.Errorf("cannot use etcd at %s (%w): check --etcd and the flags for its TLS files and user", strings.Join(e.Endpoints, ","), err)
-	case used && p.cluster == nil:
+		return fmt.Errorf("cannot use etcd at %s (%s): check --etcd and the flags for its TLS files and user", strings.Join(e.Endpoints, ","), reason(err))
+	case used && cluster == nil:
 		return fmt.Errorf("etcd already holds the metadata of a cluster: join that cluster with --join, or, if it is gone for good, delete the keys below %s/",
 			m.Prefix())
-	case !used && p.cluster != nil:
-		return fmt.Errorf("this etcd does not hold the cluster's metadata: use --etcd %s", strings.Join(external, ","))
+	case !used && cluster != nil:
+		return fmt.Errorf("this etcd does not hold the cluster's metadata: use --etcd %s", strings.Join(cluster.GetExternalEtcd(), ","))
 	}
 	return nil
 }
