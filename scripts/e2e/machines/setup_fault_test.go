@@ -38,9 +38,9 @@ func powerCut(m *machine, _ int) {
 	m.boot()
 }
 
-// interrupt runs a command, and applies a fault during the step that starts with the given line. It returns the
+// interrupt runs a command, and applies a fault during the first of the steps that it takes. It returns the
 // command's output. The output goes to a pipe that holds a single write, so the command cannot begin a further step.
-func (m *machine) interrupt(line, step string, f fault) string {
+func (m *machine) interrupt(line string, f fault, steps ...string) string {
 	m.t.Helper()
 	var fds [2]int
 	check(m.t, unix.Pipe2(fds[:], unix.O_DIRECT|unix.O_CLOEXEC))
@@ -58,9 +58,9 @@ func (m *machine) interrupt(line, step string, f fault) string {
 	for {
 		next := peek(m.t, fds[0])
 		if next == "" {
-			m.t.Fatalf("%s: %s has ended before %q:\n%s", m.name, line, step, output)
+			m.t.Fatalf("%s: %s has ended before %q:\n%s", m.name, line, steps, output)
 		}
-		if strings.HasPrefix(next, step) {
+		if slices.ContainsFunc(steps, func(step string) bool { return strings.HasPrefix(next, step) }) {
 			break
 		}
 		_, err := r.Read(make([]byte, os.Getpagesize()))
@@ -109,8 +109,9 @@ func TestFaultSetupInterrupted(t *testing.T) {
 				if name == "Ctrl-C" { // nothing is left to cancel once the result is being printed
 					steps = steps[:len(steps)-2]
 				}
-				for _, step := range steps {
-					if out := m.interrupt("ashlar setup "+flags, step, f); name == "Ctrl-C" && !strings.Contains(out, "run the same command again") {
+				for n, step := range steps { // the previous run may have completed this step before its signal arrived
+					t.Logf("%s: %q", m.name, step)
+					if out := m.interrupt("ashlar setup "+flags, f, steps[n:]...); name == "Ctrl-C" && !strings.Contains(out, "run the same command again") {
 						t.Fatalf("after Ctrl-C at %q:\n%s", step, out)
 					}
 				}
@@ -127,7 +128,7 @@ func TestFaultSetupInterrupted(t *testing.T) {
 			m2.boot()
 			m1.setup("--disk /srv/d1", "unchanged")
 			m2.setup(join, "unchanged")
-			m2.awaitHealthy()
+			m2.run("ashlar volume create w --size 1G --timeout 3m")
 			m1.checkMachines("m1", "m2")
 		})
 	}
@@ -152,7 +153,7 @@ func TestFaultSetupLosesCertificate(t *testing.T) {
 	s := newSite(t)
 	m1, m2 := s.add("m1"), s.add("m2")
 	const forget = "rm /var/lib/ashlar/identity/{machine.pem,trust.json,addresses.json}; sync /var/lib/ashlar/identity"
-	m1.interrupt("ashlar setup --disk /srv/d1", "Waiting for the daemons", kill9)
+	m1.interrupt("ashlar setup --disk /srv/d1", kill9, "Waiting for the daemons")
 	m1.run("mv /etc/ashlar/machine.yaml{,.off}; sync /etc/ashlar")
 	powerCut(m1, 0)
 	m1.run(forget + "; mv /etc/ashlar/machine.yaml{.off,}")
@@ -160,9 +161,9 @@ func TestFaultSetupLosesCertificate(t *testing.T) {
 	m1.checkAdmin(first)
 
 	join := "--disk /srv/d1 --join " + first.Tokens[0]
-	m2.interrupt("ashlar setup "+join, "Preparing disk", kill9)
+	m2.interrupt("ashlar setup "+join, kill9, "Preparing disk")
 	m2.run(forget)
-	m2.refuses("--disk /srv/d1", "unfinished", "--join TOKEN")
+	m2.refusesSetup("--disk /srv/d1", "unfinished", "--join TOKEN")
 	m2.setup(join, "joined")
 	m1.checkMachines("m1", "m2")
 }
@@ -172,9 +173,9 @@ func TestFaultResetInterrupted(t *testing.T) {
 	long(t)
 	m := newSite(t).add("m1")
 	for _, step := range []string{"Creating the cluster's keys", "Starting the service", "Creating the user"} {
-		m.interrupt("ashlar setup --disk /srv/d1", step, kill9)
-		m.interrupt("ashlar setup --reset", "Stopping the service", powerCut)
-		m.interrupt("ashlar setup --reset", "Deleting the machine's keys", kill9)
+		m.interrupt("ashlar setup --disk /srv/d1", kill9, step)
+		m.interrupt("ashlar setup --reset", powerCut, "Stopping the service")
+		m.interrupt("ashlar setup --reset", kill9, "Deleting the machine's keys")
 		m.run("ashlar setup --reset")
 		if left := m.run("ls -A /srv/d1; find /etc/ashlar /var/lib/ashlar -mindepth 1; ss -Hltn"); left != "lost+found\n" {
 			t.Errorf("after %q the reset has left %q", step, left)

@@ -53,8 +53,8 @@ func (m *machine) footprint() string {
 		ls -d /etc/ashlar /var/lib/ashlar{,/*} /var/log/ashlar /srv/* /srv/d1/{store,log}; grep -l ashlar /proc/[0-9]*/comm; } 2>/dev/null || true`)
 }
 
-// refuses checks that "ashlar setup" fails with one line that has all the texts, and changes nothing.
-func (m *machine) refuses(flags string, texts ...string) {
+// refusesSetup checks that "ashlar setup" fails with one line that has all the texts, and changes nothing.
+func (m *machine) refusesSetup(flags string, texts ...string) {
 	m.t.Helper()
 	before := m.footprint()
 	out, stderr, err := m.try("ashlar setup " + flags)
@@ -121,22 +121,22 @@ func TestSetupRefusals(t *testing.T) {
 	m1.checkAdmin(first)
 	join := "--disk /srv/d1 --join " + first.Tokens[0]
 
-	m2.refuses("--join "+first.Tokens[0], "--disk DIR")
-	m2.refuses(join[:len(join)-5], "copy all of it")
-	m2.refuses("--disk /srv/d1 --join "+m1.run("ashlar user create anna --role admin"), "for a user", "ashlar machine token")
-	m2.refuses(join+" --name m1", "--name", "ashlar machine remove m1")
-	m2.refuses(join+" --address "+s.address(77), "not an address of this machine, which has "+m2.address)
-	m2.refuses(join+" --portal "+s.address(77), "not an address of this machine", "--portal")
-	m2.refuses(join+" --meta "+s.address(100)+":7400", "cannot reach the cluster at "+s.address(100), "connection refused")
-	m2.refuses(join+" --etcd http://"+m1.address+":2379", "leave out --etcd")
-	m2.refuses(join+" --disk /etc", "holds other data")
+	m2.refusesSetup("--join "+first.Tokens[0], "--disk DIR")
+	m2.refusesSetup(join[:len(join)-5], "copy all of it")
+	m2.refusesSetup("--disk /srv/d1 --join "+m1.run("ashlar user create anna --role admin"), "for a user", "ashlar machine token")
+	m2.refusesSetup(join+" --name m1", "--name", "ashlar machine remove m1")
+	m2.refusesSetup(join+" --address "+s.address(77), "not an address of this machine, which has "+m2.address)
+	m2.refusesSetup(join+" --portal "+s.address(77), "not an address of this machine", "--portal")
+	m2.refusesSetup(join+" --meta "+s.address(100)+":7400", "cannot reach the cluster at "+s.address(100), "connection refused")
+	m2.refusesSetup(join+" --etcd http://"+m1.address+":2379", "leave out --etcd")
+	m2.refusesSetup(join+" --disk /etc", "holds other data")
 	release := m2.occupy(7500)
-	m2.refuses(join, m2.address+":7500", "stop it")
+	m2.refusesSetup(join, m2.address+":7500", "stop it")
 	release()
 	m2.run("ip address add " + s.address(50) + "/24 dev eth0")
-	m2.refuses("--disk /srv/d1", "several addresses", "--address")
+	m2.refusesSetup("--disk /srv/d1", "several addresses", "--address")
 	m2.run("mkdir -p /var/lib/ashlar/metaserver/copies")
-	m2.refuses(join, "ashlar setup --adopt")
+	m2.refusesSetup(join, "ashlar setup --adopt")
 	m2.run("rm -r /var/lib/ashlar")
 	if _, stderr, _ := m2.try("setpriv --reuid 65534 /proc/self/fd/3 setup --disk /srv/d1 3<$(command -v ashlar)"); !strings.Contains(stderr, "run it as root") {
 		t.Errorf("as another user: %s", stderr)
@@ -147,7 +147,7 @@ func TestSetupRefusals(t *testing.T) {
 		}
 		return nil
 	})
-	m2.refuses("--disk /srv/d1 --join "+expired, "expired", "ashlar machine token")
+	m2.refusesSetup("--disk /srv/d1 --join "+expired, "expired", "ashlar machine token")
 
 	if r := m2.setup(join, "joined"); !strings.HasPrefix(r.Redundancy, "none") || r.Password != "" {
 		t.Errorf("the second machine reports %+v", r)
@@ -159,9 +159,9 @@ func TestSetupRefusals(t *testing.T) {
 		}
 	}
 	m1.run("mkdir /srv/d2")
-	m1.refuses("--disk /srv/d2", "ashlar machine disk add /srv/d2")
-	m1.refuses("--zone other", "already set up in the zone m1")
-	m2.refuses("--reset", "ashlar machine remove m2")
+	m1.refusesSetup("--disk /srv/d2", "ashlar machine disk add /srv/d2")
+	m1.refusesSetup("--zone other", "already set up in the zone m1")
+	m2.refusesSetup("--reset", "ashlar machine remove m2")
 }
 
 // TestSetupNetwork: setup finds a firewall in either direction, and a metaserver that does not respond.
@@ -180,11 +180,11 @@ func TestSetupNetwork(t *testing.T) {
 	} {
 		m2.run("nft 'flush ruleset; add table ip t; add chain ip t in { type filter hook input priority 0; }; " +
 			"add chain ip t out { type filter hook output priority 0; }; add rule ip t " + rule + " drop'")
-		m2.refuses(join, text)
+		m2.refusesSetup(join, text)
 	}
 	m2.run("nft flush ruleset; ip address flush dev eth0")
-	m2.refuses(join, "cannot reach the cluster", "network is unreachable")
-	m2.refuses("--disk /srv/d1", "no network address")
+	m2.refusesSetup(join, "cannot reach the cluster", "network is unreachable")
+	m2.refusesSetup("--disk /srv/d1", "no network address")
 }
 
 // TestSetupForgottenJoin: a machine that has created a second cluster finds its way back, unless that has a volume.
@@ -194,12 +194,12 @@ func TestSetupForgottenJoin(t *testing.T) {
 	m1, m2, m3 := s.add("m1"), s.add("m2"), s.add("m3")
 	join := "--disk /srv/d1 --join " + m1.setup("--disk /srv/d1", "created").Tokens[0]
 	other := m2.setup("--disk /srv/d1", "created")
-	m3.refuses("--disk /srv/d1 --meta "+m1.address+":7400 --join "+other.Tokens[0], "does not belong to the cluster of this token")
-	m2.refuses(join, "another cluster", "ashlar setup --reset")
+	m3.refusesSetup("--disk /srv/d1 --meta "+m1.address+":7400 --join "+other.Tokens[0], "does not belong to the cluster of this token")
+	m2.refusesSetup(join, "another cluster", "ashlar setup --reset")
 	m2.run("ashlar volume create v --size 1G")
-	m2.refuses("--reset", "volumes (1, and 0 in the trash)")
+	m2.refusesSetup("--reset", "volumes (1, and 0 in the trash)")
 	m2.run("ashlar volume delete v")
-	m2.refuses("--reset", "volumes (0, and 1 in the trash)")
+	m2.refusesSetup("--reset", "volumes (0, and 1 in the trash)")
 	m2.run("ashlar volume undelete v && ashlar volume delete v --now; touch /srv/d1/notes")
 	eventually(t, "an empty trash", func() error { _, _, err := m2.try("ashlar setup --reset"); return err })
 	if left := m2.run("ls -A /srv/d1; find /etc/ashlar /var/lib/ashlar -mindepth 1; rm /srv/d1/notes"); left != "lost+found\nnotes\n" {
@@ -207,7 +207,7 @@ func TestSetupForgottenJoin(t *testing.T) {
 	}
 	m2.setup("--reset", "unchanged")
 	m2.setup(join, "joined")
-	m3.refuses(join, "already used", "ashlar machine token")
+	m3.refusesSetup(join, "already used", "ashlar machine token")
 }
 
 // TestSetupAfterRemoval: a removed machine joins again with its disks, and a new machine takes the name of a dead one.
@@ -223,7 +223,7 @@ func TestSetupAfterRemoval(t *testing.T) {
 	m1.awaitHealthy()
 	m1.run("ashlar machine remove m3")
 	eventually(t, "the end of the daemons", func() error { _, _, err := m3.try("! ss -Hltn | grep ."); return err })
-	m3.refuses("--disk /srv/d1", "was removed", "ashlar machine token")
+	m3.refusesSetup("--disk /srv/d1", "was removed", "ashlar machine token")
 	identity := m3.run("cksum /srv/d1/CHUNKSERVER")
 	m3.setup("--join "+m1.newToken(""), "joined") // its replicas had nowhere to go
 	if m1.awaitHealthy(); m3.run("cksum /srv/d1/CHUNKSERVER") != identity {
@@ -232,7 +232,7 @@ func TestSetupAfterRemoval(t *testing.T) {
 
 	cutPower(m3)
 	m4, join := s.add("m3"), "--disk /srv/d1 --join "+m1.newToken("")
-	m4.refuses(join, "ashlar machine remove m3")
+	m4.refusesSetup(join, "ashlar machine remove m3")
 	m1.run("ashlar machine remove m3")
 	m4.setup(join, "joined")
 	eventually(t, "the removal of the chunkserver", func() error { _, _, err := m1.try("! ashlar chunkserver show 3"); return err })
@@ -243,7 +243,7 @@ func TestSetupAfterRemoval(t *testing.T) {
 		return err
 	})
 	join = "--name m5 --zone m5 --join " + m1.newToken("")
-	m3.refuses(join, "outdated data of chunkserver 3", "--erase")
+	m3.refusesSetup(join, "outdated data of chunkserver 3", "--erase")
 	m3.setup(join+" --erase", "joined")
 	m1.awaitHealthy()
 	m1.run("ashlar machine remove m5")
@@ -259,7 +259,7 @@ func TestSetupAddress(t *testing.T) {
 	m1, m2, m3 := s.add("m1"), s.add("m2"), s.add("m3")
 	m1.setup("--disk /srv/d1 --portal "+m1.address+":3261", "created")
 	old, next := m1.address, s.address(11)
-	m1.refuses("--address "+next, "not an address of this machine", "--force")
+	m1.refusesSetup("--address "+next, "not an address of this machine", "--force")
 	m1.setup("--force --address "+next, "moved")
 	m1.setAddress(next)
 	m1.awaitHealthy()
@@ -272,8 +272,8 @@ func TestSetupAddress(t *testing.T) {
 	m2.setup("--disk /srv/d1 --join "+m1.newToken(""), "joined")
 	m3.setup("--disk /srv/d1 --join "+m1.newToken(""), "joined")
 	m1.awaitHealthy()
-	m2.refuses("--force --address "+m1.address, "the address of machine m1")
-	m2.refuses("--peer m9="+next, "the other machines are m1, m3")
+	m2.refusesSetup("--force --address "+m1.address, "the address of machine m1")
+	m2.refusesSetup("--peer m9="+next, "the other machines are m1, m3")
 	m2.run("ip address add " + s.address(12) + "/24 dev eth0")
 	m2.setup("--address "+s.address(12), "moved")
 
@@ -298,13 +298,13 @@ func TestSetupExternalEtcd(t *testing.T) {
 	s := newSite(t)
 	m1, m2, other := s.add("m1"), s.add("m2"), s.add("other")
 	etcd := "--disk /srv/d1 --etcd http://" + other.address + ":2379"
-	m1.refuses(etcd, "cannot reach etcd", "connection refused")
+	m1.refusesSetup(etcd, "cannot reach etcd", "connection refused")
 	other.run("printf 'listen: " + other.address + ":2379' >/run/etcd.yaml; setsid -f ashlar etcd --config /run/etcd.yaml >/var/log/etcd.log 2>&1 </dev/null")
 	eventually(t, "etcd", func() error { _, _, err := other.try("ss -Hltn sport = :2379 | grep ."); return err })
-	m1.refuses("--disk /srv/d1 --etcd https://"+other.address+":2379 --etcd-ca /etc/missing.pem", "/etc/missing.pem")
+	m1.refusesSetup("--disk /srv/d1 --etcd https://"+other.address+":2379 --etcd-ca /etc/missing.pem", "/etc/missing.pem")
 	first := m1.setup(etcd, "created")
-	m2.refuses(etcd, "already holds the metadata of a cluster")
-	m2.refuses("--disk /srv/d1 --join "+first.Tokens[0], "add --etcd http://"+other.address+":2379")
+	m2.refusesSetup(etcd, "already holds the metadata of a cluster")
+	m2.refusesSetup("--disk /srv/d1 --join "+first.Tokens[0], "add --etcd http://"+other.address+":2379")
 	m2.run(first.Commands[0] + " --disk /srv/d1")
 	m2.run("ashlar volume create v --size 1G; test ! -e /var/lib/ashlar/etcd")
 }

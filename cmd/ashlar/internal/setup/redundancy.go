@@ -1,7 +1,6 @@
 package setup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,7 +43,7 @@ func readCluster(ctx context.Context, admin metav1.AdminClient) (*clusterState, 
 func (r *run) awaitUse(ctx context.Context, admin metav1.AdminClient, cfg *machine.Config) (string, error) {
 	var c *clusterState
 	wait := func(ctx context.Context, check func() error) error {
-		return await(ctx, "the cluster", func() error {
+		return await(ctx, func() error {
 			next, err := readCluster(ctx, admin)
 			if err != nil {
 				return err
@@ -77,7 +76,7 @@ func (c *clusterState) uses(cfg *machine.Config, isNew bool) error {
 	}
 	due := func(p *metav1.Pool) bool { return p.GetCopysets() == 0 && len(p.GetZones()) >= int(p.GetReplicas()) }
 	if isNew && (c.status.GetCopysetsWithoutQuorum() > 0 || slices.ContainsFunc(c.pools, due)) {
-		return errors.New("the cluster is not ready for volumes: " + cmp.Or(strings.Join(c.status.GetProblems(), " "), "it has no copysets"))
+		return errors.New("the copysets are not ready for volumes: ashlar cluster status says why")
 	}
 	return nil
 }

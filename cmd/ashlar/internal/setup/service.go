@@ -26,6 +26,8 @@ const (
 	logFile = "/var/log/ashlar/machine.log"
 	// pollEvery is the interval at which a condition is checked again.
 	pollEvery = 100 * time.Millisecond
+	// usualWait is how long a wait lasts before its reason is shown. Until then, the reasons are those of a normal start.
+	usualWait = 15 * time.Second
 )
 
 // Owner is the user and the group that the service runs as.
@@ -136,7 +138,7 @@ func (s *Service) Stop(ctx context.Context, cfg *machine.Config) error {
 		}
 	}
 	signalled := false
-	return await(ctx, "the service", func() error {
+	return await(ctx, func() error {
 		state, err := machine.Status(cfg)
 		if err != nil || !state.Running {
 			return err
@@ -167,7 +169,7 @@ func AwaitDaemons(ctx context.Context, cfg *machine.Config) error {
 func awaitState(ctx context.Context, cfg *machine.Config, check func(*machine.State) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	return await(ctx, "the daemons", func() error {
+	return await(ctx, func() error {
 		state, err := machine.Status(cfg)
 		switch {
 		case err != nil:
@@ -187,10 +189,12 @@ func awaitState(ctx context.Context, cfg *machine.Config, check func(*machine.St
 }
 
 // await calls try until it succeeds. When ctx is done, it returns the last error that ctx has not caused.
-func await(ctx context.Context, what string, try func() error) error {
+func await(ctx context.Context, try func() error) error {
 	var last error
 	var shown atomic.Value
-	defer awaited.On(ctx, func(context.Context) string { text, _ := shown.Load().(string); return text })()
+	began := time.Now()
+	shown.Store("")
+	defer awaited.On(ctx, func(context.Context) string { return shown.Load().(string) })()
 	for {
 		err := try()
 		if err == nil {
@@ -198,7 +202,9 @@ func await(ctx context.Context, what string, try func() error) error {
 		}
 		if last == nil || ctx.Err() == nil || errors.Is(err, errRemoved) {
 			last = err
-			shown.Store(what + ": " + err.Error())
+		}
+		if time.Since(began) > usualWait {
+			shown.Store("a problem to clear: " + last.Error())
 		}
 		select {
 		case <-ctx.Done():
