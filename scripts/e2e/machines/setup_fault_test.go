@@ -119,7 +119,7 @@ func TestFaultSetupInterrupted(t *testing.T) {
 			interruptAll(m1, "--disk /srv/d1", stepsOfFirst)
 			first := m1.setup("--disk /srv/d1", "created")
 			m1.checkAdmin(first)
-			m1.run("ashlar volume create v --size 1G")
+			m1.run("ashlar volume create v --size 1G --timeout 3m")
 			join := "--disk /srv/d1 --join " + first.Tokens[0]
 			interruptAll(m2, join, stepsOfJoin)
 			m2.setup(join, "joined")

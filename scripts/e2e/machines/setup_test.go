@@ -43,7 +43,7 @@ func (m *machine) setup(flags, outcome string) (r setupResult) {
 
 func (m *machine) newToken(flags string) string {
 	m.t.Helper()
-	return strings.TrimSpace(m.run("ashlar machine token " + flags))
+	return strings.TrimSpace(m.run("ashlar machine token --timeout 3m " + flags))
 }
 
 // footprint describes what setup changes on a machine. It leaves out what running daemons change.
@@ -117,7 +117,7 @@ func TestSetupRefusals(t *testing.T) {
 	m1, m2 := s.add("m1"), s.add("m2")
 	first := m1.setup("--disk /srv/d1", "created")
 	expired := m1.newToken("--expires 1s")
-	m1.run("ashlar volume create v --size 1G")
+	m1.run("ashlar volume create v --size 1G --timeout 3m")
 	m1.checkAdmin(first)
 	join := "--disk /srv/d1 --join " + first.Tokens[0]
 
@@ -196,7 +196,7 @@ func TestSetupForgottenJoin(t *testing.T) {
 	other := m2.setup("--disk /srv/d1", "created")
 	m3.refusesSetup("--disk /srv/d1 --meta "+m1.address+":7400 --join "+other.Tokens[0], "does not belong to the cluster of this token")
 	m2.refusesSetup(join, "another cluster", "ashlar setup --reset")
-	m2.run("ashlar volume create v --size 1G")
+	m2.run("ashlar volume create v --size 1G --timeout 3m")
 	m2.refusesSetup("--reset", "volumes (1, and 0 in the trash)")
 	m2.run("ashlar volume delete v")
 	m2.refusesSetup("--reset", "volumes (0, and 1 in the trash)")
@@ -221,7 +221,7 @@ func TestSetupAfterRemoval(t *testing.T) {
 		t.Errorf("with three machines the redundancy is %q", r.Redundancy)
 	}
 	m1.awaitHealthy()
-	m1.run("ashlar machine remove m3")
+	m1.run("ashlar machine remove m3 --timeout 3m")
 	eventually(t, "the end of the daemons", func() error { _, _, err := m3.try("! ss -Hltn | grep ."); return err })
 	m3.refusesSetup("--disk /srv/d1", "was removed", "ashlar machine token")
 	identity := m3.run("cksum /srv/d1/CHUNKSERVER")
@@ -233,7 +233,7 @@ func TestSetupAfterRemoval(t *testing.T) {
 	cutPower(m3)
 	m4, join := s.add("m3"), "--disk /srv/d1 --join "+m1.newToken("")
 	m4.refusesSetup(join, "ashlar machine remove m3")
-	m1.run("ashlar machine remove m3")
+	m1.run("ashlar machine remove m3 --timeout 3m")
 	m4.setup(join, "joined")
 	eventually(t, "the removal of the chunkserver", func() error { _, _, err := m1.try("! ashlar chunkserver show 3"); return err })
 
@@ -246,7 +246,7 @@ func TestSetupAfterRemoval(t *testing.T) {
 	m3.refusesSetup(join, "outdated data of chunkserver 3", "--erase")
 	m3.setup(join+" --erase", "joined")
 	m1.awaitHealthy()
-	m1.run("ashlar machine remove m5")
+	m1.run("ashlar machine remove m5 --timeout 3m")
 	if r := m3.setup("--reset", "reset"); len(r.Next) != 1 || m3.run("ls -d /srv/d1/store") == "" {
 		t.Errorf("the reset of a removed machine: %+v", r)
 	}
@@ -286,7 +286,7 @@ func TestSetupAddress(t *testing.T) {
 		m.setup("--address "+m.address+peers, "moved")
 	}
 	m3.awaitHealthy()
-	m2.run("ashlar volume create v --size 1G")
+	m2.run("ashlar volume create v --size 1G --timeout 3m")
 	if list := m1.run("ashlar gateway list"); !strings.Contains(list, m1.address+":3261") || !strings.Contains(list, m3.address+":3260") {
 		t.Errorf("the gateways are\n%s", list)
 	}
@@ -306,7 +306,7 @@ func TestSetupExternalEtcd(t *testing.T) {
 	m2.refusesSetup(etcd, "already holds the metadata of a cluster")
 	m2.refusesSetup("--disk /srv/d1 --join "+first.Tokens[0], "add --etcd http://"+other.address+":2379")
 	m2.run(first.Commands[0] + " --disk /srv/d1")
-	m2.run("ashlar volume create v --size 1G; test ! -e /var/lib/ashlar/etcd")
+	m2.run("ashlar volume create v --size 1G --timeout 3m; test ! -e /var/lib/ashlar/etcd")
 }
 
 // onTerminal runs a command line with a terminal on which the answers are typed, and returns what that has shown.

@@ -28,7 +28,7 @@ func TestSetupFlags(t *testing.T) {
 		var f setupFlags
 		flags := pflag.NewFlagSet("setup", pflag.ContinueOnError)
 		f.add(flags, &o)
-		err := cmp.Or(flags.Parse(strings.Fields(line)), checkSetupFlags(flags, &o, f.reset), f.readToken(t.Context(), &o, strings.NewReader("")))
+		err := cmp.Or(flags.Parse(strings.Fields(line)), checkSetupFlags(flags, &o), f.readToken(t.Context(), &o, strings.NewReader("")))
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", line, err, want)
 		}
