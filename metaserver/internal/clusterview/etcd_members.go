@@ -26,7 +26,7 @@ func (p *problems) etcdMemberProblems(v *etcdmembers.View) {
 			continue
 		}
 		name := cmp.Or(m.MachineName, "an unknown machine")
-		a := alarm.EtcdSilent.Raise(alarm.With{"address": m.Address, "member": fmt.Sprintf("on %s (%s)", name, cmp.Or(m.Address, m.Name))}).On(m.MachineName)
+		a := alarm.EtcdSilent.Raise(alarm.With{"member": fmt.Sprintf("on %s (%s)", name, cmp.Or(m.Address, m.Name))}).On(m.MachineName)
 		switch {
 		case m.Gone:
 			a = a.WithRemedy("The cluster replaces this member by itself, as soon as that leaves a quorum.")

@@ -84,7 +84,7 @@ func (p *problems) controlProblems() {
 		switch {
 		case m.Silent && p.m.EtcdMembers != nil:
 		case m.Silent:
-			p.raise(alarm.EtcdSilent, alarm.With{"address": m.Endpoint, "member": "at " + m.Endpoint})
+			p.out = append(p.out, alarm.EtcdSilent.Raise(alarm.With{"member": "at " + m.Endpoint}).On(p.machineAt(m.Endpoint).GetName()))
 		case p.m.EtcdFull || m.Full() >= etcdUrgent:
 			p.raise(alarm.EtcdFilling, alarm.With{"address": m.Endpoint, "size": m.Size >> 20, "used": m.InUse >> 20, "quota": m.Quota >> 20})
 		}

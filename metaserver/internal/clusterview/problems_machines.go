@@ -178,7 +178,7 @@ func (p *View) startAll(ids []layout.ChunkserverID) (out []string) {
 	return out
 }
 
-// nameMachines names the machine in each alarm about a chunkserver or an etcd member. The alarm about degraded copysets
+// nameMachines names the machine in each alarm about a chunkserver. The alarm about degraded copysets
 // gets a machine that is down, if such machines are its only cause.
 func (p *problems) nameMachines() {
 	for i, a := range p.out {
@@ -186,8 +186,6 @@ func (p *problems) nameMachines() {
 		switch id, ok := a.With["chunkserver"].(layout.ChunkserverID); {
 		case ok:
 			m = p.MachineOf(id)
-		case a.Kind == alarm.EtcdSilent && p.m.EtcdMembers == nil:
-			m = p.machineAt(fmt.Sprint(a.With["address"]))
 		case a.Kind == alarm.Degraded:
 			m = p.degradedBy()
 		}
