@@ -74,6 +74,10 @@ func addEtcdMembers(out *metav1.ClusterStatusReply, v *etcdmembers.View) {
 		out.Etcd = append(out.Etcd, e)
 	}
 	slices.SortFunc(out.Etcd, func(a, b *metav1.EtcdMember) int { return cmp.Compare(a.GetMachineName(), b.GetMachineName()) })
+	if !v.Recovered.IsZero() {
+		out.Notes = append(out.Notes, fmt.Sprintf("Etcd was recovered on %s UTC. Changes made just before, or by members that were cut off, may be missing: "+
+			"see ashlar cluster audit for the last ones that it has.", v.Recovered.UTC().Format(time.DateTime)))
+	}
 	if v.Machines <= 1 {
 		out.Notes = append(out.Notes, "The metadata is on one machine only. It survives the loss of a machine once the cluster has three: ashlar machine token.")
 	}

@@ -52,6 +52,8 @@ type View struct {
 	Pair time.Duration
 	// Machines is the number of registered machines.
 	Machines int
+	// Recovered is when etcd was forced into a new cluster, if that was within the last week. Otherwise it is zero.
+	Recovered time.Time
 }
 
 // Action is the kind of a Step.

@@ -15,6 +15,8 @@ const (
 	// unknownMax is how long a member may be down if its machine is neither registered nor removed, as after a
 	// metadata restore. No administrator could remove that machine.
 	unknownMax = 2 * time.Minute
+	// recoveredShown is how long a recovery is reported.
+	recoveredShown = 7 * 24 * time.Hour
 )
 
 // Machine is a registered machine.
@@ -102,6 +104,9 @@ func (b *observer) view(o *observation) *View {
 		b.pair = time.Time{}
 	} else {
 		v.Pair = o.now.Sub(b.pair)
+	}
+	if at := time.UnixMilli(o.leader().GetGeneration()); o.leader().GetGeneration() > 0 && o.now.Sub(at).Abs() < recoveredShown {
+		v.Recovered = at
 	}
 	v.Spares = o.spares(v)
 	slices.SortStableFunc(v.Spares, func(x, y Spare) int { return b.failed[x.Machine].Compare(b.failed[y.Machine]) })
