@@ -117,9 +117,14 @@ func (d *Daemon) Run(ctx context.Context) (err error) {
 	defer cancel()
 	wg.Go(func() { d.peers.run(ctx) })
 	if err = d.loop(ctx); errors.Is(err, ErrFatal) {
-		return fmt.Errorf("%w. If %s is damaged and the other members have a quorum, remove it: this machine then gets a new member", err, d.o.Dir)
+		return d.ifDamaged(err)
 	}
 	return errors.Join(err, d.stopEtcd()) // first, because a leader needs its peers to hand over
+}
+
+// ifDamaged adds the remedy for a damaged directory to an error of etcd.
+func (d *Daemon) ifDamaged(err error) error {
+	return fmt.Errorf("%w. If %s is damaged and the other members have a quorum, remove it: this machine then gets a new member", err, d.o.Dir)
 }
 
 func (d *Daemon) loop(ctx context.Context) error {
@@ -225,13 +230,15 @@ func (d *Daemon) startEtcd() error {
 		return fmt.Errorf("the raft log in %s has been removed", d.dir.join(memberDir))
 	}
 	e, err := startEtcd(cfg, d.fatal)
-	if err != nil && !errors.Is(err, ErrFatal) && !HasData(d.o.Dir) {
+	switch {
+	case errors.Is(err, ErrFatal):
+		return err
+	case err != nil && HasData(d.o.Dir):
+		return d.ifDamaged(err)
+	case err != nil:
 		d.o.Log.Warn("cannot join the other members yet", zap.Error(err))
 		d.notBefore = time.Now().Add(joinPause)
 		return nil
-	}
-	if err != nil {
-		return fmt.Errorf("start in %s: %w", d.o.Dir, err)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

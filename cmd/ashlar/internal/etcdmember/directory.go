@@ -93,8 +93,8 @@ func (d directory) load() (*metav1.EtcdState, error) {
 		return nil, fmt.Errorf("%s is damaged: remove this file", path)
 	}
 	switch {
-	case s.GetPhase() == etcdwire.Member && !HasData(d.path):
-		return d.reset("its raft log is missing")
+	case s.GetPhase() == etcdwire.Member && (!HasData(d.path) || !exists(d.join(memberDir, "snap", "db"))):
+		return d.reset("its raft log or its database is missing")
 	case s.GetPhase() != etcdwire.Member && HasData(d.path):
 		return d.reset("it was interrupted while it joined")
 	}
