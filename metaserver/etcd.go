@@ -2,8 +2,11 @@ package metaserver
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
@@ -18,6 +21,21 @@ func (t *term) newEtcdMembers(valid func() bool) *etcdmembers.Controller {
 		Etcd: t.s.etcd, Identity: t.s.o.Identity, Log: t.s.log, Valid: valid, Machines: t.etcdMachines,
 		Removed: func(machine string) bool { return t.credentials.State().HasRemoved(machine) },
 	})
+}
+
+// checkEtcd ends the term if the built-in etcd was forced into a new cluster, so that the next term recovers.
+func (t *term) checkEtcd(ctx context.Context) error {
+	if !t.s.cfg.BuiltinEtcd && !t.s.etcd.Builtin() {
+		return nil
+	}
+	var r *clientv3.GetResponse
+	if err := t.s.etcd.Do(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
+		r, err = c.Get(ctx, t.s.prefix(), clientv3.WithCountOnly())
+		return err
+	}); err != nil {
+		return err
+	}
+	return t.history.CheckEtcd(ctx, r.Header.GetClusterId())
 }
 
 // etcdMachines returns the registered machines, oldest first.

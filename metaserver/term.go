@@ -81,6 +81,9 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 		return cmp.Or(t.s.adopt(ctx, store, err), err)
 	}
 	t.history.SetCluster(t.topology.Cluster())
+	if err := t.checkEtcd(ctx); err != nil {
+		return err
+	}
 	sealer, err := t.s.sealer()
 	if err != nil {
 		return &blocker{text: err.Error()}

@@ -74,6 +74,8 @@ type numbersRecord struct {
 	Since uint64 `json:"since,omitempty"`
 	// RecoveredUnixMs are the most recent times at which stale metadata was detected, at most recoveriesMax.
 	RecoveredUnixMs []int64 `json:"settled_unix_ms,omitempty"`
+	// Etcd is the cluster id of the built-in etcd in the last term, or 0.
+	Etcd uint64 `json:"etcd,omitempty"`
 }
 
 // PendingRecovery records that the metadata may be older than the cluster, so the next term must recover.
@@ -263,6 +265,26 @@ func (h *History) CheckAccess(ctx context.Context, v layout.VolumeID, seen, reco
 		return nil
 	}
 	return h.lost(ctx, PendingRecovery{Cause: fmt.Sprintf("access generation %d of volume %d was seen, but the stored one is %d", seen, v, recorded)})
+}
+
+// CheckEtcd records the cluster id of the built-in etcd. Another id than in the last term means that etcd was forced
+// into a new cluster. The nodes with the marks of the lost history may be down together with the lost members, so that
+// alone is a *StaleError. It must be called before the term serves.
+func (h *History) CheckEtcd(ctx context.Context, id uint64) error {
+	if id == h.numbers.Etcd {
+		return nil
+	}
+	const cause = "etcd was forced into a new cluster"
+	forced := h.numbers.Etcd != 0 && h.recovery == nil
+	h.numbers.Etcd = id
+	var b metastore.Batch
+	if b.Put(historyTable, numbersKey, h.numbers); forced {
+		b.Put(historyTable, recoveryKey, PendingRecovery{Cause: cause, Term: h.own.Number})
+	}
+	if err := h.store.Commit(ctx, &b); err != nil || !forced {
+		return err
+	}
+	return &StaleError{Cause: cause}
 }
 
 // lost makes the next term recover, and returns a *StaleError.

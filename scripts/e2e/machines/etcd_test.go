@@ -116,10 +116,11 @@ func TestFaultEtcdRecovery(t *testing.T) {
 	h.verify("the loss of m3")
 	cutPower(m1, m2)
 	m3.boot()
-	m3.awaitOutput("ashlar cluster status", `bring back at least 1 of the machines m1, m2\..* run ashlar cluster recover-etcd as root on m3`)
+	m3.awaitOutput("ashlar cluster status --timeout 5s", `bring back at least 1 of the machines m1, m2\..* run ashlar cluster recover-etcd as root on m3`)
 	m3.awaitOutput("ashlar cluster recover-etcd", "are lost(.|\n)*nothing was changed")
 	m3.run("ashlar cluster recover-etcd --yes")
 	m3.awaitEtcd("m3")
+	m3.run("grep -q 'raising ids and fencing numbers' /var/log/boot.log") // although no chunkserver here has seen the lost volume
 	m1.boot()
 	m2.boot()
 	m2.awaitEtcd("m1 m2 m3")
@@ -134,9 +135,9 @@ func TestFaultEtcdRecovery(t *testing.T) {
 	for _, m := range []*machine{m1, m2, m3} {
 		m.run("mv /var/lib/ashlar/etcd /var/lib/lost-etcd")
 	}
-	m1.awaitOutput("ashlar cluster status", "no etcd member responds.*recover-etcd --empty")
+	m1.awaitOutput("ashlar cluster status --timeout 5s", "no etcd member responds.*recover-etcd --empty")
 	m1.run("ashlar cluster recover-etcd --empty --yes")
-	m1.awaitOutput("ashlar cluster status", "ashlar cluster restore FILE")
+	m1.awaitOutput("ashlar cluster status --timeout 5s", "ashlar cluster restore FILE")
 	m1.run("ashlar cluster restore --older /var/lib/backup.gz")
 	m3.awaitEtcd("m1 m2 m3")
 	m3.awaitHealthy()
