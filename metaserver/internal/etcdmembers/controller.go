@@ -24,6 +24,8 @@ const (
 	roundEvery, busyEvery = time.Second, 250 * time.Millisecond
 	// callMax bounds one call to etcd.
 	callMax = 5 * time.Second
+	// blindRounds is the number of rounds without a View after which the reason is logged.
+	blindRounds = 3
 	// sparesMax is the number of daemons without a member that one round asks.
 	sparesMax = 8
 	// viewMax is the age up to which a View is used to allow the removal of a machine, and viewWait how long a removal
@@ -56,6 +58,8 @@ type Controller struct {
 	idle map[string]*metav1.EtcdState
 	// failing is the step that failed last.
 	failing Step
+	// blind counts the consecutive rounds without a View.
+	blind int
 }
 
 type datedView struct {
@@ -85,9 +89,12 @@ func (c *Controller) Run(ctx context.Context) error {
 func (c *Controller) round(ctx context.Context) (busy bool) {
 	o, err := c.observe(ctx)
 	if err != nil {
-		c.o.Log.Debug("cannot manage the members of etcd", zap.Error(err))
+		if c.blind++; c.blind == blindRounds && ctx.Err() == nil {
+			c.o.Log.Warn("cannot manage the members of etcd", zap.Error(err))
+		}
 		return false
 	}
+	c.blind = 0
 	v := c.observer.view(o)
 	c.last.Store(&datedView{v, time.Now()})
 	if !c.o.Valid() {
@@ -108,7 +115,7 @@ func (c *Controller) round(ctx context.Context) (busy bool) {
 	switch err := c.execute(ctx, v, step); {
 	case err == nil:
 		c.o.Log.Info("changed the members of etcd", fields...)
-	case step != c.failing: // etcd refuses most changes for 5 s after a member has connected
+	case step != c.failing:
 		c.failing = step
 		c.o.Log.Info("cannot change the members of etcd yet", append(fields, zap.Error(err))...)
 	default:
@@ -181,7 +188,7 @@ func (c *Controller) ask(ctx context.Context, machines []Machine) []*metav1.Etcd
 	return states
 }
 
-// execute sends a step to the leader, once. etcd itself also refuses a removal that would cost the quorum.
+// execute sends a step to the leader, once.
 func (c *Controller) execute(ctx context.Context, v *View, s Step) (err error) {
 	var leader *clientv3.Client
 	var id uint64
@@ -198,6 +205,9 @@ func (c *Controller) execute(ctx context.Context, v *View, s Step) (err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, callMax)
 	defer cancel()
+	if !c.o.Valid() { // after the deadline is set, so that a process that was stopped sends nothing
+		return errors.New("the term has ended")
+	}
 	switch s.Action {
 	case Add:
 		_, err = leader.MemberAddAsLearner(ctx, []string{etcdwire.PeerURL(s.Name)})

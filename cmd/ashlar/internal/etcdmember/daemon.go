@@ -221,6 +221,9 @@ func (d *Daemon) startEtcd() error {
 	cfg := embedConfig(&d.o, d.proxy, url.URL{Scheme: "unix", Host: etcdwire.Socket(name)}, d.fatal)
 	cfg.ListenPeerUrls = []url.URL{{Scheme: "unix", Host: d.proxy.path(peerSocket)}}
 	cfg.Name, cfg.MaxLearners = name, learnersMax
+	// The active metaserver checks the quorum. etcd's own check counts a member as down after one failed message, for
+	// example to its old address, until its streams reconnect. That may be never.
+	cfg.StrictReconfigCheck = false
 	var initial []string
 	for _, m := range s.GetMembers() {
 		initial = append(initial, m.GetName()+"="+etcdwire.PeerURL(m.GetName()))
