@@ -78,7 +78,7 @@ func deadMachine(b *tab) {
 	b.check("dead-overview")
 	b.press("Remove machine m2", "The machine is down")
 	b.check("dead-remove-machine")
-	b.press("Cancel", "Machine m2 is down", "etcd member", "serial S3Z9NB0K20123", "25 %")
+	b.press("Cancel", "Machine m2 is down", "etcd voting member", "serial S3Z9NB0K20123", "25 %")
 	b.check("dead-machine")
 	b.press("chunkserver 2", "as last reported 1 TiB of 4 TiB", "/dev/nvme1n1", "Example 4 TB")
 	b.check("dead-disk")

@@ -26,14 +26,14 @@ type seenAlarm struct {
 // Lasted returns the time from the start to the end.
 func (a seenAlarm) Lasted() time.Duration { return a.End.Sub(a.Start) }
 
-// sameAlarm reports whether two alarms are about the same problem. Their texts do not tell, because they contain counts and
-// times. The remedy of an alarm names its subject, if there can be several.
-func sameAlarm(a, b *metav1.Alarm) bool {
-	if a.GetId() != b.GetId() || a.GetChunkserver() != b.GetChunkserver() || a.GetMachine() != b.GetMachine() {
-		return false
-	}
-	return a.GetChunkserver() != 0 || a.GetMachine() != "" || a.GetRemedy() == b.GetRemedy()
+// sameSubject reports whether two alarms are of one kind and about the same chunkserver or machine, if any. Their texts and
+// remedies may differ, because they contain counts and times.
+func sameSubject(a, b *metav1.Alarm) bool {
+	return a.GetId() == b.GetId() && a.GetChunkserver() == b.GetChunkserver() && a.GetMachine() == b.GetMachine()
 }
+
+// sameRemedy tells apart alarms about other subjects, such as volumes, which the remedy names.
+func sameRemedy(a, b *metav1.Alarm) bool { return sameSubject(a, b) && a.GetRemedy() == b.GetRemedy() }
 
 // alarmHistory keeps in memory the alarms that have started and ended. It is safe for concurrent use. The zero value is
 // empty.
@@ -52,15 +52,20 @@ func (h *alarmHistory) Add(alarms []*metav1.Alarm, now time.Time) {
 	if h.began.IsZero() {
 		h.began = now
 	}
-	ended := h.active
+	ended, started := h.active, slices.Clone(alarms)
 	h.active = nil
-	for _, a := range alarms {
-		seen := seenAlarm{Alarm: a, Start: now}
-		if at := slices.IndexFunc(ended, func(s seenAlarm) bool { return sameAlarm(s.Alarm, a) }); at >= 0 {
-			seen = ended[at]
-			ended = slices.Delete(ended, at, at+1)
-		}
-		h.active = append(h.active, seen)
+	for _, same := range []func(a, b *metav1.Alarm) bool{sameRemedy, sameSubject} {
+		started = slices.DeleteFunc(started, func(a *metav1.Alarm) bool {
+			at := slices.IndexFunc(ended, func(s seenAlarm) bool { return same(s.Alarm, a) })
+			if at >= 0 {
+				h.active = append(h.active, ended[at])
+				ended = slices.Delete(ended, at, at+1)
+			}
+			return at >= 0
+		})
+	}
+	for _, a := range started {
+		h.active = append(h.active, seenAlarm{Alarm: a, Start: now})
 	}
 	for i := range ended {
 		ended[i].End = now

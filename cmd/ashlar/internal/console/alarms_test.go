@@ -38,6 +38,16 @@ func TestAlarmHistory(t *testing.T) {
 	}
 }
 
+func TestAlarmsWithoutSubject(t *testing.T) {
+	var h alarmHistory
+	of := func(id, remedy string) *metav1.Alarm { return &metav1.Alarm{Id: id, Remedy: remedy} }
+	h.Add([]*metav1.Alarm{of("copysets-degraded", "10 % done"), of("volume-gone", "delete a"), of("volume-gone", "delete b")}, time.Unix(1, 0))
+	h.Add([]*metav1.Alarm{of("copysets-degraded", "20 % done"), of("volume-gone", "delete b")}, time.Unix(2, 0))
+	if past, _ := h.Past(); len(past) != 1 || past[0].GetRemedy() != "delete a" {
+		t.Errorf("ended: %v", past)
+	}
+}
+
 func TestRemedyButtons(t *testing.T) {
 	const remedy = "Drain it (ashlar chunkserver drain 7), cancel (ashlar chunkserver drain 8 --cancel), or run ashlar machine remove m2.example. See ashlar cluster tasks."
 	for role, want := range map[string][]string{

@@ -55,7 +55,7 @@ func (c *Console) authorities(ctx context.Context) ([][]byte, error) {
 	case id.Machine().ID != "": // the machine's daemons keep the files current
 		err := id.Reload()
 		return id.State().GetAuthorities(), err
-	case id == nil && signed != nil:
+	case signed != nil && (id == nil || id.Dir() != ""): // not a user's identity, so own may connect without TLS
 		client = signed.Client
 	}
 	r, err := client.Trust().ShowTrust(ctx, &metav1.ShowTrustRequest{})

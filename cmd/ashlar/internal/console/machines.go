@@ -100,11 +100,8 @@ type daemon struct {
 
 // Title returns the name of the daemon.
 func (d daemon) Title() string {
-	switch {
-	case d.GetChunkserver() != 0:
+	if d.GetChunkserver() != 0 {
 		return d.GetRole() + " " + text(d.GetChunkserver())
-	case d.GetRole() == "etcd":
-		return "etcd member"
 	}
 	return titled(d.GetRole(), d.GetName())
 }
@@ -133,10 +130,27 @@ func (m machine) daemons(s *metav1.ClusterStatusReply) (out []daemon) {
 			d.Detail = "active"
 		case d.GetRole() == "metaserver" && up:
 			d.Detail = "standby"
+		case d.GetRole() == "etcd":
+			d.Detail = m.etcdMember(s)
 		}
 		out = append(out, d)
 	}
 	return out
+}
+
+// etcdMember returns the part that the machine has in the built-in etcd, or "" if the cluster uses another one.
+func (m machine) etcdMember(s *metav1.ClusterStatusReply) (part string) {
+	for _, e := range s.GetEtcd() {
+		switch {
+		case e.GetMachineName() == m.GetName() && e.GetLearner():
+			return "member without a vote (learner)"
+		case e.GetMachineName() == m.GetName():
+			return "voting member"
+		case e.GetMachineName() != "":
+			part = "spare, not a member"
+		}
+	}
+	return part
 }
 
 func machinesPage(ctx context.Context, v *visit) (data, error) {

@@ -18,7 +18,7 @@ type button struct {
 // buttonsMax limits the buttons of one remedy.
 const buttonsMax = 4
 
-// commandButtons has the button for each command that the console can do. role is the least role that gets the button.
+// commandButtons has the button for each command that the console can do. role says who gets it; nil means everyone.
 var commandButtons = []struct {
 	command *regexp.Regexp
 	role    func(*visit) bool
@@ -41,6 +41,7 @@ var commandButtons = []struct {
 	{commandForm(`cluster audit`), (*visit).Administers, linkTo("Show the audit log", "/audit")},
 	{commandForm(`cluster tasks`), nil, linkTo("Show the tasks", "/work")},
 	{commandForm(`cluster space`), nil, linkTo("Show what uses the space", "/space")},
+	{commandForm(`gateway list`), nil, linkTo("Show the gateways", "/cluster#gateways")},
 	{commandForm(`volume list`), nil, linkTo("Show the volumes", "/volumes")},
 }
 
