@@ -262,7 +262,7 @@ func TestSetupAddress(t *testing.T) {
 	m1.refusesSetup("--address "+next, "not an address of this machine", "--force")
 	m1.setup("--force --address "+next, "moved")
 	m1.setAddress(next)
-	m1.awaitHealthy()
+	eventually(t, "the gateway at the new address", func() error { _, _, err := m1.try("ashlar gateway list | grep -F " + next + ":3261"); return err })
 	m1.setAddress(old)
 	if advice := strings.Join(m1.setup("--address "+old, "moved").Next, "\n"); !strings.Contains(advice, "-p "+old+":3261 --login") ||
 		!strings.Contains(advice, "-p "+next+":3261 --logout") {
