@@ -137,6 +137,11 @@ func (r *run) checkReset(ctx context.Context, cfg *machine.Config) (erase bool, 
 
 // reset deletes what setup has created. The identity goes after the disks, because it tells whose data they hold.
 func (r *run) reset(ctx context.Context, cfg *machine.Config, file string) error {
+	stopping, cancel := context.WithTimeout(ctx, r.Timeout)
+	defer cancel()
+	if err := r.service.Stop(stopping, cfg); err != nil { // a service may have started just before machine.yaml was renamed
+		return err
+	}
 	erase, cluster := file == resetErasing, identity(cfg).State().GetClusterId()
 	r.Note("Deleting the machine's keys and metadata")
 	result := &Result{Outcome: WasReset}

@@ -95,7 +95,7 @@ func (s *Service) Start(ctx context.Context, cfg *machine.Config) error {
 		case <-ctx.Done():
 			return fmt.Errorf("ashlar machine run has not started: see %s", logFile)
 		case err := <-exited:
-			if !running(cfg) { // an interrupted setup may have started another one just before
+			if !dirLocked(cfg) { // an interrupted setup may have started another one just before
 				return fmt.Errorf("ashlar machine run has exited (%v): see %s", err, logFile) //nolint:errorlint // err may be nil
 			}
 		case <-time.After(pollEvery):
@@ -140,14 +140,25 @@ func (s *Service) Stop(ctx context.Context, cfg *machine.Config) error {
 	signalled := false
 	return await(ctx, func() error {
 		state, err := machine.Status(cfg)
-		if err != nil || !state.Running {
+		if err != nil || !state.Running && !dirLocked(cfg) {
 			return err
 		}
 		if !signalled && state.PID > 0 { // a second signal would kill it
 			signalled = syscall.Kill(state.PID, syscall.SIGTERM) == nil
 		}
-		return fmt.Errorf("ashlar machine run (PID %d) has not stopped: see %s", state.PID, s.Log())
+		return fmt.Errorf("ashlar machine run has not stopped: see %s", s.Log())
 	})
+}
+
+// dirLocked reports whether a supervisor holds its lock. It does so for longer than it reports its state: also while it
+// starts and exits. One that is just taking the lock may fail because of this test.
+func dirLocked(cfg *machine.Config) bool {
+	dir, err := os.Open(cfg.Dir)
+	if err != nil {
+		return false
+	}
+	defer dir.Close() //nolint:errcheck // only read from
+	return errors.Is(syscall.Flock(int(dir.Fd()), syscall.LOCK_SH|syscall.LOCK_NB), syscall.EWOULDBLOCK)
 }
 
 func running(cfg *machine.Config) bool {
