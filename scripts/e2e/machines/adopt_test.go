@@ -172,7 +172,8 @@ func TestAdoptOneMachine(t *testing.T) {
 	if n := strings.Count(got, "4711 "+sysNice); n != 5 {
 		t.Errorf("want the user 4711 with only CAP_SYS_NICE for the supervisor and four daemons, got: %s", got)
 	}
-	m.run("test -z \"$(find /var/lib/ashlar /srv/etcd /srv/d1/data ! -user 4711)\"")
+	m.run("mkdir /srv/d1/second; ashlar machine disk add /srv/d1/second")
+	m.run("test -z \"$(find /var/lib/ashlar /srv/etcd /srv/d1/data /srv/d1/second ! -user 4711)\"")
 	var again struct{ Changed bool }
 	if m.runJSON("ashlar setup --adopt", &again); again.Changed {
 		t.Error("a second adoption changed something")
@@ -199,9 +200,12 @@ func TestFaultAdoptClosedCluster(t *testing.T) {
 	m1.exportVolume(old)
 	h := attach(t, adoptedHost, adoptedTarget, m1.address+":3260", m2.address+":3260")
 	h.verify("started by hand")
-	m1.retry("ashlar session list" + m1.meta() + " | grep gateway-1")
-	m1.refuses("ashlar setup --adopt --timeout 8s", "the host "+adoptedHost+" has no second path")
-	m1.run("test ! -e /etc/ashlar/machine.yaml")
+	onlyPath := m1
+	if strings.Contains(m1.retry("ashlar session list"+m1.meta()+" | grep "+adoptedHost), "gateway-2") {
+		onlyPath = m2
+	}
+	onlyPath.refuses("ashlar setup --adopt --timeout 15s", "the host "+adoptedHost+" has no second path")
+	onlyPath.run("test ! -e /etc/ashlar/machine.yaml")
 
 	release := holdPaths(t, m1, m2)
 	before := m1.identities()

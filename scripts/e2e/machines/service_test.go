@@ -120,7 +120,8 @@ func TestFaultServiceStartsAnyway(t *testing.T) {
 	awaitState("is the disk mounted")
 	awaitState(`machine.yaml:[0-9]+: key "disks"`)
 	m2.run("mount /srv/d1; sed -i s/noauto/nofail/ /etc/fstab; sed -i /oops/d /etc/ashlar/machine.yaml")
-	m1.awaitHealthy()
+	awaitState("^m2 .* up ")
+	m1.retry("ashlar cluster status >/run/status && ! grep machine.yaml /run/status")
 
 	m2.run("echo 'overrides: {gateway: {log-level: warn}, chunkserver: {readers: 4}}' >/etc/next.yaml; cat /etc/ashlar/machine.yaml >>/etc/next.yaml; sync -f /etc")
 	m2.run(`for size in 1G 16M 256K 4K; do while fallocate -l $size /var/lib/fill.$((++n)) 2>/dev/null; do :; done; sync -f /etc; done`)

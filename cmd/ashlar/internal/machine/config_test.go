@@ -200,3 +200,27 @@ func TestAdoptKeepsEverySetting(t *testing.T) {
 		t.Errorf("a new disk lacks the settings of the others: %+v", added)
 	}
 }
+
+// FuzzConfig: a panic of the supervisor would end all daemons, so no content of the file may cause one.
+func FuzzConfig(f *testing.F) {
+	f.Add(minimal + "disks: [{number: 1, dir: /a, overrides: &o {readers: 2, scrub: {interval: 1h}}}]\noverrides: {chunkserver: *o}\n")
+	f.Add(minimal + "etcd: [a:1]\nstandalone-etcd: true\noverrides: {etcd: {dir: '', listen: '', admin-listen: ''}}\n")
+	f.Add(minimal + "overrides: {console: {listen: ':1'}, gateway: {metaservers: [a:1]}}\n")
+	f.Fuzz(func(t *testing.T, text string) {
+		c, err := parse("m.yaml", []byte(text), false)
+		if err != nil {
+			return
+		}
+		specs, err := c.plan()
+		check(t, err)
+		for _, s := range specs {
+			(&process{spec: s}).status()
+		}
+		saved, err := encode(c)
+		check(t, err)
+		again, err := parse("m.yaml", saved, false)
+		if err != nil || again.Version() != c.Version() || again.ConsoleURL() != c.ConsoleURL() || len(again.Metaservers()) == 0 {
+			t.Errorf("the copy of the last valid file differs (%v):\n%s", err, saved)
+		}
+	})
+}

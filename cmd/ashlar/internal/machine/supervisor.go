@@ -71,7 +71,6 @@ func (s *supervisor) run(ctx context.Context, c *Config, hangup <-chan os.Signal
 	if err != nil {
 		return err
 	}
-	defer locked.Close() //nolint:errcheck // only read from
 	s.parent, s.events, s.done = child.NewParent(), make(chan func()), make(chan struct{})
 	defer s.parent.Close()
 	s.identity, _ = trust.Open(c.IdentityDir, trust.Gateway, nil) // followCertificate gets the error again
@@ -92,6 +91,7 @@ func (s *supervisor) run(ctx context.Context, c *Config, hangup <-chan os.Signal
 	s.loop(ctx, hangup)
 	close(s.done)
 	s.link.close()
+	_ = locked.Close() // first, so that another supervisor can start as soon as Status reports none
 	cancel()
 	wg.Wait()
 	return nil

@@ -35,6 +35,9 @@ func (c *Config) validate(withFiles bool) error {
 		if ok && (withFiles || !daemon.IsPathKey(bad.Key)) {
 			return keyError(c.sourceOf(s, bad.Key), "%s", bad.Why)
 		}
+		if len(s.ports) == 0 { // the error for a path has hidden this one
+			return keyError(c.sourceOf(s, "listen"), "a HOST:PORT is required")
+		}
 	}
 	return c.validatePorts(specs)
 }

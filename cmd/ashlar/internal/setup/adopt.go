@@ -261,7 +261,13 @@ func (r *run) replace(ctx context.Context, cfg *machine.Config, cluster *cluster
 		if state, err := machine.Status(cfg); err == nil && state.Running {
 			_ = syscall.Kill(state.PID, syscall.SIGHUP) // ends the delay after a failed start; the delay is short anyway
 		}
-		return r.awaitSuccessor(ctx, cfg, d)
+		if err := r.awaitSuccessor(ctx, cfg, d); err != nil {
+			return err
+		}
+		if d.unit == "" && d.parent > 1 && procName(d.parent) != "" {
+			r.warn(fmt.Sprintf("%s started %s and is still running: if it restarts daemons, stop it", describeProcess(d.parent), d))
+		}
+		return nil
 	})
 }
 

@@ -43,7 +43,11 @@ type Service struct {
 // FindService returns the service of this machine.
 func FindService(ctx context.Context) (*Service, error) {
 	if !systemd.HasUnit(ctx) {
-		return &Service{Owner: Owner{os.Geteuid(), os.Getegid()}}, ctx.Err() // an interrupted query is no answer
+		owner, run := Owner{os.Geteuid(), os.Getegid()}, syscall.Stat_t{}
+		if syscall.Stat(filepath.Join(machine.DefaultDir, "run"), &run) == nil { // "machine run" switches to its owner
+			owner = Owner{int(run.Uid), int(run.Gid)}
+		}
+		return &Service{Owner: owner}, ctx.Err() // an interrupted query is no answer
 	}
 	name, err := systemctl(ctx, "show", "--value", "--property", "User", systemd.Unit)
 	if err != nil || name == "" {
