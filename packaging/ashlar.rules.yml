@@ -2,6 +2,30 @@
 groups:
   - name: ashlar
     rules:
+      - alert: AshlarMachineDown
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"machine-down\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: machine-down, severity: warning}
+        annotations:
+          summary: "A machine is down"
+          description: "Start the machine and its service (systemctl start ashlar), and check its network. If it is permanently lost, remove it (ashlar machine remove MACHINE) and set up another one (ashlar machine token). Run ashlar cluster status for the details."
+      - alert: AshlarDaemonFailing
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"daemon-failing\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: daemon-failing, severity: warning}
+        annotations:
+          summary: "A daemon keeps failing"
+          description: "Fix the cause; the service keeps restarting the daemon. Its log is on that machine (journalctl -u ashlar). Run ashlar cluster status for the details."
+      - alert: AshlarMachineConfigInvalid
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"machine-config-invalid\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: machine-config-invalid, severity: warning}
+        annotations:
+          summary: "A machine's configuration file is invalid"
+          description: "Correct /etc/ashlar/machine.yaml on that machine (ashlar machine run --check-config tests it). The service applies it without a restart. Run ashlar cluster status for the details."
       - alert: AshlarChunkserverDown
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"chunkserver-down\"}) > 0"
         for: 2m
@@ -9,7 +33,7 @@ groups:
         labels: {id: chunkserver-down, severity: warning}
         annotations:
           summary: "A chunkserver is down"
-          description: "Restart the chunkserver. If its disk is lost, replace the disk and start the chunkserver with an empty directory. Run ashlar cluster status for the details."
+          description: "Restart the chunkserver. If its disk is lost, replace the disk with ashlar machine disk remove and add or, if the chunkserver was started by hand, start it with an empty directory. Run ashlar cluster status for the details."
       - alert: AshlarChunkserverReplaced
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"chunkserver-replaced\"}) > 0"
         for: 2m
@@ -25,7 +49,7 @@ groups:
         labels: {id: no-chunkservers, severity: warning}
         annotations:
           summary: "There are no chunkservers"
-          description: "Start chunkservers in one zone per replica (three by default), with the metaservers' addresses in their configuration. Run ashlar cluster status for the details."
+          description: "Add disks (ashlar machine disk add). Chunkservers that are started by hand need the metaservers' addresses in their configuration. Run ashlar cluster status for the details."
       - alert: AshlarChunkserverClock
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"chunkserver-clock\"}) > 0"
         for: 2m
@@ -65,7 +89,7 @@ groups:
         labels: {id: disk-failed, severity: warning}
         annotations:
           summary: "A disk has failed"
-          description: "Replace the disk and start the chunkserver with an empty directory. Run ashlar cluster status for the details."
+          description: "On the chunkserver's machine, replace the disk with ashlar machine disk remove and add or, if the chunkserver was started by hand, start it with an empty directory. Run ashlar cluster status for the details."
       - alert: AshlarDiskSlow
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"disk-slow\"}) > 0"
         for: 2m
@@ -145,7 +169,7 @@ groups:
         labels: {id: list-lacks-active, severity: warning}
         annotations:
           summary: "Daemons are not configured with the active metaserver"
-          description: "Add the missing metaserver's address to metaservers in the daemons' configuration, and restart them one at a time. Run ashlar cluster status for the details."
+          description: "Give all machines a certificate (ashlar machine join), and their daemons store the addresses by themselves. Run ashlar cluster status for the details."
       - alert: AshlarListLacksMetaserver
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"list-lacks-metaserver\"}) > 0"
         for: 2m
@@ -153,7 +177,7 @@ groups:
         labels: {id: list-lacks-metaserver, severity: warning}
         annotations:
           summary: "Daemons are not configured with every metaserver"
-          description: "Add the missing metaserver's address to metaservers in the daemons' configuration, and restart them one at a time. Run ashlar cluster status for the details."
+          description: "Give all machines a certificate (ashlar machine join), and their daemons store the addresses by themselves. Run ashlar cluster status for the details."
       - alert: AshlarGatewayCutOff
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"gateway-cut-off\"}) > 0"
         for: 30s
@@ -226,6 +250,22 @@ groups:
         annotations:
           summary: "Copysets have more replicas than their pool"
           description: "Set the replica count with ashlar pool set. Surplus replicas are deleted only after that. Run ashlar cluster status for the details."
+      - alert: AshlarNoRedundancy
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"no-redundancy\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: no-redundancy, severity: warning}
+        annotations:
+          summary: "A pool has no redundancy"
+          description: "Add machines until three zones have disks with enough space: the pool then goes to three replicas by itself. To stay at one replica, run ashlar pool set POOL --replicas 1. Run ashlar cluster status for the details."
+      - alert: AshlarPoolGrowing
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"pool-growing\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: pool-growing, severity: warning}
+        annotations:
+          summary: "A pool is gaining its replicas"
+          description: "Wait for the change of the replica count (ashlar cluster tasks). Run ashlar cluster status for the details."
       - alert: AshlarPoolBelowSetting
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"pool-below-setting\"}) > 0"
         for: 2m
@@ -274,6 +314,14 @@ groups:
         annotations:
           summary: "A gateway is down"
           description: "Restart the gateway or, if it is permanently gone, remove it (ashlar gateway remove GATEWAY). Run ashlar cluster status for the details."
+      - alert: AshlarHostWithoutPath
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"host-without-path\"}) > 0"
+        for: 30s
+        keep_firing_for: 2m
+        labels: {id: host-without-path, severity: critical}
+        annotations:
+          summary: "A host has lost its last path"
+          description: "Bring the gateway back, or log the host in at another one (ashlar gateway list has the portals). Use multipath to survive the loss of a gateway (docs/hosts.md). If the host no longer needs a volume, unbind it. Run ashlar cluster status for the details."
       - alert: AshlarNoGateway
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"no-gateway\"}) > 0"
         for: 30s
@@ -474,6 +522,14 @@ groups:
         annotations:
           summary: "The metaserver has just become active"
           description: "Check the status again shortly. Run ashlar cluster status for the details."
+      - alert: AshlarMetaserverDown
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"metaserver-down\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: metaserver-down, severity: warning}
+        annotations:
+          summary: "A metaserver is down"
+          description: "Restart the metaserver, or check its log. If it is permanently gone, remove it (ashlar cluster remove-metaserver NAME). Run ashlar cluster status for the details."
       - alert: AshlarMetaserverHindered
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"metaserver-hindered\"}) > 0"
         for: 2m
@@ -505,7 +561,15 @@ groups:
         labels: {id: etcd-member-down, severity: warning}
         annotations:
           summary: "An etcd member is not responding"
-          description: "Restart the etcd member. Administration continues while more than half of the members respond. Run ashlar cluster status for the details."
+          description: "Restart the etcd member. If you run it yourself and it has moved, correct etcd in the metaservers' configuration. Administration continues while more than half of the members respond. Run ashlar cluster status for the details."
+      - alert: AshlarEtcdNotRedundant
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"etcd-not-redundant\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: etcd-not-redundant, severity: warning}
+        annotations:
+          summary: "The built-in etcd has fewer than three voters"
+          description: "Add machines until three have the role metaserver: ashlar machine token prints the command for one. Run ashlar cluster status for the details."
       - alert: AshlarEtcdFilling
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"etcd-filling\"}) > 0"
         for: 2m
