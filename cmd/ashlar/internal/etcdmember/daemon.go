@@ -303,7 +303,7 @@ func (d *Daemon) followEtcd(ctx context.Context) error {
 	ready, s := closed(server.ReadyNotify()), proto.CloneOf(d.mu.state)
 	self := server.Cluster().Member(server.MemberID())
 	if !ready && s.GetPhase() == etcdwire.Joining { // the membership may not be complete yet
-		return d.hurryJoin(server.AppliedIndex() > 0)
+		return d.hurryJoin(server.CommittedIndex() > 0)
 	}
 	if self == nil {
 		return nil
