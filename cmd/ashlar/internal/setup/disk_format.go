@@ -154,16 +154,16 @@ func (p *DiskPlan) vacant(number int) bool {
 func peek(device string, f func(dir string) error) error {
 	config, err := unix.Fsopen("xfs", unix.FSOPEN_CLOEXEC)
 	if err != nil {
-		return nil //nolint:nilerr // see above
+		return nil
 	}
 	defer func() { _ = unix.Close(config) }() // nothing was written
 	err = errors.Join(unix.FsconfigSetString(config, "source", device), unix.FsconfigSetFlag(config, "ro"), unix.FsconfigSetFlag(config, "norecovery"))
 	if err != nil || unix.FsconfigCreate(config) != nil {
-		return nil //nolint:nilerr // see above
+		return nil
 	}
 	root, err := unix.Fsmount(config, unix.FSMOUNT_CLOEXEC, unix.MOUNT_ATTR_RDONLY)
 	if err != nil {
-		return nil //nolint:nilerr // see above
+		return nil
 	}
 	defer func() { _ = unix.Close(root) }() // nothing was written
 	return f(fmt.Sprintf("/proc/self/fd/%d", root))
