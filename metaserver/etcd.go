@@ -1,6 +1,7 @@
 package metaserver
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"slices"
@@ -18,9 +19,17 @@ const offerMax = 5 * time.Second
 // newEtcdMembers returns the term's controller of the built-in etcd. It must not run before the term is open.
 func (t *term) newEtcdMembers(valid func() bool) *etcdmembers.Controller {
 	return etcdmembers.New(etcdmembers.Options{
-		Etcd: t.s.etcd, Identity: t.s.o.Identity, Log: t.s.log, Valid: valid, Machines: t.etcdMachines,
+		Etcd: t.s.etcd, Identity: t.s.o.Identity, Log: t.s.log, Machines: t.etcdMachines,
+		Valid:   func() bool { return valid() && t.hasOwnCluster() },
 		Removed: func(machine string) bool { return t.credentials.State().HasRemoved(machine) },
 	})
+}
+
+// hasOwnCluster reports whether the term's metadata is that of the cluster in this machine's certificate. A metaserver
+// that has lost its directory creates another cluster in an empty etcd, and that etcd must not replace any member.
+func (t *term) hasOwnCluster() bool {
+	cluster := t.topology.Cluster()
+	return bytes.Equal(t.s.o.Identity.State().GetClusterId(), cluster[:])
 }
 
 // checkEtcd ends the term if the built-in etcd was forced into a new cluster, so that the next term recovers.

@@ -40,7 +40,7 @@ type Options struct {
 	// Machines returns the registered machines, oldest first. Removed reports whether a machine was removed.
 	Machines func() []Machine
 	Removed  func(machine string) bool
-	// Valid reports whether the term still lasts.
+	// Valid reports whether the term still lasts, and has the metadata of this machine's cluster.
 	Valid func() bool
 	Log   *zap.Logger
 }

@@ -107,7 +107,7 @@ func (d *Daemon) Run(ctx context.Context) (err error) {
 	}
 	defer stopControl()
 	defer d.peers.close()
-	defer d.proxy.serve(d.serveCaller)()
+	defer d.proxy.serve(d.serveCaller, d.serveRemoved)()
 	if len(d.saved.GetMembers()) > 1 {
 		d.peers.greet(ctx, nil, searchMax) // a member of a replaced cluster must not even start
 	}

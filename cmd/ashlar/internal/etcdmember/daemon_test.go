@@ -342,10 +342,8 @@ func TestOtherCertificate(t *testing.T) {
 	if got, err := etcdwire.Call(t.Context(), s.ca.Machine(t, trust.Gateway), a.Address, &metav1.EtcdRequest{}); err == nil {
 		t.Errorf("a gateway got %v", got)
 	}
-	s.ca.State.Revision, s.ca.State.Removed = 2, []string{c.in(etcdwire.Member).GetSelf().GetMachineId()}
 	for _, n := range []*node{a, b} {
-		id, err := trust.Open(n.IdentityDir, trust.Metaserver, nil)
-		s.check(errors.Join(err, id.Learn(s.ca.State)))
+		n.revoke(c.in(etcdwire.Member).GetSelf().GetMachineId())
 	}
 	s.await("the removed machine loses the leader", func(context.Context) error {
 		if got := c.in(etcdwire.Member); got.GetLeader() != 0 {
@@ -389,5 +387,66 @@ func TestCrashInNewCluster(t *testing.T) {
 		if got, err := d.load(); err != nil || got.GetClusterId() != want.GetClusterId() || !HasData(d.path) || exists(d.join(newDir)) {
 			t.Errorf("%s: got %v, %v, want %v", step, got, err, want)
 		}
+	}
+}
+
+// revoke makes n reject the certificate of a machine.
+func (n *node) revoke(machine string) {
+	n.s.ca.State.Revision, n.s.ca.State.Removed = n.s.ca.State.GetRevision()+1, append(n.s.ca.State.GetRemoved(), machine)
+	id, err := trust.Open(n.IdentityDir, trust.Metaserver, nil)
+	n.s.check(errors.Join(err, id.Learn(n.s.ca.State)))
+}
+
+// TestRemovedVoterReturns: after a recovery, the lost voter's machine is removed. It returns with a quorum of its own,
+// and gives up although its certificate is revoked. It learns nothing else, and cannot replace the new cluster.
+func TestRemovedVoterReturns(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	a, b := s.founder(), s.node().start()
+	a.put("1")
+	a.add(b)
+	b.holds("1")
+	s.await("the voter has stored the learner's address", func(context.Context) error {
+		text, err := os.ReadFile(filepath.Join(a.Dir, memberDir, stateFile))
+		if !strings.Contains(string(text), b.Address) {
+			return fmt.Errorf("%s, %v", text, err)
+		}
+		return nil
+	})
+	old := a.in(etcdwire.Member)
+	removed, err := trust.Open(a.IdentityDir, trust.Metaserver, nil)
+	s.check(err)
+	a.kill()
+	b.recover(&metav1.EtcdRecovery{Apply: true}, "")
+	b.revoke(old.GetSelf().GetMachineId())
+	b.put("2")
+	a.start().in(etcdwire.Idle)
+
+	now := b.in(etcdwire.Member)
+	got, err := etcdwire.Call(t.Context(), removed, b.Address, &metav1.EtcdRequest{From: old, Retire: now.GetSelf().GetName()})
+	if err == nil || len(got.GetMembers()) > 0 || got.GetSelf().GetName() != "" {
+		t.Errorf("a removed machine got %v, %v", got, err)
+	}
+	old.Generation = now.GetGeneration() + 1
+	if got, _ := etcdwire.Call(t.Context(), removed, b.Address, &metav1.EtcdRequest{From: old}); got != nil {
+		t.Errorf("a removed machine with a later recovery got %v", got)
+	}
+	b.recover(&metav1.EtcdRecovery{}, "needs no recovery")
+	b.holds("1 2")
+}
+
+// TestUnreadableLog: a log that cannot be read at the moment is not a lost one.
+func TestUnreadableLog(t *testing.T) {
+	s, d := newSite(t), directory{t.TempDir(), zap.NewNop()}
+	want, err := d.newCluster(0, false, make(fatalHook, 1))
+	s.check(err)
+	log := d.join(memberDir, "wal")
+	s.check(errors.Join(os.Rename(log, d.join("wal")), os.Symlink("wal", log))) // a loop, which root cannot read either
+	if got, err := d.load(); err == nil {
+		t.Fatalf("got %v", got)
+	}
+	s.check(errors.Join(os.Remove(log), os.Rename(d.join("wal"), log)))
+	if got, err := d.load(); err != nil || got.GetClusterId() != want.GetClusterId() {
+		t.Errorf("afterwards: got %v, %v, want %v", got, err, want)
 	}
 }

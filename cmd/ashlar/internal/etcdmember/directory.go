@@ -79,6 +79,9 @@ func (d directory) load() (*metav1.EtcdState, error) {
 	if err := os.RemoveAll(d.join(newDir)); err != nil {
 		return nil, err
 	}
+	if _, err := os.ReadDir(d.join(memberDir, "wal")); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err // HasData would take the log for lost
+	}
 	path, s := d.join(memberDir, stateFile), &metav1.EtcdState{}
 	text, err := os.ReadFile(path)
 	switch {

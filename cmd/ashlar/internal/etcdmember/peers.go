@@ -76,6 +76,11 @@ func sameCluster(a, b *metav1.EtcdState) bool {
 	return takesPart(a) && takesPart(b) && a.GetClusterId() == b.GetClusterId()
 }
 
+// replaces reports whether the cluster of a is a later recovery than that of b.
+func replaces(a, b *metav1.EtcdState) bool {
+	return b.GetClusterId() != 0 && a.GetClusterId() != b.GetClusterId() && a.GetGeneration() > b.GetGeneration()
+}
+
 // mentionLocked returns the entry of a member, and fills in what it lacks.
 func (p *peers) mentionLocked(m *metav1.EtcdPeer) *peer {
 	k := p.mu.known[m.GetName()]
@@ -113,7 +118,7 @@ func (p *peers) meet(other *metav1.EtcdState) {
 func (p *peers) replacedBy(s *metav1.EtcdState) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if n := p.mu.newest; s.GetClusterId() != 0 && n.GetClusterId() != s.GetClusterId() && n.GetGeneration() > s.GetGeneration() {
+	if n := p.mu.newest; replaces(n, s) {
 		return n.GetSelf().GetMachine()
 	}
 	return ""

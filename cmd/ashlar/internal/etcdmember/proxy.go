@@ -78,8 +78,9 @@ func (p *proxy) close() {
 	_ = p.dir.Close()
 }
 
-// serve calls handle for each authorized caller. The connection still has the deadline of the handshake.
-func (p *proxy) serve(handle func(context.Context, *trust.Conn)) (stop func()) {
+// serve calls handle for each authorized caller, and removed, unless it is nil, for a metaserver's machine that was
+// removed. The connection still has the deadline of the handshake.
+func (p *proxy) serve(handle func(context.Context, *trust.Conn), removed func(net.Conn)) (stop func()) {
 	return accept(p.listener, func(ctx context.Context, nc net.Conn) {
 		_ = nc.SetDeadline(time.Now().Add(handshakeMax)) // Accept reports any error again
 		c, err := p.id.Accept(nc)
@@ -87,8 +88,11 @@ func (p *proxy) serve(handle func(context.Context, *trust.Conn)) (stop func()) {
 			return
 		}
 		defer c.Close() //nolint:errcheck // no data can be lost
-		if p.id.Check(&trust.Claim{Caller: c.Caller, Subject: "etcd", Right: trust.Etcd()}) == nil {
+		switch {
+		case p.id.Check(&trust.Claim{Caller: c.Caller, Subject: "etcd", Right: trust.Etcd()}) == nil:
 			handle(ctx, c)
+		case removed != nil && errors.Is(c.Caller.Refused, trust.ErrRemoved) && c.Caller.Has(trust.Metaserver):
+			removed(c)
 		}
 	})
 }

@@ -49,6 +49,20 @@ func (d *Daemon) serveCaller(ctx context.Context, c *trust.Conn) {
 	d.reply(c, err)
 }
 
+// serveRemoved tells the member on a removed machine that a recovery has replaced its cluster. Otherwise the machines
+// that were removed after a recovery could return with a quorum and a metaserver of their own, and never find out.
+// The request has no effect here.
+func (d *Daemon) serveRemoved(c net.Conn) {
+	var q metav1.EtcdRequest
+	if etcdwire.Read(c, &q) != nil {
+		return
+	}
+	if s := d.state(); s.GetPhase() == etcdwire.Member && replaces(s, q.GetFrom()) {
+		told := &metav1.EtcdState{Self: &metav1.EtcdPeer{}, Phase: s.GetPhase(), ClusterId: s.GetClusterId(), Generation: s.GetGeneration()}
+		_ = etcdwire.Write(c, &metav1.EtcdReply{State: told, Error: trust.ErrRemoved.Error()}) // the caller retries
+	}
+}
+
 // serveClient forwards an etcd client. If etcd does not serve, it closes the connection, so the client tries another
 // member.
 func (d *Daemon) serveClient(ctx context.Context, c *trust.Conn) {

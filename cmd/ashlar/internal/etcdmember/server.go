@@ -48,7 +48,7 @@ func RunSingle(ctx context.Context, o Options, peer string, ready func()) error 
 	if err != nil {
 		return fmt.Errorf("start on %s in %s: %w", o.Listen, o.Dir, err)
 	}
-	stop := p.serve(p.forwardClient)
+	stop := p.serve(p.forwardClient, nil)
 	err = awaitStop(ctx, e, fatal, ready)
 	stop()
 	if !errors.Is(err, ErrFatal) {
