@@ -107,6 +107,24 @@ func Status(c *Config) (*State, error) {
 	return s, nil
 }
 
+// HasRun reports whether a supervisor has started since the last ForgetRun. Its socket outlasts it.
+func (c *Config) HasRun() bool {
+	_, err := os.Lstat(c.runFile("status"))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// ForgetRun durably removes the socket of a supervisor that has stopped. It follows no link out of c.Dir.
+func (c *Config) ForgetRun() error {
+	if !c.HasRun() {
+		return nil
+	}
+	root, err := os.OpenRoot(c.Dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(root.Remove("run/status"), root.Close(), syncDir(c.runFile("")))
+}
+
 // atSocket calls f with a path to the status socket. The path leads through a file descriptor, because it is limited to 107
 // bytes.
 func atSocket(c *Config, f func(path string) error) error {

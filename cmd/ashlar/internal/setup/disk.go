@@ -133,8 +133,9 @@ func (p *DiskPlan) add(ctx context.Context, path string) error {
 	case errors.Is(err, fs.ErrNotExist) && blockdev.Within(abs, "/dev"):
 		return fmt.Errorf("there is no device %s: see ashlar machine disk list", path)
 	case errors.Is(err, fs.ErrNotExist), err == nil && info.IsDir():
-		d.Dir = blockdev.Resolve(abs)
-		err = p.checkDirectory(&d, err == nil)
+		if d.Dir, err = resolveSafely(abs, 0); err == nil {
+			err = p.checkDirectory(&d, info != nil)
+		}
 	case err != nil:
 		return fmt.Errorf("cannot use %s: %w", path, err)
 	case info.Mode().Type() == fs.ModeDevice:

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/internal/blockdev"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
@@ -64,6 +65,9 @@ func (p *DiskPlan) checkDirectory(d *PlannedDisk, exists bool) error {
 func (p *DiskPlan) checkPlace(dir string, m blockdev.Mount) error {
 	if i := slices.IndexFunc(hiddenDirs, func(h string) bool { return blockdev.Within(dir, h) }); i >= 0 && p.request.Systemd {
 		return fmt.Errorf("the service cannot write below %s: mount the disk elsewhere, for example below /srv", hiddenDirs[i])
+	}
+	if blockdev.Within(blockdev.Resolve(machine.DefaultDir), dir) {
+		return fmt.Errorf("%s would also hold the machine's keys and metadata (%s): use a directory of its own, such as %s", dir, machine.DefaultDir, filepath.Join(dir, "disk"))
 	}
 	if dir != format.Escape(dir) {
 		return fmt.Errorf("%q contains unprintable characters: choose another name", dir)
@@ -274,45 +278,11 @@ func makeDiskDir(dir string) error {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
 	}
-	return errors.Join(os.Chmod(dir, 0o755), vfs.SyncDir(vfs.OS(), dir), vfs.SyncDir(vfs.OS(), filepath.Dir(dir)))
-}
-
-// chownTree durably gives a data directory to a user, whose id may differ on the machine that the disk comes from. It
-// follows no links, because that user can write to the directory.
-func chownTree(dir string, uid, gid int) error {
-	if uid < 0 {
-		return nil
-	}
-	root, err := os.OpenRoot(dir)
+	f, err := openDiskDir(dir)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = root.Close() }() // a directory
-	changed := false
-	err = fs.WalkDir(root.FS(), ".", func(name string, e fs.DirEntry, err error) error {
-		if name == "lost+found" && e.IsDir() {
-			return fs.SkipDir
-		}
-		var info fs.FileInfo
-		if err == nil {
-			info, err = root.Lstat(name)
-		}
-		if err == nil && int(fileStat(info).Uid) != uid {
-			changed, err = true, root.Lchown(name, uid, gid)
-		}
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil // its chunkserver is running
-		}
-		return err
-	})
-	if err != nil || !changed {
-		return err
-	}
-	f, err := root.Open(".")
-	if err != nil {
-		return err
-	}
-	return errors.Join(unix.Syncfs(int(f.Fd())), f.Close())
+	return errors.Join(f.Chmod(0o755), f.Sync(), f.Close(), vfs.SyncDir(vfs.OS(), filepath.Dir(dir)))
 }
 
 func fileStat(info fs.FileInfo) *syscall.Stat_t {

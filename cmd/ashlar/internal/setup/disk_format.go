@@ -123,6 +123,11 @@ func (p *DiskPlan) checkDevice(ctx context.Context, d *PlannedDisk) error {
 		d.Dir = p.host.mountPoint(p.freeNumber(p.vacant))
 	}
 	if p.recognize(d); !d.Known {
+		for _, o := range p.Config() {
+			if blockdev.Within(d.Dir, blockdev.Resolve(o.Dir)) {
+				return fmt.Errorf("%s would be mounted at %s, inside the disk %s: mount it elsewhere yourself, and specify that directory", d.Path, d.Dir, o.Dir)
+			}
+		}
 		if n := p.host.mountNumber(d.Dir); !p.taken(n) {
 			d.Number = n
 		}

@@ -63,7 +63,40 @@ func (h diskHost) probe(ctx context.Context, d blockdev.Device) (deviceContent, 
 		}
 	}
 	c, err := h.readContent(ctx, d)
+	if err == nil && c.uuid == "" && d.Parent != "" {
+		err = h.checkWhole(ctx, d)
+	}
 	return c, probeError(err)
+}
+
+// checkWhole refuses a blank partition if its disk is used as a whole. The kernel may still have a former partition table.
+func (h diskHost) checkWhole(ctx context.Context, partition blockdev.Device) error {
+	whole, err := h.sys.Device(partition.Parent)
+	if err != nil {
+		return err
+	}
+	if err := h.checkUnopened(whole); err != nil {
+		return err
+	}
+	types, err := signatures(ctx, whole)
+	if err != nil {
+		return err
+	}
+	if types = slices.DeleteFunc(types, func(t string) bool { return t == "dos" || t == "gpt" || t == "PMBR" }); len(types) > 0 {
+		return unusable(useAnother, "is a partition of %s, which has a signature (%s)", whole.Path, types[0])
+	}
+	return nil
+}
+
+// signatures returns the types of the signatures on a device.
+func signatures(ctx context.Context, d blockdev.Device) ([]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	out, complaints, err := runTool(ctx, "wipefs", "util-linux", "--no-act", "--noheadings", "--output", "TYPE", d.Path)
+	if err == nil && complaints != "" {
+		err = errors.New(complaints)
+	}
+	return strings.Fields(out), err
 }
 
 // probeError turns the failure of a probe into a refusal.
@@ -198,16 +231,10 @@ func (h diskHost) readContent(ctx context.Context, d blockdev.Device) (deviceCon
 			return deviceContent{}, err
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	out, complaints, err := runTool(ctx, "wipefs", "util-linux", "--no-act", "--noheadings", "--output", "TYPE", d.Path)
+	types, err := signatures(ctx, d)
 	if err != nil {
 		return deviceContent{}, err
 	}
-	if complaints != "" {
-		return deviceContent{}, errors.New(complaints)
-	}
-	types := strings.Fields(out)
 	sb, isXFS := parseSuperblock(buffer)
 	if isXFS {
 		types = append(types, "xfs")

@@ -364,3 +364,68 @@ func TestDirectories(t *testing.T) {
 	_, err = l.plan(nil, dir+"/new")
 	l.says(err, "read-only")
 }
+
+// The user of the service owns the parent of a disk's directory, as with /var/lib/ashlar/chunkserver.
+func TestLinksOfServiceUser(t *testing.T) {
+	l := newDiskLab(t)
+	if l == nil {
+		return
+	}
+	top, _ := l.mounted("d")
+	dir := top + "/home/disk"
+	l.sh("cd %s; mkdir -p home/disk system empty; touch system/file; chown -R 1234 home", top)
+	existing := []machine.Disk{{Number: 1, Dir: dir}}
+	p, err := l.plan(existing, dir)
+	l.must(err)
+
+	l.sh("ln %s/system/file %s/hard", top, dir)
+	l.must(p.Apply(t.Context(), 1234, 1234))
+	l.sh("cd %s/home; rm -r disk; ln -s ../system disk; ln -s ../empty new; chown -h 1234 disk new", top)
+	l.says(p.Apply(t.Context(), 1234, 1234), "symbolic link")
+	for _, path := range []string{dir, top + "/home/new", top + "/home/new/sub"} {
+		_, err = l.plan(existing, path)
+		l.says(err, "symbolic link")
+	}
+	if owners := l.sh("cd %s; stat -c %%u system system/file", top); owners != "0\n0\n" {
+		t.Errorf("root's files belong to %q", owners)
+	}
+	l.sh("cd %s; chown 1234 empty", top) // a link to the user's own directory
+	l.add(nil, top+"/home/new")
+}
+
+// Emptying a disk's directory, as several messages advise, must not delete anything else.
+func TestDiskHoldsNothingElse(t *testing.T) {
+	l := newDiskLab(t)
+	if l == nil {
+		return
+	}
+	_, err := l.plan([]machine.Disk{{Number: 1, Dir: l.mounts}}, l.loop("a"))
+	l.says(err, "inside the disk "+l.mounts)
+	l.says(new(DiskPlan).checkPlace(blockdev.Resolve(machine.DefaultDir), blockdev.Mount{}), "keys and metadata")
+}
+
+// A partition looks blank if its disk was formatted as a whole, and the kernel still has the old partition table.
+func TestPartitionOfUsedDisk(t *testing.T) {
+	l := newDiskLab(t)
+	if l == nil {
+		return
+	}
+	device := l.loop("a")
+	partition := device + "p1"
+	l.sh(`printf '\125\252' | dd of=%s bs=1 seek=510 conv=fsync; addpart %[1]s 1 262144 6291456`, device)
+	defer l.sh("delpart %s 1", device)
+	_, err := l.plan(nil, partition)
+	l.must(err)
+
+	holder := exec.Command("sleep", "1000")
+	f, err := os.Open(device)
+	l.must(err)
+	holder.Stdin, holder.SysProcAttr = f, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	l.must(holder.Start())
+	l.refuses(partition, "is open in process")
+	l.must(holder.Process.Kill())
+	_ = holder.Wait() // reports the signal
+
+	l.sh("mkswap -q -f %s", device)
+	l.refuses(partition, "is a partition of "+device+", which has a signature (swap)")
+}

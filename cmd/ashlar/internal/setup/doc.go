@@ -20,4 +20,6 @@
 //  4. A machine with machine.yaml and without setup.json is set up, and the same command changes nothing there.
 //  5. Setup never takes over data or keys that it finds, except the disks of the cluster that it joins. It deletes a
 //     chunkserver's data only if the cluster has no volumes (Reset), or has removed that chunkserver (Options.Erase).
+//  6. setup.json and the file of an interrupted reset can be much older than the data. Neither permits deleting what
+//     daemons have stored since.
 package setup

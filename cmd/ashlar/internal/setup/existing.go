@@ -31,6 +31,18 @@ func checkUnused(cfg *machine.Config) error {
 		"or move the contents of %s away to start over", found[0], cfg.Dir)
 }
 
+// hasDaemonData reports whether daemons have stored data in the directory of the service. A setup that has not written
+// machine.yaml has started none, so the data is not its own.
+func hasDaemonData(cfg *machine.Config) bool {
+	return hasEtcdData(cfg) || holdsData(filepath.Join(cfg.Dir, "metaserver")) || holdsData(filepath.Join(cfg.Dir, "chunkserver"))
+}
+
+// hasEtcdData reports whether etcd has run. Setup itself creates only files in its directory.
+func hasEtcdData(cfg *machine.Config) bool {
+	entries, _ := os.ReadDir(cfg.EtcdDir()) // it may not exist
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.IsDir() && e.Name() != "lost+found" })
+}
+
 // holdsData reports whether a path is a file, or a directory that is not empty.
 func holdsData(path string) bool {
 	entries, err := os.ReadDir(path)

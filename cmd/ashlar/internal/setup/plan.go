@@ -32,7 +32,7 @@ func (r *run) plan(ctx context.Context) (*plan, error) {
 	p := &plan{cfg: machine.Default()}
 	if old := r.previous(); old != nil {
 		p.cfg = new(*old)
-	} else if r.journal == nil {
+	} else if r.journal == nil || hasDaemonData(p.cfg) {
 		if err := checkUnused(p.cfg); err != nil {
 			return nil, err
 		}

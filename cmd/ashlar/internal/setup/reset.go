@@ -15,11 +15,13 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/systemd"
 	"github.com/ashlar-storage/ashlar/metaserver"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // A reset commits by renaming machine.yaml. The new name says what becomes of the disks, so that an interrupted reset can
-// continue without the cluster. Until then the machine can run, and the checks are repeated.
+// continue without the cluster. Until then the machine can run, and the checks are repeated. The checks are also void if
+// the service runs afterwards, with a restored machine.yaml.
 const (
 	resetKeeping = machine.DefaultFile + ".reset"
 	resetErasing = machine.DefaultFile + ".reset-with-disks"
@@ -53,9 +55,14 @@ func Reset(ctx context.Context, o *Options) error {
 	file, cfg := interruptedReset(), cmp.Or(r.previous(), machine.Default())
 	switch {
 	case file != "":
-		cfg, err = machine.Load(file)
+		if cfg, err = machine.Load(file); err == nil && cfg.HasRun() {
+			err = fmt.Errorf(`the service has run since the reset was interrupted, so the machine may hold data again: `+
+				`run "mv %s %s", and then the same command again`, file, machine.DefaultFile)
+		}
 	case r.current == nil && r.journal == nil:
 		return r.Print(&Result{Outcome: Unchanged})
+	case r.previous() == nil && hasOtherDaemons(cfg):
+		return r.abandon(cfg)
 	default:
 		file, err = r.beginReset(ctx, cfg)
 	}
@@ -66,6 +73,28 @@ func Reset(ctx context.Context, o *Options) error {
 		return errors.New("the reset was interrupted: run the same command again")
 	}
 	return err
+}
+
+// hasOtherDaemons reports whether daemons run, or have run, on a machine whose setup has not started any.
+func hasOtherDaemons(cfg *machine.Config) bool {
+	found, _ := runningDaemons() // those that cannot be read usually have data too
+	return len(found) > 0 || hasDaemonData(cfg)
+}
+
+// abandon ends an unfinished setup, and keeps the keys and the data, which other daemons use.
+func (r *run) abandon(cfg *machine.Config) error {
+	if !hasEtcdData(cfg) { // the permission to create a cluster must not stay
+		if err := removeDirs(cfg.EtcdDir()); err != nil {
+			return err
+		}
+	}
+	if err := removeFile(setupFile); err != nil {
+		return err
+	}
+	return r.Print(&Result{Outcome: WasReset, Next: []string{
+		cfg.Dir + " is kept, because daemons that this setup did not start have used it. To keep those daemons, start them, and run:",
+		"  ashlar setup --adopt",
+	}})
 }
 
 // beginReset checks the reset, stops the service, and returns the new name of machine.yaml.
@@ -81,6 +110,9 @@ func (r *run) beginReset(ctx context.Context, cfg *machine.Config) (file string,
 	if err != nil || r.current == nil {
 		return file, err
 	}
+	if err := cfg.ForgetRun(); err != nil {
+		return "", err
+	}
 	if err := os.Rename(machine.DefaultFile, file); err != nil {
 		return "", err
 	}
@@ -91,10 +123,12 @@ func (r *run) beginReset(ctx context.Context, cfg *machine.Config) (file string,
 func (r *run) checkReset(ctx context.Context, cfg *machine.Config) (erase bool, err error) {
 	id := identity(cfg)
 	used := slices.ContainsFunc(cfg.Disks, func(d machine.Disk) bool {
-		held, err := chunkserver.ReadDir(d.Dir)
-		return err != nil || held.ID != 0
+		s := InspectDisk(d.Dir)
+		return s.Missing || s.Err != nil || s.Owner.ID != 0
 	})
-	if id.Machine().ID == "" && r.journal != nil && (r.journal.Join || !used) {
+	// The journal alone proves nothing: a machine works with it, and may lose its certificate much later. A machine that
+	// joins gets its certificate before machine.yaml.
+	if id.Machine().ID == "" && r.journal != nil && (r.current == nil || !r.journal.Join && !used && len(id.State().GetClusterId()) == 0) {
 		return false, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
@@ -127,12 +161,21 @@ func (r *run) checkReset(ctx context.Context, cfg *machine.Config) (erase bool, 
 		return false, fmt.Errorf("cannot check that no data would be lost: %w", callError(err))
 	case len(machines.GetMachines()) > 1 || len(s.GetChunkservers()) > len(cfg.Disks):
 		return false, remove
+	}
+	return true, checkEmpty(s)
+}
+
+// checkEmpty returns an error if a cluster holds data.
+func checkEmpty(s *metav1.ClusterStatusReply) error {
+	switch {
 	case s.GetVolumes()+s.GetDeletedVolumes() > 0:
-		return false, fmt.Errorf("this machine is the only one of a cluster with volumes (%d, and %d in the trash), which a reset would destroy: "+
+		return fmt.Errorf("this machine is the only one of a cluster with volumes (%d, and %d in the trash), which a reset would destroy: "+
 			`if they are not needed, run "ashlar volume delete NAME --now" for each, after "ashlar volume undelete NAME" for those in the trash`,
 			s.GetVolumes(), s.GetDeletedVolumes())
+	case slices.ContainsFunc(s.GetAlarms(), func(a *metav1.Alarm) bool { return a.GetId() == alarm.Strays.ID }):
+		return errors.New(`the disks hold data that the cluster's metadata does not list, which a reset would destroy: see "ashlar cluster status"`)
 	}
-	return true, nil
+	return nil
 }
 
 // reset deletes what setup has created. The identity goes after the disks, because it tells whose data they hold.
@@ -143,13 +186,14 @@ func (r *run) reset(ctx context.Context, cfg *machine.Config, file string) error
 		return err
 	}
 	erase, cluster := file == resetErasing, identity(cfg).State().GetClusterId()
+	own := func(o chunkserver.DirOwner) bool { return bytes.Equal(o.Cluster[:], cluster) }
 	r.Note("Deleting the machine's keys and metadata")
 	result := &Result{Outcome: WasReset}
 	for _, d := range cfg.Disks {
 		switch held, err := chunkserver.ReadDir(d.Dir); {
 		case err == nil && held.ID == 0:
-		case err == nil && erase && bytes.Equal(held.Cluster[:], cluster):
-			if err := chunkserver.EraseDir(d.Dir); err != nil {
+		case err == nil && erase && own(held):
+			if err := eraseDisk(d.Dir, own); err != nil {
 				return err
 			}
 		default:
@@ -160,8 +204,13 @@ func (r *run) reset(ctx context.Context, cfg *machine.Config, file string) error
 		result.Next = append(result.Next, "The external etcd still has the cluster's keys. Delete them:",
 			"  etcdctl del --prefix "+new(metaserver.Default()).Prefix()+"/")
 	}
-	err := removeDirs(cfg.EtcdDir(), filepath.Join(cfg.Dir, "metaserver"), cfg.ConsoleDir(), filepath.Join(cfg.Dir, "run"), cfg.IdentityDir)
-	if err != nil {
+	dirs := []string{cfg.EtcdDir(), filepath.Join(cfg.Dir, "metaserver"), cfg.ConsoleDir(), filepath.Join(cfg.Dir, "run")}
+	if filepath.Clean(cfg.IdentityDir) == trust.DefaultDir {
+		dirs = append(dirs, cfg.IdentityDir)
+	} else { // the administrator has chosen it, so it may hold anything, even a disk
+		result.Next = append(result.Next, "The identity-dir "+cfg.IdentityDir+" is kept. Delete the machine's keys in it.")
+	}
+	if err := removeDirs(dirs...); err != nil {
 		return err
 	}
 	if r.service.Systemd {

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -34,8 +35,11 @@ func start(ctx context.Context, o *Options) (r *run, err error) {
 		return nil, err
 	}
 	if r.current, err = machine.Load(machine.DefaultFile); errors.Is(err, fs.ErrNotExist) {
-		r.current = nil
-	} else if err != nil {
+		r.current, err = nil, nil
+	} else if err == nil { // the machine is in use, so a reset that was interrupted is abandoned
+		err = errors.Join(removeFile(resetKeeping), removeFile(resetErasing))
+	}
+	if err != nil {
 		return nil, err
 	}
 	r.journal, err = readJournal()
@@ -225,7 +229,10 @@ func (r *run) prepareDisks(ctx context.Context, p *plan) error {
 	}
 	for _, dir := range p.erase {
 		r.Note("Deleting the data of the removed chunkserver in %s", dir)
-		if err := chunkserver.EraseDir(dir); err != nil {
+		err := eraseDisk(dir, func(o chunkserver.DirOwner) bool { // the check of a device has not replayed its log
+			return bytes.Equal(o.Cluster[:], p.cluster.GetClusterId()) && slices.Contains(p.cluster.GetRemovedChunkservers(), uint64(o.ID))
+		})
+		if err != nil {
 			return err
 		}
 	}
