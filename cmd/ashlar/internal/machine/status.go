@@ -104,7 +104,20 @@ func Status(c *Config) (*State, error) {
 	case err != nil:
 		return nil, fmt.Errorf("ashlar machine run does not respond (%w): restart it", err)
 	}
+	s.PID = peerPID(conn.(*net.UnixConn)) // root sends signals to it, so it must not come from the response
 	return s, nil
+}
+
+// peerPID returns the process that listens at the other end, or 0 if it is not visible.
+func peerPID(conn *net.UnixConn) (pid int) {
+	if raw, err := conn.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { // pid stays 0
+			if peer, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
+				pid = int(peer.Pid)
+			}
+		})
+	}
+	return pid
 }
 
 // HasRun reports whether a supervisor has started since the last ForgetRun. Its socket outlasts it.

@@ -258,7 +258,7 @@ func (r *run) replace(ctx context.Context, cfg *machine.Config, cluster *cluster
 		if err := d.stop(ctx); err != nil {
 			return err
 		}
-		if state, err := machine.Status(cfg); err == nil && state.Running {
+		if state, err := machine.Status(cfg); err == nil && state.PID > 0 {
 			_ = syscall.Kill(state.PID, syscall.SIGHUP) // ends the delay after a failed start; the delay is short anyway
 		}
 		if err := r.awaitSuccessor(ctx, cfg, d); err != nil {
