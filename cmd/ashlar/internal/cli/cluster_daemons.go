@@ -90,7 +90,11 @@ func (o *statusOut) writeDaemons(w io.Writer) {
 				if d.Role == "console" && m.ConsoleURL != "" {
 					d.Address = m.ConsoleURL
 				}
-				writeField(w, "  "+strings.ToUpper(title[:1])+title[1:], d.Address+", "+d.state())
+				state := d.state()
+				if d.Role == "etcd" && state == "up" && len(o.Etcd) > 0 {
+					state = "idle (not a member)"
+				}
+				writeField(w, "  "+strings.ToUpper(title[:1])+title[1:], d.Address+", "+state)
 			}
 		}
 		for _, d := range m.Disks { // those that no longer have a daemon

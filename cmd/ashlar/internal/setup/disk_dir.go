@@ -113,7 +113,10 @@ func (p *DiskPlan) checkContent(d *PlannedDisk, dir string) error {
 	for _, e := range entries {
 		// A chunkserver creates the last three before its identity.
 		if !slices.Contains([]string{"lost+found", "LOCK", "probe", "CHUNKSERVER.tmp"}, e.Name()) {
-			return fmt.Errorf("%s holds other data, such as %q: use an empty directory or disk or, if that data is no longer needed, %s",
+			if d.Device == "" {
+				return fmt.Errorf("%s holds other data, such as %q: name an empty directory", d.Path, e.Name())
+			}
+			return fmt.Errorf("%s holds other data, such as %q: use another disk or, if that data is no longer needed, %s",
 				d.Path, e.Name(), d.HowToErase())
 		}
 	}
