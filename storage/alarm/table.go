@@ -416,7 +416,7 @@ var (
 	})
 	EtcdSilent = row(Kind{
 		ID: "etcd-member-down", Severity: Warning, Title: "An etcd member is not responding",
-		Text:   "The etcd member {member} is not responding.",
+		Text: "The etcd member {member} is not responding.",
 		Remedy: "Restart the etcd member. If you run it yourself and it has moved, correct etcd in the metaservers' configuration. " +
 			"Administration continues while more than half of the members respond.",
 	})

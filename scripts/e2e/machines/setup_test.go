@@ -222,7 +222,10 @@ func TestSetupAfterRemoval(t *testing.T) {
 	}
 	m1.awaitHealthy()
 	m1.run("ashlar machine remove m3 --timeout 3m")
-	eventually(t, "the end of the daemons", func() error { _, _, err := m3.try("! ss -Hltn | grep ."); return err })
+	eventually(t, "the end of the daemons", func() error {
+		_, _, err := m3.try(`! ss -Hltn | grep . && [ "$(pgrep -cx ashlar)" = 1 ]`) // the supervisor stays
+		return err
+	})
 	m3.refusesSetup("--disk /srv/d1", "was removed", "ashlar machine token")
 	identity := m3.run("cksum /srv/d1/CHUNKSERVER")
 	m3.setup("--join "+m1.newToken(""), "joined") // its replicas had nowhere to go

@@ -72,7 +72,7 @@ func fakeDaemon(ctx context.Context, dir, role string, args []string) error {
 	for ; ; time.Sleep(10 * time.Millisecond) {
 		if _, err := os.Stat(filepath.Join(dir, role+".hang")); err != nil {
 			fmt.Fprintf(events, "exit %s\n", role)
-			return nil
+			return nil //nolint:nilerr // the missing file is the signal to exit
 		}
 	}
 }

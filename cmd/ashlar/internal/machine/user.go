@@ -17,7 +17,7 @@ import (
 func becomeOwner(c *Config) error {
 	var dir syscall.Stat_t
 	if os.Geteuid() != 0 || syscall.Stat(c.runFile(""), &dir) != nil || dir.Uid == 0 {
-		return nil
+		return nil //nolint:nilerr // before the first start, no files have an owner
 	}
 	runtime.LockOSThread() // capabilities belong to a thread
 	err := switchUser(int(dir.Uid), int(dir.Gid))

@@ -281,7 +281,7 @@ func (d *handStarted) stop(ctx context.Context) error {
 	}
 	return await(ctx, func() error {
 		if line, _ := os.ReadFile(procFile(d.process.Pid, "cmdline")); len(line) == 0 || d.process.Signal(syscall.Signal(0)) != nil {
-			return nil
+			return nil //nolint:nilerr // the process has exited
 		}
 		return fmt.Errorf("%s does not stop: end it with kill -9 %d, and the service takes over", d, d.process.Pid)
 	})
