@@ -20,10 +20,7 @@ while [[ ${1-} == --* ]]; do
     --disk) disk=$2; shift ;;
     --verbose) log=7 ;;
     --systemd)
-      build=build-systemd.sh
-      # On a busy host the guest miscalibrates its TSC, and its clock runs several times too fast. BogoMIPS is twice
-      # the host's TSC frequency in MHz.
-      options="systemd.show_status=error $(awk '/^bogomips/ { printf "tsc_early_khz=%d", $3 * 500; exit }' /proc/cpuinfo)"
+      build=build-systemd.sh options=systemd.show_status=error
       ;;
     --drive)
       id=d${#devices[@]}
@@ -51,6 +48,10 @@ case $accel in
   tcg) machine=(-accel tcg,thread=multi -cpu Nehalem) ;;
   kvm) machine=(-accel kvm -cpu host) ;;
 esac
+# That guest runs a whole cluster, whose leases would expire on a busy host. So its clock counts instructions, 2 ns each.
+if [ $build = build-systemd.sh ] && [ "$accel" = tcg ]; then
+  machine=(-accel tcg -icount shift=1 -cpu Nehalem) smp=1
+fi
 kernel="console=ttyS0 loglevel=$log panic=-1 net.ifnames=0 nokaslr mitigations=off nowatchdog random.trust_cpu=on tsc=reliable"
 timeout -k 5 "$limit" qemu-system-x86_64 -M q35 "${machine[@]}" -smp "$smp" -m "$mem" \
   -nodefaults -no-user-config -display none -no-reboot \

@@ -8,15 +8,16 @@
 #   adopt     on a new system: adopt daemons that have units of their own
 #   adopted   they run after a reboot, and their units do not
 set -eEuo pipefail
-trap 'echo "line $LINENO: $BASH_COMMAND"; ashlar cluster status || true; journalctl -b -u ashlar -n 40 --no-pager -o cat' ERR
+trap 'echo "line $LINENO, called from ${BASH_LINENO[*]}: $BASH_COMMAND"; ashlar cluster status || true; journalctl -b -u ashlar -n 20 -o cat | cut -c1-300' ERR
 export DEBIAN_FRONTEND=noninteractive
 mountpoint -q /mnt || mount -t 9p -o msize=512000 share /mnt
 
+apt() { apt-get -qq -o Dpkg::Use-Pty=0 "$@"; }
 say() { echo "--- $* ($SECONDS s)"; }
 not() { ! "$@"; }
 has() { grep "$@" >/dev/null; } # unlike grep -q, it reads its whole input
 await() {
-  local end=$((SECONDS + 300))
+  local end=$((SECONDS + 120))
   until "$@" >/dev/null 2>&1; do
     [ $SECONDS -lt $end ] || { "$@" && return; return 1; }
     sleep 2
@@ -55,7 +56,7 @@ read_back() {
 
 step_install() {
   say install
-  apt-get -qq install /mnt/old/*.deb
+  apt install /mnt/old/*.deb
   systemd-analyze verify --man=no ashlar.service 2>&1 | not grep .
   ls /usr/share/man/man1/ashlar-setup.1.gz /usr/share/ashlar/ashlar.{rules.yml,dashboard.json}
   bash -c '. /usr/share/bash-completion/bash_completion && __load_completion ashlar && complete -p ashlar'
@@ -67,7 +68,6 @@ step_install() {
   ashlar setup --disk /dev/disk/by-id/virtio-one --format
   [ "$(state)" = active ]
   [ "$(findmnt -no FSTYPE /srv/ashlar/disk-1)" = xfs ]
-  check_sandbox
 
   say attach
   ashlar volume create v --size 256MiB
@@ -76,6 +76,7 @@ step_install() {
   mkfs.ext4 -q "$lun"
   mkdir /volume
   echo "$lun /volume ext4 _netdev,nofail,x-systemd.device-timeout=300s" >>/etc/fstab
+  systemctl daemon-reload
   mount /volume
   sysctl -qw vm.dirty_writeback_centisecs=0
   write before-reboot # stays in the page cache until the shutdown unmounts the volume
@@ -93,7 +94,13 @@ check_sandbox() {
   pid=$(pgrep -f 'ashlar chunkserver')
   has -z madvdontneed=0 "/proc/$pid/environ"
   for task in "/proc/$pid/task"/*; do cat "/proc/${task##*/}/timerslack_ns" || true; done | has -x 2000000
-  has '\[aio\]' "/proc/$pid/maps"
+  # Only a read of scattered blocks creates an AIO context.
+  dd if=/dev/urandom of=/volume/scattered bs=256K count=1 oflag=direct status=none
+  for block in 9 1 5 3 7; do
+    dd if=/dev/urandom of=/volume/scattered bs=4K count=1 seek=$block oflag=direct conv=notrunc status=none
+  done
+  uses_aio() { dd if=/volume/scattered of=/dev/null bs=256K iflag=direct && has '\[aio\]' "/proc/$pid/maps"; }
+  await uses_aio
   journalctl -u ashlar -o cat | not grep -iE 'permission denied|not permitted|read-only file system|not supported by protocol'
 }
 
@@ -102,8 +109,9 @@ step_grow() {
   await serving 1
   await mountpoint /volume
   sha256sum --check sums
-  journalctl -b -1 -o cat _PID=1 | grep -E '^(Unmounted (volume|srv-ashlar)|Stopped ashlar|ashlar.service:.*(Fail|Kill|time))' | cut -c1-14 |
+  journalctl -b -1 -o cat _PID=1 | grep -E '^(Unmounted (volume|srv-ashlar)|Stopped ashlar|ashlar.service:.*(Fail|Kill|timed out))' | cut -c1-14 |
     diff - <(printf '%s\n' 'Unmounted volu' 'Stopped ashlar' 'Unmounted srv-')
+  check_sandbox
 
   say add disks
   before=$(pids)
@@ -116,7 +124,7 @@ step_grow() {
 
   say upgrade
   before=$(pids) old=$(ashlar version -o json | jq -r .version)
-  apt-get -qq install /mnt/new/*.deb
+  apt install /mnt/new/*.deb
   new=$(ashlar version -o json | jq -r .version)
   [ "$old" != "$new" ]
   write after-upgrade
@@ -166,16 +174,16 @@ step_remove() {
   await serving 3
 
   say purge
-  apt-get -qq purge ashlar
+  apt purge ashlar
   check_removed
 
   say install again
-  apt-get -qq install /mnt/new/*.deb
+  apt install /mnt/new/*.deb
   systemctl is-enabled ashlar
   read_back
 
   say the archive
-  apt-get -qq remove ashlar
+  apt remove ashlar
   tar xzf /mnt/old/*.tar.gz
   tar xzf /mnt/new/*.tar.gz
   ./ashlar_*dev*/install.sh
@@ -202,7 +210,7 @@ known_is() { [ "$(known)" = "$1" ]; }
 
 step_adopt() {
   say start by hand
-  apt-get -qq install /mnt/new/*.deb
+  apt install /mnt/new/*.deb
   user=storage
   useradd --system $user
   install -d -o storage /opt/storage /home/$user /data
