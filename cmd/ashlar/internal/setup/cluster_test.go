@@ -131,9 +131,12 @@ func TestSetAddresses(t *testing.T) {
 func TestOverridesFollowAddress(t *testing.T) {
 	at := func(host string) *machine.Config {
 		return &machine.Config{
-			Address: host, StandaloneEtcd: true, Etcd: []string{host + ":2379"},
-			Overrides: map[string]map[string]any{"etcd": {"listen": host + ":2379", "admin-listen": "127.0.0.1:7412"}},
-			Disks:     []machine.Disk{{Overrides: map[string]any{"advertise": host + ":7777"}}},
+			Address: host, StandaloneEtcd: true, Etcd: []string{host + ":2379", "http://" + host + ":2379"},
+			Overrides: map[string]map[string]any{
+				"etcd":    {"listen": host + ":2379", "peer-listen": host + ":2380", "admin-listen": "127.0.0.1:7412"},
+				"gateway": {"advertise": []string{host + ":3260", "10.0.0.11:3260"}, "metaservers": []string{host + ":7400", "10.0.0.2:7400"}},
+			},
+			Disks: []machine.Disk{{Overrides: map[string]any{"advertise": host + ":7777"}}},
 		}
 	}
 	old := at("10.0.0.1")
@@ -172,6 +175,19 @@ func TestRedundancy(t *testing.T) {
 		state := &clusterState{status: &metav1.ClusterStatusReply{Etcd: c.etcd}, pools: []*metav1.Pool{c.pool}}
 		if got := state.redundancy(machine.Default()); got != c.want {
 			t.Errorf("got  %s\nwant %s", got, c.want)
+		}
+	}
+}
+
+// TestPortalBehindAdvertise: hosts would not be told of a new portal, so it is refused.
+func TestPortalBehindAdvertise(t *testing.T) {
+	cfg := machine.Default()
+	cfg.Name, cfg.Zone, cfg.Address, cfg.IdentityDir = "m1", "m1", "10.0.0.1", t.TempDir()
+	cfg.Overrides = map[string]map[string]any{"gateway": {"advertise": []string{"192.0.2.1:3260"}}}
+	for portal, refused := range map[string]bool{"10.0.0.1": false, "10.1.0.1": true} {
+		r := &run{Options: &Options{Portals: []string{portal}, Force: true}, current: cfg}
+		if _, err := r.planMove(t.Context()); (err != nil) != refused || refused && !strings.Contains(err.Error(), "overrides.gateway.advertise") {
+			t.Errorf("--portal %s: %v", portal, err)
 		}
 	}
 }

@@ -165,28 +165,40 @@ func setAddresses(cfg *machine.Config, address string, portals []string) error {
 		cfg.Disks[n].Overrides = moveKeys(d.Overrides, cfg.Address, address)
 	}
 	if cfg.StandaloneEtcd {
-		cfg.Etcd = slices.Clone(cfg.Etcd)
-		for n := range cfg.Etcd {
-			cfg.Etcd[n] = moveHost(cfg.Etcd[n], cfg.Address, address)
-		}
+		cfg.Etcd = moveHosts(cfg.Etcd, cfg.Address, address)
 	}
 	cfg.Address = address
 	return nil
 }
 
-// moveKeys returns overrides in which a daemon's own addresses have moved from one host to another.
+// moveKeys returns overrides in which the addresses of this machine's daemons have moved from one host to another.
 func moveKeys(overrides map[string]any, from, to string) map[string]any {
 	overrides = maps.Clone(overrides)
-	for _, key := range []string{"listen", "advertise", "admin-listen"} {
-		if address, ok := overrides[key].(string); ok {
-			overrides[key] = moveHost(address, from, to)
+	for _, key := range []string{"listen", "advertise", "admin-listen", "peer-listen", "metaservers"} {
+		switch value := overrides[key].(type) {
+		case string:
+			overrides[key] = moveHost(value, from, to)
+		case []string:
+			overrides[key] = moveHosts(value, from, to)
 		}
 	}
 	return overrides
 }
 
-// moveHost replaces the host of a HOST:PORT if it is from.
+// moveHosts returns a copy of a list, with moveHost applied to each address.
+func moveHosts(addresses []string, from, to string) []string {
+	addresses = slices.Clone(addresses)
+	for n, address := range addresses {
+		addresses[n] = moveHost(address, from, to)
+	}
+	return addresses
+}
+
+// moveHost replaces the host of a HOST:PORT or a URL if it is from.
 func moveHost(address, from, to string) string {
+	if scheme, rest, ok := strings.Cut(address, "://"); ok {
+		return scheme + "://" + moveHost(rest, from, to)
+	}
 	if host, port, err := net.SplitHostPort(address); err == nil && host == from {
 		return net.JoinHostPort(to, port)
 	}

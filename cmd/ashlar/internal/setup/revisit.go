@@ -101,6 +101,11 @@ func (r *run) planMove(ctx context.Context) (*machine.Config, error) {
 	if err := cmp.Or(setAddresses(next, address, r.Portals), next.Validate()); err != nil {
 		return nil, err
 	}
+	if announced, _ := next.Overrides[string(trust.Gateway)]["advertise"].([]string); len(announced) > 0 && len(r.Portals) > 0 &&
+		!slices.Equal(portals(next), portals(r.current)) {
+		return nil, fmt.Errorf("the gateway announces %s instead of its portals: leave out --portal, and change portals and overrides.gateway.advertise in %s",
+			strings.Join(announced, ", "), machine.DefaultFile)
+	}
 	if err := r.checkPeers(next); err != nil || r.Force {
 		return next, err
 	}
@@ -209,6 +214,10 @@ func (r *run) move(ctx context.Context, next *machine.Config) (moved bool, err e
 func (r *run) finishMove(ctx context.Context, cfg *machine.Config) error {
 	result := r.newResult(cfg, Moved)
 	result.Next = append(result.Next, hostAdvice(portals(r.current), portals(cfg))...)
+	if old := r.current.Address; old != cfg.Address && (cfg.StandaloneEtcd || cfg.Has(trust.Metaserver) && identity(cfg).Machine().ID == "") {
+		result.Next = append(result.Next, fmt.Sprintf("On the other machines, replace %s in the keys etcd and metaservers of %s, or of the daemons' own files.",
+			old, machine.DefaultFile))
+	}
 	var err error
 	switch {
 	case !isLocal(cfg.Address):
