@@ -83,7 +83,7 @@ func (p *View) Leaving(machine string) bool { return p.machines().byID[machine].
 func (p *View) HasStandbyBesides(machine string) bool {
 	return slices.ContainsFunc(p.Machines(), func(m *metav1.Machine) bool {
 		return m.GetId() != machine && !m.GetLeaving() && slices.ContainsFunc(m.GetKnownDaemons(), func(d *metav1.MachineDaemon) bool {
-			return d.GetRole() == roleMetaserver && d.GetState() == stateUp
+			return d.GetRole() == roleMetaserver && d.GetState() == stateUp && d.GetName() != "" // only a candidate has a name
 		})
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
@@ -96,6 +97,12 @@ func (v *Inventory) Machines() []*Machine {
 	var all []*Machine
 	for _, rec := range c.Machines() {
 		m := &Machine{Machine: rec, Following: c.Followers.Daemons(rec.ID), Chunkservers: chunkservers[rec.ID]}
+		if !slices.Contains(rec.Roles, trust.Metaserver) {
+			m.Following = slices.DeleteFunc(m.Following, func(name string) bool {
+				kind, _, _ := strings.Cut(name, " ")
+				return needsMetaserverRole(kind)
+			})
+		}
 		slices.Sort(m.Chunkservers)
 		v.describe(m, c.Followers.LastCall(rec.ID), now)
 		all = append(all, m)

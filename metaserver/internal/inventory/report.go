@@ -99,6 +99,9 @@ func (v *Inventory) Report(from *trust.Machine, r *metav1.ReportMachineRequest) 
 	s := &supervisor{Report{clean(r), v.o.Now()}, map[string]history{}}
 	if from.Has(trust.Metaserver) { // a member has access to all metadata
 		s.Etcd = r.GetEtcd()
+	} else { // administrators enter their passwords at a console
+		s.ConsoleUrl = ""
+		s.Daemons = slices.DeleteFunc(s.Daemons, func(d *metav1.DaemonStatus) bool { return needsMetaserverRole(d.GetRole()) })
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -108,6 +111,11 @@ func (v *Inventory) Report(from *trust.Machine, r *metav1.ReportMachineRequest) 
 	}
 	v.mu.supervisors[from.ID] = s
 	return nil
+}
+
+// needsMetaserverRole reports whether only a machine with the role metaserver runs a kind of daemon.
+func needsMetaserverRole(kind string) bool {
+	return kind == string(trust.Metaserver) || kind == "etcd" || kind == "console"
 }
 
 // clean returns a copy of a report that is safe to store and display, without its etcd offer.

@@ -39,7 +39,7 @@ func (w *world) callerOf(id *trust.Identity) (caller *peer.Peer) {
 	}))
 	go server.Serve(l)
 	defer server.GracefulStop()
-	c, err := grpc.NewClient("passthrough:///"+l.Addr().String(), id.DialOptions(trust.Metaserver)...)
+	c, err := grpc.NewClient("passthrough:///"+l.Addr().String(), id.DialOptions(id.Machine().Roles[0])...)
 	w.must(err)
 	defer c.Close()
 	_, err = metav1.NewTrustClient(c).ShowTrust(w.t.Context(), &metav1.ShowTrustRequest{})
