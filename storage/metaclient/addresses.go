@@ -148,7 +148,7 @@ func (c *Client) change(f func(*addresses)) {
 func (c *Client) connect(ctx context.Context, addr string) (net.Conn, error) {
 	dial := c.id.DialTLS
 	c.mu.Lock()
-	if slices.Contains(c.mu.addresses.given, addr) || slices.Contains(c.mu.addresses.redirects, addr) {
+	if !c.tlsOnly && (slices.Contains(c.mu.addresses.given, addr) || slices.Contains(c.mu.addresses.redirects, addr)) {
 		dial = c.id.Dial
 	}
 	c.mu.Unlock()

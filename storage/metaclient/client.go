@@ -70,6 +70,8 @@ type Options struct {
 	Identity *trust.Identity
 	// Stored makes the client also use the addresses in the directory of Identity, and notice when they change.
 	Stored bool
+	// TLSOnly treats all addresses like learned ones: if Identity knows a certificate authority, none is used in plaintext.
+	TLSOnly bool
 	// DialOptions are added to those of every connection.
 	DialOptions []grpc.DialOption
 }
@@ -81,6 +83,7 @@ type Client struct {
 	dial     []grpc.DialOption
 	id       *trust.Identity
 	stored   bool
+	tlsOnly  bool
 	started  atomic.Bool // set by the first call
 	distrust distrust
 	waits    chan struct{} // semaphore for calls that wait for copysets
@@ -106,7 +109,7 @@ type Client struct {
 // addresses are invalid, or if there are neither given nor stored ones.
 func Dial(addresses []string, o Options) (*Client, error) {
 	c := &Client{
-		log: o.Log, attempt: o.AttemptTimeout, id: o.Identity, stored: o.Stored,
+		log: o.Log, attempt: o.AttemptTimeout, id: o.Identity, stored: o.Stored, tlsOnly: o.TLSOnly,
 		waits: make(chan struct{}, waitsMax), seeking: make(chan struct{}, 1),
 	}
 	if c.log == nil {

@@ -60,6 +60,14 @@ func Open(dir string, role Role, log *zap.Logger) (*Identity, error) {
 // the files that every user can read.
 func OpenAnonymous(dir string) (*Identity, error) { return Open(dir, "", nil) }
 
+// Anonymous returns an Identity that verifies the same cluster as i, but presents neither a certificate nor a token.
+func (i *Identity) Anonymous() (*Identity, error) {
+	if pin := i.now().pin; pin != nil {
+		return Invited(&Invitation{Authority: *pin}), nil
+	}
+	return OpenAnonymous(i.Dir())
+}
+
 // Invited returns the Identity of a machine that has only an invitation. It connects only to the invitation's cluster.
 func Invited(v *Invitation) *Identity {
 	return newIdentity(&known{state: &metav1.TrustState{Access: metav1.Access_ACCESS_CLOSED}, pin: &v.Authority}, nil)

@@ -95,10 +95,10 @@ func (s *session) offerBackup(ctx context.Context, f *os.File, older bool) (*met
 	if s.Console {
 		return nil, adminapi.ErrStream
 	}
-	addr, begun := s.Meta[0], time.Now()
+	addr, stored, begun := s.Meta[0], s.Stored, time.Now()
 	var refusal *callError // the last one before the timeout
 	for i := 1; ; i++ {
-		last, err := s.restoreAt(ctx, addr, f, older)
+		last, err := s.restoreAt(ctx, addr, stored, f, older)
 		if err == nil {
 			return last, nil
 		}
@@ -112,8 +112,8 @@ func (s *session) offerBackup(ctx context.Context, f *os.File, older bool) (*met
 		if time.Since(begun) > stepDownMax || ctx.Err() != nil {
 			return nil, refusal
 		}
-		if active == "" || active == addr {
-			active = s.Meta[i%len(s.Meta)]
+		if stored = false; active == "" || active == addr {
+			active, stored = s.Meta[i%len(s.Meta)], s.Stored
 		}
 		addr = active
 		select {
@@ -133,12 +133,13 @@ func standbyOf(err error) (active string, standby bool) {
 	return "", false
 }
 
-// restoreAt sends the file to one metaserver and prints the progress of the restore.
-func (s *session) restoreAt(ctx context.Context, addr string, f *os.File, older bool) (last *metav1.RestoreReply, err error) {
+// restoreAt sends the file to one metaserver and prints the progress of the restore. An address that was stored in the
+// identity directory may belong to another cluster by now.
+func (s *session) restoreAt(ctx context.Context, addr string, stored bool, f *os.File, older bool) (last *metav1.RestoreReply, err error) {
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return nil, err
 	}
-	client, err := metaclient.Dial([]string{addr}, metaclient.Options{Identity: s.Identity})
+	client, err := metaclient.Dial([]string{addr}, metaclient.Options{Identity: s.Identity, TLSOnly: stored})
 	if err != nil {
 		return nil, err
 	}

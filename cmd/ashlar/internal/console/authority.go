@@ -71,6 +71,7 @@ func (c *Console) followAuthority(ctx context.Context) {
 	}
 	pin := pinOf(authorities)
 	c.o.Identity.Pin(pin)
+	c.anonymous.Pin(pin)
 	if signed := c.signed.Load(); signed != nil {
 		signed.identity.Pin(pin)
 	}

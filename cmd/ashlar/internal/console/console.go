@@ -68,6 +68,8 @@ type Console struct {
 	// cluster's certificate authority is known.
 	own, open *metaclient.Client
 	signed    atomic.Pointer[pinnedClient]
+	// anonymous is the identity of open. It only verifies the metaservers.
+	anonymous *trust.Identity
 	// statsError is a string that explains why the charts get no statistics, or is empty.
 	statsError atomic.Value
 }
@@ -90,7 +92,10 @@ func Listen(o Options) (*Console, error) {
 	if c.own, err = metaclient.Dial(o.Metaservers, metaclient.Options{Identity: o.Identity, Stored: o.Stored}); err != nil {
 		return nil, err
 	}
-	if c.open, err = metaclient.Dial(c.own.Addresses()[:1], metaclient.Options{}); err != nil {
+	if c.anonymous, err = o.Identity.Anonymous(); err != nil {
+		return nil, err
+	}
+	if c.open, err = metaclient.Dial(o.Metaservers, metaclient.Options{Identity: c.anonymous, Stored: o.Stored}); err != nil {
 		return nil, err
 	}
 	if c.listener, err = net.Listen("tcp", o.Listen); err != nil {

@@ -46,7 +46,7 @@ func (r *run) metaservers() []string {
 func dialFrom(from string, metaservers []string, id *trust.Identity) (*metaclient.Client, error) {
 	return metaclient.Dial(metaservers, metaclient.Options{Identity: id, DialOptions: []grpc.DialOption{
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
-			conn, err := id.Dial(ctx, dialer(from), address, trust.Metaserver)
+			conn, err := id.DialTLS(ctx, dialer(from), address, trust.Metaserver)
 			if err != nil {
 				return nil, err
 			}
@@ -62,7 +62,7 @@ func reach(ctx context.Context, from string, metaservers []string, id *trust.Ide
 	results := make(chan error, len(metaservers))
 	for _, address := range metaservers {
 		go func() { // cancel ends it
-			conn, err := id.Dial(ctx, dialer(from), address, trust.Metaserver)
+			conn, err := id.DialTLS(ctx, dialer(from), address, trust.Metaserver)
 			if err == nil {
 				_ = conn.Close() // nothing was written
 			}
@@ -133,7 +133,7 @@ func askMembership(ctx context.Context, cfg *machine.Config, metaservers []strin
 	if state, err := machine.Status(cfg); err == nil && state.Removed || slices.Contains(id.State().GetRemoved(), id.Machine().ID) {
 		return removed
 	}
-	client, err := metaclient.Dial(metaservers, metaclient.Options{Identity: id})
+	client, err := metaclient.Dial(metaservers, metaclient.Options{Identity: id, TLSOnly: true})
 	if err != nil {
 		return unknown
 	}
