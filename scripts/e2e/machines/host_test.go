@@ -28,6 +28,7 @@ const hostBlocks = 64 << 20 / load.BlockLen
 func attach(t *testing.T, name, target string, portals ...string) *host {
 	t.Helper()
 	h := &host{t: t, client: load.NewClient(initiator.Config{Target: target, Name: name}, portals...)}
+	h.client.SetTimeout(10 * time.Second) // a machine without power does not close its connections
 	h.load = load.New(h.client, load.Config{Blocks: hostBlocks, Depth: 4, MaxBlocks: 32, ReadPct: 30, UnmapPct: 2, Seed: 1, Pause: 10 * time.Millisecond})
 	h.start()
 	t.Cleanup(func() { h.stop(); h.client.Close() })
