@@ -372,17 +372,17 @@ func TestLinksOfServiceUser(t *testing.T) {
 		return
 	}
 	top, _ := l.mounted("d")
-	dir := top + "/home/disk"
-	l.sh("cd %s; mkdir -p home/disk system empty; touch system/file; chown -R 1234 home", top)
+	dir := top + "/owned/disk"
+	l.sh("cd %s; mkdir -p owned/disk system empty; touch system/file; chown -R 1234 owned", top)
 	existing := []machine.Disk{{Number: 1, Dir: dir}}
 	p, err := l.plan(existing, dir)
 	l.must(err)
 
 	l.sh("ln %s/system/file %s/hard", top, dir)
 	l.must(p.Apply(t.Context(), 1234, 1234))
-	l.sh("cd %s/home; rm -r disk; ln -s ../system disk; ln -s ../empty new; chown -h 1234 disk new", top)
+	l.sh("cd %s/owned; rm -r disk; ln -s ../system disk; ln -s ../empty new; chown -h 1234 disk new", top)
 	l.says(p.Apply(t.Context(), 1234, 1234), "symbolic link")
-	for _, path := range []string{dir, top + "/home/new", top + "/home/new/sub"} {
+	for _, path := range []string{dir, top + "/owned/new", top + "/owned/new/sub"} {
 		_, err = l.plan(existing, path)
 		l.says(err, "symbolic link")
 	}
