@@ -390,7 +390,7 @@ func TestLinksOfServiceUser(t *testing.T) {
 		t.Errorf("root's files belong to %q", owners)
 	}
 	l.sh("cd %s; chown 1234 empty", top) // a link to the user's own directory
-	l.add(nil, top+"/home/new")
+	l.add(nil, top+"/owned/new")
 }
 
 // Emptying a disk's directory, as several messages advise, must not delete anything else.
