@@ -244,7 +244,7 @@ check_removed() {
   not command -v ashlar
   [ "$(state)" = inactive ]
   not pgrep -u ashlar
-  ls /etc/ashlar/machine.yaml /srv/ashlar/disk-{1,2}/IDENTITY /data/three/IDENTITY
+  ls /etc/ashlar/machine.yaml /srv/ashlar/disk-{1,2}/store/IDENTITY /data/three/store/IDENTITY
 }
 
 "step_$1"
