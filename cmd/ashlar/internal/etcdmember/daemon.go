@@ -300,6 +300,11 @@ func (d *Daemon) followEtcd(ctx context.Context) error {
 		}
 		return nil
 	}
+	select {
+	case err := <-d.mu.etcd.Err():
+		return fmt.Errorf("a listener of etcd has failed: %w", err)
+	default:
+	}
 	ready, s := closed(server.ReadyNotify()), proto.CloneOf(d.mu.state)
 	self := server.Cluster().Member(server.MemberID())
 	if !ready && s.GetPhase() == etcdwire.Joining { // the membership may not be complete yet

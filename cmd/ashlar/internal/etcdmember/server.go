@@ -116,7 +116,26 @@ type fatalHook chan error
 
 // logger returns the logger for etcd's code.
 func (w fatalHook) logger(log *zap.Logger) *zap.Logger {
-	return log.WithOptions(zap.IncreaseLevel(zap.WarnLevel), zap.WithFatalHook(w), zap.WithPanicHook(w))
+	quiet := zap.WrapCore(func(c zapcore.Core) zapcore.Core { return withoutListenerErrors{c} })
+	return log.WithOptions(zap.IncreaseLevel(zap.WarnLevel), quiet, zap.WithFatalHook(w), zap.WithPanicHook(w))
+}
+
+// withoutListenerErrors drops the errors that etcd logs whenever a listener closes, even at a clean stop. If a listener
+// fails while etcd runs, Etcd.Err has the cause.
+type withoutListenerErrors struct{ zapcore.Core }
+
+// With implements zapcore.Core.
+func (c withoutListenerErrors) With(fields []zap.Field) zapcore.Core {
+	return withoutListenerErrors{c.Core.With(fields)}
+}
+
+// Check implements zapcore.Core.
+func (c withoutListenerErrors) Check(e zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore.CheckedEntry {
+	switch e.Message {
+	case "setting up serving from embedded etcd failed.", "stopping insecure grpc server due to error", "stopped insecure grpc server due to error":
+		return checked
+	}
+	return c.Core.Check(e, checked)
 }
 
 // run calls code of etcd, and returns its error or the first fatal one.
