@@ -251,6 +251,9 @@ func (v *visit) methods(s *stranger) {
 		if method == metav1.Node_ShowReservations_FullMethodName {
 			request = &metav1.ShowReservationsRequest{Volume: 1}
 		}
+		if method == metav1.Trust_CheckJoin_FullMethodName && s.machine.ID != "" { // without a secret, a machine may check itself
+			request = &metav1.CheckJoinRequest{Secret: trust.NewSecret()}
+		}
 		right := trust.Method(method, request)
 		if right != nil && !right.BySecret && right.Allows(&s.machine, s.rank) && (s.rank == trust.NoRank || v.role == trust.Metaserver) {
 			continue

@@ -9,6 +9,9 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
@@ -26,7 +29,7 @@ const (
 func (ts *trustServer) CheckJoin(ctx context.Context, r *metav1.CheckJoinRequest) (*metav1.CheckJoinReply, error) {
 	t := termOf(ctx)
 	roles, err := t.joinRoles(ctx, r)
-	if apierr.Is(err, apierr.Denied) {
+	if apierr.Is(err, apierr.Denied) || status.Code(err) == codes.Unauthenticated {
 		return nil, ts.s.o.Identity.Refuse(new(trust.CallerOf(ctx)), "CheckJoin", err)
 	} else if err != nil {
 		return nil, err
