@@ -249,6 +249,13 @@ func (c *Controller) Has(machine string) bool {
 	return slices.ContainsFunc(c.Members(), func(m Member) bool { return m.Machine == machine })
 }
 
+// awaitsSuccessor reports whether a machine is needed only until a new learner has caught up.
+func (v *View) awaitsSuccessor(machine string) bool {
+	needed, down := v.Needed(machine)
+	return needed && len(down) == 0 &&
+		slices.ContainsFunc(v.Members, func(m Member) bool { return m.Machine != machine && m.Learner && m.Responds && !m.Gone })
+}
+
 // CheckRemoval returns an error if etcd cannot do without a machine.
 func (c *Controller) CheckRemoval(ctx context.Context, machine, name string) error {
 	if c == nil || !c.o.Etcd.Builtin() {
@@ -257,9 +264,12 @@ func (c *Controller) CheckRemoval(ctx context.Context, machine, name string) err
 	ctx, cancel := context.WithTimeout(ctx, viewWait)
 	defer cancel()
 	v := c.last.Load()
-	for ; v == nil || time.Since(v.at) > viewMax; v = c.last.Load() {
+	for ; v == nil || time.Since(v.at) > viewMax || v.awaitsSuccessor(machine); v = c.last.Load() {
 		select {
 		case <-ctx.Done():
+			if v != nil && v.awaitsSuccessor(machine) {
+				return apierr.New(apierr.Precondition, "the etcd member that would take over from %s has not caught up yet: retry in a moment", name)
+			}
 			return apierr.New(apierr.Precondition, "the state of etcd's members is not known: see ashlar cluster status, and retry")
 		case <-time.After(busyEvery):
 		}
