@@ -112,6 +112,7 @@ var methods = map[string]Right{
 	metav1.Admin_PlanSalvage_FullMethodName:      view,
 	metav1.Admin_ShowAwaited_FullMethodName:      view,
 	metav1.Admin_UpgradeStatus_FullMethodName:    view,
+	metav1.Admin_PlanUpgrade_FullMethodName:      view,
 	metav1.Admin_ListSnapshots_FullMethodName:    view,
 	metav1.Admin_ShowSnapshot_FullMethodName:     view,
 	metav1.Admin_ListSchedules_FullMethodName:    view,
@@ -152,6 +153,10 @@ var methods = map[string]Right{
 	metav1.Admin_RemoveMetaserver_FullMethodName:  admin,
 	metav1.Admin_Salvage_FullMethodName:           admin,
 	metav1.Admin_FinishUpgrade_FullMethodName:     admin,
+	metav1.Admin_StartUpgrade_FullMethodName:      admin,
+	metav1.Admin_PauseUpgrade_FullMethodName:      admin,
+	metav1.Admin_ResumeUpgrade_FullMethodName:     admin,
+	metav1.Admin_CancelUpgrade_FullMethodName:     admin,
 	metav1.Admin_Backup_FullMethodName:            admin,
 	metav1.Admin_Restore_FullMethodName:           admin,
 

@@ -4537,7 +4537,9 @@ type ClusterStatusReply struct {
 	// are 0.
 	DownMetaservers []*Metaserver `protobuf:"bytes,131,rep,name=down_metaservers,json=downMetaservers,proto3" json:"down_metaservers,omitempty"`
 	// lost_paths are the paths through gateways that are down, at most 1,000, those with last first.
-	LostPaths     []*LostPath `protobuf:"bytes,132,rep,name=lost_paths,json=lostPaths,proto3" json:"lost_paths,omitempty"`
+	LostPaths []*LostPath `protobuf:"bytes,132,rep,name=lost_paths,json=lostPaths,proto3" json:"lost_paths,omitempty"`
+	// upgrade is set while a rolling upgrade is running, paused or stopped.
+	Upgrade       *UpgradeProgress `protobuf:"bytes,220,opt,name=upgrade,proto3" json:"upgrade,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4750,6 +4752,13 @@ func (x *ClusterStatusReply) GetDownMetaservers() []*Metaserver {
 func (x *ClusterStatusReply) GetLostPaths() []*LostPath {
 	if x != nil {
 		return x.LostPaths
+	}
+	return nil
+}
+
+func (x *ClusterStatusReply) GetUpgrade() *UpgradeProgress {
+	if x != nil {
+		return x.Upgrade
 	}
 	return nil
 }
@@ -5175,7 +5184,9 @@ type UpgradeStatusReply struct {
 	// obstacles describes what blocks the upgrade, in sentences. FinishUpgrade fails while there are any.
 	Obstacles []string `protobuf:"bytes,4,rep,name=obstacles,proto3" json:"obstacles,omitempty"`
 	// next is the next step, in a sentence or two.
-	Next          string `protobuf:"bytes,5,opt,name=next,proto3" json:"next,omitempty"`
+	Next string `protobuf:"bytes,5,opt,name=next,proto3" json:"next,omitempty"`
+	// progress is the current or last rolling upgrade, if StartUpgrade has started one.
+	Progress      *UpgradeProgress `protobuf:"bytes,220,opt,name=progress,proto3" json:"progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5243,6 +5254,13 @@ func (x *UpgradeStatusReply) GetNext() string {
 		return x.Next
 	}
 	return ""
+}
+
+func (x *UpgradeStatusReply) GetProgress() *UpgradeProgress {
+	if x != nil {
+		return x.Progress
+	}
+	return nil
 }
 
 type UpgradeDaemon struct {
@@ -8560,7 +8578,7 @@ var File_api_meta_v1_meta_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
-	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/disk.proto\x1a\x17api/meta/v1/limit.proto\x1a\x16api/meta/v1/lost.proto\x1a\x19api/meta/v1/machine.proto\x1a\x16api/meta/v1/pool.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x19api/meta/v1/salvage.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/space.proto\x1a\x17api/meta/v1/trust.proto\x1a\x17api/meta/v1/watch.proto\"5\n" +
+	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/disk.proto\x1a\x17api/meta/v1/limit.proto\x1a\x16api/meta/v1/lost.proto\x1a\x19api/meta/v1/machine.proto\x1a\x16api/meta/v1/pool.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x19api/meta/v1/salvage.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/space.proto\x1a\x17api/meta/v1/trust.proto\x1a\x19api/meta/v1/upgrade.proto\x1a\x17api/meta/v1/watch.proto\"5\n" +
 	"\tNotActive\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\tR\x06active\x12\x10\n" +
 	"\x03why\x18\x02 \x01(\tR\x03why\"\xb9\t\n" +
@@ -8891,7 +8909,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rheader_digest\x18\x04 \x01(\tR\fheaderDigest\x12\x1f\n" +
 	"\vdata_digest\x18\x05 \x01(\tR\n" +
 	"dataDigest\"\x16\n" +
-	"\x14ClusterStatusRequest\"\xae\b\n" +
+	"\x14ClusterStatusRequest\"\xea\b\n" +
 	"\x12ClusterStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -8921,7 +8939,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bmachines\x18\x82\x01 \x03(\v2\x17.ashlar.meta.v1.MachineR\bmachines\x12F\n" +
 	"\x10down_metaservers\x18\x83\x01 \x03(\v2\x1a.ashlar.meta.v1.MetaserverR\x0fdownMetaservers\x128\n" +
 	"\n" +
-	"lost_paths\x18\x84\x01 \x03(\v2\x18.ashlar.meta.v1.LostPathR\tlostPaths\"\xc2\x01\n" +
+	"lost_paths\x18\x84\x01 \x03(\v2\x18.ashlar.meta.v1.LostPathR\tlostPaths\x12:\n" +
+	"\aupgrade\x18\xdc\x01 \x01(\v2\x1f.ashlar.meta.v1.UpgradeProgressR\aupgrade\"\xc2\x01\n" +
 	"\n" +
 	"EtcdMember\x12\x1a\n" +
 	"\bendpoint\x18\x01 \x01(\tR\bendpoint\x12\x18\n" +
@@ -8955,13 +8974,14 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\acut_off\x18\f \x01(\bR\x06cutOff\x12\x14\n" +
 	"\x05level\x182 \x01(\rR\x05level\"\x16\n" +
 	"\x14UpgradeStatusRequest\"\x16\n" +
-	"\x14FinishUpgradeRequest\"\xad\x01\n" +
+	"\x14FinishUpgradeRequest\"\xeb\x01\n" +
 	"\x12UpgradeStatusReply\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x16\n" +
 	"\x06newest\x18\x02 \x01(\rR\x06newest\x127\n" +
 	"\adaemons\x18\x03 \x03(\v2\x1d.ashlar.meta.v1.UpgradeDaemonR\adaemons\x12\x1c\n" +
 	"\tobstacles\x18\x04 \x03(\tR\tobstacles\x12\x12\n" +
-	"\x04next\x18\x05 \x01(\tR\x04next\"\x91\x01\n" +
+	"\x04next\x18\x05 \x01(\tR\x04next\x12<\n" +
+	"\bprogress\x18\xdc\x01 \x01(\v2\x1f.ashlar.meta.v1.UpgradeProgressR\bprogress\"\x91\x01\n" +
 	"\rUpgradeDaemon\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -9269,7 +9289,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bPeerRole\x12\x19\n" +
 	"\x15PEER_ROLE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fPEER_ROLE_VOTER\x10\x01\x12\x15\n" +
-	"\x11PEER_ROLE_LEARNER\x10\x022\x8b&\n" +
+	"\x11PEER_ROLE_LEARNER\x10\x022\xb7)\n" +
 	"\x05Admin\x12K\n" +
 	"\fCreateVolume\x12#.ashlar.meta.v1.CreateVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12S\n" +
 	"\vListVolumes\x12\".ashlar.meta.v1.ListVolumesRequest\x1a .ashlar.meta.v1.ListVolumesReply\x12G\n" +
@@ -9331,7 +9351,12 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\vReplacePeer\x12\".ashlar.meta.v1.ReplacePeerRequest\x1a\x17.ashlar.meta.v1.Copyset\x12S\n" +
 	"\vShowAwaited\x12\".ashlar.meta.v1.ShowAwaitedRequest\x1a .ashlar.meta.v1.ShowAwaitedReply\x12Y\n" +
 	"\rUpgradeStatus\x12$.ashlar.meta.v1.UpgradeStatusRequest\x1a\".ashlar.meta.v1.UpgradeStatusReply\x12Y\n" +
-	"\rFinishUpgrade\x12$.ashlar.meta.v1.FinishUpgradeRequest\x1a\".ashlar.meta.v1.UpgradeStatusReply\x12F\n" +
+	"\rFinishUpgrade\x12$.ashlar.meta.v1.FinishUpgradeRequest\x1a\".ashlar.meta.v1.UpgradeStatusReply\x12N\n" +
+	"\vPlanUpgrade\x12\".ashlar.meta.v1.PlanUpgradeRequest\x1a\x1b.ashlar.meta.v1.UpgradePlan\x12T\n" +
+	"\fStartUpgrade\x12#.ashlar.meta.v1.StartUpgradeRequest\x1a\x1f.ashlar.meta.v1.UpgradeProgress\x12T\n" +
+	"\fPauseUpgrade\x12#.ashlar.meta.v1.PauseUpgradeRequest\x1a\x1f.ashlar.meta.v1.UpgradeProgress\x12V\n" +
+	"\rResumeUpgrade\x12$.ashlar.meta.v1.ResumeUpgradeRequest\x1a\x1f.ashlar.meta.v1.UpgradeProgress\x12V\n" +
+	"\rCancelUpgrade\x12$.ashlar.meta.v1.CancelUpgradeRequest\x1a\x1f.ashlar.meta.v1.UpgradeProgress\x12F\n" +
 	"\x06Backup\x12\x1d.ashlar.meta.v1.BackupRequest\x1a\x1b.ashlar.meta.v1.BackupReply0\x01\x12K\n" +
 	"\aRestore\x12\x1e.ashlar.meta.v1.RestoreRequest\x1a\x1c.ashlar.meta.v1.RestoreReply(\x010\x012\xe5\t\n" +
 	"\x04Node\x12k\n" +
@@ -9487,61 +9512,68 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*Task)(nil),                        // 118: ashlar.meta.v1.Task
 	(*UsableSpace)(nil),                 // 119: ashlar.meta.v1.UsableSpace
 	(*Machine)(nil),                     // 120: ashlar.meta.v1.Machine
-	(*Links)(nil),                       // 121: ashlar.meta.v1.Links
-	(*Figures)(nil),                     // 122: ashlar.meta.v1.Figures
-	(*Scrubbing)(nil),                   // 123: ashlar.meta.v1.Scrubbing
-	(*Traffic)(nil),                     // 124: ashlar.meta.v1.Traffic
-	(*VolumeReservations)(nil),          // 125: ashlar.meta.v1.VolumeReservations
-	(*LimitVolumeRequest)(nil),          // 126: ashlar.meta.v1.LimitVolumeRequest
-	(*CreateSnapshotRequest)(nil),       // 127: ashlar.meta.v1.CreateSnapshotRequest
-	(*ListSnapshotsRequest)(nil),        // 128: ashlar.meta.v1.ListSnapshotsRequest
-	(*ShowSnapshotRequest)(nil),         // 129: ashlar.meta.v1.ShowSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),       // 130: ashlar.meta.v1.DeleteSnapshotRequest
-	(*SetScheduleRequest)(nil),          // 131: ashlar.meta.v1.SetScheduleRequest
-	(*ListSchedulesRequest)(nil),        // 132: ashlar.meta.v1.ListSchedulesRequest
-	(*DiffSnapshotsRequest)(nil),        // 133: ashlar.meta.v1.DiffSnapshotsRequest
-	(*ReadSnapshotRequest)(nil),         // 134: ashlar.meta.v1.ReadSnapshotRequest
-	(*CloneVolumeRequest)(nil),          // 135: ashlar.meta.v1.CloneVolumeRequest
-	(*FlattenVolumeRequest)(nil),        // 136: ashlar.meta.v1.FlattenVolumeRequest
-	(*RollbackVolumeRequest)(nil),       // 137: ashlar.meta.v1.RollbackVolumeRequest
-	(*WriteImportRequest)(nil),          // 138: ashlar.meta.v1.WriteImportRequest
-	(*FinishImportRequest)(nil),         // 139: ashlar.meta.v1.FinishImportRequest
-	(*ClusterSpaceRequest)(nil),         // 140: ashlar.meta.v1.ClusterSpaceRequest
-	(*ShowFiguresRequest)(nil),          // 141: ashlar.meta.v1.ShowFiguresRequest
-	(*ListTasksRequest)(nil),            // 142: ashlar.meta.v1.ListTasksRequest
-	(*ListPoolsRequest)(nil),            // 143: ashlar.meta.v1.ListPoolsRequest
-	(*ShowPoolRequest)(nil),             // 144: ashlar.meta.v1.ShowPoolRequest
-	(*CreatePoolRequest)(nil),           // 145: ashlar.meta.v1.CreatePoolRequest
-	(*SetPoolRequest)(nil),              // 146: ashlar.meta.v1.SetPoolRequest
-	(*DeletePoolRequest)(nil),           // 147: ashlar.meta.v1.DeletePoolRequest
-	(*PlanSalvageRequest)(nil),          // 148: ashlar.meta.v1.PlanSalvageRequest
-	(*SalvageRequest)(nil),              // 149: ashlar.meta.v1.SalvageRequest
-	(*RemoveMetaserverRequest)(nil),     // 150: ashlar.meta.v1.RemoveMetaserverRequest
-	(*ShareLimitsRequest)(nil),          // 151: ashlar.meta.v1.ShareLimitsRequest
-	(*ReserveRequest)(nil),              // 152: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),     // 153: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),           // 154: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),         // 155: ashlar.meta.v1.ResetAwaitedRequest
-	(*CreateSnapshotReply)(nil),         // 156: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),          // 157: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                    // 158: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),         // 159: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),          // 160: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),          // 161: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),           // 162: ashlar.meta.v1.ReadSnapshotReply
-	(*WriteImportReply)(nil),            // 163: ashlar.meta.v1.WriteImportReply
-	(*ClusterSpaceReply)(nil),           // 164: ashlar.meta.v1.ClusterSpaceReply
-	(*ShowFiguresReply)(nil),            // 165: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),              // 166: ashlar.meta.v1.ListTasksReply
-	(*ListPoolsReply)(nil),              // 167: ashlar.meta.v1.ListPoolsReply
-	(*Pool)(nil),                        // 168: ashlar.meta.v1.Pool
-	(*DeletePoolReply)(nil),             // 169: ashlar.meta.v1.DeletePoolReply
-	(*SalvagePlan)(nil),                 // 170: ashlar.meta.v1.SalvagePlan
-	(*RemoveMetaserverReply)(nil),       // 171: ashlar.meta.v1.RemoveMetaserverReply
-	(*ShareLimitsReply)(nil),            // 172: ashlar.meta.v1.ShareLimitsReply
-	(*ReserveReply)(nil),                // 173: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),             // 174: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),           // 175: ashlar.meta.v1.ResetAwaitedReply
+	(*UpgradeProgress)(nil),             // 121: ashlar.meta.v1.UpgradeProgress
+	(*Links)(nil),                       // 122: ashlar.meta.v1.Links
+	(*Figures)(nil),                     // 123: ashlar.meta.v1.Figures
+	(*Scrubbing)(nil),                   // 124: ashlar.meta.v1.Scrubbing
+	(*Traffic)(nil),                     // 125: ashlar.meta.v1.Traffic
+	(*VolumeReservations)(nil),          // 126: ashlar.meta.v1.VolumeReservations
+	(*LimitVolumeRequest)(nil),          // 127: ashlar.meta.v1.LimitVolumeRequest
+	(*CreateSnapshotRequest)(nil),       // 128: ashlar.meta.v1.CreateSnapshotRequest
+	(*ListSnapshotsRequest)(nil),        // 129: ashlar.meta.v1.ListSnapshotsRequest
+	(*ShowSnapshotRequest)(nil),         // 130: ashlar.meta.v1.ShowSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),       // 131: ashlar.meta.v1.DeleteSnapshotRequest
+	(*SetScheduleRequest)(nil),          // 132: ashlar.meta.v1.SetScheduleRequest
+	(*ListSchedulesRequest)(nil),        // 133: ashlar.meta.v1.ListSchedulesRequest
+	(*DiffSnapshotsRequest)(nil),        // 134: ashlar.meta.v1.DiffSnapshotsRequest
+	(*ReadSnapshotRequest)(nil),         // 135: ashlar.meta.v1.ReadSnapshotRequest
+	(*CloneVolumeRequest)(nil),          // 136: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),        // 137: ashlar.meta.v1.FlattenVolumeRequest
+	(*RollbackVolumeRequest)(nil),       // 138: ashlar.meta.v1.RollbackVolumeRequest
+	(*WriteImportRequest)(nil),          // 139: ashlar.meta.v1.WriteImportRequest
+	(*FinishImportRequest)(nil),         // 140: ashlar.meta.v1.FinishImportRequest
+	(*ClusterSpaceRequest)(nil),         // 141: ashlar.meta.v1.ClusterSpaceRequest
+	(*ShowFiguresRequest)(nil),          // 142: ashlar.meta.v1.ShowFiguresRequest
+	(*ListTasksRequest)(nil),            // 143: ashlar.meta.v1.ListTasksRequest
+	(*ListPoolsRequest)(nil),            // 144: ashlar.meta.v1.ListPoolsRequest
+	(*ShowPoolRequest)(nil),             // 145: ashlar.meta.v1.ShowPoolRequest
+	(*CreatePoolRequest)(nil),           // 146: ashlar.meta.v1.CreatePoolRequest
+	(*SetPoolRequest)(nil),              // 147: ashlar.meta.v1.SetPoolRequest
+	(*DeletePoolRequest)(nil),           // 148: ashlar.meta.v1.DeletePoolRequest
+	(*PlanSalvageRequest)(nil),          // 149: ashlar.meta.v1.PlanSalvageRequest
+	(*SalvageRequest)(nil),              // 150: ashlar.meta.v1.SalvageRequest
+	(*RemoveMetaserverRequest)(nil),     // 151: ashlar.meta.v1.RemoveMetaserverRequest
+	(*PlanUpgradeRequest)(nil),          // 152: ashlar.meta.v1.PlanUpgradeRequest
+	(*StartUpgradeRequest)(nil),         // 153: ashlar.meta.v1.StartUpgradeRequest
+	(*PauseUpgradeRequest)(nil),         // 154: ashlar.meta.v1.PauseUpgradeRequest
+	(*ResumeUpgradeRequest)(nil),        // 155: ashlar.meta.v1.ResumeUpgradeRequest
+	(*CancelUpgradeRequest)(nil),        // 156: ashlar.meta.v1.CancelUpgradeRequest
+	(*ShareLimitsRequest)(nil),          // 157: ashlar.meta.v1.ShareLimitsRequest
+	(*ReserveRequest)(nil),              // 158: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),     // 159: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),           // 160: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),         // 161: ashlar.meta.v1.ResetAwaitedRequest
+	(*CreateSnapshotReply)(nil),         // 162: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),          // 163: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                    // 164: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),         // 165: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),          // 166: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),          // 167: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),           // 168: ashlar.meta.v1.ReadSnapshotReply
+	(*WriteImportReply)(nil),            // 169: ashlar.meta.v1.WriteImportReply
+	(*ClusterSpaceReply)(nil),           // 170: ashlar.meta.v1.ClusterSpaceReply
+	(*ShowFiguresReply)(nil),            // 171: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),              // 172: ashlar.meta.v1.ListTasksReply
+	(*ListPoolsReply)(nil),              // 173: ashlar.meta.v1.ListPoolsReply
+	(*Pool)(nil),                        // 174: ashlar.meta.v1.Pool
+	(*DeletePoolReply)(nil),             // 175: ashlar.meta.v1.DeletePoolReply
+	(*SalvagePlan)(nil),                 // 176: ashlar.meta.v1.SalvagePlan
+	(*RemoveMetaserverReply)(nil),       // 177: ashlar.meta.v1.RemoveMetaserverReply
+	(*UpgradePlan)(nil),                 // 178: ashlar.meta.v1.UpgradePlan
+	(*ShareLimitsReply)(nil),            // 179: ashlar.meta.v1.ShareLimitsReply
+	(*ReserveReply)(nil),                // 180: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),             // 181: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),           // 182: ashlar.meta.v1.ResetAwaitedReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	6,   // 0: ashlar.meta.v1.Volume.ranges:type_name -> ashlar.meta.v1.Range
@@ -9586,197 +9618,209 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	120, // 39: ashlar.meta.v1.ClusterStatusReply.machines:type_name -> ashlar.meta.v1.Machine
 	64,  // 40: ashlar.meta.v1.ClusterStatusReply.down_metaservers:type_name -> ashlar.meta.v1.Metaserver
 	116, // 41: ashlar.meta.v1.ClusterStatusReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
-	69,  // 42: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
-	115, // 43: ashlar.meta.v1.RegisterChunkserverRequest.location:type_name -> ashlar.meta.v1.DiskLocation
-	73,  // 44: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
-	34,  // 45: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
-	35,  // 46: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
-	121, // 47: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	122, // 48: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
-	123, // 49: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
-	115, // 50: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
-	36,  // 51: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
-	75,  // 52: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
-	74,  // 53: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	78,  // 54: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
-	77,  // 55: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
-	80,  // 56: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
-	81,  // 57: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
-	83,  // 58: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
-	84,  // 59: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
-	85,  // 60: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
-	79,  // 61: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
-	36,  // 62: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
-	82,  // 63: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
-	3,   // 64: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
-	74,  // 65: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	121, // 66: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	124, // 67: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
-	90,  // 68: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
-	89,  // 69: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
-	92,  // 70: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
-	59,  // 71: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
-	18,  // 72: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
-	5,   // 73: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
-	37,  // 74: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
-	77,  // 75: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
-	65,  // 76: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
-	125, // 77: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	97,  // 78: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
-	102, // 79: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
-	102, // 80: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
-	102, // 81: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
-	8,   // 82: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	9,   // 83: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
-	11,  // 84: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
-	12,  // 85: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
-	15,  // 86: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
-	17,  // 87: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
-	14,  // 88: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
-	126, // 89: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
-	13,  // 90: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	127, // 91: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
-	128, // 92: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
-	129, // 93: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
-	130, // 94: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
-	131, // 95: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
-	132, // 96: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
-	133, // 97: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
-	134, // 98: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
-	135, // 99: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
-	136, // 100: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
-	137, // 101: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
-	8,   // 102: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	138, // 103: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
-	139, // 104: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
-	22,  // 105: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	23,  // 106: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	25,  // 107: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	26,  // 108: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	28,  // 109: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	29,  // 110: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	30,  // 111: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	31,  // 112: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	32,  // 113: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	57,  // 114: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	61,  // 115: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	140, // 116: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
-	141, // 117: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
-	142, // 118: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
-	143, // 119: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
-	144, // 120: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
-	145, // 121: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
-	146, // 122: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
-	147, // 123: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
-	40,  // 124: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	42,  // 125: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	44,  // 126: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	45,  // 127: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	148, // 128: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
-	149, // 129: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
-	47,  // 130: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	49,  // 131: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	150, // 132: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
-	53,  // 133: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	55,  // 134: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	56,  // 135: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	51,  // 136: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	66,  // 137: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	67,  // 138: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	103, // 139: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	105, // 140: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	70,  // 141: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	72,  // 142: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	86,  // 143: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	88,  // 144: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	93,  // 145: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	151, // 146: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
-	95,  // 147: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	98,  // 148: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	100, // 149: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	152, // 150: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	153, // 151: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	154, // 152: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	155, // 153: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	107, // 154: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	5,   // 155: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	10,  // 156: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	5,   // 157: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 158: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	16,  // 159: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	5,   // 160: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 161: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 162: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 163: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	156, // 164: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	157, // 165: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	158, // 166: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	159, // 167: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	160, // 168: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	160, // 169: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	161, // 170: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	162, // 171: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	5,   // 172: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 173: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 174: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 175: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	163, // 176: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	5,   // 177: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	18,  // 178: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	24,  // 179: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	18,  // 180: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	27,  // 181: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	18,  // 182: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 183: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 184: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 185: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 186: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	58,  // 187: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	62,  // 188: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	164, // 189: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
-	165, // 190: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	166, // 191: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	167, // 192: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
-	168, // 193: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
-	168, // 194: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
-	168, // 195: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
-	169, // 196: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
-	41,  // 197: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	43,  // 198: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	33,  // 199: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	46,  // 200: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	170, // 201: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
-	170, // 202: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
-	48,  // 203: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	50,  // 204: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	171, // 205: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
-	54,  // 206: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	37,  // 207: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	37,  // 208: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	52,  // 209: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	68,  // 210: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	68,  // 211: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	104, // 212: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	106, // 213: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	71,  // 214: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	76,  // 215: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	87,  // 216: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	91,  // 217: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	94,  // 218: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	172, // 219: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
-	96,  // 220: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	99,  // 221: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	101, // 222: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	173, // 223: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	125, // 224: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	174, // 225: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	175, // 226: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	108, // 227: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	155, // [155:228] is the sub-list for method output_type
-	82,  // [82:155] is the sub-list for method input_type
-	82,  // [82:82] is the sub-list for extension type_name
-	82,  // [82:82] is the sub-list for extension extendee
-	0,   // [0:82] is the sub-list for field type_name
+	121, // 42: ashlar.meta.v1.ClusterStatusReply.upgrade:type_name -> ashlar.meta.v1.UpgradeProgress
+	69,  // 43: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
+	121, // 44: ashlar.meta.v1.UpgradeStatusReply.progress:type_name -> ashlar.meta.v1.UpgradeProgress
+	115, // 45: ashlar.meta.v1.RegisterChunkserverRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	73,  // 46: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
+	34,  // 47: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
+	35,  // 48: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
+	122, // 49: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	123, // 50: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
+	124, // 51: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
+	115, // 52: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	36,  // 53: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
+	75,  // 54: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
+	74,  // 55: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	78,  // 56: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
+	77,  // 57: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
+	80,  // 58: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
+	81,  // 59: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
+	83,  // 60: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
+	84,  // 61: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
+	85,  // 62: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
+	79,  // 63: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
+	36,  // 64: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
+	82,  // 65: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
+	3,   // 66: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
+	74,  // 67: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	122, // 68: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	125, // 69: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
+	90,  // 70: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
+	89,  // 71: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
+	92,  // 72: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
+	59,  // 73: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
+	18,  // 74: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
+	5,   // 75: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
+	37,  // 76: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
+	77,  // 77: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
+	65,  // 78: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
+	126, // 79: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	97,  // 80: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
+	102, // 81: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
+	102, // 82: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
+	102, // 83: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
+	8,   // 84: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	9,   // 85: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
+	11,  // 86: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
+	12,  // 87: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
+	15,  // 88: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
+	17,  // 89: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
+	14,  // 90: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
+	127, // 91: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
+	13,  // 92: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
+	128, // 93: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
+	129, // 94: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
+	130, // 95: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
+	131, // 96: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
+	132, // 97: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
+	133, // 98: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
+	134, // 99: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
+	135, // 100: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
+	136, // 101: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
+	137, // 102: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
+	138, // 103: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
+	8,   // 104: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	139, // 105: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
+	140, // 106: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
+	22,  // 107: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	23,  // 108: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	25,  // 109: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	26,  // 110: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	28,  // 111: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	29,  // 112: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	30,  // 113: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	31,  // 114: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	32,  // 115: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	57,  // 116: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	61,  // 117: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	141, // 118: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
+	142, // 119: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
+	143, // 120: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
+	144, // 121: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
+	145, // 122: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
+	146, // 123: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
+	147, // 124: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
+	148, // 125: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
+	40,  // 126: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	42,  // 127: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	44,  // 128: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	45,  // 129: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	149, // 130: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
+	150, // 131: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
+	47,  // 132: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	49,  // 133: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	151, // 134: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
+	53,  // 135: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	55,  // 136: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	56,  // 137: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	51,  // 138: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	66,  // 139: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	67,  // 140: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	152, // 141: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
+	153, // 142: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
+	154, // 143: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
+	155, // 144: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
+	156, // 145: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
+	103, // 146: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	105, // 147: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	70,  // 148: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	72,  // 149: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	86,  // 150: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	88,  // 151: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	93,  // 152: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	157, // 153: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
+	95,  // 154: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	98,  // 155: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	100, // 156: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	158, // 157: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	159, // 158: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	160, // 159: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	161, // 160: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	107, // 161: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	5,   // 162: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	10,  // 163: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	5,   // 164: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 165: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	16,  // 166: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	5,   // 167: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 168: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 169: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 170: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	162, // 171: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	163, // 172: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	164, // 173: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	165, // 174: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	166, // 175: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	166, // 176: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	167, // 177: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	168, // 178: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	5,   // 179: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 180: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 181: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 182: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	169, // 183: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	5,   // 184: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	18,  // 185: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	24,  // 186: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	18,  // 187: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	27,  // 188: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	18,  // 189: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 190: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 191: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 192: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 193: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	58,  // 194: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	62,  // 195: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	170, // 196: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
+	171, // 197: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	172, // 198: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	173, // 199: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
+	174, // 200: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
+	174, // 201: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
+	174, // 202: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
+	175, // 203: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
+	41,  // 204: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	43,  // 205: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	33,  // 206: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	46,  // 207: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	176, // 208: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
+	176, // 209: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
+	48,  // 210: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	50,  // 211: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	177, // 212: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
+	54,  // 213: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	37,  // 214: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	37,  // 215: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	52,  // 216: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	68,  // 217: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	68,  // 218: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	178, // 219: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
+	121, // 220: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	121, // 221: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	121, // 222: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	121, // 223: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	104, // 224: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	106, // 225: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	71,  // 226: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	76,  // 227: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	87,  // 228: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	91,  // 229: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	94,  // 230: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	179, // 231: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
+	96,  // 232: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	99,  // 233: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	101, // 234: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	180, // 235: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	126, // 236: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	181, // 237: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	182, // 238: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	108, // 239: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	162, // [162:240] is the sub-list for method output_type
+	84,  // [84:162] is the sub-list for method input_type
+	84,  // [84:84] is the sub-list for extension type_name
+	84,  // [84:84] is the sub-list for extension extendee
+	0,   // [0:84] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_meta_proto_init() }
@@ -9795,6 +9839,7 @@ func file_api_meta_v1_meta_proto_init() {
 	file_api_meta_v1_snapshot_proto_init()
 	file_api_meta_v1_space_proto_init()
 	file_api_meta_v1_trust_proto_init()
+	file_api_meta_v1_upgrade_proto_init()
 	file_api_meta_v1_watch_proto_init()
 	file_api_meta_v1_meta_proto_msgTypes[74].OneofWrappers = []any{
 		(*Order_Create)(nil),

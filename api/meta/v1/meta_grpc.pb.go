@@ -83,6 +83,11 @@ const (
 	Admin_ShowAwaited_FullMethodName       = "/ashlar.meta.v1.Admin/ShowAwaited"
 	Admin_UpgradeStatus_FullMethodName     = "/ashlar.meta.v1.Admin/UpgradeStatus"
 	Admin_FinishUpgrade_FullMethodName     = "/ashlar.meta.v1.Admin/FinishUpgrade"
+	Admin_PlanUpgrade_FullMethodName       = "/ashlar.meta.v1.Admin/PlanUpgrade"
+	Admin_StartUpgrade_FullMethodName      = "/ashlar.meta.v1.Admin/StartUpgrade"
+	Admin_PauseUpgrade_FullMethodName      = "/ashlar.meta.v1.Admin/PauseUpgrade"
+	Admin_ResumeUpgrade_FullMethodName     = "/ashlar.meta.v1.Admin/ResumeUpgrade"
+	Admin_CancelUpgrade_FullMethodName     = "/ashlar.meta.v1.Admin/CancelUpgrade"
 	Admin_Backup_FullMethodName            = "/ashlar.meta.v1.Admin/Backup"
 	Admin_Restore_FullMethodName           = "/ashlar.meta.v1.Admin/Restore"
 )
@@ -384,8 +389,31 @@ type AdminClient interface {
 	// FinishUpgrade raises the cluster to the newest feature level that the active metaserver supports. After that, no
 	// daemon can be downgraded.
 	//
-	// Errors: FAILED_PRECONDITION while UpgradeStatus reports obstacles.
+	// Errors: FAILED_PRECONDITION while UpgradeStatus reports obstacles, or a rolling upgrade is in progress.
 	FinishUpgrade(ctx context.Context, in *FinishUpgradeRequest, opts ...grpc.CallOption) (*UpgradeStatusReply, error)
+	// PlanUpgrade checks whether the machines can be restarted with the version that is installed on them, and returns
+	// the order. It changes nothing.
+	PlanUpgrade(ctx context.Context, in *PlanUpgradeRequest, opts ...grpc.CallOption) (*UpgradePlan, error)
+	// StartUpgrade starts a rolling upgrade or downgrade to the installed version, and returns immediately. UpgradeStatus
+	// reports the progress. An upgrade to the same version continues, and a paused or stopped one to another version is
+	// replaced.
+	//
+	// Errors: FAILED_PRECONDITION if the plan has obstacles or another version, or has pauses and accept_pause is not
+	// set.
+	StartUpgrade(ctx context.Context, in *StartUpgradeRequest, opts ...grpc.CallOption) (*UpgradeProgress, error)
+	// PauseUpgrade lets the current machine finish, and restarts no other until ResumeUpgrade.
+	//
+	// Errors: FAILED_PRECONDITION if no upgrade is in progress.
+	PauseUpgrade(ctx context.Context, in *PauseUpgradeRequest, opts ...grpc.CallOption) (*UpgradeProgress, error)
+	// ResumeUpgrade continues a paused or stopped upgrade. A machine that has failed is tried again.
+	//
+	// Errors: FAILED_PRECONDITION if no upgrade is in progress.
+	ResumeUpgrade(ctx context.Context, in *ResumeUpgradeRequest, opts ...grpc.CallOption) (*UpgradeProgress, error)
+	// CancelUpgrade ends an upgrade. A machine that is restarting finishes, and each machine keeps the version that it
+	// runs.
+	//
+	// Errors: FAILED_PRECONDITION if no upgrade is in progress.
+	CancelUpgrade(ctx context.Context, in *CancelUpgradeRequest, opts ...grpc.CallOption) (*UpgradeProgress, error)
 	// Backup streams a backup file of the cluster's metadata. It contains no volume data.
 	//
 	// Errors: ABORTED if etcd compacted the revision being read, in which case the backup has to be restarted.
@@ -977,6 +1005,56 @@ func (c *adminClient) FinishUpgrade(ctx context.Context, in *FinishUpgradeReques
 	return out, nil
 }
 
+func (c *adminClient) PlanUpgrade(ctx context.Context, in *PlanUpgradeRequest, opts ...grpc.CallOption) (*UpgradePlan, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UpgradePlan)
+	err := c.cc.Invoke(ctx, Admin_PlanUpgrade_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) StartUpgrade(ctx context.Context, in *StartUpgradeRequest, opts ...grpc.CallOption) (*UpgradeProgress, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UpgradeProgress)
+	err := c.cc.Invoke(ctx, Admin_StartUpgrade_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) PauseUpgrade(ctx context.Context, in *PauseUpgradeRequest, opts ...grpc.CallOption) (*UpgradeProgress, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UpgradeProgress)
+	err := c.cc.Invoke(ctx, Admin_PauseUpgrade_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) ResumeUpgrade(ctx context.Context, in *ResumeUpgradeRequest, opts ...grpc.CallOption) (*UpgradeProgress, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UpgradeProgress)
+	err := c.cc.Invoke(ctx, Admin_ResumeUpgrade_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) CancelUpgrade(ctx context.Context, in *CancelUpgradeRequest, opts ...grpc.CallOption) (*UpgradeProgress, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UpgradeProgress)
+	err := c.cc.Invoke(ctx, Admin_CancelUpgrade_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminClient) Backup(ctx context.Context, in *BackupRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BackupReply], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &Admin_ServiceDesc.Streams[0], Admin_Backup_FullMethodName, cOpts...)
@@ -1306,8 +1384,31 @@ type AdminServer interface {
 	// FinishUpgrade raises the cluster to the newest feature level that the active metaserver supports. After that, no
 	// daemon can be downgraded.
 	//
-	// Errors: FAILED_PRECONDITION while UpgradeStatus reports obstacles.
+	// Errors: FAILED_PRECONDITION while UpgradeStatus reports obstacles, or a rolling upgrade is in progress.
 	FinishUpgrade(context.Context, *FinishUpgradeRequest) (*UpgradeStatusReply, error)
+	// PlanUpgrade checks whether the machines can be restarted with the version that is installed on them, and returns
+	// the order. It changes nothing.
+	PlanUpgrade(context.Context, *PlanUpgradeRequest) (*UpgradePlan, error)
+	// StartUpgrade starts a rolling upgrade or downgrade to the installed version, and returns immediately. UpgradeStatus
+	// reports the progress. An upgrade to the same version continues, and a paused or stopped one to another version is
+	// replaced.
+	//
+	// Errors: FAILED_PRECONDITION if the plan has obstacles or another version, or has pauses and accept_pause is not
+	// set.
+	StartUpgrade(context.Context, *StartUpgradeRequest) (*UpgradeProgress, error)
+	// PauseUpgrade lets the current machine finish, and restarts no other until ResumeUpgrade.
+	//
+	// Errors: FAILED_PRECONDITION if no upgrade is in progress.
+	PauseUpgrade(context.Context, *PauseUpgradeRequest) (*UpgradeProgress, error)
+	// ResumeUpgrade continues a paused or stopped upgrade. A machine that has failed is tried again.
+	//
+	// Errors: FAILED_PRECONDITION if no upgrade is in progress.
+	ResumeUpgrade(context.Context, *ResumeUpgradeRequest) (*UpgradeProgress, error)
+	// CancelUpgrade ends an upgrade. A machine that is restarting finishes, and each machine keeps the version that it
+	// runs.
+	//
+	// Errors: FAILED_PRECONDITION if no upgrade is in progress.
+	CancelUpgrade(context.Context, *CancelUpgradeRequest) (*UpgradeProgress, error)
 	// Backup streams a backup file of the cluster's metadata. It contains no volume data.
 	//
 	// Errors: ABORTED if etcd compacted the revision being read, in which case the backup has to be restarted.
@@ -1499,6 +1600,21 @@ func (UnimplementedAdminServer) UpgradeStatus(context.Context, *UpgradeStatusReq
 }
 func (UnimplementedAdminServer) FinishUpgrade(context.Context, *FinishUpgradeRequest) (*UpgradeStatusReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method FinishUpgrade not implemented")
+}
+func (UnimplementedAdminServer) PlanUpgrade(context.Context, *PlanUpgradeRequest) (*UpgradePlan, error) {
+	return nil, status.Error(codes.Unimplemented, "method PlanUpgrade not implemented")
+}
+func (UnimplementedAdminServer) StartUpgrade(context.Context, *StartUpgradeRequest) (*UpgradeProgress, error) {
+	return nil, status.Error(codes.Unimplemented, "method StartUpgrade not implemented")
+}
+func (UnimplementedAdminServer) PauseUpgrade(context.Context, *PauseUpgradeRequest) (*UpgradeProgress, error) {
+	return nil, status.Error(codes.Unimplemented, "method PauseUpgrade not implemented")
+}
+func (UnimplementedAdminServer) ResumeUpgrade(context.Context, *ResumeUpgradeRequest) (*UpgradeProgress, error) {
+	return nil, status.Error(codes.Unimplemented, "method ResumeUpgrade not implemented")
+}
+func (UnimplementedAdminServer) CancelUpgrade(context.Context, *CancelUpgradeRequest) (*UpgradeProgress, error) {
+	return nil, status.Error(codes.Unimplemented, "method CancelUpgrade not implemented")
 }
 func (UnimplementedAdminServer) Backup(*BackupRequest, grpc.ServerStreamingServer[BackupReply]) error {
 	return status.Error(codes.Unimplemented, "method Backup not implemented")
@@ -2553,6 +2669,96 @@ func _Admin_FinishUpgrade_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_PlanUpgrade_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PlanUpgradeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).PlanUpgrade(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_PlanUpgrade_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).PlanUpgrade(ctx, req.(*PlanUpgradeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_StartUpgrade_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StartUpgradeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).StartUpgrade(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_StartUpgrade_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).StartUpgrade(ctx, req.(*StartUpgradeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_PauseUpgrade_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PauseUpgradeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).PauseUpgrade(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_PauseUpgrade_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).PauseUpgrade(ctx, req.(*PauseUpgradeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_ResumeUpgrade_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ResumeUpgradeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).ResumeUpgrade(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_ResumeUpgrade_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).ResumeUpgrade(ctx, req.(*ResumeUpgradeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_CancelUpgrade_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CancelUpgradeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).CancelUpgrade(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_CancelUpgrade_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).CancelUpgrade(ctx, req.(*CancelUpgradeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Admin_Backup_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(BackupRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -2805,6 +3011,26 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "FinishUpgrade",
 			Handler:    _Admin_FinishUpgrade_Handler,
+		},
+		{
+			MethodName: "PlanUpgrade",
+			Handler:    _Admin_PlanUpgrade_Handler,
+		},
+		{
+			MethodName: "StartUpgrade",
+			Handler:    _Admin_StartUpgrade_Handler,
+		},
+		{
+			MethodName: "PauseUpgrade",
+			Handler:    _Admin_PauseUpgrade_Handler,
+		},
+		{
+			MethodName: "ResumeUpgrade",
+			Handler:    _Admin_ResumeUpgrade_Handler,
+		},
+		{
+			MethodName: "CancelUpgrade",
+			Handler:    _Admin_CancelUpgrade_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{
