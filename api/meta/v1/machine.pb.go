@@ -41,7 +41,14 @@ type ReportMachineRequest struct {
 	Etcd *EtcdOffer `protobuf:"bytes,6,opt,name=etcd,proto3" json:"etcd,omitempty"`
 	// config_error says why the machine's configuration file is invalid, or is empty. The machine then continues with
 	// the previous content.
-	ConfigError   string `protobuf:"bytes,7,opt,name=config_error,json=configError,proto3" json:"config_error,omitempty"`
+	ConfigError string `protobuf:"bytes,7,opt,name=config_error,json=configError,proto3" json:"config_error,omitempty"`
+	// installed is unset until the supervisor has examined the file, and if the supervisor is too old to take orders.
+	Installed *InstalledBinary `protobuf:"bytes,200,opt,name=installed,proto3" json:"installed,omitempty"`
+	// order is unset if the supervisor has had no order.
+	Order *OrderStatus `protobuf:"bytes,201,opt,name=order,proto3" json:"order,omitempty"`
+	// run is a random value that changes when the supervisor is started, but not when it re-executes itself. It is empty
+	// if the supervisor is too old to take orders.
+	Run           string `protobuf:"bytes,202,opt,name=run,proto3" json:"run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -125,10 +132,33 @@ func (x *ReportMachineRequest) GetConfigError() string {
 	return ""
 }
 
+func (x *ReportMachineRequest) GetInstalled() *InstalledBinary {
+	if x != nil {
+		return x.Installed
+	}
+	return nil
+}
+
+func (x *ReportMachineRequest) GetOrder() *OrderStatus {
+	if x != nil {
+		return x.Order
+	}
+	return nil
+}
+
+func (x *ReportMachineRequest) GetRun() string {
+	if x != nil {
+		return x.Run
+	}
+	return ""
+}
+
 type ReportMachineReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// leave means that the machine is being removed, as in FollowReply.
-	Leave         bool `protobuf:"varint,1,opt,name=leave,proto3" json:"leave,omitempty"`
+	Leave bool `protobuf:"varint,1,opt,name=leave,proto3" json:"leave,omitempty"`
+	// order is unset if there is nothing to do.
+	Order         *MachineOrder `protobuf:"bytes,200,opt,name=order,proto3" json:"order,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -170,6 +200,13 @@ func (x *ReportMachineReply) GetLeave() bool {
 	return false
 }
 
+func (x *ReportMachineReply) GetOrder() *MachineOrder {
+	if x != nil {
+		return x.Order
+	}
+	return nil
+}
+
 // DaemonStatus is a supervised process.
 type DaemonStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -177,7 +214,8 @@ type DaemonStatus struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// role is etcd, metaserver, chunkserver, gateway or console.
 	Role string `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
-	// state is starting, running or failed. A failed daemon has exited, and is restarted after a delay.
+	// state is starting, running, failed or stopped. A failed daemon has exited, and is restarted after a delay. A stopped
+	// one has exited because of a StopOrder.
 	State string `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
 	// error is the reason for the last exit, until the daemon is running again.
 	Error string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
@@ -188,7 +226,9 @@ type DaemonStatus struct {
 	// address is the HOST:PORT on which the daemon listens.
 	Address string `protobuf:"bytes,7,opt,name=address,proto3" json:"address,omitempty"`
 	// dir is the data directory, or empty.
-	Dir           string `protobuf:"bytes,8,opt,name=dir,proto3" json:"dir,omitempty"`
+	Dir string `protobuf:"bytes,8,opt,name=dir,proto3" json:"dir,omitempty"`
+	// version is the version of the daemon's process or, if it has none, of its next one.
+	Version       string `protobuf:"bytes,200,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -275,6 +315,13 @@ func (x *DaemonStatus) GetAddress() string {
 func (x *DaemonStatus) GetDir() string {
 	if x != nil {
 		return x.Dir
+	}
+	return ""
+}
+
+func (x *DaemonStatus) GetVersion() string {
+	if x != nil {
+		return x.Version
 	}
 	return ""
 }
@@ -671,7 +718,7 @@ var File_api_meta_v1_machine_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_machine_proto_rawDesc = "" +
 	"\n" +
-	"\x19api/meta/v1/machine.proto\x12\x0eashlar.meta.v1\x1a\x16api/meta/v1/disk.proto\x1a\x16api/meta/v1/etcd.proto\"\x89\x02\n" +
+	"\x19api/meta/v1/machine.proto\x12\x0eashlar.meta.v1\x1a\x16api/meta/v1/disk.proto\x1a\x16api/meta/v1/etcd.proto\x1a\x17api/meta/v1/order.proto\"\x90\x03\n" +
 	"\x14ReportMachineRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04zone\x18\x02 \x01(\tR\x04zone\x12\x18\n" +
@@ -680,9 +727,13 @@ const file_api_meta_v1_machine_proto_rawDesc = "" +
 	"\vconsole_url\x18\x05 \x01(\tR\n" +
 	"consoleUrl\x12-\n" +
 	"\x04etcd\x18\x06 \x01(\v2\x19.ashlar.meta.v1.EtcdOfferR\x04etcd\x12!\n" +
-	"\fconfig_error\x18\a \x01(\tR\vconfigError\"*\n" +
+	"\fconfig_error\x18\a \x01(\tR\vconfigError\x12>\n" +
+	"\tinstalled\x18\xc8\x01 \x01(\v2\x1f.ashlar.meta.v1.InstalledBinaryR\tinstalled\x122\n" +
+	"\x05order\x18\xc9\x01 \x01(\v2\x1b.ashlar.meta.v1.OrderStatusR\x05order\x12\x11\n" +
+	"\x03run\x18\xca\x01 \x01(\tR\x03run\"_\n" +
 	"\x12ReportMachineReply\x12\x14\n" +
-	"\x05leave\x18\x01 \x01(\bR\x05leave\"\xce\x01\n" +
+	"\x05leave\x18\x01 \x01(\bR\x05leave\x123\n" +
+	"\x05order\x18\xc8\x01 \x01(\v2\x1c.ashlar.meta.v1.MachineOrderR\x05order\"\xe9\x01\n" +
 	"\fDaemonStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x14\n" +
@@ -691,7 +742,8 @@ const file_api_meta_v1_machine_proto_rawDesc = "" +
 	"\brestarts\x18\x05 \x01(\rR\brestarts\x12\"\n" +
 	"\rsince_unix_ms\x18\x06 \x01(\x03R\vsinceUnixMs\x12\x18\n" +
 	"\aaddress\x18\a \x01(\tR\aaddress\x12\x10\n" +
-	"\x03dir\x18\b \x01(\tR\x03dir\"\xff\x01\n" +
+	"\x03dir\x18\b \x01(\tR\x03dir\x12\x19\n" +
+	"\aversion\x18\xc8\x01 \x01(\tR\aversion\"\xff\x01\n" +
 	"\rMachineDaemon\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -745,17 +797,23 @@ var file_api_meta_v1_machine_proto_goTypes = []any{
 	(*RemoveMetaserverRequest)(nil), // 6: ashlar.meta.v1.RemoveMetaserverRequest
 	(*RemoveMetaserverReply)(nil),   // 7: ashlar.meta.v1.RemoveMetaserverReply
 	(*EtcdOffer)(nil),               // 8: ashlar.meta.v1.EtcdOffer
-	(*DiskLocation)(nil),            // 9: ashlar.meta.v1.DiskLocation
+	(*InstalledBinary)(nil),         // 9: ashlar.meta.v1.InstalledBinary
+	(*OrderStatus)(nil),             // 10: ashlar.meta.v1.OrderStatus
+	(*MachineOrder)(nil),            // 11: ashlar.meta.v1.MachineOrder
+	(*DiskLocation)(nil),            // 12: ashlar.meta.v1.DiskLocation
 }
 var file_api_meta_v1_machine_proto_depIdxs = []int32{
-	2, // 0: ashlar.meta.v1.ReportMachineRequest.daemons:type_name -> ashlar.meta.v1.DaemonStatus
-	8, // 1: ashlar.meta.v1.ReportMachineRequest.etcd:type_name -> ashlar.meta.v1.EtcdOffer
-	9, // 2: ashlar.meta.v1.MachineDisk.location:type_name -> ashlar.meta.v1.DiskLocation
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	2,  // 0: ashlar.meta.v1.ReportMachineRequest.daemons:type_name -> ashlar.meta.v1.DaemonStatus
+	8,  // 1: ashlar.meta.v1.ReportMachineRequest.etcd:type_name -> ashlar.meta.v1.EtcdOffer
+	9,  // 2: ashlar.meta.v1.ReportMachineRequest.installed:type_name -> ashlar.meta.v1.InstalledBinary
+	10, // 3: ashlar.meta.v1.ReportMachineRequest.order:type_name -> ashlar.meta.v1.OrderStatus
+	11, // 4: ashlar.meta.v1.ReportMachineReply.order:type_name -> ashlar.meta.v1.MachineOrder
+	12, // 5: ashlar.meta.v1.MachineDisk.location:type_name -> ashlar.meta.v1.DiskLocation
+	6,  // [6:6] is the sub-list for method output_type
+	6,  // [6:6] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_machine_proto_init() }
@@ -765,6 +823,7 @@ func file_api_meta_v1_machine_proto_init() {
 	}
 	file_api_meta_v1_disk_proto_init()
 	file_api_meta_v1_etcd_proto_init()
+	file_api_meta_v1_order_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -48,9 +49,10 @@ type Inventory struct {
 
 	mu struct {
 		*sync.RWMutex // the Writer's
-		// stored and supervisors are keyed by machine id.
+		// stored, supervisors and orders are keyed by machine id.
 		stored      map[string]*Record
 		supervisors map[string]*supervisor
+		orders      map[string]*metav1.MachineOrder
 	}
 }
 
@@ -61,7 +63,7 @@ func Open(ctx context.Context, o Options) (*Inventory, error) {
 	}
 	v := &Inventory{o: o, began: o.Now(), w: metastore.NewWriter(o.Store, func() {})}
 	v.mu.RWMutex, v.mu.stored, v.mu.supervisors = &v.w.RWMutex, map[string]*Record{}, map[string]*supervisor{}
-	v.Paths = newPaths(o)
+	v.mu.orders, v.Paths = map[string]*metav1.MachineOrder{}, newPaths(o)
 	return v, cmp.Or(v.Paths.load(ctx), metastore.LoadAll(ctx, o.Store, machineTable, func(id string, r *Record) error {
 		v.mu.stored[id] = r
 		return nil

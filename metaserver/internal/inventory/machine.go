@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
@@ -63,8 +64,9 @@ func (m Metaserver) Is(c election.Candidate) bool { return m.Name == c.Name && m
 
 // Process is the state of a supervised daemon.
 type Process struct {
-	// State is Starting, Running or Failed.
+	// State is Starting, Running, Failed or Stopped.
 	State    string
+	Version  string
 	Restarts uint32
 	// Failing is true if the daemon does not start or keeps exiting.
 	Failing bool
@@ -81,6 +83,10 @@ type Machine struct {
 	// Processes has the state of each of Daemons. It is nil without a recent report.
 	Processes   []Process
 	ConfigError string
+	// Installed, Order and Run are as in metav1.ReportMachineRequest. They are unset without a recent report.
+	Installed *metav1.InstalledBinary
+	Order     *metav1.OrderStatus
+	Run       string
 	// Following names the daemons that poll the trust state, as in metav1.FollowRequest.
 	Following []string
 	// Chunkservers are those that have presented the machine's certificate. They may have been removed since.
@@ -130,6 +136,7 @@ func (v *Inventory) describe(m *Machine, seen, now time.Time) {
 	}
 	if s != nil && now.Sub(s.At) <= reportLife {
 		m.Processes, m.ConfigError = s.processes(now), s.GetConfigError()
+		m.Installed, m.Order, m.Run = s.GetInstalled(), s.GetOrder(), s.GetRun()
 	}
 	if m.Heard, m.Silent = !seen.IsZero(), now.Sub(cmp.Or(seen, v.began)); !m.Heard {
 		return
@@ -145,7 +152,7 @@ func (s *supervisor) processes(now time.Time) []Process {
 	out := []Process{}
 	for _, d := range s.GetDaemons() {
 		h := s.histories[d.GetName()]
-		p := Process{State: d.GetState(), Restarts: d.GetRestarts(), Failing: h.failing(now), Error: d.GetError()}
+		p := Process{State: d.GetState(), Version: d.GetVersion(), Restarts: d.GetRestarts(), Failing: h.failing(now), Error: d.GetError()}
 		if p.Failing {
 			p.Error = cmp.Or(h.cause, p.Error)
 		}
@@ -215,6 +222,7 @@ func (v *Inventory) storeMachines(ctx context.Context) error {
 		}
 		x.Apply(func() {
 			maps.DeleteFunc(v.mu.supervisors, func(id string, s *supervisor) bool { return !known[id] && now.Sub(s.At) > reportLife })
+			maps.DeleteFunc(v.mu.orders, func(id string, _ *metav1.MachineOrder) bool { return !known[id] })
 		})
 		return nil
 	})

@@ -18,6 +18,7 @@ import (
 const (
 	daemonsMax = 256
 	wordMax    = 32
+	idMax      = 64
 	textMax    = 255
 	errorMax   = 1024
 	offerMax   = 16 << 10
@@ -28,6 +29,7 @@ const (
 	Starting = "starting"
 	Running  = "running"
 	Failed   = "failed"
+	Stopped  = "stopped"
 )
 
 // A daemon is failing if it has not run for failingAfter since it exited. It is also failing if it has run and exited
@@ -71,7 +73,7 @@ func (h history) next(d *metav1.DaemonStatus, now time.Time) history {
 	}
 	h.running, h.restarts = d.GetState() == Running, d.GetRestarts()
 	switch {
-	case h.running:
+	case h.running || d.GetState() == Stopped:
 		h.failed = time.Time{}
 	case d.GetState() == Failed || exited && d.GetError() != "":
 		h.failed, h.cause = cmp.Or(h.failed, now), cmp.Or(d.GetError(), h.cause)
@@ -122,7 +124,8 @@ func needsMetaserverRole(kind string) bool {
 func clean(r *metav1.ReportMachineRequest) *metav1.ReportMachineRequest {
 	out := &metav1.ReportMachineRequest{
 		Address: names.Clean(r.GetAddress(), textMax), Zone: names.Clean(r.GetZone(), textMax), Version: names.Clean(r.GetVersion(), textMax),
-		ConfigError: names.Clean(r.GetConfigError(), errorMax),
+		ConfigError: names.Clean(r.GetConfigError(), errorMax), Run: names.Clean(r.GetRun(), idMax),
+		Installed: cleanInstalled(r.GetInstalled()), Order: cleanStatus(r.GetOrder()),
 	}
 	link := names.Clean(r.GetConsoleUrl(), textMax)
 	if u, err := url.Parse(link); err == nil && (u.Scheme == "https" || u.Scheme == "http") { // consoles link to it
@@ -132,7 +135,7 @@ func clean(r *metav1.ReportMachineRequest) *metav1.ReportMachineRequest {
 		out.Daemons = append(out.Daemons, &metav1.DaemonStatus{
 			Name: names.Clean(d.GetName(), wordMax), Role: names.Clean(d.GetRole(), wordMax), State: names.Clean(d.GetState(), wordMax),
 			Error: names.Clean(d.GetError(), errorMax), Restarts: d.GetRestarts(), SinceUnixMs: d.GetSinceUnixMs(),
-			Address: names.Clean(d.GetAddress(), textMax), Dir: names.Clean(d.GetDir(), textMax),
+			Address: names.Clean(d.GetAddress(), textMax), Dir: names.Clean(d.GetDir(), textMax), Version: names.Clean(d.GetVersion(), textMax),
 		})
 	}
 	return out
