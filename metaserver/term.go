@@ -13,6 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
@@ -42,6 +43,7 @@ type term struct {
 	inventory   *inventory.Inventory
 	etcdMembers *etcdmembers.Controller
 	exports     *metarpc.Exports
+	events      *events.Log
 	// router is nil when the process passed its own Raiser.
 	router   *chunkclient.Router
 	replicas *snapshots.Replicas
@@ -62,7 +64,7 @@ func (t *term) changed() {
 // open loads the metadata.
 func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	var err error
-	t.exports = metarpc.NewExports(t.s.log)
+	t.exports, t.events = metarpc.NewExports(t.s.log), events.New(store, t.s.log)
 	o := t.s.topologyOptions(store, t.changed)
 	if o.Cluster, err = readCluster(t.s.cfg.clusterFile()); err != nil {
 		return &blocker{text: err.Error()}

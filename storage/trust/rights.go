@@ -102,6 +102,8 @@ var methods = map[string]Right{
 	metav1.Admin_ShowFigures_FullMethodName:      view,
 	metav1.Admin_ClusterSpace_FullMethodName:     view,
 	metav1.Admin_ListTasks_FullMethodName:        view,
+	metav1.Admin_ListEvents_FullMethodName:       view,
+	metav1.Admin_ListChannels_FullMethodName:     view,
 	metav1.Admin_ListPools_FullMethodName:        view,
 	metav1.Admin_ShowPool_FullMethodName:         view,
 	metav1.Admin_ListChunkservers_FullMethodName: view,
@@ -159,6 +161,11 @@ var methods = map[string]Right{
 	metav1.Admin_CancelUpgrade_FullMethodName:     admin,
 	metav1.Admin_Backup_FullMethodName:            admin,
 	metav1.Admin_Restore_FullMethodName:           admin,
+
+	// An anonymous caller in a mixed cluster could otherwise keep receiving alarms after the cluster is closed.
+	metav1.Admin_AddChannel_FullMethodName:    keys,
+	metav1.Admin_RemoveChannel_FullMethodName: keys,
+	metav1.Admin_TestChannel_FullMethodName:   keys,
 
 	metav1.Node_RegisterChunkserver_FullMethodName:  chunkservers,
 	metav1.Node_ChunkserverHeartbeat_FullMethodName: chunkservers,

@@ -63,6 +63,11 @@ const (
 	Admin_ClusterSpace_FullMethodName      = "/ashlar.meta.v1.Admin/ClusterSpace"
 	Admin_ShowFigures_FullMethodName       = "/ashlar.meta.v1.Admin/ShowFigures"
 	Admin_ListTasks_FullMethodName         = "/ashlar.meta.v1.Admin/ListTasks"
+	Admin_ListEvents_FullMethodName        = "/ashlar.meta.v1.Admin/ListEvents"
+	Admin_AddChannel_FullMethodName        = "/ashlar.meta.v1.Admin/AddChannel"
+	Admin_ListChannels_FullMethodName      = "/ashlar.meta.v1.Admin/ListChannels"
+	Admin_RemoveChannel_FullMethodName     = "/ashlar.meta.v1.Admin/RemoveChannel"
+	Admin_TestChannel_FullMethodName       = "/ashlar.meta.v1.Admin/TestChannel"
 	Admin_ListPools_FullMethodName         = "/ashlar.meta.v1.Admin/ListPools"
 	Admin_ShowPool_FullMethodName          = "/ashlar.meta.v1.Admin/ShowPool"
 	Admin_CreatePool_FullMethodName        = "/ashlar.meta.v1.Admin/CreatePool"
@@ -307,6 +312,25 @@ type AdminClient interface {
 	ShowFigures(ctx context.Context, in *ShowFiguresRequest, opts ...grpc.CallOption) (*ShowFiguresReply, error)
 	// ListTasks lists the long-running tasks in progress, such as rebuilds, drains, scrubs and flattens.
 	ListTasks(ctx context.Context, in *ListTasksRequest, opts ...grpc.CallOption) (*ListTasksReply, error)
+	// ListEvents returns a page of the cluster's history.
+	//
+	// Errors: INVALID_ARGUMENT if a kind or the severity is unknown.
+	ListEvents(ctx context.Context, in *ListEventsRequest, opts ...grpc.CallOption) (*ListEventsReply, error)
+	// AddChannel adds a receiver of notifications. It is told of the alarms that are raised already.
+	//
+	// Errors: INVALID_ARGUMENT if a setting is invalid. ALREADY_EXISTS if the name is taken. FAILED_PRECONDITION if the
+	// metaserver has no seal key. RESOURCE_EXHAUSTED if the cluster has 16 channels.
+	AddChannel(ctx context.Context, in *AddChannelRequest, opts ...grpc.CallOption) (*Channel, error)
+	// ListChannels returns the receivers of notifications, without their secrets.
+	ListChannels(ctx context.Context, in *ListChannelsRequest, opts ...grpc.CallOption) (*ListChannelsReply, error)
+	// RemoveChannel removes a receiver of notifications, with the messages that wait for it.
+	//
+	// Errors: NOT_FOUND if there is no such channel.
+	RemoveChannel(ctx context.Context, in *RemoveChannelRequest, opts ...grpc.CallOption) (*RemoveChannelReply, error)
+	// TestChannel sends a test message from the active metaserver, and waits up to 10 s for the receiver.
+	//
+	// Errors: NOT_FOUND if there is no such channel.
+	TestChannel(ctx context.Context, in *TestChannelRequest, opts ...grpc.CallOption) (*TestChannelReply, error)
 	// ListPools lists all pools.
 	ListPools(ctx context.Context, in *ListPoolsRequest, opts ...grpc.CallOption) (*ListPoolsReply, error)
 	// ShowPool returns a pool.
@@ -799,6 +823,56 @@ func (c *adminClient) ListTasks(ctx context.Context, in *ListTasksRequest, opts 
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListTasksReply)
 	err := c.cc.Invoke(ctx, Admin_ListTasks_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) ListEvents(ctx context.Context, in *ListEventsRequest, opts ...grpc.CallOption) (*ListEventsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListEventsReply)
+	err := c.cc.Invoke(ctx, Admin_ListEvents_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) AddChannel(ctx context.Context, in *AddChannelRequest, opts ...grpc.CallOption) (*Channel, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Channel)
+	err := c.cc.Invoke(ctx, Admin_AddChannel_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) ListChannels(ctx context.Context, in *ListChannelsRequest, opts ...grpc.CallOption) (*ListChannelsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListChannelsReply)
+	err := c.cc.Invoke(ctx, Admin_ListChannels_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) RemoveChannel(ctx context.Context, in *RemoveChannelRequest, opts ...grpc.CallOption) (*RemoveChannelReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RemoveChannelReply)
+	err := c.cc.Invoke(ctx, Admin_RemoveChannel_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) TestChannel(ctx context.Context, in *TestChannelRequest, opts ...grpc.CallOption) (*TestChannelReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TestChannelReply)
+	err := c.cc.Invoke(ctx, Admin_TestChannel_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1302,6 +1376,25 @@ type AdminServer interface {
 	ShowFigures(context.Context, *ShowFiguresRequest) (*ShowFiguresReply, error)
 	// ListTasks lists the long-running tasks in progress, such as rebuilds, drains, scrubs and flattens.
 	ListTasks(context.Context, *ListTasksRequest) (*ListTasksReply, error)
+	// ListEvents returns a page of the cluster's history.
+	//
+	// Errors: INVALID_ARGUMENT if a kind or the severity is unknown.
+	ListEvents(context.Context, *ListEventsRequest) (*ListEventsReply, error)
+	// AddChannel adds a receiver of notifications. It is told of the alarms that are raised already.
+	//
+	// Errors: INVALID_ARGUMENT if a setting is invalid. ALREADY_EXISTS if the name is taken. FAILED_PRECONDITION if the
+	// metaserver has no seal key. RESOURCE_EXHAUSTED if the cluster has 16 channels.
+	AddChannel(context.Context, *AddChannelRequest) (*Channel, error)
+	// ListChannels returns the receivers of notifications, without their secrets.
+	ListChannels(context.Context, *ListChannelsRequest) (*ListChannelsReply, error)
+	// RemoveChannel removes a receiver of notifications, with the messages that wait for it.
+	//
+	// Errors: NOT_FOUND if there is no such channel.
+	RemoveChannel(context.Context, *RemoveChannelRequest) (*RemoveChannelReply, error)
+	// TestChannel sends a test message from the active metaserver, and waits up to 10 s for the receiver.
+	//
+	// Errors: NOT_FOUND if there is no such channel.
+	TestChannel(context.Context, *TestChannelRequest) (*TestChannelReply, error)
 	// ListPools lists all pools.
 	ListPools(context.Context, *ListPoolsRequest) (*ListPoolsReply, error)
 	// ShowPool returns a pool.
@@ -1540,6 +1633,21 @@ func (UnimplementedAdminServer) ShowFigures(context.Context, *ShowFiguresRequest
 }
 func (UnimplementedAdminServer) ListTasks(context.Context, *ListTasksRequest) (*ListTasksReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListTasks not implemented")
+}
+func (UnimplementedAdminServer) ListEvents(context.Context, *ListEventsRequest) (*ListEventsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListEvents not implemented")
+}
+func (UnimplementedAdminServer) AddChannel(context.Context, *AddChannelRequest) (*Channel, error) {
+	return nil, status.Error(codes.Unimplemented, "method AddChannel not implemented")
+}
+func (UnimplementedAdminServer) ListChannels(context.Context, *ListChannelsRequest) (*ListChannelsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListChannels not implemented")
+}
+func (UnimplementedAdminServer) RemoveChannel(context.Context, *RemoveChannelRequest) (*RemoveChannelReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method RemoveChannel not implemented")
+}
+func (UnimplementedAdminServer) TestChannel(context.Context, *TestChannelRequest) (*TestChannelReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method TestChannel not implemented")
 }
 func (UnimplementedAdminServer) ListPools(context.Context, *ListPoolsRequest) (*ListPoolsReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListPools not implemented")
@@ -2309,6 +2417,96 @@ func _Admin_ListTasks_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_ListEvents_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListEventsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).ListEvents(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_ListEvents_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).ListEvents(ctx, req.(*ListEventsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_AddChannel_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AddChannelRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).AddChannel(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_AddChannel_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).AddChannel(ctx, req.(*AddChannelRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_ListChannels_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListChannelsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).ListChannels(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_ListChannels_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).ListChannels(ctx, req.(*ListChannelsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_RemoveChannel_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RemoveChannelRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).RemoveChannel(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_RemoveChannel_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).RemoveChannel(ctx, req.(*RemoveChannelRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_TestChannel_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TestChannelRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).TestChannel(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_TestChannel_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).TestChannel(ctx, req.(*TestChannelRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Admin_ListPools_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListPoolsRequest)
 	if err := dec(in); err != nil {
@@ -2931,6 +3129,26 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListTasks",
 			Handler:    _Admin_ListTasks_Handler,
+		},
+		{
+			MethodName: "ListEvents",
+			Handler:    _Admin_ListEvents_Handler,
+		},
+		{
+			MethodName: "AddChannel",
+			Handler:    _Admin_AddChannel_Handler,
+		},
+		{
+			MethodName: "ListChannels",
+			Handler:    _Admin_ListChannels_Handler,
+		},
+		{
+			MethodName: "RemoveChannel",
+			Handler:    _Admin_RemoveChannel_Handler,
+		},
+		{
+			MethodName: "TestChannel",
+			Handler:    _Admin_TestChannel_Handler,
 		},
 		{
 			MethodName: "ListPools",

@@ -29,8 +29,8 @@ const (
 	termsScanMax = 1000
 )
 
-// keptTables are the tables that a restore does not empty, because they describe etcd itself.
-var keptTables = map[string]bool{"election": true, blockedTable: true, historyTable: true, "request": true, restoreTable: true}
+// keptTables are the tables that a restore does not empty, because they describe etcd itself or its past.
+var keptTables = map[string]bool{"election": true, blockedTable: true, historyTable: true, "request": true, restoreTable: true, "event": true}
 
 // inUseTables are the tables in which any record shows that a cluster is in use.
 var inUseTables = map[string]bool{"chunkserver": true, "copyset": true, "volume": true, "target": true, "trash": true}

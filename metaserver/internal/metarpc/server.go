@@ -26,6 +26,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -63,6 +64,8 @@ type Term struct {
 	Audit       *metastore.Audit
 	History     *metabackup.History
 	Exports     *Exports
+	// Events is the cluster's history. A nil one records nothing.
+	Events *events.Log
 	// Addresses are handed to callers. It may be nil.
 	Addresses *addresses.List
 	// Replicas reads snapshots from chunkservers, and Counter counts their space.

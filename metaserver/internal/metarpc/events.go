@@ -1,0 +1,51 @@
+package metarpc
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
+)
+
+// eventsDefault and eventsMax bound the events of one response.
+const eventsDefault, eventsMax = 100, 1000
+
+func (a *adminServer) ListEvents(ctx context.Context, r *metav1.ListEventsRequest) (*metav1.ListEventsReply, error) {
+	f, err := eventFilter(r)
+	if err != nil {
+		return nil, err
+	}
+	page, err := termOf(ctx).Events.List(ctx, f, int(min(cmp.Or(r.GetLimit(), eventsDefault), eventsMax)))
+	out := &metav1.ListEventsReply{Last: page.Last}
+	for _, e := range page.Events {
+		out.Events = append(out.Events, &metav1.ClusterEvent{
+			Id: e.ID, TimeUnixMs: e.Time.UnixMilli(), Kind: string(e.Kind), Action: e.Action, Severity: string(e.Severity), Machine: e.Machine,
+			Subject: e.Subject, Text: e.Text, DurationMs: uint64(max(e.Duration.Milliseconds(), 0)), Omitted: e.Omitted,
+		})
+		if page.More {
+			out.Next = e.ID
+		}
+	}
+	return out, err
+}
+
+func eventFilter(r *metav1.ListEventsRequest) (events.Filter, error) {
+	f := events.Filter{
+		Since: time.UnixMilli(r.GetSinceUnixMs()), Machine: r.GetMachine(), Severity: cmp.Or(events.Severity(r.GetSeverity()), events.Info),
+		Before: r.GetBefore(), After: r.GetAfter(),
+	}
+	if !slices.Contains(events.Severities, f.Severity) {
+		return f, apierr.New(apierr.Invalid, "%.40q is not a severity: use info, warning or critical", f.Severity)
+	}
+	for _, kind := range r.GetKinds() {
+		if !slices.Contains(events.Kinds, events.Kind(kind)) {
+			return f, apierr.New(apierr.Invalid, "%.40q is not a kind of event: use alarm, task, daemon, failover, machine, upgrade, maintenance, shutdown or restore", kind)
+		}
+		f.Kinds = append(f.Kinds, events.Kind(kind))
+	}
+	return f, nil
+}
