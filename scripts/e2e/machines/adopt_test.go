@@ -88,6 +88,27 @@ func (m *machine) exportVolume(program string) {
 	}
 }
 
+// startPreviousRelease starts three machines of the previous release by hand, with etcd on the first, and exports a volume.
+func startPreviousRelease(t *testing.T, closed bool) (old string, m1, m2, m3 *machine) {
+	old, s := previousRelease(t), newSite(t)
+	m1, m2, m3 = s.add("m1"), s.add("m2"), s.add("m3")
+	m1.startByHand(old, "etcd", "listen: "+m1.address+":2379\n")
+	for _, m := range []*machine{m1, m2, m3} {
+		m.run(writeSealKey)
+		m.startAllByHand(old, m1.address+":2379", m1, m2, m3)
+		if closed && m == m1 {
+			m.retry(old + " cluster init --config /etc/ashlar/metaserver.yaml")
+		} else if closed {
+			m.run(old + " machine join " + m1.retry(old+" machine token --roles metaserver,chunkserver,gateway"+m1.meta()))
+		}
+	}
+	if closed {
+		m1.retry(old + " cluster set access closed --force" + m1.meta())
+	}
+	m1.exportVolume(old)
+	return old, m1, m2, m3
+}
+
 // identities returns what the cluster knows its chunkservers and gateways by.
 func (m *machine) identities() string {
 	m.t.Helper()
@@ -184,20 +205,7 @@ func TestAdoptOneMachine(t *testing.T) {
 // to three members.
 func TestFaultAdoptClosedCluster(t *testing.T) {
 	long(t)
-	old, s := previousRelease(t), newSite(t)
-	m1, m2, m3 := s.add("m1"), s.add("m2"), s.add("m3")
-	m1.startByHand(old, "etcd", "listen: "+m1.address+":2379\n")
-	for _, m := range []*machine{m1, m2, m3} {
-		m.run(writeSealKey)
-		m.startAllByHand(old, m1.address+":2379", m1, m2, m3)
-		if m == m1 {
-			m.retry(old + " cluster init --config /etc/ashlar/metaserver.yaml")
-		} else {
-			m.run(old + " machine join " + m1.retry(old+" machine token --roles metaserver,chunkserver,gateway"+m1.meta()))
-		}
-	}
-	m1.retry(old + " cluster set access closed --force" + m1.meta())
-	m1.exportVolume(old)
+	_, m1, m2, m3 := startPreviousRelease(t, true)
 	h := attach(t, adoptedHost, adoptedTarget, m1.address+":3260", m2.address+":3260")
 	h.verify("started by hand")
 	onlyPath := m1
