@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# gen.sh [OUT] - make the Go code of api/*/v1/*.proto below OUT (default: the repository itself).
+# gen.sh [OUT] - make the Go code of api/*/v1/*.proto and gateway/internal/*/*.proto below OUT (default: the repository itself).
 # The versions of the plugins are those of the Makefile (make tools); protoc is Debian's protobuf-compiler.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -11,4 +11,4 @@ for p in protoc-gen-go protoc-gen-go-grpc; do
 done
 mkdir -p "$out"
 protoc -I . --go_out="$out" --go_opt=paths=source_relative \
-  --go-grpc_out="$out" --go-grpc_opt=paths=source_relative api/*/v1/*.proto
+  --go-grpc_out="$out" --go-grpc_opt=paths=source_relative api/*/v1/*.proto gateway/internal/*/*.proto

@@ -154,11 +154,13 @@ func TestGenerated(t *testing.T) {
 	if out, err := run(t, top, "bash", "scripts/gen.sh", dir); err != nil {
 		t.Fatalf("scripts/gen.sh: %v\n%s", err, out)
 	}
-	want := pbFiles(t, filepath.Join(dir, "api"))
-	if len(want) == 0 {
-		t.Fatal("scripts/gen.sh made nothing")
+	for _, sub := range []string{"api", "gateway"} {
+		want := pbFiles(t, filepath.Join(dir, sub))
+		if len(want) == 0 {
+			t.Fatalf("scripts/gen.sh made nothing in %s", sub)
+		}
+		report(t, compareTrees(want, pbFiles(t, filepath.Join(top, sub))))
 	}
-	report(t, compareTrees(want, pbFiles(t, filepath.Join(top, "api"))))
 }
 
 func TestGeneratedCatches(t *testing.T) {

@@ -22,6 +22,9 @@ var none = []string{}
 // noIO is what a package without sockets, files and processes has no use for.
 var noIO = []string{"net", "os", "syscall", "golang.org/x/sys"}
 
+// sessionState has the messages of a gateway's handover. Each package that has such state fills in its own.
+const sessionState = "gateway/internal/sessionstate"
+
 // table is the import direction of the whole repository. To let a package import more, edit its row and
 // say why in the commit.
 var table = []rule{
@@ -47,7 +50,7 @@ var table = []rule{
 	{from: "gateway/internal/iscsi/pdu", inside: none, only: "std", ban: noIO, why: "pdu is a codec"},
 	{
 		from:   "gateway/internal/scsi",
-		inside: []string{"gateway/internal/backend", "gateway/internal/scsi/...", "gateway/internal/throttle", "storage/reservation"},
+		inside: []string{"gateway/internal/backend", "gateway/internal/scsi/...", sessionState, "gateway/internal/throttle", "storage/reservation"},
 		only:   "std", ban: noIO, why: "scsi never knows iSCSI",
 	},
 	{
@@ -67,16 +70,16 @@ var table = []rule{
 		from: "gateway/internal/scsi/lu",
 		inside: []string{
 			"gateway/internal/backend", "gateway/internal/scsi/mode", "gateway/internal/scsi/sam",
-			"gateway/internal/scsi/sense", "gateway/internal/scsi/thirdparty", "gateway/internal/scsi/vpd", "storage/reservation",
+			"gateway/internal/scsi/sense", "gateway/internal/scsi/thirdparty", "gateway/internal/scsi/vpd", sessionState, "storage/reservation",
 		},
 		only: "std", ban: noIO, why: "the logical unit knows no command",
 	},
 	{
-		from: "gateway/internal/scsi/thirdparty", inside: []string{"gateway/internal/backend", "gateway/internal/scsi/sense"},
+		from: "gateway/internal/scsi/thirdparty", inside: []string{"gateway/internal/backend", "gateway/internal/scsi/sense", sessionState},
 		only: "std", ban: noIO, why: "the copy manager knows no logical unit",
 	},
 	{
-		from: "gateway/internal/iscsi/login", inside: []string{"gateway/internal/iscsi/pdu", "storage/iscsiname"},
+		from: "gateway/internal/iscsi/login", inside: []string{"gateway/internal/iscsi/pdu", sessionState, "storage/iscsiname"},
 		only: "std", ban: noIO, why: "login is a pure state machine",
 	},
 	{from: "gateway/internal/iscsi/isns", inside: none, only: "std", ban: noIO, why: "isns is a codec"},
@@ -86,7 +89,7 @@ var table = []rule{
 		from: "gateway/internal/iscsi/session",
 		inside: []string{
 			"gateway/internal/backend", "gateway/internal/bufferpool", "gateway/internal/iscsi/pdu", "gateway/internal/iscsi/login", "gateway/internal/scsi/...",
-			"gateway/internal/throttle",
+			sessionState, "gateway/internal/throttle",
 		},
 		only: "std", ban: noIO, why: "session knows no socket, file or clock",
 	},

@@ -82,12 +82,16 @@ func (x *Exchange) reset() {
 	x.text, x.keys, x.out, x.rest = textReader{}, nil, nil, nil
 }
 
+func (x *Exchange) begin(itt pdu.ITT) {
+	x.reset()
+	x.active, x.itt = true, itt
+	x.keys, x.out = newNegotiation(&Config{}), newTextWriter(2*MaxTextLen)
+	x.keys.params.InitiatorMaxRecvDataSegmentLength = 0 // nothing declared yet
+}
+
 func (x *Exchange) step(req *pdu.TextRequest, ttt pdu.TTT) (TextReply, error) {
 	if req.TTT.IsReserved() { // a new exchange; a previous one is dropped
-		x.reset()
-		x.active, x.itt = true, req.ITT
-		x.keys, x.out = newNegotiation(&Config{}), newTextWriter(2*MaxTextLen)
-		x.keys.params.InitiatorMaxRecvDataSegmentLength = 0 // nothing declared yet
+		x.begin(req.ITT)
 	} else if !x.active || req.TTT != x.ttt || req.ITT != x.itt {
 		return TextReply{}, &pdu.FormatError{Reason: pdu.RejectInvalidPDUField, Detail: "Text Request with an unexpected TTT or ITT"}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
+	"github.com/ashlar-storage/ashlar/gateway/internal/sessionstate"
 	"go.uber.org/zap"
 )
 
@@ -28,6 +29,11 @@ type conn struct {
 
 	inLogin bool // guarded by Portal.mu
 
+	// reading and writing stop the reader and the writer for a handover.
+	reading, writing stopper
+	// discarding is set if the previous process had begun to discard the data of the first PDU.
+	discarding *sessionstate.Discard
+
 	// State of the full feature phase.
 	r      *runner
 	login  *login.Result
@@ -40,14 +46,15 @@ type conn struct {
 	todo   session.Effects
 }
 
-func newConn(p *Portal, nc *net.TCPConn, host string) *conn {
+func newConn(p *Portal, nc *net.TCPConn) *conn {
 	c := &conn{
-		p: p, nc: nc, host: host, inLogin: true,
-		log:    p.log.With(zap.Stringer("peer", nc.RemoteAddr())),
+		p: p, nc: nc, host: hostOf(nc), inLogin: true,
+		log:    p.log.With(zap.Stringer("peer", peerOf(nc))),
 		in:     newInput(nc, &p.counters),
 		writer: writer{wake: make(chan struct{}, 1), room: make(chan struct{}, 1), gone: make(chan struct{})},
 	}
 	c.writer.conn = c
+	c.reading.set, c.writing.set = nc.SetReadDeadline, nc.SetWriteDeadline
 	return c
 }
 
@@ -56,10 +63,10 @@ var errRefused = errors.New("portal: the initiator logged out, or its last PDU w
 
 // serve runs the connection. It returns after all goroutines that it owns have exited.
 func (c *conn) serve() {
-	defer func() { _ = c.nc.Close() }()
 	r, err := c.logIn()
 	c.p.loginOver(c)
 	if err != nil {
+		defer func() { _ = c.nc.Close() }()
 		c.p.counters.loginsFailed.Add(1)
 		c.p.refuseLogin(err)
 		if hidden, ok := c.p.failed.pass(time.Now()); ok {
@@ -69,8 +76,14 @@ func (c *conn) serve() {
 	}
 	c.p.counters.loginsDone.Add(1)
 	c.log.Info("logged in", zap.String("initiator", r.entry.Initiator()), zap.String("target", r.entry.Target()))
+	c.serveSession()
+}
+
+// serveSession runs the full feature phase of the connection, and closes it.
+func (c *conn) serveSession() {
 	go c.write()
-	err = c.readGuarded()
+	err := c.readGuarded()
+	c.reading.end()
 	c.leave(err)
 	c.log.Info("logged out", zap.NamedError("why", c.reason(err)))
 }
@@ -229,7 +242,12 @@ func (c *conn) flush() {
 
 // read processes PDUs until the connection ends. It holds the mutex across all PDUs that are already buffered.
 func (c *conn) read() error {
-	c.in.idle = c.flush
+	c.in.idle, c.in.stopper = c.flush, &c.reading
+	if c.discarding != nil {
+		if err := c.finishDiscarding(); err != nil {
+			return err
+		}
+	}
 	for {
 		if !c.in.ready() && c.locked {
 			waiting := c.engine.Waiting()
@@ -261,14 +279,19 @@ func (c *conn) read() error {
 
 // receive processes the PDU whose header was just read.
 func (c *conn) receive() error {
-	h := &c.in.head
-	place, err := c.engine.Claim(h)
+	place, err := c.engine.Claim(&c.in.head)
 	if err != nil {
 		return c.refuse(err)
 	}
+	return c.receiveData(&place)
+}
+
+// receiveData reads the data segment into place, and passes the PDU to the engine.
+func (c *conn) receiveData(place *session.Place) (err error) {
 	if c.in.size.Data > 0 {
 		away := !c.in.dataReady()
 		if away {
+			c.in.within, c.in.place = true, *place
 			c.pause()
 		}
 		if place.Discard() {
@@ -278,13 +301,14 @@ func (c *conn) receive() error {
 		}
 		if away {
 			c.lock()
+			c.in.within, c.in.place = false, session.Place{}
 		}
 		if err != nil {
 			place.Release()
 			return c.refuse(err)
 		}
 	}
-	if err := c.engine.Receive(h, c.in.ahs, place); err != nil {
+	if err := c.engine.Receive(&c.in.head, c.in.ahs, *place); err != nil {
 		c.p.counters.protocolErrors.Add(1)
 		return err
 	}
@@ -308,6 +332,9 @@ func (c *conn) decongest() error {
 		c.unlock()
 		select {
 		case <-c.room:
+			if c.reading.asked.Load() {
+				c.reading.wait()
+			}
 		case <-c.gone:
 			c.lock()
 			return net.ErrClosed

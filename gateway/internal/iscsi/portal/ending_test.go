@@ -33,7 +33,7 @@ func halfway(t *testing.T, p *Portal, tsih pdu.TSIH, cid pdu.CID) (*conn, *runne
 		_ = near.Close()
 		_ = far.Close()
 	})
-	c := newConn(p, far.(*net.TCPConn), "127.0.0.1")
+	c := newConn(p, far.(*net.TCPConn))
 	env := newLoginEnv(c)
 	params := login.Default()
 	params.MaxConnections = 4

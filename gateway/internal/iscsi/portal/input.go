@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
 	"github.com/ashlar-storage/ashlar/storage/socket"
 )
 
@@ -25,6 +27,8 @@ type input struct {
 	raw      syscall.RawConn
 	unusable error // why raw is nil
 	idle     func()
+	stopper  *stopper // nil during the login
+	carried  []byte   // bytes that the previous process had read, which precede those in the socket
 
 	limits pdu.Limits
 	buf    []byte
@@ -34,6 +38,11 @@ type input struct {
 	size  pdu.FrameSize
 	ahs   []byte
 	extra [pdu.MaxAHSLen]byte // the AHS, kept while buf moves
+
+	// within is set while the reader may wait for the data segment of head. consumed bytes of it have left buf for place.
+	within   bool
+	place    session.Place
+	consumed int
 
 	// State of the current read.
 	into []byte
@@ -87,8 +96,21 @@ func (in *input) read(p []byte) (int, error) {
 	if in.unusable != nil {
 		return 0, in.unusable
 	}
+	if len(in.carried) > 0 {
+		n := copy(p, in.carried)
+		if in.carried = in.carried[n:]; len(in.carried) == 0 {
+			in.carried = nil
+		}
+		return n, nil
+	}
 	in.into = p
 	err := in.raw.Read(in.try)
+	for err != nil && in.stopper != nil && errors.Is(err, os.ErrDeadlineExceeded) {
+		if in.idle(); !in.stopper.wait() {
+			break
+		}
+		err = in.raw.Read(in.try)
+	}
 	in.into = nil
 	if err != nil {
 		return 0, err
@@ -168,6 +190,7 @@ func (in *input) data(dst []byte) error {
 	n := copy(dst, in.buf[in.r:in.w])
 	in.r += n
 	for n < len(dst) {
+		in.consumed = n
 		got, err := in.read(dst[n:])
 		n += got
 		if err != nil && n < len(dst) {
@@ -178,6 +201,7 @@ func (in *input) data(dst []byte) error {
 	if trailer == 0 {
 		return nil
 	}
+	in.consumed = n
 	if err := in.fill(trailer); err != nil {
 		return unexpected(err)
 	}
@@ -190,6 +214,7 @@ func (in *input) data(dst []byte) error {
 func (in *input) discard() error {
 	for left := in.size.DataRest(); left > 0; {
 		if in.buffered() == 0 {
+			in.consumed = in.size.DataRest() - left
 			if err := in.fill(1); err != nil {
 				return unexpected(err)
 			}

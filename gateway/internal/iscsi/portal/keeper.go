@@ -88,7 +88,7 @@ const dropGrace = time.Second
 // others are waiting for the session to end.
 func announcesDrop(why error) bool {
 	return errors.Is(why, errClosing) || errors.Is(why, target.ErrDenied) || errors.Is(why, target.ErrRemoved) ||
-		errors.Is(why, target.ErrReset)
+		errors.Is(why, target.ErrReset) || errors.Is(why, errUnfinished)
 }
 
 // checkTime checks the session's connections, and ends a dropped session after dropGrace.
@@ -115,6 +115,9 @@ func (k *keeper) checkTime() {
 // checkTime pings an idle initiator, and drops one that does not reply or does not read its data. While a write is
 // blocked on the initiator, silence means nothing and only SendTimeout applies.
 func (c *conn) checkTime() {
+	if c.reading.asked.Load() { // no reply can be read during a handover
+		return
+	}
 	cfg, now := &c.p.cfg, sinceEpoch()
 	if since := c.out.since.Load(); since != 0 {
 		if now-since > int64(cfg.SendTimeout) {

@@ -1,7 +1,9 @@
 package portal
 
 import (
+	"errors"
 	"net"
+	"os"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -46,11 +48,13 @@ type output struct {
 	parts [][]byte
 	dead  bool     // the writer has stopped, so no goroutine sends
 	rest  [][]byte // the tail of parts that was left to the writer
-	bufs  net.Buffers
-	iov   []syscall.Iovec
-	wrote int                   // bytes written by the current try
-	try   func(fd uintptr) bool // tryWrite, kept so that a write allocates nothing
-	todo  session.Effects
+	// backlog follows rest and precedes the engine's PDUs. It holds the bytes that were unsent at a handover.
+	backlog []byte
+	bufs    net.Buffers
+	iov     []syscall.Iovec
+	wrote   int                   // bytes written by the current try
+	try     func(fd uintptr) bool // tryWrite, kept so that a write allocates nothing
+	todo    session.Effects
 
 	// since is the start of the current write, since epoch, or 0 if there is none.
 	since    atomic.Int64
@@ -76,7 +80,18 @@ func (o *output) send() error {
 	return o.finish(o.parts)
 }
 
-// finish writes the parts that are left and releases o.pdus.
+// sendBacklog writes the next piece of the backlog.
+func (o *output) sendBacklog() error {
+	n := min(len(o.backlog), batchBytes)
+	o.parts = append(o.parts[:0], o.backlog[:n])
+	if o.backlog = o.backlog[n:]; len(o.backlog) == 0 {
+		o.backlog = nil
+	}
+	return o.finish(o.parts)
+}
+
+// finish writes the parts that are left and releases o.pdus. If a stopper interrupts it, it leaves the remainder in
+// rest.
 func (o *output) finish(parts [][]byte) error {
 	o.since.Store(sinceEpoch())
 	o.bufs = parts
@@ -84,6 +99,12 @@ func (o *output) finish(parts [][]byte) error {
 	o.since.Store(0)
 	o.counters.bytesOut.Add(uint64(n))
 	o.counters.writes.Add(1)
+	if err != nil && errors.Is(err, os.ErrDeadlineExceeded) {
+		if err = nil; len(o.bufs) > 0 {
+			o.rest = o.bufs
+			return nil
+		}
+	}
 	o.release()
 	return err
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"slices"
 	"sync"
 	"syscall"
@@ -24,7 +25,8 @@ type Portal struct {
 	registry  *target.Registry
 	pool      *bufferpool.Pool
 	log       *zap.Logger
-	listeners []net.Listener
+	listeners []*listener
+	resumed   *resumption // nil after New, and once Run has started it
 	counters  counters
 	backoff   *login.Backoff
 	failed    failedLog
@@ -37,12 +39,26 @@ type Portal struct {
 	mu struct {
 		sync.Mutex
 		draining, closing bool
+		// freezing is set from Freeze to Thaw, and frozen from the end of the last login.
+		freezing, frozen bool
 
 		conns   map[*conn]struct{}
 		hosts   map[string]hostCount // by IP address
 		logins  int                  // connections that have not finished their login
 		runners map[*runner]struct{}
+		// ending are the sessions that ended in the previous process and are being fenced, with their logins.
+		ending map[*target.Session]*login.Result
 	}
+}
+
+// listener is a listening socket.
+type listener struct {
+	*net.TCPListener
+	accepting stopper
+}
+
+func newListener(l *net.TCPListener) *listener {
+	return &listener{TCPListener: l, accepting: stopper{set: l.SetDeadline}}
 }
 
 // hostCount counts the connections of an IP address, and those of them that have not finished their login.
@@ -50,6 +66,23 @@ type hostCount struct{ conns, logins int }
 
 // New listens on the addresses of cfg, which must be valid. Nothing is accepted before Run.
 func New(cfg Config, registry *target.Registry, log *zap.Logger) (*Portal, error) {
+	p, err := newPortal(cfg, registry, log)
+	if err != nil {
+		return nil, err
+	}
+	for _, a := range cfg.Addresses {
+		l, err := listen(a)
+		if err != nil {
+			p.closeListeners()
+			return nil, err
+		}
+		p.listeners = append(p.listeners, newListener(l.(*net.TCPListener)))
+	}
+	return p, nil
+}
+
+// newPortal returns a portal without listeners.
+func newPortal(cfg Config, registry *target.Registry, log *zap.Logger) (*Portal, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
@@ -63,14 +96,7 @@ func New(cfg Config, registry *target.Registry, log *zap.Logger) (*Portal, error
 	p.mu.conns = map[*conn]struct{}{}
 	p.mu.hosts = map[string]hostCount{}
 	p.mu.runners = map[*runner]struct{}{}
-	for _, a := range cfg.Addresses {
-		l, err := listen(a)
-		if err != nil {
-			p.closeListeners()
-			return nil, err
-		}
-		p.listeners = append(p.listeners, l)
-	}
+	p.mu.ending = map[*target.Session]*login.Result{}
 	return p, nil
 }
 
@@ -109,6 +135,10 @@ func (p *Portal) Addrs() []net.Addr {
 // Run accepts connections until ctx is done or Close is called. It then closes all connections and waits for their
 // goroutines. It returns the first error of a listener.
 func (p *Portal) Run(ctx context.Context) error {
+	if p.resumed != nil {
+		p.resumed.start()
+		p.resumed = nil
+	}
 	errs := make(chan error, len(p.listeners))
 	for _, l := range p.listeners {
 		go func() { errs <- p.accept(l) }()
@@ -131,11 +161,15 @@ func (p *Portal) Run(ctx context.Context) error {
 const acceptPause = 50 * time.Millisecond
 
 // accept serves the connections that arrive at l until l is closed.
-func (p *Portal) accept(l net.Listener) error {
+func (p *Portal) accept(l *listener) error {
+	defer l.accepting.end()
 	for {
-		nc, err := l.Accept()
+		nc, err := l.AcceptTCP()
 		if err != nil {
 			switch {
+			case errors.Is(err, os.ErrDeadlineExceeded):
+				l.accepting.wait()
+				continue
 			case errors.Is(err, net.ErrClosed):
 				return nil
 			case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE), errors.Is(err, syscall.ENOBUFS),
@@ -147,7 +181,7 @@ func (p *Portal) accept(l net.Listener) error {
 			return fmt.Errorf("portal: %s: %w", l.Addr(), err)
 		}
 		p.counters.accepted.Add(1)
-		c := p.admit(nc.(*net.TCPConn))
+		c := p.admit(nc)
 		if c == nil {
 			p.counters.refused.Add(1)
 			_ = nc.Close()
@@ -183,7 +217,7 @@ func (p *Portal) admit(nc *net.TCPConn) *conn {
 		p.refuse("%d logins at a time from %s", n.logins, host)
 		return nil
 	}
-	c := newConn(p, nc, host)
+	c := newConn(p, nc)
 	p.mu.conns[c] = struct{}{}
 	p.mu.hosts[host] = hostCount{n.conns + 1, n.logins + 1}
 	p.mu.logins++
@@ -204,12 +238,15 @@ func (p *Portal) loginConfig() login.Config {
 	return cfg
 }
 
-func hostOf(nc *net.TCPConn) string {
+// peerOf returns the address of the peer. It is empty for a connection that was reset during a handover.
+func peerOf(nc *net.TCPConn) *net.TCPAddr {
 	if a, ok := nc.RemoteAddr().(*net.TCPAddr); ok {
-		return a.IP.String()
+		return a
 	}
-	return nc.RemoteAddr().String()
+	return &net.TCPAddr{}
 }
+
+func hostOf(nc *net.TCPConn) string { return peerOf(nc).IP.String() }
 
 // loginOver records that a connection's login has succeeded or failed. It is idempotent.
 func (p *Portal) loginOver(c *conn) {
@@ -238,11 +275,11 @@ func (p *Portal) forget(c *conn) {
 	}
 }
 
-// keep adds a session. It returns false if the portal is draining or closing.
+// keep adds a session. It returns false if the portal is draining, closing or frozen.
 func (p *Portal) keep(r *runner) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.mu.closing || p.mu.draining {
+	if p.mu.closing || p.mu.draining || p.mu.frozen {
 		return false
 	}
 	p.mu.runners[r] = struct{}{}
@@ -284,6 +321,7 @@ var errClosing = errors.New("portal: the gateway is shutting down")
 func (p *Portal) closeListeners() {
 	for _, l := range p.listeners {
 		_ = l.Close()
+		l.accepting.release()
 	}
 }
 
@@ -307,6 +345,7 @@ func (p *Portal) shut() {
 	}
 	for _, r := range p.runners() {
 		r.Close(errClosing)
+		r.releaseSockets() // in case the portal is frozen
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"go.uber.org/zap"
 )
@@ -33,8 +34,9 @@ type runner struct {
 
 	mu     sync.Mutex // the engine's mutex; guards the fields up to fences, and the engines of conns
 	engine *session.Session
-	broken bool    // the engine panicked and is no longer used
-	conns  []*conn // connections whose goroutines are still running
+	nexus  *scsi.Nexus // nil in a discovery session
+	broken bool        // the engine panicked and is no longer used
+	conns  []*conn     // connections whose goroutines are still running
 	// fences are the fences of the ended session. Each is closed when it is done.
 	fences []<-chan struct{}
 
@@ -77,12 +79,7 @@ func (c *conn) begin(place *target.Session, done *login.Result) (*runner, error)
 			return nil, errors.New("portal: the initiator's earlier session has not ended: log in again")
 		}
 	}
-	r := &runner{
-		p: c.p, entry: place, login: done, host: c.host, since: time.Now(), log: c.p.log.With(zap.Uint16("session", uint16(place.TSIH()))),
-	}
-	r.keeper = keeper{r: r, kick: make(chan struct{}, 1), over: make(chan struct{}), kept: make(chan struct{})}
-	r.workers.r, r.workers.work, r.workers.quit = r, make(chan *session.Task, idleMax), make(chan struct{})
-	r.posted.workers = map[*worker]struct{}{}
+	r := newRunner(c.p, place, done, c.host, time.Now())
 	if err := r.open(c, done); err != nil {
 		return nil, err
 	}
@@ -94,6 +91,25 @@ func (c *conn) begin(place *target.Session, done *login.Result) (*runner, error)
 	return r, nil
 }
 
+// newRunner returns a runner without an engine.
+func newRunner(p *Portal, entry *target.Session, first *login.Result, host string, since time.Time) *runner {
+	r := &runner{p: p, entry: entry, login: first, host: host, since: since, log: p.log.With(zap.Uint16("session", uint16(entry.TSIH())))}
+	r.keeper = keeper{r: r, kick: make(chan struct{}, 1), over: make(chan struct{}), kept: make(chan struct{})}
+	r.workers.r, r.workers.work, r.workers.quit = r, make(chan *session.Task, idleMax), make(chan struct{})
+	r.posted.workers = map[*worker]struct{}{}
+	return r
+}
+
+// engineConfig returns the configuration of the engine, whose first connection is c.
+func (r *runner) engineConfig(c *conn) session.Config {
+	p := r.p
+	return session.Config{
+		Login: r.login, Window: p.cfg.Window, Bytes: p.cfg.SessionMemoryMax, Pool: p.pool, Nexus: r.nexus,
+		Env: r.entry, Targets: p.registry.At(c.localHost(), p.cfg.Port.Group), Wake: r.wake, Resets: &r.resets,
+		Marks: &p.marks, Prove: r.prove,
+	}
+}
+
 // open creates the engine. From Attach on the table can call into the runner, and such calls wait for the mutex if they
 // need the engine.
 func (r *runner) open(c *conn, done *login.Result) error {
@@ -103,11 +119,8 @@ func (r *runner) open(c *conn, done *login.Result) error {
 	if err != nil {
 		return err
 	}
-	engine, err := session.New(session.Config{
-		Login: done, Window: c.p.cfg.Window, Bytes: c.p.cfg.SessionMemoryMax, Pool: c.p.pool, Nexus: nexus,
-		Env: r.entry, Targets: c.p.registry.At(c.localHost(), c.p.cfg.Port.Group), Wake: r.wake, Resets: &r.resets,
-		Marks: &c.p.marks, Prove: r.prove,
-	})
+	r.nexus = nexus
+	engine, err := session.New(r.engineConfig(c))
 	if err != nil {
 		return err
 	}
@@ -148,16 +161,21 @@ func (c *conn) attach(r *runner, done *login.Result) error {
 	if err != nil {
 		return err
 	}
+	c.bind(r, engine, done)
+	return nil
+}
+
+// bind makes c the socket of a connection of the engine of r.
+func (c *conn) bind(r *runner, engine *session.Conn, done *login.Result) {
 	engine.Owner = c
 	c.engine, c.r, c.login = engine, r, done
-	c.log = r.log.With(zap.Stringer("peer", c.nc.RemoteAddr()))
+	c.log = r.log.With(zap.Stringer("peer", peerOf(c.nc)))
 	r.conns = append(r.conns, c)
 	c.out = newOutput(c.nc, &c.p.counters)
 	c.out.headerDigest = done.Params.HeaderDigest == login.DigestCRC32C
 	c.out.dataDigest = done.Params.DataDigest == login.DigestCRC32C
 	c.in.limits.MaxData = int(done.Params.TargetMaxRecvDataSegmentLength)
 	c.in.limits.HeaderDigest, c.in.limits.DataDigest = c.out.headerDigest, c.out.dataDigest
-	return nil
 }
 
 // abandon removes a connection that was lost before its Login Response was sent.
@@ -239,15 +257,20 @@ func (r *runner) post(f func()) {
 
 // reason returns why the connection ended: the reason of the session table or of the keeper, else err.
 func (c *conn) reason(err error) error {
-	c.r.posted.Lock()
-	defer c.r.posted.Unlock()
-	if c.r.posted.close != nil {
-		return c.r.posted.close
+	if why := c.r.closeReason(); why != nil {
+		return why
 	}
 	if why := c.why.Load(); why != nil {
 		return *why
 	}
 	return err
+}
+
+// closeReason returns the reason of the first Close, or nil.
+func (r *runner) closeReason() error {
+	r.posted.Lock()
+	defer r.posted.Unlock()
+	return r.posted.close
 }
 
 func (r *runner) requestLogout(seconds uint16) {

@@ -42,7 +42,7 @@ func (r *runner) info() SessionInfo {
 		Login: r.login, Since: r.since, InFlight: r.engine.Busy(), Window: r.engine.Window(), Stats: r.engine.Stats(),
 	}
 	for _, c := range r.conns {
-		s.Conns = append(s.Conns, ConnInfo{c.login, c.nc.RemoteAddr().String(), c.nc.LocalAddr().String()})
+		s.Conns = append(s.Conns, ConnInfo{c.login, peerOf(c.nc).String(), c.nc.LocalAddr().String()})
 	}
 	return s
 }

@@ -46,6 +46,13 @@ func (c *counters) end(s session.Stats) {
 	c.mu.ended = add(c.mu.ended, s)
 }
 
+// ended returns the counts of the ended sessions.
+func (c *counters) ended() session.Stats {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.ended
+}
+
 func add(a, b session.Stats) session.Stats {
 	return session.Stats{
 		Commands: a.Commands + b.Commands, Failed: a.Failed + b.Failed, ReadBytes: a.ReadBytes + b.ReadBytes, WriteBytes: a.WriteBytes + b.WriteBytes,
@@ -57,9 +64,7 @@ func add(a, b session.Stats) session.Stats {
 // Stats returns the counters.
 func (p *Portal) Stats() Stats {
 	c := &p.counters
-	c.mu.Lock()
-	total := c.mu.ended
-	c.mu.Unlock()
+	total := c.ended()
 	runners := p.runners()
 	for _, r := range runners {
 		r.mu.Lock()

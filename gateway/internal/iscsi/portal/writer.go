@@ -25,7 +25,7 @@ func (w *writer) send() {
 // sendSome sends a batch and reports whether nothing is left for the writer. It releases out.mu.
 func (w *writer) sendSome() bool {
 	defer w.out.mu.Unlock()
-	if w.out.dead || len(w.out.rest) > 0 {
+	if w.out.dead || len(w.out.rest) > 0 || len(w.out.backlog) > 0 {
 		return false
 	}
 	closed, dropped := w.take(directBytes)
@@ -37,6 +37,7 @@ func (w *writer) sendSome() bool {
 // session.
 func (w *writer) write() {
 	defer close(w.gone)
+	defer w.conn.writing.end()
 	defer w.out.end()
 	defer func() {
 		if v := recover(); v != nil {
@@ -50,6 +51,7 @@ func (w *writer) write() {
 		switch {
 		case err != nil:
 			_ = w.conn.nc.Close() // the reader sees it, and ends the connection
+			w.conn.writing.end()
 			w.await()
 			return
 		case sent:
@@ -59,7 +61,7 @@ func (w *writer) write() {
 			return
 		case closed: // the reader may not know, if another connection ended this one
 			_ = w.conn.nc.CloseWrite()
-			_ = w.conn.nc.SetReadDeadline(time.Now().Add(lingerTime))
+			w.conn.reading.setDeadline(time.Now().Add(lingerTime))
 			return
 		}
 		<-w.wake
@@ -69,13 +71,20 @@ func (w *writer) write() {
 	}
 }
 
-// writeSome sends the parts that the reader left, or else the next batch.
+// writeSome sends the parts that the reader left, or the backlog, or else the next batch. The writer stops here for a
+// handover, and keeps out.mu so that no other goroutine sends.
 func (w *writer) writeSome() (sent, closed, dropped bool, err error) {
 	w.out.mu.Lock()
 	defer w.out.mu.Unlock()
 	defer func() { w.out.dead = err != nil || !sent && (closed || dropped) }()
+	if w.conn.writing.asked.Load() {
+		w.conn.writing.wait()
+	}
 	if len(w.out.rest) > 0 {
 		return true, false, false, w.out.finish(w.out.rest)
+	}
+	if len(w.out.backlog) > 0 {
+		return true, false, false, w.out.sendBacklog()
 	}
 	closed, dropped = w.take(batchBytes)
 	if len(w.out.pdus) > 0 {
@@ -123,11 +132,16 @@ func (w *writer) take(bytes int) (closed, dropped bool) {
 	locked = false
 	r.mu.Unlock()
 	r.do(&w.out.todo)
+	w.madeRoom()
+	return closed, dropped
+}
+
+// madeRoom wakes a reader that waits for the send queue.
+func (w *writer) madeRoom() {
 	select {
 	case w.room <- struct{}{}:
 	default:
 	}
-	return closed, dropped
 }
 
 // signal wakes the writer.

@@ -33,10 +33,8 @@ func (c *Conn) claimCommand(h *pdu.Header) (Place, error) {
 		return Place{}, protocolError("unsolicited data announced beyond the %d bytes allowed", n)
 	case !h.Immediate() && !s.window.admits(h.CmdSN()):
 		return Place{discard: true, n: n}, nil
-	case h.Immediate() && s.tasks.immediate >= immediateMax:
-		return Place{discard: true, n: n, refuse: pdu.RejectTooManyImmediate}, nil
-	case s.tasks.byTag[h.ITT()] != nil:
-		return Place{discard: true, n: n, refuse: pdu.RejectTaskInProgress}, nil
+	case s.refusal(h) != 0:
+		return Place{discard: true, n: n, refuse: s.refusal(h)}, nil
 	case n == 0 && !unsolicited:
 		return Place{}, nil
 	}
@@ -48,6 +46,17 @@ func (c *Conn) claimCommand(h *pdu.Header) (Place, error) {
 		pl.buf = s.cfg.Pool.AcquireReserved(int(min(edtl, uint32(first))))
 	}
 	return pl, nil
+}
+
+// refusal returns the reason why the session has no room for a SCSI Command, or 0.
+func (s *Session) refusal(h *pdu.Header) pdu.RejectReason {
+	switch {
+	case h.Immediate() && s.tasks.immediate >= immediateMax:
+		return pdu.RejectTooManyImmediate
+	case s.tasks.byTag[h.ITT()] != nil:
+		return pdu.RejectTaskInProgress
+	}
+	return 0
 }
 
 // flagWrite is the W bit of a SCSI Command, byte 1.

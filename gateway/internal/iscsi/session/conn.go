@@ -128,7 +128,13 @@ func (c *Conn) receiveRequest(h *pdu.Header, ahs []byte, pl Place) error {
 	}
 	r := held{conn: c, head: *h, place: pl}
 	switch {
-	case h.Opcode() != pdu.OpSCSICommand, s.discovery, pl.refuse != 0, pl.discard:
+	case h.Opcode() != pdu.OpSCSICommand, s.discovery, pl.refuse != 0:
+	case pl.discard: // it was outside the window when its header arrived
+		s.stats.Dropped++
+		return nil
+	case len(s.conns) > 1 && s.refusal(h) != 0: // another connection has received a command since the claim
+		pl.Release()
+		r.place = Place{refuse: s.refusal(h)}
 	case s.quiesced:
 		pl.Release()
 		r.place, r.skip = Place{}, true

@@ -81,9 +81,7 @@ func (g *gate) submit(t *Task) {
 	default:
 		t.passage = throttled
 		g.waiting = append(g.waiting, t)
-		if len(t.out.data()) <= g.s.memory.slot {
-			g.s.memory.yield(t)
-		}
+		g.s.memory.yield(t)
 	}
 }
 

@@ -41,6 +41,7 @@ type memory struct {
 	waiter  bufferpool.Waiter
 	waiting bool // waiter is in the queue of the pool
 	closed  bool // no more memory is granted
+	paused  bool // ... until the session continues
 }
 
 // reserve reserves slots for the whole window if memory is plentiful, and otherwise for the minimum window.
@@ -58,6 +59,19 @@ func (m *memory) reserve(window int) error {
 	if m.pool.HasHeadroom(int64(window-WindowMin) * int64(m.slot)) {
 		m.grow(window)
 	}
+	return nil
+}
+
+// restore reserves the given number of slots for a session of another process.
+func (m *memory) restore(slots int) error {
+	if err := m.reserve(WindowMin); err != nil {
+		return err
+	}
+	n := int64(slots-m.slots) * int64(m.slot)
+	if err := m.pool.Reserve(n); err != nil {
+		return err
+	}
+	m.extra, m.slots = m.extra+n, slots
 	return nil
 }
 
@@ -140,10 +154,10 @@ func (m *memory) uncharge(t *Task) {
 	t.shared = 0
 }
 
-// yield gives up the shared buffer of t, because an earlier task may need the memory. The unsolicited data of t fits
-// its slot.
+// yield gives up the shared buffer of t, because an earlier task may need the memory. t keeps it while data is on
+// its way there, or if its slot cannot hold the data; unsolicited data always fits.
 func (m *memory) yield(t *Task) {
-	if t.shared > 0 {
+	if t.shared > 0 && !t.out.sending() && int(t.out.received) <= m.slot {
 		t.out.move(m.pool.AcquireReserved(m.slot))
 		m.uncharge(t)
 		m.pump()
@@ -159,7 +173,7 @@ func (m *memory) await(t *Task, need int) {
 
 // pump grants memory to the queued tasks for as long as there is some.
 func (m *memory) pump() {
-	for len(m.queue) > 0 && !m.closed {
+	for len(m.queue) > 0 && !m.closed && !m.paused {
 		t := m.next()
 		if t.aborted { // it is about to be retired
 			m.forget(t)

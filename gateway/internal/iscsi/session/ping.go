@@ -18,6 +18,7 @@ type pinger struct {
 	heldBack []*Task       // tasks whose R2Ts were held back for the ping; they may have ended
 	answered chan struct{} // closed when the reply arrives; nil if no command is waiting for it
 	proven   atomic.Uint64 // see provenAt
+	resumed  atomic.Uint64 // the mark of the end of the last pause; no earlier reply is a liveness check
 }
 
 // nopIn builds an unsolicited NOP-In: a ping, or a window update if ttt is reserved.

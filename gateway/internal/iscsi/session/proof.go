@@ -24,7 +24,7 @@ func (t *Task) AwaitProof(ctx context.Context, p *backend.Proof) error {
 	if t.stage != stageRunning {
 		return backend.ErrNoCommand
 	}
-	mark := p.Mark(t.s.cfg.Marks)
+	mark := max(p.Mark(t.s.cfg.Marks), backend.Mark(t.conn.resumed.Load()))
 	if t.s.ticks.Load()-t.wanted.Load() >= lateTicks {
 		mark = t.s.cfg.Marks.Next()
 	}

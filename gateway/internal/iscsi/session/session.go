@@ -107,6 +107,7 @@ type Session struct {
 	tags    transferTags
 	tasks   tasks
 	gate    gate
+	pause   pause
 	manager taskManager
 	fences  responseFences
 	// wasReset puts a response fence on the next status, which reports a reset by another nexus.
@@ -133,6 +134,21 @@ type Effects struct {
 // New returns a session without connections. It fails with bufferpool.ErrLimit if the pool cannot reserve memory for
 // it.
 func New(cfg Config) (*Session, error) {
+	s, err := newSession(cfg)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.memory.reserve(s.cfg.Window); err != nil {
+		return nil, err
+	}
+	s.window.start(cfg.Login.ExpCmdSN, s.memory.slots, s.cfg.Window)
+	s.gate.fit()
+	s.window.advance()
+	return s, nil
+}
+
+// newSession returns a session without a reservation or a window.
+func newSession(cfg Config) (*Session, error) {
 	if cfg.Window < WindowMin || cfg.Window > WindowMax {
 		return nil, fmt.Errorf("session: window of %d commands is outside %d..%d", cfg.Window, WindowMin, WindowMax)
 	}
@@ -164,12 +180,6 @@ func New(cfg Config) (*Session, error) {
 	} else if s.params.ImmediateData || !s.params.InitialR2T {
 		s.memory.slot = int(bufferpool.Size(int(s.params.FirstBurstLength)))
 	}
-	if err := s.memory.reserve(s.cfg.Window); err != nil {
-		return nil, err
-	}
-	s.window.start(cfg.Login.ExpCmdSN, s.memory.slots, s.cfg.Window)
-	s.gate.fit()
-	s.window.advance()
 	s.memory.waiter.Wake, s.manager.pending.wake = cfg.Wake, cfg.Wake
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s, nil
@@ -187,6 +197,9 @@ func (s *Session) Stats() Stats { return s.stats }
 
 // Effects moves the requested actions into e, and reuses the slices of e.
 func (s *Session) Effects(e *Effects) {
+	if len(s.pause.held) > 0 {
+		s.pause.release()
+	}
 	for _, c := range s.conns {
 		c.pingWhenIdle()
 		c.pingReceipts()
@@ -211,9 +224,13 @@ var (
 // which is dropped and has its tasks aborted (RFC 7143 section 6.3.4). Send the Login Response when the new
 // connection's Fences are done.
 func (s *Session) AddConn(r *login.Result) (*Conn, error) {
-	if s.ended || s.quiesced {
+	if s.ended || s.quiesced || s.pause.mode == paused {
 		return nil, ErrEnded
 	}
+	return s.addConn(r)
+}
+
+func (s *Session) addConn(r *login.Result) (*Conn, error) {
 	old := find(s.conns, r.CID)
 	if old == nil && len(s.conns) >= min(ConnMax, int(s.params.MaxConnections)) {
 		return nil, ErrConns

@@ -61,6 +61,9 @@ type Task struct {
 	removed bool // its logical unit is no longer mapped
 	counted bool // counts against the window
 
+	paused   bool // is held by the session's pause
+	admitted bool // was let through while the session was slowed
+
 	out    dataOut            // from the initiator
 	in     *bufferpool.Buffer // data to the initiator; nil if there is none or it is not from the pool
 	need   int                // bytes that the task waits for in the memory queue
@@ -115,6 +118,9 @@ func (t *Task) recycle() {
 	s := t.s
 	s.tasks.forget(t)
 	s.gate.pass(t)
+	if t.paused || t.admitted {
+		s.pause.forget(t)
+	}
 	s.memory.uncharge(t)
 	if t.counted {
 		s.window.leave()
@@ -199,6 +205,7 @@ func (t *Task) advance() {
 		m.yield(t)
 	case t.need > 0: // waits for memory
 	case !t.waits && t.s.gate.holds(t):
+	case t.s.pause.holds(t):
 	case t.out.fits():
 		t.solicit()
 	default:
@@ -253,7 +260,7 @@ func (t *Task) ready() {
 		t.wanted.Store(s.ticks.Load())
 	}
 	t.stage = stageReady
-	if t.waits || s.gate.holds(t) {
+	if t.waits || s.gate.holds(t) || s.pause.holds(t) {
 		return
 	}
 	if t.out.isSpoiled() {

@@ -127,6 +127,7 @@ func (r *Registry) add(a login.Admission, port Port) (*Session, error) {
 			return nil, refuse(login.StatusAuthorizationFailure, "%v", why)
 		}
 		s.replaced = r.mu.nexuses[s.nexusKey()]
+		s.reinstated = s.replaced != nil
 	}
 	room := 0
 	if s.replaced != nil {
@@ -143,12 +144,17 @@ func (r *Registry) add(a login.Admission, port Port) (*Session, error) {
 		return nil, refuse(login.StatusOutOfResources, "no TSIH is free")
 	}
 	s.tsih = tsih
-	r.mu.sessions[tsih] = s
+	r.insertLocked(s)
+	return s, nil
+}
+
+// insertLocked adds s, which has its TSIH, to the table.
+func (r *Registry) insertLocked(s *Session) {
+	r.mu.sessions[s.tsih] = s
 	r.mu.perInitiator[s.initiator]++
 	if s.kind == login.SessionNormal {
 		r.mu.nexuses[s.nexusKey()] = s
 	}
-	return s, nil
 }
 
 // newTSIHLocked returns the next unused TSIH after the last one assigned.

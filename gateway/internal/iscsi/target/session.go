@@ -44,6 +44,8 @@ type Session struct {
 	replaced  *Session
 	nexus     *scsi.Nexus
 	done      chan struct{}
+	// reinstated is set if the session replaced another one, also in a previous process.
+	reinstated bool
 
 	mu struct {
 		sync.Mutex
@@ -96,7 +98,7 @@ func (s *Session) Attach(control Control) (*scsi.Nexus, error) {
 		return nil, nil
 	}
 	attention := sense.AttentionPowerOn
-	if s.replaced != nil {
+	if s.reinstated {
 		attention = sense.AttentionNexusLoss
 	}
 	s.nexus = scsi.NewNexus(scsi.NexusConfig{
