@@ -90,7 +90,7 @@ func newExports(m *metav1.Exports, self uint64) (*exports, error) {
 		out := e.newTarget(t)
 		out.Redirect = newRedirect(t.GetRedirects(), here)
 		for _, g := range m.GetGateways() {
-			if newRedirect(t.GetRedirects(), g) != nil {
+			if g.GetAvoided() || newRedirect(t.GetRedirects(), g) != nil {
 				out.Elsewhere = append(out.Elsewhere, g.GetId())
 			}
 		}

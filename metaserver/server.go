@@ -267,7 +267,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 			return metabackup.Backup(ctx, store, t.header(), w)
 		},
 	}
-	pub.Addresses = t.newAddresses()
+	pub.Addresses, pub.Maintenance = t.newAddresses(), t.maintenance
 	s.setTerm(pub)
 	defer s.setTerm(nil)
 	s.rpc.Begin(pub)
@@ -286,6 +286,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	g.Go(func() error { return t.credentials.Run(gctx) })
 	g.Go(func() error { return pub.Addresses.Run(gctx) })
 	g.Go(func() error { return t.inventory.Run(gctx) })
+	g.Go(func() error { return t.maintenance.Run(gctx, e.End) })
 	g.Go(func() error { return t.etcdMembers.Run(gctx) })
 	g.Go(func() error { return t.expireAudit(gctx, &store.Audit) })
 	g.Go(func() error { return t.updateDirectory(gctx) })

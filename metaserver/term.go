@@ -15,6 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/maintenance"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -41,6 +42,7 @@ type term struct {
 	// credentials holds the machines and users.
 	credentials *auth.Credentials
 	inventory   *inventory.Inventory
+	maintenance *maintenance.Controller
 	etcdMembers *etcdmembers.Controller
 	exports     *metarpc.Exports
 	events      *events.Log
@@ -116,6 +118,14 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 		return err
 	}
 	t.topology.SetProvisioned(t.catalog.ProvisionedByCopyset)
+	if err := t.openMachines(ctx, store); err != nil {
+		return err
+	}
+	return t.recoverAfterRestore(ctx)
+}
+
+// openMachines loads the state of the machines, and the planned work on them.
+func (t *term) openMachines(ctx context.Context, store *metastore.Store) (err error) {
 	t.inventory, err = inventory.Open(ctx, inventory.Options{
 		Store: store, Log: t.s.log, Credentials: t.credentials, Candidates: t.s.election.Candidates, Gateways: t.topology.Gateways.States,
 		Serves: t.catalog.Targets.Serves,
@@ -123,7 +133,11 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	if err != nil {
 		return err
 	}
-	return t.recoverAfterRestore(ctx)
+	t.maintenance, err = maintenance.Open(ctx, maintenance.Options{
+		Store: store, Log: t.s.log, Events: t.events, Topology: t.topology, Credentials: t.credentials, Inventory: t.inventory,
+		Candidates: t.s.election.Candidates, Local: func() string { return t.s.o.Identity.Machine().ID }, Restored: t.history.RecoveryCause() != "",
+	})
+	return err
 }
 
 // recoverAfterRestore raises all ids and fencing numbers if the metadata is older than the cluster.

@@ -158,7 +158,7 @@ var table = []rule{
 	},
 	{
 		from: "metaserver/...", except: []string{"metaserver/internal/etcdtest"}, // for tests
-		inside: []string{"metaserver/...", "storage/...", "api/...", "configs", "internal/blockdev", "internal/etcdwire"},
+		inside: []string{"metaserver/...", "storage/...", "api/...", "configs", "internal/blockdev", "internal/etcdwire", "internal/lastpath"},
 		why:    "daemons meet through api/",
 	},
 
@@ -204,6 +204,9 @@ var apiImporters = []string{
 	"metaserver/internal/metarpc",
 	"metaserver/internal/etcdclient",
 	"metaserver/internal/etcdmembers",
+	"metaserver/internal/maintenance",
+	"metaserver/internal/stopcheck",
+	"internal/lastpath",
 	"internal/etcdwire",
 	"metaserver/internal/metastore",
 	"metaserver/internal/clusterview",

@@ -19,6 +19,21 @@ var (
 		Remedy: "Start the machine and its service (systemctl start ashlar), and check its network. If it is permanently lost, remove it " +
 			"(ashlar machine remove {machine}) and set up another one (ashlar machine token).",
 	})
+	Maintenance = row(Kind{
+		ID: "maintenance", Severity: Warning, Title: "A machine is in maintenance",
+		Text:   "Machine {machine} is in maintenance, and its replicas are not rebuilt before {until}. {state}.",
+		Remedy: "When the work is done, end it (ashlar machine maintenance {machine} off). To extend it, turn it on again.",
+	})
+	ClusterShutdown = row(Kind{
+		ID: "cluster-shutdown", Severity: Warning, Title: "The cluster is shutting down",
+		Text:   "The cluster is shutting down, and is stopping its {phase}.",
+		Remedy: "Follow the progress (ashlar cluster shutdown), or cancel it (ashlar cluster shutdown --cancel).",
+	})
+	ClusterStarting = row(Kind{
+		ID: "cluster-starting", Severity: Warning, Title: "Machines have not started since the shutdown",
+		Text:   "After its shutdown, the cluster is waiting for {missing}, and does not rebuild their replicas before {until}.",
+		Remedy: "Start them (systemctl start ashlar). If one is lost, stop waiting (ashlar cluster shutdown --cancel), and replace it.",
+	})
 	DaemonFailing = row(Kind{
 		ID: "daemon-failing", Severity: Warning, Title: "A daemon keeps failing",
 		Text:   "On machine {machine}, {daemon} keeps failing: {cause}.",

@@ -82,6 +82,10 @@ const (
 	Admin_ListGateways_FullMethodName      = "/ashlar.meta.v1.Admin/ListGateways"
 	Admin_RemoveGateway_FullMethodName     = "/ashlar.meta.v1.Admin/RemoveGateway"
 	Admin_RemoveMetaserver_FullMethodName  = "/ashlar.meta.v1.Admin/RemoveMetaserver"
+	Admin_CheckStop_FullMethodName         = "/ashlar.meta.v1.Admin/CheckStop"
+	Admin_SetMaintenance_FullMethodName    = "/ashlar.meta.v1.Admin/SetMaintenance"
+	Admin_DrainMachine_FullMethodName      = "/ashlar.meta.v1.Admin/DrainMachine"
+	Admin_ShutdownCluster_FullMethodName   = "/ashlar.meta.v1.Admin/ShutdownCluster"
 	Admin_ListCopysets_FullMethodName      = "/ashlar.meta.v1.Admin/ListCopysets"
 	Admin_ShowCopyset_FullMethodName       = "/ashlar.meta.v1.Admin/ShowCopyset"
 	Admin_ReplacePeer_FullMethodName       = "/ashlar.meta.v1.Admin/ReplacePeer"
@@ -394,6 +398,31 @@ type AdminClient interface {
 	//
 	// Errors: NOT_FOUND if no machine has such a metaserver. FAILED_PRECONDITION if it is up.
 	RemoveMetaserver(ctx context.Context, in *RemoveMetaserverRequest, opts ...grpc.CallOption) (*RemoveMetaserverReply, error)
+	// CheckStop reports whether machines can be stopped without a copyset or etcd losing its quorum, the cluster its last
+	// metaserver, or a host its last path. Machines in maintenance count as stopped, and so does whatever has not reported
+	// since the call began. It waits up to 3 s for those reports, and changes nothing.
+	//
+	// Errors: INVALID_ARGUMENT without a name. NOT_FOUND if a name matches no machine and no daemon.
+	CheckStop(ctx context.Context, in *CheckStopRequest, opts ...grpc.CallOption) (*CheckStopReply, error)
+	// SetMaintenance starts, extends or ends the maintenance of a machine, and returns immediately. Leaders and preferred
+	// paths then move away, and its replicas are not rebuilt while it is down. ListMachines shows the progress.
+	//
+	// Errors: NOT_FOUND if the machine does not exist. INVALID_ARGUMENT if the time is too long. FAILED_PRECONDITION if
+	// CheckStop has reasons against it, another zone is in maintenance or being upgraded, the machine is being removed,
+	// or the cluster is shutting down.
+	SetMaintenance(ctx context.Context, in *SetMaintenanceRequest, opts ...grpc.CallOption) (*SetMaintenanceReply, error)
+	// DrainMachine starts or cancels moving the replicas, the etcd member, the active metaserver and the preferred paths
+	// off a machine, and returns immediately. ListMachines shows the progress.
+	//
+	// Errors: NOT_FOUND if the machine does not exist. FAILED_PRECONDITION if the replicas or the etcd member have nowhere
+	// to go, or if the machine is being removed.
+	DrainMachine(ctx context.Context, in *DrainMachineRequest, opts ...grpc.CallOption) (*DrainMachineReply, error)
+	// ShutdownCluster starts to stop all gateways, then all chunkservers, then the metaservers and etcd, and returns
+	// immediately. ClusterStatus shows the progress. If a shutdown is in progress, the call only returns its state.
+	//
+	// Errors: INVALID_ARGUMENT if the time is too long. FAILED_PRECONDITION if hosts are logged in or may be, or if a
+	// machine is being upgraded.
+	ShutdownCluster(ctx context.Context, in *ShutdownClusterRequest, opts ...grpc.CallOption) (*ShutdownClusterReply, error)
 	// ListCopysets lists all copysets with their peers.
 	ListCopysets(ctx context.Context, in *ListCopysetsRequest, opts ...grpc.CallOption) (*ListCopysetsReply, error)
 	// ShowCopyset returns a copyset with its peers and any membership change in progress.
@@ -1019,6 +1048,46 @@ func (c *adminClient) RemoveMetaserver(ctx context.Context, in *RemoveMetaserver
 	return out, nil
 }
 
+func (c *adminClient) CheckStop(ctx context.Context, in *CheckStopRequest, opts ...grpc.CallOption) (*CheckStopReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CheckStopReply)
+	err := c.cc.Invoke(ctx, Admin_CheckStop_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) SetMaintenance(ctx context.Context, in *SetMaintenanceRequest, opts ...grpc.CallOption) (*SetMaintenanceReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetMaintenanceReply)
+	err := c.cc.Invoke(ctx, Admin_SetMaintenance_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) DrainMachine(ctx context.Context, in *DrainMachineRequest, opts ...grpc.CallOption) (*DrainMachineReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DrainMachineReply)
+	err := c.cc.Invoke(ctx, Admin_DrainMachine_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) ShutdownCluster(ctx context.Context, in *ShutdownClusterRequest, opts ...grpc.CallOption) (*ShutdownClusterReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ShutdownClusterReply)
+	err := c.cc.Invoke(ctx, Admin_ShutdownCluster_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminClient) ListCopysets(ctx context.Context, in *ListCopysetsRequest, opts ...grpc.CallOption) (*ListCopysetsReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListCopysetsReply)
@@ -1458,6 +1527,31 @@ type AdminServer interface {
 	//
 	// Errors: NOT_FOUND if no machine has such a metaserver. FAILED_PRECONDITION if it is up.
 	RemoveMetaserver(context.Context, *RemoveMetaserverRequest) (*RemoveMetaserverReply, error)
+	// CheckStop reports whether machines can be stopped without a copyset or etcd losing its quorum, the cluster its last
+	// metaserver, or a host its last path. Machines in maintenance count as stopped, and so does whatever has not reported
+	// since the call began. It waits up to 3 s for those reports, and changes nothing.
+	//
+	// Errors: INVALID_ARGUMENT without a name. NOT_FOUND if a name matches no machine and no daemon.
+	CheckStop(context.Context, *CheckStopRequest) (*CheckStopReply, error)
+	// SetMaintenance starts, extends or ends the maintenance of a machine, and returns immediately. Leaders and preferred
+	// paths then move away, and its replicas are not rebuilt while it is down. ListMachines shows the progress.
+	//
+	// Errors: NOT_FOUND if the machine does not exist. INVALID_ARGUMENT if the time is too long. FAILED_PRECONDITION if
+	// CheckStop has reasons against it, another zone is in maintenance or being upgraded, the machine is being removed,
+	// or the cluster is shutting down.
+	SetMaintenance(context.Context, *SetMaintenanceRequest) (*SetMaintenanceReply, error)
+	// DrainMachine starts or cancels moving the replicas, the etcd member, the active metaserver and the preferred paths
+	// off a machine, and returns immediately. ListMachines shows the progress.
+	//
+	// Errors: NOT_FOUND if the machine does not exist. FAILED_PRECONDITION if the replicas or the etcd member have nowhere
+	// to go, or if the machine is being removed.
+	DrainMachine(context.Context, *DrainMachineRequest) (*DrainMachineReply, error)
+	// ShutdownCluster starts to stop all gateways, then all chunkservers, then the metaservers and etcd, and returns
+	// immediately. ClusterStatus shows the progress. If a shutdown is in progress, the call only returns its state.
+	//
+	// Errors: INVALID_ARGUMENT if the time is too long. FAILED_PRECONDITION if hosts are logged in or may be, or if a
+	// machine is being upgraded.
+	ShutdownCluster(context.Context, *ShutdownClusterRequest) (*ShutdownClusterReply, error)
 	// ListCopysets lists all copysets with their peers.
 	ListCopysets(context.Context, *ListCopysetsRequest) (*ListCopysetsReply, error)
 	// ShowCopyset returns a copyset with its peers and any membership change in progress.
@@ -1690,6 +1784,18 @@ func (UnimplementedAdminServer) RemoveGateway(context.Context, *RemoveGatewayReq
 }
 func (UnimplementedAdminServer) RemoveMetaserver(context.Context, *RemoveMetaserverRequest) (*RemoveMetaserverReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveMetaserver not implemented")
+}
+func (UnimplementedAdminServer) CheckStop(context.Context, *CheckStopRequest) (*CheckStopReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method CheckStop not implemented")
+}
+func (UnimplementedAdminServer) SetMaintenance(context.Context, *SetMaintenanceRequest) (*SetMaintenanceReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetMaintenance not implemented")
+}
+func (UnimplementedAdminServer) DrainMachine(context.Context, *DrainMachineRequest) (*DrainMachineReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method DrainMachine not implemented")
+}
+func (UnimplementedAdminServer) ShutdownCluster(context.Context, *ShutdownClusterRequest) (*ShutdownClusterReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ShutdownCluster not implemented")
 }
 func (UnimplementedAdminServer) ListCopysets(context.Context, *ListCopysetsRequest) (*ListCopysetsReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListCopysets not implemented")
@@ -2759,6 +2865,78 @@ func _Admin_RemoveMetaserver_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_CheckStop_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CheckStopRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).CheckStop(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_CheckStop_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).CheckStop(ctx, req.(*CheckStopRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_SetMaintenance_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetMaintenanceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).SetMaintenance(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_SetMaintenance_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).SetMaintenance(ctx, req.(*SetMaintenanceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_DrainMachine_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DrainMachineRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).DrainMachine(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_DrainMachine_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).DrainMachine(ctx, req.(*DrainMachineRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_ShutdownCluster_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ShutdownClusterRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).ShutdownCluster(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_ShutdownCluster_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).ShutdownCluster(ctx, req.(*ShutdownClusterRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Admin_ListCopysets_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListCopysetsRequest)
 	if err := dec(in); err != nil {
@@ -3205,6 +3383,22 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RemoveMetaserver",
 			Handler:    _Admin_RemoveMetaserver_Handler,
+		},
+		{
+			MethodName: "CheckStop",
+			Handler:    _Admin_CheckStop_Handler,
+		},
+		{
+			MethodName: "SetMaintenance",
+			Handler:    _Admin_SetMaintenance_Handler,
+		},
+		{
+			MethodName: "DrainMachine",
+			Handler:    _Admin_DrainMachine_Handler,
+		},
+		{
+			MethodName: "ShutdownCluster",
+			Handler:    _Admin_ShutdownCluster_Handler,
 		},
 		{
 			MethodName: "ListCopysets",

@@ -880,7 +880,11 @@ type Machine struct {
 	// disks has one entry for each registered chunkserver of the machine, sorted by id.
 	Disks []*MachineDisk `protobuf:"bytes,137,rep,name=disks,proto3" json:"disks,omitempty"`
 	// config_error is as in ReportMachineRequest.
-	ConfigError   string `protobuf:"bytes,138,opt,name=config_error,json=configError,proto3" json:"config_error,omitempty"`
+	ConfigError string `protobuf:"bytes,138,opt,name=config_error,json=configError,proto3" json:"config_error,omitempty"`
+	// maintenance is set while the machine is in maintenance, and drain while it is being drained or has been. Neither
+	// changes state.
+	Maintenance   *Maintenance  `protobuf:"bytes,210,opt,name=maintenance,proto3" json:"maintenance,omitempty"`
+	Drain         *MachineDrain `protobuf:"bytes,211,opt,name=drain,proto3" json:"drain,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1039,6 +1043,20 @@ func (x *Machine) GetConfigError() string {
 		return x.ConfigError
 	}
 	return ""
+}
+
+func (x *Machine) GetMaintenance() *Maintenance {
+	if x != nil {
+		return x.Maintenance
+	}
+	return nil
+}
+
+func (x *Machine) GetDrain() *MachineDrain {
+	if x != nil {
+		return x.Drain
+	}
+	return nil
 }
 
 type ShowTrustRequest struct {
@@ -2468,7 +2486,7 @@ var File_api_meta_v1_trust_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\n" +
-	"\x17api/meta/v1/trust.proto\x12\x0eashlar.meta.v1\x1a\x19api/meta/v1/address.proto\x1a\x16api/meta/v1/join.proto\x1a\x19api/meta/v1/machine.proto\"\xe8\x03\n" +
+	"\x17api/meta/v1/trust.proto\x12\x0eashlar.meta.v1\x1a\x19api/meta/v1/address.proto\x1a\x16api/meta/v1/join.proto\x1a\x19api/meta/v1/machine.proto\x1a\x1dapi/meta/v1/maintenance.proto\"\xe8\x03\n" +
 	"\n" +
 	"TrustState\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1d\n" +
@@ -2528,7 +2546,7 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\alineage\x18\x06 \x03(\fR\alineage\x12\x14\n" +
 	"\x05proof\x18\a \x01(\fR\x05proof\x12?\n" +
 	"\taddresses\x18\xa0\x01 \x01(\v2 .ashlar.meta.v1.ClusterAddressesR\taddresses\x12(\n" +
-	"\x0faddresses_proof\x18\xa1\x01 \x01(\fR\x0eaddressesProof\"\xd0\x04\n" +
+	"\x0faddresses_proof\x18\xa1\x01 \x01(\fR\x0eaddressesProof\"\xc5\x05\n" +
 	"\aMachine\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -2550,7 +2568,9 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\x11last_seen_unix_ms\x18\x87\x01 \x01(\x03R\x0elastSeenUnixMs\x12C\n" +
 	"\rknown_daemons\x18\x88\x01 \x03(\v2\x1d.ashlar.meta.v1.MachineDaemonR\fknownDaemons\x122\n" +
 	"\x05disks\x18\x89\x01 \x03(\v2\x1b.ashlar.meta.v1.MachineDiskR\x05disks\x12\"\n" +
-	"\fconfig_error\x18\x8a\x01 \x01(\tR\vconfigError\"\x12\n" +
+	"\fconfig_error\x18\x8a\x01 \x01(\tR\vconfigError\x12>\n" +
+	"\vmaintenance\x18\xd2\x01 \x01(\v2\x1b.ashlar.meta.v1.MaintenanceR\vmaintenance\x123\n" +
+	"\x05drain\x18\xd3\x01 \x01(\v2\x1c.ashlar.meta.v1.MachineDrainR\x05drain\"\x12\n" +
 	"\x10ShowTrustRequest\"\xa0\x01\n" +
 	"\x0fSetTrustRequest\x123\n" +
 	"\x06access\x18\x01 \x01(\x0e2\x16.ashlar.meta.v1.AccessH\x00R\x06access\x88\x01\x01\x12&\n" +
@@ -2724,10 +2744,12 @@ var file_api_meta_v1_trust_proto_goTypes = []any{
 	(*ClusterAddresses)(nil),       // 41: ashlar.meta.v1.ClusterAddresses
 	(*MachineDaemon)(nil),          // 42: ashlar.meta.v1.MachineDaemon
 	(*MachineDisk)(nil),            // 43: ashlar.meta.v1.MachineDisk
-	(*CheckJoinRequest)(nil),       // 44: ashlar.meta.v1.CheckJoinRequest
-	(*ReportMachineRequest)(nil),   // 45: ashlar.meta.v1.ReportMachineRequest
-	(*CheckJoinReply)(nil),         // 46: ashlar.meta.v1.CheckJoinReply
-	(*ReportMachineReply)(nil),     // 47: ashlar.meta.v1.ReportMachineReply
+	(*Maintenance)(nil),            // 44: ashlar.meta.v1.Maintenance
+	(*MachineDrain)(nil),           // 45: ashlar.meta.v1.MachineDrain
+	(*CheckJoinRequest)(nil),       // 46: ashlar.meta.v1.CheckJoinRequest
+	(*ReportMachineRequest)(nil),   // 47: ashlar.meta.v1.ReportMachineRequest
+	(*CheckJoinReply)(nil),         // 48: ashlar.meta.v1.CheckJoinReply
+	(*ReportMachineReply)(nil),     // 49: ashlar.meta.v1.ReportMachineReply
 }
 var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	0,  // 0: ashlar.meta.v1.TrustState.access:type_name -> ashlar.meta.v1.Access
@@ -2744,57 +2766,59 @@ var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	41, // 11: ashlar.meta.v1.JoinReply.addresses:type_name -> ashlar.meta.v1.ClusterAddresses
 	42, // 12: ashlar.meta.v1.Machine.known_daemons:type_name -> ashlar.meta.v1.MachineDaemon
 	43, // 13: ashlar.meta.v1.Machine.disks:type_name -> ashlar.meta.v1.MachineDisk
-	0,  // 14: ashlar.meta.v1.SetTrustRequest.access:type_name -> ashlar.meta.v1.Access
-	1,  // 15: ashlar.meta.v1.TrustReply.trust:type_name -> ashlar.meta.v1.TrustState
-	12, // 16: ashlar.meta.v1.ListMachinesReply.machines:type_name -> ashlar.meta.v1.Machine
-	23, // 17: ashlar.meta.v1.ListUsersReply.users:type_name -> ashlar.meta.v1.User
-	27, // 18: ashlar.meta.v1.ListUsersReply.restored:type_name -> ashlar.meta.v1.RestoredUsers
-	39, // 19: ashlar.meta.v1.ListAuditReply.entries:type_name -> ashlar.meta.v1.AuditEntry
-	7,  // 20: ashlar.meta.v1.Trust.Init:input_type -> ashlar.meta.v1.InitRequest
-	9,  // 21: ashlar.meta.v1.Trust.Join:input_type -> ashlar.meta.v1.JoinRequest
-	44, // 22: ashlar.meta.v1.Trust.CheckJoin:input_type -> ashlar.meta.v1.CheckJoinRequest
-	10, // 23: ashlar.meta.v1.Trust.Renew:input_type -> ashlar.meta.v1.RenewRequest
-	4,  // 24: ashlar.meta.v1.Trust.Follow:input_type -> ashlar.meta.v1.FollowRequest
-	45, // 25: ashlar.meta.v1.Trust.ReportMachine:input_type -> ashlar.meta.v1.ReportMachineRequest
-	13, // 26: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
-	14, // 27: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
-	16, // 28: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
-	17, // 29: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
-	19, // 30: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
-	21, // 31: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
-	24, // 32: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
-	25, // 33: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
-	28, // 34: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
-	30, // 35: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
-	32, // 36: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
-	34, // 37: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
-	36, // 38: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
-	37, // 39: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
-	11, // 40: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
-	11, // 41: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
-	46, // 42: ashlar.meta.v1.Trust.CheckJoin:output_type -> ashlar.meta.v1.CheckJoinReply
-	11, // 43: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
-	5,  // 44: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
-	47, // 45: ashlar.meta.v1.Trust.ReportMachine:output_type -> ashlar.meta.v1.ReportMachineReply
-	15, // 46: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
-	15, // 47: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
-	15, // 48: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
-	18, // 49: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
-	20, // 50: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
-	22, // 51: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
-	18, // 52: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
-	26, // 53: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
-	29, // 54: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
-	31, // 55: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
-	33, // 56: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
-	35, // 57: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
-	23, // 58: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
-	38, // 59: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
-	40, // [40:60] is the sub-list for method output_type
-	20, // [20:40] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	44, // 14: ashlar.meta.v1.Machine.maintenance:type_name -> ashlar.meta.v1.Maintenance
+	45, // 15: ashlar.meta.v1.Machine.drain:type_name -> ashlar.meta.v1.MachineDrain
+	0,  // 16: ashlar.meta.v1.SetTrustRequest.access:type_name -> ashlar.meta.v1.Access
+	1,  // 17: ashlar.meta.v1.TrustReply.trust:type_name -> ashlar.meta.v1.TrustState
+	12, // 18: ashlar.meta.v1.ListMachinesReply.machines:type_name -> ashlar.meta.v1.Machine
+	23, // 19: ashlar.meta.v1.ListUsersReply.users:type_name -> ashlar.meta.v1.User
+	27, // 20: ashlar.meta.v1.ListUsersReply.restored:type_name -> ashlar.meta.v1.RestoredUsers
+	39, // 21: ashlar.meta.v1.ListAuditReply.entries:type_name -> ashlar.meta.v1.AuditEntry
+	7,  // 22: ashlar.meta.v1.Trust.Init:input_type -> ashlar.meta.v1.InitRequest
+	9,  // 23: ashlar.meta.v1.Trust.Join:input_type -> ashlar.meta.v1.JoinRequest
+	46, // 24: ashlar.meta.v1.Trust.CheckJoin:input_type -> ashlar.meta.v1.CheckJoinRequest
+	10, // 25: ashlar.meta.v1.Trust.Renew:input_type -> ashlar.meta.v1.RenewRequest
+	4,  // 26: ashlar.meta.v1.Trust.Follow:input_type -> ashlar.meta.v1.FollowRequest
+	47, // 27: ashlar.meta.v1.Trust.ReportMachine:input_type -> ashlar.meta.v1.ReportMachineRequest
+	13, // 28: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
+	14, // 29: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
+	16, // 30: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
+	17, // 31: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
+	19, // 32: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
+	21, // 33: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
+	24, // 34: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
+	25, // 35: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
+	28, // 36: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
+	30, // 37: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
+	32, // 38: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
+	34, // 39: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
+	36, // 40: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
+	37, // 41: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
+	11, // 42: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
+	11, // 43: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
+	48, // 44: ashlar.meta.v1.Trust.CheckJoin:output_type -> ashlar.meta.v1.CheckJoinReply
+	11, // 45: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
+	5,  // 46: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
+	49, // 47: ashlar.meta.v1.Trust.ReportMachine:output_type -> ashlar.meta.v1.ReportMachineReply
+	15, // 48: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
+	15, // 49: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
+	15, // 50: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
+	18, // 51: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
+	20, // 52: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
+	22, // 53: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
+	18, // 54: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
+	26, // 55: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
+	29, // 56: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
+	31, // 57: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
+	33, // 58: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
+	35, // 59: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
+	23, // 60: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
+	38, // 61: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
+	42, // [42:62] is the sub-list for method output_type
+	22, // [22:42] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_trust_proto_init() }
@@ -2805,6 +2829,7 @@ func file_api_meta_v1_trust_proto_init() {
 	file_api_meta_v1_address_proto_init()
 	file_api_meta_v1_join_proto_init()
 	file_api_meta_v1_machine_proto_init()
+	file_api_meta_v1_maintenance_proto_init()
 	file_api_meta_v1_trust_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

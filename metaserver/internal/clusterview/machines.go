@@ -109,6 +109,7 @@ func (p *View) indexMachines(all []*inventory.Machine, candidates []election.Can
 		down := b.down()
 		b.addSupervised()
 		b.setState(down)
+		p.addPlanned(b.out)
 		x.all, x.byID[m.ID] = append(x.all, b.out), b.out
 		for _, id := range m.Chunkservers {
 			x.byChunkserver[id] = b.out
@@ -267,6 +268,8 @@ func addProcess(d *metav1.MachineDaemon, p inventory.Process) {
 	switch {
 	case p.State == inventory.Failed:
 		d.State = stateFailed
+	case p.State == inventory.Stopped:
+		d.State = stateDown
 	case p.State != inventory.Running && d.GetState() != stateUp:
 		d.State = inventory.Starting
 	case d.GetState() == stateUnknown:

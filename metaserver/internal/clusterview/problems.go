@@ -53,6 +53,7 @@ func (p *View) problems(cat *catalog.Catalog, m *Metaserver) []alarm.Alarm {
 	out.controlProblems()
 	out.salvageProblems()
 	out.nameMachines()
+	out.plannedProblems()
 	return out.out
 }
 

@@ -18,7 +18,7 @@ import (
 // urgency orders the blockers: first those that need an administrator, then those that pass.
 var urgency = []placement.Blocker{
 	placement.NoZone, placement.NoSpace, placement.LevelTooLow, placement.RecoveryOff, placement.NotExplicit,
-	placement.Waiting, placement.Unblocked, placement.ReplicasBehind, placement.NoQuorum,
+	placement.InMaintenance, placement.Waiting, placement.Unblocked, placement.ReplicasBehind, placement.NoQuorum,
 }
 
 // mostUrgent returns the violation whose remedy comes first. vs must not be empty.
@@ -39,6 +39,8 @@ func obstacle(v placement.Violation) string {
 		return "the upgrade is not finished"
 	case placement.NoQuorum:
 		return "the copysets have no quorum"
+	case placement.InMaintenance:
+		return "the disks that could take the replicas are in maintenance"
 	}
 	return "other replicas of the copysets are down or behind"
 }
@@ -47,6 +49,10 @@ func obstacle(v placement.Violation) string {
 func (p *View) remedy(vs []placement.Violation) string {
 	if len(vs) == 0 {
 		return ""
+	}
+	unplanned := slices.DeleteFunc(slices.Clone(vs), func(v placement.Violation) bool { return p.pausedReplica(v.Copyset, v.Chunkserver) })
+	if len(unplanned) > 0 {
+		vs = unplanned
 	}
 	v := mostUrgent(vs)
 	s, known := p.Servers[v.Chunkserver]
@@ -64,6 +70,8 @@ func (p *View) remedy(vs []placement.Violation) string {
 		return "Finish the upgrade, which lets copysets gain and lose replicas (ashlar cluster upgrade finish)."
 	case placement.NotExplicit:
 		return p.surplusRemedy(v)
+	case placement.InMaintenance:
+		return "Wait for the end of the maintenance (ashlar machine list): " + obstacle(v) + "."
 	case placement.RecoveryOff:
 		return fmt.Sprintf("%s or, if its disk is lost, drain it (%s).", p.restart(s.ID), p.commandFor(s, "drain"))
 	case placement.Waiting:

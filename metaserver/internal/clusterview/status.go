@@ -33,6 +33,8 @@ type Metaserver struct {
 	EtcdFull bool
 	// EtcdMembers is nil unless etcd is the built-in one.
 	EtcdMembers *etcdmembers.View
+	// EtcdBuiltin is true for the built-in etcd, also while EtcdMembers is not known yet.
+	EtcdBuiltin bool
 	// Unreachable lists the chunkservers that are up but unreachable, with the reason for each.
 	Unreachable map[layout.ChunkserverID]string
 	// Address is this metaserver's address. Lacks reports whether no entry of list resolves to address.
@@ -90,7 +92,7 @@ func (p *View) Status(cluster topology.ClusterID, cat *catalog.Catalog, m Metase
 			out.CopysetsDegraded++
 		}
 	}
-	out.Usable = p.Usable(m.Forecasts)
+	out.Usable, out.Shutdown = p.Usable(m.Forecasts), p.Shutdown()
 	addAlarms(out, p.problems(cat, &m))
 	for _, e := range m.Etcd {
 		out.Etcd = append(out.Etcd, &metav1.EtcdMember{

@@ -35,6 +35,8 @@ type View struct {
 	lostPaths func(stopping ...uint64) []inventory.LostPath
 	// lost is LostPaths, computed once.
 	lost func() []*metav1.LostPath
+	// planned is empty without WithMaintenance.
+	planned planned
 }
 
 // New returns a View. A metaserver that has been active for less than grace cannot tell which nodes are down.
@@ -278,7 +280,7 @@ func Gateway(g topology.Gateway) *metav1.Gateway {
 	out := &metav1.Gateway{
 		Id: g.ID, Name: g.Name, Portals: slices.Clone(g.Portals), Tpgt: uint32(g.TPGT), RelativePort: uint32(g.RelativePort),
 		Version: g.Version, Up: g.Up, Sessions: g.Sessions, ClockSkewMs: g.Skew.Milliseconds(), AdminAddress: g.AdminAddress,
-		Level: uint32(g.Level), CutOff: g.CutOff,
+		Level: uint32(g.Level), CutOff: g.CutOff, Avoided: g.Avoided,
 	}
 	if !g.Seen.IsZero() {
 		out.LastHeartbeatUnixMs = g.Seen.UnixMilli()

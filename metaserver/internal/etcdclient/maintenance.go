@@ -58,6 +58,8 @@ type MemberStatus struct {
 	Size, InUse, Quota int64
 	// Silent is set if the member does not respond.
 	Silent bool
+	// Responded is the time of its last response.
+	Responded time.Time
 	// QuotaGuessed is set if the member does not report its quota. Quota is then defaultQuota, or Size while etcd is
 	// full.
 	QuotaGuessed bool
@@ -170,7 +172,7 @@ func (u *Maintainer) poll(ctx context.Context) int64 {
 			m.Silent = m.missed >= silentAfter
 			continue
 		}
-		m.missed, m.Silent = 0, false
+		m.missed, m.Silent, m.Responded = 0, false, time.Now()
 		m.Size, m.InUse = r.DbSize, r.DbSizeInUse
 		if m.Quota, m.QuotaGuessed = defaultQuota, r.DbSizeQuota == 0; r.DbSizeQuota > 0 {
 			m.Quota = r.DbSizeQuota

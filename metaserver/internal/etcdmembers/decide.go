@@ -34,6 +34,8 @@ type Member struct {
 	Gone bool
 	// Local is set if the active metaserver runs on its machine.
 	Local bool
+	// Expected is set if its machine may be down as planned, and Draining if another machine should get the member.
+	Expected, Draining bool
 }
 
 // Spare is a machine that could run a member: its daemon responds and has none.
@@ -54,6 +56,8 @@ type View struct {
 	Machines int
 	// Recovered is when etcd was forced into a new cluster, if that was within the last week. Otherwise it is zero.
 	Recovered time.Time
+	// At is the time of the observation.
+	At time.Time
 }
 
 // Action is the kind of a Step.
@@ -96,7 +100,7 @@ func (v *View) voters() []Member { return v.where(func(m *Member) bool { return 
 
 // Decide returns the next step. After any step, the healthy voters are a majority of the voters.
 func Decide(v *View) Step {
-	for _, rule := range []func(*View) Step{removeGone, removeStuck, promote, shrink, add} {
+	for _, rule := range []func(*View) Step{removeGone, removeStuck, promote, shrink, add, handOver} {
 		if s := rule(v); s.Action != Wait {
 			return s
 		}
@@ -136,7 +140,7 @@ func removeGone(v *View) Step {
 // removeStuck removes a learner that does not catch up, if its own machine or another one can try again.
 func removeStuck(v *View) Step {
 	for _, m := range v.Members {
-		if m.Learner && m.Down >= learnerMax && (m.Responds || len(v.Spares) > 0) {
+		if m.Learner && !m.Expected && m.Down >= learnerMax && (m.Responds || len(v.Spares) > 0) {
 			return Step{Remove, m.Name}
 		}
 	}
@@ -146,9 +150,9 @@ func removeStuck(v *View) Step {
 // promote promotes a learner if that leads to three voters, replaces the last voters that are gone, or adds a zone.
 func promote(v *View) Step {
 	voters := v.voters()
-	staying := v.where(func(m *Member) bool { return !m.Learner && !m.Gone })
+	staying := v.where(func(m *Member) bool { return !m.Learner && m.stays() })
 	healthy := v.where(func(m *Member) bool { return !m.Learner && m.Healthy })
-	ready := v.where(func(m *Member) bool { return m.Learner && m.Healthy && !m.Gone })
+	ready := v.where(func(m *Member) bool { return m.Learner && m.Healthy && m.stays() && !m.Expected })
 	for _, m := range ready {
 		successor := !slices.ContainsFunc(staying, func(m Member) bool { return m.Healthy })
 		completes := len(staying) < Wanted && len(staying)+len(ready) >= Wanted
@@ -163,7 +167,7 @@ func promote(v *View) Step {
 func (v *View) addsZone(zone string) bool {
 	voters, zones := v.voters(), map[string]bool{}
 	for _, m := range voters {
-		if !m.Healthy || m.Gone || m.Zone == "" {
+		if !m.Healthy || m.Gone || m.Expected || m.Zone == "" {
 			return false
 		}
 		zones[m.Zone] = true
@@ -178,12 +182,13 @@ func shrink(v *View) Step {
 	if slices.ContainsFunc(voters, func(m Member) bool { return m.Gone }) {
 		return Step{}
 	}
-	if len(voters) > Wanted || len(voters) == 2 && v.Pair >= pairMax && !v.thirdIsNear() {
+	draining := slices.ContainsFunc(voters, func(m Member) bool { return m.Draining })
+	if len(voters) > Wanted || len(voters) == 2 && (v.Pair >= pairMax || draining) && !v.thirdIsNear() && !v.paused() {
 		worst := slices.MaxFunc(voters, func(a, b Member) int { return v.dispensable(&a) - v.dispensable(&b) })
 		return v.remove(&worst)
 	}
 	for _, m := range v.Members {
-		if m.Learner && len(voters) == Wanted && !v.addsZone(m.Zone) {
+		if m.Learner && len(voters) == Wanted && (m.Draining || !draining && !v.addsZone(m.Zone)) {
 			return Step{Remove, m.Name}
 		}
 	}
@@ -192,14 +197,14 @@ func shrink(v *View) Step {
 
 // thirdIsNear reports whether a further voter can be expected soon.
 func (v *View) thirdIsNear() bool {
-	learners := v.where(func(m *Member) bool { return m.Learner })
+	learners := v.where(func(m *Member) bool { return m.Learner && !m.Draining })
 	return len(learners) == 0 && len(v.Spares) > 0 || slices.ContainsFunc(learners, func(m Member) bool { return m.Down < pairMax })
 }
 
 // dispensable ranks a voter for removal.
 func (v *View) dispensable(m *Member) (rank int) {
 	shared := len(v.where(func(o *Member) bool { return !o.Learner && o.Zone == m.Zone })) > 1
-	for _, reason := range []bool{!m.Healthy, shared, !m.Local, !m.Leader} {
+	for _, reason := range []bool{!m.Healthy && !m.Expected, m.Draining, !m.Healthy, shared, !m.Local, !m.Leader} {
 		if rank *= 2; reason {
 			rank++
 		}
@@ -209,11 +214,11 @@ func (v *View) dispensable(m *Member) (rank int) {
 
 // add adds a learner if there are fewer than three members, or to move a voter to another zone.
 func add(v *View) Step {
-	staying := v.where(func(m *Member) bool { return !m.Gone })
+	staying := v.where((*Member).stays)
 	if len(v.Spares) == 0 || len(v.Members)-len(v.voters()) >= Wanted {
 		return Step{}
 	}
-	inZone := func(s Spare) int { return len(v.where(func(m *Member) bool { return !m.Gone && m.Zone == s.Zone })) }
+	inZone := func(s Spare) int { return len(v.where(func(m *Member) bool { return m.stays() && m.Zone == s.Zone })) }
 	best := slices.MinFunc(v.Spares, func(a, b Spare) int { return cmp.Compare(inZone(a), inZone(b)) })
 	if len(staying) < Wanted || len(v.Members) == Wanted && v.addsZone(best.Zone) {
 		return Step{Add, best.Name}

@@ -25,6 +25,8 @@ type Machine struct {
 	// Offer is the address of its etcd daemon if it has reported one recently, and otherwise empty.
 	Offer   string
 	Leaving bool
+	// Expected and Draining are as in Member.
+	Expected, Draining bool
 }
 
 // observation is what one round has learned. The states are older than the membership, so a member that a state names
@@ -80,7 +82,7 @@ func (o *observation) own(name string) *metav1.EtcdState {
 
 // view returns the View of an observation that has a leader.
 func (b *observer) view(o *observation) *View {
-	v, known, down := &View{Machines: len(o.machines)}, map[string]*metav1.EtcdPeer{}, map[string]time.Time{}
+	v, known, down := &View{Machines: len(o.machines), At: o.now}, map[string]*metav1.EtcdPeer{}, map[string]time.Time{}
 	for _, e := range o.members {
 		known[e.GetName()] = b.locate(o, e.GetName())
 		m := o.member(e, known[e.GetName()])
@@ -132,6 +134,7 @@ func (o *observation) member(e, at *metav1.EtcdPeer) Member {
 	m := Member{
 		Name: e.GetName(), ID: e.GetId(), Learner: e.GetLearner(), Leader: e.GetId() == leader.GetLeader(),
 		Machine: at.GetMachineId(), MachineName: cmp.Or(machine.Name, at.GetMachine()), Address: at.GetAddress(), Zone: machine.Zone,
+		Expected: machine.Expected, Draining: machine.Draining,
 	}
 	m.Healthy = s.GetPhase() == etcdwire.Member && s.GetSelf().GetId() == m.ID && s.GetLeader() == leader.GetLeader() &&
 		s.GetAppliedIndex()+lagMax >= leader.GetAppliedIndex()
@@ -146,7 +149,7 @@ func (o *observation) member(e, at *metav1.EtcdPeer) Member {
 
 func (o *observation) spares(v *View) (out []Spare) {
 	for _, m := range o.machines {
-		if m.Offer == "" || m.Leaving || o.removed(m.ID) || slices.ContainsFunc(v.Members, func(e Member) bool { return e.Machine == m.ID }) {
+		if m.Offer == "" || m.Leaving || m.Expected || m.Draining || o.removed(m.ID) || slices.ContainsFunc(v.Members, func(e Member) bool { return e.Machine == m.ID }) {
 			continue
 		}
 		if i := slices.IndexFunc(o.states, func(s *metav1.EtcdState) bool {

@@ -23,13 +23,15 @@ type adminServer struct {
 // view returns the cluster view from which responses about volumes and targets are built.
 func (s *Server) view(ctx context.Context) *clusterview.View {
 	t := termOf(ctx)
-	return clusterview.New(t.Topology.View(), t.Catalog.View(), s.o.StartGrace).WithInventory(t.Inventory, s.o.Candidates)
+	return clusterview.New(t.Topology.View(), t.Catalog.View(), s.o.StartGrace).WithInventory(t.Inventory, s.o.Candidates).
+		WithMaintenance(t.Maintenance, t.EtcdMembers)
 }
 
 // viewOf is like view, for a response about a few volumes. Its cost hardly grows with the number of other volumes.
 func (s *Server) viewOf(ctx context.Context, ids ...layout.VolumeID) *clusterview.View {
 	t := termOf(ctx)
-	return clusterview.New(t.Topology.View(), t.Catalog.ViewOf(ids...), s.o.StartGrace).WithInventory(t.Inventory, s.o.Candidates)
+	return clusterview.New(t.Topology.View(), t.Catalog.ViewOf(ids...), s.o.StartGrace).WithInventory(t.Inventory, s.o.Candidates).
+		WithMaintenance(t.Maintenance, t.EtcdMembers)
 }
 
 // confirmed calls f to change the exports, waits for all gateways to confirm the change, and returns those that have

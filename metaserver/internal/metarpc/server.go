@@ -28,6 +28,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/maintenance"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
@@ -59,6 +60,8 @@ type Term struct {
 	Credentials *auth.Credentials
 	// Inventory holds the machines' reports and the hosts' paths.
 	Inventory *inventory.Inventory
+	// Maintenance holds the planned work on machines.
+	Maintenance *maintenance.Controller
 	// EtcdMembers manages the built-in etcd. It may be nil.
 	EtcdMembers *etcdmembers.Controller
 	Audit       *metastore.Audit
@@ -73,6 +76,7 @@ type Term struct {
 	Counter  *snapshots.SpaceCounter
 	// forecasts is kept up to date by Forecast.
 	forecasts clusterview.Forecasts
+	sessions  sessionTable
 	// Valid reports whether the term is certain not to have ended.
 	Valid func() bool
 	// End ends the term.
@@ -145,12 +149,11 @@ type activeTerm struct {
 	// calls counts the calls that use the term. End waits for them, so none may wait for its caller: see termStream.
 	calls sync.WaitGroup
 
-	sessions sessionTable
-	stats    statsTable
-	shares   *qos.Shares
-	resets   *resets
-	waiting  callsInFlight
-	keepers  metabackup.Keepers
+	stats   statsTable
+	shares  *qos.Shares
+	resets  *resets
+	waiting callsInFlight
+	keepers metabackup.Keepers
 }
 
 // termKey is the context key of a call's term.

@@ -1,6 +1,10 @@
 package placement
 
-import "github.com/ashlar-storage/ashlar/storage/layout"
+import (
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
 
 // leaderLag is the maximum number of entries by which a follower may lag and still be made leader.
 const leaderLag = 64
@@ -25,7 +29,7 @@ func BalanceLeaders(c *Cluster, avoid func(layout.CopysetID) bool) (LeaderMove, 
 	best, gain := LeaderMove{}, 1
 	for _, s := range c.Copysets {
 		from := c.Servers[s.LeaderOn]
-		if s.Leader == nil || s.Record.Op != nil || from == nil || from.Slow || from.Avoided || avoid(s.Record.ID) {
+		if s.Leader == nil || s.Record.Op != nil || from == nil || from.Slow || from.Avoided || from.Maintenance || avoid(s.Record.ID) {
 			continue
 		}
 		load := leads[from.ID]
@@ -45,14 +49,25 @@ func BalanceLeaders(c *Cluster, avoid func(layout.CopysetID) bool) (LeaderMove, 
 	return best, best.To != 0
 }
 
+// HasSuccessor reports whether a working voter outside maintenance could lead the copyset.
+func (s *CopysetState) HasSuccessor(c *Cluster) bool {
+	voters, live := s.Voters(c)
+	return live > voters/2 && slices.ContainsFunc(s.Record.Peers, func(p Peer) bool {
+		return p.Role == Voter && s.live(c, p) && c.Servers[p.Chunkserver].leadsForMaintenance()
+	})
+}
+
+// leadsForMaintenance reports whether s is a better place for a leader than a chunkserver that is about to stop.
+func (s *Server) leadsForMaintenance() bool { return !s.Maintenance && !s.Avoided && s.DiskError == "" }
+
 // ready reports whether a member can take over as leader immediately.
 func ready(c *Cluster, s *CopysetState, m Member) bool {
 	srv := c.Servers[m.Chunkserver]
-	return srv != nil && srv.Up && s.near(m.ID)
+	return srv != nil && srv.Up && s.Near(m.ID)
 }
 
-// near reports whether a voter is healthy and at most leaderLag entries behind the leader.
-func (s *CopysetState) near(p layout.PeerID) bool {
+// Near reports whether a voter is healthy and at most leaderLag entries behind the leader.
+func (s *CopysetState) Near(p layout.PeerID) bool {
 	m, ok := s.Leader.Member(p)
 	rep := s.Reports[m.Chunkserver]
 	return ok && m.Role == Voter && m.Match+leaderLag >= s.Leader.Commit && rep != nil && rep.Peer == p && rep.Error == ""

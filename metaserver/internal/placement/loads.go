@@ -99,7 +99,7 @@ func newLoads(c *Cluster) *loads {
 		members, count, size := 0.0, 0.0, 0.0
 		for _, d := range p.disks {
 			d.peak = max(d.peak, d.stored) // Used may be a second old
-			p.unsure = p.unsure || !d.Up && d.Down < awayMax && d.count > 0 && d.Successor == 0
+			p.unsure = p.unsure || (d.Expected || !d.Up && d.Down < awayMax) && d.count > 0 && d.Successor == 0
 			if d.member() {
 				members, count, size = members+1, count+float64(d.count), size+d.size()
 			}

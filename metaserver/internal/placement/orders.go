@@ -263,7 +263,7 @@ func Orders(dst []Order, s *CopysetState, cs layout.ChunkserverID, transfer layo
 			dst = append(dst, Order{Copyset: r.ID, Action: ActionRemove, Peer: p.ID})
 		}
 	}
-	if transfer != 0 && r.Op == nil && s.Leader != nil && s.LeaderOn == cs && s.Leader.Peer != transfer && s.near(transfer) {
+	if transfer != 0 && r.Op == nil && s.Leader != nil && s.LeaderOn == cs && s.Leader.Peer != transfer && s.Near(transfer) {
 		dst = append(dst, Order{Copyset: r.ID, Action: ActionTransfer, Peer: transfer})
 	}
 	return dst

@@ -203,17 +203,26 @@ func (p *planner) destination(r *repair) *diskLoad {
 	bytes := float64(s.Bytes)
 	most := best.fullness(bytes, 1) + stopSpread
 	return s.emptiest(r.Peer, func(d *diskLoad) bool {
-		return p.idle(d) && (!d.Spare || best.Spare && d.Zone == best.Zone) && (d.fullness(bytes, 1) <= most ||
+		return p.idle(d) && (!d.Maintenance || best.Maintenance) && (!d.Spare || best.Spare && d.Zone == best.Zone) && (d.fullness(bytes, 1) <= most ||
 			r.Rule == RuleReplicas && (s.live == 1 && r.kind == KindRecover || d.deviation()+bytes/d.size() <= stopSpread/2))
 	})
 }
 
-// best returns the least full disk that can take over from peer old, a spare one only if no other can, or nil.
+// best returns the least full disk that can take over from peer old, or nil. It is a spare one only if no other can, and
+// one in maintenance is the last resort.
 func (s *setLoad) best(old layout.PeerID) *diskLoad {
-	if d := s.emptiest(old, func(d *diskLoad) bool { return !d.Spare }); d != nil {
+	if d := s.emptiest(old, func(d *diskLoad) bool { return !d.Spare && !d.Maintenance }); d != nil {
 		return d
 	}
-	return s.emptiest(old, func(d *diskLoad) bool { return d.Spare })
+	if d := s.emptiest(old, func(d *diskLoad) bool { return d.Spare && !d.Maintenance }); d != nil {
+		return d
+	}
+	return s.emptiest(old, func(d *diskLoad) bool { return d.Maintenance })
+}
+
+// rebuilds reports whether replacing peer old, which may be 0, restores a replica that does not work.
+func (s *setLoad) rebuilds(old layout.PeerID) bool {
+	return old != 0 && !slices.ContainsFunc(s.voters, func(v voter) bool { return v.ID == old && v.live && v.disk.DiskError == "" })
 }
 
 // emptiest returns the least full of the wanted disks that can take over from peer old, which may be 0, or nil if there
@@ -236,7 +245,7 @@ func (s *setLoad) accepts(d *diskLoad, old layout.PeerID) bool {
 			return false
 		}
 	}
-	return d.healthy() && holds(d.free(), s.CopysetState) && !s.needs(d.ID, old)
+	return d.healthy() && holds(d.free(), s.CopysetState) && !s.needs(d.ID, old) && (!d.Maintenance || s.rebuilds(old))
 }
 
 // fitsInPlace reports whether the copyset's replica on a disk, which may be nil, can be replaced on that disk.

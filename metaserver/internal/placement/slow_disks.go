@@ -113,7 +113,7 @@ func NormalLatency(c *Cluster) map[layout.ChunkserverID]time.Duration {
 	return out
 }
 
-// EvacuateLeaders returns new leaders for the copysets whose leader is on a slow disk or an avoided chunkserver. Among
+// EvacuateLeaders returns new leaders for the copysets whose leader is on a slow, avoided or maintained chunkserver. Among
 // the voters that can take over immediately, it picks the one on the chunkserver with the fewest leaders. A slow or
 // draining chunkserver is preferred to an avoided one. If there is no better voter, the leader stays.
 func EvacuateLeaders(c *Cluster) map[layout.CopysetID]layout.PeerID {
@@ -126,13 +126,16 @@ func EvacuateLeaders(c *Cluster) map[layout.CopysetID]layout.PeerID {
 	out := map[layout.CopysetID]layout.PeerID{}
 	for _, s := range c.Copysets {
 		from := c.Servers[s.LeaderOn]
-		if s.Leader == nil || from == nil || !from.Slow && !from.Avoided {
+		if s.Leader == nil || from == nil || !from.Slow && !from.Avoided && !from.Maintenance {
 			continue
 		}
 		var best Member
 		for _, m := range s.Leader.Members {
 			to := c.Servers[m.Chunkserver]
-			if to == nil || !ready(c, s, m) || !to.leads() && (!from.Avoided || to.Avoided || to.DiskError != "") {
+			if to == nil || !ready(c, s, m) {
+				continue
+			}
+			if !to.leads() && (!from.Avoided || to.Avoided || to.DiskError != "") && (!from.Maintenance || !to.leadsForMaintenance()) {
 				continue
 			}
 			if was := c.Servers[best.Chunkserver]; was == nil || to.leads() && !was.leads() || to.leads() == was.leads() && leads[to.ID] < leads[was.ID] {

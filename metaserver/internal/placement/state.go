@@ -212,7 +212,11 @@ type Server struct {
 	// Spare is true if the disk stays empty until its pool has more than one replica.
 	Spare bool
 	// Avoided is true if a gateway cannot reach the chunkserver.
-	Avoided        bool
+	Avoided bool
+	// Expected is true if it may be down as planned. Its replicas are then not rebuilt for that.
+	Expected bool
+	// Maintenance is true if it should also lead nothing, and gets replicas only for a rebuild that has no other place.
+	Maintenance    bool
 	Disk           Disk
 	Capacity, Used uint64
 	// Pending is the part of Used that is about to become free. Shared is the part of the free space that belongs to other
@@ -222,11 +226,11 @@ type Server struct {
 
 // usable reports whether new replicas may be placed on s.
 func (s *Server) usable() bool {
-	return s.healthy() && !s.nearlyFull()
+	return s.healthy() && !s.nearlyFull() && !s.Maintenance
 }
 
 // leads reports whether leaders may move to s.
-func (s *Server) leads() bool { return s.healthy() && !s.Avoided }
+func (s *Server) leads() bool { return s.healthy() && !s.Avoided && !s.Maintenance }
 
 func (s *Server) healthy() bool { return s.Up && !s.Draining && s.DiskError == "" && !s.Slow }
 

@@ -52,10 +52,14 @@ const (
 	RecoveryOff
 	// ReplicasBehind: the other replicas must first be up to date.
 	ReplicasBehind
+	// InMaintenance: only a chunkserver in maintenance could take the replica, and the repair is no rebuild.
+	InMaintenance
 )
 
 func (b Blocker) String() string {
-	return [...]string{"unblocked", "no-quorum", "no-zone", "no-space", "level-too-low", "not-explicit", "waiting", "recovery-off", "replicas-behind"}[b]
+	return [...]string{
+		"unblocked", "no-quorum", "no-zone", "no-space", "level-too-low", "not-explicit", "waiting", "recovery-off", "replicas-behind", "in-maintenance",
+	}[b]
 }
 
 // Violation is a replica that breaks a rule, or is missing.
@@ -387,6 +391,10 @@ func (a *audit) reserve(r *repair) Blocker {
 				why = ReplicasBehind
 				continue
 			}
+			if d.Maintenance && !s.rebuilds(r.Peer) {
+				why = InMaintenance
+				continue
+			}
 			a.take(r, d, int64(s.Bytes))
 			return Unblocked
 		}
@@ -454,7 +462,10 @@ func (l *loads) gone(s *setLoad, m voter) bool {
 	case srv == nil || srv.Successor != 0:
 		return true
 	case !srv.Up:
-		return l.c.Limits.RecoverAfter > 0 && srv.Down > l.c.Limits.RecoverAfter
+		overdue := l.c.Limits.RecoverAfter > 0 && srv.Down > l.c.Limits.RecoverAfter
+		// A copyset that has lost another replica cannot afford to wait for planned work.
+		lost := func(o voter) bool { return (o.disk == nil || !o.disk.Expected) && l.gone(s, o) }
+		return overdue && (!srv.Expected || slices.ContainsFunc(s.voters, lost))
 	case srv.DiskError != "":
 		// The chunkserver itself reports that the entire disk is unusable. Only a stalled disk may recover.
 		return srv.Disk.Stalled == 0 || srv.Disk.Stalled >= failingMax

@@ -566,7 +566,7 @@ func (ss *Chunkservers) state(s *server) *placement.Server {
 	out := &placement.Server{
 		ID: s.rec.ID, Pool: s.rec.Pool, Zone: s.rec.Zone, Server: s.rec.Server, Address: s.rec.Address, Up: s.up,
 		Draining: s.rec.Draining, DiskError: s.diskError, Slow: s.slow.Slow(), Disk: s.disk, Capacity: s.capacity, Used: s.used,
-		Avoided: ss.t.links.Avoided(s.rec.ID),
+		Avoided: ss.t.links.Avoided(s.rec.ID), Maintenance: ss.t.planned.Maintenance[s.rec.ID], Expected: ss.t.planned.Expected[s.rec.ID],
 	}
 	if !s.up {
 		last := s.beat

@@ -2,6 +2,7 @@ package topology
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"go.uber.org/zap"
@@ -16,6 +17,8 @@ import (
 type DrainOptions struct {
 	// Cancel ends a drain, and the removal after it.
 	Cancel bool
+	// KeepRemoval refuses to cancel the drain of a chunkserver that is being removed.
+	KeepRemoval bool
 	// Remove removes the chunkserver once it is down and no copyset needs it.
 	Remove bool
 	// IfPossible refuses the drain unless the other chunkservers can take all replicas.
@@ -50,6 +53,70 @@ func (ss *Chunkservers) DrainWith(ctx context.Context, id layout.ChunkserverID, 
 	return err
 }
 
+// DrainAll starts or cancels the drains of a machine's chunkservers. It starts them only if the others can take all their
+// replicas, and cancels none that leads to a removal.
+func (ss *Chunkservers) DrainAll(ctx context.Context, machine string, ids []layout.ChunkserverID, cancel bool) error {
+	defer ss.t.wake()
+	for more := true; more; {
+		err := ss.t.w.Update(ctx, func(x *metastore.Tx) error {
+			ss.mu.RLock()
+			defer ss.mu.RUnlock()
+			var todo []*server
+			for _, id := range ids {
+				if s := ss.get(id); s != nil && s.rec.Draining == cancel && !s.rec.Removing {
+					todo = append(todo, s)
+				}
+			}
+			if !cancel && len(todo) > 0 {
+				if err := ss.checkDrainAll(machine, todo); err != nil {
+					return err
+				}
+			}
+			more = len(todo) > recordsMax
+			for _, s := range todo[:min(len(todo), recordsMax)] {
+				ss.put(x, s, new(ss.drained(s, DrainOptions{Cancel: cancel})))
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkDrainAll returns why the replicas of a machine's chunkservers cannot all move. The caller holds the lock.
+func (ss *Chunkservers) checkDrainAll(machine string, all []*server) error {
+	if now := ss.t.o.Now(); !ss.t.heard(now) {
+		return ss.t.tooYoung(now)
+	}
+	c, ids := ss.t.state(), map[layout.ChunkserverID]bool{}
+	for _, s := range all {
+		c.Servers[s.rec.ID].Draining, ids[s.rec.ID] = true, true
+	}
+	for _, v := range placement.Violations(c) {
+		why, remedy := "", ""
+		switch {
+		case !ids[v.Chunkserver]:
+			continue
+		case v.Blocker == placement.NoZone:
+			why = "no other machine is up in a zone that lacks a replica"
+		case v.Blocker == placement.NoSpace:
+			why, remedy = fmt.Sprintf("the other disks would be more than %d %% full", placement.FullShare), "free space (ashlar cluster space), or "
+		default:
+			continue
+		}
+		return apierr.New(apierr.Precondition, "the replicas of %s have nowhere to go, because %s: first %sadd a machine with a disk in pool %q "+
+			"(ashlar machine token)", machine, why, remedy, v.Pool)
+	}
+	for _, cs := range c.Copysets {
+		if voters, live := cs.Voters(c); live <= voters/2 && slices.ContainsFunc(cs.Record.Peers, func(p placement.Peer) bool { return ids[p.Chunkserver] }) {
+			return apierr.New(apierr.Precondition, "the replicas of %s cannot move, because copysets have no quorum: see ashlar cluster status", machine)
+		}
+	}
+	return nil
+}
+
 // drained returns the record of a chunkserver after a drain has started or ended. The caller holds the lock.
 func (ss *Chunkservers) drained(s *server, o DrainOptions) ChunkserverRecord {
 	rec := *s.rec
@@ -74,6 +141,9 @@ func (ss *Chunkservers) put(x *metastore.Tx, s *server, rec *ChunkserverRecord) 
 
 // checkDrain tests the conditions of a drain. The caller holds the lock.
 func (ss *Chunkservers) checkDrain(s *server, o DrainOptions) error {
+	if o.Cancel && o.KeepRemoval && s.rec.Removing {
+		return apierr.New(apierr.Denied, "chunkserver %d is being removed: only a user with the role admin can cancel that", s.rec.ID)
+	}
 	if o.Cancel || !o.IfPossible && !o.IfDispensable {
 		return nil
 	}

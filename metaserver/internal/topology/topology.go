@@ -124,6 +124,8 @@ type Topology struct {
 	// statistics mirrors statisticsTable, under the Writer's lock. ticking guards statisticsChecked.
 	statistics        map[string]statistics
 	statisticsChecked time.Time
+	// planned is guarded by the Writer's lock.
+	planned Planned
 	// kick wakes Run.
 	kick chan struct{}
 	// foreign is the cluster id of the last chunkserver that called from another cluster, or nil.

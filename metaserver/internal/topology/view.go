@@ -55,6 +55,7 @@ type Gateway struct {
 	Up       bool
 	MayServe bool // up, or not seen yet in a term so young that it may be up
 	CutOff   bool // hosts are directed to other gateways; see package placement
+	Avoided  bool // hosts prefer other gateways; see Planned
 	// Last and Seen are as in Chunkserver.
 	Last, Seen time.Time
 	GatewayHeartbeat
@@ -163,7 +164,7 @@ func (t *Topology) View() *View {
 		said.Version = last.Version
 		v.Gateways = append(v.Gateways, Gateway{
 			GatewayRecord: *g.rec, Up: g.up, MayServe: t.Gateways.mayServe(g, now), Last: g.wall, Seen: last.seen(), GatewayHeartbeat: said,
-			Skew: g.skew.value(), CutOff: v.Links.CutOff[g.rec.ID],
+			Skew: g.skew.value(), CutOff: v.Links.CutOff[g.rec.ID], Avoided: t.planned.Avoided[g.rec.Machine],
 		})
 	}
 	slices.SortFunc(v.Gateways, func(a, b Gateway) int { return cmp.Compare(a.ID, b.ID) })

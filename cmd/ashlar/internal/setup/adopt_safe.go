@@ -18,17 +18,13 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/lastpath"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-const (
-	// pathAgeMin is the age from which a session counts as a path. Linux's multipathd checks a failed path every 5 s, and does
-	// not use it before.
-	pathAgeMin = 10 * time.Second
-	// askEvery is the interval between two questions to the cluster.
-	askEvery = 500 * time.Millisecond
-)
+// askEvery is the interval between two questions to the cluster.
+const askEvery = 500 * time.Millisecond
 
 // clusterWatch tells when a daemon can be restarted. It uses only calls that every release has.
 type clusterWatch struct {
@@ -221,23 +217,8 @@ func lastPath(sessions []*metav1.Session, gateways []*metav1.Gateway, name strin
 		!slices.ContainsFunc(sessions, func(s *metav1.Session) bool { return s.GetGateway() == name }) {
 		return fmt.Sprintf("the gateway %s has not reported its sessions", name)
 	}
-	for _, s := range sessions {
-		if s.GetGateway() != name || s.GetTarget() == "" {
-			continue
-		}
-		if !slices.ContainsFunc(sessions, func(o *metav1.Session) bool {
-			return o.GetGateway() != name && o.GetInitiator() == s.GetInitiator() && o.GetTarget() == s.GetTarget() && usable(o, gateways)
-		}) {
-			return fmt.Sprintf("the host %s has no second path to %s", s.GetInitiator(), s.GetTarget())
-		}
+	if all := lastpath.Without(sessions, gateways, name); len(all) > 0 {
+		return fmt.Sprintf("the host %s has no second path to %s", all[0].GetInitiator(), all[0].GetTarget())
 	}
 	return ""
-}
-
-// usable reports whether a host can rely on a session. Its age is taken on its gateway's clock.
-func usable(s *metav1.Session, gateways []*metav1.Gateway) bool {
-	return slices.ContainsFunc(gateways, func(g *metav1.Gateway) bool {
-		age := g.GetLastHeartbeatUnixMs() + g.GetClockSkewMs() - s.GetSinceUnixMs()
-		return g.GetName() == s.GetGateway() && g.GetUp() && !g.GetCutOff() && age >= pathAgeMin.Milliseconds()
-	})
 }

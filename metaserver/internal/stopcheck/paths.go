@@ -1,0 +1,82 @@
+package stopcheck
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/lastpath"
+)
+
+// paths checks that each host of the machines' gateways keeps a path to each of its targets.
+func (k *check) paths() {
+	var sessions []*metav1.Session
+	var reliable, running []*metav1.Gateway
+	var stopping []string
+	for _, g := range k.Gateways {
+		sessions = append(sessions, g.Sessions...)
+		current := g.Current && k.recent(g.Last)
+		switch {
+		case k.stops(g.Daemon):
+			stopping = append(stopping, g.State.GetName())
+			if !g.Down && !current {
+				k.add(LastPath, "Hosts", "lose their last path", silent(g.Daemon))
+			}
+		case g.Down || k.Away[g.Machine] != "":
+		case current:
+			reliable, running = append(reliable, g.State), append(running, g.State)
+		default:
+			running = append(running, g.State)
+		}
+	}
+	hopeless := map[*metav1.Session]bool{}
+	for _, s := range lastpath.Without(sessions, running, stopping...) {
+		hopeless[s.Session] = !s.Soon
+	}
+	unreported := slices.ContainsFunc(k.Gateways, func(g Gateway) bool { return !g.Down && !g.Current && !k.stops(g.Daemon) })
+	var only, young, unknown []string
+	for _, s := range lastpath.Without(sessions, reliable, stopping...) {
+		switch {
+		case s.Soon:
+			young = append(young, s.GetInitiator())
+		case hopeless[s.Session] && !unreported:
+			only = append(only, s.GetInitiator())
+		default:
+			unknown = append(unknown, s.GetInitiator())
+		}
+	}
+	k.hosts(only, fault{
+		cause:  "no other gateway that stays in service has a session",
+		remedy: "On each host, log in at another gateway (ashlar gateway list has the portals), or log out.",
+	})
+	k.hosts(young, fault{cause: fmt.Sprintf("the other path is less than %v old", lastpath.AgeMin), remedy: "Wait a moment.", temporary: true})
+	k.hosts(unknown, fault{"another gateway has not reported its sessions just now", waitRemedy, true, true})
+}
+
+func (k *check) hosts(names []string, f fault) {
+	if slices.Sort(names); len(names) > 0 {
+		k.add(LastPath, list("host", slices.Compact(names)), "lose the last path to a target", f)
+	}
+}
+
+// Hosts returns the hosts that are logged in at gateways that are up, sorted, and the gateways whose sessions are not known
+// from after since.
+func (c *Cluster) Hosts(since time.Time) (hosts, silent []string) {
+	k := &check{Cluster: c, o: Options{Since: since}}
+	for _, g := range c.Gateways {
+		if g.Down {
+			continue
+		}
+		if !g.Current || !k.recent(g.Last) {
+			silent = append(silent, g.Name)
+		}
+		for _, s := range g.Sessions {
+			if s.GetTarget() != "" {
+				hosts = append(hosts, s.GetInitiator())
+			}
+		}
+	}
+	slices.Sort(hosts)
+	return slices.Compact(hosts), silent
+}
