@@ -32,6 +32,14 @@ func (h *Handle) acknowledge(e exchange) {
 		h.mu.exchanges = slices.Delete(h.mu.exchanges, at, at+1)
 		h.settleLocked(e.copyset, e.seq)
 	}
+	h.mu.receipts = append(h.mu.receipts, e)
+	h.mu.Unlock()
+	h.sendReceipt(e)
+}
+
+// sendReceipt sends the acknowledgement of e in the background, and then removes it from the handle's receipts.
+func (h *Handle) sendReceipt(e exchange) {
+	h.mu.Lock()
 	r := chunkwire.Request{
 		Op: chunkwire.Raise, Copyset: e.copyset, Chunk: layout.ChunkID{Volume: h.mu.placement.Volume}, Initiator: e.initiator,
 		Fence: layout.Fence{Epoch: e.epoch}, AccessGeneration: h.mu.access, Seq: e.seq,
@@ -41,6 +49,11 @@ func (h *Handle) acknowledge(e exchange) {
 		var a chunkclient.Attempt
 		h.client.doer.Begin(&a, &r, nil)
 		_, _ = a.End(context.Background(), h.lost, nil) // retries until the copyset responds or the handle ends
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		if at := slices.Index(h.mu.receipts, e); at >= 0 {
+			h.mu.receipts = slices.Delete(h.mu.receipts, at, at+1)
+		}
 	})
 }
 

@@ -45,6 +45,9 @@ func (g *hangs) look(now int64) {
 // Hangs returns how often the process has hung so far.
 func (c *Client) Hangs() uint64 { return c.hangs.count() }
 
+// CountHang counts a pause as a hang, however short it was.
+func (c *Client) CountHang() { c.hangs.seen.Add(1) }
+
 // Watch detects hangs of the process until ctx is done, and returns the error of ctx. After a hang, an operation that
 // has not been sent yet needs a new liveness check.
 func (c *Client) Watch(ctx context.Context) error {

@@ -161,6 +161,8 @@ type Handle struct {
 		room *sync.Cond // signals free space in a claim's window
 		// exchanges are the finished compare and writes of this epoch whose sequence numbers are still unsettled.
 		exchanges []exchange
+		// receipts are the compare and writes whose acknowledgements are being sent.
+		receipts []exchange
 	}
 }
 
