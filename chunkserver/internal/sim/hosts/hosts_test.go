@@ -55,7 +55,12 @@ func run(t *testing.T, o cluster.Options) (*Run, []checker.Finding) {
 }
 
 // TestHosts simulates hosts that share a volume through two gateways.
-func TestHosts(t *testing.T) {
+func TestHosts(t *testing.T) { simulate(t, false) }
+
+// TestHostsHandover is TestHosts with gateways that are also handed over.
+func TestHostsHandover(t *testing.T) { simulate(t, true) }
+
+func simulate(t *testing.T, handovers bool) {
 	count := uint64(seedsLong)
 	if testing.Short() {
 		count = seedsShort
@@ -64,16 +69,18 @@ func TestHosts(t *testing.T) {
 	switch {
 	case raced:
 		n = seedsRaced
+	case os.Getenv("SIM_SEED") == "" && handovers && testing.Short():
+		n = seedsShort / 2
 	case os.Getenv("SIM_SEED") == "":
 		n = seedsShort
 	}
 	var sum cluster.Stats
 	begin := time.Now()
 	for seed := first; seed < first+n; seed++ {
-		r, found := run(t, cluster.Options{Seed: seed})
+		r, found := run(t, cluster.Options{Seed: seed, Handovers: handovers})
 		sum.Add(&r.Stats)
 		for _, f := range found {
-			t.Errorf("seed %d: %v (SIM_SEED=%d SIM_SEEDS=1 SIM_LOG=1 go test -tags invariants -run 'TestHosts$' -v ./chunkserver/internal/sim/hosts)", seed, f, seed)
+			t.Errorf("seed %d: %v (SIM_SEED=%d SIM_SEEDS=1 SIM_LOG=1 go test -tags invariants -run '%s$' -v ./chunkserver/internal/sim/hosts)", seed, f, seed, t.Name())
 		}
 	}
 	t.Logf("%d seeds from %d, %.0f per minute: %v", n, first, float64(n)/time.Since(begin).Minutes(), &sum)
@@ -105,7 +112,7 @@ func TestHostsRepeats(t *testing.T) {
 // seeds are those that found a bug first. Any change of the code gives a seed another run, so the search goes on from there.
 var seeds = [cluster.Bugs]uint64{
 	cluster.AbortedEarly: 195, cluster.LoggedOutEarly: 23, cluster.NobodyAsked: 4, cluster.EpochTwice: 1, cluster.NumberTwice: 18, cluster.EpochUnconfirmed: 5, cluster.SwapRemembered: 17, cluster.PreemptedEarly: 11,
-	cluster.Unbound: 29, cluster.SwapUnacknowledged: 5,
+	cluster.Unbound: 29, cluster.SwapUnacknowledged: 5, cluster.SequenceRestarted: 1,
 }
 
 // TestHostsBugs: the simulation finds what is wrong.
@@ -117,7 +124,7 @@ func TestHostsBugs(t *testing.T) {
 		}
 		seed, found := seeds[bug], []checker.Finding(nil)
 		for ; found == nil && seed < seeds[bug]+tries; seed++ {
-			_, found = run(t, cluster.Options{Seed: seed, Bug: bug})
+			_, found = run(t, cluster.Options{Seed: seed, Bug: bug, Handovers: bug.NeedsHandovers()})
 		}
 		if found == nil {
 			t.Errorf("%v is not found by %d seeds from %d on", bug, tries, seeds[bug])

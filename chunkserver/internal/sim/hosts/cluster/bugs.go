@@ -42,12 +42,26 @@ const (
 	Unbound
 	// SwapUnacknowledged: a gateway never reports that an initiator has received the response to a compare and write.
 	SwapUnacknowledged
+	// SequenceRestarted: a gateway's successor keeps the epoch, and numbers its mutations from the start.
+	SequenceRestarted
 	Bugs // their number
 )
 
 var bugNames = [Bugs]string{
 	"none", "AbortedEarly", "LoggedOutEarly", "NobodyAsked", "EpochTwice", "NumberTwice", "EpochUnconfirmed", "SwapRemembered",
-	"PreemptedEarly", "Unbound", "SwapUnacknowledged",
+	"PreemptedEarly", "Unbound", "SwapUnacknowledged", "SequenceRestarted",
+}
+
+// NeedsHandovers reports whether the bug shows only with Options.Handovers.
+func (b Bug) NeedsHandovers() bool { return b == SequenceRestarted }
+
+// handOver changes the state that a gateway passes to its successor.
+func (b Bug) handOver(s *volume.HandleState) {
+	for i := range s.Copysets {
+		if b == SequenceRestarted {
+			s.Copysets[i].Next = 1
+		}
+	}
 }
 
 func (b Bug) String() string { return bugNames[b] }

@@ -59,6 +59,7 @@ const (
 	StreamNemesis
 	streamHost
 	streamUser
+	StreamHandover
 )
 
 // Rand returns a source of random numbers of the seed.
@@ -231,7 +232,7 @@ func (gw *Gateway) close() {
 		s.leave()
 	}
 	for _, u := range units {
-		u.handle.Revoke(volume.ErrAccessRevoked)
+		u.handle.Load().Revoke(volume.ErrAccessRevoked)
 	}
 	gw.end()
 	gw.router.Close()

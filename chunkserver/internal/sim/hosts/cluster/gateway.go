@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
@@ -30,11 +31,15 @@ type Gateway struct {
 	units    map[int]*unit
 	sessions map[int]*session // by initiator
 	known    *reservations
+	// resumed is closed at the end of the handover that is under way. It is nil if there is none.
+	resumed chan struct{}
+	// starts counts the gateway's processes.
+	starts int
 }
 
 // unit is the volume as an initiator reaches it through a gateway, for all its sessions there.
 type unit struct {
-	handle *volume.Handle
+	handle atomic.Pointer[volume.Handle] // a handover replaces it
 	uses   int
 	// Attached: the metaserver has issued an epoch for it, or a number.
 	Attached bool
@@ -48,13 +53,21 @@ func (cl *Cluster) gateway(id int) *Gateway {
 		process: process{cl: cl}, watch: process{cl: cl}, ID: id, Links: make([]*link, Servers), units: map[int]*unit{},
 		sessions: map[int]*session{}, known: cl.Meta.state,
 	}
+	gw.start(chunkclient.Learned{})
+	return gw
+}
+
+// start gives the gateway a new router and a new volume client.
+func (gw *Gateway) start(learned chunkclient.Learned) {
+	cl, id := gw.cl, gw.ID
 	opts := chunkclient.Options{Attempt: attemptMax, Dial: gw.dial, Below: func(d time.Duration) time.Duration {
 		return time.Duration(cl.Draw(uint64(id)) % uint64(d))
 	}}
 	if id%2 == 1 { // one request at a time for each chunkserver, so that the others wait in the gateway's queue
 		opts.WindowMax = 1
 	}
-	gw.router = chunkclient.NewRouter(opts)
+	router := chunkclient.NewRouter(opts)
+	router.Learn(learned)
 	d := chunkclient.Directory{Members: map[layout.CopysetID][]layout.ChunkserverID{}, Addresses: map[layout.ChunkserverID]string{}}
 	for i := range cl.Servers {
 		s := layout.ChunkserverID(i + 1)
@@ -63,12 +76,14 @@ func (cl *Cluster) gateway(id int) *Gateway {
 			d.Members[g.ID] = append(d.Members[g.ID], s)
 		}
 	}
-	gw.router.SetDirectory(d)
-	gw.client = volume.New(gw.router, attacher{gw}, 1<<20, nil)
+	router.SetDirectory(d)
+	client := volume.New(router, attacher{gw, gw.starts + 1}, 1<<20, nil)
 	ctx, cancel := context.WithCancel(context.Background())
-	gw.end = cancel
-	cl.Tasks.Go(func() { _ = gw.client.Watch(watched{ctx, &gw.watch}) })
-	return gw
+	cl.Mu.Lock()
+	gw.router, gw.client, gw.end = router, client, cancel
+	gw.starts++
+	cl.Mu.Unlock()
+	cl.Tasks.Go(func() { _ = client.Watch(watched{ctx, &gw.watch}) })
 }
 
 // watched is the context of a goroutine that looks at it again and again. The process p can keep the goroutine there.
@@ -103,26 +118,35 @@ func (gw *Gateway) Hang(d time.Duration) {
 func (gw *Gateway) unitLocked(initiator int) *unit {
 	u := gw.units[initiator]
 	if u == nil {
-		m := &layout.Map{
-			Volume: volumeID, Size: Blocks * layout.BlockSize, ChunkSize: Blocks * layout.BlockSize, StripeUnit: layout.BlockSize,
-			StripeCount: uint32(len(gw.cl.Copysets)), Ranges: []layout.Range{{Chunks: uint32(len(gw.cl.Copysets))}},
-		}
-		for _, g := range gw.cl.Copysets {
-			m.Ranges[0].Copysets = append(m.Ranges[0].Copysets, g.ID)
-		}
-		u = &unit{handle: gw.client.Open(m, strconv.Itoa(initiator), gw.known.access, func() volume.Proof { return &proof{gw: gw} })}
+		u = &unit{}
+		u.handle.Store(gw.client.Open(gw.placement(), initiatorName(initiator), gw.known.access, gw.newProof))
 		gw.units[initiator] = u
-		u.handle.Prepare()
+		u.handle.Load().Prepare()
 	}
 	return u
 }
 
+func (gw *Gateway) placement() *layout.Map {
+	m := &layout.Map{
+		Volume: volumeID, Size: Blocks * layout.BlockSize, ChunkSize: Blocks * layout.BlockSize, StripeUnit: layout.BlockSize,
+		StripeCount: uint32(len(gw.cl.Copysets)), Ranges: []layout.Range{{Chunks: uint32(len(gw.cl.Copysets))}},
+	}
+	for _, g := range gw.cl.Copysets {
+		m.Ranges[0].Copysets = append(m.Ranges[0].Copysets, g.ID)
+	}
+	return m
+}
+
+func (gw *Gateway) newProof() volume.Proof { return &proof{gw: gw} }
+
+func initiatorName(initiator int) string { return strconv.Itoa(initiator) }
+
 // answered notes that the metaserver has issued an epoch or a number for an initiator's unit. With that the unit can
-// go on without a metaserver.
-func (gw *Gateway) answered(initiator int) {
+// go on without a metaserver, if the process that asked is still running.
+func (gw *Gateway) answered(start, initiator int) {
 	gw.cl.Mu.Lock()
 	defer gw.cl.Mu.Unlock()
-	if u := gw.units[initiator]; u != nil {
+	if u := gw.units[initiator]; u != nil && start == gw.starts {
 		u.Attached = true
 	}
 }
@@ -136,7 +160,7 @@ func (gw *Gateway) release(initiator int, u *unit) {
 	u.uses--
 	last := u.uses == 0
 	gw.cl.Mu.Unlock()
-	if !last || u.handle.Doubt() && gw.cl.Draw(uint64(initiator))%forgetOneIn > 0 {
+	if !last || u.handle.Load().Doubt() && gw.cl.Draw(uint64(initiator))%forgetOneIn > 0 {
 		return
 	}
 	gw.cl.Mu.Lock()
@@ -146,7 +170,7 @@ func (gw *Gateway) release(initiator int, u *unit) {
 	}
 	gw.cl.Mu.Unlock()
 	if forget {
-		u.handle.Revoke(volume.ErrStaleEpoch)
+		u.handle.Load().Revoke(volume.ErrStaleEpoch)
 	}
 }
 
@@ -162,7 +186,7 @@ func (gw *Gateway) learn(now *reservations) {
 	}
 	gw.cl.Mu.Unlock()
 	for _, u := range all {
-		u.handle.SetAccess(now.access)
+		u.handle.Load().SetAccess(now.access)
 	}
 }
 
@@ -170,7 +194,7 @@ func (gw *Gateway) learn(now *reservations) {
 func (gw *Gateway) perform(ctx context.Context, c *Command) outcome {
 	for asked := false; ; {
 		gw.cl.Mu.Lock()
-		known, handle := gw.known, c.Session.Unit.handle
+		known, handle := gw.known, c.Session.Unit.handle.Load()
 		gw.cl.Mu.Unlock()
 		if known.barred[c.Initiator] && c.Kind != 0 {
 			if asked {

@@ -38,7 +38,11 @@ type preemption struct {
 }
 
 // attacher is the metaserver as a gateway reaches it.
-type attacher struct{ gw *Gateway }
+type attacher struct {
+	gw *Gateway
+	// start is the value of gw.starts for the process that asks.
+	start int
+}
 
 // The time that a message takes to the metaserver or from it, with the work for it.
 const metaMin, metaMax = 200 * time.Microsecond, 4 * time.Millisecond
@@ -60,7 +64,7 @@ func (a attacher) Attach(ctx context.Context, _ layout.VolumeID, name string, ha
 	})
 	if err == nil {
 		a.gw.cl.Logf("gateway %d has epoch %d of initiator %d", a.gw.ID, at.Epoch, initiator)
-		a.gw.answered(initiator)
+		a.gw.answered(a.start, initiator)
 	}
 	return at, err
 }
@@ -78,7 +82,7 @@ func (a attacher) Number(ctx context.Context, _ layout.VolumeID, name string) (v
 		m.numbers++
 	})
 	if err == nil {
-		a.gw.answered(initiator)
+		a.gw.answered(a.start, initiator)
 	}
 	return at, err
 }

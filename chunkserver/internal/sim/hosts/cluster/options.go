@@ -11,6 +11,8 @@ type Options struct {
 	Seed uint64
 	// Bug is the deliberate bug to inject, or NoBug.
 	Bug Bug
+	// Handovers adds handovers of the gateways to the faults.
+	Handovers bool
 	// Log, if not nil, receives the events of the run.
 	Log func(format string, args ...any)
 }
@@ -21,6 +23,8 @@ type Stats struct {
 	Commands, Aborted, Lost, Off int
 	// Epochs that were issued, and Preempted initiators.
 	Epochs, Preempted int
+	// Handovers of gateways.
+	Handovers int
 	// Unchecked blocks have too many possible histories to check.
 	Unchecked int
 	// Time is the simulated time.
@@ -35,12 +39,13 @@ func (s *Stats) Add(t *Stats) {
 	s.Off += t.Off
 	s.Epochs += t.Epochs
 	s.Preempted += t.Preempted
+	s.Handovers += t.Handovers
 	s.Unchecked += t.Unchecked
 	s.Time += t.Time
 }
 
 // String returns all counts in one line.
 func (s *Stats) String() string {
-	return fmt.Sprintf("%d commands (%d aborted one by one), %d sessions lost, %d hosts switched off, %d epochs, %d preemptions, %d blocks "+
-		"not checked; %v simulated", s.Commands, s.Aborted, s.Lost, s.Off, s.Epochs, s.Preempted, s.Unchecked, s.Time.Round(time.Second))
+	return fmt.Sprintf("%d commands (%d aborted one by one), %d sessions lost, %d hosts switched off, %d epochs, %d preemptions, %d handovers, %d blocks "+
+		"not checked; %v simulated", s.Commands, s.Aborted, s.Lost, s.Off, s.Epochs, s.Preempted, s.Handovers, s.Unchecked, s.Time.Round(time.Second))
 }

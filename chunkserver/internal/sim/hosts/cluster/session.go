@@ -17,6 +17,8 @@ type session struct {
 	tasks map[*Command]uint64 // by the moment at which they were sent
 	turn  chan struct{}       // a token: if commands are ordered, only the command that has it is executed
 	ended bool
+	// working counts the running commands and the unanswered aborts.
+	working int
 	// proven is the last time at which the initiator was surely there: its login, or the sending of a ping that it
 	// answered.
 	proven time.Duration
@@ -104,7 +106,7 @@ func (s *session) leave() {
 		return
 	}
 	cancel(s.give(nil))
-	u.handle.Fence(nil)
+	u.handle.Load().Fence(nil)
 	s.Gw.release(s.Host.Initiator, u)
 	s.cl.Mu.Lock()
 	defer s.cl.Mu.Unlock()
@@ -122,6 +124,7 @@ func (s *session) begin(c *Command) {
 	s.tasks[c], c.cancel, c.wanted = c.Call, cancel, s.cl.Now()
 	s.cl.Tasks.Go(func() {
 		defer cancel()
+		defer s.work()()
 		out := s.perform(ctx, c)
 		s.Gw.Awake()
 		s.answer(c, out)
@@ -200,8 +203,12 @@ const fenceMax = 10 * time.Second
 // ends then.
 func (s *session) abort(only *Command, logout bool, tell func(done bool)) {
 	over := make(chan struct{})
-	s.cl.opts.Bug.abort(s.Unit.handle, s.give(only), logout, func() { close(over) })
+	s.cl.Mu.Lock()
+	answered := s.workLocked()
+	s.cl.Mu.Unlock()
+	s.cl.opts.Bug.abort(s.Unit.handle.Load(), s.give(only), logout, func() { close(over) })
 	s.cl.Tasks.Go(func() {
+		defer answered()
 		late := time.NewTimer(fenceMax)
 		defer late.Stop()
 		done := true

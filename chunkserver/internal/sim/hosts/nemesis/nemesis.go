@@ -4,6 +4,7 @@
 //   - Copysets lose their quorum with proposals in the log, and change leaders.
 //   - Links delay messages, lose some, and break.
 //   - Gateways hang, and forget initiators that have no session. The metaserver goes down.
+//   - Gateways are handed over, if Options.Handovers is set.
 //   - Hosts abort commands, log out, change paths, lose them without the gateway noticing, and are switched off. The
 //     hosts do most of this on their own (cluster/paths.go).
 //   - A host that is off restarts, or another initiator takes its place, either after replaceMin or as soon as a
@@ -52,6 +53,12 @@ func New(cl *cluster.Cluster) *Nemesis { return &Nemesis{cl} }
 // Run injects the faults, and returns when the last one is over.
 func (x *Nemesis) Run() {
 	r := x.Rand(cluster.StreamNemesis, 0)
+	last := make(chan struct{})
+	if x.Handovers() {
+		for _, gw := range x.Gateways {
+			x.Faults.Go(func() { x.handOver(gw, last) })
+		}
+	}
 	for i := range x.Plan.Faults {
 		if x.Plan.Alone && i >= x.Plan.Faults/2 {
 			x.LeaveAlone()
@@ -59,7 +66,21 @@ func (x *Nemesis) Run() {
 		time.Sleep(cluster.Drawn(r, faultMin, faultMax))
 		x.fault(r)
 	}
+	close(last)
 	x.Faults.Wait()
+}
+
+// handOver hands a gateway over again and again, until last is closed. A pause takes up to the limit of 2 s.
+func (x *Nemesis) handOver(gw *cluster.Gateway, last <-chan struct{}) {
+	r := x.Rand(cluster.StreamHandover, uint64(gw.ID))
+	for {
+		select {
+		case <-last:
+			return
+		case <-time.After(cluster.Drawn(r, faultMin, 2*faultMax)):
+			gw.HandOver(x.Between(faultMin, faultMax, uint64(gw.ID)))
+		}
+	}
 }
 
 // fault causes one fault. Faults that take time go on beside the next ones.
