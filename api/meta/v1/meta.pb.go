@@ -7446,8 +7446,11 @@ type GatewayHeartbeatReply struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	IntervalMs uint32                 `protobuf:"varint,1,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"`
 	// space covers all volumes. It is set if the gateway requested it and the disks have reported to the metaserver.
-	Space         []*VolumeSpace `protobuf:"bytes,2,rep,name=space,proto3" json:"space,omitempty"`
-	History       []byte         `protobuf:"bytes,30,opt,name=history,proto3" json:"history,omitempty"` // as in ChunkserverHeartbeatReply
+	Space   []*VolumeSpace `protobuf:"bytes,2,rep,name=space,proto3" json:"space,omitempty"`
+	History []byte         `protobuf:"bytes,30,opt,name=history,proto3" json:"history,omitempty"` // as in ChunkserverHeartbeatReply
+	// level is the cluster's feature level, which the gateway's successor in a handover must support. Releases below
+	// level 5 omit it.
+	Level         uint32 `protobuf:"varint,240,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7501,6 +7504,13 @@ func (x *GatewayHeartbeatReply) GetHistory() []byte {
 		return x.History
 	}
 	return nil
+}
+
+func (x *GatewayHeartbeatReply) GetLevel() uint32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
 }
 
 // VolumeSpace is the space that a volume uses and can still use, in bytes of one replica.
@@ -9206,12 +9216,13 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\taddresses\x18\x02 \x03(\tR\taddresses\"N\n" +
 	"\aRefused\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12+\n" +
-	"\x11access_generation\x18\x02 \x01(\x04R\x10accessGeneration\"\x85\x01\n" +
+	"\x11access_generation\x18\x02 \x01(\x04R\x10accessGeneration\"\x9c\x01\n" +
 	"\x15GatewayHeartbeatReply\x12\x1f\n" +
 	"\vinterval_ms\x18\x01 \x01(\rR\n" +
 	"intervalMs\x121\n" +
 	"\x05space\x18\x02 \x03(\v2\x1b.ashlar.meta.v1.VolumeSpaceR\x05space\x12\x18\n" +
-	"\ahistory\x18\x1e \x01(\fR\ahistory\"i\n" +
+	"\ahistory\x18\x1e \x01(\fR\ahistory\x12\x15\n" +
+	"\x05level\x18\xf0\x01 \x01(\rR\x05level\"i\n" +
 	"\vVolumeSpace\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04used\x18\x02 \x01(\x04R\x04used\x12\x1c\n" +

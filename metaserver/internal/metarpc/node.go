@@ -190,7 +190,7 @@ func (n *nodeServer) GatewayHeartbeat(ctx context.Context, r *metav1.GatewayHear
 	if err := t.Topology.Gateways.Bind(ctx, r.GetId(), trust.CallerOf(ctx).ID); err != nil { // the next heartbeat retries
 		n.s.o.Log.Debug("cannot store the machine of a gateway yet", zap.Error(err))
 	}
-	reply := &metav1.GatewayHeartbeatReply{IntervalMs: uint32(interval.Milliseconds()), History: t.History.Mark()}
+	reply := &metav1.GatewayHeartbeatReply{IntervalMs: uint32(interval.Milliseconds()), History: t.History.Mark(), Level: uint32(t.Level)}
 	if r.GetSpace() {
 		reply.Space = clusterview.Spaces(t.Topology.View(), t.Catalog.View().Volumes)
 	}
