@@ -39,6 +39,7 @@ type statusOut struct {
 	Gateways              []gatewayOut      `json:"gateways"`
 	Etcd                  []etcdOut         `json:"etcd"`
 	Tasks                 []taskOut         `json:"tasks"`
+	Shutdown              *shutdownOut      `json:"shutdown,omitempty"`
 }
 
 type etcdOut struct {
@@ -70,7 +71,7 @@ func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
 	for _, u := range r.GetUsable() {
 		out.Pools = append(out.Pools, newUsableOut(u))
 	}
-	out.Tasks = collectTasks(r.GetTasks())
+	out.Tasks, out.Shutdown = collectTasks(r.GetTasks()), newShutdownOut(r.GetShutdown())
 	for _, m := range r.GetEtcd() {
 		out.Etcd = append(out.Etcd, etcdOut{m.GetEndpoint(), m.GetAnswers(), m.GetSize(), m.GetInUse(), m.GetQuota(), m.GetMachineName(), m.GetLearner()})
 	}
@@ -94,7 +95,7 @@ func clusterCommand() *cobra.Command {
 	return newGroup("cluster", "Manage cluster health, security, metadata backups and upgrades",
 		clusterInit(), clusterSettings(), clusterSet(), clusterRotateCA(), clusterAudit(),
 		clusterStatus(), clusterRemoveMetaserver(), clusterSpace(), clusterTasks(), clusterBackup(), clusterRestore(), clusterSalvage(),
-		clusterRecoverEtcd(), clusterUpgrade())
+		clusterRecoverEtcd(), clusterShutdown(), clusterUpgrade())
 }
 
 func clusterStatus() *cobra.Command {

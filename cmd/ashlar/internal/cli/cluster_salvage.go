@@ -228,7 +228,12 @@ func (s *session) confirmSalvage(ctx context.Context, in *os.File, plan *metav1.
 
 // confirmByTyping returns an error unless the user types want.
 func (s *session) confirmByTyping(ctx context.Context, in *os.File, want string) error {
-	_, _ = fmt.Fprintf(s.Err, "\nThis cannot be undone. To continue, type %q: ", want)
+	return s.askToType(ctx, in, "This cannot be undone.", want)
+}
+
+// askToType prints a warning, and returns an error unless the user types want.
+func (s *session) askToType(ctx context.Context, in *os.File, warning, want string) error {
+	_, _ = fmt.Fprintf(s.Err, "\n%s To continue, type %q: ", warning, want)
 	typed := make(chan string, 1)
 	go func() { // a read from a terminal cannot be canceled, and ends with the process
 		line, _ := bufio.NewReader(in).ReadString('\n') // without input, nothing is confirmed

@@ -36,7 +36,7 @@ var argCompleters = map[string]completer{
 	"NAME|ID": deletedVolumeNames, "MACHINE": machineNames, "USER": userNames, "CONTEXT": contextNames,
 	"VOLUME": volumeNames, "[VOLUME]": volumeNames, "VOLUME[,VOLUME...]": volumeNames, "[VOLUME[,VOLUME...]]": volumeNames,
 	"VOLUME@NAME": snapshotNames, "VOLUME[,VOLUME...]@NAME": snapshotNames,
-	"METASERVER": downMetaserverNames, "POOL": poolNames, "SETTING": fixedValues("access", "encrypt-data"),
+	"MACHINE...": machineNames, "METASERVER": downMetaserverNames, "POOL": poolNames, "SETTING": fixedValues("access", "encrypt-data"),
 }
 
 // flagCompleters holds the completers for flags, keyed by command and flag name, or by flag name alone.
@@ -200,7 +200,10 @@ func addCompletion(c *cobra.Command) {
 				if len(args) == 1 && len(words) > 2 && words[2] == "FILE" {
 					return nil, cobra.ShellCompDirectiveDefault
 				}
-				if len(args) > 0 {
+				if len(args) == 1 && len(words) > 2 && words[2] == "on|off" {
+					return []string{"on", "off"}, cobra.ShellCompDirectiveNoFileComp
+				}
+				if len(args) > 0 && words[1] != "MACHINE..." {
 					return nil, cobra.ShellCompDirectiveNoFileComp
 				}
 				return completeNames(c, l, args, begun)

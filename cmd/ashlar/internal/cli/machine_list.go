@@ -42,6 +42,8 @@ type machineStateOut struct {
 	ConfigError    string             `json:"config_error"`
 	KnownDaemons   []machineDaemonOut `json:"known_daemons"`
 	Disks          []listedDiskOut    `json:"disks"`
+	Maintenance    *maintenanceOut    `json:"maintenance,omitempty"`
+	Drain          *machineDrainOut   `json:"drain,omitempty"`
 }
 
 type machineDaemonOut struct {
@@ -75,6 +77,7 @@ func newMachinesOut(all []*metav1.Machine) []machineStateOut {
 			newMachineOut(m), m.GetState(), m.GetZone(), m.GetVersion(), m.GetConsoleUrl(), m.GetSupervised(), m.GetLastSeenUnixMs(), m.GetConfigError(),
 			[]machineDaemonOut{},
 			[]listedDiskOut{},
+			newMaintenanceOut(m.GetMaintenance()), newMachineDrainOut(m),
 		}
 		for _, d := range m.GetKnownDaemons() {
 			o.KnownDaemons = append(o.KnownDaemons, machineDaemonOut{
@@ -132,9 +135,23 @@ func (m *machineStateOut) daemons() string {
 // state describes the state of a machine, with the time of its last call if it is down.
 func (m *machineStateOut) state() string {
 	if m.State == "down" && m.LastSeenUnixMs != 0 {
-		return "down, last seen " + format.Age(m.LastSeenUnixMs)
+		return "down" + m.planned() + ", last seen " + format.Age(m.LastSeenUnixMs)
 	}
-	return format.OrDash(m.State)
+	return format.OrDash(m.State) + m.planned()
+}
+
+// planned names the planned work on a machine, as a suffix for its state.
+func (m *machineStateOut) planned() (text string) {
+	if m.Maintenance != nil {
+		text = " (maintenance)"
+	}
+	switch {
+	case m.Drain == nil:
+		return text
+	case m.Drain.Done:
+		return text + " (drained)"
+	}
+	return text + " (draining)"
 }
 
 // space sums up the disks that are in service or may return.
@@ -161,7 +178,7 @@ func machineList() *cobra.Command {
 		return s.Print(out, func(w io.Writer) {
 			writeRow(w, "NAME", "ADDRESS", "STATE", "ZONE", "DISKS", "USED", "DAEMONS")
 			for _, m := range out {
-				writeRow(w, m.Name, m.Address, format.OrDash(m.State), format.OrDash(m.Zone), len(m.Disks), m.space(), m.daemons())
+				writeRow(w, m.Name, m.Address, format.OrDash(m.State)+m.planned(), format.OrDash(m.Zone), len(m.Disks), m.space(), m.daemons())
 			}
 		})
 	})
@@ -192,6 +209,12 @@ func (m *machineStateOut) table(w io.Writer) {
 	writeField(w, "Name", m.Name)
 	writeField(w, "ID", m.ID)
 	writeField(w, "State", m.state())
+	if m.Maintenance != nil {
+		writeField(w, "Maintenance until", utcTime(m.Maintenance.UntilUnixMs))
+	}
+	if m.Drain != nil {
+		writeField(w, "Drain", m.Drain.text)
+	}
 	writeField(w, "Address", m.Address)
 	writeField(w, "Zone", format.OrDash(m.Zone))
 	writeField(w, "Version", format.OrDash(m.Version))

@@ -29,8 +29,8 @@ other machines, or on its replacement once that has joined; its chunkservers
 then disappear. A replacement with the same name can join only afterwards.
 
 The command refuses if copysets or etcd would lose their quorum, or a host its
-last path. To keep all replicas while you retire a running machine, first drain
-its chunkservers with "ashlar chunkserver drain".`
+last path. To keep all replicas while you retire a running machine, first run
+"ashlar machine drain".`
 	c.Example = "  ashlar machine remove m2"
 	c.Flags().BoolVar(&force, "force", false, "remove the machine even if copysets lose their quorum, or hosts their last path")
 	setDefaultTimeout(c, time.Minute)
@@ -50,8 +50,13 @@ func removeMachine(ctx context.Context, s *session, name string, force bool) err
 			_, _ = s.listSessions(ctx, &metav1.ListSessionsRequest{Gateway: d.GetName()})
 		}
 	}
+	hasReplicas := !m.GetLeaving() && servesReplicas(ctx, s, m)
 	if _, err := s.Trust.RemoveMachine(ctx, &metav1.RemoveMachineRequest{Name: name, Force: force}); err != nil {
 		return err
+	}
+	if hasReplicas {
+		s.Err.Note("%s was not drained, so its copysets lack a replica until they are rebuilt. To avoid that next time, first run: ashlar machine drain MACHINE --wait",
+			m.GetName())
 	}
 	if len(m.GetDaemons()) > 0 {
 		s.Err.Note("Stopping these daemons: %s.", format.List(m.GetDaemons()))
@@ -79,6 +84,18 @@ func removeMachine(ctx context.Context, s *session, name string, force bool) err
 	}
 	explainRemoval(ctx, s, m)
 	return printRemovedName(s, "Machine", name)
+}
+
+// servesReplicas reports whether a working disk of m has replicas. It is only for advice, so an error counts as no.
+func servesReplicas(ctx context.Context, s *session, m *metav1.Machine) bool {
+	if len(m.GetDisks()) == 0 {
+		return false
+	}
+	r, _ := s.Admin.ListChunkservers(ctx, &metav1.ListChunkserversRequest{})
+	return slices.ContainsFunc(r.GetChunkservers(), func(c *metav1.Chunkserver) bool {
+		return c.GetCopysets() > 0 && c.GetState() != metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN && c.GetDiskError() == "" &&
+			slices.ContainsFunc(m.GetDisks(), func(d *metav1.MachineDisk) bool { return d.GetChunkserver() == c.GetId() })
+	})
 }
 
 // explainRemoval says what is left to do after the removal of m.

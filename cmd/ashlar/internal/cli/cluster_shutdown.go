@@ -1,0 +1,205 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+)
+
+// lastPhase is the phase of a shutdown whose end no metaserver reports.
+const lastPhase = "metaservers"
+
+// stoppedAfter is the time without a response after which metaservers that have confirmed their stop count as stopped.
+const stoppedAfter = 2 * time.Second
+
+// shutdownOut is the state of a shutdown in JSON.
+type shutdownOut struct {
+	Phase       string   `json:"phase"`
+	SinceUnixMs int64    `json:"since_unix_ms"`
+	UntilUnixMs int64    `json:"until_unix_ms"`
+	Pending     []string `json:"pending"`
+	ByHand      []string `json:"by_hand"`
+}
+
+// newShutdownOut returns nil if there is no shutdown.
+func newShutdownOut(s *metav1.Shutdown) *shutdownOut {
+	if s == nil {
+		return nil
+	}
+	return &shutdownOut{s.GetPhase(), s.GetSinceUnixMs(), s.GetUntilUnixMs(), orEmpty(s.GetPending()), orEmpty(s.GetByHand())}
+}
+
+// shutdownResultOut is the result of cluster shutdown in JSON.
+type shutdownResultOut struct {
+	Canceled bool `json:"canceled"`
+	// Stopped are the machines that have stopped, and Running the machines and daemons that are left to the administrator.
+	Stopped []string `json:"stopped"`
+	Running []string `json:"running"`
+}
+
+func clusterShutdown() *cobra.Command {
+	var c *cobra.Command
+	q := &metav1.ShutdownClusterRequest{}
+	var within string
+	var yes bool
+	c = newCommand("shutdown", "Stop all machines in order, without rebuilds at the next start", cobra.NoArgs,
+		func(ctx context.Context, s *session, _ []string) error {
+			d, err := parseDurationFlag("start-within", within)
+			if err != nil {
+				return err
+			}
+			if q.GetCancel() {
+				return s.cancelShutdown(ctx)
+			}
+			q.StartSeconds = uint64(d / time.Second)
+			return s.shutDown(ctx, q, c.InOrStdin(), yes)
+		})
+	c.Long = c.Short + `.
+
+The gateways stop first, then the chunkservers, and then the metaservers and
+etcd. The service exits on each machine; switch the machines off afterwards. The
+command refuses while hosts are logged in. It names the daemons that were
+started by hand when it is their turn, and waits until you have stopped them.
+
+If the command is interrupted, the shutdown continues: run it again to follow
+it. Starting a machine ends the shutdown.
+
+At the next start, the machines may come back in any order. Replicas are rebuilt
+only for those that are still missing after --start-within.`
+	c.Example = "  ashlar cluster shutdown\n  ashlar cluster shutdown --yes --start-within 4h\n  ashlar cluster shutdown --cancel"
+	c.Flags().BoolVar(&q.Force, "force", false, "shut down although hosts are logged in; their I/O stalls or fails")
+	c.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	c.Flags().BoolVar(&q.Cancel, "cancel", false, "cancel a shutdown or, after the start, stop waiting for missing machines")
+	c.Flags().StringVar(&within, "start-within", "1h", "at the next start, wait up to `DURATION` for all machines, at most 7d")
+	markLongRunning(c)
+	return c
+}
+
+func (s *session) requestShutdown(ctx context.Context, q *metav1.ShutdownClusterRequest) (*metav1.ShutdownClusterReply, error) {
+	ctx, cancel := context.WithTimeout(ctx, min(s.Timeout, callTimeout))
+	defer cancel()
+	return s.Admin.ShutdownCluster(ctx, q)
+}
+
+func (s *session) cancelShutdown(ctx context.Context) error {
+	r, err := s.requestShutdown(ctx, &metav1.ShutdownClusterRequest{Cancel: true})
+	if err != nil {
+		return err
+	}
+	return s.Print(shutdownResultOut{true, []string{}, []string{}}, func(w io.Writer) {
+		if r.GetShutdown() == nil {
+			writeRow(w, "The cluster is not shutting down, and waits for no machine.")
+			return
+		}
+		writeRow(w, "The shutdown is canceled, and the daemons start again. ashlar cluster status names those that you have to start.")
+	})
+}
+
+// stopping reports whether a shutdown is stopping daemons.
+func stopping(s *metav1.Shutdown) bool { return s != nil && s.GetPhase() != "starting" }
+
+func (s *session) shutDown(ctx context.Context, q *metav1.ShutdownClusterRequest, in io.Reader, yes bool) error {
+	r, err := s.requestShutdown(ctx, &metav1.ShutdownClusterRequest{Check: true, Force: q.GetForce(), StartSeconds: q.GetStartSeconds()})
+	if err != nil {
+		return err
+	}
+	plan := r
+	if !stopping(r.GetShutdown()) {
+		if err := s.confirmShutdown(ctx, plan, in, yes); err != nil {
+			return err
+		}
+		if r, err = s.requestShutdown(ctx, q); err != nil {
+			return err
+		}
+	}
+	last, err := s.followShutdown(ctx, r.GetShutdown())
+	if err != nil {
+		return err
+	}
+	o := shutdownResultOut{Running: orEmpty(last.GetPending())}
+	o.Stopped = orEmpty(slices.DeleteFunc(plan.GetMachines(), func(name string) bool { return slices.Contains(o.Running, name) }))
+	return s.Print(o, func(w io.Writer) {
+		if len(o.Running) == 0 {
+			writeRow(w, "The cluster has stopped. You can switch the machines off.")
+		} else {
+			writeRow(w, fmt.Sprintf("All gateways and chunkservers have stopped. Now stop %s by hand, and then any etcd that you have started.", format.List(o.Running)))
+		}
+		if len(plan.GetMachines()) > 0 {
+			writeRow(w, adminapi.StartAgain)
+		}
+		if len(plan.GetByHand()) > 0 {
+			writeRow(w, "Daemons without a supervisor have to be started by hand again, in any order.")
+		}
+	})
+}
+
+// confirmShutdown describes a shutdown, and returns an error unless the user agrees.
+func (s *session) confirmShutdown(ctx context.Context, plan *metav1.ShutdownClusterReply, in io.Reader, yes bool) error {
+	if names := plan.GetMachines(); len(names) > 0 {
+		s.Err.Note("This stops ashlar on %s.", format.List(names))
+	}
+	if names := plan.GetByHand(); len(names) > 0 {
+		s.Err.Note("You have to stop these by hand, when it is their turn: %s.", format.List(names))
+	}
+	if names := plan.GetHosts(); len(names) > 0 {
+		s.Err.Note("These hosts are logged in, and lose their volumes: %s.", format.List(names))
+	}
+	if yes {
+		return nil
+	}
+	if f, ok := in.(*os.File); ok {
+		if _, terminal := terminalSize(f); terminal {
+			return s.askToType(ctx, f, "No volume is available until the next start.", "shutdown")
+		}
+	}
+	return errors.New("nothing was changed: to shut the cluster down, add --yes")
+}
+
+// followShutdown prints the progress until the metaservers have stopped, or only the administrator can stop them. It returns
+// the last state.
+func (s *session) followShutdown(ctx context.Context, last *metav1.Shutdown) (*metav1.Shutdown, error) {
+	progress := progressNotes{s: s}
+	for stopping(last) {
+		pending, byHand, timeout := last.GetPending(), last.GetByHand(), s.Timeout
+		text := "Stopping the " + last.GetPhase()
+		switch {
+		case last.GetPhase() == lastPhase && len(byHand) > 0 && len(byHand) == len(pending):
+			return last, nil
+		case last.GetPhase() == lastPhase && len(pending) == 0:
+			timeout = stoppedAfter
+		case last.GetPhase() == lastPhase:
+			timeout = min(timeout, callTimeout) // long enough for a failover
+		case len(byHand) > 0:
+			text += ": stop " + format.List(byHand) + " by hand now"
+		case len(pending) > 0:
+			text += ": " + format.List(pending)
+		}
+		progress.note(last.GetPhase(), text)
+		select {
+		case <-ctx.Done():
+		case <-time.After(pollEvery):
+		}
+		call, cancel := context.WithTimeout(ctx, timeout)
+		r, err := s.Admin.ClusterStatus(call, &metav1.ClusterStatusRequest{})
+		switch cancel(); {
+		case ctx.Err() != nil:
+			return nil, errors.New("the shutdown continues: follow it with ashlar cluster shutdown, or cancel it with --cancel")
+		case err != nil && last.GetPhase() == lastPhase:
+			return last, nil
+		case err != nil:
+			return nil, fmt.Errorf("the shutdown continues when a metaserver is active, so run the command again: %w", err)
+		}
+		last = r.GetShutdown()
+	}
+	return nil, errors.New("the shutdown has ended early, because it was canceled or took too long, or a machine was started: see ashlar cluster events")
+}

@@ -1,0 +1,122 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+)
+
+// maintenanceOut is the maintenance of a machine in JSON.
+type maintenanceOut struct {
+	SinceUnixMs int64    `json:"since_unix_ms"`
+	UntilUnixMs int64    `json:"until_unix_ms"`
+	Ready       bool     `json:"ready"`
+	Pending     []string `json:"pending"`
+}
+
+// newMaintenanceOut returns nil for a machine that is not in maintenance.
+func newMaintenanceOut(m *metav1.Maintenance) *maintenanceOut {
+	if m == nil {
+		return nil
+	}
+	return &maintenanceOut{m.GetSinceUnixMs(), m.GetUntilUnixMs(), m.GetReady(), orEmpty(m.GetPending())}
+}
+
+func machineMaintenance() *cobra.Command {
+	var c *cobra.Command
+	var length string
+	var force bool
+	c = newCommand("maintenance MACHINE on|off", "Prepare a machine for a reboot or repair, or return it to service", cobra.ExactArgs(2),
+		func(ctx context.Context, s *session, args []string) error {
+			q := &metav1.SetMaintenanceRequest{Name: args[0], On: args[1] == "on", Force: force}
+			d, err := parseDurationFlag("for", length)
+			switch {
+			case !q.GetOn() && args[1] != "off":
+				return fmt.Errorf("%q: expected on or off after the machine's name", args[1])
+			case !q.GetOn() && (force || c.Flags().Changed("for")):
+				return errors.New("--for and --force apply only to on: omit them")
+			case err != nil:
+				return err
+			case q.GetOn():
+				q.Seconds = uint64(d / time.Second)
+			}
+			return s.setMaintenance(ctx, q)
+		})
+	c.Long = c.Short + `.
+
+"on" checks that the machine can be stopped, moves the raft leaders, the active
+metaserver, the etcd leader and the hosts' preferred paths away, and returns
+when that is done. It stops nothing. While the machine is down, its replicas are
+not rebuilt, and the status shows the maintenance instead of its alarms. Run
+"on" again to set a new time.
+
+After "off", or when the time is up, leaders and paths return. If the machine is
+still down, its replicas are then rebuilt as usual. Only one zone can be in
+maintenance at a time, even with --force.`
+	c.Example = "  ashlar machine maintenance m2 on --for 1h\n  ashlar machine maintenance m2 off"
+	c.Flags().StringVar(&length, "for", "1h", "end the maintenance after `DURATION`, at most 7d")
+	c.Flags().BoolVar(&force, "force", false, "start even if ashlar machine ok-to-stop has reasons against it")
+	setDefaultTimeout(c, 2*time.Minute)
+	return c
+}
+
+func (s *session) setMaintenance(ctx context.Context, q *metav1.SetMaintenanceRequest) error {
+	call, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	r, err := s.Admin.SetMaintenance(call, q)
+	if err != nil {
+		return err
+	}
+	for _, w := range r.GetWarnings() {
+		s.Err.Note("Warning: %s", w)
+	}
+	progress := progressNotes{s: s}
+	m, err := s.awaitMachine(ctx, q.GetName(), func(m *metav1.Machine) bool {
+		pending := m.GetMaintenance().GetPending()
+		if q.GetOn() && len(pending) > 0 {
+			progress.note("moving", "Moving away: "+format.List(pending))
+		}
+		return !q.GetOn() || len(pending) == 0
+	})
+	switch {
+	case err != nil && ctx.Err() != nil && m.GetMaintenance() != nil:
+		return fmt.Errorf("%s is in maintenance, but has not handed over %s yet: run the command again, or see ashlar cluster status",
+			m.GetName(), strings.Join(m.GetMaintenance().GetPending(), " and "))
+	case err != nil:
+		return err
+	case q.GetOn() && m.GetMaintenance() == nil:
+		return fmt.Errorf("the maintenance of %s has expired or was ended: turn it on again", m.GetName())
+	}
+	return s.Print(newMachinesOut([]*metav1.Machine{m})[0], func(w io.Writer) {
+		if !q.GetOn() {
+			writeRow(w, m.GetName()+" is not in maintenance.")
+			return
+		}
+		writeRow(w, fmt.Sprintf("%s is in maintenance until %s, and has handed over its work.", m.GetName(), utcTime(m.GetMaintenance().GetUntilUnixMs())))
+		writeRow(w, fmt.Sprintf("When it is back: ashlar machine maintenance %s off", m.GetName()))
+	})
+}
+
+// awaitMachine polls a machine until done returns true. It returns the last state that it has seen, even with an error.
+func (s *session) awaitMachine(ctx context.Context, name string, done func(*metav1.Machine) bool) (last *metav1.Machine, err error) {
+	err = poll(ctx, func(ctx context.Context) (bool, error) {
+		m, err := findMachine(ctx, s, name)
+		switch {
+		case err != nil:
+			return false, err
+		case m == nil:
+			return false, fmt.Errorf("%s was removed: see ashlar machine list", name)
+		}
+		last = m
+		return done(m), nil
+	})
+	return last, err
+}
