@@ -77,6 +77,9 @@ type Config struct {
 	// AuditMaxBytes is the capacity of the audit log; 0 means the default. A caller whose entries take more than the
 	// remaining free space cannot make changes, except for root on a metaserver.
 	AuditMaxBytes int64 `yaml:"audit-max-bytes"`
+	// NotifyAfter is how long an alarm has to be raised, or to be gone, before the notification channels are told; 0
+	// means the default.
+	NotifyAfter time.Duration `yaml:"notify-after"`
 }
 
 // Default returns the default configuration.
@@ -97,11 +100,15 @@ func Default() Config {
 		LeaderMoves:              2 * time.Second,
 		TrashKeep:                24 * time.Hour,
 		AuditMaxBytes:            metastore.DefaultAuditMax,
+		NotifyAfter:              defaultNotifyAfter,
 	}
 }
 
 // trashKeepMax is the maximum of TrashKeep, one year.
 const trashKeepMax = 365 * 24 * time.Hour
+
+// defaultNotifyAfter is longer than the restart of a daemon.
+const defaultNotifyAfter = 30 * time.Second
 
 // auditBytesMin is the minimum of AuditMaxBytes.
 const auditBytesMin = 64 << 10
@@ -153,6 +160,8 @@ func (c *Config) Validate() error {
 		return configs.Errorf("trash-keep", "%v is not between 0s and %v", c.TrashKeep, trashKeepMax)
 	case c.AuditMaxBytes != 0 && c.AuditMaxBytes < auditBytesMin:
 		return configs.Errorf("audit-max-bytes", "%d is less than %d", c.AuditMaxBytes, auditBytesMin)
+	case c.NotifyAfter != 0 && c.NotifyAfter < time.Second || c.NotifyAfter > time.Hour:
+		return configs.Errorf("notify-after", "%v is not between 1s and 1h", c.NotifyAfter)
 	}
 	_, err := c.sealer()
 	return err

@@ -259,7 +259,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 		return fmt.Errorf("loading the metadata: %w", err)
 	}
 	pub := &metarpc.Term{
-		Replicas: t.replicas, Counter: t.counter, Inventory: t.inventory, EtcdMembers: t.etcdMembers, Events: t.events,
+		Replicas: t.replicas, Counter: t.counter, Inventory: t.inventory, EtcdMembers: t.etcdMembers, Events: t.events, Notifier: t.notifier,
 		Topology: t.topology, Catalog: t.catalog, Credentials: t.credentials, History: t.history, Exports: t.exports, Valid: e.Valid, End: e.End,
 		Audit: &store.Audit, Attempt: store.Attempt, Applied: store.Applied, Ping: store.Ping, Level: store.Level(), RaiseLevel: store.RaiseLevel,
 		EtcdProblem: store.Problem, Unreachable: t.reach.Unreachable, Began: time.Now(),
@@ -276,7 +276,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	g, gctx := errgroup.WithContext(work)
 	g.Go(func() error { return store.Run(gctx) })
 	g.Go(func() error { return store.Audit.Run(gctx) })
-	g.Go(func() error { return t.events.Run(gctx) })
+	g.Go(func() error { return t.watch(gctx, store, e.Valid) })
 	g.Go(func() error { return t.topology.Run(gctx) })
 	g.Go(func() error { return t.catalog.Run(gctx) })
 	g.Go(func() error { return t.volumeWork(gctx) })

@@ -19,6 +19,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/notify"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/salvage"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
@@ -46,6 +47,7 @@ type term struct {
 	etcdMembers *etcdmembers.Controller
 	exports     *metarpc.Exports
 	events      *events.Log
+	notifier    *notify.Notifier
 	// router is nil when the process passed its own Raiser.
 	router   *chunkclient.Router
 	replicas *snapshots.Replicas
@@ -118,6 +120,9 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 		return err
 	}
 	t.topology.SetProvisioned(t.catalog.ProvisionedByCopyset)
+	if err := t.openNotifier(ctx, store, sealer); err != nil {
+		return err
+	}
 	if err := t.openMachines(ctx, store); err != nil {
 		return err
 	}
@@ -147,6 +152,7 @@ func (t *term) recoverAfterRestore(ctx context.Context) error {
 		return nil
 	}
 	t.s.log.Warn("the metadata in etcd is older than the cluster: raising ids and fencing numbers", zap.String("why", why))
+	t.events.Record(events.Event{Kind: events.Restore, Action: "restored", Severity: events.Warning, Text: "The metadata is older than the cluster: " + why + "."})
 	if err := t.topology.RecoverAfterRestore(ctx, t.history.Above()); err != nil {
 		return err
 	}

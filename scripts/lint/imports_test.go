@@ -212,6 +212,7 @@ var apiImporters = []string{
 	"metaserver/internal/clusterview",
 	"metaserver/internal/addresses",
 	"metaserver/internal/inventory",
+	"metaserver/internal/monitor",
 	"metaserver/internal/topology",
 	"metaserver/internal/snapshots",
 	"cmd/ashlar/...",

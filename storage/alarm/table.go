@@ -464,6 +464,12 @@ var (
 			"the free space cannot make changes, except for root on a metaserver.",
 		Remedy: "Check the calls with ashlar cluster audit. If they are legitimate, raise audit-max-bytes on each metaserver and restart them.",
 	})
+	ChannelFailing = row(Kind{
+		ID: "channel-failing", Severity: Warning, Title: "Notifications cannot be delivered",
+		Text: "Notifications to channel {channel} ({destination}) have been failing since {time} (UTC): {cause}.",
+		Remedy: "Check the receiver, and that the metaservers can reach it (ashlar cluster notify test {channel}). If the channel's settings " +
+			"are wrong, remove it (ashlar cluster notify remove {channel}) and add it again.",
+	})
 	MetaserverClock = row(Kind{
 		ID: "metaserver-clock", Severity: Warning, Title: "The active metaserver's clock is off",
 		Text:   "The clock of the active metaserver shows {time} (UTC), and most machines disagree. No certificates are renewed.",

@@ -42,7 +42,9 @@ type Alarm struct {
 	Machine string `protobuf:"bytes,130,opt,name=machine,proto3" json:"machine,omitempty"`
 	// part_of is the id of another alarm in the list that has caused this one and describes it, such as machine-down.
 	// The command line and the console then show only that other alarm.
-	PartOf        string `protobuf:"bytes,131,opt,name=part_of,json=partOf,proto3" json:"part_of,omitempty"`
+	PartOf string `protobuf:"bytes,131,opt,name=part_of,json=partOf,proto3" json:"part_of,omitempty"`
+	// subject distinguishes the alarms with one id, such as "chunkserver 3". It is empty for an alarm about the whole cluster.
+	Subject       string `protobuf:"bytes,230,opt,name=subject,proto3" json:"subject,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -129,6 +131,13 @@ func (x *Alarm) GetMachine() string {
 func (x *Alarm) GetPartOf() string {
 	if x != nil {
 		return x.PartOf
+	}
+	return ""
+}
+
+func (x *Alarm) GetSubject() string {
+	if x != nil {
+		return x.Subject
 	}
 	return ""
 }
@@ -1101,7 +1110,7 @@ var File_api_meta_v1_watch_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\n" +
-	"\x17api/meta/v1/watch.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/limit.proto\"\xcc\x01\n" +
+	"\x17api/meta/v1/watch.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/limit.proto\"\xe7\x01\n" +
 	"\x05Alarm\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bseverity\x18\x02 \x01(\tR\bseverity\x12\x14\n" +
@@ -1110,7 +1119,8 @@ const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\x06remedy\x18\x05 \x01(\tR\x06remedy\x12 \n" +
 	"\vchunkserver\x18\x06 \x01(\x04R\vchunkserver\x12\x19\n" +
 	"\amachine\x18\x82\x01 \x01(\tR\amachine\x12\x18\n" +
-	"\apart_of\x18\x83\x01 \x01(\tR\x06partOf\"w\n" +
+	"\apart_of\x18\x83\x01 \x01(\tR\x06partOf\x12\x19\n" +
+	"\asubject\x18\xe6\x01 \x01(\tR\asubject\"w\n" +
 	"\x05Links\x12\x18\n" +
 	"\areached\x18\x01 \x03(\x04R\areached\x122\n" +
 	"\x06broken\x18\x02 \x03(\v2\x1a.ashlar.meta.v1.BrokenLinkR\x06broken\x12 \n" +

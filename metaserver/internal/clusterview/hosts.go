@@ -84,6 +84,7 @@ func (p *problems) hostProblems(down []string) {
 			"volumes": one(len(volumes), "volume ", "volumes ") + few(volumes),
 			"cause":   fmt.Sprintf(one(len(gateways), "gateway %s is down", "gateways %s are down"), few(gateways)),
 		})
+		p.out[len(p.out)-1].With["initiator"] = hosts[0] // the alarm's subject
 	}
 }
 

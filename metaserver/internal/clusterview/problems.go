@@ -64,7 +64,7 @@ func addAlarms(out *metav1.ClusterStatusReply, alarms []alarm.Alarm) {
 		out.Problems = append(out.Problems, a.String())
 		out.Alarms = append(out.Alarms, &metav1.Alarm{
 			Id: a.Kind.ID, Severity: string(a.Kind.Severity), Title: a.Kind.Title, Text: a.Text(), Remedy: a.Remedy(), Chunkserver: uint64(id),
-			Machine: a.Machine(),
+			Machine: a.Machine(), Subject: a.Subject(),
 		})
 	}
 	out.Healthy = len(out.Problems) == 0

@@ -14,9 +14,11 @@
 package events
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 )
 
 // Kind is the area that an event belongs to.
@@ -77,6 +79,34 @@ type Event struct {
 	Text     string        `json:"text"`
 	Duration time.Duration `json:"duration,omitempty"`
 	Omitted  uint32        `json:"omitted,omitempty"`
+}
+
+// DaemonStarted returns the event for the start of a daemon, such as "chunkserver 3". machine may be empty.
+func DaemonStarted(machine, daemon, version string) Event {
+	if version != "" {
+		version = ", version " + version
+	}
+	return Event{Kind: Daemon, Action: "started", Machine: machine, Subject: daemon, Text: Capital(daemon) + " started" + version + "."}
+}
+
+// Capital capitalizes the first letter of text.
+func Capital(text string) string {
+	r, n := utf8.DecodeRuneInString(text)
+	return strings.ToUpper(string(r)) + text[n:]
+}
+
+// Lasted formats the duration of an alarm or task, such as "45 s" or "3 h 12 min".
+func Lasted(d time.Duration) string {
+	switch s := int64(max(d, 0).Round(time.Second) / time.Second); {
+	case s < 120:
+		return fmt.Sprintf("%d s", s)
+	case s < 3600:
+		return fmt.Sprintf("%d min", s/60)
+	case s < 48*3600:
+		return fmt.Sprintf("%d h %d min", s/3600, s/60%60)
+	default:
+		return fmt.Sprintf("%d days", s/(24*3600))
+	}
 }
 
 // source is the unit of rate limits and eviction.

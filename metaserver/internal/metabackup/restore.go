@@ -30,7 +30,9 @@ const (
 )
 
 // keptTables are the tables that a restore does not empty, because they describe etcd itself or its past.
-var keptTables = map[string]bool{"election": true, blockedTable: true, historyTable: true, "request": true, restoreTable: true, "event": true}
+var keptTables = map[string]bool{
+	"election": true, blockedTable: true, historyTable: true, "request": true, restoreTable: true, "event": true, "observed": true,
+}
 
 // inUseTables are the tables in which any record shows that a cluster is in use.
 var inUseTables = map[string]bool{"chunkserver": true, "copyset": true, "volume": true, "target": true, "trash": true}

@@ -29,6 +29,7 @@ func (a *adminServer) ClusterStatus(ctx context.Context, _ *metav1.ClusterStatus
 	clusterview.AddTrust(out, t.Credentials, a.s.o.ClearEtcd())
 	clusterview.AddEtcd(out, m.Etcd)
 	clusterview.AddAudit(out, t.Audit.Usage())
+	clusterview.AddChannels(out, t.Notifier.List())
 	clusterview.MarkConsequences(out)
 	return out, nil
 }

@@ -9,6 +9,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // eventsDefault and eventsMax bound the events of one response.
@@ -31,6 +32,27 @@ func (a *adminServer) ListEvents(ctx context.Context, r *metav1.ListEventsReques
 		}
 	}
 	return out, err
+}
+
+// StatusAndTasks returns what events and notifications are derived from, or nil outside a term.
+func (s *Server) StatusAndTasks(ctx context.Context) (*metav1.ClusterStatusReply, []*metav1.Task) {
+	t := s.enter()
+	if t == nil {
+		return nil, nil
+	}
+	defer t.calls.Done()
+	ctx = context.WithValue(ctx, termKey{}, t)
+	status, _ := s.admin.ClusterStatus(ctx, nil) // neither call fails
+	tasks, _ := s.admin.ListTasks(ctx, nil)
+	if !t.Valid() || ctx.Err() != nil { // the process may have been stopped meanwhile, so that everything seems to be down
+		return nil, nil
+	}
+	return status, tasks.GetTasks()
+}
+
+// daemonStarted records the registration of a chunkserver or gateway, which is the caller.
+func (t *Term) daemonStarted(ctx context.Context, daemon, version string) {
+	t.Events.Record(events.DaemonStarted(trust.CallerOf(ctx).Name, daemon, version))
 }
 
 func eventFilter(r *metav1.ListEventsRequest) (events.Filter, error) {

@@ -65,6 +65,9 @@ func (n *nodeServer) RegisterChunkserver(ctx context.Context, r *metav1.Register
 		return nil, err
 	}
 	n.bind(ctx, id)
+	if reg.OriginOnly { // a process that registers again sends its position
+		t.daemonStarted(ctx, "chunkserver "+id.String(), reg.Version)
+	}
 	own := t.Topology.Cluster()
 	return &metav1.RegisterChunkserverReply{Id: uint64(id), ClusterId: own[:]}, nil
 }
@@ -152,6 +155,7 @@ func (n *nodeServer) RegisterGateway(ctx context.Context, r *metav1.RegisterGate
 	if err != nil {
 		return nil, err
 	}
+	t.daemonStarted(ctx, "gateway "+g.Name, r.GetVersion())
 	own := t.Topology.Cluster()
 	return &metav1.RegisterGatewayReply{
 		Id: g.ID, Tpgt: uint32(g.TPGT), RelativePort: uint32(g.RelativePort), ClusterId: own[:],

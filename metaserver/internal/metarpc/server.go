@@ -31,6 +31,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/maintenance"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/notify"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -69,6 +70,8 @@ type Term struct {
 	Exports     *Exports
 	// Events is the cluster's history. A nil one records nothing.
 	Events *events.Log
+	// Notifier holds the notification channels. It may be nil.
+	Notifier *notify.Notifier
 	// Addresses are handed to callers. It may be nil.
 	Addresses *addresses.List
 	// Replicas reads snapshots from chunkservers, and Counter counts their space.

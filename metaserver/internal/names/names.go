@@ -31,7 +31,10 @@ func Snapshot(name string) error { return plain("snapshot", name) }
 // Pool checks the name of a new pool.
 func Pool(name string) error { return plain("pool", name) }
 
-// plain checks a volume, snapshot or pool name. kind is used in the error.
+// Channel checks the name of a notification channel.
+func Channel(name string) error { return plain("channel", name) }
+
+// plain checks a volume, snapshot, pool or channel name. kind is used in the error.
 func plain(kind, name string) error {
 	switch {
 	case name == "":

@@ -94,7 +94,8 @@ func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
 func clusterCommand() *cobra.Command {
 	return newGroup("cluster", "Manage cluster health, security, metadata backups and upgrades",
 		clusterInit(), clusterSettings(), clusterSet(), clusterRotateCA(), clusterAudit(),
-		clusterStatus(), clusterRemoveMetaserver(), clusterSpace(), clusterTasks(), clusterBackup(), clusterRestore(), clusterSalvage(),
+		clusterStatus(), clusterRemoveMetaserver(), clusterSpace(), clusterTasks(), clusterEvents(), clusterNotify(),
+		clusterBackup(), clusterRestore(), clusterSalvage(),
 		clusterRecoverEtcd(), clusterShutdown(), clusterUpgrade())
 }
 

@@ -36,6 +36,7 @@ var argCompleters = map[string]completer{
 	"NAME|ID": deletedVolumeNames, "MACHINE": machineNames, "USER": userNames, "CONTEXT": contextNames,
 	"VOLUME": volumeNames, "[VOLUME]": volumeNames, "VOLUME[,VOLUME...]": volumeNames, "[VOLUME[,VOLUME...]]": volumeNames,
 	"VOLUME@NAME": snapshotNames, "VOLUME[,VOLUME...]@NAME": snapshotNames,
+	"CHANNEL": channelNames, "[CHANNEL]": channelNames,
 	"MACHINE...": machineNames, "METASERVER": downMetaserverNames, "POOL": poolNames, "SETTING": fixedValues("access", "encrypt-data"),
 }
 
@@ -46,6 +47,8 @@ var flagCompleters = map[string]completer{
 	"salvage lost": chunkserverIDs, "limit iops": fixedValues(adminapi.NoLimit), "limit bandwidth": fixedValues(adminapi.NoLimit),
 	"diff from": snapshotsOf, "diff to": snapshotsOf, "rollback to": snapshotsOf, "create format": fixedValues("raw", "qcow2"),
 	"commands": fixedValues("linux", "windows", "esxi", "qemu"), "output": fixedValues("table", "json"), "context": contextNames,
+	"events machine": machineNames, "events kind": fixedValues(eventKinds...), "events severity": fixedValues("info", "warning", "critical"),
+	"add severity": fixedValues("warning", "critical"), "smtp-tls": fixedValues("starttls", "implicit", "none"),
 	"role": fixedValues("viewer", "operator", "admin"), "roles": fixedValues("metaserver", "chunkserver", "gateway"),
 }
 

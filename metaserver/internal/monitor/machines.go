@@ -1,0 +1,108 @@
+package monitor
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
+)
+
+// joinedWithin distinguishes a machine that has just joined from one that is only new to the table, as after a restore.
+const joinedWithin = 10 * time.Minute
+
+// machineRecord is what was last seen of a machine.
+type machineRecord struct {
+	Name    string `json:"name"`
+	Leaving bool   `json:"leaving,omitempty"`
+	// Version and Run identify its supervisor, and Handover is the id of the last order that handed its gateway over.
+	Version  string `json:"version,omitempty"`
+	Run      string `json:"run,omitempty"`
+	Handover string `json:"handover,omitempty"`
+}
+
+// observeMachines records the machines that join and leave, and what their supervisors report.
+func (m *Monitor) observeMachines(all []*inventory.Machine, now time.Time) {
+	seen := map[string]bool{}
+	for _, in := range all {
+		r, known := m.machines.now[in.ID]
+		if !known && now.Sub(time.UnixMilli(in.JoinedUnixMs)) < joinedWithin {
+			m.machineEvent(in.Name, "joined", "Machine %s joined the cluster.")
+		}
+		if in.Leaving && !r.Leaving {
+			m.machineEvent(in.Name, "leaving", "Machine %s is being removed.")
+		}
+		if r.Name, r.Leaving = in.Name, in.Leaving; in.Processes != nil {
+			m.observeSupervisor(in, &r)
+		}
+		seen[in.ID], m.machines.now[in.ID] = true, r
+	}
+	for _, id := range slices.Sorted(maps.Keys(m.machines.now)) {
+		if !seen[id] {
+			m.machineEvent(m.machines.now[id].Name, "left", "Machine %s left the cluster.")
+			delete(m.machines.now, id)
+		}
+	}
+	maps.DeleteFunc(m.exits.now, func(key string, _ uint32) bool {
+		id, _, _ := strings.Cut(key, "/")
+		return !seen[id]
+	})
+}
+
+func (m *Monitor) machineEvent(name, action, format string) {
+	m.o.Events.Record(events.Event{Kind: events.Machine, Action: action, Machine: name, Subject: name, Text: fmt.Sprintf(format, name)})
+}
+
+// observeSupervisor records what has changed in a machine's report, and updates r.
+func (m *Monitor) observeSupervisor(in *inventory.Machine, r *machineRecord) {
+	if r.Run != "" && in.Run != "" && r.Run != in.Run {
+		m.machineEvent(in.Name, "started", "The service on machine %s started.")
+		maps.DeleteFunc(m.exits.now, func(key string, _ uint32) bool { return strings.HasPrefix(key, in.ID+"/") })
+	}
+	if r.Version != "" && r.Version != in.Version {
+		m.versionChanged(in.Name, "the service on "+in.Name, r.Version, in.Version)
+	}
+	r.Run, r.Version = in.Run, in.Version
+	if o := in.Order; o.GetHandedOver() && o.GetId() != r.Handover {
+		r.Handover = o.GetId()
+		e := events.Event{
+			Kind: events.Daemon, Action: "handover", Machine: in.Name, Subject: "gateway on " + in.Name,
+			Text: fmt.Sprintf("The gateway on %s was handed over, with a pause of %d ms.", in.Name, o.GetPauseMs()),
+		}
+		if n := o.GetDroppedSessions(); n > 0 {
+			e.Severity, e.Text = events.Warning, fmt.Sprintf("%s Sessions that had to log in again: %d.", e.Text, n)
+		}
+		m.o.Events.Record(e)
+	}
+	for i, p := range in.Processes {
+		m.observeExits(in, in.Daemons[i], p)
+	}
+}
+
+// observeExits records the unplanned exits of a supervised daemon.
+func (m *Monitor) observeExits(in *inventory.Machine, d inventory.Daemon, p inventory.Process) {
+	key, daemon := in.ID+"/"+d.Role, "the "+d.Role
+	if d.Role == "chunkserver" {
+		key, daemon = key+"/"+d.Dir, daemon+" for "+d.Dir
+	} else if d.Role == "etcd" {
+		daemon = d.Role
+	}
+	if n := p.Restarts - min(m.exits.now[key], p.Restarts); n > 0 {
+		text := fmt.Sprintf("On machine %s, %s exited unexpectedly", in.Name, daemon)
+		if n > 1 {
+			text += fmt.Sprintf(" %d times", n)
+		}
+		if p.Error != "" {
+			text += ": " + strings.TrimRight(p.Error, ". ")
+		}
+		m.o.Events.Record(events.Event{
+			Kind: events.Daemon, Action: "exited", Severity: events.Warning, Machine: in.Name, Subject: d.Role + " on " + in.Name, Text: text + ".",
+		})
+	}
+	if m.exits.now[key] = p.Restarts; p.Restarts == 0 {
+		delete(m.exits.now, key)
+	}
+}

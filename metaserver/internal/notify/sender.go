@@ -1,0 +1,216 @@
+package notify
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+)
+
+// The delays of a sender in relation to the hold time, with their values at 30 s.
+const (
+	// gatherShare is how long a notice waits for others to share its message: 5 s.
+	gatherShare = 6
+	// retryShare is the first delay after a failure: 1 s. It doubles up to retryHolds: 5 minutes.
+	retryShare, retryHolds = 30, 10
+	// brokenHolds is how long a message must have failed for an alarm: 2 minutes.
+	brokenHolds = 4
+)
+
+// sender delivers the messages of one channel.
+type sender struct {
+	*record
+	n *Notifier
+	// wake is signaled with each update of the alarms. removed is closed when the channel is removed.
+	wake, removed chan struct{}
+	// running belongs to Notifier.Run.
+	running bool
+	// trial is the last test, or nil.
+	trial atomic.Pointer[trial]
+
+	mu struct {
+		sync.Mutex
+		*outbox
+		// unstored means that the outbox differs from its record.
+		unstored bool
+		// gathering is when the first of the waiting notices was queued, or zero.
+		gathering time.Time
+		// next is the earliest time of the next attempt, and delay the current backoff.
+		next  time.Time
+		delay time.Duration
+	}
+}
+
+func newSender(n *Notifier, r *record, box *outbox) *sender {
+	s := &sender{record: r, n: n, wake: make(chan struct{}, 1), removed: make(chan struct{})}
+	s.mu.outbox = box
+	return s
+}
+
+func (s *sender) info() Info {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return Info{
+		Name: s.Name, Kind: s.kind(), Destination: s.destination(), Severity: s.Severity, Heartbeat: s.heartbeat(), Created: s.Created,
+		Queued: s.mu.queued(), Results: s.mu.Results,
+	}
+}
+
+// compare queues the changes of the alarms. It is not part of run, so that a receiver that hangs misses nothing.
+func (s *sender) compare() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.heartbeat() == 0 && s.mu.compare(s.n.view.Load(), &s.Settings, s.n.o.Hold) {
+		s.mu.unstored = true
+	}
+	signal(s.wake)
+}
+
+// run delivers messages until ctx is done or the channel is removed.
+func (s *sender) run(ctx context.Context, valid func() bool) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.removed:
+			return
+		case <-s.wake:
+		}
+		m := s.due(time.Now())
+		if err := s.store(ctx); err != nil && !errors.As(err, new(*metastore.RefusedError)) || m == nil || !valid() {
+			continue
+		}
+		began := time.Now()
+		err := s.attempt(ctx, m)
+		if ctx.Err() == nil {
+			s.attempted(began, err)
+			_ = s.store(ctx) // the next round tries again
+		}
+	}
+}
+
+// attempt delivers a message while it keeps storing the notices that are queued meanwhile.
+func (s *sender) attempt(ctx context.Context, m *message) error {
+	ctx, cancel := context.WithCancel(ctx)
+	done := make(chan error, 1)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	wg.Go(func() { done <- s.deliver(ctx, m, s.n.timeout) })
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-s.removed:
+			return errRemoved
+		case <-s.wake:
+			_ = s.store(ctx) // the next round tries again
+		}
+	}
+}
+
+// due returns the message to send now, or nil.
+func (s *sender) due(now time.Time) *message {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	o, v := &s.n.o, s.n.view.Load()
+	if waiting := len(s.mu.Waiting) > 0 || s.mu.Omitted > 0; waiting && s.mu.gathering.IsZero() {
+		s.mu.gathering = now
+	}
+	switch {
+	case now.Before(s.mu.next):
+		return nil
+	case s.heartbeat() != 0 && !v.settled.IsZero(): // metaservers that keep failing over report no alarms, so they must not seem alive
+		return newMessage(kindHeartbeat, o.Cluster, v.console)
+	case s.mu.Sending == nil && !s.mu.gathering.IsZero() && now.Sub(s.mu.gathering) >= o.Hold/gatherShare:
+		s.mu.frame(newMessage(kindAlarms, o.Cluster, v.console))
+		s.mu.gathering, s.mu.unstored = time.Time{}, true
+	}
+	return s.mu.Sending
+}
+
+// deliver makes one attempt.
+func (s *sender) deliver(ctx context.Context, m *message, timeout time.Duration) error {
+	secrets, err := s.unseal(s.n.o.Sealer)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if s.Email != nil {
+		return sendMail(ctx, s.Email, secrets.Password, s.CA, m)
+	}
+	return post(ctx, secrets, s.CA, m)
+}
+
+// noteLocked records the outcome of an attempt, and reports whether the message was delivered.
+func (s *sender) noteLocked(err error) bool {
+	r, now := &s.mu.Results, time.Now()
+	if err != nil && (!r.Failing || r.Error != err.Error()) {
+		s.n.o.Log.Warn("cannot deliver a notification", zap.String("channel", s.Name), zap.Error(err))
+	}
+	if r.Failing, s.mu.unstored = err != nil, true; err != nil {
+		r.Failed, r.Error = now, err.Error()
+	}
+	if err != nil && !errors.As(err, new(partialError)) {
+		return false
+	}
+	r.Delivered = now
+	return true
+}
+
+// attempted records the outcome of an attempt, and schedules the next one.
+func (s *sender) attempted(began time.Time, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r, hold, now := &s.mu.Results, s.n.o.Hold, time.Now()
+	if errors.Is(err, errRemoved) {
+		return
+	}
+	if s.noteLocked(err) {
+		s.mu.Sending, r.FailingSince, r.Broken = nil, time.Time{}, false
+		s.mu.next, s.mu.delay = began.Add(s.heartbeat()), 0
+		return
+	}
+	if r.FailingSince.IsZero() {
+		r.FailingSince = now
+	}
+	r.Broken = r.Broken || now.Sub(r.FailingSince) >= brokenHolds*hold
+	s.mu.delay = min(max(2*s.mu.delay, hold/retryShare), retryHolds*hold)
+	if s.heartbeat() != 0 {
+		s.mu.delay = min(s.mu.delay, s.heartbeat())
+	}
+	s.mu.next = now.Add(s.mu.delay)
+}
+
+// store writes the outbox if it has changed.
+func (s *sender) store(ctx context.Context) error {
+	s.mu.Lock()
+	if !s.mu.unstored {
+		s.mu.Unlock()
+		return nil
+	}
+	box, err := json.Marshal(s.mu.outbox)
+	s.mu.unstored = false
+	s.mu.Unlock()
+	if err == nil {
+		err = s.n.change(ctx, func() error {
+			if current, _ := s.n.sender(s.Name); current != s {
+				return errRemoved
+			}
+			var b metastore.Batch
+			b.Put(outboxTable, s.ID, json.RawMessage(box))
+			return s.n.o.Store.Commit(ctx, &b)
+		})
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.unstored = s.mu.unstored || err != nil
+	return err
+}
