@@ -5,6 +5,8 @@ package machines
 import (
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -42,8 +44,9 @@ func newPlannedCluster(t *testing.T, n int, settings string) *plannedCluster {
 	}
 	for _, m := range c.machines {
 		if settings != "" {
-			m.run("pid=$(pgrep -f '^ashlar metaserver'); echo 'overrides: {metaserver: {" + settings + "}}' >>/etc/ashlar/machine.yaml; sync -f /etc; " +
-				"tail --pid $pid -s 0.1 -f /dev/null")
+			old := m.processOf("metaserver")
+			m.run("echo 'overrides: {metaserver: {" + settings + "}}' >>/etc/ashlar/machine.yaml; sync -f /etc")
+			m.retry("! test -e /proc/" + old)
 			m.awaitCluster(c.machines...)
 		}
 	}
@@ -101,7 +104,7 @@ func (m *machine) plannedStatus() (s plannedStatus) {
 // alarms returns the ids of the alarms, except for those about the load on the machine that runs the test.
 func (s *plannedStatus) alarms() (ids []string) {
 	for _, a := range s.Alarms {
-		if a.ID != "disk-slow" && a.ID != "metaserver-starting" {
+		if a.ID != "disk-slow" && a.ID != "metaserver-young" {
 			ids = append(ids, a.ID)
 		}
 	}
@@ -159,10 +162,48 @@ func (m *machine) show(line string) string {
 	return out
 }
 
+// processesOf returns the ids of the machine's processes of an ashlar command, or of all commands.
+func (m *machine) processesOf(command string) (pids []string) {
+	m.t.Helper()
+	files, err := filepath.Glob(m.path("/proc/[0-9]*/cmdline"))
+	check(m.t, err)
+	for _, file := range files {
+		line, _ := os.ReadFile(file) // the process may have exited
+		if args := strings.Split(string(line), "\x00"); len(args) > 1 && filepath.Base(args[0]) == "ashlar" && (command == "" || args[1] == command) {
+			pids = append(pids, filepath.Base(filepath.Dir(file)))
+		}
+	}
+	return pids
+}
+
+// processOf returns the id of the machine's only process of an ashlar command.
+func (m *machine) processOf(command string) string {
+	m.t.Helper()
+	pids := m.processesOf(command)
+	if len(pids) != 1 {
+		m.t.Fatalf("%s has the processes %v of ashlar %s", m.name, pids, command)
+	}
+	return pids[0]
+}
+
+// killActiveMetaserver kills the active metaserver, which is on one of the machines.
+func killActiveMetaserver(machines ...*machine) {
+	s := machines[0].plannedStatus()
+	for _, m := range machines {
+		if _, active := s.work(m.name); active {
+			m.run("kill -KILL " + m.processOf("metaserver"))
+			return
+		}
+	}
+	machines[0].t.Fatalf("no metaserver is active: %+v", s)
+}
+
 // powerOff stops the service and cuts the power.
 func (m *machine) powerOff() {
 	m.t.Helper()
-	m.run("if pid=$(pgrep -f 'ashlar machine [r]un'); then kill $pid; tail --pid $pid -s 0.1 -f /dev/null; fi; sync -f /etc /srv/d1")
+	pid := m.processOf("machine")
+	m.run("kill " + pid)
+	m.retry("! test -e /proc/" + pid)
 	cutPower(m)
 }
 
@@ -211,12 +252,7 @@ func TestFaultMaintenanceOutlastsRecoverAfter(t *testing.T) {
 	m1.powerOff()
 	m2.observe(2*shortRecoverAfter, "maintenance", peers)
 	m2.show("ashlar cluster status")
-	for _, m := range c.machines[1:] {
-		if s := m2.plannedStatus(); func() bool { _, active := s.work(m.name); return active }() {
-			m.run("pkill -KILL -f '^ashlar metaserver'")
-			break
-		}
-	}
+	killActiveMetaserver(m2, m3, m4)
 	m2.retry("ashlar machine list | grep -c ' up ' | grep 3")
 	m2.observe(2*shortRecoverAfter, "maintenance", peers)
 	c.host.verify("m1 is off")
@@ -286,7 +322,12 @@ func TestFaultDrainAndRemove(t *testing.T) {
 func awaitStopped(machines ...*machine) {
 	for _, m := range machines {
 		m.t.Helper()
-		m.retry("! pgrep -af '^(/[^ ]*/)?ashlar '")
+		eventually(m.t, "the stop of "+m.name, func() error {
+			if pids := m.processesOf(""); len(pids) > 0 {
+				return fmt.Errorf("the processes %v are running", pids)
+			}
+			return nil
+		})
 	}
 }
 
@@ -320,12 +361,14 @@ func TestFaultShutdown(t *testing.T) {
 	}
 	c.host.verify("started")
 
-	// The command is interrupted, and all metaservers are killed. Under load, and one machine never returns.
-	m2.run("ashlar cluster shutdown --yes --force --start-within 40s 2>&1 | { grep -m 1 Stopping; pkill -INT -f '^ashlar cluster'; } || true")
-	for _, m := range c.machines {
-		m.run("pkill -KILL -f '^ashlar metaserver' || true")
-	}
-	m3.show("ashlar cluster shutdown --timeout 30s")
+	// Under load, the command and the active metaserver are killed in the middle. Then one machine never returns.
+	held := m4.processOf("machine")
+	m2.run("ashlar cluster shutdown --yes --force --start-within 40s >/run/shutdown.log 2>&1 & " +
+		"until grep -q Stopping /run/shutdown.log; do kill -0 $! || exit 1; sleep 0.02; done; kill $!")
+	m4.run("kill -STOP " + held) // so that the shutdown cannot finish first
+	killActiveMetaserver(c.machines...)
+	m4.run("kill -CONT " + held)
+	m3.show("ashlar cluster shutdown")
 	awaitStopped(c.machines...)
 	cutPower(c.machines...)
 	for _, m := range []*machine{m2, m3, m4} {
