@@ -12,8 +12,8 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/etcdwire"
 )
 
-// parse reads members as NAME/ZONE with flags: l learner, L leader and local, d down, s stuck, g gone. +NAME/ZONE is a
-// spare, and "pair" means that two voters have waited long enough.
+// parse reads members as NAME/ZONE with flags: l learner, L leader and local, d down, s stuck, g gone, e expected to be
+// down, r being drained. +NAME/ZONE is a spare, and "pair" means that two voters have waited long enough.
 func parse(text string) *View {
 	v := &View{}
 	for _, word := range strings.Fields(text) {
@@ -26,6 +26,7 @@ func parse(text string) *View {
 			v.Spares = append(v.Spares, Spare{Name: f[0][1:], Machine: f[0][1:], Zone: f[1]})
 		default:
 			m := Member{Name: f[0], Machine: f[0], Zone: f[1], Learner: has("l"), Leader: has("L"), Local: has("L"), Gone: has("g")}
+			m.Expected, m.Draining = has("e"), has("r")
 			if m.Healthy = !has("d") && !has("s"); has("s") {
 				m.Down = learnerMax
 			}
@@ -65,6 +66,22 @@ func TestDecide(t *testing.T) {
 		"a/1/L b/1 c/2/d d/3/l":     "remove d",
 		"a/1/L b/2 c/3/d d/3":       "remove c",
 		"a/1/Lg b/2/lg c/3/lg +d/4": "remove b",
+		"a/1/Le b/2/d c/3":          "lead c",
+		"a/1/Le b/2/e c/3/e":        "wait ",
+		"a/1/Le b/2/l":              "wait ",
+		"a/1/L b/2/l c/3/lse +d/4":  "wait ",
+		"a/1/L b/1/e c/2 +d/3":      "wait ",
+		"a/1/L b/2/de c/3 d/4":      "remove b",
+		"a/1/L b/2/e c/3/dg +d/4":   "remove c",
+		"a/1/L b/2/e +d/4":          "add d",
+		"a/1/L b/2/r c/3":           "wait ",
+		"a/1/L b/2/r c/3 +d/3":      "add d",
+		"a/1/L b/2/r c/3 d/3/ld":    "wait ",
+		"a/1/L b/2/r c/3 d/3/l":     "promote d",
+		"a/1/L b/2/r c/3 d/3":       "remove b",
+		"a/1/Lr b/2 c/3":            "lead b",
+		"a/1/Lr b/2/l":              "promote b",
+		"a/1/r b/2/L":               "remove a",
 	} {
 		if s := Decide(parse(view)); fmt.Sprint(s.Action, " ", s.Name) != want {
 			t.Errorf("%s: got %v %s, want %s", view, s.Action, s.Name, want)
@@ -275,6 +292,9 @@ func (w *world) disturb() {
 		w.log("failover")
 	case event == 8:
 		w.now = w.now.Add(learnerMax)
+	case event == 9:
+		h.Expected, h.Draining = w.rand.IntN(3) == 0, w.rand.IntN(3) == 0
+		w.log("%s is expected to be down: %v; being drained: %v", h.ID, h.Expected, h.Draining)
 	}
 }
 
@@ -289,11 +309,8 @@ func (w *world) couldRecover() bool {
 	return 2*intact > len(voters)
 }
 
-// settle starts all machines, and checks the state that the controller then comes to rest in.
-func (w *world) settle() {
-	for _, h := range w.hosts {
-		h.up = true
-	}
+// rest runs the controller until it has nothing to do.
+func (w *world) rest() {
 	for round, calm := 0, 0; calm < 5; round++ {
 		if w.now = w.now.Add(pairMax); round > 100 || !w.quorum() {
 			w.fail("no rest")
@@ -302,6 +319,33 @@ func (w *world) settle() {
 			calm = 0
 		}
 	}
+}
+
+// checkDrained checks that no machine that is being drained has a vote, if three others exist.
+func (w *world) checkDrained() {
+	others := slices.DeleteFunc(slices.Clone(w.hosts), func(h *host) bool { return h.removed || h.Leaving || h.Draining })
+	for _, m := range etcdwire.Voters(w.members) {
+		if h := w.running(m); len(others) >= Wanted && h != nil && h.Draining {
+			w.fail("%s is not drained", h.ID)
+		}
+	}
+}
+
+// settle starts all machines, and checks the state that the controller then comes to rest in.
+func (w *world) settle() {
+	for _, h := range w.hosts {
+		h.up = true
+	}
+	w.rest()
+	for _, h := range w.hosts {
+		h.Expected = false
+	}
+	w.rest()
+	w.checkDrained()
+	for _, h := range w.hosts {
+		h.Draining = false
+	}
+	w.rest()
 	staying, zones, used := 0, map[string]bool{}, map[string]bool{}
 	for _, h := range w.hosts {
 		if !h.removed {

@@ -41,7 +41,7 @@ func (s *Server) stopState(t *Term, blocked []clusterview.Blocked) *stopcheck.Cl
 
 // awaitReports calls settled until it returns true, or until reportsMax after began.
 func awaitReports(ctx context.Context, began time.Time, settled func() bool) error {
-	defer awaited.On(ctx, awaited.Named("the daemons' next reports"))()
+	defer awaited.On(ctx, func(context.Context) string { return "the next reports of the daemons" })()
 	for !settled() && time.Since(began) < reportsMax {
 		select {
 		case <-ctx.Done():

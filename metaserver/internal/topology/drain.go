@@ -91,20 +91,16 @@ func (ss *Chunkservers) checkDrainAll(machine string, all []*server) error {
 		return ss.t.tooYoung(now)
 	}
 	c, ids := ss.t.state(), map[layout.ChunkserverID]bool{}
+	before := homeless(c)
 	for _, s := range all {
 		c.Servers[s.rec.ID].Draining, ids[s.rec.ID] = true, true
 	}
-	for _, v := range placement.Violations(c) {
-		why, remedy := "", ""
-		switch {
-		case !ids[v.Chunkserver]:
-			continue
-		case v.Blocker == placement.NoZone:
-			why = "no other machine is up in a zone that lacks a replica"
-		case v.Blocker == placement.NoSpace:
+	// The drain must not take the place that an earlier one needs either.
+	if after := homeless(c); len(after) > len(before) || slices.ContainsFunc(after, func(v placement.Violation) bool { return ids[v.Chunkserver] }) {
+		v := after[max(slices.IndexFunc(after, func(v placement.Violation) bool { return ids[v.Chunkserver] }), 0)]
+		why, remedy := "no other machine is up in a zone that lacks a replica", ""
+		if v.Blocker == placement.NoSpace {
 			why, remedy = fmt.Sprintf("the other disks would be more than %d %% full", placement.FullShare), "free space (ashlar cluster space), or "
-		default:
-			continue
 		}
 		return apierr.New(apierr.Precondition, "the replicas of %s have nowhere to go, because %s: first %sadd a machine with a disk in pool %q "+
 			"(ashlar machine token)", machine, why, remedy, v.Pool)
@@ -115,6 +111,23 @@ func (ss *Chunkservers) checkDrainAll(machine string, all []*server) error {
 		}
 	}
 	return nil
+}
+
+// homeless returns the replicas that have to move, but have no zone or no space to go to. A copyset whose replica is
+// moving occupies one zone more for a while, so it is judged as it was before that move, or not at all.
+func homeless(c *placement.Cluster) []placement.Violation {
+	rest := *c
+	rest.Copysets = nil
+	for _, s := range c.Copysets {
+		if op := s.Record.Op; op == nil {
+			rest.Copysets = append(rest.Copysets, s)
+		} else if p, _ := s.Record.Peer(op.NewPeer); p.ID == 0 || p.Role != placement.Voter {
+			rest.Copysets = append(rest.Copysets, s.Without())
+		}
+	}
+	return slices.DeleteFunc(placement.Violations(&rest), func(v placement.Violation) bool {
+		return v.Blocker != placement.NoZone && v.Blocker != placement.NoSpace
+	})
 }
 
 // drained returns the record of a chunkserver after a drain has started or ended. The caller holds the lock.

@@ -222,14 +222,11 @@ func (c *plannedCluster) enterMaintenance(m, admin *machine) {
 func TestFaultMaintenance(t *testing.T) {
 	c := newPlannedCluster(t, 3, "")
 	m1, m2, m3 := c.machines[0], c.machines[1], c.machines[2]
-	m2.refuses("ashlar machine ok-to-stop m1 >&2", readmeHost)
 	c.addPath(m2)
-	m2.refuses("ashlar cluster shutdown --yes", readmeHost)
-	m2.awaitCluster(m1, m2, m3)
 	c.enterMaintenance(m1, m2)
 	m3.refuses("ashlar machine maintenance m3 on --force", "m1 is in maintenance")
 	m1.powerOff()
-	c.host.verify("m1 is off")
+	c.host.awaitIO()
 	m1.boot()
 	m2.retry("ashlar machine list | grep '^m1 .* up '")
 	m2.show("ashlar machine maintenance m1 off")
@@ -243,6 +240,8 @@ func TestFaultMaintenanceOutlastsRecoverAfter(t *testing.T) {
 	long(t)
 	c := newPlannedCluster(t, 4, fmt.Sprintf("recover-after: %v, balance: false", shortRecoverAfter))
 	m1, m2, m3, m4 := c.machines[0], c.machines[1], c.machines[2], c.machines[3]
+	m2.refuses("ashlar machine ok-to-stop m1 >&2", readmeHost)
+	m2.refuses("ashlar machine maintenance m1 on", readmeHost)
 	c.addPath(m2)
 	c.addPath(m3)
 	c.enterMaintenance(m1, m2)

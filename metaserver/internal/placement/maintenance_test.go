@@ -1,0 +1,93 @@
+package placement
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/level"
+)
+
+// maintained returns n zones with a disk each, and one copyset on the first of them. Chunkserver 1 is in maintenance.
+func maintained(n, replicas, leader int) *Cluster {
+	c := &Cluster{
+		Servers: map[layout.ChunkserverID]*Server{}, Pools: map[string]Pool{"p": {Replicas: replicas}}, Level: level.Newest,
+		Limits: Limits{PerServer: 2, RecoverAfter: time.Minute},
+	}
+	s := &CopysetState{Record: &Copyset{ID: 1, Pool: "p", Founded: true}, Reports: map[layout.ChunkserverID]*ReplicaReport{}, Bytes: 1 << 30}
+	var members []Member
+	for i := 1; i <= n; i++ {
+		id, peer := layout.ChunkserverID(i), layout.PeerID(i)
+		c.Servers[id] = &Server{ID: id, Pool: "p", Zone: fmt.Sprint(i), Up: true, Capacity: 100 << 30, Maintenance: i == 1, Expected: i == 1}
+		if i <= replicas {
+			s.Record.Peers, s.Reports[id] = append(s.Record.Peers, Peer{ID: peer, Chunkserver: id, Seen: true}), &ReplicaReport{Peer: peer, ConfKept: true}
+			members = append(members, Member{ID: peer, Chunkserver: id})
+		}
+	}
+	s.LeaderOn = layout.ChunkserverID(leader)
+	s.Leader, c.Copysets = s.Reports[s.LeaderOn], []*CopysetState{s}
+	s.Leader.Members = members
+	return c
+}
+
+func takeDown(c *Cluster, id layout.ChunkserverID, d time.Duration) {
+	c.Servers[id].Up, c.Servers[id].Down = false, d
+	delete(c.Copysets[0].Reports, id)
+}
+
+func TestMaintenanceReplacements(t *testing.T) {
+	elsewhere := func(c *Cluster) { // the chunkserver in maintenance is the first without a replica
+		c.Servers[1].Maintenance, c.Servers[1].Expected, c.Servers[4].Maintenance, c.Servers[4].Expected = false, false, true, true
+	}
+	for name, tc := range map[string]struct {
+		c      *Cluster
+		change func(*Cluster)
+		want   string
+	}{
+		"down":                       {maintained(4, 3, 2), func(c *Cluster) { takeDown(c, 1, time.Hour) }, "[waiting] "},
+		"expired":                    {maintained(4, 3, 2), func(c *Cluster) { takeDown(c, 1, time.Hour); c.Servers[1].Expected = false }, "[unblocked] 1 to 4"},
+		"its disk fails":             {maintained(4, 3, 2), func(c *Cluster) { c.Servers[1].DiskError = "EIO" }, "[unblocked] 1 to 4"},
+		"its disk was replaced":      {maintained(4, 3, 2), func(c *Cluster) { takeDown(c, 1, time.Second); c.Servers[1].Successor = 9 }, "[unblocked] 1 to 4"},
+		"another is down briefly":    {maintained(7, 5, 3), func(c *Cluster) { takeDown(c, 1, time.Hour); takeDown(c, 2, time.Second) }, "[waiting waiting] "},
+		"another is lost":            {maintained(7, 5, 3), func(c *Cluster) { takeDown(c, 1, time.Hour); takeDown(c, 2, time.Hour) }, "[unblocked unblocked] 1 to 6"},
+		"a drain waits for it":       {maintained(4, 3, 2), func(c *Cluster) { elsewhere(c); c.Servers[3].Draining = true }, "[in-maintenance] "},
+		"a drain avoids it":          {maintained(5, 3, 2), func(c *Cluster) { elsewhere(c); c.Servers[3].Draining = true }, "[unblocked] 3 to 5"},
+		"a rebuild avoids it":        {maintained(5, 3, 2), func(c *Cluster) { elsewhere(c); takeDown(c, 3, time.Hour) }, "[unblocked] 3 to 5"},
+		"a rebuild has no other":     {maintained(4, 3, 2), func(c *Cluster) { elsewhere(c); takeDown(c, 3, time.Hour) }, "[unblocked] 3 to 4"},
+		"a higher count waits":       {maintained(4, 3, 2), func(c *Cluster) { elsewhere(c); c.Pools["p"] = Pool{Replicas: 4} }, "[in-maintenance] "},
+		"a failed disk has no other": {maintained(4, 3, 2), func(c *Cluster) { elsewhere(c); c.Servers[3].DiskError = "EIO" }, "[unblocked] 3 to 4"},
+	} {
+		tc.change(tc.c)
+		var blockers []Blocker
+		for _, v := range Violations(tc.c) {
+			blockers = append(blockers, v.Blocker)
+		}
+		got := fmt.Sprint(blockers, " ")
+		for _, d := range PlanReplacements(tc.c).Decisions {
+			got += fmt.Sprint(uint64(d.OldPeer), " to ", uint64(d.NewChunkserver))
+		}
+		if got != tc.want {
+			t.Errorf("%s: got %q, want %q", name, got, tc.want)
+		}
+	}
+}
+
+func TestMaintenanceLeaders(t *testing.T) {
+	c := maintained(3, 3, 1)
+	c.Servers[2].Slow = true
+	if to := EvacuateLeaders(c)[1]; to != 3 {
+		t.Errorf("the leader moves to peer %d, not to the healthy one", to)
+	}
+	if c.Servers[3].Draining = true; EvacuateLeaders(c)[1] == 0 || !c.Copysets[0].HasSuccessor(c) {
+		t.Error("the leader stays although a slow or draining disk could have it")
+	}
+	if c = maintained(1, 1, 1); len(EvacuateLeaders(c)) > 0 || c.Copysets[0].HasSuccessor(c) {
+		t.Error("the only replica has a successor")
+	}
+	c = maintained(3, 3, 2)
+	c.Servers[2].Draining, c.Servers[3].Slow = true, true
+	if m, ok := BalanceLeaders(c, func(layout.CopysetID) bool { return false }); ok {
+		t.Errorf("a leader moves to the chunkserver in maintenance: %v", m)
+	}
+}
