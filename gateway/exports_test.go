@@ -149,3 +149,17 @@ func TestExportedGateways(t *testing.T) {
 		}
 	}
 }
+
+// TestExportsAvoidedGateway: a gateway in maintenance stays a path, but is not preferred for any target.
+func TestExportsAvoidedGateway(t *testing.T) {
+	e, err := newExports(&metav1.Exports{
+		Gateways: []*metav1.Gateway{{Id: 1, Tpgt: 1, Up: true}, {Id: 2, Tpgt: 2, Up: true, Avoided: true}},
+		Targets:  []*metav1.Target{{Iqn: "iqn.2026-11.dev:a"}},
+	}, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := e.targets.Targets[0].Elsewhere; !slices.Equal(got, []uint64{2}) || !e.targets.Gateways[1].Up {
+		t.Errorf("elsewhere %v, gateways %+v", got, e.targets.Gateways)
+	}
+}

@@ -174,7 +174,7 @@ func TestOperatorCannotCancelRemoval(t *testing.T) {
 	w := newRack(t, 4)
 	m, caller := w.machines[0], (&world{t: t}).callerOf(trusttest.Closed(t).Machine(t, trust.Gateway))
 	cancelAs := func(rank trust.Rank) error {
-		token, _, err := w.term().Credentials.Users.Create(w.ctx, fmt.Sprint(rank, w.now.Unix()), rank, time.Hour, false)
+		token, _, err := w.term().Credentials.Users.Create(w.ctx, fmt.Sprint(rank, "-", w.now.Unix()), rank, time.Hour, false)
 		w.must(err)
 		ctx := metadata.NewIncomingContext(peer.NewContext(w.ctx, caller), metadata.Pairs("authorization", "Bearer "+token))
 		_, err = w.s.admin.DrainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: m.disk, Cancel: true})

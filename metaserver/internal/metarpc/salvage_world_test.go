@@ -287,6 +287,10 @@ func (w *site) obey(d *siteDisk, o *metav1.Order) {
 		delete(d.replicas, id)
 	case o.GetChange() != nil && r.version == o.GetChange().GetReplaces():
 		w.change(id, r, o.GetChange().GetChanges())
+	case o.GetTransfer() != nil: // the first member leads
+		at := slices.IndexFunc(r.members, func(p *metav1.Peer) bool { return p.GetId() == o.GetTransfer().GetPeer() })
+		r.members, r.term = slices.Concat(r.members[at:], r.members[:at]), r.term+1
+		w.change(id, r, nil)
 	case o.GetSalvage() != nil:
 		w.salvage(d, id, o.GetSalvage())
 	}
