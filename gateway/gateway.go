@@ -11,6 +11,7 @@
 //	gateway.go               startup, export updates, heartbeats, shutdown
 //	exports.go redirect.go   conversion of the metaserver's exports
 //	sessions.go reports.go   reports on sessions, links and traffic
+//	handover.go resume.go    passing the sockets and the state to another build, and taking them over
 //	metrics.go               metrics
 //	isns.go                  registration of the targets with an iSNS server
 package gateway
@@ -21,6 +22,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -55,22 +57,41 @@ type Options struct {
 
 // Gateway is an iSCSI gateway.
 type Gateway struct {
-	cfg      Config
-	opts     Options
-	log      *zap.Logger
-	router   *chunkclient.Router
-	volumes  *volumes.Volumes
-	registry *target.Registry
-	portal   atomic.Pointer[portal.Portal]
+	cfg  Config
+	opts Options
+	log  *zap.Logger
+
+	// These are set by assemble, before portal.
+	meta         *metaclient.Client
+	registration *metav1.RegisterGatewayReply
+	router       *chunkclient.Router
+	volumes      *volumes.Volumes
+	registry     *target.Registry
+
+	portal atomic.Pointer[portal.Portal]
 	// id is assigned by the metaserver.
 	id atomic.Uint64
 	// applied is the revision of the exports in use. exportsApplied is signaled when it changes.
 	applied        atomic.Int64
 	exportsApplied chan struct{}
-	// moved holds the redirect address of each target, by name. Only watch uses it.
+	// moved holds the redirect address of each target, by name. mu guards it.
 	moved map[string]string
 	// isns registers the exports with an iSNS server. It is nil if registration is off.
 	isns *registrar
+	// history is the latest known position in the metadata history, and level the cluster's feature level or 0.
+	history atomic.Pointer[[]byte]
+	level   atomic.Uint32
+	// restored holds the predecessor's backends from Resume until Run.
+	restored *volumes.Restored
+	// handing is held during a handover and during the shutdown.
+	handing sync.Mutex
+
+	// mu is held while exports or a space report are applied, and while the state is passed to a successor.
+	mu struct {
+		sync.Mutex
+		exports  *metav1.Exports // those in use; read-only
+		salvaged salvages
+	}
 }
 
 const (
@@ -95,6 +116,7 @@ func New(cfg Config, o Options) (*Gateway, error) {
 		return nil, err
 	}
 	g := &Gateway{cfg: cfg, opts: o, log: o.Log, exportsApplied: make(chan struct{}, 1)}
+	g.history.Store(new([]byte))
 	if g.log == nil {
 		g.log = zap.NewNop()
 	}
@@ -119,53 +141,81 @@ func (g *Gateway) Ready() error {
 
 // Run serves until ctx ends.
 func (g *Gateway) Run(ctx context.Context) error {
-	meta, err := metaclient.Dial(g.cfg.Metaservers, metaclient.Options{Log: g.log, Identity: g.opts.Identity, Stored: true})
-	if err != nil {
+	if g.restored != nil {
+		g.restored.Resume()
+		g.restored = nil
+	} else if err := g.start(ctx); err != nil {
 		return err
 	}
-	defer meta.Close()                                  //nolint:errcheck // nothing is lost
-	if err := portal.Probe(g.cfg.Portals); err != nil { // do not claim a name if listening would fail
-		return err
-	}
-	reg, err := g.register(ctx, meta.Node())
-	if err != nil {
-		return err
-	}
-	g.id.Store(reg.GetId())
-	router := chunkclient.NewRouter(chunkclient.Options{Cluster: reg.GetClusterId(), Identity: g.opts.Identity})
-	g.router = router
-	g.volumes = volumes.New(volumes.Config{
-		Log: g.log, Store: router, Meta: meta.Node(), Gateway: reg.GetId(), Port: uint16(reg.GetRelativePort()), InFlight: g.cfg.InFlight,
-		Unit: func(id layout.VolumeID) *lu.Unit { return g.registry.Unit(uint64(id)) },
-	})
-	defer g.volumes.Wait()
-	defer router.Close()
-	defer g.volumes.Stop()
-	g.registry = target.New(g.volumes, target.Limits{Sessions: sessions, SessionsPerInitiator: sessionsPerInitiator})
-
+	defer g.close()
 	group, gctx := errgroup.WithContext(ctx)
-	if g.cfg.ISNS.Server != "" {
-		g.isns = newRegistrar(g.cfg.ISNS, reg.GetId(), reg.GetClusterId(), g.log)
+	if g.isns != nil {
 		group.Go(func() error { return g.isns.run(gctx) })
 	}
 	group.Go(func() error { return g.volumes.Run(gctx) })
 	first := make(chan struct{})
-	group.Go(func() error { return g.watch(gctx, meta, router, reg.GetClusterId(), first) })
-	group.Go(func() error { return g.heartbeat(gctx, meta, router) })
-	group.Go(func() error { return g.reportSessions(gctx, meta.Node()) })
+	group.Go(func() error { return g.watch(gctx, first) })
+	group.Go(func() error { return g.heartbeat(gctx) })
+	group.Go(func() error { return g.reportSessions(gctx, g.meta.Node()) })
 	group.Go(func() error {
-		select {
-		case <-first:
-		case <-gctx.Done():
-			return gctx.Err()
+		if g.portal.Load() == nil {
+			if err := g.listen(gctx, first); err != nil {
+				return err
+			}
 		}
-		return g.serve(gctx, meta.Node(), reg)
+		return g.serve(gctx)
 	})
-	err = group.Wait()
+	err := group.Wait()
 	if ctx.Err() != nil {
 		return nil
 	}
 	return err
+}
+
+// dial returns a client of the metaservers. It does not wait for them.
+func (g *Gateway) dial() (*metaclient.Client, error) {
+	return metaclient.Dial(g.cfg.Metaservers, metaclient.Options{Log: g.log, Identity: g.opts.Identity, Stored: true})
+}
+
+// start registers the gateway and creates its components.
+func (g *Gateway) start(ctx context.Context) error {
+	if err := portal.Probe(g.cfg.Portals); err != nil { // do not claim a name if listening would fail
+		return err
+	}
+	meta, err := g.dial()
+	if err != nil {
+		return err
+	}
+	reg, err := g.register(ctx, meta.Node())
+	if err != nil {
+		_ = meta.Close() // nothing is lost
+		return err
+	}
+	g.assemble(meta, reg)
+	return nil
+}
+
+// assemble creates the components of a registered gateway. They export nothing yet.
+func (g *Gateway) assemble(meta *metaclient.Client, reg *metav1.RegisterGatewayReply) {
+	g.meta, g.registration = meta, reg
+	g.id.Store(reg.GetId())
+	g.router = chunkclient.NewRouter(chunkclient.Options{Cluster: reg.GetClusterId(), Identity: g.opts.Identity})
+	g.volumes = volumes.New(volumes.Config{
+		Log: g.log, Store: g.router, Meta: meta.Node(), Gateway: reg.GetId(), Port: uint16(reg.GetRelativePort()), InFlight: g.cfg.InFlight,
+		Unit: func(id layout.VolumeID) *lu.Unit { return g.registry.Unit(uint64(id)) },
+	})
+	g.registry = target.New(g.volumes, target.Limits{Sessions: sessions, SessionsPerInitiator: sessionsPerInitiator})
+	if g.cfg.ISNS.Server != "" {
+		g.isns = newRegistrar(g.cfg.ISNS, reg.GetId(), reg.GetClusterId(), g.log)
+	}
+}
+
+// close ends the components that assemble has created.
+func (g *Gateway) close() {
+	g.volumes.Stop()
+	g.router.Close()
+	g.volumes.Wait()
+	_ = g.meta.Close() // nothing is lost
 }
 
 // register registers the gateway, retrying until a metaserver accepts it.
@@ -195,39 +245,22 @@ func (g *Gateway) register(ctx context.Context, node metav1.NodeClient) (*metav1
 	}
 }
 
-// watch applies the initial exports and every later update.
-func (g *Gateway) watch(ctx context.Context, meta *metaclient.Client, router *chunkclient.Router, cluster []byte, first chan<- struct{}) error {
-	var salvaged salvages
-	return meta.WatchExports(ctx, g.id.Load(), func(m *metav1.Exports) error {
+// watch applies the initial exports and every later update. It closes first after the first of them.
+func (g *Gateway) watch(ctx context.Context, first chan<- struct{}) error {
+	cluster := g.registration.GetClusterId()
+	return g.meta.WatchExports(ctx, g.id.Load(), func(m *metav1.Exports) error {
 		if id := m.GetClusterId(); len(id) > 0 && !bytes.Equal(id, cluster) {
 			g.log.Error("a metaserver sent exports of another cluster, keeping the previous exports: check whether etcd has lost the metadata",
 				zap.String("cluster", hex.EncodeToString(cluster)), zap.String("other", hex.EncodeToString(id)))
 			return nil
 		}
-		e, err := newExports(m, g.id.Load())
-		if err != nil {
+		if m.GetRevision() < g.applied.Load() { // older than those of the predecessor
+			return nil
+		}
+		if err := g.apply(ctx, m); err != nil {
 			g.log.Error("invalid exports, keeping the previous ones", zap.Error(err))
 			return nil
 		}
-		router.SetDirectory(e.directory)
-		g.interrupt(&salvaged, m)
-		g.volumes.Update(e.volumes, e.allows)
-		g.volumes.SetLimits(e.limits, e.gatewaysUp)
-		switch err := g.registry.Apply(e.targets); {
-		case errors.Is(err, target.ErrShrink):
-			g.log.Error("cannot apply part of the exports", zap.Error(err))
-		case err != nil:
-			g.log.Error("invalid exports, keeping the previous ones", zap.Error(err))
-			return nil
-		}
-		// Reservations are set after the mappings; see backend.Reservations.
-		g.volumes.CheckResets(ctx, e.targets.Reservations)
-		g.registry.SetReservations(e.targets.Reservations)
-		g.volumes.ExportsApplied(e.targets.Reservations, g.registry.HasNexus)
-		g.log.Debug("exports", zap.Int64("revision", e.revision), zap.Int("targets", len(e.targets.Targets)))
-		g.move(e.targets.Targets)
-		g.isns.set(m)
-		g.applied.Store(e.revision)
 		select {
 		case g.exportsApplied <- struct{}{}:
 		default:
@@ -240,24 +273,58 @@ func (g *Gateway) watch(ctx context.Context, meta *metaclient.Client, router *ch
 	})
 }
 
+// apply passes new exports to all components. It returns an error if they are invalid.
+func (g *Gateway) apply(ctx context.Context, m *metav1.Exports) error {
+	e, err := newExports(m, g.id.Load())
+	if err != nil {
+		return err
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.router.SetDirectory(e.directory)
+	g.interrupt(&g.mu.salvaged, m)
+	g.volumes.Update(e.volumes, e.allows)
+	g.volumes.SetLimits(e.limits, e.gatewaysUp)
+	switch err := g.registry.Apply(e.targets); {
+	case errors.Is(err, target.ErrShrink):
+		g.log.Error("cannot apply part of the exports", zap.Error(err))
+	case err != nil:
+		return err
+	}
+	// Reservations are set after the mappings; see backend.Reservations.
+	g.volumes.CheckResets(ctx, e.targets.Reservations)
+	g.registry.SetReservations(e.targets.Reservations)
+	g.finishExportsLocked(m, e)
+	return nil
+}
+
+// finishExportsLocked is called when the logical units and their sessions have the exports m, which were converted to e.
+func (g *Gateway) finishExportsLocked(m *metav1.Exports, e *exports) {
+	g.volumes.ExportsApplied(e.targets.Reservations, g.registry.HasNexus)
+	g.log.Debug("exports", zap.Int64("revision", e.revision), zap.Int("targets", len(e.targets.Targets)))
+	g.move(e.targets.Targets)
+	g.isns.set(m)
+	g.mu.exports = m
+	g.applied.Store(e.revision)
+}
+
 // heartbeat sends heartbeats to the metaserver. It reports newly applied exports immediately, because administrative
 // commands wait for that.
-func (g *Gateway) heartbeat(ctx context.Context, meta *metaclient.Client, router *chunkclient.Router) error {
-	node := meta.Node()
-	reports := reports{router: router, meters: &g.volumes.Meters, metaservers: meta.Reported, counted: time.Now()}
+func (g *Gateway) heartbeat(ctx context.Context) error {
+	node := g.meta.Node()
+	reports := reports{router: g.router, meters: &g.volumes.Meters, metaservers: g.meta.Reported, counted: time.Now()}
 	tick := time.NewTicker(heartbeatInterval)
 	defer tick.Stop()
 	var asked time.Time
 	var askedFor int64
 	unknown := false
-	var history []byte // the latest known position in the metadata history
 	for {
 		applied := g.applied.Load()
 		askSpace := time.Since(asked) >= spaceEvery || applied != askedFor // hosts read the space statistics of a new volume immediately
 		attempt, cancel := context.WithTimeout(ctx, registerTimeout)
 		reply, err := node.GatewayHeartbeat(attempt, &metav1.GatewayHeartbeatRequest{
 			Id: g.id.Load(), TimeUnixMs: time.Now().UnixMilli(), Sessions: uint32(g.stats().Sessions), Version: g.opts.Version, Level: uint32(level.Newest),
-			ExportsRevision: applied, Space: askSpace, Refusing: g.refusing(), History: history,
+			ExportsRevision: applied, Space: askSpace, Refusing: g.refusing(), History: *g.history.Load(),
 			Refused: g.volumes.Refused(), Links: reports.links(), Traffic: reports.traffic(), NameConflicts: g.nameConflicts(),
 		})
 		cancel()
@@ -267,8 +334,9 @@ func (g *Gateway) heartbeat(ctx context.Context, meta *metaclient.Client, router
 		}
 		unknown = gone
 		if mark := reply.GetHistory(); len(mark) > 0 {
-			history = mark
+			g.history.Store(&mark)
 		}
+		g.level.Store(max(g.level.Load(), reply.GetLevel()))
 		switch {
 		case err != nil:
 			g.log.Debug("heartbeat", zap.Error(err))
@@ -291,6 +359,8 @@ const spaceEvery = 10 * time.Second
 // applySpace applies the metaserver's space report. If a volume has crossed the soft threshold since the previous
 // report, its hosts get unit attention 38/07.
 func (g *Gateway) applySpace(reply []*metav1.VolumeSpace) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	for _, id := range g.volumes.SetSpace(reply) {
 		if u := g.registry.Unit(uint64(id)); u != nil {
 			u.Attention(sense.AttentionSpaceThreshold, nil)
@@ -308,17 +378,32 @@ func (g *Gateway) leave(ctx context.Context, node metav1.NodeClient) {
 	}
 }
 
-// serve listens until ctx ends, then asks the initiators to log out.
-func (g *Gateway) serve(ctx context.Context, node metav1.NodeClient, reg *metav1.RegisterGatewayReply) error {
+func (g *Gateway) portalConfig() portal.Config {
 	cfg := portal.Default()
 	cfg.Addresses = g.cfg.Portals
-	cfg.Port = target.Port{Group: uint16(reg.GetTpgt()), RelativeID: uint16(reg.GetRelativePort())}
-	p, err := portal.New(cfg, g.registry, g.log)
+	cfg.Port = target.Port{Group: uint16(g.registration.GetTpgt()), RelativeID: uint16(g.registration.GetRelativePort())}
+	return cfg
+}
+
+// listen opens the portals when exported is closed.
+func (g *Gateway) listen(ctx context.Context, exported <-chan struct{}) error {
+	select {
+	case <-exported:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	p, err := portal.New(g.portalConfig(), g.registry, g.log)
 	if err != nil {
 		return err
 	}
 	g.portal.Store(p)
-	g.log.Info("gateway is serving", zap.Strings("portals", g.cfg.Portals), zap.Uint32("tpgt", reg.GetTpgt()))
+	return nil
+}
+
+// serve runs the portal until ctx ends, then asks the initiators to log out.
+func (g *Gateway) serve(ctx context.Context) error {
+	p := g.portal.Load()
+	g.log.Info("gateway is serving", zap.Strings("portals", g.cfg.Portals), zap.Uint32("tpgt", g.registration.GetTpgt()))
 	running := make(chan error, 1)
 	go func() { running <- p.Run(context.WithoutCancel(ctx)) }()
 	select {
@@ -326,7 +411,9 @@ func (g *Gateway) serve(ctx context.Context, node metav1.NodeClient, reg *metav1
 		return err
 	case <-ctx.Done():
 	}
-	g.leave(ctx, node)
+	g.handing.Lock() // a handover ends soon after ctx
+	defer g.handing.Unlock()
+	g.leave(ctx, g.meta.Node())
 	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainTimeout)
 	p.Drain(drain)
 	cancel()

@@ -100,18 +100,25 @@ func (bs *backends) open(id layout.VolumeID, initiator string) *volumeBackend {
 		if !ok {
 			return nil
 		}
-		m = &volumeBackend{owner: bs, backendKey: key, sanitize: bs.sanitizer.of(id), meter: bs.Meters.Of(id), refreshing: make(chan struct{}, 1)}
-		m.limiter = bs.limits.of(id)
-		m.mu.access = layout.AccessGeneration(v.Reservations.Access)
-		m.mu.handle = bs.client.Open(v.Placement, initiator, m.mu.access, bs.newProof)
+		access := layout.AccessGeneration(v.Reservations.Access)
+		m = bs.addLocked(key, access, bs.client.Open(v.Placement, initiator, access, bs.newProof))
 		m.mu.handle.Prepare()
-		bs.mu.open[key] = m
 	}
 	if m.place != nil {
 		bs.mu.unused.Remove(m.place)
 		m.place = nil
 	}
 	m.uses++
+	return m
+}
+
+// addLocked adds a backend without a reference to the table.
+func (bs *backends) addLocked(key backendKey, access layout.AccessGeneration, h *volume.Handle) *volumeBackend {
+	id := key.volume
+	m := &volumeBackend{owner: bs, backendKey: key, sanitize: bs.sanitizer.of(id), meter: bs.Meters.Of(id), refreshing: make(chan struct{}, 1)}
+	m.limiter = bs.limits.of(id)
+	m.mu.access, m.mu.handle = access, h
+	bs.mu.open[key] = m
 	return m
 }
 

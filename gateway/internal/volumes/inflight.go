@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 )
 
@@ -12,6 +13,8 @@ type inflightChange struct {
 	of backendKey
 	// ctxErr returns the error of the command's context, which is nil until the command ends.
 	ctxErr func() error
+	// message is the request. It is set before the request is sent.
+	message *metav1.ReserveRequest
 	// waits are called when the change has taken effect or never will.
 	waits []func()
 }
@@ -42,6 +45,26 @@ func (s *inflightChanges) Begin(ctx context.Context, of backendKey) (*inflightCh
 	w := &inflightChange{of: of, ctxErr: ctx.Err}
 	s.all[of][w] = struct{}{}
 	return w, nil
+}
+
+func (s *inflightChanges) setMessage(w *inflightChange, m *metav1.ReserveRequest) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	w.message = m
+}
+
+// messages returns the requests that may have been sent.
+func (s *inflightChanges) messages() (out []*metav1.ReserveRequest) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, changes := range s.all {
+		for w := range changes {
+			if w.message != nil {
+				out = append(out, w.message)
+			}
+		}
+	}
+	return out
 }
 
 // End removes w. Call it when w has taken effect, or never will.

@@ -52,6 +52,8 @@ type reserver struct {
 	sanitizer *sanitizer
 	kick      chan struct{}
 	inflight  inflightChanges
+	// applying is held for reading while a response changes a logical unit, and for writing during a handover.
+	applying sync.RWMutex
 
 	mu struct {
 		sync.Mutex
@@ -230,6 +232,7 @@ func (r *reserver) changeWith(ctx context.Context, id layout.VolumeID, q *reserv
 		return 0, nil, err
 	}
 	m := r.message(id, q)
+	r.inflight.setMessage(w, m)
 	st, now, err := r.send(ctx, m, opts...)
 	if err != nil && ctx.Err() != nil { // the request may be in flight
 		r.withdraw(m, func() { r.inflight.End(w) })
@@ -244,9 +247,13 @@ func (r *reserver) changeWith(ctx context.Context, id layout.VolumeID, q *reserv
 func (r *reserver) withdraw(m *metav1.ReserveRequest, then func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.queueLocked(layout.VolumeID(m.GetVolume()), &queuedRequest{then: then, message: &metav1.ReserveRequest{
+	r.queueLocked(layout.VolumeID(m.GetVolume()), &queuedRequest{then: then, message: withdrawalOf(m)})
+}
+
+func withdrawalOf(m *metav1.ReserveRequest) *metav1.ReserveRequest {
+	return &metav1.ReserveRequest{
 		Gateway: m.GetGateway(), Volume: m.GetVolume(), Nexus: m.GetNexus(), Action: uint32(reservation.Withdraw), Request: m.GetRequest(),
-	}})
+	}
 }
 
 // message builds the message for a request, with a unique id.
@@ -303,6 +310,8 @@ func (r *reserver) apply(ctx context.Context, id layout.VolumeID, now *backend.R
 	r.sanitizer.apply(id, now.State)
 	if u := r.unit(id); u != nil {
 		r.checkReset(ctx, id, u, now)
+		r.applying.RLock()
+		defer r.applying.RUnlock()
 		u.SetReservations(now)
 	}
 }

@@ -12,6 +12,7 @@
 //	sanitize.go sanitize_worker.go      SANITIZE
 //	space.go                            space usage
 //	limits.go                           limits and weights; shares from the metaserver
+//	handover.go handover_message.go     the state for a successor
 package volumes
 
 import (

@@ -19,7 +19,7 @@ import (
 
 // adminServer is a daemon's HTTP endpoint. It serves /metrics, /healthz (the process is running), /readyz (the daemon
 // is serving; otherwise 503 with the reason) and /debug/pprof. In a closed cluster, /debug/pprof is restricted to local
-// callers.
+// callers. A gateway also serves /handover (HandoverStatus).
 type adminServer struct {
 	server   *http.Server
 	listener net.Listener
@@ -33,11 +33,14 @@ func newRegistry() *prometheus.Registry {
 }
 
 func newAdminServer(address string, e env, ready func() error) (*adminServer, error) {
-	l, err := net.Listen("tcp", address)
+	l, err := listenAdmin(address, e.handover)
 	if err != nil {
 		return nil, fmt.Errorf("admin address %s: %w (set admin-listen to another address)", address, err)
 	}
 	mux := http.NewServeMux()
+	if e.handover != nil {
+		mux.Handle("GET /handover", e.handover)
+	}
 	mux.Handle("GET /metrics", promhttp.HandlerFor(e.registry, promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
@@ -58,6 +61,17 @@ func newAdminServer(address string, e env, ready func() error) (*adminServer, er
 		server:   &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second},
 		listener: l,
 	}, nil
+}
+
+// listenAdmin returns the listener of the admin endpoint. If h is not nil, the listener is passed from process to process.
+func listenAdmin(address string, h *handover) (l net.Listener, err error) {
+	if h == nil {
+		return net.Listen("tcp", address)
+	}
+	if h.admin == nil {
+		h.admin, err = net.Listen("tcp", address)
+	}
+	return h.admin, err
 }
 
 // guard rejects remote callers in a closed cluster, because profiles reveal file names and the process's arguments. It

@@ -16,7 +16,7 @@ func (r Role) ConfigOf(args, environ []string, cwd string) (Config, error) {
 	if err := flags.Parse(args); err != nil {
 		return nil, err
 	}
-	if flags.NArg() > 0 || flags.Changed("check-config") {
+	if flags.NArg() > 0 || flags.Changed("check-config") || flags.Changed(checkHandoverFlag) {
 		return nil, fmt.Errorf("%q does not run a daemon", strings.Join(args, " "))
 	}
 	absolute := func(path string) string {

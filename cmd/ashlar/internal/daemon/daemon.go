@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ashlar-storage/ashlar/configs"
+	"github.com/ashlar-storage/ashlar/gateway"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -30,6 +31,8 @@ type env struct {
 	log      *zap.Logger
 	registry *prometheus.Registry
 	identity *trust.Identity
+	// handover is nil unless the daemon is a gateway with a process of its own.
+	handover *handover
 }
 
 // Role is one kind of daemon.
@@ -99,10 +102,16 @@ func (r Role) check(file string, flags *pflag.FlagSet) (cfg Config, warnings []e
 	return cfg, warnings, places.Explain(errors.Join(cfg.Base().validate(), cfg.Validate()))
 }
 
+// invocation holds the flags of a role's command that are not configuration keys.
+type invocation struct {
+	role                              Role
+	file                              string
+	checkConfig, checkHandover, local bool
+}
+
 // Command returns the command that runs a role.
 func Command(r Role) *cobra.Command {
-	var file string
-	var check, local bool
+	in := &invocation{role: r}
 	cmd := &cobra.Command{
 		Use:   r.Name,
 		Short: r.Short,
@@ -112,44 +121,93 @@ The configuration is read from a YAML file. Environment variables (ASHLAR_ and t
 override the file, and flags override both. --check-config prints the effective configuration and exits.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, warnings, err := r.check(file, cmd.Flags())
-			if err != nil || check && len(warnings) > 0 {
-				return errors.Join(append(warnings, err)...)
+			if in.checkConfig || in.checkHandover {
+				return in.check(cmd)
 			}
-			if check {
-				text, err := MarshalConfig(cfg)
-				if err != nil {
-					return err
-				}
-				_, err = cmd.OutOrStdout().Write(text)
-				return err
+			if !r.handsOver() {
+				return in.run(cmd, nil)
 			}
-			log, err := NewLogger(os.Stderr, cfg.Base().LogLevel)
+			h, err := newHandover(cmd.Context())
 			if err != nil {
 				return err
 			}
-			defer log.Sync() //nolint:errcheck // stderr
-			for _, w := range warnings {
-				log.Warn("probable mistake in the configuration", zap.Error(w))
-			}
-			if err := KeepFreedMemory(); err != nil {
-				log.Info("freed memory is returned to the kernel immediately, which costs CPU time: set GODEBUG=madvdontneed=0", zap.Error(err))
-			}
-			cfg.Base().localUntilJoined = local
-			return Run(cmd.Context(), r.Name, cfg, log)
+			return h.guard(cmd.Context(), func() error { return in.run(cmd, h) })
 		},
 	}
-	cmd.Flags().StringVar(&file, "config", "", "configuration `FILE` (YAML)")
-	cmd.Flags().BoolVar(&check, "check-config", false, "print the effective configuration and exit")
-	cmd.Flags().BoolVar(&local, LocalUntilJoinedFlag, false, "refuse connections from other machines until this one has a certificate")
+	cmd.Flags().StringVar(&in.file, "config", "", "configuration `FILE` (YAML)")
+	cmd.Flags().BoolVar(&in.checkConfig, "check-config", false, "print the effective configuration and exit")
+	cmd.Flags().BoolVar(&in.local, LocalUntilJoinedFlag, false, "refuse connections from other machines until this one has a certificate")
 	_ = cmd.Flags().MarkHidden(LocalUntilJoinedFlag) // the flag exists
 	cmd.Flags().String("log-level", "", "`LEVEL`: debug, info, warn or error")
 	cmd.Flags().String("admin-listen", "", "`HOST:PORT` for metrics, health checks and profiles")
+	if r.handsOver() {
+		cmd.Long += `
+
+On SIGHUP the gateway hands over to the binary that is now installed at the path from which it was started, or at the path
+in ` + InstalledBinaryEnv + `. The PID and the connections of hosts stay. If that binary cannot take over, the running one keeps
+serving. The log and /handover at the admin address show the outcome.`
+		cmd.Flags().BoolVar(&in.checkHandover, checkHandoverFlag, false, "print what a running gateway needs to know to hand over to this binary, and exit")
+	}
 	return cmd
 }
 
-// Run creates a daemon and runs it, with its admin endpoint, until ctx is done.
+// handsOver reports whether the role's process hands over on SIGHUP.
+func (r Role) handsOver() bool {
+	_, ok := r.Config().(*GatewayConfig)
+	return ok
+}
+
+// check prints the effective configuration, or the report for a handover.
+func (in *invocation) check(cmd *cobra.Command) error {
+	cfg, warnings, err := in.role.check(in.file, cmd.Flags())
+	if err != nil || in.checkConfig && len(warnings) > 0 {
+		return errors.Join(append(warnings, err)...)
+	}
+	if in.checkHandover {
+		return printCheck(cmd.OutOrStdout(), cfg.(*GatewayConfig))
+	}
+	text, err := MarshalConfig(cfg)
+	if err != nil {
+		return err
+	}
+	_, err = cmd.OutOrStdout().Write(text)
+	return err
+}
+
+// run runs the daemon as this process. h is nil for a role without handover.
+func (in *invocation) run(cmd *cobra.Command, h *handover) (err error) {
+	cfg := h.previousConfig()
+	var warnings []error
+	if cfg == nil {
+		if cfg, warnings, err = in.role.check(in.file, cmd.Flags()); err != nil {
+			return errors.Join(append(warnings, err)...)
+		}
+	}
+	log, err := NewLogger(os.Stderr, cfg.Base().LogLevel)
+	if err != nil {
+		return err
+	}
+	defer log.Sync() //nolint:errcheck // stderr
+	for _, w := range warnings {
+		log.Warn("probable mistake in the configuration", zap.Error(w))
+	}
+	if h == nil || h.inherited == nil { // a successor inherits the setting, and must not lose its inheritance in an exec
+		if err := KeepFreedMemory(); err != nil {
+			log.Info("freed memory is returned to the kernel immediately, which costs CPU time: set GODEBUG=madvdontneed=0", zap.Error(err))
+		}
+	}
+	cfg.Base().localUntilJoined = in.local
+	return run(cmd.Context(), in.role.Name, cfg, log, h)
+}
+
+// Run creates a daemon and runs it, with its admin endpoint, until ctx is done. A gateway does not hand over, because
+// it may share the process with other daemons.
 func Run(ctx context.Context, name string, cfg Config, log *zap.Logger) error {
+	return run(ctx, name, cfg, log, nil)
+}
+
+// run is like Run, with handovers unless h is nil.
+func run(ctx context.Context, name string, cfg Config, log *zap.Logger, h *handover) error {
 	log.Info("starting", zap.String("role", name), zap.String("version", Version), zap.Int("pid", os.Getpid()))
 	if err := relaxMonitor(); err != nil {
 		log.Info("cannot set the timer slack of the runtime's monitor thread, which costs CPU time: grant CAP_SYS_NICE", zap.Error(err))
@@ -161,11 +219,17 @@ func Run(ctx context.Context, name string, cfg Config, log *zap.Logger) error {
 	if cfg.Base().localUntilJoined {
 		identity.LocalUntilJoined()
 	}
-	e := env{log: log, registry: newRegistry(), identity: identity}
+	e := env{log: log, registry: newRegistry(), identity: identity, handover: h}
 	registerTrust(e)
 	d, err := cfg.build(e)
 	if err != nil {
 		return withRole(name, err)
+	}
+	if h != nil {
+		h.register(e.registry)
+		if err := h.start(d.(*gateway.Gateway), cfg.(*GatewayConfig), log); err != nil {
+			return withRole(name, err)
+		}
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	if address := cfg.Base().AdminListen; address != "" {
@@ -174,6 +238,12 @@ func Run(ctx context.Context, name string, cfg Config, log *zap.Logger) error {
 			return fmt.Errorf("%s: %w", name, err)
 		}
 		group.Go(func() error { return admin.Run(ctx) })
+	}
+	if h != nil {
+		group.Go(func() error {
+			h.run(ctx)
+			return nil
+		})
 	}
 	group.Go(func() error { return cfg.member().follow(ctx, identity) })
 	group.Go(func() error {

@@ -8,5 +8,7 @@
 // Each value is parsed from the text as typed: zone 1.10 is not the number 1.1, and 010 is not 8. The origin of each
 // value is recorded, so that a later error can name it.
 //
+// A gateway's process replaces itself with the installed binary on SIGHUP; see handover.go.
+//
 // The settings of the Go runtime and the kernel in tuning.go only save CPU time. A daemon behaves the same without them.
 package daemon

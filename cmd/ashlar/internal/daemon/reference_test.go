@@ -142,6 +142,7 @@ func TestReferenceMetrics(t *testing.T) {
 	g := Gateway.Config().(*GatewayConfig)
 	g.Portals, g.Metaservers = []string{freeport.Address(t)}, []string{meta}
 	gateway := startDaemon(t, g)
+	new(handover).register(gateway)
 	useVolume(t, meta, g.Portals[0])
 	_, standby := startMetaserver()
 
