@@ -79,6 +79,15 @@ func (n *Nexus) Cost(c *Command, hasData bool, r *throttle.Request) Throttling {
 // Operation codes of the commands whose cost depends on their data.
 const opWriteSame10, opUnmap, opWriteSame16 = 0x41, 0x42, 0x93
 
+// Amplifies reports whether a command may access much more data than it transfers, and so may take long.
+func Amplifies(cdb []byte) bool {
+	switch cdb[0] {
+	case opWriteSame10, opWriteSame16, opUnmap, opCopyOut, opSanitize, 0x2F, 0xAF, 0x8F: // ... and VERIFY
+		return true
+	}
+	return false
+}
+
 // transferCost returns the cost of a command that its CDB describes. One that is too long will fail, and costs no
 // bytes.
 func (a *attachment) transferCost(c *Command) (cost throttle.Cost, how Throttling) {

@@ -32,12 +32,19 @@
 //  3. The workers stop. They come last because a backend may be slow to notice a canceled command, and no other step
 //     depends on them.
 //
+// # Handover
+//
+// Freeze (freeze.go) brings the sessions to rest, and a stopper stops each listener, reader and writer where it is.
+// Frozen.State (state.go) then returns the sockets with the bytes that are in no socket and in no engine. Resume
+// (resume.go) builds a portal from that in the next process, or Frozen.Thaw continues in this one.
+// testdata/handover-fields.txt says what happens to each field.
+//
 // # Locks
 //
 // runner.mu is the engine's mutex (see package session). It is held while PDUs are parsed and copied, but never during
 // socket I/O. The engine's effects are fetched under runner.mu and carried out after it is released.
 //
 // The lock order is output.mu, runner.mu, runner.posted, worker.mu. No other lock of this package is taken under
-// runner.mu. The methods of target.Control, except Numbers, take only the last two, because another session may call
-// them with its own mutex held.
+// runner.mu, except that of a stopper, under which none is taken. The methods of target.Control, except Numbers, take
+// only runner.posted and worker.mu, because another session may call them with its own mutex held.
 package portal

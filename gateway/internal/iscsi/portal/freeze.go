@@ -33,8 +33,8 @@ const (
 	// freezeTick is the polling interval of Freeze.
 	freezeTick = time.Millisecond
 	// Slowed sessions get slowFactor times as long as paused ones, or stuckFactor times as long if they make no
-	// progress.
-	slowFactor, stuckFactor = 5, 2
+	// progress. A host whose large transfers make no progress gets a fraction of that time.
+	slowFactor, stuckFactor, silentDivisor = 5, 2, 4
 	// dropWait bounds the wait for dropped sessions to send their last message and get their canceled commands back.
 	dropWait = 100 * time.Millisecond
 )
@@ -124,12 +124,13 @@ func (f *Frozen) finishLogins(ctx context.Context, finish time.Duration) {
 	f.runners = p.runners()
 }
 
-// slow lets the queues in the store drain. A session whose commands are stuck is dropped here, where waiting for it
+// slow lets the queues in the store and the large transfers drain. A session whose commands are stuck is dropped here, where waiting for it
 // pauses no other host.
 func (f *Frozen) slow(ctx context.Context, finish time.Duration) {
 	type progress struct {
-		backlog int
-		at      time.Time
+		backlog  int
+		buffered int64
+		at       time.Time
 	}
 	waiting := map[*runner]progress{}
 	for _, r := range f.runners {
@@ -138,18 +139,20 @@ func (f *Frozen) slow(ctx context.Context, finish time.Duration) {
 	}
 	f.until(ctx, slowFactor*finish, func() bool {
 		for r, last := range waiting {
-			backlog := 0
+			now := progress{at: time.Now()}
 			r.locked("freeze", func() {
 				if !r.engine.Ended() {
-					backlog = r.engine.Backlog()
+					now.backlog, now.buffered = r.engine.Backlog(), r.engine.Buffered()
 				}
 			})
-			switch {
-			case backlog == 0:
+			switch stalled := now.at.Sub(last.at); {
+			case now.backlog == 0 && now.buffered == 0:
 				delete(waiting, r)
-			case backlog != last.backlog:
-				waiting[r] = progress{backlog, time.Now()}
-			case time.Since(last.at) >= stuckFactor*finish:
+			case now.backlog != last.backlog || now.buffered != last.buffered:
+				waiting[r] = now
+			case now.backlog == 0 && stalled >= finish/silentDivisor:
+				delete(waiting, r)
+			case stalled >= stuckFactor*finish:
 				f.drop(r)
 				delete(waiting, r)
 			}

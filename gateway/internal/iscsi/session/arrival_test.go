@@ -1,6 +1,7 @@
 package session
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
@@ -49,7 +50,7 @@ func TestWaitingWriteIsBound(t *testing.T) {
 		"mapped again": func(h *host) { remap(h, h.luns.Mappings()...) },
 	}
 	for waitName, wait := range waits {
-		for name, event := range events {
+		for name, event := range withHandovers(events) {
 			t.Run(waitName+"/"+name, func(t *testing.T) {
 				r := newLimitRig(t)
 				r.limiter.SetLimit(throttle.Limit{}, 1)
@@ -58,7 +59,7 @@ func TestWaitingWriteIsBound(t *testing.T) {
 				event(h)
 				check(h.nexus.Execute(t.Context(), &scsi.Command{CDB: make([]byte, 6)}))
 				resume()
-				if h.receive(); len(h.sent) != 0 || (r.disk.data[0] == 1) != (name == "nothing") {
+				if h.receive(); len(h.sent) != 0 || (r.disk.data[0] == 1) != strings.HasPrefix(name, "nothing") {
 					t.Errorf("written: %v, %d commands without a status", r.disk.data[0] == 1, len(h.sent))
 				}
 			})

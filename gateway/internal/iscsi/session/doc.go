@@ -18,6 +18,7 @@
 //	dataOut      dataout.go     the write data of a command; command.go handles SCSI Command and Data-Out PDUs
 //	memory       memory.go      the session's share of the gateway's buffers
 //	gate         gate.go        holds back commands for the limits of volumes, and adapts the window to them
+//	pause        pause.go       holds back commands for a handover; state.go and restore.go carry the session
 //	taskManager  management.go  aborts, resets and their fences
 //	pendingSet   pending.go     responses that wait for fences
 //	sendQueue    sendqueue.go   Data-In, responses and StatSN of a connection; fence.go orders several connections

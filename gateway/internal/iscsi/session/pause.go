@@ -1,6 +1,10 @@
 package session
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi"
+)
 
 // pauseMode determines which tasks may start.
 type pauseMode uint8
@@ -66,6 +70,18 @@ func (s *Session) Backlog() int {
 	return n
 }
 
+// Buffered returns the bytes of large transfers that began before the session was slowed, as far as they exceed those
+// of a slowed session. A handover can carry them, but copying them lengthens the pause.
+func (s *Session) Buffered() int64 {
+	n := int64(-slowBytes)
+	for _, t := range s.tasks.byTag {
+		if !t.admitted && !t.paused {
+			n += t.shared + int64(t.need)
+		}
+	}
+	return max(n, 0)
+}
+
 // Idle reports whether a handover can carry everything that the session is doing.
 func (s *Session) Idle() bool { return s.tasks.running == 0 && s.Backlog() == 0 }
 
@@ -114,7 +130,12 @@ func (p *pause) admit(t *Task) bool {
 }
 
 // slowCost returns the part of slowBytes that t takes.
-func (t *Task) slowCost() int { return int(min(max(t.edtl, slowBytesMin), slowBytes)) }
+func (t *Task) slowCost() int {
+	if scsi.Amplifies(t.cmd.CDB) {
+		return slowBytes
+	}
+	return int(min(max(t.edtl, slowBytesMin), slowBytes))
+}
 
 // release continues the held tasks that may start.
 func (p *pause) release() {

@@ -101,6 +101,7 @@ func TestRandom(t *testing.T) {
 			c := rapid.SampledFrom(p.conns).Draw(rt, "connection")
 			i.step(rt, p, c)
 			throttleStep(rt, p, limiter, &clock)
+			c = i.handoverStep(rt, p, c, see)
 			if rapid.Bool().Draw(rt, "take") {
 				see()
 			}
@@ -120,6 +121,8 @@ func TestRandom(t *testing.T) {
 			}
 		}
 		p.hold = false
+		p.s.Continue()
+		p.settle()
 		p.finish(pdu.ReservedTag)
 		i.drain(rt, p, see)
 		p.over(t)
