@@ -228,7 +228,9 @@ type DaemonStatus struct {
 	// dir is the data directory, or empty.
 	Dir string `protobuf:"bytes,8,opt,name=dir,proto3" json:"dir,omitempty"`
 	// version is the version of the daemon's process or, if it has none, of its next one.
-	Version       string `protobuf:"bytes,200,opt,name=version,proto3" json:"version,omitempty"`
+	Version string `protobuf:"bytes,200,opt,name=version,proto3" json:"version,omitempty"`
+	// handover is the last handover of a gateway's process, or unset.
+	Handover      *GatewayHandover `protobuf:"bytes,201,opt,name=handover,proto3" json:"handover,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -324,6 +326,13 @@ func (x *DaemonStatus) GetVersion() string {
 		return x.Version
 	}
 	return ""
+}
+
+func (x *DaemonStatus) GetHandover() *GatewayHandover {
+	if x != nil {
+		return x.Handover
+	}
+	return nil
 }
 
 // MachineDaemon is a daemon of a machine, as the active metaserver sees it.
@@ -733,7 +742,7 @@ const file_api_meta_v1_machine_proto_rawDesc = "" +
 	"\x03run\x18\xca\x01 \x01(\tR\x03run\"_\n" +
 	"\x12ReportMachineReply\x12\x14\n" +
 	"\x05leave\x18\x01 \x01(\bR\x05leave\x123\n" +
-	"\x05order\x18\xc8\x01 \x01(\v2\x1c.ashlar.meta.v1.MachineOrderR\x05order\"\xe9\x01\n" +
+	"\x05order\x18\xc8\x01 \x01(\v2\x1c.ashlar.meta.v1.MachineOrderR\x05order\"\xa7\x02\n" +
 	"\fDaemonStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x14\n" +
@@ -743,7 +752,8 @@ const file_api_meta_v1_machine_proto_rawDesc = "" +
 	"\rsince_unix_ms\x18\x06 \x01(\x03R\vsinceUnixMs\x12\x18\n" +
 	"\aaddress\x18\a \x01(\tR\aaddress\x12\x10\n" +
 	"\x03dir\x18\b \x01(\tR\x03dir\x12\x19\n" +
-	"\aversion\x18\xc8\x01 \x01(\tR\aversion\"\xff\x01\n" +
+	"\aversion\x18\xc8\x01 \x01(\tR\aversion\x12<\n" +
+	"\bhandover\x18\xc9\x01 \x01(\v2\x1f.ashlar.meta.v1.GatewayHandoverR\bhandover\"\xff\x01\n" +
 	"\rMachineDaemon\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -800,7 +810,8 @@ var file_api_meta_v1_machine_proto_goTypes = []any{
 	(*InstalledBinary)(nil),         // 9: ashlar.meta.v1.InstalledBinary
 	(*OrderStatus)(nil),             // 10: ashlar.meta.v1.OrderStatus
 	(*MachineOrder)(nil),            // 11: ashlar.meta.v1.MachineOrder
-	(*DiskLocation)(nil),            // 12: ashlar.meta.v1.DiskLocation
+	(*GatewayHandover)(nil),         // 12: ashlar.meta.v1.GatewayHandover
+	(*DiskLocation)(nil),            // 13: ashlar.meta.v1.DiskLocation
 }
 var file_api_meta_v1_machine_proto_depIdxs = []int32{
 	2,  // 0: ashlar.meta.v1.ReportMachineRequest.daemons:type_name -> ashlar.meta.v1.DaemonStatus
@@ -808,12 +819,13 @@ var file_api_meta_v1_machine_proto_depIdxs = []int32{
 	9,  // 2: ashlar.meta.v1.ReportMachineRequest.installed:type_name -> ashlar.meta.v1.InstalledBinary
 	10, // 3: ashlar.meta.v1.ReportMachineRequest.order:type_name -> ashlar.meta.v1.OrderStatus
 	11, // 4: ashlar.meta.v1.ReportMachineReply.order:type_name -> ashlar.meta.v1.MachineOrder
-	12, // 5: ashlar.meta.v1.MachineDisk.location:type_name -> ashlar.meta.v1.DiskLocation
-	6,  // [6:6] is the sub-list for method output_type
-	6,  // [6:6] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	12, // 5: ashlar.meta.v1.DaemonStatus.handover:type_name -> ashlar.meta.v1.GatewayHandover
+	13, // 6: ashlar.meta.v1.MachineDisk.location:type_name -> ashlar.meta.v1.DiskLocation
+	7,  // [7:7] is the sub-list for method output_type
+	7,  // [7:7] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_machine_proto_init() }

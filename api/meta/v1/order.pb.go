@@ -418,6 +418,78 @@ func (x *InstalledBinary) GetPending() bool {
 	return false
 }
 
+// GatewayHandover is the outcome of a handover, whether an order or an administrator has started it.
+type GatewayHandover struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// attempt counts the handovers of the process, from 1.
+	Attempt uint32 `protobuf:"varint,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	// refusal says why the gateway has kept its build, or is empty.
+	Refusal string `protobuf:"bytes,2,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	// pause_ms and dropped_sessions are as in OrderStatus.
+	PauseMs         uint32 `protobuf:"varint,3,opt,name=pause_ms,json=pauseMs,proto3" json:"pause_ms,omitempty"`
+	DroppedSessions uint32 `protobuf:"varint,4,opt,name=dropped_sessions,json=droppedSessions,proto3" json:"dropped_sessions,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *GatewayHandover) Reset() {
+	*x = GatewayHandover{}
+	mi := &file_api_meta_v1_order_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GatewayHandover) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GatewayHandover) ProtoMessage() {}
+
+func (x *GatewayHandover) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_order_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GatewayHandover.ProtoReflect.Descriptor instead.
+func (*GatewayHandover) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_order_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *GatewayHandover) GetAttempt() uint32 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *GatewayHandover) GetRefusal() string {
+	if x != nil {
+		return x.Refusal
+	}
+	return ""
+}
+
+func (x *GatewayHandover) GetPauseMs() uint32 {
+	if x != nil {
+		return x.PauseMs
+	}
+	return 0
+}
+
+func (x *GatewayHandover) GetDroppedSessions() uint32 {
+	if x != nil {
+		return x.DroppedSessions
+	}
+	return 0
+}
+
 var File_api_meta_v1_order_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_order_proto_rawDesc = "" +
@@ -448,7 +520,12 @@ const file_api_meta_v1_order_proto_rawDesc = "" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x14\n" +
 	"\x05level\x18\x02 \x01(\rR\x05level\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\x18\n" +
-	"\apending\x18\x04 \x01(\bR\apendingB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
+	"\apending\x18\x04 \x01(\bR\apending\"\x8b\x01\n" +
+	"\x0fGatewayHandover\x12\x18\n" +
+	"\aattempt\x18\x01 \x01(\rR\aattempt\x12\x18\n" +
+	"\arefusal\x18\x02 \x01(\tR\arefusal\x12\x19\n" +
+	"\bpause_ms\x18\x03 \x01(\rR\apauseMs\x12)\n" +
+	"\x10dropped_sessions\x18\x04 \x01(\rR\x0fdroppedSessionsB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
 
 var (
 	file_api_meta_v1_order_proto_rawDescOnce sync.Once
@@ -462,13 +539,14 @@ func file_api_meta_v1_order_proto_rawDescGZIP() []byte {
 	return file_api_meta_v1_order_proto_rawDescData
 }
 
-var file_api_meta_v1_order_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_api_meta_v1_order_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_api_meta_v1_order_proto_goTypes = []any{
 	(*MachineOrder)(nil),    // 0: ashlar.meta.v1.MachineOrder
 	(*UpgradeOrder)(nil),    // 1: ashlar.meta.v1.UpgradeOrder
 	(*StopOrder)(nil),       // 2: ashlar.meta.v1.StopOrder
 	(*OrderStatus)(nil),     // 3: ashlar.meta.v1.OrderStatus
 	(*InstalledBinary)(nil), // 4: ashlar.meta.v1.InstalledBinary
+	(*GatewayHandover)(nil), // 5: ashlar.meta.v1.GatewayHandover
 }
 var file_api_meta_v1_order_proto_depIdxs = []int32{
 	1, // 0: ashlar.meta.v1.MachineOrder.upgrade:type_name -> ashlar.meta.v1.UpgradeOrder
@@ -495,7 +573,7 @@ func file_api_meta_v1_order_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_order_proto_rawDesc), len(file_api_meta_v1_order_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -68,3 +68,12 @@ func cleanInstalled(b *metav1.InstalledBinary) *metav1.InstalledBinary {
 		Version: names.Clean(b.GetVersion(), textMax), Level: b.GetLevel(), Error: names.Clean(b.GetError(), errorMax), Pending: b.GetPending(),
 	}
 }
+
+func cleanHandover(h *metav1.GatewayHandover) *metav1.GatewayHandover {
+	if h == nil {
+		return nil
+	}
+	return &metav1.GatewayHandover{
+		Attempt: h.GetAttempt(), Refusal: names.Clean(h.GetRefusal(), errorMax), PauseMs: h.GetPauseMs(), DroppedSessions: h.GetDroppedSessions(),
+	}
+}

@@ -136,6 +136,7 @@ func clean(r *metav1.ReportMachineRequest) *metav1.ReportMachineRequest {
 			Name: names.Clean(d.GetName(), wordMax), Role: names.Clean(d.GetRole(), wordMax), State: names.Clean(d.GetState(), wordMax),
 			Error: names.Clean(d.GetError(), errorMax), Restarts: d.GetRestarts(), SinceUnixMs: d.GetSinceUnixMs(),
 			Address: names.Clean(d.GetAddress(), textMax), Dir: names.Clean(d.GetDir(), textMax), Version: names.Clean(d.GetVersion(), textMax),
+			Handover: cleanHandover(d.GetHandover()),
 		})
 	}
 	return out

@@ -26,7 +26,7 @@ func Command(binary string, env []string, args ...string) *exec.Cmd {
 }
 
 // Parent is the thread that starts all children. The kernel signals a child when the thread that started it exits, so the
-// thread lives until Close. An exec ends all threads but its caller: it keeps the children only if it runs on this one.
+// thread lives until Close.
 type Parent struct{ calls chan func() }
 
 // NewParent starts the thread.
@@ -41,10 +41,15 @@ func NewParent() *Parent {
 	return p
 }
 
-// Start calls start, which must start cmd, on the thread. The child gets the signal orphaned when this process dies. It has
-// its own process group, so that Ctrl-C reaches only this process, which stops the daemons in order.
-func (p *Parent) Start(cmd *exec.Cmd, orphaned syscall.Signal, start func() error) error {
+// Attach makes the child of cmd get the signal orphaned when the thread that starts it exits. It has its own process group,
+// so that Ctrl-C reaches only this process, which stops the daemons in order.
+func Attach(cmd *exec.Cmd, orphaned syscall.Signal) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: orphaned, Setpgid: true}
+}
+
+// Start attaches cmd, and calls start, which must start cmd, on the thread.
+func (p *Parent) Start(cmd *exec.Cmd, orphaned syscall.Signal, start func() error) error {
+	Attach(cmd, orphaned)
 	result := make(chan error)
 	p.calls <- func() { result <- start() }
 	return <-result

@@ -2,10 +2,12 @@ package machine
 
 import (
 	"context"
+	"crypto/rand"
 	"io"
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"syscall"
 	"time"
 
@@ -19,7 +21,7 @@ import (
 // Command returns "ashlar machine run".
 func Command() *cobra.Command {
 	var file string
-	var check bool
+	var check, checkState bool
 	cmd := &cobra.Command{
 		Use:   "run",
 		Short: "Run all daemons of this machine, as the service does",
@@ -31,10 +33,16 @@ concerns. An invalid file is reported and ignored.
 
 A daemon that exits is restarted within 10 seconds, or immediately after SIGHUP.
 SIGTERM stops the gateway first and etcd last. The logs of all daemons go to
-stderr. Started as root, it switches to the user who has run the daemons before.`,
+stderr. Started as root, it switches to the user who has run the daemons before.
+
+A new binary at the same path changes nothing until "ashlar cluster upgrade start"
+or "ashlar machine upgrade". After "ashlar cluster shutdown" it exits with status 0.`,
 		Example: "  ashlar machine run\n  ashlar machine run --check-config --config machine.yaml.new",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if checkState {
+				return checkExec(cmd.InOrStdin(), cmd.OutOrStdout())
+			}
 			if check {
 				return checkConfig(file, cmd.OutOrStdout())
 			}
@@ -47,6 +55,8 @@ stderr. Started as root, it switches to the user who has run the daemons before.
 	}
 	cmd.Flags().StringVar(&file, "config", DefaultFile, "configuration `FILE` (YAML)")
 	cmd.Flags().BoolVar(&check, "check-config", false, "check the configuration, print it with its defaults, and exit")
+	cmd.Flags().BoolVar(&checkState, checkFlag, false, "check the state of a running supervisor on stdin, and print what this binary supports")
+	_ = cmd.Flags().MarkHidden(checkFlag) // the flag exists
 	return cmd
 }
 
@@ -68,35 +78,45 @@ func checkConfig(file string, out io.Writer) error {
 
 // run supervises the daemons of a file until ctx is done.
 func run(ctx context.Context, file string, stopMax time.Duration, stderr io.Writer) error {
-	from := &source{file: file}
-	c, err := from.first()
+	runtime.LockOSThread() // for good: the children die with this thread
+	saved, c, err := inheritedState()
 	if err != nil {
 		return err
 	}
-	if err := becomeOwner(c); err != nil {
-		return err
+	sv := service{source: &source{file: file}, stopMax: stopMax}
+	var tails map[string]savedTail
+	if saved != nil {
+		sv.source.text, sv.installed, sv.runID, tails = saved.Config, &installation{path: saved.Installed}, saved.Run, saved.Logs
+	} else {
+		if c, err = sv.source.first(); err != nil {
+			return err
+		}
+		if err := becomeOwner(c); err != nil {
+			return err
+		}
+		sv.installed, sv.runID = &installation{path: startPath()}, rand.Text()
 	}
 	hangup, broken := make(chan os.Signal, 1), make(chan os.Signal, 1)
 	signal.Notify(hangup, syscall.SIGHUP)
 	signal.Notify(broken, syscall.SIGPIPE) // the daemons keep running if the reader of the log exits
-	queue := newLogQueue(stderr)
-	defer queue.flush()
-	log, err := daemon.NewLogger(queue, "info")
+	sv.logs = newLogs(newLogQueue(stderr), tails)
+	defer sv.logs.queue.flush(flushMax)
+	log, err := daemon.NewLogger(sv.logs.of(SupervisorName), "info")
 	if err != nil {
 		return err
 	}
-	log = log.With(zap.String("daemon", "supervisor"))
-	notify := func(state string) {
+	log = log.With(zap.String("daemon", SupervisorName))
+	sv.log, sv.notify = log, func(state string) {
 		if err := systemd.Notify(state); err != nil {
 			log.Warn("cannot notify systemd", zap.Error(err))
 		}
 	}
 	for c != nil && ctx.Err() == nil {
-		s := &supervisor{source: from, log: log, output: queue, notify: notify, stopMax: stopMax}
-		if err := s.run(ctx, c, hangup); err != nil {
+		s := &supervisor{service: sv}
+		if err := s.run(ctx, c, saved, hangup); err != nil {
 			return err
 		}
-		c = s.successor
+		c, saved = s.successor, nil
 	}
 	log.Info("stopped")
 	return nil

@@ -7,28 +7,35 @@
 // Rules:
 //
 //  1. The daemons start without a metaserver, etcd or another machine, and with a full system disk.
-//  2. A daemon is restarted only if it has exited or its own configuration has changed.
+//  2. A daemon is restarted only if it has exited or its own configuration has changed, or by an upgrade.
 //  3. An invalid file changes nothing. The last valid one stays in use, also after a restart.
 //  4. No chunkserver, gateway or console starts before the machine has a certificate. Until then its metaserver and etcd
 //     refuse other machines. The key "open" lifts this, except for the console.
 //  5. Daemons stop in the order of stopOrder, each within stopMax. None outlives the supervisor.
 //  6. The supervisor never touches a disk's directory, and no daemon waits for the log, because both can hang.
 //  7. One supervisor runs for each directory. The machine of a removed certificate runs no daemons.
+//  8. A new binary changes nothing until an order asks for it. The supervisor re-executes itself only into a binary that
+//     has accepted its state and configuration. That keeps the daemons, their output, the lock and the status socket.
+//  9. An upgrade stops one daemon at a time, and the next only when that one is ready again. It hands the gateway over.
+//  10. An accepted order needs no metaserver. An order to stop never applies to a later start of the supervisor.
 //
 // The supervisor writes only below DIR/run:
 //
 //	NAME.yaml      the generated configuration of a daemon
 //	machine.yaml   the last valid configuration
 //	removed        the id of the machine, once it was removed from the cluster
-//	status         the socket for Status
+//	stop-orders    the ids of the last orders to stop
+//	status         the socket for local commands
 //
 // The files:
 //
 //	config.go load.go validate.go save.go   machine.yaml
 //	plan.go ports.go                        the daemons that a configuration asks for, and their addresses
 //	command.go supervisor.go source.go      "ashlar machine run"; its loop; following the file
-//	process.go output.go                    one daemon; its log and the reason for its exit
+//	process.go output.go tail.go            one daemon; its log and the reason for its exit; its recent log
+//	order.go upgrade.go                     orders, and the one to stop; the one to upgrade
+//	installed.go exec.go                    the installed binary; re-executing into it
 //	report.go etcd.go                       the connection to the cluster; the member of the built-in etcd
 //	adopt.go user.go                        the configuration for daemons that were started by hand; dropping root
-//	status.go                               the state for local commands, and the lock
+//	status.go socket.go                     the state for local commands, and the lock; their requests
 package machine

@@ -25,14 +25,22 @@ import (
 func TestMain(m *testing.M) {
 	dir := os.Getenv("TEST_MACHINE")
 	if dir == "" {
-		os.Exit(m.Run())
+		status := m.Run()
+		removeSecondBuild()
+		os.Exit(status)
 	}
+	becomeSecondBuild(dir)
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	var err error
-	if os.Args[1] == "machine" {
+	switch {
+	case os.Args[1] == "--version":
+		fmt.Println("ashlar version", daemon.Version)
+	case os.Args[len(os.Args)-1] == "--"+checkFlag:
+		err = checkExec(os.Stdin, os.Stdout)
+	case os.Args[1] == "machine":
 		limit, _ := time.ParseDuration(os.Args[2])
 		err = run(ctx, filepath.Join(dir, "machine.yaml"), limit, os.Stderr)
-	} else {
+	default:
 		err = fakeDaemon(ctx, dir, os.Args[1], os.Args[2:])
 	}
 	if stop(); err != nil {
@@ -43,7 +51,8 @@ func TestMain(m *testing.M) {
 }
 
 // fakeDaemon reads its configuration, and appends to the file "events" when it starts and stops. It fails while the file
-// ROLE.fail exists, and does not finish its stop while ROLE.hang exists.
+// ROLE.fail or ROLE.VERSION.fail exists, and does not finish its stop while ROLE.hang exists. It logs numbered lines while
+// ROLE.chatter exists.
 func fakeDaemon(ctx context.Context, dir, role string, args []string) error {
 	address := args[1] // of the console
 	if i := slices.IndexFunc(daemon.Roles, func(r daemon.Role) bool { return r.Name == role }); i >= 0 {
@@ -53,20 +62,27 @@ func fakeDaemon(ctx context.Context, dir, role string, args []string) error {
 		}
 		address = cfg.Base().AdminListen
 	}
-	if text, err := os.ReadFile(filepath.Join(dir, role+".fail")); err == nil {
-		return fmt.Errorf("%s: %s", role, text)
+	for _, name := range []string{role + ".fail", role + "." + daemon.Version + ".fail"} {
+		if text, err := os.ReadFile(filepath.Join(dir, name)); err == nil {
+			return fmt.Errorf("%s: %s", role, text)
+		}
 	}
 	events, err := os.OpenFile(filepath.Join(dir, "events"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o666)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(events, "start %s %d\n", role, os.Getpid())
+	mux := http.NewServeMux()
+	mux.HandleFunc("/readyz", func(http.ResponseWriter, *http.Request) { fmt.Fprintf(events, "ready %s\n", role) })
+	if role != roleGateway || !fakeHandover(dir, events, mux) {
+		fmt.Fprintf(events, "start %s %d\n", role, os.Getpid())
+	}
+	go chatter(filepath.Join(dir, role+".chatter"))
 	fmt.Fprintln(os.Stderr, `{"msg":"hello"}`)
 	l, err := net.Listen("tcp", address)
 	if err != nil {
 		return err
 	}
-	go http.Serve(l, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})) //nolint:errcheck // ends with the process
+	go http.Serve(l, mux) //nolint:errcheck // ends with the process
 	<-ctx.Done()
 	fmt.Fprintf(events, "stop %s\n", role)
 	for ; ; time.Sleep(10 * time.Millisecond) {
@@ -83,6 +99,8 @@ type rig struct {
 	dir string
 	cfg *Config
 	cmd *exec.Cmd
+	// taken is the length of the events that takeEvents has returned.
+	taken int
 }
 
 // newRig returns a stopped machine that has a certificate.
@@ -94,6 +112,7 @@ func newRig(t *testing.T, roles ...string) *rig {
 	if r.cfg.Has(trust.Chunkserver) {
 		r.cfg.Disks = []Disk{{Number: 1, Dir: r.path("d1")}}
 	}
+	r.install(self())
 	t.Cleanup(func() {
 		if r.cmd != nil {
 			_, _ = r.cmd.Process.Kill(), r.cmd.Wait()
@@ -117,7 +136,7 @@ func (r *rig) write(name, text string) { check(r.t, os.WriteFile(r.path(name), [
 func (r *rig) save() { check(r.t, r.cfg.Save(r.path("machine.yaml"))) }
 
 func (r *rig) command(stopMax time.Duration, env ...string) *exec.Cmd {
-	cmd := exec.Command(self(), "machine", stopMax.String())
+	cmd := exec.Command(r.path("ashlar"), "machine", stopMax.String())
 	cmd.Env = append(append(os.Environ(), "TEST_MACHINE="+r.dir, "GOMAXPROCS=1"), env...)
 	return cmd
 }

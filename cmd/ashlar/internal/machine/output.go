@@ -1,14 +1,15 @@
 package machine
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -60,9 +61,9 @@ func (q *logQueue) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// flush waits until the queue is empty, for at most flushMax.
-func (q *logQueue) flush() {
-	for until := time.Now().Add(flushMax); q.queued.Load() > 0 && time.Now().Before(until); {
+// flush waits until the queue is empty, for at most limit.
+func (q *logQueue) flush(limit time.Duration) {
+	for until := time.Now().Add(limit); q.queued.Load() > 0 && time.Now().Before(until); {
 		time.Sleep(time.Millisecond)
 	}
 }
@@ -73,36 +74,99 @@ func textLine(level, name, text string) []byte {
 	return fmt.Appendf(nil, `{"daemon":%q,"level":%q,"ts":%q,"msg":%s}`+"\n", name, level, time.Now().Format("2006-01-02T15:04:05.000Z0700"), msg)
 }
 
-// forward copies the output of a daemon to the log, one JSON object per line, each with the daemon's name. It returns the error
-// or panic that the daemon printed, if any.
-func forward(name string, from io.Reader, log io.Writer) (reason string) {
-	in := bufio.NewReaderSize(from, lineMax)
-	level, continues := "info", false
+// output copies the output of one run of a daemon to the log, one JSON object per line, each with the daemon's name.
+type output struct {
+	name string
+	pipe *os.File
+	log  *tail
+	// mu is held while the pipe is read, and while it must not be. It guards lines.
+	mu    sync.Mutex
+	lines lines
+}
+
+// lines is the state of an output between two reads.
+type lines struct {
+	// Partial is the start of a line.
+	Partial []byte `json:"partial"`
+	// Reason is the error or panic that the daemon has printed. Continues means that further lines belong to it.
+	Reason    string `json:"reason"`
+	Continues bool   `json:"continues"`
+	// Failure counts the bytes of text since the first error or panic.
+	Failure int `json:"failure"`
+}
+
+// forward copies until the end of the output. It returns the error or panic that the daemon printed, if any.
+func (o *output) forward() (reason string) {
+	buffer := make([]byte, lineMax)
 	for {
-		line, _, err := in.ReadLine()
-		if err != nil {
+		o.mu.Lock()
+		n, err := o.pipe.Read(buffer)
+		ended := err != nil && !errors.Is(err, os.ErrDeadlineExceeded)
+		o.split(buffer[:n], ended)
+		reason = o.lines.Reason
+		o.mu.Unlock()
+		if ended {
 			return strings.ToValidUTF8(reason[:min(len(reason), reasonMax)], "")
-		}
-		if bytes.HasPrefix(line, []byte(`{"`)) && bytes.HasSuffix(line, []byte("}")) {
-			_, _ = log.Write(fmt.Appendf(nil, `{"daemon":%q,%s`+"\n", name, line[1:]))
-			continue
-		}
-		text := string(line)
-		switch rest, failed := strings.CutPrefix(text, "ashlar: "); {
-		case failed:
-			reason, level, continues = strings.TrimPrefix(rest, strings.Split(name, "-")[0]+": "), "error", true
-		case level == "info" && (strings.HasPrefix(text, "panic: ") || strings.HasPrefix(text, "fatal error: ") || strings.HasPrefix(text, "SIG")):
-			reason, level = "it crashed, and the log has the stack trace: "+text, "error"
-		case continues && len(reason) < reasonMax:
-			reason += "; " + text
-		}
-		if text != "" {
-			_, _ = log.Write(textLine(level, name, text))
 		}
 	}
 }
 
-// exitReason explains why a daemon has exited. printed is the result of forward.
+// pause leaves further output in the pipe until resume is called.
+func (o *output) pause() (resume func()) {
+	_ = o.pipe.SetReadDeadline(time.Now()) // a pipe has deadlines
+	o.mu.Lock()
+	return func() {
+		_ = o.pipe.SetReadDeadline(time.Time{})
+		o.mu.Unlock()
+	}
+}
+
+// split logs the lines that data completes.
+func (o *output) split(data []byte, last bool) {
+	rest := append(o.lines.Partial, data...)
+	for len(rest) > 0 {
+		line, _, whole := bytes.Cut(rest[:min(len(rest), lineMax)], []byte("\n"))
+		if !whole && len(line) < lineMax && !last {
+			break
+		}
+		o.logLine(line)
+		if rest = rest[len(line):]; whole {
+			rest = rest[1:]
+		}
+	}
+	o.lines.Partial = bytes.Clone(rest)
+}
+
+func (o *output) logLine(line []byte) {
+	if bytes.HasPrefix(line, []byte(`{"`)) && bytes.HasSuffix(line, []byte("}")) {
+		_, _ = o.log.Write(fmt.Appendf(nil, `{"daemon":%q,%s`+"\n", o.name, line[1:]))
+		return
+	}
+	l, text, level := &o.lines, string(line), "info"
+	switch rest, failed := strings.CutPrefix(text, "ashlar: "); {
+	case failed:
+		l.Reason, l.Continues = strings.TrimPrefix(rest, strings.Split(o.name, "-")[0]+": "), true
+	case l.Reason == "" && (strings.HasPrefix(text, "panic: ") || strings.HasPrefix(text, "fatal error: ") || strings.HasPrefix(text, "SIG")):
+		l.Reason = "it crashed, and the log has the stack trace: " + text
+	case l.Continues && len(l.Reason) < reasonMax:
+		l.Reason += "; " + text
+	}
+	if text == "" {
+		return
+	}
+	if l.Reason != "" {
+		level = "error"
+	}
+	entry, to := textLine(level, o.name, text), io.Writer(o.log)
+	if l.Reason != "" {
+		if l.Failure += len(entry); l.Failure > tailMax/2 { // the other goroutines must not push the cause out of the tail
+			to = o.log.queue
+		}
+	}
+	_, _ = to.Write(entry)
+}
+
+// exitReason explains why a daemon has exited. printed is the error or panic in its output.
 func exitReason(state *os.ProcessState, printed string) string {
 	if state == nil {
 		return cmp.Or(printed, "it exited")

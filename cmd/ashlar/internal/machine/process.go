@@ -19,6 +19,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/child"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 )
 
 const (
@@ -38,6 +39,11 @@ type process struct {
 	// running is nil between two runs. stopping is when it was asked to stop, or zero.
 	running           *os.Process
 	started, stopping time.Time
+	// output, build, admin and handover belong to running. admin is its address for /readyz.
+	output   *output
+	build    build
+	admin    string
+	handover *metav1.GatewayHandover
 	// next is the earliest time of the next start, and delay the last delay.
 	next  time.Time
 	delay time.Duration
@@ -47,6 +53,8 @@ type process struct {
 	restarts      uint32
 	// exited is the reason for the last unplanned exit, until the daemon is ready again.
 	exited string
+	// awaited means that an upgrade has stopped the daemon while it was ready, and that it has not been ready since.
+	awaited bool
 }
 
 func (p *process) set(state, reason string) (changed bool) {
@@ -60,6 +68,7 @@ func (p *process) set(state, reason string) (changed bool) {
 
 func (p *process) status() *metav1.DaemonStatus {
 	return &metav1.DaemonStatus{
+		Version: cmp.Or(p.build.Version, daemon.Version), Handover: p.handover,
 		Name: p.spec.name, Role: p.spec.role, State: p.state, Error: p.reason, Restarts: p.restarts, SinceUnixMs: p.since.UnixMilli(),
 		Address: cmp.Or(p.spec.advertised, p.spec.ports[0].Address), Dir: p.spec.dir,
 	}
@@ -154,6 +163,9 @@ func (c *Config) checkPorts(s *spec) error {
 func (s *supervisor) spawn(p *process) error {
 	cmd := child.Command(self(), environment(), append([]string{p.spec.role}, p.spec.args...)...)
 	cmd.Args[0], cmd.Dir = "ashlar", "/"
+	if p.spec.role == roleGateway {
+		cmd.Env = append(cmd.Env, daemon.InstalledBinaryEnv+"="+s.installed.path)
+	}
 	if p.spec.text != "" {
 		done, err := s.passConfig(cmd, p.spec)
 		if err != nil {
@@ -161,44 +173,61 @@ func (s *supervisor) spawn(p *process) error {
 		}
 		defer done()
 	}
-	output, w, err := os.Pipe()
+	pipe, w, err := os.Pipe()
 	if err != nil {
 		return err
 	}
 	defer w.Close() //nolint:errcheck // the child has its own descriptor
 	cmd.Stdout, cmd.Stderr = w, w
 	// SIGKILL, because a daemon that hangs would keep its ports from the next supervisor. Daemons survive a crash.
-	if err := s.parent.Start(cmd, syscall.SIGKILL, cmd.Start); err != nil {
-		return errors.Join(err, output.Close())
+	child.Attach(cmd, syscall.SIGKILL)
+	if err := cmd.Start(); err != nil {
+		return errors.Join(err, pipe.Close())
 	}
-	p.running = cmd.Process
-	spec := p.spec
-	ctx, cancel := context.WithCancel(context.Background())
-	go s.awaitReady(ctx, p, cmd.Process, spec) // ends with the process
-	go func() {                                // the loop waits for its event, unless the process is stuck
-		printed := forward(spec.name, output, s.output)
-		_, _ = output.Close(), cmd.Wait() // ProcessState has the result
-		cancel()
-		s.post(func() { s.exited(p, exitReason(cmd.ProcessState, printed)) })
-	}()
+	p.running, p.build, p.admin = cmd.Process, ownBuild(), p.spec.admin
+	p.output = &output{name: p.spec.name, pipe: pipe, log: s.logs.of(p.spec.name)}
+	s.watch(p)
 	return nil
 }
 
-// exited handles the exit of a daemon.
-func (s *supervisor) exited(p *process, reason string) {
-	planned := !p.stopping.IsZero()
-	p.running, p.stopping = nil, time.Time{}
+// watch starts the goroutines that follow one run of a daemon. They end with its process.
+func (s *supervisor) watch(p *process) {
+	run, out := p.running, p.output
+	ctx, cancel := context.WithCancel(context.Background())
+	if p.state != Running {
+		go s.awaitReady(ctx, p, run, p.admin, p.spec)
+	}
+	if p.spec.role == roleGateway {
+		go s.followHandovers(ctx, p, run, p.admin)
+	}
+	go func() { // the loop waits for its event, unless the process is stuck
+		printed := out.forward()
+		// Only the loop reaps the process. So its state, which an exec passes on, never has a PID that is free.
+		for errors.Is(unix.Waitid(unix.P_PID, run.Pid, nil, unix.WEXITED|unix.WNOWAIT, nil), unix.EINTR) {
+		}
+		cancel()
+		s.post(func() { s.exited(p, printed) })
+	}()
+}
+
+// exited handles the exit of a daemon. printed is the error or panic in its output.
+func (s *supervisor) exited(p *process, printed string) {
+	state, _ := p.running.Wait() // exitReason does without
+	_ = p.output.pipe.Close()    // only read from
+	planned, log := !p.stopping.IsZero(), p.output.log
+	p.running, p.stopping, p.output, p.build, p.handover = nil, time.Time{}, nil, build{}, nil
 	if planned {
 		p.set(Starting, "")
 		return
 	}
-	s.failed(p, reason)
+	log.crashed(p.state == Running)
+	s.failed(p, exitReason(state, printed))
 }
 
 // awaitReady probes one run of a daemon until it is ready.
-func (s *supervisor) awaitReady(ctx context.Context, p *process, run *os.Process, spec *spec) {
+func (s *supervisor) awaitReady(ctx context.Context, p *process, run *os.Process, admin string, spec *spec) {
 	for pause := tickEvery / 2; sleep(ctx, pause); pause = min(pause+tickEvery/10, time.Second) {
-		responds, why := probe(ctx, spec)
+		responds, why := probe(ctx, admin, spec)
 		if !responds {
 			continue
 		}
@@ -208,7 +237,7 @@ func (s *supervisor) awaitReady(ctx context.Context, p *process, run *os.Process
 			case why != nil:
 				p.set(Starting, cmp.Or(p.exited, strings.TrimPrefix(why.Error(), spec.role+": ")))
 			default:
-				p.exited = ""
+				p.exited, p.awaited = "", false
 				p.set(Running, "")
 				s.log.Info("a daemon is ready", zap.String("name", spec.name))
 			}
@@ -220,9 +249,9 @@ func (s *supervisor) awaitReady(ctx context.Context, p *process, run *os.Process
 }
 
 // probe asks a daemon whether it is ready. One without an admin address is ready when it listens.
-func probe(ctx context.Context, s *spec) (responds bool, why error) {
-	if s.admin != "" {
-		return child.Ready(ctx, s.admin)
+func probe(ctx context.Context, admin string, s *spec) (responds bool, why error) {
+	if admin != "" {
+		return child.Ready(ctx, admin)
 	}
 	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", s.ports[0].Address)
 	if err != nil {
@@ -235,23 +264,38 @@ func probe(ctx context.Context, s *spec) (responds bool, why error) {
 // passConfig adds --config to a command. If the file cannot be written, the daemon gets a file in memory. The caller calls
 // done after the start.
 func (s *supervisor) passConfig(cmd *exec.Cmd, spec *spec) (done func(), err error) {
-	file := s.cfg.runFile(spec.name + ".yaml")
-	text := "# Generated by ashlar machine run. To change a key, set it under overrides in " + s.source.file + ".\n" + spec.text
-	if err = updateFile(file, []byte(text)); err == nil {
+	file, err := s.writeConfig(spec)
+	if err == nil {
 		cmd.Args = append(cmd.Args, "--config", file)
 		return func() {}, nil
 	}
 	s.log.Warn("cannot write the configuration of a daemon, so it is passed in memory", zap.String("name", spec.name), zap.Error(err))
-	fd, err := unix.MemfdCreate(spec.name+".yaml", unix.MFD_CLOEXEC)
+	f, err := memoryFile(spec.name+".yaml", []byte(spec.text))
 	if err != nil {
-		return nil, os.NewSyscallError("memfd_create", err)
-	}
-	f := os.NewFile(uintptr(fd), spec.name+".yaml")
-	if _, err := f.WriteString(text); err != nil {
-		return nil, errors.Join(err, f.Close())
+		return nil, err
 	}
 	cmd.Args, cmd.ExtraFiles = append(cmd.Args, "--config", "/proc/self/fd/3"), []*os.File{f}
 	return func() { _ = f.Close() }, nil
+}
+
+// writeConfig writes the configuration file of a daemon.
+func (s *supervisor) writeConfig(spec *spec) (file string, err error) {
+	file = s.cfg.runFile(spec.name + ".yaml")
+	text := "# Generated by ashlar machine run. To change a key, set it under overrides in " + s.source.file + ".\n" + spec.text
+	return file, updateFile(file, []byte(text))
+}
+
+// memoryFile returns a file that needs no disk.
+func memoryFile(name string, content []byte) (*os.File, error) {
+	fd, err := unix.MemfdCreate(name, unix.MFD_CLOEXEC)
+	if err != nil {
+		return nil, os.NewSyscallError("memfd_create", err)
+	}
+	f := os.NewFile(uintptr(fd), name)
+	if _, err := f.Write(content); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
 }
 
 // updateFile replaces a file unless it already has the content.
@@ -265,14 +309,10 @@ func updateFile(file string, content []byte) error {
 // self returns a path of the running program. After a package upgrade the usual path has another release, which a daemon must
 // not get just because it has crashed. That path is preferred otherwise, because it gives the process its name.
 func self() string {
-	const running = "/proc/self/exe"
-	path, _ := os.Executable()
-	a, errA := os.Stat(path)
-	b, errB := os.Stat(running)
-	if errA == nil && errB == nil && os.SameFile(a, b) {
+	if path, _ := os.Executable(); isRunning(path) {
 		return path
 	}
-	return running
+	return runningFile
 }
 
 // environment returns the environment of the daemons. It has no variable that would override machine.yaml, select other

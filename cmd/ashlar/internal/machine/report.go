@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -129,22 +131,43 @@ func (s *supervisor) markRemoved(id string) {
 	}
 }
 
-// sendReports reports the machine's state until ctx is done. A removal is left to Follow, which accepts it only over TLS.
+// sendReports reports the machine's state until ctx is done. It accepts orders only over TLS. A removal is left to Follow.
 func (s *supervisor) sendReports(ctx context.Context, cluster metav1.TrustClient) {
 	var warned time.Time
-	for pause := tickEvery; sleep(ctx, pause); pause = reportEvery {
+	for pause := tickEvery; ctx.Err() == nil; pause = reportEvery {
+		select {
+		case <-ctx.Done():
+		case <-s.news:
+		case <-time.After(pause):
+		}
 		state := s.published.Load()
 		if state == nil { // the first daemons are still being started
 			continue
 		}
 		call, cancel := context.WithTimeout(ctx, reportMax)
-		_, err := cluster.ReportMachine(call, state.report)
+		var from peer.Peer
+		reply, err := cluster.ReportMachine(call, state.report, grpc.Peer(&from))
 		cancel()
 		switch {
-		case err == nil || ctx.Err() != nil || status.Code(err) == codes.Unimplemented: // a metaserver of an earlier release
+		case err == nil:
+			s.acknowledged.Store(state.report.GetOrder())
+			if trust.CallerOf(peer.NewContext(ctx, &from)).Secure {
+				s.obey(ctx, reply)
+			}
+		case ctx.Err() != nil || status.Code(err) == codes.Unimplemented: // a metaserver of an earlier release
 		case time.Since(warned) > warnEvery:
 			warned = time.Now()
 			s.log.Warn("cannot report to the active metaserver", zap.String("why", status.Convert(err).Message()))
 		}
+	}
+}
+
+// obey starts what the reply to a report asks for.
+func (s *supervisor) obey(ctx context.Context, reply *metav1.ReportMachineReply) {
+	if o := reply.GetOrder(); o.GetId() != "" {
+		s.postUnless(ctx, func() {
+			s.reported = o.GetId()
+			s.accept(o, false)
+		})
 	}
 }

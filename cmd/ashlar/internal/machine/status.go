@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"net"
 	"os"
 	"time"
@@ -25,7 +26,12 @@ const (
 	Running = "running"
 	// Failed means that the daemon has exited or cannot start. It is retried.
 	Failed = "failed"
+	// Stopped means that the daemon has exited for a shutdown of the cluster.
+	Stopped = "stopped"
 )
+
+// SupervisorName is the name of the supervisor among the daemons.
+const SupervisorName = "supervisor"
 
 // State is the state of a machine's supervisor.
 type State struct {
@@ -38,6 +44,22 @@ type State struct {
 	// Removed means that the machine was removed from the cluster.
 	Removed bool                   `json:"removed"`
 	Daemons []*metav1.DaemonStatus `json:"daemons"`
+	// Version is that of the supervisor. It is empty if that is too old to take requests.
+	Version string `json:"version"`
+	// Installed is nil until the supervisor has examined the file.
+	Installed *metav1.InstalledBinary `json:"installed"`
+	// Orders are the last ones, oldest first.
+	Orders []*metav1.OrderStatus `json:"orders"`
+}
+
+// Order returns the order with the given id, or nil.
+func (s *State) Order(id string) *metav1.OrderStatus {
+	for _, o := range s.Orders {
+		if o.GetId() == id {
+			return o
+		}
+	}
+	return nil
 }
 
 // removedMessage explains why a removed machine runs no daemons.
@@ -70,6 +92,8 @@ func (s *State) Ready() error {
 		switch d.GetState() {
 		case Failed:
 			return fmt.Errorf("%s has failed: %s", d.GetName(), d.GetError())
+		case Stopped:
+			return fmt.Errorf("%s is stopped for a shutdown of the cluster: to start it, run systemctl restart ashlar", d.GetName())
 		case Starting:
 			starting = cmp.Or(starting, fmt.Errorf("%s is starting: %s", d.GetName(), cmp.Or(d.GetError(), "it is not ready yet")))
 		}
@@ -77,11 +101,17 @@ func (s *State) Ready() error {
 	return starting
 }
 
-// statusMax bounds the exchange on the status socket.
-const statusMax = 10 * time.Second
+// statusMax bounds the time of an exchange on the status socket, and responseMax its bytes.
+const (
+	statusMax   = 10 * time.Second
+	responseMax = 16 << 20
+)
 
 // Status asks the supervisor of a configuration for its state. It is not an error if none is running.
-func Status(c *Config) (*State, error) {
+func Status(c *Config) (*State, error) { return exchange(c, nil) }
+
+// exchange reads the state from the socket. If a supervisor is running, it then calls more, unless that is nil.
+func exchange(c *Config, more func(*State, net.Conn, *json.Decoder) error) (*State, error) {
 	var conn net.Conn
 	err := atSocket(c, func(path string) (err error) {
 		conn, err = (&net.Dialer{Timeout: statusMax}).Dial("unix", path)
@@ -97,27 +127,31 @@ func Status(c *Config) (*State, error) {
 	}
 	defer conn.Close()                              //nolint:errcheck // only read from
 	_ = conn.SetDeadline(time.Now().Add(statusMax)) // Decode reports any error again
-	s := &State{}
-	switch err := json.NewDecoder(io.LimitReader(conn, fileMax)).Decode(s); {
+	s, in := &State{}, json.NewDecoder(io.LimitReader(conn, responseMax))
+	switch err := in.Decode(s); {
 	case errors.Is(err, io.EOF) || errors.Is(err, unix.ECONNRESET): // it has just exited
 		return &State{}, nil
 	case err != nil:
 		return nil, fmt.Errorf("ashlar machine run does not respond (%w): restart it", err)
 	}
-	s.PID = peerPID(conn.(*net.UnixConn)) // root sends signals to it, so it must not come from the response
+	s.PID = int(peerOf(conn.(*net.UnixConn)).Pid) // root sends signals to it, so it must not come from the response
+	if more != nil {
+		return s, more(s, conn, in)
+	}
 	return s, nil
 }
 
-// peerPID returns the process that listens at the other end, or 0 if it is not visible.
-func peerPID(conn *net.UnixConn) (pid int) {
+// peerOf returns the process at the other end. Its PID is 0 if it is not visible.
+func peerOf(conn *net.UnixConn) *unix.Ucred {
+	peer := &unix.Ucred{Uid: math.MaxUint32}
 	if raw, err := conn.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { // pid stays 0
-			if peer, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
-				pid = int(peer.Pid)
+		_ = raw.Control(func(fd uintptr) { // peer stays unknown
+			if p, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
+				peer = p
 			}
 		})
 	}
-	return pid
+	return peer
 }
 
 // HasRun reports whether a supervisor has started since the last ForgetRun. Its socket outlasts it.
@@ -149,43 +183,6 @@ func atSocket(c *Config, f func(path string) error) error {
 	return f(fmt.Sprintf("/proc/self/fd/%d/status", dir.Fd()))
 }
 
-// listenStatus creates the status socket. The caller holds the lock.
-func listenStatus(c *Config) (l *net.UnixListener, err error) {
-	if err := makeDir(c.runFile("")); err != nil {
-		return nil, err
-	}
-	err = atSocket(c, func(path string) error {
-		_ = os.Remove(path) // ListenUnix reports what remains
-		l, err = net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
-		return err
-	})
-	if err == nil {
-		l.SetUnlinkOnClose(false) // the path is no longer valid
-	}
-	return l, err
-}
-
-// serveStatus sends the state to each caller until ctx is done. If the disk has no space for the socket, it retries.
-func (s *supervisor) serveStatus(ctx context.Context, c *Config, l *net.UnixListener) {
-	for l == nil {
-		if !sleep(ctx, time.Second) {
-			return
-		}
-		l, _ = listenStatus(c)
-	}
-	context.AfterFunc(ctx, func() { _ = l.Close() })
-	for ctx.Err() == nil {
-		conn, err := l.Accept()
-		if err != nil {
-			sleep(ctx, tickEvery)
-			continue
-		}
-		_ = conn.SetDeadline(time.Now().Add(time.Second))
-		_ = json.NewEncoder(conn).Encode(s.published.Load().state) // the caller reports errors
-		_ = conn.Close()
-	}
-}
-
 // sleep waits for d, and reports whether ctx is still active.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
@@ -197,7 +194,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 }
 
 // lock excludes other supervisors until the result is closed. It locks the directory itself, which needs no space on the disk.
-func lock(c *Config) (io.Closer, error) {
+func lock(c *Config) (*os.File, error) {
 	if err := makeDir(c.Dir); err != nil {
 		return nil, fmt.Errorf("cannot create the directory of the machine (%w): create it for the user of the service", err)
 	}

@@ -9,7 +9,9 @@ import (
 // Root sends signals to State.PID, so the user of the service must not be able to choose it.
 func TestStatusTakesPIDFromKernel(t *testing.T) {
 	c := &Config{Dir: t.TempDir()}
-	l, err := listenStatus(c)
+	var socket statusSocket
+	err := socket.listen(c)
+	l := socket.listener.Load()
 	check(t, err)
 	defer l.Close()
 	go func() {

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"os"
+	"os/signal"
 	"slices"
 	"strings"
 	"sync"
@@ -15,23 +15,31 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/child"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine/internal/reexec"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // tickEvery is the interval at which the supervisor compares the running daemons with the wanted ones.
 const tickEvery = 100 * time.Millisecond
 
-// supervisor runs the daemons of a machine. Its loop owns all fields but published. Other goroutines use post.
-type supervisor struct {
-	source *source
-	log    *zap.Logger
-	// output takes the log lines of the daemons.
-	output io.Writer
+// service is what a supervisor and its successors share.
+type service struct {
+	source    *source
+	installed *installation
+	log       *zap.Logger
+	logs      *logs
 	// notify sends a state to systemd.
 	notify  func(state string)
 	stopMax time.Duration
+	// runID is as in the report.
+	runID string
+}
+
+// supervisor runs the daemons of a machine. Its loop owns all fields that are not atomic. Other goroutines use post. The loop
+// is locked to one thread, which starts all children: see package reexec.
+type supervisor struct {
+	service
 
 	cfg *Config
 	// version belongs to cfg, and applied to the last configuration whose obsolete daemons have stopped.
@@ -40,12 +48,28 @@ type supervisor struct {
 	// successor is a configuration with other directories. It needs a new supervisor.
 	successor *Config
 
-	parent *child.Parent
+	// locked is the directory whose lock excludes other supervisors.
+	locked *os.File
+	socket statusSocket
 	// processes are in start order, followed by those that are no longer wanted.
 	processes []*process
 	events    chan func()
-	// done is closed when the loop has ended.
-	done chan struct{}
+	// ending is set once all daemons are to stop. done is closed when the loop has ended.
+	ending bool
+	done   chan struct{}
+
+	// orders are the last ones, oldest first. reported is the id of the last one from the cluster.
+	orders   []*order
+	reported string
+	// working is closed when the goroutine of the last order has ended, or nil. cancelWork asks it to.
+	working    chan struct{}
+	cancelWork func()
+	// stopped are the roles of the last StopOrder.
+	stopped   []string
+	stoppedAt time.Time
+	// acknowledged is the status of an order in the last report that has arrived. news asks for an early report.
+	acknowledged atomic.Pointer[metav1.OrderStatus]
+	news         chan struct{}
 
 	// identity tells which certificate the machine has. certificateError is why it cannot be read.
 	identity         *trust.Identity
@@ -65,33 +89,36 @@ type snapshot struct {
 	report *metav1.ReportMachineRequest
 }
 
-// run supervises until ctx is done or the directories change, and stops the daemons.
-func (s *supervisor) run(ctx context.Context, c *Config, hangup <-chan os.Signal) error {
-	locked, err := lock(c)
-	if err != nil {
-		return err
+// run supervises until ctx is done, an order stops all daemons or the directories change, and stops the daemons. saved is the
+// state from before an exec, or nil.
+func (s *supervisor) run(ctx context.Context, c *Config, saved *savedState, hangup <-chan os.Signal) (err error) {
+	if saved == nil {
+		if s.locked, err = lock(c); err != nil {
+			return err
+		}
 	}
-	s.parent, s.events, s.done = child.NewParent(), make(chan func()), make(chan struct{})
-	defer s.parent.Close()
+	s.events, s.done, s.news, s.cancelWork = make(chan func()), make(chan struct{}), make(chan struct{}, 1), func() {}
 	s.identity, _ = trust.Open(c.IdentityDir, trust.Gateway, nil) // followCertificate gets the error again
 	removed, _ := os.ReadFile(c.runFile("removed"))
 	s.removedID = string(removed)
-	s.use(c)
-	s.step(false)
+	if s.use(c); saved != nil {
+		s.restore(saved)
+	}
+	s.step()
 
 	// The status and the reports continue while the daemons stop.
 	background, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var wg sync.WaitGroup
-	l, err := listenStatus(c)
-	if err != nil {
+	if err := s.socket.listen(c); err != nil {
 		s.log.Warn("cannot create the status socket yet, so local commands take the service for stopped", zap.Error(err))
 	}
-	wg.Go(func() { s.serveStatus(background, c, l) })
+	wg.Go(func() { s.serveStatus(background, c) })
+	wg.Go(func() { s.installed.follow(background) })
 	s.notify("READY=1")
 	s.loop(ctx, hangup)
 	close(s.done)
 	s.link.close()
-	_ = locked.Close() // first, so that another supervisor can start as soon as Status reports none
+	_ = s.locked.Close() // first, so that another supervisor can start as soon as Status reports none
 	cancel()
 	wg.Wait()
 	return nil
@@ -100,11 +127,14 @@ func (s *supervisor) run(ctx context.Context, c *Config, hangup <-chan os.Signal
 func (s *supervisor) loop(ctx context.Context, hangup <-chan os.Signal) {
 	tick := time.NewTicker(tickEvery)
 	defer tick.Stop()
-	for stop := ctx.Done(); ; {
+	for canceled, stop := ctx.Done(), reexec.Stop(); ; {
 		select {
+		case <-canceled:
+			canceled = nil
+			s.end()
 		case <-stop:
-			stop = nil
-			s.notify("STOPPING=1")
+			signal.Stop(stop) // a second signal ends the process
+			s.end()
 		case <-hangup:
 			for _, p := range s.processes {
 				p.next = time.Time{}
@@ -113,11 +143,19 @@ func (s *supervisor) loop(ctx context.Context, hangup <-chan os.Signal) {
 			event()
 		case <-tick.C:
 		}
-		ending := stop == nil || s.successor != nil
-		s.step(ending)
-		if ending && !slices.ContainsFunc(s.processes, func(p *process) bool { return !s.stuck(p) }) {
+		s.step()
+		if s.ending && !slices.ContainsFunc(s.processes, func(p *process) bool { return !s.stuck(p) }) {
 			return
 		}
+	}
+}
+
+// end makes the supervisor stop the daemons and exit.
+func (s *supervisor) end() {
+	if !s.ending || s.successor != nil {
+		s.ending, s.successor = true, nil
+		s.cancelWork()
+		s.notify("STOPPING=1")
 	}
 }
 
@@ -130,19 +168,20 @@ func (s *supervisor) post(f func()) {
 }
 
 // step brings the daemons closer to what is wanted.
-func (s *supervisor) step(ending bool) {
+func (s *supervisor) step() {
 	var wanted []*spec
-	if !ending {
+	if !s.ending {
 		if c := s.source.changed(); c != nil && (c.Dir != s.cfg.Dir || c.IdentityDir != s.cfg.IdentityDir) {
-			s.successor = c
+			s.successor, s.ending = c, true
+			s.cancelWork()
 		} else if c != nil {
 			s.use(c)
 		}
-		if s.followCertificate(); !s.removed() && s.successor == nil {
+		if s.followCertificate(); !s.removed() && !s.ending {
 			wanted = s.wanted()
 		}
 	}
-	if s.reconcile(wanted) && !ending {
+	if s.reconcile(wanted) && !s.ending {
 		s.applied = s.version
 	}
 	s.publish()
@@ -162,10 +201,10 @@ func (s *supervisor) use(c *Config) {
 
 // wanted returns the daemons that should run. A console has no users to sign in until the cluster has certificates.
 func (s *supervisor) wanted() []*spec {
-	if holder := s.identity.Holder(); s.cfg.Open && !holder.Has(trust.Metaserver) {
-		return slices.DeleteFunc(slices.Clone(s.specs), func(s *spec) bool { return s.role == roleConsole })
-	}
-	return s.specs
+	holder := s.identity.Holder()
+	return slices.DeleteFunc(slices.Clone(s.specs), func(w *spec) bool {
+		return slices.Contains(s.stopped, w.role) || w.role == roleConsole && s.cfg.Open && !holder.Has(trust.Metaserver)
+	})
 }
 
 // reconcile stops the daemons that are not wanted as they are, and starts the others. It reports whether nothing is left to stop.
@@ -207,14 +246,38 @@ func (s *supervisor) reconcile(wanted []*spec) bool {
 	return due == len(stopOrder)
 }
 
-// publish makes the state available to Status, the reports and systemd.
-func (s *supervisor) publish() {
-	state := &State{Running: true, PID: os.Getpid(), Applied: s.applied, ConfigError: s.source.problem(), Removed: s.removed()}
+// state describes the supervisor and its daemons.
+func (s *supervisor) state() *State {
+	state := &State{Running: true, PID: os.Getpid(), Version: daemon.Version, Applied: s.applied, ConfigError: s.source.problem(), Removed: s.removed()}
 	for _, p := range s.processes {
 		state.Daemons = append(state.Daemons, p.status())
 	}
+	for _, w := range s.specs {
+		if slices.Contains(s.stopped, w.role) && state.Daemon(w.name) == nil {
+			state.Daemons = append(state.Daemons, (&process{spec: w, state: Stopped, since: s.stoppedAt}).status())
+		}
+	}
+	for _, o := range s.orders {
+		state.Orders = append(state.Orders, o.status)
+	}
+	if b := s.installed.last.Load(); b != nil {
+		state.Installed = &metav1.InstalledBinary{
+			Version: b.Build.Version, Level: b.Level,
+			Pending: b.Build != ownBuild() || slices.ContainsFunc(s.processes, func(p *process) bool { return p.running != nil && p.build != b.Build }),
+		}
+		if b.err != nil {
+			state.Installed.Error = b.err.Error()
+		}
+	}
+	return state
+}
+
+// publish makes the state available to Status, the reports and systemd.
+func (s *supervisor) publish() {
+	state := s.state()
 	report := &metav1.ReportMachineRequest{
 		Address: s.cfg.Address, Zone: s.cfg.Zone, Version: daemon.Version, Daemons: state.Daemons, ConfigError: state.ConfigError,
+		Run: s.runID, Installed: state.Installed, Order: state.Order(s.reported),
 	}
 	if state.Daemon(roleConsole) != nil {
 		report.ConsoleUrl = s.cfg.ConsoleURL()
@@ -224,7 +287,12 @@ func (s *supervisor) publish() {
 	}
 	before := &State{}
 	if old := s.published.Swap(&snapshot{state, report}); old != nil {
-		before = old.state
+		if before = old.state; old.report.GetOrder() != report.GetOrder() {
+			select {
+			case s.news <- struct{}{}:
+			default:
+			}
+		}
 	}
 	if state.ConfigError != "" && state.ConfigError != before.ConfigError {
 		s.log.Error("the configuration file is invalid, so the previous one stays in use", zap.String("why", state.ConfigError))

@@ -158,7 +158,7 @@ func TestFailuresAreExplainedAndRetried(t *testing.T) {
 func TestDelayDoublesUpToALimit(t *testing.T) {
 	log, err := daemon.NewLogger(io.Discard, "info")
 	check(t, err)
-	s, p := &supervisor{log: log}, &process{spec: &spec{}, started: time.Now()}
+	s, p := &supervisor{service: service{log: log}}, &process{spec: &spec{}, started: time.Now()}
 	var delays []time.Duration
 	for range 8 {
 		s.failed(p, "")
@@ -207,7 +207,18 @@ func TestBlockedLogBlocksNoDaemon(t *testing.T) {
 	defer blocked.Close()
 	q := newLogQueue(w)
 	line := `{"msg":"` + strings.Repeat("x", 60<<10) + "\"}\n"
-	reason := forward("gateway", strings.NewReader(strings.Repeat(line, 2*queueMax/len(line))+"panic: boom\n\ngoroutine 1\n"), q)
+	pipe, daemon, err := os.Pipe()
+	check(t, err)
+	defer pipe.Close()
+	go func() {
+		defer daemon.Close()
+		io.WriteString(daemon, strings.Repeat(line, 2*queueMax/len(line))+"panic: boom\n\n"+strings.Repeat("goroutine 1\n", tailMax/50))
+	}()
+	log := &tail{queue: q}
+	reason := (&output{name: "gateway", pipe: pipe, log: log}).forward()
+	if recent := log.read().Recent; len(recent) > tailMax || recent[0] != '{' || !strings.Contains(string(recent), "panic: boom") {
+		t.Errorf("the tail has %d bytes, and must have whole lines and the panic", len(recent))
+	}
 	if !strings.HasSuffix(reason, "panic: boom") || q.dropped.Load() == 0 || q.queued.Load() > queueMax {
 		t.Errorf("reason %q, %d lines dropped, %d bytes queued", reason, q.dropped.Load(), q.queued.Load())
 	}
