@@ -183,6 +183,10 @@ soak-restore: build ## random operations and metadata restores against a model, 
 soak-capacity: build ## disks that fill, arrive, fail and change zones at random, on E2E_ROUNDS clusters (10) from E2E_SEED on
 	E2E_ROUNDS=$(or $(E2E_ROUNDS),10) $(GO) test -v -count=1 -tags e2e -timeout 0 -run '^TestFaultCapacityModel$$' ./scripts/e2e
 
+.PHONY: soak-handover
+soak-handover: build ## E2E_ROUNDS gateway handovers (100) under verified load from libiscsi, QEMU and Linux, each with one path
+	$(GO) test -v -count=1 -tags e2e -timeout 0 -run '^TestHandoverHosts$$' ./scripts/e2e
+
 .PHONY: sim
 sim: ## the simulations, SIM_COUNT times (20), each with another seed from SIM_SEED on (the clock); RUN=regexp selects
 	$(call find-test,$(TAGS),$(SIM_PKGS))
@@ -243,6 +247,10 @@ bench-clones: build ## measure 100 clones of one image beside a volume of its ow
 .PHONY: bench-rebuild
 bench-rebuild: build ## measure the rebuild of a replaced disk, idle and under load (ARGS: see scripts/bench/rebuild)
 	$(GO) run ./scripts/bench/rebuild $(ARGS)
+
+.PHONY: bench-handover
+bench-handover: build ## measure the pause of a gateway handover: idle, under load and with 1,000 sessions (ARGS: see scripts/bench/handover)
+	$(GO) run ./scripts/bench/handover $(ARGS)
 
 # ---- quality -----------------------------------------------------------------------------------------
 

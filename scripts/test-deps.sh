@@ -10,7 +10,7 @@ declare -A packages=(
   # the race detector, generated code and the repository's checks
   [gcc]=gcc [libc6-dev]=/usr/include/stdlib.h [git]=git [protobuf-compiler]=protoc [prometheus]=promtool
   # initiators and other peers
-  [libiscsi-bin]=iscsi-ls [tgt]=tgtd [sg3-utils]=sg_inq [open-isns-server]=isnsd
+  [libiscsi-bin]=iscsi-ls [libiscsi-dev]=/usr/include/iscsi/iscsi.h [tgt]=tgtd [sg3-utils]=sg_inq [open-isns-server]=isnsd
   [qemu-utils]=qemu-img [qemu-block-extra]='/usr/lib/*/qemu/block-iscsi.so'
   # the VM
   [qemu-system-x86]=qemu-system-x86_64 [seabios]=/usr/share/seabios/bios-256k.bin

@@ -6,6 +6,7 @@
 //	vm_tools_test.go     sg3_utils in the VM
 //	vm_bind_test.go      the commands that "volume bind" prints, in the VM and in QEMU
 //	vm_multipath_test.go dm-multipath over two gateways, in the VM
+//	handover_*_test.go   gateway handovers under libiscsi, QEMU and Linux, and the session state that they carry
 //	fault_*_test.go      killed and hung daemons, network partitions, and full or corrupt disks, under verified load
 //	fault_history_test.go   linearizability of blocks that hosts share through two gateways
 //	fault_trust_test.go, strangers_test.go   closed clusters (mutual TLS and tokens), set up by fleet_test.go
@@ -27,6 +28,8 @@
 //	E2E_PORTAL, E2E_TARGET, E2E_LUN   run them against this logical unit, which is ERASED
 //	E2E_CONFORMANCE     1 runs TestConformance; any other value is a regular expression that selects its tests
 //	E2E_ROUNDS          rounds of TestFaultKillAll (default 4, or 2 with -short); clusters of TestFaultRestoreModel (default 1)
+//	                    handovers of TestHandoverHosts (default 100, or 4 with -short)
+//	E2E_OTHER_BINARY    the second build of TestHandoverHosts (default: this source with another version)
 //	E2E_SEED            first seed of TestFaultRestoreModel and seed of TestFaultNoFalseAlarm (default 1)
 //	E2E_SECONDS         duration of the load phases (each test has its own default)
 //	E2E_QUIET=1         the machine is otherwise idle: TestFaultBackground uses a larger volume and also checks p99

@@ -84,11 +84,30 @@ func (c *console) Write(b []byte) (int, error) {
 	}
 }
 
-// TestVM attaches open-iscsi, makes a file system with files and runs fio with verify. After a restart of the whole
-// cluster the files are still there, and fstrim frees the space of deleted ones.
+// handOverDuring returns a reader of the guest's console. It hands the unit's gateway over, again and again, between two steps of
+// basic.sh. The guest must keep its connection.
+func handOverDuring(t *testing.T, u unit, from, to string) func(line string) {
+	if u.cl == nil {
+		return func(string) {}
+	}
+	g, err := u.cl.Gateway(t.Context(), "gateway-1")
+	must(t, err)
+	var stop func() int
+	return func(line string) {
+		switch {
+		case strings.HasSuffix(line, "] "+from):
+			stop = repeat(t, time.Second, func() (cluster.Handover, error) { return g.HandOver(context.Background()) })
+		case strings.HasSuffix(line, "] "+to):
+			t.Logf("%d handovers", stop())
+		}
+	}
+}
+
+// TestVM attaches open-iscsi, makes a file system with files and runs fio with verify, while the gateway hands over. After a restart
+// of the whole cluster the files are still there, and fstrim frees the space of deleted ones.
 func TestVM(t *testing.T) {
 	u := newUnit(t, "256MiB")
-	out := guest(t, "basic.sh", u.portal, u.target, fmt.Sprint(u.lun))
+	out := guestWith(t, handOverDuring(t, u, "fio", "fsck"), "basic.sh", u.portal, u.target, fmt.Sprint(u.lun))
 	if !strings.Contains(out, "sums") && !strings.Contains(out, "file1: OK") {
 		t.Errorf("no checksums in the output:\n%s", out)
 	}

@@ -332,7 +332,9 @@ func (s *Session) other(r *bufio.Reader, h *bhs, n int) error {
 	case opLogoutRsp:
 		return io.EOF
 	case opAsync:
-		return fmt.Errorf("asynchronous message, event %d", h[36])
+		if event := h[36]; event != 0 { // 0 announces a unit attention; the others are about the session
+			return fmt.Errorf("asynchronous message, event %d", event)
+		}
 	case opReject:
 		return fmt.Errorf("reject, reason 0x%02x", h[2])
 	default:
