@@ -19,8 +19,8 @@ if [ -e "$root/etc/ashlar/enable-on-install" ] && [ -e "$root/etc/ashlar/machine
     echo "ashlar: the service did not start. See: journalctl -u ashlar" >&2
   fi
 elif booted && systemctl --quiet is-active ashlar.service; then
-  echo "ashlar: the daemons were not restarted. To run this version, use \"systemctl restart ashlar\" on one machine at a time,"
-  echo "and wait until \"ashlar cluster status\" is healthy before the next."
+  echo "ashlar: the daemons were not restarted. To run this version, install it on all machines, and then run on one of them:"
+  echo "  ashlar cluster upgrade start"
 elif [ ! -e "$root/etc/ashlar/machine.yaml" ]; then
   echo "ashlar: to create a cluster or join one, run: ashlar setup"
 fi

@@ -2,7 +2,7 @@
 # package.sh STEP - one boot of a machine that runs ashlar from its package, and attaches one of its own volumes. The
 # share has the packages in old/ and new/.
 #   install   install, set up with --format, attach, write; ends with a reboot while the volume is mounted
-#   grow      read, add a device and a directory, upgrade; ends with a power cut
+#   grow      read, add a device and a directory, upgrade without a new login, report, shut down and start; ends with a power cut
 #   missing   boot without the second device
 #   remove    read, mount a disk late, purge, install again, read; then the same with the .tar.gz
 #   adopt     on a new system: adopt daemons that have units of their own
@@ -104,6 +104,59 @@ check_sandbox() {
   journalctl -u ashlar -o cat | not grep -iE 'permission denied|not permitted|read-only file system|not supported by protocol'
 }
 
+# check_upgrade VERSION: the service and the gateway keep their processes, and the host keeps its connection while it writes.
+check_upgrade() {
+  say cluster upgrade
+  kept() {
+    systemctl show --property MainPID,NRestarts,ActiveState ashlar
+    pgrep -f 'ashlar gateway'
+    ss -Htn state established '( dport = :3260 )' | awk '{ print $3, $4 }'
+  }
+  kept | tee /run/kept
+  dmesg --clear
+  { until [ -e /run/upgraded ]; do dd if=/dev/urandom of=/volume/busy bs=4K count=4 oflag=direct conv=notrunc status=none; sleep .2; done; } &
+  ashlar cluster upgrade start --accept-pause # one machine has no redundancy
+  touch /run/upgraded
+  wait $!
+  runs "$1"
+  write after-handover
+  sync
+  kept | diff /run/kept -
+  dmesg | not grep -iE 'connection|session|I/O error'
+  journalctl -b -u ashlar -o cat | grep 'handover done'
+  for pid in $(pids); do [ "/proc/$pid/exe" -ef /usr/bin/ashlar ]; done
+}
+
+# check_report: the sandbox hides nothing from the report, and the report has no secret.
+check_report() {
+  say cluster report
+  mkdir /run/report
+  (cd /run/report && ashlar cluster report -o json | tee /dev/stderr | jq -e '.missing == []' && tar xzf ./*.tar.gz && rm ./*.tar.gz)
+  grep -rl 'handover done' /run/report
+  not grep -rl 'PRIVATE KEY' /run/report
+}
+
+# check_shutdown: systemd does not restart the service after a shutdown, and the cluster starts again.
+check_shutdown() {
+  say cluster shutdown
+  { ashlar cluster shutdown --yes 2>&1 || true; } | tee /dev/stderr | has 'logged in'
+  sed -i '/ \/volume /d' /etc/fstab
+  detach
+  logged_out() { ashlar session list -o json | jq -e 'length == 0'; }
+  await logged_out
+  ashlar cluster shutdown --yes
+  stopped() { [ "$(state)" = inactive ]; }
+  await stopped
+  [ "$(systemctl show --value --property Result ashlar)" = success ]
+  not pgrep -u ashlar
+  systemctl start ashlar
+  await serving 3
+  attach
+  mount "$lun" /volume
+  write after-shutdown
+  detach
+}
+
 step_grow() {
   say after the reboot
   await serving 1
@@ -138,12 +191,10 @@ step_grow() {
   sync
   runs "$old"
 
-  say restart
-  systemctl restart ashlar
-  await runs "$new"
-  write after-restart
-  sed -i '/ \/volume /d' /etc/fstab
-  detach
+  check_upgrade "$new"
+  check_sandbox
+  check_report
+  check_shutdown
 
   say power cut
   sync -f /root
