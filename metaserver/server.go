@@ -267,7 +267,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 			return metabackup.Backup(ctx, store, t.header(), w)
 		},
 	}
-	pub.Addresses, pub.Maintenance = t.newAddresses(), t.maintenance
+	pub.Addresses, pub.Maintenance, pub.Upgrades = t.newAddresses(), t.maintenance, t.upgrades
 	s.setTerm(pub)
 	defer s.setTerm(nil)
 	s.rpc.Begin(pub)
@@ -287,6 +287,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	g.Go(func() error { return pub.Addresses.Run(gctx) })
 	g.Go(func() error { return t.inventory.Run(gctx) })
 	g.Go(func() error { return t.maintenance.Run(gctx, e.End) })
+	g.Go(func() error { return t.upgrades.Run(gctx, s.rpc.UpgradeObserver(gctx, pub)) })
 	g.Go(func() error { return t.etcdMembers.Run(gctx) })
 	g.Go(func() error { return t.expireAudit(gctx, &store.Audit) })
 	g.Go(func() error { return t.updateDirectory(gctx) })

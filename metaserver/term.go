@@ -24,6 +24,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/salvage"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/upgrade"
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -44,6 +45,7 @@ type term struct {
 	credentials *auth.Credentials
 	inventory   *inventory.Inventory
 	maintenance *maintenance.Controller
+	upgrades    *upgrade.Controller
 	etcdMembers *etcdmembers.Controller
 	exports     *metarpc.Exports
 	events      *events.Log
@@ -141,6 +143,12 @@ func (t *term) openMachines(ctx context.Context, store *metastore.Store) (err er
 	t.maintenance, err = maintenance.Open(ctx, maintenance.Options{
 		Store: store, Log: t.s.log, Events: t.events, Topology: t.topology, Credentials: t.credentials, Inventory: t.inventory,
 		Candidates: t.s.election.Candidates, Local: func() string { return t.s.o.Identity.Machine().ID }, Restored: t.history.RecoveryCause() != "",
+	})
+	if err != nil {
+		return err
+	}
+	t.upgrades, err = upgrade.Open(ctx, upgrade.Options{
+		Store: store, Log: t.s.log, Events: t.events, Zones: t.maintenance, Orders: t.inventory, Restored: t.history.RecoveryCause() != "",
 	})
 	return err
 }

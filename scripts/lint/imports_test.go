@@ -213,6 +213,7 @@ var apiImporters = []string{
 	"metaserver/internal/addresses",
 	"metaserver/internal/inventory",
 	"metaserver/internal/monitor",
+	"metaserver/internal/upgrade",
 	"metaserver/internal/topology",
 	"metaserver/internal/snapshots",
 	"cmd/ashlar/...",

@@ -34,6 +34,12 @@ var (
 		Text:   "After its shutdown, the cluster is waiting for {missing}, and does not rebuild their replicas before {until}.",
 		Remedy: "Start them (systemctl start ashlar). If one is lost, stop waiting (ashlar cluster shutdown --cancel), and replace it.",
 	})
+	UpgradeStopped = row(Kind{
+		ID: "upgrade-stopped", Severity: Warning, Title: "A rolling upgrade has stopped",
+		Text: "The upgrade to {version} has stopped. {cause}.",
+		Remedy: "Fix the problem that ashlar cluster upgrade status names, and continue (ashlar cluster upgrade resume). To go back instead, " +
+			"install the previous package on all machines, and run ashlar cluster upgrade start.",
+	})
 	DaemonFailing = row(Kind{
 		ID: "daemon-failing", Severity: Warning, Title: "A daemon keeps failing",
 		Text:   "On machine {machine}, {daemon} keeps failing: {cause}.",

@@ -39,6 +39,8 @@ const (
 	Limits Level = 5
 	// Deltas is the level at which the index of a disk may store single changed blocks instead of whole leaves.
 	Deltas Level = 5
+	// Orders is the level from which metaservers can run a rolling upgrade. The cluster itself may be at a lower one.
+	Orders Level = 5
 	// Newest is the newest level that this release supports. New clusters start at it.
 	Newest = Salvage
 )

@@ -448,8 +448,7 @@ type AdminClient interface {
 	// the order. It changes nothing.
 	PlanUpgrade(ctx context.Context, in *PlanUpgradeRequest, opts ...grpc.CallOption) (*UpgradePlan, error)
 	// StartUpgrade starts a rolling upgrade or downgrade to the installed version, and returns immediately. UpgradeStatus
-	// reports the progress. An upgrade to the same version continues, and a paused or stopped one to another version is
-	// replaced.
+	// reports the progress. An upgrade to the same version continues, and one to another version is replaced.
 	//
 	// Errors: FAILED_PRECONDITION if the plan has obstacles or another version, or has pauses and accept_pause is not
 	// set.
@@ -1577,8 +1576,7 @@ type AdminServer interface {
 	// the order. It changes nothing.
 	PlanUpgrade(context.Context, *PlanUpgradeRequest) (*UpgradePlan, error)
 	// StartUpgrade starts a rolling upgrade or downgrade to the installed version, and returns immediately. UpgradeStatus
-	// reports the progress. An upgrade to the same version continues, and a paused or stopped one to another version is
-	// replaced.
+	// reports the progress. An upgrade to the same version continues, and one to another version is replaced.
 	//
 	// Errors: FAILED_PRECONDITION if the plan has obstacles or another version, or has pauses and accept_pause is not
 	// set.

@@ -106,6 +106,8 @@ func (p *View) daemons(m Metaserver) []*metav1.UpgradeDaemon {
 	return out
 }
 
+const mixedVersionsNote = "The daemons run different versions: see ashlar cluster upgrade status."
+
 // upgradeNotes returns a note during an upgrade. It is not an alarm, because daemons of two releases can run side by
 // side.
 func (p *View) upgradeNotes(m Metaserver) []string {
@@ -113,7 +115,7 @@ func (p *View) upgradeNotes(m Metaserver) []string {
 	case m.Level < level.Newest:
 		return []string{fmt.Sprintf("The cluster is at feature level %d, and this metaserver supports level %d: see ashlar cluster upgrade status.", m.Level, level.Newest)}
 	case mixedBuilds(p.daemons(m)) != "":
-		return []string{"The daemons run different versions: see ashlar cluster upgrade status."}
+		return []string{mixedVersionsNote}
 	}
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 var excludedTables = map[string]bool{
 	"attachment": true, "initiator": true,
 	"directory": true, "statistics": true, "inventory": true, "path": true,
-	"maintenance": true, "shutdown": true, "event": true, "observed": true, "outbox": true,
+	"maintenance": true, "shutdown": true, "upgrade": true, "event": true, "observed": true, "outbox": true,
 	historyTable: true, "election": true, blockedTable: true, "request": true, restoreTable: true,
 }
 

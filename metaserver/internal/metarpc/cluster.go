@@ -30,6 +30,9 @@ func (a *adminServer) ClusterStatus(ctx context.Context, _ *metav1.ClusterStatus
 	clusterview.AddEtcd(out, m.Etcd)
 	clusterview.AddAudit(out, t.Audit.Usage())
 	clusterview.AddChannels(out, t.Notifier.List())
+	if t.Upgrades.Record().Open() {
+		clusterview.AddUpgrade(out, t.Upgrades.Progress(a.s.observer(ctx)))
+	}
 	clusterview.MarkConsequences(out)
 	return out, nil
 }
@@ -54,20 +57,15 @@ func (a *adminServer) ListTasks(ctx context.Context, _ *metav1.ListTasksRequest)
 	return clusterview.Tasks(a.s.view(ctx), termOf(ctx).stats.lastScrubs()), nil
 }
 
-func (a *adminServer) UpgradeStatus(ctx context.Context, _ *metav1.UpgradeStatusRequest) (*metav1.UpgradeStatusReply, error) {
-	return a.s.view(ctx).Upgrade(clusterview.Metaserver{Level: termOf(ctx).Level, Candidates: a.s.o.Candidates()}), nil
-}
-
 // FinishUpgrade raises the feature level and ends the term. The caller retries, and the next term responds at the new
 // level.
 func (a *adminServer) FinishUpgrade(ctx context.Context, _ *metav1.FinishUpgradeRequest) (*metav1.UpgradeStatusReply, error) {
 	r, err := a.UpgradeStatus(ctx, nil)
-	t := termOf(ctx)
 	switch {
-	case err != nil || t.Level >= level.Newest:
-		return r, err
 	case len(r.GetObstacles()) > 0:
 		return nil, apierr.New(apierr.Precondition, "the upgrade cannot be finished yet. %s\n%s", strings.Join(r.GetObstacles(), " "), r.GetNext())
+	case err != nil || termOf(ctx).Level >= level.Newest:
+		return r, err
 	}
 	return nil, a.s.raiseLevel(ctx)
 }
@@ -75,7 +73,8 @@ func (a *adminServer) FinishUpgrade(ctx context.Context, _ *metav1.FinishUpgrade
 // raiseLevel stores the newest feature level and ends the term. It returns the error that makes the caller retry.
 func (s *Server) raiseLevel(ctx context.Context) error {
 	t := termOf(ctx)
-	if err := t.RaiseLevel(ctx, level.Newest); err != nil && !alreadyApplied(ctx, err) {
+	raise := func() error { return t.RaiseLevel(ctx, level.Newest) }
+	if err := t.Upgrades.RaiseLevel(ctx, s.observer(ctx), raise); err != nil && !alreadyApplied(ctx, err) {
 		return err
 	}
 	s.o.Log.Info("feature level raised", zap.Uint32("level", uint32(level.Newest)))

@@ -35,6 +35,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/upgrade"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/recordcopy"
@@ -63,6 +64,8 @@ type Term struct {
 	Inventory *inventory.Inventory
 	// Maintenance holds the planned work on machines.
 	Maintenance *maintenance.Controller
+	// Upgrades runs rolling upgrades.
+	Upgrades *upgrade.Controller
 	// EtcdMembers manages the built-in etcd. It may be nil.
 	EtcdMembers *etcdmembers.Controller
 	Audit       *metastore.Audit

@@ -1,0 +1,125 @@
+package clusterview
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/upgrade"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+)
+
+// UpgradeCluster returns the input of a rolling upgrade, without its Risks. It needs m's Level, Candidates and
+// EtcdMembers.
+func (p *View) UpgradeCluster(m Metaserver, all []*inventory.Machine) *upgrade.Cluster {
+	out := &upgrade.Cluster{Now: p.Cluster.Now, Level: m.Level}
+	supervised, behind := map[[2]string]bool{}, p.replicasBehind()
+	for _, in := range all {
+		state := p.machines().byID[in.ID]
+		if state == nil || !in.Supervised {
+			continue
+		}
+		for _, d := range state.GetKnownDaemons() {
+			supervised[[2]string{d.GetRole(), cmp.Or(d.GetName(), strconv.FormatUint(d.GetChunkserver(), 10))}] = true
+		}
+		if state.GetLeaving() {
+			continue
+		}
+		u := upgradeMachine(in, state)
+		u.Unready = cmp.Or(u.Unready, etcdUnready(m.EtcdMembers, in.ID))
+		if b := behind[in.ID]; b.count > 0 {
+			u.Left += b.count
+			u.Unready = cmp.Or(u.Unready, b.failure, "its replicas are catching up")
+		}
+		out.Machines = append(out.Machines, u)
+	}
+	out.ByHand = slices.DeleteFunc(p.daemons(m), func(d *metav1.UpgradeDaemon) bool {
+		return !d.GetUp() || supervised[[2]string{d.GetKind(), d.GetName()}]
+	})
+	return out
+}
+
+// upgradeMachine describes a machine by its supervisor's report and its daemons.
+func upgradeMachine(in *inventory.Machine, state *metav1.Machine) *upgrade.Machine {
+	u := &upgrade.Machine{
+		ID: in.ID, Name: in.Name, Zone: in.Zone, Maintenance: state.GetMaintenance() != nil, ConfigError: in.ConfigError,
+		Reporting: in.Processes != nil, TakesOrders: in.Run != "", Installed: in.Installed, Order: in.Order, Running: []string{in.Version},
+	}
+	for _, process := range in.Processes {
+		u.Running, u.Restarts = append(u.Running, cmp.Or(process.Version, in.Version)), u.Restarts+process.Restarts
+		if process.Version != in.Installed.GetVersion() {
+			u.Left++
+		}
+	}
+	slices.Sort(u.Running)
+	u.Running = slices.Compact(u.Running)
+	for _, d := range state.GetKnownDaemons() {
+		u.Active = u.Active || d.GetActive()
+		switch managed := d.GetDir() != "" || d.GetRole() != roleChunkserver; {
+		case d.GetFailing() && d.GetState() != stateUp: // one that is up may have been repaired since
+			u.Crashing = cmp.Or(u.Crashing, daemonName(d)+" keeps failing: "+cmp.Or(d.GetError(), "it has exited several times"))
+			fallthrough
+		case d.GetState() != stateUp && managed:
+			u.Unready = cmp.Or(u.Unready, daemonName(d)+" is not up")
+		case d.GetRole() == roleMetaserver && d.GetName() == "": // only a candidate has a name
+			u.Unready = cmp.Or(u.Unready, "its metaserver has not joined the election")
+		}
+	}
+	return u
+}
+
+// etcdUnready returns why the etcd member of a machine is not in service, or "". v is nil for an external etcd.
+func etcdUnready(v *etcdmembers.View, machine string) string {
+	if v != nil && slices.ContainsFunc(v.Members, func(m etcdmembers.Member) bool { return m.Machine == machine && !m.Healthy }) {
+		return "its etcd member is catching up"
+	}
+	return ""
+}
+
+// arrears are the replicas of one machine that have not caught up. failure describes one that reports an error.
+type arrears struct {
+	count   int
+	failure string
+}
+
+// replicasBehind returns the voters that have not caught up with their leaders, by machine id. It omits disks that have
+// failed or were replaced, because their replicas never will.
+func (p *View) replicasBehind() map[string]arrears {
+	out := map[string]arrears{}
+	for _, c := range p.Cluster.Copysets {
+		for _, peer := range c.Record.Peers {
+			s, lags := p.Servers[peer.Chunkserver], p.Cluster.Links.Behind[c.Record.ID]
+			behind := c.Leader == nil || !c.Near(peer.ID) || slices.ContainsFunc(lags, func(l placement.Lag) bool { return l.Chunkserver == s.ID })
+			if !behind || peer.Role != placement.Voter || s.DiskError != "" || s.Successor != 0 {
+				continue
+			}
+			machine := p.MachineOf(peer.Chunkserver).GetId()
+			a := out[machine]
+			if r := c.Reports[peer.Chunkserver]; r != nil && r.Error != "" {
+				a.failure = cmp.Or(a.failure, fmt.Sprintf("the replica of copyset %d on chunkserver %d has failed: %s", c.Record.ID, s.ID, r.Error))
+			}
+			a.count++
+			out[machine] = a
+		}
+	}
+	return out
+}
+
+// AddUpgrade adds a rolling upgrade that is running, paused or stopped to the status.
+func AddUpgrade(out *metav1.ClusterStatusReply, u *metav1.UpgradeProgress) {
+	out.Upgrade = u
+	out.Notes = slices.DeleteFunc(out.Notes, func(note string) bool { return note == mixedVersionsNote })
+	if u.GetState() == upgrade.Stopped {
+		a := alarm.UpgradeStopped.Raise(alarm.With{"version": u.GetVersion(), "cause": sentence(u.GetProblem())})
+		addAlarms(out, []alarm.Alarm{a.WithRemedy(u.GetRemedy())})
+		return
+	}
+	done := len(slices.DeleteFunc(slices.Clone(u.GetMachines()), func(m *metav1.UpgradeMachine) bool { return m.GetState() != upgrade.Done }))
+	out.Notes = append(out.Notes, fmt.Sprintf("The upgrade to %s is %s, with %d of %d machines done: see ashlar cluster upgrade status.",
+		u.GetVersion(), u.GetState(), done, len(u.GetMachines())))
+}

@@ -1,0 +1,98 @@
+package upgrade
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/ashlar-storage/ashlar/storage/level"
+)
+
+// problem is a reason why an upgrade cannot start or continue. text and fix are sentences.
+type problem struct{ text, fix string }
+
+func (p problem) String() string { return p.text + " " + p.fix }
+
+// proceed ends the remedy of a stopped upgrade.
+const proceed = "Then continue (ashlar cluster upgrade resume). To go back instead, install the previous package on all machines, and run " +
+	"ashlar cluster upgrade start."
+
+// phrase returns text without a full stop.
+func phrase(text string) string { return strings.TrimRight(text, ". ") }
+
+func readLog(m *Machine) string {
+	return fmt.Sprintf("Read the log on %s (journalctl -u ashlar), and fix the cause.", m.Name)
+}
+
+func silent(m *Machine) problem {
+	return problem{
+		fmt.Sprintf("Machine %s is not reporting.", m.Name),
+		fmt.Sprintf("Start %s, or the service there (systemctl restart ashlar; journalctl -u ashlar has its log). If it is permanently lost, "+
+			"remove it (ashlar machine remove %[1]s).", m.Name),
+	}
+}
+
+func stuck(m *Machine, at string) problem {
+	return problem{fmt.Sprintf("Machine %s is not back in service: %s.", m.Name, phrase(at)), readLog(m)}
+}
+
+func orderFailed(m *Machine) problem {
+	at := ""
+	if step := m.Order.GetStep(); step != "" {
+		at = " while " + step
+	}
+	return problem{fmt.Sprintf("Machine %s failed%s: %s.", m.Name, at, phrase(m.Order.GetError())), readLog(m)}
+}
+
+func crashing(m *Machine) problem {
+	return problem{fmt.Sprintf("On machine %s, %s.", m.Name, phrase(m.Crashing)), readLog(m) + " A failed disk has to be removed (ashlar machine disk remove)."}
+}
+
+func otherInstalled(m *Machine, version string) problem {
+	return problem{
+		fmt.Sprintf("Machine %s has version %s installed.", m.Name, m.Installed.GetVersion()), fmt.Sprintf("Install version %s there.", version),
+	}
+}
+
+// unsafe is the text of a step that waits because of a risk.
+func unsafe(m *Machine, k Risk) string {
+	return fmt.Sprintf("Waiting until %s can restart. %s", m.Name, k.Text)
+}
+
+func risky(m *Machine, k Risk) problem {
+	p := problem{fmt.Sprintf("Machine %s cannot restart safely. %s", m.Name, k.Text), k.Remedy}
+	if k.Inherent {
+		p.fix = "Accept the pause (ashlar cluster upgrade start --accept-pause), or add redundancy."
+	}
+	return p
+}
+
+// unfit returns what a machine's report says against an upgrade to a version. An empty version matches any.
+func unfit(m *Machine, version string, cluster level.Level) (_ problem, found bool) {
+	switch b := m.Installed; {
+	case m.Reporting && !m.TakesOrders:
+		return problem{
+			fmt.Sprintf("The service on %s is too old for a rolling upgrade.", m.Name),
+			fmt.Sprintf("Install the new package there, check that it may stop (ashlar machine ok-to-stop %s), and restart it (systemctl restart ashlar).", m.Name),
+		}, true
+	case !m.known():
+	case b.GetError() != "":
+		return problem{
+			fmt.Sprintf("Machine %s cannot switch to its installed binary: %s.", m.Name, phrase(b.GetError())), "Install a working package there.",
+		}, true
+	case b.GetLevel() != 0 && level.Level(b.GetLevel()) < cluster:
+		return problem{
+			fmt.Sprintf("Version %s, which is installed on %s, supports feature level %d, but the cluster is at level %d, and cannot go back.",
+				b.GetVersion(), m.Name, b.GetLevel(), cluster),
+			fmt.Sprintf("Install version %s there again before its service restarts.", strings.Join(m.Running, " or ")),
+		}, true
+	case version != "" && b.GetVersion() != version:
+		return otherInstalled(m, version), true
+	case m.ConfigError != "" && !m.settled():
+		return problem{
+			fmt.Sprintf("The configuration of %s is invalid: %s.", m.Name, phrase(m.ConfigError)), "Correct /etc/ashlar/machine.yaml there.",
+		}, true
+	case m.Crashing != "" && m.settled():
+		return crashing(m), true
+	}
+	return problem{}, false
+}
