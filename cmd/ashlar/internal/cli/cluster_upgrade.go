@@ -20,6 +20,8 @@ type upgradeOut struct {
 	Next        string             `json:"next"`
 	Obstacles   []string           `json:"obstacles"`
 	Daemons     []upgradeDaemonOut `json:"daemons"`
+	// Progress is the current or last rolling upgrade.
+	Progress *upgradeProgressOut `json:"progress,omitempty"`
 }
 
 type upgradeDaemonOut struct {
@@ -35,7 +37,7 @@ type upgradeDaemonOut struct {
 func newUpgradeOut(r *metav1.UpgradeStatusReply) upgradeOut {
 	out := upgradeOut{
 		Level: r.GetLevel(), NewestLevel: r.GetNewest(), Finished: r.GetLevel() >= r.GetNewest(), Next: r.GetNext(),
-		Obstacles: orEmpty(r.GetObstacles()), Daemons: []upgradeDaemonOut{},
+		Obstacles: orEmpty(r.GetObstacles()), Daemons: []upgradeDaemonOut{}, Progress: newUpgradeProgressOut(r.GetProgress()),
 	}
 	for _, d := range r.GetDaemons() {
 		out.Daemons = append(out.Daemons, upgradeDaemonOut{d.GetKind(), d.GetName(), d.GetAddress(), d.GetVersion(), d.GetLevel(), d.GetUp()})
@@ -46,10 +48,16 @@ func newUpgradeOut(r *metav1.UpgradeStatusReply) upgradeOut {
 func (o *upgradeOut) table(w io.Writer) {
 	writeField(w, "Cluster", "level "+fmt.Sprint(o.Level))
 	writeField(w, "Release", "level "+fmt.Sprint(o.NewestLevel))
+	if o.Progress != nil {
+		o.Progress.summary(w)
+	}
 	for _, t := range o.Obstacles {
 		writeField(w, "In the way", t)
 	}
 	writeField(w, "Next", o.Next)
+	if o.Progress != nil {
+		writeUpgradeMachines(w, o.Progress.Machines)
+	}
 	writeRow(w)
 	writeRow(w, "DAEMON", "NAME", "ADDRESS", "STATE", "VERSION", "LEVEL")
 	for _, d := range o.Daemons {
@@ -65,11 +73,12 @@ func (o *upgradeOut) table(w io.Writer) {
 }
 
 func clusterUpgrade() *cobra.Command {
-	return newGroup("upgrade", "Monitor and finish a rolling upgrade", upgradeStatus(), upgradeFinish())
+	return newGroup("upgrade", "Run, monitor and finish a rolling upgrade",
+		upgradeStart(), upgradeStatus(), upgradePause(), upgradeResume(), upgradeCancel(), upgradeFinish())
 }
 
 func upgradeStatus() *cobra.Command {
-	return newCommand("status", "Show the daemons' feature levels, any blockers and the next step", cobra.NoArgs,
+	return newCommand("status", "Show the progress, the daemons' versions and feature levels, and the next step", cobra.NoArgs,
 		func(ctx context.Context, s *session, _ []string) error {
 			r, err := s.Admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{})
 			return s.printUpgrade(r, err)
@@ -85,7 +94,8 @@ func upgradeFinish() *cobra.Command {
 	c.Long = c.Short + `.
 
 This raises the cluster's feature level. Afterwards, no daemon can be downgraded
-to the previous release.`
+to the previous release. The command is refused while a rolling upgrade is
+running, paused or stopped.`
 	c.Example = "  ashlar cluster upgrade finish"
 	return c
 }
