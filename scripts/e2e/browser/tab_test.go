@@ -14,8 +14,10 @@ import (
 	"time"
 
 	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/cdproto/input"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
 )
@@ -65,7 +67,9 @@ func newTab(t *testing.T, opt cluster.Options) *tab {
 	must(t, err)
 	t.Cleanup(func() { must(t, cl.Stop()) })
 	ctx, timeout := context.WithTimeout(context.Background(), 10*time.Minute)
-	ctx, end := chromedp.NewExecAllocator(ctx, append(chromedp.DefaultExecAllocatorOptions[:], chromedp.NoSandbox, chromedp.DisableGPU)...)
+	// Without RenderDocument and BackForwardCache, each page reuses the frame of the previous one, which is faster.
+	ctx, end := chromedp.NewExecAllocator(ctx, append(chromedp.DefaultExecAllocatorOptions[:], chromedp.NoSandbox, chromedp.DisableGPU,
+		chromedp.Flag("disable-features", "Translate,RenderDocument,BackForwardCache"))...)
 	ctx, closeTab := chromedp.NewContext(ctx)
 	var wg sync.WaitGroup
 	t.Cleanup(func() { closeTab(); end(); timeout(); wg.Wait() })
@@ -120,7 +124,9 @@ func (b *tab) open(path string, texts ...string) {
 // await waits until an expression is true.
 func (b *tab) await(format string, args ...any) {
 	b.t.Helper()
-	for end := time.Now().Add(patience); b.eval(`document.readyState === "complete" && Boolean(`+format+")", args...) != "true"; time.Sleep(100 * time.Millisecond) {
+	pause := 5 * time.Millisecond
+	for end := time.Now().Add(patience); b.eval(`document.readyState === "complete" && Boolean(`+format+")", args...) != "true"; time.Sleep(pause) {
+		pause = min(2*pause, 100*time.Millisecond)
 		if time.Now().After(end) {
 			b.t.Fatalf("not true: %s\n%s", fmt.Sprintf(format, args...), b.eval(`location.href + "\n" + document.body.innerText`))
 		}
@@ -137,14 +143,27 @@ func (b *tab) see(texts ...string) {
 
 func (b *tab) keys(keys string) { must(b.t, chromedp.Do(b.ctx, chromedp.KeyEvent(keys))) }
 
-// reach presses the tabulator until the focus is on a control of one of the tags whose name begins with a text.
+// reach presses the tabulator until the focus is on a control of one of the tags whose name begins with a text. To save
+// round trips it sends several presses together, and the page ignores those that come after the goal.
 func (b *tab) reach(tags, name string) {
 	b.t.Helper()
-	for range 150 {
-		if b.eval(`((e) => e.matches(%q) && (e.ariaLabel ?? (e.labels?.[0] ?? e).textContent).trim().startsWith(%q))(document.activeElement)`, tags, name) == "true" {
+	const step = `(() => {
+		const reached = (e = document.activeElement) => e.matches(%q) && (e.ariaLabel ?? (e.labels?.[0] ?? e).textContent).trim().startsWith(%q);
+		window.onkeydown = reached() ? null : () => !reached();
+		return reached();
+	})()`
+	for presses, together := 0, 2; presses < 200; presses, together = presses+together, 10 {
+		if b.eval(step, tags, name) == "true" {
 			return
 		}
-		b.keys(kb.Tab)
+		var group errgroup.Group
+		for range together {
+			group.Go(func() error {
+				_, err := chromedp.Call(b.ctx, input.DispatchKeyEvent, *kb.Encode('\t')[0])
+				return err
+			})
+		}
+		must(b.t, group.Wait())
 	}
 	b.t.Fatalf("the keyboard does not reach %q on %s", name, b.eval(`location.href + "\n" + document.body.innerText`))
 }
@@ -190,7 +209,7 @@ func (b *tab) check(name string) {
 		colours string
 	}{{375, "dark"}, {1280, "light"}} {
 		b.look(v.width, v.colours)
-		found := b.eval(`axe.run({preload: false}).then((r) => r.violations.flatMap((v) => v.nodes.map((n) => v.id + " " + n.target + ": " + n.failureSummary)).join("\n"))`)
+		found := b.eval(`axe.run({preload: false, resultTypes: ["violations"]}).then((r) => r.violations.flatMap((v) => v.nodes.map((n) => v.id + " " + n.target + ": " + n.failureSummary)).join("\n"))`)
 		if found != "" {
 			b.t.Errorf("%s, %s:\n%s", name, v.colours, found)
 		}
