@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"os/exec"
 	"regexp"
 	"sync"
 	"syscall"
@@ -65,7 +66,10 @@ func TestConsole(t *testing.T) {
 		{"another site", anotherSite},
 		{"users", users},
 		{"dead machine", deadMachine},
+		{"planned work", plannedWork},
 		{"machines", machines},
+		{"notifications", notifications},
+		{"maintenance", maintenance},
 		{"cluster", clusterFlow},
 		{"no metaserver", noMetaserver},
 	} {
@@ -326,7 +330,15 @@ func TestPicture(t *testing.T) {
 	if file == "" {
 		t.Skip("make picture runs it")
 	}
-	b := newTab(t, cluster.Options{Metaservers: 2, Gateways: 2, Env: []string{"ASHLAR_LOG_BYTES=268435456"}})
+	dir := os.Getenv("E2E_PICTURE_DIR")
+	if dir == "" { // run again in namespaces, so that the picture has neither this machine's name nor a temporary path
+		const script = `hostname demo && mount --bind "$0" /srv && E2E_PICTURE_DIR=/srv/ashlar exec "$1" -test.run '^TestPicture$'`
+		if out, err := exec.CommandContext(t.Context(), "unshare", "-r", "-m", "-u", "sh", "-c", script, t.TempDir(), os.Args[0]).CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		return
+	}
+	b := newTab(t, cluster.Options{Dir: dir, Metaservers: 2, Gateways: 2, Env: []string{"ASHLAR_LOG_BYTES=268435456"}})
 	for i, name := range []string{"db", "mail", "web"} {
 		host := fmt.Sprintf("iqn.2026-12.com.example:%s-1", name)
 		b.admin("volume", "create", name, "--size", "100G")

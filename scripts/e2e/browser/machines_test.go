@@ -2,23 +2,6 @@
 
 package browser
 
-import (
-	"bufio"
-	"context"
-	"os"
-	"os/exec"
-	"strings"
-	"sync/atomic"
-
-	"google.golang.org/grpc"
-	"google.golang.org/protobuf/encoding/protojson"
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/emptypb"
-
-	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/storage/metaclient/metatest"
-)
-
 // machines looks at the one machine of the cluster, and asks for a join command.
 func machines(b *tab) {
 	b.open("/sign-in")
@@ -37,42 +20,9 @@ func machines(b *tab) {
 	b.press("Remove", "Nothing was changed")
 }
 
-// fakeConsole starts a console whose metaserver reports a status, and responds to all other calls with an empty message.
-func (b *tab) fakeConsole(status *atomic.Pointer[metav1.ClusterStatusReply]) (url string) {
-	meta := metatest.Serve(b.t, nil, grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
-		var reply proto.Message = &emptypb.Empty{}
-		switch method, _ := grpc.MethodFromServerStream(s); method {
-		case metav1.Admin_ClusterStatus_FullMethodName:
-			reply = status.Load()
-		case metav1.Admin_ListSessions_FullMethodName:
-			reply = &metav1.ListSessionsReply{LostPaths: status.Load().GetLostPaths()}
-		}
-		if err := s.RecvMsg(&emptypb.Empty{}); err != nil {
-			return err
-		}
-		return s.SendMsg(reply)
-	}))
-	ctx, stop := context.WithCancel(context.Background())
-	console := exec.CommandContext(ctx, binary(b.t), "console", "--listen", "127.0.0.1:0", "--meta", meta, "--identity-dir", "")
-	out, err := console.StdoutPipe()
-	must(b.t, err)
-	must(b.t, console.Start())
-	b.t.Cleanup(func() { stop(); _ = console.Wait() })
-	line, err := bufio.NewReader(out).ReadString('\n')
-	must(b.t, err)
-	// Under another name than the cluster's console, or the browser would send that one's cookie.
-	return strings.NewReplacer("ready ", "", "127.0.0.1", "localhost", "/\n", "").Replace(line)
-}
-
 // deadMachine shows three machines, of which one is down and one has a failing daemon. "ashlar dev" has only one machine.
 func deadMachine(b *tab) {
-	text, err := os.ReadFile("testdata/dead-machine.json")
-	must(b.t, err)
-	var status atomic.Pointer[metav1.ClusterStatusReply]
-	status.Store(&metav1.ClusterStatusReply{})
-	must(b.t, protojson.Unmarshal(text, status.Load()))
-	b.console = b.fakeConsole(&status)
-
+	f := b.fakeCluster("dead-machine.json")
 	b.open("/", "2 problems", "Machines 2 of 3 up", "exchange-01.corp.example.com no path")
 	b.await(`!document.body.innerText.includes("A chunkserver is down")`)
 	b.check("dead-overview")
@@ -92,10 +42,8 @@ func deadMachine(b *tab) {
 	b.press("Remove chunkserver 2", "Its 100 replicas are rebuilt")
 	b.press("Hosts", "no path", "lost: m2")
 
-	status.Store(&metav1.ClusterStatusReply{Access: "open"})
-	b.open("/", "Healthy", "Past problems", "Machine m2 is down")
-	b.press("All past problems", "only the problems that this console has seen")
-	b.check("past")
+	f.load("open.json")
+	b.open("/", "Healthy")
 	b.press("Machines", "This cluster is open")
 	b.check("open-machines")
 }

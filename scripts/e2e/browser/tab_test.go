@@ -62,7 +62,7 @@ func newTab(t *testing.T, opt cluster.Options) *tab {
 	if err != nil {
 		t.Fatalf("run make e2e, which fetches axe-core: %v", err)
 	}
-	opt.Dir, opt.Binary = filepath.Join(t.TempDir(), "data"), binary(t)
+	opt.Dir, opt.Binary = cmp.Or(opt.Dir, filepath.Join(t.TempDir(), "data")), binary(t)
 	cl, err := cluster.Start(t.Context(), opt)
 	must(t, err)
 	t.Cleanup(func() { must(t, cl.Stop()) })

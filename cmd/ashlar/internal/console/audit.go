@@ -37,6 +37,8 @@ var auditActions = map[string]string{
 	"ReplacePeer": "Move replica", "Init": "Create certificate authority", "RotateAuthority": "Rotate certificate authority",
 	"InviteMachine": "Create machine token", "Join": "Join machine", "SetTrust": "Change access settings",
 	"Backup": "Back up metadata", "Restore": "Restore metadata", "ListAudit": "Read audit log",
+	"ShutdownCluster": "Shut down cluster", "CollectFiles": "Collect files for a report", "AddChannel": "Add notification channel",
+	"RemoveChannel": "Remove notification channel", "TestChannel": "Test notification channel",
 }
 
 var wordStart = regexp.MustCompile(`([a-z])([A-Z])`)

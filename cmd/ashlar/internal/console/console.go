@@ -32,6 +32,9 @@ var files embed.FS
 // requestsMax limits concurrent requests, so that browsers cannot overload a metaserver.
 const requestsMax = 32
 
+// watchEvery is the time between two looks at the cluster's certificate authority.
+const watchEvery = 5 * time.Second
+
 // contentSecurityPolicy allows only the console's own scripts and styles, and forbids scripts to turn strings into
 // markup.
 const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; " +
@@ -44,7 +47,7 @@ type Options struct {
 	Metaservers []string
 	// Stored adds the metaservers in the directory of Identity, and follows their changes.
 	Stored bool
-	// Identity is used to fetch statistics, alarms and the cluster's certificate authority, and never for a visitor. It may
+	// Identity is used to fetch statistics and the cluster's certificate authority, and never for a visitor. It may
 	// be nil unless the cluster is closed.
 	Identity *trust.Identity
 	// CertFile and KeyFile enable HTTPS. Without them, a console that does not listen on loopback keeps a self-signed
@@ -62,7 +65,6 @@ type Console struct {
 	keys    *keyPair
 	pages   map[string]*template.Template
 	history statsHistory
-	alarms  alarmHistory
 	slots   chan struct{}
 	// own uses the console's credentials, and open uses none. signed carries visitors' tokens; it is nil until the
 	// cluster's certificate authority is known.
@@ -172,17 +174,11 @@ func (c *Console) sample(ctx context.Context) {
 	}
 }
 
-// watch follows the cluster's alarms and its certificate authority until ctx is done.
+// watch follows the cluster's certificate authority until ctx is done.
 func (c *Console) watch(ctx context.Context) {
 	for {
 		ask, cancel := context.WithTimeout(ctx, 2*pageTimeout)
 		c.followAuthority(ask)
-		switch s, err := c.own.Admin().ClusterStatus(ask, &metav1.ClusterStatusRequest{}); status.Code(err) {
-		case codes.OK:
-			c.alarms.Add(shownAlarms(s), time.Now())
-		case codes.Unavailable, codes.DeadlineExceeded:
-			c.alarms.AddOutage(time.Now())
-		}
 		cancel()
 		select {
 		case <-ctx.Done():
@@ -256,8 +252,17 @@ var allPages = map[string]page{
 	"/target":   {name: "target", show: targetPage, actions: actions{"map": mapVolume, "allow": allowHost, "delete": deleteTarget}},
 	"/remove":   {name: "remove", show: removePage, actions: actions{"remove": remove}},
 	"/machines": {name: "machines", show: machinesPage, actions: actions{"invite": inviteMachine}},
-	"/machine":  {name: "machine", show: machinePage},
-	"/alarms":   {name: "alarms", show: alarmsPage},
+	"/machine": {name: "machine", show: machinePage, actions: actions{
+		"maintenance": startMaintenance, "end-maintenance": endMaintenance, "drain": drainMachine, "cancel-drain": cancelMachineDrain,
+	}},
+	"/upgrade": {name: "upgrade", show: upgradePage, actions: actions{
+		"start": startUpgrade, "pause": pauseUpgrade, "resume": resumeUpgrade, "cancel": cancelUpgrade, "finish": finishUpgrade,
+	}},
+	"/notifications": {name: "notifications", show: notificationsPage, actions: actions{"webhook": addWebhook, "email": addEmail, "test": testChannel}},
+
+	"/shutdown": {name: "shutdown", show: shutdownPage, actions: actions{"shutdown": shutDown, "cancel": cancelShutdown}},
+	"/events":   {name: "events", show: eventsPage},
+	"/alarms":   {name: "events", show: alarmEventsPage},
 	"/connect":  {name: "connect", show: connectPage},
 	"/confirm":  {name: "confirm", show: confirmation, actions: actions{"confirm": confirm}},
 	"/trash":    {name: "trash", show: trash, actions: actions{"undelete": undelete}},

@@ -3,12 +3,12 @@
 //
 //	browser ── cookie ──► pages ────┐                     the visitor's token
 //	program ── token ───► HTTP API ─┴───────────────────────────────────────► active metaserver, which authorizes
-//	                      history ◄── statistics and alarms ── the console's own token or certificate
+//	                      history ◄── statistics ── the console's own token or certificate
 //
 // Rules:
 //
-//  1. A page or a call has only the visitor's rights. The console uses its own credentials to fetch statistics,
-//     alarms and the cluster's certificate authority. They may be a metaserver's certificate, which permits everything,
+//  1. A page or a call has only the visitor's rights. The console uses its own credentials to fetch statistics
+//     and the cluster's certificate authority. They may be a metaserver's certificate, which permits everything,
 //     so visitors have a separate client whose identity holds no credentials.
 //  2. The console keeps no sessions. The cookie holds a token that a metaserver issued, so any console accepts it.
 //  3. Tokens and passwords are sent only over TLS, and only to metaservers with a certificate of the cluster's authority.
@@ -17,6 +17,8 @@
 //  5. Every page works without JavaScript. The script refetches the page and replaces the parts marked data-live.
 //  6. A request body is read only after its caller is authenticated. The exception is the sign-in form, which is small.
 //  7. Templates and actions write addresses from the root (href="/volumes"). They are made relative in the response.
+//  8. A page works with a metaserver of the previous release, and says what that one does not have.
+//  9. The secrets of a notification channel never appear in a page or a URL.
 //
 // The files:
 //
@@ -26,7 +28,10 @@
 //	address.go cookie.go              addresses below a path prefix; the cookie, and links from other sites
 //	overview.go cluster.go hosts.go   the pages that show the cluster
 //	machines.go                       all machines, one machine, and adding one
-//	remedy.go alarms.go               buttons for the commands in a remedy; the alarms that have ended, in memory
+//	maintenance.go                    whether a machine can be stopped; its maintenance and its drain
+//	upgrade.go shutdown.go            the rolling upgrade; the shutdown of the cluster
+//	events.go notifications.go        the cluster's history; the receivers of its alarms
+//	remedy.go                         buttons for the commands in a remedy
 //	volumes.go volume*.go             all volumes and the trash; one volume
 //	bind.go targets.go                binding a volume to a host; the other targets
 //	confirm.go remove.go              the actions that destroy a volume's data; those that remove something else

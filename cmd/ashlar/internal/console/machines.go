@@ -16,15 +16,25 @@ import (
 )
 
 // machine is a machine on a page.
-type machine struct{ *metav1.Machine }
+type machine struct {
+	*metav1.Machine
+	// upgrade is the machine's state in the upgrade in progress, or empty.
+	upgrade string
+}
 
 // stateSeverities has the severity of each state of a machine or daemon, except up.
 var stateSeverities = map[string]string{
 	"down": "critical", "failed": "critical", "degraded": "warning", "starting": "warning", "leaving": "warning", "unknown": "idle", "idle": "idle",
+	"stopped": "idle",
 }
 
-// Badge returns the machine's state.
-func (m machine) Badge() badge { return badge{m.GetState(), stateSeverities[m.GetState()]} }
+// Badge returns the machine's state. A machine in maintenance is expected to be down.
+func (m machine) Badge() badge {
+	if m.GetState() == "down" && m.GetMaintenance() != nil {
+		return badge{"down", "warning"}
+	}
+	return badge{m.GetState(), stateSeverities[m.GetState()]}
+}
 
 // URL returns the address of the machine's page.
 func (m machine) URL() string { return machineAddress(m.GetName()) }
@@ -74,8 +84,12 @@ func (m machine) runs(role, name string) bool {
 }
 
 func machines(s *metav1.ClusterStatusReply) (out []machine) {
+	steps := map[string]string{}
+	for _, m := range s.GetUpgrade().GetMachines() {
+		steps[m.GetName()] = m.GetState()
+	}
 	for _, m := range s.GetMachines() {
-		out = append(out, machine{m})
+		out = append(out, machine{m, steps[m.GetName()]})
 	}
 	slices.SortStableFunc(out, func(a, b machine) int { return strings.Compare(a.GetName(), b.GetName()) })
 	return out
@@ -83,9 +97,9 @@ func machines(s *metav1.ClusterStatusReply) (out []machine) {
 
 // findMachine returns the first machine that matches, or nil.
 func findMachine(s *metav1.ClusterStatusReply, matches func(machine) bool) *machine {
-	for _, m := range s.GetMachines() {
-		if matches(machine{m}) {
-			return &machine{m}
+	for _, m := range machines(s) {
+		if matches(m) {
+			return &m
 		}
 	}
 	return nil
@@ -162,7 +176,7 @@ func machinesPage(ctx context.Context, v *visit) (data, error) {
 	alone := slices.DeleteFunc(disks(s, nil), func(d disk) bool {
 		return slices.ContainsFunc(all, func(m machine) bool { return m.hasDisk(d.GetId()) })
 	})
-	return data{"Machines": paged(v, all), "Access": s.GetAccess(), "Alone": len(alone), "Roles": trust.Roles}, err
+	return data{"Machines": paged(v, all), "Status": s, "Access": s.GetAccess(), "Alone": len(alone), "Roles": trust.Roles}, err
 }
 
 // Checked reports whether the box of a form field with this value was checked.
@@ -196,10 +210,27 @@ func machinePage(ctx context.Context, v *visit) (data, error) {
 	if err != nil {
 		return nil, err
 	}
+	if v.Field("step") != "" {
+		return machineStep(ctx, v, m)
+	}
 	f, err := v.admin.ShowFigures(ctx, &metav1.ShowFiguresRequest{})
+	if err != nil {
+		return nil, err
+	}
+	recent, err := v.recentEvents(ctx, m.GetName())
+	if err != nil {
+		return nil, err
+	}
+	plan, err := v.admin.PlanUpgrade(ctx, &metav1.PlanUpgradeRequest{})
+	var versions *metav1.UpgradeMachine // nil without a supervisor
+	if at := slices.IndexFunc(plan.GetMachines(), func(u *metav1.UpgradeMachine) bool { return u.GetName() == m.GetName() }); at >= 0 {
+		versions = plan.GetMachines()[at]
+	}
 	own := slices.DeleteFunc(disks(v.health, f), func(d disk) bool { return !m.hasDisk(d.GetId()) })
 	alarms := slices.DeleteFunc(shownAlarms(v.health), func(a *metav1.Alarm) bool { return a.GetMachine() != m.GetName() && !m.hasDisk(a.GetChunkserver()) })
-	return data{"Machine": m, "Daemons": m.daemons(v.health), "Disks": own, "Alarms": alarms}, err
+	return data{
+		"Machine": m, "Daemons": m.daemons(v.health), "Disks": own, "Alarms": alarms, "Events": recent, "Versions": versions, "Stop": v.checkStop(ctx, m),
+	}, unlessOlder(err)
 }
 
 // leavingMachine is the subject of a machine's removal.

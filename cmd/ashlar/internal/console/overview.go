@@ -35,10 +35,13 @@ func overview(ctx context.Context, v *visit) (data, error) {
 	if err != nil {
 		return nil, err
 	}
+	recent, err := v.recentEvents(ctx, "")
+	if err != nil {
+		return nil, err
+	}
 	fullest, slow := disks(s, f), disks(s, f)
 	slices.SortStableFunc(fullest, func(a, b disk) int { return cmp.Compare(b.share(), a.share()) })
 	slices.SortStableFunc(slow, func(a, b disk) int { return cmp.Compare(slowness(b.Figures), slowness(a.Figures)) })
-	past, began := v.c.alarms.Past()
 	slices.SortStableFunc(hosts, func(a, b *host) int {
 		return cmp.Or(cmp.Compare(len(b.Stranded), len(a.Stranded)), cmp.Compare(len(a.Gateways), len(b.Gateways)))
 	})
@@ -46,18 +49,19 @@ func overview(ctx context.Context, v *visit) (data, error) {
 		"ChunkserversUp": countIf(s.GetChunkservers(), serves), "GatewaysUp": countIf(s.GetGateways(), (*metav1.Gateway).GetUp),
 		"Machines": overviewMachines(s), "MachinesUp": countIf(s.GetMachines(), running),
 		"Status": s, "Alarms": shownAlarms(s), "Charts": v.charts("cluster", 0), "Fullest": first(fullest), "Tasks": first(tasks),
-		"Past": first(past), "Began": began, "Volumes": slowest(f.GetVolumes()), "Disks": first(slow), "Hosts": first(hosts), "HostCount": len(hosts),
+		"Events": recent, "Volumes": slowest(f.GetVolumes()), "Disks": first(slow), "Hosts": first(hosts), "HostCount": len(hosts),
 	}, nil
 }
 
-// overviewMachines returns the machines for the overview. If there are too many, those that are not up come first.
+// overviewMachines returns the machines for the overview. If there are too many, those that are not up or have planned
+// work come first.
 func overviewMachines(s *metav1.ClusterStatusReply) []machine {
 	const most = 24
 	all := machines(s)
 	if len(all) <= most {
 		return all
 	}
-	up := func(m machine) bool { return m.GetState() == "up" }
+	up := func(m machine) bool { return m.GetState() == "up" && m.Work() == nil }
 	return slices.Concat(slices.DeleteFunc(slices.Clone(all), up), slices.DeleteFunc(all, func(m machine) bool { return !up(m) }))[:most]
 }
 

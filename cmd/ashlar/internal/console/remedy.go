@@ -36,6 +36,13 @@ var commandButtons = []struct {
 	{commandForm(`volume (?:show|resize|delete) ` + nameForm), nil, func(a []string) button {
 		return button{Label: "Open volume " + a[0], To: address("/volume", "name", a[0])}
 	}},
+	{commandForm(`machine (?:ok-to-stop|maintenance|drain) ` + nameForm), nil, func(a []string) button {
+		return button{Label: "Open machine " + a[0], To: machineAddress(a[0])}
+	}},
+	{commandForm(`cluster upgrade`), nil, linkTo("Show the upgrade", "/upgrade")},
+	{commandForm(`cluster shutdown`), nil, linkTo("Show the shutdown", "/shutdown")},
+	{commandForm(`cluster notify`), nil, linkTo("Show the notifications", "/notifications")},
+	{commandForm(`cluster events`), nil, linkTo("Show the events", "/events")},
 	{commandForm(`machine token`), (*visit).Administers, linkTo("Add a machine", "/machines#add")},
 	{commandForm(`pool set`), (*visit).Administers, linkTo("Change the pool", "/pools")},
 	{commandForm(`cluster audit`), (*visit).Administers, linkTo("Show the audit log", "/audit")},
@@ -70,7 +77,7 @@ func (v *visit) Buttons(remedy string) (out []button) {
 	return out[:min(len(out), buttonsMax)]
 }
 
-// AlarmButtons returns a button for the page of an alarm's subject, unless that is this page, and those of its remedy.
+// AlarmButtons returns a button for the page of an alarm's subject, and those of its remedy. None leads to this page.
 func (v *visit) AlarmButtons(a *metav1.Alarm) (out []button) {
 	switch {
 	case a.GetChunkserver() != 0:
@@ -80,8 +87,12 @@ func (v *visit) AlarmButtons(a *metav1.Alarm) (out []button) {
 	case slices.Contains([]string{"no-quorum", "salvage-running", "salvage-stuck", "volume-salvaged"}, a.GetId()):
 		out = append(out, button{Label: "Salvage page", To: "/salvage"})
 	}
-	if len(out) > 0 && out[0].To == v.r.URL.Path+"?"+v.r.URL.Query().Encode() {
-		out = nil
+	for _, b := range v.Buttons(a.GetRemedy()) {
+		if !slices.Contains(out, b) {
+			out = append(out, b)
+		}
 	}
-	return append(out, v.Buttons(a.GetRemedy())...)
+	q := v.r.URL.Query()
+	q.Del("done")
+	return slices.DeleteFunc(out, func(b button) bool { return b.To == v.r.URL.Path+"?"+q.Encode() })
 }

@@ -29,6 +29,8 @@ func (v *visit) removal(ctx context.Context) (*removal, error) {
 		return v.gatewayRemoval(ctx, name)
 	case "machine":
 		return v.machineRemoval(ctx)
+	case "channel":
+		return v.channelRemoval(ctx, name)
 	case "host":
 		return v.hostRemoval(ctx, name)
 	}

@@ -6,6 +6,7 @@ import (
 	"html/template"
 	"io/fs"
 	"path"
+	"regexp"
 	"strings"
 	"time"
 	"unicode"
@@ -20,37 +21,43 @@ import (
 
 // templateFuncs are the functions available to templates.
 var templateFuncs = template.FuncMap{
-	"address":     address,
-	"capital":     capital,
-	"join":        strings.Join,
-	"list":        func(all ...any) []any { return all },
-	"size":        sizeText,
-	"ago":         format.Age,
-	"date":        func(ms int64) string { return time.UnixMilli(ms).UTC().Format("2006-01-02 15:04 UTC") },
-	"moment":      moment,
-	"joinCommand": adminapi.JoinCommand,
-	"titled":      titled,
-	"span":        format.Duration,
-	"hex":         hex.EncodeToString,
-	"every":       adminapi.ScheduleText,
-	"section":     func(page string) string { return sections[page] },
-	"percent":     func(part, whole uint64) int { return int(float64(min(part, whole)) * 100 / float64(max(whole, 1))) },
-	"count":       format.Count,
-	"iops":        func(f *metav1.Figures) string { return format.Count(adminapi.IOPS(f)) },
-	"bytes":       func(f *metav1.Figures) string { return format.Megabytes(adminapi.Throughput(f)) },
-	"latency":     func(us uint64) string { return format.Latency(float64(us)) },
-	"state":       volumeState,
-	"ratio":       adminapi.ProvisionedRatio,
-	"fullIn":      adminapi.FullIn,
-	"limit":       adminapi.LimitText,
-	"limited":     adminapi.Limited,
-	"atLimit":     adminapi.LimitedText,
+	"address":      address,
+	"capital":      capital,
+	"join":         strings.Join,
+	"list":         func(all ...any) []any { return all },
+	"size":         sizeText,
+	"ago":          format.Age,
+	"date":         func(ms int64) string { return time.UnixMilli(ms).UTC().Format("2006-01-02 15:04 UTC") },
+	"moment":       moment,
+	"joinCommand":  adminapi.JoinCommand,
+	"titled":       titled,
+	"span":         format.Duration,
+	"hex":          hex.EncodeToString,
+	"every":        adminapi.ScheduleText,
+	"section":      func(page string) string { return sections[page] },
+	"percent":      func(part, whole uint64) int { return int(float64(min(part, whole)) * 100 / float64(max(whole, 1))) },
+	"count":        format.Count,
+	"iops":         func(f *metav1.Figures) string { return format.Count(adminapi.IOPS(f)) },
+	"bytes":        func(f *metav1.Figures) string { return format.Megabytes(adminapi.Throughput(f)) },
+	"latency":      func(us uint64) string { return format.Latency(float64(us)) },
+	"state":        volumeState,
+	"ratio":        adminapi.ProvisionedRatio,
+	"fullIn":       adminapi.FullIn,
+	"limit":        adminapi.LimitText,
+	"limited":      adminapi.Limited,
+	"atLimit":      adminapi.LimitedText,
+	"command":      command,
+	"upgradeBadge": upgradeBadge,
+	"upgraded":     upgraded,
+	"units":        units,
+	"startAgain":   func() string { return adminapi.StartAgain },
 }
 
 // sections maps each page without a menu entry to the entry that is highlighted for it.
 var sections = map[string]string{
 	"volume": "volumes", "bind": "volumes", "connect": "volumes", "confirm": "volumes", "charts": "cluster", "salvage": "cluster",
-	"targets": "hosts", "target": "hosts", "alarms": "overview", "machine": "machines",
+	"targets": "hosts", "target": "hosts", "machine": "machines", "machine-step": "machines", "shutdown": "machines",
+	"upgrade-step": "upgrade", "notifications": "events", "report": "events",
 }
 
 // parsePages returns a template for each file in pages, with the layout and the shared parts.
@@ -65,6 +72,15 @@ func parsePages() map[string]*template.Template {
 }
 
 func text(v any) string { return fmt.Sprint(v) }
+
+// command returns the ashlar command with these arguments.
+func command(args []any) string {
+	words := make([]string, len(args))
+	for i, arg := range args {
+		words[i] = text(arg)
+	}
+	return adminapi.Command(words...)
+}
 
 // titled puts the kind of a thing before its name, unless the name begins with it.
 func titled(kind, name string) string {
@@ -93,11 +109,19 @@ var flagsToForms = strings.NewReplacer(
 	"add --replace, which revokes the old token", "choose “New token” in the user's row",
 	"add --replace, and the old token counts no more", "choose “New token” in the user's row",
 	"specify --keep rules that keep them, or add --delete-snapshots", "enter a retention that keeps them, or type the volume name in the form",
+	"or add --force to accept this", "or choose “Start the maintenance anyway”",
+	"or add --force to move everything else", "or choose “Drain it even if no other machine can take over its etcd member”",
+	"log them out, or add --force", "log them out, or choose “Shut down although hosts may be logged in”",
+	"its sessions: retry, or add --force", "its sessions: retry, or choose “Shut down although hosts may be logged in”",
+	"--smtp-tls none", "add the channel again with TLS set to none",
 	"--long-secrets permits", "ashlar target allow --long-secrets permits",
 )
 
 // sentence returns an error as a sentence.
 func sentence(err error) string {
+	if older(err) {
+		return "This is not available, because the active metaserver runs an older release."
+	}
 	return capital(strings.TrimSuffix(flagsToForms.Replace(status.Convert(err).Message()), ".")) + "."
 }
 
@@ -109,6 +133,11 @@ func sizeText(n uint64) string {
 	}
 	return s + "\u00a0B"
 }
+
+var unitStart = regexp.MustCompile(`(\d)([KMGTPE]iB)\b`)
+
+// units formats the sizes in a text of the command line as sizeText does.
+func units(s string) string { return unitStart.ReplaceAllString(s, "$1\u00a0$2") }
 
 // badge is a state in a word or two. Severity is "", "idle", "warning" or "critical".
 type badge struct{ Word, Severity string }

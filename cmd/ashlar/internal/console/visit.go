@@ -14,6 +14,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 const (
@@ -61,19 +62,43 @@ type visit struct {
 	Error string
 	// Token is a token that the action has created.
 	Token string
+	// Warnings come from an action that has succeeded.
+	Warnings []string
 }
 
 // Field returns a form or query value. Templates use it to refill a rejected form.
 func (v *visit) Field(name string) string { return strings.TrimSpace(v.r.Form.Get(name)) }
 
 // Done returns the success message of the action that redirected to this page.
-func (v *visit) Done() string { return successMessages[v.r.URL.Query().Get("done")] }
+func (v *visit) Done() string { return successMessages[v.r.Form.Get("done")] }
 
 // Changes reports whether the visitor's role may change volumes. The metaserver still authorizes every change.
 func (v *visit) Changes() bool { return v.User.GetRole() != "viewer" }
 
 // Administers reports whether the visitor's role may change pools and remove daemons.
 func (v *visit) Administers() bool { return v.Changes() && v.User.GetRole() != "operator" }
+
+// May reports whether the visitor may make a call of the service Admin. The status must have been fetched, because a
+// visitor without a token has fewer rights once the cluster has a certificate authority.
+func (v *visit) May(call string) bool {
+	right := trust.Method("/"+metav1.Admin_ServiceDesc.ServiceName+"/"+call, nil)
+	if v.User.GetName() == "" {
+		return !right.Always || v.health.GetAccess() == "open"
+	}
+	rank, err := trust.ParseRank(v.User.GetRole())
+	return err == nil && rank >= right.Least
+}
+
+// older reports whether a call has failed because the active metaserver runs a release that does not have it.
+func older(err error) bool { return status.Code(err) == codes.Unimplemented }
+
+// unlessOlder returns the error of a call that a page can do without.
+func unlessOlder(err error) error {
+	if older(err) {
+		return nil
+	}
+	return err
+}
 
 // With returns the URL of this page with one query parameter replaced.
 func (v *visit) With(name string, value any) string {
@@ -102,6 +127,9 @@ var successMessages = map[string]string{
 	"disk-removed":   "Chunkserver removed.", "gateway-removed": "Gateway removed.",
 	"disk-removing":   "The chunkserver is removed once its replicas are rebuilt. The Tasks page shows the progress.",
 	"machine-removed": "The machine is being removed. Its disks stay listed until their replicas are rebuilt.",
+	"maintenance":     "Maintenance set. Stop the machine only when it is ready, and ok to stop.", "maintenance-ended": "Maintenance ended.",
+	"machine-drain": "Drain started.", "finished": "Upgrade finished.", "shutdown-canceled": "The shutdown has ended.",
+	"channel-added": "Channel added. Now test it.", "channel-tested": "The receiver has accepted the test message.", "channel-removed": "Channel removed.",
 }
 
 // identify connects the visit to the metaservers and looks up its user.

@@ -1,4 +1,5 @@
 // The pages work without this script. It refreshes the elements marked data-live and enables the copy buttons.
+// A page on which the console is expected to stop explains that in the attribute data-expected.
 
 const every = 2000; // minimum time between fetches, in ms
 const pause = document.getElementById("pause");
@@ -66,7 +67,9 @@ async function refresh() {
       if (next) update(part, next);
     }
   } else if (stale.hidden) {
-    const why = page?.querySelector("#trouble .note")?.textContent ?? "The console is not responding.";
+    const expected = document.querySelector("[data-expected]")?.dataset.expected;
+    const why = expected ?? page?.querySelector("#trouble .note")?.textContent ?? "The console is not responding.";
+    stale.className = expected ? "notice warning" : "notice critical";
     stale.textContent = `This page was last updated at ${fresh.toLocaleTimeString()}. ${why}`;
   }
   stale.hidden = ok;
