@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -243,4 +245,18 @@ func (s *Store) thenOf(b *Batch) []clientv3.Op {
 		}
 	}
 	return then
+}
+
+// ApplyTo makes the changes in a map of records, whose keys are TABLE/KEY.
+func (b *Batch) ApplyTo(records map[string][]byte) {
+	for _, c := range b.ops {
+		switch {
+		case c.table:
+			maps.DeleteFunc(records, func(key string, _ []byte) bool { return strings.HasPrefix(key, c.key) })
+		case c.record == nil:
+			delete(records, c.key)
+		default:
+			records[c.key] = c.record
+		}
+	}
 }

@@ -47,6 +47,8 @@ type Options struct {
 type Notifier struct {
 	o       Options
 	timeout time.Duration
+	// send makes one attempt to deliver a message.
+	send func(context.Context, *Settings, Secrets, *message) error
 	view    atomic.Pointer[view]
 	// added wakes Run, and tests carries the tests for it to run.
 	added chan struct{}
@@ -63,7 +65,7 @@ type Notifier struct {
 
 // Open loads the channels.
 func Open(ctx context.Context, o Options) (*Notifier, error) {
-	n := &Notifier{o: o, timeout: sendTimeout, added: make(chan struct{}, 1), tests: make(chan func(context.Context)), turn: make(chan struct{}, 1)}
+	n := &Notifier{o: o, timeout: sendTimeout, send: send, added: make(chan struct{}, 1), tests: make(chan func(context.Context)), turn: make(chan struct{}, 1)}
 	n.turn <- struct{}{}
 	n.view.Store(&view{})
 	n.mu.channels = map[string]*sender{}

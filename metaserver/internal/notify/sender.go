@@ -143,10 +143,7 @@ func (s *sender) deliver(ctx context.Context, m *message, timeout time.Duration)
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if s.Email != nil {
-		return sendMail(ctx, s.Email, secrets.Password, s.CA, m)
-	}
-	return post(ctx, secrets, s.CA, m)
+	return s.n.send(ctx, &s.Settings, secrets, m)
 }
 
 // noteLocked records the outcome of an attempt, and reports whether the message was delivered.

@@ -15,6 +15,14 @@ import (
 // replyMax bounds what is read from a receiver, in bytes.
 const replyMax = 256 << 10
 
+// send delivers a message over the network.
+func send(ctx context.Context, s *Settings, secrets Secrets, m *message) error {
+	if s.Email != nil {
+		return sendMail(ctx, s.Email, secrets.Password, s.CA, m)
+	}
+	return post(ctx, secrets, s.CA, m)
+}
+
 // tlsConfig returns the settings for a connection to a receiver. An empty ca means the system's authorities.
 func tlsConfig(host, ca string) *tls.Config {
 	c := &tls.Config{ServerName: host, MinVersion: tls.VersionTLS12}

@@ -1,0 +1,262 @@
+package monitor
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/notify"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/storetest"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+)
+
+const settle = 35 * time.Second
+
+// cluster is what a Monitor observes, on simulated time.
+type cluster struct {
+	t     *testing.T
+	store storetest.Store
+	log   *events.Log
+	end   func()
+	// read is the id of the last event that expect has seen.
+	read uint64
+
+	mu    sync.Mutex
+	now   Observation
+	state notify.State
+}
+
+func simulate(t *testing.T, f func(*cluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{t: t, end: func() {}, now: Observation{Status: &metav1.ClusterStatusReply{Level: 4}}}
+		c.failOver("a")
+		c.after(time.Minute)
+		c.expect("Metaserver a became active.")
+		f(c)
+	})
+}
+
+// failOver starts a term of the named metaserver. Its first observation comes half a second later.
+func (c *cluster) failOver(name string) {
+	c.end()
+	ctx, cancel := context.WithCancel(c.t.Context())
+	c.end, c.log = func() { cancel(); synctest.Wait() }, events.New(&c.store, zap.NewNop())
+	m := New(Options{
+		Store: &c.store, Events: c.log, Name: name, Settle: settle,
+		Observe: func(context.Context) Observation { c.mu.Lock(); defer c.mu.Unlock(); return c.now },
+		Notify:  func(s notify.State) { c.mu.Lock(); defer c.mu.Unlock(); c.state = s },
+	})
+	go c.log.Run(ctx) //nolint:errcheck // it is ctx's error
+	go func() {
+		time.Sleep(time.Second / 2)
+		_ = m.Run(ctx)
+	}()
+}
+
+func (c *cluster) after(d time.Duration) { time.Sleep(d); synctest.Wait() }
+
+// change edits a copy of the observation, and lets some time pass.
+func (c *cluster) change(d time.Duration, f func(*Observation)) {
+	c.mu.Lock()
+	c.now.Status = proto.CloneOf(c.now.Status)
+	f(&c.now)
+	c.mu.Unlock()
+	c.after(d)
+}
+
+func (c *cluster) raise(d time.Duration, alarms ...*metav1.Alarm) {
+	c.change(d, func(o *Observation) { o.Status.Alarms = alarms })
+}
+
+func (c *cluster) recent() (out []string) {
+	page, err := c.log.List(c.t.Context(), events.Filter{After: c.read}, 1000)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	for _, e := range slices.Backward(page.Events) {
+		out, c.read = append(out, e.Text), e.ID
+	}
+	return out
+}
+
+// expect checks the texts of the events since its last call.
+func (c *cluster) expect(want ...string) {
+	c.t.Helper()
+	if got := c.recent(); !slices.Equal(got, want) {
+		c.t.Fatalf("events:\n%s\nwant:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+	}
+}
+
+// open checks the alarms that were last passed on. A question mark follows those that are not shown.
+func (c *cluster) open(want string) {
+	c.t.Helper()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var got []string
+	for _, a := range c.state.Alarms {
+		if got = append(got, a.ID); a.Shown.IsZero() {
+			got[len(got)-1] += "?"
+		}
+	}
+	if strings.Join(got, " ") != want {
+		c.t.Fatalf("open alarms %q, want %q", got, want)
+	}
+}
+
+func raised(k *alarm.Kind, subject string) *metav1.Alarm {
+	a := &metav1.Alarm{Id: k.ID, Severity: string(k.Severity), Title: k.Title, Subject: subject, Text: k.ID + " " + subject}
+	_, _ = fmt.Sscanf(subject, "chunkserver %d", &a.Chunkserver)
+	_, _ = fmt.Sscanf(subject, "machine %s", &a.Machine)
+	return a
+}
+
+// TestAlarmAcrossFailover: an alarm has one start and one end, although a new term does not raise it at first.
+func TestAlarmAcrossFailover(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		down, part := raised(alarm.MachineDown, "machine m2"), raised(alarm.ChunkserverDown, "chunkserver 2")
+		c.raise(time.Second, part) // a moment before its machine
+		part = proto.CloneOf(part)
+		part.PartOf = down.GetId()
+		c.raise(time.Minute, down, part)
+		c.expect("machine-down machine m2")
+		c.failOver("b")
+		c.raise(5*time.Second, raised(alarm.Young, ""))
+		c.raise(20 * time.Second)
+		c.open("machine-down?")
+		c.raise(2*time.Minute, down, part)
+		c.open("machine-down")
+		c.expect("Metaserver b took over from a.")
+		c.raise(3 * time.Second)
+		c.expect("Ended after 3 min: A machine is down (machine m2).")
+		c.open("")
+		commits := c.store.Commits()
+		if c.after(time.Hour); c.store.Commits() != commits {
+			t.Error("a quiet cluster writes to etcd")
+		}
+	})
+}
+
+// TestEndDuringFailover: an alarm that no term sees again ends, but a forecast gets the time to start again.
+func TestEndDuringFailover(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.raise(time.Minute, raised(alarm.PoolFilling, "pool p"), raised(alarm.NoGateway, ""))
+		c.recent()
+		c.failOver("a")
+		c.raise(settle - time.Second)
+		c.expect("Metaserver a became active again.")
+		c.after(3 * time.Hour)
+		c.expect("Ended after 60 s: No gateway is up.")
+		c.open("pool-filling?")
+		c.after(time.Hour)
+		c.expect("Ended after 60 s: A pool will be full within a day (pool p).")
+	})
+}
+
+// TestHiddenAlarms: an alarm does not end because its daemon is down or its machine is in maintenance. Planned work has no alarm.
+func TestHiddenAlarms(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		gateway := raised(alarm.GatewayDown, "gateway m2")
+		gateway.Machine = "m2"
+		c.raise(time.Minute, raised(alarm.BlocksDamaged, "chunkserver 1"), gateway)
+		c.recent()
+		c.change(time.Hour, func(o *Observation) {
+			o.Status.Alarms = []*metav1.Alarm{raised(alarm.Maintenance, "machine m2"), raised(alarm.Draining, "chunkserver 3")}
+			o.Status.Chunkservers = []*metav1.Chunkserver{{Id: 1, State: metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN, Copysets: 1}}
+			o.Status.Machines = []*metav1.Machine{{Name: "m2", Maintenance: &metav1.Maintenance{}}}
+		})
+		c.expect()
+		c.open("blocks-damaged? gateway-down?")
+		c.change(time.Minute, func(o *Observation) { o.Status.Chunkservers, o.Status.Machines = nil, nil })
+		c.open("")
+	})
+}
+
+func TestManyAlarms(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		var all []*metav1.Alarm
+		for i := range 1000 {
+			all = append(all, raised(alarm.DiskFailed, fmt.Sprint("chunkserver ", i+1)))
+		}
+		c.raise(5*time.Second, append(all, raised(alarm.NoQuorum, ""))...)
+		got := c.recent()
+		if len(got) != perKindMax+2 || !slices.Contains(got, "A disk has failed: 980 more alarms of this kind.") || !slices.Contains(got, "no-quorum ") {
+			t.Errorf("events %q", got)
+		}
+		if c.raise(5 * time.Second); len(c.recent()) != len(got) || len(c.store.Table(table)) != 1 {
+			t.Errorf("not all have ended: %d records", len(c.store.Table(table)))
+		}
+	})
+}
+
+// TestFullEtcd: alarms are passed on while nothing can be stored, and the next term records what was lost.
+func TestFullEtcd(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.store.SetFault(storetest.Full)
+		c.raise(time.Minute, raised(alarm.EtcdFull, ""))
+		c.open("etcd-full")
+		c.end()
+		c.store.SetFault(nil)
+		c.failOver("b")
+		c.after(5 * time.Second)
+		c.expect("Metaserver b took over from a.", "etcd-full ")
+	})
+}
+
+func TestTasks(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		tasks := []*metav1.Task{{Kind: "rebuild", Subject: "pool p"}, {Kind: "move", Subject: "copyset 1"}}
+		c.change(time.Minute, func(o *Observation) { o.Tasks = tasks })
+		c.failOver("b")
+		c.change(10*time.Second, func(o *Observation) { o.Tasks = nil })
+		c.change(10*time.Minute, func(o *Observation) { o.Tasks = tasks })
+		c.change(time.Minute, func(o *Observation) { o.Tasks = nil })
+		c.expect("The rebuild of pool p started.", "Metaserver b took over from a.", "The rebuild of pool p ended after 11 min.")
+	})
+}
+
+// TestDaemonsAndMachines: each change is recorded once, even if it happens between two terms.
+func TestDaemonsAndMachines(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		old := &inventory.Machine{Machine: &auth.Machine{ID: "1", Name: "m1"}}
+		m := inventory.Machine{
+			Machine: &auth.Machine{ID: "2", Name: "m2", JoinedUnixMs: time.Now().UnixMilli()}, Run: "r1", Processes: []inventory.Process{{}},
+			Record: inventory.Record{Version: "1", Daemons: []inventory.Daemon{{Role: "chunkserver", Dir: "/d"}}},
+		}
+		report := func(version string, since int64, m inventory.Machine) {
+			c.change(2*time.Second, func(o *Observation) {
+				o.Machines = []*inventory.Machine{old, &m}
+				o.Status.Metaservers = []*metav1.Metaserver{{Name: "b", Version: version, SinceUnixMs: since}}
+				o.Status.Gateways = []*metav1.Gateway{{Name: "g", Version: version}}
+			})
+		}
+		report("1", 1, m)
+		m.Processes = []inventory.Process{{Restarts: 1, Error: "signal: killed"}}
+		report("1", 1, m)
+		c.expect("Machine m2 joined the cluster.", "On machine m2, the chunkserver for /d exited unexpectedly: signal: killed.")
+		c.failOver("b")
+		c.change(0, func(o *Observation) { o.Status.Level = 5 })
+		report("1", 1, inventory.Machine{Machine: m.Machine}) // no report yet
+		m.Version, m.Order = "2", &metav1.OrderStatus{Id: "o", HandedOver: true, PauseMs: 40}
+		report("2", 2, m)
+		c.expect("Metaserver b took over from a.", "The feature level was raised from 4 to 5.", "The service on m2 changed from version 1 to 2.",
+			"The gateway on m2 was handed over, with a pause of 40 ms.", "Metaserver b started, version 2.",
+			"Metaserver b changed from version 1 to 2.", "Gateway g changed from version 1 to 2.")
+		c.failOver("a")
+		m.Run, m.Processes = "r2", []inventory.Process{{}}
+		report("2", 2, m)
+		c.change(time.Minute, func(o *Observation) { o.Machines = o.Machines[:1] })
+		c.expect("Metaserver a took over from b.", "The service on machine m2 started.", "Machine m2 left the cluster.")
+	})
+}
