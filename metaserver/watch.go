@@ -29,7 +29,7 @@ func (t *term) watch(ctx context.Context, store *metastore.Store, valid func() b
 		Settle: t.s.cfg.DownAfter + cmp.Or(t.s.cfg.NotifyAfter, defaultNotifyAfter),
 		Observe: func(ctx context.Context) monitor.Observation {
 			status, tasks := t.s.rpc.StatusAndTasks(ctx)
-			return monitor.Observation{Status: status, Tasks: tasks, Machines: t.inventory.Machines()}
+			return monitor.Observation{Status: status, Tasks: tasks, Machines: t.inventory.Machines(), Reports: t.inventory.Reports()}
 		},
 	})
 	g, ctx := errgroup.WithContext(ctx)

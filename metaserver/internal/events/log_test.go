@@ -69,8 +69,10 @@ func TestFilters(t *testing.T) {
 		l, _ := begin(t, &storetest.Store{})
 		synctest.Wait()
 		for _, e := range []Event{
-			{Kind: Alarm, Severity: Critical, Machine: "m1", Text: "a"}, {Kind: Task, Machine: "m2", Text: "b"},
-			{Kind: Alarm, Severity: Warning, Machine: "m2", Text: "c"}, {Kind: Daemon, Text: "d"},
+			{Kind: Alarm, Severity: Critical, Machine: "m1", Text: "a"},
+			{Kind: Task, Machine: "m2", Text: "b"},
+			{Kind: Alarm, Severity: Warning, Machine: "m2", Text: "c"},
+			{Kind: Daemon, Text: "d"},
 		} {
 			time.Sleep(time.Minute)
 			l.Record(e)
@@ -122,6 +124,9 @@ func TestBurst(t *testing.T) {
 func TestCapacity(t *testing.T) {
 	for name, size := range map[string]int{"count": 1, "bytes": 5 * textMax} {
 		t.Run(name, func(t *testing.T) {
+			if testing.Short() && name == "count" {
+				t.Skip("long test: run make test-long")
+			}
 			synctest.Test(t, func(t *testing.T) {
 				store := &storetest.Store{}
 				l := New(store, zap.NewNop())

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 )
@@ -18,16 +19,16 @@ const joinedWithin = 10 * time.Minute
 type machineRecord struct {
 	Name    string `json:"name"`
 	Leaving bool   `json:"leaving,omitempty"`
-	// Version and Run identify its supervisor, and Handover is the id of the last order that handed its gateway over.
+	// Version and Run identify its supervisor, and Handover the last handover of its gateway.
 	Version  string `json:"version,omitempty"`
 	Run      string `json:"run,omitempty"`
 	Handover string `json:"handover,omitempty"`
 }
 
 // observeMachines records the machines that join and leave, and what their supervisors report.
-func (m *Monitor) observeMachines(all []*inventory.Machine, now time.Time) {
+func (m *Monitor) observeMachines(o Observation, now time.Time) {
 	seen := map[string]bool{}
-	for _, in := range all {
+	for _, in := range o.Machines {
 		r, known := m.machines.now[in.ID]
 		if !known && now.Sub(time.UnixMilli(in.JoinedUnixMs)) < joinedWithin {
 			m.machineEvent(in.Name, "joined", "Machine %s joined the cluster.")
@@ -36,7 +37,7 @@ func (m *Monitor) observeMachines(all []*inventory.Machine, now time.Time) {
 			m.machineEvent(in.Name, "leaving", "Machine %s is being removed.")
 		}
 		if r.Name, r.Leaving = in.Name, in.Leaving; in.Processes != nil {
-			m.observeSupervisor(in, &r)
+			m.observeSupervisor(in, o.Reports[in.ID], &r)
 		}
 		seen[in.ID], m.machines.now[in.ID] = true, r
 	}
@@ -57,25 +58,20 @@ func (m *Monitor) machineEvent(name, action, format string) {
 }
 
 // observeSupervisor records what has changed in a machine's report, and updates r.
-func (m *Monitor) observeSupervisor(in *inventory.Machine, r *machineRecord) {
+func (m *Monitor) observeSupervisor(in *inventory.Machine, report inventory.Report, r *machineRecord) {
 	if r.Run != "" && in.Run != "" && r.Run != in.Run {
 		m.machineEvent(in.Name, "started", "The service on machine %s started.")
+		r.Handover = ""
 		maps.DeleteFunc(m.exits.now, func(key string, _ uint32) bool { return strings.HasPrefix(key, in.ID+"/") })
 	}
 	if r.Version != "" && r.Version != in.Version {
 		m.versionChanged(in.Name, "the service on "+in.Name, r.Version, in.Version)
 	}
 	r.Run, r.Version = in.Run, in.Version
-	if o := in.Order; o.GetHandedOver() && o.GetId() != r.Handover {
-		r.Handover = o.GetId()
-		e := events.Event{
-			Kind: events.Daemon, Action: "handover", Machine: in.Name, Subject: "gateway on " + in.Name,
-			Text: fmt.Sprintf("The gateway on %s was handed over, with a pause of %d ms.", in.Name, o.GetPauseMs()),
+	for _, d := range report.GetDaemons() {
+		if h := d.GetHandover(); h != nil {
+			m.observeHandover(in.Name, h, r)
 		}
-		if n := o.GetDroppedSessions(); n > 0 {
-			e.Severity, e.Text = events.Warning, fmt.Sprintf("%s Sessions that had to log in again: %d.", e.Text, n)
-		}
-		m.o.Events.Record(e)
 	}
 	for i, p := range in.Processes {
 		m.observeExits(in, in.Daemons[i], p)
@@ -105,4 +101,25 @@ func (m *Monitor) observeExits(in *inventory.Machine, d inventory.Daemon, p inve
 	if m.exits.now[key] = p.Restarts; p.Restarts == 0 {
 		delete(m.exits.now, key)
 	}
+}
+
+// observeHandover records the last handover of a machine's gateway, once.
+func (m *Monitor) observeHandover(machine string, h *metav1.GatewayHandover, r *machineRecord) {
+	id := fmt.Sprint(h.GetAttempt(), " ", h.GetPauseMs(), " ", len(h.GetRefusal()))
+	if id == r.Handover {
+		return
+	}
+	r.Handover = id
+	e := events.Event{
+		Kind: events.Daemon, Action: "handover", Machine: machine, Subject: "gateway on " + machine,
+		Text: fmt.Sprintf("The gateway on %s was handed over, with a pause of %d ms.", machine, h.GetPauseMs()),
+	}
+	switch n := h.GetDroppedSessions(); {
+	case h.GetRefusal() != "":
+		e.Action, e.Severity = "refused", events.Warning
+		e.Text = fmt.Sprintf("The gateway on %s refused a handover: %s.", machine, strings.TrimRight(h.GetRefusal(), ". "))
+	case n > 0:
+		e.Severity, e.Text = events.Warning, fmt.Sprintf("%s Sessions that had to log in again: %d.", e.Text, n)
+	}
+	m.o.Events.Record(e)
 }

@@ -42,6 +42,8 @@ type Observation struct {
 	Status   *metav1.ClusterStatusReply
 	Tasks    []*metav1.Task
 	Machines []*inventory.Machine
+	// Reports are those of the supervisors, by machine id.
+	Reports map[string]inventory.Report
 }
 
 // Options configure a Monitor.
@@ -112,7 +114,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 func (m *Monitor) step(o Observation, now time.Time) notify.State {
 	s := newStatus(o.Status)
 	m.observeTerm(s)
-	m.observeMachines(o.Machines, now)
+	m.observeMachines(o, now)
 	m.observeDaemons(s)
 	alarms := m.observeAlarms(s, now)
 	m.observeTasks(s, o.Tasks, now)

@@ -142,7 +142,7 @@ func TestAlarmAcrossFailover(t *testing.T) {
 		c.expect("Ended after 3 min: A machine is down (machine m2).")
 		c.open("")
 		commits := c.store.Commits()
-		if c.after(time.Hour); c.store.Commits() != commits {
+		if c.after(time.Minute); c.store.Commits() != commits {
 			t.Error("a quiet cluster writes to etcd")
 		}
 	})
@@ -156,10 +156,13 @@ func TestEndDuringFailover(t *testing.T) {
 		c.failOver("a")
 		c.raise(settle - time.Second)
 		c.expect("Metaserver a became active again.")
-		c.after(3 * time.Hour)
+		c.after(5 * time.Minute)
 		c.expect("Ended after 60 s: No gateway is up.")
 		c.open("pool-filling?")
-		c.after(time.Hour)
+		if testing.Short() {
+			return
+		}
+		c.after(4 * time.Hour)
 		c.expect("Ended after 60 s: A pool will be full within a day (pool p).")
 	})
 }
@@ -171,7 +174,7 @@ func TestHiddenAlarms(t *testing.T) {
 		gateway.Machine = "m2"
 		c.raise(time.Minute, raised(alarm.BlocksDamaged, "chunkserver 1"), gateway)
 		c.recent()
-		c.change(time.Hour, func(o *Observation) {
+		c.change(5*time.Minute, func(o *Observation) {
 			o.Status.Alarms = []*metav1.Alarm{raised(alarm.Maintenance, "machine m2"), raised(alarm.Draining, "chunkserver 3")}
 			o.Status.Chunkservers = []*metav1.Chunkserver{{Id: 1, State: metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN, Copysets: 1}}
 			o.Status.Machines = []*metav1.Machine{{Name: "m2", Maintenance: &metav1.Maintenance{}}}
@@ -248,12 +251,18 @@ func TestDaemonsAndMachines(t *testing.T) {
 		c.failOver("b")
 		c.change(0, func(o *Observation) { o.Status.Level = 5 })
 		report("1", 1, inventory.Machine{Machine: m.Machine}) // no report yet
-		m.Version, m.Order = "2", &metav1.OrderStatus{Id: "o", HandedOver: true, PauseMs: 40}
+		m.Version = "2"
+		c.change(0, func(o *Observation) {
+			gateway := &metav1.DaemonStatus{Handover: &metav1.GatewayHandover{Attempt: 1, PauseMs: 40}}
+			o.Reports = map[string]inventory.Report{"2": {ReportMachineRequest: &metav1.ReportMachineRequest{Daemons: []*metav1.DaemonStatus{gateway}}}}
+		})
 		report("2", 2, m)
 		c.expect("Metaserver b took over from a.", "The feature level was raised from 4 to 5.", "The service on m2 changed from version 1 to 2.",
 			"The gateway on m2 was handed over, with a pause of 40 ms.", "Metaserver b started, version 2.",
 			"Metaserver b changed from version 1 to 2.", "Gateway g changed from version 1 to 2.")
 		c.failOver("a")
+		report("2", 2, m)
+		c.change(0, func(o *Observation) { o.Reports = nil })
 		m.Run, m.Processes = "r2", []inventory.Process{{}}
 		report("2", 2, m)
 		c.change(time.Minute, func(o *Observation) { o.Machines = o.Machines[:1] })

@@ -49,7 +49,7 @@ type Notifier struct {
 	timeout time.Duration
 	// send makes one attempt to deliver a message.
 	send func(context.Context, *Settings, Secrets, *message) error
-	view    atomic.Pointer[view]
+	view atomic.Pointer[view]
 	// added wakes Run, and tests carries the tests for it to run.
 	added chan struct{}
 	tests chan func(context.Context)

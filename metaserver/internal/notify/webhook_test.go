@@ -26,7 +26,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func example() *message {
 	since := time.Date(2026, 12, 27, 8, 0, 5, 0, time.UTC)
 	return &message{
-		ID: "mv4xw3lkmnzgk5dfnrsxg43bm5", Kind: kindAlarms, Time: since.Add(35 * time.Second), Console: "https://10.0.0.1:7480",
+		ID: "mv4xw3lkmnzgk5dfnrsxg43bm5", Kind: kindAlarms, Time: since.Add(35 * time.Second), Console: "https://10.0.0.1:7490",
 		Cluster: Cluster{Name: "main", ID: "5f0c9a1e7b3d4c62a8e1f09b6d2c7a43"},
 		Notices: []notice{{State: started, Incident: "k5xw4zdfojtgk3tfnz2gs33oon", Alarm: Alarm{
 			ID: "machine-down", Subject: "machine m2", Machine: "m2", Severity: events.Warning, Title: "A machine is down", Since: since,
