@@ -19,7 +19,7 @@ import (
 
 const (
 	// reportsMax bounds the wait for new reports, because callers abandon an attempt after 4 s.
-	reportsMax = 3 * time.Second
+	reportsMax = 2500 * time.Millisecond
 	// reportsPoll is the polling interval of that wait.
 	reportsPoll = 100 * time.Millisecond
 )
@@ -41,7 +41,7 @@ func (s *Server) stopState(t *Term, blocked []clusterview.Blocked) *stopcheck.Cl
 
 // awaitReports calls settled until it returns true, or until reportsMax after began.
 func awaitReports(ctx context.Context, began time.Time, settled func() bool) error {
-	defer awaited.On(ctx, func(context.Context) string { return "the next reports of the daemons" })()
+	defer awaited.On(ctx, awaited.Named("the daemons"))()
 	for !settled() && time.Since(began) < reportsMax {
 		select {
 		case <-ctx.Done():

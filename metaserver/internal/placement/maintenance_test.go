@@ -63,7 +63,7 @@ func TestMaintenanceReplacements(t *testing.T) {
 		for _, v := range Violations(tc.c) {
 			blockers = append(blockers, v.Blocker)
 		}
-		got := fmt.Sprint(blockers, " ")
+		got := fmt.Sprintf("%v ", blockers)
 		for _, d := range PlanReplacements(tc.c).Decisions {
 			got += fmt.Sprint(uint64(d.OldPeer), " to ", uint64(d.NewChunkserver))
 		}

@@ -304,6 +304,7 @@ func TestFaultDrainAndRemove(t *testing.T) {
 	}
 	m2.show("ashlar machine list")
 	c.addPath(m2)
+	m2.retry("ashlar session list --gateway m2 | grep " + readmeHost)
 	if out := m2.show("ashlar machine remove m1"); strings.Contains(out, "was not drained") || strings.Contains(out, "rebuilt") {
 		t.Error("the removal expects a rebuild")
 	}
@@ -338,9 +339,9 @@ func TestFaultShutdown(t *testing.T) {
 	c.host.verify("installed")
 	m2.refuses("ashlar cluster shutdown --yes", readmeHost)
 	m2.refuses("ashlar cluster shutdown --force", "add --yes")
+	c.logOut()
 	m2.show("ashlar machine ok-to-stop m4 --wait")
 	peers := m2.peers()
-	c.logOut()
 	m2.retry("! ashlar session list | grep " + readmeHost)
 	m2.show("ashlar cluster shutdown --yes")
 	awaitStopped(c.machines...)

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -8,9 +9,12 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
 
 // stopCheckOut is the result of machine ok-to-stop in JSON.
@@ -67,6 +71,9 @@ func (s *session) checkStop(ctx context.Context, names []string, wait bool) (*me
 	var last *metav1.CheckStopReply
 	progress := progressNotes{s: s}
 	err := poll(ctx, func(ctx context.Context) (bool, error) {
+		if last != nil { // each check waits for the daemons, which is not worth another line
+			ctx, _ = awaited.Watch(ctx)
+		}
 		r, err := s.Admin.CheckStop(ctx, &metav1.CheckStopRequest{Names: names})
 		if err != nil {
 			return false, err
@@ -95,17 +102,19 @@ func (o *stopCheckOut) table(w io.Writer) {
 	}
 }
 
-// poll calls done every pollEvery until it returns true or an error. Each call has its own timeout.
+// poll calls done every pollEvery until it returns true or an error. Each call has its own timeout, and is repeated if no
+// metaserver has responded.
 func poll(ctx context.Context, done func(context.Context) (bool, error)) error {
 	for {
 		call, cancel := context.WithTimeout(ctx, callTimeout)
 		ok, err := done(call)
-		if cancel(); ok || err != nil {
+		cancel()
+		if code := status.Code(err); ok || err != nil && code != codes.DeadlineExceeded && code != codes.Unavailable {
 			return err
 		}
 		select {
 		case <-ctx.Done():
-			return ctx.Err()
+			return cmp.Or(err, ctx.Err())
 		case <-time.After(pollEvery):
 		}
 	}
