@@ -92,13 +92,13 @@ func describe(s *Session) string {
 	}
 	for _, sn := range slices.Sorted(maps.Keys(w.held)) {
 		r := w.held[sn]
-		fmt.Fprintln(&b, sn, r.skip, r.task != nil, r.place.refuse, r.place.Bytes())
+		fmt.Fprintln(&b, sn, r.skip, r.task != nil, r.place.refuse, string(r.place.Bytes()))
 	}
 	for _, itt := range slices.Sorted(maps.Keys(s.tasks.byTag)) {
 		t := s.tasks.byTag[itt]
 		o := &t.out
-		fmt.Fprintln(&b, itt, t.conn.cid, min(t.stage, stageReady), t.cmdSN, t.attr, t.read, t.write, t.edtl, t.lun, t.cmd.CDB, t.waits,
-			o.data(), o.unsolicited, o.dataSN, o.r2tSN, o.open, o.spoiled)
+		fmt.Fprintln(&b, itt, t.conn.cid, min(t.stage, stageReady), t.cmdSN, t.attr, t.read, t.write, t.edtl, t.lun, string(t.cmd.CDB), t.waits,
+			string(o.data()), o.unsolicited, o.dataSN, o.r2tSN, o.open, o.spoiled)
 	}
 	return b.String()
 }
