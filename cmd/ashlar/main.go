@@ -21,6 +21,7 @@
 //	internal/child      a daemon as a child process, for dev and machine
 //	internal/console    the web console
 //	internal/adminapi   the HTTP API, contexts and bindings, shared by cli and console
+//	internal/report     the archive of "cluster report", shared by cli and console
 //	internal/format     parsing and formatting of sizes, durations and text
 //	internal/imagefile  the disk image formats that a volume can be created from
 //	internal/manpage    manual pages from the help texts

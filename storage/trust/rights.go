@@ -163,6 +163,7 @@ var methods = map[string]Right{
 	metav1.Admin_PauseUpgrade_FullMethodName:      admin,
 	metav1.Admin_ResumeUpgrade_FullMethodName:     admin,
 	metav1.Admin_CancelUpgrade_FullMethodName:     admin,
+	metav1.Admin_CollectFiles_FullMethodName:      admin,
 	metav1.Admin_Backup_FullMethodName:            admin,
 	metav1.Admin_Restore_FullMethodName:           admin,
 
@@ -192,6 +193,7 @@ var methods = map[string]Right{
 	metav1.Trust_Renew_FullMethodName:           machines,
 	metav1.Trust_Follow_FullMethodName:          machines,
 	metav1.Trust_ReportMachine_FullMethodName:   machines,
+	metav1.Trust_SendFiles_FullMethodName:       machines,
 	metav1.Trust_ShowTrust_FullMethodName:       view,
 	metav1.Trust_ListMachines_FullMethodName:    view,
 	metav1.Trust_SetTrust_FullMethodName:        keys,

@@ -158,7 +158,9 @@ type ReportMachineReply struct {
 	// leave means that the machine is being removed, as in FollowReply.
 	Leave bool `protobuf:"varint,1,opt,name=leave,proto3" json:"leave,omitempty"`
 	// order is unset if there is nothing to do.
-	Order         *MachineOrder `protobuf:"bytes,200,opt,name=order,proto3" json:"order,omitempty"`
+	Order *MachineOrder `protobuf:"bytes,200,opt,name=order,proto3" json:"order,omitempty"`
+	// wanted are the files that an administrator waits for.
+	Wanted        []*WantedFiles `protobuf:"bytes,201,rep,name=wanted,proto3" json:"wanted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -203,6 +205,13 @@ func (x *ReportMachineReply) GetLeave() bool {
 func (x *ReportMachineReply) GetOrder() *MachineOrder {
 	if x != nil {
 		return x.Order
+	}
+	return nil
+}
+
+func (x *ReportMachineReply) GetWanted() []*WantedFiles {
+	if x != nil {
+		return x.Wanted
 	}
 	return nil
 }
@@ -727,7 +736,7 @@ var File_api_meta_v1_machine_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_machine_proto_rawDesc = "" +
 	"\n" +
-	"\x19api/meta/v1/machine.proto\x12\x0eashlar.meta.v1\x1a\x16api/meta/v1/disk.proto\x1a\x16api/meta/v1/etcd.proto\x1a\x17api/meta/v1/order.proto\"\x90\x03\n" +
+	"\x19api/meta/v1/machine.proto\x12\x0eashlar.meta.v1\x1a\x16api/meta/v1/disk.proto\x1a\x16api/meta/v1/etcd.proto\x1a\x17api/meta/v1/order.proto\x1a\x18api/meta/v1/report.proto\"\x90\x03\n" +
 	"\x14ReportMachineRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04zone\x18\x02 \x01(\tR\x04zone\x12\x18\n" +
@@ -739,10 +748,11 @@ const file_api_meta_v1_machine_proto_rawDesc = "" +
 	"\fconfig_error\x18\a \x01(\tR\vconfigError\x12>\n" +
 	"\tinstalled\x18\xc8\x01 \x01(\v2\x1f.ashlar.meta.v1.InstalledBinaryR\tinstalled\x122\n" +
 	"\x05order\x18\xc9\x01 \x01(\v2\x1b.ashlar.meta.v1.OrderStatusR\x05order\x12\x11\n" +
-	"\x03run\x18\xca\x01 \x01(\tR\x03run\"_\n" +
+	"\x03run\x18\xca\x01 \x01(\tR\x03run\"\x95\x01\n" +
 	"\x12ReportMachineReply\x12\x14\n" +
 	"\x05leave\x18\x01 \x01(\bR\x05leave\x123\n" +
-	"\x05order\x18\xc8\x01 \x01(\v2\x1c.ashlar.meta.v1.MachineOrderR\x05order\"\xa7\x02\n" +
+	"\x05order\x18\xc8\x01 \x01(\v2\x1c.ashlar.meta.v1.MachineOrderR\x05order\x124\n" +
+	"\x06wanted\x18\xc9\x01 \x03(\v2\x1b.ashlar.meta.v1.WantedFilesR\x06wanted\"\xa7\x02\n" +
 	"\fDaemonStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x14\n" +
@@ -810,8 +820,9 @@ var file_api_meta_v1_machine_proto_goTypes = []any{
 	(*InstalledBinary)(nil),         // 9: ashlar.meta.v1.InstalledBinary
 	(*OrderStatus)(nil),             // 10: ashlar.meta.v1.OrderStatus
 	(*MachineOrder)(nil),            // 11: ashlar.meta.v1.MachineOrder
-	(*GatewayHandover)(nil),         // 12: ashlar.meta.v1.GatewayHandover
-	(*DiskLocation)(nil),            // 13: ashlar.meta.v1.DiskLocation
+	(*WantedFiles)(nil),             // 12: ashlar.meta.v1.WantedFiles
+	(*GatewayHandover)(nil),         // 13: ashlar.meta.v1.GatewayHandover
+	(*DiskLocation)(nil),            // 14: ashlar.meta.v1.DiskLocation
 }
 var file_api_meta_v1_machine_proto_depIdxs = []int32{
 	2,  // 0: ashlar.meta.v1.ReportMachineRequest.daemons:type_name -> ashlar.meta.v1.DaemonStatus
@@ -819,13 +830,14 @@ var file_api_meta_v1_machine_proto_depIdxs = []int32{
 	9,  // 2: ashlar.meta.v1.ReportMachineRequest.installed:type_name -> ashlar.meta.v1.InstalledBinary
 	10, // 3: ashlar.meta.v1.ReportMachineRequest.order:type_name -> ashlar.meta.v1.OrderStatus
 	11, // 4: ashlar.meta.v1.ReportMachineReply.order:type_name -> ashlar.meta.v1.MachineOrder
-	12, // 5: ashlar.meta.v1.DaemonStatus.handover:type_name -> ashlar.meta.v1.GatewayHandover
-	13, // 6: ashlar.meta.v1.MachineDisk.location:type_name -> ashlar.meta.v1.DiskLocation
-	7,  // [7:7] is the sub-list for method output_type
-	7,  // [7:7] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	12, // 5: ashlar.meta.v1.ReportMachineReply.wanted:type_name -> ashlar.meta.v1.WantedFiles
+	13, // 6: ashlar.meta.v1.DaemonStatus.handover:type_name -> ashlar.meta.v1.GatewayHandover
+	14, // 7: ashlar.meta.v1.MachineDisk.location:type_name -> ashlar.meta.v1.DiskLocation
+	8,  // [8:8] is the sub-list for method output_type
+	8,  // [8:8] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_machine_proto_init() }
@@ -836,6 +848,7 @@ func file_api_meta_v1_machine_proto_init() {
 	file_api_meta_v1_disk_proto_init()
 	file_api_meta_v1_etcd_proto_init()
 	file_api_meta_v1_order_proto_init()
+	file_api_meta_v1_report_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -97,6 +97,7 @@ const (
 	Admin_PauseUpgrade_FullMethodName      = "/ashlar.meta.v1.Admin/PauseUpgrade"
 	Admin_ResumeUpgrade_FullMethodName     = "/ashlar.meta.v1.Admin/ResumeUpgrade"
 	Admin_CancelUpgrade_FullMethodName     = "/ashlar.meta.v1.Admin/CancelUpgrade"
+	Admin_CollectFiles_FullMethodName      = "/ashlar.meta.v1.Admin/CollectFiles"
 	Admin_Backup_FullMethodName            = "/ashlar.meta.v1.Admin/Backup"
 	Admin_Restore_FullMethodName           = "/ashlar.meta.v1.Admin/Restore"
 )
@@ -466,6 +467,12 @@ type AdminClient interface {
 	//
 	// Errors: FAILED_PRECONDITION if no upgrade is in progress.
 	CancelUpgrade(ctx context.Context, in *CancelUpgradeRequest, opts ...grpc.CallOption) (*UpgradeProgress, error)
+	// CollectFiles returns the configuration, recent log, metrics and profiles of a supervised daemon. It waits for at most
+	// 2 s. The audit log gets one entry per caller and hour.
+	//
+	// Errors: NOT_FOUND if there is no such machine. FAILED_PRECONDITION if its supervisor does not report, or is too old.
+	// INVALID_ARGUMENT if the id or the daemon's name is invalid. RESOURCE_EXHAUSTED if 64 requests are pending.
+	CollectFiles(ctx context.Context, in *CollectFilesRequest, opts ...grpc.CallOption) (*CollectFilesReply, error)
 	// Backup streams a backup file of the cluster's metadata. It contains no volume data.
 	//
 	// Errors: ABORTED if etcd compacted the revision being read, in which case the backup has to be restarted.
@@ -1197,6 +1204,16 @@ func (c *adminClient) CancelUpgrade(ctx context.Context, in *CancelUpgradeReques
 	return out, nil
 }
 
+func (c *adminClient) CollectFiles(ctx context.Context, in *CollectFilesRequest, opts ...grpc.CallOption) (*CollectFilesReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CollectFilesReply)
+	err := c.cc.Invoke(ctx, Admin_CollectFiles_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminClient) Backup(ctx context.Context, in *BackupRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BackupReply], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &Admin_ServiceDesc.Streams[0], Admin_Backup_FullMethodName, cOpts...)
@@ -1594,6 +1611,12 @@ type AdminServer interface {
 	//
 	// Errors: FAILED_PRECONDITION if no upgrade is in progress.
 	CancelUpgrade(context.Context, *CancelUpgradeRequest) (*UpgradeProgress, error)
+	// CollectFiles returns the configuration, recent log, metrics and profiles of a supervised daemon. It waits for at most
+	// 2 s. The audit log gets one entry per caller and hour.
+	//
+	// Errors: NOT_FOUND if there is no such machine. FAILED_PRECONDITION if its supervisor does not report, or is too old.
+	// INVALID_ARGUMENT if the id or the daemon's name is invalid. RESOURCE_EXHAUSTED if 64 requests are pending.
+	CollectFiles(context.Context, *CollectFilesRequest) (*CollectFilesReply, error)
 	// Backup streams a backup file of the cluster's metadata. It contains no volume data.
 	//
 	// Errors: ABORTED if etcd compacted the revision being read, in which case the backup has to be restarted.
@@ -1827,6 +1850,9 @@ func (UnimplementedAdminServer) ResumeUpgrade(context.Context, *ResumeUpgradeReq
 }
 func (UnimplementedAdminServer) CancelUpgrade(context.Context, *CancelUpgradeRequest) (*UpgradeProgress, error) {
 	return nil, status.Error(codes.Unimplemented, "method CancelUpgrade not implemented")
+}
+func (UnimplementedAdminServer) CollectFiles(context.Context, *CollectFilesRequest) (*CollectFilesReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method CollectFiles not implemented")
 }
 func (UnimplementedAdminServer) Backup(*BackupRequest, grpc.ServerStreamingServer[BackupReply]) error {
 	return status.Error(codes.Unimplemented, "method Backup not implemented")
@@ -3133,6 +3159,24 @@ func _Admin_CancelUpgrade_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_CollectFiles_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CollectFilesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).CollectFiles(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_CollectFiles_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).CollectFiles(ctx, req.(*CollectFilesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Admin_Backup_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(BackupRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -3441,6 +3485,10 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CancelUpgrade",
 			Handler:    _Admin_CancelUpgrade_Handler,
+		},
+		{
+			MethodName: "CollectFiles",
+			Handler:    _Admin_CollectFiles_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -2486,7 +2486,7 @@ var File_api_meta_v1_trust_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\n" +
-	"\x17api/meta/v1/trust.proto\x12\x0eashlar.meta.v1\x1a\x19api/meta/v1/address.proto\x1a\x16api/meta/v1/join.proto\x1a\x19api/meta/v1/machine.proto\x1a\x1dapi/meta/v1/maintenance.proto\"\xe8\x03\n" +
+	"\x17api/meta/v1/trust.proto\x12\x0eashlar.meta.v1\x1a\x19api/meta/v1/address.proto\x1a\x16api/meta/v1/join.proto\x1a\x19api/meta/v1/machine.proto\x1a\x18api/meta/v1/report.proto\x1a\x1dapi/meta/v1/maintenance.proto\"\xe8\x03\n" +
 	"\n" +
 	"TrustState\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1d\n" +
@@ -2659,14 +2659,15 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\x06Access\x12\x0f\n" +
 	"\vACCESS_OPEN\x10\x00\x12\x10\n" +
 	"\fACCESS_MIXED\x10\x01\x12\x11\n" +
-	"\rACCESS_CLOSED\x10\x022\x94\f\n" +
+	"\rACCESS_CLOSED\x10\x022\xe3\f\n" +
 	"\x05Trust\x12>\n" +
 	"\x04Init\x12\x1b.ashlar.meta.v1.InitRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12>\n" +
 	"\x04Join\x12\x1b.ashlar.meta.v1.JoinRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12M\n" +
 	"\tCheckJoin\x12 .ashlar.meta.v1.CheckJoinRequest\x1a\x1e.ashlar.meta.v1.CheckJoinReply\x12@\n" +
 	"\x05Renew\x12\x1c.ashlar.meta.v1.RenewRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12D\n" +
 	"\x06Follow\x12\x1d.ashlar.meta.v1.FollowRequest\x1a\x1b.ashlar.meta.v1.FollowReply\x12Y\n" +
-	"\rReportMachine\x12$.ashlar.meta.v1.ReportMachineRequest\x1a\".ashlar.meta.v1.ReportMachineReply\x12I\n" +
+	"\rReportMachine\x12$.ashlar.meta.v1.ReportMachineRequest\x1a\".ashlar.meta.v1.ReportMachineReply\x12M\n" +
+	"\tSendFiles\x12 .ashlar.meta.v1.SendFilesRequest\x1a\x1e.ashlar.meta.v1.SendFilesReply\x12I\n" +
 	"\tShowTrust\x12 .ashlar.meta.v1.ShowTrustRequest\x1a\x1a.ashlar.meta.v1.TrustReply\x12G\n" +
 	"\bSetTrust\x12\x1f.ashlar.meta.v1.SetTrustRequest\x1a\x1a.ashlar.meta.v1.TrustReply\x12U\n" +
 	"\x0fRotateAuthority\x12&.ashlar.meta.v1.RotateAuthorityRequest\x1a\x1a.ashlar.meta.v1.TrustReply\x12R\n" +
@@ -2748,8 +2749,10 @@ var file_api_meta_v1_trust_proto_goTypes = []any{
 	(*MachineDrain)(nil),           // 45: ashlar.meta.v1.MachineDrain
 	(*CheckJoinRequest)(nil),       // 46: ashlar.meta.v1.CheckJoinRequest
 	(*ReportMachineRequest)(nil),   // 47: ashlar.meta.v1.ReportMachineRequest
-	(*CheckJoinReply)(nil),         // 48: ashlar.meta.v1.CheckJoinReply
-	(*ReportMachineReply)(nil),     // 49: ashlar.meta.v1.ReportMachineReply
+	(*SendFilesRequest)(nil),       // 48: ashlar.meta.v1.SendFilesRequest
+	(*CheckJoinReply)(nil),         // 49: ashlar.meta.v1.CheckJoinReply
+	(*ReportMachineReply)(nil),     // 50: ashlar.meta.v1.ReportMachineReply
+	(*SendFilesReply)(nil),         // 51: ashlar.meta.v1.SendFilesReply
 }
 var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	0,  // 0: ashlar.meta.v1.TrustState.access:type_name -> ashlar.meta.v1.Access
@@ -2780,42 +2783,44 @@ var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	10, // 25: ashlar.meta.v1.Trust.Renew:input_type -> ashlar.meta.v1.RenewRequest
 	4,  // 26: ashlar.meta.v1.Trust.Follow:input_type -> ashlar.meta.v1.FollowRequest
 	47, // 27: ashlar.meta.v1.Trust.ReportMachine:input_type -> ashlar.meta.v1.ReportMachineRequest
-	13, // 28: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
-	14, // 29: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
-	16, // 30: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
-	17, // 31: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
-	19, // 32: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
-	21, // 33: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
-	24, // 34: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
-	25, // 35: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
-	28, // 36: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
-	30, // 37: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
-	32, // 38: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
-	34, // 39: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
-	36, // 40: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
-	37, // 41: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
-	11, // 42: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
-	11, // 43: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
-	48, // 44: ashlar.meta.v1.Trust.CheckJoin:output_type -> ashlar.meta.v1.CheckJoinReply
-	11, // 45: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
-	5,  // 46: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
-	49, // 47: ashlar.meta.v1.Trust.ReportMachine:output_type -> ashlar.meta.v1.ReportMachineReply
-	15, // 48: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
-	15, // 49: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
-	15, // 50: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
-	18, // 51: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
-	20, // 52: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
-	22, // 53: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
-	18, // 54: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
-	26, // 55: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
-	29, // 56: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
-	31, // 57: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
-	33, // 58: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
-	35, // 59: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
-	23, // 60: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
-	38, // 61: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
-	42, // [42:62] is the sub-list for method output_type
-	22, // [22:42] is the sub-list for method input_type
+	48, // 28: ashlar.meta.v1.Trust.SendFiles:input_type -> ashlar.meta.v1.SendFilesRequest
+	13, // 29: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
+	14, // 30: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
+	16, // 31: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
+	17, // 32: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
+	19, // 33: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
+	21, // 34: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
+	24, // 35: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
+	25, // 36: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
+	28, // 37: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
+	30, // 38: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
+	32, // 39: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
+	34, // 40: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
+	36, // 41: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
+	37, // 42: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
+	11, // 43: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
+	11, // 44: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
+	49, // 45: ashlar.meta.v1.Trust.CheckJoin:output_type -> ashlar.meta.v1.CheckJoinReply
+	11, // 46: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
+	5,  // 47: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
+	50, // 48: ashlar.meta.v1.Trust.ReportMachine:output_type -> ashlar.meta.v1.ReportMachineReply
+	51, // 49: ashlar.meta.v1.Trust.SendFiles:output_type -> ashlar.meta.v1.SendFilesReply
+	15, // 50: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
+	15, // 51: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
+	15, // 52: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
+	18, // 53: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
+	20, // 54: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
+	22, // 55: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
+	18, // 56: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
+	26, // 57: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
+	29, // 58: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
+	31, // 59: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
+	33, // 60: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
+	35, // 61: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
+	23, // 62: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
+	38, // 63: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
+	43, // [43:64] is the sub-list for method output_type
+	22, // [22:43] is the sub-list for method input_type
 	22, // [22:22] is the sub-list for extension type_name
 	22, // [22:22] is the sub-list for extension extendee
 	0,  // [0:22] is the sub-list for field type_name
@@ -2829,6 +2834,7 @@ func file_api_meta_v1_trust_proto_init() {
 	file_api_meta_v1_address_proto_init()
 	file_api_meta_v1_join_proto_init()
 	file_api_meta_v1_machine_proto_init()
+	file_api_meta_v1_report_proto_init()
 	file_api_meta_v1_maintenance_proto_init()
 	file_api_meta_v1_trust_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}

@@ -27,6 +27,7 @@ const (
 	Trust_Renew_FullMethodName           = "/ashlar.meta.v1.Trust/Renew"
 	Trust_Follow_FullMethodName          = "/ashlar.meta.v1.Trust/Follow"
 	Trust_ReportMachine_FullMethodName   = "/ashlar.meta.v1.Trust/ReportMachine"
+	Trust_SendFiles_FullMethodName       = "/ashlar.meta.v1.Trust/SendFiles"
 	Trust_ShowTrust_FullMethodName       = "/ashlar.meta.v1.Trust/ShowTrust"
 	Trust_SetTrust_FullMethodName        = "/ashlar.meta.v1.Trust/SetTrust"
 	Trust_RotateAuthority_FullMethodName = "/ashlar.meta.v1.Trust/RotateAuthority"
@@ -90,6 +91,10 @@ type TrustClient interface {
 	// Errors: FAILED_PRECONDITION if the caller has no certificate. RESOURCE_EXHAUSTED if the report has more than 256
 	// daemons or an oversized etcd offer.
 	ReportMachine(ctx context.Context, in *ReportMachineRequest, opts ...grpc.CallOption) (*ReportMachineReply, error)
+	// SendFiles delivers files that a ReportMachineReply has asked the caller's machine for. Others are discarded.
+	//
+	// Errors: INVALID_ARGUMENT if the files are missing or too large.
+	SendFiles(ctx context.Context, in *SendFilesRequest, opts ...grpc.CallOption) (*SendFilesReply, error)
 	// ShowTrust returns the access settings, the certificate authorities and the progress of a rotation.
 	ShowTrust(ctx context.Context, in *ShowTrustRequest, opts ...grpc.CallOption) (*TrustReply, error)
 	// SetTrust changes the settings that are present in the request.
@@ -213,6 +218,16 @@ func (c *trustClient) ReportMachine(ctx context.Context, in *ReportMachineReques
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ReportMachineReply)
 	err := c.cc.Invoke(ctx, Trust_ReportMachine_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *trustClient) SendFiles(ctx context.Context, in *SendFilesRequest, opts ...grpc.CallOption) (*SendFilesReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SendFilesReply)
+	err := c.cc.Invoke(ctx, Trust_SendFiles_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -406,6 +421,10 @@ type TrustServer interface {
 	// Errors: FAILED_PRECONDITION if the caller has no certificate. RESOURCE_EXHAUSTED if the report has more than 256
 	// daemons or an oversized etcd offer.
 	ReportMachine(context.Context, *ReportMachineRequest) (*ReportMachineReply, error)
+	// SendFiles delivers files that a ReportMachineReply has asked the caller's machine for. Others are discarded.
+	//
+	// Errors: INVALID_ARGUMENT if the files are missing or too large.
+	SendFiles(context.Context, *SendFilesRequest) (*SendFilesReply, error)
 	// ShowTrust returns the access settings, the certificate authorities and the progress of a rotation.
 	ShowTrust(context.Context, *ShowTrustRequest) (*TrustReply, error)
 	// SetTrust changes the settings that are present in the request.
@@ -492,6 +511,9 @@ func (UnimplementedTrustServer) Follow(context.Context, *FollowRequest) (*Follow
 }
 func (UnimplementedTrustServer) ReportMachine(context.Context, *ReportMachineRequest) (*ReportMachineReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReportMachine not implemented")
+}
+func (UnimplementedTrustServer) SendFiles(context.Context, *SendFilesRequest) (*SendFilesReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method SendFiles not implemented")
 }
 func (UnimplementedTrustServer) ShowTrust(context.Context, *ShowTrustRequest) (*TrustReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ShowTrust not implemented")
@@ -660,6 +682,24 @@ func _Trust_ReportMachine_Handler(srv interface{}, ctx context.Context, dec func
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(TrustServer).ReportMachine(ctx, req.(*ReportMachineRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Trust_SendFiles_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SendFilesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TrustServer).SendFiles(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Trust_SendFiles_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TrustServer).SendFiles(ctx, req.(*SendFilesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -946,6 +986,10 @@ var Trust_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ReportMachine",
 			Handler:    _Trust_ReportMachine_Handler,
+		},
+		{
+			MethodName: "SendFiles",
+			Handler:    _Trust_SendFiles_Handler,
 		},
 		{
 			MethodName: "ShowTrust",

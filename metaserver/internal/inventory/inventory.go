@@ -47,6 +47,8 @@ type Inventory struct {
 	began time.Time
 	w     *metastore.Writer
 
+	transfers transfers
+
 	mu struct {
 		*sync.RWMutex // the Writer's
 		// stored, supervisors and orders are keyed by machine id.

@@ -95,7 +95,7 @@ func clusterCommand() *cobra.Command {
 	return newGroup("cluster", "Manage cluster health, security, metadata backups and upgrades",
 		clusterInit(), clusterSettings(), clusterSet(), clusterRotateCA(), clusterAudit(),
 		clusterStatus(), clusterRemoveMetaserver(), clusterSpace(), clusterTasks(), clusterEvents(), clusterNotify(),
-		clusterBackup(), clusterRestore(), clusterSalvage(),
+		clusterReport(), clusterBackup(), clusterRestore(), clusterSalvage(),
 		clusterRecoverEtcd(), clusterShutdown(), clusterUpgrade())
 }
 

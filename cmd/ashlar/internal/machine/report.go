@@ -134,6 +134,8 @@ func (s *supervisor) markRemoved(id string) {
 // sendReports reports the machine's state until ctx is done. It accepts orders only over TLS. A removal is left to Follow.
 func (s *supervisor) sendReports(ctx context.Context, cluster metav1.TrustClient) {
 	var warned time.Time
+	files := &fileSender{s: s, cluster: cluster}
+	defer files.wg.Wait()
 	for pause := tickEvery; ctx.Err() == nil; pause = reportEvery {
 		select {
 		case <-ctx.Done():
@@ -153,6 +155,7 @@ func (s *supervisor) sendReports(ctx context.Context, cluster metav1.TrustClient
 			s.acknowledged.Store(state.report.GetOrder())
 			if trust.CallerOf(peer.NewContext(ctx, &from)).Secure {
 				s.obey(ctx, reply)
+				files.send(ctx, reply.GetWanted())
 			}
 		case ctx.Err() != nil || status.Code(err) == codes.Unimplemented: // a metaserver of an earlier release
 		case time.Since(warned) > warnEvery:

@@ -30,6 +30,8 @@ type request struct {
 	Upgrade        *metav1.UpgradeOrder `json:"upgrade,omitempty"`
 	Order          string               `json:"order,omitempty"`
 	RestartGateway bool                 `json:"restart_gateway,omitempty"`
+	// Files names a daemon whose files the supervisor responds with.
+	Files string `json:"files,omitempty"`
 }
 
 // listen creates the socket, unless it exists. The caller holds the lock of the directory.
@@ -98,6 +100,9 @@ func (s *supervisor) serveRequest(ctx context.Context, conn *net.UnixConn) {
 	var r request
 	if uid := peerOf(conn).Uid; uid != 0 && int(uid) != os.Geteuid() || json.NewDecoder(io.LimitReader(conn, fileMax)).Decode(&r) != nil {
 		return
+	}
+	if r.Files != "" {
+		_ = json.NewEncoder(conn).Encode(s.collect(ctx, r.Files)) // the caller reports errors
 	}
 	if r.Upgrade != nil {
 		o := &metav1.MachineOrder{Id: r.Order, Action: &metav1.MachineOrder_Upgrade{Upgrade: r.Upgrade}}

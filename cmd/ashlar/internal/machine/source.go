@@ -49,6 +49,9 @@ func (s *source) first() (*Config, error) {
 	return nil, err
 }
 
+// LoadInUse is like Load, but returns the last valid configuration if the file is invalid.
+func LoadInUse(file string) (*Config, error) { return (&source{file: file}).first() }
+
 // changed returns the configuration if the file has a new valid content, and otherwise nil. Two reads must agree, because an
 // editor may be writing the file, and its first half may be valid and lack the disks.
 func (s *source) changed() *Config {

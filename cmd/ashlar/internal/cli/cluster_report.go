@@ -1,0 +1,89 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/report"
+)
+
+// reportOut describes a report in JSON.
+type reportOut struct {
+	File string `json:"file"`
+	*report.Summary
+}
+
+func (o *reportOut) table(w io.Writer) {
+	writeField(w, "File", o.File)
+	writeField(w, "Size", format.Size(uint64(o.Bytes)))
+	writeField(w, "Files", o.Files)
+	for _, m := range o.Missing {
+		writeField(w, "Missing", m.What+": "+m.Why)
+	}
+}
+
+func clusterReport() *cobra.Command {
+	force := false
+	c := newCommand("report [FILE]", "Collect status, configurations, logs and profiles in one archive", cobra.MaximumNArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
+			return s.saveReport(ctx, append(args, report.FileName(time.Now()))[0], force)
+		})
+	c.Long = c.Short + `.
+
+The archive (tar.gz) has the cluster's state and, from each machine, the
+configuration, recent log, metrics and profiles of each daemon. It has no keys,
+tokens, passwords or volume data, but it has names and addresses. What could not
+be collected is printed, and listed in missing.txt.
+
+It needs the role admin, and takes at most 2 minutes. If no metaserver is active,
+run it as root on each machine: it then collects what that machine has.
+
+FILE defaults to ashlar-report-DATE-TIME.tar.gz. If it is -, the archive is written
+to stdout.`
+	c.Example = "  ashlar cluster report\n  ashlar cluster report /tmp/report.tar.gz --force"
+	c.Flags().BoolVar(&force, "force", false, "overwrite FILE if it exists")
+	markLongRunning(c)
+	_ = c.Flags().MarkHidden("timeout") // the report has its own limits
+	return c
+}
+
+// saveReport writes to a temporary file and renames it, so a file with the final name is always complete.
+func (s *session) saveReport(ctx context.Context, name string, force bool) error {
+	o := report.Options{Admin: s.Admin, Trust: s.Trust, Progress: func(p report.Progress) { s.Err.Note("collected %s (%d of %d)", p.Step, p.Done, p.Total) }}
+	if cfg, err := machine.LoadInUse(machine.DefaultFile); err == nil {
+		o.LocalName, o.Local = cfg.Name, func(daemon string) (*metav1.DaemonFiles, error) { return machine.Files(cfg, daemon) }
+	}
+	if name == "-" {
+		_, err := report.Write(ctx, s.Out, o)
+		return err
+	}
+	if info, err := os.Stat(name); err == nil && (!force || !info.Mode().IsRegular()) {
+		return fmt.Errorf("%s already exists: choose another name, or use --force to overwrite a regular file", name)
+	}
+	f, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.tmp") // readable only by its owner
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name()) //nolint:errcheck // after a success the file has its final name
+	summary, err := report.Write(ctx, f, o)
+	if err := cmp.Or(err, errors.Join(f.Sync(), f.Close())); err != nil {
+		return err
+	}
+	if err := os.Rename(f.Name(), name); err != nil {
+		return err
+	}
+	summary.Missing = orEmpty(summary.Missing)
+	out := &reportOut{name, summary}
+	return s.Print(out, out.table)
+}
