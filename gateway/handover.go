@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"time"
 
@@ -15,6 +16,10 @@ import (
 
 // finishTimeout limits the wait for running commands in a handover. Sessions whose commands take longer are dropped.
 const finishTimeout = time.Second
+
+// applyTimeout limits the wait for exports that are being applied, while hosts are paused. Applying them can wait for a
+// metaserver.
+const applyTimeout = 400 * time.Millisecond
 
 // Successor describes the build that a gateway hands over to.
 type Successor struct {
@@ -78,7 +83,11 @@ func (g *Gateway) formatFor(to Successor) (uint32, error) {
 // withState stops everything that changes the state, and calls use with it. The unit attentions of the sessions thus
 // belong to exactly the exports and reservations in the state.
 func (g *Gateway) withState(frozen *portal.Frozen, format uint32, use func(*Handover) error) error {
-	g.mu.Lock()
+	for deadline := time.Now().Add(applyTimeout); !g.mu.TryLock(); time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			return errors.New("the gateway is still applying a change of its targets: try again")
+		}
+	}
 	defer g.mu.Unlock()
 	defer g.volumes.HoldReservations()()
 	learned := g.router.Learned()

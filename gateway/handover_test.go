@@ -85,6 +85,12 @@ func TestFormat1(t *testing.T) {
 		_ = g.portal.Load().Close(t.Context()) // the host does not log out
 		<-ended
 	}()
+	g.mu.Lock() // as while exports are applied: hosts must not wait for that
+	_, err = g.HandOver(ctx, AsSuccessor(), func(*Handover) error { return errors.New("replaced") })
+	g.mu.Unlock()
+	if err == nil || !strings.Contains(err.Error(), "still applying") {
+		t.Fatal(err)
+	}
 	var next *handoverstate.Gateway
 	noExec := errors.New("no exec")
 	dropped, err := g.HandOver(ctx, Successor{Formats: []uint32{1, 99}, Level: level.Newest}, func(h *Handover) (err error) {

@@ -37,7 +37,7 @@ func (g *Gateway) Resume(state []byte) (sessions int, err error) {
 func (g *Gateway) restore(s *handoverstate.Gateway) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.history.Store(&s.History)
+	g.history.Store(new(s.GetHistory())) // a copy, so that the state and the hosts' data in it can be freed
 	g.level.Store(s.GetLevel())
 	e, err := g.restoreExportsLocked(s)
 	if err != nil {
