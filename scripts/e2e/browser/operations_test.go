@@ -23,7 +23,7 @@ func maintenance(b *tab) {
 	b.press("Filter", "ashlar cluster events --kind maintenance")
 	b.await(`document.querySelectorAll("tbody tr").length === 2`)
 	b.check("events")
-	b.press("Upgrade", "the newest that its active metaserver supports", "chunkserver 4")
+	b.press("Upgrade", "All daemons were started by hand", "the newest that its active metaserver supports", "chunkserver 4")
 	b.check("upgrade-by-hand")
 	b.press("Machines")
 	b.press("Shut down the cluster", "All volumes become unavailable", "so you stop them yourself", "To start the cluster again")
