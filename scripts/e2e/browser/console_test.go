@@ -70,6 +70,7 @@ func TestConsole(t *testing.T) {
 		{"machines", machines},
 		{"notifications", notifications},
 		{"maintenance", maintenance},
+		{"report", downloadReport},
 		{"cluster", clusterFlow},
 		{"no metaserver", noMetaserver},
 	} {

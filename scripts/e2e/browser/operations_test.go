@@ -3,9 +3,19 @@
 package browser
 
 import (
+	"archive/tar"
+	"compress/gzip"
+	"errors"
+	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"sync/atomic"
+	"time"
+
+	cdpbrowser "github.com/chromedp/cdproto/browser"
+	"github.com/chromedp/chromedp"
 )
 
 // maintenance forces the maintenance of the cluster's only machine, finds it in the events, and declines a shutdown.
@@ -54,6 +64,36 @@ func notifications(b *tab) {
 	b.press("Remove", "Channel removed", "Nobody is notified")
 	b.open("/audit", "Add notification channel")
 	b.await(`!document.documentElement.outerHTML.includes("hush")`)
+}
+
+// downloadReport downloads the report, and reads the archive to its end.
+func downloadReport(b *tab) {
+	b.open("/events")
+	b.press("Report", "ashlar cluster report")
+	b.check("report")
+	long(b.t)
+	dir := b.t.TempDir()
+	_, err := chromedp.Call(b.ctx, cdpbrowser.SetDownloadBehavior, cdpbrowser.SetDownloadBehaviorParams{Behavior: "allow", DownloadPath: dir})
+	must(b.t, err)
+	b.toggle("Download the report")
+	var found []string
+	for end := time.Now().Add(3 * time.Minute); len(found) == 0; time.Sleep(100 * time.Millisecond) {
+		if found, err = filepath.Glob(dir + "/ashlar-report-*.tar.gz"); err != nil || time.Now().After(end) {
+			b.t.Fatalf("no report was downloaded: %v", err)
+		}
+	}
+	file, err := os.Open(found[0])
+	must(b.t, err)
+	defer file.Close()
+	plain, err := gzip.NewReader(file)
+	must(b.t, err)
+	files := -1
+	for archive := tar.NewReader(plain); err == nil; files++ {
+		_, err = archive.Next()
+	}
+	if !errors.Is(err, io.EOF) || files < 5 {
+		b.t.Errorf("after %d files: %v", files, err)
+	}
 }
 
 // plannedWork follows an upgrade across a restart of the console, and a shutdown until the console is gone.

@@ -89,6 +89,9 @@ func TestVisitorNeverActsAsTheMachine(t *testing.T) {
 			if w := visitWith(t, c, token, target, nil); w.Code == http.StatusInternalServerError {
 				t.Errorf("%s: %s", target, w.Body)
 			}
+			if p.download != nil {
+				visitWith(t, c, token, target, url.Values{})
+			}
 			for do := range p.actions {
 				visitWith(t, c, token, target, url.Values{"do": {do}, "role": {"gateway"}, "days": {"1"}, "size": {"1G"}})
 			}
@@ -105,7 +108,7 @@ func TestVisitorNeverActsAsTheMachine(t *testing.T) {
 				t.Errorf("for a visitor with the token %q: %+v", token, got)
 			}
 		}
-		for _, method := range []string{"InviteMachine", "CreateUser", "SignIn", "DeletePool"} {
+		for _, method := range []string{"InviteMachine", "CreateUser", "SignIn", "DeletePool", "CollectFiles"} {
 			if !slices.ContainsFunc(calls, func(c call) bool { return c.method == method }) {
 				t.Errorf("with the token %q there was no %s", token, method)
 			}

@@ -261,6 +261,7 @@ var allPages = map[string]page{
 	"/notifications": {name: "notifications", show: notificationsPage, actions: actions{"webhook": addWebhook, "email": addEmail, "test": testChannel}},
 
 	"/shutdown": {name: "shutdown", show: shutdownPage, actions: actions{"shutdown": shutDown, "cancel": cancelShutdown}},
+	"/report":   {name: "report", show: reportPage, download: sendReport},
 	"/events":   {name: "events", show: eventsPage},
 	"/alarms":   {name: "events", show: alarmEventsPage},
 	"/connect":  {name: "connect", show: connectPage},
@@ -284,7 +285,7 @@ func (c *Console) routes() http.Handler {
 	mux := http.NewServeMux()
 	for path, p := range allPages {
 		mux.HandleFunc("GET "+path, c.serve(p))
-		if p.actions != nil {
+		if p.actions != nil || p.download != nil {
 			mux.HandleFunc("POST "+path, c.serve(p))
 		}
 	}

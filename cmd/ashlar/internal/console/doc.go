@@ -31,6 +31,7 @@
 //	maintenance.go                    whether a machine can be stopped; its maintenance and its drain
 //	upgrade.go shutdown.go            the rolling upgrade; the shutdown of the cluster
 //	events.go notifications.go        the cluster's history; the receivers of its alarms
+//	report.go                         the download of the archive for support
 //	remedy.go                         buttons for the commands in a remedy
 //	volumes.go volume*.go             all volumes and the trash; one volume
 //	bind.go targets.go                binding a volume to a host; the other targets

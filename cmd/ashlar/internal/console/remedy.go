@@ -43,6 +43,7 @@ var commandButtons = []struct {
 	{commandForm(`cluster shutdown`), nil, linkTo("Show the shutdown", "/shutdown")},
 	{commandForm(`cluster notify`), nil, linkTo("Show the notifications", "/notifications")},
 	{commandForm(`cluster events`), nil, linkTo("Show the events", "/events")},
+	{commandForm(`cluster report`), (*visit).Administers, linkTo("Download a report", "/report")},
 	{commandForm(`machine token`), (*visit).Administers, linkTo("Add a machine", "/machines#add")},
 	{commandForm(`pool set`), (*visit).Administers, linkTo("Change the pool", "/pools")},
 	{commandForm(`cluster audit`), (*visit).Administers, linkTo("Show the audit log", "/audit")},

@@ -33,6 +33,8 @@ type page struct {
 	// show fetches the data for the template.
 	show    func(context.Context, *visit) (data, error)
 	actions actions
+	// download replaces actions on a page whose form returns a file. If it returns an error, it has sent nothing.
+	download func(context.Context, *visit) error
 	// public pages need neither a user nor a metaserver.
 	public bool
 }
@@ -184,7 +186,13 @@ func (c *Console) serve(p page) http.HandlerFunc {
 			return
 		}
 		code := http.StatusOK
-		if r.Method == http.MethodPost {
+		if r.Method == http.MethodPost && p.download != nil {
+			err := p.download(ctx, v)
+			if err == nil {
+				return
+			}
+			v.Error, code = sentence(err), statusOf(err)
+		} else if r.Method == http.MethodPost {
 			next, err := v.runAction(ctx, p.actions[v.r.PostForm.Get("do")])
 			if err != nil {
 				v.Error, code = sentence(err), statusOf(err)
