@@ -82,7 +82,7 @@ func (k *check) copyset(s *placement.CopysetState) (few bool, faults []fault) {
 		}
 	}
 	few = len(staying) <= voters/2
-	if len(working) <= voters/2 && len(faults) > 0 { // a missing leader would only be a consequence
+	if few || len(working) <= voters/2 && len(faults) > 0 { // a missing leader would only be a consequence
 		return few, faults
 	}
 	for _, p := range working {

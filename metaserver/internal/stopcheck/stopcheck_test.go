@@ -289,3 +289,15 @@ func TestReasons(t *testing.T) {
 		}
 	}
 }
+
+// TestBrokenMachineOfTwo: with two replicas there is no leader until the broken machine restarts, as on the way back from an
+// upgrade. Waiting for one would never end.
+func TestBrokenMachineOfTwo(t *testing.T) {
+	m := &model{chunkservers: map[int]condition{1: works, 2: down}, copysets: []modelCopyset{{voters: map[int]condition{1: works, 2: works}}}}
+	if got := Check(m.cluster(), []string{"m2"}, Options{}); len(got) != 1 || !got[0].Inherent {
+		t.Errorf("the reasons are %v", got)
+	}
+	if got := Check(m.cluster(), []string{"m1"}, Options{}); !slices.ContainsFunc(got, func(r Reason) bool { return !r.Inherent }) {
+		t.Errorf("the reasons for the working machine are %v", got)
+	}
+}
