@@ -52,6 +52,8 @@ type machineIndex struct {
 	byID            map[string]*metav1.Machine
 	byChunkserver   map[layout.ChunkserverID]*metav1.Machine
 	downMetaservers []*metav1.Metaserver
+	// ordered has the ids of the machines whose supervisors are carrying out an order.
+	ordered []string
 }
 
 // missing reports whether a metaserver has been a candidate, and is none now.
@@ -104,6 +106,9 @@ func (p *View) indexMachines(all []*inventory.Machine, candidates []election.Can
 		b.out.Address, b.out.Daemons, b.out.LastSeenUnixMs = cmp.Or(m.Address, m.From), m.Following, m.SeenUnixMs
 		b.out.Supervised, b.out.Zone, b.out.Version, b.out.ConsoleUrl, b.out.ConfigError = m.Supervised, m.Zone, m.Version, m.ConsoleURL, m.ConfigError
 		x.downMetaservers = append(x.downMetaservers, b.addMetaservers(candidates)...)
+		if m.Order.GetState() == inventory.OrderRunning {
+			x.ordered = append(x.ordered, m.ID)
+		}
 		b.addChunkservers()
 		b.addGateways(gateways[m.ID])
 		down := b.down()

@@ -34,6 +34,8 @@ func (p *View) StopState(m *Metaserver, sessions func(gateway uint64) ([]*metav1
 			c.Away[machine.GetName()] = "in maintenance"
 		case p.planned.Upgrading == id:
 			c.Away[machine.GetName()] = "being upgraded"
+		case slices.Contains(p.machines().ordered, id): // an order outlasts a stopped or forgotten upgrade
+			c.Away[machine.GetName()] = "restarting or stopping its daemons"
 		}
 	}
 	for _, s := range p.Cluster.Chunkservers {

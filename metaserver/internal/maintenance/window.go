@@ -138,10 +138,14 @@ func (c *Controller) Claim(x *metastore.Tx, machine string, d time.Duration) err
 		return err
 	}
 	w, err := c.newWindow(upgradeKey, m, d)
-	if err == nil {
-		c.putWindow(x, upgradeKey, w)
+	if err != nil {
+		return err
 	}
-	return err
+	if isStopOrder(m.Order) { // the upgrade's order would replace the one that starts its daemons
+		return apierr.New(apierr.Precondition, "%s is starting its daemons after a shutdown: wait a moment", m.Name)
+	}
+	c.putWindow(x, upgradeKey, w)
+	return nil
 }
 
 // Release adds the end of the claim to x, if there is one.

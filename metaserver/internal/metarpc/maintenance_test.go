@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/maintenance"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -313,4 +314,34 @@ func TestShutdownWaitsForDaemonsStartedByHand(t *testing.T) {
 	w.must(w.term().Maintenance.Shutdown(w.ctx, 20*time.Second))
 	w.calm(19, "cluster-shutdown")
 	w.until("an abandoned shutdown ends", func() bool { return w.s.Status(w.ctx).GetHealthy() })
+}
+
+// TestUpgradeAfterCanceledShutdown: a machine has one order at a time, and that of an upgrade must not leave daemons stopped.
+func TestUpgradeAfterCanceledShutdown(t *testing.T) {
+	w := newRack(t, 3)
+	m, c := w.machines[0], w.term().Maintenance
+	w.must(c.Shutdown(w.ctx, time.Hour))
+	w.until("the second phase", func() bool { return w.phase() == maintenance.Chunkservers })
+	w.must(c.CancelShutdown(w.ctx))
+	w.must(c.Step(w.ctx))
+	if c.Claimable(m.id) == nil {
+		t.Error("a machine can be upgraded before its daemons were started again")
+	}
+	w.term().Inventory.Give(m.id, &metav1.MachineOrder{Id: "upgrade-1", Action: &metav1.MachineOrder_Upgrade{}})
+	w.as(m, func() { w.call(m); w.call(m) }) // a supervisor reports a new order immediately
+	w.until("the start of its gateway", func() bool { return len(m.stopped) == 0 })
+	w.pass(1)
+	w.must(c.Claimable(m.id))
+}
+
+// TestOrderOutlastsClaim: a supervisor goes on restarting daemons when its upgrade has timed out, or was lost in a restore.
+func TestOrderOutlastsClaim(t *testing.T) {
+	w := newRack(t, 3)
+	m, other := w.machines[0], w.machines[1]
+	for _, c := range [][2]string{{inventory.OrderRunning, stopcheck.CopysetQuorum}, {inventory.OrderFailed, ""}} {
+		m.order = &metav1.OrderStatus{Id: "upgrade-1", State: c[0]}
+		if w.pass(1); w.reasons(other) != c[1] || w.reasons(m) != "" {
+			t.Errorf("with an order that is %s, the reasons are %q, and %q for its own machine", c[0], w.reasons(other), w.reasons(m))
+		}
+	}
 }
