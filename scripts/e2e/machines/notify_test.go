@@ -67,9 +67,12 @@ func TestFaultNotifications(t *testing.T) {
 		_, _, err := m1.try("ashlar cluster notify list -o json | grep '\"queued\": 0'")
 		return err
 	})
-	var failovers []struct{ Machine string }
-	m1.runJSON("ashlar cluster events --kind failover --limit 1", &failovers)
-	active := map[string]*machine{"m1": m1, "m2": m2}[failovers[0].Machine]
+	var status struct{ Metaservers []struct{ Address string } } // the active one is first
+	m1.runJSON("ashlar cluster status", &status)
+	active := m1
+	if status.Metaservers[0].Address == m2.address+":7400" {
+		active = m2
+	}
 	active.run(`for p in /proc/[0-9]*; do if [ "$(cut -d '' -f 2 $p/cmdline)" = metaserver ]; then kill -9 ${p#/proc/} && killed=1; fi; done; [ $killed ]`)
 	eventually(t, "the exit to be recorded", func() error {
 		_, _, err := m1.try("ashlar cluster events --kind daemon | grep 'the metaserver exited'")
