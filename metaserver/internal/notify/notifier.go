@@ -63,7 +63,7 @@ type Notifier struct {
 	}
 }
 
-// Open loads the channels.
+// Open loads the channels. One that is damaged or cannot be unsealed is an alarm, and does not stop the cluster.
 func Open(ctx context.Context, o Options) (*Notifier, error) {
 	n := &Notifier{o: o, timeout: sendTimeout, send: send, added: make(chan struct{}, 1), tests: make(chan func(context.Context)), turn: make(chan struct{}, 1)}
 	n.turn <- struct{}{}
@@ -78,9 +78,16 @@ func Open(ctx context.Context, o Options) (*Notifier, error) {
 	})
 	return n, cmp.Or(err, o.Store.Load(ctx, channelTable, func(id string, stored []byte) error {
 		r := &record{}
-		err := metastore.Decode(stored, r)
-		n.mu.channels[r.Name] = newSender(n, r, cmp.Or(boxes[id], newOutbox()))
-		return err
+		if metastore.Decode(stored, r) != nil || r.ID != id || r.Name == "" {
+			r = damagedRecord(id)
+		}
+		s := newSender(n, r, cmp.Or(boxes[id], newOutbox()))
+		if _, err := r.unseal(o.Sealer); err != nil {
+			now := time.Now()
+			s.unusable = &Results{Failed: now, Error: err.Error(), Failing: true, FailingSince: now, Broken: true}
+		}
+		n.mu.channels[r.Name] = s
+		return nil
 	}))
 }
 

@@ -1,6 +1,7 @@
 package notify
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -33,6 +34,9 @@ type sender struct {
 	running bool
 	// trial is the last test, or nil.
 	trial atomic.Pointer[trial]
+	// unusable replaces the results if this term cannot deliver any message. It is not stored, because the next term may
+	// have the right seal key.
+	unusable *Results
 
 	mu struct {
 		sync.Mutex
@@ -56,9 +60,11 @@ func newSender(n *Notifier, r *record, box *outbox) *sender {
 func (s *sender) info() Info {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	results := *cmp.Or(s.unusable, &s.mu.Results)
+	results.Delivered = s.mu.Delivered
 	return Info{
 		Name: s.Name, Kind: s.kind(), Destination: s.destination(), Severity: s.Severity, Heartbeat: s.heartbeat(), Created: s.Created,
-		Queued: s.mu.queued(), Results: s.mu.Results,
+		Queued: s.mu.queued(), Results: results,
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"encoding/pem"
 	"errors"
+	"fmt"
 	"net"
 	"net/mail"
 	"net/url"
@@ -76,6 +77,13 @@ type record struct {
 	Created time.Time `json:"created"`
 	// Sealed holds the Secrets, if there are any.
 	Sealed []byte `json:"sealed,omitempty"`
+
+	damaged bool
+}
+
+// damagedRecord stands for a record that cannot be read, so that it can be listed and removed.
+func damagedRecord(id string) *record {
+	return &record{Settings: Settings{Name: "damaged-" + id, Webhook: &Webhook{Origin: "unknown destination"}}, ID: id, damaged: true}
 }
 
 // place binds the secrets to the channel and its destination.
@@ -97,6 +105,9 @@ func (r *record) seal(sealer *seal.Sealer) error {
 
 // unseal returns the secrets.
 func (r *record) unseal(sealer *seal.Sealer) (s Secrets, err error) {
+	if r.damaged {
+		return s, errors.New("its record in etcd is damaged: remove the channel and add it again")
+	}
 	if r.Sealed == nil {
 		return s, nil
 	}
@@ -104,6 +115,9 @@ func (r *record) unseal(sealer *seal.Sealer) (s Secrets, err error) {
 		return s, errors.New("the active metaserver has no seal key: give every metaserver the same seal-key-file")
 	}
 	text, err := sealer.Open(r.Sealed, r.place())
+	if errors.Is(err, seal.ErrKey) {
+		return s, fmt.Errorf("%w or, if the key was replaced, remove the channel and add it again", err)
+	}
 	if err != nil {
 		return s, err
 	}
@@ -164,12 +178,12 @@ func certificatesOf(text string) (string, error) {
 	if len(text) > caMax {
 		return "", invalid("the CA certificates have more than %d KiB: specify only the one that signed the receiver's certificate", caMax>>10)
 	}
+	if strings.Contains(text, "PRIVATE KEY") { // also a malformed one: the audit log keeps both ends of the text
+		return "", invalid("the CA file contains a private key: specify only certificates")
+	}
 	var out []byte
 	count := 0
 	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
-		if strings.Contains(block.Type, "PRIVATE KEY") {
-			return "", invalid("the CA file contains a private key: specify only certificates")
-		}
 		if _, err := x509.ParseCertificate(block.Bytes); err == nil && block.Type == "CERTIFICATE" {
 			out, count = append(out, pem.EncodeToMemory(&pem.Block{Type: block.Type, Bytes: block.Bytes})...), count+1
 		}
