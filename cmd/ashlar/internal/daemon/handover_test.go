@@ -197,6 +197,9 @@ func changesInThePause(t *testing.T, r *rig) {
 			change()
 		})
 		result, err := a.Finish(tag, block(n))
+		if err != nil && strings.HasPrefix(err.Error(), "opcode 0x32 ") {
+			result, err = a.Finish(tag, block(n)) // the asynchronous event for a changed LUN list may precede the response
+		}
 		must(t, err)
 		return result
 	}
