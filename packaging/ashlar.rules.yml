@@ -10,6 +10,38 @@ groups:
         annotations:
           summary: "A machine is down"
           description: "Start the machine and its service (systemctl start ashlar), and check its network. If it is permanently lost, remove it (ashlar machine remove MACHINE) and set up another one (ashlar machine token). Run ashlar cluster status for the details."
+      - alert: AshlarMaintenance
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"maintenance\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: maintenance, severity: warning}
+        annotations:
+          summary: "A machine is in maintenance"
+          description: "When the work is done, end it (ashlar machine maintenance MACHINE off). To extend it, turn it on again. Run ashlar cluster status for the details."
+      - alert: AshlarClusterShutdown
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"cluster-shutdown\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: cluster-shutdown, severity: warning}
+        annotations:
+          summary: "The cluster is shutting down"
+          description: "Follow the progress (ashlar cluster shutdown), or cancel it (ashlar cluster shutdown --cancel). Run ashlar cluster status for the details."
+      - alert: AshlarClusterStarting
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"cluster-starting\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: cluster-starting, severity: warning}
+        annotations:
+          summary: "Machines have not started since the shutdown"
+          description: "Start them (systemctl start ashlar). If one is lost, stop waiting (ashlar cluster shutdown --cancel), and replace it. Run ashlar cluster status for the details."
+      - alert: AshlarUpgradeStopped
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"upgrade-stopped\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: upgrade-stopped, severity: warning}
+        annotations:
+          summary: "A rolling upgrade has stopped"
+          description: "Fix the problem that ashlar cluster upgrade status names, and continue (ashlar cluster upgrade resume). To go back instead, install the previous package on all machines, and run ashlar cluster upgrade start. Run ashlar cluster status for the details."
       - alert: AshlarDaemonFailing
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"daemon-failing\"}) > 0"
         for: 2m
@@ -602,6 +634,14 @@ groups:
         annotations:
           summary: "The audit log is filling up"
           description: "Check the calls with ashlar cluster audit. If they are legitimate, raise audit-max-bytes on each metaserver and restart them. Run ashlar cluster status for the details."
+      - alert: AshlarChannelFailing
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"channel-failing\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: channel-failing, severity: warning}
+        annotations:
+          summary: "Notifications cannot be delivered"
+          description: "Check the receiver, and that the metaservers can reach it (ashlar cluster notify test CHANNEL). If the channel's settings are wrong, remove it (ashlar cluster notify remove CHANNEL) and add it again. Run ashlar cluster status for the details."
       - alert: AshlarMetaserverClock
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"metaserver-clock\"}) > 0"
         for: 2m
