@@ -30,6 +30,9 @@ func TestMain(m *testing.M) {
 		os.Exit(status)
 	}
 	becomeSecondBuild(dir)
+	if _, err := os.Stat(filepath.Join(dir, "elections")); err != nil {
+		electionsMax = 0
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	var err error
 	switch {

@@ -22,7 +22,7 @@ import (
 //   - The chunkservers are next, while the metaserver that tells gateways about them is undisturbed.
 //   - Etcd precedes the metaserver, which cannot become ready without it. So the way back works if the new etcd is faulty.
 //   - The gateway is last. A host with one path depends on it, so it gets only a build that runs everything else. Its
-//     commands must finish within a second, and the copysets have had time to elect their leaders by then.
+//     commands must finish within a second, so it waits for electionsMax.
 var upgradeOrder = []string{roleConsole, roleChunkserver, roleEtcd, roleMetaserver, roleGateway}
 
 const (
@@ -32,6 +32,10 @@ const (
 	// wayBack ends the errors of daemons that the installed build cannot run.
 	wayBack = "fix that and upgrade again, or install the previous package and upgrade to it"
 )
+
+// electionsMax is how long after its chunkserver is ready a copyset with one replica may lack a leader: twice the default
+// election timeout, and the gateway's retry. Tests shorten it.
+var electionsMax = 2 * time.Second
 
 // upgrade carries out an UpgradeOrder. It keeps no progress: after the exec, a kill or a power cut it starts over, and skips
 // what runs the installed build.
@@ -95,6 +99,9 @@ func (u *rollout) check() error {
 
 // replace gives one daemon the installed build.
 func (u *rollout) replace(ctx context.Context, p *process) error {
+	if err := u.awaitElections(ctx, p); err != nil {
+		return err
+	}
 	var was process // a copy for this goroutine
 	if err := u.until(ctx, func() (bool, error) {
 		was = *p
@@ -120,6 +127,21 @@ func (u *rollout) replace(ctx context.Context, p *process) error {
 		return err
 	}
 	return u.await(ctx, p)
+}
+
+// awaitElections delays a gateway that runs another build until each chunkserver has been ready for electionsMax. A handover
+// would drop the sessions whose commands wait for a leader.
+func (u *rollout) awaitElections(ctx context.Context, p *process) error {
+	began := time.Now() // bounds the wait, also if a chunkserver keeps restarting
+	return u.until(ctx, func() (bool, error) {
+		if p.spec.role != roleGateway || p.running == nil || p.build == ownBuild() || time.Since(began) >= electionsMax {
+			return true, nil
+		}
+		u.order.setStep("waiting for the copysets to elect their leaders")
+		return !slices.ContainsFunc(u.processes, func(c *process) bool {
+			return c.spec.role == roleChunkserver && c.state == Running && time.Since(c.since) < electionsMax
+		}), nil
+	})
 }
 
 // await waits until a daemon runs no other build and, if an upgrade has stopped it while it was ready, is ready again. Others

@@ -145,6 +145,19 @@ func TestFaultyDaemonStopsTheUpgrade(t *testing.T) {
 	}
 }
 
+// TestHandoverWaitsForElections: a handover drops the sessions whose commands wait for a copyset's leader.
+func TestHandoverWaitsForElections(t *testing.T) {
+	r := newRig(t, "chunkserver", "gateway")
+	r.write("elections", "")
+	r.save()
+	r.start(hangGuard)
+	r.awaitReady()
+	r.expect(r.upgrade(r.install(v2), false), "")
+	if after := time.Since(time.UnixMilli(r.awaitReady().Daemon("chunkserver-1").GetSinceUnixMs())); after < electionsMax {
+		t.Errorf("the gateway was handed over within %v of the chunkserver's start", after)
+	}
+}
+
 func TestGatewayThatRefusesIsNotRestarted(t *testing.T) {
 	r := newRig(t, "gateway")
 	r.write("gateway.refuse", "no common format")
