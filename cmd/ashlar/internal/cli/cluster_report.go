@@ -54,6 +54,7 @@ to stdout.`
 	c.Example = "  ashlar cluster report\n  ashlar cluster report /tmp/report.tar.gz --force"
 	c.Flags().BoolVar(&force, "force", false, "overwrite FILE if it exists")
 	markLongRunning(c)
+	c.Annotations[credentialsOptional] = "yes" // root is an administrator only on a machine with a metaserver
 	_ = c.Flags().MarkHidden("timeout") // the report has its own limits
 	return c
 }
@@ -63,6 +64,9 @@ func (s *session) saveReport(ctx context.Context, name string, force bool) error
 	o := report.Options{Admin: s.Admin, Trust: s.Trust, Progress: func(p report.Progress) { s.Err.Note("collected %s (%d of %d)", p.Step, p.Done, p.Total) }}
 	if cfg, err := machine.LoadInUse(machine.DefaultFile); err == nil {
 		o.LocalName, o.Local = cfg.Name, func(daemon string) (*metav1.DaemonFiles, error) { return machine.Files(cfg, daemon) }
+	}
+	if o.NoCredentials = s.NoCredentials; o.NoCredentials != nil && os.Geteuid() != 0 {
+		return o.NoCredentials
 	}
 	if name == "-" {
 		_, err := report.Write(ctx, s.Out, o)

@@ -55,6 +55,8 @@ const (
 type Options struct {
 	Admin metav1.AdminClient
 	Trust metav1.TrustClient
+	// NoCredentials, if not nil, says why there are no clients. The report then has only the files of Local.
+	NoCredentials error
 	// Local returns the files of a daemon of this machine, whose name is LocalName. It is used if the cluster cannot
 	// supply them, and may be nil.
 	Local     func(daemon string) (*metav1.DaemonFiles, error)
@@ -101,9 +103,12 @@ type collector struct {
 func Write(ctx context.Context, w io.Writer, o Options) (*Summary, error) {
 	limited, cancel := context.WithTimeout(ctx, timeMax)
 	defer cancel()
-	_, err := call(limited, o.Admin.CollectFiles, &metav1.CollectFilesRequest{})
+	err := o.NoCredentials
+	if err == nil {
+		_, err = call(limited, o.Admin.CollectFiles, &metav1.CollectFilesRequest{})
+	}
 	code := status.Code(err)
-	unreachable := code == codes.Unavailable || code == codes.DeadlineExceeded
+	unreachable := o.NoCredentials != nil || code == codes.Unavailable || code == codes.DeadlineExceeded
 	if code == codes.PermissionDenied || code == codes.Unauthenticated || unreachable && o.Local == nil {
 		return nil, err
 	}
@@ -158,6 +163,9 @@ func (c *collector) cluster(ctx context.Context) {
 		if m.GetSupervised() {
 			c.collect(m.GetName(), supervisor, func(daemon string) (*metav1.DaemonFiles, error) { return c.remote(ctx, m, daemon) })
 		}
+	}
+	if len(machines) == 0 && c.Local != nil { // the call has failed, or the metadata lacks this machine
+		c.collect(c.LocalName, supervisor, c.Local)
 	}
 	c.versions(state, machines)
 	save(ctx, c, "pools", c.Admin.ListPools, &metav1.ListPoolsRequest{})
