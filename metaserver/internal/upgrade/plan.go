@@ -99,6 +99,9 @@ func planRisks(p *metav1.UpgradePlan, r *Record, c *Cluster) {
 		}
 	}
 	p.Obstacles = append(p.Obstacles, obstacles[:min(len(obstacles), namesMax)]...)
+	if len(obstacles) > 0 && queue[0].Crashing != "" {
+		p.Obstacles = append(p.Obstacles, "If daemons fail on several machines because of their version, run ashlar machine upgrade as root on each of them.")
+	}
 	p.Notes = append(p.Notes, waits[:min(len(waits), 1)]...)
 }
 
