@@ -102,7 +102,7 @@ func (c *Controller) Begin(ctx context.Context, name string, d time.Duration, ch
 		c.putWindow(x, m.ID, w)
 		c.record(x, events.Event{
 			Kind: events.Maintenance, Action: action, Machine: m.Name,
-			Text: fmt.Sprintf("Machine %s is in maintenance until %s.", m.Name, w.end.UTC().Format(time.RFC3339)),
+			Text: fmt.Sprintf("Machine %s is in maintenance until %s (UTC).", m.Name, w.end.UTC().Format(time.DateTime)),
 		})
 		return nil
 	})
