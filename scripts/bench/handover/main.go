@@ -4,7 +4,7 @@
 //
 // It starts "ashlar dev --separate" and sends SIGHUP to its gateway, again and again. One host writes 4 KiB at depth 1 all the time.
 // The pause of a handover is the longest gap between two of its completions, from the SIGHUP until 100 ms after every busy host has
-// completed a command in the new process. The table also has the same gap in equally long periods without a handover.
+// completed a command in the new process. Every fifth handover is followed by an equally long period without one, for comparison.
 //
 //	idle       there is no other host
 //	load       two more hosts: 4 KiB reads and writes at depth 32, and 1 MiB writes at depth 8
@@ -114,7 +114,7 @@ func measure(ctx context.Context, c *cluster.Cluster, workloads []workload, roun
 	}
 	time.Sleep(2 * time.Second) // every session has written
 	var pause, longest, reported, without load.Hist
-	for range rounds {
+	for round := range rounds {
 		began := time.Now()
 		h.take()
 		result, err := gateway.HandOver(ctx)
@@ -127,9 +127,11 @@ func measure(ctx context.Context, c *cluster.Cluster, workloads []workload, roun
 		pause.Add(gap)
 		longest.Add(command)
 		reported.Add(time.Duration(result.PauseMs) * time.Millisecond)
-		time.Sleep(time.Since(began))
-		gap, _ = h.take()
-		without.Add(gap)
+		if round%5 == 0 {
+			time.Sleep(time.Since(began))
+			gap, _ = h.take()
+			without.Add(gap)
+		}
 	}
 	return strings.Join([]string{cell(&pause), cell(&longest), cell(&reported), cell(&without)}, " | "), nil
 }
