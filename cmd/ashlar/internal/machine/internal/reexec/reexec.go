@@ -24,18 +24,20 @@ const stateEnv = "ASHLAR_SUPERVISOR_STATE"
 
 var (
 	stop  = make(chan os.Signal, 1)
-	state *os.File
+	state = inheritState()
 )
 
-func init() {
+// inheritState takes over from the previous program, if there was one. It must run while packages are initialized, because
+// only then is a goroutine sure to be on the main thread.
+func inheritState() *os.File {
 	fd, err := strconv.Atoi(os.Getenv(stateEnv))
 	if err != nil {
-		return
+		return nil
 	}
 	runtime.LockOSThread() // during initialization, this keeps the main goroutine on the main thread
 	Stop()
 	_ = os.Unsetenv(stateEnv) // it has no errors on Linux
-	state = Inherit(fd)
+	return Inherit(fd)
 }
 
 // State returns the file that was passed to Exec, or nil if the process has not re-executed itself.
