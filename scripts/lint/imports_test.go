@@ -187,6 +187,7 @@ var table = []rule{
 var apiImporters = []string{
 	"api/...",
 	"gateway",
+	"gateway/internal/handoverstate", // its messages contain the exports and the queued requests
 	"gateway/internal/volumes",
 	"storage/volume",
 	"storage/chunkclient",
