@@ -130,6 +130,6 @@ func TestReport(t *testing.T) {
 	m2.awaitOutput("cat /var/lib/ashlar/run/metaserver.yaml", "planted-etcd")
 	m2.awaitOutput("ashlar machine upgrade", "runs version")
 	expect(m2.report(t, ""), map[string]string{
-		"missing.txt": "the cluster's state", "machines/m2/metaserver/config.yaml": "REDACTED@127.0.0.1:9", "machines/m2/etcd/goroutines.txt": "etcdmember",
+		"missing.txt": "the cluster's state", "machines/m2/metaserver/config.yaml": "REDACTED@127.0.0.1:9", "machines/m2/chunkserver-1/goroutines.txt": "multiraft",
 	})
 }
