@@ -82,8 +82,7 @@ step_install() {
   write before-reboot # stays in the page cache until the shutdown unmounts the volume
 }
 
-# check_sandbox: the daemons have no more than CAP_SYS_NICE, cannot write elsewhere, and can still tune themselves and use
-# asynchronous I/O.
+# check_sandbox: the daemons have no more than CAP_SYS_NICE, cannot write elsewhere, and can still tune themselves.
 check_sandbox() {
   local pid
   for pid in $(pids); do
@@ -91,17 +90,22 @@ check_sandbox() {
     has '^CapEff:.0*800000$' "/proc/$pid/status"
     not touch "/proc/$pid/root/var/probe" 2>/dev/null
   done
-  pid=$(pgrep -f 'ashlar chunkserver')
+  pid=$(pgrep -of 'ashlar chunkserver')
   has -z madvdontneed=0 "/proc/$pid/environ"
   for task in "/proc/$pid/task"/*; do cat "/proc/${task##*/}/timerslack_ns" || true; done | has -x 2000000
-  # Only a read of scattered blocks creates an AIO context.
+  journalctl -u ashlar -o cat | not grep -iE 'permission denied|not permitted|read-only file system|not supported by protocol'
+}
+
+# check_aio: the only chunkserver can use asynchronous I/O. Only a read of scattered blocks creates an AIO context.
+check_aio() {
+  local pid
+  pid=$(pgrep -f 'ashlar chunkserver')
   dd if=/dev/urandom of=/volume/scattered bs=256K count=1 oflag=direct status=none
   for block in 9 1 5 3 7; do
     dd if=/dev/urandom of=/volume/scattered bs=4K count=1 seek=$block oflag=direct conv=notrunc status=none
   done
   uses_aio() { dd if=/volume/scattered of=/dev/null bs=256K iflag=direct && has '\[aio\]' "/proc/$pid/maps"; }
   await uses_aio
-  journalctl -u ashlar -o cat | not grep -iE 'permission denied|not permitted|read-only file system|not supported by protocol'
 }
 
 # check_upgrade VERSION: the service and the gateway keep their processes, and the host keeps its connection while it writes.
@@ -164,6 +168,7 @@ step_grow() {
   sha256sum --check sums
   journalctl -b -1 -o cat _PID=1 | grep -E '^(Unmounted (volume|srv-ashlar)|Stopped ashlar|ashlar.service:.*(Fail|Kill|timed out))' | cut -c1-14 |
     diff - <(printf '%s\n' 'Unmounted volu' 'Stopped ashlar' 'Unmounted srv-')
+  check_aio
   check_sandbox
 
   say add disks
