@@ -30,8 +30,8 @@ const timeoutDefault = 10 * time.Minute
 
 // Record is an upgrade. The zero value means that there has been none. A stored Record is replaced, never modified.
 //
-// New fields go at the top level, where an older release keeps them. No field may be omitted when it is empty, because
-// its stored value would then stay.
+// New fields go at the top level, where an older release keeps them, even when it starts the next upgrade. No field may
+// be omitted when it is empty, because its stored value would then stay.
 type Record struct {
 	// ID is random. With Attempts, which counts orders and resumptions, it makes the ids of orders unique.
 	ID       string `json:"id"`
