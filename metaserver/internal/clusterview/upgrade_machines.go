@@ -10,6 +10,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/upgrade"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
@@ -93,9 +94,8 @@ func (p *View) replicasBehind() map[string]arrears {
 	out := map[string]arrears{}
 	for _, c := range p.Cluster.Copysets {
 		for _, peer := range c.Record.Peers {
-			s, lags := p.Servers[peer.Chunkserver], p.Cluster.Links.Behind[c.Record.ID]
-			behind := c.Leader == nil || !c.Near(peer.ID) || slices.ContainsFunc(lags, func(l placement.Lag) bool { return l.Chunkserver == s.ID })
-			if !behind || peer.Role != placement.Voter || s.DiskError != "" || s.Successor != 0 {
+			s := p.Servers[peer.Chunkserver]
+			if peer.Role != placement.Voter || s.DiskError != "" || s.Successor != 0 || p.caughtUp(c, peer) {
 				continue
 			}
 			machine := p.MachineOf(peer.Chunkserver).GetId()
@@ -108,6 +108,16 @@ func (p *View) replicasBehind() map[string]arrears {
 		}
 	}
 	return out
+}
+
+// caughtUp reports whether a voter works and is near its leader. Leaders move back to a machine after its restart, so a
+// brief time without one does not count; the stop check of the next machine still waits for it.
+func (p *View) caughtUp(c topology.Copyset, peer placement.Peer) bool {
+	if c.Leader == nil {
+		r := c.Reports[peer.Chunkserver]
+		return c.Leaderless <= electing && r != nil && r.Error == ""
+	}
+	return c.Near(peer.ID) && !slices.ContainsFunc(p.Cluster.Links.Behind[c.Record.ID], func(l placement.Lag) bool { return l.Chunkserver == peer.Chunkserver })
 }
 
 // AddUpgrade adds a rolling upgrade that is running, paused or stopped to the status.
