@@ -92,8 +92,8 @@ func (m *machine) members() (out []string, err error) {
 	return out, nil
 }
 
-// TestFaultInstalledCluster builds a cluster with the README's commands. Under verified load, it then survives a power
-// cut of all machines, the loss and replacement of the first machine, and a change of address.
+// TestFaultInstalledCluster builds a cluster with the README's commands. Under verified load, it then survives an
+// upgrade and a downgrade, a power cut of all machines, the loss and replacement of the first machine, and a change of address.
 func TestFaultInstalledCluster(t *testing.T) {
 	s, began := newSite(t), time.Now()
 	step := func(name string) string { return fmt.Sprintf("%s, at %.0f s", name, time.Since(began).Seconds()) }
@@ -117,6 +117,9 @@ func TestFaultInstalledCluster(t *testing.T) {
 		t.Error("the cluster accepts a caller without credentials")
 	}
 	h.verify(step("installed"))
+
+	upgradeAndBack(m1, m2, m3)
+	h.verify(step("upgrade and downgrade"))
 
 	h.awaitIO()
 	m3.run("ashlar volume snapshot create vm-1 --name last-change")

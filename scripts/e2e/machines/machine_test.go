@@ -59,6 +59,7 @@ func (s *site) add(name string) *machine {
 		dir: filepath.Join(s.dir, strconv.Itoa(s.machines)), link: fmt.Sprintf("v%d.%d", s.number, s.machines),
 	}
 	check(s.t, os.MkdirAll(filepath.Join(m.dir, "system"), 0o755))
+	install(build{path: s.program()}, m)
 	for _, image := range []string{"system.img", "d1.img"} {
 		path := filepath.Join(m.dir, image)
 		system(s.t, "truncate", "-s", "20G", path)
@@ -110,7 +111,7 @@ func (m *machine) setAddress(address string) {
 // command prepares a shell command line of root on the machine.
 func (m *machine) command(ctx context.Context, line string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "nsenter", "-t", m.pid(), "-n", "-m", "-u", "-p", "bash", "-o", "pipefail", "-c", line)
-	cmd.Env = []string{"HOME=" + filepath.Join(m.dir, "system/root"), "PATH=" + filepath.Join(m.site.dir, "bin") + ":/usr/sbin:/usr/bin:/sbin:/bin"}
+	cmd.Env = []string{"HOME=" + filepath.Join(m.dir, "system/root"), "PATH=" + filepath.Join(m.dir, "bin") + ":/usr/sbin:/usr/bin:/sbin:/bin"}
 	cmd.WaitDelay = time.Second
 	return cmd
 }

@@ -4,8 +4,6 @@ package machines
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"sync/atomic"
 	"testing"
 )
@@ -25,8 +23,7 @@ var sites atomic.Int32
 func newSite(t *testing.T) *site {
 	t.Helper()
 	s := &site{t: t, number: int(sites.Add(1)), dir: t.TempDir()}
-	check(t, os.Mkdir(filepath.Join(s.dir, "bin"), 0o755))
-	check(t, os.Symlink(underTest(t), filepath.Join(s.dir, "bin", "ashlar")))
+	system(t, "sh", "-c", `ln -L "$0" "$1" 2>/dev/null || cp "$0" "$1"`, underTest(t), s.program())
 	system(t, "ip", "link", "set", "lo", "up")
 	system(t, "ip", "link", "add", s.bridge(), "type", "bridge")
 	system(t, "ip", "address", "add", s.address(100)+"/24", "dev", s.bridge())

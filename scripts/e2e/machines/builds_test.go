@@ -1,0 +1,90 @@
+//go:build e2e
+
+package machines
+
+import (
+	"bytes"
+	"encoding/json"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// build is a file that can be installed as ashlar.
+type build struct{ path, version string }
+
+func buildAt(t *testing.T, path string) build {
+	t.Helper()
+	out, err := exec.Command(path, "version", "-o", "json").Output()
+	check(t, err)
+	var v struct{ Version string }
+	check(t, json.Unmarshal(out, &v))
+	return build{path, v.Version}
+}
+
+// program is the path of the site's copy of the program under test. Machines have hard links to it.
+func (s *site) program() string { return filepath.Join(s.dir, "ashlar") }
+
+func (s *site) current() build { return buildAt(s.t, s.program()) }
+
+// variant returns a copy of the program under test whose version has a mark, which is a letter after f. It also replaces
+// pairs of texts of equal length. That is much faster than another link.
+func (s *site) variant(mark string, replacements ...string) build {
+	s.t.Helper()
+	old := s.current()
+	content, err := os.ReadFile(old.path)
+	check(s.t, err)
+	literal := old.version
+	if _, commit, ok := strings.Cut(literal, "+g"); ok {
+		literal = strings.TrimSuffix(commit, ".dirty")
+	}
+	for all := append(replacements, literal, literal[:len(literal)-1]+mark); len(all) > 0; all = all[2:] {
+		if !bytes.Contains(content, []byte(all[0])) {
+			s.t.Fatalf("the program does not contain %q", all[0])
+		}
+		content = bytes.ReplaceAll(content, []byte(all[0]), []byte(all[1]))
+	}
+	path := filepath.Join(s.dir, "ashlar-"+mark)
+	check(s.t, os.WriteFile(path, content, 0o755))
+	var b build
+	eventually(s.t, "the new file", func() error { // a concurrent fork may still have it open for writing
+		return exec.Command(path, "version").Run()
+	})
+	if b = buildAt(s.t, path); b.version == old.version {
+		s.t.Fatalf("the copy has version %s too", b.version)
+	}
+	return b
+}
+
+// install replaces the program on machines, as a package does: atomically, and without a restart.
+func install(b build, machines ...*machine) {
+	for _, m := range machines {
+		m.t.Helper()
+		path := filepath.Join(m.dir, "bin", "ashlar")
+		check(m.t, os.MkdirAll(filepath.Dir(path), 0o755))
+		system(m.t, "sh", "-c", `[ "$0" -ef "$1" ] || { ln -L "$0" "$1.new" && mv "$1.new" "$1"; }`, b.path, path)
+	}
+}
+
+// processes is a shell command that lists the /proc directories of the daemons that match a pattern.
+func processes(pattern string) string {
+	return `grep -laE '^[^ ]*ashlar.(` + pattern + `)' /proc/[0-9]*/cmdline 2>/dev/null | xargs -r dirname`
+}
+
+// killDaemon kills the machine's daemon of a role.
+func (m *machine) killDaemon(role string) {
+	m.t.Helper()
+	m.retry("p=$(" + processes(role) + "); kill -9 ${p#/proc/}")
+}
+
+// checkRuns checks that the supervisor and all daemons of the machines run a build.
+func checkRuns(b build, machines ...*machine) {
+	for _, m := range machines {
+		m.t.Helper()
+		for _, daemon := range []string{"machine.run.($|--config)", "etcd", "metaserver", "chunkserver", "gateway", "console"} {
+			m.run(`test "$(` + processes(daemon) + ` | head -1)/exe" -ef ` + b.path)
+		}
+	}
+}
