@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -115,14 +116,14 @@ func (g upgradable) twice(t *testing.T) {
 	}
 }
 
-// repeat calls handOver at an interval until stop is called, which returns the number of handovers.
-func repeat(t *testing.T, interval time.Duration, handOver func() (cluster.Handover, error)) (stop func() int) {
+// repeat hands the gateway over again and again until stop is called, which returns the number of handovers.
+func (g upgradable) repeat(t *testing.T) (stop func() int) {
 	quit, done := make(chan struct{}), make(chan int, 1)
 	go func() {
 		n := 0
 		defer func() { done <- n }()
 		for {
-			if _, err := handOver(); err != nil {
+			if _, err := g.handOver(context.Background(), g.Gateway); err != nil {
 				t.Error(err)
 				return
 			}
@@ -130,7 +131,7 @@ func repeat(t *testing.T, interval time.Duration, handOver func() (cluster.Hando
 			select {
 			case <-quit:
 				return
-			case <-time.After(interval):
+			case <-time.After(100 * time.Millisecond):
 			}
 		}
 	}()
@@ -139,20 +140,22 @@ func repeat(t *testing.T, interval time.Duration, handOver func() (cluster.Hando
 	return stop
 }
 
-// repeat hands the gateway over again and again.
-func (g upgradable) repeat(t *testing.T) (stop func() int) {
-	return repeat(t, 100*time.Millisecond, func() (cluster.Handover, error) { return g.handOver(context.Background(), g.Gateway) })
-}
-
-// metric returns the sum of the gateway's series that begin with a prefix and contain a text.
-func (g upgradable) metric(prefix, text string) (sum float64) {
+// metric is metricOf for the gateway's current metrics.
+func (g upgradable) metric(prefix, text string) float64 {
 	g.t.Helper()
 	page, err := g.Read(g.t.Context(), "/metrics")
 	must(g.t, err)
+	return metricOf(page, prefix, text)
+}
+
+// metricOf returns the sum of a gateway's series that begin with a prefix and contain a text. It is NaN if a value is malformed.
+func metricOf(page []byte, prefix, text string) (sum float64) {
 	for line := range strings.Lines(string(page)) {
 		if strings.HasPrefix(line, "ashlar_gateway_"+prefix) && strings.Contains(line, text) {
 			v, err := strconv.ParseFloat(strings.TrimSpace(line[strings.LastIndexByte(line, ' '):]), 64)
-			must(g.t, err)
+			if err != nil {
+				return math.NaN()
+			}
 			sum += v
 		}
 	}
@@ -209,7 +212,10 @@ func childrenOf(pid int) (pids []string) {
 // last ones must not exceed the largest of the first ones. Memory may exceed it by a half.
 func checkNoGrowth(t *testing.T, all []footprint) {
 	t.Helper()
-	n := max(len(all)/10, 2)
+	const n = 10
+	if len(all) < 2*n {
+		return // too few to tell growth from variation
+	}
 	for _, c := range []struct {
 		name    string
 		value   func(footprint) int

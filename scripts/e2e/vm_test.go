@@ -84,30 +84,45 @@ func (c *console) Write(b []byte) (int, error) {
 	}
 }
 
-// handOverDuring returns a reader of the guest's console. It hands the unit's gateway over, again and again, between two steps of
-// basic.sh. The guest must keep its connection.
-func handOverDuring(t *testing.T, u unit, from, to string) func(line string) {
+// handOverAt returns a reader of the guest's console. It hands the unit's gateway over three times, each with I/O in flight, from a step of
+// basic.sh on. The guest must keep its connection. Call wait after the guest has ended.
+func handOverAt(t *testing.T, u unit, step string) (reader func(line string), wait func()) {
 	if u.cl == nil {
-		return func(string) {}
+		return func(string) {}, func() {}
 	}
 	g, err := u.cl.Gateway(t.Context(), "gateway-1")
 	must(t, err)
-	var stop func() int
-	return func(line string) {
-		switch {
-		case strings.HasSuffix(line, "] "+from):
-			stop = repeat(t, time.Second, func() (cluster.Handover, error) { return g.HandOver(context.Background()) })
-		case strings.HasSuffix(line, "] "+to):
-			t.Logf("%d handovers", stop())
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	wait = func() { cancel(); wg.Wait() }
+	t.Cleanup(wait)
+	handOver := func() {
+		for n := 0; n < 3; time.Sleep(100 * time.Millisecond) {
+			page, err := g.Read(ctx, "/metrics")
+			if err == nil && metricOf(page, "volume_waiting_operations", "") == 0 {
+				continue
+			}
+			result, err := g.HandOver(ctx)
+			if n++; err != nil || result.Sessions == 0 {
+				t.Errorf("handover %d: %+v, %v", n, result, err)
+				return
+			}
 		}
 	}
+	return func(line string) {
+		if strings.HasSuffix(line, "] "+step) {
+			wg.Go(handOver)
+		}
+	}, wait
 }
 
 // TestVM attaches open-iscsi, makes a file system with files and runs fio with verify, while the gateway hands over. After a restart
 // of the whole cluster the files are still there, and fstrim frees the space of deleted ones.
 func TestVM(t *testing.T) {
 	u := newUnit(t, "256MiB")
-	out := guestWith(t, handOverDuring(t, u, "fio", "fsck"), "basic.sh", u.portal, u.target, fmt.Sprint(u.lun))
+	reader, wait := handOverAt(t, u, "mkfs.ext4")
+	out := guestWith(t, reader, "basic.sh", u.portal, u.target, fmt.Sprint(u.lun))
+	wait()
 	if !strings.Contains(out, "sums") && !strings.Contains(out, "file1: OK") {
 		t.Errorf("no checksums in the output:\n%s", out)
 	}
