@@ -81,9 +81,10 @@ func (m *Monitor) observeSupervisor(in *inventory.Machine, report inventory.Repo
 // observeExits records the unplanned exits of a supervised daemon.
 func (m *Monitor) observeExits(in *inventory.Machine, d inventory.Daemon, p inventory.Process) {
 	key, daemon := in.ID+"/"+d.Role, "the "+d.Role
-	if d.Role == "chunkserver" {
+	switch d.Role {
+	case "chunkserver":
 		key, daemon = key+"/"+d.Dir, daemon+" for "+d.Dir
-	} else if d.Role == "etcd" {
+	case "etcd":
 		daemon = d.Role
 	}
 	if n := p.Restarts - min(m.exits.now[key], p.Restarts); n > 0 {

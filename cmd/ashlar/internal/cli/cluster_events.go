@@ -142,7 +142,7 @@ func followEvents(ctx context.Context, s *session, q *metav1.ListEventsRequest, 
 		page, err = readEvents(ctx, s, q)
 		switch code := status.Code(err); {
 		case ctx.Err() != nil:
-			return nil
+			return nil //nolint:nilerr // Ctrl-C is how --follow ends
 		case code == codes.DeadlineExceeded || code == codes.Unavailable || code == codes.FailedPrecondition:
 			if page = (eventPage{}); !waiting {
 				s.Err.Note("Waiting for a metaserver: %s", status.Convert(err).Message())

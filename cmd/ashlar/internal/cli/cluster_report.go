@@ -55,7 +55,7 @@ to stdout.`
 	c.Flags().BoolVar(&force, "force", false, "overwrite FILE if it exists")
 	markLongRunning(c)
 	c.Annotations[credentialsOptional] = "yes" // root is an administrator only on a machine with a metaserver
-	_ = c.Flags().MarkHidden("timeout") // the report has its own limits
+	_ = c.Flags().MarkHidden("timeout")        // the report has its own limits
 	return c
 }
 

@@ -84,8 +84,10 @@ func writeState(state []byte) (int, error) {
 		return -1, os.NewSyscallError("memfd_create", err)
 	}
 	err = unix.Fchmod(fd, 0o600)
-	for n := 0; err == nil && len(state) > 0; state = state[max(n, 0):] {
+	for err == nil && len(state) > 0 {
+		var n int
 		n, err = unix.Write(fd, state)
+		state = state[max(n, 0):]
 	}
 	return fd, err
 }
