@@ -211,27 +211,33 @@ func TestFaultHandoverAlone(t *testing.T) {
 	r.verify("without a quorum")
 }
 
-// TestFaultHandoverFullDisks hands over while writes are refused for lack of space. They still are, and succeed once there is space.
+// TestFaultHandoverFullDisks hands over while the disks are full. Writes are still refused, and succeed once there is space. No write
+// is in flight: one that finds a disk full can wait for longer than a handover does, which then drops its session.
 func TestFaultHandoverFullDisks(t *testing.T) {
 	long(t)
 	in := newInstallation(t, "")
 	cl := onSmallDisks(t, in.env()...)
-	f := newFiller(t, demo(cl, "fill", cl.Portals...))
-	f.write(64) // a new cluster's first writes wait for its logs to be allocated
-	stop := in.firstGateway(cl).repeat(t)
-	if !f.write(1 << 30 / pieceLen) {
-		t.Fatal("1 GiB is written, and the disks are not full")
+	g, f := in.firstGateway(cl), newFiller(t, demo(cl, "fill", cl.Portals...))
+	fill := func() {
+		var longest time.Duration
+		var at uint32
+		for full := false; !full; {
+			began := time.Now()
+			if full = f.write(4); elapsed(began) > longest {
+				longest, at = elapsed(began), f.next
+			}
+		}
+		t.Logf("full at piece %d; the slowest writes took %v, at piece %d", f.next, longest.Round(time.Millisecond), at)
 	}
-	t.Logf("full with %d MiB after %d handovers", len(f.held)*pieceLen>>20, stop())
-	g := in.firstGateway(cl)
+	fill()
 	g.twice(t)
-	f.write(1 << 30 / pieceLen) // what a checkpoint has freed since
+	fill() // what a checkpoint has freed since
 	f.refused(1)
+	stop := g.repeat(t)
 	f.verify("full")
-	stop = g.repeat(t)
 	f.unmap(128 << 20 / pieceLen)
+	t.Logf("%d handovers during the reads and the UNMAP", stop())
 	f.until(32<<20/pieceLen, roomMax)
-	stop()
 	f.verify("after the UNMAP")
 	if n := f.c.Reconnects(); n > 0 {
 		t.Errorf("the host logged in again %d times", n)
