@@ -35,7 +35,7 @@ func (m *machine) attachLone() *loneHost {
 	var binding struct{ Target string }
 	m.runJSON("ashlar volume bind "+volume+" --to "+name, &binding)
 	h := &host{t: m.t, client: load.NewClient(initiator.Config{Target: binding.Target, Name: name}, m.portal())}
-	h.load = load.New(h.client, load.Config{Blocks: hostBlocks / 4, Depth: 2, MaxBlocks: 32, ReadPct: 30, UnmapPct: 2, Seed: 1, Pause: 20 * time.Millisecond})
+	h.load = load.New(h.client, load.Config{Blocks: hostBlocks, Depth: 2, MaxBlocks: 32, ReadPct: 30, UnmapPct: 2, Seed: 1, Pause: 20 * time.Millisecond})
 	l := &loneHost{h, volume}
 	l.start()
 	m.t.Cleanup(l.detach)
@@ -65,7 +65,7 @@ func verifyLone(after string, hosts ...*loneHost) {
 		h.t.Helper()
 		h.stop()
 		r := h.load.Report()
-		h.t.Logf("%s: %s: %s", after, h.volume, &r)
+		h.t.Logf("%s: %s: %s; slowest at %s", after, h.volume, &r, r.SlowestAt.Format("15:04:05.0"))
 		ctx, cancel := context.WithTimeout(context.Background(), hangGuard)
 		check(h.t, h.load.Verify(ctx))
 		cancel()
@@ -268,6 +268,8 @@ func TestFaultUpgradeLosesMachine(t *testing.T) {
 	wait := last.background(startUpgrade + " --machine-timeout 20s")
 	lost := c.awaitTurn(next, 0)
 	cutPower(lost)
+	h.awaitIO() // the other two machines have the quorums
+	verifyLone("the power cut", h)
 	if out, err := wait(); err == nil || !strings.Contains(out, "machine "+lost.name+" is not reporting") {
 		t.Fatalf("%v: %s", err, out)
 	}
@@ -280,6 +282,7 @@ func TestFaultUpgradeLosesMachine(t *testing.T) {
 	checkRuns(next, c.machines...)
 	last.awaitHealthy()
 	verifyLone("the resumed upgrade", h)
+	t.Log(last.run("ashlar cluster events --kind upgrade"))
 }
 
 // TestFaultUpgradeToBrokenBuild goes back from each kind of broken package.
@@ -363,25 +366,36 @@ func TestFaultUpgradeKilledAtEachStep(t *testing.T) {
 	}
 }
 
-// TestFaultUpgradeFullCluster upgrades a cluster with snapshots, a clone and a full disk, and restores its metadata
-// from a backup that was made in the middle.
+// TestFaultUpgradeFullCluster upgrades a cluster with a snapshot and a clone. It waits while a full disk keeps replicas
+// from catching up. The metadata is then restored from a backup that was made in the middle.
 func TestFaultUpgradeFullCluster(t *testing.T) {
 	long(t)
 	s := newSite(t)
 	c, next := withHosts(s.setUpMachines()...), s.variant("x")
-	m1, m2 := c.machines[0], c.machines[1]
+	m1, full := c.machines[0], c.machines[0]
+	if c.active() == m1 { // the full disk is on the first machine to restart
+		full = c.machines[1]
+	}
 	m1.run("ashlar volume snapshot create at-m1 --name s && ashlar volume clone at-m1@s copy")
 	contents := func() string {
 		return m1.run("ashlar volume snapshot create copy --name now >/dev/null; for v in at-m1@s copy@now; do ashlar volume export $v - | cksum; done; " +
 			"ashlar volume snapshot delete copy@now >/dev/null")
 	}
 	before := contents()
-	m2.run(`for size in 1G 16M 256K 4K; do while fallocate -l $size /srv/d1/fill.$((++n)) 2>/dev/null; do :; done; sync -f /srv/d1; done`)
+	full.run(`fallocate -l $(($(df --output=avail -m /srv/d1 | tail -1) - 200))M /srv/d1/fill`) // the rest is for the raft logs
+	m1.awaitStatus("full")
 	c.upgrade("the upgrade with a full disk", next, "", func() {
-		c.awaitTurn(next, 1)
+		m1.awaitOutput("ashlar cluster upgrade status", "Machine "+full.name+": .* no space")
+		checkRuns(s.current(), slices.DeleteFunc(slices.Clone(c.machines), func(m *machine) bool { return m == full })...)
 		m1.retry("ashlar cluster backup /var/lib/backup.gz")
+		full.run("rm /srv/d1/fill")
+		c.awaitTurn(next, 1)
+		for _, h := range c.hosts { // writes may fail while a disk is full
+			if r := h.load.Report(); len(r.Violations) > 0 {
+				t.Fatalf("wrong data: %q", r.Violations)
+			}
+		}
 	})
-	m2.run("rm /srv/d1/fill.*")
 	m1.awaitHealthy()
 
 	install(s.current(), c.machines...) // an upgrade that came back would stop with an alarm
