@@ -128,3 +128,58 @@ func TestConsoleOfMachines(t *testing.T) {
 	other.await("/remove?kind=machine&name=m1", "do=remove&typed=m1", "The machine is being removed")
 	other.await("/", "", "Machines 2 of 2 up")
 }
+
+// TestConsoleOfPlannedWork upgrades, maintains and shuts down a cluster through the console of a machine that is
+// restarted on the way. One sign-in lasts through all of it.
+func TestConsoleOfPlannedWork(t *testing.T) {
+	long(t)
+	s := newSite(t)
+	all := s.setUpMachines()
+	m1 := all[0]
+	v := m1.visit("")
+	token := strings.TrimSpace(m1.run("ashlar user create anna --role admin"))
+	const user = "anna (admin)"
+	v.await("/sign-in", "do=token&token="+url.QueryEscape(token), user)
+	v.await("/upgrade", "", "Each machine runs the version that is installed on it")
+
+	next := s.variant("n")
+	install(next, m1)
+	v.await("/upgrade", "", "cannot start yet", "different versions installed")
+	v.await("/machine?name=m1", "", "Running version "+s.current().version, "Installed version "+next.version)
+	install(next, all...)
+	v.await("/upgrade?step=start", "", "restart their daemons with version "+next.version)
+	v.await("/upgrade", "do=start&step=start&version="+url.QueryEscape(next.version), ": running")
+	v.await("/upgrade", "do=pause", ": paused")
+	v.await("/", "", "is paused")
+	v.await("/upgrade", "do=resume", ": running")
+	for n := 1; n <= len(all); n++ { // each machine has its own hang guard
+		eventually(t, fmt.Sprint("the upgrade of machine ", n), func() error {
+			page, err := v.fetch("/upgrade", "")
+			if err == nil && !regexp.MustCompile(fmt.Sprintf("[%d-3] of 3 machines done", n)).MatchString(page) {
+				err = fmt.Errorf("the page is: %s", page)
+			}
+			return err
+		})
+	}
+	v.await("/upgrade", "", next.version+": done", user)
+	checkRuns(next, all...)
+	v.await("/events?kind=upgrade", "", next.version)
+
+	v.await("/machine?name=m2", "do=maintenance&step=maintenance&for=1h", "Maintenance set")
+	v.await("/machine?name=m2", "", "Ok to stop? yes", "Maintenance ready")
+	v.await("/machine?name=m3", "", "Ok to stop? no")
+	v.await("/machine?name=m2", "do=end-maintenance", "Maintenance ended")
+	v.await("/machine?name=m2", "do=drain&step=drain", "Start the drain") // refused: the replicas have nowhere to go
+
+	v.await("/shutdown", "", "The ashlar service exits on m1, m2, m3")
+	page, err := v.fetch("/shutdown", "do=shutdown&typed=shut+down")
+	if err != nil || !strings.Contains(page, "Stopping the") || !strings.Contains(page, "To start the cluster again") {
+		t.Fatalf("the last page: %v %s", err, page)
+	}
+	awaitStopped(all...)
+	cutPower(all...)
+	for _, m := range all {
+		m.boot()
+	}
+	v.await("/shutdown?started=yes", "", "The cluster is running", user)
+}
