@@ -366,7 +366,7 @@ func TestFaultUpgradeKilledAtEachStep(t *testing.T) {
 	}
 }
 
-// TestFaultUpgradeFullCluster upgrades a cluster with a snapshot and a clone. It waits while a full disk keeps replicas
+// TestFaultUpgradeFullCluster upgrades a cluster with a snapshot and a clone. It waits if a full disk keeps replicas
 // from catching up. The metadata is then restored from a backup that was made in the middle.
 func TestFaultUpgradeFullCluster(t *testing.T) {
 	long(t)
@@ -385,8 +385,11 @@ func TestFaultUpgradeFullCluster(t *testing.T) {
 	full.run(`fallocate -l $(($(df --output=avail -m /srv/d1 | tail -1) - 200))M /srv/d1/fill`) // the rest is for the raft logs
 	m1.awaitStatus("full")
 	c.upgrade("the upgrade with a full disk", next, "", func() {
-		m1.awaitOutput("ashlar cluster upgrade status", "Machine "+full.name+": .* no space")
-		checkRuns(s.current(), slices.DeleteFunc(slices.Clone(c.machines), func(m *machine) bool { return m == full })...)
+		// Whether the replicas need space to catch up depends on the blocks that the hosts have written meanwhile.
+		m1.awaitOutput("ashlar cluster upgrade status", "Machine "+full.name+": .* no space|(?m:^)"+full.name+" +done")
+		if strings.Contains(m1.run("ashlar cluster upgrade status"), "no space") {
+			checkRuns(s.current(), slices.DeleteFunc(slices.Clone(c.machines), func(m *machine) bool { return m == full })...)
+		}
 		m1.retry("ashlar cluster backup /var/lib/backup.gz")
 		full.run("rm /srv/d1/fill")
 		c.awaitTurn(next, 1)
