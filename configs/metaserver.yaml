@@ -71,7 +71,7 @@ trash-keep: 24h0m0s
 # Capacity of the audit log in etcd, in bytes. Must be the same on every metaserver. Entries are kept for 90 days. A
 # caller whose entries take more than the remaining free space cannot make changes, except for root on a metaserver.
 audit-max-bytes: 268435456
-# How long an alarm has to be raised, or to be gone, before the channels of "ashlar cluster notify" are told, from 1s
+# How long an alarm has to be raised, or to be gone, before the channels of "ashlar cluster notify" are notified, from 1s
 # to 1h.
 notify-after: 30s
 # HOST:PORT of the HTTP server for metrics, health checks and profiles. Empty disables it.

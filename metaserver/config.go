@@ -77,7 +77,7 @@ type Config struct {
 	// AuditMaxBytes is the capacity of the audit log; 0 means the default. A caller whose entries take more than the
 	// remaining free space cannot make changes, except for root on a metaserver.
 	AuditMaxBytes int64 `yaml:"audit-max-bytes"`
-	// NotifyAfter is how long an alarm has to be raised, or to be gone, before the notification channels are told; 0
+	// NotifyAfter is how long an alarm has to be raised, or to be gone, before the channels are notified; 0
 	// means the default.
 	NotifyAfter time.Duration `yaml:"notify-after"`
 }

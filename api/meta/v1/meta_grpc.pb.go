@@ -321,7 +321,7 @@ type AdminClient interface {
 	//
 	// Errors: INVALID_ARGUMENT if a kind or the severity is unknown.
 	ListEvents(ctx context.Context, in *ListEventsRequest, opts ...grpc.CallOption) (*ListEventsReply, error)
-	// AddChannel adds a receiver of notifications. It is told of the alarms that are raised already.
+	// AddChannel adds a receiver of notifications. It is notified of the alarms that are already raised.
 	//
 	// Errors: INVALID_ARGUMENT if a setting is invalid. ALREADY_EXISTS if the name is taken. FAILED_PRECONDITION if the
 	// metaserver has no seal key. RESOURCE_EXHAUSTED if the cluster has 16 channels.
@@ -1465,7 +1465,7 @@ type AdminServer interface {
 	//
 	// Errors: INVALID_ARGUMENT if a kind or the severity is unknown.
 	ListEvents(context.Context, *ListEventsRequest) (*ListEventsReply, error)
-	// AddChannel adds a receiver of notifications. It is told of the alarms that are raised already.
+	// AddChannel adds a receiver of notifications. It is notified of the alarms that are already raised.
 	//
 	// Errors: INVALID_ARGUMENT if a setting is invalid. ALREADY_EXISTS if the name is taken. FAILED_PRECONDITION if the
 	// metaserver has no seal key. RESOURCE_EXHAUSTED if the cluster has 16 channels.

@@ -30,7 +30,7 @@ func (w *rack) reasons(m *rackMachine) string {
 	return strings.Join(slices.Compact(ids), " ")
 }
 
-// avoided returns the gateways that hosts are told not to prefer.
+// avoided returns the gateways that ALUA reports as not preferred.
 func (w *rack) avoided() (names []string) {
 	for _, g := range w.term().Exports.build(w.term().Topology, w.term().Catalog).GetGateways() {
 		if g.GetAvoided() {

@@ -38,7 +38,7 @@ type Options struct {
 	// Sealer is nil without a seal key.
 	Sealer  *seal.Sealer
 	Cluster Cluster
-	// Hold is how long an alarm has to be raised, or to be gone, before channels are told. The other delays follow from
+	// Hold is how long an alarm has to be raised, or to be gone, before channels are notified. The other delays follow from
 	// it: see sender.
 	Hold time.Duration
 }

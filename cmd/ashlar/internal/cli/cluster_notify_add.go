@@ -38,7 +38,7 @@ type channelFlags struct {
 func notifyAdd() *cobra.Command {
 	o := &channelFlags{}
 	var c *cobra.Command
-	c = newCommand("add [CHANNEL]", "Add a webhook or email address that is told when an alarm starts and ends", cobra.MaximumNArgs(1),
+	c = newCommand("add [CHANNEL]", "Add a webhook or email address that is notified when an alarm starts and ends", cobra.MaximumNArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			if err := o.check(c); err != nil {
 				return err
