@@ -7,7 +7,7 @@ set -euo pipefail
 cd "$(dirname "$0")"
 SUITE=${SUITE:-bookworm} KERNEL=${KERNEL:-linux-image-amd64}
 packages=open-iscsi,multipath-tools,sg3-utils,lsscsi,fio,e2fsprogs,xfsprogs,util-linux,fdisk,jq
-packages+=,kmod,mount,udev,iproute2,procps,busybox-static
+packages+=,kmod,mount,udev,iproute2,procps,busybox-static,tgt,lvm2
 modules="virtio_pci virtio_net virtio_blk virtio_rng qemu_fw_cfg 9p 9pnet_virtio scsi_mod sd_mod sg iscsi_tcp
   dm-mod dm-multipath dm-round-robin dm-service-time dm-queue-length scsi_dh_alua ext4 xfs loop overlay crc32c_generic"
 key=$({ echo "$SUITE $KERNEL $packages" "$modules"; cat build.sh init; } | sha256sum | cut -c1-12)
