@@ -339,8 +339,8 @@ func (vs *Volumes) identity() ([16]byte, string) {
 func (vs *Volumes) place(pool string, chunks uint32) ([]layout.CopysetID, error) {
 	candidates, known := vs.cat.o.Space.Candidates(pool)
 	open := slices.DeleteFunc(slices.Clone(candidates), func(c placement.Candidate) bool { return vs.cat.o.Salvaging(c.ID) })
-	if len(open) == 0 && len(candidates) > 0 {
-		return nil, apierr.New(apierr.Precondition, "all copysets of pool %q are being salvaged: wait for that to finish (ashlar cluster tasks)", pool)
+	if 2*len(open) < len(candidates) { // the volume would stay on the few others
+		return nil, apierr.New(apierr.Precondition, "most copysets of pool %q are being salvaged: wait for that to finish (ashlar cluster tasks)", pool)
 	}
 	return placement.PlaceChunks(pool, open, known, chunks, mrand.New(mrand.NewPCG(vs.cat.o.Seed, vs.placed.Add(1))))
 }

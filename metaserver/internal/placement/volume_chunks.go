@@ -78,7 +78,7 @@ type Candidate struct {
 	ID layout.CopysetID
 	// Free is the free space on the fullest chunkserver with a peer, in bytes.
 	Free uint64
-	// Live is true if the copyset has a quorum.
+	// Live is false if the copyset lacks a quorum for a lasting reason.
 	Live bool
 	// NearlyFull is true if one of its disks has reached FullShare.
 	NearlyFull bool
@@ -88,9 +88,19 @@ type Candidate struct {
 // the few others too large to move.
 const spreadShare = 8
 
-// PlaceChunks chooses distinct copysets of a pool for a range of chunks. It picks at random among the copysets that
-// have a quorum and free space, weighted by free space. Copysets without a quorum are chosen only if there are no
-// others, and nearly full ones only if there are too few others.
+// eligible returns the copysets with free space. It omits those that are not live, unless they are the majority: the
+// outage will end, but the volume would stay on the few others.
+func eligible(candidates []Candidate) []Candidate {
+	all := slices.DeleteFunc(slices.Clone(candidates), func(c Candidate) bool { return c.Free == 0 })
+	live := slices.DeleteFunc(slices.Clone(all), func(c Candidate) bool { return !c.Live })
+	if 2*len(live) < len(all) {
+		return all
+	}
+	return live
+}
+
+// PlaceChunks chooses distinct copysets of a pool for a range of chunks. It picks at random among the eligible copysets,
+// weighted by free space. Nearly full ones are chosen only if there are too few others.
 func PlaceChunks(pool string, candidates []Candidate, known bool, chunks uint32, rnd *rand.Rand) ([]layout.CopysetID, error) {
 	switch {
 	case !known:
@@ -108,20 +118,14 @@ func PlaceChunks(pool string, candidates []Candidate, known bool, chunks uint32,
 	}
 	var choices []choice
 	full := 0
-	for _, live := range []bool{true, false} {
-		for _, r := range candidates {
-			if r.Live == live && r.Free > 0 {
-				// Efraimidis-Spirakis keys: the largest ones form a sample without replacement, weighted by free space.
-				c := choice{id: r.ID, weight: math.Log(1-rnd.Float64()) / float64(r.Free)}
-				if r.NearlyFull {
-					c.full = 1
-				}
-				choices, full = append(choices, c), full+c.full
-			}
+	for _, r := range eligible(candidates) {
+		// Efraimidis-Spirakis keys: the largest ones form a sample without replacement, weighted by free space.
+		c := choice{id: r.ID, weight: math.Log(1-rnd.Float64()) / float64(r.Free)}
+		if r.NearlyFull {
+			c.full = 1
+			full++
 		}
-		if len(choices) > 0 {
-			break
-		}
+		choices = append(choices, c)
 	}
 	if len(choices) == 0 {
 		return nil, apierr.New(apierr.Exhausted, "no copyset of pool %q has free space: delete data, free up space on the disks of its "+
