@@ -106,7 +106,7 @@ alarms: reference
 
 .PHONY: api
 api: ## store the Go API of a release, which later code has to keep (RELEASE=name; FROM=DIR with the source of an earlier one)
-	$(if $(RELEASE),,$(error name the release: make api RELEASE=0.3.0))
+	$(if $(RELEASE),,$(error name the release: make api RELEASE=0.4.0))
 	$(GO) test -count=1 ./scripts/lint -run '^TestAPI$$' -api.store '$(RELEASE)' -api.from '$(abspath $(FROM))'
 
 .PHONY: picture

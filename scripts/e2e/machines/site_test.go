@@ -22,10 +22,17 @@ var sites atomic.Int32
 
 func newSite(t *testing.T) *site {
 	t.Helper()
-	s := &site{t: t, number: int(sites.Add(1)), dir: t.TempDir()}
+	return newNumberedSite(t, int(sites.Add(1)))
+}
+
+// newNumberedSite returns a site with known addresses.
+func newNumberedSite(t *testing.T, number int) *site {
+	t.Helper()
+	s := &site{t: t, number: number, dir: t.TempDir()}
 	system(t, "sh", "-c", `ln -L "$0" "$1" 2>/dev/null || cp "$0" "$1"`, underTest(t), s.program())
 	system(t, "ip", "link", "set", "lo", "up")
 	system(t, "ip", "link", "add", s.bridge(), "type", "bridge")
+	t.Cleanup(func() { system(t, "ip", "link", "delete", s.bridge()) })
 	system(t, "ip", "address", "add", s.address(100)+"/24", "dev", s.bridge())
 	system(t, "ip", "link", "set", s.bridge(), "up")
 	return s
