@@ -26,6 +26,7 @@
 //	internal/csicmd     the flags of the CSI driver, and its connection to the cluster
 //	internal/proxmox    the operations of the Proxmox VE storage plugin
 //	internal/report     the archive of "cluster report", shared by cli and console
+//	internal/flagrepeat flags that are given more than once
 //	internal/format     parsing and formatting of sizes, durations and text
 //	internal/imagefile  the disk image formats that a volume can be created from
 //	internal/manpage    manual pages from the help texts
@@ -78,6 +79,7 @@ func run(args []string) int {
 // execute runs a command line.
 func execute(ctx context.Context, root *cobra.Command, args []string) error {
 	root.SetArgs(args)
+	cli.WarnOfDroppedValues(root, args)
 	c, err := root.ExecuteContextC(ctx)
 	return cli.CheckFailure(c, args, err)
 }

@@ -13,6 +13,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/flagrepeat"
 )
 
 // backupNameHelp explains the argument BACKUP.
@@ -133,7 +134,7 @@ A restore never overwrites a volume. Without --to or --suffix, the new volumes
 get the names that they have in the backup. They cannot be mapped until the
 restore has finished.`
 	c.Example = "  ashlar backup restore vm-1@latest --to vm-1-restored --wait\n  ashlar backup restore 20261227-103000-4f2a9c --suffix -restored"
-	c.Flags().StringVar(&to, "to", "", "`NAME[,NAME...]` of the new volumes, in the order of ashlar backup show")
+	c.Flags().Var(flagrepeat.List(&to), "to", "`NAME[,NAME...]` of the new volumes, in the order of ashlar backup show")
 	c.Flags().StringVar(&q.Suffix, "suffix", "", "append `TEXT` to the names in the backup")
 	c.Flags().StringVar(&q.Pool, "pool", "", "`NAME` of the chunkserver pool (default: the pool in the backup if it exists, or \"default\")")
 	c.Flags().BoolVar(&q.KeepIdentity, "keep-identity", false, "reuse the NAA identifiers and serial numbers, so that hosts see the same disks; the originals must be gone")

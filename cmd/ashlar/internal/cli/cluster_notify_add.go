@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/flagrepeat"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
@@ -78,7 +79,7 @@ man's switch). Such a channel gets no alarms.`
 	f.StringVar(&o.webhookFile, "webhook-file", "", "read the URL from `FILE`, or - for stdin")
 	f.StringVar(&o.authorizationFile, "authorization-file", "", "read the Authorization header, such as \"Bearer TOKEN\", from `FILE`, or - for stdin")
 	f.StringVar(&o.heartbeat, "heartbeat", "", "send a heartbeat instead of alarms, at this `INTERVAL` from 10s to 24h")
-	f.StringVar(&o.email, "email", "", "send email to `ADDRESS[,...]`")
+	f.Var(flagrepeat.List(&o.email), "email", "send email to `ADDRESS[,...]`")
 	f.StringVar(&o.smtp, "smtp", "", "`HOST:PORT` of the mail server")
 	f.StringVar(&o.smtpTLS, "smtp-tls", "", "TLS `MODE`: starttls, implicit or none (default implicit for port 465, otherwise starttls)")
 	f.StringVar(&o.smtpUser, "smtp-user", "", "sign in at the mail server as `USER`, which requires TLS")

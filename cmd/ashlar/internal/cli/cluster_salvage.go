@@ -17,6 +17,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/flagrepeat"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
@@ -168,7 +169,7 @@ for confirmation. If it is interrupted, the salvage continues.
 
 Chunkservers of an earlier salvage need not be named again.`
 	c.Example = "  ashlar cluster salvage --lost 1,2\n  ashlar cluster salvage --lost 1,2 --apply"
-	c.Flags().StringVar(&lost, "lost", "", "the chunkservers whose data is permanently gone, as `ID,ID`")
+	c.Flags().Var(flagrepeat.List(&lost), "lost", "the chunkservers whose data is permanently gone, as `ID,ID`")
 	c.Flags().BoolVar(&apply, "apply", false, "carry out the plan (requires the role admin)")
 	c.Flags().BoolVar(&yes, "yes", false, "with --apply, do not ask for confirmation on a terminal")
 	markLongRunning(c)

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/flagrepeat"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -40,7 +41,8 @@ type caller struct {
 
 // addMetaFlag adds --meta to a command.
 func addMetaFlag(c *cobra.Command) {
-	c.Flags().String("meta", cmp.Or(os.Getenv(MetaEnv), metaDefault), "metaserver addresses as `HOST:PORT[,...]` (or $"+MetaEnv+"); not needed with a context or on a joined machine")
+	meta := cmp.Or(os.Getenv(MetaEnv), metaDefault)
+	c.Flags().Var(flagrepeat.List(&meta), "meta", "metaserver addresses as `HOST:PORT[,...]` (or $"+MetaEnv+"); not needed with a context or on a joined machine")
 }
 
 // metaAddresses returns the addresses in --meta, and reports whether the user set them.

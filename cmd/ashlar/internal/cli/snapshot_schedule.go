@@ -13,6 +13,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/flagrepeat"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
@@ -102,10 +103,10 @@ func snapshotSchedule() *cobra.Command {
 	c.Flags().StringVar(&every, "every", "", "take a snapshot every `DURATION`, such as 15m, 1h, 1d, 1w or 1mo")
 	c.Flags().StringVar(&q.TimeOfDay, "at", "", "time of day as `HH:MM`, if --every is in whole days, weeks or months (default 00:00)")
 	c.Flags().StringVar(&q.TimeZone, "time-zone", "", "time `ZONE` for --at and for the days in --keep, such as America/Los_Angeles (default UTC)")
-	c.Flags().StringVar(&q.Keep, "keep", "", "retention `RULES`, such as 24h,7d,4w")
+	c.Flags().Var(flagrepeat.List(&q.Keep), "keep", "retention `RULES`, such as 24h,7d,4w")
 	c.Flags().BoolVar(&q.DeleteSnapshots, "delete-snapshots", false, "allow the new rules to delete scheduled snapshots that are currently kept")
 	c.Flags().StringVar(&q.BackupRepository, "backup", "", "also back up each snapshot to `REPOSITORY`")
-	c.Flags().StringVar(&q.KeepBackups, "keep-backups", "", "retention `RULES` for the backups, such as 30d,12mo (default: those of --keep)")
+	c.Flags().Var(flagrepeat.List(&q.KeepBackups), "keep-backups", "retention `RULES` for the backups, such as 30d,12mo (default: those of --keep)")
 	c.Flags().BoolVar(&q.DeleteBackups, "delete-backups", false, "allow the new rules to delete scheduled backups that are currently kept")
 	c.Flags().BoolVar(&q.NoBackups, "no-backup", false, "stop the backups of the current schedule, and keep the existing ones")
 	c.Flags().BoolVar(&off, "off", false, "remove the volumes from their schedules and keep their snapshots and backups")

@@ -11,6 +11,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/flagrepeat"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
@@ -106,7 +107,7 @@ If both clusters have written, the command changes nothing and prints your choic
 Run it again with other volumes to change the group that a standby follows, or
 with --cluster to follow another cluster.`
 	c.Example = "  ashlar standby create --repository offsite --volumes db,db-log --wait"
-	c.Flags().StringVar(&volumes, "volumes", "", "`NAME[,NAME...]` of the volumes in the backups (default: all, if they are one group)")
+	c.Flags().Var(flagrepeat.List(&volumes), "volumes", "`NAME[,NAME...]` of the volumes in the backups (default: all, if they are one group)")
 	c.Flags().StringVar(&q.Repository, "repository", "", "`NAME` of the repository (default: the only one)")
 	c.Flags().StringVar(&q.Cluster, "cluster", "", "`ID` of the cluster to follow, or its first digits (default: the one that has the volumes now)")
 	c.Flags().StringVar(&q.Pool, "pool", "", "`NAME` of the chunkserver pool (default: the pool in the backup if it exists, or \"default\")")

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/flagrepeat"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/imagefile"
 	"github.com/ashlar-storage/ashlar/internal/labels"
@@ -303,7 +304,7 @@ func volumeList() *cobra.Command {
 	})
 	c.Example = "  ashlar volume list --selector team=web,tier!=gold --show-labels"
 	c.Flags().BoolVar(&q.Deleted, "deleted", false, "list the deleted volumes in the trash instead")
-	c.Flags().StringVarP(&q.Selector, "selector", "l", "", "list only volumes whose labels meet all `TERMS`: KEY=VALUE, KEY!=VALUE, KEY or !KEY, "+
+	c.Flags().VarP(flagrepeat.List(&q.Selector), "selector", "l", "list only volumes whose labels meet all `TERMS`: KEY=VALUE, KEY!=VALUE, KEY or !KEY, "+
 		"separated by commas")
 	c.Flags().BoolVar(&showLabels, "show-labels", false, "add a column with the labels")
 	return c

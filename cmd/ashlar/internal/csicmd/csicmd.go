@@ -14,6 +14,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/flagrepeat"
 	"github.com/ashlar-storage/ashlar/internal/csi"
 	"github.com/ashlar-storage/ashlar/internal/csi/controller"
 	"github.com/ashlar-storage/ashlar/internal/csi/node"
@@ -55,10 +56,13 @@ multipathd, but no token.`,
 	f.StringVar(&o.logLevel, "log-level", "info", "log at `LEVEL`: debug, info, warn or error")
 	f.StringVar(&o.prefix, "prefix", "", "start the names of new volumes with `PREFIX` (default: the prefix of the token's user)")
 	f.StringVar(&o.cluster.tokenFile, "token-file", os.Getenv("ASHLAR_TOKEN_FILE"), "read the controller's token from `FILE` (or $ASHLAR_TOKEN_FILE)")
-	f.StringVar(&o.cluster.api, "api", os.Getenv("ASHLAR_API"), "connect to any of the consoles at `URL[,...]` (or $ASHLAR_API)")
-	f.StringVar(&o.cluster.fingerprint, "api-fingerprint", os.Getenv("ASHLAR_API_FINGERPRINT"),
+	o.cluster.api = os.Getenv("ASHLAR_API")
+	f.Var(flagrepeat.List(&o.cluster.api), "api", "connect to any of the consoles at `URL[,...]` (or $ASHLAR_API)")
+	o.cluster.fingerprint = os.Getenv("ASHLAR_API_FINGERPRINT")
+	f.Var(flagrepeat.List(&o.cluster.fingerprint), "api-fingerprint",
 		"expected fingerprints of their certificates, as `SHA256[,...]` (or $ASHLAR_API_FINGERPRINT)")
-	f.StringVar(&o.cluster.meta, "meta", os.Getenv("ASHLAR_META"),
+	o.cluster.meta = os.Getenv("ASHLAR_META")
+	f.Var(flagrepeat.List(&o.cluster.meta), "meta",
 		"without --api, connect to the metaservers at `HOST:PORT[,...]` (or $ASHLAR_META; default: those in the token)")
 	f.StringVar(&o.nodeOptions.Name, "node-name", os.Getenv("NODE_NAME"), "the node's `NAME` in Kubernetes (or $NODE_NAME; default: the host name)")
 	f.StringVar(&o.nodeOptions.StateDir, "state-dir", "/var/lib/ashlar/csi", "store the node's key and attachments in `DIR`")
