@@ -13,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 
@@ -59,23 +60,8 @@ func parseCluster(text string) (id topology.ClusterID, err error) {
 }
 
 // writeCluster durably writes a cluster id to file.
-func writeCluster(file string, id topology.ClusterID) (err error) {
-	f, err := os.OpenFile(file+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = fmt.Fprintln(f, id)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(file+".tmp", file); err != nil {
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(file))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+func writeCluster(file string, id topology.ClusterID) error {
+	return atomicfile.Write(file, fmt.Appendln(nil, id), 0o600)
 }
 
 // learnCluster writes the cluster id to the data directory as soon as etcd has one, and again if the file is removed to

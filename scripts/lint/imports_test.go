@@ -37,6 +37,7 @@ var table = []rule{
 	{from: "storage/latency", inside: none, only: "std", ban: noIO, why: "buckets are arithmetic"},
 	{from: "storage/protofield", inside: none, ban: noIO, why: "a codec"},
 	{from: "storage/chunkwire", inside: []string{"storage/layout", "storage/protofield", "storage/stream"}, ban: noIO, why: "a codec"},
+	{from: "internal/atomicfile", inside: none, only: "std", why: "it writes files, for daemons and commands alike"},
 	{from: "internal/blockdev", inside: none, only: "std", why: "it reads sysfs, for daemons and commands alike"},
 	{
 		from: "internal/bucket", inside: none, ban: []string{"github.com/aws/aws-sdk-go-v2/config"},
@@ -171,7 +172,7 @@ var table = []rule{
 	},
 	{
 		from: "metaserver/...", except: []string{"metaserver/internal/etcdtest"}, // for tests
-		inside: []string{"metaserver/...", "storage/...", "api/...", "configs", "internal/blockdev", "internal/bucket", "internal/etcdwire", "internal/labels", "internal/lastpath", "internal/volumeio/..."},
+		inside: []string{"metaserver/...", "storage/...", "api/...", "configs", "internal/atomicfile", "internal/blockdev", "internal/bucket", "internal/etcdwire", "internal/labels", "internal/lastpath", "internal/volumeio/..."},
 		why:    "daemons meet through api/",
 	},
 

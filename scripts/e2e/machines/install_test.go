@@ -123,10 +123,12 @@ func TestFaultInstalledCluster(t *testing.T) {
 
 	h.awaitIO()
 	m3.run("ashlar volume snapshot create vm-1 --name last-change")
+	m1.run("ashlar cluster backup /srv/metadata.gz")
 	cutPower(m1, m2, m3)
 	for _, m := range []*machine{m3, m2, m1} {
 		m.boot()
 	}
+	m1.run("gzip --test /srv/metadata.gz")
 	m2.awaitCluster(m1, m2, m3)
 	m1.run("ashlar volume snapshot show vm-1@last-change")
 	h.verify(step("power cut"))

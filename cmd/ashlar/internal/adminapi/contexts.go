@@ -1,11 +1,11 @@
 package adminapi
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"path/filepath"
@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -126,14 +127,7 @@ func UpdateContexts(change func(*ContextFile) error) error {
 	if err := change(f); err != nil {
 		return err
 	}
-	next, err := os.CreateTemp(dir.Name(), "contexts.*")
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(yaml.NewEncoder(next).Encode(f), next.Sync(), next.Close()); err != nil {
-		return errors.Join(err, os.Remove(next.Name()))
-	}
-	return cmp.Or(os.Rename(next.Name(), ContextsPath()), dir.Sync())
+	return atomicfile.WriteFrom(ContextsPath(), 0o600, func(w io.Writer) error { return yaml.NewEncoder(w).Encode(f) })
 }
 
 // Names returns the sorted names of all contexts.

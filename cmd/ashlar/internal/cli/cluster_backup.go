@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 )
 
 // backupWait is the default --timeout of backup and restore.
@@ -54,7 +54,7 @@ the backup is written to stdout.`
 	return c
 }
 
-// backup writes to a temporary file and renames it, so a file with the final name is always complete.
+// backup writes a metadata backup to a file, or to stdout for "-".
 func (s *session) backup(ctx context.Context, name string, force bool) error {
 	if name == "-" {
 		o, err := s.fetchBackup(ctx, name, s.Out)
@@ -66,19 +66,12 @@ func (s *session) backup(ctx context.Context, name string, force bool) error {
 	if info, err := os.Stat(name); err == nil && (!force || !info.Mode().IsRegular()) {
 		return fmt.Errorf("%s already exists: choose another name, or use --force to overwrite a regular file", name)
 	}
-	f, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.tmp") // readable only by its owner
+	var o *backupOut
+	err := atomicfile.WriteFrom(name, 0o600, func(w io.Writer) (err error) {
+		o, err = s.fetchBackup(ctx, name, w)
+		return err
+	})
 	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name()) //nolint:errcheck // after a success the file has its final name
-	o, err := s.fetchBackup(ctx, name, f)
-	if err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(f.Name(), name); err != nil {
 		return err
 	}
 	s.Err.Note("Also back up the metaservers' seal-key-file, in a separate place: it is needed to decrypt the CHAP secrets.")

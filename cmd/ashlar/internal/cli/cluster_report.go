@@ -1,13 +1,10 @@
 package cli
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -16,6 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/report"
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 )
 
 // reportOut describes a report in JSON.
@@ -59,7 +57,7 @@ to stdout.`
 	return c
 }
 
-// saveReport writes to a temporary file and renames it, so a file with the final name is always complete.
+// saveReport writes a report to a file, or to stdout for "-".
 func (s *session) saveReport(ctx context.Context, name string, force bool) error {
 	o := report.Options{Admin: s.Admin, Trust: s.Trust, Progress: func(p report.Progress) { s.Err.Note("collected %s (%d of %d)", p.Step, p.Done, p.Total) }}
 	if cfg, err := machine.LoadInUse(machine.DefaultFile); err == nil {
@@ -75,16 +73,12 @@ func (s *session) saveReport(ctx context.Context, name string, force bool) error
 	if info, err := os.Stat(name); err == nil && (!force || !info.Mode().IsRegular()) {
 		return fmt.Errorf("%s already exists: choose another name, or use --force to overwrite a regular file", name)
 	}
-	f, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.tmp") // readable only by its owner
+	var summary *report.Summary
+	err := atomicfile.WriteFrom(name, 0o600, func(w io.Writer) (err error) {
+		summary, err = report.Write(ctx, w, o)
+		return err
+	})
 	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name()) //nolint:errcheck // after a success the file has its final name
-	summary, err := report.Write(ctx, f, o)
-	if err := cmp.Or(err, errors.Join(f.Sync(), f.Close())); err != nil {
-		return err
-	}
-	if err := os.Rename(f.Name(), name); err != nil {
 		return err
 	}
 	summary.Missing = orEmpty(summary.Missing)

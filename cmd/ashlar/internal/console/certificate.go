@@ -21,7 +21,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 )
 
 // certificateLife is the validity of the console's self-signed certificate. It is long because clients pin the
@@ -87,19 +87,11 @@ func makeCertificate(path, host string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(filepath.Dir(path), "console.*")
-	if err != nil {
+	text := slices.Concat(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}))
+	if err := atomicfile.Write(path, text, 0o600); err != nil {
 		return err
 	}
-	_, err = f.Write(slices.Concat(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})))
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	if err := os.Rename(f.Name(), path); err != nil {
-		return err
-	}
-	// The fingerprint must survive a power cut. The directory may be new too.
-	return errors.Join(vfs.SyncDir(vfs.OS(), filepath.Dir(path)), vfs.SyncDir(vfs.OS(), filepath.Dir(filepath.Dir(path))))
+	return atomicfile.SyncDir(filepath.Dir(filepath.Dir(path))) // the directory may be new too
 }
 
 // renewEvery is the interval at which the certificate files are read again.

@@ -12,6 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 	"github.com/ashlar-storage/ashlar/gateway"
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 	"github.com/ashlar-storage/ashlar/metaserver"
 )
 
@@ -161,5 +162,5 @@ func makeSealKey(path string) error {
 	}
 	key := make([]byte, 32)
 	_, _ = rand.Read(key) // never fails
-	return os.WriteFile(path, []byte(hex.EncodeToString(key)+"\n"), 0o600)
+	return atomicfile.Write(path, []byte(hex.EncodeToString(key)+"\n"), 0o600)
 }

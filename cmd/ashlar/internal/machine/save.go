@@ -13,6 +13,8 @@ import (
 	"slices"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 )
 
 // fileComment heads a new file.
@@ -108,22 +110,10 @@ func label(node *yaml.Node) string {
 
 // replaceFile writes a file that all users can read, and creates its directory if necessary.
 func replaceFile(file string, content []byte) error {
-	dir := filepath.Dir(file)
-	if err := makeDir(dir); err != nil {
+	if err := makeDir(filepath.Dir(file)); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(dir, "."+filepath.Base(file)+".")
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(content)
-	if err = errors.Join(err, f.Chmod(0o644), f.Sync(), f.Close()); err == nil {
-		err = os.Rename(f.Name(), file)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	return syncDir(dir)
+	return atomicfile.Write(file, content, 0o644)
 }
 
 // makeDir durably creates a directory and its parents, readable by all users whatever the umask.
@@ -138,13 +128,5 @@ func makeDir(dir string) error {
 	if err := os.Mkdir(dir, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return errors.Join(os.Chmod(dir, 0o755), syncDir(parent))
-}
-
-func syncDir(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
+	return errors.Join(os.Chmod(dir, 0o755), atomicfile.SyncDir(parent))
 }

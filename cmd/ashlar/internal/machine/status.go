@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 )
 
 // The values of DaemonStatus.State.
@@ -169,7 +170,7 @@ func (c *Config) ForgetRun() error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(root.Remove("run/status"), root.Close(), syncDir(c.runFile("")))
+	return errors.Join(root.Remove("run/status"), root.Close(), atomicfile.SyncDir(c.runFile("")))
 }
 
 // atSocket calls f with a path to the status socket. The path leads through a file descriptor, because it is limited to 107

@@ -19,6 +19,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/configs"
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -240,7 +241,7 @@ func ownDir(dir string, owner Owner) error {
 	if err := makeDir(dir); err != nil {
 		return err
 	}
-	return cmp.Or(os.Lchown(dir, owner.UID, owner.GID), syncDir(dir))
+	return cmp.Or(os.Lchown(dir, owner.UID, owner.GID), atomicfile.SyncDir(dir))
 }
 
 // replace stops one daemon when that is safe, and waits until the service runs it.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/systemd"
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 )
 
 // adoptedDropIn is the name of the drop-ins that an adoption writes.
@@ -90,7 +91,7 @@ func (r *run) adaptUnit(ctx context.Context, cfg *machine.Config, found []*handS
 	if _, err := systemctl(ctx, "enable", systemd.Unit); err != nil {
 		return err
 	}
-	return syncDir("/etc/systemd/system/multi-user.target.wants")
+	return atomicfile.SyncDir("/etc/systemd/system/multi-user.target.wants")
 }
 
 // adoptedSettings returns the drop-in with which the service can use the daemons' files as they are.

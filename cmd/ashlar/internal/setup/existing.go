@@ -12,6 +12,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -94,9 +95,9 @@ func removeDirs(dirs ...string) error {
 		}
 		err := os.RemoveAll(dir)
 		if errors.Is(err, unix.EBUSY) && !holdsData(dir) {
-			err = syncDir(dir)
+			err = atomicfile.SyncDir(dir)
 		}
-		if err = errors.Join(err, syncDir(filepath.Dir(dir))); err != nil {
+		if err = errors.Join(err, atomicfile.SyncDir(filepath.Dir(dir))); err != nil {
 			return err
 		}
 	}

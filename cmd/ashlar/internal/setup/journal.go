@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 )
 
 // setupFile holds the journal, in a directory that only root can write to.
@@ -49,19 +50,7 @@ func (j *journal) write() error {
 	if err := makeDir(filepath.Dir(file)); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(file+".new", os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(append(text, '\n'))
-	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
-		err = os.Rename(f.Name(), file)
-	}
-	if err != nil {
-		_ = os.Remove(f.Name()) // the next attempt replaces it anyway
-		return err
-	}
-	return syncDir(filepath.Dir(file))
+	return atomicfile.Write(file, append(text, '\n'), 0o600)
 }
 
 // removeFile removes a file durably, if it exists.
@@ -71,7 +60,7 @@ func removeFile(file string) error {
 	} else if err != nil {
 		return err
 	}
-	return syncDir(filepath.Dir(file))
+	return atomicfile.SyncDir(filepath.Dir(file))
 }
 
 // makeDir durably creates a directory that the service can read, whatever the umask is.
@@ -81,13 +70,5 @@ func makeDir(dir string) error {
 			return err
 		}
 	}
-	return syncDir(filepath.Dir(dir))
-}
-
-func syncDir(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
+	return atomicfile.SyncDir(filepath.Dir(dir))
 }

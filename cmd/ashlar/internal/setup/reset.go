@@ -14,6 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/systemd"
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -116,7 +117,7 @@ func (r *run) beginReset(ctx context.Context, cfg *machine.Config) (file string,
 	if err := os.Rename(machine.DefaultFile, file); err != nil {
 		return "", err
 	}
-	return file, syncDir(filepath.Dir(file))
+	return file, atomicfile.SyncDir(filepath.Dir(file))
 }
 
 // checkReset returns an error if a reset could lose data. erase means that an empty cluster ends with this machine.

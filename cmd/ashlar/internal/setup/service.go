@@ -18,6 +18,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/systemd"
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
 
@@ -85,7 +86,7 @@ func (s *Service) Start(ctx context.Context, cfg *machine.Config) error {
 		if _, err := systemctl(ctx, "enable", "--now", systemd.Unit); err != nil {
 			return fmt.Errorf("%w: see %s", err, s.Log())
 		}
-		return syncDir("/etc/systemd/system/multi-user.target.wants")
+		return atomicfile.SyncDir("/etc/systemd/system/multi-user.target.wants")
 	}
 	if running(cfg) {
 		return nil

@@ -16,6 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/systemd"
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -172,7 +173,7 @@ func (r *run) makeDirs(cfg *machine.Config) error {
 	if err := trust.Writable(cfg.IdentityDir); err != nil {
 		return err
 	}
-	return syncDir(cfg.Dir)
+	return atomicfile.SyncDir(cfg.Dir)
 }
 
 // found prepares the first machine of a cluster.
