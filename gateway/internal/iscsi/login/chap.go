@@ -102,7 +102,7 @@ type verified struct {
 }
 
 // verify checks the initiator's name and response against all of auths. Its duration depends only on the number of
-// auths.
+// auths. Of the entries that match, it returns the first one with mutual credentials, or else the first one.
 func (c *chap) verify(auths []Auth, name, value string) (verified, error) {
 	size := c.algorithm.newHash().Size()
 	resp, err := decodeBinary(value, size)
@@ -119,7 +119,8 @@ func (c *chap) verify(auths []Auth, name, value string) (verified, error) {
 		known |= sameName
 		for _, s := range want.Secrets {
 			valid := subtle.ConstantTimeCompare(resp, CHAPResponse(c.algorithm, c.id, s, c.challenge))
-			if valid&sameName == 1 && found.auth == nil {
+			better := found.auth == nil || found.auth.Mutual == nil && auths[i].Mutual != nil
+			if valid&sameName == 1 && better {
 				found.auth, found.proof = &auths[i], newProof(want.User, s)
 			}
 		}

@@ -8,6 +8,9 @@ type Env interface {
 	LookupTarget(initiator, target string) TargetInfo
 	// LookupDiscovery returns whether and how initiator may open a discovery session.
 	LookupDiscovery(initiator string) DiscoveryInfo
+	// DiscoveryAuths returns the entries with the CHAP name user that initiator may use for a discovery session, the
+	// preferred one first. It is called only after CHAP_N has arrived, so a waiting login holds no list.
+	DiscoveryAuths(initiator, user string) []Auth
 	// Permit is called before CHAP starts. It returns an error for an initiator that has failed too often. A
 	// *StatusError ends the login with its status, any other error with StatusTargetError.
 	Permit(initiator string) error
@@ -35,13 +38,10 @@ type TargetInfo struct {
 // DiscoveryInfo holds the conditions for a discovery session. The session lists the targets that the initiator may use
 // with its Proof.
 type DiscoveryInfo struct {
-	Allowed bool   // else StatusAuthorizationFailure
-	Open    bool   // no authentication is required
-	Auths   []Auth // the accepted credentials; each has an Initiator; at most MaxDiscoveryAuths
+	Allowed bool // else StatusAuthorizationFailure
+	Open    bool // no authentication is required
+	CHAP    bool // there are credentials that the initiator may use
 }
-
-// MaxDiscoveryAuths limits the different credentials that one initiator may use for a discovery session.
-const MaxDiscoveryAuths = 64
 
 // Redirect is the new address of a target.
 type Redirect struct {

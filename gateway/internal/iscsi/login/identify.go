@@ -70,7 +70,10 @@ func (l *Login) findDiscovery() error {
 	if !info.Allowed {
 		return failf(StatusAuthorizationFailure, "%s is not in the access list of any target", l.initiator)
 	}
-	l.security.open, l.security.auths = info.Open, info.Auths
+	l.security.open = info.Open
+	if info.CHAP {
+		l.security.auths = func(user string) []Auth { return l.env.DiscoveryAuths(l.initiator, user) }
+	}
 	return nil
 }
 
@@ -96,7 +99,7 @@ func (l *Login) findTarget() ([]Pair, error) {
 	if info.Auth.Initiator == nil {
 		l.security.open = true
 	} else {
-		l.security.auths = []Auth{info.Auth}
+		l.security.auths = func(string) []Auth { return []Auth{info.Auth} }
 	}
 	greeting := []Pair{{keyTargetPortalGroupTag, strconv.Itoa(int(info.PortalGroupTag))}}
 	if info.Alias != "" {

@@ -32,6 +32,7 @@ var (
 type testEnv struct {
 	target    TargetInfo
 	discovery DiscoveryInfo
+	auths     []Auth // for discovery
 	admit     func(Admission) (Grant, error)
 	admitted  []Admission
 	refuse    error  // of Permit
@@ -54,12 +55,17 @@ func (e *testEnv) LookupTarget(_, target string) TargetInfo {
 
 func (e *testEnv) LookupDiscovery(string) DiscoveryInfo { return e.discovery }
 
+func (e *testEnv) DiscoveryAuths(_, _ string) []Auth { return e.auths }
+
 func (e *testEnv) Permit(string) error { return e.refuse }
 
 func (e *testEnv) Authenticated(_ string, ok bool) { e.proofs = append(e.proofs, ok) }
 
 // discoverWith has discovery ask for a proof.
-func (e *testEnv) discoverWith(a ...Auth) { e.discovery = DiscoveryInfo{Allowed: true, Auths: a} }
+func (e *testEnv) discoverWith(a ...Auth) {
+	e.discovery = DiscoveryInfo{Allowed: true, CHAP: len(a) > 0}
+	e.auths = a
+}
 
 func (e *testEnv) Admit(a Admission) (Grant, error) {
 	e.admitted = append(e.admitted, a)

@@ -17,8 +17,9 @@ const (
 
 // security is SecurityNegotiation after the targets and the initiator's rights are known.
 type security struct {
-	open      bool   // None is acceptable
-	auths     []Auth // the acceptable credentials; each has an Initiator
+	open bool // None is acceptable
+	// auths returns the entries to try for a CHAP user. Each has an Initiator. It is nil if CHAP is not acceptable.
+	auths     func(user string) []Auth
 	cfg       *Config
 	rand      io.Reader
 	env       Env
@@ -99,7 +100,7 @@ func (s *security) chooseMethod(keys securityKeys, transit bool) ([]Pair, error)
 		switch {
 		case method == valueNone && s.open:
 			s.step = authDone
-		case method == valueCHAP && len(s.auths) > 0:
+		case method == valueCHAP && s.auths != nil:
 			s.step = awaitCHAPA
 		default:
 			continue
@@ -132,7 +133,7 @@ func (s *security) finishCHAP(keys securityKeys) ([]Pair, error) {
 		return nil, failf(StatusMissingParameter, "one of CHAP_I and CHAP_C is missing")
 	}
 	var out []Pair
-	found, err := s.chap.verify(s.auths, keys[keyCHAPN], keys[keyCHAPR])
+	found, err := s.chap.verify(s.auths(keys[keyCHAPN]), keys[keyCHAPN], keys[keyCHAPR])
 	if err == nil && hasID {
 		out, err = s.chap.respond(found.auth, found.response, id, challenge)
 	}

@@ -3,6 +3,7 @@ package target
 import (
 	"fmt"
 	"maps"
+	"strings"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
@@ -11,7 +12,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/iscsiname"
 )
 
-// AnyInitiator is the Initiator of an Access for all initiators without an entry of their own.
+// AnyInitiator is the Initiator of an Access for all initiators without an entry of their own, except for the names that
+// belong to a volume.
 const AnyInitiator = "*"
 
 // Config is the complete export configuration of a gateway. It must not be modified after it has been passed to Apply.
@@ -79,6 +81,9 @@ type target struct {
 func (t *target) find(initiator string) (Access, bool) {
 	if a, ok := t.access[initiator]; ok {
 		return a, true
+	}
+	if strings.HasPrefix(initiator, iscsiname.VolumePrefix) {
+		return Access{}, false
 	}
 	a, ok := t.access[AnyInitiator]
 	return a, ok

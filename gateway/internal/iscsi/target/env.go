@@ -1,9 +1,7 @@
 package target
 
 import (
-	"bytes"
 	"fmt"
-	"slices"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
@@ -60,25 +58,33 @@ func (e *Env) LookupDiscovery(initiator string) login.DiscoveryInfo {
 	var info login.DiscoveryInfo
 	for _, t := range e.r.now.Load().sorted {
 		entry, ok := t.find(initiator)
-		switch auth := entry.Auth; {
-		case !ok:
+		if !ok {
 			continue
-		case auth.Initiator == nil:
-			info.Open = true
-		case len(info.Auths) < login.MaxDiscoveryAuths && !slices.ContainsFunc(info.Auths, sameCredentials(auth)):
-			info.Auths = append(info.Auths, auth)
 		}
 		info.Allowed = true
+		if entry.Auth.Initiator == nil {
+			info.Open = true
+		} else {
+			info.CHAP = true
+		}
 	}
 	return info
 }
 
-// sameCredentials returns a predicate that compares the initiator credentials of an Auth with those of a.
-func sameCredentials(a login.Auth) func(login.Auth) bool {
-	return func(b login.Auth) bool {
-		return a.Initiator.User == b.Initiator.User && slices.EqualFunc(a.Initiator.Secrets, b.Initiator.Secrets,
-			func(x, y login.Secret) bool { return bytes.Equal(x, y) })
+// DiscoveryAuths implements login.Env. The entries with the initiator's name come before those for any initiator.
+func (e *Env) DiscoveryAuths(initiator, user string) []login.Auth {
+	var named, wildcard []login.Auth
+	for _, t := range e.r.now.Load().sorted {
+		entry, ok := t.find(initiator)
+		switch {
+		case !ok, entry.Auth.Initiator == nil, entry.Auth.Initiator.User != user:
+		case entry.Initiator == AnyInitiator:
+			wildcard = append(wildcard, entry.Auth)
+		default:
+			named = append(named, entry.Auth)
+		}
 	}
+	return append(named, wildcard...)
 }
 
 // Admit implements login.Env. It adds the session to the table, or finds the one to join.

@@ -199,7 +199,7 @@ func TestLookup(t *testing.T) {
 	if i := e.LookupTarget(host1, moved.Targets[0].Name); i.Redirect == nil || i.Redirect.Address != "10.0.0.9:3260" {
 		t.Errorf("%+v", i)
 	}
-	if d := e.LookupDiscovery(host2); !d.Allowed || !d.Open || len(d.Auths) != 0 {
+	if d := e.LookupDiscovery(host2); !d.Allowed || !d.Open || d.CHAP {
 		t.Errorf("%+v", d)
 	}
 	c := config()
@@ -207,7 +207,7 @@ func TestLookup(t *testing.T) {
 	if err := r.Apply(c); err != nil {
 		t.Fatal(err)
 	}
-	if d := e.LookupDiscovery(host1); !d.Allowed || d.Open || len(d.Auths) != 1 {
+	if d := e.LookupDiscovery(host1); !d.Allowed || d.Open || !d.CHAP {
 		t.Errorf("%+v", d)
 	}
 	if d := e.LookupDiscovery(host2); d.Allowed {
