@@ -9,9 +9,10 @@ import (
 
 // BackoffConfig sets the limits and delays of a Backoff.
 type BackoffConfig struct {
-	// AddressFree and NameFree are the numbers of failures of an address and of an initiator name that cause no delay.
-	// Both are at least 1.
-	AddressFree, NameFree int
+	// Free is the number of failures that cause no delay, at least 1.
+	Free int
+	// PerAddress is the number of different failing logins of an address that are counted separately, at least 1.
+	PerAddress int
 	// Base is the first delay, and Max the longest.
 	Base, Max time.Duration
 	// Forget is how long an entry is kept after its last failure, and how long trust lasts.
@@ -22,7 +23,7 @@ type BackoffConfig struct {
 
 // DefaultBackoff returns a configuration that is lenient enough for an administrator who mistypes a secret.
 func DefaultBackoff() BackoffConfig {
-	return BackoffConfig{AddressFree: 32, NameFree: 8, Base: time.Second, Max: time.Minute, Forget: time.Hour, Entries: 4096}
+	return BackoffConfig{Free: 8, PerAddress: 256, Base: time.Second, Max: time.Minute, Forget: time.Hour, Entries: 4096}
 }
 
 // Validate returns an error for the first invalid value.
@@ -31,8 +32,8 @@ func (c *BackoffConfig) Validate() error {
 		name      string
 		v, lo, hi int64
 	}{
-		{"AddressFree", int64(c.AddressFree), 1, 1 << 30},
-		{"NameFree", int64(c.NameFree), 1, 1 << 30},
+		{"Free", int64(c.Free), 1, 1 << 30},
+		{"PerAddress", int64(c.PerAddress), 1, 1 << 20},
 		{"Base", int64(c.Base), int64(time.Millisecond), int64(time.Hour)},
 		{"Max", int64(c.Max), int64(c.Base), int64(time.Hour)},
 		{"Forget", int64(c.Forget), int64(c.Max), int64(7 * 24 * time.Hour)},
@@ -45,157 +46,157 @@ func (c *BackoffConfig) Validate() error {
 	return nil
 }
 
-// origin is an initiator name and the address that it was used from.
-type origin struct{ address, name string }
+// Attempt identifies the logins whose failures are counted together.
+type Attempt struct {
+	Address, Initiator string
+	Target             string // empty for discovery
+	// Binding changes when the initiator is bound again, so that failures with an earlier secret do not count.
+	Binding uint64
+}
 
 // Backoff delays initiators that repeatedly fail to authenticate. The caller passes the time. It is safe for concurrent
 // use.
 //
-// Each failure counts against its source address and against the initiator name. The first few failures are free. Each
-// further one doubles the time for which logins are refused:
+// Each Attempt has its own count, so a wrong secret delays no other login. The first few failures are free. Each further
+// one doubles the time for which logins are refused:
 //
 //	failures   free   free+1   free+2   free+3   …
 //	delay      0      Base     2·Base   4·Base   … Max
 //
-// An attacker must not be able to lock out a host by failing under its name, or from behind the same NAT:
-//
-//   - A name's delay applies only to addresses that have failures themselves.
-//   - A pair (address, name) that has succeeded is trusted: only its own failures count against it.
-//
-// All three tables are bounded and evict the least recently used entry.
+// A wildcard entry lets an attacker choose a new name for each guess. So an address gets only PerAddress counts, and no
+// count is evicted to make room for another. The attempts that get none share one count for their address. An attempt
+// that has succeeded is trusted: it always has its own count.
 type Backoff struct {
 	cfg BackoffConfig
 	mu  struct {
 		sync.Mutex
-		addresses, names *failureTable[string]
-		trusted          *failureTable[origin]
+		// The keys of shared have only an address.
+		trusted, failing, shared *failureTable
 	}
 }
 
 // NewBackoff returns an empty Backoff. cfg must be valid.
 func NewBackoff(cfg BackoffConfig) *Backoff {
 	t := &Backoff{cfg: cfg}
-	t.mu.addresses = newFailureTable[string](cfg.Entries)
-	t.mu.names = newFailureTable[string](cfg.Entries)
-	t.mu.trusted = newFailureTable[origin](cfg.Entries)
+	t.mu.trusted = newFailureTable(cfg.Entries)
+	t.mu.failing = newFailureTable(cfg.Entries)
+	t.mu.shared = newFailureTable(cfg.Entries)
 	return t
 }
 
-// Wait returns how much longer logins with this name from this address should be refused, or 0.
-func (t *Backoff) Wait(now time.Time, address, name string) time.Duration {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if e := t.mu.trusted.find(origin{address, name}, now, t.cfg.Forget); e != nil {
-		return t.left(e, t.cfg.NameFree, now)
+// placeLocked returns the table and the key under which the failures of a are counted.
+func (t *Backoff) placeLocked(now time.Time, a Attempt) (*failureTable, Attempt) {
+	trusted, failing, shared := t.mu.trusted, t.mu.failing, t.mu.shared
+	for _, table := range []*failureTable{trusted, failing, shared} {
+		table.expire(now.Add(-t.cfg.Forget))
 	}
-	from := t.mu.addresses.find(address, now, t.cfg.Forget)
-	if from == nil {
-		return 0
+	room := len(failing.at) < failing.limit && failing.perAddress[a.Address] < t.cfg.PerAddress
+	switch {
+	case trusted.find(a) != nil:
+		return trusted, a
+	case failing.find(a) != nil, room:
+		return failing, a
 	}
-	wait := t.left(from, t.cfg.AddressFree, now)
-	if e := t.mu.names.find(name, now, t.cfg.Forget); e != nil {
-		wait = max(wait, t.left(e, t.cfg.NameFree, now))
-	}
-	return wait
+	return shared, Attempt{Address: a.Address}
 }
 
-// left returns the remaining wait of e.
-func (t *Backoff) left(e *failureCount, free int, now time.Time) time.Duration {
-	over := e.failures - free
-	if over <= 0 {
+// Wait returns how much longer an attempt should be refused, or 0.
+func (t *Backoff) Wait(now time.Time, a Attempt) time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	table, key := t.placeLocked(now, a)
+	e := table.find(key)
+	if e == nil || e.failures <= t.cfg.Free {
 		return 0
 	}
 	wait := t.cfg.Max
-	if over <= 20 { // 2^20 is more than an hour of milliseconds
+	if over := e.failures - t.cfg.Free; over <= 20 { // 2^20 is more than an hour of milliseconds
 		wait = min(wait, t.cfg.Base<<(over-1))
 	}
 	return max(0, wait-now.Sub(e.last))
 }
 
 // Failed counts a failure.
-func (t *Backoff) Failed(now time.Time, address, name string) {
+func (t *Backoff) Failed(now time.Time, a Attempt) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if e := t.mu.trusted.find(origin{address, name}, now, t.cfg.Forget); e != nil {
-		e.fail(now)
-		return
-	}
-	t.mu.addresses.touch(address, now, t.cfg.Forget).fail(now)
-	t.mu.names.touch(name, now, t.cfg.Forget).fail(now)
+	table, key := t.placeLocked(now, a)
+	e := table.touch(key, now)
+	e.failures = min(e.failures+1, 1<<30)
 }
 
-// Succeeded makes (address, name) trusted and forgets its failures.
-func (t *Backoff) Succeeded(now time.Time, address, name string) {
+// Succeeded makes an attempt trusted and forgets its failures.
+func (t *Backoff) Succeeded(now time.Time, a Attempt) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	*t.mu.trusted.touch(origin{address, name}, now, t.cfg.Forget) = failureCount{last: now}
+	if el := t.mu.failing.at[a]; el != nil {
+		t.mu.failing.drop(el)
+	}
+	t.mu.trusted.touch(a, now).failures = 0
 }
 
 // Len returns the number of entries in all tables.
 func (t *Backoff) Len() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return len(t.mu.addresses.at) + len(t.mu.names.at) + len(t.mu.trusted.at)
+	return len(t.mu.trusted.at) + len(t.mu.failing.at) + len(t.mu.shared.at)
 }
 
-// failureCount is the record of an address, a name or a pair.
+// failureCount is an entry of a failureTable.
 type failureCount struct {
+	key      Attempt
 	failures int
 	last     time.Time // of the last failure, or of the success that made it trusted
 }
 
-// fail counts a failure.
-func (e *failureCount) fail(now time.Time) {
-	if e.failures < 1<<30 {
-		e.failures++
-	}
-	e.last = now
-}
-
 // failureTable is an LRU table of failure counts.
-type failureTable[K comparable] struct {
-	limit int
-	at    map[K]*list.Element
-	order *list.List // of *failureEntry[K], most recently used first
+type failureTable struct {
+	limit      int
+	at         map[Attempt]*list.Element
+	order      *list.List     // of *failureCount, the latest first
+	perAddress map[string]int // the number of entries
 }
 
-type failureEntry[K comparable] struct {
-	key K
-	failureCount
+func newFailureTable(limit int) *failureTable {
+	return &failureTable{limit: limit, at: map[Attempt]*list.Element{}, order: list.New(), perAddress: map[string]int{}}
 }
 
-func newFailureTable[K comparable](limit int) *failureTable[K] {
-	return &failureTable[K]{limit: limit, at: map[K]*list.Element{}, order: list.New()}
-}
-
-// find returns the entry for a key, or nil if there is none or it is older than forget.
-func (r *failureTable[K]) find(key K, now time.Time, forget time.Duration) *failureCount {
+// find returns the entry for a key, or nil.
+func (r *failureTable) find(key Attempt) *failureCount {
 	el := r.at[key]
 	if el == nil {
 		return nil
 	}
-	k := el.Value.(*failureEntry[K])
-	if now.Sub(k.last) >= forget {
-		r.drop(el)
-		return nil
-	}
-	return &k.failureCount
+	return el.Value.(*failureCount)
 }
 
-// touch returns the entry for a key, creating it if needed, and marks it as most recently used.
-func (r *failureTable[K]) touch(key K, now time.Time, forget time.Duration) *failureCount {
-	if r.find(key, now, forget) == nil {
+// touch returns the entry for a key, creating it if needed, and makes it the latest.
+func (r *failureTable) touch(key Attempt, now time.Time) *failureCount {
+	if r.at[key] == nil {
 		if len(r.at) >= r.limit {
 			r.drop(r.order.Back())
 		}
-		r.at[key] = r.order.PushFront(&failureEntry[K]{key: key, failureCount: failureCount{last: now}})
+		r.at[key] = r.order.PushFront(&failureCount{key: key})
+		r.perAddress[key.Address]++
 	}
-	el := r.at[key]
-	r.order.MoveToFront(el)
-	return &el.Value.(*failureEntry[K]).failureCount
+	r.order.MoveToFront(r.at[key])
+	e := r.find(key)
+	e.last = now
+	return e
 }
 
-func (r *failureTable[K]) drop(el *list.Element) {
-	delete(r.at, el.Value.(*failureEntry[K]).key)
-	r.order.Remove(el)
+// expire drops the entries that were not touched after cutoff.
+func (r *failureTable) expire(cutoff time.Time) {
+	for r.order.Len() > 0 && !r.order.Back().Value.(*failureCount).last.After(cutoff) {
+		r.drop(r.order.Back())
+	}
+}
+
+func (r *failureTable) drop(el *list.Element) {
+	key := r.order.Remove(el).(*failureCount).key
+	delete(r.at, key)
+	r.perAddress[key.Address]--
+	if r.perAddress[key.Address] == 0 {
+		delete(r.perAddress, key.Address)
+	}
 }

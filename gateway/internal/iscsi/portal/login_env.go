@@ -1,6 +1,7 @@
 package portal
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/netip"
@@ -8,18 +9,17 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
-	"github.com/ashlar-storage/ashlar/storage/iscsiname"
 )
 
 // loginEnv implements login.Env for one connection, from the target registry and the table of failed authentications.
 type loginEnv struct {
 	*target.Env
-	p     *Portal
-	from  string // the key under which the peer's failures are counted; see backoffKey
-	local string // the connection's local address, formatted as in TargetAddress
+	p      *Portal
+	from   string // the key under which the peer's failures are counted; see backoffKey
+	local  string // the connection's local address, formatted as in TargetAddress
+	target string // the name that the initiator has requested; empty for discovery
 }
 
 func newLoginEnv(c *conn) *loginEnv {
@@ -60,6 +60,7 @@ func (c *conn) localHost() string {
 
 // LookupTarget implements login.Env. An initiator that has followed its redirection is served.
 func (e *loginEnv) LookupTarget(initiator, name string) login.TargetInfo {
+	e.target = name
 	info := e.Env.LookupTarget(initiator, name)
 	if info.Redirect != nil && info.Redirect.Address == e.local {
 		info.Redirect = nil
@@ -67,40 +68,34 @@ func (e *loginEnv) LookupTarget(initiator, name string) login.TargetInfo {
 	return info
 }
 
-// backoffKeys returns the address and the name under which the failures of a login are counted. A host that has lost a
-// volume's initiator name keeps trying its old secret. That must delay neither the name's next host, nor this host's
-// logins to other volumes, so each combination of address, name and binding is counted separately.
-func (e *loginEnv) backoffKeys(initiator string) (address, name string) {
-	if !strings.HasPrefix(initiator, iscsiname.VolumePrefix) {
-		return e.from, initiator
-	}
-	key := e.from + " " + backend.BoundName(initiator, e.Binding())
-	return key, key
+// attempt returns the key under which the failures of the login are counted.
+// The names are copied, so that the table does not keep the whole text of a request.
+func (e *loginEnv) attempt(initiator string) login.Attempt {
+	return login.Attempt{Address: e.from, Initiator: strings.Clone(initiator), Target: strings.Clone(e.target), Binding: e.Binding()}
 }
 
 // Permit implements login.Env.
 func (e *loginEnv) Permit(initiator string) error {
-	address, name := e.backoffKeys(initiator)
-	wait := e.p.backoff.Wait(time.Now(), address, name)
+	wait := e.p.backoff.Wait(time.Now(), e.attempt(initiator))
 	if wait == 0 {
 		return nil
 	}
 	e.p.counters.heldOff.Add(1)
 	return &login.StatusError{
 		Status: login.StatusServiceUnavailable,
-		Detail: fmt.Sprintf("%s from %s has failed CHAP too often, and can retry in %v", initiator, e.from, wait.Round(time.Second)),
+		Detail: fmt.Sprintf("%s from %s has failed CHAP for %s too often, and can retry in %v",
+			initiator, e.from, cmp.Or(e.target, "discovery"), wait.Round(time.Second)),
 	}
 }
 
 // Authenticated implements login.Env.
 func (e *loginEnv) Authenticated(initiator string, ok bool) {
-	address, name := e.backoffKeys(initiator)
 	if ok {
-		e.p.backoff.Succeeded(time.Now(), address, name)
+		e.p.backoff.Succeeded(time.Now(), e.attempt(initiator))
 		return
 	}
 	e.p.counters.authFailed.Add(1)
-	e.p.backoff.Failed(time.Now(), address, name)
+	e.p.backoff.Failed(time.Now(), e.attempt(initiator))
 }
 
 // backoffPrefix is the length of the IPv6 prefix within which one host can use any address.

@@ -22,6 +22,8 @@ type Env struct {
 	joined   *Session
 	// binding is the number of the entry whose credentials the login is checked against.
 	binding uint64
+	// newest is the highest binding number among the entries of a discovery.
+	newest uint64
 }
 
 // NewEnv returns the environment of a login on a connection that arrived at port.
@@ -33,8 +35,9 @@ func (e *Env) Admitted() *Session { return e.admitted }
 // Joined returns the existing session to which the login adds a connection, or nil. The caller does not own it.
 func (e *Env) Joined() *Session { return e.joined }
 
-// Binding returns the binding number of the access entry that LookupTarget has found, or 0.
-func (e *Env) Binding() uint64 { return e.binding }
+// Binding returns the binding number of the access entry that LookupTarget has found, or the highest one that
+// LookupDiscovery has found, or 0.
+func (e *Env) Binding() uint64 { return max(e.binding, e.newest) }
 
 // LookupTarget implements login.Env.
 func (e *Env) LookupTarget(initiator, name string) login.TargetInfo {
@@ -61,6 +64,7 @@ func (e *Env) LookupDiscovery(initiator string) login.DiscoveryInfo {
 		if !ok {
 			continue
 		}
+		e.newest = max(e.newest, entry.Binding)
 		info.Allowed = true
 		if entry.Auth.Initiator == nil {
 			info.Open = true
