@@ -77,6 +77,31 @@ func TestAuditCannotBeFlushed(t *testing.T) {
 	}
 }
 
+// TestAuditOfRepeatedBind: each reply with a CHAP secret has one entry, even if the call changes nothing. A caller who
+// can store no entry gets no secret.
+func TestAuditOfRepeatedBind(t *testing.T) {
+	c, ctx := newTenancy(t, "audit-secret", func(cfg *Config) { cfg.AuditMaxBytes = auditBytesMin }), t.Context()
+	c.create(c.tenant, "t-a")
+	q := &metav1.BindVolumeRequest{Volume: "t-a", Host: "node-1", Note: strings.Repeat("n", 500)}
+	secret := must(c.tenant.Admin().BindVolume(ctx, q))(t).GetCredentials().GetChapSecret()
+	if got := auditOf(t, c.root.Trust(), "tenant"); len(got) != 2 {
+		t.Errorf("a creation and a binding have the entries %q", got)
+	}
+
+	olga := c.user(&metav1.CreateUserRequest{Name: "olga", Role: "operator"}).Admin()
+	must(olga.UnbindVolume(ctx, &metav1.UnbindVolumeRequest{Volume: "t-a", Host: "node-2"}))(t) // no change, no secret and no entry
+	replies := 0
+	r, err := olga.BindVolume(ctx, q)
+	for ; r.GetCredentials().GetChapSecret() == secret && replies < 500; replies++ {
+		r, err = olga.BindVolume(ctx, q)
+	}
+	wantCode(t, err, codes.ResourceExhausted, "audit-max-bytes")
+	got := auditOf(t, c.root.Trust(), "olga")
+	if replies == 0 || len(got) != replies || strings.Contains(strings.Join(got, ""), secret) {
+		t.Errorf("%d replies with the secret have the entries %q", replies, got)
+	}
+}
+
 // TestAuditOfSignIns: a sign-in has its user as the caller, and no text that the call ignores. A viewer adds few entries.
 func TestAuditOfSignIns(t *testing.T) {
 	t.Parallel()

@@ -29,12 +29,15 @@ type tenancy struct {
 	root, tenant *metaclient.Client
 }
 
-func newTenancy(t *testing.T, name string) *tenancy {
+func newTenancy(t *testing.T, name string, changes ...func(*Config)) *tenancy {
 	t.Parallel()
 	cfg, w := testConfig(name), newWorld(t, nil)
 	cfg.SealKeyFile, cfg.TrashKeep = filepath.Join(t.TempDir(), "key"), time.Hour
 	if err := os.WriteFile(cfg.SealKeyFile, []byte(sealKey), 0o600); err != nil {
 		t.Fatal(err)
+	}
+	for _, change := range changes {
+		change(&cfg)
 	}
 	id, dir := identity(t)
 	c := &tenancy{t: t, d: start(t, cfg, Options{Identity: id, Raiser: w})}

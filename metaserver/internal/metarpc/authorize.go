@@ -78,10 +78,15 @@ func admit(ctx context.Context, id *trust.Identity, c *auth.Credentials, method 
 	if claim.Access == metav1.Access_ACCESS_MIXED && r.Least > trust.NoRank && len(r.Machines) == 0 {
 		c.AnonymousCallers.Observe(claim.Caller.Address, !r.Allows(&claim.Caller.Machine, claim.Rank))
 	}
-	if r.Least > trust.Viewer || r.BySecret || r.Least == trust.Viewer && r.Always { // the last: a user's own password and sign-ins
+	if hasEntry(r) {
 		ctx = metastore.WithEntry(ctx, entryOf(claim, caller, method, request))
 	}
 	return ctx, nil
+}
+
+// hasEntry reports whether the calls that need a right have an audit entry.
+func hasEntry(r *trust.Right) bool {
+	return r.Least > trust.Viewer || r.BySecret || r.Least == trust.Viewer && r.Always // the last: a user's own password and sign-ins
 }
 
 // entryOf returns the audit entry of a call.

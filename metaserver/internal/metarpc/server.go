@@ -277,6 +277,9 @@ func (s *Server) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 		defer end()
 	}
 	r, err := t.serveInScope(ctx, info.FullMethod, req, next)
+	if err == nil {
+		err = t.auditSecrets(ctx, r)
+	}
 	if err != nil {
 		return nil, s.toStatus(t, info.FullMethod, err)
 	}
