@@ -56,7 +56,8 @@ func (h History) Fill(ch layout.ChunkID, off, length uint32) error {
 	return nil
 }
 
-// Bases returns the bases of version n of a volume, or of its current content if n is 0, nearest first. Owner only.
+// Bases returns the bases of version n of a volume, or of its current content if n is 0, nearest first. For a caller
+// other than the owner, the result may be outdated.
 func (h History) Bases(v layout.VolumeID, n uint64) (all []layout.Base) {
 	for b := (layout.Base{Volume: v, Version: cmp.Or(n, extent.Now)}); ; all = append(all, b) {
 		live, _ := h.c.content.Versions(b.Volume)

@@ -131,6 +131,10 @@ func (in *Installer) complete() error {
 	return in.stream.Complete()
 }
 
+// Damaged returns the blocks that were sent as damaged (Image.OnDamage), or the first 1,000 of them. It does not say to
+// which versions they belong.
+func (in *Installer) Damaged() []*ChecksumError { return in.stream.Damaged }
+
 // Sync makes the blocks of a complete image durable. That leaves little work for Finish, which blocks the copyset's
 // owner and its requests. It returns *ImageError if the stream is incomplete. A disk failure poisons the store.
 func (in *Installer) Sync() error {

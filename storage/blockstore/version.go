@@ -105,6 +105,32 @@ func (h History) Read(n uint64, ch layout.ChunkID, off uint32, dst []byte, crcs 
 	return appendCRCs(crcs, ents[from:from+whole]), nil
 }
 
+// Holders reports where a volume has a block with the given checksum: whether in its current content, and the newest
+// version that has it, or 0.
+func (h History) Holders(ch layout.ChunkID, block, crc uint32) (current bool, version uint64, err error) {
+	var ent [1]extent.Entry
+	slot, err := h.c.content.Lookup(ch, block, ent[:])
+	if err != nil {
+		return false, 0, err
+	}
+	h.c.content.Unpin(slot)
+	current = ent[0].Addr != 0 && ent[0].CRC == crc
+	for _, n := range slices.Backward(h.Of(ch.Volume)) {
+		slot, err := h.c.content.LookupVersion(n, ch, block, ent[:])
+		if errors.Is(err, ErrNoVersion) { // dropped meanwhile
+			continue
+		}
+		if err != nil {
+			return false, 0, err
+		}
+		h.c.content.Unpin(slot)
+		if ent[0].Addr != 0 && ent[0].CRC == crc {
+			return current, n, nil
+		}
+	}
+	return current, 0, nil
+}
+
 // Repair is like Copyset.Repair for a block of version n. It writes the correct bytes in place, for all owners of the
 // block; Move can then take the block off a sector that may stay bad. It returns ErrNoVersion if the version no longer
 // exists. Any goroutine may call it.

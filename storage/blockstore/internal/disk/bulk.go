@@ -21,12 +21,13 @@ type wanted struct {
 	i    int
 }
 
-// ReadBulk reads and verifies up to ScanMax blocks from anywhere in the file into p, which must be aligned. It returns
-// the number of intact blocks before the first bad one, and that block's read error, if it had one.
+// ReadBulk reads and verifies up to ScanMax blocks from anywhere in the file into p, which must be aligned. It calls bad
+// for each block that is damaged, with its read error if it had one. If bad returns an error, ReadBulk returns it with
+// the number of blocks before that one.
 //
 // It reads in file order. A cluster of blocks that lie close together takes one direct read, which evicts nothing from
 // the page cache. All other blocks are prefetched first, so that the disk reads them in parallel.
-func (b *File) ReadBulk(ents []extent.Entry, p []byte) (good int, err error) {
+func (b *File) ReadBulk(ents []extent.Entry, p []byte, bad func(i int, err error) error) (int, error) {
 	var space [ScanMax]wanted
 	all := space[:len(ents)]
 	for i, e := range ents {
@@ -57,13 +58,15 @@ func (b *File) ReadBulk(ents []extent.Entry, p []byte) (good int, err error) {
 	}
 	for i, e := range ents {
 		block := p[i*layout.BlockSize : (i+1)*layout.BlockSize]
+		var err error
 		if !done[i] { // the unreadable block may be another one, or in a gap
-			if err := b.Read(e.Addr, block); err != nil {
-				return i, err
-			}
+			err = b.Read(e.Addr, block)
 		}
-		if extent.Checksum(block) != e.CRC {
-			return i, nil
+		if err == nil && extent.Checksum(block) == e.CRC {
+			continue
+		}
+		if err := bad(i, err); err != nil {
+			return i, err
 		}
 	}
 	return len(ents), nil

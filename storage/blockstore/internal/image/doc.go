@@ -28,5 +28,12 @@
 //	        volume:8  chunk:4  first block:4  count:4  zero:4  crc:4 × count  4096 bytes × count
 //	kind 4, end, the last: number of blocks in the stream:8
 //
+// A block without a good copy keeps its checksum, and has a placeholder as its data (damage.go):
+//
+//	"ashlar: damaged block\n"  crc:4  zeroes; the last byte is 1 if the placeholder would otherwise have that checksum
+//
+// The receiver accepts no other mismatch. It stores the placeholder, so the block is damaged there like any other.
+// Releases up to 0.3.0 reject such a stream.
+//
 // A Part holds consecutive frames of this stream, with the block data of all of them moved to a buffer of its own.
 package image

@@ -241,8 +241,8 @@ func parseHeader(p []byte) (id layout.CopysetID, r extent.Record, state uint64, 
 	return id, r, state, nil
 }
 
-// parseBlocks decodes the payload of a blocks frame, whose length frameSizes has checked, and verifies each block of
-// its data. crcs is a buffer for the checksums.
+// parseBlocks decodes the payload of a blocks frame, whose length frameSizes has checked. It does not verify the
+// data. crcs is a buffer for the checksums.
 func parseBlocks(p, data []byte, crcs []uint32) (Run, error) {
 	r := Run{
 		Chunk: layout.ChunkID{
@@ -259,11 +259,7 @@ func parseBlocks(p, data []byte, crcs []uint32) (Run, error) {
 	r.Data = data
 	r.CRCs = crcs[:0]
 	for i := range n {
-		crc := binary.LittleEndian.Uint32(p[4*i:])
-		if extent.Checksum(r.Data[i*layout.BlockSize:(i+1)*layout.BlockSize]) != crc {
-			return r, &Error{What: fmt.Sprintf("chunk %v block %d does not match its checksum", r.Chunk, r.First+i)}
-		}
-		r.CRCs = append(r.CRCs, crc)
+		r.CRCs = append(r.CRCs, binary.LittleEndian.Uint32(p[4*i:]))
 	}
 	return r, nil
 }

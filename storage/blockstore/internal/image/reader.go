@@ -41,6 +41,8 @@ type Reader struct {
 	src Source
 	// all has the changed leaves of src in order, and changed those that have yet to be read.
 	all, changed []changedLeaf
+	// rescue is nil if a damaged block ends the stream.
+	rescue Rescue
 
 	// mu is held while the image is read and while it is closed.
 	mu     sync.Mutex
@@ -197,16 +199,16 @@ func (r *Reader) queueLocked(run Run) {
 	}
 }
 
-// readLocked reads the unread blocks into p, which must be aligned. With *extent.ChecksumError, it returns the intact
-// blocks before the bad one.
+// readLocked reads the unread blocks into p, which must be aligned. With an error, it returns the blocks before the
+// bad one.
 func (r *Reader) readLocked(p []byte) ([]byte, error) {
 	ents, names := r.unread, r.names
 	r.unread, r.names = ents[:0], names[:0]
-	good, err := r.src.File.ReadBulk(ents, p)
-	if good < len(ents) {
-		bad := names[good]
-		err = &extent.ChecksumError{Copyset: r.src.Copyset, Chunk: bad.chunk, Block: bad.block, Version: bad.version, Err: err}
-	}
+	good, err := r.src.File.ReadBulk(ents, p, func(i int, err error) error {
+		bad := names[i]
+		e := &extent.ChecksumError{Copyset: r.src.Copyset, Chunk: bad.chunk, Block: bad.block, Version: bad.version, Err: err}
+		return r.replaceLocked(e, ents[i], p[i*layout.BlockSize:(i+1)*layout.BlockSize])
+	})
 	return p[:good*layout.BlockSize], err
 }
 

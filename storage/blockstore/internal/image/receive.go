@@ -35,6 +35,8 @@ type Receiver struct {
 	Map    extentmap.Map
 	// Taken lists the blocks allocated for the image.
 	Taken []extent.Run
+	// Damaged lists the first damagedMax blocks that were sent as damaged, without their versions.
+	Damaged []*extent.ChecksumError
 
 	// err is the error that ended the stream.
 	err          error
@@ -123,6 +125,9 @@ func (in *Receiver) handle(b, data []byte) error {
 	case kind == KindBlocks:
 		r, err := parseBlocks(p, data, in.crcs[:])
 		if err != nil {
+			return err
+		}
+		if err := in.verify(r); err != nil {
 			return err
 		}
 		return in.put(r)

@@ -1,0 +1,87 @@
+package image
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// placeholderMagic begins the data of a block that is sent as damaged.
+const placeholderMagic = "ashlar: damaged block\n"
+
+// rereadsMax is how often an unreadable block is read again before it counts as damaged.
+const rereadsMax = 2
+
+// damagedMax limits Receiver.Damaged.
+const damagedMax = 1000
+
+// Rescue finds a good copy of a block that a stream cannot read. crc is the block's checksum in the image. If it returns
+// no data, the block is sent as damaged. An error ends the stream.
+type Rescue func(e *extent.ChecksumError, crc uint32) ([]byte, error)
+
+// OnDamage makes the stream continue at damaged blocks. It must be called before the image is read, and not for NextRun.
+func (r *Reader) OnDamage(rescue Rescue) { r.rescue = rescue }
+
+// replaceLocked fills dst with a good copy of a damaged block, or with its placeholder.
+func (r *Reader) replaceLocked(e *extent.ChecksumError, ent extent.Entry, dst []byte) error {
+	if r.rescue == nil {
+		return e
+	}
+	for try := 0; e.Err != nil && try < rereadsMax; try++ {
+		e.Err = r.src.File.Read(ent.Addr, dst)
+		if e.Err == nil && extent.Checksum(dst) == ent.CRC {
+			return nil
+		}
+	}
+	good, err := r.rescueLocked(e, ent.CRC)
+	switch {
+	case r.closed:
+		return ErrClosed
+	case err != nil:
+		return err
+	case good == nil:
+		good = placeholder(ent.CRC)
+	case len(good) != layout.BlockSize || extent.Checksum(good) != ent.CRC:
+		return fmt.Errorf("the copy does not match either: %w", e)
+	}
+	copy(dst, good)
+	return nil
+}
+
+// rescueLocked releases the lock while it calls rescue, because Close must not wait for other chunkservers.
+func (r *Reader) rescueLocked(e *extent.ChecksumError, crc uint32) ([]byte, error) {
+	r.mu.Unlock()
+	defer r.mu.Lock()
+	return r.rescue(e, crc)
+}
+
+// placeholder returns the data that stands for a damaged block with the given checksum. It never has that checksum.
+func placeholder(crc uint32) []byte {
+	p := make([]byte, layout.BlockSize)
+	binary.LittleEndian.PutUint32(p[copy(p, placeholderMagic):], crc)
+	if extent.Checksum(p) == crc {
+		p[len(p)-1] = 1
+	}
+	return p
+}
+
+// verify checks the blocks of a received run, and records those that were sent as damaged.
+func (in *Receiver) verify(r Run) error {
+	for i, crc := range r.CRCs {
+		data := r.Data[i*layout.BlockSize : (i+1)*layout.BlockSize]
+		if extent.Checksum(data) == crc {
+			continue
+		}
+		block := r.First + uint32(i)
+		if !bytes.Equal(data, placeholder(crc)) {
+			return &Error{What: fmt.Sprintf("chunk %v block %d does not match its checksum", r.Chunk, block)}
+		}
+		if len(in.Damaged) < damagedMax {
+			in.Damaged = append(in.Damaged, &extent.ChecksumError{Copyset: in.copyset, Chunk: r.Chunk, Block: block})
+		}
+	}
+	return nil
+}
