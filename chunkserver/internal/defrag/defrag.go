@@ -254,7 +254,7 @@ func (c *Defragmenter) defragment(ctx context.Context, content Content, x candid
 			blocks += n
 			c.moved.Add(int64(n) * layout.BlockSize)
 		}
-		if err != nil {
+		if err != nil && !errors.As(err, new(*blockstore.ChecksumError)) { // only the stretch with the damage stays
 			if errors.Is(err, blockstore.ErrRemoved) {
 				err = nil
 			}

@@ -29,6 +29,7 @@ const (
 // testDisk is a store whose owner is the test.
 type testDisk struct {
 	t     *testing.T
+	fs    *vfs.Mem
 	store *blockstore.Store
 
 	mu        sync.Mutex // held by the owner
@@ -41,13 +42,14 @@ type testDisk struct {
 
 func newTestDisk(t *testing.T) *testDisk {
 	t.Helper()
-	s, err := blockstore.Open(vfs.NewMem(), "/disk/store", blockstore.Identity{Cluster: [16]byte{1}, Chunkserver: 7}, blockstore.Options{
+	fs := vfs.NewMem()
+	s, err := blockstore.Open(fs, "/disk/store", blockstore.Identity{Cluster: [16]byte{1}, Chunkserver: 7}, blockstore.Options{
 		GrowStep: mib, FlushWriters: 1, IndexFS: pebblevfs.NewMem(), IndexCacheSize: mib,
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &testDisk{t: t, store: s}
+	return &testDisk{t: t, fs: fs, store: s}
 }
 
 func (d *testDisk) Copysets() []layout.CopysetID { return d.store.Copysets() }
@@ -154,6 +156,28 @@ func run(t *testing.T, rate int64, fn func(d *testDisk, c *Defragmenter, cs *blo
 		cancel()
 		wg.Wait()
 		d.must(d.store.Close())
+	})
+}
+
+// TestDamagedBlock: a damaged block keeps only its own MiB from being defragmented.
+func TestDamagedBlock(t *testing.T) {
+	run(t, mib, func(d *testDisk, c *Defragmenter, cs *blockstore.Copyset) {
+		first := d.scatter(cs, chunk(0), 1)[:layout.BlockSize]
+		f, err := d.fs.Open("/disk/store/blocks", vfs.ReadWrite)
+		d.must(err)
+		p, off := make([]byte, layout.BlockSize), int64(0)
+		for !bytes.Equal(p, first) {
+			off += layout.BlockSize
+			_, err = f.ReadAt(p, off)
+			d.must(err)
+		}
+		_, err = f.WriteAt([]byte{^p[0]}, off)
+		d.must(err)
+		d.must(f.Close())
+		time.Sleep(5 * settle)
+		if s := c.Stats(); s.Moved != mib {
+			t.Errorf("%+v", s)
+		}
 	})
 }
 
