@@ -42,7 +42,7 @@ func (d scrubDisk) Repair(ctx context.Context, e *blockstore.ChecksumError) erro
 	if g == nil {
 		return fmt.Errorf("chunkserver: copyset %d has no peer here", e.Copyset)
 	}
-	return d.p.host.Repair(ctx, g, e)
+	return g.Repair(ctx, e)
 }
 
 // Requests counts gateway requests, plus log syncs to account for the copysets that this chunkserver follows.

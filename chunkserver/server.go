@@ -238,6 +238,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	}
 	p.digests = digest.New(s.log)
 	mcfg.Digest = func(id layout.CopysetID, peer layout.PeerID, im *blockstore.Image) { p.digests.Take(id, peer, im) }
+	mcfg.Damaged = func(e *blockstore.ChecksumError) { p.scrub.Suspect(e) }
 	if p.host, err = multiraft.New(mcfg); err != nil {
 		return err
 	}

@@ -19,9 +19,6 @@ var errNoPeer = errors.New("apply: there is no other peer")
 // repairQueueMax limits the queued repairs. If the queue is full, the entry's next retry requests the repair again.
 const repairQueueMax = 64
 
-// stretchBlocks is the number of blocks that are repaired together in versions.
-const stretchBlocks = 64
-
 // Peers reads the replicas of other chunkservers.
 type Peers interface {
 	// ReadBlocks reads and verifies whole blocks of a replica. If from is not 0, the replica waits until that entry is
@@ -132,52 +129,10 @@ func replaceInVersion(ctx context.Context, c *Content, e *blockstore.ChecksumErr
 	return err
 }
 
-// repairVersions repairs the stretch that begins with a damaged block, in each version of the volume. The version in e
-// may have been dropped, and others may share its blocks.
-func (r *Repairer) repairVersions(ctx context.Context, c *Content, e *blockstore.ChecksumError) error {
-	h := c.Store().History()
-	stretch := make([]byte, (stretchBlocks-e.Block%stretchBlocks)*layout.BlockSize)
-	for _, n := range h.Of(e.Chunk.Volume) {
-		for range stretchBlocks {
-			var damaged *blockstore.ChecksumError
-			if _, err := h.Read(n, e.Chunk, e.Block*layout.BlockSize, stretch, nil); !errors.As(err, &damaged) {
-				break // the next raft snapshot will hit any other error
-			}
-			if err := r.fetchVersion(ctx, c, damaged); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
 // others returns the chunkservers of the other peers.
 func (r *Repairer) others(c *Content) []layout.ChunkserverID {
 	where := slices.Compact(slices.Sorted(maps.Values(c.Members().Chunkservers)))
 	return slices.DeleteFunc(where, func(cs layout.ChunkserverID) bool { return cs == r.self })
-}
-
-// RepairFrom repairs a damaged block and all later damaged blocks in the same chunk, which the next read would hit.
-func (r *Repairer) RepairFrom(ctx context.Context, c *Content, e *blockstore.ChecksumError) error {
-	if e.Version != 0 {
-		if err := r.repairVersions(ctx, c, e); err != nil {
-			return err
-		}
-	}
-	for at := e.Block; ; {
-		v, err := c.Store().Verify(e.Chunk, at)
-		if err != nil {
-			return err
-		}
-		for _, d := range v.Damaged {
-			if err := r.Repair(ctx, c, d); err != nil {
-				return err
-			}
-		}
-		if at = v.Next; at == 0 {
-			return nil
-		}
-	}
 }
 
 // fetch requests a block from the other peers and replaces it with the first matching copy. If entry is set, the block
@@ -201,10 +156,10 @@ func (r *Repairer) fetch(ctx context.Context, c *Content, e *blockstore.Checksum
 }
 
 // copyRequest asks a chunkserver for a copy. It responds once it has applied the entries up to from, or immediately for
-// 0.
+// 0. version is the version to read, or 0 for the current content.
 type copyRequest struct {
-	of   layout.ChunkserverID
-	from uint64
+	of            layout.ChunkserverID
+	from, version uint64
 }
 
 // copyRequests returns two requests for each chunkserver. One is served immediately, because a lagging replica may have
@@ -212,7 +167,7 @@ type copyRequest struct {
 func copyRequests(of []layout.ChunkserverID, from uint64) []copyRequest {
 	all := make([]copyRequest, 0, 2*len(of))
 	for _, cs := range of {
-		all = append(all, copyRequest{cs, 0}, copyRequest{cs, from})
+		all = append(all, copyRequest{of: cs}, copyRequest{of: cs, from: from})
 	}
 	return all
 }

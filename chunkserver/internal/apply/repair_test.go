@@ -54,7 +54,7 @@ func TestFirstCopy(t *testing.T) {
 			}
 			var requests []copyRequest
 			for _, cs := range c.from {
-				requests = append(requests, copyRequest{cs, 1})
+				requests = append(requests, copyRequest{of: cs, from: 1})
 			}
 			err := firstCopy(t.Context(), sched.NewClock(nil), nil, requests, read, put)
 			if !errors.Is(err, c.want) || time.Since(begin) != c.took {

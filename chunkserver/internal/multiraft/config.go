@@ -71,6 +71,9 @@ type Config struct {
 	// Digest receives, and takes ownership of, a frozen view of a replica that has applied a digest entry. It must not
 	// block. Nil disables digests.
 	Digest func(layout.CopysetID, layout.PeerID, *blockstore.Image)
+	// Damaged receives the damaged blocks that requests and raft snapshots have hit, and that no peer could repair. The
+	// block may be in any version of its volume. It must not block, and may be nil.
+	Damaged func(*blockstore.ChecksumError)
 	// Clock measures leases. It must be monotonic and keep running while the machine is suspended; its origin is
 	// arbitrary. Nil means the time since New.
 	Clock func() time.Duration

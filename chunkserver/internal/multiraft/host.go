@@ -19,7 +19,6 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sideload"
-	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -127,14 +126,6 @@ func (h *Host) Err() error {
 	}
 	return nil
 }
-
-// Repair replaces a damaged block with another peer's copy; see apply.Repairer.
-func (h *Host) Repair(ctx context.Context, g *Group, e *blockstore.ChecksumError) error {
-	return h.repairs.Repair(ctx, g.content, e)
-}
-
-// Repaired returns how many damaged blocks were repaired from other peers since New.
-func (h *Host) Repaired() int64 { return h.repairs.Repaired() }
 
 // Group returns the copyset's local peer, or nil.
 func (h *Host) Group(id layout.CopysetID) *Group { return h.groups.Load().byID[id] }

@@ -45,17 +45,28 @@ func (g snapSource) Size() (n int64) {
 
 func (g snapSource) Leads(term uint64) bool { return g.node.Leading() && g.node.Report().Term == term }
 
+// Send replaces each damaged block with another peer's copy on the way, and sends it as damaged if there is none.
 func (g snapSource) Send(ctx context.Context, to layout.ChunkserverID, m *raftpb.Message, im *blockstore.Image, sent *atomic.Int64) error {
-	return g.host.cfg.Transport.Install(ctx, to, Message{Copyset: g.id, Raft: m, ImageBytes: g.Size()}, im, sent)
+	index, _ := im.Applied()
+	rescuer := g.host.repairs.NewRescuer(g.content, index, to)
+	carried := false
+	im.OnDamage(func(e *blockstore.ChecksumError, crc uint32) ([]byte, error) {
+		good, err := rescuer.Find(ctx, e, crc)
+		if good == nil {
+			carried = carried || err == nil
+			g.reportDamage(e)
+		}
+		sent.Add(1) // a part with many bad sectors takes long, but has not stalled
+		return good, err
+	})
+	err := g.host.cfg.Transport.Install(ctx, to, Message{Copyset: g.id, Raft: m, ImageBytes: g.Size()}, im, sent)
+	if err != nil && carried {
+		return fmt.Errorf("the replica has damaged blocks, which chunkserver %d accepts only if its release is newer than 0.3.0: %w", to, err)
+	}
+	return err
 }
 
-func (g snapSource) Sent(ctx context.Context, to layout.PeerID, err error) {
-	var damaged *blockstore.ChecksumError
-	if errors.As(err, &damaged) {
-		g.node.Event("repair of damage found by a raft snapshot", g.host.repairs.RepairFrom(ctx, g.content, damaged))
-	}
-	g.node.Sent(to, err)
-}
+func (g snapSource) Sent(to layout.PeerID, err error) { g.node.Sent(to, err) }
 
 func (h *Host) newSender() *raftsnap.Sender {
 	patience := 2 * time.Duration(h.cfg.ElectionTicks) * h.cfg.Tick // raft asks again whenever the follower responds
@@ -126,7 +137,13 @@ func (r *Incoming) Finish() error {
 	r.g.node.Receive(r.in)
 	// Wait even if the sender gives up, because the applier may be about to install it.
 	result, err := sched.Recv(context.Background(), r.g.host.clock, r.in.Ended, r.g.host.stopped)
-	return cmp.Or(err, result)
+	if err := cmp.Or(err, result); err != nil {
+		return err
+	}
+	for _, e := range r.in.Damaged() {
+		r.g.reportDamage(e)
+	}
+	return nil
 }
 
 // Close ends the transfer, and frees the raft snapshot's blocks unless it was installed.

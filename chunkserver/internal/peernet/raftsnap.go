@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
 	raftv1 "github.com/ashlar-storage/ashlar/api/raft/v1"
@@ -199,7 +200,14 @@ func (n *Net) receiveSnapshot(ctx context.Context, conn *stream.Conn) {
 	ctx, done := n.lost.watch(ctx, conn.From)
 	defer done()
 	r := &snapReceiver{n: n, conn: conn, pause: n.begin()}
-	_ = conn.Run(ctx, r, func(b []byte) error { return r.take(ctx, b) }, nil) // the sender logs the error
+	take := func(b []byte) error {
+		err := r.take(ctx, b)
+		if err != nil && ctx.Err() == nil { // the sender only sees the stream end
+			n.log.Warn("raft snapshot refused", zap.Uint64("from", uint64(conn.From)), zap.Error(err))
+		}
+		return err
+	}
+	_ = conn.Run(ctx, r, take, nil) // the sender logs a broken stream
 	if r.in != nil {
 		r.in.Close()
 	}

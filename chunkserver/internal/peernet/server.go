@@ -189,7 +189,7 @@ func (n *Net) readBlocks(ctx context.Context, r *raftv1.ReadBlocksRequest) (*raf
 	switch {
 	case r.GetMinApplied() != 0 && r.GetSalvage() != g.Salvage():
 		return nil, status.Errorf(codes.FailedPrecondition, "peernet: the replica has salvage %d, not %d", g.Salvage(), r.GetSalvage())
-	case errors.As(err, new(*blockstore.ChecksumError)):
+	case apply.LacksCopy(err):
 		return nil, status.Errorf(codes.DataLoss, "peernet: %v", err)
 	case err != nil:
 		return nil, status.Errorf(codes.Unavailable, "peernet: %v", err)

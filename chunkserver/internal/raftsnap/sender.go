@@ -26,8 +26,8 @@ type Replica interface {
 	// Send sends a raft snapshot with its MsgSnap, and returns once the receiver has installed or rejected it. It adds
 	// the transmitted bytes to sent.
 	Send(ctx context.Context, to layout.ChunkserverID, m *raftpb.Message, im *blockstore.Image, sent *atomic.Int64) error
-	// Sent receives the result of a transfer. It may block on the disk.
-	Sent(ctx context.Context, to layout.PeerID, err error)
+	// Sent receives the result of a transfer.
+	Sent(to layout.PeerID, err error)
 }
 
 // Sender creates and sends the raft snapshots of all peers of a chunkserver.
@@ -72,7 +72,7 @@ func (s *Sender) Run(ctx context.Context) {
 		}
 		o.end(x, s.now(), m != nil && err == nil)
 		if m != nil {
-			o.replica.Sent(ctx, layout.PeerID(m.GetTo()), err)
+			o.replica.Sent(layout.PeerID(m.GetTo()), err)
 		}
 		im.Close()
 	}

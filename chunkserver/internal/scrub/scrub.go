@@ -25,8 +25,11 @@ const (
 	saveEvery = time.Minute
 	// rateEvery is the interval at which the rate is recomputed.
 	rateEvery = 10 * time.Second
-	// retryEvery is the interval at which failed repairs are retried.
-	retryEvery = time.Hour
+	// Failed repairs are retried after retryFactor times the duration of the last retry, because a bad sector is slow to
+	// read. The pause is between retrySoonest and retryEvery.
+	retryFactor  = 100
+	retrySoonest = time.Minute
+	retryEvery   = time.Hour
 	// retryMax limits how long those retries delay a pass, since unresponsive peers cost repairTimeout per block.
 	retryMax = 10 * time.Minute
 	// A newly found damaged block gets repairTries attempts, repairPause apart, each limited to repairTimeout.
@@ -96,6 +99,7 @@ type Scrubber struct {
 	log      *zap.Logger
 	counters Counters
 	ask      chan struct{}
+	suspects chan Place
 
 	mu struct {
 		sync.Mutex
@@ -106,14 +110,14 @@ type Scrubber struct {
 	}
 
 	// Owned by Run.
-	saved, rated, retried time.Time
+	saved, rated, retryAt time.Time
 	unsaved               error // of the last save
 }
 
 // New returns a Scrubber that resumes from the state in Config.Dir. If the state is unreadable, it is discarded and the
 // first pass starts immediately.
 func New(cfg Config, disk Disk) *Scrubber {
-	s := &Scrubber{cfg: cfg, disk: disk, log: cfg.Logger, ask: make(chan struct{}, 1)}
+	s := &Scrubber{cfg: cfg, disk: disk, log: cfg.Logger, ask: make(chan struct{}, 1), suspects: make(chan Place, suspectsMax)}
 	s.pace = pace{interval: cfg.Interval, max: cfg.RateMax, yield: throttle.New(yieldFactor)}
 	s.file = smallfile.File{FS: cfg.FS, Dir: cfg.Dir, Name: Name, Magic: "ashlarsc", Version: 1}
 	b, err := s.file.Read()
@@ -187,14 +191,15 @@ func (s *Scrubber) State() State {
 
 // Run scrubs until ctx is done.
 func (s *Scrubber) Run(ctx context.Context) {
-	s.saved, s.retried = time.Now(), time.Now()
+	s.saved = time.Now()
+	s.retryAt = time.Now().Add(retrySoonest)
 	defer s.save()
 	for ctx.Err() == nil {
 		if s.begin() {
 			s.pass(ctx)
 			continue
 		}
-		wait := retryEvery
+		wait := retrySoonest
 		if next := s.Status().Next; !next.IsZero() && s.disk.Err() == nil {
 			wait = min(time.Until(next), wait)
 		}
@@ -203,7 +208,7 @@ func (s *Scrubber) Run(ctx context.Context) {
 	}
 }
 
-// wait sleeps for d, or until a pass is requested.
+// wait sleeps for d, or until a pass is requested or a suspect block has been checked.
 func (s *Scrubber) wait(ctx context.Context, d time.Duration) {
 	if d <= 0 {
 		return
@@ -213,6 +218,8 @@ func (s *Scrubber) wait(ctx context.Context, d time.Duration) {
 	select {
 	case <-t.C:
 	case <-s.ask:
+	case p := <-s.suspects:
+		s.check(ctx, p)
 	case <-ctx.Done():
 	}
 }
@@ -345,7 +352,7 @@ func (s *Scrubber) step(
 		return true
 	}
 	for _, e := range v.Damaged {
-		s.damaged(ctx, content, e)
+		s.damaged(ctx, content, e, true)
 		if s.interrupted(ctx) {
 			return false // the pass revisits a block that was not repaired in time
 		}
@@ -389,11 +396,12 @@ func (s *Scrubber) rate() int64 {
 	return s.mu.rate
 }
 
-// maintain saves the state and retries failed repairs when they are due.
+// maintain checks the suspect blocks. It saves the state and retries failed repairs when they are due.
 func (s *Scrubber) maintain(ctx context.Context) {
 	if time.Since(s.saved) >= saveEvery {
 		s.save()
 	}
+	s.checkSuspects(ctx)
 	s.retry(ctx)
 }
 
@@ -408,9 +416,13 @@ func (s *Scrubber) save() {
 	s.unsaved = err
 }
 
-// damaged repairs a damaged block, and records the result.
-func (s *Scrubber) damaged(ctx context.Context, content Content, e *blockstore.ChecksumError) {
-	err := s.repair(ctx, content, e, repairTries)
+// damaged repairs a damaged block, and records the result. inPass is set if the pass has found it.
+func (s *Scrubber) damaged(ctx context.Context, content Content, e *blockstore.ChecksumError, inPass bool) {
+	tries := 1 // whoever reported it has tried too
+	if inPass {
+		tries = repairTries
+	}
+	err := s.repair(ctx, content, e, tries)
 	if ctx.Err() != nil {
 		return
 	}
@@ -431,11 +443,8 @@ func (s *Scrubber) damaged(ctx context.Context, content Content, e *blockstore.C
 	}
 	s.change(func(st *State) {
 		f.Pass = st.Pass
-		st.Tally.Damaged++
-		if f.Repaired {
-			st.Tally.Repaired++
-		} else {
-			st.Tally.Unrepairable++
+		if inPass {
+			st.Tally.add(f)
 		}
 		st.note(f)
 	})
@@ -479,14 +488,15 @@ func stillDamaged(content Content, e *blockstore.ChecksumError) bool {
 	return slices.ContainsFunc(v.Damaged, func(d *blockstore.ChecksumError) bool { return placeOf(d) == placeOf(e) })
 }
 
-// retry retries the failed repairs every retryEvery. A requested pass interrupts it.
+// retry retries the failed repairs if that is due. A requested pass interrupts it.
 func (s *Scrubber) retry(ctx context.Context) {
-	if time.Since(s.retried) < retryEvery || s.disk.Err() != nil {
+	if time.Now().Before(s.retryAt) || s.disk.Err() != nil {
 		return
 	}
 	began := time.Now()
-	defer func() { s.retried = time.Now() }()
-	for _, f := range s.State().Bad {
+	defer func() { s.retryAt = time.Now().Add(min(max(retryFactor*time.Since(began), retrySoonest), retryEvery)) }()
+	bad := s.State().Bad
+	for _, f := range bad {
 		if s.interrupted(ctx) || time.Since(began) > retryMax {
 			break
 		}
@@ -502,8 +512,9 @@ func (s *Scrubber) retry(ctx context.Context) {
 				zap.Stringer("chunk", e.Chunk), zap.Uint32("block", e.Block))
 		}
 		s.change(func(st *State) { st.markRepaired(f.Place) })
+		s.Suspect(e) // after an overwrite, a version may still have the damaged block
 	}
-	if ctx.Err() == nil {
+	if len(bad) > 0 && ctx.Err() == nil {
 		s.save()
 	}
 }

@@ -59,6 +59,16 @@ type Tally struct {
 	Skipped int64 `json:"skipped_chunks"`
 }
 
+// add counts a damaged block.
+func (t *Tally) add(f Finding) {
+	t.Damaged++
+	if f.Repaired {
+		t.Repaired++
+	} else {
+		t.Unrepairable++
+	}
+}
+
 // Finding is a damaged block.
 type Finding struct {
 	Place
