@@ -30,6 +30,8 @@ type Options struct {
 	Uneven, Steady bool
 	// Salvage loses the quorum of a copyset, and salvages it. A bug in salvages implies it.
 	Salvage bool
+	// Damage damages blocks on some or all replicas, before the copyset is salvaged or a peer is replaced.
+	Damage bool
 	// CrashAt, if not 0, crashes the first chunkserver at that disk modification, counted from its first start. The run
 	// has no other faults. With CrashLate, the crash follows the modification.
 	CrashAt   int
@@ -86,6 +88,9 @@ func (o *Options) choose() *cluster.Plan {
 	if o.Salvage || o.Bug.salvage() {
 		p.WithSalvage()
 	}
+	if o.Damage {
+		p.WithDamage(o.Seed)
+	}
 	if o.Bug == CommitForgotten { // the bug shows only when members change
 		p.Nodes = max(p.Nodes, 4)
 	}
@@ -99,6 +104,7 @@ type simulation struct {
 	disks   *nemesis.Disks
 	nemesis *nemesis.Nemesis
 	checker *checker.Checker
+	damage  *cluster.Damage // nil without Options.Damage
 }
 
 // newSimulation joins the parts of a run.
@@ -135,6 +141,9 @@ func newSimulation(o Options) *simulation {
 	h.Snapshot, h.Copy = s.checker.Snapshot, b.copyBlocks
 	h.Left, h.Salvage = s.nemesis.Relapse, b.order
 	h.Sent, h.Received, h.Read, h.Propose = b.sent, b.received, b.read, b.propose
+	if o.Damage {
+		s.attachDamage(h)
+	}
 	return s
 }
 
@@ -162,6 +171,10 @@ const stuckMax = 2 * time.Minute
 func (s *simulation) live() {
 	if !s.Start(foundMax) {
 		return
+	}
+	if s.damage != nil {
+		s.damage.Start()
+		defer s.damage.Check()
 	}
 	if s.opts.CrashAt == 0 && !s.opts.Steady {
 		s.Spawn(nil, "nemesis", s.nemesis.Run)

@@ -33,6 +33,8 @@ type Stats struct {
 	Salvages, SalvagesCurrent int
 	// Hopeless runs lost blocks, or most replicas of a copyset, because too many disks were faulty.
 	Hopeless int
+	// Irreparable counts the reads of a Damage that failed, as they should.
+	Irreparable int
 	// Unchecked histories took too long to check.
 	Unchecked int
 	// Time is the simulated time.
@@ -45,7 +47,7 @@ func (s *Stats) counts() []*int {
 		&s.Operations, &s.Moves, &s.Crashes, &s.PowerCuts, &s.Refused, &s.Partitions, &s.Pauses, &s.Skips, &s.Transfers, &s.Faults,
 		&s.Packets, &s.Lost, &s.Doubled, &s.DiskChanges, &s.Images, &s.Installed, &s.Repaired, &s.Replaced, &s.Digests,
 		&s.Gathered, &s.Versions, &s.Cuts, &s.CutsFailed, &s.Clones, &s.Rollbacks, &s.Flattens, &s.Damages, &s.Full, &s.Refusals, &s.PutBack, &s.Hopeless, &s.Unchecked,
-		&s.Salvages, &s.SalvagesCurrent,
+		&s.Salvages, &s.SalvagesCurrent, &s.Irreparable,
 	}
 }
 
