@@ -2,7 +2,6 @@ package peernet
 
 import (
 	"context"
-	"errors"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -62,7 +61,7 @@ func TestLost(t *testing.T) {
 			}
 		}
 	}
-	if _, err := other.ReadBlocks(t.Context(), 2, 5, layout.ChunkID{}, 0, layout.BlockSize, 0); status.Code(errors.Unwrap(err)) != codes.NotFound {
+	if _, err := other.ReadBlocks(t.Context(), 2, 5, layout.ChunkID{}, 0, layout.BlockSize, 0); status.Code(err) != codes.NotFound {
 		t.Errorf("a read by another chunkserver: %v", err)
 	}
 }

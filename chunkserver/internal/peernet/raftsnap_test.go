@@ -32,6 +32,15 @@ type server struct {
 	calls, transfers, installed, paced, appended atomic.Int64
 	// failWrites and failReads are the numbers of large operations on the data file that are yet to fail.
 	failWrites, failReads atomic.Int64
+	// failSends is the number of raft snapshots that are yet to end at a failed read.
+	failSends atomic.Int64
+}
+
+func (s *server) Install(ctx context.Context, to layout.ChunkserverID, m multiraft.Message, im *blockstore.Image, sent *atomic.Int64) error {
+	if s.failSends.Add(-1) >= 0 {
+		im.OnDamage(nil)
+	}
+	return s.Net.Install(ctx, to, m, im, sent)
 }
 
 // RateMin expects that a single voter counts as degraded.
@@ -77,7 +86,7 @@ func startServer(t *testing.T, id layout.ChunkserverID, older bool) *server {
 	s, cluster := &server{address: lis.Addr().String()}, [16]byte{9}
 	s.Net = New(Config{Cluster: cluster, Self: id, Pace: s, Transferred: func() { s.installed.Add(1) }})
 	cfg := multiraft.Default()
-	cfg.Self, cfg.Transport, cfg.FS, cfg.Dir, cfg.SpaceMargin = id, s.Net, vfs.NewFault(vfs.NewMem(), s.fault), "store", 0
+	cfg.Self, cfg.Transport, cfg.FS, cfg.Dir, cfg.SpaceMargin = id, s, vfs.NewFault(vfs.NewMem(), s.fault), "store", 0
 	cfg.Tick, cfg.ElectionTicks, cfg.Appended = 20*time.Millisecond, 50, func(bytes int64, _ time.Duration) { s.appended.Add(bytes) }
 	cfg.Log, err = raftlog.Open(cfg.FS, "log", raftlog.Options{Identity: cluster, SegmentSize: 1 << 20})
 	must(t, err)
@@ -139,10 +148,11 @@ func TestRaftSnapshot(t *testing.T) {
 		data[at] = byte(at / 1000)
 	}
 	for name, x := range map[string]struct {
-		older                 bool
-		failReads, failWrites int64
+		older                            bool
+		failReads, failSends, failWrites int64
 	}{
-		"stream": {}, "gRPC": {older: true}, "the sender fails": {failReads: 1}, "the receiver fails": {failWrites: 1},
+		"stream": {}, "gRPC": {older: true}, "the sender fails": {failReads: 1, failSends: 1}, "the receiver fails": {failWrites: 1},
+		"one read is wrong": {failReads: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -153,6 +163,7 @@ func TestRaftSnapshot(t *testing.T) {
 			g := a.host.Group(5)
 			write(t, g, 1, data)
 			a.failReads.Store(x.failReads)
+			a.failSends.Store(x.failSends)
 			b.failWrites.Store(x.failWrites)
 			must(t, b.host.Join(t.Context(), 5, 52))
 			change := func(kind copyset.MemberChange, done func() bool) {
@@ -166,7 +177,7 @@ func TestRaftSnapshot(t *testing.T) {
 			if _, err = c.Read(chunk, 0, got, nil); err != nil || !bytes.Equal(got, data) || b.store.Space().Incoming != 0 {
 				t.Errorf("wrong content: %v, %+v", err, b.store.Space())
 			}
-			if (b.calls.Load() > 0) != x.older || b.transfers.Load() < 1+x.failReads+x.failWrites || b.installed.Load() == 0 ||
+			if (b.calls.Load() > 0) != x.older || b.transfers.Load() < 1+x.failSends+x.failWrites || b.installed.Load() == 0 ||
 				min(a.paced.Load(), b.paced.Load()) < int64(len(data)) {
 				t.Errorf("%d calls, %d transfers, %d installed; paced %d and %d bytes", b.calls.Load(), b.transfers.Load(), b.installed.Load(), a.paced.Load(), b.paced.Load())
 			}

@@ -12,7 +12,7 @@ import (
 // placeholderMagic begins the data of a block that is sent as damaged.
 const placeholderMagic = "ashlar: damaged block\n"
 
-// rereadsMax is how often an unreadable block is read again before it counts as damaged.
+// rereadsMax is how often a block is read again from the disk before it counts as damaged. The read may have been at fault.
 const rereadsMax = 2
 
 // damagedMax limits Receiver.Damaged.
@@ -30,8 +30,8 @@ func (r *Reader) replaceLocked(e *extent.ChecksumError, ent extent.Entry, dst []
 	if r.rescue == nil {
 		return e
 	}
-	for try := 0; e.Err != nil && try < rereadsMax; try++ {
-		e.Err = r.src.File.Read(ent.Addr, dst)
+	for range rereadsMax {
+		e.Err = r.src.File.Scan(ent.Addr, 1, func(p []byte) { copy(dst, p) })
 		if e.Err == nil && extent.Checksum(dst) == ent.CRC {
 			return nil
 		}
