@@ -123,6 +123,7 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 		Store: store, Log: t.s.log, Space: t.topology, Sealer: sealer, Changed: t.changed, LeastEpoch: t.history.LeastEpoch(),
 		TrashKeep: t.s.cfg.TrashKeep, Copysets: copysetClient{t.router}, Revision: t.history.Revision(), Replicas: replicas, Counter: t.counter,
 		Seed: uint64(t.history.Revision()), Fences: t.fences(),
+		Publish: func(ctx context.Context) error { return t.exports.Publish(ctx, t.topology) },
 	})
 	if err == nil && !t.s.cfg.AcceptLostSecrets && t.catalog.Targets.SecretsLost() {
 		return &blocker{text: "the stored CHAP secrets were encrypted with another key: give this metaserver the seal-key-file of the others. " +

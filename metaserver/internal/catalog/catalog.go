@@ -81,6 +81,9 @@ type Options struct {
 	RaiseRetry time.Duration
 	// Changed is called when the exports for gateways may have changed. It must not block. It may be nil.
 	Changed func()
+	// Publish sends the current exports to the gateways, and waits briefly for their confirmations. It fails only if its
+	// context is done. It may be nil.
+	Publish func(context.Context) error
 	// Seed determines the placement of chunks.
 	Seed uint64
 	// Now returns the current time. The default is time.Now.
@@ -124,6 +127,9 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 	if o.Changed == nil {
 		o.Changed = func() {}
 	}
+	if o.Publish == nil {
+		o.Publish = func(context.Context) error { return nil }
+	}
 	if o.Salvaging == nil {
 		o.Salvaging = func(layout.CopysetID) bool { return false }
 	}
@@ -137,7 +143,8 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 	cat.Volumes, cat.Trash, cat.Targets, cat.Reservations, cat.Access = newVolumes(cat), newTrash(cat), newTargets(cat), newReservations(cat), newAccess(cat)
 	cat.Restores, cat.Inbound = newRestores(cat), &Inbound{cat: cat}
 	cat.revoker = newRevoker(revokerOptions{
-		Log: o.Log, Raiser: o.Raiser, Retry: o.RaiseRetry, Now: o.Now, Next: cat.Access.raiseTargets, Acked: cat.Access.recordAcks,
+		Log: o.Log, Raiser: o.Raiser, Retry: o.RaiseRetry, Now: o.Now,
+		Next: cat.Access.raiseTargets, Publish: o.Publish, Acked: cat.Access.recordAcks,
 	})
 	var err error
 	if cat.ids, err = metastore.LoadIDs(ctx, o.Store, "namespace", ids{Volume: 1, Initiator: 1}); err != nil {

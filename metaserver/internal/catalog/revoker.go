@@ -22,6 +22,9 @@ import (
 // to set, also after a failover. run notifies many copysets concurrently. After each round it reports the
 // acknowledgements (revokerOptions.Acked), and Access removes those copysets from the record.
 //
+// The gateways get each generation before the copysets do (revokerOptions.Publish). A copyset rejects all requests of a
+// gateway that lacks it, also those of hosts that lost no right, and only a metaserver can supply it.
+//
 // A revoker has its own lock, which is taken last: it calls no other part of the catalog while holding it.
 
 // Limits on the messages to copysets.
@@ -69,6 +72,8 @@ type revokerOptions struct {
 	// Next is called before each round, to hand over volumes whose generation could not be raised earlier. If it fails,
 	// run returns.
 	Next func(context.Context) error
+	// Publish is Options.Publish.
+	Publish func(context.Context) error
 	// Acked records that copysets have acknowledged the access generation of v. It reports whether it must be called
 	// again.
 	Acked func(ctx context.Context, v Revocation, copysets map[layout.CopysetID]bool) (again bool, err error)
@@ -91,6 +96,8 @@ type revocationState struct {
 	volume Revocation
 	// acked holds the copysets that have acknowledged the generation. The record may still list them as pending.
 	acked map[layout.CopysetID]bool
+	// publishing is true once Publish has been called for the generation, and published once it has returned.
+	publishing, published bool
 	// reserved is true if a reservation change revoked access and may not have reached every copyset.
 	reserved bool
 	// done is closed when all copysets have acknowledged.
@@ -124,6 +131,7 @@ func (r *revoker) set(v Revocation) {
 		r.mu.raising[v.ID] = &revocationState{volume: v, acked: map[layout.CopysetID]bool{}, done: make(chan struct{}), since: r.o.Now()}
 	case pending && s.volume.Access != v.Access:
 		s.volume, s.acked, s.turn, s.failure = v, map[layout.CopysetID]bool{}, 0, ""
+		s.publishing, s.published = false, false
 		if s.stop != nil {
 			s.stop() // otherwise an unresponsive copyset would delay this generation for the others
 		}
@@ -246,6 +254,7 @@ func (r *revoker) run(ctx context.Context) error {
 			return err
 		}
 		if r.o.Raiser != nil {
+			r.publish(ctx, &wg)
 			r.start(ctx, &wg, slots, turn)
 		}
 		select {
@@ -258,9 +267,40 @@ func (r *revoker) run(ctx context.Context) error {
 	}
 }
 
-// start starts a round for each volume with pending copysets, once per turn and as far as slots are free. Volumes with
-// a new generation go first, then those that have waited longest. This way, many volumes on one copyset without a
-// quorum do not block the others.
+// publish starts one call of Publish for all new generations. It takes no slot, so an unresponsive gateway delays many
+// volumes no longer than one.
+func (r *revoker) publish(ctx context.Context, wg *sync.WaitGroup) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	generations := map[*revocationState]layout.AccessGeneration{}
+	for _, s := range r.mu.raising {
+		if !s.publishing {
+			s.publishing = true
+			generations[s] = s.volume.Access
+		}
+	}
+	if len(generations) == 0 {
+		return
+	}
+	wg.Go(func() {
+		err := r.o.Publish(ctx)
+		if err != nil {
+			return
+		}
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		for s, generation := range generations {
+			if s.volume.Access == generation {
+				s.published = true
+			}
+		}
+		r.wake()
+	})
+}
+
+// start starts a round for each volume whose generation is published, once per turn and as far as slots are free.
+// Volumes with a new generation go first, then those that have waited longest. This way, many volumes on one copyset
+// without a quorum do not block the others.
 func (r *revoker) start(ctx context.Context, wg *sync.WaitGroup, slots chan struct{}, turn uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -270,7 +310,7 @@ func (r *revoker) start(ctx context.Context, wg *sync.WaitGroup, slots chan stru
 	for _, id := range ids {
 		s := r.mu.raising[id]
 		switch {
-		case s.stop != nil || s.turn == turn:
+		case !s.published || s.stop != nil || s.turn == turn:
 			continue
 		case s.turn > 0 && len(slots) >= revokeVolumesMax/2:
 			return // the rest are retries; keep slots free for new generations

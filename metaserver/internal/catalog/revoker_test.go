@@ -55,26 +55,64 @@ func (c *copysets) state() string {
 	return fmt.Sprint(c.has)
 }
 
+// runRevoker runs a revoker until the test ends. Its gateways take the given time to confirm exports.
+func runRevoker(t *testing.T, c *copysets, confirm time.Duration) *revoker {
+	var r *revoker
+	r = newRevoker(revokerOptions{
+		Log: zap.NewNop(), Raiser: c, Retry: time.Second, Now: time.Now, Next: func(context.Context) error { return nil },
+		Publish: func(context.Context) error {
+			time.Sleep(confirm)
+			return nil
+		},
+		Acked: func(_ context.Context, v Revocation, told map[layout.CopysetID]bool) (bool, error) {
+			v.Copysets = slices.DeleteFunc(slices.Clone(v.Copysets), func(id layout.CopysetID) bool { return told[id] })
+			r.set(v)
+			return false, nil
+		},
+	})
+	var wg sync.WaitGroup
+	wg.Go(func() { _ = r.run(t.Context()) })
+	t.Cleanup(wg.Wait)
+	return r
+}
+
+// TestRevokerPublishesFirst: no copyset gets a generation before the gateways, also if it replaces one that is being
+// published. Many volumes wait for the gateways together.
+func TestRevokerPublishesFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const confirm, volumes = 400 * time.Millisecond, 10 * revokeVolumesMax
+		c := &copysets{has: map[layout.CopysetID]layout.AccessGeneration{}}
+		r := runRevoker(t, c, confirm)
+		revoke := func(id layout.VolumeID, generation layout.AccessGeneration) {
+			r.set(Revocation{ID: id, Access: generation, Copysets: []layout.CopysetID{layout.CopysetID(id)}})
+			r.wake()
+		}
+		for id := range layout.VolumeID(volumes) {
+			revoke(id, 2)
+		}
+		time.Sleep(confirm / 2)
+		if c.state() != "map[]" {
+			t.Fatalf("before the gateways, the copysets have %s", c.state())
+		}
+		revoke(7, 3)
+		time.Sleep(confirm/2 + time.Millisecond)
+		if p := r.pending(); len(p) != 1 || p[0].ID != 7 {
+			t.Fatalf("pending after the first generation was published: %+v", p)
+		}
+		time.Sleep(confirm / 2)
+		if p := r.pending(); len(p) != 0 {
+			t.Errorf("pending after the second: %+v", p)
+		}
+	})
+}
+
 // TestRevoker: a copyset without a quorum keeps no later generation from the others, is asked again until it answers, and is named
 // with the reason when that takes long. Who waits for reservations waits for it.
 func TestRevoker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &copysets{silent: map[layout.CopysetID]bool{2: true}, has: map[layout.CopysetID]layout.AccessGeneration{}}
-		var r *revoker
-		r = newRevoker(revokerOptions{
-			Log: zap.NewNop(), Raiser: c, Retry: time.Second, Now: time.Now, Next: func(context.Context) error { return nil },
-			Acked: func(_ context.Context, v Revocation, told map[layout.CopysetID]bool) (bool, error) {
-				v.Copysets = slices.DeleteFunc(slices.Clone(v.Copysets), func(id layout.CopysetID) bool { return told[id] })
-				r.set(v)
-				return false, nil
-			},
-		})
-		ctx, cancel := context.WithCancel(t.Context())
-		var wg sync.WaitGroup
-		wg.Go(func() { _ = r.run(ctx) })
-		defer wg.Wait()
-		defer cancel()
-
+		r := runRevoker(t, c, 0)
+		ctx := t.Context()
 		volume := Revocation{ID: 7, Name: "v", Access: 2, Copysets: []layout.CopysetID{1, 2, 3}}
 		r.set(volume)
 		r.reserve(7)

@@ -16,6 +16,10 @@ const confirmMax = 3 * time.Second
 // confirmLeast is the minimum wait, after a slow change.
 const confirmLeast = 250 * time.Millisecond
 
+// publishMax bounds the wait of Publish. A failed gateway counts as up for some seconds and delays each revocation by
+// this long, so it is well below resetWait and catalog.Options.RaiseWait.
+const publishMax = 500 * time.Millisecond
+
 // confirmAgain is how often the wait checks which gateways are up. A confirmation wakes it immediately.
 const confirmAgain = 200 * time.Millisecond
 
@@ -33,6 +37,13 @@ func (e *Exports) confirmed(gateway uint64, revision int64) {
 func (e *Exports) newsLocked() {
 	close(e.mu.news)
 	e.mu.news = make(chan struct{})
+}
+
+// Publish sends the current exports to the gateways, and waits up to publishMax for their confirmations. It fails only
+// if ctx is done.
+func (e *Exports) Publish(ctx context.Context, t *topology.Topology) error {
+	_, err := e.await(ctx, t, time.Now().Add(publishMax))
+	return err
 }
 
 // await waits, at most until the given time, until every gateway that may be serving has confirmed the current exports.

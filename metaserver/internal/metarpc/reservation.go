@@ -23,7 +23,7 @@ import (
 // requestLen is the length of a reservation request's name, in bytes.
 const requestLen = 16
 
-// knownWait bounds the wait for the other gateways after a mode page change or the start of a SANITIZE.
+// knownWait bounds the wait for the other gateways from the start of a mode page change or a SANITIZE.
 const knownWait = time.Second
 
 // patternMax bounds the pattern of a SANITIZE, in bytes.
@@ -50,6 +50,7 @@ func (n *nodeServer) Reserve(ctx context.Context, m *metav1.ReserveRequest) (*me
 	for _, g := range t.Topology.View().Gateways {
 		r.Ports = append(r.Ports, g.RelativePort)
 	}
+	until := time.Now().Add(knownWait)
 	now, status, err := t.Catalog.Reservations.Reserve(ctx, id, r, name)
 	if err != nil {
 		return nil, err
@@ -63,7 +64,7 @@ func (n *nodeServer) Reserve(ctx context.Context, m *metav1.ReserveRequest) (*me
 		// Each gateway uses its own exports to respond to MODE SENSE and to reject commands during a SANITIZE, so the
 		// others have to learn of the change first.
 		known := func() []topology.Serving { return others(t.Topology, m.GetGateway()) }
-		if _, err := t.Exports.awaitGateways(ctx, known, time.Now().Add(knownWait)); err != nil {
+		if _, err := t.Exports.awaitGateways(ctx, known, until); err != nil {
 			return nil, err
 		}
 	}
