@@ -9,6 +9,10 @@ import (
 // enforces it with Request.Force. It also bounds a bucket's debt to what the bucket earns in that time.
 const WaitMax = 15 * time.Second
 
+// SmallWaitMax is WaitMax for a small request, which may renew a lease. With a second for its execution it stays within
+// 5 s, half of the time that sanlock allows.
+const SmallWaitMax = 4 * time.Second
+
 // bucket is a token bucket. It is open while it has no deficit, and a piece that passes may leave one.
 type bucket struct {
 	limit float64 // of the volume, in tokens per second; 0 means none

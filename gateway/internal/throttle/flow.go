@@ -2,6 +2,7 @@ package throttle
 
 import (
 	"container/heap"
+	"math"
 	"slices"
 	"time"
 )
@@ -9,24 +10,48 @@ import (
 // pieceMax is the most that a request pays in one turn: about 0.1 s at the lowest limits.
 var pieceMax = Cost{Commands: 10, Bytes: 1 << 20}
 
-// averageOver is the number of requests over which a Flow averages their cost.
+// smallMax is the most that a small request costs.
+var smallMax = Cost{Commands: 1, Bytes: 64 << 10}
+
+// usualLarge is the cost that a Flow expects of large requests when it has seen none recently.
+var usualLarge = Cost{Commands: 1, Bytes: 1 << 20}
+
+// averageOver is the number of requests over which a queue averages their cost.
 const averageOver = 8
 
-// Flow is one session's queue at a Limiter. Flows take turns by start-time fair queueing, and a piece counts as the
-// time in which the buckets earn it. A Flow without waiting requests is not referenced, and needs no closing.
-type Flow struct {
-	limiter *Limiter
+// The work that Room allows a session, as the time that it takes at the session's part of the limit.
+const (
+	// smallWork and largeWork may wait. Both leave a margin to the longest wait, for a part that shrinks.
+	smallWork = SmallWaitMax / 2
+	largeWork = WaitMax * 2 / 3
+	// unsentWork may be promised before it is sent. Many idle sessions may start at once, so it is less than largeWork.
+	unsentWork = 2 * time.Second
+)
 
-	// The fields below are guarded by limiter.mu.
+// Flow is one session's access to a Limiter. Its small and its large requests have a queue each, so that neither kind
+// waits behind the other. A Flow without waiting requests is not referenced, and needs no closing.
+type Flow struct {
+	limiter      *Limiter
+	small, large queue // guarded by limiter.mu
+}
+
+// queue holds waiting requests in order. Queues take turns by start-time fair queueing, and a piece counts as the time
+// in which the buckets earn it.
+type queue struct {
 	waiting []*charge
-	index   int     // in the limiter's queue, while waiting is not empty
+	index   int     // in the limiter's heap, while waiting is not empty
 	start   float64 // the virtual time of its next piece
 	average [Units]float64
 }
 
-// NewFlow returns a Flow. Until it has seen some requests, it expects large ones.
+// NewFlow returns a Flow.
 func (l *Limiter) NewFlow() *Flow {
-	return &Flow{limiter: l, average: [Units]float64{Commands: 1, Bytes: float64(pieceMax[Bytes])}}
+	f := &Flow{limiter: l}
+	for u := range Units {
+		f.small.average[u] = float64(smallMax[u])
+		f.large.average[u] = float64(usualLarge[u])
+	}
+	return f
 }
 
 // Limiter returns the Limiter of f.
@@ -35,60 +60,78 @@ func (f *Flow) Limiter() *Limiter { return f.limiter }
 // Limited reports whether f has a limit, with one atomic load. f may be nil.
 func (f *Flow) Limited() bool { return f != nil && f.limiter.active.Load() }
 
-// Pace returns the time that a typical request of f takes of the limit: now, with this gateway's share and beside the
-// flows that are waiting, and at best, with the whole limit. Both are 0 without a limit.
-func (f *Flow) Pace() (now, best time.Duration) {
+// Room returns how many more requests the session may be allowed to send, so that the limit serves them all before they
+// are overdue. held is the number of its requests that wait, including those that it has not submitted yet. The next
+// requests may be of either size, so small ones make no room for large ones.
+func (f *Flow) Room(held int) int {
 	l := f.limiter
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	flows, scale := float64(l.mu.queue.Len()), float64(time.Second)
-	if len(f.waiting) == 0 {
-		flows++
+	unsent := max(l.servesLocked(&f.large, unsentWork), 1)
+	small := l.servesLocked(&f.small, smallWork) - (held - len(f.large.waiting))
+	large := l.servesLocked(&f.large, largeWork) - (held - len(f.small.waiting))
+	return max(min(unsent, small, large), 0)
+}
+
+// servesLocked returns how many typical requests of q are served within d, beside the other queues that are waiting.
+func (l *Limiter) servesLocked(q *queue, d time.Duration) int {
+	queues := l.mu.queues.Len()
+	if len(q.waiting) == 0 {
+		queues++
 	}
+	each := l.secondsLocked(q.average[Commands], q.average[Bytes]) * float64(queues)
 	if l.secondsLocked(l.mu.buckets[Commands].debt, l.mu.buckets[Bytes].debt) > 1 {
-		scale *= 2 // half of the rate repays the debt, for some seconds
+		each *= 2 // half of the rate repays the debt, for some seconds
 	}
+	return int(min(math.Round(d.Seconds()/each), math.MaxInt32))
+}
+
+// observe adds a cost to the average of q.
+func (q *queue) observe(cost Cost) {
 	for u := range Units {
-		if b := &l.mu.buckets[u]; b.limit != 0 {
-			now = max(now, time.Duration(b.seconds(f.average[u])*flows*scale))
-			best = max(best, time.Duration(f.average[u]/b.limit*scale))
-		}
+		q.average[u] += (float64(cost[u]) - q.average[u]) / averageOver
 	}
-	return now, best
 }
 
 // submit pays c, or queues it. It reports whether c is paid.
-func (f *Flow) submit(c *charge, first bool) bool {
+func (f *Flow) submit(c *charge, small, first bool) bool {
 	l := f.limiter
 	l.lock()
 	defer l.mu.Unlock()
+	q := &f.large
+	if small {
+		q = &f.small
+	}
+	c.queue = q
+	q.observe(c.left)
+	if small && len(f.large.waiting) == 0 {
+		f.large.observe(usualLarge) // or one huge copy would narrow the session for good
+	}
 	for u := range Units {
-		f.average[u] += (float64(c.left[u]) - f.average[u]) / averageOver
 		l.mu.buckets[u].waiting += c.left[u]
 	}
-	f.start = max(f.start, l.mu.queue.now)
-	for l.mu.queue.Len() == 0 && l.openLocked() {
-		if f.payLocked(c) {
+	q.start = max(q.start, l.mu.queues.now)
+	for l.mu.queues.Len() == 0 && l.openLocked() {
+		if l.payLocked(c) {
 			return true
 		}
 	}
-	if l.mu.queue.Len() == 0 {
+	if l.mu.queues.Len() == 0 {
 		l.armLocked()
 	}
-	if len(f.waiting) == 0 {
-		heap.Push(&l.mu.queue, f)
+	if len(q.waiting) == 0 {
+		heap.Push(&l.mu.queues, q)
 	}
 	if first {
-		f.waiting = slices.Insert(f.waiting, 0, c)
+		q.waiting = slices.Insert(q.waiting, 0, c)
 	} else {
-		f.waiting = append(f.waiting, c)
+		q.waiting = append(q.waiting, c)
 	}
 	return false
 }
 
 // payLocked pays one piece of c, and reports whether it was the last.
-func (f *Flow) payLocked(c *charge) bool {
-	l := f.limiter
+func (l *Limiter) payLocked(c *charge) bool {
 	var piece Cost
 	for u := range Units {
 		b := &l.mu.buckets[u]
@@ -99,20 +142,20 @@ func (f *Flow) payLocked(c *charge) bool {
 		b.waiting -= piece[u]
 		b.take(piece[u])
 	}
-	l.mu.queue.now = f.start
-	f.start += l.secondsLocked(float64(piece[Commands]), float64(piece[Bytes]))
+	l.mu.queues.now = c.queue.start
+	c.queue.start += l.secondsLocked(float64(piece[Commands]), float64(piece[Bytes]))
 	return c.left == Cost{}
 }
 
-// withdrawLocked removes c from the queue, and returns what it has not paid.
-func (f *Flow) withdrawLocked(c *charge) (left Cost) {
-	i := slices.Index(f.waiting, c)
+// withdrawLocked removes c from its queue, and returns what it has not paid.
+func (l *Limiter) withdrawLocked(c *charge) (left Cost) {
+	q := c.queue
+	i := slices.Index(q.waiting, c)
 	if i < 0 {
 		return left
 	}
-	l := f.limiter
-	if f.waiting = slices.Delete(f.waiting, i, i+1); len(f.waiting) == 0 {
-		heap.Remove(&l.mu.queue, f.index)
+	if q.waiting = slices.Delete(q.waiting, i, i+1); len(q.waiting) == 0 {
+		heap.Remove(&l.mu.queues, q.index)
 	}
 	for u := range Units {
 		l.mu.buckets[u].waiting -= c.left[u]
@@ -124,20 +167,19 @@ func (f *Flow) withdrawLocked(c *charge) (left Cost) {
 // serveLocked pays for waiting requests while the buckets are open. It returns the functions that wake the granted
 // ones.
 func (l *Limiter) serveLocked() (wakes []func()) {
-	q := &l.mu.queue
-	for q.Len() > 0 {
+	h := &l.mu.queues
+	for h.Len() > 0 {
 		if !l.openLocked() {
 			l.armLocked()
 			break
 		}
-		f := q.flows[0]
-		c := f.waiting[0]
-		paid := f.payLocked(c)
-		heap.Fix(q, 0)
+		c := h.all[0].waiting[0]
+		paid := l.payLocked(c)
+		heap.Fix(h, 0)
 		if !paid {
 			continue
 		}
-		f.withdrawLocked(c)
+		l.withdrawLocked(c)
 		r, wake := c.request, c.request.Wake
 		if r.unpaid.Add(-1) == 0 { // from here on, its owner may reuse r
 			wakes = append(wakes, wake)
@@ -146,28 +188,29 @@ func (l *Limiter) serveLocked() (wakes []func()) {
 	return wakes
 }
 
-// flowQueue is a heap of the flows that have waiting requests, by their start.
-type flowQueue struct {
-	flows []*Flow
-	now   float64 // the virtual time: the start of the last piece
+// queueHeap is a heap of the queues that have waiting requests, by their start.
+type queueHeap struct {
+	all []*queue
+	now float64 // the virtual time: the start of the last piece
 }
 
-func (q *flowQueue) Len() int           { return len(q.flows) }
-func (q *flowQueue) Less(i, j int) bool { return q.flows[i].start < q.flows[j].start }
+func (h *queueHeap) Len() int           { return len(h.all) }
+func (h *queueHeap) Less(i, j int) bool { return h.all[i].start < h.all[j].start }
 
-func (q *flowQueue) Swap(i, j int) {
-	q.flows[i], q.flows[j] = q.flows[j], q.flows[i]
-	q.flows[i].index, q.flows[j].index = i, j
+func (h *queueHeap) Swap(i, j int) {
+	h.all[i], h.all[j] = h.all[j], h.all[i]
+	h.all[i].index, h.all[j].index = i, j
 }
 
-func (q *flowQueue) Push(x any) {
-	f := x.(*Flow)
-	f.index, q.flows = len(q.flows), append(q.flows, f)
+func (h *queueHeap) Push(x any) {
+	q := x.(*queue)
+	q.index = len(h.all)
+	h.all = append(h.all, q)
 }
 
-func (q *flowQueue) Pop() any {
-	last := len(q.flows) - 1
-	f := q.flows[last]
-	q.flows = slices.Delete(q.flows, last, last+1)
-	return f
+func (h *queueHeap) Pop() any {
+	last := len(h.all) - 1
+	q := h.all[last]
+	h.all = slices.Delete(h.all, last, last+1)
+	return q
 }

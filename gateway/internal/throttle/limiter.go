@@ -57,7 +57,7 @@ type Limiter struct {
 		buckets [Units]bucket
 		now     time.Duration // up to which the buckets are filled
 		alarm   time.Duration // when the earliest alarm is due; 0 if none is set
-		queue   flowQueue
+		queues  queueHeap
 
 		limited  time.Duration // total time with waiting requests
 		reported time.Duration // limited, at the last Usage
@@ -89,7 +89,7 @@ func (l *Limiter) update(f func()) {
 func (l *Limiter) lock() {
 	l.mu.Lock()
 	now := l.clock.Now()
-	d, waited := now-l.mu.now, l.mu.queue.Len() > 0
+	d, waited := now-l.mu.now, l.mu.queues.Len() > 0
 	l.mu.now = now
 	if waited {
 		l.mu.limited += d

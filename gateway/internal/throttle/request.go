@@ -10,6 +10,7 @@ type Request struct {
 	Wake func()
 
 	charges []charge
+	large   bool         // a charge exceeds smallMax
 	unpaid  atomic.Int32 // charges that are waiting
 }
 
@@ -17,7 +18,8 @@ type Request struct {
 type charge struct {
 	request *Request
 	flow    *Flow
-	left    Cost // guarded by the mutex of the flow's Limiter from Submit on
+	queue   *queue // of flow; set by Submit
+	left    Cost   // guarded by the mutex of the flow's Limiter from Submit on
 }
 
 // Add adds a cost, before Submit or Count. It does nothing if f has no limit.
@@ -25,15 +27,26 @@ func (r *Request) Add(f *Flow, cost Cost) {
 	if !f.Limited() {
 		return
 	}
+	c := r.chargeOf(f)
+	for u := range Units {
+		c.left[u] += cost[u]
+		r.large = r.large || c.left[u] > smallMax[u]
+	}
+}
+
+// chargeOf returns the charge for f, which it adds if there is none.
+func (r *Request) chargeOf(f *Flow) *charge {
 	for i := range r.charges {
-		if c := &r.charges[i]; c.flow == f {
-			c.left[Commands] += cost[Commands]
-			c.left[Bytes] += cost[Bytes]
-			return
+		if r.charges[i].flow == f {
+			return &r.charges[i]
 		}
 	}
-	r.charges = append(r.charges, charge{r, f, cost})
+	r.charges = append(r.charges, charge{request: r, flow: f})
+	return &r.charges[len(r.charges)-1]
 }
+
+// Small reports whether r costs at most one command and 64 KiB on each volume.
+func (r *Request) Small() bool { return !r.large }
 
 // Count takes the tokens of a command that never waits.
 func (r *Request) Count() {
@@ -51,12 +64,12 @@ func (l *Limiter) borrowLocked(cost Cost) {
 	}
 }
 
-// Submit reports whether r is granted immediately. Otherwise r waits: behind the other requests of its flows, or before
-// them if first is set.
+// Submit reports whether r is granted immediately. Otherwise r waits: behind its flows' other requests of its size, or
+// before them if first is set.
 func (r *Request) Submit(first bool) bool {
 	r.unpaid.Store(int32(len(r.charges)))
 	for i := range r.charges {
-		if c := &r.charges[i]; c.flow.submit(c, first) {
+		if c := &r.charges[i]; c.flow.submit(c, r.Small(), first) {
 			r.unpaid.Add(-1)
 		}
 	}
@@ -80,7 +93,7 @@ func (r *Request) Affordable() bool {
 // Force grants r now. What it has not paid becomes debt.
 func (r *Request) Force() {
 	r.eachLocked(func(l *Limiter, c *charge) {
-		if left := c.flow.withdrawLocked(c); left != (Cost{}) {
+		if left := l.withdrawLocked(c); left != (Cost{}) {
 			l.borrowLocked(left)
 			l.mu.overruns++
 		}
@@ -94,11 +107,12 @@ func (r *Request) Reset() {
 		return
 	}
 	if !r.Granted() {
-		r.eachLocked(func(_ *Limiter, c *charge) { c.flow.withdrawLocked(c) })
+		r.eachLocked(func(l *Limiter, c *charge) { l.withdrawLocked(c) })
 		r.unpaid.Store(0)
 	}
 	clear(r.charges)
 	r.charges = r.charges[:0]
+	r.large = false
 }
 
 // eachLocked calls f for each charge, with the mutex of its Limiter held.

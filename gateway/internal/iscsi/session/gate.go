@@ -1,6 +1,7 @@
 package session
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -9,17 +10,13 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/throttle"
 )
 
-// waitTicks is the number of ticks after its arrival at which a task stops waiting for a limit.
-const waitTicks = uint32(throttle.WaitMax / (time.Second / 4))
-
-// The window of a session whose only logical unit has a limit.
 const (
-	// windowWork is the work that the window holds, unless that is less than WindowMin commands.
-	windowWork = time.Second
-	// windowWorkMax is the most that it holds of the volume's whole limit, unless that is less than windowLeast commands.
-	// Otherwise very large commands, such as WRITE SAME and copies, would reach throttle.WaitMax and evade the limit.
-	windowWorkMax = 10 * time.Second
-	windowLeast   = 2
+	// waitTicks is the number of ticks after its arrival at which a task stops waiting for a limit.
+	waitTicks = uint32(throttle.WaitMax / (time.Second / 4))
+	// lockTicks is the most that a limit delays a lock command or a small command, in the host and at the gate together.
+	lockTicks = uint32(throttle.SmallWaitMax / (time.Second / 4))
+	// deepQueue is the number of held tasks from which waitTicks alone lets one through per lockTicks on average.
+	deepQueue = int(waitTicks/lockTicks) + 1
 )
 
 // passage is the state of a task at the gate.
@@ -28,7 +25,7 @@ type passage uint8
 const (
 	passed     passage = iota // or no limit applies
 	approaches                // a limit applies, and the cost has not been submitted
-	throttled                 // waits in gate.waiting
+	throttled                 // waits for its cost
 )
 
 // gate holds back the tasks of volumes that are at their limit. A task reaches it when its task set lets it run, and
@@ -40,10 +37,19 @@ const (
 //  2. A throttled task has no goroutine, and no memory but its slot. The exception is a parameter list that is longer
 //     than the slot and determines the cost.
 //  3. A mutation that was throttled passes a liveness check afterwards.
+//  4. At most lockTicks after its last command for a logical unit, the host can send the next one: the window is open
+//     (room), and a deep queue has room because a task has passed (expire).
+//  5. A small task is held at most until that same moment, because it may have waited in the host since then.
 type gate struct {
-	s       *Session
-	waiting []*Task // in the order in which they were throttled
-	held    int     // tasks that have not passed
+	s    *Session
+	held []*Task // that have not passed, in the order of arrival
+}
+
+// unitGate is the state of the gate for one logical unit. Its times are Session.ticks.
+type unitGate struct {
+	held        int
+	lastArrival uint32
+	lastPass    uint32
 }
 
 // arrive is called when the turn of t has come. It reports whether a limit applies.
@@ -51,10 +57,32 @@ func (g *gate) arrive(t *Task) bool {
 	if !g.s.cfg.Nexus.Limited(&t.cmd) {
 		return false
 	}
-	t.passage, t.arrived = approaches, g.s.ticks.Load()
-	g.held++
+	u := &t.set.gate
+	t.passage = approaches
+	t.arrived = g.s.ticks.Load()
+	t.inHost = min(t.arrived-u.lastArrival, lockTicks)
+	u.lastArrival = t.arrived
+	u.held++
+	g.held = append(g.held, t)
 	return true
 }
+
+// restore is arrive for a task that another process has held for the given ticks.
+func (g *gate) restore(t *Task, age uint32) {
+	if !g.arrive(t) {
+		return
+	}
+	t.arrived -= age
+	t.inHost = 0
+	u := &t.set.gate
+	u.lastArrival = t.arrived
+	if u.held == 1 { // the last pass is not carried, and may have been as early as the oldest task
+		u.lastPass = t.arrived
+	}
+}
+
+// since returns the ticks that have passed since the given one.
+func (g *gate) since(tick uint32) uint32 { return g.s.ticks.Load() - tick }
 
 // holds reports whether t has to wait. If so, the gate continues it later.
 func (g *gate) holds(t *Task) bool {
@@ -71,27 +99,45 @@ func (g *gate) submit(t *Task) {
 		t.prepare()
 	}
 	t.request.Wake = g.s.cfg.Wake
-	switch t.throttling = g.s.cfg.Nexus.Cost(&t.cmd, hasData, &t.request); {
-	case t.throttling == scsi.NeedsData:
-	case t.throttling == scsi.Counts:
+	t.throttling = g.s.cfg.Nexus.Cost(&t.cmd, hasData, &t.request)
+	if t.throttling == scsi.NeedsData {
+		return
+	}
+	small := t.request.Small()
+	if small {
+		t.arrived -= t.inHost
+	}
+	switch {
+	case t.throttling == scsi.Counts, small && g.since(t.arrived) >= lockTicks:
 		t.request.Count()
 		g.pass(t)
 	case t.request.Submit(t.attr == pdu.AttrHeadOfQueue) || g.expire(t):
 		g.pass(t)
 	default:
 		t.passage = throttled
-		g.waiting = append(g.waiting, t)
 		g.s.memory.yield(t)
 	}
 }
 
+// overdue reports whether t may wait no longer.
+func (g *gate) overdue(t *Task) bool {
+	u := &t.set.gate
+	switch age := g.since(t.arrived); {
+	case age < lockTicks:
+		return false
+	case age >= waitTicks, t.request.Small():
+		return true
+	}
+	return u.held >= deepQueue && g.since(u.lastPass) >= lockTicks // the host's own queue may be full
+}
+
 // expire ends the wait of t if it is overdue, and reports whether it did. A copy is not bounded by the host's own
-// transfers, so it is declined if the volumes could not repay it.
+// transfers, so a large one is declined if the volumes could not repay it.
 func (g *gate) expire(t *Task) bool {
 	switch {
-	case g.s.ticks.Load()-t.arrived < waitTicks:
+	case !g.overdue(t):
 		return false
-	case t.throttling == scsi.Copies && !t.request.Affordable():
+	case t.throttling == scsi.Copies && !t.request.Small() && !t.request.Affordable():
 		t.cmd.Decline()
 	default:
 		t.request.Force()
@@ -104,20 +150,19 @@ func (g *gate) pass(t *Task) {
 	if t.passage == passed {
 		return
 	}
-	if t.passage == throttled {
-		i := slices.Index(g.waiting, t)
-		g.waiting = slices.Delete(g.waiting, i, i+1)
-	}
+	i := slices.Index(g.held, t)
+	g.held = slices.Delete(g.held, i, i+1)
+	t.set.gate.held--
+	t.set.gate.lastPass = g.s.ticks.Load()
 	t.passage = passed
 	t.request.Reset()
-	g.held--
 }
 
 // release continues the throttled tasks for which done returns true.
 func (g *gate) release(done func(*Task) bool) {
-	for i := 0; i < len(g.waiting); {
-		t := g.waiting[i]
-		if !done(t) {
+	for i := 0; i < len(g.held); {
+		t := g.held[i]
+		if t.passage != throttled || !done(t) {
 			i++
 			continue
 		}
@@ -139,21 +184,29 @@ func (g *gate) poll() {
 	g.fit()
 }
 
-// fit adapts the window to the limits. If the session has one logical unit, the window shrinks, so that commands wait in
-// the host, where no timer runs. If it has several, the window grows by the held tasks, which would otherwise keep the
+// fit adapts the window to the limits. If the session has one logical unit, the commands that the limit could not serve
+// in time wait in the host. If it has several, the window grows by the held tasks, which would otherwise keep the
 // commands of the other logical units out.
 func (g *gate) fit() {
 	s := g.s
 	if s.discovery || s.ended {
 		return
 	}
-	most, extra := 0, g.held
+	room, extra := math.MaxInt, len(g.held)
 	if f := s.cfg.Nexus.OwnFlow(); f != nil {
-		now, best := f.Pace()
-		least := max(min(WindowMin, windowWorkMax/max(best, 1)), windowLeast)
-		most, extra = int(max(windowWork/max(now, 1), least)), 0
+		room, extra = g.room(f), 0
 	}
-	if s.window.adapt(most, extra, &s.memory) {
+	if s.window.adapt(room, extra, &s.memory) {
 		s.announce()
 	}
+}
+
+// room returns how many more commands the host may send to the session's only logical unit. However much is waiting, it
+// may send one once the newest task has waited for lockTicks. A lock command leaves that slot to the next command.
+func (g *gate) room(f *throttle.Flow) int {
+	n := len(g.held)
+	if n == 0 || g.since(g.held[n-1].arrived) >= lockTicks {
+		return max(f.Room(n), 1)
+	}
+	return f.Room(n)
 }

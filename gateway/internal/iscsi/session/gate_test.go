@@ -49,8 +49,8 @@ func newLimitRig(t *testing.T) *limitRig {
 	t.Cleanup(func() {
 		for _, h := range r.hosts {
 			h.over(t)
-			if g := &h.s.gate; g.held != 0 || len(g.waiting) != 0 {
-				t.Errorf("%d tasks are still held, %d wait", g.held, len(g.waiting))
+			if g := &h.s.gate; len(g.held) != 0 {
+				t.Errorf("%d tasks are still held", len(g.held))
 			}
 		}
 		if u := r.limiter.Usage(); u.Buckets[throttle.Commands].Waiting+u.Buckets[throttle.Bytes].Waiting != 0 {
@@ -68,11 +68,13 @@ func drain(l *throttle.Limiter) {
 	q.Reset()
 }
 
+// limitStep is the resolution of a limitRig's time.
+const limitStep = 25 * time.Millisecond
+
 // run lets d pass.
 func (r *limitRig) run(d time.Duration) {
-	const step = 25 * time.Millisecond
-	for range d / step {
-		r.clock.Advance(step)
+	for range d / limitStep {
+		r.clock.Advance(limitStep)
 		for _, h := range r.hosts {
 			if r.clock.Now()%(time.Second/4) == 0 {
 				h.s.Tick()
@@ -299,10 +301,10 @@ func TestWindowFollowsLimit(t *testing.T) {
 		window      int
 		wait        time.Duration
 	}{
-		"small commands":   {1, 4096, 100, 100, 1100 * time.Millisecond},
-		"large commands":   {1, mib, 10, 16, 1700 * time.Millisecond},
-		"several sessions": {8, 4096, 100, 16, 1400 * time.Millisecond},
-		"large sessions":   {4, mib, 10, 16, 7 * time.Second},
+		"small commands":   {1, 4096, 100, 128, 1400 * time.Millisecond},
+		"large commands":   {1, mib, 10, 100, 10 * time.Second},
+		"several sessions": {8, 4096, 100, 25, 2100 * time.Millisecond},
+		"large sessions":   {4, mib, 10, 25, 10400 * time.Millisecond},
 		"huge commands":    {1, 16 * mib, 0.625, 6, 10 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -338,15 +340,27 @@ func TestWindowFollowsLimit(t *testing.T) {
 	}
 }
 
-// TestNewSessionWindow: a session does not begin with a promise that it cannot take back.
-func TestNewSessionWindow(t *testing.T) {
-	h := newLimitRig(t).host(1)
+// TestPromisedWindow: a session is promised no more than 2 s of large commands, because MaxCmdSN never decreases.
+// Small commands do not widen that promise, and restore it after huge ones.
+func TestPromisedWindow(t *testing.T) {
+	const promised = 20
+	r := newLimitRig(t)
+	h := r.host(1)
 	s, err := New(h.s.cfg)
 	check(err)
-	if exp, last := s.Numbers(); last.Sub(exp)+1 != WindowMin {
-		t.Errorf("the window is %d..%d", exp, last)
+	if exp, last := s.Numbers(); last.Sub(exp)+1 != promised {
+		t.Errorf("a new session's window is %d..%d", exp, last)
 	}
 	s.End()
+	for _, size := range []int{16 * mib, 4096} {
+		h.keep(8, costing(size))
+		r.run(30 * time.Second)
+	}
+	h.depth = 0
+	r.run(time.Second)
+	if exp, last := h.s.Numbers(); last.Sub(exp)+1 != promised {
+		t.Errorf("after small commands the window is %d..%d", exp, last)
+	}
 }
 
 // TestWaitIsBounded: with no share, huge commands and a shared target, no command waits longer than WaitMax.
@@ -361,21 +375,6 @@ func TestWaitIsBounded(t *testing.T) {
 		r.run(40 * time.Second)
 		if h.longest > throttle.WaitMax || len(h.ended) < 400 || r.limiter.Status().Overruns == 0 {
 			t.Errorf("%v: %d commands, the longest took %v", attr, len(h.ended), h.longest)
-		}
-	}
-}
-
-// TestManySessions: sessions whose smallest windows hold more than WaitMax of work keep those windows, and no command
-// waits longer.
-func TestManySessions(t *testing.T) {
-	r := newLimitRig(t)
-	for range 32 {
-		r.host(1).keep(32, costing(mib))
-	}
-	r.run(time.Minute)
-	for i, h := range r.hosts {
-		if h.longest > throttle.WaitMax || h.s.Window() != WindowMin || len(h.ended) < 4*WindowMin {
-			t.Errorf("host %d: %d commands, longest wait %v, window %d", i, len(h.ended), h.longest, h.s.Window())
 		}
 	}
 }

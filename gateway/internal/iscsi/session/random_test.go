@@ -126,8 +126,8 @@ func TestRandom(t *testing.T) {
 		p.finish(pdu.ReservedTag)
 		i.drain(rt, p, see)
 		p.over(t)
-		if u := limiter.Usage(); p.s.gate.held != 0 || u.Buckets[throttle.Commands].Waiting != 0 {
-			rt.Fatalf("%d tasks are held: %+v", p.s.gate.held, u)
+		if u := limiter.Usage(); len(p.s.gate.held) != 0 || u.Buckets[throttle.Commands].Waiting != 0 {
+			rt.Fatalf("%d tasks are held: %+v", len(p.s.gate.held), u)
 		}
 		p.fenced(len(p.fences))
 		if n, open := p.s.manager.pending.waiting(), len(p.s.Fences()); n != 0 || open != 0 {

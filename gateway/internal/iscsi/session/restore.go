@@ -125,8 +125,8 @@ func (s *Session) restoreTask(state *sessionstate.Task) error {
 	}
 	t.set = s.tasks.set(t.cmd.LUN)
 	t.set.enter(t)
-	if state.LimitedMs != nil && s.gate.arrive(t) {
-		t.arrived -= state.GetLimitedMs() / tickMillis
+	if state.LimitedMs != nil {
+		s.gate.restore(t, state.GetLimitedMs()/tickMillis)
 	}
 	t.collect()
 	return nil

@@ -52,6 +52,7 @@ type Task struct {
 
 	passage    passage // see gate
 	arrived    uint32  // Session.ticks when its turn came, if a limit applies
+	inHost     uint32  // ticks for which it may have waited in the host before that
 	throttling scsi.Throttling
 	request    throttle.Request
 

@@ -14,6 +14,7 @@ type taskSet struct {
 	exclusive *Task   // the ORDERED task among them; then enabled counts only it and HEAD OF QUEUE tasks
 	waiting   []*Task // in the order in which they entered
 	shared    int64   // bytes of shared memory that its tasks hold
+	gate      unitGate
 }
 
 // enter puts t into the set.

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"math"
 	"slices"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
@@ -19,7 +20,7 @@ type window struct {
 	max    pdu.CmdSN // the last one that may be sent
 	size   int       // commands that may be outstanding
 	limit  int       // the configured size
-	most   int       // the bound that a volume's limit puts on size; 0 if there is none
+	room   int       // the bound that a volume's limit puts on the commands that may still be sent
 	extra  int       // commands beyond size, in place of throttled ones
 	frozen bool      // max does not advance
 	active int       // non-immediate commands that were accepted and not yet recycled
@@ -41,6 +42,7 @@ type held struct {
 // start opens the window as far as a login has promised. advance opens the rest.
 func (w *window) start(exp pdu.CmdSN, size, limit int) {
 	w.exp, w.size, w.limit = exp, size, limit
+	w.room = math.MaxInt
 	w.max = exp.Add(WindowMin) - 1
 	w.held = make(map[pdu.CmdSN]held)
 }
@@ -57,25 +59,19 @@ func (w *window) advance() {
 }
 
 // allowed returns the number of commands that may be outstanding now.
-func (w *window) allowed() int {
-	if w.most > 0 {
-		return min(w.size, w.most)
-	}
-	return w.size + w.extra
-}
+func (w *window) allowed() int { return w.active + min(w.size+w.extra-w.active, w.room) }
 
-// adapt sets most and extra, and reports whether the window became larger. extra is bounded by twice the configured
+// adapt sets room and extra, and reports whether MaxCmdSN has advanced. extra is bounded by twice the configured
 // size, which exceeds the default queue depth of one logical unit in common hosts, and by the memory for its slots.
-func (w *window) adapt(most, extra int, m *memory) (wider bool) {
-	before := w.allowed()
+func (w *window) adapt(room, extra int, m *memory) (advanced bool) {
+	before := w.max
 	if extra = min(extra, 2*w.limit, WindowMax-w.limit); !m.grow(w.size + extra) {
 		extra = m.slots - w.size
 	}
-	if w.most, w.extra = most, extra; w.allowed() <= before {
-		return false
-	}
+	w.room = room
+	w.extra = extra
 	w.advance()
-	return true
+	return w.max != before
 }
 
 // promised returns the number of commands that are active or that the initiator may still send.
