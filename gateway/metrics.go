@@ -46,7 +46,7 @@ var (
 	descShare    = prometheus.NewDesc("ashlar_gateway_volume_limit_share", "This gateway's share of the limit of a volume, from 0 to 1.", []string{"volume", "unit"}, nil)
 	descWeight   = prometheus.NewDesc("ashlar_gateway_volume_weight", "Weight of a volume that has a limit or a weight other than the default.", []string{"volume"}, nil)
 	descLimited  = prometheus.NewDesc("ashlar_gateway_volume_limited_seconds_total", "Time during which at least one command waited for the limit of a volume.", []string{"volume"}, nil)
-	descOverruns = prometheus.NewDesc("ashlar_gateway_volume_limit_overruns_total", "Number of commands that were executed beyond the limit of a volume, because they had waited for 15 s.", []string{"volume"}, nil)
+	descOverruns = prometheus.NewDesc("ashlar_gateway_volume_limit_overruns_total", "Number of commands that were executed beyond the limit of a volume, because they had reached the longest wait: 15 s, or 4 s for a small command or a stalled queue.", []string{"volume"}, nil)
 )
 
 var descAllLatency = prometheus.NewDesc("ashlar_gateway_latency_seconds", "Latency of the store for the reads and writes of all volumes.", nil, nil)
