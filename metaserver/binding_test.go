@@ -157,7 +157,7 @@ func TestSharedBindings(t *testing.T) {
 		t.Errorf("%v does not reuse the name of %v", three, one)
 	}
 
-	allow := &metav1.AllowInitiatorRequest{Iqn: two.GetTarget(), Initiator: &metav1.Initiator{Name: two.GetInitiator()}}
+	allow := &metav1.AllowInitiatorRequest{Iqn: two.GetTarget(), Initiator: &metav1.Initiator{Name: two.GetInitiator()}, ReplaceCredentials: true}
 	_, err := b.admin.AllowInitiator(ctx, allow)
 	wantCode(t, err, codes.FailedPrecondition, "only CHAP keeps earlier hosts out")
 	allow.Initiator.ChapUser, allow.Initiator.ChapSecret = "u", "123456789012"

@@ -281,15 +281,17 @@ type BindVolumeRequest struct {
 	Shared bool `protobuf:"varint,3,opt,name=shared,proto3" json:"shared,omitempty"`
 	// initiator is the host's own iSCSI name. Empty selects a name that belongs to the volume and passes from host to host.
 	Initiator string `protobuf:"bytes,4,opt,name=initiator,proto3" json:"initiator,omitempty"`
-	// credentials are the CHAP credentials. If absent, the metaserver generates them. An empty message means no CHAP.
-	// They must be absent if initiator is empty. If they are absent, an existing binding keeps its own.
+	// credentials are the CHAP credentials. They must be absent if initiator is empty. A new binding gets generated ones
+	// if they are absent, and no CHAP for an empty message. An existing one keeps those that are omitted, as in AllowInitiator.
 	Credentials *BindingCredentials `protobuf:"bytes,5,opt,name=credentials,proto3" json:"credentials,omitempty"`
 	// long_secrets is as in AllowInitiatorRequest.
 	LongSecrets bool `protobuf:"varint,6,opt,name=long_secrets,json=longSecrets,proto3" json:"long_secrets,omitempty"`
 	// note is stored with the binding, and replaces an earlier one. It has up to 512 bytes, and is not secret.
-	Note          string `protobuf:"bytes,7,opt,name=note,proto3" json:"note,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Note string `protobuf:"bytes,7,opt,name=note,proto3" json:"note,omitempty"`
+	// replace_credentials is as in AllowInitiatorRequest. It requires credentials, which may be an empty message.
+	ReplaceCredentials bool `protobuf:"varint,8,opt,name=replace_credentials,json=replaceCredentials,proto3" json:"replace_credentials,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *BindVolumeRequest) Reset() {
@@ -369,6 +371,13 @@ func (x *BindVolumeRequest) GetNote() string {
 		return x.Note
 	}
 	return ""
+}
+
+func (x *BindVolumeRequest) GetReplaceCredentials() bool {
+	if x != nil {
+		return x.ReplaceCredentials
+	}
+	return false
 }
 
 // BindVolumeReply is the reply of BindVolume.
@@ -641,7 +650,7 @@ const file_api_meta_v1_binding_proto_rawDesc = "" +
 	"\rBindingPortal\x12\x18\n" +
 	"\agateway\x18\x01 \x01(\tR\agateway\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x0e\n" +
-	"\x02up\x18\x03 \x01(\bR\x02up\"\xf2\x01\n" +
+	"\x02up\x18\x03 \x01(\bR\x02up\"\xa3\x02\n" +
 	"\x11BindVolumeRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x16\n" +
@@ -649,7 +658,8 @@ const file_api_meta_v1_binding_proto_rawDesc = "" +
 	"\tinitiator\x18\x04 \x01(\tR\tinitiator\x12D\n" +
 	"\vcredentials\x18\x05 \x01(\v2\".ashlar.meta.v1.BindingCredentialsR\vcredentials\x12!\n" +
 	"\flong_secrets\x18\x06 \x01(\bR\vlongSecrets\x12\x12\n" +
-	"\x04note\x18\a \x01(\tR\x04note\"\xac\x02\n" +
+	"\x04note\x18\a \x01(\tR\x04note\x12/\n" +
+	"\x13replace_credentials\x18\b \x01(\bR\x12replaceCredentials\"\xac\x02\n" +
 	"\x0fBindVolumeReply\x121\n" +
 	"\abinding\x18\x01 \x01(\v2\x17.ashlar.meta.v1.BindingR\abinding\x12D\n" +
 	"\vcredentials\x18\x02 \x01(\v2\".ashlar.meta.v1.BindingCredentialsR\vcredentials\x127\n" +

@@ -2179,14 +2179,17 @@ type AllowInitiatorRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// iqn is the target's iSCSI name.
 	Iqn string `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
-	// initiator is the entry to add or replace. Its chap_rotating is ignored.
+	// initiator is the entry to add or update. Its chap_rotating is ignored.
 	Initiator *Initiator `protobuf:"bytes,2,opt,name=initiator,proto3" json:"initiator,omitempty"`
 	// long_secrets allows secrets longer than the 16 bytes that every initiator supports.
 	LongSecrets bool `protobuf:"varint,3,opt,name=long_secrets,json=longSecrets,proto3" json:"long_secrets,omitempty"`
 	// alone makes the call fail if the target has an entry for another initiator.
-	Alone         bool `protobuf:"varint,4,opt,name=alone,proto3" json:"alone,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Alone bool `protobuf:"varint,4,opt,name=alone,proto3" json:"alone,omitempty"`
+	// replace_credentials removes the credentials that the request omits. Without any, the initiator needs no CHAP.
+	// Releases up to 0.3.0 always do that.
+	ReplaceCredentials bool `protobuf:"varint,5,opt,name=replace_credentials,json=replaceCredentials,proto3" json:"replace_credentials,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *AllowInitiatorRequest) Reset() {
@@ -2243,6 +2246,13 @@ func (x *AllowInitiatorRequest) GetLongSecrets() bool {
 func (x *AllowInitiatorRequest) GetAlone() bool {
 	if x != nil {
 		return x.Alone
+	}
+	return false
+}
+
+func (x *AllowInitiatorRequest) GetReplaceCredentials() bool {
+	if x != nil {
+		return x.ReplaceCredentials
 	}
 	return false
 }
@@ -8842,12 +8852,13 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\tread_only\x18\x04 \x01(\bR\breadOnly\"5\n" +
 	"\x0fUnmapLUNRequest\x12\x10\n" +
 	"\x03iqn\x18\x01 \x01(\tR\x03iqn\x12\x10\n" +
-	"\x03lun\x18\x02 \x01(\rR\x03lun\"\x9b\x01\n" +
+	"\x03lun\x18\x02 \x01(\rR\x03lun\"\xcc\x01\n" +
 	"\x15AllowInitiatorRequest\x12\x10\n" +
 	"\x03iqn\x18\x01 \x01(\tR\x03iqn\x127\n" +
 	"\tinitiator\x18\x02 \x01(\v2\x19.ashlar.meta.v1.InitiatorR\tinitiator\x12!\n" +
 	"\flong_secrets\x18\x03 \x01(\bR\vlongSecrets\x12\x14\n" +
-	"\x05alone\x18\x04 \x01(\bR\x05alone\"F\n" +
+	"\x05alone\x18\x04 \x01(\bR\x05alone\x12/\n" +
+	"\x13replace_credentials\x18\x05 \x01(\bR\x12replaceCredentials\"F\n" +
 	"\x14DenyInitiatorRequest\x12\x10\n" +
 	"\x03iqn\x18\x01 \x01(\tR\x03iqn\x12\x1c\n" +
 	"\tinitiator\x18\x02 \x01(\tR\tinitiator\"_\n" +

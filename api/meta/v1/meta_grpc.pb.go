@@ -389,7 +389,7 @@ type AdminClient interface {
 	// FAILED_PRECONDITION if another host is bound and shared is not set, if another host is bound alone under a name of
 	// the volume, if the volume cannot be mapped, or if the feature level cannot be raised yet. RESOURCE_EXHAUSTED at the
 	// limit of targets or of access list entries. UNAVAILABLE while an earlier host is not fenced yet, except for the
-	// requests that never raise the level.
+	// requests that never raise the level. PERMISSION_DENIED if a limited user binds the initiator "*" without CHAP.
 	BindVolume(ctx context.Context, in *BindVolumeRequest, opts ...grpc.CallOption) (*BindVolumeReply, error)
 	// UnbindVolume removes bindings in one transaction, and the target with the last of them. It succeeds only when every
 	// copyset of the volume rejects the requests of the removed hosts. A host that is not bound is not an error.
@@ -423,8 +423,9 @@ type AdminClient interface {
 	//
 	// Errors: INVALID_ARGUMENT if iqn is not a valid iSCSI name. NOT_FOUND if the target or the LUN does not exist.
 	UnmapLUN(ctx context.Context, in *UnmapLUNRequest, opts ...grpc.CallOption) (*Target, error)
-	// AllowInitiator adds an entry to a target's access list (ACL), optionally with CHAP credentials, or replaces the
-	// entry for the same initiator.
+	// AllowInitiator adds an entry to a target's access list (ACL), optionally with CHAP credentials, or updates the
+	// entry for the same initiator. That entry keeps its CHAP user and secrets if chap_user is empty, and its mutual
+	// credentials if mutual_user is empty, unless replace_credentials is set.
 	//
 	// Errors: INVALID_ARGUMENT if a name or the CHAP credentials are invalid. NOT_FOUND if the target does not exist.
 	// FAILED_PRECONDITION if there are secrets and the metaserver has no seal key, or if alone is set and the target
@@ -1897,7 +1898,7 @@ type AdminServer interface {
 	// FAILED_PRECONDITION if another host is bound and shared is not set, if another host is bound alone under a name of
 	// the volume, if the volume cannot be mapped, or if the feature level cannot be raised yet. RESOURCE_EXHAUSTED at the
 	// limit of targets or of access list entries. UNAVAILABLE while an earlier host is not fenced yet, except for the
-	// requests that never raise the level.
+	// requests that never raise the level. PERMISSION_DENIED if a limited user binds the initiator "*" without CHAP.
 	BindVolume(context.Context, *BindVolumeRequest) (*BindVolumeReply, error)
 	// UnbindVolume removes bindings in one transaction, and the target with the last of them. It succeeds only when every
 	// copyset of the volume rejects the requests of the removed hosts. A host that is not bound is not an error.
@@ -1931,8 +1932,9 @@ type AdminServer interface {
 	//
 	// Errors: INVALID_ARGUMENT if iqn is not a valid iSCSI name. NOT_FOUND if the target or the LUN does not exist.
 	UnmapLUN(context.Context, *UnmapLUNRequest) (*Target, error)
-	// AllowInitiator adds an entry to a target's access list (ACL), optionally with CHAP credentials, or replaces the
-	// entry for the same initiator.
+	// AllowInitiator adds an entry to a target's access list (ACL), optionally with CHAP credentials, or updates the
+	// entry for the same initiator. That entry keeps its CHAP user and secrets if chap_user is empty, and its mutual
+	// credentials if mutual_user is empty, unless replace_credentials is set.
 	//
 	// Errors: INVALID_ARGUMENT if a name or the CHAP credentials are invalid. NOT_FOUND if the target does not exist.
 	// FAILED_PRECONDITION if there are secrets and the metaserver has no seal key, or if alone is set and the target

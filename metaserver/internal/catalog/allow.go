@@ -9,33 +9,67 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/storage/iscsiname"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Allow adds an entry to a target's access list, or replaces the credentials of the one with the same name. If g has
-// the binding of a lost cluster, a new entry gets it, with a number of this cluster.
+// Allow adds an entry to a target's access list, or updates the one with the same name. If g has the binding of a lost
+// cluster, a new entry gets it, with a number of this cluster.
 func (ts *Targets) Allow(ctx context.Context, iqn string, g Grant) (*TargetRecord, error) {
 	if err := cmp.Or(g.check(), ts.secrets.checkKey(&g)); err != nil {
 		return nil, err
 	}
 	return ts.change(ctx, iqn, func(x *metastore.Tx, t *TargetRecord) (bool, error) {
-		switch i, found := t.search(g.Name); {
-		case found && t.Grants[i].passesOn() && g.ChapSecret == "":
-			return false, apierr.New(apierr.Precondition, "the name %s passes from host to host, and only CHAP keeps earlier hosts out: "+
-				"specify a user and a secret", g.Name)
-		case found:
-			g.Binding = t.Grants[i].Binding
-			g.Binding.Generated = false
-		case g.Binding.Number != 0:
-			g.Binding.Number = ts.newBindingNumber(x)
+		i, found := t.search(g.Name)
+		if !found {
+			if g.Binding.Number != 0 {
+				g.Binding.Number = ts.newBindingNumber(x)
+			}
+			return true, ts.allow(x, t, &g)
 		}
-		return true, ts.allow(x, t, &g)
+		next, err := ts.updated(t.IQN, &t.Grants[i], g)
+		if err != nil {
+			return false, err
+		}
+		return true, ts.allow(x, t, &next)
 	})
+}
+
+// updated returns the entry that results from a request g for the existing entry old. It keeps the binding and, unless
+// g.Replace is set, the credentials that g omits. A new CHAP secret ends a rotation.
+func (ts *Targets) updated(iqn string, old *SealedGrant, g Grant) (Grant, error) {
+	g.Binding = old.Binding
+	if g.Replace || g.ChapUser != "" || g.MutualUser != "" {
+		g.Binding.Generated = false
+	}
+	if g.Replace {
+		if old.passesOn() && g.ChapUser == "" {
+			return g, apierr.New(apierr.Precondition, "the name %s passes from host to host, and only CHAP keeps earlier hosts out: "+
+				"specify a user and a secret", g.Name)
+		}
+		return g, nil
+	}
+	kept, err := ts.secrets.open(iqn, *old) // empty if the seal key was lost, so that a new CHAP secret repairs the entry
+	if g.ChapUser == "" {
+		if err != nil {
+			return g, errUndecryptable(old)
+		}
+		g.ChapUser, g.ChapSecret, g.ChapOldSecret = kept.ChapUser, kept.ChapSecret, kept.ChapOldSecret
+	}
+	if g.MutualUser == "" {
+		g.MutualUser, g.MutualSecret = kept.MutualUser, kept.MutualSecret
+	}
+	return g, nil
+}
+
+// errUndecryptable rejects a request that would keep secrets which were sealed with another key.
+func errUndecryptable(g *SealedGrant) error {
+	return apierr.New(apierr.Precondition, "the CHAP secret of %s cannot be decrypted: specify the credentials again", g.Name)
 }
 
 // allow adds an entry of t to x. The caller must add t to x afterwards.
 func (ts *Targets) allow(x *metastore.Tx, t *TargetRecord, g *Grant) error {
-	if err := cmp.Or(ts.secrets.checkKey(g), ts.secrets.checkDistinct(g, ts.grants)); err != nil {
+	if err := cmp.Or(g.checkMutual(), ts.secrets.checkKey(g), ts.secrets.checkDistinct(g, ts.grants)); err != nil {
 		return err
 	}
 	for _, o := range t.Grants {
@@ -108,8 +142,11 @@ func (ts *Targets) Serves(target, initiator string) bool {
 		_, ok := t.search(name)
 		return ok
 	}
-	return t != nil && len(t.LUNs) > 0 && (has(initiator) || has(anyInitiator))
+	return t != nil && len(t.LUNs) > 0 && (has(initiator) || has(anyInitiator) && matchesAny(initiator))
 }
+
+// matchesAny reports whether a wildcard entry applies to an initiator. It does not to a name that belongs to a volume.
+func matchesAny(initiator string) bool { return !strings.HasPrefix(initiator, iscsiname.VolumePrefix) }
 
 // admission is the kind of access entry that allows an initiator.
 type admission uint8
@@ -134,7 +171,7 @@ func (ts *Targets) allowed(volume layout.VolumeID, initiator string, binding uin
 			case g.Binding.Number != binding:
 			case g.Name == initiator:
 				return byName
-			case g.Name == anyInitiator:
+			case g.Name == anyInitiator && matchesAny(initiator):
 				best = byAny
 			}
 		}

@@ -118,12 +118,15 @@ func (ts *Targets) bindingGrant(x *metastore.Tx, q *BindRequest, v *VolumeRecord
 		case err == nil:
 			g, generate = kept, false
 		case !old.Binding.Generated:
-			return g, apierr.New(apierr.Precondition, "the CHAP secret of %s cannot be decrypted: specify the credentials again", old.Name)
+			return g, errUndecryptable(old)
 		}
 		g.Name, g.Binding = old.Name, old.Binding
 	case old != nil:
-		g.Binding = old.Binding
-		g.Binding.Generated = false
+		var err error
+		g, err = ts.updated(t.IQN, old, g)
+		if err != nil {
+			return g, err
+		}
 	case ts.cat.o.Store.Level() >= level.Bindings:
 		g.Binding = Binding{Number: ts.newBindingNumber(x), Host: q.Host, CreatedUnixMs: ts.cat.o.Now().UnixMilli()}
 	}
@@ -137,13 +140,14 @@ func (ts *Targets) bindingGrant(x *metastore.Tx, q *BindRequest, v *VolumeRecord
 	if g.Binding.Number != 0 {
 		g.Binding.Shared, g.Binding.Note = q.Shared, q.Note
 	}
-	return g, nil
+	return g, q.checkWildcard(old, &g)
 }
 
 // holds reports whether storing g in place of old would change nothing.
 func (ts *Targets) holds(iqn string, old *SealedGrant, g *Grant) bool {
 	was, err := ts.secrets.open(iqn, *old)
 	was.LongSecrets = g.LongSecrets
+	was.Replace = g.Replace
 	return err == nil && was == *g
 }
 

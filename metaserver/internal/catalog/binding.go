@@ -62,6 +62,8 @@ type BindRequest struct {
 	Grant Grant
 	// Generate ignores the credentials in Grant. A new binding gets generated ones, and an existing one keeps its own.
 	Generate bool
+	// Limited means that the caller is a limited user.
+	Limited bool
 }
 
 // Plain reports whether an access entry without a Binding can express the request, as in earlier releases. Call Check first.
@@ -83,6 +85,8 @@ func (q *BindRequest) Check() error {
 		return apierr.New(apierr.Invalid, "%.80q is not a host name: use up to %d printable ASCII characters without spaces", q.Host, hostMax)
 	case len(q.Note) > noteMax:
 		return apierr.New(apierr.Invalid, "a binding's note must be at most %d bytes long, not %d", noteMax, len(q.Note))
+	case q.Grant.Replace && q.Generate:
+		return apierr.New(apierr.Invalid, "replace_credentials requires credentials: send an empty message to remove CHAP")
 	case q.Grant.Name == "" && !q.Generate:
 		return apierr.New(apierr.Invalid, "an initiator name of the volume needs a new secret for each host: "+
 			"omit the credentials, or specify the host's own initiator name")
@@ -90,6 +94,17 @@ func (q *BindRequest) Check() error {
 		return apierr.New(apierr.Invalid, "the name %s belongs to a volume: specify the host's own initiator name", q.Grant.Name)
 	}
 	return names.Printable("the note", q.Note)
+}
+
+// checkWildcard rejects an entry with which a limited user would add a volume to the discovery of every host. An entry
+// that already does so stays valid. old may be nil.
+func (q *BindRequest) checkWildcard(old *SealedGrant, g *Grant) error {
+	wasOpen := old != nil && old.ChapUser == ""
+	if !q.Limited || g.Name != anyInitiator || g.ChapUser != "" || wasOpen {
+		return nil
+	}
+	return apierr.New(apierr.Denied, "a limited user cannot bind a volume to * without CHAP, because the hosts of other users would "+
+		"discover it: specify the host's initiator name, or a CHAP user and secret")
 }
 
 // existing returns the entry of t that the request repeats, or nil. It returns an error if an entry excludes the request.

@@ -38,11 +38,13 @@ type Grant struct {
 	LongSecrets bool
 	// Alone rejects the entry if the target already allows another initiator.
 	Alone bool
+	// Replace removes the credentials of an existing entry that this one omits. Otherwise they are kept.
+	Replace bool
 	// Binding is zero for an entry that is not a binding.
 	Binding Binding
 }
 
-// check validates g and folds its name to lower case.
+// check validates g and folds its name to lower case. checkMutual follows when the kept credentials are known.
 func (g *Grant) check() error {
 	if g.Name != anyInitiator && strings.Contains(g.Name, "*") {
 		return apierr.New(apierr.Invalid, "%q is a pattern, which access lists do not support: allow each initiator by name, or use * for all", g.Name)
@@ -61,14 +63,10 @@ func (g *Grant) check() error {
 		return apierr.New(apierr.Invalid, "CHAP needs both a user and a secret")
 	case (g.MutualUser == "") != (g.MutualSecret == ""):
 		return apierr.New(apierr.Invalid, "mutual CHAP needs both a user and a secret")
-	case g.MutualUser != "" && g.ChapUser == "":
-		return apierr.New(apierr.Invalid, "mutual CHAP requires CHAP: also specify a user and a secret for the initiator")
 	case g.ChapOldSecret != "" && g.ChapSecret == "":
 		return apierr.New(apierr.Invalid, "an old CHAP secret requires a new one: also specify a user and a secret")
 	case g.ChapOldSecret != "" && g.ChapOldSecret == g.ChapSecret:
 		return apierr.New(apierr.Invalid, "the new and old CHAP secrets are the same: omit the old one")
-	case g.MutualSecret != "" && (g.ChapSecret == g.MutualSecret || g.ChapOldSecret == g.MutualSecret):
-		return apierr.New(apierr.Invalid, "the CHAP secret and the mutual secret are the same: RFC 7143 section 12.1.3 requires them to differ")
 	}
 	for _, s := range []string{g.ChapSecret, g.ChapOldSecret, g.MutualSecret} {
 		if err := seal.Check(s, g.LongSecrets); err != nil {
@@ -76,6 +74,17 @@ func (g *Grant) check() error {
 		}
 	}
 	return cmp.Or(names.Printable("the CHAP user", g.ChapUser), names.Printable("the mutual CHAP user", g.MutualUser))
+}
+
+// checkMutual validates the mutual credentials against the initiator's.
+func (g *Grant) checkMutual() error {
+	switch {
+	case g.MutualUser != "" && g.ChapUser == "":
+		return apierr.New(apierr.Invalid, "mutual CHAP requires CHAP: also specify a user and a secret for the initiator")
+	case g.MutualSecret != "" && (g.ChapSecret == g.MutualSecret || g.ChapOldSecret == g.MutualSecret):
+		return apierr.New(apierr.Invalid, "the CHAP secret and the mutual secret are the same: RFC 7143 section 12.1.3 requires them to differ")
+	}
+	return nil
 }
 
 // grantSealer encrypts and decrypts the CHAP secrets of access entries.

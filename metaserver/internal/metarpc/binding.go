@@ -20,9 +20,11 @@ func (a *adminServer) BindVolume(ctx context.Context, r *metav1.BindVolumeReques
 	t, until, c := termOf(ctx), time.Now().Add(confirmMax), r.GetCredentials()
 	q := &catalog.BindRequest{
 		Volume: r.GetVolume(), Host: r.GetHost(), Note: r.GetNote(), Shared: r.GetShared(), Generate: c == nil,
+		Limited: scopeOf(ctx) != nil,
 		Grant: catalog.Grant{
 			Name: r.GetInitiator(), ChapUser: c.GetChapUser(), ChapSecret: c.GetChapSecret(), ChapOldSecret: c.GetChapOldSecret(),
 			MutualUser: c.GetMutualUser(), MutualSecret: c.GetMutualSecret(), LongSecrets: r.GetLongSecrets(),
+			Replace: r.GetReplaceCredentials(),
 		},
 	}
 	if err := q.Check(); err != nil {

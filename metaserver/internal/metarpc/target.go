@@ -108,7 +108,7 @@ func (a *adminServer) AllowInitiator(ctx context.Context, r *metav1.AllowInitiat
 		return cat.Targets.Allow(ctx, r.GetIqn(), catalog.Grant{
 			Name: i.GetName(), ChapUser: i.GetChapUser(), ChapSecret: i.GetChapSecret(),
 			MutualUser: i.GetMutualUser(), MutualSecret: i.GetMutualSecret(),
-			ChapOldSecret: i.GetChapOldSecret(), LongSecrets: r.GetLongSecrets(), Alone: r.GetAlone(),
+			ChapOldSecret: i.GetChapOldSecret(), LongSecrets: r.GetLongSecrets(), Alone: r.GetAlone(), Replace: r.GetReplaceCredentials(),
 		})
 	})
 }
