@@ -25,7 +25,7 @@ func targets(b *tab) {
 	b.fill("CHAP secret", "twelve bytes")
 	b.press("Allow", "Host allowed", "anna")
 	b.fill("Initiator name", hostName)
-	b.press("Allow", "already allowed, with CHAP")
+	b.press("Allow", "Host allowed", "anna")
 	b.check("target")
 	if out := b.admin("target", "show", iqn); !strings.Contains(out, "aaa") || !strings.Contains(out, "anna") {
 		b.t.Errorf("after the changes:\n%s", out)

@@ -24,6 +24,8 @@ type Binding struct {
 	// PendingGateways is set only when some gateways have not confirmed the binding.
 	PendingGateways []string `json:"pending_gateways,omitempty"`
 
+	// mutualUser is the name with which the target authenticates, if the host asks for it.
+	mutualUser string
 	// gateways holds the gateway name for each portal, and down the gateways whose portals are omitted because they are
 	// down.
 	gateways, down []string
@@ -42,6 +44,7 @@ func BindingTarget(v *metav1.Volume) string {
 // NewBinding returns the binding that corresponds to an access list entry.
 func NewBinding(v *metav1.Volume, i *metav1.Initiator, gateways []*metav1.Gateway) *Binding {
 	b := &Binding{Volume: v.GetName(), Target: BindingTarget(v), Initiator: i.GetName(), ChapUser: i.GetChapUser(), Portals: []string{}}
+	b.mutualUser = i.GetMutualUser()
 	for _, g := range gateways {
 		if len(g.GetUnannouncedPortals()) > 0 {
 			b.unannounced = true
@@ -67,29 +70,52 @@ func (e *AlreadyBoundError) Error() string {
 }
 
 // Bind gives the host with an initiator name access to a volume. It is idempotent, and never raises the feature level.
-func Bind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, i *metav1.Initiator, shared bool) (*Binding, error) {
-	r, err := admin.BindVolume(ctx, &metav1.BindVolumeRequest{
-		Volume: v.GetName(), Host: i.GetName(), Initiator: i.GetName(), Shared: shared,
-		Credentials: &metav1.BindingCredentials{ChapUser: i.GetChapUser(), ChapSecret: i.GetChapSecret()},
-	})
-	pending := r.GetPendingGateways()
-	other := slices.IndexFunc(v.GetBindings(), func(b *metav1.Binding) bool { return !strings.EqualFold(b.GetInitiator(), i.GetName()) })
-	switch code := status.Code(err); {
-	case code == codes.Unimplemented:
-		pending, err = bindInSteps(ctx, admin, v, i, shared)
-	case code == codes.FailedPrecondition && !shared && other >= 0:
-		err = &AlreadyBoundError{v.GetName(), v.GetBindings()[other].GetHost()}
+func Bind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, q Access) (*Binding, Change, error) {
+	name := q.Initiator.GetName()
+	t, err := admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: BindingTarget(v)})
+	if ignoreNotFound(err) != nil {
+		return nil, Change{}, err
 	}
+	r, err := bind(ctx, admin, v, t, q)
 	if err != nil {
-		return nil, err
+		return nil, Change{}, err
 	}
 	gateways, err := admin.ListGateways(ctx, &metav1.ListGatewaysRequest{})
 	if err != nil {
-		return nil, err
+		return nil, Change{}, err
 	}
-	b := NewBinding(v, i, gateways.GetGateways())
-	b.PendingGateways = pending
-	return b, nil
+	entry := &metav1.Initiator{Name: name, ChapUser: r.GetCredentials().GetChapUser(), MutualUser: r.GetCredentials().GetMutualUser()}
+	b := NewBinding(v, entry, gateways.GetGateways())
+	b.PendingGateways = r.GetPendingGateways()
+	return b, q.change(b.Target, entryOf(t, name), entry), nil
+}
+
+// bind makes the change of Bind. t is the volume's target, or nil. The reply has at least the names of the CHAP users and
+// the pending gateways.
+func bind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, t *metav1.Target, q Access) (*metav1.BindVolumeReply, error) {
+	i := q.Initiator
+	request := &metav1.BindVolumeRequest{
+		Volume: v.GetName(), Host: i.GetName(), Initiator: i.GetName(), Shared: !q.Alone, ReplaceCredentials: q.NoCHAP,
+		Credentials: &metav1.BindingCredentials{ChapUser: i.GetChapUser(), ChapSecret: i.GetChapSecret()},
+	}
+	own := func(b *metav1.Binding) bool { return strings.EqualFold(b.GetInitiator(), i.GetName()) }
+	if q.keepsCHAP(entryOf(t, i.GetName())) {
+		at := slices.IndexFunc(v.GetBindings(), own)
+		if at < 0 || v.GetBindings()[at].GetNumber() == 0 { // a request without the field could raise the feature level
+			return bindInSteps(ctx, admin, v, t, q)
+		}
+		request.Credentials = nil
+		request.Note = v.GetBindings()[at].GetNote()
+	}
+	r, err := admin.BindVolume(ctx, request)
+	other := slices.IndexFunc(v.GetBindings(), func(b *metav1.Binding) bool { return !own(b) })
+	switch code := status.Code(err); {
+	case code == codes.Unimplemented:
+		return bindInSteps(ctx, admin, v, t, q)
+	case code == codes.FailedPrecondition && q.Alone && other >= 0:
+		return nil, &AlreadyBoundError{v.GetName(), v.GetBindings()[other].GetHost()}
+	}
+	return r, err
 }
 
 // HostOf returns the host that is bound to a volume under an initiator name. Without a host name, that is the initiator.

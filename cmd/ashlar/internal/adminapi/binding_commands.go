@@ -92,6 +92,9 @@ func (b *Binding) Advice(s *HostSystem) string {
 	if b.ChapUser != "" {
 		out = append(out, "SECRET stands for the CHAP secret, in single quotes.")
 	}
+	if b.mutualUser != "" {
+		out = append(out, fmt.Sprintf("The commands set up one-way CHAP: for mutual CHAP, also give the host the target's user %q and its secret.", b.mutualUser))
+	}
 	if portals, _ := b.usablePortals(); len(portals) > 1 && s.multipath != "" {
 		out = append(out, s.multipath)
 	}

@@ -13,20 +13,23 @@ import (
 // Metaservers of earlier releases lack BindVolume and UnbindVolume. There a binding takes several calls, and a command
 // that is interrupted has to be repeated.
 
-// bindInSteps creates whichever parts of a binding are missing. It returns the gateways that have not confirmed it.
-func bindInSteps(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, i *metav1.Initiator, shared bool) ([]string, error) {
+// bindInSteps creates whichever parts of a binding are missing. t is the volume's target, or nil.
+func bindInSteps(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, t *metav1.Target, q Access) (*metav1.BindVolumeReply, error) {
 	iqn := BindingTarget(v)
-	_, err := admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn})
-	created := err == nil
-	if !created && status.Code(err) != codes.AlreadyExists {
-		return nil, err
-	}
-	t, err := admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: iqn})
-	if err != nil {
-		return nil, err
+	created := false
+	if t == nil {
+		_, err := admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn})
+		created = err == nil
+		if !created && status.Code(err) != codes.AlreadyExists {
+			return nil, err
+		}
+		t, err = admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: iqn})
+		if err != nil {
+			return nil, err
+		}
 	}
 	for _, has := range t.GetInitiators() {
-		if !shared && !strings.EqualFold(has.GetName(), i.GetName()) {
+		if q.Alone && !strings.EqualFold(has.GetName(), q.Initiator.GetName()) {
 			return nil, &AlreadyBoundError{v.GetName(), has.GetName()}
 		}
 	}
@@ -39,11 +42,16 @@ func bindInSteps(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume
 		}
 	}
 	// Another administrator may bind the volume at the same time: the metaserver accepts only one of the two.
-	t, err = admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: i, Alone: !shared})
+	t, _, err := Allow(ctx, admin, t, q)
 	if created && status.Code(err) == codes.InvalidArgument {
 		undoBind(ctx, admin, iqn)
 	}
-	return t.GetPendingGateways(), err
+	if err != nil {
+		return nil, err
+	}
+	entry := entryOf(t, q.Initiator.GetName())
+	credentials := &metav1.BindingCredentials{ChapUser: entry.GetChapUser(), MutualUser: entry.GetMutualUser()}
+	return &metav1.BindVolumeReply{Credentials: credentials, PendingGateways: t.GetPendingGateways()}, nil
 }
 
 // undoBind removes the target of a binding whose host was rejected, unless another host has been added in the meantime.

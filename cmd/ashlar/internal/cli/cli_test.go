@@ -134,7 +134,7 @@ func TestTargetCommands(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	i := f.Asked()[0].(*metav1.AllowInitiatorRequest).GetInitiator()
+	i := askedOf[*metav1.AllowInitiatorRequest](f)[0].GetInitiator()
 	if i.GetChapSecret() != "0123456789ab" || i.GetMutualSecret() != "ba9876543210" || i.GetName() != "iqn.h" {
 		t.Errorf("asked for %v", i)
 	}
@@ -219,7 +219,7 @@ func TestAllowOptionsAndRedirect(t *testing.T) {
 		"--chap-old-secret-file", old, "--long-secrets"); err != nil {
 		t.Fatal(err)
 	}
-	q := f.Asked()[0].(*metav1.AllowInitiatorRequest)
+	q := askedOf[*metav1.AllowInitiatorRequest](f)[0]
 	if q.GetInitiator().GetChapSecret() != "0123456789ab" || q.GetInitiator().GetChapOldSecret() != "0123456789cd" || !q.GetLongSecrets() {
 		t.Errorf("asked for %v", q)
 	}
@@ -227,14 +227,14 @@ func TestAllowOptionsAndRedirect(t *testing.T) {
 	if err != nil || !strings.Contains(out, "from gateway g to b:3260, permanently") || !strings.Contains(out, "from every gateway to c:3260, temporarily") {
 		t.Errorf("%v, shown: %s", err, out)
 	}
-	r := f.Asked()[1].(*metav1.RedirectTargetRequest)
+	r := askedOf[*metav1.RedirectTargetRequest](f)[0]
 	if d := r.GetRedirect(); r.GetIqn() != "iqn.x" || d.GetGateway() != "g" || d.GetAddress() != "b:3260" || !d.GetPermanent() {
 		t.Errorf("asked for %v", r)
 	}
 	if _, _, err := run(t, meta, "target", "redirect", "iqn.x", "--off"); err != nil {
 		t.Fatal(err)
 	}
-	if d := f.Asked()[2].(*metav1.RedirectTargetRequest).GetRedirect(); d.GetAddress() != "" || d.GetGateway() != "" {
+	if d := askedOf[*metav1.RedirectTargetRequest](f)[1].GetRedirect(); d.GetAddress() != "" || d.GetGateway() != "" {
 		t.Errorf("asked for %v", d)
 	}
 	for _, args := range [][]string{{}, {"--off", "--to", "b:3260"}} {

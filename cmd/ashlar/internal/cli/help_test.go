@@ -94,9 +94,9 @@ func TestComplete(t *testing.T) {
 func TestWhomItHits(t *testing.T) {
 	_, address := metatest.ServeCluster(t)
 	for line, want := range map[string]string{
-		"target unmap iqn.x --lun 3":             "LUN 3 was removed from hosts that are logged in: iqn.h\n",
-		"target allow iqn.x --initiator iqn.h":   "CHAP is no longer required for: iqn.h\n",
-		"target allow iqn.x --initiator iqn.new": "",
+		"target unmap iqn.x --lun 3":                     "LUN 3 was removed from hosts that are logged in: iqn.h\n",
+		"target allow iqn.x --initiator iqn.h --no-chap": "CHAP is no longer required for: iqn.h\n",
+		"target allow iqn.x --initiator iqn.new":         "",
 	} {
 		out, err := runLine(t, append(strings.Fields(line), "--meta", address)...)
 		if err != nil || !strings.Contains(out, want) || want == "" && strings.Contains(out, "CHAP is no longer") {

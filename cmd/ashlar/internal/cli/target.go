@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
@@ -84,8 +84,7 @@ func (s *session) printTarget(t *metav1.Target, err error) error {
 }
 
 func (s *session) showTarget(o targetOut) error {
-	s.warnPendingGateways(o.PendingGateways)
-	s.warnPendingCopysets(o.PendingCopysets, "writes that were in flight may still be applied there")
+	s.warnPendingRevocation(o.PendingGateways, o.PendingCopysets)
 	return s.Print(o, func(w io.Writer) {
 		writeField(w, "IQN", o.IQN)
 		writeField(w, "Created", format.Age(o.CreatedUnixMs))
@@ -127,6 +126,12 @@ func (s *session) warnPendingCopysets(copysets []uint64, meanwhile string) {
 		_, _ = fmt.Fprintf(s.Err, "copysets %d have not received the change; they will when they have a quorum, and until then %s\n",
 			copysets, meanwhile)
 	}
+}
+
+// warnPendingRevocation reports the gateways and copysets that a revocation of access has not reached yet.
+func (s *session) warnPendingRevocation(gateways []string, copysets []uint64) {
+	s.warnPendingGateways(gateways)
+	s.warnPendingCopysets(copysets, "writes that were in flight may still be applied there")
 }
 
 // authText describes the authentication of an initiator.
@@ -234,56 +239,54 @@ func targetUnmap() *cobra.Command {
 }
 
 func targetAllow() *cobra.Command {
-	i := &metav1.Initiator{}
-	var secretFile, oldFile, mutualFile string
-	var long bool
-	c := newCommand("allow IQN --initiator NAME", "Allow an initiator to access a target", cobra.ExactArgs(1),
+	var initiators []string
+	var chap chapFlags
+	c := newCommand("allow IQN --initiator NAME", "Allow initiators to access a target", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
-			if (i.ChapUser == "") != (secretFile == "") || (i.MutualUser == "") != (mutualFile == "") {
-				return errors.New("CHAP requires both a user and a secret: specify --chap-user and --chap-secret-file, " +
-					"and for mutual CHAP also --mutual-user and --mutual-secret-file")
-			}
-			var err error
-			if i.ChapSecret, err = readSecret(ctx, "--chap-secret-file", secretFile); err != nil {
-				return err
-			}
-			if i.ChapOldSecret, err = readSecret(ctx, "--chap-old-secret-file", oldFile); err != nil {
-				return err
-			}
-			if i.MutualSecret, err = readSecret(ctx, "--mutual-secret-file", mutualFile); err != nil {
-				return err
-			}
-			open := i.GetChapUser() == "" && s.requiresCHAP(ctx, args[0], i.GetName())
-			t, err := s.Admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: args[0], Initiator: i, LongSecrets: long})
-			if err == nil && open {
-				s.warnAffectedHosts("CHAP is no longer required for", []string{i.GetName()})
-			}
-			return s.printTarget(t, err)
+			return s.allow(ctx, args[0], initiators, &chap)
 		})
 	c.Long = c.Short + `.
 
-This adds the initiator to the target's access list (ACL, LUN masking),
-optionally with CHAP authentication. An existing entry for the initiator is
-replaced, including its CHAP settings.`
+This adds the initiators to the target's access list (ACL, LUN masking),
+optionally with CHAP authentication. An initiator that is already allowed keeps
+the credentials that you omit: its own, and those for mutual CHAP. To remove
+them, use --no-chap.`
 	c.Example = "  ashlar target allow iqn.2026-12.com.example:vm-1 --initiator iqn.1991-05.com.microsoft:host-1\n" +
 		"  ashlar target allow iqn.2026-12.com.example:vm-1 --initiator '*' --chap-user vm-1 --chap-secret-file secret.txt"
-	c.Flags().StringVar(&i.Name, "initiator", "", "iSCSI `NAME` of the initiator, or * for any")
-	c.Flags().StringVar(&i.ChapUser, "chap-user", "", "CHAP `USER` name of the initiator")
-	c.Flags().StringVar(&secretFile, "chap-secret-file", "", "read the CHAP secret (12 to 16 bytes) from `FILE`, or - for stdin")
-	c.Flags().StringVar(&oldFile, "chap-old-secret-file", "", "read the previous secret from `FILE`; it stays valid until the initiator uses the new one")
-	c.Flags().BoolVar(&long, "long-secrets", false, "allow secrets longer than 16 bytes, which Windows does not support")
-	c.Flags().StringVar(&i.MutualUser, "mutual-user", "", "`USER` name of the target for mutual CHAP")
-	c.Flags().StringVar(&mutualFile, "mutual-secret-file", "", "read the target's secret (12 to 16 bytes, different from the initiator's) from `FILE`")
+	c.Flags().StringArrayVar(&initiators, "initiator", nil, "iSCSI `NAME` of an initiator, or * for any; can be repeated")
+	chap.register(c)
+	c.Flags().StringVar(&chap.oldSecretFile, "chap-old-secret-file", "", "read the previous secret from `FILE`; it stays valid until the initiator uses the new one")
+	c.Flags().BoolVar(&chap.long, "long-secrets", false, "allow secrets longer than 16 bytes, which Windows does not support")
+	c.Flags().StringVar(&chap.mutualUser, "mutual-user", "", "`USER` name of the target for mutual CHAP")
+	c.Flags().StringVar(&chap.mutualSecretFile, "mutual-secret-file", "", "read the target's secret (12 to 16 bytes, different from the initiator's) from `FILE`")
 	requireFlag(c, "initiator")
 	return c
 }
 
-// requiresCHAP reports whether an initiator's access list entry requires CHAP.
-func (s *session) requiresCHAP(ctx context.Context, iqn, initiator string) bool {
+// allow adds initiators to a target's access list, and prints the target.
+func (s *session) allow(ctx context.Context, iqn string, initiators []string, chap *chapFlags) error {
+	initiators, err := distinctHosts("initiator", initiators)
+	if err != nil {
+		return err
+	}
+	access, err := chap.read(ctx)
+	if err != nil {
+		return err
+	}
 	t, err := s.Admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: iqn})
-	return err == nil && slices.ContainsFunc(t.GetInitiators(), func(i *metav1.Initiator) bool {
-		return strings.EqualFold(i.GetName(), initiator) && i.GetChapUser() != ""
+	if err != nil {
+		return err
+	}
+	err = forEachHost(initiators, func(initiator string) error {
+		next, change, err := adminapi.Allow(ctx, s.Admin, t, access(initiator))
+		if err != nil {
+			return err
+		}
+		t = next
+		s.warnOfChange(initiator, change)
+		return nil
 	})
+	return s.printTarget(t, err)
 }
 
 // allowsHost reports whether a target's access list admits a host.
@@ -292,21 +295,40 @@ func allowsHost(t *metav1.Target, host string) bool {
 }
 
 func targetDeny() *cobra.Command {
-	q := &metav1.DenyInitiatorRequest{}
-	c := newCommand("deny IQN --initiator NAME", "Revoke an initiator's access to a target", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
-			q.Iqn = args[0]
-			hosts := s.loggedInHosts(ctx, q.GetIqn(), q.GetInitiator())
-			t, err := s.Admin.DenyInitiator(ctx, q)
-			if err == nil {
-				s.warnAffectedHosts("access revoked for hosts that are logged in", slices.DeleteFunc(hosts, func(h string) bool { return allowsHost(t, h) }))
-			}
-			return s.printTarget(t, err)
-		})
+	var initiators []string
+	c := newCommand("deny IQN --initiator NAME", "Revoke the access of initiators to a target", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error { return s.deny(ctx, args[0], initiators) })
 	c.Example = "  ashlar target deny iqn.2026-12.com.example:vm-1 --initiator iqn.1991-05.com.microsoft:host-1"
-	c.Flags().StringVar(&q.Initiator, "initiator", "", "iSCSI `NAME` of the initiator, or * for the wildcard entry")
+	c.Flags().StringArrayVar(&initiators, "initiator", nil, "iSCSI `NAME` of an initiator, or * for the wildcard entry; can be repeated")
 	requireFlag(c, "initiator")
 	return c
+}
+
+// deny removes initiators from a target's access list, and prints the target.
+func (s *session) deny(ctx context.Context, iqn string, initiators []string) error {
+	initiators, err := distinctHosts("initiator", initiators)
+	if err != nil {
+		return err
+	}
+	var t *metav1.Target
+	var loggedIn []string
+	err = forEachHost(initiators, func(initiator string) error {
+		hosts := s.loggedInHosts(ctx, iqn, initiator)
+		next, err := s.Admin.DenyInitiator(ctx, &metav1.DenyInitiatorRequest{Iqn: iqn, Initiator: initiator})
+		if err != nil {
+			return err
+		}
+		t = next
+		loggedIn = append(loggedIn, hosts...)
+		return nil
+	})
+	slices.Sort(loggedIn)
+	revoked := slices.DeleteFunc(slices.Compact(loggedIn), func(h string) bool { return allowsHost(t, h) })
+	s.warnAffectedHosts("access revoked for hosts that are logged in", revoked)
+	if err != nil {
+		s.warnPendingRevocation(t.GetPendingGateways(), t.GetPendingCopysets())
+	}
+	return s.printTarget(t, err)
 }
 
 // redirectText describes a redirect.

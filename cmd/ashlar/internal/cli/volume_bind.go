@@ -15,36 +15,32 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
+// bindFlags are the flags of "volume bind".
+type bindFlags struct {
+	hosts    []string
+	chap     chapFlags
+	shared   bool
+	commands string
+}
+
 func volumeBind() *cobra.Command {
-	i := &metav1.Initiator{}
-	var secretFile, commands string
-	var shared bool
+	o := &bindFlags{}
 	c := newCommand("bind NAME --to INITIATOR", "Give a host access to a volume and print the commands to connect", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
-			if (i.ChapUser == "") != (secretFile == "") {
-				return errors.New("CHAP requires both a user and a secret: specify --chap-user and --chap-secret-file")
-			}
-			system := adminapi.FindHostSystem(commands)
-			if commands != "" && system == nil {
-				return fmt.Errorf("--commands %q: choose linux, windows, esxi or qemu", commands)
-			}
-			var err error
-			if i.ChapSecret, err = readSecret(ctx, "--chap-secret-file", secretFile); err != nil {
-				return err
-			}
-			return s.bind(ctx, args[0], i, shared, system)
-		})
+		func(ctx context.Context, s *session, args []string) error { return s.bind(ctx, args[0], o) })
 	c.Long = c.Short + `.
 
 The command creates a target for the volume, maps the volume as LUN 0, and
 allows the initiator. It prints the commands that connect a Linux, Windows, ESXi
-or QEMU host, with advice on multipath (MPIO) if there are several portals.`
+or QEMU host, with advice on multipath (MPIO) if there are several portals.
+
+To see the commands again, repeat it. A host that is already bound keeps its
+CHAP credentials, unless you specify new ones or --no-chap. For several hosts,
+-o json prints an array.`
 	c.Example = "  ashlar volume bind vm-1 --to iqn.1991-05.com.microsoft:host-1"
-	c.Flags().StringVar(&i.Name, "to", "", "initiator `NAME` (IQN) of the host")
-	c.Flags().StringVar(&i.ChapUser, "chap-user", "", "CHAP `USER` name of the host")
-	c.Flags().StringVar(&secretFile, "chap-secret-file", "", "read the CHAP secret (12 to 16 bytes) from `FILE`, or - for stdin")
-	c.Flags().BoolVar(&shared, "shared", false, "allow several hosts; they must use a file system designed for shared disks")
-	c.Flags().StringVar(&commands, "commands", "", "print only the commands for this `SYSTEM`: linux, windows, esxi or qemu")
+	c.Flags().StringArrayVar(&o.hosts, "to", nil, "initiator `NAME` (IQN) of the host; can be repeated with --shared")
+	o.chap.register(c)
+	c.Flags().BoolVar(&o.shared, "shared", false, "allow several hosts; they must use a file system designed for shared disks")
+	c.Flags().StringVar(&o.commands, "commands", "", "print only the commands for this `SYSTEM`: linux, windows, esxi or qemu")
 	requireFlag(c, "to")
 	return c
 }
@@ -65,45 +61,97 @@ func (s *session) warnOtherTargets(v *metav1.Volume) {
 	}
 }
 
-// bind creates a binding and prints it. If system is not nil, it prints only the commands for that system.
-func (s *session) bind(ctx context.Context, volume string, i *metav1.Initiator, shared bool, system *adminapi.HostSystem) error {
+// bind binds a volume to hosts, and prints the bindings.
+func (s *session) bind(ctx context.Context, volume string, o *bindFlags) error {
+	hosts, err := distinctHosts("to", o.hosts)
+	if err != nil {
+		return err
+	}
+	if len(hosts) > 1 && !o.shared {
+		return errors.New("several hosts corrupt each other's data unless they use a cluster file system: if they do, add --shared")
+	}
+	system := adminapi.FindHostSystem(o.commands)
+	if o.commands != "" && system == nil {
+		return fmt.Errorf("--commands %q: choose linux, windows, esxi or qemu", o.commands)
+	}
+	access, err := o.chap.read(ctx)
+	if err != nil {
+		return err
+	}
 	v, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
 	if err != nil {
 		return err
 	}
-	b, err := adminapi.Bind(ctx, s.Admin, v, i, shared)
+	var bindings []*adminapi.Binding
+	err = forEachHost(hosts, func(host string) error {
+		q := access(host)
+		q.Alone = !o.shared
+		b, change, err := adminapi.Bind(ctx, s.Admin, v, q)
+		if err != nil {
+			return err
+		}
+		bindings = append(bindings, b)
+		s.warnOfChange(host, change)
+		return nil
+	})
 	if err != nil {
 		return err
 	}
-	if !shared {
+	if !o.shared {
 		s.warnOtherTargets(v)
 	}
-	s.warnPendingGateways(b.PendingGateways)
-	if system != nil && b.Remark() != "" {
-		s.Err.Note("%s", b.Remark())
+	return s.printBindings(bindings, system)
+}
+
+// printBindings prints the bindings of one volume. If system is not nil, it prints only the commands for that system.
+func (s *session) printBindings(bindings []*adminapi.Binding, system *adminapi.HostSystem) error {
+	last := bindings[len(bindings)-1]
+	s.warnPendingGateways(last.PendingGateways)
+	if system != nil {
+		s.noteOnCommands(bindings, system)
 	}
-	if system != nil && b.Advice(system) != "" {
-		s.Err.Note("%s", b.Advice(system))
+	var out any = bindings
+	if len(bindings) == 1 {
+		out = last
 	}
-	return s.Print(b, func(w io.Writer) {
-		lines := b.All()
-		if system != nil {
-			lines = b.Commands(system)
-		} else {
-			writeField(w, "Volume", b.Volume)
-			writeField(w, "Target", b.Target)
-			writeField(w, "LUN", b.LUN)
-			writeField(w, "Portals", format.List(b.Portals))
+	return s.Print(out, func(w io.Writer) {
+		if system == nil {
+			writeField(w, "Volume", last.Volume)
+			writeField(w, "Target", last.Target)
+			writeField(w, "LUN", last.LUN)
+			writeField(w, "Portals", format.List(last.Portals))
 		}
-		for _, l := range lines {
-			writeRow(w, l)
+		for _, b := range bindings {
+			lines := b.All()
+			if system != nil {
+				lines = b.Commands(system)
+			}
+			if len(bindings) > 1 {
+				lines = append([]string{"", "# On " + b.Initiator}, lines...)
+			}
+			for _, l := range lines {
+				writeRow(w, l)
+			}
 		}
 	})
 }
 
+// noteOnCommands writes each remark and advice on the commands for a system once.
+func (s *session) noteOnCommands(bindings []*adminapi.Binding, system *adminapi.HostSystem) {
+	written := map[string]bool{}
+	for _, b := range bindings {
+		for _, note := range []string{b.Remark(), b.Advice(system)} {
+			if note != "" && !written[note] {
+				written[note] = true
+				s.Err.Note("%s", note)
+			}
+		}
+	}
+}
+
 func volumeUnbind() *cobra.Command {
-	var from string
-	c := newCommand("unbind NAME", "Revoke the access of one host, or all hosts, to a bound volume", cobra.ExactArgs(1),
+	var from []string
+	c := newCommand("unbind NAME", "Revoke the access of some or all hosts to a bound volume", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error { return s.unbind(ctx, args[0], from) })
 	c.Long = c.Short + `.
 
@@ -112,34 +160,53 @@ not be reachable: unless the command warns of pending copysets, nothing that the
 host has sent or will send takes effect afterwards. "ashlar volume show" lists
 the hosts of a volume.`
 	c.Example = "  ashlar volume unbind vm-1\n  ashlar volume unbind vm-1 --from node-1"
-	c.Flags().StringVar(&from, "from", "", "`NAME` of the host or of its initiator (IQN) (default: all hosts)")
+	c.Flags().StringArrayVar(&from, "from", nil, "`NAME` of a host or of its initiator (IQN); can be repeated (default: all hosts)")
 	return c
 }
 
-// unboundOut is the result of unbinding one of several hosts, in JSON.
+// unboundOut is the result of unbinding some of the hosts, in JSON.
 type unboundOut struct {
-	Volume  string `json:"volume"`
-	Unbound string `json:"unbound"`
+	Volume string `json:"volume"`
+	// Unbound is the last host that was unbound. UnboundHosts has all of them, and is set only if there are several.
+	Unbound      string   `json:"unbound"`
+	UnboundHosts []string `json:"unbound_hosts,omitempty"`
 	// Initiators and Hosts are the initiator names and the host names of the bindings that remain.
 	Initiators []string `json:"initiators"`
 	Hosts      []string `json:"hosts"`
 }
 
-func (s *session) unbind(ctx context.Context, volume, from string) error {
+// unbind removes the bindings of the hosts in from, or of all hosts if there are none.
+func (s *session) unbind(ctx context.Context, volume string, from []string) error {
+	hosts, err := distinctHosts("from", from)
+	if err != nil {
+		return err
+	}
+	if len(hosts) == 0 {
+		hosts = []string{""}
+	}
 	v, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
 	if err != nil {
 		return err
 	}
-	r, err := adminapi.Unbind(ctx, s.Admin, v, from)
+	var r *metav1.UnbindVolumeReply
+	err = forEachHost(hosts, func(host string) error {
+		next, err := adminapi.Unbind(ctx, s.Admin, v, host)
+		if err == nil {
+			r = next
+		}
+		return err
+	})
+	s.warnPendingRevocation(r.GetPendingGateways(), r.GetPendingCopysets())
 	if err != nil {
 		return err
 	}
-	s.warnPendingGateways(r.GetPendingGateways())
-	s.warnPendingCopysets(r.GetPendingCopysets(), "writes that were in flight may still be applied there")
 	if len(r.GetLeft()) == 0 {
 		return s.printDeleted("binding of volume", volume)
 	}
-	out := unboundOut{Volume: volume, Unbound: from}
+	out := unboundOut{Volume: volume, Unbound: hosts[len(hosts)-1]}
+	if len(hosts) > 1 {
+		out.UnboundHosts = hosts
+	}
 	for _, b := range r.GetLeft() {
 		out.Initiators, out.Hosts = append(out.Initiators, b.GetInitiator()), append(out.Hosts, b.GetHost())
 	}

@@ -18,11 +18,11 @@ type binder struct {
 }
 
 func (binder) ShowVolume(context.Context, *metav1.ShowVolumeRequest) (*metav1.Volume, error) {
-	return &metav1.Volume{Name: "v", Bindings: []*metav1.Binding{{Host: "node-1", Initiator: "iqn.0"}, {Host: "node-2", Initiator: "iqn.1"}}}, nil
+	return &metav1.Volume{Name: "v", Bindings: []*metav1.Binding{{Host: "node-1", Initiator: "iqn.0"}, {Host: "node-2", Initiator: "iqn.1", Number: 2}}}, nil
 }
 
 func (binder) ShowTarget(context.Context, *metav1.ShowTargetRequest) (*metav1.Target, error) {
-	return &metav1.Target{Initiators: []*metav1.Initiator{{Name: "iqn.0"}, {Name: "iqn.1"}}}, nil
+	return &metav1.Target{Initiators: []*metav1.Initiator{{Name: "iqn.0"}, {Name: "iqn.1", ChapUser: "anna", MutualUser: "m"}}}, nil
 }
 
 func (binder) ListGateways(context.Context, *metav1.ListGatewaysRequest) (*metav1.ListGatewaysReply, error) {
@@ -31,6 +31,8 @@ func (binder) ListGateways(context.Context, *metav1.ListGatewaysRequest) (*metav
 
 func (binder) BindVolume(_ context.Context, q *metav1.BindVolumeRequest) (*metav1.BindVolumeReply, error) {
 	switch {
+	case q.GetInitiator() == "iqn.1" && q.GetCredentials() == nil:
+		return &metav1.BindVolumeReply{Credentials: &metav1.BindingCredentials{ChapUser: "anna", MutualUser: "m"}}, nil
 	case q.GetHost() != q.GetInitiator() || q.GetCredentials() == nil || q.GetNote() != "":
 		return nil, status.Error(codes.Internal, "the request would raise the feature level")
 	case !q.GetShared():

@@ -24,9 +24,18 @@ func bindPage(ctx context.Context, v *visit) (data, error) {
 	return data{"Volume": m, "Systems": adminapi.HostSystems, "System": v.system()}, err
 }
 
-// initiator returns the access list entry in a form. People paste the whole line of /etc/iscsi/initiatorname.iscsi.
-func (v *visit) initiator() *metav1.Initiator {
-	return &metav1.Initiator{Name: strings.TrimPrefix(v.Field("host"), "InitiatorName="), ChapUser: v.Field("chap-user"), ChapSecret: v.r.PostForm.Get("chap-secret")}
+// requestedAccess returns the request in a form. People paste the whole line of /etc/iscsi/initiatorname.iscsi.
+func (v *visit) requestedAccess() (adminapi.Access, error) {
+	i := &metav1.Initiator{
+		Name:     strings.TrimPrefix(v.Field("host"), "InitiatorName="),
+		ChapUser: v.Field("chap-user"), ChapSecret: v.r.PostForm.Get("chap-secret"),
+		MutualUser: v.Field("mutual-user"), MutualSecret: v.r.PostForm.Get("mutual-secret"),
+	}
+	q := adminapi.Access{Initiator: i, NoCHAP: v.Field("no-chap") != ""}
+	if q.NoCHAP && i.GetChapUser()+i.GetChapSecret()+i.GetMutualUser()+i.GetMutualSecret() != "" {
+		return q, errors.New("either enter credentials or choose “Remove CHAP”, not both")
+	}
+	return q, nil
 }
 
 func alreadyMapped(mapping string) error {
@@ -39,15 +48,23 @@ func bind(ctx context.Context, v *visit) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	i, shared, own := v.initiator(), v.Field("shared") != "", adminapi.BindingTarget(m)+"/0"
-	if at := slices.IndexFunc(m.GetMappedTo(), func(lun string) bool { return lun != own }); at >= 0 && !shared {
+	q, err := v.requestedAccess()
+	if err != nil {
+		return "", err
+	}
+	q.Alone = v.Field("shared") == ""
+	own := adminapi.BindingTarget(m) + "/0"
+	if at := slices.IndexFunc(m.GetMappedTo(), func(lun string) bool { return lun != own }); at >= 0 && q.Alone {
 		return "", alreadyMapped(m.GetMappedTo()[at])
 	}
-	_, err = adminapi.Bind(ctx, v.admin, m, i, shared)
+	_, change, err := adminapi.Bind(ctx, v.admin, m, q)
 	if taken, ok := errors.AsType[*adminapi.AlreadyBoundError](err); ok {
 		return "", fmt.Errorf("the volume is already bound to %s. Unbind that host first, or choose “Share the volume” if it has a cluster file system", taken.Host)
 	}
-	return address("/connect", "name", m.GetName(), "host", i.GetName(), "system", v.system().Key), err
+	if change.Warning != "" {
+		return "", errors.New(change.Warning)
+	}
+	return address("/connect", "name", m.GetName(), "host", q.Initiator.GetName(), "system", v.system().Key), err
 }
 
 // connectPage shows the commands that connect a host, and waits for its login. The commands are built from the

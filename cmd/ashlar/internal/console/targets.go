@@ -85,21 +85,20 @@ func unmap(ctx context.Context, v *visit) (string, error) {
 	return targetChanged(t, "unmapped"), err
 }
 
-// allowHost adds or replaces an entry of the access list. It does not let empty fields turn CHAP off.
+// allowHost adds or updates an entry of the access list.
 func allowHost(ctx context.Context, v *visit) (string, error) {
 	t, err := v.target(ctx)
 	if err != nil {
 		return "", err
 	}
-	i := v.initiator()
-	i.MutualUser, i.MutualSecret = v.Field("mutual-user"), v.r.PostForm.Get("mutual-secret")
-	for _, old := range t.GetInitiators() {
-		weaker := old.GetChapUser() != "" && i.GetChapUser() == "" || old.GetMutualUser() != "" && i.GetMutualUser() == ""
-		if weaker && strings.EqualFold(old.GetName(), i.GetName()) {
-			return "", errors.New("this host is already allowed, with CHAP: enter all of its credentials to replace them, or deny it first")
-		}
+	q, err := v.requestedAccess()
+	if err != nil {
+		return "", err
 	}
-	t, err = v.admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: t.GetIqn(), Initiator: i})
+	t, change, err := adminapi.Allow(ctx, v.admin, t, q)
+	if change.Warning != "" {
+		return "", errors.New(change.Warning)
+	}
 	return targetChanged(t, "allowed"), err
 }
 
