@@ -83,7 +83,7 @@ func TestStandbyPostgreSQL(t *testing.T) {
 
 	second.backUp()
 	rebuilt := bucket.newSite(t)
-	rebuilt.run("standby create --volumes %s --wait", drillVolumes)
+	rebuilt.run("standby create --volumes %s --cluster %s --wait", drillVolumes, second.clusterID())
 	rebuilt.promote("--wait")
 	rebuilt.export("")
 	if found, _ := rebuilt.postgres(image, "recover", &committed); found != continued {

@@ -135,6 +135,16 @@ func (s *drillSite) promote(flags string) string {
 	return promoted.Backup
 }
 
+// clusterID returns the id of the site's cluster, which must have made a backup.
+func (s *drillSite) clusterID() string {
+	s.t.Helper()
+	var own []struct {
+		ClusterID string `json:"cluster_id"`
+	}
+	must(s.t, json.Unmarshal([]byte(s.run("backup list -o json")), &own))
+	return own[0].ClusterID
+}
+
 // destroy kills all processes of the site, and deletes its data.
 func (s *drillSite) destroy() {
 	must(s.t, s.cl.KillAll())

@@ -43,6 +43,7 @@ var table = []rule{
 		from: "internal/bucket", inside: none, ban: []string{"github.com/aws/aws-sdk-go-v2/config"},
 		why: "a bucket uses only the settings and credentials that it is given",
 	},
+	{from: "internal/backuporder", inside: none, only: "std", ban: noIO, why: "an order of ids and times"},
 	{from: "internal/labels", inside: none, only: "std", ban: noIO, why: "a label is a string"},
 	{
 		from: "internal/host/...", inside: []string{"internal/host/...", "cmd/ashlar/initiator/wire"},
@@ -172,8 +173,11 @@ var table = []rule{
 	},
 	{
 		from: "metaserver/...", except: []string{"metaserver/internal/etcdtest"}, // for tests
-		inside: []string{"metaserver/...", "storage/...", "api/...", "configs", "internal/atomicfile", "internal/blockdev", "internal/bucket", "internal/etcdwire", "internal/labels", "internal/lastpath", "internal/volumeio/..."},
-		why:    "daemons meet through api/",
+		inside: []string{
+			"metaserver/...", "storage/...", "api/...", "configs", "internal/atomicfile", "internal/backuporder", "internal/blockdev", "internal/bucket",
+			"internal/etcdwire", "internal/labels", "internal/lastpath", "internal/volumeio/...",
+		},
+		why: "daemons meet through api/",
 	},
 
 	{from: "api/...", inside: []string{"api/..."}, why: "api holds generated code and nothing else"},

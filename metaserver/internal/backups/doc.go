@@ -5,6 +5,7 @@
 //	create.go, job_backup.go   start a backup, and follow its job
 //	base.go                    choose the parent and the base, and protect snapshots
 //	scan.go, select.go         reconcile the list, and find backups
+//	order.go, history.go       decide which backup is the latest
 //	verify.go, prune.go        check and delete backups
 //	schedule.go, retention.go  back up scheduled snapshots, and delete old backups
 //	status.go, health.go       report on volumes and repositories
@@ -39,4 +40,5 @@
 //     of a volume, or its newest undamaged one.
 //  10. A prune is told which backups are finished. One whose manifest vanishes stays among them, as incomplete, until it is
 //     deleted or its manifest returns.
+//  11. Ids and times of different clusters are never compared. A volume that several have backed up has no latest backup.
 package backups

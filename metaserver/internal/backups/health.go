@@ -252,7 +252,7 @@ func (o *observation) standbyProblems(h *Health, standbys []*metav1.Standby) {
 		}
 		name := strings.Join(s.GetVolumes(), ",")
 		p := Problem{Repository: s.GetRepository(), Volumes: s.GetVolumes(), Backups: []string{s.GetNewest()}, Cause: s.GetError(), LastUnixMs: s.GetAppliedUnixMs()}
-		behind := o.held("behind "+name+" "+s.GetApplied(), s.GetApplied() != "" && s.GetNewest() > s.GetApplied(), behindAfter)
+		behind := o.held("behind "+name+" "+s.GetApplied(), s.GetApplied() != "" && s.GetNewest() != "" && s.GetNewest() != s.GetApplied(), behindAfter)
 		switch {
 		case o.held("standby failing "+name, s.GetError() != "", alarmAfter):
 			h.StandbyFailing = append(h.StandbyFailing, p)

@@ -5,48 +5,26 @@ import (
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
+	"github.com/ashlar-storage/ashlar/internal/backuporder"
 )
 
-// OfEarlierSnapshot reports whether a backup was made by hand of a snapshot that already existed. A backup with a lower
-// id may then have newer data.
+// OfEarlierSnapshot is as in backuporder.Age.
 func OfEarlierSnapshot(b *metav1.VolumeBackup) bool {
-	return ageOf(b).ofEarlierSnapshot()
+	return ageOf(b).OfEarlierSnapshot()
 }
 
-// age has what decides which of two backups has the newer data.
-type age struct {
-	id          string
-	scheduled   bool
-	takenUnixMs int64
+func ageOf(b *metav1.VolumeBackup) backuporder.Age {
+	return backuporder.Age{ID: b.GetRef().GetId(), Scheduled: b.GetScheduled(), TakenUnixMs: b.GetTakenUnixMs()}
 }
 
-func ageOf(b *metav1.VolumeBackup) age {
-	return age{b.GetRef().GetId(), b.GetScheduled(), b.GetTakenUnixMs()}
-}
-
-func (a age) ofEarlierSnapshot() bool {
-	started, ok := jobs.ParseBackupID(a.id)
-	return ok && !a.scheduled && started.UnixMilli() > a.takenUnixMs
-}
-
-// newestData returns the backup with the newest data, or the zero T. The backups are sorted by id. Times are compared only
-// back to the last backup that is not of an earlier snapshot, because ids keep their order when the clock goes back.
-func newestData[T any](sorted []T, of func(T) age) (best T) {
-	for i, b := range slices.Backward(sorted) {
-		if i == len(sorted)-1 || of(b).takenUnixMs > of(best).takenUnixMs {
-			best = b
-		}
-		if !of(b).ofEarlierSnapshot() {
-			break
-		}
-	}
-	return best
+// age returns the age of a backup, which is that of each member.
+func (r *backup) age() backuporder.Age {
+	return backuporder.Age{ID: r.ID, Scheduled: r.Scheduled, TakenUnixMs: r.Members[0].TakenUnixMs}
 }
 
 // latest returns the listed backup with the newest data of a family, or nil.
 func (l *list) latest(family string) *backup {
-	return newestData(l.chains[family], func(r *backup) age { return age{r.ID, r.Scheduled, r.member(family).TakenUnixMs} })
+	return backuporder.Latest(l.chains[family], (*backup).age)
 }
 
 // latestOf returns the listed backup with the newest data of a selected volume, or nil.
@@ -58,10 +36,10 @@ func (l *list) latestOf(f volumeFilter) *backup {
 		}
 	}
 	slices.SortFunc(all, func(a, b *backup) int { return cmp.Compare(a.ID, b.ID) })
-	return newestData(all, func(r *backup) age { return age{r.ID, r.Scheduled, r.Members[0].TakenUnixMs} })
+	return backuporder.Latest(all, (*backup).age)
 }
 
-// latestGroup returns the group with the newest data. There is at least one.
+// latestGroup returns the group with the newest data. There is at least one, and all are of one cluster.
 func latestGroup(groups [][]*metav1.VolumeBackup) []*metav1.VolumeBackup {
 	byID := func(a, b []*metav1.VolumeBackup) int {
 		return cmp.Compare(a[0].GetRef().GetId(), b[0].GetRef().GetId())
@@ -72,7 +50,7 @@ func latestGroup(groups [][]*metav1.VolumeBackup) []*metav1.VolumeBackup {
 	}
 	var best [][]*metav1.VolumeBackup
 	for _, sorted := range repositories {
-		best = append(best, newestData(sorted, func(g []*metav1.VolumeBackup) age { return ageOf(g[0]) }))
+		best = append(best, backuporder.Latest(sorted, func(g []*metav1.VolumeBackup) backuporder.Age { return ageOf(g[0]) }))
 	}
 	return slices.MaxFunc(best, func(a, b []*metav1.VolumeBackup) int {
 		return cmp.Or(cmp.Compare(a[0].GetTakenUnixMs(), b[0].GetTakenUnixMs()), byID(a, b))
@@ -83,9 +61,9 @@ func latestGroup(groups [][]*metav1.VolumeBackup) []*metav1.VolumeBackup {
 // an earlier snapshot, it is when it would have finished if it had started with the snapshot.
 func (r *backup) freshUnixMs(family string) int64 {
 	m := r.member(family)
-	if !(age{r.ID, r.Scheduled, m.TakenUnixMs}).ofEarlierSnapshot() {
+	if !r.age().OfEarlierSnapshot() {
 		return m.FinishedUnixMs
 	}
-	started, _ := jobs.ParseBackupID(r.ID)
+	started, _, _ := backuporder.ParseID(r.ID)
 	return m.TakenUnixMs + max(m.FinishedUnixMs-started.UnixMilli(), 0)
 }

@@ -84,8 +84,9 @@ func (b *Backups) repositories(name string) ([]*jobs.Repository, error) {
 	return []*jobs.Repository{r}, err
 }
 
-// Resolve returns the selected volumes of one complete group, in its order. A backup of this cluster takes precedence.
-// The repositories are read only if there is none. If ctx is done first, a retry continues the search.
+// Resolve returns the selected volumes of one complete group, in its order. A volume that this cluster has backed up
+// takes precedence over other clusters' volumes with its name. The latest backup of a volume is refused if several selected
+// clusters have backups of it. If ctx is done first, a retry continues the search.
 func (b *Backups) Resolve(ctx context.Context, sel *metav1.BackupSelector) ([]*metav1.VolumeBackup, error) {
 	switch {
 	case sel.GetId() == "":
@@ -115,7 +116,7 @@ func (b *Backups) Resolve(ctx context.Context, sel *metav1.BackupSelector) ([]*m
 	case err != nil:
 		return nil, err
 	case len(found) > 0:
-		return choose(found, f)
+		return b.choose(ctx, repositories, sel, preferCurrent(found, f))
 	case unread != nil:
 		return nil, unread
 	case sel.GetId() == latest:
@@ -190,21 +191,30 @@ func (b *Backups) foreignCandidates(ctx context.Context, repositories []*jobs.Re
 	return found, err
 }
 
-// choose returns the candidate with the newest data, preferring the volume that has the name now to earlier ones with that name.
-func choose(found [][]*metav1.VolumeBackup, f volumeFilter) ([]*metav1.VolumeBackup, error) {
+// preferCurrent returns the candidates of the volume that has the name now, or all if there are none.
+func preferCurrent(found [][]*metav1.VolumeBackup, f volumeFilter) [][]*metav1.VolumeBackup {
 	other := func(g []*metav1.VolumeBackup) bool { return g[0].GetRef().GetFamily() != f.family }
 	if current := slices.DeleteFunc(slices.Clone(found), other); len(current) > 0 {
-		found = current
+		return current
+	}
+	return found
+}
+
+// choose returns the candidate with the newest data, or an error if the selector is ambiguous.
+func (b *Backups) choose(ctx context.Context, repositories []*jobs.Repository, sel *metav1.BackupSelector, found [][]*metav1.VolumeBackup) ([]*metav1.VolumeBackup, error) {
+	if err := CheckOneCluster(slices.Concat(found...), found[0][0].GetVolume(), b.cluster); err != nil {
+		return nil, err
 	}
 	best := latestGroup(found)
 	for _, g := range found {
-		switch a, b := best[0], g[0]; {
-		case a.GetRef().GetCluster() != b.GetRef().GetCluster():
-			return nil, apierr.New(apierr.Precondition, "clusters %s and %s both have such a backup: choose one with --cluster (see ashlar backup list --scan)",
-				a.GetRef().GetCluster(), b.GetRef().GetCluster())
-		case a.GetRef().GetId() == b.GetRef().GetId() && a.GetRepository() != b.GetRepository():
+		if id := g[0].GetRef().GetId(); id == best[0].GetRef().GetId() && g[0].GetRepository() != best[0].GetRepository() {
 			return nil, apierr.New(apierr.Precondition, "repositories %q and %q both have backup %s: choose one with --repository",
-				a.GetRepository(), b.GetRepository(), a.GetRef().GetId())
+				best[0].GetRepository(), g[0].GetRepository(), id)
+		}
+	}
+	if sel.GetId() == latest {
+		if err := b.checkOneHistory(ctx, repositories, sel, best[0]); err != nil {
+			return nil, err
 		}
 	}
 	return best, nil

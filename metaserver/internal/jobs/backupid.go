@@ -2,49 +2,24 @@ package jobs
 
 import (
 	"context"
-	"fmt"
 	"math/rand/v2"
-	"strconv"
-	"strings"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/backuporder"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
-// A backup id is the time in UTC and six hexadecimal digits, such as 20261227-103000-4f2a9c. The digits are random, so
-// that clusters, and the two histories of restored metadata, rarely choose the same id.
-const (
-	idTime     = "20060102-150405"
-	idSuffixes = 1 << 24
-)
-
-// ParseBackupID returns the time in a backup id, and whether the id is well formed.
-func ParseBackupID(id string) (time.Time, bool) {
-	t, _, ok := splitID(id)
-	return t, ok
-}
-
-func splitID(id string) (t time.Time, suffix uint64, ok bool) {
-	i := strings.LastIndexByte(id, '-')
-	t, timeErr := time.Parse(idTime, id[:max(i, 0)])
-	suffix, suffixErr := strconv.ParseUint(id[i+1:], 16, 24)
-	return t, suffix, timeErr == nil && suffixErr == nil && id == formatID(t, suffix)
-}
-
-func formatID(t time.Time, suffix uint64) string {
-	return fmt.Sprintf("%s-%06x", t.UTC().Format(idTime), suffix)
-}
-
-// idAfter returns an id that sorts after last. It has the current time, unless the clock is behind last.
+// idAfter returns an id that sorts after last. It has the current time, unless the clock is behind last. Its digits are
+// random, so that clusters, and the two histories of restored metadata, rarely choose the same id.
 func idAfter(last string, now time.Time) string {
-	t, suffix, ok := splitID(last)
+	t, suffix, ok := backuporder.ParseID(last)
 	if !ok || now.Truncate(time.Second).After(t) {
-		return formatID(now, rand.Uint64N(idSuffixes*3/4))
+		return backuporder.FormatID(now, rand.Uint64N(backuporder.IDSuffixes*3/4))
 	}
-	if suffix += 1 + rand.Uint64N(1<<12); suffix >= idSuffixes {
-		t, suffix = t.Add(time.Second), suffix-idSuffixes
+	if suffix += 1 + rand.Uint64N(1<<12); suffix >= backuporder.IDSuffixes {
+		t, suffix = t.Add(time.Second), suffix-backuporder.IDSuffixes
 	}
-	return formatID(t, suffix)
+	return backuporder.FormatID(t, suffix)
 }
 
 // NewBackupID returns an id that sorts after all earlier ones. It shares its change with Start.
@@ -71,7 +46,7 @@ func (e *Engine) LastBackupID(ctx context.Context) (id string, err error) {
 func (e *Engine) ObserveBackupID(id string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if _, ok := ParseBackupID(id); ok {
+	if _, _, ok := backuporder.ParseID(id); ok {
 		e.mu.observedID = max(e.mu.observedID, id)
 	}
 }

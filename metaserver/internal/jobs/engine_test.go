@@ -11,6 +11,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/backuporder"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
@@ -350,7 +351,7 @@ func TestBackupIDsIncrease(t *testing.T) {
 		w.update(func(x *metastore.Tx) error {
 			for range 5000 { // enough to exhaust the suffixes of a second
 				id := w.e.NewBackupID(x)
-				if _, ok := ParseBackupID(id); !ok || id <= last {
+				if _, _, ok := backuporder.ParseID(id); !ok || id <= last {
 					t.Fatalf("%s follows %s", id, last)
 				}
 				last = id

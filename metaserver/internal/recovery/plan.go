@@ -198,8 +198,8 @@ func (p *plan) planRestore(v *volumePlan, b *metav1.VolumeBackup) {
 	if pool != b.GetPool() && p.q.GetPool() == "" {
 		p.note("There is no pool %s here, so its volumes go to pool %s.", b.GetPool(), pool)
 	}
-	if other := p.src.elsewhere[b.GetRef().GetFamily()]; other.GetTakenUnixMs() > b.GetTakenUnixMs() {
-		p.note("Cluster %s has newer backups of some of these volumes. To recover that cluster instead, add --cluster %[1]s.", other.GetRef().GetCluster())
+	for _, other := range p.src.elsewhere[b.GetRef().GetFamily()] {
+		p.note("Cluster %s also has backups of some of these volumes, which may have other writes: see ashlar backup list --scan.", other.GetRef().GetCluster())
 	}
 	for _, member := range b.GetGroup() {
 		if other := p.src.latest[member.GetFamily()]; other != nil && other.GetRef().GetId() != id {

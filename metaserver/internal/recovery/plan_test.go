@@ -217,9 +217,9 @@ func TestOriginIsTheLatestBackup(t *testing.T) {
 	}
 	f.describe("old", d)
 	q := &metav1.RecoverClusterRequest{Cluster: "OL"}
-	f.expect(q, "volume back create 002", "volume promoted create 002", "Cluster other has newer backups")
-	f.backUp("old", 4, "back", "promoted")
-	f.expect(q, "volume back create 004", "volume promoted create 004")
+	f.expect(q, "volume back create 002", "volume promoted create 002", "Cluster other also has backups")
+	f.backUp("old", 4, "back", "promoted") // a later time does not mean that it has the writes of the other cluster
+	f.expect(q, "volume back create 004", "volume promoted create 004", "Cluster other also has backups")
 }
 
 func TestChoiceOfTheCluster(t *testing.T) {
@@ -236,7 +236,7 @@ func TestChoiceOfTheCluster(t *testing.T) {
 	f.backUp("old", 1, "a")
 	f.expect(nil, "volume a create 001", "The repository has no readable description")
 	f.describe("future", description{Format: descriptionFormat + 1})
-	refused("", "--cluster ID: future (with an unreadable description); old")
+	refused("", "--cluster ID:\n  future: with an unreadable description\n  old: ")
 	refused("f", "install the release that wrote it")
 	refused("new", "no other cluster")
 }

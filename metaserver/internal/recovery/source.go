@@ -19,9 +19,10 @@ type source struct {
 	cluster string
 	// description is empty if the repository has none.
 	description
-	// latest has the backup to restore for each family, and elsewhere the newest one that any other cluster wrote.
-	latest, elsewhere map[string]*metav1.VolumeBackup
-	warnings          []string
+	// latest has the backup to restore for each family, and elsewhere the last one of each other cluster.
+	latest    map[string]*metav1.VolumeBackup
+	elsewhere map[string][]*metav1.VolumeBackup
+	warnings  []string
 }
 
 // reader reads one repository.
@@ -56,11 +57,10 @@ func (r *reader) read(ctx context.Context, prefix string) (*source, error) {
 	}
 	found := manifests{}
 	for _, b := range newest {
-		switch ref := b.GetRef(); {
-		case ref.GetCluster() == s.cluster:
+		if ref := b.GetRef(); ref.GetCluster() == s.cluster {
 			found[ref.GetFamily()] = &listing{limit: 1, backups: []*metav1.VolumeBackup{b}}
-		case ref.GetCluster() != r.own && b.GetTakenUnixMs() > s.elsewhere[ref.GetFamily()].GetTakenUnixMs():
-			s.elsewhere[ref.GetFamily()] = b
+		} else {
+			s.elsewhere[ref.GetFamily()] = append(s.elsewhere[ref.GetFamily()], b)
 		}
 	}
 	if s.latest, err = r.latest(ctx, s.cluster, found); err != nil {
@@ -75,8 +75,10 @@ func (r *reader) read(ctx context.Context, prefix string) (*source, error) {
 // choose selects the lost cluster. It ignores clusters that have stored nothing but an empty description.
 func (r *reader) choose(prefix string, documents []*metav1.Document, newest []*metav1.VolumeBackup) (*source, error) {
 	all, described, unreadable := map[string]string{}, map[string]*description{}, map[string]error{}
-	for _, b := range newest {
-		all[b.GetRef().GetCluster()] = "with backups of " + b.GetVolume()
+	last := map[string]string{}
+	for _, b := range newest { // sorted by id
+		all[b.GetRef().GetCluster()] = "without a description"
+		last[b.GetRef().GetCluster()] = "; " + backups.HistoryOf(b).String()
 	}
 	for _, doc := range documents {
 		id := doc.GetCluster()
@@ -91,7 +93,8 @@ func (r *reader) choose(prefix string, documents []*metav1.Document, newest []*m
 	delete(all, r.own)
 	var list, matches []string
 	for _, id := range slices.Sorted(maps.Keys(all)) {
-		if list = append(list, id+" ("+all[id]+")"); strings.HasPrefix(id, prefix) {
+		list = append(list, "\n  "+id+": "+all[id]+last[id])
+		if strings.HasPrefix(id, prefix) {
 			matches = append(matches, id)
 		}
 	}
@@ -99,13 +102,13 @@ func (r *reader) choose(prefix string, documents []*metav1.Document, newest []*m
 	case len(all) == 0:
 		return nil, apierr.New(apierr.NotFound, "the repository has no backups of another cluster: to restore a volume of this one, run ashlar backup restore")
 	case len(matches) == 0:
-		return nil, apierr.New(apierr.NotFound, "the repository has no other cluster %.40q: it has %s", prefix, strings.Join(list, "; "))
+		return nil, apierr.New(apierr.NotFound, "the repository has no other cluster %.40q: it has%s", prefix, strings.Join(list, ""))
 	case len(matches) > 1:
-		return nil, apierr.New(apierr.Invalid, "the repository has several clusters: select one with --cluster ID: %s", strings.Join(list, "; "))
+		return nil, apierr.New(apierr.Invalid, "the repository has several clusters: select one with --cluster ID:%s", strings.Join(list, ""))
 	case unreadable[matches[0]] != nil:
 		return nil, apierr.New(apierr.Precondition, "cannot read the description of cluster %s: %v", matches[0], unreadable[matches[0]])
 	}
-	s := &source{cluster: matches[0], elsewhere: map[string]*metav1.VolumeBackup{}}
+	s := &source{cluster: matches[0], elsewhere: map[string][]*metav1.VolumeBackup{}}
 	if d := described[s.cluster]; d != nil {
 		s.description = *d
 	}

@@ -76,7 +76,7 @@ func (m *Manager) planJoining(s *standby, group []*metav1.VolumeBackup) ([]*cata
 		volumes, err = m.volumes.Plan(specs)
 	}
 	if err != nil {
-		return nil, apierr.New(apierr.Precondition, "the backups have a volume that this standby lacks: %v. To include it, run %s", err, createCommand(s.Repository, all))
+		return nil, apierr.New(apierr.Precondition, "the backups have a volume that this standby lacks: %v. To include it, run %s", err, createCommand(s.source, all))
 	}
 	return volumes, nil
 }

@@ -52,3 +52,24 @@ func TestPromotionWithAbortedRollback(t *testing.T) {
 		b.promoted(id, want, "db", "log")
 	})
 }
+
+// A drill has continued from a backup of the original, and has the newest backup.
+func TestNewStandbyDoesNotChooseBetweenClusters(t *testing.T) {
+	t.Parallel()
+	a, drill := following(t)
+	id, want := drill.standby("db").GetApplied(), a.images("db", "log")
+	drill.promoted(id, want, "db", "log")
+	drill.write("db", content{0: "test data"})
+	b := newSite(t, a.bucket, "c")
+	drill.backup("db") // only the original has backups of both volumes
+	b.refused(b.create(CreateRequest{Volumes: []string{"db", "log"}}), "continued from backup "+id+" of cluster "+a.id)
+	tested, _ := drill.backup("db", "log")
+	b.refused(b.create(CreateRequest{}), "--cluster")
+	b.refused(b.create(CreateRequest{Volumes: []string{"db", "log"}}), "--cluster")
+
+	b.must(b.create(CreateRequest{Cluster: drill.id}))
+	b.applied("db", tested)
+	b.must(b.create(CreateRequest{Cluster: a.id}))
+	b.applied("db", id)
+	b.promoted(id, want, "db", "log")
+}

@@ -11,6 +11,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
@@ -211,12 +212,12 @@ func (m *Manager) choose(ctx context.Context, repository string, q *CreateReques
 // all clusters.
 func selectHeads(all []*metav1.VolumeBackup, own, repository string, q *CreateRequest) ([]*metav1.VolumeBackup, error) {
 	clusters := map[string]map[string]*metav1.VolumeBackup{}
+	others := slices.DeleteFunc(slices.Clone(all), func(b *metav1.VolumeBackup) bool {
+		return b.GetRef().GetCluster() == own || !strings.HasPrefix(b.GetRef().GetCluster(), q.Cluster)
+	})
 	var known []string
-	for _, b := range all {
+	for _, b := range others {
 		id, name := b.GetRef().GetCluster(), b.GetVolume()
-		if id == own || !strings.HasPrefix(id, q.Cluster) {
-			continue
-		}
 		if known = append(known, name); len(q.Volumes) > 0 && !slices.Contains(q.Volumes, name) {
 			continue
 		}
@@ -229,7 +230,6 @@ func selectHeads(all []*metav1.VolumeBackup, own, repository string, q *CreateRe
 	}
 	maps.DeleteFunc(clusters, func(_ string, heads map[string]*metav1.VolumeBackup) bool { return len(heads) < len(q.Volumes) })
 	ids := slices.Sorted(maps.Keys(clusters))
-	live := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return superseded(clusters[id], all, own) })
 	switch {
 	case len(known) == 0 && q.Cluster != "":
 		return nil, apierr.New(apierr.NotFound, "repository %q has no backups by another cluster with the id %s: see ashlar backup list --scan", repository, q.Cluster)
@@ -238,26 +238,24 @@ func selectHeads(all []*metav1.VolumeBackup, own, repository string, q *CreateRe
 	case len(ids) == 0:
 		return nil, apierr.New(apierr.NotFound, "no other cluster has backups of %s in repository %q. It has backups of: %s",
 			strings.Join(q.Volumes, ","), repository, listed(known, ", "))
-	case len(live) == 1:
-		ids = live
-	case len(ids) > 1:
-		return nil, apierr.New(apierr.Precondition, "several clusters have backups in repository %q: choose one with --cluster %s (see ashlar backup list --scan)",
-			repository, listed(ids, " or "))
+	}
+	if err := checkOneSource(clusters, others, q); err != nil {
+		return nil, err
 	}
 	return slices.SortedFunc(maps.Values(clusters[ids[0]]), func(a, b *metav1.VolumeBackup) int { return strings.Compare(a.GetVolume(), b.GetVolume()) }), nil
 }
 
-// superseded reports whether a third cluster has restored or promoted one of a cluster's volumes, and has a newer backup of it.
-func superseded(heads map[string]*metav1.VolumeBackup, all []*metav1.VolumeBackup, own string) bool {
-	for _, h := range heads {
-		for _, b := range all {
-			same := b.GetRef().GetFamily() == h.GetRef().GetFamily() && b.GetRef().GetCluster() != own
-			if same && b.GetOrigin() != nil && b.GetTakenUnixMs() > h.GetTakenUnixMs() {
-				return true
-			}
+// checkOneSource returns an error unless a single cluster has the requested volumes, and no other one has backups of any of
+// them, under any name. candidates has the heads of the clusters with all requested names, and others those of all clusters.
+func checkOneSource(candidates map[string]map[string]*metav1.VolumeBackup, others []*metav1.VolumeBackup, q *CreateRequest) error {
+	families := map[string]bool{}
+	for _, heads := range candidates {
+		for _, h := range heads {
+			families[h.GetRef().GetFamily()] = true
 		}
 	}
-	return false
+	same := slices.DeleteFunc(slices.Clone(others), func(b *metav1.VolumeBackup) bool { return !families[b.GetRef().GetFamily()] })
+	return backups.CheckOneCluster(same, cmp.Or(strings.Join(q.Volumes, ","), "volumes"), "")
 }
 
 // listed joins the first few of some items, sorted and without duplicates.

@@ -81,10 +81,10 @@ func conflict(repository string, diverged []*catalog.VolumeRecord, chosen []*met
 	}
 	ref := chosen[0].GetRef()
 	return apierr.New(apierr.Precondition, "this cluster may have writes to %s that backup %s of cluster %s lacks. Nothing was changed. Choose one side:\n"+
-		"  To continue with the other cluster's data, and keep the local data in a snapshot:\n    %s --cluster %[3]s --replace-local\n"+
+		"  To continue with the other cluster's data, and keep the local data in a snapshot:\n    %s --replace-local\n"+
 		"  To continue with the local data, leave the volumes as they are. This restores the other cluster's data beside them:\n"+
 		"    ashlar backup restore %[2]s --repository %[5]s --suffix -other",
-		nameList(diverged), ref.GetId(), ref.GetCluster(), createCommand(repository, names), repository)
+		nameList(diverged), ref.GetId(), ref.GetCluster(), createCommand(source{repository, ref.GetCluster()}, names), repository)
 }
 
 // localMember returns the member for an ordinary volume that is to follow the cluster of b. Its Base is the newest snapshot

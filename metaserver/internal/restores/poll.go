@@ -286,7 +286,7 @@ func (m *Manager) stalled(s *standby, heads []*metav1.VolumeBackup) error {
 		for _, other := range s.Members {
 			if !includes(h, other.Family) && h.GetScheduled() && h.GetRef().GetId() > b.Applied.Backup.ID {
 				return apierr.New(apierr.Precondition, "the schedule of volume %q no longer includes volume %q. To follow its new group, run %s",
-					h.GetVolume(), other.Name, createCommand(s.Repository, groupNames(h)))
+					h.GetVolume(), other.Name, createCommand(s.source, groupNames(h)))
 			}
 		}
 	}
@@ -325,6 +325,8 @@ func groupNames(b *metav1.VolumeBackup) (names []string) {
 	return names
 }
 
-func createCommand(repository string, volumes []string) string {
-	return "ashlar standby create --repository " + repository + " --volumes " + strings.Join(slices.Sorted(slices.Values(volumes)), ",")
+// createCommand names the cluster, because others may have backups of the volumes by the time it is run.
+func createCommand(from source, volumes []string) string {
+	return fmt.Sprintf("ashlar standby create --repository %s --volumes %s --cluster %s",
+		from.Repository, strings.Join(slices.Sorted(slices.Values(volumes)), ","), from.Cluster)
 }

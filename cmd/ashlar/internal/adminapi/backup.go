@@ -100,3 +100,9 @@ func BackupCheck(b *metav1.VolumeBackup) string {
 	}
 	return format.Age(b.GetVerifiedUnixMs())
 }
+
+// StandbyBehind reports whether a standby knows of a backup that it has yet to apply. The ids have no order if it has followed
+// another cluster before.
+func StandbyBehind(s *metav1.Standby) bool {
+	return s.GetNewest() != "" && s.GetNewest() != s.GetApplied()
+}

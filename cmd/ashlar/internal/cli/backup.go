@@ -19,7 +19,8 @@ import (
 // backupNameHelp explains the argument BACKUP.
 const backupNameHelp = `BACKUP is an id from "ashlar backup list" for all volumes of the backup, or
 VOLUME@ID or VOLUME@latest for one volume. The latest backup is the one with
-the newest data.`
+the newest data. If several clusters have backups of the volume, as after a
+failover or a drill, the command lists them: choose one with --cluster.`
 
 func backupCommand() *cobra.Command {
 	c := newGroup("backup", "Back up volumes to a repository, and restore them",

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +14,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/backuporder"
 	"github.com/ashlar-storage/ashlar/internal/bucket"
 	"github.com/ashlar-storage/ashlar/internal/repository"
 )
@@ -41,25 +41,55 @@ type repositoryQuery struct {
 	deleted             bool
 }
 
-// scan returns the matching backups, and apart from them those whose group lacks a volume.
-func (q repositoryQuery) scan(ctx context.Context, r *repository.Repository) (whole, partial []repository.Backup, warnings []string, err error) {
+// scanned is the result of a repositoryQuery. The backups are sorted by id.
+type scanned struct {
+	// whole has the matching backups, except for those whose group lacks a volume, which are in partial.
+	whole, partial []repository.Backup
+	// otherNames has the backups that match except for the name of their volume.
+	otherNames []repository.Backup
+	warnings   []string
+}
+
+func (q repositoryQuery) scan(ctx context.Context, r *repository.Repository) (scanned, error) {
 	found, err := r.Scan(ctx, repository.ScanSpec{ID: q.id, Deleted: q.deleted})
 	exists := map[repository.Ref]bool{}
 	for _, b := range found.Backups {
 		exists[b.Ref] = true
 	}
+	out := scanned{warnings: found.Warnings}
 	for _, b := range found.Backups {
 		switch {
-		case !strings.HasPrefix(b.Cluster, strings.ToLower(q.cluster)) || q.volume != "" && b.Volume != q.volume:
+		case !strings.HasPrefix(b.Cluster, strings.ToLower(q.cluster)):
+		case q.volume != "" && b.Volume != q.volume:
+			out.otherNames = append(out.otherNames, b)
 		case slices.ContainsFunc(b.Group, func(m repository.Member) bool {
 			return !exists[repository.Ref{Cluster: b.Cluster, Family: m.Family, ID: b.ID}]
 		}):
-			partial = append(partial, b)
+			out.partial = append(out.partial, b)
 		default:
-			whole = append(whole, b)
+			out.whole = append(out.whole, b)
 		}
 	}
-	return whole, partial, found.Warnings, err
+	return out, err
+}
+
+// checkOneCluster returns an error if several clusters have matching backups, or backups of the same volumes under another name.
+func (s *scanned) checkOneCluster() error {
+	matching := slices.Concat(s.whole, s.partial)
+	if len(matching) == 0 {
+		return nil
+	}
+	families := map[string]bool{}
+	for _, b := range matching {
+		families[b.Family] = true
+	}
+	var all []backuporder.Backup
+	for _, b := range slices.Concat(matching, s.otherNames) {
+		if families[b.Family] {
+			all = append(all, backuporder.Backup{Cluster: b.Cluster, ID: b.ID, Volume: b.Volume, OriginCluster: b.Origin.Cluster, OriginID: b.Origin.ID})
+		}
+	}
+	return backuporder.CheckOneCluster(all, matching[0].Volume, "")
 }
 
 // findDirectly returns the volumes of the backup that the argument BACKUP names.
@@ -71,58 +101,42 @@ func findDirectly(ctx context.Context, s *session, r *repository.Repository, nam
 	if latest {
 		q.id = ""
 	}
-	all, partial, warnings, err := q.scan(ctx, r)
+	found, err := q.scan(ctx, r)
 	if err != nil {
 		return nil, err
 	}
-	for _, warning := range warnings {
+	for _, warning := range found.warnings {
 		s.Err.Note("Warning: %s", warning)
 	}
-	if !latest && len(partial) > 0 {
+	if err := found.checkOneCluster(); err != nil {
+		return nil, err
+	}
+	all := found.whole
+	if !latest && len(found.partial) > 0 {
 		s.Err.Note("Warning: backup %s is incomplete: some volumes of its group are missing.", q.id)
-		all = append(all, partial...)
+		all = append(all, found.partial...)
 	}
-	if len(all) == 0 {
-		return nil, q.notFound(ctx, r, name, partial)
-	}
-	newest := newestData(all)
-	for _, b := range all {
-		// After a failover, several clusters have backups of the same volume.
-		if b.Cluster != newest.Cluster && (!latest || b.Family != newest.Family) {
-			return nil, fmt.Errorf("%s matches backups of the clusters %s and %s: choose one with --cluster", name, b.Cluster, newest.Cluster)
-		}
-	}
-	if latest {
-		return []repository.Backup{newest}, nil
+	switch {
+	case len(all) == 0:
+		return nil, q.notFound(ctx, r, name, found.partial)
+	case latest:
+		return []repository.Backup{backuporder.Latest(all, backupAge)}, nil
 	}
 	return all, nil
 }
 
-// newestData returns the backup with the newest data, by the rule of the metaserver. That is the one with the highest id, unless
-// it was made by hand of an earlier snapshot. Times decide only then, because ids keep their order when the clock goes back.
-func newestData(all []repository.Backup) repository.Backup {
-	all = slices.SortedFunc(slices.Values(all), func(a, b repository.Backup) int { return cmp.Compare(b.ID, a.ID) })
-	const idTime = "20060102-150405"
-	best := all[0]
-	for _, b := range all {
-		if b.Taken.After(best.Taken) {
-			best = b
-		}
-		started, err := time.Parse(idTime, b.ID[:min(len(b.ID), len(idTime))])
-		if err != nil || b.Scheduled || !started.After(b.Taken) {
-			break
-		}
-	}
-	return best
+func backupAge(b repository.Backup) backuporder.Age {
+	return backuporder.Age{ID: b.ID, Scheduled: b.Scheduled, TakenUnixMs: b.Taken.UnixMilli()}
 }
 
 func (q repositoryQuery) notFound(ctx context.Context, r *repository.Repository, name string, partial []repository.Backup) error {
 	if len(partial) > 0 {
-		return fmt.Errorf("all backups of %s lack other volumes of their group: to use the newest anyway, specify %s@%s", q.volume, q.volume, newestData(partial).ID)
+		return fmt.Errorf("all backups of %s lack other volumes of their group: to use the newest anyway, specify %s@%s",
+			q.volume, q.volume, backuporder.Latest(partial, backupAge).ID)
 	}
 	if !q.deleted {
 		q.deleted = true
-		if whole, partial, _, err := q.scan(ctx, r); err == nil && len(whole)+len(partial) > 0 {
+		if found, err := q.scan(ctx, r); err == nil && len(found.whole)+len(found.partial) > 0 {
 			return fmt.Errorf("backup %s has been deleted, but its objects may still exist: try ashlar backup extract with --deleted", name)
 		}
 	}
@@ -146,18 +160,18 @@ func listWithoutCluster(c *cobra.Command) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		whole, partial, warnings, err := repositoryQuery{volume: firstArg(args), deleted: deleted}.scan(ctx, r)
+		found, err := repositoryQuery{volume: firstArg(args), deleted: deleted}.scan(ctx, r)
 		if err != nil {
 			return err
 		}
-		if n := len(partial); n > 0 {
-			defer s.Err.Note("Backups whose group is incomplete are not listed (%d). The newest is %s@%s.", n, partial[n-1].Volume, partial[n-1].ID)
+		if n := len(found.partial); n > 0 {
+			defer s.Err.Note("Backups whose group is incomplete are not listed (%d). The newest is %s@%s.", n, found.partial[n-1].Volume, found.partial[n-1].ID)
 		}
 		var messages []*metav1.VolumeBackup
-		for _, backup := range whole {
+		for _, backup := range found.whole {
 			messages = append(messages, volumeBackupMessage(backup))
 		}
-		return s.printBackups(messages, warnings)
+		return s.printBackups(messages, found.warnings)
 	})
 }
 

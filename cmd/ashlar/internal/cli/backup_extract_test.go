@@ -86,7 +86,9 @@ func (s sample) checkImage(image []byte) {
 
 func TestExtract(t *testing.T) {
 	s := newSample(t)
-	out, _ := s.run("", "extract", "payroll@latest", s.path("image"), "-o", "json")
+	s.run("--cluster ID:\n  aaaa0000aaaa0000: last backup payroll@"+sampleLarge, "extract", "payroll@latest", s.path("image"))
+	s.run("bbbb1111bbbb1111: last backup payroll@"+sampleSmall, "verify", "payroll@latest")
+	out, _ := s.run("", "extract", "payroll@latest", s.path("image"), "--cluster", "bbbb", "-o", "json")
 	var result extractOut
 	if s.check(json.Unmarshal([]byte(out), &result)); result.ID != sampleSmall || result.TransferredBytes == 0 {
 		t.Errorf("%+v", result)

@@ -80,7 +80,7 @@ func standbyCreate() *cobra.Command {
 		line := fmt.Sprintf("standby %s follows cluster %s in repository %s", standbyName(b), b.GetCluster(), b.GetRepository())
 		if wait {
 			s.Err.Note("Created %s.", strings.Replace(line, " follows ", ", which follows ", 1))
-			if b, err = s.awaitStandby(ctx, b.GetVolumes()[0], b.GetNewest()); err != nil {
+			if b, err = s.awaitStandby(ctx, b.GetVolumes()[0], b); err != nil {
 				return err
 			}
 			line = fmt.Sprintf("standby %s has applied backup %s, taken %s", standbyName(b), b.GetApplied(), format.Age(b.GetAppliedUnixMs()))
@@ -109,7 +109,7 @@ with --cluster to follow another cluster.`
 	c.Example = "  ashlar standby create --repository offsite --volumes db,db-log --wait"
 	c.Flags().Var(flagrepeat.List(&volumes), "volumes", "`NAME[,NAME...]` of the volumes in the backups (default: all, if they are one group)")
 	c.Flags().StringVar(&q.Repository, "repository", "", "`NAME` of the repository (default: the only one)")
-	c.Flags().StringVar(&q.Cluster, "cluster", "", "`ID` of the cluster to follow, or its first digits (default: the one that has the volumes now)")
+	c.Flags().StringVar(&q.Cluster, "cluster", "", "`ID` of the cluster to follow, or its first digits (default: the only other one with backups of the volumes)")
 	c.Flags().StringVar(&q.Pool, "pool", "", "`NAME` of the chunkserver pool (default: the pool in the backup if it exists, or \"default\")")
 	c.Flags().BoolVar(&q.ReplaceLocal, "replace-local", false, "fail back although the local volumes have writes of their own; a snapshot keeps them")
 	addWaitFlag(c, &wait)
@@ -222,7 +222,7 @@ func standbyPromote() *cobra.Command {
 			}
 			before, err := s.findStandby(ctx, volumes[0])
 			if err == nil && wait && before != nil && len(volumes) == len(before.GetVolumes()) { // otherwise the call explains the mistake
-				before, err = s.awaitStandby(ctx, volumes[0], "")
+				before, err = s.awaitStandby(ctx, volumes[0], nil)
 			}
 			if err != nil {
 				return err
@@ -260,7 +260,7 @@ func (s *session) notePromotion(before *metav1.Standby, asked []string, r *metav
 	if dropped := slices.DeleteFunc(asked, func(name string) bool { return slices.Contains(r.GetVolumes(), name) }); len(dropped) > 0 {
 		s.Err.Note("Deleted %s, which joined the group after that backup.", strings.Join(dropped, ","))
 	}
-	if before.GetNewest() > r.GetBackup() {
+	if before.GetNewest() > r.GetBackup() || before.GetApplied() == r.GetBackup() && adminapi.StandbyBehind(before) {
 		s.Err.Note("The newer backup %s had not been applied. To get its data: ashlar backup restore %[1]s --repository %s --suffix -newer", before.GetNewest(), repository)
 	}
 	s.Err.Note("Next steps:\n  1. Make sure that no host uses these volumes in the other cluster.")

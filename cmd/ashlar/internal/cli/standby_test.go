@@ -20,6 +20,25 @@ func TestStandbyPromoteWaitsForAFreshPoll(t *testing.T) {
 	}
 }
 
+// The standby has followed another cluster before, whose last backup has a higher id.
+func TestWaitAfterChangeOfCluster(t *testing.T) {
+	m := newScriptedMeta(t)
+	const before = testStandby + `applied: "9" newest: "2"`
+	stale, current := `standbys { `+before+` }`, `standbys { `+testStandby+`applied: "2" newest: "2" }`
+	m.reply("CreateStandby", before)
+	m.reply("ListStandbys", stale, current)
+	expectOutput(t, m.address, "standby create --cluster c1 --wait", "has applied backup 2")
+
+	m.reply("ListStandbys", stale, stale, stale, stale, current)
+	m.reply("PromoteStandby", `volumes: "db" volumes: "log" backup: "2"`)
+	expectOutput(t, m.address, "standby promote db,log --wait", "promoted")
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if left := m.replies["ListStandbys"]; len(left) != 1 {
+		t.Errorf("promoted with the data of the other cluster: %v", left)
+	}
+}
+
 func TestStandbyCommands(t *testing.T) {
 	m := newScriptedMeta(t)
 	m.reply("ListStandbys", `standbys { `+testStandby+`applied: "1" newest: "2" kept: "db@before" clones: "db-test" error: "a pack is damaged" }`)

@@ -24,21 +24,24 @@ func (s *session) findStandby(ctx context.Context, volume string) (*metav1.Stand
 	return nil, err
 }
 
-// awaitStandby waits until the standby of a volume has applied a backup or, if that is empty, the newest one. It prints
-// the progress on stderr, and tolerates an unreachable cluster for the session's timeout.
-func (s *session) awaitStandby(ctx context.Context, volume, backup string) (*metav1.Standby, error) {
+// awaitStandby waits until the standby of a volume has applied the newest backup. If it has just been created, created is
+// its state then, and the newest backup of that time is enough. It prints the progress on stderr, and tolerates an
+// unreachable cluster for the session's timeout.
+func (s *session) awaitStandby(ctx context.Context, volume string, created *metav1.Standby) (*metav1.Standby, error) {
 	var since int64
-	if backup == "" {
+	if created == nil {
 		r, err := callWithTimeout(ctx, s, s.Admin.ListStandbys, &metav1.ListStandbysRequest{Poll: true})
 		if since = r.GetNowUnixMs(); err != nil {
 			return nil, err
 		}
 	}
 	done := func(b *metav1.Standby) bool {
-		if backup != "" {
-			return b.GetApplied() >= backup
+		// Until it changes, Applied may be from another cluster that the volumes followed before, and its id says nothing.
+		current := b.GetApplied() != "" && b.GetApplied() == b.GetNewest()
+		if created != nil {
+			return current || b.GetApplied() != created.GetApplied() && b.GetApplied() >= created.GetNewest()
 		}
-		return b.GetApplied() != "" && b.GetCheckedUnixMs() >= since && b.GetApplied() >= b.GetNewest() && b.GetError() == ""
+		return current && b.GetCheckedUnixMs() >= since && b.GetError() == ""
 	}
 	reached, healthy := time.Now(), time.Now()
 	for {

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 )
 
 // standby is a group of standby volumes in a page.
@@ -24,6 +25,9 @@ func (s standby) Name() string {
 // List returns the volumes in the form of the command line.
 func (s standby) List() string { return strings.Join(s.GetVolumes(), ",") }
 
+// Behind reports whether the standby has yet to apply its newest backup.
+func (s standby) Behind() bool { return adminapi.StandbyBehind(s.Standby) }
+
 // Badge returns the standby's state.
 func (s standby) Badge() badge {
 	switch {
@@ -31,7 +35,7 @@ func (s standby) Badge() badge {
 		return badge{"delayed", "warning"}
 	case s.GetState() != "following":
 		return badge{s.GetState(), "idle"}
-	case s.GetJob() != 0 || s.GetNewest() > s.GetApplied():
+	case s.GetJob() != 0 || s.Behind():
 		return badge{Word: "updating"}
 	}
 	return badge{Word: "following"}

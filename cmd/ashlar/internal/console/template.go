@@ -117,6 +117,7 @@ var flagsToForms = strings.NewReplacer(
 	"add --replace, and the old token counts no more", "choose “New token” in the user's row",
 	"specify --keep rules that keep them, or add --delete-snapshots", "enter a retention that keeps them, or type the volume name in the form",
 	"specify --keep-backups rules that keep them", "enter a backup retention that keeps them",
+	"Choose one with --cluster ID", "Enter the id of one in the form",
 	"add --delete-backups", "choose “Also delete backups” and type the volume name in the form",
 	"or add --force to accept this", "or choose “Start the maintenance anyway”",
 	"or add --force to move everything else", "or choose “Drain it even if no other machine can take over its etcd member”",
