@@ -59,6 +59,8 @@ type Backup struct {
 	Scheduled bool `json:"scheduled"`
 	// UnchangedSince is the oldest of the ancestors that are known to have the same size and content, or zero.
 	UnchangedSince Ref `json:"unchanged_since,omitzero"`
+	// AfterSalvage is the id of the cluster's first backup after the volume's last salvage, or empty.
+	AfterSalvage string `json:"after_salvage,omitempty"`
 	// DataBytes is the size of the blocks that are not zero. UploadedBytes is the size of the new packs and indexes.
 	DataBytes     int64 `json:"data_bytes"`
 	UploadedBytes int64 `json:"uploaded_bytes"`

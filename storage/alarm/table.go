@@ -321,7 +321,8 @@ var (
 	})
 	VolumeSalvaged = row(Kind{
 		ID: "volume-salvaged", Severity: Critical, Title: "Salvaged volumes need to be accepted",
-		Text: "Hosts cannot access {volumes} after a salvage: the last writes before the failure may be missing.",
+		Text: "Hosts cannot access {volumes} after a salvage: the last writes before the failure may be missing. Scheduled snapshots " +
+			"and backups are paused, because the last backup or a standby may have newer data.",
 		Remedy: "Unmount the salvaged volumes on their hosts, release them (ashlar volume accept --all), and check their file systems " +
 			"before you use them.",
 	})

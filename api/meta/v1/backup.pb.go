@@ -127,8 +127,14 @@ type VolumeBackup struct {
 	// unchanged_since is the earliest ancestor with the same size and content. It is absent if anything has changed since
 	// the parent.
 	UnchangedSince *BackupRef `protobuf:"bytes,22,opt,name=unchanged_since,json=unchangedSince,proto3" json:"unchanged_since,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// after_salvage is empty unless the volume has been salvaged. It is then the id of the first backup that this cluster
+	// started after the last salvage. Its backups with a lower id may have writes that this one lacks. The list
+	// of this cluster's own backups omits it.
+	AfterSalvage string `protobuf:"bytes,23,opt,name=after_salvage,json=afterSalvage,proto3" json:"after_salvage,omitempty"`
+	// before_salvage is set by ListBackups for this cluster's last backup from before a salvage, which retention keeps.
+	BeforeSalvage bool `protobuf:"varint,24,opt,name=before_salvage,json=beforeSalvage,proto3" json:"before_salvage,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *VolumeBackup) Reset() {
@@ -315,6 +321,20 @@ func (x *VolumeBackup) GetUnchangedSince() *BackupRef {
 	return nil
 }
 
+func (x *VolumeBackup) GetAfterSalvage() string {
+	if x != nil {
+		return x.AfterSalvage
+	}
+	return ""
+}
+
+func (x *VolumeBackup) GetBeforeSalvage() bool {
+	if x != nil {
+		return x.BeforeSalvage
+	}
+	return false
+}
+
 // GroupMember is a volume of a backup.
 type GroupMember struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -379,7 +399,8 @@ type BackupSelector struct {
 	Id string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
 	// volume is empty for all volumes of the backup.
 	Volume string `protobuf:"bytes,3,opt,name=volume,proto3" json:"volume,omitempty"`
-	// cluster is the id of the cluster that wrote the backup, or the start of it. It is needed only to resolve an ambiguity.
+	// cluster is the id of the cluster that wrote the backup, or the start of it. "latest" needs it if several
+	// clusters have backups of the volume.
 	Cluster       string `protobuf:"bytes,4,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -916,7 +937,9 @@ type BackupStatus struct {
 	// error is why the last attempt failed.
 	Error string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
 	// overdue means that the volume's schedule should have made a newer backup.
-	Overdue       bool `protobuf:"varint,7,opt,name=overdue,proto3" json:"overdue,omitempty"`
+	Overdue bool `protobuf:"varint,7,opt,name=overdue,proto3" json:"overdue,omitempty"`
+	// paused is as in Schedule, if the volume's schedule makes its backups in this repository.
+	Paused        string `protobuf:"bytes,8,opt,name=paused,proto3" json:"paused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1000,6 +1023,13 @@ func (x *BackupStatus) GetOverdue() bool {
 	return false
 }
 
+func (x *BackupStatus) GetPaused() string {
+	if x != nil {
+		return x.Paused
+	}
+	return ""
+}
+
 var File_api_meta_v1_backup_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_backup_proto_rawDesc = "" +
@@ -1008,7 +1038,7 @@ const file_api_meta_v1_backup_proto_rawDesc = "" +
 	"\tBackupRef\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06family\x18\x02 \x01(\tR\x06family\x12\x0e\n" +
-	"\x02id\x18\x03 \x01(\tR\x02id\"\xaa\x06\n" +
+	"\x02id\x18\x03 \x01(\tR\x02id\"\xf6\x06\n" +
 	"\fVolumeBackup\x12+\n" +
 	"\x03ref\x18\x01 \x01(\v2\x19.ashlar.meta.v1.BackupRefR\x03ref\x12\x1e\n" +
 	"\n" +
@@ -1037,7 +1067,9 @@ const file_api_meta_v1_backup_proto_rawDesc = "" +
 	"\aforeign\x18\x13 \x01(\bR\aforeign\x12(\n" +
 	"\x10verified_unix_ms\x18\x14 \x01(\x03R\x0everifiedUnixMs\x12\x16\n" +
 	"\x06damage\x18\x15 \x01(\tR\x06damage\x12B\n" +
-	"\x0funchanged_since\x18\x16 \x01(\v2\x19.ashlar.meta.v1.BackupRefR\x0eunchangedSince\"=\n" +
+	"\x0funchanged_since\x18\x16 \x01(\v2\x19.ashlar.meta.v1.BackupRefR\x0eunchangedSince\x12#\n" +
+	"\rafter_salvage\x18\x17 \x01(\tR\fafterSalvage\x12%\n" +
+	"\x0ebefore_salvage\x18\x18 \x01(\bR\rbeforeSalvage\"=\n" +
 	"\vGroupMember\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x16\n" +
 	"\x06family\x18\x02 \x01(\tR\x06family\"r\n" +
@@ -1078,7 +1110,7 @@ const file_api_meta_v1_backup_proto_rawDesc = "" +
 	"\x13DeleteBackupRequest\x126\n" +
 	"\x06backup\x18\x01 \x01(\v2\x1e.ashlar.meta.v1.BackupSelectorR\x06backup\",\n" +
 	"\x16PruneRepositoryRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\xc0\x01\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\xd8\x01\n" +
 	"\fBackupStatus\x12\x1e\n" +
 	"\n" +
 	"repository\x18\x01 \x01(\tR\n" +
@@ -1089,7 +1121,8 @@ const file_api_meta_v1_backup_proto_rawDesc = "" +
 	"\abackups\x18\x04 \x01(\rR\abackups\x12\x10\n" +
 	"\x03job\x18\x05 \x01(\x04R\x03job\x12\x14\n" +
 	"\x05error\x18\x06 \x01(\tR\x05error\x12\x18\n" +
-	"\aoverdue\x18\a \x01(\bR\aoverdueB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
+	"\aoverdue\x18\a \x01(\bR\aoverdue\x12\x16\n" +
+	"\x06paused\x18\b \x01(\tR\x06pausedB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
 
 var (
 	file_api_meta_v1_backup_proto_rawDescOnce sync.Once

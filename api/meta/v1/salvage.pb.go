@@ -400,9 +400,12 @@ type SalvageOfVolume struct {
 	Copysets        uint32 `protobuf:"varint,5,opt,name=copysets,proto3" json:"copysets,omitempty"`
 	WithoutSurvivor uint32 `protobuf:"varint,6,opt,name=without_survivor,json=withoutSurvivor,proto3" json:"without_survivor,omitempty"`
 	// mapped_to lists where the volume is exported ("IQN/LUN").
-	MappedTo      []string `protobuf:"bytes,7,rep,name=mapped_to,json=mappedTo,proto3" json:"mapped_to,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	MappedTo []string `protobuf:"bytes,7,rep,name=mapped_to,json=mappedTo,proto3" json:"mapped_to,omitempty"`
+	// last_backup is the id of its backup with the newest data, or empty. last_backup_unix_ms is when the snapshot was taken.
+	LastBackup       string `protobuf:"bytes,8,opt,name=last_backup,json=lastBackup,proto3" json:"last_backup,omitempty"`
+	LastBackupUnixMs int64  `protobuf:"varint,9,opt,name=last_backup_unix_ms,json=lastBackupUnixMs,proto3" json:"last_backup_unix_ms,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *SalvageOfVolume) Reset() {
@@ -484,6 +487,20 @@ func (x *SalvageOfVolume) GetMappedTo() []string {
 	return nil
 }
 
+func (x *SalvageOfVolume) GetLastBackup() string {
+	if x != nil {
+		return x.LastBackup
+	}
+	return ""
+}
+
+func (x *SalvageOfVolume) GetLastBackupUnixMs() int64 {
+	if x != nil {
+		return x.LastBackupUnixMs
+	}
+	return 0
+}
+
 var File_api_meta_v1_salvage_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_salvage_proto_rawDesc = "" +
@@ -514,7 +531,7 @@ const file_api_meta_v1_salvage_proto_rawDesc = "" +
 	"\n" +
 	"last_index\x18\x03 \x01(\x04R\tlastIndex\x12#\n" +
 	"\rleaderless_ms\x18\x04 \x01(\x04R\fleaderlessMs\x12+\n" +
-	"\x11leaderless_longer\x18\x05 \x01(\bR\x10leaderlessLonger\"\xd1\x01\n" +
+	"\x11leaderless_longer\x18\x05 \x01(\bR\x10leaderlessLonger\"\xa1\x02\n" +
 	"\x0fSalvageOfVolume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -522,7 +539,10 @@ const file_api_meta_v1_salvage_proto_rawDesc = "" +
 	"\tsnapshots\x18\x04 \x01(\rR\tsnapshots\x12\x1a\n" +
 	"\bcopysets\x18\x05 \x01(\rR\bcopysets\x12)\n" +
 	"\x10without_survivor\x18\x06 \x01(\rR\x0fwithoutSurvivor\x12\x1b\n" +
-	"\tmapped_to\x18\a \x03(\tR\bmappedToB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
+	"\tmapped_to\x18\a \x03(\tR\bmappedTo\x12\x1f\n" +
+	"\vlast_backup\x18\b \x01(\tR\n" +
+	"lastBackup\x12-\n" +
+	"\x13last_backup_unix_ms\x18\t \x01(\x03R\x10lastBackupUnixMsB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
 
 var (
 	file_api_meta_v1_salvage_proto_rawDescOnce sync.Once

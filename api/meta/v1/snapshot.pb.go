@@ -712,8 +712,10 @@ type Schedule struct {
 	// backup_repository and keep_backups are as in SetScheduleRequest.
 	BackupRepository string `protobuf:"bytes,250,opt,name=backup_repository,json=backupRepository,proto3" json:"backup_repository,omitempty"`
 	KeepBackups      string `protobuf:"bytes,251,opt,name=keep_backups,json=keepBackups,proto3" json:"keep_backups,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// paused is why the schedule neither takes nor deletes snapshots and backups at present, or empty.
+	Paused        string `protobuf:"bytes,10,opt,name=paused,proto3" json:"paused,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Schedule) Reset() {
@@ -819,6 +821,13 @@ func (x *Schedule) GetBackupRepository() string {
 func (x *Schedule) GetKeepBackups() string {
 	if x != nil {
 		return x.KeepBackups
+	}
+	return ""
+}
+
+func (x *Schedule) GetPaused() string {
+	if x != nil {
+		return x.Paused
 	}
 	return ""
 }
@@ -1455,7 +1464,7 @@ const file_api_meta_v1_snapshot_proto_rawDesc = "" +
 	"unrecorded\x12\x14\n" +
 	"\x05force\x18\x04 \x01(\bR\x05force\"@\n" +
 	"\x13DeleteSnapshotReply\x12)\n" +
-	"\x10pending_copysets\x18\x01 \x03(\x04R\x0fpendingCopysets\"\xe9\x02\n" +
+	"\x10pending_copysets\x18\x01 \x03(\x04R\x0fpendingCopysets\"\x81\x03\n" +
 	"\bSchedule\x12\x18\n" +
 	"\avolumes\x18\x01 \x03(\tR\avolumes\x12#\n" +
 	"\revery_seconds\x18\x02 \x01(\x04R\feverySeconds\x12\x12\n" +
@@ -1469,7 +1478,9 @@ const file_api_meta_v1_snapshot_proto_rawDesc = "" +
 	"\vtime_of_day\x18\b \x01(\tR\ttimeOfDay\x12\x1b\n" +
 	"\ttime_zone\x18\t \x01(\tR\btimeZone\x12,\n" +
 	"\x11backup_repository\x18\xfa\x01 \x01(\tR\x10backupRepository\x12\"\n" +
-	"\fkeep_backups\x18\xfb\x01 \x01(\tR\vkeepBackups\"\x8c\x03\n" +
+	"\fkeep_backups\x18\xfb\x01 \x01(\tR\vkeepBackups\x12\x16\n" +
+	"\x06paused\x18\n" +
+	" \x01(\tR\x06paused\"\x8c\x03\n" +
 	"\x12SetScheduleRequest\x12\x18\n" +
 	"\avolumes\x18\x01 \x03(\tR\avolumes\x12#\n" +
 	"\revery_seconds\x18\x02 \x01(\x04R\feverySeconds\x12\x12\n" +

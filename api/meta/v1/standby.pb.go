@@ -122,7 +122,8 @@ type Standby struct {
 	Job uint64 `protobuf:"varint,8,opt,name=job,proto3" json:"job,omitempty"`
 	// error is why the standby cannot follow.
 	Error string `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`
-	// kept names the snapshots, as VOLUME@NAME, with local writes that the followed backups do not have.
+	// kept names the snapshots, as VOLUME@NAME, with writes that the followed backups may lack: local ones from before a
+	// failback, or those from before a salvage in the other cluster.
 	Kept []string `protobuf:"bytes,10,rep,name=kept,proto3" json:"kept,omitempty"`
 	// state is preparing (a failback), syncing (no backup has been applied yet), following, or promoting.
 	State string `protobuf:"bytes,11,opt,name=state,proto3" json:"state,omitempty"`
@@ -688,7 +689,7 @@ type DeleteStandbyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// volumes are all volumes of one standby.
 	Volumes []string `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
-	// with_snapshots allows the deletion of volumes that have snapshots from before a failback.
+	// with_snapshots allows the deletion of volumes that have snapshots from before a failback or a salvage.
 	WithSnapshots bool `protobuf:"varint,2,opt,name=with_snapshots,json=withSnapshots,proto3" json:"with_snapshots,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

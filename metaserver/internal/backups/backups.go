@@ -20,10 +20,11 @@ import (
 
 // Tables of the store.
 const (
-	backupTable = "backup"
-	familyTable = "backupfamily"
-	scanTable   = "backupscan"
-	originTable = "backuporigin"
+	backupTable  = "backup"
+	familyTable  = "backupfamily"
+	scanTable    = "backupscan"
+	originTable  = "backuporigin"
+	salvageTable = "backupsalvage"
 )
 
 // The kinds of jobs.
@@ -72,6 +73,7 @@ type Backups struct {
 		*sync.RWMutex                  // the Writer's
 		lists         map[string]*list // by repository
 		origins       map[layout.VolumeID]*origin
+		salvages      map[string]salvages // by family
 		// reads has the snapshots that backup jobs read, with the ids of these jobs.
 		reads map[layout.Base][]uint64
 		// starting counts the attempts of each call that may have taken a snapshot but have not started a job.
@@ -107,6 +109,7 @@ func Open(ctx context.Context, o Options) (*Backups, error) {
 	b := &Backups{o: o, w: o.Catalog.Writer(), cluster: o.Jobs.Cluster(), kick: make(chan struct{}, 1)}
 	b.mu.RWMutex, b.mu.lists, b.mu.origins = &b.w.RWMutex, map[string]*list{}, map[layout.VolumeID]*origin{}
 	b.mu.reads, b.mu.starting = map[layout.Base][]uint64{}, map[string]*attempts{}
+	b.mu.salvages = map[string]salvages{}
 	b.scans.last, b.scans.changed = map[string]*scan{}, map[string]time.Time{}
 	b.watch.probed, b.watch.totals = map[string]time.Time{}, map[string]JobTotal{}
 	b.countJobs()
@@ -125,6 +128,10 @@ func Open(ctx context.Context, o Options) (*Backups, error) {
 		}),
 		metastore.LoadAll(ctx, o.Store, originTable, func(_ string, r *origin) error {
 			b.mu.origins[r.Volume] = r
+			return nil
+		}),
+		metastore.LoadAll(ctx, o.Store, salvageTable, func(family string, s *salvages) error {
+			b.mu.salvages[family] = *s
 			return nil
 		}),
 		b.loadReads(),
@@ -283,7 +290,7 @@ func (l *list) newest(family string) *backup {
 // Family returns the family of a volume's backups.
 func Family(v *catalog.VolumeRecord) string { return hex.EncodeToString(v.NAA[:]) }
 
-// forgetUnused removes some records of families and origins that nothing refers to any longer.
+// forgetUnused removes some records of families, origins and salvages that nothing refers to any longer.
 func (b *Backups) forgetUnused(ctx context.Context) error {
 	return b.update(ctx, func(x *metastore.Tx) error {
 		for id := range b.mu.origins {
@@ -307,6 +314,7 @@ func (b *Backups) forgetUnused(ctx context.Context) error {
 				}
 			}
 		}
+		b.forgetSalvages(x, local)
 		return nil
 	})
 }

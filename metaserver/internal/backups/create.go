@@ -132,6 +132,10 @@ func (b *Backups) admit(q *CreateRequest) (volumes []*catalog.VolumeRecord, err 
 		if err := snapshots.CheckUsable(v.Name, &v.Clone); err != nil {
 			return nil, err
 		}
+		if v.Withheld() {
+			return nil, apierr.New(apierr.Precondition, "volume %q has been salvaged, and a new backup could replace newer data in the latest one or in a standby: "+
+				"accept the volume first (ashlar volume accept %[1]s), or back up a clone of it", v.Name)
+		}
 		if queued := running[jobs.FamilyKey(q.Repository, Family(v))]; len(queued) >= queuedMax {
 			return nil, apierr.New(apierr.Exhausted, "volume %q already has %d unfinished backups to repository %q: wait for job %d, or cancel some (see ashlar backup jobs)",
 				name, len(queued), q.Repository, queued[0].ID)
@@ -266,6 +270,7 @@ func (b *Backups) startBackup(x *metastore.Tx, repository string, volumes []*cat
 		}})
 	}
 	j.Data = encode(d)
+	b.noteSalvages(x, volumes, j.Backup)
 	started, err := b.o.Jobs.Start(x, j)
 	if err == nil {
 		x.Apply(func() { b.setReadsLocked(started.ID, nil, d.Parts) })

@@ -8,6 +8,7 @@
 //	order.go, history.go       decide which backup is the latest
 //	verify.go, prune.go        check and delete backups
 //	schedule.go, retention.go  back up scheduled snapshots, and delete old backups
+//	salvage.go                 keep the backups from before a salvage
 //	status.go, health.go       report on volumes and repositories
 //
 // # Records
@@ -16,6 +17,7 @@
 //	table "backupfamily"   key REPOSITORY/FAMILY  the state of a volume's backups in a repository
 //	table "backupscan"     key REPOSITORY         the last scan
 //	table "backuporigin"   key VOLUME             the backup from which a volume was restored or promoted
+//	table "backupsalvage"  key FAMILY             the backups that are kept because of a salvage
 //
 // All changes go through the catalog's metastore.Writer. "The turn" and "the lock" in comments are the Writer's.
 //
@@ -41,4 +43,9 @@
 //  10. A prune is told which backups are finished. One whose manifest vanishes stays among them, as incomplete, until it is
 //     deleted or its manifest returns.
 //  11. Ids and times of different clusters are never compared. A volume that several have backed up has no latest backup.
+//  12. From a salvage until its acceptance, no backup of a volume starts, and retention deletes none. A job from before
+//     the salvage continues: its snapshot is either unchanged, or has lost blocks and fails the job.
+//  13. The transaction that starts the first backup after a salvage records the last ones from before it, including
+//     unfinished ones, and retention never deletes those. Later manifests have the id of that first backup, for standbys
+//     and for the scan after a metadata restore.
 package backups

@@ -128,6 +128,9 @@ func (b *Backups) backupSpec(_ context.Context, c jobs.Claim) (*metav1.WorkSpec,
 	work := &metav1.BackupWork{Backup: d.backup(c.Job).messages(b.cluster, func(m *member) bool { return m.Family == p.Family })[0]}
 	b.mu.RLock()
 	defer b.mu.RUnlock()
+	if first := b.mu.salvages[p.Family].First; first <= c.Job.Backup {
+		work.Backup.AfterSalvage = first
+	}
 	if work.Snapshot, err = b.readable(p.Source, p.Volume); err == nil && p.Base != 0 {
 		work.Base, err = b.readable(layout.Base{Volume: p.Source.Volume, Version: p.Base}, p.Volume)
 	}

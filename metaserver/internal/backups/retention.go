@@ -68,7 +68,7 @@ func (b *Backups) expired(l *list) (out []*backup) {
 	}
 	readers := b.readers(l.repository)
 	for r, n := range votes {
-		if n == len(r.Members) && readers[r.ID] == nil && !b.inGrace(l, r.ID) {
+		if n == len(r.Members) && readers[r.ID] == nil && !b.inGrace(l, r.ID) && !b.beforeSalvage(r) {
 			out = append(out, r)
 		}
 	}
@@ -123,7 +123,7 @@ func (b *Backups) checkSchedule(c *snapshots.Schedule, force bool) (expiring []s
 	// A volume that stays in another schedule for this repository will let its backups go sooner or later.
 	others := map[string]bool{}
 	for other := range schedules.All() {
-		for _, v := range b.volumesOf(other) {
+		for _, v := range b.scheduledVolumes(other) {
 			others[Family(v)] = other.Backup.Repository == l.repository && !slices.Contains(c.Volumes, v.ID)
 		}
 	}
@@ -133,7 +133,7 @@ func (b *Backups) checkSchedule(c *snapshots.Schedule, force bool) (expiring []s
 				n++
 			}
 		}
-		if n == len(r.Members) {
+		if n == len(r.Members) && !b.beforeSalvage(r) {
 			expiring = append(expiring, r.ID)
 		}
 	}

@@ -217,6 +217,9 @@ func (b *Backups) scan(ctx context.Context, repository string, all bool) (foreig
 		}
 	}
 	if err == nil {
+		err = b.learnSalvages(ctx, repository, own)
+	}
+	if err == nil {
 		err = b.reconcile(ctx, l, own, len(result.GetWarnings()) > 0)
 	}
 	if err != nil && ctx.Err() == nil && !errors.Is(err, errRemoved) {

@@ -23,10 +23,18 @@ const (
 	newRetryMax = 5 * time.Minute
 )
 
-// volumesOf returns the volumes of a schedule outside the trash, sorted by name. It returns none if the schedule makes no
-// backups, or is paused because a volume is a standby. The caller holds the turn or the lock.
-func (b *Backups) volumesOf(c *snapshots.Schedule) (out []*catalog.VolumeRecord) {
-	if c.Backup == nil || b.o.Catalog.Snapshots.Schedules.Paused(c) {
+// volumesOf is like scheduledVolumes, but returns none while the schedule is paused.
+func (b *Backups) volumesOf(c *snapshots.Schedule) []*catalog.VolumeRecord {
+	if c.Backup == nil || b.o.Catalog.Snapshots.Schedules.Paused(c) != "" {
+		return nil
+	}
+	return b.scheduledVolumes(c)
+}
+
+// scheduledVolumes returns the volumes of a schedule outside the trash, sorted by name. It returns none if the schedule makes
+// no backups. The caller holds the turn or the lock.
+func (b *Backups) scheduledVolumes(c *snapshots.Schedule) (out []*catalog.VolumeRecord) {
+	if c.Backup == nil {
 		return nil
 	}
 	for _, id := range c.Volumes {

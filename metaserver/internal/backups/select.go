@@ -225,6 +225,8 @@ type listEntry struct {
 	key     string
 	own     *backup
 	foreign []*metav1.VolumeBackup
+	// beforeSalvage is as in metav1.VolumeBackup.
+	beforeSalvage bool
 }
 
 // List returns a page of the list of backups. A group is never split between pages.
@@ -246,7 +248,7 @@ func (b *Backups) List(ctx context.Context, q *metav1.ListBackupsRequest) (*meta
 			switch r := l.backups[id]; {
 			case !r.has(f):
 			case r.State == listed:
-				entries = append(entries, listEntry{key: id + "/" + b.cluster + "/" + r.Repository, own: r})
+				entries = append(entries, listEntry{key: id + "/" + b.cluster + "/" + r.Repository, own: r, beforeSalvage: b.beforeSalvage(r)})
 			case r.State == incomplete:
 				out.Warnings = append(out.Warnings, incompleteText(r))
 			}
@@ -277,6 +279,9 @@ func (b *Backups) fillPage(out *metav1.ListBackupsReply, entries []listEntry, q 
 		g := slices.DeleteFunc(slices.Clone(e.foreign), func(m *metav1.VolumeBackup) bool { return !f.message(m) })
 		if e.own != nil {
 			g = e.own.messages(b.cluster, f.member)
+			for _, m := range g {
+				m.BeforeSalvage = e.beforeSalvage
+			}
 		}
 		for _, m := range g {
 			out.Backups, members = append(out.Backups, m), members+len(m.GetGroup())

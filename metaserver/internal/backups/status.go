@@ -20,7 +20,7 @@ func (b *Backups) Describe(volumes ...*metav1.Volume) {
 	defer b.mu.RUnlock()
 	repositories, running, schedules := b.o.Jobs.Repositories.All(), b.backupJobs(), map[layout.VolumeID]*snapshots.Schedule{}
 	for c := range b.o.Catalog.Snapshots.Schedules.All() {
-		for _, v := range b.volumesOf(c) {
+		for _, v := range b.scheduledVolumes(c) {
 			schedules[v.ID] = c
 		}
 	}
@@ -40,7 +40,10 @@ func (b *Backups) Describe(volumes ...*metav1.Volume) {
 				s.Job = queued[0].ID
 			}
 			scheduled := c != nil && c.Backup.Repository == l.repository
-			s.Overdue = scheduled && b.late(c, v) && b.watch.holds(scheduleKey("late", c), b.o.Now(), alarmAfter)
+			if scheduled {
+				s.Paused = b.o.Catalog.Snapshots.Schedules.Paused(c)
+			}
+			s.Overdue = scheduled && s.GetPaused() == "" && b.late(c, v) && b.watch.holds(scheduleKey("late", c), b.o.Now(), alarmAfter)
 			if scheduled || s.GetBackups() > 0 || s.GetJob() != 0 || s.GetError() != "" {
 				m.Backups = append(m.Backups, s)
 			}

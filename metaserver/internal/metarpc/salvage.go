@@ -20,7 +20,13 @@ func chunkserverIDs(numbers []uint64) (out []layout.ChunkserverID) {
 }
 
 func (a *adminServer) PlanSalvage(ctx context.Context, r *metav1.PlanSalvageRequest) (*metav1.SalvagePlan, error) {
-	return a.s.view(ctx).SalvagePlan(chunkserverIDs(r.GetLost()), clusterview.Metaserver{Level: termOf(ctx).Level, Candidates: a.s.o.Candidates()})
+	t := termOf(ctx)
+	plan, err := a.s.view(ctx).SalvagePlan(chunkserverIDs(r.GetLost()), clusterview.Metaserver{Level: t.Level, Candidates: a.s.o.Candidates()})
+	if err != nil {
+		return nil, err
+	}
+	t.VolumeBackups.DescribeSalvage(plan)
+	return plan, nil
 }
 
 func (a *adminServer) Salvage(ctx context.Context, r *metav1.SalvageRequest) (*metav1.SalvagePlan, error) {

@@ -26,6 +26,9 @@ const retryMax = 15 * time.Minute
 // why one of them could not join the standby.
 func (m *Manager) startApply(ctx context.Context, s *standby, group []*metav1.VolumeBackup) (skipped, err error) {
 	err = m.change(ctx, s, func(x *metastore.Tx, next *standby, volumes []*catalog.VolumeRecord) error {
+		if s.crossesSalvage(group) {
+			m.keepBeforeSalvage(x, s)
+		}
 		if s.Whole {
 			var joined []*catalog.VolumeRecord
 			if joined, skipped = m.planJoining(next, group); skipped == nil {

@@ -28,4 +28,6 @@
 //     that comparison.
 //  7. A metadata restore does not split a group whose marks were being stored. The job of a restore lists its volumes.
 //     Those of a promotion all have its number before any is marked complete, because their standby may be unknown.
+//  8. The transaction that starts to apply a backup from after a salvage of the followed volumes turns the Applied snapshots
+//     from before it into ordinary ones, which only a user deletes.
 package restores

@@ -265,7 +265,7 @@ func (m *Manager) promotedRecord(v *catalog.VolumeRecord, b *member, p catalog.P
 }
 
 // Delete ends a standby, and permanently deletes its volumes. Their data is in the repository, except for the snapshots
-// from before a failback, which need withSnapshots.
+// from before a failback or a salvage, which need withSnapshots.
 func (m *Manager) Delete(ctx context.Context, names []string, withSnapshots bool) error {
 	return m.update(ctx, func(x *metastore.Tx) error {
 		s, err := m.find(names, "delete")
@@ -303,7 +303,7 @@ func (m *Manager) checkDeletable(s *standby, v *catalog.VolumeRecord, withSnapsh
 	}
 	for _, r := range m.o.Catalog.Snapshots.Records(v.ID) {
 		if r.State == snapshots.Ready && !v.Clone.Inbound.Owns(r) && !withSnapshots {
-			return apierr.New(apierr.Precondition, "snapshot %s@%s is from before the failback, and may have the only copy of its data: clone what you need "+
+			return apierr.New(apierr.Precondition, "snapshot %s@%s is from before a failback or a salvage, and may have the only copy of its data: clone what you need "+
 				"(ashlar volume snapshot list %[1]s), and run ashlar standby delete %[3]s --with-snapshots", v.Name, r.Name, m.label(s))
 		}
 	}

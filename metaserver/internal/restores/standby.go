@@ -484,8 +484,11 @@ func (m *Manager) message(s *standby, clones []*catalog.VolumeRecord) *metav1.St
 		out.State = "following"
 	}
 	for _, b := range s.Members {
-		if r, v := m.snapshot(b.Volume, b.Kept), m.volumes.Get(b.Volume); r != nil && v != nil {
-			out.Kept = append(out.Kept, v.Name+"@"+r.Name)
+		v := m.volumes.Get(b.Volume)
+		for _, r := range m.o.Catalog.Snapshots.Records(b.Volume) {
+			if v != nil && r.State == snapshots.Ready && (r.Cut == b.Kept || r.Request == salvageCall) {
+				out.Kept = append(out.Kept, v.Name+"@"+r.Name)
+			}
 		}
 	}
 	for _, v := range volumes {

@@ -135,6 +135,19 @@ func (s *Snapshots) Own(x *metastore.Tx, r *Record) {
 	s.put(x, &next)
 }
 
+// Disown adds to x that a standby's snapshot becomes an ordinary one, with the id of another call. It gets the new name if that
+// is free, and the name that it then has is returned.
+func (s *Snapshots) Disown(x *metastore.Tx, r *Record, name, call string) string {
+	next := *r
+	next.Request = call
+	next.ForBackup = false
+	if s.find(r.Volume, name) == nil {
+		next.Name = name
+	}
+	s.put(x, &next)
+	return next.Name
+}
+
 // AddClone adds a clone of a snapshot to x, without the checks for calls. The caller holds the turn.
 func (c *Clones) AddClone(x *metastore.Tx, r *Record, name, call string) (layout.VolumeID, error) {
 	v := c.o.Volumes.Get(r.Volume)

@@ -245,8 +245,10 @@ func (cs *Schedules) sweep(x *metastore.Tx) {
 type ScheduleInfo struct {
 	*Schedule
 	Names []string
-	// Failure is the reason why the last attempt failed, or empty if it did not.
+	// Failure is the reason why the last attempt failed, or empty if it did not or the schedule is paused.
 	Failure string
+	// Paused is the result of Schedules.Paused.
+	Paused string
 }
 
 // List returns the schedules that have a volume outside the trash, sorted by the name of their first volume.
@@ -255,8 +257,12 @@ func (cs *Schedules) List() []ScheduleInfo {
 	defer cs.mu.RUnlock()
 	var out []ScheduleInfo
 	for _, c := range cs.mu.all {
-		if names := cs.names(c); len(names) > 0 {
-			out = append(out, ScheduleInfo{c, names, cs.mu.failed[c.ID].why})
+		info := ScheduleInfo{Schedule: c, Names: cs.names(c), Paused: cs.Paused(c)}
+		if info.Paused == "" {
+			info.Failure = cs.mu.failed[c.ID].why
+		}
+		if len(info.Names) > 0 {
+			out = append(out, info)
 		}
 	}
 	slices.SortFunc(out, func(a, b ScheduleInfo) int { return cmp.Compare(a.Names[0], b.Names[0]) })

@@ -4,11 +4,9 @@ import (
 	"cmp"
 	"iter"
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // BackupPolicy says where the snapshots of a schedule are backed up. Package backups carries it out.
@@ -61,13 +59,21 @@ func (cs *Schedules) setBackup(c *Schedule, p *ScheduleRequest) (err error) {
 // All yields the schedules in no particular order. The caller holds the turn or the lock.
 func (cs *Schedules) All() iter.Seq[*Schedule] { return maps.Values(cs.mu.all) }
 
-// Paused reports whether a schedule takes no snapshots, because one of its volumes is a standby volume or is being
-// restored. The caller holds the turn or the lock.
-func (cs *Schedules) Paused(c *Schedule) bool {
-	return slices.ContainsFunc(c.Volumes, func(id layout.VolumeID) bool {
-		v := cs.s.o.Volumes.Get(id)
-		return v != nil && !v.InTrash && v.Receiving.Kind != ""
-	})
+// Paused returns why a schedule neither takes nor deletes snapshots and backups, or "". One volume pauses its whole group.
+// The caller holds the turn or the lock.
+func (cs *Schedules) Paused(c *Schedule) string {
+	for _, id := range c.Volumes {
+		switch v := cs.s.o.Volumes.Get(id); {
+		case v == nil || v.InTrash:
+		case v.Receiving.Kind == InboundStandby:
+			return "volume " + v.Name + " is a standby volume"
+		case v.Receiving.Kind != "":
+			return "volume " + v.Name + " is being restored"
+		case v.Withheld:
+			return "volume " + v.Name + " has not been accepted after a salvage"
+		}
+	}
+	return ""
 }
 
 // Failing reports whether the last attempt of a schedule has failed. The caller holds the lock.

@@ -36,7 +36,7 @@ func (c *Schedule) unkept(records []*Record, later ...time.Time) (out []*Record)
 // expired returns the snapshots that the rules of a schedule do not keep and that are neither in use nor from before a recent
 // restore; c may be nil. The caller holds the turn.
 func (cs *Schedules) expired(c *Schedule) (out []*Record) {
-	if c == nil {
+	if c == nil || cs.Paused(c) != "" {
 		return nil
 	}
 	for _, id := range c.Volumes {

@@ -113,6 +113,8 @@ type Volume struct {
 	KeepBelow uint64
 	// Receiving is CloneState.Inbound.
 	Receiving Inbound
+	// Withheld is true from a salvage until the volume is accepted.
+	Withheld bool
 }
 
 // Volumes provides access to volumes. The caller of each method holds the turn or the lock.

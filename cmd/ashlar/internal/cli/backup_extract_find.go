@@ -185,7 +185,7 @@ func volumeBackupMessage(b repository.Backup) *metav1.VolumeBackup {
 	m := &metav1.VolumeBackup{
 		Ref: ref(b.Ref), Volume: b.Volume, Snapshot: b.Snapshot, Size: uint64(b.Size), LogicalBlock: b.LogicalBlock, ChunkSize: b.ChunkSize,
 		StripeUnit: b.StripeUnit, StripeCount: b.StripeCount, Pool: b.Pool, TakenUnixMs: b.Taken.UnixMilli(), FinishedUnixMs: b.Finished.UnixMilli(),
-		Parent: ref(b.Parent), Origin: ref(b.Origin), UnchangedSince: ref(b.UnchangedSince),
+		Parent: ref(b.Parent), Origin: ref(b.Origin), UnchangedSince: ref(b.UnchangedSince), AfterSalvage: b.AfterSalvage,
 		Scheduled: b.Scheduled, DataBytes: uint64(b.DataBytes), UploadedBytes: uint64(b.UploadedBytes),
 	}
 	for _, g := range b.Group {

@@ -37,6 +37,8 @@ type volumeBackupOut struct {
 	Parent         string `json:"parent"`
 	VerifiedUnixMs int64  `json:"verified_unix_ms"`
 	Damage         string `json:"damage"`
+	// BeforeSalvage is set in a list for the last backup from before a salvage, which retention keeps.
+	BeforeSalvage bool `json:"before_salvage,omitempty"`
 }
 
 func newVolumeBackupsOut(all []*metav1.VolumeBackup) []volumeBackupOut {
@@ -47,7 +49,7 @@ func newVolumeBackupsOut(all []*metav1.VolumeBackup) []volumeBackupOut {
 			Foreign: b.GetForeign(), NAA: b.GetRef().GetFamily(), Snapshot: b.GetSnapshot(), Scheduled: b.GetScheduled(), SizeBytes: b.GetSize(),
 			LogicalBlock: b.GetLogicalBlock(), Pool: b.GetPool(), DataBytes: b.GetDataBytes(), UploadedBytes: b.GetUploadedBytes(),
 			TakenUnixMs: b.GetTakenUnixMs(), FinishedUnixMs: b.GetFinishedUnixMs(), Parent: b.GetParent().GetId(),
-			VerifiedUnixMs: b.GetVerifiedUnixMs(), Damage: b.GetDamage(),
+			VerifiedUnixMs: b.GetVerifiedUnixMs(), Damage: b.GetDamage(), BeforeSalvage: b.GetBeforeSalvage(),
 		})
 	}
 	return out
@@ -98,6 +100,15 @@ func (s *session) printBackups(all []*metav1.VolumeBackup, warnings []string) er
 			writeRow(w, cells[:len(heads)]...)
 		}
 	})
+	var kept []string
+	for _, o := range out {
+		if o.BeforeSalvage {
+			kept = append(kept, o.ID)
+		}
+	}
+	if len(kept) > 0 {
+		s.Err.Note("The last backups from before a salvage are kept until you delete them: %s", strings.Join(slices.Compact(kept), ", "))
+	}
 	if err != nil || len(warnings) == 0 {
 		return err
 	}
@@ -173,12 +184,13 @@ type backupStatusOut struct {
 	Job        uint64 `json:"job"`
 	Error      string `json:"error"`
 	Overdue    bool   `json:"overdue"`
+	Paused     string `json:"paused"`
 }
 
 func newBackupStatusesOut(all []*metav1.BackupStatus) []backupStatusOut {
 	out := []backupStatusOut{}
 	for _, b := range all {
-		out = append(out, backupStatusOut{b.GetRepository(), b.GetLast(), b.GetLastUnixMs(), b.GetBackups(), b.GetJob(), b.GetError(), b.GetOverdue()})
+		out = append(out, backupStatusOut{b.GetRepository(), b.GetLast(), b.GetLastUnixMs(), b.GetBackups(), b.GetJob(), b.GetError(), b.GetOverdue(), b.GetPaused()})
 	}
 	return out
 }
@@ -190,6 +202,9 @@ func (o backupStatusOut) String() string {
 	}
 	if o.Overdue {
 		text += "; overdue"
+	}
+	if o.Paused != "" {
+		text += "; paused, because " + o.Paused
 	}
 	if o.Job != 0 {
 		text += fmt.Sprintf("; job %d is in progress", o.Job)

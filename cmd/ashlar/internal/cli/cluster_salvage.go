@@ -50,13 +50,15 @@ type survivorOut struct {
 }
 
 type salvageVolumeOut struct {
-	ID              uint64   `json:"id"`
-	Name            string   `json:"name"`
-	Deleted         bool     `json:"deleted"`
-	Snapshots       uint32   `json:"snapshots"`
-	Copysets        uint32   `json:"copysets"`
-	WithoutSurvivor uint32   `json:"without_survivor"`
-	MappedTo        []string `json:"mapped_to"`
+	ID               uint64   `json:"id"`
+	Name             string   `json:"name"`
+	Deleted          bool     `json:"deleted"`
+	Snapshots        uint32   `json:"snapshots"`
+	Copysets         uint32   `json:"copysets"`
+	WithoutSurvivor  uint32   `json:"without_survivor"`
+	MappedTo         []string `json:"mapped_to"`
+	LastBackup       string   `json:"last_backup"`
+	LastBackupUnixMs int64    `json:"last_backup_unix_ms"`
 }
 
 func newSalvageOut(p *metav1.SalvagePlan) *salvageOut {
@@ -74,6 +76,7 @@ func newSalvageOut(p *metav1.SalvagePlan) *salvageOut {
 	for _, v := range p.GetVolumes() {
 		o.Volumes = append(o.Volumes, salvageVolumeOut{
 			v.GetId(), v.GetName(), v.GetDeleted(), v.GetSnapshots(), v.GetCopysets(), v.GetWithoutSurvivor(), orEmpty(v.GetMappedTo()),
+			v.GetLastBackup(), v.GetLastBackupUnixMs(),
 		})
 	}
 	return o
@@ -94,14 +97,18 @@ func writeSalvagePlan(w io.Writer, p *metav1.SalvagePlan) {
 	}
 	if len(p.GetVolumes()) > 0 {
 		writeRow(w)
-		writeRow(w, "VOLUME", "SNAPSHOTS", "SALVAGED COPYSETS", "WITHOUT SURVIVOR", "MAPPED TO")
+		writeRow(w, "VOLUME", "SNAPSHOTS", "SALVAGED COPYSETS", "WITHOUT SURVIVOR", "LAST BACKUP", "MAPPED TO")
 	}
 	for _, v := range p.GetVolumes() {
 		name := v.GetName()
 		if v.GetDeleted() {
 			name += " (in the trash)"
 		}
-		writeRow(w, name, v.GetSnapshots(), v.GetCopysets(), v.GetWithoutSurvivor(), format.List(v.GetMappedTo()))
+		backup := "-"
+		if v.GetLastBackup() != "" {
+			backup = v.GetLastBackup() + ", " + format.Age(v.GetLastBackupUnixMs())
+		}
+		writeRow(w, name, v.GetSnapshots(), v.GetCopysets(), v.GetWithoutSurvivor(), backup, format.List(v.GetMappedTo()))
 	}
 	warnings := slices.Clone(p.GetWarnings())
 	for _, r := range rows {
@@ -311,6 +318,10 @@ func (s *session) awaitSalvage(ctx context.Context) error {
 }
 
 func nextAfterSalvage(plan *metav1.SalvagePlan) (next []string) {
+	if slices.ContainsFunc(plan.GetVolumes(), func(v *metav1.SalvageOfVolume) bool { return v.GetLastBackup() != "" }) {
+		next = append(next, "Decide for each volume whether its last backup or a standby is the better copy. "+
+			"To compare: ashlar backup restore NAME@latest --suffix -backup")
+	}
 	if slices.ContainsFunc(plan.GetVolumes(), func(v *metav1.SalvageOfVolume) bool { return !v.GetDeleted() }) {
 		next = append(next,
 			"Unmount the affected volumes on their hosts, or shut the hosts down: their caches no longer match the disks.",

@@ -36,7 +36,7 @@ func (s *salvageServer) PlanSalvage(_ context.Context, r *metav1.PlanSalvageRequ
 		return &metav1.SalvagePlan{Obstacles: []string{"Chunkserver 3 is up."}}, nil
 	}
 	return &metav1.SalvagePlan{
-		Lost: r.GetLost(), Needed: true, Volumes: []*metav1.SalvageOfVolume{{Name: "db"}},
+		Lost: r.GetLost(), Needed: true, Volumes: []*metav1.SalvageOfVolume{{Name: "db", LastBackup: testBackupID}},
 		Copysets: []*metav1.SalvageOfCopyset{{Id: 7, Survivors: []*metav1.Survivor{{Chunkserver: 3}}}, {Id: 8, WithoutSurvivor: true}},
 	}, nil
 }
@@ -85,6 +85,7 @@ func TestSalvageAndAccept(t *testing.T) {
 		{"cluster salvage --lost 1,x", "", `"x" is not an ID`},
 		{"cluster salvage --lost 1,3 --apply", "", "Chunkserver 3 is up."},
 		{"cluster salvage --lost 1,2", "ashlar cluster salvage --lost 1,2 --apply", ""},
+		{"cluster salvage --lost 1,2", testBackupID, ""},
 		{"cluster salvage --lost 1,2 -o json", `"applied": false`, ""},
 		{"cluster salvage --lost 1,2 --apply", "1 of 2 copysets are salvaged", ""},
 		{"volume accept", "", "NAME is missing"},

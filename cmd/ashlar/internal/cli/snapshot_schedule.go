@@ -36,6 +36,8 @@ type scheduleOut struct {
 	KeepBackups      string `json:"keep_backups"`
 	// ExpiringBackups has the ids of the existing backups that a new schedule will delete.
 	ExpiringBackups []string `json:"expiring_backups,omitempty"`
+	// Paused is why the schedule does not run at present, or empty.
+	Paused string `json:"paused"`
 }
 
 const scheduleHelp = `Take snapshots of one or more volumes at fixed times, and delete old ones
@@ -223,6 +225,7 @@ func printSchedules(s *session, r *metav1.ListSchedulesReply) error {
 		out = append(out, scheduleOut{
 			c.GetVolumes(), c.GetEverySeconds(), c.GetKeep(), c.GetLastUnixMs(), c.GetNextUnixMs(), c.GetError(),
 			c.GetEveryMonths(), c.GetTimeOfDay(), c.GetTimeZone(), r.GetExpiring(), c.GetBackupRepository(), c.GetKeepBackups(), r.GetExpiringBackups(),
+			c.GetPaused(),
 		})
 	}
 	return s.Print(out, func(w io.Writer) {
@@ -239,8 +242,12 @@ func printSchedules(s *session, r *metav1.ListSchedulesReply) error {
 			if c.BackupRepository != "" {
 				keepBackups = cmp.Or(c.KeepBackups, c.Keep)
 			}
+			next, problem := localTime(c.NextUnixMs), c.Error
+			if c.Paused != "" {
+				next, problem = "paused", c.Paused
+			}
 			row(strings.Join(c.Volumes, ","), adminapi.ScheduleText(r.GetSchedules()[i]), c.Keep, format.OrDash(c.BackupRepository), keepBackups,
-				localTime(c.LastUnixMs), localTime(c.NextUnixMs), format.OrDash(c.Error))
+				localTime(c.LastUnixMs), next, format.OrDash(problem))
 		}
 	})
 }

@@ -129,12 +129,16 @@ func (s *session) explainStandbyTimeout(err error) error {
 
 // noteStandby prints what uses space beside a standby.
 func (s *session) noteStandby(b *metav1.Standby) {
-	if kept := b.GetKept(); len(kept) > 0 {
-		s.Err.Note("The local writes that the other cluster lacks are kept in %s.\nTo read them: ashlar volume clone %s NEW", strings.Join(kept, ", "), kept[0])
-	}
+	s.noteKept(b)
 	if clones := b.GetClones(); len(clones) > 0 {
 		s.Err.Note("Standby %s has test clones, which keep its old data (now %s per replica): %s.\nDelete them when you are done (ashlar volume delete NAME --now), or purge them from the trash.",
 			standbyName(b), format.Size(b.GetSnapshotBytes()), strings.Join(clones, ", "))
+	}
+}
+
+func (s *session) noteKept(b *metav1.Standby) {
+	if kept := b.GetKept(); len(kept) > 0 {
+		s.Err.Note("Writes that the other cluster may lack are kept in %s.\nTo read them: ashlar volume clone %s NEW", strings.Join(kept, ", "), kept[0])
 	}
 }
 
@@ -263,6 +267,7 @@ func (s *session) notePromotion(before *metav1.Standby, asked []string, r *metav
 	if before.GetNewest() > r.GetBackup() || before.GetApplied() == r.GetBackup() && adminapi.StandbyBehind(before) {
 		s.Err.Note("The newer backup %s had not been applied. To get its data: ashlar backup restore %[1]s --repository %s --suffix -newer", before.GetNewest(), repository)
 	}
+	s.noteKept(before)
 	s.Err.Note("Next steps:\n  1. Make sure that no host uses these volumes in the other cluster.")
 	if len(r.GetUnmapped()) > 0 {
 		s.Err.Note("  2. Recreate their targets and access lists: ashlar cluster recover --repository %s --cluster %s --no-restore --apply", repository, before.GetCluster())
@@ -303,7 +308,7 @@ test clones are not affected. To keep the volumes, promote the standby instead.
 The command asks for confirmation. Without a terminal, it needs --yes.`
 	c.Example = "  ashlar standby delete db,db-log"
 	c.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	c.Flags().BoolVar(&q.WithSnapshots, "with-snapshots", false, "also delete the snapshots from before a failback")
+	c.Flags().BoolVar(&q.WithSnapshots, "with-snapshots", false, "also delete the snapshots from before a failback or a salvage")
 	markLongRunning(c)
 	return c
 }
