@@ -134,7 +134,7 @@ func (b *Backups) admit(q *CreateRequest) (volumes []*catalog.VolumeRecord, err 
 		}
 		if v.Withheld() {
 			return nil, apierr.New(apierr.Precondition, "volume %q has been salvaged, and a new backup could replace newer data in the latest one or in a standby: "+
-				"accept the volume first (ashlar volume accept %[1]s), or back up a clone of it", v.Name)
+				"accept the volume first (ashlar volume accept %[1]s)", v.Name)
 		}
 		if queued := running[jobs.FamilyKey(q.Repository, Family(v))]; len(queued) >= queuedMax {
 			return nil, apierr.New(apierr.Exhausted, "volume %q already has %d unfinished backups to repository %q: wait for job %d, or cancel some (see ashlar backup jobs)",

@@ -139,7 +139,7 @@ func TestKeptBackupSurvivesMetadataRestore(t *testing.T) {
 	last := r.nextHour()
 	restore()
 	r.wantList("", true, kept, last)
-	r.pass(restoreGrace + time.Hour)
+	r.pass(restoreGrace + time.Hour + max(time.Since(r.now()), 0)) // the fake worker takes the time of a manifest from the real clock
 	r.must(r.retain(r.ctx))
 	if ids := r.ids("", false); ids[0] != kept {
 		t.Errorf("backups %v, want %s among them", ids, kept)

@@ -255,7 +255,7 @@ func checkOneSource(candidates map[string]map[string]*metav1.VolumeBackup, other
 		}
 	}
 	same := slices.DeleteFunc(slices.Clone(others), func(b *metav1.VolumeBackup) bool { return !families[b.GetRef().GetFamily()] })
-	return backups.CheckOneCluster(same, cmp.Or(strings.Join(q.Volumes, ","), "volumes"), "")
+	return backups.CheckOneCluster(same, cmp.Or(strings.Join(q.Volumes, ","), "these volumes"), "")
 }
 
 // listed joins the first few of some items, sorted and without duplicates.

@@ -259,7 +259,7 @@ func TestSwitchovers(t *testing.T) {
 		from.write("db", content{0: fmt.Sprint("round ", round)})
 		id, want := from.backup("db", "log")
 		to.until("the flatten", func() bool { return to.find("db") == nil || to.volume("db").Clone.Work.Kind == "" })
-		to.must(to.create(CreateRequest{ReplaceLocal: true}))
+		to.must(to.create(CreateRequest{Cluster: from.id, ReplaceLocal: true}))
 		to.applied("db", id)
 		stalled := to.stall(1)
 		from.write("db", content{1: "never applied", 2: "never applied"})
