@@ -10,7 +10,8 @@
 //     host's queued and cached writes must not follow.
 //  4. Only the multipath device is formatted, mounted or returned, and only disks with the volume's NAA are its paths.
 //  5. A volume is formatted only if it was read and found blank, or holds the remains of our own unfinished mkfs.
-//  6. Sessions, records and devices that this Manager's state directory does not own are never changed.
+//  6. Sessions, records, devices and mounts that this Manager does not own are never changed, and what it creates does not
+//     change how other programs log in. It owns a session or a node record that has both a volume's iface and its target.
 //  7. Secrets are in the state files and in open-iscsi's node records, both with mode 0600, and in no message.
 //
 // The files are:
@@ -20,7 +21,8 @@
 //	repair.go     reconciliation and resizing
 //	state.go      state files and locks
 //	paths.go      choosing the portals
-//	iscsi.go      node records, logins and logouts
+//	iscsi.go      logins and logouts
+//	records.go    iface records and node records
 //	discover.go   SendTargets
 //	multipath.go  the multipath device
 //	mount.go      mounting and growing file systems

@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	testNAA    = "6001405000000000000000000000abcd"
+	testNAA    = "602a51a5a1628e73a24018bf9a6ee7b1" // that of testdata/release-0.3.0.txt
+	testTarget = "iqn.2026-11.dev.ashlar:v." + testNAA
 	testSecret = "top-secret-0001"
 	testDevice = "/dev/mapper/3" + testNAA
 )
@@ -70,7 +71,7 @@ func (f *fake) manager(dir string) *Manager {
 
 func (f *fake) spec() Spec {
 	s := Spec{
-		Name: "db", NAA: testNAA, Binding: 1, Target: "iqn.2026-11.dev.ashlar:v.1", Initiator: "iqn.2026-11.dev.ashlar:h.1",
+		Name: "db", NAA: testNAA, Binding: 1, Target: testTarget, Initiator: "iqn.2026-11.dev.ashlar:h.1",
 		CHAP: CHAP{User: "user", Secret: f.secret},
 	}
 	for _, p := range f.portals {
@@ -150,6 +151,7 @@ func (f *fake) addMount(number, dir, fsType, mode string) {
 func (f *fake) users() int { return f.open + strings.Count(strings.Join(f.mounts, "\n"), " 253:0 ") }
 
 func (f *fake) files(context.Context, *daemon) (string, error) { return f.root, nil }
+func (f *fake) running(*daemon) string                         { return f.root }
 func (f *fake) deviceNumber(string) string                     { return "253:0" }
 
 func (f *fake) openDisk(path string, flag int) (*os.File, error) {
@@ -194,39 +196,54 @@ func (f *fake) run(ctx context.Context, c command) (string, error) {
 	return run()
 }
 
+// nodeFile is the record that "iscsiadm -o new" writes.
+func nodeFile(target, portal string) string {
+	return "etc/iscsi/nodes/" + target + "/" + strings.Replace(portal, ":", ",", 1)
+}
+
 func (f *fake) iscsiadm(call string, args []string) error {
 	arg := func(flag string) string { return args[slices.Index(args, flag)+1] }
-	iface, node := "etc/iscsi/ifaces/"+arg("-I"), "etc/iscsi/nodes/"+arg("-T")+"/"+arg("-p")
+	name, node := arg("-I"), nodeFile(arg("-T"), arg("-p"))
+	if arg("-m") == "session" {
+		name = readText(f.root, "sys/class/iscsi_session/session"+arg("-r"), "ifacename")
+	}
+	iface := "etc/iscsi/ifaces/" + name
+	if arg("-m") != "iface" && name != "default" && !exists(f.root, iface) {
+		return &exitError{"iscsiadm", 3, "Could not read iface info for " + name}
+	}
 	switch arg("-m") + " " + arg("-o") {
-	case "iface new":
-		f.write(iface, "# BEGIN RECORD\n")
-	case "iface update":
-		f.write(iface, "# BEGIN RECORD\niface.initiatorname = "+arg("-v")+"\n# END RECORD\n")
-	case "iface delete": // it leaves the node records, as it does if one is damaged
-		f.remove(iface)
+	case "iface iscsiadm":
+		f.must(os.MkdirAll(f.root+"/etc/iscsi/ifaces", 0o755))
 	case "node new":
-		f.write(node, "iface.iscsi_ifacename = "+arg("-I")+"\nnode.startup = automatic\n# END RECORD\n")
-	case "node delete":
+		f.write(node, "iface.iscsi_ifacename = "+name+"\nnode.startup = automatic\n# END RECORD\n")
+	case "node delete": // without a portal it leaves the records, as it does if one is damaged
 		f.remove(node)
 	case "node iscsiadm":
 		if !strings.Contains(readText(f.root, node), "auth.password = "+f.secret+"\n") || f.down[arg("-p")] {
 			return &exitError{"iscsiadm", 24, "login failed"}
 		}
-		f.addSession(arg("-I"), arg("-T"), arg("-p"))
+		f.addSession(name, arg("-T"), arg("-p"))
 	case "session iscsiadm":
-		id := arg("-r")
-		delete(f.sessions, id)
-		for _, path := range []string{"class/iscsi_session/session", "block/sd", "block/dm-0/slaves/sd"} {
-			f.remove("sys/" + path + id)
-		}
+		f.removeSession(arg("-r"))
 	default:
 		f.t.Errorf("unexpected: %s", call)
 	}
 	return nil
 }
 
+func (f *fake) removeSession(id string) {
+	delete(f.sessions, id)
+	for _, path := range []string{"class/iscsi_session/session", "block/sd", "block/dm-0/slaves/sd"} {
+		f.remove("sys/" + path + id)
+	}
+}
+
 func (f *fake) addSession(iface, target, portal string) {
 	f.lastID++
+	naa := f.naa
+	if target != testTarget {
+		naa = strings.Repeat("5", 32)
+	}
 	id := fmt.Sprint(f.lastID)
 	f.sessions[id] = portal
 	address, port, _ := strings.Cut(portal, ":")
@@ -235,7 +252,7 @@ func (f *fake) addSession(iface, target, portal string) {
 		"class/iscsi_session/session#/device/target1:0:0/1:0:0:0/block/sd#": "",
 		"class/iscsi_connection/connection#:0/persistent_address":           address,
 		"class/iscsi_connection/connection#:0/persistent_port":              port,
-		"block/sd#/device/state":                                            "running", "block/sd#/device/wwid": "naa." + f.naa, "block/sd#/size": fmt.Sprint(f.size / 512),
+		"block/sd#/device/state":                                            "running", "block/sd#/device/wwid": "naa." + naa, "block/sd#/size": fmt.Sprint(f.size / 512),
 	} {
 		f.write("sys/"+strings.ReplaceAll(path, "#", id), text)
 	}
@@ -344,7 +361,9 @@ func (f *fake) fileSystem(args []string) (string, error) {
 		if f.open > 0 && !slices.Contains(args, "-l") {
 			return "", &exitError{"umount", 32, "target is busy"}
 		}
-		f.setMounts(slices.DeleteFunc(f.mounts, func(line string) bool { return strings.Contains(line, " "+last+" ") }))
+		f.setMounts(slices.DeleteFunc(f.mounts, func(line string) bool {
+			return strings.Contains(line, " "+last+" ") || strings.Contains(line, " "+last+"/")
+		}))
 	}
 	return "", nil
 }

@@ -122,6 +122,9 @@ func (m *Manager) Attach(ctx context.Context, s Spec) (*Attachment, error) {
 	if err := v.clearFor(ctx, &s); err != nil {
 		return nil, err
 	}
+	if err := v.upgradeIface(); err != nil {
+		return nil, err
+	}
 	before := v.record
 	if err := v.update(s); err != nil {
 		return nil, err
@@ -203,7 +206,7 @@ func (v *volume) establish(ctx context.Context, connect func(context.Context) er
 		return err
 	}
 	if len(v.own()) > 0 { // Persistent may have changed
-		if err := v.configureRecords(ctx); err != nil {
+		if err := v.configureRecords(); err != nil {
 			return err
 		}
 	}
@@ -247,10 +250,7 @@ func (m *Manager) Detach(ctx context.Context, naa string, o DetachOptions) error
 func (v *volume) teardown(ctx context.Context, force bool) error {
 	d, own := v.multipath(), v.own()
 	if !v.known && v.damaged == nil && len(own) == 0 && (d == nil || len(d.disks) > 0) {
-		return nil
-	}
-	if len(own) > 0 {
-		v.Target = cmp.Or(v.Target, own[0].target)
+		return v.deleteRecords(ctx)
 	}
 	// A device that also has somebody else's paths stays, and only a detach by force takes ours from it.
 	foreign := v.foreignDisk(d)

@@ -69,7 +69,7 @@ func TestAttachAndDetach(t *testing.T) {
 		if text := fmt.Sprintf("%s %v %+v %#v", shown, f.calls, s, s); strings.Contains(text, testSecret) {
 			t.Errorf("the secret is in %s", text)
 		}
-		for _, file := range []string{f.m.stateFile(testNAA), filepath.Join(f.root, "etc/iscsi/nodes", s.Target, f.portals[0])} {
+		for _, file := range []string{f.m.stateFile(testNAA), filepath.Join(f.root, nodeFile(s.Target, f.portals[0]))} {
 			if i, err := os.Stat(file); err != nil || i.Mode() != 0o600 || strings.Contains(readText(file), "automatic") {
 				t.Errorf("%s: %v, %v: %s", file, i, err, readText(file))
 			}
@@ -311,7 +311,7 @@ func TestReboot(t *testing.T) {
 		s.Persistent = true
 		f.attach(s)
 		f.attach(f.spec())
-		if text := readText(f.root, "etc/iscsi/nodes", s.Target, f.portals[1]); !strings.Contains(text, "node.startup = automatic") {
+		if text := readText(f.root, nodeFile(s.Target, f.portals[1])); !strings.Contains(text, "node.startup = automatic") {
 			t.Error(text)
 		}
 		f.reboot()
@@ -394,6 +394,7 @@ func TestInvalid(t *testing.T) {
 		for _, change := range []func(*Spec){
 			func(s *Spec) { s.NAA = "../x" },
 			func(s *Spec) { s.Target = "iqn./../x" },
+			func(s *Spec) { s.Target = "iqn.2026-11.com.example:array" },
 			func(s *Spec) { s.CHAP.Secret += "\nnode.startup = automatic" },
 			func(s *Spec) { s.CHAP.User = "" },
 			func(s *Spec) { s.Mount.Dir = "/" },

@@ -1,13 +1,11 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
-	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -21,14 +19,8 @@ const (
 	statusNotFound      = 21
 )
 
-// databaseDirs are the places at which distributions keep the records of open-iscsi.
-var databaseDirs = []string{"/etc/iscsi", "/var/lib/iscsi", "/usr/local/etc/iscsi"}
-
 // databaseLock exists while a program uses the records.
 const databaseLock = "/run/lock/iscsi/lock.write"
-
-// iface returns the name of the volume's iface record, which has its initiator name.
-func (v *volume) iface() string { return v.ifacePrefix + v.NAA }
 
 // own returns the volume's sessions.
 func (v *volume) own() []session { return v.details(v.sessions(), v.NAA) }
@@ -83,116 +75,6 @@ func (v *volume) breakDatabaseLock(ctx context.Context, root string) error {
 	return nil
 }
 
-// createIface creates the iface record, unless it is complete.
-func (v *volume) createIface(ctx context.Context) error {
-	root, err := v.sys.files(ctx, iscsid)
-	if err != nil {
-		return err
-	}
-	for _, dir := range databaseDirs {
-		if strings.Contains(readText(root, dir, "ifaces", v.iface())+"\n", "\niface.initiatorname = "+v.Initiator+"\n") {
-			return nil
-		}
-	}
-	// If the records are in an unknown place, an iface that has sessions is complete.
-	if err := v.iscsiadm(ctx, "-m", "iface", "-I", v.iface(), "-o", "new"); exited(err, statusSessionExists) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	return v.iscsiadm(ctx, "-m", "iface", "-I", v.iface(), "-o", "update", "-n", "iface.initiatorname", "-v", v.Initiator)
-}
-
-// settings returns the keys and values that the volume's node records need, whatever iscsid.conf says. An empty value
-// unsets the key.
-func (v *volume) settings() [][2]string {
-	startup, method := "manual", "None"
-	if v.Persistent {
-		startup = "automatic"
-	}
-	if v.CHAP.User != "" {
-		method = "CHAP"
-	}
-	return [][2]string{
-		{"node.startup", startup},
-		{"node.conn[0].startup", "manual"},
-		{"node.leading_login", "No"},
-		{"node.session.nr_sessions", "1"},
-		{"node.session.scan", "auto"},
-		{"node.session.initial_login_retry_max", "1"},   // a dead gateway must not hold up the boot
-		{"node.session.timeo.replacement_timeout", "5"}, // fail over quickly: the multipath device queues
-		{"node.session.auth.authmethod", method},
-		{"node.session.auth.username", v.CHAP.User},
-		{"node.session.auth.password", v.CHAP.Secret},
-		{"node.session.auth.username_in", v.CHAP.MutualUser},
-		{"node.session.auth.password_in", v.CHAP.MutualSecret},
-	}
-}
-
-// recordFiles returns the volume's node records in a database, and those of its target that a crash has left empty.
-func (v *volume) recordFiles(database string) (files []string) {
-	if v.Target == "" {
-		return nil
-	}
-	for _, pattern := range []string{"*", "*/*"} {
-		names, _ := fs.Glob(os.DirFS(filepath.Join(database, "nodes", v.Target)), pattern)
-		for _, name := range names {
-			path := filepath.Join(database, "nodes", v.Target, name)
-			if b, err := os.ReadFile(path); err == nil && (len(b) == 0 || strings.Contains(string(b), " = "+v.iface()+"\n")) {
-				files = append(files, path)
-			}
-		}
-	}
-	return files
-}
-
-// configureRecords applies the settings to all node records of the volume. It edits the files, because iscsiadm takes
-// secrets only as arguments, which every user can see.
-func (v *volume) configureRecords(ctx context.Context) error {
-	root, err := v.sys.files(ctx, iscsid)
-	if err != nil {
-		return err
-	}
-	found := false
-	for _, dir := range databaseDirs {
-		for _, file := range v.recordFiles(root + dir) {
-			old := readText(file)
-			if old == "" {
-				_ = os.Remove(file) // iscsiadm creates it again
-				continue
-			}
-			found = true
-			if text := withSettings(old, v.settings()); text != old+"\n" {
-				if err := replaceFile(file, filepath.Join(root, dir, "."+v.iface()), []byte(text), 0o600); err != nil {
-					return err
-				}
-			}
-		}
-	}
-	if found {
-		return nil
-	}
-	args := []string{"-m", "node", "-T", v.Target, "-I", v.iface(), "-o", "update"}
-	for _, s := range v.settings() {
-		args = append(args, "-n", s[0], "-v", s[1])
-	}
-	return ignoreStatus(v.iscsiadm(ctx, args...), statusNotFound)
-}
-
-// withSettings returns the text of a node record with the settings at its end.
-func withSettings(text string, settings [][2]string) string {
-	const end = "# END RECORD"
-	lines := slices.DeleteFunc(strings.Split(text, "\n"), func(line string) bool {
-		return line == end || slices.ContainsFunc(settings, func(s [2]string) bool { return strings.HasPrefix(line, s[0]+" =") })
-	})
-	for _, s := range settings {
-		if s[1] != "" {
-			lines = append(lines, s[0]+" = "+s[1])
-		}
-	}
-	return strings.Join(append(lines, end, ""), "\n")
-}
-
 func ignoreStatus(err error, statuses ...int) error {
 	if exited(err, statuses...) {
 		return nil
@@ -208,17 +90,19 @@ func (v *volume) node(portal string, args ...string) []string {
 func (v *volume) login(ctx context.Context, portals []string) []error {
 	errs := make([]error, len(portals))
 	err := v.createIface(ctx)
-	for _, p := range portals {
-		if err == nil {
+	for i, p := range portals {
+		errs[i] = v.checkRecordIsFree(p)
+		if err == nil && errs[i] == nil {
 			err = ignoreStatus(v.iscsiadm(ctx, v.node(p, "-o", "new")...), statusSessionExists)
 		}
 	}
 	if err == nil {
-		err = v.configureRecords(ctx)
+		err = v.configureRecords()
 	}
 	var wg sync.WaitGroup
 	for i, p := range portals {
-		if errs[i] = err; err == nil {
+		errs[i] = cmp.Or(err, errs[i])
+		if errs[i] == nil {
 			wg.Go(func() { errs[i] = ignoreStatus(v.iscsiadm(ctx, v.node(p, "--login")...), statusSessionExists) })
 		}
 	}
@@ -228,6 +112,12 @@ func (v *volume) login(ctx context.Context, portals []string) []error {
 
 // logout ends sessions in parallel. They need neither a disk nor a connection.
 func (v *volume) logout(ctx context.Context, sessions []session) error {
+	if len(sessions) == 0 {
+		return nil
+	}
+	if err := v.createIface(ctx); err != nil { // somebody may have deleted it
+		return err
+	}
 	errs := make([]error, len(sessions))
 	var wg sync.WaitGroup
 	for i, s := range sessions {
@@ -259,39 +149,6 @@ func (v *volume) dropPaths(ctx context.Context, sessions []session, why string) 
 		v.did("removed the path %s, which %s", s.portal, why)
 		if err := ignoreStatus(v.iscsiadm(ctx, v.node(s.portal, "-o", "delete")...), statusNotFound); err != nil {
 			return err
-		}
-	}
-	return nil
-}
-
-// deleteRecords deletes the iface record and its node records. It works without iscsid.
-func (v *volume) deleteRecords(ctx context.Context) error {
-	root, err := v.sys.files(ctx, iscsid)
-	switch {
-	case errors.Is(err, ErrMissing):
-		root = v.root + "/proc/1/root"
-	case err != nil:
-		return err
-	default:
-		// It also fails if there is no such record, or if a crash has damaged one. The files are removed below.
-		if err := v.iscsiadm(ctx, "-m", "iface", "-I", v.iface(), "-o", "delete"); err != nil && ctx.Err() != nil {
-			return err
-		}
-	}
-	for _, dir := range databaseDirs {
-		database := root + dir
-		for _, file := range append(v.recordFiles(database), filepath.Join(database, "ifaces", v.iface()), filepath.Join(database, "."+v.iface())) {
-			if exists(file) {
-				if err := os.Remove(file); err != nil {
-					return err
-				}
-			}
-		}
-		if v.Target != "" { // only empty directories are removed
-			target := filepath.Join(database, "nodes", v.Target)
-			for _, name := range append(listDir(target), "") {
-				_ = syscall.Rmdir(filepath.Join(target, name))
-			}
 		}
 	}
 	return nil

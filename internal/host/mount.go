@@ -29,10 +29,24 @@ func (r *record) ownMount(mounts []mounted, d *device) *mounted {
 	return nil
 }
 
+// otherMountBelow returns a mount below a directory that is not of a device's file system, or nil.
+func otherMountBelow(mounts []mounted, dir string, d *device) *mounted {
+	i := slices.IndexFunc(mounts, func(at mounted) bool { return at.number != d.number && strings.HasPrefix(at.dir, dir+"/") })
+	if i < 0 {
+		return nil
+	}
+	return &mounts[i]
+}
+
 // mount mounts the volume, unless it is mounted.
 func (v *volume) mount(ctx context.Context, d *device, format bool) error {
 	want := v.Mount
-	switch at := mountAt(v.mounts(), v.MountDir); {
+	mounts := v.mounts()
+	below := otherMountBelow(mounts, v.MountDir, d)
+	switch at := mountAt(mounts, v.MountDir); {
+	case at == nil && below != nil:
+		return errorf(ErrConflict, "a mount at %s would hide %s, which is mounted at %s: unmount it, or choose another directory",
+			want.Dir, below.source, below.dir)
 	case at == nil:
 	case at.number != d.number:
 		return errorf(ErrConflict, "%s is already mounted at %s: unmount it, or choose another directory", at.source, want.Dir)
@@ -92,7 +106,8 @@ func (m *Manager) mountsOf(mounts []mounted, d *device) []mounted {
 	})
 }
 
-// unmount removes the mounts of a device at dir, or with force all of them, even if they are busy.
+// unmount removes the mounts of a device at dir, or with force all of them, even if they are busy. A mount stays
+// if something else is mounted over it or below it.
 func (v *volume) unmount(ctx context.Context, d *device, name, dir string, force bool) error {
 	mounts := v.mountsOf(v.mounts(), d)
 	for _, at := range mounts {
@@ -115,6 +130,9 @@ func (v *volume) unmount(ctx context.Context, d *device, name, dir string, force
 		_, err := v.sys.run(ctx, command{args: []string{"umount", "-c", at.dir}, timeout: slowTimeout})
 		const failure = 32 // see mount(8)
 		switch {
+		case exited(err, failure) && force && otherMountBelow(now, at.dir, d) != nil: // a lazy unmount would take that with it
+			syncFS(ctx, at.dir)
+			continue
 		case exited(err, failure) && force:
 			syncFS(ctx, at.dir)
 			_, err = v.sys.run(ctx, command{args: []string{"umount", "-c", "-l", at.dir}, timeout: toolTimeout})

@@ -40,7 +40,8 @@ func (m *Manager) Repair(ctx context.Context, naa string) Report { return m.repa
 //   - It fails the I/O of a volume whose binding the gateways refuse.
 //   - After a reboot it restores the persistent attachments, and removes what is left of the others.
 //   - It completes an interrupted detach, and undoes an interrupted first attach, unless the device is in use.
-//   - It logs out of our sessions that have no state file, unless the device is in use.
+//   - It logs out of our sessions that have no state file, unless the device is in use, and deletes their records.
+//   - It upgrades the iface records of release 0.3.0.
 //
 // It never formats a volume, and never mounts one that was unmounted since the boot.
 func (m *Manager) Reconcile(ctx context.Context) ([]Report, error) {
@@ -48,9 +49,11 @@ func (m *Manager) Reconcile(ctx context.Context) ([]Report, error) {
 	if err != nil {
 		return nil, err
 	}
+	outdated := m.outdatedIfaces()
+	naas = append(naas, outdated...)
 	now := m.view()
 	for _, s := range now.sessions {
-		if naa, ok := strings.CutPrefix(s.iface, m.ifacePrefix); ok && naaPattern.MatchString(naa) {
+		if naa, ok := strings.CutPrefix(s.iface, m.ifacePrefix); ok && naaPattern.MatchString(naa) && m.owns(s, naa) {
 			naas = append(naas, naa)
 		}
 	}
@@ -60,7 +63,7 @@ func (m *Manager) Reconcile(ctx context.Context) ([]Report, error) {
 	var group errgroup.Group
 	group.SetLimit(repairsMax)
 	for i, naa := range naas {
-		if a, err := m.show(now, naa); err == nil && m.complete(a) {
+		if a, err := m.show(now, naa); err == nil && m.complete(a) && !slices.Contains(outdated, naa) {
 			reports[i] = Report{Name: a.Name, NAA: naa}
 			continue
 		}
@@ -98,6 +101,7 @@ func (m *Manager) repair(ctx context.Context, naa string, wait bool) Report {
 		return Report{Name: "naa:" + naa, NAA: naa, Err: err}
 	}
 	defer v.close()
+	upgraded := v.upgradeIface()
 	switch {
 	case v.damaged != nil:
 		err = v.damaged
@@ -108,7 +112,7 @@ func (m *Manager) repair(ctx context.Context, naa string, wait bool) Report {
 	default:
 		err = v.maintain(ctx)
 	}
-	return Report{v.Name, naa, v.actions, err}
+	return Report{v.Name, naa, v.actions, errors.Join(upgraded, err)}
 }
 
 // maintain repairs the paths and the device of an attached volume.

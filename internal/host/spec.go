@@ -57,7 +57,7 @@ type Spec struct {
 	// last Attach means that another host may have used the volume in between.
 	Host    string `json:"host"`
 	Binding uint64 `json:"binding"`
-	// Target and Initiator are iSCSI names. The volume is LUN 0.
+	// Target and Initiator are iSCSI names. Target ends with a dot and the NAA, and has the volume as LUN 0.
 	Target    string `json:"target"`
 	Initiator string `json:"initiator"`
 	CHAP      CHAP   `json:"chap"`
@@ -139,6 +139,9 @@ func (s *Spec) validate() error {
 		if !namePattern.MatchString(name) || strings.ContainsFunc(name, unicode.IsControl) {
 			return errorf(ErrInvalid, "%q is not an iSCSI name", name)
 		}
+	}
+	if !isTargetOf(s.Target, s.NAA) {
+		return errorf(ErrInvalid, "%s is not the target of volume naa:%s", s.Target, s.NAA)
 	}
 	c := s.CHAP
 	for _, v := range []string{c.User, c.Secret, c.MutualUser, c.MutualSecret} {

@@ -54,10 +54,15 @@ func (m *Manager) sessions() (out []session) {
 	return out
 }
 
+// owns reports whether a session is one of ours to a volume. The iface alone does not prove that; see transportKey.
+func (m *Manager) owns(s session, naa string) bool {
+	return s.iface == m.ifacePrefix+naa && isTargetOf(s.target, naa)
+}
+
 // details returns those of the sessions that belong to a volume, with all fields.
 func (m *Manager) details(all []session, naa string) (out []session) {
 	for _, s := range all {
-		if s.iface != m.ifacePrefix+naa {
+		if !m.owns(s, naa) {
 			continue
 		}
 		dir, conn := m.root+"/sys/class/iscsi_session/session"+s.id, m.root+"/sys/class/iscsi_connection/connection"+s.id+":0"

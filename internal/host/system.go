@@ -26,6 +26,8 @@ type system interface {
 	run(ctx context.Context, c command) (string, error)
 	// files returns the directory at which a daemon's root directory is visible, or ErrMissing.
 	files(ctx context.Context, d *daemon) (string, error)
+	// running is files, but does not start the daemon. It returns "" if that is not running.
+	running(d *daemon) string
 	// discover logs in to a portal for discovery, and returns the portals of the target.
 	discover(ctx context.Context, address string, s *Spec) ([]Portal, error)
 	// deviceNumber returns the MAJOR:MINOR of a device file, or "".
@@ -255,14 +257,23 @@ func (d *daemon) is(pid int) bool {
 		sameFile("/proc/self/ns/user", procPath(pid, "ns/user"))
 }
 
+// search returns the process ID of a daemon, or 0.
+func (l *linux) search(d *daemon) int {
+	if known, ok := l.pids.Load(d); ok && d.is(known.(int)) {
+		return known.(int)
+	}
+	// "multipathd COMMAND" is a client with the same name. The daemon is older than its clients.
+	pid := oldest(slices.DeleteFunc(processes("/proc", d.name), func(pid int) bool { return !d.is(pid) }))
+	if pid != 0 {
+		l.pids.Store(d, pid)
+	}
+	return pid
+}
+
 // find returns the process ID of a daemon. If systemd listens on the daemon's socket, it lets systemd start it.
 func (l *linux) find(ctx context.Context, d *daemon) (pid int, err error) {
-	if known, ok := l.pids.Load(d); ok && d.is(known.(int)) {
-		return known.(int), nil
-	}
 	search := func() bool {
-		// "multipathd COMMAND" is a client with the same name. The daemon is older than its clients.
-		pid = oldest(slices.DeleteFunc(processes("/proc", d.name), func(pid int) bool { return !d.is(pid) }))
+		pid = l.search(d)
 		return pid != 0
 	}
 	if !search() {
@@ -278,7 +289,6 @@ func (l *linux) find(ctx context.Context, d *daemon) (pid int, err error) {
 			return 0, errorf(ErrMissing, "%s is not running: %s. A container also needs the host's PID namespace (hostPID)", d.name, d.remedy)
 		}
 	}
-	l.pids.Store(d, pid)
 	return pid, nil
 }
 
@@ -302,6 +312,13 @@ func oldest(pids []int) (first int) {
 func (l *linux) files(ctx context.Context, d *daemon) (string, error) {
 	pid, err := l.find(ctx, d)
 	return procPath(pid, "root"), err
+}
+
+func (l *linux) running(d *daemon) string {
+	if pid := l.search(d); pid != 0 {
+		return procPath(pid, "root")
+	}
+	return ""
 }
 
 func (l *linux) deviceNumber(path string) string {
