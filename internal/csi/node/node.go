@@ -19,6 +19,7 @@
 //  5. A device of an earlier binding is never used for a later one: another node may have written in between.
 //  6. NodeStageVolume returns a final code only if it leaves nothing new behind, since the kubelet then does not unstage.
 //  7. Nothing is deleted but empty files and directories.
+//  8. Only the last element of a staging or target path is created, so a mount is always in a directory of the kubelet.
 package node
 
 import (

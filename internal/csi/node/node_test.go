@@ -269,6 +269,33 @@ func TestOtherContentOfPaths(t *testing.T) {
 	k.checkClean()
 }
 
+// TestWrongKubeletDir: the kubelet's paths do not exist in the driver's container. A mount there would succeed, and the pod would
+// write to the node's own disk.
+func TestWrongKubeletDir(t *testing.T) {
+	for _, use := range []*csi.VolumeCapability{capability("ext4", writers), capability("block", writers), capability("ext4", readers)} {
+		k := newKubelet(t, use)
+		refused := func(err error) {
+			t.Helper()
+			k.want(err, codes.FailedPrecondition)
+			if !strings.Contains(err.Error(), "kubeletDir") {
+				t.Errorf("no remedy: %v", err)
+			}
+		}
+		visible := k.dir
+		k.dir = k.path("snap/kubelet")
+		refused(k.stage())
+		refused(k.publish("a", false))
+		k.ok(errors.Join(k.unpublish("a"), k.unstage()))
+		k.dir = visible
+		k.checkClean()
+
+		k.ok(k.stage())
+		refused(k.publish("pods/a", false))
+		k.ok(k.unstage())
+		k.checkClean()
+	}
+}
+
 func TestNewBinding(t *testing.T) {
 	k := newKubelet(t, capability("ext4", writers))
 	k.ok(k.publish("old", false))

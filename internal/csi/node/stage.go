@@ -201,10 +201,7 @@ func (s *Server) attach(ctx context.Context, v *volume, want staging) (entry, er
 		path = v.nodeIn(path)
 	}
 	if _, staged := v.at(want.path); !staged {
-		if _, occupied := v.mounts.at(want.path); occupied {
-			return entry{}, occupiedError(v, want.path)
-		}
-		if err := s.claim(v, path, want.block); err != nil {
+		if err := s.claimStaging(v, want); err != nil {
 			return entry{}, err
 		}
 	}
@@ -235,6 +232,17 @@ func (s *Server) attach(ctx context.Context, v *volume, want staging) (entry, er
 		return entry{}, fmt.Errorf("the mount table does not show the volume at %s", path)
 	}
 	return e, nil
+}
+
+// claimStaging prepares the staging path, and for a raw block volume the file in it.
+func (s *Server) claimStaging(v *volume, want staging) error {
+	if _, occupied := v.mounts.at(want.path); occupied {
+		return occupiedError(v, want.path)
+	}
+	if err := s.claim(v, want.path, false); err != nil || !want.block {
+		return err
+	}
+	return s.claim(v, v.nodeIn(want.path), true)
 }
 
 func (s *Server) spec(id string, want staging) host.Spec {

@@ -106,6 +106,7 @@ func (s *Server) unmount(v *volume, path string) (occupied bool, err error) {
 }
 
 // claim prepares a path for a mount, as an empty file or as a directory. It never mounts over something else.
+// The kubelet creates the parent. If that is missing, the path is inside the driver's container, where no pod would see the mount.
 func (s *Server) claim(v *volume, path string, file bool) error {
 	occupied, err := s.unmount(v, path)
 	if err != nil {
@@ -125,13 +126,16 @@ func (s *Server) claim(v *volume, path string, file bool) error {
 			return err
 		}
 	}
-	if !file {
-		return os.MkdirAll(path, 0o750)
+	if file {
+		err = os.WriteFile(path, nil, 0o600)
+	} else {
+		err = os.Mkdir(path, 0o750)
 	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o750); err != nil {
-		return err
+	if errors.Is(err, fs.ErrNotExist) {
+		return status.Errorf(codes.FailedPrecondition, "the driver cannot see the kubelet's directory %s: set the chart's value kubeletDir "+
+			"to the kubelet's root directory, exactly as that path begins", filepath.Dir(path))
 	}
-	return os.WriteFile(path, nil, 0o600)
+	return err
 }
 
 func occupiedError(v *volume, path string) error {

@@ -42,7 +42,12 @@ spec:
         - sh
         - -ec
         - |
-          grep '^/dev/[^ ]* /data ' /proc/mounts || { echo "/data is not a disk"; exit 1; }
+          # A directory of the node's own disk is not the root of its file system.
+          while read -r _ _ number root dir _; do
+            [ "$root $dir" != "/ /data" ] || device=/sys/dev/block/$number
+          done </proc/self/mountinfo
+          grep -qs ^ASHLAR "${device:-/none}"/slaves/*/device/vendor ||
+            { echo "/data is not an ashlar volume: check the value kubeletDir"; exit 1; }
           head -c 4194304 /dev/urandom >/tmp/random
           dd if=/tmp/random of=/data/test bs=1M oflag=direct conv=fsync
           written=$(sha256sum </tmp/random)
