@@ -146,6 +146,12 @@ func TestPackagingScripts(t *testing.T) {
 				t.Fatal(err)
 			}
 			expect("removal and installation of a disabled service", steps.remove+","+steps.install, "stop")
+
+			// The service of a host must not keep the old binary.
+			writeText(t, filepath.Join(root, "var/lib/ashlar-host/1.lock"), "")
+			expect("upgrade of a host without volumes", steps.upgrade, "try-restart")
+			writeText(t, filepath.Join(root, "var/lib/ashlar-host/1.json"), "")
+			expect("upgrade of a host with a volume", steps.upgrade, "enable restart")
 		})
 	}
 }

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs after an installation or an upgrade, for all three formats. It never restarts a running service.
+# Runs after an installation or an upgrade, for all three formats. It never restarts the cluster's daemons.
 set -e
 root=${DPKG_ROOT-}
 
@@ -11,9 +11,14 @@ getent passwd ashlar >/dev/null ||
 booted() { [ -d "$root/run/systemd/system" ]; }
 ! booted || systemctl daemon-reload
 
-# Attached volumes need the service that a removal has disabled.
+# Attached volumes need the service that a removal has disabled. A restart gives it the new binary, and does not affect I/O.
+host_action=try-restart
 if ls "$root"/var/lib/ashlar-host/*.json >/dev/null 2>&1 && systemctl --quiet enable ashlar-host.service 2>/dev/null; then
-  ! booted || "$(command -v deb-systemd-invoke || echo systemctl)" start ashlar-host.service || true
+  host_action=restart
+fi
+if booted && [ -d "$root/var/lib/ashlar-host" ]; then
+  "$(command -v deb-systemd-invoke || echo systemctl)" $host_action ashlar-host.service ||
+    echo "ashlar: ashlar-host.service did not restart. See: journalctl -u ashlar-host" >&2
 fi
 
 if [ -e "$root/etc/ashlar/enable-on-install" ] && [ -e "$root/etc/ashlar/machine.yaml" ]; then
