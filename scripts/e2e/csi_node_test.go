@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -30,6 +31,7 @@ func TestCSINode(t *testing.T) {
 		{"ext4", func(t *testing.T, r *csiRig, g *csiGuest) { csiNodeFileSystem(t, r, g, "ext4") }},
 		{"xfs", func(t *testing.T, r *csiRig, g *csiGuest) { csiNodeFileSystem(t, r, g, "xfs") }},
 		{"block", csiNodeBlock},
+		{"chart", csiNodeChartTest},
 		{"content", csiNodeContent},
 		{"readers", csiNodeReaders},
 		{"paths", csiNodePaths},
@@ -81,6 +83,22 @@ func csiNodeFileSystem(t *testing.T, r *csiRig, g *csiGuest, kind string) {
 		test -s /run/secrets; test -s /run/csi/log; test "$(grep -cFf /run/secrets /run/csi/log)" = 0`)
 	must(t, v.unpublish(ctx, "b"))
 	clone.stop(t)
+	v.stop(t)
+}
+
+// csiNodeChartTest runs the script of "helm test" on a volume, and on a directory of the node's own disk.
+func csiNodeChartTest(t *testing.T, r *csiRig, g *csiGuest) {
+	template, err := os.ReadFile("../../packaging/helm/ashlar-csi/templates/test.yaml")
+	must(t, err)
+	_, script, _ := strings.Cut(string(template), "- |\n")
+	script, _, _ = strings.Cut(script, "{{")
+	must(t, os.WriteFile(filepath.Join(r.dir, "chart-test"), []byte(script), 0o644))
+	const pod = `mkdir -p /data; unshare --mount sh -ec 'mount --bind %s /data; sh -e /mnt/chart-test'`
+	v := r.create(t, "chart", csiSizes["ext4"], csiUse("ext4", csiRWO), nil).on(t, g)
+	g.sh(t, pod+"; /run/neighbour check", v.start(t))
+	for _, dir := range []string{"/var/lib/kubelet", "/srv/neighbour"} {
+		g.refuses(t, "kubeletDir", pod, dir)
+	}
 	v.stop(t)
 }
 
@@ -191,9 +209,10 @@ func csiNodePaths(t *testing.T, r *csiRig, g *csiGuest) {
 	}
 	v := r.create(t, "paths", csiSizes["ext4"], csiUse("ext4", csiRWO), nil).on(t, g)
 	v.start(t)
-	sessions := func() bool { return g.sh(t, "ls /sys/class/iscsi_session | wc -l") == "2" && v.health(t) == "" }
+	const list = "ls /sys/class/iscsi_session | /run/neighbour omit"
+	sessions := func() bool { return g.sh(t, "%s | wc -l", list) == "2" && v.health(t) == "" }
 	eventually(t, "two paths", sessions)
-	g.sh(t, "iscsiadm -m session -r $(ls /sys/class/iscsi_session | head -1 | tr -dc 0-9) -u")
+	g.sh(t, "iscsiadm -m session -r $(%s | head -1 | tr -dc 0-9) -u", list)
 	eventually(t, "the driver restores the session", sessions)
 	if got := storage(); got != "[]" {
 		t.Errorf("storage health: %s", got)

@@ -15,7 +15,8 @@ import (
 )
 
 // TestVMHost runs "ashlar host" with the real open-iscsi and multipath-tools in their default configuration: missing
-// daemons, existing data, killed commands, resizing, new and lost gateways, a revoked binding, a container and a reboot.
+// daemons, existing data, killed commands, resizing, new and lost gateways, a revoked binding, a container,
+// the records of release 0.3.0 beside other storage, and a reboot.
 func TestVMHost(t *testing.T) {
 	long(t)
 	cl := startCluster(t, cluster.Options{Gateways: 3})
@@ -37,7 +38,7 @@ func TestVMHost(t *testing.T) {
 		}
 	}
 	options := []string{"--smp", "1", "--share", share, "--disk", filepath.Join(t.TempDir(), "root.qcow2")}
-	for _, steps := range []string{"missing basic content killed resize gateways fenced container before_reboot", "rebooted"} {
+	for _, steps := range []string{"missing basic content killed resize gateways fenced container upgrade before_reboot", "rebooted"} {
 		bootFor(t, 20*time.Minute, options, serve, "host.sh", append([]string{cl.Meta[0]}, strings.Fields(steps)...)...)
 	}
 }

@@ -7,6 +7,7 @@
 #   --systemd        boot the image of build-systemd.sh, which has a loopback interface of its own
 #   --drive FILE     add a raw disk, /dev/disk/by-id/virtio-NAME, where NAME is the file's name; can be repeated
 #   --share DIR      offer DIR read-only, for "modprobe -a 9p 9pnet_virtio; mount -t 9p share /mnt"
+# Without --systemd, the guest has the other storage of neighbour.sh, and the run fails if SCRIPT changes it.
 # The status is 125 when the VM ended without reporting one. Without --disk, changes to the image are dropped.
 set -uo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -44,6 +45,15 @@ fi
 tmp=$(mktemp -d)
 trap 'rm -rf "$tmp"' EXIT
 printf '%q ' "$@" >"$tmp/args"
+# The neighbour is not part of the image, so that a change to it needs no new build.
+if [ $build = build.sh ]; then
+  devices+=(-fw_cfg "name=opt/ashlar/neighbour,file=$here/neighbour.sh" -fw_cfg "name=opt/ashlar/test,file=$script")
+  script=$tmp/script
+  cat >"$script" <<'START'
+input=/sys/firmware/qemu_fw_cfg/by_name/opt/ashlar
+install $input/neighbour/raw /run/neighbour && install $input/test/raw /run/test && exec /run/neighbour run "$@"
+START
+fi
 case $accel in
   tcg) machine=(-accel tcg,thread=multi -cpu Nehalem) ;;
   kvm) machine=(-accel kvm -cpu host) ;;

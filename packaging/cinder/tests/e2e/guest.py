@@ -43,10 +43,11 @@ def output(*command):
 
 def paths():
     """Return the priority and portal of each working path, the preferred one first."""
-    lines = output("multipathd", "show", "paths", "raw", "format", "%d %p %t %T")
+    lines = output("multipathd", "show", "paths", "raw", "format", "%d %p %t %T %m")
     found = []
-    for name, priority, *states in map(str.split, lines.splitlines()):
-        if states == ["active", "ready"]:
+    for name, priority, *states, device in map(str.split, lines.splitlines()):
+        # mpatha is the VM's other storage.
+        if states == ["active", "ready"] and device != "mpatha":
             session = Path("/sys/block", name, "device").resolve().parents[1]
             (port,) = session.glob("connection*/iscsi_connection/*/persistent_port")
             found.append((int(priority), f"127.0.0.1:{port.read_text().strip()}"))
@@ -108,8 +109,8 @@ def main():
 
     brick.disconnect_volume(info, device)
     api("DELETE", url)
-    assert not os.listdir("/sys/class/iscsi_session")
-    assert "No devices found" in output("dmsetup", "ls")
+    left = "{ ls /sys/class/iscsi_session; dmsetup ls; } | /run/neighbour omit"
+    assert not output("sh", "-c", left)
     print("detached")
 
 

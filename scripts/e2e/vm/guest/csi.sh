@@ -53,12 +53,17 @@ await_driver_exit() { await gone "$(</run/csi/pid)"; }
 # map_of ID: the multipath device of a volume
 map_of() { echo "/dev/$(grep -l "^mpath-.*$1" /sys/block/dm-*/dm/uuid | cut -d/ -f4)"; }
 
-# leftovers prints whatever the driver has left on the node.
+# leftovers prints whatever the driver has left on the node, or has changed of its other storage.
 leftovers() {
+  /run/neighbour check || true
+  present | /run/neighbour omit
+}
+
+present() {
   grep ' /var/lib/kubelet/' /proc/self/mountinfo || true
   find /var/lib/kubelet -mindepth 1 ! -name lost+found
-  find /sys/class/iscsi_session /sys/class/scsi_disk -mindepth 1 -maxdepth 1
-  find /sys/block -name 'dm-*'
+  find /sys/class/iscsi_session -mindepth 1 -maxdepth 1
+  find /sys/block -name 'dm-*' -o -name 'sd*'
   grep -s -v kubelet.img /sys/block/loop*/loop/backing_file || true
   find /etc/iscsi /var/lib/iscsi -mindepth 2 ! -name iface.example
   find $state -type f ! -name node.key

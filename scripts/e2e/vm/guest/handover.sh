@@ -40,4 +40,4 @@ wait $large
 
 observe | diff /run/before -
 if dmesg | grep -iE 'connection|session|scsi|sd |I/O'; then exit 1; fi
-iscsiadm -m session -u
+iscsiadm -m node -T "$iqn" --logout

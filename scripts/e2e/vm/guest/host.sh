@@ -36,12 +36,19 @@ refused() { # TEXT COMMAND…: the command fails, and says TEXT
 }
 field() { ashlar host list -o json | jq -r --arg v "$1" ".[] | select(.volume == \$v) | $2"; }
 bound() { ashlar volume show "$1" -o json | jq -r '[.bindings[]?.host] | join(",")'; }
-sessions() { is "$(grep -lsx LOGGED_IN /sys/class/iscsi_session/*/state | wc -l)" "$1" >/dev/null; }
+sessions() { is "$(grep -lsx LOGGED_IN /sys/class/iscsi_session/*/state | /run/neighbour omit | wc -l)" "$1" >/dev/null; }
 put() { head -c 256k /dev/urandom >/run/piece; dd if=/run/piece of="$1" bs=64k conv=fsync status=none; }
-clean() { # nothing is left on the host
-  is "$(ls /sys/class/iscsi_session)$(ls -A $dir)" ""
-  is "$(dmsetup ls)" "No devices found"
-  is "$(find /etc/iscsi /var/lib/iscsi -name '*ashlar*')$(grep -s '^/' /etc/multipath/wwids)$(grep mapper /proc/mounts)" ""
+present() {
+  ls -A /sys/class/iscsi_session
+  ls -A $dir
+  dmsetup ls
+  find /etc/iscsi /var/lib/iscsi -name '*ashlar*'
+  grep '^/' /etc/multipath/wwids
+  grep mapper /proc/mounts
+}
+clean() { # nothing is left on the host, and its other storage is unchanged
+  is "$(present 2>/dev/null | /run/neighbour omit)" ""
+  /run/neighbour check
 }
 wrap() { # TOOL SCRIPT: ashlar runs the script in its place, with the tool in $real
   printf '#!/bin/bash\nreal=%s\n%s\n' "$(PATH=${PATH#*:} command -v "$1")" "$2" >"/run/wrap/$1"
@@ -90,7 +97,8 @@ step_basic() {
   is "$(bound a)" ashlar-vm
   ashlar host list
   is "$(field a '"\(.state) \(.paths | length)"')" "healthy 3"
-  multipath -ll | tee /run/topology
+  /run/neighbour check
+  multipath -ll "${dev##*/}" | tee /run/topology
   is "$(grep -c 'prio=50 status=active' /run/topology) $(grep -c prio=10 /run/topology) $(grep -c queue_if_no_path /run/topology)" "1 2 1"
 
   say secrets
@@ -206,7 +214,7 @@ step_resize() {
   [ "$(df -m --output=size /mnt/c | tail -1)" -gt 550 ]
   ask start gateway-3
   await 90 ashlar host repair
-  is "$(cat /sys/block/{sd,dm-}*/size | sort -n | uniq -c | xargs)" "4 524288 4 1310720"
+  is "$(grep . /sys/block/{sd,dm-}*/size | /run/neighbour omit | cut -d: -f2 | sort -n | uniq -c | xargs)" "4 524288 4 1310720"
   ashlar host detach c
   say sessions without a state file
   umount /mnt/a
@@ -235,7 +243,7 @@ step_gateways() {
   ask kill gateway-1 gateway-2
   put /mnt/a/waited &
   local writer=$!
-  failed() { ! multipathd show paths format %t | grep -q active; }
+  failed() { ! multipathd show paths format '%t %s' | grep -q 'active.*ASHLAR'; }
   await 120 failed
   is "$(field a .state)" failed
   kill -0 $writer
@@ -284,7 +292,7 @@ step_fenced() {
   exec 7>/mnt/a/open
   echo kept >&7
   ashlar host detach a --force
-  is "$(ls /sys/class/iscsi_session)$(grep mapper /proc/mounts)" ""
+  is "$({ ls /sys/class/iscsi_session; grep mapper /proc/mounts; } | /run/neighbour omit)" ""
   exec 7>&-
   ashlar host attach a --mount /mnt/a
   is "$(cat /mnt/a/open)" kept
@@ -300,13 +308,70 @@ step_container() {
   }
   dev=$(ashlar host attach b)
   multipath -f "${dev##*/}"
-  iscsiadm -m node --logoutall=all
+  iscsiadm -m node -T "$(field b .target)" --logout
   inside ashlar host repair
   is "$(field b '"\(.state) \(.paths | length)"')" "healthy 3"
   inside ashlar host detach b
   clean
   ashlar host detach b
   refused hostPID unshare --pid --fork --net --mount-proc ashlar host attach b
+}
+
+# as_release_030 VOLUME gives the volume's iface record the transport that release 0.3.0 wrote.
+as_release_030() { sed -i '1a iface.transport_name = tcp' /etc/iscsi/ifaces/ashlar-*"$(field "$1" .naa)"; }
+
+step_upgrade() {
+  local other=iqn.2026-11.com.example:other portal session disk records writer
+  ask admin volume create other --size 16M
+  ask admin target create $other
+  ask admin target map $other --lun 0 --volume other
+  ask admin target allow $other --initiator '*'
+  ashlar host attach a --mount /mnt/a
+  as_release_030 a
+  portal=$(field a '.paths[0].portal')
+  other_login() {
+    iscsiadm -m discovery -t sendtargets -p "$portal"
+    iscsiadm -m node -T $other -p "$portal" --login
+    session=$(dirname "$(grep -lx $other /sys/class/iscsi_session/*/targetname)")
+    disk=/dev/disk/by-path/ip-$portal-iscsi-$other-lun-0
+    await 60 test -b "$disk"
+  }
+  other_login
+  is "$(cat "$session/initiatorname")" "$(field a .initiator)"
+  records=$(grep -r . /etc/iscsi/nodes/$other)
+
+  say the repair, during I/O
+  exec 7<>"$disk"
+  write_other() { dd if=/dev/zero bs=4k count=1 conv=fsync status=none >&7; }
+  (until [ -e /run/stop ]; do put /mnt/a/file; write_other; sleep 1; done) &
+  writer=$!
+  ashlar host repair 2>&1 | tee /run/repaired
+  grep -q "the target $other has the iface" /run/repaired
+  is "$(ashlar host repair 2>&1)" "nothing to repair"
+  touch /run/stop
+  wait $writer
+  /run/neighbour check
+  say a new login with the old records
+  iscsiadm -m node -T "$(field a .target)" -p "$portal" --logout
+  await 90 ashlar host repair
+
+  say the other storage survives the detach, and stays usable
+  ashlar host detach a
+  write_other
+  exec 7<&-
+  is "$(grep -r . /etc/iscsi/nodes/$other)" "$records"
+  iscsiadm -m session -r "${session##*session}" --logout
+  iscsiadm -m node -T $other -p "$portal" --login
+
+  say it gets the name of the host back, as the manual says
+  iscsiadm -m node -T $other --logout
+  other_login
+  is "InitiatorName=$(cat "$session/initiatorname")" "$(cat /etc/iscsi/initiatorname.iscsi)"
+  iscsiadm -m node -T $other --logout
+  iscsiadm -m node -T $other -o delete
+  iscsiadm -m discoverydb -t sendtargets -p "$portal" -o delete
+  ashlar host repair
+  clean
 }
 
 step_before_reboot() {

@@ -50,4 +50,4 @@ blkdiscard "$a"
 
 [ "$(errors)" = "$before" ] || { echo "failed commands: $before, then $(errors)"; exit 1; }
 if dmesg | grep -E 'I/O error|timing out|detected conn error|ping timeout'; then exit 1; fi
-iscsiadm -m session -u
+for iqn in "$own" "$shared"; do iscsiadm -m node -T "$iqn" --logout; done

@@ -11,7 +11,7 @@ for _ in $(seq 100); do
   sleep .1
 done
 [ -n "$d" ] || { echo "no disk for $iqn LUN $lun"; exit 1; }
-current() { iscsiadm -m session -P1 2>/dev/null | sed -n 's/.*Current Portal: *\([^,]*\),.*/\1/p'; }
+current() { iscsiadm -m session -P1 2>/dev/null | sed -n 's/.*Current Portal: *\(127[^,]*\),.*/\1/p'; }
 head -c 1M /dev/urandom >/run/data
 moved=
 for round in $(seq 600); do
@@ -24,4 +24,4 @@ done
 echo "moved to $other after $moved rounds of I/O"
 dd if=/run/data of="$d" bs=64k oflag=direct conv=notrunc status=none
 dd if="$d" bs=64k count=16 iflag=direct status=none | cmp - /run/data
-iscsiadm -m session -u
+iscsiadm -m node -T "$iqn" --logout

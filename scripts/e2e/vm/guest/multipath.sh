@@ -10,7 +10,7 @@ portal=$1 iqn=$2
 step() { read -r up _ </proc/uptime; echo "--- [$up] $*"; }
 tell() { # NAME: the topology
   echo "@@@ $1"
-  multipath -ll
+  multipath -ll "${map##*/}"
   sg_rtpg -d "/dev/$(inuse)" || true
   echo "@@@"
 }
@@ -29,7 +29,7 @@ await() {
   shift
   want=$(printf '%s\n' "$@" | sort | xargs)
   for _ in $(seq $((limit * 4))); do
-    now=$(multipathd show paths raw format '%t %T %p' | awk '{ print $1 == "active" ? $2 ":" $3 : $1 }' | sort | xargs) || true
+    now=$(multipathd show paths raw format '%t %T %p %s' | awk '/ASHLAR/ { print $1 == "active" ? $2 ":" $3 : $1 }' | sort | xargs) || true
     if [ "$now" = "$want" ]; then held=$((held + 1)); else held=0; fi
     [ "$held" = 4 ] && return # for 1 s
     sleep .25
@@ -39,7 +39,8 @@ await() {
   return 1
 }
 inuse() { # the disk of the path group in use
-  multipath -ll | awk '/status=/ { on = /status=active/ } on && match($0, / sd[a-z]+ /) { print substr($0, RSTART + 1, RLENGTH - 2); exit }'
+  multipath -ll "${map##*/}" |
+    awk '/status=/ { on = /status=active/ } on && match($0, / sd[a-z]+ /) { print substr($0, RSTART + 1, RLENGTH - 2); exit }'
 }
 address() { # of the portal that a disk is behind
   local session
@@ -114,7 +115,7 @@ configure
 iscsiadm -m discovery -t sendtargets -p "$portal"
 iscsiadm -m node -T "$iqn" --login
 for _ in $(seq 100); do
-  disks=$(echo /sys/class/iscsi_session/*/device/target*/*/block/sd*)
+  disks=$(printf '%s\n' /sys/class/iscsi_session/*/device/target*/*/block/sd* | /run/neighbour omit)
   [ "$(wc -w <<<"$disks")" = 2 ] && break
   sleep .1
 done
@@ -122,7 +123,7 @@ udevadm settle --timeout 30
 multipathd
 map=
 for _ in $(seq 160); do
-  map=$(multipath -l -v1 | head -1)
+  map=$(multipath -l -v1 | /run/neighbour omit)
   [ -b "/dev/mapper/$map" ] && break
   sleep .25
 done
@@ -146,7 +147,7 @@ lose documented
 configure 'path_grouping_policy multibus' 'path_selector "queue-length 0"' 'no_path_retry 24'
 multipathd reconfigure
 await 60 ready:50 ready:10
-for _ in $(seq 40); do [ "$(multipath -ll | grep -c policy=)" = 1 ] && break; sleep .25; done
+for _ in $(seq 40); do [ "$(multipath -ll "${map##*/}" | grep -c policy=)" = 1 ] && break; sleep .25; done
 tell multibus
 load multibus
 progress multibus

@@ -44,7 +44,7 @@ case $step in
     pg pgbench --no-vacuum --client 4 --rate 30 --time 1200 &
     for _ in $(seq 240); do count committed; sleep 5; done &
     for _ in $(seq 1200); do
-      grep -q LOGGED_IN /sys/class/iscsi_session/*/state || exit 0
+      grep -q LOGGED_IN /sys/class/iscsi_session/session2/state || exit 0 # session1 is the neighbour's
       sleep 1
     done
     exit 1

@@ -54,10 +54,11 @@ still_writing() { await passed $(($(</run/next) + 2)); ! grep . /run/writer.log;
 stop_writing() { still_writing; touch /run/stop; await test -e /run/stopped; cat /run/next; }
 has_numbers() { cmp <(printf '%-511d\n' $(seq 0 $(($2 - 1)))) <(dd if="$1" bs=512 count="$2" status=none); }
 
-# leftovers prints whatever the plugin has left on the node.
+# leftovers prints whatever the plugin has left on the node, or has changed of its other storage.
 leftovers() {
-  find /sys/class/iscsi_session /var/lib/ashlar-host -mindepth 1 -maxdepth 1 ! -name '*.lock'
-  find /sys/block -name 'dm-*'
+  /run/neighbour check || true
+  find /sys/class/iscsi_session /var/lib/ashlar-host -mindepth 1 -maxdepth 1 ! -name '*.lock' | /run/neighbour omit
+  find /sys/block -name 'dm-*' | /run/neighbour omit
   find /dev/ashlar -type l
 }
 END

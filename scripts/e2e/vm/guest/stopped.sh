@@ -25,4 +25,4 @@ for round in $(seq 900); do
 done
 [ "$seen" = 12 ] || { echo "LUNs that came: $seen"; iscsiadm -m session -P3; dmesg | tail -20; exit 1; }
 dmesg | grep -E 'I/O error|Buffer I/O' && exit 1
-iscsiadm -m session -u
+iscsiadm -m node -T "$iqn" --logout

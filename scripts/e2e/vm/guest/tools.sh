@@ -23,7 +23,7 @@ disk() { # SESSION LUN: the disk appears some time after the login returned
 iscsiadm -m node -o new -T "$iqn" -p "$portal"
 iscsiadm -m node -T "$iqn" -p "$portal" -o update -n node.session.nr_sessions -v 2
 iscsiadm -m node -T "$iqn" -p "$portal" --login
-a=$(disk session1 0) b=$(disk session1 1) a2=$(disk session2 0)
+a=$(disk session2 0) b=$(disk session2 1) a2=$(disk session3 0) # session1 is the neighbour's
 udevadm settle --timeout 20
 udevadm control --exit # it reads a disk that somebody has written to, and so takes unit attentions away
 export a b a2
