@@ -41,12 +41,14 @@ func (p *View) addPlanned(m *metav1.Machine) {
 
 // pendingLeaders describes the raft leaders on a machine that another replica could take over.
 func (p *View) pendingLeaders(m *metav1.Machine) []string {
+	// After a failover, a chunkserver that has not reported yet may have a leader or its successor.
+	unheard := slices.ContainsFunc(p.Cluster.Chunkservers, func(c topology.Chunkserver) bool { return !c.Heard })
+	if unheard && p.Cluster.Age < p.grace && len(m.GetDisks()) > 0 {
+		return []string{"raft leaders"}
+	}
 	here := map[layout.ChunkserverID]bool{}
 	for _, d := range m.GetDisks() {
 		c := p.Servers[layout.ChunkserverID(d.GetChunkserver())]
-		if !c.Heard && p.Cluster.Age < p.grace {
-			return []string{"raft leaders"}
-		}
 		here[c.ID] = c.Up
 	}
 	n := 0
