@@ -63,8 +63,9 @@ var ErrNoAddress = errors.New("metaclient: no metaserver address given")
 type Options struct {
 	// Log receives failover events at debug and info level. If nil, nothing is logged.
 	Log *zap.Logger
-	// AttemptTimeout bounds one attempt of a call, so that a hung metaserver does not use up the call's whole deadline.
-	// The default is 4 s.
+	// AttemptTimeout bounds an attempt at a metaserver that responds to nothing, so that a hung one does not use up the
+	// call's whole deadline. An attempt continues while its metaserver responds to other calls or to probes. The default
+	// is 4 s.
 	AttemptTimeout time.Duration
 	// Identity authenticates the caller to the metaservers. If nil, connections do not use TLS.
 	Identity *trust.Identity

@@ -215,8 +215,34 @@ func TestHanging(t *testing.T) {
 	if got := who(t, c); got != b.address {
 		t.Errorf("%s answered", got)
 	}
-	if got := who(t, c); got != b.address || a.count() != 1 {
+	if got := who(t, c); got != b.address || a.count() > 2 { // the first call, and a probe
 		t.Errorf("the hanging one was asked %d times", a.count())
+	}
+}
+
+// slowDelete is how long DeleteVolume takes.
+const slowDelete = 1500 * time.Millisecond
+
+func (*fake) DeleteVolume(ctx context.Context, _ *metav1.DeleteVolumeRequest) (*metav1.DeleteVolumeReply, error) {
+	select {
+	case <-time.After(slowDelete):
+		return &metav1.DeleteVolumeReply{}, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// TestSlow: a call outlasts the attempt timeout at a metaserver that responds to probes.
+func TestSlow(t *testing.T) {
+	c := client(t, Options{AttemptTimeout: slowDelete / 3}, serve(t))
+	if _, err := c.Admin().DeleteVolume(t.Context(), &metav1.DeleteVolumeRequest{}); err != nil {
+		t.Error(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), slowDelete*2/3)
+	defer cancel()
+	_, err := c.Admin().DeleteVolume(ctx, &metav1.DeleteVolumeRequest{})
+	if !errors.As(err, new(*UnfinishedError)) || status.Code(err) != codes.DeadlineExceeded {
+		t.Errorf("after the deadline: %v", err)
 	}
 }
 

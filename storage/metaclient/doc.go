@@ -16,6 +16,7 @@
 //
 // A hung metaserver is abandoned as soon as another one is active. A call that has waited for a second probes the
 // others twice a second. When one of them responds as active, all waiting calls and the exports stream move to it.
+// A slow metaserver is not abandoned: a call stays with it for as long as it responds to anything as the active one.
 //
 // Reservation calls may wait for copysets for as long as their callers do. They are retried at the same address until
 // another one responds, and their number is limited so that they do not starve other calls on the connection.

@@ -1,6 +1,7 @@
 package metaclient
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -66,10 +67,8 @@ func (f *follower) Invoke(ctx context.Context, method string, args, reply any, o
 			return err
 		case !retryable(ctx, err):
 			return err
-		case ctx.Err() != nil && last != nil:
-			return expired(ctx, from, time.Since(begin), last)
 		case ctx.Err() != nil:
-			return expired(ctx, addr, time.Since(begin), err)
+			return cmp.Or(f.c.unfinished(addr, begin, err), expired(ctx, cmp.Or(from, addr), time.Since(begin), cmp.Or(last, err)))
 		}
 		ended := code == codes.DeadlineExceeded || code == codes.Canceled // without a response
 		if last == nil || !ended && (why(last) == "" || why(err) != "") {
@@ -82,7 +81,7 @@ func (f *follower) Invoke(ctx context.Context, method string, args, reply any, o
 		}
 		hops = 0
 		if sleep(ctx, pause) != nil {
-			return expired(ctx, from, time.Since(begin), last)
+			return cmp.Or(f.c.unfinished(addr, begin, err), expired(ctx, from, time.Since(begin), last))
 		}
 		pause = min(2*pause, pauseMax)
 	}
@@ -103,19 +102,25 @@ func (f *follower) attempt(ctx context.Context, method string, args, reply any, 
 			return addr, status.FromContextError(ctx.Err()).Err()
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, f.c.attempt)
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
 	if m, ok := reply.(proto.Message); ok {
 		proto.Reset(m)
 	}
-	sent, left := time.Now(), make(chan struct{})
-	seek := time.AfterFunc(f.c.patience(addr), func() {
-		defer close(left)
-		f.c.leave(ctx, addr, sent, func() { f.c.seek(ctx, addr) }, cancel)
-	})
+	sent := time.Now()
+	defer during(ctx, f.c.patience(addr), func(ctx context.Context) {
+		f.c.leave(ctx, addr, sent, func() { f.c.seek(ctx, addr) }, func() { cancel(nil) })
+	})()
+	defer during(ctx, f.c.attempt/2, func(ctx context.Context) {
+		f.c.awaitSilence(ctx, addr)
+		cancel(errSilent)
+	})()
 	var trailer metadata.MD
 	var from peer.Peer
 	err = conn.Invoke(ctx, method, args, reply, append(slices.Clip(opts), grpc.Trailer(&trailer), grpc.Peer(&from))...)
+	if status.Code(err) == codes.Canceled && errors.Is(context.Cause(ctx), errSilent) {
+		err = errSilent
+	}
 	switch {
 	case active(err):
 		f.c.answered(addr)
@@ -123,11 +128,23 @@ func (f *follower) attempt(ctx context.Context, method string, args, reply any, 
 	case ctx.Err() != nil && !waits(args):
 		f.c.unanswered(addr, sent)
 	}
-	if !seek.Stop() {
-		cancel()
-		<-left
-	}
 	return addr, err
+}
+
+// during runs f after a delay, unless stop has been called by then. stop cancels f and waits for it.
+func during(ctx context.Context, delay time.Duration, f func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	done := make(chan struct{})
+	timer := time.AfterFunc(delay, func() {
+		defer close(done)
+		f(ctx)
+	})
+	return func() {
+		cancel()
+		if !timer.Stop() {
+			<-done
+		}
+	}
 }
 
 // NewStream opens a stream to the metaserver that is believed to be active. It does not retry.
@@ -216,6 +233,32 @@ func expired(ctx context.Context, addr string, after time.Duration, last error) 
 		}
 	}
 	return st.Err()
+}
+
+// UnfinishedError is the error of a call that reached its deadline at an active metaserver that responds to other calls.
+// Its gRPC code is DeadlineExceeded.
+type UnfinishedError struct {
+	Address string
+	After   time.Duration
+}
+
+func (e *UnfinishedError) Error() string {
+	return fmt.Sprintf("the metaserver at %s is active, but has not finished the request within %v; a change may still take effect",
+		e.Address, e.After.Round(10*time.Millisecond))
+}
+
+// GRPCStatus lets package status read the error.
+func (e *UnfinishedError) GRPCStatus() *status.Status {
+	return status.New(codes.DeadlineExceeded, e.Error())
+}
+
+// unfinished returns an UnfinishedError if the last attempt of a call has timed out with err, although the metaserver at
+// addr has recently responded as the active one. Otherwise it returns nil.
+func (c *Client) unfinished(addr string, began time.Time, err error) error {
+	if status.Code(err) != codes.DeadlineExceeded || !c.activeSince(addr, began) || !c.activeSince(addr, time.Now().Add(-c.attempt)) {
+		return nil
+	}
+	return &UnfinishedError{Address: addr, After: time.Since(began)}
 }
 
 // outgoing adds the metadata of every call.

@@ -79,8 +79,35 @@ func (c *Client) leave(ctx context.Context, addr string, since time.Time, look f
 	}
 }
 
-// seek probes all metaservers except addr for an active one, unless another call is already doing so. The probe asks
-// about volume 0: a standby returns NotActive, and the active one NotFound.
+// errSilent ends an attempt at a metaserver that does not respond as the active one.
+var errSilent = status.FromContextError(context.DeadlineExceeded).Err()
+
+// awaitSilence returns when the metaserver at addr has not responded as the active one for a whole attempt timeout, half
+// of which has passed. It also returns when ctx is done. A call to a metaserver that is merely slow is thus not sent
+// again, which would cost the call its place in the queue for etcd.
+func (c *Client) awaitSilence(ctx context.Context, addr string) {
+	for ctx.Err() == nil {
+		since := time.Now().Add(-c.attempt / 2)
+		half, cancel := context.WithTimeout(ctx, c.attempt/2)
+		if !c.activeSince(addr, since) {
+			c.probe(half, addr)
+		}
+		<-half.Done()
+		cancel()
+		if !c.activeSince(addr, since) {
+			return
+		}
+	}
+}
+
+// activeSince reports whether the last response came from the metaserver at addr, after the given time.
+func (c *Client) activeSince(addr string, after time.Time) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.active == addr && c.mu.answer.After(after)
+}
+
+// seek probes all metaservers except addr for an active one, unless another call is already doing so.
 func (c *Client) seek(ctx context.Context, addr string) {
 	select {
 	case c.seeking <- struct{}{}:
@@ -88,7 +115,6 @@ func (c *Client) seek(ctx context.Context, addr string) {
 	default:
 		return
 	}
-	ctx = outgoing(metadata.NewOutgoingContext(ctx, nil), newRequestID()) // without the request id of the waiting call
 	ctx, cancel := context.WithTimeout(ctx, seekEvery)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -97,17 +123,27 @@ func (c *Client) seek(ctx context.Context, addr string) {
 		if other == addr {
 			continue
 		}
-		conn, err := c.connTo(other)
-		if err != nil {
-			return
-		}
 		wg.Go(func() {
-			_, err := metav1.NewNodeClient(conn).ShowReservations(ctx, &metav1.ShowReservationsRequest{})
-			if active(err) {
-				c.answered(other)
+			found := c.probe(ctx, other)
+			if found {
 				cancel()
 			}
-			c.redirected(activeOf(err))
 		})
 	}
+}
+
+// probe records and reports whether the metaserver at addr is active. It asks about volume 0: a standby returns
+// NotActive, and the active one NotFound.
+func (c *Client) probe(ctx context.Context, addr string) bool {
+	conn, err := c.connTo(addr)
+	if err != nil {
+		return false
+	}
+	ctx = outgoing(metadata.NewOutgoingContext(ctx, nil), newRequestID()) // without the request id of the waiting call
+	_, err = metav1.NewNodeClient(conn).ShowReservations(ctx, &metav1.ShowReservationsRequest{})
+	if active(err) {
+		c.answered(addr)
+	}
+	c.redirected(activeOf(err))
+	return active(err)
 }

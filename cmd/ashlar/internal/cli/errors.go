@@ -6,6 +6,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
 // callError is an error from the cluster, with a message for the user that includes the remedy.
@@ -44,6 +46,9 @@ func explainError(err error, meta string) error {
 	}
 	switch st.Code() {
 	case codes.DeadlineExceeded, codes.Unavailable:
+		if errors.As(err, new(*metaclient.UnfinishedError)) {
+			return &callError{st.Message() + "\nSee ashlar cluster status for what is slow, and use a longer --timeout.", err}
+		}
 		if len(st.Details()) > 0 { // a standby responded, so the address is correct
 			return &callError{st.Message(), err}
 		}
