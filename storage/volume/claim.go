@@ -233,6 +233,6 @@ func (h *Handle) confirmed(c *claim, at layout.Fence) {
 
 // Wait closes the client and waits for its goroutines. Close the Doer first.
 func (c *Client) Wait() {
-	c.outage.over.Store(true)
+	c.outage.close()
 	c.background.Wait()
 }

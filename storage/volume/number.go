@@ -51,7 +51,7 @@ func (c *Client) nextWaiting(again *Handle) *Handle {
 	if again != nil { // the outage may be long, so drop handles that have ended
 		n.mu.waiting = append(slices.DeleteFunc(n.mu.waiting, func(h *Handle) bool { return h.Err() != nil }), again)
 	}
-	if len(n.mu.waiting) == 0 || c.outage.over.Load() {
+	if len(n.mu.waiting) == 0 || c.outage.open.Err() != nil {
 		n.mu.waiting, n.mu.asking = nil, false
 		return nil
 	}

@@ -25,12 +25,17 @@ type path struct {
 // optionalTimeout bounds how long an operation waits for a response that it can do without.
 const optionalTimeout = time.Second
 
+// owedTimeout bounds a call that no operation waits for. It is long, because each retry makes a slow metaserver store
+// another epoch.
+const owedTimeout = time.Minute
+
 // outage is the client's state while the attacher does not respond.
 type outage struct {
-	// lasts is set if the last call with optionalTimeout timed out.
+	// lasts is set if the last optional call timed out.
 	lasts atomic.Bool
-	// over is set once the client is closed.
-	over atomic.Bool
+	// open is done once the client is closed.
+	open  context.Context
+	close context.CancelFunc
 
 	mu struct {
 		sync.Mutex
@@ -54,12 +59,12 @@ func (c *Client) ask(ctx context.Context, q attachCall, without bool) (Attachmen
 	case c.outage.lasts.Load():
 		return Attachment{}, errSilent
 	}
-	return c.tryAttach(ctx, q)
+	return c.tryAttach(ctx, q, optionalTimeout)
 }
 
-// tryAttach calls the attacher with optionalTimeout.
-func (c *Client) tryAttach(ctx context.Context, q attachCall) (Attachment, error) {
-	short, cancel := context.WithTimeout(ctx, optionalTimeout)
+// tryAttach calls the attacher, and records whether it responds within timeout.
+func (c *Client) tryAttach(ctx context.Context, q attachCall, timeout time.Duration) (Attachment, error) {
+	short, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	a, err := c.attacher.Attach(short, q.volume, q.initiator, q.had, q.seen)
 	if ctx.Err() != nil {
@@ -77,7 +82,7 @@ func (c *Client) owe(q attachCall) {
 	s := &c.outage
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.over.Load() {
+	if s.open.Err() != nil {
 		return
 	}
 	if s.mu.owed == nil {
@@ -97,7 +102,8 @@ func (c *Client) askOwed() {
 		if !ok {
 			return
 		}
-		if _, err := c.tryAttach(context.Background(), q); !errors.Is(err, errSilent) {
+		_, err := c.tryAttach(c.outage.open, q, owedTimeout)
+		if !errors.Is(err, errSilent) && c.outage.open.Err() == nil {
 			c.outage.dequeue(q)
 		}
 	}
@@ -107,7 +113,7 @@ func (c *Client) askOwed() {
 func (s *outage) next() (attachCall, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.over.Load() {
+	if s.open.Err() == nil {
 		for _, q := range s.mu.owed {
 			return q, true
 		}

@@ -24,8 +24,13 @@ type absent struct {
 func (a *absent) Attach(ctx context.Context, v layout.VolumeID, initiator string, had, seen layout.Epoch) (volume.Attachment, error) {
 	if a.away.Load() {
 		a.asked.Add(1)
-		<-ctx.Done()
-		return volume.Attachment{}, ctx.Err()
+	}
+	for a.away.Load() { // the metaserver client retries within a call
+		select {
+		case <-ctx.Done():
+			return volume.Attachment{}, ctx.Err()
+		case <-time.After(500 * time.Millisecond):
+		}
 	}
 	if a.older.Load() {
 		seen = 0

@@ -47,6 +47,7 @@
 package volume
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"sync"
@@ -117,9 +118,11 @@ func New(doer Doer, attacher Attacher, inFlight int64, moved func(Move)) *Client
 	if moved == nil {
 		moved = func(Move) {}
 	}
-	return &Client{
+	c := &Client{
 		doer: doer, attacher: attacher, moved: moved, hangs: hangs{clock: clock.New()}, budget: budget{most: inFlight},
 	}
+	c.outage.open, c.outage.close = context.WithCancel(context.Background())
+	return c
 }
 
 // Handle gives one initiator access to one volume. It is safe for concurrent use.

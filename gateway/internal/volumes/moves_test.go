@@ -76,7 +76,7 @@ func (n *deafNode) Attach(ctx context.Context, _ *metav1.AttachRequest, _ ...grp
 	return nil, ctx.Err()
 }
 
-// TestAttachPatience: a question is given up as late as its command is, and asked again until then.
+// TestAttachPatience: a request lasts as long as its command. A retry would make a slow metaserver store another epoch.
 func TestAttachPatience(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &deafNode{}
@@ -84,7 +84,7 @@ func TestAttachPatience(t *testing.T) {
 		begun := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		if _, err := a.Attach(ctx, testVolume, testHost, 0, 0); !errors.Is(err, context.DeadlineExceeded) || time.Since(begun) != time.Minute || n.asked < 6 {
+		if _, err := a.Attach(ctx, testVolume, testHost, 0, 0); !errors.Is(err, context.DeadlineExceeded) || time.Since(begun) != time.Minute || n.asked != 1 {
 			t.Errorf("%v after %v, asked %d times", err, time.Since(begun), n.asked)
 		}
 	})

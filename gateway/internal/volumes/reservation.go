@@ -355,9 +355,7 @@ func (r *reserver) awaitExports(ctx context.Context, id layout.VolumeID, access 
 // retry retries a call that gets no response, until ctx ends.
 func (r *reserver) retry(ctx context.Context, call func(context.Context) error) error {
 	for {
-		attempt, cancel := context.WithTimeout(ctx, attachAttempt)
-		err := call(attempt)
-		cancel()
+		err := call(ctx)
 		switch status.Code(err) {
 		case codes.OK:
 			return nil
