@@ -239,7 +239,9 @@ type EtcdState struct {
 	// leader is the id of the leader, or 0 if the member is not in contact with one.
 	Leader uint64 `protobuf:"varint,6,opt,name=leader,proto3" json:"leader,omitempty"`
 	// applied_index is the last raft entry that the member has applied.
-	AppliedIndex  uint64 `protobuf:"varint,7,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
+	AppliedIndex uint64 `protobuf:"varint,7,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
+	// sync_ms is how long the latest syncs of the member's raft log took at least, in milliseconds. Earlier releases omit it.
+	SyncMs        uint32 `protobuf:"varint,8,opt,name=sync_ms,json=syncMs,proto3" json:"sync_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -319,6 +321,13 @@ func (x *EtcdState) GetLeader() uint64 {
 func (x *EtcdState) GetAppliedIndex() uint64 {
 	if x != nil {
 		return x.AppliedIndex
+	}
+	return 0
+}
+
+func (x *EtcdState) GetSyncMs() uint32 {
+	if x != nil {
+		return x.SyncMs
 	}
 	return 0
 }
@@ -611,7 +620,7 @@ const file_api_meta_v1_etcd_proto_rawDesc = "" +
 	"\n" +
 	"machine_id\x18\x04 \x01(\tR\tmachineId\x12\x18\n" +
 	"\amachine\x18\x05 \x01(\tR\amachine\x12\x18\n" +
-	"\aaddress\x18\x06 \x01(\tR\aaddress\"\x9a\x02\n" +
+	"\aaddress\x18\x06 \x01(\tR\aaddress\"\xb3\x02\n" +
 	"\tEtcdState\x12,\n" +
 	"\x04self\x18\x01 \x01(\v2\x18.ashlar.meta.v1.EtcdPeerR\x04self\x12/\n" +
 	"\x05phase\x18\x02 \x01(\x0e2\x19.ashlar.meta.v1.EtcdPhaseR\x05phase\x12\x1d\n" +
@@ -622,7 +631,8 @@ const file_api_meta_v1_etcd_proto_rawDesc = "" +
 	"generation\x122\n" +
 	"\amembers\x18\x05 \x03(\v2\x18.ashlar.meta.v1.EtcdPeerR\amembers\x12\x16\n" +
 	"\x06leader\x18\x06 \x01(\x04R\x06leader\x12#\n" +
-	"\rapplied_index\x18\a \x01(\x04R\fappliedIndex\"\x97\x01\n" +
+	"\rapplied_index\x18\a \x01(\x04R\fappliedIndex\x12\x17\n" +
+	"\async_ms\x18\b \x01(\rR\x06syncMs\"\x97\x01\n" +
 	"\x0eEtcdAssignment\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +

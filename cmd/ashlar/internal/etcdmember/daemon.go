@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/server/v3/embed"
@@ -27,7 +28,7 @@ const (
 	// stoppedMax is how long the daemon waits to be retired after etcd has stopped, which it does when it is removed.
 	stoppedMax = 10 * time.Second
 	// updateMax bounds the change of a single member's peer URL.
-	updateMax = 5 * time.Second
+	updateMax = 30 * time.Second
 	// hurrySteps is the number of steps after which hurryJoin restarts etcd.
 	hurrySteps = 4
 	// learnersMax is the number of learners that etcd accepts.
@@ -44,6 +45,8 @@ type Daemon struct {
 	fatal fatalHook
 	// actions are run by the goroutine of Run.
 	actions chan func()
+	// syncMs is the latest result of measureSyncs.
+	syncMs atomic.Uint32
 
 	// Owned by Run.
 	saved *metav1.EtcdState // the content of the state file
@@ -51,6 +54,8 @@ type Daemon struct {
 	notBefore, stopped time.Time
 	// unready counts the steps in which a joining learner had data but was not ready.
 	unready int
+	// tick is the interval of raft's clock in the running etcd.
+	tick time.Duration
 	// failed is an error of an action that ends Run.
 	failed error
 
@@ -116,6 +121,7 @@ func (d *Daemon) Run(ctx context.Context) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	wg.Go(func() { d.peers.run(ctx) })
+	wg.Go(func() { d.measureSyncs(ctx) })
 	if err = d.loop(ctx); errors.Is(err, ErrFatal) {
 		return d.ifDamaged(err)
 	}
@@ -171,6 +177,7 @@ func (d *Daemon) step(ctx context.Context) error {
 	case d.mu.etcd == nil:
 		return d.startEtcd()
 	}
+	d.adjustTick(d.mu.etcd.Server)
 	return d.followEtcd(ctx)
 }
 
@@ -246,6 +253,7 @@ func (d *Daemon) startEtcd() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.mu.etcd, d.stopped = e, time.Time{}
+	d.tick = normalTick
 	return nil
 }
 
@@ -427,6 +435,7 @@ func (d *Daemon) state() *metav1.EtcdState {
 		return s
 	}
 	s.AppliedIndex = e.Server.AppliedIndex()
+	s.SyncMs = d.syncMs.Load()
 	for _, m := range s.GetMembers() { // a learner never forgets its last leader
 		if m.GetId() == e.Server.Lead() && (m.GetId() == s.GetSelf().GetId() || d.peers.inContact(m.GetName())) {
 			s.Leader = m.GetId()

@@ -60,6 +60,9 @@ type peer struct {
 	hint string
 	// mentioned is when it was last in the membership or in a state, and heard when etcd last received from it.
 	mentioned, heard time.Time
+	// sync is the sync time in its last state, and met is when that arrived.
+	sync time.Duration
+	met  time.Time
 }
 
 func newPeers(proxy *proxy, state func() *metav1.EtcdState) *peers {
@@ -112,6 +115,18 @@ func (p *peers) meet(other *metav1.EtcdState) {
 	self := other.GetSelf()
 	k := p.mentionLocked(self)
 	k.machineID, k.machine, k.address = self.GetMachineId(), self.GetMachine(), self.GetAddress()
+	k.sync = syncTime(other)
+	k.met = time.Now()
+}
+
+// syncTime returns the sync time that a member has reported recently, or 0.
+func (p *peers) syncTime(name string) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if k := p.mu.known[name]; k != nil && time.Since(k.met) < slowSyncKept {
+		return k.sync
+	}
+	return 0
 }
 
 // replacedBy returns the machine of a member whose cluster has replaced that of s, or "".
@@ -245,12 +260,15 @@ func (w *watched) Write(b []byte) (int, error) {
 	return w.Conn.Write(b)
 }
 
-// run searches for members that have moved, and for a cluster that has replaced this one, until ctx is done.
+// run searches for members that have moved, and for a cluster that has replaced this one, until ctx is done. It
+// also notifies the members of a slow disk.
 func (p *peers) run(ctx context.Context) {
 	for round := 1; ctx.Err() == nil; round++ {
 		pause(ctx, greetEvery)
 		switch s := p.state(); {
 		case !takesPart(s):
+		case syncTime(s) >= slowSync:
+			p.greet(ctx, etcdwire.Addresses(s.GetMembers()), searchMax)
 		case len(p.missing(s)) > 0:
 			p.greet(ctx, nil, searchMax)
 		case round%calmRounds == 0:

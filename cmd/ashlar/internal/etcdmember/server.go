@@ -27,8 +27,9 @@ type Options struct {
 	Log *zap.Logger
 }
 
-// startMax is how long a single member may take to become ready.
-const startMax = 30 * time.Second
+// commitEvery is the interval at which etcd commits its database. Each commit blocks all requests for two syncs. Changes are
+// durable in the raft log before that.
+const commitEvery = 10 * time.Second
 
 // RunSingle runs a member without peers until ctx is done, and calls ready once it serves. An empty directory becomes a
 // new cluster. peer is the HOST:PORT that identifies the member in its data. After a fatal error, parts of etcd keep
@@ -59,14 +60,12 @@ func RunSingle(ctx context.Context, o Options, peer string, ready func()) error 
 
 // awaitStop waits until etcd stops or ctx is done.
 func awaitStop(ctx context.Context, e *embed.Etcd, fatal fatalHook, onReady func()) error {
-	ready, late := e.Server.ReadyNotify(), time.After(startMax)
+	ready := e.Server.ReadyNotify()
 	for {
 		select {
 		case <-ready:
 			onReady()
-			ready, late = nil, nil
-		case <-late:
-			return fmt.Errorf("not ready within %v", startMax)
+			ready = nil
 		case err := <-fatal:
 			return err
 		case err := <-e.Err():
@@ -90,6 +89,9 @@ func embedConfig(o *Options, p *proxy, peer url.URL, fatal fatalHook) *embed.Con
 	cfg.InitialCluster = cfg.InitialClusterFromName(cfg.Name)
 	// ashlar never reads old revisions, and attaching hosts create many of them.
 	cfg.AutoCompactionMode, cfg.AutoCompactionRetention = "periodic", "5m"
+	cfg.BackendBatchInterval = commitEvery
+	// A slow disk would otherwise log two lines for each request. The log still has each slow sync.
+	cfg.WarningApplyDuration, cfg.WarningUnaryRequestDuration = 10*time.Second, 10*time.Second
 	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(fatal.logger(o.Log))
 	return cfg
 }
@@ -116,24 +118,32 @@ type fatalHook chan error
 
 // logger returns the logger for etcd's code.
 func (w fatalHook) logger(log *zap.Logger) *zap.Logger {
-	quiet := zap.WrapCore(func(c zapcore.Core) zapcore.Core { return withoutListenerErrors{c} })
+	committed := time.Now().Add(2 * commitEvery)
+	quiet := zap.WrapCore(func(c zapcore.Core) zapcore.Core { return withoutHarmlessErrors{c, committed} })
 	return log.WithOptions(zap.IncreaseLevel(zap.WarnLevel), quiet, zap.WithFatalHook(w), zap.WithPanicHook(w))
 }
 
-// withoutListenerErrors drops the errors that etcd logs whenever a listener closes, even at a clean stop. If a listener
-// fails while etcd runs, Etcd.Err has the cause.
-type withoutListenerErrors struct{ zapcore.Core }
+// withoutHarmlessErrors drops errors that a healthy etcd logs.
+type withoutHarmlessErrors struct {
+	zapcore.Core
+	// committed is when etcd has committed its database for the first time.
+	committed time.Time
+}
 
 // With implements zapcore.Core.
-func (c withoutListenerErrors) With(fields []zap.Field) zapcore.Core {
-	return withoutListenerErrors{c.Core.With(fields)}
+func (c withoutHarmlessErrors) With(fields []zap.Field) zapcore.Core {
+	return withoutHarmlessErrors{c.Core.With(fields), c.committed}
 }
 
 // Check implements zapcore.Core.
-func (c withoutListenerErrors) Check(e zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore.CheckedEntry {
+func (c withoutHarmlessErrors) Check(e zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore.CheckedEntry {
 	switch e.Message {
 	case "setting up serving from embedded etcd failed.", "stopping insecure grpc server due to error", "stopped insecure grpc server due to error":
-		return checked
+		return checked // a listener has closed, even at a clean stop; if it has failed, Etcd.Err has the cause
+	case "failed to update storage version": // a new database has no version before its first commit, and etcd retries
+		if e.Time.Before(c.committed) {
+			return checked
+		}
 	}
 	return c.Core.Check(e, checked)
 }
