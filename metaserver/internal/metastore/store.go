@@ -208,7 +208,7 @@ func (s *Store) Load(ctx context.Context, table string, f func(key string, value
 		if err != nil {
 			return fmt.Errorf("metastore: loading %s: %w", table, err)
 		}
-		revision = page.Header.Revision
+		revision = cmp.Or(revision, page.Header.Revision) // the header has etcd's current revision, not the one that was read
 		for _, kv := range page.Kvs {
 			if err := f(strings.TrimPrefix(string(kv.Key), prefix), kv.Value); err != nil {
 				return fmt.Errorf("metastore: record %s: %w", kv.Key, err)

@@ -106,6 +106,32 @@ func TestCommitAndLoad(t *testing.T) {
 	}
 }
 
+// TestLoadAtOneRevision: a change during a Load is in none of its pages.
+func TestLoadAtOneRevision(t *testing.T) {
+	s := elect(t, connect(t), "/t/pages", "a")
+	for i := 0; i <= 2*pageRecords; {
+		var b Batch
+		for ; b.Len() < BatchMax; i++ {
+			b.Put("things", strconv.Itoa(i), record{})
+		}
+		if err := s.Commit(t.Context(), &b); err != nil {
+			t.Fatal(err)
+		}
+	}
+	err := s.Load(t.Context(), "things", func(key string, _ []byte) error {
+		switch key {
+		case "0":
+			return put(s, "later", 1) // it sorts last
+		case "later":
+			t.Error("the third page is from a later revision")
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // TestFence lets a second one be elected in each of the ways in which that happens; the first one can not write then.
 func TestFence(t *testing.T) {
 	for _, lose := range []struct {
