@@ -32,7 +32,7 @@ etcd-password-file: ""
 # Name of the cluster in etcd. All its keys are under /ashlar/CLUSTER.
 cluster: main
 # Duration of the active metaserver's etcd lease, in whole seconds from 2s to 60s. If it crashes and is not restarted
-# with the same dir, a standby takes over after this time.
+# with the same dir, a standby takes over after this time, or after a minute while etcd is slow.
 lease: 5s
 # File with the key that encrypts CHAP secrets, the secrets of repositories and the key of the certificate authority in
 # etcd: 32 bytes or 64 hexadecimal digits. Must have the same content on every metaserver. Without a key, CHAP secrets

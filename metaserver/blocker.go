@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 
@@ -56,7 +57,7 @@ func (s *Server) opened(ctx context.Context, err error) error {
 		return err
 	}
 	s.blocked.Store(h)
-	ctx, cancel := context.WithTimeout(ctx, blockedTimeout)
+	ctx, cancel := context.WithTimeout(ctx, blockedTTL)
 	defer cancel()
 	if err := s.publish(ctx, h); err != nil {
 		s.log.Debug("cannot publish why this metaserver is not active", zap.Error(err))
@@ -77,14 +78,16 @@ func (s *Server) publish(ctx context.Context, h *blocker) error {
 	if err != nil {
 		return err
 	}
-	return s.etcd.Do(ctx, func(ctx context.Context, c *clientv3.Client) error {
-		lease, err := c.Grant(ctx, int64(blockedTTL/time.Second))
-		if err != nil {
-			return err
-		}
-		_, err = c.Put(ctx, s.blockedPrefix()+s.cfg.advertised(), string(value), clientv3.WithLease(lease.ID))
-		return err
+	lease, err := etcdclient.Write(ctx, s.etcd, func(ctx context.Context, c *clientv3.Client) (*clientv3.LeaseGrantResponse, error) {
+		return c.Grant(ctx, int64(blockedTTL/time.Second))
 	})
+	if err != nil {
+		return err
+	}
+	_, err = etcdclient.Write(ctx, s.etcd, func(ctx context.Context, c *clientv3.Client) (*clientv3.PutResponse, error) {
+		return c.Put(ctx, s.blockedPrefix()+s.cfg.advertised(), string(value), clientv3.WithLease(lease.ID))
+	})
+	return err
 }
 
 // why returns the reason why this metaserver cannot become active, or "" if nothing blocks it.
@@ -102,11 +105,7 @@ func (s *Server) why() string {
 func (s *Server) blockedOthers(ctx context.Context) []clusterview.Blocked {
 	ctx, cancel := context.WithTimeout(ctx, blockedTimeout)
 	defer cancel()
-	var r *clientv3.GetResponse
-	err := s.etcd.Do(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
-		r, err = c.Get(ctx, s.blockedPrefix(), clientv3.WithPrefix(), clientv3.WithLimit(blockedMax))
-		return err
-	})
+	r, err := s.etcd.Get(ctx, s.blockedPrefix(), clientv3.WithPrefix(), clientv3.WithLimit(blockedMax))
 	if err != nil {
 		return nil
 	}

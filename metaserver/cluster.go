@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/internal/atomicfile"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 
@@ -96,10 +97,8 @@ func (s *Server) learnOnce(ctx context.Context, file string) error {
 }
 
 // recorded returns the cluster id stored in etcd, or zero if there is none.
-func (s *Server) recorded(ctx context.Context) (id topology.ClusterID, err error) {
-	err = s.etcd.Do(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
-		id, err = topology.ReadCluster(ctx, c, s.prefix())
-		return err
+func (s *Server) recorded(ctx context.Context) (topology.ClusterID, error) {
+	return etcdclient.Read(ctx, s.etcd, func(ctx context.Context, c *clientv3.Client) (topology.ClusterID, error) {
+		return topology.ReadCluster(ctx, c, s.prefix())
 	})
-	return id, err
 }

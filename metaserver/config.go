@@ -43,7 +43,7 @@ type Config struct {
 	// Cluster is the cluster's name in etcd. All keys are below /ashlar/CLUSTER.
 	Cluster string `yaml:"cluster"`
 	// Lease is the TTL of the election lease in etcd, in whole seconds. A metaserver that was killed, and not restarted
-	// on its Dir, is replaced after this time.
+	// on its Dir, is replaced after this time, or after a minute while etcd is slow.
 	Lease time.Duration `yaml:"lease"`
 	// SealKeyFile holds the key that encrypts CHAP secrets in etcd: 32 bytes or 64 hexadecimal digits, the same on
 	// every metaserver. If it is empty, the key that the machine received when it joined is used. Without any key, CHAP

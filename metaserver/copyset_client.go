@@ -6,14 +6,13 @@ import (
 	"fmt"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
-	"github.com/ashlar-storage/ashlar/storage/chunkclient"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // copysetClient is a Raiser that sends requests to the leaders of copysets.
-type copysetClient struct{ r *chunkclient.Router }
+type copysetClient struct{ r *termRouter }
 
 func (r copysetClient) RaiseAccess(
 	ctx context.Context, c layout.CopysetID, v layout.VolumeID, gen layout.AccessGeneration,

@@ -37,11 +37,8 @@ func (t *term) checkEtcd(ctx context.Context) error {
 	if !t.s.cfg.BuiltinEtcd && !t.s.etcd.Builtin() {
 		return nil
 	}
-	var r *clientv3.GetResponse
-	if err := t.s.etcd.Do(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
-		r, err = c.Get(ctx, t.s.prefix(), clientv3.WithCountOnly())
-		return err
-	}); err != nil {
+	r, err := t.s.etcd.Get(ctx, t.s.prefix(), clientv3.WithCountOnly())
+	if err != nil {
 		return err
 	}
 	return t.history.CheckEtcd(ctx, r.Header.GetClusterId())

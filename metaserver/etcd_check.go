@@ -55,13 +55,9 @@ func (c *Config) HasMetadata(ctx context.Context) (found bool, err error) {
 		return false, err
 	}
 	defer etcd.Close() //nolint:errcheck // nothing is lost
-	err = etcd.Do(ctx, func(ctx context.Context, client *clientv3.Client) error {
-		r, err := client.Get(ctx, c.Prefix()+"/", clientv3.WithPrefix(), clientv3.WithCountOnly())
-		found = err == nil && r.Count > 0
-		return err
-	})
+	r, err := etcd.Get(ctx, c.Prefix()+"/", clientv3.WithPrefix(), clientv3.WithCountOnly())
 	if err != nil {
 		return false, cmp.Or(etcd.Problem(), err)
 	}
-	return found, nil
+	return r.Count > 0, nil
 }

@@ -197,9 +197,7 @@ func TestOwnLeaseAfterAnOutage(t *testing.T) {
 	eventually(t, "it is active", a.Active)
 	was := candidateKey(t, "/ashlar/own-lease/election")
 	p.set(true)
-	// Nobody can tell whether this is stored, which ends the term.
-	_, err := onlyTo(t, a.address).CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: "iqn.2026-11.com.example:o"})
-	wantCode(t, err, codes.Unavailable, "may or may not have been applied")
+	a.term().End()
 	eventually(t, "it is not active", func() bool { return !a.Active() })
 	time.Sleep(3 * time.Second) // the attempts to give the lease back at once fail
 	if now := candidateKey(t, "/ashlar/own-lease/election"); now.Lease != was.Lease {

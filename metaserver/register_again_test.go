@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -50,5 +51,19 @@ func TestOvertakenHeartbeat(t *testing.T) {
 	d.Observe(&topology.DirReport{Run: 11, Origin: 50, Position: 100}, now)
 	if err := d.CheckClaim(topology.DirClaim{DirReport: running, Now: now}); err != nil {
 		t.Error(err)
+	}
+}
+
+// TestGatewayRegistersAgain: a retry stores nothing, so it succeeds even if a write takes longer than the gateway waits.
+func TestGatewayRegistersAgain(t *testing.T) {
+	t.Parallel()
+	d := start(t, testConfig("gateway-again"), Options{Raiser: &world{}})
+	node := dial(t, d.address).Node()
+	for range 2 {
+		must(node.RegisterGateway(t.Context(), &metav1.RegisterGatewayRequest{Level: known, Name: "g"}))(t)
+	}
+	r := must(etcdClient(t).Get(t.Context(), "/ashlar/gateway-again/gateway/", clientv3.WithPrefix()))(t)
+	if len(r.Kvs) != 1 || r.Kvs[0].Version != 1 {
+		t.Errorf("stored: %v", r.Kvs)
 	}
 }

@@ -112,6 +112,7 @@ func New(cfg Config, o Options) (*Server, error) {
 		Log: s.log, Version: o.Version, Address: cfg.advertised(), Candidates: s.election.Candidates, StartGrace: cfg.DownAfter,
 		Blocker: s.why, Blocked: s.blockedOthers, Etcd: s.maintainer.Members, ExternalEtcd: s.externalEtcd, LoopbackCalls: cfg.LoopbackCalls(),
 		Restore: s.restorer.restore, LatestBackup: s.copies.last, Identity: o.Identity, ClearEtcd: func() []string { return etcd.On("") },
+		EtcdWriteTime: etcd.WriteTime,
 	})
 	if o.Registry != nil {
 		if err := o.Registry.Register(&collector{s: s}); err != nil {
@@ -230,7 +231,7 @@ func (s *Server) serve(ctx context.Context, server *grpc.Server, l net.Listener)
 // openStore opens the metadata for a term. A format that is too new is fatal to Run.
 func (s *Server) openStore(ctx context.Context, e *election.Term) (*metastore.Store, error) {
 	store, err := metastore.Open(ctx, metastore.Options{
-		Etcd: s.etcd, Prefix: s.prefix(), ElectionKey: e.Key(), Revision: e.Revision(), Valid: e.Valid, Counts: metabackup.Includes,
+		Etcd: s.etcd, Prefix: s.prefix(), ElectionKey: e.Key(), Revision: e.Revision(), Valid: e.Lasts, Counts: metabackup.Includes,
 		Log: s.log, AuditMax: s.cfg.AuditMaxBytes, Backlog: &s.auditBacklog,
 		Dead: func(err error) {
 			s.log.Warn("stepping down", zap.Error(err))
@@ -253,7 +254,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	if s.restorer.run(ctx, store) {
 		return nil
 	}
-	t := &term{s: s, reach: topology.Reachability{Identity: s.o.Identity}, kick: make(chan struct{}, 1)}
+	t := &term{s: s, election: e, reach: topology.Reachability{Identity: s.o.Identity}, kick: make(chan struct{}, 1)}
 	t.etcdMembers = t.newEtcdMembers(e.Valid)
 	defer t.close() // recovery after a restore may have connected to chunkservers before it failed
 	if err := s.opened(ctx, t.open(ctx, store)); err != nil {

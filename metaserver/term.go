@@ -13,6 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
@@ -42,6 +43,7 @@ const majorityPoll = 20 * time.Millisecond
 // term holds the parts of one term of the active metaserver.
 type term struct {
 	s        *Server
+	election *election.Term
 	history  *metabackup.History
 	topology *topology.Topology
 	catalog  *catalog.Catalog
@@ -61,7 +63,7 @@ type term struct {
 	volumeBackups *backups.Backups
 	restores      *restores.Manager
 	// router is nil when the process passed its own Raiser.
-	router   *chunkclient.Router
+	router   *termRouter
 	replicas *snapshots.Replicas
 	counter  *snapshots.SpaceCounter
 	reach    topology.Reachability
@@ -115,7 +117,7 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	var replicas catalog.Replicas
 	if raiser == nil {
 		cluster := t.topology.Cluster()
-		t.router = chunkclient.NewRouter(chunkclient.Options{Cluster: cluster[:], Identity: t.s.o.Identity})
+		t.router = &termRouter{chunkclient.NewRouter(chunkclient.Options{Cluster: cluster[:], Identity: t.s.o.Identity}), t.election}
 		raiser, replicas = copysetClient{t.router}, t.replicas
 	}
 	t.catalog, err = catalog.Open(ctx, catalog.Options{

@@ -658,6 +658,14 @@ groups:
         annotations:
           summary: "An etcd member is not responding"
           description: "Restart the etcd member. If you run it yourself and it has moved, correct etcd in the metaservers' configuration. Administration continues while more than half of the members respond. Run ashlar cluster status for the details."
+      - alert: AshlarEtcdSlow
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"etcd-slow\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: etcd-slow, severity: warning}
+        annotations:
+          summary: "The disk of an etcd member is slow"
+          description: "Find out what keeps that disk busy (iostat -x 1), and stop or move it. The built-in etcd uses the disk of /var/lib/ashlar, which should be an SSD without guests or data. Meanwhile, give commands a longer --timeout. Run ashlar cluster status for the details."
       - alert: AshlarEtcdNotRedundant
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"etcd-not-redundant\"}) > 0"
         for: 2m

@@ -19,7 +19,7 @@ func (a Alarm) Subject() string {
 		return a.fill("{daemon} on {machine}")
 	case MetaserverDown, Hindered, StandbyUncertified, ListLacks, ListLacksActive:
 		return a.fill("metaserver {name}")
-	case EtcdSilent:
+	case EtcdSilent, EtcdSlow:
 		return a.fill("etcd member {member}")
 	case EtcdFilling:
 		return a.fill("etcd member at {address}")

@@ -489,6 +489,13 @@ var (
 		Remedy: "Restart the etcd member. If you run it yourself and it has moved, correct etcd in the metaservers' configuration. " +
 			"Administration continues while more than half of the members respond.",
 	})
+	EtcdSlow = row(Kind{
+		ID: "etcd-slow", Severity: Warning, Title: "The disk of an etcd member is slow",
+		Text: "The disk of the etcd member {member} is slow: {measured}. Administration, reservations, the first I/O of a new host and " +
+			"the failover of the metaserver can take much longer.",
+		Remedy: "Find out what keeps that disk busy (iostat -x 1), and stop or move it. The built-in etcd uses the disk of /var/lib/ashlar, " +
+			"which should be an SSD without guests or data. Meanwhile, give commands a longer --timeout.",
+	})
 	EtcdNotRedundant = row(Kind{
 		ID: "etcd-not-redundant", Severity: Warning, Title: "The built-in etcd has fewer than three voters",
 		Text:   "Etcd has fewer than three voters, so administration stops if {machines} fails. I/O would continue.",

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
@@ -17,6 +18,8 @@ const (
 	memberDownAfter = 5 * time.Second
 	// learnerDownAfter is the same for a learner whose daemon responds, and which may still be joining.
 	learnerDownAfter = 30 * time.Second
+	// slowSync is the sync time of a member from which an alarm is raised.
+	slowSync = 250 * time.Millisecond
 )
 
 // etcdMemberProblems raises the alarms about the members of the built-in etcd.
@@ -46,6 +49,33 @@ func (p *problems) etcdMemberProblems(v *etcdmembers.View) {
 		}
 		p.out = append(p.out, a)
 	}
+}
+
+// etcdSpeedProblems raises the alarms about slow disks of etcd. Only the built-in members report their syncs. Of any other
+// etcd, only the duration of its writes is known.
+func (p *problems) etcdSpeedProblems() {
+	if v := p.m.EtcdMembers; v != nil {
+		for _, m := range v.Members {
+			if m.Sync >= slowSync {
+				p.out = append(p.out, alarm.EtcdSlow.Raise(alarm.With{
+					"member":   fmt.Sprintf("on %s (%s)", m.MachineName, m.Address),
+					"measured": fmt.Sprintf("a sync takes %.1f s", m.Sync.Seconds()),
+				}).On(m.MachineName))
+			}
+		}
+		return
+	}
+	if p.m.EtcdWriteTime < etcdclient.SlowWrite {
+		return
+	}
+	var endpoints []string
+	for _, m := range p.m.Etcd {
+		endpoints = append(endpoints, m.Endpoint)
+	}
+	p.raise(alarm.EtcdSlow, alarm.With{
+		"member":   "at " + strings.Join(endpoints, " or "),
+		"measured": fmt.Sprintf("a change takes %.1f s", p.m.EtcdWriteTime.Seconds()),
+	})
 }
 
 // etcdVoters returns the sorted names of the voters' machines.

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
 )
 
@@ -30,6 +31,28 @@ func TestEtcdMemberProblems(t *testing.T) {
 		}
 		if len(p.out) != min(len(want), 1) || !strings.Contains(got, want) {
 			t.Errorf("got %q, want one alarm with %q", got, want)
+		}
+	}
+}
+
+func TestSlowEtcd(t *testing.T) {
+	builtin := func(sync time.Duration) *etcdmembers.View {
+		return &etcdmembers.View{Members: []etcdmembers.Member{{MachineName: "a"}, {MachineName: "b", Address: "b:1", Sync: sync}}}
+	}
+	external := []etcdclient.MemberStatus{{Endpoint: "e:1"}}
+	for _, c := range []struct {
+		m    Metaserver
+		want string
+	}{
+		{Metaserver{EtcdMembers: builtin(20 * time.Millisecond)}, ""},
+		{Metaserver{EtcdMembers: builtin(2 * time.Second), EtcdWriteTime: time.Minute}, "on b (b:1) is slow: a sync takes 2.0 s"},
+		{Metaserver{Etcd: external, EtcdWriteTime: 20 * time.Millisecond}, ""},
+		{Metaserver{Etcd: external, EtcdWriteTime: 2 * time.Second}, "at e:1 is slow: a change takes 2.0 s"},
+	} {
+		p := &problems{m: &c.m}
+		p.etcdSpeedProblems()
+		if len(p.out) != min(len(c.want), 1) || c.want != "" && !strings.Contains(p.out[0].Text(), c.want) {
+			t.Errorf("got %v, want %q", p.out, c.want)
 		}
 	}
 }

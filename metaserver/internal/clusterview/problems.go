@@ -82,6 +82,7 @@ func (p *problems) controlProblems() {
 	if p.m.EtcdMembers != nil {
 		p.etcdMemberProblems(p.m.EtcdMembers)
 	}
+	p.etcdSpeedProblems()
 	for _, m := range p.m.Etcd {
 		switch {
 		case m.Silent && p.m.EtcdMembers != nil:

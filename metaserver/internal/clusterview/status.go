@@ -2,6 +2,7 @@ package clusterview
 
 import (
 	"slices"
+	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
@@ -32,6 +33,8 @@ type Metaserver struct {
 	// Etcd lists the etcd members. EtcdFull is true if etcd is full and rejects every change.
 	Etcd     []etcdclient.MemberStatus
 	EtcdFull bool
+	// EtcdWriteTime is how long the latest writes to etcd took at least.
+	EtcdWriteTime time.Duration
 	// EtcdMembers is nil unless etcd is the built-in one.
 	EtcdMembers *etcdmembers.View
 	// EtcdBuiltin is true for the built-in etcd, also while EtcdMembers is not known yet.

@@ -17,10 +17,11 @@
 //     leases expired while etcd was down.
 //   - No step depends on a single etcd member, which may hang. The candidates are polled every second as well as
 //     watched, and a renewal does not wait for the previous one.
-//   - The term lasts until one TTL, less a margin, after the last acknowledged renewal was sent, not until the next
-//     renewal fails. This deadline uses the monotonic clock, and a timer ends the term when it passes. Term.Valid reads
-//     the clock itself, so a process that was stopped and resumed sees that its term is over before it acts, even if
-//     its timers fire late.
+//   - The term is valid until one TTL, less a margin, after the last acknowledged renewal was sent, not until the next
+//     renewal fails. Term.Valid reads the monotonic clock, so a process that was stopped and resumed sees that its term
+//     may be over before it acts, even if its timers fire late.
+//   - While etcd is slow, the key is attached to a longer lease (choose_lease.go). The term pauses if the short lease
+//     runs out before etcd has acknowledged that move, and ends when the long one does.
 //   - Each renewal also reads the candidate's key, so deleting the key ends the term even if the lease still exists.
 //   - The lead function returns only after its workers have stopped, and the lease is revoked after that. If etcd is
 //     unreachable then, the lease is revoked before the next round. Otherwise the old key would precede the new one.

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -24,8 +25,8 @@ const (
 	retryPause = 500 * time.Millisecond
 	// revokeMax is the timeout for revoking the lease after a round. On failure, the next round starts by retrying it.
 	revokeMax = time.Second
-	// releaseMax is the timeout for revoking a killed process's lease.
-	releaseMax = 2 * time.Second
+	// reachMax is the timeout of the read that starts a round.
+	reachMax = 30 * time.Second
 	// watchPause is the pause before the watch on the candidates is restarted.
 	watchPause = 50 * time.Millisecond
 	// pollEvery is the interval at which the candidates are polled, in case the member that serves the watch hangs.
@@ -33,9 +34,6 @@ const (
 	// candidatesMax limits the number of candidates that are read.
 	candidatesMax = 64
 )
-
-// errLost ends a term whose lease may have expired in etcd.
-var errLost = errors.New("election: the lease is no longer valid")
 
 // Candidate describes a metaserver to the others in the election.
 type Candidate struct {
@@ -64,7 +62,7 @@ type Options struct {
 	Prefix string
 	// Self describes this candidate to the others.
 	Self Candidate
-	// TTL is the time to live of the lease, in whole seconds and at least 1 s; 0 means 5 s.
+	// TTL is the time to live of the short lease, in whole seconds and at least 1 s; 0 means 5 s.
 	TTL time.Duration
 	// Log must not be nil.
 	Log *zap.Logger
@@ -74,9 +72,12 @@ type Options struct {
 type Election struct {
 	o        Options
 	instance Instance
-	// unrevoked is the last term's lease until it is revoked, and 0 otherwise. released is set once the previous process's
-	// lease is gone. Run owns both.
-	unrevoked clientv3.LeaseID
+	// current is the latest candidacy, or nil. leading is set while lead runs.
+	current atomic.Pointer[Term]
+	leading atomic.Bool
+	// unrevoked holds the last term's leases until they are revoked. released is set once the previous process's lease is
+	// gone. Run owns both.
+	unrevoked []clientv3.LeaseID
 	released  bool
 	// again is set if the last term ended with a Pausing error, as the next one probably will. Run owns it.
 	again bool
@@ -86,6 +87,7 @@ type Election struct {
 	mu struct {
 		sync.Mutex
 		candidates []Candidate   // the first is active
+		read       time.Time     // when they were read
 		first      int64         // the CreateRevision of the first candidate's key, 0 if unknown
 		changed    chan struct{} // closed when first changes
 	}
@@ -106,18 +108,22 @@ func New(o Options) *Election {
 
 // Active returns the candidate last known to be active; ok is false if there is none.
 func (e *Election) Active() (c Candidate, ok bool) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if len(e.mu.candidates) == 0 {
+	all := e.Candidates()
+	if len(all) == 0 {
 		return Candidate{}, false
 	}
-	return e.mu.candidates[0], true
+	return all[0], true
 }
 
-// Candidates returns the known candidates, the active one first.
+// Candidates returns the known candidates, the active one first. A standby that has lost contact with etcd knows none.
 func (e *Election) Candidates() []Candidate {
+	t := e.current.Load()
+	inContact := e.leading.Load() || t != nil && t.Valid()
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	if !inContact && time.Since(e.mu.read) > pollEvery+e.o.TTL {
+		return nil
+	}
 	return slices.Clone(e.mu.candidates)
 }
 
@@ -166,12 +172,12 @@ func (e *Election) Hurry() {
 // round campaigns once, from granting a lease to revoking it.
 func (e *Election) round(ctx context.Context, m *TermFile, lead func(context.Context, *Term) error) error {
 	// Otherwise the old key would precede the new one.
-	if err := e.revokeLast(ctx, e.o.TTL); err != nil {
+	if err := e.revokeLast(ctx); err != nil {
 		return fmt.Errorf("revoking the previous term's lease: %w", err)
 	}
-	grant, sent, err := e.grant(ctx)
+	cluster, err := e.reach(ctx)
 	if err != nil {
-		return fmt.Errorf("granting a lease: %w", err)
+		return fmt.Errorf("reading from etcd: %w", err)
 	}
 	if !e.released { // etcd responds now; it may have started after this process, for example after a power failure
 		err := e.release(ctx, m)
@@ -179,28 +185,34 @@ func (e *Election) round(ctx context.Context, m *TermFile, lead func(context.Con
 			e.o.Log.Debug("cannot revoke the previous process's lease yet", zap.Error(err))
 		}
 	}
+	t, err := e.newTerm(ctx, cluster)
+	if err != nil {
+		return fmt.Errorf("granting a lease: %w", err)
+	}
 	if m != nil {
-		note := TermNote{Etcd: grant.GetClusterId(), Prefix: e.o.Prefix, Lease: int64(grant.ID), Instance: e.instance}
+		note := TermNote{Etcd: cluster, Prefix: e.o.Prefix, Lease: int64(t.long.id), Instance: e.instance}
 		if err := m.Store(note); err != nil {
 			e.o.Log.Warn("cannot record the lease in the data directory: a restart after a kill will wait for it to expire", zap.Error(err))
 		}
 	}
-	t := &Term{lease: grant.ID, etcd: e.o.Etcd, ttl: time.Duration(grant.TTL) * time.Second, lost: make(chan struct{})}
-	t.renewed(sent)
-
-	roundCtx, endRound := context.WithCancel(ctx)
+	e.current.Store(t)
+	roundCtx, endRound := context.WithCancelCause(ctx)
 	var wg sync.WaitGroup
-	wg.Go(func() { t.keepAlive(roundCtx, endRound) })
-	defer wg.Wait()
-	e.unrevoked = grant.ID
+	wg.Go(func() { endRound(t.keep(roundCtx)) })
 	defer func() {
-		if err := e.revokeLast(context.WithoutCancel(ctx), revokeMax); err != nil {
+		endRound(nil)
+		wg.Wait()
+		e.unrevoked = t.leases()
+		brief, cancel := context.WithTimeout(context.WithoutCancel(ctx), revokeMax)
+		defer cancel()
+		if err := e.revokeLast(brief); err != nil {
 			e.o.Log.Debug("cannot revoke the lease yet", zap.Error(err))
 		}
 	}()
-	defer endRound()
-	if err := e.putKey(roundCtx, t); err != nil {
-		return fmt.Errorf("joining the election: %w", err)
+	select {
+	case <-t.joined:
+	case <-roundCtx.Done():
+		return fmt.Errorf("joining the election: %w", context.Cause(roundCtx))
 	}
 	if err := e.await(roundCtx, t.Revision()); err != nil {
 		return fmt.Errorf("waiting to be elected: %w", err)
@@ -208,41 +220,31 @@ func (e *Election) round(ctx context.Context, m *TermFile, lead func(context.Con
 	return e.term(roundCtx, t, lead)
 }
 
-// grant gets a lease for a term, and returns the time at which the request was sent.
-func (e *Election) grant(ctx context.Context) (g *clientv3.LeaseGrantResponse, sent time.Time, err error) {
-	ctx, cancel := context.WithTimeout(ctx, e.o.TTL)
+// reach returns etcd's cluster id as soon as it has a quorum. It fails after reachMax, so that the log shows an outage.
+func (e *Election) reach(ctx context.Context) (uint64, error) {
+	ctx, cancel := context.WithTimeout(ctx, reachMax)
 	defer cancel()
-	err = e.o.Etcd.Do(ctx, func(ctx context.Context, c *clientv3.Client) error {
-		sent = time.Now()
-		g, err = c.Grant(ctx, int64(e.o.TTL/time.Second)) // if the response is lost, that lease expires unused
-		return err
-	})
-	return g, sent, err
+	r, err := e.o.Etcd.Get(ctx, e.o.Prefix, clientv3.WithCountOnly())
+	if err != nil {
+		return 0, err
+	}
+	return r.Header.GetClusterId(), nil
 }
 
-// putKey creates this candidate's key.
-func (e *Election) putKey(ctx context.Context, t *Term) error {
+// newTerm grants the long lease of a term. Its key does not exist yet.
+func (e *Election) newTerm(ctx context.Context, cluster uint64) (*Term, error) {
 	value, err := json.Marshal(e.o.Self)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	key := e.keyOf(t.lease)
-	var r *clientv3.TxnResponse
-	err = e.o.Etcd.Do(ctx, func(ctx context.Context, c *clientv3.Client) error {
-		r, err = c.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(key), "=", 0)).
-			Then(clientv3.OpPut(key, string(value), clientv3.WithLease(t.lease))).
-			Else(clientv3.OpGet(key)).Commit()
-		return err
-	})
+	long, err := grant(ctx, e.o.Etcd, max(e.o.TTL, longTTL))
 	if err != nil {
-		return err
+		return nil, err
 	}
-	revision := r.Header.Revision
-	if !r.Succeeded { // an earlier attempt took effect
-		revision = r.Responses[0].GetResponseRange().GetKvs()[0].CreateRevision
-	}
-	t.setKey(key, revision)
-	return nil
+	return &Term{
+		etcd: e.o.Etcd, log: e.o.Log, cluster: cluster, key: e.keyOf(long.id), value: string(value), ttl: e.o.TTL, long: long,
+		joined: make(chan struct{}), lost: make(chan struct{}),
+	}, nil
 }
 
 // keyOf returns a candidate's key, as the recipe names it.
@@ -261,32 +263,28 @@ func (e *Election) await(ctx context.Context, revision int64) error {
 		}
 		select {
 		case <-ctx.Done():
-			return ctx.Err()
+			return context.Cause(ctx)
 		case <-changed:
 		}
 	}
 }
 
-// revokeLast revokes the last term's lease after its workers have stopped, so that no candidate has to wait for it to
+// revokeLast revokes the last term's leases after its workers have stopped, so that no candidate has to wait for them to
 // expire.
-func (e *Election) revokeLast(ctx context.Context, timeout time.Duration) error {
-	if e.unrevoked == 0 {
-		return nil
+func (e *Election) revokeLast(ctx context.Context) error {
+	for len(e.unrevoked) > 0 {
+		if err := e.revoke(ctx, e.unrevoked[0]); err != nil {
+			return err
+		}
+		e.unrevoked = e.unrevoked[1:]
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	if err := e.revoke(ctx, e.unrevoked); err != nil {
-		return err
-	}
-	e.unrevoked = 0
 	return nil
 }
 
 // revoke revokes a lease. A lease that no longer exists is not an error.
 func (e *Election) revoke(ctx context.Context, lease clientv3.LeaseID) error {
-	err := e.o.Etcd.Do(ctx, func(ctx context.Context, c *clientv3.Client) error {
-		_, err := c.Revoke(ctx, lease)
-		return err
+	_, err := etcdclient.Write(ctx, e.o.Etcd, func(ctx context.Context, c *clientv3.Client) (*clientv3.LeaseRevokeResponse, error) {
+		return c.Revoke(ctx, lease)
 	})
 	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
 		return nil
@@ -296,12 +294,14 @@ func (e *Election) revoke(ctx context.Context, lease clientv3.LeaseID) error {
 
 // term calls lead after this candidate has won the election.
 func (e *Election) term(ctx context.Context, t *Term, lead func(context.Context, *Term) error) error {
-	if err := e.o.Etcd.Do(ctx, t.check); err != nil {
+	if _, err := etcdclient.Read(ctx, e.o.Etcd, t.check); err != nil {
 		return fmt.Errorf("rereading the election key: %w", err)
 	}
-	if !t.Valid() {
-		return errLost
+	if err := t.awaitValid(ctx); err != nil {
+		return err
 	}
+	e.leading.Store(true)
+	defer e.leading.Store(false)
 	level := zap.InfoLevel
 	if e.again {
 		level = zap.DebugLevel
@@ -364,14 +364,8 @@ func (e *Election) observeOnce(ctx context.Context) error {
 
 // read reads the candidates, and returns etcd's revision.
 func (e *Election) read(ctx context.Context) (int64, error) {
-	ctx, cancel := context.WithTimeout(ctx, e.o.TTL)
-	defer cancel()
-	var r *clientv3.GetResponse
-	err := e.o.Etcd.Do(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
-		r, err = c.Get(ctx, e.o.Prefix+"/", clientv3.WithPrefix(), clientv3.WithLimit(candidatesMax),
-			clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend))
-		return err
-	})
+	r, err := e.o.Etcd.Get(ctx, e.o.Prefix+"/", clientv3.WithPrefix(), clientv3.WithLimit(candidatesMax),
+		clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend))
 	if err != nil {
 		return 0, err
 	}
@@ -392,7 +386,7 @@ func (e *Election) read(ctx context.Context) (int64, error) {
 func (e *Election) set(list []Candidate, first int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.mu.candidates = list
+	e.mu.candidates, e.mu.read = list, time.Now()
 	if e.mu.first != first {
 		e.mu.first = first
 		close(e.mu.changed)

@@ -17,24 +17,18 @@ func (e *Election) release(ctx context.Context, m *TermFile) error {
 	if !ok || note.Prefix != e.o.Prefix || note.Instance == e.instance {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, releaseMax)
-	defer cancel()
-	var r *clientv3.GetResponse
-	err := e.o.Etcd.Do(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
-		r, err = c.Get(ctx, e.keyOf(clientv3.LeaseID(note.Lease)))
-		return err
-	})
+	r, err := e.o.Etcd.Get(ctx, e.keyOf(clientv3.LeaseID(note.Lease)))
 	switch {
 	case err != nil:
 		return err
-	case r.Header.GetClusterId() != note.Etcd || len(r.Kvs) != 1 || r.Kvs[0].Lease != note.Lease:
+	case r.Header.GetClusterId() != note.Etcd || len(r.Kvs) != 1:
 		return nil
 	}
 	var c Candidate
 	if json.Unmarshal(r.Kvs[0].Value, &c) != nil || c.Instance != hex.EncodeToString(note.Instance[:]) {
 		return nil
 	}
-	if err := e.revoke(ctx, clientv3.LeaseID(note.Lease)); err != nil {
+	if err := e.revoke(ctx, clientv3.LeaseID(r.Kvs[0].Lease)); err != nil { // the short or the long one
 		return err
 	}
 	e.o.Log.Info("revoked the lease of the previous process, which was killed", zap.String("instance", c.Instance))

@@ -4,53 +4,57 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 )
 
-// marginShare: a term ends TTL/marginShare early. The margin covers clock drift, and responses that were checked just
-// before the deadline.
-const marginShare = 5
+// validEvery is how often While looks for the start or the end of a pause. It is well within the margin of any lease.
+const validEvery = 50 * time.Millisecond
 
-// renewShare: a renewal is sent every TTL/renewShare, whether or not earlier ones were acknowledged. A leader election
-// in etcd may therefore take most of the TTL, even if the old leader hangs.
-const renewShare = 10
+// errLost ends a term whose election key is gone, or may be.
+var errLost = errors.New("election: the lease is no longer valid")
 
-// lateShare: if no renewal sent in the last TTL/lateShare was acknowledged, further ones go to all members. etcd may
-// have elected a leader that the current member does not know about.
-const lateShare = 5
+// errKeyGone is errLost for a key that is certain to be gone.
+var errKeyGone = fmt.Errorf("%w: the election key is gone", errLost)
 
-// renewalsMax limits the renewals in flight.
-const renewalsMax = 8
+// errPaused interrupts the work of a term that may have ended.
+var errPaused = errors.New("election: etcd has not confirmed in time that this metaserver is still active")
 
 // Term is one candidacy and, if it succeeds, the period as active metaserver that follows.
 type Term struct {
-	lease clientv3.LeaseID
-	etcd  *etcdclient.Client
-	ttl   time.Duration
-	lost  chan struct{}
+	etcd *etcdclient.Client
+	log  *zap.Logger
+	// cluster is etcd's cluster id.
+	cluster    uint64
+	key, value string
+	// ttl is the time to live of a short lease.
+	ttl  time.Duration
+	long *lease
+	// joined is closed once the key exists, and lost by End.
+	joined, lost chan struct{}
+	// modified is the key's last known ModRevision. The goroutine of chooseLease owns it.
+	modified int64
 
 	mu struct {
 		sync.Mutex
-		key      string
+		// revision is the key's CreateRevision, or 0 before it exists.
 		revision int64
-		deadline time.Time // on the monotonic clock
-		over     bool
+		// newest is the highest revision that etcd has reported.
+		newest int64
+		// short is nil only if the key is certain to be attached to the long lease.
+		short *lease
+		over  bool
 	}
 }
 
 // Key returns this candidate's election key.
-func (t *Term) Key() string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.mu.key
-}
+func (t *Term) Key() string { return t.key }
 
 // Revision returns the CreateRevision of the election key, which is the fence.
 func (t *Term) Revision() int64 {
@@ -61,11 +65,19 @@ func (t *Term) Revision() int64 {
 
 // Valid reports whether the term is certain not to have ended. It reads the clock, so it is correct even right after
 // the process was stopped and resumed. A transaction still needs the fence, because the term may end after Valid
-// returns true.
+// returns true. A term that lasts but is not valid is paused, and becomes valid again if etcd confirms its key.
 func (t *Term) Valid() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return !t.mu.over && time.Now().Before(t.mu.deadline)
+	short := t.mu.short
+	return !t.mu.over && t.long.age() < t.long.trusted() && (short == nil || short.age() < short.trusted())
+}
+
+// Lasts reports whether the term is valid or paused.
+func (t *Term) Lasts() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return !t.mu.over
 }
 
 // End ends the term, for example because a fenced transaction was refused.
@@ -78,137 +90,92 @@ func (t *Term) End() {
 	}
 }
 
-// setKey records the election key, which now exists for as long as the term.
-func (t *Term) setKey(key string, revision int64) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.mu.key, t.mu.revision = key, revision
-}
-
-// renewed extends the deadline after a renewal sent at the given time was acknowledged.
-func (t *Term) renewed(sent time.Time) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if d := sent.Add(t.ttl - t.ttl/marginShare); d.After(t.mu.deadline) {
-		t.mu.deadline = d
-	}
-}
-
-func (t *Term) left() time.Duration {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return time.Until(t.mu.deadline)
-}
-
-// check reads the election key from one member, and returns errLost if it is gone.
-func (t *Term) check(ctx context.Context, c *clientv3.Client) error {
-	key, revision := t.Key(), t.Revision()
-	if key == "" {
-		return nil
-	}
-	r, err := c.Get(ctx, key)
-	if err != nil {
-		return err
-	}
-	if len(r.Kvs) != 1 || r.Kvs[0].CreateRevision != revision || r.Kvs[0].Lease != int64(t.lease) {
-		return fmt.Errorf("%w: the election key is gone", errLost)
+// awaitValid waits until the term is not paused.
+func (t *Term) awaitValid(ctx context.Context) error {
+	for !t.Valid() {
+		if !t.Lasts() {
+			return errLost
+		}
+		if err := pause(ctx, validEvery); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
-// keepAlive renews the lease and calls end when the term is over: the deadline has passed, the lease or the election
-// key is gone, or End was called. It also returns when ctx is done.
-func (t *Term) keepAlive(ctx context.Context, end context.CancelFunc) {
-	defer end()
-	defer t.End()
+// While calls f as soon as the term is valid, with a context that is canceled when it no longer is.
+func (t *Term) While(ctx context.Context, f func(context.Context) error) error {
+	if err := t.awaitValid(ctx); err != nil {
+		return err
+	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	ctx, cancel := context.WithCancel(ctx)
+	valid, cancel := context.WithCancel(ctx)
 	defer cancel()
-	wg.Go(func() { t.renewals(ctx) })
-	// Renewals may hang, so they run in another goroutine than this check of the deadline.
-	for {
-		left := t.left()
-		if left <= 0 {
-			return
-		}
-		timer := time.NewTimer(left)
-		select {
-		case <-ctx.Done():
-		case <-t.lost:
-		case <-timer.C:
-			continue
-		}
-		timer.Stop()
-		return
-	}
-}
-
-// renewals sends renewals until ctx is done, and ends the term if the lease or the election key is gone.
-func (t *Term) renewals(ctx context.Context) {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	slots := make(chan struct{}, renewalsMax)
-	tick := time.NewTicker(t.ttl / renewShare)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-		select {
-		case slots <- struct{}{}:
-		default:
-			continue
-		}
-		wg.Go(func() {
-			if errors.Is(t.renew(ctx), errLost) {
-				t.End()
+	wg.Go(func() {
+		for pause(valid, validEvery) == nil {
+			if !t.Valid() {
+				cancel()
 			}
-			<-slots
-		})
-	}
-}
-
-// renew sends one renewal; an error other than errLost leaves the deadline where it was.
-func (t *Term) renew(ctx context.Context) error {
-	sent, ask := time.Now(), t.etcd.Once
-	if t.left() < t.ttl-t.ttl/marginShare-t.ttl/lateShare {
-		ask = t.etcd.All
-	}
-	err := ask(ctx, t.ttl/2, func(ctx context.Context, c *clientv3.Client) error {
-		err := t.sendKeepAlive(ctx, c)
-		if errors.Is(err, etcdclient.ErrTokenExpired) { // common with a member that has not been used for a few minutes
-			err = t.sendKeepAlive(ctx, c)
 		}
-		if err != nil {
-			return err
-		}
-		return t.check(ctx, c)
 	})
-	if err == nil {
-		t.renewed(sent)
+	err := f(valid)
+	if err != nil && valid.Err() != nil && ctx.Err() == nil {
+		return errPaused
 	}
 	return err
 }
 
-// sendKeepAlive sends one keep-alive request to one member. The etcd client's KeepAliveOnce is unsuitable because it retries
-// without a pause while the member is down.
-func (t *Term) sendKeepAlive(ctx context.Context, c *clientv3.Client) error {
-	stream, err := pb.NewLeaseClient(c.ActiveConnection()).LeaseKeepAlive(ctx)
-	if err != nil {
-		return err
-	}
-	if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(t.lease)}); err != nil && !errors.Is(err, io.EOF) { // Recv returns the reason
-		return err
-	}
-	r, err := stream.Recv()
+// check reads the election key from one member. It returns errLost if the key is gone, or if etcd was restored from a
+// backup that contains the key.
+func (t *Term) check(ctx context.Context, c *clientv3.Client) (*pb.ResponseHeader, error) {
+	t.mu.Lock()
+	revision := t.mu.revision
+	newest := t.mu.newest
+	t.mu.Unlock()
+	r, err := c.Get(ctx, t.key)
 	switch {
 	case err != nil:
-		return err
-	case r.GetTTL() <= 0:
-		return fmt.Errorf("%w: it has expired", errLost)
+		return nil, err
+	case r.Header.GetClusterId() != t.cluster || r.Header.GetRevision() < newest:
+		return nil, fmt.Errorf("%w: etcd has been replaced", errLost)
+	case revision != 0 && (len(r.Kvs) != 1 || r.Kvs[0].CreateRevision != revision):
+		return nil, errKeyGone
 	}
-	return nil
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.mu.newest = max(t.mu.newest, r.Header.GetRevision())
+	return r.Header, nil
+}
+
+// keep creates the election key and keeps it in etcd. It ends the term and returns the reason when the key is gone, the
+// long lease may have expired, End was called or ctx is done.
+func (t *Term) keep(ctx context.Context) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer t.End()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	wg.Go(func() { t.renewals(ctx, t.long) })
+	wg.Go(func() { cancel(t.chooseLease(ctx)) })
+	wg.Go(func() {
+		_ = t.long.awaitAge(ctx, t.long.trusted()) // it fails only if ctx already has a cause
+		cancel(errLost)
+	})
+	select {
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-t.lost:
+		return errLost
+	}
+}
+
+// leases returns the leases to which the key may be attached, the more likely one first.
+func (t *Term) leases() []clientv3.LeaseID {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.mu.short == nil {
+		return []clientv3.LeaseID{t.long.id}
+	}
+	return []clientv3.LeaseID{t.mu.short.id, t.long.id}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -30,20 +31,21 @@ func hang(ctx context.Context) error {
 func TestHangingMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, list := three()
-		asked := 0
-		ask := func(ctx context.Context, c *clientv3.Client) error {
-			if asked++; c == list[0] {
-				return hang(ctx)
+		var asked atomic.Int64
+		ask := func(ctx context.Context, c *clientv3.Client) (bool, error) {
+			asked.Add(1)
+			if c == list[0] {
+				return false, hang(ctx)
 			}
-			return nil
+			return true, nil
 		}
 		for i, most := range []time.Duration{attemptMax + attemptPause, 0} {
 			began := time.Now()
-			if err := m.Do(t.Context(), ask); err != nil {
+			if _, err := Read(t.Context(), m, ask); err != nil {
 				t.Error(err)
 			}
-			if took := time.Since(began); took > most || asked != 2+i {
-				t.Errorf("call %d took %v, and %d attempts in all", i, took, asked)
+			if took := time.Since(began); took > most || int(asked.Load()) != 2+i {
+				t.Errorf("call %d took %v, and %d attempts in all", i, took, asked.Load())
 			}
 		}
 	})
@@ -71,20 +73,51 @@ func TestPatientCall(t *testing.T) {
 	})
 }
 
-// TestSlowEtcd: an etcd all of whose members take long is waited for.
+// TestSlowEtcd: a call takes only as long as its first attempt, and writes are not repeated once etcd is known to be slow.
 func TestSlowEtcd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, _ := three()
-		err := m.Do(t.Context(), func(ctx context.Context, _ *clientv3.Client) error {
+		const latency = 5 * time.Second
+		m, list := three()
+		var attempts atomic.Int64
+		write := func(ctx context.Context, _ *clientv3.Client) (bool, error) {
+			attempts.Add(1)
 			select {
 			case <-ctx.Done():
-				return ctx.Err()
-			case <-time.After(5 * time.Second):
-				return nil
+				return false, ctx.Err()
+			case <-time.After(latency):
+				return true, nil
 			}
+		}
+		for i := range 3 {
+			attempts.Store(0)
+			began := time.Now()
+			done, err := Write(t.Context(), m, write)
+			if took := time.Since(began); !done || err != nil || took != latency {
+				t.Errorf("write %d: %v after %v", i, err, took)
+			}
+			if i > 0 && attempts.Load() != 1 {
+				t.Errorf("write %d was sent %d times", i, attempts.Load())
+			}
+		}
+		if m.Current() != list[0] || m.WriteTime() != latency {
+			t.Errorf("stays with the member that responded: %v; write time %v", m.Current() == list[0], m.WriteTime())
+		}
+	})
+}
+
+// TestLostRequests: a call is sent again after all members have lost it, as they do when their leader hangs.
+func TestLostRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, _ := three()
+		began := time.Now()
+		_, err := Write(t.Context(), m, func(ctx context.Context, _ *clientv3.Client) (bool, error) {
+			if time.Since(began) < 3*attemptMax {
+				return false, hang(ctx)
+			}
+			return true, nil
 		})
-		if err != nil {
-			t.Error(err)
+		if took := time.Since(began); err != nil || took != 3*attemptMax {
+			t.Errorf("%v after %v", err, took)
 		}
 	})
 }

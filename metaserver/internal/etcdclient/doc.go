@@ -6,8 +6,8 @@
 // which takes at least 12 s. A Client has a connection to each member and stays with the last one that responded:
 //
 //	call ──► member that responded last ──► response, or a rejection
-//	            └ no response within attemptMax, or a transient error ──► the next member
+//	            └ no response within attemptMax, or a transient error ──► also the next member
 //
-// A slow etcd gets more time with each round. An attempt without a response may have taken effect, or may do so later.
-// Do is for calls that may take effect twice; Once leaves retries to its caller.
+// The first response to any attempt counts, so a slow etcd delays a call but never fails it. An attempt without a
+// response may have taken effect, or may do so later. Read and Write retry; Once and All leave that to their callers.
 package etcdclient

@@ -19,7 +19,7 @@ import (
 // GiB by default). No metaserver can be elected then, so an active one could not free any space. Therefore every
 // metaserver, active or not, does the following:
 //
-//	every 2 s     poll each member for its size, and list the alarms
+//	every 2 s     poll each member for its size and its alarms
 //	compact       versions older than 5 minutes; all old versions if the content has grown by 32 MiB since the last compaction
 //	defragment    one member at a time, if the file is at 80 % of the quota and its content at half or less, or if etcd is full
 //	disarm        the NOSPACE alarm, once there is free space again
@@ -34,6 +34,8 @@ const (
 	pollEvery, pollTimeout = 2 * time.Second, time.Second
 	// historyKept is how long old versions are kept while there is free space.
 	historyKept = 5 * time.Minute
+	// slowCompactPause is the time between two compactions of a slow etcd, unless it grows.
+	slowCompactPause = 30 * time.Minute
 	// compactGrowth is the growth of the content, in bytes, after which all old versions are compacted immediately.
 	compactGrowth = 32 << 20
 	// defaultQuota is etcd's default quota in bytes, assumed for members that do not report theirs.
@@ -91,6 +93,7 @@ type Maintainer struct {
 	marks        []revisionMark // of the last minutes, oldest first
 	inUse        int64          // the smallest content size since the last compaction
 	compacted    int64
+	resting      time.Time // until when nothing is compacted because of its age
 	defragmented time.Time
 	rights       deniedRights
 
@@ -155,6 +158,7 @@ func (u *Maintainer) Run(ctx context.Context) {
 func (u *Maintainer) poll(ctx context.Context) int64 {
 	members := u.current()
 	var revision int64
+	complaints := false
 	var wg sync.WaitGroup
 	responses := make([]*clientv3.StatusResponse, len(members))
 	for i := range members {
@@ -178,8 +182,9 @@ func (u *Maintainer) poll(ctx context.Context) int64 {
 			m.Quota = r.DbSizeQuota
 		}
 		revision = max(revision, r.Header.GetRevision())
+		complaints = complaints || len(r.Errors) > 0
 	}
-	full := revision > 0 && u.alarm(ctx)
+	full := complaints && u.alarm(ctx) // listing the alarms costs every member a sync
 	for i := range members {
 		if m := &members[i]; full && m.QuotaGuessed {
 			m.Quota = max(m.Size, 1)
@@ -201,7 +206,7 @@ func (u *Maintainer) poll(ctx context.Context) int64 {
 
 // alarm reports whether any member has the NOSPACE alarm.
 func (u *Maintainer) alarm(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 10*pollTimeout)
 	defer cancel()
 	alarms, err := u.alarms(ctx)
 	if err != nil {
@@ -251,7 +256,7 @@ func (u *Maintainer) compact(ctx context.Context, now time.Time, revision int64)
 		u.compacted, u.marks = 0, nil
 	}
 	upTo := int64(0)
-	for len(u.marks) > 0 && now.Sub(u.marks[0].at) >= historyKept {
+	for len(u.marks) > 0 && now.Sub(u.marks[0].at) >= historyKept && now.After(u.resting) {
 		upTo, u.marks = u.marks[0].revision, u.marks[1:]
 	}
 	if inUse-u.inUse > compactGrowth || full {
@@ -266,7 +271,11 @@ func (u *Maintainer) compact(ctx context.Context, now time.Time, revision int64)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*pollTimeout)
 	defer cancel()
+	began := time.Now()
 	_, err := u.c.Compact(ctx, upTo)
+	if time.Since(began) > pollTimeout { // a compaction blocks etcd for several syncs
+		u.resting = now.Add(slowCompactPause)
+	}
 	u.afterCompact(ctx, now, upTo, err)
 	if err != nil && !errors.Is(err, rpctypes.ErrCompacted) { // by another metaserver
 		u.log.Debug("cannot compact etcd", zap.Error(err))

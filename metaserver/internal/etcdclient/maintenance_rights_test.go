@@ -24,7 +24,11 @@ type oldEtcd struct {
 }
 
 func (e *oldEtcd) Status(context.Context, string) (*clientv3.StatusResponse, error) {
-	return &clientv3.StatusResponse{Header: &etcdserverpb.ResponseHeader{Revision: e.revision}, DbSize: e.size, DbSizeInUse: e.inUse}, nil
+	r := &clientv3.StatusResponse{Header: &etcdserverpb.ResponseHeader{Revision: e.revision}, DbSize: e.size, DbSizeInUse: e.inUse}
+	if e.full {
+		r.Errors = []string{"memberID:1 alarm:NOSPACE"}
+	}
+	return r, nil
 }
 
 func (e *oldEtcd) Get(_ context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {

@@ -22,8 +22,10 @@ import (
 const (
 	// roundEvery is the pause between two rounds, and busyEvery the pause while the membership is changing.
 	roundEvery, busyEvery = time.Second, 250 * time.Millisecond
-	// callMax bounds one call to etcd.
+	// callMax bounds a change of the membership. The next round sees whether it took effect.
 	callMax = 5 * time.Second
+	// listMax bounds the read of the membership, which waits for etcd's syncs.
+	listMax = 20 * time.Second
 	// blindRounds is the number of rounds without a View after which the reason is logged.
 	blindRounds = 3
 	// sparesMax is the number of daemons without a member that one round asks.
@@ -135,13 +137,12 @@ func (o *observation) machineOf(v *View, name string) string {
 func (c *Controller) observe(ctx context.Context) (*observation, error) {
 	o := &observation{machines: c.o.Machines(), removed: c.o.Removed, local: c.o.Identity.Machine().ID}
 	o.states = c.ask(ctx, o.machines)
-	ctx, cancel := context.WithTimeout(ctx, callMax)
+	ctx, cancel := context.WithTimeout(ctx, listMax)
 	defer cancel()
-	var list *clientv3.MemberListResponse
-	if err := c.o.Etcd.Do(ctx, func(ctx context.Context, e *clientv3.Client) (err error) {
-		list, err = e.MemberList(ctx) // linearizable
-		return err
-	}); err != nil {
+	list, err := etcdclient.Read(ctx, c.o.Etcd, func(ctx context.Context, e *clientv3.Client) (*clientv3.MemberListResponse, error) {
+		return e.MemberList(ctx) // linearizable
+	})
+	if err != nil {
 		return nil, err
 	}
 	o.now, o.cluster = time.Now(), list.Header.GetClusterId()

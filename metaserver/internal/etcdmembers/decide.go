@@ -28,6 +28,8 @@ type Member struct {
 	// Healthy is set if it follows the leader and has caught up. Otherwise Down is for how long it has not been.
 	Healthy bool
 	Down    time.Duration
+	// Sync is how long the latest syncs of its disk took at least, or 0 if it does not report that.
+	Sync time.Duration
 	// Responds is set if the daemon on its machine responds.
 	Responds bool
 	// Gone is set if it has to be removed: its machine is leaving or was removed, or its directory is lost.

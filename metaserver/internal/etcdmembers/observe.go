@@ -134,7 +134,7 @@ func (o *observation) member(e, at *metav1.EtcdPeer) Member {
 	m := Member{
 		Name: e.GetName(), ID: e.GetId(), Learner: e.GetLearner(), Leader: e.GetId() == leader.GetLeader(),
 		Machine: at.GetMachineId(), MachineName: cmp.Or(machine.Name, at.GetMachine()), Address: at.GetAddress(), Zone: machine.Zone,
-		Expected: machine.Expected, Draining: machine.Draining,
+		Expected: machine.Expected, Draining: machine.Draining, Sync: time.Duration(s.GetSyncMs()) * time.Millisecond,
 	}
 	m.Healthy = s.GetPhase() == etcdwire.Member && s.GetSelf().GetId() == m.ID && s.GetLeader() == leader.GetLeader() &&
 		s.GetAppliedIndex()+lagMax >= leader.GetAppliedIndex()

@@ -76,13 +76,18 @@ func Open(ctx context.Context, o Options) (*Inventory, error) {
 func (v *Inventory) Run(ctx context.Context) error {
 	tick := time.NewTicker(stepEvery)
 	defer tick.Stop()
+	var stepped time.Time
 	for failing := false; ; {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-tick.C:
 		}
+		if time.Since(stepped) < v.o.Store.CachePause() {
+			continue
+		}
 		err := v.Step(ctx)
+		stepped = time.Now()
 		if metastore.Final(err) {
 			return err
 		}

@@ -23,6 +23,7 @@ func (a *adminServer) ClusterStatus(ctx context.Context, _ *metav1.ClusterStatus
 		Restored: t.History.Restored(), Address: a.s.o.Address, Lacks: a.s.names.Lacks, Scrubs: t.stats.lastScrubs(), Forecasts: &t.forecasts,
 	}
 	m.Etcd, m.EtcdFull = a.s.o.Etcd()
+	m.EtcdWriteTime = a.s.o.EtcdWriteTime()
 	m.EtcdMembers, m.Backups = t.EtcdMembers.View(), t.VolumeBackups.Health()
 	if t.Unreachable != nil {
 		m.Unreachable = t.Unreachable()

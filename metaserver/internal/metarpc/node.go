@@ -13,6 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -218,7 +219,10 @@ func (n *nodeServer) WatchExports(r *metav1.WatchExportsRequest, stream grpc.Ser
 	var sent *metav1.Exports
 	for {
 		e, next := t.Exports.last()
-		if e != nil && t.Valid() {
+		if !t.Valid() { // the gateway reconnects, and gets the exports if the term continues
+			return metastore.ErrFenced
+		}
+		if e != nil {
 			parts := []*metav1.Exports{e}
 			if r.GetDifferences() {
 				parts, sent = t.Exports.parts(sent)

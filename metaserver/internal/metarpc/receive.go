@@ -70,7 +70,7 @@ func (s *Server) screen(ctx context.Context, method string, empty any) error {
 	if err := checkProtocol(ctx); err != nil {
 		return err
 	}
-	t := s.enter()
+	t := s.enterFor(method)
 	if t == nil {
 		return s.standbyError(ctx, method, empty)
 	}

@@ -95,7 +95,7 @@ type Term struct {
 	// forecasts is kept up to date by Forecast.
 	forecasts clusterview.Forecasts
 	sessions  sessionTable
-	// Valid reports whether the term is certain not to have ended.
+	// Valid reports whether the term is certain not to have ended. It may be false for a while and then true again.
 	Valid func() bool
 	// End ends the term.
 	End func()
@@ -137,6 +137,8 @@ type Options struct {
 	Blocked func(context.Context) []clusterview.Blocked
 	// Etcd returns the etcd members and whether etcd is full. It may be nil.
 	Etcd func() (members []etcdclient.MemberStatus, full bool)
+	// EtcdWriteTime returns how long the latest writes to etcd took at least. It may be nil.
+	EtcdWriteTime func() time.Duration
 	// ClearEtcd returns the etcd members that are reached without TLS. It may be nil.
 	ClearEtcd func() []string
 	// ExternalEtcd returns the endpoints of etcd, unless it is the built-in one.
@@ -191,6 +193,9 @@ func New(o Options) *Server {
 	if o.Etcd == nil {
 		o.Etcd = func() ([]etcdclient.MemberStatus, bool) { return nil, false }
 	}
+	if o.EtcdWriteTime == nil {
+		o.EtcdWriteTime = func() time.Duration { return 0 }
+	}
 	if o.ClearEtcd == nil {
 		o.ClearEtcd = func() []string { return nil }
 	}
@@ -238,15 +243,29 @@ func (s *Server) Active() bool {
 	return s.mu.term != nil && s.mu.term.Valid()
 }
 
-// enter adds a call to the current term and returns the term, or nil if there is none.
-func (s *Server) enter() *activeTerm {
+// enter adds a call to the current term and returns the term, or nil if there is no valid one.
+func (s *Server) enter() *activeTerm { return s.enterFor("") }
+
+// enterFor is enter for a unary call. A paused term takes heartbeats, although it does not respond to them. Otherwise it
+// would count their senders as down when it resumes.
+func (s *Server) enterFor(method string) *activeTerm {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.mu.term == nil || !s.mu.term.Valid() {
+	if s.mu.term == nil || !s.mu.term.Valid() && !isHeartbeat(method) {
 		return nil
 	}
 	s.mu.term.calls.Add(1)
 	return s.mu.term
+}
+
+// isHeartbeat reports whether a method shows that its caller is up.
+func isHeartbeat(method string) bool {
+	switch method {
+	case metav1.Node_ChunkserverHeartbeat_FullMethodName, metav1.Node_GatewayHeartbeat_FullMethodName,
+		metav1.Node_ReportWorker_FullMethodName, metav1.Trust_ReportMachine_FullMethodName:
+		return true
+	}
+	return false
 }
 
 // Unary is the interceptor of unary calls.
@@ -254,7 +273,7 @@ func (s *Server) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	if err := checkProtocol(ctx); err != nil {
 		return nil, err
 	}
-	t := s.enter()
+	t := s.enterFor(info.FullMethod)
 	if t == nil {
 		return nil, s.standbyError(ctx, info.FullMethod, req)
 	}

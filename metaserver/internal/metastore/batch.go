@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -142,14 +143,18 @@ type transaction struct {
 	// doubt is set if an attempt got no response, so it may have taken effect or may do so later.
 	doubt bool
 	// heard is the time of etcd's last response.
-	heard    time.Time
-	attempts etcdclient.AttemptTimeout
+	heard time.Time
 }
 
 // commit retries a transaction until its outcome is known, the term is over, or etcd has not responded for
 // Options.Timeout. The caller holds the turn.
 func (s *Store) commit(ctx context.Context, b *Batch) error {
 	t := &transaction{s: s, then: s.thenOf(b), heard: time.Now()}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	wg.Go(func() { s.cancelAtEnd(ctx, cancel) })
 	for {
 		if !s.o.Valid() {
 			// Not ErrUnknown, even if an attempt was already sent: the caller steps down in either case.
@@ -172,25 +177,42 @@ func (s *Store) commit(ctx context.Context, b *Batch) error {
 		default:
 			t.doubt = true
 		}
-		if time.Since(t.heard) > s.o.Timeout {
+		if time.Since(t.heard) >= s.o.Timeout {
 			return fmt.Errorf("%w: %w", ErrUnknown, err)
 		}
 		time.Sleep(attemptPause)
 	}
 }
 
+// cancelAtEnd calls cancel when the term ends, because its end has to wait for the transaction. It also returns when ctx
+// is done.
+func (s *Store) cancelAtEnd(ctx context.Context, cancel context.CancelFunc) {
+	tick := time.NewTicker(attemptPause)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		if !s.o.Valid() {
+			cancel()
+		}
+	}
+}
+
 // try sends a transaction that advances the transaction number by step. If its conditions fail, the response contains
 // the election key and the stored transaction number.
-func (t *transaction) try(ctx context.Context, step uint64, then ...clientv3.Op) (r *clientv3.TxnResponse, err error) {
-	timeout := min(t.s.o.Etcd.Timeout(&t.attempts), t.s.o.Timeout/2) // the end of the term has to wait for this response
-	err = t.s.o.Etcd.Once(ctx, timeout, func(ctx context.Context, c *clientv3.Client) error {
-		r, err = c.Txn(ctx).
-			If(t.s.fence(), clientv3.Compare(clientv3.Value(t.s.key(txnKey)), "=", strconv.FormatUint(t.s.txn.Load(), 10))).
-			Then(append([]clientv3.Op{clientv3.OpPut(t.s.key(txnKey), strconv.FormatUint(t.s.txn.Load()+step, 10))}, then...)...).
-			Else(clientv3.OpGet(t.s.o.ElectionKey), clientv3.OpGet(t.s.key(txnKey))).Commit()
-		return err
+func (t *transaction) try(ctx context.Context, step uint64, then ...clientv3.Op) (*clientv3.TxnResponse, error) {
+	s, last := t.s, t.s.txn.Load()
+	ctx, cancel := context.WithDeadline(ctx, t.heard.Add(s.o.Timeout))
+	defer cancel()
+	r, retried, err := s.o.Etcd.Commit(ctx, etcdclient.Txn{
+		If:   []clientv3.Cmp{s.fence(), clientv3.Compare(clientv3.Value(s.key(txnKey)), "=", strconv.FormatUint(last, 10))},
+		Then: append([]clientv3.Op{clientv3.OpPut(s.key(txnKey), strconv.FormatUint(last+step, 10))}, then...),
+		Else: []clientv3.Op{clientv3.OpGet(s.o.ElectionKey), clientv3.OpGet(s.key(txnKey))},
 	})
-	t.attempts.After(err)
+	t.doubt = t.doubt || retried
 	return r, err
 }
 

@@ -36,6 +36,9 @@ const (
 // attemptPause is the time between two attempts of one Commit.
 const attemptPause = 50 * time.Millisecond
 
+// cacheShare: on a slow etcd, each cache takes about 1/cacheShare of the time.
+const cacheShare = 20
+
 // Names below the prefix.
 const (
 	formatKey = "format"
@@ -70,15 +73,14 @@ type Options struct {
 	// ElectionKey and Revision are the fence: this metaserver's election key and its CreateRevision.
 	ElectionKey string
 	Revision    int64
-	// Valid reports, by the monotonic clock, whether the term is certain not to have ended. It is called before every
-	// write.
+	// Valid reports whether the term has not ended. A write is neither sent nor awaited after that.
 	Valid func() bool
 	// Dead is called once, at the first ErrFenced or ErrUnknown. It must not block. It may be nil.
 	Dead func(error)
 	// Counts selects the tables whose changes Store.Changes counts; nil selects none.
 	Counts func(table string) bool
-	// Timeout is how long a transaction waits for a response from etcd before it fails with ErrUnknown; 0 means 10 s. A
-	// term whose lease cannot be renewed ends sooner.
+	// Timeout is how long a transaction waits for a response from etcd before it fails with ErrUnknown; 0 means 1 min.
+	// A term whose lease cannot be renewed ends sooner.
 	Timeout time.Duration
 	// Log receives each audit entry; nil disables logging.
 	Log *zap.Logger
@@ -111,7 +113,7 @@ type Store struct {
 // and reads the number of the last transaction.
 func Open(ctx context.Context, o Options) (*Store, error) {
 	if o.Timeout <= 0 {
-		o.Timeout = 10 * time.Second
+		o.Timeout = time.Minute
 	}
 	o.Log, o.AuditMax, o.Backlog = cmp.Or(o.Log, zap.NewNop()), cmp.Or(o.AuditMax, DefaultAuditMax), cmp.Or(o.Backlog, &Backlog{})
 	s := &Store{o: o, turn: make(chan struct{}, 1)}
@@ -120,12 +122,11 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 	// The read has the same fence as a write. It writes nothing, because a full etcd rejects even writes that change
 	// nothing.
 	format, txn := s.key(formatKey), s.key(txnKey)
-	r, err := s.do(ctx, []clientv3.Cmp{s.fence()}, clientv3.OpGet(format), clientv3.OpGet(txn))
-	if err == nil && r.Succeeded && value(r, 0) == "" { // create both keys if they are missing
-		_, err = s.do(ctx, []clientv3.Cmp{s.fence(), clientv3util.KeyMissing(format)},
-			clientv3.OpPut(format, strconv.Itoa(Format)), clientv3.OpPut(txn, "0"))
+	r, err := s.read(ctx, []clientv3.Cmp{s.fence()}, clientv3.OpGet(format), clientv3.OpGet(txn))
+	if err == nil && r.Succeeded && value(r, 0) == "" {
+		err = s.initialize(ctx)
 		if err == nil {
-			r, err = s.do(ctx, []clientv3.Cmp{s.fence()}, clientv3.OpGet(format), clientv3.OpGet(txn))
+			r, err = s.read(ctx, []clientv3.Cmp{s.fence()}, clientv3.OpGet(format), clientv3.OpGet(txn))
 		}
 	}
 	switch {
@@ -148,22 +149,39 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 	return s, cmp.Or(s.loadRequests(ctx), s.Audit.Load(ctx))
 }
 
-// do sends an idempotent transaction.
-func (s *Store) do(ctx context.Context, when []clientv3.Cmp, then ...clientv3.Op) (r *clientv3.TxnResponse, err error) {
-	err = s.o.Etcd.Do(ctx, func(ctx context.Context, c *clientv3.Client) error {
-		r, err = c.Txn(ctx).If(when...).Then(then...).Commit()
-		return err
+// read sends a transaction that writes nothing.
+func (s *Store) read(ctx context.Context, when []clientv3.Cmp, then ...clientv3.Op) (*clientv3.TxnResponse, error) {
+	return etcdclient.Read(ctx, s.o.Etcd, func(ctx context.Context, c *clientv3.Client) (*clientv3.TxnResponse, error) {
+		return c.Txn(ctx).If(when...).Then(then...).Commit()
 	})
-	return r, err
+}
+
+// initialize creates the format and the transaction number, unless they exist.
+func (s *Store) initialize(ctx context.Context) error {
+	_, _, err := s.o.Etcd.Commit(ctx, etcdclient.Txn{
+		If:   []clientv3.Cmp{s.fence(), clientv3util.KeyMissing(s.key(formatKey))},
+		Then: []clientv3.Op{clientv3.OpPut(s.key(formatKey), strconv.Itoa(Format)), clientv3.OpPut(s.key(txnKey), "0")},
+	})
+	return err
 }
 
 // Ping waits until a quorum of etcd has responded or ctx is done.
 func (s *Store) Ping(ctx context.Context) error {
-	_, err := s.do(ctx, nil, clientv3.OpGet(s.o.ElectionKey, clientv3.WithCountOnly()))
+	_, err := s.read(ctx, nil, clientv3.OpGet(s.o.ElectionKey, clientv3.WithCountOnly()))
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	return err
+}
+
+// CachePause returns the least time between two updates of a table that only caches reports. It is 0 unless etcd is
+// slow. Such updates would then keep every other change waiting.
+func (s *Store) CachePause() time.Duration {
+	took := s.o.Etcd.WriteTime()
+	if took < etcdclient.SlowWrite {
+		return 0
+	}
+	return min(cacheShare*took, time.Minute)
 }
 
 // Revision returns the fence: the CreateRevision of this metaserver's election key. It increases with each election.
@@ -222,7 +240,7 @@ func (s *Store) Load(ctx context.Context, table string, f func(key string, value
 }
 
 // page reads the next records of a range.
-func (s *Store) page(ctx context.Context, from, end string, revision int64) (r *clientv3.GetResponse, err error) {
+func (s *Store) page(ctx context.Context, from, end string, revision int64) (*clientv3.GetResponse, error) {
 	opts := []clientv3.OpOption{
 		clientv3.WithRange(end), clientv3.WithLimit(pageRecords),
 		clientv3.WithSort(clientv3.SortByKey, clientv3.SortAscend),
@@ -230,11 +248,7 @@ func (s *Store) page(ctx context.Context, from, end string, revision int64) (r *
 	if revision > 0 {
 		opts = append(opts, clientv3.WithRev(revision))
 	}
-	err = s.o.Etcd.Do(ctx, func(ctx context.Context, c *clientv3.Client) error {
-		r, err = c.Get(ctx, from, opts...)
-		return err
-	})
-	return r, err
+	return s.o.Etcd.Get(ctx, from, opts...)
 }
 
 func (s *Store) key(name string) string { return s.o.Prefix + "/" + name }

@@ -132,6 +132,47 @@ func TestLoadAtOneRevision(t *testing.T) {
 	}
 }
 
+// slowKV is an etcd whose transactions take effect immediately, and get their responses after a delay.
+type slowKV struct {
+	clientv3.KV
+	delay time.Duration
+}
+
+type slowTxn struct {
+	clientv3.Txn
+	done  <-chan struct{}
+	delay time.Duration
+}
+
+func (s slowKV) Txn(ctx context.Context) clientv3.Txn {
+	return &slowTxn{s.KV.Txn(ctx), ctx.Done(), s.delay}
+}
+
+func (t *slowTxn) If(c ...clientv3.Cmp) clientv3.Txn  { t.Txn = t.Txn.If(c...); return t }
+func (t *slowTxn) Then(o ...clientv3.Op) clientv3.Txn { t.Txn = t.Txn.Then(o...); return t }
+func (t *slowTxn) Else(o ...clientv3.Op) clientv3.Txn { t.Txn = t.Txn.Else(o...); return t }
+
+func (t *slowTxn) Commit() (*clientv3.TxnResponse, error) {
+	r, err := t.Txn.Commit()
+	select {
+	case <-time.After(t.delay):
+		return r, err
+	case <-t.done:
+		return nil, context.DeadlineExceeded
+	}
+}
+
+// TestSlowCommit: a change is made once, although it takes most of the timeout and is sent to several members.
+func TestSlowCommit(t *testing.T) {
+	c := connect(t)
+	s := elect(t, c, "/t/slow", "a")
+	c.KV = slowKV{c.KV, 2200 * time.Millisecond}
+	s.o.Etcd, s.o.Timeout = etcdclient.Of(c, c, c), 4*time.Second
+	if err := put(s, "x", 1); err != nil || s.Txn() != 1 {
+		t.Errorf("%v, transaction %d", err, s.Txn())
+	}
+}
+
 // TestFence lets a second one be elected in each of the ways in which that happens; the first one can not write then.
 func TestFence(t *testing.T) {
 	for _, lose := range []struct {

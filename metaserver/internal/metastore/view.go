@@ -28,7 +28,7 @@ type View struct {
 
 // View returns the current state.
 func (s *Store) View(ctx context.Context) (*View, error) {
-	r, err := s.do(ctx, []clientv3.Cmp{s.fence()}, clientv3.OpGet(s.key(formatKey)))
+	r, err := s.read(ctx, []clientv3.Cmp{s.fence()}, clientv3.OpGet(s.key(formatKey)))
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("metastore: reading the format: %w", err)
@@ -105,10 +105,7 @@ func (v *View) records(ctx context.Context, table string, f func(key string, rec
 func (v *View) page(ctx context.Context, from, end string, limit int64, opts ...clientv3.OpOption) (r *clientv3.GetResponse, err error) {
 	opts = append(opts, clientv3.WithRange(end), clientv3.WithLimit(limit), clientv3.WithRev(v.Revision),
 		clientv3.WithSort(clientv3.SortByKey, clientv3.SortAscend))
-	err = v.s.o.Etcd.Do(ctx, func(ctx context.Context, c *clientv3.Client) error {
-		r, err = c.Get(ctx, from, opts...)
-		return err
-	})
+	r, err = v.s.o.Etcd.Get(ctx, from, opts...)
 	if errors.Is(err, rpctypes.ErrCompacted) {
 		return nil, ErrCompacted
 	}

@@ -99,7 +99,9 @@ func (w *Writer) commit(ctx context.Context, x *Tx) error {
 	for _, f := range x.last {
 		f()
 	}
-	if err := w.store.Commit(ctx, &x.Batch); err != nil {
+	// The change keeps its place in the Store's queue. On a slow etcd, a caller that gives up and retries would never get
+	// to the front.
+	if err := w.store.Commit(context.WithoutCancel(ctx), &x.Batch); err != nil {
 		return err
 	}
 	w.Lock()

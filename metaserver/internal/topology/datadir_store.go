@@ -79,7 +79,7 @@ func (ss *Chunkservers) keepDirectories(ctx context.Context) error {
 	now := ss.t.o.Now()
 	groups := map[layout.ChunkserverID]*knownGroup{}
 	ss.mu.Lock()
-	if now.Sub(ss.mu.kept) < keepEvery {
+	if now.Sub(ss.mu.kept) < max(keepEvery, ss.t.o.Store.CachePause()) {
 		ss.mu.Unlock()
 		return nil
 	}

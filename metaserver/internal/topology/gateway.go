@@ -3,6 +3,7 @@ package topology
 import (
 	"cmp"
 	"context"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -162,7 +163,8 @@ func (gs *Gateways) Register(ctx context.Context, r GatewayRegistration) (Gatewa
 		if err != nil {
 			return err
 		}
-		if old == nil {
+		known := old != nil
+		if !known {
 			// A stored name stays valid: under another name the gateway would lose its port, and hosts their
 			// reservations.
 			if err := names.Printable("the name of the gateway", r.Name); err != nil {
@@ -183,7 +185,9 @@ func (gs *Gateways) Register(ctx context.Context, r GatewayRegistration) (Gatewa
 		}
 		rec.Removing = old.Removing && old.Machine == r.Machine
 		stored := rec
-		x.Put(gatewayTable, key(rec.ID), &stored)
+		if !known || !reflect.DeepEqual(old, &stored) { // a retry must not wait for etcd again
+			x.Put(gatewayTable, key(rec.ID), &stored)
+		}
 		x.Apply(func() {
 			g := gs.mu.gateways[rec.ID]
 			if g == nil {

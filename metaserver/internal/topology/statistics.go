@@ -68,7 +68,7 @@ func (t *Topology) loadStatistics(ctx context.Context) error {
 // and so is the failure of a disk. The caller holds ticking.
 func (t *Topology) storeStatistics(ctx context.Context) error {
 	now := t.o.Now()
-	if now.Sub(t.statisticsChecked) < keepEvery {
+	if now.Sub(t.statisticsChecked) < max(keepEvery, t.o.Store.CachePause()) {
 		return nil
 	}
 	t.statisticsChecked = now
