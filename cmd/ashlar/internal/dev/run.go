@@ -18,12 +18,15 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/child"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 const (
-	// readyTimeout is how long the daemons and the whole cluster may take to become ready.
+	// readyTimeout is how long the daemons and the whole cluster may take to become ready, apart from their syncs.
 	readyTimeout = 60 * time.Second
+	// startSyncs bounds the syncs that a first start waits for one after another.
+	startSyncs = 1000
 	// workerTimeout is how long the start waits for the workers.
 	workerTimeout = 10 * time.Second
 	// stopTimeout is how long a daemon may take to stop before it is killed.
@@ -135,7 +138,8 @@ func endedError(o *options, e endedInstance) error {
 // startCluster starts the daemons in order, each kind once the previous one is ready, and sets up the volume. It
 // returns the LUN of the volume.
 func startCluster(ctx context.Context, o *options, r runner, instances []*instance, stderr io.Writer) (lun uint32, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, readyTimeout, fmt.Errorf("the cluster did not become ready within %v; see the logs in %s", readyTimeout, filepath.Join(o.dir, "log")))
+	timeout := startTimeout(o.dir, stderr)
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("the cluster did not become ready within %v; see the logs in %s", timeout, filepath.Join(o.dir, "log")))
 	defer cancel()
 	reporter := newWaitReporter(stderr)
 	for _, kind := range []string{"etcd", "metaserver", "chunkserver", "gateway"} {
@@ -175,6 +179,17 @@ func startCluster(ctx context.Context, o *options, r runner, instances []*instan
 		return 0, err
 	}
 	return lun, awaitPaths(ctx, o)
+}
+
+// startTimeout returns how long the start may take on the disk of dir. It warns if that disk is slow.
+func startTimeout(dir string, stderr io.Writer) time.Duration {
+	began := time.Now()
+	_ = atomicfile.SyncDir(dir) // the daemons report a disk that fails
+	took := time.Since(began)
+	if took > time.Second/4 {
+		fmt.Fprintf(stderr, "ashlar dev: a sync in %s takes %v, so the start may take minutes: choose a --dir on a faster disk\n", dir, took.Round(10*time.Millisecond))
+	}
+	return readyTimeout + (startSyncs * took).Truncate(time.Second)
 }
 
 // startWorkers starts the workers and waits for them. The cluster runs without a worker that is not ready in time, such as
