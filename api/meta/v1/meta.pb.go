@@ -257,7 +257,7 @@ func (x MemberChange_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MemberChange_Kind.Descriptor instead.
 func (MemberChange_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{78, 0}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{79, 0}
 }
 
 // NotActive is the detail of the FAILED_PRECONDITION error that a standby returns.
@@ -3232,7 +3232,10 @@ type Operation struct {
 	// total_bytes is the size of that raft snapshot, 0 while none is being sent.
 	TotalBytes uint64 `protobuf:"varint,8,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
 	// error is why the operation is being aborted, or empty.
-	Error         string `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`
+	// stalled is empty unless the operation has made no progress for a minute. It then has the duration and the last
+	// error.
+	Stalled       string `protobuf:"bytes,10,opt,name=stalled,proto3" json:"stalled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3326,6 +3329,13 @@ func (x *Operation) GetTotalBytes() uint64 {
 func (x *Operation) GetError() string {
 	if x != nil {
 		return x.Error
+	}
+	return ""
+}
+
+func (x *Operation) GetStalled() string {
+	if x != nil {
+		return x.Stalled
 	}
 	return ""
 }
@@ -3461,7 +3471,10 @@ type ShowChunkserverReply struct {
 	// chunkserver is the requested chunkserver.
 	Chunkserver *Chunkserver `protobuf:"bytes,1,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
 	// copysets are those that have or are about to have a replica on it, sorted by id.
-	Copysets      []*Copyset `protobuf:"bytes,2,rep,name=copysets,proto3" json:"copysets,omitempty"`
+	Copysets []*Copyset `protobuf:"bytes,2,rep,name=copysets,proto3" json:"copysets,omitempty"`
+	// damaged has up to 1,000 of its blocks that no replica could repair. It is empty for a chunkserver of release 0.3.0
+	// or earlier.
+	Damaged       []*DamagedRange `protobuf:"bytes,3,rep,name=damaged,proto3" json:"damaged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3510,6 +3523,77 @@ func (x *ShowChunkserverReply) GetCopysets() []*Copyset {
 	return nil
 }
 
+func (x *ShowChunkserverReply) GetDamaged() []*DamagedRange {
+	if x != nil {
+		return x.Damaged
+	}
+	return nil
+}
+
+// DamagedRange is a run of damaged blocks.
+type DamagedRange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// owner describes what has the blocks, such as "volume db" or "snapshot db@monday".
+	Owner string `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`
+	// offset is the position in the volume or snapshot, in bytes.
+	Offset uint64 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	// length is the size of the range, in bytes.
+	Length        uint64 `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DamagedRange) Reset() {
+	*x = DamagedRange{}
+	mi := &file_api_meta_v1_meta_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DamagedRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DamagedRange) ProtoMessage() {}
+
+func (x *DamagedRange) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_meta_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DamagedRange.ProtoReflect.Descriptor instead.
+func (*DamagedRange) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *DamagedRange) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *DamagedRange) GetOffset() uint64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *DamagedRange) GetLength() uint64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
 type DrainChunkserverRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// id is the id of the chunkserver.
@@ -3528,7 +3612,7 @@ type DrainChunkserverRequest struct {
 
 func (x *DrainChunkserverRequest) Reset() {
 	*x = DrainChunkserverRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[40]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3540,7 +3624,7 @@ func (x *DrainChunkserverRequest) String() string {
 func (*DrainChunkserverRequest) ProtoMessage() {}
 
 func (x *DrainChunkserverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[40]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3553,7 +3637,7 @@ func (x *DrainChunkserverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainChunkserverRequest.ProtoReflect.Descriptor instead.
 func (*DrainChunkserverRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{40}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DrainChunkserverRequest) GetId() uint64 {
@@ -3594,7 +3678,7 @@ type RemoveChunkserverRequest struct {
 
 func (x *RemoveChunkserverRequest) Reset() {
 	*x = RemoveChunkserverRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[41]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3606,7 +3690,7 @@ func (x *RemoveChunkserverRequest) String() string {
 func (*RemoveChunkserverRequest) ProtoMessage() {}
 
 func (x *RemoveChunkserverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[41]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3619,7 +3703,7 @@ func (x *RemoveChunkserverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveChunkserverRequest.ProtoReflect.Descriptor instead.
 func (*RemoveChunkserverRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{41}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RemoveChunkserverRequest) GetId() uint64 {
@@ -3637,7 +3721,7 @@ type RemoveChunkserverReply struct {
 
 func (x *RemoveChunkserverReply) Reset() {
 	*x = RemoveChunkserverReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[42]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3649,7 +3733,7 @@ func (x *RemoveChunkserverReply) String() string {
 func (*RemoveChunkserverReply) ProtoMessage() {}
 
 func (x *RemoveChunkserverReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[42]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3662,7 +3746,7 @@ func (x *RemoveChunkserverReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveChunkserverReply.ProtoReflect.Descriptor instead.
 func (*RemoveChunkserverReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{42}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{43}
 }
 
 type ListGatewaysRequest struct {
@@ -3676,7 +3760,7 @@ type ListGatewaysRequest struct {
 
 func (x *ListGatewaysRequest) Reset() {
 	*x = ListGatewaysRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[43]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3688,7 +3772,7 @@ func (x *ListGatewaysRequest) String() string {
 func (*ListGatewaysRequest) ProtoMessage() {}
 
 func (x *ListGatewaysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[43]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3701,7 +3785,7 @@ func (x *ListGatewaysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGatewaysRequest.ProtoReflect.Descriptor instead.
 func (*ListGatewaysRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{43}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ListGatewaysRequest) GetSettled() bool {
@@ -3721,7 +3805,7 @@ type ListGatewaysReply struct {
 
 func (x *ListGatewaysReply) Reset() {
 	*x = ListGatewaysReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[44]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3733,7 +3817,7 @@ func (x *ListGatewaysReply) String() string {
 func (*ListGatewaysReply) ProtoMessage() {}
 
 func (x *ListGatewaysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[44]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3746,7 +3830,7 @@ func (x *ListGatewaysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGatewaysReply.ProtoReflect.Descriptor instead.
 func (*ListGatewaysReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{44}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListGatewaysReply) GetGateways() []*Gateway {
@@ -3766,7 +3850,7 @@ type RemoveGatewayRequest struct {
 
 func (x *RemoveGatewayRequest) Reset() {
 	*x = RemoveGatewayRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[45]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3778,7 +3862,7 @@ func (x *RemoveGatewayRequest) String() string {
 func (*RemoveGatewayRequest) ProtoMessage() {}
 
 func (x *RemoveGatewayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[45]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3791,7 +3875,7 @@ func (x *RemoveGatewayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveGatewayRequest.ProtoReflect.Descriptor instead.
 func (*RemoveGatewayRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{45}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RemoveGatewayRequest) GetName() string {
@@ -3809,7 +3893,7 @@ type RemoveGatewayReply struct {
 
 func (x *RemoveGatewayReply) Reset() {
 	*x = RemoveGatewayReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[46]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3821,7 +3905,7 @@ func (x *RemoveGatewayReply) String() string {
 func (*RemoveGatewayReply) ProtoMessage() {}
 
 func (x *RemoveGatewayReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[46]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3834,7 +3918,7 @@ func (x *RemoveGatewayReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveGatewayReply.ProtoReflect.Descriptor instead.
 func (*RemoveGatewayReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{46}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{47}
 }
 
 // ShowAwaitedRequest identifies a call in progress by the value of its gRPC metadata key "ashlar-request".
@@ -3848,7 +3932,7 @@ type ShowAwaitedRequest struct {
 
 func (x *ShowAwaitedRequest) Reset() {
 	*x = ShowAwaitedRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[47]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3860,7 +3944,7 @@ func (x *ShowAwaitedRequest) String() string {
 func (*ShowAwaitedRequest) ProtoMessage() {}
 
 func (x *ShowAwaitedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[47]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3873,7 +3957,7 @@ func (x *ShowAwaitedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowAwaitedRequest.ProtoReflect.Descriptor instead.
 func (*ShowAwaitedRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{47}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ShowAwaitedRequest) GetRequest() string {
@@ -3895,7 +3979,7 @@ type ShowAwaitedReply struct {
 
 func (x *ShowAwaitedReply) Reset() {
 	*x = ShowAwaitedReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[48]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3907,7 +3991,7 @@ func (x *ShowAwaitedReply) String() string {
 func (*ShowAwaitedReply) ProtoMessage() {}
 
 func (x *ShowAwaitedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[48]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3920,7 +4004,7 @@ func (x *ShowAwaitedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowAwaitedReply.ProtoReflect.Descriptor instead.
 func (*ShowAwaitedReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{48}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ShowAwaitedReply) GetAwaited() string {
@@ -3938,7 +4022,7 @@ type ListCopysetsRequest struct {
 
 func (x *ListCopysetsRequest) Reset() {
 	*x = ListCopysetsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[49]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3950,7 +4034,7 @@ func (x *ListCopysetsRequest) String() string {
 func (*ListCopysetsRequest) ProtoMessage() {}
 
 func (x *ListCopysetsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[49]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3963,7 +4047,7 @@ func (x *ListCopysetsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopysetsRequest.ProtoReflect.Descriptor instead.
 func (*ListCopysetsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{49}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{50}
 }
 
 type ListCopysetsReply struct {
@@ -3976,7 +4060,7 @@ type ListCopysetsReply struct {
 
 func (x *ListCopysetsReply) Reset() {
 	*x = ListCopysetsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[50]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3988,7 +4072,7 @@ func (x *ListCopysetsReply) String() string {
 func (*ListCopysetsReply) ProtoMessage() {}
 
 func (x *ListCopysetsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[50]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4001,7 +4085,7 @@ func (x *ListCopysetsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopysetsReply.ProtoReflect.Descriptor instead.
 func (*ListCopysetsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{50}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ListCopysetsReply) GetCopysets() []*Copyset {
@@ -4021,7 +4105,7 @@ type ShowCopysetRequest struct {
 
 func (x *ShowCopysetRequest) Reset() {
 	*x = ShowCopysetRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[51]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4033,7 +4117,7 @@ func (x *ShowCopysetRequest) String() string {
 func (*ShowCopysetRequest) ProtoMessage() {}
 
 func (x *ShowCopysetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[51]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4046,7 +4130,7 @@ func (x *ShowCopysetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowCopysetRequest.ProtoReflect.Descriptor instead.
 func (*ShowCopysetRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{51}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ShowCopysetRequest) GetId() uint64 {
@@ -4071,7 +4155,7 @@ type ReplacePeerRequest struct {
 
 func (x *ReplacePeerRequest) Reset() {
 	*x = ReplacePeerRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[52]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4083,7 +4167,7 @@ func (x *ReplacePeerRequest) String() string {
 func (*ReplacePeerRequest) ProtoMessage() {}
 
 func (x *ReplacePeerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[52]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4096,7 +4180,7 @@ func (x *ReplacePeerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplacePeerRequest.ProtoReflect.Descriptor instead.
 func (*ReplacePeerRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{52}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ReplacePeerRequest) GetCopyset() uint64 {
@@ -4132,7 +4216,7 @@ type ListSessionsRequest struct {
 
 func (x *ListSessionsRequest) Reset() {
 	*x = ListSessionsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[53]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4144,7 +4228,7 @@ func (x *ListSessionsRequest) String() string {
 func (*ListSessionsRequest) ProtoMessage() {}
 
 func (x *ListSessionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[53]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4157,7 +4241,7 @@ func (x *ListSessionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessionsRequest.ProtoReflect.Descriptor instead.
 func (*ListSessionsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{53}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListSessionsRequest) GetTarget() string {
@@ -4193,7 +4277,7 @@ type ListSessionsReply struct {
 
 func (x *ListSessionsReply) Reset() {
 	*x = ListSessionsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[54]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4205,7 +4289,7 @@ func (x *ListSessionsReply) String() string {
 func (*ListSessionsReply) ProtoMessage() {}
 
 func (x *ListSessionsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[54]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4218,7 +4302,7 @@ func (x *ListSessionsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessionsReply.ProtoReflect.Descriptor instead.
 func (*ListSessionsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{54}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ListSessionsReply) GetSessions() []*Session {
@@ -4277,7 +4361,7 @@ type Session struct {
 
 func (x *Session) Reset() {
 	*x = Session{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[55]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4289,7 +4373,7 @@ func (x *Session) String() string {
 func (*Session) ProtoMessage() {}
 
 func (x *Session) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[55]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4302,7 +4386,7 @@ func (x *Session) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Session.ProtoReflect.Descriptor instead.
 func (*Session) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{55}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Session) GetGateway() string {
@@ -4449,7 +4533,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[56]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4461,7 +4545,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[56]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4474,7 +4558,7 @@ func (x *Connection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connection.ProtoReflect.Descriptor instead.
 func (*Connection) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{56}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Connection) GetCid() uint32 {
@@ -4520,7 +4604,7 @@ type ClusterStatusRequest struct {
 
 func (x *ClusterStatusRequest) Reset() {
 	*x = ClusterStatusRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[57]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4532,7 +4616,7 @@ func (x *ClusterStatusRequest) String() string {
 func (*ClusterStatusRequest) ProtoMessage() {}
 
 func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[57]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4545,7 +4629,7 @@ func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusRequest.ProtoReflect.Descriptor instead.
 func (*ClusterStatusRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{57}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{58}
 }
 
 type ClusterStatusReply struct {
@@ -4613,7 +4697,7 @@ type ClusterStatusReply struct {
 
 func (x *ClusterStatusReply) Reset() {
 	*x = ClusterStatusReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[58]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4625,7 +4709,7 @@ func (x *ClusterStatusReply) String() string {
 func (*ClusterStatusReply) ProtoMessage() {}
 
 func (x *ClusterStatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[58]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4638,7 +4722,7 @@ func (x *ClusterStatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusReply.ProtoReflect.Descriptor instead.
 func (*ClusterStatusReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{58}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ClusterStatusReply) GetClusterId() string {
@@ -4859,7 +4943,7 @@ type EtcdMember struct {
 
 func (x *EtcdMember) Reset() {
 	*x = EtcdMember{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[59]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4871,7 +4955,7 @@ func (x *EtcdMember) String() string {
 func (*EtcdMember) ProtoMessage() {}
 
 func (x *EtcdMember) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[59]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4884,7 +4968,7 @@ func (x *EtcdMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EtcdMember.ProtoReflect.Descriptor instead.
 func (*EtcdMember) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{59}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *EtcdMember) GetEndpoint() string {
@@ -4955,7 +5039,7 @@ type Metaserver struct {
 
 func (x *Metaserver) Reset() {
 	*x = Metaserver{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[60]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4967,7 +5051,7 @@ func (x *Metaserver) String() string {
 func (*Metaserver) ProtoMessage() {}
 
 func (x *Metaserver) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[60]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4980,7 +5064,7 @@ func (x *Metaserver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Metaserver.ProtoReflect.Descriptor instead.
 func (*Metaserver) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{60}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Metaserver) GetName() string {
@@ -5062,7 +5146,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[61]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5074,7 +5158,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[61]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5087,7 +5171,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{61}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Gateway) GetId() uint64 {
@@ -5203,7 +5287,7 @@ type UpgradeStatusRequest struct {
 
 func (x *UpgradeStatusRequest) Reset() {
 	*x = UpgradeStatusRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[62]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5215,7 +5299,7 @@ func (x *UpgradeStatusRequest) String() string {
 func (*UpgradeStatusRequest) ProtoMessage() {}
 
 func (x *UpgradeStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[62]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5228,7 +5312,7 @@ func (x *UpgradeStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeStatusRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeStatusRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{62}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{63}
 }
 
 type FinishUpgradeRequest struct {
@@ -5239,7 +5323,7 @@ type FinishUpgradeRequest struct {
 
 func (x *FinishUpgradeRequest) Reset() {
 	*x = FinishUpgradeRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[63]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5251,7 +5335,7 @@ func (x *FinishUpgradeRequest) String() string {
 func (*FinishUpgradeRequest) ProtoMessage() {}
 
 func (x *FinishUpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[63]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5264,7 +5348,7 @@ func (x *FinishUpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishUpgradeRequest.ProtoReflect.Descriptor instead.
 func (*FinishUpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{63}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{64}
 }
 
 type UpgradeStatusReply struct {
@@ -5286,7 +5370,7 @@ type UpgradeStatusReply struct {
 
 func (x *UpgradeStatusReply) Reset() {
 	*x = UpgradeStatusReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[64]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5298,7 +5382,7 @@ func (x *UpgradeStatusReply) String() string {
 func (*UpgradeStatusReply) ProtoMessage() {}
 
 func (x *UpgradeStatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[64]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5311,7 +5395,7 @@ func (x *UpgradeStatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeStatusReply.ProtoReflect.Descriptor instead.
 func (*UpgradeStatusReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{64}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *UpgradeStatusReply) GetLevel() uint32 {
@@ -5376,7 +5460,7 @@ type UpgradeDaemon struct {
 
 func (x *UpgradeDaemon) Reset() {
 	*x = UpgradeDaemon{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[65]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5388,7 +5472,7 @@ func (x *UpgradeDaemon) String() string {
 func (*UpgradeDaemon) ProtoMessage() {}
 
 func (x *UpgradeDaemon) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[65]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5401,7 +5485,7 @@ func (x *UpgradeDaemon) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeDaemon.ProtoReflect.Descriptor instead.
 func (*UpgradeDaemon) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{65}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *UpgradeDaemon) GetKind() string {
@@ -5483,7 +5567,7 @@ type RegisterChunkserverRequest struct {
 
 func (x *RegisterChunkserverRequest) Reset() {
 	*x = RegisterChunkserverRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[66]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5495,7 +5579,7 @@ func (x *RegisterChunkserverRequest) String() string {
 func (*RegisterChunkserverRequest) ProtoMessage() {}
 
 func (x *RegisterChunkserverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[66]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5508,7 +5592,7 @@ func (x *RegisterChunkserverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterChunkserverRequest.ProtoReflect.Descriptor instead.
 func (*RegisterChunkserverRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{66}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RegisterChunkserverRequest) GetId() uint64 {
@@ -5647,7 +5731,7 @@ type RegisterChunkserverReply struct {
 
 func (x *RegisterChunkserverReply) Reset() {
 	*x = RegisterChunkserverReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[67]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5659,7 +5743,7 @@ func (x *RegisterChunkserverReply) String() string {
 func (*RegisterChunkserverReply) ProtoMessage() {}
 
 func (x *RegisterChunkserverReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[67]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5672,7 +5756,7 @@ func (x *RegisterChunkserverReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterChunkserverReply.ProtoReflect.Descriptor instead.
 func (*RegisterChunkserverReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{67}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *RegisterChunkserverReply) GetId() uint64 {
@@ -5738,7 +5822,7 @@ type ChunkserverHeartbeatRequest struct {
 
 func (x *ChunkserverHeartbeatRequest) Reset() {
 	*x = ChunkserverHeartbeatRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[68]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5750,7 +5834,7 @@ func (x *ChunkserverHeartbeatRequest) String() string {
 func (*ChunkserverHeartbeatRequest) ProtoMessage() {}
 
 func (x *ChunkserverHeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[68]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5763,7 +5847,7 @@ func (x *ChunkserverHeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkserverHeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*ChunkserverHeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{68}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ChunkserverHeartbeatRequest) GetId() uint64 {
@@ -6002,14 +6086,18 @@ type CopysetReport struct {
 	// it needs to catch up. It still votes.
 	OutOfSpace bool `protobuf:"varint,95,opt,name=out_of_space,json=outOfSpace,proto3" json:"out_of_space,omitempty"`
 	// replica_bytes is the space that removing the replica would free. It is sent with out_of_space.
-	ReplicaBytes  uint64 `protobuf:"varint,96,opt,name=replica_bytes,json=replicaBytes,proto3" json:"replica_bytes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ReplicaBytes uint64 `protobuf:"varint,96,opt,name=replica_bytes,json=replicaBytes,proto3" json:"replica_bytes,omitempty"`
+	// snapshot_queued means that a raft snapshot waits for others that the chunkserver is sending. snapshot_error is why
+	// the last one has failed, while it is being retried.
+	SnapshotQueued bool   `protobuf:"varint,97,opt,name=snapshot_queued,json=snapshotQueued,proto3" json:"snapshot_queued,omitempty"`
+	SnapshotError  string `protobuf:"bytes,98,opt,name=snapshot_error,json=snapshotError,proto3" json:"snapshot_error,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CopysetReport) Reset() {
 	*x = CopysetReport{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[69]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6021,7 +6109,7 @@ func (x *CopysetReport) String() string {
 func (*CopysetReport) ProtoMessage() {}
 
 func (x *CopysetReport) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[69]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6034,7 +6122,7 @@ func (x *CopysetReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopysetReport.ProtoReflect.Descriptor instead.
 func (*CopysetReport) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{69}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *CopysetReport) GetCopyset() uint64 {
@@ -6212,6 +6300,20 @@ func (x *CopysetReport) GetReplicaBytes() uint64 {
 	return 0
 }
 
+func (x *CopysetReport) GetSnapshotQueued() bool {
+	if x != nil {
+		return x.SnapshotQueued
+	}
+	return false
+}
+
+func (x *CopysetReport) GetSnapshotError() string {
+	if x != nil {
+		return x.SnapshotError
+	}
+	return ""
+}
+
 // ReplicaDigest is a checksum of a replica's content at an applied index. All replicas compute one at the same index,
 // and digests of the same format must be equal.
 type ReplicaDigest struct {
@@ -6226,7 +6328,7 @@ type ReplicaDigest struct {
 
 func (x *ReplicaDigest) Reset() {
 	*x = ReplicaDigest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[70]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6238,7 +6340,7 @@ func (x *ReplicaDigest) String() string {
 func (*ReplicaDigest) ProtoMessage() {}
 
 func (x *ReplicaDigest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[70]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6251,7 +6353,7 @@ func (x *ReplicaDigest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaDigest.ProtoReflect.Descriptor instead.
 func (*ReplicaDigest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{70}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ReplicaDigest) GetIndex() uint64 {
@@ -6290,7 +6392,7 @@ type VolumeUsage struct {
 
 func (x *VolumeUsage) Reset() {
 	*x = VolumeUsage{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[71]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6302,7 +6404,7 @@ func (x *VolumeUsage) String() string {
 func (*VolumeUsage) ProtoMessage() {}
 
 func (x *VolumeUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[71]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6315,7 +6417,7 @@ func (x *VolumeUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeUsage.ProtoReflect.Descriptor instead.
 func (*VolumeUsage) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{71}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *VolumeUsage) GetVolume() uint64 {
@@ -6387,7 +6489,7 @@ type ChunkserverHeartbeatReply struct {
 
 func (x *ChunkserverHeartbeatReply) Reset() {
 	*x = ChunkserverHeartbeatReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[72]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6399,7 +6501,7 @@ func (x *ChunkserverHeartbeatReply) String() string {
 func (*ChunkserverHeartbeatReply) ProtoMessage() {}
 
 func (x *ChunkserverHeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[72]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6412,7 +6514,7 @@ func (x *ChunkserverHeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkserverHeartbeatReply.ProtoReflect.Descriptor instead.
 func (*ChunkserverHeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{72}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ChunkserverHeartbeatReply) GetElectionRevision() int64 {
@@ -6509,7 +6611,7 @@ type ChunkserverAddress struct {
 
 func (x *ChunkserverAddress) Reset() {
 	*x = ChunkserverAddress{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[73]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6521,7 +6623,7 @@ func (x *ChunkserverAddress) String() string {
 func (*ChunkserverAddress) ProtoMessage() {}
 
 func (x *ChunkserverAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[73]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6534,7 +6636,7 @@ func (x *ChunkserverAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkserverAddress.ProtoReflect.Descriptor instead.
 func (*ChunkserverAddress) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{73}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ChunkserverAddress) GetId() uint64 {
@@ -6571,7 +6673,7 @@ type Order struct {
 
 func (x *Order) Reset() {
 	*x = Order{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[74]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6583,7 +6685,7 @@ func (x *Order) String() string {
 func (*Order) ProtoMessage() {}
 
 func (x *Order) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[74]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6596,7 +6698,7 @@ func (x *Order) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Order.ProtoReflect.Descriptor instead.
 func (*Order) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{74}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Order) GetCopyset() uint64 {
@@ -6727,7 +6829,7 @@ type SalvageCopyset struct {
 
 func (x *SalvageCopyset) Reset() {
 	*x = SalvageCopyset{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[75]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6739,7 +6841,7 @@ func (x *SalvageCopyset) String() string {
 func (*SalvageCopyset) ProtoMessage() {}
 
 func (x *SalvageCopyset) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[75]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6752,7 +6854,7 @@ func (x *SalvageCopyset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SalvageCopyset.ProtoReflect.Descriptor instead.
 func (*SalvageCopyset) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{75}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *SalvageCopyset) GetNumber() uint64 {
@@ -6802,7 +6904,7 @@ type CreatePeer struct {
 
 func (x *CreatePeer) Reset() {
 	*x = CreatePeer{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[76]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6814,7 +6916,7 @@ func (x *CreatePeer) String() string {
 func (*CreatePeer) ProtoMessage() {}
 
 func (x *CreatePeer) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[76]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6827,7 +6929,7 @@ func (x *CreatePeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePeer.ProtoReflect.Descriptor instead.
 func (*CreatePeer) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{76}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *CreatePeer) GetPeer() uint64 {
@@ -6863,7 +6965,7 @@ type ChangeMembers struct {
 
 func (x *ChangeMembers) Reset() {
 	*x = ChangeMembers{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[77]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6875,7 +6977,7 @@ func (x *ChangeMembers) String() string {
 func (*ChangeMembers) ProtoMessage() {}
 
 func (x *ChangeMembers) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[77]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6888,7 +6990,7 @@ func (x *ChangeMembers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembers.ProtoReflect.Descriptor instead.
 func (*ChangeMembers) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{77}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ChangeMembers) GetReplaces() uint64 {
@@ -6916,7 +7018,7 @@ type MemberChange struct {
 
 func (x *MemberChange) Reset() {
 	*x = MemberChange{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[78]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6928,7 +7030,7 @@ func (x *MemberChange) String() string {
 func (*MemberChange) ProtoMessage() {}
 
 func (x *MemberChange) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[78]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6941,7 +7043,7 @@ func (x *MemberChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberChange.ProtoReflect.Descriptor instead.
 func (*MemberChange) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{78}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *MemberChange) GetPeer() uint64 {
@@ -6975,7 +7077,7 @@ type RemoveReplica struct {
 
 func (x *RemoveReplica) Reset() {
 	*x = RemoveReplica{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[79]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6987,7 +7089,7 @@ func (x *RemoveReplica) String() string {
 func (*RemoveReplica) ProtoMessage() {}
 
 func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[79]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7000,7 +7102,7 @@ func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplica.ProtoReflect.Descriptor instead.
 func (*RemoveReplica) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{79}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *RemoveReplica) GetPeer() uint64 {
@@ -7019,7 +7121,7 @@ type TransferLeader struct {
 
 func (x *TransferLeader) Reset() {
 	*x = TransferLeader{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[80]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7031,7 +7133,7 @@ func (x *TransferLeader) String() string {
 func (*TransferLeader) ProtoMessage() {}
 
 func (x *TransferLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[80]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7044,7 +7146,7 @@ func (x *TransferLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeader.ProtoReflect.Descriptor instead.
 func (*TransferLeader) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{80}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *TransferLeader) GetPeer() uint64 {
@@ -7067,7 +7169,7 @@ type DistrustReplica struct {
 
 func (x *DistrustReplica) Reset() {
 	*x = DistrustReplica{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[81]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7079,7 +7181,7 @@ func (x *DistrustReplica) String() string {
 func (*DistrustReplica) ProtoMessage() {}
 
 func (x *DistrustReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[81]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7092,7 +7194,7 @@ func (x *DistrustReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DistrustReplica.ProtoReflect.Descriptor instead.
 func (*DistrustReplica) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{81}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *DistrustReplica) GetPeer() uint64 {
@@ -7123,7 +7225,7 @@ type RegisterGatewayRequest struct {
 
 func (x *RegisterGatewayRequest) Reset() {
 	*x = RegisterGatewayRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[82]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7135,7 +7237,7 @@ func (x *RegisterGatewayRequest) String() string {
 func (*RegisterGatewayRequest) ProtoMessage() {}
 
 func (x *RegisterGatewayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[82]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7148,7 +7250,7 @@ func (x *RegisterGatewayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterGatewayRequest.ProtoReflect.Descriptor instead.
 func (*RegisterGatewayRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{82}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *RegisterGatewayRequest) GetName() string {
@@ -7198,7 +7300,7 @@ type RegisterGatewayReply struct {
 
 func (x *RegisterGatewayReply) Reset() {
 	*x = RegisterGatewayReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[83]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7210,7 +7312,7 @@ func (x *RegisterGatewayReply) String() string {
 func (*RegisterGatewayReply) ProtoMessage() {}
 
 func (x *RegisterGatewayReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[83]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7223,7 +7325,7 @@ func (x *RegisterGatewayReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterGatewayReply.ProtoReflect.Descriptor instead.
 func (*RegisterGatewayReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{83}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *RegisterGatewayReply) GetId() uint64 {
@@ -7285,7 +7387,7 @@ type GatewayHeartbeatRequest struct {
 
 func (x *GatewayHeartbeatRequest) Reset() {
 	*x = GatewayHeartbeatRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[84]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7297,7 +7399,7 @@ func (x *GatewayHeartbeatRequest) String() string {
 func (*GatewayHeartbeatRequest) ProtoMessage() {}
 
 func (x *GatewayHeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[84]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7310,7 +7412,7 @@ func (x *GatewayHeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*GatewayHeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{84}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *GatewayHeartbeatRequest) GetId() uint64 {
@@ -7423,7 +7525,7 @@ type NameConflict struct {
 
 func (x *NameConflict) Reset() {
 	*x = NameConflict{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[85]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7435,7 +7537,7 @@ func (x *NameConflict) String() string {
 func (*NameConflict) ProtoMessage() {}
 
 func (x *NameConflict) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[85]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7448,7 +7550,7 @@ func (x *NameConflict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameConflict.ProtoReflect.Descriptor instead.
 func (*NameConflict) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{85}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *NameConflict) GetInitiator() string {
@@ -7475,7 +7577,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[86]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7487,7 +7589,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[86]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7500,7 +7602,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{86}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Refused) GetVolume() uint64 {
@@ -7532,7 +7634,7 @@ type GatewayHeartbeatReply struct {
 
 func (x *GatewayHeartbeatReply) Reset() {
 	*x = GatewayHeartbeatReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[87]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7544,7 +7646,7 @@ func (x *GatewayHeartbeatReply) String() string {
 func (*GatewayHeartbeatReply) ProtoMessage() {}
 
 func (x *GatewayHeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[87]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7557,7 +7659,7 @@ func (x *GatewayHeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHeartbeatReply.ProtoReflect.Descriptor instead.
 func (*GatewayHeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{87}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *GatewayHeartbeatReply) GetIntervalMs() uint32 {
@@ -7603,7 +7705,7 @@ type VolumeSpace struct {
 
 func (x *VolumeSpace) Reset() {
 	*x = VolumeSpace{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[88]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7615,7 +7717,7 @@ func (x *VolumeSpace) String() string {
 func (*VolumeSpace) ProtoMessage() {}
 
 func (x *VolumeSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[88]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7628,7 +7730,7 @@ func (x *VolumeSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeSpace.ProtoReflect.Descriptor instead.
 func (*VolumeSpace) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{88}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *VolumeSpace) GetVolume() uint64 {
@@ -7670,7 +7772,7 @@ type ReportSessionsRequest struct {
 
 func (x *ReportSessionsRequest) Reset() {
 	*x = ReportSessionsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[89]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7682,7 +7784,7 @@ func (x *ReportSessionsRequest) String() string {
 func (*ReportSessionsRequest) ProtoMessage() {}
 
 func (x *ReportSessionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[89]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7695,7 +7797,7 @@ func (x *ReportSessionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSessionsRequest.ProtoReflect.Descriptor instead.
 func (*ReportSessionsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{89}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ReportSessionsRequest) GetGateway() uint64 {
@@ -7720,7 +7822,7 @@ type ReportSessionsReply struct {
 
 func (x *ReportSessionsReply) Reset() {
 	*x = ReportSessionsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[90]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7732,7 +7834,7 @@ func (x *ReportSessionsReply) String() string {
 func (*ReportSessionsReply) ProtoMessage() {}
 
 func (x *ReportSessionsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[90]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7745,7 +7847,7 @@ func (x *ReportSessionsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSessionsReply.ProtoReflect.Descriptor instead.
 func (*ReportSessionsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{90}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{91}
 }
 
 type WatchExportsRequest struct {
@@ -7759,7 +7861,7 @@ type WatchExportsRequest struct {
 
 func (x *WatchExportsRequest) Reset() {
 	*x = WatchExportsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[91]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7771,7 +7873,7 @@ func (x *WatchExportsRequest) String() string {
 func (*WatchExportsRequest) ProtoMessage() {}
 
 func (x *WatchExportsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[91]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7784,7 +7886,7 @@ func (x *WatchExportsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchExportsRequest.ProtoReflect.Descriptor instead.
 func (*WatchExportsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{91}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *WatchExportsRequest) GetGateway() uint64 {
@@ -7828,7 +7930,7 @@ type Exports struct {
 
 func (x *Exports) Reset() {
 	*x = Exports{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7840,7 +7942,7 @@ func (x *Exports) String() string {
 func (*Exports) ProtoMessage() {}
 
 func (x *Exports) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7853,7 +7955,7 @@ func (x *Exports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exports.ProtoReflect.Descriptor instead.
 func (*Exports) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{92}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Exports) GetRevision() int64 {
@@ -7955,7 +8057,7 @@ type ExportsGone struct {
 
 func (x *ExportsGone) Reset() {
 	*x = ExportsGone{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7967,7 +8069,7 @@ func (x *ExportsGone) String() string {
 func (*ExportsGone) ProtoMessage() {}
 
 func (x *ExportsGone) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7980,7 +8082,7 @@ func (x *ExportsGone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportsGone.ProtoReflect.Descriptor instead.
 func (*ExportsGone) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{93}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ExportsGone) GetTargets() []string {
@@ -8043,7 +8145,7 @@ type AttachRequest struct {
 
 func (x *AttachRequest) Reset() {
 	*x = AttachRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8055,7 +8157,7 @@ func (x *AttachRequest) String() string {
 func (*AttachRequest) ProtoMessage() {}
 
 func (x *AttachRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8068,7 +8170,7 @@ func (x *AttachRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachRequest.ProtoReflect.Descriptor instead.
 func (*AttachRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{94}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *AttachRequest) GetGateway() uint64 {
@@ -8124,7 +8226,7 @@ type AttachReply struct {
 
 func (x *AttachReply) Reset() {
 	*x = AttachReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8136,7 +8238,7 @@ func (x *AttachReply) String() string {
 func (*AttachReply) ProtoMessage() {}
 
 func (x *AttachReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8149,7 +8251,7 @@ func (x *AttachReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachReply.ProtoReflect.Descriptor instead.
 func (*AttachReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{95}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *AttachReply) GetInitiatorId() uint64 {
@@ -8186,7 +8288,7 @@ type NumberRequest struct {
 
 func (x *NumberRequest) Reset() {
 	*x = NumberRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8198,7 +8300,7 @@ func (x *NumberRequest) String() string {
 func (*NumberRequest) ProtoMessage() {}
 
 func (x *NumberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8211,7 +8313,7 @@ func (x *NumberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NumberRequest.ProtoReflect.Descriptor instead.
 func (*NumberRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{96}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *NumberRequest) GetGateway() uint64 {
@@ -8253,7 +8355,7 @@ type NumberReply struct {
 
 func (x *NumberReply) Reset() {
 	*x = NumberReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8265,7 +8367,7 @@ func (x *NumberReply) String() string {
 func (*NumberReply) ProtoMessage() {}
 
 func (x *NumberReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8278,7 +8380,7 @@ func (x *NumberReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NumberReply.ProtoReflect.Descriptor instead.
 func (*NumberReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{97}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *NumberReply) GetInitiatorId() uint64 {
@@ -8317,7 +8419,7 @@ type BackupFile struct {
 
 func (x *BackupFile) Reset() {
 	*x = BackupFile{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8329,7 +8431,7 @@ func (x *BackupFile) String() string {
 func (*BackupFile) ProtoMessage() {}
 
 func (x *BackupFile) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8342,7 +8444,7 @@ func (x *BackupFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupFile.ProtoReflect.Descriptor instead.
 func (*BackupFile) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{98}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *BackupFile) GetClusterId() string {
@@ -8409,7 +8511,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8421,7 +8523,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8434,7 +8536,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{99}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{100}
 }
 
 type BackupReply struct {
@@ -8448,7 +8550,7 @@ type BackupReply struct {
 
 func (x *BackupReply) Reset() {
 	*x = BackupReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8460,7 +8562,7 @@ func (x *BackupReply) String() string {
 func (*BackupReply) ProtoMessage() {}
 
 func (x *BackupReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8473,7 +8575,7 @@ func (x *BackupReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupReply.ProtoReflect.Descriptor instead.
 func (*BackupReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{100}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *BackupReply) GetData() []byte {
@@ -8502,7 +8604,7 @@ type RestoreRequest struct {
 
 func (x *RestoreRequest) Reset() {
 	*x = RestoreRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8514,7 +8616,7 @@ func (x *RestoreRequest) String() string {
 func (*RestoreRequest) ProtoMessage() {}
 
 func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8527,7 +8629,7 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{101}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *RestoreRequest) GetData() []byte {
@@ -8555,7 +8657,7 @@ type RestoreReply struct {
 
 func (x *RestoreReply) Reset() {
 	*x = RestoreReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8567,7 +8669,7 @@ func (x *RestoreReply) String() string {
 func (*RestoreReply) ProtoMessage() {}
 
 func (x *RestoreReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8580,7 +8682,7 @@ func (x *RestoreReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreReply.ProtoReflect.Descriptor instead.
 func (*RestoreReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{102}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *RestoreReply) GetFile() *BackupFile {
@@ -8607,7 +8709,7 @@ type FetchRecordsRequest struct {
 
 func (x *FetchRecordsRequest) Reset() {
 	*x = FetchRecordsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8619,7 +8721,7 @@ func (x *FetchRecordsRequest) String() string {
 func (*FetchRecordsRequest) ProtoMessage() {}
 
 func (x *FetchRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8632,7 +8734,7 @@ func (x *FetchRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchRecordsRequest.ProtoReflect.Descriptor instead.
 func (*FetchRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{103}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *FetchRecordsRequest) GetContent() []byte {
@@ -8653,7 +8755,7 @@ type FetchRecordsReply struct {
 
 func (x *FetchRecordsReply) Reset() {
 	*x = FetchRecordsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8665,7 +8767,7 @@ func (x *FetchRecordsReply) String() string {
 func (*FetchRecordsReply) ProtoMessage() {}
 
 func (x *FetchRecordsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8678,7 +8780,7 @@ func (x *FetchRecordsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchRecordsReply.ProtoReflect.Descriptor instead.
 func (*FetchRecordsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{104}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *FetchRecordsReply) GetFile() *BackupFile {
@@ -8952,7 +9054,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
 	"\x05peers\x18\x02 \x03(\x04R\x05peers\x12\x16\n" +
 	"\x06differ\x18\x03 \x01(\bR\x06differ\x12\x10\n" +
-	"\x03odd\x18\x04 \x03(\x04R\x03odd\"\x90\x02\n" +
+	"\x03odd\x18\x04 \x03(\x04R\x03odd\"\xaa\x02\n" +
 	"\tOperation\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04step\x18\x02 \x01(\tR\x04step\x12\x19\n" +
@@ -8964,15 +9066,22 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"done_bytes\x18\a \x01(\x04R\tdoneBytes\x12\x1f\n" +
 	"\vtotal_bytes\x18\b \x01(\x04R\n" +
 	"totalBytes\x12\x14\n" +
-	"\x05error\x18\t \x01(\tR\x05error\"\x19\n" +
+	"\x05error\x18\t \x01(\tR\x05error\x12\x18\n" +
+	"\astalled\x18\n" +
+	" \x01(\tR\astalled\"\x19\n" +
 	"\x17ListChunkserversRequest\"X\n" +
 	"\x15ListChunkserversReply\x12?\n" +
 	"\fchunkservers\x18\x01 \x03(\v2\x1b.ashlar.meta.v1.ChunkserverR\fchunkservers\"(\n" +
 	"\x16ShowChunkserverRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x04R\x02id\"\x8a\x01\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\"\xc2\x01\n" +
 	"\x14ShowChunkserverReply\x12=\n" +
 	"\vchunkserver\x18\x01 \x01(\v2\x1b.ashlar.meta.v1.ChunkserverR\vchunkserver\x123\n" +
-	"\bcopysets\x18\x02 \x03(\v2\x17.ashlar.meta.v1.CopysetR\bcopysets\"|\n" +
+	"\bcopysets\x18\x02 \x03(\v2\x17.ashlar.meta.v1.CopysetR\bcopysets\x126\n" +
+	"\adamaged\x18\x03 \x03(\v2\x1c.ashlar.meta.v1.DamagedRangeR\adamaged\"T\n" +
+	"\fDamagedRange\x12\x14\n" +
+	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x16\n" +
+	"\x06length\x18\x03 \x01(\x04R\x06length\"|\n" +
 	"\x17DrainChunkserverRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06cancel\x18\x02 \x01(\bR\x06cancel\x12 \n" +
@@ -9190,7 +9299,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
 	"lost_known\x18) \x01(\rR\tlostKnown\x12\x19\n" +
 	"\blost_sum\x18* \x01(\x04R\alostSum\x12\x12\n" +
-	"\x04lost\x18P \x03(\x04R\x04lost\"\xbf\x06\n" +
+	"\x04lost\x18P \x03(\x04R\x04lost\"\x8f\a\n" +
 	"\rCopysetReport\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\x04R\x04peer\x12\x16\n" +
@@ -9221,7 +9330,9 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x06closed\x18\x17 \x01(\bR\x06closed\x12 \n" +
 	"\fout_of_space\x18_ \x01(\bR\n" +
 	"outOfSpace\x12#\n" +
-	"\rreplica_bytes\x18` \x01(\x04R\freplicaBytes\"O\n" +
+	"\rreplica_bytes\x18` \x01(\x04R\freplicaBytes\x12'\n" +
+	"\x0fsnapshot_queued\x18a \x01(\bR\x0esnapshotQueued\x12%\n" +
+	"\x0esnapshot_error\x18b \x01(\tR\rsnapshotError\"O\n" +
 	"\rReplicaDigest\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +
 	"\x06format\x18\x02 \x01(\rR\x06format\x12\x10\n" +
@@ -9575,7 +9686,7 @@ func file_api_meta_v1_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_api_meta_v1_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_api_meta_v1_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 108)
+var file_api_meta_v1_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 109)
 var file_api_meta_v1_meta_proto_goTypes = []any{
 	(VolumeState)(0),                    // 0: ashlar.meta.v1.VolumeState
 	(ChunkserverState)(0),               // 1: ashlar.meta.v1.ChunkserverState
@@ -9621,236 +9732,237 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*ListChunkserversReply)(nil),       // 41: ashlar.meta.v1.ListChunkserversReply
 	(*ShowChunkserverRequest)(nil),      // 42: ashlar.meta.v1.ShowChunkserverRequest
 	(*ShowChunkserverReply)(nil),        // 43: ashlar.meta.v1.ShowChunkserverReply
-	(*DrainChunkserverRequest)(nil),     // 44: ashlar.meta.v1.DrainChunkserverRequest
-	(*RemoveChunkserverRequest)(nil),    // 45: ashlar.meta.v1.RemoveChunkserverRequest
-	(*RemoveChunkserverReply)(nil),      // 46: ashlar.meta.v1.RemoveChunkserverReply
-	(*ListGatewaysRequest)(nil),         // 47: ashlar.meta.v1.ListGatewaysRequest
-	(*ListGatewaysReply)(nil),           // 48: ashlar.meta.v1.ListGatewaysReply
-	(*RemoveGatewayRequest)(nil),        // 49: ashlar.meta.v1.RemoveGatewayRequest
-	(*RemoveGatewayReply)(nil),          // 50: ashlar.meta.v1.RemoveGatewayReply
-	(*ShowAwaitedRequest)(nil),          // 51: ashlar.meta.v1.ShowAwaitedRequest
-	(*ShowAwaitedReply)(nil),            // 52: ashlar.meta.v1.ShowAwaitedReply
-	(*ListCopysetsRequest)(nil),         // 53: ashlar.meta.v1.ListCopysetsRequest
-	(*ListCopysetsReply)(nil),           // 54: ashlar.meta.v1.ListCopysetsReply
-	(*ShowCopysetRequest)(nil),          // 55: ashlar.meta.v1.ShowCopysetRequest
-	(*ReplacePeerRequest)(nil),          // 56: ashlar.meta.v1.ReplacePeerRequest
-	(*ListSessionsRequest)(nil),         // 57: ashlar.meta.v1.ListSessionsRequest
-	(*ListSessionsReply)(nil),           // 58: ashlar.meta.v1.ListSessionsReply
-	(*Session)(nil),                     // 59: ashlar.meta.v1.Session
-	(*Connection)(nil),                  // 60: ashlar.meta.v1.Connection
-	(*ClusterStatusRequest)(nil),        // 61: ashlar.meta.v1.ClusterStatusRequest
-	(*ClusterStatusReply)(nil),          // 62: ashlar.meta.v1.ClusterStatusReply
-	(*EtcdMember)(nil),                  // 63: ashlar.meta.v1.EtcdMember
-	(*Metaserver)(nil),                  // 64: ashlar.meta.v1.Metaserver
-	(*Gateway)(nil),                     // 65: ashlar.meta.v1.Gateway
-	(*UpgradeStatusRequest)(nil),        // 66: ashlar.meta.v1.UpgradeStatusRequest
-	(*FinishUpgradeRequest)(nil),        // 67: ashlar.meta.v1.FinishUpgradeRequest
-	(*UpgradeStatusReply)(nil),          // 68: ashlar.meta.v1.UpgradeStatusReply
-	(*UpgradeDaemon)(nil),               // 69: ashlar.meta.v1.UpgradeDaemon
-	(*RegisterChunkserverRequest)(nil),  // 70: ashlar.meta.v1.RegisterChunkserverRequest
-	(*RegisterChunkserverReply)(nil),    // 71: ashlar.meta.v1.RegisterChunkserverReply
-	(*ChunkserverHeartbeatRequest)(nil), // 72: ashlar.meta.v1.ChunkserverHeartbeatRequest
-	(*CopysetReport)(nil),               // 73: ashlar.meta.v1.CopysetReport
-	(*ReplicaDigest)(nil),               // 74: ashlar.meta.v1.ReplicaDigest
-	(*VolumeUsage)(nil),                 // 75: ashlar.meta.v1.VolumeUsage
-	(*ChunkserverHeartbeatReply)(nil),   // 76: ashlar.meta.v1.ChunkserverHeartbeatReply
-	(*ChunkserverAddress)(nil),          // 77: ashlar.meta.v1.ChunkserverAddress
-	(*Order)(nil),                       // 78: ashlar.meta.v1.Order
-	(*SalvageCopyset)(nil),              // 79: ashlar.meta.v1.SalvageCopyset
-	(*CreatePeer)(nil),                  // 80: ashlar.meta.v1.CreatePeer
-	(*ChangeMembers)(nil),               // 81: ashlar.meta.v1.ChangeMembers
-	(*MemberChange)(nil),                // 82: ashlar.meta.v1.MemberChange
-	(*RemoveReplica)(nil),               // 83: ashlar.meta.v1.RemoveReplica
-	(*TransferLeader)(nil),              // 84: ashlar.meta.v1.TransferLeader
-	(*DistrustReplica)(nil),             // 85: ashlar.meta.v1.DistrustReplica
-	(*RegisterGatewayRequest)(nil),      // 86: ashlar.meta.v1.RegisterGatewayRequest
-	(*RegisterGatewayReply)(nil),        // 87: ashlar.meta.v1.RegisterGatewayReply
-	(*GatewayHeartbeatRequest)(nil),     // 88: ashlar.meta.v1.GatewayHeartbeatRequest
-	(*NameConflict)(nil),                // 89: ashlar.meta.v1.NameConflict
-	(*Refused)(nil),                     // 90: ashlar.meta.v1.Refused
-	(*GatewayHeartbeatReply)(nil),       // 91: ashlar.meta.v1.GatewayHeartbeatReply
-	(*VolumeSpace)(nil),                 // 92: ashlar.meta.v1.VolumeSpace
-	(*ReportSessionsRequest)(nil),       // 93: ashlar.meta.v1.ReportSessionsRequest
-	(*ReportSessionsReply)(nil),         // 94: ashlar.meta.v1.ReportSessionsReply
-	(*WatchExportsRequest)(nil),         // 95: ashlar.meta.v1.WatchExportsRequest
-	(*Exports)(nil),                     // 96: ashlar.meta.v1.Exports
-	(*ExportsGone)(nil),                 // 97: ashlar.meta.v1.ExportsGone
-	(*AttachRequest)(nil),               // 98: ashlar.meta.v1.AttachRequest
-	(*AttachReply)(nil),                 // 99: ashlar.meta.v1.AttachReply
-	(*NumberRequest)(nil),               // 100: ashlar.meta.v1.NumberRequest
-	(*NumberReply)(nil),                 // 101: ashlar.meta.v1.NumberReply
-	(*BackupFile)(nil),                  // 102: ashlar.meta.v1.BackupFile
-	(*BackupRequest)(nil),               // 103: ashlar.meta.v1.BackupRequest
-	(*BackupReply)(nil),                 // 104: ashlar.meta.v1.BackupReply
-	(*RestoreRequest)(nil),              // 105: ashlar.meta.v1.RestoreRequest
-	(*RestoreReply)(nil),                // 106: ashlar.meta.v1.RestoreReply
-	(*FetchRecordsRequest)(nil),         // 107: ashlar.meta.v1.FetchRecordsRequest
-	(*FetchRecordsReply)(nil),           // 108: ashlar.meta.v1.FetchRecordsReply
-	nil,                                 // 109: ashlar.meta.v1.Volume.LabelsEntry
-	nil,                                 // 110: ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
-	nil,                                 // 111: ashlar.meta.v1.Session.KeysEntry
-	(*Sanitize)(nil),                    // 112: ashlar.meta.v1.Sanitize
-	(*Base)(nil),                        // 113: ashlar.meta.v1.Base
-	(*Work)(nil),                        // 114: ashlar.meta.v1.Work
-	(*LostBlocks)(nil),                  // 115: ashlar.meta.v1.LostBlocks
-	(*VolumeLimit)(nil),                 // 116: ashlar.meta.v1.VolumeLimit
-	(*BackupStatus)(nil),                // 117: ashlar.meta.v1.BackupStatus
-	(*Binding)(nil),                     // 118: ashlar.meta.v1.Binding
-	(*DiskLocation)(nil),                // 119: ashlar.meta.v1.DiskLocation
-	(*LostPath)(nil),                    // 120: ashlar.meta.v1.LostPath
-	(*Alarm)(nil),                       // 121: ashlar.meta.v1.Alarm
-	(*Task)(nil),                        // 122: ashlar.meta.v1.Task
-	(*UsableSpace)(nil),                 // 123: ashlar.meta.v1.UsableSpace
-	(*Machine)(nil),                     // 124: ashlar.meta.v1.Machine
-	(*Shutdown)(nil),                    // 125: ashlar.meta.v1.Shutdown
-	(*UpgradeProgress)(nil),             // 126: ashlar.meta.v1.UpgradeProgress
-	(*Links)(nil),                       // 127: ashlar.meta.v1.Links
-	(*Figures)(nil),                     // 128: ashlar.meta.v1.Figures
-	(*Scrubbing)(nil),                   // 129: ashlar.meta.v1.Scrubbing
-	(*Traffic)(nil),                     // 130: ashlar.meta.v1.Traffic
-	(*VolumeReservations)(nil),          // 131: ashlar.meta.v1.VolumeReservations
-	(*LimitVolumeRequest)(nil),          // 132: ashlar.meta.v1.LimitVolumeRequest
-	(*LabelVolumeRequest)(nil),          // 133: ashlar.meta.v1.LabelVolumeRequest
-	(*CreateSnapshotRequest)(nil),       // 134: ashlar.meta.v1.CreateSnapshotRequest
-	(*ListSnapshotsRequest)(nil),        // 135: ashlar.meta.v1.ListSnapshotsRequest
-	(*ShowSnapshotRequest)(nil),         // 136: ashlar.meta.v1.ShowSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),       // 137: ashlar.meta.v1.DeleteSnapshotRequest
-	(*SetScheduleRequest)(nil),          // 138: ashlar.meta.v1.SetScheduleRequest
-	(*ListSchedulesRequest)(nil),        // 139: ashlar.meta.v1.ListSchedulesRequest
-	(*DiffSnapshotsRequest)(nil),        // 140: ashlar.meta.v1.DiffSnapshotsRequest
-	(*ReadSnapshotRequest)(nil),         // 141: ashlar.meta.v1.ReadSnapshotRequest
-	(*CloneVolumeRequest)(nil),          // 142: ashlar.meta.v1.CloneVolumeRequest
-	(*FlattenVolumeRequest)(nil),        // 143: ashlar.meta.v1.FlattenVolumeRequest
-	(*RollbackVolumeRequest)(nil),       // 144: ashlar.meta.v1.RollbackVolumeRequest
-	(*WriteImportRequest)(nil),          // 145: ashlar.meta.v1.WriteImportRequest
-	(*FinishImportRequest)(nil),         // 146: ashlar.meta.v1.FinishImportRequest
-	(*OpenTransferRequest)(nil),         // 147: ashlar.meta.v1.OpenTransferRequest
-	(*AddRepositoryRequest)(nil),        // 148: ashlar.meta.v1.AddRepositoryRequest
-	(*UpdateRepositoryRequest)(nil),     // 149: ashlar.meta.v1.UpdateRepositoryRequest
-	(*ListRepositoriesRequest)(nil),     // 150: ashlar.meta.v1.ListRepositoriesRequest
-	(*RemoveRepositoryRequest)(nil),     // 151: ashlar.meta.v1.RemoveRepositoryRequest
-	(*ListWorkersRequest)(nil),          // 152: ashlar.meta.v1.ListWorkersRequest
-	(*ListJobsRequest)(nil),             // 153: ashlar.meta.v1.ListJobsRequest
-	(*ShowJobRequest)(nil),              // 154: ashlar.meta.v1.ShowJobRequest
-	(*CancelJobRequest)(nil),            // 155: ashlar.meta.v1.CancelJobRequest
-	(*CreateBackupRequest)(nil),         // 156: ashlar.meta.v1.CreateBackupRequest
-	(*ListBackupsRequest)(nil),          // 157: ashlar.meta.v1.ListBackupsRequest
-	(*ShowBackupRequest)(nil),           // 158: ashlar.meta.v1.ShowBackupRequest
-	(*VerifyBackupRequest)(nil),         // 159: ashlar.meta.v1.VerifyBackupRequest
-	(*DeleteBackupRequest)(nil),         // 160: ashlar.meta.v1.DeleteBackupRequest
-	(*PruneRepositoryRequest)(nil),      // 161: ashlar.meta.v1.PruneRepositoryRequest
-	(*RestoreBackupRequest)(nil),        // 162: ashlar.meta.v1.RestoreBackupRequest
-	(*CreateStandbyRequest)(nil),        // 163: ashlar.meta.v1.CreateStandbyRequest
-	(*ListStandbysRequest)(nil),         // 164: ashlar.meta.v1.ListStandbysRequest
-	(*TestStandbyRequest)(nil),          // 165: ashlar.meta.v1.TestStandbyRequest
-	(*PromoteStandbyRequest)(nil),       // 166: ashlar.meta.v1.PromoteStandbyRequest
-	(*DeleteStandbyRequest)(nil),        // 167: ashlar.meta.v1.DeleteStandbyRequest
-	(*RecoverClusterRequest)(nil),       // 168: ashlar.meta.v1.RecoverClusterRequest
-	(*BindVolumeRequest)(nil),           // 169: ashlar.meta.v1.BindVolumeRequest
-	(*UnbindVolumeRequest)(nil),         // 170: ashlar.meta.v1.UnbindVolumeRequest
-	(*ClusterSpaceRequest)(nil),         // 171: ashlar.meta.v1.ClusterSpaceRequest
-	(*ShowFiguresRequest)(nil),          // 172: ashlar.meta.v1.ShowFiguresRequest
-	(*ListTasksRequest)(nil),            // 173: ashlar.meta.v1.ListTasksRequest
-	(*ListEventsRequest)(nil),           // 174: ashlar.meta.v1.ListEventsRequest
-	(*AddChannelRequest)(nil),           // 175: ashlar.meta.v1.AddChannelRequest
-	(*ListChannelsRequest)(nil),         // 176: ashlar.meta.v1.ListChannelsRequest
-	(*RemoveChannelRequest)(nil),        // 177: ashlar.meta.v1.RemoveChannelRequest
-	(*TestChannelRequest)(nil),          // 178: ashlar.meta.v1.TestChannelRequest
-	(*ListPoolsRequest)(nil),            // 179: ashlar.meta.v1.ListPoolsRequest
-	(*ShowPoolRequest)(nil),             // 180: ashlar.meta.v1.ShowPoolRequest
-	(*CreatePoolRequest)(nil),           // 181: ashlar.meta.v1.CreatePoolRequest
-	(*SetPoolRequest)(nil),              // 182: ashlar.meta.v1.SetPoolRequest
-	(*DeletePoolRequest)(nil),           // 183: ashlar.meta.v1.DeletePoolRequest
-	(*PlanSalvageRequest)(nil),          // 184: ashlar.meta.v1.PlanSalvageRequest
-	(*SalvageRequest)(nil),              // 185: ashlar.meta.v1.SalvageRequest
-	(*RemoveMetaserverRequest)(nil),     // 186: ashlar.meta.v1.RemoveMetaserverRequest
-	(*CheckStopRequest)(nil),            // 187: ashlar.meta.v1.CheckStopRequest
-	(*SetMaintenanceRequest)(nil),       // 188: ashlar.meta.v1.SetMaintenanceRequest
-	(*DrainMachineRequest)(nil),         // 189: ashlar.meta.v1.DrainMachineRequest
-	(*ShutdownClusterRequest)(nil),      // 190: ashlar.meta.v1.ShutdownClusterRequest
-	(*PlanUpgradeRequest)(nil),          // 191: ashlar.meta.v1.PlanUpgradeRequest
-	(*StartUpgradeRequest)(nil),         // 192: ashlar.meta.v1.StartUpgradeRequest
-	(*PauseUpgradeRequest)(nil),         // 193: ashlar.meta.v1.PauseUpgradeRequest
-	(*ResumeUpgradeRequest)(nil),        // 194: ashlar.meta.v1.ResumeUpgradeRequest
-	(*CancelUpgradeRequest)(nil),        // 195: ashlar.meta.v1.CancelUpgradeRequest
-	(*CollectFilesRequest)(nil),         // 196: ashlar.meta.v1.CollectFilesRequest
-	(*ShareLimitsRequest)(nil),          // 197: ashlar.meta.v1.ShareLimitsRequest
-	(*ReserveRequest)(nil),              // 198: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),     // 199: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),           // 200: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),         // 201: ashlar.meta.v1.ResetAwaitedRequest
-	(*ReportWorkerRequest)(nil),         // 202: ashlar.meta.v1.ReportWorkerRequest
-	(*ClaimWorkRequest)(nil),            // 203: ashlar.meta.v1.ClaimWorkRequest
-	(*FinishClaimRequest)(nil),          // 204: ashlar.meta.v1.FinishClaimRequest
-	(*ShowRoutesRequest)(nil),           // 205: ashlar.meta.v1.ShowRoutesRequest
-	(*ResolveTransferRequest)(nil),      // 206: ashlar.meta.v1.ResolveTransferRequest
-	(*CreateSnapshotReply)(nil),         // 207: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),          // 208: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                    // 209: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),         // 210: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),          // 211: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),          // 212: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),           // 213: ashlar.meta.v1.ReadSnapshotReply
-	(*WriteImportReply)(nil),            // 214: ashlar.meta.v1.WriteImportReply
-	(*OpenTransferReply)(nil),           // 215: ashlar.meta.v1.OpenTransferReply
-	(*Repository)(nil),                  // 216: ashlar.meta.v1.Repository
-	(*ListRepositoriesReply)(nil),       // 217: ashlar.meta.v1.ListRepositoriesReply
-	(*RemoveRepositoryReply)(nil),       // 218: ashlar.meta.v1.RemoveRepositoryReply
-	(*ListWorkersReply)(nil),            // 219: ashlar.meta.v1.ListWorkersReply
-	(*ListJobsReply)(nil),               // 220: ashlar.meta.v1.ListJobsReply
-	(*Job)(nil),                         // 221: ashlar.meta.v1.Job
-	(*ListBackupsReply)(nil),            // 222: ashlar.meta.v1.ListBackupsReply
-	(*ShowBackupReply)(nil),             // 223: ashlar.meta.v1.ShowBackupReply
-	(*Standby)(nil),                     // 224: ashlar.meta.v1.Standby
-	(*ListStandbysReply)(nil),           // 225: ashlar.meta.v1.ListStandbysReply
-	(*TestStandbyReply)(nil),            // 226: ashlar.meta.v1.TestStandbyReply
-	(*PromoteStandbyReply)(nil),         // 227: ashlar.meta.v1.PromoteStandbyReply
-	(*DeleteStandbyReply)(nil),          // 228: ashlar.meta.v1.DeleteStandbyReply
-	(*RecoverClusterReply)(nil),         // 229: ashlar.meta.v1.RecoverClusterReply
-	(*BindVolumeReply)(nil),             // 230: ashlar.meta.v1.BindVolumeReply
-	(*UnbindVolumeReply)(nil),           // 231: ashlar.meta.v1.UnbindVolumeReply
-	(*ClusterSpaceReply)(nil),           // 232: ashlar.meta.v1.ClusterSpaceReply
-	(*ShowFiguresReply)(nil),            // 233: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),              // 234: ashlar.meta.v1.ListTasksReply
-	(*ListEventsReply)(nil),             // 235: ashlar.meta.v1.ListEventsReply
-	(*Channel)(nil),                     // 236: ashlar.meta.v1.Channel
-	(*ListChannelsReply)(nil),           // 237: ashlar.meta.v1.ListChannelsReply
-	(*RemoveChannelReply)(nil),          // 238: ashlar.meta.v1.RemoveChannelReply
-	(*TestChannelReply)(nil),            // 239: ashlar.meta.v1.TestChannelReply
-	(*ListPoolsReply)(nil),              // 240: ashlar.meta.v1.ListPoolsReply
-	(*Pool)(nil),                        // 241: ashlar.meta.v1.Pool
-	(*DeletePoolReply)(nil),             // 242: ashlar.meta.v1.DeletePoolReply
-	(*SalvagePlan)(nil),                 // 243: ashlar.meta.v1.SalvagePlan
-	(*RemoveMetaserverReply)(nil),       // 244: ashlar.meta.v1.RemoveMetaserverReply
-	(*CheckStopReply)(nil),              // 245: ashlar.meta.v1.CheckStopReply
-	(*SetMaintenanceReply)(nil),         // 246: ashlar.meta.v1.SetMaintenanceReply
-	(*DrainMachineReply)(nil),           // 247: ashlar.meta.v1.DrainMachineReply
-	(*ShutdownClusterReply)(nil),        // 248: ashlar.meta.v1.ShutdownClusterReply
-	(*UpgradePlan)(nil),                 // 249: ashlar.meta.v1.UpgradePlan
-	(*CollectFilesReply)(nil),           // 250: ashlar.meta.v1.CollectFilesReply
-	(*ShareLimitsReply)(nil),            // 251: ashlar.meta.v1.ShareLimitsReply
-	(*ReserveReply)(nil),                // 252: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),             // 253: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),           // 254: ashlar.meta.v1.ResetAwaitedReply
-	(*ReportWorkerReply)(nil),           // 255: ashlar.meta.v1.ReportWorkerReply
-	(*ClaimWorkReply)(nil),              // 256: ashlar.meta.v1.ClaimWorkReply
-	(*FinishClaimReply)(nil),            // 257: ashlar.meta.v1.FinishClaimReply
-	(*ShowRoutesReply)(nil),             // 258: ashlar.meta.v1.ShowRoutesReply
-	(*ResolveTransferReply)(nil),        // 259: ashlar.meta.v1.ResolveTransferReply
+	(*DamagedRange)(nil),                // 44: ashlar.meta.v1.DamagedRange
+	(*DrainChunkserverRequest)(nil),     // 45: ashlar.meta.v1.DrainChunkserverRequest
+	(*RemoveChunkserverRequest)(nil),    // 46: ashlar.meta.v1.RemoveChunkserverRequest
+	(*RemoveChunkserverReply)(nil),      // 47: ashlar.meta.v1.RemoveChunkserverReply
+	(*ListGatewaysRequest)(nil),         // 48: ashlar.meta.v1.ListGatewaysRequest
+	(*ListGatewaysReply)(nil),           // 49: ashlar.meta.v1.ListGatewaysReply
+	(*RemoveGatewayRequest)(nil),        // 50: ashlar.meta.v1.RemoveGatewayRequest
+	(*RemoveGatewayReply)(nil),          // 51: ashlar.meta.v1.RemoveGatewayReply
+	(*ShowAwaitedRequest)(nil),          // 52: ashlar.meta.v1.ShowAwaitedRequest
+	(*ShowAwaitedReply)(nil),            // 53: ashlar.meta.v1.ShowAwaitedReply
+	(*ListCopysetsRequest)(nil),         // 54: ashlar.meta.v1.ListCopysetsRequest
+	(*ListCopysetsReply)(nil),           // 55: ashlar.meta.v1.ListCopysetsReply
+	(*ShowCopysetRequest)(nil),          // 56: ashlar.meta.v1.ShowCopysetRequest
+	(*ReplacePeerRequest)(nil),          // 57: ashlar.meta.v1.ReplacePeerRequest
+	(*ListSessionsRequest)(nil),         // 58: ashlar.meta.v1.ListSessionsRequest
+	(*ListSessionsReply)(nil),           // 59: ashlar.meta.v1.ListSessionsReply
+	(*Session)(nil),                     // 60: ashlar.meta.v1.Session
+	(*Connection)(nil),                  // 61: ashlar.meta.v1.Connection
+	(*ClusterStatusRequest)(nil),        // 62: ashlar.meta.v1.ClusterStatusRequest
+	(*ClusterStatusReply)(nil),          // 63: ashlar.meta.v1.ClusterStatusReply
+	(*EtcdMember)(nil),                  // 64: ashlar.meta.v1.EtcdMember
+	(*Metaserver)(nil),                  // 65: ashlar.meta.v1.Metaserver
+	(*Gateway)(nil),                     // 66: ashlar.meta.v1.Gateway
+	(*UpgradeStatusRequest)(nil),        // 67: ashlar.meta.v1.UpgradeStatusRequest
+	(*FinishUpgradeRequest)(nil),        // 68: ashlar.meta.v1.FinishUpgradeRequest
+	(*UpgradeStatusReply)(nil),          // 69: ashlar.meta.v1.UpgradeStatusReply
+	(*UpgradeDaemon)(nil),               // 70: ashlar.meta.v1.UpgradeDaemon
+	(*RegisterChunkserverRequest)(nil),  // 71: ashlar.meta.v1.RegisterChunkserverRequest
+	(*RegisterChunkserverReply)(nil),    // 72: ashlar.meta.v1.RegisterChunkserverReply
+	(*ChunkserverHeartbeatRequest)(nil), // 73: ashlar.meta.v1.ChunkserverHeartbeatRequest
+	(*CopysetReport)(nil),               // 74: ashlar.meta.v1.CopysetReport
+	(*ReplicaDigest)(nil),               // 75: ashlar.meta.v1.ReplicaDigest
+	(*VolumeUsage)(nil),                 // 76: ashlar.meta.v1.VolumeUsage
+	(*ChunkserverHeartbeatReply)(nil),   // 77: ashlar.meta.v1.ChunkserverHeartbeatReply
+	(*ChunkserverAddress)(nil),          // 78: ashlar.meta.v1.ChunkserverAddress
+	(*Order)(nil),                       // 79: ashlar.meta.v1.Order
+	(*SalvageCopyset)(nil),              // 80: ashlar.meta.v1.SalvageCopyset
+	(*CreatePeer)(nil),                  // 81: ashlar.meta.v1.CreatePeer
+	(*ChangeMembers)(nil),               // 82: ashlar.meta.v1.ChangeMembers
+	(*MemberChange)(nil),                // 83: ashlar.meta.v1.MemberChange
+	(*RemoveReplica)(nil),               // 84: ashlar.meta.v1.RemoveReplica
+	(*TransferLeader)(nil),              // 85: ashlar.meta.v1.TransferLeader
+	(*DistrustReplica)(nil),             // 86: ashlar.meta.v1.DistrustReplica
+	(*RegisterGatewayRequest)(nil),      // 87: ashlar.meta.v1.RegisterGatewayRequest
+	(*RegisterGatewayReply)(nil),        // 88: ashlar.meta.v1.RegisterGatewayReply
+	(*GatewayHeartbeatRequest)(nil),     // 89: ashlar.meta.v1.GatewayHeartbeatRequest
+	(*NameConflict)(nil),                // 90: ashlar.meta.v1.NameConflict
+	(*Refused)(nil),                     // 91: ashlar.meta.v1.Refused
+	(*GatewayHeartbeatReply)(nil),       // 92: ashlar.meta.v1.GatewayHeartbeatReply
+	(*VolumeSpace)(nil),                 // 93: ashlar.meta.v1.VolumeSpace
+	(*ReportSessionsRequest)(nil),       // 94: ashlar.meta.v1.ReportSessionsRequest
+	(*ReportSessionsReply)(nil),         // 95: ashlar.meta.v1.ReportSessionsReply
+	(*WatchExportsRequest)(nil),         // 96: ashlar.meta.v1.WatchExportsRequest
+	(*Exports)(nil),                     // 97: ashlar.meta.v1.Exports
+	(*ExportsGone)(nil),                 // 98: ashlar.meta.v1.ExportsGone
+	(*AttachRequest)(nil),               // 99: ashlar.meta.v1.AttachRequest
+	(*AttachReply)(nil),                 // 100: ashlar.meta.v1.AttachReply
+	(*NumberRequest)(nil),               // 101: ashlar.meta.v1.NumberRequest
+	(*NumberReply)(nil),                 // 102: ashlar.meta.v1.NumberReply
+	(*BackupFile)(nil),                  // 103: ashlar.meta.v1.BackupFile
+	(*BackupRequest)(nil),               // 104: ashlar.meta.v1.BackupRequest
+	(*BackupReply)(nil),                 // 105: ashlar.meta.v1.BackupReply
+	(*RestoreRequest)(nil),              // 106: ashlar.meta.v1.RestoreRequest
+	(*RestoreReply)(nil),                // 107: ashlar.meta.v1.RestoreReply
+	(*FetchRecordsRequest)(nil),         // 108: ashlar.meta.v1.FetchRecordsRequest
+	(*FetchRecordsReply)(nil),           // 109: ashlar.meta.v1.FetchRecordsReply
+	nil,                                 // 110: ashlar.meta.v1.Volume.LabelsEntry
+	nil,                                 // 111: ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
+	nil,                                 // 112: ashlar.meta.v1.Session.KeysEntry
+	(*Sanitize)(nil),                    // 113: ashlar.meta.v1.Sanitize
+	(*Base)(nil),                        // 114: ashlar.meta.v1.Base
+	(*Work)(nil),                        // 115: ashlar.meta.v1.Work
+	(*LostBlocks)(nil),                  // 116: ashlar.meta.v1.LostBlocks
+	(*VolumeLimit)(nil),                 // 117: ashlar.meta.v1.VolumeLimit
+	(*BackupStatus)(nil),                // 118: ashlar.meta.v1.BackupStatus
+	(*Binding)(nil),                     // 119: ashlar.meta.v1.Binding
+	(*DiskLocation)(nil),                // 120: ashlar.meta.v1.DiskLocation
+	(*LostPath)(nil),                    // 121: ashlar.meta.v1.LostPath
+	(*Alarm)(nil),                       // 122: ashlar.meta.v1.Alarm
+	(*Task)(nil),                        // 123: ashlar.meta.v1.Task
+	(*UsableSpace)(nil),                 // 124: ashlar.meta.v1.UsableSpace
+	(*Machine)(nil),                     // 125: ashlar.meta.v1.Machine
+	(*Shutdown)(nil),                    // 126: ashlar.meta.v1.Shutdown
+	(*UpgradeProgress)(nil),             // 127: ashlar.meta.v1.UpgradeProgress
+	(*Links)(nil),                       // 128: ashlar.meta.v1.Links
+	(*Figures)(nil),                     // 129: ashlar.meta.v1.Figures
+	(*Scrubbing)(nil),                   // 130: ashlar.meta.v1.Scrubbing
+	(*Traffic)(nil),                     // 131: ashlar.meta.v1.Traffic
+	(*VolumeReservations)(nil),          // 132: ashlar.meta.v1.VolumeReservations
+	(*LimitVolumeRequest)(nil),          // 133: ashlar.meta.v1.LimitVolumeRequest
+	(*LabelVolumeRequest)(nil),          // 134: ashlar.meta.v1.LabelVolumeRequest
+	(*CreateSnapshotRequest)(nil),       // 135: ashlar.meta.v1.CreateSnapshotRequest
+	(*ListSnapshotsRequest)(nil),        // 136: ashlar.meta.v1.ListSnapshotsRequest
+	(*ShowSnapshotRequest)(nil),         // 137: ashlar.meta.v1.ShowSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),       // 138: ashlar.meta.v1.DeleteSnapshotRequest
+	(*SetScheduleRequest)(nil),          // 139: ashlar.meta.v1.SetScheduleRequest
+	(*ListSchedulesRequest)(nil),        // 140: ashlar.meta.v1.ListSchedulesRequest
+	(*DiffSnapshotsRequest)(nil),        // 141: ashlar.meta.v1.DiffSnapshotsRequest
+	(*ReadSnapshotRequest)(nil),         // 142: ashlar.meta.v1.ReadSnapshotRequest
+	(*CloneVolumeRequest)(nil),          // 143: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),        // 144: ashlar.meta.v1.FlattenVolumeRequest
+	(*RollbackVolumeRequest)(nil),       // 145: ashlar.meta.v1.RollbackVolumeRequest
+	(*WriteImportRequest)(nil),          // 146: ashlar.meta.v1.WriteImportRequest
+	(*FinishImportRequest)(nil),         // 147: ashlar.meta.v1.FinishImportRequest
+	(*OpenTransferRequest)(nil),         // 148: ashlar.meta.v1.OpenTransferRequest
+	(*AddRepositoryRequest)(nil),        // 149: ashlar.meta.v1.AddRepositoryRequest
+	(*UpdateRepositoryRequest)(nil),     // 150: ashlar.meta.v1.UpdateRepositoryRequest
+	(*ListRepositoriesRequest)(nil),     // 151: ashlar.meta.v1.ListRepositoriesRequest
+	(*RemoveRepositoryRequest)(nil),     // 152: ashlar.meta.v1.RemoveRepositoryRequest
+	(*ListWorkersRequest)(nil),          // 153: ashlar.meta.v1.ListWorkersRequest
+	(*ListJobsRequest)(nil),             // 154: ashlar.meta.v1.ListJobsRequest
+	(*ShowJobRequest)(nil),              // 155: ashlar.meta.v1.ShowJobRequest
+	(*CancelJobRequest)(nil),            // 156: ashlar.meta.v1.CancelJobRequest
+	(*CreateBackupRequest)(nil),         // 157: ashlar.meta.v1.CreateBackupRequest
+	(*ListBackupsRequest)(nil),          // 158: ashlar.meta.v1.ListBackupsRequest
+	(*ShowBackupRequest)(nil),           // 159: ashlar.meta.v1.ShowBackupRequest
+	(*VerifyBackupRequest)(nil),         // 160: ashlar.meta.v1.VerifyBackupRequest
+	(*DeleteBackupRequest)(nil),         // 161: ashlar.meta.v1.DeleteBackupRequest
+	(*PruneRepositoryRequest)(nil),      // 162: ashlar.meta.v1.PruneRepositoryRequest
+	(*RestoreBackupRequest)(nil),        // 163: ashlar.meta.v1.RestoreBackupRequest
+	(*CreateStandbyRequest)(nil),        // 164: ashlar.meta.v1.CreateStandbyRequest
+	(*ListStandbysRequest)(nil),         // 165: ashlar.meta.v1.ListStandbysRequest
+	(*TestStandbyRequest)(nil),          // 166: ashlar.meta.v1.TestStandbyRequest
+	(*PromoteStandbyRequest)(nil),       // 167: ashlar.meta.v1.PromoteStandbyRequest
+	(*DeleteStandbyRequest)(nil),        // 168: ashlar.meta.v1.DeleteStandbyRequest
+	(*RecoverClusterRequest)(nil),       // 169: ashlar.meta.v1.RecoverClusterRequest
+	(*BindVolumeRequest)(nil),           // 170: ashlar.meta.v1.BindVolumeRequest
+	(*UnbindVolumeRequest)(nil),         // 171: ashlar.meta.v1.UnbindVolumeRequest
+	(*ClusterSpaceRequest)(nil),         // 172: ashlar.meta.v1.ClusterSpaceRequest
+	(*ShowFiguresRequest)(nil),          // 173: ashlar.meta.v1.ShowFiguresRequest
+	(*ListTasksRequest)(nil),            // 174: ashlar.meta.v1.ListTasksRequest
+	(*ListEventsRequest)(nil),           // 175: ashlar.meta.v1.ListEventsRequest
+	(*AddChannelRequest)(nil),           // 176: ashlar.meta.v1.AddChannelRequest
+	(*ListChannelsRequest)(nil),         // 177: ashlar.meta.v1.ListChannelsRequest
+	(*RemoveChannelRequest)(nil),        // 178: ashlar.meta.v1.RemoveChannelRequest
+	(*TestChannelRequest)(nil),          // 179: ashlar.meta.v1.TestChannelRequest
+	(*ListPoolsRequest)(nil),            // 180: ashlar.meta.v1.ListPoolsRequest
+	(*ShowPoolRequest)(nil),             // 181: ashlar.meta.v1.ShowPoolRequest
+	(*CreatePoolRequest)(nil),           // 182: ashlar.meta.v1.CreatePoolRequest
+	(*SetPoolRequest)(nil),              // 183: ashlar.meta.v1.SetPoolRequest
+	(*DeletePoolRequest)(nil),           // 184: ashlar.meta.v1.DeletePoolRequest
+	(*PlanSalvageRequest)(nil),          // 185: ashlar.meta.v1.PlanSalvageRequest
+	(*SalvageRequest)(nil),              // 186: ashlar.meta.v1.SalvageRequest
+	(*RemoveMetaserverRequest)(nil),     // 187: ashlar.meta.v1.RemoveMetaserverRequest
+	(*CheckStopRequest)(nil),            // 188: ashlar.meta.v1.CheckStopRequest
+	(*SetMaintenanceRequest)(nil),       // 189: ashlar.meta.v1.SetMaintenanceRequest
+	(*DrainMachineRequest)(nil),         // 190: ashlar.meta.v1.DrainMachineRequest
+	(*ShutdownClusterRequest)(nil),      // 191: ashlar.meta.v1.ShutdownClusterRequest
+	(*PlanUpgradeRequest)(nil),          // 192: ashlar.meta.v1.PlanUpgradeRequest
+	(*StartUpgradeRequest)(nil),         // 193: ashlar.meta.v1.StartUpgradeRequest
+	(*PauseUpgradeRequest)(nil),         // 194: ashlar.meta.v1.PauseUpgradeRequest
+	(*ResumeUpgradeRequest)(nil),        // 195: ashlar.meta.v1.ResumeUpgradeRequest
+	(*CancelUpgradeRequest)(nil),        // 196: ashlar.meta.v1.CancelUpgradeRequest
+	(*CollectFilesRequest)(nil),         // 197: ashlar.meta.v1.CollectFilesRequest
+	(*ShareLimitsRequest)(nil),          // 198: ashlar.meta.v1.ShareLimitsRequest
+	(*ReserveRequest)(nil),              // 199: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),     // 200: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),           // 201: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),         // 202: ashlar.meta.v1.ResetAwaitedRequest
+	(*ReportWorkerRequest)(nil),         // 203: ashlar.meta.v1.ReportWorkerRequest
+	(*ClaimWorkRequest)(nil),            // 204: ashlar.meta.v1.ClaimWorkRequest
+	(*FinishClaimRequest)(nil),          // 205: ashlar.meta.v1.FinishClaimRequest
+	(*ShowRoutesRequest)(nil),           // 206: ashlar.meta.v1.ShowRoutesRequest
+	(*ResolveTransferRequest)(nil),      // 207: ashlar.meta.v1.ResolveTransferRequest
+	(*CreateSnapshotReply)(nil),         // 208: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),          // 209: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                    // 210: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),         // 211: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),          // 212: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),          // 213: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),           // 214: ashlar.meta.v1.ReadSnapshotReply
+	(*WriteImportReply)(nil),            // 215: ashlar.meta.v1.WriteImportReply
+	(*OpenTransferReply)(nil),           // 216: ashlar.meta.v1.OpenTransferReply
+	(*Repository)(nil),                  // 217: ashlar.meta.v1.Repository
+	(*ListRepositoriesReply)(nil),       // 218: ashlar.meta.v1.ListRepositoriesReply
+	(*RemoveRepositoryReply)(nil),       // 219: ashlar.meta.v1.RemoveRepositoryReply
+	(*ListWorkersReply)(nil),            // 220: ashlar.meta.v1.ListWorkersReply
+	(*ListJobsReply)(nil),               // 221: ashlar.meta.v1.ListJobsReply
+	(*Job)(nil),                         // 222: ashlar.meta.v1.Job
+	(*ListBackupsReply)(nil),            // 223: ashlar.meta.v1.ListBackupsReply
+	(*ShowBackupReply)(nil),             // 224: ashlar.meta.v1.ShowBackupReply
+	(*Standby)(nil),                     // 225: ashlar.meta.v1.Standby
+	(*ListStandbysReply)(nil),           // 226: ashlar.meta.v1.ListStandbysReply
+	(*TestStandbyReply)(nil),            // 227: ashlar.meta.v1.TestStandbyReply
+	(*PromoteStandbyReply)(nil),         // 228: ashlar.meta.v1.PromoteStandbyReply
+	(*DeleteStandbyReply)(nil),          // 229: ashlar.meta.v1.DeleteStandbyReply
+	(*RecoverClusterReply)(nil),         // 230: ashlar.meta.v1.RecoverClusterReply
+	(*BindVolumeReply)(nil),             // 231: ashlar.meta.v1.BindVolumeReply
+	(*UnbindVolumeReply)(nil),           // 232: ashlar.meta.v1.UnbindVolumeReply
+	(*ClusterSpaceReply)(nil),           // 233: ashlar.meta.v1.ClusterSpaceReply
+	(*ShowFiguresReply)(nil),            // 234: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),              // 235: ashlar.meta.v1.ListTasksReply
+	(*ListEventsReply)(nil),             // 236: ashlar.meta.v1.ListEventsReply
+	(*Channel)(nil),                     // 237: ashlar.meta.v1.Channel
+	(*ListChannelsReply)(nil),           // 238: ashlar.meta.v1.ListChannelsReply
+	(*RemoveChannelReply)(nil),          // 239: ashlar.meta.v1.RemoveChannelReply
+	(*TestChannelReply)(nil),            // 240: ashlar.meta.v1.TestChannelReply
+	(*ListPoolsReply)(nil),              // 241: ashlar.meta.v1.ListPoolsReply
+	(*Pool)(nil),                        // 242: ashlar.meta.v1.Pool
+	(*DeletePoolReply)(nil),             // 243: ashlar.meta.v1.DeletePoolReply
+	(*SalvagePlan)(nil),                 // 244: ashlar.meta.v1.SalvagePlan
+	(*RemoveMetaserverReply)(nil),       // 245: ashlar.meta.v1.RemoveMetaserverReply
+	(*CheckStopReply)(nil),              // 246: ashlar.meta.v1.CheckStopReply
+	(*SetMaintenanceReply)(nil),         // 247: ashlar.meta.v1.SetMaintenanceReply
+	(*DrainMachineReply)(nil),           // 248: ashlar.meta.v1.DrainMachineReply
+	(*ShutdownClusterReply)(nil),        // 249: ashlar.meta.v1.ShutdownClusterReply
+	(*UpgradePlan)(nil),                 // 250: ashlar.meta.v1.UpgradePlan
+	(*CollectFilesReply)(nil),           // 251: ashlar.meta.v1.CollectFilesReply
+	(*ShareLimitsReply)(nil),            // 252: ashlar.meta.v1.ShareLimitsReply
+	(*ReserveReply)(nil),                // 253: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),             // 254: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),           // 255: ashlar.meta.v1.ResetAwaitedReply
+	(*ReportWorkerReply)(nil),           // 256: ashlar.meta.v1.ReportWorkerReply
+	(*ClaimWorkReply)(nil),              // 257: ashlar.meta.v1.ClaimWorkReply
+	(*FinishClaimReply)(nil),            // 258: ashlar.meta.v1.FinishClaimReply
+	(*ShowRoutesReply)(nil),             // 259: ashlar.meta.v1.ShowRoutesReply
+	(*ResolveTransferReply)(nil),        // 260: ashlar.meta.v1.ResolveTransferReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	6,   // 0: ashlar.meta.v1.Volume.ranges:type_name -> ashlar.meta.v1.Range
 	0,   // 1: ashlar.meta.v1.Volume.state:type_name -> ashlar.meta.v1.VolumeState
 	7,   // 2: ashlar.meta.v1.Volume.attachments:type_name -> ashlar.meta.v1.Attachment
-	112, // 3: ashlar.meta.v1.Volume.sanitize:type_name -> ashlar.meta.v1.Sanitize
-	113, // 4: ashlar.meta.v1.Volume.base:type_name -> ashlar.meta.v1.Base
-	114, // 5: ashlar.meta.v1.Volume.work:type_name -> ashlar.meta.v1.Work
-	115, // 6: ashlar.meta.v1.Volume.lost:type_name -> ashlar.meta.v1.LostBlocks
-	116, // 7: ashlar.meta.v1.Volume.limit:type_name -> ashlar.meta.v1.VolumeLimit
-	117, // 8: ashlar.meta.v1.Volume.backups:type_name -> ashlar.meta.v1.BackupStatus
-	118, // 9: ashlar.meta.v1.Volume.bindings:type_name -> ashlar.meta.v1.Binding
-	109, // 10: ashlar.meta.v1.Volume.labels:type_name -> ashlar.meta.v1.Volume.LabelsEntry
-	110, // 11: ashlar.meta.v1.CreateVolumeRequest.labels:type_name -> ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
+	113, // 3: ashlar.meta.v1.Volume.sanitize:type_name -> ashlar.meta.v1.Sanitize
+	114, // 4: ashlar.meta.v1.Volume.base:type_name -> ashlar.meta.v1.Base
+	115, // 5: ashlar.meta.v1.Volume.work:type_name -> ashlar.meta.v1.Work
+	116, // 6: ashlar.meta.v1.Volume.lost:type_name -> ashlar.meta.v1.LostBlocks
+	117, // 7: ashlar.meta.v1.Volume.limit:type_name -> ashlar.meta.v1.VolumeLimit
+	118, // 8: ashlar.meta.v1.Volume.backups:type_name -> ashlar.meta.v1.BackupStatus
+	119, // 9: ashlar.meta.v1.Volume.bindings:type_name -> ashlar.meta.v1.Binding
+	110, // 10: ashlar.meta.v1.Volume.labels:type_name -> ashlar.meta.v1.Volume.LabelsEntry
+	111, // 11: ashlar.meta.v1.CreateVolumeRequest.labels:type_name -> ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
 	5,   // 12: ashlar.meta.v1.ListVolumesReply.volumes:type_name -> ashlar.meta.v1.Volume
 	20,  // 13: ashlar.meta.v1.Target.luns:type_name -> ashlar.meta.v1.LUN
 	21,  // 14: ashlar.meta.v1.Target.initiators:type_name -> ashlar.meta.v1.Initiator
@@ -9861,7 +9973,7 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	1,   // 19: ashlar.meta.v1.Chunkserver.state:type_name -> ashlar.meta.v1.ChunkserverState
 	34,  // 20: ashlar.meta.v1.Chunkserver.disk:type_name -> ashlar.meta.v1.DiskHealth
 	35,  // 21: ashlar.meta.v1.Chunkserver.space:type_name -> ashlar.meta.v1.DiskSpace
-	119, // 22: ashlar.meta.v1.Chunkserver.location:type_name -> ashlar.meta.v1.DiskLocation
+	120, // 22: ashlar.meta.v1.Chunkserver.location:type_name -> ashlar.meta.v1.DiskLocation
 	2,   // 23: ashlar.meta.v1.Peer.role:type_name -> ashlar.meta.v1.PeerRole
 	36,  // 24: ashlar.meta.v1.Copyset.peers:type_name -> ashlar.meta.v1.Peer
 	39,  // 25: ashlar.meta.v1.Copyset.operation:type_name -> ashlar.meta.v1.Operation
@@ -9869,308 +9981,309 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	33,  // 27: ashlar.meta.v1.ListChunkserversReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
 	33,  // 28: ashlar.meta.v1.ShowChunkserverReply.chunkserver:type_name -> ashlar.meta.v1.Chunkserver
 	37,  // 29: ashlar.meta.v1.ShowChunkserverReply.copysets:type_name -> ashlar.meta.v1.Copyset
-	65,  // 30: ashlar.meta.v1.ListGatewaysReply.gateways:type_name -> ashlar.meta.v1.Gateway
-	37,  // 31: ashlar.meta.v1.ListCopysetsReply.copysets:type_name -> ashlar.meta.v1.Copyset
-	59,  // 32: ashlar.meta.v1.ListSessionsReply.sessions:type_name -> ashlar.meta.v1.Session
-	120, // 33: ashlar.meta.v1.ListSessionsReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
-	60,  // 34: ashlar.meta.v1.Session.connections:type_name -> ashlar.meta.v1.Connection
-	111, // 35: ashlar.meta.v1.Session.keys:type_name -> ashlar.meta.v1.Session.KeysEntry
-	64,  // 36: ashlar.meta.v1.ClusterStatusReply.metaservers:type_name -> ashlar.meta.v1.Metaserver
-	33,  // 37: ashlar.meta.v1.ClusterStatusReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
-	65,  // 38: ashlar.meta.v1.ClusterStatusReply.gateways:type_name -> ashlar.meta.v1.Gateway
-	63,  // 39: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
-	121, // 40: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
-	122, // 41: ashlar.meta.v1.ClusterStatusReply.tasks:type_name -> ashlar.meta.v1.Task
-	123, // 42: ashlar.meta.v1.ClusterStatusReply.usable:type_name -> ashlar.meta.v1.UsableSpace
-	124, // 43: ashlar.meta.v1.ClusterStatusReply.machines:type_name -> ashlar.meta.v1.Machine
-	64,  // 44: ashlar.meta.v1.ClusterStatusReply.down_metaservers:type_name -> ashlar.meta.v1.Metaserver
-	120, // 45: ashlar.meta.v1.ClusterStatusReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
-	125, // 46: ashlar.meta.v1.ClusterStatusReply.shutdown:type_name -> ashlar.meta.v1.Shutdown
-	126, // 47: ashlar.meta.v1.ClusterStatusReply.upgrade:type_name -> ashlar.meta.v1.UpgradeProgress
-	69,  // 48: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
-	126, // 49: ashlar.meta.v1.UpgradeStatusReply.progress:type_name -> ashlar.meta.v1.UpgradeProgress
-	119, // 50: ashlar.meta.v1.RegisterChunkserverRequest.location:type_name -> ashlar.meta.v1.DiskLocation
-	73,  // 51: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
-	34,  // 52: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
-	35,  // 53: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
-	127, // 54: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	128, // 55: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
-	129, // 56: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
-	119, // 57: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
-	36,  // 58: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
-	75,  // 59: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
-	74,  // 60: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	78,  // 61: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
-	77,  // 62: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
-	80,  // 63: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
-	81,  // 64: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
-	83,  // 65: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
-	84,  // 66: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
-	85,  // 67: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
-	79,  // 68: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
-	36,  // 69: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
-	82,  // 70: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
-	3,   // 71: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
-	74,  // 72: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	127, // 73: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	130, // 74: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
-	90,  // 75: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
-	89,  // 76: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
-	92,  // 77: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
-	59,  // 78: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
-	18,  // 79: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
-	5,   // 80: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
-	37,  // 81: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
-	77,  // 82: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
-	65,  // 83: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
-	131, // 84: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	97,  // 85: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
-	102, // 86: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
-	102, // 87: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
-	102, // 88: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
-	8,   // 89: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	9,   // 90: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
-	11,  // 91: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
-	12,  // 92: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
-	15,  // 93: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
-	17,  // 94: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
-	14,  // 95: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
-	132, // 96: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
-	133, // 97: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
-	13,  // 98: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	134, // 99: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
-	135, // 100: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
-	136, // 101: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
-	137, // 102: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
-	138, // 103: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
-	139, // 104: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
-	140, // 105: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
-	141, // 106: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
-	142, // 107: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
-	143, // 108: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
-	144, // 109: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
-	8,   // 110: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	145, // 111: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
-	146, // 112: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
-	147, // 113: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
-	148, // 114: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
-	149, // 115: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
-	150, // 116: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
-	151, // 117: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
-	152, // 118: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
-	153, // 119: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
-	154, // 120: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
-	155, // 121: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
-	156, // 122: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
-	157, // 123: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
-	158, // 124: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
-	159, // 125: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
-	160, // 126: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
-	161, // 127: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
-	162, // 128: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
-	163, // 129: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
-	164, // 130: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
-	165, // 131: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
-	166, // 132: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
-	167, // 133: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
-	168, // 134: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
-	169, // 135: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
-	170, // 136: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
-	22,  // 137: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	23,  // 138: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	25,  // 139: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	26,  // 140: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	28,  // 141: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	29,  // 142: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	30,  // 143: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	31,  // 144: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	32,  // 145: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	57,  // 146: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	61,  // 147: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	171, // 148: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
-	172, // 149: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
-	173, // 150: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
-	174, // 151: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
-	175, // 152: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
-	176, // 153: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
-	177, // 154: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
-	178, // 155: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
-	179, // 156: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
-	180, // 157: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
-	181, // 158: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
-	182, // 159: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
-	183, // 160: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
-	40,  // 161: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	42,  // 162: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	44,  // 163: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	45,  // 164: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	184, // 165: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
-	185, // 166: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
-	47,  // 167: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	49,  // 168: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	186, // 169: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
-	187, // 170: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
-	188, // 171: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
-	189, // 172: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
-	190, // 173: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
-	53,  // 174: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	55,  // 175: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	56,  // 176: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	51,  // 177: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	66,  // 178: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	67,  // 179: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	191, // 180: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
-	192, // 181: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
-	193, // 182: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
-	194, // 183: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
-	195, // 184: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
-	196, // 185: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
-	103, // 186: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	105, // 187: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	70,  // 188: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	72,  // 189: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	86,  // 190: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	86,  // 191: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	88,  // 192: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	93,  // 193: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	197, // 194: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
-	95,  // 195: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	98,  // 196: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	100, // 197: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	198, // 198: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	199, // 199: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	200, // 200: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	201, // 201: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	107, // 202: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	202, // 203: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
-	203, // 204: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
-	204, // 205: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
-	205, // 206: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
-	206, // 207: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
-	5,   // 208: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	10,  // 209: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	5,   // 210: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 211: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	16,  // 212: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	5,   // 213: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 214: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 215: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 216: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 217: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	207, // 218: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	208, // 219: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	209, // 220: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	210, // 221: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	211, // 222: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	211, // 223: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	212, // 224: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	213, // 225: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	5,   // 226: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 227: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 228: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 229: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	214, // 230: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	5,   // 231: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	215, // 232: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
-	216, // 233: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
-	216, // 234: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
-	217, // 235: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
-	218, // 236: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
-	219, // 237: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
-	220, // 238: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
-	221, // 239: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
-	221, // 240: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
-	221, // 241: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
-	222, // 242: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
-	223, // 243: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
-	221, // 244: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
-	221, // 245: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
-	221, // 246: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
-	221, // 247: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
-	224, // 248: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
-	225, // 249: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
-	226, // 250: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
-	227, // 251: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
-	228, // 252: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
-	229, // 253: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
-	230, // 254: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
-	231, // 255: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
-	18,  // 256: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	24,  // 257: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	18,  // 258: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	27,  // 259: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	18,  // 260: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 261: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 262: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 263: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 264: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	58,  // 265: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	62,  // 266: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	232, // 267: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
-	233, // 268: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	234, // 269: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	235, // 270: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
-	236, // 271: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
-	237, // 272: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
-	238, // 273: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
-	239, // 274: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
-	240, // 275: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
-	241, // 276: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
-	241, // 277: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
-	241, // 278: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
-	242, // 279: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
-	41,  // 280: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	43,  // 281: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	33,  // 282: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	46,  // 283: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	243, // 284: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
-	243, // 285: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
-	48,  // 286: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	50,  // 287: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	244, // 288: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
-	245, // 289: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
-	246, // 290: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
-	247, // 291: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
-	248, // 292: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
-	54,  // 293: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	37,  // 294: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	37,  // 295: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	52,  // 296: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	68,  // 297: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	68,  // 298: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	249, // 299: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
-	126, // 300: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	126, // 301: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	126, // 302: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	126, // 303: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	250, // 304: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
-	104, // 305: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	106, // 306: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	71,  // 307: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	76,  // 308: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	87,  // 309: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	87,  // 310: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	91,  // 311: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	94,  // 312: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	251, // 313: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
-	96,  // 314: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	99,  // 315: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	101, // 316: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	252, // 317: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	131, // 318: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	253, // 319: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	254, // 320: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	108, // 321: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	255, // 322: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
-	256, // 323: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
-	257, // 324: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
-	258, // 325: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
-	259, // 326: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
-	208, // [208:327] is the sub-list for method output_type
-	89,  // [89:208] is the sub-list for method input_type
-	89,  // [89:89] is the sub-list for extension type_name
-	89,  // [89:89] is the sub-list for extension extendee
-	0,   // [0:89] is the sub-list for field type_name
+	44,  // 30: ashlar.meta.v1.ShowChunkserverReply.damaged:type_name -> ashlar.meta.v1.DamagedRange
+	66,  // 31: ashlar.meta.v1.ListGatewaysReply.gateways:type_name -> ashlar.meta.v1.Gateway
+	37,  // 32: ashlar.meta.v1.ListCopysetsReply.copysets:type_name -> ashlar.meta.v1.Copyset
+	60,  // 33: ashlar.meta.v1.ListSessionsReply.sessions:type_name -> ashlar.meta.v1.Session
+	121, // 34: ashlar.meta.v1.ListSessionsReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
+	61,  // 35: ashlar.meta.v1.Session.connections:type_name -> ashlar.meta.v1.Connection
+	112, // 36: ashlar.meta.v1.Session.keys:type_name -> ashlar.meta.v1.Session.KeysEntry
+	65,  // 37: ashlar.meta.v1.ClusterStatusReply.metaservers:type_name -> ashlar.meta.v1.Metaserver
+	33,  // 38: ashlar.meta.v1.ClusterStatusReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
+	66,  // 39: ashlar.meta.v1.ClusterStatusReply.gateways:type_name -> ashlar.meta.v1.Gateway
+	64,  // 40: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
+	122, // 41: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
+	123, // 42: ashlar.meta.v1.ClusterStatusReply.tasks:type_name -> ashlar.meta.v1.Task
+	124, // 43: ashlar.meta.v1.ClusterStatusReply.usable:type_name -> ashlar.meta.v1.UsableSpace
+	125, // 44: ashlar.meta.v1.ClusterStatusReply.machines:type_name -> ashlar.meta.v1.Machine
+	65,  // 45: ashlar.meta.v1.ClusterStatusReply.down_metaservers:type_name -> ashlar.meta.v1.Metaserver
+	121, // 46: ashlar.meta.v1.ClusterStatusReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
+	126, // 47: ashlar.meta.v1.ClusterStatusReply.shutdown:type_name -> ashlar.meta.v1.Shutdown
+	127, // 48: ashlar.meta.v1.ClusterStatusReply.upgrade:type_name -> ashlar.meta.v1.UpgradeProgress
+	70,  // 49: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
+	127, // 50: ashlar.meta.v1.UpgradeStatusReply.progress:type_name -> ashlar.meta.v1.UpgradeProgress
+	120, // 51: ashlar.meta.v1.RegisterChunkserverRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	74,  // 52: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
+	34,  // 53: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
+	35,  // 54: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
+	128, // 55: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	129, // 56: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
+	130, // 57: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
+	120, // 58: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	36,  // 59: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
+	76,  // 60: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
+	75,  // 61: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	79,  // 62: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
+	78,  // 63: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
+	81,  // 64: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
+	82,  // 65: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
+	84,  // 66: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
+	85,  // 67: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
+	86,  // 68: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
+	80,  // 69: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
+	36,  // 70: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
+	83,  // 71: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
+	3,   // 72: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
+	75,  // 73: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	128, // 74: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	131, // 75: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
+	91,  // 76: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
+	90,  // 77: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
+	93,  // 78: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
+	60,  // 79: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
+	18,  // 80: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
+	5,   // 81: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
+	37,  // 82: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
+	78,  // 83: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
+	66,  // 84: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
+	132, // 85: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	98,  // 86: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
+	103, // 87: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
+	103, // 88: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
+	103, // 89: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
+	8,   // 90: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	9,   // 91: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
+	11,  // 92: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
+	12,  // 93: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
+	15,  // 94: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
+	17,  // 95: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
+	14,  // 96: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
+	133, // 97: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
+	134, // 98: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
+	13,  // 99: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
+	135, // 100: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
+	136, // 101: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
+	137, // 102: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
+	138, // 103: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
+	139, // 104: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
+	140, // 105: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
+	141, // 106: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
+	142, // 107: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
+	143, // 108: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
+	144, // 109: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
+	145, // 110: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
+	8,   // 111: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	146, // 112: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
+	147, // 113: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
+	148, // 114: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
+	149, // 115: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
+	150, // 116: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
+	151, // 117: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
+	152, // 118: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
+	153, // 119: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
+	154, // 120: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
+	155, // 121: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
+	156, // 122: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
+	157, // 123: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
+	158, // 124: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
+	159, // 125: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
+	160, // 126: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
+	161, // 127: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
+	162, // 128: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
+	163, // 129: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
+	164, // 130: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
+	165, // 131: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
+	166, // 132: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
+	167, // 133: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
+	168, // 134: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
+	169, // 135: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
+	170, // 136: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
+	171, // 137: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
+	22,  // 138: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	23,  // 139: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	25,  // 140: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	26,  // 141: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	28,  // 142: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	29,  // 143: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	30,  // 144: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	31,  // 145: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	32,  // 146: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	58,  // 147: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	62,  // 148: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	172, // 149: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
+	173, // 150: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
+	174, // 151: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
+	175, // 152: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
+	176, // 153: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
+	177, // 154: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
+	178, // 155: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
+	179, // 156: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
+	180, // 157: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
+	181, // 158: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
+	182, // 159: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
+	183, // 160: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
+	184, // 161: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
+	40,  // 162: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	42,  // 163: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	45,  // 164: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	46,  // 165: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	185, // 166: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
+	186, // 167: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
+	48,  // 168: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	50,  // 169: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	187, // 170: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
+	188, // 171: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
+	189, // 172: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
+	190, // 173: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
+	191, // 174: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
+	54,  // 175: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	56,  // 176: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	57,  // 177: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	52,  // 178: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	67,  // 179: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	68,  // 180: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	192, // 181: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
+	193, // 182: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
+	194, // 183: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
+	195, // 184: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
+	196, // 185: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
+	197, // 186: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
+	104, // 187: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	106, // 188: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	71,  // 189: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	73,  // 190: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	87,  // 191: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	87,  // 192: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	89,  // 193: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	94,  // 194: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	198, // 195: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
+	96,  // 196: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	99,  // 197: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	101, // 198: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	199, // 199: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	200, // 200: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	201, // 201: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	202, // 202: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	108, // 203: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	203, // 204: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
+	204, // 205: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
+	205, // 206: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
+	206, // 207: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
+	207, // 208: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
+	5,   // 209: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	10,  // 210: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	5,   // 211: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 212: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	16,  // 213: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	5,   // 214: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 215: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 216: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 217: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 218: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	208, // 219: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	209, // 220: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	210, // 221: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	211, // 222: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	212, // 223: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	212, // 224: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	213, // 225: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	214, // 226: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	5,   // 227: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 228: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 229: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 230: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	215, // 231: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	5,   // 232: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	216, // 233: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
+	217, // 234: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
+	217, // 235: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
+	218, // 236: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
+	219, // 237: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
+	220, // 238: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
+	221, // 239: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
+	222, // 240: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
+	222, // 241: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
+	222, // 242: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
+	223, // 243: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
+	224, // 244: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
+	222, // 245: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
+	222, // 246: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
+	222, // 247: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
+	222, // 248: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
+	225, // 249: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
+	226, // 250: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
+	227, // 251: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
+	228, // 252: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
+	229, // 253: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
+	230, // 254: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
+	231, // 255: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
+	232, // 256: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
+	18,  // 257: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	24,  // 258: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	18,  // 259: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	27,  // 260: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	18,  // 261: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 262: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 263: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 264: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 265: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	59,  // 266: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	63,  // 267: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	233, // 268: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
+	234, // 269: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	235, // 270: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	236, // 271: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
+	237, // 272: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
+	238, // 273: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
+	239, // 274: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
+	240, // 275: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
+	241, // 276: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
+	242, // 277: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
+	242, // 278: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
+	242, // 279: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
+	243, // 280: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
+	41,  // 281: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	43,  // 282: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	33,  // 283: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	47,  // 284: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	244, // 285: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
+	244, // 286: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
+	49,  // 287: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	51,  // 288: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	245, // 289: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
+	246, // 290: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
+	247, // 291: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
+	248, // 292: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
+	249, // 293: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
+	55,  // 294: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	37,  // 295: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	37,  // 296: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	53,  // 297: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	69,  // 298: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	69,  // 299: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	250, // 300: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
+	127, // 301: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	127, // 302: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	127, // 303: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	127, // 304: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	251, // 305: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
+	105, // 306: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	107, // 307: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	72,  // 308: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	77,  // 309: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	88,  // 310: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	88,  // 311: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	92,  // 312: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	95,  // 313: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	252, // 314: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
+	97,  // 315: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	100, // 316: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	102, // 317: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	253, // 318: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	132, // 319: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	254, // 320: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	255, // 321: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	109, // 322: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	256, // 323: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
+	257, // 324: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
+	258, // 325: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
+	259, // 326: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
+	260, // 327: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
+	209, // [209:328] is the sub-list for method output_type
+	90,  // [90:209] is the sub-list for method input_type
+	90,  // [90:90] is the sub-list for extension type_name
+	90,  // [90:90] is the sub-list for extension extendee
+	0,   // [0:90] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_meta_proto_init() }
@@ -10204,7 +10317,7 @@ func file_api_meta_v1_meta_proto_init() {
 	file_api_meta_v1_upgrade_proto_init()
 	file_api_meta_v1_watch_proto_init()
 	file_api_meta_v1_work_proto_init()
-	file_api_meta_v1_meta_proto_msgTypes[74].OneofWrappers = []any{
+	file_api_meta_v1_meta_proto_msgTypes[75].OneofWrappers = []any{
 		(*Order_Create)(nil),
 		(*Order_Change)(nil),
 		(*Order_Remove)(nil),
@@ -10218,7 +10331,7 @@ func file_api_meta_v1_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_meta_proto_rawDesc), len(file_api_meta_v1_meta_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   108,
+			NumMessages:   109,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

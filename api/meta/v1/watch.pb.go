@@ -273,8 +273,10 @@ type Scrubbing struct {
 	Unrepairable uint64 `protobuf:"varint,1,opt,name=unrepairable,proto3" json:"unrepairable,omitempty"`
 	Unreadable   uint64 `protobuf:"varint,2,opt,name=unreadable,proto3" json:"unreadable,omitempty"`
 	// began_unix_ms is set while a pass runs, and done_bytes is its progress.
-	BeganUnixMs   int64  `protobuf:"varint,3,opt,name=began_unix_ms,json=beganUnixMs,proto3" json:"began_unix_ms,omitempty"`
-	DoneBytes     uint64 `protobuf:"varint,4,opt,name=done_bytes,json=doneBytes,proto3" json:"done_bytes,omitempty"`
+	BeganUnixMs int64  `protobuf:"varint,3,opt,name=began_unix_ms,json=beganUnixMs,proto3" json:"began_unix_ms,omitempty"`
+	DoneBytes   uint64 `protobuf:"varint,4,opt,name=done_bytes,json=doneBytes,proto3" json:"done_bytes,omitempty"`
+	// damaged lists the blocks that unrepairable counts. Releases up to 0.3.0 leave it empty.
+	Damaged       []*DamagedBlock `protobuf:"bytes,5,rep,name=damaged,proto3" json:"damaged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -337,6 +339,83 @@ func (x *Scrubbing) GetDoneBytes() uint64 {
 	return 0
 }
 
+func (x *Scrubbing) GetDamaged() []*DamagedBlock {
+	if x != nil {
+		return x.Damaged
+	}
+	return nil
+}
+
+// DamagedBlock is a block of 4096 bytes in a chunk of a volume.
+type DamagedBlock struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Volume uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	Chunk  uint32                 `protobuf:"varint,2,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Block  uint32                 `protobuf:"varint,3,opt,name=block,proto3" json:"block,omitempty"`
+	// content_version is the version of the volume that has the block, or 0 for the current content.
+	ContentVersion uint64 `protobuf:"varint,4,opt,name=content_version,json=contentVersion,proto3" json:"content_version,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *DamagedBlock) Reset() {
+	*x = DamagedBlock{}
+	mi := &file_api_meta_v1_watch_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DamagedBlock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DamagedBlock) ProtoMessage() {}
+
+func (x *DamagedBlock) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_watch_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DamagedBlock.ProtoReflect.Descriptor instead.
+func (*DamagedBlock) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *DamagedBlock) GetVolume() uint64 {
+	if x != nil {
+		return x.Volume
+	}
+	return 0
+}
+
+func (x *DamagedBlock) GetChunk() uint32 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
+func (x *DamagedBlock) GetBlock() uint32 {
+	if x != nil {
+		return x.Block
+	}
+	return 0
+}
+
+func (x *DamagedBlock) GetContentVersion() uint64 {
+	if x != nil {
+		return x.ContentVersion
+	}
+	return 0
+}
+
 // Figures are the I/O statistics of a volume, a gateway or a disk for the last 2 s.
 type Figures struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -364,7 +443,7 @@ type Figures struct {
 
 func (x *Figures) Reset() {
 	*x = Figures{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[4]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -376,7 +455,7 @@ func (x *Figures) String() string {
 func (*Figures) ProtoMessage() {}
 
 func (x *Figures) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[4]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -389,7 +468,7 @@ func (x *Figures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Figures.ProtoReflect.Descriptor instead.
 func (*Figures) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{4}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Figures) GetReadsPerSecond() float64 {
@@ -467,7 +546,7 @@ type Traffic struct {
 
 func (x *Traffic) Reset() {
 	*x = Traffic{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[5]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -479,7 +558,7 @@ func (x *Traffic) String() string {
 func (*Traffic) ProtoMessage() {}
 
 func (x *Traffic) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[5]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -492,7 +571,7 @@ func (x *Traffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
 func (*Traffic) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{5}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Traffic) GetSpanMs() uint64 {
@@ -527,7 +606,7 @@ type VolumeTraffic struct {
 
 func (x *VolumeTraffic) Reset() {
 	*x = VolumeTraffic{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[6]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -539,7 +618,7 @@ func (x *VolumeTraffic) String() string {
 func (*VolumeTraffic) ProtoMessage() {}
 
 func (x *VolumeTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[6]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -552,7 +631,7 @@ func (x *VolumeTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeTraffic.ProtoReflect.Descriptor instead.
 func (*VolumeTraffic) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{6}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *VolumeTraffic) GetVolume() uint64 {
@@ -629,7 +708,7 @@ type ShowFiguresRequest struct {
 
 func (x *ShowFiguresRequest) Reset() {
 	*x = ShowFiguresRequest{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[7]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -641,7 +720,7 @@ func (x *ShowFiguresRequest) String() string {
 func (*ShowFiguresRequest) ProtoMessage() {}
 
 func (x *ShowFiguresRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[7]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -654,7 +733,7 @@ func (x *ShowFiguresRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowFiguresRequest.ProtoReflect.Descriptor instead.
 func (*ShowFiguresRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{7}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ShowFiguresRequest) GetVolume() string {
@@ -680,7 +759,7 @@ type ShowFiguresReply struct {
 
 func (x *ShowFiguresReply) Reset() {
 	*x = ShowFiguresReply{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[8]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -692,7 +771,7 @@ func (x *ShowFiguresReply) String() string {
 func (*ShowFiguresReply) ProtoMessage() {}
 
 func (x *ShowFiguresReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[8]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -705,7 +784,7 @@ func (x *ShowFiguresReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowFiguresReply.ProtoReflect.Descriptor instead.
 func (*ShowFiguresReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{8}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ShowFiguresReply) GetVolumes() []*NamedFigures {
@@ -754,7 +833,7 @@ type NamedFigures struct {
 
 func (x *NamedFigures) Reset() {
 	*x = NamedFigures{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[9]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -766,7 +845,7 @@ func (x *NamedFigures) String() string {
 func (*NamedFigures) ProtoMessage() {}
 
 func (x *NamedFigures) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[9]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -779,7 +858,7 @@ func (x *NamedFigures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedFigures.ProtoReflect.Descriptor instead.
 func (*NamedFigures) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{9}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *NamedFigures) GetId() uint64 {
@@ -832,7 +911,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[10]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -844,7 +923,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[10]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -857,7 +936,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{10}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{11}
 }
 
 type ListTasksReply struct {
@@ -871,7 +950,7 @@ type ListTasksReply struct {
 
 func (x *ListTasksReply) Reset() {
 	*x = ListTasksReply{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[11]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -883,7 +962,7 @@ func (x *ListTasksReply) String() string {
 func (*ListTasksReply) ProtoMessage() {}
 
 func (x *ListTasksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[11]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -896,7 +975,7 @@ func (x *ListTasksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksReply.ProtoReflect.Descriptor instead.
 func (*ListTasksReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{11}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListTasksReply) GetTasks() []*Task {
@@ -931,7 +1010,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[12]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -943,7 +1022,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[12]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -956,7 +1035,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{12}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Task) GetKind() string {
@@ -1043,7 +1122,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[13]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1055,7 +1134,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[13]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1068,7 +1147,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{13}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Transfer) GetDoneBytes() uint64 {
@@ -1129,7 +1208,7 @@ const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"BrokenLink\x12 \n" +
 	"\vchunkserver\x18\x01 \x01(\x04R\vchunkserver\x12\x15\n" +
 	"\x06for_ms\x18\x02 \x01(\x04R\x05forMs\x12\x14\n" +
-	"\x05cause\x18\x03 \x01(\tR\x05cause\"\x92\x01\n" +
+	"\x05cause\x18\x03 \x01(\tR\x05cause\"\xca\x01\n" +
 	"\tScrubbing\x12\"\n" +
 	"\funrepairable\x18\x01 \x01(\x04R\funrepairable\x12\x1e\n" +
 	"\n" +
@@ -1137,7 +1216,13 @@ const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"unreadable\x12\"\n" +
 	"\rbegan_unix_ms\x18\x03 \x01(\x03R\vbeganUnixMs\x12\x1d\n" +
 	"\n" +
-	"done_bytes\x18\x04 \x01(\x04R\tdoneBytes\"\xda\x02\n" +
+	"done_bytes\x18\x04 \x01(\x04R\tdoneBytes\x126\n" +
+	"\adamaged\x18\x05 \x03(\v2\x1c.ashlar.meta.v1.DamagedBlockR\adamaged\"{\n" +
+	"\fDamagedBlock\x12\x16\n" +
+	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x14\n" +
+	"\x05chunk\x18\x02 \x01(\rR\x05chunk\x12\x14\n" +
+	"\x05block\x18\x03 \x01(\rR\x05block\x12'\n" +
+	"\x0fcontent_version\x18\x04 \x01(\x04R\x0econtentVersion\"\xda\x02\n" +
 	"\aFigures\x12(\n" +
 	"\x10reads_per_second\x18\x01 \x01(\x01R\x0ereadsPerSecond\x12*\n" +
 	"\x11writes_per_second\x18\x02 \x01(\x01R\x0fwritesPerSecond\x121\n" +
@@ -1210,40 +1295,42 @@ func file_api_meta_v1_watch_proto_rawDescGZIP() []byte {
 	return file_api_meta_v1_watch_proto_rawDescData
 }
 
-var file_api_meta_v1_watch_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_api_meta_v1_watch_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_api_meta_v1_watch_proto_goTypes = []any{
 	(*Alarm)(nil),              // 0: ashlar.meta.v1.Alarm
 	(*Links)(nil),              // 1: ashlar.meta.v1.Links
 	(*BrokenLink)(nil),         // 2: ashlar.meta.v1.BrokenLink
 	(*Scrubbing)(nil),          // 3: ashlar.meta.v1.Scrubbing
-	(*Figures)(nil),            // 4: ashlar.meta.v1.Figures
-	(*Traffic)(nil),            // 5: ashlar.meta.v1.Traffic
-	(*VolumeTraffic)(nil),      // 6: ashlar.meta.v1.VolumeTraffic
-	(*ShowFiguresRequest)(nil), // 7: ashlar.meta.v1.ShowFiguresRequest
-	(*ShowFiguresReply)(nil),   // 8: ashlar.meta.v1.ShowFiguresReply
-	(*NamedFigures)(nil),       // 9: ashlar.meta.v1.NamedFigures
-	(*ListTasksRequest)(nil),   // 10: ashlar.meta.v1.ListTasksRequest
-	(*ListTasksReply)(nil),     // 11: ashlar.meta.v1.ListTasksReply
-	(*Task)(nil),               // 12: ashlar.meta.v1.Task
-	(*Transfer)(nil),           // 13: ashlar.meta.v1.Transfer
-	(*VolumeLimit)(nil),        // 14: ashlar.meta.v1.VolumeLimit
+	(*DamagedBlock)(nil),       // 4: ashlar.meta.v1.DamagedBlock
+	(*Figures)(nil),            // 5: ashlar.meta.v1.Figures
+	(*Traffic)(nil),            // 6: ashlar.meta.v1.Traffic
+	(*VolumeTraffic)(nil),      // 7: ashlar.meta.v1.VolumeTraffic
+	(*ShowFiguresRequest)(nil), // 8: ashlar.meta.v1.ShowFiguresRequest
+	(*ShowFiguresReply)(nil),   // 9: ashlar.meta.v1.ShowFiguresReply
+	(*NamedFigures)(nil),       // 10: ashlar.meta.v1.NamedFigures
+	(*ListTasksRequest)(nil),   // 11: ashlar.meta.v1.ListTasksRequest
+	(*ListTasksReply)(nil),     // 12: ashlar.meta.v1.ListTasksReply
+	(*Task)(nil),               // 13: ashlar.meta.v1.Task
+	(*Transfer)(nil),           // 14: ashlar.meta.v1.Transfer
+	(*VolumeLimit)(nil),        // 15: ashlar.meta.v1.VolumeLimit
 }
 var file_api_meta_v1_watch_proto_depIdxs = []int32{
 	2,  // 0: ashlar.meta.v1.Links.broken:type_name -> ashlar.meta.v1.BrokenLink
-	6,  // 1: ashlar.meta.v1.Traffic.volumes:type_name -> ashlar.meta.v1.VolumeTraffic
-	9,  // 2: ashlar.meta.v1.ShowFiguresReply.volumes:type_name -> ashlar.meta.v1.NamedFigures
-	9,  // 3: ashlar.meta.v1.ShowFiguresReply.gateways:type_name -> ashlar.meta.v1.NamedFigures
-	9,  // 4: ashlar.meta.v1.ShowFiguresReply.disks:type_name -> ashlar.meta.v1.NamedFigures
-	4,  // 5: ashlar.meta.v1.ShowFiguresReply.total:type_name -> ashlar.meta.v1.Figures
-	4,  // 6: ashlar.meta.v1.NamedFigures.figures:type_name -> ashlar.meta.v1.Figures
-	14, // 7: ashlar.meta.v1.NamedFigures.limit:type_name -> ashlar.meta.v1.VolumeLimit
-	12, // 8: ashlar.meta.v1.ListTasksReply.tasks:type_name -> ashlar.meta.v1.Task
-	13, // 9: ashlar.meta.v1.Task.transfer:type_name -> ashlar.meta.v1.Transfer
-	10, // [10:10] is the sub-list for method output_type
-	10, // [10:10] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	4,  // 1: ashlar.meta.v1.Scrubbing.damaged:type_name -> ashlar.meta.v1.DamagedBlock
+	7,  // 2: ashlar.meta.v1.Traffic.volumes:type_name -> ashlar.meta.v1.VolumeTraffic
+	10, // 3: ashlar.meta.v1.ShowFiguresReply.volumes:type_name -> ashlar.meta.v1.NamedFigures
+	10, // 4: ashlar.meta.v1.ShowFiguresReply.gateways:type_name -> ashlar.meta.v1.NamedFigures
+	10, // 5: ashlar.meta.v1.ShowFiguresReply.disks:type_name -> ashlar.meta.v1.NamedFigures
+	5,  // 6: ashlar.meta.v1.ShowFiguresReply.total:type_name -> ashlar.meta.v1.Figures
+	5,  // 7: ashlar.meta.v1.NamedFigures.figures:type_name -> ashlar.meta.v1.Figures
+	15, // 8: ashlar.meta.v1.NamedFigures.limit:type_name -> ashlar.meta.v1.VolumeLimit
+	13, // 9: ashlar.meta.v1.ListTasksReply.tasks:type_name -> ashlar.meta.v1.Task
+	14, // 10: ashlar.meta.v1.Task.transfer:type_name -> ashlar.meta.v1.Transfer
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_watch_proto_init() }
@@ -1258,7 +1345,7 @@ func file_api_meta_v1_watch_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_watch_proto_rawDesc), len(file_api_meta_v1_watch_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
