@@ -151,7 +151,8 @@ func (x *Rescuer) requests(version uint64) (all []copyRequest) {
 // giveUp leaves out the open requests for a while. It returns an error instead if one is for the receiver.
 func (x *Rescuer) giveUp(e *blockstore.ChecksumError, open []copyRequest) error {
 	if slices.ContainsFunc(open, func(a copyRequest) bool { return a.of == x.receiver }) {
-		return fmt.Errorf("chunkserver %d may have the only good copy of a block, but does not respond: %w", x.receiver, e)
+		return fmt.Errorf("chunkserver %d does not say whether it has a good copy of a damaged block (upgrade it if it runs 0.3.0 or earlier): %w",
+			x.receiver, e)
 	}
 	for _, a := range open {
 		x.silent[a] = x.r.clock.Now() + rescueRest

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -131,6 +132,9 @@ func (c *Config) scrubbing() *metav1.Scrubbing {
 	}
 	s := c.Scrub()
 	out := &metav1.Scrubbing{Unrepairable: uint64(len(s.Bad)), Unreadable: uint64(s.Last.Skipped)}
+	for _, f := range s.Bad {
+		out.Damaged = append(out.Damaged, &metav1.DamagedBlock{Volume: uint64(f.Volume), Chunk: f.Chunk, Block: f.Block, ContentVersion: f.Version})
+	}
 	if s.Running {
 		out.BeganUnixMs, out.DoneBytes = s.Began.UnixMilli(), uint64(s.Tally.Verified)*layout.BlockSize
 	}
@@ -152,7 +156,7 @@ func copysetReport(g *multiraft.Report) *metav1.CopysetReport {
 		Copyset: uint64(g.Copyset), Peer: uint64(g.Peer), Leader: g.Leading, LeaderPeer: uint64(g.LeaderPeer),
 		Term: g.Term, Applied: g.Applied, Commit: g.Commit, ConfVersion: g.Members.Version, ConfKept: g.MembersDurable,
 		LastIndex: g.LastIndex, LastTerm: g.LastTerm, Salvage: g.Salvaged.Number, Closed: g.Salvaged.Closed,
-		LeaderlessMs: uint64(g.Leaderless.Milliseconds()), LeaderlessLonger: g.LeaderlessLonger,
+		LeaderlessMs: uint64(g.Leaderless.Milliseconds()), LeaderlessLonger: g.LeaderlessLonger, SnapshotQueued: g.SendQueued,
 	}
 	for _, p := range slices.SortedFunc(maps.Keys(g.Members.Chunkservers), cmp.Compare) {
 		role := metav1.PeerRole_PEER_ROLE_LEARNER
@@ -165,6 +169,9 @@ func copysetReport(g *multiraft.Report) *metav1.CopysetReport {
 	}
 	if t := g.Sending; t != nil {
 		c.SnapshotPeer, c.SnapshotDone, c.SnapshotTotal = uint64(t.Peer), uint64(t.Sent.Load()), uint64(t.Total)
+	}
+	if g.SendErr != nil {
+		c.SnapshotError = strings.ToValidUTF8(g.SendErr.Error(), "?") // it may quote the receiver
 	}
 	if g.Err != nil {
 		c.Error, c.OutOfSpace, c.ReplicaBytes = g.Err.Error(), g.OutOfSpace, uint64(g.Bytes)

@@ -63,7 +63,7 @@ type Config struct {
 	// TailEntries and TailBytes limit the log that a checkpoint retains for lagging followers.
 	TailEntries uint64
 	TailBytes   int64
-	// ImagesMax limits the raft snapshots sent concurrently.
+	// ImagesMax limits the raft snapshots sent concurrently, apart from those that have stopped making progress.
 	ImagesMax int
 	// SpaceMargin is the free space, in bytes above the store's reserve, below which writes get NoSpace instead of
 	// being proposed, here and by the leaders of the voters here. It is kept for the entries that are already proposed.

@@ -40,6 +40,9 @@ type Report struct {
 	Salvaged copyset.Salvaged
 	// Sending is the raft snapshot being sent, or nil.
 	Sending *raftsnap.Transfer
+	// SendQueued and SendErr are the results of raftsnap.Outgoing.Trouble.
+	SendQueued bool
+	SendErr    error
 	// Err is the reason why the group has stopped or is blocked, or nil.
 	Err error
 	// OutOfSpace is set if Err is due to a full disk. Bytes is then the space that the replica uses.
@@ -59,6 +62,7 @@ func (g *Group) Report() Report {
 		Copyset: g.id, Peer: g.peer, Applied: g.Applied(), Salvaged: g.content.View().Salvaged(), Members: g.Members(),
 		Sending: g.images.Sending(),
 	}
+	r.SendQueued, r.SendErr = g.images.Trouble()
 	r.Leaderless, r.LeaderlessLonger = g.node.Leaderless()
 	if changed := g.content.Changed(); g.log != nil {
 		durable, _ := g.content.Store().Durable()

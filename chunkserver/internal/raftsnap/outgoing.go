@@ -48,6 +48,9 @@ type Outgoing struct {
 		// open is the offer that waits for Claim, or nil. all lists the offers that pin the log.
 		open *offer
 		all  []*offer
+		// err is the result of the last raft snapshot, which ended at failed.
+		err    error
+		failed time.Duration
 	}
 }
 
@@ -72,6 +75,7 @@ func (o *Outgoing) Sending() *Transfer { return o.sending.Load() }
 func (o *Outgoing) order(now time.Duration) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	o.expireLocked(now)
 	first := !o.mu.ordered
 	o.mu.ordered, o.mu.wanted = true, now
 	return first

@@ -50,8 +50,26 @@ func (s *Sender) Outgoing(r Replica, event func(what string, err error)) *Outgoi
 }
 
 // Run creates and sends raft snapshots one at a time until ctx is done. Several goroutines may call it.
+//
+// A transfer without progress continues beside the next ones. It is not canceled, because the receiver may only be slow.
 func (s *Sender) Run(ctx context.Context) {
-	for {
+	successors := s.clock.NewTasks()
+	defer successors.Stop()
+	s.serve(ctx, successors)
+	s.clock.Done(ctx)
+}
+
+// serve takes requests until ctx is done, or until a transfer is idle. It then starts a successor, and returns at the
+// end of that transfer.
+func (s *Sender) serve(ctx context.Context, successors *sched.Tasks) {
+	replaced := false
+	idle := func() {
+		if !replaced {
+			replaced = true
+			successors.Run(func(ctx context.Context) { s.serve(ctx, successors) })
+		}
+	}
+	for !replaced {
 		o, err := sched.Recv(ctx, s.clock, s.queue, nil)
 		if err != nil {
 			return
@@ -62,13 +80,14 @@ func (s *Sender) Run(ctx context.Context) {
 		var x *offer
 		im, err := o.replica.Image(ctx, func(at *raftpb.SnapshotMetadata) { x = o.add(at) })
 		if err != nil {
+			o.record(s.now(), err)
 			o.cancel()
 			o.event("cannot create raft snapshot", err)
 			continue
 		}
 		m, to := o.await(ctx, s.clock, x, s.clock.Now()+s.patience)
 		if m != nil {
-			err = s.send(ctx, o, im, m, to)
+			err = s.send(ctx, o, im, m, to, idle)
 		}
 		o.end(x, s.now(), m != nil && err == nil)
 		if m != nil {
@@ -81,12 +100,13 @@ func (s *Sender) Run(ctx context.Context) {
 // Waiting returns how many peers wait for a free sender.
 func (s *Sender) Waiting() int { return len(s.queue) }
 
-func (s *Sender) send(ctx context.Context, o *Outgoing, im *blockstore.Image, m *raftpb.Message, to layout.ChunkserverID) error {
+func (s *Sender) send(ctx context.Context, o *Outgoing, im *blockstore.Image, m *raftpb.Message, to layout.ChunkserverID, idle func()) error {
 	t := &Transfer{Peer: layout.PeerID(m.GetTo()), Total: o.replica.Size()}
 	o.sending.Store(t)
-	err := t.run(ctx, s.clock, func() bool { return o.replica.Leads(m.GetTerm()) }, func(ctx context.Context) error {
+	err := t.run(ctx, s.clock, func() bool { return o.replica.Leads(m.GetTerm()) }, idle, func(ctx context.Context) error {
 		return o.replica.Send(ctx, to, m, im, &t.Sent)
 	})
+	o.record(s.now(), err)
 	o.sending.CompareAndSwap(t, nil)
 	o.event("raft snapshot sent", err)
 	return err

@@ -15,6 +15,8 @@ const (
 	// stallMax is how long a transfer may make no progress. After the last byte is sent, the receiver still has to
 	// consume the bytes in flight, at worst 32 MiB at 64 KiB/s, and sync them before it responds.
 	stallMax = 10 * time.Minute
+	// idleMax is how long a transfer without progress keeps others waiting for its sender.
+	idleMax = time.Minute
 	// watchEvery is how often the progress of a transfer is checked.
 	watchEvery = time.Second
 )
@@ -33,9 +35,9 @@ type Transfer struct {
 	Sent  atomic.Int64
 }
 
-// run calls send, and cancels its context if Sent does not advance for stallMax or wanted returns false. A transfer
-// pins the log and occupies one of few senders.
-func (t *Transfer) run(ctx context.Context, clock *sched.Clock, wanted func() bool, send func(context.Context) error) error {
+// run calls send, and cancels its context if Sent does not advance for stallMax or wanted returns false, because a
+// transfer pins the log. It calls idle repeatedly while Sent has not advanced for idleMax.
+func (t *Transfer) run(ctx context.Context, clock *sched.Clock, wanted func() bool, idle func(), send func(context.Context) error) error {
 	ctx, giveUp := context.WithCancelCause(ctx)
 	defer giveUp(nil)
 	watch := clock.NewTasks()
@@ -49,6 +51,8 @@ func (t *Transfer) run(ctx context.Context, clock *sched.Clock, wanted func() bo
 				giveUp(errObsolete)
 			case clock.Now()-since >= stallMax:
 				giveUp(errStalled)
+			case clock.Now()-since >= idleMax:
+				idle()
 			}
 		}
 	})
