@@ -12,6 +12,7 @@
 //	loads.go           loads              what each disk holds once the running operations are done
 //	orders.go          Step, Orders       the next step of a replacement, and the orders of one chunkserver
 //	advance.go         Advance            the record of a copyset after the latest reports
+//	stall.go           Advancement        how long an operation has made no progress
 //	leaders.go         BalanceLeaders     one leader to move
 //	slow_disks.go      EvacuateLeaders    slow disks, and new leaders for their copysets
 //	links.go           Links              network faults, and the chunkservers that leaders should avoid

@@ -55,6 +55,8 @@ type diskLoad struct {
 	stored uint64
 	// copies is the number of running copies from or to the disk.
 	copies int
+	// stalled is true if a copy to the disk makes no progress. The disk may be the cause.
+	stalled bool
 	// reserved is the space that repairs will take which have not started yet. surplus and surplusBytes describe the
 	// replicas that are expected to leave, but have no operation yet.
 	reserved     int64
@@ -163,7 +165,7 @@ func (l *loads) count(s *setLoad) {
 	// An operation that cannot continue may wait forever, so it does not count against the limits.
 	op := s.Record.Op.Last()
 	to := l.disks[op.NewChunkserver]
-	works := s.changeable(true) && (to == nil || to.Up)
+	works := s.changeable(true) && (to == nil || to.Up) && !s.Stalled()
 	small := l.small(s, op.Kind)
 	if works && small {
 		l.smallCopies.add(s)
@@ -182,6 +184,7 @@ func (l *loads) count(s *setLoad) {
 	}
 	if to != nil && !s.Record.votes(op.NewPeer) {
 		to.gain(s, 1)
+		to.stalled = to.stalled || s.Stalled()
 		if works && !small {
 			s.copyTo(to, s.remaining(op))
 		} else {

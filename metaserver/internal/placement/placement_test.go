@@ -157,6 +157,8 @@ func (w *world) line(t *testing.T, f []string) {
 		})
 	case "report":
 		w.report(w.state(id), a)
+	case "no-progress":
+		w.state(id).NoProgress = duration(a["for"])
 	case "healthy":
 		w.healthy(w.state(id))
 	case "pool":

@@ -203,14 +203,20 @@ func (p *planner) destination(r *repair) *diskLoad {
 	bytes := float64(s.Bytes)
 	most := best.fullness(bytes, 1) + stopSpread
 	return s.emptiest(r.Peer, func(d *diskLoad) bool {
+		if d.stalled && !best.stalled {
+			return false
+		}
 		return p.idle(d) && (!d.Maintenance || best.Maintenance) && (!d.Spare || best.Spare && d.Zone == best.Zone) && (d.fullness(bytes, 1) <= most ||
 			r.Rule == RuleReplicas && (s.live == 1 && r.kind == KindRecover || d.deviation()+bytes/d.size() <= stopSpread/2))
 	})
 }
 
-// best returns the least full disk that can take over from peer old, or nil. It is a spare one only if no other can, and
-// one in maintenance is the last resort.
+// best returns the least full disk that can take over from peer old, or nil. It is one with a stalled copy, or else a
+// spare one, only if no other can. One in maintenance is the last resort.
 func (s *setLoad) best(old layout.PeerID) *diskLoad {
+	if d := s.emptiest(old, func(d *diskLoad) bool { return !d.Spare && !d.Maintenance && !d.stalled }); d != nil {
+		return d
+	}
 	if d := s.emptiest(old, func(d *diskLoad) bool { return !d.Spare && !d.Maintenance }); d != nil {
 		return d
 	}
@@ -282,6 +288,8 @@ func (l *loads) stuck(s *setLoad) string {
 		return "another replica is unavailable"
 	case op.NewPeer == 0:
 		return ""
+	case s.Stalled() && s.live < len(s.voters) && s.works(op.OldChunkserver, op.OldPeer):
+		return "it makes no progress, and another replica is unavailable"
 	}
 	if why := l.unfit(s, op); why != "" {
 		return fmt.Sprintf("chunkserver %d, the destination of the new peer, %s", op.NewChunkserver, why)
@@ -332,10 +340,10 @@ func (p *planner) giveUp(s *setLoad, why string) {
 	p.out = append(p.out, d)
 }
 
-// Stuck reports whether an administrator may override a running replacement: its new peer is not a voter yet, and its
-// chunkserver would not be chosen now.
+// Stuck reports whether an administrator may override a running replacement: its new peer is not a voter yet, and it
+// has stalled or its chunkserver would not be chosen now.
 func Stuck(c *Cluster, s *CopysetState) bool {
 	op := s.Record.Op
 	srv := c.Servers[op.NewChunkserver]
-	return op.NewPeer != 0 && !s.Record.votes(op.NewPeer) && (op.Abort || srv == nil || !srv.usable())
+	return op.NewPeer != 0 && !s.Record.votes(op.NewPeer) && (op.Abort || s.Stalled() || srv == nil || !srv.usable())
 }

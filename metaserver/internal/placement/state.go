@@ -171,6 +171,9 @@ type ReplicaReport struct {
 	// SnapshotPeer is the peer to which a raft snapshot is being sent, or 0.
 	SnapshotPeer                layout.PeerID
 	SnapshotDone, SnapshotTotal uint64
+	// SnapshotQueued is true while a raft snapshot waits for a sender. SnapshotError is why the last one has failed.
+	SnapshotQueued bool
+	SnapshotError  string
 	SalvageReport
 	// Error is the reason why the replica is unhealthy, or empty.
 	Error string
@@ -270,6 +273,8 @@ type CopysetState struct {
 	Missing map[layout.ChunkserverID]time.Duration
 	// Failing is how long each chunkserver that is up has reported an error for its replica. Some errors are transient.
 	Failing map[layout.ChunkserverID]time.Duration
+	// NoProgress is how long the operation has made no progress; see Advancement.
+	NoProgress time.Duration
 	// Bytes is the space that one replica uses, as last reported. Provisioned is the size of the chunks that volumes
 	// have placed in the copyset.
 	Bytes, Provisioned uint64

@@ -166,7 +166,9 @@ func (l *loads) repairs() []*repair {
 		if r.Blocker = a.blocker(r); r.Blocker != Unblocked {
 			continue
 		}
-		r.set.pool.repairing = true
+		if !r.set.Stalled() {
+			r.set.pool.repairing = true
+		}
 		if from := l.disks[r.Chunkserver]; !r.Running && (from == nil || !from.member()) {
 			r.set.pool.missing += float64(r.Bytes)
 		}

@@ -30,6 +30,7 @@ type copyset struct {
 	leaderless time.Time
 	made       time.Time // zero if the copyset was already founded when this term first saw it
 	digests    placement.DigestComparison
+	progress   placement.Advancement
 }
 
 // Copysets holds the copysets' records and the reports of their replicas.
@@ -151,7 +152,11 @@ func (cs *Copysets) report(s *server, r *CopysetReport) bool {
 	if c.digests.Add(r.Digest) {
 		cs.compare(c)
 	}
-	return cs.lead(c)
+	changed := cs.lead(c)
+	if c.rec.Op != nil {
+		c.progress.Observe(cs.state(c), cs.t.o.Now())
+	}
+	return changed
 }
 
 // lead derives the leader from the reports, and reports whether it has changed.
@@ -185,6 +190,7 @@ func (cs *Copysets) state(c *copyset) *placement.CopysetState {
 	}
 	st.Provisioned = cs.t.planner.mu.provisioned[c.rec.ID]
 	st.Bytes, st.Estimated = cs.size(c)
+	st.NoProgress = c.progress.NoProgress(c.rec.Op)
 	for id, r := range c.reports {
 		if s := cs.t.Chunkservers.get(id); s != nil && s.up {
 			st.Reports[id] = r
