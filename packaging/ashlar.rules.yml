@@ -169,7 +169,7 @@ groups:
         labels: {id: blocks-damaged, severity: critical}
         annotations:
           summary: "Damaged blocks cannot be repaired"
-          description: "List the damaged blocks with ashlar chunkserver show ID. Run ashlar cluster status for the details."
+          description: "Start any chunkservers that are down: they may have good copies. Otherwise overwrite the damaged ranges from a host, for example with the data of a backup, and delete the damaged snapshots. List the damage with ashlar chunkserver show ID. Run ashlar cluster status for the details."
       - alert: AshlarIndexDamaged
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"index-damaged\"}) > 0"
         for: 2m

@@ -128,8 +128,9 @@ var (
 	})
 	BlocksDamaged = row(Kind{
 		ID: "blocks-damaged", Severity: Critical, Title: "Damaged blocks cannot be repaired",
-		Text:   "Chunkserver {chunkserver} ({disk}) has damaged blocks that no replica could repair: {count}.",
-		Remedy: "List the damaged blocks with ashlar chunkserver show {chunkserver}.",
+		Text: "Chunkserver {chunkserver} ({disk}) has damaged blocks that no replica could repair: {count}.",
+		Remedy: "Start any chunkservers that are down: they may have good copies. Otherwise overwrite the damaged ranges from a host, " +
+			"for example with the data of a backup, and delete the damaged snapshots. List the damage with ashlar chunkserver show {chunkserver}.",
 	})
 	IndexDamaged = row(Kind{
 		ID: "index-damaged", Severity: Warning, Title: "A chunkserver's index is damaged",

@@ -194,9 +194,6 @@ func (p *problems) diskProblems() {
 			p.raise(alarm.DiskSlow, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "cause": c.Slow})
 			p.adviseManaged(c, "Check the disk, its controller and other processes that use it. If it stays slow, "+swapDisk)
 		}
-		if n := p.m.Scrubs[c.ID].GetUnrepairable(); n > 0 && c.Up {
-			p.raise(alarm.BlocksDamaged, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": n})
-		}
 		if n := p.m.Scrubs[c.ID].GetUnreadable(); n > 0 && c.Up {
 			p.raise(alarm.IndexDamaged, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": n})
 			p.adviseManaged(c, capital(swapDisk))

@@ -82,6 +82,9 @@ func (p *View) remedy(vs []placement.Violation) string {
 		return fmt.Sprintf("%s. Otherwise its replicas are rebuilt in %s. If its disk is lost, drain it to rebuild them now "+
 			"(%s).", p.restart(s.ID), roughly(wait), p.commandFor(s, "drain"))
 	case placement.Unblocked:
+		if c, ok := p.firstStalled(vs); ok {
+			return stallRemedy(c)
+		}
 		return p.progress(v)
 	}
 	switch {

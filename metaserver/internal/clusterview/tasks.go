@@ -1,6 +1,7 @@
 package clusterview
 
 import (
+	"cmp"
 	"fmt"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -21,7 +22,8 @@ func Tasks(p *View, scrubs map[layout.ChunkserverID]*metav1.Scrubbing) *metav1.L
 	for _, c := range p.Cluster.Copysets {
 		if op := p.Copyset(c).GetOperation(); op != nil {
 			out = append(out, &metav1.Task{
-				Kind: "move", Subject: fmt.Sprintf("copyset %d", c.Record.ID), Done: op.GetDoneBytes(), Total: op.GetTotalBytes(), Error: op.GetError(),
+				Kind: "move", Subject: fmt.Sprintf("copyset %d", c.Record.ID), Done: op.GetDoneBytes(), Total: op.GetTotalBytes(),
+				Error:         cmp.Or(op.GetError(), op.GetStalled()),
 				StartedUnixMs: op.GetStartedUnixMs(), FromChunkserver: uint64(c.Record.Op.Last().OldChunkserver), ToChunkserver: op.GetNewChunkserver(),
 			})
 		}

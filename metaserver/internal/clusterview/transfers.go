@@ -74,6 +74,10 @@ func (p *View) transfers() (out []*metav1.Task) {
 		if id.Kind == topology.TaskDrain {
 			describeDrain(t, p.Servers[id.Chunkserver])
 		}
+		if c, ok := p.firstStalled(b.violations); ok {
+			t.Error = fmt.Sprintf("copyset %d: %s", c.Record.ID, stall(c))
+			x.SecondsLeft = 0
+		}
 		if len(b.violations) > 0 && b.moves == 0 && !proceeds(b.violations) {
 			t.Error, x.BytesPerSecond, x.SecondsLeft = obstacle(mostUrgent(b.violations)), 0, 0
 		}

@@ -267,7 +267,7 @@ func (p *View) Copyset(c topology.Copyset) *metav1.Copyset {
 		op := c.Record.Op.Last() // its first step is to remove the new peer of the previous replacement
 		out.Operation = &metav1.Operation{
 			Kind: op.Kind, Step: c.Step, OldPeer: uint64(op.OldPeer), NewPeer: uint64(op.NewPeer),
-			NewChunkserver: uint64(op.NewChunkserver), StartedUnixMs: op.StartedUnixMs, Error: op.Error,
+			NewChunkserver: uint64(op.NewChunkserver), StartedUnixMs: op.StartedUnixMs, Error: op.Error, Stalled: stall(c),
 		}
 		if c.Leader != nil && c.Leader.SnapshotPeer == op.NewPeer {
 			out.Operation.DoneBytes, out.Operation.TotalBytes = c.Leader.SnapshotDone, c.Leader.SnapshotTotal

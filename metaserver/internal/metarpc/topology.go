@@ -26,6 +26,10 @@ func (a *adminServer) ShowChunkserver(ctx context.Context, r *metav1.ShowChunkse
 		return nil, apierr.New(apierr.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", r.GetId())
 	}
 	out := &metav1.ShowChunkserverReply{Chunkserver: clusterview.Chunkserver(c)}
+	t := termOf(ctx)
+	if scrub := t.stats.lastScrubs()[c.ID]; scrub.GetUnrepairable() > 0 {
+		out.Damaged = a.s.view(ctx).DamagedRanges(scrub, t.Catalog.SnapshotName)
+	}
 	for _, cs := range p.Cluster.Copysets {
 		if cs.Record.Holds(c.ID) {
 			out.Copysets = append(out.Copysets, p.Copyset(cs))

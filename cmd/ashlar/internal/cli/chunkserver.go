@@ -257,7 +257,27 @@ type chunkserverShowOut struct {
 	chunkserverOut
 	CopysetList []copysetOut `json:"copyset_list"`
 	// Scrub is null if the chunkserver does not respond.
-	Scrub *scrubOut `json:"scrub"`
+	Scrub   *scrubOut    `json:"scrub"`
+	Damaged []damagedOut `json:"damaged"`
+}
+
+// damagedOut is a range of blocks that no replica could repair, in JSON.
+type damagedOut struct {
+	Owner       string `json:"owner"`
+	OffsetBytes uint64 `json:"offset_bytes"`
+	LengthBytes uint64 `json:"length_bytes"`
+}
+
+// damagedTable prints the ranges, if there are any.
+func damagedTable(w io.Writer, all []damagedOut) {
+	if len(all) == 0 {
+		return
+	}
+	writeRow(w)
+	writeRow(w, "DAMAGED", "OFFSET", "BYTES")
+	for _, d := range all {
+		writeRow(w, d.Owner, d.OffsetBytes, d.LengthBytes)
+	}
 }
 
 func chunkserverShow() *cobra.Command {
@@ -270,16 +290,20 @@ func chunkserverShow() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		o := chunkserverShowOut{newChunkserverOut(r.GetChunkserver()), []copysetOut{}, nil}
+		o := chunkserverShowOut{newChunkserverOut(r.GetChunkserver()), []copysetOut{}, nil, []damagedOut{}}
 		o.Scrub = s.requestScrubs(ctx, []*metav1.Chunkserver{r.GetChunkserver()})[o.ID]
 		for _, c := range r.GetCopysets() {
 			o.CopysetList = append(o.CopysetList, newCopysetOut(c))
+		}
+		for _, d := range r.GetDamaged() {
+			o.Damaged = append(o.Damaged, damagedOut{d.GetOwner(), d.GetOffset(), d.GetLength()})
 		}
 		return s.Print(o, func(w io.Writer) {
 			o.table(w)
 			if o.Scrub != nil {
 				o.Scrub.table(w)
 			}
+			damagedTable(w, o.Damaged)
 			writeRow(w)
 			copysetTable(w, o.CopysetList)
 		})

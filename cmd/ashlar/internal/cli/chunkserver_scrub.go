@@ -228,7 +228,7 @@ func (s *session) requestScrubs(ctx context.Context, all []*metav1.Chunkserver) 
 
 // Errors returned by scrub --wait if damage remains. The command's output says where.
 var (
-	errUnrepairable = errors.New("some blocks could not be repaired from any replica: start the chunkservers that are down and scrub again")
+	errUnrepairable = errors.New("some blocks could not be repaired from any replica: start the chunkservers that are down and scrub again, or see ashlar cluster status")
 	errSkipped      = errors.New("some chunks could not be read because the chunkserver's index is damaged: replace the chunkserver with ashlar chunkserver drain")
 )
 

@@ -55,11 +55,13 @@ func newAlarmsOut(all []*metav1.Alarm) []alarmOut {
 }
 
 // addDamage replaces the alarms about disk damage with what the chunkservers report directly. Their heartbeats may be a
-// second old, and in the first release do not include damage.
+// second old, and in the first release do not include damage. The metaserver's alarm about damaged blocks stays if the
+// chunkserver confirms it, because only the metaserver can name the volumes.
 func (o *statusOut) addDamage(scrubs map[uint64]*scrubOut) {
 	reported := slices.Clone(o.Alarms)
 	o.Alarms = slices.DeleteFunc(o.Alarms, func(a alarmOut) bool {
-		old := scrubs[a.Chunkserver] != nil && (a.ID == alarm.BlocksDamaged.ID || a.ID == alarm.IndexDamaged.ID)
+		s := scrubs[a.Chunkserver]
+		old := s != nil && (a.ID == alarm.BlocksDamaged.ID && len(s.Unrepairable) == 0 || a.ID == alarm.IndexDamaged.ID)
 		if old {
 			o.Problems = slices.DeleteFunc(o.Problems, func(p string) bool { return p == a.Text+" "+a.Remedy })
 		}
@@ -77,7 +79,8 @@ func (o *statusOut) addDamage(scrubs map[uint64]*scrubOut) {
 			o.Problems = append(o.Problems, a.String())
 			o.Alarms = append(o.Alarms, alarmOut{ID: a.Kind.ID, Severity: string(a.Kind.Severity), Title: a.Kind.Title, Text: a.Text(), Remedy: a.Remedy(), Chunkserver: c.ID})
 		}
-		if s := scrubs[c.ID]; s != nil && len(s.Unrepairable) > 0 {
+		named := slices.ContainsFunc(reported, func(r alarmOut) bool { return r.ID == alarm.BlocksDamaged.ID && r.Chunkserver == c.ID })
+		if s := scrubs[c.ID]; s != nil && len(s.Unrepairable) > 0 && !named {
 			add(alarm.BlocksDamaged.Raise(alarm.With{"chunkserver": c.ID, "disk": disk, "count": len(s.Unrepairable)}))
 		}
 		if s := scrubs[c.ID]; s != nil && s.Last.SkippedChunks > 0 {

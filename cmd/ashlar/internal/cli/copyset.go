@@ -71,6 +71,7 @@ type operationOut struct {
 	DoneBytes      uint64 `json:"done_bytes"`
 	TotalBytes     uint64 `json:"total_bytes"`
 	Error          string `json:"error"`
+	Stalled        string `json:"stalled"`
 }
 
 func newCopysetOut(c *metav1.Copyset) copysetOut {
@@ -91,7 +92,7 @@ func newCopysetOut(c *metav1.Copyset) copysetOut {
 	if o := c.GetOperation(); o != nil {
 		out.Operation = &operationOut{
 			o.GetKind(), o.GetStep(), o.GetOldPeer(), o.GetNewPeer(), o.GetNewChunkserver(), o.GetStartedUnixMs(),
-			o.GetDoneBytes(), o.GetTotalBytes(), o.GetError(),
+			o.GetDoneBytes(), o.GetTotalBytes(), o.GetError(), o.GetStalled(),
 		}
 	}
 	return out
@@ -159,6 +160,9 @@ func (o *operationOut) text() string {
 	}
 	if o.Error != "" {
 		s += ", abandoned: " + o.Error
+	}
+	if o.Stalled != "" {
+		s += ", " + o.Stalled
 	}
 	return s
 }

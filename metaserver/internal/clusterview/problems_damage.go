@@ -1,0 +1,108 @@
+package clusterview
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// damagedMax bounds the damaged blocks that are taken from one report.
+const damagedMax = 1000
+
+// damageProblems raises the alarms about blocks that no replica could repair.
+func (p *problems) damageProblems(snapshotName func(layout.Base) string) {
+	for _, c := range p.Cluster.Chunkservers {
+		scrub := p.m.Scrubs[c.ID]
+		if scrub.GetUnrepairable() == 0 || !c.Up {
+			continue
+		}
+		count := fmt.Sprint(scrub.GetUnrepairable())
+		if ranges := p.DamagedRanges(scrub, snapshotName); len(ranges) > 0 { // 0.3.0 reports none
+			count += " (" + listRanges(ranges) + ")"
+		}
+		p.raise(alarm.BlocksDamaged, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": count})
+	}
+}
+
+// DamagedRanges returns the damaged blocks of a report as ranges of volumes and snapshots. The owners are in descending
+// order, so volumes come first. snapshotName returns VOLUME@NAME for a version, or "" if its snapshot is deleted.
+func (p *View) DamagedRanges(scrub *metav1.Scrubbing, snapshotName func(layout.Base) string) (out []*metav1.DamagedRange) {
+	type block struct {
+		owner  string
+		offset uint64
+	}
+	var all []block
+	owners := map[layout.Base]damageOwner{}
+	for _, b := range first(scrub.GetDamaged(), damagedMax) {
+		base := layout.Base{Volume: layout.VolumeID(b.GetVolume()), Version: b.GetContentVersion()}
+		owner, known := owners[base]
+		if !known {
+			owner = p.ownerOf(base, snapshotName)
+			owners[base] = owner
+		}
+		if owner.volume != nil {
+			offset := owner.volume.Content().Map.Offset(b.GetChunk(), b.GetBlock()*layout.BlockSize)
+			all = append(all, block{owner.name, uint64(offset)})
+		}
+	}
+	slices.SortFunc(all, func(a, b block) int {
+		return cmp.Or(cmp.Compare(b.owner, a.owner), cmp.Compare(a.offset, b.offset))
+	})
+	var last *metav1.DamagedRange
+	for _, b := range slices.Compact(all) {
+		if last.GetOwner() != b.owner || last.GetOffset()+last.GetLength() != b.offset {
+			last = &metav1.DamagedRange{Owner: b.owner, Offset: b.offset}
+			out = append(out, last)
+		}
+		last.Length += layout.BlockSize
+	}
+	return out
+}
+
+// damageOwner is what a damaged block belongs to. volume has its geometry, and is nil if nothing uses the block any more.
+type damageOwner struct {
+	name   string
+	volume *catalog.VolumeRecord
+}
+
+// ownerOf returns the volume or snapshot for a version, which is 0 for the current content.
+func (p *View) ownerOf(b layout.Base, snapshotName func(layout.Base) string) damageOwner {
+	all := slices.Concat(p.Catalog.Volumes, p.Catalog.Trash)
+	if i := slices.IndexFunc(all, func(v *catalog.VolumeRecord) bool { return v.ID == b.Volume }); i >= 0 {
+		v := all[i]
+		if v.Trash != nil {
+			return damageOwner{"deleted volume " + v.Name, v}
+		}
+		if b.Version == 0 {
+			return damageOwner{"volume " + v.Name, v}
+		}
+		if name := snapshotName(b); name != "" {
+			return damageOwner{"snapshot " + name, v}
+		}
+		return damageOwner{"a deleted snapshot of volume " + v.Name, v}
+	}
+	for _, v := range all {
+		if slices.ContainsFunc(v.Clone.Origin.Bases, func(of layout.Base) bool { return of.Volume == b.Volume }) {
+			return damageOwner{"the base of volume " + v.Name, v}
+		}
+	}
+	return damageOwner{}
+}
+
+// listRanges formats the first few ranges.
+func listRanges(ranges []*metav1.DamagedRange) string {
+	var all []string
+	for _, r := range first(ranges, listMax) {
+		all = append(all, fmt.Sprintf("%d bytes at offset %d of %s", r.GetLength(), r.GetOffset(), r.GetOwner()))
+	}
+	if more := len(ranges) - listMax; more > 0 {
+		all = append(all, fmt.Sprintf("and %d more %s", more, one(more, "range", "ranges")))
+	}
+	return strings.Join(all, ", ")
+}

@@ -1,0 +1,55 @@
+package clusterview
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// TestDamageIsNamed: the alarm gives the offsets in a striped volume, its snapshot and a clone's base, and joins neighbors.
+func TestDamageIsNamed(t *testing.T) {
+	db := &catalog.VolumeRecord{ID: 1, Name: "db", ChunkSize: 1 << 20, StripeUnit: 64 << 10, StripeCount: 2}
+	clone := &catalog.VolumeRecord{ID: 3, Name: "vm", ChunkSize: 1 << 20, StripeUnit: 1 << 20, StripeCount: 1}
+	clone.Clone.Origin.Bases = []layout.Base{{Volume: 2, Version: 4}}
+	var server topology.Chunkserver
+	server.ID, server.Up = 7, true
+	p := &problems{
+		View: &View{Cluster: &topology.View{Chunkservers: []topology.Chunkserver{server}}, Catalog: &catalog.View{Volumes: []*catalog.VolumeRecord{db, clone}}},
+		m: &Metaserver{Scrubs: map[layout.ChunkserverID]*metav1.Scrubbing{7: {Unrepairable: 5, Damaged: []*metav1.DamagedBlock{
+			{Volume: 1, Block: 1, ContentVersion: 5},
+			{Volume: 1, Chunk: 1, Block: 0},
+			{Volume: 2, Chunk: 2, ContentVersion: 4},
+			{Volume: 1, Chunk: 0, Block: 15},
+			{Volume: 9},
+		}}}},
+	}
+	p.damageProblems(func(layout.Base) string { return "db@monday" })
+	want := "repair: 5 (8192 bytes at offset 61440 of volume db, 4096 bytes at offset 2097152 of the base of volume vm, " +
+		"4096 bytes at offset 4096 of snapshot db@monday)."
+	if len(p.out) != 1 || !strings.HasSuffix(p.out[0].Text(), want) {
+		t.Errorf("%v", p.out)
+	}
+}
+
+// TestStallIsShown: the remedy for a stalled rebuild has its error, and does not say to wait.
+func TestStallIsShown(t *testing.T) {
+	c := topology.Copyset{Step: placement.StepCatchUp, CopysetState: &placement.CopysetState{
+		Record: &placement.Copyset{ID: 4, Op: &placement.Operation{Kind: placement.KindAdd, NewPeer: 9, NewChunkserver: 2}},
+		Leader: &placement.ReplicaReport{SnapshotError: "connection reset"}, LeaderOn: 1, NoProgress: 3 * time.Minute,
+	}}
+	p := &View{Cluster: &topology.View{Placement: &placement.Cluster{}}, copysets: map[layout.CopysetID]topology.Copyset{4: c}}
+	const cause = `no progress for 3 min in the step "copy the data": chunkserver 1: connection reset`
+	if got := p.Copyset(c).GetOperation().GetStalled(); got != cause {
+		t.Errorf("the operation: %q", got)
+	}
+	got := p.remedy([]placement.Violation{{Copyset: 4, Rule: placement.RuleReplicas, Running: true}})
+	if !strings.HasPrefix(got, "Check the logs of chunkservers 1 and 2: copyset 4 has made "+cause) {
+		t.Errorf("the remedy: %q", got)
+	}
+}
