@@ -1,8 +1,6 @@
 package scsi
 
 import (
-	"bytes"
-
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/thirdparty"
@@ -154,21 +152,16 @@ func (a *attachment) writeSameCost(c *Command) (cost throttle.Cost) {
 	e, block := extent10(c), c.DataOut
 	if c.CDB[0] == opWriteSame16 {
 		if e = extent16(c); c.CDB[1]&0x01 != 0 { // NDOB
-			block = nil
+			block = backend.Zeroes[:]
 		}
 	}
 	switch {
 	case a.bytes(e) > a.unit.Config().Limits.MaxWriteSame || len(block) > len(backend.Zeroes):
 		return cost
-	case c.deallocates(block):
+	case isZeroBlock(block):
 		return deallocationCost(a.bytes(e))
 	}
 	return throttle.Cost{throttle.Bytes: uint64(a.bytes(e))}
-}
-
-// deallocates reports whether a WRITE SAME of block deallocates its range.
-func (c *Command) deallocates(block []byte) bool {
-	return c.CDB[1]&0x08 != 0 && bytes.Equal(block, backend.Zeroes[:len(block)])
 }
 
 // copyCost adds what a host would pay on each volume if it copied the data itself. It reports whether the copy accesses

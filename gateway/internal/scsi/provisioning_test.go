@@ -157,13 +157,14 @@ func TestWriteSame(t *testing.T) {
 		unmapped bool
 	}{
 		{ten, pattern(512, 1), 3, 9, pattern(512, 1), false},
-		{ten, fill(512, 0), 0, 8, fill(512, 0), false},
+		{ten, fill(512, 0), 0, 8, fill(512, 0), true},
 		{unmap, pattern(512, 1), 0, 8, pattern(512, 1), false},
 		{unmap, fill(512, 0), 0, 8, fill(512, 0), true},
 		{unmap, fill(512, 0), 3, 20, fill(512, 0), true},
 		{unmap, fill(512, 0), 1, 7, fill(512, 0), false},
 		{long, pattern(512, 4), 1, 64, pattern(512, 4), false},
-		{ndob, nil, 1, 64, fill(512, 0), false},
+		{long, fill(512, 0), 8, 64, fill(512, 0), true},
+		{ndob, nil, 1, 64, fill(512, 0), true},
 		{both, nil, 8, 64, fill(512, 0), true},
 	} {
 		r := newRig(t, testConfig(128, 512))
@@ -177,6 +178,9 @@ func TestWriteSame(t *testing.T) {
 		}
 		if got := slices.Contains(r.mem.calls, "unmap"); got != test.unmapped {
 			t.Errorf("%s %d+%d: %v", test.cdb, test.lba, test.n, r.mem.calls)
+		}
+		if aligned := test.lba%8 == 0 && test.n%8 == 0; test.unmapped && aligned && slices.Contains(r.mem.calls, "write") {
+			t.Errorf("%s %d+%d stores zeroes: %v", test.cdb, test.lba, test.n, r.mem.calls)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package scsi
 
 import (
+	"bytes"
 	"context"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
@@ -18,8 +19,11 @@ func writeSame16(ctx context.Context, a *attachment, c *Command) {
 }
 
 // writeSame writes one logical block of data-out to all of e; with NDOB (no data-out buffer) the block is zeroes.
-// With UNMAP a block of zeroes deallocates instead, and reads back the same. Any other block is written, because
-// the initiator may rely on its content. A length of 0 is refused, as WSNZ of the Block Limits page says.
+// A length of 0 is refused, as WSNZ of the Block Limits page says.
+//
+// A block of zeroes deallocates the range, which reads back the same. SBC-3 wants the range mapped unless UNMAP is set,
+// but stored zeroes would only fill the pool: they reserve nothing once a snapshot shares them. Any other block is
+// written even with UNMAP, because the initiator may rely on its content.
 func (b *blockDevice) writeSame(ctx context.Context, c *Command, e extent, ndob bool) {
 	if !b.within(c, e) {
 		return
@@ -38,7 +42,7 @@ func (b *blockDevice) writeSame(ctx context.Context, c *Command, e extent, ndob 
 		block = c.DataOut
 	}
 	var err error
-	if c.deallocates(block) {
+	if isZeroBlock(block) {
 		err = b.deallocate(ctx, b.offset(e), b.bytes(e))
 	} else {
 		err = backend.Fill(ctx, b.backend, &b.unit.Buffers, b.offset(e), b.bytes(e), block)
@@ -46,4 +50,9 @@ func (b *blockDevice) writeSame(ctx context.Context, c *Command, e extent, ndob 
 	if err != nil {
 		c.failBackend(ctx, err, true)
 	}
+}
+
+// isZeroBlock reports whether the data-out of a WRITE SAME, which is no longer than backend.Zeroes, is all zeroes.
+func isZeroBlock(block []byte) bool {
+	return len(block) > 0 && bytes.Equal(block, backend.Zeroes[:len(block)])
 }
