@@ -98,9 +98,24 @@ type Message struct {
 	Space uint32 `protobuf:"varint,5,opt,name=space,proto3" json:"space,omitempty"`
 	// space_share, if space is 0, is how many bytes the receiver may write to those copysets until the next signal. 0
 	// means any amount.
-	SpaceShare    int64 `protobuf:"varint,6,opt,name=space_share,json=spaceShare,proto3" json:"space_share,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	SpaceShare int64 `protobuf:"varint,6,opt,name=space_share,json=spaceShare,proto3" json:"space_share,omitempty"`
+	// The margin fields, in a liveness signal, say what a nearly full disk accepts even if space is not 0. A daemon that
+	// predates them neither sends nor uses them.
+	//
+	// margin_space is 0 if the fields are not in use. Otherwise it says what happens to writes beyond margin_overwrites
+	// and margin_locks: 1 if they should wait, and 2 if they are rejected. space and space_share then apply only to new
+	// blocks.
+	MarginSpace uint32 `protobuf:"varint,7,opt,name=margin_space,json=marginSpace,proto3" json:"margin_space,omitempty"`
+	// margin_overwrites is how many bytes the receiver may write until the next signal, to old or new blocks.
+	MarginOverwrites int64 `protobuf:"varint,8,opt,name=margin_overwrites,json=marginOverwrites,proto3" json:"margin_overwrites,omitempty"`
+	// margin_locks is the same for compare and writes.
+	MarginLocks int64 `protobuf:"varint,9,opt,name=margin_locks,json=marginLocks,proto3" json:"margin_locks,omitempty"`
+	// margin_growth is how many of those bytes may go to new blocks if space is not 0.
+	MarginGrowth int64 `protobuf:"varint,10,opt,name=margin_growth,json=marginGrowth,proto3" json:"margin_growth,omitempty"`
+	// margin_volume_growth limits the bytes of new blocks that one volume may get through the receiver in total.
+	MarginVolumeGrowth int64 `protobuf:"varint,11,opt,name=margin_volume_growth,json=marginVolumeGrowth,proto3" json:"margin_volume_growth,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Message) Reset() {
@@ -171,6 +186,41 @@ func (x *Message) GetSpace() uint32 {
 func (x *Message) GetSpaceShare() int64 {
 	if x != nil {
 		return x.SpaceShare
+	}
+	return 0
+}
+
+func (x *Message) GetMarginSpace() uint32 {
+	if x != nil {
+		return x.MarginSpace
+	}
+	return 0
+}
+
+func (x *Message) GetMarginOverwrites() int64 {
+	if x != nil {
+		return x.MarginOverwrites
+	}
+	return 0
+}
+
+func (x *Message) GetMarginLocks() int64 {
+	if x != nil {
+		return x.MarginLocks
+	}
+	return 0
+}
+
+func (x *Message) GetMarginGrowth() int64 {
+	if x != nil {
+		return x.MarginGrowth
+	}
+	return 0
+}
+
+func (x *Message) GetMarginVolumeGrowth() int64 {
+	if x != nil {
+		return x.MarginVolumeGrowth
 	}
 	return 0
 }
@@ -614,7 +664,7 @@ const file_api_raft_v1_raft_proto_rawDesc = "" +
 	"\x16api/raft/v1/raft.proto\x12\x0eashlar.raft.v1\"h\n" +
 	"\x05Batch\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x123\n" +
-	"\bmessages\x18\x05 \x03(\v2\x17.ashlar.raft.v1.MessageR\bmessagesJ\x04\b\x02\x10\x03J\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"\x9a\x01\n" +
+	"\bmessages\x18\x05 \x03(\v2\x17.ashlar.raft.v1.MessageR\bmessagesJ\x04\b\x02\x10\x03J\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"\xe4\x02\n" +
 	"\aMessage\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x12\n" +
 	"\x04raft\x18\x02 \x01(\fR\x04raft\x12\x14\n" +
@@ -622,7 +672,13 @@ const file_api_raft_v1_raft_proto_rawDesc = "" +
 	"\x05quiet\x18\x04 \x01(\x04R\x05quiet\x12\x14\n" +
 	"\x05space\x18\x05 \x01(\rR\x05space\x12\x1f\n" +
 	"\vspace_share\x18\x06 \x01(\x03R\n" +
-	"spaceShare\"\x9b\x02\n" +
+	"spaceShare\x12!\n" +
+	"\fmargin_space\x18\a \x01(\rR\vmarginSpace\x12+\n" +
+	"\x11margin_overwrites\x18\b \x01(\x03R\x10marginOverwrites\x12!\n" +
+	"\fmargin_locks\x18\t \x01(\x03R\vmarginLocks\x12#\n" +
+	"\rmargin_growth\x18\n" +
+	" \x01(\x03R\fmarginGrowth\x120\n" +
+	"\x14margin_volume_growth\x18\v \x01(\x03R\x12marginVolumeGrowth\"\x9b\x02\n" +
 	"\tImagePart\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\fR\acluster\x12\x18\n" +

@@ -55,6 +55,8 @@ type TruncateOptions struct {
 	All bool
 	// Reclaim keeps only a short tail for lagging followers, because space is short.
 	Reclaim bool
+	// NoTail, with Reclaim, gives up that tail too, because it may hold the blocks that overwrites wait for.
+	NoTail bool
 }
 
 // Store is the store to commit to, implemented by *blockstore.Store.

@@ -76,6 +76,9 @@ func (t *LogTail) Upto(applied, first, needed, entries uint64, bytes int64, how 
 	}
 	if how.Reclaim {
 		entries, bytes = short(entries, bytes)
+		if how.NoTail {
+			entries = 0
+		}
 		index = max(index, min(t.Index(applied, entries, bytes), needed))
 	}
 	return index

@@ -48,3 +48,13 @@ func TestLogTailUpto(t *testing.T) {
 		}
 	}
 }
+
+// TestNoTail: the log is truncated as far as the live voters allow.
+func TestNoTail(t *testing.T) {
+	var l LogTail
+	for needed, want := range map[uint64]uint64{200: 150, 140: 140} {
+		if got := l.Upto(150, 1, needed, 1024, 16<<20, TruncateOptions{Reclaim: true, NoTail: true}); got != want {
+			t.Errorf("the voters have %d: truncated up to %d", needed, got)
+		}
+	}
+}

@@ -44,6 +44,11 @@ func (f *fake) Propose(c *copyset.Command, w multiraft.Waiter) {
 	w.Done(multiraft.Reply{Status: multiraft.Done, Outcome: copyset.Outcome{Code: copyset.OK}})
 }
 
+func (f *fake) ProposeCached(c *copyset.Command, w multiraft.Waiter) bool {
+	f.Propose(c, w)
+	return true
+}
+
 func (f *fake) Read(_ layout.ChunkID, _ uint32, dst []byte, crcs []uint32, _ *multiraft.Access) ([]uint32, multiraft.Reply) {
 	for at := 0; at < len(dst); at += layout.BlockSize {
 		copy(dst[at:], f.data)

@@ -43,8 +43,10 @@ func (se *session) begin(r *chunkwire.Request) {
 		if len(se.batch.List) == 1 { // the proposal overwrites the bytes before its payload
 			c.Buffer = se.buffer
 		}
-		g.Propose(c, m)
-		return
+		proposed := g.ProposeCached(c, m)
+		if proposed {
+			return
+		}
 	}
 	if !se.s.readers.add(&probe{m: m, g: g, c: clone(c)}, c.Chunk.Volume, probed(c)) {
 		m.Done(multiraft.Reply{Status: multiraft.Busy})
@@ -75,7 +77,7 @@ func probed(c *copyset.Command) uint32 {
 
 // probe is a mutation that depends on a block's content. The block is read, and repaired if necessary, before the
 // mutation is proposed. An unrepairable block thus fails only this command; at apply time it would block the whole
-// copyset.
+// copyset. A write to a nearly full disk whose extent map is not in memory also goes this way.
 type probe struct {
 	m *mutation
 	g group
@@ -185,6 +187,7 @@ func command(c *copyset.Command, r *chunkwire.Request) error {
 // clone returns a copy of the command that does not alias the receive buffer.
 func clone(borrowed *copyset.Command) *copyset.Command {
 	c := *borrowed
+	c.Buffer = nil
 	c.Payload, c.CRCs = bytes.Clone(c.Payload), slices.Clone(c.CRCs)
 	return &c
 }

@@ -57,6 +57,7 @@ type Host interface {
 // group is the local peer of a copyset, implemented by *multiraft.Group.
 type group interface {
 	Propose(c *copyset.Command, w multiraft.Waiter)
+	ProposeCached(c *copyset.Command, w multiraft.Waiter) bool
 	Read(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32, a *multiraft.Access) ([]uint32, multiraft.Reply)
 	ReadCached(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32, a *multiraft.Access) ([]uint32, multiraft.Reply, bool)
 	Prefetch(ch layout.ChunkID, off, length uint32)

@@ -91,6 +91,7 @@ type noting struct {
 	mu   sync.Mutex
 	got  map[layout.Seq][]byte
 	hold chan struct{} // what Probe waits for
+	cold bool          // no extent map is in memory
 }
 
 func (n *noting) find(layout.CopysetID) group { return n }
@@ -104,6 +105,13 @@ func (n *noting) Propose(c *copyset.Command, w multiraft.Waiter) {
 	w.Done(multiraft.Reply{Status: multiraft.Done, Outcome: copyset.Outcome{Code: copyset.OK}})
 }
 
+func (n *noting) ProposeCached(c *copyset.Command, w multiraft.Waiter) bool {
+	if !n.cold {
+		n.Propose(c, w)
+	}
+	return !n.cold
+}
+
 // deaf is a stream that sends nothing.
 type deaf struct{}
 
@@ -112,7 +120,12 @@ func (deaf) Wake()  {}
 
 // TestBorrowedBytes: what a request needs when its batch was taken is a copy, whether it waits for a reader or not.
 func TestBorrowedBytes(t *testing.T) {
-	n := &noting{got: map[layout.Seq][]byte{}, hold: make(chan struct{})}
+	t.Run("cached", func(t *testing.T) { testBorrowedBytes(t, false) })
+	t.Run("cold", func(t *testing.T) { testBorrowedBytes(t, true) })
+}
+
+func testBorrowedBytes(t *testing.T, cold bool) {
+	n := &noting{got: map[layout.Seq][]byte{}, hold: make(chan struct{}), cold: cold}
 	s := New(nil, 2)
 	s.groups = n
 	ctx, cancel := context.WithCancel(context.Background())

@@ -10,18 +10,27 @@ import (
 const (
 	// reclaimWait is how long writes wait for space to be reclaimed before they are rejected.
 	reclaimWait = 2 * time.Second
-	// purgeWait replaces reclaimWait while the metaserver may purge deleted volumes. It covers a metaserver failover, and
-	// is below the 30 s after which hosts usually abort a command.
-	purgeWait = 20 * time.Second
-	// soonEvery is the interval between attempts to reclaim space while writes wait. laterEvery applies once they are
-	// rejected.
-	soonEvery, laterEvery = 500 * time.Millisecond, 10 * time.Second
+	// WaitMax replaces reclaimWait while the metaserver may purge deleted volumes, and for overwrites if a checkpoint
+	// should make space. It covers a metaserver failover, and is below the 30 s after which hosts usually abort a command.
+	WaitMax = 20 * time.Second
+	// pollGapMax is the most that the time between two polls adds to the wait of overwrites. Polls pause during a
+	// checkpoint, and a slow one is no reason to reject them.
+	pollGapMax = time.Second
 	// pollAgeMax is the age at which the last poll no longer says anything about the disk. The disk has then stalled,
 	// which must not delay the writes of other leaders.
 	pollAgeMax = 10 * time.Second
 	// plenty is more than a leader can write to one follower between two reports, in bytes.
 	plenty = 2 << 30
+	// sharesInFlight divides each share, because the writes of the previous one may still be on their way to the disk.
+	sharesInFlight = 2
 )
+
+// Each kind of write leaves this fraction of the margin free: 1/growthFloor, and so on.
+const growthFloor, overwriteFloor, lockFloor = 2, 4, 8
+
+// KeptFromImages returns the part of a margin that a raft snapshot leaves free if it enlarges its replica. It is less
+// than growth leaves, so that a replica of a full disk can be replaced in place, and more than overwrites leave.
+func KeptFromImages(margin int64) int64 { return (margin/growthFloor + margin/overwriteFloor) / 2 }
 
 // Verdict is the decision about a write.
 type Verdict uint32
@@ -39,13 +48,6 @@ const (
 // Disk decides whether writes are accepted, delayed or rejected when a disk is nearly full. The zero value accepts
 // all writes. Only one goroutine may call Poll; any may call the other methods.
 //
-//	free space ≥ limit ──► Open ─────────────── free ≥ limit ◄─────────────────┐
-//	                        │ free < limit: space is reclaimed                 │
-//	                        ▼                                                  │
-//	                       Low ─ reclaimWait ─► Full ── more is reclaimable, ──┤
-//	                        ▲                           and it would be enough │
-//	                        └──────────────────────────────────────────────────┘
-//
 // Space that was overwritten, unmapped or deleted is not free immediately. A checkpoint must release it, and the raft
 // log must drop the entries that wrote it. The log normally retains a tail for lagging followers, but on a full disk
 // the space matters more. Free space also appears lower than it is while the data file grows, which is transient too.
@@ -61,14 +63,24 @@ type Disk struct {
 	// accepted since a poll found no entry waiting.
 	end, overdraft atomic.Int64
 	polled         atomic.Int64 // the time of the last Poll
-	low            bool
-	since          time.Duration // when writes began to wait
-	tried          time.Duration // when reclaiming was last requested
-	pending        int64         // reclaimable bytes at the last poll
+	margin         atomic.Int64 // in bytes
+	// allowance is what growth may still take from the margin as of the last Poll, in bytes. allowanceEnd is the value of
+	// spent at which that may be used up.
+	allowance, allowanceEnd atomic.Int64
+	overwriteVerdict        atomic.Uint32
+
+	// Owned by Poll.
+	growth, overwrites limit
+	// reclaimedAt and reclaimedSpent are the time and the value of spent when reclaiming was last requested.
+	reclaimedAt    time.Duration
+	reclaimedSpent int64
 }
 
-// Verdict returns the current decision about writes.
+// Verdict returns the current decision about growth.
 func (d *Disk) Verdict() Verdict { return Verdict(d.verdict.Load()) }
+
+// OverwriteVerdict returns the decision about overwrites, as of the last Poll.
+func (d *Disk) OverwriteVerdict() Verdict { return Verdict(d.overwriteVerdict.Load()) }
 
 // SetPurgePossible records whether the metaserver may free space by purging deleted volumes.
 func (d *Disk) SetPurgePossible(possible bool) { d.purge.Store(possible) }
@@ -96,18 +108,36 @@ func (d *Disk) Overdraw(n, most int64) bool {
 // Left returns how many bytes new writes may still use. On a full disk it is at most 1.
 func (d *Disk) Left() int64 { return d.upto.Load() - d.spent.Load() }
 
+// Stalled reports whether the last Poll is too old to say anything about the disk.
+func (d *Disk) Stalled(now time.Duration) bool {
+	return now-time.Duration(d.polled.Load()) > pollAgeMax
+}
+
 // Report returns the report for one of so many chunkservers that may write to this disk.
-func (d *Disk) Report(now time.Duration, leaders int) Report {
-	share := d.Left() / int64(leaders)
-	switch v := d.Verdict(); {
-	case now-time.Duration(d.polled.Load()) > pollAgeMax:
-		return Report{}
-	case v != Open:
-		return Report{Verdict: v}
-	case share >= plenty:
-		return Report{}
+func (d *Disk) Report(leaders int) Report {
+	r := Report{Verdict: d.Verdict(), Margin: d.marginReport(int64(leaders))}
+	share := d.Left() / int64(leaders) / sharesInFlight
+	if r.Verdict == Open && (share < plenty || r.Margin.used()) {
+		r.Share = max(share, 1)
 	}
-	return Report{Share: max(share, 1)}
+	return r
+}
+
+// marginReport divides the margin among the leaders, from one margin before growth stops.
+func (d *Disk) marginReport(leaders int64) Margin {
+	spent, margin := d.spent.Load(), d.margin.Load()
+	free := d.end.Load() - spent
+	if margin == 0 || free >= 2*margin {
+		return Margin{}
+	}
+	share := func(bytes int64) int64 { return (max(bytes, 0) + leaders - 1) / leaders }
+	return Margin{
+		Verdict:      max(Low, d.OverwriteVerdict()),
+		Overwrites:   share((free - margin/overwriteFloor) / sharesInFlight),
+		Locks:        share(free - margin/lockFloor),
+		Growth:       share((d.allowanceEnd.Load() - spent) / sharesInFlight),
+		VolumeGrowth: d.allowance.Load() / volumeFraction,
+	}
 }
 
 // Sample is the state of a disk at a poll.
@@ -125,32 +155,40 @@ type Sample struct {
 func (d *Disk) Poll(now time.Duration, sample func() Sample, margin int64) (u Sample, reclaim, low bool) {
 	spent := d.spent.Load() // bytes written during the call count, whether they are in u or not
 	u = sample()
-	limit := u.Reserve + margin
-	d.upto.Store(max(1, spent+u.Free-u.Queued-limit))
-	d.end.Store(spent + u.Free - u.Queued - u.Reserve)
-	d.polled.Store(int64(now))
+	free := u.Free - u.Reserve
+	d.margin.Store(margin)
+	d.upto.Store(max(1, spent+free-u.Queued-margin))
+	d.end.Store(spent + free - u.Queued)
+	allowance := max(0, min(free+u.PendingFree-u.Queued, margin)-margin/growthFloor)
+	d.allowance.Store(allowance)
+	d.allowanceEnd.Store(spent + allowance)
+	gap := now - time.Duration(d.polled.Swap(int64(now)))
 	if !u.Overdrawn {
 		d.overdraft.Store(0)
 	}
-	if u.Free >= limit {
-		d.low = false
-		d.verdict.Store(uint32(Open))
-		return u, false, false
-	}
-	enough := u.Free+u.PendingFree >= limit
-	fresh := !d.low || enough && u.PendingFree > d.pending
-	d.low, d.pending = true, u.PendingFree
-	if fresh {
-		d.since = now
-	}
-	verdict, every := Low, soonEvery
-	if waited := now - d.since; waited >= purgeWait || waited >= reclaimWait && !d.purge.Load() {
-		verdict, every = Full, laterEvery // a raft snapshot or a reader may be pinning the space
-	}
+
+	verdict, reclaim := d.growth.poll(now, free-margin, u.PendingFree, d.wait(false))
 	d.verdict.Store(uint32(verdict))
-	if fresh || enough && now-d.tried >= every {
-		d.tried = now
-		return u, true, true
+
+	left := free - margin/overwriteFloor - sharesInFlight // an empty share admits nothing
+	d.overwrites.since += max(0, gap-pollGapMax)
+	overwrites, starved := d.overwrites.poll(now, left, u.PendingFree, d.wait(left+u.PendingFree >= 0))
+	d.overwriteVerdict.Store(uint32(overwrites))
+
+	// The checkpoint starts when overwrites have used half of their space, so that they can continue meanwhile.
+	halfUsed := verdict != Open && overwrites == Open && u.PendingFree > left && spent > d.reclaimedSpent
+	reclaim = reclaim || starved || halfUsed && now-d.reclaimedAt >= soonEvery
+	if reclaim {
+		d.reclaimedAt = now
+		d.reclaimedSpent = spent
 	}
-	return u, false, true
+	return u, reclaim, verdict != Open
+}
+
+// wait returns how long writes wait before they are rejected. hopeful means that a checkpoint should make space.
+func (d *Disk) wait(hopeful bool) time.Duration {
+	if hopeful || d.purge.Load() {
+		return WaitMax
+	}
+	return reclaimWait
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 )
 
-// TestDisk plays what is seen of a disk with a reserve of 100 and a margin of 50.
+// TestDisk plays what is seen of a disk with a reserve of 100 and a margin of 50, which always has space for overwrites.
 func TestDisk(t *testing.T) {
 	var d Disk
 	if d.Verdict() != Open {
@@ -25,18 +25,18 @@ func TestDisk(t *testing.T) {
 		{2 * second, 149, 0, Low, true}, // it may be for a moment
 		{3 * second, 149, 0, Low, false},
 		{4 * second, 149, 0, Full, false},
-		{5 * second, 100, 49, Full, false}, // not enough to be of use
-		{6 * second, 100, 50, Low, true},
-		{6*second + 200*time.Millisecond, 100, 50, Low, false},
-		{6*second + 500*time.Millisecond, 120, 30, Low, true},
+		{5 * second, 130, 19, Full, false}, // not enough to be of use
+		{6 * second, 130, 20, Low, true},
+		{6*second + 200*time.Millisecond, 130, 20, Low, false},
+		{6*second + 500*time.Millisecond, 140, 10, Low, true},
 		{7 * second, 150, 0, Open, false},
-		{8 * second, 100, 80, Low, true},
-		{9 * second, 100, 80, Low, true},
-		{10 * second, 100, 80, Full, false}, // something keeps it
-		{11 * second, 100, 80, Full, false},
-		{19 * second, 100, 80, Full, true},
-		{20 * second, 100, 90, Low, true}, // more was deleted
-		{22 * second, 100, 90, Full, false},
+		{8 * second, 130, 50, Low, true},
+		{9 * second, 130, 50, Low, true},
+		{10 * second, 130, 50, Full, false}, // something keeps it
+		{11 * second, 130, 50, Full, false},
+		{19 * second, 130, 50, Full, true},
+		{20 * second, 130, 60, Low, true}, // more was deleted
+		{22 * second, 130, 60, Full, false},
 		{23 * second, 190, 0, Open, false},
 	} {
 		usage := blockstore.Usage{Free: step.free, PendingFree: step.pending, Reserve: 100}

@@ -1,10 +1,25 @@
 // Package diskspace decides what may still be written to a disk that is nearly full. It does no I/O and reads no clock.
 //
-//	|<──────────── data ────────────>|<───────── margin ─────────>|<────── reserve ──────>|
-//	 leaders accept new writes        only entries that a leader    the raft log, the index
-//	                                  has already accepted          and checkpoints
+//	|<───── data ─────>|<───────────────────── margin ──────────────────────>|<── reserve ──>|
+//	                   |<────── 1/2 ──────>|<─── 1/4 ───>|<─ 1/8 ─>|<─ 1/8 ─>|
+//	 any write ────────►                   │             │         │         │ the raft log,
+//	 the allowances of volumes ────────────►             │         │         │ the index and
+//	 overwrites ─────────────────────────────────────────►         │         │ checkpoints
+//	 compare and writes ───────────────────────────────────────────►         │
+//	 entries that a leader has already accepted ─────────────────────────────►
+//
+// The store is copy-on-write, so every write needs free blocks. An overwrite returns as many with the next checkpoint.
+// Growth does not: that is a write to blocks that are unallocated, inherited, or shared with a snapshot.
 //
 // Disk tracks this chunkserver's disk, and divides its free space among the chunkservers that may lead its copysets
 // (Report). Shares holds the reports that a leader has received. A write is accepted only if the disks of all voters
-// that report have space for it.
+// that report have space for it. Invariants:
+//
+//  1. Growth leaves half of the margin, except for the blocks of compare and writes. A checkpoint can therefore always
+//     make space for more overwrites.
+//  2. No volume can take all of that first half (allowance.go).
+//  3. Growth waits for at most WaitMax. An overwrite waits for checkpoints, and is rejected only if they free nothing
+//     for WaitMax.
+//
+// Only leaders use these rules, before they propose. They have no effect on how an entry is applied.
 package diskspace

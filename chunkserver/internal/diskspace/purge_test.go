@@ -15,7 +15,7 @@ func TestWritesWaitForPurge(t *testing.T) {
 		possible bool
 		want     Verdict
 	}{
-		{0, true, Low}, {reclaimWait, true, Low}, {reclaimWait, false, Full}, {purgeWait - 1, true, Low}, {purgeWait, true, Full},
+		{0, true, Low}, {reclaimWait, true, Low}, {reclaimWait, false, Full}, {WaitMax - 1, true, Low}, {WaitMax, true, Full},
 	} {
 		d.SetPurgePossible(step.possible)
 		if d.Poll(step.now, func() Sample { return Sample{Usage: blockstore.Usage{Free: 100, Reserve: 100}} }, 50); d.Verdict() != step.want {

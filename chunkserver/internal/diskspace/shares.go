@@ -17,6 +17,53 @@ type Report struct {
 	Verdict Verdict
 	// Share is how many bytes the leader may write until the next report, if Verdict is Open. 0 means any amount.
 	Share int64
+	// Margin is set on a nearly full disk. Verdict and Share then apply only to growth.
+	Margin Margin
+}
+
+// Margin is a leader's part of a disk's margin, in bytes. It is zero if the disk is far from full, or if its release
+// admits nothing to the margin.
+type Margin struct {
+	// Verdict is Low or Full. It applies once Overwrites or Locks is used up.
+	Verdict Verdict
+	// Overwrites is what the leader may write until the next report, to old or new blocks. Locks is the same for compare
+	// and writes.
+	Overwrites, Locks int64
+	// Growth is the part of Overwrites that volumes may take from their allowances. VolumeGrowth is an allowance.
+	Growth, VolumeGrowth int64
+}
+
+func (m *Margin) used() bool { return m.Verdict != Open }
+
+// Kind says which parts of the margin a write may use.
+type Kind uint8
+
+// The kinds of writes.
+const (
+	// Ordinary is a host's write.
+	Ordinary Kind = iota
+	// Lock is a compare and write.
+	Lock
+	// Bulk is a write of an import, a restore or a flatten. It has no allowance.
+	Bulk
+)
+
+// WriteID is the same for all retries of a write.
+type WriteID struct {
+	Chunk     layout.ChunkID
+	Offset    uint32
+	Initiator layout.InitiatorID
+	Seq       layout.Seq
+}
+
+// Write is a write that asks for space.
+type Write struct {
+	WriteID
+	Kind Kind
+	// Bytes is the space that it allocates. Growth is the part that no checkpoint returns. It may be higher than the
+	// truth unless Exact is set.
+	Bytes, Growth int64
+	Exact         bool
 }
 
 // Shares holds the latest report of each chunkserver that sets a limit. The zero value is empty. It is safe for
@@ -26,7 +73,8 @@ type Shares struct {
 	limited atomic.Bool
 	mu      struct {
 		sync.Mutex
-		of map[layout.ChunkserverID]*share
+		of    map[layout.ChunkserverID]*share
+		waits waits
 	}
 }
 
@@ -34,19 +82,58 @@ type Shares struct {
 type share struct {
 	Report
 	expires time.Duration
+	grown   map[account]int64 // in bytes; it outlasts the report
+}
+
+// verdict decides about a write to this disk.
+func (x *share) verdict(w *Write) Verdict {
+	v := x.Verdict
+	switch {
+	case x.Margin.used() && w.Growth == 0:
+		v = Open
+	case x.Margin.used() && v != Open:
+		v = x.allowanceVerdict(w)
+	case v == Open && x.Share <= 0:
+		v = Low
+	}
+	if x.Margin.Overwrites > 0 || w.Kind == Lock && x.Margin.Locks > 0 {
+		return v
+	}
+	return max(v, x.Margin.Verdict)
+}
+
+// take deducts an accepted write.
+func (x *share) take(w *Write) {
+	if !x.Margin.used() {
+		x.Share -= w.Bytes
+		return
+	}
+	x.Share -= w.Growth
+	x.Margin.Overwrites -= w.Bytes
+	x.Margin.Growth -= w.Growth
+	if w.Kind == Lock {
+		x.Margin.Locks -= w.Bytes
+	}
+	x.countGrowth(w)
 }
 
 // Note records a report, which is valid until it expires.
 func (s *Shares) Note(from layout.ChunkserverID, r Report, expires time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch {
+	if s.mu.of == nil {
+		s.mu.of = map[layout.ChunkserverID]*share{}
+		s.mu.waits = waits{}
+	}
+	switch x := s.mu.of[from]; {
 	case r == Report{}:
 		delete(s.mu.of, from)
-	case s.mu.of == nil:
-		s.mu.of = map[layout.ChunkserverID]*share{from: {r, expires}}
+	case x == nil:
+		s.mu.of[from] = &share{Report: r, expires: expires}
 	default:
-		s.mu.of[from] = &share{r, expires}
+		x.Report = r
+		x.expires = expires
+		x.resetCounts()
 	}
 	s.limited.Store(len(s.mu.of) > 0)
 }
@@ -56,10 +143,11 @@ func (s *Shares) Expire(now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.mu.of, func(_ layout.ChunkserverID, x *share) bool { return now >= x.expires })
+	s.mu.waits.expire(now)
 	s.limited.Store(len(s.mu.of) > 0)
 }
 
-// Full reports whether a chunkserver has reported that its disk is full.
+// Full reports whether a chunkserver has reported that its disk is full, and has no space for overwrites either.
 func (s *Shares) Full(cs layout.ChunkserverID) bool {
 	if !s.limited.Load() {
 		return false
@@ -67,33 +155,40 @@ func (s *Shares) Full(cs layout.ChunkserverID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	x := s.mu.of[cs]
-	return x != nil && x.Verdict == Full
+	return x != nil && x.Verdict == Full && x.Margin.Overwrites <= 0
 }
 
-// Take returns the worst verdict of the voters' disks. If that is Open, it takes n bytes from the share of each. The
+// Limited reports whether any chunkserver sets a limit. If not, Take would accept every write.
+func (s *Shares) Limited() bool { return s.limited.Load() }
+
+// Take returns the worst verdict of the voters' disks. If that is Open, it takes the write from the share of each. The
 // last write of a share may exceed it, so that a write larger than any share is not delayed forever.
-func (s *Shares) Take(m *copyset.Members, n int64) Verdict {
-	if !s.limited.Load() {
-		return Open
-	}
+//
+// Finding a write's exact growth has a cost. If the verdict depends on it and w.Exact is not set, Take decides nothing.
+func (s *Shares) Take(now time.Duration, m *copyset.Members, w *Write) (v Verdict, decided bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	worst, limits := Open, make([]*share, 0, copyset.PeersMax)
+	limits := make([]*share, 0, copyset.PeersMax)
 	for _, voters := range [...][]uint64{m.Conf.GetVoters(), m.Conf.GetVotersOutgoing()} {
 		for _, p := range voters {
 			x := s.mu.of[m.Chunkservers[layout.PeerID(p)]]
 			if x == nil || slices.Contains(limits, x) {
 				continue
 			}
-			if worst, limits = max(worst, x.Verdict), append(limits, x); x.Share <= 0 {
-				worst = max(worst, Low)
+			if x.Margin.used() && !w.Exact {
+				return Low, false
 			}
+			v = max(v, x.verdict(w))
+			limits = append(limits, x)
 		}
 	}
-	if worst == Open {
+	if w.Growth > 0 {
+		v = s.mu.waits.limit(now, w.WriteID, v)
+	}
+	if v == Open {
 		for _, x := range limits {
-			x.Share -= n
+			x.take(w)
 		}
 	}
-	return worst
+	return v, true
 }

@@ -23,7 +23,7 @@ func TestShares(t *testing.T) {
 	take := func(what string, want ...Verdict) {
 		t.Helper()
 		for i, w := range want {
-			if got := s.Take(members, 60); got != w {
+			if got, _ := s.Take(0, members, &Write{Bytes: 60, Growth: 60}); got != w {
 				t.Errorf("%s, write %d: verdict %d, want %d", what, i, got, w)
 			}
 		}
@@ -48,27 +48,29 @@ func TestShares(t *testing.T) {
 	}
 }
 
-// TestReport: the shares add up to the space that is left, and a stalled disk sets no limit.
+// TestReport: the shares add up to half of the space that is left.
 func TestReport(t *testing.T) {
 	var d Disk
 	poll := func(free, queued int64) {
 		d.Poll(time.Second, func() Sample { return Sample{Usage: blockstore.Usage{Free: free, Reserve: 100}, Queued: queued} }, 50)
 	}
-	check := func(now time.Duration, want Report) {
+	check := func(want Report) {
 		t.Helper()
-		if got := d.Report(now, 4); got != want {
+		if got := d.Report(4); got != want {
 			t.Errorf("%+v, want %+v", got, want)
 		}
 	}
 	poll(1<<40, 0)
-	check(time.Second, Report{})
+	check(Report{})
 	poll(1050, 100)
-	check(time.Second, Report{Share: 200})
+	check(Report{Share: 100})
 	d.Spend(798)
-	check(time.Second, Report{Share: 1})
+	check(Report{Share: 1, Margin: Margin{Verdict: Low, Overwrites: 5, Locks: 12, VolumeGrowth: 6}})
 	d.Spend(3)
-	check(time.Second, Report{Verdict: Low})
-	check(2*time.Second+pollAgeMax, Report{})
+	check(Report{Verdict: Low, Margin: Margin{Verdict: Low, Overwrites: 5, Locks: 11, VolumeGrowth: 6}})
+	if d.Stalled(pollAgeMax) || !d.Stalled(2*time.Second+pollAgeMax) {
+		t.Error("a disk must count as stalled once its last poll is old")
+	}
 }
 
 // TestOverdraw: a follower uses the margin, and then a bounded overdraft that is renewed once its entries are applied.
@@ -96,7 +98,7 @@ func BenchmarkTake(b *testing.B) {
 			var s Shares
 			s.Note(2, r, 1)
 			for b.Loop() {
-				s.Take(members, 4096)
+				s.Take(0, members, &Write{Bytes: 4096, Growth: 4096})
 			}
 		})
 	}

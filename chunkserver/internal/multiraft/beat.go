@@ -21,7 +21,7 @@ func (h *Host) runBeats(ctx context.Context) {
 		return all
 	}
 	send := func(cs layout.ChunkserverID, in quiesce.Incarnation) {
-		space := h.spaceReport(len(all))
+		space := h.spaceReport(cs, len(all))
 		if cs != h.cfg.Self {
 			h.cfg.Transport.Send(cs, []Message{{Quiet: in, Space: space}})
 			return

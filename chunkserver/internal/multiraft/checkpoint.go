@@ -56,8 +56,13 @@ func (g *Group) Truncate(applied uint64, how checkpoint.TruncateOptions) {
 	}
 	applied = min(applied, g.node.RaftApplied()) // raft may read entries until it learns that they are applied
 	how.Reclaim = how.Reclaim || g.host.space.Verdict() != diskspace.Open
+	how.NoTail = g.host.space.OverwriteVerdict() != diskspace.Open
+	var least uint64
+	if how.NoTail { // a tail for a voter that needs a raft snapshot anyway would only pin the space
+		least = first - 1
+	}
 	entries, bytes, r := g.host.cfg.TailEntries, g.host.cfg.TailBytes, g.node.Report()
-	index := g.tail.Upto(applied, first, g.neededFrom(r), entries, bytes, how)
+	index := g.tail.Upto(applied, first, g.neededFrom(r, least), entries, bytes, how)
 	index = g.images.Keep(index, g.host.now(), r.Commit, r.Match)
 	if index < first {
 		if !how.Reclaim {

@@ -65,8 +65,8 @@ type Config struct {
 	TailBytes   int64
 	// ImagesMax limits the raft snapshots sent concurrently, apart from those that have stopped making progress.
 	ImagesMax int
-	// SpaceMargin is the free space, in bytes above the store's reserve, below which writes get NoSpace instead of
-	// being proposed, here and by the leaders of the voters here. It is kept for the entries that are already proposed.
+	// SpaceMargin is the free space, in bytes above the store's reserve, below which growth gets NoSpace instead of
+	// being proposed, here and by the leaders of the voters here. Package diskspace describes what it is kept for.
 	SpaceMargin int64
 	// Digest receives, and takes ownership of, a frozen view of a replica that has applied a digest entry. It must not
 	// block. Nil disables digests.

@@ -54,20 +54,32 @@ func (g *Group) Peer() layout.PeerID { return g.peer }
 
 // Propose proposes the command, which it encodes before it returns. w always receives a reply. NotLeader and Busy mean
 // that the command was not proposed and never takes effect. NotReady means that leadership was lost and the command may
-// still take effect; it is safe to retry it with the same seq. Only an OpFill may block on the disk.
-func (g *Group) Propose(c *copyset.Command, w Waiter) {
-	if r, ok := g.admit(c); !ok {
+// still take effect; it is safe to retry it with the same seq. An OpFill may block on the disk, and so may a write
+// while a voter is nearly full.
+func (g *Group) Propose(c *copyset.Command, w Waiter) { g.propose(c, w, false) }
+
+// ProposeCached is Propose for a caller that must not wait for the disk, and for any command but an OpFill. If it
+// returns false, nothing has happened, and the caller should use Propose.
+func (g *Group) ProposeCached(c *copyset.Command, w Waiter) bool { return g.propose(c, w, true) }
+
+func (g *Group) propose(c *copyset.Command, w Waiter, cached bool) bool {
+	r, ok := g.admit(c, cached)
+	if errors.Is(r.Err, errNotCached) {
+		return false
+	}
+	if !ok {
 		w.Done(r)
-		return
+		return true
 	}
 	p := g.node.Admit(c.Size(), w)
 	if p == nil {
-		return
+		return true
 	}
 	if c.Exact = (c.Op == copyset.OpCompareAndWrite || c.Op == copyset.OpRaise && c.Seq != 0) && g.exact(); !c.Exact && c.Op == copyset.OpRaise {
 		c.Seq = 0 // older releases have no exchange to forget
 	}
 	g.node.Propose(p, c)
+	return true
 }
 
 // exact reports whether all members support exact compare and writes.
@@ -82,7 +94,7 @@ func (g *Group) exact() bool {
 }
 
 // admit rejects commands that need not reach the log. It is only a shortcut: the log has the final say.
-func (g *Group) admit(c *copyset.Command) (Reply, bool) {
+func (g *Group) admit(c *copyset.Command, cached bool) (Reply, bool) {
 	if r, ok := g.node.CanPropose(); !ok {
 		return r, false
 	}
@@ -94,7 +106,7 @@ func (g *Group) admit(c *copyset.Command) (Reply, bool) {
 	case g.content.StateSize() >= int64(g.host.cfg.StateBytesMax) && g.content.View().Grows(c):
 		return Reply{Status: Busy, Err: errStateFull}, false
 	}
-	return g.admitSpace(c)
+	return g.admitSpace(c, cached)
 }
 
 // Access identifies a reading initiator and its rights.

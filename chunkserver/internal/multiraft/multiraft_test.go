@@ -333,7 +333,9 @@ func TestSpaceComesBack(t *testing.T) {
 	lead := c.leader()
 	n := 0
 	c.until("a full disk", func() bool {
-		r := c.propose(lead, c.large(n*largeBlocks, 1))
+		cmd := c.large(n*largeBlocks, 1)
+		cmd.Initiator = layout.FirstBulkInitiator // it has no allowance
+		r := c.propose(lead, cmd)
 		if r.Status == Done {
 			n++
 		}
@@ -359,9 +361,14 @@ func TestSpaceComesBack(t *testing.T) {
 	if r := c.propose(lead, discard); r.Status != Done {
 		t.Fatalf("a discard: %v", r)
 	}
-	c.until("that it is known", func() bool { return noDisk(diskspace.Full) && c.propose(lead, c.large(0, 2)).Status != NoSpace })
+	grow := func(i int) Reply {
+		cmd := c.large(i*largeBlocks, 2)
+		cmd.Initiator = layout.FirstBulkInitiator
+		return c.propose(lead, cmd)
+	}
+	c.until("that it is known", func() bool { return noDisk(diskspace.Full) && grow(0).Status != NoSpace })
 	c.until("room", func() bool {
-		r := c.propose(lead, c.large(0, 2))
+		r := grow(1)
 		if r.Status == NoSpace {
 			t.Fatal("refused while space is being reclaimed")
 		}

@@ -26,7 +26,7 @@ import (
 // inside the data file. Another program has then taken the space that the log and the index need.
 const reserveFloor = 4
 
-// Full reports whether the disk rejects writes for lack of space.
+// Full reports whether the disk rejects growth for lack of space.
 func (h *Host) Full() bool { return h.space.Verdict() == diskspace.Full }
 
 // pollSpace checks the free space. It implements checkpoint.Hooks.Poll.
@@ -81,12 +81,12 @@ func (h *Host) spend(n int64) {
 	}
 }
 
-// spaceReport returns this disk's report for one of so many chunkservers.
-func (h *Host) spaceReport(leaders int) diskspace.Report {
-	if h.Err() != nil {
+// spaceReport returns this disk's report for one of so many chunkservers. A stalled disk does not delay other leaders.
+func (h *Host) spaceReport(to layout.ChunkserverID, leaders int) diskspace.Report {
+	if h.Err() != nil || to != h.cfg.Self && h.space.Stalled(h.now()) {
 		return diskspace.Report{}
 	}
-	return h.space.Report(h.now(), leaders)
+	return h.space.Report(leaders)
 }
 
 // noteSpace records a chunkserver's report. It expires after two election timeouts.
@@ -94,16 +94,21 @@ func (h *Host) noteSpace(from layout.ChunkserverID, r diskspace.Report) {
 	h.shares.Note(from, r, h.now()+2*time.Duration(h.cfg.ElectionTicks)*h.cfg.Tick)
 }
 
-// admitSpace rejects a command unless every live voter has space for it.
-func (g *Group) admitSpace(c *copyset.Command) (Reply, bool) {
-	h, need := g.host, c.Need()
+// errNotCached means that a command cannot be admitted without reading the index.
+var errNotCached = errors.New("multiraft: the extent map is not in memory")
+
+// admitSpace rejects a command unless every live voter has space for it. With cached, it does not wait for the disk.
+func (g *Group) admitSpace(c *copyset.Command, cached bool) (Reply, bool) {
+	need := c.Need()
 	if need == 0 {
 		return Reply{}, true
 	}
-	verdict := max(h.space.Verdict(), h.shares.Take(g.Members(), need))
+	verdict, err := g.takeSpace(c, need, cached)
 	switch {
+	case err != nil:
+		return storeReply(err), false
 	case verdict == diskspace.Open:
-		h.spend(need)
+		g.host.spend(need)
 	case c.Op == copyset.OpFill && !g.inherits(c):
 	case verdict == diskspace.Low:
 		return Reply{Status: Busy}, false
@@ -111,6 +116,55 @@ func (g *Group) admitSpace(c *copyset.Command) (Reply, bool) {
 		return Reply{Status: NoSpace}, false
 	}
 	return Reply{}, true
+}
+
+// takeSpace returns the verdict of the voters' disks about a command that allocates need bytes.
+//
+// The growth is that of the applied content. If a snapshot or an UNMAP is still in the log, the writes in flight may
+// grow the volume although they were admitted as overwrites. The margin has space for that.
+func (g *Group) takeSpace(c *copyset.Command, need int64, cached bool) (diskspace.Verdict, error) {
+	h := g.host
+	if !h.shares.Limited() {
+		return diskspace.Open, nil
+	}
+	w := diskspace.Write{
+		WriteID: diskspace.WriteID{Chunk: c.Chunk, Offset: c.Offset, Initiator: c.Initiator, Seq: c.Seq},
+		Kind:    kindOf(c), Bytes: need, Growth: need, Exact: c.Op == copyset.OpFill,
+	}
+	verdict, decided := h.shares.Take(h.now(), g.Members(), &w)
+	if decided {
+		return verdict, nil
+	}
+	growth, err := g.growth(c, cached)
+	if err != nil {
+		return verdict, err
+	}
+	w.Growth = min(growth, need)
+	w.Exact = true
+	verdict, _ = h.shares.Take(h.now(), g.Members(), &w)
+	return verdict, nil
+}
+
+func kindOf(c *copyset.Command) diskspace.Kind {
+	switch {
+	case c.Op == copyset.OpFill || c.Initiator.Bulk():
+		return diskspace.Bulk
+	case c.Op == copyset.OpCompareAndWrite:
+		return diskspace.Lock
+	}
+	return diskspace.Ordinary
+}
+
+// growth returns the space that writing the command's range would still take after a checkpoint, in bytes.
+func (g *Group) growth(c *copyset.Command, cached bool) (int64, error) {
+	if !cached {
+		return g.content.Store().Growth(c.Chunk, c.Offset, c.Length)
+	}
+	n, ok := g.content.Store().GrowthCached(c.Chunk, c.Offset, c.Length)
+	if !ok {
+		return 0, errNotCached
+	}
+	return n, nil
 }
 
 // inherits reports whether a fill may have blocks to copy. It waits for the applier.
@@ -222,11 +276,11 @@ func (g *Group) hasEntry(index, term uint64) bool {
 }
 
 // neededFrom returns the index up to which all live voters have the leader's log. A voter that loses the rest needs a
-// raft snapshot, for which a full disk has no space.
-func (g *Group) neededFrom(r *raftnode.Report) uint64 {
+// raft snapshot, for which a full disk has no space. Voters that lack entries up to least do not count.
+func (g *Group) neededFrom(r *raftnode.Report, least uint64) uint64 {
 	index, m := uint64(math.MaxUint64), g.Members()
 	for p, match := range r.Match {
-		if p != g.peer && m.Voter(p) && g.host.nodes.Liveness().Alive(m.Chunkservers[p]) {
+		if p != g.peer && m.Voter(p) && match >= least && g.host.nodes.Liveness().Alive(m.Chunkservers[p]) {
 			index = min(index, match)
 		}
 	}
@@ -242,7 +296,7 @@ type imageSpace struct {
 }
 
 // reserveImage promises space to the raft snapshot that m announces, unless it does not fit beside the old content. One
-// that enlarges the replica leaves half of the margin to the entries of other copysets.
+// that enlarges the replica leaves a part of the margin to the entries of other copysets.
 func (g *Group) reserveImage(m *Message) (*imageSpace, error) {
 	h, size := g.host, max(m.ImageBytes, 0)
 	s := &imageSpace{g: g, index: m.Raft.GetSnapshot().GetMetadata().GetIndex(), term: m.Raft.GetTerm()}
@@ -250,7 +304,7 @@ func (g *Group) reserveImage(m *Message) (*imageSpace, error) {
 		return s, nil
 	}
 	if size > (snapSource{g}).Size() {
-		s.keep = h.cfg.SpaceMargin / 2
+		s.keep = diskspace.KeptFromImages(h.cfg.SpaceMargin)
 	}
 	others := h.promised.Add(size) - size
 	switch free := s.free(); {
@@ -266,10 +320,11 @@ func (g *Group) reserveImage(m *Message) (*imageSpace, error) {
 	return s, nil
 }
 
-// free returns the space that the raft snapshot may use, in bytes.
+// free returns the space that the raft snapshot may use, in bytes. Overwrites borrow from the space that it must keep,
+// so up to two thirds of that may be waiting for a checkpoint.
 func (s *imageSpace) free() int64 {
 	u := s.g.host.cfg.Store.Usage()
-	return u.Free - u.Reserve - s.keep
+	return u.Free - u.Reserve - s.keep + min(u.PendingFree, s.keep*2/3)
 }
 
 // take accounts for the next n bytes. It fails if other writes have used the space in the meantime.

@@ -70,10 +70,10 @@ func TestFullFollower(t *testing.T) {
 	}
 	c.equal(1, 2, 3)
 	c.discard(1, n)
-	c.retry(c.large(0, 2))
-	c.fill()
+	c.retry(c.large(largeBlocks, 2))
+	n = c.fill()
 	c.halt(small)
-	c.retry(c.large(0, 3))
+	c.retry(c.large(n*largeBlocks, 3))
 }
 
 // TestManyLeaders: the leaders of several copysets write as fast as they can, and no replica runs out of space.

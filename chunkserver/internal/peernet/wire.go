@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/diskspace"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiesce"
 	"github.com/ashlar-storage/ashlar/internal/payload"
@@ -28,8 +27,6 @@ const (
 	messageRaft    = 2
 	messageStamp   = 3
 	messageQuiet   = 4
-	messageSpace   = 5
-	messageShare   = 6
 )
 
 // The field numbers of raftpb.Message that steady replication uses, and of raftpb.Entry.
@@ -92,7 +89,7 @@ func (o *outgoing) add(m *multiraft.Message) bool {
 	plain, n := true, 0
 	outer := protofield.SizeVarint(uint64(m.Copyset)) + protofield.SizeVarint(m.Stamp) + protofield.SizeVarint(uint64(m.Quiet))
 	if m.Raft == nil {
-		outer += protofield.SizeVarint(uint64(m.Space.Verdict)) + protofield.SizeVarint(uint64(m.Space.Share))
+		outer += sizeReport(&m.Space)
 	} else {
 		plain = isPlain(m.Raft)
 		n = sizeRaft(m.Raft, plain)
@@ -108,8 +105,7 @@ func (o *outgoing) add(m *multiraft.Message) bool {
 	b = protofield.AppendVarint(b, messageStamp, m.Stamp)
 	b = protofield.AppendVarint(b, messageQuiet, uint64(m.Quiet))
 	if m.Raft == nil { // a beat
-		b = protofield.AppendVarint(b, messageSpace, uint64(m.Space.Verdict))
-		o.frame.Buf = protofield.AppendVarint(b, messageShare, uint64(m.Space.Share))
+		o.frame.Buf = appendReport(b, &m.Space)
 		return true
 	}
 	o.frame.Buf = protofield.AppendPrefix(b, messageRaft, n)
@@ -319,12 +315,10 @@ func (s *space) parseMessage(b []byte) (multiraft.Message, error) {
 			m.Stamp = f.Number
 		case f.Is(messageQuiet, protowire.VarintType):
 			m.Quiet = quiesce.Incarnation(f.Number)
-		case f.Is(messageSpace, protowire.VarintType):
-			m.Space.Verdict = min(diskspace.Verdict(f.Number), diskspace.Full)
-		case f.Is(messageShare, protowire.VarintType):
-			m.Space.Share = max(int64(f.Number), 0)
 		case f.Is(messageRaft, protowire.BytesType):
 			raw = f.Bytes
+		default:
+			parseReport(&f, &m.Space)
 		}
 	}
 	var err error

@@ -97,7 +97,8 @@ func TestBatchEncoding(t *testing.T) {
 	for i, m := range append(append(samples(), newer(t)...), entries(1, lendMin).Raft, entries(2, 300<<10).Raft, entries(3, lendMin-1).Raft) {
 		msgs = append(msgs, multiraft.Message{Copyset: layout.CopysetID(i * 100), Stamp: uint64(i) << 50, Quiet: quiesce.Incarnation(i%2) << 63, Raft: m})
 	}
-	for _, space := range []diskspace.Report{{}, {Verdict: diskspace.Low}, {Verdict: diskspace.Full}, {Share: 1 << 30}} {
+	margin := diskspace.Margin{Verdict: diskspace.Low, Overwrites: 1 << 20, Locks: 2 << 20, Growth: 3 << 10, VolumeGrowth: 4 << 10}
+	for _, space := range []diskspace.Report{{}, {Verdict: diskspace.Low}, {Verdict: diskspace.Full}, {Share: 1 << 30}, {Verdict: diskspace.Full, Margin: margin}} {
 		msgs = append(msgs, multiraft.Message{Quiet: 7, Space: space}) // a beat
 	}
 	out := &outgoing{}
@@ -139,6 +140,13 @@ func check(t *testing.T, b []byte, want multiraft.Message) {
 	}
 	if s := want.Space; in.messages[0].Space != s || m.GetSpace() != uint32(s.Verdict) || m.GetSpaceShare() != s.Share {
 		t.Fatalf("got %v and %+v, want %+v", m, in.messages[0].Space, s)
+	}
+	margin := diskspace.Margin{
+		Verdict: diskspace.Verdict(m.GetMarginSpace()), Overwrites: m.GetMarginOverwrites(), Locks: m.GetMarginLocks(),
+		Growth: m.GetMarginGrowth(), VolumeGrowth: m.GetMarginVolumeGrowth(),
+	}
+	if margin != want.Space.Margin {
+		t.Fatalf("got %+v, want %+v", margin, want.Space.Margin)
 	}
 	if got := in.messages[0]; got.Copyset != want.Copyset || got.Stamp != want.Stamp || got.Quiet != want.Quiet || !proto.Equal(got.Raft, want.Raft) {
 		t.Fatalf("parsed %v, want %v", got.Raft, want.Raft)

@@ -1,0 +1,41 @@
+package diskspace
+
+import (
+	"maps"
+	"time"
+)
+
+const (
+	// retryGapMax is the time after which a delayed write that was not retried is forgotten.
+	retryGapMax = 5 * time.Second
+	// waitsMax limits the delayed writes that are remembered.
+	waitsMax = 1 << 16
+)
+
+// waits remembers how long each delayed write has been retried. The wait of a disk is no bound for a write: it starts
+// over when more becomes reclaimable, and the disks of several voters can wait in turn.
+type waits map[WriteID]wait
+
+type wait struct{ since, last time.Duration }
+
+// limit returns the verdict about a write, or Full if the write has been delayed for WaitMax.
+func (ws waits) limit(now time.Duration, id WriteID, v Verdict) Verdict {
+	w, known := ws[id]
+	switch {
+	case v != Low:
+		delete(ws, id)
+	case known && now-w.since >= WaitMax:
+		delete(ws, id)
+		return Full
+	case known:
+		ws[id] = wait{w.since, now}
+	case len(ws) < waitsMax:
+		ws[id] = wait{now, now}
+	}
+	return v
+}
+
+// expire forgets the writes that are no longer retried.
+func (ws waits) expire(now time.Duration) {
+	maps.DeleteFunc(ws, func(_ WriteID, w wait) bool { return now-w.last > retryGapMax })
+}
