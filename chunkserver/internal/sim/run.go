@@ -124,7 +124,7 @@ func newSimulation(o Options) *simulation {
 			cfg.SpaceMargin = unevenMargin
 		}
 		if o.Steady {
-			cfg.TailEntries, cfg.TailBytes = steadyTailEntries, unevenMargin
+			cfg.TailEntries, cfg.TailBytes = steadyTailEntries, steadyTailBytes
 		}
 		b.configure(p, cfg)
 	}
