@@ -146,18 +146,52 @@ func (f *filler) write(n int) (full bool) {
 	return full
 }
 
-// refused writes pieces that must be refused, and returns how long the longest of them took.
+// allowancesMax is the most that volumes may grow on a full disk of diskSize, in bytes: half of its margin.
+const allowancesMax = 32 << 20
+
+// refused writes pieces until n were refused, and returns how long the longest of those took. Only the volume's
+// allowance may be accepted meanwhile.
 func (f *filler) refused(n int) (longest time.Duration) {
 	f.t.Helper()
 	s, lb := f.session()
-	for range n {
+	for accepted := 0; n > 0; {
 		began := time.Now()
-		if err := f.put(s, lb, f.next); !isFull(err) {
-			f.t.Fatalf("write to a full disk: %v", err)
+		switch err := f.put(s, lb, f.next); {
+		case isFull(err):
+			longest = max(longest, elapsed(began))
+			n--
+		case err != nil || accepted >= allowancesMax/2:
+			f.t.Fatalf("write to a full disk, after %d bytes: %v", accepted, err)
+		default:
+			f.held[f.next] = true
+			f.next++
+			accepted += pieceLen
 		}
-		longest = max(longest, elapsed(began))
 	}
 	return longest
+}
+
+// useAllowance makes small writes to new blocks of many chunks on a full disk, in each until one is refused. They go to
+// the end of a volume of 1 GiB, where no piece is.
+func (f *filler) useAllowance() {
+	f.t.Helper()
+	const chunks, chunkLen, small = 12, 16 << 20, 64 << 10
+	s, lb := f.session()
+	accepted := 0
+	for chunk := range chunks {
+		for at := 1<<30 - (chunk+1)*chunkLen; at < 1<<30-chunk*chunkLen; at += small {
+			err := again(func() error { return s.Write(f.t.Context(), uint64(at/lb), lb, piece(0)[:small]) })
+			if isFull(err) {
+				break
+			}
+			must(f.t, err)
+			accepted += small
+		}
+	}
+	f.t.Logf("small writes have added %d KiB to a full disk", accepted>>10)
+	if accepted == 0 || accepted > allowancesMax*3/4 {
+		f.t.Errorf("small writes have added %d bytes to a full disk", accepted)
+	}
 }
 
 // until writes n pieces, those that are refused again and again, and returns how long that took.
@@ -227,8 +261,9 @@ const (
 	roomMax    = 20 * time.Second // until there is room again after something was deleted
 )
 
-// TestFaultFullDisk fills the disks through iSCSI until writes are refused. Reads go on, also after a restart on the full disks;
-// the deletion of a volume and UNMAP give room to write again; nothing that was acknowledged is lost, and no daemon ends.
+// TestFaultFullDisk fills the disks through iSCSI until writes are refused. Overwrites and locks continue.
+// So do reads, also after a restart on the full disks. Deleting a volume and UNMAP make space again. Nothing that was
+// acknowledged is lost, and no daemon exits.
 func TestFaultFullDisk(t *testing.T) {
 	cl := onSmallDisks(t)
 	extra := createUnit(t, cl, "64MiB")
@@ -248,6 +283,10 @@ func TestFaultFullDisk(t *testing.T) {
 		t.Errorf("a write was refused only after %v", longest)
 	}
 	awaitProblem(t, cl, 10*time.Second, "is full: writes to its copysets are rejected")
+	for range 2 { // more than the margin
+		other.overwrite(48 << 20 / pieceLen)
+	}
+	other.lock()
 	f.verify("full")
 	other.verify("full")
 	if now := daemons(t, cl); !maps.Equal(now, before) {
@@ -261,6 +300,7 @@ func TestFaultFullDisk(t *testing.T) {
 	f.verify("restarted")
 	f.write(1 << 30 / pieceLen) // what the restart gave back, if anything
 	f.refused(1)
+	other.lock()
 
 	other.c.Close()
 	admin(t, cl, "target", "unmap", extra.target, "--lun", "0")
