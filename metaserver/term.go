@@ -117,7 +117,8 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	var replicas catalog.Replicas
 	if raiser == nil {
 		cluster := t.topology.Cluster()
-		t.router = &termRouter{chunkclient.NewRouter(chunkclient.Options{Cluster: cluster[:], Identity: t.s.o.Identity}), t.election}
+		router := chunkclient.NewRouter(chunkclient.Options{Cluster: cluster[:], Identity: t.s.o.Identity, Patient: true})
+		t.router = &termRouter{router, t.election}
 		raiser, replicas = copysetClient{t.router}, t.replicas
 	}
 	t.catalog, err = catalog.Open(ctx, catalog.Options{
@@ -239,8 +240,12 @@ func (t *term) presence() *topology.PresenceProber {
 	}
 }
 
-// updateDirectory updates the router's directory until ctx is done.
+// updateDirectory updates the router's directory until ctx is done. It then closes the router, because requests to slow
+// copysets that have outlasted their deadlines would delay the end of the term.
 func (t *term) updateDirectory(ctx context.Context) error {
+	if t.router != nil {
+		defer t.router.Close()
+	}
 	tick := time.NewTicker(directoryEvery)
 	defer tick.Stop()
 	for {

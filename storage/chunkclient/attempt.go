@@ -223,6 +223,12 @@ func (r *Router) Do(ctx context.Context, req *chunkwire.Request, dst []byte) (ch
 	return a.End(ctx, nil, nil)
 }
 
+// outlastsDeadline reports whether the call in flight continues although ctx is done; see Options.Patient.
+func (a *Attempt) outlastsDeadline(ctx context.Context) bool {
+	f := a.call.ticket.flow
+	return a.router.opts.Patient && errors.Is(ctx.Err(), context.DeadlineExceeded) && f != nil && f.confirmed(a.call)
+}
+
 // await waits until the call is over, or forgets it and returns an error.
 func (a *Attempt) await(ctx context.Context, stop <-chan struct{}) (err error) {
 	c := a.call
@@ -235,6 +241,10 @@ func (a *Attempt) await(ctx context.Context, stop <-chan struct{}) (err error) {
 	case <-c.done:
 		return nil
 	case <-ctx.Done():
+		if a.outlastsDeadline(ctx) {
+			<-c.done
+			return nil
+		}
 		err = a.canceled(ctx)
 	case <-stop:
 		err = ErrStopped

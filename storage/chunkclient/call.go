@@ -14,7 +14,7 @@
 //
 // A request is retried until it gets a final response or its context is done. Retries are safe, because the copyset
 // recognizes a mutation by its sequence number. A request times out only if it makes no progress, never because it
-// waited in the queue.
+// waited in the queue, and not while its leader confirms that it is only slow.
 package chunkclient
 
 import (

@@ -24,6 +24,7 @@ import (
 //  3. A call waits only while another one is granted or in flight, and the timer runs while one is in flight.
 type flow struct {
 	router *Router
+	link   Link
 	mu     struct {
 		sync.Mutex
 		window congestion.Window
@@ -32,9 +33,11 @@ type flow struct {
 		// stalled has the load of each copyset with stalled calls. blocked are the calls that wait for that load to fall.
 		stalled map[layout.CopysetID]stall
 		blocked []*waiter
+		// leaders has the copysets whose leader was recently asked for a confirmation.
+		leaders map[layout.CopysetID]confirmation
 		// first and last are the ends of the list of calls in flight, in the order of sending.
 		first, last *Call
-		// progress is the time of the last response, or when the flow last stopped being idle.
+		// progress is the time of the last response or confirmation, or when the flow last stopped being idle.
 		progress time.Duration
 		// stalls is how often calls have stalled since the last response or expiry.
 		// doubled is when it last grew.
@@ -134,7 +137,10 @@ func (f *flow) windowLocked(now time.Duration) int64 {
 // blockedLocked reports whether a copyset's stalled calls leave no room for another.
 func (f *flow) blockedLocked(id layout.CopysetID, ch charge, window int64) bool {
 	l := f.mu.stalled[id]
-	return !l.fits(ch, window)
+	if l.fits(ch, window) {
+		return false
+	}
+	return !f.mu.leaders[id].busy || !l.fits(ch, min(busyLoad, f.router.opts.WindowMax))
 }
 
 // join queues a request that has been waiting since the given time. The caller must receive from granted or call leave.
@@ -206,7 +212,7 @@ func (f *flow) send(c *Call, w *waiter, now time.Duration) {
 	f.listLocked(c, w.charge(), now)
 	// Time that the call spent behind a chunkserver without progress counts, so that waiting does not delay a failover.
 	c.ticket.progress = max(w.item.Since, f.mu.progress)
-	f.wakeLocked(c.ticket.progress+f.router.opts.Attempt, now)
+	f.wakeLocked(c.ticket.progress+f.askEvery(), now)
 }
 
 // listLocked appends a call to the list of those in flight.
@@ -218,7 +224,7 @@ func (f *flow) listLocked(c *Call, ch charge, now time.Duration) {
 		f.mu.last.ticket.next = c
 	}
 	f.mu.last = c
-	f.wakeLocked(now+f.router.opts.Attempt, now)
+	f.wakeLocked(now+f.askEvery(), now)
 }
 
 // unlistLocked removes a call from the list of those in flight, and frees its part of the window.
@@ -249,7 +255,9 @@ func (f *flow) done(c *Call, result *chunkwire.Result) {
 	now, t := f.router.now(), &c.ticket
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if result != nil {
+	if c.Request.Op == chunkwire.ConfirmLeader {
+		f.confirmLocked(c.Request.Copyset, result, now)
+	} else if result != nil {
 		f.mu.progress, f.mu.stalls, t.progress = now, 0, now
 		if !t.listed && f.mu.first != nil && f.mu.first.ticket.sent >= t.sent {
 			f.mu.first.ticket.progress = now

@@ -177,9 +177,11 @@ func TestStoppedLeader(t *testing.T) {
 		addresses := map[layout.ChunkserverID]string{}
 		var asked atomic.Int32
 		for i := range 3 {
-			e := &echo{answer: func(*chunkv1.Request) *chunkv1.Response {
+			e := &echo{answer: func(r *chunkv1.Request) *chunkv1.Response {
 				if i == stopped {
-					asked.Add(1)
+					if r.GetOp() == chunkv1.Op_OP_WRITE {
+						asked.Add(1)
+					}
 					return nil
 				}
 				return &chunkv1.Response{Status: chunkv1.Status_STATUS_OK}

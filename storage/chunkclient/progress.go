@@ -13,7 +13,7 @@ import (
 // a queue that is moving, but responses to later calls do not keep it alive if it was lost or its copyset is stuck.
 //
 // A call without progress first stalls: it stops counting against the window, and counts only against further calls to
-// its copyset. Then it expires, and its caller retries it.
+// its copyset. Then it expires, and its caller retries it, unless the leader confirms that it is only slow (confirm.go).
 
 const (
 	// checkEvery is how often a flow with waiting calls looks for stalled ones.
@@ -54,7 +54,8 @@ func (f *flow) check() {
 	f.mu.Lock()
 	now := f.router.now()
 	f.mu.due = 0
-	expired := f.scanLocked(now)
+	f.forgetConfirmationsLocked(now)
+	expired, asks := f.scanLocked(now)
 	if len(expired) > 0 {
 		var stuck map[layout.CopysetID]bool
 		stuck, expired = f.stuckLocked(expired, now)
@@ -70,16 +71,21 @@ func (f *flow) check() {
 	for _, c := range expired {
 		c.complete(func(c *Call) { c.Err = errExpired })
 	}
+	for _, c := range asks {
+		f.link.Start(c)
+	}
 }
 
-// scanLocked stalls calls if others are waiting, sets the timer, and returns the calls that have expired.
-func (f *flow) scanLocked(now time.Duration) (expired []*Call) {
+// scanLocked stalls calls if others are waiting, and sets the timer. It returns the calls that have expired, and new ones
+// that ask the leaders of slow calls for a confirmation.
+func (f *flow) scanLocked(now time.Duration) (expired, asks []*Call) {
 	attempt, shared := f.router.opts.Attempt, f.router.sharing.active(now)
 	progress, next, stalls := time.Duration(0), time.Duration(math.MaxInt64), f.mu.stalls
 	for c := f.mu.first; c != nil; c = c.ticket.next {
 		t := &c.ticket
 		progress = max(progress, t.progress)
-		expiry := progress + attempt
+		leader := f.mu.leaders[c.Request.Copyset]
+		expiry := max(progress, min(leader.confirmed, progress+confirmedAttempts*attempt)) + attempt
 		if t.large {
 			expiry = max(expiry, progress+min(expiryBases*f.mu.window.BaseAt(sizeOf(c), t.sent), expiryAttempts*attempt))
 		}
@@ -87,9 +93,20 @@ func (f *flow) scanLocked(now time.Duration) (expired []*Call) {
 			expired = append(expired, c)
 			continue
 		}
-		next = min(next, expiry)
+		askAt := max(progress, leader.asked) + f.askEvery()
+		if askAt <= now {
+			asks = append(asks, f.askLocked(c, now))
+			askAt = now + f.askEvery()
+		}
+		next = min(next, expiry, askAt)
+		if f.mu.queue.Len() == 0 || t.cost == 0 || t.stalled {
+			continue
+		}
 		patience := max(stallMin, stallTargets*f.mu.window.Target(sizeOf(c), shared)) << stalls
-		if f.mu.queue.Len() > 0 && t.cost > 0 && !t.stalled && now-max(progress, t.sent) >= patience {
+		switch waited := now - max(progress, t.sent); {
+		case leader.busy && waited >= stallMin: // it waits for a sync, which further calls can share
+			f.stallLocked(c)
+		case waited >= patience:
 			f.stallLocked(c)
 			if t.sent >= f.mu.doubled { // calls that were in flight together count once
 				f.mu.stalls, f.mu.doubled = min(stalls+1, stallDoublings), now
@@ -99,8 +116,11 @@ func (f *flow) scanLocked(now time.Duration) (expired []*Call) {
 	if next != math.MaxInt64 {
 		f.wakeLocked(next, now)
 	}
-	return expired
+	return expired, asks
 }
+
+// askEvery returns how long a call makes no progress before its leader is asked, and asked again.
+func (f *flow) askEvery() time.Duration { return max(f.router.opts.Attempt/asksPerAttempt, 1) }
 
 // stuckLocked returns the copysets of expired calls that have stalled and not responded recently. Their other calls in
 // flight may have been held back by the stall, so it adds them to expired.
@@ -160,6 +180,11 @@ func (f *flow) unstallLocked(c *Call) {
 	} else {
 		f.mu.stalled[id] = l
 	}
+	f.unblockLocked(id)
+}
+
+// unblockLocked returns the blocked calls of a copyset to the queue.
+func (f *flow) unblockLocked(id layout.CopysetID) {
 	f.mu.blocked = slices.DeleteFunc(f.mu.blocked, func(w *waiter) bool {
 		if w.copyset == id {
 			f.mu.queue.Push(&w.item)

@@ -16,8 +16,13 @@ import (
 // Options tune a Router. The zero value of a field means its default.
 type Options struct {
 	// Attempt is how long a request may make no progress before another chunkserver is tried. Responses to earlier
-	// requests to the same chunkserver count as progress. The default is 1.5 s.
+	// requests to the same chunkserver count as progress. A request waits up to 20 times as long while its chunkserver
+	// confirms that it still leads the copyset. The default is 1.5 s.
 	Attempt time.Duration
+	// Patient lets a request outlast the deadline of its context while its leader confirms that it is only slow. The
+	// deadline then detects a copyset that is unavailable, and discards no slow success. Such a request ends with its
+	// response, when the confirmations stop, or when the router is closed.
+	Patient bool
 	// WindowMax limits each chunkserver's congestion window, in bytes. One small and one large request always fit. By
 	// default there is no limit.
 	WindowMax int64
@@ -187,6 +192,7 @@ func (r *Router) connect(cs layout.ChunkserverID, address string) (*link, error)
 	if err != nil {
 		return nil, err
 	}
+	l.flow.link = l.Link
 	r.mu.Lock()
 	if other := r.mu.links[cs]; other != nil || r.mu.closed || !r.allowedLocked(cs, l) {
 		r.mu.Unlock()

@@ -34,6 +34,7 @@ const (
 	Fill
 	Lose
 	Open
+	ConfirmLeader
 )
 
 // Request is one operation within one chunk.

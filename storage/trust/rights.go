@@ -286,6 +286,7 @@ var operations = map[chunkv1.Op]Right{
 	chunkv1.Op_OP_DETACH:            metaservers,
 	chunkv1.Op_OP_FILL:              metaservers,
 	chunkv1.Op_OP_LOSE:              metaservers,
+	chunkv1.Op_OP_CONFIRM_LEADER:    writers,
 }
 
 // Method returns the right needed for a request to a gRPC method, or nil for an unknown method. request may be nil.

@@ -184,6 +184,10 @@ type fakeLink struct {
 func (l *fakeLink) Close() {}
 
 func (l *fakeLink) Start(c *chunkclient.Call) {
+	if c.Request.Op == chunkwire.ConfirmLeader { // never confirmed, so that a request without a response is retried
+		c.Finish(nil, chunkwire.Result{Status: chunkwire.Invalid}, nil)
+		return
+	}
 	req := c.Request
 	req.Data = bytes.Clone(req.Data)
 	l.f.Lock()

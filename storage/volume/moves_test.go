@@ -149,6 +149,10 @@ type script struct {
 func (s *script) Close() {}
 
 func (s *script) Start(c *chunkclient.Call) {
+	if c.Request.Op == chunkwire.ConfirmLeader { // never confirmed, so that a request without a response is retried
+		c.Finish(nil, chunkwire.Result{Status: chunkwire.Invalid}, nil)
+		return
+	}
 	if c.Request.Op == chunkwire.Raise {
 		c.Finish(nil, chunkwire.Result{Status: chunkwire.OK, Fence: c.Request.Fence}, nil)
 		return

@@ -27,6 +27,8 @@ type network struct {
 	// perMiB is how long the bottleneck takes for 1 MiB. A request counts as 16 KiB more than its data.
 	perMiB time.Duration
 	free   time.Time // when the bottleneck has served all that it has
+	// sync, if not 0, is the duration of a sync. A request then waits for the sync in progress, and for its own.
+	sync time.Duration
 	// leaders has the exceptions from copyset i being led by chunkserver (i-1)%3+1.
 	leaders map[layout.CopysetID]layout.ChunkserverID
 	// drop selects the requests that get no response.
@@ -151,7 +153,10 @@ func (l networkLink) Start(c *chunkclient.Call) {
 	case leader != l.id:
 		c.Finish(nil, chunkwire.Result{Status: chunkwire.NotLeader, Leader: leader}, nil)
 		return
-	case r.Op == chunkwire.Raise || r.Op == chunkwire.Discard:
+	case r.Op == chunkwire.ConfirmLeader && n.sync > 0 && n.pending > 0:
+		c.Finish(nil, chunkwire.Result{Status: chunkwire.Busy}, nil)
+		return
+	case r.Op == chunkwire.Raise || r.Op == chunkwire.Discard || r.Op == chunkwire.ConfirmLeader:
 		c.Finish(nil, chunkwire.Result{Status: chunkwire.OK}, nil)
 		return
 	}
@@ -162,7 +167,8 @@ func (l networkLink) Start(c *chunkclient.Call) {
 		n.free = now
 	}
 	n.free = n.free.Add(n.perMiB * time.Duration(r.Length+16<<10) / mib)
-	time.AfterFunc(n.free.Sub(now), func() {
+	done := n.free.Truncate(n.sync).Add(2 * n.sync)
+	time.AfterFunc(done.Sub(now), func() {
 		n.change(func() { n.pending-- })
 		c.Finish(nil, chunkwire.Result{Status: chunkwire.OK}, nil)
 	})

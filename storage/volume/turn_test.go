@@ -288,7 +288,8 @@ func TestQueueDoesNotDelayFailover(t *testing.T) {
 	}
 }
 
-// TestLostRequestIsRetried: responses to later requests of its copyset do not keep a lost request waiting.
+// TestLostRequestIsRetried: responses to later requests of its copyset do not keep a lost request waiting. Only
+// its leader's confirmations do, for a limited time.
 func TestLostRequestIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, gigabit, 256*mib)
@@ -299,7 +300,7 @@ func TestLostRequestIsRetried(t *testing.T) {
 			n.drop = func(_ layout.ChunkserverID, r *chunkwire.Request) bool {
 				first := !lost && r.Length == 4096
 				lost = lost || first
-				return first
+				return first || r.Op == chunkwire.ConfirmLeader
 			}
 		})
 		ctx, cancel := context.WithTimeout(n.ctx, 1700*time.Millisecond)

@@ -82,6 +82,10 @@ const (
 	Op_OP_LOSE Op = 18
 	// OP_OPEN lets hosts use a copyset that the salvage with the number seq has closed.
 	Op_OP_OPEN Op = 19
+	// OP_CONFIRM_LEADER asks whether the chunkserver still leads the copyset, so that a client keeps waiting for its slow
+	// requests and does not send them again. It changes nothing and needs no disk. A leader responds with STATUS_BUSY if
+	// entries are waiting to be committed, and otherwise with STATUS_OK. Releases up to 0.3.0 respond with STATUS_INVALID.
+	Op_OP_CONFIRM_LEADER Op = 20
 )
 
 // Enum value maps for Op.
@@ -105,6 +109,7 @@ var (
 		17: "OP_FILL",
 		18: "OP_LOSE",
 		19: "OP_OPEN",
+		20: "OP_CONFIRM_LEADER",
 	}
 	Op_value = map[string]int32{
 		"OP_UNSPECIFIED":       0,
@@ -125,6 +130,7 @@ var (
 		"OP_FILL":              17,
 		"OP_LOSE":              18,
 		"OP_OPEN":              19,
+		"OP_CONFIRM_LEADER":    20,
 	}
 )
 
@@ -833,7 +839,7 @@ const file_api_chunk_v1_chunk_proto_rawDesc = "" +
 	"\x03Run\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\rR\x06offset\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\rR\x06length\x12\x1c\n" +
-	"\tallocated\x18\x03 \x01(\bR\tallocated*\xb6\x02\n" +
+	"\tallocated\x18\x03 \x01(\bR\tallocated*\xcd\x02\n" +
 	"\x02Op\x12\x12\n" +
 	"\x0eOP_UNSPECIFIED\x10\x00\x12\v\n" +
 	"\aOP_READ\x10\x01\x12\f\n" +
@@ -853,7 +859,8 @@ const file_api_chunk_v1_chunk_proto_rawDesc = "" +
 	"\tOP_DETACH\x10\x10\x12\v\n" +
 	"\aOP_FILL\x10\x11\x12\v\n" +
 	"\aOP_LOSE\x10\x12\x12\v\n" +
-	"\aOP_OPEN\x10\x13\"\x04\b\n" +
+	"\aOP_OPEN\x10\x13\x12\x15\n" +
+	"\x11OP_CONFIRM_LEADER\x10\x14\"\x04\b\n" +
 	"\x10\n" +
 	"\"\x04\b\x0e\x10\x0e*\xde\x02\n" +
 	"\x06Status\x12\x16\n" +

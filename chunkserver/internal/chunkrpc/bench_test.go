@@ -69,6 +69,7 @@ func (f *fake) Allocated(layout.ChunkID, uint32, uint32, []layout.Run, *multiraf
 }
 
 func (f *fake) Probe(layout.ChunkID, uint32, uint32, bool) error { return nil }
+func (f *fake) ConfirmLeader() multiraft.Reply                   { return multiraft.Reply{} }
 func (f *fake) Leading() bool                                    { return true }
 
 // serve runs a server, and returns its address.

@@ -31,6 +31,10 @@ func (se *session) begin(r *chunkwire.Request) {
 	case chunkwire.Read, chunkwire.Allocation:
 		se.read(g, r, w)
 		return
+	case chunkwire.ConfirmLeader:
+		state := g.ConfirmLeader()
+		se.answer(w, reply(r.ID, &state))
+		return
 	}
 	c := &se.command
 	if err := command(c, r); err != nil {

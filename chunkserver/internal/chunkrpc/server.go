@@ -27,10 +27,9 @@ const (
 	inflightBytes = 128 << 20
 	// takeMax is how long a client may refuse to read responses while its next request waits for capacity.
 	takeMax = 10 * time.Second
-	// lateMax limits how long a request may have been in transit. By then its gateway has retried
-	// (chunkclient.Options.Attempt), and another initiator may have replaced the sender. A host that has powered off
-	// its predecessor need not wait longer than this plus one second, the time for which a command counts as wanted
-	// (package storage/volume).
+	// lateMax limits how long a request may have been in transit. By then another initiator may have replaced the
+	// sender. A host that has powered off its predecessor need not wait longer than this plus one second, the time for
+	// which a command counts as wanted (package storage/volume).
 	lateMax = 2 * time.Second
 	// batchBytes limits a batch of several responses.
 	batchBytes = 64<<10 - 512
@@ -64,6 +63,7 @@ type group interface {
 	Allocated(ch layout.ChunkID, off, length uint32, runs []layout.Run, a *multiraft.Access) ([]layout.Run, multiraft.Reply)
 	Probe(ch layout.ChunkID, off, length uint32, all bool) error
 	Leading() bool
+	ConfirmLeader() multiraft.Reply
 }
 
 // groups is Host expressed in terms of group.

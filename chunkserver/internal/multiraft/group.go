@@ -241,6 +241,12 @@ func (g *Group) Members() *copyset.Members { return g.content.Members() }
 // Leading reports whether this peer believes that it is the leader. Only Read and Propose can tell for certain.
 func (g *Group) Leading() bool { return g.node.Leading() }
 
+// ConfirmLeader reports whether this peer is still working on its pending requests; see raftnode.Node.ConfirmLeader.
+func (g *Group) ConfirmLeader() Reply { return g.node.ConfirmLeader() }
+
+// CommitTime returns how long a recent commit took; see raftnode.Node.CommitTime.
+func (g *Group) CommitTime() time.Duration { return g.node.CommitTime() }
+
 // Applied returns the index of the last applied entry.
 func (g *Group) Applied() uint64 { return g.content.Applied() }
 

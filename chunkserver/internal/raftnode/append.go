@@ -71,6 +71,9 @@ func (w *worker) append(n *Node, m *raftpb.Message) {
 		voted = m.GetVote() != n.hard.GetVote() || m.GetTerm() != n.hard.GetTerm()
 		n.hard = &raftpb.HardState{Term: m.Term, Vote: m.Vote, Commit: m.Commit}
 	}
+	if voted && m.GetVote() != 0 && n.lead == 0 {
+		n.ballot.vote(m.GetTerm(), w.now)
+	}
 	if len(m.GetEntries()) == 0 && m.GetSnapshot() == nil && !voted && !n.installing && n.appending.Load() == 0 {
 		for _, resp := range m.GetResponses() {
 			if resp.GetTo() == uint64(n.peer) {

@@ -51,6 +51,7 @@ type published struct {
 	leader      atomic.Uint64 // chunkserver of the leader, 0: not known
 	raftApplied atomic.Uint64 // see RaftApplied
 	heard       atomic.Int64  // when it last heard from a leader or was one, on the workers' clock, 0: never
+	commitTime  atomic.Int64  // see CommitTime
 	report      atomic.Pointer[Report]
 	failure     atomic.Pointer[error]
 	appending   atomic.Int32 // appends pending in the log writer
@@ -78,6 +79,8 @@ type owned struct {
 
 	commits lateCommits      // leader
 	retries raftsnap.Retries // leader
+	timed   timedEntry       // leader
+	ballot  ballot           // without a leader
 
 	buffers
 	largeProposals

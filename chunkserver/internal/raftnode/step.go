@@ -37,7 +37,9 @@ func (w *worker) step(n *Node, ev *event) {
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
 		n.acknowledge(from, m.GetTerm(), ev.stamp)
 		n.answered(ev)
-	case raftpb.MsgVoteResp, raftpb.MsgPreVoteResp, raftpb.MsgTimeoutNow, raftpb.MsgSnap: // the raft snapshot's content is already here, see ReceiveImage
+	case raftpb.MsgVoteResp:
+		n.ballot.receive(m, w.now)
+	case raftpb.MsgPreVoteResp, raftpb.MsgTimeoutNow, raftpb.MsgSnap: // the raft snapshot's content is already here, see ReceiveImage
 	default:
 		return
 	}
@@ -121,9 +123,15 @@ func (w *worker) observe(n *Node, rd *raft.Ready) {
 		n.transferTicks, n.successor = 0, 0
 		n.commits.Drop()
 		n.retries.Forget()
+		n.timed = timedEntry{}
+		n.commitTime.Store(0)
+	}
+	if n.state == raft.StateLeader {
+		n.timeCommit(rd.Entries)
 	}
 	if n.lead != 0 {
 		n.campaignIn = 0
+		n.ballot = ballot{}
 		if n.term > n.askTerm {
 			n.askTerm = 0 // the current leader is responsible now
 		}

@@ -305,7 +305,7 @@ func (w *worker) stop(n *Node, err error) {
 	n.Event("copyset stopped", err)
 }
 
-// tick advances raft's clock by one.
+// tick advances the node's timers by one.
 func (w *worker) tick(n *Node) {
 	if n.dead || n.salvagePending && n.lead == 0 { // raft would campaign among the old members
 		return
@@ -317,6 +317,21 @@ func (w *worker) tick(n *Node) {
 	n.idle()
 	w.queryVoters(n)
 	n.retries.Due(w.now, func(p layout.PeerID) { n.raw.ReportSnapshot(uint64(p), raft.SnapshotFailure) })
+	if n.lead != 0 || !n.ballot.withholdsTick(n.appending.Load() > 0, w.now) {
+		n.tickRaft()
+	}
+	if n.ticks++; n.ticks%reportTicks == 0 {
+		w.publishReport(n)
+	}
+	if n.transferTicks > 0 {
+		if n.transferTicks++; n.transferTicks > w.all.cfg.ElectionTicks+1 {
+			n.yield()
+		}
+	}
+}
+
+// tickRaft advances raft's clock by one, and starts the campaigns that are due before its timeout.
+func (n *Node) tickRaft() {
 	n.raw.Tick()
 	if n.eager > 0 && n.lead == 0 {
 		if n.eager--; n.eager%2 == 0 {
@@ -326,14 +341,6 @@ func (w *worker) tick(n *Node) {
 	if n.campaignIn > 0 && n.lead == 0 { // not before drain has seen that the leader is forgotten
 		if n.campaignIn--; n.campaignIn == 0 {
 			_ = n.raw.Campaign() // raft's own timeout is the retry
-		}
-	}
-	if n.ticks++; n.ticks%reportTicks == 0 {
-		w.publishReport(n)
-	}
-	if n.transferTicks > 0 {
-		if n.transferTicks++; n.transferTicks > w.all.cfg.ElectionTicks+1 {
-			n.yield()
 		}
 	}
 }

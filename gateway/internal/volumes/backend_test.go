@@ -126,6 +126,10 @@ func (f *fakeStore) last() chunkwire.Request {
 
 // Start implements chunkclient.Link.
 func (f *fakeStore) Start(c *chunkclient.Call) {
+	if c.Request.Op == chunkwire.ConfirmLeader { // never confirmed, so that a request without a response is retried
+		c.Finish(nil, chunkwire.Result{Status: chunkwire.Invalid}, nil)
+		return
+	}
 	f.mu.Lock()
 	kept := f.keep != nil && c.Request.Op != chunkwire.Raise && f.keep(c)
 	f.mu.Unlock()

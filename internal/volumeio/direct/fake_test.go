@@ -224,6 +224,10 @@ func (s *fakeServer) Pace(ctx context.Context, _ *chunkv1.PaceRequest) (*chunkv1
 
 // Start implements chunkclient.Link.
 func (s *fakeServer) Start(c *chunkclient.Call) {
+	if c.Request.Op == chunkwire.ConfirmLeader { // never confirmed, so that a request without a response is retried
+		c.Finish(nil, chunkwire.Result{Status: chunkwire.Invalid}, nil)
+		return
+	}
 	if !s.hung.Load() {
 		c.Finish(nil, s.apply(&c.Request), nil)
 	}

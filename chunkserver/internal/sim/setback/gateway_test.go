@@ -197,6 +197,10 @@ var errLink = errors.New("the link broke")
 // Start implements chunkclient.Link: the request reaches the leader of its copyset. Some requests and answers are lost, and some requests come a second
 // time, much later.
 func (g *gateway) Start(c *chunkclient.Call) {
+	if c.Request.Op == chunkwire.ConfirmLeader { // never confirmed, so that a request without a response is retried
+		c.Finish(nil, chunkwire.Result{Status: chunkwire.Invalid}, nil)
+		return
+	}
 	q := &c.Request
 	cmd := copyset.Command{
 		Op: copyset.Op(q.Op), Chunk: q.Chunk, Offset: q.Offset, Length: q.Length, Initiator: q.Initiator, Fence: q.Fence, Access: q.AccessGeneration,

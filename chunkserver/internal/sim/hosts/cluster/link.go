@@ -57,6 +57,10 @@ const hopMin, hopMax = 20 * time.Microsecond, 900 * time.Microsecond
 
 // Start implements chunkclient.Link. It blocks while the gateway is suspended.
 func (l *link) Start(c *chunkclient.Call) {
+	if c.Request.Op == chunkwire.ConfirmLeader { // never confirmed, so that a request without a response is retried
+		c.Finish(nil, chunkwire.Result{Status: chunkwire.Invalid}, nil)
+		return
+	}
 	l.gw.Awake()
 	cl := l.cl
 	r := clone(&c.Request)
