@@ -42,9 +42,9 @@ type disk struct {
 	margin int64
 	// full reports whether writes are being rejected. Nil means never.
 	full func() bool
-	// yield transfers the leadership of all copysets led here, or only of those with committed entries that this disk
-	// has not applied.
-	yield func(ctx context.Context, all bool)
+	// yield transfers the leadership of all copysets led here, or only of those that wait for this disk alone, whose
+	// oldest write has been in flight for stall.
+	yield func(ctx context.Context, all bool, stall time.Duration)
 	last  atomic.Pointer[usageAt]
 	// slow is set while the metaserver considers the disk slow.
 	slow atomic.Bool
@@ -58,7 +58,8 @@ type usageAt struct {
 
 // newDisk returns a disk with a first usage sample.
 func newDisk(
-	log *zap.Logger, w *diskwatch.Watch, usage func() (blockstore.Usage, heartbeat.Space), margin int64, yield func(context.Context, bool),
+	log *zap.Logger, w *diskwatch.Watch, usage func() (blockstore.Usage, heartbeat.Space), margin int64,
+	yield func(context.Context, bool, time.Duration),
 ) *disk {
 	d := &disk{log: log, watch: w, usage: usage, margin: margin, yield: yield}
 	d.sample()
@@ -173,7 +174,7 @@ func (d *disk) guard(ctx context.Context) {
 		if stalled && time.Since(asked) >= yieldEvery {
 			asked = time.Now()
 			yctx, cancel := context.WithTimeout(ctx, yieldEvery)
-			d.yield(yctx, reads >= readStallLimit)
+			d.yield(yctx, reads >= readStallLimit, writes)
 			cancel()
 		}
 	}

@@ -64,7 +64,7 @@ func guard(t *testing.T, class diskwatch.Class, all bool, yield, told time.Durat
 	})
 	w := diskwatch.New()
 	var yields []time.Time
-	d := newDisk(zap.NewNop(), w, func() (blockstore.Usage, heartbeat.Space) { return blockstore.Usage{}, heartbeat.Space{} }, 0, func(_ context.Context, everything bool) {
+	d := newDisk(zap.NewNop(), w, func() (blockstore.Usage, heartbeat.Space) { return blockstore.Usage{}, heartbeat.Space{} }, 0, func(_ context.Context, everything bool, _ time.Duration) {
 		if yields = append(yields, time.Now()); everything != all {
 			t.Errorf("everything: %v", everything)
 		}

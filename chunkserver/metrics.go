@@ -78,7 +78,7 @@ func diskMetrics(p *parts, counter, gauge func(name, help string, f func() float
 		gauge("disk_failed", "1 if the disk has failed or has been unresponsive for a long time, so that none of its replicas is serving.", func() float64 {
 			return boolValue(p.host.Err() != nil || p.disk.Err() != nil)
 		}),
-		gauge("disk_slow", "1 while the metaserver considers the disk much slower than others and keeps leaders off it.",
+		gauge("disk_slow", "1 while the metaserver considers the disk slow.",
 			func() float64 { return boolValue(p.disk.slow.Load()) }),
 		gauge("disk_stalled_seconds", "Age of the oldest overdue disk operation, or 0 if none is overdue.",
 			func() float64 { return p.disk.report(nil).Stalled.Seconds() }),

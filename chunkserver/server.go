@@ -243,7 +243,9 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 		return err
 	}
 	p.scrub, p.defrag = s.newScrubber(p), s.newDefragmenter(p)
-	p.disk = newDisk(s.log, p.watch, s.withFileSystem(p.usage), mcfg.SpaceMargin, func(ctx context.Context, all bool) { yield(ctx, p.host, all) })
+	p.disk = newDisk(s.log, p.watch, s.withFileSystem(p.usage), mcfg.SpaceMargin, func(ctx context.Context, all bool, stall time.Duration) {
+		yield(ctx, p.host, all, stall)
+	})
 	p.disk.full = p.host.Full
 	p.net.Bind(p.host)
 	p.rpc = chunkrpc.New(p.host, s.cfg.Readers)
@@ -375,14 +377,14 @@ func (s *Server) createStatic(ctx context.Context, p *parts) error {
 }
 
 // yield transfers the leadership of all copysets led here, or only of those held up by this disk alone. Such a copyset
-// has entries that other peers have committed but that are not applied here. Without such entries, the other disks
-// would be no better.
-func yield(ctx context.Context, h *multiraft.Host, all bool) {
+// has entries that are not applied here, although other peers have committed them in half the time of this disk's stall.
+// Otherwise the other disks would be no better, and the transfer would cost several of their syncs.
+func yield(ctx context.Context, h *multiraft.Host, all bool, stall time.Duration) {
 	for _, g := range h.Groups() {
 		if !g.Leading() {
 			continue
 		}
-		if r := g.Report(); all || r.Commit > r.Applied {
+		if r := g.Report(); all || r.Commit > r.Applied && 2*g.CommitTime() <= stall {
 			_ = g.Yield(ctx) // without a successor, the copyset is retried later
 		}
 	}
@@ -402,7 +404,7 @@ func leads(h *multiraft.Host) (led int) {
 func handOver(h *multiraft.Host) {
 	ctx, cancel := context.WithTimeout(context.Background(), handoverMax)
 	defer cancel()
-	yield(ctx, h, true)
+	yield(ctx, h, true, 0)
 	for leads(h) > 0 && ctx.Err() == nil {
 		select {
 		case <-time.After(5 * time.Millisecond):

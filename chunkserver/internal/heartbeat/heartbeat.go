@@ -33,8 +33,8 @@ const (
 	callTimeout = 5 * time.Second
 	// retryPause is the time between two attempts to register.
 	retryPause = 500 * time.Millisecond
-	// orderTimeout bounds one order.
-	orderTimeout = 30 * time.Second
+	// orderTimeout bounds one order. Creating a peer takes up to ten syncs, and starts over after a timeout.
+	orderTimeout = 2 * time.Minute
 )
 
 // Meta is the client of the active metaserver.
