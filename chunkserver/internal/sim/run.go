@@ -32,6 +32,8 @@ type Options struct {
 	Salvage bool
 	// Damage damages blocks on some or all replicas, before the copyset is salvaged or a peer is replaced.
 	Damage bool
+	// AllSlow makes all disks slow for a while. Some other runs without a bug, a salvage or damage draw that too.
+	AllSlow bool
 	// CrashAt, if not 0, crashes the first chunkserver at that disk modification, counted from its first start. The run
 	// has no other faults. With CrashLate, the crash follows the modification.
 	CrashAt   int
@@ -90,6 +92,9 @@ func (o *Options) choose() *cluster.Plan {
 	}
 	if o.Damage {
 		p.WithDamage(o.Seed)
+	}
+	if o.Bug == NoBug && o.CrashAt == 0 && !o.Uneven && !o.Damage && !p.Salvage {
+		p.WithSlowDisks(o.Seed, o.AllSlow)
 	}
 	if o.Bug == CommitForgotten { // the bug shows only when members change
 		p.Nodes = max(p.Nodes, 4)
@@ -191,6 +196,9 @@ func (s *simulation) live() {
 	}
 	if s.Plan.Lags {
 		s.Spawn(nil, "rot", s.nemesis.Rot)
+	}
+	if s.Plan.AllSlow > 0 {
+		s.Spawn(nil, "slow", s.SlowDownDisks)
 	}
 	if s.Plan.Copies {
 		s.Spawn(nil, "copies", s.disks.Copies)

@@ -67,6 +67,17 @@ func run(t *testing.T, o Options) Result {
 // TestSim simulates clusters under faults of all kinds.
 func TestSim(t *testing.T) { simulate(t, Options{}, seedsLong) }
 
+// TestSimAllSlow has all disks slow in each run.
+func TestSimAllSlow(t *testing.T) {
+	skipIfRacedAndShort(t)
+	first := number(t, "SIM_SEED", 1)
+	for seed := first; seed < first+number(t, "SIM_SEEDS", 8); seed++ {
+		if r := run(t, Options{Seed: seed, AllSlow: true}); r.Err != nil || r.Stats.AllSlow == 0 {
+			t.Errorf("seed %d: %d checks of progress: %v", seed, r.Stats.AllSlow, r.Err)
+		}
+	}
+}
+
 // TestSimCuts takes snapshots beside these faults.
 func TestSimCuts(t *testing.T) {
 	skipIfRacedAndShort(t)

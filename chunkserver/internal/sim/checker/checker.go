@@ -93,7 +93,12 @@ func (k *Checker) Check() {
 	if k.Finding != nil {
 		return
 	}
-	switch missing := k.missing(); {
+	missing := k.missing()
+	if missing == "" && k.Plan.AllSlow > 0 {
+		k.CheckSlowDisks()
+		missing = k.missing()
+	}
+	switch {
 	case k.Finding != nil:
 	case missing == "":
 		k.rest()

@@ -57,6 +57,7 @@ type Cluster struct {
 	Stats   Stats
 	Lull    time.Duration // until then the clients rest
 	Quiet   bool          // no faults any more
+	allSlow bool          // each log sync takes about Plan.AllSlow
 	over    bool          // crashed chunkservers stay down
 	Sets    []*Copyset
 	Meta    *Metaserver

@@ -303,11 +303,15 @@ func (p *Process) inject(op vfs.Op) vfs.Fault {
 func (p *Process) delay(op vfs.Op) {
 	cl := p.Node.Cluster
 	t := cl.Current()
-	if cl.Quiet || t == nil || t.Dying() {
+	if t == nil || t.Dying() {
 		return
 	}
+	logSync := op.Kind == vfs.OpSync && strings.HasPrefix(op.Path, "log/") && p.Host != nil && t.Name() == taskHost
 	switch {
-	case op.Kind == vfs.OpSync && p.Node.Slow > 0 && strings.HasPrefix(op.Path, "log/") && p.Host != nil && t.Name() == taskHost:
+	case logSync && cl.allSlow:
+		cl.Sleep(p.Node.slowLogSync())
+	case cl.Quiet:
+	case logSync && p.Node.Slow > 0:
 		cl.Sleep(1 + time.Duration(p.Node.Rand.Int64N(int64(p.Node.Slow))))
 	case op.Kind == vfs.OpSync && op.Path == BlocksFile && t.Name() == taskHost && p.Taking == 0 && p.Placed && p.Node.Rand.IntN(2) == 0:
 		p.syncing++

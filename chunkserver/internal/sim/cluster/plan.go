@@ -51,6 +51,8 @@ type Plan struct {
 	Gentle     bool
 	// Slow is the longest time that a sync of any log takes.
 	Slow time.Duration
+	// AllSlow, if not 0, is the time that each sync of a log takes while all disks are slow.
+	AllSlow time.Duration
 	// Ill is the fault of the disks of the first Sick chunkservers. Hopeless is set if that is all of them. Tight makes
 	// disks full at times.
 	Ill             DiskFault

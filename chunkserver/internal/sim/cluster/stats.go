@@ -27,6 +27,8 @@ type Stats struct {
 	Clones, Rollbacks, Flattens int
 	// Damages by faulty disks, disks that were temporarily Full, Refusals of writes by full disks.
 	Damages, Full, Refusals int
+	// AllSlow runs checked progress while all disks were slow.
+	AllSlow int
 	// PutBack: disks replaced with stale copies.
 	PutBack int
 	// Salvages, and those of them whose survivor had every acknowledged entry.
@@ -47,7 +49,7 @@ func (s *Stats) counts() []*int {
 		&s.Operations, &s.Moves, &s.Crashes, &s.PowerCuts, &s.Refused, &s.Partitions, &s.Pauses, &s.Skips, &s.Transfers, &s.Faults,
 		&s.Packets, &s.Lost, &s.Doubled, &s.DiskChanges, &s.Images, &s.Installed, &s.Repaired, &s.Replaced, &s.Digests,
 		&s.Gathered, &s.Versions, &s.Cuts, &s.CutsFailed, &s.Clones, &s.Rollbacks, &s.Flattens, &s.Damages, &s.Full, &s.Refusals, &s.PutBack, &s.Hopeless, &s.Unchecked,
-		&s.Salvages, &s.SalvagesCurrent, &s.Irreparable,
+		&s.Salvages, &s.SalvagesCurrent, &s.Irreparable, &s.AllSlow,
 	}
 }
 
@@ -66,9 +68,9 @@ func (s *Stats) String() string {
 		"%d transfers; %d packets (%d lost, %d doubled), %d changes of disks, %d images (%d installed), %d peers replaced, %d digests, "+
 		"%d blocks gathered, %d versions, %d cuts (%d more failed), %d clones (%d rollbacks, %d flattens), "+
 		"%d damages of disks (%d runs beyond repair), %d repairs, %d full disks (%d refusals), "+
-		"%d older copies, %d salvages (%d from a current survivor), %d not checked; %v simulated",
+		"%d runs on slow disks, %d older copies, %d salvages (%d from a current survivor), %d not checked; %v simulated",
 		s.Operations, s.Moves, s.Faults, s.Crashes, s.PowerCuts, s.Partitions, s.Pauses, s.Skips,
 		s.Transfers, s.Packets, s.Lost, s.Doubled, s.DiskChanges, s.Images, s.Installed, s.Replaced, s.Digests,
 		s.Gathered, s.Versions, s.Cuts, s.CutsFailed, s.Clones, s.Rollbacks, s.Flattens, s.Damages, s.Hopeless, s.Repaired, s.Full, s.Refusals,
-		s.PutBack, s.Salvages, s.SalvagesCurrent, s.Unchecked, s.Time.Round(time.Second))
+		s.AllSlow, s.PutBack, s.Salvages, s.SalvagesCurrent, s.Unchecked, s.Time.Round(time.Second))
 }

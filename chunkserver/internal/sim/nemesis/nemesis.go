@@ -4,7 +4,7 @@
 //     writes are lost, or torn at sector boundaries.
 //   - Packets are lost, duplicated, delayed and reordered. Links are cut in one or both directions, or flap.
 //   - Processes are suspended and resumed. Clocks drift within the lease's allowance, and jump forward.
-//   - Disks are slow, or temporarily full (full.go).
+//   - Disks are slow, or temporarily full (full.go). In some runs all take seconds for a sync (cluster/slow.go).
 //   - Leadership moves, and peers are replaced. Followers fall so far behind that they need raft snapshots.
 //   - A gateway hangs, and delivers a command after another gateway has started a new epoch.
 //   - In some runs disks are faulty (disk.go). Those of one, two or all chunkservers flip bits, lose or misdirect
