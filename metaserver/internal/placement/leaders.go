@@ -32,6 +32,9 @@ func BalanceLeaders(c *Cluster, avoid func(layout.CopysetID) bool) (LeaderMove, 
 		if s.Leader == nil || s.Record.Op != nil || from == nil || from.Slow || from.Avoided || from.Maintenance || avoid(s.Record.ID) {
 			continue
 		}
+		if from.SlowSyncs && !from.Draining { // the move would stop the copyset for several syncs
+			continue
+		}
 		load := leads[from.ID]
 		if from.Draining {
 			load += len(c.Copysets) + 2

@@ -128,7 +128,8 @@ func (w *world) line(t *testing.T, f []string) {
 			Capacity: cmp.Or(number(a["capacity"]), 1000), Used: number(a["used"]),
 		}
 		s.Successor = layout.ChunkserverID(number(a["successor"]))
-		s.Up, s.Slow = s.Down == 0, w.slow[s.ID] != nil && w.slow[s.ID].Slow()
+		s.Up = s.Down == 0
+		w.markSlow(s)
 		if s.Disk.Usual = duration(a["usual"]); a["sync"] != "" {
 			s.Disk.Syncs, s.Disk.SyncP50 = 20, duration(a["sync"])
 		}
@@ -376,21 +377,31 @@ func (w *world) look(t *testing.T, d *datadriven.TestData) string {
 	times := 1
 	d.MaybeScanArgs(t, "times", &times)
 	for range times {
-		for id, normal := range NormalLatency(w.c) {
+		CheckDisks(w.c, func(id layout.ChunkserverID) *Slowness {
 			if w.slow[id] == nil {
 				w.slow[id] = &Slowness{}
 			}
-			w.slow[id].Check(w.c.Servers[id].Disk, normal)
-			w.c.Servers[id].Slow = w.slow[id].Slow()
+			return w.slow[id]
+		})
+		for _, srv := range w.c.Servers {
+			w.markSlow(srv)
 		}
 	}
 	var b strings.Builder
 	for _, srv := range sorted(w.c) {
 		if s := w.slow[srv.ID]; s != nil && s.Slow() {
 			fmt.Fprintf(&b, "%d: %s\n", srv.ID, s.Why)
+			if !s.Outlier() {
+				fmt.Fprintf(&b, "%d is not avoided\n", srv.ID)
+			}
 		}
 	}
 	return cmp.Or(b.String(), "none is slow\n")
+}
+
+func (w *world) markSlow(srv *Server) {
+	s := cmp.Or(w.slow[srv.ID], &Slowness{})
+	srv.Slow, srv.SlowSyncs = s.Outlier(), s.Slow()
 }
 
 func (w *world) evacuate() string {

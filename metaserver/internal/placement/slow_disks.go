@@ -10,19 +10,23 @@ import (
 )
 
 // Thresholds for slow disks. A disk is compared with the others in its pool, because normal latency depends on the type
-// of disk, and a load that slows all disks is not the fault of any one.
+// of disk. A slow disk raises an alarm, but only an outlier is avoided: if all are slow, there is no better place.
 const (
 	// slowFloor is the median below which a disk is never slow, however fast the others are.
 	slowFloor = 50 * time.Millisecond
+	// slowCeiling is the median above which a disk is slow, however slow the others are.
+	slowCeiling = 400 * time.Millisecond
 	// slowFactor is the multiple of the other disks' median above which a disk is slow.
 	slowFactor = 10
 	// slowChecks is the number of consecutive checks that must find a disk slow.
 	slowChecks = 3
 	// healthyChecks is the number of consecutive checks with a median of at most half the limit after which a disk is
-	// no longer slow. The limit is the higher of those from slowFloor and slowFactor.
+	// no longer slow.
 	healthyChecks = 30
-	// stalledMax is the stall after which a disk counts as slow immediately.
+	// stalledMax is the stall or the median at which a disk counts as slow immediately.
 	stalledMax = 2 * time.Second
+	// outlierFactor is the multiple of the other slow disks' delay above which a slow disk is an outlier.
+	outlierFactor = 4
 )
 
 // Disk holds the latencies of a disk, from the chunkserver's last heartbeat.
@@ -45,46 +49,92 @@ type Slowness struct {
 	Why string
 	bad int // consecutive checks that found it slow
 	out int // consecutive checks that found it healthy
+	// delay is the median or stall of the last check that found the disk slow. It is 0 once the disk is healthy.
+	delay time.Duration
+	apart int // consecutive checks in which the delay was far above that of the other disks
 }
 
-// Slow reports whether leaders should be kept off the disk.
+// Slow reports whether the disk is slow.
 func (s *Slowness) Slow() bool { return s.Why != "" }
 
-// Check compares a disk with the normal latency. It must be called about once a second while the chunkserver is up. A
-// disk without writes counts as healthy, because the next writes will reveal any slowness.
-func (s *Slowness) Check(d Disk, normal time.Duration) {
-	limit := max(slowFloor, slowFactor*normal)
+// Outlier reports whether leaders and new peers should be kept off the disk, because most others are much faster.
+func (s *Slowness) Outlier() bool { return s.Slow() && s.apart >= slowChecks }
+
+// CheckDisks checks the disks of the chunkservers that are up. of returns the state of each. It must be called about
+// once a second.
+func CheckDisks(c *Cluster, of func(layout.ChunkserverID) *Slowness) {
+	pools := map[string][]*Slowness{}
+	for id, normal := range normalLatency(c) {
+		srv, s := c.Servers[id], of(id)
+		s.check(srv.Disk, normal)
+		pools[srv.Pool] = append(pools[srv.Pool], s)
+	}
+	for _, all := range pools {
+		slices.SortFunc(all, func(a, b *Slowness) int { return cmp.Compare(a.delay, b.delay) })
+		for i, s := range all {
+			if len(all) > 1 && s.delay > outlierFactor*all[medianOfOthers(len(all), i)].delay {
+				s.apart++
+			} else {
+				s.apart = 0
+			}
+		}
+	}
+}
+
+// medianOfOthers returns the index of the median of n sorted values without the i-th, the lower one for an even count.
+func medianOfOthers(n, i int) int {
+	middle := (n - 2) / 2
+	if middle >= i {
+		middle++
+	}
+	return middle
+}
+
+// check compares a disk with the normal latency. A disk without writes counts as healthy, because the next writes will
+// reveal any slowness.
+func (s *Slowness) check(d Disk, normal time.Duration) {
+	limit := min(max(slowFloor, slowFactor*normal), slowCeiling)
 	switch {
 	case d.Stalled >= stalledMax:
 		s.bad, s.out = slowChecks, 0
+		s.delay = d.Stalled
 		s.Why = fmt.Sprintf("it has not responded for %v", d.Stalled.Round(100*time.Millisecond))
 		return
 	case d.Syncs > 0 && d.SyncP50 > limit:
 		s.bad, s.out = s.bad+1, 0
+		s.delay = d.SyncP50
 	case d.Syncs > 0 && d.SyncP50 > limit/2:
 		s.bad, s.out = 0, 0
 	default:
 		s.bad, s.out = 0, s.out+1
 	}
 	switch {
-	case s.bad >= slowChecks:
-		s.Why = fmt.Sprintf("a log sync takes %v, compared with %v on other disks%s", d.SyncP50.Round(time.Millisecond),
-			normal.Round(10*time.Microsecond), usual(d.Usual))
+	case s.bad >= slowChecks, s.bad > 0 && d.SyncP50 >= stalledMax:
+		s.Why = slowSyncs(d, normal)
 	case s.out >= healthyChecks:
 		s.Why = ""
 	}
-}
-
-func usual(d time.Duration) string {
-	if d == 0 {
-		return ""
+	if s.bad == 0 && !s.Slow() {
+		s.delay = 0
 	}
-	return fmt.Sprintf(" and usually %v on this one", d.Round(10*time.Microsecond))
 }
 
-// NormalLatency returns the normal latency for each chunkserver that is up: the median of the other chunkservers in its
+// slowSyncs describes the log syncs of a slow disk. It leaves out the latencies that are unknown.
+func slowSyncs(d Disk, normal time.Duration) string {
+	text := fmt.Sprintf("a log sync takes %v", d.SyncP50.Round(time.Millisecond))
+	if normal == 0 {
+		return text
+	}
+	text += fmt.Sprintf(", compared with %v on other disks", normal.Round(10*time.Microsecond))
+	if d.Usual == 0 {
+		return text
+	}
+	return text + fmt.Sprintf(" and usually %v on this one", d.Usual.Round(10*time.Microsecond))
+}
+
+// normalLatency returns the normal latency for each chunkserver that is up: the median of the other chunkservers in its
 // pool that are writing or, if there are none, its own usual latency.
-func NormalLatency(c *Cluster) map[layout.ChunkserverID]time.Duration {
+func normalLatency(c *Cluster) map[layout.ChunkserverID]time.Duration {
 	pools := map[string][]*Server{}
 	out := map[layout.ChunkserverID]time.Duration{}
 	for _, s := range c.Servers {
@@ -99,15 +149,11 @@ func NormalLatency(c *Cluster) map[layout.ChunkserverID]time.Duration {
 			return cmp.Or(cmp.Compare(a.Disk.SyncP50, b.Disk.SyncP50), cmp.Compare(a.ID, b.ID))
 		})
 		for i, s := range all {
-			middle := (len(all) - 2) / 2 // median of the others; the lower one for an even count
-			switch {
-			case len(all) == 1:
+			if len(all) == 1 {
 				out[s.ID] = s.Disk.Usual
-				continue
-			case middle >= i:
-				middle++
+			} else {
+				out[s.ID] = all[medianOfOthers(len(all), i)].Disk.SyncP50
 			}
-			out[s.ID] = all[middle].Disk.SyncP50
 		}
 	}
 	return out

@@ -212,6 +212,8 @@ type Server struct {
 	DiskError string
 	// Slow is true if the disk is much slower than the others in its pool.
 	Slow bool
+	// SlowSyncs is true if the disk is slow, even if the others are too.
+	SlowSyncs bool
 	// Spare is true if the disk stays empty until its pool has more than one replica.
 	Spare bool
 	// Avoided is true if a gateway cannot reach the chunkserver.

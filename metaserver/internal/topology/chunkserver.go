@@ -407,7 +407,7 @@ type HeartbeatReply struct {
 	// Lost are the chunkservers that salvages have removed, and Salvages the replicas that become only voters.
 	Lost     []layout.ChunkserverID
 	Salvages []placement.SalvageOrder
-	// Slow is true if the disk is much slower than the others in its pool.
+	// Slow is true if the disk is slow.
 	Slow bool
 	// Copied is true if a copy of the directory was rejected, so the chunkserver has to raise its generation
 	// immediately.
@@ -565,7 +565,8 @@ func (ss *Chunkservers) take(s *server, b *Heartbeat) bool {
 func (ss *Chunkservers) state(s *server) *placement.Server {
 	out := &placement.Server{
 		ID: s.rec.ID, Pool: s.rec.Pool, Zone: s.rec.Zone, Server: s.rec.Server, Address: s.rec.Address, Up: s.up,
-		Draining: s.rec.Draining, DiskError: s.diskError, Slow: s.slow.Slow(), Disk: s.disk, Capacity: s.capacity, Used: s.used,
+		Slow: s.slow.Outlier(), SlowSyncs: s.slow.Slow(),
+		Draining: s.rec.Draining, DiskError: s.diskError, Disk: s.disk, Capacity: s.capacity, Used: s.used,
 		Avoided: ss.t.links.Avoided(s.rec.ID), Maintenance: ss.t.planned.Maintenance[s.rec.ID], Expected: ss.t.planned.Expected[s.rec.ID],
 	}
 	if !s.up {

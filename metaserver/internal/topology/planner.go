@@ -107,10 +107,14 @@ func (p *planner) look() {
 	if p.t.links.Check(c, now) {
 		p.t.o.Changed()
 	}
-	for id, normal := range placement.NormalLatency(c) {
+	wasSlow := map[layout.ChunkserverID]bool{}
+	placement.CheckDisks(c, func(id layout.ChunkserverID) *placement.Slowness {
+		s := &p.t.Chunkservers.get(id).slow
+		wasSlow[id] = s.Slow()
+		return s
+	})
+	for id, before := range wasSlow {
 		s := p.t.Chunkservers.get(id)
-		before := s.slow.Slow()
-		s.slow.Check(s.disk, normal)
 		switch after := s.slow.Slow(); {
 		case after && !before:
 			p.t.o.Log.Warn("slow disk", zap.Uint64("chunkserver", uint64(id)), zap.String("why", s.slow.Why))

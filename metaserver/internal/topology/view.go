@@ -27,7 +27,7 @@ type Chunkserver struct {
 	Level          level.Level
 	Capacity, Used uint64
 	DiskError      string
-	// Slow is the reason why no copyset should have its leader on this disk, if any.
+	// Slow is the reason why the disk counts as slow, if any.
 	Slow              string
 	Disk              placement.Disk
 	Space             Space
