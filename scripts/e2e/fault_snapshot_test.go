@@ -164,7 +164,7 @@ func TestFaultSnapshotFillsDisk(t *testing.T) {
 	if !f.write(1 << 30 / pieceLen) {
 		t.Fatal("1 GiB is written, and the disks are not full")
 	}
-	awaitProblem(t, cl, time.Minute, "is full: writes to its copysets are rejected")
+	awaitProblem(t, cl, time.Minute, "is full: writes that need new space in its copysets are rejected")
 	v.refused("volume snapshot create demo --name new", "more than 85 % full")
 	v.exported("old", want)
 	v.run("volume snapshot delete VOL@old")

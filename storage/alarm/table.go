@@ -118,7 +118,7 @@ var (
 	})
 	DiskFull = row(Kind{
 		ID: "disk-full", Severity: Critical, Title: "A disk is full",
-		Text:   "The disk of chunkserver {chunkserver} ({disk}) is full: writes to its copysets are rejected (07/27/07).",
+		Text:   "The disk of chunkserver {chunkserver} ({disk}) is full: writes that need new space in its copysets are rejected (07/27/07).",
 		Remedy: "Free space with the commands that ashlar cluster space lists, which work on full disks, or add a disk to zone {zone}.",
 	})
 	PoolFilling = row(Kind{
