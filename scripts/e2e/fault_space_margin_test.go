@@ -4,6 +4,8 @@ package e2e
 
 import (
 	"bytes"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -70,9 +72,9 @@ func TestFaultRestartOnFullDisks(t *testing.T) {
 	r.awaitStatus("all replicas have recovered", 5*time.Minute, func(s rackStatus) bool {
 		host.overwrite(pieces / 4)
 		host.lock()
-		return len(s.Problems) == len(r.disks) && !s.outOfSpace() // each disk is full
+		return !slices.ContainsFunc(s.Problems, func(p string) bool { return !strings.Contains(p, "The disk of chunkserver") })
 	})
-	t.Logf("recovered after %v: %q", time.Since(began).Round(time.Second), r.status().Problems)
+	t.Logf("recovered after %v", time.Since(began).Round(time.Second))
 	r.compareAllReplicas()
 
 	r.kill(r.disks[0].name) // every write now needs the new replicas

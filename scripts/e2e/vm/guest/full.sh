@@ -40,7 +40,7 @@ for fs in ext4 xfs; do
   repeat 32 /tmp/old >"/mnt/$fs/large"
   repeat 8 /tmp/old >"/mnt/$fs/kept"
   mkdir "/mnt/$fs/small"
-  split -b 1k -a 3 /tmp/old "/mnt/$fs/small/"
+  split -b 4k -a 3 /tmp/old "/mnt/$fs/small/"
 done
 sync
 await full
