@@ -282,11 +282,11 @@ func TestFaultFullDisk(t *testing.T) {
 	if longest > refusalMax {
 		t.Errorf("a write was refused only after %v", longest)
 	}
-	awaitProblem(t, cl, 10*time.Second, "is full: writes that need new space in its copysets are rejected")
 	for range 2 { // more than the margin
 		other.overwrite(48 << 20 / pieceLen)
 	}
 	other.lock()
+	awaitProblem(t, cl, 10*time.Second, "is full: writes that need new space in its copysets are rejected")
 	f.verify("full")
 	other.verify("full")
 	if now := daemons(t, cl); !maps.Equal(now, before) {
