@@ -39,7 +39,11 @@ func (w *worker) step(n *Node, ev *event) {
 		n.answered(ev)
 	case raftpb.MsgVoteResp:
 		n.ballot.receive(m, w.now)
-	case raftpb.MsgPreVoteResp, raftpb.MsgTimeoutNow, raftpb.MsgSnap: // the raft snapshot's content is already here, see ReceiveImage
+	case raftpb.MsgPreVoteResp:
+		if !m.GetReject() && m.GetTerm() <= n.term {
+			return // it is for a term that has begun; raft would count it for the next, before slow votes for this one arrive
+		}
+	case raftpb.MsgTimeoutNow, raftpb.MsgSnap: // the raft snapshot's content is already here, see ReceiveImage
 	default:
 		return
 	}

@@ -223,8 +223,8 @@ var seeds = [bugs]uint64{
 	LogNotSynced: 3, BlocksNotSynced: 3, NamesNotSynced: 3, AckBeforeQuorum: 1, AckBeforeSync: 1, AckBeforeCommit: 1,
 	VoteForgotten: 8, EpochUnchecked: 3, RetryTwice: 5, WriteSplit: 5, CompareApart: 19, FollowerReads: 1, LeaseUnchecked: 2,
 	WritesLost: 1, ListNotSynced: 4, BlocksReusedEarly: 1, WrongByte: 1, ReplicaChanged: 2, LeaseTooLong: 565, ClockDrifts: 92,
-	NoQuarantine: 5138, TicksMadeUp: 122, LeaseInTransfer: 9, CommitForgotten: 137, PromiseForgotten: 20, OlderServes: 213,
-	KeepEarly: 20, HoldLost: 37, AbandonUnnoticed: 7, HoldFirst: 17, NewerInVersion: 209, AheadInherited: 45,
+	NoQuarantine: 5304, TicksMadeUp: 160, LeaseInTransfer: 9, CommitForgotten: 137, PromiseForgotten: 20, OlderServes: 213,
+	KeepEarly: 20, HoldLost: 42, AbandonUnnoticed: 7, HoldFirst: 17, NewerInVersion: 209, AheadInherited: 45,
 	TailDropped: 134, TermTooLow: 12, OldMembersAnswered: 142, OpenedEarly: 5, LostUnchecked: 3,
 }
 

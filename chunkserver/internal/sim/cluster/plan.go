@@ -53,6 +53,8 @@ type Plan struct {
 	Slow time.Duration
 	// AllSlow, if not 0, is the time that each sync of a log takes while all disks are slow.
 	AllSlow time.Duration
+	// StaysFast, if not 0, is the chunkserver whose disk is the exception. Its elections have to wait for the others.
+	StaysFast int
 	// Ill is the fault of the disks of the first Sick chunkservers. Hopeless is set if that is all of them. Tight makes
 	// disks full at times.
 	Ill             DiskFault

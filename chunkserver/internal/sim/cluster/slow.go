@@ -11,8 +11,9 @@ import (
 const (
 	// writeSyncs is the limit with a leader: the sync in progress, and the write's own.
 	writeSyncs = 2
-	// electionSyncs is the limit without one. It allows for a split vote, and for an election whose votes came too late.
-	electionSyncs = 16
+	// electionSyncs is the limit without one. Three are usual; each split vote, or election whose votes came too late,
+	// takes up to four more.
+	electionSyncs = 20
 	// writeSlack and electionSlack are the times that do not depend on the disks.
 	writeSlack    = 500 * time.Millisecond
 	electionSlack = restartMax + 5*time.Second
@@ -31,6 +32,7 @@ func (p *Plan) WithSlowDisks(seed uint64, always bool) {
 	}
 	if (always || r.IntN(3) == 0) && !p.Damages() && !p.Copies {
 		p.AllSlow = sync
+		p.StaysFast = max(r.IntN(6)-2, 0)
 	}
 }
 
@@ -56,6 +58,9 @@ func (cl *Cluster) setSlow(slow bool) {
 // slowLogSync returns the duration of a log sync while all disks are slow. It varies, so that the disks get out of step.
 func (n *Node) slowLogSync() time.Duration {
 	most := n.Cluster.Plan.AllSlow
+	if int(n.ID) == n.Cluster.Plan.StaysFast {
+ most = time.Millisecond
+}
 	return most - time.Duration(n.Rand.Int64N(int64(most/4)))
 }
 
