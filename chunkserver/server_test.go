@@ -21,6 +21,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/stream"
 	"github.com/ashlar-storage/ashlar/storage/stream/streamtest"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 func TestMain(m *testing.M) {
@@ -42,6 +43,7 @@ var testCluster = [16]byte{1, 2, 3}
 type running struct {
 	s    *Server
 	dir  string
+	fs   vfs.FS // nil: the operating system's
 	stop context.CancelFunc
 	done chan error
 }
@@ -103,7 +105,7 @@ func (b *testbed) tryStart(id layout.ChunkserverID) error {
 	cfg.Dir, cfg.Listen, cfg.CheckpointEvery = r.dir, b.addr[id], b.every
 	cfg.Capacity, cfg.Reserve = 4<<30, 64<<20
 	s, err := New(cfg, Options{
-		Static: &Static{Cluster: testCluster, ID: id, Addresses: b.addr, Copysets: b.sets}, Registry: b.registry,
+		Static: &Static{Cluster: testCluster, ID: id, Addresses: b.addr, Copysets: b.sets}, Registry: b.registry, FS: r.fs,
 	})
 	if err != nil {
 		b.t.Fatal(err)
