@@ -57,11 +57,38 @@ func TestSlowDisk(t *testing.T) {
 		t.Errorf("well after %d heartbeats, %+v", steps, l.advice[1])
 	}
 	l.disks[1] = placement.Disk{Stalled: 2 * time.Second}
-	for steps = 0; steps < 20 && l.transfers(1) < len(l.Copysets.Members()); steps++ {
+	for steps = 0; steps < 20 && !l.advice[1].Slow; steps++ {
 		l.step(time.Second)
 	}
 	if steps > 2 {
 		t.Errorf("a disk that does not answer was seen after %d heartbeats", steps)
+	}
+	l.step(time.Second) // the other disks have time to report a stall too
+	l.step(time.Second)
+	if n := l.transfers(1); n < len(l.Copysets.Members()) {
+		t.Errorf("%d leaders move off a disk that does not answer", n)
+	}
+}
+
+// TestAllDisksSlow: all disks stall, one before the others. Each is reported as slow, and no leader moves.
+func TestAllDisksSlow(t *testing.T) {
+	t.Parallel()
+	l := newTimeline(t, "allslow")
+	stalled := placement.Disk{Stalled: 2 * time.Second}
+	l.disks[1] = stalled
+	l.step(time.Second)
+	l.disks[2] = stalled
+	l.disks[3] = stalled
+	for i := range 40 {
+		l.step(time.Second)
+		if n := l.transfers(1); n > 0 {
+			t.Fatalf("%d leaders move after %d heartbeats", n, i)
+		}
+	}
+	for _, c := range l.View().Chunkservers {
+		if c.Slow == "" {
+			t.Errorf("chunkserver %d is not slow", c.ID)
+		}
 	}
 }
 

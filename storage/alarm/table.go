@@ -103,8 +103,8 @@ var (
 	DiskSlow = row(Kind{
 		ID: "disk-slow", Severity: Warning, Title: "A disk is slow",
 		Text: "The disk of chunkserver {chunkserver} ({disk}) is slow: {cause}. Faster disks, if there are any, lead its copysets.",
-		Remedy: "Check the disk, its controller and other processes that use it. If it stays slow, add a chunkserver to its zone and " +
-			"drain the slow one (ashlar chunkserver drain {chunkserver}).",
+		Remedy: "Check the disk, its controller and other processes that use it. If it stays slower than the others, add a chunkserver " +
+			"to its zone and drain the slow one (ashlar chunkserver drain {chunkserver}).",
 	})
 	DiskFilling = row(Kind{
 		ID: "disk-filling", Severity: Warning, Title: "A disk is 85 % full",

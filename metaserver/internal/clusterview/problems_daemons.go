@@ -192,7 +192,7 @@ func (p *problems) diskProblems() {
 			p.advise(capital(p.replaceDisk(c)) + ".")
 		case c.Slow != "" && c.Up:
 			p.raise(alarm.DiskSlow, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "cause": c.Slow})
-			p.adviseManaged(c, "Check the disk, its controller and other processes that use it. If it stays slow, "+swapDisk)
+			p.adviseManaged(c, "Check the disk, its controller and other processes that use it. If it stays slower than the others, "+swapDisk)
 		}
 		if n := p.m.Scrubs[c.ID].GetUnreadable(); n > 0 && c.Up {
 			p.raise(alarm.IndexDamaged, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": n})

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -119,17 +120,20 @@ func (s *Slowness) check(d Disk, normal time.Duration) {
 	}
 }
 
-// slowSyncs describes the log syncs of a slow disk. It leaves out the latencies that are unknown.
+// slowSyncs describes the log syncs of a slow disk, and the latencies that are known to be much lower.
 func slowSyncs(d Disk, normal time.Duration) string {
+	var lower []string
+	if normal > 0 && normal != d.Usual && normal <= d.SyncP50/2 {
+		lower = append(lower, fmt.Sprintf("%v on other disks", normal.Round(10*time.Microsecond)))
+	}
+	if d.Usual > 0 && d.Usual <= d.SyncP50/2 {
+		lower = append(lower, fmt.Sprintf("usually %v on this one", d.Usual.Round(10*time.Microsecond)))
+	}
 	text := fmt.Sprintf("a log sync takes %v", d.SyncP50.Round(time.Millisecond))
-	if normal == 0 {
-		return text
+	if len(lower) > 0 {
+		text += ", compared with " + strings.Join(lower, " and ")
 	}
-	text += fmt.Sprintf(", compared with %v on other disks", normal.Round(10*time.Microsecond))
-	if d.Usual == 0 {
-		return text
-	}
-	return text + fmt.Sprintf(" and usually %v on this one", d.Usual.Round(10*time.Microsecond))
+	return text
 }
 
 // normalLatency returns the normal latency for each chunkserver that is up: the median of the other chunkservers in its
