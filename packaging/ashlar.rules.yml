@@ -129,7 +129,7 @@ groups:
         labels: {id: disk-slow, severity: warning}
         annotations:
           summary: "A disk is slow"
-          description: "Check the disk, its controller and other processes that use it. If it stays slow, add a chunkserver to its zone and drain the slow one (ashlar chunkserver drain ID). Run ashlar cluster status for the details."
+          description: "Check the disk, its controller and other processes that use it. If it stays slower than the others, add a chunkserver to its zone and drain the slow one (ashlar chunkserver drain ID). Run ashlar cluster status for the details."
       - alert: AshlarDiskFilling
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"disk-filling\"}) > 0"
         for: 2m

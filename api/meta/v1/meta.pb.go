@@ -2400,7 +2400,7 @@ type Chunkserver struct {
 	AdminAddress string `protobuf:"bytes,15,opt,name=admin_address,json=adminAddress,proto3" json:"admin_address,omitempty"`
 	// disk is the disk's latency, as last reported.
 	Disk *DiskHealth `protobuf:"bytes,16,opt,name=disk,proto3" json:"disk,omitempty"`
-	// disk_slow is non-empty if the disk is much slower than the others. The chunkserver then leads no copysets.
+	// disk_slow is non-empty if the disk is slow. The chunkserver then leads no copysets, unless the other disks are slow too.
 	DiskSlow string `protobuf:"bytes,17,opt,name=disk_slow,json=diskSlow,proto3" json:"disk_slow,omitempty"`
 	// space is absent if the chunkserver has not reported it.
 	Space *DiskSpace `protobuf:"bytes,18,opt,name=space,proto3" json:"space,omitempty"`
@@ -6463,7 +6463,7 @@ type ChunkserverHeartbeatReply struct {
 	// addresses are the addresses of the other chunkservers.
 	Addresses  []*ChunkserverAddress `protobuf:"bytes,3,rep,name=addresses,proto3" json:"addresses,omitempty"`
 	IntervalMs uint32                `protobuf:"varint,4,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"`
-	// disk_slow notifies the chunkserver that its disk is much slower than the others.
+	// disk_slow notifies the chunkserver that its disk is slow.
 	DiskSlow bool `protobuf:"varint,5,opt,name=disk_slow,json=diskSlow,proto3" json:"disk_slow,omitempty"`
 	// keeps_usage means that the metaserver supports CopysetReport.usage_kept.
 	KeepsUsage bool `protobuf:"varint,6,opt,name=keeps_usage,json=keepsUsage,proto3" json:"keeps_usage,omitempty"`
