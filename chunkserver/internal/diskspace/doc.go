@@ -18,8 +18,8 @@
 //  1. Growth leaves half of the margin, except for the blocks of compare and writes. A checkpoint can therefore always
 //     make space for more overwrites.
 //  2. No volume can take all of that first half (allowance.go).
-//  3. Growth waits for at most WaitMax. An overwrite waits for checkpoints, and is rejected only if they free nothing
-//     for WaitMax.
+//  3. Growth waits for at most WaitMax. An overwrite waits for checkpoints, and is rejected if they free nothing for
+//     WaitMax, or after overwriteWaitMax.
 //
 // Only leaders use these rules, before they propose. They have no effect on how an entry is applied.
 package diskspace

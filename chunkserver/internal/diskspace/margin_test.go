@@ -200,24 +200,27 @@ func TestAllowances(t *testing.T) {
 	}
 }
 
-// TestWaitOfOneWrite: growth is rejected after WaitMax, although the disks of two voters wait in turn.
+// TestWaitOfOneWrite: a write is rejected after its longest wait, although the disks of two voters wait in turn.
 func TestWaitOfOneWrite(t *testing.T) {
-	var s Shares
-	w := Write{Bytes: 1, Growth: 1}
-	for now := time.Duration(0); now <= WaitMax; now += time.Second {
-		turn := layout.ChunkserverID(now / time.Second % 2)
-		s.Note(1+turn, Report{Verdict: Low}, now+time.Minute)
-		s.Note(2-turn, Report{}, 0)
-		s.Expire(now)
-		if v, _ := s.Take(now, members, &w); (v == Full) != (now == WaitMax) || v == Open {
-			t.Fatalf("verdict %d after %v", v, now)
+	for growth, most := range map[int64]time.Duration{1: WaitMax, 0: overwriteWaitMax} {
+		var s Shares
+		w := Write{Bytes: 1, Growth: growth, Exact: true}
+		for now := time.Duration(0); now <= most; now += time.Second {
+			turn := layout.ChunkserverID(now / time.Second % 2)
+			s.Note(1+turn, Report{Verdict: Low, Margin: Margin{Verdict: Low}}, now+time.Minute)
+			s.Note(2-turn, Report{}, 0)
+			s.Expire(now)
+			if v, _ := s.Take(now, members, &w); (v == Full) != (now == most) || v == Open {
+				t.Fatalf("growth %d: verdict %d after %v", growth, v, now)
+			}
 		}
-	}
-	if v, _ := s.Take(WaitMax, members, &w); v != Low {
-		t.Errorf("the host's next attempt: verdict %d", v)
-	}
-	if s.Expire(WaitMax + retryGapMax + 1); len(s.mu.waits) != 0 {
-		t.Error("an abandoned write is remembered")
+		if v, _ := s.Take(most, members, &w); v != Low {
+			t.Errorf("the host's next attempt: verdict %d", v)
+		}
+		s.Expire(most + retryGapMax + 1)
+		if len(s.mu.waits) != 0 {
+			t.Error("an abandoned write is remembered")
+		}
 	}
 }
 

@@ -182,9 +182,7 @@ func (s *Shares) Take(now time.Duration, m *copyset.Members, w *Write) (v Verdic
 			limits = append(limits, x)
 		}
 	}
-	if w.Growth > 0 {
-		v = s.mu.waits.limit(now, w.WriteID, v)
-	}
+	v = s.mu.waits.limit(now, w, v)
 	if v == Open {
 		for _, x := range limits {
 			x.take(w)

@@ -6,6 +6,9 @@ import (
 )
 
 const (
+	// overwriteWaitMax is the longest delay of an overwrite. It is long, because a failed journal write costs a host its
+	// file system.
+	overwriteWaitMax = 2 * time.Minute
 	// retryGapMax is the time after which a delayed write that was not retried is forgotten.
 	retryGapMax = 5 * time.Second
 	// waitsMax limits the delayed writes that are remembered.
@@ -18,13 +21,18 @@ type waits map[WriteID]wait
 
 type wait struct{ since, last time.Duration }
 
-// limit returns the verdict about a write, or Full if the write has been delayed for WaitMax.
-func (ws waits) limit(now time.Duration, id WriteID, v Verdict) Verdict {
+// limit returns the verdict about a write, or Full if the write has been delayed for too long.
+func (ws waits) limit(now time.Duration, write *Write, v Verdict) Verdict {
+	most := WaitMax
+	if write.Growth == 0 {
+		most = overwriteWaitMax
+	}
+	id := write.WriteID
 	w, known := ws[id]
 	switch {
 	case v != Low:
 		delete(ws, id)
-	case known && now-w.since >= WaitMax:
+	case known && now-w.since >= most:
 		delete(ws, id)
 		return Full
 	case known:
