@@ -179,10 +179,12 @@ func (n *Node) group(s *Copyset) *multiraft.Group {
 	return n.Process.Host.Group(s.ID)
 }
 
-// troubled returns the reports of the peers that have an error, and an empty one for each peer that is down.
+// troubled returns the reports of the peers that have an error, and an empty one for each peer that is down or
+// suspended.
 func (f *Filler) troubled(s *Copyset) (all []multiraft.Report) {
 	for _, id := range s.Where() {
-		if g := f.cl.Nodes[id-1].group(s); g == nil {
+		n := f.cl.Nodes[id-1]
+		if g := n.group(s); g == nil || n.Process.Paused {
 			all = append(all, multiraft.Report{})
 		} else if r := g.Report(); r.Err != nil {
 			all = append(all, r)
