@@ -25,7 +25,8 @@ func (e *Election) release(ctx context.Context, m *TermFile) error {
 		return nil
 	}
 	var c Candidate
-	if json.Unmarshal(r.Kvs[0].Value, &c) != nil || c.Instance != hex.EncodeToString(note.Instance[:]) {
+	_ = json.Unmarshal(r.Kvs[0].Value, &c) // a value that is not a candidate names no instance
+	if c.Instance != hex.EncodeToString(note.Instance[:]) {
 		return nil
 	}
 	if err := e.revoke(ctx, clientv3.LeaseID(r.Kvs[0].Lease)); err != nil { // the short or the long one

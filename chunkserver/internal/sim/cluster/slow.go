@@ -59,8 +59,8 @@ func (cl *Cluster) setSlow(slow bool) {
 func (n *Node) slowLogSync() time.Duration {
 	most := n.Cluster.Plan.AllSlow
 	if int(n.ID) == n.Cluster.Plan.StaysFast {
- most = time.Millisecond
-}
+		most = time.Millisecond
+	}
 	return most - time.Duration(n.Rand.Int64N(int64(most/4)))
 }
 
