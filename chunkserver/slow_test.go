@@ -56,9 +56,9 @@ func TestAllDisksSlow(t *testing.T) {
 	g := b.nodes[leader].s.mu.host.Group(1)
 	before := g.Applied()
 	for _, delay := range delays {
-		delay.Store(int64(writeStallLimit))
+		delay.Store(int64(writeStallLimit + 300*time.Millisecond))
 	}
-	delays[leader].Store(int64(3 * writeStallLimit / 2))
+	delays[leader].Store(int64(writeStallLimit + yieldEvery + 600*time.Millisecond)) // past the second attempt to yield
 
 	volumes := cut.Volumes([]layout.VolumeID{9})
 	do(&chunkwire.Request{Op: chunkwire.Hold, Seq: 1, Data: volumes})
