@@ -32,9 +32,18 @@ func (p *Plan) WithUneven(seed uint64) {
 // Size returns the size of the chunkserver's disk, in bytes.
 func (n *Node) Size() int64 {
 	if sizes := n.Cluster.Plan.Sizes; int(n.ID) <= len(sizes) {
-		return sizes[n.ID-1]
+		return sizes[n.ID-1] + inflightBytes
 	}
 	return 1 << 40
+}
+
+// reserve returns the reserve of the chunkserver's store, in bytes. As in production, that of a disk which stays full
+// holds a copyset's entries in flight: the log takes their payloads if the data file cannot.
+func (n *Node) reserve() int64 {
+	if int(n.ID) <= len(n.Cluster.Plan.Sizes) {
+		return reserve + inflightBytes
+	}
+	return reserve
 }
 
 // Filler fills the disks by overwriting a volume between snapshots. Once a write is rejected, it deletes the snapshots

@@ -126,10 +126,11 @@ func (n *Node) Start() {
 
 // The sizes are small, so that segments change and checkpoints happen within a few writes.
 const (
-	segmentSize  = 96 << 10
-	segmentsMax  = 4
-	messageBytes = 128 << 10
-	growStep     = 1 << 20
+	segmentSize   = 96 << 10
+	segmentsMax   = 4
+	messageBytes  = 128 << 10
+	inflightBytes = 8 * messageBytes
+	growStep      = 1 << 20
 	// reserve and spaceMargin are the store's reserve and the host's margin above it, in bytes.
 	reserve     = 256 << 10
 	spaceMargin = 64 << 10
@@ -147,7 +148,7 @@ func (p *Process) run() (err error) {
 	}
 	p.Store, err = blockstore.Open(p.fs, "store", blockstore.Identity{Cluster: [16]byte{1}, Chunkserver: n.ID}, blockstore.Options{
 		IndexFS: n.Index, GrowStep: growStep, FlushWriters: 1, DeferBelow: n.Cluster.Plan.DeferBelow, IndexCacheSize: 256 << 10,
-		CacheSize: n.Cluster.Plan.LeafCache, Reserve: reserve,
+		CacheSize: n.Cluster.Plan.LeafCache, Reserve: n.reserve(),
 	})
 	if err != nil {
 		return fmt.Errorf("store: %w", err)
@@ -162,7 +163,7 @@ func (p *Process) run() (err error) {
 	cfg.Self, cfg.Log, cfg.Store, cfg.Transport = n.ID, p.Log, p.Store, &port{cl: n.Cluster, process: p}
 	cfg.FS, cfg.Dir, cfg.Scheduler = p.fs, "/", processScheduler{p}
 	cfg.Workers, cfg.Appliers = 1, 1
-	cfg.MessageBytes, cfg.InflightBytes, cfg.InflightMessages = messageBytes, 8*messageBytes, 16
+	cfg.MessageBytes, cfg.InflightBytes, cfg.InflightMessages = messageBytes, inflightBytes, 16
 	cfg.CheckpointEvery, cfg.CheckpointBytes = n.Cluster.Plan.CheckpointEvery, 256<<10
 	cfg.SegmentsMax, cfg.TailEntries, cfg.TailBytes = segmentsMax, n.Cluster.Plan.TailEntries, 128<<10
 	cfg.ImagesMax, cfg.SpaceMargin = 1, spaceMargin
