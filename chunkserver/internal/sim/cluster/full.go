@@ -202,11 +202,11 @@ func (f *Filler) troubled(s *Copyset) (all []multiraft.Report) {
 	return all
 }
 
-// tend replaces a peer that has been out of space for a while, if the others are healthy.
+// tend replaces a peer that has been out of space for a while, if the others are healthy and current.
 func (f *Filler) tend(s *Copyset) {
 	for since := f.cl.Now; ; f.cl.Sleep(moveStep) {
 		switch bad := f.troubled(s); {
-		case len(bad) != 1 || !bad[0].OutOfSpace:
+		case len(bad) != 1 || !bad[0].OutOfSpace || !f.othersCurrent(s, bad[0].Peer):
 			since = f.cl.Now
 		case f.cl.Now-since > outMin:
 			f.replacing++
@@ -215,6 +215,25 @@ func (f *Filler) tend(s *Copyset) {
 			since = f.cl.Now
 		}
 	}
+}
+
+// othersCurrent reports whether a leader knows that all peers but one have nearly all committed entries.
+func (f *Filler) othersCurrent(s *Copyset, but layout.PeerID) bool {
+	const lagMax = 8
+	for _, id := range s.Where() {
+		g := f.cl.Nodes[id-1].group(s)
+		if g == nil || !g.Leading() {
+			continue
+		}
+		r := g.Report()
+		for p, match := range r.Match {
+			if p != but && match+lagMax < r.Commit {
+				return false
+			}
+		}
+		return true
+	}
+	return false
 }
 
 // replace replaces a peer in place: it is removed before a new one joins on the same chunkserver.
