@@ -2934,7 +2934,10 @@ type Peer struct {
 	// match is the peer's replicated index as its leader knows it.
 	Match uint64 `protobuf:"varint,4,opt,name=match,proto3" json:"match,omitempty"`
 	// up reports whether the peer's chunkserver is up.
-	Up            bool `protobuf:"varint,5,opt,name=up,proto3" json:"up,omitempty"`
+	Up bool `protobuf:"varint,5,opt,name=up,proto3" json:"up,omitempty"`
+	// needs_snapshot, in a leader's heartbeat, means that its log no longer has the entry after match. Releases up to
+	// 0.3.0 omit it.
+	NeedsSnapshot bool `protobuf:"varint,6,opt,name=needs_snapshot,json=needsSnapshot,proto3" json:"needs_snapshot,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3000,6 +3003,13 @@ func (x *Peer) GetMatch() uint64 {
 func (x *Peer) GetUp() bool {
 	if x != nil {
 		return x.Up
+	}
+	return false
+}
+
+func (x *Peer) GetNeedsSnapshot() bool {
+	if x != nil {
+		return x.NeedsSnapshot
 	}
 	return false
 }
@@ -9027,13 +9037,14 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x10file_system_size\x18K \x01(\x04R\x0efileSystemSize\x12(\n" +
 	"\x10file_system_free\x18L \x01(\x04R\x0efileSystemFree\x12\x1f\n" +
 	"\vfile_system\x18M \x01(\x04R\n" +
-	"fileSystem\"\x8c\x01\n" +
+	"fileSystem\"\xb3\x01\n" +
 	"\x04Peer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12 \n" +
 	"\vchunkserver\x18\x02 \x01(\x04R\vchunkserver\x12,\n" +
 	"\x04role\x18\x03 \x01(\x0e2\x18.ashlar.meta.v1.PeerRoleR\x04role\x12\x14\n" +
 	"\x05match\x18\x04 \x01(\x04R\x05match\x12\x0e\n" +
-	"\x02up\x18\x05 \x01(\bR\x02up\"\xeb\x02\n" +
+	"\x02up\x18\x05 \x01(\bR\x02up\x12%\n" +
+	"\x0eneeds_snapshot\x18\x06 \x01(\bR\rneedsSnapshot\"\xeb\x02\n" +
 	"\aCopyset\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12!\n" +

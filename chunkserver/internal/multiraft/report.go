@@ -2,6 +2,7 @@ package multiraft
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
@@ -24,6 +25,8 @@ type Report struct {
 	MembersDurable bool
 	// Match is each peer's last log index as known to the leader. It is nil on other peers.
 	Match map[layout.PeerID]uint64
+	// NeedSnapshot has the peers whose entry after Match is no longer in the leader's log. Only a leader sets it.
+	NeedSnapshot []layout.PeerID
 	// Usage is the allocated bytes of each volume. Only a leader sets it.
 	Usage map[layout.VolumeID]int64
 	// Versions describes the volumes that have versions. Only a leader sets it.
@@ -83,8 +86,24 @@ func (g *Group) Report() Report {
 	}
 	if r.Leading {
 		r.Usage, r.Versions = g.content.Store().Usage(), g.content.Store().History().Kept()
+		r.NeedSnapshot = g.needSnapshot(r.Match)
 	}
 	return r
+}
+
+// needSnapshot returns the other peers that the log cannot bring up to date, sorted.
+func (g *Group) needSnapshot(match map[layout.PeerID]uint64) (peers []layout.PeerID) {
+	first, err := g.log.FirstIndex()
+	if err != nil { // the log is being removed
+		return nil
+	}
+	for p, index := range match {
+		if p != g.peer && index+1 < first {
+			peers = append(peers, p)
+		}
+	}
+	slices.Sort(peers)
+	return peers
 }
 
 // logEnd returns the last entry of the log, or zeros if the log is being removed or replaced at this moment.

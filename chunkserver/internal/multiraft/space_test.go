@@ -3,6 +3,7 @@ package multiraft
 import (
 	"encoding/binary"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -187,11 +188,16 @@ func TestRaftSnapshotTooLarge(t *testing.T) {
 	if space := c.servers[small].store.Space(); space.File > layout.BlockSize {
 		t.Errorf("the raft snapshot has taken space: %+v", space)
 	}
+	needSnapshot := func() []layout.PeerID {
+		return slices.Concat(c.group(1).Report().NeedSnapshot, c.group(2).Report().NeedSnapshot)
+	}
+	c.until("the leader's report", func() bool { return slices.Equal(needSnapshot(), []layout.PeerID{g.Peer()}) })
 	c.discard(8, n)
 	c.equal(1, 2, 3)
 	if r := g.Report(); r.Err != nil {
 		t.Error(r.Err)
 	}
+	c.until("the end of the leader's report", func() bool { return len(needSnapshot()) == 0 })
 }
 
 // TestEverythingButWrites: on full disks, all commands that need no space succeed, also after a restart. The copyset

@@ -41,6 +41,7 @@ func Report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
 	}
 	for _, p := range c.GetPeers() {
 		m := placement.Member{ID: layout.PeerID(p.GetId()), Chunkserver: layout.ChunkserverID(p.GetChunkserver()), Match: p.GetMatch()}
+		m.NeedsSnapshot = p.GetNeedsSnapshot()
 		if p.GetRole() == metav1.PeerRole_PEER_ROLE_LEARNER {
 			m.Role = placement.Learner
 		}

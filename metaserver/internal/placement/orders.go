@@ -88,7 +88,7 @@ type Order struct {
 	Sum    [16]byte
 }
 
-// catchUpMax is the number of entries by which a learner may be behind when it is promoted.
+// catchUpMax is the number of entries by which a member may be behind when the quorum starts to depend on it.
 const catchUpMax = 256
 
 // The steps of an operation; see the top of this file.
@@ -197,7 +197,7 @@ func (s *CopysetState) spare(old layout.PeerID) bool {
 			continue
 		}
 		others++
-		if rep := s.Reports[m.Chunkserver]; rep != nil && rep.Peer == m.ID && rep.Error == "" && m.Match+catchUpMax >= s.Leader.Commit {
+		if rep := s.Reports[m.Chunkserver]; rep != nil && rep.Peer == m.ID && rep.Error == "" && caughtUp(s.Leader, m) {
 			ready++
 		}
 	}
@@ -237,9 +237,9 @@ func (s *CopysetState) has(cs layout.ChunkserverID, p layout.PeerID) bool {
 	return rep != nil && rep.Peer == p
 }
 
-// caughtUp reports whether a learner has enough of the log to vote without delaying the others.
+// caughtUp reports whether a member has enough of the log to vote without delaying the others.
 func caughtUp(l *ReplicaReport, m Member) bool {
-	return m.Match > 0 && l.SnapshotPeer != m.ID && m.Match+catchUpMax >= l.Commit
+	return m.Match > 0 && !m.NeedsSnapshot && l.SnapshotPeer != m.ID && m.Match+catchUpMax >= l.Commit
 }
 
 // Orders appends to dst the orders for chunkserver cs about copyset s. transfer is the peer that BalanceLeaders chose

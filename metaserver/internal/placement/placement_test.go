@@ -20,7 +20,7 @@ import (
 //
 //	server ID zone=Z [pool=P] [down=D] [successor=CS] [draining] [disk-error] [sync=D] [usual=D] [stalled=D] [capacity=N] [used=N]      (one per line)
 //	copyset ID peers=1@1,2@2,3@3 [unfounded] [unseen=1,2] [conf=N] [op=KIND:OLD@CS>NEW@CS [seen] [abort] [next=KIND:…]] [removed=1@1] [bytes=N] [provisioned=N]
-//	report COPYSET on=CS peer=P [leader] [term=N] [commit=N] [conf=N] [members=1@1:100,…,4@4:7L] [error] [failing=D] [sending=P] [out-of-space=BYTES]
+//	report COPYSET on=CS peer=P [leader] [term=N] [commit=N] [conf=N] [members=1@1:100,2@2:90S,…,4@4:7L] [error] [failing=D] [sending=P] [out-of-space=BYTES]
 //	missing COPYSET on=CS for=D
 //	healthy COPYSET
 //	pool REPLICAS [explicit] [level=N]
@@ -230,6 +230,7 @@ func (w *world) report(s *CopysetState, a map[string]string) {
 		if strings.HasSuffix(match, "L") {
 			mm.Role, match = Learner, strings.TrimSuffix(match, "L")
 		}
+		match, mm.NeedsSnapshot = strings.CutSuffix(match, "S")
 		mm.Match = number(match)
 		r.Members = append(r.Members, mm)
 	}

@@ -154,6 +154,8 @@ type Member struct {
 	Role        Role
 	// Match is the index up to which the member's log equals the leader's.
 	Match uint64
+	// NeedsSnapshot is true if the leader's log does not continue at Match. On full disks, that can be after a few entries.
+	NeedsSnapshot bool
 }
 
 // ReplicaReport is the last report of one chunkserver about one copyset.
