@@ -229,7 +229,8 @@ func TestRandom(t *testing.T) {
 				}
 			case 3, 4:
 				clock.Advance(time.Duration(rng.IntN(300)) * time.Millisecond)
-				if l.lock(); l.mu.queues.Len() > 0 && l.mu.alarm > l.mu.now+max(l.mu.buckets[0].opensIn(), l.mu.buckets[1].opensIn())+2*alarmMin {
+				l.lock()
+				if l.mu.queues.Len() > 0 && l.mu.alarm > l.mu.now+max(l.mu.buckets[0].opensIn(), l.mu.buckets[1].opensIn())+2*alarmMin {
 					t.Fatalf("seed %d: the alarm is late", seed)
 				}
 				l.mu.Unlock()
