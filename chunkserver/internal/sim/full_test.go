@@ -16,15 +16,18 @@ func TestSimUneven(t *testing.T) {
 	first := number(t, "SIM_SEED", 1)
 	n = number(t, "SIM_SEEDS", n)
 	var sum Stats
-	for seed := first; seed < first+n; seed++ {
+	// Only some runs have a replica that is out of space, so a few seeds may need more to follow them.
+	incomplete := func() bool { return n >= seedsLags && min(sum.Refusals, sum.Replaced) == 0 }
+	seed := first
+	for ; seed < first+n || incomplete() && seed < first+3*n; seed++ {
 		r := run(t, Options{Seed: seed, Uneven: true, Steady: seed%3 == 0})
 		sum.Add(&r.Stats)
 		if r.Err != nil {
 			t.Errorf("seed %d: %v (SIM_SEED=%d SIM_SEEDS=1 SIM_LOG=1 go test -tags invariants -run '%s$' -v ./chunkserver/internal/sim)", seed, r.Err, seed, t.Name())
 		}
 	}
-	if n >= seedsLags && min(sum.Refusals, sum.Replaced) == 0 {
+	if incomplete() {
 		t.Error("no write was rejected, or no replica ran out of space")
 	}
-	t.Logf("%d seeds from %d: %v", n, first, &sum)
+	t.Logf("%d seeds from %d: %v", seed-first, first, &sum)
 }
