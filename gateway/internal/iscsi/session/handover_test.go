@@ -8,14 +8,15 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+	"pgregory.net/rapid"
+
 	"github.com/ashlar-storage/ashlar/gateway/internal/bufferpool"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"github.com/ashlar-storage/ashlar/gateway/internal/throttle"
-	"google.golang.org/protobuf/proto"
-	"pgregory.net/rapid"
 )
 
 // failer is what testing.T and rapid.T have in common.
@@ -154,7 +155,7 @@ func TestHandoverOfThrottledCommands(t *testing.T) {
 	h := r.host(1)
 	drain(r.limiter)
 	for range WindowMin {
-		h.command(costing(16*mib), make([]byte, blockSize))
+		h.command(costing(16*mib), bytes.Repeat([]byte{1}, blockSize))
 	}
 	for range 5 {
 		r.run(time.Second)
