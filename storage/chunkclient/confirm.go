@@ -15,8 +15,9 @@ import (
 // that is dead, hung, deposed or of an older release confirms nothing, so its calls expire as if it had not been asked.
 
 const (
-	// asksPerAttempt is how often a leader is asked within Options.Attempt.
-	asksPerAttempt = 3
+	// asksPerAttempt is how often a leader is asked within Options.Attempt. The interval must be well below a sync of
+	// 0.5 s, or a deep queue on such disks would not get busyLoad.
+	asksPerAttempt = 6
 	// confirmedAttempts is the multiple of Options.Attempt for which confirmations keep a call without progress alive:
 	// by default 30 s, after which a chunkserver reports its disk as failed.
 	confirmedAttempts = 20

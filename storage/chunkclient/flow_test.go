@@ -35,6 +35,9 @@ func routerOver(start linkFunc) *Router {
 func TestWindowDoesNotLeak(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := routerOver(func(c *Call) {
+			if c.Request.Op == chunkwire.ConfirmLeader && c.Request.Copyset > 2 {
+				return // or lost requests would rarely expire
+			}
 			dice := rand.IntN(40)
 			time.AfterFunc(rand.N(20*time.Millisecond)<<(dice/37*7), func() {
 				switch dice {
