@@ -7,10 +7,17 @@ import "time"
 type clockSkew struct {
 	last [3]time.Duration
 	next int
+	// at is the time in the last heartbeat.
+	at time.Time
 }
 
 // add records a heartbeat that carried the time at and arrived at now. A zero at counts as no difference.
+// The retries of a heartbeat carry the same time, and count once.
 func (s *clockSkew) add(at, now time.Time) {
+	if !at.IsZero() && at.Equal(s.at) {
+		return
+	}
+	s.at = at
 	d := time.Duration(0)
 	if !at.IsZero() {
 		// Compare the wall clocks, not the monotonic ones.
