@@ -321,19 +321,21 @@ step_container() {
 as_release_030() { sed -i '1a iface.transport_name = tcp' /etc/iscsi/ifaces/ashlar-*"$(field "$1" .naa)"; }
 
 step_upgrade() {
-  local other=iqn.2026-11.com.example:other portal session disk records writer
-  ask admin volume create other --size 16M
-  ask admin target create $other
-  ask admin target map $other --lun 0 --volume other
-  ask admin target allow $other --initiator '*'
+  local other=iqn.2026-11.com.example:other portal=10.0.2.15:3261 session disk records writer
+  # A second tgtd, because a discovery at the neighbour's portal would replace its records.
+  other_admin() { tgtadm --control-port 1 --lld iscsi "$@"; }
+  truncate -s 16M /run/other.img
+  tgtd --control-port 1 --iscsi portal=$portal
+  await 60 other_admin --mode target --op new --tid 2 --targetname $other
+  other_admin --mode logicalunit --op new --tid 2 --lun 1 --backing-store /run/other.img
+  other_admin --mode target --op bind --tid 2 --initiator-address ALL
   ashlar host attach a --mount /mnt/a
   as_release_030 a
-  portal=$(field a '.paths[0].portal')
   other_login() {
     iscsiadm -m discovery -t sendtargets -p "$portal"
     iscsiadm -m node -T $other -p "$portal" --login
     session=$(dirname "$(grep -lx $other /sys/class/iscsi_session/*/targetname)")
-    disk=/dev/disk/by-path/ip-$portal-iscsi-$other-lun-0
+    disk=/dev/disk/by-path/ip-$portal-iscsi-$other-lun-1
     await 60 test -b "$disk"
   }
   other_login
@@ -352,7 +354,7 @@ step_upgrade() {
   wait $writer
   /run/neighbour check
   say a new login with the old records
-  iscsiadm -m node -T "$(field a .target)" -p "$portal" --logout
+  iscsiadm -m node -T "$(field a .target)" -p "$(field a '.paths[0].portal')" --logout
   await 90 ashlar host repair
 
   say the other storage survives the detach, and stays usable
