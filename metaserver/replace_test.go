@@ -75,7 +75,7 @@ func TestReplacementThatHangs(t *testing.T) {
 // TestChunkserverWithoutItsDirectory starts a chunkserver with an empty directory in the place of another one. What that had is
 // replaced at once, although the metaserver is to wait for chunkservers that are down for ever, and then nothing is wrong.
 func TestChunkserverWithoutItsDirectory(t *testing.T) {
-	_, w, admin := cluster(t, "emptied")
+	_, w, admin := cluster(t, "lost-directory")
 	w.lose(2)
 	next := w.addAt(7, "b", "127.0.0.1:2")
 	eventually(t, "the new one has what the old one had", func() bool { return left(t, admin, 2) == 0 && left(t, admin, next) >= 4 })
