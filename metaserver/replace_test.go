@@ -30,7 +30,7 @@ func problem(t *testing.T, admin metav1.AdminClient, text string) bool {
 // TestReplacementThatHangs loses a chunkserver as replicas are about to move there. The status says so, and the replacements
 // go elsewhere at once: one when it is asked for again, the others when the lost chunkserver is drained.
 func TestReplacementThatHangs(t *testing.T) {
-	_, w, admin := cluster(t, "hangs")
+	_, w, admin := cluster(t, "hanging-chunkserver")
 	ctx := t.Context()
 	another := func(n byte) uint64 {
 		id := w.add(n, "a")
