@@ -4679,6 +4679,8 @@ type ClusterStatusReply struct {
 	Etcd []*EtcdMember `protobuf:"bytes,16,rep,name=etcd,proto3" json:"etcd,omitempty"`
 	// alarms are the problems, in the same order.
 	Alarms []*Alarm `protobuf:"bytes,17,rep,name=alarms,proto3" json:"alarms,omitempty"`
+	// notes_with_actions repeats the notes that propose commands.
+	NotesWithActions []*Note `protobuf:"bytes,231,rep,name=notes_with_actions,json=notesWithActions,proto3" json:"notes_with_actions,omitempty"`
 	// deleted_volumes is the number of volumes in the trash, and deleted_bytes is their space in one replica.
 	DeletedVolumes uint32 `protobuf:"varint,40,opt,name=deleted_volumes,json=deletedVolumes,proto3" json:"deleted_volumes,omitempty"`
 	DeletedBytes   uint64 `protobuf:"varint,41,opt,name=deleted_bytes,json=deletedBytes,proto3" json:"deleted_bytes,omitempty"`
@@ -4850,6 +4852,13 @@ func (x *ClusterStatusReply) GetEtcd() []*EtcdMember {
 func (x *ClusterStatusReply) GetAlarms() []*Alarm {
 	if x != nil {
 		return x.Alarms
+	}
+	return nil
+}
+
+func (x *ClusterStatusReply) GetNotesWithActions() []*Note {
+	if x != nil {
+		return x.NotesWithActions
 	}
 	return nil
 }
@@ -9163,7 +9172,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rheader_digest\x18\x04 \x01(\tR\fheaderDigest\x12\x1f\n" +
 	"\vdata_digest\x18\x05 \x01(\tR\n" +
 	"dataDigest\"\x16\n" +
-	"\x14ClusterStatusRequest\"\xa1\t\n" +
+	"\x14ClusterStatusRequest\"\xe6\t\n" +
 	"\x12ClusterStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -9183,7 +9192,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\aversion\x18\x0e \x01(\tR\aversion\x12\x14\n" +
 	"\x05notes\x18\x0f \x03(\tR\x05notes\x12.\n" +
 	"\x04etcd\x18\x10 \x03(\v2\x1a.ashlar.meta.v1.EtcdMemberR\x04etcd\x12-\n" +
-	"\x06alarms\x18\x11 \x03(\v2\x15.ashlar.meta.v1.AlarmR\x06alarms\x12'\n" +
+	"\x06alarms\x18\x11 \x03(\v2\x15.ashlar.meta.v1.AlarmR\x06alarms\x12C\n" +
+	"\x12notes_with_actions\x18\xe7\x01 \x03(\v2\x14.ashlar.meta.v1.NoteR\x10notesWithActions\x12'\n" +
 	"\x0fdeleted_volumes\x18( \x01(\rR\x0edeletedVolumes\x12#\n" +
 	"\rdeleted_bytes\x18) \x01(\x04R\fdeletedBytes\x12\x14\n" +
 	"\x05level\x182 \x01(\rR\x05level\x12\x16\n" +
@@ -9822,144 +9832,145 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*DiskLocation)(nil),                // 120: ashlar.meta.v1.DiskLocation
 	(*LostPath)(nil),                    // 121: ashlar.meta.v1.LostPath
 	(*Alarm)(nil),                       // 122: ashlar.meta.v1.Alarm
-	(*Task)(nil),                        // 123: ashlar.meta.v1.Task
-	(*UsableSpace)(nil),                 // 124: ashlar.meta.v1.UsableSpace
-	(*Machine)(nil),                     // 125: ashlar.meta.v1.Machine
-	(*Shutdown)(nil),                    // 126: ashlar.meta.v1.Shutdown
-	(*UpgradeProgress)(nil),             // 127: ashlar.meta.v1.UpgradeProgress
-	(*Links)(nil),                       // 128: ashlar.meta.v1.Links
-	(*Figures)(nil),                     // 129: ashlar.meta.v1.Figures
-	(*Scrubbing)(nil),                   // 130: ashlar.meta.v1.Scrubbing
-	(*Traffic)(nil),                     // 131: ashlar.meta.v1.Traffic
-	(*VolumeReservations)(nil),          // 132: ashlar.meta.v1.VolumeReservations
-	(*LimitVolumeRequest)(nil),          // 133: ashlar.meta.v1.LimitVolumeRequest
-	(*LabelVolumeRequest)(nil),          // 134: ashlar.meta.v1.LabelVolumeRequest
-	(*CreateSnapshotRequest)(nil),       // 135: ashlar.meta.v1.CreateSnapshotRequest
-	(*ListSnapshotsRequest)(nil),        // 136: ashlar.meta.v1.ListSnapshotsRequest
-	(*ShowSnapshotRequest)(nil),         // 137: ashlar.meta.v1.ShowSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),       // 138: ashlar.meta.v1.DeleteSnapshotRequest
-	(*SetScheduleRequest)(nil),          // 139: ashlar.meta.v1.SetScheduleRequest
-	(*ListSchedulesRequest)(nil),        // 140: ashlar.meta.v1.ListSchedulesRequest
-	(*DiffSnapshotsRequest)(nil),        // 141: ashlar.meta.v1.DiffSnapshotsRequest
-	(*ReadSnapshotRequest)(nil),         // 142: ashlar.meta.v1.ReadSnapshotRequest
-	(*CloneVolumeRequest)(nil),          // 143: ashlar.meta.v1.CloneVolumeRequest
-	(*FlattenVolumeRequest)(nil),        // 144: ashlar.meta.v1.FlattenVolumeRequest
-	(*RollbackVolumeRequest)(nil),       // 145: ashlar.meta.v1.RollbackVolumeRequest
-	(*WriteImportRequest)(nil),          // 146: ashlar.meta.v1.WriteImportRequest
-	(*FinishImportRequest)(nil),         // 147: ashlar.meta.v1.FinishImportRequest
-	(*OpenTransferRequest)(nil),         // 148: ashlar.meta.v1.OpenTransferRequest
-	(*AddRepositoryRequest)(nil),        // 149: ashlar.meta.v1.AddRepositoryRequest
-	(*UpdateRepositoryRequest)(nil),     // 150: ashlar.meta.v1.UpdateRepositoryRequest
-	(*ListRepositoriesRequest)(nil),     // 151: ashlar.meta.v1.ListRepositoriesRequest
-	(*RemoveRepositoryRequest)(nil),     // 152: ashlar.meta.v1.RemoveRepositoryRequest
-	(*ListWorkersRequest)(nil),          // 153: ashlar.meta.v1.ListWorkersRequest
-	(*ListJobsRequest)(nil),             // 154: ashlar.meta.v1.ListJobsRequest
-	(*ShowJobRequest)(nil),              // 155: ashlar.meta.v1.ShowJobRequest
-	(*CancelJobRequest)(nil),            // 156: ashlar.meta.v1.CancelJobRequest
-	(*CreateBackupRequest)(nil),         // 157: ashlar.meta.v1.CreateBackupRequest
-	(*ListBackupsRequest)(nil),          // 158: ashlar.meta.v1.ListBackupsRequest
-	(*ShowBackupRequest)(nil),           // 159: ashlar.meta.v1.ShowBackupRequest
-	(*VerifyBackupRequest)(nil),         // 160: ashlar.meta.v1.VerifyBackupRequest
-	(*DeleteBackupRequest)(nil),         // 161: ashlar.meta.v1.DeleteBackupRequest
-	(*PruneRepositoryRequest)(nil),      // 162: ashlar.meta.v1.PruneRepositoryRequest
-	(*RestoreBackupRequest)(nil),        // 163: ashlar.meta.v1.RestoreBackupRequest
-	(*CreateStandbyRequest)(nil),        // 164: ashlar.meta.v1.CreateStandbyRequest
-	(*ListStandbysRequest)(nil),         // 165: ashlar.meta.v1.ListStandbysRequest
-	(*TestStandbyRequest)(nil),          // 166: ashlar.meta.v1.TestStandbyRequest
-	(*PromoteStandbyRequest)(nil),       // 167: ashlar.meta.v1.PromoteStandbyRequest
-	(*DeleteStandbyRequest)(nil),        // 168: ashlar.meta.v1.DeleteStandbyRequest
-	(*RecoverClusterRequest)(nil),       // 169: ashlar.meta.v1.RecoverClusterRequest
-	(*BindVolumeRequest)(nil),           // 170: ashlar.meta.v1.BindVolumeRequest
-	(*UnbindVolumeRequest)(nil),         // 171: ashlar.meta.v1.UnbindVolumeRequest
-	(*ClusterSpaceRequest)(nil),         // 172: ashlar.meta.v1.ClusterSpaceRequest
-	(*ShowFiguresRequest)(nil),          // 173: ashlar.meta.v1.ShowFiguresRequest
-	(*ListTasksRequest)(nil),            // 174: ashlar.meta.v1.ListTasksRequest
-	(*ListEventsRequest)(nil),           // 175: ashlar.meta.v1.ListEventsRequest
-	(*AddChannelRequest)(nil),           // 176: ashlar.meta.v1.AddChannelRequest
-	(*ListChannelsRequest)(nil),         // 177: ashlar.meta.v1.ListChannelsRequest
-	(*RemoveChannelRequest)(nil),        // 178: ashlar.meta.v1.RemoveChannelRequest
-	(*TestChannelRequest)(nil),          // 179: ashlar.meta.v1.TestChannelRequest
-	(*ListPoolsRequest)(nil),            // 180: ashlar.meta.v1.ListPoolsRequest
-	(*ShowPoolRequest)(nil),             // 181: ashlar.meta.v1.ShowPoolRequest
-	(*CreatePoolRequest)(nil),           // 182: ashlar.meta.v1.CreatePoolRequest
-	(*SetPoolRequest)(nil),              // 183: ashlar.meta.v1.SetPoolRequest
-	(*DeletePoolRequest)(nil),           // 184: ashlar.meta.v1.DeletePoolRequest
-	(*PlanSalvageRequest)(nil),          // 185: ashlar.meta.v1.PlanSalvageRequest
-	(*SalvageRequest)(nil),              // 186: ashlar.meta.v1.SalvageRequest
-	(*RemoveMetaserverRequest)(nil),     // 187: ashlar.meta.v1.RemoveMetaserverRequest
-	(*CheckStopRequest)(nil),            // 188: ashlar.meta.v1.CheckStopRequest
-	(*SetMaintenanceRequest)(nil),       // 189: ashlar.meta.v1.SetMaintenanceRequest
-	(*DrainMachineRequest)(nil),         // 190: ashlar.meta.v1.DrainMachineRequest
-	(*ShutdownClusterRequest)(nil),      // 191: ashlar.meta.v1.ShutdownClusterRequest
-	(*PlanUpgradeRequest)(nil),          // 192: ashlar.meta.v1.PlanUpgradeRequest
-	(*StartUpgradeRequest)(nil),         // 193: ashlar.meta.v1.StartUpgradeRequest
-	(*PauseUpgradeRequest)(nil),         // 194: ashlar.meta.v1.PauseUpgradeRequest
-	(*ResumeUpgradeRequest)(nil),        // 195: ashlar.meta.v1.ResumeUpgradeRequest
-	(*CancelUpgradeRequest)(nil),        // 196: ashlar.meta.v1.CancelUpgradeRequest
-	(*CollectFilesRequest)(nil),         // 197: ashlar.meta.v1.CollectFilesRequest
-	(*ShareLimitsRequest)(nil),          // 198: ashlar.meta.v1.ShareLimitsRequest
-	(*ReserveRequest)(nil),              // 199: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),     // 200: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),           // 201: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),         // 202: ashlar.meta.v1.ResetAwaitedRequest
-	(*ReportWorkerRequest)(nil),         // 203: ashlar.meta.v1.ReportWorkerRequest
-	(*ClaimWorkRequest)(nil),            // 204: ashlar.meta.v1.ClaimWorkRequest
-	(*FinishClaimRequest)(nil),          // 205: ashlar.meta.v1.FinishClaimRequest
-	(*ShowRoutesRequest)(nil),           // 206: ashlar.meta.v1.ShowRoutesRequest
-	(*ResolveTransferRequest)(nil),      // 207: ashlar.meta.v1.ResolveTransferRequest
-	(*CreateSnapshotReply)(nil),         // 208: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),          // 209: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                    // 210: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),         // 211: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),          // 212: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),          // 213: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),           // 214: ashlar.meta.v1.ReadSnapshotReply
-	(*WriteImportReply)(nil),            // 215: ashlar.meta.v1.WriteImportReply
-	(*OpenTransferReply)(nil),           // 216: ashlar.meta.v1.OpenTransferReply
-	(*Repository)(nil),                  // 217: ashlar.meta.v1.Repository
-	(*ListRepositoriesReply)(nil),       // 218: ashlar.meta.v1.ListRepositoriesReply
-	(*RemoveRepositoryReply)(nil),       // 219: ashlar.meta.v1.RemoveRepositoryReply
-	(*ListWorkersReply)(nil),            // 220: ashlar.meta.v1.ListWorkersReply
-	(*ListJobsReply)(nil),               // 221: ashlar.meta.v1.ListJobsReply
-	(*Job)(nil),                         // 222: ashlar.meta.v1.Job
-	(*ListBackupsReply)(nil),            // 223: ashlar.meta.v1.ListBackupsReply
-	(*ShowBackupReply)(nil),             // 224: ashlar.meta.v1.ShowBackupReply
-	(*Standby)(nil),                     // 225: ashlar.meta.v1.Standby
-	(*ListStandbysReply)(nil),           // 226: ashlar.meta.v1.ListStandbysReply
-	(*TestStandbyReply)(nil),            // 227: ashlar.meta.v1.TestStandbyReply
-	(*PromoteStandbyReply)(nil),         // 228: ashlar.meta.v1.PromoteStandbyReply
-	(*DeleteStandbyReply)(nil),          // 229: ashlar.meta.v1.DeleteStandbyReply
-	(*RecoverClusterReply)(nil),         // 230: ashlar.meta.v1.RecoverClusterReply
-	(*BindVolumeReply)(nil),             // 231: ashlar.meta.v1.BindVolumeReply
-	(*UnbindVolumeReply)(nil),           // 232: ashlar.meta.v1.UnbindVolumeReply
-	(*ClusterSpaceReply)(nil),           // 233: ashlar.meta.v1.ClusterSpaceReply
-	(*ShowFiguresReply)(nil),            // 234: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),              // 235: ashlar.meta.v1.ListTasksReply
-	(*ListEventsReply)(nil),             // 236: ashlar.meta.v1.ListEventsReply
-	(*Channel)(nil),                     // 237: ashlar.meta.v1.Channel
-	(*ListChannelsReply)(nil),           // 238: ashlar.meta.v1.ListChannelsReply
-	(*RemoveChannelReply)(nil),          // 239: ashlar.meta.v1.RemoveChannelReply
-	(*TestChannelReply)(nil),            // 240: ashlar.meta.v1.TestChannelReply
-	(*ListPoolsReply)(nil),              // 241: ashlar.meta.v1.ListPoolsReply
-	(*Pool)(nil),                        // 242: ashlar.meta.v1.Pool
-	(*DeletePoolReply)(nil),             // 243: ashlar.meta.v1.DeletePoolReply
-	(*SalvagePlan)(nil),                 // 244: ashlar.meta.v1.SalvagePlan
-	(*RemoveMetaserverReply)(nil),       // 245: ashlar.meta.v1.RemoveMetaserverReply
-	(*CheckStopReply)(nil),              // 246: ashlar.meta.v1.CheckStopReply
-	(*SetMaintenanceReply)(nil),         // 247: ashlar.meta.v1.SetMaintenanceReply
-	(*DrainMachineReply)(nil),           // 248: ashlar.meta.v1.DrainMachineReply
-	(*ShutdownClusterReply)(nil),        // 249: ashlar.meta.v1.ShutdownClusterReply
-	(*UpgradePlan)(nil),                 // 250: ashlar.meta.v1.UpgradePlan
-	(*CollectFilesReply)(nil),           // 251: ashlar.meta.v1.CollectFilesReply
-	(*ShareLimitsReply)(nil),            // 252: ashlar.meta.v1.ShareLimitsReply
-	(*ReserveReply)(nil),                // 253: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),             // 254: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),           // 255: ashlar.meta.v1.ResetAwaitedReply
-	(*ReportWorkerReply)(nil),           // 256: ashlar.meta.v1.ReportWorkerReply
-	(*ClaimWorkReply)(nil),              // 257: ashlar.meta.v1.ClaimWorkReply
-	(*FinishClaimReply)(nil),            // 258: ashlar.meta.v1.FinishClaimReply
-	(*ShowRoutesReply)(nil),             // 259: ashlar.meta.v1.ShowRoutesReply
-	(*ResolveTransferReply)(nil),        // 260: ashlar.meta.v1.ResolveTransferReply
+	(*Note)(nil),                        // 123: ashlar.meta.v1.Note
+	(*Task)(nil),                        // 124: ashlar.meta.v1.Task
+	(*UsableSpace)(nil),                 // 125: ashlar.meta.v1.UsableSpace
+	(*Machine)(nil),                     // 126: ashlar.meta.v1.Machine
+	(*Shutdown)(nil),                    // 127: ashlar.meta.v1.Shutdown
+	(*UpgradeProgress)(nil),             // 128: ashlar.meta.v1.UpgradeProgress
+	(*Links)(nil),                       // 129: ashlar.meta.v1.Links
+	(*Figures)(nil),                     // 130: ashlar.meta.v1.Figures
+	(*Scrubbing)(nil),                   // 131: ashlar.meta.v1.Scrubbing
+	(*Traffic)(nil),                     // 132: ashlar.meta.v1.Traffic
+	(*VolumeReservations)(nil),          // 133: ashlar.meta.v1.VolumeReservations
+	(*LimitVolumeRequest)(nil),          // 134: ashlar.meta.v1.LimitVolumeRequest
+	(*LabelVolumeRequest)(nil),          // 135: ashlar.meta.v1.LabelVolumeRequest
+	(*CreateSnapshotRequest)(nil),       // 136: ashlar.meta.v1.CreateSnapshotRequest
+	(*ListSnapshotsRequest)(nil),        // 137: ashlar.meta.v1.ListSnapshotsRequest
+	(*ShowSnapshotRequest)(nil),         // 138: ashlar.meta.v1.ShowSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),       // 139: ashlar.meta.v1.DeleteSnapshotRequest
+	(*SetScheduleRequest)(nil),          // 140: ashlar.meta.v1.SetScheduleRequest
+	(*ListSchedulesRequest)(nil),        // 141: ashlar.meta.v1.ListSchedulesRequest
+	(*DiffSnapshotsRequest)(nil),        // 142: ashlar.meta.v1.DiffSnapshotsRequest
+	(*ReadSnapshotRequest)(nil),         // 143: ashlar.meta.v1.ReadSnapshotRequest
+	(*CloneVolumeRequest)(nil),          // 144: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),        // 145: ashlar.meta.v1.FlattenVolumeRequest
+	(*RollbackVolumeRequest)(nil),       // 146: ashlar.meta.v1.RollbackVolumeRequest
+	(*WriteImportRequest)(nil),          // 147: ashlar.meta.v1.WriteImportRequest
+	(*FinishImportRequest)(nil),         // 148: ashlar.meta.v1.FinishImportRequest
+	(*OpenTransferRequest)(nil),         // 149: ashlar.meta.v1.OpenTransferRequest
+	(*AddRepositoryRequest)(nil),        // 150: ashlar.meta.v1.AddRepositoryRequest
+	(*UpdateRepositoryRequest)(nil),     // 151: ashlar.meta.v1.UpdateRepositoryRequest
+	(*ListRepositoriesRequest)(nil),     // 152: ashlar.meta.v1.ListRepositoriesRequest
+	(*RemoveRepositoryRequest)(nil),     // 153: ashlar.meta.v1.RemoveRepositoryRequest
+	(*ListWorkersRequest)(nil),          // 154: ashlar.meta.v1.ListWorkersRequest
+	(*ListJobsRequest)(nil),             // 155: ashlar.meta.v1.ListJobsRequest
+	(*ShowJobRequest)(nil),              // 156: ashlar.meta.v1.ShowJobRequest
+	(*CancelJobRequest)(nil),            // 157: ashlar.meta.v1.CancelJobRequest
+	(*CreateBackupRequest)(nil),         // 158: ashlar.meta.v1.CreateBackupRequest
+	(*ListBackupsRequest)(nil),          // 159: ashlar.meta.v1.ListBackupsRequest
+	(*ShowBackupRequest)(nil),           // 160: ashlar.meta.v1.ShowBackupRequest
+	(*VerifyBackupRequest)(nil),         // 161: ashlar.meta.v1.VerifyBackupRequest
+	(*DeleteBackupRequest)(nil),         // 162: ashlar.meta.v1.DeleteBackupRequest
+	(*PruneRepositoryRequest)(nil),      // 163: ashlar.meta.v1.PruneRepositoryRequest
+	(*RestoreBackupRequest)(nil),        // 164: ashlar.meta.v1.RestoreBackupRequest
+	(*CreateStandbyRequest)(nil),        // 165: ashlar.meta.v1.CreateStandbyRequest
+	(*ListStandbysRequest)(nil),         // 166: ashlar.meta.v1.ListStandbysRequest
+	(*TestStandbyRequest)(nil),          // 167: ashlar.meta.v1.TestStandbyRequest
+	(*PromoteStandbyRequest)(nil),       // 168: ashlar.meta.v1.PromoteStandbyRequest
+	(*DeleteStandbyRequest)(nil),        // 169: ashlar.meta.v1.DeleteStandbyRequest
+	(*RecoverClusterRequest)(nil),       // 170: ashlar.meta.v1.RecoverClusterRequest
+	(*BindVolumeRequest)(nil),           // 171: ashlar.meta.v1.BindVolumeRequest
+	(*UnbindVolumeRequest)(nil),         // 172: ashlar.meta.v1.UnbindVolumeRequest
+	(*ClusterSpaceRequest)(nil),         // 173: ashlar.meta.v1.ClusterSpaceRequest
+	(*ShowFiguresRequest)(nil),          // 174: ashlar.meta.v1.ShowFiguresRequest
+	(*ListTasksRequest)(nil),            // 175: ashlar.meta.v1.ListTasksRequest
+	(*ListEventsRequest)(nil),           // 176: ashlar.meta.v1.ListEventsRequest
+	(*AddChannelRequest)(nil),           // 177: ashlar.meta.v1.AddChannelRequest
+	(*ListChannelsRequest)(nil),         // 178: ashlar.meta.v1.ListChannelsRequest
+	(*RemoveChannelRequest)(nil),        // 179: ashlar.meta.v1.RemoveChannelRequest
+	(*TestChannelRequest)(nil),          // 180: ashlar.meta.v1.TestChannelRequest
+	(*ListPoolsRequest)(nil),            // 181: ashlar.meta.v1.ListPoolsRequest
+	(*ShowPoolRequest)(nil),             // 182: ashlar.meta.v1.ShowPoolRequest
+	(*CreatePoolRequest)(nil),           // 183: ashlar.meta.v1.CreatePoolRequest
+	(*SetPoolRequest)(nil),              // 184: ashlar.meta.v1.SetPoolRequest
+	(*DeletePoolRequest)(nil),           // 185: ashlar.meta.v1.DeletePoolRequest
+	(*PlanSalvageRequest)(nil),          // 186: ashlar.meta.v1.PlanSalvageRequest
+	(*SalvageRequest)(nil),              // 187: ashlar.meta.v1.SalvageRequest
+	(*RemoveMetaserverRequest)(nil),     // 188: ashlar.meta.v1.RemoveMetaserverRequest
+	(*CheckStopRequest)(nil),            // 189: ashlar.meta.v1.CheckStopRequest
+	(*SetMaintenanceRequest)(nil),       // 190: ashlar.meta.v1.SetMaintenanceRequest
+	(*DrainMachineRequest)(nil),         // 191: ashlar.meta.v1.DrainMachineRequest
+	(*ShutdownClusterRequest)(nil),      // 192: ashlar.meta.v1.ShutdownClusterRequest
+	(*PlanUpgradeRequest)(nil),          // 193: ashlar.meta.v1.PlanUpgradeRequest
+	(*StartUpgradeRequest)(nil),         // 194: ashlar.meta.v1.StartUpgradeRequest
+	(*PauseUpgradeRequest)(nil),         // 195: ashlar.meta.v1.PauseUpgradeRequest
+	(*ResumeUpgradeRequest)(nil),        // 196: ashlar.meta.v1.ResumeUpgradeRequest
+	(*CancelUpgradeRequest)(nil),        // 197: ashlar.meta.v1.CancelUpgradeRequest
+	(*CollectFilesRequest)(nil),         // 198: ashlar.meta.v1.CollectFilesRequest
+	(*ShareLimitsRequest)(nil),          // 199: ashlar.meta.v1.ShareLimitsRequest
+	(*ReserveRequest)(nil),              // 200: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),     // 201: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),           // 202: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),         // 203: ashlar.meta.v1.ResetAwaitedRequest
+	(*ReportWorkerRequest)(nil),         // 204: ashlar.meta.v1.ReportWorkerRequest
+	(*ClaimWorkRequest)(nil),            // 205: ashlar.meta.v1.ClaimWorkRequest
+	(*FinishClaimRequest)(nil),          // 206: ashlar.meta.v1.FinishClaimRequest
+	(*ShowRoutesRequest)(nil),           // 207: ashlar.meta.v1.ShowRoutesRequest
+	(*ResolveTransferRequest)(nil),      // 208: ashlar.meta.v1.ResolveTransferRequest
+	(*CreateSnapshotReply)(nil),         // 209: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),          // 210: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                    // 211: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),         // 212: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),          // 213: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),          // 214: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),           // 215: ashlar.meta.v1.ReadSnapshotReply
+	(*WriteImportReply)(nil),            // 216: ashlar.meta.v1.WriteImportReply
+	(*OpenTransferReply)(nil),           // 217: ashlar.meta.v1.OpenTransferReply
+	(*Repository)(nil),                  // 218: ashlar.meta.v1.Repository
+	(*ListRepositoriesReply)(nil),       // 219: ashlar.meta.v1.ListRepositoriesReply
+	(*RemoveRepositoryReply)(nil),       // 220: ashlar.meta.v1.RemoveRepositoryReply
+	(*ListWorkersReply)(nil),            // 221: ashlar.meta.v1.ListWorkersReply
+	(*ListJobsReply)(nil),               // 222: ashlar.meta.v1.ListJobsReply
+	(*Job)(nil),                         // 223: ashlar.meta.v1.Job
+	(*ListBackupsReply)(nil),            // 224: ashlar.meta.v1.ListBackupsReply
+	(*ShowBackupReply)(nil),             // 225: ashlar.meta.v1.ShowBackupReply
+	(*Standby)(nil),                     // 226: ashlar.meta.v1.Standby
+	(*ListStandbysReply)(nil),           // 227: ashlar.meta.v1.ListStandbysReply
+	(*TestStandbyReply)(nil),            // 228: ashlar.meta.v1.TestStandbyReply
+	(*PromoteStandbyReply)(nil),         // 229: ashlar.meta.v1.PromoteStandbyReply
+	(*DeleteStandbyReply)(nil),          // 230: ashlar.meta.v1.DeleteStandbyReply
+	(*RecoverClusterReply)(nil),         // 231: ashlar.meta.v1.RecoverClusterReply
+	(*BindVolumeReply)(nil),             // 232: ashlar.meta.v1.BindVolumeReply
+	(*UnbindVolumeReply)(nil),           // 233: ashlar.meta.v1.UnbindVolumeReply
+	(*ClusterSpaceReply)(nil),           // 234: ashlar.meta.v1.ClusterSpaceReply
+	(*ShowFiguresReply)(nil),            // 235: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),              // 236: ashlar.meta.v1.ListTasksReply
+	(*ListEventsReply)(nil),             // 237: ashlar.meta.v1.ListEventsReply
+	(*Channel)(nil),                     // 238: ashlar.meta.v1.Channel
+	(*ListChannelsReply)(nil),           // 239: ashlar.meta.v1.ListChannelsReply
+	(*RemoveChannelReply)(nil),          // 240: ashlar.meta.v1.RemoveChannelReply
+	(*TestChannelReply)(nil),            // 241: ashlar.meta.v1.TestChannelReply
+	(*ListPoolsReply)(nil),              // 242: ashlar.meta.v1.ListPoolsReply
+	(*Pool)(nil),                        // 243: ashlar.meta.v1.Pool
+	(*DeletePoolReply)(nil),             // 244: ashlar.meta.v1.DeletePoolReply
+	(*SalvagePlan)(nil),                 // 245: ashlar.meta.v1.SalvagePlan
+	(*RemoveMetaserverReply)(nil),       // 246: ashlar.meta.v1.RemoveMetaserverReply
+	(*CheckStopReply)(nil),              // 247: ashlar.meta.v1.CheckStopReply
+	(*SetMaintenanceReply)(nil),         // 248: ashlar.meta.v1.SetMaintenanceReply
+	(*DrainMachineReply)(nil),           // 249: ashlar.meta.v1.DrainMachineReply
+	(*ShutdownClusterReply)(nil),        // 250: ashlar.meta.v1.ShutdownClusterReply
+	(*UpgradePlan)(nil),                 // 251: ashlar.meta.v1.UpgradePlan
+	(*CollectFilesReply)(nil),           // 252: ashlar.meta.v1.CollectFilesReply
+	(*ShareLimitsReply)(nil),            // 253: ashlar.meta.v1.ShareLimitsReply
+	(*ReserveReply)(nil),                // 254: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),             // 255: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),           // 256: ashlar.meta.v1.ResetAwaitedReply
+	(*ReportWorkerReply)(nil),           // 257: ashlar.meta.v1.ReportWorkerReply
+	(*ClaimWorkReply)(nil),              // 258: ashlar.meta.v1.ClaimWorkReply
+	(*FinishClaimReply)(nil),            // 259: ashlar.meta.v1.FinishClaimReply
+	(*ShowRoutesReply)(nil),             // 260: ashlar.meta.v1.ShowRoutesReply
+	(*ResolveTransferReply)(nil),        // 261: ashlar.meta.v1.ResolveTransferReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	6,   // 0: ashlar.meta.v1.Volume.ranges:type_name -> ashlar.meta.v1.Range
@@ -10004,297 +10015,298 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	66,  // 39: ashlar.meta.v1.ClusterStatusReply.gateways:type_name -> ashlar.meta.v1.Gateway
 	64,  // 40: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
 	122, // 41: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
-	123, // 42: ashlar.meta.v1.ClusterStatusReply.tasks:type_name -> ashlar.meta.v1.Task
-	124, // 43: ashlar.meta.v1.ClusterStatusReply.usable:type_name -> ashlar.meta.v1.UsableSpace
-	125, // 44: ashlar.meta.v1.ClusterStatusReply.machines:type_name -> ashlar.meta.v1.Machine
-	65,  // 45: ashlar.meta.v1.ClusterStatusReply.down_metaservers:type_name -> ashlar.meta.v1.Metaserver
-	121, // 46: ashlar.meta.v1.ClusterStatusReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
-	126, // 47: ashlar.meta.v1.ClusterStatusReply.shutdown:type_name -> ashlar.meta.v1.Shutdown
-	127, // 48: ashlar.meta.v1.ClusterStatusReply.upgrade:type_name -> ashlar.meta.v1.UpgradeProgress
-	70,  // 49: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
-	127, // 50: ashlar.meta.v1.UpgradeStatusReply.progress:type_name -> ashlar.meta.v1.UpgradeProgress
-	120, // 51: ashlar.meta.v1.RegisterChunkserverRequest.location:type_name -> ashlar.meta.v1.DiskLocation
-	74,  // 52: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
-	34,  // 53: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
-	35,  // 54: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
-	128, // 55: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	129, // 56: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
-	130, // 57: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
-	120, // 58: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
-	36,  // 59: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
-	76,  // 60: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
-	75,  // 61: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	79,  // 62: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
-	78,  // 63: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
-	81,  // 64: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
-	82,  // 65: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
-	84,  // 66: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
-	85,  // 67: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
-	86,  // 68: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
-	80,  // 69: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
-	36,  // 70: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
-	83,  // 71: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
-	3,   // 72: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
-	75,  // 73: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	128, // 74: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	131, // 75: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
-	91,  // 76: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
-	90,  // 77: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
-	93,  // 78: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
-	60,  // 79: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
-	18,  // 80: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
-	5,   // 81: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
-	37,  // 82: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
-	78,  // 83: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
-	66,  // 84: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
-	132, // 85: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	98,  // 86: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
-	103, // 87: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
-	103, // 88: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
-	103, // 89: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
-	8,   // 90: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	9,   // 91: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
-	11,  // 92: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
-	12,  // 93: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
-	15,  // 94: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
-	17,  // 95: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
-	14,  // 96: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
-	133, // 97: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
-	134, // 98: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
-	13,  // 99: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	135, // 100: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
-	136, // 101: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
-	137, // 102: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
-	138, // 103: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
-	139, // 104: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
-	140, // 105: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
-	141, // 106: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
-	142, // 107: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
-	143, // 108: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
-	144, // 109: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
-	145, // 110: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
-	8,   // 111: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	146, // 112: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
-	147, // 113: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
-	148, // 114: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
-	149, // 115: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
-	150, // 116: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
-	151, // 117: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
-	152, // 118: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
-	153, // 119: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
-	154, // 120: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
-	155, // 121: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
-	156, // 122: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
-	157, // 123: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
-	158, // 124: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
-	159, // 125: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
-	160, // 126: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
-	161, // 127: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
-	162, // 128: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
-	163, // 129: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
-	164, // 130: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
-	165, // 131: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
-	166, // 132: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
-	167, // 133: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
-	168, // 134: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
-	169, // 135: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
-	170, // 136: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
-	171, // 137: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
-	22,  // 138: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	23,  // 139: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	25,  // 140: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	26,  // 141: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	28,  // 142: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	29,  // 143: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	30,  // 144: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	31,  // 145: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	32,  // 146: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	58,  // 147: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	62,  // 148: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	172, // 149: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
-	173, // 150: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
-	174, // 151: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
-	175, // 152: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
-	176, // 153: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
-	177, // 154: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
-	178, // 155: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
-	179, // 156: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
-	180, // 157: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
-	181, // 158: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
-	182, // 159: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
-	183, // 160: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
-	184, // 161: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
-	40,  // 162: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	42,  // 163: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	45,  // 164: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	46,  // 165: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	185, // 166: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
-	186, // 167: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
-	48,  // 168: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	50,  // 169: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	187, // 170: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
-	188, // 171: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
-	189, // 172: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
-	190, // 173: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
-	191, // 174: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
-	54,  // 175: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	56,  // 176: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	57,  // 177: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	52,  // 178: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	67,  // 179: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	68,  // 180: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	192, // 181: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
-	193, // 182: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
-	194, // 183: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
-	195, // 184: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
-	196, // 185: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
-	197, // 186: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
-	104, // 187: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	106, // 188: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	71,  // 189: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	73,  // 190: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	87,  // 191: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	87,  // 192: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	89,  // 193: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	94,  // 194: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	198, // 195: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
-	96,  // 196: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	99,  // 197: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	101, // 198: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	199, // 199: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	200, // 200: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	201, // 201: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	202, // 202: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	108, // 203: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	203, // 204: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
-	204, // 205: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
-	205, // 206: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
-	206, // 207: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
-	207, // 208: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
-	5,   // 209: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	10,  // 210: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	5,   // 211: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 212: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	16,  // 213: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	5,   // 214: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 215: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 216: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 217: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 218: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	208, // 219: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	209, // 220: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	210, // 221: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	211, // 222: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	212, // 223: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	212, // 224: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	213, // 225: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	214, // 226: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	5,   // 227: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 228: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 229: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 230: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	215, // 231: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	5,   // 232: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	216, // 233: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
-	217, // 234: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
-	217, // 235: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
-	218, // 236: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
-	219, // 237: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
-	220, // 238: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
-	221, // 239: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
-	222, // 240: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
-	222, // 241: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
-	222, // 242: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
-	223, // 243: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
-	224, // 244: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
-	222, // 245: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
-	222, // 246: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
-	222, // 247: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
-	222, // 248: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
-	225, // 249: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
-	226, // 250: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
-	227, // 251: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
-	228, // 252: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
-	229, // 253: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
-	230, // 254: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
-	231, // 255: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
-	232, // 256: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
-	18,  // 257: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	24,  // 258: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	18,  // 259: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	27,  // 260: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	18,  // 261: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 262: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 263: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 264: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 265: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	59,  // 266: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	63,  // 267: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	233, // 268: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
-	234, // 269: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	235, // 270: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	236, // 271: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
-	237, // 272: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
-	238, // 273: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
-	239, // 274: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
-	240, // 275: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
-	241, // 276: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
-	242, // 277: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
-	242, // 278: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
-	242, // 279: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
-	243, // 280: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
-	41,  // 281: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	43,  // 282: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	33,  // 283: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	47,  // 284: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	244, // 285: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
-	244, // 286: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
-	49,  // 287: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	51,  // 288: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	245, // 289: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
-	246, // 290: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
-	247, // 291: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
-	248, // 292: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
-	249, // 293: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
-	55,  // 294: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	37,  // 295: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	37,  // 296: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	53,  // 297: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	69,  // 298: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	69,  // 299: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	250, // 300: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
-	127, // 301: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	127, // 302: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	127, // 303: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	127, // 304: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	251, // 305: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
-	105, // 306: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	107, // 307: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	72,  // 308: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	77,  // 309: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	88,  // 310: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	88,  // 311: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	92,  // 312: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	95,  // 313: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	252, // 314: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
-	97,  // 315: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	100, // 316: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	102, // 317: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	253, // 318: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	132, // 319: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	254, // 320: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	255, // 321: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	109, // 322: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	256, // 323: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
-	257, // 324: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
-	258, // 325: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
-	259, // 326: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
-	260, // 327: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
-	209, // [209:328] is the sub-list for method output_type
-	90,  // [90:209] is the sub-list for method input_type
-	90,  // [90:90] is the sub-list for extension type_name
-	90,  // [90:90] is the sub-list for extension extendee
-	0,   // [0:90] is the sub-list for field type_name
+	123, // 42: ashlar.meta.v1.ClusterStatusReply.notes_with_actions:type_name -> ashlar.meta.v1.Note
+	124, // 43: ashlar.meta.v1.ClusterStatusReply.tasks:type_name -> ashlar.meta.v1.Task
+	125, // 44: ashlar.meta.v1.ClusterStatusReply.usable:type_name -> ashlar.meta.v1.UsableSpace
+	126, // 45: ashlar.meta.v1.ClusterStatusReply.machines:type_name -> ashlar.meta.v1.Machine
+	65,  // 46: ashlar.meta.v1.ClusterStatusReply.down_metaservers:type_name -> ashlar.meta.v1.Metaserver
+	121, // 47: ashlar.meta.v1.ClusterStatusReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
+	127, // 48: ashlar.meta.v1.ClusterStatusReply.shutdown:type_name -> ashlar.meta.v1.Shutdown
+	128, // 49: ashlar.meta.v1.ClusterStatusReply.upgrade:type_name -> ashlar.meta.v1.UpgradeProgress
+	70,  // 50: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
+	128, // 51: ashlar.meta.v1.UpgradeStatusReply.progress:type_name -> ashlar.meta.v1.UpgradeProgress
+	120, // 52: ashlar.meta.v1.RegisterChunkserverRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	74,  // 53: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
+	34,  // 54: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
+	35,  // 55: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
+	129, // 56: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	130, // 57: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
+	131, // 58: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
+	120, // 59: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	36,  // 60: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
+	76,  // 61: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
+	75,  // 62: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	79,  // 63: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
+	78,  // 64: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
+	81,  // 65: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
+	82,  // 66: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
+	84,  // 67: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
+	85,  // 68: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
+	86,  // 69: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
+	80,  // 70: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
+	36,  // 71: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
+	83,  // 72: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
+	3,   // 73: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
+	75,  // 74: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	129, // 75: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	132, // 76: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
+	91,  // 77: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
+	90,  // 78: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
+	93,  // 79: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
+	60,  // 80: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
+	18,  // 81: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
+	5,   // 82: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
+	37,  // 83: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
+	78,  // 84: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
+	66,  // 85: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
+	133, // 86: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	98,  // 87: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
+	103, // 88: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
+	103, // 89: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
+	103, // 90: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
+	8,   // 91: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	9,   // 92: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
+	11,  // 93: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
+	12,  // 94: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
+	15,  // 95: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
+	17,  // 96: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
+	14,  // 97: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
+	134, // 98: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
+	135, // 99: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
+	13,  // 100: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
+	136, // 101: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
+	137, // 102: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
+	138, // 103: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
+	139, // 104: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
+	140, // 105: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
+	141, // 106: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
+	142, // 107: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
+	143, // 108: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
+	144, // 109: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
+	145, // 110: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
+	146, // 111: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
+	8,   // 112: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	147, // 113: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
+	148, // 114: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
+	149, // 115: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
+	150, // 116: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
+	151, // 117: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
+	152, // 118: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
+	153, // 119: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
+	154, // 120: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
+	155, // 121: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
+	156, // 122: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
+	157, // 123: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
+	158, // 124: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
+	159, // 125: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
+	160, // 126: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
+	161, // 127: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
+	162, // 128: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
+	163, // 129: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
+	164, // 130: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
+	165, // 131: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
+	166, // 132: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
+	167, // 133: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
+	168, // 134: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
+	169, // 135: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
+	170, // 136: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
+	171, // 137: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
+	172, // 138: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
+	22,  // 139: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	23,  // 140: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	25,  // 141: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	26,  // 142: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	28,  // 143: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	29,  // 144: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	30,  // 145: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	31,  // 146: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	32,  // 147: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	58,  // 148: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	62,  // 149: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	173, // 150: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
+	174, // 151: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
+	175, // 152: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
+	176, // 153: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
+	177, // 154: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
+	178, // 155: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
+	179, // 156: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
+	180, // 157: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
+	181, // 158: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
+	182, // 159: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
+	183, // 160: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
+	184, // 161: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
+	185, // 162: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
+	40,  // 163: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	42,  // 164: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	45,  // 165: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	46,  // 166: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	186, // 167: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
+	187, // 168: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
+	48,  // 169: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	50,  // 170: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	188, // 171: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
+	189, // 172: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
+	190, // 173: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
+	191, // 174: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
+	192, // 175: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
+	54,  // 176: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	56,  // 177: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	57,  // 178: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	52,  // 179: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	67,  // 180: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	68,  // 181: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	193, // 182: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
+	194, // 183: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
+	195, // 184: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
+	196, // 185: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
+	197, // 186: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
+	198, // 187: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
+	104, // 188: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	106, // 189: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	71,  // 190: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	73,  // 191: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	87,  // 192: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	87,  // 193: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	89,  // 194: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	94,  // 195: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	199, // 196: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
+	96,  // 197: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	99,  // 198: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	101, // 199: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	200, // 200: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	201, // 201: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	202, // 202: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	203, // 203: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	108, // 204: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	204, // 205: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
+	205, // 206: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
+	206, // 207: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
+	207, // 208: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
+	208, // 209: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
+	5,   // 210: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	10,  // 211: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	5,   // 212: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 213: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	16,  // 214: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	5,   // 215: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 216: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 217: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 218: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 219: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	209, // 220: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	210, // 221: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	211, // 222: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	212, // 223: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	213, // 224: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	213, // 225: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	214, // 226: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	215, // 227: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	5,   // 228: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 229: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 230: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 231: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	216, // 232: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	5,   // 233: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	217, // 234: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
+	218, // 235: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
+	218, // 236: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
+	219, // 237: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
+	220, // 238: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
+	221, // 239: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
+	222, // 240: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
+	223, // 241: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
+	223, // 242: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
+	223, // 243: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
+	224, // 244: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
+	225, // 245: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
+	223, // 246: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
+	223, // 247: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
+	223, // 248: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
+	223, // 249: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
+	226, // 250: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
+	227, // 251: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
+	228, // 252: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
+	229, // 253: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
+	230, // 254: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
+	231, // 255: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
+	232, // 256: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
+	233, // 257: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
+	18,  // 258: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	24,  // 259: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	18,  // 260: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	27,  // 261: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	18,  // 262: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 263: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 264: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 265: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 266: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	59,  // 267: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	63,  // 268: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	234, // 269: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
+	235, // 270: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	236, // 271: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	237, // 272: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
+	238, // 273: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
+	239, // 274: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
+	240, // 275: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
+	241, // 276: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
+	242, // 277: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
+	243, // 278: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
+	243, // 279: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
+	243, // 280: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
+	244, // 281: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
+	41,  // 282: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	43,  // 283: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	33,  // 284: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	47,  // 285: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	245, // 286: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
+	245, // 287: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
+	49,  // 288: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	51,  // 289: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	246, // 290: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
+	247, // 291: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
+	248, // 292: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
+	249, // 293: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
+	250, // 294: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
+	55,  // 295: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	37,  // 296: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	37,  // 297: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	53,  // 298: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	69,  // 299: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	69,  // 300: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	251, // 301: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
+	128, // 302: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	128, // 303: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	128, // 304: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	128, // 305: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	252, // 306: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
+	105, // 307: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	107, // 308: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	72,  // 309: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	77,  // 310: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	88,  // 311: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	88,  // 312: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	92,  // 313: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	95,  // 314: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	253, // 315: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
+	97,  // 316: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	100, // 317: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	102, // 318: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	254, // 319: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	133, // 320: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	255, // 321: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	256, // 322: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	109, // 323: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	257, // 324: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
+	258, // 325: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
+	259, // 326: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
+	260, // 327: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
+	261, // 328: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
+	210, // [210:329] is the sub-list for method output_type
+	91,  // [91:210] is the sub-list for method input_type
+	91,  // [91:91] is the sub-list for extension type_name
+	91,  // [91:91] is the sub-list for extension extendee
+	0,   // [0:91] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_meta_proto_init() }

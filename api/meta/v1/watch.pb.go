@@ -44,7 +44,12 @@ type Alarm struct {
 	// The command line and the console then show only that other alarm.
 	PartOf string `protobuf:"bytes,131,opt,name=part_of,json=partOf,proto3" json:"part_of,omitempty"`
 	// subject distinguishes the alarms with one id, such as "chunkserver 3". It is empty for an alarm about the whole cluster.
-	Subject       string `protobuf:"bytes,230,opt,name=subject,proto3" json:"subject,omitempty"`
+	Subject string `protobuf:"bytes,230,opt,name=subject,proto3" json:"subject,omitempty"`
+	// actions are the ashlar commands in remedy, in the same order, which is the order of preference. Releases up to 0.3.0
+	// leave actions and objects empty.
+	Actions []*Action `protobuf:"bytes,231,rep,name=actions,proto3" json:"actions,omitempty"`
+	// objects are what the alarm is about. An alarm about the whole cluster has none.
+	Objects       []*AlarmObject `protobuf:"bytes,232,rep,name=objects,proto3" json:"objects,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -142,6 +147,222 @@ func (x *Alarm) GetSubject() string {
 	return ""
 }
 
+func (x *Alarm) GetActions() []*Action {
+	if x != nil {
+		return x.Actions
+	}
+	return nil
+}
+
+func (x *Alarm) GetObjects() []*AlarmObject {
+	if x != nil {
+		return x.Objects
+	}
+	return nil
+}
+
+// Action is an ashlar command that a remedy or a note proposes.
+type Action struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// command is the command without "ashlar", such as "chunkserver drain".
+	Command string `protobuf:"bytes,1,opt,name=command,proto3" json:"command,omitempty"`
+	// arguments are its operands and flags, such as "3" and "--cancel". They are not quoted for a shell.
+	Arguments []string `protobuf:"bytes,2,rep,name=arguments,proto3" json:"arguments,omitempty"`
+	// incomplete is true if a person has to add arguments, or to replace a placeholder such as DEVICE.
+	Incomplete bool `protobuf:"varint,3,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	// changes is false if the command only shows information.
+	Changes bool `protobuf:"varint,4,opt,name=changes,proto3" json:"changes,omitempty"`
+	// condition is empty if the action applies now. Otherwise it is one of these, or a value of a later release:
+	// "lost": the disk, machine or daemon is permanently gone.
+	// "checked": a person has done or checked what the text asks for first.
+	// "otherwise": what the text proposes first is impossible or unwanted.
+	Condition string `protobuf:"bytes,5,opt,name=condition,proto3" json:"condition,omitempty"`
+	// machine is the name of the machine on which the command has to run, or empty if the text names none.
+	Machine       string `protobuf:"bytes,6,opt,name=machine,proto3" json:"machine,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Action) Reset() {
+	*x = Action{}
+	mi := &file_api_meta_v1_watch_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Action) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Action) ProtoMessage() {}
+
+func (x *Action) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_watch_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Action.ProtoReflect.Descriptor instead.
+func (*Action) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Action) GetCommand() string {
+	if x != nil {
+		return x.Command
+	}
+	return ""
+}
+
+func (x *Action) GetArguments() []string {
+	if x != nil {
+		return x.Arguments
+	}
+	return nil
+}
+
+func (x *Action) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
+}
+
+func (x *Action) GetChanges() bool {
+	if x != nil {
+		return x.Changes
+	}
+	return false
+}
+
+func (x *Action) GetCondition() string {
+	if x != nil {
+		return x.Condition
+	}
+	return ""
+}
+
+func (x *Action) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+// AlarmObject is a part of the cluster that an alarm is about.
+type AlarmObject struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// kind is chunkserver, gateway, metaserver, machine, pool, copyset, volume, target, initiator, repository or channel.
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// name is the name or id that commands accept.
+	Name          string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AlarmObject) Reset() {
+	*x = AlarmObject{}
+	mi := &file_api_meta_v1_watch_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AlarmObject) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AlarmObject) ProtoMessage() {}
+
+func (x *AlarmObject) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_watch_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AlarmObject.ProtoReflect.Descriptor instead.
+func (*AlarmObject) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *AlarmObject) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *AlarmObject) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+// Note is an entry of ClusterStatusReply.notes with the ashlar commands in it.
+type Note struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Text          string                 `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
+	Actions       []*Action              `protobuf:"bytes,2,rep,name=actions,proto3" json:"actions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Note) Reset() {
+	*x = Note{}
+	mi := &file_api_meta_v1_watch_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Note) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Note) ProtoMessage() {}
+
+func (x *Note) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_watch_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Note.ProtoReflect.Descriptor instead.
+func (*Note) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Note) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *Note) GetActions() []*Action {
+	if x != nil {
+		return x.Actions
+	}
+	return nil
+}
+
 // Links is a daemon's report about its streams to chunkservers.
 type Links struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -156,7 +377,7 @@ type Links struct {
 
 func (x *Links) Reset() {
 	*x = Links{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[1]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -168,7 +389,7 @@ func (x *Links) String() string {
 func (*Links) ProtoMessage() {}
 
 func (x *Links) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[1]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -181,7 +402,7 @@ func (x *Links) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Links.ProtoReflect.Descriptor instead.
 func (*Links) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{1}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Links) GetReached() []uint64 {
@@ -217,7 +438,7 @@ type BrokenLink struct {
 
 func (x *BrokenLink) Reset() {
 	*x = BrokenLink{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[2]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -229,7 +450,7 @@ func (x *BrokenLink) String() string {
 func (*BrokenLink) ProtoMessage() {}
 
 func (x *BrokenLink) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[2]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -242,7 +463,7 @@ func (x *BrokenLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokenLink.ProtoReflect.Descriptor instead.
 func (*BrokenLink) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{2}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *BrokenLink) GetChunkserver() uint64 {
@@ -283,7 +504,7 @@ type Scrubbing struct {
 
 func (x *Scrubbing) Reset() {
 	*x = Scrubbing{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[3]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -295,7 +516,7 @@ func (x *Scrubbing) String() string {
 func (*Scrubbing) ProtoMessage() {}
 
 func (x *Scrubbing) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[3]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -308,7 +529,7 @@ func (x *Scrubbing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbing.ProtoReflect.Descriptor instead.
 func (*Scrubbing) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{3}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Scrubbing) GetUnrepairable() uint64 {
@@ -360,7 +581,7 @@ type DamagedBlock struct {
 
 func (x *DamagedBlock) Reset() {
 	*x = DamagedBlock{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[4]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -372,7 +593,7 @@ func (x *DamagedBlock) String() string {
 func (*DamagedBlock) ProtoMessage() {}
 
 func (x *DamagedBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[4]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -385,7 +606,7 @@ func (x *DamagedBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DamagedBlock.ProtoReflect.Descriptor instead.
 func (*DamagedBlock) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{4}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DamagedBlock) GetVolume() uint64 {
@@ -443,7 +664,7 @@ type Figures struct {
 
 func (x *Figures) Reset() {
 	*x = Figures{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[5]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -455,7 +676,7 @@ func (x *Figures) String() string {
 func (*Figures) ProtoMessage() {}
 
 func (x *Figures) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[5]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -468,7 +689,7 @@ func (x *Figures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Figures.ProtoReflect.Descriptor instead.
 func (*Figures) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{5}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Figures) GetReadsPerSecond() float64 {
@@ -546,7 +767,7 @@ type Traffic struct {
 
 func (x *Traffic) Reset() {
 	*x = Traffic{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[6]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -558,7 +779,7 @@ func (x *Traffic) String() string {
 func (*Traffic) ProtoMessage() {}
 
 func (x *Traffic) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[6]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -571,7 +792,7 @@ func (x *Traffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
 func (*Traffic) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{6}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Traffic) GetSpanMs() uint64 {
@@ -606,7 +827,7 @@ type VolumeTraffic struct {
 
 func (x *VolumeTraffic) Reset() {
 	*x = VolumeTraffic{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[7]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -618,7 +839,7 @@ func (x *VolumeTraffic) String() string {
 func (*VolumeTraffic) ProtoMessage() {}
 
 func (x *VolumeTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[7]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -631,7 +852,7 @@ func (x *VolumeTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeTraffic.ProtoReflect.Descriptor instead.
 func (*VolumeTraffic) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{7}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *VolumeTraffic) GetVolume() uint64 {
@@ -708,7 +929,7 @@ type ShowFiguresRequest struct {
 
 func (x *ShowFiguresRequest) Reset() {
 	*x = ShowFiguresRequest{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[8]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -720,7 +941,7 @@ func (x *ShowFiguresRequest) String() string {
 func (*ShowFiguresRequest) ProtoMessage() {}
 
 func (x *ShowFiguresRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[8]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -733,7 +954,7 @@ func (x *ShowFiguresRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowFiguresRequest.ProtoReflect.Descriptor instead.
 func (*ShowFiguresRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{8}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ShowFiguresRequest) GetVolume() string {
@@ -759,7 +980,7 @@ type ShowFiguresReply struct {
 
 func (x *ShowFiguresReply) Reset() {
 	*x = ShowFiguresReply{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[9]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -771,7 +992,7 @@ func (x *ShowFiguresReply) String() string {
 func (*ShowFiguresReply) ProtoMessage() {}
 
 func (x *ShowFiguresReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[9]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -784,7 +1005,7 @@ func (x *ShowFiguresReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowFiguresReply.ProtoReflect.Descriptor instead.
 func (*ShowFiguresReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{9}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ShowFiguresReply) GetVolumes() []*NamedFigures {
@@ -833,7 +1054,7 @@ type NamedFigures struct {
 
 func (x *NamedFigures) Reset() {
 	*x = NamedFigures{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[10]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -845,7 +1066,7 @@ func (x *NamedFigures) String() string {
 func (*NamedFigures) ProtoMessage() {}
 
 func (x *NamedFigures) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[10]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -858,7 +1079,7 @@ func (x *NamedFigures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedFigures.ProtoReflect.Descriptor instead.
 func (*NamedFigures) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{10}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *NamedFigures) GetId() uint64 {
@@ -911,7 +1132,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[11]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -923,7 +1144,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[11]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -936,7 +1157,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{11}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{14}
 }
 
 type ListTasksReply struct {
@@ -950,7 +1171,7 @@ type ListTasksReply struct {
 
 func (x *ListTasksReply) Reset() {
 	*x = ListTasksReply{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[12]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -962,7 +1183,7 @@ func (x *ListTasksReply) String() string {
 func (*ListTasksReply) ProtoMessage() {}
 
 func (x *ListTasksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[12]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -975,7 +1196,7 @@ func (x *ListTasksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksReply.ProtoReflect.Descriptor instead.
 func (*ListTasksReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{12}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListTasksReply) GetTasks() []*Task {
@@ -1010,7 +1231,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[13]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1022,7 +1243,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[13]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1035,7 +1256,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{13}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Task) GetKind() string {
@@ -1122,7 +1343,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[14]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1134,7 +1355,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[14]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1147,7 +1368,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{14}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Transfer) GetDoneBytes() uint64 {
@@ -1189,7 +1410,7 @@ var File_api_meta_v1_watch_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\n" +
-	"\x17api/meta/v1/watch.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/limit.proto\"\xe7\x01\n" +
+	"\x17api/meta/v1/watch.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/limit.proto\"\xd2\x02\n" +
 	"\x05Alarm\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bseverity\x18\x02 \x01(\tR\bseverity\x12\x14\n" +
@@ -1199,7 +1420,24 @@ const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\vchunkserver\x18\x06 \x01(\x04R\vchunkserver\x12\x19\n" +
 	"\amachine\x18\x82\x01 \x01(\tR\amachine\x12\x18\n" +
 	"\apart_of\x18\x83\x01 \x01(\tR\x06partOf\x12\x19\n" +
-	"\asubject\x18\xe6\x01 \x01(\tR\asubject\"w\n" +
+	"\asubject\x18\xe6\x01 \x01(\tR\asubject\x121\n" +
+	"\aactions\x18\xe7\x01 \x03(\v2\x16.ashlar.meta.v1.ActionR\aactions\x126\n" +
+	"\aobjects\x18\xe8\x01 \x03(\v2\x1b.ashlar.meta.v1.AlarmObjectR\aobjects\"\xb2\x01\n" +
+	"\x06Action\x12\x18\n" +
+	"\acommand\x18\x01 \x01(\tR\acommand\x12\x1c\n" +
+	"\targuments\x18\x02 \x03(\tR\targuments\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\x03 \x01(\bR\n" +
+	"incomplete\x12\x18\n" +
+	"\achanges\x18\x04 \x01(\bR\achanges\x12\x1c\n" +
+	"\tcondition\x18\x05 \x01(\tR\tcondition\x12\x18\n" +
+	"\amachine\x18\x06 \x01(\tR\amachine\"5\n" +
+	"\vAlarmObject\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"L\n" +
+	"\x04Note\x12\x12\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\x120\n" +
+	"\aactions\x18\x02 \x03(\v2\x16.ashlar.meta.v1.ActionR\aactions\"w\n" +
 	"\x05Links\x12\x18\n" +
 	"\areached\x18\x01 \x03(\x04R\areached\x122\n" +
 	"\x06broken\x18\x02 \x03(\v2\x1a.ashlar.meta.v1.BrokenLinkR\x06broken\x12 \n" +
@@ -1295,42 +1533,48 @@ func file_api_meta_v1_watch_proto_rawDescGZIP() []byte {
 	return file_api_meta_v1_watch_proto_rawDescData
 }
 
-var file_api_meta_v1_watch_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_api_meta_v1_watch_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_api_meta_v1_watch_proto_goTypes = []any{
 	(*Alarm)(nil),              // 0: ashlar.meta.v1.Alarm
-	(*Links)(nil),              // 1: ashlar.meta.v1.Links
-	(*BrokenLink)(nil),         // 2: ashlar.meta.v1.BrokenLink
-	(*Scrubbing)(nil),          // 3: ashlar.meta.v1.Scrubbing
-	(*DamagedBlock)(nil),       // 4: ashlar.meta.v1.DamagedBlock
-	(*Figures)(nil),            // 5: ashlar.meta.v1.Figures
-	(*Traffic)(nil),            // 6: ashlar.meta.v1.Traffic
-	(*VolumeTraffic)(nil),      // 7: ashlar.meta.v1.VolumeTraffic
-	(*ShowFiguresRequest)(nil), // 8: ashlar.meta.v1.ShowFiguresRequest
-	(*ShowFiguresReply)(nil),   // 9: ashlar.meta.v1.ShowFiguresReply
-	(*NamedFigures)(nil),       // 10: ashlar.meta.v1.NamedFigures
-	(*ListTasksRequest)(nil),   // 11: ashlar.meta.v1.ListTasksRequest
-	(*ListTasksReply)(nil),     // 12: ashlar.meta.v1.ListTasksReply
-	(*Task)(nil),               // 13: ashlar.meta.v1.Task
-	(*Transfer)(nil),           // 14: ashlar.meta.v1.Transfer
-	(*VolumeLimit)(nil),        // 15: ashlar.meta.v1.VolumeLimit
+	(*Action)(nil),             // 1: ashlar.meta.v1.Action
+	(*AlarmObject)(nil),        // 2: ashlar.meta.v1.AlarmObject
+	(*Note)(nil),               // 3: ashlar.meta.v1.Note
+	(*Links)(nil),              // 4: ashlar.meta.v1.Links
+	(*BrokenLink)(nil),         // 5: ashlar.meta.v1.BrokenLink
+	(*Scrubbing)(nil),          // 6: ashlar.meta.v1.Scrubbing
+	(*DamagedBlock)(nil),       // 7: ashlar.meta.v1.DamagedBlock
+	(*Figures)(nil),            // 8: ashlar.meta.v1.Figures
+	(*Traffic)(nil),            // 9: ashlar.meta.v1.Traffic
+	(*VolumeTraffic)(nil),      // 10: ashlar.meta.v1.VolumeTraffic
+	(*ShowFiguresRequest)(nil), // 11: ashlar.meta.v1.ShowFiguresRequest
+	(*ShowFiguresReply)(nil),   // 12: ashlar.meta.v1.ShowFiguresReply
+	(*NamedFigures)(nil),       // 13: ashlar.meta.v1.NamedFigures
+	(*ListTasksRequest)(nil),   // 14: ashlar.meta.v1.ListTasksRequest
+	(*ListTasksReply)(nil),     // 15: ashlar.meta.v1.ListTasksReply
+	(*Task)(nil),               // 16: ashlar.meta.v1.Task
+	(*Transfer)(nil),           // 17: ashlar.meta.v1.Transfer
+	(*VolumeLimit)(nil),        // 18: ashlar.meta.v1.VolumeLimit
 }
 var file_api_meta_v1_watch_proto_depIdxs = []int32{
-	2,  // 0: ashlar.meta.v1.Links.broken:type_name -> ashlar.meta.v1.BrokenLink
-	4,  // 1: ashlar.meta.v1.Scrubbing.damaged:type_name -> ashlar.meta.v1.DamagedBlock
-	7,  // 2: ashlar.meta.v1.Traffic.volumes:type_name -> ashlar.meta.v1.VolumeTraffic
-	10, // 3: ashlar.meta.v1.ShowFiguresReply.volumes:type_name -> ashlar.meta.v1.NamedFigures
-	10, // 4: ashlar.meta.v1.ShowFiguresReply.gateways:type_name -> ashlar.meta.v1.NamedFigures
-	10, // 5: ashlar.meta.v1.ShowFiguresReply.disks:type_name -> ashlar.meta.v1.NamedFigures
-	5,  // 6: ashlar.meta.v1.ShowFiguresReply.total:type_name -> ashlar.meta.v1.Figures
-	5,  // 7: ashlar.meta.v1.NamedFigures.figures:type_name -> ashlar.meta.v1.Figures
-	15, // 8: ashlar.meta.v1.NamedFigures.limit:type_name -> ashlar.meta.v1.VolumeLimit
-	13, // 9: ashlar.meta.v1.ListTasksReply.tasks:type_name -> ashlar.meta.v1.Task
-	14, // 10: ashlar.meta.v1.Task.transfer:type_name -> ashlar.meta.v1.Transfer
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	1,  // 0: ashlar.meta.v1.Alarm.actions:type_name -> ashlar.meta.v1.Action
+	2,  // 1: ashlar.meta.v1.Alarm.objects:type_name -> ashlar.meta.v1.AlarmObject
+	1,  // 2: ashlar.meta.v1.Note.actions:type_name -> ashlar.meta.v1.Action
+	5,  // 3: ashlar.meta.v1.Links.broken:type_name -> ashlar.meta.v1.BrokenLink
+	7,  // 4: ashlar.meta.v1.Scrubbing.damaged:type_name -> ashlar.meta.v1.DamagedBlock
+	10, // 5: ashlar.meta.v1.Traffic.volumes:type_name -> ashlar.meta.v1.VolumeTraffic
+	13, // 6: ashlar.meta.v1.ShowFiguresReply.volumes:type_name -> ashlar.meta.v1.NamedFigures
+	13, // 7: ashlar.meta.v1.ShowFiguresReply.gateways:type_name -> ashlar.meta.v1.NamedFigures
+	13, // 8: ashlar.meta.v1.ShowFiguresReply.disks:type_name -> ashlar.meta.v1.NamedFigures
+	8,  // 9: ashlar.meta.v1.ShowFiguresReply.total:type_name -> ashlar.meta.v1.Figures
+	8,  // 10: ashlar.meta.v1.NamedFigures.figures:type_name -> ashlar.meta.v1.Figures
+	18, // 11: ashlar.meta.v1.NamedFigures.limit:type_name -> ashlar.meta.v1.VolumeLimit
+	16, // 12: ashlar.meta.v1.ListTasksReply.tasks:type_name -> ashlar.meta.v1.Task
+	17, // 13: ashlar.meta.v1.Task.transfer:type_name -> ashlar.meta.v1.Transfer
+	14, // [14:14] is the sub-list for method output_type
+	14, // [14:14] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_watch_proto_init() }
@@ -1345,7 +1589,7 @@ func file_api_meta_v1_watch_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_watch_proto_rawDesc), len(file_api_meta_v1_watch_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
