@@ -22,6 +22,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
 )
 
@@ -273,12 +274,9 @@ func TestHostileISNSServer(t *testing.T) {
 	}
 }
 
-// TestISNSServer registers with Debian's isnsd, if it is there, and asks it what it knows.
+// TestISNSServer registers with Debian's isnsd, and asks it what it knows.
 func TestISNSServer(t *testing.T) {
-	daemon, err := exec.LookPath("isnsd")
-	if err != nil {
-		t.Skip("there is no isnsd (package open-isns-server)")
-	}
+	testenv.Need(t, "isnsd")
 	addr, dir := freeport.Address(t), t.TempDir()
 	conf := filepath.Join(dir, "isnsd.conf")
 	if err := os.WriteFile(conf, fmt.Appendf(nil, "SourceName = iqn.2026-11.com.example:server\nSecurity = 0\nBindAddress = %s\n"+
@@ -286,7 +284,7 @@ func TestISNSServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	var log bytes.Buffer
-	cmd := exec.Command(daemon, "-f", "-c", conf)
+	cmd := exec.Command("isnsd", "-f", "-c", conf)
 	cmd.Stdout, cmd.Stderr = &log, &log
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/systemd"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 )
 
 // These tests check the files in packaging/ without building a package. "make test-package" installs one in a VM.
@@ -52,9 +53,7 @@ func TestPackagingUnit(t *testing.T) {
 			t.Errorf("%s is not the page of a command", m[0])
 		}
 	}
-	if _, err := exec.LookPath("systemd-analyze"); err != nil {
-		t.Skip(err)
-	}
+	testenv.Need(t, "systemd-analyze")
 	file := filepath.Join(t.TempDir(), systemd.Unit)
 	if err := os.WriteFile(file, []byte(strings.Replace(unit, "/usr/bin/ashlar", "/bin/true", 1)), 0o644); err != nil {
 		t.Fatal(err)
@@ -76,6 +75,7 @@ func TestPackagingSources(t *testing.T) {
 			t.Error(err)
 		}
 	}
+	testenv.Need(t, "bash")
 	check := exec.Command("sh", "-ec", `bash -n build.sh; for f in scripts/*; do sh -n $f; done`)
 	check.Dir = packagingDir
 	if out, err := check.CombinedOutput(); err != nil {

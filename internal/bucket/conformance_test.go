@@ -71,14 +71,15 @@ func wantList(t *testing.T, b bucket.Bucket, dir string, recursive bool, want ..
 }
 
 func TestConformance(t *testing.T) {
-	server := buckettest.StartServer(t)
 	for kind, newBucket := range map[string]func(*testing.T) bucket.Bucket{
 		"memory": func(*testing.T) bucket.Bucket { return buckettest.NewMemory() },
 		"directory": func(t *testing.T) bucket.Bucket {
 			return open(t, bucket.Config{URL: filepath.Join(t.TempDir(), "new")})
 		},
-		"s3":    func(t *testing.T) bucket.Bucket { return open(t, server.NewConfig()) },
-		"proxy": func(t *testing.T) bucket.Bucket { return open(t, buckettest.StartProxy(t, server).NewConfig()) },
+		"s3": func(t *testing.T) bucket.Bucket { return open(t, buckettest.StartServer(t).NewConfig()) },
+		"proxy": func(t *testing.T) bucket.Bucket {
+			return open(t, buckettest.StartProxy(t, buckettest.StartServer(t)).NewConfig())
+		},
 	} {
 		for name, test := range map[string]func(*testing.T, bucket.Bucket){
 			"objects": testObjects, "ranges": testRanges, "create": testCreate, "list": testList, "arguments": testArguments,

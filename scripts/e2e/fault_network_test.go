@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
 )
@@ -42,9 +43,7 @@ func inOwnNetwork(t *testing.T) bool {
 	if os.Getenv("E2E_ROUTER") != "" {
 		return true
 	}
-	if os.Geteuid() != 0 {
-		t.Skip("network namespaces need root")
-	}
+	testenv.Need(t, testenv.Root)
 	cmd := exec.Command(os.Args[0], "-test.run", "^"+t.Name()+"$", "-test.v", "-test.timeout", "8m", fmt.Sprint("-test.short=", testing.Short()))
 	cmd.Env, cmd.SysProcAttr = append(os.Environ(), "E2E_ROUTER=yes"), &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.CombinedOutput()

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
@@ -39,12 +40,9 @@ func mountDisk(t *testing.T, dir string) {
 
 func mountSized(t *testing.T, dir string, size int64) {
 	t.Helper()
+	testenv.Need(t, testenv.Root)
 	must(t, os.MkdirAll(dir, 0o700))
-	err := syscall.Mount("ashlar-e2e", dir, "tmpfs", 0, fmt.Sprintf("size=%d,mode=0700", size))
-	if errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.EACCES) {
-		t.Skipf("a tmpfs can not be mounted here (it needs root and CAP_SYS_ADMIN): %v", err)
-	}
-	must(t, err)
+	must(t, syscall.Mount("ashlar-e2e", dir, "tmpfs", 0, fmt.Sprintf("size=%d,mode=0700", size)))
 	unmountAtEnd(t, dir)
 }
 

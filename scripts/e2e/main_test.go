@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
 )
 
@@ -256,9 +257,7 @@ func tool(t *testing.T, limit time.Duration, name string, args ...string) string
 // try runs a program of this host with a time limit.
 func try(t *testing.T, limit time.Duration, name string, args ...string) (string, error) {
 	t.Helper()
-	if _, err := exec.LookPath(name); err != nil {
-		t.Fatalf("%s is missing: run make test-deps", name)
-	}
+	testenv.Need(t, name)
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, name, args...)

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 	"github.com/ashlar-storage/ashlar/storage/trust/trusttest"
 )
@@ -45,9 +46,7 @@ func saveJoin(t *testing.T, dir string) error {
 
 // TestLinksInIdentityDir: whatever the owner of identity-dir puts there, a join as root changes no file outside of it.
 func TestLinksInIdentityDir(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root changes the owner of files")
-	}
+	testenv.Need(t, testenv.Root)
 	for name, c := range map[string]struct {
 		plant   func(dir, file string) error
 		refused bool
@@ -82,9 +81,7 @@ func TestLinksInIdentityDir(t *testing.T) {
 
 // TestHonestLinks: identity-dir may be a link of root, or a link of a user to that user's own directory.
 func TestHonestLinks(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root changes the owner of files")
-	}
+	testenv.Need(t, testenv.Root)
 	top := t.TempDir()
 	check(t, os.Mkdir(top+"/real", 0o700), os.Chown(top+"/real", daemonUser, daemonUser), os.Symlink("real", top+"/a"), userLink(top+"/real", top+"/b"))
 	for _, link := range []string{"a", "b"} {
@@ -97,9 +94,7 @@ func TestHonestLinks(t *testing.T) {
 
 // TestReadAndMarkThroughLinks: root neither reads nor truncates its own file through a link of the daemons' user.
 func TestReadAndMarkThroughLinks(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root changes the owner of files")
-	}
+	testenv.Need(t, testenv.Root)
 	file, dir := t.TempDir()+"/file", t.TempDir()
 	check(t, os.WriteFile(file, []byte("of root"), 0o600), userLink(file, trust.SealKeyFile(dir)), userLink(file, dir+"/mark"))
 	if text, err := trust.ReadFile(trust.SealKeyFile(dir)); err == nil {

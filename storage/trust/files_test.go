@@ -8,15 +8,14 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 	"github.com/ashlar-storage/ashlar/storage/trust/trusttest"
 )
 
 // TestOwner: the files that root writes belong to the user of the daemons, to whom the directory above belongs.
 func TestOwner(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root gives files to others")
-	}
+	testenv.Need(t, testenv.Root)
 	const user = 1234
 	above := t.TempDir()
 	if err := os.Chown(above, user, user); err != nil {

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/bucket"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 )
 
 // ServerVariable names the environment variable that replaces versitygw by another server. Its value is
@@ -66,7 +67,7 @@ func (s *Server) start(t testing.TB, dir string) error {
 	s.Endpoint = "http://" + address
 	var output strings.Builder
 	ctx, cancel := context.WithCancel(context.Background())
-	cmd := exec.CommandContext(ctx, findTool(t, "versitygw"), "--port", address, "--keep-alive", "--quiet", "posix", dir)
+	cmd := exec.CommandContext(ctx, testenv.Tool(t, "versitygw"), "--port", address, "--keep-alive", "--quiet", "posix", dir)
 	cmd.Env = []string{"ROOT_ACCESS_KEY=" + s.AccessKeyID, "ROOT_SECRET_KEY=" + s.AccessKeySecret}
 	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = &output, &output, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
@@ -103,21 +104,6 @@ func listen(t testing.TB) net.Listener {
 		t.Fatal(err)
 	}
 	return l
-}
-
-// findTool looks in bin/tools of the working directory and its parents, and then in PATH.
-func findTool(t testing.TB, name string) string {
-	dir, _ := os.Getwd()
-	for ; len(dir) > 1; dir = filepath.Dir(dir) {
-		if path, err := exec.LookPath(filepath.Join(dir, "bin", "tools", name)); err == nil {
-			return path
-		}
-	}
-	path, err := exec.LookPath(name)
-	if err != nil {
-		t.Fatalf("%s is missing: run make tools", name)
-	}
-	return path
 }
 
 // NewConfig returns the configuration of a new, empty prefix.

@@ -13,11 +13,14 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 )
 
-// TestMain runs the tests in a network and a mount namespace of their own, so they leave nothing behind.
+// TestMain runs the tests in a network and a mount namespace of their own, so they leave nothing behind. Without root,
+// each test ends when it creates its site.
 func TestMain(m *testing.M) {
-	if os.Getenv("E2E_ISOLATED") != "" {
+	if os.Getenv("E2E_ISOLATED") != "" || !testenv.Has(testenv.Root) {
 		os.Exit(m.Run())
 	}
 	runtime.LockOSThread() // Pdeathsig follows the thread
@@ -26,7 +29,7 @@ func TestMain(m *testing.M) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Run(); err != nil {
 		if _, exited := errors.AsType[*exec.ExitError](err); !exited {
-			fmt.Fprintln(os.Stderr, "machines: cannot create namespaces; run the tests as root:", err)
+			fmt.Fprintln(os.Stderr, "machines: cannot create namespaces:", err)
 		}
 		os.Exit(1)
 	}

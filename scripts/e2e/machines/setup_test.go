@@ -10,13 +10,13 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -167,9 +167,7 @@ func TestSetupRefusals(t *testing.T) {
 // TestSetupNetwork: setup finds a firewall in either direction, and a metaserver that does not respond.
 func TestSetupNetwork(t *testing.T) {
 	long(t)
-	if _, err := exec.LookPath("nft"); err != nil {
-		t.Skip("the test needs nft (package nftables)")
-	}
+	testenv.Need(t, "nft")
 	s := newSite(t)
 	m1, m2 := s.add("m1"), s.add("m2")
 	join := "--disk /srv/d1 --join " + m1.setup("--disk /srv/d1", "created").Tokens[0]

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
+
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 )
 
 // site is a subnet with machines. The test process has an address in it, and acts as the hosts.
@@ -28,6 +30,7 @@ func newSite(t *testing.T) *site {
 // newNumberedSite returns a site with known addresses.
 func newNumberedSite(t *testing.T, number int) *site {
 	t.Helper()
+	testenv.Need(t, testenv.Root, "ip")
 	s := &site{t: t, number: number, dir: t.TempDir()}
 	system(t, "sh", "-c", `ln -L "$0" "$1" 2>/dev/null || cp "$0" "$1"`, underTest(t), s.program())
 	system(t, "ip", "link", "set", "lo", "up")

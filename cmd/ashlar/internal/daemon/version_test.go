@@ -5,6 +5,8 @@ import (
 	"runtime/debug"
 	"strings"
 	"testing"
+
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 )
 
 const (
@@ -72,9 +74,7 @@ func TestVersionOrder(t *testing.T) {
 		},
 	} {
 		t.Run(tool, func(t *testing.T) {
-			if _, err := exec.LookPath(tool); err != nil {
-				t.Skip(err)
-			}
+			testenv.Need(t, tool)
 			for i, v := range versions[1:] {
 				if !less(versions[i], v) {
 					t.Errorf("%s does not sort before %s", versions[i], v)

@@ -15,6 +15,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 )
 
 // workshop is a directory with disk.raw, in which the real tools make images.
@@ -27,11 +29,7 @@ type workshop struct {
 // newWorkshop makes a sparse disk with data at both ends, so that each truncation loses some.
 func newWorkshop(t *testing.T) *workshop {
 	t.Helper()
-	for _, tool := range []string{"qemu-img", "gzip", "xz", "zstd", "pzstd", "bzip2", "lz4", "tar", "zip", "unzip"} {
-		if _, err := exec.LookPath(tool); err != nil && os.Getenv("CI") == "" {
-			t.Skip(err)
-		}
-	}
+	testenv.Need(t, "qemu-img", "gzip", "xz", "zstd", "pzstd", "bzip2", "lz4", "tar", "zip", "unzip")
 	w := &workshop{t, t.TempDir(), make([]byte, 2<<20+3*sector)}
 	f, err := os.Create(w.path("disk.raw"))
 	must(t, err)

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -64,17 +65,20 @@ func TestSources(t *testing.T) {
 	must(t, f.Close())
 	server := httptest.NewServer(http.FileServer(http.Dir(dir)))
 	defer server.Close()
-	sources := []string{raw, "-", server.URL + "/disk.raw"}
-	if _, err := exec.LookPath("qemu-img"); err == nil {
-		must(t, exec.CommandContext(t.Context(), "qemu-img", "convert", "-c", "-O", "qcow2", raw, qcow2).Run())
-		sources = append(sources, qcow2, server.URL+"/disk.qcow2")
-	}
-	for _, from := range sources {
-		got, given, err := read(t, Options{From: from, Stdin: bytes.NewReader(want)})
-		if err != nil || !bytes.Equal(got, want) || given != 5*layout.BlockSize {
-			t.Errorf("%s: %d bytes, %d in pieces, %v", from, len(got), given, err)
+	check := func(t *testing.T, sources ...string) {
+		for _, from := range sources {
+			got, given, err := read(t, Options{From: from, Stdin: bytes.NewReader(want)})
+			if err != nil || !bytes.Equal(got, want) || given != 5*layout.BlockSize {
+				t.Errorf("%s: %d bytes, %d in pieces, %v", from, len(got), given, err)
+			}
 		}
 	}
+	check(t, raw, "-", server.URL+"/disk.raw")
+	t.Run("qcow2", func(t *testing.T) {
+		testenv.Need(t, "qemu-img")
+		must(t, exec.CommandContext(t.Context(), "qemu-img", "convert", "-c", "-O", "qcow2", raw, qcow2).Run())
+		check(t, qcow2, server.URL+"/disk.qcow2")
+	})
 }
 
 func TestRefusals(t *testing.T) {
@@ -100,10 +104,11 @@ func TestRefusals(t *testing.T) {
 		file("page", "<!DOCTYPE html>"): "a web page", "ftp://127.0.0.1/disk": "http or https", server.URL + "/cut": "too early",
 		strings.Replace(server.URL, "//", "//me:secret@", 1) + "/gone?key=secret": "404",
 	}
-	if _, err := exec.LookPath("qemu-img"); err == nil {
-		cases[file("backed", "QFI\xfb\x00\x00\x00\x02\x00\x00\x00\x00\x00\x00\x01"+strings.Repeat("\x00", 100))] = "backing file"
-		cases[file("broken", "QFI\xfb"+strings.Repeat("\x00", 100))] = "is damaged"
-	}
+	t.Run("qcow2", func(t *testing.T) {
+		testenv.Need(t, "qemu-img")
+		refuses(t, Options{From: file("backed", "QFI\xfb\x00\x00\x00\x02\x00\x00\x00\x00\x00\x00\x01"+strings.Repeat("\x00", 100))}, "backing file")
+		refuses(t, Options{From: file("broken", "QFI\xfb"+strings.Repeat("\x00", 100))}, "is damaged")
+	})
 	refuses(t, Options{From: server.URL + "/silent", Idle: 200 * time.Millisecond}, "sent nothing")
 	for from, want := range cases {
 		if _, _, err := read(t, Options{From: from}); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/internal/blockdev"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -35,9 +36,7 @@ func newDiskLab(t *testing.T) *diskLab {
 	const inside = "ASHLAR_TEST_MOUNT_NAMESPACE"
 	dir := os.Getenv(inside)
 	if dir == "" {
-		if _, err := os.Stat("/dev/loop-control"); err != nil || os.Geteuid() != 0 {
-			t.Skip("needs root and loop devices")
-		}
+		testenv.Need(t, testenv.Root, "/dev/loop-control", "losetup", "mkfs.ext4", "mkfs.xfs")
 		t.Parallel()
 		c := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
 		c.Env = append(os.Environ(), inside+"="+t.TempDir())
