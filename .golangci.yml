@@ -1,7 +1,7 @@
 # golangci-lint v2.15.0 (make lint). The import direction, sizes and names are tests in scripts/lint.
 version: "2"
 run:
-  build-tags: [invariants, e2e, libvirt]
+  build-tags: [invariants, e2e, libvirt, lint]
 linters:
   default: none
   enable:

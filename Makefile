@@ -1,23 +1,26 @@
 # Run "make" to list the targets.
 #
-# "make test" runs five layers, with go test -short. "make test-long" runs them at full size. A layer that exceeds its
-# time budget is killed and fails. The budgets allow for two slow cores and cold caches. The static layer gets only the
-# CPU time that the fault and end-to-end layers leave, so its budget includes their duration.
-SHORT         ?= -short
-STATIC_BUDGET ?= $(if $(SHORT),45m,170m)
-UNIT_BUDGET   ?= $(if $(SHORT),24m,30m)
-SIM_BUDGET    ?= $(if $(SHORT),6m,15m)
-FAULT_BUDGET  ?= $(if $(SHORT),22m,60m)
-E2E_BUDGET    ?= $(if $(SHORT),18m,100m)
+# "make test" needs only Go. "make test-all" also runs the other layers, which CONTRIBUTING.md describes. All pass -short
+# to go test; SHORT= runs them at full size. A layer that exceeds its time budget is killed and fails. The budgets allow
+# for two slow cores and cold caches, and for layers that get only the CPU time that the tests of real processes leave.
+SHORT        ?= -short
+UNIT_BUDGET  ?= $(if $(SHORT),30m,45m)
+LINT_BUDGET  ?= 45m
+RACE_BUDGET  ?= $(if $(SHORT),45m,120m)
+SIM_BUDGET   ?= $(if $(SHORT),20m,60m)
+FAULT_BUDGET ?= $(if $(SHORT),22m,60m)
+E2E_BUDGET   ?= $(if $(SHORT),18m,100m)
+ROOT_BUDGET  ?= $(if $(SHORT),15m,90m)
 
-SHELL   := /bin/bash
+MAKEFLAGS += --no-print-directory
 GO      ?= go
+MODULE  := github.com/ashlar-storage/ashlar
 TAGS    := invariants
 TOOLS   := $(CURDIR)/bin/tools
 RESULTS := $(CURDIR)/bin/test-results.jsonl
 LAYER   := $(TOOLS)/layer
 export PATH := $(TOOLS):$(PATH):/usr/sbin:/sbin
-# The binary ships without cgo. All layers share its build cache, except the unit layer: the race detector needs cgo.
+# The binary ships without cgo. All layers share its build cache, except the race layer: the race detector needs cgo.
 export CGO_ENABLED := 0
 
 # Tools at pinned versions, built into bin/tools. Raise a version here and nowhere else.
@@ -36,11 +39,18 @@ AXE_VERSION := 4.14.1
 AXE_SHA256  := 29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f51d4a9ed95c
 AXE         := $(TOOLS)/axe.min.js
 
-# The packages of the unit layer, the one that takes longest first.
-UNIT_PKGS = ./storage/blockstore $(shell $(GO) list ./... | grep -vE '/(scripts/(lint|e2e)|storage/blockstore)$$')
+SYSTEM_TOOLS := $(AXE) $(TOOLS)/csi-sanity $(TOOLS)/versitygw
 
-# The simulation layer: tests that draw operations and faults from a seed, and compare the result with a model or check
-# the history. They run without -race, which allows more seeds than in the unit layer.
+# The packages of the race layer. scripts/lint only reads files.
+RACE_PKGS = $(filter-out %/scripts/lint,$(shell $(GO) list ./...))
+# The packages whose tests run daemons or connections against the real clock. "make test-all" does not run them beside
+# other layers.
+REAL_TIME_PKGS = $(addprefix $(MODULE)/,chunkserver chunkserver/internal/multiraft chunkserver/internal/peernet \
+                 cmd/ashlar $(addprefix cmd/ashlar/internal/,daemon dev etcdmember machine setup) gateway \
+                 gateway/internal/iscsi/portal metaserver/internal/election storage/metaclient storage/stream)
+
+# The simulations: tests that draw operations and faults from a seed, and compare the result with a model or check the
+# history. "make test" runs them with fixed seeds, and "make sim" repeats them.
 #   storage/raftlog                 operations; a crash at every write and sync
 #   storage/blockstore              operations, crashes, power cuts; its allocator
 #   storage/volume                  links that lose, delay and duplicate messages; leaders that move
@@ -50,17 +60,17 @@ UNIT_PKGS = ./storage/blockstore $(shell $(GO) list ./... | grep -vE '/(scripts/
 #                                   crash point of a short run; deliberate bugs, each of which must be found
 #   chunkserver/internal/sim/hosts  hosts that share a volume through two gateways, and deliberate bugs
 #   gateway/internal/iscsi/session  random PDUs
-# The tests that count allocations in blockstore and portal run here too, because the race detector allocates.
 # SIM_SEED is added to the seeds of storage/volume and copyset, and is the first seed of sim. session draws a new seed for
 # each run, and multiraft depends on real time and scheduling. The other seeds are fixed.
-SIM_PKGS  = $(addprefix ./,storage/raftlog storage/blockstore/... storage/volume chunkserver/internal/copyset \
-            chunkserver/internal/multiraft chunkserver/internal/sim chunkserver/internal/sim/hosts gateway/internal/iscsi/session \
-            gateway/internal/iscsi/portal metaserver/internal/placement)
-SIM_RUN   = ^Test(Crash.*|Model|AllocatorModel|MoveKeepsContentAndSpace|AgainstModel|CompareAndWriteTakesEffectOnce|Replicas|PowerCut|Linearizable|Random|Sim.*|Hosts.*|Allocations|NoAllocation)$$
+SEEDED_PKGS = $(addprefix ./,storage/volume chunkserver/internal/copyset chunkserver/internal/sim \
+              chunkserver/internal/sim/hosts gateway/internal/iscsi/session metaserver/internal/placement)
+SIM_PKGS  = $(SEEDED_PKGS) ./storage/raftlog ./storage/blockstore/... ./chunkserver/internal/multiraft
+SIM_RUN   = ^Test(Crash.*|Model|AllocatorModel|MoveKeepsContentAndSpace|AgainstModel|CompareAndWriteTakesEffectOnce|Replicas|PowerCut|Linearizable|Random|Sim.*|Hosts.*)$$
 SIM_COUNT ?= 20
 
 # The packages with tests of real processes.
-E2E_PKGS = ./scripts/e2e ./scripts/e2e/disks ./scripts/e2e/browser ./scripts/e2e/machines
+SYSTEM_PKGS = ./scripts/e2e ./scripts/e2e/disks ./scripts/e2e/browser
+E2E_PKGS    = $(SYSTEM_PKGS) ./scripts/e2e/machines
 
 # The stamp becomes the version: see cmd/ashlar/internal/daemon/version.go. It is empty outside a git clone.
 STAMP ?= $(shell test -e .git && commit=$$(git log -1 --no-show-signature --format=%H,%ct 2>/dev/null) && \
@@ -107,7 +117,7 @@ alarms: reference
 .PHONY: api
 api: ## store the Go API of a release, which later code has to keep (RELEASE=name; FROM=DIR with the source of an earlier one)
 	$(if $(RELEASE),,$(error name the release: make api RELEASE=0.4.0))
-	$(GO) test -count=1 ./scripts/lint -run '^TestAPI$$' -api.store '$(RELEASE)' -api.from '$(abspath $(FROM))'
+	$(GO) test -count=1 -tags lint ./scripts/lint -run '^TestAPI$$' -api.store '$(RELEASE)' -api.from '$(abspath $(FROM))'
 
 .PHONY: picture
 picture: build $(AXE) ## make docs/console.png, the picture in the README (needs Chromium)
@@ -119,72 +129,96 @@ fmt: $(TOOLS)/golangci-lint ## format the Go code as gofumpt does, which make li
 
 # ---- tests -------------------------------------------------------------------------------------------
 
-.PHONY: test
-test: ## what CI runs: install the tests' packages, then run all layers; the last line is a summary
-	@rm -f $(RESULTS) bin/ashlar
-	@$(MAKE) --no-print-directory -j2 test-deps test-programs
-	@$(MAKE) --no-print-directory -j2 test-foreground test-background
-	@cat bin/test-static.log
-	@for l in unit sim; do $(MAKE) --no-print-directory test-$$l || true; done
-	@$(LAYER) -sum $(RESULTS)
+# $(call layer,name,budget) runs the "go test -json" that follows it, and adds its counts to RESULTS.
+layer = $(LAYER) -name $(1) -budget $(2) -results $(RESULTS) --
+# $(call each,arguments) runs make with each argument in turn, also after a failure.
+each = status=0; for arguments in $(1); do $(MAKE) $$arguments || status=1; done; [ $$status = 0 ]
+# go vet runs in the lint layer.
+GO_TEST = $(GO) test -json $(SHORT) -vet=off -count=1
 
-# The tests of real processes wait much of the time. The static layer and the compilation of the later layers do not
-# depend on timing, so they run beside them, at the lowest priority.
-.PHONY: test-programs test-foreground test-background
-test-programs: $(LAYER) $(TOOLS)/versitygw
-	@$(MAKE) --no-print-directory build || true
-test-foreground:
-	@for l in fault e2e; do $(MAKE) --no-print-directory test-$$l || true; done
-test-background:
-	@nice -n 19 $(MAKE) --no-print-directory test-static >bin/test-static.log 2>&1 || { cat bin/test-static.log; exit 1; }
-	@CGO_ENABLED=1 nice -n 19 $(GO) list -e -export -test -race -tags $(TAGS) $(UNIT_PKGS) >/dev/null || true
-	@nice -n 19 $(GO) list -e -export -test -tags $(TAGS) $(SIM_PKGS) >/dev/null || true
+.PHONY: test
+test: $(LAYER) ## the tests that need only Go: all packages, simulations, whole clusters and the repository's rules
+	@rm -f $(RESULTS)
+	@ASHLAR_TEST_STRICT= $(call layer,test,$(UNIT_BUDGET)) $(GO_TEST) -tags $(TAGS) -timeout $(UNIT_BUDGET) ./... \
+	  || { $(LAYER) -sum $(RESULTS); exit 1; }
+	@printf '%s\n' '' 'These layers did not run:' \
+	  '  make lint         linters, generated code and API compatibility; needs protoc' \
+	  '  make test-race    the same tests with the race detector; needs gcc' \
+	  '  make test-sim     the simulations with other seeds' \
+	  '  make test-system  real processes with faults, libiscsi, QEMU, a VM and a browser; needs make test-deps' \
+	  '  make test-root    installed machines in namespaces, and loop devices; needs make test-deps and root' \
+	  'make test-all installs what they need and runs everything (Debian 12 or later, as root).'
+
+.PHONY: test-all
+test-all: ## make test, then install what the other layers need and run them; the last line is a summary (needs root)
+	+@$(call each,test test-others)
 
 .PHONY: test-long
-test-long: ## make test with the long tests, and with all seeds and rounds
-	@$(MAKE) --no-print-directory test SHORT=
+test-long: ## make test-all with the long tests, and with all seeds and rounds
+	@$(MAKE) test-all SHORT=
+
+# The tests of real processes wait much of the time. What does not depend on the real clock runs beside them at a low
+# priority, and its output follows theirs. The summary includes the preceding "make test".
+.PHONY: test-others test-beside test-foreground test-background
+test-others: test-deps $(LAYER)
+	+@$(call each,test-beside test-race-real-time); passed=$$?; $(LAYER) -sum $(RESULTS) && exit $$passed
+test-beside:
+	@$(MAKE) -k -j2 test-foreground test-background; status=$$?; cat bin/test-background.log; exit $$status
+test-foreground:
+	+@$(call each,test-fault test-root test-e2e)
+test-background:
+	+@nice -n 15 sh -c '$(call each,test-race-virtual-time lint test-sim)' >bin/test-background.log 2>&1
 
 .PHONY: test-deps
-test-deps: ## install the Debian packages that the tests need, and build the test VM (as root or with sudo)
-	@bash scripts/test-deps.sh
+test-deps: ## install the Debian packages and tools of the other layers, and build the test VM (FOR=GROUP: see scripts/test-deps.sh)
+	@bash scripts/test-deps.sh $(FOR)
+	@$(MAKE) -s $(SYSTEM_TOOLS)
 
-# Each layer can run alone; SHORT= runs it at full size.
-.PHONY: test-static
-test-static: tools ## static layer: golangci-lint, ruff, mypy, generated code, go.mod, Go API compatibility, repository rules
-	@$(LAYER) -name static -budget $(STATIC_BUDGET) -results $(RESULTS) -- \
-	  $(GO) test -json -count=1 -timeout $(STATIC_BUDGET) ./scripts/lint
+.PHONY: lint
+lint: tools ## golangci-lint, ruff, mypy, generated code, go.mod, Go API compatibility and the repository's rules
+	@$(call layer,lint,$(LINT_BUDGET)) $(GO_TEST) -tags lint -timeout $(LINT_BUDGET) ./scripts/lint
 
-# By default, the race detector sleeps for a second at the end of each package. go vet runs in the static layer.
-.PHONY: test-unit
-test-unit: $(LAYER) $(TOOLS)/versitygw ## unit layer: all packages with -race, -shuffle and the invariants tag
-	@$(LAYER) -name unit -budget $(UNIT_BUDGET) -results $(RESULTS) -- \
-	  env CGO_ENABLED=1 GORACE=atexit_sleep_ms=20 $(GO) test -json $(SHORT) -race -vet=off -shuffle=on -tags $(TAGS) \
-	  -timeout $(UNIT_BUDGET) $(UNIT_PKGS)
+# By default, the race detector sleeps for a second at the end of each package.
+race = $(call layer,$(1),$(RACE_BUDGET)) env CGO_ENABLED=1 GORACE=atexit_sleep_ms=20 \
+  $(GO_TEST) -race -shuffle=on -tags $(TAGS) -timeout $(RACE_BUDGET) $(2)
+.PHONY: test-race test-race-virtual-time test-race-real-time
+test-race: $(LAYER) ## the tests of make test with the race detector, in random order (needs gcc)
+	@$(call race,race,$(RACE_PKGS))
+test-race-virtual-time: $(LAYER)
+	@$(call race,race,$(filter-out $(REAL_TIME_PKGS),$(RACE_PKGS)))
+	@CGO_ENABLED=1 $(GO) list -e -export -test -race -tags $(TAGS) $(REAL_TIME_PKGS) >/dev/null # compiles the rest in advance
+test-race-real-time: $(LAYER)
+	@$(call race,race-clock,$(REAL_TIME_PKGS))
 
 .PHONY: test-sim
-test-sim: $(LAYER) ## simulation layer: the tests with seeded operations and faults, with other seeds than the unit layer
-	@$(LAYER) -name simulation -budget $(SIM_BUDGET) -results $(RESULTS) -- \
-	  env SIM_SEED=$(or $(SIM_SEED),1000) \
-	  $(GO) test -json $(SHORT) -vet=off -count=1 -tags $(TAGS) -timeout $(SIM_BUDGET) -run '$(SIM_RUN)' $(SIM_PKGS)
+test-sim: $(LAYER) ## the simulations with other and more seeds than in make test (SIM_SEED selects them)
+	@$(call layer,simulation,$(SIM_BUDGET)) env SIM_SEED=$(or $(SIM_SEED),1000) \
+	  $(GO_TEST) -tags $(TAGS) -timeout $(SIM_BUDGET) -run '$(SIM_RUN)' $(SEEDED_PKGS)
 
-# A binary that does not build fails every test of the next two layers, which is what the summary shows.
-.PHONY: test-fault
-test-fault: $(LAYER) $(TOOLS)/versitygw ## fault layer: kill, stop and restart real processes, and break disks, under verified load
-	@$(MAKE) --no-print-directory build || true
-	@$(LAYER) -name faults -budget $(FAULT_BUDGET) -results $(RESULTS) -- \
-	  $(GO) test -json $(SHORT) -vet=off -count=1 -p 1 -tags e2e -run '^TestFault' -timeout $(FAULT_BUDGET) $(E2E_PKGS)
+.PHONY: test-system test-fault test-e2e
+test-system: installed ## real processes: test-fault and test-e2e (needs make test-deps; a few tests need root)
+	+@$(call each,test-fault test-e2e)
+test-fault: installed build $(LAYER) $(SYSTEM_TOOLS) ## kill, stop and restart real processes, and break disks, under verified load
+	@$(call layer,faults,$(FAULT_BUDGET)) $(GO_TEST) -p 1 -tags e2e -run '^TestFault' -timeout $(FAULT_BUDGET) $(SYSTEM_PKGS)
+test-e2e: installed build $(LAYER) $(SYSTEM_TOOLS) ## libiscsi and QEMU on this host, open-iscsi in a Linux VM, the console in Chromium
+	@$(call layer,e2e,$(E2E_BUDGET)) env E2E_CONFORMANCE=1 $(GO_TEST) -tags e2e -skip '^TestFault' -timeout $(E2E_BUDGET) $(SYSTEM_PKGS)
 
-.PHONY: test-e2e
-test-e2e: $(LAYER) $(TOOLS)/versitygw ## end to end: libiscsi and QEMU on this host, open-iscsi in a Linux VM, the console in Chromium
-	@$(MAKE) --no-print-directory -k build $(AXE) $(TOOLS)/csi-sanity || true
-	@$(LAYER) -name e2e -budget $(E2E_BUDGET) -results $(RESULTS) -- \
-	  env E2E_CONFORMANCE=1 $(GO) test -json $(SHORT) -vet=off -count=1 -tags e2e -skip '^TestFault' -timeout $(E2E_BUDGET) ./scripts/e2e ./scripts/e2e/browser ./scripts/e2e/machines
+# The first two packages have tests that "make test" skips for an ordinary user.
+.PHONY: test-root
+test-root: root installed build $(LAYER) $(SYSTEM_TOOLS) ## installed machines in namespaces, loop devices and file owners (needs make test-deps and root)
+	@$(call layer,root,$(ROOT_BUDGET)) $(GO_TEST) -p 1 -tags e2e -timeout $(ROOT_BUDGET) \
+	  ./storage/trust ./cmd/ashlar/internal/setup ./scripts/e2e/machines
 
-.PHONY: test-package test-package-deps
-test-package: test-package-deps ## not in make test: inspect the packages, then install, reboot, upgrade and remove in a VM with systemd
+.PHONY: root installed
+root:
+	@[ "$$(id -u)" = 0 ] || { echo 'make test-root needs root' >&2; exit 1; }
+installed:
+	@bash scripts/test-deps.sh --check
+
+.PHONY: test-package
+test-package: ## not in make test-all: inspect the packages, then install, reboot, upgrade and remove in a VM with systemd
+	@bash scripts/test-deps.sh --check package
 	MAKE='$(MAKE)' bash scripts/e2e/vm/test-package.sh
-test-package-deps:
-	@bash scripts/test-deps.sh --package
 
 # $(call find-test,tags,packages) fails if RUN matches no test. The part of RUN before a slash is the test, the rest its subtests.
 find-test = $(if $(RUN),@$(GO) test -vet=off -tags $(1) -list '$(firstword $(subst /, ,$(RUN)))' $(2) | grep -q ^Test \
@@ -192,28 +226,27 @@ find-test = $(if $(RUN),@$(GO) test -vet=off -tags $(1) -list '$(firstword $(sub
 
 # With -p 1 the output of several packages appears while they run.
 .PHONY: e2e
-e2e: build $(AXE) $(TOOLS)/csi-sanity $(TOOLS)/versitygw ## the end-to-end and fault tests with their output (RUN=regexp selects)
+e2e: build $(SYSTEM_TOOLS) ## the end-to-end and fault tests with their output (RUN=regexp selects)
 	$(call find-test,e2e,$(E2E_PKGS))
 	$(GO) test -v -count=1 -p 1 -tags e2e -timeout 150m -run '$(or $(RUN),.)' $(E2E_PKGS)
 
 .PHONY: e2e-kubernetes
-e2e-kubernetes: build ## not in make test: the CSI driver and its chart with a real Kubernetes (needs root; RUN=regexp selects)
-	@bash scripts/test-deps.sh --kubernetes
+e2e-kubernetes: build ## not in make test-all: the CSI driver and its chart with a real Kubernetes (needs root; RUN=regexp selects)
+	@bash scripts/test-deps.sh --check kubernetes
 	GO='$(GO)' bash scripts/e2e/kubernetes/run.sh '$(RUN)'
 
 .PHONY: e2e-proxmox
-e2e-proxmox: build ## the Proxmox VE plugin in two VMs, against a stand-in for Proxmox's modules (needs root; RUN=regexp selects)
-	@bash scripts/test-deps.sh
+e2e-proxmox: installed build ## the Proxmox VE plugin in two VMs, against a stand-in for Proxmox's modules (needs root; RUN=regexp selects)
 	$(GO) test -v -count=1 -tags e2e -timeout 90m -run '$(or $(RUN),^TestProxmox)' ./scripts/e2e
 
 .PHONY: e2e-openstack
-e2e-openstack: build ## not in make test: the Cinder driver with Debian's Cinder and os-brick (needs root; RUN=regexp selects)
-	@bash scripts/test-deps.sh --openstack
+e2e-openstack: build ## not in make test-all: the Cinder driver with Debian's Cinder and os-brick (needs root; RUN=regexp selects)
+	@bash scripts/test-deps.sh --check openstack
 	E2E_OPENSTACK=1 $(GO) test -v -count=1 -tags e2e -timeout 60m -run '$(or $(RUN),^TestOpenStack)' ./scripts/e2e
 
 .PHONY: e2e-libvirt
-e2e-libvirt: build ## not in make test: docs/libvirt.md with real libvirt daemons and a guest that is live-migrated (needs root)
-	@bash scripts/test-deps.sh --libvirt
+e2e-libvirt: build ## not in make test-all: docs/libvirt.md with real libvirt daemons and a guest that is live-migrated (needs root)
+	@bash scripts/test-deps.sh --check libvirt
 	$(GO) test -v -count=1 -tags e2e,libvirt -timeout 40m -run '^TestLibvirt' ./scripts/e2e/machines
 
 .PHONY: soak-status
@@ -234,7 +267,7 @@ soak-capacity: build ## disks that fill, arrive, fail and change zones at random
 
 .PHONY: drill
 drill: build $(TOOLS)/versitygw ## lose a site, promote the standby and fail back: under dependent writes, and with PostgreSQL in the VM
-	@bash scripts/test-deps.sh --drill
+	@bash scripts/test-deps.sh --check drill
 	E2E_POSTGRES=1 $(GO) test -v -count=1 -tags e2e -timeout 60m -run '^Test(FaultStandbyDrill|StandbyPostgreSQL)$$' ./scripts/e2e
 
 .PHONY: soak-handover
@@ -312,18 +345,14 @@ bench-handover: build ## measure the pause of a gateway handover: idle, under lo
 
 # ---- quality -----------------------------------------------------------------------------------------
 
-.PHONY: lint
-lint: tools ## golangci-lint and the repository's own checks
-	$(GO) test -count=1 ./scripts/lint
-
 .PHONY: check
-check: $(TOOLS)/golangci-lint $(TOOLS)/versitygw ## before a commit: lint and short unit tests of the changed packages
+check: $(TOOLS)/golangci-lint ## before a commit: lint and short unit tests of the changed packages
 	bash scripts/check.sh
 
 # ---- tools -------------------------------------------------------------------------------------------
 
 .PHONY: tools
-tools: $(LAYER) $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc $(TOOLS)/golangci-lint $(TOOLS)/versitygw $(TOOLS)/ruff ## build the pinned tools that the tests need into bin/tools
+tools: $(LAYER) $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc $(TOOLS)/golangci-lint $(TOOLS)/ruff ## build the pinned tools of make lint and make gen into bin/tools
 
 .PHONY: vm
 vm: ## build the end-to-end tests' Linux VM if it is not there (needs root; see scripts/e2e/vm)
@@ -343,7 +372,7 @@ $(AXE):
 	echo '$(AXE_SHA256)  $@.new' | sha256sum --check --quiet
 	mv $@.new $@
 
-# Without micromamba, the static layer uses the ruff and mypy in PATH.
+# Without micromamba, make lint uses the ruff and mypy in PATH.
 $(TOOLS)/ruff:
 	@if command -v micromamba >/dev/null; then \
 	  micromamba create --quiet --yes --prefix $(TOOLS)/python --override-channels --channel conda-forge \

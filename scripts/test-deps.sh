@@ -1,11 +1,20 @@
 #!/usr/bin/env bash
-# test-deps.sh - install the Debian packages that the tests need, and build the test VM. It changes nothing if both
-# are there. It needs root or sudo, and says what it will do first. With --package, it adds what "make test-package" needs.
-# With --drill, it adds what "make drill" needs, and with --kubernetes what "make image" and "make e2e-kubernetes" need.
-# --openstack and --libvirt add what "make e2e-openstack" and "make e2e-libvirt" need.
+# test-deps.sh [--check] [GROUP] - install the Debian packages that the tests need, and build the test VM. It changes
+# nothing if both are there. It needs root or sudo, and says what it will do first. With --check it installs nothing, and
+# fails if something is missing.
+#
+# GROUP adds what another target needs: package (make test-package), drill (make drill), and kubernetes, openstack or
+# libvirt (make e2e-GROUP).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 PATH=$PATH:/usr/sbin:/sbin
+
+check=
+if [ "${1-}" = --check ]; then
+  check=yes
+  shift
+fi
+group=${1-}
 
 # package → a command, or a pattern for a file, that it installs
 declare -A packages=(
@@ -25,28 +34,33 @@ declare -A packages=(
   [procps]=ps [iproute2]=ip [nftables]=nft
   # the plugins for Proxmox VE and OpenStack
   [perl]='/usr/share/perl/5.*/JSON/PP.pm' [python3]=/usr/bin/python3
+  # the systemd unit, and the order of package versions
+  [systemd]=systemd-analyze [rpm]=rpm
   # the console; npm downloads axe-core
   [chromium]=chromium [npm]=npm
 )
 
 builders=(build.sh)
-if [ "${1-}" = --package ]; then
-  packages+=([lintian]=lintian [rpm]=rpm)
+if [ "$group" = package ]; then
+  packages+=([lintian]=lintian)
   builders+=(build-systemd.sh)
-elif [ "${1-}" = --drill ]; then
+elif [ "$group" = drill ]; then
   packages+=([postgresql]='/usr/lib/postgresql/*/bin/postgres')
-elif [ "${1-}" = --kubernetes ]; then
+elif [ "$group" = kubernetes ]; then
   packages+=([jq]=jq [openssl]=openssl [binutils]=readelf)
-elif [ "${1-}" = --openstack ]; then
+elif [ "$group" = openstack ]; then
   for module in cinder os_brick pip setuptools wheel; do
     packages[python3-${module/_/-}]=/usr/lib/python3/dist-packages/$module/__init__.py
   done
-elif [ "${1-}" = --libvirt ]; then
+elif [ "$group" = libvirt ]; then
   packages+=(
     [libvirt-daemon]=libvirtd [libvirt-clients]=virsh [qemu-guest-agent]=qemu-ga [jq]=jq
     [libvirt-daemon-driver-qemu]='/usr/lib/*/libvirt/connection-driver/libvirt_driver_qemu.so'
     [libvirt-daemon-driver-storage-iscsi-direct]='/usr/lib/*/libvirt/storage-backend/libvirt_storage_backend_iscsi-direct.so'
   )
+elif [ -n "$group" ]; then
+  echo "test-deps: unknown group $group: use package, drill, kubernetes, openstack or libvirt" >&2
+  exit 2
 fi
 
 # package → a service that it starts. The tests start their own, and tgt would occupy the port of "ashlar dev".
@@ -71,14 +85,23 @@ as_root() {
   fi
 }
 
+# stop_if_checking ends a run with --check, after the caller has said what is missing.
+stop_if_checking() {
+  if [ -n "$check" ]; then
+    echo "test-deps: run 'make test-deps${group:+ FOR=$group}' first. It needs root or sudo." >&2
+    exit 1
+  fi
+}
+
 missing=()
 for p in $(printf '%s\n' "${!packages[@]}" | sort); do
   installed "${packages[$p]}" || missing+=("$p")
 done
 if [ ${#missing[@]} -gt 0 ]; then
   echo "test-deps: the tests need these Debian packages: ${missing[*]}"
+  stop_if_checking
   if ! command -v apt-get >/dev/null; then
-    echo "test-deps: apt-get is missing, and 'make test' needs Debian 12 or later. 'make test-unit' runs anywhere." >&2
+    echo "test-deps: apt-get is missing. Install their equivalents, or use Debian 12 or later. 'make test' needs none of them." >&2
     exit 1
   fi
   echo "test-deps: installing them with apt-get, as root"
@@ -95,7 +118,9 @@ fi
 
 for builder in "${builders[@]}"; do
   if ! bash "scripts/e2e/vm/$builder" --check; then
-    echo "test-deps: building a test VM in scripts/e2e/cache with $builder, as root"
+    echo "test-deps: the test VM of $builder is missing in scripts/e2e/cache"
+    stop_if_checking
+    echo "test-deps: building it, as root"
     as_root timeout --foreground 1800 bash "scripts/e2e/vm/$builder" >/dev/null
   fi
 done

@@ -16,7 +16,7 @@
 //	selftest_test.go     "ashlar selftest" for each kind of host
 //	conformance_test.go  libiscsi's iscsi-test-cu (make conformance)
 //
-// With -short, which "make test" passes, a test that calls long is skipped, and the others run fewer rounds.
+// With -short, which "make test-system" passes, a test that calls long is skipped, and the others run fewer rounds.
 //
 // In a new test, wait for a condition with eventually. Sleep only to make a fault last, or to check that something
 // does not happen. Measure a promised time limit with elapsed, which discounts stalls of the test machine.

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -41,6 +42,12 @@ func TestCounts(t *testing.T) {
 		{"skip", `{"Action":"skip","Package":"p","Test":"TestA"}
 {"Action":"pass","Package":"p","Test":"TestB"}
 {"Action":"pass","Package":"p"}`, "", 1, 0, 1, "skip p TestA: hello of A"},
+		{"missing tool", `{"Action":"attr","Package":"p","Test":"TestA","Key":"missing","Value":"xz"}
+{"Action":"skip","Package":"p","Test":"TestA"}
+{"Action":"attr","Package":"p","Test":"TestB/sub","Key":"missing","Value":"root"}
+{"Action":"attr","Package":"p","Test":"TestB","Key":"other","Value":"x"}
+{"Action":"pass","Package":"p","Test":"TestB"}
+{"Action":"pass","Package":"p"}`, "", 1, 0, 1, "l: skipped for lack of root (1), xz (1)\n"},
 		{"panic in a test", `{"Action":"fail","Package":"p"}`, "exit 1", 0, 1, 0, "hello of A"},
 		{"package never ends", `{"Action":"pass","Package":"p","Test":"TestB"}`, "", 1, 1, 0, "hello of A"},
 		{"build fails", `{"ImportPath":"q","Action":"build-output","Output":"q.go:1: wrong\n"}
@@ -72,7 +79,7 @@ func TestBudget(t *testing.T) {
 	if got.Failed == 0 || !strings.Contains(out, "time budget") {
 		t.Errorf("got %+v\n%s", got, out)
 	}
-	if d := time.Since(start); d > 5*time.Second {
+	if d := time.Since(start); d >= killGrace {
 		t.Errorf("the layer ended after %v", d)
 	}
 }
@@ -128,6 +135,16 @@ E
 exit 1`)
 	if want := []string{"p TestA\n      a_test.go:12: 3 blocks are lost"}; !slices.Equal(c.Failures, want) {
 		t.Errorf("got %q, want %q", c.Failures, want)
+	}
+}
+
+func TestFailedLayerFails(t *testing.T) {
+	results := filepath.Join(t.TempDir(), "results")
+	if err := run(t.Context(), "l", time.Minute, results, "", []string{"false"}); !errors.Is(err, errFailed) {
+		t.Errorf("got %v", err)
+	}
+	if err := summarize(io.Discard, results); !errors.Is(err, errFailed) {
+		t.Errorf("summary: got %v", err)
 	}
 }
 

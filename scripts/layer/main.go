@@ -5,7 +5,7 @@
 //
 // The first form runs a command that prints the events of "go test -json", in a process group that is killed when the
 // budget expires. It prints one line per package and the output of failed tests, and appends the counts to FILE as a
-// line of JSON. So that the next layer runs too, it exits 0 unless it was interrupted or could not write FILE.
+// line of JSON. It ends by naming what skipped tests lacked (see internal/testenv), and exits 1 if anything failed.
 //
 // The second form prints a table and, as its last line, "N passed, N failed, N skipped". It exits 1 if anything failed
 // or nothing ran.
@@ -65,6 +65,9 @@ func run(ctx context.Context, name string, budget time.Duration, results, sum st
 	if err := c.appendTo(results); err != nil {
 		return err
 	}
+	if c.Failed > 0 {
+		return errFailed
+	}
 	return ctx.Err()
 }
 
@@ -108,6 +111,9 @@ func runLayer(ctx context.Context, w io.Writer, name string, budget time.Duratio
 	}
 	fmt.Fprintf(w, "--- %s: %d passed, %d failed, %d skipped in %.0f s of %v\n",
 		name, c.Passed, c.Failed, c.Skipped, c.Seconds, budget)
+	if len(c.Missing) > 0 {
+		fmt.Fprintf(w, "--- %s: skipped for lack of %s\n", name, c.missingText())
+	}
 	return c, nil
 }
 

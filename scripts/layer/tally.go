@@ -5,11 +5,14 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"regexp"
 	"slices"
 	"sort"
 	"strings"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 )
 
 // outputMax is the most output of one failed test that is shown, in bytes. The end is shown, because it tells the
@@ -25,6 +28,7 @@ type event struct {
 	Elapsed     float64
 	ImportPath  string
 	FailedBuild string
+	Key, Value  string // of an attribute
 }
 
 // counts is the result of a layer.
@@ -37,6 +41,17 @@ type counts struct {
 	CPU      float64  `json:"cpu"` // seconds, of the processes that the layer waited for
 	Failures []string `json:"failures,omitempty"`
 	Slowest  []took   `json:"slowest,omitempty"` // at most slowestMax, the slowest first
+	// Missing has the number of tests that were skipped for lack of a program or of root, by what they lacked.
+	Missing map[string]int `json:"-"`
+}
+
+// missingText lists what skipped tests lacked, each with the number of those tests.
+func (c counts) missingText() string {
+	var parts []string
+	for _, name := range slices.Sorted(maps.Keys(c.Missing)) {
+		parts = append(parts, fmt.Sprintf("%s (%d)", name, c.Missing[name]))
+	}
+	return strings.Join(parts, ", ")
 }
 
 // took is the duration of a test.
@@ -70,7 +85,7 @@ type tally struct {
 }
 
 func newTally(w io.Writer) *tally {
-	return &tally{w: w, pkgs: map[string]*pkg{}, builds: map[string][]byte{}}
+	return &tally{w: w, pkgs: map[string]*pkg{}, builds: map[string][]byte{}, c: counts{Missing: map[string]int{}}}
 }
 
 // line takes one line of output. A line that is no event is passed on as it is.
@@ -95,6 +110,10 @@ func (t *tally) line(b []byte) {
 	switch e.Action {
 	case "output":
 		p.output[e.Test] = keep(p.output[e.Test], e.Output)
+	case "attr":
+		if e.Key == testenv.MissingAttr {
+			t.c.Missing[e.Value]++
+		}
 	case "pass", "fail", "skip":
 		if e.Test == "" {
 			t.packageEnd(p, e)

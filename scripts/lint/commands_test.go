@@ -1,3 +1,5 @@
+//go:build lint
+
 package lint
 
 import (
@@ -12,15 +14,18 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 )
 
 // commandMax bounds one command. With cold caches, the linter compiles and analyzes every dependency. The limit is below
-// the budget of the static layer, so that the failure names the command.
+// the budget of the lint layer, so that the failure names the command.
 const commandMax = 30 * time.Minute
 
 // run executes a command in dir and returns what it printed on stdout and stderr together.
 func run(t *testing.T, dir, name string, args ...string) (string, error) {
 	t.Helper()
+	testenv.Need(t, name)
 	ctx, cancel := context.WithTimeout(t.Context(), commandMax)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, name, args...)
@@ -28,9 +33,6 @@ func run(t *testing.T, dir, name string, args ...string) (string, error) {
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	err := cmd.Run()
-	if errors.Is(err, exec.ErrNotFound) {
-		t.Fatalf("%s is not in PATH: run make test-deps, then make test-static", name)
-	}
 	return out.String(), err
 }
 
@@ -147,9 +149,7 @@ func TestGenerated(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(top, "api")); errors.Is(err, fs.ErrNotExist) {
 		t.Fatal("no api folder")
 	}
-	if _, err := exec.LookPath("protoc"); err != nil {
-		t.Fatal("protoc is missing: install protobuf-compiler (apt-get install protobuf-compiler)")
-	}
+	testenv.Need(t, "protoc")
 	dir := t.TempDir()
 	if out, err := run(t, top, "bash", "scripts/gen.sh", dir); err != nil {
 		t.Fatalf("scripts/gen.sh: %v\n%s", err, out)

@@ -1,10 +1,12 @@
 package lint
 
 import (
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -97,7 +99,7 @@ func anchors(text string) map[string]bool {
 // checkLinks follows the links between pages, which maps paths to texts.
 func checkLinks(pages map[string]string, exists func(string) bool) []string {
 	var out []string
-	for _, name := range sorted(pages) {
+	for _, name := range slices.Sorted(maps.Keys(pages)) {
 		for _, m := range link.FindAllStringSubmatch(pages[name], -1) {
 			file, anchor, _ := strings.Cut(m[1], "#")
 			to := name

@@ -1,29 +1,17 @@
+//go:build lint
+
 package lint
 
 import (
-	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 )
 
 // cinderDir is the Python project of the Cinder driver.
 const cinderDir = "packaging/cinder"
-
-// needPythonTools skips the test if ruff or mypy is missing, or fails it in CI.
-func needPythonTools(t *testing.T) {
-	t.Helper()
-	for _, name := range []string{"ruff", "mypy"} {
-		if _, err := exec.LookPath(name); err == nil {
-			continue
-		}
-		if os.Getenv("CI") != "" {
-			t.Fatalf("%s is not in PATH: install it or micromamba, then run make test-static", name)
-		}
-		t.Skipf("%s is not in PATH: install it or micromamba", name)
-	}
-}
 
 // checkPython runs ruff on the paths in dir and mypy on its source, with the driver's configuration. It returns the
 // output of each command that fails.
@@ -44,7 +32,6 @@ func checkPython(t *testing.T, dir string, paths []string, source string) []stri
 }
 
 func TestPython(t *testing.T) {
-	needPythonTools(t)
 	var files []string
 	walk(t, func(rel, abs string) {
 		if strings.HasSuffix(rel, ".py") {
@@ -56,6 +43,7 @@ func TestPython(t *testing.T) {
 
 // TestPythonUnit runs the driver's unit tests, which need no Cinder.
 func TestPythonUnit(t *testing.T) {
+	testenv.Need(t, "python3")
 	out, err := run(t, filepath.Join(root(t), cinderDir), "env", "PYTHONPATH=src", "python3", "-B", "-m", "unittest", "discover", "-s", "tests")
 	if err != nil || strings.Contains(out, "Ran 0 tests") {
 		t.Errorf("%v\n%s", err, out)
@@ -63,7 +51,6 @@ func TestPythonUnit(t *testing.T) {
 }
 
 func TestPythonCatches(t *testing.T) {
-	needPythonTools(t)
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "bad.py"), "import os\ndef f( x ): return x\n")
 	findings := strings.Join(checkPython(t, dir, []string{"bad.py"}, "bad.py"), "\n")

@@ -135,9 +135,15 @@ func walk(t *testing.T, f func(rel, abs string)) {
 	}
 }
 
-// tree parses the Go files of the repository.
+// parsed is the result of tree. The tests run one after another, and do not change it.
+var parsed []source
+
+// tree parses the Go files of the repository, once.
 func tree(t *testing.T) []source {
 	t.Helper()
+	if parsed != nil {
+		return parsed
+	}
 	var out []source
 	walk(t, func(rel, abs string) {
 		if !strings.HasSuffix(rel, ".go") {
@@ -156,6 +162,7 @@ func tree(t *testing.T) []source {
 	if len(out) == 0 {
 		t.Fatal("no Go files found: the walk is broken")
 	}
+	parsed = out
 	return out
 }
 

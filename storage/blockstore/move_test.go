@@ -41,7 +41,7 @@ func moveSome(c *Copyset, ch layout.ChunkID, rng *rand.Rand) (moved int, err err
 // lose no space.
 func TestMoveKeepsContentAndSpace(t *testing.T) {
 	moved, seeds, steps := 0, 4, simScaled(200, 80)
-	if raceEnabled { // make test-sim has them all
+	if raceEnabled { // make test has them all
 		seeds = 1
 	}
 	for seed := range uint64(seeds) {

@@ -2,5 +2,5 @@
 
 package blockstore
 
-// raceEnabled: the race detector makes the crash tests ten times slower, so there are fewer crashes. make test-sim has them all.
+// raceEnabled: the race detector makes the crash tests ten times slower, so there are fewer crashes. make test has them all.
 const raceEnabled = true

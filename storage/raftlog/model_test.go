@@ -334,7 +334,7 @@ func scaled(full, short int) int {
 	return full
 }
 
-// simScaled is like scaled for the tests that make test-sim also runs. It returns short only under the race detector,
+// simScaled is like scaled for the simulations. It returns short only under the race detector,
 // which makes them ten times slower.
 func simScaled(full, short int) int {
 	if raceEnabled {

@@ -99,7 +99,7 @@ func TestSimSalvage(t *testing.T) {
 	simulate(t, Options{Salvage: true}, seedsCuts)
 }
 
-// skipIfRacedAndShort skips a test that the simulation layer runs anyway. A simulation runs one goroutine at a time, so the race
+// skipIfRacedAndShort skips a test that "make test" runs anyway. A simulation runs one goroutine at a time, so the race
 // detector slows it down and adds little; TestSim and TestSimClones still run under it.
 func skipIfRacedAndShort(t *testing.T) {
 	t.Helper()
