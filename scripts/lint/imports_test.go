@@ -33,7 +33,8 @@ var table = []rule{
 	{from: "storage/cut", inside: []string{"storage/layout"}, only: "std", ban: noIO, why: "the order of steps, which others send"},
 	{from: "storage/clock", inside: none, ban: []string{"net", "os"}, why: "a clock asks the kernel for the time, and nothing else"},
 	{from: "storage/iscsiname", inside: none, only: "std", ban: noIO, why: "a name is a string"},
-	{from: "storage/alarm", inside: none, only: "std", ban: noIO, why: "a table"},
+	{from: "internal/action", inside: none, only: "std", ban: noIO, why: "texts and a table"},
+	{from: "storage/alarm", inside: []string{"internal/action"}, only: "std", ban: noIO, why: "a table"},
 	{from: "storage/latency", inside: none, only: "std", ban: noIO, why: "buckets are arithmetic"},
 	{from: "storage/protofield", inside: none, ban: noIO, why: "a codec"},
 	{from: "storage/chunkwire", inside: []string{"storage/layout", "storage/protofield", "storage/stream"}, ban: noIO, why: "a codec"},
@@ -60,7 +61,7 @@ var table = []rule{
 		ban:    []string{"google.golang.org/grpc"}, why: "streams know no batch",
 	},
 	{from: "storage/linearizability", inside: none, ban: noIO, why: "answers are judged by their text"},
-	{from: "storage/...", inside: []string{"storage/...", "api/...", "internal/payload"}, why: "the library never knows a daemon"},
+	{from: "storage/...", inside: []string{"storage/...", "api/...", "internal/action", "internal/payload"}, why: "the library never knows a daemon"},
 
 	{from: "gateway/internal/iscsi/pdu", inside: none, only: "std", ban: noIO, why: "pdu is a codec"},
 	{
@@ -174,7 +175,7 @@ var table = []rule{
 	{
 		from: "metaserver/...", except: []string{"metaserver/internal/etcdtest"}, // for tests
 		inside: []string{
-			"metaserver/...", "storage/...", "api/...", "configs", "internal/atomicfile", "internal/backuporder", "internal/blockdev", "internal/bucket",
+			"metaserver/...", "storage/...", "api/...", "configs", "internal/action", "internal/atomicfile", "internal/backuporder", "internal/blockdev", "internal/bucket",
 			"internal/etcdwire", "internal/labels", "internal/lastpath", "internal/volumeio/...",
 		},
 		why: "daemons meet through api/",

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"maps"
 	"strings"
+
+	"github.com/ashlar-storage/ashlar/internal/action"
 )
 
 // Severity indicates how soon an administrator has to act.
@@ -31,6 +33,8 @@ type Kind struct {
 	Text, Remedy string
 	// Metric is the PromQL expression of an alarm that no metaserver can raise. It is empty for all others.
 	Metric string
+	// advice is Remedy with its commands. It is nil in a Kind that is not in the table.
+	advice *action.Text
 }
 
 // Expression returns the PromQL expression that matches while the alarm is raised. It drops the instance
@@ -56,17 +60,29 @@ func (k *Kind) Raise(values With) Alarm { return Alarm{k, values} }
 func (a Alarm) Text() string { return a.fill(a.Kind.Text) }
 
 // Remedy returns what to do about the alarm.
-func (a Alarm) Remedy() string {
-	if text, ok := a.With[remedyKey].(string); ok {
-		return text
+func (a Alarm) Remedy() string { return a.Advice().Plain() }
+
+// Advice returns the remedy with the commands in it.
+func (a Alarm) Advice() action.Text {
+	switch remedy := a.With[remedyKey].(type) {
+	case action.Text:
+		return remedy
+	case string:
+		return action.Words(remedy)
 	}
-	return a.fill(a.Kind.Remedy)
+	if k := a.Kind; k.advice != nil && k.advice.Plain() == k.Remedy { // a program may have changed its copy of a Kind
+		return k.advice.Fill(a.With)
+	}
+	return action.Words(a.fill(a.Kind.Remedy))
 }
 
 // remedyKey is the key in With of a remedy that replaces the Kind's.
 const remedyKey = "remedy"
 
-// WithRemedy returns the alarm with a remedy for its particular cause, in place of the Kind's general one.
+// WithAdvice returns the alarm with a remedy for its particular cause, in place of the Kind's general one.
+func (a Alarm) WithAdvice(remedy action.Text) Alarm { return a.with(remedyKey, remedy) }
+
+// WithRemedy is WithAdvice for a remedy without commands.
 func (a Alarm) WithRemedy(text string) Alarm { return a.with(remedyKey, text) }
 
 // machineKey is the key in With of a machine's name.
@@ -81,10 +97,10 @@ func (a Alarm) Machine() string {
 	return name
 }
 
-func (a Alarm) with(key, text string) Alarm {
+func (a Alarm) with(key string, value any) Alarm {
 	values := With{}
 	maps.Copy(values, a.With)
-	values[key] = text
+	values[key] = value
 	return Alarm{a.Kind, values}
 }
 

@@ -60,3 +60,19 @@ func names(form *regexp.Regexp, text string) []string {
 	}
 	return slices.Sorted(maps.Keys(found))
 }
+
+// TestAdvice: a remedy of the table has its actions, and one that a program has replaced has none.
+func TestAdvice(t *testing.T) {
+	a := DrainStuck.Raise(With{"chunkserver": 3})
+	got := a.Advice().Actions()
+	if len(got) != 1 || !slices.Equal(got[0].Arguments, []string{"3", "--cancel"}) || !strings.Contains(a.Remedy(), "(ashlar chunkserver drain 3 --cancel)") {
+		t.Errorf("%q has the actions %v", a.Remedy(), got)
+	}
+	changed := *DrainStuck
+	changed.Remedy = "Ask about {chunkserver}."
+	for _, other := range []Alarm{changed.Raise(a.With), a.WithRemedy("Ask about 3.")} {
+		if other.Remedy() != "Ask about 3." || len(other.Advice().Actions()) > 0 {
+			t.Errorf("%q has the actions %v", other.Remedy(), other.Advice().Actions())
+		}
+	}
+}

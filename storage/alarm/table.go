@@ -1,12 +1,18 @@
 package alarm
 
+import "github.com/ashlar-storage/ashlar/internal/action"
+
 // All lists every kind of alarm, in the order of docs/reference/alarms.md.
 //
-// Each Remedy has to make sense next to the Title alone, because the manual and the Prometheus rules omit the Text. If
-// the right remedy depends on the cause, the row has the general one, and the status replaces it (Alarm.WithRemedy).
+// Each remedy has to make sense next to the Title alone, because the manual and the Prometheus rules omit the Text. If
+// the right remedy depends on the cause, the row has the general one, and the status replaces it (Alarm.WithAdvice).
+//
+// A row must not refer to another variable of this package, because that would change the order of initialization.
 var All []*Kind
 
-func row(k Kind) *Kind {
+func row(k Kind, remedy action.Text) *Kind {
+	k.Remedy = remedy.Plain()
+	k.advice = &remedy
 	All = append(All, &k)
 	return &k
 }
@@ -16,553 +22,470 @@ var (
 	MachineDown = row(Kind{
 		ID: "machine-down", Severity: Warning, Title: "A machine is down",
 		Text: "Machine {machine} is down, {since}{daemons}.{effects}",
-		Remedy: "Start the machine and its service (systemctl start ashlar), and check its network. If it is permanently lost, remove it " +
-			"(ashlar machine remove {machine}) and set up another one (ashlar machine token).",
-	})
+	}, action.Format("Start the machine and its service (systemctl start ashlar), and check its network. If it is permanently lost, remove it (%s) "+
+		"and set up another one (%s).", action.MachineRemove.If(action.Lost), action.MachineToken.If(action.Lost)))
 	Maintenance = row(Kind{
 		ID: "maintenance", Severity: Warning, Title: "A machine is in maintenance",
-		Text:   "Machine {machine} is in maintenance, and its replicas are not rebuilt before {until}. {state}.",
-		Remedy: "When the work is done, end it (ashlar machine maintenance {machine} off). To extend it, turn it on again.",
-	})
+		Text: "Machine {machine} is in maintenance, and its replicas are not rebuilt before {until}. {state}.",
+	}, action.Format("When the work is done, end it (%s). To extend it, turn it on again.", action.MaintenanceOff.If(action.Checked)))
 	ClusterShutdown = row(Kind{
 		ID: "cluster-shutdown", Severity: Warning, Title: "The cluster is shutting down",
-		Text:   "The cluster is shutting down, and is stopping its {phase}.",
-		Remedy: "Follow the progress (ashlar cluster shutdown), or cancel it (ashlar cluster shutdown --cancel).",
-	})
+		Text: "The cluster is shutting down, and is stopping its {phase}.",
+	}, action.Format("Follow the progress (%s), or cancel it (%s).", action.Shutdown, action.ShutdownCancel.If(action.Otherwise)))
 	ClusterStarting = row(Kind{
 		ID: "cluster-starting", Severity: Warning, Title: "Machines have not started since the shutdown",
-		Text:   "After its shutdown, the cluster is waiting for {missing}, and does not rebuild their replicas before {until}.",
-		Remedy: "Start them (systemctl start ashlar). If one is lost, stop waiting (ashlar cluster shutdown --cancel), and replace it.",
-	})
+		Text: "After its shutdown, the cluster is waiting for {missing}, and does not rebuild their replicas before {until}.",
+	}, action.Format("Start them (systemctl start ashlar). If one is lost, stop waiting (%s), and replace it.",
+		action.ShutdownCancel.If(action.Lost)))
 	UpgradeStopped = row(Kind{
 		ID: "upgrade-stopped", Severity: Warning, Title: "A rolling upgrade has stopped",
 		Text: "The upgrade to {version} has stopped. {cause}.",
-		Remedy: "Fix the problem that ashlar cluster upgrade status names, and continue (ashlar cluster upgrade resume). To go back instead, " +
-			"install the previous package on all machines, and run ashlar cluster upgrade start.",
-	})
+	}, action.Format("Fix the problem that %s names, and continue (%s). To go back instead, install the previous package on all machines, and run "+
+		"%s.", action.UpgradeStatus, action.UpgradeResume.If(action.Checked), action.UpgradeStart.If(action.Otherwise)))
 	DaemonFailing = row(Kind{
 		ID: "daemon-failing", Severity: Warning, Title: "A daemon keeps failing",
-		Text:   "On machine {machine}, {daemon} keeps failing: {cause}.",
-		Remedy: "Fix the cause; the service keeps restarting the daemon. Its log is on that machine (journalctl -u ashlar).",
-	})
+		Text: "On machine {machine}, {daemon} keeps failing: {cause}.",
+	}, action.Words("Fix the cause; the service keeps restarting the daemon. Its log is on that machine (journalctl -u ashlar)."))
 	MachineConfig = row(Kind{
 		ID: "machine-config-invalid", Severity: Warning, Title: "A machine's configuration file is invalid",
 		Text: "Machine {machine} runs with its previous configuration, and would not start with the current file: {cause}.",
-		Remedy: "Correct /etc/ashlar/machine.yaml on that machine (ashlar machine run --check-config tests it). The service applies it " +
-			"without a restart.",
-	})
+	}, action.Format("Correct /etc/ashlar/machine.yaml on that machine (%s tests it). The service applies it without a restart.",
+		action.CheckConfig.On("{machine}")))
 )
 
-const replaceDisk = "replace the disk with ashlar machine disk remove and add or, if the chunkserver was started by hand, start it with an empty directory."
+func replaceDisk() action.Text {
+	return action.Format("replace the disk with %s and add or, if the chunkserver was started by hand, start it with an empty directory.",
+		action.DiskRemoveAny)
+}
 
 // Chunkservers and their disks.
 var (
 	ChunkserverDown = row(Kind{
 		ID: "chunkserver-down", Severity: Warning, Title: "A chunkserver is down",
-		Text:   "Chunkserver {chunkserver} ({disk}) is down, {since}.",
-		Remedy: "Restart the chunkserver. If its disk is lost, " + replaceDisk,
-	})
+		Text: "Chunkserver {chunkserver} ({disk}) is down, {since}.",
+	}, action.Format("Restart the chunkserver. If its disk is lost, %s", replaceDisk().If(action.Lost)))
 	ChunkserverReplaced = row(Kind{
 		ID: "chunkserver-replaced", Severity: Warning, Title: "A chunkserver has lost its data directory",
 		Text: "Chunkserver {chunkserver} ({disk}) has lost its directory: chunkserver {successor} runs in its place with a different one. " +
 			"{count} copysets still need a new replica.",
-		Remedy: "Wait for the rebuild (ashlar cluster tasks). It needs a quorum, and a disk with enough space.",
-	})
+	}, action.Format("Wait for the rebuild (%s). It needs a quorum, and a disk with enough space.", action.Tasks))
 	NoChunkservers = row(Kind{
 		ID: "no-chunkservers", Severity: Warning, Title: "There are no chunkservers",
-		Text:   "No chunkserver has registered.",
-		Remedy: "Add disks (ashlar machine disk add). Chunkservers that are started by hand need the metaservers' addresses in their configuration.",
-	})
+		Text: "No chunkserver has registered.",
+	}, action.Format("Add disks (%s). Chunkservers that are started by hand need the metaservers' addresses in their configuration.",
+		action.DiskAddAny))
 	ChunkserverClock = row(Kind{
 		ID: "chunkserver-clock", Severity: Warning, Title: "A chunkserver's clock is off",
-		Text:   "The clock of chunkserver {chunkserver} ({address}) differs from this metaserver's by {time}.",
-		Remedy: "Check time synchronization on the chunkserver. Data is not at risk.",
-	})
+		Text: "The clock of chunkserver {chunkserver} ({address}) differs from this metaserver's by {time}.",
+	}, action.Words("Check time synchronization on the chunkserver. Data is not at risk."))
 	DrainStuck = row(Kind{
 		ID: "drain-stuck", Severity: Warning, Title: "A drain is stuck",
-		Text:   "Chunkserver {chunkserver} ({disk}) is being drained, but the drain is stuck: {count} copysets remain. {cause}.",
-		Remedy: "Add a chunkserver to the pool, or cancel the drain (ashlar chunkserver drain {chunkserver} --cancel).",
-	})
+		Text: "Chunkserver {chunkserver} ({disk}) is being drained, but the drain is stuck: {count} copysets remain. {cause}.",
+	}, action.Format("Add a chunkserver to the pool, or cancel the drain (%s).", action.DrainCancel.If(action.Otherwise)))
 	Draining = row(Kind{
 		ID: "drain-running", Severity: Warning, Title: "A chunkserver is being drained",
-		Text:   "Chunkserver {chunkserver} ({disk}) is being drained, and still has replicas of {count} copysets.",
-		Remedy: "Wait for the drain before you stop the chunkserver (ashlar cluster tasks).",
-	})
+		Text: "Chunkserver {chunkserver} ({disk}) is being drained, and still has replicas of {count} copysets.",
+	}, action.Format("Wait for the drain before you stop the chunkserver (%s).", action.Tasks))
 	Strays = row(Kind{
 		ID: "stray-replicas", Severity: Warning, Title: "A chunkserver has replicas that are not in the metadata",
 		Text: "Chunkserver {chunkserver} ({disk}) holds {count} replicas that are not in the cluster's metadata, and keeps them. This " +
 			"happens after etcd is restored from an older backup.",
-		Remedy: "Start all chunkservers, so that the metadata can be completed. If this is then the only alarm left, restart the " +
-			"chunkserver with an empty directory, and keep the old one until you have checked your volumes.",
-	})
+	}, action.Words("Start all chunkservers, so that the metadata can be completed. If this is then the only alarm left, restart the chunkserver "+
+		"with an empty directory, and keep the old one until you have checked your volumes."))
 	DiskFailed = row(Kind{
 		ID: "disk-failed", Severity: Warning, Title: "A disk has failed",
-		Text:   "The disk of chunkserver {chunkserver} ({disk}) has failed: {cause}. {progress}.",
-		Remedy: "On the chunkserver's machine, " + replaceDisk,
-	})
+		Text: "The disk of chunkserver {chunkserver} ({disk}) has failed: {cause}. {progress}.",
+	}, action.Format("On the chunkserver's machine, %s", replaceDisk()))
 	DiskSlow = row(Kind{
 		ID: "disk-slow", Severity: Warning, Title: "A disk is slow",
 		Text: "The disk of chunkserver {chunkserver} ({disk}) is slow: {cause}. Faster disks, if there are any, lead its copysets.",
-		Remedy: "Check the disk, its controller and other processes that use it. If it stays slower than the others, add a chunkserver " +
-			"to its zone and drain the slow one (ashlar chunkserver drain {chunkserver}).",
-	})
+	}, action.Format("Check the disk, its controller and other processes that use it. If it stays slower than the others, add a chunkserver to its "+
+		"zone and drain the slow one (%s).", action.Drain.If(action.Checked)))
 	DiskFilling = row(Kind{
 		ID: "disk-filling", Severity: Warning, Title: "A disk is 85 % full",
-		Text:   "The disk of chunkserver {chunkserver} ({disk}) is {percent} % full and gets no new copysets.",
-		Remedy: "Free space with the commands that ashlar cluster space lists, or add a disk to zone {zone}.",
-	})
+		Text: "The disk of chunkserver {chunkserver} ({disk}) is {percent} % full and gets no new copysets.",
+	}, action.Format("Free space with the commands that %s lists, or add a disk to zone {zone}.", action.Space))
 	DiskNearlyFull = row(Kind{
 		ID: "disk-nearly-full", Severity: Critical, Title: "A disk is 95 % full",
-		Text:   "The disk of chunkserver {chunkserver} ({disk}) is {percent} % full and will soon reject writes.",
-		Remedy: "Free space now with the commands that ashlar cluster space lists, or add a disk to zone {zone}.",
-	})
+		Text: "The disk of chunkserver {chunkserver} ({disk}) is {percent} % full and will soon reject writes.",
+	}, action.Format("Free space now with the commands that %s lists, or add a disk to zone {zone}.", action.Space))
 	DiskFull = row(Kind{
 		ID: "disk-full", Severity: Critical, Title: "A disk is full",
-		Text:   "The disk of chunkserver {chunkserver} ({disk}) is full: writes that need new space in its copysets are rejected (07/27/07).",
-		Remedy: "Free space with the commands that ashlar cluster space lists, which work on full disks, or add a disk to zone {zone}.",
-	})
+		Text: "The disk of chunkserver {chunkserver} ({disk}) is full: writes that need new space in its copysets are rejected (07/27/07).",
+	}, action.Format("Free space with the commands that %s lists, which work on full disks, or add a disk to zone {zone}.", action.Space))
 	PoolFilling = row(Kind{
 		ID: "pool-filling", Severity: Warning, Title: "A pool will be full within a day",
-		Text:   "Pool {pool} has {free} of usable space left and grows by {growth} a day, so it will be full in {time}.",
-		Remedy: "Free space with the commands that ashlar cluster space lists, or add a disk to each zone.",
-	})
+		Text: "Pool {pool} has {free} of usable space left and grows by {growth} a day, so it will be full in {time}.",
+	}, action.Format("Free space with the commands that %s lists, or add a disk to each zone.", action.Space))
 	BlocksDamaged = row(Kind{
 		ID: "blocks-damaged", Severity: Critical, Title: "Damaged blocks cannot be repaired",
 		Text: "Chunkserver {chunkserver} ({disk}) has damaged blocks that no replica could repair: {count}.",
-		Remedy: "Start any chunkservers that are down: they may have good copies. Otherwise overwrite the damaged ranges from a host, " +
-			"for example with the data of a backup, and delete the damaged snapshots. List the damage with ashlar chunkserver show {chunkserver}.",
-	})
+	}, action.Format("Start any chunkservers that are down: they may have good copies. Otherwise overwrite the damaged ranges from a host, for "+
+		"example with the data of a backup, and delete the damaged snapshots. List the damage with %s.", action.ChunkserverShow))
 	IndexDamaged = row(Kind{
 		ID: "index-damaged", Severity: Warning, Title: "A chunkserver's index is damaged",
-		Text:   "The index of chunkserver {chunkserver} ({disk}) is damaged: {count} chunks cannot be read.",
-		Remedy: "Add a chunkserver to the same zone, and drain the damaged one (ashlar chunkserver drain {chunkserver}).",
-	})
+		Text: "The index of chunkserver {chunkserver} ({disk}) is damaged: {count} chunks cannot be read.",
+	}, action.Format("Add a chunkserver to the same zone, and drain the damaged one (%s).", action.Drain.If(action.Checked)))
 )
 
 // The network between daemons.
 var (
 	Unreached = row(Kind{
 		ID: "chunkserver-unreached", Severity: Warning, Title: "A chunkserver is unreachable",
-		Text:   "Chunkserver {chunkserver} is up, but {daemons} not reach it at {address}: {cause}.",
-		Remedy: "Correct the chunkserver's advertise setting, or open its port. All daemons connect to the advertised address.",
-	})
+		Text: "Chunkserver {chunkserver} is up, but {daemons} not reach it at {address}: {cause}.",
+	}, action.Words("Correct the chunkserver's advertise setting, or open its port. All daemons connect to the advertised address."))
 	Silent = row(Kind{
 		ID: "chunkserver-silent", Severity: Warning, Title: "A chunkserver's heartbeats do not reach the metaservers",
 		Text: "{chunkservers} but silent: no heartbeats reach the metaservers. I/O continues. After recover-after, the affected replicas are " +
 			"rebuilt elsewhere.",
-		Remedy: "Allow connections from the silent chunkservers to the active metaserver at {address}.",
-	})
+	}, action.Words("Allow connections from the silent chunkservers to the active metaserver at {address}."))
 	ListLacksActive = row(Kind{
 		ID: "list-lacks-active", Severity: Warning, Title: "Daemons are not configured with the active metaserver",
 		Text: "{daemons} the list of metaservers [{list}], which lacks the active one, {name}. I/O continues, but no heartbeat comes from " +
 			"there.{gateways}",
-		Remedy: listRemedy,
-	})
+	}, listRemedy())
 	ListLacks = row(Kind{
 		ID: "list-lacks-metaserver", Severity: Warning, Title: "Daemons are not configured with every metaserver",
 		Text: "{daemons} the list of metaservers [{list}], which lacks {name}. A daemon that restarts while that metaserver is active may " +
 			"not find it.",
-		Remedy: listRemedy,
-	})
+	}, listRemedy())
 	GatewayCutOff = row(Kind{
 		ID: "gateway-cut-off", Severity: Critical, Title: "A gateway cannot reach some copysets",
-		Text:   "Gateway {gateway} cannot reach {chunkservers}, and the leaders cannot be moved to chunkservers that it reaches. {effect}.",
-		Remedy: "Fix the network between the gateway and the chunkservers.",
-	})
+		Text: "Gateway {gateway} cannot reach {chunkservers}, and the leaders cannot be moved to chunkservers that it reaches. {effect}.",
+	}, action.Words("Fix the network between the gateway and the chunkservers."))
 )
 
 // Copysets.
 var (
 	NoCopysets = row(Kind{
 		ID: "no-copysets", Severity: Warning, Title: "There are no copysets",
-		Text:   "There are no copysets, so no volume can be created.",
-		Remedy: "Start chunkservers in one zone per replica (see ashlar chunkserver list). Copysets are then created automatically.",
-	})
+		Text: "There are no copysets, so no volume can be created.",
+	}, action.Format("Start chunkservers in one zone per replica (see %s). Copysets are then created automatically.", action.ChunkserverList))
 	NoQuorum = row(Kind{
 		ID: "no-quorum", Severity: Critical, Title: "Copysets have no quorum",
 		Text: "{copysets} without quorum, so reads and writes there wait. For example {example}.",
-		Remedy: "Restart the chunkservers that are down, with their original disks. If a majority of the disks is permanently lost, run " +
-			"the salvage command that ashlar cluster status names (docs/disaster-recovery.md).",
-	})
+	}, action.Format("Restart the chunkservers that are down, with their original disks. If a majority of the disks is permanently lost, run the "+
+		"salvage command that %s names (docs/disaster-recovery.md).", action.Status.If(action.Lost)))
 	SalvageRunning = row(Kind{
 		ID: "salvage-running", Severity: Critical, Title: "Copysets are being salvaged",
-		Text:   "A salvage is in progress, and hosts cannot use its volumes: {done} of {count} copysets are done.",
-		Remedy: "Wait for the salvage to finish (ashlar cluster tasks).",
-	})
+		Text: "A salvage is in progress, and hosts cannot use its volumes: {done} of {count} copysets are done.",
+	}, action.Format("Wait for the salvage to finish (%s).", action.Tasks))
 	SalvageStuck = row(Kind{
 		ID: "salvage-stuck", Severity: Critical, Title: "A salvage cannot proceed",
-		Text:   "A salvage cannot proceed, and hosts cannot use its volumes: {done} of {count} copysets are done.",
-		Remedy: "Follow the advice that ashlar cluster tasks shows for the salvage.",
-	})
+		Text: "A salvage cannot proceed, and hosts cannot use its volumes: {done} of {count} copysets are done.",
+	}, action.Format("Follow the advice that %s shows for the salvage.", action.Tasks))
 	Degraded = row(Kind{
 		ID: "copysets-degraded", Severity: Warning, Title: "Copysets are missing a replica",
-		Text:   "{copysets} fewer replicas than they should have: {risk}. For example copyset {copyset}: {example}.",
-		Remedy: "Restart the chunkservers that are down. Lost replicas are rebuilt automatically if a free zone has a disk with enough space.",
-	})
+		Text: "{copysets} fewer replicas than they should have: {risk}. For example copyset {copyset}: {example}.",
+	}, action.Words("Restart the chunkservers that are down. Lost replicas are rebuilt automatically if a free zone has a disk with enough space."))
 	ZoneShared = row(Kind{
 		ID: "zone-shared", Severity: Warning, Title: "Copysets have several replicas in one zone",
-		Text:   "{copysets} more than one replica in a zone, so the loss of that zone may stop I/O. For example copyset {copyset} in zone {zone}.",
-		Remedy: "The replicas move automatically if the pool has a chunkserver in a free zone. Otherwise add one, or correct the zone setting.",
-	})
+		Text: "{copysets} more than one replica in a zone, so the loss of that zone may stop I/O. For example copyset {copyset} in zone {zone}.",
+	}, action.Words("The replicas move automatically if the pool has a chunkserver in a free zone. Otherwise add one, or correct the zone setting."))
 	WrongPool = row(Kind{
 		ID: "wrong-pool", Severity: Warning, Title: "Copysets have replicas outside their pool",
-		Text:   "{copysets} a replica outside their pool. For example chunkserver {chunkserver} is in pool \"{other}\", and has replicas of pool \"{pool}\".",
-		Remedy: "The replicas move automatically if their pool has a chunkserver in a free zone. Otherwise add one, or correct the pool setting.",
-	})
+		Text: "{copysets} a replica outside their pool. For example chunkserver {chunkserver} is in pool \"{other}\", and has replicas of pool \"{pool}\".",
+	}, action.Words("The replicas move automatically if their pool has a chunkserver in a free zone. Otherwise add one, or correct the pool "+
+		"setting."))
 	Surplus = row(Kind{
 		ID: "surplus-replicas", Severity: Warning, Title: "Copysets have more replicas than their pool",
-		Text:   "{copysets} more replicas than their pool's count, which is {count} for pool \"{pool}\".",
-		Remedy: "Set the replica count with ashlar pool set. Surplus replicas are deleted only after that.",
-	})
+		Text: "{copysets} more replicas than their pool's count, which is {count} for pool \"{pool}\".",
+	}, action.Format("Set the replica count with %s. Surplus replicas are deleted only after that.", action.PoolSetAny))
 	NoRedundancy = row(Kind{
 		ID: "no-redundancy", Severity: Warning, Title: "A pool has no redundancy",
 		Text: "Pool {pool} has no redundancy: it keeps one replica, so a failed disk loses data.",
-		Remedy: "Add machines until three zones have disks with enough space: the pool then goes to three replicas by itself. To stay at one " +
-			"replica, run ashlar pool set {pool} --replicas 1.",
-	})
+	}, action.Format("Add machines until three zones have disks with enough space: the pool then goes to three replicas by itself. To stay at one "+
+		"replica, run %s.", action.PoolOneReplica.If(action.Otherwise)))
 	PoolGrowing = row(Kind{
 		ID: "pool-growing", Severity: Warning, Title: "A pool is gaining its replicas",
-		Text:   "Pool {pool} is going to {count} replicas. Until it is done, a failed disk may stop I/O or lose data.",
-		Remedy: "Wait for the change of the replica count (ashlar cluster tasks).",
-	})
+		Text: "Pool {pool} is going to {count} replicas. Until it is done, a failed disk may stop I/O or lose data.",
+	}, action.Format("Wait for the change of the replica count (%s).", action.Tasks))
 	PoolBelowSetting = row(Kind{
 		ID: "pool-below-setting", Severity: Warning, Title: "A pool has fewer replicas than the metaserver's setting",
-		Text:   "Pool {pool} has a replica count of {count}. The metaserver's setting replicas: {replicas} applies only to new pools.",
-		Remedy: "Choose the pool's replica count with ashlar pool set.",
-	})
+		Text: "Pool {pool} has a replica count of {count}. The metaserver's setting replicas: {replicas} applies only to new pools.",
+	}, action.Format("Choose the pool's replica count with %s.", action.PoolSetAny))
 	Lagging = row(Kind{
 		ID: "replicas-lagging", Severity: Warning, Title: "Replicas are lagging",
 		Text: "{copysets} a replica that is behind: data is safe, but one more failure may stop I/O. For example copyset {copyset}: " +
 			"{example}.",
-		Remedy: "A restarted chunkserver catches up automatically. Otherwise, check the network and the disk of {chunkservers}.",
-	})
+	}, action.Words("A restarted chunkserver catches up automatically. Otherwise, check the network and the disk of {chunkservers}."))
 	MoveWaits = row(Kind{
 		ID: "move-waits", Severity: Warning, Title: "A replica move is waiting for a chunkserver that is down",
-		Text:   "{copysets} due to get a replica on chunkserver {chunkserver}, which is down.",
-		Remedy: "Restart the chunkserver that is down. Otherwise the replica goes to another chunkserver after a minute, if one can take it.",
-	})
+		Text: "{copysets} due to get a replica on chunkserver {chunkserver}, which is down.",
+	}, action.Words("Restart the chunkserver that is down. Otherwise the replica goes to another chunkserver after a minute, if one can take it."))
 	ReplicaOdd = row(Kind{
 		ID: "replica-differs", Severity: Warning, Title: "A replica differs from the others",
 		Text: "The replicas of copyset {copyset} differed at index {index}: {peers} against a majority of the others. A replica that differs " +
 			"stops serving, and is replaced if enough others remain.",
-		Remedy: "Run ashlar copyset verify {copyset} --last, which lists the chunks that differ.",
-	})
+	}, action.Format("Run %s, which lists the chunks that differ.", action.CopysetVerifyLast))
 	ReplicasDiffer = row(Kind{
 		ID: "replicas-differ", Severity: Critical, Title: "Replicas differ and there is no majority",
 		Text: "The replicas of copyset {copyset} differed at index {index}, and no majority shows which is correct ({peers} were compared). " +
 			"Nothing was changed.",
-		Remedy: "Start any chunkservers that are down and run ashlar copyset verify {copyset}, which also lists the chunks that differ.",
-	})
+	}, action.Format("Start any chunkservers that are down and run %s, which also lists the chunks that differ.",
+		action.CopysetVerify.If(action.Checked)))
 )
 
 // Gateways and hosts.
 var (
 	GatewayDown = row(Kind{
 		ID: "gateway-down", Severity: Warning, Title: "A gateway is down",
-		Text:   "Gateway {gateway} ({portals}) is down, {since}.{effect}",
-		Remedy: "Restart the gateway or, if it is permanently gone, remove it (ashlar gateway remove {gateway}).",
-	})
+		Text: "Gateway {gateway} ({portals}) is down, {since}.{effect}",
+	}, action.Format("Restart the gateway or, if it is permanently gone, remove it (%s).", action.GatewayRemove.If(action.Lost)))
 	HostWithoutPath = row(Kind{
 		ID: "host-without-path", Severity: Critical, Title: "A host has lost its last path",
 		Text: "{hosts} last path to {volumes}: {cause}.",
-		Remedy: "Bring the gateway back, or log the host in at another one (ashlar gateway list has the portals). Use multipath to survive " +
-			"the loss of a gateway (docs/hosts.md). If the host no longer needs a volume, unbind it.",
-	})
+	}, action.Format("Bring the gateway back, or log the host in at another one (%s has the portals). Use multipath to survive the loss of a "+
+		"gateway (docs/hosts.md). If the host no longer needs a volume, unbind it.", action.GatewayList.If(action.Otherwise)))
 	NoGateway = row(Kind{
 		ID: "no-gateway", Severity: Critical, Title: "No gateway is up",
-		Text:   "All gateways are down: no host can reach its volumes.",
-		Remedy: "Restart the gateways.",
-	})
+		Text: "All gateways are down: no host can reach its volumes.",
+	}, action.Words("Restart the gateways."))
 	NoAnnouncedGateway = row(Kind{
 		ID: "no-announced-gateway", Severity: Critical, Title: "No announced gateway is up",
-		Text:   "All announced gateways are down: only machines with a gateway of their own can reach their volumes.",
-		Remedy: "Restart the gateways that are down (ashlar gateway list).",
-	})
+		Text: "All announced gateways are down: only machines with a gateway of their own can reach their volumes.",
+	}, action.Format("Restart the gateways that are down (%s).", action.GatewayList))
 	GatewayClock = row(Kind{
 		ID: "gateway-clock", Severity: Warning, Title: "A gateway's clock is off",
-		Text:   "The clock of gateway {gateway} differs from this metaserver's by {time}.",
-		Remedy: "Check time synchronization on the gateway. Data is not at risk.",
-	})
+		Text: "The clock of gateway {gateway} differs from this metaserver's by {time}.",
+	}, action.Words("Check time synchronization on the gateway. Data is not at risk."))
 	GatewayRefuses = row(Kind{
 		ID: "gateway-refuses", Severity: Critical, Title: "A gateway is at a limit and refuses hosts",
-		Text:   "Gateway {gateway} refuses hosts because it has reached a limit: {limit}.",
-		Remedy: "Add a gateway, or log out hosts that do not need the affected one (docs/reference/limits.md).",
-	})
+		Text: "Gateway {gateway} refuses hosts because it has reached a limit: {limit}.",
+	}, action.Words("Add a gateway, or log out hosts that do not need the affected one (docs/reference/limits.md)."))
 	NameConflict = row(Kind{
 		ID: "initiator-name-conflict", Severity: Critical, Title: "Two hosts use the same initiator name",
 		Text: "The hosts at {addresses} both log in as {initiator}. They keep replacing each other's session, and both can write to the same " +
 			"volumes.",
-		Remedy: "Shut down the host that is a copy of the other, and give it its own initiator name (docs/hosts.md, Two hosts with one name).",
-	})
+	}, action.Words("Shut down the host that is a copy of the other, and give it its own initiator name (docs/hosts.md, Two hosts with one name)."))
 	PathMoves = row(Kind{
 		ID: "path-moves", Severity: Warning, Title: "A host's path keeps moving between gateways",
 		Text: "The path of initiator {initiator} to volume {volume} moved between gateways {count} times in ten minutes.",
-		Remedy: "Check whether two hosts use the same initiator name (a cloned host), a path keeps failing, or the host alternates between " +
-			"gateways.",
-	})
+	}, action.Words("Check whether two hosts use the same initiator name (a cloned host), a path keeps failing, or the host alternates between "+
+		"gateways."))
 )
 
 // Volumes.
 var (
 	VolumeWaits = row(Kind{
 		ID: "volume-waits", Severity: Critical, Title: "I/O to a volume is stalled",
-		Text:   "I/O to part of volume {volume} is stalled: {cause}.",
-		Remedy: "I/O resumes when the volume's copysets have a quorum.",
-	})
+		Text: "I/O to part of volume {volume} is stalled: {cause}.",
+	}, action.Words("I/O resumes when the volume's copysets have a quorum."))
 	VolumesWait = row(Kind{
 		ID: "volumes-wait", Severity: Critical, Title: "I/O to more volumes is stalled",
-		Text:   "I/O to parts of {count} more volumes is stalled.",
-		Remedy: "Find the stalled volumes with ashlar volume list.",
-	})
+		Text: "I/O to parts of {count} more volumes is stalled.",
+	}, action.Format("Find the stalled volumes with %s.", action.VolumeList))
 	VolumeDoubted = row(Kind{
 		ID: "volume-doubted", Severity: Critical, Title: "A restored volume needs confirmation",
 		Text: "Hosts cannot access volume {volume}: a host may have been fenced off after the metadata backup, and the restore would have " +
 			"undone that.",
-		Remedy: "Make sure that one side of the host cluster that shares the volume has stopped, then run: ashlar volume accept {volume}",
-	})
+	}, action.Format("Make sure that one side of the host cluster that shares the volume has stopped, then run: %s",
+		action.VolumeAccept.If(action.Checked)))
 	VolumeSalvaged = row(Kind{
 		ID: "volume-salvaged", Severity: Critical, Title: "Salvaged volumes need to be accepted",
 		Text: "Hosts cannot access {volumes} after a salvage: the last writes before the failure may be missing. Scheduled snapshots " +
 			"and backups are paused, because the last backup or a standby may have newer data.",
-		Remedy: "Unmount the salvaged volumes on their hosts, release them (ashlar volume accept --all), and check their file systems " +
-			"before you use them.",
-	})
+	}, action.Format("Unmount the salvaged volumes on their hosts, release them (%s), and check their file systems before you use them.",
+		action.VolumeAcceptAll.If(action.Checked)))
 	VolumeGone = row(Kind{
 		ID: "volume-gone", Severity: Warning, Title: "A restored volume has no data",
-		Text:   "Volume {volume} was deleted after the metadata backup, and its data is gone.",
-		Remedy: "Delete the volume again: ashlar volume delete {volume}",
-	})
+		Text: "Volume {volume} was deleted after the metadata backup, and its data is gone.",
+	}, action.Format("Delete the volume again: %s", action.VolumeDelete))
 	VolumeUnreconciled = row(Kind{
 		ID: "volume-unreconciled", Severity: Critical, Title: "A restored volume cannot be compared with its copysets",
 		Text: "After the metadata restore, {volumes} cannot be compared with the copysets: {cause}. Snapshots, clones and resizes are refused, " +
 			"and hosts may wait.",
-		Remedy: "Fix the cause of the failed comparison. If that is impossible, use the volume as the backup describes it: ashlar volume " +
-			"accept {volume}",
-	})
+	}, action.Format("Fix the cause of the failed comparison. If that is impossible, use the volume as the backup describes it: %s",
+		action.VolumeAccept.If(action.Otherwise)))
 	VolumeTruncated = row(Kind{
 		ID: "volume-truncated", Severity: Critical, Title: "A restored volume has data beyond its size",
-		Text:   "Volume {volume} was enlarged after the metadata backup, and hosts cannot reach its data beyond the old size.",
-		Remedy: "Resize the volume to its former size, which is at least the size in this command: ashlar volume resize {volume} --size {size}",
-	})
+		Text: "Volume {volume} was enlarged after the metadata backup, and hosts cannot reach its data beyond the old size.",
+	}, action.Format("Resize the volume to its former size, which is at least the size in this command: %s", action.VolumeResize))
 	VolumeLostBlocks = row(Kind{
 		ID: "volume-lost-blocks", Severity: Critical, Title: "A volume has lost blocks",
 		Text: "{amount} of volume {volume} was lost in a salvage, and reads there fail.",
-		Remedy: "List the lost ranges with ashlar volume show {volume}. Overwrite or discard them on a host, for example by restoring a backup, " +
-			"roll back to a snapshot without lost blocks, or delete the volume (docs/snapshots.md, Lost blocks).",
-	})
+	}, action.Format("List the lost ranges with %s. Overwrite or discard them on a host, for example by restoring a backup, roll back to a "+
+		"snapshot without lost blocks, or delete the volume (docs/snapshots.md, Lost blocks).", action.VolumeShow))
 	VolumesLostBlocks = row(Kind{
 		ID: "volumes-lost-blocks", Severity: Critical, Title: "More volumes have lost blocks",
-		Text:   "{count} more volumes have blocks that were lost in a salvage.",
-		Remedy: "Find them in the field lost of ashlar volume list -o json.",
-	})
+		Text: "{count} more volumes have blocks that were lost in a salvage.",
+	}, action.Format("Find them in the field lost of %s.", action.VolumeListJSON))
 	ImportUnknown = row(Kind{
 		ID: "import-unknown", Severity: Warning, Title: "A restored import may have finished",
-		Text:   "Volume {volume} was being imported at the time of the metadata backup.",
-		Remedy: "Delete the volume if its import failed. If it succeeded: ashlar volume accept {volume}",
-	})
+		Text: "Volume {volume} was being imported at the time of the metadata backup.",
+	}, action.Format("Delete the volume if its import failed. If it succeeded: %s", action.VolumeAccept.If(action.Checked)))
 	VolumeCrowded = row(Kind{
 		ID: "volume-crowded", Severity: Warning, Title: "A volume was used under too many initiator names",
 		Text: "Volume {volume} is open to any initiator and was used under so many names that new ones are refused.",
-		Remedy: "Check whether a host keeps changing its initiator name (ashlar volume show {volume}), and allow hosts by name (ashlar target " +
-			"allow).",
-	})
+	}, action.Format("Check whether a host keeps changing its initiator name (%s), and allow hosts by name (%s).",
+		action.VolumeShow, action.TargetAllowAny))
 	TargetUntold = row(Kind{
 		ID: "target-untold", Severity: Warning, Title: "Access revocation has not reached all copysets",
-		Text:   "Access to volumes of target {target} was revoked, but not all copysets can be notified: {cause}.",
-		Remedy: "The metaserver keeps retrying.",
-	})
+		Text: "Access to volumes of target {target} was revoked, but not all copysets can be notified: {cause}.",
+	}, action.Words("The metaserver keeps retrying."))
 	AccessLate = row(Kind{
 		ID: "access-late", Severity: Warning, Title: "Copysets have not confirmed an access revocation",
-		Text:   "Access to volume {volume} was revoked, but {copysets} not been notified: {cause}.",
-		Remedy: "The metaserver keeps retrying.",
-	})
+		Text: "Access to volume {volume} was revoked, but {copysets} not been notified: {cause}.",
+	}, action.Words("The metaserver keeps retrying."))
 	AccessWaits = row(Kind{
 		ID: "access-waits", Severity: Warning, Title: "An access revocation is waiting for a quorum",
 		Text: "Access to volume {volume} was revoked, but {copysets} without quorum and will be notified after recovering. Until then, " +
 			"nothing is read or written there.",
-		Remedy: "Start the chunkservers that are down.",
-	})
+	}, action.Words("Start the chunkservers that are down."))
 	DeletionWaits = row(Kind{
 		ID: "deletion-waits", Severity: Warning, Title: "A volume deletion is waiting for a quorum",
-		Text:   "Volume {volume} was deleted, but {copysets} without quorum and will free its space after recovering.",
-		Remedy: "Start the chunkservers that are down.",
-	})
+		Text: "Volume {volume} was deleted, but {copysets} without quorum and will free its space after recovering.",
+	}, action.Words("Start the chunkservers that are down."))
 	ScheduleFails = row(Kind{
 		ID: "schedule-fails", Severity: Warning, Title: "A snapshot schedule is failing",
-		Text:   "The snapshot schedule of {volumes} is failing: {cause}.",
-		Remedy: "The metaserver keeps retrying.",
-	})
+		Text: "The snapshot schedule of {volumes} is failing: {cause}.",
+	}, action.Words("The metaserver keeps retrying."))
 	SchedulesFail = row(Kind{
 		ID: "schedules-fail", Severity: Warning, Title: "More snapshot schedules are failing",
-		Text:   "{count} more snapshot schedules are failing.",
-		Remedy: "Find the failing schedules with ashlar volume snapshot schedule.",
-	})
+		Text: "{count} more snapshot schedules are failing.",
+	}, action.Format("Find the failing schedules with %s.", action.SnapshotSchedules))
 	WorkStuck = row(Kind{
 		ID: "work-stuck", Severity: Warning, Title: "A task on a volume is stuck",
-		Text:   "The {work} of volume {volume} is stuck: {cause}.",
-		Remedy: "The metaserver keeps retrying.",
-	})
+		Text: "The {work} of volume {volume} is stuck: {cause}.",
+	}, action.Words("The metaserver keeps retrying."))
 	MoreWorkStuck = row(Kind{
 		ID: "more-work-stuck", Severity: Warning, Title: "Tasks on more volumes are stuck",
-		Text:   "Tasks on {count} more volumes are stuck.",
-		Remedy: "Find the stuck tasks with ashlar cluster tasks.",
-	})
+		Text: "Tasks on {count} more volumes are stuck.",
+	}, action.Format("Find the stuck tasks with %s.", action.Tasks))
 )
 
 // Backups of volumes, and standbys.
 var (
 	NoWorker = row(Kind{
 		ID: "no-worker", Severity: Warning, Title: "No worker is up",
-		Text:   "No worker is up, so {work} are waiting.",
-		Remedy: "Find the workers that are down (ashlar worker list) and start them, or start a new one (ashlar worker).",
-	})
+		Text: "No worker is up, so {work} are waiting.",
+	}, action.Format("Find the workers that are down (%s) and start them, or start a new one (%s).",
+		action.WorkerList, action.Worker.If(action.Otherwise)))
 	RepositoryUnreachable = row(Kind{
 		ID: "repository-unreachable", Severity: Warning, Title: "A repository cannot be accessed",
 		Text: "Workers cannot access repository {repository}: {cause}.",
-		Remedy: "Restore the workers' access to the bucket or directory, or correct its address or credentials (see ashlar repository update --help). " +
-			"Scheduled backups and standbys then resume by themselves.",
-	})
+	}, action.Format("Restore the workers' access to the bucket or directory, or correct its address or credentials (see %s). Scheduled backups "+
+		"and standbys then resume by themselves.", action.RepositoryUpdateHelp.If(action.Otherwise)))
 	BackupFailing = row(Kind{
 		ID: "backup-failing", Severity: Warning, Title: "Scheduled backups are failing",
-		Text:   "Scheduled backups of {volumes} to repository {repository} are failing: {cause}. {last}.",
-		Remedy: "Fix the cause. The schedule keeps retrying, or you can start a backup now (ashlar backup create {volumes} --repository {repository}).",
-	})
+		Text: "Scheduled backups of {volumes} to repository {repository} are failing: {cause}. {last}.",
+	}, action.Format("Fix the cause. The schedule keeps retrying, or you can start a backup now (%s).", action.BackupCreate.If(action.Checked)))
 	BackupOverdue = row(Kind{
 		ID: "backup-overdue", Severity: Warning, Title: "A scheduled backup is overdue",
 		Text: "The scheduled backup of {volumes} to repository {repository} is overdue. {last}.{cause}",
-		Remedy: "See what its job is waiting for (ashlar backup jobs). If there is no job, start a backup now " +
-			"(ashlar backup create {volumes} --repository {repository}).",
-	})
+	}, action.Format("See what its job is waiting for (%s). If there is no job, start a backup now (%s).",
+		action.BackupJobs, action.BackupCreate.If(action.Checked)))
 	BackupDamaged = row(Kind{
 		ID: "backup-damaged", Severity: Warning, Title: "A backup is damaged",
 		Text: "Repository {repository} has damaged backups ({backups}): {cause}.",
-		Remedy: "Make a new backup (ashlar backup create), which shares no data with the damaged ones. Verify the other backups that you need " +
-			"(ashlar backup verify), and delete the damaged ones (ashlar backup delete).",
-	})
+	}, action.Format("Make a new backup (%s), which shares no data with the damaged ones. Verify the other backups that you need (%s), and delete "+
+		"the damaged ones (%s).", action.BackupCreateAny, action.BackupVerifyAny, action.BackupDeleteAny.If(action.Checked)))
 	StandbyFailing = row(Kind{
 		ID: "standby-failing", Severity: Warning, Title: "Standby volumes cannot follow their backups",
-		Text:   "The standby of {volumes} cannot follow its backups: {cause}. {last}.",
-		Remedy: "Fix the cause that ashlar standby list shows. The standby then resumes by itself.",
-	})
+		Text: "The standby of {volumes} cannot follow its backups: {cause}. {last}.",
+	}, action.Format("Fix the cause that %s shows. The standby then resumes by itself.", action.StandbyList))
 	StandbyBehind = row(Kind{
 		ID: "standby-behind", Severity: Warning, Title: "Standby volumes are behind",
-		Text:   "The standby of {volumes} has applied no backup for over 30 minutes, although {backup} is newer. {last}.",
-		Remedy: "Follow its progress (ashlar standby list). If the transfer is too slow, check the network to the repository, or add a worker.",
-	})
+		Text: "The standby of {volumes} has applied no backup for over 30 minutes, although {backup} is newer. {last}.",
+	}, action.Format("Follow its progress (%s). If the transfer is too slow, check the network to the repository, or add a worker.",
+		action.StandbyList))
 )
 
 // listRemedy is the remedy for a daemon whose configuration lacks a metaserver.
-const listRemedy = "Give all machines a certificate (ashlar machine join), and their daemons store the addresses by themselves. Or add " +
-	"{address} to metaservers in the daemons' configuration, and restart them one at a time."
+func listRemedy() action.Text {
+	return action.Format("Give all machines a certificate (%s), and their daemons store the addresses by themselves. Or add "+
+		"{address} to metaservers in the daemons' configuration, and restart them one at a time.", action.MachineJoinAny)
+}
 
 // Metaservers, etcd and certificates.
 var (
 	Young = row(Kind{
 		ID: "metaserver-young", Severity: Warning, Title: "The metaserver has just become active",
-		Text:   "This metaserver became active {age} ago and is still waiting for heartbeats, so it cannot tell which nodes are down.",
-		Remedy: "Check the status again in {time}.",
-	})
+		Text: "This metaserver became active {age} ago and is still waiting for heartbeats, so it cannot tell which nodes are down.",
+	}, action.Words("Check the status again in {time}."))
 	MetaserverDown = row(Kind{
 		ID: "metaserver-down", Severity: Warning, Title: "A metaserver is down",
 		Text: "Metaserver {name} ({address}) on machine {machine} is down or cannot reach etcd, so it cannot take over.",
-		Remedy: "Restart the metaserver, or check its log. If it is permanently gone, remove it " +
-			"(ashlar cluster remove-metaserver {name}).",
-	})
+	}, action.Format("Restart the metaserver, or check its log. If it is permanently gone, remove it (%s).",
+		action.MetaserverRemove.If(action.Lost)))
 	Hindered = row(Kind{
 		ID: "metaserver-hindered", Severity: Warning, Title: "A metaserver cannot take over",
-		Text:   "Metaserver {name} cannot take over: {cause}.",
-		Remedy: "Check the log of the metaserver that cannot take over.",
-	})
+		Text: "Metaserver {name} cannot take over: {cause}.",
+	}, action.Words("Check the log of the metaserver that cannot take over."))
 	RecordsLost = row(Kind{
 		ID: "records-lost", Severity: Critical, Title: "The cluster's metadata is lost",
 		Text: "This cluster is new and empty, but chunkservers of cluster {cluster} are connecting to it: etcd has lost the metadata, and " +
 			"the metaservers have lost their directories.",
-		Remedy: "Restore the metadata with ashlar cluster restore FILE. Chunkservers keep copies in DIR/records.",
-	})
+	}, action.Format("Restore the metadata with %s. Chunkservers keep copies in DIR/records.", action.RestoreAny))
 	EtcdRefuses = row(Kind{
 		ID: "etcd-refuses", Severity: Critical, Title: "Etcd is not accepting changes",
-		Text:   "Nothing can be changed or attached: {cause}.",
-		Remedy: "Check the log of etcd.",
-	})
+		Text: "Nothing can be changed or attached: {cause}.",
+	}, action.Words("Check the log of etcd."))
 	EtcdSilent = row(Kind{
 		ID: "etcd-member-down", Severity: Warning, Title: "An etcd member is not responding",
 		Text: "The etcd member {member} is not responding.",
-		Remedy: "Restart the etcd member. If you run it yourself and it has moved, correct etcd in the metaservers' configuration. " +
-			"Administration continues while more than half of the members respond.",
-	})
+	}, action.Words("Restart the etcd member. If you run it yourself and it has moved, correct etcd in the metaservers' configuration. "+
+		"Administration continues while more than half of the members respond."))
 	EtcdSlow = row(Kind{
 		ID: "etcd-slow", Severity: Warning, Title: "The disk of an etcd member is slow",
 		Text: "The disk of the etcd member {member} is slow: {measured}. Administration, reservations, the first I/O of a new host and " +
 			"the failover of the metaserver can take much longer.",
-		Remedy: "Find out what keeps that disk busy (iostat -x 1), and stop or move it. The built-in etcd uses the disk of /var/lib/ashlar, " +
-			"which should be an SSD without guests or data. Meanwhile, give commands a longer --timeout.",
-	})
+	}, action.Words("Find out what keeps that disk busy (iostat -x 1), and stop or move it. The built-in etcd uses the disk of /var/lib/ashlar, "+
+		"which should be an SSD without guests or data. Meanwhile, give commands a longer --timeout."))
 	EtcdNotRedundant = row(Kind{
 		ID: "etcd-not-redundant", Severity: Warning, Title: "The built-in etcd has fewer than three voters",
-		Text:   "Etcd has fewer than three voters, so administration stops if {machines} fails. I/O would continue.",
-		Remedy: "Add machines until three have the role metaserver: ashlar machine token prints the command for one.",
-	})
+		Text: "Etcd has fewer than three voters, so administration stops if {machines} fails. I/O would continue.",
+	}, action.Format("Add machines until three have the role metaserver: %s prints the command for one.", action.MachineToken))
 	EtcdFilling = row(Kind{
 		ID: "etcd-filling", Severity: Warning, Title: "Etcd's database is nearly full",
 		Text: "The etcd database at {address} takes {size} MiB, {used} MiB of them in use, of a quota of {quota} MiB. The metaservers " +
 			"automatically reclaim the space of old revisions.",
-		Remedy: "If the alarm persists, give etcd a larger --quota-backend-bytes.",
-	})
+	}, action.Words("If the alarm persists, give etcd a larger --quota-backend-bytes."))
 	EtcdDenied = row(Kind{
 		ID: "etcd-not-compacted", Severity: Warning, Title: "The metaservers are not permitted to compact etcd",
 		Text: "The etcd user of the metaservers lacks the role root, so they cannot compact or defragment etcd. It grows until it refuses every change.",
-		Remedy: "Run etcdctl user grant-role USER root for the etcd-user of the metaservers. Unless etcd is full already, you can instead start " +
-			"each member with --auto-compaction-retention=5m.",
-	})
+	}, action.Words("Run etcdctl user grant-role USER root for the etcd-user of the metaservers. Unless etcd is full already, you can instead "+
+		"start each member with --auto-compaction-retention=5m."))
 	EtcdFull = row(Kind{
 		ID: "etcd-full", Severity: Critical, Title: "Etcd is full",
 		Text: "Etcd is full and refuses every change: nothing can be created or changed, and a host that uses a gateway for the first time " +
 			"has to wait. I/O of other hosts continues.",
-		Remedy: "If the alarm lasts for a minute, give etcd a larger quota.",
-	})
+	}, action.Words("If the alarm lasts for a minute, give etcd a larger quota."))
 	AuditFilling = row(Kind{
 		ID: "audit-log-filling", Severity: Warning, Title: "The audit log is filling up",
 		Text: "The audit log is {percent} % full, and the entries of {caller} take {share} % of its capacity. A caller whose entries take more than " +
 			"the free space cannot make changes, except for root on a metaserver.",
-		Remedy: "Check the calls with ashlar cluster audit. If they are legitimate, raise audit-max-bytes on each metaserver and restart them.",
-	})
+	}, action.Format("Check the calls with %s. If they are legitimate, raise audit-max-bytes on each metaserver and restart them.", action.Audit))
 	ChannelFailing = row(Kind{
 		ID: "channel-failing", Severity: Warning, Title: "Notifications cannot be delivered",
 		Text: "Notifications to channel {channel} ({destination}) have been failing since {time} (UTC): {cause}.",
-		Remedy: "Check the receiver, and that the metaservers can reach it (ashlar cluster notify test {channel}). If the channel's settings " +
-			"are wrong, remove it (ashlar cluster notify remove {channel}) and add it again.",
-	})
+	}, action.Format("Check the receiver, and that the metaservers can reach it (%s). If the channel's settings are wrong, remove it (%s) and add "+
+		"it again.", action.NotifyTest, action.NotifyRemove.If(action.Checked)))
 	MetaserverClock = row(Kind{
 		ID: "metaserver-clock", Severity: Warning, Title: "The active metaserver's clock is off",
-		Text:   "The clock of the active metaserver shows {time} (UTC), and most machines disagree. No certificates are renewed.",
-		Remedy: "Correct the clock of the active metaserver.",
-	})
+		Text: "The clock of the active metaserver shows {time} (UTC), and most machines disagree. No certificates are renewed.",
+	}, action.Words("Correct the clock of the active metaserver."))
 	MachineClock = row(Kind{
 		ID: "machine-clock", Severity: Warning, Title: "A machine's clock is far off",
-		Text:   "The clock of machine {machine} is more than an hour off, so its certificate is not renewed.",
-		Remedy: "Correct the machine's clock.",
-	})
+		Text: "The clock of machine {machine} is more than an hour off, so its certificate is not renewed.",
+	}, action.Words("Correct the machine's clock."))
 	CertificateEnds = row(Kind{
 		ID: "certificate-ends", Severity: Warning, Title: "A machine's certificate expires soon",
-		Text:   "The certificate of machine {machine} expires on {time} (UTC).",
-		Remedy: "Start a daemon on the machine, which renews the certificate.",
-	})
+		Text: "The certificate of machine {machine} expires on {time} (UTC).",
+	}, action.Words("Start a daemon on the machine, which renews the certificate."))
 	CertificateEnded = row(Kind{
 		ID: "certificate-ended", Severity: Warning, Title: "A machine's certificate is no longer valid",
-		Text:   "The certificate of machine {machine} is no longer valid.",
-		Remedy: "Join the machine again (ashlar machine token), or remove it (ashlar machine remove {machine}).",
-	})
+		Text: "The certificate of machine {machine} is no longer valid.",
+	}, action.Format("Join the machine again (%s), or remove it (%s).", action.MachineToken, action.MachineRemove.If(action.Otherwise)))
 	AuthorityExpires = row(Kind{
 		ID: "authority-expires", Severity: Warning, Title: "The certificate authority expires soon",
-		Text:   "The certificate authority is valid only until {time} (UTC).",
-		Remedy: "Replace the certificate authority (ashlar cluster rotate-ca).",
-	})
+		Text: "The certificate authority is valid only until {time} (UTC).",
+	}, action.Format("Replace the certificate authority (%s).", action.RotateCA))
 	StandbyUncertified = row(Kind{
 		ID: "standby-uncertified", Severity: Warning, Title: "A standby metaserver has no certificate",
 		Text: "Standby metaserver {name} ({address}) has not presented a certificate with the role metaserver.",
-		Remedy: "Join the standby's machine with the roles of all its daemons (ashlar machine token --roles metaserver,chunkserver,gateway). " +
-			"If it already has them, check the standby's log.",
-	})
+	}, action.Format("Join the standby's machine with the roles of all its daemons (%s). If it already has them, check the standby's log.",
+		action.MachineTokenAll))
 )
 
 // Alarms that only Prometheus raises.
@@ -570,13 +493,11 @@ var (
 	NoMetaserver = row(Kind{
 		ID: "no-metaserver", Severity: Critical, Title: "No metaserver is active",
 		Text:   "No metaserver is active, or Prometheus cannot reach any. I/O continues, but no other alarm is raised.",
-		Remedy: "Start the metaservers and etcd.",
 		Metric: "absent(ashlar_metaserver_active == 1)",
-	})
+	}, action.Words("Start the metaservers and etcd."))
 	ScrubOverdue = row(Kind{
 		ID: "scrub-overdue", Severity: Warning, Title: "A scrub is overdue",
 		Text:   "A chunkserver has not completed a scrub for two weeks.",
-		Remedy: "Raise scrub.rate-max-bytes, or check the chunkserver's log.",
 		Metric: "time() - (ashlar_chunkserver_scrub_last_pass_timestamp_seconds > 0) > 14 * 86400",
-	})
+	}, action.Words("Raise scrub.rate-max-bytes, or check the chunkserver's log."))
 )

@@ -1,13 +1,12 @@
 package clusterview
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
@@ -16,6 +15,7 @@ func (p *problems) backupProblems() {
 	h := &p.m.Backups
 	for _, b := range h.Damaged {
 		p.raise(alarm.BackupDamaged, alarm.With{"repository": b.Repository, "backups": few(b.Backups), "cause": sentence(b.Cause)})
+		p.about("volume", b.Volumes...)
 		p.advise(damageRemedy(b))
 	}
 	if p.planned.Shutdown != nil {
@@ -26,38 +26,36 @@ func (p *problems) backupProblems() {
 		p.advise(p.workerRemedy(h.Workers))
 	}
 	for _, b := range h.Unreachable {
-		p.raise(alarm.RepositoryUnreachable, alarm.With{"repository": names.Shell(b.Repository), "cause": sentence(b.Cause)})
+		p.raise(alarm.RepositoryUnreachable, alarm.With{"repository": action.Name(b.Repository), "cause": sentence(b.Cause)})
 	}
 	for _, b := range h.Failing[:min(len(h.Failing), backupAlarmsMax)] {
 		p.raise(alarm.BackupFailing, alarm.With{
-			"volumes": shellList(b.Volumes), "repository": names.Shell(b.Repository), "last": lastBackup(b), "cause": sentence(b.Cause),
+			"volumes": volumeList(b.Volumes), "repository": action.Name(b.Repository), "last": lastBackup(b), "cause": sentence(b.Cause),
 		})
+		p.about("volume", b.Volumes...)
 	}
 	for _, b := range h.Overdue[:min(len(h.Overdue), backupAlarmsMax)] {
 		if b.Cause != "" {
 			b.Cause = " Its job reports: " + sentence(b.Cause) + "."
 		}
-		p.raise(alarm.BackupOverdue, alarm.With{"volumes": shellList(b.Volumes), "repository": names.Shell(b.Repository), "last": lastBackup(b), "cause": b.Cause})
+		p.raise(alarm.BackupOverdue, alarm.With{"volumes": volumeList(b.Volumes), "repository": action.Name(b.Repository), "last": lastBackup(b), "cause": b.Cause})
+		p.about("volume", b.Volumes...)
 	}
 	for _, b := range h.StandbyFailing[:min(len(h.StandbyFailing), backupAlarmsMax)] {
-		p.raise(alarm.StandbyFailing, alarm.With{"volumes": shellList(b.Volumes), "last": lastBackup(b), "cause": sentence(b.Cause)})
+		p.raise(alarm.StandbyFailing, alarm.With{"volumes": volumeList(b.Volumes), "last": lastBackup(b), "cause": sentence(b.Cause)})
+		p.about("volume", b.Volumes...)
 	}
 	for _, b := range h.StandbyBehind[:min(len(h.StandbyBehind), backupAlarmsMax)] {
-		p.raise(alarm.StandbyBehind, alarm.With{"volumes": shellList(b.Volumes), "last": lastBackup(b), "backup": b.Backups[0]})
+		p.raise(alarm.StandbyBehind, alarm.With{"volumes": volumeList(b.Volumes), "last": lastBackup(b), "backup": b.Backups[0]})
+		p.about("volume", b.Volumes...)
 	}
 }
 
 // backupAlarmsMax limits the alarms of one kind about groups of volumes.
 const backupAlarmsMax = 20
 
-// shellList formats volumes as the operand of a command.
-func shellList(volumes []string) string {
-	words := make([]string, len(volumes))
-	for i, name := range volumes {
-		words[i] = names.Shell(name)
-	}
-	return strings.Join(words, ",")
-}
+// volumeList formats volumes as the operand of a command.
+func volumeList(volumes []string) string { return strings.Join(volumes, ",") }
 
 func lastBackup(b backups.Problem) string {
 	if b.LastUnixMs == 0 {
@@ -66,13 +64,14 @@ func lastBackup(b backups.Problem) string {
 	return "The last backup is from " + clockTime(b.LastUnixMs)
 }
 
-func damageRemedy(b backups.Problem) string {
-	repository, remedy := names.Shell(b.Repository), ""
-	if len(b.Volumes) > 0 {
-		remedy = fmt.Sprintf("Make a new backup, which shares no data with the damaged ones (ashlar backup create %s --repository %s). ",
-			shellList(b.Volumes[:min(len(b.Volumes), 64)]), repository)
+func damageRemedy(b backups.Problem) action.Text {
+	remove := action.Format("Other backups may share the damaged data, so verify those that you need. Then delete each damaged one (%s).",
+		action.BackupDelete.With(b.Backups[0]).If(action.Checked))
+	if len(b.Volumes) == 0 {
+		return remove
 	}
-	return remedy + fmt.Sprintf("Other backups may share the damaged data, so verify those that you need. Then delete each damaged one (ashlar backup delete %s).", b.Backups[0])
+	return action.Format("Make a new backup, which shares no data with the damaged ones (%s). %s",
+		action.BackupCreate.With(volumeList(first(b.Volumes, 64)), b.Repository), remove)
 }
 
 // workersPaused reports whether a worker is down because of planned work.
@@ -84,14 +83,14 @@ func hasWorker(m *metav1.Machine, workers []*metav1.Worker) bool {
 	return slices.ContainsFunc(workers, func(w *metav1.Worker) bool { return w.GetMachine() == m.GetName() })
 }
 
-// workerRemedy returns the remedy for workers that are down, or "" for the general one.
-func (p *problems) workerRemedy(workers []*metav1.Worker) string {
+// workerRemedy returns the remedy for workers that are down, or nothing for the general one.
+func (p *problems) workerRemedy(workers []*metav1.Worker) action.Text {
 	for _, m := range p.Machines() {
 		if hasWorker(m, workers) && p.supervised() {
-			return capital(checkService(m)) + "."
+			return action.Words(capital(checkService(m)) + ".")
 		}
 	}
-	return ""
+	return action.Text{}
 }
 
 // markWorkers marks the lack of a worker as part of the alarm about a worker that keeps failing.
@@ -101,6 +100,7 @@ func markWorkers(out *metav1.ClusterStatusReply) {
 			failing := func(d *metav1.MachineDaemon) bool { return d.GetFailing() && d.GetRole() == roleWorker }
 			if a.GetId() == alarm.NoWorker.ID && m.GetState() != stateDown && slices.ContainsFunc(m.GetKnownDaemons(), failing) {
 				a.PartOf, a.Machine = alarm.DaemonFailing.ID, m.GetName()
+				a.Objects = append(a.Objects, &metav1.AlarmObject{Kind: "machine", Name: m.GetName()})
 			}
 		}
 	}

@@ -2,9 +2,9 @@ package clusterview
 
 import (
 	"cmp"
-	"fmt"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -50,7 +50,7 @@ func (p *View) clones(out *metav1.ClusterStatusReply) {
 		}
 	}
 	if held > 0 {
-		out.Notes = append(out.Notes, fmt.Sprintf("Clones still use %s per replica from deleted volumes. Clones in the trash count too. "+
-			"To see which they are and how to free the space: ashlar cluster space", about(held)))
+		addNotes(out, action.Format("Clones still use %s per replica from deleted volumes. Clones in the trash count too. "+
+			"To see which they are and how to free the space: %s", about(held), action.Space))
 	}
 }

@@ -1,11 +1,11 @@
 package clusterview
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
@@ -23,7 +23,7 @@ func AddEtcd(out *metav1.ClusterStatusReply, members []etcdclient.MemberStatus) 
 		}
 	}
 	if len(old) > 0 {
-		out.Notes = append(out.Notes, fmt.Sprintf("Etcd at %s is older than 3.6 and does not report its quota. The metaservers assume 2 GiB, "+
+		addNotes(out, action.Format("Etcd at %s is older than 3.6 and does not report its quota. The metaservers assume 2 GiB, "+
 			"so a smaller quota fills up without a warning: upgrade etcd.", strings.Join(old, ", ")))
 	}
 }

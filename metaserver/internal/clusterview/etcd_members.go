@@ -8,6 +8,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -37,8 +38,12 @@ func (p *problems) etcdMemberProblems(v *etcdmembers.View) {
 			a = a.WithRemedy(fmt.Sprintf("Its daemon runs, but does not keep up with the leader: check that %s and the other members can reach each "+
 				"other's etcd port, and read the log of etcd on %[1]s.", name))
 		default:
-			a = a.WithRemedy(fmt.Sprintf("Start the service ashlar on %s, and read the log of etcd there. If the machine is lost, remove it: "+
-				"ashlar machine remove %[1]s. Administration continues while more than half of the voters respond.", name))
+			remove := action.MachineRemoveAny
+			if m.MachineName != "" {
+				remove = action.MachineRemove.With(m.MachineName)
+			}
+			a = a.WithAdvice(action.Format("Start the service ashlar on %s, and read the log of etcd there. If the machine is lost, remove it: "+
+				"%s. Administration continues while more than half of the voters respond.", name, remove.If(action.Lost)))
 		}
 		p.out = append(p.out, a)
 	}
@@ -105,10 +110,10 @@ func addEtcdMembers(out *metav1.ClusterStatusReply, v *etcdmembers.View) {
 	}
 	slices.SortFunc(out.Etcd, func(a, b *metav1.EtcdMember) int { return cmp.Compare(a.GetMachineName(), b.GetMachineName()) })
 	if !v.Recovered.IsZero() {
-		out.Notes = append(out.Notes, fmt.Sprintf("Etcd was recovered on %s UTC. Changes made just before, or by members that were cut off, may be missing: "+
-			"see ashlar cluster audit for the last ones that it has.", v.Recovered.UTC().Format(time.DateTime)))
+		addNotes(out, action.Format("Etcd was recovered on %s UTC. Changes made just before, or by members that were cut off, may be missing: "+
+			"see %s for the last ones that it has.", v.Recovered.UTC().Format(time.DateTime), action.Audit))
 	}
 	if v.Machines <= 1 {
-		out.Notes = append(out.Notes, "The metadata is on one machine only. It survives the loss of a machine once the cluster has three: ashlar machine token.")
+		addNotes(out, action.Format("The metadata is on one machine only. It survives the loss of a machine once the cluster has three: %s.", action.MachineToken))
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
@@ -86,8 +87,11 @@ func (p *problems) hostProblems(down []string) {
 			"cause":   fmt.Sprintf(one(len(gateways), "gateway %s is down", "gateways %s are down"), few(gateways)),
 		})
 		p.out[len(p.out)-1].With["initiator"] = hosts[0] // the alarm's subject
+		p.about("initiator", hosts[1:]...)
+		p.about("volume", volumes...)
+		p.about("gateway", gateways...)
 		if !slices.ContainsFunc(p.Cluster.Gateways, func(g topology.Gateway) bool { return g.Announced() && slices.Contains(gateways, g.Name) }) {
-			p.advise("Bring the gateway back. If its machine is lost, fence each guest before you start it elsewhere (docs/libvirt.md, A lost hypervisor).")
+			p.advise(action.Words("Bring the gateway back. If its machine is lost, fence each guest before you start it elsewhere (docs/libvirt.md, A lost hypervisor)."))
 		}
 	}
 }

@@ -20,7 +20,7 @@ func (p *View) Pools() []*metav1.Pool {
 			UsableFree: usable[pool.Name].Free, UsableCapacity: usable[pool.Name].Capacity, Zones: p.zones(pool.Name),
 		}
 		if pool.Replicas < pool.Goal {
-			m.ReplicasGoal, m.Warnings = uint32(pool.Goal), []string{p.growthRemedy(pool)}
+			m.ReplicasGoal, m.Warnings = uint32(pool.Goal), []string{p.growthRemedy(pool).Plain()}
 		}
 		out, byName[pool.Name] = append(out, m), m
 	}

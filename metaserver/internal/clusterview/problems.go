@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -23,9 +23,9 @@ type problems struct {
 func (p *problems) raise(k *alarm.Kind, values alarm.With) { p.out = append(p.out, k.Raise(values)) }
 
 // advise replaces the general remedy of the last alarm, unless remedy is empty.
-func (p *problems) advise(remedy string) {
-	if last := &p.out[len(p.out)-1]; remedy != "" {
-		*last = last.WithRemedy(remedy)
+func (p *problems) advise(remedy action.Text) {
+	if last := &p.out[len(p.out)-1]; !remedy.Empty() {
+		*last = last.WithAdvice(remedy)
 	}
 }
 
@@ -57,19 +57,6 @@ func (p *View) problems(cat *catalog.Catalog, m *Metaserver) []alarm.Alarm {
 	out.nameMachines()
 	out.plannedProblems()
 	return out.out
-}
-
-// addAlarms adds alarms to a cluster's status.
-func addAlarms(out *metav1.ClusterStatusReply, alarms []alarm.Alarm) {
-	for _, a := range alarms {
-		id, _ := a.With["chunkserver"].(layout.ChunkserverID)
-		out.Problems = append(out.Problems, a.String())
-		out.Alarms = append(out.Alarms, &metav1.Alarm{
-			Id: a.Kind.ID, Severity: string(a.Kind.Severity), Title: a.Kind.Title, Text: a.Text(), Remedy: a.Remedy(), Chunkserver: uint64(id),
-			Machine: a.Machine(), Subject: a.Subject(),
-		})
-	}
-	out.Healthy = len(out.Problems) == 0
 }
 
 // etcdUrgent is the size of an etcd member's database, in percent of its quota, at which an alarm is raised.
@@ -130,9 +117,6 @@ func one(n int, singular, plural string) string {
 	}
 	return plural
 }
-
-// uncapital is the inverse of capital.
-func uncapital(text string) string { return strings.ToLower(text[:1]) + text[1:] }
 
 // capital capitalizes the first letter of text.
 func capital(text string) string { return strings.ToUpper(text[:1]) + text[1:] }

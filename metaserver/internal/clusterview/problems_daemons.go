@@ -1,14 +1,13 @@
 package clusterview
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -49,11 +48,11 @@ func (p *problems) chunkserverProblems() {
 }
 
 // downRemedy returns the remedy for a chunkserver that is down.
-func (p *View) downRemedy(c topology.Chunkserver) string {
+func (p *View) downRemedy(c topology.Chunkserver) action.Text {
 	if c.Copysets == 0 && p.removable(c) {
-		return fmt.Sprintf("%s or, if it is permanently gone, remove it (%s).", p.restart(c.ID), p.commandFor(c, "remove"))
+		return action.Format("%s or, if it is permanently gone, remove it (%s).", p.restart(c.ID), p.ifLost(c, action.ChunkserverRemove))
 	}
-	return cmp.Or(p.remedy(p.violationsOn(c.ID)), p.restart(c.ID)+".")
+	return p.remedy(p.violationsOn(c.ID)).Or(action.Words(p.restart(c.ID) + "."))
 }
 
 // removable reports whether "chunkserver remove" accepts a chunkserver that is down.
@@ -62,22 +61,22 @@ func (p *View) removable(c topology.Chunkserver) bool {
 }
 
 // retiredNotes returns a note for each chunkserver that is down on purpose.
-func (p *View) retiredNotes() (out []string) {
+func (p *View) retiredNotes() (out []action.Text) {
 	for _, c := range p.Cluster.Chunkservers {
 		if c.Orphaned && !retired(c) {
-			out = append(out, fmt.Sprintf("Chunkserver %d (%s) belonged to a machine that was removed. It disappears once its %d replicas are rebuilt.",
+			out = append(out, action.Format("Chunkserver %d (%s) belonged to a machine that was removed. It disappears once its %d replicas are rebuilt.",
 				c.ID, diskName(c), c.Copysets))
 		}
 		if !retired(c) || p.young {
 			continue
 		}
-		next := "It can be removed once all replicas of its former copysets are up and have stored the change."
+		next := action.Words("It can be removed once all replicas of its former copysets are up and have stored the change.")
 		if c.Removing {
-			next = "It is removed automatically once all replicas of its former copysets are up and have stored the change."
+			next = action.Words("It is removed automatically once all replicas of its former copysets are up and have stored the change.")
 		} else if p.removable(c) {
-			next = fmt.Sprintf("If it is permanently gone, remove it (%s).", p.commandFor(c, "remove"))
+			next = action.Format("If it is permanently gone, remove it (%s).", p.ifLost(c, action.ChunkserverRemove))
 		}
-		out = append(out, fmt.Sprintf("Chunkserver %d (%s) is down and has no replicas left. %s", c.ID, diskName(c), next))
+		out = append(out, action.Format("Chunkserver %d (%s) is down and has no replicas left. %s", c.ID, diskName(c), next))
 	}
 	return out
 }
@@ -96,8 +95,7 @@ func (p *problems) upProblems(c topology.Chunkserver) {
 	p.drainProblems(c)
 	if c.Strays > 0 {
 		p.raise(alarm.Strays, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": c.Strays})
-		p.adviseManaged(c, "Bring all chunkservers up, so that the metadata can be completed. If this is then the only alarm left, "+swapDisk+
-			" Keep the old disk until you have checked your volumes.")
+		p.adviseManaged(c, managedDisk.straysRemedy)
 	}
 }
 
@@ -158,7 +156,7 @@ func (p *problems) noGateway(down []string) {
 
 func (p *problems) gatewayDown(g topology.Gateway) {
 	p.raise(alarm.GatewayDown, alarm.With{
-		"gateway": names.Shell(g.Name), "portals": strings.Join(g.Addresses(), ", "), "since": lastHeard(g.Seen), "effect": p.otherPaths(g.Name),
+		"gateway": action.Name(g.Name), "portals": strings.Join(g.Addresses(), ", "), "since": lastHeard(g.Seen), "effect": p.otherPaths(g.Name),
 	})
 	m := p.machines().byID[g.Machine]
 	if m == nil {
@@ -166,7 +164,8 @@ func (p *problems) gatewayDown(g topology.Gateway) {
 	}
 	p.out[len(p.out)-1] = p.out[len(p.out)-1].On(m.GetName())
 	if m.GetSupervised() {
-		p.advise(fmt.Sprintf("%s. If the machine no longer runs this gateway, remove it (ashlar gateway remove %s).", capital(checkService(m)), names.Shell(g.Name)))
+		p.advise(action.Format("%s. If the machine no longer runs this gateway, remove it (%s).", capital(checkService(m)),
+			action.GatewayRemove.With(g.Name).If(action.Lost)))
 	}
 }
 
@@ -189,14 +188,14 @@ func (p *problems) diskProblems() {
 		switch {
 		case c.DiskError != "" && c.Up:
 			p.raise(alarm.DiskFailed, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "cause": c.DiskError, "progress": p.moving(c)})
-			p.advise(capital(p.replaceDisk(c)) + ".")
+			p.advise(action.Format("%s.", p.replaceDisk(c).Capital()))
 		case c.Slow != "" && c.Up:
 			p.raise(alarm.DiskSlow, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "cause": c.Slow})
-			p.adviseManaged(c, "Check the disk, its controller and other processes that use it. If it stays slower than the others, "+swapDisk)
+			p.adviseManaged(c, managedDisk.slowRemedy)
 		}
 		if n := p.m.Scrubs[c.ID].GetUnreadable(); n > 0 && c.Up {
 			p.raise(alarm.IndexDamaged, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": n})
-			p.adviseManaged(c, capital(swapDisk))
+			p.adviseManaged(c, managedDisk.indexRemedy)
 		}
 		if c.Capacity == 0 || deadDisk(c) {
 			continue
@@ -211,7 +210,7 @@ func (p *problems) diskProblems() {
 		default:
 			continue
 		}
-		p.adviseManaged(c, freeSpace)
+		p.adviseManaged(c, managedDisk.spaceRemedy)
 	}
 }
 

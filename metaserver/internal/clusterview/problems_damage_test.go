@@ -48,7 +48,7 @@ func TestStallIsShown(t *testing.T) {
 	if got := p.Copyset(c).GetOperation().GetStalled(); got != cause {
 		t.Errorf("the operation: %q", got)
 	}
-	got := p.remedy([]placement.Violation{{Copyset: 4, Rule: placement.RuleReplicas, Running: true}})
+	got := p.remedy([]placement.Violation{{Copyset: 4, Rule: placement.RuleReplicas, Running: true}}).Plain()
 	if !strings.HasPrefix(got, "Check the logs of chunkservers 1 and 2: copyset 4 has made "+cause) {
 		t.Errorf("the remedy: %q", got)
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
@@ -27,25 +28,26 @@ func (p *problems) redundancyProblems() {
 }
 
 // growthRemedy says what a pool that is below its goal needs for two more replicas.
-func (p *View) growthRemedy(pool topology.Pool) string {
+func (p *View) growthRemedy(pool topology.Pool) action.Text {
 	g, next := placement.Grow(p.Cluster.Placement, pool.Name), pool.Replicas+2
 	switch lack := next - len(g.Zones); {
 	case lack > 0:
-		text := fmt.Sprintf("Add %s (ashlar machine token prints the command): the pool then goes to %d replicas by itself.",
-			one(lack, "one more machine with a disk, in a zone of its own", fmt.Sprintf("%d more machines with disks, each in a zone of its own", lack)), next)
+		text := action.Format("Add %s (%s prints the command): the pool then goes to %d replicas by itself.",
+			one(lack, "one more machine with a disk, in a zone of its own", fmt.Sprintf("%d more machines with disks, each in a zone of its own", lack)),
+			action.MachineToken, next)
 		if pool.Name != defaultPool {
-			text += fmt.Sprintf(" Give the disks --pool %s.", names.Shell(pool.Name))
+			text = action.Format("%s Give the disks --pool %s.", text, names.Shell(pool.Name))
 		}
 		if spare := p.spareZones(pool.Name); len(spare) > 0 {
-			text += fmt.Sprintf(" Until then the disks in zone %s stay empty, so that their failure loses nothing.", strings.Join(spare, ", "))
+			text = action.Format("%s Until then the disks in zone %s stay empty, so that their failure loses nothing.", text, strings.Join(spare, ", "))
 		}
-		return text + fmt.Sprintf(" To stay at %d %s instead, run ashlar pool set %s --replicas %d.",
-			pool.Replicas, one(pool.Replicas, "replica", "replicas"), names.Shell(pool.Name), pool.Replicas)
+		return action.Format("%s To stay at %d %s instead, run %s.", text,
+			pool.Replicas, one(pool.Replicas, "replica", "replicas"), action.PoolReplicas.With(pool.Name, pool.Replicas).If(action.Otherwise))
 	case g.Stored > g.Fits:
-		return fmt.Sprintf("Add disks to the smallest zones, or delete data: the pool stores %s, but with %d replicas only %s fit below %d %% of its disks. "+
+		return action.Format("Add disks to the smallest zones, or delete data: the pool stores %s, but with %d replicas only %s fit below %d %% of its disks. "+
 			"It goes to %d replicas by itself when they fit.", apierr.RoundBytes(g.Stored), next, apierr.RoundBytes(g.Fits), placement.GrowShare, next)
 	}
-	return fmt.Sprintf("Wait a few seconds: the pool has disks in %d zones, and is about to go to %d replicas.", len(g.Zones), next)
+	return action.Format("Wait a few seconds: the pool has disks in %d zones, and is about to go to %d replicas.", len(g.Zones), next)
 }
 
 // defaultPool is the pool of a chunkserver that names none.

@@ -101,6 +101,9 @@ func (p *problems) silenceProblems() (unknown bool) {
 	}
 	if n := len(others); n > 0 {
 		p.raise(alarm.Silent, alarm.With{"chunkservers": capital(p.named(others)) + one(n, " is running", " are running"), "address": p.m.Address})
+		for _, d := range first(others, objectsMax) {
+			p.about("chunkserver", d.Chunkserver.String())
+		}
 	}
 	return unknown
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -44,9 +44,9 @@ func (p *problems) machineProblems() {
 			}
 			blocked := slices.ContainsFunc(p.m.Blocked, func(b Blocked) bool { return b.Name == d.GetName() })
 			if d.GetRole() == roleMetaserver && p.Cluster.Age >= p.grace && p.machines().missing(d) && !blocked {
-				p.raise(alarm.MetaserverDown, alarm.With{"name": names.Shell(d.GetName()), "address": d.GetAddress(), "machine": m.GetName()})
+				p.raise(alarm.MetaserverDown, alarm.With{"name": action.Name(d.GetName()), "address": d.GetAddress(), "machine": m.GetName()})
 				if m.GetSupervised() {
-					p.advise(capital(checkService(m)) + ".")
+					p.advise(action.Words(capital(checkService(m)) + "."))
 				}
 			}
 		}
@@ -80,8 +80,13 @@ func (p *problems) daemonFailing(m *metav1.Machine, d *metav1.MachineDaemon) {
 	p.raise(alarm.DaemonFailing, alarm.With{
 		"machine": m.GetName(), "daemon": name, "cause": sentence(cmp.Or(d.GetError(), "it has exited several times within minutes")),
 	})
+	if d.GetChunkserver() != 0 {
+		p.about("chunkserver", fmt.Sprint(d.GetChunkserver()))
+	} else if d.GetName() != "" && (d.GetRole() == roleGateway || d.GetRole() == roleMetaserver) {
+		p.about(d.GetRole(), d.GetName())
+	}
 	if c, ok := p.Servers[layout.ChunkserverID(d.GetChunkserver())]; ok && !c.Up && !p.young {
-		p.advise(cmp.Or(p.QuorumRemedy(c.ID), p.downRemedy(c)))
+		p.advise(p.QuorumRemedy(c.ID).Or(p.downRemedy(c)))
 	}
 }
 
@@ -118,7 +123,7 @@ func (p *problems) machineDown(m *metav1.Machine) {
 }
 
 // machineRemedy returns the remedy for a machine that is down. vs are the violations of its replicas.
-func (p *View) machineRemedy(m *metav1.Machine, vs []placement.Violation) string {
+func (p *View) machineRemedy(m *metav1.Machine, vs []placement.Violation) action.Text {
 	start := fmt.Sprintf("Start %s and its daemons, and check its network.", m.GetName())
 	if m.GetSupervised() {
 		start = fmt.Sprintf("Start %s and check its network. If it is running, start the service there (systemctl start ashlar; journalctl -u ashlar has its log).",
@@ -127,27 +132,27 @@ func (p *View) machineRemedy(m *metav1.Machine, vs []placement.Violation) string
 	if q := p.lostQuorum(); slices.ContainsFunc(q.missing, func(id layout.ChunkserverID) bool { return p.MachineOf(id) == m }) {
 		return q.remedy
 	}
-	remove := fmt.Sprintf(" If it is permanently lost, remove it (ashlar machine remove %s)", names.Shell(m.GetName()))
+	remove := action.Format("If it is permanently lost, remove it (%s)", action.MachineRemove.With(m.GetName()).If(action.Lost))
 	if len(vs) == 0 {
-		return start + remove + "."
+		return action.Format("%s %s.", start, remove)
 	}
 	switch v := mostUrgent(vs); v.Blocker {
 	case placement.NoZone, placement.NoSpace:
 		if m.GetSupervised() {
-			return start + remove + " and replace it (" + newMachine + ")."
+			return action.Format("%s %s and replace it (%s).", start, remove, newMachine.If(action.Lost))
 		}
-		return start + remove + " and " + p.addChunkserver(v) + "."
+		return action.Format("%s %s and %s.", start, remove, p.addChunkserver(v).If(action.Lost))
 	case placement.Waiting:
 		wait := p.Cluster.Placement.Limits.RecoverAfter - p.Cluster.Placement.Servers[v.Chunkserver].Down
-		return start + " Otherwise its replicas are rebuilt in " + roughly(wait) + "." + remove + ", which rebuilds them now."
+		return action.Format("%s Otherwise its replicas are rebuilt in %s. %s, which rebuilds them now.", start, roughly(wait), remove)
 	case placement.Unblocked:
-		return start + remove + ". Its replicas are being rebuilt (ashlar cluster tasks)."
+		return action.Format("%s %s. Its replicas are being rebuilt (%s).", start, remove, action.Tasks)
 	}
-	return start + remove + "."
+	return action.Format("%s %s.", start, remove)
 }
 
 // startAll says how to bring some chunkservers back that are down.
-func (p *View) startAll(ids []layout.ChunkserverID) (out []string) {
+func (p *View) startAll(ids []layout.ChunkserverID) (out []action.Text) {
 	var machines []string
 	var others, orphans []layout.ChunkserverID
 	service := ""
@@ -161,19 +166,19 @@ func (p *View) startAll(ids []layout.ChunkserverID) (out []string) {
 				service = " (systemctl start ashlar)"
 			}
 		case m.GetSupervised():
-			out = append(out, p.restart(id)+".")
+			out = append(out, action.Words(p.restart(id)+"."))
 		default:
 			others = append(others, id)
 		}
 	}
 	if machines = distinct(machines); len(machines) > 0 {
-		out = append(out, fmt.Sprintf(one(len(machines), "Start machine %s and its daemons%s.", "Start machines %s and their daemons%s."), few(machines), service))
+		out = append(out, action.Format(one(len(machines), "Start machine %s and its daemons%s.", "Start machines %s and their daemons%s."), few(machines), service))
 	}
 	if len(others) > 0 {
-		out = append(out, fmt.Sprintf("Start %s.", chunkserverList(others)))
+		out = append(out, action.Format("Start %s.", chunkserverList(others)))
 	}
 	if len(orphans) > 0 {
-		out = append(out, fmt.Sprintf("Join a machine with the data of %s again (ashlar machine token).", chunkserverList(orphans)))
+		out = append(out, action.Format("Join a machine with the data of %s again (%s).", chunkserverList(orphans), action.MachineToken))
 	}
 	return out
 }

@@ -1,13 +1,12 @@
 package clusterview
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -26,14 +25,13 @@ func (p *problems) plannedProblems() {
 	for _, m := range p.Machines() {
 		if w := m.GetMaintenance(); w != nil {
 			p.raise(alarm.Maintenance, alarm.With{"machine": m.GetName(), "until": clockTime(w.GetUntilUnixMs()), "state": maintenanceState(m)})
-			p.advise(fmt.Sprintf("When the work is done, end it (ashlar machine maintenance %s off). To extend it, turn it on again.", names.Shell(m.GetName())))
 		}
 	}
 	switch s := p.Shutdown(); {
 	case p.planned.Shutdown.Stopping():
 		p.raise(alarm.ClusterShutdown, alarm.With{"phase": s.GetPhase()})
 		if len(s.GetByHand()) > 0 {
-			p.advise(fmt.Sprintf("Stop %s by hand, or cancel the shutdown (ashlar cluster shutdown --cancel).", few(s.GetByHand())))
+			p.advise(action.Format("Stop %s by hand, or cancel the shutdown (%s).", few(s.GetByHand()), action.ShutdownCancel.If(action.Otherwise)))
 		}
 	case len(s.GetPending()) > 0:
 		p.raise(alarm.ClusterStarting, alarm.With{"missing": few(s.GetPending()), "until": clockTime(s.GetUntilUnixMs())})
@@ -66,7 +64,7 @@ func (p *problems) explained(a alarm.Alarm) bool {
 		return p.expected(id)
 	case alarm.GatewayDown:
 		for _, g := range p.Cluster.Gateways {
-			if s := p.planned.Shutdown; names.Shell(g.Name) == a.With["gateway"] {
+			if s := p.planned.Shutdown; action.Name(g.Name) == a.With["gateway"] {
 				return p.planned.Expected(g.Machine) || s != nil && slices.Contains(s.Gateways, g.ID)
 			}
 		}

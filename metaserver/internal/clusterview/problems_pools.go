@@ -1,10 +1,9 @@
 package clusterview
 
 import (
-	"fmt"
 	"slices"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -40,9 +39,9 @@ func (p *problems) poolProblems() {
 	p.redundancyProblems()
 	for _, pool := range p.Cluster.Pools {
 		if p.belowSetting(pool) {
-			p.raise(alarm.PoolBelowSetting, alarm.With{"pool": names.Shell(pool.Name), "count": pool.Replicas, "replicas": p.Cluster.Replicas})
-			p.advise(fmt.Sprintf("Add the replicas (ashlar pool set %s --replicas %d). To keep the count, set replicas: %d on the metaservers.",
-				names.Shell(pool.Name), p.Cluster.Replicas, pool.Replicas))
+			p.raise(alarm.PoolBelowSetting, alarm.With{"pool": action.Name(pool.Name), "count": pool.Replicas, "replicas": p.Cluster.Replicas})
+			p.advise(action.Format("Add the replicas (%s). To keep the count, set replicas: %d on the metaservers.",
+				action.PoolReplicas.With(pool.Name, p.Cluster.Replicas), pool.Replicas))
 		}
 	}
 }
@@ -67,20 +66,20 @@ func (p *problems) drainProblems(c topology.Chunkserver) {
 	p.advise(p.remedy(vs))
 }
 
-// noCopysetsRemedy returns what a cluster without copysets lacks, or "" if they are about to be created.
-func (p *View) noCopysetsRemedy() string {
+// noCopysetsRemedy returns what a cluster without copysets lacks, or nothing if they are about to be created.
+func (p *View) noCopysetsRemedy() action.Text {
 	for _, pool := range p.Cluster.Pools {
 		if have := len(p.zones(pool.Name)); have > 0 && have < pool.Replicas {
-			return fmt.Sprintf("%s Or lower the replica count (ashlar pool set %s --replicas %d).",
-				zonesLacking(pool.Name, have, pool.Replicas), names.Shell(pool.Name), have-1+have%2)
+			return action.Format("%s Or lower the replica count (%s).",
+				zonesLacking(pool.Name, have, pool.Replicas), action.PoolReplicas.With(pool.Name, have-1+have%2).If(action.Otherwise))
 		}
 	}
-	return ""
+	return action.Text{}
 }
 
 // poolNotes returns notes about pools whose count differs from the metaserver's setting, or that lack zones for their
 // first copysets.
-func (p *View) poolNotes() (out []string) {
+func (p *View) poolNotes() (out []action.Text) {
 	filled := map[string]bool{}
 	for _, c := range p.Cluster.Copysets {
 		filled[c.Record.Pool] = true
@@ -89,16 +88,16 @@ func (p *View) poolNotes() (out []string) {
 		switch {
 		case unreplicated(pool): // an alarm
 		case pool.Replicas < pool.Goal:
-			out = append(out, fmt.Sprintf("Pool %q has %d of %d replicas. %s", pool.Name, pool.Replicas, pool.Goal, p.growthRemedy(pool)))
+			out = append(out, action.Format("Pool %q has %d of %d replicas. %s", pool.Name, pool.Replicas, pool.Goal, p.growthRemedy(pool)))
 		case pool.Replicas != p.Cluster.Replicas && !p.belowSetting(pool):
-			out = append(out, fmt.Sprintf("Pool %q has a replica count of %d. The metaserver's setting replicas: %d applies only to new pools; "+
-				"change a pool with ashlar pool set.", pool.Name, pool.Replicas, p.Cluster.Replicas))
+			out = append(out, action.Format("Pool %q has a replica count of %d. The metaserver's setting replicas: %d applies only to new pools; "+
+				"change a pool with %s.", pool.Name, pool.Replicas, p.Cluster.Replicas, action.PoolSetAny))
 		}
 		if filled[pool.Name] || len(filled) == 0 {
 			continue
 		}
 		if have := len(p.zones(pool.Name)); have < pool.Replicas {
-			out = append(out, zonesLacking(pool.Name, have, pool.Replicas))
+			out = append(out, action.Words(zonesLacking(pool.Name, have, pool.Replicas)))
 		}
 	}
 	return first(out, listMax)

@@ -1,9 +1,9 @@
 package clusterview
 
 import (
-	"cmp"
 	"slices"
 
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -16,7 +16,7 @@ type lostQuorum struct {
 	// members are the chunkservers of their peers, and missing those that are down or have a failed disk. Both ascend.
 	members, missing []layout.ChunkserverID
 	// remedy is the one remedy for all consequences. It is empty if there are no such copysets.
-	remedy string
+	remedy action.Text
 }
 
 // usedCopysets returns the copysets in which a volume is placed.
@@ -42,7 +42,7 @@ func (p *View) lostQuorum() (q lostQuorum) {
 	}
 	q.members, q.missing = ascending(q.members), ascending(q.missing)
 	if v.Run != nil {
-		q.remedy = cmp.Or(p.salvageStuck(), alarm.SalvageRunning.Remedy)
+		q.remedy = p.salvageStuck().Or(alarm.SalvageRunning.Raise(nil).Advice())
 	}
 	if without = slices.DeleteFunc(without, func(c topology.Copyset) bool { return v.Run.Has(c.Record.ID) }); len(without) > 0 {
 		q.remedy = p.regainQuorum(without, q.missing)
@@ -51,7 +51,7 @@ func (p *View) lostQuorum() (q lostQuorum) {
 }
 
 // regainQuorum returns the remedy for copysets without a quorum that are not being salvaged.
-func (p *View) regainQuorum(copysets []topology.Copyset, missing []layout.ChunkserverID) string {
+func (p *View) regainQuorum(copysets []topology.Copyset, missing []layout.ChunkserverID) action.Text {
 	v, used := &p.Cluster.Salvage, p.usedCopysets()
 	data, abandoned := false, true
 	for _, c := range copysets {
@@ -61,39 +61,39 @@ func (p *View) regainQuorum(copysets []topology.Copyset, missing []layout.Chunks
 	hopeless := func(c topology.Copyset) bool { return v.Remains(p.Cluster.Placement, c.CopysetState).Hopeless }
 	switch {
 	case !data && abandoned:
-		return "The copysets without a quorum hold no data, and are retired automatically."
+		return action.Words("The copysets without a quorum hold no data, and are retired automatically.")
 	case !data && len(missing) > 0:
-		return p.bringBack(missing) + " " + p.giveUp(missing) + "run " + drainCommands(missing) + ": the copysets without a quorum hold no data."
+		return p.bringBackOr(missing, action.Format("run %s: the copysets without a quorum hold no data.", drainCommands(missing)))
 	case len(missing) > 0:
 		return p.bringBackOrSalvage(missing, nil)
 	case slices.ContainsFunc(copysets, hopeless):
-		return "Too many replicas are lost or do not work. Fix any errors that their chunkservers report, or see what a salvage can " +
-			"recover: " + salvageCommand()
+		return action.Format("Too many replicas are lost or do not work. Fix any errors that their chunkservers report, or see what a salvage can "+
+			"recover: %s", salvageCommand().If(action.Otherwise))
 	}
-	return "Fix the errors that the chunkservers report, and check the network between them."
+	return action.Words("Fix the errors that the chunkservers report, and check the network between them.")
 }
 
-// QuorumRemedy returns what to do if a chunkserver has peers of copysets without a quorum, and "" otherwise.
-func (p *View) QuorumRemedy(id layout.ChunkserverID) string {
+// QuorumRemedy returns what to do if a chunkserver has peers of copysets without a quorum, and nothing otherwise.
+func (p *View) QuorumRemedy(id layout.ChunkserverID) action.Text {
 	if q := p.lostQuorum(); slices.Contains(q.members, id) {
 		return q.remedy
 	}
-	return ""
+	return action.Text{}
 }
 
 // salvageProblems raises the alarms about salvages. It also gives one remedy to all alarms that follow from a lost
 // quorum, because their usual remedies need a quorum. It therefore runs after those alarms were raised.
 func (p *problems) salvageProblems() {
-	if q := p.lostQuorum(); q.remedy != "" {
+	if q := p.lostQuorum(); !q.remedy.Empty() {
 		for i, a := range p.out {
 			if q.causes(a) {
-				p.out[i] = a.WithRemedy(q.remedy)
+				p.out[i] = a.WithAdvice(q.remedy)
 			}
 		}
 	}
 	run := p.Cluster.Salvage.Run
 	if run != nil {
-		if why := p.salvageStuck(); why == "" {
+		if why := p.salvageStuck(); why.Empty() {
 			p.raise(alarm.SalvageRunning, alarm.With{"done": run.Total - len(run.Copysets), "count": run.Total})
 		} else {
 			p.raise(alarm.SalvageStuck, alarm.With{"done": run.Total - len(run.Copysets), "count": run.Total})
@@ -108,6 +108,7 @@ func (p *problems) salvageProblems() {
 	}
 	if len(withheld) > 0 {
 		p.raise(alarm.VolumeSalvaged, alarm.With{"volumes": one(len(withheld), "volume ", "volumes ") + few(withheld)})
+		p.about("volume", withheld...)
 	}
 }
 

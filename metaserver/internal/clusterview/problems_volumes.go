@@ -83,6 +83,7 @@ func (p *problems) workProblems(cat *catalog.Catalog) {
 		if c.Failure != "" {
 			if failing++; failing <= listMax {
 				p.raise(alarm.ScheduleFails, alarm.With{"volumes": few(c.Names), "cause": c.Failure})
+				p.about("volume", c.Names...)
 			}
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -45,10 +45,10 @@ func obstacle(v placement.Violation) string {
 	return "other replicas of the copysets are down or behind"
 }
 
-// remedy returns what to do about some violations, or "" if there are none.
-func (p *View) remedy(vs []placement.Violation) string {
+// remedy returns what to do about some violations, or nothing if there are none.
+func (p *View) remedy(vs []placement.Violation) action.Text {
 	if len(vs) == 0 {
-		return ""
+		return action.Text{}
 	}
 	unplanned := slices.DeleteFunc(slices.Clone(vs), func(v placement.Violation) bool { return p.pausedReplica(v.Copyset, v.Chunkserver) })
 	if len(unplanned) > 0 {
@@ -61,26 +61,26 @@ func (p *View) remedy(vs []placement.Violation) string {
 	case placement.NoZone:
 		return p.zoneRemedy(v)
 	case placement.NoSpace:
-		text := fmt.Sprintf("%s, or free space (ashlar cluster space): %s.", p.addChunkserver(v), obstacle(v))
+		text := action.Format("%s, or free space (%s): %s.", p.addChunkserver(v), action.Space.If(action.Otherwise), obstacle(v))
 		if down && !s.Draining {
-			return fmt.Sprintf("%s. If its disk is lost, %s", p.restart(s.ID), text)
+			return action.Format("%s. If its disk is lost, %s", p.restart(s.ID), text.If(action.Lost))
 		}
-		return capital(text)
+		return text.Capital()
 	case placement.LevelTooLow:
-		return "Finish the upgrade, which lets copysets gain and lose replicas (ashlar cluster upgrade finish)."
+		return action.Format("Finish the upgrade, which lets copysets gain and lose replicas (%s).", action.UpgradeFinish)
 	case placement.NotExplicit:
 		return p.surplusRemedy(v)
 	case placement.InMaintenance:
-		return "Wait for the end of the maintenance (ashlar machine list): " + obstacle(v) + "."
+		return action.Format("Wait for the end of the maintenance (%s): %s.", action.MachineList, obstacle(v))
 	case placement.RecoveryOff:
-		return fmt.Sprintf("%s or, if its disk is lost, drain it (%s).", p.restart(s.ID), p.commandFor(s, "drain"))
+		return action.Format("%s or, if its disk is lost, drain it (%s).", p.restart(s.ID), p.ifLost(s, action.Drain))
 	case placement.Waiting:
 		if !down {
-			return "If the replicas do not recover within a minute, they are rebuilt automatically."
+			return action.Words("If the replicas do not recover within a minute, they are rebuilt automatically.")
 		}
 		wait := p.Cluster.Placement.Limits.RecoverAfter - p.Cluster.Placement.Servers[s.ID].Down
-		return fmt.Sprintf("%s. Otherwise its replicas are rebuilt in %s. If its disk is lost, drain it to rebuild them now "+
-			"(%s).", p.restart(s.ID), roughly(wait), p.commandFor(s, "drain"))
+		return action.Format("%s. Otherwise its replicas are rebuilt in %s. If its disk is lost, drain it to rebuild them now "+
+			"(%s).", p.restart(s.ID), roughly(wait), p.ifLost(s, action.Drain))
 	case placement.Unblocked:
 		if c, ok := p.firstStalled(vs); ok {
 			return stallRemedy(c)
@@ -89,15 +89,15 @@ func (p *View) remedy(vs []placement.Violation) string {
 	}
 	switch {
 	case down:
-		return p.restart(s.ID) + "."
+		return action.Words(p.restart(s.ID) + ".")
 	case v.Blocker == placement.NoQuorum:
-		return "Restore the quorum of the copysets first."
+		return action.Words("Restore the quorum of the copysets first.")
 	}
-	return "Wait until the other replicas of the copysets are up and have caught up."
+	return action.Words("Wait until the other replicas of the copysets are up and have caught up.")
 }
 
 // newMachine says how to add a machine to a cluster of supervised ones.
-const newMachine = "ashlar machine token prints the ashlar setup --join command for a new machine"
+var newMachine = action.Format("%s prints the %s command for a new machine", action.MachineToken, action.SetupJoinAny)
 
 // restart says how to bring a chunkserver back, in the first words of a sentence. A supervisor keeps restarting its own.
 func (p *View) restart(id layout.ChunkserverID) string {
@@ -108,37 +108,37 @@ func (p *View) restart(id layout.ChunkserverID) string {
 }
 
 // zoneRemedy returns the remedy for a violation whose replica no chunkserver can take.
-func (p *View) zoneRemedy(v placement.Violation) string {
+func (p *View) zoneRemedy(v placement.Violation) action.Text {
 	add := p.addChunkserver(v)
 	s, known := p.Servers[v.Chunkserver]
 	switch d, managed := p.managed(s); {
 	case !known && v.Peer == 0:
 		pool, n := p.Cluster.Placement.Pools[v.Pool], max(p.copysets[v.Copyset].Voters, len(p.zones(v.Pool)))
 		if n -= 1 - n%2; n < pool.Replicas && pool.Explicit && n >= p.mostVoters(v.Pool) {
-			return fmt.Sprintf("%s, or lower the replica count (ashlar pool set %s --replicas %d).", capital(add), names.Shell(v.Pool), n)
+			return action.Format("%s, or lower the replica count (%s).", add.Capital(), action.PoolReplicas.With(v.Pool, n).If(action.Otherwise))
 		}
 	case !known || s.Successor != 0:
 	case s.Draining && s.Up && s.DiskError == "":
-		return fmt.Sprintf("%s, or cancel the drain (ashlar chunkserver drain %d --cancel).", capital(add), s.ID)
+		return action.Format("%s, or cancel the drain (%s).", add.Capital(), action.DrainCancel.With(s.ID).If(action.Otherwise))
 	case managed && (s.DiskError != "" || !s.Up && (s.Draining || d.dir == "")):
-		return capital(p.replaceDisk(s)) + "."
+		return action.Format("%s.", p.replaceDisk(s).Capital())
 	case !s.Up && s.Draining:
 	case !s.Up:
-		return fmt.Sprintf("%s. If its disk is lost, %s: %s.", p.restart(s.ID), p.replaceDisk(s), obstacle(v))
+		return action.Format("%s. If its disk is lost, %s: %s.", p.restart(s.ID), p.replaceDisk(s).If(action.Lost), obstacle(v))
 	case s.DiskError != "":
-		return fmt.Sprintf("Replace the disk, and start chunkserver %d with an empty directory.", s.ID)
+		return action.Format("Replace the disk, and start chunkserver %d with an empty directory.", s.ID)
 	case v.Rule == placement.RuleZones:
-		return fmt.Sprintf("%s. If a chunkserver's zone is wrong, correct the setting and restart it.", capital(add))
+		return action.Format("%s. If a chunkserver's zone is wrong, correct the setting and restart it.", add.Capital())
 	case v.Rule == placement.RulePool && d.dir != "":
-		return fmt.Sprintf("Set pool: %s for the disk %s in machine.yaml on %s, or %s.", v.Pool, d.dir, d.machine, add)
+		return action.Format("Set pool: %s for the disk %s in machine.yaml on %s, or %s.", v.Pool, d.dir, d.machine, add.If(action.Otherwise))
 	case v.Rule == placement.RulePool:
-		return fmt.Sprintf("Restart chunkserver %d with the setting pool: %s, or %s.", s.ID, v.Pool, add)
+		return action.Format("Restart chunkserver %d with the setting pool: %s, or %s.", s.ID, v.Pool, add.If(action.Otherwise))
 	}
-	return capital(add) + "."
+	return action.Format("%s.", add.Capital())
 }
 
 // addChunkserver says how to get a chunkserver that can take a violation's replica.
-func (p *View) addChunkserver(v placement.Violation) string {
+func (p *View) addChunkserver(v placement.Violation) action.Text {
 	rec := p.copysets[v.Copyset].Record
 	var taken []string
 	for _, m := range rec.Peers {
@@ -147,20 +147,23 @@ func (p *View) addChunkserver(v placement.Violation) string {
 		}
 	}
 	slices.Sort(taken)
-	text := fmt.Sprintf("add a chunkserver to pool %q", v.Pool)
+	text := action.Format("add a chunkserver to pool %q", v.Pool)
 	if taken = slices.Compact(taken); len(taken) > 0 {
-		text += " in a zone other than " + strings.Join(taken, ", ")
+		text = action.Format("%s in a zone other than %s", text, strings.Join(taken, ", "))
 	}
 	if p.supervised() {
-		text += " (" + newMachine + "; ashlar machine disk add adds a disk to a machine)"
+		text = action.Format("%s (%s; %s adds a disk to a machine)", text, newMachine, action.DiskAddAny.If(action.Otherwise))
 	}
 	for _, s := range p.Cluster.Chunkservers {
 		if s.Pool == v.Pool && !s.Up && !s.Draining && s.Successor == 0 && !rec.Holds(s.ID) && !slices.Contains(taken, s.Zone) {
-			return uncapital(p.restart(s.ID)) + ", or " + text
+			return action.Format("%s, or %s", uncapital(p.restart(s.ID)), text.If(action.Otherwise))
 		}
 	}
 	return text
 }
+
+// uncapital is the inverse of capital.
+func uncapital(text string) string { return strings.ToLower(text[:1]) + text[1:] }
 
 // mostVoters returns the highest number of voters among the copysets of a pool.
 func (p *View) mostVoters(pool string) (most int) {
@@ -173,17 +176,17 @@ func (p *View) mostVoters(pool string) (most int) {
 }
 
 // surplusRemedy returns the remedy for replicas whose removal no administrator has asked for.
-func (p *View) surplusRemedy(v placement.Violation) string {
-	pool, count, most := names.Shell(v.Pool), p.Cluster.Placement.Pools[v.Pool].Replicas, p.mostVoters(v.Pool)
-	remove := fmt.Sprintf("delete the surplus replicas (ashlar pool set %s --replicas %d --force).", pool, count)
+func (p *View) surplusRemedy(v placement.Violation) action.Text {
+	count, most := p.Cluster.Placement.Pools[v.Pool].Replicas, p.mostVoters(v.Pool)
+	remove := action.Format("delete the surplus replicas (%s).", action.PoolReplicasForce.With(v.Pool, count))
 	if most%2 == 0 {
-		return capital(remove)
+		return remove.Capital()
 	}
-	return fmt.Sprintf("Raise the replica count (ashlar pool set %s --replicas %d), or %s", pool, most, remove)
+	return action.Format("Raise the replica count (%s), or %s", action.PoolReplicas.With(v.Pool, most), remove.If(action.Otherwise))
 }
 
 // progress describes the task that is repairing a violation.
-func (p *View) progress(v placement.Violation) string {
+func (p *View) progress(v placement.Violation) action.Text {
 	id, _ := topology.TaskOf(p.Cluster.Placement, v)
 	x := p.transfer(id)
 	text := fmt.Sprintf("%d %s left", x.GetReplicasLeft(), one(int(x.GetReplicasLeft()), "replica", "replicas"))
@@ -197,7 +200,7 @@ func (p *View) progress(v placement.Violation) string {
 	if task == topology.TaskReplicas {
 		task = "change of the replica count"
 	}
-	return fmt.Sprintf("Wait for the %s: %s (ashlar cluster tasks).", task, text)
+	return action.Format("Wait for the %s: %s (%s).", task, text, action.Tasks)
 }
 
 // roughly formats a duration in one unit.

@@ -1,11 +1,10 @@
 package clusterview
 
 import (
-	"fmt"
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 
@@ -15,11 +14,14 @@ import (
 // managedDisk is the disk of a chunkserver on a supervised machine.
 type managedDisk struct {
 	machine string
-	// dir is quoted for a shell. It is empty if the disk was removed from the machine.
-	dir string
+	// dir is empty if the disk was removed from the machine.
+	dir action.Name
 	// add is the command that adds a disk to the same pool.
-	add string
+	add action.Text
 }
+
+// remove returns the command that removes the disk.
+func (d managedDisk) remove() action.Text { return action.DiskRemove.With(d.dir).On(d.machine) }
 
 // managed returns the disk of a chunkserver, and reports whether a supervisor manages it.
 func (p *View) managed(c topology.Chunkserver) (managedDisk, bool) {
@@ -27,49 +29,63 @@ func (p *View) managed(c topology.Chunkserver) (managedDisk, bool) {
 	if !m.GetSupervised() || m.GetLeaving() || c.Location == nil {
 		return managedDisk{}, false
 	}
-	d := managedDisk{machine: m.GetName(), add: "ashlar machine disk add DEVICE --format"}
+	d := managedDisk{machine: m.GetName(), add: action.DiskAddDevice.On(m.GetName())}
 	if c.Pool != topology.DefaultPool {
-		d.add += " --pool " + names.Shell(c.Pool)
+		d.add = action.DiskAddDeviceToPool.With(c.Pool).On(d.machine)
 	}
 	if c.Successor == 0 && slices.ContainsFunc(m.GetKnownDaemons(), func(k *metav1.MachineDaemon) bool {
 		return k.GetDir() == c.Location.Dir && (k.GetChunkserver() == uint64(c.ID) || k.GetChunkserver() == 0 && !c.Removing)
 	}) {
-		d.dir = names.Shell(c.Location.Dir)
+		d.dir = action.Name(c.Location.Dir)
 	}
 	return d, true
 }
 
 // replaceDisk says how to replace a disk that does not work. The steps work in either order.
-func (p *View) replaceDisk(c topology.Chunkserver) string {
+func (p *View) replaceDisk(c topology.Chunkserver) action.Text {
 	switch d, ok := p.managed(c); {
 	case !ok:
-		return "replace the disk and start the chunkserver with an empty directory"
+		return action.Words("replace the disk and start the chunkserver with an empty directory")
 	case d.dir == "":
-		return fmt.Sprintf("add a new disk on %s (%s)", d.machine, d.add)
+		return action.Format("add a new disk on %s (%s)", d.machine, d.add)
 	default:
-		return fmt.Sprintf("remove the disk on %s (ashlar machine disk remove %s) and add a new one there (%s)", d.machine, d.dir, d.add)
+		return action.Format("remove the disk on %s (%s) and add a new one there (%s)", d.machine, d.remove(), d.add)
 	}
 }
 
-// commandFor returns the command that takes a chunkserver out of the cluster. verb is drain or remove, whichever is
-// next for a chunkserver that was started by hand.
-func (p *View) commandFor(c topology.Chunkserver, verb string) string {
+// ifLost returns the command that takes a lost chunkserver out of the cluster. byHand is action.Drain or
+// action.ChunkserverRemove, whichever is next for a chunkserver that was started by hand.
+func (p *View) ifLost(c topology.Chunkserver, byHand action.Text) action.Text {
 	if d, _ := p.managed(c); d.dir != "" {
-		return fmt.Sprintf("on %s: ashlar machine disk remove %s", d.machine, d.dir)
+		return action.Format("on %s: %s", d.machine, d.remove().If(action.Lost))
 	}
-	return fmt.Sprintf("ashlar chunkserver %s %d", verb, c.ID)
+	return byHand.With(c.ID).If(action.Lost)
 }
 
-// adviseManaged replaces the remedy of the last alarm if a supervisor manages the disk. The operands of format are the
-// machine, the command that adds a disk, and the one that removes this disk.
-func (p *problems) adviseManaged(c topology.Chunkserver, format string) {
+// adviseManaged replaces the remedy of the last alarm if a supervisor manages the disk.
+func (p *problems) adviseManaged(c topology.Chunkserver, remedy func(managedDisk) action.Text) {
 	if d, _ := p.managed(c); d.dir != "" {
-		p.advise(fmt.Sprintf(format, d.machine, d.add, "ashlar machine disk remove "+d.dir))
+		p.advise(remedy(d))
 	}
 }
 
-// The remedies for adviseManaged.
-const (
-	swapDisk  = "add a disk on %[1]s (%[2]s), and then remove this one (%[3]s)."
-	freeSpace = "Free space with the commands that ashlar cluster space lists, or add a disk on %[1]s (%[2]s)."
-)
+// swap says how to replace a disk that still works.
+func (d managedDisk) swap() action.Text {
+	return action.Format("add a disk on %s (%s), and then remove this one (%s).", d.machine, d.add, d.remove().If(action.Checked))
+}
+
+func (d managedDisk) straysRemedy() action.Text {
+	return action.Format("Bring all chunkservers up, so that the metadata can be completed. If this is then the only alarm left, %s "+
+		"Keep the old disk until you have checked your volumes.", d.swap().If(action.Checked))
+}
+
+func (d managedDisk) slowRemedy() action.Text {
+	return action.Format("Check the disk, its controller and other processes that use it. If it stays slower than the others, %s",
+		d.swap().If(action.Checked))
+}
+
+func (d managedDisk) indexRemedy() action.Text { return d.swap().Capital() }
+
+func (d managedDisk) spaceRemedy() action.Text {
+	return action.Format("Free space with the commands that %s lists, or add a disk on %s (%s).", action.Space, d.machine, d.add.If(action.Otherwise))
+}

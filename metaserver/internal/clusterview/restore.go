@@ -5,6 +5,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -43,6 +44,7 @@ func (p *problems) restoreProblems() {
 	}
 	if len(stuck) > 0 {
 		p.raise(alarm.VolumeUnreconciled, alarm.With{"volumes": one(len(stuck), "volume ", "volumes ") + few(stuck), "volume": stuck[0], "cause": cause})
+		p.about("volume", stuck...)
 	}
 }
 
@@ -68,18 +70,20 @@ func (p *View) restoreNotes(out *metav1.ClusterStatusReply) {
 			trashed = append(trashed, v.Name)
 		}
 	}
-	note := func(names []string, format string) {
-		if len(names) > 0 {
-			out.Notes = append(out.Notes, fmt.Sprintf(format, few(names)))
-		}
+	if len(reconciling) > 0 {
+		addNotes(out, action.Format("After the metadata restore, these volumes are still being compared with their copysets: %s.", few(reconciling)))
 	}
-	note(reconciling, "After the metadata restore, these volumes are still being compared with their copysets: %s.")
-	note(recovered, "Snapshots taken after the metadata backup were recovered under new names, for %s (ashlar volume snapshot list VOLUME). "+
-		"To delete them: ashlar volume snapshot delete VOLUME --unrecorded")
-	note(trashed, "The restored metadata has these volumes in the trash: %s. They may have been in use since the backup, so a full disk "+
-		"does not purge them. Undelete each one (ashlar volume undelete NAME), or free its space (ashlar volume purge NAME).")
+	if len(recovered) > 0 {
+		addNotes(out, action.Format("Snapshots taken after the metadata backup were recovered under new names, for %s (%s). To delete them: %s",
+			few(recovered), action.SnapshotListAny, action.DeleteUnrecordedAny))
+	}
+	if len(trashed) > 0 {
+		addNotes(out, action.Format("The restored metadata has these volumes in the trash: %s. They may have been in use since the backup, so a full disk "+
+			"does not purge them. Undelete each one (%s), or free its space (%s).",
+			few(trashed), action.VolumeUndeleteAny, action.VolumePurgeAnyName.If(action.Otherwise)))
+	}
 	if !until.IsZero() {
-		out.Notes = append(out.Notes, fmt.Sprintf("For another %s, schedules delete no snapshot from before the metadata restore. "+
+		addNotes(out, action.Format("For another %s, schedules delete no snapshot from before the metadata restore. "+
 			"Check that their rules are still the ones that you want.", hours(time.Until(until))))
 	}
 }

@@ -1,12 +1,12 @@
 package clusterview
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -55,20 +55,24 @@ func chunkserverList(ids []layout.ChunkserverID) string {
 }
 
 // salvageCommand returns the command that prints the plan for lost chunkservers.
-func salvageCommand(lost ...[]layout.ChunkserverID) string {
+func salvageCommand(lost ...[]layout.ChunkserverID) action.Text {
 	if ids := ascending(lost...); len(ids) > 0 {
-		return "ashlar cluster salvage --lost " + joinIDs(ids, ",")
+		return action.SalvagePlanLost.With(joinIDs(ids, ","))
 	}
-	return "ashlar cluster salvage"
+	return action.SalvagePlan
 }
 
 // drainCommands returns the commands that drain chunkservers.
-func drainCommands(ids []layout.ChunkserverID) string {
-	return "ashlar chunkserver drain " + joinIDs(ids, "; ashlar chunkserver drain ")
+func drainCommands(ids []layout.ChunkserverID) action.Text {
+	var all []action.Text
+	for _, id := range ids {
+		all = append(all, action.Drain.With(id))
+	}
+	return action.Join(all, "; ")
 }
 
 // bringBack says how chunkservers that do not work can return with their data.
-func (p *View) bringBack(ids []layout.ChunkserverID) string {
+func (p *View) bringBack(ids []layout.ChunkserverID) action.Text {
 	var replaced, failed, down []layout.ChunkserverID
 	for _, id := range ids {
 		switch s := p.Servers[id]; {
@@ -80,50 +84,49 @@ func (p *View) bringBack(ids []layout.ChunkserverID) string {
 			down = append(down, id)
 		}
 	}
-	var out []string
+	var out []action.Text
 	if n := len(replaced); n > 0 {
-		out = append(out, fmt.Sprintf("Mount the original %s of %s, and restart %s.", one(n, "disk", "disks"), chunkserverList(replaced),
+		out = append(out, action.Format("Mount the original %s of %s, and restart %s.", one(n, "disk", "disks"), chunkserverList(replaced),
 			one(n, "the chunkserver that runs in its place", "the chunkservers that run in their place")))
 	}
 	if n := len(failed); n > 0 {
-		out = append(out, fmt.Sprintf("Try to fix the %s of %s without erasing %s, and restart %[3]s.", one(n, "disk", "disks"),
+		out = append(out, action.Format("Try to fix the %s of %s without erasing %s, and restart %[3]s.", one(n, "disk", "disks"),
 			chunkserverList(failed), one(n, "it", "them")))
 	}
 	out = append(out, p.startAll(down)...)
-	return strings.Join(out, " ")
+	return action.Join(out, " ")
 }
 
-// giveUp returns the start of the sentence about chunkservers that cannot be brought back.
-func (p *View) giveUp(ids []layout.ChunkserverID) string {
-	text := fmt.Sprintf("If %s permanently lost, ", one(len(ids), "that disk is", "those disks are"))
+// bringBackOr is the remedy for chunkservers whose replicas are needed. giveUp ends the sentence about their loss.
+func (p *View) bringBackOr(ids []layout.ChunkserverID, giveUp action.Text) action.Text {
 	if up := slices.DeleteFunc(slices.Clone(ids), func(id layout.ChunkserverID) bool { return !p.Servers[id].Up }); len(up) > 0 {
-		text += "stop " + chunkserverList(up)
+		stop := action.Words("stop " + chunkserverList(up))
 		for _, id := range up {
 			if d, _ := p.managed(p.Servers[id]); d.dir != "" {
-				text += fmt.Sprintf(" (on %s: ashlar machine disk remove %s --force)", d.machine, d.dir)
+				stop = action.Format("%s (on %s: %s)", stop, d.machine, action.DiskRemoveForce.With(d.dir).On(d.machine))
 			}
 		}
-		text += " and "
+		giveUp = action.Format("%s and %s", stop, giveUp)
 	}
-	return text
+	return action.Format("%s If %s permanently lost, %s", p.bringBack(ids), one(len(ids), "that disk is", "those disks are"), giveUp.If(action.Lost))
 }
 
-// bringBackOrSalvage is the remedy for chunkservers whose replicas are needed. named are given up in any case.
-func (p *View) bringBackOrSalvage(ids, named []layout.ChunkserverID) string {
-	return p.bringBack(ids) + " " + p.giveUp(ids) + "see what a salvage can recover: " + salvageCommand(ids, named)
+// bringBackOrSalvage is the remedy for chunkservers whose data is needed. named are given up in any case.
+func (p *View) bringBackOrSalvage(ids, named []layout.ChunkserverID) action.Text {
+	return p.bringBackOr(ids, action.Format("see what a salvage can recover: %s", salvageCommand(ids, named)))
 }
 
-// salvageWaits returns why the salvage of a copyset needs an administrator, or "" if it proceeds by itself. o is its
+// salvageWaits returns why the salvage of a copyset needs an administrator, or nothing if it proceeds by itself. o is its
 // order, or nil. named are the chunkservers that a command has to name besides.
-func (p *View) salvageWaits(l *placement.Loss, c topology.Copyset, r *placement.Remains, o *placement.SalvageOrder, named []layout.ChunkserverID) string {
+func (p *View) salvageWaits(l *placement.Loss, c topology.Copyset, r *placement.Remains, o *placement.SalvageOrder, named []layout.ChunkserverID) action.Text {
 	id := c.Record.ID
-	needs := func(ids ...layout.ChunkserverID) string {
-		return fmt.Sprintf("Copyset %d is waiting for %s. %s", id, chunkserverList(ids), p.bringBackOrSalvage(ids, named))
+	needs := func(ids ...layout.ChunkserverID) action.Text {
+		return action.Format("Copyset %d is waiting for %s. %s", id, chunkserverList(ids), p.bringBackOrSalvage(ids, named))
 	}
-	failing := func(on layout.ChunkserverID, why string) string {
-		return fmt.Sprintf("The last replica of copyset %d, on chunkserver %d, does not work: %s. Fix that and restart the chunkserver. "+
-			"Otherwise drain it (ashlar chunkserver drain %[2]d), stop it when no other replicas are left, and give up this one: %[4]s",
-			id, on, why, salvageCommand(named, []layout.ChunkserverID{on}))
+	failing := func(on layout.ChunkserverID, why string) action.Text {
+		return action.Format("The last replica of copyset %d, on chunkserver %d, does not work: %s. Fix that and restart the chunkserver. "+
+			"Otherwise drain it (%s), stop it when no other replicas are left, and give up this one: %s",
+			id, on, why, action.Drain.With(on), salvageCommand(named, []layout.ChunkserverID{on})).If(action.Otherwise)
 	}
 	switch {
 	case c.Salvaged(p.Cluster.Placement, o):
@@ -139,16 +142,16 @@ func (p *View) salvageWaits(l *placement.Loss, c topology.Copyset, r *placement.
 	case len(r.Survivors) == 0 && len(r.Failed) > 0:
 		return failing(r.Failed[0].Chunkserver, r.Failed[0].Error)
 	case r.Nothing() && l.Destination(p.Cluster.Placement, c.Record.Pool, nil) == 0:
-		return fmt.Sprintf("No chunkserver of pool %q can take copyset %d. Start one with a new disk.", c.Record.Pool, id)
+		return action.Format("No chunkserver of pool %q can take copyset %d. Start one with a new disk.", c.Record.Pool, id)
 	}
-	return ""
+	return action.Text{}
 }
 
-// salvageStuck returns why the salvage in progress needs an administrator, or "" if it does not.
-func (p *View) salvageStuck() string {
+// salvageStuck returns why the salvage in progress needs an administrator, or nothing if it does not.
+func (p *View) salvageStuck() action.Text {
 	v := &p.Cluster.Salvage
 	if p.young {
-		return ""
+		return action.Text{}
 	}
 	for _, id := range v.Run.Copysets {
 		c, ok := p.copysets[id]
@@ -156,17 +159,17 @@ func (p *View) salvageStuck() string {
 			continue
 		}
 		r, o := v.Remains(p.Cluster.Placement, c.CopysetState), v.Orders[id]
-		if why := p.salvageWaits(&v.Loss, c, &r, o, nil); why != "" {
+		if why := p.salvageWaits(&v.Loss, c, &r, o, nil); !why.Empty() {
 			return why
 		}
 		if r.Nothing() && !slices.Contains(v.Run.Empty, id) && (o == nil || v.Superseded(c.CopysetState, &r, o)) {
-			return fmt.Sprintf("Copyset %d has lost its last replica. See what it means to continue without its data: %s", id, salvageCommand())
+			return action.Format("Copyset %d has lost its last replica. See what it means to continue without its data: %s", id, salvageCommand())
 		}
 	}
 	if v.Failure != "" {
-		return capital(v.Failure) + ". The metaserver keeps retrying."
+		return action.Words(capital(v.Failure) + ". The metaserver keeps retrying.")
 	}
-	return ""
+	return action.Text{}
 }
 
 // withSalvage adds the salvage in progress to the tasks, and corrects the drains that copysets without a quorum block.
@@ -175,7 +178,7 @@ func (p *View) withSalvage(tasks []*metav1.Task) []*metav1.Task {
 	for _, t := range tasks {
 		blocked := func(id layout.ChunkserverID) bool { return t.GetSubject() == "chunkserver "+id.String() }
 		if t.GetKind() == "drain" && slices.ContainsFunc(q.members, blocked) {
-			t.Error = "Some of its copysets have no quorum. " + q.remedy
+			t.Error = "Some of its copysets have no quorum. " + q.remedy.Plain()
 		}
 	}
 	run := p.Cluster.Salvage.Run
@@ -184,6 +187,6 @@ func (p *View) withSalvage(tasks []*metav1.Task) []*metav1.Task {
 	}
 	return slices.Insert(tasks, 0, &metav1.Task{
 		Kind: "salvage", Subject: "copysets without a quorum", Done: uint64(run.Total - len(run.Copysets)), Total: uint64(run.Total),
-		StartedUnixMs: run.StartedUnixMs, Error: p.salvageStuck(),
+		StartedUnixMs: run.StartedUnixMs, Error: p.salvageStuck().Plain(),
 	})
 }

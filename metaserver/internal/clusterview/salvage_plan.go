@@ -58,7 +58,7 @@ func (p *View) SalvagePlan(named []layout.ChunkserverID, m Metaserver) (*metav1.
 	b.warnings()
 	if len(b.absent) > 0 {
 		b.out.Obstacles = append(b.out.Obstacles, fmt.Sprintf("%s may have more recent data than the survivors. %s",
-			capital(chunkserverList(b.absent)), p.bringBackOrSalvage(b.absent, b.named)))
+			capital(chunkserverList(b.absent)), p.bringBackOrSalvage(b.absent, b.named).Plain()))
 	} else if m.Level < level.Salvage {
 		b.upgrade(m)
 	}
@@ -132,7 +132,7 @@ func (b *salvagePlan) copyset(c topology.Copyset, used bool) {
 		}
 		return
 	}
-	m := &metav1.SalvageOfCopyset{Id: uint64(id), Waits: b.salvageWaits(&b.loss, c, &r, v.Orders[id], b.named)}
+	m := &metav1.SalvageOfCopyset{Id: uint64(id), Waits: b.salvageWaits(&b.loss, c, &r, v.Orders[id], b.named).Plain()}
 	if o := v.Orders[id]; r.Hopeless && (o == nil || b.loss.Superseded(c.CopysetState, &r, o)) {
 		b.absent, m.WithoutSurvivor = append(b.absent, r.Absent...), r.Nothing()
 		if r.FailedAhead() {
@@ -183,11 +183,11 @@ func counted(n int, singular, plural string) string {
 func (b *salvagePlan) instead() {
 	b.effect("No copyset needs a salvage.")
 	if len(b.needed) > 0 {
-		b.effect("Some have no quorum at the moment. %s", b.bringBackOrSalvage(b.needed, b.named))
+		b.effect("Some have no quorum at the moment. %s", b.bringBackOrSalvage(b.needed, b.named).Plain())
 	}
 	if known := slices.DeleteFunc(b.fresh, func(id layout.ChunkserverID) bool { return b.Servers[id].ID == 0 }); len(known) > 0 {
 		b.effect("To give up %s without losing data, run %s. Then remove %s (ashlar chunkserver remove ID).", chunkserverList(known),
-			drainCommands(known), one(len(known), "it", "them"))
+			drainCommands(known).Plain(), one(len(known), "it", "them"))
 	}
 }
 
@@ -261,7 +261,7 @@ func (b *salvagePlan) warnings() {
 			strings.Join(gateways, ", "), one(n, "it is", "they are"))
 	}
 	if len(b.needed) > 0 && len(b.absent) == 0 {
-		b.warn("Other copysets have no quorum at the moment, and are not salvaged. %s", b.bringBackOrSalvage(b.needed, b.named))
+		b.warn("Other copysets have no quorum at the moment, and are not salvaged. %s", b.bringBackOrSalvage(b.needed, b.named).Plain())
 	}
 }
 

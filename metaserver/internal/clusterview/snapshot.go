@@ -6,6 +6,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 )
 
@@ -61,8 +62,8 @@ func (p *View) snapshots(out *metav1.ClusterStatusReply) {
 		}
 	}
 	if len(unrecorded) > 0 {
-		out.Notes = append(out.Notes, fmt.Sprintf("Copysets hold snapshots of %s that are not in the metadata. They were taken after the "+
-			"metadata backup that was restored, and cannot be read. To free their space: ashlar volume snapshot delete VOLUME --unrecorded", few(unrecorded)))
+		addNotes(out, action.Format("Copysets hold snapshots of %s that are not in the metadata. They were taken after the "+
+			"metadata backup that was restored, and cannot be read. To free their space: %s", few(unrecorded), action.DeleteUnrecordedAny))
 	}
 }
 

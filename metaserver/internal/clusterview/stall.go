@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
@@ -34,11 +35,11 @@ func (p *View) firstStalled(vs []placement.Violation) (topology.Copyset, bool) {
 }
 
 // stallRemedy says what to do about a stalled operation.
-func stallRemedy(c topology.Copyset) string {
+func stallRemedy(c topology.Copyset) action.Text {
 	op := c.Record.Op
 	where := fmt.Sprintf("the log of chunkserver %d", c.LeaderOn)
 	if op.NewChunkserver != 0 && op.NewChunkserver != c.LeaderOn {
 		where = fmt.Sprintf("the logs of chunkservers %d and %d", c.LeaderOn, op.NewChunkserver)
 	}
-	return fmt.Sprintf("Check %s: copyset %d has made %s. It is retried, and other copysets continue (ashlar cluster tasks).", where, c.Record.ID, stall(c))
+	return action.Format("Check %s: copyset %d has made %s. It is retried, and other copysets continue (%s).", where, c.Record.ID, stall(c), action.Tasks)
 }

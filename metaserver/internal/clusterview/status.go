@@ -1,10 +1,10 @@
 package clusterview
 
 import (
-	"slices"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
@@ -55,11 +55,11 @@ type Metaserver struct {
 }
 
 // addMetaserver says how to get a standby metaserver.
-func (p *View) addMetaserver() string {
+func (p *View) addMetaserver() action.Text {
 	if p.supervised() {
-		return "Set up more machines for failover (ashlar machine token)."
+		return action.Format("Set up more machines for failover (%s).", action.MachineToken)
 	}
-	return "Start a second metaserver for fast failover."
+	return action.Words("Start a second metaserver for fast failover.")
 }
 
 // Status builds the response to ClusterStatus.
@@ -109,16 +109,17 @@ func (p *View) Status(cluster topology.ClusterID, cat *catalog.Catalog, m Metase
 	p.snapshots(out)
 	p.clones(out)
 	out.Tasks = p.transfers()
-	out.Notes = slices.Concat(out.Notes, p.retiredNotes(), p.poolNotes())
+	addNotes(out, p.retiredNotes()...)
+	addNotes(out, p.poolNotes()...)
 	p.trash(out, cat)
 	p.restoreNotes(out)
 	if m.Restored {
 		p.unrecorded(out)
 	}
-	out.Notes = append(out.Notes, p.upgradeNotes(m)...)
+	p.upgradeNotes(out, m)
 	if len(out.Metaservers)+len(out.DownMetaservers) < 2 {
-		out.Notes = append(out.Notes, "There is no standby metaserver. If this one stops, I/O continues, but volumes cannot be created or "+
-			"attached until it restarts. "+p.addMetaserver())
+		addNotes(out, action.Format("There is no standby metaserver. If this one stops, I/O continues, but volumes cannot be created or "+
+			"attached until it restarts. %s", p.addMetaserver()))
 	}
 	return out
 }

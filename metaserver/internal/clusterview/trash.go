@@ -8,6 +8,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -37,8 +38,8 @@ func (p *View) trash(out *metav1.ClusterStatusReply, cat *catalog.Catalog) {
 	}
 	out.DeletedVolumes = uint32(len(p.Catalog.Trash))
 	if out.DeletedBytes > 0 {
-		out.Notes = append(out.Notes, fmt.Sprintf("Deleted volumes hold %s per replica. The space is freed within %s, or when a disk needs it "+
-			"(ashlar volume list --deleted).", about(out.DeletedBytes), hours(left)))
+		addNotes(out, action.Format("Deleted volumes hold %s per replica. The space is freed within %s, or when a disk needs it "+
+			"(%s).", about(out.DeletedBytes), hours(left), action.VolumeListDeleted))
 	}
 }
 
@@ -61,8 +62,8 @@ func (p *View) unrecorded(out *metav1.ClusterStatusReply) {
 		if n > listMax {
 			ids = append(ids[:listMax], fmt.Sprintf("and %d more", n-listMax))
 		}
-		out.Notes = append(out.Notes, fmt.Sprintf("Volumes that are not in the metadata hold %s per replica: %s. They were created after the "+
-			"metadata backup that was restored, and cannot be read. To free their space: ashlar volume purge ID", about(bytes), strings.Join(ids, ", ")))
+		addNotes(out, action.Format("Volumes that are not in the metadata hold %s per replica: %s. They were created after the "+
+			"metadata backup that was restored, and cannot be read. To free their space: %s", about(bytes), strings.Join(ids, ", "), action.VolumePurgeAnyID))
 	}
 }
 

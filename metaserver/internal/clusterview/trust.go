@@ -1,11 +1,11 @@
 package clusterview
 
 import (
-	"fmt"
 	"strings"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -90,15 +90,20 @@ func AddTrust(out *metav1.ClusterStatusReply, c *auth.Credentials, clearEtcd []s
 		}
 	}
 	addAlarms(out, alarms)
-	out.Notes = append(out.Notes, c.Users.Notes()...)
+	for _, note := range c.Users.Notes() {
+		addNotes(out, userNote(note))
+	}
 	if p := c.Rotation.Progress(); p != "" {
-		out.Notes = append(out.Notes, "The certificate authority is being replaced: "+p+". See ashlar cluster rotate-ca --help.")
+		addNotes(out, action.Format("The certificate authority is being replaced: %s. See %s.", p, action.RotateCAHelp))
 	}
 	if access == auth.AccessClosed && len(clearEtcd) > 0 {
-		out.Notes = append(out.Notes, fmt.Sprintf("The cluster is closed, but etcd (%s) does not use TLS. Any etcd client can change the metadata: "+
+		addNotes(out, action.Format("The cluster is closed, but etcd (%s) does not use TLS. Any etcd client can change the metadata: "+
 			"see docs/security.md.", strings.Join(clearEtcd, ", ")))
 	}
 }
+
+// userNote adds the actions to a note of package auth.
+func userNote(text string) action.Text { return action.Find(text, action.UserList) }
 
 // Machine converts a machine to its API message.
 func Machine(m *auth.Machine) *metav1.Machine {

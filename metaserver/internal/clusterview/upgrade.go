@@ -42,7 +42,7 @@ func (p *View) lateDaemons(m Metaserver, lost ...layout.ChunkserverID) []late {
 			remedy := fmt.Sprintf("Start chunkserver %d (%s) with the new release. If its disk is lost, drain it (ashlar chunkserver drain %d).",
 				c.ID, c.Address, c.ID)
 			if slices.Contains(quorum.missing, c.ID) {
-				remedy = quorum.remedy
+				remedy = quorum.remedy.Plain()
 			}
 			out = append(out, late{fmt.Sprintf("Chunkserver %d (%s) is down and has replicas. It may have an older release.", c.ID, c.Address), remedy})
 		}
@@ -72,7 +72,7 @@ func (p *View) Upgrade(m Metaserver) *metav1.UpgradeStatusReply {
 	for _, l := range all {
 		out.Obstacles = append(out.Obstacles, l.why)
 	}
-	switch quorum := p.lostQuorum().remedy; {
+	switch quorum := p.lostQuorum().remedy.Plain(); {
 	case len(all) == 0:
 		out.Next = cmp.Or(mixedBuilds(out.Daemons), "All daemons run the new release.") +
 			" Finish the upgrade (ashlar cluster upgrade finish). After that, no daemon can be downgraded."
@@ -104,18 +104,4 @@ func (p *View) daemons(m Metaserver) []*metav1.UpgradeDaemon {
 		})
 	}
 	return out
-}
-
-const mixedVersionsNote = "The daemons run different versions: see ashlar cluster upgrade status."
-
-// upgradeNotes returns a note during an upgrade. It is not an alarm, because daemons of two releases can run side by
-// side.
-func (p *View) upgradeNotes(m Metaserver) []string {
-	switch {
-	case m.Level < level.Newest:
-		return []string{fmt.Sprintf("The cluster is at feature level %d, and this metaserver supports level %d: see ashlar cluster upgrade status.", m.Level, level.Newest)}
-	case mixedBuilds(p.daemons(m)) != "":
-		return []string{mixedVersionsNote}
-	}
-	return nil
 }

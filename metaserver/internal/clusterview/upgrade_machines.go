@@ -12,7 +12,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/upgrade"
-	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
 // UpgradeCluster returns the input of a rolling upgrade, without its Risks. It needs m's Level, Candidates and
@@ -118,18 +117,4 @@ func (p *View) caughtUp(c topology.Copyset, peer placement.Peer) bool {
 		return c.Leaderless <= electing && r != nil && r.Error == ""
 	}
 	return c.Near(peer.ID) && !slices.ContainsFunc(p.Cluster.Links.Behind[c.Record.ID], func(l placement.Lag) bool { return l.Chunkserver == peer.Chunkserver })
-}
-
-// AddUpgrade adds a rolling upgrade that is running, paused or stopped to the status.
-func AddUpgrade(out *metav1.ClusterStatusReply, u *metav1.UpgradeProgress) {
-	out.Upgrade = u
-	out.Notes = slices.DeleteFunc(out.Notes, func(note string) bool { return note == mixedVersionsNote })
-	if u.GetState() == upgrade.Stopped {
-		a := alarm.UpgradeStopped.Raise(alarm.With{"version": u.GetVersion(), "cause": sentence(u.GetProblem())})
-		addAlarms(out, []alarm.Alarm{a.WithRemedy(u.GetRemedy())})
-		return
-	}
-	done := len(slices.DeleteFunc(slices.Clone(u.GetMachines()), func(m *metav1.UpgradeMachine) bool { return m.GetState() != upgrade.Done }))
-	out.Notes = append(out.Notes, fmt.Sprintf("The upgrade to %s is %s, with %d of %d machines done: see ashlar cluster upgrade status.",
-		u.GetVersion(), u.GetState(), done, len(u.GetMachines())))
 }

@@ -69,7 +69,7 @@ func (s *Server) beginSalvage(ctx context.Context, plan *metav1.SalvagePlan, agr
 // explainRemoval replaces the advice to drain a chunkserver if copysets without a quorum would block the drain.
 func (s *Server) explainRemoval(ctx context.Context, id layout.ChunkserverID, err error) error {
 	if apierr.Is(err, apierr.Precondition) {
-		if remedy := s.view(ctx).QuorumRemedy(id); remedy != "" {
+		if remedy := s.view(ctx).QuorumRemedy(id).Plain(); remedy != "" {
 			return apierr.New(apierr.Precondition, "chunkserver %d has peers of copysets without a quorum, which cannot be moved. %s", id, remedy)
 		}
 	}

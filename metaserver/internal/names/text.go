@@ -1,11 +1,11 @@
 package names
 
 import (
-	"regexp"
 	"strings"
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 )
 
@@ -17,15 +17,8 @@ func Printable(what, text string) error {
 	return nil
 }
 
-var shellWord = regexp.MustCompile(`^[A-Za-z0-9_.:\-]+$`)
-
 // Shell quotes a name as one POSIX shell word, for use in a suggested command.
-func Shell(name string) string {
-	if shellWord.MatchString(name) {
-		return name
-	}
-	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
-}
+func Shell(name string) string { return action.Quote(name) }
 
 // Clean returns text that is safe to display: invisible characters are replaced by blanks, and it is truncated to limit
 // bytes.

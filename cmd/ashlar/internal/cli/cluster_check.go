@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
@@ -35,6 +36,25 @@ type alarmOut struct {
 	// Machine is empty unless the alarm is about one. PartOf is the id of the alarm that has caused this one, if any.
 	Machine string `json:"machine"`
 	PartOf  string `json:"part_of"`
+	// Actions are the commands in Remedy, and Objects what the alarm is about. An older metaserver reports neither.
+	Actions []actionOut `json:"actions"`
+	Objects []objectOut `json:"objects"`
+}
+
+// actionOut is a command of a remedy in JSON. See metav1.Action for the fields.
+type actionOut struct {
+	Command    string           `json:"command"`
+	Arguments  []string         `json:"arguments"`
+	Incomplete bool             `json:"incomplete"`
+	Changes    bool             `json:"changes"`
+	Condition  action.Condition `json:"condition"`
+	Machine    string           `json:"machine"`
+}
+
+// objectOut is a metav1.AlarmObject in JSON.
+type objectOut struct {
+	Kind string `json:"kind"`
+	Name string `json:"name"`
 }
 
 // causes returns the problems without those that are part of another one.
@@ -49,9 +69,41 @@ func (o *statusOut) causes() []string {
 func newAlarmsOut(all []*metav1.Alarm) []alarmOut {
 	out := []alarmOut{}
 	for _, a := range all {
-		out = append(out, alarmOut{a.GetId(), a.GetSeverity(), a.GetTitle(), a.GetText(), a.GetRemedy(), a.GetChunkserver(), a.GetMachine(), a.GetPartOf()})
+		o := alarmOut{
+			ID: a.GetId(), Severity: a.GetSeverity(), Title: a.GetTitle(), Text: a.GetText(), Remedy: a.GetRemedy(),
+			Chunkserver: a.GetChunkserver(), Machine: a.GetMachine(), PartOf: a.GetPartOf(), Actions: []actionOut{}, Objects: []objectOut{},
+		}
+		for _, x := range a.GetActions() {
+			o.Actions = append(o.Actions, actionOut{
+				Command: x.GetCommand(), Arguments: orEmpty(x.GetArguments()), Incomplete: x.GetIncomplete(), Changes: x.GetChanges(),
+				Condition: action.Condition(x.GetCondition()), Machine: x.GetMachine(),
+			})
+		}
+		for _, x := range a.GetObjects() {
+			o.Objects = append(o.Objects, objectOut{x.GetKind(), x.GetName()})
+		}
+		out = append(out, o)
 	}
 	return out
+}
+
+// newDamageOut converts an alarm that the CLI has raised about a chunkserver. It keeps the remedy of the same alarm in
+// reported, because the metaserver knows whether the machine is supervised.
+func newDamageOut(a alarm.Alarm, chunkserver uint64, reported []alarmOut) alarmOut {
+	if i := slices.IndexFunc(reported, func(r alarmOut) bool { return r.ID == a.Kind.ID && r.Chunkserver == chunkserver }); i >= 0 {
+		o := reported[i]
+		o.Text = a.Text()
+		return o
+	}
+	o := alarmOut{
+		ID: a.Kind.ID, Severity: string(a.Kind.Severity), Title: a.Kind.Title, Text: a.Text(), Remedy: a.Remedy(), Chunkserver: chunkserver,
+		Actions: []actionOut{}, Objects: []objectOut{{"chunkserver", strconv.FormatUint(chunkserver, 10)}},
+	}
+	for _, x := range a.Advice().Actions() {
+		x.Arguments = orEmpty(x.Arguments)
+		o.Actions = append(o.Actions, actionOut(x))
+	}
+	return o
 }
 
 // addDamage replaces the alarms about disk damage with what the chunkservers report directly. Their heartbeats may be a
@@ -73,11 +125,9 @@ func (o *statusOut) addDamage(scrubs map[uint64]*scrubOut) {
 			disk += ", " + c.Location.Summary
 		}
 		add := func(a alarm.Alarm) {
-			if i := slices.IndexFunc(reported, func(r alarmOut) bool { return r.ID == a.Kind.ID && r.Chunkserver == c.ID }); i >= 0 {
-				a = a.WithRemedy(reported[i].Remedy) // the metaserver knows whether the machine is supervised
-			}
-			o.Problems = append(o.Problems, a.String())
-			o.Alarms = append(o.Alarms, alarmOut{ID: a.Kind.ID, Severity: string(a.Kind.Severity), Title: a.Kind.Title, Text: a.Text(), Remedy: a.Remedy(), Chunkserver: c.ID})
+			damage := newDamageOut(a, c.ID, reported)
+			o.Problems = append(o.Problems, damage.Text+" "+damage.Remedy)
+			o.Alarms = append(o.Alarms, damage)
 		}
 		named := slices.ContainsFunc(reported, func(r alarmOut) bool { return r.ID == alarm.BlocksDamaged.ID && r.Chunkserver == c.ID })
 		if s := scrubs[c.ID]; s != nil && len(s.Unrepairable) > 0 && !named {

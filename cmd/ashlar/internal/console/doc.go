@@ -35,7 +35,7 @@
 //	upgrade.go shutdown.go            the rolling upgrade; the shutdown of the cluster
 //	events.go notifications.go        the cluster's history; the receivers of its alarms
 //	report.go                         the download of the archive for support
-//	remedy.go                         buttons for the commands in a remedy
+//	remedy.go                         buttons for the actions of alarms and notes
 //	volumes.go volume*.go             all volumes and the trash; one volume
 //	bind.go targets.go                binding a volume to a host; the other targets
 //	confirm.go remove.go              the actions that destroy a volume's data; those that remove something else

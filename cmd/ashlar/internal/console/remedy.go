@@ -1,8 +1,8 @@
 package console
 
 import (
-	"regexp"
 	"slices"
+	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
@@ -19,73 +19,115 @@ type button struct {
 const buttonsMax = 4
 
 // commandButtons has the button for each command that the console can do. role says who gets it; nil means everyone.
-var commandButtons = []struct {
-	command *regexp.Regexp
-	role    func(*visit) bool
-	button  func(args []string) button
+// button returns the zero value if the action lacks an argument that it needs.
+var commandButtons = map[string]struct {
+	role   func(*visit) bool
+	button func(*metav1.Action) button
 }{
-	{commandForm(`chunkserver drain (\d+)( --cancel)?`), (*visit).Changes, func(a []string) button {
-		if a[1] != "" {
-			return button{Label: "Cancel the drain of chunkserver " + a[0], Drain: a[0], Cancel: true}
+	"chunkserver drain":      {(*visit).Changes, drainButton},
+	"chunkserver remove":     {(*visit).Administers, removeButton("chunkserver")},
+	"gateway remove":         {(*visit).Administers, removeButton("gateway")},
+	"machine remove":         {(*visit).Administers, removeButton("machine")},
+	"volume show":            {nil, volumeButton},
+	"volume resize":          {nil, volumeButton},
+	"volume delete":          {nil, volumeButton},
+	"backup create":          {nil, volumeButton},
+	"machine ok-to-stop":     {nil, machineButton},
+	"machine maintenance":    {nil, machineButton},
+	"backup jobs":            {nil, linkTo("Show the jobs", "/jobs")},
+	"backup verify":          {nil, linkTo("Show the backups", "/backups")},
+	"backup delete":          {nil, linkTo("Show the backups", "/backups")},
+	"worker":                 {nil, linkTo("Show the workers", "/backups#workers")},
+	"worker list":            {nil, linkTo("Show the workers", "/backups#workers")},
+	"standby list":           {nil, linkTo("Show the standbys", "/standby")},
+	"cluster upgrade status": {nil, linkTo("Show the upgrade", "/upgrade")},
+	"cluster upgrade start":  {nil, linkTo("Show the upgrade", "/upgrade")},
+	"cluster upgrade resume": {nil, linkTo("Show the upgrade", "/upgrade")},
+	"cluster upgrade finish": {nil, linkTo("Show the upgrade", "/upgrade")},
+	"cluster shutdown":       {nil, linkTo("Show the shutdown", "/shutdown")},
+	"cluster notify test":    {nil, linkTo("Show the notifications", "/notifications")},
+	"cluster notify remove":  {nil, linkTo("Show the notifications", "/notifications")},
+	"machine token":          {(*visit).Administers, linkTo("Add a machine", "/machines#add")},
+	"pool set":               {(*visit).Administers, linkTo("Change the pool", "/pools")},
+	"cluster audit":          {(*visit).Administers, linkTo("Show the audit log", "/audit")},
+	"cluster tasks":          {nil, linkTo("Show the tasks", "/work")},
+	"cluster space":          {nil, linkTo("Show what uses the space", "/space")},
+	"gateway list":           {nil, linkTo("Show the gateways", "/cluster#gateways")},
+	"volume list":            {nil, linkTo("Show the volumes", "/volumes")},
+}
+
+func linkTo(label, to string) func(*metav1.Action) button {
+	return func(*metav1.Action) button { return button{Label: label, To: to} }
+}
+
+// operand returns the first argument of an action, or "" if it has none or is incomplete.
+func operand(a *metav1.Action) string {
+	if a.GetIncomplete() || len(a.GetArguments()) == 0 {
+		return ""
+	}
+	return a.GetArguments()[0]
+}
+
+func drainButton(a *metav1.Action) button {
+	switch id := operand(a); {
+	case id == "":
+		return button{}
+	case slices.Contains(a.GetArguments(), "--cancel"):
+		return button{Label: "Cancel the drain of chunkserver " + id, Drain: id, Cancel: true}
+	default:
+		return button{Label: "Drain chunkserver " + id, Drain: id}
+	}
+}
+
+func removeButton(kind string) func(*metav1.Action) button {
+	return func(a *metav1.Action) button {
+		name := operand(a)
+		if name == "" {
+			return button{}
 		}
-		return button{Label: "Drain chunkserver " + a[0], Drain: a[0]}
-	}},
-	{commandForm(`(chunkserver|gateway|machine) remove ` + nameForm), (*visit).Administers, func(a []string) button {
-		return button{Label: "Remove " + a[0] + " " + a[1], To: address("/remove", "kind", a[0], "name", a[1])}
-	}},
-	{commandForm(`volume (?:show|resize|delete) ` + nameForm), nil, func(a []string) button {
-		return button{Label: "Open volume " + a[0], To: address("/volume", "name", a[0])}
-	}},
-	{commandForm(`machine (?:ok-to-stop|maintenance|drain) ` + nameForm), nil, func(a []string) button {
-		return button{Label: "Open machine " + a[0], To: machineAddress(a[0])}
-	}},
-	{commandForm(`repository (?:update|prune) ` + nameForm), (*visit).Administers, func(a []string) button {
-		return button{Label: "Open repository " + a[0], To: address("/repository", "name", a[0])}
-	}},
-	{commandForm(`backup create ` + nameForm), nil, func(a []string) button {
-		return button{Label: "Open volume " + a[0], To: address("/volume", "name", a[0])}
-	}},
-	{commandForm(`backup (?:jobs|wait|cancel)`), nil, linkTo("Show the jobs", "/jobs")},
-	{commandForm(`(?:repository list|backup (?:list|show|verify|delete))`), nil, linkTo("Show the backups", "/backups")},
-	{commandForm(`worker`), nil, linkTo("Show the workers", "/backups#workers")},
-	{commandForm(`standby`), nil, linkTo("Show the standbys", "/standby")},
-	{commandForm(`cluster upgrade`), nil, linkTo("Show the upgrade", "/upgrade")},
-	{commandForm(`cluster shutdown`), nil, linkTo("Show the shutdown", "/shutdown")},
-	{commandForm(`cluster notify`), nil, linkTo("Show the notifications", "/notifications")},
-	{commandForm(`cluster events`), nil, linkTo("Show the events", "/events")},
-	{commandForm(`cluster report`), (*visit).Administers, linkTo("Download a report", "/report")},
-	{commandForm(`machine token`), (*visit).Administers, linkTo("Add a machine", "/machines#add")},
-	{commandForm(`pool set`), (*visit).Administers, linkTo("Change the pool", "/pools")},
-	{commandForm(`cluster audit`), (*visit).Administers, linkTo("Show the audit log", "/audit")},
-	{commandForm(`cluster tasks`), nil, linkTo("Show the tasks", "/work")},
-	{commandForm(`cluster space`), nil, linkTo("Show what uses the space", "/space")},
-	{commandForm(`gateway list`), nil, linkTo("Show the gateways", "/cluster#gateways")},
-	{commandForm(`volume list`), nil, linkTo("Show the volumes", "/volumes")},
+		return button{Label: "Remove " + kind + " " + name, To: address("/remove", "kind", kind, "name", name)}
+	}
 }
 
-// nameForm matches a name, without the full stop that may follow it. A placeholder such as NAME matches too, so a remedy
-// must not have one.
-const nameForm = `(\w(?:[\w.-]*[\w-])?)`
-
-func commandForm(words string) *regexp.Regexp { return regexp.MustCompile(`\bashlar ` + words) }
-
-func linkTo(label, to string) func([]string) button {
-	return func([]string) button { return button{Label: label, To: to} }
+// volumeButton opens the first volume of an action.
+func volumeButton(a *metav1.Action) button {
+	name, _, _ := strings.Cut(operand(a), ",")
+	if name == "" {
+		return button{}
+	}
+	return button{Label: "Open volume " + name, To: address("/volume", "name", name)}
 }
 
-// Buttons returns the buttons for the commands in a remedy or a note, as far as the visitor may use them.
-func (v *visit) Buttons(remedy string) (out []button) {
-	for _, c := range commandButtons {
-		if c.role != nil && !c.role(v) {
+func machineButton(a *metav1.Action) button {
+	name := operand(a)
+	if name == "" {
+		return button{}
+	}
+	return button{Label: "Open machine " + name, To: machineAddress(name)}
+}
+
+// buttons returns the buttons for some actions, in their order, as far as the visitor may use them.
+func (v *visit) buttons(actions []*metav1.Action) (out []button) {
+	for _, a := range actions {
+		c, ok := commandButtons[a.GetCommand()]
+		if !ok || c.role != nil && !c.role(v) {
 			continue
 		}
-		for _, m := range c.command.FindAllStringSubmatch(remedy, buttonsMax) {
-			if b := c.button(m[1:]); !slices.Contains(out, b) {
-				out = append(out, b)
-			}
+		if b := c.button(a); b != (button{}) && !slices.Contains(out, b) {
+			out = append(out, b)
 		}
 	}
 	return out[:min(len(out), buttonsMax)]
+}
+
+// NoteButtons returns the buttons for the commands in a note of the status.
+func (v *visit) NoteButtons(s *metav1.ClusterStatusReply, note string) []button {
+	for _, n := range s.GetNotesWithActions() {
+		if n.GetText() == note {
+			return v.buttons(n.GetActions())
+		}
+	}
+	return nil
 }
 
 // AlarmButtons returns a button for the page of an alarm's subject, and those of its remedy. None leads to this page.
@@ -98,7 +140,7 @@ func (v *visit) AlarmButtons(a *metav1.Alarm) (out []button) {
 	case slices.Contains([]string{"no-quorum", "salvage-running", "salvage-stuck", "volume-salvaged"}, a.GetId()):
 		out = append(out, button{Label: "Salvage page", To: "/salvage"})
 	}
-	for _, b := range v.Buttons(a.GetRemedy()) {
+	for _, b := range v.buttons(a.GetActions()) {
 		if !slices.Contains(out, b) {
 			out = append(out, b)
 		}

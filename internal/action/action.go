@@ -1,0 +1,69 @@
+// Package action builds the remedies of alarms and the notes of the cluster status, together with the ashlar commands
+// that they propose. It does no I/O.
+//
+// A Text has exactly the actions that it prints, in the same order. The only source of an action is the table in
+// commands.go, and a test fails if a remedy spells out a command instead.
+package action
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+)
+
+// Condition says when an action applies. The zero value means that it applies now.
+type Condition string
+
+// The conditions. Their values are part of the API.
+const (
+	// Lost means that the disk, machine or daemon is permanently gone.
+	Lost Condition = "lost"
+	// Checked means that a person has done or checked what the text asks for first.
+	Checked Condition = "checked"
+	// Otherwise means that what the text proposes first is impossible or unwanted.
+	Otherwise Condition = "otherwise"
+)
+
+// Action is a proposed command. See metav1.Action for the fields.
+type Action struct {
+	Command    string
+	Arguments  []string
+	Incomplete bool
+	Changes    bool
+	Condition  Condition
+	Machine    string
+}
+
+// line returns the command line, with each argument passed through quote.
+func (a Action) line(quote func(string) string) string {
+	words := []string{"ashlar", a.Command}
+	for _, argument := range a.Arguments {
+		words = append(words, quote(argument))
+	}
+	return strings.Join(words, " ")
+}
+
+func unquoted(word string) string { return word }
+
+var shellWord = regexp.MustCompile(`^[A-Za-z0-9_.:,\-]+$`)
+
+// Quote quotes a text as one POSIX shell word, if it needs that.
+func Quote(word string) string {
+	if shellWord.MatchString(word) {
+		return word
+	}
+	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+}
+
+// Name is a value that sentences show in the same way as commands do: quoted for a shell, if it needs that.
+type Name string
+
+func (n Name) String() string { return Quote(string(n)) }
+
+// Argument formats a value as an argument of a command, without quotes.
+func Argument(value any) string {
+	if name, ok := value.(Name); ok {
+		return string(name)
+	}
+	return fmt.Sprint(value)
+}

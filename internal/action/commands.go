@@ -1,0 +1,118 @@
+package action
+
+// All lists every command that a remedy or a note can propose. A test of the CLI parses each one.
+var All []Text
+
+func define(a Action) Text {
+	t := Text{a.line(unquoted), []Action{a}}
+	All = append(All, t)
+	return t
+}
+
+func shows(command string, arguments ...string) Text {
+	return define(Action{Command: command, Arguments: arguments})
+}
+
+func changes(command string, arguments ...string) Text {
+	return define(Action{Command: command, Arguments: arguments, Changes: true})
+}
+
+// changesIfCompleted defines a command that lacks arguments, or has a placeholder in capitals.
+func changesIfCompleted(command string, arguments ...string) Text {
+	return define(Action{Command: command, Arguments: arguments, Changes: true, Incomplete: true})
+}
+
+// Commands for the whole cluster. In all commands, Text.With or Text.Fill replaces an argument such as {machine}.
+var (
+	Status           = shows("cluster status")
+	Tasks            = shows("cluster tasks")
+	Space            = shows("cluster space")
+	Audit            = shows("cluster audit")
+	UserList         = shows("user list")
+	Shutdown         = changes("cluster shutdown")
+	ShutdownCancel   = changes("cluster shutdown", "--cancel")
+	UpgradeStatus    = shows("cluster upgrade status")
+	UpgradeStart     = changes("cluster upgrade start")
+	UpgradeWithPause = changes("cluster upgrade start", "--accept-pause")
+	UpgradeResume    = changes("cluster upgrade resume")
+	UpgradeFinish    = changes("cluster upgrade finish")
+	SalvagePlan      = shows("cluster salvage")
+	SalvagePlanLost  = shows("cluster salvage", "--lost", "{chunkservers}")
+	RestoreAny       = changesIfCompleted("cluster restore", "FILE")
+	RotateCA         = changes("cluster rotate-ca")
+	RotateCAHelp     = shows("cluster rotate-ca", "--help")
+	NotifyTest       = changes("cluster notify test", "{channel}")
+	NotifyRemove     = changes("cluster notify remove", "{channel}")
+)
+
+// Commands for machines and their daemons.
+var (
+	MachineList      = shows("machine list")
+	MachineToken     = changes("machine token")
+	MachineTokenAll  = changes("machine token", "--roles", "metaserver,chunkserver,gateway")
+	MachineJoinAny   = changesIfCompleted("machine join")
+	SetupJoinAny     = changesIfCompleted("setup", "--join")
+	MachineRemove    = changes("machine remove", "{machine}")
+	MachineRemoveAny = changesIfCompleted("machine remove", "NAME")
+	MachineOKToStop  = shows("machine ok-to-stop", "{machine}")
+	MaintenanceOff   = changes("machine maintenance", "{machine}", "off")
+	CheckConfig      = shows("machine run", "--check-config")
+	MetaserverRemove = changes("cluster remove-metaserver", "{name}")
+	GatewayList      = shows("gateway list")
+	GatewayRemove    = changes("gateway remove", "{gateway}")
+	Worker           = changes("worker")
+	WorkerList       = shows("worker list")
+)
+
+// Commands for disks, pools and copysets.
+var (
+	DiskAddAny          = changesIfCompleted("machine disk add")
+	DiskAddDevice       = changesIfCompleted("machine disk add", "DEVICE", "--format")
+	DiskAddDeviceToPool = changesIfCompleted("machine disk add", "DEVICE", "--format", "--pool", "{pool}")
+	DiskRemoveAny       = changesIfCompleted("machine disk remove")
+	DiskRemove          = changes("machine disk remove", "{dir}")
+	DiskRemoveForce     = changes("machine disk remove", "{dir}", "--force")
+	ChunkserverList     = shows("chunkserver list")
+	ChunkserverShow     = shows("chunkserver show", "{chunkserver}")
+	ChunkserverRemove   = changes("chunkserver remove", "{chunkserver}")
+	Drain               = changes("chunkserver drain", "{chunkserver}")
+	DrainCancel         = changes("chunkserver drain", "{chunkserver}", "--cancel")
+	PoolList            = shows("pool list")
+	PoolSetAny          = changesIfCompleted("pool set")
+	PoolReplicas        = changes("pool set", "{pool}", "--replicas", "{count}")
+	PoolReplicasForce   = changes("pool set", "{pool}", "--replicas", "{count}", "--force")
+	PoolOneReplica      = changes("pool set", "{pool}", "--replicas", "1")
+	CopysetVerify       = changes("copyset verify", "{copyset}")
+	CopysetVerifyLast   = shows("copyset verify", "{copyset}", "--last")
+)
+
+// Commands for volumes and snapshots.
+var (
+	VolumeList          = shows("volume list")
+	VolumeListJSON      = shows("volume list", "-o", "json")
+	VolumeListDeleted   = shows("volume list", "--deleted")
+	VolumeShow          = shows("volume show", "{volume}")
+	VolumeAccept        = changes("volume accept", "{volume}")
+	VolumeAcceptAll     = changes("volume accept", "--all")
+	VolumeDelete        = changes("volume delete", "{volume}")
+	VolumeResize        = changes("volume resize", "{volume}", "--size", "{size}")
+	VolumeUndeleteAny   = changesIfCompleted("volume undelete", "NAME")
+	VolumePurgeAnyName  = changesIfCompleted("volume purge", "NAME")
+	VolumePurgeAnyID    = changesIfCompleted("volume purge", "ID")
+	TargetAllowAny      = changesIfCompleted("target allow")
+	SnapshotSchedules   = shows("volume snapshot schedule")
+	SnapshotListAny     = define(Action{Command: "volume snapshot list", Arguments: []string{"VOLUME"}, Incomplete: true})
+	DeleteUnrecordedAny = changesIfCompleted("volume snapshot delete", "VOLUME", "--unrecorded")
+)
+
+// Commands for backups.
+var (
+	RepositoryUpdateHelp = shows("repository update", "--help")
+	BackupJobs           = shows("backup jobs")
+	BackupCreate         = changes("backup create", "{volumes}", "--repository", "{repository}")
+	BackupCreateAny      = changesIfCompleted("backup create")
+	BackupVerifyAny      = changesIfCompleted("backup verify")
+	BackupDelete         = changes("backup delete", "{backup}")
+	BackupDeleteAny      = changesIfCompleted("backup delete")
+	StandbyList          = shows("standby list")
+)

@@ -1,0 +1,201 @@
+package clusterview
+
+import (
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/action"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// mention matches the word ashlar with what precedes it, unless it is part of a path.
+var mention = regexp.MustCompile(`(-u |service |systemctl \w+ )?\bashlar( |$)`)
+
+// countCommands returns the number of ashlar commands in a text. The name of the service does not count.
+func countCommands(text string) (n int) {
+	for _, m := range mention.FindAllStringSubmatch(text, -1) {
+		if m[1] == "" {
+			n++
+		}
+	}
+	return n
+}
+
+// inspectSources calls visit for each node in the files that match the patterns, except for tests and the files in skip.
+func inspectSources(t *testing.T, patterns, skip []string, visit func(at token.Position, n ast.Node)) {
+	t.Helper()
+	set := token.NewFileSet()
+	for _, pattern := range patterns {
+		paths, _ := filepath.Glob(pattern)
+		if len(paths) == 0 {
+			t.Fatalf("no file matches %s", pattern)
+		}
+		for _, path := range paths {
+			if strings.HasSuffix(path, "_test.go") || slices.Contains(skip, path) {
+				continue
+			}
+			file, err := parser.ParseFile(set, path, nil, parser.SkipObjectResolution)
+			if err != nil {
+				t.Fatal(err)
+			}
+			ast.Inspect(file, func(n ast.Node) bool {
+				if n != nil {
+					visit(set.Position(n.Pos()), n)
+				}
+				return true
+			})
+		}
+	}
+}
+
+// constantText returns the value of a string literal, or of a sum of them.
+func constantText(n ast.Node) (string, bool) {
+	switch n := n.(type) {
+	case *ast.BasicLit:
+		text, err := strconv.Unquote(n.Value)
+		return text, err == nil
+	case *ast.BinaryExpr:
+		x, okX := constantText(n.X)
+		y, okY := constantText(n.Y)
+		return x + y, okX && okY
+	}
+	return "", false
+}
+
+// actionName returns Name if an expression is action.Name, and "" otherwise.
+func actionName(e ast.Expr) string {
+	if s, ok := e.(*ast.SelectorExpr); ok && fmt.Sprint(s.X) == "action" {
+		return s.Sel.Name
+	}
+	return ""
+}
+
+// remedySources are the files with remedies and notes. The texts of notInStatus are for other calls.
+var (
+	remedySources = []string{"*.go", "../../../storage/alarm/table.go"}
+	notInStatus   = []string{"maintenance.go", "salvage_plan.go", "space_disks.go", "space_volumes.go", "upgrade.go"}
+)
+
+func TestRemediesSpellOutNoCommand(t *testing.T) {
+	inspectSources(t, remedySources, notInStatus, func(at token.Position, n ast.Node) {
+		if text, _ := constantText(n); countCommands(text) > 0 {
+			t.Errorf("%s: %q has a command without an action: use action.Format and internal/action/commands.go", at, text)
+		}
+	})
+}
+
+// anyOperand suits every verb of a format.
+type anyOperand struct{}
+
+func (anyOperand) Format(fmt.State, rune) {}
+
+// TestRemediesHaveTheirOperands does for action.Format and Text.With what go vet does for fmt.Sprintf.
+func TestRemediesHaveTheirOperands(t *testing.T) {
+	table, err := os.ReadFile("../../../internal/action/commands.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	values := map[string]int{}
+	for _, m := range regexp.MustCompile(`(?m)^\t(\w+) += (.*)`).FindAllStringSubmatch(string(table), -1) {
+		values[m[1]] = strings.Count(m[2], `"{`)
+	}
+	filled := map[ast.Node]bool{}
+	inspectSources(t, remedySources, nil, func(at token.Position, n ast.Node) {
+		if e, ok := n.(ast.Expr); ok && values[actionName(e)] > 0 && !filled[n] && filepath.Base(at.Filename) != "table.go" {
+			t.Errorf("%s: action.%s lacks its values", at, actionName(e))
+		}
+		call, ok := n.(*ast.CallExpr)
+		if !ok {
+			return
+		}
+		method, _ := call.Fun.(*ast.SelectorExpr)
+		switch {
+		case method == nil:
+		case method.Sel.Name == "ifLost":
+			filled[call.Args[1]] = true
+		case method.Sel.Name == "With" && actionName(method.X) != "":
+			filled[method.X] = values[actionName(method.X)] == len(call.Args)
+		case actionName(method) == "Format":
+			format, constant := constantText(call.Args[0])
+			text := fmt.Sprintf(format, slices.Repeat([]any{anyOperand{}}, len(call.Args)-1)...)
+			if constant && strings.Contains(text, "%!") {
+				t.Errorf("%s: %s", at, text)
+			}
+		}
+	})
+}
+
+// TestStoredTextsHaveActions: each command is found in the texts that reach the status as plain strings.
+func TestStoredTextsHaveActions(t *testing.T) {
+	check := func(find func(string) action.Text, sources ...string) {
+		seen := 0
+		inspectSources(t, sources, nil, func(at token.Position, n ast.Node) {
+			text, _ := constantText(n)
+			text = strings.NewReplacer("%s", "m1", "%[1]s", "m1").Replace(text)
+			seen += countCommands(text)
+			if found := find(text).Actions(); len(found) != countCommands(text) {
+				t.Errorf("%s: %q has the actions %v", at, text, found)
+			}
+		})
+		if seen == 0 {
+			t.Errorf("%v have no commands", sources)
+		}
+	}
+	check(func(text string) action.Text {
+		return stoppedRemedy(&metav1.UpgradeProgress{Remedy: text, Machines: []*metav1.UpgradeMachine{{Name: "m1"}}})
+	}, "../upgrade/problem.go", "../stopcheck/*.go")
+	check(userNote, "../auth/notes.go")
+}
+
+// describe formats the objects and actions of an alarm, one per line.
+func describe(a alarm.Alarm) string {
+	status := &metav1.ClusterStatusReply{}
+	addAlarms(status, []alarm.Alarm{a})
+	var lines []string
+	for _, o := range status.GetAlarms()[0].GetObjects() {
+		lines = append(lines, o.GetKind()+"="+o.GetName())
+	}
+	for _, x := range status.GetAlarms()[0].GetActions() {
+		lines = append(lines, fmt.Sprintf("%s %q changes=%v if=%s", x.GetCommand(), x.GetArguments(), x.GetChanges(), x.GetCondition()))
+	}
+	return strings.Join(lines, "\n")
+}
+
+func TestActionsAndObjects(t *testing.T) {
+	p := &problems{
+		View: &View{
+			Cluster:  &topology.View{Placement: &placement.Cluster{}},
+			machines: func() *machineIndex { return &machineIndex{} },
+		},
+		m: &Metaserver{Backups: backups.Health{Damaged: []backups.Problem{{Repository: "r", Volumes: []string{"a", "b"}, Backups: []string{"b1"}}}}},
+	}
+	p.backupProblems()
+	p.raise(alarm.GatewayDown, map[string]any{"gateway": action.Name("g 1")})
+	p.raise(alarm.NoQuorum, nil)
+	p.advise(p.bringBackOrSalvage([]layout.ChunkserverID{2, 3}, nil))
+	p.raise(alarm.Degraded, map[string]any{"copyset": 7})
+	for i, want := range []string{
+		"repository=r\nvolume=a\nvolume=b\n" + `backup create ["a,b" "--repository" "r"] changes=true if=` + "\n" + `backup delete ["b1"] changes=true if=checked`,
+		"gateway=g 1\n" + `gateway remove ["g 1"] changes=true if=lost`,
+		`cluster salvage ["--lost" "2,3"] changes=false if=lost`,
+		"", // the copyset is only an example
+	} {
+		if got := describe(p.out[i]); got != want {
+			t.Errorf("%s:\n%s\nwant:\n%s", p.out[i], got, want)
+		}
+	}
+}

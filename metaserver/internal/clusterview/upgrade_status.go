@@ -1,0 +1,52 @@
+package clusterview
+
+import (
+	"slices"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/action"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/upgrade"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+	"github.com/ashlar-storage/ashlar/storage/level"
+)
+
+var mixedVersionsNote = action.Format("The daemons run different versions: see %s.", action.UpgradeStatus)
+
+// upgradeNotes adds a note during an upgrade. It is not an alarm, because daemons of two releases can run side by side.
+func (p *View) upgradeNotes(out *metav1.ClusterStatusReply, m Metaserver) {
+	switch {
+	case m.Level < level.Newest:
+		addNotes(out, action.Format("The cluster is at feature level %d, and this metaserver supports level %d: see %s.",
+			m.Level, level.Newest, action.UpgradeStatus))
+	case mixedBuilds(p.daemons(m)) != "":
+		addNotes(out, mixedVersionsNote)
+	}
+}
+
+// AddUpgrade adds a rolling upgrade that is running, paused or stopped to the status.
+func AddUpgrade(out *metav1.ClusterStatusReply, u *metav1.UpgradeProgress) {
+	out.Upgrade = u
+	removeNote(out, mixedVersionsNote)
+	if u.GetState() == upgrade.Stopped {
+		a := alarm.UpgradeStopped.Raise(alarm.With{"version": u.GetVersion(), "cause": sentence(u.GetProblem())})
+		addAlarms(out, []alarm.Alarm{a.WithAdvice(stoppedRemedy(u))})
+		return
+	}
+	done := len(slices.DeleteFunc(slices.Clone(u.GetMachines()), func(m *metav1.UpgradeMachine) bool { return m.GetState() != upgrade.Done }))
+	addNotes(out, action.Format("The upgrade to %s is %s, with %d of %d machines done: see %s.",
+		u.GetVersion(), u.GetState(), done, len(u.GetMachines()), action.UpgradeStatus))
+}
+
+// stoppedRemedy returns the remedy of a stopped upgrade. The metadata has it as plain text, possibly from an older
+// release. The commands are those of upgrade/problem.go and package stopcheck.
+func stoppedRemedy(u *metav1.UpgradeProgress) action.Text {
+	commands := []action.Text{
+		action.Status, action.Tasks, action.PoolList, action.GatewayList, action.MachineList, action.MachineToken,
+		action.UpgradeWithPause, action.DiskRemoveAny.If(action.Checked), action.UpgradeResume.If(action.Checked),
+		action.UpgradeStart.If(action.Otherwise), action.Shutdown.If(action.Otherwise),
+	}
+	for _, m := range u.GetMachines() {
+		commands = append(commands, action.MachineOKToStop.With(m.GetName()), action.MachineRemove.With(m.GetName()).If(action.Lost))
+	}
+	return action.Find(u.GetRemedy(), commands...)
+}
