@@ -1,6 +1,7 @@
 package vfs
 
 import (
+	"bytes"
 	"io"
 	iofs "io/fs"
 	"syscall"
@@ -91,11 +92,23 @@ func (d *memData) writable(i int64) *page {
 	return p
 }
 
+// memZeros is the data of all writes of zeros. They are most of what a new raft log writes, and need no memory.
+var memZeros [4 << 20]byte
+
 func (d *memData) write(b []byte, off int64) {
 	end := off + int64(len(b))
-	d.record(memChange{off: off, end: end, data: append([]byte{}, b...), size: max(d.size, end)})
+	data := memZeros[:min(len(b), len(memZeros))]
+	zeros := bytes.Equal(b, data)
+	if !zeros {
+		data = bytes.Clone(b)
+	}
+	d.record(memChange{off: off, end: end, data: data, size: max(d.size, end)})
 	for i := off / memPage; i*memPage < end; i++ {
 		d.touch(i)
+		if zeros && d.pages[i] == nil {
+			d.pages[i] = nil // allocates a hole
+			continue
+		}
 		at := max(off, i*memPage)
 		copy(d.writable(i).b[at-i*memPage:], b[at-off:])
 	}
