@@ -336,15 +336,7 @@ func (e *Election) observeOnce(ctx context.Context) error {
 	member, changes := e.o.Etcd.Current(), make(chan struct{}, 1)
 	wg.Go(func() {
 		defer close(changes)
-		for r := range member.Watch(clientv3.WithRequireLeader(ctx), e.o.Prefix+"/", clientv3.WithPrefix(), clientv3.WithRev(revision+1)) {
-			if r.Err() != nil {
-				return
-			}
-			select {
-			case changes <- struct{}{}:
-			default:
-			}
-		}
+		watch(ctx, member, e.o.Prefix+"/", revision+1, changes)
 	})
 	again := time.NewTicker(pollEvery)
 	defer again.Stop()
