@@ -3,6 +3,7 @@ package chunkserver
 import (
 	"time"
 
+	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
@@ -96,6 +97,11 @@ type Options struct {
 	Version, AdminAddress string
 	// FS is the file system for everything but the index. Nil means the operating system's.
 	FS vfs.FS
+	// IndexFS is the file system for the index. Nil means the operating system's.
+	IndexFS pebblevfs.FS
+	// SegmentSize is the size of a raft log segment, and GrowStep the increment of the data file, in bytes. 0 selects
+	// the defaults, which suit real disks.
+	SegmentSize, GrowStep int64
 	// Static, if set, replaces the metaservers. It is meant for tests and benchmarks.
 	Static *Static
 }
@@ -125,7 +131,7 @@ func Default() Config {
 	}
 }
 
-// segmentSize is the size of a raft log segment, in bytes.
+// segmentSize is the default size of a raft log segment, in bytes.
 const segmentSize = 64 << 20
 
 // scrubIntervalMax is the longest Scrub.Interval.

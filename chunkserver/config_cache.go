@@ -24,6 +24,8 @@ func (s *Server) capacity() int64 {
 func (s *Server) storeOptions() blockstore.Options {
 	o := blockstore.DefaultOptions()
 	o.Capacity, o.Reserve, o.Logger = s.cfg.Capacity, s.cfg.Reserve, s.log
+	o.IndexFS = s.opts.IndexFS
+	o.GrowStep = cmp.Or(s.opts.GrowStep, o.GrowStep)
 	capacity, memory := s.capacity(), cachesize.Memory(os.DirFS("/"), debug.SetMemoryLimit(-1))
 	maps, index := cachesize.Choose(capacity, memory)
 	o.CacheSize, o.IndexCacheSize = cmp.Or(s.cfg.MapCache, maps), cmp.Or(s.cfg.IndexCache, index)

@@ -23,6 +23,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/peernet"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/scrub"
+	"github.com/ashlar-storage/ashlar/internal/network"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/clock"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -61,6 +62,9 @@ func New(cfg Config, opts Options) (*Server, error) {
 	}
 	if opts.FS == nil {
 		opts.FS = vfs.OS()
+	}
+	if opts.SegmentSize == 0 {
+		opts.SegmentSize = segmentSize
 	}
 	if opts.Log == nil {
 		opts.Log = zap.NewNop()
@@ -115,7 +119,7 @@ type parts struct {
 func (s *Server) Run(ctx context.Context) (err error) {
 	p := &parts{watch: diskwatch.New()}
 	defer func() { err = errors.Join(err, p.close()) }()
-	lis, err := net.Listen("tcp", s.cfg.Listen)
+	lis, err := network.Listen(s.cfg.Listen)
 	if err != nil {
 		return fmt.Errorf("chunkserver: %w", err)
 	}
@@ -156,7 +160,8 @@ func (s *Server) identify(ctx context.Context, p *parts) (err error) {
 	}
 	s.rememberMount(p.id.UUID())
 	opts := raftlog.DefaultOptions()
-	opts.Identity, opts.SegmentSize = p.id.UUID(), segmentSize
+	opts.Identity = p.id.UUID()
+	opts.SegmentSize = s.opts.SegmentSize
 	if p.log, err = raftlog.Open(p.watch.LogFS(s.opts.FS), s.cfg.Dir+"/log", opts); err != nil {
 		return refusedLog(s.cfg.Dir+"/log", err)
 	}
@@ -232,7 +237,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	mcfg.DirUnconfirmed = p.meta != nil && !p.id.Confirmed()
 	mcfg.Tick, mcfg.ElectionTicks, mcfg.CheckpointEvery = s.cfg.Tick, s.cfg.ElectionTicks, s.cfg.CheckpointEvery
 	mcfg.QuietTicks = int(s.cfg.QuietAfter / s.cfg.Tick)
-	mcfg.SegmentsMax = int(s.cfg.LogBytes / segmentSize)
+	mcfg.SegmentsMax = int(s.cfg.LogBytes / s.opts.SegmentSize)
 	if s.cfg.Capacity > 0 {
 		mcfg.SpaceMargin = min(mcfg.SpaceMargin, s.cfg.Capacity/16)
 	}

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/keepalive"
 
+	"github.com/ashlar-storage/ashlar/internal/network"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
@@ -151,7 +152,7 @@ func (s *Server) Run(ctx context.Context) error {
 	listener := s.o.Listener
 	if listener == nil {
 		var err error
-		if listener, err = net.Listen("tcp", s.cfg.Listen); err != nil {
+		if listener, err = network.Listen(s.cfg.Listen); err != nil {
 			return fmt.Errorf("listen %s: %w", s.cfg.Listen, err)
 		}
 	}

@@ -18,6 +18,8 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"golang.org/x/sys/unix"
+
+	"github.com/ashlar-storage/ashlar/internal/network"
 )
 
 // limits bound the retries of one request.
@@ -52,7 +54,7 @@ func newTransport(c Config) *http.Transport {
 		})
 	}}
 	t := &http.Transport{
-		DialContext:           dialer.DialContext,
+		DialContext:           network.HTTPDialer(dialer),
 		TLSClientConfig:       &tls.Config{MinVersion: tls.VersionTLS12},
 		TLSHandshakeTimeout:   defaultLimits.stall,
 		ExpectContinueTimeout: time.Second,

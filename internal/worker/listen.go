@@ -3,12 +3,13 @@ package worker
 import (
 	"cmp"
 	"context"
-	"net"
 	"sync"
 	"time"
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+
+	"github.com/ashlar-storage/ashlar/internal/network"
 )
 
 // listenEvery is the interval between attempts to listen on an address that is not available.
@@ -21,7 +22,7 @@ func (w *Worker) serve(ctx context.Context, server *grpc.Server) {
 	defer context.AfterFunc(ctx, server.Stop)()
 	tried := sync.OnceFunc(w.listening.Done)
 	for warned := false; ; warned = true {
-		l, err := new(net.ListenConfig).Listen(ctx, "tcp", w.cfg.Listen)
+		l, err := network.Listen(w.cfg.Listen)
 		if err == nil {
 			w.o.Log.Info("serving exports and imports", zap.Stringer("address", l.Addr()))
 			w.address.Store(new(cmp.Or(w.cfg.Advertise, l.Addr().String())))

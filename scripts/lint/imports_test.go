@@ -41,7 +41,7 @@ var table = []rule{
 	{from: "internal/atomicfile", inside: none, only: "std", why: "it writes files, for daemons and commands alike"},
 	{from: "internal/blockdev", inside: none, only: "std", why: "it reads sysfs, for daemons and commands alike"},
 	{
-		from: "internal/bucket", inside: none, ban: []string{"github.com/aws/aws-sdk-go-v2/config"},
+		from: "internal/bucket", inside: []string{"internal/network"}, ban: []string{"github.com/aws/aws-sdk-go-v2/config"},
 		why: "a bucket uses only the settings and credentials that it is given",
 	},
 	{from: "internal/backuporder", inside: none, only: "std", ban: noIO, why: "an order of ids and times"},
@@ -54,14 +54,15 @@ var table = []rule{
 		from: "internal/csi/node", inside: []string{"internal/csi/publish", "internal/host/..."},
 		why: "a node has no token, and never calls the cluster",
 	},
+	{from: "internal/network", inside: none, only: "std", why: "it opens sockets, for daemons and initiators alike"},
 	{from: "internal/payload", inside: none, only: "std", ban: noIO, why: "memory knows no holder"},
 	{
 		from:   "storage/stream",
-		inside: []string{"internal/payload", "storage/clock", "storage/layout", "storage/socket", "storage/trust", "storage/vfs"},
+		inside: []string{"internal/network", "internal/payload", "storage/clock", "storage/layout", "storage/socket", "storage/trust", "storage/vfs"},
 		ban:    []string{"google.golang.org/grpc"}, why: "streams know no batch",
 	},
 	{from: "storage/linearizability", inside: none, ban: noIO, why: "answers are judged by their text"},
-	{from: "storage/...", inside: []string{"storage/...", "api/...", "internal/action", "internal/payload"}, why: "the library never knows a daemon"},
+	{from: "storage/...", inside: []string{"storage/...", "api/...", "internal/action", "internal/network", "internal/payload"}, why: "the library never knows a daemon"},
 
 	{from: "gateway/internal/iscsi/pdu", inside: none, only: "std", ban: noIO, why: "pdu is a codec"},
 	{
@@ -117,7 +118,7 @@ var table = []rule{
 		from: "gateway/internal/...", except: []string{"gateway/internal/volumes"}, ban: []string{module + "/storage/volume"},
 		why: "only package volumes joins SCSI to storage/volume",
 	},
-	{from: "gateway/...", inside: []string{"gateway/...", "storage/...", "api/...", "configs"}, why: "daemons meet through api/"},
+	{from: "gateway/...", inside: []string{"gateway/...", "storage/...", "api/...", "configs", "internal/network"}, why: "daemons meet through api/"},
 
 	{from: "chunkserver/internal/copyset", ban: noIO, why: "copyset is pure"},
 	{
@@ -164,7 +165,7 @@ var table = []rule{
 		why:  "hosts know neither their faults nor their checks",
 	},
 	{
-		from: "chunkserver/...", inside: []string{"chunkserver/...", "storage/...", "api/...", "configs", "internal/blockdev", "internal/payload"},
+		from: "chunkserver/...", inside: []string{"chunkserver/...", "storage/...", "api/...", "configs", "internal/blockdev", "internal/network", "internal/payload"},
 		why: "daemons meet through api/",
 	},
 
@@ -176,7 +177,7 @@ var table = []rule{
 		from: "metaserver/...", except: []string{"metaserver/internal/etcdtest"}, // for tests
 		inside: []string{
 			"metaserver/...", "storage/...", "api/...", "configs", "internal/action", "internal/atomicfile", "internal/backuporder", "internal/blockdev", "internal/bucket",
-			"internal/etcdwire", "internal/labels", "internal/lastpath", "internal/volumeio/...",
+			"internal/etcdwire", "internal/labels", "internal/lastpath", "internal/network", "internal/volumeio/...",
 		},
 		why: "daemons meet through api/",
 	},
@@ -184,7 +185,7 @@ var table = []rule{
 	{from: "api/...", inside: []string{"api/..."}, why: "api holds generated code and nothing else"},
 	{from: "cmd/...", ban: []string{module + "/scripts"}, why: "the product knows no script"},
 	{
-		from: "cmd/ashlar/initiator/...", inside: none, only: "std",
+		from: "cmd/ashlar/initiator/...", inside: []string{"internal/network"}, only: "std",
 		why: "the initiator shares no code with the target",
 	},
 	{
@@ -196,7 +197,7 @@ var table = []rule{
 		why: "selftest knows no target",
 	},
 	{
-		from: "scripts/e2e/initiator/...", inside: []string{"scripts/e2e/initiator/...", "cmd/ashlar/initiator/..."},
+		from: "scripts/e2e/initiator/...", inside: []string{"scripts/e2e/initiator/...", "cmd/ashlar/initiator/...", "internal/network"},
 		only: "std", why: "the initiators of the tests share no code with the target",
 	},
 }
@@ -230,6 +231,7 @@ var apiImporters = []string{
 	"metaserver/internal/maintenance",
 	"metaserver/internal/stopcheck",
 	"internal/worker/...",
+	"internal/testcluster/...",
 	"internal/csi/...",
 	"internal/lastpath",
 	"internal/etcdwire",
@@ -305,7 +307,7 @@ func checkAPIImporters(files []source) []string {
 }
 
 // testOnly are packages for tests. They may import each other, and no binary has them.
-var testOnly = []string{"storage/linearizability", "storage/trust/trusttest", "storage/metaclient/metatest", "metaserver/internal/etcdtest", "metaserver/internal/storetest", "metaserver/internal/jobs/jobstest", "chunkserver/internal/sim/...", "internal/reference", "internal/bucket/buckettest"}
+var testOnly = []string{"storage/linearizability", "storage/trust/trusttest", "storage/metaclient/metatest", "metaserver/internal/etcdtest", "metaserver/internal/storetest", "metaserver/internal/jobs/jobstest", "chunkserver/internal/sim/...", "internal/reference", "internal/bucket/buckettest", "internal/network/simnet", "internal/testcluster/..."}
 
 // checkTestOnly finds a part of the product that imports a package for tests.
 func checkTestOnly(files []source) []string {

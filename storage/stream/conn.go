@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
-	"net"
 	"os"
 	"sync/atomic"
 	"syscall"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/network"
 	"github.com/ashlar-storage/ashlar/internal/payload"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/socket"
@@ -52,7 +52,7 @@ type Conn struct {
 
 	closer io.Closer // closes nc
 	cipher *cipher   // nil if frames are not encrypted
-	nc     *net.TCPConn
+	nc     network.Conn
 	raw    syscall.RawConn
 	max    int           // maximum payload size, in bytes
 	late   time.Duration // maximum delay of a batch; 0 means no limit
@@ -81,7 +81,7 @@ type Conn struct {
 	sender sender
 }
 
-func newConn(nc *net.TCPConn, limit int) (*Conn, error) {
+func newConn(nc network.Conn, limit int) (*Conn, error) {
 	raw, err := nc.SyscallConn()
 	if err != nil {
 		return nil, fmt.Errorf("stream: %w", err)

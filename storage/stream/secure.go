@@ -30,7 +30,7 @@ func wantedFlags(id *trust.Identity, nc *trust.Conn, p Purpose) uint32 {
 
 // afterHello creates the stream for a connection whose hello was accepted with flags.
 func afterHello(nc *trust.Conn, flags uint32, limit int) (*Conn, error) {
-	tcp, err := nc.Clear()
+	tcp, err := nc.Socket()
 	if err != nil {
 		return nil, fmt.Errorf("stream: %w", err)
 	}

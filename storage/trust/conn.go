@@ -13,6 +13,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/network"
 )
 
 const (
@@ -143,7 +145,7 @@ func (i *Identity) dial(ctx context.Context, d *net.Dialer, address string, role
 	i.refresh()
 	k := i.now()
 	for secure := k.trusts(); ; secure = false {
-		nc, err := d.DialContext(ctx, "tcp", address)
+		nc, err := i.DialTCP(ctx, d, address)
 		if err != nil {
 			return nil, err
 		}
@@ -159,6 +161,19 @@ func (i *Identity) dial(ctx context.Context, d *net.Dialer, address string, role
 			return nil, err
 		}
 	}
+}
+
+// DialTCP opens a plain connection to address. Dial and DialTLS use it too.
+func (i *Identity) DialTCP(ctx context.Context, d *net.Dialer, address string) (net.Conn, error) {
+	if i != nil && i.dialer != nil {
+		return i.dialer(ctx, d, address)
+	}
+	return network.Dial(ctx, d, address)
+}
+
+// SetDialer replaces the function with which the Identity opens connections. Call it before any other method.
+func (i *Identity) SetDialer(dial func(ctx context.Context, d *net.Dialer, address string) (net.Conn, error)) {
+	i.dialer = dial
 }
 
 // handshake performs the client side of the TLS handshake.
@@ -225,12 +240,23 @@ func (c *Conn) Read(b []byte) (int, error) {
 // Unread pushes b back, so that Read returns it next.
 func (c *Conn) Unread(b []byte) { c.first = append(b[:len(b):len(b)], c.first...) }
 
-// Clear returns the TCP connection underneath TLS. Both ends may switch to it once everything sent over TLS has been
+var errNoPlaintext = errors.New("trust: the connection cannot switch to plaintext")
+
+// Socket returns the connection underneath TLS. Both ends may switch to it once everything sent over TLS has been
 // read. Keep using c.Close to close it.
+func (c *Conn) Socket() (network.Conn, error) {
+	socket, ok := c.tcp.(network.Conn)
+	if !ok || len(c.first) > 0 {
+		return nil, errNoPlaintext
+	}
+	return socket, nil
+}
+
+// Clear is like Socket, but fails unless the connection is a *net.TCPConn.
 func (c *Conn) Clear() (*net.TCPConn, error) {
 	tcp, ok := c.tcp.(*net.TCPConn)
 	if !ok || len(c.first) > 0 {
-		return nil, errors.New("trust: the connection cannot switch to plaintext")
+		return nil, errNoPlaintext
 	}
 	return tcp, nil
 }

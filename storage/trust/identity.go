@@ -3,8 +3,10 @@ package trust
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"maps"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -34,6 +36,8 @@ type Identity struct {
 	stored   storedAddresses
 	// local is set by LocalUntilJoined.
 	local atomic.Bool
+	// dialer is set by SetDialer.
+	dialer func(ctx context.Context, d *net.Dialer, address string) (net.Conn, error)
 
 	mu   sync.Mutex // serializes changes to known and to the files
 	seen stamps     // of the files that known was read from

@@ -34,15 +34,15 @@ type connection struct {
 func (c *connection) options(endpoint string) []grpc.DialOption {
 	if c.o.secure(endpoint) {
 		return []grpc.DialOption{
-			grpc.WithContextDialer(dialTCP),
+			grpc.WithContextDialer(c.dialTCP),
 			grpc.WithTransportCredentials(&handshaker{TransportCredentials: credentials.NewTLS(nil), connection: c}),
 		}
 	}
 	return []grpc.DialOption{grpc.WithContextDialer(c.dial)}
 }
 
-func dialTCP(ctx context.Context, address string) (net.Conn, error) {
-	return (&net.Dialer{}).DialContext(ctx, "tcp", address)
+func (c *connection) dialTCP(ctx context.Context, address string) (net.Conn, error) {
+	return c.o.Identity.DialTCP(ctx, &net.Dialer{}, address)
 }
 
 // dial tries TLS if this machine has a certificate. For an etcd that is not part of ashlar it falls back to plain text,
@@ -60,7 +60,7 @@ func (c *connection) dial(ctx context.Context, address string) (net.Conn, error)
 				"If an etcd without TLS has replaced it, remove %s", address, mark))
 		}
 		c.machines.Store(address, "")
-		return dialTCP(ctx, address)
+		return c.dialTCP(ctx, address)
 	}
 	if refusal := new(trust.CertificateError); errors.As(err, &refusal) {
 		return nil, c.problem.report(fmt.Errorf("%w. For an etcd that is not part of ashlar, write https://%s and set etcd-ca", err, address))

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/network"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -83,7 +84,7 @@ func unreachablePorts(ctx context.Context, host string, ports []uint32) []uint32
 	for n, port := range ports {
 		wg.Go(func() {
 			d := net.Dialer{Timeout: callerDialMax}
-			if conn, err := d.DialContext(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(int(port)))); err == nil {
+			if conn, err := network.Dial(ctx, &d, net.JoinHostPort(host, strconv.Itoa(int(port)))); err == nil {
 				_ = conn.Close() // nothing was written
 				failed[n] = 0
 			}

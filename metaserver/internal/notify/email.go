@@ -18,6 +18,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/network"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 )
 
@@ -72,7 +73,7 @@ func refusal(ctx context.Context, step string, err error) error {
 
 // sendMail delivers a message to a mail server.
 func sendMail(ctx context.Context, e *Email, password, ca string, m *message) error {
-	tcp, err := (&net.Dialer{}).DialContext(ctx, "tcp", e.Server)
+	tcp, err := network.Dial(ctx, &net.Dialer{}, e.Server)
 	if err != nil {
 		return describe(ctx, err)
 	}

@@ -6,8 +6,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"strings"
+
+	"github.com/ashlar-storage/ashlar/internal/network"
 )
 
 const (
@@ -52,6 +55,7 @@ func post(ctx context.Context, s Secrets, ca string, m *message) error {
 	client := http.Client{
 		Transport: &http.Transport{
 			Proxy: http.ProxyFromEnvironment, TLSClientConfig: tlsConfig("", ca), DisableKeepAlives: true, MaxResponseHeaderBytes: replyMax,
+			DialContext: network.HTTPDialer(&net.Dialer{}),
 		},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}

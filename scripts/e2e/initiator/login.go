@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/network"
 )
 
 // Config names a logical unit and how to log in to its target.
@@ -48,7 +50,7 @@ func Dial(ctx context.Context, cfg Config) (*Session, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var d net.Dialer
-	conn, err := d.DialContext(ctx, "tcp", cfg.Portal)
+	conn, err := network.Dial(ctx, &d, cfg.Portal)
 	if err != nil {
 		return nil, err
 	}

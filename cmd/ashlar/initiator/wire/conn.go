@@ -11,6 +11,8 @@ import (
 	"net"
 	"syscall"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/network"
 )
 
 // TimeoutDefault is the default timeout of each wait for the target.
@@ -49,7 +51,7 @@ func DialFrom(ctx context.Context, from net.IP, address string) (*Conn, error) {
 	if from != nil {
 		d.LocalAddr = &net.TCPAddr{IP: from}
 	}
-	nc, err := d.DialContext(ctx, "tcp", address)
+	nc, err := network.Dial(ctx, &d, address)
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +63,7 @@ func (c *Conn) Close() { _ = c.nc.Close() }
 
 // Reset closes the connection so that the target gets a TCP RST.
 func (c *Conn) Reset() {
-	if t, ok := c.nc.(*net.TCPConn); ok {
+	if t, ok := c.nc.(network.Conn); ok {
 		_ = t.SetLinger(0)
 	}
 	_ = c.nc.Close()
@@ -69,7 +71,7 @@ func (c *Conn) Reset() {
 
 // CloseWrite closes the sending side.
 func (c *Conn) CloseWrite() {
-	if t, ok := c.nc.(*net.TCPConn); ok {
+	if t, ok := c.nc.(network.Conn); ok {
 		_ = t.CloseWrite()
 	}
 }

@@ -26,6 +26,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/network"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
@@ -85,7 +86,7 @@ func newClient(address, token, fingerprint string, connectMax time.Duration) (*c
 	c := &client{base: strings.TrimSuffix(u.String(), "/"), token: token, http: &http.Client{
 		Transport: &http.Transport{
 			TLSClientConfig: secure, Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true,
-			DialContext: (&net.Dialer{Timeout: connectMax}).DialContext, TLSHandshakeTimeout: connectMax,
+			DialContext: network.HTTPDialer(&net.Dialer{Timeout: connectMax}), TLSHandshakeTimeout: connectMax,
 		},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}

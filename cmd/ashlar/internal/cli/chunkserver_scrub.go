@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"sync"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/network"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
@@ -162,7 +164,7 @@ func (s *session) scrubService(address string) (chunkv1.ScrubClient, func(), err
 		return s.Client.Scrub(), func() {}, nil
 	}
 	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(digestBytesMax)))
+		grpc.WithContextDialer(network.Dialer(&net.Dialer{})), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(digestBytesMax)))
 	if err != nil {
 		return nil, nil, err
 	}

@@ -22,6 +22,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/configs"
+	"github.com/ashlar-storage/ashlar/internal/network"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -103,7 +104,7 @@ func Listen(o Options) (*Console, error) {
 	if c.open, err = metaclient.Dial(o.Metaservers, metaclient.Options{Identity: c.anonymous, Stored: o.Stored}); err != nil {
 		return nil, err
 	}
-	if c.listener, err = net.Listen("tcp", o.Listen); err != nil {
+	if c.listener, err = network.Listen(o.Listen); err != nil {
 		return nil, err
 	}
 	if c.keys != nil {

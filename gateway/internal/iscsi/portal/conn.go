@@ -11,21 +11,23 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+
 	"github.com/ashlar-storage/ashlar/gateway/internal/bufferpool"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 	"github.com/ashlar-storage/ashlar/gateway/internal/sessionstate"
+	"github.com/ashlar-storage/ashlar/internal/network"
 	"github.com/ashlar-storage/ashlar/storage/iscsiname"
-	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
 )
 
 // conn is one TCP connection.
 type conn struct {
 	p    *Portal
-	nc   *net.TCPConn
+	nc   network.Conn
 	host string // IP address of the peer
 	log  *zap.Logger
 	in   *input
@@ -49,7 +51,7 @@ type conn struct {
 	todo   session.Effects
 }
 
-func newConn(p *Portal, nc *net.TCPConn) *conn {
+func newConn(p *Portal, nc network.Conn) *conn {
 	c := &conn{
 		p: p, nc: nc, host: hostOf(nc), inLogin: true,
 		log:    p.log.With(zap.Stringer("peer", peerOf(nc))),

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"sync/atomic"
 	"syscall"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
+	"github.com/ashlar-storage/ashlar/internal/network"
 	"github.com/ashlar-storage/ashlar/storage/socket"
 )
 
@@ -59,7 +59,7 @@ var epoch = time.Now()
 
 func sinceEpoch() int64 { return int64(time.Since(epoch)) }
 
-func newInput(nc *net.TCPConn, c *counters) *input {
+func newInput(nc network.Conn, c *counters) *input {
 	in := &input{buf: make([]byte, inputSize), counters: c}
 	in.raw, in.unusable = nc.SyscallConn()
 	in.try = in.tryRead

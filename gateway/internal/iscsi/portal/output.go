@@ -11,6 +11,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
+	"github.com/ashlar-storage/ashlar/internal/network"
 	"github.com/ashlar-storage/ashlar/storage/socket"
 )
 
@@ -37,7 +38,7 @@ const (
 // what the socket takes without blocking. The writer holds it to send the rest, for as long as that takes.
 type output struct {
 	mu           sync.Mutex
-	nc           *net.TCPConn
+	nc           network.Conn
 	raw          syscall.RawConn
 	unusable     error // why raw is nil
 	headerDigest bool
@@ -61,7 +62,7 @@ type output struct {
 	counters *counters
 }
 
-func newOutput(nc *net.TCPConn, c *counters) *output {
+func newOutput(nc network.Conn, c *counters) *output {
 	o := &output{
 		nc: nc, counters: c,
 		pdus:  make([]session.PDU, 0, batchMax),

@@ -11,12 +11,14 @@ import (
 	"syscall"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/bufferpool"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
-	"go.uber.org/zap"
+	"github.com/ashlar-storage/ashlar/internal/network"
 )
 
 // Portal serves iSCSI initiators. Call Run once after New, and Drain or Close at any time.
@@ -53,12 +55,12 @@ type Portal struct {
 
 // listener is a listening socket.
 type listener struct {
-	*net.TCPListener
+	network.Listener
 	accepting stopper
 }
 
-func newListener(l *net.TCPListener) *listener {
-	return &listener{TCPListener: l, accepting: stopper{set: l.SetDeadline}}
+func newListener(l network.Listener) *listener {
+	return &listener{Listener: l, accepting: stopper{set: l.SetDeadline}}
 }
 
 // hostCount counts the connections of an IP address, and those of them that have not finished their login.
@@ -76,7 +78,7 @@ func New(cfg Config, registry *target.Registry, log *zap.Logger) (*Portal, error
 			p.closeListeners()
 			return nil, err
 		}
-		p.listeners = append(p.listeners, newListener(l.(*net.TCPListener)))
+		p.listeners = append(p.listeners, newListener(l))
 	}
 	return p, nil
 }
@@ -100,8 +102,8 @@ func newPortal(cfg Config, registry *target.Registry, log *zap.Logger) (*Portal,
 	return p, nil
 }
 
-func listen(address string) (net.Listener, error) {
-	l, err := net.Listen("tcp", address)
+func listen(address string) (network.Listener, error) {
+	l, err := network.Listen(address)
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return nil, fmt.Errorf("portal: %s is in use: another iSCSI target is listening there, stop it or choose another address: %w", address, err)
@@ -164,7 +166,7 @@ const acceptPause = 50 * time.Millisecond
 func (p *Portal) accept(l *listener) error {
 	defer l.accepting.end()
 	for {
-		nc, err := l.AcceptTCP()
+		nc, err := l.Accept()
 		if err != nil {
 			switch {
 			case errors.Is(err, os.ErrDeadlineExceeded):
@@ -181,7 +183,7 @@ func (p *Portal) accept(l *listener) error {
 			return fmt.Errorf("portal: %s: %w", l.Addr(), err)
 		}
 		p.counters.accepted.Add(1)
-		c := p.admit(nc)
+		c := p.admit(nc.(network.Conn))
 		if c == nil {
 			p.counters.refused.Add(1)
 			_ = nc.Close()
@@ -196,7 +198,7 @@ func (p *Portal) accept(l *listener) error {
 }
 
 // admit counts a connection, or returns nil if a limit is reached.
-func (p *Portal) admit(nc *net.TCPConn) *conn {
+func (p *Portal) admit(nc network.Conn) *conn {
 	host := hostOf(nc)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -239,14 +241,14 @@ func (p *Portal) loginConfig() login.Config {
 }
 
 // peerOf returns the address of the peer. It is empty for a connection that was reset during a handover.
-func peerOf(nc *net.TCPConn) *net.TCPAddr {
+func peerOf(nc network.Conn) *net.TCPAddr {
 	if a, ok := nc.RemoteAddr().(*net.TCPAddr); ok {
 		return a
 	}
 	return &net.TCPAddr{}
 }
 
-func hostOf(nc *net.TCPConn) string { return peerOf(nc).IP.String() }
+func hostOf(nc network.Conn) string { return peerOf(nc).IP.String() }
 
 // loginOver records that a connection's login has succeeded or failed. It is idempotent.
 func (p *Portal) loginOver(c *conn) {

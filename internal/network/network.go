@@ -1,0 +1,81 @@
+// Package network opens ashlar's TCP connections. It is the seam at which tests put in a simulated network: see simnet.
+package network
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+// Conn is the part of *net.TCPConn that ashlar uses.
+type Conn interface {
+	net.Conn
+	syscall.Conn
+	SetLinger(seconds int) error
+	CloseWrite() error
+}
+
+// Listener is the part of *net.TCPListener that ashlar uses. Accept returns a Conn.
+type Listener interface {
+	net.Listener
+	syscall.Conn
+	SetDeadline(t time.Time) error
+}
+
+// Network opens connections. Addresses have the form HOST:PORT.
+type Network interface {
+	// Dial connects to address with the options in d, and returns a Conn.
+	Dial(ctx context.Context, d *net.Dialer, address string) (net.Conn, error)
+	// Listen accepts connections at address.
+	Listen(address string) (Listener, error)
+}
+
+// TCP is the network of the operating system.
+type TCP struct{}
+
+// Dial implements Network.
+func (TCP) Dial(ctx context.Context, d *net.Dialer, address string) (net.Conn, error) {
+	return d.DialContext(ctx, "tcp", address)
+}
+
+// Listen implements Network.
+func (TCP) Listen(address string) (Listener, error) {
+	l, err := net.Listen("tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	return l.(*net.TCPListener), nil
+}
+
+// replacement is nil unless Replace has been called.
+var replacement atomic.Pointer[Network]
+
+// Replace makes this process use n instead of TCP.
+func Replace(n Network) { replacement.Store(&n) }
+
+func current() Network {
+	if n := replacement.Load(); n != nil {
+		return *n
+	}
+	return TCP{}
+}
+
+// Dial connects to address.
+func Dial(ctx context.Context, d *net.Dialer, address string) (net.Conn, error) {
+	return current().Dial(ctx, d, address)
+}
+
+// Listen listens at address.
+func Listen(address string) (Listener, error) { return current().Listen(address) }
+
+// Dialer returns a function for grpc.WithContextDialer that calls Dial.
+func Dialer(d *net.Dialer) func(ctx context.Context, address string) (net.Conn, error) {
+	return func(ctx context.Context, address string) (net.Conn, error) { return Dial(ctx, d, address) }
+}
+
+// HTTPDialer returns a function for http.Transport.DialContext that calls Dial.
+func HTTPDialer(d *net.Dialer) func(ctx context.Context, _, address string) (net.Conn, error) {
+	return func(ctx context.Context, _, address string) (net.Conn, error) { return Dial(ctx, d, address) }
+}
