@@ -1,0 +1,135 @@
+package testcluster
+
+import (
+	"bytes"
+	"errors"
+	"math/rand/v2"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/ashlar-storage/ashlar/storage/vfs"
+)
+
+// Disk is the disk of a chunkserver. Its faults apply to the raft log, the data file and the small files. The index
+// takes no space, and only kills affect it.
+type Disk struct {
+	dir   string
+	size  int64
+	rng   *rand.Rand
+	files *vfs.Mem
+	index *pebblevfs.MemFS
+
+	syncDelay atomic.Int64
+	failed    atomic.Bool
+}
+
+// newDisk returns an empty disk that is mounted at dir, a child of the root directory.
+func newDisk(dir string, size int64, seed, stream uint64) *Disk {
+	d := &Disk{dir: dir, rng: rand.New(rand.NewPCG(seed, stream)), files: vfs.NewMem(), index: pebblevfs.NewCrashableMem()}
+	d.Resize(size)
+	if err := errors.Join(d.files.MkdirAll(dir), vfs.SyncDir(d.files, "/")); err != nil {
+		panic(err) // a new Mem has no faults
+	}
+	return d
+}
+
+// mount returns the file systems for a new process.
+func (d *Disk) mount() (vfs.FS, pebblevfs.FS) { return vfs.NewFault(d.files, d.inject), d.index }
+
+func (d *Disk) inject(op vfs.Op) vfs.Fault {
+	if d.failed.Load() && op.Kind != vfs.OpClose {
+		return vfs.Fault{Err: syscall.EIO}
+	}
+	if op.Kind == vfs.OpSync || op.Kind == vfs.OpDirSync {
+		time.Sleep(time.Duration(d.syncDelay.Load()))
+	}
+	return vfs.Fault{}
+}
+
+// crash replaces the content with what a power cut leaves. The killed process keeps the old content to itself.
+func (d *Disk) crash() {
+	d.files = d.files.Crash(d.rng)
+	d.index = d.index.CrashClone(pebblevfs.CrashCloneCfg{})
+}
+
+// Copy returns another disk with the content that a power cut would leave now, like the snapshot of a virtual machine.
+func (d *Disk) Copy() *Disk {
+	other := newDisk(d.dir, d.size, d.rng.Uint64(), 0)
+	other.files = d.files
+	other.index = d.index
+	other.crash()
+	return other
+}
+
+// Files returns the file system without the faults. A kill replaces it.
+func (d *Disk) Files() vfs.FS { return d.files }
+
+// SetSyncDelay makes each sync take the given time.
+func (d *Disk) SetSyncDelay(delay time.Duration) { d.syncDelay.Store(int64(delay)) }
+
+// SetFailed makes each operation fail with an I/O error, or work again.
+func (d *Disk) SetFailed(failed bool) { d.failed.Store(failed) }
+
+// Resize sets the size of the file system in bytes.
+func (d *Disk) Resize(size int64) {
+	d.size = size
+	d.files.SetCapacity(size)
+}
+
+// fillerName is the file of another program.
+const fillerName = "/filler"
+
+// Fill takes all free space except for leave bytes, as another program on the same file system would.
+func (d *Disk) Fill(leave int64) error {
+	space, err := d.files.Space("/")
+	if err != nil || space.Free <= leave {
+		return err
+	}
+	f, err := d.files.Open(fillerName, vfs.CreateMissing)
+	if err != nil {
+		return err
+	}
+	size, err := f.Size()
+	if err != nil {
+		return errors.Join(err, f.Close())
+	}
+	taken := (space.Free - leave) &^ (vfs.DirectAlign - 1)
+	return errors.Join(f.Preallocate(size, taken, false), f.Sync(), f.Close(), vfs.SyncDir(d.files, "/"))
+}
+
+// Unfill gives back the space that Fill has taken.
+func (d *Disk) Unfill() error {
+	return errors.Join(d.files.Remove(fillerName), vfs.SyncDir(d.files, "/"))
+}
+
+// Damage flips a bit in each block of the data file that starts with prefix, and returns the number of such blocks. A
+// write is certain to be in the data file after a checkpoint, or after the chunkserver has stopped.
+func (d *Disk) Damage(prefix []byte) (blocks int, err error) {
+	f, err := d.files.Open(d.dir+"/store/blocks", vfs.ReadWrite)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	size, err := f.Size()
+	if err != nil {
+		return 0, err
+	}
+	block := make([]byte, vfs.DirectAlign)
+	for at := int64(0); at+vfs.DirectAlign <= size; at += vfs.DirectAlign {
+		if _, err := f.ReadAt(block, at); err != nil {
+			return blocks, err
+		}
+		if !bytes.HasPrefix(block, prefix) {
+			continue
+		}
+		block[0] ^= 1
+		if _, err := f.WriteAt(block, at); err != nil {
+			return blocks, err
+		}
+		blocks++
+	}
+	return blocks, f.Sync()
+}
