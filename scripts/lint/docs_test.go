@@ -82,6 +82,9 @@ func checkBugs(doc string, tests map[string][]string, exists func(string) bool) 
 // link is a link of a Markdown page to another place of the repository.
 var link = regexp.MustCompile(`\]\(([^)\s:]*)\)`)
 
+// notInAnchor matches what an anchor omits of its heading.
+var notInAnchor = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
+
 // anchors lists the anchors of the headings of a page, as GitHub makes them.
 func anchors(text string) map[string]bool {
 	out := map[string]bool{}
@@ -90,7 +93,7 @@ func anchors(text string) map[string]bool {
 			continue
 		}
 		name := strings.ToLower(strings.TrimSpace(strings.TrimLeft(l, "#")))
-		name = regexp.MustCompile(`[^\p{L}\p{N} _-]`).ReplaceAllString(name, "")
+		name = notInAnchor.ReplaceAllString(name, "")
 		out[strings.ReplaceAll(name, " ", "-")] = true
 	}
 	return out
