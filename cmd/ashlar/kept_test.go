@@ -25,6 +25,7 @@ import (
 // TestKeptClusters: this release opens the clusters that earlier ones wrote, finds everything in them again, finishes the upgrade, and finds it
 // once more. scripts/kept.sh has written them: level-1 with 8d75519, level-4 with 95d1281.
 func TestKeptClusters(t *testing.T) {
+	t.Parallel()
 	for name, run := range map[string]func(*testing.T){"level-1": keptFirst, "level-4": keptClosed, "level-4-backup": keptBackup} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -68,7 +68,7 @@ func (c Cluster) login(ctx context.Context, who string, lun uint16) (*wire.Host,
 	if err != nil {
 		return nil, fmt.Errorf("%s logs in: %w", who, err)
 	}
-	h.LUN, h.Timeout = wire.LUN(lun), 10*time.Second
+	h.LUN, h.Timeout = wire.LUN(lun), time.Minute
 	return h, nil
 }
 
