@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
@@ -62,45 +63,47 @@ func TestRepairLeavesBadSector(t *testing.T) {
 		unwritable bool
 	}{"version": {0, false}, "clone": {1, false}, "version, unwritable": {0, true}, "clone, unwritable": {1, true}} {
 		t.Run(name, func(t *testing.T) {
-			var bad atomic.Pointer[badSector]
-			old := wrapFS
-			t.Cleanup(func() { wrapFS = old })
-			wrapFS = func(fs vfs.FS) vfs.FS {
-				return vfs.NewFault(fs, func(op vfs.Op) vfs.Fault { return bad.Load().fault(fs, op) })
-			}
-			c := newCluster(t, 3, nil)
-			c.found(1, 2, 3)
-			first := c.command(0, 7)
-			ch, clone := first.Chunk, layout.ChunkID{Volume: first.Chunk.Volume + 1, Index: first.Chunk.Index}
-			c.retry(first)
-			for _, op := range []copyset.Op{copyset.OpHold, copyset.OpKeep} {
-				c.retry(copyset.Command{Op: op, Seq: 1, Payload: cut.Volumes([]layout.VolumeID{ch.Volume})})
-			}
-			c.retry(copyset.Command{Op: copyset.OpRebase, Chunk: clone, Seq: 2, Payload: cut.Base(layout.Base{Volume: ch.Volume, Version: 1})})
-			c.retry(c.command(0, 8))
-			c.equal(1, 2, 3)
-			c.checkpointed(1)
-			bad.Store(&badSector{c.servers[1].fs, c.offsetOf(1, first.Payload), through.unwritable})
-
-			got := make([]byte, layout.BlockSize)
-			readers := []func(*blockstore.Copyset) ([]uint32, error){
-				func(cs *blockstore.Copyset) ([]uint32, error) { return cs.History().Read(1, ch, 0, got, nil) },
-				func(cs *blockstore.Copyset) ([]uint32, error) { return cs.Read(clone, 0, got, nil) },
-			}
-			_, err := readers[through.reader](c.group(1).content.Store())
-			if err := c.servers[1].host.Repair(c.ctx(), c.group(1), checksumError(t, err)); err != nil {
-				t.Fatal(err)
-			}
-			for range 2 {
-				cs := c.group(1).content.Store()
-				for i, read := range readers {
-					if _, err := read(cs); err != nil || !bytes.Equal(got, first.Payload) || cs.Usage()[clone.Volume] != 0 {
-						t.Fatalf("reader %d gets %d: %v; usage %v", i, got[0], err, cs.Usage())
-					}
+			synctest.Test(t, func(t *testing.T) {
+				var bad atomic.Pointer[badSector]
+				old := wrapFS
+				t.Cleanup(func() { wrapFS = old })
+				wrapFS = func(fs vfs.FS) vfs.FS {
+					return vfs.NewFault(fs, func(op vfs.Op) vfs.Fault { return bad.Load().fault(fs, op) })
 				}
+				c := newCluster(t, 3, nil)
+				c.found(1, 2, 3)
+				first := c.command(0, 7)
+				ch, clone := first.Chunk, layout.ChunkID{Volume: first.Chunk.Volume + 1, Index: first.Chunk.Index}
+				c.retry(first)
+				for _, op := range []copyset.Op{copyset.OpHold, copyset.OpKeep} {
+					c.retry(copyset.Command{Op: op, Seq: 1, Payload: cut.Volumes([]layout.VolumeID{ch.Volume})})
+				}
+				c.retry(copyset.Command{Op: copyset.OpRebase, Chunk: clone, Seq: 2, Payload: cut.Base(layout.Base{Volume: ch.Volume, Version: 1})})
+				c.retry(c.command(0, 8))
+				c.equal(1, 2, 3)
 				c.checkpointed(1)
-				c.restart(1)
-			}
+				bad.Store(&badSector{c.servers[1].fs, c.offsetOf(1, first.Payload), through.unwritable})
+
+				got := make([]byte, layout.BlockSize)
+				readers := []func(*blockstore.Copyset) ([]uint32, error){
+					func(cs *blockstore.Copyset) ([]uint32, error) { return cs.History().Read(1, ch, 0, got, nil) },
+					func(cs *blockstore.Copyset) ([]uint32, error) { return cs.Read(clone, 0, got, nil) },
+				}
+				_, err := readers[through.reader](c.group(1).content.Store())
+				if err := c.servers[1].host.Repair(c.ctx(), c.group(1), checksumError(t, err)); err != nil {
+					t.Fatal(err)
+				}
+				for range 2 {
+					cs := c.group(1).content.Store()
+					for i, read := range readers {
+						if _, err := read(cs); err != nil || !bytes.Equal(got, first.Payload) || cs.Usage()[clone.Volume] != 0 {
+							t.Fatalf("reader %d gets %d: %v; usage %v", i, got[0], err, cs.Usage())
+						}
+					}
+					c.checkpointed(1)
+					c.restart(1)
+				}
+			})
 		})
 	}
 }

@@ -224,6 +224,8 @@ type cluster struct {
 	uncached bool
 }
 
+// newCluster starts n chunkservers. Most tests call it in a synctest bubble, where a busy machine cannot make a tick late.
+// Timers never fire during work there, so a test stays in real time if ticks or checkpoints have to overlap its writes.
 func newCluster(t *testing.T, n int, tune func(*Config)) *cluster {
 	c := &cluster{t: t, net: newNetwork(), servers: map[layout.ChunkserverID]*server{}, tune: tune}
 	for i := range n {

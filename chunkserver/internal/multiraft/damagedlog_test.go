@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -41,38 +42,40 @@ func (c *cluster) damageState(id layout.ChunkserverID, set layout.CopysetID) {
 // of the disk go on.
 func TestDamagedState(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, nil)
-	c.found(1, 2, 3)
-	c.retry(c.command(0, 1))
-	const hurt, other = 1, testCopyset + 1
-	if err := c.servers[hurt].host.Found(c.ctx(), other, 99, map[layout.PeerID]layout.ChunkserverID{99: hurt}); err != nil {
-		t.Fatal(err)
-	}
-	c.alone(hurt, other)
-	c.halt(hurt)
-	c.damageState(hurt, other)
-	for range 2 { // the second time only the log knows
-		c.start(hurt)
-		if err := c.servers[hurt].host.Group(other).Report().Err; err == nil {
-			t.Fatal("a peer without its vote runs")
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.found(1, 2, 3)
+		c.retry(c.command(0, 1))
+		const hurt, other = 1, testCopyset + 1
+		if err := c.servers[hurt].host.Found(c.ctx(), other, 99, map[layout.PeerID]layout.ChunkserverID{99: hurt}); err != nil {
+			t.Fatal(err)
 		}
-		c.retry(c.command(0, 2))
-		c.equal(1, 2, 3)
+		c.alone(hurt, other)
 		c.halt(hurt)
-	}
-	c.start(hurt)
-	h := c.servers[hurt].host
-	if err := h.Remove(c.ctx(), other, 99); err != nil {
-		t.Fatal(err)
-	}
-	if err := h.Found(c.ctx(), other, 100, map[layout.PeerID]layout.ChunkserverID{100: hurt}); err != nil {
-		t.Fatal(err)
-	}
-	if out := c.alone(hurt, other); out.Code != copyset.OK {
-		t.Error(out)
-	}
-	c.restart(hurt)
-	if err := c.servers[hurt].host.Group(other).Report().Err; err != nil {
-		t.Errorf("the new peer: %v", err)
-	}
+		c.damageState(hurt, other)
+		for range 2 { // the second time only the log knows
+			c.start(hurt)
+			if err := c.servers[hurt].host.Group(other).Report().Err; err == nil {
+				t.Fatal("a peer without its vote runs")
+			}
+			c.retry(c.command(0, 2))
+			c.equal(1, 2, 3)
+			c.halt(hurt)
+		}
+		c.start(hurt)
+		h := c.servers[hurt].host
+		if err := h.Remove(c.ctx(), other, 99); err != nil {
+			t.Fatal(err)
+		}
+		if err := h.Found(c.ctx(), other, 100, map[layout.PeerID]layout.ChunkserverID{100: hurt}); err != nil {
+			t.Fatal(err)
+		}
+		if out := c.alone(hurt, other); out.Code != copyset.OK {
+			t.Error(out)
+		}
+		c.restart(hurt)
+		if err := c.servers[hurt].host.Group(other).Report().Err; err != nil {
+			t.Errorf("the new peer: %v", err)
+		}
+	})
 }

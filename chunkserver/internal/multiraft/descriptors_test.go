@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
@@ -93,24 +94,26 @@ func TestWithoutDescriptors(t *testing.T) {
 // starts, and the order to remove it is obeyed when it comes again.
 func TestRemovalWithoutDescriptors(t *testing.T) {
 	t.Parallel()
-	var short shortage
-	c := newCluster(t, 1, func(cfg *Config) { cfg.FS = short.wrap(cfg.FS) })
-	c.found(1)
-	const other, peer = testCopyset + 1, 21
-	h := c.servers[1].host
-	if err := errors.Join(h.Join(c.ctx(), other, peer), h.peers.Set(other, peerlist.Record{Peer: peer, State: peerlist.Removing})); err != nil {
-		t.Fatal(err)
-	}
-	kind := "data opendir"
-	short.kind.Store(&kind)
-	c.restart(1)
-	short.kind.Store(nil)
-	h = c.servers[1].host
-	if r := h.peers.Peer(other); r.State != peerlist.Removing || short.hits.Load() == 0 {
-		t.Fatalf("%+v after %d operations that failed", r, short.hits.Load())
-	}
-	c.retry(c.command(0, 1))
-	if err := h.Remove(c.ctx(), other, peer); err != nil || h.peers.Peer(other).State != peerlist.Removed {
-		t.Errorf("%v; %+v", err, h.peers.Peer(other))
-	}
+	synctest.Test(t, func(t *testing.T) {
+		var short shortage
+		c := newCluster(t, 1, func(cfg *Config) { cfg.FS = short.wrap(cfg.FS) })
+		c.found(1)
+		const other, peer = testCopyset + 1, 21
+		h := c.servers[1].host
+		if err := errors.Join(h.Join(c.ctx(), other, peer), h.peers.Set(other, peerlist.Record{Peer: peer, State: peerlist.Removing})); err != nil {
+			t.Fatal(err)
+		}
+		kind := "data opendir"
+		short.kind.Store(&kind)
+		c.restart(1)
+		short.kind.Store(nil)
+		h = c.servers[1].host
+		if r := h.peers.Peer(other); r.State != peerlist.Removing || short.hits.Load() == 0 {
+			t.Fatalf("%+v after %d operations that failed", r, short.hits.Load())
+		}
+		c.retry(c.command(0, 1))
+		if err := h.Remove(c.ctx(), other, peer); err != nil || h.peers.Peer(other).State != peerlist.Removed {
+			t.Errorf("%v; %+v", err, h.peers.Peer(other))
+		}
+	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
@@ -114,27 +115,29 @@ func TestDigestsAreEqual(t *testing.T) {
 // TestDigestFindsWrongData: a block that is another on one replica, with a checksum that fits, is found, in its chunk.
 func TestDigestFindsWrongData(t *testing.T) {
 	t.Parallel()
-	d := newDigested(t, func(*Config) {})
-	for i := range 8 {
-		d.retry(d.command(i, byte(i+1)))
-		other := d.command(i, byte(i+1))
-		other.Chunk.Index = 5
-		d.retry(other)
-	}
-	d.equal(1, 2, 3)
-	odd := d.leader()
-	forged := make([]byte, layout.BlockSize)
-	if err := d.group(odd).content.Store().Write(layout.ChunkID{Volume: 3, Index: 5}, 2*layout.BlockSize, forged, nil); err != nil {
-		t.Fatal(err)
-	}
-	got := d.compare(1, 2, 3)
-	a, b := odd%3+1, (odd+1)%3+1
-	if got[a].Sum != got[b].Sum || got[odd].Sum == got[a].Sum || got[odd].State != got[a].State {
-		t.Fatalf("%+v\n%+v\n%+v", got[odd], got[a], got[b])
-	}
-	for i, c := range got[odd].Chunks {
-		if same := c == got[a].Chunks[i]; same != (c.ID.Index != 5) {
-			t.Errorf("chunk %v: same %v", c.ID, same)
+	synctest.Test(t, func(t *testing.T) {
+		d := newDigested(t, func(*Config) {})
+		for i := range 8 {
+			d.retry(d.command(i, byte(i+1)))
+			other := d.command(i, byte(i+1))
+			other.Chunk.Index = 5
+			d.retry(other)
 		}
-	}
+		d.equal(1, 2, 3)
+		odd := d.leader()
+		forged := make([]byte, layout.BlockSize)
+		if err := d.group(odd).content.Store().Write(layout.ChunkID{Volume: 3, Index: 5}, 2*layout.BlockSize, forged, nil); err != nil {
+			t.Fatal(err)
+		}
+		got := d.compare(1, 2, 3)
+		a, b := odd%3+1, (odd+1)%3+1
+		if got[a].Sum != got[b].Sum || got[odd].Sum == got[a].Sum || got[odd].State != got[a].State {
+			t.Fatalf("%+v\n%+v\n%+v", got[odd], got[a], got[b])
+		}
+		for i, c := range got[odd].Chunks {
+			if same := c == got[a].Chunks[i]; same != (c.ID.Index != 5) {
+				t.Errorf("chunk %v: same %v", c.ID, same)
+			}
+		}
+	})
 }

@@ -6,12 +6,14 @@ import (
 	"errors"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/diskspace"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/peerlist"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -61,158 +63,168 @@ func TestPowerCut(t *testing.T) {
 // the repair.
 func TestRepair(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
-	c.found(1, 2, 3)
-	lead := c.leader()
-	c.retry(c.command(0, 11))
-	c.retry(c.command(1, 22))
-	c.equal(1, 2, 3)
-	c.settle(lead)
-	c.damage(lead, 11)
-	c.damage(lead, 22)
-	_, r := c.read(lead, 0)
-	if r.Status != Damaged {
-		t.Fatalf("a damaged block reads: %v", r)
-	}
-	g := c.group(lead)
-	if err := c.servers[lead].host.Repair(c.ctx(), g, checksumError(t, r.Err)); err != nil {
-		t.Fatal(err)
-	}
-	if v, r := c.read(lead, 0); !served(r) || v != 11 {
-		t.Fatalf("a repaired block reads %d: %v", v, r)
-	}
-	part := c.command(1, 33)
-	part.Offset, part.Length, part.Payload, part.CRCs = layout.BlockSize, 512, part.Payload[:512], nil
-	c.retry(part)
-	c.equal(1, 2, 3)
-	if n := c.servers[lead].host.Repaired(); n != 2 {
-		t.Errorf("%d blocks were repaired, want 2", n)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
+		c.found(1, 2, 3)
+		lead := c.leader()
+		c.retry(c.command(0, 11))
+		c.retry(c.command(1, 22))
+		c.equal(1, 2, 3)
+		c.settle(lead)
+		c.damage(lead, 11)
+		c.damage(lead, 22)
+		_, r := c.read(lead, 0)
+		if r.Status != Damaged {
+			t.Fatalf("a damaged block reads: %v", r)
+		}
+		g := c.group(lead)
+		if err := c.servers[lead].host.Repair(c.ctx(), g, checksumError(t, r.Err)); err != nil {
+			t.Fatal(err)
+		}
+		if v, r := c.read(lead, 0); !served(r) || v != 11 {
+			t.Fatalf("a repaired block reads %d: %v", v, r)
+		}
+		part := c.command(1, 33)
+		part.Offset, part.Length, part.Payload, part.CRCs = layout.BlockSize, 512, part.Payload[:512], nil
+		c.retry(part)
+		c.equal(1, 2, 3)
+		if n := c.servers[lead].host.Repaired(); n != 2 {
+			t.Errorf("%d blocks were repaired, want 2", n)
+		}
+	})
 }
 
 // TestRepairFromBehind: a peer that lags, and can not catch up, has the good copy of a block that is damaged on both others.
 func TestRepairFromBehind(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
-	c.found(1, 2, 3)
-	lead := c.leader()
-	behind, asks := lead%3+1, (lead+1)%3+1
-	c.retry(c.command(0, 11))
-	c.equal(1, 2, 3)
-	c.net.cut(lead, behind, true)
-	c.net.cut(behind, lead, true)
-	c.retry(c.command(1, 22))
-	c.until("the write", func() bool { return c.group(asks).Applied() == c.group(lead).Applied() })
-	for _, id := range []layout.ChunkserverID{lead, asks} {
-		c.settle(id)
-		c.damage(id, 11)
-	}
-	cs := c.group(asks).content.Store()
-	block, chunk := make([]byte, layout.BlockSize), c.command(0, 0).Chunk
-	_, err := cs.Read(chunk, 0, block, nil)
-	if err := c.servers[asks].host.Repair(c.ctx(), c.group(asks), checksumError(t, err)); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := cs.Read(chunk, 0, block, nil); err != nil || block[0] != 11 {
-		t.Errorf("a repaired block reads %d, %v", block[0], err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
+		c.found(1, 2, 3)
+		lead := c.leader()
+		behind, asks := lead%3+1, (lead+1)%3+1
+		c.retry(c.command(0, 11))
+		c.equal(1, 2, 3)
+		c.net.cut(lead, behind, true)
+		c.net.cut(behind, lead, true)
+		c.retry(c.command(1, 22))
+		c.until("the write", func() bool { return c.group(asks).Applied() == c.group(lead).Applied() })
+		for _, id := range []layout.ChunkserverID{lead, asks} {
+			c.settle(id)
+			c.damage(id, 11)
+		}
+		cs := c.group(asks).content.Store()
+		block, chunk := make([]byte, layout.BlockSize), c.command(0, 0).Chunk
+		_, err := cs.Read(chunk, 0, block, nil)
+		if err := c.servers[asks].host.Repair(c.ctx(), c.group(asks), checksumError(t, err)); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := cs.Read(chunk, 0, block, nil); err != nil || block[0] != 11 {
+			t.Errorf("a repaired block reads %d, %v", block[0], err)
+		}
+	})
 }
 
 // TestCopyTellsOfAnImage: an image is in place, and the group does not know yet. Who asks for a block gets the image's, and hears up
 // to where entries may be in it.
 func TestCopyTellsOfAnImage(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
-	c.found(1, 2, 3)
-	lead := c.leader()
-	old, image := c.command(0, 11), c.command(0, 22)
-	c.retry(old)
-	c.equal(1, 2, 3)
-	behind := layout.ChunkserverID(1 + uint64(lead)%3)
-	g := c.group(behind)
-	at := g.Applied() + 100
-	in, err := c.servers[behind].host.cfg.Store.NewInstaller(g.ID())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer in.Abort()
-	if _, err := in.Write(streamOf(t, g.ID(), at, &image)); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := in.Finish(); err != nil {
-		t.Fatal(err)
-	}
-	got, err := g.ReadBlocks(c.ctx(), image.Chunk, image.Offset, layout.BlockSize, g.Applied())
-	if err != nil || got.Data[0] != 22 || got.Through != at {
-		t.Errorf("%v: %+v, want a block of 22 with nothing behind %d", err, got, at)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
+		c.found(1, 2, 3)
+		lead := c.leader()
+		old, image := c.command(0, 11), c.command(0, 22)
+		c.retry(old)
+		c.equal(1, 2, 3)
+		behind := layout.ChunkserverID(1 + uint64(lead)%3)
+		g := c.group(behind)
+		at := g.Applied() + 100
+		in, err := c.servers[behind].host.cfg.Store.NewInstaller(g.ID())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer in.Abort()
+		if _, err := in.Write(streamOf(t, g.ID(), at, &image)); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := in.Finish(); err != nil {
+			t.Fatal(err)
+		}
+		got, err := g.ReadBlocks(c.ctx(), image.Chunk, image.Offset, layout.BlockSize, g.Applied())
+		if err != nil || got.Data[0] != 22 || got.Through != at {
+			t.Errorf("%v: %+v, want a block of 22 with nothing behind %d", err, got, at)
+		}
+	})
 }
 
 // TestCopyTellsOfEntries: a copy in place of a damaged block keeps nobody from reading, and no checkpoint from being made, when it has
 // what is applied here: else a copyset to which nobody writes would wait for ever. A copy of a block that is ahead itself says so.
 func TestCopyTellsOfEntries(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
-	c.found(1, 2, 3)
-	lead := c.leader()
-	cmd := c.command(0, 11)
-	c.retry(cmd)
-	c.equal(1, 2, 3)
-	g, other := c.group(lead), c.group(lead%3+1)
-	at := g.Applied()
-	mend := func(g *Group, v byte, through uint64) {
-		good := &apply.Copy{Data: bytes.Repeat([]byte{v}, layout.BlockSize), From: at, Through: through} // which fits no checksum
-		if err := g.content.RepairForEntry(c.ctx(), cmd.Chunk, 0, good); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for i, through := range []uint64{at, at + 3} {
-		got, err := other.ReadBlocks(c.ctx(), cmd.Chunk, 0, layout.BlockSize, at)
-		if err != nil || got.Through != through {
-			t.Fatalf("%v: nothing behind %d, want %d", err, got.Through, through)
-		}
-		mend(g, byte(20+i), got.Through)
-		ahead := errors.Is(g.Own(c.ctx(), func(*blockstore.Copyset) error {
-			im, err := g.content.Image()
-			if err == nil {
-				im.Close()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
+		c.found(1, 2, 3)
+		lead := c.leader()
+		cmd := c.command(0, 11)
+		c.retry(cmd)
+		c.equal(1, 2, 3)
+		g, other := c.group(lead), c.group(lead%3+1)
+		at := g.Applied()
+		mend := func(g *Group, v byte, through uint64) {
+			good := &apply.Copy{Data: bytes.Repeat([]byte{v}, layout.BlockSize), From: at, Through: through} // which fits no checksum
+			if err := g.content.RepairForEntry(c.ctx(), cmd.Chunk, 0, good); err != nil {
+				t.Fatal(err)
 			}
-			return err
-		}), apply.ErrAhead)
-		if _, r := c.read(lead, 0); served(r) != (through == at) || ahead != (through > at) {
-			t.Errorf("after a copy with entries up to %d, at %d: %v, ahead %v", through, at, r, ahead)
 		}
-		if through == at {
-			mend(other, 30, at+3)
+		for i, through := range []uint64{at, at + 3} {
+			got, err := other.ReadBlocks(c.ctx(), cmd.Chunk, 0, layout.BlockSize, at)
+			if err != nil || got.Through != through {
+				t.Fatalf("%v: nothing behind %d, want %d", err, got.Through, through)
+			}
+			mend(g, byte(20+i), got.Through)
+			ahead := errors.Is(g.Own(c.ctx(), func(*blockstore.Copyset) error {
+				im, err := g.content.Image()
+				if err == nil {
+					im.Close()
+				}
+				return err
+			}), apply.ErrAhead)
+			if _, r := c.read(lead, 0); served(r) != (through == at) || ahead != (through > at) {
+				t.Errorf("after a copy with entries up to %d, at %d: %v, ahead %v", through, at, r, ahead)
+			}
+			if through == at {
+				mend(other, 30, at+3)
+			}
 		}
-	}
+	})
 }
 
 // TestCompareOfDamaged: two of three replicas have damaged the block that a compare and write changes in part. The third has done it
 // already, and remembers what it found: nobody has to stop.
 func TestCompareOfDamaged(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
-	c.found(1, 2, 3)
-	lead := c.leader()
-	c.retry(c.command(0, 11))
-	c.equal(1, 2, 3)
-	for id := range c.servers {
-		if id != lead {
-			c.settle(id)
-			c.damage(id, 11)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
+		c.found(1, 2, 3)
+		lead := c.leader()
+		c.retry(c.command(0, 11))
+		c.equal(1, 2, 3)
+		for id := range c.servers {
+			if id != lead {
+				c.settle(id)
+				c.damage(id, 11)
+			}
 		}
-	}
-	swap := c.command(0, 33)
-	half := len(swap.Payload) / 2
-	swap.Op, swap.Length, swap.CRCs = copyset.OpCompareAndWrite, uint32(half), nil
-	copy(swap.Payload, bytes.Repeat([]byte{11}, half))
-	if out := c.retry(swap); out.Code != copyset.OK {
-		t.Fatalf("%+v", out)
-	}
-	c.retry(c.command(1, 44))
-	c.equal(1, 2, 3)
-	c.noneStopped(lead)
+		swap := c.command(0, 33)
+		half := len(swap.Payload) / 2
+		swap.Op, swap.Length, swap.CRCs = copyset.OpCompareAndWrite, uint32(half), nil
+		copy(swap.Payload, bytes.Repeat([]byte{11}, half))
+		if out := c.retry(swap); out.Code != copyset.OK {
+			t.Fatalf("%+v", out)
+		}
+		c.retry(c.command(1, 44))
+		c.equal(1, 2, 3)
+		c.noneStopped(lead)
+	})
 }
 
 // settle waits until what a server has applied is on its disk.
@@ -239,27 +251,29 @@ func (p *slowPort) ReadBlocks(ctx context.Context, to layout.ChunkserverID, id l
 // TestOneRepairAtATime: while a good copy of a block is awaited, without which an entry can not be applied, no other is ordered.
 func TestOneRepairAtATime(t *testing.T) {
 	t.Parallel()
-	gate := make(chan struct{})
-	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery, cfg.Transport = time.Hour, &slowPort{cfg.Transport, gate} })
-	c.found(1, 2, 3)
-	lead := c.leader()
-	hurt := lead%3 + 1
-	c.retry(c.command(0, 11))
-	c.equal(1, 2, 3)
-	g, h := c.group(hurt), c.servers[hurt].host
-	c.settle(hurt)
-	c.damage(hurt, 11)
-	part := c.command(0, 33)
-	part.Length, part.Payload, part.CRCs = 512, part.Payload[:512], nil
-	c.retry(part)
-	c.until("an entry that can not be applied", func() bool { return g.content.Blocked() != nil })
-	time.Sleep(2*apply.RetryEvery + apply.RetryEvery/2)
-	waiting := h.repairs.Waiting()
-	close(gate)
-	if waiting > 0 {
-		t.Errorf("%d orders wait behind the first", waiting)
-	}
-	c.equal(1, 2, 3)
+	synctest.Test(t, func(t *testing.T) {
+		gate := make(chan struct{})
+		c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery, cfg.Transport = time.Hour, &slowPort{cfg.Transport, gate} })
+		c.found(1, 2, 3)
+		lead := c.leader()
+		hurt := lead%3 + 1
+		c.retry(c.command(0, 11))
+		c.equal(1, 2, 3)
+		g, h := c.group(hurt), c.servers[hurt].host
+		c.settle(hurt)
+		c.damage(hurt, 11)
+		part := c.command(0, 33)
+		part.Length, part.Payload, part.CRCs = 512, part.Payload[:512], nil
+		c.retry(part)
+		c.until("an entry that can not be applied", func() bool { return g.content.Blocked() != nil })
+		time.Sleep(2*apply.RetryEvery + apply.RetryEvery/2)
+		waiting := h.repairs.Waiting()
+		close(gate)
+		if waiting > 0 {
+			t.Errorf("%d orders wait behind the first", waiting)
+		}
+		c.equal(1, 2, 3)
+	})
 }
 
 // streamOf returns an image of a copyset with one write, made at an index.
@@ -296,176 +310,186 @@ func streamOf(t *testing.T, id layout.CopysetID, index uint64, w *copyset.Comman
 // with it: the copy, which does not have the entry, comes too late. Nobody waits for what else might have been in it.
 func TestOldCopyIsRefused(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, func(*Config) {})
-	c.found(1, 2, 3)
-	lead := c.leader()
-	old := c.command(0, 11)
-	c.retry(old)
-	c.equal(1, 2, 3)
-	g := c.group(lead)
-	asked := g.Applied()
-	c.retry(c.command(0, 22))
-	c.until("both entries", func() bool { return g.Applied() > asked })
-	good := &apply.Copy{Data: old.Payload, From: asked, Through: g.Applied() + 1}
-	err := g.content.RepairForEntry(c.ctx(), old.Chunk, old.Offset, good)
-	if !errors.Is(err, apply.ErrOldCopy) {
-		t.Errorf("the copy is taken: %v", err)
-	}
-	if v, r := c.read(lead, 0); !served(r) || v != 22 {
-		t.Errorf("the block reads %d: %v", v, r)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, func(*Config) {})
+		c.found(1, 2, 3)
+		lead := c.leader()
+		old := c.command(0, 11)
+		c.retry(old)
+		c.equal(1, 2, 3)
+		g := c.group(lead)
+		asked := g.Applied()
+		c.retry(c.command(0, 22))
+		c.until("both entries", func() bool { return g.Applied() > asked })
+		good := &apply.Copy{Data: old.Payload, From: asked, Through: g.Applied() + 1}
+		err := g.content.RepairForEntry(c.ctx(), old.Chunk, old.Offset, good)
+		if !errors.Is(err, apply.ErrOldCopy) {
+			t.Errorf("the copy is taken: %v", err)
+		}
+		if v, r := c.read(lead, 0); !served(r) || v != 22 {
+			t.Errorf("the block reads %d: %v", v, r)
+		}
+	})
 }
 
 // TestBlockedInTheMiddle: a follower's disk gets full in the middle of what raft gave it to apply at once. What of that is applied
 // is checkpointed, but stays in the log: raft, which has not heard of it, looks at it when the follower campaigns.
 func TestBlockedInTheMiddle(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, func(cfg *Config) {
-		cfg.CheckpointEvery, cfg.TailEntries = time.Hour, 1
-		if cfg.Self == 3 {
-			cfg.CheckpointEvery = 20 * time.Millisecond
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, func(cfg *Config) {
+			cfg.CheckpointEvery, cfg.TailEntries = time.Hour, 1
+			if cfg.Self == 3 {
+				cfg.CheckpointEvery = 20 * time.Millisecond
+			}
+		})
+		c.found(1, 2, 3)
+		c.retry(c.command(0, 1))
+		c.equal(1, 2, 3)
+		const full = 3
+		g, s := c.group(full), c.servers[full]
+		c.net.isolate(full, true)
+		space, err := s.fs.Space("/")
+		if err != nil {
+			t.Fatal(err)
 		}
+		s.fs.SetCapacity(space.Total - space.Free)
+		const room, entries = 10, 30
+		ballast, err := s.store.StoreBlocks(make([]byte, s.store.Usage().Free-room*layout.BlockSize))
+		if err != nil {
+			t.Fatal(err)
+		}
+		before := g.Applied()
+		for i := range entries {
+			c.retry(c.command(1+i, 2))
+		}
+		c.net.isolate(full, false)
+		c.until("a checkpoint of the part that it has room for", func() bool {
+			durable, _ := g.content.Store().Durable()
+			return g.content.Blocked() != nil && durable > before && durable == g.Applied()
+		})
+		for range 10 {
+			c.campaign(full) // it is not elected, or is and can not serve
+			time.Sleep(testTick)
+		}
+		if e := g.node.Err(); e != nil {
+			t.Fatal(e)
+		}
+		s.fs.SetCapacity(1 << 40)
+		s.store.ReleaseBlocks(ballast)
+		c.equal(1, 2, 3)
 	})
-	c.found(1, 2, 3)
-	c.retry(c.command(0, 1))
-	c.equal(1, 2, 3)
-	const full = 3
-	g, s := c.group(full), c.servers[full]
-	c.net.isolate(full, true)
-	space, err := s.fs.Space("/")
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.fs.SetCapacity(space.Total - space.Free)
-	const room, entries = 10, 30
-	ballast, err := s.store.StoreBlocks(make([]byte, s.store.Usage().Free-room*layout.BlockSize))
-	if err != nil {
-		t.Fatal(err)
-	}
-	before := g.Applied()
-	for i := range entries {
-		c.retry(c.command(1+i, 2))
-	}
-	c.net.isolate(full, false)
-	c.until("a checkpoint of the part that it has room for", func() bool {
-		durable, _ := g.content.Store().Durable()
-		return g.content.Blocked() != nil && durable > before && durable == g.Applied()
-	})
-	for range 10 {
-		c.campaign(full) // it is not elected, or is and can not serve
-		time.Sleep(testTick)
-	}
-	if e := g.node.Err(); e != nil {
-		t.Fatal(e)
-	}
-	s.fs.SetCapacity(1 << 40)
-	s.store.ReleaseBlocks(ballast)
-	c.equal(1, 2, 3)
 }
 
 // TestStartOnAFullDisk: a crash left a peer half made and another half removed, and there is no room to note how they end. The
 // chunkserver starts, and both orders are obeyed when there is room.
 func TestStartOnAFullDisk(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 1, nil)
-	c.found(1)
-	c.retry(c.command(0, 1))
-	s := c.servers[1]
-	const made, removed = testCopyset + 1, testCopyset + 2
-	members := map[layout.PeerID]layout.ChunkserverID{99: 1}
-	if err := errors.Join(
-		s.host.Found(c.ctx(), removed, 99, members),
-		s.host.peers.Set(removed, peerlist.Record{Peer: 99, State: peerlist.Removing}),
-		s.host.peers.Set(made, peerlist.Record{Peer: 99, State: peerlist.Creating}),
-	); err != nil {
-		t.Fatal(err)
-	}
-	c.halt(1)
-	space, err := s.fs.Space("/")
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.fs.SetCapacity(space.Total - space.Free)
-	c.start(1)
-	if err := s.host.Found(c.ctx(), made, 99, members); err == nil {
-		t.Error("a peer was made without room")
-	}
-	s.fs.SetCapacity(1 << 40)
-	c.mustRead(0, 1)
-	if err := errors.Join(s.host.Found(c.ctx(), made, 99, members), s.host.Remove(c.ctx(), removed, 99)); err != nil {
-		t.Error(err)
-	}
-	if err := s.host.Found(c.ctx(), removed, 99, members); !errors.Is(err, ErrRemoved) {
-		t.Errorf("a removed peer is made again: %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, nil)
+		c.found(1)
+		c.retry(c.command(0, 1))
+		s := c.servers[1]
+		const made, removed = testCopyset + 1, testCopyset + 2
+		members := map[layout.PeerID]layout.ChunkserverID{99: 1}
+		if err := errors.Join(
+			s.host.Found(c.ctx(), removed, 99, members),
+			s.host.peers.Set(removed, peerlist.Record{Peer: 99, State: peerlist.Removing}),
+			s.host.peers.Set(made, peerlist.Record{Peer: 99, State: peerlist.Creating}),
+		); err != nil {
+			t.Fatal(err)
+		}
+		c.halt(1)
+		space, err := s.fs.Space("/")
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.fs.SetCapacity(space.Total - space.Free)
+		c.start(1)
+		if err := s.host.Found(c.ctx(), made, 99, members); err == nil {
+			t.Error("a peer was made without room")
+		}
+		s.fs.SetCapacity(1 << 40)
+		c.mustRead(0, 1)
+		if err := errors.Join(s.host.Found(c.ctx(), made, 99, members), s.host.Remove(c.ctx(), removed, 99)); err != nil {
+			t.Error(err)
+		}
+		if err := s.host.Found(c.ctx(), removed, 99, members); !errors.Is(err, ErrRemoved) {
+			t.Errorf("a removed peer is made again: %v", err)
+		}
+	})
 }
 
 // TestRepairIsDurable: a repaired block of a copyset that nobody writes to is on the disk after a while, not only in memory.
 func TestRepairIsDurable(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = 50 * time.Millisecond })
-	c.found(1, 2, 3)
-	lead := c.leader()
-	c.retry(c.command(0, 11))
-	c.equal(1, 2, 3)
-	g, s := c.group(lead), c.servers[lead]
-	c.until("a checkpoint", func() bool {
-		durable, _ := g.content.Store().Durable()
-		return durable == g.Applied() && s.store.Usage().Deferred == 0
-	})
-	c.damage(lead, 11)
-	_, r := c.read(lead, 0)
-	if err := s.host.Repair(c.ctx(), g, checksumError(t, r.Err)); err != nil {
-		t.Fatal(err)
-	}
-	c.until("a checkpoint of the repaired block", func() bool {
-		u := s.store.Usage()
-		return u.Deferred == 0 && u.Overlay == 0
-	})
-	for other := range c.servers {
-		if other != lead {
-			c.halt(other) // so that nothing is applied after the restart
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = 50 * time.Millisecond })
+		c.found(1, 2, 3)
+		lead := c.leader()
+		c.retry(c.command(0, 11))
+		c.equal(1, 2, 3)
+		g, s := c.group(lead), c.servers[lead]
+		c.until("a checkpoint", func() bool {
+			durable, _ := g.content.Store().Durable()
+			return durable == g.Applied() && s.store.Usage().Deferred == 0
+		})
+		c.damage(lead, 11)
+		_, r := c.read(lead, 0)
+		if err := s.host.Repair(c.ctx(), g, checksumError(t, r.Err)); err != nil {
+			t.Fatal(err)
 		}
-	}
-	c.restart(lead)
-	v, err := c.group(lead).content.Store().Verify(layout.ChunkID{Volume: 3, Index: 1}, 0)
-	if err != nil || v.Blocks != 1 || len(v.Damaged) != 0 {
-		t.Fatalf("after a restart: %+v, %v", v, err)
-	}
+		c.until("a checkpoint of the repaired block", func() bool {
+			u := s.store.Usage()
+			return u.Deferred == 0 && u.Overlay == 0
+		})
+		for other := range c.servers {
+			if other != lead {
+				c.halt(other) // so that nothing is applied after the restart
+			}
+		}
+		c.restart(lead)
+		v, err := c.group(lead).content.Store().Verify(layout.ChunkID{Volume: 3, Index: 1}, 0)
+		if err != nil || v.Blocks != 1 || len(v.Damaged) != 0 {
+			t.Fatalf("after a restart: %+v, %v", v, err)
+		}
+	})
 }
 
 // TestPeerWithoutData: a peer whose data is lost only reports it. Others go on, with checkpoints, and a repair is refused.
 func TestPeerWithoutData(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 1, func(cfg *Config) { cfg.CheckpointEvery = 50 * time.Millisecond })
-	c.found(1)
-	s := c.servers[1]
-	const lost = testCopyset + 1
-	if err := s.host.Found(c.ctx(), lost, 99, map[layout.PeerID]layout.ChunkserverID{99: 1}); err != nil {
-		t.Fatal(err)
-	}
-	c.halt(1)
-	st := s.openStore(t)
-	if err := errors.Join(st.Remove(lost), st.Close()); err != nil {
-		t.Fatal(err)
-	}
-	c.start(1)
-	c.leader()
-	c.retry(c.command(0, 1))
-	c.until("a checkpoint", func() bool {
-		durable, _ := c.group(1).content.Store().Durable()
-		return durable == c.group(1).Applied()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, func(cfg *Config) { cfg.CheckpointEvery = 50 * time.Millisecond })
+		c.found(1)
+		s := c.servers[1]
+		const lost = testCopyset + 1
+		if err := s.host.Found(c.ctx(), lost, 99, map[layout.PeerID]layout.ChunkserverID{99: 1}); err != nil {
+			t.Fatal(err)
+		}
+		c.halt(1)
+		st := s.openStore(t)
+		if err := errors.Join(st.Remove(lost), st.Close()); err != nil {
+			t.Fatal(err)
+		}
+		c.start(1)
+		c.leader()
+		c.retry(c.command(0, 1))
+		c.until("a checkpoint", func() bool {
+			durable, _ := c.group(1).content.Store().Durable()
+			return durable == c.group(1).Applied()
+		})
+		g := s.host.Group(lost)
+		if err := g.Report().Err; !errors.Is(err, blockstore.ErrNotFound) {
+			t.Errorf("it reports %v", err)
+		}
+		if err := g.Own(c.ctx(), func(*blockstore.Copyset) error { return nil }); !errors.Is(err, ErrStopped) {
+			t.Errorf("a repair: %v", err)
+		}
+		if err := g.Probe(layout.ChunkID{Volume: 3, Index: 1}, 512, 1024, true); err != nil {
+			t.Errorf("damage is found where there is nothing: %v", err)
+		}
 	})
-	g := s.host.Group(lost)
-	if err := g.Report().Err; !errors.Is(err, blockstore.ErrNotFound) {
-		t.Errorf("it reports %v", err)
-	}
-	if err := g.Own(c.ctx(), func(*blockstore.Copyset) error { return nil }); !errors.Is(err, ErrStopped) {
-		t.Errorf("a repair: %v", err)
-	}
-	if err := g.Probe(layout.ChunkID{Volume: 3, Index: 1}, 512, 1024, true); err != nil {
-		t.Errorf("damage is found where there is nothing: %v", err)
-	}
 }
 
 // damage flips a bit in each block of the data file that is filled with v.
@@ -497,43 +521,50 @@ func (c *cluster) damage(id layout.ChunkserverID, v byte) {
 
 // TestPressure: small writes that are only in memory are checkpointed when they reach their bound.
 func TestPressure(t *testing.T) {
-	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
-	for id, s := range c.servers {
-		s.deferred = 8 * layout.BlockSize
-		c.restart(id)
-	}
-	c.found(1, 2, 3)
-	for i := range 24 {
-		c.retry(c.command(i%16, byte(i+1)))
-	}
-	c.equal(1, 2, 3)
-	for id, s := range c.servers {
-		c.until("checkpoints", func() bool {
-			durable, _ := c.group(id).content.Store().Durable()
-			return durable > 0 && s.store.Usage().Deferred < 16*layout.BlockSize
-		})
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
+		for id, s := range c.servers {
+			s.deferred = 8 * layout.BlockSize
+			c.restart(id)
+		}
+		c.found(1, 2, 3)
+		for i := range 24 {
+			c.retry(c.command(i%16, byte(i+1)))
+		}
+		c.equal(1, 2, 3)
+		for id, s := range c.servers {
+			c.until("checkpoints", func() bool {
+				durable, _ := c.group(id).content.Store().Durable()
+				return durable > 0 && s.store.Usage().Deferred < 16*layout.BlockSize
+			})
+		}
+	})
 }
 
 // TestDiskFails: a peer whose log fails stops and says why; the others go on, also when it led.
 func TestDiskFails(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, nil)
-	c.found(1, 2, 3)
-	lead := c.leader()
-	c.retry(c.command(0, 1))
-	c.servers[lead].host.fail(errors.New("the disk is gone"))
-	c.until("another leader", func() bool { return c.leader(lead) != lead })
-	if out := c.retry(c.command(0, 2)); out.Code != copyset.OK {
-		t.Fatal(out)
-	}
-	if r := c.propose(lead, c.command(0, 3)); r.Status != Failed {
-		t.Errorf("the failed peer answers %v", r)
-	}
-	if _, r := c.read(lead, 0); r.Status != Failed {
-		t.Errorf("the failed peer reads: %v", r)
-	}
-	if r := c.group(lead).Report(); r.Err == nil || r.Leading {
-		t.Errorf("the failed peer reports %+v", r)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.found(1, 2, 3)
+		lead := c.leader()
+		c.retry(c.command(0, 1))
+		c.servers[lead].host.fail(errors.New("the disk is gone"))
+		if r := c.servers[lead].host.spaceReport(lead%3+1, 1); r != (diskspace.Report{}) {
+			t.Errorf("the failed disk reports its space: %+v", r)
+		}
+		c.until("another leader", func() bool { return c.leader(lead) != lead })
+		if out := c.retry(c.command(0, 2)); out.Code != copyset.OK {
+			t.Fatal(out)
+		}
+		if r := c.propose(lead, c.command(0, 3)); r.Status != Failed {
+			t.Errorf("the failed peer answers %v", r)
+		}
+		if _, r := c.read(lead, 0); r.Status != Failed {
+			t.Errorf("the failed peer reads: %v", r)
+		}
+		if r := c.group(lead).Report(); r.Err == nil || r.Leading {
+			t.Errorf("the failed peer reports %+v", r)
+		}
+	})
 }

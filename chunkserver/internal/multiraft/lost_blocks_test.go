@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
@@ -34,56 +35,58 @@ func (c *cluster) encodedState(ctx context.Context, id layout.ChunkserverID) (st
 // on all replicas alike and stop none, after a raft snapshot, a replay of the log and a checkpoint.
 func TestLostBlocks(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 4, nil)
-	c.found(1, 2, 3)
-	c.retry(c.command(0, 1))
-	c.equal(1, 2, 3)
-	c.halt(2)
-	c.halt(3)
-	c.salvage(1, salvageOrder(7, 10))
-	m, volume := &layout.Map{Size: 2 << 20, ChunkSize: 1 << 20, StripeUnit: 1 << 20, StripeCount: 1}, layout.ChunkID{Volume: 3}
-	for _, cmd := range []copyset.Command{
-		{Op: copyset.OpLose, Chunk: volume, Seq: 1, Payload: cut.Base(layout.LostVersionBase(m))},
-		{Op: copyset.OpLose, Chunk: volume, Seq: 2, Payload: cut.Base(layout.LostBase(m))},
-		{Op: copyset.OpDetach, Chunk: volume, Seq: 2},
-		{Op: copyset.OpHold, Seq: 3, Payload: cut.Volumes([]layout.VolumeID{3})},
-		{Op: copyset.OpDrop, Seq: 3, Payload: cut.Volumes([]layout.VolumeID{3})},
-	} {
-		if r := c.propose(1, cmd); r.Status == Done {
-			t.Fatalf("op %d in a closed copyset: %+v", cmd.Op, r)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 4, nil)
+		c.found(1, 2, 3)
+		c.retry(c.command(0, 1))
+		c.equal(1, 2, 3)
+		c.halt(2)
+		c.halt(3)
+		c.salvage(1, salvageOrder(7, 10))
+		m, volume := &layout.Map{Size: 2 << 20, ChunkSize: 1 << 20, StripeUnit: 1 << 20, StripeCount: 1}, layout.ChunkID{Volume: 3}
+		for _, cmd := range []copyset.Command{
+			{Op: copyset.OpLose, Chunk: volume, Seq: 1, Payload: cut.Base(layout.LostVersionBase(m))},
+			{Op: copyset.OpLose, Chunk: volume, Seq: 2, Payload: cut.Base(layout.LostBase(m))},
+			{Op: copyset.OpDetach, Chunk: volume, Seq: 2},
+			{Op: copyset.OpHold, Seq: 3, Payload: cut.Volumes([]layout.VolumeID{3})},
+			{Op: copyset.OpDrop, Seq: 3, Payload: cut.Volumes([]layout.VolumeID{3})},
+		} {
+			if r := c.propose(1, cmd); r.Status == Done {
+				t.Fatalf("op %d in a closed copyset: %+v", cmd.Op, r)
+			}
+			if cmd.Fence.Epoch = 7; c.retry(cmd).Code != copyset.OK {
+				t.Fatalf("op %d of the salvage fails", cmd.Op)
+			}
 		}
-		if cmd.Fence.Epoch = 7; c.retry(cmd).Code != copyset.OK {
-			t.Fatalf("op %d of the salvage fails", cmd.Op)
-		}
-	}
-	c.open(1, 7)
-	c.grow(1, 4, 40, true)
+		c.open(1, 7)
+		c.grow(1, 4, 40, true)
 
-	sector, compare, zeroes := c.command(0, 9), c.command(0, 9), c.command(0, 0)
-	sector.Length, sector.Payload, sector.CRCs = 512, sector.Payload[:512], nil
-	compare.Op, compare.Payload = copyset.OpCompareAndWrite, append(make([]byte, layout.BlockSize), compare.Payload...)
-	zeroes.Op, zeroes.Length, zeroes.Payload, zeroes.CRCs = copyset.OpWriteZeroes, 512, nil, nil
-	for _, cmd := range []copyset.Command{sector, compare, zeroes, sector} {
-		if out := c.retry(cmd); out.Code != copyset.Lost {
-			t.Errorf("op %d: %+v", cmd.Op, out)
-		}
-	}
-	c.retry(c.command(1, 5))
-	for round := range 3 {
-		c.mustRead(1, 5)
-		c.until("a failed read", func() bool { _, r := c.read(c.leader(), 0); return r.Status == Done && r.Outcome.Code == copyset.Lost })
-		c.until("equal states", func() bool { return bytes.Equal(c.encodedState(c.ctx(), 1), c.encodedState(c.ctx(), 4)) })
-		for _, id := range []layout.ChunkserverID{1, 4} {
-			cs, ch, buf := c.group(id).content.Store(), sector.Chunk, make([]byte, 512)
-			_, errNow := cs.Read(ch, 0, buf, nil)
-			_, errVersion := cs.History().Read(1, ch, layout.BlockSize, buf, nil)
-			if r := c.group(id).Report(); !errors.Is(errNow, blockstore.ErrLost) || !errors.Is(errVersion, blockstore.ErrLost) || r.Err != nil {
-				t.Fatalf("round %d, chunkserver %d: reads %v and %v, report %+v", round, id, errNow, errVersion, r)
+		sector, compare, zeroes := c.command(0, 9), c.command(0, 9), c.command(0, 0)
+		sector.Length, sector.Payload, sector.CRCs = 512, sector.Payload[:512], nil
+		compare.Op, compare.Payload = copyset.OpCompareAndWrite, append(make([]byte, layout.BlockSize), compare.Payload...)
+		zeroes.Op, zeroes.Length, zeroes.Payload, zeroes.CRCs = copyset.OpWriteZeroes, 512, nil, nil
+		for _, cmd := range []copyset.Command{sector, compare, zeroes, sector} {
+			if out := c.retry(cmd); out.Code != copyset.Lost {
+				t.Errorf("op %d: %+v", cmd.Op, out)
 			}
-			if round == 1 {
-				c.checkpointed(id)
-			}
-			c.restart(id)
 		}
-	}
+		c.retry(c.command(1, 5))
+		for round := range 3 {
+			c.mustRead(1, 5)
+			c.until("a failed read", func() bool { _, r := c.read(c.leader(), 0); return r.Status == Done && r.Outcome.Code == copyset.Lost })
+			c.until("equal states", func() bool { return bytes.Equal(c.encodedState(c.ctx(), 1), c.encodedState(c.ctx(), 4)) })
+			for _, id := range []layout.ChunkserverID{1, 4} {
+				cs, ch, buf := c.group(id).content.Store(), sector.Chunk, make([]byte, 512)
+				_, errNow := cs.Read(ch, 0, buf, nil)
+				_, errVersion := cs.History().Read(1, ch, layout.BlockSize, buf, nil)
+				if r := c.group(id).Report(); !errors.Is(errNow, blockstore.ErrLost) || !errors.Is(errVersion, blockstore.ErrLost) || r.Err != nil {
+					t.Fatalf("round %d, chunkserver %d: reads %v and %v, report %+v", round, id, errNow, errVersion, r)
+				}
+				if round == 1 {
+					c.checkpointed(id)
+				}
+				c.restart(id)
+			}
+		}
+	})
 }

@@ -2,6 +2,7 @@ package multiraft
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -14,26 +15,28 @@ import (
 // led. The promise holds.
 func TestLateAnswerKeepsThePromise(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, func(cfg *Config) { cfg.ElectionTicks, cfg.QuietTicks = int(10*time.Second/cfg.Tick), 0 })
-	c.found(1, 2, 3)
-	lead := c.leader()
-	c.retry(c.command(0, 1))
-	c.equal(1, 2, 3)
-	promised, other := lead%3+1, (lead+1)%3+1
-	g, term := c.group(promised), c.group(lead).Report().Term
-	deliver := func(m *raftpb.Message) {
-		m.From, m.To = new(uint64(other*10)), new(uint64(promised*10))
-		c.servers[promised].host.Deliver(other, []Message{{Copyset: testCopyset, Raft: m}})
-	}
-	for _, late := range []raftpb.MessageType{raftpb.MsgPreVoteResp, raftpb.MsgVoteResp, raftpb.MsgAppResp, raftpb.MsgHeartbeatResp} {
-		deliver(&raftpb.Message{Type: late.Enum(), Term: new(term + 1), Reject: new(true)})
-		c.handled(promised)
-		deliver(&raftpb.Message{Type: raftpb.MsgVote.Enum(), Term: new(term + 2), LogTerm: new(term), Index: new(g.Report().Commit + 1)})
-		c.handled(promised)
-		if r := g.Report(); r.Term != term || r.LeaderPeer != layout.PeerID(lead*10) {
-			t.Fatalf("after %v of term %d it follows peer %d in term %d; it has promised peer %d in term %d", late, term+1, r.LeaderPeer, r.Term, lead*10, term)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, func(cfg *Config) { cfg.ElectionTicks, cfg.QuietTicks = int(10*time.Second/cfg.Tick), 0 })
+		c.found(1, 2, 3)
+		lead := c.leader()
+		c.retry(c.command(0, 1))
+		c.equal(1, 2, 3)
+		promised, other := lead%3+1, (lead+1)%3+1
+		g, term := c.group(promised), c.group(lead).Report().Term
+		deliver := func(m *raftpb.Message) {
+			m.From, m.To = new(uint64(other*10)), new(uint64(promised*10))
+			c.servers[promised].host.Deliver(other, []Message{{Copyset: testCopyset, Raft: m}})
 		}
-	}
+		for _, late := range []raftpb.MessageType{raftpb.MsgPreVoteResp, raftpb.MsgVoteResp, raftpb.MsgAppResp, raftpb.MsgHeartbeatResp} {
+			deliver(&raftpb.Message{Type: late.Enum(), Term: new(term + 1), Reject: new(true)})
+			c.handled(promised)
+			deliver(&raftpb.Message{Type: raftpb.MsgVote.Enum(), Term: new(term + 2), LogTerm: new(term), Index: new(g.Report().Commit + 1)})
+			c.handled(promised)
+			if r := g.Report(); r.Term != term || r.LeaderPeer != layout.PeerID(lead*10) {
+				t.Fatalf("after %v of term %d it follows peer %d in term %d; it has promised peer %d in term %d", late, term+1, r.LeaderPeer, r.Term, lead*10, term)
+			}
+		}
+	})
 }
 
 // campaign has a peer campaign as the successor of its leader does.

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -22,38 +23,40 @@ import (
 // An image that has the outcome is installed all the same, and the peer votes and stores entries again.
 func TestImageUnblocks(t *testing.T) {
 	t.Parallel()
-	gate := make(chan struct{})
-	defer close(gate)
-	c := newCluster(t, 3, func(cfg *Config) {
-		cfg.CheckpointEvery, cfg.TailEntries, cfg.Transport = time.Hour, 1, &slowPort{cfg.Transport, gate}
+	synctest.Test(t, func(t *testing.T) {
+		gate := make(chan struct{})
+		defer close(gate)
+		c := newCluster(t, 3, func(cfg *Config) {
+			cfg.CheckpointEvery, cfg.TailEntries, cfg.Transport = time.Hour, 1, &slowPort{cfg.Transport, gate}
+		})
+		c.found(1, 2, 3)
+		lead := c.leader()
+		hurt, other := lead%3+1, (lead+1)%3+1
+		c.retry(c.command(0, 11))
+		c.equal(1, 2, 3)
+		c.settle(hurt)
+		c.damage(hurt, 11)
+		part := c.command(0, 33)
+		part.Length, part.Payload, part.CRCs = 512, part.Payload[:512], nil
+		c.retry(part)
+		g := c.group(hurt)
+		c.until("an entry that can not be applied", func() bool { return g.content.Blocked() != nil })
+		c.net.isolate(hurt, true)
+		for i := range 30 {
+			c.retry(c.command(1+i, 2))
+		}
+		c.equal(lead, other)
+		c.settle(lead)
+		c.settle(other)
+		c.net.isolate(hurt, false)
+		c.equal(1, 2, 3)
+		if err := g.content.Blocked(); err != nil {
+			t.Errorf("blocked: %v", err)
+		}
+		c.halt(other)
+		c.retry(c.command(0, 44))
+		c.equal(lead, hurt)
 	})
-	c.found(1, 2, 3)
-	lead := c.leader()
-	hurt, other := lead%3+1, (lead+1)%3+1
-	c.retry(c.command(0, 11))
-	c.equal(1, 2, 3)
-	c.settle(hurt)
-	c.damage(hurt, 11)
-	part := c.command(0, 33)
-	part.Length, part.Payload, part.CRCs = 512, part.Payload[:512], nil
-	c.retry(part)
-	g := c.group(hurt)
-	c.until("an entry that can not be applied", func() bool { return g.content.Blocked() != nil })
-	c.net.isolate(hurt, true)
-	for i := range 30 {
-		c.retry(c.command(1+i, 2))
-	}
-	c.equal(lead, other)
-	c.settle(lead)
-	c.settle(other)
-	c.net.isolate(hurt, false)
-	c.equal(1, 2, 3)
-	if err := g.content.Blocked(); err != nil {
-		t.Errorf("blocked: %v", err)
-	}
-	c.halt(other)
-	c.retry(c.command(0, 44))
-	c.equal(lead, hurt)
 }
 
 // operation is one on a data file for which the disk takes until the gate opens.
@@ -82,35 +85,37 @@ func holdUp(t *testing.T, kind vfs.OpKind) *operation {
 // TestImageIsLetGoBesideRaft: an image that nobody wants any more was the last to have some blocks, and the disk takes its time to take
 // them back. Neither raft nor the applier waits for that.
 func TestImageIsLetGoBesideRaft(t *testing.T) {
-	slow := holdUp(t, vfs.OpPunchHole)
-	c := newCluster(t, 1, func(cfg *Config) {
-		cfg.CheckpointEvery, cfg.Workers, cfg.Appliers, cfg.ElectionTicks = time.Hour, 1, 1, 100 // the image stays until it is dropped
-	})
-	c.found(1)
-	c.leader()
-	g, at := c.group(1), layout.ChunkID{Volume: 9}
-	const length = 4 << 20
-	content := func(change func(cs *blockstore.Copyset) error) {
-		t.Helper()
-		if err := g.Own(c.ctx(), change); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		slow := holdUp(t, vfs.OpPunchHole)
+		c := newCluster(t, 1, func(cfg *Config) {
+			cfg.CheckpointEvery, cfg.Workers, cfg.Appliers, cfg.ElectionTicks = time.Hour, 1, 1, 100 // the image stays until it is dropped
+		})
+		c.found(1)
+		c.leader()
+		g, at := c.group(1), layout.ChunkID{Volume: 9}
+		const length = 4 << 20
+		content := func(change func(cs *blockstore.Copyset) error) {
+			t.Helper()
+			if err := g.Own(c.ctx(), change); err != nil {
+				t.Fatal(err)
+			}
+			c.servers[1].host.checkpoints.Kick()
+			c.until("a checkpoint", func() bool { return !g.content.Store().Changed() })
 		}
-		c.servers[1].host.checkpoints.Kick()
-		c.until("a checkpoint", func() bool { return !g.content.Store().Changed() })
-	}
-	content(func(cs *blockstore.Copyset) error { return cs.Write(at, 0, make([]byte, length), nil) })
-	g.images.Want()
-	c.until("an image", func() bool { return g.images.Keep(math.MaxUint64, 0, 0, nil) < math.MaxUint64 })
-	content(func(cs *blockstore.Copyset) error { return cs.Discard(at, 0, length) })
-	slow.next.Store(true)
-	g.images.Drop()
-	<-slow.begun
-	ctx, cancel := context.WithTimeout(c.ctx(), 2*time.Second)
-	defer cancel()
-	if err := errors.Join(g.Yield(ctx), g.Own(ctx, func(*blockstore.Copyset) error { return nil })); err != nil {
-		t.Error(err)
-	}
-	close(slow.gate)
+		content(func(cs *blockstore.Copyset) error { return cs.Write(at, 0, make([]byte, length), nil) })
+		g.images.Want()
+		c.until("an image", func() bool { return g.images.Keep(math.MaxUint64, 0, 0, nil) < math.MaxUint64 })
+		content(func(cs *blockstore.Copyset) error { return cs.Discard(at, 0, length) })
+		slow.next.Store(true)
+		g.images.Drop()
+		<-slow.begun
+		ctx, cancel := context.WithTimeout(c.ctx(), 2*time.Second)
+		defer cancel()
+		if err := errors.Join(g.Yield(ctx), g.Own(ctx, func(*blockstore.Copyset) error { return nil })); err != nil {
+			t.Error(err)
+		}
+		close(slow.gate)
+	})
 }
 
 // TestRefusedImageBesideACheckpoint: raft does not want an image that came in, while a checkpoint waits for the disk. The image's blocks
@@ -242,74 +247,78 @@ func (c *cluster) mustCut(id layout.ChunkserverID, set layout.CopysetID) {
 // written to the other meanwhile does not make its image useless.
 func TestImageIsMadeWhenItCanBeSent(t *testing.T) {
 	t.Parallel()
-	c, sent := imagesCluster(t)
-	lead := c.leader()
-	away := lead%3 + 1
-	const other = testCopyset + 1
-	members := map[layout.PeerID]layout.ChunkserverID{10: 1, 20: 2, 30: 3}
-	for id, s := range c.servers {
-		if err := s.host.Found(c.ctx(), other, layout.PeerID(id*10), members); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		c, sent := imagesCluster(t)
+		lead := c.leader()
+		away := lead%3 + 1
+		const other = testCopyset + 1
+		members := map[layout.PeerID]layout.ChunkserverID{10: 1, 20: 2, 30: 3}
+		for id, s := range c.servers {
+			if err := s.host.Found(c.ctx(), other, layout.PeerID(id*10), members); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	h := c.servers[lead].host
-	c.until("one leads both", func() bool {
-		for _, s := range c.servers {
-			_ = s.host.Group(other).TransferLeader(c.ctx(), layout.PeerID(lead*10))
+		h := c.servers[lead].host
+		c.until("one leads both", func() bool {
+			for _, s := range c.servers {
+				_ = s.host.Group(other).TransferLeader(c.ctx(), layout.PeerID(lead*10))
+			}
+			return h.Group(other).Leading()
+		})
+		c.net.isolate(away, true)
+		for _, set := range []layout.CopysetID{testCopyset, other} {
+			c.write(lead, set, 30)
+			c.mustCut(lead, set)
 		}
-		return h.Group(other).Leading()
+		c.net.isolate(away, false)
+		c.until("an image on its way, and another copyset that waits", func() bool {
+			return sent.of(testCopyset)+sent.of(other) == 1 && h.images.Waiting() == 1
+		})
+		waits := testCopyset
+		if sent.of(waits) > 0 {
+			waits = other
+		}
+		c.write(lead, waits, 30)
+		c.mustCut(lead, waits) // there is no image that keeps the log
+		close(sent.gate)
+		c.until("it has all", func() bool { return c.servers[away].host.Group(waits).Applied() == h.Group(waits).Applied() })
+		if n := sent.of(waits); n != 1 {
+			t.Errorf("%d images were sent", n)
+		}
 	})
-	c.net.isolate(away, true)
-	for _, set := range []layout.CopysetID{testCopyset, other} {
-		c.write(lead, set, 30)
-		c.mustCut(lead, set)
-	}
-	c.net.isolate(away, false)
-	c.until("an image on its way, and another copyset that waits", func() bool {
-		return sent.of(testCopyset)+sent.of(other) == 1 && h.images.Waiting() == 1
-	})
-	waits := testCopyset
-	if sent.of(waits) > 0 {
-		waits = other
-	}
-	c.write(lead, waits, 30)
-	c.mustCut(lead, waits) // there is no image that keeps the log
-	close(sent.gate)
-	c.until("it has all", func() bool { return c.servers[away].host.Group(waits).Applied() == h.Group(waits).Applied() })
-	if n := sent.of(waits); n != 1 {
-		t.Errorf("%d images were sent", n)
-	}
 }
 
 // TestLogStaysBehindAnImage: who got an image lacks what was written while it was on its way, and gets that from the log, however
 // soon a checkpoint comes.
 func TestLogStaysBehindAnImage(t *testing.T) {
 	t.Parallel()
-	c, sent := imagesCluster(t)
-	lead := c.leader()
-	away := lead%3 + 1
-	c.net.isolate(away, true)
-	c.write(lead, testCopyset, 30)
-	c.mustCut(lead, testCopyset)
-	c.net.isolate(away, false)
-	c.until("an image", func() bool { return sent.of(testCopyset) == 1 })
-	before := c.group(away).Applied()
-	c.write(lead, testCopyset, 30)
-	c.net.lose(func(to layout.ChunkserverID, m *raftpb.Message) bool {
-		return to == away && m.GetType() == raftpb.MsgApp
+	synctest.Test(t, func(t *testing.T) {
+		c, sent := imagesCluster(t)
+		lead := c.leader()
+		away := lead%3 + 1
+		c.net.isolate(away, true)
+		c.write(lead, testCopyset, 30)
+		c.mustCut(lead, testCopyset)
+		c.net.isolate(away, false)
+		c.until("an image", func() bool { return sent.of(testCopyset) == 1 })
+		before := c.group(away).Applied()
+		c.write(lead, testCopyset, 30)
+		c.net.lose(func(to layout.ChunkserverID, m *raftpb.Message) bool {
+			return to == away && m.GetType() == raftpb.MsgApp
+		})
+		close(sent.gate)
+		c.until("the image in place", func() bool { return c.group(away).Applied() > before && c.group(lead).Report().Sending == nil })
+		if c.cut(lead, testCopyset) {
+			t.Error("the log is cut")
+		}
+		c.net.lose(nil)
+		c.equal(1, 2, 3)
+		if n := sent.of(testCopyset); n != 1 {
+			t.Errorf("%d images were sent", n)
+		}
+		c.until("a report", func() bool { return c.group(lead).Report().Match[layout.PeerID(away*10)] == c.group(lead).Applied() })
+		c.mustCut(lead, testCopyset)
 	})
-	close(sent.gate)
-	c.until("the image in place", func() bool { return c.group(away).Applied() > before && c.group(lead).Report().Sending == nil })
-	if c.cut(lead, testCopyset) {
-		t.Error("the log is cut")
-	}
-	c.net.lose(nil)
-	c.equal(1, 2, 3)
-	if n := sent.of(testCopyset); n != 1 {
-		t.Errorf("%d images were sent", n)
-	}
-	c.until("a report", func() bool { return c.group(lead).Report().Match[layout.PeerID(away*10)] == c.group(lead).Applied() })
-	c.mustCut(lead, testCopyset)
 }
 
 // cutPort ends the first images early, as if they were whole.
@@ -341,24 +350,26 @@ func (p *cutPort) Install(ctx context.Context, to layout.ChunkserverID, m Messag
 // TestImageEndsEarly: an image ends before all of it has come, without an error. Raft hears nothing of it, and asks for another one.
 func TestImageEndsEarly(t *testing.T) {
 	t.Parallel()
-	var left atomic.Int64
-	c := newCluster(t, 3, func(cfg *Config) {
-		cfg.CheckpointEvery, cfg.TailEntries, cfg.Transport = time.Hour, 1, &cutPort{cfg.Transport.(*port), &left}
+	synctest.Test(t, func(t *testing.T) {
+		var left atomic.Int64
+		c := newCluster(t, 3, func(cfg *Config) {
+			cfg.CheckpointEvery, cfg.TailEntries, cfg.Transport = time.Hour, 1, &cutPort{cfg.Transport.(*port), &left}
+		})
+		c.found(1, 2, 3)
+		lead := c.leader()
+		late, other := lead%3+1, (lead+1)%3+1
+		c.net.isolate(late, true)
+		for i := range 30 {
+			c.retry(c.command(i, 2))
+		}
+		c.equal(lead, other)
+		c.settle(lead)
+		c.settle(other)
+		left.Store(2)
+		c.net.isolate(late, false)
+		c.equal(1, 2, 3)
+		if n := left.Load(); n >= 0 {
+			t.Errorf("%d images were to be cut yet", n)
+		}
 	})
-	c.found(1, 2, 3)
-	lead := c.leader()
-	late, other := lead%3+1, (lead+1)%3+1
-	c.net.isolate(late, true)
-	for i := range 30 {
-		c.retry(c.command(i, 2))
-	}
-	c.equal(lead, other)
-	c.settle(lead)
-	c.settle(other)
-	left.Store(2)
-	c.net.isolate(late, false)
-	c.equal(1, 2, 3)
-	if n := left.Load(); n >= 0 {
-		t.Errorf("%d images were to be cut yet", n)
-	}
 }

@@ -3,6 +3,7 @@ package multiraft
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
@@ -13,13 +14,17 @@ import (
 // seconds here.
 func TestFailedLeaderResigns(t *testing.T) {
 	t.Parallel()
-	failedLeaderResigns(t, 2, 0)
+	synctest.Test(t, func(t *testing.T) {
+		failedLeaderResigns(t, 2, 0)
+	})
 }
 
 // TestFailedLeaderResignsLate: nor does it when its followers have not answered for a while.
 func TestFailedLeaderResignsLate(t *testing.T) {
 	t.Parallel()
-	failedLeaderResigns(t, 200, 10*raftnode.AnsweredTicks)
+	synctest.Test(t, func(t *testing.T) {
+		failedLeaderResigns(t, 200, 10*raftnode.AnsweredTicks)
+	})
 }
 
 // failedLeaderResigns has the disk of a leader fail that sends heartbeats each so many ticks, and has been idle for some.

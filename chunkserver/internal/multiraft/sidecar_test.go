@@ -4,6 +4,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
@@ -45,65 +46,69 @@ func (c *cluster) extents(id layout.ChunkserverID) (n int) {
 // there.
 func TestSideload(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery, cfg.TailEntries = 50*time.Millisecond, 1000 })
-	c.uncached = true
-	for id := range c.servers {
-		c.restart(id)
-	}
-	c.found(1, 2, 3)
-	lead := c.leader()
-	for i := range 4 {
-		c.retry(c.large(i*largeBlocks, byte(i+1)))
-	}
-	c.equal(1, 2, 3)
-	for id, s := range c.servers {
-		if n := c.extents(id); n != 4 {
-			t.Errorf("chunkserver %d: %d entries are sideloaded, want 4", id, n)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery, cfg.TailEntries = 50*time.Millisecond, 1000 })
+		c.uncached = true
+		for id := range c.servers {
+			c.restart(id)
 		}
-		if live := s.log.Usage().LiveBytes; live > 4*largeBlocks*layout.BlockSize/2 {
-			t.Errorf("chunkserver %d: the log has %d bytes", id, live)
+		c.found(1, 2, 3)
+		lead := c.leader()
+		for i := range 4 {
+			c.retry(c.large(i*largeBlocks, byte(i+1)))
 		}
-	}
-	behind := layout.ChunkserverID(1)
-	if lead == behind {
-		behind = 2
-	}
-	c.net.isolate(behind, true)
-	for i := range 6 {
-		c.retry(c.large(i*largeBlocks/2, byte(i+10)))
-	}
-	time.Sleep(200 * time.Millisecond) // checkpoints free what was overwritten; the log still holds it
-	c.net.isolate(behind, false)
-	c.equal(1, 2, 3)
-	c.mustRead(0, 10)
-	c.mustRead(5*largeBlocks/2, 15)
+		c.equal(1, 2, 3)
+		for id, s := range c.servers {
+			if n := c.extents(id); n != 4 {
+				t.Errorf("chunkserver %d: %d entries are sideloaded, want 4", id, n)
+			}
+			if live := s.log.Usage().LiveBytes; live > 4*largeBlocks*layout.BlockSize/2 {
+				t.Errorf("chunkserver %d: the log has %d bytes", id, live)
+			}
+		}
+		behind := layout.ChunkserverID(1)
+		if lead == behind {
+			behind = 2
+		}
+		c.net.isolate(behind, true)
+		for i := range 6 {
+			c.retry(c.large(i*largeBlocks/2, byte(i+10)))
+		}
+		time.Sleep(200 * time.Millisecond) // checkpoints free what was overwritten; the log still holds it
+		c.net.isolate(behind, false)
+		c.equal(1, 2, 3)
+		c.mustRead(0, 10)
+		c.mustRead(5*largeBlocks/2, 15)
+	})
 }
 
 // TestPayloadsLieAsProposed: who proposed large writes stores them from where they were encoded, as direct I/O wants them, although raft
 // copies what is proposed.
 func TestPayloadsLieAsProposed(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
-	c.found(1, 2, 3)
-	lead := c.leader()
-	g := c.group(lead)
-	c.net.isolate(lead%3+1, true) // the leader keeps the entries in memory for it
-	for i := range 4 {
-		c.retry(c.large(i*largeBlocks, byte(i+1)))
-	}
-	last, err := g.log.LastIndex()
-	if err != nil {
-		t.Fatal(err)
-	}
-	entries, err := g.log.Entries(last-3, last+1, 1<<30) // which are still in memory
-	if err != nil || len(entries) != 4 {
-		t.Fatalf("%d entries, %v", len(entries), err)
-	}
-	for _, e := range entries {
-		if data := e.GetData(); !vfs.IsAligned(data[len(data)-largeBlocks*layout.BlockSize:], 0) {
-			t.Errorf("the payload of entry %d is a copy", e.GetIndex())
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
+		c.found(1, 2, 3)
+		lead := c.leader()
+		g := c.group(lead)
+		c.net.isolate(lead%3+1, true) // the leader keeps the entries in memory for it
+		for i := range 4 {
+			c.retry(c.large(i*largeBlocks, byte(i+1)))
 		}
-	}
+		last, err := g.log.LastIndex()
+		if err != nil {
+			t.Fatal(err)
+		}
+		entries, err := g.log.Entries(last-3, last+1, 1<<30) // which are still in memory
+		if err != nil || len(entries) != 4 {
+			t.Fatalf("%d entries, %v", len(entries), err)
+		}
+		for _, e := range entries {
+			if data := e.GetData(); !vfs.IsAligned(data[len(data)-largeBlocks*layout.BlockSize:], 0) {
+				t.Errorf("the payload of entry %d is a copy", e.GetIndex())
+			}
+		}
+	})
 }
 
 // TestSideloadPowerCut cuts the power of all again and again while large and small writes overwrite each other, and
@@ -187,60 +192,66 @@ func (c *cluster) noneStopped(lead layout.ChunkserverID) {
 // a follower that needs it gets it.
 func TestRepairedPayload(t *testing.T) {
 	t.Parallel()
-	c, lead, behind, _ := lagging(t)
-	c.damage(lead, 2)
-	g := c.group(lead)
-	first, _ := g.log.FirstIndex()
-	last, _ := g.log.LastIndex()
-	if _, err := g.log.Entries(first, last+1, 1<<30); !errors.As(err, new(*raftlog.CorruptError)) {
-		t.Fatalf("the damage is not in the log: %v", err)
-	}
-	for b := range uint32(largeBlocks) {
-		e := &blockstore.ChecksumError{Copyset: testCopyset, Chunk: layout.ChunkID{Volume: 3, Index: 1}, Block: largeBlocks + b}
-		if err := c.servers[lead].host.Repair(c.ctx(), g, e); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		c, lead, behind, _ := lagging(t)
+		c.damage(lead, 2)
+		g := c.group(lead)
+		first, _ := g.log.FirstIndex()
+		last, _ := g.log.LastIndex()
+		if _, err := g.log.Entries(first, last+1, 1<<30); !errors.As(err, new(*raftlog.CorruptError)) {
+			t.Fatalf("the damage is not in the log: %v", err)
 		}
-	}
-	if _, err := g.log.Entries(first, last+1, 1<<30); err != nil {
-		t.Fatalf("after the repair: %v", err)
-	}
-	c.net.isolate(behind, false)
-	c.equal(1, 2, 3)
-	c.mustRead(largeBlocks, 2)
-	c.noneStopped(lead)
+		for b := range uint32(largeBlocks) {
+			e := &blockstore.ChecksumError{Copyset: testCopyset, Chunk: layout.ChunkID{Volume: 3, Index: 1}, Block: largeBlocks + b}
+			if err := c.servers[lead].host.Repair(c.ctx(), g, e); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if _, err := g.log.Entries(first, last+1, 1<<30); err != nil {
+			t.Fatalf("after the repair: %v", err)
+		}
+		c.net.isolate(behind, false)
+		c.equal(1, 2, 3)
+		c.mustRead(largeBlocks, 2)
+		c.noneStopped(lead)
+	})
 }
 
 // TestDamagedPayload: a follower that needs a damaged entry gets an image instead; a damaged block that the image meets is
 // repaired from the third peer.
 func TestDamagedPayload(t *testing.T) {
 	t.Parallel()
-	c, lead, behind, third := lagging(t)
-	c.damage(lead, 2)
-	c.net.isolate(behind, false)
-	c.equal(lead, third, behind)
-	c.mustRead(largeBlocks, 2)
-	c.noneStopped(lead)
+	synctest.Test(t, func(t *testing.T) {
+		c, lead, behind, third := lagging(t)
+		c.damage(lead, 2)
+		c.net.isolate(behind, false)
+		c.equal(lead, third, behind)
+		c.mustRead(largeBlocks, 2)
+		c.noneStopped(lead)
+	})
 }
 
 // TestDamagedBeforeApply: a peer that finds the payload of what it has to apply damaged after a restart goes on, and the block is
 // repaired like any other.
 func TestDamagedBeforeApply(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
-	c.found(1, 2, 3)
-	lead := c.leader()
-	hurt := lead%3 + 1
-	c.retry(c.large(0, 7))
-	c.equal(1, 2, 3)
-	c.halt(hurt)
-	c.damage(hurt, 7)
-	c.start(hurt)
-	c.retry(c.command(100, 8))
-	c.until("the restarted peer", func() bool { return c.group(hurt).Applied() == c.group(lead).Applied() })
-	c.noneStopped(lead)
-	dst := make([]byte, layout.BlockSize)
-	_, err := c.group(hurt).content.Store().Read(layout.ChunkID{Volume: 3, Index: 1}, 0, dst, nil)
-	if err := c.servers[hurt].host.Repair(c.ctx(), c.group(hurt), checksumError(t, err)); err != nil {
-		t.Fatal(err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
+		c.found(1, 2, 3)
+		lead := c.leader()
+		hurt := lead%3 + 1
+		c.retry(c.large(0, 7))
+		c.equal(1, 2, 3)
+		c.halt(hurt)
+		c.damage(hurt, 7)
+		c.start(hurt)
+		c.retry(c.command(100, 8))
+		c.until("the restarted peer", func() bool { return c.group(hurt).Applied() == c.group(lead).Applied() })
+		c.noneStopped(lead)
+		dst := make([]byte, layout.BlockSize)
+		_, err := c.group(hurt).content.Store().Read(layout.ChunkID{Volume: 3, Index: 1}, 0, dst, nil)
+		if err := c.servers[hurt].host.Repair(c.ctx(), c.group(hurt), checksumError(t, err)); err != nil {
+			t.Fatal(err)
+		}
+	})
 }

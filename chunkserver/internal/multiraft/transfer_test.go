@@ -3,6 +3,7 @@ package multiraft
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -14,98 +15,108 @@ import (
 // TestTransfer: a leader that hands over serves no reads any more in its term, and another one does.
 func TestTransfer(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, nil)
-	c.found(1, 2, 3)
-	c.retry(c.command(0, 1))
-	var old, to layout.ChunkserverID
-	c.until("the transfer begins", func() bool { // refused while the other has not answered lately
-		old = c.leader()
-		to = old%3 + 1
-		return c.group(old).TransferLeader(c.ctx(), layout.PeerID(to*10)) == nil
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.found(1, 2, 3)
+		c.retry(c.command(0, 1))
+		var old, to layout.ChunkserverID
+		c.until("the transfer begins", func() bool { // refused while the other has not answered lately
+			old = c.leader()
+			to = old%3 + 1
+			return c.group(old).TransferLeader(c.ctx(), layout.PeerID(to*10)) == nil
+		})
+		if _, r := c.read(old, 0); r.Status == Done {
+			t.Error("the old leader reads after the transfer began")
+		}
+		c.until("the new leader", func() bool { return c.group(to).Leading() })
+		c.mustRead(0, 1)
 	})
-	if _, r := c.read(old, 0); r.Status == Done {
-		t.Error("the old leader reads after the transfer began")
-	}
-	c.until("the new leader", func() bool { return c.group(to).Leading() })
-	c.mustRead(0, 1)
 }
 
 // TestTransferToAPeerThatIsAway: it is refused, and the leader keeps its lease and takes writes.
 func TestTransferToAPeerThatIsAway(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, nil)
-	c.found(1, 2, 3)
-	old := c.leader()
-	c.retry(c.command(0, 1))
-	to := old%3 + 1
-	c.halt(to)
-	time.Sleep(2 * raftnode.AnsweredTicks * c.servers[old].host.cfg.Tick)
-	if err := c.group(old).TransferLeader(c.ctx(), layout.PeerID(to*10)); err == nil {
-		t.Fatal("the transfer was begun")
-	}
-	c.until("a read", func() bool { v, r := c.read(old, 0); return r.Status == Done && v == 1 })
-	if r := c.propose(old, c.command(0, 2)); r.Status != Done {
-		t.Fatalf("a write after the refused transfer: %+v", r)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.found(1, 2, 3)
+		old := c.leader()
+		c.retry(c.command(0, 1))
+		to := old%3 + 1
+		c.halt(to)
+		time.Sleep(2 * raftnode.AnsweredTicks * c.servers[old].host.cfg.Tick)
+		if err := c.group(old).TransferLeader(c.ctx(), layout.PeerID(to*10)); err == nil {
+			t.Fatal("the transfer was begun")
+		}
+		c.until("a read", func() bool { v, r := c.read(old, 0); return r.Status == Done && v == 1 })
+		if r := c.propose(old, c.command(0, 2)); r.Status != Done {
+			t.Fatalf("a write after the refused transfer: %+v", r)
+		}
+	})
 }
 
 // TestTransferToAPeerThatLags: it is refused, and writes go on. Until such a peer has the log nobody could write.
 func TestTransferToAPeerThatLags(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, nil)
-	c.found(1, 2, 3)
-	old := c.leader()
-	c.retry(c.command(0, 1))
-	late := old%3 + 1
-	c.net.lose(func(to layout.ChunkserverID, m *raftpb.Message) bool { return to == late && len(m.GetEntries()) > 0 })
-	for i := range raftnode.LagMax + 1 {
-		c.retry(c.command(i%64, 2))
-	}
-	err := c.group(old).TransferLeader(c.ctx(), layout.PeerID(late*10))
-	if err == nil || !strings.Contains(err.Error(), "entries behind") {
-		t.Fatalf("the transfer was answered with %v", err)
-	}
-	if r := c.propose(old, c.command(0, 3)); r.Status != Done {
-		t.Fatalf("a write after the refused transfer: %+v", r)
-	}
-	c.net.lose(nil)
-	c.until("the transfer", func() bool { return c.group(old).TransferLeader(c.ctx(), layout.PeerID(late*10)) == nil })
-	c.until("the new leader", func() bool { return c.group(late).Leading() })
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.found(1, 2, 3)
+		old := c.leader()
+		c.retry(c.command(0, 1))
+		late := old%3 + 1
+		c.net.lose(func(to layout.ChunkserverID, m *raftpb.Message) bool { return to == late && len(m.GetEntries()) > 0 })
+		for i := range raftnode.LagMax + 1 {
+			c.retry(c.command(i%64, 2))
+		}
+		err := c.group(old).TransferLeader(c.ctx(), layout.PeerID(late*10))
+		if err == nil || !strings.Contains(err.Error(), "entries behind") {
+			t.Fatalf("the transfer was answered with %v", err)
+		}
+		if r := c.propose(old, c.command(0, 3)); r.Status != Done {
+			t.Fatalf("a write after the refused transfer: %+v", r)
+		}
+		c.net.lose(nil)
+		c.until("the transfer", func() bool { return c.group(old).TransferLeader(c.ctx(), layout.PeerID(late*10)) == nil })
+		c.until("the new leader", func() bool { return c.group(late).Leading() })
+	})
 }
 
 // TestTransferToAStartedPeer: it takes over at once, though it votes for nobody yet. The election timeout is ten seconds here.
 func TestTransferToAStartedPeer(t *testing.T) {
-	c := newCluster(t, 3, func(cfg *Config) { cfg.ElectionTicks, cfg.QuietTicks = int(10*time.Second/cfg.Tick), 0 })
-	c.found(1, 2, 3)
-	old := c.leader()
-	c.retry(c.command(0, 1))
-	to := old%3 + 1
-	c.restart(to)
-	began := time.Now()
-	c.until("the transfer begins", func() bool { return c.group(old).TransferLeader(c.ctx(), layout.PeerID(to*10)) == nil })
-	c.until("the new leader", func() bool { return c.group(to).Leading() })
-	c.mustRead(0, 1)
-	if d := time.Since(began); d > 5*time.Second {
-		t.Errorf("the started peer leads after %v", d)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, func(cfg *Config) { cfg.ElectionTicks, cfg.QuietTicks = int(10*time.Second/cfg.Tick), 0 })
+		c.found(1, 2, 3)
+		old := c.leader()
+		c.retry(c.command(0, 1))
+		to := old%3 + 1
+		c.restart(to)
+		began := time.Now()
+		c.until("the transfer begins", func() bool { return c.group(old).TransferLeader(c.ctx(), layout.PeerID(to*10)) == nil })
+		c.until("the new leader", func() bool { return c.group(to).Leading() })
+		c.mustRead(0, 1)
+		if d := time.Since(began); d > 5*time.Second {
+			t.Errorf("the started peer leads after %v", d)
+		}
+	})
 }
 
 // TestTransferOrderedAgain: orders that are repeated do not keep a leader waiting for a successor that does not take over.
 func TestTransferOrderedAgain(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, nil)
-	c.found(1, 2, 3)
-	old := c.leader()
-	c.retry(c.command(0, 1))
-	c.equal(1, 2, 3)
-	deaf := old%3 + 1
-	c.net.lose(func(to layout.ChunkserverID, m *raftpb.Message) bool {
-		return to == deaf && m.GetType() == raftpb.MsgTimeoutNow
-	})
-	order := func() error { return c.group(old).TransferLeader(c.ctx(), layout.PeerID(deaf*10)) }
-	c.until("the transfer begins", func() bool { return order() == nil })
-	c.until("another leader", func() bool {
-		_ = order() // again and again, until it does not lead
-		return c.group(deaf).Leading() || c.group(6-old-deaf).Leading()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.found(1, 2, 3)
+		old := c.leader()
+		c.retry(c.command(0, 1))
+		c.equal(1, 2, 3)
+		deaf := old%3 + 1
+		c.net.lose(func(to layout.ChunkserverID, m *raftpb.Message) bool {
+			return to == deaf && m.GetType() == raftpb.MsgTimeoutNow
+		})
+		order := func() error { return c.group(old).TransferLeader(c.ctx(), layout.PeerID(deaf*10)) }
+		c.until("the transfer begins", func() bool { return order() == nil })
+		c.until("another leader", func() bool {
+			_ = order() // again and again, until it does not lead
+			return c.group(deaf).Leading() || c.group(6-old-deaf).Leading()
+		})
 	})
 }
