@@ -136,10 +136,13 @@ each = status=0; for arguments in $(1); do $(MAKE) $$arguments || status=1; done
 # go vet runs in the lint layer.
 GO_TEST = $(GO) test -json $(SHORT) -vet=off -count=1
 
+# Many packages wait part of the time, so "make test" runs two more of them at once than there are cores.
+PARALLEL ?= $(shell echo $$(($$(nproc) + 2)))
+
 .PHONY: test
 test: $(LAYER) ## the tests that need only Go: all packages, simulations, whole clusters and the repository's rules
 	@rm -f $(RESULTS)
-	@ASHLAR_TEST_STRICT= $(call layer,test,$(UNIT_BUDGET)) $(GO_TEST) -tags $(TAGS) -timeout $(UNIT_BUDGET) ./... \
+	@ASHLAR_TEST_STRICT= $(call layer,test,$(UNIT_BUDGET)) $(GO_TEST) -p $(PARALLEL) -tags $(TAGS) -timeout $(UNIT_BUDGET) ./... \
 	  || { $(LAYER) -sum $(RESULTS); exit 1; }
 	@printf '%s\n' '' 'These layers did not run:' \
 	  '  make lint         linters, generated code and API compatibility; needs protoc' \
