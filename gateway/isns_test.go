@@ -311,7 +311,7 @@ func TestISNSServer(t *testing.T) {
 	sync := func(r *registrar, m *metav1.Exports) {
 		t.Helper()
 		r.set(m)
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if err := r.sync(ctx); err != nil {
 			t.Fatal(err)

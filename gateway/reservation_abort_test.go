@@ -40,7 +40,7 @@ func (m *slowMeta) next(t *testing.T) *metav1.ReserveRequest {
 	select {
 	case q := <-m.asked:
 		return q
-	case <-time.After(5 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatal("nothing is asked for")
 		return nil
 	}

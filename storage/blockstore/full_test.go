@@ -76,7 +76,7 @@ func TestIndexStaysFull(t *testing.T) {
 			mustRead(t, c, chunk0, 4096, want)
 			on.Store(false)
 			f := c.Freeze(nil)
-			for end := time.Now().Add(10 * time.Second); errors.Is(s.Commit([]*Frozen{f}), ErrNoSpace); {
+			for end := time.Now().Add(time.Minute); errors.Is(s.Commit([]*Frozen{f}), ErrNoSpace); {
 				if time.Now().After(end) {
 					t.Fatal("no room is found when there is some")
 				}
@@ -162,7 +162,7 @@ func TestRecordWithoutRoom(t *testing.T) {
 			if what == "install" {
 				mustRead(t, from, chunk0, 0, was)
 			}
-			for end := time.Now().Add(10 * time.Second); ; {
+			for end := time.Now().Add(time.Minute); ; {
 				err := do()
 				if err == nil {
 					break

@@ -205,7 +205,7 @@ func TestResetFencesWhatIsCancelled(t *testing.T) {
 		if alive {
 			t.Error("a write was still wanted when the fence came")
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatal("no fence")
 	}
 	eventually(t, "aborts", func() bool { return p.Stats().Session.Aborted == writes })

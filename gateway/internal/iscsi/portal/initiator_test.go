@@ -101,7 +101,7 @@ func (i *initiator) write(hdr, data []byte) {
 
 // read returns the next PDU.
 func (i *initiator) read() (a answer, err error) {
-	_ = i.nc.SetReadDeadline(time.Now().Add(10 * time.Second))
+	_ = i.nc.SetReadDeadline(time.Now().Add(time.Minute))
 	if _, err := io.ReadFull(i.in, a.Header[:]); err != nil {
 		return a, err
 	}
