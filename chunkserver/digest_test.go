@@ -11,6 +11,7 @@ import (
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/digest"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
@@ -79,60 +80,62 @@ func (b *testbed) forge(id layout.ChunkserverID, block uint32, index uint64) {
 // something else, with checksums that fit, has another, in the chunk where it does.
 func TestDigests(t *testing.T) {
 	t.Parallel()
-	b := newTestbedOf(t, 1, 20*time.Millisecond)
-	id := b.leader()
-	if _, err := b.digest(id, false); status.Code(err) != codes.NotFound {
-		t.Errorf("before the first: %v", err)
-	}
-	if _, err := b.digest(id%3+1, true); status.Code(err) != codes.FailedPrecondition {
-		t.Errorf("asked of a follower: %v", err)
-	}
-	c := b.dial(id)
-	for i := range uint32(4) {
-		data := bytes.Repeat([]byte{byte(i + 1)}, layout.BlockSize)
-		if r := c.do(request(chunkv1.Op_OP_WRITE, i*40, uint64(i+1), data)); r[uint64(i+2)].GetStatus() != chunkv1.Status_STATUS_OK {
-			t.Fatal(r)
+	simnet.Test(t, func(t *testing.T) {
+		b := newTestbedOf(t, 1, 20*time.Millisecond)
+		id := b.leader()
+		if _, err := b.digest(id, false); status.Code(err) != codes.NotFound {
+			t.Errorf("before the first: %v", err)
 		}
-	}
-	c.close()
-	asked, err := b.digest(id, true)
-	if err != nil || asked.GetAsked() == 0 {
-		t.Fatal(asked, err)
-	}
-	got := b.digests(asked.GetAsked())
-	for id, d := range got {
-		if !bytes.Equal(d.GetSum(), got[1].GetSum()) || len(d.GetSum()) != 16 || d.GetBlocks() != 4 || len(d.GetChunks()) != 1 || d.GetPeer() != uint64(id) {
-			t.Fatalf("chunkserver %d: %v, 1: %v", id, d, got[1])
+		if _, err := b.digest(id%3+1, true); status.Code(err) != codes.FailedPrecondition {
+			t.Errorf("asked of a follower: %v", err)
 		}
-	}
-	for id := range b.nodes {
-		b.scrub(id)
-	}
-	before := got[id].GetEndedUnixMs()
-	got = b.digests(asked.GetAsked() + 1)
-	if apart := got[id].GetEndedUnixMs() - before; apart < digest.Every.Milliseconds()-500 {
-		t.Errorf("compared again after %d ms: heartbeats may not have told of the first", apart)
-	}
-	if !bytes.Equal(got[1].GetSum(), got[2].GetSum()) || !bytes.Equal(got[2].GetSum(), got[3].GetSum()) {
-		t.Fatalf("after the scrub: %v", got)
-	}
+		c := b.dial(id)
+		for i := range uint32(4) {
+			data := bytes.Repeat([]byte{byte(i + 1)}, layout.BlockSize)
+			if r := c.do(request(chunkv1.Op_OP_WRITE, i*40, uint64(i+1), data)); r[uint64(i+2)].GetStatus() != chunkv1.Status_STATUS_OK {
+				t.Fatal(r)
+			}
+		}
+		c.close()
+		asked, err := b.digest(id, true)
+		if err != nil || asked.GetAsked() == 0 {
+			t.Fatal(asked, err)
+		}
+		got := b.digests(asked.GetAsked())
+		for id, d := range got {
+			if !bytes.Equal(d.GetSum(), got[1].GetSum()) || len(d.GetSum()) != 16 || d.GetBlocks() != 4 || len(d.GetChunks()) != 1 || d.GetPeer() != uint64(id) {
+				t.Fatalf("chunkserver %d: %v, 1: %v", id, d, got[1])
+			}
+		}
+		for id := range b.nodes {
+			b.scrub(id)
+		}
+		before := got[id].GetEndedUnixMs()
+		got = b.digests(asked.GetAsked() + 1)
+		if apart := got[id].GetEndedUnixMs() - before; apart < digest.Every.Milliseconds()-500 {
+			t.Errorf("compared again after %d ms: heartbeats may not have told of the first", apart)
+		}
+		if !bytes.Equal(got[1].GetSum(), got[2].GetSum()) || !bytes.Equal(got[2].GetSum(), got[3].GetSum()) {
+			t.Fatalf("after the scrub: %v", got)
+		}
 
-	odd := id%3 + 1
-	b.forge(odd, 40, got[odd].GetIndex())
-	id = b.leader()
-	if asked, err = b.digest(id, true); err != nil {
-		t.Fatal(err)
-	}
-	got = b.digests(asked.GetAsked())
-	good := odd%3 + 1
-	if bytes.Equal(got[odd].GetSum(), got[good].GetSum()) || !bytes.Equal(got[odd].GetState(), got[good].GetState()) ||
-		got[odd].GetChunks()[0].GetSum() == got[good].GetChunks()[0].GetSum() {
-		t.Fatalf("the odd one: %v, another: %v", got[odd], got[good])
-	}
-	if third := good%3 + 1; !bytes.Equal(got[third].GetSum(), got[good].GetSum()) {
-		t.Fatalf("two that are right: %v, %v", got[third], got[good])
-	}
-	if l := b.scrub(odd).GetLast(); l.GetDamagedBlocks() != 0 {
-		t.Errorf("the scrub sees the forged block: %v", l)
-	}
+		odd := id%3 + 1
+		b.forge(odd, 40, got[odd].GetIndex())
+		id = b.leader()
+		if asked, err = b.digest(id, true); err != nil {
+			t.Fatal(err)
+		}
+		got = b.digests(asked.GetAsked())
+		good := odd%3 + 1
+		if bytes.Equal(got[odd].GetSum(), got[good].GetSum()) || !bytes.Equal(got[odd].GetState(), got[good].GetState()) ||
+			got[odd].GetChunks()[0].GetSum() == got[good].GetChunks()[0].GetSum() {
+			t.Fatalf("the odd one: %v, another: %v", got[odd], got[good])
+		}
+		if third := good%3 + 1; !bytes.Equal(got[third].GetSum(), got[good].GetSum()) {
+			t.Fatalf("two that are right: %v, %v", got[third], got[good])
+		}
+		if l := b.scrub(odd).GetLast(); l.GetDamagedBlocks() != 0 {
+			t.Errorf("the scrub sees the forged block: %v", l)
+		}
+	})
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -87,93 +88,95 @@ func find(t *testing.T, name string, want []byte) int64 {
 
 // TestFsck checks the directory of a chunkserver that was stopped, whole and with damage of each kind.
 func TestFsck(t *testing.T) {
-	b := newTestbedOf(t, 3, 20*time.Millisecond)
-	leader := b.leader()
-	c := b.dial(leader)
-	small, large := bytes.Repeat([]byte("smallone"), layout.BlockSize/8), bytes.Repeat([]byte("largeone"), 32*layout.BlockSize/8)
-	copy(large[3*layout.BlockSize:], bytes.Repeat([]byte("the 4th "), layout.BlockSize/8))
-	w := request(chunkv1.Op_OP_WRITE, 64, 1, large)
-	w.Length = uint32(len(large))
-	if r := c.do(w)[2]; r.GetStatus() != chunkv1.Status_STATUS_OK {
-		t.Fatal(r)
-	}
-	if r := c.do(request(chunkv1.Op_OP_WRITE, 7, 2, small))[3]; r.GetStatus() != chunkv1.Status_STATUS_OK {
-		t.Fatal(r)
-	}
-	c.close()
-	dir := b.nodes[1].dir
-	check := func(data bool) (*FsckReport, error) { return Fsck(t.Context(), dir, data, nil) }
-	if _, err := check(true); err == nil || !strings.Contains(err.Error(), "stop its chunkserver first") {
-		t.Fatalf("of a chunkserver that runs: %v", err)
-	}
-	b.awaitCheckpoint(1, b.nodes[leader].s.mu.host.Group(1).Applied())
-	for id := range b.nodes {
-		b.halt(id)
-	}
-	before := contents(t, dir)
-	r, err := check(true)
-	if err != nil || r.Total != 0 || r.Copysets != 3 || r.Chunkserver != 1 || r.Blocks != 33 || r.Sideloaded != 32 || r.Verified != 65 {
-		t.Fatalf("%+v, %v", r, err)
-	}
-	after := contents(t, dir)
-	for name, sum := range before {
-		if after[name] != sum {
-			t.Errorf("%s was changed", name)
+	simnet.Test(t, func(t *testing.T) {
+		b := newTestbedOf(t, 3, 20*time.Millisecond)
+		leader := b.leader()
+		c := b.dial(leader)
+		small, large := bytes.Repeat([]byte("smallone"), layout.BlockSize/8), bytes.Repeat([]byte("largeone"), 32*layout.BlockSize/8)
+		copy(large[3*layout.BlockSize:], bytes.Repeat([]byte("the 4th "), layout.BlockSize/8))
+		w := request(chunkv1.Op_OP_WRITE, 64, 1, large)
+		w.Length = uint32(len(large))
+		if r := c.do(w)[2]; r.GetStatus() != chunkv1.Status_STATUS_OK {
+			t.Fatal(r)
 		}
-	}
-	if len(after) != len(before) {
-		t.Errorf("%d files instead of %d", len(after), len(before))
-	}
-	expect := func(what string, undo func(), data bool, want ...string) {
-		t.Helper()
-		defer undo()
-		r, err := check(data)
-		if err != nil || r.Total != len(want) || len(r.Findings) != len(want) {
-			t.Errorf("%s: %v, %v", what, r, err)
-			return
+		if r := c.do(request(chunkv1.Op_OP_WRITE, 7, 2, small))[3]; r.GetStatus() != chunkv1.Status_STATUS_OK {
+			t.Fatal(r)
 		}
-		for i, f := range r.Findings {
-			if !strings.Contains(f.String(), want[i]) {
-				t.Errorf("%s: found %q, want %q", what, f, want[i])
+		c.close()
+		dir := b.nodes[1].dir
+		check := func(data bool) (*FsckReport, error) { return Fsck(t.Context(), dir, data, nil) }
+		if _, err := check(true); err == nil || !strings.Contains(err.Error(), "stop its chunkserver first") {
+			t.Fatalf("of a chunkserver that runs: %v", err)
+		}
+		b.awaitCheckpoint(1, b.nodes[leader].s.mu.host.Group(1).Applied())
+		for id := range b.nodes {
+			b.halt(id)
+		}
+		before := contents(t, dir)
+		r, err := check(true)
+		if err != nil || r.Total != 0 || r.Copysets != 3 || r.Chunkserver != 1 || r.Blocks != 33 || r.Sideloaded != 32 || r.Verified != 65 {
+			t.Fatalf("%+v, %v", r, err)
+		}
+		after := contents(t, dir)
+		for name, sum := range before {
+			if after[name] != sum {
+				t.Errorf("%s was changed", name)
 			}
 		}
-	}
-	blocks := dir + "/store/blocks"
-	at := find(t, blocks, []byte("smallone"))
-	expect("a small write", flipped(t, blocks, at+100), true, "data: copyset 1: volume 9 chunk 2 block 7 (address ")
-	expect("a small write, unread", flipped(t, blocks, at+100), false)
-	at = find(t, blocks, []byte("the 4th "))
-	expect("a large write", flipped(t, blocks, at+100), true, "data: copyset 1: volume 9 chunk 2 block 67 (address ", "data: copyset 1: entry ")
-	segments, err := filepath.Glob(dir + "/log/*.log")
-	if err != nil || len(segments) != 1 {
-		t.Fatal(segments, err)
-	}
-	at = find(t, segments[0], []byte("smallone"))
-	expect("the log", flipped(t, segments[0], at+100), true, "log: copyset 1: raftlog: corrupt: "+filepath.Base(segments[0]))
-	expect("the identity", flipped(t, dir+"/CHUNKSERVER", 20), true, "identity: ", "log: not checked")
-	if !testing.Short() { // each check reads a whole log segment
-		expect("the log's header", flipped(t, segments[0], 20), true, "log: raftlog: corrupt: "+filepath.Base(segments[0]))
-		expect("the list of peers", flipped(t, dir+"/PEERS", 20), true, "identity: ")
-		expect("the store's identity", flipped(t, dir+"/store/IDENTITY", 20), true, "index: ")
-		expect("the data file's header", flipped(t, blocks, 20), true, "index: ")
-		hidden := func(name string) func() {
-			if err := os.Rename(name, name+"-away"); err != nil {
-				t.Fatal(err)
-			}
-			return func() { _ = os.Rename(name+"-away", name) }
+		if len(after) != len(before) {
+			t.Errorf("%d files instead of %d", len(after), len(before))
 		}
-		expect("no log", hidden(segments[0]), true, "log: ")
-		expect("no peers", hidden(dir+"/PEERS"), true, "copyset 1: has data but no peer", "copyset 2: ", "copyset 3: ")
-	}
-	if r, err := check(true); err != nil || r.Total != 0 {
-		t.Errorf("at the end: %+v, %v", r, err)
-	}
-	if _, err := Fsck(context.Background(), t.TempDir(), true, nil); err == nil {
-		t.Error("an empty directory was checked")
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if _, err := Fsck(ctx, dir, true, nil); err == nil {
-		t.Error("a check that was ended is no error")
-	}
+		expect := func(what string, undo func(), data bool, want ...string) {
+			t.Helper()
+			defer undo()
+			r, err := check(data)
+			if err != nil || r.Total != len(want) || len(r.Findings) != len(want) {
+				t.Errorf("%s: %v, %v", what, r, err)
+				return
+			}
+			for i, f := range r.Findings {
+				if !strings.Contains(f.String(), want[i]) {
+					t.Errorf("%s: found %q, want %q", what, f, want[i])
+				}
+			}
+		}
+		blocks := dir + "/store/blocks"
+		at := find(t, blocks, []byte("smallone"))
+		expect("a small write", flipped(t, blocks, at+100), true, "data: copyset 1: volume 9 chunk 2 block 7 (address ")
+		expect("a small write, unread", flipped(t, blocks, at+100), false)
+		at = find(t, blocks, []byte("the 4th "))
+		expect("a large write", flipped(t, blocks, at+100), true, "data: copyset 1: volume 9 chunk 2 block 67 (address ", "data: copyset 1: entry ")
+		segments, err := filepath.Glob(dir + "/log/*.log")
+		if err != nil || len(segments) != 1 {
+			t.Fatal(segments, err)
+		}
+		at = find(t, segments[0], []byte("smallone"))
+		expect("the log", flipped(t, segments[0], at+100), true, "log: copyset 1: raftlog: corrupt: "+filepath.Base(segments[0]))
+		expect("the identity", flipped(t, dir+"/CHUNKSERVER", 20), true, "identity: ", "log: not checked")
+		if !testing.Short() { // each check reads a whole log segment
+			expect("the log's header", flipped(t, segments[0], 20), true, "log: raftlog: corrupt: "+filepath.Base(segments[0]))
+			expect("the list of peers", flipped(t, dir+"/PEERS", 20), true, "identity: ")
+			expect("the store's identity", flipped(t, dir+"/store/IDENTITY", 20), true, "index: ")
+			expect("the data file's header", flipped(t, blocks, 20), true, "index: ")
+			hidden := func(name string) func() {
+				if err := os.Rename(name, name+"-away"); err != nil {
+					t.Fatal(err)
+				}
+				return func() { _ = os.Rename(name+"-away", name) }
+			}
+			expect("no log", hidden(segments[0]), true, "log: ")
+			expect("no peers", hidden(dir+"/PEERS"), true, "copyset 1: has data but no peer", "copyset 2: ", "copyset 3: ")
+		}
+		if r, err := check(true); err != nil || r.Total != 0 {
+			t.Errorf("at the end: %+v, %v", r, err)
+		}
+		if _, err := Fsck(context.Background(), t.TempDir(), true, nil); err == nil {
+			t.Error("an empty directory was checked")
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		if _, err := Fsck(ctx, dir, true, nil); err == nil {
+			t.Error("a check that was ended is no error")
+		}
+	})
 }

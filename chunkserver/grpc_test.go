@@ -21,7 +21,7 @@ func serveClosed(t *testing.T) (*trusttest.Cluster, func(...grpc.DialOption) *gr
 	t.Helper()
 	cluster, cfg := trusttest.Closed(t), Default()
 	cfg.Dir, cfg.Listen, cfg.Capacity, cfg.Reserve = t.TempDir(), "127.0.0.1:0", 4<<30, 64<<20
-	s, err := New(cfg, Options{Identity: cluster.Machine(t, trust.Chunkserver), Static: &Static{Cluster: cluster.ID, ID: 1}})
+	s, err := New(cfg, Options{Identity: cluster.Machine(t, trust.Chunkserver), Static: &Static{Cluster: cluster.ID, ID: 1}, SegmentSize: testSegmentSize})
 	if err != nil {
 		t.Fatal(err)
 	}

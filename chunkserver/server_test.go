@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"testing"
 	"time"
@@ -16,6 +17,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
+	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -37,6 +40,9 @@ func TestMain(m *testing.M) {
 // hangMax bounds the waits of a test. It only guards against a hang.
 const hangMax = time.Minute
 
+// testSegmentSize is smaller than the default, because each start writes whole segments.
+const testSegmentSize = 8 << 20
+
 var testCluster = [16]byte{1, 2, 3}
 
 // running is a chunkserver of a static cluster in this process.
@@ -55,6 +61,8 @@ type testbed struct {
 	sets  map[layout.CopysetID]map[layout.PeerID]layout.ChunkserverID
 	// every is CheckpointEvery.
 	every time.Duration
+	// segmentSize is Options.SegmentSize.
+	segmentSize int64
 	// registry takes the metrics of those that are started.
 	registry prometheus.Registerer
 }
@@ -67,6 +75,9 @@ func newTestbedOf(t testing.TB, copysets int, checkpointEvery time.Duration) *te
 	b := &testbed{
 		t: t, nodes: map[layout.ChunkserverID]*running{}, addr: map[layout.ChunkserverID]string{},
 		sets: map[layout.CopysetID]map[layout.PeerID]layout.ChunkserverID{}, every: checkpointEvery,
+	}
+	if _, measures := t.(*testing.B); !measures {
+		b.segmentSize = testSegmentSize
 	}
 	for id := layout.ChunkserverID(1); id <= 3; id++ {
 		b.addr[id] = freeport.Address(t)
@@ -106,6 +117,7 @@ func (b *testbed) tryStart(id layout.ChunkserverID) error {
 	cfg.Capacity, cfg.Reserve = 4<<30, 64<<20
 	s, err := New(cfg, Options{
 		Static: &Static{Cluster: testCluster, ID: id, Addresses: b.addr, Copysets: b.sets}, Registry: b.registry, FS: r.fs,
+		SegmentSize: b.segmentSize,
 	})
 	if err != nil {
 		b.t.Fatal(err)
@@ -166,7 +178,8 @@ type client struct {
 
 func (b *testbed) dial(id layout.ChunkserverID) *client {
 	b.t.Helper()
-	conn, err := grpc.NewClient("passthrough:///"+b.addr[id], grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient("passthrough:///"+b.addr[id], grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(network.Dialer(&net.Dialer{})))
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -277,130 +290,134 @@ func TestStaticCluster(t *testing.T) {
 
 // TestOperations asks for each operation of the protocol.
 func TestOperations(t *testing.T) {
-	b := newTestbed(t, 1)
-	id := b.leader()
-	c := b.dial(id)
-	defer c.close()
-	block := func(v byte) []byte { return bytes.Repeat([]byte{v}, layout.BlockSize) }
-	seq := uint64(0)
-	ask := func(want chunkv1.Status, r *chunkv1.Request) *chunkv1.Response {
-		t.Helper()
-		resp := c.do(r)[r.GetId()]
-		if resp.GetStatus() != want {
-			t.Fatalf("%v: %v %s, want %v", r.GetOp(), resp.GetStatus(), resp.GetMessage(), want)
+	simnet.Test(t, func(t *testing.T) {
+		b := newTestbed(t, 1)
+		id := b.leader()
+		c := b.dial(id)
+		defer c.close()
+		block := func(v byte) []byte { return bytes.Repeat([]byte{v}, layout.BlockSize) }
+		seq := uint64(0)
+		ask := func(want chunkv1.Status, r *chunkv1.Request) *chunkv1.Response {
+			t.Helper()
+			resp := c.do(r)[r.GetId()]
+			if resp.GetStatus() != want {
+				t.Fatalf("%v: %v %s, want %v", r.GetOp(), resp.GetStatus(), resp.GetMessage(), want)
+			}
+			return resp
 		}
-		return resp
-	}
-	next := func(op chunkv1.Op, at uint32, data []byte) *chunkv1.Request {
-		seq++
-		return request(op, at, seq, data)
-	}
-	reads := func(at uint32, want []byte) {
-		t.Helper()
-		resp := ask(chunkv1.Status_STATUS_OK, request(chunkv1.Op_OP_READ, at, 0, nil))
-		if !bytes.Equal(resp.GetData(), want) || resp.GetCrcs()[0] != layout.CRC(want) {
-			t.Fatalf("block %d is %x…, want %x…", at, resp.GetData()[:8], want[:8])
+		next := func(op chunkv1.Op, at uint32, data []byte) *chunkv1.Request {
+			seq++
+			return request(op, at, seq, data)
 		}
-	}
-	const ok, invalid = chunkv1.Status_STATUS_OK, chunkv1.Status_STATUS_INVALID
-
-	ask(ok, next(chunkv1.Op_OP_WRITE, 1, block(1)))
-	ask(ok, next(chunkv1.Op_OP_WRITE, 2, block(2)))
-	part := next(chunkv1.Op_OP_WRITE, 1, block(9)[:512])
-	part.Offset, part.Length = part.Offset+512, 512
-	ask(ok, part)
-	merged := block(1)
-	copy(merged[512:], block(9)[:512])
-	reads(1, merged)
-
-	swap := next(chunkv1.Op_OP_COMPARE_AND_WRITE, 2, append(block(2), block(3)...))
-	ask(ok, swap)
-	ask(ok, swap)
-	reads(2, block(3))
-	if r := ask(chunkv1.Status_STATUS_MISCOMPARE, next(chunkv1.Op_OP_COMPARE_AND_WRITE, 2, append(append(block(3)[:100:100], block(7)[:layout.BlockSize-100]...), block(4)...))); r.GetOffset() != 100 {
-		t.Errorf("miscompare at %d", r.GetOffset())
-	}
-	wrong := next(chunkv1.Op_OP_COMPARE_AND_WRITE, 2, append(block(3), block(4)...))
-	wrong.Crcs[1]++
-	ask(chunkv1.Status_STATUS_BUSY, wrong)
-
-	r := request(chunkv1.Op_OP_ALLOCATION, 0, 0, nil)
-	r.Length = 4 * layout.BlockSize
-	if runs := ask(ok, r).GetRuns(); len(runs) != 3 || runs[0].GetAllocated() || !runs[1].GetAllocated() || runs[1].GetLength() != 2*layout.BlockSize {
-		t.Errorf("allocation %v", runs)
-	}
-	discard := next(chunkv1.Op_OP_DISCARD, 1, nil)
-	ask(ok, discard)
-	reads(1, block(0))
-	zero := next(chunkv1.Op_OP_WRITE_ZEROES, 2, nil)
-	zero.Length = 512
-	ask(ok, zero)
-	merged = block(3)
-	clear(merged[:512])
-	reads(2, merged)
-
-	for name, change := range map[string]func(*chunkv1.Request){
-		"odd offset":   func(r *chunkv1.Request) { r.Offset++ },
-		"no seq":       func(r *chunkv1.Request) { r.Seq = 0 },
-		"no fence":     func(r *chunkv1.Request) { r.Fence = nil },
-		"no initiator": func(r *chunkv1.Request) { r.Initiator = 0 },
-		"no volume":    func(r *chunkv1.Request) { r.Volume = 0 },
-		"no checksums": func(r *chunkv1.Request) { r.Crcs = nil },
-		"short data":   func(r *chunkv1.Request) { r.Data = r.Data[:512] },
-		"unknown op":   func(r *chunkv1.Request) { r.Op = 77 },
-	} {
-		r := next(chunkv1.Op_OP_WRITE, 1, block(5))
-		change(r)
-		if resp := c.do(r)[r.GetId()]; resp.GetStatus() != invalid {
-			t.Errorf("%s: %v", name, resp.GetStatus())
+		reads := func(at uint32, want []byte) {
+			t.Helper()
+			resp := ask(chunkv1.Status_STATUS_OK, request(chunkv1.Op_OP_READ, at, 0, nil))
+			if !bytes.Equal(resp.GetData(), want) || resp.GetCrcs()[0] != layout.CRC(want) {
+				t.Fatalf("block %d is %x…, want %x…", at, resp.GetData()[:8], want[:8])
+			}
 		}
-	}
-	r = request(chunkv1.Op_OP_READ, 1, 0, nil)
-	r.Copyset = 99
-	ask(chunkv1.Status_STATUS_NO_SUCH_COPYSET, r)
+		const ok, invalid = chunkv1.Status_STATUS_OK, chunkv1.Status_STATUS_INVALID
 
-	newer := request(chunkv1.Op_OP_READ, 2, 0, nil)
-	newer.Fence.Generation = 1
-	ask(ok, newer) // raised on the way
-	if r := ask(chunkv1.Status_STATUS_STALE_FENCE, request(chunkv1.Op_OP_READ, 2, 0, nil)); r.GetFence().GetGeneration() != 1 {
-		t.Errorf("fence %v", r.GetFence())
-	}
-	old := next(chunkv1.Op_OP_WRITE, 2, block(6))
-	ask(chunkv1.Status_STATUS_STALE_FENCE, old)
-	ask(ok, &chunkv1.Request{Id: 1, Op: chunkv1.Op_OP_RAISE_ACCESS, Copyset: 1, Volume: 9, AccessGeneration: 5})
-	if r := ask(chunkv1.Status_STATUS_STALE_ACCESS, newer); r.GetAccessGeneration() != 5 {
-		t.Errorf("access generation %d", r.GetAccessGeneration())
-	}
-	ask(ok, &chunkv1.Request{Id: 1, Op: chunkv1.Op_OP_DELETE_VOLUME, Copyset: 1, Volume: 9})
-	newer.AccessGeneration = 6
-	ask(chunkv1.Status_STATUS_STALE_ACCESS, newer)
+		ask(ok, next(chunkv1.Op_OP_WRITE, 1, block(1)))
+		ask(ok, next(chunkv1.Op_OP_WRITE, 2, block(2)))
+		part := next(chunkv1.Op_OP_WRITE, 1, block(9)[:512])
+		part.Offset, part.Length = part.Offset+512, 512
+		ask(ok, part)
+		merged := block(1)
+		copy(merged[512:], block(9)[:512])
+		reads(1, merged)
 
-	follower := b.dial(id%3 + 1)
-	defer follower.close()
-	var resp *chunkv1.Response
-	for end := time.Now().Add(hangMax); resp.GetLeader() == 0 && time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		resp = follower.do(newer)[1] // it may not have heard of the leader yet
-	}
-	if resp.GetStatus() != chunkv1.Status_STATUS_NOT_LEADER || resp.GetLeader() != uint64(id) {
-		t.Errorf("a follower answers %v", resp)
-	}
+		swap := next(chunkv1.Op_OP_COMPARE_AND_WRITE, 2, append(block(2), block(3)...))
+		ask(ok, swap)
+		ask(ok, swap)
+		reads(2, block(3))
+		if r := ask(chunkv1.Status_STATUS_MISCOMPARE, next(chunkv1.Op_OP_COMPARE_AND_WRITE, 2, append(append(block(3)[:100:100], block(7)[:layout.BlockSize-100]...), block(4)...))); r.GetOffset() != 100 {
+			t.Errorf("miscompare at %d", r.GetOffset())
+		}
+		wrong := next(chunkv1.Op_OP_COMPARE_AND_WRITE, 2, append(block(3), block(4)...))
+		wrong.Crcs[1]++
+		ask(chunkv1.Status_STATUS_BUSY, wrong)
+
+		r := request(chunkv1.Op_OP_ALLOCATION, 0, 0, nil)
+		r.Length = 4 * layout.BlockSize
+		if runs := ask(ok, r).GetRuns(); len(runs) != 3 || runs[0].GetAllocated() || !runs[1].GetAllocated() || runs[1].GetLength() != 2*layout.BlockSize {
+			t.Errorf("allocation %v", runs)
+		}
+		discard := next(chunkv1.Op_OP_DISCARD, 1, nil)
+		ask(ok, discard)
+		reads(1, block(0))
+		zero := next(chunkv1.Op_OP_WRITE_ZEROES, 2, nil)
+		zero.Length = 512
+		ask(ok, zero)
+		merged = block(3)
+		clear(merged[:512])
+		reads(2, merged)
+
+		for name, change := range map[string]func(*chunkv1.Request){
+			"odd offset":   func(r *chunkv1.Request) { r.Offset++ },
+			"no seq":       func(r *chunkv1.Request) { r.Seq = 0 },
+			"no fence":     func(r *chunkv1.Request) { r.Fence = nil },
+			"no initiator": func(r *chunkv1.Request) { r.Initiator = 0 },
+			"no volume":    func(r *chunkv1.Request) { r.Volume = 0 },
+			"no checksums": func(r *chunkv1.Request) { r.Crcs = nil },
+			"short data":   func(r *chunkv1.Request) { r.Data = r.Data[:512] },
+			"unknown op":   func(r *chunkv1.Request) { r.Op = 77 },
+		} {
+			r := next(chunkv1.Op_OP_WRITE, 1, block(5))
+			change(r)
+			if resp := c.do(r)[r.GetId()]; resp.GetStatus() != invalid {
+				t.Errorf("%s: %v", name, resp.GetStatus())
+			}
+		}
+		r = request(chunkv1.Op_OP_READ, 1, 0, nil)
+		r.Copyset = 99
+		ask(chunkv1.Status_STATUS_NO_SUCH_COPYSET, r)
+
+		newer := request(chunkv1.Op_OP_READ, 2, 0, nil)
+		newer.Fence.Generation = 1
+		ask(ok, newer) // raised on the way
+		if r := ask(chunkv1.Status_STATUS_STALE_FENCE, request(chunkv1.Op_OP_READ, 2, 0, nil)); r.GetFence().GetGeneration() != 1 {
+			t.Errorf("fence %v", r.GetFence())
+		}
+		old := next(chunkv1.Op_OP_WRITE, 2, block(6))
+		ask(chunkv1.Status_STATUS_STALE_FENCE, old)
+		ask(ok, &chunkv1.Request{Id: 1, Op: chunkv1.Op_OP_RAISE_ACCESS, Copyset: 1, Volume: 9, AccessGeneration: 5})
+		if r := ask(chunkv1.Status_STATUS_STALE_ACCESS, newer); r.GetAccessGeneration() != 5 {
+			t.Errorf("access generation %d", r.GetAccessGeneration())
+		}
+		ask(ok, &chunkv1.Request{Id: 1, Op: chunkv1.Op_OP_DELETE_VOLUME, Copyset: 1, Volume: 9})
+		newer.AccessGeneration = 6
+		ask(chunkv1.Status_STATUS_STALE_ACCESS, newer)
+
+		follower := b.dial(id%3 + 1)
+		defer follower.close()
+		var resp *chunkv1.Response
+		for end := time.Now().Add(hangMax); resp.GetLeader() == 0 && time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+			resp = follower.do(newer)[1] // it may not have heard of the leader yet
+		}
+		if resp.GetStatus() != chunkv1.Status_STATUS_NOT_LEADER || resp.GetLeader() != uint64(id) {
+			t.Errorf("a follower answers %v", resp)
+		}
+	})
 }
 
 // TestStreamRefused: a client of another cluster or version is told.
 func TestStreamRefused(t *testing.T) {
-	b := newTestbed(t, 1)
-	c := b.dial(1)
-	defer c.close()
-	c.send(&chunkv1.Requests{Version: 2, Requests: []*chunkv1.Request{request(chunkv1.Op_OP_READ, 0, 0, nil)}})
-	if rs, err := c.recv(); err != nil || rs.GetResponses()[0].GetStatus() != chunkv1.Status_STATUS_VERSION {
-		t.Errorf("a newer version: %v %v", rs, err)
-	}
-	for _, h := range []stream.Hello{{Purpose: stream.Chunk}, {Purpose: stream.Chunk, Cluster: testCluster, To: 2}, {Purpose: 77, Cluster: testCluster}} {
-		_, err := stream.Dial(t.Context(), nil, b.addr[1], h, 0)
-		if !errors.As(err, new(*stream.RefusedError)) {
-			t.Errorf("%+v: %v", h, err)
+	simnet.Test(t, func(t *testing.T) {
+		b := newTestbed(t, 1)
+		c := b.dial(1)
+		defer c.close()
+		c.send(&chunkv1.Requests{Version: 2, Requests: []*chunkv1.Request{request(chunkv1.Op_OP_READ, 0, 0, nil)}})
+		if rs, err := c.recv(); err != nil || rs.GetResponses()[0].GetStatus() != chunkv1.Status_STATUS_VERSION {
+			t.Errorf("a newer version: %v %v", rs, err)
 		}
-	}
+		for _, h := range []stream.Hello{{Purpose: stream.Chunk}, {Purpose: stream.Chunk, Cluster: testCluster, To: 2}, {Purpose: 77, Cluster: testCluster}} {
+			_, err := stream.Dial(t.Context(), nil, b.addr[1], h, 0)
+			if !errors.As(err, new(*stream.RefusedError)) {
+				t.Errorf("%+v: %v", h, err)
+			}
+		}
+	})
 }
 
 // BenchmarkCluster measures three chunkservers in this process, over TCP: sub-benchmarks by what is done at which depth.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/storage/metaclient/metatest"
 )
 
@@ -36,29 +37,31 @@ func (m *stopMeta) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkserv
 
 // TestReportsItsStop: a chunkserver that stops in order reports that, and exits also without a response.
 func TestReportsItsStop(t *testing.T) {
-	m, cfg := &stopMeta{heard: make(chan struct{}, 1)}, Default()
-	cfg.Dir, cfg.Listen, cfg.Capacity, cfg.Reserve = t.TempDir(), "127.0.0.1:0", 4<<30, 64<<20
-	cfg.Metaservers = []string{metatest.Serve(t, m)}
-	s, err := New(cfg, Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	done := make(chan error, 1)
-	go func() { done <- s.Run(ctx) }()
-	select {
-	case <-m.heard:
-	case err := <-done:
-		t.Fatal(err)
-	}
-	cancel()
-	select {
-	case err := <-done:
-		if err != nil || !m.stopped.Load() {
-			t.Errorf("%v; the stop was reported: %v", err, m.stopped.Load())
+	simnet.Test(t, func(t *testing.T) {
+		m, cfg := &stopMeta{heard: make(chan struct{}, 1)}, Default()
+		cfg.Dir, cfg.Listen, cfg.Capacity, cfg.Reserve = t.TempDir(), "127.0.0.1:0", 4<<30, 64<<20
+		cfg.Metaservers = []string{metatest.Serve(t, m)}
+		s, err := New(cfg, Options{SegmentSize: testSegmentSize})
+		if err != nil {
+			t.Fatal(err)
 		}
-	case <-time.After(30 * time.Second):
-		t.Fatal("the chunkserver waits for the metaserver")
-	}
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		done := make(chan error, 1)
+		go func() { done <- s.Run(ctx) }()
+		select {
+		case <-m.heard:
+		case err := <-done:
+			t.Fatal(err)
+		}
+		cancel()
+		select {
+		case err := <-done:
+			if err != nil || !m.stopped.Load() {
+				t.Errorf("%v; the stop was reported: %v", err, m.stopped.Load())
+			}
+		case <-time.After(30 * time.Second):
+			t.Fatal("the chunkserver waits for the metaserver")
+		}
+	})
 }

@@ -6,33 +6,36 @@ import (
 	"testing"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // TestStoreFollowsLevel: the store keeps the format that earlier releases read until the cluster is at level.Deltas.
 func TestStoreFollowsLevel(t *testing.T) {
-	b := newTestbed(t, 1)
-	format := func() byte {
-		identity, err := os.ReadFile(filepath.Join(b.nodes[1].dir, "store", "IDENTITY"))
-		if err != nil {
-			t.Fatal(err)
+	simnet.Test(t, func(t *testing.T) {
+		b := newTestbed(t, 1)
+		format := func() byte {
+			identity, err := os.ReadFile(filepath.Join(b.nodes[1].dir, "store", "IDENTITY"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			return identity[8]
 		}
-		return identity[8]
-	}
-	for _, step := range []struct {
-		level  level.Level
-		format byte
-	}{{level.Deltas - 1, 2}, {level.Deltas, 3}} {
-		revision := int64(step.level)
-		m := &salvageMeta{reply: &metav1.ChunkserverHeartbeatReply{ElectionRevision: revision, IntervalMs: 50, Level: uint32(step.level)}}
-		if err := b.restartWith(1, m); err != nil {
-			t.Fatal(err)
+		for _, step := range []struct {
+			level  level.Level
+			format byte
+		}{{level.Deltas - 1, 2}, {level.Deltas, 3}} {
+			revision := int64(step.level)
+			m := &salvageMeta{reply: &metav1.ChunkserverHeartbeatReply{ElectionRevision: revision, IntervalMs: 50, Level: uint32(step.level)}}
+			if err := b.restartWith(1, m); err != nil {
+				t.Fatal(err)
+			}
+			m.await(t, "the response is stored", func(r *metav1.ChunkserverHeartbeatRequest, _ *metav1.CopysetReport) bool {
+				return r.GetElectionRevision() == revision && format() >= step.format
+			})
+			if b.halt(1); format() != step.format {
+				t.Errorf("format %d at level %d, want %d", format(), step.level, step.format)
+			}
 		}
-		m.await(t, "the response is stored", func(r *metav1.ChunkserverHeartbeatRequest, _ *metav1.CopysetReport) bool {
-			return r.GetElectionRevision() == revision && format() >= step.format
-		})
-		if b.halt(1); format() != step.format {
-			t.Errorf("format %d at level %d, want %d", format(), step.level, step.format)
-		}
-	}
+	})
 }

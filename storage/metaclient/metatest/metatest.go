@@ -5,7 +5,6 @@
 package metatest
 
 import (
-	"net"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -14,13 +13,14 @@ import (
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/network"
 )
 
 // Serve serves a fake on a loopback address until the test ends, and returns the address. The fake may implement any of
 // the Admin, Node, Trust and Scrub services.
 func Serve(t testing.TB, fake any, o ...grpc.ServerOption) (address string) {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := network.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
