@@ -3,7 +3,6 @@ package metaclient
 import (
 	"context"
 	"fmt"
-	"net"
 	"slices"
 	"testing"
 	"time"
@@ -12,6 +11,8 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 	"github.com/ashlar-storage/ashlar/storage/trust/trusttest"
 )
@@ -43,7 +44,7 @@ func served(t *testing.T, c *Client, by *fake) {
 
 // TestFirstCallSkipsSilentAddresses: no attempt is spent on a machine that does not complete a connection.
 func TestFirstCallSkipsSilentAddresses(t *testing.T) {
-	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	silent, err := network.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,26 +66,28 @@ func TestFirstCallSkipsSilentAddresses(t *testing.T) {
 // TestStoredAddressOfAnotherCluster: in a mixed cluster, a stored address now belongs to an open cluster, and another one
 // to a closed cluster. The client uses neither, and finds its own when the file names it.
 func TestStoredAddressOfAnotherCluster(t *testing.T) {
-	cluster := trusttest.New(t, metav1.Access_ACCESS_MIXED)
-	id := cluster.Machine(t, trust.Gateway)
-	open, closed := serve(t), serve(t, trusttest.Closed(t).Machine(t, trust.Metaserver).ServerOption())
-	own := serve(t, cluster.Machine(t, trust.Metaserver).ServerOption())
-	if err := trust.AddMetaservers(id.Dir(), []string{open.address, closed.address}); err != nil {
-		t.Fatal(err)
-	}
-	c := dialed(t, Options{Identity: id, Stored: true})
-	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-	defer cancel()
-	if _, err := c.Admin().ListVolumes(ctx, &metav1.ListVolumesRequest{}); err == nil {
-		t.Error("another cluster has served the call")
-	}
-	if err := trust.AddMetaservers(id.Dir(), []string{own.address}); err != nil {
-		t.Fatal(err)
-	}
-	served(t, c, own)
-	if n := open.count() + closed.count(); n > 0 {
-		t.Errorf("other clusters got %d calls", n)
-	}
+	simnet.Test(t, func(t *testing.T) {
+		cluster := trusttest.New(t, metav1.Access_ACCESS_MIXED)
+		id := cluster.Machine(t, trust.Gateway)
+		open, closed := serve(t), serve(t, trusttest.Closed(t).Machine(t, trust.Metaserver).ServerOption())
+		own := serve(t, cluster.Machine(t, trust.Metaserver).ServerOption())
+		if err := trust.AddMetaservers(id.Dir(), []string{open.address, closed.address}); err != nil {
+			t.Fatal(err)
+		}
+		c := dialed(t, Options{Identity: id, Stored: true})
+		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		defer cancel()
+		if _, err := c.Admin().ListVolumes(ctx, &metav1.ListVolumesRequest{}); err == nil {
+			t.Error("another cluster has served the call")
+		}
+		if err := trust.AddMetaservers(id.Dir(), []string{own.address}); err != nil {
+			t.Fatal(err)
+		}
+		served(t, c, own)
+		if n := open.count() + closed.count(); n > 0 {
+			t.Errorf("other clusters got %d calls", n)
+		}
+	})
 }
 
 // TestListNeedsTLS: a client that can authenticate its metaservers takes a list only from one that it has authenticated.

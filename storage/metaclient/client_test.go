@@ -3,7 +3,6 @@ package metaclient
 import (
 	"context"
 	"errors"
-	"net"
 	"strings"
 	"sync"
 	"testing"
@@ -16,6 +15,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/storage/metaclient/metatest"
 )
 
@@ -179,45 +180,49 @@ func TestFollow(t *testing.T) {
 
 func TestNobody(t *testing.T) {
 	t.Parallel()
-	a, b := serve(t), serve(t)
-	a.set("-")
-	b.set("-")
-	c := client(t, Options{}, a, b)
-	ctx, cancel := context.WithTimeout(t.Context(), 700*time.Millisecond)
-	defer cancel()
-	_, err := c.Admin().ListVolumes(ctx, &metav1.ListVolumesRequest{})
-	if status.Code(err) != codes.DeadlineExceeded || !strings.Contains(err.Error(), "is etcd reachable?") {
-		t.Errorf("got %v", err)
-	}
-	if a.count() == 0 || b.count() == 0 || a.count()+b.count() > 30 {
-		t.Errorf("asked %d and %d times", a.count(), b.count())
-	}
-	// Both say that the other one is active: no endless loop at full speed.
-	a.set(b.address)
-	b.set(a.address)
-	before := a.count() + b.count()
-	ctx, cancel = context.WithTimeout(t.Context(), 500*time.Millisecond)
-	defer cancel()
-	if _, err = c.Admin().ListVolumes(ctx, &metav1.ListVolumesRequest{}); status.Code(err) != codes.DeadlineExceeded {
-		t.Errorf("got %v", err)
-	}
-	if n := a.count() + b.count() - before; n > 60 {
-		t.Errorf("asked %d times in half a second", n)
-	}
+	simnet.Test(t, func(t *testing.T) {
+		a, b := serve(t), serve(t)
+		a.set("-")
+		b.set("-")
+		c := client(t, Options{}, a, b)
+		ctx, cancel := context.WithTimeout(t.Context(), 700*time.Millisecond)
+		defer cancel()
+		_, err := c.Admin().ListVolumes(ctx, &metav1.ListVolumesRequest{})
+		if status.Code(err) != codes.DeadlineExceeded || !strings.Contains(err.Error(), "is etcd reachable?") {
+			t.Errorf("got %v", err)
+		}
+		if a.count() == 0 || b.count() == 0 || a.count()+b.count() > 30 {
+			t.Errorf("asked %d and %d times", a.count(), b.count())
+		}
+		// Both say that the other one is active: no endless loop at full speed.
+		a.set(b.address)
+		b.set(a.address)
+		before := a.count() + b.count()
+		ctx, cancel = context.WithTimeout(t.Context(), 500*time.Millisecond)
+		defer cancel()
+		if _, err = c.Admin().ListVolumes(ctx, &metav1.ListVolumesRequest{}); status.Code(err) != codes.DeadlineExceeded {
+			t.Errorf("got %v", err)
+		}
+		if n := a.count() + b.count() - before; n > 60 {
+			t.Errorf("asked %d times in half a second", n)
+		}
+	})
 }
 
 func TestHanging(t *testing.T) {
-	a, b := serve(t), serve(t)
-	hang := make(chan struct{})
-	defer close(hang)
-	a.hang = hang
-	c := client(t, Options{AttemptTimeout: 200 * time.Millisecond}, a, b)
-	if got := who(t, c); got != b.address {
-		t.Errorf("%s answered", got)
-	}
-	if got := who(t, c); got != b.address || a.count() > 2 { // the first call, and a probe
-		t.Errorf("the hanging one was asked %d times", a.count())
-	}
+	simnet.Test(t, func(t *testing.T) {
+		a, b := serve(t), serve(t)
+		hang := make(chan struct{})
+		defer close(hang)
+		a.hang = hang
+		c := client(t, Options{AttemptTimeout: 200 * time.Millisecond}, a, b)
+		if got := who(t, c); got != b.address {
+			t.Errorf("%s answered", got)
+		}
+		if got := who(t, c); got != b.address || a.count() > 2 { // the first call, and a probe
+			t.Errorf("the hanging one was asked %d times", a.count())
+		}
+	})
 }
 
 // slowDelete is how long DeleteVolume takes.
@@ -234,16 +239,18 @@ func (*fake) DeleteVolume(ctx context.Context, _ *metav1.DeleteVolumeRequest) (*
 
 // TestSlow: a call outlasts the attempt timeout at a metaserver that responds to probes.
 func TestSlow(t *testing.T) {
-	c := client(t, Options{AttemptTimeout: slowDelete / 3}, serve(t))
-	if _, err := c.Admin().DeleteVolume(t.Context(), &metav1.DeleteVolumeRequest{}); err != nil {
-		t.Error(err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), slowDelete*2/3)
-	defer cancel()
-	_, err := c.Admin().DeleteVolume(ctx, &metav1.DeleteVolumeRequest{})
-	if !errors.As(err, new(*UnfinishedError)) || status.Code(err) != codes.DeadlineExceeded {
-		t.Errorf("after the deadline: %v", err)
-	}
+	simnet.Test(t, func(t *testing.T) {
+		c := client(t, Options{AttemptTimeout: slowDelete / 3}, serve(t))
+		if _, err := c.Admin().DeleteVolume(t.Context(), &metav1.DeleteVolumeRequest{}); err != nil {
+			t.Error(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), slowDelete*2/3)
+		defer cancel()
+		_, err := c.Admin().DeleteVolume(ctx, &metav1.DeleteVolumeRequest{})
+		if !errors.As(err, new(*UnfinishedError)) || status.Code(err) != codes.DeadlineExceeded {
+			t.Errorf("after the deadline: %v", err)
+		}
+	})
 }
 
 // Reserve waits for a copyset without a quorum.
@@ -258,60 +265,66 @@ func (*fake) ShowReservations(context.Context, *metav1.ShowReservationsRequest) 
 
 // TestWaiting: a call that waits for a copyset takes no other one away from the active metaserver: the next one may be dead.
 func TestWaiting(t *testing.T) {
-	a, b := serve(t), serve(t)
-	b.set(a.address)
-	c := client(t, Options{AttemptTimeout: 50 * time.Millisecond}, a, b)
-	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-	defer cancel()
-	if _, err := c.Node().Reserve(ctx, &metav1.ReserveRequest{}); status.Code(err) != codes.DeadlineExceeded {
-		t.Errorf("got %v", err)
-	}
-	if a.count() < 2 || b.count() > 0 {
-		t.Errorf("the active one was asked %d times, the other one %d times", a.count(), b.count())
-	}
+	simnet.Test(t, func(t *testing.T) {
+		a, b := serve(t), serve(t)
+		b.set(a.address)
+		c := client(t, Options{AttemptTimeout: 50 * time.Millisecond}, a, b)
+		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		defer cancel()
+		if _, err := c.Node().Reserve(ctx, &metav1.ReserveRequest{}); status.Code(err) != codes.DeadlineExceeded {
+			t.Errorf("got %v", err)
+		}
+		if a.count() < 2 || b.count() > 0 {
+			t.Errorf("the active one was asked %d times, the other one %d times", a.count(), b.count())
+		}
+	})
 }
 
 // TestWaitsLeaveRoom: a metaserver takes a bounded number of calls on one connection. However many wait for copysets, others are answered.
 func TestWaitsLeaveRoom(t *testing.T) {
-	a := serve(t, grpc.MaxConcurrentStreams(waitsMax+1))
-	c := client(t, Options{AttemptTimeout: time.Hour}, a) // no attempt frees its stream by timing out
-	ctx, cancel := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer cancel()
-	for range 3 * waitsMax {
-		wg.Go(func() { _, _ = c.Node().Reserve(ctx, &metav1.ReserveRequest{}) })
-	}
-	soon, stop := context.WithTimeout(ctx, time.Minute)
-	defer stop()
-	for a.count() < waitsMax && soon.Err() == nil {
-		time.Sleep(time.Millisecond)
-	}
-	for range 20 {
-		if _, err := c.Admin().ListVolumes(soon, &metav1.ListVolumesRequest{}); err != nil {
-			t.Fatal(err)
+	simnet.Test(t, func(t *testing.T) {
+		a := serve(t, grpc.MaxConcurrentStreams(waitsMax+1))
+		c := client(t, Options{AttemptTimeout: time.Hour}, a) // no attempt frees its stream by timing out
+		ctx, cancel := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		defer cancel()
+		for range 3 * waitsMax {
+			wg.Go(func() { _, _ = c.Node().Reserve(ctx, &metav1.ReserveRequest{}) })
 		}
-	}
+		soon, stop := context.WithTimeout(ctx, time.Minute)
+		defer stop()
+		for a.count() < waitsMax && soon.Err() == nil {
+			time.Sleep(time.Millisecond)
+		}
+		for range 20 {
+			if _, err := c.Admin().ListVolumes(soon, &metav1.ListVolumesRequest{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
 }
 
 // TestReasonIsKept: when the time ends in the middle of an attempt the caller is told what the one before said.
 func TestReasonIsKept(t *testing.T) {
 	t.Parallel()
-	a, b := serve(t), serve(t)
-	a.set("-")
-	hang := make(chan struct{})
-	defer close(hang)
-	b.hang = hang
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	_, err := client(t, Options{}, a, b).Admin().ListVolumes(ctx, &metav1.ListVolumesRequest{})
-	if status.Code(err) != codes.DeadlineExceeded || !strings.Contains(err.Error(), a.address+" was asked last: it is a standby") {
-		t.Errorf("got %v", err)
-	}
+	simnet.Test(t, func(t *testing.T) {
+		a, b := serve(t), serve(t)
+		a.set("-")
+		hang := make(chan struct{})
+		defer close(hang)
+		b.hang = hang
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := client(t, Options{}, a, b).Admin().ListVolumes(ctx, &metav1.ListVolumesRequest{})
+		if status.Code(err) != codes.DeadlineExceeded || !strings.Contains(err.Error(), a.address+" was asked last: it is a standby") {
+			t.Errorf("got %v", err)
+		}
+	})
 }
 
 func TestDown(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := network.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -368,97 +381,103 @@ func TestLostAnswer(t *testing.T) {
 }
 
 func TestWatch(t *testing.T) {
-	a, b := serve(t), serve(t)
-	a.exports = []*metav1.Exports{{Revision: 1}, {Revision: 3}}
-	b.exports = []*metav1.Exports{{Revision: 2}, {Revision: 4}}
-	c := client(t, Options{}, a, b)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	var got []int64
-	enough := errors.New("enough")
-	err := c.WatchExports(ctx, 1, func(e *metav1.Exports) error {
-		got = append(got, e.GetRevision())
-		if e.GetRevision() == 3 {
-			a.set(b.address)
+	simnet.Test(t, func(t *testing.T) {
+		a, b := serve(t), serve(t)
+		a.exports = []*metav1.Exports{{Revision: 1}, {Revision: 3}}
+		b.exports = []*metav1.Exports{{Revision: 2}, {Revision: 4}}
+		c := client(t, Options{}, a, b)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		var got []int64
+		enough := errors.New("enough")
+		err := c.WatchExports(ctx, 1, func(e *metav1.Exports) error {
+			got = append(got, e.GetRevision())
+			if e.GetRevision() == 3 {
+				a.set(b.address)
+			}
+			if e.GetRevision() == 4 {
+				return enough
+			}
+			return nil
+		})
+		if !errors.Is(err, enough) {
+			t.Errorf("got %v", err)
 		}
-		if e.GetRevision() == 4 {
-			return enough
+		for i, r := range got {
+			if i > 0 && r < got[i-1] {
+				t.Errorf("revisions %v", got)
+			}
 		}
-		return nil
+		ctx, cancel = context.WithTimeout(t.Context(), 200*time.Millisecond)
+		defer cancel()
+		b.set("-")
+		a.set("-")
+		if err := c.WatchExports(ctx, 1, func(*metav1.Exports) error { return nil }); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v", err)
+		}
 	})
-	if !errors.Is(err, enough) {
-		t.Errorf("got %v", err)
-	}
-	for i, r := range got {
-		if i > 0 && r < got[i-1] {
-			t.Errorf("revisions %v", got)
-		}
-	}
-	ctx, cancel = context.WithTimeout(t.Context(), 200*time.Millisecond)
-	defer cancel()
-	b.set("-")
-	a.set("-")
-	if err := c.WatchExports(ctx, 1, func(*metav1.Exports) error { return nil }); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("got %v", err)
-	}
 }
 
 // TestWatchLeaves: the active metaserver hangs, another one takes over, and the stream of exports goes there with the heartbeats.
 func TestWatchLeaves(t *testing.T) {
 	t.Parallel()
-	a, b := serve(t), serve(t)
-	hang := make(chan struct{})
-	defer close(hang)
-	a.hang, a.keep, a.exports = hang, true, []*metav1.Exports{{Revision: 1}}
-	b.keep, b.exports = true, []*metav1.Exports{{Revision: 2}}
-	b.set(a.address)
-	c := client(t, Options{}, a, b)
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	wg.Go(func() {
-		if _, err := c.Admin().ListVolumes(ctx, &metav1.ListVolumesRequest{}); err != nil {
-			t.Error(err)
+	simnet.Test(t, func(t *testing.T) {
+		a, b := serve(t), serve(t)
+		hang := make(chan struct{})
+		defer close(hang)
+		a.hang, a.keep, a.exports = hang, true, []*metav1.Exports{{Revision: 1}}
+		b.keep, b.exports = true, []*metav1.Exports{{Revision: 2}}
+		b.set(a.address)
+		c := client(t, Options{}, a, b)
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		wg.Go(func() {
+			if _, err := c.Admin().ListVolumes(ctx, &metav1.ListVolumesRequest{}); err != nil {
+				t.Error(err)
+			}
+		})
+		enough := errors.New("enough")
+		var began time.Time
+		err := c.WatchExports(ctx, 1, func(e *metav1.Exports) error {
+			if e.GetRevision() == 2 {
+				return enough
+			}
+			began = time.Now()
+			b.set("")
+			return nil
+		})
+		if !errors.Is(err, enough) {
+			t.Errorf("got %v", err)
 		}
+		t.Logf("it took %v", time.Since(began).Round(time.Millisecond))
 	})
-	enough := errors.New("enough")
-	var began time.Time
-	err := c.WatchExports(ctx, 1, func(e *metav1.Exports) error {
-		if e.GetRevision() == 2 {
-			return enough
-		}
-		began = time.Now()
-		b.set("")
-		return nil
-	})
-	if !errors.Is(err, enough) {
-		t.Errorf("got %v", err)
-	}
-	t.Logf("it took %v", time.Since(began).Round(time.Millisecond))
 }
 
 func TestDial(t *testing.T) {
-	if _, err := Dial(nil, Options{}); !errors.Is(err, ErrNoAddress) {
-		t.Errorf("got %v", err)
-	}
-	for _, bad := range []string{"", "host", "a:b:c"} {
-		if _, err := Dial([]string{bad}, Options{}); err == nil {
-			t.Errorf("%q was taken", bad)
+	simnet.Test(t, func(t *testing.T) {
+		if _, err := Dial(nil, Options{}); !errors.Is(err, ErrNoAddress) {
+			t.Errorf("got %v", err)
 		}
-	}
-	c, err := Dial([]string{"a:1", "a:1"}, Options{})
-	if err != nil || len(c.Addresses()) != 1 {
-		t.Errorf("%v, %v", c, err)
-	}
-	if err := c.Close(); err != nil {
-		t.Error(err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-	defer cancel()
-	if _, err := c.Admin().ListVolumes(ctx, &metav1.ListVolumesRequest{}); status.Code(err) != codes.Canceled || ctx.Err() != nil {
-		t.Errorf("after closing: %v", err)
-	}
+		for _, bad := range []string{"", "host", "a:b:c"} {
+			if _, err := Dial([]string{bad}, Options{}); err == nil {
+				t.Errorf("%q was taken", bad)
+			}
+		}
+		c, err := Dial([]string{"a:1", "a:1"}, Options{})
+		if err != nil || len(c.Addresses()) != 1 {
+			t.Errorf("%v, %v", c, err)
+		}
+		if err := c.Close(); err != nil {
+			t.Error(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		if _, err := c.Admin().ListVolumes(ctx, &metav1.ListVolumesRequest{}); status.Code(err) != codes.Canceled || ctx.Err() != nil {
+			t.Errorf("after closing: %v", err)
+		}
+	})
 }
 
 // TestGate: a gate is passed before each attempt, and its error ends the call.

@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
@@ -25,14 +27,14 @@ const (
 )
 
 // pair returns both ends of a TCP connection.
-func pair(t testing.TB) (a, b *net.TCPConn) {
+func pair(t testing.TB) (a, b network.Conn) {
 	t.Helper()
-	lis, err := net.Listen("tcp", "127.0.0.1:0")
+	lis, err := network.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = lis.Close() }()
-	c, err := net.Dial("tcp", lis.Addr().String())
+	c, err := network.Dial(t.Context(), &net.Dialer{}, lis.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,10 +43,10 @@ func pair(t testing.TB) (a, b *net.TCPConn) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _, _ = c.Close(), d.Close() })
-	return c.(*net.TCPConn), d.(*net.TCPConn)
+	return c.(network.Conn), d.(network.Conn)
 }
 
-func conn(t testing.TB, nc *net.TCPConn) *Conn {
+func conn(t testing.TB, nc network.Conn) *Conn {
 	t.Helper()
 	c, err := newConn(nc, testMax)
 	if err != nil {
@@ -564,28 +566,30 @@ func TestHostileLengths(t *testing.T) {
 // nothing.
 func TestSilence(t *testing.T) {
 	t.Parallel()
-	dead, _ := pair(t)
-	alive, other := pair(t)
-	began := time.Now()
-	d, a := run(t, conn(t, dead), nil), run(t, conn(t, alive), nil)
-	live(t, conn(t, other))
-	for range 64 {
-		d.put(patterned(1 << 20)) // more than the sockets take
-		a.put(patterned(1 << 20))
-	}
-	d.Flush()
-	a.Flush()
-	if err := d.end(t, (silentTicks+4)*tick); !errors.Is(err, errSilent) {
-		t.Errorf("a dead end: %v", err)
-	}
-	if d := time.Since(began); d < silentTicks*tick {
-		t.Errorf("given up after %v", d)
-	}
-	select {
-	case err := <-a.done:
-		t.Errorf("one that is alive: %v", err)
-	case <-time.After(4 * tick):
-	}
+	simnet.Test(t, func(t *testing.T) {
+		dead, _ := pair(t)
+		alive, other := pair(t)
+		began := time.Now()
+		d, a := run(t, conn(t, dead), nil), run(t, conn(t, alive), nil)
+		live(t, conn(t, other))
+		for range 64 {
+			d.put(patterned(1 << 20)) // more than the sockets take
+			a.put(patterned(1 << 20))
+		}
+		d.Flush()
+		a.Flush()
+		if err := d.end(t, (silentTicks+4)*tick); !errors.Is(err, errSilent) {
+			t.Errorf("a dead end: %v", err)
+		}
+		if d := time.Since(began); d < silentTicks*tick {
+			t.Errorf("given up after %v", d)
+		}
+		select {
+		case err := <-a.done:
+			t.Errorf("one that is alive: %v", err)
+		case <-time.After(4 * tick):
+		}
+	})
 }
 
 // TestSilenceDropsTheRest: the other end takes nothing, so the kernel holds what was written. When the stream has ended because of that,
@@ -610,31 +614,30 @@ func TestLate(t *testing.T) {
 	t.Parallel()
 	for name, size := range map[string]int{"short": 10, "taken by several reads": 4 * readSize} {
 		t.Run(name, func(t *testing.T) {
-			if testing.Short() && size < readSize {
-				t.Skip("long test: run make test-long")
-			}
 			t.Parallel()
-			a, b := pair(t)
-			from, to := run(t, conn(t, a), nil), conn(t, b)
-			to.late = 3 * tick
-			taken := 0
-			r := run(t, to, func([]byte) error {
-				if taken++; taken == 2 {
-					time.Sleep(to.late + tick)
+			simnet.Test(t, func(t *testing.T) {
+				a, b := pair(t)
+				from, to := run(t, conn(t, a), nil), conn(t, b)
+				to.late = 3 * tick
+				taken := 0
+				r := run(t, to, func([]byte) error {
+					if taken++; taken == 2 {
+						time.Sleep(to.late + tick)
+					}
+					return nil
+				})
+				for _, pause := range []time.Duration{to.late + tick, tick, 0} { // the third one comes while the second is taken
+					from.put(patterned(size))
+					from.Flush()
+					time.Sleep(pause)
 				}
-				return nil
+				if err := r.end(t, patience); !errors.Is(err, errLate) || taken != 2 {
+					t.Errorf("%d batches were taken: %v", taken, err)
+				}
+				if err := from.end(t, patience); !errors.As(err, new(*EndError)) {
+					t.Errorf("the sender is told %v", err)
+				}
 			})
-			for _, pause := range []time.Duration{to.late + tick, tick, 0} { // the third one comes while the second is taken
-				from.put(patterned(size))
-				from.Flush()
-				time.Sleep(pause)
-			}
-			if err := r.end(t, patience); !errors.Is(err, errLate) || taken != 2 {
-				t.Errorf("%d batches were taken: %v", taken, err)
-			}
-			if err := from.end(t, patience); !errors.As(err, new(*EndError)) {
-				t.Errorf("the sender is told %v", err)
-			}
 		})
 	}
 }

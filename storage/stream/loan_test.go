@@ -3,6 +3,7 @@ package stream
 import (
 	"bytes"
 	"math"
+	"net"
 	"slices"
 	"testing"
 	"time"
@@ -22,7 +23,7 @@ func TestLoan(t *testing.T) {
 	for _, stage := range []string{"queued", "partly sent", "sent"} {
 		t.Run(stage, func(t *testing.T) {
 			x, y := pair(t)
-			if err := x.SetWriteBuffer(64 << 10); err != nil {
+			if err := x.(*net.TCPConn).SetWriteBuffer(64 << 10); err != nil {
 				t.Fatal(err)
 			}
 			_ = y.SetReadDeadline(time.Now().Add(patience))

@@ -6,18 +6,19 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 	"github.com/ashlar-storage/ashlar/storage/trust/trusttest"
 )
 
 // tap is a listener that passes one connection on, and keeps the bytes on their way to the server.
 func tap(t *testing.T, server string) (address string, seen func() []byte) {
-	lis, err := net.Listen("tcp", "127.0.0.1:0")
+	lis, err := network.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,7 +49,7 @@ func machines(t testing.TB, gatewayWants, serverWants bool) (gateway, server *tr
 }
 
 func serveAs(t testing.TB, id *trust.Identity, service Service) string {
-	lis, err := net.Listen("tcp", "127.0.0.1:0")
+	lis, err := network.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -99,20 +100,22 @@ func TestEncryption(t *testing.T) {
 // TestLateEncrypted: a batch that waited behind a sign of life is late, although TLS gives it out in a read of its own.
 func TestLateEncrypted(t *testing.T) {
 	t.Parallel()
-	gateway, server := machines(t, true, true)
-	sent, ended := make(chan struct{}), make(chan error, 1)
-	r := dialAs(t, gateway, serveAs(t, server, Service{Max: testMax, LateMax: 3 * tick, Serve: func(ctx context.Context, c *Conn) {
-		<-sent
-		ended <- c.Run(ctx, &lines{}, func([]byte) error { return errors.New("it was taken") }, nil)
-	}}), nil)
-	time.Sleep(2 * tick)
-	r.put(patterned(10))
-	r.Flush()
-	time.Sleep(3 * tick)
-	close(sent)
-	if err := <-ended; !errors.Is(err, errLate) {
-		t.Error(err)
-	}
+	simnet.Test(t, func(t *testing.T) {
+		gateway, server := machines(t, true, true)
+		sent, ended := make(chan struct{}), make(chan error, 1)
+		r := dialAs(t, gateway, serveAs(t, server, Service{Max: testMax, LateMax: 3 * tick, Serve: func(ctx context.Context, c *Conn) {
+			<-sent
+			ended <- c.Run(ctx, &lines{}, func([]byte) error { return errors.New("it was taken") }, nil)
+		}}), nil)
+		time.Sleep(2 * tick)
+		r.put(patterned(10))
+		r.Flush()
+		time.Sleep(3 * tick)
+		close(sent)
+		if err := <-ended; !errors.Is(err, errLate) {
+			t.Error(err)
+		}
+	})
 }
 
 // BenchmarkStream sends a batch, and waits for an answer of one byte.

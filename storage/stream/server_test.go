@@ -9,6 +9,9 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 )
 
 // serving is a server that runs until the test ends. Its streams echo.
@@ -31,7 +34,7 @@ func echo(ctx context.Context, c *Conn) {
 
 func serve(t *testing.T, strangers int) *serving {
 	t.Helper()
-	lis, err := net.Listen("tcp", "127.0.0.1:0")
+	lis, err := network.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,7 +57,7 @@ func serve(t *testing.T, strangers int) *serving {
 
 func dialed(t *testing.T, address string) net.Conn {
 	t.Helper()
-	c, err := net.Dial("tcp", address)
+	c, err := network.Dial(t.Context(), &net.Dialer{}, address)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -183,97 +186,103 @@ func TestMixedFirstBytes(t *testing.T) {
 
 // TestStrangers: connections that say nothing are few, end with the server, and hold up nobody who says something.
 func TestStrangers(t *testing.T) {
-	s := serve(t, 2)
-	for range 2 {
-		nc := dialed(t, s.address)
-		if _, err := io.WriteString(nc, magic[:3]); err != nil {
-			t.Fatal(err)
+	simnet.Test(t, func(t *testing.T) {
+		s := serve(t, 2)
+		for range 2 {
+			nc := dialed(t, s.address)
+			if _, err := io.WriteString(nc, magic[:3]); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	for end := time.Now().Add(patience); len(s.strangers) < 2 && time.Now().Before(end); {
-		time.Sleep(time.Millisecond)
-	}
-	if _, err := dialed(t, s.address).Read(make([]byte, 1)); err == nil {
-		t.Error("one too many is waited for")
-	}
-	began := time.Now()
-	s.stop()
-	if d := time.Since(began); d > helloWait/2 {
-		t.Errorf("the server stopped after %v", d)
-	}
+		for end := time.Now().Add(patience); len(s.strangers) < 2 && time.Now().Before(end); {
+			time.Sleep(time.Millisecond)
+		}
+		if _, err := dialed(t, s.address).Read(make([]byte, 1)); err == nil {
+			t.Error("one too many is waited for")
+		}
+		began := time.Now()
+		s.stop()
+		if d := time.Since(began); d > helloWait/2 {
+			t.Errorf("the server stopped after %v", d)
+		}
+	})
 }
 
 // TestStalledNeighbour: a client that sends and never reads holds up its own stream only.
 func TestStalledNeighbour(t *testing.T) {
-	s := serve(t, 10)
-	stalled, err := Dial(t.Context(), nil, s.address, good, 1<<20)
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	sent := make(chan struct{})
-	l := &lines{}
-	for range 64 {
-		l.put(patterned(1 << 20)) // echoed, and not read
-	}
-	go func() { defer close(sent); stalled.send(ctx, l) }()
-	defer func() { cancel(); <-sent }()
-	time.Sleep(100 * time.Millisecond)
-	c, err := Dial(t.Context(), nil, s.address, good, 1<<20)
-	if err != nil {
-		t.Fatal(err)
-	}
-	got := make(chan struct{}, 1)
-	r := run(t, c, func([]byte) error { got <- struct{}{}; return nil })
-	for range 100 {
-		r.put(patterned(100))
-		r.Flush()
-		select {
-		case <-got:
-		case <-time.After(patience):
-			t.Fatal("held up")
+	simnet.Test(t, func(t *testing.T) {
+		s := serve(t, 10)
+		stalled, err := Dial(t.Context(), nil, s.address, good, 1<<20)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	began := time.Now()
-	s.stop() // what can not be sent does not hold up the end
-	if d := time.Since(began); d > flushMax+2*time.Second {
-		t.Errorf("the server stopped after %v", d)
-	}
+		ctx, cancel := context.WithCancel(t.Context())
+		sent := make(chan struct{})
+		l := &lines{}
+		for range 64 {
+			l.put(patterned(1 << 20)) // echoed, and not read
+		}
+		go func() { defer close(sent); stalled.send(ctx, l) }()
+		defer func() { cancel(); <-sent }()
+		time.Sleep(100 * time.Millisecond)
+		c, err := Dial(t.Context(), nil, s.address, good, 1<<20)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := make(chan struct{}, 1)
+		r := run(t, c, func([]byte) error { got <- struct{}{}; return nil })
+		for range 100 {
+			r.put(patterned(100))
+			r.Flush()
+			select {
+			case <-got:
+			case <-time.After(patience):
+				t.Fatal("held up")
+			}
+		}
+		began := time.Now()
+		s.stop() // what can not be sent does not hold up the end
+		if d := time.Since(began); d > flushMax+2*time.Second {
+			t.Errorf("the server stopped after %v", d)
+		}
+	})
 }
 
 // TestDialGivesUp: a server that does not answer, and one that answers something else.
 func TestDialGivesUp(t *testing.T) {
 	t.Parallel()
-	lis, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		for i := 0; ; i++ {
-			nc, err := lis.Accept()
-			if err != nil {
-				return
-			}
-			defer nc.Close() //nolint:errcheck // nothing is lost with it
-			if i == 1 {
-				_, _ = io.WriteString(nc, "HTTP/1.1 400 Bad Request\r\n\r\n")
-			}
+	simnet.Test(t, func(t *testing.T) {
+		lis, err := network.Listen("127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
 		}
-	}()
-	defer func() { _ = lis.Close(); <-ended }()
-	began := time.Now()
-	if _, err := Dial(t.Context(), nil, lis.Addr().String(), good, 0); err == nil || time.Since(began) > answerMax+time.Second {
-		t.Errorf("silence: %v after %v", err, time.Since(began))
-	}
-	if _, err := Dial(t.Context(), nil, lis.Addr().String(), good, 0); !errors.Is(err, errHello) {
-		t.Errorf("something else: %v", err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
-	defer cancel()
-	began = time.Now()
-	if _, err := Dial(ctx, nil, lis.Addr().String(), good, 0); err == nil || time.Since(began) > answerMax/2 {
-		t.Errorf("cancelled: %v after %v", err, time.Since(began))
-	}
+		ended := make(chan struct{})
+		go func() {
+			defer close(ended)
+			for i := 0; ; i++ {
+				nc, err := lis.Accept()
+				if err != nil {
+					return
+				}
+				defer nc.Close() //nolint:errcheck // nothing is lost with it
+				if i == 1 {
+					_, _ = io.WriteString(nc, "HTTP/1.1 400 Bad Request\r\n\r\n")
+				}
+			}
+		}()
+		defer func() { _ = lis.Close(); <-ended }()
+		began := time.Now()
+		if _, err := Dial(t.Context(), nil, lis.Addr().String(), good, 0); err == nil || time.Since(began) > answerMax+time.Second {
+			t.Errorf("silence: %v after %v", err, time.Since(began))
+		}
+		if _, err := Dial(t.Context(), nil, lis.Addr().String(), good, 0); !errors.Is(err, errHello) {
+			t.Errorf("something else: %v", err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+		defer cancel()
+		began = time.Now()
+		if _, err := Dial(ctx, nil, lis.Addr().String(), good, 0); err == nil || time.Since(began) > answerMax/2 {
+			t.Errorf("cancelled: %v after %v", err, time.Since(began))
+		}
+	})
 }

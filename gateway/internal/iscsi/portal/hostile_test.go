@@ -14,6 +14,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 )
 
 // rawLogin is the header of a first Login Request with a data segment of length bytes.
@@ -29,7 +30,6 @@ func rawLogin(length uint32) []byte {
 // TestHostileLoginLengths is for the line "length arithmetic" (CVE-2026-53176, CVE-2026-90413): lengths that lie. The
 // connection ends, and nothing of the declared size is allocated.
 func TestHostileLoginLengths(t *testing.T) {
-	p := guarded(t, func(c *Config) { c.LoginTimeout = 500 * time.Millisecond }, nil)
 	ahs := rawLogin(0)
 	ahs[4] = 255 // TotalAHSLength, which a Login Request has not
 	for _, c := range []struct {
@@ -48,24 +48,27 @@ func TestHostileLoginLengths(t *testing.T) {
 		{"text, not iSCSI", []byte(strings.Repeat("GET / HTTP/1.1\r\n", 8)), false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			var before, after runtime.MemStats
-			runtime.ReadMemStats(&before)
-			i := dial(t, p)
-			i.write(c.sent, nil)
-			late := p.Stats().LoginTimeouts
-			i.closed()
-			if waited := p.Stats().LoginTimeouts > late; waited && !c.wait {
-				t.Error("closed when the time for the login was over")
-			}
-			runtime.ReadMemStats(&after)
-			if n := after.TotalAlloc - before.TotalAlloc; n > 4<<20 {
-				t.Errorf("%d bytes were allocated", n)
-			}
+			simnet.Test(t, func(t *testing.T) {
+				p := guarded(t, func(c *Config) { c.LoginTimeout = 500 * time.Millisecond }, nil)
+				var before, after runtime.MemStats
+				runtime.ReadMemStats(&before)
+				i := dial(t, p)
+				i.write(c.sent, nil)
+				late := p.Stats().LoginTimeouts
+				i.closed()
+				if waited := p.Stats().LoginTimeouts > late; waited && !c.wait {
+					t.Error("closed when the time for the login was over")
+				}
+				runtime.ReadMemStats(&after)
+				if n := after.TotalAlloc - before.TotalAlloc; n > 4<<20 {
+					t.Errorf("%d bytes were allocated", n)
+				}
+				eventually(t, "connections end", func() bool { return p.Stats().Conns == 0 })
+				if n := p.Stats().Panics; n != 0 {
+					t.Errorf("%d panics", n)
+				}
+			})
 		})
-	}
-	eventually(t, "connections end", func() bool { return p.Stats().Conns == 0 })
-	if n := p.Stats().Panics; n != 0 {
-		t.Errorf("%d panics", n)
 	}
 }
 

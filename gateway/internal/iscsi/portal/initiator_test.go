@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/internal/network"
 )
 
 // initiator is a small initiator over TCP.
@@ -34,7 +35,7 @@ type answer struct {
 
 func dial(t testing.TB, p *Portal) *initiator {
 	t.Helper()
-	nc, err := net.Dial("tcp", p.Addrs()[0].String())
+	nc, err := network.Dial(t.Context(), &net.Dialer{}, p.Addrs()[0].String())
 	if err != nil {
 		t.Fatal(err)
 	}

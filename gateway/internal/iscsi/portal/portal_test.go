@@ -12,9 +12,12 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/goleak"
+
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
-	"go.uber.org/goleak"
+	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -337,43 +340,47 @@ func TestClose(t *testing.T) {
 
 // TestLimits holds connections beyond each limit off.
 func TestLimits(t *testing.T) {
-	t.Parallel() // it waits most of the time
-	p, _, _ := testServer(t, func(c *Config) { c.LoginsMax = 3; c.LoginTimeout = 500 * time.Millisecond })
-	var kept []*initiator
-	for range 3 {
-		kept = append(kept, dial(t, p))
-	}
-	eventually(t, "logins", func() bool { return p.Stats().Logins == 3 })
-	dial(t, p).closed()
-	if why := p.Refusing(); why != "3 logins at a time" {
-		t.Errorf("refuses hosts for %q", why)
-	}
-	for _, i := range kept { // the login timeout
-		i.closed()
-	}
-	eventually(t, "timeouts", func() bool { return p.Stats().LoginTimeouts == 3 && p.Stats().Conns == 0 })
-	if s := p.Stats(); s.Refused != 1 || s.LoginsFailed != 3 {
-		t.Errorf("%+v", s)
-	}
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		p, _, _ := testServer(t, func(c *Config) { c.LoginsMax = 3; c.LoginTimeout = 500 * time.Millisecond })
+		var kept []*initiator
+		for range 3 {
+			kept = append(kept, dial(t, p))
+		}
+		eventually(t, "logins", func() bool { return p.Stats().Logins == 3 })
+		dial(t, p).closed()
+		if why := p.Refusing(); why != "3 logins at a time" {
+			t.Errorf("refuses hosts for %q", why)
+		}
+		for _, i := range kept { // the login timeout
+			i.closed()
+		}
+		eventually(t, "timeouts", func() bool { return p.Stats().LoginTimeouts == 3 && p.Stats().Conns == 0 })
+		if s := p.Stats(); s.Refused != 1 || s.LoginsFailed != 3 {
+			t.Errorf("%+v", s)
+		}
+	})
 }
 
 // TestPing pings an initiator that is silent; one that answers stays, one that does not is dropped.
 func TestPing(t *testing.T) {
-	t.Parallel() // it waits most of the time
-	p, _, _ := testServer(t, func(c *Config) { c.PingInterval = keepTick; c.PingTimeout = 600 * time.Millisecond })
-	i := dial(t, p)
-	if err := i.login(testInitiator, 1); err != nil {
-		t.Fatal(err)
-	}
-	for range 3 {
-		a := i.must(pdu.OpNOPIn)
-		h := pdu.NOPOut{Immediate: true, ITT: pdu.ReservedTag, TTT: a.TTT(), InitiatorSNs: pdu.InitiatorSNs{CmdSN: i.cmdSN}}
-		i.write(h.AppendHeader(nil, 0), nil)
-	}
-	i.closed()
-	if n := p.Stats().PingTimeouts; n != 1 {
-		t.Errorf("%d ping timeouts", n)
-	}
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		p, _, _ := testServer(t, func(c *Config) { c.PingInterval = keepTick; c.PingTimeout = 600 * time.Millisecond })
+		i := dial(t, p)
+		if err := i.login(testInitiator, 1); err != nil {
+			t.Fatal(err)
+		}
+		for range 3 {
+			a := i.must(pdu.OpNOPIn)
+			h := pdu.NOPOut{Immediate: true, ITT: pdu.ReservedTag, TTT: a.TTT(), InitiatorSNs: pdu.InitiatorSNs{CmdSN: i.cmdSN}}
+			i.write(h.AppendHeader(nil, 0), nil)
+		}
+		i.closed()
+		if n := p.Stats().PingTimeouts; n != 1 {
+			t.Errorf("%d ping timeouts", n)
+		}
+	})
 }
 
 // TestKilledOnce: a connection that is killed again before its reader has seen the first time counts once, for the first reason.
@@ -454,23 +461,25 @@ func TestPanic(t *testing.T) {
 
 // TestGarbage throws bytes at the portal, before and after a login.
 func TestGarbage(t *testing.T) {
-	p, _, _ := testServer(t, func(c *Config) { c.LoginTimeout = time.Second })
-	for n := range 20 {
-		i := dial(t, p)
-		_, _ = i.nc.Write(random(3000 + n))
-		_ = i.nc.(*net.TCPConn).CloseWrite()
-		i.closed()
-		j := dial(t, p)
-		if err := j.login(testInitiator, byte(n)); err != nil {
-			t.Fatal(err)
+	simnet.Test(t, func(t *testing.T) {
+		p, _, _ := testServer(t, func(c *Config) { c.LoginTimeout = time.Second })
+		for n := range 20 {
+			i := dial(t, p)
+			_, _ = i.nc.Write(random(3000 + n))
+			_ = i.nc.(network.Conn).CloseWrite()
+			i.closed()
+			j := dial(t, p)
+			if err := j.login(testInitiator, byte(n)); err != nil {
+				t.Fatal(err)
+			}
+			_, _ = j.nc.Write(random(5000 + n))
+			_ = j.nc.(network.Conn).CloseWrite()
+			j.closed()
 		}
-		_, _ = j.nc.Write(random(5000 + n))
-		_ = j.nc.(*net.TCPConn).CloseWrite()
-		j.closed()
-	}
-	if n := p.Stats().Panics; n != 0 {
-		t.Errorf("%d panics", n)
-	}
+		if n := p.Stats().Panics; n != 0 {
+			t.Errorf("%d panics", n)
+		}
+	})
 }
 
 func TestOccupiedPort(t *testing.T) {
@@ -484,89 +493,93 @@ func TestOccupiedPort(t *testing.T) {
 }
 
 func TestDrainAndClose(t *testing.T) {
-	p, _, _ := testServer(t, nil)
-	i := dial(t, p)
-	if err := i.login(testInitiator, 1); err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-	defer cancel()
-	done := make(chan struct{})
-	go func() {
-		p.Drain(ctx)
-		close(done)
-	}()
-	if a := i.must(pdu.OpAsyncMessage); a.Header[36] != byte(pdu.AsyncLogout) {
-		t.Errorf("event %d", a.Header[36])
-	}
-	i.logout()
-	<-done
-	if err := p.Close(ctx); err != nil {
-		t.Error(err)
-	}
-	if ctx.Err() != nil {
-		t.Error("Drain did not end when all had left")
-	}
+	simnet.Test(t, func(t *testing.T) {
+		p, _, _ := testServer(t, nil)
+		i := dial(t, p)
+		if err := i.login(testInitiator, 1); err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		done := make(chan struct{})
+		go func() {
+			p.Drain(ctx)
+			close(done)
+		}()
+		if a := i.must(pdu.OpAsyncMessage); a.Header[36] != byte(pdu.AsyncLogout) {
+			t.Errorf("event %d", a.Header[36])
+		}
+		i.logout()
+		<-done
+		if err := p.Close(ctx); err != nil {
+			t.Error(err)
+		}
+		if ctx.Err() != nil {
+			t.Error("Drain did not end when all had left")
+		}
+	})
 }
 
 // TestDrainFinishes stops under an initiator that does not log out: what is in flight is answered whole, what it sends then
 // is not done, and it is told before the connection closes.
 func TestDrainFinishes(t *testing.T) {
-	t.Parallel() // it waits most of the time
+	t.Parallel()
 	for _, stalled := range []bool{false, true} {
 		t.Run(fmt.Sprint("stalled ", stalled), func(t *testing.T) {
 			t.Parallel()
-			p, _, m := testServer(t, func(c *Config) {
-				if c.FinishTimeout = 5 * time.Second; stalled {
-					c.FinishTimeout = 300 * time.Millisecond
+			simnet.Test(t, func(t *testing.T) {
+				p, _, m := testServer(t, func(c *Config) {
+					if c.FinishTimeout = 5 * time.Second; stalled {
+						c.FinishTimeout = 300 * time.Millisecond
+					}
+				})
+				i := dial(t, p)
+				if err := i.login(testInitiator, 1); err != nil {
+					t.Fatal(err)
+				}
+				i.ready()
+				gate := make(chan struct{})
+				m.disks[testVolume].hold.Store(&gate)
+				itt := i.rw(0x2a, 0, 512, random(512))
+				eventually(t, "write", func() bool { return m.disks[testVolume].calls.Load() == 1 })
+				ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+				defer cancel()
+				drained := make(chan struct{})
+				go func() {
+					p.Drain(ctx)
+					close(drained)
+				}()
+				if a := i.must(pdu.OpAsyncMessage); a.Header[36] != byte(pdu.AsyncLogout) {
+					t.Errorf("event %d", a.Header[36])
+				}
+				eventually(t, "the session is quiesced", func() (is bool) {
+					r := p.runners()[0]
+					r.locked("test", func() { is = r.engine.Quiesced() })
+					return is
+				})
+				i.rw(0x2a, 8, 512, random(512)) // too late
+				if !stalled {
+					close(gate)
+					if a := i.must(pdu.OpSCSIResponse); a.ITT() != itt || a.Header[3] != 0 {
+						t.Errorf("answer to %v: status %#x", a.ITT(), a.Header[3])
+					}
+				}
+				<-drained
+				closing, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+				defer cancel()
+				closed := make(chan error, 1)
+				go func() { closed <- p.Close(closing) }()
+				if a := i.must(pdu.OpAsyncMessage); a.Header[36] != byte(pdu.AsyncDropSession) {
+					t.Errorf("event %d", a.Header[36])
+				}
+				i.closed()
+				if err := <-closed; err != nil {
+					t.Error(err)
+				}
+				if n, fenced := m.disks[testVolume].calls.Load(), len(m.noted()); n != 1 || (fenced == 1) != stalled {
+					t.Errorf("%d writes reached the backend, %d aborts", n, fenced)
 				}
 			})
-			i := dial(t, p)
-			if err := i.login(testInitiator, 1); err != nil {
-				t.Fatal(err)
-			}
-			i.ready()
-			gate := make(chan struct{})
-			m.disks[testVolume].hold.Store(&gate)
-			itt := i.rw(0x2a, 0, 512, random(512))
-			eventually(t, "write", func() bool { return m.disks[testVolume].calls.Load() == 1 })
-			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-			defer cancel()
-			drained := make(chan struct{})
-			go func() {
-				p.Drain(ctx)
-				close(drained)
-			}()
-			if a := i.must(pdu.OpAsyncMessage); a.Header[36] != byte(pdu.AsyncLogout) {
-				t.Errorf("event %d", a.Header[36])
-			}
-			eventually(t, "the session is quiesced", func() (is bool) {
-				r := p.runners()[0]
-				r.locked("test", func() { is = r.engine.Quiesced() })
-				return is
-			})
-			i.rw(0x2a, 8, 512, random(512)) // too late
-			if !stalled {
-				close(gate)
-				if a := i.must(pdu.OpSCSIResponse); a.ITT() != itt || a.Header[3] != 0 {
-					t.Errorf("answer to %v: status %#x", a.ITT(), a.Header[3])
-				}
-			}
-			<-drained
-			closing, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-			defer cancel()
-			closed := make(chan error, 1)
-			go func() { closed <- p.Close(closing) }()
-			if a := i.must(pdu.OpAsyncMessage); a.Header[36] != byte(pdu.AsyncDropSession) {
-				t.Errorf("event %d", a.Header[36])
-			}
-			i.closed()
-			if err := <-closed; err != nil {
-				t.Error(err)
-			}
-			if n, fenced := m.disks[testVolume].calls.Load(), len(m.noted()); n != 1 || (fenced == 1) != stalled {
-				t.Errorf("%d writes reached the backend, %d aborts", n, fenced)
-			}
 		})
 	}
 }
