@@ -51,7 +51,7 @@ func TestCheckFailures(t *testing.T) {
 		root, out := newRoot(), &bytes.Buffer{}
 		root.SetOut(out)
 		root.SetErr(io.Discard)
-		err := execute(t.Context(), root, strings.Fields("cluster "+c.line))
+		err := cli.Execute(t.Context(), root, strings.Fields("cluster "+c.line))
 		exit := &cli.ExitError{Status: 1}
 		errors.As(err, &exit)
 		if err == nil || exit.Status != c.exit || !strings.HasPrefix(out.String(), c.stdout) || c.stdout == "" && out.Len() > 0 {

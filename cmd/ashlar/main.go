@@ -32,11 +32,11 @@
 //	internal/manpage    manual pages from the help texts
 //	internal/systemd    the connection to the packages' systemd unit
 //	internal/selftest   the checks of an iSCSI target
+//	internal/transcript runs commands against a cluster in virtual time, for tests
 package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/signal"
@@ -49,7 +49,6 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/csicmd"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/dev"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/manpage"
 )
@@ -66,22 +65,7 @@ func run(args []string) int {
 		<-ctx.Done()
 		stop()
 	}()
-	if err := execute(ctx, newRoot(), args); err != nil {
-		exit := &cli.ExitError{Status: 1, Err: err}
-		if errors.As(err, &exit); exit.Err != nil {
-			fmt.Fprintf(os.Stderr, "ashlar: %s\n", format.EscapeLines(err.Error()))
-		}
-		return exit.Status
-	}
-	return 0
-}
-
-// execute runs a command line.
-func execute(ctx context.Context, root *cobra.Command, args []string) error {
-	root.SetArgs(args)
-	cli.WarnOfDroppedValues(root, args)
-	c, err := root.ExecuteContextC(ctx)
-	return cli.CheckFailure(c, args, err)
+	return cli.Report(os.Stderr, cli.Execute(ctx, newRoot(), args))
 }
 
 // isTerminal reports whether f is a terminal.

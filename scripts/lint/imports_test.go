@@ -183,7 +183,7 @@ var table = []rule{
 	},
 
 	{from: "api/...", inside: []string{"api/..."}, why: "api holds generated code and nothing else"},
-	{from: "cmd/...", ban: []string{module + "/scripts"}, why: "the product knows no script"},
+	{from: "cmd/...", except: []string{"cmd/ashlar/internal/transcript"}, ban: []string{module + "/scripts"}, why: "the product knows no script"},
 	{
 		from: "cmd/ashlar/initiator/...", inside: []string{"internal/network"}, only: "std",
 		why: "the initiator shares no code with the target",
@@ -307,7 +307,7 @@ func checkAPIImporters(files []source) []string {
 }
 
 // testOnly are packages for tests. They may import each other, and no binary has them.
-var testOnly = []string{"storage/linearizability", "storage/trust/trusttest", "storage/metaclient/metatest", "metaserver/internal/etcdtest", "metaserver/internal/storetest", "metaserver/internal/jobs/jobstest", "chunkserver/internal/sim/...", "internal/reference", "internal/bucket/buckettest", "internal/network/simnet", "internal/testcluster/..."}
+var testOnly = []string{"storage/linearizability", "storage/trust/trusttest", "storage/metaclient/metatest", "metaserver/internal/etcdtest", "metaserver/internal/storetest", "metaserver/internal/jobs/jobstest", "chunkserver/internal/sim/...", "internal/reference", "internal/bucket/buckettest", "internal/network/simnet", "internal/testcluster/...", "cmd/ashlar/internal/transcript"}
 
 // checkTestOnly finds a part of the product that imports a package for tests.
 func checkTestOnly(files []source) []string {

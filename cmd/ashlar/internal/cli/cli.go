@@ -4,6 +4,7 @@
 // file, such as volume_import.go. Each subcommand is built by a function named after it (volumeResize), which sets its
 // help, example and flags. The other files are shared:
 //
+//	execute.go   running a command line, and its exit status
 //	command.go   building a command, and the session in which it runs
 //	connect.go   choosing the cluster and the credentials
 //	flags.go     parsing and validating flags and arguments

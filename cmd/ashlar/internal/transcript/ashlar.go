@@ -1,0 +1,78 @@
+package transcript
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/cli"
+)
+
+// commandMax is the time after which a command is interrupted, as by Ctrl-C.
+const commandMax = time.Hour
+
+// machineCommands change the machine on which they run.
+var machineCommands = []string{"ashlar machine disk add", "ashlar machine disk remove", "ashlar host attach", "ashlar host detach"}
+
+// init hides the developer's environment. It cannot wait for a test, since others may be reading it by then.
+func init() {
+	time.Local = time.UTC
+	for _, name := range []string{
+		"ASHLAR_META", "ASHLAR_CONTEXT", "ASHLAR_API", "ASHLAR_API_FINGERPRINT", "ASHLAR_TOKEN_FILE", "ASHLAR_SEAL_KEY_FILE",
+		"AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_REGION", "AWS_DEFAULT_REGION", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN",
+		"HTTP_PROXY", "HTTPS_PROXY", "http_proxy", "https_proxy",
+	} {
+		_ = os.Unsetenv(name) // the name is valid
+	}
+	_ = os.Setenv("ASHLAR_IDENTITY_DIR", "")
+	_ = os.Setenv("XDG_CONFIG_HOME", os.DevNull) // no contexts can be read or stored
+}
+
+func ashlar(c *Call) error {
+	root := &cobra.Command{Use: "ashlar", SilenceErrors: true, SilenceUsage: true}
+	root.AddCommand(cli.Commands()...)
+	root.AddCommand(cli.SelftestCommand(), cli.ProxmoxCommand())
+	cli.ExplainUsageErrors(root)
+	root.SetIn(strings.NewReader(c.Input))
+	root.SetOut(c.Stdout)
+	root.SetErr(c.Stderr)
+	if command, _, err := root.Find(c.Args); err == nil {
+		if slices.Contains(machineCommands, command.CommandPath()) {
+			return mistakef("%s needs a real machine", command.CommandPath())
+		}
+		command.Flags().VisitAll(c.setDefault)
+	}
+	ctx, cancel := context.WithCancel(c.t.Context())
+	defer cancel()
+	defer time.AfterFunc(commandMax, cancel).Stop()
+	err := cli.Execute(ctx, root, c.Args)
+	if status := cli.Report(c.Stderr, err); status != 0 {
+		return commandError{status, err}
+	}
+	return nil
+}
+
+// setDefault gives a flag the default that it has on the cluster's first machine.
+func (c *Call) setDefault(f *pflag.Flag) {
+	given := slices.ContainsFunc(c.Args, func(arg string) bool { return strings.HasPrefix(arg+"=", "--"+f.Name+"=") })
+	value := ""
+	switch {
+	case given:
+	case strings.HasPrefix(f.DefValue, "/"):
+		value = filepath.Join(c.Dir, f.DefValue)
+	case c.site == nil:
+	case f.Name == "identity-dir" && f.DefValue == "":
+		value = c.site.Machines[0].IdentityDir
+	case f.Name == "meta" && f.DefValue == "127.0.0.1:7400":
+		value = strings.Join(c.site.MetaAddresses(), ",")
+	}
+	if value != "" {
+		_ = f.Value.Set(value) // any text is valid
+	}
+}
