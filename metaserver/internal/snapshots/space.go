@@ -164,7 +164,7 @@ func (c *SpaceCounter) Count(ctx context.Context, m *layout.Map, known []Version
 	for asked := time.Now(); ; {
 		c.mu.Lock()
 		last, done := c.mu.last[m.Volume], c.mu.running[m.Volume]
-		good = slices.Equal(last.cuts, cuts) && (last.At.After(asked) || last.Err == nil && time.Since(last.At) < min(goodShare*last.took, goodMax))
+		good = slices.Equal(last.cuts, cuts) && (!last.At.Before(asked) || last.Err == nil && time.Since(last.At) < min(goodShare*last.took, goodMax))
 		var start chan func(context.Context)
 		if !good && done == nil {
 			start = c.start
