@@ -3,24 +3,21 @@ package auth
 import (
 	"bytes"
 	"errors"
-	"os"
 	"regexp"
 	"strings"
 	"testing"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
-
-func TestMain(m *testing.M) { os.Exit(etcdtest.Main(m)) }
 
 // bench is a mixed cluster of the machines a, b and c, with a clock that the test moves.
 type bench struct {
@@ -38,9 +35,7 @@ func (b *bench) must(err error) {
 
 func newBench(t *testing.T) *bench {
 	b := &bench{t: t, now: time.Now()}
-	etcd, err := clientv3.New(clientv3.Config{Endpoints: []string{etcdtest.Endpoint()}, Logger: zap.NewNop()})
-	b.must(err)
-	t.Cleanup(func() { etcd.Close() })
+	etcd := testetcd.New(t, "10.0.0.250:2379").Client()
 	r, err := etcd.Put(t.Context(), t.Name(), "")
 	b.must(err)
 	store, err := metastore.Open(t.Context(), metastore.Options{
@@ -103,120 +98,138 @@ func (b *bench) progress(pattern string) {
 // TestRotation: each step waits for each machine, and survives a change of the metaserver. A removal lasts as long as
 // an authority that has signed for the machine.
 func TestRotation(t *testing.T) {
-	b := newBench(t)
-	early, late, pin := b.Find("c").ID, b.Find("b").ID, b.State().Pin()
-	remove := func(name string) {
-		b.must(b.Removals.RemoveMachine(t.Context(), name, func(*Machine) error { return nil }))
-	}
-	remove("c")
-	b.must(errors.Join(b.Rotation.RotateAuthority(t.Context(), false), b.Rotation.RotateAuthority(t.Context(), false)))
-	b.report(0, "a")
-	b.progress("^step 1.* machine b$")
-	b.term(b.o)
-	b.report(0, "a", "b")
-	b.must(b.renew("b"))
-	b.report(0, "a", "b")
-	b.progress("^step 2.* machine a$")
-	if s := b.State(); len(s.Authorities) != 2 || s.Pin() != pin {
-		t.Error("a token names an authority that a metaserver does not show yet")
-	}
-	remove("b")
-	if !b.report(0, "b") || b.State().HasRemoved(late) {
-		t.Error("the daemons of b get no time to stop")
-	}
-	b.term(b.o)
-	b.report(0, "a")
-	b.now = b.now.Add(leaveTime)
-	b.report(0, "a")
-	b.must(b.renew("a"))
-	b.report(0, "a")
-	if s := b.State(); len(s.Authorities) != 1 || s.Pin() == pin || s.HasRemoved(early) || !s.HasRemoved(late) {
-		t.Errorf("%d authorities, removed %v", len(s.Authorities), s.Removed)
-	}
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		b := newBench(t)
+		early, late, pin := b.Find("c").ID, b.Find("b").ID, b.State().Pin()
+		remove := func(name string) {
+			b.must(b.Removals.RemoveMachine(t.Context(), name, func(*Machine) error { return nil }))
+		}
+		remove("c")
+		b.must(errors.Join(b.Rotation.RotateAuthority(t.Context(), false), b.Rotation.RotateAuthority(t.Context(), false)))
+		b.report(0, "a")
+		b.progress("^step 1.* machine b$")
+		b.term(b.o)
+		b.report(0, "a", "b")
+		b.must(b.renew("b"))
+		b.report(0, "a", "b")
+		b.progress("^step 2.* machine a$")
+		if s := b.State(); len(s.Authorities) != 2 || s.Pin() != pin {
+			t.Error("a token names an authority that a metaserver does not show yet")
+		}
+		remove("b")
+		if !b.report(0, "b") || b.State().HasRemoved(late) {
+			t.Error("the daemons of b get no time to stop")
+		}
+		b.term(b.o)
+		b.report(0, "a")
+		b.now = b.now.Add(leaveTime)
+		b.report(0, "a")
+		b.must(b.renew("a"))
+		b.report(0, "a")
+		if s := b.State(); len(s.Authorities) != 1 || s.Pin() == pin || s.HasRemoved(early) || !s.HasRemoved(late) {
+			t.Errorf("%d authorities, removed %v", len(s.Authorities), s.Removed)
+		}
+	})
 }
 
 // TestRotationWithoutKey: a rotation mends a lost seal key, and a forced one leaves a silent machine behind.
 func TestRotationWithoutKey(t *testing.T) {
-	b := newBench(t)
-	o := b.o
-	o.Sealer = b.sealer(2)
-	b.term(o)
-	if err := b.renew("a"); err == nil || !strings.Contains(err.Error(), "rotate-ca") {
-		t.Error(err)
-	}
-	b.must(b.Rotation.RotateAuthority(t.Context(), true))
-	b.report(0, "a", "b")
-	b.must(errors.Join(b.renew("a"), b.renew("b")))
-	b.report(0, "a", "b")
-	b.progress("^$")
-	if got := b.Followers.Problems(); len(got) != 1 || !strings.Contains(got[0].String(), "machine c is no longer valid") {
-		t.Error(got)
-	}
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		b := newBench(t)
+		o := b.o
+		o.Sealer = b.sealer(2)
+		b.term(o)
+		if err := b.renew("a"); err == nil || !strings.Contains(err.Error(), "rotate-ca") {
+			t.Error(err)
+		}
+		b.must(b.Rotation.RotateAuthority(t.Context(), true))
+		b.report(0, "a", "b")
+		b.must(errors.Join(b.renew("a"), b.renew("b")))
+		b.report(0, "a", "b")
+		b.progress("^$")
+		if got := b.Followers.Problems(); len(got) != 1 || !strings.Contains(got[0].String(), "machine c is no longer valid") {
+			t.Error(got)
+		}
+	})
 }
 
 // TestOwnClock: a metaserver whose clock is a year ahead does not renew its own certificate. With that one it would
 // take all others for ended.
 func TestOwnClock(t *testing.T) {
-	b := newBench(t)
-	b.now = b.now.Add(trust.Life + time.Hour)
-	b.report(0, "a")
-	if b.renew("a") == nil {
-		t.Error("renewed before the other machines are up")
-	}
-	b.report(-trust.Life, "b", "c")
-	if err := b.renew("a"); err == nil || !strings.Contains(err.Error(), "most machines disagree") {
-		t.Error(err)
-	}
-	if got := b.Followers.Problems(); len(got) != 1 || !strings.Contains(got[0].String(), "clock of the active metaserver") {
-		t.Error(got)
-	}
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		b := newBench(t)
+		b.now = b.now.Add(trust.Life + time.Hour)
+		b.report(0, "a")
+		if b.renew("a") == nil {
+			t.Error("renewed before the other machines are up")
+		}
+		b.report(-trust.Life, "b", "c")
+		if err := b.renew("a"); err == nil || !strings.Contains(err.Error(), "most machines disagree") {
+			t.Error(err)
+		}
+		if got := b.Followers.Problems(); len(got) != 1 || !strings.Contains(got[0].String(), "clock of the active metaserver") {
+			t.Error(got)
+		}
+	})
 }
 
 // TestCatchUp: older records open no cluster, and bring no removed machine back.
 func TestCatchUp(t *testing.T) {
-	b := newBench(t)
-	kept := b.State().next(b.now.Add(trust.Life))
-	kept.Access, kept.Removed, kept.Authorities[0].Key = AccessClosed, []Removal{{ID: b.Find("c").ID}}, nil
-	b.must(b.catchUp(t.Context(), kept))
-	b.report(0, "a")
-	b.must(b.renew("a"))
-	if s := b.State(); s.Access != AccessClosed || s.Revision <= kept.Revision || len(s.Authorities) != 1 || b.Find("c") != nil {
-		t.Errorf("%+v", s)
-	}
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		b := newBench(t)
+		kept := b.State().next(b.now.Add(trust.Life))
+		kept.Access, kept.Removed, kept.Authorities[0].Key = AccessClosed, []Removal{{ID: b.Find("c").ID}}, nil
+		b.must(b.catchUp(t.Context(), kept))
+		b.report(0, "a")
+		b.must(b.renew("a"))
+		if s := b.State(); s.Access != AccessClosed || s.Revision <= kept.Revision || len(s.Authorities) != 1 || b.Find("c") != nil {
+			t.Errorf("%+v", s)
+		}
+	})
 }
 
 // TestStrangers: an address counts for a day, over terms, until it shows a token.
 func TestStrangers(t *testing.T) {
-	b := newBench(t)
-	b.AnonymousCallers.Observe("192.0.2.1", true)
-	b.AnonymousCallers.Observe("192.0.2.2", true)
-	b.report(0)
-	b.AnonymousCallers.Observe("192.0.2.2", false)
-	b.report(0)
-	b.now = b.now.Add(23 * time.Hour)
-	b.term(b.o)
-	if got := b.AnonymousCallers.List(); len(got) != 1 || !strings.Contains(got[0], "192.0.2.1") {
-		t.Error(got)
-	}
-	if b.now = b.now.Add(2 * time.Hour); len(b.AnonymousCallers.List()) > 0 {
-		t.Error(b.AnonymousCallers.List())
-	}
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		b := newBench(t)
+		b.AnonymousCallers.Observe("192.0.2.1", true)
+		b.AnonymousCallers.Observe("192.0.2.2", true)
+		b.report(0)
+		b.AnonymousCallers.Observe("192.0.2.2", false)
+		b.report(0)
+		b.now = b.now.Add(23 * time.Hour)
+		b.term(b.o)
+		if got := b.AnonymousCallers.List(); len(got) != 1 || !strings.Contains(got[0], "192.0.2.1") {
+			t.Error(got)
+		}
+		if b.now = b.now.Add(2 * time.Hour); len(b.AnonymousCallers.List()) > 0 {
+			t.Error(b.AnonymousCallers.List())
+		}
+	})
 }
 
 // TestInvitationEnds: the name of another call gets no certificate off the record, and an invitation ends with the
 // token of an admin.
 func TestInvitationEnds(t *testing.T) {
-	b := newBench(t)
-	_, _, err := b.Users.Create(metastore.WithRequest(t.Context(), "used"), UserSpec{Name: "anna", Rank: trust.Admin})
-	b.must(err)
-	secret, _, err := b.InviteMachine(t.Context(), trust.Roles, 0)
-	b.must(err)
-	if signed, _ := b.Join(metastore.WithRequest(t.Context(), "used"), b.request("d"), secret); signed != nil {
-		t.Error("a certificate without a record")
-	}
-	b.must(b.Users.Remove(t.Context(), "anna"))
-	b.term(b.o)
-	if _, err := b.Join(t.Context(), b.request("d"), secret); !apierr.Is(err, apierr.Denied) {
-		t.Error(err)
-	}
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		b := newBench(t)
+		_, _, err := b.Users.Create(metastore.WithRequest(t.Context(), "used"), UserSpec{Name: "anna", Rank: trust.Admin})
+		b.must(err)
+		secret, _, err := b.InviteMachine(t.Context(), trust.Roles, 0)
+		b.must(err)
+		if signed, _ := b.Join(metastore.WithRequest(t.Context(), "used"), b.request("d"), secret); signed != nil {
+			t.Error("a certificate without a record")
+		}
+		b.must(b.Users.Remove(t.Context(), "anna"))
+		b.term(b.o)
+		if _, err := b.Join(t.Context(), b.request("d"), secret); !apierr.Is(err, apierr.Denied) {
+			t.Error(err)
+		}
+	})
 }

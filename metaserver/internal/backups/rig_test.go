@@ -3,7 +3,6 @@ package backups
 import (
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -16,10 +15,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs/jobstest"
@@ -31,8 +30,6 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
-
-func TestMain(m *testing.M) { os.Exit(etcdtest.Main(m)) }
 
 const (
 	ownCluster, otherCluster = "aaaa", "bbbb"
@@ -81,23 +78,14 @@ func (copysets) Step(context.Context, layout.CopysetID, cut.Step, uint64, []layo
 }
 
 func newRig(t *testing.T) *rig {
-	t.Parallel()
 	r := &rig{t: t, ctx: t.Context(), began: time.Now()}
-	r.etcd = must(clientv3.New(clientv3.Config{Endpoints: []string{etcdtest.Endpoint()}, Logger: zap.NewNop()}))(t)
-	t.Cleanup(func() { r.stop(); _ = r.etcd.Close() })
+	r.etcd = testetcd.New(t, "10.0.0.250:2379").Client()
+	t.Cleanup(func() { r.stop() })
 	r.open(false)
 	r.addRepository()
 	r.volume("db")
 	r.volume("log")
 	return r
-}
-
-// newLongRig is newRig for a test that -short skips.
-func newLongRig(t *testing.T) *rig {
-	if testing.Short() {
-		t.Skip("not in short mode")
-	}
-	return newRig(t)
 }
 
 func must[T any](v T, err error) func(*testing.T) T {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -43,55 +44,61 @@ func (h *Health) count() int {
 }
 
 func TestNothingPilesUp(t *testing.T) {
-	r := newLongRig(t)
-	reached, release := r.blocking(isSlice)
-	must(r.schedule(hourly("10", "db", "log"), false))(t)
-	reached()
-	for range 2 {
-		r.pass(time.Hour)
-		r.served()
-	}
-	r.must(r.work(r.ctx))
-	running, taken := r.e.List(false), r.snapshots("db")
-	if len(running) != 1 || len(taken) != 2 {
-		t.Fatal(running, taken)
-	}
-	release()
-	r.settle()
-	first := r.workOf(running[0], "db")
-	second := r.workOf(&metav1.Job{Id: running[0].GetId() + 1}, "db")
-	r.wantParent(second, first, first)
-	if second.GetSnapshot().GetVersion() != taken[1].Cut || !second.GetBackup().GetScheduled() || r.actions() != "" {
-		t.Error(second, r.actions())
-	}
-	must(r.Delete(r.ctx, &metav1.BackupSelector{Id: idOf(second)}, ""))(t)
-	r.settle()
-	r.wantList("", false, idOf(first)) // and it is not made again
-	r.refused(r.e.Repositories.Remove(r.ctx, repo), apierr.Precondition, "ashlar volume snapshot schedule db,log --no-backup")
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		reached, release := r.blocking(isSlice)
+		must(r.schedule(hourly("10", "db", "log"), false))(t)
+		reached()
+		for range 2 {
+			r.pass(time.Hour)
+			r.served()
+		}
+		r.must(r.work(r.ctx))
+		running, taken := r.e.List(false), r.snapshots("db")
+		if len(running) != 1 || len(taken) != 2 {
+			t.Fatal(running, taken)
+		}
+		release()
+		r.settle()
+		first := r.workOf(running[0], "db")
+		second := r.workOf(&metav1.Job{Id: running[0].GetId() + 1}, "db")
+		r.wantParent(second, first, first)
+		if second.GetSnapshot().GetVersion() != taken[1].Cut || !second.GetBackup().GetScheduled() || r.actions() != "" {
+			t.Error(second, r.actions())
+		}
+		must(r.Delete(r.ctx, &metav1.BackupSelector{Id: idOf(second)}, ""))(t)
+		r.settle()
+		r.wantList("", false, idOf(first)) // and it is not made again
+		r.refused(r.e.Repositories.Remove(r.ctx, repo), apierr.Precondition, "ashlar volume snapshot schedule db,log --no-backup")
+	})
 }
 
 func TestSettingsAreInherited(t *testing.T) {
-	r := newRig(t)
-	policy := func() *snapshots.BackupPolicy { return r.cat.Snapshots.Schedules.List()[0].Backup }
-	p := &snapshots.ScheduleRequest{Volumes: []string{"db"}, Every: time.Hour, Keep: "24h", KeepBackups: "3"}
-	r.refused(errorOf(r.schedule(p, false)), apierr.Invalid, "--backup")
-	p.Repository = "none"
-	r.refused(errorOf(r.schedule(p, true)), apierr.NotFound, "no repository")
-	must(r.schedule(hourly("30d", "db"), false))(t)
-	// A client of the previous release changes the interval, and adds a volume.
-	p = &snapshots.ScheduleRequest{Volumes: []string{"db", "log"}, Every: 2 * time.Hour, Keep: "5"}
-	must(r.schedule(p, false))(t)
-	if r.failover(); policy().Repository != repo || policy().Keep.String() != "30d" {
-		t.Fatal(policy())
-	}
-	own := hourly("7d", "log")
-	own.Delete = true
-	must(r.schedule(own, true))(t)
-	r.refused(errorOf(r.schedule(p, false)), apierr.Precondition, "different backup settings")
-	p.NoBackups = true
-	if must(r.schedule(p, false))(t); policy() != nil || !strings.Contains(r.actions(), "unscheduled") {
-		t.Error(policy(), r.actions())
-	}
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		policy := func() *snapshots.BackupPolicy { return r.cat.Snapshots.Schedules.List()[0].Backup }
+		p := &snapshots.ScheduleRequest{Volumes: []string{"db"}, Every: time.Hour, Keep: "24h", KeepBackups: "3"}
+		r.refused(errorOf(r.schedule(p, false)), apierr.Invalid, "--backup")
+		p.Repository = "none"
+		r.refused(errorOf(r.schedule(p, true)), apierr.NotFound, "no repository")
+		must(r.schedule(hourly("30d", "db"), false))(t)
+		// A client of the previous release changes the interval, and adds a volume.
+		p = &snapshots.ScheduleRequest{Volumes: []string{"db", "log"}, Every: 2 * time.Hour, Keep: "5"}
+		must(r.schedule(p, false))(t)
+		if r.failover(); policy().Repository != repo || policy().Keep.String() != "30d" {
+			t.Fatal(policy())
+		}
+		own := hourly("7d", "log")
+		own.Delete = true
+		must(r.schedule(own, true))(t)
+		r.refused(errorOf(r.schedule(p, false)), apierr.Precondition, "different backup settings")
+		p.NoBackups = true
+		if must(r.schedule(p, false))(t); policy() != nil || !strings.Contains(r.actions(), "unscheduled") {
+			t.Error(policy(), r.actions())
+		}
+	})
 }
 
 // plantDaily plants a backup for each of the last days, and scans. Their ids are returned oldest first.
@@ -115,170 +122,188 @@ func (r *rig) plantDaily(days int, volumes ...string) (ids []string) {
 }
 
 func TestRetention(t *testing.T) {
-	r := newRig(t)
-	old := r.plantDaily(5, "db", "log")
-	manual := idOf(r.backup("db"))
-	r.must(r.update(r.ctx, func(x *metastore.Tx) error {
-		r.ReportDamage(x, repo, Ref{ownCluster, Family(r.named("db")), old[4]}, "injected")
-		return nil
-	}))
-	r.refused(errorOf(r.schedule(hourly("2", "db", "log"), false)), apierr.Precondition, "--delete-backups")
-	if expiring := must(r.schedule(hourly("2", "db"), false))(t); len(expiring) > 0 {
-		t.Error("log has no schedule, but its backups expire:", expiring)
-	}
-	r.served()
-	r.settle()
-	r.must(r.retain(r.ctx))
-	all := r.ids("db", false)
-	if !slices.Equal(all[:6], append(slices.Clone(old), manual)) || len(all) != 7 {
-		t.Fatal(all)
-	}
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		old := r.plantDaily(5, "db", "log")
+		manual := idOf(r.backup("db"))
+		r.must(r.update(r.ctx, func(x *metastore.Tx) error {
+			r.ReportDamage(x, repo, Ref{ownCluster, Family(r.named("db")), old[4]}, "injected")
+			return nil
+		}))
+		r.refused(errorOf(r.schedule(hourly("2", "db", "log"), false)), apierr.Precondition, "--delete-backups")
+		if expiring := must(r.schedule(hourly("2", "db"), false))(t); len(expiring) > 0 {
+			t.Error("log has no schedule, but its backups expire:", expiring)
+		}
+		r.served()
+		r.settle()
+		r.must(r.retain(r.ctx))
+		all := r.ids("db", false)
+		if !slices.Equal(all[:6], append(slices.Clone(old), manual)) || len(all) != 7 {
+			t.Fatal(all)
+		}
 
-	r.refused(errorOf(r.schedule(hourly("1", "log"), false)), apierr.Precondition, old[0])
-	must(r.schedule(hourly("1", "log"), true))(t)
-	r.must(r.retain(r.ctx))
-	r.wantList("db", true, all[3:]...) // the damaged backup does not displace the one before it
-	if r.settle(); len(r.assigned(isPrune)) > 0 {
-		t.Error("the prune does not wait for more deletions")
-	}
-	must(r.schedule(&snapshots.ScheduleRequest{Volumes: []string{"db", "log"}}, false))(t)
-	r.refused(r.e.Repositories.Remove(r.ctx, repo), apierr.Precondition, "ashlar repository prune offsite --wait")
-	r.settle()
-	r.pass(pruneDelay)
-	if r.settle(); len(r.assigned(isPrune)) != 2 || slices.Contains(r.manifests(), old[0]) {
-		t.Error(r.assigned(isPrune), r.manifests())
-	}
-	r.must(r.e.Repositories.Remove(r.ctx, repo))
+		r.refused(errorOf(r.schedule(hourly("1", "log"), false)), apierr.Precondition, old[0])
+		must(r.schedule(hourly("1", "log"), true))(t)
+		r.must(r.retain(r.ctx))
+		r.wantList("db", true, all[3:]...) // the damaged backup does not displace the one before it
+		if r.settle(); len(r.assigned(isPrune)) > 0 {
+			t.Error("the prune does not wait for more deletions")
+		}
+		must(r.schedule(&snapshots.ScheduleRequest{Volumes: []string{"db", "log"}}, false))(t)
+		r.refused(r.e.Repositories.Remove(r.ctx, repo), apierr.Precondition, "ashlar repository prune offsite --wait")
+		r.settle()
+		r.pass(pruneDelay)
+		if r.settle(); len(r.assigned(isPrune)) != 2 || slices.Contains(r.manifests(), old[0]) {
+			t.Error(r.assigned(isPrune), r.manifests())
+		}
+		r.must(r.e.Repositories.Remove(r.ctx, repo))
+	})
 }
 
 func TestRetentionWaitsForStandbysAndRestores(t *testing.T) {
-	r := newLongRig(t)
-	old := r.plantDaily(1, "db")
-	must(r.schedule(hourly("1", "db"), true))(t)
-	r.served()
-	r.settle()
-	r.pass(successorAge - time.Minute)
-	r.must(r.retain(r.ctx))
-	both, restore := r.ids("", false), r.saveMetadata()
-	if len(both) != 2 || both[0] != old[0] {
-		t.Fatal(both)
-	}
-	r.failing(metav1.FailureKind_FAILURE_KIND_DENIED, isPrune)
-	r.pass(time.Minute)
-	r.must(r.retain(r.ctx))
-	r.wantList("", true, both[1])
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		old := r.plantDaily(1, "db")
+		must(r.schedule(hourly("1", "db"), true))(t)
+		r.served()
+		r.settle()
+		r.pass(successorAge - time.Minute)
+		r.must(r.retain(r.ctx))
+		both, restore := r.ids("", false), r.saveMetadata()
+		if len(both) != 2 || both[0] != old[0] {
+			t.Fatal(both)
+		}
+		r.failing(metav1.FailureKind_FAILURE_KIND_DENIED, isPrune)
+		r.pass(time.Minute)
+		r.must(r.retain(r.ctx))
+		r.wantList("", true, both[1])
 
-	restore()
-	r.wantList("", true, both...)
-	r.must(r.retain(r.ctx))
-	r.wantList("", true, both...)
+		restore()
+		r.wantList("", true, both...)
+		r.must(r.retain(r.ctx))
+		r.wantList("", true, both...)
+	})
 }
 
 func TestFailingSchedule(t *testing.T) {
-	r := newLongRig(t)
-	r.failing(metav1.FailureKind_FAILURE_KIND_PERMANENT, isBackup)
-	must(r.schedule(hourly("5", "db"), false))(t)
-	r.served()
-	if r.settle(); len(r.assigned(isBackup)) != 1 {
-		t.Fatal("no pause after a failure:", r.assigned(isBackup))
-	}
-	r.pass(retryMin)
-	r.settle()
-	if h := r.observe(alarmAfter); h.count() != 1 || len(h.Failing) != 1 || h.Failing[0].Cause != "injected" {
-		t.Fatal(h)
-	}
-	r.settle()
-	m := &metav1.Volume{Id: uint64(r.named("db").ID)}
-	if r.Describe(m); len(m.GetBackups()) != 1 || m.GetBackups()[0].GetError() != "injected" || r.actions() != "failed" {
-		t.Fatal(m, r.actions())
-	}
-	r.setHook(nil)
-	must(r.e.Repositories.Update(r.ctx, &metav1.UpdateRepositoryRequest{Name: repo}))(t) // ends the pause
-	r.settle()
-	totals := r.Metrics()
-	if h := r.Health(); h.count() > 0 || r.actions() != "failed finished" || totals.Last[0].TakenUnixMs == 0 ||
-		!slices.Contains(totals.Ended, JobTotal{Kind: kindBackup, Outcome: string(jobs.Failed), Jobs: 3}) {
-		t.Error(h, r.actions(), totals)
-	}
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.failing(metav1.FailureKind_FAILURE_KIND_PERMANENT, isBackup)
+		must(r.schedule(hourly("5", "db"), false))(t)
+		r.served()
+		if r.settle(); len(r.assigned(isBackup)) != 1 {
+			t.Fatal("no pause after a failure:", r.assigned(isBackup))
+		}
+		r.pass(retryMin)
+		r.settle()
+		if h := r.observe(alarmAfter); h.count() != 1 || len(h.Failing) != 1 || h.Failing[0].Cause != "injected" {
+			t.Fatal(h)
+		}
+		r.settle()
+		m := &metav1.Volume{Id: uint64(r.named("db").ID)}
+		if r.Describe(m); len(m.GetBackups()) != 1 || m.GetBackups()[0].GetError() != "injected" || r.actions() != "failed" {
+			t.Fatal(m, r.actions())
+		}
+		r.setHook(nil)
+		must(r.e.Repositories.Update(r.ctx, &metav1.UpdateRepositoryRequest{Name: repo}))(t) // ends the pause
+		r.settle()
+		totals := r.Metrics()
+		if h := r.Health(); h.count() > 0 || r.actions() != "failed finished" || totals.Last[0].TakenUnixMs == 0 ||
+			!slices.Contains(totals.Ended, JobTotal{Kind: kindBackup, Outcome: string(jobs.Failed), Jobs: 3}) {
+			t.Error(h, r.actions(), totals)
+		}
+	})
 }
 
 func TestUnreachableRepositoryIsOneProblem(t *testing.T) {
-	r := newLongRig(t)
-	must(r.schedule(hourly("5", "db"), false))(t)
-	r.failing(metav1.FailureKind_FAILURE_KIND_DENIED, func(*metav1.Assignment) bool { return true })
-	r.served()
-	for _, d := range []time.Duration{unreachableAfter, alarmAfter, 2 * time.Hour} {
-		r.settle()
-		if h := r.observe(d); h.count() != 1 || len(h.Unreachable) != 1 {
-			t.Fatal(d, h)
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		must(r.schedule(hourly("5", "db"), false))(t)
+		r.failing(metav1.FailureKind_FAILURE_KIND_DENIED, func(*metav1.Assignment) bool { return true })
+		r.served()
+		for _, d := range []time.Duration{unreachableAfter, alarmAfter, 2 * time.Hour} {
+			r.settle()
+			if h := r.observe(d); h.count() != 1 || len(h.Unreachable) != 1 {
+				t.Fatal(d, h)
+			}
 		}
-	}
-	r.served()
-	r.settle()
-	r.setHook(nil)
-	r.pass(newRetryMax * 2)
-	r.await("a probe", func() bool { h := r.Health(); return len(h.Unreachable) == 0 })
+		r.served()
+		r.settle()
+		r.setHook(nil)
+		r.pass(newRetryMax * 2)
+		r.await("a probe", func() bool { h := r.Health(); return len(h.Unreachable) == 0 })
+	})
 }
 
 func TestLongBackupIsNotOverdue(t *testing.T) {
-	r := newLongRig(t)
-	reached, _ := r.blocking(isSlice)
-	p := hourly("5", "db")
-	p.Every = time.Minute
-	must(r.schedule(p, false))(t)
-	reached()
-	o := &observation{Backups: r.Backups, now: r.now(), next: map[string]time.Time{}}
-	c, j := r.cat.Snapshots.Schedules.List()[0].Schedule, &metav1.Job{Id: 1}
-	working := func(d time.Duration) bool {
-		o.now, o.was, o.next = o.now.Add(d), o.next, map[string]time.Time{}
-		return o.working(j, c)
-	}
-	for j.Done = 0; j.GetDone() < 50; j.Done++ {
-		if !working(0) || !working(stalledAfter-time.Second) {
-			t.Fatal("a job with progress counts as stuck")
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		reached, _ := r.blocking(isSlice)
+		p := hourly("5", "db")
+		p.Every = time.Minute
+		must(r.schedule(p, false))(t)
+		reached()
+		o := &observation{Backups: r.Backups, now: r.now(), next: map[string]time.Time{}}
+		c, j := r.cat.Snapshots.Schedules.List()[0].Schedule, &metav1.Job{Id: 1}
+		working := func(d time.Duration) bool {
+			o.now, o.was, o.next = o.now.Add(d), o.next, map[string]time.Time{}
+			return o.working(j, c)
 		}
-	}
-	if j.Done--; working(time.Second) {
-		t.Fatal("a job without progress counts as working")
-	}
+		for j.Done = 0; j.GetDone() < 50; j.Done++ {
+			if !working(0) || !working(stalledAfter-time.Second) {
+				t.Fatal("a job with progress counts as stuck")
+			}
+		}
+		if j.Done--; working(time.Second) {
+			t.Fatal("a job without progress counts as working")
+		}
 
-	r.must(r.e.CancelJob(r.ctx, 1))
-	r.stop() // so no other job starts
-	r.Health()
-	r.skew.Add(int64(time.Hour))
-	r.Health()
-	r.skew.Add(int64(alarmAfter))
-	must(r.e.Workers.Report(&metav1.ReportWorkerRequest{Worker: &metav1.WorkerIdentity{Name: "other", Level: 99}}, ""))(t)
-	if h := r.Health(); h.count() != 1 || len(h.Overdue) != 1 {
-		t.Error(h)
-	}
+		r.must(r.e.CancelJob(r.ctx, 1))
+		r.stop() // so no other job starts
+		r.Health()
+		r.skew.Add(int64(time.Hour))
+		r.Health()
+		r.skew.Add(int64(alarmAfter))
+		must(r.e.Workers.Report(&metav1.ReportWorkerRequest{Worker: &metav1.WorkerIdentity{Name: "other", Level: 99}}, ""))(t)
+		if h := r.Health(); h.count() != 1 || len(h.Overdue) != 1 {
+			t.Error(h)
+		}
+	})
 }
 
 func TestStandbyVolumesPause(t *testing.T) {
-	r := newLongRig(t)
-	r.snap("old", "log")
-	setInbound := func(state snapshots.Inbound) {
-		next := *r.named("log")
-		next.Clone = snapshots.CloneState{Inbound: state}
-		r.must(r.update(r.ctx, func(x *metastore.Tx) error {
-			r.cat.Inbound.Put(x, &next)
-			r.RecordOrigin(x, next.ID, Match{Repository: repoID})
-			return nil
-		}))
-	}
-	setInbound(snapshots.Inbound{Kind: snapshots.InboundStandby})
-	r.refused(errorOf(r.Create(r.ctx, CreateRequest{Volumes: []string{"log"}, Snapshot: "old"})), apierr.Precondition, "standby")
-	must(r.schedule(hourly("5", "log"), false))(t)
-	must(r.schedule(hourly("5", "db"), false))(t)
-	r.await("the backup of the other schedule", func() bool { return len(r.ids("", false)) == 1 })
-	r.pass(48 * time.Hour)
-	r.await("its next backup", func() bool { return len(r.ids("", false)) == 2 })
-	if h, c := r.observe(alarmAfter), r.cat.Snapshots.Schedules.List()[1]; h.count() > 0 || c.Failure != "" || c.LastUnixMs != 0 {
-		t.Fatal(h, c)
-	}
-	setInbound(snapshots.Inbound{})
-	if h := r.observe(alarmAfter); h.count() > 0 {
-		t.Fatal("right after the promotion:", h)
-	}
-	r.await("the first backup after the promotion", func() bool { return len(r.ids("log", false)) == 1 })
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.snap("old", "log")
+		setInbound := func(state snapshots.Inbound) {
+			next := *r.named("log")
+			next.Clone = snapshots.CloneState{Inbound: state}
+			r.must(r.update(r.ctx, func(x *metastore.Tx) error {
+				r.cat.Inbound.Put(x, &next)
+				r.RecordOrigin(x, next.ID, Match{Repository: repoID})
+				return nil
+			}))
+		}
+		setInbound(snapshots.Inbound{Kind: snapshots.InboundStandby})
+		r.refused(errorOf(r.Create(r.ctx, CreateRequest{Volumes: []string{"log"}, Snapshot: "old"})), apierr.Precondition, "standby")
+		must(r.schedule(hourly("5", "log"), false))(t)
+		must(r.schedule(hourly("5", "db"), false))(t)
+		r.await("the backup of the other schedule", func() bool { return len(r.ids("", false)) == 1 })
+		r.pass(48 * time.Hour)
+		r.await("its next backup", func() bool { return len(r.ids("", false)) == 2 })
+		if h, c := r.observe(alarmAfter), r.cat.Snapshots.Schedules.List()[1]; h.count() > 0 || c.Failure != "" || c.LastUnixMs != 0 {
+			t.Fatal(h, c)
+		}
+		setInbound(snapshots.Inbound{})
+		if h := r.observe(alarmAfter); h.count() > 0 {
+			t.Fatal("right after the promotion:", h)
+		}
+		r.await("the first backup after the promotion", func() bool { return len(r.ids("log", false)) == 1 })
+	})
 }

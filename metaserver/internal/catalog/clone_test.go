@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -16,8 +15,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
@@ -25,15 +25,15 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-func TestMain(m *testing.M) { os.Exit(etcdtest.Main(m)) }
-
 // rig has one term after the other, over one copyset that notes its requests. It begins with the snapshot a@s.
 type rig struct {
 	*Catalog
 	Space
-	t    *testing.T
-	stop func()
-	mu   sync.Mutex
+	t     *testing.T
+	etcd  *clientv3.Client
+	terms int
+	stop  func()
+	mu    sync.Mutex
 	// failing is the beginning of the requests that fail. done are the others.
 	failing string
 	done    []string
@@ -48,8 +48,7 @@ type rig struct {
 }
 
 func newRig(t *testing.T) *rig {
-	t.Parallel()
-	r := &rig{t: t, stop: func() {}}
+	r := &rig{t: t, etcd: testetcd.New(t, "10.0.0.250:2379").Client(), stop: func() {}}
 	t.Cleanup(func() { r.stop() })
 	r.term()
 	_, err := r.Volumes.Create(t.Context(), VolumeSpec{Name: "a", Geometry: placement.Geometry{Size: 4 << 20}})
@@ -61,14 +60,13 @@ func newRig(t *testing.T) *rig {
 // term ends the present term, and begins the next one.
 func (r *rig) term() {
 	r.stop()
-	c, err := clientv3.New(clientv3.Config{Endpoints: []string{etcdtest.Endpoint()}, Logger: zap.NewNop()})
-	r.must(err)
+	r.terms++
 	ctx, cancel := context.WithCancel(context.Background())
-	key := fmt.Sprint("/", r.t.Name(), "/election/", time.Now().UnixNano())
-	put, err := c.Put(ctx, key, "")
+	key := fmt.Sprint("/", r.t.Name(), "/election/", r.terms)
+	put, err := r.etcd.Put(ctx, key, "")
 	r.must(err)
 	store, err := metastore.Open(ctx, metastore.Options{
-		Etcd: etcdclient.Of(c), Prefix: "/" + r.t.Name(), ElectionKey: key, Revision: put.Header.Revision, Valid: func() bool { return true },
+		Etcd: etcdclient.Of(r.etcd), Prefix: "/" + r.t.Name(), ElectionKey: key, Revision: put.Header.Revision, Valid: func() bool { return true },
 	})
 	r.must(err)
 	cat, err := Open(ctx, Options{Store: store, Log: zap.NewNop(), Space: r, Raiser: r, Copysets: r, Revision: put.Header.Revision, TrashKeep: time.Hour, Replicas: r})
@@ -82,7 +80,7 @@ func (r *rig) term() {
 	wg.Go(func() { _ = cat.Snapshots.Run(ctx) })
 	wg.Go(func() { _ = cat.Clones.Run(ctx, r) })
 	wg.Go(func() { _ = cat.Restores.Run(ctx) })
-	r.Catalog, r.stop = cat, func() { cancel(); wg.Wait(); _ = c.Close() }
+	r.Catalog, r.stop = cat, func() { cancel(); wg.Wait() }
 }
 
 func (r *rig) Candidates(string) (rooms []placement.Candidate, known bool) {
@@ -250,116 +248,131 @@ func (r *rig) asked(want ...string) {
 
 // TestCloneInTheNextTerm: a clone that some copyset does not know can not be used, and its snapshot stays. The next term finishes it.
 func TestCloneInTheNextTerm(t *testing.T) {
-	r, ctx := newRig(t), t.Context()
-	r.fail("keep")
-	r.refused("nothing was changed: copyset 1")(r.clone(ctx, "a", "b"))
-	r.stuck("rebase", func(ctx context.Context) error { return r.clone(ctx, "a", "b") })
-	r.term()
-	_, err := r.Targets.Create(ctx, "iqn.2026-12.dev.ashlar:t", "")
-	r.must(err)
-	inProgress := r.refused("is in progress")
-	inProgress(r.Targets.MapLUN(ctx, "iqn.2026-12.dev.ashlar:t", 0, "b", false))
-	inProgress(r.Volumes.Resize(ctx, "b", 1<<30))
-	inProgress(r.take("b", "s"))
-	inProgress(r.Snapshots.Delete(ctx, []string{"a"}, "s"))
-	inProgress(r.Trash.Delete(ctx, DeleteRequest{Name: "a", WithSnapshots: true, Now: true}))
-	r.fail("")
-	r.must(r.clone(ctx, "a", "b"))
-	r.asked("keep 1@1", "rebase 2 as 2 to 1@1")
-	if a, b := r.volume("a"), r.volume("b"); a.NAA == b.NAA || a.Size != b.Size || b.Clone.Origin.Name != "a@s" {
-		t.Errorf("%+v is no clone of %+v", b, a)
-	}
-	_, err = r.Trash.Delete(ctx, DeleteRequest{Name: "a", WithSnapshots: true, Now: true})
-	if r.must(err); !r.View().Snapshots[1].Gone {
-		t.Error("the deleted volume is not known as a base")
-	}
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r, ctx := newRig(t), t.Context()
+		r.fail("keep")
+		r.refused("nothing was changed: copyset 1")(r.clone(ctx, "a", "b"))
+		r.stuck("rebase", func(ctx context.Context) error { return r.clone(ctx, "a", "b") })
+		r.term()
+		_, err := r.Targets.Create(ctx, "iqn.2026-12.dev.ashlar:t", "")
+		r.must(err)
+		inProgress := r.refused("is in progress")
+		inProgress(r.Targets.MapLUN(ctx, "iqn.2026-12.dev.ashlar:t", 0, "b", false))
+		inProgress(r.Volumes.Resize(ctx, "b", 1<<30))
+		inProgress(r.take("b", "s"))
+		inProgress(r.Snapshots.Delete(ctx, []string{"a"}, "s"))
+		inProgress(r.Trash.Delete(ctx, DeleteRequest{Name: "a", WithSnapshots: true, Now: true}))
+		r.fail("")
+		r.must(r.clone(ctx, "a", "b"))
+		r.asked("keep 1@1", "rebase 2 as 2 to 1@1")
+		if a, b := r.volume("a"), r.volume("b"); a.NAA == b.NAA || a.Size != b.Size || b.Clone.Origin.Name != "a@s" {
+			t.Errorf("%+v is no clone of %+v", b, a)
+		}
+		_, err = r.Trash.Delete(ctx, DeleteRequest{Name: "a", WithSnapshots: true, Now: true})
+		if r.must(err); !r.View().Snapshots[1].Gone {
+			t.Error("the deleted volume is not known as a base")
+		}
+	})
 }
 
 // TestRollbackOrder: the fence comes before the snapshot, and that before the change. A new term does each of them once.
 func TestRollbackOrder(t *testing.T) {
-	r, ctx := newRig(t), t.Context()
-	_, err := r.Volumes.Resize(ctx, "a", 1<<30)
-	r.must(err)
-	r.stuck("raise", func(ctx context.Context) error { return r.rollback(ctx, "one") })
-	r.asked("keep 1@1")
-	r.fail("rebase")
-	r.term()
-	r.until(func() bool { return r.volume("a").Clone.Work.Decided })
-	r.refused("is in progress")(r.Volumes.Rename(ctx, "a", "b"))
-	r.refused("is in progress")(r.rollback(ctx, "two"))
-	r.term()
-	r.fail("")
-	r.must(errors.Join(r.rollback(ctx, "one"), r.rollback(ctx, "one")))
-	r.asked("raise 1 to 2", "wake 1@3", "hold 1@3", "keep 1@3", "rebase 1 as 4 to 1@1")
-	if v := r.volume("a"); v.Size != 4<<20 || v.Clone.Rollbacks != 1 || v.Rights != 2 || !strings.HasPrefix(v.Clone.Before, "before-rollback-") {
-		t.Errorf("%+v", v)
-	}
-	r.fail("hold")
-	r.refused("aborted, and the volume is unchanged")(r.rollback(ctx, "three"))
-	if s := r.volume("a").Clone; s.Rollbacks != 1 || s.Work.Kind != "" {
-		t.Errorf("%+v", s)
-	}
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r, ctx := newRig(t), t.Context()
+		_, err := r.Volumes.Resize(ctx, "a", 1<<30)
+		r.must(err)
+		r.stuck("raise", func(ctx context.Context) error { return r.rollback(ctx, "one") })
+		r.asked("keep 1@1")
+		r.fail("rebase")
+		r.term()
+		r.until(func() bool { return r.volume("a").Clone.Work.Decided })
+		r.refused("is in progress")(r.Volumes.Rename(ctx, "a", "b"))
+		r.refused("is in progress")(r.rollback(ctx, "two"))
+		r.term()
+		r.fail("")
+		r.must(errors.Join(r.rollback(ctx, "one"), r.rollback(ctx, "one")))
+		r.asked("raise 1 to 2", "wake 1@3", "hold 1@3", "keep 1@3", "rebase 1 as 4 to 1@1")
+		if v := r.volume("a"); v.Size != 4<<20 || v.Clone.Rollbacks != 1 || v.Rights != 2 || !strings.HasPrefix(v.Clone.Before, "before-rollback-") {
+			t.Errorf("%+v", v)
+		}
+		r.fail("hold")
+		r.refused("aborted, and the volume is unchanged")(r.rollback(ctx, "three"))
+		if s := r.volume("a").Clone; s.Rollbacks != 1 || s.Work.Kind != "" {
+			t.Errorf("%+v", s)
+		}
+	})
 }
 
 // TestFlatten: the base ends only after all its data are filled, and a snapshot from before keeps it.
 func TestFlatten(t *testing.T) {
-	r, ctx := newRig(t), t.Context()
-	r.must(errors.Join(r.clone(ctx, "a", "b"), r.take("b", "s")))
-	r.requests()
-	r.stuck("fill 2048", func(ctx context.Context) error { _, err := r.Clones.Flatten(ctx, "b", false); return err })
-	r.term()
-	r.fail("")
-	r.until(func() bool { return r.volume("b").Clone.Work.Kind == "" })
-	got := r.requests()
-	if last := len(got) - 1; got[last] != "detach 2 of 2" || !slices.Equal(slices.Compact(slices.Sorted(slices.Values(got[:last]))), []string{"fill 2048+1024", "fill 4+16"}) {
-		t.Errorf("requests %q", got)
-	}
-	if len(r.volume("b").Clone.Bases()) > 0 || r.View().Snapshots[1].Bases != 1 {
-		t.Error("the volume has a base, or its snapshot has none")
-	}
-	_, err := r.Snapshots.Delete(ctx, []string{"b"}, "s")
-	r.must(err)
-	r.until(func() bool { return r.View().Snapshots[1].Bases == 0 })
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r, ctx := newRig(t), t.Context()
+		r.must(errors.Join(r.clone(ctx, "a", "b"), r.take("b", "s")))
+		r.requests()
+		r.stuck("fill 2048", func(ctx context.Context) error { _, err := r.Clones.Flatten(ctx, "b", false); return err })
+		r.term()
+		r.fail("")
+		r.until(func() bool { return r.volume("b").Clone.Work.Kind == "" })
+		got := r.requests()
+		if last := len(got) - 1; got[last] != "detach 2 of 2" || !slices.Equal(slices.Compact(slices.Sorted(slices.Values(got[:last]))), []string{"fill 2048+1024", "fill 4+16"}) {
+			t.Errorf("requests %q", got)
+		}
+		if len(r.volume("b").Clone.Bases()) > 0 || r.View().Snapshots[1].Bases != 1 {
+			t.Error("the volume has a base, or its snapshot has none")
+		}
+		_, err := r.Snapshots.Delete(ctx, []string{"b"}, "s")
+		r.must(err)
+		r.until(func() bool { return r.View().Snapshots[1].Bases == 0 })
+	})
 }
 
 // TestCloneLimits: the depth, and deleted snapshots that count while clones need them.
 func TestCloneLimits(t *testing.T) {
-	r, ctx, last := newRig(t), t.Context(), "a"
-	for i := range snapshots.CloneDepthMax {
-		r.must(errors.Join(r.clone(ctx, last, fmt.Sprint("c", i)), r.take(fmt.Sprint("c", i), "s")))
-		last = fmt.Sprint("c", i)
-	}
-	r.refused("ashlar volume flatten c7")(r.clone(ctx, last, "deep"))
-	_, err := r.Snapshots.Delete(ctx, []string{"a"}, "s")
-	r.must(err)
-	for i := range 254 {
-		r.must(r.take("a", fmt.Sprint("s", i)))
-	}
-	r.must(r.take("a", "s"))
-	r.refused("clones keep 1 deleted")(r.take("a", "more"))
-	r.refused("preserves the current content before a rollback")(r.rollback(ctx, "one"))
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r, ctx, last := newRig(t), t.Context(), "a"
+		for i := range snapshots.CloneDepthMax {
+			r.must(errors.Join(r.clone(ctx, last, fmt.Sprint("c", i)), r.take(fmt.Sprint("c", i), "s")))
+			last = fmt.Sprint("c", i)
+		}
+		r.refused("ashlar volume flatten c7")(r.clone(ctx, last, "deep"))
+		_, err := r.Snapshots.Delete(ctx, []string{"a"}, "s")
+		r.must(err)
+		for i := range 254 {
+			r.must(r.take("a", fmt.Sprint("s", i)))
+		}
+		r.must(r.take("a", "s"))
+		r.refused("clones keep 1 deleted")(r.take("a", "more"))
+		r.refused("preserves the current content before a rollback")(r.rollback(ctx, "one"))
+	})
 }
 
 // TestImport: no host gets the volume before the end, and no write is taken after it.
 func TestImport(t *testing.T) {
-	r, ctx := newRig(t), t.Context()
-	v, err := r.Volumes.Create(ctx, VolumeSpec{Name: "b", Geometry: placement.Geometry{Size: 8<<10 + 512}, Import: true})
-	r.must(err)
-	block := make([]byte, layout.BlockSize)
-	piece := func(at int64) []snapshots.ImportPiece {
-		return []snapshots.ImportPiece{{Offset: at, Data: block, CRCs: []uint32{layout.CRC(block)}}}
-	}
-	r.must(r.Clones.Imports.Write(ctx, v.ID, piece(8<<10)))
-	r.refused("cannot write 4096 bytes at offset 12288")(r.Clones.Imports.Write(ctx, v.ID, piece(12<<10)))
-	r.refused("corrupted in transit")(r.Clones.Imports.Write(ctx, v.ID, []snapshots.ImportPiece{{Data: block, CRCs: []uint32{1}}}))
-	r.refused("has not finished")(r.take("b", "s"))
-	r.refused("is not being imported")(r.Clones.Imports.Write(ctx, 1, piece(0)))
-	r.must(errors.Join(r.Clones.Imports.Finish(ctx, v.ID), r.Clones.Imports.Finish(ctx, v.ID)))
-	r.refused("is not being imported")(r.Clones.Imports.Write(ctx, v.ID, piece(0)))
-	r.until(func() bool {
-		all, err := r.Access.AwaitRaised(ctx, v.ID)
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r, ctx := newRig(t), t.Context()
+		v, err := r.Volumes.Create(ctx, VolumeSpec{Name: "b", Geometry: placement.Geometry{Size: 8<<10 + 512}, Import: true})
 		r.must(err)
-		return all
+		block := make([]byte, layout.BlockSize)
+		piece := func(at int64) []snapshots.ImportPiece {
+			return []snapshots.ImportPiece{{Offset: at, Data: block, CRCs: []uint32{layout.CRC(block)}}}
+		}
+		r.must(r.Clones.Imports.Write(ctx, v.ID, piece(8<<10)))
+		r.refused("cannot write 4096 bytes at offset 12288")(r.Clones.Imports.Write(ctx, v.ID, piece(12<<10)))
+		r.refused("corrupted in transit")(r.Clones.Imports.Write(ctx, v.ID, []snapshots.ImportPiece{{Data: block, CRCs: []uint32{1}}}))
+		r.refused("has not finished")(r.take("b", "s"))
+		r.refused("is not being imported")(r.Clones.Imports.Write(ctx, 1, piece(0)))
+		r.must(errors.Join(r.Clones.Imports.Finish(ctx, v.ID), r.Clones.Imports.Finish(ctx, v.ID)))
+		r.refused("is not being imported")(r.Clones.Imports.Write(ctx, v.ID, piece(0)))
+		r.until(func() bool {
+			all, err := r.Access.AwaitRaised(ctx, v.ID)
+			r.must(err)
+			return all
+		})
+		r.asked("write 8192 under 1", "drop 2@1", "raise 2 to 2")
 	})
-	r.asked("write 8192 under 1", "drop 2@1", "raise 2 to 2")
 }

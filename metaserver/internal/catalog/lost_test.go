@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/cut"
@@ -156,40 +157,45 @@ var salvageCases = map[string]struct {
 // TestSalvagedData: the copyset gets exactly the steps that it missed, although each of them fails once and the next
 // term has to continue. A reconciliation afterwards finds nothing to correct.
 func TestSalvagedData(t *testing.T) {
+	t.Parallel()
 	for name, c := range salvageCases {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t)
-			c.history(r)
-			inv := snapshots.Inventory{}
-			for id, states := range c.held {
-				inv[id] = states
-			}
-			r.hold(heldData{inv: inv})
-			r.requests()
-			for _, step := range c.steps {
-				r.fail(step)
-				r.refused("it fails")(r.salvageData(c.held == nil))
-				r.term()
-			}
-			r.fail("")
-			r.must(errors.Join(r.salvageData(c.held == nil), r.salvageData(c.held == nil)))
-			got := slices.DeleteFunc(r.requests(), func(s string) bool { return s[:4] == "rais" })
-			if lost := r.withLostBlocks(); !slices.Equal(got, c.steps) || !slices.Equal(lost, c.lost) {
-				t.Fatalf("steps %q and lost %q, want %q and %q", got, lost, c.steps, c.lost)
-			}
-			listed := r.listed("a")
-			r.restored(heldData{inv: inv})
-			r.reconciled()
-			r.changes()
-			if lost := r.withLostBlocks(); !slices.Equal(lost, c.lost) || r.listed("a") != listed {
-				t.Errorf("after a restore: lost %q and snapshots %q, want %q and %q", lost, r.listed("a"), c.lost, listed)
-			}
+			t.Parallel()
+			simnet.Test(t, func(t *testing.T) {
+				r := newRig(t)
+				c.history(r)
+				inv := snapshots.Inventory{}
+				for id, states := range c.held {
+					inv[id] = states
+				}
+				r.hold(heldData{inv: inv})
+				r.requests()
+				for _, step := range c.steps {
+					r.fail(step)
+					r.refused("it fails")(r.salvageData(c.held == nil))
+					r.term()
+				}
+				r.fail("")
+				r.must(errors.Join(r.salvageData(c.held == nil), r.salvageData(c.held == nil)))
+				got := slices.DeleteFunc(r.requests(), func(s string) bool { return s[:4] == "rais" })
+				if lost := r.withLostBlocks(); !slices.Equal(got, c.steps) || !slices.Equal(lost, c.lost) {
+					t.Fatalf("steps %q and lost %q, want %q and %q", got, lost, c.steps, c.lost)
+				}
+				listed := r.listed("a")
+				r.restored(heldData{inv: inv})
+				r.reconciled()
+				r.changes()
+				if lost := r.withLostBlocks(); !slices.Equal(lost, c.lost) || r.listed("a") != listed {
+					t.Errorf("after a restore: lost %q and snapshots %q, want %q and %q", lost, r.listed("a"), c.lost, listed)
+				}
+			})
 		})
 	}
 }
 
 // TestSalvageRepeatsFlatten: a survivor that still has the base copies all of it before the DETACH.
 func TestSalvageRepeatsFlatten(t *testing.T) {
+	t.Parallel()
 	for name, history := range map[string]func(*rig){
 		"finished": func(r *rig) { r.flatten("b") },
 		"detaching": func(r *rig) {
@@ -197,48 +203,57 @@ func TestSalvageRepeatsFlatten(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t)
-			cloneB(r)
-			history(r)
-			r.hold(heldData{inv: snapshots.Inventory{1: {1: kept(1)}, 2: {1: rebased(kept(), 2, first)}}})
-			r.requests()
-			r.must(r.salvageData(false))
-			r.fail("")
-			r.reconciled()
-			r.changes("detach 2 of 2", "fill 2048+1024", "fill 4+16")
+			t.Parallel()
+			simnet.Test(t, func(t *testing.T) {
+				r := newRig(t)
+				cloneB(r)
+				history(r)
+				r.hold(heldData{inv: snapshots.Inventory{1: {1: kept(1)}, 2: {1: rebased(kept(), 2, first)}}})
+				r.requests()
+				r.must(r.salvageData(false))
+				r.fail("")
+				r.reconciled()
+				r.changes("detach 2 of 2", "fill 2048+1024", "fill 4+16")
+			})
 		})
 	}
 }
 
 // TestWorkAfterSalvage: a waiting clone and flatten finish in a copyset without a survivor, and an import fails.
 func TestWorkAfterSalvage(t *testing.T) {
-	r, ctx := newRig(t), t.Context()
-	cloneB(r)
-	r.stuck("fill", func(ctx context.Context) error { _, err := r.Clones.Flatten(ctx, "b", false); return err })
-	imported := r.importVolume("c")
-	r.must(r.salvageData(true))
-	r.reconciled()
-	r.refused("was salvaged during the import")(r.Clones.Imports.Finish(ctx, imported))
-	r.must(r.clone(ctx, "a", "d"))
-	r.must(r.take("d", "s"))
-	if got := r.withLostBlocks(); len(got) != 6 || !slices.Contains(got, "d") || len(r.volume("b").Clone.Bases()) > 0 {
-		t.Errorf("lost %q, flattened %+v", got, r.volume("b").Clone)
-	}
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r, ctx := newRig(t), t.Context()
+		cloneB(r)
+		r.stuck("fill", func(ctx context.Context) error { _, err := r.Clones.Flatten(ctx, "b", false); return err })
+		imported := r.importVolume("c")
+		r.must(r.salvageData(true))
+		r.reconciled()
+		r.refused("was salvaged during the import")(r.Clones.Imports.Finish(ctx, imported))
+		r.must(r.clone(ctx, "a", "d"))
+		r.must(r.take("d", "s"))
+		if got := r.withLostBlocks(); len(got) != 6 || !slices.Contains(got, "d") || len(r.volume("b").Clone.Bases()) > 0 {
+			t.Errorf("lost %q, flattened %+v", got, r.volume("b").Clone)
+		}
+	})
 }
 
 // TestRestoreFromBeforeSalvage: the reconciliation finds the lost blocks, keeps the snapshots, and does not take a
 // salvaged copyset for one that a rollback has yet to reach.
 func TestRestoreFromBeforeSalvage(t *testing.T) {
-	r := newRig(t)
-	lost := snapshots.VersionState{Kept: true, Lost: true, Missed: true}
-	states := snapshots.CopysetStates{
-		1: {Last: 4, Lost: true, Versions: map[uint64]snapshots.VersionState{1: lost, 3: lost}},
-		2: rebased(kept(1, 3), 4, layout.Base{}),
-	}
-	r.restored(heldData{inv: snapshots.Inventory{1: states}})
-	r.reconciled()
-	r.changes()
-	if got := r.withLostBlocks(); !slices.Equal(got, []string{"a", "a@1", "a@3"}) || r.listed("a") != "s ready, recovered-3 ready, " {
-		t.Errorf("lost %q, snapshots %q", got, r.listed("a"))
-	}
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		lost := snapshots.VersionState{Kept: true, Lost: true, Missed: true}
+		states := snapshots.CopysetStates{
+			1: {Last: 4, Lost: true, Versions: map[uint64]snapshots.VersionState{1: lost, 3: lost}},
+			2: rebased(kept(1, 3), 4, layout.Base{}),
+		}
+		r.restored(heldData{inv: snapshots.Inventory{1: states}})
+		r.reconciled()
+		r.changes()
+		if got := r.withLostBlocks(); !slices.Equal(got, []string{"a", "a@1", "a@3"}) || r.listed("a") != "s ready, recovered-3 ready, " {
+			t.Errorf("lost %q, snapshots %q", got, r.listed("a"))
+		}
+	})
 }

@@ -6,25 +6,29 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // TestFlattenWaitsForSpace: a flatten copies nothing while the inherited data does not fit, and finishes once it does.
 func TestFlattenWaitsForSpace(t *testing.T) {
-	r, ctx := newRig(t), t.Context()
-	r.must(r.clone(ctx, "a", "b"))
-	r.requests()
-	const inherited = 1<<20 + 8<<10
-	r.free.Store(new(uint64(inherited - 1)))
-	id, err := r.Clones.Flatten(ctx, "b", false)
-	r.must(err)
-	r.until(func() bool {
-		return strings.Contains(r.Clones.Errors()[id], "needs 2 MiB on the disk of chunkserver 1")
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r, ctx := newRig(t), t.Context()
+		r.must(r.clone(ctx, "a", "b"))
+		r.requests()
+		const inherited = 1<<20 + 8<<10
+		r.free.Store(new(uint64(inherited - 1)))
+		id, err := r.Clones.Flatten(ctx, "b", false)
+		r.must(err)
+		r.until(func() bool {
+			return strings.Contains(r.Clones.Errors()[id], "needs 2 MiB on the disk of chunkserver 1")
+		})
+		r.asked()
+		r.free.Store(new(uint64(inherited)))
+		r.until(func() bool { return r.volume("b").Clone.Work.Kind == "" })
 	})
-	r.asked()
-	r.free.Store(new(uint64(inherited)))
-	r.until(func() bool { return r.volume("b").Clone.Work.Kind == "" })
 }
 
 // TestHolderPurged: what purging the trash frees of a volume, and which volumes that takes. The volume has 1000 bytes
@@ -72,14 +76,17 @@ func TestHolderPurged(t *testing.T) {
 
 // TestTrashOnFullDisk: a volume stays in the trash while a live clone may need all its data, and goes with that clone.
 func TestTrashOnFullDisk(t *testing.T) {
-	r, ctx := newRig(t), t.Context()
-	r.must(r.clone(ctx, "a", "b"))
-	_, err := r.Trash.Delete(ctx, DeleteRequest{Name: "a", WithSnapshots: true})
-	if r.must(errors.Join(err, r.Trash.empty(ctx))); len(r.View().Trash) != 1 || !r.Trash.PurgePossible(1) {
-		t.Fatal("a volume was purged, or given up on, before its snapshot was counted")
-	}
-	_, err = r.Trash.Delete(ctx, DeleteRequest{Name: "b"})
-	if r.must(errors.Join(err, r.Trash.empty(ctx))); len(r.View().Trash) != 0 || !r.Trash.PurgePossible(1) {
-		t.Fatal("the volume and its clone are not being purged")
-	}
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r, ctx := newRig(t), t.Context()
+		r.must(r.clone(ctx, "a", "b"))
+		_, err := r.Trash.Delete(ctx, DeleteRequest{Name: "a", WithSnapshots: true})
+		if r.must(errors.Join(err, r.Trash.empty(ctx))); len(r.View().Trash) != 1 || !r.Trash.PurgePossible(1) {
+			t.Fatal("a volume was purged, or given up on, before its snapshot was counted")
+		}
+		_, err = r.Trash.Delete(ctx, DeleteRequest{Name: "b"})
+		if r.must(errors.Join(err, r.Trash.empty(ctx))); len(r.View().Trash) != 0 || !r.Trash.PurgePossible(1) {
+			t.Fatal("the volume and its clone are not being purged")
+		}
+	})
 }

@@ -2,7 +2,7 @@ package election
 
 import (
 	"context"
-	"os"
+	"net"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -13,11 +13,11 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
+	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
 )
-
-func TestMain(m *testing.M) { os.Exit(etcdtest.Main(m)) }
 
 // slowCandidate is a candidate for which etcd's responses to all calls but keep-alive requests are late.
 type slowCandidate struct {
@@ -34,7 +34,7 @@ type slowCandidate struct {
 
 const testTTL = 2 * time.Second
 
-func campaign(t *testing.T, delay time.Duration) *slowCandidate {
+func campaign(t *testing.T, etcd *testetcd.Etcd, delay time.Duration) *slowCandidate {
 	t.Helper()
 	s := &slowCandidate{terms: make(chan *Term, 100)}
 	s.delay.Store(int64(delay))
@@ -56,8 +56,10 @@ func campaign(t *testing.T, delay time.Duration) *slowCandidate {
 	}
 	var err error
 	s.client, err = clientv3.New(clientv3.Config{
-		Endpoints: []string{etcdtest.Endpoint()}, Logger: zap.NewNop(),
-		DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(late), grpc.WithChainStreamInterceptor(streams)},
+		Endpoints: []string{etcd.Address}, Logger: zap.NewNop(),
+		DialOptions: []grpc.DialOption{
+			grpc.WithContextDialer(network.Dialer(&net.Dialer{})), grpc.WithChainUnaryInterceptor(late), grpc.WithChainStreamInterceptor(streams),
+		},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -108,60 +110,69 @@ func await(t *testing.T, what string, f func() bool) {
 // TestElectedWhileSlow: a candidate is elected although each response takes longer than the lease.
 func TestElectedWhileSlow(t *testing.T) {
 	t.Parallel()
-	if term := campaign(t, testTTL+100*time.Millisecond).elected(t); !term.Valid() {
-		t.Error("the term is not valid")
-	}
+	simnet.Test(t, func(t *testing.T) {
+		etcd := testetcd.New(t, "10.0.0.250:2379")
+		if term := campaign(t, etcd, testTTL+100*time.Millisecond).elected(t); !term.Valid() {
+			t.Error("the term is not valid")
+		}
+	})
 }
 
 // TestTermOutlastsSlowEtcd: the term continues on the long lease, and a failover is fast again afterwards.
 func TestTermOutlastsSlowEtcd(t *testing.T) {
 	t.Parallel()
-	s := campaign(t, 0)
-	term := s.elected(t)
-	onShort := func() bool { return len(term.leases()) == 2 }
-	await(t, "the short lease", onShort)
-	standby := campaign(t, 0)
-	s.delay.Store(int64(2 * testTTL))
-	await(t, "the pause", func() bool { return !term.Valid() })
-	s.delay.Store(0) // the move is in flight, and its response comes after the short lease would have expired
-	await(t, "the long lease", func() bool { return !onShort() || !term.Lasts() })
-	if !term.Valid() || len(standby.terms) > 0 {
-		t.Fatalf("valid: %v; terms of the standby: %d", term.Valid(), len(standby.terms))
-	}
-	toLong := s.lastTxn.Load()
-	await(t, "the short lease again", func() bool {
-		r, err := s.client.Get(t.Context(), term.Key())
-		return err == nil && len(r.Kvs) == 1 && r.Kvs[0].Lease != int64(term.long.id)
+	simnet.Test(t, func(t *testing.T) {
+		etcd := testetcd.New(t, "10.0.0.250:2379")
+		s := campaign(t, etcd, 0)
+		term := s.elected(t)
+		onShort := func() bool { return len(term.leases()) == 2 }
+		await(t, "the short lease", onShort)
+		standby := campaign(t, etcd, 0)
+		s.delay.Store(int64(2 * testTTL))
+		await(t, "the pause", func() bool { return !term.Valid() })
+		s.delay.Store(0) // the move is in flight, and its response comes after the short lease would have expired
+		await(t, "the long lease", func() bool { return !onShort() || !term.Lasts() })
+		if !term.Valid() || len(standby.terms) > 0 {
+			t.Fatalf("valid: %v; terms of the standby: %d", term.Valid(), len(standby.terms))
+		}
+		toLong := s.lastTxn.Load()
+		await(t, "the short lease again", func() bool {
+			r, err := s.client.Get(t.Context(), term.Key())
+			return err == nil && len(r.Kvs) == 1 && r.Kvs[0].Lease != int64(term.long.id)
+		})
+		if r, err := pb.NewKVClient(s.client.ActiveConnection()).Txn(t.Context(), toLong); err != nil || r.GetSucceeded() {
+			t.Errorf("a delayed move took effect: %v, %v", r, err)
+		}
+		if _, err := s.client.Revoke(t.Context(), term.leases()[0]); err != nil {
+			t.Fatal(err)
+		}
+		standby.elected(t)
+		await(t, "the end of the term", func() bool { return !term.Lasts() })
 	})
-	if r, err := pb.NewKVClient(s.client.ActiveConnection()).Txn(t.Context(), toLong); err != nil || r.GetSucceeded() {
-		t.Errorf("a delayed move took effect: %v, %v", r, err)
-	}
-	if _, err := s.client.Revoke(t.Context(), term.leases()[0]); err != nil {
-		t.Fatal(err)
-	}
-	standby.elected(t)
-	await(t, "the end of the term", func() bool { return !term.Lasts() })
 }
 
 // TestMoveComesTooLate: a term that is cut off is paused before another begins, and its delayed move does not resume it.
 func TestMoveComesTooLate(t *testing.T) {
 	t.Parallel()
-	s := campaign(t, 0)
-	term := s.elected(t)
-	await(t, "the short lease", func() bool {
-		r, err := s.client.Get(t.Context(), term.Key())
-		s.cut.Store(err == nil && len(r.Kvs) == 1 && r.Kvs[0].Lease != int64(term.long.id))
-		return s.cut.Load()
-	})
-	next := campaign(t, 0).elected(t)
-	await(t, "the end of the term", func() bool {
-		if term.Valid() {
-			t.Fatal("two terms are valid")
+	simnet.Test(t, func(t *testing.T) {
+		etcd := testetcd.New(t, "10.0.0.250:2379")
+		s := campaign(t, etcd, 0)
+		term := s.elected(t)
+		await(t, "the short lease", func() bool {
+			r, err := s.client.Get(t.Context(), term.Key())
+			s.cut.Store(err == nil && len(r.Kvs) == 1 && r.Kvs[0].Lease != int64(term.long.id))
+			return s.cut.Load()
+		})
+		next := campaign(t, etcd, 0).elected(t)
+		await(t, "the end of the term", func() bool {
+			if term.Valid() {
+				t.Fatal("two terms are valid")
+			}
+			s.cut.Store(false)
+			return !term.Lasts()
+		})
+		if !next.Lasts() || len(s.terms) > 0 {
+			t.Errorf("the next term lasts: %v; further terms of the first candidate: %d", next.Lasts(), len(s.terms))
 		}
-		s.cut.Store(false)
-		return !term.Lasts()
 	})
-	if !next.Lasts() || len(s.terms) > 0 {
-		t.Errorf("the next term lasts: %v; further terms of the first candidate: %d", next.Lasts(), len(s.terms))
-	}
 }

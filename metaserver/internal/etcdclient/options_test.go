@@ -11,6 +11,7 @@ import (
 	"errors"
 	"math/big"
 	"net"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -22,8 +23,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/configs"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
-	"github.com/ashlar-storage/ashlar/scripts/freeport"
 )
 
 // authority signs certificates for a test.
@@ -89,11 +88,17 @@ func text(t *testing.T, content string) string {
 	return path
 }
 
-// startEtcd starts an etcd with TLS that wants certificates.
+// startEtcd starts an etcd with TLS that wants certificates. It needs its own listener, and therefore real time.
 func startEtcd(t *testing.T, ca *authority) (address string) {
 	t.Helper()
-	cfg := etcdtest.Config(t.TempDir(), must(freeport.Find(1))(t))
-	cfg.ListenClientUrls[0].Scheme, cfg.AdvertiseClientUrls[0].Scheme = "https", "https"
+	cfg := embed.NewConfig()
+	cfg.Dir = t.TempDir()
+	cfg.LogLevel = "fatal"
+	cfg.UnsafeNoFsync = true
+	cfg.ListenClientUrls = []url.URL{{Scheme: "https", Host: "127.0.0.1:0"}}
+	cfg.ListenPeerUrls = nil
+	cfg.TickMs = 20
+	cfg.ElectionMs = 200
 	cfg.ClientTLSInfo.CertFile, cfg.ClientTLSInfo.KeyFile = ca.sign("etcd", time.Hour)
 	cfg.ClientTLSInfo.TrustedCAFile, cfg.ClientTLSInfo.ClientCertAuth = ca.file, true
 	cfg.BcryptCost = 4 // the least, for speed

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -13,17 +12,14 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
-
-func TestMain(m *testing.M) { os.Exit(etcdtest.Main(m)) }
 
 const (
 	plan   = metav1.WorkStep_WORK_STEP_PLAN
@@ -62,12 +58,9 @@ type ending struct {
 
 // newWorld returns a world with the repository "r" and the worker "w".
 func newWorld(t *testing.T) *world {
-	t.Parallel()
 	w := &world{t: t, stop: func() {}, held: map[string][]uint64{}, seen: map[uint64]bool{}, ends: map[uint64]ending{}}
-	var err error
-	w.etcd, err = clientv3.New(clientv3.Config{Endpoints: []string{etcdtest.Endpoint()}, Logger: zap.NewNop()})
-	w.must(err)
-	t.Cleanup(func() { w.stop(); _ = w.etcd.Close() })
+	w.etcd = testetcd.New(t, "10.0.0.250:2379").Client()
+	t.Cleanup(func() { w.stop() })
 	w.failover()
 	added := w.add("r", "s3://bucket/r")
 	w.finish("w", w.claim("w"), &metav1.WorkResult{RepositoryId: "id-r", Created: true})

@@ -9,16 +9,15 @@ import (
 	"testing"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc/peer"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/maintenance"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
@@ -57,12 +56,7 @@ type rackMachine struct {
 func newRack(t *testing.T, machines int) *rack {
 	w := &rack{site: &site{t: t, now: time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC), disks: map[uint64]*siteDisk{}}}
 	w.candidates = []election.Candidate{{Name: "meta", Address: "198.51.100.1:7400", Instance: "first"}}
-	var err error
-	w.etcd, err = clientv3.New(clientv3.Config{Endpoints: []string{etcdtest.Endpoint()}, Logger: zap.NewNop()})
-	w.must(err)
-	t.Cleanup(func() { _ = w.etcd.Close() })
-	_, err = w.etcd.Delete(t.Context(), w.prefix()+"/", clientv3.WithPrefix())
-	w.must(err)
+	w.etcd = testetcd.New(t, "10.0.0.250:2379").Client()
 	w.elect(false)
 	r, err := trust.NewRequest("admin")
 	w.must(err)

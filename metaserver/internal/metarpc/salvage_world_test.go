@@ -16,11 +16,11 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -87,12 +87,7 @@ func (w *site) must(err error) {
 
 func newSite(t *testing.T, disks, replicas int) *site {
 	w := &site{t: t, now: time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC), replicas: replicas, disks: map[uint64]*siteDisk{}}
-	var err error
-	w.etcd, err = clientv3.New(clientv3.Config{Endpoints: []string{etcdtest.Endpoint()}, Logger: zap.NewNop()})
-	w.must(err)
-	t.Cleanup(func() { _ = w.etcd.Close() })
-	_, err = w.etcd.Delete(t.Context(), w.prefix()+"/", clientv3.WithPrefix())
-	w.must(err)
+	w.etcd = testetcd.New(t, "10.0.0.250:2379").Client()
 	w.elect(false)
 	for place := range disks {
 		w.add(place + 1)

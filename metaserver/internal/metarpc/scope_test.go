@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -30,44 +31,47 @@ var refusedCalls = strings.Fields(`
 // TestLimitedCallsAreClassified: someone has decided for each call of users whether a limited user may make it, and each
 // rule fits the types of its call.
 func TestLimitedCallsAreClassified(t *testing.T) {
-	scope, seen := &catalog.Scope{Prefix: "t-"}, 0
-	cat := termOf(newWorld(t).ctx).Catalog
-	empty := func(d protoreflect.MessageDescriptor) any {
-		m, err := protoregistry.GlobalTypes.FindMessageByName(d.FullName())
-		if err != nil {
-			t.Fatal(err)
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		scope, seen := &catalog.Scope{Prefix: "t-"}, 0
+		cat := termOf(newWorld(t).ctx).Catalog
+		empty := func(d protoreflect.MessageDescriptor) any {
+			m, err := protoregistry.GlobalTypes.FindMessageByName(d.FullName())
+			if err != nil {
+				t.Fatal(err)
+			}
+			return m.New().Interface()
 		}
-		return m.New().Interface()
-	}
-	for f := range protoregistry.GlobalFiles.RangeFiles {
-		for i := range f.Services().Len() {
-			service := f.Services().Get(i)
-			for j := range service.Methods().Len() {
-				m := service.Methods().Get(j)
-				method := "/" + string(service.FullName()) + "/" + string(m.Name())
-				rule, allowed := limitedCalls[method]
-				refused, right := slices.Contains(refusedCalls, string(m.Name())), trust.Method(method, empty(m.Input()))
-				if allowed || refused {
-					seen++
-				}
-				switch {
-				case allowed && (refused || m.IsStreamingClient() || m.IsStreamingServer()):
-					t.Errorf("%s cannot be in limitedCalls", method)
-				case allowed:
-					rule.subjects(empty(m.Input())) // both panic if the rule is for other types
-					_ = rule.filter(replyFilter{scope, cat}, empty(m.Output()))
-				case !refused && right != nil && (right.Least > trust.NoRank || right.BySecret):
-					t.Errorf("may a user with a prefix call %s? Add it to limitedCalls or to refusedCalls", method)
-				}
-				if err := checkLimitedCall(scope, method, empty(m.Input())); (err == nil) != allowed {
-					t.Errorf("%s: %v", method, err)
+		for f := range protoregistry.GlobalFiles.RangeFiles {
+			for i := range f.Services().Len() {
+				service := f.Services().Get(i)
+				for j := range service.Methods().Len() {
+					m := service.Methods().Get(j)
+					method := "/" + string(service.FullName()) + "/" + string(m.Name())
+					rule, allowed := limitedCalls[method]
+					refused, right := slices.Contains(refusedCalls, string(m.Name())), trust.Method(method, empty(m.Input()))
+					if allowed || refused {
+						seen++
+					}
+					switch {
+					case allowed && (refused || m.IsStreamingClient() || m.IsStreamingServer()):
+						t.Errorf("%s cannot be in limitedCalls", method)
+					case allowed:
+						rule.subjects(empty(m.Input())) // both panic if the rule is for other types
+						_ = rule.filter(replyFilter{scope, cat}, empty(m.Output()))
+					case !refused && right != nil && (right.Least > trust.NoRank || right.BySecret):
+						t.Errorf("may a user with a prefix call %s? Add it to limitedCalls or to refusedCalls", method)
+					}
+					if err := checkLimitedCall(scope, method, empty(m.Input())); (err == nil) != allowed {
+						t.Errorf("%s: %v", method, err)
+					}
 				}
 			}
 		}
-	}
-	if want := len(limitedCalls) + len(refusedCalls); seen != want {
-		t.Errorf("%d of the %d classified calls exist", seen, want)
-	}
+		if want := len(limitedCalls) + len(refusedCalls); seen != want {
+			t.Errorf("%d of the %d classified calls exist", seen, want)
+		}
+	})
 }
 
 // TestFilterHidesErrors: the errors of jobs and schedules may name the other volumes of a group.

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/datadriven"
+
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 )
 
 // TestScenarios has the states of a cluster, each with the sentences that it gives. Each file of testdata begins with a healthy
@@ -33,46 +35,49 @@ import (
 //
 // world.changeBackups has the lines about backups. The output has each change of the alarms with its second, and the status at the end.
 func TestScenarios(t *testing.T) {
+	t.Parallel()
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
-		w, before := newWorld(t), ""
-		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
-			var seconds int
-			d.ScanArgs(t, "seconds", &seconds)
-			for line := range strings.Lines(d.Input) {
-				w.change(strings.TrimSpace(line))
-			}
-			var out strings.Builder
-			for _, line := range w.said {
-				fmt.Fprintln(&out, line)
-			}
-			w.said = nil
-			for second := 1; second <= seconds; second++ {
-				w.second()
-				var ids []string
-				for _, a := range w.s.Status(w.ctx).GetAlarms() {
-					ids = append(ids, a.GetId())
+		simnet.Test(t, func(t *testing.T) {
+			w, before := newWorld(t), ""
+			datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
+				var seconds int
+				d.ScanArgs(t, "seconds", &seconds)
+				for line := range strings.Lines(d.Input) {
+					w.change(strings.TrimSpace(line))
 				}
-				if now := strings.Join(slices.Compact(ids), " "); now != before {
-					before = now
-					fmt.Fprintf(&out, "after %d s: [%s]\n", second, now)
+				var out strings.Builder
+				for _, line := range w.said {
+					fmt.Fprintln(&out, line)
 				}
-			}
-			s := w.s.Status(w.ctx)
-			fmt.Fprintf(&out, "healthy: %v; %d degraded, %d without quorum; leaders %v\n", s.GetHealthy(), s.GetCopysetsDegraded(), s.GetCopysetsWithoutQuorum(), w.leaders())
-			for _, g := range termOf(w.ctx).Exports.build(termOf(w.ctx).Topology, termOf(w.ctx).Catalog).GetGateways() {
-				if !g.GetUp() {
-					fmt.Fprintf(&out, "hosts are told: %s is unavailable\n", g.GetName())
+				w.said = nil
+				for second := 1; second <= seconds; second++ {
+					w.second()
+					var ids []string
+					for _, a := range w.s.Status(w.ctx).GetAlarms() {
+						ids = append(ids, a.GetId())
+					}
+					if now := strings.Join(slices.Compact(ids), " "); now != before {
+						before = now
+						fmt.Fprintf(&out, "after %d s: [%s]\n", second, now)
+					}
 				}
-			}
-			out.WriteString(describeMachines(s))
-			for i, p := range s.GetProblems() {
-				if a := s.GetAlarms()[i]; a.GetPartOf() != "" {
-					fmt.Fprintf(&out, "part of %s on %s: %s\n", a.GetPartOf(), a.GetMachine(), a.GetId())
-				} else {
-					fmt.Fprintf(&out, "%s: %s\n", a.GetSeverity(), p)
+				s := w.s.Status(w.ctx)
+				fmt.Fprintf(&out, "healthy: %v; %d degraded, %d without quorum; leaders %v\n", s.GetHealthy(), s.GetCopysetsDegraded(), s.GetCopysetsWithoutQuorum(), w.leaders())
+				for _, g := range termOf(w.ctx).Exports.build(termOf(w.ctx).Topology, termOf(w.ctx).Catalog).GetGateways() {
+					if !g.GetUp() {
+						fmt.Fprintf(&out, "hosts are told: %s is unavailable\n", g.GetName())
+					}
 				}
-			}
-			return backupIDs.ReplaceAllString(out.String(), "$1-xxxxxx")
+				out.WriteString(describeMachines(s))
+				for i, p := range s.GetProblems() {
+					if a := s.GetAlarms()[i]; a.GetPartOf() != "" {
+						fmt.Fprintf(&out, "part of %s on %s: %s\n", a.GetPartOf(), a.GetMachine(), a.GetId())
+					} else {
+						fmt.Fprintf(&out, "%s: %s\n", a.GetSeverity(), p)
+					}
+				}
+				return backupIDs.ReplaceAllString(out.String(), "$1-xxxxxx")
+			})
 		})
 	})
 }

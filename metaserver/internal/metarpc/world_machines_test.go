@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/network"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
@@ -31,7 +31,7 @@ type box struct {
 
 // callerOf returns the server's view of a connection from a machine.
 func (w *world) callerOf(id *trust.Identity) (caller *peer.Peer) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := network.Listen("127.0.0.1:0")
 	w.must(err)
 	server := grpc.NewServer(id.ServerOption(), grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
 		caller, _ = peer.FromContext(s.Context())

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -15,11 +14,11 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -31,8 +30,6 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 	"github.com/ashlar-storage/ashlar/storage/trust/trusttest"
 )
-
-func TestMain(m *testing.M) { os.Exit(etcdtest.Main(m)) }
 
 // world is a metaserver on a clock of its own, with a model of the other daemons and of the network. Daemons have the names
 // c1 to c3, g1 and g2; m is the active metaserver.
@@ -96,10 +93,7 @@ func newWorld(t *testing.T) *world {
 		t: t, now: time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC), boxes: map[string]*box{},
 		daemons: map[string]*model{}, dropped: map[[2]string]bool{}, broken: map[[2]string]time.Time{}, copysets: map[uint64]*group{},
 	}
-	var err error
-	w.etcd, err = clientv3.New(clientv3.Config{Endpoints: []string{etcdtest.Endpoint()}, Logger: zap.NewNop()})
-	w.must(err)
-	t.Cleanup(func() { _ = w.etcd.Close() })
+	w.etcd = testetcd.New(t, "10.0.0.250:2379").Client()
 	w.elect("m1", "m2")
 	for _, name := range []string{"c1", "c2", "c3", "g1", "g2"} {
 		d := &model{run: 1, size: 1 << 40, list: []string{metaservers["m1"], metaservers["m2"]}}
@@ -113,7 +107,7 @@ func newWorld(t *testing.T) *world {
 		w.second()
 	}
 	cat := termOf(w.ctx).Catalog
-	_, err = cat.Volumes.Create(w.ctx, catalog.VolumeSpec{Name: "db", Geometry: placement.Geometry{Size: 1 << 30}})
+	_, err := cat.Volumes.Create(w.ctx, catalog.VolumeSpec{Name: "db", Geometry: placement.Geometry{Size: 1 << 30}})
 	w.must(err)
 	_, err = cat.Targets.Create(w.ctx, "iqn.2026-12.com.example:db", "")
 	w.must(err)

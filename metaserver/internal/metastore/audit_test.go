@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 )
 
 func entries(t *testing.T, s *Store, below uint64) (out []uint64) {
@@ -18,56 +20,62 @@ func entries(t *testing.T, s *Store, below uint64) (out []uint64) {
 
 // TestAuditWithChange: a call's first change and its entry are one transaction, and the next term counts on.
 func TestAuditWithChange(t *testing.T) {
-	c := connect(t)
-	s, ctx := elect(t, c, "/audited", "a"), WithEntry(t.Context(), &Entry{})
-	commit := func(key string, v any) error {
-		var b Batch
-		b.Put("things", key, v)
-		return s.Commit(ctx, &b)
-	}
-	if err := commit("large", strings.Repeat("x", RequestMax)); err == nil || len(entries(t, s, 0)) > 0 {
-		t.Fatalf("a change that etcd refuses: %v, entries %v", err, entries(t, s, 0))
-	}
-	if err := errors.Join(commit("first", 1), commit("second", 2)); err != nil {
-		t.Fatal(err)
-	}
-	revision := func(key string) int64 {
-		r, err := c.Get(t.Context(), s.key(key))
-		if err != nil || len(r.Kvs) != 1 {
-			t.Fatal(key, err)
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		c := connect(t)
+		s, ctx := elect(t, c, "/audited", "a"), WithEntry(t.Context(), &Entry{})
+		commit := func(key string, v any) error {
+			var b Batch
+			b.Put("things", key, v)
+			return s.Commit(ctx, &b)
 		}
-		return r.Kvs[0].ModRevision
-	}
-	if revision("things/first") != revision("audit/"+entryKey(1)) {
-		t.Error("the change and its entry are two transactions")
-	}
-	next := elect(t, c, "/audited", "b")
-	if err := next.Audit.Note(WithEntry(t.Context(), &Entry{})); err != nil || !slices.Equal(entries(t, next, 0), []uint64{2, 1}) {
-		t.Errorf("%v, %v", entries(t, next, 0), err)
-	}
+		if err := commit("large", strings.Repeat("x", RequestMax)); err == nil || len(entries(t, s, 0)) > 0 {
+			t.Fatalf("a change that etcd refuses: %v, entries %v", err, entries(t, s, 0))
+		}
+		if err := errors.Join(commit("first", 1), commit("second", 2)); err != nil {
+			t.Fatal(err)
+		}
+		revision := func(key string) int64 {
+			r, err := c.Get(t.Context(), s.key(key))
+			if err != nil || len(r.Kvs) != 1 {
+				t.Fatal(key, err)
+			}
+			return r.Kvs[0].ModRevision
+		}
+		if revision("things/first") != revision("audit/"+entryKey(1)) {
+			t.Error("the change and its entry are two transactions")
+		}
+		next := elect(t, c, "/audited", "b")
+		if err := next.Audit.Note(WithEntry(t.Context(), &Entry{})); err != nil || !slices.Equal(entries(t, next, 0), []uint64{2, 1}) {
+			t.Errorf("%v, %v", entries(t, next, 0), err)
+		}
+	})
 }
 
 // TestAuditBounds: entries go by their age only, and pages leave none out.
 func TestAuditBounds(t *testing.T) {
-	const old, all = BatchMax + 10, pageRecords + 20
-	s, now := elect(t, connect(t), "/bounded", "a"), time.Now()
-	note := func(age time.Duration) {
-		if err := s.Audit.Note(WithEntry(t.Context(), &Entry{TimeUnixMs: now.Add(-age).UnixMilli()})); err != nil {
-			t.Fatal(err)
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		const old, all = BatchMax + 10, pageRecords + 20
+		s, now := elect(t, connect(t), "/bounded", "a"), time.Now()
+		note := func(age time.Duration) {
+			if err := s.Audit.Note(WithEntry(t.Context(), &Entry{TimeUnixMs: now.Add(-age).UnixMilli()})); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	for n := range all {
-		note(auditLife + time.Duration(old-n)*time.Minute - time.Second)
-	}
-	if got := entries(t, s, all); len(got) != all-1 || got[0] != all-1 || got[all-2] != 1 {
-		t.Errorf("below the last one: %v", got)
-	}
-	if err := s.Audit.Expire(t.Context(), now); err != nil || len(entries(t, s, 0)) != all-old {
-		t.Errorf("after 90 days: %v, %v", entries(t, s, 0), err)
-	}
-	s.Audit.last.Store(100_000 + old)
-	note(0)
-	if got := entries(t, s, 0); slices.Min(got) != old+1 || len(got) != all-old+1 {
-		t.Errorf("after 100,000 entries the oldest of %d is %d", len(got), slices.Min(got))
-	}
+		for n := range all {
+			note(auditLife + time.Duration(old-n)*time.Minute - time.Second)
+		}
+		if got := entries(t, s, all); len(got) != all-1 || got[0] != all-1 || got[all-2] != 1 {
+			t.Errorf("below the last one: %v", got)
+		}
+		if err := s.Audit.Expire(t.Context(), now); err != nil || len(entries(t, s, 0)) != all-old {
+			t.Errorf("after 90 days: %v, %v", entries(t, s, 0), err)
+		}
+		s.Audit.last.Store(100_000 + old)
+		note(0)
+		if got := entries(t, s, 0); slices.Min(got) != old+1 || len(got) != all-old+1 {
+			t.Errorf("after 100,000 entries the oldest of %d is %d", len(got), slices.Min(got))
+		}
+	})
 }

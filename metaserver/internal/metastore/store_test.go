@@ -3,7 +3,6 @@ package metastore
 import (
 	"context"
 	"errors"
-	"os"
 	"strconv"
 	"strings"
 	"testing"
@@ -11,22 +10,15 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
 )
-
-func TestMain(m *testing.M) { os.Exit(etcdtest.Main(m)) }
 
 func connect(t *testing.T) *clientv3.Client {
 	t.Helper()
-	c, err := clientv3.New(clientv3.Config{Endpoints: []string{etcdtest.Endpoint()}, Logger: zap.NewNop()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { c.Close() })
-	return c
+	return testetcd.New(t, "10.0.0.250:2379").Client()
 }
 
 type record struct {
@@ -75,61 +67,67 @@ func read(t *testing.T, s *Store) map[string]int {
 }
 
 func TestCommitAndLoad(t *testing.T) {
-	c := connect(t)
-	s := elect(t, c, "/t/load", "a")
-	const n = 2*pageRecords + 7
-	for i := 0; i < n; {
-		var b Batch
-		for ; b.Len() < BatchMax && i < n; i++ {
-			key := string(rune('a'+i%26)) + string(rune('a'+i/26%26)) + string(rune('a'+i/676))
-			b.Put("things", key, record{key, i})
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		c := connect(t)
+		s := elect(t, c, "/t/load", "a")
+		const n = 2*pageRecords + 7
+		for i := 0; i < n; {
+			var b Batch
+			for ; b.Len() < BatchMax && i < n; i++ {
+				key := string(rune('a'+i%26)) + string(rune('a'+i/26%26)) + string(rune('a'+i/676))
+				b.Put("things", key, record{key, i})
+			}
+			if err := s.Commit(t.Context(), &b); err != nil {
+				t.Fatal(err)
+			}
 		}
+		var b Batch
+		b.Delete("things", "aaa")
+		b.Put("thingsandmore", "x", record{"x", 1}) // a table whose name begins with another's
 		if err := s.Commit(t.Context(), &b); err != nil {
 			t.Fatal(err)
 		}
-	}
-	var b Batch
-	b.Delete("things", "aaa")
-	b.Put("thingsandmore", "x", record{"x", 1}) // a table whose name begins with another's
-	if err := s.Commit(t.Context(), &b); err != nil {
-		t.Fatal(err)
-	}
-	if got := read(t, s); len(got) != n-1 {
-		t.Errorf("%d records, want %d", len(got), n-1)
-	}
-	var big Batch
-	for range BatchMax + 1 {
-		big.Delete("things", "x")
-	}
-	if err := s.Commit(t.Context(), &big); err == nil {
-		t.Error("a batch beyond the limit was taken")
-	}
+		if got := read(t, s); len(got) != n-1 {
+			t.Errorf("%d records, want %d", len(got), n-1)
+		}
+		var big Batch
+		for range BatchMax + 1 {
+			big.Delete("things", "x")
+		}
+		if err := s.Commit(t.Context(), &big); err == nil {
+			t.Error("a batch beyond the limit was taken")
+		}
+	})
 }
 
 // TestLoadAtOneRevision: a change during a Load is in none of its pages.
 func TestLoadAtOneRevision(t *testing.T) {
-	s := elect(t, connect(t), "/t/pages", "a")
-	for i := 0; i <= 2*pageRecords; {
-		var b Batch
-		for ; b.Len() < BatchMax; i++ {
-			b.Put("things", strconv.Itoa(i), record{})
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		s := elect(t, connect(t), "/t/pages", "a")
+		for i := 0; i <= 2*pageRecords; {
+			var b Batch
+			for ; b.Len() < BatchMax; i++ {
+				b.Put("things", strconv.Itoa(i), record{})
+			}
+			if err := s.Commit(t.Context(), &b); err != nil {
+				t.Fatal(err)
+			}
 		}
-		if err := s.Commit(t.Context(), &b); err != nil {
+		err := s.Load(t.Context(), "things", func(key string, _ []byte) error {
+			switch key {
+			case "0":
+				return put(s, "later", 1) // it sorts last
+			case "later":
+				t.Error("the third page is from a later revision")
+			}
+			return nil
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	err := s.Load(t.Context(), "things", func(key string, _ []byte) error {
-		switch key {
-		case "0":
-			return put(s, "later", 1) // it sorts last
-		case "later":
-			t.Error("the third page is from a later revision")
-		}
-		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // slowKV is an etcd whose transactions take effect immediately, and get their responses after a delay.
@@ -164,17 +162,21 @@ func (t *slowTxn) Commit() (*clientv3.TxnResponse, error) {
 
 // TestSlowCommit: a change is made once, although it takes most of the timeout and is sent to several members.
 func TestSlowCommit(t *testing.T) {
-	c := connect(t)
-	s := elect(t, c, "/t/slow", "a")
-	c.KV = slowKV{c.KV, 2200 * time.Millisecond}
-	s.o.Etcd, s.o.Timeout = etcdclient.Of(c, c, c), 4*time.Second
-	if err := put(s, "x", 1); err != nil || s.Txn() != 1 {
-		t.Errorf("%v, transaction %d", err, s.Txn())
-	}
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		c := connect(t)
+		s := elect(t, c, "/t/slow", "a")
+		c.KV = slowKV{c.KV, 2200 * time.Millisecond}
+		s.o.Etcd, s.o.Timeout = etcdclient.Of(c, c, c), 4*time.Second
+		if err := put(s, "x", 1); err != nil || s.Txn() != 1 {
+			t.Errorf("%v, transaction %d", err, s.Txn())
+		}
+	})
 }
 
 // TestFence lets a second one be elected in each of the ways in which that happens; the first one can not write then.
 func TestFence(t *testing.T) {
+	t.Parallel()
 	for _, lose := range []struct {
 		name string
 		f    func(*testing.T, *clientv3.Client, string, clientv3.LeaseID)
@@ -199,49 +201,55 @@ func TestFence(t *testing.T) {
 		}},
 	} {
 		t.Run(lose.name, func(t *testing.T) {
-			c := connect(t)
-			prefix := "/t/fence/" + lose.name
-			lease, err := c.Grant(t.Context(), 60)
-			if err != nil {
-				t.Fatal(err)
-			}
-			old := elect(t, c, prefix, "a", clientv3.WithLease(lease.ID))
-			var dead error
-			old.o.Dead = func(err error) { dead = err }
-			if err := put(old, "x", 1); err != nil {
-				t.Fatal(err)
-			}
-			lose.f(t, c, prefix+"/election/a", lease.ID)
-			// Nobody has written since, so that only the fence can refuse it.
-			if err := put(old, "x", 3); !errors.Is(err, ErrFenced) || !errors.Is(dead, ErrFenced) {
-				t.Errorf("the one that lost its key got %v, and was told %v", err, dead)
-			}
-			next := elect(t, c, prefix, "b")
-			if got := read(t, next)["x"]; got != 1 {
-				t.Errorf("x is %d, want 1", got)
-			}
-			if err := put(next, "x", 2); err != nil {
-				t.Fatal(err)
-			}
-			if got := read(t, next)["x"]; got != 2 {
-				t.Errorf("x is %d, want 2", got)
-			}
+			t.Parallel()
+			simnet.Test(t, func(t *testing.T) {
+				c := connect(t)
+				prefix := "/t/fence/" + lose.name
+				lease, err := c.Grant(t.Context(), 60)
+				if err != nil {
+					t.Fatal(err)
+				}
+				old := elect(t, c, prefix, "a", clientv3.WithLease(lease.ID))
+				var dead error
+				old.o.Dead = func(err error) { dead = err }
+				if err := put(old, "x", 1); err != nil {
+					t.Fatal(err)
+				}
+				lose.f(t, c, prefix+"/election/a", lease.ID)
+				// Nobody has written since, so that only the fence can refuse it.
+				if err := put(old, "x", 3); !errors.Is(err, ErrFenced) || !errors.Is(dead, ErrFenced) {
+					t.Errorf("the one that lost its key got %v, and was told %v", err, dead)
+				}
+				next := elect(t, c, prefix, "b")
+				if got := read(t, next)["x"]; got != 1 {
+					t.Errorf("x is %d, want 1", got)
+				}
+				if err := put(next, "x", 2); err != nil {
+					t.Fatal(err)
+				}
+				if got := read(t, next)["x"]; got != 2 {
+					t.Errorf("x is %d, want 2", got)
+				}
+			})
 		})
 	}
 }
 
 // TestClock: a store whose time is over by the clock does not even ask.
 func TestClock(t *testing.T) {
-	c := connect(t)
-	s := elect(t, c, "/t/clock", "a")
-	s.o.Valid = func() bool { return false }
-	if err := put(s, "x", 1); !errors.Is(err, ErrFenced) {
-		t.Errorf("got %v", err)
-	}
-	s.o.Valid = func() bool { return true }
-	if err := put(s, "x", 1); !errors.Is(err, ErrFenced) {
-		t.Errorf("after its time was over once, got %v", err)
-	}
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		c := connect(t)
+		s := elect(t, c, "/t/clock", "a")
+		s.o.Valid = func() bool { return false }
+		if err := put(s, "x", 1); !errors.Is(err, ErrFenced) {
+			t.Errorf("got %v", err)
+		}
+		s.o.Valid = func() bool { return true }
+		if err := put(s, "x", 1); !errors.Is(err, ErrFenced) {
+			t.Errorf("after its time was over once, got %v", err)
+		}
+	})
 }
 
 // lossy is an etcd whose answers to transactions get lost: before doing anything, or after. What it has not done it keeps:
@@ -287,122 +295,134 @@ func (t *lossyTxn) Commit() (*clientv3.TxnResponse, error) {
 
 // TestLostAnswers: a transaction takes effect once, whether its request or its answer got lost.
 func TestLostAnswers(t *testing.T) {
-	c := connect(t)
-	s := elect(t, c, "/t/lost", "a")
-	l := &lossy{KV: c.KV}
-	c.KV = l
-	for i, lost := range []lossy{{before: 1}, {after: 1}, {before: 1, after: 2}, {before: 2, after: 1}} {
-		l.before, l.after = lost.before, lost.after
-		if err := put(s, "x", i); err != nil {
-			t.Errorf("%+v: %v", lost, err)
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		c := connect(t)
+		s := elect(t, c, "/t/lost", "a")
+		l := &lossy{KV: c.KV}
+		c.KV = l
+		for i, lost := range []lossy{{before: 1}, {after: 1}, {before: 1, after: 2}, {before: 2, after: 1}} {
+			l.before, l.after = lost.before, lost.after
+			if err := put(s, "x", i); err != nil {
+				t.Errorf("%+v: %v", lost, err)
+			}
+			if got := read(t, s)["x"]; got != i {
+				t.Errorf("%+v: x is %d, want %d", lost, got, i)
+			}
 		}
-		if got := read(t, s)["x"]; got != i {
-			t.Errorf("%+v: x is %d, want %d", lost, got, i)
+		for _, late := range l.held {
+			if r, err := late.Commit(); err != nil || r.Succeeded {
+				t.Errorf("an attempt that was delivered late: %v, %v", r, err)
+			}
 		}
-	}
-	for _, late := range l.held {
-		if r, err := late.Commit(); err != nil || r.Succeeded {
-			t.Errorf("an attempt that was delivered late: %v, %v", r, err)
+		if got := read(t, s)["x"]; got != 3 {
+			t.Errorf("after late deliveries x is %d, want 3", got)
 		}
-	}
-	if got := read(t, s)["x"]; got != 3 {
-		t.Errorf("after late deliveries x is %d, want 3", got)
-	}
-	if s.Txn() != 4 {
-		t.Errorf("transaction %d, want 4", s.Txn())
-	}
-	// One of which nothing more is heard: nobody knows, and the store is of no more use.
-	l.after = 1000
-	if err := put(s, "x", 9); !errors.Is(err, ErrUnknown) {
-		t.Errorf("got %v, want that nobody knows", err)
-	}
-	l.after = 0
-	if err := put(s, "x", 10); !errors.Is(err, ErrUnknown) {
-		t.Errorf("got %v, want that the store is of no more use", err)
-	}
-	next := elect(t, c, "/t/lost", "b")
-	if got := read(t, next)["x"]; got != 9 {
-		t.Errorf("the next one finds %d; the unheard transaction had taken effect as 9", got)
-	}
+		if s.Txn() != 4 {
+			t.Errorf("transaction %d, want 4", s.Txn())
+		}
+		// One of which nothing more is heard: nobody knows, and the store is of no more use.
+		l.after = 1000
+		if err := put(s, "x", 9); !errors.Is(err, ErrUnknown) {
+			t.Errorf("got %v, want that nobody knows", err)
+		}
+		l.after = 0
+		if err := put(s, "x", 10); !errors.Is(err, ErrUnknown) {
+			t.Errorf("got %v, want that the store is of no more use", err)
+		}
+		next := elect(t, c, "/t/lost", "b")
+		if got := read(t, next)["x"]; got != 9 {
+			t.Errorf("the next one finds %d; the unheard transaction had taken effect as 9", got)
+		}
+	})
 }
 
 // TestRefusalInDoubt: etcd refuses a transaction after an attempt whose answer was lost. If that one took effect the change was made; else it
 // never is, and who asked is told why it was refused. The store goes on in both cases.
 func TestRefusalInDoubt(t *testing.T) {
-	c := connect(t)
-	s := elect(t, c, "/t/doubt", "a")
-	l := &lossy{KV: c.KV}
-	c.KV = l
-	for i, x := range []struct {
-		lossy
-		made bool
-	}{
-		{lossy{after: 1, refuse: 1}, true},
-		{lossy{after: 1, refuse: 4}, true},
-		{lossy{before: 1, refuse: 1}, false},
-		{lossy{before: 1, refuse: 4}, true}, // there are rights again before the doubt ends
-		{lossy{refuse: 1}, false},
-	} {
-		l.before, l.after, l.refuse = x.before, x.after, x.refuse
-		before := read(t, s)["x"]
-		var refused *RefusedError
-		if err := put(s, "x", i+1); (err == nil) != x.made || err != nil && !errors.As(err, &refused) {
-			t.Errorf("%d: %v", i, err)
-		}
-		for _, late := range l.held {
-			if r, err := late.Commit(); err != nil || r.Succeeded {
-				t.Errorf("%d: an attempt that was delivered late: %v, %v", i, r, err)
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		c := connect(t)
+		s := elect(t, c, "/t/doubt", "a")
+		l := &lossy{KV: c.KV}
+		c.KV = l
+		for i, x := range []struct {
+			lossy
+			made bool
+		}{
+			{lossy{after: 1, refuse: 1}, true},
+			{lossy{after: 1, refuse: 4}, true},
+			{lossy{before: 1, refuse: 1}, false},
+			{lossy{before: 1, refuse: 4}, true}, // there are rights again before the doubt ends
+			{lossy{refuse: 1}, false},
+		} {
+			l.before, l.after, l.refuse = x.before, x.after, x.refuse
+			before := read(t, s)["x"]
+			var refused *RefusedError
+			if err := put(s, "x", i+1); (err == nil) != x.made || err != nil && !errors.As(err, &refused) {
+				t.Errorf("%d: %v", i, err)
+			}
+			for _, late := range l.held {
+				if r, err := late.Commit(); err != nil || r.Succeeded {
+					t.Errorf("%d: an attempt that was delivered late: %v, %v", i, r, err)
+				}
+			}
+			want := before
+			if x.made {
+				want = i + 1
+			}
+			if got := read(t, s)["x"]; got != want {
+				t.Errorf("%d: x is %d, want %d", i, got, want)
 			}
 		}
-		want := before
-		if x.made {
-			want = i + 1
+		if s.Problem() == "" {
+			t.Error("a refusal for want of rights is not kept")
 		}
-		if got := read(t, s)["x"]; got != want {
-			t.Errorf("%d: x is %d, want %d", i, got, want)
+		if err := put(s, "x", 9); err != nil || s.Problem() != "" {
+			t.Errorf("afterwards: %v, %q", err, s.Problem())
 		}
-	}
-	if s.Problem() == "" {
-		t.Error("a refusal for want of rights is not kept")
-	}
-	if err := put(s, "x", 9); err != nil || s.Problem() != "" {
-		t.Errorf("afterwards: %v, %q", err, s.Problem())
-	}
+	})
 }
 
 // TestTooLarge: etcd, or its client, refuses what is too large, which is no reason to give up.
 func TestTooLarge(t *testing.T) {
-	s := elect(t, connect(t), "/t/large", "a")
-	for _, bytes := range []int{RequestMax + 1, RequestMax + 1<<20} {
-		var b Batch
-		b.Put("things", "x", record{strings.Repeat("x", bytes), 1})
-		var refused *RefusedError
-		if err := s.Commit(t.Context(), &b); !errors.As(err, &refused) || !strings.Contains(refused.Text, "too large for etcd") || s.Problem() != "" {
-			t.Errorf("%d bytes: %v; %q", bytes, err, s.Problem())
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		s := elect(t, connect(t), "/t/large", "a")
+		for _, bytes := range []int{RequestMax + 1, RequestMax + 1<<20} {
+			var b Batch
+			b.Put("things", "x", record{strings.Repeat("x", bytes), 1})
+			var refused *RefusedError
+			if err := s.Commit(t.Context(), &b); !errors.As(err, &refused) || !strings.Contains(refused.Text, "too large for etcd") || s.Problem() != "" {
+				t.Errorf("%d bytes: %v; %q", bytes, err, s.Problem())
+			}
 		}
-	}
-	if err := put(s, "x", 1); err != nil {
-		t.Error(err)
-	}
+		if err := put(s, "x", 1); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 func TestFormat(t *testing.T) {
-	c := connect(t)
-	elect(t, c, "/t/format", "a")
-	if _, err := c.Put(t.Context(), "/t/format/format", strconv.Itoa(Format+1)); err != nil {
-		t.Fatal(err)
-	}
-	r, err := c.Get(t.Context(), "/t/format/election/a")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, err = Open(t.Context(), Options{
-		Etcd: etcdclient.Of(c), Prefix: "/t/format", ElectionKey: "/t/format/election/a", Revision: r.Kvs[0].CreateRevision, Valid: func() bool { return true },
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		c := connect(t)
+		elect(t, c, "/t/format", "a")
+		if _, err := c.Put(t.Context(), "/t/format/format", strconv.Itoa(Format+1)); err != nil {
+			t.Fatal(err)
+		}
+		r, err := c.Get(t.Context(), "/t/format/election/a")
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = Open(t.Context(), Options{
+			Etcd: etcdclient.Of(c), Prefix: "/t/format", ElectionKey: "/t/format/election/a", Revision: r.Kvs[0].CreateRevision, Valid: func() bool { return true },
+		})
+		var format *FormatError
+		if !errors.As(err, &format) || format.Found != strconv.Itoa(Format+1) {
+			t.Errorf("got %v", err)
+		}
 	})
-	var format *FormatError
-	if !errors.As(err, &format) || format.Found != strconv.Itoa(Format+1) {
-		t.Errorf("got %v", err)
-	}
 }
 
 func TestRecord(t *testing.T) {
@@ -430,48 +450,51 @@ func TestRecord(t *testing.T) {
 
 // TestRequests: of the attempts of one call one changes something, also under the next store. The last requestsMax names are known.
 func TestRequests(t *testing.T) {
-	c := connect(t)
-	const prefix = "/requests"
-	s := elect(t, c, prefix, "a")
-	do := func(s *Store, name, key string) error {
-		var b Batch
-		b.Put("things", key, record{key, 1})
-		return s.Commit(WithRequest(t.Context(), name), &b)
-	}
-	for _, x := range []struct {
-		name, key string
-		want      error
-	}{{"one", "a", nil}, {"one", "b", ErrAlreadyApplied}, {"two", "c", nil}, {"", "d", nil}, {"", "e", nil}} {
-		if err := do(s, x.name, x.key); !errors.Is(err, x.want) {
-			t.Errorf("%q: %v, want %v", x.name, err, x.want)
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		c := connect(t)
+		const prefix = "/requests"
+		s := elect(t, c, prefix, "a")
+		do := func(s *Store, name, key string) error {
+			var b Batch
+			b.Put("things", key, record{key, 1})
+			return s.Commit(WithRequest(t.Context(), name), &b)
 		}
-	}
-	if _, err := c.Delete(t.Context(), prefix+"/election/a"); err != nil {
-		t.Fatal(err)
-	}
-	s = elect(t, c, prefix, "b")
-	if err := do(s, "two", "f"); !errors.Is(err, ErrAlreadyApplied) {
-		t.Errorf("the next store: %v", err)
-	}
-	three := WithRequest(t.Context(), "three")
-	for _, key := range []string{"g", "h"} { // one attempt may need several batches
-		var b Batch
-		b.Put("things", key, record{key, 1})
-		if err := s.Commit(three, &b); err != nil {
-			t.Error(err)
+		for _, x := range []struct {
+			name, key string
+			want      error
+		}{{"one", "a", nil}, {"one", "b", ErrAlreadyApplied}, {"two", "c", nil}, {"", "d", nil}, {"", "e", nil}} {
+			if err := do(s, x.name, x.key); !errors.Is(err, x.want) {
+				t.Errorf("%q: %v, want %v", x.name, err, x.want)
+			}
 		}
-	}
-	did := func(name string) bool { return s.Applied(Request{Name: name, Digest: name}) }
-	if !did("one") || !did("three") || did("") {
-		t.Error("a name is not known, or none is")
-	}
-	if got := read(t, s); len(got) != 6 || got["b"]+got["f"] != 0 {
-		t.Errorf("stored: %v", got)
-	}
-	for i := range requestsMax - 2 {
-		s.requests.set(s.requests.next, requestRecord{Name: requestPlace(i)})
-	}
-	if did("one") || !did("two") || !did(requestPlace(0)) || !did(requestPlace(requestsMax-3)) {
-		t.Errorf("after %d names the first is known, or a later one is not", requestsMax+1)
-	}
+		if _, err := c.Delete(t.Context(), prefix+"/election/a"); err != nil {
+			t.Fatal(err)
+		}
+		s = elect(t, c, prefix, "b")
+		if err := do(s, "two", "f"); !errors.Is(err, ErrAlreadyApplied) {
+			t.Errorf("the next store: %v", err)
+		}
+		three := WithRequest(t.Context(), "three")
+		for _, key := range []string{"g", "h"} { // one attempt may need several batches
+			var b Batch
+			b.Put("things", key, record{key, 1})
+			if err := s.Commit(three, &b); err != nil {
+				t.Error(err)
+			}
+		}
+		did := func(name string) bool { return s.Applied(Request{Name: name, Digest: name}) }
+		if !did("one") || !did("three") || did("") {
+			t.Error("a name is not known, or none is")
+		}
+		if got := read(t, s); len(got) != 6 || got["b"]+got["f"] != 0 {
+			t.Errorf("stored: %v", got)
+		}
+		for i := range requestsMax - 2 {
+			s.requests.set(s.requests.next, requestRecord{Name: requestPlace(i)})
+		}
+		if did("one") || !did("two") || !did(requestPlace(0)) || !did(requestPlace(requestsMax-3)) {
+			t.Errorf("after %d names the first is known, or a later one is not", requestsMax+1)
+		}
+	})
 }

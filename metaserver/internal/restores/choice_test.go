@@ -6,36 +6,41 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 )
 
 func TestNewStandbyIgnoresBackupOfOldSnapshot(t *testing.T) {
 	long(t)
-	a, b := twoSites(t)
-	id, want := a.backup("db", "log")
-	a.bucket.setEdit(func(m *metav1.VolumeBackup) bool { m.TakenUnixMs -= time.Hour.Milliseconds(); return true })
-	a.write("db", content{0: "an hour old"})
-	a.backup("db", "log")
-	b.must(b.create(CreateRequest{}))
-	b.until("a backup", func() bool { return b.standby("db").GetApplied() != "" })
-	b.until("the standby to catch up", func() bool { s := b.standby("db"); return s.GetNewest() == s.GetApplied() })
-	b.promoted(id, want, "db", "log")
+	simnet.Test(t, func(t *testing.T) {
+		a, b := twoSites(t)
+		id, want := a.backup("db", "log")
+		a.bucket.setEdit(func(m *metav1.VolumeBackup) bool { m.TakenUnixMs -= time.Hour.Milliseconds(); return true })
+		a.write("db", content{0: "an hour old"})
+		a.backup("db", "log")
+		b.must(b.create(CreateRequest{}))
+		b.until("a backup", func() bool { return b.standby("db").GetApplied() != "" })
+		b.until("the standby to catch up", func() bool { s := b.standby("db"); return s.GetNewest() == s.GetApplied() })
+		b.promoted(id, want, "db", "log")
+	})
 }
 
 func TestSeparateBackupsAreReported(t *testing.T) {
 	long(t)
-	a, b := following(t)
-	a.backup("db")
-	a.backup("log")
-	b.until("the error", func() bool { return strings.Contains(b.standby("db").GetError(), "ashlar backup create db,log") })
-	id, _ := a.backup("db", "log")
-	b.applied("db", id)
-	b.until("no error", func() bool { return b.standby("db").GetError() == "" })
+	simnet.Test(t, func(t *testing.T) {
+		a, b := following(t)
+		a.backup("db")
+		a.backup("log")
+		b.until("the error", func() bool { return strings.Contains(b.standby("db").GetError(), "ashlar backup create db,log") })
+		id, _ := a.backup("db", "log")
+		b.applied("db", id)
+		b.until("no error", func() bool { return b.standby("db").GetError() == "" })
+	})
 }
 
 // One copyset or both lack the snapshot to which a promotion has to return. The volume must not become usable with other data.
 func TestPromotionWithAbortedRollback(t *testing.T) {
 	long(t)
-	concurrently(t, 2, func(t *testing.T, intact int) {
+	variants(t, 2, func(t *testing.T, intact int) {
 		a, b := following(t)
 		stalled := b.stall(1)
 		a.write("db", content{0: "new", 1: "new"})
@@ -56,20 +61,22 @@ func TestPromotionWithAbortedRollback(t *testing.T) {
 // A drill has continued from a backup of the original, and has the newest backup.
 func TestNewStandbyDoesNotChooseBetweenClusters(t *testing.T) {
 	t.Parallel()
-	a, drill := following(t)
-	id, want := drill.standby("db").GetApplied(), a.images("db", "log")
-	drill.promoted(id, want, "db", "log")
-	drill.write("db", content{0: "test data"})
-	b := newSite(t, a.bucket, "c")
-	drill.backup("db") // only the original has backups of both volumes
-	b.refused(b.create(CreateRequest{Volumes: []string{"db", "log"}}), "continued from backup "+id+" of cluster "+a.id)
-	tested, _ := drill.backup("db", "log")
-	b.refused(b.create(CreateRequest{}), "--cluster")
-	b.refused(b.create(CreateRequest{Volumes: []string{"db", "log"}}), "--cluster")
+	simnet.Test(t, func(t *testing.T) {
+		a, drill := following(t)
+		id, want := drill.standby("db").GetApplied(), a.images("db", "log")
+		drill.promoted(id, want, "db", "log")
+		drill.write("db", content{0: "test data"})
+		b := newSite(t, a.bucket, "c")
+		drill.backup("db") // only the original has backups of both volumes
+		b.refused(b.create(CreateRequest{Volumes: []string{"db", "log"}}), "continued from backup "+id+" of cluster "+a.id)
+		tested, _ := drill.backup("db", "log")
+		b.refused(b.create(CreateRequest{}), "--cluster")
+		b.refused(b.create(CreateRequest{Volumes: []string{"db", "log"}}), "--cluster")
 
-	b.must(b.create(CreateRequest{Cluster: drill.id}))
-	b.applied("db", tested)
-	b.must(b.create(CreateRequest{Cluster: a.id}))
-	b.applied("db", id)
-	b.promoted(id, want, "db", "log")
+		b.must(b.create(CreateRequest{Cluster: drill.id}))
+		b.applied("db", tested)
+		b.must(b.create(CreateRequest{Cluster: a.id}))
+		b.applied("db", id)
+		b.promoted(id, want, "db", "log")
+	})
 }

@@ -7,6 +7,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 )
@@ -38,7 +39,7 @@ func TestFailoverAtEachStep(t *testing.T) {
 	if testing.Short() {
 		starts = 1
 	}
-	concurrently(t, starts, func(t *testing.T, start int) {
+	variants(t, starts, func(t *testing.T, start int) {
 		a, b := twoSites(t)
 		var failovers atomic.Int64
 		for _, s := range []*site{a, b} {
@@ -91,7 +92,7 @@ func (s *site) checkKept(want image) {
 // The metadata is restored to each step of a job. The standby continues.
 func TestMetadataRestoreWhileFollowing(t *testing.T) {
 	long(t)
-	concurrently(t, 16, func(t *testing.T, step int) {
+	variants(t, 16, func(t *testing.T, step int) {
 		a, b := following(t)
 		dump := b.dumpAt(step)
 		a.write("db", content{0: "second"})
@@ -114,7 +115,7 @@ func TestMetadataRestoreWhileFollowing(t *testing.T) {
 // The metadata is restored to each step of a promotion. What hosts have written since is not overwritten.
 func TestMetadataRestoreAfterPromotion(t *testing.T) {
 	long(t)
-	concurrently(t, 16, func(t *testing.T, step int) {
+	variants(t, 16, func(t *testing.T, step int) {
 		a, b := following(t)
 		if step%2 == 0 {
 			stalled := b.stall(1)
@@ -143,7 +144,7 @@ func TestMetadataRestoreAfterPromotion(t *testing.T) {
 // writes are not lost.
 func TestMetadataRestoreDuringFailback(t *testing.T) {
 	long(t)
-	concurrently(t, 20, func(t *testing.T, step int) {
+	variants(t, 20, func(t *testing.T, step int) {
 		a, b := following(t)
 		b.must(last(b.promote("db", "log")))
 		b.write("db", content{0: "at b", 1: "at b"})
@@ -174,22 +175,26 @@ func TestMetadataRestoreDuringFailback(t *testing.T) {
 // A salvage may have lost writes, so the standby compares its volumes with the backup again.
 func TestSalvageOfStandby(t *testing.T) {
 	long(t)
-	a, b := following(t)
-	id, want, v := b.standby("db").GetApplied(), a.images("db", "log"), b.volume("db")
-	c, _ := v.Content().Map.Copyset(1)
-	b.must(b.data.in(c, v.ID, func(s *stored) error { clear(s.versions[0]); return nil }))
-	b.must(b.active().cat.Volumes.Withhold(t.Context(), 1, func(*catalog.VolumeRecord) bool { return true }))
-	b.until("the repair", func() bool { return !b.volume("db").Withheld() })
-	b.promoted(id, want, "db", "log")
+	simnet.Test(t, func(t *testing.T) {
+		a, b := following(t)
+		id, want, v := b.standby("db").GetApplied(), a.images("db", "log"), b.volume("db")
+		c, _ := v.Content().Map.Copyset(1)
+		b.must(b.data.in(c, v.ID, func(s *stored) error { clear(s.versions[0]); return nil }))
+		b.must(b.active().cat.Volumes.Withhold(t.Context(), 1, func(*catalog.VolumeRecord) bool { return true }))
+		b.until("the repair", func() bool { return !b.volume("db").Withheld() })
+		b.promoted(id, want, "db", "log")
+	})
 }
 
 // A volume that joins the group after a metadata restore has an access generation of another era than the others.
 func TestPromoteAfterMetadataRestore(t *testing.T) {
 	long(t)
-	a, b := following(t)
-	b.restoreMetadata(b.dump())
-	a.createVolume("index")
-	id, want := a.backup("db", "index", "log")
-	b.applied("db", id)
-	b.promoted(id, want, "db", "index", "log")
+	simnet.Test(t, func(t *testing.T) {
+		a, b := following(t)
+		b.restoreMetadata(b.dump())
+		a.createVolume("index")
+		id, want := a.backup("db", "index", "log")
+		b.applied("db", id)
+		b.promoted(id, want, "db", "index", "log")
+	})
 }

@@ -11,6 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
@@ -39,7 +40,7 @@ func (s *site) dumpOfLevel(l level.Level) *clientv3.GetResponse {
 // its copysets respond at the start of the term, and even if it has no snapshot left.
 func TestMetadataOfEarlierLevelDuringFailback(t *testing.T) {
 	long(t)
-	concurrently(t, 4, func(t *testing.T, i int) {
+	variants(t, 4, func(t *testing.T, i int) {
 		a, b := following(t)
 		old, silent := a.dumpOfLevel([]level.Level{level.Snapshots, level.Clones}[i%2]), i >= 2
 		b.must(last(b.promote("db", "log")))
@@ -86,16 +87,18 @@ func TestMetadataOfEarlierLevelDuringFailback(t *testing.T) {
 // A cluster that has never left an earlier level gets its volumes back. Without new snapshots, no marks are read.
 func TestMetadataOfEarlierLevel(t *testing.T) {
 	long(t)
-	a, _ := twoSites(t)
-	take := func(name string, volumes ...string) {
-		a.must(last(a.active().cat.Snapshots.Create(t.Context(), &snapshots.CreateRequest{Volumes: volumes, Name: name})))
-	}
-	take("known", "db", "log")
-	old, want, db := a.dumpOfLevel(level.Clones), a.images("db", "log"), a.volume("db").ID
-	take("later", "log")
-	a.data.unmarked.Store(new(func(v layout.VolumeID, _ snapshots.Grant) bool { return v == db }))
-	a.restoreMetadata(old)
-	a.expect(want, "db", "log")
+	simnet.Test(t, func(t *testing.T) {
+		a, _ := twoSites(t)
+		take := func(name string, volumes ...string) {
+			a.must(last(a.active().cat.Snapshots.Create(t.Context(), &snapshots.CreateRequest{Volumes: volumes, Name: name})))
+		}
+		take("known", "db", "log")
+		old, want, db := a.dumpOfLevel(level.Clones), a.images("db", "log"), a.volume("db").ID
+		take("later", "log")
+		a.data.unmarked.Store(new(func(v layout.VolumeID, _ snapshots.Grant) bool { return v == db }))
+		a.restoreMetadata(old)
+		a.expect(want, "db", "log")
+	})
 }
 
 // withhold keeps the marks of a volume from its copysets: all, or only those that say that it is complete. It returns a function
@@ -120,7 +123,7 @@ func (s *site) usable() []string {
 // Both volumes become usable with the same backup, or none does.
 func TestMetadataRestoreDuringPromotion(t *testing.T) {
 	long(t)
-	concurrently(t, 10, func(t *testing.T, i int) {
+	variants(t, 10, func(t *testing.T, i int) {
 		from, to := following(t)
 		dumps, early := []*clientv3.GetResponse{from.dump()}, i%2 == 1
 		want := from.images("db", "log")
@@ -172,43 +175,45 @@ func TestMetadataRestoreDuringPromotion(t *testing.T) {
 // job has written half of the next backup. No volume becomes usable.
 func TestMetadataRestoreAfterAbandonedPromotion(t *testing.T) {
 	long(t)
-	from, to := following(t)
-	old, stopped := to.dump(), to.withhold("log", false)
-	done := make(chan error, 1)
-	go func() { done <- last(to.active().Promote(t.Context(), []string{"db", "log"}, "call")) }()
-	stopped()
-	m := to.active()
-	to.must(m.update(t.Context(), func(x *metastore.Tx) error { // as after a salvage that has lost the applied snapshot
-		s, err := m.find([]string{"db"}, "")
-		if err == nil {
-			s = s.clone()
-			s.Promoting = ""
-			m.put(x, s)
-		}
-		return err
-	}))
-	to.refused(<-done, "interrupted")
-	to.data.unmarked.Store(nil)
+	simnet.Test(t, func(t *testing.T) {
+		from, to := following(t)
+		old, stopped := to.dump(), to.withhold("log", false)
+		done := make(chan error, 1)
+		go func() { done <- last(to.active().Promote(t.Context(), []string{"db", "log"}, "call")) }()
+		stopped()
+		m := to.active()
+		to.must(m.update(t.Context(), func(x *metastore.Tx) error { // as after a salvage that has lost the applied snapshot
+			s, err := m.find([]string{"db"}, "")
+			if err == nil {
+				s = s.clone()
+				s.Promoting = ""
+				m.put(x, s)
+			}
+			return err
+		}))
+		to.refused(<-done, "interrupted")
+		to.data.unmarked.Store(nil)
 
-	stalled := to.stall(1)
-	from.write("db", content{0: "newer", 1: "newer"})
-	newer, want := from.backup("db", "log")
-	stalled()
-	to.active().stop()
-	to.restoreMetadata(old)
-	if usable := to.usable(); len(usable) > 0 {
-		t.Fatalf("%v is usable", usable)
-	}
-	to.hook.Store(nil)
-	to.failover()
-	to.applied("db", newer)
-	to.promoted(newer, want, "db", "log")
+		stalled := to.stall(1)
+		from.write("db", content{0: "newer", 1: "newer"})
+		newer, want := from.backup("db", "log")
+		stalled()
+		to.active().stop()
+		to.restoreMetadata(old)
+		if usable := to.usable(); len(usable) > 0 {
+			t.Fatalf("%v is usable", usable)
+		}
+		to.hook.Store(nil)
+		to.failover()
+		to.applied("db", newer)
+		to.promoted(newer, want, "db", "log")
+	})
 }
 
 // A restore has marked only db when the metadata is restored. Both volumes become usable.
 func TestMetadataRestoreAtEndOfRestore(t *testing.T) {
 	long(t)
-	concurrently(t, 2, func(t *testing.T, i int) {
+	variants(t, 2, func(t *testing.T, i int) {
 		a, b := twoSites(t)
 		id, want := a.backup("db", "log")
 		stalled := b.stall(2)

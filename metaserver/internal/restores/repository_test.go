@@ -7,29 +7,32 @@ import (
 	"testing"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
 )
 
 // A standby follows a read-only repository, and is tested and promoted, without any attempt to write there.
 func TestStandbyOnReadOnlyRepository(t *testing.T) {
 	long(t)
-	a, b := twoSites(t)
-	b.must(b.active().o.Jobs.Repositories.Remove(t.Context(), "r"))
-	b.addRepository(true, true)
-	writes := b.uploads.Load()
-	first, drill := a.backup("db", "log")
-	b.must(b.create(CreateRequest{}))
-	b.applied("db", first)
-	b.must(last(b.active().Test(t.Context(), []string{"db", "log"}, "-t", "")))
-	a.write("db", content{0: "new", 1: ""})
-	id, want := a.backup("db", "log")
-	b.applied("db", id)
-	b.promoted(id, want, "db", "log")
-	b.expect(drill, "db-t", "log-t")
-	b.refused(last(b.active().o.Backups.Create(t.Context(), backups.CreateRequest{Volumes: []string{"db"}})), "read-only")
-	if n := b.uploads.Load() - writes; n != 0 {
-		t.Errorf("%d assignments would have written to the repository", n)
-	}
+	simnet.Test(t, func(t *testing.T) {
+		a, b := twoSites(t)
+		b.must(b.active().o.Jobs.Repositories.Remove(t.Context(), "r"))
+		b.addRepository(true, true)
+		writes := b.uploads.Load()
+		first, drill := a.backup("db", "log")
+		b.must(b.create(CreateRequest{}))
+		b.applied("db", first)
+		b.must(last(b.active().Test(t.Context(), []string{"db", "log"}, "-t", "")))
+		a.write("db", content{0: "new", 1: ""})
+		id, want := a.backup("db", "log")
+		b.applied("db", id)
+		b.promoted(id, want, "db", "log")
+		b.expect(drill, "db-t", "log-t")
+		b.refused(last(b.active().o.Backups.Create(t.Context(), backups.CreateRequest{Volumes: []string{"db"}})), "read-only")
+		if n := b.uploads.Load() - writes; n != 0 {
+			t.Errorf("%d assignments would have written to the repository", n)
+		}
+	})
 }
 
 // prune deletes a backup, and waits until its manifests and its data are gone.
@@ -52,7 +55,7 @@ func (s *site) prune(id string) {
 // the next backup, or does so after the backup that it has was pruned too.
 func TestBackupPrunedWhileApplied(t *testing.T) {
 	long(t)
-	concurrently(t, 3, func(t *testing.T, i int) {
+	variants(t, 3, func(t *testing.T, i int) {
 		a, b := following(t)
 		id, want := b.standby("db").GetApplied(), a.images("db", "log")
 		var chunks atomic.Int64

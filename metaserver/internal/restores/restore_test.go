@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -52,55 +53,59 @@ func (s *site) untouchable(name, why string) {
 
 func TestRestore(t *testing.T) {
 	t.Parallel()
-	a, _ := twoSites(t)
-	id, want := a.backup("db", "log")
-	a.refused(last(a.restore(id, Request{})), `"db" already exists`)
-	a.refused(last(a.restore(id, Request{Names: []string{"one"}})), "one name for each volume")
-	a.refused(last(a.restore(id, Request{Names: []string{"x", "x"}})), "twice")
-	a.refused(last(a.restore(id, Request{Suffix: "2", KeepIdentity: true})), "has the same identity")
+	simnet.Test(t, func(t *testing.T) {
+		a, _ := twoSites(t)
+		id, want := a.backup("db", "log")
+		a.refused(last(a.restore(id, Request{})), `"db" already exists`)
+		a.refused(last(a.restore(id, Request{Names: []string{"one"}})), "one name for each volume")
+		a.refused(last(a.restore(id, Request{Names: []string{"x", "x"}})), "twice")
+		a.refused(last(a.restore(id, Request{Suffix: "2", KeepIdentity: true})), "has the same identity")
 
-	stalled := a.stall(4)
-	j, err := a.restore(id, Request{Suffix: "2"})
-	a.must(err)
-	stalled()
-	a.untouchable("db2", "is being restored")
-	a.untouchable("log2", "is being restored")
+		stalled := a.stall(4)
+		j, err := a.restore(id, Request{Suffix: "2"})
+		a.must(err)
+		stalled()
+		a.untouchable("db2", "is being restored")
+		a.untouchable("log2", "is being restored")
 
-	// All data is written, but a copyset has not confirmed the fence.
-	a.hook.Store(nil)
-	a.before.Store(new(func(int64) bool {
-		if now := a.term.o.Jobs.Job(j.GetId()); now != nil && now.Outcome != "" {
-			a.data.setDown(2)
+		// All data is written, but a copyset has not confirmed the fence.
+		a.hook.Store(nil)
+		a.before.Store(new(func(int64) bool {
+			if now := a.term.o.Jobs.Job(j.GetId()); now != nil && now.Outcome != "" {
+				a.data.setDown(2)
+			}
+			return true
+		}))
+		a.until("the fence", func() bool {
+			now, _ := a.active().o.Jobs.Show(j.GetId())
+			return strings.Contains(now.GetError(), "copyset 2")
+		})
+		a.untouchable("db2", "is being restored")
+		a.before.Store(nil)
+		a.data.setDown(0)
+		if j = a.await(j); j.GetState() != "done" || a.volume("db2").NAA == a.volume("db").NAA {
+			t.Fatalf("job %v, NAA %x", j, a.volume("db2").NAA)
 		}
-		return true
-	}))
-	a.until("the fence", func() bool {
-		now, _ := a.active().o.Jobs.Show(j.GetId())
-		return strings.Contains(now.GetError(), "copyset 2")
+		a.expect(want, "db2", "log2")
 	})
-	a.untouchable("db2", "is being restored")
-	a.before.Store(nil)
-	a.data.setDown(0)
-	if j = a.await(j); j.GetState() != "done" || a.volume("db2").NAA == a.volume("db").NAA {
-		t.Fatalf("job %v, NAA %x", j, a.volume("db2").NAA)
-	}
-	a.expect(want, "db2", "log2")
 }
 
 func TestRestoreIdentity(t *testing.T) {
 	long(t)
-	a, _ := twoSites(t)
-	id, want := a.backup("db")
-	old := a.volume("db")
-	a.must(a.deleteVolume("db", false))
-	a.refused(last(a.restore(id, Request{KeepIdentity: true})), "ashlar volume purge")
-	a.must(last(a.active().cat.Trash.Purge(t.Context(), "db")))
-	j, err := a.restore(id, Request{KeepIdentity: true})
-	a.must(err)
-	a.await(j)
-	if a.expect(want, "db"); a.volume("db").NAA != old.NAA || a.volume("db").Serial != old.Serial {
-		t.Errorf("the identity is %x, want %x", a.volume("db").NAA, old.NAA)
-	}
+	simnet.Test(t, func(t *testing.T) {
+		a, _ := twoSites(t)
+		id, want := a.backup("db")
+		old := a.volume("db")
+		a.must(a.deleteVolume("db", false))
+		a.refused(last(a.restore(id, Request{KeepIdentity: true})), "ashlar volume purge")
+		a.must(last(a.active().cat.Trash.Purge(t.Context(), "db")))
+		j, err := a.restore(id, Request{KeepIdentity: true})
+		a.must(err)
+		a.await(j)
+		if a.expect(want, "db"); a.volume("db").NAA != old.NAA || a.volume("db").Serial != old.Serial {
+			t.Errorf("the identity is %x, want %x", a.volume("db").NAA, old.NAA)
+		}
+	})
 }
 
 // A restore that does not succeed leaves nothing behind, and its job says why.
@@ -125,7 +130,7 @@ func TestRestoreLeavesNothing(t *testing.T) {
 			s.failover()
 		}, "failed", "a pack is damaged"},
 	}
-	concurrently(t, len(cases), func(t *testing.T, i int) {
+	variants(t, len(cases), func(t *testing.T, i int) {
 		a, b := twoSites(t)
 		id, _ := a.backup("db", "log")
 		stalled := b.stall(2)
@@ -143,7 +148,7 @@ func TestRestoreLeavesNothing(t *testing.T) {
 // The metadata is restored to each step of a restore whose volumes hosts have used since. They keep their data.
 func TestMetadataRestoreAfterRestore(t *testing.T) {
 	long(t)
-	concurrently(t, 16, func(t *testing.T, step int) {
+	variants(t, 16, func(t *testing.T, step int) {
 		a, b := twoSites(t)
 		id, _ := a.backup("db", "log")
 		stalled := b.stall(2)
@@ -164,22 +169,24 @@ func TestMetadataRestoreAfterRestore(t *testing.T) {
 // No two grants have the same initiator and epoch, also across terms, and a volume needs only a few initiator ids.
 func TestGrants(t *testing.T) {
 	t.Parallel()
-	a, _ := twoSites(t)
-	id, epochs := a.volume("db").ID, map[layout.InitiatorID]layout.Epoch{}
-	for range 2 {
-		m := a.active()
-		m.w.RLock()
-		for i := range 1000 {
-			g := m.cat.Clones.Imports.NextGrant(id, layout.AccessGeneration(1+i/300))
-			if g.Epoch <= epochs[g.Initiator] || !g.Initiator.Bulk() {
-				t.Errorf("%+v after epoch %d", g, epochs[g.Initiator])
+	simnet.Test(t, func(t *testing.T) {
+		a, _ := twoSites(t)
+		id, epochs := a.volume("db").ID, map[layout.InitiatorID]layout.Epoch{}
+		for range 2 {
+			m := a.active()
+			m.w.RLock()
+			for i := range 1000 {
+				g := m.cat.Clones.Imports.NextGrant(id, layout.AccessGeneration(1+i/300))
+				if g.Epoch <= epochs[g.Initiator] || !g.Initiator.Bulk() {
+					t.Errorf("%+v after epoch %d", g, epochs[g.Initiator])
+				}
+				epochs[g.Initiator] = g.Epoch
 			}
-			epochs[g.Initiator] = g.Epoch
+			m.w.RUnlock()
+			a.failover()
 		}
-		m.w.RUnlock()
-		a.failover()
-	}
-	if len(epochs) != 128 {
-		t.Errorf("%d initiator ids", len(epochs))
-	}
+		if len(epochs) != 128 {
+			t.Errorf("%d initiator ids", len(epochs))
+		}
+	})
 }

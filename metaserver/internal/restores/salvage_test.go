@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 )
@@ -16,51 +17,55 @@ func (s *site) salvage(older content) {
 
 func TestStandbyKeepsDataFromBeforeSalvage(t *testing.T) {
 	t.Parallel()
-	a, b := following(t)
-	before, newer := b.standby("db").GetApplied(), a.images("db", "log")
-	a.salvage(content{0: "older"})
-	a.must(last(a.active().cat.Volumes.Accept(t.Context(), "db")))
+	simnet.Test(t, func(t *testing.T) {
+		a, b := following(t)
+		before, newer := b.standby("db").GetApplied(), a.images("db", "log")
+		a.salvage(content{0: "older"})
+		a.must(last(a.active().cat.Volumes.Accept(t.Context(), "db")))
 
-	// The standby misses the first backup after the salvage, and fails over while it applies the second.
-	b.active().stopWorker()
-	a.backup("db", "log")
-	a.write("log", content{0: "later"})
-	a.backup("db", "log")
-	stalled := b.stall(1)
-	b.failover()
-	b.active()
-	stalled()
-	b.failover()
-	b.hook.Store(nil)
-	a.write("db", content{1: "later"})
-	id, want := a.backup("db", "log")
-	b.applied("db", id)
+		// The standby misses the first backup after the salvage, and fails over while it applies the second.
+		b.active().stopWorker()
+		a.backup("db", "log")
+		a.write("log", content{0: "later"})
+		a.backup("db", "log")
+		stalled := b.stall(1)
+		b.failover()
+		b.active()
+		stalled()
+		b.failover()
+		b.hook.Store(nil)
+		a.write("db", content{1: "later"})
+		id, want := a.backup("db", "log")
+		b.applied("db", id)
 
-	name := "before-salvage-" + before
-	b.until("the old snapshots to go", func() bool { return slices.Equal(b.snapshotNames("db"), []string{name, "standby-" + id}) })
-	if kept := b.standby("db").GetKept(); !slices.Equal(kept, []string{"db@" + name, "log@" + name}) {
-		t.Errorf("kept: %v", kept)
-	}
-	b.refused(b.active().Delete(t.Context(), []string{"db", "log"}, false), "--with-snapshots")
-	for _, volume := range []string{"db", "log"} {
-		b.must(last(b.active().cat.Clones.Clone(t.Context(), &snapshots.CloneRequest{Volume: volume, Snapshot: name, Name: volume + "-newer"})))
-	}
-	b.expect(newer, "db-newer", "log-newer")
-	b.promoted(id, want, "db", "log")
+		name := "before-salvage-" + before
+		b.until("the old snapshots to go", func() bool { return slices.Equal(b.snapshotNames("db"), []string{name, "standby-" + id}) })
+		if kept := b.standby("db").GetKept(); !slices.Equal(kept, []string{"db@" + name, "log@" + name}) {
+			t.Errorf("kept: %v", kept)
+		}
+		b.refused(b.active().Delete(t.Context(), []string{"db", "log"}, false), "--with-snapshots")
+		for _, volume := range []string{"db", "log"} {
+			b.must(last(b.active().cat.Clones.Clone(t.Context(), &snapshots.CloneRequest{Volume: volume, Snapshot: name, Name: volume + "-newer"})))
+		}
+		b.expect(newer, "db-newer", "log-newer")
+		b.promoted(id, want, "db", "log")
+	})
 }
 
 // The standby has the better copy. The salvaged volumes get it back without being accepted.
 func TestFailbackOntoSalvagedVolumes(t *testing.T) {
 	t.Parallel()
-	a, b := following(t)
-	id, want := b.standby("db").GetApplied(), a.images("db", "log")
-	a.salvage(content{0: "older"})
-	b.promoted(id, want, "db", "log")
-	id, _ = b.backup("db", "log")
-	a.must(a.create(CreateRequest{ReplaceLocal: true}))
-	a.applied("db", id)
-	a.promoted(id, want, "db", "log")
-	if a.volume("db").Withheld() {
-		t.Error("the volume still has to be accepted")
-	}
+	simnet.Test(t, func(t *testing.T) {
+		a, b := following(t)
+		id, want := b.standby("db").GetApplied(), a.images("db", "log")
+		a.salvage(content{0: "older"})
+		b.promoted(id, want, "db", "log")
+		id, _ = b.backup("db", "log")
+		a.must(a.create(CreateRequest{ReplaceLocal: true}))
+		a.applied("db", id)
+		a.promoted(id, want, "db", "log")
+		if a.volume("db").Withheld() {
+			t.Error("the volume still has to be accepted")
+		}
+	})
 }

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -19,10 +18,11 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs/jobstest"
@@ -32,8 +32,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
-
-func TestMain(m *testing.M) { os.Exit(etcdtest.Main(m)) }
 
 // site is a cluster: the real catalog, jobs, backups and restores of one term after the other, over a model of the copysets
 // and a model of a worker.
@@ -76,11 +74,9 @@ type term struct {
 func newSite(t *testing.T, b *bucket, id string) *site {
 	s := &site{t: t, id: strings.Repeat(id, 32), prefix: "/" + rand.Text(), bucket: b}
 	s.data = &copysets{volumes: map[layout.VolumeID]map[layout.CopysetID]*stored{}}
-	var err error
-	s.etcd, err = clientv3.New(clientv3.Config{Endpoints: []string{etcdtest.Endpoint()}, Logger: zap.NewNop()})
-	s.must(err)
+	s.etcd = testetcd.New(t, fmt.Sprintf("10.0.%d.250:2379", id[0])).Client()
 	s.open(false)
-	t.Cleanup(func() { s.term.stop(); _ = s.etcd.Close() })
+	t.Cleanup(func() { s.term.stop() })
 	s.addRepository(false, false)
 	return s
 }
@@ -421,16 +417,12 @@ func (s *site) stall(chunks int64) (await func()) {
 	}
 }
 
-// concurrently runs subtests at the same time. They mostly wait, so the limit of t.Parallel would be too low.
-func concurrently(t *testing.T, n int, f func(t *testing.T, i int)) {
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, 8)
+// variants runs n subtests in virtual time.
+func variants(t *testing.T, n int, f func(t *testing.T, i int)) {
 	for i := range n {
-		slots <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slots }()
-			t.Run(fmt.Sprint(i), func(t *testing.T) { f(t, i) })
+		t.Run(fmt.Sprint(i), func(t *testing.T) {
+			t.Parallel()
+			simnet.Test(t, func(t *testing.T) { f(t, i) })
 		})
 	}
-	wg.Wait()
 }

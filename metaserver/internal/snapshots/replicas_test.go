@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"math/rand/v2"
-	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +15,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
+	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/internal/volumeio/replicas"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -96,7 +97,7 @@ func serve(t *testing.T, all ...*replica) *Replicas {
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait)
 	for _, r := range all {
-		lis, err := net.Listen("tcp", "127.0.0.1:0")
+		lis, err := network.Listen("127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -113,82 +114,94 @@ func serve(t *testing.T, all ...*replica) *Replicas {
 
 // TestDiff: the pages have each changed block once and in order, however far each copyset has come.
 func TestDiff(t *testing.T) {
-	older := *striped
-	older.Ranges = older.Ranges[:1]
-	for seed := range uint64(12) {
-		rng, want := rand.New(rand.NewPCG(seed, 0)), make([]bool, 91)
-		for i := range want {
-			want[i] = rng.Uint64N(12) <= seed
-		}
-		r, got, end := serve(t, &replica{allocated: want}), make([]bool, len(want)), int64(0)
-		for at := int64(0); at < striped.Size; {
-			changes, next, err := r.Diff(t.Context(), Version{Cut: 3, Map: &older}, Version{Cut: 7, Map: striped}, at)
-			if err != nil || next <= at {
-				t.Fatalf("seed %d at %d: next %d, %v", seed, at, next, err)
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		older := *striped
+		older.Ranges = older.Ranges[:1]
+		for seed := range uint64(12) {
+			rng, want := rand.New(rand.NewPCG(seed, 0)), make([]bool, 91)
+			for i := range want {
+				want[i] = rng.Uint64N(12) <= seed
 			}
-			for _, c := range changes {
-				if c.Offset < max(at, end) || c.Offset+c.Length > next {
-					t.Fatalf("seed %d: %+v behind %d, in the page from %d to %d", seed, c, end, at, next)
+			r, got, end := serve(t, &replica{allocated: want}), make([]bool, len(want)), int64(0)
+			for at := int64(0); at < striped.Size; {
+				changes, next, err := r.Diff(t.Context(), Version{Cut: 3, Map: &older}, Version{Cut: 7, Map: striped}, at)
+				if err != nil || next <= at {
+					t.Fatalf("seed %d at %d: next %d, %v", seed, at, next, err)
 				}
-				for end = c.Offset; end < c.Offset+c.Length; end += block {
-					got[end/block] = true
+				for _, c := range changes {
+					if c.Offset < max(at, end) || c.Offset+c.Length > next {
+						t.Fatalf("seed %d: %+v behind %d, in the page from %d to %d", seed, c, end, at, next)
+					}
+					for end = c.Offset; end < c.Offset+c.Length; end += block {
+						got[end/block] = true
+					}
 				}
+				at = next
 			}
-			at = next
+			if !slices.Equal(got, want) {
+				t.Errorf("seed %d: %v, want %v", seed, got, want)
+			}
 		}
-		if !slices.Equal(got, want) {
-			t.Errorf("seed %d: %v, want %v", seed, got, want)
-		}
-	}
+	})
 }
 
 // TestDiffAfterRestore: a chunk that the placement has elsewhere does not count, nor do blocks beyond the size of the older version.
 func TestDiffAfterRestore(t *testing.T) {
-	r, smaller := serve(t, &replica{allocated: []bool{true, false, false, true}, stale: true, same: true}), *striped
-	smaller.Size = 2 * block
-	for from, want := range map[Version][]Range{{}: {{Length: block, Data: true}, {Offset: 3 * block, Length: block, Data: true}}, {Cut: 3, Map: &smaller}: {{Offset: 3 * block, Length: block, Data: true}}} {
-		if got, _, err := r.Diff(t.Context(), from, Version{Cut: 7, Map: striped}, 0); err != nil || !slices.Equal(got, want) {
-			t.Errorf("from version %d: %v, %v; want %v", from.Cut, got, err, want)
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r, smaller := serve(t, &replica{allocated: []bool{true, false, false, true}, stale: true, same: true}), *striped
+		smaller.Size = 2 * block
+		for from, want := range map[Version][]Range{{}: {{Length: block, Data: true}, {Offset: 3 * block, Length: block, Data: true}}, {Cut: 3, Map: &smaller}: {{Offset: 3 * block, Length: block, Data: true}}} {
+			if got, _, err := r.Diff(t.Context(), from, Version{Cut: 7, Map: striped}, 0); err != nil || !slices.Equal(got, want) {
+				t.Errorf("from version %d: %v, %v; want %v", from.Cut, got, err, want)
+			}
 		}
-	}
+	})
 }
 
 // TestRead: a replica that lags, or whose data wrong length or checksum, is passed over.
 func TestRead(t *testing.T) {
-	r := serve(t, &replica{lags: true}, &replica{damages: true}, &replica{})
-	data, crcs, err := r.Read(t.Context(), striped, 7, []Range{{Offset: block, Length: 4 * block}, {Offset: 90 * block, Length: 512}})
-	if err != nil || len(data) != 5*block || layout.VerifyBlocks(data, crcs) >= 0 {
-		t.Fatal(len(data), err)
-	}
-	for i, want := range []byte{1, 2, 3, 4, 90} {
-		if data[i*block+7] != want {
-			t.Errorf("block %d has %d, want %d", i, data[i*block+7], want)
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := serve(t, &replica{lags: true}, &replica{damages: true}, &replica{})
+		data, crcs, err := r.Read(t.Context(), striped, 7, []Range{{Offset: block, Length: 4 * block}, {Offset: 90 * block, Length: 512}})
+		if err != nil || len(data) != 5*block || layout.VerifyBlocks(data, crcs) >= 0 {
+			t.Fatal(len(data), err)
 		}
-	}
-	for _, c := range []Range{{Offset: 512, Length: 512}, {Offset: 91 * block, Length: 1}, {Length: -1}, {Offset: -block, Length: block}, {Length: 1 << 62}} {
-		if _, _, err := r.Read(t.Context(), striped, 7, []Range{c}); err == nil || !strings.Contains(err.Error(), "cannot read") {
-			t.Errorf("%+v: %v", c, err)
+		for i, want := range []byte{1, 2, 3, 4, 90} {
+			if data[i*block+7] != want {
+				t.Errorf("block %d has %d, want %d", i, data[i*block+7], want)
+			}
 		}
-	}
-	for want, bad := range map[string]*replica{"do not have the snapshot": {lags: true}, "wrong length or checksum": {damages: true}} {
-		if _, _, err := serve(t, bad).Read(t.Context(), striped, 7, []Range{{Length: block}}); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %q", err, want)
+		for _, c := range []Range{{Offset: 512, Length: 512}, {Offset: 91 * block, Length: 1}, {Length: -1}, {Offset: -block, Length: block}, {Length: 1 << 62}} {
+			if _, _, err := r.Read(t.Context(), striped, 7, []Range{c}); err == nil || !strings.Contains(err.Error(), "cannot read") {
+				t.Errorf("%+v: %v", c, err)
+			}
 		}
-	}
+		for want, bad := range map[string]*replica{"do not have the snapshot": {lags: true}, "wrong length or checksum": {damages: true}} {
+			if _, _, err := serve(t, bad).Read(t.Context(), striped, 7, []Range{{Length: block}}); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("%v, want %q", err, want)
+			}
+		}
+	})
 }
 
 // TestCounter: a count adds the steps of all copysets, and is made anew for other snapshots.
 func TestCounter(t *testing.T) {
-	good := &replica{}
-	c := NewSpaceCounter(serve(t, &replica{lags: true}, good))
-	var wg sync.WaitGroup
-	t.Cleanup(wg.Wait)
-	wg.Go(func() { _ = c.Run(t.Context()) })
-	known := []Version{{Cut: 7, Map: striped}}
-	for _, known := range [][]Version{known, append(known, Version{Cut: 3, Map: striped})} {
-		before := good.counts.Load()
-		if got, ok := c.Count(t.Context(), striped, known); !ok || got.Err != nil || got.Space[7] != (Space{80, 8}) || good.counts.Load() != before+8 {
-			t.Errorf("%+v, %v, %d calls", got, ok, good.counts.Load()-before)
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		good := &replica{}
+		c := NewSpaceCounter(serve(t, &replica{lags: true}, good))
+		var wg sync.WaitGroup
+		t.Cleanup(wg.Wait)
+		wg.Go(func() { _ = c.Run(t.Context()) })
+		known := []Version{{Cut: 7, Map: striped}}
+		for _, known := range [][]Version{known, append(known, Version{Cut: 3, Map: striped})} {
+			before := good.counts.Load()
+			if got, ok := c.Count(t.Context(), striped, known); !ok || got.Err != nil || got.Space[7] != (Space{80, 8}) || good.counts.Load() != before+8 {
+				t.Errorf("%+v, %v, %d calls", got, ok, good.counts.Load()-before)
+			}
 		}
-	}
+	})
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -15,21 +14,22 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-func TestMain(m *testing.M) { os.Exit(etcdtest.Main(m)) }
-
 // rig has the volumes a and b in the copysets 1 and 2, and one term after the other.
 type rig struct {
 	*Snapshots
-	t    *testing.T
-	stop func()
+	t     *testing.T
+	etcd  *clientv3.Client
+	terms int
+	stop  func()
 	// ahead is added to the clock. gone: b is deleted for good.
 	ahead atomic.Int64
 	gone  atomic.Bool
@@ -43,8 +43,7 @@ type rig struct {
 }
 
 func newRig(t *testing.T) *rig {
-	t.Parallel()
-	r := &rig{t: t, versions: map[string]bool{}, stop: func() {}}
+	r := &rig{t: t, etcd: testetcd.New(t, "10.0.0.250:2379").Client(), versions: map[string]bool{}, stop: func() {}}
 	t.Cleanup(func() { r.stop() })
 	r.term()
 	return r
@@ -61,15 +60,14 @@ func (r *rig) must(err error) {
 func (r *rig) term() {
 	r.t.Helper()
 	r.stop()
-	c, err := clientv3.New(clientv3.Config{Endpoints: []string{etcdtest.Endpoint()}, Logger: zap.NewNop()})
-	r.must(err)
+	r.terms++
 	ctx, cancel := context.WithCancel(context.Background())
 	prefix := "/" + r.t.Name()
-	key := fmt.Sprint(prefix, "/election/", time.Now().UnixNano())
-	put, err := c.Put(ctx, key, "")
+	key := fmt.Sprint(prefix, "/election/", r.terms)
+	put, err := r.etcd.Put(ctx, key, "")
 	r.must(err)
 	store, err := metastore.Open(ctx, metastore.Options{
-		Etcd: etcdclient.Of(c), Prefix: prefix, ElectionKey: key, Revision: put.Header.Revision, Valid: func() bool { return true },
+		Etcd: etcdclient.Of(r.etcd), Prefix: prefix, ElectionKey: key, Revision: put.Header.Revision, Valid: func() bool { return true },
 	})
 	r.must(err)
 	r.Snapshots, err = Open(ctx, Options{
@@ -82,7 +80,7 @@ func (r *rig) term() {
 	var wg sync.WaitGroup
 	s := r.Snapshots
 	wg.Go(func() { _ = s.Run(ctx) })
-	r.stop = func() { cancel(); wg.Wait(); _ = c.Close() }
+	r.stop = func() { cancel(); wg.Wait() }
 }
 
 // farFirst is the id of the first of the volumes far10, far11 and so on. They lie in copyset 3.
@@ -185,152 +183,170 @@ var errSilent = errors.New("no answer")
 
 // TestFailedCuts: a cut that fails is dropped everywhere, and the next one has another number.
 func TestFailedCuts(t *testing.T) {
-	r := newRig(t)
-	r.inject(func(_ context.Context, c layout.CopysetID, step cut.Step, n uint64) error {
-		switch {
-		case c == 2 && (n == 1 && step == cut.Hold || n == 2 && step == cut.Keep):
-			return errSilent
-		case c == 2 && n == 3 && step == cut.Hold:
-			return &UsedError{Last: 70}
-		}
-		return nil
-	})
-	r.must(r.create("x", "", "b", "a"))
-	r.settles("a@x 71 ready, b@x 71 ready", 4)
-	for step, text := range map[cut.Step]string{cut.Wake: "copyset 2 has no quorum", cut.Keep: "failed 5 times, most recently at copyset 2"} {
-		r.inject(func(_ context.Context, c layout.CopysetID, s cut.Step, _ uint64) error {
-			if c == 2 && s == step {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.inject(func(_ context.Context, c layout.CopysetID, step cut.Step, n uint64) error {
+			switch {
+			case c == 2 && (n == 1 && step == cut.Hold || n == 2 && step == cut.Keep):
 				return errSilent
+			case c == 2 && n == 3 && step == cut.Hold:
+				return &UsedError{Last: 70}
 			}
 			return nil
 		})
-		r.refused(r.create("y", "", "a"), text)
+		r.must(r.create("x", "", "b", "a"))
 		r.settles("a@x 71 ready, b@x 71 ready", 4)
-	}
+		for step, text := range map[cut.Step]string{cut.Wake: "copyset 2 has no quorum", cut.Keep: "failed 5 times, most recently at copyset 2"} {
+			r.inject(func(_ context.Context, c layout.CopysetID, s cut.Step, _ uint64) error {
+				if c == 2 && s == step {
+					return errSilent
+				}
+				return nil
+			})
+			r.refused(r.create("y", "", "a"), text)
+			r.settles("a@x 71 ready, b@x 71 ready", 4)
+		}
+	})
 }
 
 // TestNextTerm: the next metaserver drops a cut that was under way, and goes on with deletions. A repeated call takes one snapshot.
 func TestNextTerm(t *testing.T) {
-	r := newRig(t)
-	r.must(r.create("old", "call 1", "a", "b"))
-	keeping := make(chan struct{}, 2)
-	r.inject(func(ctx context.Context, c layout.CopysetID, step cut.Step, _ uint64) error {
-		if step == cut.Keep {
-			keeping <- struct{}{}
-			<-ctx.Done()
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.must(r.create("old", "call 1", "a", "b"))
+		keeping := make(chan struct{}, 2)
+		r.inject(func(ctx context.Context, c layout.CopysetID, step cut.Step, _ uint64) error {
+			if step == cut.Keep {
+				keeping <- struct{}{}
+				<-ctx.Done()
+			}
+			if step == cut.Drop && c == 2 {
+				return errSilent
+			}
+			return ctx.Err()
+		})
+		if untold, err := r.Delete(t.Context(), []string{"b"}, "old"); err != nil || !slices.Equal(untold, []layout.CopysetID{2}) {
+			t.Errorf("%v, %v", untold, err)
 		}
-		if step == cut.Drop && c == 2 {
-			return errSilent
+		failed := make(chan error, 1)
+		go func() { failed <- r.create("new", "call 2", "a") }()
+		<-keeping
+		r.stop()
+		if <-failed == nil {
+			t.Error("the snapshot was taken without a KEEP")
 		}
-		return ctx.Err()
-	})
-	if untold, err := r.Delete(t.Context(), []string{"b"}, "old"); err != nil || !slices.Equal(untold, []layout.CopysetID{2}) {
-		t.Errorf("%v, %v", untold, err)
-	}
-	failed := make(chan error, 1)
-	go func() { failed <- r.create("new", "call 2", "a") }()
-	<-keeping
-	r.stop()
-	if <-failed == nil {
-		t.Error("the snapshot was taken without a KEEP")
-	}
-	r.inject(nil)
-	r.term()
-	r.settles("a@old 1 ready", 2)
-	for range 2 {
-		r.must(r.create("new", "call 2", "a"))
-		r.must(r.create("new", "call 2", "a"))
-		r.settles("a@old 1 ready, a@new 3 ready", 4)
+		r.inject(nil)
 		r.term()
-	}
-	r.refused(r.create("new", "call 3", "a"), "snapshot a@new already exists")
+		r.settles("a@old 1 ready", 2)
+		for range 2 {
+			r.must(r.create("new", "call 2", "a"))
+			r.must(r.create("new", "call 2", "a"))
+			r.settles("a@old 1 ready, a@new 3 ready", 4)
+			r.term()
+		}
+		r.refused(r.create("new", "call 3", "a"), "snapshot a@new already exists")
+	})
 }
 
 // TestCallerLeaves: a cut goes on without its caller. Another one of the same volume waits for it.
 func TestCallerLeaves(t *testing.T) {
-	r := newRig(t)
-	ctx, leave := context.WithCancel(t.Context())
-	goOn := make(chan struct{})
-	r.inject(func(_ context.Context, _ layout.CopysetID, step cut.Step, n uint64) error {
-		if step == cut.Wake && n == 1 {
-			leave()
-			<-goOn
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		ctx, leave := context.WithCancel(t.Context())
+		goOn := make(chan struct{})
+		r.inject(func(_ context.Context, _ layout.CopysetID, step cut.Step, n uint64) error {
+			if step == cut.Wake && n == 1 {
+				leave()
+				<-goOn
+			}
+			return nil
+		})
+		if _, err := r.Create(ctx, &CreateRequest{Volumes: []string{"a"}, Name: "x", Call: "1"}); !errors.Is(err, context.Canceled) {
+			t.Fatal(err)
 		}
-		return nil
+		time.AfterFunc(50*time.Millisecond, func() { close(goOn) })
+		r.refused(r.create("x", "2", "a", "b"), "snapshot a@x already exists")
+		r.settles("a@x 1 ready", 2)
 	})
-	if _, err := r.Create(ctx, &CreateRequest{Volumes: []string{"a"}, Name: "x", Call: "1"}); !errors.Is(err, context.Canceled) {
-		t.Fatal(err)
-	}
-	time.AfterFunc(50*time.Millisecond, func() { close(goOn) })
-	r.refused(r.create("x", "2", "a", "b"), "snapshot a@x already exists")
-	r.settles("a@x 1 ready", 2)
 }
 
 func TestRefusals(t *testing.T) {
-	r := newRig(t)
-	r.refused(r.create("x", ""), "the volume name is missing")
-	r.refused(r.create("x", "", "a", "a"), "specified twice")
-	r.refused(r.create("x", "", slices.Repeat([]string{"a"}, 65)...), "the limit per snapshot is 64")
-	r.refused(r.create("a@b", "", "a"), "is not a valid snapshot name")
-	for i := range perVolumeMax {
-		r.must(r.create(fmt.Sprint("s", i), "", "a"))
-	}
-	r.refused(r.create("x", "", "b", "a"), "has reached the limit of 256 snapshots")
-	_, err := r.Delete(t.Context(), []string{"a", "b"}, "s1")
-	r.refused(err, "there is no snapshot b@s1")
-	if _, _, _, err := r.Show("a", "s1"); err != nil {
-		t.Error(err)
-	}
-	r.refused(r.schedule(time.Second, "1", "a"), "from one minute to one year")
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.refused(r.create("x", ""), "the volume name is missing")
+		r.refused(r.create("x", "", "a", "a"), "specified twice")
+		r.refused(r.create("x", "", slices.Repeat([]string{"a"}, 65)...), "the limit per snapshot is 64")
+		r.refused(r.create("a@b", "", "a"), "is not a valid snapshot name")
+		for i := range perVolumeMax {
+			r.must(r.create(fmt.Sprint("s", i), "", "a"))
+		}
+		r.refused(r.create("x", "", "b", "a"), "has reached the limit of 256 snapshots")
+		_, err := r.Delete(t.Context(), []string{"a", "b"}, "s1")
+		r.refused(err, "there is no snapshot b@s1")
+		if _, _, _, err := r.Show("a", "s1"); err != nil {
+			t.Error(err)
+		}
+		r.refused(r.schedule(time.Second, "1", "a"), "from one minute to one year")
+	})
 }
 
 // TestUnrecorded: only versions without a record are deleted. The records of a volume that is gone go too.
 func TestUnrecorded(t *testing.T) {
-	r := newRig(t)
-	r.must(r.create("x", "", "a", "b"))
-	r.must(r.Step(t.Context(), 1, cut.Hold, 9, []layout.VolumeID{1}))
-	_, err := r.DeleteUnrecorded(t.Context(), 1, []uint64{1, 9})
-	r.must(err)
-	r.settles("a@x 1 ready, b@x 1 ready", 4)
-	r.gone.Store(true)
-	r.deleter.orphans(t.Context())
-	r.gone.Store(false)
-	r.term()
-	r.must(r.create("y", "", "a"))
-	r.settles("a@x 1 ready, a@y 10 ready", 6)
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.must(r.create("x", "", "a", "b"))
+		r.must(r.Step(t.Context(), 1, cut.Hold, 9, []layout.VolumeID{1}))
+		_, err := r.DeleteUnrecorded(t.Context(), 1, []uint64{1, 9})
+		r.must(err)
+		r.settles("a@x 1 ready, b@x 1 ready", 4)
+		r.gone.Store(true)
+		r.deleter.orphans(t.Context())
+		r.gone.Store(false)
+		r.term()
+		r.must(r.create("y", "", "a"))
+		r.settles("a@x 1 ready, a@y 10 ready", 6)
+	})
 }
 
 // TestSchedule: each period gets one snapshot, also across terms, and missed periods get none. Only the schedule's own snapshots go.
 func TestSchedule(t *testing.T) {
-	r := newRig(t)
-	tick := func() { // saves the wait for the runner's next tick
-		if testing.Short() {
-			r.Schedules.work(t.Context())
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		tick := func() { // saves the wait for the runner's next tick
+			if testing.Short() {
+				r.Schedules.work(t.Context())
+			}
 		}
-	}
-	r.must(r.create("mine", "", "a"))
-	r.must(r.schedule(time.Hour, "2", "a", "b"))
-	tick()
-	r.settles("a@mine 1 ready, a@auto-20261201-000000 2 ready, b@auto-20261201-000000 2 ready", 6)
-	r.term()
-	r.ahead.Store(int64(59 * time.Minute))
-	r.Schedules.work(t.Context())
-	r.must(r.schedule(0, "", "b"))
-	r.ahead.Store(int64(5 * time.Hour))
-	tick()
-	const left = "a@mine 1 ready, a@auto-20261201-000000 2 ready, a@auto-20261201-050000 3 ready, b@auto-20261201-000000 2 ready"
-	r.settles(left, 8)
+		r.must(r.create("mine", "", "a"))
+		r.must(r.schedule(time.Hour, "2", "a", "b"))
+		tick()
+		r.settles("a@mine 1 ready, a@auto-20261201-000000 2 ready, b@auto-20261201-000000 2 ready", 6)
+		r.term()
+		r.ahead.Store(int64(59 * time.Minute))
+		r.Schedules.work(t.Context())
+		r.must(r.schedule(0, "", "b"))
+		r.ahead.Store(int64(5 * time.Hour))
+		tick()
+		const left = "a@mine 1 ready, a@auto-20261201-000000 2 ready, a@auto-20261201-050000 3 ready, b@auto-20261201-000000 2 ready"
+		r.settles(left, 8)
 
-	r.inject(func(context.Context, layout.CopysetID, cut.Step, uint64) error { return errSilent })
-	r.ahead.Store(int64(6 * time.Hour))
-	tick()
-	for began := time.Now(); !strings.Contains(r.Schedules.List()[0].Failure, "has no quorum"); time.Sleep(5 * time.Millisecond) {
-		if time.Since(began) > time.Minute {
-			t.Fatalf("%+v", r.Schedules.List())
+		r.inject(func(context.Context, layout.CopysetID, cut.Step, uint64) error { return errSilent })
+		r.ahead.Store(int64(6 * time.Hour))
+		tick()
+		for began := time.Now(); !strings.Contains(r.Schedules.List()[0].Failure, "has no quorum"); time.Sleep(5 * time.Millisecond) {
+			if time.Since(began) > time.Minute {
+				t.Fatalf("%+v", r.Schedules.List())
+			}
 		}
-	}
-	r.settles(left, 8)
-	r.inject(nil)
-	r.ahead.Add(int64(time.Minute))
-	r.settles("a@mine 1 ready, a@auto-20261201-050000 3 ready, a@auto-20261201-060100 5 ready, b@auto-20261201-000000 2 ready", 8)
+		r.settles(left, 8)
+		r.inject(nil)
+		r.ahead.Add(int64(time.Minute))
+		r.settles("a@mine 1 ready, a@auto-20261201-050000 3 ready, a@auto-20261201-060100 5 ready, b@auto-20261201-000000 2 ready", 8)
+	})
 }
