@@ -116,10 +116,10 @@ func TestRestoreLeavesNothing(t *testing.T) {
 		disturb     func(*site, *metav1.Job)
 		state, text string
 	}{
-		{func(s *site, j *metav1.Job) { s.must(s.active().o.Jobs.CancelJob(t.Context(), j.GetId())) }, "canceled", ""},
+		{func(s *site, j *metav1.Job) { s.must(s.active().o.Jobs.CancelJob(s.t.Context(), j.GetId())) }, "canceled", ""},
 		{func(s *site, _ *metav1.Job) { s.must(s.deleteVolume("log", false)) }, "canceled", ""},
 		{func(s *site, _ *metav1.Job) {
-			s.must(s.active().cat.Volumes.Withhold(t.Context(), 1, all))
+			s.must(s.active().cat.Volumes.Withhold(s.t.Context(), 1, all))
 			s.hook.Store(nil)
 		}, "failed", "salvage"},
 		{func(s *site, _ *metav1.Job) { s.restoreMetadata(s.dump()) }, "failed", "metadata was restored"},
