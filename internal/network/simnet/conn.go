@@ -59,6 +59,7 @@ type conn struct {
 	node             *Node
 	address          netip.AddrPort
 	peer             *conn
+	dialed           bool // not accepted
 	reading, writing *waiter
 	released         atomic.Bool
 
@@ -195,7 +196,10 @@ func (c *conn) blocked() <-chan struct{} {
 	if c.peer.released.Load() {
 		return nil
 	}
-	return c.node.network.blocked(c.node, c.peer.node)
+	if c.dialed {
+		return c.node.network.blocked(c.node, c.peer.node)
+	}
+	return c.node.network.blocked(c.peer.node, c.node)
 }
 
 func (c *conn) CloseWrite() error {

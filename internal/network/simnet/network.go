@@ -75,7 +75,12 @@ func (n *Network) Cut(a, b *Node) {
 	})
 }
 
-// Heal undoes Cut for all nodes.
+// Firewall drops the packets of the connections that one node opens to another. Those in the other direction work.
+func (n *Network) Firewall(from, to *Node) {
+	n.change(func() { n.cuts[[2]*Node{from, to}] = true })
+}
+
+// Heal undoes Cut and Firewall for all nodes.
 func (n *Network) Heal() { n.change(func() { clear(n.cuts) }) }
 
 // SetIsolated drops all packets from and to the node, or delivers them again.
@@ -106,7 +111,7 @@ func (n *Network) change(f func()) {
 	n.changed = make(chan struct{})
 }
 
-// blocked returns nil if packets pass between two nodes, and otherwise a channel that is closed when that may change.
+// blocked returns nil if the connections from a to b pass packets, and otherwise a channel that is closed when that may change.
 func (n *Network) blocked(a, b *Node) <-chan struct{} {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -244,6 +249,7 @@ func (node *Node) connect(from netip.Addr, to netip.AddrPort) (net.Conn, <-chan 
 	}
 	near := newConn(node, fds[0], netip.AddrPortFrom(from, n.freePortLocked()))
 	far := newConn(owner, fds[1], to)
+	near.dialed = true
 	near.peer = far
 	far.peer = near
 	n.conns[near] = struct{}{}
