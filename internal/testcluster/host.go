@@ -58,7 +58,7 @@ func (c *Cluster) Attach(volume string) *Host {
 // NewHost returns a host for a logical unit that it may use. It logs in with its first command.
 func (c *Cluster) NewHost(cfg initiator.Config) *Host {
 	h := &Host{Config: cfg, Patience: 2 * time.Minute, cluster: c}
-	c.t.Cleanup(h.drop)
+	c.t.Cleanup(h.Close)
 	return h
 }
 
@@ -80,10 +80,11 @@ func (h *Host) Logout() {
 	ctx, cancel := context.WithTimeout(context.Background(), commandMax)
 	defer cancel()
 	h.session.Logout(ctx)
-	h.drop()
+	h.Close()
 }
 
-func (h *Host) drop() {
+// Close drops the connection without a logout. The next command logs in again.
+func (h *Host) Close() {
 	if h.session != nil {
 		h.session.Close()
 		h.session = nil
@@ -92,24 +93,29 @@ func (h *Host) drop() {
 
 // Do runs a command, and retries it until Patience is over. It returns at once if the target's response is final.
 func (h *Host) Do(command func(context.Context, *initiator.Session) error) error {
+	return h.DoContext(context.Background(), command)
+}
+
+// DoContext is like Do, but also gives up when ctx is done.
+func (h *Host) DoContext(ctx context.Context, command func(context.Context, *initiator.Session) error) error {
 	for began := time.Now(); ; time.Sleep(retryPause) {
-		err := h.attempt(command)
+		err := h.attempt(ctx, command)
 		responded := errors.As(err, new(*initiator.StatusError))
-		if err == nil || responded && !initiator.Retryable(err) {
+		if err == nil || responded && !initiator.Retryable(err) && !initiator.Aborted(err) {
 			return err
 		}
 		if !responded {
-			h.drop()
+			h.Close()
 			h.path++
 		}
-		if time.Since(began) >= h.Patience {
+		if time.Since(began) >= h.Patience || ctx.Err() != nil {
 			return fmt.Errorf("no success within %v: %w", h.Patience, err)
 		}
 	}
 }
 
-func (h *Host) attempt(command func(context.Context, *initiator.Session) error) error {
-	ctx, cancel := context.WithTimeout(context.Background(), commandMax)
+func (h *Host) attempt(ctx context.Context, command func(context.Context, *initiator.Session) error) error {
+	ctx, cancel := context.WithTimeout(ctx, commandMax)
 	defer cancel()
 	if h.session == nil {
 		if err := h.login(ctx); err != nil {

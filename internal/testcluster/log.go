@@ -40,13 +40,16 @@ func (b *logBuffer) logger(daemon string) *zap.Logger {
 	return zap.New(core).Named(daemon)
 }
 
-// of returns the lines of one daemon.
+// Log returns what all daemons have logged.
+func (c *Cluster) Log() string { return c.log.of("") }
+
+// of returns the lines of one daemon, or all lines for "".
 func (b *logBuffer) of(daemon string) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var text strings.Builder
 	for _, line := range b.lines {
-		if line.daemon == daemon {
+		if daemon == "" || line.daemon == daemon {
 			text.WriteString(line.text)
 		}
 	}
