@@ -307,7 +307,7 @@ func checkAPIImporters(files []source) []string {
 }
 
 // testOnly are packages for tests. They may import each other, and no binary has them.
-var testOnly = []string{"storage/linearizability", "storage/trust/trusttest", "storage/metaclient/metatest", "metaserver/internal/etcdtest", "metaserver/internal/storetest", "metaserver/internal/jobs/jobstest", "chunkserver/internal/sim/...", "internal/reference", "internal/bucket/buckettest", "internal/network/simnet", "internal/testcluster/...", "cmd/ashlar/internal/transcript"}
+var testOnly = []string{"storage/linearizability", "storage/trust/trusttest", "storage/metaclient/metatest", "metaserver/internal/etcdtest", "metaserver/internal/storetest", "metaserver/internal/jobs/jobstest", "chunkserver/internal/sim/...", "internal/reference", "internal/bucket/buckettest", "internal/testenv", "internal/network/simnet", "internal/testcluster/...", "cmd/ashlar/internal/transcript"}
 
 // checkTestOnly finds a part of the product that imports a package for tests.
 func checkTestOnly(files []source) []string {
