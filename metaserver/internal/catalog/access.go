@@ -126,6 +126,7 @@ func (a *Access) await(ctx context.Context, volumes ...layout.VolumeID) ([]layou
 	if err := a.raiseTargets(ctx); metastore.Final(err) {
 		return nil, err
 	}
+	a.cat.revoker.wake()
 	defer awaited.On(ctx, func(context.Context) string {
 		return awaited.List("copyset", a.pendingCopysets(volumes), func(c layout.CopysetID) string { return strconv.FormatUint(uint64(c), 10) })
 	})()
@@ -201,7 +202,8 @@ func (a *Access) forget(x *metastore.Tx, v *VolumeRecord) (again bool) {
 func (a *Access) Pending() []Revocation { return a.cat.revoker.pending() }
 
 // raiseTargets processes the volumes that did not fit into earlier transactions (TargetRecord.Raise). A failing target
-// does not block the others. It returns an error only if ctx is done or the store has failed permanently.
+// does not block the others. It returns an error only if ctx is done or the store has failed permanently. The
+// revoker calls it in each round, so it must not wake the revoker.
 func (a *Access) raiseTargets(ctx context.Context) error {
 	a.mu.RLock()
 	listed := a.cat.Targets.listed()
@@ -215,7 +217,6 @@ func (a *Access) raiseTargets(ctx context.Context) error {
 			}
 			a.noteTarget(iqn, err)
 		}
-		a.cat.revoker.wake()
 	}
 	return nil
 }
