@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
@@ -87,235 +88,247 @@ func (b *boundVolume) refused(of *metav1.Binding, why string) {
 // TestBindingPassesOn: the volume's name goes from one host to the next with a new number and secret, and the old number is
 // refused. The secret is not stored in the clear, and deleting the volume leaves nothing behind.
 func TestBindingPassesOn(t *testing.T) {
-	b, ctx := newBoundVolume(t, "bound"), t.Context()
-	first := b.bind("Node-1", false)
-	one, secret := first.GetBinding(), first.GetCredentials().GetChapSecret()
-	if again := b.bind("node-1", false); !proto.Equal(first, again) || one.GetNumber() == 0 || len(secret) != 16 {
-		t.Fatalf("bound: %v\nagain: %v", first, again)
-	}
-	if e := b.gateway.exports().GetTargets()[0].GetInitiators()[0]; e.GetBinding() != one.GetNumber() || e.GetChapSecret() != secret {
-		t.Errorf("exported: %v", e)
-	}
-	if got := b.show().GetBindings(); len(got) != 1 || !proto.Equal(got[0], one) {
-		t.Errorf("shown: %v", got)
-	}
-	for key, value := range recordsOf(t, "bound") {
-		if strings.Contains(value, secret) {
-			t.Errorf("%s has the secret", key)
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		b, ctx := newBoundVolume(t, "bound"), t.Context()
+		first := b.bind("Node-1", false)
+		one, secret := first.GetBinding(), first.GetCredentials().GetChapSecret()
+		if again := b.bind("node-1", false); !proto.Equal(first, again) || one.GetNumber() == 0 || len(secret) != 16 {
+			t.Fatalf("bound: %v\nagain: %v", first, again)
 		}
-	}
-	for _, shared := range []bool{false, true} {
-		_, err := b.admin.BindVolume(ctx, &metav1.BindVolumeRequest{Volume: "v", Host: "node-2", Shared: shared})
-		wantCode(t, err, codes.FailedPrecondition, "ashlar volume unbind v --from node-1")
-	}
-	before := must(b.attach(one))(t)
-	must(b.reserve(one, reservation.Register, 0, 1))(t)
-	must(b.reserve(one, reservation.Reserve, 1, 0))(t)
+		if e := b.gateway.exports().GetTargets()[0].GetInitiators()[0]; e.GetBinding() != one.GetNumber() || e.GetChapSecret() != secret {
+			t.Errorf("exported: %v", e)
+		}
+		if got := b.show().GetBindings(); len(got) != 1 || !proto.Equal(got[0], one) {
+			t.Errorf("shown: %v", got)
+		}
+		for key, value := range recordsOf(t, "bound") {
+			if strings.Contains(value, secret) {
+				t.Errorf("%s has the secret", key)
+			}
+		}
+		for _, shared := range []bool{false, true} {
+			_, err := b.admin.BindVolume(ctx, &metav1.BindVolumeRequest{Volume: "v", Host: "node-2", Shared: shared})
+			wantCode(t, err, codes.FailedPrecondition, "ashlar volume unbind v --from node-1")
+		}
+		before := must(b.attach(one))(t)
+		must(b.reserve(one, reservation.Register, 0, 1))(t)
+		must(b.reserve(one, reservation.Reserve, 1, 0))(t)
 
-	once, unbind := metadata.AppendToOutgoingContext(ctx, "ashlar-request", "unbind-1"), &metav1.UnbindVolumeRequest{Volume: "v"}
-	if r := must(b.admin.UnbindVolume(once, unbind))(t); len(r.GetRemoved()) != 1 || len(b.gateway.exports().GetTargets()) != 0 {
-		t.Errorf("unbound: %v, exports %v", r, b.gateway.exports())
-	}
-	second := b.bind("node-2", false)
-	two := second.GetBinding()
-	if two.GetInitiator() != one.GetInitiator() || two.GetNumber() <= one.GetNumber() || second.GetCredentials().GetChapSecret() == secret {
-		t.Fatalf("first: %v\nsecond: %v", first, second)
-	}
-	must(b.admin.UnbindVolume(once, unbind))(t) // neither a late retry nor a late call removes the new binding
-	must(b.admin.UnbindVolume(ctx, &metav1.UnbindVolumeRequest{Volume: "v", Number: one.GetNumber()}))(t)
-	b.unbind("node-1")
-	b.refused(one, "has ended")
-	b.refused(&metav1.Binding{Initiator: one.GetInitiator()}, "not allowed")
-	if after := must(b.attach(two))(t); after.GetInitiatorId() != before.GetInitiatorId() || after.GetEpoch() <= before.GetEpoch() {
-		t.Errorf("attached: %v, then %v", before, after)
-	}
-	if r := b.gateway.exports().GetReservations()[0]; len(r.GetRegistrations()) != 0 || r.GetType() != 0 {
-		t.Errorf("the next host inherits %v", r)
-	}
+		once, unbind := metadata.AppendToOutgoingContext(ctx, "ashlar-request", "unbind-1"), &metav1.UnbindVolumeRequest{Volume: "v"}
+		if r := must(b.admin.UnbindVolume(once, unbind))(t); len(r.GetRemoved()) != 1 || len(b.gateway.exports().GetTargets()) != 0 {
+			t.Errorf("unbound: %v, exports %v", r, b.gateway.exports())
+		}
+		second := b.bind("node-2", false)
+		two := second.GetBinding()
+		if two.GetInitiator() != one.GetInitiator() || two.GetNumber() <= one.GetNumber() || second.GetCredentials().GetChapSecret() == secret {
+			t.Fatalf("first: %v\nsecond: %v", first, second)
+		}
+		must(b.admin.UnbindVolume(once, unbind))(t) // neither a late retry nor a late call removes the new binding
+		must(b.admin.UnbindVolume(ctx, &metav1.UnbindVolumeRequest{Volume: "v", Number: one.GetNumber()}))(t)
+		b.unbind("node-1")
+		b.refused(one, "has ended")
+		b.refused(&metav1.Binding{Initiator: one.GetInitiator()}, "not allowed")
+		if after := must(b.attach(two))(t); after.GetInitiatorId() != before.GetInitiatorId() || after.GetEpoch() <= before.GetEpoch() {
+			t.Errorf("attached: %v, then %v", before, after)
+		}
+		if r := b.gateway.exports().GetReservations()[0]; len(r.GetRegistrations()) != 0 || r.GetType() != 0 {
+			t.Errorf("the next host inherits %v", r)
+		}
 
-	b.unbind("node-2")
-	must(b.admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: "v", Now: true}))(t)
-	for _, table := range []string{"volume", "target", "grant", "initiator", "attachment", "reservation"} {
-		eventually(t, "the table "+table+" is empty", func() bool { return len(tableOf(t, "bound", table)) == 0 })
-	}
+		b.unbind("node-2")
+		must(b.admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: "v", Now: true}))(t)
+		for _, table := range []string{"volume", "target", "grant", "initiator", "attachment", "reservation"} {
+			eventually(t, "the table "+table+" is empty", func() bool { return len(tableOf(t, "bound", table)) == 0 })
+		}
+	})
 }
 
 // TestSharedBindings: each host has its own name and reservations, and the commands for targets respect the bindings.
 func TestSharedBindings(t *testing.T) {
-	b, ctx := newBoundVolume(t, "bound-shared"), t.Context()
-	one, two := b.bind("a", true).GetBinding(), b.bind("b", true).GetBinding()
-	must(b.reserve(one, reservation.Register, 0, 1))(t)
-	must(b.reserve(two, reservation.Register, 0, 2))(t)
-	must(b.reserve(one, reservation.Reserve, 1, 0))(t)
-	if r := b.unbind("A"); len(r.GetLeft()) != 1 || !proto.Equal(r.GetLeft()[0], two) {
-		t.Errorf("unbound: %v", r)
-	}
-	if r := b.gateway.exports().GetReservations()[0]; len(r.GetRegistrations()) != 1 || r.GetRegistrations()[0].GetKey() != 2 || r.GetType() != 0 {
-		t.Errorf("reservations: %v", r)
-	}
-	if three := b.bind("c", true).GetBinding(); three.GetInitiator() != one.GetInitiator() {
-		t.Errorf("%v does not reuse the name of %v", three, one)
-	}
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		b, ctx := newBoundVolume(t, "bound-shared"), t.Context()
+		one, two := b.bind("a", true).GetBinding(), b.bind("b", true).GetBinding()
+		must(b.reserve(one, reservation.Register, 0, 1))(t)
+		must(b.reserve(two, reservation.Register, 0, 2))(t)
+		must(b.reserve(one, reservation.Reserve, 1, 0))(t)
+		if r := b.unbind("A"); len(r.GetLeft()) != 1 || !proto.Equal(r.GetLeft()[0], two) {
+			t.Errorf("unbound: %v", r)
+		}
+		if r := b.gateway.exports().GetReservations()[0]; len(r.GetRegistrations()) != 1 || r.GetRegistrations()[0].GetKey() != 2 || r.GetType() != 0 {
+			t.Errorf("reservations: %v", r)
+		}
+		if three := b.bind("c", true).GetBinding(); three.GetInitiator() != one.GetInitiator() {
+			t.Errorf("%v does not reuse the name of %v", three, one)
+		}
 
-	allow := &metav1.AllowInitiatorRequest{Iqn: two.GetTarget(), Initiator: &metav1.Initiator{Name: two.GetInitiator()}, ReplaceCredentials: true}
-	_, err := b.admin.AllowInitiator(ctx, allow)
-	wantCode(t, err, codes.FailedPrecondition, "only CHAP keeps earlier hosts out")
-	allow.Initiator.ChapUser, allow.Initiator.ChapSecret = "u", "123456789012"
-	must(b.admin.AllowInitiator(ctx, allow))(t)
-	if r := b.bind("b", true); !proto.Equal(r.GetBinding(), two) || !proto.Equal(r.GetCredentials(), &metav1.BindingCredentials{ChapUser: "u"}) {
-		t.Errorf("with the administrator's secret: %v", r)
-	}
-	must(b.admin.DenyInitiator(ctx, &metav1.DenyInitiatorRequest{Iqn: two.GetTarget(), Initiator: two.GetInitiator()}))(t)
-	b.refused(two, "has ended")
-	if r := b.gateway.exports().GetReservations()[0]; len(r.GetRegistrations()) != 0 {
-		t.Errorf("after target deny: %v", r)
-	}
+		allow := &metav1.AllowInitiatorRequest{Iqn: two.GetTarget(), Initiator: &metav1.Initiator{Name: two.GetInitiator()}, ReplaceCredentials: true}
+		_, err := b.admin.AllowInitiator(ctx, allow)
+		wantCode(t, err, codes.FailedPrecondition, "only CHAP keeps earlier hosts out")
+		allow.Initiator.ChapUser, allow.Initiator.ChapSecret = "u", "123456789012"
+		must(b.admin.AllowInitiator(ctx, allow))(t)
+		if r := b.bind("b", true); !proto.Equal(r.GetBinding(), two) || !proto.Equal(r.GetCredentials(), &metav1.BindingCredentials{ChapUser: "u"}) {
+			t.Errorf("with the administrator's secret: %v", r)
+		}
+		must(b.admin.DenyInitiator(ctx, &metav1.DenyInitiatorRequest{Iqn: two.GetTarget(), Initiator: two.GetInitiator()}))(t)
+		b.refused(two, "has ended")
+		if r := b.gateway.exports().GetReservations()[0]; len(r.GetRegistrations()) != 0 {
+			t.Errorf("after target deny: %v", r)
+		}
 
-	const own = "iqn.2026-11.com.example:d"
-	must(b.admin.BindVolume(ctx, &metav1.BindVolumeRequest{Volume: "v", Host: "d", Initiator: own, Shared: true}))(t)
-	for _, c := range []struct {
-		q    *metav1.BindVolumeRequest
-		code codes.Code
-		text string
-	}{
-		{&metav1.BindVolumeRequest{}, codes.InvalidArgument, "host name is missing"},
-		{&metav1.BindVolumeRequest{Host: "a b"}, codes.InvalidArgument, "not a host name"},
-		{&metav1.BindVolumeRequest{Host: "e", Note: strings.Repeat("n", 513)}, codes.InvalidArgument, "at most 512"},
-		{&metav1.BindVolumeRequest{Host: "e", Credentials: &metav1.BindingCredentials{}}, codes.InvalidArgument, "new secret for each host"},
-		{&metav1.BindVolumeRequest{Host: "e", Initiator: two.GetInitiator()}, codes.InvalidArgument, "belongs to a volume"},
-		{&metav1.BindVolumeRequest{Host: "e", Initiator: own}, codes.FailedPrecondition, "has the same initiator name"},
-		{&metav1.BindVolumeRequest{Host: "d"}, codes.FailedPrecondition, "with the initiator name " + own},
-	} {
-		c.q.Volume, c.q.Shared = "v", true
-		_, err := b.admin.BindVolume(ctx, c.q)
-		wantCode(t, err, c.code, c.text)
-	}
-	if r := b.unbind(""); len(r.GetRemoved()) != 2 || len(b.show().GetMappedTo()) != 0 {
-		t.Errorf("all unbound: %v, %v", r, b.show())
-	}
+		const own = "iqn.2026-11.com.example:d"
+		must(b.admin.BindVolume(ctx, &metav1.BindVolumeRequest{Volume: "v", Host: "d", Initiator: own, Shared: true}))(t)
+		for _, c := range []struct {
+			q    *metav1.BindVolumeRequest
+			code codes.Code
+			text string
+		}{
+			{&metav1.BindVolumeRequest{}, codes.InvalidArgument, "host name is missing"},
+			{&metav1.BindVolumeRequest{Host: "a b"}, codes.InvalidArgument, "not a host name"},
+			{&metav1.BindVolumeRequest{Host: "e", Note: strings.Repeat("n", 513)}, codes.InvalidArgument, "at most 512"},
+			{&metav1.BindVolumeRequest{Host: "e", Credentials: &metav1.BindingCredentials{}}, codes.InvalidArgument, "new secret for each host"},
+			{&metav1.BindVolumeRequest{Host: "e", Initiator: two.GetInitiator()}, codes.InvalidArgument, "belongs to a volume"},
+			{&metav1.BindVolumeRequest{Host: "e", Initiator: own}, codes.FailedPrecondition, "has the same initiator name"},
+			{&metav1.BindVolumeRequest{Host: "d"}, codes.FailedPrecondition, "with the initiator name " + own},
+		} {
+			c.q.Volume, c.q.Shared = "v", true
+			_, err := b.admin.BindVolume(ctx, c.q)
+			wantCode(t, err, c.code, c.text)
+		}
+		if r := b.unbind(""); len(r.GetRemoved()) != 2 || len(b.show().GetMappedTo()) != 0 {
+			t.Errorf("all unbound: %v, %v", r, b.show())
+		}
+	})
 }
 
 // TestUnbindWaitsForCopysets: while a copyset is silent, no call reports the host as fenced and no other host is bound, even
 // after a failover.
 func TestUnbindWaitsForCopysets(t *testing.T) {
-	b, ctx := newBoundVolume(t, "bound-silent"), t.Context()
-	b.bind("a", false)
-	silent := b.show().GetRanges()[0].GetCopysets()[0]
-	b.w.mu.Lock()
-	b.w.refuse[silent] = true
-	b.w.mu.Unlock()
-	unfenced := func() {
-		t.Helper()
-		only := metav1.NewAdminClient(plain(t, b.d.address)) // it does not retry
-		ctx := metadata.AppendToOutgoingContext(ctx, metaclient.ProtocolKey, metaclient.Protocol)
-		var g errgroup.Group
-		var errs [2]error
-		g.Go(func() error {
-			_, errs[0] = only.UnbindVolume(ctx, &metav1.UnbindVolumeRequest{Volume: "v", Host: "a"})
-			return nil
-		})
-		eventually(t, "the binding is removed", func() bool { return len(b.show().GetMappedTo()) == 0 })
-		g.Go(func() error {
-			_, errs[1] = only.BindVolume(ctx, &metav1.BindVolumeRequest{Volume: "v", Host: "b"})
-			return nil
-		})
-		r := must(only.UnbindVolume(ctx, &metav1.UnbindVolumeRequest{Volume: "v", Host: "b", AllowPending: true}))(t)
-		if _ = g.Wait(); len(r.GetPendingCopysets()) != 1 {
-			t.Errorf("with allow_pending: %v", r)
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		b, ctx := newBoundVolume(t, "bound-silent"), t.Context()
+		b.bind("a", false)
+		silent := b.show().GetRanges()[0].GetCopysets()[0]
+		b.w.mu.Lock()
+		b.w.refuse[silent] = true
+		b.w.mu.Unlock()
+		unfenced := func() {
+			t.Helper()
+			only := metav1.NewAdminClient(plain(t, b.d.address)) // it does not retry
+			ctx := metadata.AppendToOutgoingContext(ctx, metaclient.ProtocolKey, metaclient.Protocol)
+			var g errgroup.Group
+			var errs [2]error
+			g.Go(func() error {
+				_, errs[0] = only.UnbindVolume(ctx, &metav1.UnbindVolumeRequest{Volume: "v", Host: "a"})
+				return nil
+			})
+			eventually(t, "the binding is removed", func() bool { return len(b.show().GetMappedTo()) == 0 })
+			g.Go(func() error {
+				_, errs[1] = only.BindVolume(ctx, &metav1.BindVolumeRequest{Volume: "v", Host: "b"})
+				return nil
+			})
+			r := must(only.UnbindVolume(ctx, &metav1.UnbindVolumeRequest{Volume: "v", Host: "b", AllowPending: true}))(t)
+			if _ = g.Wait(); len(r.GetPendingCopysets()) != 1 {
+				t.Errorf("with allow_pending: %v", r)
+			}
+			for _, err := range errs {
+				wantCode(t, err, codes.Unavailable, fmt.Sprintf("no response from copyset %d", silent))
+			}
 		}
-		for _, err := range errs {
-			wantCode(t, err, codes.Unavailable, fmt.Sprintf("no response from copyset %d", silent))
+		unfenced()
+		b.d.stop2(t)
+		b.d = startAt(t, b.d.cfg, Options{Raiser: b.w}, b.d.address)
+		want := layout.AccessGeneration(b.show().GetAccessGeneration())
+		unfenced()
+		b.w.mu.Lock()
+		b.w.refuse[silent] = false
+		b.w.mu.Unlock()
+		b.unbind("a")
+		b.w.mu.Lock()
+		got := b.w.access[layout.VolumeID(b.id)]
+		b.w.mu.Unlock()
+		if got != want {
+			t.Errorf("the copyset has access generation %d, want %d", got, want)
 		}
-	}
-	unfenced()
-	b.d.stop2(t)
-	b.d = startAt(t, b.d.cfg, Options{Raiser: b.w}, b.d.address)
-	want := layout.AccessGeneration(b.show().GetAccessGeneration())
-	unfenced()
-	b.w.mu.Lock()
-	b.w.refuse[silent] = false
-	b.w.mu.Unlock()
-	b.unbind("a")
-	b.w.mu.Lock()
-	got := b.w.access[layout.VolumeID(b.id)]
-	b.w.mu.Unlock()
-	if got != want {
-		t.Errorf("the copyset has access generation %d, want %d", got, want)
-	}
-	b.bind("b", false)
+		b.bind("b", false)
+	})
 }
 
 // TestBindingsAfterRestore: metadata from before a volume changed hosts neither lets the old host back in nor repeats a number.
 func TestBindingsAfterRestore(t *testing.T) {
-	b, ctx := newBoundVolume(t, "bound-restored"), t.Context()
-	old := b.bind("a", false).GetBinding()
-	before := recordsOf(t, "bound-restored")
-	b.unbind("a")
-	lost := b.bind("b", false).GetBinding()
-	refused := &metav1.Refused{Volume: b.id, AccessGeneration: b.show().GetAccessGeneration()}
-	b.d.stop2(t)
-	setBack(t, "bound-restored", before)
-	startAt(t, b.d.cfg, Options{Raiser: b.w}, b.d.address)
-	eventually(t, "the volume needs confirmation", func() bool {
-		_, err := b.w.client.Node().GatewayHeartbeat(ctx, &metav1.GatewayHeartbeatRequest{Level: known, Id: b.gateway.id, Refused: []*metav1.Refused{refused}})
-		return err == nil && b.show().GetState() == metav1.VolumeState_VOLUME_STATE_DOUBTED
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		b, ctx := newBoundVolume(t, "bound-restored"), t.Context()
+		old := b.bind("a", false).GetBinding()
+		before := recordsOf(t, "bound-restored")
+		b.unbind("a")
+		lost := b.bind("b", false).GetBinding()
+		refused := &metav1.Refused{Volume: b.id, AccessGeneration: b.show().GetAccessGeneration()}
+		b.d.stop2(t)
+		setBack(t, "bound-restored", before)
+		startAt(t, b.d.cfg, Options{Raiser: b.w}, b.d.address)
+		eventually(t, "the volume needs confirmation", func() bool {
+			_, err := b.w.client.Node().GatewayHeartbeat(ctx, &metav1.GatewayHeartbeatRequest{Level: known, Id: b.gateway.id, Refused: []*metav1.Refused{refused}})
+			return err == nil && b.show().GetState() == metav1.VolumeState_VOLUME_STATE_DOUBTED
+		})
+		_, err := b.attach(old)
+		wantCode(t, err, codes.FailedPrecondition, "must be accepted")
+		b.unbind("a")
+		must(b.admin.AcceptVolume(ctx, &metav1.AcceptVolumeRequest{Name: "v"}))(t)
+		if next := b.bind("c", false).GetBinding(); next.GetNumber() <= lost.GetNumber() {
+			t.Errorf("%v follows %v", next, lost)
+		}
+		b.refused(old, "has ended")
+		b.refused(lost, "has ended")
 	})
-	_, err := b.attach(old)
-	wantCode(t, err, codes.FailedPrecondition, "must be accepted")
-	b.unbind("a")
-	must(b.admin.AcceptVolume(ctx, &metav1.AcceptVolumeRequest{Name: "v"}))(t)
-	if next := b.bind("c", false).GetBinding(); next.GetNumber() <= lost.GetNumber() {
-		t.Errorf("%v follows %v", next, lost)
-	}
-	b.refused(old, "has ended")
-	b.refused(lost, "has ended")
 }
 
 // TestBindingsAtLowerLevel: the request of the command line needs no new feature level. Its entry is that of earlier releases, and
 // keeps its number 0 when the level is raised.
 func TestBindingsAtLowerLevel(t *testing.T) {
-	const own = "iqn.2026-11.com.example:a"
-	atLevel(t, "bound-early", "1")
-	b, ctx := newBoundVolume(t, "bound-early"), t.Context()
-	q := &metav1.BindVolumeRequest{Volume: "v", Host: own, Initiator: own, Shared: true, Credentials: &metav1.BindingCredentials{}}
-	must(b.admin.BindVolume(ctx, q))(t)
-	b.unbind(own)
-	early := must(b.admin.BindVolume(ctx, q))(t).GetBinding()
-	if record := tableOf(t, "bound-early", "target")[early.GetTarget()]; formatOf(t, "bound-early") != "1" || strings.Contains(record, "binding") {
-		t.Errorf("format %s, record %s", formatOf(t, "bound-early"), record)
-	}
-	if next := b.bind("b", true).GetBinding(); next.GetNumber() == 0 || formatOf(t, "bound-early") != "5" {
-		t.Errorf("format %s, %v", formatOf(t, "bound-early"), next)
-	}
-	if again := must(b.admin.BindVolume(ctx, q))(t).GetBinding(); again.GetNumber() != 0 || again.GetHost() != own {
-		t.Errorf("repeated: %v", again)
-	}
-	must(b.attach(early))(t)
-	b.unbind(own)
-	must(b.admin.BindVolume(ctx, q))(t)
-	b.refused(early, "not allowed")
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		const own = "iqn.2026-11.com.example:a"
+		atLevel(t, "bound-early", "1")
+		b, ctx := newBoundVolume(t, "bound-early"), t.Context()
+		q := &metav1.BindVolumeRequest{Volume: "v", Host: own, Initiator: own, Shared: true, Credentials: &metav1.BindingCredentials{}}
+		must(b.admin.BindVolume(ctx, q))(t)
+		b.unbind(own)
+		early := must(b.admin.BindVolume(ctx, q))(t).GetBinding()
+		if record := tableOf(t, "bound-early", "target")[early.GetTarget()]; formatOf(t, "bound-early") != "1" || strings.Contains(record, "binding") {
+			t.Errorf("format %s, record %s", formatOf(t, "bound-early"), record)
+		}
+		if next := b.bind("b", true).GetBinding(); next.GetNumber() == 0 || formatOf(t, "bound-early") != "5" {
+			t.Errorf("format %s, %v", formatOf(t, "bound-early"), next)
+		}
+		if again := must(b.admin.BindVolume(ctx, q))(t).GetBinding(); again.GetNumber() != 0 || again.GetHost() != own {
+			t.Errorf("repeated: %v", again)
+		}
+		must(b.attach(early))(t)
+		b.unbind(own)
+		must(b.admin.BindVolume(ctx, q))(t)
+		b.refused(early, "not allowed")
+	})
 }
 
 // TestOneHostWins: of many hosts that bind a volume at the same time, one succeeds.
 func TestOneHostWins(t *testing.T) {
-	b := newBoundVolume(t, "bound-race")
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	var g errgroup.Group
-	var errs [16]error
-	for i := range errs {
-		g.Go(func() error {
-			_, errs[i] = b.admin.BindVolume(ctx, &metav1.BindVolumeRequest{Volume: "v", Host: fmt.Sprint("node-", i)})
-			return nil
-		})
-	}
-	_ = g.Wait()
-	winner := b.show().GetBindings()[0].GetHost()
-	for i, err := range errs {
-		if winner != fmt.Sprint("node-", i) {
-			wantCode(t, err, codes.FailedPrecondition, "is bound to "+winner+":")
-		} else if err != nil {
-			t.Error(err)
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		b := newBoundVolume(t, "bound-race")
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		var g errgroup.Group
+		var errs [16]error
+		for i := range errs {
+			g.Go(func() error {
+				_, errs[i] = b.admin.BindVolume(ctx, &metav1.BindVolumeRequest{Volume: "v", Host: fmt.Sprint("node-", i)})
+				return nil
+			})
 		}
-	}
+		_ = g.Wait()
+		winner := b.show().GetBindings()[0].GetHost()
+		for i, err := range errs {
+			if winner != fmt.Sprint("node-", i) {
+				wantCode(t, err, codes.FailedPrecondition, "is bound to "+winner+":")
+			} else if err != nil {
+				t.Error(err)
+			}
+		}
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
@@ -57,29 +58,30 @@ func (l *timeline) replaced() {
 
 // TestOlderLog: a directory whose raft log is behind what was told is refused, by the next metaserver too; the newest one is not.
 func TestOlderLog(t *testing.T) {
-	t.Parallel()
-	l := newTimeline(t, "olderlog")
-	l.silent[1] = true
-	const at = "127.0.0.1:1"
-	first := &tenant{l, at, topology.DirReport{Run: 11, Origin: 100}}
-	expect(t, "a start", first.register(), 0, "")
-	expect(t, "its heartbeat", first.tell(150), 0, "")
-	l.step(time.Second)
-	l.replaced()
-	expect(t, "the process goes on at the next metaserver", first.tell(150), 0, "")
-	expect(t, "and writes", first.tell(170), 0, "")
-	expect(t, "its machine was put back while it ran", first.tell(160), apierr.Denied, "older copy")
-	l.step(500 * time.Millisecond) // as often as it is stored
-	l.replaced()
-	expect(t, "a copy", (&tenant{l, at, topology.DirReport{Run: 12, Origin: 169}}).register(), apierr.Denied, "older copy")
-	expect(t, "a copy that has written since", (&tenant{l, at, topology.DirReport{Run: 13, Origin: 169}}).tell(1<<40), apierr.Denied, "older copy")
-	expect(t, "a log that is gone", (&tenant{l, at, topology.DirReport{Run: 14}}).register(), apierr.Denied, "older copy")
-	next := &tenant{l, at, topology.DirReport{Run: 15, Origin: 170}}
-	expect(t, "the newest one, without a registration", next.tell(170), 0, "")
-	expect(t, "what the process before had on its way", first.tell(170), apierr.Denied, "older copy")
-	expect(t, "the newest one goes on", next.tell(180), 0, "")
-	expect(t, "an earlier release", (&tenant{l, at, topology.DirReport{}}).tell(0), 0, "")
-	expect(t, "a later one again", (&tenant{l, at, topology.DirReport{Run: 16, Origin: 180}}).register(), 0, "")
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		l := newTimeline(t, "olderlog")
+		l.silent[1] = true
+		const at = "127.0.0.1:1"
+		first := &tenant{l, at, topology.DirReport{Run: 11, Origin: 100}}
+		expect(t, "a start", first.register(), 0, "")
+		expect(t, "its heartbeat", first.tell(150), 0, "")
+		l.step(time.Second)
+		l.replaced()
+		expect(t, "the process goes on at the next metaserver", first.tell(150), 0, "")
+		expect(t, "and writes", first.tell(170), 0, "")
+		expect(t, "its machine was put back while it ran", first.tell(160), apierr.Denied, "older copy")
+		l.step(500 * time.Millisecond) // as often as it is stored
+		l.replaced()
+		expect(t, "a copy", (&tenant{l, at, topology.DirReport{Run: 12, Origin: 169}}).register(), apierr.Denied, "older copy")
+		expect(t, "a copy that has written since", (&tenant{l, at, topology.DirReport{Run: 13, Origin: 169}}).tell(1<<40), apierr.Denied, "older copy")
+		expect(t, "a log that is gone", (&tenant{l, at, topology.DirReport{Run: 14}}).register(), apierr.Denied, "older copy")
+		next := &tenant{l, at, topology.DirReport{Run: 15, Origin: 170}}
+		expect(t, "the newest one, without a registration", next.tell(170), 0, "")
+		expect(t, "what the process before had on its way", first.tell(170), apierr.Denied, "older copy")
+		expect(t, "the newest one goes on", next.tell(180), 0, "")
+		expect(t, "an earlier release", (&tenant{l, at, topology.DirReport{}}).tell(0), 0, "")
+		expect(t, "a later one again", (&tenant{l, at, topology.DirReport{Run: 16, Origin: 180}}).register(), 0, "")
+	})
 }
 
 // TestCopyBesideTheOriginal: of two processes that have the same directory, at two places, the one that ran goes on.
@@ -97,72 +99,75 @@ func TestCopyBesideTheOriginal(t *testing.T) {
 		{"an earlier release", 0, "127.0.0.1:2", "10.0.0.1", true},
 	} {
 		t.Run(c.what, func(t *testing.T) {
-			t.Parallel()
-			l := newTimeline(t, "beside/"+strings.ReplaceAll(c.what, " ", "-"))
-			l.silent[1] = true
-			original := &tenant{l, "127.0.0.1:1", topology.DirReport{Run: c.run, Generation: 3, From: "10.0.0.1"}}
-			expect(t, "the original", original.register(), 0, "")
-			expect(t, "the original", original.tell(0), 0, "")
-			l.step(time.Second)
-			if c.young {
-				l.replaced()
-			}
-			copied := &tenant{l, c.address, original.DirReport}
-			copied.From = c.from
-			if copied.Run != 0 {
-				copied.Run++
-			}
-			expect(t, "the copy", copied.tell(0), apierr.Precondition, "claims to be the same one")
-			expect(t, "what the original had on its way", original.tell(0), 0, "")
-			expect(t, "the copy", copied.tell(0), apierr.Precondition, "claims to be the same one")
-			for range 2 {
-				l.step(time.Second)
+			virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+				l := newTimeline(t, "beside/"+strings.ReplaceAll(c.what, " ", "-"))
+				l.silent[1] = true
+				original := &tenant{l, "127.0.0.1:1", topology.DirReport{Run: c.run, Generation: 3, From: "10.0.0.1"}}
+				expect(t, "the original", original.register(), 0, "")
 				expect(t, "the original", original.tell(0), 0, "")
-			}
-			expect(t, "the copy", copied.register(), apierr.Denied, "start it with an empty directory")
-			expect(t, "the original", original.tell(0), 0, "")
-			if original.Generation != 4 {
-				t.Errorf("the original's generation is %d: the copy may come back when it is down", original.Generation)
-			}
-			expect(t, "the original", original.tell(0), 0, "")
-			l.step(10 * time.Second)
-			expect(t, "the copy when the original is down", copied.register(), apierr.Denied, "older copy")
+				l.step(time.Second)
+				if c.young {
+					l.replaced()
+				}
+				copied := &tenant{l, c.address, original.DirReport}
+				copied.From = c.from
+				if copied.Run != 0 {
+					copied.Run++
+				}
+				expect(t, "the copy", copied.tell(0), apierr.Precondition, "claims to be the same one")
+				expect(t, "what the original had on its way", original.tell(0), 0, "")
+				expect(t, "the copy", copied.tell(0), apierr.Precondition, "claims to be the same one")
+				for range 2 {
+					l.step(time.Second)
+					expect(t, "the original", original.tell(0), 0, "")
+				}
+				expect(t, "the copy", copied.register(), apierr.Denied, "start it with an empty directory")
+				expect(t, "the original", original.tell(0), 0, "")
+				if original.Generation != 4 {
+					t.Errorf("the original's generation is %d: the copy may come back when it is down", original.Generation)
+				}
+				expect(t, "the original", original.tell(0), 0, "")
+				l.step(10 * time.Second)
+				expect(t, "the copy when the original is down", copied.register(), apierr.Denied, "older copy")
+			})
 		})
 	}
 }
 
 // TestMovedDirectory: a directory that was moved is taken at its new place when the process at the old one is down.
 func TestMovedDirectory(t *testing.T) {
-	t.Parallel()
-	l := newTimeline(t, "moved")
-	l.silent[1] = true
-	old := &tenant{l, "127.0.0.1:1", topology.DirReport{Run: 11}}
-	expect(t, "the old place", old.tell(0), 0, "")
-	moved := &tenant{l, "127.0.0.1:9", topology.DirReport{Run: 12}}
-	expect(t, "the new one, too early", moved.register(), apierr.Precondition, "was up at 127.0.0.1:1 a moment ago")
-	l.step(6 * time.Second)
-	expect(t, "the new one", moved.register(), 0, "")
-	expect(t, "the new one", moved.tell(50), 0, "")
-	expect(t, "the old place again", old.tell(0), apierr.Denied, "older copy")
-	if a := l.Chunkservers.Addresses()[1]; a != moved.address {
-		t.Errorf("others are told %s", a)
-	}
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		l := newTimeline(t, "moved")
+		l.silent[1] = true
+		old := &tenant{l, "127.0.0.1:1", topology.DirReport{Run: 11}}
+		expect(t, "the old place", old.tell(0), 0, "")
+		moved := &tenant{l, "127.0.0.1:9", topology.DirReport{Run: 12}}
+		expect(t, "the new one, too early", moved.register(), apierr.Precondition, "was up at 127.0.0.1:1 a moment ago")
+		l.step(6 * time.Second)
+		expect(t, "the new one", moved.register(), 0, "")
+		expect(t, "the new one", moved.tell(50), 0, "")
+		expect(t, "the old place again", old.tell(0), apierr.Denied, "older copy")
+		if a := l.Chunkservers.Addresses()[1]; a != moved.address {
+			t.Errorf("others are told %s", a)
+		}
+	})
 }
 
 // TestNewestByWord: an older copy is taken when an administrator says that there is nothing newer, and counts from then on.
 func TestNewestByWord(t *testing.T) {
-	t.Parallel()
-	l := newTimeline(t, "newest")
-	l.silent[1] = true
-	const at = "127.0.0.1:1"
-	lost := &tenant{l, at, topology.DirReport{Run: 11, Origin: 100, Generation: 5}}
-	expect(t, "before the disk lost something", lost.tell(150), 0, "")
-	older := &tenant{l, at, topology.DirReport{Run: 12, Origin: 120, Generation: 4}}
-	expect(t, "after", older.register(), apierr.Denied, "create the file NEWEST")
-	expect(t, "by an administrator's word", older.registerAs(true), 0, "")
-	expect(t, "its heartbeat", older.tell(130), 0, "")
-	l.step(time.Second)
-	l.replaced()
-	expect(t, "at the next metaserver", older.tell(131), 0, "")
-	expect(t, "a copy of it", (&tenant{l, at, topology.DirReport{Run: 13, Origin: 129}}).register(), apierr.Denied, "older copy")
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		l := newTimeline(t, "newest")
+		l.silent[1] = true
+		const at = "127.0.0.1:1"
+		lost := &tenant{l, at, topology.DirReport{Run: 11, Origin: 100, Generation: 5}}
+		expect(t, "before the disk lost something", lost.tell(150), 0, "")
+		older := &tenant{l, at, topology.DirReport{Run: 12, Origin: 120, Generation: 4}}
+		expect(t, "after", older.register(), apierr.Denied, "create the file NEWEST")
+		expect(t, "by an administrator's word", older.registerAs(true), 0, "")
+		expect(t, "its heartbeat", older.tell(130), 0, "")
+		l.step(time.Second)
+		l.replaced()
+		expect(t, "at the next metaserver", older.tell(131), 0, "")
+		expect(t, "a copy of it", (&tenant{l, at, topology.DirReport{Run: 13, Origin: 129}}).register(), apierr.Denied, "older copy")
+	})
 }

@@ -20,26 +20,29 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 )
 
 // proxy stands between one metaserver and etcd.
 type proxy struct {
-	l  net.Listener
-	wg sync.WaitGroup
+	l    net.Listener
+	etcd string
+	wg   sync.WaitGroup
 
 	mu    sync.Mutex
 	conns map[net.Conn]bool
 	cut   bool
 }
 
-func newProxy(t *testing.T) *proxy {
+func newProxy(t *testing.T, etcd string) *proxy {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := network.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &proxy{l: l, conns: map[net.Conn]bool{}}
+	p := &proxy{l: l, etcd: etcd, conns: map[net.Conn]bool{}}
 	p.wg.Go(p.accept)
 	t.Cleanup(func() {
 		l.Close()
@@ -61,7 +64,7 @@ func (p *proxy) accept() {
 
 func (p *proxy) serve(c net.Conn) {
 	defer c.Close()
-	e, err := net.Dial("tcp", etcdURL())
+	e, err := network.Dial(context.Background(), &net.Dialer{}, p.etcd)
 	if err != nil {
 		return
 	}
@@ -103,112 +106,116 @@ func (p *proxy) set(cut bool) {
 // TestFailover cuts the active metaserver off from etcd: it must have stopped being active before the other one begins,
 // come back as a standby, and take over when the other one ends.
 func TestFailover(t *testing.T) {
-	t.Parallel()
-	p := newProxy(t)
-	cfg := testConfig("failover")
-	cfg.Etcd, cfg.Lease = []string{p.l.Addr().String()}, shortLease
-	a := start(t, cfg, Options{})
-	eventually(t, "the first is active", a.Active)
-	b := start(t, testConfig("failover"), Options{})
-	eventually(t, "the second knows the first", func() bool { return b.Ready() == nil })
-	client := dial(t, b.address)
-	must(client.Admin().CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: "iqn.2026-11.com.example:one"}))(t)
-	if got := client.Addresses(); len(got) != 2 || got[1] != a.address {
-		t.Errorf("the client knows %v, want it to have been told %s", got, a.address)
-	}
-	p.set(true)
-	begin, both := time.Now(), false
-	eventually(t, "the second is active", func() bool {
-		first := a.Active()
-		second := b.Active()
-		both = both || first && second
-		return second
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		p := newProxy(t, etcdAddress)
+		cfg := testConfig("failover")
+		cfg.Etcd = []string{p.l.Addr().String()}
+		a := start(t, cfg, Options{})
+		eventually(t, "the first is active", a.Active)
+		b := start(t, testConfig("failover"), Options{})
+		eventually(t, "the second knows the first", func() bool { return b.Ready() == nil })
+		client := dial(t, b.address)
+		must(client.Admin().CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: "iqn.2026-11.com.example:one"}))(t)
+		if got := client.Addresses(); len(got) != 2 || got[1] != a.address {
+			t.Errorf("the client knows %v, want it to have been told %s", got, a.address)
+		}
+		p.set(true)
+		begin, both := time.Now(), false
+		eventually(t, "the second is active", func() bool {
+			first := a.Active()
+			second := b.Active()
+			both = both || first && second
+			return second
+		})
+		if both {
+			t.Error("both were active at once")
+		}
+		if took := time.Since(begin); took > cfg.Lease+2*time.Second {
+			t.Errorf("the failover took %v", took)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		l := must(client.Admin().ListTargets(ctx, &metav1.ListTargetsRequest{}))(t)
+		if len(l.GetTargets()) != 1 {
+			t.Errorf("after the failover: %v", l)
+		}
+		p.set(false)
+		eventually(t, "the first stands by", func() bool { return a.Ready() == nil && !a.Active() })
+		b.stop2(t)
+		eventually(t, "the first is active again", a.Active)
+		must(client.Admin().ShowTarget(t.Context(), &metav1.ShowTargetRequest{Iqn: "iqn.2026-11.com.example:one"}))(t)
 	})
-	if both {
-		t.Error("both were active at once")
-	}
-	if took := time.Since(begin); took > 6*time.Second {
-		t.Errorf("the failover took %v", took)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	l := must(client.Admin().ListTargets(ctx, &metav1.ListTargetsRequest{}))(t)
-	if len(l.GetTargets()) != 1 {
-		t.Errorf("after the failover: %v", l)
-	}
-	p.set(false)
-	eventually(t, "the first stands by", func() bool { return a.Ready() == nil && !a.Active() })
-	b.stop2(t)
-	eventually(t, "the first is active again", a.Active)
-	must(client.Admin().ShowTarget(t.Context(), &metav1.ShowTargetRequest{Iqn: "iqn.2026-11.com.example:one"}))(t)
 }
 
 // TestEtcdOutage takes etcd away for longer than the lease; the only metaserver waits and goes on.
 func TestEtcdOutage(t *testing.T) {
-	t.Parallel()
-	p := newProxy(t)
-	cfg := testConfig("outage")
-	cfg.Etcd, cfg.Lease = []string{p.l.Addr().String()}, shortLease
-	a := start(t, cfg, Options{})
-	eventually(t, "it is active", a.Active)
-	p.set(true)
-	eventually(t, "it is not active", func() bool { return !a.Active() })
-	if a.Ready() == nil {
-		eventually(t, "it is not ready", func() bool { return a.Ready() != nil })
-	}
-	_, err := dial(t, a.address).Admin().ListVolumes(short(t), &metav1.ListVolumesRequest{})
-	wantCode(t, err, codes.DeadlineExceeded, "is etcd reachable?")
-	time.Sleep(time.Second)
-	p.set(false)
-	eventually(t, "it is active again", a.Active)
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		p := newProxy(t, etcdAddress)
+		cfg := testConfig("outage")
+		cfg.Etcd = []string{p.l.Addr().String()}
+		a := start(t, cfg, Options{})
+		eventually(t, "it is active", a.Active)
+		p.set(true)
+		eventually(t, "it is not active", func() bool { return !a.Active() })
+		if a.Ready() == nil {
+			eventually(t, "it is not ready", func() bool { return a.Ready() != nil })
+		}
+		_, err := dial(t, a.address).Admin().ListVolumes(short(t), &metav1.ListVolumesRequest{})
+		wantCode(t, err, codes.DeadlineExceeded, "is etcd reachable?")
+		time.Sleep(time.Second)
+		p.set(false)
+		eventually(t, "it is active again", a.Active)
+	})
 }
 
 // TestQuestionBeforeAChange: a term outlives etcd for a while. Its metaserver then encourages no gateway to send a change.
 func TestQuestionBeforeAChange(t *testing.T) {
-	t.Parallel()
-	p := newProxy(t)
-	cfg := testConfig("before-change")
-	cfg.Etcd, cfg.Lease = []string{p.l.Addr().String()}, time.Minute
-	a := start(t, cfg, Options{})
-	eventually(t, "it is active", a.Active)
-	node := dial(t, a.address).Node()
-	asks := func(ctx context.Context, before bool, want codes.Code) {
-		t.Helper()
-		if _, err := node.ShowReservations(ctx, &metav1.ShowReservationsRequest{Volume: 9, BeforeChange: before}); status.Code(err) != want {
-			t.Errorf("before a change: %v: %v", before, err)
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		p := newProxy(t, etcdAddress)
+		cfg := testConfig("before-change")
+		cfg.Etcd, cfg.Lease = []string{p.l.Addr().String()}, time.Minute
+		a := start(t, cfg, Options{})
+		eventually(t, "it is active", a.Active)
+		node := dial(t, a.address).Node()
+		asks := func(ctx context.Context, before bool, want codes.Code) {
+			t.Helper()
+			if _, err := node.ShowReservations(ctx, &metav1.ShowReservationsRequest{Volume: 9, BeforeChange: before}); status.Code(err) != want {
+				t.Errorf("before a change: %v: %v", before, err)
+			}
 		}
-	}
-	asks(t.Context(), true, codes.NotFound)
-	p.set(true)
-	asks(t.Context(), false, codes.NotFound)
-	asks(short(t), true, codes.DeadlineExceeded)
-	p.set(false)
-	asks(t.Context(), true, codes.NotFound)
+		asks(t.Context(), true, codes.NotFound)
+		p.set(true)
+		asks(t.Context(), false, codes.NotFound)
+		asks(short(t), true, codes.DeadlineExceeded)
+		p.set(false)
+		asks(t.Context(), true, codes.NotFound)
+	})
 }
 
 // TestOwnLeaseAfterAnOutage takes etcd away and ends the term, so that the metaserver can not give its lease back. It does so when
 // etcd answers, and does not wait for the lease's end.
 func TestOwnLeaseAfterAnOutage(t *testing.T) {
-	t.Parallel()
-	p := newProxy(t)
-	cfg := testConfig("own-lease")
-	cfg.Etcd, cfg.Lease = []string{p.l.Addr().String()}, longLease
-	a := start(t, cfg, Options{})
-	eventually(t, "it is active", a.Active)
-	was := candidateKey(t, "/ashlar/own-lease/election")
-	p.set(true)
-	a.term().End()
-	eventually(t, "it is not active", func() bool { return !a.Active() })
-	time.Sleep(3 * time.Second) // the attempts to give the lease back at once fail
-	if now := candidateKey(t, "/ashlar/own-lease/election"); now.Lease != was.Lease {
-		t.Fatalf("the lease was given back without etcd: %v, then %v", was, now)
-	}
-	p.set(false)
-	begin := time.Now()
-	eventually(t, "it is active again", a.Active)
-	if took := time.Since(begin); took > longLease/6 {
-		t.Errorf("it took %v", took)
-	}
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		p := newProxy(t, etcdAddress)
+		cfg := testConfig("own-lease")
+		cfg.Etcd, cfg.Lease = []string{p.l.Addr().String()}, longLease
+		a := start(t, cfg, Options{})
+		eventually(t, "it is active", a.Active)
+		was := candidateKey(t, "/ashlar/own-lease/election")
+		p.set(true)
+		a.term().End()
+		eventually(t, "it is not active", func() bool { return !a.Active() })
+		time.Sleep(3 * time.Second) // the attempts to give the lease back at once fail
+		if now := candidateKey(t, "/ashlar/own-lease/election"); now.Lease != was.Lease {
+			t.Fatalf("the lease was given back without etcd: %v, then %v", was, now)
+		}
+		p.set(false)
+		begin := time.Now()
+		eventually(t, "it is active again", a.Active)
+		if took := time.Since(begin); took > longLease/6 {
+			t.Errorf("it took %v", took)
+		}
+	})
 }
 
 func short(t *testing.T) context.Context {
@@ -229,12 +236,12 @@ func child(env string) int {
 	if _, err := fmt.Sscan(env, &etcd, &cluster, &dir, &lease); err != nil {
 		return 1
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := network.Listen("127.0.0.1:0")
 	if err != nil {
 		return 1
 	}
-	etcdOf = etcd
 	cfg := testConfig(cluster)
+	cfg.Etcd = []string{etcd}
 	if cfg.Listen = l.Addr().String(); dir != noDir {
 		cfg.Dir = dir
 	}
@@ -246,17 +253,17 @@ func child(env string) int {
 		return 1
 	}
 	fmt.Println(l.Addr())
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	defer cancel()
 	_ = s.Run(ctx)
 	return 0
 }
 
 // process runs a metaserver as a process of its own and returns its address; args are CLUSTER DIR LEASE as in childEnv.
-func process(t *testing.T, args ...string) (*exec.Cmd, string) {
+func process(t *testing.T, etcd string, args ...string) (*exec.Cmd, string) {
 	t.Helper()
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), childEnv+"="+etcdURL()+" "+strings.Join(args, " "))
+	cmd.Env = append(os.Environ(), childEnv+"="+etcd+" "+strings.Join(args, " "))
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -279,10 +286,13 @@ func process(t *testing.T, args ...string) (*exec.Cmd, string) {
 // make, and resumes it: it must find out that its time is over before it makes the change.
 func TestStopped(t *testing.T) {
 	t.Parallel()
-	cmd, address := process(t, "stopped", noDir, shortLease.String())
+	cfg := testConfig("stopped")
+	cfg.Etcd = []string{realEtcd(t)}
+	cfg.Lease = time.Minute
+	cmd, address := process(t, cfg.Etcd[0], "stopped", noDir, shortLease.String())
 	old := dial(t, address)
 	must(old.Admin().CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: "iqn.2026-11.com.example:before"}))(t)
-	b := start(t, testConfig("stopped"), Options{})
+	b := start(t, cfg, Options{})
 	eventually(t, "the second stands by", func() bool { return b.Ready() == nil })
 	if err := cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
@@ -327,7 +337,8 @@ func copyDir(t *testing.T, from string) string {
 func TestKilled(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	cmd, address := process(t, "killed", dir, longLease.String())
+	etcd := realEtcd(t)
+	cmd, address := process(t, etcd, "killed", dir, longLease.String())
 	must(dial(t, address).Admin().CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: "iqn.2026-11.com.example:k"}))(t)
 	copied := copyDir(t, dir)
 	if err := cmd.Process.Kill(); err != nil {
@@ -336,6 +347,7 @@ func TestKilled(t *testing.T) {
 	_ = cmd.Wait()
 	cfg := testConfig("killed")
 	cfg.Lease = longLease
+	cfg.Etcd = []string{etcd}
 	for what, dir := range map[string]string{"without a directory": "", "on a copy": copied, "on a new directory": t.TempDir()} {
 		cfg.Dir = dir
 		d := start(t, cfg, Options{})
@@ -359,13 +371,14 @@ func TestKilled(t *testing.T) {
 func TestPowerCut(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	cmd, address := process(t, "power", dir, longLease.String())
+	etcd := realEtcd(t)
+	cmd, address := process(t, etcd, "power", dir, longLease.String())
 	must(dial(t, address).Admin().ListVolumes(t.Context(), &metav1.ListVolumesRequest{}))(t) // waits until it holds a lease
 	if err := cmd.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
 	_ = cmd.Wait()
-	p := newProxy(t)
+	p := newProxy(t, etcd)
 	p.set(true)
 	cfg := testConfig("power")
 	cfg.Lease, cfg.Dir, cfg.Etcd = longLease, dir, []string{p.l.Addr().String()}
@@ -382,40 +395,41 @@ func TestPowerCut(t *testing.T) {
 // TestForeignDirectory starts metaservers on copies of the directory of one that lives: it stays active. One on the
 // directory itself is refused.
 func TestForeignDirectory(t *testing.T) {
-	t.Parallel()
-	cfg := testConfig("foreign")
-	cfg.Dir, cfg.Lease = t.TempDir(), 2*shortLease
-	a := start(t, cfg, Options{})
-	eventually(t, "the first is active", a.Active)
-	was := candidateKey(t, "/ashlar/foreign/election")
-	dir := cfg.Dir
-	for _, cluster := range []string{"foreign", "foreign-other"} {
-		cfg := testConfig(cluster)
-		cfg.Dir = copyDir(t, dir)
-		b := start(t, cfg, Options{})
-		eventually(t, "the second is ready", func() bool { return b.Ready() == nil })
-		if b.Active() != (cluster != "foreign") {
-			t.Errorf("on a copy, in cluster %s: active %v", cluster, b.Active())
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		cfg := testConfig("foreign")
+		cfg.Dir = t.TempDir()
+		a := start(t, cfg, Options{})
+		eventually(t, "the first is active", a.Active)
+		was := candidateKey(t, "/ashlar/foreign/election")
+		dir := cfg.Dir
+		for _, cluster := range []string{"foreign", "foreign-other"} {
+			cfg := testConfig(cluster)
+			cfg.Dir = copyDir(t, dir)
+			b := start(t, cfg, Options{})
+			eventually(t, "the second is ready", func() bool { return b.Ready() == nil })
+			if b.Active() != (cluster != "foreign") {
+				t.Errorf("on a copy, in cluster %s: active %v", cluster, b.Active())
+			}
+			b.stop2(t)
 		}
+		cfg2 := testConfig("foreign")
+		cfg2.Dir = wrongNote(t, "/ashlar/foreign/election")
+		b := start(t, cfg2, Options{})
+		eventually(t, "the one with a wrong note is ready", func() bool { return b.Ready() == nil })
 		b.stop2(t)
-	}
-	cfg2 := testConfig("foreign")
-	cfg2.Dir = wrongNote(t, "/ashlar/foreign/election")
-	b := start(t, cfg2, Options{})
-	eventually(t, "the one with a wrong note is ready", func() bool { return b.Ready() == nil })
-	b.stop2(t)
-	time.Sleep(cfg.Lease) // a lease that was taken away would be noticed by now
-	if now := candidateKey(t, "/ashlar/foreign/election"); !a.Active() || now.CreateRevision != was.CreateRevision {
-		t.Errorf("the first is not what it was: %v, then %v", was, now)
-	}
-	cfg.Listen = "127.0.0.1:0"
-	s, err := New(cfg, Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := s.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "is in use by another metaserver") {
-		t.Errorf("a second one on the directory: %v", err)
-	}
+		time.Sleep(cfg.Lease) // a lease that was taken away would be noticed by now
+		if now := candidateKey(t, "/ashlar/foreign/election"); !a.Active() || now.CreateRevision != was.CreateRevision {
+			t.Errorf("the first is not what it was: %v, then %v", was, now)
+		}
+		cfg.Listen = "127.0.0.1:0"
+		s, err := New(cfg, Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := s.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "is in use by another metaserver") {
+			t.Errorf("a second one on the directory: %v", err)
+		}
+	})
 }
 
 // candidateKey returns the key of the only candidate.
@@ -443,4 +457,10 @@ func wrongNote(t *testing.T, prefix string) string {
 		t.Fatal(err)
 	}
 	return dir
+}
+
+// realEtcd starts an etcd for a test in real time, and returns its address.
+func realEtcd(t *testing.T) string {
+	t.Helper()
+	return startMembers(t).endpoints[0]
 }

@@ -2,14 +2,10 @@ package metaserver
 
 import (
 	"context"
-	"flag"
-	"fmt"
 	"maps"
 	"net"
 	"os"
-	"runtime"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -22,22 +18,13 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
+	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
-
-// etcdOf is the address of the parent's etcd in a child process.
-var etcdOf string
-
-// etcdURL returns where the tests' etcd listens.
-func etcdURL() string {
-	if etcdOf != "" {
-		return etcdOf
-	}
-	return etcdtest.Endpoint()
-}
 
 func TestMain(m *testing.M) {
 	if env := os.Getenv(childEnv); env != "" {
@@ -46,13 +33,13 @@ func TestMain(m *testing.M) {
 	if env := os.Getenv(memberEnv); env != "" {
 		os.Exit(etcdMember(env))
 	}
-	os.Exit(withEtcd(m))
+	os.Exit(m.Run())
 }
 
 // onlyTo makes a client that asks one metaserver and follows nothing.
 func onlyTo(t *testing.T, address string) metav1.AdminClient {
 	t.Helper()
-	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()),
+	conn, err := grpc.NewClient("passthrough:///"+address, simulated, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, call grpc.UnaryInvoker, o ...grpc.CallOption) error {
 			return call(metadata.AppendToOutgoingContext(ctx, metaclient.ProtocolKey, metaclient.Protocol), method, req, reply, cc, o...)
 		}))
@@ -63,49 +50,10 @@ func onlyTo(t *testing.T, address string) metav1.AdminClient {
 	return metav1.NewAdminClient(conn)
 }
 
-// withEtcd runs the tests with one etcd for all of them; each takes a cluster name of its own.
-func withEtcd(m *testing.M) int {
-	// The tests wait more than they compute.
-	flag.Parse()
-	if err := flag.Set("test.parallel", "12"); err != nil {
-		panic(err)
-	}
-	code := etcdtest.Main(m)
-	if left := leaks(); left != "" {
-		fmt.Fprintf(os.Stderr, "goroutines are left:\n%s\n", left)
-		return 1
-	}
-	return code
-}
-
-// leaks returns the goroutines of this module that are left when all tests have ended. (goleak would report those of the
-// shared etcd, which come and go.)
-func leaks() (left string) {
-	for range 100 {
-		if left = ownGoroutines(); left == "" {
-			break
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
-	return left
-}
-
-func ownGoroutines() string {
-	buf := make([]byte, 4<<20)
-	buf = buf[:runtime.Stack(buf, true)]
-	var left []string
-	for _, g := range strings.Split(string(buf), "\n\n") {
-		if strings.Contains(g, "ashlar-storage/ashlar/") && !strings.Contains(g, "metaserver.TestMain") {
-			left = append(left, g)
-		}
-	}
-	return strings.Join(left, "\n\n")
-}
-
 // plain connects without the metadata of the protocol.
 func plain(t *testing.T, address string) *grpc.ClientConn {
 	t.Helper()
-	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient("passthrough:///"+address, simulated, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -121,14 +69,36 @@ type daemon struct {
 	done    chan error
 }
 
-// shortLease is for tests that wait for the end of a lease.
+// etcdAddress is where the etcd of a test in virtual time listens.
+const etcdAddress = "10.0.0.250:2379"
+
+// virtual runs a parallel test in virtual time, with an empty etcd.
+func virtual(t *testing.T, f func(*testing.T, *testetcd.Etcd)) {
+	t.Helper()
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) { f(t, testetcd.New(t, etcdAddress)) })
+}
+
+// loseEtcd restarts etcd without its data.
+func loseEtcd(etcd *testetcd.Etcd) {
+	etcd.Wipe()
+	etcd.Start()
+}
+
+// simulated makes a gRPC client use the simulated network.
+var simulated = grpc.WithContextDialer(network.Dialer(&net.Dialer{}))
+
+// shortLease is for tests that wait for the end of a lease in real time.
 const shortLease = 2 * time.Second
 
-// testConfig is quick. Its lease is long: on a busy machine a metaserver may not get to renew a short one, and stops being active.
+// testConfig is the default configuration with few copysets, and without a directory or automatic rebuilds.
 func testConfig(cluster string) Config {
 	c := Default()
-	c.Dir, c.Etcd, c.Cluster, c.Lease = "", []string{etcdURL()}, cluster, 10*time.Second
-	c.CopysetsPerChunkserver, c.CopysetSettle, c.DownAfter, c.RecoverAfter = 4, 200*time.Millisecond, 2*time.Second, 0
+	c.Dir = ""
+	c.Etcd = []string{etcdAddress}
+	c.Cluster = cluster
+	c.CopysetsPerChunkserver = 4
+	c.RecoverAfter = 0
 	return c
 }
 
@@ -139,7 +109,7 @@ func start(t *testing.T, cfg Config, o Options) *daemon {
 
 func startAt(t *testing.T, cfg Config, o Options, address string) *daemon {
 	t.Helper()
-	l, err := net.Listen("tcp", address)
+	l, err := network.Listen(address)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -171,7 +141,7 @@ func (d *daemon) stop(t *testing.T) {
 
 func dial(t *testing.T, addresses ...string) *metaclient.Client {
 	t.Helper()
-	c, err := metaclient.Dial(addresses, metaclient.Options{AttemptTimeout: 2 * time.Second})
+	c, err := metaclient.Dial(addresses, metaclient.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -181,7 +151,7 @@ func dial(t *testing.T, addresses ...string) *metaclient.Client {
 
 func etcdClient(t *testing.T) *clientv3.Client {
 	t.Helper()
-	c, err := clientv3.New(clientv3.Config{Endpoints: []string{etcdURL()}, Logger: zap.NewNop()})
+	c, err := clientv3.New(clientv3.Config{Endpoints: []string{etcdAddress}, Logger: zap.NewNop(), DialOptions: []grpc.DialOption{simulated}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -192,7 +162,7 @@ func etcdClient(t *testing.T) *clientv3.Client {
 // eventually polls until f is true.
 func eventually(t *testing.T, what string, f func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !f(); time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(time.Minute); !f(); time.Sleep(100 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("not in time: %s", what)
 		}

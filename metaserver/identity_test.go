@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -49,75 +50,78 @@ func restarted(t *testing.T, d *daemon, id *trust.Identity, meanwhile func()) *d
 
 // TestSetBackRevivesNoCredential: older metadata brings back no revoked token, password, sign-in or machine token.
 func TestSetBackRevivesNoCredential(t *testing.T) {
-	t.Parallel()
-	const name = "revived"
-	d, dir := trusting(t, name)
-	root, ctx := found(t, d, dir), t.Context()
-	anna, removed, replaced := adminToken(t, root, "anna"), adminToken(t, root, "removed"), adminToken(t, root, "replaced")
-	must(root.SetPassword(ctx, &metav1.SetPasswordRequest{Name: "anna", Secret: oldPassword}))(t)
-	cookie, machine := browserToken(t, root, anna, "anna", oldPassword), invite(t, root, 0, "metaserver")
-	before := recordsOf(t, name)
-	must(join(t, machine, must(trust.NewRequest("second"))(t)))(t)
-	must(root.RemoveUser(ctx, &metav1.RemoveUserRequest{Name: "removed"}))(t)
-	adminToken(t, root, "replaced")
-	must(root.SetPassword(ctx, &metav1.SetPasswordRequest{Name: "anna", Secret: newPassword}))(t)
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		const name = "revived"
+		d, dir := trusting(t, name)
+		root, ctx := found(t, d, dir), t.Context()
+		anna, removed, replaced := adminToken(t, root, "anna"), adminToken(t, root, "removed"), adminToken(t, root, "replaced")
+		must(root.SetPassword(ctx, &metav1.SetPasswordRequest{Name: "anna", Secret: oldPassword}))(t)
+		cookie, machine := browserToken(t, root, anna, "anna", oldPassword), invite(t, root, 0, "metaserver")
+		before := recordsOf(t, name)
+		must(join(t, machine, must(trust.NewRequest("second"))(t)))(t)
+		must(root.RemoveUser(ctx, &metav1.RemoveUserRequest{Name: "removed"}))(t)
+		adminToken(t, root, "replaced")
+		must(root.SetPassword(ctx, &metav1.SetPasswordRequest{Name: "anna", Secret: newPassword}))(t)
 
-	id := must(trust.Open(dir, trust.Metaserver, nil))(t) // only the files remember
-	d = restarted(t, d, id, func() { setBack(t, name, before) })
-	for _, token := range []*trust.Invitation{removed, replaced, cookie} {
-		_, err := dialAs(t, trust.User(token), d.address).Trust().ListUsers(ctx, &metav1.ListUsersRequest{})
-		wantCode(t, err, codes.Unauthenticated, "unknown token")
-	}
-	machine.Metaservers = []string{d.address}
-	_, err := join(t, machine, must(trust.NewRequest("third"))(t))
-	wantCode(t, err, codes.PermissionDenied, "unknown token")
-	c := dialAs(t, trust.User(anna), d.address)
-	_, err = c.Trust().SignIn(ctx, &metav1.SignInRequest{Name: "anna", Secret: oldPassword})
-	wantCode(t, err, codes.Unauthenticated, "wrong")
-	notes := strings.Join(must(c.Admin().ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t).GetNotes(), "\n")
-	for _, want := range []string{"brought back user anna", "removed users removed, replaced", "password of user anna"} {
-		if !strings.Contains(notes, want) {
-			t.Errorf("the status lacks %q: %s", want, notes)
+		id := must(trust.Open(dir, trust.Metaserver, nil))(t) // only the files remember
+		d = restarted(t, d, id, func() { setBack(t, name, before) })
+		for _, token := range []*trust.Invitation{removed, replaced, cookie} {
+			_, err := dialAs(t, trust.User(token), d.address).Trust().ListUsers(ctx, &metav1.ListUsersRequest{})
+			wantCode(t, err, codes.Unauthenticated, "unknown token")
 		}
-	}
+		machine.Metaservers = []string{d.address}
+		_, err := join(t, machine, must(trust.NewRequest("third"))(t))
+		wantCode(t, err, codes.PermissionDenied, "unknown token")
+		c := dialAs(t, trust.User(anna), d.address)
+		_, err = c.Trust().SignIn(ctx, &metav1.SignInRequest{Name: "anna", Secret: oldPassword})
+		wantCode(t, err, codes.Unauthenticated, "wrong")
+		notes := strings.Join(must(c.Admin().ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t).GetNotes(), "\n")
+		for _, want := range []string{"brought back user anna", "removed users removed, replaced", "password of user anna"} {
+			if !strings.Contains(notes, want) {
+				t.Errorf("the status lacks %q: %s", want, notes)
+			}
+		}
+	})
 }
 
 // TestPasswordProtection: a backup has no unsealed hash, and a sign-in alone sets no password, not even another user's.
 func TestPasswordProtection(t *testing.T) {
-	t.Parallel()
-	d, dir := trusting(t, "passwords")
-	root, ctx := found(t, d, dir), t.Context()
-	anna := adminToken(t, root, "anna")
-	adminToken(t, root, "ben")
-	must(root.SetPassword(ctx, &metav1.SetPasswordRequest{Name: "anna", Secret: oldPassword}))(t)
-	file, _ := save(t, dial(t, d.address).Admin())
-	if text := must(io.ReadAll(must(gzip.NewReader(bytes.NewReader(file)))(t)))(t); bytes.Contains(text, []byte(`"salt"`)) {
-		t.Error("the backup has the hash of a password")
-	}
-	browser := dialAs(t, trust.User(browserToken(t, root, anna, "anna", oldPassword)), d.address).Trust()
-	for _, name := range []string{"anna", "ben"} {
-		_, err := browser.SetPassword(ctx, &metav1.SetPasswordRequest{Name: name, Secret: newPassword})
-		wantCode(t, err, codes.PermissionDenied, "current password")
-	}
-	must(browser.SetPassword(ctx, &metav1.SetPasswordRequest{Name: "anna", Secret: newPassword, CurrentSecret: oldPassword}))(t)
-	browserToken(t, root, anna, "anna", newPassword)
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		d, dir := trusting(t, "passwords")
+		root, ctx := found(t, d, dir), t.Context()
+		anna := adminToken(t, root, "anna")
+		adminToken(t, root, "ben")
+		must(root.SetPassword(ctx, &metav1.SetPasswordRequest{Name: "anna", Secret: oldPassword}))(t)
+		file, _ := save(t, dial(t, d.address).Admin())
+		if text := must(io.ReadAll(must(gzip.NewReader(bytes.NewReader(file)))(t)))(t); bytes.Contains(text, []byte(`"salt"`)) {
+			t.Error("the backup has the hash of a password")
+		}
+		browser := dialAs(t, trust.User(browserToken(t, root, anna, "anna", oldPassword)), d.address).Trust()
+		for _, name := range []string{"anna", "ben"} {
+			_, err := browser.SetPassword(ctx, &metav1.SetPasswordRequest{Name: name, Secret: newPassword})
+			wantCode(t, err, codes.PermissionDenied, "current password")
+		}
+		must(browser.SetPassword(ctx, &metav1.SetPasswordRequest{Name: "anna", Secret: newPassword, CurrentSecret: oldPassword}))(t)
+		browserToken(t, root, anna, "anna", newPassword)
+	})
 }
 
 // TestTakeOverKeepsMachine: a metaserver whose certificate lacks its role adds that role, and keeps name and id.
 func TestTakeOverKeepsMachine(t *testing.T) {
-	t.Parallel()
-	d, dir := trusting(t, "roleless")
-	root := found(t, d, dir)
-	must(root.SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true}))(t)
-	before, dir := machineOf(t, root, "second", "chunkserver")
-	id := must(trust.Open(dir, trust.Metaserver, nil))(t)
-	d = restarted(t, d, id, func() {})
-	if m := id.Machine(); m.ID != before.Machine().ID || m.Name != "second" || !slices.Equal(m.Roles, []trust.Role{trust.Metaserver, trust.Chunkserver}) {
-		t.Errorf("%+v, before %+v", m, before.Machine())
-	}
-	if all := d.term().Credentials.Machines(); len(all) != 2 {
-		t.Errorf("%d machines", len(all))
-	}
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		d, dir := trusting(t, "roleless")
+		root := found(t, d, dir)
+		must(root.SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true}))(t)
+		before, dir := machineOf(t, root, "second", "chunkserver")
+		id := must(trust.Open(dir, trust.Metaserver, nil))(t)
+		d = restarted(t, d, id, func() {})
+		if m := id.Machine(); m.ID != before.Machine().ID || m.Name != "second" || !slices.Equal(m.Roles, []trust.Role{trust.Metaserver, trust.Chunkserver}) {
+			t.Errorf("%+v, before %+v", m, before.Machine())
+		}
+		if all := d.term().Credentials.Machines(); len(all) != 2 {
+			t.Errorf("%d machines", len(all))
+		}
+	})
 }
 
 // backdate replaces the certificate of a machine with one that was signed 13 months ago.
@@ -137,20 +141,21 @@ func backdate(t *testing.T, cluster, dir string, role trust.Role) *trust.Identit
 
 // TestOffFor13Months: a machine that starts after the metaserver has renewed its own certificate can still renew.
 func TestOffFor13Months(t *testing.T) {
-	t.Parallel()
-	const name = "off"
-	d, dir := trusting(t, name)
-	_, lateDir := machineOf(t, found(t, d, dir), "late", "gateway")
-	own, late := backdate(t, name, dir, trust.Metaserver), backdate(t, name, lateDir, trust.Gateway)
-	d = restarted(t, d, own, func() {})
-	eventually(t, "all daemons had the time to report", d.term().Credentials.Followers.Complete)
-	ctx, cancel := context.WithCancel(t.Context())
-	var followers sync.WaitGroup
-	defer followers.Wait()
-	defer cancel()
-	for _, id := range []*trust.Identity{own, late} {
-		c := dialAs(t, id, d.address).Trust()
-		followers.Go(func() { _ = id.Follow(ctx, c, "daemon") })
-		eventually(t, id.Machine().Name+" has renewed", func() bool { return id.Expires().After(time.Now()) })
-	}
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		const name = "off"
+		d, dir := trusting(t, name)
+		_, lateDir := machineOf(t, found(t, d, dir), "late", "gateway")
+		own, late := backdate(t, name, dir, trust.Metaserver), backdate(t, name, lateDir, trust.Gateway)
+		d = restarted(t, d, own, func() {})
+		eventually(t, "all daemons had the time to report", d.term().Credentials.Followers.Complete)
+		ctx, cancel := context.WithCancel(t.Context())
+		var followers sync.WaitGroup
+		defer followers.Wait()
+		defer cancel()
+		for _, id := range []*trust.Identity{own, late} {
+			c := dialAs(t, id, d.address).Trust()
+			followers.Go(func() { _ = id.Follow(ctx, c, "daemon") })
+			eventually(t, id.Machine().Name+" has renewed", func() bool { return id.Expires().After(time.Now()) })
+		}
+	})
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 )
 
 func naaOf(v *metav1.Volume) string { return fmt.Sprintf("naa:%x", v.GetNaa()) }
@@ -26,84 +27,87 @@ func namesListed(t *testing.T, admin metav1.AdminClient, r *metav1.ListVolumesRe
 
 // TestLabelsAndNAA: labels and naa:HEX follow a volume through a rename, the trash and a failover, and never its name.
 func TestLabelsAndNAA(t *testing.T) {
-	ctx := t.Context()
-	keep := func(c *Config) { c.TrashKeep = time.Hour }
-	d, w, admin := cluster(t, "labels", keep)
-	_, err := admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 20, Labels: map[string]string{"a b": ""}})
-	wantCode(t, err, codes.InvalidArgument, "not a valid label key")
-	naa := naaOf(must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 20, Labels: map[string]string{"app": "db", "x": ""}}))(t))
-	must(admin.LabelVolume(ctx, &metav1.LabelVolumeRequest{Name: naa, Set: map[string]string{"tier": "1"}, Remove: []string{"x"}}))(t)
-	must(admin.RenameVolume(ctx, &metav1.RenameVolumeRequest{Name: naa, NewName: "v"}))(t)
-	must(admin.RenameVolume(ctx, &metav1.RenameVolumeRequest{Name: naa, NewName: "w"}))(t)
-	must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 20}))(t)
-	must(admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: "naa:" + strings.ToUpper(naa[4:]), Size: 2 << 20}))(t)
-	if got := must(admin.ShowFigures(ctx, &metav1.ShowFiguresRequest{Volume: naa}))(t).GetVolumes(); len(got) != 1 || got[0].GetName() != "w" {
-		t.Errorf("statistics: %v", got)
-	}
-	_, err = admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: []string{"w", naa}, Name: "s"})
-	wantCode(t, err, codes.InvalidArgument, "specified twice")
-	schedules := must(admin.SetSchedule(ctx, &metav1.SetScheduleRequest{Volumes: []string{naa}, EverySeconds: 3600, Keep: "3"}))(t).GetSchedules()
-	if len(schedules) != 1 {
-		t.Errorf("schedules: %v", schedules)
-	}
-	for selector, want := range map[string]string{"": "v w", "app=db,tier": "w", "!app": "v", "x": ""} {
-		if got := namesListed(t, admin, &metav1.ListVolumesRequest{Selector: selector}); got != want {
-			t.Errorf("%q selects %q, want %q", selector, got, want)
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		ctx := t.Context()
+		keep := func(c *Config) { c.TrashKeep = time.Hour }
+		d, w, admin := cluster(t, "labels", keep)
+		_, err := admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 20, Labels: map[string]string{"a b": ""}})
+		wantCode(t, err, codes.InvalidArgument, "not a valid label key")
+		naa := naaOf(must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 20, Labels: map[string]string{"app": "db", "x": ""}}))(t))
+		must(admin.LabelVolume(ctx, &metav1.LabelVolumeRequest{Name: naa, Set: map[string]string{"tier": "1"}, Remove: []string{"x"}}))(t)
+		must(admin.RenameVolume(ctx, &metav1.RenameVolumeRequest{Name: naa, NewName: "v"}))(t)
+		must(admin.RenameVolume(ctx, &metav1.RenameVolumeRequest{Name: naa, NewName: "w"}))(t)
+		must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 20}))(t)
+		must(admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: "naa:" + strings.ToUpper(naa[4:]), Size: 2 << 20}))(t)
+		if got := must(admin.ShowFigures(ctx, &metav1.ShowFiguresRequest{Volume: naa}))(t).GetVolumes(); len(got) != 1 || got[0].GetName() != "w" {
+			t.Errorf("statistics: %v", got)
 		}
-	}
-	_, err = admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Selector: "a,"})
-	wantCode(t, err, codes.InvalidArgument, "KEY=VALUE")
+		_, err = admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: []string{"w", naa}, Name: "s"})
+		wantCode(t, err, codes.InvalidArgument, "specified twice")
+		schedules := must(admin.SetSchedule(ctx, &metav1.SetScheduleRequest{Volumes: []string{naa}, EverySeconds: 3600, Keep: "3"}))(t).GetSchedules()
+		if len(schedules) != 1 {
+			t.Errorf("schedules: %v", schedules)
+		}
+		for selector, want := range map[string]string{"": "v w", "app=db,tier": "w", "!app": "v", "x": ""} {
+			if got := namesListed(t, admin, &metav1.ListVolumesRequest{Selector: selector}); got != want {
+				t.Errorf("%q selects %q, want %q", selector, got, want)
+			}
+		}
+		_, err = admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Selector: "a,"})
+		wantCode(t, err, codes.InvalidArgument, "KEY=VALUE")
 
-	eventually(t, "the volume is deleted", func() bool { // the schedule's first snapshot may be in progress
-		_, err := admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: naa, WithSnapshots: true})
-		return err == nil
-	})
-	_, err = admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: naa})
-	wantCode(t, err, codes.NotFound, "there is no volume")
-	_, err = admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: naa[:20]})
-	wantCode(t, err, codes.NotFound, "32 hexadecimal digits")
-	d.stop2(t)
-	cfg := testConfig("labels")
-	keep(&cfg)
-	admin = dial(t, start(t, cfg, Options{Raiser: w, Version: "1"}).address).Admin()
-	for selector, want := range map[string]string{"app=db": "w", "!app": ""} {
-		if got := namesListed(t, admin, &metav1.ListVolumesRequest{Deleted: true, Selector: selector}); got != want {
-			t.Errorf("%q selects %q in the trash, want %q", selector, got, want)
+		eventually(t, "the volume is deleted", func() bool { // the schedule's first snapshot may be in progress
+			_, err := admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: naa, WithSnapshots: true})
+			return err == nil
+		})
+		_, err = admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: naa})
+		wantCode(t, err, codes.NotFound, "there is no volume")
+		_, err = admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: naa[:20]})
+		wantCode(t, err, codes.NotFound, "32 hexadecimal digits")
+		d.stop2(t)
+		cfg := testConfig("labels")
+		keep(&cfg)
+		admin = dial(t, start(t, cfg, Options{Raiser: w, Version: "1"}).address).Admin()
+		for selector, want := range map[string]string{"app=db": "w", "!app": ""} {
+			if got := namesListed(t, admin, &metav1.ListVolumesRequest{Deleted: true, Selector: selector}); got != want {
+				t.Errorf("%q selects %q in the trash, want %q", selector, got, want)
+			}
 		}
-	}
-	must(admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: naa, NewName: "x"}))(t)
-	v := must(admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: naa}))(t)
-	if v.GetName() != "x" || v.GetSize() != 2<<20 || !maps.Equal(v.GetLabels(), map[string]string{"app": "db", "tier": "1"}) {
-		t.Errorf("undeleted: %v", v)
-	}
+		must(admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: naa, NewName: "x"}))(t)
+		v := must(admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: naa}))(t)
+		if v.GetName() != "x" || v.GetSize() != 2<<20 || !maps.Equal(v.GetLabels(), map[string]string{"app": "db", "tier": "1"}) {
+			t.Errorf("undeleted: %v", v)
+		}
+	})
 }
 
 // TestLabelsRaiseLevel: the first label raises the feature level, and nothing is stored while a daemon is older.
 func TestLabelsRaiseLevel(t *testing.T) {
-	t.Parallel()
-	ctx := t.Context()
-	atLevel(t, "labelled", "4")
-	client := dial(t, start(t, testConfig("labelled"), Options{}).address)
-	admin, w := client.Admin(), newWorld(t, client)
-	w.level.Store(4)
-	for i, zone := range []string{"a", "b", "c"} {
-		w.add(byte(i+1), zone)
-	}
-	eventually(t, "a volume is created", func() bool {
-		_, err := admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 20})
-		return err == nil
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		ctx := t.Context()
+		atLevel(t, "labelled", "4")
+		client := dial(t, start(t, testConfig("labelled"), Options{}).address)
+		admin, w := client.Admin(), newWorld(t, client)
+		w.level.Store(4)
+		for i, zone := range []string{"a", "b", "c"} {
+			w.add(byte(i+1), zone)
+		}
+		eventually(t, "a volume is created", func() bool {
+			_, err := admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 20})
+			return err == nil
+		})
+		set := map[string]string{"app": "db"}
+		_, err := admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "w", Size: 1 << 20, Labels: set})
+		wantCode(t, err, codes.FailedPrecondition, "labels require the new release")
+		_, err = admin.LabelVolume(ctx, &metav1.LabelVolumeRequest{Name: "v", Set: set})
+		wantCode(t, err, codes.FailedPrecondition, "labels require the new release")
+		must(admin.LabelVolume(ctx, &metav1.LabelVolumeRequest{Name: "v", Remove: []string{"app"}}))(t)
+		w.level.Store(known)
+		eventually(t, "nothing blocks the upgrade", func() bool {
+			return len(must(admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{}))(t).GetObstacles()) == 0
+		})
+		if v := must(admin.LabelVolume(ctx, &metav1.LabelVolumeRequest{Name: "v", Set: set}))(t); len(v.GetLabels()) != 1 || formatOf(t, "labelled") != "5" {
+			t.Errorf("format %s, %v", formatOf(t, "labelled"), v)
+		}
 	})
-	set := map[string]string{"app": "db"}
-	_, err := admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "w", Size: 1 << 20, Labels: set})
-	wantCode(t, err, codes.FailedPrecondition, "labels require the new release")
-	_, err = admin.LabelVolume(ctx, &metav1.LabelVolumeRequest{Name: "v", Set: set})
-	wantCode(t, err, codes.FailedPrecondition, "labels require the new release")
-	must(admin.LabelVolume(ctx, &metav1.LabelVolumeRequest{Name: "v", Remove: []string{"app"}}))(t)
-	w.level.Store(known)
-	eventually(t, "nothing blocks the upgrade", func() bool {
-		return len(must(admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{}))(t).GetObstacles()) == 0
-	})
-	if v := must(admin.LabelVolume(ctx, &metav1.LabelVolumeRequest{Name: "v", Set: set}))(t); len(v.GetLabels()) != 1 || formatOf(t, "labelled") != "5" {
-		t.Errorf("format %s, %v", formatOf(t, "labelled"), v)
-	}
 }

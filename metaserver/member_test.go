@@ -160,6 +160,7 @@ func TestMemberIsLost(t *testing.T) {
 			m := startMembers(t)
 			cfg := testConfig("member")
 			cfg.Etcd = m.endpoints
+			cfg.Lease = time.Minute // a busy machine must not end the term
 			lost := m.leader()
 			if !c.leader {
 				lost = (lost + 1) % etcdMembers
@@ -204,9 +205,12 @@ func (d *daemon) term() *metarpc.Term {
 // its connection to the one that hangs is given up.
 func TestActiveHangs(t *testing.T) {
 	t.Parallel()
-	cmd, address := process(t, "hangs", noDir, shortLease.String())
+	cfg := testConfig("hangs")
+	cfg.Etcd = []string{realEtcd(t)}
+	cfg.Lease = time.Minute
+	cmd, address := process(t, cfg.Etcd[0], "hangs", noDir, shortLease.String())
 	must(dial(t, address).Admin().CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: "iqn.2026-11.com.example:hangs"}))(t)
-	b := start(t, testConfig("hangs"), Options{})
+	b := start(t, cfg, Options{})
 	eventually(t, "the second stands by", func() bool { return b.Ready() == nil })
 	client := must(metaclient.Dial([]string{address, b.address}, metaclient.Options{}))(t)
 	defer client.Close()

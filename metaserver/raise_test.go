@@ -2,7 +2,6 @@ package metaserver
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"fmt"
 	"strings"
@@ -10,12 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc/codes"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 )
 
 // raiseIQN is the target of these tests, requestMax the largest request of an etcd with its defaults, in bytes.
@@ -110,17 +109,19 @@ func (d *daemon) sameTerm(t *testing.T, began time.Time) {
 // TestDenyLargeVolumes denies an initiator of a target whose volumes have records as if they had grown often: etcd does not take them in one
 // transaction.
 func TestDenyLargeVolumes(t *testing.T) {
-	const luns = 82
-	d, w, admin := withTarget(t, "large", luns, 1, func(v map[string]any) { v["request"] = strings.Repeat("r", 30_000) })
-	began := d.term().Began
-	denied(t, admin, 0)
-	eventually(t, "all copysets are told", func() bool { return w.told() == luns })
-	d.sameTerm(t, began)
-	for _, v := range must(admin.ListVolumes(t.Context(), &metav1.ListVolumesRequest{}))(t).GetVolumes() {
-		if v.GetAccessGeneration() != 2 {
-			t.Errorf("volume %s has access generation %d", v.GetName(), v.GetAccessGeneration())
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		const luns = 82
+		d, w, admin := withTarget(t, "large", luns, 1, func(v map[string]any) { v["request"] = strings.Repeat("r", 30_000) })
+		began := d.term().Began
+		denied(t, admin, 0)
+		eventually(t, "all copysets are told", func() bool { return w.told() == luns })
+		d.sameTerm(t, began)
+		for _, v := range must(admin.ListVolumes(t.Context(), &metav1.ListVolumesRequest{}))(t).GetVolumes() {
+			if v.GetAccessGeneration() != 2 {
+				t.Errorf("volume %s has access generation %d", v.GetName(), v.GetAccessGeneration())
+			}
 		}
-	}
+	})
 }
 
 // told counts the volumes with a copyset that was told something.
@@ -133,34 +134,38 @@ func (w *world) told() int {
 // TestDenyAtOnce denies several initiators of a target with many LUNs at once. All volumes are raised, and nothing is left on the target's
 // list, for which a target is not deleted.
 func TestDenyAtOnce(t *testing.T) {
-	const luns, initiators = 84, 4
-	_, w, admin := withTarget(t, "at-once", luns, initiators, func(map[string]any) {})
-	var wg sync.WaitGroup
-	for i := range initiators {
-		wg.Go(func() { denied(t, admin, i) })
-	}
-	wg.Wait()
-	eventually(t, "all copysets are told", func() bool { return w.told() == luns })
-	eventually(t, "the list is empty", func() bool {
-		return stored(t, "at-once", "target")["/ashlar/at-once/target/"+raiseIQN]["raise"] == nil
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		const luns, initiators = 84, 4
+		_, w, admin := withTarget(t, "at-once", luns, initiators, func(map[string]any) {})
+		var wg sync.WaitGroup
+		for i := range initiators {
+			wg.Go(func() { denied(t, admin, i) })
+		}
+		wg.Wait()
+		eventually(t, "all copysets are told", func() bool { return w.told() == luns })
+		eventually(t, "the list is empty", func() bool {
+			return stored(t, "at-once", "target")["/ashlar/at-once/target/"+raiseIQN]["raise"] == nil
+		})
 	})
 }
 
 // TestRaiseThatFails has a volume on a target's list whose record etcd takes, but not with the next access generation. The status says so.
 func TestRaiseThatFails(t *testing.T) {
-	d, w, _ := withTarget(t, "fails", 1, 1, func(v map[string]any) {
-		v["request"] = ""
-		v["request"] = strings.Repeat("r", requestMax-100-len(must(json.Marshal(v))(t)))
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		d, w, _ := withTarget(t, "fails", 1, 1, func(v map[string]any) {
+			v["request"] = ""
+			v["request"] = strings.Repeat("r", requestMax-100-len(must(json.Marshal(v))(t)))
+		})
+		d.stop2(t)
+		edit(t, "fails", "target", func(rec map[string]any) { rec["raise"] = []any{1, 1} })
+		d = start(t, testConfig("fails"), Options{Raiser: w, Version: "1"})
+		eventually(t, "the next metaserver is active", d.Active)
+		began, admin := d.term().Began, onlyTo(t, d.address)
+		eventually(t, "the status tells", func() bool {
+			return tells(t, admin, "Access to volumes of target "+raiseIQN+" was revoked, but not all copysets can be notified: the change is too large for etcd")
+		})
+		d.sameTerm(t, began)
 	})
-	d.stop2(t)
-	edit(t, "fails", "target", func(rec map[string]any) { rec["raise"] = []any{1, 1} })
-	d = start(t, testConfig("fails"), Options{Raiser: w, Version: "1"})
-	eventually(t, "the next metaserver is active", d.Active)
-	began, admin := d.term().Began, onlyTo(t, d.address)
-	eventually(t, "the status tells", func() bool {
-		return tells(t, admin, "Access to volumes of target "+raiseIQN+" was revoked, but not all copysets can be notified: the change is too large for etcd")
-	})
-	d.sameTerm(t, began)
 }
 
 // tells tells whether the cluster's status has a problem with a text.
@@ -173,27 +178,17 @@ func tells(t *testing.T, admin metav1.AdminClient, text string) bool {
 // TestNoSpace has etcd refuse everything for want of space. Whoever asks for a change is told what to do, and so is who looks at the cluster.
 // The term goes on, and changes are made again when there is space.
 func TestNoSpace(t *testing.T) {
-	t.Parallel()
-	m := startMembers(t)
-	cfg := testConfig("space")
-	cfg.Etcd = m.endpoints
-	d := start(t, cfg, Options{})
-	eventually(t, "it is active", d.Active)
-	began, admin := d.term().Began, onlyTo(t, d.address)
-	must(admin.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: raiseIQN}))(t)
-	alarm := func(do pb.AlarmRequest_AlarmAction) {
-		c := must(clientv3.New(clientv3.Config{Endpoints: m.endpoints}))(t)
-		defer c.Close()
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		defer cancel()
-		id := must(c.MemberList(ctx))(t).Members[0].ID
-		must(pb.NewMaintenanceClient(c.ActiveConnection()).Alarm(ctx, &pb.AlarmRequest{Action: do, MemberID: id, Alarm: pb.AlarmType_NOSPACE}))(t)
-	}
-	alarm(pb.AlarmRequest_ACTIVATE)
-	_, err := admin.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: raiseIQN + "2"})
-	wantCode(t, err, codes.ResourceExhausted, "etcd is full and refuses every change")
-	eventually(t, "the status tells", func() bool { return tells(t, admin, "Etcd is full and refuses every change") })
-	alarm(pb.AlarmRequest_DEACTIVATE)
-	must(admin.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: raiseIQN + "2"}))(t)
-	d.sameTerm(t, began)
+	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
+		d := start(t, testConfig("space"), Options{})
+		eventually(t, "it is active", d.Active)
+		began, admin := d.term().Began, onlyTo(t, d.address)
+		must(admin.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: raiseIQN}))(t)
+		setNoSpace(t, etcd, pb.AlarmRequest_ACTIVATE)
+		_, err := admin.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: raiseIQN + "2"})
+		wantCode(t, err, codes.ResourceExhausted, "etcd is full and refuses every change")
+		eventually(t, "the status tells", func() bool { return tells(t, admin, "Etcd is full and refuses every change") })
+		setNoSpace(t, etcd, pb.AlarmRequest_DEACTIVATE)
+		must(admin.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: raiseIQN + "2"}))(t)
+		d.sameTerm(t, began)
+	})
 }

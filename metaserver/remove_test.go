@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
@@ -15,90 +16,93 @@ import (
 // TestRemoveChunkserver: a chunkserver is removed when it is down and empty, and not before. Then nothing tells of it, and its
 // directory does not come back.
 func TestRemoveChunkserver(t *testing.T) {
-	d, w, admin := cluster(t, "remove")
-	ctx := t.Context()
-	remove := func(id uint64) error {
-		_, err := admin.RemoveChunkserver(ctx, &metav1.RemoveChunkserverRequest{Id: id})
-		return err
-	}
-	wantCode(t, remove(9), codes.NotFound, "there is no chunkserver 9")
-	wantCode(t, remove(2), codes.FailedPrecondition, "is up")
-	w.lose(2)
-	eventually(t, "it is down", func() bool {
-		r := must(admin.ShowChunkserver(ctx, &metav1.ShowChunkserverRequest{Id: 2}))(t)
-		return r.GetChunkserver().GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN
-	})
-	wantCode(t, remove(2), codes.FailedPrecondition, "drain it first: ashlar chunkserver drain 2")
-	must(admin.DrainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: 2}))(t)
-	wantCode(t, remove(2), codes.FailedPrecondition, "wait until it is drained")
-	four := w.add(4, "b")
-	eventually(t, "it is empty, and nothing is wrong", func() bool {
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		d, w, admin := cluster(t, "remove")
+		ctx := t.Context()
+		remove := func(id uint64) error {
+			_, err := admin.RemoveChunkserver(ctx, &metav1.RemoveChunkserverRequest{Id: id})
+			return err
+		}
+		wantCode(t, remove(9), codes.NotFound, "there is no chunkserver 9")
+		wantCode(t, remove(2), codes.FailedPrecondition, "is up")
+		w.lose(2)
+		eventually(t, "it is down", func() bool {
+			r := must(admin.ShowChunkserver(ctx, &metav1.ShowChunkserverRequest{Id: 2}))(t)
+			return r.GetChunkserver().GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN
+		})
+		wantCode(t, remove(2), codes.FailedPrecondition, "drain it first: ashlar chunkserver drain 2")
+		must(admin.DrainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: 2}))(t)
+		wantCode(t, remove(2), codes.FailedPrecondition, "wait until it is drained")
+		four := w.add(4, "b")
+		eventually(t, "it is empty, and nothing is wrong", func() bool {
+			st := must(admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t)
+			return left(t, admin, 2) == 0 && st.GetHealthy() && strings.Contains(strings.Join(st.GetNotes(), " "), "(ashlar chunkserver remove 2)")
+		})
+		if err := remove(2); err != nil {
+			t.Fatal(err)
+		}
+
 		st := must(admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t)
-		return left(t, admin, 2) == 0 && st.GetHealthy() && strings.Contains(strings.Join(st.GetNotes(), " "), "(ashlar chunkserver remove 2)")
+		if len(st.GetChunkservers()) != 3 || st.GetCapacity() != 3<<40 {
+			t.Errorf("%d chunkservers with %d bytes in the status", len(st.GetChunkservers()), st.GetCapacity())
+		}
+		beat := must(w.client.Node().ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Level: known, Id: four, Capacity: 1 << 40}))(t)
+		if n := len(beat.GetAddresses()); n != 3 {
+			t.Errorf("chunkservers are told of %d addresses", n)
+		}
+		back := &metav1.RegisterChunkserverRequest{Level: known, Id: 2, Uuid: append(make([]byte, 15), 2), Address: "127.0.0.1:2", Zone: "b"}
+		_, err := w.client.Node().ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Level: known, Id: 2})
+		wantCode(t, err, codes.NotFound, "register first")
+		_, err = w.client.Node().RegisterChunkserver(ctx, back)
+		wantCode(t, err, codes.PermissionDenied, "start it with an empty directory")
+		if five := w.add(5, "b"); five != 5 {
+			t.Errorf("the next one is chunkserver %d", five)
+		}
+
+		d.cancel()
+		next := start(t, d.cfg, Options{Raiser: w, Version: "1"})
+		_, err = dial(t, next.address).Node().RegisterChunkserver(ctx, back)
+		wantCode(t, err, codes.PermissionDenied, "start it with an empty directory")
 	})
-	if err := remove(2); err != nil {
-		t.Fatal(err)
-	}
-
-	st := must(admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t)
-	if len(st.GetChunkservers()) != 3 || st.GetCapacity() != 3<<40 {
-		t.Errorf("%d chunkservers with %d bytes in the status", len(st.GetChunkservers()), st.GetCapacity())
-	}
-	beat := must(w.client.Node().ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Level: known, Id: four, Capacity: 1 << 40}))(t)
-	if n := len(beat.GetAddresses()); n != 3 {
-		t.Errorf("chunkservers are told of %d addresses", n)
-	}
-	back := &metav1.RegisterChunkserverRequest{Level: known, Id: 2, Uuid: append(make([]byte, 15), 2), Address: "127.0.0.1:2", Zone: "b"}
-	_, err := w.client.Node().ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Level: known, Id: 2})
-	wantCode(t, err, codes.NotFound, "register first")
-	_, err = w.client.Node().RegisterChunkserver(ctx, back)
-	wantCode(t, err, codes.PermissionDenied, "start it with an empty directory")
-	if five := w.add(5, "b"); five != 5 {
-		t.Errorf("the next one is chunkserver %d", five)
-	}
-
-	d.cancel()
-	next := start(t, d.cfg, Options{Raiser: w, Version: "1"})
-	_, err = dial(t, next.address).Node().RegisterChunkserver(ctx, back)
-	wantCode(t, err, codes.PermissionDenied, "start it with an empty directory")
 }
 
 // TestRemoveGateway: a gateway is removed when it is known to be down. Its numbers go to no other one, nor back to its name.
 func TestRemoveGateway(t *testing.T) {
-	t.Parallel()
-	l := newTimeline(t, "remove-gateway")
-	ctx := t.Context()
-	register := func(name string) topology.GatewayRecord {
-		return must(l.Gateways.Register(ctx, topology.GatewayRegistration{Name: name, Portals: []string{"127.0.0.1:3260"}}))(t)
-	}
-	refused := func(tp *topology.Topology, name string, kind apierr.Kind, text string) {
-		t.Helper()
-		if err := tp.Gateways.Remove(ctx, name); !apierr.Is(err, kind) || !strings.Contains(err.Error(), text) {
-			t.Errorf("got %v, want %q", err, text)
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		l := newTimeline(t, "remove-gateway")
+		ctx := t.Context()
+		register := func(name string) topology.GatewayRecord {
+			return must(l.Gateways.Register(ctx, topology.GatewayRegistration{Name: name, Portals: []string{"127.0.0.1:3260"}}))(t)
 		}
-	}
-	register("g")
-	last := register("h")
-	refused(l.Topology, "i", apierr.NotFound, "there is no gateway")
-	refused(l.Topology, "h", apierr.Precondition, "is up")
-	refused(must(topology.Open(ctx, l.options))(t), "h", apierr.Precondition, "retry in 6s")
-	if err := l.Gateways.Leave(last.ID); err != nil {
-		t.Fatal(err)
-	}
-	if err := l.Gateways.Remove(ctx, "h"); err != nil {
-		t.Fatal(err)
-	}
-	for _, tp := range []*topology.Topology{l.Topology, must(topology.Open(ctx, l.options))(t)} {
-		if v := tp.View().Gateways; len(v) != 1 || v[0].Name != "g" {
-			t.Errorf("gateways %v", v)
+		refused := func(tp *topology.Topology, name string, kind apierr.Kind, text string) {
+			t.Helper()
+			if err := tp.Gateways.Remove(ctx, name); !apierr.Is(err, kind) || !strings.Contains(err.Error(), text) {
+				t.Errorf("got %v, want %q", err, text)
+			}
 		}
-	}
-	if _, err := l.Gateways.Heartbeat(last.ID, time.Time{}, topology.GatewayHeartbeat{}); !apierr.Is(err, apierr.NotFound) {
-		t.Errorf("its heartbeat: %v", err)
-	}
-	for _, name := range []string{"i", "h"} {
-		if r := register(name); r.TPGT <= last.TPGT || r.RelativePort <= last.RelativePort {
-			t.Errorf("%s has the numbers of a gateway that was removed: %+v", name, r)
+		register("g")
+		last := register("h")
+		refused(l.Topology, "i", apierr.NotFound, "there is no gateway")
+		refused(l.Topology, "h", apierr.Precondition, "is up")
+		refused(must(topology.Open(ctx, l.options))(t), "h", apierr.Precondition, "retry in 6s")
+		if err := l.Gateways.Leave(last.ID); err != nil {
+			t.Fatal(err)
 		}
-	}
+		if err := l.Gateways.Remove(ctx, "h"); err != nil {
+			t.Fatal(err)
+		}
+		for _, tp := range []*topology.Topology{l.Topology, must(topology.Open(ctx, l.options))(t)} {
+			if v := tp.View().Gateways; len(v) != 1 || v[0].Name != "g" {
+				t.Errorf("gateways %v", v)
+			}
+		}
+		if _, err := l.Gateways.Heartbeat(last.ID, time.Time{}, topology.GatewayHeartbeat{}); !apierr.Is(err, apierr.NotFound) {
+			t.Errorf("its heartbeat: %v", err)
+		}
+		for _, name := range []string{"i", "h"} {
+			if r := register(name); r.TPGT <= last.TPGT || r.RelativePort <= last.RelativePort {
+				t.Errorf("%s has the numbers of a gateway that was removed: %+v", name, r)
+			}
+		}
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 )
 
 // left returns how many copysets have a peer on a chunkserver.
@@ -30,61 +31,65 @@ func problem(t *testing.T, admin metav1.AdminClient, text string) bool {
 // TestReplacementThatHangs loses a chunkserver as replicas are about to move there. The status says so, and the replacements
 // go elsewhere at once: one when it is asked for again, the others when the lost chunkserver is drained.
 func TestReplacementThatHangs(t *testing.T) {
-	_, w, admin := cluster(t, "hanging-chunkserver")
-	ctx := t.Context()
-	another := func(n byte) uint64 {
-		id := w.add(n, "a")
-		eventually(t, "it is up", func() bool {
-			r := must(admin.ShowChunkserver(ctx, &metav1.ShowChunkserverRequest{Id: id}))(t)
-			return r.GetChunkserver().GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_UP
-		})
-		return id
-	}
-	four := another(4)
-	w.lose(four) // it counts as up for a while
-	must(admin.DrainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: 1}))(t)
-	eventually(t, "the status names it", func() bool { return problem(t, admin, "to get a replica on chunkserver 4, which is down") })
-	five := another(5)
-	var moving []*metav1.Copyset
-	for _, c := range must(admin.ListCopysets(ctx, &metav1.ListCopysetsRequest{}))(t).GetCopysets() {
-		if c.GetOperation().GetNewChunkserver() == four {
-			moving = append(moving, c)
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		_, w, admin := cluster(t, "hanging-chunkserver")
+		ctx := t.Context()
+		another := func(n byte) uint64 {
+			id := w.add(n, "a")
+			eventually(t, "it is up", func() bool {
+				r := must(admin.ShowChunkserver(ctx, &metav1.ShowChunkserverRequest{Id: id}))(t)
+				return r.GetChunkserver().GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_UP
+			})
+			return id
 		}
-	}
-	if len(moving) < 2 {
-		t.Fatalf("%d copysets move to the lost chunkserver, want some", len(moving))
-	}
-	ask := &metav1.ReplacePeerRequest{Copyset: moving[0].GetId(), Peer: moving[0].GetOperation().GetOldPeer()}
-	op := must(admin.ReplacePeer(ctx, ask))(t).GetOperation()
-	if op.GetNewChunkserver() != five || op.GetOldPeer() != ask.GetPeer() {
-		t.Errorf("asked again: %v", op)
-	}
-	if again := must(admin.ReplacePeer(ctx, ask))(t).GetOperation(); again != nil && again.GetNewPeer() != op.GetNewPeer() {
-		t.Errorf("asked once more: %v, before %v", again, op)
-	}
-	eventually(t, "the peer is replaced", func() bool {
-		return hasPeer(must(admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: ask.GetCopyset()}))(t), op.GetNewPeer())
+		four := another(4)
+		w.lose(four) // it counts as up for a while
+		must(admin.DrainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: 1}))(t)
+		eventually(t, "the status names it", func() bool { return problem(t, admin, "to get a replica on chunkserver 4, which is down") })
+		five := another(5)
+		var moving []*metav1.Copyset
+		for _, c := range must(admin.ListCopysets(ctx, &metav1.ListCopysetsRequest{}))(t).GetCopysets() {
+			if c.GetOperation().GetNewChunkserver() == four {
+				moving = append(moving, c)
+			}
+		}
+		if len(moving) < 2 {
+			t.Fatalf("%d copysets move to the lost chunkserver, want some", len(moving))
+		}
+		ask := &metav1.ReplacePeerRequest{Copyset: moving[0].GetId(), Peer: moving[0].GetOperation().GetOldPeer()}
+		op := must(admin.ReplacePeer(ctx, ask))(t).GetOperation()
+		if op.GetNewChunkserver() != five || op.GetOldPeer() != ask.GetPeer() {
+			t.Errorf("asked again: %v", op)
+		}
+		if again := must(admin.ReplacePeer(ctx, ask))(t).GetOperation(); again != nil && again.GetNewPeer() != op.GetNewPeer() {
+			t.Errorf("asked once more: %v, before %v", again, op)
+		}
+		eventually(t, "the peer is replaced", func() bool {
+			return hasPeer(must(admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: ask.GetCopyset()}))(t), op.GetNewPeer())
+		})
+		if left(t, admin, 1) == 0 {
+			t.Fatal("nothing hangs any more: the test does not show what the drain does")
+		}
+		must(admin.DrainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: four}))(t)
+		eventually(t, "both drains end", func() bool { return left(t, admin, 1)+left(t, admin, four) == 0 })
 	})
-	if left(t, admin, 1) == 0 {
-		t.Fatal("nothing hangs any more: the test does not show what the drain does")
-	}
-	must(admin.DrainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: four}))(t)
-	eventually(t, "both drains end", func() bool { return left(t, admin, 1)+left(t, admin, four) == 0 })
 }
 
 // TestChunkserverWithoutItsDirectory starts a chunkserver with an empty directory in the place of another one. What that had is
 // replaced at once, although the metaserver is to wait for chunkservers that are down for ever, and then nothing is wrong.
 func TestChunkserverWithoutItsDirectory(t *testing.T) {
-	_, w, admin := cluster(t, "lost-directory")
-	w.lose(2)
-	next := w.addAt(7, "b", "127.0.0.1:2")
-	eventually(t, "the new one has what the old one had", func() bool { return left(t, admin, 2) == 0 && left(t, admin, next) >= 4 })
-	eventually(t, "nothing is wrong", func() bool {
-		return must(admin.ClusterStatus(t.Context(), &metav1.ClusterStatusRequest{}))(t).GetHealthy()
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		_, w, admin := cluster(t, "lost-directory")
+		w.lose(2)
+		next := w.addAt(7, "b", "127.0.0.1:2")
+		eventually(t, "the new one has what the old one had", func() bool { return left(t, admin, 2) == 0 && left(t, admin, next) >= 4 })
+		eventually(t, "nothing is wrong", func() bool {
+			return must(admin.ClusterStatus(t.Context(), &metav1.ClusterStatusRequest{}))(t).GetHealthy()
+		})
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if len(w.wrong) > 0 {
+			t.Errorf("wrong orders: %v", w.wrong)
+		}
 	})
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if len(w.wrong) > 0 {
-		t.Errorf("wrong orders: %v", w.wrong)
-	}
 }

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
@@ -24,37 +25,40 @@ func withName(t *testing.T, name string) context.Context {
 
 // TestRequestNameReused: a call takes effect although another caller, method or request has used its name.
 func TestRequestNameReused(t *testing.T) {
-	t.Parallel()
-	d, dir := trusting(t, "name-reused")
-	root, ticket := found(t, d, dir), withName(t, "ticket-4711")
-	anna, bob := userOf(t, root, d, "anna", "admin").Trust(), userOf(t, root, d, "bob", "admin").Trust()
-	for _, name := range []string{"lena", "lars"} {
-		must(anna.CreateUser(ticket, &metav1.CreateUserRequest{Name: name, Role: "viewer"}))(t)
-	}
-	_, err := bob.CreateUser(ticket, &metav1.CreateUserRequest{Name: "lena", Role: "viewer"})
-	wantCode(t, err, codes.AlreadyExists, "--replace")
-	for _, password := range []string{"the first password", "the second password"} {
-		must(anna.SetPassword(ticket, &metav1.SetPasswordRequest{Name: "lena", Secret: password}))(t)
-	}
-	must(bob.SignIn(ticket, &metav1.SignInRequest{Name: "lena", Secret: "the second password"}))(t)
-	for _, name := range []string{"lena", "lars", "lena"} { // the last is a retry
-		must(anna.RemoveUser(ticket, &metav1.RemoveUserRequest{Name: name}))(t)
-	}
-	if left := must(anna.ListUsers(ticket, &metav1.ListUsersRequest{}))(t).GetUsers(); len(left) != 2 {
-		t.Errorf("users: %v", left)
-	}
-	_, err = anna.RemoveUser(withName(t, strings.Repeat("n", 65)), &metav1.RemoveUserRequest{Name: "bob"})
-	wantCode(t, err, codes.InvalidArgument, "at most 64 bytes")
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		d, dir := trusting(t, "name-reused")
+		root, ticket := found(t, d, dir), withName(t, "ticket-4711")
+		anna, bob := userOf(t, root, d, "anna", "admin").Trust(), userOf(t, root, d, "bob", "admin").Trust()
+		for _, name := range []string{"lena", "lars"} {
+			must(anna.CreateUser(ticket, &metav1.CreateUserRequest{Name: name, Role: "viewer"}))(t)
+		}
+		_, err := bob.CreateUser(ticket, &metav1.CreateUserRequest{Name: "lena", Role: "viewer"})
+		wantCode(t, err, codes.AlreadyExists, "--replace")
+		for _, password := range []string{"the first password", "the second password"} {
+			must(anna.SetPassword(ticket, &metav1.SetPasswordRequest{Name: "lena", Secret: password}))(t)
+		}
+		must(bob.SignIn(ticket, &metav1.SignInRequest{Name: "lena", Secret: "the second password"}))(t)
+		for _, name := range []string{"lena", "lars", "lena"} { // the last is a retry
+			must(anna.RemoveUser(ticket, &metav1.RemoveUserRequest{Name: name}))(t)
+		}
+		if left := must(anna.ListUsers(ticket, &metav1.ListUsersRequest{}))(t).GetUsers(); len(left) != 2 {
+			t.Errorf("users: %v", left)
+		}
+		_, err = anna.RemoveUser(withName(t, strings.Repeat("n", 65)), &metav1.RemoveUserRequest{Name: "bob"})
+		wantCode(t, err, codes.InvalidArgument, "at most 64 bytes")
+	})
 }
 
 // TestRequestNameInRecords: a volume that remembers its call is not returned to another call with the same name.
 func TestRequestNameInRecords(t *testing.T) {
-	_, _, admin := cluster(t, "name-in-records")
-	for _, name := range []string{"ticket-4711", strings.Repeat("5e", 16)} {
-		for range 2 {
-			must(admin.CreateVolume(withName(t, name), &metav1.CreateVolumeRequest{Name: name, Size: 1 << 30}))(t)
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		_, _, admin := cluster(t, "name-in-records")
+		for _, name := range []string{"ticket-4711", strings.Repeat("5e", 16)} {
+			for range 2 {
+				must(admin.CreateVolume(withName(t, name), &metav1.CreateVolumeRequest{Name: name, Size: 1 << 30}))(t)
+			}
+			_, err := admin.CreateVolume(withName(t, name), &metav1.CreateVolumeRequest{Name: name, Size: 2 << 30})
+			wantCode(t, err, codes.AlreadyExists, "")
 		}
-		_, err := admin.CreateVolume(withName(t, name), &metav1.CreateVolumeRequest{Name: name, Size: 2 << 30})
-		wantCode(t, err, codes.AlreadyExists, "")
-	}
+	})
 }

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -15,61 +14,14 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/server/v3/embed"
-	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
-	"github.com/ashlar-storage/ashlar/scripts/freeport"
 )
-
-// lone is an etcd of one member that a test may lose.
-type lone struct {
-	t    *testing.T
-	port int
-	dir  string
-	e    *embed.Etcd
-}
-
-func startLone(t *testing.T) *lone {
-	t.Helper()
-	port, err := freeport.Find(2)
-	if err != nil {
-		t.Fatal(err)
-	}
-	l := &lone{t: t, port: port, dir: t.TempDir()}
-	l.start()
-	t.Cleanup(func() { l.e.Close() })
-	return l
-}
-
-func (l *lone) address() string { return fmt.Sprintf("127.0.0.1:%d", l.port) }
-
-func (l *lone) start() {
-	l.t.Helper()
-	cfg := etcdtest.Config(l.dir, l.port+1)
-	client := url.URL{Scheme: "http", Host: l.address()}
-	cfg.ListenClientUrls, cfg.AdvertiseClientUrls = []url.URL{client}, []url.URL{client}
-	var err error
-	if l.e, err = embed.StartEtcd(cfg); err != nil {
-		l.t.Fatal(err)
-	}
-	<-l.e.Server.ReadyNotify()
-}
-
-// lose has etcd begin without anything.
-func (l *lone) lose() {
-	l.t.Helper()
-	l.e.Close()
-	if err := os.RemoveAll(l.dir); err != nil {
-		l.t.Fatal(err)
-	}
-	l.start()
-}
 
 // save returns a backup, and its description.
 func save(t *testing.T, admin metav1.AdminClient) ([]byte, *metav1.BackupFile) {
@@ -142,17 +94,16 @@ const restoreHost = "iqn.2026-11.com.example:host"
 
 // lossy is a cluster whose etcd can be lost. It makes no automatic backup during a test: the metadata changes in the
 // background, and the metaserver refuses to restore a file if it has a newer one.
-func lossy(t *testing.T, name string) (*lone, *daemon, Config, *metav1.Volume) {
+func lossy(t *testing.T, name string) (*daemon, Config, *metav1.Volume) {
 	t.Helper()
 	return lossyWithCopies(t, name, time.Hour)
 }
 
 // lossyWithCopies is lossy with an automatic backup at the given delay after each change.
-func lossyWithCopies(t *testing.T, name string, delay time.Duration) (*lone, *daemon, Config, *metav1.Volume) {
+func lossyWithCopies(t *testing.T, name string, delay time.Duration) (*daemon, Config, *metav1.Volume) {
 	t.Helper()
-	t.Parallel()
-	etcd, cfg := startLone(t), testConfig(name)
-	cfg.Etcd, cfg.Dir, cfg.SealKeyFile = []string{etcd.address()}, t.TempDir(), filepath.Join(t.TempDir(), "key")
+	cfg := testConfig(name)
+	cfg.Dir, cfg.SealKeyFile = t.TempDir(), filepath.Join(t.TempDir(), "key")
 	if err := os.WriteFile(cfg.SealKeyFile, []byte(strings.Repeat("a1", 32)), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -176,7 +127,7 @@ func lossyWithCopies(t *testing.T, name string, delay time.Duration) (*lone, *da
 		w.down(id)
 	}
 	eventually(t, "the cluster is remembered", remembers(cfg))
-	return etcd, d, cfg, v
+	return d, cfg, v
 }
 
 func remembers(cfg Config) func() bool {
@@ -185,49 +136,51 @@ func remembers(cfg Config) func() bool {
 
 // TestRestore loses all of etcd and restores a backup: everything is listed as before, and hosts can attach.
 func TestRestore(t *testing.T) {
-	etcd, d, _, v := lossy(t, "restored")
-	admin := dial(t, d.address).Admin()
-	before := listed(t, admin)
-	file, info := save(t, admin)
-	if info.GetRecords() < 8 || info.GetCluster() != "restored" {
-		t.Errorf("%v", info)
-	}
-	_, err := restore(t.Context(), dial(t, d.address).Admin(), file, false)
-	wantCode(t, err, codes.FailedPrecondition, "still has its metadata")
+	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
+		d, _, v := lossy(t, "restored")
+		admin := dial(t, d.address).Admin()
+		before := listed(t, admin)
+		file, info := save(t, admin)
+		if info.GetRecords() < 8 || info.GetCluster() != "restored" {
+			t.Errorf("%v", info)
+		}
+		_, err := restore(t.Context(), dial(t, d.address).Admin(), file, false)
+		wantCode(t, err, codes.FailedPrecondition, "still has its metadata")
 
-	etcd.lose()
-	only := dial(t, d.address).Admin()
-	if _, err := restore(t.Context(), only, file[:9], false); err == nil || strings.Contains(err.Error(), "still has its metadata") {
-		t.Errorf("just after the loss: %v", err)
-	}
-	eventually(t, "the metaserver says what to do", func() bool {
-		_, text := statusOf(t, d.address)
-		return strings.Contains(text, "ashlar cluster restore FILE")
+		loseEtcd(etcd)
+		only := dial(t, d.address).Admin()
+		if _, err := restore(t.Context(), only, file[:9], false); err == nil || strings.Contains(err.Error(), "still has its metadata") {
+			t.Errorf("just after the loss: %v", err)
+		}
+		eventually(t, "the metaserver says what to do", func() bool {
+			_, text := statusOf(t, d.address)
+			return strings.Contains(text, "ashlar cluster restore FILE")
+		})
+		for name, bad := range map[string][]byte{"truncated": file[:len(file)/2], "not a cluster backup": []byte("something")} {
+			_, err := restore(t.Context(), only, bad, false)
+			wantCode(t, err, codes.InvalidArgument, name)
+		}
+		last := must(restore(t.Context(), only, file, false))(t)
+		if last.GetFile().GetClusterId() != info.GetClusterId() {
+			t.Errorf("%v", last)
+		}
+		eventually(t, "the metaserver is active", d.Active)
+		if after := listed(t, admin); after != before {
+			t.Errorf("before:\n%s\nafter:\n%s", before, after)
+		}
+		if a := attach(t, d, v.GetId(), restoreHost); a.GetEpoch() == 0 {
+			t.Errorf("%v", a)
+		}
 	})
-	for name, bad := range map[string][]byte{"truncated": file[:len(file)/2], "not a cluster backup": []byte("something")} {
-		_, err := restore(t.Context(), only, bad, false)
-		wantCode(t, err, codes.InvalidArgument, name)
-	}
-	last := must(restore(t.Context(), only, file, false))(t)
-	if last.GetFile().GetClusterId() != info.GetClusterId() {
-		t.Errorf("%v", last)
-	}
-	eventually(t, "the metaserver is active", d.Active)
-	if after := listed(t, admin); after != before {
-		t.Errorf("before:\n%s\nafter:\n%s", before, after)
-	}
-	if a := attach(t, d, v.GetId(), restoreHost); a.GetEpoch() == 0 {
-		t.Errorf("%v", a)
-	}
 }
 
-// longer adds 50,000 records to a file, so that its restore takes a while.
+// longer adds 5,000 records to a file, so that its restore takes a while.
 func longer(t *testing.T, file []byte) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	r := must(metabackup.NewReader(bytes.NewReader(file)))(t)
 	w := must(metabackup.NewWriter(&b, r.Header()))(t)
-	for i := range 50_000 {
+	for i := range 5_000 {
 		if err := w.Add(metabackup.Record{Table: "padding", Key: fmt.Sprint(i), Value: []byte("{}")}); err != nil {
 			t.Fatal(err)
 		}
@@ -249,83 +202,80 @@ func longer(t *testing.T, file []byte) []byte {
 
 // TestRestoreCutOff ends a restore half way: nobody serves before it was begun again and came to its end.
 func TestRestoreCutOff(t *testing.T) {
-	etcd, d, cfg, _ := lossy(t, "cutoff")
-	admin := dial(t, d.address).Admin()
-	before := listed(t, admin)
-	file, _ := save(t, admin)
-	long := longer(t, file)
-	etcd.lose()
-	only := dial(t, d.address).Admin()
-	eventually(t, "the metaserver stands back", func() bool { return d.why() != "" })
-	c := must(clientv3.New(clientv3.Config{Endpoints: []string{etcd.address()}, Logger: zap.NewNop()}))(t)
-	defer c.Close()
-	cut := make(chan struct{})
-	ctx, cancel := context.WithCancel(t.Context())
-	written := c.Watch(t.Context(), "/ashlar/cutoff/padding/", clientv3.WithPrefix())
-	go func() {
-		defer close(cut)
-		for range written {
-			cancel()
-			return
+	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
+		d, cfg, _ := lossy(t, "cutoff")
+		admin := dial(t, d.address).Admin()
+		before := listed(t, admin)
+		file, _ := save(t, admin)
+		long := longer(t, file)
+		loseEtcd(etcd)
+		only := dial(t, d.address).Admin()
+		eventually(t, "the metaserver stands back", func() bool { return d.why() != "" })
+		c := etcdClient(t)
+		etcd.SetWriteDelay(100 * time.Millisecond)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := restore(ctx, only, long, false)
+		etcd.SetWriteDelay(0)
+		if err == nil || len(tableOf(t, "cutoff", "padding")) == 0 {
+			t.Fatalf("the restore was not cut off: %v", err)
 		}
-	}()
-	if _, err := restore(ctx, only, long, false); err == nil || ctx.Err() == nil {
-		t.Fatalf("the restore was not cut off: %v", err)
-	}
-	<-cut
-	if r := must(c.Get(t.Context(), "/ashlar/cutoff/cluster/id"))(t); len(r.Kvs) != 0 {
-		t.Fatal("the cluster has its id")
-	}
-	// A metaserver that knows no cluster founds none.
-	cfg.Dir = t.TempDir()
-	d.stop2(t)
-	fresh := start(t, cfg, Options{Raiser: &world{}})
-	eventually(t, "a metaserver that knows no cluster stands back", func() bool { return strings.Contains(fresh.why(), "was interrupted") })
-	must(restore(t.Context(), dial(t, fresh.address).Admin(), file, false))(t)
-	eventually(t, "the metaserver is active", fresh.Active)
-	if after := listed(t, dial(t, fresh.address).Admin()); after != before {
-		t.Errorf("before:\n%s\nafter:\n%s", before, after)
-	}
-	if r := must(c.Get(t.Context(), "/ashlar/cutoff/padding/", clientv3.WithPrefix(), clientv3.WithCountOnly()))(t); r.Count != 0 {
-		t.Errorf("%d records of the first attempt are left", r.Count)
-	}
+		if r := must(c.Get(t.Context(), "/ashlar/cutoff/cluster/id"))(t); len(r.Kvs) != 0 {
+			t.Fatal("the cluster has its id")
+		}
+		// A metaserver that knows no cluster founds none.
+		cfg.Dir = t.TempDir()
+		d.stop2(t)
+		fresh := start(t, cfg, Options{Raiser: &world{}})
+		eventually(t, "a metaserver that knows no cluster stands back", func() bool { return strings.Contains(fresh.why(), "was interrupted") })
+		must(restore(t.Context(), dial(t, fresh.address).Admin(), file, false))(t)
+		eventually(t, "the metaserver is active", fresh.Active)
+		if after := listed(t, dial(t, fresh.address).Admin()); after != before {
+			t.Errorf("before:\n%s\nafter:\n%s", before, after)
+		}
+		if r := must(c.Get(t.Context(), "/ashlar/cutoff/padding/", clientv3.WithPrefix(), clientv3.WithCountOnly()))(t); r.Count != 0 {
+			t.Errorf("%d records of the first attempt are left", r.Count)
+		}
+	})
 }
 
 // TestRestoreOverNothing: metaservers that have lost their directories too found a cluster before anybody can restore one. A restore takes its
 // place, and all of them belong to the restored one then.
 func TestRestoreOverNothing(t *testing.T) {
-	etcd, d, cfg, _ := lossy(t, "nothing")
-	before := listed(t, dial(t, d.address).Admin())
-	file, info := save(t, dial(t, d.address).Admin())
-	d.stop2(t)
-	etcd.lose()
-	var all []*daemon
-	for range 2 {
-		cfg.Dir = t.TempDir()
-		all = append(all, start(t, cfg, Options{Raiser: &world{}}))
-		eventually(t, "the new cluster is remembered", remembers(cfg))
-	}
-	old := must(hex.DecodeString(info.GetClusterId()))(t)
-	_, err := dial(t, all[0].address).Node().ChunkserverHeartbeat(t.Context(), &metav1.ChunkserverHeartbeatRequest{Id: 1, ClusterId: old, Level: known})
-	wantCode(t, err, codes.FailedPrecondition, "belongs to cluster") // not one with which a chunkserver ends
-	eventually(t, "the status says what to do", func() bool {
-		st, _ := statusOf(t, all[0].address)
-		return strings.Contains(strings.Join(st.GetProblems(), "\n"), "chunkservers of cluster "+info.GetClusterId())
+	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
+		d, cfg, _ := lossy(t, "nothing")
+		before := listed(t, dial(t, d.address).Admin())
+		file, info := save(t, dial(t, d.address).Admin())
+		d.stop2(t)
+		loseEtcd(etcd)
+		var all []*daemon
+		for range 2 {
+			cfg.Dir = t.TempDir()
+			all = append(all, start(t, cfg, Options{Raiser: &world{}}))
+			eventually(t, "the new cluster is remembered", remembers(cfg))
+		}
+		old := must(hex.DecodeString(info.GetClusterId()))(t)
+		_, err := dial(t, all[0].address).Node().ChunkserverHeartbeat(t.Context(), &metav1.ChunkserverHeartbeatRequest{Id: 1, ClusterId: old, Level: known})
+		wantCode(t, err, codes.FailedPrecondition, "belongs to cluster") // not one with which a chunkserver ends
+		eventually(t, "the status says what to do", func() bool {
+			st, _ := statusOf(t, all[0].address)
+			return strings.Contains(strings.Join(st.GetProblems(), "\n"), "chunkservers of cluster "+info.GetClusterId())
+		})
+		must(restore(t.Context(), dial(t, all[0].address).Admin(), file, false))(t)
+		admin := dial(t, all[0].address, all[1].address).Admin()
+		if after := listed(t, admin); after != before {
+			t.Errorf("before:\n%s\nafter:\n%s", before, after)
+		}
+		if all[0].Active() {
+			all[0].stop2(t)
+		} else {
+			all[1].stop2(t)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		st := must(admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t)
+		if st.GetClusterId() != info.GetClusterId() {
+			t.Errorf("cluster %s", st.GetClusterId())
+		}
 	})
-	must(restore(t.Context(), dial(t, all[0].address).Admin(), file, false))(t)
-	admin := dial(t, all[0].address, all[1].address).Admin()
-	if after := listed(t, admin); after != before {
-		t.Errorf("before:\n%s\nafter:\n%s", before, after)
-	}
-	if all[0].Active() {
-		all[0].stop2(t)
-	} else {
-		all[1].stop2(t)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	st := must(admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t)
-	if st.GetClusterId() != info.GetClusterId() {
-		t.Errorf("cluster %s", st.GetClusterId())
-	}
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
@@ -28,69 +29,71 @@ func ask[Q, R any](method func(metav1.AdminClient, context.Context, Q, ...grpc.C
 // TestRepeatedAfterOthers repeats calls whose answers were lost. What another administrator did under the same name since stays as
 // it is, also when the next metaserver gets the repetition.
 func TestRepeatedAfterOthers(t *testing.T) {
-	const iqn, late, host = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:late", "iqn.2026-11.com.example:host"
-	volume := func(name string) call {
-		return ask(metav1.AdminClient.CreateVolume, &metav1.CreateVolumeRequest{Name: name, Size: 1 << 30})
-	}
-	remove := func(name string) call {
-		return ask(metav1.AdminClient.DeleteVolume, &metav1.DeleteVolumeRequest{Name: name})
-	}
-	target := func(iqn string) call {
-		return ask(metav1.AdminClient.CreateTarget, &metav1.CreateTargetRequest{Iqn: iqn})
-	}
-	lun := func(volume string) call {
-		return ask(metav1.AdminClient.MapLUN, &metav1.MapLUNRequest{Iqn: iqn, Volume: volume})
-	}
-	allow := ask(metav1.AdminClient.AllowInitiator, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: host}})
-	deny := ask(metav1.AdminClient.DenyInitiator, &metav1.DenyInitiatorRequest{Iqn: iqn, Initiator: host})
-	lost := []struct {
-		name   string
-		first  call
-		others []call
-	}{
-		{"delete a volume", remove("deleted"), []call{volume("deleted")}},
-		{"resize a volume", ask(metav1.AdminClient.ResizeVolume, &metav1.ResizeVolumeRequest{Name: "grown", Size: 2 << 30}), []call{remove("grown"), volume("grown")}},
-		{"unmap a LUN", ask(metav1.AdminClient.UnmapLUN, &metav1.UnmapLUNRequest{Iqn: iqn}), []call{lun("b")}},
-		{"delete a target", ask(metav1.AdminClient.DeleteTarget, &metav1.DeleteTargetRequest{Iqn: late}), []call{target(late)}},
-		{"allow an initiator", allow, []call{deny}},
-	}
-	d, w, other := cluster(t, "repeated")
-	for i, c := range []call{volume("deleted"), volume("grown"), volume("a"), volume("b"), target(iqn), target(late), lun("a")} {
-		if err := c(t.Context(), other); err != nil {
-			t.Fatalf("call %d: %v", i, err)
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		const iqn, late, host = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:late", "iqn.2026-11.com.example:host"
+		volume := func(name string) call {
+			return ask(metav1.AdminClient.CreateVolume, &metav1.CreateVolumeRequest{Name: name, Size: 1 << 30})
 		}
-	}
-	first := onlyTo(t, d.address)
-	named := func(i int) context.Context {
-		return metadata.AppendToOutgoingContext(t.Context(), metaclient.RequestKey, string('a'+rune(i)))
-	}
-	for i, c := range lost {
-		if err := c.first(named(i), first); err != nil {
-			t.Fatalf("%s: %v", c.name, err)
+		remove := func(name string) call {
+			return ask(metav1.AdminClient.DeleteVolume, &metav1.DeleteVolumeRequest{Name: name})
 		}
-		for _, o := range c.others {
-			if err := o(t.Context(), other); err != nil {
-				t.Fatalf("another administrator, after %s: %v", c.name, err)
+		target := func(iqn string) call {
+			return ask(metav1.AdminClient.CreateTarget, &metav1.CreateTargetRequest{Iqn: iqn})
+		}
+		lun := func(volume string) call {
+			return ask(metav1.AdminClient.MapLUN, &metav1.MapLUNRequest{Iqn: iqn, Volume: volume})
+		}
+		allow := ask(metav1.AdminClient.AllowInitiator, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: host}})
+		deny := ask(metav1.AdminClient.DenyInitiator, &metav1.DenyInitiatorRequest{Iqn: iqn, Initiator: host})
+		lost := []struct {
+			name   string
+			first  call
+			others []call
+		}{
+			{"delete a volume", remove("deleted"), []call{volume("deleted")}},
+			{"resize a volume", ask(metav1.AdminClient.ResizeVolume, &metav1.ResizeVolumeRequest{Name: "grown", Size: 2 << 30}), []call{remove("grown"), volume("grown")}},
+			{"unmap a LUN", ask(metav1.AdminClient.UnmapLUN, &metav1.UnmapLUNRequest{Iqn: iqn}), []call{lun("b")}},
+			{"delete a target", ask(metav1.AdminClient.DeleteTarget, &metav1.DeleteTargetRequest{Iqn: late}), []call{target(late)}},
+			{"allow an initiator", allow, []call{deny}},
+		}
+		d, w, other := cluster(t, "repeated")
+		for i, c := range []call{volume("deleted"), volume("grown"), volume("a"), volume("b"), target(iqn), target(late), lun("a")} {
+			if err := c(t.Context(), other); err != nil {
+				t.Fatalf("call %d: %v", i, err)
 			}
 		}
-	}
-	eventually(t, "all copysets are told", func() bool { return !strings.Contains(records(t, "repeated"), `"pending"`) })
-	want := records(t, "repeated")
-	repeat := func(who string, a metav1.AdminClient) {
+		first := onlyTo(t, d.address)
+		named := func(i int) context.Context {
+			return metadata.AppendToOutgoingContext(t.Context(), metaclient.RequestKey, string('a'+rune(i)))
+		}
 		for i, c := range lost {
-			if err := c.first(named(i), a); err != nil {
-				t.Errorf("%s, repeated at %s: %v", c.name, who, err)
+			if err := c.first(named(i), first); err != nil {
+				t.Fatalf("%s: %v", c.name, err)
 			}
-			if got := records(t, "repeated"); got != want {
-				t.Fatalf("%s, repeated at %s, has changed\n%s\nto\n%s", c.name, who, want, got)
+			for _, o := range c.others {
+				if err := o(t.Context(), other); err != nil {
+					t.Fatalf("another administrator, after %s: %v", c.name, err)
+				}
 			}
 		}
-	}
-	repeat("the same metaserver", first)
-	next := start(t, testConfig("repeated"), Options{Raiser: w})
-	d.stop2(t)
-	eventually(t, "the next one is active", next.Active)
-	repeat("the next metaserver", onlyTo(t, next.address))
+		eventually(t, "all copysets are told", func() bool { return !strings.Contains(records(t, "repeated"), `"pending"`) })
+		want := records(t, "repeated")
+		repeat := func(who string, a metav1.AdminClient) {
+			for i, c := range lost {
+				if err := c.first(named(i), a); err != nil {
+					t.Errorf("%s, repeated at %s: %v", c.name, who, err)
+				}
+				if got := records(t, "repeated"); got != want {
+					t.Fatalf("%s, repeated at %s, has changed\n%s\nto\n%s", c.name, who, want, got)
+				}
+			}
+		}
+		repeat("the same metaserver", first)
+		next := start(t, testConfig("repeated"), Options{Raiser: w})
+		d.stop2(t)
+		eventually(t, "the next one is active", next.Active)
+		repeat("the next metaserver", onlyTo(t, next.address))
+	})
 }
 
 // records returns what is stored of volumes that are not being deleted, and of targets.

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 )
 
 // recordsOf returns the records of a cluster without the election.
@@ -43,39 +44,40 @@ func setBack(t *testing.T, cluster string, to map[string]string) {
 // TestTwoEtcds: a metaserver that finds its records old again and again stands back, because others of the cluster use another etcd. What a
 // chunkserver of another cluster has seen ends no term.
 func TestTwoEtcds(t *testing.T) {
-	t.Parallel()
-	cfg := testConfig("twoetcds")
-	d := start(t, cfg, Options{Raiser: &world{}})
-	node, ctx := dial(t, d.address).Node(), t.Context()
-	uuid := append(make([]byte, 15), 1)
-	reg := must(node.RegisterChunkserver(ctx, &metav1.RegisterChunkserverRequest{Uuid: uuid, Address: "a:1", Level: known}))(t)
-	beat := &metav1.ChunkserverHeartbeatRequest{Level: known, Id: reg.GetId(), ClusterId: reg.GetClusterId()}
-	mark := must(node.ChunkserverHeartbeat(ctx, beat))(t).GetHistory()
-	term := func(n uint64) []byte { return binary.LittleEndian.AppendUint64(slices.Clone(mark[:16]), n) }
-	foreign := append(append([]byte("another cluster "), mark[16:32]...), term(1 << 40)[16:]...)
-	must(node.ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Level: known, Id: reg.GetId(), ClusterId: reg.GetClusterId(), History: foreign}))(t)
-	_, err := node.ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Id: reg.GetId(), ClusterId: []byte("another cluster "), ElectionRevision: 1 << 34})
-	wantCode(t, err, codes.FailedPrecondition, "belongs to cluster")
-	if !d.Active() {
-		t.Error("the term has ended")
-	}
-	for range 20 {
-		var text string
-		eventually(t, "the metaserver answers, or stands back", func() bool {
-			attempt, cancel := context.WithTimeout(ctx, 2*time.Second)
-			defer cancel()
-			r, err := node.ChunkserverHeartbeat(attempt, beat)
-			if err == nil { // then the metaserver of the other etcd is active
-				last := binary.LittleEndian.Uint64(r.GetHistory()[16:])
-				beat.History = append(term(last+1), make([]byte, 16)...)
-				return true
-			}
-			_, text = statusOf(t, d.address)
-			return strings.Contains(text, "two etcds seem to be in use")
-		})
-		if text != "" {
-			return
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		cfg := testConfig("twoetcds")
+		d := start(t, cfg, Options{Raiser: &world{}})
+		node, ctx := dial(t, d.address).Node(), t.Context()
+		uuid := append(make([]byte, 15), 1)
+		reg := must(node.RegisterChunkserver(ctx, &metav1.RegisterChunkserverRequest{Uuid: uuid, Address: "a:1", Level: known}))(t)
+		beat := &metav1.ChunkserverHeartbeatRequest{Level: known, Id: reg.GetId(), ClusterId: reg.GetClusterId()}
+		mark := must(node.ChunkserverHeartbeat(ctx, beat))(t).GetHistory()
+		term := func(n uint64) []byte { return binary.LittleEndian.AppendUint64(slices.Clone(mark[:16]), n) }
+		foreign := append(append([]byte("another cluster "), mark[16:32]...), term(1 << 40)[16:]...)
+		must(node.ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Level: known, Id: reg.GetId(), ClusterId: reg.GetClusterId(), History: foreign}))(t)
+		_, err := node.ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Id: reg.GetId(), ClusterId: []byte("another cluster "), ElectionRevision: 1 << 34})
+		wantCode(t, err, codes.FailedPrecondition, "belongs to cluster")
+		if !d.Active() {
+			t.Error("the term has ended")
 		}
-	}
-	t.Error("the metaserver was active 20 times")
+		for range 20 {
+			var text string
+			eventually(t, "the metaserver answers, or stands back", func() bool {
+				attempt, cancel := context.WithTimeout(ctx, 2*time.Second)
+				defer cancel()
+				r, err := node.ChunkserverHeartbeat(attempt, beat)
+				if err == nil { // then the metaserver of the other etcd is active
+					last := binary.LittleEndian.Uint64(r.GetHistory()[16:])
+					beat.History = append(term(last+1), make([]byte, 16)...)
+					return true
+				}
+				_, text = statusOf(t, d.address)
+				return strings.Contains(text, "two etcds seem to be in use")
+			})
+			if text != "" {
+				return
+			}
+		}
+		t.Error("the metaserver was active 20 times")
+	})
 }

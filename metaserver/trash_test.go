@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -103,7 +104,6 @@ func (s *store) tell(q *metav1.ChunkserverHeartbeatRequest) {
 // trashCluster is cluster with a store.
 func trashCluster(t *testing.T, cfg Config) (*daemon, *store, metav1.AdminClient) {
 	t.Helper()
-	t.Parallel()
 	s := &store{world: newWorld(t, nil), access: map[layout.VolumeID]map[layout.CopysetID]layout.AccessGeneration{}, held: map[layout.VolumeID]map[layout.CopysetID]uint64{}}
 	s.alter = s.tell
 	d := start(t, cfg, Options{Raiser: s})
@@ -135,127 +135,131 @@ func deletedVolumes(t *testing.T, admin metav1.AdminClient) []*metav1.Volume {
 // TestUndelete: a volume that was deleted comes back with its identity, its reservations and what is remembered of its initiators, and until then
 // nobody gets at it.
 func TestUndelete(t *testing.T) {
-	const iqn, host = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:host"
-	cfg := testConfig("undelete")
-	d, s, admin := trashCluster(t, cfg)
-	ctx := t.Context()
-	v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
-	must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
-	must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: host}}))(t)
-	must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"}))(t)
-	gw := newGateway(t, s.client, "gw")
-	port := must(s.client.Node().RegisterGateway(ctx, &metav1.RegisterGatewayRequest{Name: "gw", Level: known}))(t).GetRelativePort()
-	attach := func(node metav1.NodeClient) (*metav1.AttachReply, error) {
-		return node.Attach(ctx, &metav1.AttachRequest{Gateway: gw.id, Volume: v.GetId(), Initiator: host})
-	}
-	first := must(attach(s.client.Node()))(t)
-	reserve := &metav1.ReserveRequest{
-		Gateway: gw.id, Volume: v.GetId(), Nexus: &metav1.Nexus{Initiator: host, Isid: make([]byte, 6), Port: port},
-		ServiceKey: 7, Request: make([]byte, 16),
-	}
-	must(s.client.Node().Reserve(ctx, reserve))(t)
-	_, err := admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: "v"})
-	wantCode(t, err, codes.FailedPrecondition, "unmap it first")
-	must(admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: iqn}))(t)
-	before := must(admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: "v"}))(t)
-	r := must(admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: "v"}))(t)
-	if left := time.Until(time.UnixMilli(r.GetUntilUnixMs())); r.GetId() != v.GetId() || left < 23*time.Hour || left > 24*time.Hour {
-		t.Errorf("the answer is %v, %v from now", r, left)
-	}
-	if low := s.lowest(v); low <= layout.AccessGeneration(before.GetAccessGeneration()) || low == layout.DeletedAccess {
-		t.Errorf("a copyset takes writes with access generation %d, the volume had %d", low, before.GetAccessGeneration())
-	}
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		const iqn, host = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:host"
+		cfg := testConfig("undelete")
+		d, s, admin := trashCluster(t, cfg)
+		ctx := t.Context()
+		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
+		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
+		must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: host}}))(t)
+		must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"}))(t)
+		gw := newGateway(t, s.client, "gw")
+		port := must(s.client.Node().RegisterGateway(ctx, &metav1.RegisterGatewayRequest{Name: "gw", Level: known}))(t).GetRelativePort()
+		attach := func(node metav1.NodeClient) (*metav1.AttachReply, error) {
+			return node.Attach(ctx, &metav1.AttachRequest{Gateway: gw.id, Volume: v.GetId(), Initiator: host})
+		}
+		first := must(attach(s.client.Node()))(t)
+		reserve := &metav1.ReserveRequest{
+			Gateway: gw.id, Volume: v.GetId(), Nexus: &metav1.Nexus{Initiator: host, Isid: make([]byte, 6), Port: port},
+			ServiceKey: 7, Request: make([]byte, 16),
+		}
+		must(s.client.Node().Reserve(ctx, reserve))(t)
+		_, err := admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: "v"})
+		wantCode(t, err, codes.FailedPrecondition, "unmap it first")
+		must(admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: iqn}))(t)
+		before := must(admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: "v"}))(t)
+		r := must(admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: "v"}))(t)
+		if left := time.Until(time.UnixMilli(r.GetUntilUnixMs())); r.GetId() != v.GetId() || left < 23*time.Hour || left > 24*time.Hour {
+			t.Errorf("the answer is %v, %v from now", r, left)
+		}
+		if low := s.lowest(v); low <= layout.AccessGeneration(before.GetAccessGeneration()) || low == layout.DeletedAccess {
+			t.Errorf("a copyset takes writes with access generation %d, the volume had %d", low, before.GetAccessGeneration())
+		}
 
-	nobody := func(admin metav1.AdminClient, node metav1.NodeClient) {
-		t.Helper()
-		_, err := attach(node)
-		wantCode(t, err, codes.NotFound, "there is no volume")
-		_, err = node.Reserve(ctx, reserve)
-		wantCode(t, err, codes.NotFound, "there is no volume")
-		_, err = admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"})
-		wantCode(t, err, codes.NotFound, `there is no volume "v"`)
-		_, err = admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: "v"})
-		wantCode(t, err, codes.NotFound, `there is no volume "v"`)
-		if st := must(admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t); st.GetVolumes() != 0 || st.GetProvisioned() != 0 || st.GetDeletedVolumes() != 1 {
-			t.Errorf("the status counts %d volumes with %d bytes, and %d deleted ones", st.GetVolumes(), st.GetProvisioned(), st.GetDeletedVolumes())
+		nobody := func(admin metav1.AdminClient, node metav1.NodeClient) {
+			t.Helper()
+			_, err := attach(node)
+			wantCode(t, err, codes.NotFound, "there is no volume")
+			_, err = node.Reserve(ctx, reserve)
+			wantCode(t, err, codes.NotFound, "there is no volume")
+			_, err = admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"})
+			wantCode(t, err, codes.NotFound, `there is no volume "v"`)
+			_, err = admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: "v"})
+			wantCode(t, err, codes.NotFound, `there is no volume "v"`)
+			if st := must(admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t); st.GetVolumes() != 0 || st.GetProvisioned() != 0 || st.GetDeletedVolumes() != 1 {
+				t.Errorf("the status counts %d volumes with %d bytes, and %d deleted ones", st.GetVolumes(), st.GetProvisioned(), st.GetDeletedVolumes())
+			}
+			if l := must(admin.ListVolumes(ctx, &metav1.ListVolumesRequest{}))(t).GetVolumes(); len(l) != 0 {
+				t.Errorf("the list has %v", l)
+			}
+			l := deletedVolumes(t, admin)
+			if len(l) != 1 || l[0].GetName() != "v" || l[0].GetState() != metav1.VolumeState_VOLUME_STATE_DELETED || l[0].GetDeletedUnixMs() == 0 {
+				t.Errorf("deleted volumes: %v", l)
+			}
 		}
-		if l := must(admin.ListVolumes(ctx, &metav1.ListVolumesRequest{}))(t).GetVolumes(); len(l) != 0 {
-			t.Errorf("the list has %v", l)
-		}
-		l := deletedVolumes(t, admin)
-		if len(l) != 1 || l[0].GetName() != "v" || l[0].GetState() != metav1.VolumeState_VOLUME_STATE_DELETED || l[0].GetDeletedUnixMs() == 0 {
-			t.Errorf("deleted volumes: %v", l)
-		}
-	}
-	nobody(admin, s.client.Node())
-	d, admin = s.succeed(t, d, cfg)
-	client := dial(t, d.address)
-	nobody(admin, client.Node())
+		nobody(admin, s.client.Node())
+		d, admin = s.succeed(t, d, cfg)
+		client := dial(t, d.address)
+		nobody(admin, client.Node())
 
-	// The name is free.
-	other := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
-	_, err = admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: "v"})
-	wantCode(t, err, codes.AlreadyExists, "--as NAME")
-	_, err = admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: "none"})
-	wantCode(t, err, codes.NotFound, `volume "none" is not in the trash`)
-	back := must(admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: "v", NewName: "old"}))(t)
-	if back.GetId() != v.GetId() || string(back.GetNaa()) != string(v.GetNaa()) || back.GetSerial() != v.GetSerial() || back.GetSize() != v.GetSize() ||
-		back.GetName() != "old" || back.GetState() != metav1.VolumeState_VOLUME_STATE_ACTIVE || other.GetId() == v.GetId() {
-		t.Errorf("%v came back as %v", v, back)
-	}
-	if len(deletedVolumes(t, admin)) != 0 {
-		t.Error("a volume that came back is still in the trash")
-	}
-	must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "old"}))(t)
-	again := must(attach(client.Node()))(t)
-	if again.GetInitiatorId() != first.GetInitiatorId() || again.GetEpoch() <= first.GetEpoch() || layout.AccessGeneration(again.GetAccessGeneration()) < s.lowest(v) {
-		t.Errorf("attached as %v after %v", again, first)
-	}
-	state := must(client.Node().ShowReservations(ctx, &metav1.ShowReservationsRequest{Volume: v.GetId(), Initiator: host}))(t)
-	if l := state.GetRegistrations(); len(l) != 1 || l[0].GetKey() != 7 {
-		t.Errorf("the reservations are %v", state)
-	}
+		// The name is free.
+		other := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
+		_, err = admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: "v"})
+		wantCode(t, err, codes.AlreadyExists, "--as NAME")
+		_, err = admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: "none"})
+		wantCode(t, err, codes.NotFound, `volume "none" is not in the trash`)
+		back := must(admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: "v", NewName: "old"}))(t)
+		if back.GetId() != v.GetId() || string(back.GetNaa()) != string(v.GetNaa()) || back.GetSerial() != v.GetSerial() || back.GetSize() != v.GetSize() ||
+			back.GetName() != "old" || back.GetState() != metav1.VolumeState_VOLUME_STATE_ACTIVE || other.GetId() == v.GetId() {
+			t.Errorf("%v came back as %v", v, back)
+		}
+		if len(deletedVolumes(t, admin)) != 0 {
+			t.Error("a volume that came back is still in the trash")
+		}
+		must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "old"}))(t)
+		again := must(attach(client.Node()))(t)
+		if again.GetInitiatorId() != first.GetInitiatorId() || again.GetEpoch() <= first.GetEpoch() || layout.AccessGeneration(again.GetAccessGeneration()) < s.lowest(v) {
+			t.Errorf("attached as %v after %v", again, first)
+		}
+		state := must(client.Node().ShowReservations(ctx, &metav1.ShowReservationsRequest{Volume: v.GetId(), Initiator: host}))(t)
+		if l := state.GetRegistrations(); len(l) != 1 || l[0].GetKey() != 7 {
+			t.Errorf("the reservations are %v", state)
+		}
+	})
 }
 
 // TestDeleteRepeated repeats deletions and an undeletion whose answers were lost, also after others have changed the same volumes.
 func TestDeleteRepeated(t *testing.T) {
-	_, _, admin := trashCluster(t, testConfig("delete-repeated"))
-	create := func(name string) *metav1.Volume {
-		return must(admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: name, Size: 1 << 30}))(t)
-	}
-	named := func(name string) context.Context {
-		return metadata.AppendToOutgoingContext(t.Context(), metaclient.RequestKey, name)
-	}
-	first := onlyTo(t, daemonOf(t, admin))
-	v := create("v")
-	del := &metav1.DeleteVolumeRequest{Name: "v"}
-	one := must(first.DeleteVolume(named("del"), del))(t)
-	create("v")
-	two := must(first.DeleteVolume(named("del"), del))(t)
-	if one.GetId() != v.GetId() || two.GetId() != one.GetId() || two.GetUntilUnixMs() == 0 {
-		t.Errorf("the answer was %v, and repeated %v", one, two)
-	}
-	if l := must(admin.ListVolumes(t.Context(), &metav1.ListVolumesRequest{}))(t).GetVolumes(); len(l) != 1 {
-		t.Errorf("the repetition has deleted another volume: %v", l)
-	}
-	undel := &metav1.UndeleteVolumeRequest{Volume: "v", NewName: "w"}
-	for range 2 {
-		if got := must(first.UndeleteVolume(named("undel"), undel))(t); got.GetId() != v.GetId() || got.GetName() != "w" {
-			t.Errorf("%v came back", got)
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		_, _, admin := trashCluster(t, testConfig("delete-repeated"))
+		create := func(name string) *metav1.Volume {
+			return must(admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: name, Size: 1 << 30}))(t)
 		}
-	}
-	must(admin.DeleteVolume(t.Context(), &metav1.DeleteVolumeRequest{Name: "w"}))(t)
-	_, err := first.UndeleteVolume(named("undel"), undel)
-	if status.Code(err) == codes.OK || len(deletedVolumes(t, admin)) != 1 {
-		t.Errorf("a volume that was deleted again came back: %v", err)
-	}
-	purge := &metav1.DeleteVolumeRequest{Deleted: strconv.FormatUint(v.GetId(), 10)}
-	for range 2 {
-		must(first.DeleteVolume(named("purge"), purge))(t)
-	}
-	if l := deletedVolumes(t, admin); len(l) != 0 {
-		t.Errorf("%v are in the trash", l)
-	}
+		named := func(name string) context.Context {
+			return metadata.AppendToOutgoingContext(t.Context(), metaclient.RequestKey, name)
+		}
+		first := onlyTo(t, daemonOf(t, admin))
+		v := create("v")
+		del := &metav1.DeleteVolumeRequest{Name: "v"}
+		one := must(first.DeleteVolume(named("del"), del))(t)
+		create("v")
+		two := must(first.DeleteVolume(named("del"), del))(t)
+		if one.GetId() != v.GetId() || two.GetId() != one.GetId() || two.GetUntilUnixMs() == 0 {
+			t.Errorf("the answer was %v, and repeated %v", one, two)
+		}
+		if l := must(admin.ListVolumes(t.Context(), &metav1.ListVolumesRequest{}))(t).GetVolumes(); len(l) != 1 {
+			t.Errorf("the repetition has deleted another volume: %v", l)
+		}
+		undel := &metav1.UndeleteVolumeRequest{Volume: "v", NewName: "w"}
+		for range 2 {
+			if got := must(first.UndeleteVolume(named("undel"), undel))(t); got.GetId() != v.GetId() || got.GetName() != "w" {
+				t.Errorf("%v came back", got)
+			}
+		}
+		must(admin.DeleteVolume(t.Context(), &metav1.DeleteVolumeRequest{Name: "w"}))(t)
+		_, err := first.UndeleteVolume(named("undel"), undel)
+		if status.Code(err) == codes.OK || len(deletedVolumes(t, admin)) != 1 {
+			t.Errorf("a volume that was deleted again came back: %v", err)
+		}
+		purge := &metav1.DeleteVolumeRequest{Deleted: strconv.FormatUint(v.GetId(), 10)}
+		for range 2 {
+			must(first.DeleteVolume(named("purge"), purge))(t)
+		}
+		if l := deletedVolumes(t, admin); len(l) != 0 {
+			t.Errorf("%v are in the trash", l)
+		}
+	})
 }
 
 // daemonOf returns the address of the active metaserver.
@@ -278,122 +282,130 @@ func (s *store) follow(t *testing.T, d *daemon) {
 // TestTrashWaitsForHeartbeats: etcd may have been restored with its own tools, which only chunkservers can show. So a new
 // metaserver purges nothing before it has heard from them.
 func TestTrashWaitsForHeartbeats(t *testing.T) {
-	cfg := testConfig("trash-waits")
-	d, s, admin := trashCluster(t, cfg)
-	v := must(admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
-	cfg.TrashKeep = time.Millisecond
-	next, admin := s.succeed(t, d, cfg)
-	must(admin.DeleteVolume(t.Context(), &metav1.DeleteVolumeRequest{Name: "v"}))(t)
-	time.Sleep(2500 * time.Millisecond) // the trash is checked every second
-	if l := deletedVolumes(t, admin); len(l) != 1 {
-		t.Errorf("without a heartbeat the trash has %v", l)
-	}
-	s.follow(t, next)
-	eventually(t, "the volume goes", func() bool { return s.lowest(v) == layout.DeletedAccess })
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		cfg := testConfig("trash-waits")
+		d, s, admin := trashCluster(t, cfg)
+		v := must(admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
+		cfg.TrashKeep = time.Millisecond
+		next, admin := s.succeed(t, d, cfg)
+		must(admin.DeleteVolume(t.Context(), &metav1.DeleteVolumeRequest{Name: "v"}))(t)
+		time.Sleep(2500 * time.Millisecond) // the trash is checked every second
+		if l := deletedVolumes(t, admin); len(l) != 1 {
+			t.Errorf("without a heartbeat the trash has %v", l)
+		}
+		s.follow(t, next)
+		eventually(t, "the volume goes", func() bool { return s.lowest(v) == layout.DeletedAccess })
+	})
 }
 
 // TestTrashEnds: a deleted volume stays for its time, over a change of the active metaserver, and then all of it goes.
 func TestTrashEnds(t *testing.T) {
-	cfg := testConfig("trash-ends")
-	cfg.TrashKeep = 6 * time.Second
-	d, s, admin := trashCluster(t, cfg)
-	v := must(admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
-	began := time.Now()
-	must(admin.DeleteVolume(t.Context(), &metav1.DeleteVolumeRequest{Name: "v"}))(t)
-	next, admin := s.succeed(t, d, cfg)
-	s.follow(t, next)
-	eventually(t, "the volume goes", func() bool { return s.lowest(v) == layout.DeletedAccess })
-	if took := time.Since(began); took < cfg.TrashKeep {
-		t.Errorf("the volume went after %v", took)
-	}
-	left := func(table string) int64 {
-		return must(etcdClient(t).Get(t.Context(), "/ashlar/trash-ends/"+table+"/", clientv3.WithPrefix(), clientv3.WithCountOnly()))(t).Count
-	}
-	eventually(t, "nothing of the volume is on record", func() bool { return left("volume") == 0 && left("trash") == 1 }) // the clock stays
-	if l := deletedVolumes(t, admin); len(l) != 0 {
-		t.Errorf("%v are in the trash", l)
-	}
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		cfg := testConfig("trash-ends")
+		cfg.TrashKeep = 20 * time.Second
+		d, s, admin := trashCluster(t, cfg)
+		v := must(admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
+		began := time.Now()
+		must(admin.DeleteVolume(t.Context(), &metav1.DeleteVolumeRequest{Name: "v"}))(t)
+		next, admin := s.succeed(t, d, cfg)
+		s.follow(t, next)
+		eventually(t, "the volume goes", func() bool { return s.lowest(v) == layout.DeletedAccess })
+		if took := time.Since(began); took < cfg.TrashKeep {
+			t.Errorf("the volume went after %v", took)
+		}
+		left := func(table string) int64 {
+			return must(etcdClient(t).Get(t.Context(), "/ashlar/trash-ends/"+table+"/", clientv3.WithPrefix(), clientv3.WithCountOnly()))(t).Count
+		}
+		eventually(t, "nothing of the volume is on record", func() bool { return left("volume") == 0 && left("trash") == 1 }) // the clock stays
+		if l := deletedVolumes(t, admin); len(l) != 0 {
+			t.Errorf("%v are in the trash", l)
+		}
+	})
 }
 
 // TestFullDiskEmptiesTrash: on a disk beyond 85 % the oldest deleted volumes go for good, as many as are needed, and none of those without data there.
 func TestFullDiskEmptiesTrash(t *testing.T) {
-	const part = 1 << 30
-	cfg := testConfig("full-disk")
-	cfg.DownAfter = time.Second
-	_, s, admin := trashCluster(t, cfg)
-	s.mu.Lock()
-	s.disk = 100 * part // all copysets are on each disk
-	s.mu.Unlock()
-	volumes := map[string]*metav1.Volume{}
-	create := func(name string, parts uint64) {
-		volumes[name] = must(admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: name, Size: 1 << 40}))(t)
-		s.write(volumes[name], parts*part)
-	}
-	names := func() (out []string) {
-		for _, v := range deletedVolumes(t, admin) {
-			out = append(out, v.GetName())
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		const part = 1 << 30
+		cfg := testConfig("full-disk")
+		cfg.DownAfter = time.Second
+		_, s, admin := trashCluster(t, cfg)
+		s.mu.Lock()
+		s.disk = 100 * part // all copysets are on each disk
+		s.mu.Unlock()
+		volumes := map[string]*metav1.Volume{}
+		create := func(name string, parts uint64) {
+			volumes[name] = must(admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: name, Size: 1 << 40}))(t)
+			s.write(volumes[name], parts*part)
 		}
-		return out
-	}
-	used := func(parts uint64) func() bool {
-		return func() bool {
-			for _, c := range must(admin.ListChunkservers(t.Context(), &metav1.ListChunkserversRequest{}))(t).GetChunkservers() {
-				if c.GetUsed() != parts*part {
-					return false
-				}
+		names := func() (out []string) {
+			for _, v := range deletedVolumes(t, admin) {
+				out = append(out, v.GetName())
 			}
-			return true
+			return out
 		}
-	}
-	create("stays", 30)
-	for _, name := range []string{"empty", "a", "b", "c", "d"} {
-		create(name, 10)
-	}
-	s.write(volumes["empty"], 0)
-	for _, name := range []string{"empty", "a", "b", "c", "d"} {
-		must(admin.DeleteVolume(t.Context(), &metav1.DeleteVolumeRequest{Name: name}))(t)
-	}
-	eventually(t, "the disks are 70 % full", used(70))
-	if st := must(admin.ClusterStatus(t.Context(), &metav1.ClusterStatusRequest{}))(t); st.GetDeletedBytes() != 40*part || len(st.GetNotes()) != 2 {
-		t.Errorf("the status tells of %d bytes: %q", st.GetDeletedBytes(), st.GetNotes())
-	}
-	create("grows", 28)
-	eventually(t, "b goes", func() bool { return s.lowest(volumes["b"]) == layout.DeletedAccess })
-	if got := names(); !slices.Equal(got, []string{"empty", "c", "d"}) {
-		t.Errorf("in the trash are %v", got)
-	}
-	eventually(t, "the space of a and b is back", used(78))
+		used := func(parts uint64) func() bool {
+			return func() bool {
+				for _, c := range must(admin.ListChunkservers(t.Context(), &metav1.ListChunkserversRequest{}))(t).GetChunkservers() {
+					if c.GetUsed() != parts*part {
+						return false
+					}
+				}
+				return true
+			}
+		}
+		create("stays", 30)
+		for _, name := range []string{"empty", "a", "b", "c", "d"} {
+			create(name, 10)
+		}
+		s.write(volumes["empty"], 0)
+		for _, name := range []string{"empty", "a", "b", "c", "d"} {
+			must(admin.DeleteVolume(t.Context(), &metav1.DeleteVolumeRequest{Name: name}))(t)
+		}
+		eventually(t, "the disks are 70 % full", used(70))
+		if st := must(admin.ClusterStatus(t.Context(), &metav1.ClusterStatusRequest{}))(t); st.GetDeletedBytes() != 40*part || len(st.GetNotes()) != 2 {
+			t.Errorf("the status tells of %d bytes: %q", st.GetDeletedBytes(), st.GetNotes())
+		}
+		create("grows", 28)
+		eventually(t, "b goes", func() bool { return s.lowest(volumes["b"]) == layout.DeletedAccess })
+		if got := names(); !slices.Equal(got, []string{"empty", "c", "d"}) {
+			t.Errorf("in the trash are %v", got)
+		}
+		eventually(t, "the space of a and b is back", used(78))
+	})
 }
 
 // TestTrashRestored: a volume that lies in the trash when etcd is set back comes back with an access generation that no copyset has passed.
 func TestTrashRestored(t *testing.T) {
-	const name, iqn = "trash-restored", "iqn.2026-11.com.example:t"
-	cfg := testConfig(name)
-	d, s, admin := trashCluster(t, cfg)
-	ctx := t.Context()
-	v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
-	must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
-	must(admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: "v"}))(t)
-	old := recordsOf(t, name)
-	must(admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: "v"}))(t)
-	for range 5 {
-		must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"}))(t)
-		must(admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: iqn}))(t)
-	}
-	d.stop2(t)
-	seen := s.lowest(v)
-	old["/ashlar/"+name+"/history/unsettled"] = string(must(metastore.Encode(metabackup.PendingRecovery{Cause: "a restore"}))(t))
-	setBack(t, name, old)
-	d = startAt(t, cfg, Options{Raiser: s}, d.address)
-	eventually(t, "the metaserver is active", d.Active)
-	if l := deletedVolumes(t, admin); len(l) != 1 || l[0].GetId() != v.GetId() {
-		t.Fatalf("deleted volumes: %v", l)
-	}
-	back := must(admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: "v"}))(t)
-	if got := layout.AccessGeneration(back.GetAccessGeneration()); got <= seen {
-		t.Errorf("the volume came back with access generation %d, the copysets were at %d", got, seen)
-	}
-	eventually(t, "the copysets are told", func() bool { return uint64(s.lowest(v)) == back.GetAccessGeneration() })
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		const name, iqn = "trash-restored", "iqn.2026-11.com.example:t"
+		cfg := testConfig(name)
+		d, s, admin := trashCluster(t, cfg)
+		ctx := t.Context()
+		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
+		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
+		must(admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: "v"}))(t)
+		old := recordsOf(t, name)
+		must(admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: "v"}))(t)
+		for range 5 {
+			must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"}))(t)
+			must(admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: iqn}))(t)
+		}
+		d.stop2(t)
+		seen := s.lowest(v)
+		old["/ashlar/"+name+"/history/unsettled"] = string(must(metastore.Encode(metabackup.PendingRecovery{Cause: "a restore"}))(t))
+		setBack(t, name, old)
+		d = startAt(t, cfg, Options{Raiser: s}, d.address)
+		eventually(t, "the metaserver is active", d.Active)
+		if l := deletedVolumes(t, admin); len(l) != 1 || l[0].GetId() != v.GetId() {
+			t.Fatalf("deleted volumes: %v", l)
+		}
+		back := must(admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: "v"}))(t)
+		if got := layout.AccessGeneration(back.GetAccessGeneration()); got <= seen {
+			t.Errorf("the volume came back with access generation %d, the copysets were at %d", got, seen)
+		}
+		eventually(t, "the copysets are told", func() bool { return uint64(s.lowest(v)) == back.GetAccessGeneration() })
+	})
 }
 
 // model is what a user expects of volumes: names of those that are there, ids and names of those that were deleted, oldest first.
@@ -407,22 +419,25 @@ type model struct {
 func TestTrashRandomly(t *testing.T) {
 	for _, keep := range []time.Duration{24 * time.Hour, 0} {
 		t.Run(keep.String(), func(t *testing.T) {
-			seed := rand.Uint64()
-			t.Logf("seed %d", seed)
-			r := rand.New(rand.NewPCG(seed, 0))
-			cfg := testConfig(fmt.Sprintf("random-%d", keep))
-			cfg.TrashKeep = keep
-			d, s, admin := trashCluster(t, cfg)
-			m := &model{live: map[string]uint64{}, serials: map[uint64]string{}}
-			for i := range 300 {
-				if i%100 == 99 {
-					d, admin = s.succeed(t, d, cfg)
+			virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+				seed := rand.Uint64()
+				t.Logf("seed %d", seed)
+				r := rand.New(rand.NewPCG(seed, 0))
+				cfg := testConfig(fmt.Sprintf("random-%d", keep))
+				cfg.TrashKeep = keep
+				d, s, admin := trashCluster(t, cfg)
+				m := &model{live: map[string]uint64{}, serials: map[uint64]string{}}
+				for i := range 300 {
+					if i%100 == 99 {
+						d, admin = s.succeed(t, d, cfg)
+					}
+					time.Sleep(time.Millisecond) // the trash is ordered by time
+					m.step(t, r, admin, keep > 0)
+					if i%10 == 9 {
+						m.check(t, s, admin)
+					}
 				}
-				m.step(t, r, admin, keep > 0)
-				if i%10 == 9 {
-					m.check(t, s, admin)
-				}
-			}
+			})
 		})
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/scripts/freeport"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -47,7 +47,7 @@ func trusting(t *testing.T, cluster string) (*daemon, string) {
 
 func dialAs(t *testing.T, id *trust.Identity, addresses ...string) *metaclient.Client {
 	t.Helper()
-	c := must(metaclient.Dial(addresses, metaclient.Options{AttemptTimeout: 4 * time.Second, Identity: id}))(t)
+	c := must(metaclient.Dial(addresses, metaclient.Options{Identity: id}))(t)
 	t.Cleanup(func() { c.Close() })
 	return c
 }
@@ -104,207 +104,214 @@ func machineOf(t *testing.T, trusted metav1.TrustClient, name string, roles ...s
 
 // TestInit: the authority is made once, by a caller with the seal key, and a machine whose command was killed repeats it.
 func TestInit(t *testing.T) {
-	t.Parallel()
-	bare := dial(t, start(t, testConfig("keyless"), Options{}).address).Trust()
-	r := must(trust.NewRequest("first"))(t)
-	q := initRequest(r, "metaserver", "gateway")
-	_, err := bare.Init(t.Context(), q)
-	wantCode(t, err, codes.FailedPrecondition, "openssl rand -hex 32")
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		bare := dial(t, start(t, testConfig("keyless"), Options{}).address).Trust()
+		r := must(trust.NewRequest("first"))(t)
+		q := initRequest(r, "metaserver", "gateway")
+		_, err := bare.Init(t.Context(), q)
+		wantCode(t, err, codes.FailedPrecondition, "openssl rand -hex 32")
 
-	d, _ := trusting(t, "init")
-	c := dial(t, d.address).Trust()
-	_, err = c.InviteMachine(t.Context(), &metav1.InviteMachineRequest{Roles: []string{"gateway"}})
-	wantCode(t, err, codes.FailedPrecondition, "ashlar cluster init")
-	_, err = c.CreateUser(t.Context(), &metav1.CreateUserRequest{Name: "u", Role: "admin"})
-	wantCode(t, err, codes.FailedPrecondition, "ashlar cluster init")
-	q.Machine.Name = "changed"
-	_, err = c.Init(t.Context(), q)
-	wantCode(t, err, codes.PermissionDenied, "run ashlar cluster init as root")
-	if s := must(c.ShowTrust(t.Context(), &metav1.ShowTrustRequest{}))(t).GetTrust(); s.GetAccess() != metav1.Access_ACCESS_OPEN || len(s.GetAuthorities()) > 0 {
-		t.Errorf("a refused call made %v", s)
-	}
-	q.Machine.Name = "first"
-	one := must(c.Init(t.Context(), q))(t)
-	if s := one.GetTrust(); s.GetAccess() != metav1.Access_ACCESS_MIXED || len(s.GetAuthorities()) != 1 || len(one.GetMachine().GetRoles()) != 2 ||
-		len(one.GetSealKey()) > 0 || one.GetMetaservers()[0] != d.address {
-		t.Errorf("the first machine got %v", one)
-	}
-
-	again := must(trust.NewRequest("first"))(t) // the first private key was lost
-	two := must(c.Init(t.Context(), initRequest(again)))(t)
-	if two.GetMachine().GetId() != one.GetMachine().GetId() || string(two.GetTrust().GetAuthorities()[0]) != string(one.GetTrust().GetAuthorities()[0]) {
-		t.Errorf("repeated: %v, then %v", one.GetMachine(), two.GetMachine())
-	}
-	other := must(c.Init(t.Context(), initRequest(must(trust.NewRequest("other"))(t))))(t)
-	if other.GetMachine().GetId() == one.GetMachine().GetId() || !proto.Equal(other.GetTrust(), one.GetTrust()) {
-		t.Errorf("the machine of another metaserver got %v", other)
-	}
-	for name, record := range tableOf(t, "init", "trust") {
-		if !strings.Contains(record, `"key":"A`) { // the version of a sealed secret; a key in the clear begins with M
-			t.Errorf("%s: %s", name, record)
+		d, _ := trusting(t, "init")
+		c := dial(t, d.address).Trust()
+		_, err = c.InviteMachine(t.Context(), &metav1.InviteMachineRequest{Roles: []string{"gateway"}})
+		wantCode(t, err, codes.FailedPrecondition, "ashlar cluster init")
+		_, err = c.CreateUser(t.Context(), &metav1.CreateUserRequest{Name: "u", Role: "admin"})
+		wantCode(t, err, codes.FailedPrecondition, "ashlar cluster init")
+		q.Machine.Name = "changed"
+		_, err = c.Init(t.Context(), q)
+		wantCode(t, err, codes.PermissionDenied, "run ashlar cluster init as root")
+		if s := must(c.ShowTrust(t.Context(), &metav1.ShowTrustRequest{}))(t).GetTrust(); s.GetAccess() != metav1.Access_ACCESS_OPEN || len(s.GetAuthorities()) > 0 {
+			t.Errorf("a refused call made %v", s)
 		}
-	}
+		q.Machine.Name = "first"
+		one := must(c.Init(t.Context(), q))(t)
+		if s := one.GetTrust(); s.GetAccess() != metav1.Access_ACCESS_MIXED || len(s.GetAuthorities()) != 1 || len(one.GetMachine().GetRoles()) != 2 ||
+			len(one.GetSealKey()) > 0 || one.GetMetaservers()[0] != d.address {
+			t.Errorf("the first machine got %v", one)
+		}
+
+		again := must(trust.NewRequest("first"))(t) // the first private key was lost
+		two := must(c.Init(t.Context(), initRequest(again)))(t)
+		if two.GetMachine().GetId() != one.GetMachine().GetId() || string(two.GetTrust().GetAuthorities()[0]) != string(one.GetTrust().GetAuthorities()[0]) {
+			t.Errorf("repeated: %v, then %v", one.GetMachine(), two.GetMachine())
+		}
+		other := must(c.Init(t.Context(), initRequest(must(trust.NewRequest("other"))(t))))(t)
+		if other.GetMachine().GetId() == one.GetMachine().GetId() || !proto.Equal(other.GetTrust(), one.GetTrust()) {
+			t.Errorf("the machine of another metaserver got %v", other)
+		}
+		for name, record := range tableOf(t, "init", "trust") {
+			if !strings.Contains(record, `"key":"A`) { // the version of a sealed secret; a key in the clear begins with M
+				t.Errorf("%s: %s", name, record)
+			}
+		}
+	})
 }
 
 // TestJoin: an invitation is good for one machine, until its end, in its own cluster.
 func TestJoin(t *testing.T) {
-	t.Parallel()
-	d, dir := trusting(t, "join")
-	c := found(t, d, dir)
-	r := must(trust.NewRequest("second"))(t)
-	v := invite(t, c, 0, "metaserver", "chunkserver")
-	reply := must(join(t, v, r))(t)
-	if key, _ := hex.DecodeString(sealKey); string(reply.GetSealKey()) != string(key) || len(reply.GetMachine().GetRoles()) != 2 {
-		t.Errorf("joined as %v", reply)
-	}
-	if again := must(join(t, v, r))(t); again.GetMachine().GetId() != reply.GetMachine().GetId() {
-		t.Error("a request whose answer was lost made another machine")
-	}
-	_, err := join(t, v, must(trust.NewRequest("third"))(t))
-	wantCode(t, err, codes.PermissionDenied, "valid for one machine only")
-
-	late := invite(t, c, 1, "gateway")
-	time.Sleep(1100 * time.Millisecond)
-	_, err = join(t, late, must(trust.NewRequest("late"))(t))
-	wantCode(t, err, codes.PermissionDenied, "the token expired on")
-
-	off := must(trust.NewRequest("off"))(t)
-	off.TimeUnixMs -= (2 * time.Hour).Milliseconds()
-	_, err = join(t, invite(t, c, 0, "gateway"), off)
-	wantCode(t, err, codes.FailedPrecondition, time.UnixMilli(off.GetTimeUnixMs()).UTC().Format(time.DateTime))
-
-	_, err = dial(t, d.address).Trust().Join(t.Context(), &metav1.JoinRequest{Machine: r.CertificateRequest, Secret: v.Secret})
-	wantCode(t, err, codes.PermissionDenied, "must join over TLS") // it would be in the clear
-
-	o, odir := trusting(t, "join-other")
-	foreign := invite(t, found(t, o, odir), 0, "gateway")
-	foreign.Authority = v.Authority // a caller that does not check the authority
-	foreign.Metaservers = v.Metaservers
-	_, err = join(t, foreign, must(trust.NewRequest("foreign"))(t))
-	wantCode(t, err, codes.PermissionDenied, "for another cluster")
-
-	if all := must(c.ListMachines(t.Context(), &metav1.ListMachinesRequest{}))(t).GetMachines(); len(all) != 2 {
-		t.Errorf("machines %v", all)
-	}
-	for key, record := range tableOf(t, "join", "invitation") {
-		if strings.Contains(key+record, v.Secret) {
-			t.Error("a secret is on record")
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		d, dir := trusting(t, "join")
+		c := found(t, d, dir)
+		r := must(trust.NewRequest("second"))(t)
+		v := invite(t, c, 0, "metaserver", "chunkserver")
+		reply := must(join(t, v, r))(t)
+		if key, _ := hex.DecodeString(sealKey); string(reply.GetSealKey()) != string(key) || len(reply.GetMachine().GetRoles()) != 2 {
+			t.Errorf("joined as %v", reply)
 		}
-	}
+		if again := must(join(t, v, r))(t); again.GetMachine().GetId() != reply.GetMachine().GetId() {
+			t.Error("a request whose answer was lost made another machine")
+		}
+		_, err := join(t, v, must(trust.NewRequest("third"))(t))
+		wantCode(t, err, codes.PermissionDenied, "valid for one machine only")
+
+		late := invite(t, c, 1, "gateway")
+		time.Sleep(1100 * time.Millisecond)
+		_, err = join(t, late, must(trust.NewRequest("late"))(t))
+		wantCode(t, err, codes.PermissionDenied, "the token expired on")
+
+		off := must(trust.NewRequest("off"))(t)
+		off.TimeUnixMs -= (2 * time.Hour).Milliseconds()
+		_, err = join(t, invite(t, c, 0, "gateway"), off)
+		wantCode(t, err, codes.FailedPrecondition, time.UnixMilli(off.GetTimeUnixMs()).UTC().Format(time.DateTime))
+
+		_, err = dial(t, d.address).Trust().Join(t.Context(), &metav1.JoinRequest{Machine: r.CertificateRequest, Secret: v.Secret})
+		wantCode(t, err, codes.PermissionDenied, "must join over TLS") // it would be in the clear
+
+		o, odir := trusting(t, "join-other")
+		foreign := invite(t, found(t, o, odir), 0, "gateway")
+		foreign.Authority = v.Authority // a caller that does not check the authority
+		foreign.Metaservers = v.Metaservers
+		_, err = join(t, foreign, must(trust.NewRequest("foreign"))(t))
+		wantCode(t, err, codes.PermissionDenied, "for another cluster")
+
+		if all := must(c.ListMachines(t.Context(), &metav1.ListMachinesRequest{}))(t).GetMachines(); len(all) != 2 {
+			t.Errorf("machines %v", all)
+		}
+		for key, record := range tableOf(t, "join", "invitation") {
+			if strings.Contains(key+record, v.Secret) {
+				t.Error("a secret is on record")
+			}
+		}
+	})
 }
 
 // TestRenew: a machine gets its next certificate for the present one, under its own name, unless it was removed.
 func TestRenew(t *testing.T) {
-	t.Parallel()
-	d, dir := trusting(t, "renew")
-	c := found(t, d, dir)
-	id, _ := machineOf(t, c, "second", "gateway")
-	r := must(trust.NewRequest("first"))(t)
-	q, second := &metav1.RenewRequest{Machine: r.CertificateRequest}, dialAs(t, id, d.address).Trust()
-	eventually(t, "all daemons had the time to report", d.term().Credentials.Followers.Complete)
-	if m := must(second.Renew(t.Context(), q))(t).GetMachine(); m.GetId() != id.Machine().ID || m.GetName() != "second" || len(m.GetRoles()) != 1 {
-		t.Errorf("renewed as %v", m)
-	}
-	_, err := dial(t, d.address).Trust().Renew(t.Context(), q)
-	wantCode(t, err, codes.Unauthenticated, "no certificate")
-	_, err = c.RemoveMachine(t.Context(), &metav1.RemoveMachineRequest{Name: "first"})
-	wantCode(t, err, codes.FailedPrecondition, "the active metaserver runs on first")
-	must(c.RemoveMachine(t.Context(), &metav1.RemoveMachineRequest{Name: "second"}))(t)
-	_, err = second.Renew(t.Context(), q)
-	wantCode(t, err, codes.Unauthenticated, "was removed")
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	if err := id.Follow(ctx, second, "gateway late"); !errors.Is(err, trust.ErrRemoved) {
-		t.Errorf("a daemon that starts on a removed machine: %v", err)
-	}
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		d, dir := trusting(t, "renew")
+		c := found(t, d, dir)
+		id, _ := machineOf(t, c, "second", "gateway")
+		r := must(trust.NewRequest("first"))(t)
+		q, second := &metav1.RenewRequest{Machine: r.CertificateRequest}, dialAs(t, id, d.address).Trust()
+		eventually(t, "all daemons had the time to report", d.term().Credentials.Followers.Complete)
+		if m := must(second.Renew(t.Context(), q))(t).GetMachine(); m.GetId() != id.Machine().ID || m.GetName() != "second" || len(m.GetRoles()) != 1 {
+			t.Errorf("renewed as %v", m)
+		}
+		_, err := dial(t, d.address).Trust().Renew(t.Context(), q)
+		wantCode(t, err, codes.Unauthenticated, "no certificate")
+		_, err = c.RemoveMachine(t.Context(), &metav1.RemoveMachineRequest{Name: "first"})
+		wantCode(t, err, codes.FailedPrecondition, "the active metaserver runs on first")
+		must(c.RemoveMachine(t.Context(), &metav1.RemoveMachineRequest{Name: "second"}))(t)
+		_, err = second.Renew(t.Context(), q)
+		wantCode(t, err, codes.Unauthenticated, "was removed")
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := id.Follow(ctx, second, "gateway late"); !errors.Is(err, trust.ErrRemoved) {
+			t.Errorf("a daemon that starts on a removed machine: %v", err)
+		}
+	})
 }
 
 // TestCloseRaisesLevel: a metaserver of the first release does not open the records of a closed cluster.
 func TestCloseRaisesLevel(t *testing.T) {
-	t.Parallel()
-	atLevel(t, "closing", "1")
-	d, dir := trusting(t, "closing")
-	c := found(t, d, dir)
-	if got := formatOf(t, "closing"); got != "1" {
-		t.Errorf("a mixed cluster has the format %s", got)
-	}
-	eventually(t, "the cluster is closed", func() bool {
-		r, _ := c.SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true})
-		return r.GetTrust().GetAccess() == metav1.Access_ACCESS_CLOSED
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		atLevel(t, "closing", "1")
+		d, dir := trusting(t, "closing")
+		c := found(t, d, dir)
+		if got := formatOf(t, "closing"); got != "1" {
+			t.Errorf("a mixed cluster has the format %s", got)
+		}
+		eventually(t, "the cluster is closed", func() bool {
+			r, _ := c.SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true})
+			return r.GetTrust().GetAccess() == metav1.Access_ACCESS_CLOSED
+		})
+		if got := formatOf(t, "closing"); got != fmt.Sprint(level.Newest) {
+			t.Errorf("a closed cluster has the format %s", got)
+		}
 	})
-	if got := formatOf(t, "closing"); got != fmt.Sprint(level.Newest) {
-		t.Errorf("a closed cluster has the format %s", got)
-	}
 }
 
 // TestOwnChunkserver: a machine speaks for a chunkserver only after it has registered with its directory.
 func TestOwnChunkserver(t *testing.T) {
-	t.Parallel()
-	d, dir := trusting(t, "own")
-	c := found(t, d, dir)
-	must(c.SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true}))(t)
-	var nodes []metav1.NodeClient
-	for _, name := range []string{"a", "b"} {
-		id, _ := machineOf(t, c, name, "chunkserver")
-		nodes = append(nodes, dialAs(t, id, d.address).Node())
-	}
-	q := &metav1.RegisterChunkserverRequest{Uuid: bytes.Repeat([]byte{1}, 16), Address: freeport.Address(t), Level: known}
-	for n := range nodes { // the disk moves
-		q.Id = must(nodes[n].RegisterChunkserver(t.Context(), q))(t).GetId()
-		beat := &metav1.ChunkserverHeartbeatRequest{Id: q.GetId(), Address: q.GetAddress(), Level: known}
-		must(nodes[n].ChunkserverHeartbeat(t.Context(), beat))(t)
-		_, err := nodes[1-n].ChunkserverHeartbeat(t.Context(), beat)
-		wantCode(t, err, codes.NotFound, "registered to a machine other than")
-	}
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		d, dir := trusting(t, "own")
+		c := found(t, d, dir)
+		must(c.SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true}))(t)
+		var nodes []metav1.NodeClient
+		for _, name := range []string{"a", "b"} {
+			id, _ := machineOf(t, c, name, "chunkserver")
+			nodes = append(nodes, dialAs(t, id, d.address).Node())
+		}
+		q := &metav1.RegisterChunkserverRequest{Uuid: bytes.Repeat([]byte{1}, 16), Address: "127.0.0.1:7500", Level: known}
+		for n := range nodes { // the disk moves
+			q.Id = must(nodes[n].RegisterChunkserver(t.Context(), q))(t).GetId()
+			beat := &metav1.ChunkserverHeartbeatRequest{Id: q.GetId(), Address: q.GetAddress(), Level: known}
+			must(nodes[n].ChunkserverHeartbeat(t.Context(), beat))(t)
+			_, err := nodes[1-n].ChunkserverHeartbeat(t.Context(), beat)
+			wantCode(t, err, codes.NotFound, "registered to a machine other than")
+		}
+	})
 }
 
 // TestAudit: each change has one entry without secrets. Reads and refused calls have none.
 func TestAudit(t *testing.T) {
-	t.Parallel()
-	const iqn = "iqn.2026-11.com.example:audit"
-	d, dir := trusting(t, "audit")
-	c := found(t, d, dir)
-	token := must(c.CreateUser(t.Context(), &metav1.CreateUserRequest{Name: "anna", Role: "operator"}))(t).GetInvitation()
-	anna := dialAs(t, trust.User(must(trust.ParseInvitation(token))(t)), d.address).Admin()
-	must(dial(t, d.address).Admin().CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: iqn}))(t)
-	must(anna.AllowInitiator(t.Context(), &metav1.AllowInitiatorRequest{
-		Iqn: iqn, Initiator: &metav1.Initiator{Name: "*", ChapUser: "host", ChapSecret: "swordfish-123"},
-	}))(t)
-	must(anna.ListTargets(t.Context(), &metav1.ListTargetsRequest{}))(t)
-	_, err := anna.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: iqn})
-	wantCode(t, err, codes.AlreadyExists, "")
-	var got []string
-	entries := must(c.ListAudit(t.Context(), &metav1.ListAuditRequest{}))(t).GetEntries()
-	for _, e := range entries {
-		got = append(got, e.GetCaller()+": "+e.GetCall())
-	}
-	if want := []string{"user anna: AllowInitiator", "anonymous: CreateTarget", "machine first: CreateUser", "anonymous: Init"}; !slices.Equal(got, want) {
-		t.Fatalf("%q, want %q", got, want)
-	}
-	if e := entries[0]; strings.Contains(e.GetRequest(), "swordfish") || !strings.Contains(e.GetRequest(), `"chap_user":"host"`) || e.GetAddress() != "127.0.0.1" {
-		t.Error(e)
-	}
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		const iqn = "iqn.2026-11.com.example:audit"
+		d, dir := trusting(t, "audit")
+		c := found(t, d, dir)
+		token := must(c.CreateUser(t.Context(), &metav1.CreateUserRequest{Name: "anna", Role: "operator"}))(t).GetInvitation()
+		anna := dialAs(t, trust.User(must(trust.ParseInvitation(token))(t)), d.address).Admin()
+		must(dial(t, d.address).Admin().CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: iqn}))(t)
+		must(anna.AllowInitiator(t.Context(), &metav1.AllowInitiatorRequest{
+			Iqn: iqn, Initiator: &metav1.Initiator{Name: "*", ChapUser: "host", ChapSecret: "swordfish-123"},
+		}))(t)
+		must(anna.ListTargets(t.Context(), &metav1.ListTargetsRequest{}))(t)
+		_, err := anna.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: iqn})
+		wantCode(t, err, codes.AlreadyExists, "")
+		var got []string
+		entries := must(c.ListAudit(t.Context(), &metav1.ListAuditRequest{}))(t).GetEntries()
+		for _, e := range entries {
+			got = append(got, e.GetCaller()+": "+e.GetCall())
+		}
+		if want := []string{"user anna: AllowInitiator", "anonymous: CreateTarget", "machine first: CreateUser", "anonymous: Init"}; !slices.Equal(got, want) {
+			t.Fatalf("%q, want %q", got, want)
+		}
+		if e := entries[0]; strings.Contains(e.GetRequest(), "swordfish") || !strings.Contains(e.GetRequest(), `"chap_user":"host"`) || e.GetAddress() != "127.0.0.1" {
+			t.Error(e)
+		}
+	})
 }
 
 // TestAllKeysLost: root gets into a closed cluster that has lost its seal key and its metaserver's certificate.
 func TestAllKeysLost(t *testing.T) {
-	t.Parallel()
-	d, dir := trusting(t, "keys-lost")
-	must(found(t, d, dir).SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true}))(t)
-	d.stop2(t)
-	cfg := testConfig("keys-lost")
-	cfg.SealKeyFile = d.cfg.SealKeyFile
-	if err := os.WriteFile(cfg.SealKeyFile, []byte(strings.Repeat("b2", 32)), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	id, _ := identity(t)
-	d = start(t, cfg, Options{Identity: id})
-	eventually(t, "it names the way out", func() bool { return strings.Contains(d.why(), "accept-lost-secrets") })
-	d.stop2(t)
-	cfg.AcceptLostSecrets = true
-	d = start(t, cfg, Options{Identity: id})
-	eventually(t, "it is active", d.Active)
-	machineOf(t, dialAs(t, id, d.address).Trust(), "second", "gateway")
-	_, err := dial(t, d.address).Admin().ListVolumes(t.Context(), &metav1.ListVolumesRequest{})
-	wantCode(t, err, codes.Unauthenticated, "needs a certificate")
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		d, dir := trusting(t, "keys-lost")
+		must(found(t, d, dir).SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true}))(t)
+		d.stop2(t)
+		cfg := testConfig("keys-lost")
+		cfg.SealKeyFile = d.cfg.SealKeyFile
+		if err := os.WriteFile(cfg.SealKeyFile, []byte(strings.Repeat("b2", 32)), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		id, _ := identity(t)
+		d = start(t, cfg, Options{Identity: id})
+		eventually(t, "it names the way out", func() bool { return strings.Contains(d.why(), "accept-lost-secrets") })
+		d.stop2(t)
+		cfg.AcceptLostSecrets = true
+		d = start(t, cfg, Options{Identity: id})
+		eventually(t, "it is active", d.Active)
+		machineOf(t, dialAs(t, id, d.address).Trust(), "second", "gateway")
+		_, err := dial(t, d.address).Admin().ListVolumes(t.Context(), &metav1.ListVolumesRequest{})
+		wantCode(t, err, codes.Unauthenticated, "needs a certificate")
+	})
 }

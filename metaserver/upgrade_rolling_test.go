@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 )
 
 // supervisor reports a machine that runs version 1 and has version 2 installed. The test ends its orders.
@@ -78,72 +79,74 @@ func rolling(t *testing.T, name string) (first *daemon, admin metav1.AdminClient
 
 // TestRollingUpgrade: an upgrade survives a failover, excludes maintenance and a higher feature level, and stops with an alarm.
 func TestRollingUpgrade(t *testing.T) {
-	t.Parallel()
-	first, admin, a, b := rolling(t, "rolling")
-	ctx := t.Context()
-	status := func() *metav1.ClusterStatusReply {
-		return must(admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t)
-	}
-	plan := must(admin.PlanUpgrade(ctx, &metav1.PlanUpgradeRequest{}))(t)
-	if plan.GetVersion() != "2" || len(plan.GetMachines()) != 2 || !strings.Contains(strings.Join(plan.GetNotes(), ""), "started by hand: metaserver") {
-		t.Fatalf("the plan is %v", plan)
-	}
-	must(admin.StartUpgrade(ctx, &metav1.StartUpgradeRequest{}))(t)
-	eventually(t, "the order for a", a.busy)
-	_, err := admin.SetMaintenance(ctx, &metav1.SetMaintenanceRequest{Name: "b", On: true, Force: true})
-	wantCode(t, err, codes.FailedPrecondition, "a is being upgraded")
-	_, err = admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
-	wantCode(t, err, codes.FailedPrecondition, "The upgrade to 2 is in progress.")
-	_, err = admin.CreatePool(ctx, &metav1.CreatePoolRequest{Name: "fast", Replicas: 3})
-	wantCode(t, err, codes.FailedPrecondition, "no way back")
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		first, admin, a, b := rolling(t, "rolling")
+		ctx := t.Context()
+		status := func() *metav1.ClusterStatusReply {
+			return must(admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t)
+		}
+		plan := must(admin.PlanUpgrade(ctx, &metav1.PlanUpgradeRequest{}))(t)
+		if plan.GetVersion() != "2" || len(plan.GetMachines()) != 2 || !strings.Contains(strings.Join(plan.GetNotes(), ""), "started by hand: metaserver") {
+			t.Fatalf("the plan is %v", plan)
+		}
+		must(admin.StartUpgrade(ctx, &metav1.StartUpgradeRequest{}))(t)
+		eventually(t, "the order for a", a.busy)
+		_, err := admin.SetMaintenance(ctx, &metav1.SetMaintenanceRequest{Name: "b", On: true, Force: true})
+		wantCode(t, err, codes.FailedPrecondition, "a is being upgraded")
+		_, err = admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
+		wantCode(t, err, codes.FailedPrecondition, "The upgrade to 2 is in progress.")
+		_, err = admin.CreatePool(ctx, &metav1.CreatePoolRequest{Name: "fast", Replicas: 3})
+		wantCode(t, err, codes.FailedPrecondition, "no way back")
 
-	first.stop2(t)
-	a.end(t, "the gateway has refused")
-	eventually(t, "the stop", func() bool { return status().GetUpgrade().GetState() == "stopped" })
-	if s := status(); b.busy() || !slices.ContainsFunc(s.GetAlarms(), func(a *metav1.Alarm) bool {
-		return a.GetId() == "upgrade-stopped" && a.GetText() == "The upgrade to 2 has stopped. Machine a failed: the gateway has refused."
-	}) || len(tableOf(t, "rolling", "maintenance")) > 0 {
-		t.Fatalf("the status is %v", s)
-	}
-	must(admin.ResumeUpgrade(ctx, &metav1.ResumeUpgradeRequest{}))(t)
-	a.end(t, "")
-	b.end(t, "")
-	eventually(t, "the end", func() bool { return status().GetUpgrade() == nil })
-	if p := must(admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{}))(t).GetProgress(); p.GetState() != "done" || formatOf(t, "rolling") != "4" {
-		t.Errorf("the upgrade is %v, at level %s", p, formatOf(t, "rolling"))
-	}
-	eventually(t, "the finish", func() bool {
-		_, err := admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
-		return err == nil
+		first.stop2(t)
+		a.end(t, "the gateway has refused")
+		eventually(t, "the stop", func() bool { return status().GetUpgrade().GetState() == "stopped" })
+		if s := status(); b.busy() || !slices.ContainsFunc(s.GetAlarms(), func(a *metav1.Alarm) bool {
+			return a.GetId() == "upgrade-stopped" && a.GetText() == "The upgrade to 2 has stopped. Machine a failed: the gateway has refused."
+		}) || len(tableOf(t, "rolling", "maintenance")) > 0 {
+			t.Fatalf("the status is %v", s)
+		}
+		must(admin.ResumeUpgrade(ctx, &metav1.ResumeUpgradeRequest{}))(t)
+		a.end(t, "")
+		b.end(t, "")
+		eventually(t, "the end", func() bool { return status().GetUpgrade() == nil })
+		if p := must(admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{}))(t).GetProgress(); p.GetState() != "done" || formatOf(t, "rolling") != "4" {
+			t.Errorf("the upgrade is %v, at level %s", p, formatOf(t, "rolling"))
+		}
+		eventually(t, "the finish", func() bool {
+			_, err := admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
+			return err == nil
+		})
 	})
 }
 
 // TestRestoreForgetsUpgrade: an upgrade does not come back when etcd is set back with its own tools.
 func TestRestoreForgetsUpgrade(t *testing.T) {
-	t.Parallel()
-	cfg := testConfig("oldupgrade")
-	register := func(d *daemon, seen []byte) (mark []byte) {
-		node := dial(t, d.address).Node()
-		r := must(node.RegisterChunkserver(t.Context(), &metav1.RegisterChunkserverRequest{Uuid: append(make([]byte, 15), 1), Address: "a:1", Level: known}))(t)
-		beat := &metav1.ChunkserverHeartbeatRequest{Level: known, Id: r.GetId(), ClusterId: r.GetClusterId(), History: seen}
-		return must(node.ChunkserverHeartbeat(t.Context(), beat))(t).GetHistory()
-	}
-	d := start(t, cfg, Options{Raiser: &world{}})
-	register(d, nil)
-	d.stop2(t)
-	old := recordsOf(t, "oldupgrade")
-	old["/ashlar/oldupgrade/upgrade/current"] = "\x01" + `{"state":"paused","version":"2"}`
-	d = start(t, cfg, Options{Raiser: &world{}})
-	seen := register(d, nil)
-	d.stop2(t)
-	setBack(t, "oldupgrade", old)
-	d = start(t, cfg, Options{Raiser: &world{}})
-	admin := dial(t, d.address).Admin()
-	if must(admin.ClusterStatus(t.Context(), &metav1.ClusterStatusRequest{}))(t).GetUpgrade() == nil {
-		t.Fatal("the record is not loaded")
-	}
-	register(d, seen)
-	if u := must(admin.ClusterStatus(t.Context(), &metav1.ClusterStatusRequest{}))(t).GetUpgrade(); u != nil {
-		t.Errorf("after the recovery, the upgrade is %v", u)
-	}
+	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+		cfg := testConfig("oldupgrade")
+		register := func(d *daemon, seen []byte) (mark []byte) {
+			node := dial(t, d.address).Node()
+			r := must(node.RegisterChunkserver(t.Context(), &metav1.RegisterChunkserverRequest{Uuid: append(make([]byte, 15), 1), Address: "a:1", Level: known}))(t)
+			beat := &metav1.ChunkserverHeartbeatRequest{Level: known, Id: r.GetId(), ClusterId: r.GetClusterId(), History: seen}
+			return must(node.ChunkserverHeartbeat(t.Context(), beat))(t).GetHistory()
+		}
+		d := start(t, cfg, Options{Raiser: &world{}})
+		register(d, nil)
+		d.stop2(t)
+		old := recordsOf(t, "oldupgrade")
+		old["/ashlar/oldupgrade/upgrade/current"] = "\x01" + `{"state":"paused","version":"2"}`
+		d = start(t, cfg, Options{Raiser: &world{}})
+		seen := register(d, nil)
+		d.stop2(t)
+		setBack(t, "oldupgrade", old)
+		d = start(t, cfg, Options{Raiser: &world{}})
+		admin := dial(t, d.address).Admin()
+		if must(admin.ClusterStatus(t.Context(), &metav1.ClusterStatusRequest{}))(t).GetUpgrade() == nil {
+			t.Fatal("the record is not loaded")
+		}
+		register(d, seen)
+		if u := must(admin.ClusterStatus(t.Context(), &metav1.ClusterStatusRequest{}))(t).GetUpgrade(); u != nil {
+			t.Errorf("after the recovery, the upgrade is %v", u)
+		}
+	})
 }

@@ -34,6 +34,7 @@ type Etcd struct {
 	etcd       *embed.Etcd // nil while stopped
 	server     *grpc.Server
 	writeDelay atomic.Int64
+	quota      int64
 }
 
 // shrinkLog saves the preallocation of 64 MiB at each start.
@@ -61,6 +62,7 @@ func (e *Etcd) Start() {
 	cfg.ListenClientUrls = nil
 	cfg.ListenPeerUrls = nil
 	cfg.UnsafeNoFsync = true
+	cfg.QuotaBackendBytes = e.quota
 	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.NewNop())
 	// These timers would take most of the CPU time of an idle member.
 	cfg.TickMs = 500
