@@ -32,17 +32,20 @@ func (h holdingClient) ReadSnapshot(ctx context.Context, q *metav1.ReadSnapshotR
 	return h.AdminClient.ReadSnapshot(ctx, q, opts...)
 }
 
+// brokenPipes receives SIGPIPE, and nobody reads it. It is created here because the runtime cannot send to a channel of a
+// test in virtual time.
+var brokenPipes = make(chan os.Signal, 1)
+
 // holdSnapshot protects a snapshot from deletion until release is called, even while the session is not reading.
 func holdSnapshot(ctx context.Context, s *session, m *metav1.Snapshot) (release func(), err error) {
 	end, err := keepHold(ctx, s, m)
 	if err != nil {
 		return nil, err
 	}
-	pipe := make(chan os.Signal, 1)
-	signal.Notify(pipe, syscall.SIGPIPE) // make a closed pipe fail the write instead of killing the process before the release
+	signal.Notify(brokenPipes, syscall.SIGPIPE) // make a closed pipe fail the write instead of killing the process before the release
 	return func() {
 		end()
-		signal.Stop(pipe)
+		signal.Stop(brokenPipes)
 	}, nil
 }
 
