@@ -24,6 +24,7 @@ type Disk struct {
 
 	syncDelay atomic.Int64
 	failed    atomic.Bool
+	fault     atomic.Pointer[vfs.Injector]
 }
 
 // newDisk returns an empty disk that is mounted at dir, a child of the root directory.
@@ -45,6 +46,9 @@ func (d *Disk) inject(op vfs.Op) vfs.Fault {
 	}
 	if op.Kind == vfs.OpSync || op.Kind == vfs.OpDirSync {
 		time.Sleep(time.Duration(d.syncDelay.Load()))
+	}
+	if fault := d.fault.Load(); fault != nil {
+		return (*fault)(op)
 	}
 	return vfs.Fault{}
 }
@@ -72,6 +76,9 @@ func (d *Disk) SetSyncDelay(delay time.Duration) { d.syncDelay.Store(int64(delay
 
 // SetFailed makes each operation fail with an I/O error, or work again.
 func (d *Disk) SetFailed(failed bool) { d.failed.Store(failed) }
+
+// SetFault lets a function choose the fault of each further operation.
+func (d *Disk) SetFault(fault vfs.Injector) { d.fault.Store(&fault) }
 
 // Resize sets the size of the file system in bytes.
 func (d *Disk) Resize(size int64) {
