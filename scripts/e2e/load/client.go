@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -27,18 +26,25 @@ type Client struct {
 	reconnects atomic.Int64
 
 	mu struct {
-		sync.Mutex // held while connecting
-		sess       *initiator.Session
-		portal     int
-		blockLen   int
-		blocks     uint64
-		connected  bool // once
+		channelLock // held while connecting
+		sess        *initiator.Session
+		portal      int
+		blockLen    int
+		blocks      uint64
+		connected   bool // once
 	}
 }
+
+// channelLock is a mutex whose waiters do not stop virtual time. It needs a capacity of 1.
+type channelLock chan struct{}
+
+func (l channelLock) Lock()   { l <- struct{}{} }
+func (l channelLock) Unlock() { <-l }
 
 // NewClient makes a client that is not connected yet. cfg.Portal is replaced by the portals in turn.
 func NewClient(cfg initiator.Config, portals ...string) *Client {
 	c := &Client{cfg: cfg, portals: portals}
+	c.mu.channelLock = make(channelLock, 1)
 	c.SetTimeout(CommandTimeout)
 	return c
 }
