@@ -16,7 +16,7 @@ func TestIndexBounded(t *testing.T) {
 		writes = 256 // of a checkpoint: most leaves change
 		// A scattered block takes about 10 bytes, twice during a compaction. Each checkpoint adds about 1 until it is
 		// compacted. Gathered a block takes its checksum and a part of its leaf.
-		scatteredMax, gatheredMax = 48, 8 // bytes per block
+		scatteredMax, gatheredMax = 48, 6 // bytes per block
 	)
 	s := newDisk(t).open(t)
 	c := create(t, s, 1)
@@ -50,8 +50,13 @@ func TestIndexBounded(t *testing.T) {
 	if err := s.index.DB.Compact(t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
 		t.Fatal(err)
 	}
-	n := s.Space().Index
-	for end := time.Now().Add(time.Minute); n > gatheredMax*blocks && time.Now().Before(end); n = s.Space().Index {
+	// The manifest is left out: it grows with the number of checkpoints until Pebble replaces it, whatever the index holds.
+	tableBytes := func() int64 {
+		tables := s.index.DB.Metrics().Table.Local
+		return int64(tables.LiveSize + tables.ObsoleteSize + tables.ZombieSize)
+	}
+	n := tableBytes()
+	for end := time.Now().Add(time.Minute); n > gatheredMax*blocks && time.Now().Before(end); n = tableBytes() {
 		time.Sleep(time.Millisecond) // files that are not needed any more are removed in the background
 	}
 	if n > gatheredMax*blocks {
