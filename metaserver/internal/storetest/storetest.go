@@ -1,4 +1,4 @@
-// Package storetest is a metadata store in memory, for tests that run on simulated time.
+// Package storetest has metadata stores for tests: one in memory, and the real one without an election.
 package storetest
 
 import (
