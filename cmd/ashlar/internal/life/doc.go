@@ -1,0 +1,34 @@
+// Package life is a seeded random test of a cluster's life, in virtual time. It has only tests.
+//
+// A seed selects some kinds of operations and faults, and mixes them in a few incidents. After each incident an
+// administrator who knows only the status repairs the cluster. The test checks four properties:
+//
+//	data      volumes, snapshots, backups and standbys equal a model, and I/O completes while the faults are tolerable
+//	status    "healthy" means that a write succeeds, redundancy is complete and backups are on time; no alarm is false
+//	remedies  following the status ends in a healthy cluster, and discards no data that was recoverable
+//	work      all work ends, and all space comes back
+//
+// "make soak-life" runs seeds for a given time. A failing seed leaves a transcript (see package transcript), with what
+// happened in comments. To make it a test, copy it to testdata and delete the steps that it does not need. The order of
+// goroutines varies, so a failure may need several runs to return.
+//
+// # Steps
+//
+// These steps print nothing, and fail only if a property is violated.
+//
+//	life SETTING...        starts the cluster, as the step "cluster" does, and its model
+//	do STEP                runs a command or a fault of package transcript, which may fail. The word backup~N stands for
+//	                       one of the listed backups; 0 is the newest
+//	io write|unmap|read VOLUME BLOCK COUNT
+//	                       I/O in blocks of 4 KiB. After a second, it continues in the background
+//	io path VOLUME         makes the host use its next gateway
+//	damage VOLUME BLOCK CHUNKSERVER...
+//	                       flips a bit in the copies of a block
+//	repository away|back   unmounts or mounts the directory $DIR/repository
+//	lose-metadata [FILE]   wipes etcd. The administrator restores FILE, or else the copy that the status names
+//	pause DURATION         watches the status
+//	remedy                 follows one remedy of the status
+//	repair                 follows the remedies until the status is healthy, and checks that it is true
+//	settle                 repairs, ends the remaining faults, waits for all work, and compares all data with the model
+//	free-all               deletes all volumes and backups, and waits for their space
+package life

@@ -1,0 +1,189 @@
+package life
+
+import (
+	"encoding/hex"
+	"slices"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+)
+
+// model is what the cluster must contain. It follows the commands that the test runs, and learns from listings which
+// of them have taken effect, and what the schedules have made.
+type model struct {
+	volumes map[uint64]*volume
+	// planned has the content of the volumes that commands have tried to create, by name. Names are not reused.
+	planned map[string]*image
+	backups map[backupKey]*backup
+	// schedules has the time since which a volume's backup schedule has been listed without a change, by volume id.
+	schedules map[uint64]schedule
+	writes    stamp
+	// salvaged and restored report whether there has been a salvage, or a metadata restore.
+	salvaged, restored bool
+}
+
+type volume struct {
+	// listed is the last listing of the volume.
+	listed *metav1.Volume
+	history
+	snapshots map[uint64]*snapshot // by write barrier
+	host
+	// mayVanish is set once a command has tried to delete the volume, or a metadata restore may have dropped it.
+	mayVanish bool
+	// reshaped is the last time of a creation, rollback or flatten, which a replica that lags may lack.
+	reshaped time.Time
+	// unusable is the last time at which hosts may have been refused because of the volume's state.
+	unusable time.Time
+	// salvages are the times at which listings first showed each salvage of the volume.
+	salvages []time.Time
+}
+
+type snapshot struct {
+	// The snapshot was taken between from and to.
+	from, to time.Time
+	// names has more than one after a metadata restore.
+	names map[string]bool
+	// blocks is the size in the first listing.
+	blocks               int
+	mayVanish, mayBeLost bool
+}
+
+type backupKey struct{ id, family string }
+
+type backup struct {
+	listed *metav1.VolumeBackup
+	// deleted is set once a command has tried to delete the backup, and compared once its data has been checked.
+	deleted, compared bool
+}
+
+type schedule struct {
+	every time.Duration
+	since time.Time
+}
+
+func newModel() model {
+	return model{volumes: map[uint64]*volume{}, planned: map[string]*image{}, backups: map[backupKey]*backup{}}
+}
+
+func (v *volume) name() string { return v.listed.GetName() }
+
+func (v *volume) family() string { return hex.EncodeToString(v.listed.GetNaa()) }
+
+func blocksIn(size uint64) int { return int(size / blockSize) }
+
+// learn adds the volumes, snapshots and backups in a listing.
+func (m *model) learn(all *listing) {
+	for _, listed := range slices.Concat(all.volumes, all.trash) {
+		m.learnVolume(listed)
+	}
+	for _, listed := range all.snapshots {
+		if v := m.volumes[listed.GetVolumeId()]; v != nil && listed.GetState() == metav1.SnapshotState_SNAPSHOT_STATE_READY {
+			v.learnSnapshot(listed)
+		}
+	}
+	for _, listed := range all.backups {
+		if key := keyOf(listed); m.backups[key] == nil {
+			m.backups[key] = &backup{listed: listed}
+		}
+	}
+	m.learnSchedules(all)
+}
+
+func (m *model) learnVolume(listed *metav1.Volume) {
+	v := m.volumes[listed.GetId()]
+	if v == nil {
+		content := m.planned[listed.GetName()]
+		if content == nil {
+			violated("data", "volume %s is listed, but no command has created it", listed.GetName())
+		}
+		v = &volume{snapshots: map[uint64]*snapshot{}, reshaped: time.Now()}
+		v.history = history{{count: blocksMax, to: content, certain: true}}
+		// The cluster deletes a volume whose restore or import fails.
+		v.mayVanish = true
+		m.volumes[listed.GetId()] = v
+	}
+	if isUsable(listed) && len(v.history) == 1 && !isUsable(v.listed) && !m.restored {
+		v.mayVanish = false
+	}
+	if listed.GetSalvage() > v.listed.GetSalvage() {
+		v.salvages = append(v.salvages, time.Now())
+	}
+	if !isUsable(listed) {
+		v.unusable = time.Now()
+	}
+	if listed.GetWork() != nil {
+		v.reshaped = time.Now()
+	}
+	v.listed = listed
+}
+
+func (v *volume) learnSnapshot(listed *metav1.Snapshot) {
+	s := v.snapshots[listed.GetCut()]
+	if s == nil {
+		s = &snapshot{from: time.UnixMilli(listed.GetCreatedUnixMs()), to: time.Now(), names: map[string]bool{}, blocks: blocksIn(listed.GetSize())}
+		s.mayVanish = listed.GetScheduled() || listed.GetForBackup()
+		if isRecovered(listed.GetName()) { // it has the time of the restore
+			s.from = time.Time{}
+			s.mayVanish = true
+		}
+		s.mayBeLost = len(v.salvages) > 0 && s.from.Before(v.salvages[len(v.salvages)-1])
+		v.snapshots[listed.GetCut()] = s
+	}
+	s.names[listed.GetName()] = true
+}
+
+func (m *model) learnSchedules(all *listing) {
+	known := m.schedules
+	m.schedules = map[uint64]schedule{}
+	for _, s := range all.schedules {
+		for _, name := range s.GetVolumes() {
+			listed := all.volume(name)
+			if listed == nil || s.GetBackupRepository() == "" || s.GetPaused() != "" {
+				continue
+			}
+			next := schedule{time.Duration(s.GetEverySeconds()) * time.Second, time.Now()}
+			if known[listed.GetId()].every == next.every {
+				next = known[listed.GetId()]
+			}
+			m.schedules[listed.GetId()] = next
+		}
+	}
+}
+
+func keyOf(b *metav1.VolumeBackup) backupKey {
+	return backupKey{b.GetRef().GetId(), b.GetRef().GetFamily()}
+}
+
+func isUsable(v *metav1.Volume) bool { return v.GetState() == metav1.VolumeState_VOLUME_STATE_ACTIVE }
+
+// content returns what a snapshot may contain.
+func (v *volume) content(s *snapshot) *image {
+	im := v.during(s.from, s.to, never)
+	if s.mayBeLost {
+		return im.or(unreadable)
+	}
+	return im
+}
+
+// contentOfBackup returns what a backup may contain. It replaces the latest one, so it must not go back in time unless
+// the administrator has accepted that.
+func (m *model) contentOfBackup(b *metav1.VolumeBackup) *image {
+	var source *volume
+	for _, v := range m.volumes {
+		if v.family() == b.GetRef().GetFamily() {
+			source = v
+		}
+	}
+	if source == nil {
+		violated("data", "backup %s is of the unknown volume %s", b.GetRef().GetId(), b.GetVolume())
+	}
+	finished := time.UnixMilli(b.GetFinishedUnixMs() + 1)
+	taken := &snapshot{from: time.UnixMilli(b.GetTakenUnixMs()), to: finished}
+	for _, s := range source.snapshots {
+		if s.from.Equal(taken.from) || isRecovered(b.GetSnapshot()) && s.names[b.GetSnapshot()] {
+			taken = s
+			break
+		}
+	}
+	return source.during(taken.from, taken.to, finished).cut(blocksIn(b.GetSize()))
+}

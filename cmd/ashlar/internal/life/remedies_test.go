@@ -1,0 +1,267 @@
+package life
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster"
+)
+
+// The administrator does what the status says, and nothing else. Only the machine room tells whether a disk is lost.
+
+const (
+	// repairMax is how long the status may stay unhealthy while it asks for nothing that can be done. It is longer than
+	// the longest pause between two attempts of a scheduled backup.
+	repairMax = 7 * time.Minute
+	// remediesMax is the number of remedies after which more of them are not expected to help.
+	remediesMax = 40
+	// chunkserversMax limits the disks that remedies may ask for.
+	chunkserversMax = 12
+	// steady is how long after a fault or a repair the administrator trusts the status. It exceeds down-after.
+	steady = 7 * time.Second
+	// checking is the time that a person needs for what a remedy asks to do or check first.
+	checking = 65 * time.Second
+)
+
+// repair follows the remedies until the status is healthy, and that is true.
+func (l *life) repair() {
+	acted := time.Now()
+	for remedies := 0; ; time.Sleep(max(lookEvery/2, time.Since(acted)/20)) {
+		if l.remedy() {
+			acted = time.Now()
+			remedies++
+		} else if time.Since(l.changed) >= steady && l.isTrulyHealthy() {
+			return
+		}
+		if remedies > remediesMax || time.Since(acted) > repairMax {
+			violated("remedies", "%d remedies and %v of waiting do not end in a healthy cluster; the alarms are %v\n%s",
+				remedies, time.Since(acted).Round(time.Minute), alarmIDs(l.seen.status), l.describe())
+		}
+	}
+}
+
+func alarmIDs(status *metav1.ClusterStatusReply) (ids []string) {
+	for _, a := range status.GetAlarms() {
+		ids = append(ids, a.GetId())
+	}
+	return slices.Compact(slices.Sorted(slices.Values(ids)))
+}
+
+// remedy follows the first remedy that can be followed, and reports whether there was one. Remedies that bring
+// something back come first.
+func (l *life) remedy() bool {
+	if l.look() != nil {
+		return l.reviveMetadata()
+	}
+	alarms := l.seen.status.GetAlarms()
+	if slices.ContainsFunc(alarms, l.bringBack) {
+		return true
+	}
+	if time.Since(l.changed) < steady {
+		return false
+	}
+	return slices.ContainsFunc(alarms, l.runActions) || slices.ContainsFunc(alarms, l.followWords)
+}
+
+// act runs a step for the sake of an alarm.
+func (l *life) act(why, format string, args ...any) bool {
+	line := fmt.Sprintf(format, args...)
+	l.note("%s: %s", why, line)
+	l.do(line)
+	return true
+}
+
+var metadataCopy = regexp.MustCompile(`metadata backup from (\S+ \S+) UTC: (\S+)\. `)
+
+// reviveMetadata is the remedy for a status that does not respond.
+func (l *life) reviveMetadata() bool {
+	const why = "no status"
+	if !l.cluster.Etcd.Running() {
+		return l.act(why, "start etcd")
+	}
+	if l.cutOff["etcd"] {
+		return l.act(why, "heal")
+	}
+	if slices.ContainsFunc(l.cluster.Metaservers, func(m *testcluster.Metaserver) bool { return l.revive(why, m.Daemon) }) {
+		return true
+	}
+	if !l.metadataLost {
+		return false
+	}
+	named := metadataCopy.FindStringSubmatch(l.run("ashlar cluster status").Stderr)
+	if named == nil {
+		return false
+	}
+	file := l.restoreFrom
+	if _, ok := l.saved[file]; !ok {
+		file = named[2]
+		l.saved[file], _ = time.Parse(time.DateTime, named[1])
+	}
+	l.note("%s: restoring %s", why, file)
+	l.metadataLost = l.do("ashlar cluster restore "+file+" --older").Err != nil
+	l.restoreFrom = ""
+	l.changed = time.Now()
+	return true
+}
+
+// revive does one thing for a daemon that is cut off or down.
+func (l *life) revive(why string, d *testcluster.Daemon) bool {
+	switch {
+	case l.cutOff[d.Name]:
+		return l.act(why, "heal")
+	case !d.Running():
+		return l.act(why, "start %s", d.Name)
+	}
+	return false
+}
+
+// bringBack repairs what an alarm is about, where that needs no ashlar command and gives up nothing.
+func (l *life) bringBack(a *metav1.Alarm) bool {
+	id := a.GetId()
+	daemons, _ := l.subjects(a)
+	switch id {
+	case "chunkserver-down", "gateway-down", "metaserver-down":
+		return slices.ContainsFunc(daemons, func(d *testcluster.Daemon) bool { return l.revive(id, d) })
+	case "machine-down":
+		return slices.ContainsFunc(daemons, func(d *testcluster.Daemon) bool { return !l.hasEmptyDisk(d) && l.revive(id, d) })
+	case "no-worker":
+		return slices.ContainsFunc(l.cluster.Workers, func(w *testcluster.Worker) bool { return l.revive(id, w.Daemon) })
+	case "chunkserver-silent", "chunkserver-unreached", "gateway-cut-off", "replicas-lagging", "no-quorum", "copysets-degraded", "metaserver-hindered":
+		return len(l.cutOff) > 0 && l.act(id, "heal")
+	case "etcd-slow":
+		return l.slowEtcd && l.act(id, "slow-etcd 0s")
+	case "repository-unreachable", "backup-failing", "backup-overdue":
+		away := l.repositoryAway
+		l.setRepositoryAway(false)
+		return away
+	}
+	for _, daemon := range daemons {
+		s := l.chunkserver(daemon.Name)
+		if s == nil {
+			continue
+		}
+		switch d := l.diskOf(s); {
+		case id == "disk-slow" && d.slow:
+			return l.act(id, "disk %s slow 0s", s.Name)
+		case d.full && slices.Contains([]string{"disk-filling", "disk-nearly-full", "disk-full"}, id):
+			return l.act(id, "disk %s unfill", s.Name)
+		case id == "disk-failed" && d.failed:
+			return l.act(id, "disk %s repair", s.Name) && l.act(id, "stop %s", s.Name) && l.act(id, "start %s", s.Name)
+		}
+	}
+	return false
+}
+
+// hasEmptyDisk reports whether a daemon is a chunkserver whose lost disk nobody has replaced yet.
+func (l *life) hasEmptyDisk(d *testcluster.Daemon) bool {
+	s := l.chunkserver(d.Name)
+	return s != nil && !s.Running() && l.diskOf(s).id == 0
+}
+
+// runActions runs the first command of an alarm that applies, and changes something.
+func (l *life) runActions(a *metav1.Alarm) bool {
+	for _, action := range a.GetActions() {
+		line := "ashlar " + action.GetCommand() + " " + strings.Join(action.GetArguments(), " ")
+		switch {
+		case action.GetIncomplete() || !l.applies(action):
+		case action.GetCommand() == "cluster salvage":
+			if l.run("%s", line).Err == nil {
+				return l.act(a.GetId(), "%s --apply", line)
+			}
+		case action.GetCommand() == "volume delete":
+			return l.act(a.GetId(), "ashlar volume unbind %s", action.GetArguments()[0]) && l.act(a.GetId(), "%s", line)
+		case action.GetChanges():
+			if action.GetCondition() == "checked" && len(l.seen.schedules) > 0 { // only a schedule would act meanwhile
+				l.pause(checking)
+			}
+			return l.act(a.GetId(), "%s", line)
+		}
+	}
+	return false
+}
+
+// applies reports whether the condition of an action holds.
+func (l *life) applies(action *metav1.Action) bool {
+	switch action.GetCondition() {
+	case "":
+		return true
+	case "checked":
+		return action.GetCommand() == "volume accept"
+	case "lost":
+		if !strings.HasPrefix(action.GetCommand(), "chunkserver ") && action.GetCommand() != "cluster salvage" {
+			return false
+		}
+		for text := range strings.SplitSeq(action.GetArguments()[len(action.GetArguments())-1], ",") {
+			id, _ := strconv.ParseUint(text, 10, 64)
+			if l.diskWithID(id) != nil {
+				return false
+			}
+		}
+		return true
+	}
+	return false
+}
+
+var asksForDisk = regexp.MustCompile(`(?i)add (a chunkserver to|machines until)|start one with a new disk|replace the disk|start chunkservers in one zone`)
+
+// followWords follows the remedies that need a new disk, or a host.
+func (l *life) followWords(a *metav1.Alarm) bool {
+	switch {
+	case a.GetId() == "volume-lost-blocks" || a.GetId() == "blocks-damaged":
+		defer l.pause(steady) // these alarms are slow to change
+		return l.overwriteUnreadable(a.GetId()) || l.deleteDamaged(a)
+	case !asksForDisk.MatchString(a.GetRemedy()) || a.GetId() == "disk-slow" || len(l.cluster.Chunkservers) >= chunkserversMax:
+		return false
+	}
+	if empty := first(l.cluster.Daemons(), l.hasEmptyDisk); empty != nil {
+		return l.revive(a.GetId(), empty)
+	}
+	return l.act(a.GetId(), "add machine") && l.act(a.GetId(), "add disk machine-%d", len(l.cluster.Machines))
+}
+
+// overwriteUnreadable zeroes the blocks that hosts cannot read.
+func (l *life) overwriteUnreadable(why string) (acted bool) {
+	for _, listed := range those(l.seen.volumes, isUsable) {
+		v := l.volumes[listed.GetId()]
+		stamps, _ := l.readVolume(v)
+		for block := 0; block < len(stamps); block++ {
+			start := block
+			for block < len(stamps) && stamps[block] == unreadable {
+				block++
+			}
+			if block > start {
+				l.note("%s: zeroing %d blocks at block %d of %s", why, block-start, start, v.name())
+				l.completeIO(v, "unmap", start, block-start)
+				acted = true
+			}
+		}
+	}
+	return acted
+}
+
+var damageOwner = regexp.MustCompile(`of (snapshot|deleted volume|the base of volume|a deleted snapshot of volume) ([\w@-]+)`)
+
+// deleteDamaged gets rid of a snapshot or a deleted volume that an alarm names, as docs/maintenance.md describes.
+func (l *life) deleteDamaged(a *metav1.Alarm) (acted bool) {
+	owner := damageOwner.FindStringSubmatch(a.GetText())
+	switch {
+	case owner == nil:
+		return false
+	case owner[1] == "snapshot":
+		return l.seen.snapshot(owner[2]) != nil && l.act(a.GetId(), "ashlar volume snapshot delete %s --force", owner[2])
+	}
+	for _, v := range l.seen.trash {
+		acted = l.act(a.GetId(), "ashlar volume purge %d", v.GetId())
+	}
+	for _, v := range l.seen.volumes {
+		if v.GetBase() != nil && v.GetWork() == nil {
+			acted = l.act(a.GetId(), "ashlar volume flatten %s", v.GetName())
+		}
+	}
+	return acted
+}

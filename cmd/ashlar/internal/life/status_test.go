@@ -1,0 +1,147 @@
+package life
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster"
+)
+
+// backupLateMax is how late a scheduled backup may be in a healthy cluster: the grace and the delay of its alarm, and a
+// minute for the job.
+const backupLateMax = 16 * time.Minute
+
+// checkAlarms checks that each alarm is explained by a fault.
+func (l *life) checkAlarms(status *metav1.ClusterStatusReply) {
+	for _, a := range status.GetAlarms() {
+		if !l.explains(a) {
+			violated("status", "the alarm %s is false: %s", a.GetId(), a.GetText())
+		}
+	}
+}
+
+func recent(t time.Time) bool { return time.Since(t) < noticeMax }
+
+func (l *life) explains(a *metav1.Alarm) bool {
+	if !l.disturbed {
+		return false
+	}
+	if recent(l.obscured) {
+		return true
+	}
+	switch a.GetId() {
+	case "chunkserver-down", "gateway-down", "metaserver-down", "machine-down":
+		daemons, lost := l.subjects(a)
+		for _, d := range daemons {
+			lost = lost || recent(l.troubled[d.Name])
+		}
+		return lost
+	case "no-quorum", "volume-waits", "no-gateway":
+		return recent(l.hampered)
+	}
+	return true
+}
+
+// subjects returns the daemons that an alarm is about, and reports whether it is about a disk that has been destroyed.
+func (l *life) subjects(a *metav1.Alarm) (daemons []*testcluster.Daemon, lost bool) {
+	for _, o := range a.GetObjects() {
+		if o.GetKind() == "chunkserver" {
+			id, _ := strconv.ParseUint(o.GetName(), 10, 64)
+			d := l.diskWithID(id)
+			if d == nil {
+				lost = true
+				continue
+			}
+			daemons = append(daemons, d.server.Daemon)
+		}
+		daemons = append(daemons, those(l.cluster.Daemons(), func(d *testcluster.Daemon) bool {
+			return d.Name == o.GetName() || a.GetId() == "machine-down" && d.Machine.Name == o.GetName()
+		})...)
+	}
+	return daemons, lost
+}
+
+// isTrulyHealthy checks a healthy status. It reports false if the status notices a problem in time.
+func (l *life) isTrulyHealthy() bool {
+	for began := time.Now(); ; time.Sleep(lookEvery) {
+		if l.look() != nil || !l.seen.status.GetHealthy() {
+			return false
+		}
+		waited := time.Since(began)
+		err := cmp.Or(l.checkProbes(), l.checkRedundancy(), l.checkBackupsAreOnTime())
+		if err == nil {
+			return true
+		}
+		if waited > noticeMax {
+			violated("status", "the status has been healthy for %v, but %v\n%s", waited.Round(time.Second), err, l.describe())
+		}
+	}
+}
+
+// checkProbes writes to each volume.
+func (l *life) checkProbes() error {
+	for _, listed := range l.seen.volumes {
+		if listed.GetState() == metav1.VolumeState_VOLUME_STATE_PREPARING || listed.GetState() == metav1.VolumeState_VOLUME_STATE_ROLLING_BACK {
+			continue
+		}
+		block := int(l.writes) * 17 % blocksIn(listed.GetSize())
+		if _, err := l.completeIO(l.volumes[listed.GetId()], "write", block, 1); err != nil {
+			return fmt.Errorf("a write to volume %s fails: %w", listed.GetName(), err)
+		}
+	}
+	return nil
+}
+
+// checkRedundancy checks that each copyset has enough voters on disks that really work, in different zones.
+func (l *life) checkRedundancy() error {
+	ctx, cancel := l.within(listMax)
+	defer cancel()
+	copysets, copysetsErr := l.cluster.Admin.ListCopysets(ctx, &metav1.ListCopysetsRequest{})
+	pools, poolsErr := l.cluster.Admin.ListPools(ctx, &metav1.ListPoolsRequest{})
+	if err := errors.Join(copysetsErr, poolsErr); err != nil {
+		return err
+	}
+	l.replicas = int(pools.GetPools()[0].GetReplicas())
+	for _, c := range copysets.GetCopysets() {
+		zones := map[string]bool{}
+		for _, p := range c.GetPeers() {
+			d := l.diskWithID(p.GetChunkserver())
+			if d != nil && p.GetRole() == metav1.PeerRole_PEER_ROLE_VOTER && l.diskOf(d.server) == d && d.server.Running() && !d.failed {
+				zones[d.server.Config.Zone] = true
+			}
+		}
+		if len(zones) < l.replicas {
+			return fmt.Errorf("copyset %d has working replicas in %d zones, not %d", c.GetId(), len(zones), l.replicas)
+		}
+	}
+	return nil
+}
+
+func (l *life) checkBackupsAreOnTime() error {
+	for id, s := range l.schedules {
+		v := l.volumes[id]
+		last := l.lastBackup(v)
+		if last.Before(s.since) {
+			last = s.since
+		}
+		if time.Since(last) > s.every+backupLateMax {
+			return fmt.Errorf("volume %s has had no backup since %s, although it is due every %v", v.name(), clock(last), s.every)
+		}
+	}
+	return nil
+}
+
+// lastBackup returns the time of the newest data that a backup of a volume has had.
+func (l *life) lastBackup(v *volume) time.Time {
+	last := int64(0)
+	for key, b := range l.backups {
+		if key.family == v.family() {
+			last = max(last, b.listed.GetTakenUnixMs())
+		}
+	}
+	return time.UnixMilli(last)
+}

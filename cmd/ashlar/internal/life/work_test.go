@@ -1,0 +1,143 @@
+package life
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+)
+
+// workMax is how long work may take in a cluster without faults.
+const workMax = 7 * time.Minute
+
+// settle ends an incident, and checks the cluster.
+func (l *life) settle() {
+	if !recent(l.hampered) {
+		l.checkProbes() // collect decides whether a failure has an excuse
+	}
+	l.repair()
+	l.endFaults()
+	if len(l.damaged) > 0 {
+		l.do("ashlar chunkserver scrub --all --wait")
+		l.changed = time.Now()
+	}
+	l.await("work", workMax, func() error {
+		l.repair()
+		return l.checkWorkHasEnded()
+	})
+	l.checkData()
+	l.checkStandby()
+	l.repair() // reading may have revealed damage
+	clear(l.damaged)
+	l.pause(time.Second) // for the last writes to reach all replicas
+	l.beginPeriod()
+}
+
+// endFaults ends the faults that no alarm has led to.
+func (l *life) endFaults() {
+	const why = "without an alarm"
+	l.setRepositoryAway(false)
+	if l.slowEtcd {
+		l.act(why, "slow-etcd 0s")
+	}
+	if len(l.cutOff) > 0 {
+		l.act(why, "heal")
+	}
+	for _, s := range l.cluster.Chunkservers {
+		d := l.diskOf(s)
+		if d.slow {
+			l.act(why, "disk %s slow 0s", s.Name)
+		}
+		if d.full {
+			l.act(why, "disk %s unfill", s.Name)
+		}
+		if d.failed {
+			l.act(why, "disk %s repair", s.Name)
+			l.act(why, "stop %s", s.Name)
+		}
+	}
+	for _, d := range l.cluster.Daemons() {
+		if !l.hasEmptyDisk(d) {
+			l.revive(why, d)
+		}
+	}
+}
+
+func (l *life) checkWorkHasEnded() error {
+	ctx, cancel := l.within(listMax)
+	defer cancel()
+	tasks, tasksErr := l.cluster.Admin.ListTasks(ctx, &metav1.ListTasksRequest{})
+	jobs, jobsErr := l.cluster.Admin.ListJobs(ctx, &metav1.ListJobsRequest{})
+	if err := errors.Join(tasksErr, jobsErr); err != nil {
+		return err
+	}
+	unusable := first(l.seen.volumes, func(v *metav1.Volume) bool { return !isUsable(v) || v.GetWork() != nil || v.GetReconciling() })
+	unfinished := first(l.seen.snapshots, func(s *metav1.Snapshot) bool {
+		return s.GetState() == metav1.SnapshotState_SNAPSHOT_STATE_CUTTING || s.GetState() == metav1.SnapshotState_SNAPSHOT_STATE_DELETING
+	})
+	switch {
+	case len(tasks.GetTasks()) > 0:
+		return fmt.Errorf("a task has not ended: %v", tasks.GetTasks()[0])
+	case len(jobs.GetJobs()) > 0:
+		return fmt.Errorf("a job has not ended: %v", jobs.GetJobs()[0])
+	case unusable != nil:
+		return fmt.Errorf("volume %s is %v, with the work %v", unusable.GetName(), unusable.GetState(), unusable.GetWork())
+	case unfinished != nil:
+		return fmt.Errorf("snapshot %s is %v", nameOf(unfinished), unfinished.GetState())
+	case l.seen.deleting > 0:
+		return fmt.Errorf("%d volumes are still being deleted", l.seen.deleting)
+	}
+	return nil
+}
+
+var unrecorded = regexp.MustCompile(`Volumes that are not in the metadata hold [^:]*: (\d+(?:, \d+)*)`)
+
+// freeAll deletes everything in a settled cluster, and waits until the disks and the repository are empty.
+func (l *life) freeAll() {
+	l.promoteStandby()
+	l.await("work", workMax, func() error {
+		l.deleteAll()
+		if n := len(l.seen.volumes) + len(l.seen.trash) + l.seen.deleting + len(l.seen.backups); n > 0 {
+			return fmt.Errorf("%d volumes and backups are left", n)
+		}
+		for _, s := range l.seen.status.GetChunkservers() {
+			space := s.GetSpace()
+			if s.GetState() != metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN && space.GetContent()+space.GetVersions()+space.GetIncoming() > 0 {
+				return fmt.Errorf("chunkserver %d still uses space: %v", s.GetId(), space)
+			}
+		}
+		packs, _ := filepath.Glob(filepath.Join(l.script.Dir, "repository/*/*/data/*/*"))
+		indexes, _ := filepath.Glob(filepath.Join(l.script.Dir, "repository/*/*/index/*/*"))
+		if len(packs)+len(indexes) > 0 {
+			l.do("ashlar repository prune offsite --wait")
+			return fmt.Errorf("the repository still has the packs %v and the indexes %v", packs, indexes)
+		}
+		return nil
+	})
+	l.repair()
+}
+
+// deleteAll deletes the listed volumes and backups, and the volumes that only the status names.
+func (l *life) deleteAll() {
+	for _, v := range l.seen.volumes {
+		l.do("ashlar volume unbind " + v.GetName())
+		l.do("ashlar volume delete " + v.GetName() + " --with-snapshots --now")
+	}
+	for _, v := range l.seen.trash {
+		l.do(fmt.Sprint("ashlar volume purge ", v.GetId()))
+	}
+	if ids := unrecorded.FindStringSubmatch(strings.Join(l.seen.status.GetNotes(), "\n")); ids != nil {
+		for id := range strings.SplitSeq(ids[1], ", ") {
+			l.do("ashlar volume purge " + id)
+		}
+	}
+	for _, b := range l.seen.backups {
+		if b.GetVolume() == b.GetGroup()[0].GetVolume() {
+			l.do("ashlar backup delete " + b.GetRef().GetId() + " --yes")
+		}
+	}
+}
