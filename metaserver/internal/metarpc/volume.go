@@ -105,12 +105,7 @@ func (a *adminServer) RenameVolume(ctx context.Context, r *metav1.RenameVolumeRe
 }
 
 func (a *adminServer) AcceptVolume(ctx context.Context, r *metav1.AcceptVolumeRequest) (*metav1.Volume, error) {
-	v, err := termOf(ctx).Catalog.Volumes.Accept(ctx, r.GetName())
-	switch {
-	case alreadyApplied(ctx, err):
-		return a.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: r.GetName()})
-	case err != nil:
-		return nil, err
-	}
-	return a.volumeMessage(ctx, v), nil
+	return a.changeVolume(ctx, r.GetName(), func(cat *catalog.Catalog) (*catalog.VolumeRecord, error) {
+		return cat.Volumes.Accept(ctx, r.GetName())
+	})
 }
