@@ -75,9 +75,16 @@ func Serve(ctx context.Context, o Options) error {
 	if err != nil {
 		return err
 	}
+	return ServeOn(ctx, socket, o)
+}
+
+// ServeOn is Serve with a socket that is already open. It closes the socket.
+func ServeOn(ctx context.Context, socket net.Listener, o Options) error {
 	var health net.Listener
 	if o.HealthListen != "" {
-		if health, err = new(net.ListenConfig).Listen(ctx, "tcp", o.HealthListen); err != nil {
+		var err error
+		health, err = new(net.ListenConfig).Listen(ctx, "tcp", o.HealthListen)
+		if err != nil {
 			return errors.Join(fmt.Errorf("health check: %w", err), socket.Close())
 		}
 	}

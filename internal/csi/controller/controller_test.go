@@ -17,7 +17,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// The tests in scripts/e2e run the calls against a real cluster. These cover what is hard to arrange there.
+// The tests in cmd/ashlar/internal/csicmd run the calls against a real cluster. These cover what is hard to arrange there.
 
 func TestFit(t *testing.T) {
 	if got := fit("k8s-", "pvc-1", volumeNameMax); got != "k8s-pvc-1" {

@@ -30,7 +30,12 @@ type flags struct {
 }
 
 // Command returns the command "csi".
-func Command() *cobra.Command {
+func Command() *cobra.Command { return newCommand(csi.Serve) }
+
+// serveFunc runs the driver on its socket.
+type serveFunc func(context.Context, csi.Options) error
+
+func newCommand(serve serveFunc) *cobra.Command {
 	var o flags
 	c := &cobra.Command{
 		Use:   "csi",
@@ -46,7 +51,7 @@ multipathd, but no token.`,
 		Example: "  ashlar csi --controller --endpoint unix:///csi/csi.sock --token-file token\n" +
 			"  ashlar csi --node --endpoint unix:///csi/csi.sock --node-name worker-1",
 		Args: cobra.NoArgs,
-		RunE: func(c *cobra.Command, _ []string) error { return o.run(c.Context(), c.ErrOrStderr()) },
+		RunE: func(c *cobra.Command, _ []string) error { return o.run(c.Context(), c.ErrOrStderr(), serve) },
 	}
 	f := c.Flags()
 	f.BoolVar(&o.controller, "controller", false, "run the controller")
@@ -71,7 +76,7 @@ multipathd, but no token.`,
 	return c
 }
 
-func (o *flags) run(ctx context.Context, logTo io.Writer) error {
+func (o *flags) run(ctx context.Context, logTo io.Writer, serve serveFunc) error {
 	switch {
 	case !o.controller && !o.node:
 		return errors.New("specify --controller or --node")
@@ -91,25 +96,25 @@ func (o *flags) run(ctx context.Context, logTo io.Writer) error {
 	if err != nil {
 		return fmt.Errorf("--log-level: %w", err)
 	}
-	serve := csi.Options{Socket: socket, HealthListen: o.healthListen, Version: daemon.Version, Log: log}
+	driver := csi.Options{Socket: socket, HealthListen: o.healthListen, Version: daemon.Version, Log: log}
 	if o.controller {
 		conn, err := connect(o.cluster, log)
 		if err != nil {
 			return err
 		}
 		defer conn.close()
-		serve.Controller = controller.New(controller.Options{
+		driver.Controller = controller.New(controller.Options{
 			Admin: metav1.NewAdminClient(conn), Users: metav1.NewTrustClient(conn), Prefix: o.prefix, ParseLimit: parseLimit, Log: log,
 		})
 	}
 	if o.node {
 		hostName, _ := os.Hostname() // node.New rejects an empty name
 		o.nodeOptions.Name, o.nodeOptions.Log = cmp.Or(o.nodeOptions.Name, hostName), log
-		if serve.Node, err = node.New(o.nodeOptions); err != nil {
+		if driver.Node, err = node.New(o.nodeOptions); err != nil {
 			return err
 		}
 	}
-	return csi.Serve(ctx, serve)
+	return serve(ctx, driver)
 }
 
 // parseLimit accepts the values that "ashlar volume limit" does.

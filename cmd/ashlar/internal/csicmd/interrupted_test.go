@@ -1,6 +1,4 @@
-//go:build e2e
-
-package e2e
+package csicmd
 
 import (
 	"cmp"
@@ -9,18 +7,18 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
+	"github.com/ashlar-storage/ashlar/internal/testcluster"
 )
 
 // interruptedCall is a call whose preparations are done. check verifies the outcome, and deletes what the case has created.
@@ -39,7 +37,7 @@ func calling[Q, A any](call func(context.Context, Q, ...grpc.CallOption) (A, err
 }
 
 // expect fails the test unless a condition about a value holds.
-func (r *controllerRig) expect(holds bool, value any) {
+func (r *rig) expect(holds bool, value any) {
 	r.t.Helper()
 	if !holds {
 		r.t.Fatalf("unexpected: %v", value)
@@ -49,7 +47,7 @@ func (r *controllerRig) expect(holds bool, value any) {
 // controllerCases prepare each call that reaches the cluster.
 type controllerCases map[string]func() interruptedCall
 
-func (r *controllerRig) createCases() controllerCases {
+func (r *rig) createCases() controllerCases {
 	created := func(q *csi.CreateVolumeRequest, content []byte, others ...string) interruptedCall {
 		return calling(r.CreateVolume, q, func(reply *csi.CreateVolumeResponse) {
 			id := reply.GetVolume().GetVolumeId()
@@ -89,7 +87,7 @@ func (r *controllerRig) createCases() controllerCases {
 	}
 }
 
-func (r *controllerRig) volumeCases() controllerCases {
+func (r *rig) volumeCases() controllerCases {
 	const alone = csi.VolumeCapability_AccessMode_SINGLE_NODE_WRITER
 	node := r.node("worker-1")
 	return controllerCases{
@@ -108,16 +106,16 @@ func (r *controllerRig) volumeCases() controllerCases {
 		"ControllerPublishVolume": func() interruptedCall {
 			id := r.create(mib, "")
 			return calling(r.ControllerPublishVolume, node.request(id, alone), func(reply *csi.ControllerPublishVolumeResponse) {
-				eventually(r.t, "the node logs in", r.open(node, id, reply))
+				r.await("the node logs in", r.open(node, id, reply))
 				r.expect(len(r.show(id).GetBindings()) == 1, id)
-				csiResult(r, r.ControllerUnpublishVolume, &csi.ControllerUnpublishVolumeRequest{VolumeId: id, NodeId: node.id})
+				result(r, r.ControllerUnpublishVolume, &csi.ControllerUnpublishVolumeRequest{VolumeId: id, NodeId: node.id})
 				r.remove(id)
 			})
 		},
 		"ControllerUnpublishVolume": func() interruptedCall {
 			id := r.create(mib, "")
-			logsIn := r.open(node, id, csiResult(r, r.ControllerPublishVolume, node.request(id, alone)))
-			eventually(r.t, "the node logs in", logsIn)
+			logsIn := r.open(node, id, result(r, r.ControllerPublishVolume, node.request(id, alone)))
+			r.await("the node logs in", logsIn)
 			q := &csi.ControllerUnpublishVolumeRequest{VolumeId: id, NodeId: node.id}
 			return calling(r.ControllerUnpublishVolume, q, func(*csi.ControllerUnpublishVolumeResponse) {
 				r.expect(!logsIn() && len(r.show(id).GetBindings()) == 0, id)
@@ -145,9 +143,9 @@ func (r *controllerRig) volumeCases() controllerCases {
 }
 
 // group takes a group snapshot of two new volumes.
-func (r *controllerRig) group() (id string, volumes, snapshots []string) {
+func (r *rig) group() (id string, volumes, snapshots []string) {
 	volumes = []string{r.create(mib, ""), r.create(mib, "")}
-	g := csiResult(r, r.CreateVolumeGroupSnapshot, &csi.CreateVolumeGroupSnapshotRequest{Name: r.newName("group"), SourceVolumeIds: volumes})
+	g := result(r, r.CreateVolumeGroupSnapshot, &csi.CreateVolumeGroupSnapshotRequest{Name: r.newName("group"), SourceVolumeIds: volumes})
 	return g.GetGroupSnapshot().GetGroupSnapshotId(), volumes, memberIDs(g.GetGroupSnapshot())
 }
 
@@ -158,12 +156,12 @@ func memberIDs(g *csi.VolumeGroupSnapshot) (ids []string) {
 	return ids
 }
 
-func (r *controllerRig) removeGroup(id string, volumes []string) {
-	csiResult(r, r.DeleteVolumeGroupSnapshot, &csi.DeleteVolumeGroupSnapshotRequest{GroupSnapshotId: id})
+func (r *rig) removeGroup(id string, volumes []string) {
+	result(r, r.DeleteVolumeGroupSnapshot, &csi.DeleteVolumeGroupSnapshotRequest{GroupSnapshotId: id})
 	r.remove(volumes...)
 }
 
-func (r *controllerRig) snapshotCases() controllerCases {
+func (r *rig) snapshotCases() controllerCases {
 	return controllerCases{
 		"CreateSnapshot": func() interruptedCall {
 			id, content := r.written()
@@ -211,10 +209,10 @@ func (r *controllerRig) snapshotCases() controllerCases {
 	}
 }
 
-func (r *controllerRig) streaming(delta bool, want string) interruptedCall {
+func (r *rig) streaming(delta bool, want string) interruptedCall {
 	id, content := r.written()
 	first, from, got := r.take(id), "", ""
-	r.use(id, content, func(v *snapped) { v.write(65536, 4096) })
+	r.use(id, content, func(v *attached) { v.write(65536, 4096) })
 	second := r.take(id)
 	if delta {
 		from = first
@@ -230,7 +228,7 @@ func (r *controllerRig) streaming(delta bool, want string) interruptedCall {
 
 // reading prepares a volume and a snapshot for a call that changes nothing.
 func reading[Q, A any](
-	r *controllerRig, call func(context.Context, Q, ...grpc.CallOption) (A, error), request func(volume, snapshot string) Q, good func(A) bool,
+	r *rig, call func(context.Context, Q, ...grpc.CallOption) (A, error), request func(volume, snapshot string) Q, good func(A) bool,
 ) func() interruptedCall {
 	return func() interruptedCall {
 		volume := r.create(mib, "")
@@ -242,7 +240,7 @@ func reading[Q, A any](
 	}
 }
 
-func (r *controllerRig) readCases() controllerCases {
+func (r *rig) readCases() controllerCases {
 	return controllerCases{
 		"ListVolumes": reading(r, r.ListVolumes,
 			func(_, _ string) *csi.ListVolumesRequest { return &csi.ListVolumesRequest{} },
@@ -281,65 +279,71 @@ func (r *controllerRig) readCases() controllerCases {
 	}
 }
 
-// TestFaultCSIController kills a process at each API request of each call. The retry must succeed and leave nothing behind.
+// TestInterrupted kills a process at each API request of each call. The retry must succeed and leave nothing behind.
 //
 //   - driver: after the request has taken effect, before its response
 //   - gateway: before the request; it stays down until the call has succeeded
 //   - metaserver: after the request has taken effect, and the response is lost
 //   - metaserver-during: at a random moment of a request that changes something
-func TestFaultCSIController(t *testing.T) {
-	r := newControllerRig(t, cluster.Options{Metaservers: sized(1, 2), Gateways: sized(1, 2)})
-	p := r.behindProxy()
-	r.startBehind(p)
+func TestInterrupted(t *testing.T) {
+	t.Parallel()
+	for _, victim := range []string{"driver", "gateway", "metaserver", "metaserver-during"} {
+		t.Run(victim, func(t *testing.T) {
+			cfg := smallCluster()
+			if victim != "driver" {
+				long(t)
+				cfg.Metaservers = 2
+				cfg.Gateways = 2
+			}
+			testRig(t, cfg, "", func(r *rig) { r.interruptCalls(victim) })
+		})
+	}
+}
+
+// interruptCalls goes through all calls. With -short, it takes the two with the most changes.
+func (r *rig) interruptCalls(victim string) {
 	cases := r.createCases()
 	for _, more := range []controllerCases{r.volumeCases(), r.snapshotCases(), r.readCases()} {
 		maps.Copy(cases, more)
 	}
-	for _, victim := range sized([]string{"driver"}, []string{"driver", "gateway", "metaserver", "metaserver-during"}) {
-		for _, name := range sized([]string{"CreateVolume-clone"}, slices.Sorted(maps.Keys(cases))) {
-			passed := t.Run(victim+"/"+name, func(sub *testing.T) {
-				r.t = sub
-				defer func() { r.t = t }()
-				var hit []string
-				for n := 1; ; n++ {
-					method := r.interrupt(p, victim, n, cases[name]())
-					if r.holds(); method == "" {
-						break
-					}
-					hit = append(hit, method)
-				}
-				if sub.Logf("killed at %v", hit); len(hit) == 0 && victim != "metaserver-during" {
-					sub.Error("the call made no request")
-				}
-			})
-			if !passed {
-				return // its leftovers would fail the other cases
-			}
+	names := slices.Sorted(maps.Keys(cases))
+	if testing.Short() {
+		names = []string{"CreateVolume-clone", "DeleteVolume-snapshot"}
+	}
+	for _, name := range names {
+		r.t.Log(name)
+		hits := 0
+		for r.interrupt(victim, hits+1, cases[name]()) {
+			r.holds()
+			hits++
+		}
+		r.holds()
+		if hits == 0 && victim != "metaserver-during" {
+			r.t.Errorf("%s made no request", name)
 		}
 	}
 }
 
-// roleOf returns the daemon to kill. It waits until the cluster has recovered from the last kill of a metaserver, because
+// daemonOf returns the daemon to kill. It waits until the cluster has recovered from the last kill of a metaserver, because
 // the calls about health and capacity make more requests until then.
-func (r *controllerRig) roleOf(victim string) string {
+func (r *rig) daemonOf(victim string) *testcluster.Daemon {
 	if !strings.HasPrefix(victim, "metaserver") {
-		return "gateway-1"
+		return r.cluster.Gateways[0].Daemon
 	}
-	eventually(r.t, "the chunkservers have reported", func() bool {
-		return len(csiResult(r, r.root.ShowPool, &metav1.ShowPoolRequest{Name: "default"}).GetWarnings()) == 0
+	r.await("the chunkservers have reported", func() bool {
+		return len(result(r, r.cluster.Admin.ShowPool, &metav1.ShowPoolRequest{Name: "default"}).GetWarnings()) == 0
 	})
-	return metaserver(active(r.t, r.cl, time.Minute))
+	return r.cluster.Active().Daemon
 }
 
-// interrupt makes a call, and kills victim at its request number n. It returns the method of that request, or "" if the
-// call has fewer.
-func (r *controllerRig) interrupt(p *apiProxy, victim string, n int, c interruptedCall) (method string) {
-	role := r.roleOf(victim)
+// interrupt makes a call, and kills victim at its request number n. It returns false if the call has fewer.
+func (r *rig) interrupt(victim string, n int, c interruptedCall) bool {
+	daemon := r.daemonOf(victim)
 	var count atomic.Int64
 	reached, proceed, forwarded, killed := make(chan string), make(chan struct{}), make(chan struct{}), make(chan struct{})
 	kill := sync.OnceFunc(func() { close(killed) })
 	defer kill()
-	p.trap.Store(new(func(method string, forward func()) bool {
+	r.proxy.trap.Store(new(func(method string, forward func()) bool {
 		reads := strings.HasPrefix(method, "Show") || strings.HasPrefix(method, "List") || strings.HasPrefix(method, "Diff")
 		if victim == "metaserver-during" && reads || count.Add(1) != int64(n) {
 			forward()
@@ -352,44 +356,62 @@ func (r *controllerRig) interrupt(p *apiProxy, victim string, n int, c interrupt
 		<-killed
 		return victim == "metaserver"
 	}))
-	defer p.trap.Store(nil)
+	defer r.proxy.trap.Store(nil)
 	done := make(chan error, 1)
 	go func() { done <- r.retry(c.call) }()
+	var method string
 	select {
 	case err := <-done:
 		must(r.t, err)
-		p.trap.Store(nil)
+		r.proxy.trap.Store(nil)
 		c.check()
-		return ""
+		return false
 	case method = <-reached:
 	}
-	var err error
 	switch victim {
 	case "driver":
 		close(proceed)
 		<-forwarded
 		r.kill()
 		kill()
-		r.startBehind(p)
+		r.start()
 	case "gateway":
-		err = r.cl.Kill(role)
+		daemon.Kill()
 		kill()
 		close(proceed)
 	default:
-		if close(proceed); victim == "metaserver" {
+		close(proceed)
+		if victim == "metaserver" {
 			<-forwarded
+			daemon.Kill()
 		} else {
-			time.Sleep(rand.N(20 * time.Millisecond))
+			cutOffSoon(daemon, forwarded)
+			daemon.Kill()
 		}
-		err = cmp.Or(r.cl.Kill(role), r.cl.StartRole(r.t.Context(), role))
+		daemon.Start()
 		kill()
 	}
-	if err = cmp.Or(err, <-done); err != nil {
+	if err := <-done; err != nil {
 		r.t.Fatalf("%s killed at request %d, %s: %v", victim, n, method, err)
 	}
 	if victim == "gateway" {
-		must(r.t, r.cl.StartRole(r.t.Context(), role))
+		daemon.Start()
+		daemon.AwaitReady()
 	}
 	c.check()
-	return method
+	return true
+}
+
+// cutOffSoon closes a daemon's connections at a random moment of a request. Most requests take no virtual time, so it
+// counts turns of the scheduler.
+func cutOffSoon(daemon *testcluster.Daemon, forwarded <-chan struct{}) {
+	defer daemon.Node.Kill()
+	for range 1 << rand.N(10) {
+		select {
+		case <-forwarded:
+			return
+		default:
+			runtime.Gosched()
+		}
+	}
 }
