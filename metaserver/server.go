@@ -272,6 +272,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	}
 	pub.Addresses, pub.Maintenance, pub.Upgrades = t.newAddresses(), t.maintenance, t.upgrades
 	t.publishJobs(pub)
+	t.begin()
 	s.setTerm(pub)
 	defer s.setTerm(nil)
 	s.rpc.Begin(pub)

@@ -148,6 +148,14 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	return t.recoverAfterRestore(ctx)
 }
 
+// begin starts the time that daemons have to contact the new term. They could not while it was loading, which takes
+// long on a slow etcd or after a restore.
+func (t *term) begin() {
+	t.topology.Begin()
+	t.inventory.Begin()
+	t.credentials.Followers.Begin()
+}
+
 // openMachines loads the state of the machines, and the planned work on them.
 func (t *term) openMachines(ctx context.Context, store *metastore.Store) (err error) {
 	t.inventory, err = inventory.Open(ctx, inventory.Options{

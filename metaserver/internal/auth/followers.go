@@ -104,6 +104,9 @@ func (r *Followers) note(machine string, p *Report) bool {
 	return true
 }
 
+// Begin restarts the time that daemons have for their first report. Call it before the term accepts calls.
+func (r *Followers) Begin() { r.began = r.c.o.Now() }
+
 // Complete reports whether all running daemons have had time to report.
 func (r *Followers) Complete() bool { return r.c.o.Now().Sub(r.began) >= completeAfter }
 

@@ -58,6 +58,9 @@ type Inventory struct {
 	}
 }
 
+// Begin restarts the time that machines have for their first report. Call it before the term accepts calls.
+func (v *Inventory) Begin() { v.began = v.o.Now() }
+
 // Open loads the inventory.
 func Open(ctx context.Context, o Options) (*Inventory, error) {
 	if o.Now == nil {

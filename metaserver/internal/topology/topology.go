@@ -208,6 +208,14 @@ func (t *Topology) Responded(id layout.ChunkserverID, list []string) {
 	t.links.Responded(id, list, t.o.Now())
 }
 
+// Begin restarts the time that daemons have for their first heartbeat. Call it when the term starts to accept calls,
+// before Run.
+func (t *Topology) Begin() {
+	t.w.Lock()
+	defer t.w.Unlock()
+	t.began = t.o.Now()
+}
+
 // young reports whether the term started so recently that a running node may not have been seen yet.
 func (t *Topology) young(now time.Time) bool { return now.Sub(t.began) <= t.o.DownAfter }
 
