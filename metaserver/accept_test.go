@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"fmt"
@@ -8,26 +8,25 @@ import (
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
-	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // TestFencedBeforeRestore restores records from before a host fenced off another one: no host gets the volume until an administrator accepts it.
 // A volume that was deleted since comes back without data, and says so. One on which nothing has happened is served at once.
 func TestFencedBeforeRestore(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, w, admin := cluster(t, "fenced")
+	simulate(t, func(t *testing.T) {
+		c := oneDisk(t)
+		admin := c.Admin
 		ctx := t.Context()
 		const iqn, a, b = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:a", "iqn.2026-11.com.example:b"
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		for _, host := range []string{a, b} {
 			must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: host}}))(t)
 		}
-		gw := newGateway(t, w.client, "g").id
+		gw := c.addGateway().id
 		ids := map[string]uint64{}
 		reserve := func(volume, host string, action, key, service uint32) {
 			t.Helper()
-			r := must(w.client.Node().Reserve(ctx, &metav1.ReserveRequest{
+			r := must(c.Client.Node().Reserve(ctx, &metav1.ReserveRequest{
 				Gateway: gw, Volume: ids[volume], Nexus: &metav1.Nexus{Initiator: host, Isid: make([]byte, 6), Port: 1},
 				Action: action, Type: 5, Key: uint64(key), ServiceKey: uint64(service), Request: append(make([]byte, 12), volume[0], host[len(host)-1], byte(action), byte(key)),
 			}))(t)
@@ -44,30 +43,27 @@ func TestFencedBeforeRestore(t *testing.T) {
 				reserve(name, a, 1, 1, 0)
 			}
 		}
-		before := recordsOf(t, "fenced")
+		before := recordsOf(t)
 		reserve("fenced", b, 5, 2, 1) // b preempts a
-		later := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "later", Size: 1 << 20}))(t).GetId()
-		w.mu.Lock()
-		w.written = later
-		w.mu.Unlock()
+		later := c.CreateVolume("later", 1<<20)
+		c.write("later", 16<<10)
 		must(admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: "gone", Now: true}))(t)
 		eventually(t, "the volume is gone", func() bool {
 			return len(must(admin.ListVolumes(ctx, &metav1.ListVolumesRequest{}))(t).GetVolumes()) == 3
 		})
-		d.stop2(t)
-		setBack(t, "fenced", before)
-		startAt(t, d.cfg, Options{Raiser: w}, d.address)
+		fenced := must(admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: "fenced"}))(t)
+		c.meta.Stop()
+		setBack(t, before)
+		c.start()
 		state := func(name string) metav1.VolumeState {
 			t.Helper()
 			return must(admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: name}))(t).GetState()
 		}
 		// Chunkservers may not have heard of the last records. A gateway is refused by the copysets, and tells why.
-		w.mu.Lock()
-		refused := &metav1.Refused{Volume: ids["fenced"], AccessGeneration: uint64(w.access[layout.VolumeID(ids["fenced"])])}
-		w.mu.Unlock()
+		refused := &metav1.Refused{Volume: ids["fenced"], AccessGeneration: c.enforced(fenced)}
 		eventually(t, "the metaserver settles", func() bool {
 			beat := &metav1.GatewayHeartbeatRequest{Level: known, Id: gw, Refused: []*metav1.Refused{refused}}
-			_, err := w.client.Node().GatewayHeartbeat(ctx, beat)
+			_, err := c.Client.Node().GatewayHeartbeat(ctx, beat)
 			return err == nil && state("fenced") == metav1.VolumeState_VOLUME_STATE_DOUBTED
 		})
 		if s := []metav1.VolumeState{state("calm"), state("fenced"), state("gone")}; s[0] != metav1.VolumeState_VOLUME_STATE_ACTIVE ||
@@ -79,24 +75,22 @@ func TestFencedBeforeRestore(t *testing.T) {
 			return strings.Contains(problems, "Hosts cannot access volume fenced") && strings.Contains(problems, "ashlar volume accept fenced") &&
 				strings.Contains(problems, "Volume gone was deleted")
 		})
-		id := fmt.Sprint(later)
+		id := fmt.Sprint(later.GetId())
 		note := func() bool {
 			notes := strings.Join(must(admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t).GetNotes(), "\n")
 			return strings.Contains(notes, "Volumes that are not in the metadata hold 16.0 KiB per replica: "+id)
 		}
 		eventually(t, "the volume without a record is named", note)
 		must(admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Deleted: id}))(t)
-		w.mu.Lock()
-		deleted := w.access[layout.VolumeID(later)] == layout.DeletedAccess
-		w.written = 0
-		w.mu.Unlock()
-		if !deleted {
+		if !c.purged(later) {
 			t.Error("the copysets were not told to delete the volume without a record")
 		}
 		eventually(t, "nothing is left of it", func() bool { return !note() })
-		gw = newGateway(t, w.client, "g").id
+		eventually(t, "the volume has been compared with its copysets", func() bool {
+			return !must(admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: "fenced"}))(t).GetReconciling()
+		})
 		attach := &metav1.AttachRequest{Gateway: gw, Volume: ids["fenced"], Initiator: a}
-		_, err := w.client.Node().Attach(ctx, attach)
+		_, err := c.Client.Node().Attach(ctx, attach)
 		wantCode(t, err, codes.FailedPrecondition, "ashlar volume accept")
 		_, err = admin.AcceptVolume(ctx, &metav1.AcceptVolumeRequest{Name: "gone"})
 		wantCode(t, err, codes.FailedPrecondition, "its data is gone")
@@ -105,6 +99,6 @@ func TestFencedBeforeRestore(t *testing.T) {
 				t.Errorf("accepted, and in state %v", s)
 			}
 		}
-		must(w.client.Node().Attach(ctx, attach))(t)
+		must(c.Client.Node().Attach(ctx, attach))(t)
 	})
 }

@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -16,7 +17,7 @@ import (
 // removed. Tokens and clients have the same list.
 func TestAddressesReachMachines(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, dir := trusting(t, "addresses")
+		d, dir := trusting(t)
 		trusted := found(t, d, dir)
 		gateway, _ := machineOf(t, trusted, "g", "gateway")
 		client := must(metaclient.Dial(nil, metaclient.Options{Identity: gateway, Stored: true}))(t) // the join has stored an address
@@ -50,14 +51,14 @@ func TestAddressesReachMachines(t *testing.T) {
 // TestOpenClusterClientLearns: a client that was given one metaserver outlives it.
 func TestOpenClusterClientLearns(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		first := start(t, testConfig("addresses-open"), Options{})
+		first := start(t, testConfig(), metaserver.Options{})
 		eventually(t, "the first one is active", first.Active)
-		second, client := start(t, testConfig("addresses-open"), Options{}), dial(t, first.address)
+		second, client := start(t, testConfig(), metaserver.Options{}), dial(t, first.address)
 		eventually(t, "the client knows the standby", func() bool {
 			must(client.Admin().ListVolumes(t.Context(), &metav1.ListVolumesRequest{}))(t)
 			return slices.Contains(client.Addresses(), second.address)
 		})
-		first.stop2(t)
+		first.stop(t)
 		must(client.Admin().ListVolumes(t.Context(), &metav1.ListVolumesRequest{}))(t)
 	})
 }

@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/metaserver"
 )
 
 // TestUnannouncedGateways: they are listed, and absent from the exports and the redirects.
@@ -19,9 +20,9 @@ func TestUnannouncedGateways(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		cfg := testConfig("unannounced")
+		cfg := testConfig()
 		cfg.DownAfter = 20 * time.Second // the gateways of this test send no heartbeats
-		client := dial(t, start(t, cfg, Options{}).address)
+		client := dial(t, start(t, cfg, metaserver.Options{}).address)
 		admin, node := client.Admin(), client.Node()
 		const iqn, local, former = "iqn.2026-11.com.example:db", "127.0.0.1:3260", "192.0.2.9:3260"
 		request := func(name, portal string) *metav1.RegisterGatewayRequest {
@@ -69,8 +70,8 @@ func TestUnannouncedGateways(t *testing.T) {
 // TestUnannouncedNeedsLevel: below its level, an earlier metaserver may become active, and would export the gateway.
 func TestUnannouncedNeedsLevel(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		atLevel(t, "unannounced-level", "4")
-		client := dial(t, start(t, testConfig("unannounced-level"), Options{}).address)
+		atLevel(t, "4")
+		client := dial(t, start(t, testConfig(), metaserver.Options{}).address)
 		_, err := client.Node().RegisterUnannouncedGateway(t.Context(),
 			&metav1.RegisterGatewayRequest{Level: known, Name: "hv1", Portals: []string{"127.0.0.1:3260"}})
 		if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "needs feature level 5") {

@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"fmt"
@@ -16,6 +16,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -31,20 +32,20 @@ func auditOf(t *testing.T, c metav1.TrustClient, caller string) (out []string) {
 // TestAuditCannotBeFlushed: users who make many changes are refused before an entry is lost. Others can still work.
 func TestAuditCannotBeFlushed(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		cfg := testConfig("flood")
-		cfg.SealKeyFile, cfg.AuditMaxBytes = filepath.Join(t.TempDir(), "key"), auditBytesMin
+		cfg := testConfig()
+		cfg.SealKeyFile, cfg.AuditMaxBytes = filepath.Join(t.TempDir(), "key"), metaserver.AuditBytesMin
 		if err := os.WriteFile(cfg.SealKeyFile, []byte(sealKey), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		id, dir := identity(t)
-		d := start(t, cfg, Options{Identity: id})
+		d := start(t, cfg, metaserver.Options{Identity: id})
 		root, targets := found(t, d, dir), 0
 		create := func(a metav1.AdminClient) error {
 			targets++
 			_, err := a.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: fmt.Sprintf("iqn.2026-11.com.example:%0190d", targets)})
 			return err
 		}
-		olga, anna := userOf(t, root, d, "olga", "operator").Admin(), userOf(t, root, d, "anna", "admin").Admin()
+		olga, anna := userOf(t, root, d.address, "olga", "operator").Admin(), userOf(t, root, d.address, "anna", "admin").Admin()
 		for _, user := range []struct {
 			name  string
 			admin metav1.AdminClient
@@ -67,9 +68,9 @@ func TestAuditCannotBeFlushed(t *testing.T) {
 				t.Fatalf("root: %v", err)
 			}
 		}
-		d.stop2(t)
+		d.stop(t)
 		cfg.AuditMaxBytes *= 4
-		startAt(t, cfg, Options{Identity: id}, d.address)
+		startAt(t, cfg, metaserver.Options{Identity: id}, d.address)
 		if err := create(olga); err != nil {
 			t.Errorf("with a larger capacity: %v", err)
 		}
@@ -79,8 +80,8 @@ func TestAuditCannotBeFlushed(t *testing.T) {
 // TestAuditOfRepeatedBind: each reply with a CHAP secret has one entry, even if the call changes nothing. A caller who
 // can store no entry gets no secret.
 func TestAuditOfRepeatedBind(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		c, ctx := newTenancy(t, "audit-secret", func(cfg *Config) { cfg.AuditMaxBytes = auditBytesMin }), t.Context()
+	simulate(t, func(t *testing.T) {
+		c, ctx := newTenancy(t, func(cfg *metaserver.Config) { cfg.AuditMaxBytes = metaserver.AuditBytesMin }), t.Context()
 		c.create(c.tenant, "t-a")
 		q := &metav1.BindVolumeRequest{Volume: "t-a", Host: "node-1", Note: strings.Repeat("n", 500)}
 		secret := must(c.tenant.Admin().BindVolume(ctx, q))(t).GetCredentials().GetChapSecret()
@@ -106,9 +107,9 @@ func TestAuditOfRepeatedBind(t *testing.T) {
 // TestAuditOfSignIns: a sign-in has its user as the caller, and no text that the call ignores. A viewer adds few entries.
 func TestAuditOfSignIns(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, dir := trusting(t, "sign-ins")
+		d, dir := trusting(t)
 		root := found(t, d, dir)
-		victor := userOf(t, root, d, "victor", "viewer").Trust()
+		victor := userOf(t, root, d.address, "victor", "viewer").Trust()
 		must(root.SetPassword(t.Context(), &metav1.SetPasswordRequest{Name: "victor", Secret: "a long password"}))(t)
 		must(root.SignIn(t.Context(), &metav1.SignInRequest{Name: "victor", Secret: "a long password"}))(t)
 		must(victor.SignIn(t.Context(), &metav1.SignInRequest{Name: "anna", ByToken: true}))(t)
@@ -127,12 +128,12 @@ func TestAuditOfSignIns(t *testing.T) {
 // TestFailedSignInIsLogged: the log of the daemon names the user and the browser, but no text that may be a password.
 func TestFailedSignInIsLogged(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		first, dir := trusting(t, "failed-sign-in")
+		first, dir := trusting(t)
 		newUser(t, found(t, first, dir), "anna", "admin")
-		first.stop2(t)
+		first.stop(t)
 		core, logged := observer.New(zap.WarnLevel)
 		id := must(trust.Open(dir, trust.Metaserver, zap.New(core)))(t)
-		c := dialAs(t, id, start(t, first.cfg, Options{Identity: id}).address).Trust()
+		c := dialAs(t, id, start(t, first.cfg, metaserver.Options{Identity: id}).address).Trust()
 		ctx := metadata.AppendToOutgoingContext(t.Context(), "x-forwarded-for", "192.0.2.7:50000")
 		for name, want := range map[string]string{"anna": "SignIn as anna for a browser at 192.0.2.7", "my-password": "SignIn for a browser at 192.0.2.7"} {
 			_, err := c.SignIn(ctx, &metav1.SignInRequest{Name: name, Secret: "a wrong password"})
@@ -145,8 +146,9 @@ func TestFailedSignInIsLogged(t *testing.T) {
 
 // TestAuditOfIDs: calls that take the id of a volume have its name in their entries. A writer of an import gets one.
 func TestAuditOfIDs(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, _, admin := cluster(t, "audit-ids")
+	simulate(t, func(t *testing.T) {
+		c := oneDisk(t)
+		admin := c.Admin
 		ctx := t.Context()
 		golden := must(admin.BeginImport(ctx, &metav1.CreateVolumeRequest{Name: "golden", Size: 1 << 30}))(t).GetId()
 		for range 2 {
@@ -157,7 +159,7 @@ func TestAuditOfIDs(t *testing.T) {
 		_, err := admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: "scratch", Deleted: payroll})
 		wantCode(t, err, codes.InvalidArgument, "different volumes")
 		must(admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Deleted: payroll}))(t)
-		got := auditOf(t, dial(t, d.address).Trust(), "")
+		got := auditOf(t, dial(t, c.meta.Address).Trust(), "")
 		if len(got) != 5 || got[0] != `DeleteVolume {"deleted":"`+payroll+`","volume_name":"payroll"}` ||
 			got[3] != fmt.Sprintf(`WriteImport {"volume_id":"%d","volume_name":"golden"}`, golden) {
 			t.Errorf("%q", got)
@@ -168,7 +170,7 @@ func TestAuditOfIDs(t *testing.T) {
 // TestAuditWhenEtcdIsFull: a backup works while etcd is full, and gets its entry afterwards.
 func TestAuditWhenEtcdIsFull(t *testing.T) {
 	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
-		d := start(t, testConfig("audit-full"), Options{})
+		d := start(t, testConfig(), metaserver.Options{})
 		eventually(t, "it is active", d.Active)
 		setNoSpace(t, etcd, pb.AlarmRequest_ACTIVATE)
 		c := dial(t, d.address)

@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"bytes"
@@ -8,26 +8,20 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/internal/testcluster"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/storage/recordcopy"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// volumesIn counts the volumes in the newest copy of a directory.
-func volumesIn(t *testing.T, d *recordcopy.Dir) (n int) {
+// volumesIn counts the volumes in a backup file, which may be missing.
+func volumesIn(t *testing.T, name string) (n int) {
 	t.Helper()
-	_, name, ok := d.Newest()
-	if !ok {
-		return 0
-	}
 	f, err := os.Open(name)
 	if errors.Is(err, os.ErrNotExist) { // a newer one has taken its place
 		return 0
@@ -61,33 +55,31 @@ func recordsIn(t *testing.T, file []byte) (out string) {
 
 // TestCopies: a copy is made after a change, a standby has it too, and a chunkserver that does not know copies hears nothing.
 func TestCopies(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, cfg, _ := lossyWithCopies(t, "copies", 100*time.Millisecond)
-		client := dial(t, d.address)
-		cfg.Dir = t.TempDir()
-		standby := start(t, cfg, Options{Raiser: &world{}, CopyAfter: 100 * time.Millisecond})
+	simulate(t, func(t *testing.T) {
+		c, v := lossy(t)
+		client := c.Client
+		standby := c.AddMetaserver(c.AddMachine())
 		kept := must(recordcopy.Open(vfs.OS(), t.TempDir(), recordcopy.Limits{Hours: 3, Bytes: 1 << 20}))(t)
-		fetch := func() bool { return must(client.FetchRecords(t.Context(), kept))(t) }
-		eventually(t, "a copy with the volume", func() bool { fetch(); return volumesIn(t, kept) == 1 })
+		fetch := func() int {
+			must(client.FetchRecords(t.Context(), kept))(t)
+			_, name, _ := kept.Newest()
+			return volumesIn(t, name)
+		}
+		eventually(t, "a copy with the volume", func() bool { return fetch() == 1 })
 		must(client.Admin().CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: "w", Size: 1 << 20}))(t)
-		eventually(t, "a copy with both volumes", func() bool { fetch(); return volumesIn(t, kept) == 2 })
-		id := must(readCluster(d.cfg.clusterFile()))(t)
-		eventually(t, "the standby has it", func() bool {
-			dir, err := standby.copies.open(id)
-			return err == nil && dir != nil && volumesIn(t, dir) == 2
-		})
-		eventually(t, "the metaserver has the newest copy only", func() bool {
-			return len(must(filepath.Glob(filepath.Join(d.cfg.Dir, "records", id.String(), "*.gz")))(t)) == 1
-		})
+		eventually(t, "a copy with both volumes", func() bool { return fetch() == 2 })
+		awaitCopy(t, standby, 2)
+		awaitCopy(t, c.meta, 2)
 		// A host that moves its path changes nothing that is copied.
 		before, _ := save(t, client.Admin())
-		attach(t, d, 1, restoreHost)
+		c.attachRestoreHost(v)
 		after, _ := save(t, client.Admin())
 		own := regexp.MustCompile(`(?m)^(audit/.*"call":"Backup"|ids/audit ).*\n`) // each backup is on record
 		if a, b := own.ReplaceAllString(recordsIn(t, before), ""), own.ReplaceAllString(recordsIn(t, after), ""); a != b {
 			t.Errorf("before:\n%s\nafter:\n%s", a, b)
 		}
 
+		c.Chunkservers[0].Stop()
 		beat := &metav1.ChunkserverHeartbeatRequest{Id: 1, Level: known, Capacity: 1 << 40}
 		if r := must(client.Node().ChunkserverHeartbeat(t.Context(), beat))(t); r.GetRecords() != nil {
 			t.Error("an older chunkserver hears of copies")
@@ -101,31 +93,43 @@ func TestCopies(t *testing.T) {
 
 // TestRestoreOlder: a file that is older than the copy of the metaserver is restored only when that is asked for.
 func TestRestoreOlder(t *testing.T) {
-	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
-		d, cfg, _ := lossyWithCopies(t, "older", 100*time.Millisecond)
-		admin := dial(t, d.address).Admin()
+	simulate(t, func(t *testing.T) {
+		c, _ := lossy(t)
+		admin := c.Admin
 		old, _ := save(t, admin)
 		must(admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: "w", Size: 1 << 20}))(t)
-		id := must(readCluster(cfg.clusterFile()))(t)
-		eventually(t, "a copy of the change", func() bool {
-			dir, err := d.copies.open(id)
-			return err == nil && volumesIn(t, dir) == 2
-		})
-		_, newest, _ := d.copies.newest(id)
+		newest := awaitCopy(t, c.meta, 2)
 		file := must(os.ReadFile(newest))(t)
-		loseEtcd(etcd)
-		eventually(t, "the metaserver names its copy", func() bool { return strings.Contains(d.why(), newest) })
+		loseEtcd(c.Etcd)
+		c.awaitBlocked(newest)
 		_, err := restore(t.Context(), admin, old, false)
 		wantCode(t, err, codes.FailedPrecondition, newest)
 		must(restore(t.Context(), admin, old, true))(t)
 		if v := must(admin.ListVolumes(t.Context(), &metav1.ListVolumesRequest{}))(t); len(v.GetVolumes()) != 1 {
 			t.Errorf("%v", v)
 		}
-		loseEtcd(etcd)
-		eventually(t, "the metaserver stands back", func() bool { return d.why() != "" })
+		loseEtcd(c.Etcd)
+		c.awaitBlocked("ashlar cluster restore")
 		must(restore(t.Context(), admin, file, true))(t)
 		if v := must(admin.ListVolumes(t.Context(), &metav1.ListVolumesRequest{}))(t); len(v.GetVolumes()) != 2 {
 			t.Errorf("%v", v)
 		}
 	})
+}
+
+// copiesOf returns the automatic backups in the directory of a metaserver.
+func copiesOf(t *testing.T, m *testcluster.Metaserver) []string {
+	t.Helper()
+	return must(filepath.Glob(filepath.Join(m.Config.Dir, "records", "*", "*.gz")))(t)
+}
+
+// awaitCopy waits until a metaserver has only one automatic backup, with the given number of volumes, and returns it.
+func awaitCopy(t *testing.T, m *testcluster.Metaserver, volumes int) string {
+	t.Helper()
+	var all []string
+	eventually(t, "the copy of "+m.Name, func() bool {
+		all = copiesOf(t, m)
+		return len(all) == 1 && volumesIn(t, all[0]) == volumes
+	})
+	return all[0]
 }

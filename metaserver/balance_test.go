@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"testing"
@@ -15,7 +15,7 @@ import (
 func TestRebalancingSurvivesAFailover(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
 		const data, kept = 1 << 37, 1 << 36
-		l := newTimeline(t, "rebalancing-failover")
+		l := newTimeline(t)
 		l.options.Limits.Balance = true
 		l.Topology = must(topology.Open(t.Context(), l.options))(t)
 		l.SetProvisioned(func() map[layout.CopysetID]uint64 { return map[layout.CopysetID]uint64{1: 7} })

@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"context"
@@ -13,55 +13,46 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
-	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
 // boundVolume is the volume v of a cluster with one gateway.
 type boundVolume struct {
-	t        *testing.T
-	d        *daemon
-	w        *world
-	admin    metav1.AdminClient
-	gateway  *fakeGateway
+	*cluster
+	gateway  *gateway
 	id       uint64
 	requests byte
 }
 
-func newBoundVolume(t *testing.T, name string) *boundVolume {
-	t.Helper()
-	b := &boundVolume{t: t}
-	b.d, b.w, b.admin = cluster(t, name)
-	b.id = must(b.admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 20}))(t).GetId()
-	b.gateway = newGateway(t, b.w.client, "g")
-	return b
+func newBoundVolume(c *cluster) *boundVolume {
+	c.t.Helper()
+	return &boundVolume{cluster: c, id: c.CreateVolume("v", 1<<20).GetId(), gateway: c.addGateway()}
 }
 
 func (b *boundVolume) bind(host string, shared bool) *metav1.BindVolumeReply {
 	b.t.Helper()
-	return must(b.admin.BindVolume(b.t.Context(), &metav1.BindVolumeRequest{Volume: "v", Host: host, Shared: shared}))(b.t)
+	return must(b.Admin.BindVolume(b.t.Context(), &metav1.BindVolumeRequest{Volume: "v", Host: host, Shared: shared}))(b.t)
 }
 
 func (b *boundVolume) unbind(host string) *metav1.UnbindVolumeReply {
 	b.t.Helper()
-	return must(b.admin.UnbindVolume(b.t.Context(), &metav1.UnbindVolumeRequest{Volume: "v", Host: host}))(b.t)
+	return must(b.Admin.UnbindVolume(b.t.Context(), &metav1.UnbindVolumeRequest{Volume: "v", Host: host}))(b.t)
 }
 
 func (b *boundVolume) show() *metav1.Volume {
 	b.t.Helper()
-	return must(b.admin.ShowVolume(b.t.Context(), &metav1.ShowVolumeRequest{Name: "v"}))(b.t)
+	return must(b.Admin.ShowVolume(b.t.Context(), &metav1.ShowVolumeRequest{Name: "v"}))(b.t)
 }
 
 func (b *boundVolume) attach(of *metav1.Binding) (*metav1.AttachReply, error) {
 	q := &metav1.AttachRequest{Gateway: b.gateway.id, Volume: b.id, Initiator: of.GetInitiator(), Binding: of.GetNumber()}
-	return b.w.client.Node().Attach(b.t.Context(), q)
+	return b.Client.Node().Attach(b.t.Context(), q)
 }
 
 func (b *boundVolume) reserve(of *metav1.Binding, action reservation.Action, key, service uint64) (*metav1.VolumeReservations, error) {
 	b.requests++
-	r, err := b.w.client.Node().Reserve(b.t.Context(), &metav1.ReserveRequest{
+	r, err := b.Client.Node().Reserve(b.t.Context(), &metav1.ReserveRequest{
 		Gateway: b.gateway.id, Volume: b.id, Nexus: &metav1.Nexus{Initiator: of.GetInitiator(), Isid: make([]byte, 6), Port: 1},
 		Action: uint32(action), Type: 5, Key: key, ServiceKey: service, Request: append(make([]byte, 15), b.requests), Binding: of.GetNumber(),
 	})
@@ -71,7 +62,7 @@ func (b *boundVolume) reserve(of *metav1.Binding, action reservation.Action, key
 // refused checks that the metaserver rejects every call that a gateway makes for a session of the binding.
 func (b *boundVolume) refused(of *metav1.Binding, why string) {
 	b.t.Helper()
-	node, ctx, name, number := b.w.client.Node(), b.t.Context(), of.GetInitiator(), of.GetNumber()
+	node, ctx, name, number := b.Client.Node(), b.t.Context(), of.GetInitiator(), of.GetNumber()
 	var errs [5]error
 	_, errs[0] = b.attach(of)
 	_, errs[1] = node.Number(ctx, &metav1.NumberRequest{Gateway: b.gateway.id, Volume: b.id, Initiator: name, Binding: number})
@@ -88,8 +79,8 @@ func (b *boundVolume) refused(of *metav1.Binding, why string) {
 // TestBindingPassesOn: the volume's name goes from one host to the next with a new number and secret, and the old number is
 // refused. The secret is not stored in the clear, and deleting the volume leaves nothing behind.
 func TestBindingPassesOn(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		b, ctx := newBoundVolume(t, "bound"), t.Context()
+	simulate(t, func(t *testing.T) {
+		b, ctx := newBoundVolume(oneDisk(t)), t.Context()
 		first := b.bind("Node-1", false)
 		one, secret := first.GetBinding(), first.GetCredentials().GetChapSecret()
 		if again := b.bind("node-1", false); !proto.Equal(first, again) || one.GetNumber() == 0 || len(secret) != 16 {
@@ -101,13 +92,13 @@ func TestBindingPassesOn(t *testing.T) {
 		if got := b.show().GetBindings(); len(got) != 1 || !proto.Equal(got[0], one) {
 			t.Errorf("shown: %v", got)
 		}
-		for key, value := range recordsOf(t, "bound") {
+		for key, value := range recordsOf(t) {
 			if strings.Contains(value, secret) {
 				t.Errorf("%s has the secret", key)
 			}
 		}
 		for _, shared := range []bool{false, true} {
-			_, err := b.admin.BindVolume(ctx, &metav1.BindVolumeRequest{Volume: "v", Host: "node-2", Shared: shared})
+			_, err := b.Admin.BindVolume(ctx, &metav1.BindVolumeRequest{Volume: "v", Host: "node-2", Shared: shared})
 			wantCode(t, err, codes.FailedPrecondition, "ashlar volume unbind v --from node-1")
 		}
 		before := must(b.attach(one))(t)
@@ -115,7 +106,7 @@ func TestBindingPassesOn(t *testing.T) {
 		must(b.reserve(one, reservation.Reserve, 1, 0))(t)
 
 		once, unbind := metadata.AppendToOutgoingContext(ctx, "ashlar-request", "unbind-1"), &metav1.UnbindVolumeRequest{Volume: "v"}
-		if r := must(b.admin.UnbindVolume(once, unbind))(t); len(r.GetRemoved()) != 1 || len(b.gateway.exports().GetTargets()) != 0 {
+		if r := must(b.Admin.UnbindVolume(once, unbind))(t); len(r.GetRemoved()) != 1 || len(b.gateway.exports().GetTargets()) != 0 {
 			t.Errorf("unbound: %v, exports %v", r, b.gateway.exports())
 		}
 		second := b.bind("node-2", false)
@@ -123,8 +114,8 @@ func TestBindingPassesOn(t *testing.T) {
 		if two.GetInitiator() != one.GetInitiator() || two.GetNumber() <= one.GetNumber() || second.GetCredentials().GetChapSecret() == secret {
 			t.Fatalf("first: %v\nsecond: %v", first, second)
 		}
-		must(b.admin.UnbindVolume(once, unbind))(t) // neither a late retry nor a late call removes the new binding
-		must(b.admin.UnbindVolume(ctx, &metav1.UnbindVolumeRequest{Volume: "v", Number: one.GetNumber()}))(t)
+		must(b.Admin.UnbindVolume(once, unbind))(t) // neither a late retry nor a late call removes the new binding
+		must(b.Admin.UnbindVolume(ctx, &metav1.UnbindVolumeRequest{Volume: "v", Number: one.GetNumber()}))(t)
 		b.unbind("node-1")
 		b.refused(one, "has ended")
 		b.refused(&metav1.Binding{Initiator: one.GetInitiator()}, "not allowed")
@@ -136,17 +127,17 @@ func TestBindingPassesOn(t *testing.T) {
 		}
 
 		b.unbind("node-2")
-		must(b.admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: "v", Now: true}))(t)
+		must(b.Admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: "v", Now: true}))(t)
 		for _, table := range []string{"volume", "target", "grant", "initiator", "attachment", "reservation"} {
-			eventually(t, "the table "+table+" is empty", func() bool { return len(tableOf(t, "bound", table)) == 0 })
+			eventually(t, "the table "+table+" is empty", func() bool { return len(tableOf(t, table)) == 0 })
 		}
 	})
 }
 
 // TestSharedBindings: each host has its own name and reservations, and the commands for targets respect the bindings.
 func TestSharedBindings(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		b, ctx := newBoundVolume(t, "bound-shared"), t.Context()
+	simulate(t, func(t *testing.T) {
+		b, ctx := newBoundVolume(oneDisk(t)), t.Context()
 		one, two := b.bind("a", true).GetBinding(), b.bind("b", true).GetBinding()
 		must(b.reserve(one, reservation.Register, 0, 1))(t)
 		must(b.reserve(two, reservation.Register, 0, 2))(t)
@@ -162,21 +153,21 @@ func TestSharedBindings(t *testing.T) {
 		}
 
 		allow := &metav1.AllowInitiatorRequest{Iqn: two.GetTarget(), Initiator: &metav1.Initiator{Name: two.GetInitiator()}, ReplaceCredentials: true}
-		_, err := b.admin.AllowInitiator(ctx, allow)
+		_, err := b.Admin.AllowInitiator(ctx, allow)
 		wantCode(t, err, codes.FailedPrecondition, "only CHAP keeps earlier hosts out")
 		allow.Initiator.ChapUser, allow.Initiator.ChapSecret = "u", "123456789012"
-		must(b.admin.AllowInitiator(ctx, allow))(t)
+		must(b.Admin.AllowInitiator(ctx, allow))(t)
 		if r := b.bind("b", true); !proto.Equal(r.GetBinding(), two) || !proto.Equal(r.GetCredentials(), &metav1.BindingCredentials{ChapUser: "u"}) {
 			t.Errorf("with the administrator's secret: %v", r)
 		}
-		must(b.admin.DenyInitiator(ctx, &metav1.DenyInitiatorRequest{Iqn: two.GetTarget(), Initiator: two.GetInitiator()}))(t)
+		must(b.Admin.DenyInitiator(ctx, &metav1.DenyInitiatorRequest{Iqn: two.GetTarget(), Initiator: two.GetInitiator()}))(t)
 		b.refused(two, "has ended")
 		if r := b.gateway.exports().GetReservations()[0]; len(r.GetRegistrations()) != 0 {
 			t.Errorf("after target deny: %v", r)
 		}
 
 		const own = "iqn.2026-11.com.example:d"
-		must(b.admin.BindVolume(ctx, &metav1.BindVolumeRequest{Volume: "v", Host: "d", Initiator: own, Shared: true}))(t)
+		must(b.Admin.BindVolume(ctx, &metav1.BindVolumeRequest{Volume: "v", Host: "d", Initiator: own, Shared: true}))(t)
 		for _, c := range []struct {
 			q    *metav1.BindVolumeRequest
 			code codes.Code
@@ -191,7 +182,7 @@ func TestSharedBindings(t *testing.T) {
 			{&metav1.BindVolumeRequest{Host: "d"}, codes.FailedPrecondition, "with the initiator name " + own},
 		} {
 			c.q.Volume, c.q.Shared = "v", true
-			_, err := b.admin.BindVolume(ctx, c.q)
+			_, err := b.Admin.BindVolume(ctx, c.q)
 			wantCode(t, err, c.code, c.text)
 		}
 		if r := b.unbind(""); len(r.GetRemoved()) != 2 || len(b.show().GetMappedTo()) != 0 {
@@ -203,16 +194,14 @@ func TestSharedBindings(t *testing.T) {
 // TestUnbindWaitsForCopysets: while a copyset is silent, no call reports the host as fenced and no other host is bound, even
 // after a failover.
 func TestUnbindWaitsForCopysets(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		b, ctx := newBoundVolume(t, "bound-silent"), t.Context()
+	simulate(t, func(t *testing.T) {
+		b, ctx := newBoundVolume(oneDisk(t)), t.Context()
 		b.bind("a", false)
 		silent := b.show().GetRanges()[0].GetCopysets()[0]
-		b.w.mu.Lock()
-		b.w.refuse[silent] = true
-		b.w.mu.Unlock()
+		b.silence(silent)
 		unfenced := func() {
 			t.Helper()
-			only := metav1.NewAdminClient(plain(t, b.d.address)) // it does not retry
+			only := metav1.NewAdminClient(plain(t, b.meta.Address)) // it does not retry
 			ctx := metadata.AppendToOutgoingContext(ctx, metaclient.ProtocolKey, metaclient.Protocol)
 			var g errgroup.Group
 			var errs [2]error
@@ -234,18 +223,12 @@ func TestUnbindWaitsForCopysets(t *testing.T) {
 			}
 		}
 		unfenced()
-		b.d.stop2(t)
-		b.d = startAt(t, b.d.cfg, Options{Raiser: b.w}, b.d.address)
-		want := layout.AccessGeneration(b.show().GetAccessGeneration())
+		b.restart()
+		want := b.show().GetAccessGeneration()
 		unfenced()
-		b.w.mu.Lock()
-		b.w.refuse[silent] = false
-		b.w.mu.Unlock()
+		b.Heal()
 		b.unbind("a")
-		b.w.mu.Lock()
-		got := b.w.access[layout.VolumeID(b.id)]
-		b.w.mu.Unlock()
-		if got != want {
+		if got := b.enforced(b.show()); got != want {
 			t.Errorf("the copyset has access generation %d, want %d", got, want)
 		}
 		b.bind("b", false)
@@ -254,24 +237,24 @@ func TestUnbindWaitsForCopysets(t *testing.T) {
 
 // TestBindingsAfterRestore: metadata from before a volume changed hosts neither lets the old host back in nor repeats a number.
 func TestBindingsAfterRestore(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		b, ctx := newBoundVolume(t, "bound-restored"), t.Context()
+	simulate(t, func(t *testing.T) {
+		b, ctx := newBoundVolume(oneDisk(t)), t.Context()
 		old := b.bind("a", false).GetBinding()
-		before := recordsOf(t, "bound-restored")
+		before := recordsOf(t)
 		b.unbind("a")
 		lost := b.bind("b", false).GetBinding()
 		refused := &metav1.Refused{Volume: b.id, AccessGeneration: b.show().GetAccessGeneration()}
-		b.d.stop2(t)
-		setBack(t, "bound-restored", before)
-		startAt(t, b.d.cfg, Options{Raiser: b.w}, b.d.address)
+		b.meta.Stop()
+		setBack(t, before)
+		b.start()
 		eventually(t, "the volume needs confirmation", func() bool {
-			_, err := b.w.client.Node().GatewayHeartbeat(ctx, &metav1.GatewayHeartbeatRequest{Level: known, Id: b.gateway.id, Refused: []*metav1.Refused{refused}})
+			_, err := b.Client.Node().GatewayHeartbeat(ctx, &metav1.GatewayHeartbeatRequest{Level: known, Id: b.gateway.id, Refused: []*metav1.Refused{refused}})
 			return err == nil && b.show().GetState() == metav1.VolumeState_VOLUME_STATE_DOUBTED
 		})
 		_, err := b.attach(old)
 		wantCode(t, err, codes.FailedPrecondition, "must be accepted")
 		b.unbind("a")
-		must(b.admin.AcceptVolume(ctx, &metav1.AcceptVolumeRequest{Name: "v"}))(t)
+		must(b.Admin.AcceptVolume(ctx, &metav1.AcceptVolumeRequest{Name: "v"}))(t)
 		if next := b.bind("c", false).GetBinding(); next.GetNumber() <= lost.GetNumber() {
 			t.Errorf("%v follows %v", next, lost)
 		}
@@ -283,41 +266,40 @@ func TestBindingsAfterRestore(t *testing.T) {
 // TestBindingsAtLowerLevel: the request of the command line needs no new feature level. Its entry is that of earlier releases, and
 // keeps its number 0 when the level is raised.
 func TestBindingsAtLowerLevel(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		const own = "iqn.2026-11.com.example:a"
-		atLevel(t, "bound-early", "1")
-		b, ctx := newBoundVolume(t, "bound-early"), t.Context()
+		b, ctx := newBoundVolume(oneDisk(t, startingAt(t, "1"))), t.Context()
 		q := &metav1.BindVolumeRequest{Volume: "v", Host: own, Initiator: own, Shared: true, Credentials: &metav1.BindingCredentials{}}
-		must(b.admin.BindVolume(ctx, q))(t)
+		must(b.Admin.BindVolume(ctx, q))(t)
 		b.unbind(own)
-		early := must(b.admin.BindVolume(ctx, q))(t).GetBinding()
-		if record := tableOf(t, "bound-early", "target")[early.GetTarget()]; formatOf(t, "bound-early") != "1" || strings.Contains(record, "binding") {
-			t.Errorf("format %s, record %s", formatOf(t, "bound-early"), record)
+		early := must(b.Admin.BindVolume(ctx, q))(t).GetBinding()
+		if record := tableOf(t, "target")[early.GetTarget()]; formatOf(t) != "1" || strings.Contains(record, "binding") {
+			t.Errorf("format %s, record %s", formatOf(t), record)
 		}
-		if next := b.bind("b", true).GetBinding(); next.GetNumber() == 0 || formatOf(t, "bound-early") != "5" {
-			t.Errorf("format %s, %v", formatOf(t, "bound-early"), next)
+		if next := b.bind("b", true).GetBinding(); next.GetNumber() == 0 || formatOf(t) != "5" {
+			t.Errorf("format %s, %v", formatOf(t), next)
 		}
-		if again := must(b.admin.BindVolume(ctx, q))(t).GetBinding(); again.GetNumber() != 0 || again.GetHost() != own {
+		if again := must(b.Admin.BindVolume(ctx, q))(t).GetBinding(); again.GetNumber() != 0 || again.GetHost() != own {
 			t.Errorf("repeated: %v", again)
 		}
 		must(b.attach(early))(t)
 		b.unbind(own)
-		must(b.admin.BindVolume(ctx, q))(t)
+		must(b.Admin.BindVolume(ctx, q))(t)
 		b.refused(early, "not allowed")
 	})
 }
 
 // TestOneHostWins: of many hosts that bind a volume at the same time, one succeeds.
 func TestOneHostWins(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		b := newBoundVolume(t, "bound-race")
+	simulate(t, func(t *testing.T) {
+		b := newBoundVolume(oneDisk(t))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		var g errgroup.Group
 		var errs [16]error
 		for i := range errs {
 			g.Go(func() error {
-				_, errs[i] = b.admin.BindVolume(ctx, &metav1.BindVolumeRequest{Volume: "v", Host: fmt.Sprint("node-", i)})
+				_, errs[i] = b.Admin.BindVolume(ctx, &metav1.BindVolumeRequest{Volume: "v", Host: fmt.Sprint("node-", i)})
 				return nil
 			})
 		}

@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/metaserver"
 )
 
 // statusOf asks one metaserver for the status, once.
@@ -27,19 +28,18 @@ func statusOf(t *testing.T, address string) (*metav1.ClusterStatusReply, string)
 // TestEmptyEtcd: a metaserver that finds etcd without records founds no other cluster. It is active again when the records are back.
 func TestEmptyEtcd(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		cfg := testConfig("emptied")
+		cfg := testConfig()
 		cfg.Dir = t.TempDir()
-		w := &world{}
-		d := start(t, cfg, Options{Raiser: w})
+		d := start(t, cfg, metaserver.Options{})
 		eventually(t, "the metaserver is active", d.Active)
-		eventually(t, "the id is remembered", func() bool { _, err := os.Stat(filepath.Join(cfg.Dir, "cluster-emptied")); return err == nil })
+		eventually(t, "the id is remembered", func() bool { _, err := os.Stat(filepath.Join(cfg.Dir, "cluster-main")); return err == nil })
 		was, _ := statusOf(t, d.address)
-		d.stop2(t)
+		d.stop(t)
 
 		c := etcdClient(t)
-		records := must(c.Get(t.Context(), "/ashlar/emptied/", clientv3.WithPrefix()))(t)
-		must(c.Delete(t.Context(), "/ashlar/emptied/", clientv3.WithPrefix()))(t)
-		d = start(t, cfg, Options{Raiser: w})
+		records := must(c.Get(t.Context(), prefix, clientv3.WithPrefix()))(t)
+		must(c.Delete(t.Context(), prefix, clientv3.WithPrefix()))(t)
+		d = start(t, cfg, metaserver.Options{})
 		eventually(t, "the metaserver says why it is not active", func() bool {
 			_, text := statusOf(t, d.address)
 			return d.Active() || strings.Contains(text, "etcd has no metadata for cluster "+was.GetClusterId()) && strings.Contains(text, "restore etcd")
@@ -47,7 +47,7 @@ func TestEmptyEtcd(t *testing.T) {
 		if d.Active() {
 			t.Error("it is active")
 		}
-		if r := must(c.Get(t.Context(), "/ashlar/emptied/cluster/id"))(t); len(r.Kvs) > 0 {
+		if r := must(c.Get(t.Context(), prefix+"cluster/id"))(t); len(r.Kvs) > 0 {
 			t.Error("it has founded another cluster")
 		}
 		for _, kv := range records.Kvs {
@@ -72,9 +72,9 @@ func TestOtherSealKey(t *testing.T) {
 			}
 			return f
 		}
-		cfg, w := testConfig("otherkey"), &world{}
+		cfg := testConfig()
 		cfg.SealKeyFile = key("1")
-		first := start(t, cfg, Options{Raiser: w})
+		first := start(t, cfg, metaserver.Options{})
 		eventually(t, "the metaserver is active", first.Active)
 		admin, ctx := dial(t, first.address).Admin(), t.Context()
 		const iqn = "iqn.2026-11.com.example:t"
@@ -83,9 +83,9 @@ func TestOtherSealKey(t *testing.T) {
 			Iqn: iqn, Initiator: &metav1.Initiator{Name: "iqn.2026-11.com.example:h", ChapUser: "u", ChapSecret: "123456789012"},
 		}))(t)
 		cfg.SealKeyFile = key("2")
-		other := start(t, cfg, Options{Raiser: w})
+		other := start(t, cfg, metaserver.Options{})
 		eventually(t, "the other one stands by", func() bool { return other.Ready() == nil })
-		first.stop2(t)
+		first.stop(t)
 		eventually(t, "the other one says why it is not active", func() bool {
 			_, text := statusOf(t, other.address)
 			return other.Active() || strings.Contains(text, "encrypted with another key") && strings.Contains(text, "accept-lost-secrets")
@@ -94,15 +94,15 @@ func TestOtherSealKey(t *testing.T) {
 			t.Fatal("the metaserver with the other key is active")
 		}
 		cfg.SealKeyFile = key("1")
-		third := start(t, cfg, Options{Raiser: w})
+		third := start(t, cfg, metaserver.Options{})
 		eventually(t, "one with the right key is active", third.Active)
 		st, _ := statusOf(t, third.address)
 		if all := strings.Join(st.GetProblems(), "\n"); !strings.Contains(all, "Metaserver "+other.address+" cannot take over: the stored CHAP secrets") {
 			t.Errorf("problems: %s", all)
 		}
-		third.stop2(t)
-		other.stop2(t)
+		third.stop(t)
+		other.stop(t)
 		cfg.SealKeyFile, cfg.AcceptLostSecrets = key("2"), true
-		eventually(t, "one that may do without is active", start(t, cfg, Options{Raiser: w}).Active)
+		eventually(t, "one that may do without is active", start(t, cfg, metaserver.Options{}).Active)
 	})
 }

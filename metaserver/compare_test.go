@@ -1,110 +1,101 @@
-package metaserver
+package metaserver_test
 
 import (
-	"fmt"
+	"bytes"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/metaserver"
 )
 
-// TestReplicasDiffer: what a majority disproves is ended and named; without a majority there is an alarm and nothing else; a
-// comparison that finds no difference ends it.
+// TestReplicasDiffer: a replica that a majority disproves is distrusted, named and replaced. Without a majority there is
+// only an alarm, which an equal comparison ends. Real replicas do not differ, so the test sends the digests itself.
 func TestReplicasDiffer(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d := start(t, testConfig("replicas-differ"), Options{})
-		w := newWorld(t, dial(t, d.address))
-		for i, zone := range []string{"a", "b", "c"} {
-			w.add(byte(i+1), zone)
+	simulate(t, func(t *testing.T) {
+		c := threeZones(t, func(m *metaserver.Config) { m.CopysetsPerChunkserver = 1 })
+		show := func() *metav1.Copyset {
+			return must(c.Admin.ShowCopyset(t.Context(), &metav1.ShowCopysetRequest{Id: 1}))(t)
 		}
-		admin := w.client.Admin()
-		var set *metav1.Copyset
-		eventually(t, "copysets", func() bool {
-			r, err := admin.ListCopysets(t.Context(), &metav1.ListCopysetsRequest{})
-			if err != nil || len(r.GetCopysets()) == 0 {
-				return false
-			}
-			set = r.GetCopysets()[0]
-			return set.GetQuorum() && len(set.GetPeers()) == 3 && set.GetPeers()[0].GetMatch() > 0
-		})
+		set := show()
 		peers := set.GetPeers()
-		report := func(index uint64, sums string) {
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			for i, c := range sums {
-				if c != '-' {
-					w.digests[peers[i].GetId()] = &metav1.ReplicaDigest{Index: index, Format: 257, Sum: []byte(strings.Repeat(string(c), 16))}
+		for _, s := range c.Chunkservers {
+			s.Stop()
+		}
+		// report sends a heartbeat for each peer whose sum is not "-", and returns the orders to distrust a replica.
+		report := func(index uint64, sums string) (orders []*metav1.DistrustReplica) {
+			for i, p := range peers {
+				if sums[i] == '-' {
+					continue
+				}
+				r := &metav1.CopysetReport{
+					Copyset: 1, Peer: p.GetId(), LeaderPeer: peers[0].GetId(), Term: 100, Commit: 100, ConfVersion: set.GetConfVersion(),
+					Digest: &metav1.ReplicaDigest{Index: index, Format: 257, Sum: bytes.Repeat([]byte{sums[i]}, 16)},
+				}
+				if i == 0 {
+					r.Leader = true
+					r.Peers = peers
+				}
+				beat := &metav1.ChunkserverHeartbeatRequest{Level: known, Id: p.GetChunkserver(), Copysets: []*metav1.CopysetReport{r}}
+				for _, o := range must(c.Client.Node().ChunkserverHeartbeat(t.Context(), beat))(t).GetOrders() {
+					if o.GetDistrust() != nil {
+						orders = append(orders, o.GetDistrust())
+					}
 				}
 			}
+			return orders
 		}
-		ended := func() (all []uint64) {
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			for p := range w.distrust {
-				all = append(all, p)
+		harmless := func(index uint64, sums string) *metav1.Comparison {
+			t.Helper()
+			if orders := slices.Concat(report(index, sums), report(index, sums)); len(orders) > 0 {
+				t.Fatalf("after the digests %s at index %d: %v", sums, index, orders)
 			}
-			return all
+			return show().GetComparison()
 		}
-		compared := func() *metav1.Comparison {
-			return must(admin.ShowCopyset(t.Context(), &metav1.ShowCopysetRequest{Id: set.GetId()}))(t).GetComparison()
+		const outvoted = "against a majority of the others"
+		if got := harmless(10, "AAA"); got.GetIndex() != 10 || len(got.GetPeers()) != 3 || got.GetDiffer() || tells(t, c.Admin, "differed") {
+			t.Fatalf("equal replicas: %v", got)
 		}
-		problem := func(text string) bool {
-			r := must(admin.ClusterStatus(t.Context(), &metav1.ClusterStatusRequest{}))(t)
-			return slices.ContainsFunc(r.GetProblems(), func(p string) bool { return strings.Contains(p, text) })
+		if got := harmless(20, "ABC"); !got.GetDiffer() || !tells(t, c.Admin, "no majority shows which is correct") {
+			t.Fatalf("three different replicas: %v", got)
 		}
-
-		report(10, "AAA")
-		eventually(t, "the comparison", func() bool { return compared().GetIndex() == 10 && len(compared().GetPeers()) == 3 })
-		if compared().GetDiffer() || problem("differed") {
-			t.Fatal("equal replicas differ")
+		if got := harmless(30, "AA-"); got.GetDiffer() {
+			t.Fatalf("two equal replicas: %v", got)
 		}
-		report(20, "ABC")
-		eventually(t, "the alarm", func() bool { return compared().GetDiffer() && problem("no majority shows which is correct") })
-		report(30, "AA-")
-		eventually(t, "the end of the alarm", func() bool { return !compared().GetDiffer() })
-		if got := ended(); len(got) != 0 {
-			t.Fatalf("ended without a majority against them: %v", got)
+		// While one of the two correct replicas is down, the copyset needs the odd one.
+		harmless(40, "AA-")
+		time.Sleep(7 * time.Second)
+		if got := harmless(40, "A-B"); len(got.GetOdd()) != 1 || !tells(t, c.Admin, outvoted) {
+			t.Fatalf("with a chunkserver down: %v", got)
 		}
-		// With one of the two that are right away, the copyset would not go on without the odd one.
-		report(40, "AA-")
-		eventually(t, "the next comparison", func() bool { return compared().GetIndex() == 40 })
-		slices.SortFunc(peers[:2], func(a, b *metav1.Peer) int { return int(a.GetId()) - int(b.GetId()) })
-		away := peers[1].GetChunkserver()
-		w.down(away)
-		eventually(t, "the silence to be noticed", func() bool { return problem(fmt.Sprintf("Chunkserver %d (", away)) })
-		report(40, "--B")
-		eventually(t, "the alarm", func() bool { return len(compared().GetOdd()) == 1 && problem("against a majority of the others") })
-		time.Sleep(300 * time.Millisecond)
-		if got := ended(); len(got) != 0 {
-			t.Fatalf("ended while the others are too few: %v", got)
-		}
-		w.run(w.servers[away])
-		eventually(t, "the odd one to end", func() bool { return len(ended()) > 0 })
-		if got := ended(); len(got) != 1 || got[0] != peers[2].GetId() {
-			t.Fatalf("ended %v, want %d", got, peers[2].GetId())
-		}
-		if odd := compared().GetOdd(); len(odd) != 1 || odd[0] != peers[2].GetId() || !problem("against a majority of the others") {
-			t.Errorf("odd: %v", odd)
+		odd := peers[2].GetId()
+		orders := report(40, "AAB")
+		if len(orders) != 1 || orders[0].GetPeer() != odd || orders[0].GetDigest().GetIndex() != 40 || orders[0].GetDigest().GetSum()[0] != 'B' {
+			t.Fatalf("the orders are %v", orders)
 		}
 		// The next comparison of the others does not make it right.
-		report(50, "AA-")
-		time.Sleep(300 * time.Millisecond)
-		if odd := compared().GetOdd(); len(odd) != 1 || !problem("against a majority of the others") {
-			t.Errorf("forgotten: %v", odd)
+		if got := harmless(50, "AA-"); !slices.Equal(got.GetOdd(), []uint64{odd}) || !tells(t, c.Admin, outvoted) {
+			t.Fatalf("forgotten: %v", got)
 		}
-		// It is replaced at once: that it fails will not pass.
-		eventually(t, "its replacement", func() bool {
-			r := must(admin.ShowCopyset(t.Context(), &metav1.ShowCopysetRequest{Id: set.GetId()}))(t)
-			return !slices.ContainsFunc(r.GetPeers(), func(p *metav1.Peer) bool { return p.GetId() == peers[2].GetId() })
+		// A distrusted replica will not recover, so it is replaced at once.
+		failed := &metav1.ChunkserverHeartbeatRequest{
+			Level: known, Id: peers[2].GetChunkserver(), Capacity: 1 << 40, Copysets: []*metav1.CopysetReport{{Copyset: 1, Peer: odd, Error: "distrusted"}},
+		}
+		began := time.Now()
+		eventually(t, "the replacement begins", func() bool {
+			report(50, "AA-")
+			must(c.Client.Node().ChunkserverHeartbeat(t.Context(), failed))(t)
+			return show().GetOperation().GetOldPeer() == odd
 		})
-		eventually(t, "the end of the alarm", func() bool { return !compared().GetDiffer() && !problem("differed") })
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		if got := w.distrust[peers[2].GetId()]; got.GetIndex() != 40 || string(got.GetSum()) != strings.Repeat("B", 16) {
-			t.Errorf("the order names %v", got)
+		if took := time.Since(began); took > 10*time.Second {
+			t.Errorf("the replacement began after %v", took)
 		}
+		for _, s := range c.Chunkservers {
+			s.Start()
+		}
+		eventually(t, "the end of the alarm", func() bool {
+			return !hasPeer(show(), odd) && !show().GetComparison().GetDiffer() && !tells(t, c.Admin, "differed")
+		})
 	})
 }

@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"os"
@@ -11,11 +11,12 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/storage/iscsiname"
 )
 
 // exportedCredentials returns the users and secrets that a gateway has for the only access entry.
-func exportedCredentials(g *fakeGateway) string {
+func exportedCredentials(g *gateway) string {
 	i := g.exports().GetTargets()[0].GetInitiators()[0]
 	all := []string{i.GetChapUser(), i.GetChapSecret(), i.GetChapOldSecret(), i.GetMutualUser(), i.GetMutualSecret()}
 	return strings.Join(strings.Fields(strings.Join(all, " ")), " ")
@@ -23,18 +24,18 @@ func exportedCredentials(g *fakeGateway) string {
 
 // TestOmittedCredentialsAreKept makes the same changes with BindVolume and with AllowInitiator.
 func TestOmittedCredentialsAreKept(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		const host, long = "iqn.2026-11.com.example:a", "a-secret-of-more-than-16-bytes"
-		b, ctx := newBoundVolume(t, "kept-credentials"), t.Context()
+		b, ctx := newBoundVolume(oneDisk(t)), t.Context()
 		type credentials = metav1.BindingCredentials
 		bind := func(c *credentials, replace bool) error {
-			_, err := b.admin.BindVolume(ctx, &metav1.BindVolumeRequest{
+			_, err := b.Admin.BindVolume(ctx, &metav1.BindVolumeRequest{
 				Volume: "v", Host: host, Initiator: host, Credentials: c, ReplaceCredentials: replace, LongSecrets: c.GetChapSecret() == long,
 			})
 			return err
 		}
 		allow := func(c *credentials, replace bool) error {
-			_, err := b.admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{
+			_, err := b.Admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{
 				Iqn: b.show().GetBindings()[0].GetTarget(), ReplaceCredentials: replace, LongSecrets: c.GetChapSecret() == long,
 				Initiator: &metav1.Initiator{
 					Name: host, ChapUser: c.GetChapUser(), ChapSecret: c.GetChapSecret(), ChapOldSecret: c.GetChapOldSecret(),
@@ -76,14 +77,14 @@ func TestOmittedCredentialsAreKept(t *testing.T) {
 
 // TestGeneratedSecretIsKept: after an administrator has allowed or bound a host again, its driver still gets the secret.
 func TestGeneratedSecretIsKept(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		const own = "iqn.2026-11.com.example:a"
-		b, ctx := newBoundVolume(t, "kept-generated"), t.Context()
+		b, ctx := newBoundVolume(oneDisk(t)), t.Context()
 		q := &metav1.BindVolumeRequest{Volume: "v", Host: "a", Initiator: own}
-		first := must(b.admin.BindVolume(ctx, q))(t)
-		must(b.admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: first.GetBinding().GetTarget(), Initiator: &metav1.Initiator{Name: own}}))(t)
-		must(b.admin.BindVolume(ctx, &metav1.BindVolumeRequest{Volume: "v", Host: own, Initiator: own, Credentials: &metav1.BindingCredentials{}}))(t)
-		if again := must(b.admin.BindVolume(ctx, q))(t); first.GetCredentials().GetChapSecret() == "" || !proto.Equal(again, first) {
+		first := must(b.Admin.BindVolume(ctx, q))(t)
+		must(b.Admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: first.GetBinding().GetTarget(), Initiator: &metav1.Initiator{Name: own}}))(t)
+		must(b.Admin.BindVolume(ctx, &metav1.BindVolumeRequest{Volume: "v", Host: own, Initiator: own, Credentials: &metav1.BindingCredentials{}}))(t)
+		if again := must(b.Admin.BindVolume(ctx, q))(t); first.GetCredentials().GetChapSecret() == "" || !proto.Equal(again, first) {
 			t.Errorf("%v, want %v", again, first)
 		}
 	})
@@ -93,14 +94,14 @@ func TestGeneratedSecretIsKept(t *testing.T) {
 func TestCredentialsAfterLostKey(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
 		const iqn, host = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:h"
-		cfg, ctx := testConfig("lost-credentials"), t.Context()
+		cfg, ctx := testConfig(), t.Context()
 		cfg.SealKeyFile = filepath.Join(t.TempDir(), "key")
 		cfg.AcceptLostSecrets = true
 		startWithKey := func(digit string) (*daemon, metav1.AdminClient) {
 			if err := os.WriteFile(cfg.SealKeyFile, []byte(strings.Repeat(digit, 64)), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			d := start(t, cfg, Options{Raiser: &world{}})
+			d := start(t, cfg, metaserver.Options{})
 			eventually(t, "the metaserver is active", d.Active)
 			return d, dial(t, d.address).Admin()
 		}
@@ -109,7 +110,7 @@ func TestCredentialsAfterLostKey(t *testing.T) {
 		must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{
 			Name: host, ChapUser: "u", ChapSecret: "first-secret", MutualUser: "m", MutualSecret: "target-secret",
 		}}))(t)
-		d.stop2(t)
+		d.stop(t)
 
 		_, admin = startWithKey("2")
 		_, err := admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: host}})
@@ -123,8 +124,8 @@ func TestCredentialsAfterLostKey(t *testing.T) {
 
 // TestWildcardOfLimitedUser: a limited user cannot offer a volume to every host without CHAP. An existing entry stays valid.
 func TestWildcardOfLimitedUser(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		c, ctx := newTenancy(t, "limited-wildcard"), t.Context()
+	simulate(t, func(t *testing.T) {
+		c, ctx := newTenancy(t), t.Context()
 		c.create(c.tenant, "t-a")
 		root, tenant := c.root.Admin(), c.tenant.Admin()
 		open := &metav1.BindVolumeRequest{Volume: "t-a", Host: "*", Initiator: "*", Credentials: &metav1.BindingCredentials{}}
@@ -145,10 +146,10 @@ func TestWildcardOfLimitedUser(t *testing.T) {
 
 // TestWildcardOmitsVolumeNames: a gateway of an earlier release accepts the login, but gets no epoch for it.
 func TestWildcardOmitsVolumeNames(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		b := newBoundVolume(t, "wildcard-names")
+	simulate(t, func(t *testing.T) {
+		b := newBoundVolume(oneDisk(t))
 		q := &metav1.BindVolumeRequest{Volume: "v", Host: "*", Initiator: "*", Credentials: &metav1.BindingCredentials{}}
-		binding := must(b.admin.BindVolume(t.Context(), q))(t).GetBinding()
+		binding := must(b.Admin.BindVolume(t.Context(), q))(t).GetBinding()
 		binding.Initiator = "iqn.2026-11.com.example:a"
 		must(b.attach(binding))(t)
 		binding.Initiator = iscsiname.VolumePrefix + "60.0"

@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"context"
@@ -59,7 +59,7 @@ func (l *timeline) replaced() {
 // TestOlderLog: a directory whose raft log is behind what was told is refused, by the next metaserver too; the newest one is not.
 func TestOlderLog(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		l := newTimeline(t, "olderlog")
+		l := newTimeline(t)
 		l.silent[1] = true
 		const at = "127.0.0.1:1"
 		first := &tenant{l, at, topology.DirReport{Run: 11, Origin: 100}}
@@ -100,7 +100,7 @@ func TestCopyBesideTheOriginal(t *testing.T) {
 	} {
 		t.Run(c.what, func(t *testing.T) {
 			virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-				l := newTimeline(t, "beside/"+strings.ReplaceAll(c.what, " ", "-"))
+				l := newTimeline(t)
 				l.silent[1] = true
 				original := &tenant{l, "127.0.0.1:1", topology.DirReport{Run: c.run, Generation: 3, From: "10.0.0.1"}}
 				expect(t, "the original", original.register(), 0, "")
@@ -137,7 +137,7 @@ func TestCopyBesideTheOriginal(t *testing.T) {
 // TestMovedDirectory: a directory that was moved is taken at its new place when the process at the old one is down.
 func TestMovedDirectory(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		l := newTimeline(t, "moved")
+		l := newTimeline(t)
 		l.silent[1] = true
 		old := &tenant{l, "127.0.0.1:1", topology.DirReport{Run: 11}}
 		expect(t, "the old place", old.tell(0), 0, "")
@@ -156,7 +156,7 @@ func TestMovedDirectory(t *testing.T) {
 // TestNewestByWord: an older copy is taken when an administrator says that there is nothing newer, and counts from then on.
 func TestNewestByWord(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		l := newTimeline(t, "newest")
+		l := newTimeline(t)
 		l.silent[1] = true
 		const at = "127.0.0.1:1"
 		lost := &tenant{l, at, topology.DirReport{Run: 11, Origin: 100, Generation: 5}}

@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"strings"
@@ -27,7 +27,7 @@ func (l *timeline) transfers(id layout.ChunkserverID) int {
 // all of them at once, and that it is slow, until it has been well for half a minute.
 func TestSlowDisk(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		l := newTimeline(t, "slow")
+		l := newTimeline(t)
 		ok := placement.Disk{Syncs: 500, SyncP50: 2 * time.Millisecond}
 		for id := range layout.ChunkserverID(4) {
 			l.disks[id] = ok
@@ -75,7 +75,7 @@ func TestSlowDisk(t *testing.T) {
 // TestAllDisksSlow: all disks stall, one before the others. Each is reported as slow, and no leader moves.
 func TestAllDisksSlow(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		l := newTimeline(t, "allslow")
+		l := newTimeline(t)
 		stalled := placement.Disk{Stalled: 2 * time.Second}
 		l.disks[1] = stalled
 		l.step(time.Second)
@@ -99,7 +99,7 @@ func TestAllDisksSlow(t *testing.T) {
 // a disk.
 func TestFailedDiskOnlyMoves(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		l := newTimeline(t, "nodisk")
+		l := newTimeline(t)
 		fails := func(id layout.ChunkserverID, digest byte) []placement.Order {
 			t.Helper()
 			var orders []placement.Order
@@ -147,7 +147,7 @@ func TestFailedDiskOnlyMoves(t *testing.T) {
 // serves, also by the metaserver that becomes active next. One that tells nothing is of an older release.
 func TestOlderDirectory(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		l := newTimeline(t, "older")
+		l := newTimeline(t)
 		ctx := t.Context()
 		reg := topology.Registration{ID: 1, Cluster: l.Cluster(), UUID: [16]byte{1}, Address: "127.0.0.1:1", Zone: "a", Capacity: 1 << 40}
 		register := func(tp *topology.Topology, generation uint64) error {

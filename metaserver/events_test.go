@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"net/http"
@@ -11,14 +11,13 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/network"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 )
 
 // TestChannelsAreRestored: a backup has the channels with their secrets, and no events. The restore is an event.
 func TestChannelsAreRestored(t *testing.T) {
-	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
-		d, _, _ := lossy(t, "channels")
-		admin, ctx := dial(t, d.address).Admin(), t.Context()
+	simulate(t, func(t *testing.T) {
+		c, _ := lossy(t)
+		admin, ctx := c.Admin, t.Context()
 		const destination = "http://127.0.0.1:8080"
 		receiver := &http.Server{Handler: http.NotFoundHandler(), ReadHeaderTimeout: time.Minute}
 		go receiver.Serve(must(network.Listen("127.0.0.1:8080"))(t)) //nolint:errcheck // Close ends it
@@ -27,21 +26,21 @@ func TestChannelsAreRestored(t *testing.T) {
 		must(admin.AddChannel(ctx, &metav1.AddChannelRequest{Severity: "critical", Webhook: &metav1.WebhookSettings{UrlSecret: url}}))(t)
 		_, err := admin.ListEvents(ctx, &metav1.ListEventsRequest{Kinds: []string{"alarms"}})
 		wantCode(t, err, codes.InvalidArgument, "not a kind of event")
-		page := must(admin.ListEvents(ctx, &metav1.ListEventsRequest{Kinds: []string{"daemon"}, Limit: 3}))(t)
+		page := must(admin.ListEvents(ctx, &metav1.ListEventsRequest{Kinds: []string{"daemon"}, Limit: 1}))(t)
 		rest := must(admin.ListEvents(ctx, &metav1.ListEventsRequest{Kinds: []string{"daemon"}, Before: page.GetNext()}))(t)
-		if len(page.GetEvents()) != 3 || len(rest.GetEvents()) != 1 || rest.GetNext() != 0 || rest.GetEvents()[0].GetText() != "Chunkserver 1 started." {
-			t.Errorf("the starts of three chunkservers and a gateway: %v, then %v", page, rest)
+		if len(page.GetEvents()) != 1 || len(rest.GetEvents()) != 1 || rest.GetNext() != 0 || rest.GetEvents()[0].GetText() != "Chunkserver 1 started, version 0.0.0-test." {
+			t.Errorf("the starts of a chunkserver and a gateway: %v, then %v", page, rest)
 		}
 		file, _ := save(t, admin)
-		for _, e := range must(dial(t, d.address).Trust().ListAudit(ctx, &metav1.ListAuditRequest{}))(t).GetEntries() {
+		for _, e := range must(dial(t, c.meta.Address).Trust().ListAudit(ctx, &metav1.ListAuditRequest{}))(t).GetEntries() {
 			if strings.Contains(e.GetRequest(), "hush") {
 				t.Errorf("the audit log has %s", e.GetRequest())
 			}
 		}
 
-		loseEtcd(etcd)
+		loseEtcd(c.Etcd)
 		eventually(t, "the restore", func() bool { _, err := restore(ctx, admin, file, false); return err == nil })
-		eventually(t, "the metaserver is active", d.Active)
+		eventually(t, "the metaserver is active", c.meta.Active)
 		if all := must(admin.ListChannels(ctx, &metav1.ListChannelsRequest{}))(t).GetChannels(); len(all) != 1 || all[0].GetDestination() != destination {
 			t.Errorf("channels %v", all)
 		}

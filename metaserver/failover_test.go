@@ -1,15 +1,12 @@
-package metaserver
+package metaserver_test
 
 import (
 	"bufio"
 	"context"
 	"fmt"
-	"io"
-	"net"
 	"os"
 	"os/exec"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -21,141 +18,54 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testcluster"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
-
-// proxy stands between one metaserver and etcd.
-type proxy struct {
-	l    net.Listener
-	etcd string
-	wg   sync.WaitGroup
-
-	mu    sync.Mutex
-	conns map[net.Conn]bool
-	cut   bool
-}
-
-func newProxy(t *testing.T, etcd string) *proxy {
-	t.Helper()
-	l, err := network.Listen("127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	p := &proxy{l: l, etcd: etcd, conns: map[net.Conn]bool{}}
-	p.wg.Go(p.accept)
-	t.Cleanup(func() {
-		l.Close()
-		p.set(true)
-		p.wg.Wait()
-	})
-	return p
-}
-
-func (p *proxy) accept() {
-	for {
-		c, err := p.l.Accept()
-		if err != nil {
-			return
-		}
-		p.wg.Go(func() { p.serve(c) })
-	}
-}
-
-func (p *proxy) serve(c net.Conn) {
-	defer c.Close()
-	e, err := network.Dial(context.Background(), &net.Dialer{}, p.etcd)
-	if err != nil {
-		return
-	}
-	defer e.Close()
-	p.mu.Lock()
-	if p.cut {
-		p.mu.Unlock()
-		return
-	}
-	p.conns[c], p.conns[e] = true, true
-	p.mu.Unlock()
-	var wg sync.WaitGroup
-	for _, d := range [][2]net.Conn{{c, e}, {e, c}} {
-		wg.Go(func() {
-			_, _ = io.Copy(d[0], d[1])
-			d[0].Close()
-			d[1].Close()
-		})
-	}
-	wg.Wait()
-	p.mu.Lock()
-	delete(p.conns, c)
-	delete(p.conns, e)
-	p.mu.Unlock()
-}
-
-// set cuts the way to etcd, or opens it again.
-func (p *proxy) set(cut bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.cut = cut
-	for c := range p.conns {
-		if cut {
-			c.Close()
-		}
-	}
-}
 
 // TestFailover cuts the active metaserver off from etcd: it must have stopped being active before the other one begins,
 // come back as a standby, and take over when the other one ends.
 func TestFailover(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		p := newProxy(t, etcdAddress)
-		cfg := testConfig("failover")
-		cfg.Etcd = []string{p.l.Addr().String()}
-		a := start(t, cfg, Options{})
-		eventually(t, "the first is active", a.Active)
-		b := start(t, testConfig("failover"), Options{})
-		eventually(t, "the second knows the first", func() bool { return b.Ready() == nil })
-		client := dial(t, b.address)
-		must(client.Admin().CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: "iqn.2026-11.com.example:one"}))(t)
-		if got := client.Addresses(); len(got) != 2 || got[1] != a.address {
-			t.Errorf("the client knows %v, want it to have been told %s", got, a.address)
+	simulate(t, func(t *testing.T) {
+		const iqn = "iqn.2026-11.com.example:one"
+		c := newCluster(t, testcluster.Config{Metaservers: 2, Open: true})
+		a, b := c.Metaservers[0], c.Metaservers[1]
+		client := dial(t, b.Address)
+		must(client.Admin().CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: iqn}))(t)
+		if got := client.Addresses(); len(got) != 2 || got[1] != a.Address {
+			t.Errorf("the client knows %v, want it to have been told %s", got, a.Address)
 		}
-		p.set(true)
-		begin, both := time.Now(), false
+		simnet.Current().Cut(a.Node, c.Etcd.Node)
+		began := time.Now()
 		eventually(t, "the second is active", func() bool {
-			first := a.Active()
-			second := b.Active()
-			both = both || first && second
-			return second
+			if b.Active() && a.Active() {
+				t.Fatal("both are active")
+			}
+			return b.Active()
 		})
-		if both {
-			t.Error("both were active at once")
-		}
-		if took := time.Since(begin); took > cfg.Lease+2*time.Second {
+		if took := time.Since(began); took > a.Config.Lease+2*time.Second {
 			t.Errorf("the failover took %v", took)
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		l := must(client.Admin().ListTargets(ctx, &metav1.ListTargetsRequest{}))(t)
-		if len(l.GetTargets()) != 1 {
-			t.Errorf("after the failover: %v", l)
-		}
-		p.set(false)
+		must(client.Admin().ShowTarget(t.Context(), &metav1.ShowTargetRequest{Iqn: iqn}))(t)
+		c.Heal()
 		eventually(t, "the first stands by", func() bool { return a.Ready() == nil && !a.Active() })
-		b.stop2(t)
+		b.Stop()
 		eventually(t, "the first is active again", a.Active)
-		must(client.Admin().ShowTarget(t.Context(), &metav1.ShowTargetRequest{Iqn: "iqn.2026-11.com.example:one"}))(t)
+		must(client.Admin().ShowTarget(t.Context(), &metav1.ShowTargetRequest{Iqn: iqn}))(t)
 	})
 }
 
 // TestEtcdOutage takes etcd away for longer than the lease; the only metaserver waits and goes on.
 func TestEtcdOutage(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		p := newProxy(t, etcdAddress)
-		cfg := testConfig("outage")
-		cfg.Etcd = []string{p.l.Addr().String()}
-		a := start(t, cfg, Options{})
+	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
+		cfg := testConfig()
+		a := start(t, cfg, metaserver.Options{})
 		eventually(t, "it is active", a.Active)
-		p.set(true)
+		etcd.Stop()
 		eventually(t, "it is not active", func() bool { return !a.Active() })
 		if a.Ready() == nil {
 			eventually(t, "it is not ready", func() bool { return a.Ready() != nil })
@@ -163,18 +73,17 @@ func TestEtcdOutage(t *testing.T) {
 		_, err := dial(t, a.address).Admin().ListVolumes(short(t), &metav1.ListVolumesRequest{})
 		wantCode(t, err, codes.DeadlineExceeded, "is etcd reachable?")
 		time.Sleep(time.Second)
-		p.set(false)
+		etcd.Start()
 		eventually(t, "it is active again", a.Active)
 	})
 }
 
 // TestQuestionBeforeAChange: a term outlives etcd for a while. Its metaserver then encourages no gateway to send a change.
 func TestQuestionBeforeAChange(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		p := newProxy(t, etcdAddress)
-		cfg := testConfig("before-change")
-		cfg.Etcd, cfg.Lease = []string{p.l.Addr().String()}, time.Minute
-		a := start(t, cfg, Options{})
+	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
+		cfg := testConfig()
+		cfg.Lease = time.Minute
+		a := start(t, cfg, metaserver.Options{})
 		eventually(t, "it is active", a.Active)
 		node := dial(t, a.address).Node()
 		asks := func(ctx context.Context, before bool, want codes.Code) {
@@ -184,10 +93,10 @@ func TestQuestionBeforeAChange(t *testing.T) {
 			}
 		}
 		asks(t.Context(), true, codes.NotFound)
-		p.set(true)
+		etcd.Stop()
 		asks(t.Context(), false, codes.NotFound)
 		asks(short(t), true, codes.DeadlineExceeded)
-		p.set(false)
+		etcd.Start()
 		asks(t.Context(), true, codes.NotFound)
 	})
 }
@@ -195,21 +104,16 @@ func TestQuestionBeforeAChange(t *testing.T) {
 // TestOwnLeaseAfterAnOutage takes etcd away and ends the term, so that the metaserver can not give its lease back. It does so when
 // etcd answers, and does not wait for the lease's end.
 func TestOwnLeaseAfterAnOutage(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		p := newProxy(t, etcdAddress)
-		cfg := testConfig("own-lease")
-		cfg.Etcd, cfg.Lease = []string{p.l.Addr().String()}, longLease
-		a := start(t, cfg, Options{})
+	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
+		cfg := testConfig()
+		cfg.Lease = longLease
+		a := start(t, cfg, metaserver.Options{})
 		eventually(t, "it is active", a.Active)
-		was := candidateKey(t, "/ashlar/own-lease/election")
-		p.set(true)
-		a.term().End()
+		etcd.Stop()
+		a.Term().End()
 		eventually(t, "it is not active", func() bool { return !a.Active() })
 		time.Sleep(3 * time.Second) // the attempts to give the lease back at once fail
-		if now := candidateKey(t, "/ashlar/own-lease/election"); now.Lease != was.Lease {
-			t.Fatalf("the lease was given back without etcd: %v, then %v", was, now)
-		}
-		p.set(false)
+		etcd.Start()
 		begin := time.Now()
 		eventually(t, "it is active again", a.Active)
 		if took := time.Since(begin); took > longLease/6 {
@@ -224,31 +128,19 @@ func short(t *testing.T) context.Context {
 	return ctx
 }
 
-// childEnv tells the test's program that it is to be a metaserver: "ETCD CLUSTER DIR LEASE".
+// childEnv tells the test's program that it is to be a metaserver: the value is the address of etcd.
 const childEnv = "METASERVER_TEST_CHILD"
 
-// noDir is DIR where there is none.
-const noDir = "-"
-
 // child runs a metaserver in a process of its own; it prints its address.
-func child(env string) int {
-	var etcd, cluster, dir, lease string
-	if _, err := fmt.Sscan(env, &etcd, &cluster, &dir, &lease); err != nil {
-		return 1
-	}
+func child(etcd string) int {
 	l, err := network.Listen("127.0.0.1:0")
 	if err != nil {
 		return 1
 	}
-	cfg := testConfig(cluster)
+	cfg := testConfig()
 	cfg.Etcd = []string{etcd}
-	if cfg.Listen = l.Addr().String(); dir != noDir {
-		cfg.Dir = dir
-	}
-	if cfg.Lease, err = time.ParseDuration(lease); err != nil {
-		return 1
-	}
-	s, err := New(cfg, Options{Listener: l})
+	cfg.Listen = l.Addr().String()
+	s, err := metaserver.New(cfg, metaserver.Options{Listener: l})
 	if err != nil {
 		return 1
 	}
@@ -259,11 +151,11 @@ func child(env string) int {
 	return 0
 }
 
-// process runs a metaserver as a process of its own and returns its address; args are CLUSTER DIR LEASE as in childEnv.
-func process(t *testing.T, etcd string, args ...string) (*exec.Cmd, string) {
+// process runs a metaserver as a process of its own and returns its address.
+func process(t *testing.T, etcd string) (*exec.Cmd, string) {
 	t.Helper()
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), childEnv+"="+etcd+" "+strings.Join(args, " "))
+	cmd.Env = append(os.Environ(), childEnv+"="+etcd)
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -286,13 +178,13 @@ func process(t *testing.T, etcd string, args ...string) (*exec.Cmd, string) {
 // make, and resumes it: it must find out that its time is over before it makes the change.
 func TestStopped(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig("stopped")
-	cfg.Etcd = []string{realEtcd(t)}
+	cfg := testConfig()
+	cfg.Etcd = []string{startMembers(t).endpoints[0]}
 	cfg.Lease = time.Minute
-	cmd, address := process(t, cfg.Etcd[0], "stopped", noDir, shortLease.String())
+	cmd, address := process(t, cfg.Etcd[0])
 	old := dial(t, address)
 	must(old.Admin().CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: "iqn.2026-11.com.example:before"}))(t)
-	b := start(t, cfg, Options{})
+	b := start(t, cfg, metaserver.Options{})
 	eventually(t, "the second stands by", func() bool { return b.Ready() == nil })
 	if err := cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
@@ -335,94 +227,97 @@ func copyDir(t *testing.T, from string) string {
 // TestKilled kills a metaserver. The next one on its directory is active at once; one on a copy of the directory, on a new
 // one or without one waits for the lease.
 func TestKilled(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	etcd := realEtcd(t)
-	cmd, address := process(t, etcd, "killed", dir, longLease.String())
-	must(dial(t, address).Admin().CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: "iqn.2026-11.com.example:k"}))(t)
-	copied := copyDir(t, dir)
-	if err := cmd.Process.Kill(); err != nil {
-		t.Fatal(err)
-	}
-	_ = cmd.Wait()
-	cfg := testConfig("killed")
-	cfg.Lease = longLease
-	cfg.Etcd = []string{etcd}
-	for what, dir := range map[string]string{"without a directory": "", "on a copy": copied, "on a new directory": t.TempDir()} {
-		cfg.Dir = dir
-		d := start(t, cfg, Options{})
-		time.Sleep(time.Second)
-		if d.Active() {
-			t.Errorf("a metaserver %s is active before the killed one's lease is over", what)
+	simulate(t, func(t *testing.T) {
+		const iqn = "iqn.2026-11.com.example:k"
+		c := newCluster(t, testcluster.Config{Open: true}, func(m *metaserver.Config) { m.Lease = longLease })
+		must(c.Admin.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: iqn}))(t)
+		own := c.meta.Config.Dir
+		copied := copyDir(t, own)
+		c.meta.Kill()
+		for what, dir := range map[string]string{"without a directory": "", "on a copy": copied, "on a new directory": t.TempDir()} {
+			c.meta.Config.Dir = dir
+			c.meta.Start()
+			time.Sleep(time.Second)
+			if c.meta.Active() {
+				t.Errorf("a metaserver %s is active before the killed one's lease is over", what)
+			}
+			c.meta.Stop()
 		}
-		d.stop2(t)
-	}
-	cfg.Dir = dir
-	begin := time.Now()
-	d := start(t, cfg, Options{})
-	eventually(t, "the next one on the directory is active", d.Active)
-	if took := time.Since(begin); took > longLease/3 {
-		t.Errorf("it took %v", took)
-	}
-	must(dial(t, d.address).Admin().ShowTarget(t.Context(), &metav1.ShowTargetRequest{Iqn: "iqn.2026-11.com.example:k"}))(t)
+		c.meta.Config.Dir = own
+		began := time.Now()
+		c.start()
+		if took := time.Since(began); took > time.Second {
+			t.Errorf("it took %v", took)
+		}
+		must(c.Admin.ShowTarget(t.Context(), &metav1.ShowTargetRequest{Iqn: iqn}))(t)
+	})
 }
 
 // TestPowerCut kills a metaserver, and starts it again while etcd is away, as after a power cut. It is active soon after etcd is back.
 func TestPowerCut(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	etcd := realEtcd(t)
-	cmd, address := process(t, etcd, "power", dir, longLease.String())
-	must(dial(t, address).Admin().ListVolumes(t.Context(), &metav1.ListVolumesRequest{}))(t) // waits until it holds a lease
-	if err := cmd.Process.Kill(); err != nil {
-		t.Fatal(err)
-	}
-	_ = cmd.Wait()
-	p := newProxy(t, etcd)
-	p.set(true)
-	cfg := testConfig("power")
-	cfg.Lease, cfg.Dir, cfg.Etcd = longLease, dir, []string{p.l.Addr().String()}
-	d := start(t, cfg, Options{})
-	time.Sleep(3 * time.Second) // longer than the first try to give the killed one's lease back
-	p.set(false)
-	begin := time.Now()
-	eventually(t, "the next one on the directory is active", d.Active)
-	if took := time.Since(begin); took > longLease/3 {
-		t.Errorf("it took %v", took)
-	}
+	simulate(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Config{Open: true}, func(m *metaserver.Config) { m.Lease = longLease })
+		c.meta.Kill()
+		c.Etcd.Stop()
+		c.meta.Start()
+		time.Sleep(3 * time.Second) // longer than the first try to give the killed one's lease back
+		c.Etcd.Start()
+		began := time.Now()
+		c.Active()
+		if took := time.Since(began); took > longLease/3 {
+			t.Errorf("it took %v", took)
+		}
+	})
+}
+
+// TestActiveHangs isolates the active metaserver. A gateway follows the next one soon after that is active, long before it
+// gives up its connection to the first.
+func TestActiveHangs(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Config{Metaservers: 2, Gateways: 1, Open: true})
+		next := c.Metaservers[1]
+		c.meta.Isolate()
+		eventually(t, "the second is active", next.Active)
+		began := time.Now()
+		q := &metav1.CreateTargetRequest{Iqn: "iqn.2026-11.com.example:hangs"}
+		if pending := must(onlyTo(t, next.Address).CreateTarget(t.Context(), q))(t).GetPendingGateways(); len(pending) > 0 {
+			t.Errorf("%q has not followed within %v", pending, time.Since(began))
+		}
+	})
 }
 
 // TestForeignDirectory starts metaservers on copies of the directory of one that lives: it stays active. One on the
 // directory itself is refused.
 func TestForeignDirectory(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		cfg := testConfig("foreign")
+		cfg := testConfig()
 		cfg.Dir = t.TempDir()
-		a := start(t, cfg, Options{})
+		a := start(t, cfg, metaserver.Options{})
 		eventually(t, "the first is active", a.Active)
-		was := candidateKey(t, "/ashlar/foreign/election")
+		was := candidateKey(t)
 		dir := cfg.Dir
-		for _, cluster := range []string{"foreign", "foreign-other"} {
-			cfg := testConfig(cluster)
+		for _, cluster := range []string{"main", "other"} {
+			cfg := testConfig()
+			cfg.Cluster = cluster
 			cfg.Dir = copyDir(t, dir)
-			b := start(t, cfg, Options{})
+			b := start(t, cfg, metaserver.Options{})
 			eventually(t, "the second is ready", func() bool { return b.Ready() == nil })
-			if b.Active() != (cluster != "foreign") {
+			if b.Active() != (cluster != "main") {
 				t.Errorf("on a copy, in cluster %s: active %v", cluster, b.Active())
 			}
-			b.stop2(t)
+			b.stop(t)
 		}
-		cfg2 := testConfig("foreign")
-		cfg2.Dir = wrongNote(t, "/ashlar/foreign/election")
-		b := start(t, cfg2, Options{})
+		cfg2 := testConfig()
+		cfg2.Dir = wrongNote(t)
+		b := start(t, cfg2, metaserver.Options{})
 		eventually(t, "the one with a wrong note is ready", func() bool { return b.Ready() == nil })
-		b.stop2(t)
+		b.stop(t)
 		time.Sleep(cfg.Lease) // a lease that was taken away would be noticed by now
-		if now := candidateKey(t, "/ashlar/foreign/election"); !a.Active() || now.CreateRevision != was.CreateRevision {
+		if now := candidateKey(t); !a.Active() || now.CreateRevision != was.CreateRevision {
 			t.Errorf("the first is not what it was: %v, then %v", was, now)
 		}
 		cfg.Listen = "127.0.0.1:0"
-		s, err := New(cfg, Options{})
+		s, err := metaserver.New(cfg, metaserver.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -433,9 +328,9 @@ func TestForeignDirectory(t *testing.T) {
 }
 
 // candidateKey returns the key of the only candidate.
-func candidateKey(t *testing.T, prefix string) *mvccpb.KeyValue {
+func candidateKey(t *testing.T) *mvccpb.KeyValue {
 	t.Helper()
-	r := must(etcdClient(t).Get(t.Context(), prefix+"/", clientv3.WithPrefix()))(t)
+	r := must(etcdClient(t).Get(t.Context(), prefix+"election/", clientv3.WithPrefix()))(t)
 	if len(r.Kvs) != 1 {
 		t.Fatalf("%d candidates", len(r.Kvs))
 	}
@@ -443,24 +338,40 @@ func candidateKey(t *testing.T, prefix string) *mvccpb.KeyValue {
 }
 
 // wrongNote makes a directory with a note that names the lease of the active metaserver, but another instance.
-func wrongNote(t *testing.T, prefix string) string {
+func wrongNote(t *testing.T) string {
 	t.Helper()
-	r := must(etcdClient(t).Get(t.Context(), prefix+"/", clientv3.WithPrefix()))(t)
+	r := must(etcdClient(t).Get(t.Context(), prefix+"election/", clientv3.WithPrefix()))(t)
 	dir := t.TempDir()
 	f, err := election.OpenTermFile(t.Context(), dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	note := election.TermNote{Etcd: r.Header.GetClusterId(), Prefix: prefix, Lease: r.Kvs[0].Lease, Instance: election.Instance{1}}
+	note := election.TermNote{Etcd: r.Header.GetClusterId(), Prefix: prefix + "election", Lease: r.Kvs[0].Lease, Instance: election.Instance{1}}
 	if err := f.Store(note); err != nil {
 		t.Fatal(err)
 	}
 	return dir
 }
 
-// realEtcd starts an etcd for a test in real time, and returns its address.
-func realEtcd(t *testing.T) string {
-	t.Helper()
-	return startMembers(t).endpoints[0]
+// TestSlowStartOfTerm: the time that a term takes to load the metadata does not count against daemons, which cannot
+// send heartbeats meanwhile.
+func TestSlowStartOfTerm(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c := oneDisk(t, startingAt(t, "4"))
+		c.CreateVolume("v", 1<<30)
+		c.meta.Stop()
+		c.Chunkservers[0].Isolate() // so that the call below arrives before the first heartbeat
+		pending := must(metastore.Encode(metabackup.PendingRecovery{Cause: "a restore"}))(t)
+		must(etcdClient(t).Put(t.Context(), prefix+"history/unsettled", string(pending)))(t)
+		c.Etcd.SetWriteDelay(2 * time.Second)
+		c.start()
+		c.Etcd.SetWriteDelay(0)
+		if tells(t, c.Admin, "is down") {
+			t.Errorf("at the start of the term: %q", c.status().GetProblems())
+		}
+		_, err := setReplicas(t, onlyTo(t, c.meta.Address), 3, false)
+		wantCode(t, err, codes.FailedPrecondition, "has just become active")
+		c.AwaitAlarm("chunkserver-down", 10*time.Second)
+	})
 }

@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"strings"
@@ -14,7 +14,7 @@ import (
 // TestGatewayText: a gateway registers with addresses and printable names only. A name on record stays valid.
 func TestGatewayText(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		l := newTimeline(t, "gateway-text")
+		l := newTimeline(t)
 		for _, r := range []topology.GatewayRegistration{
 			{Name: "g\x1b[2J"},
 			{Name: "g", Version: "1\u009b"},
@@ -33,7 +33,7 @@ func TestGatewayText(t *testing.T) {
 		id := must(l.Gateways.Register(t.Context(), r))(t).ID
 
 		etcd := etcdClient(t)
-		for _, kv := range must(etcd.Get(t.Context(), "/ashlar/gateway-text/", clientv3.WithPrefix()))(t).Kvs {
+		for _, kv := range must(etcd.Get(t.Context(), prefix, clientv3.WithPrefix()))(t).Kvs {
 			if stored := string(kv.Value); strings.Contains(stored, r.Name) {
 				must(etcd.Put(t.Context(), string(kv.Key), strings.NewReplacer(r.Name, `g\u001b`, "gw_1", "$(id)").Replace(stored)))(t)
 			}
@@ -48,7 +48,7 @@ func TestGatewayText(t *testing.T) {
 // TestChunkserverText: a new chunkserver needs printable names, and one that has data is not locked out by its names.
 func TestChunkserverText(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		l := newTimeline(t, "chunkserver-text")
+		l := newTimeline(t)
 		r := topology.Registration{UUID: [16]byte{9}, Address: "127.0.0.1:9", Zone: "z\n"}
 		if _, err := l.Chunkservers.Register(t.Context(), r); !apierr.Is(err, apierr.Invalid) {
 			t.Errorf("a new chunkserver: %v", err)

@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"bytes"
@@ -16,6 +16,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -41,9 +42,9 @@ func browserToken(t *testing.T, root metav1.TrustClient, own *trust.Invitation, 
 // restarted stops a metaserver, runs meanwhile, and starts one with an Identity.
 func restarted(t *testing.T, d *daemon, id *trust.Identity, meanwhile func()) *daemon {
 	t.Helper()
-	d.stop2(t)
+	d.stop(t)
 	meanwhile()
-	d = start(t, d.cfg, Options{Identity: id})
+	d = start(t, d.cfg, metaserver.Options{Identity: id})
 	eventually(t, "the metaserver is active", d.Active)
 	return d
 }
@@ -51,20 +52,19 @@ func restarted(t *testing.T, d *daemon, id *trust.Identity, meanwhile func()) *d
 // TestSetBackRevivesNoCredential: older metadata brings back no revoked token, password, sign-in or machine token.
 func TestSetBackRevivesNoCredential(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		const name = "revived"
-		d, dir := trusting(t, name)
+		d, dir := trusting(t)
 		root, ctx := found(t, d, dir), t.Context()
 		anna, removed, replaced := adminToken(t, root, "anna"), adminToken(t, root, "removed"), adminToken(t, root, "replaced")
 		must(root.SetPassword(ctx, &metav1.SetPasswordRequest{Name: "anna", Secret: oldPassword}))(t)
 		cookie, machine := browserToken(t, root, anna, "anna", oldPassword), invite(t, root, 0, "metaserver")
-		before := recordsOf(t, name)
+		before := recordsOf(t)
 		must(join(t, machine, must(trust.NewRequest("second"))(t)))(t)
 		must(root.RemoveUser(ctx, &metav1.RemoveUserRequest{Name: "removed"}))(t)
 		adminToken(t, root, "replaced")
 		must(root.SetPassword(ctx, &metav1.SetPasswordRequest{Name: "anna", Secret: newPassword}))(t)
 
 		id := must(trust.Open(dir, trust.Metaserver, nil))(t) // only the files remember
-		d = restarted(t, d, id, func() { setBack(t, name, before) })
+		d = restarted(t, d, id, func() { setBack(t, before) })
 		for _, token := range []*trust.Invitation{removed, replaced, cookie} {
 			_, err := dialAs(t, trust.User(token), d.address).Trust().ListUsers(ctx, &metav1.ListUsersRequest{})
 			wantCode(t, err, codes.Unauthenticated, "unknown token")
@@ -87,7 +87,7 @@ func TestSetBackRevivesNoCredential(t *testing.T) {
 // TestPasswordProtection: a backup has no unsealed hash, and a sign-in alone sets no password, not even another user's.
 func TestPasswordProtection(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, dir := trusting(t, "passwords")
+		d, dir := trusting(t)
 		root, ctx := found(t, d, dir), t.Context()
 		anna := adminToken(t, root, "anna")
 		adminToken(t, root, "ben")
@@ -109,7 +109,7 @@ func TestPasswordProtection(t *testing.T) {
 // TestTakeOverKeepsMachine: a metaserver whose certificate lacks its role adds that role, and keeps name and id.
 func TestTakeOverKeepsMachine(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, dir := trusting(t, "roleless")
+		d, dir := trusting(t)
 		root := found(t, d, dir)
 		must(root.SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true}))(t)
 		before, dir := machineOf(t, root, "second", "chunkserver")
@@ -118,17 +118,17 @@ func TestTakeOverKeepsMachine(t *testing.T) {
 		if m := id.Machine(); m.ID != before.Machine().ID || m.Name != "second" || !slices.Equal(m.Roles, []trust.Role{trust.Metaserver, trust.Chunkserver}) {
 			t.Errorf("%+v, before %+v", m, before.Machine())
 		}
-		if all := d.term().Credentials.Machines(); len(all) != 2 {
+		if all := d.Term().Credentials.Machines(); len(all) != 2 {
 			t.Errorf("%d machines", len(all))
 		}
 	})
 }
 
 // backdate replaces the certificate of a machine with one that was signed 13 months ago.
-func backdate(t *testing.T, cluster, dir string, role trust.Role) *trust.Identity {
+func backdate(t *testing.T, dir string, role trust.Role) *trust.Identity {
 	t.Helper()
 	var state auth.State
-	for _, record := range tableOf(t, cluster, "trust") {
+	for _, record := range tableOf(t, "trust") {
 		must(0, json.Unmarshal([]byte(record[strings.Index(record, "{"):]), &state))(t)
 	}
 	a, id := state.Authorities[0], must(trust.Open(dir, role, nil))(t)
@@ -142,12 +142,11 @@ func backdate(t *testing.T, cluster, dir string, role trust.Role) *trust.Identit
 // TestOffFor13Months: a machine that starts after the metaserver has renewed its own certificate can still renew.
 func TestOffFor13Months(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		const name = "off"
-		d, dir := trusting(t, name)
+		d, dir := trusting(t)
 		_, lateDir := machineOf(t, found(t, d, dir), "late", "gateway")
-		own, late := backdate(t, name, dir, trust.Metaserver), backdate(t, name, lateDir, trust.Gateway)
+		own, late := backdate(t, dir, trust.Metaserver), backdate(t, lateDir, trust.Gateway)
 		d = restarted(t, d, own, func() {})
-		eventually(t, "all daemons had the time to report", d.term().Credentials.Followers.Complete)
+		eventually(t, "all daemons had the time to report", d.Term().Credentials.Followers.Complete)
 		ctx, cancel := context.WithCancel(t.Context())
 		var followers sync.WaitGroup
 		defer followers.Wait()

@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"context"
@@ -10,41 +10,22 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
-	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
-
-// refuseRaises has one copyset of a volume answer no raises, or all of them answer again.
-func (w *world) refuseRaises(v *metav1.Volume, refuse bool) uint64 {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	id := v.GetRanges()[0].GetCopysets()[0]
-	w.refuse[id] = refuse
-	return id
-}
-
-// patient makes a client that waits for an answer as long as its caller does.
-func patient(t *testing.T, address string) *metaclient.Client {
-	t.Helper()
-	c := must(metaclient.Dial([]string{address}, metaclient.Options{AttemptTimeout: time.Minute}))(t)
-	t.Cleanup(func() { c.Close() })
-	return c
-}
 
 // TestReservationsAreInForce: what a preemption took away is refused by all copysets when it is answered, also if one has no quorum
 // for long and the metaserver ends meanwhile. Nor is any host told before that it is done.
 func TestReservationsAreInForce(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		const iqn, a, b = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:a", "iqn.2026-11.com.example:b"
-		d, w, admin := cluster(t, "inforce")
+		c := twoDisks(t)
+		admin := c.Admin
 		ctx := t.Context()
 		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: "*"}}))(t)
 		must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"}))(t)
-		gw, now := newGateway(t, w.client, "gw"), patient(t, d.address)
+		gw, node := c.addGateway(), c.Client.Node()
 		number := byte(0)
 		request := func(initiator string, action reservation.Action, key, service uint64) *metav1.ReserveRequest {
 			number++
@@ -53,59 +34,58 @@ func TestReservationsAreInForce(t *testing.T) {
 				Action: uint32(action), Type: 5, Key: key, ServiceKey: service, Request: append(make([]byte, 15), number),
 			}
 		}
-		answers := func(c *metaclient.Client, q *metav1.ReserveRequest, patience time.Duration, want codes.Code) {
+		answers := func(q *metav1.ReserveRequest, patience time.Duration, want codes.Code) {
 			t.Helper()
 			bounded, cancel := context.WithTimeout(ctx, patience)
 			defer cancel()
-			if r, err := c.Node().Reserve(bounded, q); status.Code(err) != want || r.GetStatus() != 0 {
+			if r, err := node.Reserve(bounded, q); status.Code(err) != want || r.GetStatus() != 0 {
 				t.Errorf("%v: answered %v, %v", reservation.Action(q.GetAction()), r.GetStatus(), err)
 			}
 		}
-		reads := func(c *metaclient.Client, inForce bool, want codes.Code) {
+		reads := func(inForce bool, want codes.Code) {
 			t.Helper()
 			bounded, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 			defer cancel()
-			_, err := c.Node().ShowReservations(bounded, &metav1.ShowReservationsRequest{Volume: v.GetId(), Initiator: b, InForce: inForce})
+			_, err := node.ShowReservations(bounded, &metav1.ShowReservationsRequest{Volume: v.GetId(), Initiator: b, InForce: inForce})
 			if status.Code(err) != want {
 				t.Errorf("reading, in force %v: %v", inForce, err)
 			}
 		}
-		answers(now, request(a, reservation.Register, 0, 1), time.Minute, codes.OK)
-		answers(now, request(b, reservation.Register, 0, 2), time.Minute, codes.OK)
-		answers(now, request(a, reservation.Reserve, 1, 0), time.Minute, codes.OK)
+		answers(request(a, reservation.Register, 0, 1), time.Minute, codes.OK)
+		answers(request(b, reservation.Register, 0, 2), time.Minute, codes.OK)
+		answers(request(a, reservation.Reserve, 1, 0), time.Minute, codes.OK)
 
-		w.refuseRaises(v, true)
+		c.silence(2)
 		preempt := request(b, reservation.Preempt, 2, 1)
-		answers(now, preempt, 2500*time.Millisecond, codes.DeadlineExceeded)
-		answers(now, request(b, reservation.Reserve, 2, 0), 300*time.Millisecond, codes.DeadlineExceeded) // it has it already
-		answers(now, request(a, reservation.NexusLost, 0, 0), time.Minute, codes.OK)
-		reads(now, true, codes.DeadlineExceeded)
-		reads(now, false, codes.OK)
+		answers(preempt, 2500*time.Millisecond, codes.DeadlineExceeded)
+		answers(request(b, reservation.Reserve, 2, 0), 300*time.Millisecond, codes.DeadlineExceeded) // it has it already
+		answers(request(a, reservation.NexusLost, 0, 0), time.Minute, codes.OK)
+		reads(true, codes.DeadlineExceeded)
+		reads(false, codes.OK)
 
-		next := start(t, testConfig("inforce"), Options{Raiser: w})
-		d.stop2(t)
-		later := patient(t, next.address)
-		eventually(t, "the next metaserver is active", next.Active)
-		answers(later, preempt, 300*time.Millisecond, codes.DeadlineExceeded)
-		reads(later, true, codes.DeadlineExceeded)
-		w.refuseRaises(v, false)
-		answers(later, preempt, time.Minute, codes.OK)
-		reads(later, true, codes.OK)
+		c.restart()
+		answers(preempt, 300*time.Millisecond, codes.DeadlineExceeded)
+		reads(true, codes.DeadlineExceeded)
+		c.Heal()
+		answers(preempt, time.Minute, codes.OK)
+		reads(true, codes.OK)
 	})
 }
 
 // TestCopysetsThatDoNotKnow: an administrator's call does not wait long for a copyset without a quorum, and names it. That copyset
 // keeps no other one from being told of the next change.
 func TestCopysetsThatDoNotKnow(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		const iqn = "iqn.2026-11.com.example:t"
-		d, w, _ := cluster(t, "untold")
-		ctx, admin := t.Context(), patient(t, d.address).Admin()
+		c := twoDisks(t)
+
+		ctx, admin := t.Context(), c.Admin
 		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: "*"}}))(t)
 		must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"}))(t)
-		stuck := w.refuseRaises(v, true)
+		const stuck, other = 2, 1
+		c.silence(stuck)
 		named := func(what string, list []uint64) {
 			t.Helper()
 			if len(list) != 1 || list[0] != stuck {
@@ -114,10 +94,9 @@ func TestCopysetsThatDoNotKnow(t *testing.T) {
 		}
 		began := time.Now()
 		named("deny", must(admin.DenyInitiator(ctx, &metav1.DenyInitiatorRequest{Iqn: iqn, Initiator: "*"}))(t).GetPendingCopysets())
-		before := w.count(layout.VolumeID(v.GetId()))
 		named("unmap", must(admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: iqn}))(t).GetPendingCopysets())
-		if more := w.count(layout.VolumeID(v.GetId())) - before; more < 3 {
-			t.Errorf("%d copysets were told of the second change, want 3", more)
+		if got := c.accessIn(other, v.GetId()); got != 3 {
+			t.Errorf("after the second change, the other copyset enforces access generation %d", got)
 		}
 		named("delete", must(admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: "v"}))(t).GetPendingCopysets())
 		if took := time.Since(began); took > 9*time.Second {
@@ -129,10 +108,11 @@ func TestCopysetsThatDoNotKnow(t *testing.T) {
 // TestCopysetOfManyVolumes: volumes that wait for a copyset without a quorum, as many as are told at once and more, keep a preemption
 // on another volume from being answered no longer than one question takes.
 func TestCopysetOfManyVolumes(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		const many, one, a, b = "iqn.2026-11.com.example:many", "iqn.2026-11.com.example:one", "iqn.2026-11.com.example:a", "iqn.2026-11.com.example:b"
-		d, w, _ := cluster(t, "many-volumes")
-		ctx, now := t.Context(), patient(t, d.address)
+		c := twoDisks(t)
+
+		ctx, now := t.Context(), c.Client
 		admin := now.Admin()
 		create := func(name string, size uint64) *metav1.Volume {
 			return must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: name, Size: size}))(t)
@@ -152,7 +132,7 @@ func TestCopysetOfManyVolumes(t *testing.T) {
 			free = create(fmt.Sprint("free", i), 1<<20)
 		}
 		must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: one, Volume: free.GetName()}))(t)
-		gw, number := newGateway(t, w.client, "gw"), byte(0)
+		gw, number := c.addGateway(), byte(0)
 		reserve := func(initiator string, action reservation.Action, key, service uint64) {
 			t.Helper()
 			number++
@@ -166,9 +146,7 @@ func TestCopysetOfManyVolumes(t *testing.T) {
 		reserve(a, reservation.Register, 0, 1)
 		reserve(b, reservation.Register, 0, 2)
 		reserve(a, reservation.Reserve, 1, 0)
-		w.mu.Lock()
-		w.refuse[stuck] = true
-		w.mu.Unlock()
+		c.silence(stuck)
 		must(admin.DenyInitiator(ctx, &metav1.DenyInitiatorRequest{Iqn: many, Initiator: "*"}))(t)
 		reserve(b, reservation.Preempt, 2, 1)
 	})

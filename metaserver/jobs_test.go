@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/internal/testcluster"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs/jobstest"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
@@ -30,19 +30,20 @@ func offsiteRequest() *metav1.AddRepositoryRequest {
 // A worker that needs longer than one attempt of the call is asked only once. Neither the secrets nor the bookkeeping
 // reach the audit log.
 func TestAddRepository(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, w, admin := cluster(t, "repository")
+	simulate(t, func(t *testing.T) {
+		c := oneDisk(t)
+		admin := c.Admin
 		var repositories jobstest.Repositories
 		var opened atomic.Int32
 		const attempt = 300 * time.Millisecond
-		t.Cleanup(jobstest.Start(t.Context(), w.client.Node(), "w", func(ctx context.Context, a *metav1.Assignment) (*metav1.WorkResult, *metav1.WorkFailure) {
+		t.Cleanup(jobstest.Start(t.Context(), c.Client.Node(), "w", func(ctx context.Context, a *metav1.Assignment) (*metav1.WorkResult, *metav1.WorkFailure) {
 			if a.GetSpec().GetOpen().GetCreate() {
 				opened.Add(1)
 				time.Sleep(2 * attempt)
 			}
 			return repositories.Do(ctx, a)
 		}))
-		impatient := must(metaclient.Dial([]string{d.address}, metaclient.Options{AttemptTimeout: attempt}))(t)
+		impatient := must(metaclient.Dial([]string{c.meta.Address}, metaclient.Options{AttemptTimeout: attempt}))(t)
 		t.Cleanup(func() { _ = impatient.Close() })
 
 		q := offsiteRequest()
@@ -55,12 +56,12 @@ func TestAddRepository(t *testing.T) {
 		eventually(t, "the repository has the metadata", func() bool {
 			return must(admin.ListRepositories(t.Context(), &metav1.ListRepositoriesRequest{}))(t).GetRepositories()[0].GetMetadataUnixMs() > 0
 		})
-		audit := auditOf(t, w.client.Trust(), "")
+		audit := auditOf(t, c.Client.Trust(), "")
 		if len(audit) != 1 || !strings.Contains(audit[0], "s3://bucket/prefix") {
 			t.Errorf("the audit log: %q", audit)
 		}
 		stored := fmt.Sprint(audit)
-		for _, kv := range must(etcdClient(t).Get(t.Context(), "/ashlar/repository/", clientv3.WithPrefix()))(t).Kvs {
+		for _, kv := range must(etcdClient(t).Get(t.Context(), prefix, clientv3.WithPrefix()))(t).Kvs {
 			stored += string(kv.Value)
 		}
 		if strings.Contains(stored, "find-the") || strings.Contains(stored, base64.StdEncoding.EncodeToString(q.GetAccess().GetKey())) {
@@ -70,9 +71,10 @@ func TestAddRepository(t *testing.T) {
 }
 
 func TestWaitingCallsEndWithTheTerm(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, _, _ := cluster(t, "long-polls")
-		conn, ended := plain(t, d.address), make(chan error, 2)
+	simulate(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Config{Open: true})
+
+		conn, ended := plain(t, c.meta.Address), make(chan error, 2)
 		ctx := metadata.AppendToOutgoingContext(t.Context(), metaclient.ProtocolKey, metaclient.Protocol)
 		go func() { // the worker has no room, so the question stays open
 			for {
@@ -87,12 +89,12 @@ func TestWaitingCallsEndWithTheTerm(t *testing.T) {
 			_, err := metav1.NewAdminClient(conn).AddRepository(metadata.AppendToOutgoingContext(ctx, metaclient.RequestKey, "call"), offsiteRequest())
 			ended <- err
 		}()
-		admin := dial(t, d.address).Admin()
+		admin := dial(t, c.meta.Address).Admin()
 		eventually(t, "both calls wait", func() bool {
 			return must(admin.ShowAwaited(t.Context(), &metav1.ShowAwaitedRequest{Request: "call"}))(t).GetAwaited() == "repository offsite" &&
 				len(must(admin.ListWorkers(t.Context(), &metav1.ListWorkersRequest{}))(t).GetWorkers()) == 1
 		})
-		d.cancel()
+		c.meta.Stop()
 		for range 2 { // a call that outlasted the term would have lost its connection instead
 			wantCode(t, <-ended, codes.FailedPrecondition, "not active")
 		}

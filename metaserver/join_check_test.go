@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"context"
@@ -34,7 +34,7 @@ func checkJoinAs(t *testing.T, id *trust.Identity, address string, r *metav1.Che
 // TestCheckJoin: the check refuses what a join would, connects only to the caller, and leaves the token unused.
 func TestCheckJoin(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, dir := trusting(t, "check-join")
+		d, dir := trusting(t)
 		c := found(t, d, dir)
 		v := invite(t, c, 0, "metaserver")
 		check := func(r *metav1.CheckJoinRequest) (*metav1.CheckJoinReply, error) {
@@ -75,7 +75,7 @@ func TestCheckJoin(t *testing.T) {
 // TestCheckJoinOfMember: a machine learns whether it is still in the cluster, and a gateway nothing about etcd.
 func TestCheckJoinOfMember(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, dir := trusting(t, "check-member")
+		d, dir := trusting(t)
 		c := found(t, d, dir)
 		id, _ := machineOf(t, c, "second", "gateway")
 		if reply := must(checkJoinAs(t, id, d.address, &metav1.CheckJoinRequest{}))(t); len(reply.GetExternalEtcd()) > 0 || len(reply.GetRoles()) != 1 {

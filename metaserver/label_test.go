@@ -1,16 +1,14 @@
-package metaserver
+package metaserver_test
 
 import (
 	"fmt"
 	"maps"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 )
 
 func naaOf(v *metav1.Volume) string { return fmt.Sprintf("naa:%x", v.GetNaa()) }
@@ -27,10 +25,10 @@ func namesListed(t *testing.T, admin metav1.AdminClient, r *metav1.ListVolumesRe
 
 // TestLabelsAndNAA: labels and naa:HEX follow a volume through a rename, the trash and a failover, and never its name.
 func TestLabelsAndNAA(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		ctx := t.Context()
-		keep := func(c *Config) { c.TrashKeep = time.Hour }
-		d, w, admin := cluster(t, "labels", keep)
+		c := oneDisk(t)
+		admin := c.Admin
 		_, err := admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 20, Labels: map[string]string{"a b": ""}})
 		wantCode(t, err, codes.InvalidArgument, "not a valid label key")
 		naa := naaOf(must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 20, Labels: map[string]string{"app": "db", "x": ""}}))(t))
@@ -64,10 +62,7 @@ func TestLabelsAndNAA(t *testing.T) {
 		wantCode(t, err, codes.NotFound, "there is no volume")
 		_, err = admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: naa[:20]})
 		wantCode(t, err, codes.NotFound, "32 hexadecimal digits")
-		d.stop2(t)
-		cfg := testConfig("labels")
-		keep(&cfg)
-		admin = dial(t, start(t, cfg, Options{Raiser: w, Version: "1"}).address).Admin()
+		c.restart()
 		for selector, want := range map[string]string{"app=db": "w", "!app": ""} {
 			if got := namesListed(t, admin, &metav1.ListVolumesRequest{Deleted: true, Selector: selector}); got != want {
 				t.Errorf("%q selects %q in the trash, want %q", selector, got, want)
@@ -83,31 +78,21 @@ func TestLabelsAndNAA(t *testing.T) {
 
 // TestLabelsRaiseLevel: the first label raises the feature level, and nothing is stored while a daemon is older.
 func TestLabelsRaiseLevel(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		ctx := t.Context()
-		atLevel(t, "labelled", "4")
-		client := dial(t, start(t, testConfig("labelled"), Options{}).address)
-		admin, w := client.Admin(), newWorld(t, client)
-		w.level.Store(4)
-		for i, zone := range []string{"a", "b", "c"} {
-			w.add(byte(i+1), zone)
-		}
-		eventually(t, "a volume is created", func() bool {
-			_, err := admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 20})
-			return err == nil
-		})
+		c := oneDisk(t, startingAt(t, "4"))
+		admin := c.Admin
+		c.CreateVolume("v", 1<<20)
+		upgrade := c.addOlder(4)
 		set := map[string]string{"app": "db"}
 		_, err := admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "w", Size: 1 << 20, Labels: set})
 		wantCode(t, err, codes.FailedPrecondition, "labels require the new release")
 		_, err = admin.LabelVolume(ctx, &metav1.LabelVolumeRequest{Name: "v", Set: set})
 		wantCode(t, err, codes.FailedPrecondition, "labels require the new release")
 		must(admin.LabelVolume(ctx, &metav1.LabelVolumeRequest{Name: "v", Remove: []string{"app"}}))(t)
-		w.level.Store(known)
-		eventually(t, "nothing blocks the upgrade", func() bool {
-			return len(must(admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{}))(t).GetObstacles()) == 0
-		})
-		if v := must(admin.LabelVolume(ctx, &metav1.LabelVolumeRequest{Name: "v", Set: set}))(t); len(v.GetLabels()) != 1 || formatOf(t, "labelled") != "5" {
-			t.Errorf("format %s, %v", formatOf(t, "labelled"), v)
+		upgrade()
+		if v := must(admin.LabelVolume(ctx, &metav1.LabelVolumeRequest{Name: "v", Set: set}))(t); len(v.GetLabels()) != 1 || formatOf(t) != "5" {
+			t.Errorf("format %s, %v", formatOf(t), v)
 		}
 	})
 }

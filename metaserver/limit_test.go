@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"context"
@@ -10,15 +10,14 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 )
 
 // TestLimit: a limit is stored, exported, shared and shown, and follows its volume through a rename, the trash and a failover.
 func TestLimit(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		ctx := t.Context()
-		keep := func(c *Config) { c.TrashKeep = time.Hour }
-		d, w, admin := cluster(t, "limit", keep)
+		c := oneDisk(t)
+		admin := c.Admin
 		id := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 20}))(t).GetId()
 		want := &metav1.VolumeLimit{Iops: 5000, BurstMs: 1000, Weight: 100}
 		has := func(when string, got *metav1.VolumeLimit) {
@@ -38,17 +37,12 @@ func TestLimit(t *testing.T) {
 		must(admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: "w"}))(t)
 		_, err := admin.LimitVolume(ctx, &metav1.LimitVolumeRequest{Name: "w", Iops: new(uint64(100))})
 		wantCode(t, err, codes.NotFound, "there is no volume")
-		d.stop2(t)
-		cfg := testConfig("limit")
-		keep(&cfg)
-		d = start(t, cfg, Options{Raiser: w, Version: "1"})
-		client := dial(t, d.address)
-		admin = client.Admin()
+		c.restart()
 		has("undeleted", must(admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: "w"}))(t).GetLimit())
 
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: raiseIQN}))(t)
 		must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: raiseIQN, Volume: "w"}))(t)
-		node := client.Node()
+		node := c.Client.Node()
 		report := &metav1.ShareLimitsRequest{Gateway: 1, SpanMs: 1000, Volumes: []*metav1.LimitUsage{
 			{Volume: id, LimitedMs: 500, Commands: &metav1.BucketUsage{Share: 1, Used: 700}},
 		}}
@@ -83,39 +77,29 @@ func TestLimit(t *testing.T) {
 
 // TestLimitRaises: the first limit raises the feature level, unless a daemon is older or the request stores nothing.
 func TestLimitRaises(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		ctx := t.Context()
-		atLevel(t, "limited", "4")
-		client := dial(t, start(t, testConfig("limited"), Options{}).address)
-		admin, w := client.Admin(), newWorld(t, client)
-		w.level.Store(4)
-		for i, zone := range []string{"a", "b", "c"} {
-			w.add(byte(i+1), zone)
-		}
-		eventually(t, "a volume is created", func() bool {
-			_, err := admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 20})
-			return err == nil
-		})
+		c := oneDisk(t, startingAt(t, "4"))
+		admin := c.Admin
+		c.CreateVolume("v", 1<<20)
+		upgrade := c.addOlder(4)
 		weight := &metav1.LimitVolumeRequest{Name: "v", Weight: new(uint32(200))}
 		_, err := admin.LimitVolume(ctx, weight)
 		wantCode(t, err, codes.FailedPrecondition, "limits and weights require the new release on all daemons")
-		wantCode(t, err, codes.FailedPrecondition, "Install the new release for chunkserver 1")
-		w.level.Store(known)
-		eventually(t, "nothing blocks the upgrade", func() bool {
-			return len(must(admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{}))(t).GetObstacles()) == 0
-		})
+		wantCode(t, err, codes.FailedPrecondition, "Install the new release for chunkserver 2")
+		upgrade()
 		_, err = admin.LimitVolume(ctx, &metav1.LimitVolumeRequest{Name: "other", Iops: new(uint64(100))})
 		wantCode(t, err, codes.NotFound, "there is no volume")
 		_, err = admin.LimitVolume(ctx, &metav1.LimitVolumeRequest{Name: "v", Iops: new(uint64(99))})
 		wantCode(t, err, codes.InvalidArgument, "out of range")
 		must(admin.LimitVolume(ctx, &metav1.LimitVolumeRequest{Name: "v", Iops: new(uint64(0)), Weight: new(uint32(100))}))(t)
-		for _, rec := range stored(t, "limited", "volume") {
-			if f := formatOf(t, "limited"); f != "4" || rec["limit"] != nil {
+		for _, rec := range stored(t, "volume") {
+			if f := formatOf(t); f != "4" || rec["limit"] != nil {
 				t.Errorf("format %s and record %v without a limit", f, rec)
 			}
 		}
-		if v := must(admin.LimitVolume(ctx, weight))(t); v.GetLimit().GetWeight() != 200 || formatOf(t, "limited") != "5" {
-			t.Errorf("format %s, %v", formatOf(t, "limited"), v)
+		if v := must(admin.LimitVolume(ctx, weight))(t); v.GetLimit().GetWeight() != 200 || formatOf(t) != "5" {
+			t.Errorf("format %s, %v", formatOf(t), v)
 		}
 	})
 }

@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"strings"
@@ -13,7 +13,7 @@ import (
 // TestReportMachine: only a machine reports, only about itself, and nothing that it says reaches a screen or the audit log as it is.
 func TestReportMachine(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, dir := trusting(t, "report")
+		d, dir := trusting(t)
 		root := found(t, d, dir)
 		id, _ := machineOf(t, root, "second", "gateway")
 		second := dialAs(t, id, d.address).Trust()
@@ -31,7 +31,7 @@ func TestReportMachine(t *testing.T) {
 			m.GetKnownDaemons()[0].GetError() != strings.Repeat("ä", 512) {
 			t.Errorf("the machines are %v", all)
 		}
-		if r := d.term().Inventory.Reports()[id.Machine().ID]; r.At.IsZero() || r.GetEtcd() != nil {
+		if r := d.Term().Inventory.Reports()[id.Machine().ID]; r.At.IsZero() || r.GetEtcd() != nil {
 			t.Errorf("the report of a machine without the role metaserver is kept as %v", r)
 		}
 		if n := audited(); n != before {

@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"context"
@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -20,9 +19,8 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
+	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
-	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
 // memberEnv tells the test's program that it is to be a member of an etcd of three: "NUMBER PORT DIR".
@@ -123,7 +121,7 @@ func (m *processes) leader() int {
 }
 
 // addUser turns on authentication, and has cfg log in with the role root.
-func (m *processes) addUser(cfg *Config) {
+func (m *processes) addUser(cfg *metaserver.Config) {
 	t, ctx := m.t, m.t.Context()
 	c := must(clientv3.New(clientv3.Config{Endpoints: m.endpoints, Logger: zap.NewNop()}))(t)
 	defer c.Close()
@@ -158,7 +156,7 @@ func TestMemberIsLost(t *testing.T) {
 				t.Parallel()
 			}
 			m := startMembers(t)
-			cfg := testConfig("member")
+			cfg := testConfig()
 			cfg.Etcd = m.endpoints
 			cfg.Lease = time.Minute // a busy machine must not end the term
 			lost := m.leader()
@@ -169,9 +167,9 @@ func TestMemberIsLost(t *testing.T) {
 				m.addUser(&cfg)
 				cfg.Etcd = slices.Concat(m.endpoints[lost:], m.endpoints[:lost])
 			}
-			d := start(t, cfg, Options{})
+			d := start(t, cfg, metaserver.Options{})
 			eventually(t, "it is active", d.Active)
-			began := d.term().Began
+			term := d.Term()
 			admin := onlyTo(t, d.address)
 			var longest time.Duration
 			for i := range 150 {
@@ -189,67 +187,9 @@ func TestMemberIsLost(t *testing.T) {
 				time.Sleep(10 * time.Millisecond)
 			}
 			t.Logf("the longest change took %v", longest.Round(time.Millisecond))
-			d.sameTerm(t, began)
-		})
-	}
-}
-
-// term returns the present one, nil when there is none.
-func (d *daemon) term() *metarpc.Term {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.mu.term
-}
-
-// TestActiveHangs stops the process of the active metaserver. A gateway gets the exports of the next one soon after that is active, long before
-// its connection to the one that hangs is given up.
-func TestActiveHangs(t *testing.T) {
-	t.Parallel()
-	cfg := testConfig("hangs")
-	cfg.Etcd = []string{realEtcd(t)}
-	cfg.Lease = time.Minute
-	cmd, address := process(t, cfg.Etcd[0], "hangs", noDir, shortLease.String())
-	must(dial(t, address).Admin().CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: "iqn.2026-11.com.example:hangs"}))(t)
-	b := start(t, cfg, Options{})
-	eventually(t, "the second stands by", func() bool { return b.Ready() == nil })
-	client := must(metaclient.Dial([]string{address, b.address}, metaclient.Options{}))(t)
-	defer client.Close()
-	id := must(client.Node().RegisterGateway(t.Context(), &metav1.RegisterGatewayRequest{Level: known, Name: "g"}))(t).GetId()
-	ctx, cancel := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer cancel()
-	wg.Go(func() { // as a gateway beats
-		for tick := time.Tick(time.Second); ctx.Err() == nil; <-tick {
-			attempt, cancel := context.WithTimeout(ctx, 5*time.Second)
-			_, _ = client.Node().GatewayHeartbeat(attempt, &metav1.GatewayHeartbeatRequest{Level: known, Id: id})
-			cancel()
-		}
-	})
-	terms := make(chan int64, 10)
-	wg.Go(func() {
-		last := int64(0)
-		_ = client.WatchExports(ctx, id, func(e *metav1.Exports) error {
-			if term := e.GetRevision() >> 28; term != last {
-				last = term
-				terms <- term
+			if d.Term() != term {
+				t.Error("the term has ended")
 			}
-			return nil
 		})
-	})
-	old := <-terms
-	if err := cmd.Process.Signal(syscall.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
-	stopped := time.Now()
-	eventually(t, "the second is active", b.Active)
-	active := time.Now()
-	if next := <-terms; next <= old {
-		t.Errorf("exports of term %d after those of %d", next, old)
-	}
-	gap := time.Since(active)
-	t.Logf("active after %v, the gateway follows %v later", active.Sub(stopped).Round(time.Millisecond), gap.Round(time.Millisecond))
-	if gap > 6*time.Second {
-		t.Errorf("the gateway follows %v after the next metaserver is active", gap)
 	}
 }

@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"context"
@@ -9,21 +9,21 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // TestNumbers: a gateway gets numbers for a path that another one has, and nothing tells the two that it did. No number is given twice, also
 // when nobody got it, or another metaserver takes over.
 func TestNumbers(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, w, admin := cluster(t, "numbers")
-		ctx, node := t.Context(), w.client.Node()
+	simulate(t, func(t *testing.T) {
+		c := oneDisk(t)
+		admin := c.Admin
+		ctx, node := t.Context(), c.Client.Node()
 		const iqn, host, fresh = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:host", "iqn.2026-11.com.example:fresh"
 		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"}))(t)
-		one, two := newGateway(t, w.client, "g").id, newGateway(t, w.client, "h").id
+		one, two := c.addGateway().id, c.addGateway().id
 		number := func(ctx context.Context, name string) (*metav1.NumberReply, error) {
 			return node.Number(ctx, &metav1.NumberRequest{Gateway: two, Volume: v.GetId(), Initiator: name})
 		}
@@ -73,11 +73,7 @@ func TestNumbers(t *testing.T) {
 			t.Errorf("the owner's epoch was %d and is %d", epoch.GetEpoch(), a.GetEpoch())
 		}
 
-		next := start(t, testConfig("numbers"), Options{Raiser: w})
-		eventually(t, "the next one stands by", func() bool { return next.Ready() == nil })
-		d.stop2(t)
-		client := dial(t, next.address)
-		admin, node = client.Admin(), client.Node()
+		c.restart()
 		ask()
 		seen, ids := map[uint64]bool{}, map[uint64]bool{}
 		for _, list := range given {

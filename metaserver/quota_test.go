@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"errors"
@@ -12,20 +12,23 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/metaserver"
 )
 
 // TestAllowWritesOneEntry: a new access entry does not write the earlier entries of its target again.
 func TestAllowWritesOneEntry(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		_, _, admin := cluster(t, "one-entry")
+	simulate(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Config{Open: true})
+		admin := c.Admin
 		const iqn, hosts = "iqn.2026-11.com.example:t", 20
 		must(admin.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		for i := range hosts {
 			must(admin.AllowInitiator(t.Context(), &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: initiatorName(i)}}))(t)
 		}
 		var writes int64
-		for _, kv := range must(etcdClient(t).Get(t.Context(), "/ashlar/one-entry/", clientv3.WithPrefix()))(t).Kvs {
+		for _, kv := range must(etcdClient(t).Get(t.Context(), prefix, clientv3.WithPrefix()))(t).Kvs {
 			if strings.Contains(string(kv.Value), initiatorName(0)) {
 				writes = max(writes, kv.Version)
 			}
@@ -41,8 +44,8 @@ func TestEtcdFillsUp(t *testing.T) {
 	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
 		const quota, record = 48 << 20, 256 << 10
 		etcd.SetQuota(quota)
-		cfg, metrics := testConfig("fills"), prometheus.NewRegistry()
-		d := start(t, cfg, Options{Registry: metrics})
+		cfg, metrics := testConfig(), prometheus.NewRegistry()
+		d := start(t, cfg, metaserver.Options{Registry: metrics})
 		eventually(t, "it is active", d.Active)
 		eventually(t, "the metrics have the size and the quota of etcd", func() bool {
 			gauges := map[string]float64{}
@@ -69,7 +72,7 @@ func TestEtcdFillsUp(t *testing.T) {
 func TestFailoverWhenFull(t *testing.T) {
 	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
 		etcd.SetQuota(8 << 20)
-		cfg := testConfig("full")
+		cfg := testConfig()
 		c := etcdClient(t)
 		var err error
 		for i := 0; i < 100 && err == nil; i++ {
@@ -79,7 +82,7 @@ func TestFailoverWhenFull(t *testing.T) {
 		if !errors.Is(err, rpctypes.ErrNoSpace) {
 			t.Fatalf("etcd is not full: %v", err)
 		}
-		eventually(t, "an active metaserver", start(t, cfg, Options{}).Active)
+		eventually(t, "an active metaserver", start(t, cfg, metaserver.Options{}).Active)
 	})
 }
 

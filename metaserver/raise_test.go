@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"bytes"
@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -15,6 +14,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/metaserver"
 )
 
 // raiseIQN is the target of these tests, requestMax the largest request of an etcd with its defaults, in bytes.
@@ -28,28 +28,29 @@ func initiatorName(i int) string { return fmt.Sprintf("iqn.2026-11.com.example:h
 
 // withTarget starts a metaserver on the records of a target with LUNs that some initiators may use. Their volumes are copies of one, which f
 // may change.
-func withTarget(t *testing.T, name string, luns, initiators int, f func(volume map[string]any)) (*daemon, *world, metav1.AdminClient) {
+func withTarget(t *testing.T, luns, initiators int, f func(volume map[string]any)) *cluster {
 	t.Helper()
-	d, w, admin := cluster(t, name)
+	c := oneDisk(t)
+	admin := c.Admin
 	must(admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
 	must(admin.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: raiseIQN}))(t)
-	d.stop2(t)
-	c, table := etcdClient(t), "/ashlar/"+name+"/volume/"
-	edit(t, name, "volume", func(rec map[string]any) {
+	c.meta.Stop()
+	etcd, table := etcdClient(t), prefix+"volume/"
+	edit(t, "volume", func(rec map[string]any) {
 		for id := 2; id <= luns; id++ {
 			rec["id"], rec["name"], rec["serial"] = id, fmt.Sprint("v", id), fmt.Sprintf("%016x", id)
 			f(rec)
-			must(c.Put(t.Context(), table+fmt.Sprintf("%016x", id), "\x01"+string(must(json.Marshal(rec))(t))))(t)
+			must(etcd.Put(t.Context(), table+fmt.Sprintf("%016x", id), "\x01"+string(must(json.Marshal(rec))(t))))(t)
 		}
 		rec["id"], rec["name"] = 1, "v"
 		f(rec)
 	})
-	edit(t, name, "ids", func(rec map[string]any) {
+	edit(t, "ids", func(rec map[string]any) {
 		if rec["initiator"] != nil {
 			rec["volume"] = luns + 1
 		}
 	})
-	edit(t, name, "target", func(rec map[string]any) {
+	edit(t, "target", func(rec map[string]any) {
 		var mapped, grants []any
 		for i := range luns {
 			mapped = append(mapped, map[string]any{"lun": i, "volume": i + 1})
@@ -59,16 +60,15 @@ func withTarget(t *testing.T, name string, luns, initiators int, f func(volume m
 		}
 		rec["luns"], rec["grants"] = mapped, grants
 	})
-	d = start(t, testConfig(name), Options{Raiser: w, Version: "1"})
-	eventually(t, "the next metaserver is active", d.Active)
-	return d, w, onlyTo(t, d.address)
+	c.start()
+	return c
 }
 
 // stored returns the records of a table by their keys.
-func stored(t *testing.T, cluster, table string) map[string]map[string]any {
+func stored(t *testing.T, table string) map[string]map[string]any {
 	t.Helper()
 	out := map[string]map[string]any{}
-	r := must(etcdClient(t).Get(t.Context(), "/ashlar/"+cluster+"/"+table+"/", clientv3.WithPrefix()))(t)
+	r := must(etcdClient(t).Get(t.Context(), prefix+table+"/", clientv3.WithPrefix()))(t)
 	for _, kv := range r.Kvs {
 		d := json.NewDecoder(bytes.NewReader(kv.Value[1:]))
 		d.UseNumber()
@@ -82,9 +82,9 @@ func stored(t *testing.T, cluster, table string) map[string]map[string]any {
 }
 
 // edit changes the records of a table as another release could have written them. No metaserver runs.
-func edit(t *testing.T, cluster, table string, f func(map[string]any)) {
+func edit(t *testing.T, table string, f func(map[string]any)) {
 	t.Helper()
-	for key, rec := range stored(t, cluster, table) {
+	for key, rec := range stored(t, table) {
 		f(rec)
 		must(etcdClient(t).Put(t.Context(), key, "\x01"+string(must(json.Marshal(rec))(t))))(t)
 	}
@@ -98,73 +98,58 @@ func denied(t *testing.T, admin metav1.AdminClient, i int) {
 	}
 }
 
-// sameTerm fails the test if the term that began at a time has ended.
-func (d *daemon) sameTerm(t *testing.T, began time.Time) {
-	t.Helper()
-	if now := d.term(); now == nil || !now.Began.Equal(began) {
-		t.Error("the term has ended")
-	}
-}
-
 // TestDenyLargeVolumes denies an initiator of a target whose volumes have records as if they had grown often: etcd does not take them in one
 // transaction.
 func TestDenyLargeVolumes(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		const luns = 82
-		d, w, admin := withTarget(t, "large", luns, 1, func(v map[string]any) { v["request"] = strings.Repeat("r", 30_000) })
-		began := d.term().Began
-		denied(t, admin, 0)
-		eventually(t, "all copysets are told", func() bool { return w.told() == luns })
-		d.sameTerm(t, began)
-		for _, v := range must(admin.ListVolumes(t.Context(), &metav1.ListVolumesRequest{}))(t).GetVolumes() {
+		c := withTarget(t, luns, 1, func(v map[string]any) { v["request"] = strings.Repeat("r", 30_000) })
+		sameTerm := watchTerm(t)
+		denied(t, onlyTo(t, c.meta.Address), 0)
+		for _, v := range c.awaitEnforced(luns) {
 			if v.GetAccessGeneration() != 2 {
 				t.Errorf("volume %s has access generation %d", v.GetName(), v.GetAccessGeneration())
 			}
 		}
+		sameTerm()
 	})
-}
-
-// told counts the volumes with a copyset that was told something.
-func (w *world) told() int {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return len(w.raised)
 }
 
 // TestDenyAtOnce denies several initiators of a target with many LUNs at once. All volumes are raised, and nothing is left on the target's
 // list, for which a target is not deleted.
 func TestDenyAtOnce(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		const luns, initiators = 84, 4
-		_, w, admin := withTarget(t, "at-once", luns, initiators, func(map[string]any) {})
+		c := withTarget(t, luns, initiators, func(map[string]any) {})
+		admin := onlyTo(t, c.meta.Address)
 		var wg sync.WaitGroup
 		for i := range initiators {
 			wg.Go(func() { denied(t, admin, i) })
 		}
 		wg.Wait()
-		eventually(t, "all copysets are told", func() bool { return w.told() == luns })
 		eventually(t, "the list is empty", func() bool {
-			return stored(t, "at-once", "target")["/ashlar/at-once/target/"+raiseIQN]["raise"] == nil
+			return stored(t, "target")[prefix+"target/"+raiseIQN]["raise"] == nil
 		})
+		c.awaitEnforced(luns)
 	})
 }
 
 // TestRaiseThatFails has a volume on a target's list whose record etcd takes, but not with the next access generation. The status says so.
 func TestRaiseThatFails(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, w, _ := withTarget(t, "fails", 1, 1, func(v map[string]any) {
+	simulate(t, func(t *testing.T) {
+		c := withTarget(t, 1, 1, func(v map[string]any) {
 			v["request"] = ""
 			v["request"] = strings.Repeat("r", requestMax-100-len(must(json.Marshal(v))(t)))
 		})
-		d.stop2(t)
-		edit(t, "fails", "target", func(rec map[string]any) { rec["raise"] = []any{1, 1} })
-		d = start(t, testConfig("fails"), Options{Raiser: w, Version: "1"})
-		eventually(t, "the next metaserver is active", d.Active)
-		began, admin := d.term().Began, onlyTo(t, d.address)
+		c.meta.Stop()
+		edit(t, "target", func(rec map[string]any) { rec["raise"] = []any{1, 1} })
+		c.start()
+		sameTerm := watchTerm(t)
+		admin := c.Admin
 		eventually(t, "the status tells", func() bool {
 			return tells(t, admin, "Access to volumes of target "+raiseIQN+" was revoked, but not all copysets can be notified: the change is too large for etcd")
 		})
-		d.sameTerm(t, began)
+		sameTerm()
 	})
 }
 
@@ -179,9 +164,9 @@ func tells(t *testing.T, admin metav1.AdminClient, text string) bool {
 // The term goes on, and changes are made again when there is space.
 func TestNoSpace(t *testing.T) {
 	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
-		d := start(t, testConfig("space"), Options{})
+		d := start(t, testConfig(), metaserver.Options{})
 		eventually(t, "it is active", d.Active)
-		began, admin := d.term().Began, onlyTo(t, d.address)
+		sameTerm, admin := watchTerm(t), onlyTo(t, d.address)
 		must(admin.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: raiseIQN}))(t)
 		setNoSpace(t, etcd, pb.AlarmRequest_ACTIVATE)
 		_, err := admin.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: raiseIQN + "2"})
@@ -189,6 +174,22 @@ func TestNoSpace(t *testing.T) {
 		eventually(t, "the status tells", func() bool { return tells(t, admin, "Etcd is full and refuses every change") })
 		setNoSpace(t, etcd, pb.AlarmRequest_DEACTIVATE)
 		must(admin.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: raiseIQN + "2"}))(t)
-		d.sameTerm(t, began)
+		sameTerm()
 	})
+}
+
+// awaitEnforced waits until the copysets enforce the access generations of all volumes, and returns the volumes.
+func (c *cluster) awaitEnforced(count int) []*metav1.Volume {
+	c.t.Helper()
+	eventually(c.t, "no copyset is pending", func() bool { return !strings.Contains(records(c.t), `"pending"`) })
+	all := must(c.Admin.ListVolumes(c.t.Context(), &metav1.ListVolumesRequest{}))(c.t).GetVolumes()
+	if len(all) != count {
+		c.t.Fatalf("%d volumes", len(all))
+	}
+	for _, v := range all {
+		if got := uint64(c.accessIn(1, v.GetId())); got < 2 || got != v.GetAccessGeneration() {
+			c.t.Errorf("volume %s has access generation %d, and its copyset %d", v.GetName(), v.GetAccessGeneration(), got)
+		}
+	}
+	return all
 }

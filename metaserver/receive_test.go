@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"context"
@@ -20,6 +20,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/network"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -58,9 +59,9 @@ func announce(t *testing.T, address, method string) codes.Code {
 // the request. The methods that are open to strangers refuse a large request by its length.
 func TestRefusedBeforeReading(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, dir := trusting(t, "unread")
+		d, dir := trusting(t)
 		must(found(t, d, dir).SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true}))(t)
-		standby := start(t, d.cfg, Options{Identity: d.o.Identity})
+		standby := start(t, d.cfg, metaserver.Options{Identity: d.identity})
 		for _, service := range []grpc.ServiceDesc{metav1.Admin_ServiceDesc, metav1.Node_ServiceDesc, metav1.Trust_ServiceDesc} {
 			var names []string
 			for _, m := range service.Methods {
@@ -86,7 +87,7 @@ func TestRefusedBeforeReading(t *testing.T) {
 // TestRequestLimits: compression and lists of empty elements do not get around the limits.
 func TestRequestLimits(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d := start(t, testConfig("request-limits"), Options{})
+		d := start(t, testConfig(), metaserver.Options{})
 		c, zipped := dial(t, d.address), grpc.UseCompressor(gzip.Name)
 		must(c.Admin().CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: "iqn.2026-11.com.example:zipped"}, zipped))(t)
 		_, err := c.Trust().SignIn(t.Context(), &metav1.SignInRequest{Name: strings.Repeat("a", 1<<20)}, zipped)
@@ -104,12 +105,12 @@ func TestRequestLimits(t *testing.T) {
 // TestStreamEndsWithItsToken: a backup that is under way ends when its user is removed or gets another token.
 func TestStreamEndsWithItsToken(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, dir := trusting(t, "revoked")
+		d, dir := trusting(t)
 		root, etcd := found(t, d, dir), etcdClient(t)
 		for n := range 4 { // far more than the flow control window below
 			noise := make([]byte, 512<<10)
 			rand.Read(noise)
-			must(etcd.Put(t.Context(), "/ashlar/revoked/filler/"+strconv.Itoa(n), string(must(metastore.Encode(noise))(t))))(t)
+			must(etcd.Put(t.Context(), prefix+"filler/"+strconv.Itoa(n), string(must(metastore.Encode(noise))(t))))(t)
 		}
 		for name, revoke := range map[string]func(string){
 			"removed": func(name string) { must(root.RemoveUser(t.Context(), &metav1.RemoveUserRequest{Name: name}))(t) },

@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"testing"
@@ -9,6 +9,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -17,7 +18,7 @@ import (
 // without. Older copies are still refused.
 func TestSecondRegistration(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d := start(t, testConfig("second-registration"), Options{Raiser: &world{}})
+		d := start(t, testConfig(), metaserver.Options{})
 		eventually(t, "the metaserver is active", d.Active)
 		node := dial(t, d.address).Node()
 		register := func(run, origin, position uint64) error {
@@ -59,12 +60,12 @@ func TestOvertakenHeartbeat(t *testing.T) {
 // TestGatewayRegistersAgain: a retry stores nothing, so it succeeds even if a write takes longer than the gateway waits.
 func TestGatewayRegistersAgain(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d := start(t, testConfig("gateway-again"), Options{Raiser: &world{}})
+		d := start(t, testConfig(), metaserver.Options{})
 		node := dial(t, d.address).Node()
 		for range 2 {
 			must(node.RegisterGateway(t.Context(), &metav1.RegisterGatewayRequest{Level: known, Name: "g"}))(t)
 		}
-		r := must(etcdClient(t).Get(t.Context(), "/ashlar/gateway-again/gateway/", clientv3.WithPrefix()))(t)
+		r := must(etcdClient(t).Get(t.Context(), prefix+"gateway/", clientv3.WithPrefix()))(t)
 		if len(r.Kvs) != 1 || r.Kvs[0].Version != 1 {
 			t.Errorf("stored: %v", r.Kvs)
 		}

@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"fmt"
@@ -10,7 +10,6 @@ import (
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 )
 
 // anyMax is the volumeWildcardMax of package catalog.
@@ -19,9 +18,10 @@ const anyMax = 1024
 // TestManyNames lets a host use a volume that is open to all under ever new names: that ends at a limit, which those that are
 // known or allowed by name do not feel, and what was remembered goes with the volume.
 func TestManyNames(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, w, admin := cluster(t, "names")
-		ctx, node := t.Context(), w.client.Node()
+	simulate(t, func(t *testing.T) {
+		c := oneDisk(t)
+		admin := c.Admin
+		ctx, node := t.Context(), c.Client.Node()
 		const iqn, named = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:named"
 		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
@@ -29,7 +29,7 @@ func TestManyNames(t *testing.T) {
 			t.Fatal(err)
 		}
 		must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: "*"}}))(t)
-		g := newGateway(t, w.client, "g")
+		g := c.addGateway()
 		attach := func(volume uint64, name string) (*metav1.AttachReply, error) {
 			return node.Attach(ctx, &metav1.AttachRequest{Gateway: g.id, Volume: volume, Initiator: name})
 		}
@@ -66,11 +66,7 @@ func TestManyNames(t *testing.T) {
 		}
 
 		// The next metaserver knows all of it; then the volume goes, and the names that used no other one.
-		next := start(t, testConfig("names"), Options{Raiser: w})
-		eventually(t, "the next one stands by", func() bool { return next.Ready() == nil })
-		d.stop2(t)
-		client := dial(t, next.address)
-		admin, node = client.Admin(), client.Node()
+		c.restart()
 		_, err = attach(v.GetId(), name(anyMax))
 		wantCode(t, err, codes.ResourceExhausted, "limit of 1024 initiators")
 		other := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "other", Size: 1 << 30}))(t)
@@ -81,7 +77,7 @@ func TestManyNames(t *testing.T) {
 		must(admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: iqn, Lun: 0}))(t)
 		must(admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: "v", Now: true}))(t)
 		left := func(table string) int {
-			r := must(etcdClient(t).Get(ctx, "/ashlar/names/"+table+"/", clientv3.WithPrefix(), clientv3.WithCountOnly()))(t)
+			r := must(etcdClient(t).Get(ctx, prefix+table+"/", clientv3.WithPrefix(), clientv3.WithCountOnly()))(t)
 			return int(r.Count)
 		}
 		eventually(t, "what is remembered of the volume is gone", func() bool { return left("attachment") == 1 && left("initiator") == 1 })

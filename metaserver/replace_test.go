@@ -1,12 +1,11 @@
-package metaserver
+package metaserver_test
 
 import (
 	"slices"
-	"strings"
 	"testing"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/metaserver"
 )
 
 // left returns how many copysets have a peer on a chunkserver.
@@ -21,32 +20,26 @@ func left(t *testing.T, admin metav1.AdminClient, id uint64) int {
 	return n
 }
 
-// problem tells whether the cluster's status has a problem with a text.
-func problem(t *testing.T, admin metav1.AdminClient, text string) bool {
-	t.Helper()
-	r := must(admin.ClusterStatus(t.Context(), &metav1.ClusterStatusRequest{}))(t)
-	return slices.ContainsFunc(r.GetProblems(), func(p string) bool { return strings.Contains(p, text) })
-}
-
 // TestReplacementThatHangs loses a chunkserver as replicas are about to move there. The status says so, and the replacements
 // go elsewhere at once: one when it is asked for again, the others when the lost chunkserver is drained.
 func TestReplacementThatHangs(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		_, w, admin := cluster(t, "hanging-chunkserver")
+	simulate(t, func(t *testing.T) {
+		c := threeZones(t, func(m *metaserver.Config) { m.Balance = false })
+		admin := c.Admin
 		ctx := t.Context()
-		another := func(n byte) uint64 {
-			id := w.add(n, "a")
+		another := func() uint64 {
+			id := c.addDisk(1)
 			eventually(t, "it is up", func() bool {
 				r := must(admin.ShowChunkserver(ctx, &metav1.ShowChunkserverRequest{Id: id}))(t)
 				return r.GetChunkserver().GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_UP
 			})
 			return id
 		}
-		four := another(4)
-		w.lose(four) // it counts as up for a while
+		four := another()
+		c.Chunkservers[3].Kill() // it counts as up for a while
 		must(admin.DrainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: 1}))(t)
-		eventually(t, "the status names it", func() bool { return problem(t, admin, "to get a replica on chunkserver 4, which is down") })
-		five := another(5)
+		eventually(t, "the status names it", func() bool { return tells(t, admin, "to get a replica on chunkserver 4, which is down") })
+		five := another()
 		var moving []*metav1.Copyset
 		for _, c := range must(admin.ListCopysets(ctx, &metav1.ListCopysetsRequest{}))(t).GetCopysets() {
 			if c.GetOperation().GetNewChunkserver() == four {
@@ -76,20 +69,20 @@ func TestReplacementThatHangs(t *testing.T) {
 }
 
 // TestChunkserverWithoutItsDirectory starts a chunkserver with an empty directory in the place of another one. What that had is
-// replaced at once, although the metaserver is to wait for chunkservers that are down for ever, and then nothing is wrong.
+// replaced at once, long before recover-after, and then nothing is wrong.
 func TestChunkserverWithoutItsDirectory(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		_, w, admin := cluster(t, "lost-directory")
-		w.lose(2)
-		next := w.addAt(7, "b", "127.0.0.1:2")
+	simulate(t, func(t *testing.T) {
+		c := threeZones(t)
+		admin := c.Admin
+		c.CreateVolume("v", 1<<30)
+		verify := c.write("v", 64<<10)
+		c.Chunkservers[1].LoseDisk()
+		c.Chunkservers[1].Start()
+		const next = 4
 		eventually(t, "the new one has what the old one had", func() bool { return left(t, admin, 2) == 0 && left(t, admin, next) >= 4 })
 		eventually(t, "nothing is wrong", func() bool {
 			return must(admin.ClusterStatus(t.Context(), &metav1.ClusterStatusRequest{}))(t).GetHealthy()
 		})
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		if len(w.wrong) > 0 {
-			t.Errorf("wrong orders: %v", w.wrong)
-		}
+		verify()
 	})
 }

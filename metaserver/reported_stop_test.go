@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 func TestReportedStop(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
 		const id, recoverAfter = layout.ChunkserverID(3), 20 * time.Second
-		l := newTimeline(t, "reported-stop")
+		l := newTimeline(t)
 		l.options.Limits.RecoverAfter = recoverAfter
 		l.Topology = must(topology.Open(context.Background(), l.options))(t)
 		spare := must(l.Chunkservers.Register(t.Context(), topology.Registration{UUID: [16]byte{4}, Address: "127.0.0.1:4", Zone: "c", Capacity: 1 << 40}))(t)

@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"context"
@@ -14,9 +14,9 @@ import (
 )
 
 // userOf creates a user and returns its client.
-func userOf(t *testing.T, root metav1.TrustClient, d *daemon, name, role string) *metaclient.Client {
+func userOf(t *testing.T, root metav1.TrustClient, address, name, role string) *metaclient.Client {
 	t.Helper()
-	return dialAs(t, newUser(t, root, name, role), d.address)
+	return dialAs(t, newUser(t, root, name, role), address)
 }
 
 func withName(t *testing.T, name string) context.Context {
@@ -26,9 +26,9 @@ func withName(t *testing.T, name string) context.Context {
 // TestRequestNameReused: a call takes effect although another caller, method or request has used its name.
 func TestRequestNameReused(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, dir := trusting(t, "name-reused")
+		d, dir := trusting(t)
 		root, ticket := found(t, d, dir), withName(t, "ticket-4711")
-		anna, bob := userOf(t, root, d, "anna", "admin").Trust(), userOf(t, root, d, "bob", "admin").Trust()
+		anna, bob := userOf(t, root, d.address, "anna", "admin").Trust(), userOf(t, root, d.address, "bob", "admin").Trust()
 		for _, name := range []string{"lena", "lars"} {
 			must(anna.CreateUser(ticket, &metav1.CreateUserRequest{Name: name, Role: "viewer"}))(t)
 		}
@@ -51,8 +51,9 @@ func TestRequestNameReused(t *testing.T) {
 
 // TestRequestNameInRecords: a volume that remembers its call is not returned to another call with the same name.
 func TestRequestNameInRecords(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		_, _, admin := cluster(t, "name-in-records")
+	simulate(t, func(t *testing.T) {
+		c := oneDisk(t)
+		admin := c.Admin
 		for _, name := range []string{"ticket-4711", strings.Repeat("5e", 16)} {
 			for range 2 {
 				must(admin.CreateVolume(withName(t, name), &metav1.CreateVolumeRequest{Name: name, Size: 1 << 30}))(t)

@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"encoding/binary"
@@ -8,16 +8,15 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
-	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
 // TestReservations reserves a volume, has it preempted, repeats the call, and finds all of it with the next metaserver.
 func TestReservations(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		const iqn, a, b = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:a", "iqn.2026-11.com.example:b"
-		d, w, admin := cluster(t, "reservations")
+		c := oneDisk(t)
+		admin := c.Admin
 		ctx := t.Context()
 		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
@@ -25,8 +24,8 @@ func TestReservations(t *testing.T) {
 			must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: i}}))(t)
 		}
 		must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"}))(t)
-		gw := newGateway(t, w.client, "gw")
-		port := must(w.client.Node().RegisterGateway(ctx, &metav1.RegisterGatewayRequest{Level: known, Name: "gw"}))(t).GetRelativePort()
+		gw := c.addGateway()
+		port := c.status().GetGateways()[0].GetRelativePort()
 		number := byte(0)
 		request := func(initiator string, action, typ uint32, key, service uint64) *metav1.ReserveRequest {
 			number++
@@ -35,7 +34,7 @@ func TestReservations(t *testing.T) {
 				Action: action, Type: typ, Key: key, ServiceKey: service, Request: append(make([]byte, 15), number),
 			}
 		}
-		node := w.client.Node()
+		node := c.Client.Node()
 		do := func(q *metav1.ReserveRequest, status uint32) *metav1.VolumeReservations {
 			t.Helper()
 			r := must(node.Reserve(ctx, q))(t)
@@ -44,19 +43,14 @@ func TestReservations(t *testing.T) {
 			}
 			return r.GetReservations()
 		}
-		raised := func() int {
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			return w.raised[layout.VolumeID(v.GetId())]
-		}
 		before := do(request(a, 0, 0, 0, 1), 0)
 		do(request(b, 0, 0, 0, 2), 0)
-		if raised() != 0 {
+		if c.enforced(v) > v.GetAccessGeneration() {
 			t.Error("registering took access away")
 		}
 		held := do(request(a, 1, 5, 1, 0), 0)
-		if held.GetAccessGeneration() != before.GetAccessGeneration()+1 || raised() == 0 {
-			t.Errorf("reserving left the access generation at %d, %d copysets were told", held.GetAccessGeneration(), raised())
+		if held.GetAccessGeneration() != before.GetAccessGeneration()+1 || c.enforced(v) != held.GetAccessGeneration() {
+			t.Errorf("reserving left the access generation at %d, and the copysets at %d", held.GetAccessGeneration(), c.enforced(v))
 		}
 		do(request(b, 1, 5, 2, 0), 1)
 		preempt := request(b, 5, 5, 2, 1)
@@ -91,9 +85,7 @@ func TestReservations(t *testing.T) {
 			t.Errorf("mapped anew: %v", remapped)
 		}
 		now.AccessGeneration++
-		next := start(t, testConfig("reservations"), Options{Raiser: w})
-		d.stop2(t)
-		node = dial(t, next.address).Node()
+		c.restart()
 		now.RightsGeneration = now.GetAccessGeneration() // why it rose is not on record
 		kept := must(node.ShowReservations(ctx, &metav1.ShowReservationsRequest{Volume: v.GetId(), Initiator: a}))(t)
 		if !proto.Equal(kept, now) {
@@ -108,15 +100,16 @@ func TestReservations(t *testing.T) {
 // TestRepeatedAmongMany: a preemption whose answer was lost is answered GOOD when it is repeated, however many other hosts have
 // registered since.
 func TestRepeatedAmongMany(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		const iqn, host = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:a"
-		_, w, admin := cluster(t, "many")
+		c := oneDisk(t)
+		admin := c.Admin
 		ctx := t.Context()
 		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 20}))(t)
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: host}}))(t)
 		must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"}))(t)
-		gw := newGateway(t, w.client, "gw")
+		gw := c.addGateway()
 		number := byte(0)
 		do := func(isid byte, action reservation.Action, key, service uint64) *metav1.ReserveRequest {
 			t.Helper()
@@ -125,7 +118,7 @@ func TestRepeatedAmongMany(t *testing.T) {
 				Gateway: gw.id, Volume: v.GetId(), Nexus: &metav1.Nexus{Initiator: host, Isid: []byte{isid, 0, 0, 0, 0, 0}, Port: 1},
 				Action: uint32(action), Key: key, ServiceKey: service, Request: append(make([]byte, 15), number),
 			}
-			if r := must(w.client.Node().Reserve(ctx, q))(t); r.GetStatus() != 0 {
+			if r := must(c.Client.Node().Reserve(ctx, q))(t); r.GetStatus() != 0 {
 				t.Fatalf("%v: status %d", q, r.GetStatus())
 			}
 			return q
@@ -136,7 +129,7 @@ func TestRepeatedAmongMany(t *testing.T) {
 		for i := range byte(64) {
 			do(10+i, reservation.Register, 0, 100)
 		}
-		if r := must(w.client.Node().Reserve(ctx, preempt))(t); r.GetStatus() != 0 || len(r.GetReservations().GetRegistrations()) != 65 {
+		if r := must(c.Client.Node().Reserve(ctx, preempt))(t); r.GetStatus() != 0 || len(r.GetReservations().GetRegistrations()) != 65 {
 			t.Errorf("the repetition is answered %d, with %d registrations", r.GetStatus(), len(r.GetReservations().GetRegistrations()))
 		}
 	})
@@ -145,15 +138,16 @@ func TestRepeatedAmongMany(t *testing.T) {
 // TestWithdrawnInTime: when the withdrawal of a request was answered, the request has taken effect or never will, in whatever order
 // the two come.
 func TestWithdrawnInTime(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		const iqn, host = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:a"
-		_, w, admin := cluster(t, "withdrawn")
+		c := oneDisk(t)
+		admin := c.Admin
 		ctx := t.Context()
 		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 20}))(t)
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: host}}))(t)
 		must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"}))(t)
-		gw, node := newGateway(t, w.client, "gw"), w.client.Node()
+		gw, node := c.addGateway(), c.Client.Node()
 		keyIs := func() uint64 {
 			t.Helper()
 			now := must(node.ShowReservations(ctx, &metav1.ShowReservationsRequest{Volume: v.GetId(), Initiator: host}))(t)
@@ -211,18 +205,20 @@ const recordBefore = "\x01" + `{"volume":1,"state":{"version":5,"generation":4,"
 // TestReservationsOfTheReleaseBefore: reservations that were stored without targets protect the same hosts, whichever release their
 // gateway has.
 func TestReservationsOfTheReleaseBefore(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		const iqn, a, b = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:a", "iqn.2026-11.com.example:b"
-		d, w, admin := cluster(t, "before")
+		c := oneDisk(t)
+		admin := c.Admin
 		ctx := t.Context()
 		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: "*"}}))(t)
 		must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"}))(t)
-		gw := newGateway(t, w.client, "gw")
-		d.stop2(t)
-		must(etcdClient(t).Put(ctx, "/ashlar/before/reservation/0000000000000001", recordBefore))(t)
-		node := dial(t, start(t, testConfig("before"), Options{Raiser: w}).address).Node()
+		gw := c.addGateway()
+		c.meta.Stop()
+		must(etcdClient(t).Put(ctx, prefix+"reservation/0000000000000001", recordBefore))(t)
+		c.start()
+		node := c.Client.Node()
 
 		number := byte(100)
 		do := func(target, initiator string, action reservation.Action, key, service uint64, status reservation.Status) *metav1.VolumeReservations {

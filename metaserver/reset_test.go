@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"testing"
@@ -8,23 +8,22 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
-	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
 // TestReset: a reset is stored with the next access generation, once. Its answer waits until the copysets and the other gateways
 // have it, and the other gateways are told so; one that does not act is named.
 func TestReset(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		const iqn = "iqn.2026-11.com.example:t"
-		const bounded = 5 * time.Second // on a busy machine; the host has its answer after 9 s
-		d, w, admin := cluster(t, "reset")
-		ctx, node := t.Context(), w.client.Node()
+		const bounded = 5 * time.Second // the host has its answer after 9 s
+		c := oneDisk(t)
+		admin := c.Admin
+		ctx, node := t.Context(), c.Client.Node()
 		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"}))(t)
-		one, two := newGateway(t, w.client, "one"), newGateway(t, w.client, "two")
+		one, two := c.addGateway(), c.addGateway()
 		name := byte(0)
 		request := func() *metav1.ReserveRequest {
 			name++
@@ -59,16 +58,14 @@ func TestReset(t *testing.T) {
 		if r := two.exports().GetReservations(); len(r) != 1 || r[0].GetVersion() != 1 || len(r[0].GetEvents()) != 1 {
 			t.Errorf("answered before the other gateway had it: %v", r)
 		}
-		w.mu.Lock()
-		if w.raised[layout.VolumeID(v.GetId())] == 0 {
-			t.Error("answered before a copyset was told")
+		if c.enforced(v) != first.GetAccessGeneration() {
+			t.Error("answered before the copysets were told")
 		}
-		w.mu.Unlock()
 		if left := awaited(1); left != 0 {
 			t.Errorf("the answer is said to wait %d ms after it was given", left)
 		}
 
-		two.setDeaf(true)
+		two.Isolate()
 		must(node.Reserve(ctx, request()))(t)
 		left := make(chan uint32, 1)
 		go func() { left <- awaited(2) }()
@@ -78,37 +75,33 @@ func TestReset(t *testing.T) {
 		if ms := <-left; ms == 0 || ms > 1200 {
 			t.Errorf("the other gateway was told that the answer waits %d ms", ms)
 		}
-		two.setDeaf(false)
-		w.mu.Lock()
-		for _, c := range v.GetRanges()[0].GetCopysets() {
-			w.refuse[c] = true
-		}
-		w.mu.Unlock()
+		two.reconnect()
+		c.Chunkservers[0].Isolate()
 		must(node.Reserve(ctx, request()))(t)
 		if pending, took := await(3, false); len(pending) != 0 || took > bounded {
 			t.Errorf("without a quorum %q are named after %v", pending, took)
 		}
 		_, err := node.ResetAwaited(ctx, &metav1.ResetAwaitedRequest{Gateway: 99, Volume: v.GetId(), Version: 2})
 		wantCode(t, err, codes.NotFound, "not registered")
-		d.stop2(t)
 	})
 }
 
 // TestModesAreEverybodys: a change of mode pages is stored, and answered when the other gateways know of it.
 func TestModesAreEverybodys(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		const iqn, host = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:a"
-		d, w, admin := cluster(t, "modes")
+		c := oneDisk(t)
+		admin := c.Admin
 		ctx := t.Context()
 		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: host}}))(t)
 		must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"}))(t)
-		one, two := newGateway(t, w.client, "one"), newGateway(t, w.client, "two")
+		one, two := c.addGateway(), c.addGateway()
 		nexus := &metav1.Nexus{Initiator: host, Isid: make([]byte, 6), Port: 1}
 		change := func(name byte, settings reservation.Settings, save bool) *metav1.VolumeReservations {
 			t.Helper()
-			r := must(w.client.Node().Reserve(ctx, &metav1.ReserveRequest{
+			r := must(c.Client.Node().Reserve(ctx, &metav1.ReserveRequest{
 				Gateway: one.id, Volume: v.GetId(), Action: uint32(reservation.ModeSelect), Request: append(make([]byte, 15), name),
 				Nexus: nexus, Settings: uint32(settings), Save: save,
 			}))(t)
@@ -131,15 +124,14 @@ func TestModesAreEverybodys(t *testing.T) {
 		if now = change(2, 0, false); now.GetSettings() != 0 || now.GetSavedSettings() == 0 || now.GetAccessGeneration() != v.GetAccessGeneration()+1 {
 			t.Errorf("%v", now)
 		}
-		two.setDeaf(true)
+		two.Isolate()
 		began := time.Now()
 		change(3, reservation.DescriptorSense, false)
-		if took := time.Since(began); took > 3*time.Second {
+		if took := time.Since(began); took == 0 || took > 3*time.Second {
 			t.Errorf("a gateway that does not act was waited for for %v", took)
 		}
-		d.stop2(t)
-		next := start(t, testConfig("modes"), Options{Raiser: w})
-		kept := must(dial(t, next.address).Node().ShowReservations(ctx, &metav1.ShowReservationsRequest{Volume: v.GetId(), Initiator: host}))(t)
+		c.restart()
+		kept := must(c.Client.Node().ShowReservations(ctx, &metav1.ShowReservationsRequest{Volume: v.GetId(), Initiator: host}))(t)
 		if kept.GetSettings() != uint32(reservation.DescriptorSense) || kept.GetSavedSettings() != uint32(reservation.WriteProtect) {
 			t.Errorf("the next metaserver has %v", kept)
 		}

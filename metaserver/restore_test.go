@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"bytes"
@@ -19,7 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/internal/testcluster"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 )
 
@@ -69,6 +69,7 @@ func listed(t *testing.T, admin metav1.AdminClient) string {
 	volumes := must(admin.ListVolumes(t.Context(), &metav1.ListVolumesRequest{}))(t)
 	for _, v := range volumes.GetVolumes() {
 		v.Attachments, v.AccessGeneration, v.Allocated, v.Stalled = nil, 0, 0, ""
+		v.Reconciling = false
 	}
 	targets := must(admin.ListTargets(t.Context(), &metav1.ListTargetsRequest{}))(t)
 	copysets := must(admin.ListCopysets(t.Context(), &metav1.ListCopysetsRequest{}))(t)
@@ -82,93 +83,76 @@ func listed(t *testing.T, admin metav1.AdminClient) string {
 	return out
 }
 
-// attach registers a gateway and attaches a host to the volume through it.
-func attach(t *testing.T, d *daemon, volume uint64, host string) *metav1.AttachReply {
+// attachRestoreHost moves the path of restoreHost to the volume.
+func (c *cluster) attachRestoreHost(v *metav1.Volume) *metav1.AttachReply {
+	t := c.t
 	t.Helper()
-	node := dial(t, d.address).Node()
+	node := c.Client.Node()
 	g := must(node.RegisterGateway(t.Context(), &metav1.RegisterGatewayRequest{Level: known, Name: "gw"}))(t)
-	return must(node.Attach(t.Context(), &metav1.AttachRequest{Gateway: g.GetId(), Volume: volume, Initiator: host}))(t)
+	return must(node.Attach(t.Context(), &metav1.AttachRequest{Gateway: g.GetId(), Volume: v.GetId(), Initiator: restoreHost}))(t)
 }
 
 const restoreHost = "iqn.2026-11.com.example:host"
 
-// lossy is a cluster whose etcd can be lost. It makes no automatic backup during a test: the metadata changes in the
-// background, and the metaserver refuses to restore a file if it has a newer one.
-func lossy(t *testing.T, name string) (*daemon, Config, *metav1.Volume) {
+// lossy starts a cluster with a volume that restoreHost has attached .
+func lossy(t *testing.T) (*cluster, *metav1.Volume) {
 	t.Helper()
-	return lossyWithCopies(t, name, time.Hour)
-}
-
-// lossyWithCopies is lossy with an automatic backup at the given delay after each change.
-func lossyWithCopies(t *testing.T, name string, delay time.Duration) (*daemon, Config, *metav1.Volume) {
-	t.Helper()
-	cfg := testConfig(name)
-	cfg.Dir, cfg.SealKeyFile = t.TempDir(), filepath.Join(t.TempDir(), "key")
-	if err := os.WriteFile(cfg.SealKeyFile, []byte(strings.Repeat("a1", 32)), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	w := newWorld(t, nil)
-	d := start(t, cfg, Options{Raiser: w, CopyAfter: delay})
-	w.client = dial(t, d.address)
-	for i := range byte(3) {
-		w.add(i+1, string('a'+rune(i)))
-	}
-	admin, ctx := w.client.Admin(), t.Context()
-	eventually(t, "copysets with leaders", func() bool { return serving(t, admin) >= 4 })
-	v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 4 << 30}))(t)
+	c := oneDisk(t)
+	admin, ctx := c.Admin, t.Context()
+	v := c.CreateVolume("v", 4<<30)
 	const iqn = "iqn.2026-11.com.example:t"
 	must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 	must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Lun: 3, Volume: "v"}))(t)
 	must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{
 		Iqn: iqn, Initiator: &metav1.Initiator{Name: restoreHost, ChapUser: "u", ChapSecret: "123456789012"},
 	}))(t)
-	attach(t, d, v.GetId(), restoreHost)
-	for id := range w.servers {
-		w.down(id)
-	}
-	eventually(t, "the cluster is remembered", remembers(cfg))
-	return d, cfg, v
+	c.attachRestoreHost(v)
+	awaitRemembered(t, c.meta)
+	return c, v
 }
 
-func remembers(cfg Config) func() bool {
-	return func() bool { id, err := readCluster(cfg.clusterFile()); return err == nil && id != [16]byte{} }
+// awaitBlocked waits until the metaserver gives a reason for not being active that contains text.
+func (c *cluster) awaitBlocked(text string) {
+	c.t.Helper()
+	c.Await("the reason "+text, time.Minute, func() error {
+		if _, why := statusOf(c.t, c.meta.Address); !strings.Contains(why, text) {
+			return fmt.Errorf("the response is %q", why)
+		}
+		return nil
+	})
 }
 
 // TestRestore loses all of etcd and restores a backup: everything is listed as before, and hosts can attach.
 func TestRestore(t *testing.T) {
-	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
-		d, _, v := lossy(t, "restored")
-		admin := dial(t, d.address).Admin()
+	simulate(t, func(t *testing.T) {
+		c, v := lossy(t)
+		admin := c.Admin
 		before := listed(t, admin)
 		file, info := save(t, admin)
-		if info.GetRecords() < 8 || info.GetCluster() != "restored" {
+		if info.GetRecords() < 8 || info.GetCluster() != "main" {
 			t.Errorf("%v", info)
 		}
-		_, err := restore(t.Context(), dial(t, d.address).Admin(), file, false)
+		_, err := restore(t.Context(), c.Admin, file, false)
 		wantCode(t, err, codes.FailedPrecondition, "still has its metadata")
 
-		loseEtcd(etcd)
-		only := dial(t, d.address).Admin()
-		if _, err := restore(t.Context(), only, file[:9], false); err == nil || strings.Contains(err.Error(), "still has its metadata") {
+		loseEtcd(c.Etcd)
+		if _, err := restore(t.Context(), admin, file[:9], false); err == nil || strings.Contains(err.Error(), "still has its metadata") {
 			t.Errorf("just after the loss: %v", err)
 		}
-		eventually(t, "the metaserver says what to do", func() bool {
-			_, text := statusOf(t, d.address)
-			return strings.Contains(text, "ashlar cluster restore FILE")
-		})
+		c.awaitBlocked("ashlar cluster restore FILE")
 		for name, bad := range map[string][]byte{"truncated": file[:len(file)/2], "not a cluster backup": []byte("something")} {
-			_, err := restore(t.Context(), only, bad, false)
+			_, err := restore(t.Context(), admin, bad, false)
 			wantCode(t, err, codes.InvalidArgument, name)
 		}
-		last := must(restore(t.Context(), only, file, false))(t)
+		last := must(restore(t.Context(), admin, file, false))(t)
 		if last.GetFile().GetClusterId() != info.GetClusterId() {
 			t.Errorf("%v", last)
 		}
-		eventually(t, "the metaserver is active", d.Active)
+		eventually(t, "the metaserver is active", c.meta.Active)
 		if after := listed(t, admin); after != before {
 			t.Errorf("before:\n%s\nafter:\n%s", before, after)
 		}
-		if a := attach(t, d, v.GetId(), restoreHost); a.GetEpoch() == 0 {
+		if a := c.attachRestoreHost(v); a.GetEpoch() == 0 {
 			t.Errorf("%v", a)
 		}
 	})
@@ -202,38 +186,36 @@ func longer(t *testing.T, file []byte) []byte {
 
 // TestRestoreCutOff ends a restore half way: nobody serves before it was begun again and came to its end.
 func TestRestoreCutOff(t *testing.T) {
-	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
-		d, cfg, _ := lossy(t, "cutoff")
-		admin := dial(t, d.address).Admin()
+	simulate(t, func(t *testing.T) {
+		c, _ := lossy(t)
+		admin := c.Admin
 		before := listed(t, admin)
 		file, _ := save(t, admin)
 		long := longer(t, file)
-		loseEtcd(etcd)
-		only := dial(t, d.address).Admin()
-		eventually(t, "the metaserver stands back", func() bool { return d.why() != "" })
-		c := etcdClient(t)
-		etcd.SetWriteDelay(100 * time.Millisecond)
+		loseEtcd(c.Etcd)
+		c.awaitBlocked("ashlar cluster restore")
+		etcd := etcdClient(t)
+		c.Etcd.SetWriteDelay(100 * time.Millisecond)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		_, err := restore(ctx, only, long, false)
-		etcd.SetWriteDelay(0)
-		if err == nil || len(tableOf(t, "cutoff", "padding")) == 0 {
+		_, err := restore(ctx, admin, long, false)
+		c.Etcd.SetWriteDelay(0)
+		if err == nil || len(tableOf(t, "padding")) == 0 {
 			t.Fatalf("the restore was not cut off: %v", err)
 		}
-		if r := must(c.Get(t.Context(), "/ashlar/cutoff/cluster/id"))(t); len(r.Kvs) != 0 {
+		if r := must(etcd.Get(t.Context(), prefix+"cluster/id"))(t); len(r.Kvs) != 0 {
 			t.Fatal("the cluster has its id")
 		}
 		// A metaserver that knows no cluster founds none.
-		cfg.Dir = t.TempDir()
-		d.stop2(t)
-		fresh := start(t, cfg, Options{Raiser: &world{}})
-		eventually(t, "a metaserver that knows no cluster stands back", func() bool { return strings.Contains(fresh.why(), "was interrupted") })
-		must(restore(t.Context(), dial(t, fresh.address).Admin(), file, false))(t)
-		eventually(t, "the metaserver is active", fresh.Active)
-		if after := listed(t, dial(t, fresh.address).Admin()); after != before {
+		c.meta.WipeDir()
+		c.meta.Start()
+		c.awaitBlocked("was interrupted")
+		must(restore(t.Context(), admin, file, false))(t)
+		eventually(t, "the metaserver is active", c.meta.Active)
+		if after := listed(t, admin); after != before {
 			t.Errorf("before:\n%s\nafter:\n%s", before, after)
 		}
-		if r := must(c.Get(t.Context(), "/ashlar/cutoff/padding/", clientv3.WithPrefix(), clientv3.WithCountOnly()))(t); r.Count != 0 {
+		if r := must(etcd.Get(t.Context(), prefix+"padding/", clientv3.WithPrefix(), clientv3.WithCountOnly()))(t); r.Count != 0 {
 			t.Errorf("%d records of the first attempt are left", r.Count)
 		}
 	})
@@ -242,34 +224,30 @@ func TestRestoreCutOff(t *testing.T) {
 // TestRestoreOverNothing: metaservers that have lost their directories too found a cluster before anybody can restore one. A restore takes its
 // place, and all of them belong to the restored one then.
 func TestRestoreOverNothing(t *testing.T) {
-	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
-		d, cfg, _ := lossy(t, "nothing")
-		before := listed(t, dial(t, d.address).Admin())
-		file, info := save(t, dial(t, d.address).Admin())
-		d.stop2(t)
-		loseEtcd(etcd)
-		var all []*daemon
-		for range 2 {
-			cfg.Dir = t.TempDir()
-			all = append(all, start(t, cfg, Options{Raiser: &world{}}))
-			eventually(t, "the new cluster is remembered", remembers(cfg))
-		}
+	simulate(t, func(t *testing.T) {
+		c, _ := lossy(t)
+		before := listed(t, c.Admin)
+		file, info := save(t, c.Admin)
+		c.meta.WipeDir()
+		loseEtcd(c.Etcd)
+		c.start()
+		awaitRemembered(t, c.meta)
+		awaitRemembered(t, c.AddMetaserver(c.AddMachine()))
 		old := must(hex.DecodeString(info.GetClusterId()))(t)
-		_, err := dial(t, all[0].address).Node().ChunkserverHeartbeat(t.Context(), &metav1.ChunkserverHeartbeatRequest{Id: 1, ClusterId: old, Level: known})
+		_, err := c.Client.Node().ChunkserverHeartbeat(t.Context(), &metav1.ChunkserverHeartbeatRequest{Id: 1, ClusterId: old, Level: known})
 		wantCode(t, err, codes.FailedPrecondition, "belongs to cluster") // not one with which a chunkserver ends
 		eventually(t, "the status says what to do", func() bool {
-			st, _ := statusOf(t, all[0].address)
+			st, _ := statusOf(t, c.meta.Address)
 			return strings.Contains(strings.Join(st.GetProblems(), "\n"), "chunkservers of cluster "+info.GetClusterId())
 		})
-		must(restore(t.Context(), dial(t, all[0].address).Admin(), file, false))(t)
-		admin := dial(t, all[0].address, all[1].address).Admin()
+		must(restore(t.Context(), c.Client.Admin(), file, false))(t)
+		admin := c.Dial(nil).Admin()
 		if after := listed(t, admin); after != before {
 			t.Errorf("before:\n%s\nafter:\n%s", before, after)
 		}
-		if all[0].Active() {
-			all[0].stop2(t)
-		} else {
-			all[1].stop2(t)
+		c.Active().Stop()
+		if err := c.Chunkservers[0].Ready(); err != nil {
+			t.Errorf("the chunkserver: %v", err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -277,5 +255,14 @@ func TestRestoreOverNothing(t *testing.T) {
 		if st.GetClusterId() != info.GetClusterId() {
 			t.Errorf("cluster %s", st.GetClusterId())
 		}
+	})
+}
+
+// awaitRemembered waits until a metaserver has stored the id of its cluster.
+func awaitRemembered(t *testing.T, m *testcluster.Metaserver) {
+	t.Helper()
+	eventually(t, m.Name+" remembers the cluster", func() bool {
+		_, err := os.Stat(filepath.Join(m.Config.Dir, "cluster-main"))
+		return err == nil
 	})
 }

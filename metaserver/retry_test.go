@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"context"
@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
@@ -29,7 +28,7 @@ func ask[Q, R any](method func(metav1.AdminClient, context.Context, Q, ...grpc.C
 // TestRepeatedAfterOthers repeats calls whose answers were lost. What another administrator did under the same name since stays as
 // it is, also when the next metaserver gets the repetition.
 func TestRepeatedAfterOthers(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		const iqn, late, host = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:late", "iqn.2026-11.com.example:host"
 		volume := func(name string) call {
 			return ask(metav1.AdminClient.CreateVolume, &metav1.CreateVolumeRequest{Name: name, Size: 1 << 30})
@@ -56,13 +55,14 @@ func TestRepeatedAfterOthers(t *testing.T) {
 			{"delete a target", ask(metav1.AdminClient.DeleteTarget, &metav1.DeleteTargetRequest{Iqn: late}), []call{target(late)}},
 			{"allow an initiator", allow, []call{deny}},
 		}
-		d, w, other := cluster(t, "repeated")
+		c := oneDisk(t)
+		other := c.Admin
 		for i, c := range []call{volume("deleted"), volume("grown"), volume("a"), volume("b"), target(iqn), target(late), lun("a")} {
 			if err := c(t.Context(), other); err != nil {
 				t.Fatalf("call %d: %v", i, err)
 			}
 		}
-		first := onlyTo(t, d.address)
+		first := onlyTo(t, c.meta.Address)
 		named := func(i int) context.Context {
 			return metadata.AppendToOutgoingContext(t.Context(), metaclient.RequestKey, string('a'+rune(i)))
 		}
@@ -76,32 +76,30 @@ func TestRepeatedAfterOthers(t *testing.T) {
 				}
 			}
 		}
-		eventually(t, "all copysets are told", func() bool { return !strings.Contains(records(t, "repeated"), `"pending"`) })
-		want := records(t, "repeated")
+		eventually(t, "all copysets are told", func() bool { return !strings.Contains(records(t), `"pending"`) })
+		want := records(t)
 		repeat := func(who string, a metav1.AdminClient) {
 			for i, c := range lost {
 				if err := c.first(named(i), a); err != nil {
 					t.Errorf("%s, repeated at %s: %v", c.name, who, err)
 				}
-				if got := records(t, "repeated"); got != want {
+				if got := records(t); got != want {
 					t.Fatalf("%s, repeated at %s, has changed\n%s\nto\n%s", c.name, who, want, got)
 				}
 			}
 		}
 		repeat("the same metaserver", first)
-		next := start(t, testConfig("repeated"), Options{Raiser: w})
-		d.stop2(t)
-		eventually(t, "the next one is active", next.Active)
-		repeat("the next metaserver", onlyTo(t, next.address))
+		c.restart()
+		repeat("the next metaserver", onlyTo(t, c.meta.Address))
 	})
 }
 
 // records returns what is stored of volumes that are not being deleted, and of targets.
-func records(t *testing.T, cluster string) string {
+func records(t *testing.T) string {
 	t.Helper()
 	var all strings.Builder
 	for _, table := range []string{"volume", "target"} {
-		r := must(etcdClient(t).Get(t.Context(), "/ashlar/"+cluster+"/"+table+"/", clientv3.WithPrefix()))(t)
+		r := must(etcdClient(t).Get(t.Context(), prefix+table+"/", clientv3.WithPrefix()))(t)
 		for _, kv := range r.Kvs {
 			if !strings.Contains(string(kv.Value), `"deleting":true`) {
 				fmt.Fprintf(&all, "%s: %s\n", kv.Key, kv.Value)

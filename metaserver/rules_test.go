@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"cmp"
@@ -13,16 +13,20 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
 // TestRefusals asks for what can not be done; every answer says why, in its kind and in words.
 func TestRefusals(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		_, w, admin := cluster(t, "refusals")
+	simulate(t, func(t *testing.T) {
+		c := oneDisk(t)
+		admin := c.Admin
 		const iqn, host = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:host"
 		ctx := t.Context()
+		first := chunkserverUUID(t, 1)
 		volume := func(q *metav1.CreateVolumeRequest) func() error {
 			return func() error { _, err := admin.CreateVolume(ctx, q); return err }
 		}
@@ -152,28 +156,28 @@ func TestRefusals(t *testing.T) {
 				_, err := admin.DrainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: 99})
 				return err
 			}, codes.NotFound, "chunkserver 99"},
-			{"other cluster", register(ctx, w, &metav1.RegisterChunkserverRequest{
+			{"other cluster", register(ctx, c.Client.Node(), &metav1.RegisterChunkserverRequest{
 				Level: known, Uuid: make([]byte, 16), ClusterId: []byte("0123456789abcdef"), Address: "a:1",
 			}), codes.InvalidArgument, "nonzero 16-byte uuid"},
-			{"other cluster's disk", register(ctx, w, &metav1.RegisterChunkserverRequest{
+			{"other cluster's disk", register(ctx, c.Client.Node(), &metav1.RegisterChunkserverRequest{
 				Level: known, Uuid: []byte("0123456789abcdef"), ClusterId: []byte("0123456789abcdef"), Address: "a:1",
 			}), codes.PermissionDenied, "belongs to cluster 3031"},
-			{"copied disk", register(ctx, w, &metav1.RegisterChunkserverRequest{
-				Level: known, Id: 2, Uuid: append(make([]byte, 15), 1), Address: "a:1",
+			{"copied disk", register(ctx, c.Client.Node(), &metav1.RegisterChunkserverRequest{
+				Level: known, Id: 2, Uuid: first, Address: "a:1",
 			}), codes.PermissionDenied, "copied over another"},
-			{"another disk", register(ctx, w, &metav1.RegisterChunkserverRequest{
-				Level: known, Id: 2, Uuid: []byte("0123456789abcdef"), Address: "a:1",
+			{"another disk", register(ctx, c.Client.Node(), &metav1.RegisterChunkserverRequest{
+				Level: known, Id: 1, Uuid: []byte("0123456789abcdef"), Address: "a:1",
 			}), codes.PermissionDenied, "another disk"},
 			{"two at once", func() error {
-				_, err := w.client.Node().ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Level: known, Id: 1, Address: "a:1"})
+				_, err := c.Client.Node().ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Level: known, Id: 1, Address: "a:1"})
 				return err
 			}, codes.FailedPrecondition, "claims to be the same one"},
 			{"unknown chunkserver", func() error {
-				_, err := w.client.Node().ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Level: known, Id: 77})
+				_, err := c.Client.Node().ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Level: known, Id: 77})
 				return err
 			}, codes.NotFound, "register first"},
 			{"unknown gateway", func() error {
-				_, err := w.client.Node().Attach(ctx, &metav1.AttachRequest{Gateway: 5, Volume: 1, Initiator: host})
+				_, err := c.Client.Node().Attach(ctx, &metav1.AttachRequest{Gateway: 5, Volume: 1, Initiator: host})
 				return err
 			}, codes.NotFound, "register first"},
 		} {
@@ -192,14 +196,14 @@ func mapLUN(ctx context.Context, admin metav1.AdminClient, iqn string, lun uint3
 	}
 }
 
-func register(ctx context.Context, w *world, q *metav1.RegisterChunkserverRequest) func() error {
-	return func() error { _, err := w.client.Node().RegisterChunkserver(ctx, q); return err }
+func register(ctx context.Context, node metav1.NodeClient, q *metav1.RegisterChunkserverRequest) func() error {
+	return func() error { _, err := node.RegisterChunkserver(ctx, q); return err }
 }
 
 // TestRepeatedCall repeats a creation as a client does whose answer was lost, and sends versions that do not fit.
 func TestRepeatedCall(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d := start(t, testConfig("repeat"), Options{})
+		d := start(t, testConfig(), metaserver.Options{})
 		eventually(t, "it is active", d.Active)
 		admin := onlyTo(t, d.address)
 		named := metadata.AppendToOutgoingContext(t.Context(), metaclient.RequestKey, "one")
@@ -220,8 +224,9 @@ func TestRepeatedCall(t *testing.T) {
 
 // TestAlone: of two administrators who let different hosts into a target for one alone, one wins.
 func TestAlone(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		_, _, admin := cluster(t, "alone")
+	simulate(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Config{Open: true})
+		admin := c.Admin
 		ctx := t.Context()
 		const iqn = "iqn.2026-11.com.example:alone"
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
@@ -251,8 +256,9 @@ func TestAlone(t *testing.T) {
 
 // TestRenameVolume: a volume that is renamed is the same one, and its old name is free.
 func TestRenameVolume(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, _, admin := cluster(t, "rename")
+	simulate(t, func(t *testing.T) {
+		c := oneDisk(t)
+		admin := c.Admin
 		ctx := t.Context()
 		const iqn = "iqn.2026-11.com.example:n"
 		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "old", Size: 1 << 30}))(t)
@@ -273,7 +279,7 @@ func TestRenameVolume(t *testing.T) {
 		must(rename(ctx, "old", "old"))(t)
 
 		// The answer is lost, and the call repeated.
-		once := onlyTo(t, d.address)
+		once := onlyTo(t, c.meta.Address)
 		named := metadata.AppendToOutgoingContext(ctx, metaclient.RequestKey, "rename")
 		for range 2 {
 			now := must(once.RenameVolume(named, &metav1.RenameVolumeRequest{Name: "old", NewName: "new"}))(t)
@@ -292,9 +298,10 @@ func TestRenameVolume(t *testing.T) {
 
 // TestResizeAndMoves makes a volume larger after access was taken away once, and moves a path between gateways.
 func TestResizeAndMoves(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		_, w, admin := cluster(t, "resize")
-		ctx, node := t.Context(), w.client.Node()
+	simulate(t, func(t *testing.T) {
+		c := oneDisk(t)
+		admin := c.Admin
+		ctx, node := t.Context(), c.Client.Node()
 		const iqn, host = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:host"
 		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 16 << 20}))(t)
 		if n := len(v.GetRanges()[0].GetCopysets()); n != 1 {
@@ -309,12 +316,11 @@ func TestResizeAndMoves(t *testing.T) {
 			must(admin.DenyInitiator(ctx, &metav1.DenyInitiatorRequest{Iqn: iqn, Initiator: host}))(t)
 			must(admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: iqn, Lun: 0}))(t)
 		}
-		before := w.count(1)
 		v = must(admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: "v", Size: 1 << 30}))(t)
 		if v.GetAccessGeneration() != 5 || len(v.GetRanges()) != 2 || v.GetRanges()[1].GetFirst() != 1 || v.GetRanges()[1].GetChunks() != 63 {
 			t.Errorf("resized: %v", v)
 		}
-		eventually(t, "the volume's new copysets are told of the access generation", func() bool { return w.count(1) >= before+3 })
+		eventually(t, "the volume's new copysets are told of the access generation", func() bool { return c.enforced(v) == 5 })
 		if err := mapLUN(ctx, admin, iqn, 0, "v", false)(); err != nil {
 			t.Fatal(err)
 		}

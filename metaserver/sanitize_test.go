@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"testing"
@@ -7,22 +7,22 @@ import (
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
 // TestSanitize: a SANITIZE is on record until it is complete. Meanwhile gateways reach the medium for it, the next metaserver
 // knows of it, and the administrator sees it.
 func TestSanitize(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		const iqn, host = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:a"
-		d, w, admin := cluster(t, "sanitize")
-		ctx, node := t.Context(), w.client.Node()
+		c := oneDisk(t)
+		admin := c.Admin
+		ctx, node := t.Context(), c.Client.Node()
 		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: host}}))(t)
 		must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"}))(t)
-		one, two := newGateway(t, w.client, "one"), newGateway(t, w.client, "two")
+		one, two := c.addGateway(), c.addGateway()
 		name := byte(0)
 		request := func(a reservation.Action, z *metav1.Sanitize) *metav1.ReserveRequest {
 			name++
@@ -64,7 +64,7 @@ func TestSanitize(t *testing.T) {
 		if r := two.exports().GetReservations(); len(r) != 1 || r[0].GetSanitize().GetId() != z.GetId() {
 			t.Errorf("answered before the other gateway knew of it: %v", r)
 		}
-		for _, g := range []*fakeGateway{one, two} {
+		for _, g := range []*gateway{one, two} {
 			if err := attach(g.id); err != nil {
 				t.Error(err)
 			}
@@ -73,7 +73,7 @@ func TestSanitize(t *testing.T) {
 		if s := must(admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: "v"}))(t).GetSanitize(); s.GetDone() != 1<<29 || s.GetPasses() != 3 {
 			t.Errorf("shown: %v", s)
 		}
-		two.setDeaf(true)
+		two.Isolate()
 		asked := time.Now()
 		if r := must(node.Reserve(ctx, request(reservation.SanitizeBegin, first.GetSanitize())))(t); r.GetStatus() != uint32(reservation.Sanitizing) {
 			t.Errorf("another one: status %d", r.GetStatus())
@@ -81,9 +81,7 @@ func TestSanitize(t *testing.T) {
 		if took := time.Since(asked); took >= time.Second {
 			t.Errorf("what changes nothing waited %v for a gateway", took)
 		}
-		d.stop2(t)
-		next := dial(t, start(t, testConfig("sanitize"), Options{Raiser: w}).address)
-		node = next.Node()
+		c.restart()
 		z = do(reservation.SanitizeClaim, &metav1.Sanitize{Id: z.GetId(), Claim: z.GetClaim()}).GetSanitize()
 		if z.GetDone() != 1<<29 || z.GetClaim() != 2 {
 			t.Errorf("the next metaserver has %v", z)

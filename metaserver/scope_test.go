@@ -1,15 +1,12 @@
-package metaserver
+package metaserver_test
 
 import (
 	"cmp"
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -18,42 +15,27 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/internal/testcluster"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// tenancy is a mixed cluster with the user tenant, who has the prefix t- and a quota of 4 MiB.
+// tenancy is a closed cluster with the user tenant, who has the prefix t- and a quota of 4 MiB.
 type tenancy struct {
-	t            *testing.T
-	d            *daemon
+	*cluster
 	root, tenant *metaclient.Client
 }
 
-func newTenancy(t *testing.T, name string, changes ...func(*Config)) *tenancy {
-	cfg, w := testConfig(name), newWorld(t, nil)
-	cfg.SealKeyFile, cfg.TrashKeep = filepath.Join(t.TempDir(), "key"), time.Hour
-	if err := os.WriteFile(cfg.SealKeyFile, []byte(sealKey), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	for _, change := range changes {
-		change(&cfg)
-	}
-	id, dir := identity(t)
-	c := &tenancy{t: t, d: start(t, cfg, Options{Identity: id, Raiser: w})}
-	found(t, c.d, dir)
-	c.root, w.client = dialAs(t, id, c.d.address), dial(t, c.d.address)
-	for i := range byte(3) {
-		w.add(i+1, string('a'+rune(i)))
-	}
-	eventually(t, "copysets with leaders", func() bool { return serving(t, c.root.Admin()) >= 4 })
+func newTenancy(t *testing.T, settings ...setting) *tenancy {
+	c := &tenancy{cluster: newCluster(t, testcluster.Config{Chunkservers: 1}, settings...)}
+	c.root = c.Client
 	c.tenant = c.user(&metav1.CreateUserRequest{Name: "tenant", Role: "operator", Prefix: "t-", Quota: 4 << 20})
 	return c
 }
 
 func (c *tenancy) user(r *metav1.CreateUserRequest) *metaclient.Client {
 	token := must(trust.ParseInvitation(must(c.root.Trust().CreateUser(c.t.Context(), r))(c.t).GetInvitation()))(c.t)
-	return dialAs(c.t, trust.User(token), c.d.address)
+	return c.Dial(trust.User(token))
 }
 
 func (c *tenancy) create(by *metaclient.Client, name string) *metav1.Volume {
@@ -102,8 +84,8 @@ func (c *tenancy) answer(m protoreflect.MethodDescriptor, field protoreflect.Fie
 // TestLimitedUserIsConfined makes each call of the service Admin with each kind of reference to another user's volume. The
 // result must be the same as for a volume that does not exist, and nothing may change.
 func TestLimitedUserIsConfined(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		c, ctx := newTenancy(t, "confined"), t.Context()
+	simulate(t, func(t *testing.T) {
+		c, ctx := newTenancy(t), t.Context()
 		root, tenant := c.root.Admin(), c.tenant.Admin()
 		for _, name := range []string{"t-a", "t-old"} {
 			c.create(c.tenant, name)
@@ -173,8 +155,8 @@ func TestLimitedUserIsConfined(t *testing.T) {
 
 // TestLimitedUserAndSharedTarget: a volume that an administrator has added to the tenant's target stays out of reach.
 func TestLimitedUserAndSharedTarget(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		c, ctx := newTenancy(t, "sharedtarget"), t.Context()
+	simulate(t, func(t *testing.T) {
+		c, ctx := newTenancy(t), t.Context()
 		tenant := c.tenant.Admin()
 		naa := naaOf(c.create(c.tenant, "t-a"))
 		c.create(c.root, "payroll")
@@ -202,8 +184,8 @@ func TestLimitedUserAndSharedTarget(t *testing.T) {
 
 // TestLimitedUserRecord: a new token keeps the limits, and a new quota keeps the token.
 func TestLimitedUserRecord(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		c, ctx := newTenancy(t, "limiteduser"), t.Context()
+	simulate(t, func(t *testing.T) {
+		c, ctx := newTenancy(t), t.Context()
 		for want, r := range map[string]*metav1.CreateUserRequest{
 			"add --prefix":          {Name: "u", Role: "operator", Quota: 1 << 30},
 			"not a valid prefix":    {Name: "u", Role: "operator", Prefix: "naa:"},

@@ -1,9 +1,7 @@
-package metaserver
+package metaserver_test
 
 import (
 	"math"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -13,48 +11,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
-	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/metaclient"
+	"github.com/ashlar-storage/ashlar/internal/testcluster"
+	"github.com/ashlar-storage/ashlar/metaserver"
 )
-
-// cluster starts a metaserver and three chunkservers and waits for copysets.
-func cluster(t *testing.T, name string, changes ...func(*Config)) (*daemon, *world, metav1.AdminClient) {
-	t.Helper()
-	w := newWorld(t, nil)
-	key := filepath.Join(t.TempDir(), "key")
-	if err := os.WriteFile(key, []byte(strings.Repeat("a1", 32)+"\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	cfg := testConfig(name)
-	cfg.SealKeyFile = key
-	for _, change := range changes {
-		change(&cfg)
-	}
-	d := start(t, cfg, Options{Raiser: w, Version: "1"})
-	w.client = dial(t, d.address)
-	for i := range byte(3) {
-		w.add(i+1, string('a'+rune(i)))
-	}
-	admin := w.client.Admin()
-	eventually(t, "copysets with leaders", func() bool { return serving(t, admin) >= 4 })
-	return d, w, admin
-}
-
-// serving counts the copysets with a quorum, 0 while one has none.
-func serving(t *testing.T, admin metav1.AdminClient) int {
-	t.Helper()
-	r, err := admin.ListCopysets(t.Context(), &metav1.ListCopysetsRequest{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, c := range r.GetCopysets() {
-		if !c.GetQuorum() {
-			return 0
-		}
-	}
-	return len(r.GetCopysets())
-}
 
 func must[T any](v T, err error) func(*testing.T) T {
 	return func(t *testing.T) T {
@@ -75,10 +34,11 @@ func wantCode(t *testing.T, err error, code codes.Code, text string) {
 
 // TestCluster goes the whole way: chunkservers, copysets, a volume, a target, exports, attaching, unmapping, deleting.
 func TestCluster(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		_, w, admin := cluster(t, "whole", func(c *Config) { c.LeaderMoves = 0 }) // exports name no leader during a transfer
+	simulate(t, func(t *testing.T) {
+		c := threeZones(t, func(m *metaserver.Config) { m.LeaderMoves = 0 }) // exports name no leader during a transfer
+		admin := c.Admin
 		ctx := t.Context()
-		if n := serving(t, admin); n != 4 {
+		if n := c.status().GetCopysets(); n != 4 {
 			t.Errorf("%d copysets, want 4: one per round of the three zones", n)
 		}
 		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 4 << 30}))(t)
@@ -90,9 +50,9 @@ func TestCluster(t *testing.T) {
 		const iqn = "iqn.2026-11.com.example:t"
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: strings.ToUpper(iqn)}))(t)
 		must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Lun: 3, Volume: "v"}))(t)
-		g := newGateway(t, w.client, "g")
+		g := c.addGateway()
 		attach := &metav1.AttachRequest{Gateway: g.id, Volume: v.GetId(), Initiator: "iqn.1991-05.com.microsoft:H_1"}
-		_, err = w.client.Node().Attach(ctx, attach)
+		_, err = c.Client.Node().Attach(ctx, attach)
 		wantCode(t, err, codes.FailedPrecondition, "allow it first")
 		tg := must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{
 			Name: attach.GetInitiator(), ChapUser: "u", ChapSecret: "0123456789ab", MutualUser: "m", MutualSecret: "ba9876543210",
@@ -108,33 +68,31 @@ func TestCluster(t *testing.T) {
 			len(e.GetChunkservers()) != 3 || e.GetVolumes()[0].GetId() != v.GetId() {
 			t.Errorf("exports %v", e)
 		}
-		one := must(w.client.Node().Attach(ctx, attach))(t)
-		two := must(w.client.Node().Attach(ctx, attach))(t)
+		one := must(c.Client.Node().Attach(ctx, attach))(t)
+		two := must(c.Client.Node().Attach(ctx, attach))(t)
 		if two.GetEpoch() != one.GetEpoch()+1 || two.GetInitiatorId() != one.GetInitiatorId() || two.GetAccessGeneration() != 1 {
 			t.Errorf("attached as %v, then %v", one, two)
 		}
-		keepsEpoch(t, w.client, attach, one.GetEpoch(), two.GetEpoch())
+		keepsEpoch(t, c, attach, one.GetEpoch(), two.GetEpoch())
 		_, err = admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: "v"})
 		wantCode(t, err, codes.FailedPrecondition, "unmap it first (ashlar target unmap ")
 		must(admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: iqn, Lun: 3}))(t)
-		if w.count(layout.VolumeID(v.GetId())) != 4 {
-			t.Errorf("unmapping told %d copysets before it was answered, want 4", w.count(layout.VolumeID(v.GetId())))
+		if got := c.enforced(v); got != 2 {
+			t.Errorf("when the unmapping is answered, a copyset enforces access generation %d", got)
 		}
-		w.mu.Lock()
-		w.written = v.GetId()
-		w.mu.Unlock()
+		if v = must(admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: "v"}))(t); v.GetAccessGeneration() != 2 || len(v.GetAttachments()) != 1 {
+			t.Errorf("after unmapping: %v", v)
+		}
+		c.write("v", 4*4096)
 		eventually(t, "the volume has data", func() bool {
 			v = must(admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: "v"}))(t)
 			return v.GetAllocated() == 4*4096
 		})
-		if v.GetAccessGeneration() != 2 || len(v.GetAttachments()) != 1 {
-			t.Errorf("after unmapping: %v", v)
-		}
 		must(admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: "v", Now: true}))(t)
 		eventually(t, "the record is gone", func() bool {
 			return len(must(admin.ListVolumes(ctx, &metav1.ListVolumesRequest{}))(t).GetVolumes()) == 0
 		})
-		st := must(admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t)
+		st := c.status()
 		if !st.GetHealthy() || len(st.GetNotes()) != 1 {
 			t.Errorf("status %v", st)
 		}
@@ -143,10 +101,10 @@ func TestCluster(t *testing.T) {
 
 // keepsEpoch asks as a gateway that had an epoch: the owner with the last one keeps it, everybody else gets a new one. So does who has
 // seen a later one, and what it gets is above that.
-func keepsEpoch(t *testing.T, client *metaclient.Client, q *metav1.AttachRequest, old, last uint64) {
+func keepsEpoch(t *testing.T, cl *cluster, q *metav1.AttachRequest, old, last uint64) {
 	t.Helper()
-	other := newGateway(t, client, "h").id
-	node := client.Node()
+	other := cl.addGateway().id
+	node := cl.Client.Node()
 	const round = 1 << 36
 	for _, c := range []struct{ gateway, had, seen, want uint64 }{
 		{q.GetGateway(), last, last, last},
@@ -172,22 +130,17 @@ func keepsEpoch(t *testing.T, client *metaclient.Client, q *metav1.AttachRequest
 	}
 }
 
-func (w *world) count(v layout.VolumeID) int {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.raised[v]
-}
-
 // TestSecretsAtRest looks for secrets in what etcd holds.
 func TestSecretsAtRest(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		_, _, admin := cluster(t, "sealed")
+	simulate(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Config{Open: true})
+		admin := c.Admin
 		const iqn, secret = "iqn.2026-11.com.example:s", "find-me-if-can"
 		must(admin.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		must(admin.AllowInitiator(t.Context(), &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{
 			Name: "iqn.2026-11.com.example:i", ChapUser: "user", ChapSecret: secret,
 		}}))(t)
-		r := must(etcdClient(t).Get(t.Context(), "/ashlar/sealed/", clientv3.WithPrefix()))(t)
+		r := must(etcdClient(t).Get(t.Context(), prefix, clientv3.WithPrefix()))(t)
 		found := false
 		for _, kv := range r.Kvs {
 			found = found || strings.Contains(string(kv.Value), "user")
@@ -203,13 +156,16 @@ func TestSecretsAtRest(t *testing.T) {
 
 // TestReplacePeer replaces a peer on its own chunkserver, for there is no other, then drains onto a fourth one.
 func TestReplacePeer(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		_, w, admin := cluster(t, "replace")
+	simulate(t, func(t *testing.T) {
+		c := threeZones(t)
+		admin := c.Admin
 		ctx := t.Context()
-		c := must(admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: 1}))(t)
+		c.CreateVolume("v", 1<<30)
+		verify := c.write("v", 64<<10)
+		set := must(admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: 1}))(t)
 		var peer *metav1.Peer
-		for _, p := range c.GetPeers() {
-			if p.GetChunkserver() == c.GetLeader() {
+		for _, p := range set.GetPeers() {
+			if p.GetChunkserver() == set.GetLeader() {
 				peer = p
 			}
 		}
@@ -223,36 +179,28 @@ func TestReplacePeer(t *testing.T) {
 			t.Errorf("operation %v: with three chunkservers only its own can take the peer", r.GetOperation())
 		}
 		done := func(id uint64) *metav1.Copyset {
-			var c *metav1.Copyset
+			var set *metav1.Copyset
 			eventually(t, "the replacement ends", func() bool {
-				c = must(admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: id}))(t)
-				return c.GetOperation() == nil
+				set = must(admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: id}))(t)
+				return set.GetOperation() == nil
 			})
-			return c
+			return set
 		}
-		c = done(1)
-		if len(c.GetPeers()) != 3 || hasPeer(c, peer.GetId()) || !hasPeer(c, r.GetOperation().GetNewPeer()) {
-			t.Errorf("after the replacement: %v", c)
+		set = done(1)
+		if len(set.GetPeers()) != 3 || hasPeer(set, peer.GetId()) || !hasPeer(set, r.GetOperation().GetNewPeer()) {
+			t.Errorf("after the replacement: %v", set)
 		}
-		four := w.add(4, "a")
+		four := c.addDisk(1)
 		must(admin.DrainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: 1}))(t)
 		eventually(t, "the drain ends", func() bool {
 			r := must(admin.ShowChunkserver(ctx, &metav1.ShowChunkserverRequest{Id: 1}))(t)
 			return len(r.GetCopysets()) == 0
 		})
-		eventually(t, "the replicas are given back", func() bool {
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			return len(w.servers[1].replicas) == 0
-		})
+		eventually(t, "the replicas are given back", func() bool { return replicasOn(t, c.Chunkservers[0]) == 0 })
 		if l := must(admin.ShowChunkserver(ctx, &metav1.ShowChunkserverRequest{Id: four}))(t); len(l.GetCopysets()) < 4 {
 			t.Errorf("chunkserver %d has %d copysets, want those of the drained one", four, len(l.GetCopysets()))
 		}
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		if len(w.wrong) > 0 {
-			t.Errorf("wrong orders: %v", w.wrong)
-		}
+		verify()
 	})
 }
 
@@ -267,13 +215,14 @@ func hasPeer(c *metav1.Copyset, id uint64) bool {
 
 // TestRefusing: the status names a gateway that has reached a limit, and says which.
 func TestRefusing(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		_, w, admin := cluster(t, "refusing")
-		node, ctx := w.client.Node(), t.Context()
+	simulate(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Config{Open: true})
+		admin := c.Admin
+		node, ctx := c.Client.Node(), t.Context()
 		r := must(node.RegisterGateway(ctx, &metav1.RegisterGatewayRequest{Level: known, Name: "g", Portals: []string{"127.0.0.1:3260"}}))(t)
 		for _, why := range []string{"4096 sessions", ""} {
 			must(node.GatewayHeartbeat(ctx, &metav1.GatewayHeartbeatRequest{Level: known, Id: r.GetId(), Refusing: why}))(t)
-			if got := problem(t, admin, "Gateway g refuses hosts because it has reached a limit: 4096 sessions."); got != (why != "") {
+			if got := tells(t, admin, "Gateway g refuses hosts because it has reached a limit: 4096 sessions."); got != (why != "") {
 				t.Errorf("with %q the status has the problem: %v", why, got)
 			}
 		}
@@ -282,11 +231,12 @@ func TestRefusing(t *testing.T) {
 
 // TestStatus takes two of three chunkservers away and reads what is said about it.
 func TestStatus(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		_, w, admin := cluster(t, "status")
+	simulate(t, func(t *testing.T) {
+		c := threeZones(t)
+		admin := c.Admin
 		must(admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: "wait", Size: 1 << 30}))(t)
-		w.down(1)
-		w.down(2)
+		c.Chunkservers[0].Kill()
+		c.Chunkservers[1].Kill()
 		var st *metav1.ClusterStatusReply
 		eventually(t, "the status says that quorums are gone", func() bool {
 			st = must(admin.ClusterStatus(t.Context(), &metav1.ClusterStatusRequest{}))(t)
@@ -294,7 +244,7 @@ func TestStatus(t *testing.T) {
 		})
 		all := strings.Join(st.GetProblems(), "\n")
 		for _, want := range []string{
-			"Chunkserver 1 (127.0.0.1:1) is down, last seen", "Start chunkservers 1, 2.",
+			"Chunkserver 1 (10.0.0.1:7500", ") is down, last seen", "Start chunkservers 1, 2.",
 			"4 copysets (1, 2, 3, 4) are without quorum", "I/O to part of volume wait is stalled: copyset",
 		} {
 			if !strings.Contains(all, want) {
@@ -307,25 +257,20 @@ func TestStatus(t *testing.T) {
 // TestDeleteWithoutQuorum deletes a volume of which one copyset does not answer; the deletion ends under the next
 // metaserver.
 func TestDeleteWithoutQuorum(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, w, admin := cluster(t, "delete")
+	simulate(t, func(t *testing.T) {
+		c := twoDisks(t)
+		admin := c.Admin
 		must(admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
-		w.mu.Lock()
-		w.refuse[2] = true
-		w.mu.Unlock()
+		c.silence(2)
 		begin := time.Now()
 		must(admin.DeleteVolume(t.Context(), &metav1.DeleteVolumeRequest{Name: "v", Now: true}))(t)
 		if took := time.Since(begin); took > 4*time.Second {
 			t.Errorf("deleting waited %v", took)
 		}
 		must(admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
-		cfg := testConfig("delete")
-		next := start(t, cfg, Options{Raiser: w})
-		w.mu.Lock()
-		w.refuse[2] = false
-		w.mu.Unlock()
-		d.stop2(t)
-		admin = dial(t, next.address).Admin()
+		c.meta.Stop()
+		c.Heal()
+		c.start()
 		eventually(t, "only the new volume is left", func() bool {
 			l := must(admin.ListVolumes(t.Context(), &metav1.ListVolumesRequest{}))(t).GetVolumes()
 			return len(l) == 1 && l[0].GetState() == metav1.VolumeState_VOLUME_STATE_ACTIVE
@@ -333,26 +278,15 @@ func TestDeleteWithoutQuorum(t *testing.T) {
 	})
 }
 
-// stop2 stops a metaserver before the end of the test, which stops it again.
-func (d *daemon) stop2(t *testing.T) {
-	t.Helper()
-	d.cancel()
-	select {
-	case err := <-d.done:
-		d.done <- err
-	case <-time.After(10 * time.Second):
-		t.Error("the metaserver did not stop")
-	}
-}
-
 // TestRotationAndRedirect follows an old secret and a redirect to the gateways and out again.
 func TestRotationAndRedirect(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		_, w, admin := cluster(t, "rotation")
+	simulate(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Config{Open: true})
+		admin := c.Admin
 		ctx := t.Context()
 		const iqn, host = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:host"
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
-		g := newGateway(t, w.client, "g")
+		g := c.addGateway()
 		allow := func(old string) *metav1.Target {
 			return must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{
 				Name: host, ChapUser: "u", ChapSecret: "0123456789ab", ChapOldSecret: old,
@@ -370,19 +304,31 @@ func TestRotationAndRedirect(t *testing.T) {
 		if i := g.exports().GetTargets()[0].GetInitiators()[0]; i.GetChapOldSecret() != "" {
 			t.Error("gateways still get the old secret")
 		}
-		to := &metav1.Redirect{Gateway: "g", Address: "10.0.0.2:3260", Permanent: true}
+		to := &metav1.Redirect{Gateway: g.Name, Address: "10.0.0.2:3260", Permanent: true}
 		for range 2 { // the second changes nothing
 			tg := must(admin.RedirectTarget(ctx, &metav1.RedirectTargetRequest{Iqn: iqn, Redirect: to}))(t)
-			if r := tg.GetRedirects(); len(r) != 1 || r[0].GetAddress() != to.GetAddress() || !r[0].GetPermanent() || r[0].GetGateway() != "g" {
+			if r := tg.GetRedirects(); len(r) != 1 || r[0].GetAddress() != to.GetAddress() || !r[0].GetPermanent() || r[0].GetGateway() != g.Name {
 				t.Errorf("redirects %v", r)
 			}
 		}
 		if r := g.exports().GetTargets()[0].GetRedirects(); len(r) != 1 || r[0].GetAddress() != to.GetAddress() {
 			t.Errorf("gateways get %v", r)
 		}
-		tg := must(admin.RedirectTarget(ctx, &metav1.RedirectTargetRequest{Iqn: iqn, Redirect: &metav1.Redirect{Gateway: "g"}}))(t)
+		tg := must(admin.RedirectTarget(ctx, &metav1.RedirectTargetRequest{Iqn: iqn, Redirect: &metav1.Redirect{Gateway: g.Name}}))(t)
 		if len(tg.GetRedirects()) != 0 {
 			t.Errorf("redirects %v", tg.GetRedirects())
 		}
 	})
+}
+
+// replicasOn counts the replicas that a chunkserver has, by its own metrics.
+func replicasOn(t *testing.T, s *testcluster.Chunkserver) float64 {
+	t.Helper()
+	for _, f := range must(s.Metrics().Gather())(t) {
+		if f.GetName() == "ashlar_chunkserver_copysets" {
+			return f.GetMetric()[0].GetGauge().GetValue()
+		}
+	}
+	t.Fatal("the chunkserver has no metric of its replicas")
+	return 0
 }

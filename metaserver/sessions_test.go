@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"context"
@@ -7,13 +7,14 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/metaserver"
 )
 
 // TestSessions has gateways report their sessions, which a list shows in order and by name.
 func TestSessions(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		cfg := testConfig("sessions")
-		client := dial(t, start(t, cfg, Options{}).address)
+		cfg := testConfig()
+		client := dial(t, start(t, cfg, metaserver.Options{}).address)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		var ids []uint64

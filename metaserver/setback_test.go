@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"context"
@@ -13,13 +13,14 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/metaserver"
 )
 
 // recordsOf returns the records of a cluster without the election.
-func recordsOf(t *testing.T, cluster string) map[string]string {
+func recordsOf(t *testing.T) map[string]string {
 	t.Helper()
 	out := map[string]string{}
-	for _, kv := range must(etcdClient(t).Get(t.Context(), "/ashlar/"+cluster+"/", clientv3.WithPrefix()))(t).Kvs {
+	for _, kv := range must(etcdClient(t).Get(t.Context(), prefix, clientv3.WithPrefix()))(t).Kvs {
 		if !strings.Contains(string(kv.Key), "/election/") {
 			out[string(kv.Key)] = string(kv.Value)
 		}
@@ -28,10 +29,10 @@ func recordsOf(t *testing.T, cluster string) map[string]string {
 }
 
 // setBack makes the records of a cluster those of an earlier time, as a restore of etcd with --bump-revision does. No metaserver runs.
-func setBack(t *testing.T, cluster string, to map[string]string) {
+func setBack(t *testing.T, to map[string]string) {
 	t.Helper()
 	c := etcdClient(t)
-	for key := range recordsOf(t, cluster) {
+	for key := range recordsOf(t) {
 		if _, stays := to[key]; !stays {
 			must(c.Delete(t.Context(), key))(t)
 		}
@@ -45,8 +46,8 @@ func setBack(t *testing.T, cluster string, to map[string]string) {
 // chunkserver of another cluster has seen ends no term.
 func TestTwoEtcds(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		cfg := testConfig("twoetcds")
-		d := start(t, cfg, Options{Raiser: &world{}})
+		cfg := testConfig()
+		d := start(t, cfg, metaserver.Options{})
 		node, ctx := dial(t, d.address).Node(), t.Context()
 		uuid := append(make([]byte, 15), 1)
 		reg := must(node.RegisterChunkserver(ctx, &metav1.RegisterChunkserverRequest{Uuid: uuid, Address: "a:1", Level: known}))(t)

@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"context"
@@ -30,7 +30,7 @@ type timeline struct {
 	advice   map[layout.ChunkserverID]topology.HeartbeatReply // the last answers
 }
 
-func newTimeline(t *testing.T, name string) *timeline {
+func newTimeline(t *testing.T) *timeline {
 	t.Helper()
 	l := &timeline{
 		t: t, now: time.Now(), replicas: map[layout.ChunkserverID]map[layout.CopysetID]layout.PeerID{},
@@ -38,10 +38,10 @@ func newTimeline(t *testing.T, name string) *timeline {
 		disks: map[layout.ChunkserverID]placement.Disk{}, advice: map[layout.ChunkserverID]topology.HeartbeatReply{},
 	}
 	c := etcdClient(t)
-	key := "/ashlar/" + name + "/election/a"
+	key := prefix + "election/a"
 	r := must(c.Put(t.Context(), key, "a"))(t)
 	store := must(metastore.Open(t.Context(), metastore.Options{
-		Etcd: etcdclient.Of(c), Prefix: "/ashlar/" + name, ElectionKey: key, Revision: r.Header.Revision, Valid: func() bool { return true },
+		Etcd: etcdclient.Of(c), Prefix: strings.TrimSuffix(prefix, "/"), ElectionKey: key, Revision: r.Header.Revision, Valid: func() bool { return true },
 	}))(t)
 	l.options = topology.Options{
 		Store: store, Log: zap.NewNop(), Arrange: placement.CopysetTargets{Replicas: 3, PerServer: 2},
@@ -122,7 +122,7 @@ func (l *timeline) operations() int {
 // does not beat, nor one that is back in time.
 func TestLostReplica(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		l := newTimeline(t, "lost-replica")
+		l := newTimeline(t)
 		lost := l.replicas[3][1]
 		delete(l.replicas[3], 1)
 		for range 29 {
@@ -162,7 +162,7 @@ func TestLostReplica(t *testing.T) {
 // TestFailingReplica: an error that passes is borne, one that lasts is not.
 func TestFailingReplica(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		l := newTimeline(t, "failing-replica")
+		l := newTimeline(t)
 		for range 3 {
 			l.errors[2] = "no space"
 			for range 29 {
@@ -188,7 +188,7 @@ func TestFailingReplica(t *testing.T) {
 // replicas are kept, and its id is not given to another one.
 func TestForgottenChunkserver(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		l := newTimeline(t, "forgotten")
+		l := newTimeline(t)
 		ctx := t.Context()
 		id := must(l.Chunkservers.Register(ctx, topology.Registration{ID: 9, Cluster: l.Cluster(), UUID: [16]byte{9}, Address: "a:1", Zone: "z"}))(t)
 		next := must(l.Chunkservers.Register(ctx, topology.Registration{UUID: [16]byte{10}, Address: "a:2", Zone: "z"}))(t)
@@ -212,7 +212,7 @@ func TestForgottenChunkserver(t *testing.T) {
 // TestGatewayLeaves: a gateway that stops is down at once, whatever heartbeat of it was still on its way, until it registers.
 func TestGatewayLeaves(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		l := newTimeline(t, "gateway-leaves")
+		l := newTimeline(t)
 		g := topology.GatewayRegistration{Name: "g", Portals: []string{"127.0.0.1:3260"}}
 		id := must(l.Gateways.Register(t.Context(), g))(t).ID
 		want := func(up bool) {
@@ -248,7 +248,7 @@ func TestGatewayLeaves(t *testing.T) {
 // was killed gets it back at once.
 func TestGatewaysOfOneName(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		l := newTimeline(t, "one-name")
+		l := newTimeline(t)
 		first := topology.GatewayRegistration{Name: "g", Portals: []string{"0.0.0.0:3260"}, From: "10.0.0.1"}
 		elsewhere, otherPort := first, first
 		elsewhere.From, otherPort.Portals = "10.0.0.2", []string{"0.0.0.0:3261"}
@@ -279,7 +279,7 @@ func TestGatewaysOfOneName(t *testing.T) {
 // others are told.
 func TestYoungTerm(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		l := newTimeline(t, "young-term")
+		l := newTimeline(t)
 		for _, name := range []string{"g", "h"} {
 			must(l.Gateways.Register(t.Context(), topology.GatewayRegistration{Name: name, Portals: []string{"127.0.0.1:3260"}}))(t)
 		}
@@ -322,7 +322,7 @@ func TestYoungTerm(t *testing.T) {
 // only. One that has served at such an address goes on.
 func TestAddressOfOneMachine(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		l := newTimeline(t, "one-machine")
+		l := newTimeline(t)
 		for i, c := range []struct {
 			address   string
 			elsewhere bool

@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"bytes"
@@ -18,6 +18,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -34,15 +35,18 @@ func identity(t *testing.T) (*trust.Identity, string) {
 }
 
 // trusting starts a metaserver with a seal key on a machine without a certificate.
-func trusting(t *testing.T, cluster string) (*daemon, string) {
+func trusting(t *testing.T, changes ...func(*metaserver.Config)) (*daemon, string) {
 	t.Helper()
-	cfg := testConfig(cluster)
+	cfg := testConfig()
 	cfg.SealKeyFile = filepath.Join(t.TempDir(), "key")
 	if err := os.WriteFile(cfg.SealKeyFile, []byte(sealKey), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	for _, change := range changes {
+		change(&cfg)
+	}
 	id, dir := identity(t)
-	return start(t, cfg, Options{Identity: id}), dir
+	return start(t, cfg, metaserver.Options{Identity: id}), dir
 }
 
 func dialAs(t *testing.T, id *trust.Identity, addresses ...string) *metaclient.Client {
@@ -65,7 +69,7 @@ func found(t *testing.T, d *daemon, dir string) metav1.TrustClient {
 	t.Helper()
 	r := must(trust.NewRequest("first"))(t)
 	keep(t, d, dir, r, must(dial(t, d.address).Trust().Init(t.Context(), initRequest(r)))(t))
-	return dialAs(t, d.o.Identity, d.address).Trust()
+	return dialAs(t, d.identity, d.address).Trust()
 }
 
 // keep has a metaserver use an answer to its machine.
@@ -74,7 +78,7 @@ func keep(t *testing.T, d *daemon, dir string, r *trust.Request, reply *metav1.J
 	if err := r.Save(dir, reply); err != nil {
 		t.Fatal(err)
 	}
-	if err := d.o.Identity.Reload(); err != nil {
+	if err := d.identity.Reload(); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -105,13 +109,15 @@ func machineOf(t *testing.T, trusted metav1.TrustClient, name string, roles ...s
 // TestInit: the authority is made once, by a caller with the seal key, and a machine whose command was killed repeats it.
 func TestInit(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		bare := dial(t, start(t, testConfig("keyless"), Options{}).address).Trust()
+		keyless := testConfig()
+		keyless.Cluster = "keyless"
+		bare := dial(t, start(t, keyless, metaserver.Options{}).address).Trust()
 		r := must(trust.NewRequest("first"))(t)
 		q := initRequest(r, "metaserver", "gateway")
 		_, err := bare.Init(t.Context(), q)
 		wantCode(t, err, codes.FailedPrecondition, "openssl rand -hex 32")
 
-		d, _ := trusting(t, "init")
+		d, _ := trusting(t)
 		c := dial(t, d.address).Trust()
 		_, err = c.InviteMachine(t.Context(), &metav1.InviteMachineRequest{Roles: []string{"gateway"}})
 		wantCode(t, err, codes.FailedPrecondition, "ashlar cluster init")
@@ -139,7 +145,7 @@ func TestInit(t *testing.T) {
 		if other.GetMachine().GetId() == one.GetMachine().GetId() || !proto.Equal(other.GetTrust(), one.GetTrust()) {
 			t.Errorf("the machine of another metaserver got %v", other)
 		}
-		for name, record := range tableOf(t, "init", "trust") {
+		for name, record := range tableOf(t, "trust") {
 			if !strings.Contains(record, `"key":"A`) { // the version of a sealed secret; a key in the clear begins with M
 				t.Errorf("%s: %s", name, record)
 			}
@@ -150,7 +156,7 @@ func TestInit(t *testing.T) {
 // TestJoin: an invitation is good for one machine, until its end, in its own cluster.
 func TestJoin(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, dir := trusting(t, "join")
+		d, dir := trusting(t)
 		c := found(t, d, dir)
 		r := must(trust.NewRequest("second"))(t)
 		v := invite(t, c, 0, "metaserver", "chunkserver")
@@ -177,7 +183,7 @@ func TestJoin(t *testing.T) {
 		_, err = dial(t, d.address).Trust().Join(t.Context(), &metav1.JoinRequest{Machine: r.CertificateRequest, Secret: v.Secret})
 		wantCode(t, err, codes.PermissionDenied, "must join over TLS") // it would be in the clear
 
-		o, odir := trusting(t, "join-other")
+		o, odir := trusting(t, func(cfg *metaserver.Config) { cfg.Cluster = "other" })
 		foreign := invite(t, found(t, o, odir), 0, "gateway")
 		foreign.Authority = v.Authority // a caller that does not check the authority
 		foreign.Metaservers = v.Metaservers
@@ -187,7 +193,7 @@ func TestJoin(t *testing.T) {
 		if all := must(c.ListMachines(t.Context(), &metav1.ListMachinesRequest{}))(t).GetMachines(); len(all) != 2 {
 			t.Errorf("machines %v", all)
 		}
-		for key, record := range tableOf(t, "join", "invitation") {
+		for key, record := range tableOf(t, "invitation") {
 			if strings.Contains(key+record, v.Secret) {
 				t.Error("a secret is on record")
 			}
@@ -198,12 +204,12 @@ func TestJoin(t *testing.T) {
 // TestRenew: a machine gets its next certificate for the present one, under its own name, unless it was removed.
 func TestRenew(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, dir := trusting(t, "renew")
+		d, dir := trusting(t)
 		c := found(t, d, dir)
 		id, _ := machineOf(t, c, "second", "gateway")
 		r := must(trust.NewRequest("first"))(t)
 		q, second := &metav1.RenewRequest{Machine: r.CertificateRequest}, dialAs(t, id, d.address).Trust()
-		eventually(t, "all daemons had the time to report", d.term().Credentials.Followers.Complete)
+		eventually(t, "all daemons had the time to report", d.Term().Credentials.Followers.Complete)
 		if m := must(second.Renew(t.Context(), q))(t).GetMachine(); m.GetId() != id.Machine().ID || m.GetName() != "second" || len(m.GetRoles()) != 1 {
 			t.Errorf("renewed as %v", m)
 		}
@@ -225,17 +231,17 @@ func TestRenew(t *testing.T) {
 // TestCloseRaisesLevel: a metaserver of the first release does not open the records of a closed cluster.
 func TestCloseRaisesLevel(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		atLevel(t, "closing", "1")
-		d, dir := trusting(t, "closing")
+		atLevel(t, "1")
+		d, dir := trusting(t)
 		c := found(t, d, dir)
-		if got := formatOf(t, "closing"); got != "1" {
+		if got := formatOf(t); got != "1" {
 			t.Errorf("a mixed cluster has the format %s", got)
 		}
 		eventually(t, "the cluster is closed", func() bool {
 			r, _ := c.SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true})
 			return r.GetTrust().GetAccess() == metav1.Access_ACCESS_CLOSED
 		})
-		if got := formatOf(t, "closing"); got != fmt.Sprint(level.Newest) {
+		if got := formatOf(t); got != fmt.Sprint(level.Newest) {
 			t.Errorf("a closed cluster has the format %s", got)
 		}
 	})
@@ -244,7 +250,7 @@ func TestCloseRaisesLevel(t *testing.T) {
 // TestOwnChunkserver: a machine speaks for a chunkserver only after it has registered with its directory.
 func TestOwnChunkserver(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, dir := trusting(t, "own")
+		d, dir := trusting(t)
 		c := found(t, d, dir)
 		must(c.SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true}))(t)
 		var nodes []metav1.NodeClient
@@ -267,7 +273,7 @@ func TestOwnChunkserver(t *testing.T) {
 func TestAudit(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
 		const iqn = "iqn.2026-11.com.example:audit"
-		d, dir := trusting(t, "audit")
+		d, dir := trusting(t)
 		c := found(t, d, dir)
 		token := must(c.CreateUser(t.Context(), &metav1.CreateUserRequest{Name: "anna", Role: "operator"}))(t).GetInvitation()
 		anna := dialAs(t, trust.User(must(trust.ParseInvitation(token))(t)), d.address).Admin()
@@ -295,20 +301,20 @@ func TestAudit(t *testing.T) {
 // TestAllKeysLost: root gets into a closed cluster that has lost its seal key and its metaserver's certificate.
 func TestAllKeysLost(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d, dir := trusting(t, "keys-lost")
+		d, dir := trusting(t)
 		must(found(t, d, dir).SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true}))(t)
-		d.stop2(t)
-		cfg := testConfig("keys-lost")
+		d.stop(t)
+		cfg := testConfig()
 		cfg.SealKeyFile = d.cfg.SealKeyFile
 		if err := os.WriteFile(cfg.SealKeyFile, []byte(strings.Repeat("b2", 32)), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		id, _ := identity(t)
-		d = start(t, cfg, Options{Identity: id})
-		eventually(t, "it names the way out", func() bool { return strings.Contains(d.why(), "accept-lost-secrets") })
-		d.stop2(t)
+		d = start(t, cfg, metaserver.Options{Identity: id})
+		eventually(t, "it names the way out", func() bool { return strings.Contains(d.Why(), "accept-lost-secrets") })
+		d.stop(t)
 		cfg.AcceptLostSecrets = true
-		d = start(t, cfg, Options{Identity: id})
+		d = start(t, cfg, metaserver.Options{Identity: id})
 		eventually(t, "it is active", d.Active)
 		machineOf(t, dialAs(t, id, d.address).Trust(), "second", "gateway")
 		_, err := dial(t, d.address).Admin().ListVolumes(t.Context(), &metav1.ListVolumesRequest{})

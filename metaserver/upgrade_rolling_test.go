@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/metaserver"
 )
 
 // supervisor reports a machine that runs version 1 and has version 2 installed. The test ends its orders.
@@ -53,14 +54,14 @@ func (s *supervisor) end(t *testing.T, failure string) {
 }
 
 // rolling is a cluster at level 4 with two metaservers that were started by hand, and the supervised machines a and b.
-func rolling(t *testing.T, name string) (first *daemon, admin metav1.AdminClient, a, b *supervisor) {
+func rolling(t *testing.T) (first *daemon, admin metav1.AdminClient, a, b *supervisor) {
 	t.Helper()
-	atLevel(t, name, "4")
-	first, dir := trusting(t, name)
+	atLevel(t, "4")
+	first, dir := trusting(t)
 	root := found(t, first, dir)
-	cfg := testConfig(name)
+	cfg := testConfig()
 	cfg.SealKeyFile = first.cfg.SealKeyFile
-	second := start(t, cfg, Options{Identity: first.o.Identity})
+	second := start(t, cfg, metaserver.Options{Identity: first.identity})
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait)
 	supervise := func(name string) *supervisor {
@@ -74,13 +75,13 @@ func rolling(t *testing.T, name string) (first *daemon, admin metav1.AdminClient
 		})
 		return s
 	}
-	return first, dialAs(t, first.o.Identity, first.address, second.address).Admin(), supervise("a"), supervise("b")
+	return first, dialAs(t, first.identity, first.address, second.address).Admin(), supervise("a"), supervise("b")
 }
 
 // TestRollingUpgrade: an upgrade survives a failover, excludes maintenance and a higher feature level, and stops with an alarm.
 func TestRollingUpgrade(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		first, admin, a, b := rolling(t, "rolling")
+		first, admin, a, b := rolling(t)
 		ctx := t.Context()
 		status := func() *metav1.ClusterStatusReply {
 			return must(admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t)
@@ -98,20 +99,20 @@ func TestRollingUpgrade(t *testing.T) {
 		_, err = admin.CreatePool(ctx, &metav1.CreatePoolRequest{Name: "fast", Replicas: 3})
 		wantCode(t, err, codes.FailedPrecondition, "no way back")
 
-		first.stop2(t)
+		first.stop(t)
 		a.end(t, "the gateway has refused")
 		eventually(t, "the stop", func() bool { return status().GetUpgrade().GetState() == "stopped" })
 		if s := status(); b.busy() || !slices.ContainsFunc(s.GetAlarms(), func(a *metav1.Alarm) bool {
 			return a.GetId() == "upgrade-stopped" && a.GetText() == "The upgrade to 2 has stopped. Machine a failed: the gateway has refused."
-		}) || len(tableOf(t, "rolling", "maintenance")) > 0 {
+		}) || len(tableOf(t, "maintenance")) > 0 {
 			t.Fatalf("the status is %v", s)
 		}
 		must(admin.ResumeUpgrade(ctx, &metav1.ResumeUpgradeRequest{}))(t)
 		a.end(t, "")
 		b.end(t, "")
 		eventually(t, "the end", func() bool { return status().GetUpgrade() == nil })
-		if p := must(admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{}))(t).GetProgress(); p.GetState() != "done" || formatOf(t, "rolling") != "4" {
-			t.Errorf("the upgrade is %v, at level %s", p, formatOf(t, "rolling"))
+		if p := must(admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{}))(t).GetProgress(); p.GetState() != "done" || formatOf(t) != "4" {
+			t.Errorf("the upgrade is %v, at level %s", p, formatOf(t))
 		}
 		eventually(t, "the finish", func() bool {
 			_, err := admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
@@ -123,23 +124,23 @@ func TestRollingUpgrade(t *testing.T) {
 // TestRestoreForgetsUpgrade: an upgrade does not come back when etcd is set back with its own tools.
 func TestRestoreForgetsUpgrade(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		cfg := testConfig("oldupgrade")
+		cfg := testConfig()
 		register := func(d *daemon, seen []byte) (mark []byte) {
 			node := dial(t, d.address).Node()
 			r := must(node.RegisterChunkserver(t.Context(), &metav1.RegisterChunkserverRequest{Uuid: append(make([]byte, 15), 1), Address: "a:1", Level: known}))(t)
 			beat := &metav1.ChunkserverHeartbeatRequest{Level: known, Id: r.GetId(), ClusterId: r.GetClusterId(), History: seen}
 			return must(node.ChunkserverHeartbeat(t.Context(), beat))(t).GetHistory()
 		}
-		d := start(t, cfg, Options{Raiser: &world{}})
+		d := start(t, cfg, metaserver.Options{})
 		register(d, nil)
-		d.stop2(t)
-		old := recordsOf(t, "oldupgrade")
-		old["/ashlar/oldupgrade/upgrade/current"] = "\x01" + `{"state":"paused","version":"2"}`
-		d = start(t, cfg, Options{Raiser: &world{}})
+		d.stop(t)
+		old := recordsOf(t)
+		old[prefix+"upgrade/current"] = "\x01" + `{"state":"paused","version":"2"}`
+		d = start(t, cfg, metaserver.Options{})
 		seen := register(d, nil)
-		d.stop2(t)
-		setBack(t, "oldupgrade", old)
-		d = start(t, cfg, Options{Raiser: &world{}})
+		d.stop(t)
+		setBack(t, old)
+		d = start(t, cfg, metaserver.Options{})
 		admin := dial(t, d.address).Admin()
 		if must(admin.ClusterStatus(t.Context(), &metav1.ClusterStatusRequest{}))(t).GetUpgrade() == nil {
 			t.Fatal("the record is not loaded")

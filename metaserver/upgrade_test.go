@@ -1,4 +1,4 @@
-package metaserver
+package metaserver_test
 
 import (
 	"context"
@@ -15,21 +15,22 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/metaserver"
 )
 
 // atLevel makes records of an empty cluster as a release of that level does.
-func atLevel(t *testing.T, cluster, format string) {
+func atLevel(t *testing.T, format string) {
 	t.Helper()
 	c := etcdClient(t)
 	for key, value := range map[string]string{"format": format, "txn": "0"} {
-		must(c.Put(t.Context(), "/ashlar/"+cluster+"/"+key, value))(t)
+		must(c.Put(t.Context(), prefix+key, value))(t)
 	}
 }
 
 // formatOf returns the level on record.
-func formatOf(t *testing.T, cluster string) string {
+func formatOf(t *testing.T) string {
 	t.Helper()
-	r := must(etcdClient(t).Get(t.Context(), "/ashlar/"+cluster+"/format"))(t)
+	r := must(etcdClient(t).Get(t.Context(), prefix+"format"))(t)
 	if len(r.Kvs) == 0 {
 		return ""
 	}
@@ -37,13 +38,13 @@ func formatOf(t *testing.T, cluster string) string {
 }
 
 // tableOf returns the keys of a table with their records.
-func tableOf(t *testing.T, cluster, table string) map[string]string {
+func tableOf(t *testing.T, table string) map[string]string {
 	t.Helper()
-	prefix := "/ashlar/" + cluster + "/" + table + "/"
-	r := must(etcdClient(t).Get(t.Context(), prefix, clientv3.WithPrefix()))(t)
+	keys := prefix + table + "/"
+	r := must(etcdClient(t).Get(t.Context(), keys, clientv3.WithPrefix()))(t)
 	out := map[string]string{}
 	for _, kv := range r.Kvs {
-		out[strings.TrimPrefix(string(kv.Key), prefix)] = string(kv.Value[1:])
+		out[strings.TrimPrefix(string(kv.Key), keys)] = string(kv.Value[1:])
 	}
 	return out
 }
@@ -51,20 +52,13 @@ func tableOf(t *testing.T, cluster, table string) map[string]string {
 // TestUpgrade: a cluster of the first level stays there until it is told otherwise, which is refused while an older daemon is about. After
 // that older ones are refused.
 func TestUpgrade(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		atLevel(t, "upgrade", "1")
-		cfg := testConfig("upgrade")
-		cfg.DownAfter = 20 * time.Second // the gateway of this test is not heard often
-		a, b := start(t, cfg, Options{}), start(t, cfg, Options{})
-		client := dial(t, a.address, b.address)
-		admin, node := client.Admin(), client.Node()
-		w := newWorld(t, client)
-		w.level.Store(0)
-		for i, zone := range []string{"a", "b", "c"} {
-			w.add(byte(i+1), zone)
-		}
+		c := oneDisk(t, startingAt(t, "1"))
+		c.AddMetaserver(c.AddMachine())
+		admin, node := c.Admin, c.Client.Node()
+		upgrade := c.addOlder(0)
 		gateway := must(node.RegisterGateway(ctx, &metav1.RegisterGatewayRequest{Name: "g", Portals: []string{"10.0.0.1:3260"}}))(t).GetId()
 		status := func() *metav1.UpgradeStatusReply {
 			return must(admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{}))(t)
@@ -72,23 +66,23 @@ func TestUpgrade(t *testing.T) {
 		has := func(list []string, text string) bool { return strings.Contains(strings.Join(list, "\n"), text) }
 
 		eventually(t, "the metaserver tells of older daemons", func() bool {
-			return has(status().GetObstacles(), "Chunkserver 1 (127.0.0.1:1) runs an older release")
+			return has(status().GetObstacles(), "Chunkserver 2 (10.0.0.99:7500) runs an older release")
 		})
 		_, err := admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
 		wantCode(t, err, codes.FailedPrecondition, "Gateway g (10.0.0.1:3260) runs an older release")
-		wantCode(t, err, codes.FailedPrecondition, "Install the new release for chunkserver 1")
-		if s := status(); s.GetLevel() != 1 || s.GetNewest() != known || len(s.GetDaemons()) != 6 {
+		wantCode(t, err, codes.FailedPrecondition, "Install the new release for chunkserver 2")
+		if s := status(); s.GetLevel() != 1 || s.GetNewest() != known || len(s.GetDaemons()) != 5 {
 			t.Errorf("%v", s)
 		}
 
-		w.level.Store(known)
+		upgrade()
 		must(node.GatewayHeartbeat(ctx, &metav1.GatewayHeartbeatRequest{Id: gateway, Level: known}))(t)
 		eventually(t, "nothing is in the way", func() bool { return len(status().GetObstacles()) == 0 })
-		if s := status(); !strings.Contains(s.GetNext(), "ashlar cluster upgrade finish") || formatOf(t, "upgrade") != "1" {
-			t.Errorf("%v, format %s", s, formatOf(t, "upgrade"))
+		if s := status(); !strings.Contains(s.GetNext(), "ashlar cluster upgrade finish") || formatOf(t) != "1" {
+			t.Errorf("%v, format %s", s, formatOf(t))
 		}
 		told := func() uint32 {
-			return must(node.ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Level: known, Id: 1, Capacity: 1 << 40}))(t).GetLevel()
+			return must(node.ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Level: known, Id: 2, Capacity: 1 << 40}))(t).GetLevel()
 		}
 		if l := told(); l != 1 {
 			t.Errorf("before the upgrade a chunkserver is told level %d", l)
@@ -98,7 +92,7 @@ func TestUpgrade(t *testing.T) {
 				t.Errorf("%v", s)
 			}
 		}
-		if f := formatOf(t, "upgrade"); f != "5" {
+		if f := formatOf(t); f != "5" {
 			t.Errorf("format %s", f)
 		}
 		if l := told(); l != known {
@@ -108,7 +102,7 @@ func TestUpgrade(t *testing.T) {
 		const sentence = "The cluster is at level 5, which cannot be lowered. Install the release that the metaservers run, and restart it"
 		_, err = node.RegisterChunkserver(ctx, &metav1.RegisterChunkserverRequest{Uuid: append(make([]byte, 15), 9), Address: "127.0.0.1:9", Version: "0.0.9"})
 		wantCode(t, err, codes.InvalidArgument, "the chunkserver at 127.0.0.1:9 runs a release that is too old (version 0.0.9, feature level 1). "+sentence)
-		_, err = node.ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Id: 1})
+		_, err = node.ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Id: 2})
 		wantCode(t, err, codes.PermissionDenied, sentence) // its process ends
 		_, err = node.RegisterGateway(ctx, &metav1.RegisterGatewayRequest{Name: "old"})
 		wantCode(t, err, codes.InvalidArgument, "gateway old runs a release that is too old")
@@ -119,64 +113,44 @@ func TestUpgrade(t *testing.T) {
 
 // TestSnapshotRaises: the first snapshot raises the level, unless a daemon is older or the snapshot is refused anyway.
 func TestSnapshotRaises(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		atLevel(t, "snapped", "2")
-		client := dial(t, start(t, testConfig("snapped"), Options{}).address)
-		admin, w := client.Admin(), newWorld(t, client)
-		w.level.Store(2)
-		for i, zone := range []string{"a", "b", "c"} {
-			w.add(byte(i+1), zone)
-		}
-		eventually(t, "a volume is made", func() bool {
-			_, err := admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 20})
-			return err == nil
-		})
+		c := oneDisk(t, startingAt(t, "2"))
+		admin := c.Admin
+		c.CreateVolume("v", 1<<20)
+		upgrade := c.addOlder(2)
 		_, err := admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: []string{"v"}, Name: "s"})
-		wantCode(t, err, codes.FailedPrecondition, "Chunkserver 1 (127.0.0.1:1) runs an older release")
-		w.level.Store(known)
-		eventually(t, "nothing is in the way", func() bool {
-			return len(must(admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{}))(t).GetObstacles()) == 0
-		})
+		wantCode(t, err, codes.FailedPrecondition, "Chunkserver 2 (10.0.0.99:7500) runs an older release")
+		upgrade()
 		_, err = admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: []string{"other"}, Name: "s"})
 		wantCode(t, err, codes.NotFound, "there is no volume")
-		if f := formatOf(t, "snapped"); f != "2" {
+		if f := formatOf(t); f != "2" {
 			t.Errorf("format %s after refusals", f)
 		}
+		c.Chunkservers[0].Kill()
 		r := must(admin.SetSchedule(ctx, &metav1.SetScheduleRequest{Volumes: []string{"v"}, EverySeconds: 3600, Keep: "24h"}))(t)
-		if f := formatOf(t, "snapped"); f != "5" || len(r.GetSchedules()) != 1 {
+		if f := formatOf(t); f != "5" || len(r.GetSchedules()) != 1 {
 			t.Errorf("format %s, %v", f, r)
 		}
-		eventually(t, "the status names the schedule, whose copysets are not there", func() bool {
-			return strings.Contains(strings.Join(must(admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t).GetProblems(), " "), "The snapshot schedule of v is failing")
+		upgrade() // schedules run only in a term that has had a heartbeat
+		c.AwaitStatus("the failure of the schedule", time.Minute, func(st *metav1.ClusterStatusReply) bool {
+			return strings.Contains(strings.Join(st.GetProblems(), " "), "The snapshot schedule of v is failing")
 		})
 	})
 }
 
 // TestUpgradeDown: a chunkserver that is down counts while it has replicas, unless its level was heard.
 func TestUpgradeDown(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	simulate(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		atLevel(t, "updown", "1")
-		d := start(t, testConfig("updown"), Options{})
-		eventually(t, "the first one is active", d.Active)
-		next := start(t, testConfig("updown"), Options{})
-		client := dial(t, d.address, next.address)
-		admin := client.Admin()
-		w := newWorld(t, client)
-		for i, zone := range []string{"a", "b", "c"} {
-			w.add(byte(i+1), zone)
-		}
+		c := threeZones(t, startingAt(t, "1"))
+		admin := c.Admin
 		status := func() *metav1.UpgradeStatusReply {
 			return must(admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{}))(t)
 		}
-		eventually(t, "there are copysets", func() bool {
-			l := must(admin.ListCopysets(ctx, &metav1.ListCopysetsRequest{}))(t).GetCopysets()
-			return len(l) > 0 && len(status().GetObstacles()) == 0
-		})
-		w.down(3)
+		c.Chunkservers[2].Kill()
 		eventually(t, "chunkserver 3 is down", func() bool {
 			s := must(admin.ShowChunkserver(ctx, &metav1.ShowChunkserverRequest{Id: 3}))(t)
 			return s.GetChunkserver().GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN
@@ -185,23 +159,23 @@ func TestUpgradeDown(t *testing.T) {
 			t.Errorf("its level was heard: %v", s)
 		}
 
-		d.stop2(t)
+		c.restart()
 		eventually(t, "the next one has not heard it", func() bool {
 			s, err := admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{})
-			return err == nil && len(s.GetObstacles()) == 1 && strings.HasPrefix(s.GetObstacles()[0], "Chunkserver 3 (127.0.0.1:3) is down and has replicas.")
+			return err == nil && len(s.GetObstacles()) == 1 && strings.HasPrefix(s.GetObstacles()[0], "Chunkserver 3 (10.0.0.3:7500) is down and has replicas.")
 		})
 		_, err := admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
-		wantCode(t, err, codes.FailedPrecondition, "Chunkserver 3 (127.0.0.1:3) is down and has replicas. It may have an older release.")
+		wantCode(t, err, codes.FailedPrecondition, "Chunkserver 3 (10.0.0.3:7500) is down and has replicas. It may have an older release.")
 	})
 }
 
 // TestNewClusterLevel: a cluster that begins now has the newest level.
 func TestNewClusterLevel(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		d := start(t, testConfig("newlevel"), Options{})
+		d := start(t, testConfig(), metaserver.Options{})
 		s := must(dial(t, d.address).Admin().ClusterStatus(t.Context(), &metav1.ClusterStatusRequest{}))(t)
-		if s.GetLevel() != known || formatOf(t, "newlevel") != fmt.Sprint(known) {
-			t.Errorf("level %d, format %s", s.GetLevel(), formatOf(t, "newlevel"))
+		if s.GetLevel() != known || formatOf(t) != fmt.Sprint(known) {
+			t.Errorf("level %d, format %s", s.GetLevel(), formatOf(t))
 		}
 	})
 }
@@ -222,16 +196,16 @@ func TestGrantRecords(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		const cluster, iqn, host = "grants", "iqn.2026-12.com.example:t", "iqn.2026-12.com.example:host-"
-		atLevel(t, cluster, "1")
-		cfg := testConfig(cluster)
+		const iqn, host = "iqn.2026-12.com.example:t", "iqn.2026-12.com.example:host-"
+		atLevel(t, "1")
+		cfg := testConfig()
 		cfg.SealKeyFile = filepath.Join(t.TempDir(), "key")
 		if err := os.WriteFile(cfg.SealKeyFile, []byte(strings.Repeat("1", 64)), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		d := start(t, cfg, Options{})
+		d := start(t, cfg, metaserver.Options{})
 		eventually(t, "the first one is active", d.Active)
-		admin := dial(t, d.address, start(t, cfg, Options{}).address).Admin()
+		admin := dial(t, d.address, start(t, cfg, metaserver.Options{}).address).Admin()
 		allow := func(name, user string) {
 			t.Helper()
 			i := &metav1.Initiator{Name: host + name}
@@ -249,18 +223,18 @@ func TestGrantRecords(t *testing.T) {
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		allow("b", "")
 		allow("a", "alice")
-		if r := tableOf(t, cluster, "target")[iqn]; !strings.Contains(r, host+"a") || !strings.Contains(r, host+"b") || len(tableOf(t, cluster, "grant")) > 0 {
+		if r := tableOf(t, "target")[iqn]; !strings.Contains(r, host+"a") || !strings.Contains(r, host+"b") || len(tableOf(t, "grant")) > 0 {
 			t.Errorf("at level 1 the target's record is %s", r)
 		}
 
 		must(admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{}))(t)
 		check("after the upgrade", host+"a alice", host+"b")
-		before := tableOf(t, cluster, "target")[iqn]
-		if all := tableOf(t, cluster, "grant"); strings.Contains(before, host) || len(all) != 2 || !strings.Contains(all[iqn+"/"+host+"a"], "alice") {
+		before := tableOf(t, "target")[iqn]
+		if all := tableOf(t, "grant"); strings.Contains(before, host) || len(all) != 2 || !strings.Contains(all[iqn+"/"+host+"a"], "alice") {
 			t.Errorf("at level 2 the target's record is %s, and those of entries are %v", before, all)
 		}
 		revision := func() int64 {
-			return must(etcdClient(t).Get(ctx, "/ashlar/"+cluster+"/target/"+iqn))(t).Kvs[0].ModRevision
+			return must(etcdClient(t).Get(ctx, prefix+"target/"+iqn))(t).Kvs[0].ModRevision
 		}
 		written := revision()
 		allow("c", "")
@@ -271,11 +245,11 @@ func TestGrantRecords(t *testing.T) {
 			t.Error("a change of entries wrote the target's record")
 		}
 
-		d.stop2(t)
+		d.stop(t)
 		check("under the next metaserver", host+"b bob", host+"c")
 		must(admin.DeleteTarget(ctx, &metav1.DeleteTargetRequest{Iqn: iqn}))(t)
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
-		if check("of a target made anew"); len(tableOf(t, cluster, "grant")) > 0 {
+		if check("of a target made anew"); len(tableOf(t, "grant")) > 0 {
 			t.Error("entries of a deleted target are left")
 		}
 	})
@@ -284,11 +258,11 @@ func TestGrantRecords(t *testing.T) {
 // TestGrantsInterrupted: a metaserver that ended while it gave access entries records of their own has lost none and made none twice.
 func TestGrantsInterrupted(t *testing.T) {
 	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		const cluster, iqn = "interrupted", "iqn.2026-12.com.example:t"
-		atLevel(t, cluster, "2")
+		const iqn = "iqn.2026-12.com.example:t"
+		atLevel(t, "2")
 		c := etcdClient(t)
 		put := func(key, record string) {
-			must(c.Put(t.Context(), "/ashlar/"+cluster+"/"+key, "\x01"+record))(t)
+			must(c.Put(t.Context(), prefix+key, "\x01"+record))(t)
 		}
 		var names, list []string
 		for i := range 250 {
@@ -299,48 +273,51 @@ func TestGrantsInterrupted(t *testing.T) {
 			}
 		}
 		put("target/"+iqn, fmt.Sprintf(`{"iqn":%q,"grants":[%s]}`, iqn, strings.Join(list, ",")))
-		admin := dial(t, start(t, testConfig(cluster), Options{}).address).Admin()
+		admin := dial(t, start(t, testConfig(), metaserver.Options{}).address).Admin()
 		if got := entriesOf(t, admin, iqn); !slices.Equal(got, names) {
 			t.Errorf("%d entries: %v", len(got), got)
 		}
-		if r := tableOf(t, cluster, "target")[iqn]; len(tableOf(t, cluster, "grant")) != len(names) || strings.Contains(r, "host") {
-			t.Errorf("%d records of entries, and the target's is %s", len(tableOf(t, cluster, "grant")), r)
+		if r := tableOf(t, "target")[iqn]; len(tableOf(t, "grant")) != len(names) || strings.Contains(r, "host") {
+			t.Errorf("%d records of entries, and the target's is %s", len(tableOf(t, "grant")), r)
 		}
 	})
 }
 
 // TestFinishWhileTheActiveEnds: the active metaserver ends at any moment of a finish. The call is answered by the next one, and no entry is lost.
 func TestFinishWhileTheActiveEnds(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		const iqn = "iqn.2026-12.com.example:t"
-		for i, after := range []time.Duration{0, 2 * time.Millisecond, 10 * time.Millisecond, 600 * time.Millisecond} {
-			cluster := fmt.Sprint("ends-", i)
-			atLevel(t, cluster, "1")
-			var names, list []string
-			for n := range 250 {
-				name := fmt.Sprintf("iqn.2026-12.com.example:host-%03d", n)
-				names, list = append(names, name), append(list, fmt.Sprintf(`{"name":%q}`, name))
-			}
-			record := fmt.Sprintf("\x01"+`{"iqn":%q,"grants":[%s]}`, iqn, strings.Join(list, ","))
-			must(etcdClient(t).Put(ctx, "/ashlar/"+cluster+"/target/"+iqn, record))(t)
-			first := start(t, testConfig(cluster), Options{})
-			eventually(t, "the first one is active", first.Active)
-			admin := dial(t, first.address, start(t, testConfig(cluster), Options{}).address).Admin()
-			done := make(chan error, 1)
-			go func() {
-				_, err := admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
-				done <- err
-			}()
-			time.Sleep(after) // any moment will do
-			first.stop2(t)
-			if err := <-done; err != nil {
-				t.Fatalf("ended after %v: %v", after, err)
-			}
-			if got := entriesOf(t, admin, iqn); !slices.Equal(got, names) || formatOf(t, cluster) != fmt.Sprint(known) || len(tableOf(t, cluster, "grant")) != len(names) {
-				t.Errorf("ended after %v: %d entries, %d records, format %s", after, len(got), len(tableOf(t, cluster, "grant")), formatOf(t, cluster))
-			}
-		}
-	})
+	t.Parallel()
+	const iqn = "iqn.2026-12.com.example:t"
+	for _, after := range []time.Duration{0, 5 * time.Millisecond, 15 * time.Millisecond, 600 * time.Millisecond} {
+		t.Run(after.String(), func(t *testing.T) {
+			virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				atLevel(t, "1")
+				var names, list []string
+				for n := range 250 {
+					name := fmt.Sprintf("iqn.2026-12.com.example:host-%03d", n)
+					names, list = append(names, name), append(list, fmt.Sprintf(`{"name":%q}`, name))
+				}
+				record := fmt.Sprintf("\x01"+`{"iqn":%q,"grants":[%s]}`, iqn, strings.Join(list, ","))
+				must(etcdClient(t).Put(ctx, prefix+"target/"+iqn, record))(t)
+				first := start(t, testConfig(), metaserver.Options{})
+				eventually(t, "the first one is active", first.Active)
+				admin := dial(t, first.address, start(t, testConfig(), metaserver.Options{}).address).Admin()
+				etcd.SetWriteDelay(10 * time.Millisecond)
+				done := make(chan error, 1)
+				go func() {
+					_, err := admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
+					done <- err
+				}()
+				time.Sleep(after) // any moment will do
+				first.stop(t)
+				if err := <-done; err != nil {
+					t.Fatalf("ended after %v: %v", after, err)
+				}
+				if got := entriesOf(t, admin, iqn); !slices.Equal(got, names) || formatOf(t) != fmt.Sprint(known) || len(tableOf(t, "grant")) != len(names) {
+					t.Errorf("ended after %v: %d entries, %d records, format %s", after, len(got), len(tableOf(t, "grant")), formatOf(t))
+				}
+			})
+		})
+	}
 }
