@@ -16,7 +16,7 @@ import (
 // TestAddressesReachMachines: a gateway's machine learns of a metaserver that joins and moves, and forgets it when it is
 // removed. Tokens and clients have the same list.
 func TestAddressesReachMachines(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d, dir := trusting(t)
 		trusted := found(t, d, dir)
 		gateway, _ := machineOf(t, trusted, "g", "gateway")
@@ -50,7 +50,7 @@ func TestAddressesReachMachines(t *testing.T) {
 
 // TestOpenClusterClientLearns: a client that was given one metaserver outlives it.
 func TestOpenClusterClientLearns(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		first := start(t, testConfig(), metaserver.Options{})
 		eventually(t, "the first one is active", first.Active)
 		second, client := start(t, testConfig(), metaserver.Options{}), dial(t, first.address)

@@ -17,7 +17,7 @@ import (
 
 // TestUnannouncedGateways: they are listed, and absent from the exports and the redirects.
 func TestUnannouncedGateways(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		cfg := testConfig()
@@ -69,7 +69,7 @@ func TestUnannouncedGateways(t *testing.T) {
 
 // TestUnannouncedNeedsLevel: below its level, an earlier metaserver may become active, and would export the gateway.
 func TestUnannouncedNeedsLevel(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		atLevel(t, "4")
 		client := dial(t, start(t, testConfig(), metaserver.Options{}).address)
 		_, err := client.Node().RegisterUnannouncedGateway(t.Context(),

@@ -31,7 +31,7 @@ func auditOf(t *testing.T, c metav1.TrustClient, caller string) (out []string) {
 
 // TestAuditCannotBeFlushed: users who make many changes are refused before an entry is lost. Others can still work.
 func TestAuditCannotBeFlushed(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		cfg := testConfig()
 		cfg.SealKeyFile, cfg.AuditMaxBytes = filepath.Join(t.TempDir(), "key"), metaserver.AuditBytesMin
 		if err := os.WriteFile(cfg.SealKeyFile, []byte(sealKey), 0o600); err != nil {
@@ -106,7 +106,7 @@ func TestAuditOfRepeatedBind(t *testing.T) {
 
 // TestAuditOfSignIns: a sign-in has its user as the caller, and no text that the call ignores. A viewer adds few entries.
 func TestAuditOfSignIns(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d, dir := trusting(t)
 		root := found(t, d, dir)
 		victor := userOf(t, root, d.address, "victor", "viewer").Trust()
@@ -127,7 +127,7 @@ func TestAuditOfSignIns(t *testing.T) {
 
 // TestFailedSignInIsLogged: the log of the daemon names the user and the browser, but no text that may be a password.
 func TestFailedSignInIsLogged(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		first, dir := trusting(t)
 		newUser(t, found(t, first, dir), "anna", "admin")
 		first.stop(t)
@@ -169,7 +169,7 @@ func TestAuditOfIDs(t *testing.T) {
 
 // TestAuditWhenEtcdIsFull: a backup works while etcd is full, and gets its entry afterwards.
 func TestAuditWhenEtcdIsFull(t *testing.T) {
-	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, etcd *testetcd.Etcd) {
 		d := start(t, testConfig(), metaserver.Options{})
 		eventually(t, "it is active", d.Active)
 		setNoSpace(t, etcd, pb.AlarmRequest_ACTIVATE)

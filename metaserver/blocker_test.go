@@ -27,7 +27,7 @@ func statusOf(t *testing.T, address string) (*metav1.ClusterStatusReply, string)
 
 // TestEmptyEtcd: a metaserver that finds etcd without records founds no other cluster. It is active again when the records are back.
 func TestEmptyEtcd(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		cfg := testConfig()
 		cfg.Dir = t.TempDir()
 		d := start(t, cfg, metaserver.Options{})
@@ -64,7 +64,7 @@ func TestEmptyEtcd(t *testing.T) {
 
 // TestOtherSealKey: a metaserver that can open no secret on record leaves it to another one to be active, and both tell why.
 func TestOtherSealKey(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		key := func(digit string) string {
 			f := filepath.Join(t.TempDir(), "key")
 			if err := os.WriteFile(f, []byte(strings.Repeat(digit, 64)), 0o600); err != nil {

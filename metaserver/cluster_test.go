@@ -24,6 +24,8 @@ type cluster struct {
 	t *testing.T
 	// meta is the first metaserver.
 	meta *testcluster.Metaserver
+	// router is nil until a copyset is asked.
+	router *chunkclient.Router
 }
 
 // diskSize is the size of each disk in bytes.
@@ -119,38 +121,45 @@ func (c *cluster) status() *metav1.ClusterStatusReply {
 	return must(c.Status())(c.t)
 }
 
-// accessIn asks a copyset for the access generation that it enforces for a volume.
-func (c *cluster) accessIn(copyset, volume uint64) layout.AccessGeneration {
-	c.t.Helper()
+// accessIn asks copysets for the access generation that they enforce for a volume, and returns the lowest.
+func (c *cluster) accessIn(volume uint64, copysets ...uint64) uint64 {
+	t := c.t
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
 	st := c.status()
-	id := layout.CopysetID(copyset)
 	directory := chunkclient.Directory{Members: map[layout.CopysetID][]layout.ChunkserverID{}, Addresses: map[layout.ChunkserverID]string{}}
 	for _, s := range st.GetChunkservers() {
 		directory.Addresses[layout.ChunkserverID(s.GetId())] = s.GetAddress()
 	}
-	for _, p := range must(c.Admin.ShowCopyset(c.t.Context(), &metav1.ShowCopysetRequest{Id: copyset}))(c.t).GetPeers() {
-		directory.Members[id] = append(directory.Members[id], layout.ChunkserverID(p.GetChunkserver()))
+	for _, set := range must(c.Admin.ListCopysets(ctx, &metav1.ListCopysetsRequest{}))(t).GetCopysets() {
+		id := layout.CopysetID(set.GetId())
+		for _, p := range set.GetPeers() {
+			directory.Members[id] = append(directory.Members[id], layout.ChunkserverID(p.GetChunkserver()))
+		}
 	}
-	router := chunkclient.NewRouter(chunkclient.Options{Cluster: must(hex.DecodeString(st.GetClusterId()))(c.t)})
-	defer router.Close()
-	router.SetDirectory(directory)
-	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
-	defer cancel()
-	// Raising the generation to 0 changes nothing.
-	q := &chunkwire.Request{Op: chunkwire.RaiseAccess, Copyset: id, Chunk: layout.ChunkID{Volume: layout.VolumeID(volume)}}
-	return must(router.Do(ctx, q, nil))(c.t).AccessGeneration
+	if c.router == nil {
+		c.router = chunkclient.NewRouter(chunkclient.Options{Cluster: must(hex.DecodeString(st.GetClusterId()))(t)})
+		t.Cleanup(c.router.Close)
+	}
+	c.router.SetDirectory(directory)
+	lowest := layout.DeletedAccess
+	for _, id := range copysets {
+		// Raising the generation to 0 changes nothing.
+		q := &chunkwire.Request{Op: chunkwire.RaiseAccess, Copyset: layout.CopysetID(id), Chunk: layout.ChunkID{Volume: layout.VolumeID(volume)}}
+		lowest = min(lowest, must(c.router.Do(ctx, q, nil))(t).AccessGeneration)
+	}
+	return uint64(lowest)
 }
 
 // enforced returns the lowest access generation that a copyset of the volume enforces.
 func (c *cluster) enforced(v *metav1.Volume) uint64 {
 	c.t.Helper()
-	lowest := layout.DeletedAccess
+	var copysets []uint64
 	for _, r := range v.GetRanges() {
-		for _, copyset := range r.GetCopysets() {
-			lowest = min(lowest, c.accessIn(copyset, v.GetId()))
-		}
+		copysets = append(copysets, r.GetCopysets()...)
 	}
-	return uint64(lowest)
+	return c.accessIn(v.GetId(), copysets...)
 }
 
 // purged reports whether all copysets of the volume have deleted it.

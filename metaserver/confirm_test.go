@@ -15,7 +15,6 @@ import (
 func TestAwaited(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c := twoDisks(t)
-
 		admin := c.Admin
 		const iqn = "iqn.2026-11.com.example:a"
 		must(admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)

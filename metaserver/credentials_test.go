@@ -92,7 +92,7 @@ func TestGeneratedSecretIsKept(t *testing.T) {
 
 // TestCredentialsAfterLostKey: an entry whose secrets cannot be kept does not become open, and a new secret repairs it.
 func TestCredentialsAfterLostKey(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		const iqn, host = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:h"
 		cfg, ctx := testConfig(), t.Context()
 		cfg.SealKeyFile = filepath.Join(t.TempDir(), "key")

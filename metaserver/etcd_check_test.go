@@ -15,7 +15,7 @@ import (
 
 // TestPasswordInEtcdURL: the metaserver works with such a URL, warns about it, and shows the password nowhere.
 func TestPasswordInEtcdURL(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		cfg := testConfig()
 		cfg.Etcd = []string{"http://root:hush@" + etcdAddress}
 		core, logged := observer.New(zap.DebugLevel)

@@ -61,7 +61,7 @@ func TestFailover(t *testing.T) {
 
 // TestEtcdOutage takes etcd away for longer than the lease; the only metaserver waits and goes on.
 func TestEtcdOutage(t *testing.T) {
-	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, etcd *testetcd.Etcd) {
 		cfg := testConfig()
 		a := start(t, cfg, metaserver.Options{})
 		eventually(t, "it is active", a.Active)
@@ -80,7 +80,7 @@ func TestEtcdOutage(t *testing.T) {
 
 // TestQuestionBeforeAChange: a term outlives etcd for a while. Its metaserver then encourages no gateway to send a change.
 func TestQuestionBeforeAChange(t *testing.T) {
-	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, etcd *testetcd.Etcd) {
 		cfg := testConfig()
 		cfg.Lease = time.Minute
 		a := start(t, cfg, metaserver.Options{})
@@ -104,7 +104,7 @@ func TestQuestionBeforeAChange(t *testing.T) {
 // TestOwnLeaseAfterAnOutage takes etcd away and ends the term, so that the metaserver can not give its lease back. It does so when
 // etcd answers, and does not wait for the lease's end.
 func TestOwnLeaseAfterAnOutage(t *testing.T) {
-	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, etcd *testetcd.Etcd) {
 		cfg := testConfig()
 		cfg.Lease = longLease
 		a := start(t, cfg, metaserver.Options{})
@@ -182,8 +182,9 @@ func TestStopped(t *testing.T) {
 	cfg.Etcd = []string{startMembers(t).endpoints[0]}
 	cfg.Lease = time.Minute
 	cmd, address := process(t, cfg.Etcd[0])
-	old := dial(t, address)
-	must(old.Admin().CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: "iqn.2026-11.com.example:before"}))(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	must(dial(t, address).Admin().CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: "iqn.2026-11.com.example:before"}))(t)
 	b := start(t, cfg, metaserver.Options{})
 	eventually(t, "the second stands by", func() bool { return b.Ready() == nil })
 	if err := cmd.Process.Signal(syscall.SIGSTOP); err != nil {
@@ -192,8 +193,6 @@ func TestStopped(t *testing.T) {
 	eventually(t, "the second is active", b.Active)
 	// One attempt that only the stopped process gets: it is answered when the process resumes.
 	answer := make(chan error, 1)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
 	go func() {
 		_, err := onlyTo(t, address).CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: "iqn.2026-11.com.example:late"})
 		answer <- err
@@ -205,7 +204,7 @@ func TestStopped(t *testing.T) {
 	if err := <-answer; status.Code(err) != codes.FailedPrecondition {
 		t.Errorf("the resumed metaserver answered %v, want that it is not active", err)
 	}
-	l := must(dial(t, b.address).Admin().ListTargets(t.Context(), &metav1.ListTargetsRequest{}))(t)
+	l := must(dial(t, b.address).Admin().ListTargets(ctx, &metav1.ListTargetsRequest{}))(t)
 	if len(l.GetTargets()) != 1 {
 		t.Errorf("targets after all: %v", l.GetTargets())
 	}
@@ -289,7 +288,7 @@ func TestActiveHangs(t *testing.T) {
 // TestForeignDirectory starts metaservers on copies of the directory of one that lives: it stays active. One on the
 // directory itself is refused.
 func TestForeignDirectory(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		cfg := testConfig()
 		cfg.Dir = t.TempDir()
 		a := start(t, cfg, metaserver.Options{})

@@ -51,7 +51,7 @@ func restarted(t *testing.T, d *daemon, id *trust.Identity, meanwhile func()) *d
 
 // TestSetBackRevivesNoCredential: older metadata brings back no revoked token, password, sign-in or machine token.
 func TestSetBackRevivesNoCredential(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d, dir := trusting(t)
 		root, ctx := found(t, d, dir), t.Context()
 		anna, removed, replaced := adminToken(t, root, "anna"), adminToken(t, root, "removed"), adminToken(t, root, "replaced")
@@ -86,7 +86,7 @@ func TestSetBackRevivesNoCredential(t *testing.T) {
 
 // TestPasswordProtection: a backup has no unsealed hash, and a sign-in alone sets no password, not even another user's.
 func TestPasswordProtection(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d, dir := trusting(t)
 		root, ctx := found(t, d, dir), t.Context()
 		anna := adminToken(t, root, "anna")
@@ -108,7 +108,7 @@ func TestPasswordProtection(t *testing.T) {
 
 // TestTakeOverKeepsMachine: a metaserver whose certificate lacks its role adds that role, and keeps name and id.
 func TestTakeOverKeepsMachine(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d, dir := trusting(t)
 		root := found(t, d, dir)
 		must(root.SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true}))(t)
@@ -141,7 +141,7 @@ func backdate(t *testing.T, dir string, role trust.Role) *trust.Identity {
 
 // TestOffFor13Months: a machine that starts after the metaserver has renewed its own certificate can still renew.
 func TestOffFor13Months(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d, dir := trusting(t)
 		_, lateDir := machineOf(t, found(t, d, dir), "late", "gateway")
 		own, late := backdate(t, dir, trust.Metaserver), backdate(t, lateDir, trust.Gateway)

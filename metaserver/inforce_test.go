@@ -78,7 +78,6 @@ func TestCopysetsThatDoNotKnow(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		const iqn = "iqn.2026-11.com.example:t"
 		c := twoDisks(t)
-
 		ctx, admin := t.Context(), c.Admin
 		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
@@ -95,7 +94,7 @@ func TestCopysetsThatDoNotKnow(t *testing.T) {
 		began := time.Now()
 		named("deny", must(admin.DenyInitiator(ctx, &metav1.DenyInitiatorRequest{Iqn: iqn, Initiator: "*"}))(t).GetPendingCopysets())
 		named("unmap", must(admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: iqn}))(t).GetPendingCopysets())
-		if got := c.accessIn(other, v.GetId()); got != 3 {
+		if got := c.accessIn(v.GetId(), other); got != 3 {
 			t.Errorf("after the second change, the other copyset enforces access generation %d", got)
 		}
 		named("delete", must(admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: "v"}))(t).GetPendingCopysets())
@@ -111,7 +110,6 @@ func TestCopysetOfManyVolumes(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		const many, one, a, b = "iqn.2026-11.com.example:many", "iqn.2026-11.com.example:one", "iqn.2026-11.com.example:a", "iqn.2026-11.com.example:b"
 		c := twoDisks(t)
-
 		ctx, now := t.Context(), c.Client
 		admin := now.Admin()
 		create := func(name string, size uint64) *metav1.Volume {

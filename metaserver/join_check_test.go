@@ -33,7 +33,7 @@ func checkJoinAs(t *testing.T, id *trust.Identity, address string, r *metav1.Che
 
 // TestCheckJoin: the check refuses what a join would, connects only to the caller, and leaves the token unused.
 func TestCheckJoin(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d, dir := trusting(t)
 		c := found(t, d, dir)
 		v := invite(t, c, 0, "metaserver")
@@ -74,7 +74,7 @@ func TestCheckJoin(t *testing.T) {
 
 // TestCheckJoinOfMember: a machine learns whether it is still in the cluster, and a gateway nothing about etcd.
 func TestCheckJoinOfMember(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d, dir := trusting(t)
 		c := found(t, d, dir)
 		id, _ := machineOf(t, c, "second", "gateway")

@@ -12,7 +12,7 @@ import (
 
 // TestReportMachine: only a machine reports, only about itself, and nothing that it says reaches a screen or the audit log as it is.
 func TestReportMachine(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d, dir := trusting(t)
 		root := found(t, d, dir)
 		id, _ := machineOf(t, root, "second", "gateway")

@@ -74,8 +74,8 @@ const etcdAddress = "10.0.0.250:2379"
 // prefix begins the keys of the cluster in etcd.
 const prefix = "/ashlar/main/"
 
-// virtual runs a parallel test in virtual time, with an empty etcd.
-func virtual(t *testing.T, f func(*testing.T, *testetcd.Etcd)) {
+// withEtcd runs a parallel test in virtual time, with an empty etcd.
+func withEtcd(t *testing.T, f func(*testing.T, *testetcd.Etcd)) {
 	t.Helper()
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) { f(t, testetcd.New(t, etcdAddress)) })
@@ -159,15 +159,18 @@ func etcdClient(t *testing.T) *clientv3.Client {
 	return c
 }
 
-// eventually polls until f is true.
+// eventually polls until f is true, for a minute at most.
 func eventually(t *testing.T, what string, f func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !f(); time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(deadline) {
+	began := time.Now()
+	for !f() {
+		waited := time.Since(began)
+		if waited > time.Minute {
 			t.Fatalf("not in time: %s", what)
 		}
+		time.Sleep(max(100*time.Millisecond, waited/10))
 	}
 }
 
-// known is the level of the daemons that tests play.
+// known is the feature level in the messages that tests send.
 const known = uint32(level.Newest)

@@ -55,7 +55,7 @@ func setReplicas(t *testing.T, admin metav1.AdminClient, n uint32, force bool) (
 // TestPoolCountIsDerivedOnce opens the copysets of an earlier release. Their pool keeps its count when they lose voters
 // right after the upgrade, as in a salvage.
 func TestPoolCountIsDerivedOnce(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		atLevel(t, "4")
 		etcd := etcdClient(t)
 		store := func(pool string, first int, voters ...int) {
@@ -311,9 +311,9 @@ func TestRemedyFollowsTheCause(t *testing.T) {
 		c.Chunkservers[2].Kill()
 		expect("Restart chunkserver 3. If its disk is lost, replace the disk")
 		spare := c.AddChunkserver(c.Machines[2])
-		must(0, spare.Disk.Fill(0))(t)
+		spare.Disk.Resize(diskSize - must(spare.Disk.Files().Space("/"))(t).Free)
 		expect(`If its disk is lost, add a chunkserver to pool "default" in a zone other than zone-1, zone-2, or free space`)
-		must(0, spare.Disk.Unfill())(t)
+		spare.Disk.Resize(diskSize)
 		expect("min. If its disk is lost, drain it to rebuild them now (ashlar chunkserver drain 3).")
 		must(admin.DrainChunkserver(t.Context(), &metav1.DrainChunkserverRequest{Id: 3}))(t)
 		awaitReplicas(t, admin, 3)

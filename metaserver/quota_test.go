@@ -41,7 +41,7 @@ func TestAllowWritesOneEntry(t *testing.T) {
 
 // TestEtcdFillsUp fills an etcd almost to its quota. The metrics have the quota. The metaserver compacts. The status warns.
 func TestEtcdFillsUp(t *testing.T) {
-	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, etcd *testetcd.Etcd) {
 		const quota, record = 48 << 20, 256 << 10
 		etcd.SetQuota(quota)
 		cfg, metrics := testConfig(), prometheus.NewRegistry()
@@ -70,7 +70,7 @@ func TestEtcdFillsUp(t *testing.T) {
 
 // TestFailoverWhenFull: old versions have filled etcd, and no metaserver is active. The next one makes room and takes over.
 func TestFailoverWhenFull(t *testing.T) {
-	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, etcd *testetcd.Etcd) {
 		etcd.SetQuota(8 << 20)
 		cfg := testConfig()
 		c := etcdClient(t)

@@ -163,7 +163,7 @@ func tells(t *testing.T, admin metav1.AdminClient, text string) bool {
 // TestNoSpace has etcd refuse everything for want of space. Whoever asks for a change is told what to do, and so is who looks at the cluster.
 // The term goes on, and changes are made again when there is space.
 func TestNoSpace(t *testing.T) {
-	virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, etcd *testetcd.Etcd) {
 		d := start(t, testConfig(), metaserver.Options{})
 		eventually(t, "it is active", d.Active)
 		sameTerm, admin := watchTerm(t), onlyTo(t, d.address)
@@ -187,8 +187,8 @@ func (c *cluster) awaitEnforced(count int) []*metav1.Volume {
 		c.t.Fatalf("%d volumes", len(all))
 	}
 	for _, v := range all {
-		if got := uint64(c.accessIn(1, v.GetId())); got < 2 || got != v.GetAccessGeneration() {
-			c.t.Errorf("volume %s has access generation %d, and its copyset %d", v.GetName(), v.GetAccessGeneration(), got)
+		if got := c.enforced(v); got < 2 || got != v.GetAccessGeneration() {
+			c.t.Errorf("volume %s has access generation %d, and its copysets %d", v.GetName(), v.GetAccessGeneration(), got)
 		}
 	}
 	return all

@@ -58,7 +58,7 @@ func announce(t *testing.T, address, method string) codes.Code {
 // TestRefusedBeforeReading: the active metaserver and a standby refuse a stranger at every method without reading
 // the request. The methods that are open to strangers refuse a large request by its length.
 func TestRefusedBeforeReading(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d, dir := trusting(t)
 		must(found(t, d, dir).SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true}))(t)
 		standby := start(t, d.cfg, metaserver.Options{Identity: d.identity})
@@ -86,7 +86,7 @@ func TestRefusedBeforeReading(t *testing.T) {
 
 // TestRequestLimits: compression and lists of empty elements do not get around the limits.
 func TestRequestLimits(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d := start(t, testConfig(), metaserver.Options{})
 		c, zipped := dial(t, d.address), grpc.UseCompressor(gzip.Name)
 		must(c.Admin().CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: "iqn.2026-11.com.example:zipped"}, zipped))(t)
@@ -104,7 +104,7 @@ func TestRequestLimits(t *testing.T) {
 
 // TestStreamEndsWithItsToken: a backup that is under way ends when its user is removed or gets another token.
 func TestStreamEndsWithItsToken(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d, dir := trusting(t)
 		root, etcd := found(t, d, dir), etcdClient(t)
 		for n := range 4 { // far more than the flow control window below

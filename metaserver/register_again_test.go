@@ -2,7 +2,6 @@ package metaserver_test
 
 import (
 	"testing"
-	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
@@ -10,14 +9,13 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // TestSecondRegistration: a process whose log has grown registers again, with its position or, as earlier releases do,
 // without. Older copies are still refused.
 func TestSecondRegistration(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d := start(t, testConfig(), metaserver.Options{})
 		eventually(t, "the metaserver is active", d.Active)
 		node := dial(t, d.address).Node()
@@ -45,21 +43,9 @@ func TestSecondRegistration(t *testing.T) {
 	})
 }
 
-// TestOvertakenHeartbeat: a heartbeat of the previous process, which is applied late, does not make the running process a copy.
-func TestOvertakenHeartbeat(t *testing.T) {
-	t.Parallel()
-	var d topology.DataDir
-	running, now := &topology.DirReport{Run: 12, Origin: 100, Position: 150}, time.Now()
-	d.Observe(running, now)
-	d.Observe(&topology.DirReport{Run: 11, Origin: 50, Position: 100}, now)
-	if err := d.CheckClaim(topology.DirClaim{DirReport: running, Now: now}); err != nil {
-		t.Error(err)
-	}
-}
-
 // TestGatewayRegistersAgain: a retry stores nothing, so it succeeds even if a write takes longer than the gateway waits.
 func TestGatewayRegistersAgain(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d := start(t, testConfig(), metaserver.Options{})
 		node := dial(t, d.address).Node()
 		for range 2 {

@@ -25,7 +25,7 @@ func withName(t *testing.T, name string) context.Context {
 
 // TestRequestNameReused: a call takes effect although another caller, method or request has used its name.
 func TestRequestNameReused(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d, dir := trusting(t)
 		root, ticket := found(t, d, dir), withName(t, "ticket-4711")
 		anna, bob := userOf(t, root, d.address, "anna", "admin").Trust(), userOf(t, root, d.address, "bob", "admin").Trust()

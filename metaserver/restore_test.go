@@ -94,7 +94,7 @@ func (c *cluster) attachRestoreHost(v *metav1.Volume) *metav1.AttachReply {
 
 const restoreHost = "iqn.2026-11.com.example:host"
 
-// lossy starts a cluster with a volume that restoreHost has attached .
+// lossy starts a cluster with a volume that restoreHost has attached.
 func lossy(t *testing.T) (*cluster, *metav1.Volume) {
 	t.Helper()
 	c := oneDisk(t)

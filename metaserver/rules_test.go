@@ -202,7 +202,7 @@ func register(ctx context.Context, node metav1.NodeClient, q *metav1.RegisterChu
 
 // TestRepeatedCall repeats a creation as a client does whose answer was lost, and sends versions that do not fit.
 func TestRepeatedCall(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d := start(t, testConfig(), metaserver.Options{})
 		eventually(t, "it is active", d.Active)
 		admin := onlyTo(t, d.address)

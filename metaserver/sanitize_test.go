@@ -81,6 +81,8 @@ func TestSanitize(t *testing.T) {
 		if took := time.Since(asked); took >= time.Second {
 			t.Errorf("what changes nothing waited %v for a gateway", took)
 		}
+		one.Kill() // the gateways would claim the SANITIZE themselves
+		two.Kill()
 		c.restart()
 		z = do(reservation.SanitizeClaim, &metav1.Sanitize{Id: z.GetId(), Claim: z.GetClaim()}).GetSanitize()
 		if z.GetDone() != 1<<29 || z.GetClaim() != 2 {

@@ -12,7 +12,7 @@ import (
 
 // TestSessions has gateways report their sessions, which a list shows in order and by name.
 func TestSessions(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		cfg := testConfig()
 		client := dial(t, start(t, cfg, metaserver.Options{}).address)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)

@@ -45,7 +45,7 @@ func setBack(t *testing.T, to map[string]string) {
 // TestTwoEtcds: a metaserver that finds its records old again and again stands back, because others of the cluster use another etcd. What a
 // chunkserver of another cluster has seen ends no term.
 func TestTwoEtcds(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		cfg := testConfig()
 		d := start(t, cfg, metaserver.Options{})
 		node, ctx := dial(t, d.address).Node(), t.Context()

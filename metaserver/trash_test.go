@@ -225,16 +225,17 @@ func TestFullDiskEmptiesTrash(t *testing.T) {
 		if notes := strings.Join(st.GetNotes(), " "); !strings.Contains(notes, "Deleted volumes hold 8.0 MiB") {
 			t.Errorf("the notes are %s", notes)
 		}
-		// Another program takes so much space that one and a half volumes are beyond the limit. The chunkserver's
+		// The disk shrinks until one and a half volumes are beyond the limit. The chunkserver's
 		// reserves shrink with its free space, so that takes several steps.
 		const capacity = (kept + 4*each - 3*each/2) * 100 / placement.FullShare
-		disk := c.Chunkservers[0].Disk
+		size := int64(diskSize)
 		c.Await("a small disk", time.Minute, func() error {
 			excess := int64(c.status().GetCapacity()) - capacity
 			if excess < each/4 {
 				return nil
 			}
-			must(0, disk.Fill(must(disk.Files().Space("/"))(t).Free-excess))(t)
+			size -= excess
+			c.Chunkservers[0].Disk.Resize(size)
 			time.Sleep(2 * time.Second)
 			return fmt.Errorf("it had %d bytes too many", excess)
 		})

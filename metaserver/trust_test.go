@@ -108,7 +108,7 @@ func machineOf(t *testing.T, trusted metav1.TrustClient, name string, roles ...s
 
 // TestInit: the authority is made once, by a caller with the seal key, and a machine whose command was killed repeats it.
 func TestInit(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		keyless := testConfig()
 		keyless.Cluster = "keyless"
 		bare := dial(t, start(t, keyless, metaserver.Options{}).address).Trust()
@@ -155,7 +155,7 @@ func TestInit(t *testing.T) {
 
 // TestJoin: an invitation is good for one machine, until its end, in its own cluster.
 func TestJoin(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d, dir := trusting(t)
 		c := found(t, d, dir)
 		r := must(trust.NewRequest("second"))(t)
@@ -203,7 +203,7 @@ func TestJoin(t *testing.T) {
 
 // TestRenew: a machine gets its next certificate for the present one, under its own name, unless it was removed.
 func TestRenew(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d, dir := trusting(t)
 		c := found(t, d, dir)
 		id, _ := machineOf(t, c, "second", "gateway")
@@ -230,7 +230,7 @@ func TestRenew(t *testing.T) {
 
 // TestCloseRaisesLevel: a metaserver of the first release does not open the records of a closed cluster.
 func TestCloseRaisesLevel(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		atLevel(t, "1")
 		d, dir := trusting(t)
 		c := found(t, d, dir)
@@ -249,7 +249,7 @@ func TestCloseRaisesLevel(t *testing.T) {
 
 // TestOwnChunkserver: a machine speaks for a chunkserver only after it has registered with its directory.
 func TestOwnChunkserver(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d, dir := trusting(t)
 		c := found(t, d, dir)
 		must(c.SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true}))(t)
@@ -271,7 +271,7 @@ func TestOwnChunkserver(t *testing.T) {
 
 // TestAudit: each change has one entry without secrets. Reads and refused calls have none.
 func TestAudit(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		const iqn = "iqn.2026-11.com.example:audit"
 		d, dir := trusting(t)
 		c := found(t, d, dir)
@@ -300,7 +300,7 @@ func TestAudit(t *testing.T) {
 
 // TestAllKeysLost: root gets into a closed cluster that has lost its seal key and its metaserver's certificate.
 func TestAllKeysLost(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d, dir := trusting(t)
 		must(found(t, d, dir).SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true}))(t)
 		d.stop(t)

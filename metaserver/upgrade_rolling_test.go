@@ -80,7 +80,7 @@ func rolling(t *testing.T) (first *daemon, admin metav1.AdminClient, a, b *super
 
 // TestRollingUpgrade: an upgrade survives a failover, excludes maintenance and a higher feature level, and stops with an alarm.
 func TestRollingUpgrade(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		first, admin, a, b := rolling(t)
 		ctx := t.Context()
 		status := func() *metav1.ClusterStatusReply {
@@ -123,7 +123,7 @@ func TestRollingUpgrade(t *testing.T) {
 
 // TestRestoreForgetsUpgrade: an upgrade does not come back when etcd is set back with its own tools.
 func TestRestoreForgetsUpgrade(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		cfg := testConfig()
 		register := func(d *daemon, seen []byte) (mark []byte) {
 			node := dial(t, d.address).Node()

@@ -171,7 +171,7 @@ func TestUpgradeDown(t *testing.T) {
 
 // TestNewClusterLevel: a cluster that begins now has the newest level.
 func TestNewClusterLevel(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d := start(t, testConfig(), metaserver.Options{})
 		s := must(dial(t, d.address).Admin().ClusterStatus(t.Context(), &metav1.ClusterStatusRequest{}))(t)
 		if s.GetLevel() != known || formatOf(t) != fmt.Sprint(known) {
@@ -193,7 +193,7 @@ func entriesOf(t *testing.T, admin metav1.AdminClient, iqn string) []string {
 // TestGrantRecords: below level 2 access entries lie in the record of their target, from then on each is a record of its own, and a change writes
 // no other one.
 func TestGrantRecords(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		const iqn, host = "iqn.2026-12.com.example:t", "iqn.2026-12.com.example:host-"
@@ -257,7 +257,7 @@ func TestGrantRecords(t *testing.T) {
 
 // TestGrantsInterrupted: a metaserver that ended while it gave access entries records of their own has lost none and made none twice.
 func TestGrantsInterrupted(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		const iqn = "iqn.2026-12.com.example:t"
 		atLevel(t, "2")
 		c := etcdClient(t)
@@ -289,7 +289,7 @@ func TestFinishWhileTheActiveEnds(t *testing.T) {
 	const iqn = "iqn.2026-12.com.example:t"
 	for _, after := range []time.Duration{0, 5 * time.Millisecond, 15 * time.Millisecond, 600 * time.Millisecond} {
 		t.Run(after.String(), func(t *testing.T) {
-			virtual(t, func(t *testing.T, etcd *testetcd.Etcd) {
+			withEtcd(t, func(t *testing.T, etcd *testetcd.Etcd) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
 				atLevel(t, "1")

@@ -1,18 +1,19 @@
-package metaserver_test
+package topology_test
 
 import (
 	"context"
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // TestReportedStop: a chunkserver is down as soon as it has reported its stop, and its replicas stay for recover-after.
 func TestReportedStop(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
 		const id, recoverAfter = layout.ChunkserverID(3), 20 * time.Second
 		l := newTimeline(t)
 		l.options.Limits.RecoverAfter = recoverAfter

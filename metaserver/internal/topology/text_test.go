@@ -1,4 +1,4 @@
-package metaserver_test
+package topology_test
 
 import (
 	"strings"
@@ -6,14 +6,16 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/storetest"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 
 // TestGatewayText: a gateway registers with addresses and printable names only. A name on record stays valid.
 func TestGatewayText(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
 		l := newTimeline(t)
 		for _, r := range []topology.GatewayRegistration{
 			{Name: "g\x1b[2J"},
@@ -32,10 +34,9 @@ func TestGatewayText(t *testing.T) {
 		r := topology.GatewayRegistration{Name: "Büro 1", Portals: []string{":3260", "[::]:3260", "[fe80::1%eth0.5]:3260", "gw_1.example.com.:3260"}}
 		id := must(l.Gateways.Register(t.Context(), r))(t).ID
 
-		etcd := etcdClient(t)
-		for _, kv := range must(etcd.Get(t.Context(), prefix, clientv3.WithPrefix()))(t).Kvs {
+		for _, kv := range must(l.etcd.Get(t.Context(), storetest.Prefix, clientv3.WithPrefix()))(t).Kvs {
 			if stored := string(kv.Value); strings.Contains(stored, r.Name) {
-				must(etcd.Put(t.Context(), string(kv.Key), strings.NewReplacer(r.Name, `g\u001b`, "gw_1", "$(id)").Replace(stored)))(t)
+				must(l.etcd.Put(t.Context(), string(kv.Key), strings.NewReplacer(r.Name, `g\u001b`, "gw_1", "$(id)").Replace(stored)))(t)
 			}
 		}
 		r.Name = "g\x1b"
@@ -47,7 +48,8 @@ func TestGatewayText(t *testing.T) {
 
 // TestChunkserverText: a new chunkserver needs printable names, and one that has data is not locked out by its names.
 func TestChunkserverText(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
 		l := newTimeline(t)
 		r := topology.Registration{UUID: [16]byte{9}, Address: "127.0.0.1:9", Zone: "z\n"}
 		if _, err := l.Chunkservers.Register(t.Context(), r); !apierr.Is(err, apierr.Invalid) {

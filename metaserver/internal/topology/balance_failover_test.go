@@ -1,10 +1,10 @@
-package metaserver_test
+package topology_test
 
 import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -13,7 +13,8 @@ import (
 // TestRebalancingSurvivesAFailover: the next metaserver knows that rebalancing has started, and estimates the sizes of
 // the copysets until their leaders report.
 func TestRebalancingSurvivesAFailover(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
 		const data, kept = 1 << 37, 1 << 36
 		l := newTimeline(t)
 		l.options.Limits.Balance = true

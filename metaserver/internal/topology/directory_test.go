@@ -1,4 +1,4 @@
-package metaserver_test
+package topology_test
 
 import (
 	"context"
@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
@@ -58,7 +58,8 @@ func (l *timeline) replaced() {
 
 // TestOlderLog: a directory whose raft log is behind what was told is refused, by the next metaserver too; the newest one is not.
 func TestOlderLog(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
 		l := newTimeline(t)
 		l.silent[1] = true
 		const at = "127.0.0.1:1"
@@ -99,7 +100,8 @@ func TestCopyBesideTheOriginal(t *testing.T) {
 		{"an earlier release", 0, "127.0.0.1:2", "10.0.0.1", true},
 	} {
 		t.Run(c.what, func(t *testing.T) {
-			virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+			t.Parallel()
+			simnet.Test(t, func(t *testing.T) {
 				l := newTimeline(t)
 				l.silent[1] = true
 				original := &tenant{l, "127.0.0.1:1", topology.DirReport{Run: c.run, Generation: 3, From: "10.0.0.1"}}
@@ -136,7 +138,8 @@ func TestCopyBesideTheOriginal(t *testing.T) {
 
 // TestMovedDirectory: a directory that was moved is taken at its new place when the process at the old one is down.
 func TestMovedDirectory(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
 		l := newTimeline(t)
 		l.silent[1] = true
 		old := &tenant{l, "127.0.0.1:1", topology.DirReport{Run: 11}}
@@ -155,7 +158,8 @@ func TestMovedDirectory(t *testing.T) {
 
 // TestNewestByWord: an older copy is taken when an administrator says that there is nothing newer, and counts from then on.
 func TestNewestByWord(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
 		l := newTimeline(t)
 		l.silent[1] = true
 		const at = "127.0.0.1:1"
@@ -170,4 +174,16 @@ func TestNewestByWord(t *testing.T) {
 		expect(t, "at the next metaserver", older.tell(131), 0, "")
 		expect(t, "a copy of it", (&tenant{l, at, topology.DirReport{Run: 13, Origin: 129}}).register(), apierr.Denied, "older copy")
 	})
+}
+
+// TestOvertakenHeartbeat: a heartbeat of the previous process, which is applied late, does not make the running process a copy.
+func TestOvertakenHeartbeat(t *testing.T) {
+	t.Parallel()
+	var d topology.DataDir
+	running, now := &topology.DirReport{Run: 12, Origin: 100, Position: 150}, time.Now()
+	d.Observe(running, now)
+	d.Observe(&topology.DirReport{Run: 11, Origin: 50, Position: 100}, now)
+	if err := d.CheckClaim(topology.DirClaim{DirReport: running, Now: now}); err != nil {
+		t.Error(err)
+	}
 }

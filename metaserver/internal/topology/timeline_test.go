@@ -1,4 +1,4 @@
-package metaserver_test
+package topology_test
 
 import (
 	"context"
@@ -6,13 +6,14 @@ import (
 	"testing"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/storetest"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -22,6 +23,7 @@ type timeline struct {
 	*topology.Topology
 	options  topology.Options
 	t        *testing.T
+	etcd     *clientv3.Client
 	now      time.Time
 	replicas map[layout.ChunkserverID]map[layout.CopysetID]layout.PeerID
 	errors   map[layout.ChunkserverID]string
@@ -37,14 +39,9 @@ func newTimeline(t *testing.T) *timeline {
 		errors: map[layout.ChunkserverID]string{}, silent: map[layout.ChunkserverID]bool{},
 		disks: map[layout.ChunkserverID]placement.Disk{}, advice: map[layout.ChunkserverID]topology.HeartbeatReply{},
 	}
-	c := etcdClient(t)
-	key := prefix + "election/a"
-	r := must(c.Put(t.Context(), key, "a"))(t)
-	store := must(metastore.Open(t.Context(), metastore.Options{
-		Etcd: etcdclient.Of(c), Prefix: strings.TrimSuffix(prefix, "/"), ElectionKey: key, Revision: r.Header.Revision, Valid: func() bool { return true },
-	}))(t)
+	l.etcd = testetcd.New(t, "10.0.0.250:2379").Client()
 	l.options = topology.Options{
-		Store: store, Log: zap.NewNop(), Arrange: placement.CopysetTargets{Replicas: 3, PerServer: 2},
+		Store: storetest.NewTerm(t, l.etcd), Log: zap.NewNop(), Arrange: placement.CopysetTargets{Replicas: 3, PerServer: 2},
 		Limits: placement.Limits{Operations: 10, PerServer: 10}, DownAfter: 5 * time.Second, Now: func() time.Time { return l.now },
 	}
 	l.Topology = must(topology.Open(context.Background(), l.options))(t)
@@ -121,7 +118,8 @@ func (l *timeline) operations() int {
 // TestLostReplica: a replica that is not reported any more is replaced, but not before a minute, nor while its chunkserver
 // does not beat, nor one that is back in time.
 func TestLostReplica(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
 		l := newTimeline(t)
 		lost := l.replicas[3][1]
 		delete(l.replicas[3], 1)
@@ -161,7 +159,8 @@ func TestLostReplica(t *testing.T) {
 
 // TestFailingReplica: an error that passes is borne, one that lasts is not.
 func TestFailingReplica(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
 		l := newTimeline(t)
 		for range 3 {
 			l.errors[2] = "no space"
@@ -187,7 +186,8 @@ func TestFailingReplica(t *testing.T) {
 // TestForgottenChunkserver: after etcd was set back, a chunkserver with an id of this cluster is taken back under it, its
 // replicas are kept, and its id is not given to another one.
 func TestForgottenChunkserver(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
 		l := newTimeline(t)
 		ctx := t.Context()
 		id := must(l.Chunkservers.Register(ctx, topology.Registration{ID: 9, Cluster: l.Cluster(), UUID: [16]byte{9}, Address: "a:1", Zone: "z"}))(t)
@@ -211,7 +211,8 @@ func TestForgottenChunkserver(t *testing.T) {
 
 // TestGatewayLeaves: a gateway that stops is down at once, whatever heartbeat of it was still on its way, until it registers.
 func TestGatewayLeaves(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
 		l := newTimeline(t)
 		g := topology.GatewayRegistration{Name: "g", Portals: []string{"127.0.0.1:3260"}}
 		id := must(l.Gateways.Register(t.Context(), g))(t).ID
@@ -247,7 +248,8 @@ func TestGatewayLeaves(t *testing.T) {
 // TestGatewaysOfOneName: the name of a gateway that is up is refused to another one, also by a metaserver that has just begun. A gateway that
 // was killed gets it back at once.
 func TestGatewaysOfOneName(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
 		l := newTimeline(t)
 		first := topology.GatewayRegistration{Name: "g", Portals: []string{"0.0.0.0:3260"}, From: "10.0.0.1"}
 		elsewhere, otherPort := first, first
@@ -278,7 +280,8 @@ func TestGatewaysOfOneName(t *testing.T) {
 // TestYoungTerm: gateways are not held for down because the metaserver has just begun; those that stay silent are, and the
 // others are told.
 func TestYoungTerm(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
 		l := newTimeline(t)
 		for _, name := range []string{"g", "h"} {
 			must(l.Gateways.Register(t.Context(), topology.GatewayRegistration{Name: name, Portals: []string{"127.0.0.1:3260"}}))(t)
@@ -321,7 +324,8 @@ func TestYoungTerm(t *testing.T) {
 // TestAddressOfOneMachine: a chunkserver on another machine than the metaserver does not register with an address that leads to itself
 // only. One that has served at such an address goes on.
 func TestAddressOfOneMachine(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
 		l := newTimeline(t)
 		for i, c := range []struct {
 			address   string
@@ -342,4 +346,14 @@ func TestAddressOfOneMachine(t *testing.T) {
 		}
 		must(l.Chunkservers.Register(t.Context(), topology.Registration{ID: 1, UUID: [16]byte{1}, Address: "127.0.0.1:1", Zone: "a", Remote: true}))(t)
 	})
+}
+
+func must[T any](v T, err error) func(*testing.T) T {
+	return func(t *testing.T) T {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return v
+	}
 }

@@ -1,11 +1,11 @@
-package metaserver_test
+package topology_test
 
 import (
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -26,7 +26,8 @@ func (l *timeline) transfers(id layout.ChunkserverID) int {
 // TestSlowDisk: chunkserver 1 leads all copysets. When its disk becomes slow it is told within five heartbeats to hand over
 // all of them at once, and that it is slow, until it has been well for half a minute.
 func TestSlowDisk(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
 		l := newTimeline(t)
 		ok := placement.Disk{Syncs: 500, SyncP50: 2 * time.Millisecond}
 		for id := range layout.ChunkserverID(4) {
@@ -74,7 +75,8 @@ func TestSlowDisk(t *testing.T) {
 
 // TestAllDisksSlow: all disks stall, one before the others. Each is reported as slow, and no leader moves.
 func TestAllDisksSlow(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
 		l := newTimeline(t)
 		stalled := placement.Disk{Stalled: 2 * time.Second}
 		l.disks[1] = stalled
@@ -98,7 +100,8 @@ func TestAllDisksSlow(t *testing.T) {
 // TestFailedDiskOnlyMoves: a chunkserver whose disk has failed is told to hand over what it still leads, and nothing that needs
 // a disk.
 func TestFailedDiskOnlyMoves(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
 		l := newTimeline(t)
 		fails := func(id layout.ChunkserverID, digest byte) []placement.Order {
 			t.Helper()
@@ -146,7 +149,8 @@ func TestFailedDiskOnlyMoves(t *testing.T) {
 // TestOlderDirectory: a directory that has not come as far as it was told to have is refused, at registration and while it
 // serves, also by the metaserver that becomes active next. One that tells nothing is of an older release.
 func TestOlderDirectory(t *testing.T) {
-	virtual(t, func(t *testing.T, _ *testetcd.Etcd) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
 		l := newTimeline(t)
 		ctx := t.Context()
 		reg := topology.Registration{ID: 1, Cluster: l.Cluster(), UUID: [16]byte{1}, Address: "127.0.0.1:1", Zone: "a", Capacity: 1 << 40}
