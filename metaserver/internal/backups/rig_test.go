@@ -36,7 +36,8 @@ const (
 	repo, repoID             = "offsite", "id of /offsite"
 )
 
-// rig is a metaserver with the volumes db and log, one repository, and a fake worker.
+// rig is a metaserver with the volumes db and log, one repository, and a scripted worker. The tests block or fail
+// exact steps of a job, which a real worker cannot be made to do.
 type rig struct {
 	*Backups
 	t    *testing.T

@@ -1,6 +1,7 @@
 package maintenance_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -112,6 +113,21 @@ func (c *controller) wantResume(order *metav1.MachineOrder) {
 	if stop := order.GetStop(); stop.GetRun() != "run" || len(stop.GetRoles()) > 0 {
 		c.t.Fatalf("the order %v does not start the daemons", order)
 	}
+}
+
+// An extension needs no new check: the machine may be down by then.
+func TestExtendMaintenance(t *testing.T) {
+	test(t, func(t *testing.T) {
+		c := newController(t, 1)
+		m := c.machines[0]
+		began := time.Now()
+		c.must(c.begin(m, 3*time.Second))
+		time.Sleep(2 * time.Second)
+		c.must(c.Begin(t.Context(), m.Name, time.Hour, func() error { return errors.New("it is down") }))
+		if w := c.State().Maintenance[m.ID]; w.SinceUnixMs != began.UnixMilli() || time.Until(w.End()) != time.Hour {
+			t.Errorf("after the extension: %+v", w)
+		}
+	})
 }
 
 // The next metaserver's clock is a year behind.

@@ -32,7 +32,8 @@ import (
 )
 
 // world is a metaserver on a clock of its own, with a model of the other daemons and of the network. Daemons have the names
-// c1 to c3, g1 and g2; m is the active metaserver.
+// c1 to c3, g1 and g2; m is the active metaserver. The scenarios compare the exact text and second of each alarm, and skip
+// hours, so they cannot use package testcluster.
 type world struct {
 	t       *testing.T
 	etcd    *clientv3.Client

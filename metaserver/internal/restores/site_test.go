@@ -34,7 +34,7 @@ import (
 )
 
 // site is a cluster: the real catalog, jobs, backups and restores of one term after the other, over a model of the copysets
-// and a model of a worker.
+// and a model of a worker. The tests stop a job at an exact chunk or commit, which real daemons cannot be made to do.
 type site struct {
 	t      *testing.T
 	id     string

@@ -162,6 +162,30 @@ func TestSalvageSurvivesFailovers(t *testing.T) {
 	})
 }
 
+// A copyset stays closed while its repair fails. The survivor has missed a snapshot, whose blocks are then lost.
+func TestRepairPrecedesOpening(t *testing.T) {
+	test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 3)
+		c.disk(3).Stop()
+		c.must(errorOf(c.Admin.CreateSnapshot(c.ctx, &metav1.CreateSnapshotRequest{Volumes: []string{"db"}, Name: "missed"})))
+		c.kill(1, 2)
+		c.start(3)
+		c.pause()
+		c.apply(1, 2)
+		c.awaitClosed()
+		c.disk(3).Disk.SetSyncDelay(8 * time.Second)
+		c.Heal()
+		time.Sleep(20 * time.Second)
+		c.says(c.accept("db"), "still being salvaged")
+		c.disk(3).Disk.SetSyncDelay(0)
+		c.awaitEnd()
+		c.acceptAll("db")
+		c.reads(c.db, "first")
+		c.must(errorOf(c.Admin.CloneVolume(c.ctx, &metav1.CloneVolumeRequest{Volume: "db", Snapshot: "missed", Name: "copy"})))
+		c.unreadable(c.Attach("copy"))
+	})
+}
+
 // A script may use a volume as soon as it is accepted.
 func TestAcceptWaitsForGateways(t *testing.T) {
 	test(t, func(t *testing.T) {
