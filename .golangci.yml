@@ -72,7 +72,7 @@ linters:
     rules:
       - path: _test\.go
         linters: [errcheck, errorlint, forbidigo, noctx, nolintlint, predeclared, revive]
-      - path: /(metatest|etcdtest)/ # for tests
+      - path: /metatest/ # for tests
         linters: [errcheck, revive]
       - path: ^scripts/
         linters: [forbidigo]

@@ -174,7 +174,7 @@ var table = []rule{
 		why: "placement is pure",
 	},
 	{
-		from: "metaserver/...", except: []string{"metaserver/internal/etcdtest"}, // for tests
+		from: "metaserver/...",
 		inside: []string{
 			"metaserver/...", "storage/...", "api/...", "configs", "internal/action", "internal/atomicfile", "internal/backuporder", "internal/blockdev", "internal/bucket",
 			"internal/etcdwire", "internal/labels", "internal/lastpath", "internal/network", "internal/volumeio/...",
@@ -220,6 +220,7 @@ var apiImporters = []string{
 	"storage/trust/trusttest",
 	"metaserver/internal/jobs/...", // it passes the workers' messages on
 	"metaserver/internal/recovery",
+	"metaserver/internal/salvage", // its tests
 	"chunkserver",
 	"chunkserver/internal/chunkrpc",
 	"chunkserver/internal/peernet",
@@ -307,7 +308,7 @@ func checkAPIImporters(files []source) []string {
 }
 
 // testOnly are packages for tests. They may import each other, and no binary has them.
-var testOnly = []string{"storage/linearizability", "storage/trust/trusttest", "storage/metaclient/metatest", "metaserver/internal/etcdtest", "metaserver/internal/storetest", "metaserver/internal/jobs/jobstest", "chunkserver/internal/sim/...", "internal/reference", "internal/bucket/buckettest", "internal/testenv", "internal/network/simnet", "internal/testcluster/...", "cmd/ashlar/internal/transcript"}
+var testOnly = []string{"storage/linearizability", "storage/trust/trusttest", "storage/metaclient/metatest", "metaserver/internal/storetest", "metaserver/internal/jobs/jobstest", "chunkserver/internal/sim/...", "internal/reference", "internal/bucket/buckettest", "internal/testenv", "internal/network/simnet", "internal/testcluster/...", "cmd/ashlar/internal/transcript"}
 
 // checkTestOnly finds a part of the product that imports a package for tests.
 func checkTestOnly(files []source) []string {
