@@ -69,7 +69,7 @@ SIM_RUN   = ^Test(Crash.*|Model|AllocatorModel|MoveKeepsContentAndSpace|AgainstM
 SIM_COUNT ?= 20
 
 # The packages with tests of real processes.
-SYSTEM_PKGS = ./scripts/e2e ./scripts/e2e/disks ./scripts/e2e/browser
+SYSTEM_PKGS = ./scripts/e2e ./scripts/e2e/browser
 E2E_PKGS    = $(SYSTEM_PKGS) ./scripts/e2e/machines
 
 # The stamp becomes the version: see cmd/ashlar/internal/daemon/version.go. It is empty outside a git clone.

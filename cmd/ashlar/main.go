@@ -33,6 +33,7 @@
 //	internal/systemd    the connection to the packages' systemd unit
 //	internal/selftest   the checks of an iSCSI target
 //	internal/transcript runs commands against a cluster in virtual time, for tests
+//	internal/scenario   tests of an administrator's tasks on such a cluster
 package main
 
 import (

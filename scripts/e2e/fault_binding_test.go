@@ -262,26 +262,3 @@ func TestManyBindings(t *testing.T) {
 		t.Errorf("%d targets are left: %v", len(r.GetTargets()), err)
 	}
 }
-
-// TestRecoverBindings: a host of a lost cluster logs in to the recovered one with the name and secret that it has.
-func TestRecoverBindings(t *testing.T) {
-	long(t)
-	dir := t.TempDir()
-	lost := newRecoverySite(t, dir)
-	b := newBoundHosts(t, lost.cl, "log")
-	before := b.bind("node-1")
-	b.write(b.connect(before, 0, 1), 0, 0xA0)
-	lost.run("backup create log --wait")
-	lost.awaitDocuments()
-	must(t, lost.cl.KillAll())
-
-	site := newRecoverySite(t, dir)
-	site.recover("--apply --wait")
-	b.cl, b.api = site.cl, adminAPI(t, site.cl)
-	eventually(t, "the volume is bound", func() bool { return strings.Contains(site.run("volume show log"), "node-1") })
-	after := b.bind("node-1")
-	if !proto.Equal(after.GetCredentials(), before.GetCredentials()) || after.GetBinding().GetNumber() == 0 {
-		t.Errorf("the binding was %v, and is %v", before.GetBinding(), after.GetBinding())
-	}
-	b.read("after the recovery", b.connect(before, 0, 1), 0, 0xA0)
-}

@@ -399,3 +399,14 @@ func TestFaultSurvivorMissedClones(t *testing.T) {
 	r.start(r.disks[2].name)
 	r.freeAll("a", "b", "c", "flat", "imported")
 }
+
+// loseEtcd starts etcd again without its data.
+func (r *rack) loseEtcd() {
+	r.kill("m1/etcd")
+	must(r.t, os.RemoveAll(r.path("m1/etcd")))
+	r.start("m1/etcd")
+	r.await("the metaservers notice", func() bool {
+		out, _ := r.command("m1", "cluster status --timeout 3s").CombinedOutput()
+		return strings.Contains(string(out), "cluster restore")
+	})
+}

@@ -144,32 +144,3 @@ func (c *cutting) loseQuorumAndDrain() {
 	})
 	awaitHealthy(t, cl, time.Minute)
 }
-
-// TestFaultSnapshotFillsDisk: a snapshot keeps unmapped data until the disks are full. It stays whole, a new one is refused, and its deletion gives room.
-func TestFaultSnapshotFillsDisk(t *testing.T) {
-	long(t)
-	const kept = 64 << 20 / pieceLen
-	cl := onSmallDisks(t)
-	v := &snapped{t: t, unit: createUnit(t, cl, "64MiB")}
-	old, want := newFiller(t, client(v.unit, "old")), []byte(nil)
-	if old.write(kept) {
-		t.Fatal("writes were refused on disks that are not full")
-	}
-	for p := range uint32(kept) {
-		want = append(want, piece(p)...)
-	}
-	v.take("old")
-	old.unmap(kept)
-	f := newFiller(t, demo(cl, "fill", cl.Portals...))
-	if !f.write(1 << 30 / pieceLen) {
-		t.Fatal("1 GiB is written, and the disks are not full")
-	}
-	awaitProblem(t, cl, time.Minute, "is full: writes that need new space in its copysets are rejected")
-	v.refused("volume snapshot create demo --name new", "more than 85 % full")
-	v.exported("old", want)
-	v.run("volume snapshot delete VOL@old")
-	v.keeps(0)
-	t.Logf("the snapshot is deleted: 16 MiB written after %v", f.until(16<<20/pieceLen, roomMax).Round(time.Millisecond))
-	f.verify("after the deletion")
-	old.verify("after the deletion")
-}

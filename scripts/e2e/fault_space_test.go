@@ -376,3 +376,37 @@ func busiest(t *testing.T, cl *cluster.Cluster) uint64 {
 		return cmp.Compare(a.Leaders, b.Leaders)
 	}).ID
 }
+
+// overwrite writes the first n pieces again, which the filler must hold. None may be refused.
+func (f *filler) overwrite(n uint32) {
+	f.t.Helper()
+	s, lb := f.session()
+	for p := range n {
+		must(f.t, f.put(s, lb, p))
+	}
+}
+
+// lock changes the first block and restores it with COMPARE AND WRITE, under a persistent reservation.
+func (f *filler) lock() {
+	f.t.Helper()
+	const register, reserve, release, key = 0, 1, 2, 7
+	s, lb := f.session()
+	reserveOut := func(action byte, key, service uint64) {
+		cdb, out := reserveCommand(action, key, service)
+		must(f.t, again(func() error {
+			_, err := command(f.t, s, 0, out, cdb...)
+			return err
+		}))
+	}
+	replace := func(old, next []byte) {
+		must(f.t, again(func() error { return s.CompareAndWrite(f.t.Context(), 0, old, next) }))
+	}
+	unlocked := piece(0)[:lb]
+	locked := bytes.Repeat([]byte{0xFF}, lb)
+	reserveOut(register, 0, key)
+	reserveOut(reserve, key, 0)
+	replace(unlocked, locked)
+	replace(locked, unlocked)
+	reserveOut(release, key, 0)
+	reserveOut(register, key, 0)
+}

@@ -212,3 +212,23 @@ func TestInitiatorLoadCatches(t *testing.T) {
 		t.Error("an old version was not found")
 	}
 }
+
+// at logs in at one gateway and asks for the capacity of a LUN.
+func at(t *testing.T, portal, target, name string, lun uint16) (*initiator.Session, uint64, error) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), toolMax)
+	defer cancel()
+	s, err := initiator.Dial(ctx, initiator.Config{Portal: portal, Target: target, LUN: lun, Name: name})
+	if err != nil {
+		return nil, 0, err
+	}
+	if err = s.Ready(ctx); err == nil {
+		var blocks uint64
+		var lb int
+		if blocks, lb, err = s.Capacity(ctx); err == nil {
+			return s, blocks * uint64(lb), nil
+		}
+	}
+	s.Close()
+	return nil, 0, err
+}

@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
+	"github.com/ashlar-storage/ashlar/scripts/freeport"
 )
 
 // openstackMax limits one run of the Python tests.
@@ -125,4 +127,30 @@ func daemonControl(cl *cluster.Cluster) http.Handler {
 		reply(w, cl.StartRole(r.Context(), r.PathValue("role")))
 	})
 	return mux
+}
+
+// doorway is a console with HTTPS in front of a closed cluster.
+type doorway struct {
+	t                     *testing.T
+	cl                    *cluster.Cluster
+	dir, url, fingerprint string
+}
+
+// start starts a console with the certificate of the cluster's machine. That must give no visitor any right.
+func (d *doorway) start() (stop func()) {
+	_, port, _ := strings.Cut(freeport.Address(d.t), ":")
+	cmd := exec.Command(underTest(d.t), "console", "--listen", ":"+port, "--dir", d.dir, "--meta", d.cl.Meta[0], "--identity-dir", d.cl.Dir()+"/identity")
+	cmd.Stderr, cmd.SysProcAttr = logWriter{d.t}, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	out, err := cmd.StdoutPipe()
+	must(d.t, err)
+	must(d.t, cmd.Start())
+	lines := bufio.NewScanner(out)
+	for _, field := range []*string{&d.url, &d.fingerprint} {
+		lines.Scan()
+		_, *field, _ = strings.Cut(strings.TrimSuffix(lines.Text(), "/"), " ")
+	}
+	return func() {
+		must(d.t, cmd.Process.Signal(syscall.SIGTERM))
+		must(d.t, cmd.Wait())
+	}
 }

@@ -1,8 +1,4 @@
-// Package disks injects disk faults into chunkservers and checks the effect on I/O. The chunkservers, a metaserver and
-// etcd run in the test's process. The tests need the build tag e2e and belong to the fault layer.
+// Package disks is empty. It remains because releases have it, so that a program that imports it still compiles.
 //
-//	load ─► chunkclient ─► chunkservers ─► vfs.NewFault ─► vfs.Mem
-//	                            ▲  │ heartbeats
-//	                            │  ▼
-//	                         metaserver ─► etcd
+// Deprecated: the tests of disk faults are in cmd/ashlar/internal/scenario.
 package disks
