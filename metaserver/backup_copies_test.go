@@ -9,11 +9,14 @@ import (
 	"path/filepath"
 	"regexp"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testcluster"
+	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/storage/recordcopy"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
@@ -132,4 +135,17 @@ func awaitCopy(t *testing.T, m *testcluster.Metaserver, volumes int) string {
 		return len(all) == 1 && volumesIn(t, all[0]) == volumes
 	})
 	return all[0]
+}
+
+func TestCopyAfter(t *testing.T) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
+		cfg := testConfig()
+		cfg.Dir = t.TempDir()
+		admin := dial(t, start(t, cfg, metaserver.Options{CopyAfter: 100 * time.Millisecond}).address).Admin()
+		must(admin.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: "iqn.2026-11.com.example:t"}))(t)
+		time.Sleep(2 * time.Second)
+		if all := must(filepath.Glob(filepath.Join(cfg.Dir, "records", "*", "*.gz")))(t); len(all) != 1 {
+			t.Errorf("the automatic backups are %q", all)
+		}
+	})
 }

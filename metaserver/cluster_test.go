@@ -102,7 +102,7 @@ func (c *cluster) addDisk(n int) uint64 {
 		c.AddMachine()
 	}
 	address := c.AddChunkserver(c.Machines[n-1]).Address
-	all := c.status().GetChunkservers()
+	all := must(c.Admin.ListChunkservers(c.t.Context(), &metav1.ListChunkserversRequest{}))(c.t).GetChunkservers()
 	if last := all[len(all)-1]; last.GetAddress() != address {
 		c.t.Fatalf("the last chunkserver is %v", last)
 	}

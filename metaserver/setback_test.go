@@ -82,3 +82,28 @@ func TestTwoEtcds(t *testing.T) {
 		t.Error("the metaserver was active 20 times")
 	})
 }
+
+// TestGatewayRevealsSetBack: if no chunkserver has reported yet, a gateway that a copyset has refused shows that the
+// metadata is old.
+func TestGatewayRevealsSetBack(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBoundVolume(oneDisk(t))
+		b.bind("a", false)
+		before := recordsOf(t)
+		b.unbind("a")
+		refused := &metav1.Refused{Volume: b.id, AccessGeneration: b.show().GetAccessGeneration()}
+		b.gateway.Stop()
+		b.Chunkservers[0].Stop()
+		b.meta.Stop()
+		setBack(t, before)
+		b.start()
+		if got := b.show().GetAccessGeneration(); got >= refused.GetAccessGeneration() {
+			t.Fatalf("the old metadata has access generation %d", got)
+		}
+		beat := &metav1.GatewayHeartbeatRequest{Level: known, Id: b.gateway.id, Refused: []*metav1.Refused{refused}}
+		eventually(t, "the volume needs confirmation", func() bool {
+			_, err := b.Client.Node().GatewayHeartbeat(t.Context(), beat)
+			return err == nil && b.show().GetState() == metav1.VolumeState_VOLUME_STATE_DOUBTED
+		})
+	})
+}
