@@ -51,7 +51,23 @@ func startCluster(t *testing.T, cfg testcluster.Config, rebuildAfter time.Durati
 		m.CopysetsPerChunkserver = 3
 		m.RecoverAfter = rebuildAfter
 	}
-	return &cluster{Cluster: testcluster.New(t, cfg), t: t, ctx: ctx}
+	c := &cluster{Cluster: testcluster.New(t, cfg), t: t, ctx: ctx}
+	c.awaitMemberships()
+	return c
+}
+
+// awaitMemberships waits until the metaserver has stored the membership of each copyset. Drains ignore it before.
+func (c *cluster) awaitMemberships() {
+	c.t.Helper()
+	c.Await("the memberships", patience, func() error {
+		reply, err := c.Admin.ListCopysets(c.ctx, &metav1.ListCopysetsRequest{})
+		for _, set := range reply.GetCopysets() {
+			if set.GetConfVersion() == 0 {
+				return fmt.Errorf("%v", set)
+			}
+		}
+		return err
+	})
 }
 
 // newCluster returns a healthy cluster with supervised machines.
@@ -69,6 +85,7 @@ func newCluster(t *testing.T, machines int) *cluster {
 		c.machines = append(c.machines, m)
 	}
 	c.AwaitStatus("the copysets", patience, func(s *metav1.ClusterStatusReply) bool { return s.GetHealthy() && s.GetCopysets() > 0 })
+	c.awaitMemberships()
 	c.awaitReasons(c.machines[0], "")
 	return c
 }

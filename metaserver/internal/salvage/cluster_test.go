@@ -65,7 +65,19 @@ func startCluster(t *testing.T, disks, replicas int) *cluster {
 		},
 	})
 	c.etcd = c.Etcd.Client()
+	if disks > 0 {
+		c.awaitCopysets()
+	}
 	return c
+}
+
+// awaitCopysets waits until there are copysets, and the metaserver has stored the membership of each.
+func (c *cluster) awaitCopysets() {
+	c.t.Helper()
+	c.AwaitStatus("the copysets", patience, func(s *metav1.ClusterStatusReply) bool {
+		sets := c.copysets()
+		return len(sets) > 0 && s.GetCopysetsDegraded() == 0 && !slices.ContainsFunc(sets, func(set *metav1.Copyset) bool { return set.GetConfVersion() == 0 })
+	})
 }
 
 // test runs f in virtual time, in parallel with other tests.

@@ -323,15 +323,6 @@ func TestLastReplicaVanishes(t *testing.T) {
 	})
 }
 
-// awaitCopysets waits for the copysets of chunkservers that the test has added.
-func (c *cluster) awaitCopysets() {
-	c.t.Helper()
-	c.AwaitStatus("the copysets", patience, func(s *metav1.ClusterStatusReply) bool {
-		sets := c.copysets()
-		return s.GetHealthy() && len(sets) > 0 && !slices.ContainsFunc(sets, func(set *metav1.Copyset) bool { return set.GetLeader() == 0 })
-	})
-}
-
 // Two of four disks are lost. Only the copysets with both of them are salvaged.
 func TestSalvageKeepsQuorums(t *testing.T) {
 	test(t, func(t *testing.T) {
