@@ -2,10 +2,12 @@ package transcript
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"testing/synctest"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -18,7 +20,7 @@ import (
 const commandMax = time.Hour
 
 // machineCommands change the machine on which they run.
-var machineCommands = []string{"ashlar machine disk add", "ashlar machine disk remove", "ashlar host attach", "ashlar host detach"}
+var machineCommands = []string{"ashlar machine disk add", "ashlar machine disk remove", "ashlar host attach", "ashlar host detach", "ashlar host repair"}
 
 // init hides the developer's environment. It cannot wait for a test, since others may be reading it by then.
 func init() {
@@ -34,7 +36,49 @@ func init() {
 	_ = os.Setenv("XDG_CONFIG_HOME", os.DevNull) // no contexts can be read or stored
 }
 
-func ashlar(c *Call) error {
+// job is a command that runs beside the following steps.
+type job struct {
+	stdout, stderr buffer
+	interrupt      context.CancelFunc
+	result         chan error
+}
+
+func ashlar(c *Call) error { return c.execute(c.t.Context()) }
+
+func background(c *Call) error {
+	if c.Args[0] != "ashlar" || c.job != nil {
+		return mistakef("only ashlar can run in the background, and only once at a time")
+	}
+	ctx, cancel := context.WithCancel(c.t.Context())
+	j := &job{interrupt: cancel, result: make(chan error, 1)}
+	c.job = j
+	call := &Call{Script: c.Script, Args: c.Args[1:], Input: c.Input, Stdout: &j.stdout, Stderr: &j.stderr}
+	go func() { j.result <- call.execute(ctx) }()
+	synctest.Wait() // until the command has read the script's state
+	return nil
+}
+
+func foreground(c *Call) error {
+	j := c.job
+	if j == nil {
+		return mistakef("no command runs in the background")
+	}
+	c.job = nil
+	defer j.interrupt()
+	err := <-j.result
+	fmt.Fprint(c.Stdout, j.stdout.String())
+	fmt.Fprint(c.Stderr, j.stderr.String())
+	return err
+}
+
+func interrupt(c *Call) error {
+	if c.job != nil {
+		c.job.interrupt()
+	}
+	return foreground(c)
+}
+
+func (c *Call) execute(ctx context.Context) error {
 	root := &cobra.Command{Use: "ashlar", SilenceErrors: true, SilenceUsage: true}
 	root.AddCommand(cli.Commands()...)
 	root.AddCommand(cli.SelftestCommand(), cli.ProxmoxCommand())
@@ -42,13 +86,17 @@ func ashlar(c *Call) error {
 	root.SetIn(strings.NewReader(c.Input))
 	root.SetOut(c.Stdout)
 	root.SetErr(c.Stderr)
-	if command, _, err := root.Find(c.Args); err == nil {
+	words := c.Args
+	if len(words) > 0 && words[0] == cobra.ShellCompRequestCmd {
+		words = words[1:]
+	}
+	if command, _, err := root.Find(words); err == nil {
 		if slices.Contains(machineCommands, command.CommandPath()) {
 			return mistakef("%s needs a real machine", command.CommandPath())
 		}
 		command.Flags().VisitAll(c.setDefault)
 	}
-	ctx, cancel := context.WithCancel(c.t.Context())
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer time.AfterFunc(commandMax, cancel).Stop()
 	err := cli.Execute(ctx, root, c.Args)

@@ -19,6 +19,8 @@
 //	                                       such as metaserver.recover-after
 //	on NAME STEP                           runs a step on another cluster than the first
 //	ashlar ARGUMENT...                     runs a command as root on machine-1
+//	background ashlar ARGUMENT...          runs it beside the next steps
+//	foreground, interrupt                  wait for that command and show its output; the second presses Ctrl-C first
 //	sleep DURATION
 //	wait [DURATION] STEP                   repeats a step until it succeeds; the default limit is 5m
 //	healthy, alarm ID, no-alarm ID, ready DAEMON
@@ -44,7 +46,9 @@
 //
 //	echo WORD..., cat [FILE]               "cat > FILE" stores the step's input
 //	mask REGEXP [TEXT]                     is the filter mask for all later steps
-//	env NAME=VALUE                         a file with this step does not run in parallel with others
+//	hide ages|times|backups|hex|disks...   masks those kinds of text in all later steps
+//	ls PATTERN, rm PATTERN
+//	env NAME=VALUE, cd DIR                 a file with such a step does not run in parallel with others
 //
 // Words are split and quoted as in a shell, but none may start with "=". The lines between a step and "----" are its
 // standard input. $DIR is an empty directory, and the output shows it by that name. $META lists the metaservers.

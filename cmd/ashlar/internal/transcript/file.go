@@ -3,6 +3,7 @@ package transcript
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -12,8 +13,11 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 )
 
+// processStep matches the steps that change the whole process.
+var processStep = regexp.MustCompile(`(?m)^(env|cd) `)
+
 // Run runs each file that matches a pattern, such as testdata/*.txt, as a parallel subtest. If a file has the step
-// "env", t must not be parallel.
+// "env" or "cd", t must not be parallel.
 func Run(t *testing.T, pattern string) {
 	t.Helper()
 	paths, err := filepath.Glob(pattern)
@@ -46,7 +50,7 @@ func runFile(t *testing.T, path string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains("\n"+string(content), "\nenv ") {
+	if !processStep.Match(content) {
 		t.Parallel()
 	}
 	lines := strings.Split(string(content), "\n")

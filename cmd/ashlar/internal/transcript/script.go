@@ -18,6 +18,7 @@ type Script struct {
 	site      *site // the cluster of the present step, or nil before the first
 	variables map[string]string
 	masks     [][]string // the arguments of each step "mask"
+	job       *job       // nil if no command runs in the background
 	record    strings.Builder
 }
 

@@ -3,7 +3,6 @@ package transcript
 import (
 	"fmt"
 	"io"
-	"os"
 	"strings"
 	"time"
 
@@ -29,7 +28,11 @@ type Call struct {
 var verbs = map[string]Verb{
 	"cluster": {0, startCluster},
 	"add":     {1, add},
-	"ashlar":  {0, ashlar},
+
+	"ashlar":     {0, ashlar},
+	"background": {1, background},
+	"foreground": {0, foreground},
+	"interrupt":  {0, interrupt},
 
 	"sleep":    {1, sleep},
 	"healthy":  {0, healthy},
@@ -58,7 +61,11 @@ var verbs = map[string]Verb{
 
 	"echo": {0, echo},
 	"cat":  {0, cat},
+	"ls":   {1, list},
+	"rm":   {1, remove},
+	"cd":   {1, changeDir},
 	"mask": {1, addMask},
+	"hide": {1, hide},
 	"env":  {1, setEnv},
 }
 
@@ -135,38 +142,4 @@ func listAlarms(status *metav1.ClusterStatusReply) string {
 		fmt.Fprintf(&text, "\n%s: %s", a.GetId(), a.GetText())
 	}
 	return text.String()
-}
-
-func echo(c *Call) error {
-	_, err := fmt.Fprintln(c.Stdout, strings.Join(c.Args, " "))
-	return err
-}
-
-func cat(c *Call) error {
-	if len(c.Args) == 0 {
-		_, err := io.WriteString(c.Stdout, c.Input)
-		return err
-	}
-	content, err := os.ReadFile(c.Args[0])
-	if err != nil {
-		return err
-	}
-	_, err = c.Stdout.Write(content)
-	return err
-}
-
-func addMask(c *Call) error {
-	if _, err := mask(c.Script, c.Args, ""); err != nil {
-		return err
-	}
-	c.masks = append(c.masks, c.Args)
-	return nil
-}
-
-func setEnv(c *Call) error {
-	for _, setting := range c.Args {
-		name, value, _ := strings.Cut(setting, "=")
-		c.t.Setenv(name, value)
-	}
-	return nil
 }
