@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -314,11 +315,13 @@ func (s *session) awaitScrubs(ctx context.Context, targets []*metav1.Chunkserver
 		out[i] = o
 		switch {
 		case err != nil:
-			errs = append(errs, err)
 		case len(o.Unrepairable) > 0:
-			errs = append(errs, errUnrepairable)
+			err = errUnrepairable
 		case o.Last.SkippedChunks > 0:
-			errs = append(errs, errSkipped)
+			err = errSkipped
+		}
+		if !slices.Contains(errs, err) {
+			errs = append(errs, err)
 		}
 	}
 	return errors.Join(errs...)
