@@ -1,7 +1,7 @@
 // Package metatest serves fake metaservers to tests. Only tests import it.
 //
 // A fake implements the calls that a test needs, and embeds the Unimplemented server of each service for the others.
-// Cluster is a ready-made fake for the administrator's commands.
+// Prefer internal/testcluster wherever a real cluster can give the reply.
 package metatest
 
 import (

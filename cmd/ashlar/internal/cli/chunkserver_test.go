@@ -39,3 +39,9 @@ func TestDiskSpace(t *testing.T) {
 		t.Errorf("of a chunkserver that told nothing: %+v\n%s", o.Space, b.String())
 	}
 }
+
+func TestScrubTextWithoutRate(t *testing.T) {
+	if got := (&scrubOut{Pass: 2, Running: true}).text(); got != "pass 2, 0 of 0" {
+		t.Errorf("got %q", got)
+	}
+}

@@ -1,104 +1,158 @@
-package cli
+package cli_test
 
 import (
+	"bytes"
 	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/storage/metaclient/metatest"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/transcript"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-func TestStatusCommand(t *testing.T) {
-	_, meta := metatest.ServeCluster(t)
-	out, _, err := run(t, meta, "cluster", "status")
-	if err != nil {
+// These tests check what a transcript cannot show.
+
+// onlyMetaserver starts the cheapest cluster.
+const onlyMetaserver = "cluster metaservers=1 chunkservers=0 gateways=0 workers=0"
+
+func writeFile(t *testing.T, path string, content []byte) {
+	t.Helper()
+	if err := os.WriteFile(path, content, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"problems: 1", "Chunkserver 2 is down: start it again.", "a:1, active", "1TiB of 3TiB", "d:1, up"} {
-		if !strings.Contains(out, want) {
-			t.Errorf("no %q in\n%s", want, out)
+}
+
+// TestSecretsReachTheGateway: a host logs in with each secret, without the line ending of its file.
+func TestSecretsReachTheGateway(t *testing.T) {
+	t.Parallel()
+	const target, host = "iqn.2026-01.x:t", "iqn.2026-01.x:h"
+	transcript.Test(t, "cluster small open workers=0", func(t *testing.T, s *transcript.Script) {
+		for name, text := range map[string]string{"new": "0123456789ab\r\n", "old": "0123456789cd\n", "mutual": "ba9876543210"} {
+			writeFile(t, filepath.Join(s.Dir, name), []byte(text))
 		}
-	}
-	out, _, err = run(t, meta, "cluster", "status", "-o", "json")
-	var v map[string]any
-	if err != nil || json.Unmarshal([]byte(out), &v) != nil || v["healthy"] != false || v["capacity_bytes"] != float64(3<<40) {
-		t.Errorf("%v %s", err, out)
-	}
-	if cs := v["chunkservers"].([]any)[0].(map[string]any); cs["state"] != "down" || cs["id"] != float64(2) {
-		t.Errorf("chunkserver %v", cs)
-	}
+		s.Must("ashlar volume create v --size 1GiB")
+		s.Must("ashlar target create %s", target)
+		s.Must("ashlar target map %s --lun 0 --volume v", target)
+		s.Must("ashlar target allow %s --initiator %s --chap-user u --chap-secret-file $DIR/new --chap-old-secret-file $DIR/old "+
+			"--mutual-user m --mutual-secret-file $DIR/mutual", target, host)
+		for secret, valid := range map[string]bool{"0123456789ab": true, "0123456789cd": true, "0123456789ef": false} {
+			login := wire.Login{Target: target, Initiator: host, User: "u", Secret: secret, MutualSecret: "ba9876543210"}
+			h, err := wire.Open(t.Context(), s.Cluster().Gateways[0].Address, login)
+			if (err == nil) != valid {
+				t.Errorf("with the secret %s: %v", secret, err)
+			}
+			if err == nil {
+				h.Close()
+			}
+		}
+	})
 }
 
-func TestRemoveCommands(t *testing.T) {
-	f, meta := metatest.ServeCluster(t)
-	out, _, err := run(t, meta, "chunkserver", "remove", "4")
-	if err != nil || out != "chunkserver 4 removed\n" || f.Asked()[0].(*metav1.RemoveChunkserverRequest).GetId() != 4 {
-		t.Errorf("%v %q, asked for %v", err, out, f.Asked())
-	}
-	out, _, err = run(t, meta, "gateway", "remove", "g", "-o", "json")
-	if err != nil || out != "{\n  \"removed\": \"g\"\n}\n" || f.Asked()[1].(*metav1.RemoveGatewayRequest).GetName() != "g" {
-		t.Errorf("%v %q, asked for %v", err, out, f.Asked())
-	}
-	if _, _, err = run(t, meta, "chunkserver", "remove", "x"); err == nil || !strings.Contains(err.Error(), "ashlar chunkserver list") {
-		t.Errorf("got %v", err)
-	}
-	out, _, err = run(t, meta, "gateway", "list")
-	lines := strings.Split(out, "\n")
-	if err != nil || len(lines) != 4 || strings.Join(strings.Fields(lines[1]), " ") != "g d:1, d:2 up 4 1 0s ago" ||
-		strings.Join(strings.Fields(lines[2]), " ") != "h - down 0 - never" {
-		t.Errorf("%v\n%s", err, out)
-	}
-	out, _, err = run(t, meta, "gateway", "list", "-o", "json")
-	var v []struct {
-		Up       bool     `json:"up"`
-		Sessions uint32   `json:"sessions"`
-		Portals  []string `json:"portals"`
-	}
-	if err != nil || json.Unmarshal([]byte(out), &v) != nil || len(v) != 2 || v[0].Sessions != 4 || v[1].Up || v[1].Portals == nil {
-		t.Errorf("%v %s", err, out)
-	}
-}
-
-// TestDrain: the verb says that the drain goes on, or follows it to its end.
-func TestDrain(t *testing.T) {
+// TestErrorKeepsItsCode: the advice in an error does not hide its cause.
+func TestErrorKeepsItsCode(t *testing.T) {
 	t.Parallel()
-	f, meta := metatest.ServeCluster(t)
-	f.Copysets = 2
-	_, errs, err := run(t, meta, "chunkserver", "drain", "2")
-	if want := "chunkserver 2 is being drained, 2 copysets remain: see ashlar cluster status, or wait with --wait\n"; err != nil || errs != want {
-		t.Errorf("%v, stderr %q", err, errs)
-	}
-	out, errs, err := run(t, meta, "chunkserver", "drain", "2", "--wait")
-	if err != nil || strings.Count(errs, "\n") != 2 || !strings.Contains(errs, "1 copysets remain") || !strings.Contains(out, "0, leads 0") {
-		t.Errorf("%v, stderr %q, stdout %s", err, errs, out)
-	}
-	if _, errs, err = run(t, meta, "chunkserver", "drain", "2", "--cancel"); err != nil || errs != "" {
-		t.Errorf("%v, stderr %q", err, errs)
-	}
+	transcript.Test(t, onlyMetaserver, func(t *testing.T, s *transcript.Script) {
+		if r := s.Do("ashlar volume delete v"); status.Code(r.Err) != codes.NotFound {
+			t.Errorf("got %v", r.Err)
+		}
+		s.Must("isolate meta-1")
+		if r := s.Do("ashlar volume delete v --timeout 3s"); status.Code(r.Err) != codes.DeadlineExceeded {
+			t.Errorf("got %v", r.Err)
+		}
+	})
 }
 
-func TestReplacePeer(t *testing.T) {
+// TestContextLearnsAddresses: the cluster's list replaces its previous one, and an address of the user stays.
+func TestContextLearnsAddresses(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	const tunnel, moved = "10.0.9.1:7400", "10.0.9.2:7400"
+	transcript.Test(t, "cluster metaservers=2 chunkservers=0 gateways=0 workers=0", func(t *testing.T, s *transcript.Script) {
+		token, err := trust.ParseInvitation(s.Must("ashlar user create anna --role viewer"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		addresses := s.Cluster().MetaAddresses()
+		token.Metaservers = []string{moved, addresses[0], tunnel}
+		err = adminapi.UpdateContexts(func(f *adminapi.ContextFile) error {
+			f.Set("c", token)
+			f.SetListed("c", []string{moved, addresses[0]})
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.Must("wait 1m ashlar pool list --context c")
+		f, err := adminapi.LoadContexts()
+		if err != nil || !slices.Equal(f.Contexts["c"].Metaservers, append([]string{tunnel}, addresses...)) {
+			t.Errorf("%+v, %v", f, err)
+		}
+	})
+}
+
+// TestRestoreAtStoredAddressNeedsTLS: in a mixed cluster, a stored address now belongs to an open cluster. The backup goes
+// there only if --meta names it.
+func TestRestoreAtStoredAddressNeedsTLS(t *testing.T) {
 	t.Parallel()
-	f, meta := metatest.ServeCluster(t)
-	op := func(step string, done uint64) *metav1.Operation {
-		return &metav1.Operation{Kind: "replace-peer", Step: step, OldPeer: 2, NewPeer: 9, NewChunkserver: 4, DoneBytes: done, TotalBytes: 4096}
-	}
-	f.During = []*metav1.Operation{op("copy", 1024), op("copy", 1024), op("copy", 4096)}
-	out, errs, err := run(t, meta, "copyset", "replace-peer", "3", "--peer", "2", "--to", "4", "--wait")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if q := f.Asked()[0].(*metav1.ReplacePeerRequest); q.GetCopyset() != 3 || q.GetPeer() != 2 || q.GetChunkserver() != 4 {
-		t.Errorf("asked for %v", q)
-	}
-	if n := strings.Count(errs, "\n"); n != 3 || !strings.Contains(errs, "copy (1KiB of 4KiB)") {
-		t.Errorf("progress:\n%s", errs)
-	}
-	if !strings.Contains(out, "Peer 9") || strings.Contains(out, "Operation") {
-		t.Errorf("at the end:\n%s", out)
-	}
-	if _, _, err = run(t, meta, "copyset", "show", "x"); err == nil || !strings.Contains(err.Error(), "ashlar copyset list") {
-		t.Errorf("got %v", err)
-	}
+	transcript.Test(t, onlyMetaserver, func(t *testing.T, s *transcript.Script) {
+		s.Must("%s open name=other", onlyMetaserver)
+		s.Must("on other ashlar cluster status -o json | json cluster_id | set OTHER")
+		s.Must("ashlar cluster set access mixed")
+		s.Must("ashlar cluster backup $DIR/records")
+		dir := s.Cluster().Machines[0].IdentityDir
+		s.Cluster().Await("the machine's copy of the setting", time.Minute, func() error {
+			identity, err := trust.OpenAnonymous(dir)
+			if err == nil && identity.State().GetAccess() != metav1.Access_ACCESS_MIXED {
+				return errors.New("the cluster is still closed")
+			}
+			return err
+		})
+		s.Must("stop meta-1")
+		other := s.Named("other").MetaAddresses()
+		if err := trust.AddMetaservers(dir, other); err != nil {
+			t.Fatal(err)
+		}
+		if r := s.Do("ashlar cluster restore $DIR/records --timeout 3s"); !strings.Contains(r.Stderr, "no metaserver accepted the backup") {
+			t.Errorf("at the stored addresses: %s", r.Output)
+		}
+		s.Must("on other ashlar cluster status | grep $OTHER")
+		s.Must("ashlar cluster restore $DIR/records --meta %s", other[0])
+	})
+}
+
+// TestRestoreOfLargeFile has a canned reply, because the metadata of a test cluster fits into one message.
+func TestRestoreOfLargeFile(t *testing.T) {
+	t.Parallel()
+	transcript.Test(t, "reply Restore 'file { records: 7 } done: 7'", func(t *testing.T, s *transcript.Script) {
+		want := transcript.Pattern("records", 0, 1<<20+512)
+		writeFile(t, filepath.Join(s.Dir, "records"), want)
+		s.Must("reply ListGateways ''")
+		s.Must("ashlar cluster restore $DIR/records --older")
+		var got []byte
+		older := false
+		for line := range strings.Lines(s.Must("requests Restore")) {
+			var request struct {
+				Data  []byte `json:"data"`
+				Older bool   `json:"older"`
+			}
+			if err := json.Unmarshal([]byte(line), &request); err != nil {
+				t.Fatal(err)
+			}
+			got = append(got, request.Data...)
+			older = request.Older
+		}
+		if !bytes.Equal(got, want) || !older {
+			t.Errorf("sent %d of %d bytes, and older is %v", len(got), len(want), older)
+		}
+	})
 }

@@ -1,21 +1,14 @@
 package cli
 
 import (
-	"context"
 	"fmt"
 	"io/fs"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
-
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
-	"github.com/ashlar-storage/ashlar/storage/metaclient"
-	"github.com/ashlar-storage/ashlar/storage/metaclient/metatest"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 	"github.com/ashlar-storage/ashlar/storage/trust/trusttest"
 )
@@ -54,38 +47,5 @@ func TestCallerOnJoinedMachine(t *testing.T) {
 		if id, _ := trust.OpenAnonymous(dir); tc.access == metav1.Access_ACCESS_CLOSED && !strings.Contains(fmt.Sprint(checkAnonymous(id, dir, fs.ErrPermission)), "with sudo") {
 			t.Errorf("a user who cannot read the certificate gets: %v", checkAnonymous(id, dir, fs.ErrPermission))
 		}
-	}
-}
-
-// listingFake names two metaservers in its response.
-type listingFake struct {
-	metav1.UnimplementedAdminServer
-}
-
-func (listingFake) ListPools(ctx context.Context, _ *metav1.ListPoolsRequest) (*metav1.ListPoolsReply, error) {
-	return &metav1.ListPoolsReply{}, grpc.SetTrailer(ctx, metadata.MD{metaclient.MetaserversKey: {"127.0.0.1:3", "127.0.0.1:4"}})
-}
-
-// TestContextLearnsAddresses: the cluster's list replaces its previous one, and an address of the user stays.
-func TestContextLearnsAddresses(t *testing.T) {
-	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
-	cluster := trusttest.Closed(t)
-	tunnel := metatest.Serve(t, listingFake{}, cluster.Machine(t, trust.Metaserver).ServerOption())
-	err := adminapi.UpdateContexts(func(f *adminapi.ContextFile) error {
-		f.Set("c", &trust.Invitation{Metaservers: []string{"127.0.0.1:2", tunnel}, Authority: trust.Sum(cluster.Authority.Certificate.Raw), Secret: "s"})
-		f.SetListed("c", []string{"127.0.0.1:2"})
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := poolList()
-	c.SetArgs([]string{"--context=c"})
-	c.SetOut(new(strings.Builder))
-	if err := c.ExecuteContext(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if f, err := adminapi.LoadContexts(); err != nil || !slices.Equal(f.Contexts["c"].Metaservers, []string{tunnel, "127.0.0.1:3", "127.0.0.1:4"}) {
-		t.Errorf("%+v, %v", f, err)
 	}
 }

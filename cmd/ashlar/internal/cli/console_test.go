@@ -22,6 +22,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/metaclient/metatest"
 )
 
+// TestHangupReloadsCertificate runs in real time, because a signal does not enter virtual time. It waits only for output.
 func TestHangupReloadsCertificate(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "console.pem")
 	writeCertificate(t, file)

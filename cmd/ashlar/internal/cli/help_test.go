@@ -7,8 +7,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-
-	"github.com/ashlar-storage/ashlar/storage/metaclient/metatest"
 )
 
 // runLine runs a command line below a root, as the binary does.
@@ -61,46 +59,6 @@ func TestFlagValues(t *testing.T) {
 					t.Errorf("%s --%s takes a %s", l.CommandPath(), f.Name, name)
 				}
 			})
-		}
-	}
-}
-
-// TestComplete: the shell completes the names that the cluster has.
-func TestComplete(t *testing.T) {
-	_, address := metatest.ServeCluster(t)
-	for line, want := range map[string]string{
-		"volume show ": "v", "volume delete ": "v", "target map x --volume ": "v", "gateway remove ": "g", "copyset show ": "3",
-		"target deny x --initiator ": "iqn.h", "target unmap x --lun ": "3\tv", "copyset replace-peer 3 --peer ": "1\ton chunkserver 1",
-		"session list --gateway ": "g", "volume list -o ": "table", "volume unbind v --from ": "iqn.h",
-		"volume create ": "--size", "volume create v --size ": ":4", "pool set p --replicas ": "1", "target allow x --chap-secret-file ": ":0",
-	} {
-		words := strings.Fields(line)
-		args := append([]string{cobra.ShellCompRequestCmd, words[0], words[1], "--meta", address}, words[2:]...)
-		out, err := runLine(t, append(args, "")...)
-		if err != nil || !strings.HasPrefix(out, want) {
-			t.Errorf("%s<TAB>: %q, %v", line, out, err)
-		}
-		const noFiles = "\n:4\n"
-		if strings.Contains("\n"+out, noFiles) == strings.Contains(line, "-file ") {
-			t.Errorf("%s<TAB> proposes files where none are meant, or none where they are: %q", line, out)
-		}
-	}
-	if out, err := runLine(t, "volume", "ls", "--meta", address); err != nil || !strings.Contains(out, "NAME") {
-		t.Errorf("volume ls: %q, %v", out, err)
-	}
-}
-
-// TestWhomItHits: a verb that takes something away names the hosts that had it.
-func TestWhomItHits(t *testing.T) {
-	_, address := metatest.ServeCluster(t)
-	for line, want := range map[string]string{
-		"target unmap iqn.x --lun 3":                     "LUN 3 was removed from hosts that are logged in: iqn.h\n",
-		"target allow iqn.x --initiator iqn.h --no-chap": "CHAP is no longer required for: iqn.h\n",
-		"target allow iqn.x --initiator iqn.new":         "",
-	} {
-		out, err := runLine(t, append(strings.Fields(line), "--meta", address)...)
-		if err != nil || !strings.Contains(out, want) || want == "" && strings.Contains(out, "CHAP is no longer") {
-			t.Errorf("%s: %q, %v", line, out, err)
 		}
 	}
 }

@@ -4,11 +4,12 @@ import (
 	"bytes"
 	"encoding/json"
 	"io"
-	"net"
 	"strings"
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest"
+	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 )
 
 // TestSelftestArguments refuses what can not be meant, before anything is connected to.
@@ -30,16 +31,22 @@ func TestSelftestArguments(t *testing.T) {
 		c.SetArgs(args)
 		c.SetOut(io.Discard)
 		c.SetErr(io.Discard)
-		if err := c.ExecuteContext(t.Context()); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %v, want %q", args, err, want)
-		}
+		simnet.Test(t, func(t *testing.T) {
+			if err := c.ExecuteContext(t.Context()); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("%q: %v, want %q", args, err, want)
+			}
+		})
 	}
 }
 
 // TestSelftestWaits names the target that takes the connection and does not answer.
 func TestSelftestWaits(t *testing.T) {
 	t.Parallel()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	simnet.Test(t, testSelftestWaits)
+}
+
+func testSelftestWaits(t *testing.T) {
+	l, err := network.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}

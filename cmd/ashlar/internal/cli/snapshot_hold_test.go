@@ -12,7 +12,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// holdLog has the time of the last call for each hold that is not released.
+// holdLog has the time of the last call for each hold that is not released. A cluster does not reveal that.
 type holdLog struct {
 	metav1.AdminClient
 	sync.Mutex

@@ -5,10 +5,12 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -16,73 +18,133 @@ import (
 	"google.golang.org/grpc"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 const exportBlock = layout.BlockSize
 
-// exportFake has one snapshot. Blocks of zeroes are holes.
-type exportFake struct {
+const (
+	// never is an offset beyond any volume.
+	never = 1 << 40
+	// diffPage is the length of a volume that one page of changes covers, in bytes.
+	diffPage = 3 << 20
+)
+
+// exportSource is a snapshot in a real cluster, and a client that adds faults to the cluster's replies.
+type exportSource struct {
 	metav1.AdminClient
-	data []byte
-	cut  uint64
+	cluster  *testcluster.Cluster
+	snapshot *metav1.Snapshot
+	data     []byte
 	// Reads from failAt on fail, and those from damageAt on do not fit their checksums.
 	failAt, damageAt uint64
 }
 
-// newExportFake returns 20 MiB and a sector: dense, then scattered, then thin.
-func newExportFake() *exportFake {
-	c := &exportFake{data: make([]byte, 20<<20+512), cut: 1, failAt: 1 << 40, damageAt: 1 << 40}
-	rng := rand.NewChaCha8([32]byte{})
-	for at := 0; at < len(c.data); at += exportBlock {
-		if at < 9<<20 || at < 12<<20 && rng.Uint64()%3 == 0 || at%(40*exportBlock) == 0 {
-			_, _ = rng.Read(c.data[at:min(at+exportBlock, len(c.data))])
+// newExportSource returns a snapshot of a new volume with the given data. Blocks of zeroes are holes.
+func newExportSource(t *testing.T, c *testcluster.Cluster, name string, data []byte) exportSource {
+	t.Helper()
+	c.CreateVolume(name, int64(len(data)))
+	host := c.Attach(name)
+	start := 0
+	for at := 0; start < len(data); at = min(at+exportBlock, len(data)) {
+		block := data[at:min(at+exportBlock, len(data))]
+		if !bytes.Equal(block, zeroes[:len(block)]) {
+			continue
 		}
+		if _, err := host.WriteAt(data[start:at], int64(start)); err != nil {
+			t.Fatal(err)
+		}
+		start = at + len(block)
 	}
-	return c
+	source := exportSource{AdminClient: c.Admin, cluster: c, data: data, failAt: never, damageAt: never}
+	source.takeSnapshot(t, name, "first")
+	return source
 }
 
-func (c *exportFake) DiffSnapshots(_ context.Context, q *metav1.DiffSnapshotsRequest, _ ...grpc.CallOption) (*metav1.DiffSnapshotsReply, error) {
-	out := &metav1.DiffSnapshotsReply{Next: min(q.GetOffset()+3<<20, uint64(len(c.data)))}
-	for at := q.GetOffset(); at < out.GetNext(); at += exportBlock {
-		if b := c.data[at:min(at+exportBlock, out.GetNext())]; !bytes.Equal(b, zeroes[:len(b)]) {
-			out.Changes = append(out.Changes, &metav1.Change{Offset: at, Length: uint64(len(b)), Data: true})
+func (c *exportSource) takeSnapshot(t *testing.T, volume, name string) {
+	t.Helper()
+	_, err := c.CreateSnapshot(t.Context(), &metav1.CreateSnapshotRequest{Volumes: []string{volume}, Name: name})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.snapshot, err = c.ShowSnapshot(t.Context(), &metav1.ShowSnapshotRequest{Volume: volume, Name: name, NoSpace: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// mixedData returns 20 MiB and a sector: dense, then scattered, then thin.
+func mixedData() []byte {
+	data := make([]byte, 20<<20+512)
+	rng := rand.NewChaCha8([32]byte{})
+	for at := 0; at < len(data); at += exportBlock {
+		if at < 9<<20 || at < 12<<20 && rng.Uint64()%3 == 0 || at%(40*exportBlock) == 0 {
+			_, _ = rng.Read(data[at:min(at+exportBlock, len(data))])
 		}
+	}
+	return data
+}
+
+// DiffSnapshots returns the cluster's changes in pages of diffPage.
+func (c exportSource) DiffSnapshots(ctx context.Context, q *metav1.DiffSnapshotsRequest, _ ...grpc.CallOption) (*metav1.DiffSnapshotsReply, error) {
+	out := &metav1.DiffSnapshotsReply{Next: min(q.GetOffset()+diffPage, c.snapshot.GetSize())}
+	all := &metav1.DiffSnapshotsRequest{VolumeId: q.GetVolumeId(), From: q.GetFrom(), To: q.GetTo()}
+	for all.GetOffset() < out.GetNext() {
+		page, err := c.AdminClient.DiffSnapshots(ctx, all)
+		if err != nil {
+			return nil, err
+		}
+		for _, change := range page.GetChanges() {
+			start := max(change.GetOffset(), q.GetOffset())
+			end := min(change.GetOffset()+change.GetLength(), out.GetNext())
+			if start < end {
+				out.Changes = append(out.Changes, &metav1.Change{Offset: start, Length: end - start, Data: change.GetData()})
+			}
+		}
+		all.Offset = page.GetNext()
 	}
 	return out, nil
 }
 
-func (c *exportFake) ReadSnapshot(_ context.Context, q *metav1.ReadSnapshotRequest, _ ...grpc.CallOption) (*metav1.ReadSnapshotReply, error) {
-	out := &metav1.ReadSnapshotReply{}
-	for _, r := range q.GetRanges() {
-		out.Data = append(out.Data, c.data[r.GetOffset():][:r.GetLength()]...)
-		out.Data = append(out.Data, zeroes[:-r.GetLength()%exportBlock]...)
-	}
-	if len(q.GetRanges()) == 0 {
-		return out, nil
+func (c exportSource) ReadSnapshot(ctx context.Context, q *metav1.ReadSnapshotRequest, _ ...grpc.CallOption) (*metav1.ReadSnapshotReply, error) {
+	out, err := c.AdminClient.ReadSnapshot(ctx, q)
+	if err != nil || len(q.GetRanges()) == 0 {
+		return out, err
 	}
 	first := q.GetRanges()[0].GetOffset()
-	if len(out.GetData()) > exportReadBytes || len(q.GetRanges()) > exportReadRanges || first >= c.failAt {
+	if first >= c.failAt {
 		return nil, errors.New("refused")
 	}
-	if out.Crcs = layout.AppendCRCs(nil, out.GetData(), 0); first >= c.damageAt {
+	if first >= c.damageAt {
 		out.Data[9] ^= 1
 	}
 	return out, nil
 }
 
-func (c *exportFake) OpenTransfer(context.Context, *metav1.OpenTransferRequest, ...grpc.CallOption) (*metav1.OpenTransferReply, error) {
-	return &metav1.OpenTransferReply{}, nil
-}
-
-func (c *exportFake) exporter(t *testing.T, file string) *exporter {
+func (c exportSource) exporter(t *testing.T, file string) *exporter {
 	t.Helper()
 	_, stderr := startStatus(t.Context(), &bytes.Buffer{}, &bytes.Buffer{}, false)
 	t.Cleanup(stderr.Stop)
-	return &exporter{
-		s: &session{Admin: c, Out: &bytes.Buffer{}, Err: stderr, Timeout: time.Minute},
-		m: &metav1.Snapshot{Volume: "v", Serial: "1", Cut: c.cut, Size: uint64(len(c.data))}, out: exportOut{File: file},
-	}
+	return &exporter{s: &session{Admin: c, Out: &bytes.Buffer{}, Err: stderr, Timeout: time.Minute}, m: c.snapshot, out: exportOut{File: file}}
+}
+
+// TestExport runs all checks on one cluster. It has no worker, so the data passes through the client with the faults.
+func TestExport(t *testing.T) {
+	t.Parallel()
+	cfg := testcluster.Small()
+	cfg.Open = true
+	cfg.Workers = 0
+	testcluster.Test(t, cfg, func(t *testing.T, c *testcluster.Cluster) {
+		source := newExportSource(t, c, "v", mixedData())
+		checkStream(t, source)
+		checkResume(t, source)
+		checkStalePart(t, source)
+		checkDisorder(t, source)
+		checkLink(t, source)
+		checkLostBlocks(t, source)
+		checkChanges(t, c)
+	})
 }
 
 func wantFailure(t *testing.T, err error, text string) {
@@ -100,17 +162,16 @@ func wantContent(t *testing.T, err error, file string, want []byte) {
 	}
 }
 
-func TestStream(t *testing.T) {
-	c := newExportFake()
+func checkStream(t *testing.T, c exportSource) {
 	x := c.exporter(t, "-")
 	if err := x.toStream(t.Context()); err != nil || !bytes.Equal(x.s.Out.(*bytes.Buffer).Bytes(), c.data) || x.out.ReadBytes > 13<<20 {
 		t.Errorf("%+v: %v", x.out, err)
 	}
 }
 
-// TestResume: an export that fails has no file of the final name, and goes on behind the data that were verified. Bytes behind them do not count.
-func TestResume(t *testing.T) {
-	c, file := newExportFake(), filepath.Join(t.TempDir(), "v.raw")
+// checkResume: an export that fails has no file of the final name, and goes on behind the data that were verified. Bytes behind them do not count.
+func checkResume(t *testing.T, c exportSource) {
+	file := filepath.Join(t.TempDir(), "v.raw")
 	c.failAt = 0
 	wantFailure(t, c.exporter(t, file).toFile(t.Context(), false), "refused")
 	if left, _ := filepath.Glob(file + "*"); len(left) > 0 {
@@ -118,13 +179,14 @@ func TestResume(t *testing.T) {
 	}
 	c.failAt = 4 << 20
 	wantFailure(t, c.exporter(t, file).toFile(t.Context(), false), "refused")
-	c.failAt, c.damageAt = 1<<40, 8<<20
+	c.failAt = never
+	c.damageAt = 8 << 20
 	wantFailure(t, c.exporter(t, file).toFile(t.Context(), false), "does not match the stored checksums")
 	if _, err := os.Stat(file); err == nil {
 		t.Error("the file is there")
 	}
 	scribble(t, file+".part", 19<<20+exportBlock)
-	c.damageAt = 1 << 40
+	c.damageAt = never
 	x := c.exporter(t, file)
 	wantContent(t, x.toFile(t.Context(), false), file, c.data)
 	if x.out.ResumedBytes != 8<<20 {
@@ -147,27 +209,39 @@ func scribble(t *testing.T, file string, at int64) {
 	}
 }
 
-// TestStalePart: a part that does not fit is refused, and not a byte of it is left with --force.
-func TestStalePart(t *testing.T) {
-	for text, spoil := range map[string]func(c *exportFake, part string){
-		"has changed since":     func(_ *exportFake, part string) { scribble(t, part, 1<<20) },
-		"of another snapshot":   func(c *exportFake, _ string) { c.cut++; clear(c.data[:2<<20]) },
-		"is not from an export": func(_ *exportFake, part string) { _ = os.Remove(part + ".json") },
+// checkStalePart: a part that does not fit is refused, and not a byte of it is left with --force.
+func checkStalePart(t *testing.T, source exportSource) {
+	for text, spoil := range map[string]func(c *exportSource, part string){
+		"has changed since": func(_ *exportSource, part string) { scribble(t, part, 1<<20) },
+		"of another snapshot": func(c *exportSource, _ string) {
+			if err := c.cluster.Attach("v").Unmap(0, 2<<20); err != nil {
+				t.Fatal(err)
+			}
+			c.takeSnapshot(t, "v", "second")
+			c.data = slices.Concat(make([]byte, 2<<20), c.data[2<<20:])
+		},
+		"is not from an export": func(_ *exportSource, part string) { _ = os.Remove(part + ".json") },
 	} {
-		c, file := newExportFake(), filepath.Join(t.TempDir(), "v.raw")
+		c := source
+		file := filepath.Join(t.TempDir(), "v.raw")
 		c.failAt = 4 << 20
 		wantFailure(t, c.exporter(t, file).toFile(t.Context(), false), "refused")
-		c.failAt = 1 << 40
-		spoil(c, file+".part")
+		c.failAt = never
+		spoil(&c, file+".part")
 		wantFailure(t, c.exporter(t, file).toFile(t.Context(), false), text)
 		wantContent(t, c.exporter(t, file).toFile(t.Context(), true), file, c.data)
 	}
 }
 
-// TestChanges: neighbours of different pages are joined, and the JSON is a list also without any.
-func TestChanges(t *testing.T) {
-	for want, c := range map[int]*exportFake{0: {data: make([]byte, 7<<20)}, 1: {data: bytes.Repeat([]byte{1}, 7<<20)}, 2: {data: append(append([]byte{1}, zeroes...), 1)}} {
-		x := c.exporter(t, "")
+// checkChanges: neighbours of different pages are joined, and the JSON is a list also without any.
+func checkChanges(t *testing.T, cluster *testcluster.Cluster) {
+	block := bytes.Repeat([]byte{1}, exportBlock)
+	for want, data := range [][]byte{
+		make([]byte, 7<<20),
+		slices.Concat(make([]byte, diffPage-exportBlock), block, block),
+		slices.Concat(block, zeroes[:exportBlock], block),
+	} {
+		x := newExportSource(t, cluster, fmt.Sprint("changes-", want), data).exporter(t, "")
 		var out bytes.Buffer
 		var got []map[string]any
 		if err := errors.Join(printChanges(&out, true, changedRanges(t.Context(), x.s, 0, x.m)), json.Unmarshal(out.Bytes(), &got)); err != nil || got == nil || len(got) != want {
@@ -176,26 +250,25 @@ func TestChanges(t *testing.T) {
 	}
 }
 
-// diffFake is a cluster that reports the given changes.
-type diffFake struct {
-	*exportFake
+// cannedDiff reports changes that only a faulty cluster would.
+type cannedDiff struct {
+	exportSource
 	changes []*metav1.Change
 }
 
-func (l diffFake) DiffSnapshots(context.Context, *metav1.DiffSnapshotsRequest, ...grpc.CallOption) (*metav1.DiffSnapshotsReply, error) {
+func (l cannedDiff) DiffSnapshots(context.Context, *metav1.DiffSnapshotsRequest, ...grpc.CallOption) (*metav1.DiffSnapshotsReply, error) {
 	return &metav1.DiffSnapshotsReply{Changes: l.changes, Next: uint64(len(l.data))}, nil
 }
 
-// TestExportRefusesDisorder: ranges that overlap or descend end the export, and leave no part that a later command could resume.
-func TestExportRefusesDisorder(t *testing.T) {
-	c := newExportFake()
+// checkDisorder: ranges that overlap or descend end the export, and leave no part that a later command could resume.
+func checkDisorder(t *testing.T, c exportSource) {
 	for name, second := range map[string]*metav1.Change{
 		"inside":      {Offset: 19 << 20, Length: exportBlock, Data: true},
 		"overlapping": {Offset: 20<<20 - exportBlock, Length: exportBlock + 512, Data: true},
 		"descending":  {Offset: 0, Length: exportBlock, Data: true},
 	} {
 		x := c.exporter(t, filepath.Join(t.TempDir(), "v.raw"))
-		x.s.Admin = diffFake{c, []*metav1.Change{{Offset: 1 << 20, Length: 19 << 20, Data: true}, second}}
+		x.s.Admin = cannedDiff{c, []*metav1.Change{{Offset: 1 << 20, Length: 19 << 20, Data: true}, second}}
 		wantFailure(t, x.toStream(t.Context()), "out of order")
 		wantFailure(t, x.toFile(t.Context(), false), "out of order")
 		if left, _ := filepath.Glob(x.out.File + "*"); len(left) > 0 {
@@ -207,8 +280,9 @@ func TestExportRefusesDisorder(t *testing.T) {
 	wantFailure(t, (&partFile{mark: checkpoint{Done: 2 * exportBlock}}).put(exportBlock, zeroes[:exportBlock]), "out of order")
 }
 
-func TestExportFollowsLink(t *testing.T) {
-	c, file, link := newExportFake(), filepath.Join(t.TempDir(), "v.raw"), filepath.Join(t.TempDir(), "latest.raw")
+func checkLink(t *testing.T, c exportSource) {
+	file := filepath.Join(t.TempDir(), "v.raw")
+	link := filepath.Join(t.TempDir(), "latest.raw")
 	if err := os.Symlink(file, link); err != nil {
 		t.Fatal(err)
 	}

@@ -13,35 +13,43 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// lostAt is the offset of the block that a lostFake has lost. It is between blocks with data, so a read could span it.
+// lostAt is the offset of the block that is lost. It is between blocks with data, so a read could span it.
 const lostAt = 5 << 20
 
-type lostFake struct{ *exportFake }
+// withLostBlock reports a loss that the snapshot's record does not mention.
+type withLostBlock struct{ exportSource }
 
-func (c lostFake) DiffSnapshots(ctx context.Context, q *metav1.DiffSnapshotsRequest, _ ...grpc.CallOption) (*metav1.DiffSnapshotsReply, error) {
-	out, err := c.exportFake.DiffSnapshots(ctx, q)
-	for _, change := range out.GetChanges() {
-		change.Lost = change.GetOffset() == lostAt
+func (c withLostBlock) DiffSnapshots(ctx context.Context, q *metav1.DiffSnapshotsRequest, _ ...grpc.CallOption) (*metav1.DiffSnapshotsReply, error) {
+	out, err := c.exportSource.DiffSnapshots(ctx, q)
+	for n, change := range out.GetChanges() {
+		end := change.GetOffset() + change.GetLength()
+		if change.GetOffset() < lostAt && lostAt < end {
+			change.Length = lostAt - change.GetOffset()
+			out.Changes = slices.Insert(out.Changes, n+1,
+				&metav1.Change{Offset: lostAt, Length: exportBlock, Data: true, Lost: true},
+				&metav1.Change{Offset: lostAt + exportBlock, Length: end - lostAt - exportBlock, Data: true})
+			break
+		}
 	}
 	return out, err
 }
 
-func (c lostFake) ReadSnapshot(ctx context.Context, q *metav1.ReadSnapshotRequest, _ ...grpc.CallOption) (*metav1.ReadSnapshotReply, error) {
+func (c withLostBlock) ReadSnapshot(ctx context.Context, q *metav1.ReadSnapshotRequest, _ ...grpc.CallOption) (*metav1.ReadSnapshotReply, error) {
 	if slices.ContainsFunc(q.GetRanges(), func(r *metav1.Change) bool { return r.GetOffset() <= lostAt && lostAt < r.GetOffset()+r.GetLength() }) {
 		return nil, errors.New("read of a lost block")
 	}
-	return c.exportFake.ReadSnapshot(ctx, q)
+	return c.exportSource.ReadSnapshot(ctx, q)
 }
 
-// TestExportOfLostBlocks: the export fails even if the snapshot's record does not mention the loss.
-func TestExportOfLostBlocks(t *testing.T) {
-	c, file := newExportFake(), filepath.Join(t.TempDir(), "v.raw")
+// checkLostBlocks: the export fails even if the snapshot's record does not mention the loss.
+func checkLostBlocks(t *testing.T, c exportSource) {
+	file := filepath.Join(t.TempDir(), "v.raw")
 	x := c.exporter(t, file)
-	x.s.Admin = lostFake{c}
+	x.s.Admin = withLostBlock{c}
 	wantFailure(t, x.toFile(t.Context(), false), "4096 bytes at offset 5242880 were lost")
 
 	x = c.exporter(t, file)
-	x.s.Admin, x.zeroLost = lostFake{c}, true
+	x.s.Admin, x.zeroLost = withLostBlock{c}, true
 	want := slices.Clone(c.data)
 	clear(want[lostAt:][:exportBlock])
 	wantContent(t, x.toFile(t.Context(), false), file, want)

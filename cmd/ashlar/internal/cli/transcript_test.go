@@ -1,0 +1,13 @@
+package cli_test
+
+import (
+	"testing"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/transcript"
+)
+
+// TestTranscripts runs the commands against real clusters. To update a file, add -rewrite, and read the diff.
+func TestTranscripts(t *testing.T) { transcript.Run(t, "testdata/*.txt") }
+
+// TestCannedTranscripts runs the commands against replies that a cluster in a test cannot give. Each file says why.
+func TestCannedTranscripts(t *testing.T) { transcript.Run(t, "testdata/canned/*.txt") }
