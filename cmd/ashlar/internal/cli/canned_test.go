@@ -27,14 +27,14 @@ import (
 // cannedAddress is the default of --meta. It is in the simulated network.
 const cannedAddress = "127.0.0.1:7400"
 
-// These steps are for transcripts without a cluster:
+// registerCannedSteps adds steps for transcripts without a cluster:
 //
 //	reply METHOD [REPLY...]   sets the replies of a method, from the arguments or from the lines of the input; the last is
 //	                          repeated. A reply is a message in text format, "error CODE TEXT", or "hang"
 //	requests METHOD           prints the requests since the last such step
 //
 // A method without replies is unimplemented, as in an older release.
-func init() {
+func registerCannedSteps() {
 	transcript.Register("reply", transcript.Verb{MinArgs: 1, Run: setReplies})
 	transcript.Register("requests", transcript.Verb{MinArgs: 1, Run: printRequests})
 }

@@ -5,14 +5,10 @@ import (
 	"strings"
 	"testing"
 
-	"go.uber.org/goleak"
-
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
-
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // leaves returns the verbs below a command.
 func leaves(c *cobra.Command) []*cobra.Command {

@@ -3,8 +3,16 @@ package cli_test
 import (
 	"testing"
 
+	"go.uber.org/goleak"
+
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/transcript"
 )
+
+func TestMain(m *testing.M) {
+	transcript.Isolate()
+	registerCannedSteps()
+	goleak.VerifyTestMain(m)
+}
 
 // TestTranscripts runs the commands against real clusters. To update a file, add -rewrite, and read the diff.
 func TestTranscripts(t *testing.T) { transcript.Run(t, "testdata/*.txt") }

@@ -10,14 +10,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/container-storage-interface/spec/lib/go/csi"
 	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/transcript"
-	"github.com/ashlar-storage/ashlar/internal/csi/controller"
 )
 
 func mustConnect(t *testing.T, f clusterFlags) *connection {
@@ -61,38 +59,6 @@ func TestTokenInEnvironment(t *testing.T) {
 		wantCaller(t, mustConnect(t, clusterFlags{}), "variable")
 		s.Must("ashlar user create file --role operator > $DIR/token")
 		wantCaller(t, mustConnect(t, clusterFlags{tokenFile: filepath.Join(s.Dir, "token")}), "file")
-	})
-}
-
-// TestController: a storage class takes the limits of "ashlar volume limit", and the names have the user's prefix.
-func TestController(t *testing.T) {
-	t.Parallel()
-	transcript.Test(t, "cluster small gateways=0 workers=0", func(t *testing.T, s *transcript.Script) {
-		s.Must("ashlar user create driver --role operator --prefix k8s- > $DIR/token")
-		conn := mustConnect(t, clusterFlags{tokenFile: filepath.Join(s.Dir, "token")})
-		server := controller.New(controller.Options{
-			Admin: metav1.NewAdminClient(conn), Users: metav1.NewTrustClient(conn), ParseLimit: parseLimit, Log: zap.NewNop(),
-		})
-		request := &csi.CreateVolumeRequest{
-			Name: "pvc-1", CapacityRange: &csi.CapacityRange{RequiredBytes: 1 << 30}, Parameters: map[string]string{"iops": "5k"},
-			VolumeCapabilities: []*csi.VolumeCapability{{
-				AccessType: &csi.VolumeCapability_Block{Block: &csi.VolumeCapability_BlockVolume{}},
-				AccessMode: &csi.VolumeCapability_AccessMode{Mode: csi.VolumeCapability_AccessMode_SINGLE_NODE_WRITER},
-			}},
-		}
-		if _, err := server.CreateVolume(t.Context(), request); status.Code(err) != codes.InvalidArgument {
-			t.Errorf("with an invalid limit: %v", err)
-		}
-		request.Parameters = map[string]string{"iops": "5000", "bandwidth": "200MiB", "burst": "60s", "weight": "200"}
-		created, err := server.CreateVolume(t.Context(), request)
-		if err != nil {
-			t.Fatal(err)
-		}
-		s.Must("ashlar volume list | grep '^k8s-pvc-1 +1GiB .* 5000 IOPS, 200MiB/s, burst 60s, weight 200'")
-		if _, err := server.DeleteVolume(t.Context(), &csi.DeleteVolumeRequest{VolumeId: created.GetVolume().GetVolumeId()}); err != nil {
-			t.Fatal(err)
-		}
-		s.Must("wait ashlar volume list -o json | grep '^\\[\\]$'")
 	})
 }
 

@@ -9,15 +9,17 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/transcript"
 )
 
-// The transcripts have two more steps:
+// TestMain adds two steps:
 //
 //	pve OPERATION [FLAG...]   runs an operation as the plugin does on node1, for the storage s with the token in $DIR/token
 //	active DISK NODE          binds a disk as its activation on that node does
 //
 // Activation itself needs the kernel's initiator, and is tested in a virtual machine.
-func init() {
+func TestMain(m *testing.M) {
+	transcript.Isolate()
 	transcript.Register("pve", transcript.Verb{MinArgs: 1, Run: runOperation})
 	transcript.Register("active", transcript.Verb{MinArgs: 2, Run: bindNode})
+	m.Run()
 }
 
 func TestTranscripts(t *testing.T) { transcript.Run(t, "testdata/*.txt") }

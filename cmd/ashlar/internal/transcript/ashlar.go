@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing/synctest"
 	"time"
 
@@ -22,8 +23,13 @@ const commandMax = time.Hour
 // machineCommands change the machine on which they run.
 var machineCommands = []string{"ashlar machine disk add", "ashlar machine disk remove", "ashlar host attach", "ashlar host detach", "ashlar host repair"}
 
-// init hides the developer's environment. It cannot wait for a test, since others may be reading it by then.
-func init() {
+// Isolate hides the developer's environment from the commands. Call it from TestMain. Otherwise New does, which races
+// with parallel tests that read the time zone.
+func Isolate() { isolated.Do(resetEnvironment) }
+
+var isolated sync.Once
+
+func resetEnvironment() {
 	time.Local = time.UTC
 	for _, name := range []string{
 		"ASHLAR_META", "ASHLAR_CONTEXT", "ASHLAR_API", "ASHLAR_API_FINGERPRINT", "ASHLAR_TOKEN_FILE", "ASHLAR_SEAL_KEY_FILE",

@@ -70,6 +70,6 @@
 //
 // # Environment
 //
-// The package changes the process's environment when it is loaded: times are in UTC, there are no contexts, and the
+// Isolate changes the process's environment: times are in UTC, there are no contexts, and the
 // variables that commands read are unset. Commands that change the machine on which they run are refused.
 package transcript

@@ -44,6 +44,7 @@ type Result struct {
 
 // New returns a script without a cluster. Its first step is usually "cluster".
 func New(t testing.TB) *Script {
+	Isolate()
 	dir := t.TempDir()
 	return &Script{Dir: dir, t: t, variables: map[string]string{"DIR": dir}}
 }

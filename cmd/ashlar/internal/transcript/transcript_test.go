@@ -7,6 +7,11 @@ import (
 	"testing"
 )
 
+func TestMain(m *testing.M) {
+	Isolate()
+	m.Run()
+}
+
 func TestTranscripts(t *testing.T) { Run(t, "testdata/*.txt") }
 
 func TestRecordRuns(t *testing.T) {

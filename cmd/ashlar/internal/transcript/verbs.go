@@ -69,7 +69,7 @@ var verbs = map[string]Verb{
 	"env":  {1, setEnv},
 }
 
-// Register adds a verb. Call it before any test runs, from TestMain or an init function.
+// Register adds a verb. Call it before any test runs, from TestMain.
 func Register(name string, v Verb) {
 	if verbs[name].Run != nil {
 		panic("transcript: the verb " + name + " exists")
