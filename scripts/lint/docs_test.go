@@ -41,7 +41,8 @@ func checkBugs(doc string, tests map[string][]string, exists func(string) bool) 
 			return false, strings.Contains(name, "/") && exists(name)
 		}
 		for _, dir := range tests[m[2]] {
-			if (m[1] == "" || strings.HasSuffix("/"+dir, "/"+m[1])) && (m[3] == "" || exists(path.Join(dir, "testdata", m[3]))) {
+			file := path.Join(dir, "testdata", m[3])
+			if (m[1] == "" || strings.HasSuffix("/"+dir, "/"+m[1])) && (m[3] == "" || exists(file) || exists(file+".txt")) {
 				return true, true
 			}
 		}
