@@ -91,15 +91,6 @@ func (s *session) followJob(ctx context.Context, j *metav1.Job, wait bool) (err 
 	return failure
 }
 
-// awaitJob waits for a job to end, and prints its progress on stderr. It returns an error unless the job is done.
-func (s *session) awaitJob(ctx context.Context, j *metav1.Job) (*metav1.Job, error) {
-	j, err := s.pollJob(ctx, j)
-	if err != nil {
-		return nil, err
-	}
-	return j, jobFailure(j)
-}
-
 // pollJob returns a job after it has ended. It tolerates an unreachable cluster for the session's timeout.
 func (s *session) pollJob(ctx context.Context, j *metav1.Job) (*metav1.Job, error) {
 	var meter rateMeter

@@ -18,9 +18,11 @@ func eachDaemon(c *Call, f func(*testcluster.Daemon), forEtcd func()) error {
 	return nil
 }
 
-func stop(c *Call) error  { return eachDaemon(c, (*testcluster.Daemon).Stop, c.Cluster().Etcd.Stop) }
+func stop(c *Call) error { return eachDaemon(c, (*testcluster.Daemon).Stop, c.Cluster().Etcd.Stop) }
+
 func start(c *Call) error { return eachDaemon(c, (*testcluster.Daemon).Start, c.Cluster().Etcd.Start) }
-func kill(c *Call) error  { return eachDaemon(c, (*testcluster.Daemon).Kill, c.Cluster().Etcd.Stop) }
+
+func kill(c *Call) error { return eachDaemon(c, (*testcluster.Daemon).Kill, c.Cluster().Etcd.Stop) }
 
 func isolate(c *Call) error {
 	return eachDaemon(c, (*testcluster.Daemon).Isolate, func() { c.Cluster().Etcd.Node.SetIsolated(true) })

@@ -79,8 +79,10 @@ func remove(c *Call) error {
 var varying = map[string][][]string{
 	"ages": {{`\b\d[\d.]* ?(ms|[smhd]) ago\b`, "AGE"}},
 	"times": {
-		{`\b210\d-\d\d-\d\d \d\d:\d\d:\d\d`, "YYYY-MM-DD hh:mm:ss"}, {`\b210\d-\d\d-\d\d \d\d:\d\d`, "YYYY-MM-DD hh:mm"},
-		{`\b210\d-\d\d-\d\dT\d\d:\d\d:\d\dZ`, "YYYY-MM-DDThh:mm:ssZ"}, {`\b41\d{11}\b`, "UNIX_MS"},
+		{`\b210\d-\d\d-\d\d \d\d:\d\d:\d\d`, "YYYY-MM-DD hh:mm:ss"},
+		{`\b210\d-\d\d-\d\d \d\d:\d\d`, "YYYY-MM-DD hh:mm"},
+		{`\b210\d-\d\d-\d\dT\d\d:\d\d:\d\dZ`, "YYYY-MM-DDThh:mm:ssZ"},
+		{`\b41\d{11}\b`, "UNIX_MS"},
 	},
 	"backups": {{`\b2100\d{4}-\d{6}-[0-9a-f]{6}\b`, "YYYYMMDD-hhmmss-xxxxxx"}, {`\b2100\d{4}-\d{6}-[0-9a-f]{4}\b`, "YYYYMMDD-hhmmss-xxxx"}},
 	"hex":     {{`\b[0-9a-f]{16,}\b`, "HEX"}},
