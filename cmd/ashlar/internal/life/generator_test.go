@@ -77,9 +77,13 @@ func (g *generator) step(format string, args ...any) {
 	g.notes = nil
 }
 
-// ashlar runs a command. Its timeout is short, because waiting takes CPU time.
+// ashlar runs a command.
 func (g *generator) ashlar(format string, args ...any) {
-	g.step("do ashlar "+format+" --timeout 10s", args...)
+	timeout := "10s" // waiting takes CPU time
+	if (g.slowEtcd || recent(g.slowed)) && g.chance(2) {
+		timeout = "300ms" // the next step meets the command's unfinished work
+	}
+	g.step("do ashlar "+format+" --timeout "+timeout, args...)
 }
 
 // chance reports true once in n calls.

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -26,24 +28,30 @@ func (l *life) checkAlarms(status *metav1.ClusterStatusReply) {
 
 func recent(t time.Time) bool { return time.Since(t) < noticeMax }
 
+// outageAlarms are the alarms that a tolerable outage explains, with the prefix of the daemon's name.
+var outageAlarms = map[string]string{
+	"copysets-degraded": "chunkserver-", "replicas-lagging": "chunkserver-", "move-waits": "chunkserver-", "chunkserver-unreached": "chunkserver-",
+	"host-without-path": "gateway-", "metaserver-young": "meta-", "no-worker": "worker-",
+}
+
 func (l *life) explains(a *metav1.Alarm) bool {
-	if !l.disturbed {
-		return false
-	}
 	if recent(l.obscured) {
 		return true
 	}
 	switch a.GetId() {
 	case "chunkserver-down", "gateway-down", "metaserver-down", "machine-down":
 		daemons, lost := l.subjects(a)
-		for _, d := range daemons {
-			lost = lost || recent(l.troubled[d.Name])
-		}
-		return lost
+		return lost || slices.ContainsFunc(daemons, func(d *testcluster.Daemon) bool { return recent(l.troubled[d.Name]) })
 	case "no-quorum", "volume-waits", "no-gateway":
-		return recent(l.hampered)
+		return recent(l.hampered) || recent(l.slowed) // an election takes several syncs
 	}
-	return true
+	if l.disturbed || l.hampered.After(l.settled) {
+		return true
+	}
+	prefix, ok := outageAlarms[a.GetId()]
+	return ok && slices.ContainsFunc(l.cluster.Daemons(), func(d *testcluster.Daemon) bool {
+		return strings.HasPrefix(d.Name, prefix) && recent(l.troubled[d.Name])
+	})
 }
 
 // subjects returns the daemons that an alarm is about, and reports whether it is about a disk that has been destroyed.

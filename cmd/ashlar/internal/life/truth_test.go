@@ -32,9 +32,11 @@ type truth struct {
 
 	// troubled has the last time at which each daemon, and etcd, had a fault.
 	troubled map[string]time.Time
-	// These are the last times of a step that was a fault or a repair, of faults that may stop I/O, and of faults that
-	// may hide a daemon from the active metaserver.
-	changed, hampered, obscured time.Time
+	// changed is the time of the last step that was a fault or a repair.
+	changed time.Time
+	// These are the last times of faults that may stop I/O, that may hide a daemon from the active metaserver, and of a
+	// slow disk.
+	hampered, obscured, slowed time.Time
 
 	period
 }
@@ -42,7 +44,7 @@ type truth struct {
 // period is the time since the cluster was last known to be complete.
 type period struct {
 	settled time.Time
-	// disturbed is set after a fault or a change of the pool.
+	// disturbed is set after a change of the pool, or another fault than the outage of a daemon.
 	disturbed bool
 	// losses counts the disks that were destroyed, and hit has the chunkservers that had any fault.
 	losses      int
@@ -135,10 +137,10 @@ func (t *truth) follow(words []string) {
 		for _, name := range words[1:] {
 			t.cutOff[name] = true
 		}
-	case "partition", "power-off", "power-on":
+	case "partition", "power-off":
 		for _, d := range t.world.Daemons() {
 			if slices.Contains(words[1:], d.Machine.Name) {
-				t.cutOff[d.Name] = words[0] != "power-on" || t.cutOff[d.Name]
+				t.cutOff[d.Name] = true
 			}
 		}
 	case "heal":
@@ -148,7 +150,7 @@ func (t *truth) follow(words []string) {
 	case "disk":
 		t.followDisk(t.diskOf(t.chunkserver(words[1])), words[2:])
 	}
-	t.disturbed = true
+	t.disturbed = t.disturbed || !slices.Contains([]string{"kill", "stop", "start", "isolate", "power-off", "heal"}, words[0])
 	t.changed = time.Now()
 }
 
@@ -199,6 +201,9 @@ func (t *truth) update() {
 	for _, s := range t.world.Chunkservers {
 		d := t.diskOf(s)
 		full = full || d.full
+		if d.slow {
+			t.slowed = now
+		}
 		if !t.works(s.Daemon) && d.id != 0 {
 			missing++
 		}
@@ -209,7 +214,7 @@ func (t *truth) update() {
 	if missing > t.tolerated() || full || !t.administrable() || len(t.working("gateway-")) == 0 {
 		t.hampered = now
 	}
-	if len(t.cutOff) > 0 || t.slowEtcd || !t.administrable() {
+	if t.slowEtcd || !t.administrable() || slices.ContainsFunc(t.world.Metaservers, func(m *testcluster.Metaserver) bool { return t.cutOff[m.Name] }) {
 		t.obscured = now
 	}
 	for b, copies := range t.damaged {
