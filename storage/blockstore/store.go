@@ -45,7 +45,7 @@ type Store struct {
 	entries sync.Pool // of *[]extent.Entry
 
 	// commitMu serializes the index changes of checkpoints, creations, removals and installations.
-	commitMu sync.Mutex
+	commitMu ioLock
 	// header is the content of IDENTITY. It is guarded by commitMu.
 	header disk.Header
 
