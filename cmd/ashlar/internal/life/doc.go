@@ -8,9 +8,11 @@
 //	remedies  following the status ends in a healthy cluster, and discards no data that was recoverable
 //	work      all work ends, and all space comes back
 //
-// "make soak-life" runs seeds for a given time. A failing seed leaves a transcript (see package transcript), with what
-// happened in comments. To make it a test, copy it to testdata and delete the steps that it does not need. The order of
-// goroutines varies, so a failure may need several runs to return.
+// "make soak-life" runs seeds for a given time. A failing seed leaves its output, the daemons' log, and a transcript
+// (see package transcript) with what happened in comments. To make that a test, copy it to testdata and delete the steps
+// that it does not need. The order of goroutines varies, so a failure may need several runs to return:
+//
+//	go test -tags invariants -run 'TestSeed$' -count 5 ./cmd/ashlar/internal/life -life.seed 17
 //
 // # Steps
 //

@@ -22,7 +22,7 @@ var faults = []move{
 	{"full disks", 2, func(g *generator) { g.withDisks("do disk %s fill") }},
 	{"failed disks", 2, func(g *generator) { g.withDaemon("do disk %s fail", "chunkserver-") }},
 	{"lost disks", 4, (*generator).loseDisks},
-	{"damage", 4, (*generator).damage},
+	{"damage", 2, (*generator).damage},
 	{"etcd", 1, func(g *generator) { g.step("do slow-etcd %s", pick(g, "100ms", "700ms", "2s")) }},
 	{"etcd", 1, func(g *generator) { g.step("do %s etcd", pick(g, "stop", "isolate")) }},
 	{"metadata", 3, (*generator).wipeEtcd},

@@ -22,6 +22,8 @@ type generator struct {
 	// followed are the volumes that the standby follows. They keep their names, and are backed up together.
 	followed []string
 	names    int
+	// beforeStep is called when the script has recorded a step.
+	beforeStep func()
 	// failure is the violation that has ended the life.
 	failure error
 }
@@ -33,22 +35,25 @@ type move struct {
 	run     func(*generator)
 }
 
-// featuresOf returns the kinds of operations and faults that a seed uses. With a few of them at a time, their rare
-// combinations come up in short runs.
-func featuresOf(seed uint64) []string {
-	var all []string
+// allFeatures returns the kinds of operations and faults.
+func allFeatures() (all []string) {
 	for _, m := range slices.Concat(operations, faults) {
 		if m.feature != "" && !slices.Contains(all, m.feature) {
 			all = append(all, m.feature)
 		}
 	}
+	return all
+}
+
+// featuresOf returns the features that a seed uses. With a few at a time, their rare combinations come up in short runs.
+func featuresOf(seed uint64) []string {
 	rnd := rand.New(rand.NewPCG(seed, 1))
-	return those(all, func(string) bool { return rnd.IntN(5) < 2 })
+	return those(allFeatures(), func(string) bool { return rnd.IntN(5) < 2 })
 }
 
 // live runs a life, and returns the first violation.
-func live(s *transcript.Script, seed uint64) error {
-	g := &generator{life: &life{script: s}, rnd: rand.New(rand.NewPCG(seed, 0)), features: map[string]bool{"": true}}
+func live(s *transcript.Script, seed uint64, beforeStep func()) error {
+	g := &generator{life: &life{script: s}, rnd: rand.New(rand.NewPCG(seed, 0)), features: map[string]bool{"": true}, beforeStep: beforeStep}
 	for _, feature := range featuresOf(seed) {
 		g.features[feature] = true
 	}
@@ -69,6 +74,7 @@ func (g *generator) step(format string, args ...any) {
 	line := fmt.Sprintf(format, args...)
 	// No step has output, so the transcript passes once a fault is fixed.
 	g.script.Record(line)
+	g.beforeStep()
 	g.failure = g.script.Try(line).Err
 	if g.failure != nil {
 		g.note("%v", g.failure)
@@ -113,8 +119,15 @@ func (g *generator) setUp(seed uint64) {
 	if g.features["pool"] && g.chance(3) {
 		replicas = 1
 	}
+	checkpoints := pick(g, "2s", "30s")
+	if g.features["damage"] {
+		checkpoints = "2s" // small writes reach the data file only then
+	}
 	g.step("life metaservers=%d chunkservers=%d gateways=%d seed=%d metaserver.replicas=%d metaserver.recover-after=%s chunkserver.checkpoint-every=%s",
-		pick(g, 1, 1, 2), pick(g, 3, 3, 4), pick(g, 1, 1, 2), seed, replicas, pick(g, "20s", "10m"), pick(g, "2s", "30s"))
+		pick(g, 1, 1, 2), pick(g, 3, 3, 4), pick(g, 1, 1, 2), seed, replicas, pick(g, "20s", "10m"), checkpoints)
+	if g.failure != nil {
+		g.script.TB().Fatal(g.failure)
+	}
 	g.life = lifeOf(g.script)
 	for range pick(g, 1, 2) {
 		g.createVolume()
@@ -130,6 +143,9 @@ func (g *generator) setUp(seed uint64) {
 	}
 	if g.features["backups"] && g.chance(3) {
 		g.createStandby()
+	}
+	if g.features["damage"] {
+		g.step("pause 3s")
 	}
 	if g.features["metadata"] {
 		g.step("pause 12s") // for the first automatic metadata backup

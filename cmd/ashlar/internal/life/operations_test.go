@@ -36,6 +36,7 @@ var operations = []move{
 	{"pool", 1, (*generator).addDisk},
 	{"pool", 1, (*generator).drain},
 	{"metadata", 2, func(g *generator) { g.ashlar("cluster backup $DIR/%s", g.newName("metadata")) }},
+	{"damage", 4, (*generator).damage}, // disks also rot between incidents
 }
 
 func (g *generator) someVolume() *metav1.Volume { return pick(g, g.seen.volumes...) }

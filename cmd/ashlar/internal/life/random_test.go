@@ -6,23 +6,16 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"runtime"
-	"slices"
 	"strings"
 	"testing"
-	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/transcript"
 	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 )
 
 var (
-	firstSeed = flag.Uint64("life.seed", 0, "the first seed of TestSoak; 0 skips it")
-	soakTime  = flag.Duration("life.time", 0, "how long TestSoak starts further seeds")
-	required  = flag.String("life.with", "", "TestSoak skips the seeds that lack one of these features, separated by commas")
-	reportDir = flag.String("life.dir", os.TempDir(), "the directory for the transcript and the log of each failing seed")
+	seedFlag  = flag.Uint64("life.seed", 0, "the seed of TestSeed, or the first one of TestSoak; 0 skips both")
+	reportDir = flag.String("life.dir", "", "the directory in which TestSeed and TestSoak leave transcripts and logs")
 )
 
 // fixedSeeds are the seeds of "make test".
@@ -36,7 +29,7 @@ var knownFaults = []struct {
 
 func TestTranscripts(t *testing.T) { transcript.Run(t, "testdata/*.txt") }
 
-func TestSeeds(t *testing.T) {
+func TestFixedSeeds(t *testing.T) {
 	for _, seed := range fixedSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
@@ -45,41 +38,30 @@ func TestSeeds(t *testing.T) {
 	}
 }
 
-// TestSoak runs seeds on all cores, and continues after a failure.
-func TestSoak(t *testing.T) {
-	if *firstSeed == 0 {
-		t.Skip("make soak-life runs it")
+func TestSeed(t *testing.T) {
+	if *seedFlag == 0 {
+		t.Skip("it needs -life.seed")
 	}
-	began := time.Now()
-	var running errgroup.Group
-	running.SetLimit(runtime.GOMAXPROCS(0))
-	for seed := *firstSeed; seed == *firstSeed || time.Since(began) < *soakTime; seed++ {
-		if hasRequiredFeatures(seed) {
-			running.Go(func() error {
-				t.Run(fmt.Sprint(seed), func(t *testing.T) { runSeed(t, seed) })
-				return nil
-			})
-		}
-	}
-	running.Wait()
-}
-
-func hasRequiredFeatures(seed uint64) bool {
-	lacks := func(feature string) bool { return feature != "" && !slices.Contains(featuresOf(seed), feature) }
-	return !slices.ContainsFunc(strings.Split(*required, ","), lacks)
+	runSeed(t, *seedFlag)
 }
 
 func runSeed(t *testing.T, seed uint64) {
 	simnet.Test(t, func(t *testing.T) {
 		s := transcript.New(t)
+		// The file is current before each step, since a panic or a hang ends the process.
+		saveSteps := func() { save(t, seed, ".txt", s.String()) }
 		t.Cleanup(func() {
-			if t.Failed() {
-				report(t, s, seed)
+			saveSteps()
+			if s.Has("a") {
+				save(t, seed, ".log", s.Cluster().Log())
+			}
+			if t.Failed() && *reportDir == "" {
+				t.Logf("the steps:\n%s", s)
 			}
 		})
-		err := live(s, seed)
+		err := live(s, seed, saveSteps)
 		if err == nil {
-			t.Logf("seed %d has passed %v of virtual time: %s", seed, age(), strings.Join(featuresOf(seed), ", "))
+			t.Logf("passed %v of virtual time", age())
 			return
 		}
 		for _, known := range knownFaults {
@@ -88,19 +70,19 @@ func runSeed(t *testing.T, seed uint64) {
 			}
 		}
 		headline, _, _ := strings.Cut(err.Error(), "\n")
-		t.Errorf("seed %d violates a property. %s", seed, headline)
+		t.Errorf("violated the property %s", headline)
 	})
 }
 
-// report writes the steps of a failed seed, and the daemons' log.
-func report(t *testing.T, s *transcript.Script, seed uint64) {
-	steps := s.String()
-	name := filepath.Join(*reportDir, fmt.Sprint("life-", seed))
-	if err := os.WriteFile(name+".txt", []byte(steps), 0o644); err != nil {
-		t.Errorf("%v; the steps:\n%s", err, steps)
+func reportFile(seed uint64, extension string) string {
+	return filepath.Join(*reportDir, fmt.Sprint("life-", seed, extension))
+}
+
+func save(t *testing.T, seed uint64, extension, content string) {
+	if *reportDir == "" {
+		return
 	}
-	if err := os.WriteFile(name+".log", []byte(s.Cluster().Log()), 0o644); err != nil {
+	if err := os.WriteFile(reportFile(seed, extension), []byte(content), 0o644); err != nil {
 		t.Error(err)
 	}
-	t.Logf("the steps are in %[1]s.txt, and the daemons' log is in %[1]s.log", name)
 }
