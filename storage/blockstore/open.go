@@ -72,7 +72,7 @@ func setDefaults(o *Options) {
 func (s *Store) concurrent() bool { return s.opts.FlushWriters > 1 }
 
 func newStore(fs vfs.FS, dir string, opts Options, lock io.Closer) *Store {
-	s := &Store{opts: opts, fs: fs, dir: dir, lock: lock, commitMu: make(ioLock, 1), pressure: make(chan struct{}, 1)}
+	s := &Store{opts: opts, fs: fs, dir: dir, lock: lock, pressure: make(chan struct{}, 1)}
 	s.file = disk.NewFile(fs, dir, opts.Capacity, opts.Reserve, opts.GrowStep, opts.FlushWriters)
 	s.poison = disk.NewPoison(opts.Logger)
 	s.cache = content.NewCache(opts.CacheSize, s.all)

@@ -13,6 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/summary"
+	"github.com/ashlar-storage/ashlar/storage/iolock"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
@@ -45,7 +46,7 @@ type Store struct {
 	entries sync.Pool // of *[]extent.Entry
 
 	// commitMu serializes the index changes of checkpoints, creations, removals and installations.
-	commitMu ioLock
+	commitMu iolock.Mutex
 	// header is the content of IDENTITY. It is guarded by commitMu.
 	header disk.Header
 

@@ -8,10 +8,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/smallfile"
+	"github.com/ashlar-storage/ashlar/storage/iolock"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
@@ -44,7 +44,7 @@ func (e *ForeignError) Error() string {
 type Identity struct {
 	file smallfile.File
 	// storing serializes updates. It is held across I/O, so that they reach the disk in call order.
-	storing    sync.Mutex
+	storing    iolock.Mutex
 	now        atomic.Pointer[record]
 	generation generation
 	origin     origin

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -19,6 +18,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sideload"
+	"github.com/ashlar-storage/ashlar/storage/iolock"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -37,7 +37,7 @@ type Host struct {
 	images      *raftsnap.Sender
 	stopped     chan struct{} // closed when Run has stopped everything
 
-	orders sync.Mutex // serializes creations and removals; held across I/O
+	orders iolock.Mutex // serializes creations and removals; held across I/O
 	groups atomic.Pointer[groupSet]
 
 	receiving atomic.Int64

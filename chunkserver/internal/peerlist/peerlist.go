@@ -17,9 +17,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/smallfile"
+	"github.com/ashlar-storage/ashlar/storage/iolock"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
@@ -65,7 +65,7 @@ func (r Record) after(old Record) Record {
 type List struct {
 	file smallfile.File
 	mu   struct {
-		sync.Mutex
+		iolock.Mutex
 		peers map[layout.CopysetID]Record
 	}
 }
