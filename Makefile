@@ -252,9 +252,11 @@ e2e-libvirt: build ## not in make test-all: docs/libvirt.md with real libvirt da
 	@bash scripts/test-deps.sh --check libvirt
 	$(GO) test -v -count=1 -tags e2e,libvirt -timeout 40m -run '^TestLibvirt' ./scripts/e2e/machines
 
-.PHONY: soak-status
-soak-status: build ## an hour of load with restarts, in which the status must raise no false alarm (E2E_SEED selects the restarts)
-	E2E_SECONDS=$(or $(E2E_SECONDS),3600) $(GO) test -v -count=1 -tags e2e -timeout 0 -run '^TestFaultNoFalseAlarm$$' ./scripts/e2e
+.PHONY: soak-life
+soak-life: ## random lives of a cluster in virtual time, for LIFE_TIME (1h) from LIFE_SEED on (the clock); failures stay in bin/life
+	@mkdir -p bin/life
+	$(GO) test -v -count=1 -tags $(TAGS) -timeout 0 -run '^TestSoak$$' ./cmd/ashlar/internal/life -life.dir '$(CURDIR)/bin/life' \
+	  -life.time $(or $(LIFE_TIME),1h) -life.seed $(or $(LIFE_SEED),$$(date +%s)) -life.with '$(LIFE_WITH)'
 
 .PHONY: soak-restore
 soak-restore: build ## random operations and metadata restores against a model, on E2E_ROUNDS clusters (20) from E2E_SEED on

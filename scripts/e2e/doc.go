@@ -31,7 +31,7 @@
 //	E2E_ROUNDS          rounds of TestFaultKillAll (default 4, or 2 with -short); clusters of TestFaultRestoreModel (default 1)
 //	                    handovers of TestHandoverHosts (default 100, or 4 with -short)
 //	E2E_OTHER_BINARY    the second build of TestHandoverHosts (default: this source with another version)
-//	E2E_SEED            first seed of TestFaultRestoreModel and seed of TestFaultNoFalseAlarm (default 1)
+//	E2E_SEED            first seed of TestFaultRestoreModel (default 1)
 //	E2E_SECONDS         duration of the load phases (each test has its own default)
 //	E2E_QUIET=1         the machine is otherwise idle: TestFaultBackground uses a larger volume and also checks p99
 //	E2E_KEEP=1          keep the data directories

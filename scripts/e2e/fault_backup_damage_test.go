@@ -123,6 +123,7 @@ func (r *backupRig) awaitSlowly(event string, happened func() bool) {
 func (r *backupRig) awaitAlarm(id string, texts ...string) {
 	r.t.Helper()
 	r.awaitSlowly(fmt.Sprintf("the alarm %s with %q", id, texts), func() bool {
+		type raised struct{ ID, Text string }
 		var status struct{ Alarms []raised }
 		must(r.t, json.Unmarshal([]byte(admin(r.t, r.cl, "cluster", "status", "-o", "json")), &status))
 		return slices.ContainsFunc(status.Alarms, func(a raised) bool {

@@ -17,6 +17,9 @@ import (
 // minute for the job.
 const backupLateMax = 16 * time.Minute
 
+// lingerMax is how long the alarm about a daemon may outlast its outage.
+const lingerMax = 10 * time.Second
+
 // checkAlarms checks that each alarm is explained by a fault.
 func (l *life) checkAlarms(status *metav1.ClusterStatusReply) {
 	for _, a := range status.GetAlarms() {
@@ -34,6 +37,11 @@ var outageAlarms = map[string]string{
 	"host-without-path": "gateway-", "metaserver-young": "meta-", "no-worker": "worker-",
 }
 
+// hadTrouble reports whether a daemon has a fault, or had one so recently that its alarm may linger.
+func (l *life) hadTrouble(d *testcluster.Daemon) bool {
+	return time.Since(l.troubled[d.Name]) < lingerMax
+}
+
 func (l *life) explains(a *metav1.Alarm) bool {
 	if recent(l.obscured) {
 		return true
@@ -41,7 +49,7 @@ func (l *life) explains(a *metav1.Alarm) bool {
 	switch a.GetId() {
 	case "chunkserver-down", "gateway-down", "metaserver-down", "machine-down":
 		daemons, lost := l.subjects(a)
-		return lost || slices.ContainsFunc(daemons, func(d *testcluster.Daemon) bool { return recent(l.troubled[d.Name]) })
+		return lost || slices.ContainsFunc(daemons, l.hadTrouble)
 	case "no-quorum", "volume-waits", "no-gateway":
 		return recent(l.hampered) || recent(l.slowed) // an election takes several syncs
 	}
@@ -50,7 +58,7 @@ func (l *life) explains(a *metav1.Alarm) bool {
 	}
 	prefix, ok := outageAlarms[a.GetId()]
 	return ok && slices.ContainsFunc(l.cluster.Daemons(), func(d *testcluster.Daemon) bool {
-		return strings.HasPrefix(d.Name, prefix) && recent(l.troubled[d.Name])
+		return strings.HasPrefix(d.Name, prefix) && l.hadTrouble(d)
 	})
 }
 

@@ -30,7 +30,7 @@ type truth struct {
 	damaged map[blockCopy]int
 	doomed  map[blockCopy]bool
 
-	// troubled has the last time at which each daemon, and etcd, had a fault.
+	// troubled has the last time at which each daemon had a fault, or was still starting.
 	troubled map[string]time.Time
 	// changed is the time of the last step that was a fault or a repair.
 	changed time.Time
@@ -189,7 +189,7 @@ func (t *truth) administrable() bool {
 func (t *truth) update() {
 	now := time.Now()
 	for _, d := range t.world.Daemons() {
-		if !t.works(d) {
+		if !t.works(d) || d.Ready() != nil {
 			t.troubled[d.Name] = now
 		}
 		if d.Err() != nil && t.chunkserver(d.Name) == nil {
