@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -170,8 +169,8 @@ func (l *life) runActions(a *metav1.Alarm) bool {
 		switch {
 		case action.GetIncomplete() || !l.applies(action):
 		case action.GetCommand() == "cluster salvage":
-			if l.run("%s", line).Err == nil {
-				return l.act(a.GetId(), "%s --apply", line)
+			if l.planAndSalvage(a.GetId(), line) {
+				return true
 			}
 		case action.GetCommand() == "volume delete":
 			return l.act(a.GetId(), "ashlar volume unbind %s", action.GetArguments()[0]) && l.act(a.GetId(), "%s", line)
@@ -185,6 +184,24 @@ func (l *life) runActions(a *metav1.Alarm) bool {
 	return false
 }
 
+var widerSalvage = regexp.MustCompile(`ashlar cluster salvage --lost ([\d,]*\d)`)
+
+// planAndSalvage prints a plan, and applies it. A plan that is refused may name more chunkservers.
+func (l *life) planAndSalvage(why, line string) bool {
+	plan := l.run("%s", line)
+	if plan.Err == nil {
+		return l.act(why, "%s --apply", line)
+	}
+	l.note("%s: %s is refused: %s", why, line, plan.Stderr)
+	wider := widerSalvage.FindStringSubmatch(plan.Output)
+	return wider != nil && len(wider[0]) > len(line) && l.areLost(wider[1]) && l.planAndSalvage(why, wider[0])
+}
+
+// areLost reports whether the disks of chunkservers are destroyed. Commas separate their ids.
+func (l *life) areLost(ids string) bool {
+	return !slices.ContainsFunc(strings.Split(ids, ","), func(id string) bool { return l.diskWithID(uint64(number(id))) != nil })
+}
+
 // applies reports whether the condition of an action holds.
 func (l *life) applies(action *metav1.Action) bool {
 	switch action.GetCondition() {
@@ -193,16 +210,8 @@ func (l *life) applies(action *metav1.Action) bool {
 	case "checked":
 		return action.GetCommand() == "volume accept"
 	case "lost":
-		if !strings.HasPrefix(action.GetCommand(), "chunkserver ") && action.GetCommand() != "cluster salvage" {
-			return false
-		}
-		for text := range strings.SplitSeq(action.GetArguments()[len(action.GetArguments())-1], ",") {
-			id, _ := strconv.ParseUint(text, 10, 64)
-			if l.diskWithID(id) != nil {
-				return false
-			}
-		}
-		return true
+		aboutDisks := strings.HasPrefix(action.GetCommand(), "chunkserver ") || action.GetCommand() == "cluster salvage"
+		return aboutDisks && l.areLost(action.GetArguments()[len(action.GetArguments())-1])
 	}
 	return false
 }
