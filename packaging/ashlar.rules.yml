@@ -761,7 +761,7 @@ groups:
         labels: {id: standby-uncertified, severity: warning}
         annotations:
           summary: "A standby metaserver has no certificate"
-          description: "Join the standby's machine with the roles of all its daemons (ashlar machine token --roles metaserver,chunkserver,gateway). If it already has them, check the standby's log. Run ashlar cluster status for the details."
+          description: "Check in the standby's log that it reaches the active metaserver, and fix the network if not. Otherwise join its machine with the roles of all its daemons (ashlar machine token --roles metaserver,chunkserver,gateway). Run ashlar cluster status for the details."
       - alert: AshlarNoMetaserver
         expr: "absent(ashlar_metaserver_active == 1)"
         for: 30s

@@ -484,8 +484,8 @@ var (
 	StandbyUncertified = row(Kind{
 		ID: "standby-uncertified", Severity: Warning, Title: "A standby metaserver has no certificate",
 		Text: "Standby metaserver {name} ({address}) has not presented a certificate with the role metaserver.",
-	}, action.Format("Join the standby's machine with the roles of all its daemons (%s). If it already has them, check the standby's log.",
-		action.MachineTokenAll))
+	}, action.Format("Check in the standby's log that it reaches the active metaserver, and fix the network if not. Otherwise join its "+
+		"machine with the roles of all its daemons (%s).", action.MachineTokenAll.If(action.Checked)))
 )
 
 // Alarms that only Prometheus raises.

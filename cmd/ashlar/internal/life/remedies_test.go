@@ -130,7 +130,8 @@ func (l *life) bringBack(a *metav1.Alarm) bool {
 		return slices.ContainsFunc(daemons, func(d *testcluster.Daemon) bool { return !l.hasEmptyDisk(d) && l.revive(id, d) })
 	case "no-worker":
 		return slices.ContainsFunc(l.cluster.Workers, func(w *testcluster.Worker) bool { return l.revive(id, w.Daemon) })
-	case "chunkserver-silent", "chunkserver-unreached", "gateway-cut-off", "replicas-lagging", "no-quorum", "copysets-degraded", "metaserver-hindered":
+	case "chunkserver-silent", "chunkserver-unreached", "gateway-cut-off", "replicas-lagging", "no-quorum", "copysets-degraded",
+		"metaserver-hindered", "standby-uncertified":
 		return len(l.cutOff) > 0 && l.act(id, "heal")
 	case "etcd-slow":
 		return l.slowEtcd && l.act(id, "slow-etcd 0s")
