@@ -1,6 +1,7 @@
 package chunkserver
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -107,7 +108,7 @@ func (d *disk) report(failure error) heartbeat.Disk {
 	}
 	r.Space = space
 	if r.Err == nil {
-		r.Err = d.Err()
+		r.Err = cmp.Or(d.Err(), space.Err)
 	}
 	for c, most := range [...]time.Duration{diskwatch.Log: writeStallLimit, diskwatch.Read: readStallLimit, diskwatch.Background: backgroundStallLimit} {
 		if t := d.watch.Stalled(diskwatch.Class(c)); t >= most {

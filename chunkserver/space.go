@@ -1,6 +1,7 @@
 package chunkserver
 
 import (
+	"errors"
 	"fmt"
 	"hash/fnv"
 	"os"
@@ -46,7 +47,11 @@ func (s *Server) withFileSystem(usage func() (blockstore.Usage, heartbeat.Space)
 	id := mountNumber(s.cfg.Dir)
 	return func() (blockstore.Usage, heartbeat.Space) {
 		u, out := usage()
-		if fs, err := s.opts.FS.Space(s.cfg.Dir); err == nil {
+		fs, err := s.opts.FS.Space(s.cfg.Dir)
+		switch {
+		case errors.Is(err, syscall.EIO): // other errors may mean that the file system cannot tell
+			out.Err = fmt.Errorf("chunkserver: the free space cannot be read: %w", err)
+		case err == nil:
 			out.FileSystem, out.FileSystemSize, out.FileSystemFree = id, fs.Total, fs.Free
 		}
 		return u, out

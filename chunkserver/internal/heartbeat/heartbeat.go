@@ -114,6 +114,8 @@ type Space struct {
 	Moved, GivenBack, Reserved                                               int64
 	FileSystemSize, FileSystemFree                                           int64
 	FileSystem                                                               uint64
+	// Err is set if the file system has failed. Its disk then looks full.
+	Err error
 }
 
 // confirmTimeout limits how long a chunkserver that has an id waits for a metaserver's confirmation. It then starts
