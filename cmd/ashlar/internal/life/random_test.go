@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -19,13 +18,7 @@ var (
 )
 
 // fixedSeeds are the seeds of "make test".
-var fixedSeeds = []uint64{1, 2, 3}
-
-// knownFaults are faults of the product that are not fixed yet. A seed that meets one is skipped.
-var knownFaults = []struct {
-	fault     string
-	violation *regexp.Regexp
-}{}
+var fixedSeeds = []uint64{2, 10, 14}
 
 func TestTranscripts(t *testing.T) { transcript.Run(t, "testdata/*.txt") }
 
@@ -63,11 +56,6 @@ func runSeed(t *testing.T, seed uint64) {
 		if err == nil {
 			t.Logf("passed %v of virtual time", age())
 			return
-		}
-		for _, known := range knownFaults {
-			if known.violation.MatchString(err.Error()) {
-				t.Skipf("a known fault: %s", known.fault)
-			}
 		}
 		headline, _, _ := strings.Cut(err.Error(), "\n")
 		t.Errorf("violated the property %s", headline)

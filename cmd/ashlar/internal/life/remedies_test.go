@@ -128,9 +128,13 @@ func (l *life) bringBack(a *metav1.Alarm) bool {
 		return slices.ContainsFunc(daemons, func(d *testcluster.Daemon) bool { return l.revive(id, d) })
 	case "machine-down":
 		return slices.ContainsFunc(daemons, func(d *testcluster.Daemon) bool { return !l.hasEmptyDisk(d) && l.revive(id, d) })
+	case "no-quorum": // also a drained chunkserver, whose removal another replica may not have stored
+		return slices.ContainsFunc(l.cluster.Chunkservers, func(s *testcluster.Chunkserver) bool {
+			return !l.hasEmptyDisk(s.Daemon) && s.Err() == nil && l.revive(id, s.Daemon)
+		}) || len(l.cutOff) > 0 && l.act(id, "heal")
 	case "no-worker":
 		return slices.ContainsFunc(l.cluster.Workers, func(w *testcluster.Worker) bool { return l.revive(id, w.Daemon) })
-	case "chunkserver-silent", "chunkserver-unreached", "gateway-cut-off", "replicas-lagging", "no-quorum", "copysets-degraded",
+	case "chunkserver-silent", "chunkserver-unreached", "gateway-cut-off", "replicas-lagging", "copysets-degraded",
 		"metaserver-hindered", "standby-uncertified":
 		return len(l.cutOff) > 0 && l.act(id, "heal")
 	case "etcd-slow":

@@ -59,7 +59,7 @@ func containsAll(all, wanted []string) bool {
 }
 
 // outcome matches the line of a seed's output that says how it has ended.
-var outcome = regexp.MustCompile(`(?m)(violated the property|passed \S+ of virtual time|a known fault|^panic:|^fatal error:).*`)
+var outcome = regexp.MustCompile(`(?m)(violated the property|passed \S+ of virtual time|^panic:|^fatal error:).*`)
 
 // runProcess runs a seed, and reports whether it has passed. It keeps the files of one that has not.
 func runProcess(t *testing.T, seed uint64) bool {
