@@ -55,6 +55,7 @@ var table = []rule{
 		why: "a node has no token, and never calls the cluster",
 	},
 	{from: "internal/network", inside: none, only: "std", why: "it opens sockets, for daemons and initiators alike"},
+	{from: "internal/iolock", inside: none, only: "std", ban: noIO, why: "a mutex"},
 	{from: "internal/payload", inside: none, only: "std", ban: noIO, why: "memory knows no holder"},
 	{
 		from:   "storage/stream",
@@ -62,7 +63,7 @@ var table = []rule{
 		ban:    []string{"google.golang.org/grpc"}, why: "streams know no batch",
 	},
 	{from: "storage/linearizability", inside: none, ban: noIO, why: "answers are judged by their text"},
-	{from: "storage/...", inside: []string{"storage/...", "api/...", "internal/action", "internal/network", "internal/payload"}, why: "the library never knows a daemon"},
+	{from: "storage/...", inside: []string{"storage/...", "api/...", "internal/action", "internal/iolock", "internal/network", "internal/payload"}, why: "the library never knows a daemon"},
 
 	{from: "gateway/internal/iscsi/pdu", inside: none, only: "std", ban: noIO, why: "pdu is a codec"},
 	{
@@ -165,7 +166,7 @@ var table = []rule{
 		why:  "hosts know neither their faults nor their checks",
 	},
 	{
-		from: "chunkserver/...", inside: []string{"chunkserver/...", "storage/...", "api/...", "configs", "internal/blockdev", "internal/network", "internal/payload"},
+		from: "chunkserver/...", inside: []string{"chunkserver/...", "storage/...", "api/...", "configs", "internal/blockdev", "internal/iolock", "internal/network", "internal/payload"},
 		why: "daemons meet through api/",
 	},
 
