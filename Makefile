@@ -41,8 +41,9 @@ AXE         := $(TOOLS)/axe.min.js
 
 SYSTEM_TOOLS := $(AXE) $(TOOLS)/csi-sanity $(TOOLS)/versitygw
 
-# The packages of the race layer. scripts/lint only reads files.
-RACE_PKGS = $(filter-out %/scripts/lint,$(shell $(GO) list ./...))
+# The packages of the race layer. scripts/lint only reads files. A whole cluster takes five times the CPU time there, so
+# -short leaves out three packages whose daemons also run in the tests of the metaserver and of the commands.
+RACE_PKGS = $(filter-out %/scripts/lint $(if $(SHORT),%/scenario %/life %/testcluster),$(shell $(GO) list ./...))
 # The packages whose tests run daemons or connections against the real clock. "make test-all" does not run them beside
 # other layers.
 REAL_TIME_PKGS = $(addprefix $(MODULE)/,chunkserver chunkserver/internal/multiraft chunkserver/internal/peernet \
@@ -185,7 +186,7 @@ lint: tools ## golangci-lint, ruff, mypy, generated code, go.mod, Go API compati
 race = $(call layer,$(1),$(RACE_BUDGET)) env CGO_ENABLED=1 GORACE=atexit_sleep_ms=20 \
   $(GO_TEST) -race -shuffle=on -tags $(TAGS) -timeout $(RACE_BUDGET) $(2)
 .PHONY: test-race test-race-virtual-time test-race-real-time
-test-race: $(LAYER) ## the tests of make test with the race detector, in random order (needs gcc)
+test-race: $(LAYER) ## the packages of make test with the race detector, in random order (needs gcc)
 	@$(call race,race,$(RACE_PKGS))
 test-race-virtual-time: $(LAYER)
 	@$(call race,race,$(filter-out $(REAL_TIME_PKGS),$(RACE_PKGS)))
