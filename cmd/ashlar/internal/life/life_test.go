@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/transcript"
@@ -52,7 +53,13 @@ func lifeOf(s *transcript.Script) *life {
 	return found
 }
 
-func init() {
+func TestMain(m *testing.M) {
+	transcript.Isolate()
+	registerSteps()
+	m.Run()
+}
+
+func registerSteps() {
 	transcript.Register("life", transcript.Verb{Run: start})
 	register("do", 1, func(l *life, c *transcript.Call) { l.do(strings.Join(c.Args, " ")) })
 	register("io", 2, (*life).ioStep)
