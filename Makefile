@@ -42,8 +42,9 @@ AXE         := $(TOOLS)/axe.min.js
 SYSTEM_TOOLS := $(AXE) $(TOOLS)/csi-sanity $(TOOLS)/versitygw
 
 # The packages of the race layer. scripts/lint only reads files. A whole cluster takes five times the CPU time there, so
-# -short leaves out three packages whose daemons also run in the tests of the metaserver and of the commands.
-RACE_PKGS = $(filter-out %/scripts/lint $(if $(SHORT),%/scenario %/life %/testcluster),$(shell $(GO) list ./...))
+# -short leaves out CLUSTER_PKGS. Their daemons also run in the tests of the metaserver and of the commands.
+CLUSTER_PKGS = %/scenario %/life %/testcluster %/transcript %/csicmd %/proxmox
+RACE_PKGS    = $(filter-out %/scripts/lint $(if $(SHORT),$(CLUSTER_PKGS)),$(shell $(GO) list ./...))
 # The packages whose tests run daemons or connections against the real clock. "make test-all" does not run them beside
 # other layers.
 REAL_TIME_PKGS = $(addprefix $(MODULE)/,chunkserver chunkserver/internal/multiraft chunkserver/internal/peernet \
