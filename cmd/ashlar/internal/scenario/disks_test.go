@@ -140,9 +140,14 @@ func TestDiskSlow(t *testing.T) {
 		if was, is := before.Latency.Quantile(0.99), after.Latency.Quantile(0.99); is > 2*was+20*time.Millisecond {
 			t.Errorf("p99 is %v, and was %v", is, was)
 		}
-		if s := r.status(); reported(s, victim).GetLeaders() != 0 || !hasProblem(s, "is slow") || hasProblem(s, "replica") {
-			t.Errorf("%v: %q", reported(s, victim), s.GetProblems())
-		}
+		// Under load, the slow replica can fall 4 s behind for a moment, which the status reports. It must catch up by itself.
+		r.AwaitStatus("the slow disk as the only problem", slowPause, func(s clusterStatus) bool {
+			other := slices.ContainsFunc(s.GetAlarms(), func(a *metav1.Alarm) bool { return a.GetId() != "disk-slow" && a.GetId() != "replicas-lagging" })
+			if other || reported(s, victim).GetLeaders() != 0 || !hasProblem(s, "is slow") {
+				t.Fatalf("%v: %q", reported(s, victim), s.GetProblems())
+			}
+			return !hasProblem(s, "replica")
+		})
 		host.verify("with a slow disk")
 	})
 }
