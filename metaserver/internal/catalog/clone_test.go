@@ -285,6 +285,7 @@ func TestRollbackOrder(t *testing.T) {
 		r.must(err)
 		r.stuck("raise", func(ctx context.Context) error { return r.rollback(ctx, "one") })
 		r.asked("keep 1@1")
+		r.stop() // otherwise this term could raise the generation too, and end before it records that
 		r.fail("rebase")
 		r.term()
 		r.until(func() bool { return r.volume("a").Clone.Work.Decided })
