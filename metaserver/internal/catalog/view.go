@@ -57,13 +57,6 @@ func (cat *Catalog) ViewOf(ids ...layout.VolumeID) *View {
 	return v
 }
 
-// SnapshotName returns VOLUME@NAME for a version, or "" if its snapshot or volume is deleted.
-func (cat *Catalog) SnapshotName(b layout.Base) string {
-	cat.w.RLock()
-	defer cat.w.RUnlock()
-	return cat.Snapshots.NameOf(b)
-}
-
 // view builds a View without Snapshots, and takes ownership of the slices. The caller holds the lock.
 func (cat *Catalog) view(volumes, trash []*VolumeRecord, targets []*TargetRecord) *View {
 	v := &View{

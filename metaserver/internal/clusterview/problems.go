@@ -47,7 +47,7 @@ func (p *View) problems(cat *catalog.Catalog, m *Metaserver) []alarm.Alarm {
 	}
 	out.linkProblems()
 	out.diskProblems()
-	out.damageProblems(cat.SnapshotName)
+	out.damageProblems(cat.Holders)
 	out.forecastProblems()
 	out.accessProblems(cat)
 	out.workProblems(cat)

@@ -3,6 +3,7 @@ package clusterview
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -16,14 +17,14 @@ import (
 const damagedMax = 1000
 
 // damageProblems raises the alarms about blocks that no replica could repair.
-func (p *problems) damageProblems(snapshotName func(layout.Base) string) {
+func (p *problems) damageProblems(holders func() map[layout.VolumeID]*catalog.Holder) {
 	for _, c := range p.Cluster.Chunkservers {
 		scrub := p.m.Scrubs[c.ID]
 		if scrub.GetUnrepairable() == 0 || !c.Up {
 			continue
 		}
 		count := fmt.Sprint(scrub.GetUnrepairable())
-		if ranges := p.DamagedRanges(scrub, snapshotName); len(ranges) > 0 { // 0.3.0 reports none
+		if ranges := DamagedRanges(scrub, holders()); len(ranges) > 0 { // 0.3.0 reports none
 			count += " (" + listRanges(ranges) + ")"
 		}
 		p.raise(alarm.BlocksDamaged, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": count})
@@ -31,8 +32,8 @@ func (p *problems) damageProblems(snapshotName func(layout.Base) string) {
 }
 
 // DamagedRanges returns the damaged blocks of a report as ranges of volumes and snapshots. The owners are in descending
-// order, so volumes come first. snapshotName returns VOLUME@NAME for a version, or "" if its snapshot is deleted.
-func (p *View) DamagedRanges(scrub *metav1.Scrubbing, snapshotName func(layout.Base) string) (out []*metav1.DamagedRange) {
+// order, so volumes come first.
+func DamagedRanges(scrub *metav1.Scrubbing, holders map[layout.VolumeID]*catalog.Holder) (out []*metav1.DamagedRange) {
 	type block struct {
 		owner  string
 		offset uint64
@@ -43,7 +44,7 @@ func (p *View) DamagedRanges(scrub *metav1.Scrubbing, snapshotName func(layout.B
 		base := layout.Base{Volume: layout.VolumeID(b.GetVolume()), Version: b.GetContentVersion()}
 		owner, known := owners[base]
 		if !known {
-			owner = p.ownerOf(base, snapshotName)
+			owner = ownerOf(holders[base.Volume], base.Version)
 			owners[base] = owner
 		}
 		if owner.volume != nil {
@@ -71,28 +72,43 @@ type damageOwner struct {
 	volume *catalog.VolumeRecord
 }
 
-// ownerOf returns the volume or snapshot for a version, which is 0 for the current content.
-func (p *View) ownerOf(b layout.Base, snapshotName func(layout.Base) string) damageOwner {
-	all := slices.Concat(p.Catalog.Volumes, p.Catalog.Trash)
-	if i := slices.IndexFunc(all, func(v *catalog.VolumeRecord) bool { return v.ID == b.Volume }); i >= 0 {
-		v := all[i]
-		if v.Trash != nil {
-			return damageOwner{"deleted volume " + v.Name, v}
-		}
-		if b.Version == 0 {
-			return damageOwner{"volume " + v.Name, v}
-		}
-		if name := snapshotName(b); name != "" {
-			return damageOwner{"snapshot " + name, v}
-		}
-		return damageOwner{"a deleted snapshot of volume " + v.Name, v}
+// ownerOf returns the volume or snapshot for a version, which is 0 for the current content. For a version that exists
+// only as a base, it returns one of those that inherit from it.
+func ownerOf(h *catalog.Holder, version uint64) damageOwner {
+	if h == nil {
+		return damageOwner{}
 	}
-	for _, v := range all {
-		if slices.ContainsFunc(v.Clone.Origin.Bases, func(of layout.Base) bool { return of.Volume == b.Volume }) {
-			return damageOwner{"the base of volume " + v.Name, v}
-		}
+	v := h.Record
+	users := h.Users[version]
+	snapshot := h.Snapshot(version)
+	switch {
+	case v == nil && len(users) == 0:
+		return heirOf(slices.Concat(slices.Collect(maps.Values(h.Users))...))
+	case v == nil:
+		return heirOf(users)
+	case v.Trash != nil:
+		return damageOwner{"deleted volume " + v.Name, v}
+	case version == 0:
+		return damageOwner{"volume " + v.Name, v}
+	case snapshot != nil:
+		return damageOwner{"snapshot " + v.Name + "@" + snapshot.Name, v}
+	case len(users) > 0:
+		return heirOf(users)
 	}
-	return damageOwner{}
+	return damageOwner{"a deleted snapshot of volume " + v.Name, v}
+}
+
+// heirOf names one of the users of a base, of which there must be some. Volumes come before snapshots.
+func heirOf(users []catalog.User) damageOwner {
+	var all []damageOwner
+	for _, u := range users {
+		name := "the base of volume " + u.Volume.Name
+		if u.Snapshot != nil && u.Volume.Trash == nil {
+			name = "the base of snapshot " + u.Volume.Name + "@" + u.Snapshot.Name
+		}
+		all = append(all, damageOwner{name, u.Volume})
+	}
+	return slices.MaxFunc(all, func(a, b damageOwner) int { return cmp.Compare(a.name, b.name) })
 }
 
 // listRanges formats the first few ranges.

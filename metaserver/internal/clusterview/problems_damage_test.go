@@ -8,30 +8,36 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// TestDamageIsNamed: the alarm gives the offsets in a striped volume, its snapshot and a clone's base, and joins neighbors.
+// TestDamageIsNamed: the alarm gives the offsets in a striped volume, its snapshot and their bases, and joins neighbors.
 func TestDamageIsNamed(t *testing.T) {
 	db := &catalog.VolumeRecord{ID: 1, Name: "db", ChunkSize: 1 << 20, StripeUnit: 64 << 10, StripeCount: 2}
 	clone := &catalog.VolumeRecord{ID: 3, Name: "vm", ChunkSize: 1 << 20, StripeUnit: 1 << 20, StripeCount: 1}
-	clone.Clone.Origin.Bases = []layout.Base{{Volume: 2, Version: 4}}
+	monday := &snapshots.Record{Cut: 5, Name: "monday"}
+	holders := map[layout.VolumeID]*catalog.Holder{
+		1: {Record: db, Snapshots: []*snapshots.Record{monday}, Users: map[uint64][]catalog.User{3: {{Volume: db, Snapshot: monday}}}},
+		2: {Users: map[uint64][]catalog.User{4: {{Volume: clone}}}},
+	}
 	var server topology.Chunkserver
 	server.ID, server.Up = 7, true
 	p := &problems{
-		View: &View{Cluster: &topology.View{Chunkservers: []topology.Chunkserver{server}}, Catalog: &catalog.View{Volumes: []*catalog.VolumeRecord{db, clone}}},
-		m: &Metaserver{Scrubs: map[layout.ChunkserverID]*metav1.Scrubbing{7: {Unrepairable: 5, Damaged: []*metav1.DamagedBlock{
+		View: &View{Cluster: &topology.View{Chunkservers: []topology.Chunkserver{server}}},
+		m: &Metaserver{Scrubs: map[layout.ChunkserverID]*metav1.Scrubbing{7: {Unrepairable: 6, Damaged: []*metav1.DamagedBlock{
 			{Volume: 1, Block: 1, ContentVersion: 5},
 			{Volume: 1, Chunk: 1, Block: 0},
 			{Volume: 2, Chunk: 2, ContentVersion: 4},
 			{Volume: 1, Chunk: 0, Block: 15},
+			{Volume: 1, Block: 2, ContentVersion: 3},
 			{Volume: 9},
 		}}}},
 	}
-	p.damageProblems(func(layout.Base) string { return "db@monday" })
-	want := "repair: 5 (8192 bytes at offset 61440 of volume db, 4096 bytes at offset 2097152 of the base of volume vm, " +
-		"4096 bytes at offset 4096 of snapshot db@monday)."
+	p.damageProblems(func() map[layout.VolumeID]*catalog.Holder { return holders })
+	want := "repair: 6 (8192 bytes at offset 61440 of volume db, 4096 bytes at offset 2097152 of the base of volume vm, " +
+		"4096 bytes at offset 8192 of the base of snapshot db@monday, 4096 bytes at offset 4096 of snapshot db@monday)."
 	if len(p.out) != 1 || !strings.HasSuffix(p.out[0].Text(), want) {
 		t.Errorf("%v", p.out)
 	}

@@ -28,7 +28,7 @@ func (a *adminServer) ShowChunkserver(ctx context.Context, r *metav1.ShowChunkse
 	out := &metav1.ShowChunkserverReply{Chunkserver: clusterview.Chunkserver(c)}
 	t := termOf(ctx)
 	if scrub := t.stats.lastScrubs()[c.ID]; scrub.GetUnrepairable() > 0 {
-		out.Damaged = a.s.view(ctx).DamagedRanges(scrub, t.Catalog.SnapshotName)
+		out.Damaged = clusterview.DamagedRanges(scrub, t.Catalog.Holders())
 	}
 	for _, cs := range p.Cluster.Copysets {
 		if cs.Record.Holds(c.ID) {
