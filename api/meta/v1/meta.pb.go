@@ -2410,6 +2410,9 @@ type Chunkserver struct {
 	Location *DiskLocation `protobuf:"bytes,170,opt,name=location,proto3" json:"location,omitempty"`
 	// removing means that the chunkserver is removed automatically once it is drained and down.
 	Removing bool `protobuf:"varint,171,opt,name=removing,proto3" json:"removing,omitempty"`
+	// former_copysets is the number of copysets that removed the chunkserver's peer, but may need its vote until the
+	// other peers have stored that change.
+	FormerCopysets uint32 `protobuf:"varint,172,opt,name=former_copysets,json=formerCopysets,proto3" json:"former_copysets,omitempty"`
 	// level is the newest feature level that the daemon supports (package storage/level), 0 until it has reported one.
 	Level         uint32 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2591,6 +2594,13 @@ func (x *Chunkserver) GetRemoving() bool {
 		return x.Removing
 	}
 	return false
+}
+
+func (x *Chunkserver) GetFormerCopysets() uint32 {
+	if x != nil {
+		return x.FormerCopysets
+	}
+	return 0
 }
 
 func (x *Chunkserver) GetLevel() uint32 {
@@ -8985,7 +8995,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\tinitiator\x18\x02 \x01(\tR\tinitiator\"_\n" +
 	"\x15RedirectTargetRequest\x12\x10\n" +
 	"\x03iqn\x18\x01 \x01(\tR\x03iqn\x124\n" +
-	"\bredirect\x18\x02 \x01(\v2\x18.ashlar.meta.v1.RedirectR\bredirect\"\xd0\x05\n" +
+	"\bredirect\x18\x02 \x01(\v2\x18.ashlar.meta.v1.RedirectR\bredirect\"\xfa\x05\n" +
 	"\vChunkserver\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x12\n" +
@@ -9009,7 +9019,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x05space\x18\x12 \x01(\v2\x19.ashlar.meta.v1.DiskSpaceR\x05space\x12\x16\n" +
 	"\x06silent\x18\x13 \x01(\bR\x06silent\x129\n" +
 	"\blocation\x18\xaa\x01 \x01(\v2\x1c.ashlar.meta.v1.DiskLocationR\blocation\x12\x1b\n" +
-	"\bremoving\x18\xab\x01 \x01(\bR\bremoving\x12\x14\n" +
+	"\bremoving\x18\xab\x01 \x01(\bR\bremoving\x12(\n" +
+	"\x0fformer_copysets\x18\xac\x01 \x01(\rR\x0eformerCopysets\x12\x14\n" +
 	"\x05level\x182 \x01(\rR\x05level\"\xb9\x02\n" +
 	"\n" +
 	"DiskHealth\x12\x1b\n" +

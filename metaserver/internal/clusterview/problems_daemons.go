@@ -36,6 +36,9 @@ func (p *problems) chunkserverProblems() {
 		switch {
 		case c.Up:
 			p.upProblems(c)
+		case retired(c) && p.lacksVoteOf(c):
+			p.raise(alarm.ChunkserverDown, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "since": lastHeard(c.Seen)})
+			p.advise(action.Words(p.restart(c.ID) + ". It was drained, but a copyset without a quorum may still need its vote."))
 		case retired(c) || c.Silent || c.Orphaned: // the alarms about its copysets cover an orphan
 		case c.Successor == 0:
 			p.raise(alarm.ChunkserverDown, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "since": lastHeard(c.Seen)})
@@ -45,6 +48,14 @@ func (p *problems) chunkserverProblems() {
 			p.advise(p.remedy(p.violationsOn(c.ID)))
 		}
 	}
+}
+
+// lacksVoteOf reports whether a copyset without a quorum may need a drained chunkserver, which can still be started.
+func (p *View) lacksVoteOf(c topology.Chunkserver) bool {
+	if c.FormerCopysets == 0 || c.Successor != 0 || c.Orphaned || c.DiskError != "" {
+		return false
+	}
+	return slices.ContainsFunc(p.Cluster.Copysets, func(s topology.Copyset) bool { return !s.Quorum && s.Misses(c.ID) })
 }
 
 // downRemedy returns the remedy for a chunkserver that is down.

@@ -228,7 +228,7 @@ func Chunkserver(c topology.Chunkserver) *metav1.Chunkserver {
 		Version: c.Version, State: metav1.ChunkserverState_CHUNKSERVER_STATE_UP, Capacity: c.Capacity, Used: c.Used,
 		Copysets: uint32(c.Copysets), Leaders: uint32(c.Leaders), DiskError: c.DiskError, ClockSkewMs: c.Skew.Milliseconds(),
 		Disk: diskMessage(c.Disk), DiskSlow: c.Slow, Space: spaceMessage(c.Space), Level: uint32(c.Level), Silent: c.Silent,
-		Location: locationMessage(c.Location), Removing: c.Removing,
+		Location: locationMessage(c.Location), Removing: c.Removing, FormerCopysets: uint32(c.FormerCopysets),
 	}
 	switch {
 	case !c.Up:

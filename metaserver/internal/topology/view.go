@@ -33,6 +33,8 @@ type Chunkserver struct {
 	Space             Space
 	Skew              time.Duration
 	Copysets, Leaders int
+	// FormerCopysets is the number of copysets that may still need the vote of a removed peer on the chunkserver.
+	FormerCopysets int
 	// Strays is the number of replicas on the chunkserver that are not in the metadata.
 	Strays int
 	// Successor is the chunkserver that runs in the same place with another directory, or 0.
@@ -127,6 +129,7 @@ func (t *Topology) View() *View {
 		v.Foreign = *f
 	}
 	leaders, members := map[layout.ChunkserverID]int{}, map[layout.ChunkserverID]int{}
+	former := map[layout.ChunkserverID]int{}
 	for _, st := range cl.Copysets {
 		c := Copyset{CopysetState: st, Quorum: st.Quorum(cl), Copied: t.meter.copied(st.Record)}
 		c.Voters, c.Live = st.Voters(cl)
@@ -148,6 +151,11 @@ func (t *Topology) View() *View {
 		for _, p := range st.Record.Peers {
 			members[p.Chunkserver]++
 		}
+		for _, p := range st.Record.Removed {
+			if p.Role == placement.Voter && st.Misses(p.Chunkserver) {
+				former[p.Chunkserver]++
+			}
+		}
 		v.Copysets = append(v.Copysets, c)
 	}
 	for id, s := range t.Chunkservers.mu.servers {
@@ -156,6 +164,7 @@ func (t *Topology) View() *View {
 			ChunkserverRecord: *s.rec, Up: s.up, Heard: !s.beat.IsZero(), Last: s.wall, Seen: last.seen(), Version: cmp.Or(s.version, last.Version), Level: s.level,
 			Capacity: last.Capacity, Used: last.Used, DiskError: last.DiskError, Slow: s.slow.Why, Disk: s.disk, Space: s.space, Skew: s.skew.value(),
 			Copysets: members[id], Leaders: leaders[id], Strays: s.strays, Successor: cl.Servers[id].Successor, Silent: v.Links.Silent[id],
+			FormerCopysets: former[id],
 		})
 	}
 	slices.SortFunc(v.Chunkservers, func(a, b Chunkserver) int { return cmp.Compare(a.ID, b.ID) })

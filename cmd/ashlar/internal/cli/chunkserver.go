@@ -334,7 +334,7 @@ func chunkserverDrain() *cobra.Command {
 				if r, err = s.awaitDrain(ctx, r); err != nil {
 					return err
 				}
-			case r.GetCopysets() > 0:
+			case !drained(r):
 				s.Err.Note("%s: see ashlar cluster status, or wait with --wait", drainText(r))
 			}
 			o := newChunkserverOut(r)
@@ -357,8 +357,17 @@ stop it, and run "ashlar chunkserver remove".`
 // free zone.
 const drainStallPolls = 20
 
+// drained reports whether a chunkserver can be stopped for good.
+func drained(c *metav1.Chunkserver) bool { return c.GetCopysets() == 0 && c.GetFormerCopysets() == 0 }
+
+// storingChange describes the last step of a drain.
+const storingChange = "waiting until the other replicas have stored the change; this takes up to half a minute if all are up"
+
 // drainText describes the progress of a drain.
 func drainText(c *metav1.Chunkserver) string {
+	if c.GetCopysets() == 0 {
+		return storingChange
+	}
 	return fmt.Sprintf("chunkserver %d is being drained, %d copysets remain", c.GetId(), c.GetCopysets())
 }
 
@@ -367,12 +376,12 @@ func (s *session) awaitDrain(ctx context.Context, c *metav1.Chunkserver) (*metav
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
 	still := 0
-	for last := ""; c.GetCopysets() > 0; still++ {
+	for last := ""; !drained(c); still++ {
 		if text := drainText(c); text != last {
 			last, still = text, 0
 			_, _ = fmt.Fprintln(s.Err, text)
 		}
-		if still == drainStallPolls {
+		if still == drainStallPolls && c.GetCopysets() > 0 {
 			s.Err.Note("no progress for %v: see ashlar cluster status for the reason", drainStallPolls*pollEvery)
 		}
 		select {

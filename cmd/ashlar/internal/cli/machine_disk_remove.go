@@ -168,7 +168,7 @@ func (s *session) retireDisk(ctx context.Context, cfg *machine.Config, d machine
 		if dead || now.GetCopysets() == 0 {
 			done, err := s.drainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: now.GetId(), Remove: true})
 			if status.Code(err) == codes.FailedPrecondition && !dead {
-				progress.show("waiting until the other replicas have stored the change; this takes up to half a minute if all are up")
+				progress.show(storingChange)
 				return false, nil
 			}
 			if err == nil {

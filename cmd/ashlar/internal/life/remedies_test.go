@@ -128,14 +128,10 @@ func (l *life) bringBack(a *metav1.Alarm) bool {
 		return slices.ContainsFunc(daemons, func(d *testcluster.Daemon) bool { return l.revive(id, d) })
 	case "machine-down":
 		return slices.ContainsFunc(daemons, func(d *testcluster.Daemon) bool { return !l.hasEmptyDisk(d) && l.revive(id, d) })
-	case "no-quorum": // also a drained chunkserver, whose removal another replica may not have stored
-		return slices.ContainsFunc(l.cluster.Chunkservers, func(s *testcluster.Chunkserver) bool {
-			return !l.hasEmptyDisk(s.Daemon) && s.Err() == nil && l.revive(id, s.Daemon)
-		}) || len(l.cutOff) > 0 && l.act(id, "heal")
 	case "no-worker":
 		return slices.ContainsFunc(l.cluster.Workers, func(w *testcluster.Worker) bool { return l.revive(id, w.Daemon) })
 	case "chunkserver-silent", "chunkserver-unreached", "gateway-cut-off", "replicas-lagging", "copysets-degraded",
-		"metaserver-hindered", "standby-uncertified":
+		"no-quorum", "metaserver-hindered", "standby-uncertified":
 		return len(l.cutOff) > 0 && l.act(id, "heal")
 	case "etcd-slow":
 		return l.slowEtcd && l.act(id, "slow-etcd 0s")
@@ -258,7 +254,7 @@ func (l *life) overwriteUnreadable(why string) (acted bool) {
 	return acted
 }
 
-var damageOwner = regexp.MustCompile(`of (snapshot|deleted volume|the base of volume|a deleted snapshot of volume) ([\w@-]+)`)
+var damageOwner = regexp.MustCompile(`of (snapshot|deleted volume|the base of volume) ([\w@-]+)`)
 
 // deleteDamaged gets rid of a snapshot or a deleted volume that an alarm names, as docs/maintenance.md describes.
 func (l *life) deleteDamaged(a *metav1.Alarm) (acted bool) {
