@@ -1,10 +1,12 @@
 package life
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -108,9 +110,11 @@ func (l *life) reviveMetadata() bool {
 	return true
 }
 
-// revive does one thing for a daemon that is cut off or down.
+// revive does one thing for a daemon that is cut off or down. One that exits because of its disk says so.
 func (l *life) revive(why string, d *testcluster.Daemon) bool {
 	switch {
+	case errors.Is(d.Err(), syscall.EIO) && l.diskOf(l.chunkserver(d.Name)).failed:
+		return l.act(why, "disk %s repair", d.Name)
 	case l.cutOff[d.Name]:
 		return l.act(why, "heal")
 	case !d.Running():

@@ -56,10 +56,23 @@ func (l *life) explains(a *metav1.Alarm) bool {
 	if l.disturbed || l.hampered.After(l.settled) {
 		return true
 	}
+	if a.GetId() == "volume-lost-blocks" { // a rollback or a clone can bring back the losses of an earlier period
+		return slices.ContainsFunc(l.seen.volumes, l.mayBeUnreadable)
+	}
 	prefix, ok := outageAlarms[a.GetId()]
 	return ok && slices.ContainsFunc(l.cluster.Daemons(), func(d *testcluster.Daemon) bool {
 		return strings.HasPrefix(d.Name, prefix) && l.hadTrouble(d)
 	})
+}
+
+// mayBeUnreadable reports whether the model allows a volume to have lost blocks.
+func (l *life) mayBeUnreadable(listed *metav1.Volume) bool {
+	for _, stamps := range l.volumes[listed.GetId()].now() {
+		if slices.Contains(stamps, unreadable) {
+			return true
+		}
+	}
+	return false
 }
 
 // subjects returns the daemons that an alarm is about, and reports whether it is about a disk that has been destroyed.
