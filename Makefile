@@ -43,7 +43,7 @@ SYSTEM_TOOLS := $(AXE) $(TOOLS)/csi-sanity $(TOOLS)/versitygw
 
 # The packages of the race layer. scripts/lint only reads files. A whole cluster takes five times the CPU time there, so
 # -short leaves out CLUSTER_PKGS. Their daemons also run in the tests of the metaserver and of the commands.
-CLUSTER_PKGS = %/scenario %/life %/testcluster %/transcript %/csicmd %/proxmox
+CLUSTER_PKGS = %/maintenance %/scenario %/life %/testcluster %/transcript %/csicmd %/proxmox
 RACE_PKGS    = $(filter-out %/scripts/lint $(if $(SHORT),$(CLUSTER_PKGS)),$(shell $(GO) list ./...))
 # The packages whose tests run daemons or connections against the real clock. "make test-all" does not run them beside
 # other layers.
@@ -169,8 +169,9 @@ test-others: test-deps $(LAYER)
 	+@$(call each,test-beside test-race-real-time); passed=$$?; $(LAYER) -sum $(RESULTS) && exit $$passed
 test-beside:
 	@$(MAKE) -k -j2 test-foreground test-background; status=$$?; cat bin/test-background.log; exit $$status
+# The first two layers mostly wait, and share no ports.
 test-foreground:
-	+@$(call each,test-fault test-root test-e2e)
+	@$(MAKE) -k -j2 test-fault test-root; status=$$?; $(MAKE) test-e2e && exit $$status
 test-background:
 	+@nice -n 15 sh -c '$(call each,test-race-virtual-time lint test-sim)' >bin/test-background.log 2>&1
 
