@@ -8,8 +8,8 @@ import (
 // BlockLen is the unit of verification in bytes.
 const BlockLen = 4096
 
-// chunkBlocks is the smallest chunk within which a write must be atomic, in blocks (16 MiB).
-const chunkBlocks = 16 << 20 / BlockLen
+// defaultChunkBlocks is the default of Config.ChunkBlocks (16 MiB).
+const defaultChunkBlocks = 16 << 20 / BlockLen
 
 const (
 	magic     = 0x61736c61722d7631 // "aslar-v1"

@@ -1,6 +1,7 @@
 package load
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +21,8 @@ type Config struct {
 	ReadPct      int    // share of reads in percent
 	UnmapPct     int    // share of UNMAPs in percent; the rest writes
 	Seed         uint64
+	// ChunkBlocks is the volume's chunk size in blocks, if it is below 16 MiB. A write within a chunk must be atomic.
+	ChunkBlocks uint64
 	// Pause is the time that each of the Depth workers waits between two operations; zero: none.
 	Pause time.Duration
 }
@@ -296,6 +299,7 @@ func (l *Load) look(ctx context.Context, o op, buf []byte) bool {
 				l.cfg.Base+o.base+i, v, l.mu.want[o.base+i], o.version))
 		}
 	}
+	chunkBlocks := cmp.Or(l.cfg.ChunkBlocks, defaultChunkBlocks)
 	first, last := (l.cfg.Base+o.base)/chunkBlocks, (l.cfg.Base+o.base+uint64(o.n)-1)/chunkBlocks
 	if o.kind == 'w' && made != 0 && made != o.n && first == last {
 		l.violationLocked(fmt.Sprintf("blocks %d+%d: %d of them hold version %d: a torn write", l.cfg.Base+o.base, o.n, made, o.version))

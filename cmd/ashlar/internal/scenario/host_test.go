@@ -84,6 +84,9 @@ func refusedWith(err error, key, asc, ascq byte) bool {
 // loadVolume is the size of a volume for startLoad. It has more chunks than the tests have copysets.
 const loadVolume = "8MiB --chunk-size 256KiB"
 
+// loadChunk is the chunk size of loadVolume.
+const loadChunk = 256 << 10
+
 // loaded is a verified load that runs beside a test.
 type loaded struct {
 	*load.Load
@@ -98,7 +101,8 @@ func startLoad(t *testing.T, c *load.Client) *loaded {
 	must(t, err)
 	l := &loaded{t: t, Load: load.New(c, load.Config{
 		Blocks: blocks, Depth: 4, MaxBlocks: 16, ReadPct: 35, UnmapPct: 5, Seed: rand.Uint64(),
-		Pause: 100 * time.Millisecond, // an operation takes no virtual time, so this decides the cost of the test
+		ChunkBlocks: loadChunk / load.BlockLen,
+		Pause:       100 * time.Millisecond, // an operation takes no virtual time, so this decides the cost of the test
 	})}
 	t.Cleanup(func() { l.stop() })
 	l.start()
