@@ -110,8 +110,8 @@ type Scrubber struct {
 	}
 
 	// Owned by Run.
-	saved, rated, retryAt time.Time
-	unsaved               error // of the last save
+	saved, rated, retryAt, recheckAt time.Time
+	unsaved                          error // of the last save
 }
 
 // New returns a Scrubber that resumes from the state in Config.Dir. If the state is unreadable, it is discarded and the
@@ -193,6 +193,7 @@ func (s *Scrubber) State() State {
 func (s *Scrubber) Run(ctx context.Context) {
 	s.saved = time.Now()
 	s.retryAt = time.Now().Add(retrySoonest)
+	s.recheckAt = s.retryAt
 	defer s.save()
 	for ctx.Err() == nil {
 		if s.begin() {
@@ -488,13 +489,32 @@ func stillDamaged(content Content, e *blockstore.ChecksumError) bool {
 	return slices.ContainsFunc(v.Damaged, func(d *blockstore.ChecksumError) bool { return placeOf(d) == placeOf(e) })
 }
 
-// retry retries the failed repairs if that is due. A requested pass interrupts it.
+// retry repairs the damaged blocks again, or only reads them again, whichever is due. Slow peers thus do not delay the
+// end of the alarm after an overwrite.
 func (s *Scrubber) retry(ctx context.Context) {
-	if time.Now().Before(s.retryAt) || s.disk.Err() != nil {
-		return
-	}
 	began := time.Now()
-	defer func() { s.retryAt = time.Now().Add(min(max(retryFactor*time.Since(began), retrySoonest), retryEvery)) }()
+	switch {
+	case s.disk.Err() != nil:
+	case !began.Before(s.retryAt):
+		s.recheck(ctx, true)
+		s.retryAt = nextRetry(began)
+		s.recheckAt = time.Now().Add(retrySoonest)
+	case !began.Before(s.recheckAt):
+		s.recheck(ctx, false)
+		s.recheckAt = nextRetry(began)
+	}
+}
+
+// nextRetry returns when to repeat work that has just ended.
+func nextRetry(began time.Time) time.Time {
+	pause := retryFactor * time.Since(began)
+	return time.Now().Add(min(max(pause, retrySoonest), retryEvery))
+}
+
+// recheck forgets the listed blocks that are no longer damaged, and optionally repairs the others. A requested pass
+// interrupts it.
+func (s *Scrubber) recheck(ctx context.Context, repair bool) {
+	began := time.Now()
 	bad := s.State().Bad
 	for _, f := range bad {
 		if s.interrupted(ctx) || time.Since(began) > retryMax {
@@ -503,6 +523,9 @@ func (s *Scrubber) retry(ctx context.Context) {
 		e := &blockstore.ChecksumError{Copyset: f.Copyset, Chunk: f.chunk(), Block: f.Block, Version: f.Version}
 		content, err := s.disk.Copyset(f.Copyset)
 		if err == nil && stillDamaged(content, e) {
+			if !repair {
+				continue
+			}
 			if s.repair(ctx, content, e, 1) != nil {
 				s.change(func(st *State) { st.later(f.Place) })
 				continue

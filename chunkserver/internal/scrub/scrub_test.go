@@ -445,7 +445,7 @@ func TestAsk(t *testing.T) {
 // end of Run waiting, and is tried again for a bounded time.
 func TestMuchDamage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := &fakeDisk{copysets: map[layout.CopysetID]int{1: 4}, blocks: 1024, bad: map[Place]bool{}, slow: repairTimeout}
+		d := &fakeDisk{copysets: map[layout.CopysetID]int{1: 4}, blocks: 1024, bad: map[Place]bool{}, slow: repairTimeout, took: 200 * time.Millisecond}
 		many := badMax
 		if testing.Short() {
 			many = int(2 * retryMax / repairTimeout) // still more than one round of retries gets through
@@ -484,7 +484,7 @@ func TestMuchDamage(t *testing.T) {
 // TestRetryReachesAll: damage behind more than one try can go through, which stays, is repaired when its peers are back.
 func TestRetryReachesAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := &fakeDisk{copysets: map[layout.CopysetID]int{1: 1, 2: 1}, blocks: 1024, bad: map[Place]bool{}, slow: repairTimeout}
+		d := &fakeDisk{copysets: map[layout.CopysetID]int{1: 1, 2: 1}, blocks: 1024, bad: map[Place]bool{}, slow: repairTimeout, took: 200 * time.Millisecond}
 		const many = int(2*retryMax/repairTimeout) + 10
 		for i := range uint32(many) {
 			d.bad[Place{1, 3, 0, i, 0}] = true
@@ -503,6 +503,25 @@ func TestRetryReachesAll(t *testing.T) {
 		time.Sleep(4 * (retryEvery + retryMax + repairTimeout))
 		if st := b.Status(); len(st.Bad) != many || d.bad[Place{2, 3, 0, 7, 0}] {
 			t.Errorf("%d blocks are damaged", len(st.Bad))
+		}
+	})
+}
+
+// TestOverwriteEndsDamageSoon: peers that do not respond make repairs rare, but not the local check.
+func TestOverwriteEndsDamageSoon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		bad := Place{1, 3, 0, 5, 0}
+		d := &fakeDisk{copysets: map[layout.CopysetID]int{1: 1}, blocks: 1024, bad: map[Place]bool{bad: true}, slow: repairTimeout}
+		b := newBench(t, d, 7*day, 64*mib)
+		defer func() { b.stop() }()
+		time.Sleep(5 * time.Minute)
+		if st := b.Status(); len(st.Bad) != 1 {
+			t.Fatalf("before the overwrite: %+v", st)
+		}
+		d.set(func() { delete(d.bad, bad) })
+		time.Sleep(2 * retrySoonest)
+		if st := b.Status(); len(st.Bad) != 0 {
+			t.Errorf("after the overwrite: %+v", st)
 		}
 	})
 }
