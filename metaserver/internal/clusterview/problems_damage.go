@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -24,11 +25,27 @@ func (p *problems) damageProblems(holders func() map[layout.VolumeID]*catalog.Ho
 			continue
 		}
 		count := fmt.Sprint(scrub.GetUnrepairable())
-		if ranges := DamagedRanges(scrub, holders()); len(ranges) > 0 { // 0.3.0 reports none
+		ranges := DamagedRanges(scrub, holders())
+		if len(ranges) > 0 { // 0.3.0 reports none
 			count += " (" + listRanges(ranges) + ")"
 		}
 		p.raise(alarm.BlocksDamaged, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": count})
+		if len(ranges) == 0 {
+			p.advise(p.unrecordedDamageRemedy(scrub))
+		}
 	}
+}
+
+// unrecordedDamageRemedy returns the remedy for damaged blocks of a volume that is not in the metadata, if there are any.
+func (p *View) unrecordedDamageRemedy(scrub *metav1.Scrubbing) action.Text {
+	for _, id := range p.unrecordedVolumes() {
+		inVolume := func(b *metav1.DamagedBlock) bool { return b.GetVolume() == uint64(id) }
+		if slices.ContainsFunc(scrub.GetDamaged(), inVolume) {
+			return action.Format("They belong to volume %d, which is not in the restored metadata. If no newer metadata backup has it, "+
+				"free its space (%s).", id, action.VolumePurge.With(id).If(action.Checked))
+		}
+	}
+	return action.Text{}
 }
 
 // DamagedRanges returns the damaged blocks of a report as ranges of volumes and snapshots. The owners are in descending

@@ -59,3 +59,19 @@ func TestStallIsShown(t *testing.T) {
 		t.Errorf("the remedy: %q", got)
 	}
 }
+
+// TestDamageOfUnrecordedVolume: blocks that no host can overwrite go with their volume.
+func TestDamageOfUnrecordedVolume(t *testing.T) {
+	var server topology.Chunkserver
+	server.ID, server.Up = 7, true
+	cluster := &topology.View{Chunkservers: []topology.Chunkserver{server}, Usage: map[layout.VolumeID]uint64{8: 4096, 9: 4096}}
+	scrub := &metav1.Scrubbing{Unrepairable: 1, Damaged: []*metav1.DamagedBlock{{Volume: 9}}}
+	p := &problems{
+		View: &View{Cluster: cluster, Catalog: &catalog.View{}},
+		m:    &Metaserver{Scrubs: map[layout.ChunkserverID]*metav1.Scrubbing{7: scrub}},
+	}
+	p.damageProblems(func() map[layout.VolumeID]*catalog.Holder { return nil })
+	if len(p.out) != 1 || !strings.HasSuffix(p.out[0].Remedy(), "(ashlar volume purge 9).") {
+		t.Errorf("%v", p.out)
+	}
+}

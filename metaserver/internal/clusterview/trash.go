@@ -43,20 +43,28 @@ func (p *View) trash(out *metav1.ClusterStatusReply, cat *catalog.Catalog) {
 	}
 }
 
-// unrecorded adds a note about volumes that have data but are not in the restored metadata.
-func (p *View) unrecorded(out *metav1.ClusterStatusReply) {
+// unrecordedVolumes returns the volumes that have data but are not in the restored metadata.
+func (p *View) unrecordedVolumes() (ids []layout.VolumeID) {
 	known := map[layout.VolumeID]bool{}
 	for _, v := range p.Catalog.Trash {
 		known[v.ID] = true
 	}
-	var ids []string
-	var bytes uint64
 	for _, id := range slices.Sorted(maps.Keys(p.Cluster.Usage)) {
 		k := p.Cluster.Kept[id]
 		if p.volumes[id] == nil && !known[id] && (p.Cluster.Usage[id] > 0 || k.Based || k.Versions > p.Catalog.Snapshots[id].Bases) {
-			bytes += p.Cluster.Usage[id] + k.Bytes
-			ids = append(ids, id.String())
+			ids = append(ids, id)
 		}
+	}
+	return ids
+}
+
+// unrecorded adds a note about the unrecorded volumes.
+func (p *View) unrecorded(out *metav1.ClusterStatusReply) {
+	var ids []string
+	var bytes uint64
+	for _, id := range p.unrecordedVolumes() {
+		bytes += p.Cluster.Usage[id] + p.Cluster.Kept[id].Bytes
+		ids = append(ids, id.String())
 	}
 	if n := len(ids); n > 0 {
 		if n > listMax {
