@@ -12,6 +12,9 @@ import (
 // listMax limits the calls of one listing.
 const listMax = time.Second
 
+// scanWait is how long the list of backups waits for a repository that has not been read since a metadata restore.
+const scanWait = 2 * time.Second
+
 // listing is what the cluster says about itself.
 type listing struct {
 	status *metav1.ClusterStatusReply
@@ -50,6 +53,8 @@ func (l *life) list() (all listing, err error) {
 	if err != nil {
 		return all, err
 	}
+	ctx, cancel = l.within(listMax + scanWait)
+	defer cancel()
 	volumes, volumesErr := admin.ListVolumes(ctx, &metav1.ListVolumesRequest{})
 	trash, trashErr := admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Deleted: true})
 	snapshots, snapshotsErr := admin.ListSnapshots(ctx, &metav1.ListSnapshotsRequest{})

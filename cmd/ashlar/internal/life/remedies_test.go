@@ -40,8 +40,8 @@ func (l *life) repair() {
 			return
 		}
 		if remedies > remediesMax || time.Since(acted) > repairMax {
-			violated("remedies", "%d remedies and %v of waiting do not end in a healthy cluster; the alarms are %v\n%s",
-				remedies, time.Since(acted).Round(time.Minute), alarmIDs(l.seen.status), l.describe())
+			violated("remedies", "%d remedies and %v of waiting do not end in a healthy cluster; the alarms are %v (error: %v)\n%s",
+				remedies, time.Since(acted).Round(time.Minute), alarmIDs(l.seen.status), l.look(), l.describe())
 		}
 	}
 }
@@ -213,7 +213,7 @@ func (l *life) applies(action *metav1.Action) bool {
 	case "":
 		return true
 	case "checked":
-		return action.GetCommand() == "volume accept"
+		return action.GetCommand() == "volume accept" || action.GetCommand() == "volume purge"
 	case "lost":
 		aboutDisks := strings.HasPrefix(action.GetCommand(), "chunkserver ") || action.GetCommand() == "cluster salvage"
 		return aboutDisks && l.areLost(action.GetArguments()[len(action.GetArguments())-1])
