@@ -33,12 +33,13 @@ func (l *life) awaitStandby() (s *metav1.Standby) {
 		if s == nil {
 			return err
 		}
-		for _, b := range backups {
-			if b.GetVolume() == s.GetVolumes()[0] && b.GetTakenUnixMs() > s.GetAppliedUnixMs() {
+		followed := those(backups, func(b *metav1.VolumeBackup) bool { return b.GetVolume() == s.GetVolumes()[0] })
+		for _, b := range followed {
+			if b.GetTakenUnixMs() > s.GetAppliedUnixMs() {
 				return fmt.Errorf("the standby lacks backup %s: %v", b.GetRef().GetId(), s)
 			}
 		}
-		if s.GetError() != "" || s.GetJob() != 0 {
+		if s.GetError() != "" && len(followed) > 0 || s.GetJob() != 0 { // a standby without any backup rightly says so
 			return fmt.Errorf("the standby is not idle: %v", s)
 		}
 		return nil
