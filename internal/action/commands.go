@@ -97,7 +97,7 @@ var (
 	VolumeDelete        = changes("volume delete", "{volume}")
 	VolumeResize        = changes("volume resize", "{volume}", "--size", "{size}")
 	VolumeUndeleteAny   = changesIfCompleted("volume undelete", "NAME")
-	VolumePurge         = changes("volume purge", "{id}")
+	VolumePurge         = changes("volume purge", "{volume}")
 	VolumePurgeAnyName  = changesIfCompleted("volume purge", "NAME")
 	VolumePurgeAnyID    = changesIfCompleted("volume purge", "ID")
 	TargetAllowAny      = changesIfCompleted("target allow")
