@@ -17,6 +17,10 @@ import (
 // minute for the job.
 const backupLateMax = 16 * time.Minute
 
+// overdueNoticeMax is how long the status may take to report a late backup. The delay of backup-overdue starts again after
+// a failover, and when the repository is back.
+const overdueNoticeMax = 6 * time.Minute
+
 // lingerMax is how long the alarm about a daemon may outlast its outage.
 const lingerMax = 10 * time.Second
 
@@ -101,11 +105,16 @@ func (l *life) isTrulyHealthy() bool {
 			return false
 		}
 		waited := time.Since(began)
-		err := cmp.Or(l.checkProbes(), l.checkRedundancy(), l.checkBackupsAreOnTime())
+		limit := noticeMax
+		err := cmp.Or(l.checkProbes(), l.checkRedundancy())
+		if err == nil {
+			limit = overdueNoticeMax
+			err = l.checkBackupsAreOnTime()
+		}
 		if err == nil {
 			return true
 		}
-		if waited > noticeMax {
+		if waited > limit {
 			violated("status", "the status has been healthy for %v, but %v\n%s", waited.Round(time.Second), err, l.describe())
 		}
 	}
