@@ -99,6 +99,38 @@ func FromLeader(rec *Copyset, id layout.CopysetID, pool string, leader *ReplicaR
 	return next
 }
 
+// Supersedes reports whether a replica is a former peer that the record lacks, as happens after a restore of etcd. It
+// has to be an earlier state of the leader's own history, so that it cannot have data that the members lack. leader may
+// be nil.
+func (r *Copyset) Supersedes(leader, replica *ReplicaReport) bool {
+	if r.knows(replica.Peer) || replica.Error != "" {
+		return false
+	}
+	if leader == nil || leader.Closed || !r.Founded || leader.ConfVersion != r.ConfVersion {
+		return false
+	}
+	empty := replica.Commit == 0 && replica.LastIndex == 0
+	if replica.Salvage != leader.Salvage && !empty {
+		return false
+	}
+	return replica.ConfVersion <= leader.ConfVersion && replica.Term <= leader.Term && replica.Commit <= leader.Commit
+}
+
+// knows reports whether a peer is a member, is being added, or is to be removed.
+func (r *Copyset) knows(id layout.PeerID) bool {
+	isIt := func(p Peer) bool { return p.ID == id }
+	return slices.ContainsFunc(r.Peers, isIt) || slices.ContainsFunc(r.Removed, isIt) || r.Op != nil && r.Op.NewPeer == id
+}
+
+// WithFormer returns the record with a former peer, unless it has learned of that peer meanwhile.
+func (r *Copyset) WithFormer(p Peer) *Copyset {
+	next := r.clone()
+	if !r.knows(p.ID) {
+		next.remove(p)
+	}
+	return next
+}
+
 // remove records a former peer, whose replica is to be removed.
 func (r *Copyset) remove(p Peer) {
 	if slices.ContainsFunc(r.Removed, func(q Peer) bool { return q.ID == p.ID }) {

@@ -32,8 +32,9 @@ import (
 // substituted as soon as a chunkserver can take it. A new peer that is already a voter is never removed this way. A
 // learner that belongs to no replacement is.
 //
-// Replicas are only removed explicitly: RemoveReplica goes to peers that a completed change recorded in Removed, never
-// to one that is merely unknown, and not before all voters durably know of the removal (CopysetState.needs).
+// Replicas are only removed explicitly: RemoveReplica goes to the peers in Removed, never to one that is merely
+// unknown, and not before all voters durably know of the removal (CopysetState.needs). A peer gets there through a
+// completed change, or if the leader's report proves that it is a former one (Copyset.Supersedes).
 
 // Action is the kind of an Order.
 type Action uint8

@@ -52,3 +52,41 @@ func TestMisses(t *testing.T) {
 		t.Error("a voter does not work")
 	}
 }
+
+// TestSupersedes: a replica is given up only if it is certain to have nothing that the members lack.
+func TestSupersedes(t *testing.T) {
+	type state struct {
+		record          Copyset
+		leader, replica ReplicaReport
+	}
+	for _, c := range []struct {
+		name   string
+		change func(*state)
+		want   bool
+	}{
+		{"a former peer", func(*state) {}, true},
+		{"an empty replica after a salvage", func(s *state) { s.leader.Salvage, s.replica.Commit = 2, 0 }, true},
+		{"a member", func(s *state) { s.replica.Peer = 1 }, false},
+		{"a new peer", func(s *state) { s.record.Op = &Operation{NewPeer: 9} }, false},
+		{"a later membership", func(s *state) { s.replica.ConfVersion = 6 }, false},
+		{"a later term", func(s *state) { s.replica.Term = 4 }, false},
+		{"a longer log", func(s *state) { s.replica.Commit = 51 }, false},
+		{"the history before a salvage", func(s *state) { s.leader.Salvage = 2 }, false},
+		{"a salvage in progress", func(s *state) { s.leader.Closed = true }, false},
+		{"an unreadable replica", func(s *state) { s.replica.Error = "damaged" }, false},
+		{"an outdated record", func(s *state) { s.record.ConfVersion = 4 }, false},
+	} {
+		s := state{
+			record:  Copyset{Founded: true, ConfVersion: 5, Peers: []Peer{{ID: 1, Chunkserver: 1}}},
+			leader:  ReplicaReport{Peer: 1, Term: 3, Commit: 50, ConfVersion: 5},
+			replica: ReplicaReport{Peer: 9, Term: 3, Commit: 40, ConfVersion: 5},
+		}
+		c.change(&s)
+		if got := s.record.Supersedes(&s.leader, &s.replica); got != c.want {
+			t.Errorf("%s: %v", c.name, got)
+		}
+		if s.record.Supersedes(nil, &s.replica) {
+			t.Errorf("%s: superseded without a leader", c.name)
+		}
+	}
+}

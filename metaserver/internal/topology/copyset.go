@@ -43,6 +43,8 @@ type Copysets struct {
 		// found has the copysets whose leaders have reported, since the last Tick, a membership that is not in the
 		// metadata.
 		found map[layout.CopysetID]finding
+		// former has, for some copysets, a former peer that has reported since then and is not in the metadata.
+		former map[layout.CopysetID]placement.Peer
 		// volume is the highest volume id in the reports.
 		volume layout.VolumeID
 		// dirty are the copysets whose reports changed since the last Tick.
@@ -57,6 +59,7 @@ func newCopysets(t *Topology) *Copysets {
 	cs.mu.RWMutex = &t.w.RWMutex
 	cs.mu.copysets = map[layout.CopysetID]*copyset{}
 	cs.mu.found = map[layout.CopysetID]finding{}
+	cs.mu.former = map[layout.CopysetID]placement.Peer{}
 	cs.mu.dirty = map[layout.CopysetID]struct{}{}
 	return cs
 }
@@ -129,6 +132,9 @@ func (cs *Copysets) report(s *server, r *CopysetReport) bool {
 		cs.mu.volume = max(cs.mu.volume, id)
 	}
 	c := cs.mu.copysets[r.Copyset]
+	if c != nil && c.rec.Supersedes(c.reports[c.leader], &r.ReplicaReport) {
+		cs.mu.former[r.Copyset] = placement.Peer{ID: r.Peer, Chunkserver: s.rec.ID, Role: placement.Voter}
+	}
 	if _, ok := s.copysets[r.Copyset]; !ok || c == nil {
 		s.strays++
 		if r.Leader && len(r.Members) > 0 && (c == nil || r.ConfVersion > c.rec.ConfVersion) {

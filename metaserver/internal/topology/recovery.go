@@ -150,3 +150,27 @@ func (cs *Copysets) takeBack(ctx context.Context) error {
 	}
 	return nil
 }
+
+// recordFormer stores the former peers that only their own reports know of, so that their replicas are removed.
+func (cs *Copysets) recordFormer(ctx context.Context) error {
+	cs.mu.Lock()
+	former := maps.Clone(cs.mu.former)
+	clear(cs.mu.former)
+	cs.mu.Unlock()
+	for part := range slices.Chunk(slices.Sorted(maps.Keys(former)), recordsMax) {
+		err := cs.t.w.Update(ctx, func(x *metastore.Tx) error {
+			cs.mu.RLock()
+			defer cs.mu.RUnlock()
+			for _, id := range part {
+				if c := cs.mu.copysets[id]; c != nil {
+					cs.put(x, c.rec.WithFormer(former[id]))
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -74,6 +74,9 @@ func (t *Topology) Tick(ctx context.Context) error {
 	if err := t.Copysets.takeBack(ctx); err != nil {
 		return err
 	}
+	if err := t.Copysets.recordFormer(ctx); err != nil {
+		return err
+	}
 	if err := t.Copysets.advance(ctx); err != nil {
 		return err
 	}
