@@ -65,7 +65,8 @@ func guard(t *testing.T, class diskwatch.Class, all bool, yield, told time.Durat
 	w := diskwatch.New()
 	var yields []time.Time
 	d := newDisk(zap.NewNop(), w, func() (blockstore.Usage, heartbeat.Space) { return blockstore.Usage{}, heartbeat.Space{} }, 0, func(_ context.Context, everything bool, _ time.Duration) {
-		if yields = append(yields, time.Now()); everything != all {
+		yields = append(yields, time.Now())
+		if everything != all {
 			t.Errorf("everything: %v", everything)
 		}
 	})

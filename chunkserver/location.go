@@ -10,7 +10,8 @@ import (
 // location returns the machine, directory and device of the chunkserver.
 func (s *Server) location() *metav1.DiskLocation {
 	l := blockdev.System{}.Locate(s.cfg.Dir)
-	if l.Machine = s.opts.Identity.Machine().Name; l.Machine == "" {
+	l.Machine = s.opts.Identity.Machine().Name
+	if l.Machine == "" {
 		l.Machine, _ = os.Hostname() // the address still identifies the machine
 	}
 	l = l.Clean() // gRPC does not send invalid UTF-8

@@ -161,7 +161,8 @@ func TestSalvage(t *testing.T) {
 			_, err := raftv1.NewRaftClient(c.conn).ReadBlocks(t.Context(), &raftv1.ReadBlocksRequest{
 				Version: 1, Cluster: testCluster[:], Copyset: 1, Volume: 9, Length: layout.BlockSize, MinApplied: 1, Salvage: 2,
 			})
-			if c.close(); status.Code(err) != want {
+			c.close()
+			if status.Code(err) != want {
 				t.Errorf("a repair after the salvage, from chunkserver %d: %v", id, err)
 			}
 		}

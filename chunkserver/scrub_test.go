@@ -37,7 +37,8 @@ func (b *testbed) copies(id layout.ChunkserverID, want []byte, flip bool) (n int
 			break
 		}
 		if bytes.Equal(buf, want) {
-			if n++; !flip {
+			n++
+			if !flip {
 				continue
 			}
 			if _, err := f.WriteAt([]byte{want[99] ^ 8}, off+99); err != nil {
@@ -115,7 +116,8 @@ func TestScrub(t *testing.T) {
 			if f := r.GetFindings()[0]; f.GetCopyset() != 1 || f.GetVolume() != 9 || f.GetChunk() != 2 || f.GetBlock() != first+5 || !f.GetRepaired() {
 				t.Errorf("chunkserver %d found %v", id, f)
 			}
-			if r = b.scrub(id); r.GetLast().GetDamagedBlocks() != 0 {
+			r = b.scrub(id)
+			if r.GetLast().GetDamagedBlocks() != 0 {
 				t.Errorf("chunkserver %d, once more: %v", id, r)
 			}
 		}

@@ -309,7 +309,8 @@ func (s *Server) serve(ctx context.Context, p *parts) error {
 	}
 	if err == nil {
 		if p.meta != nil {
-			if p.records = newMetadataCopier(s.opts.FS, s.cfg.Dir, s.log); p.records != nil {
+			p.records = newMetadataCopier(s.opts.FS, s.cfg.Dir, s.log)
+			if p.records != nil {
 				copies.run(func(ctx context.Context) error { p.records.run(ctx, p.meta); return nil })
 			}
 			beats = heartbeat.New(p.meta.Node(), p.host, p.id, s.beatConfig(p))

@@ -32,7 +32,8 @@ func TestSpace(t *testing.T) {
 			n.s.mu.Unlock()
 			var s heartbeat.Space
 			for end := time.Now().Add(hangMax); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
-				if s = d.report(nil).Space; s.Content == blocks*layout.BlockSize && s.Reclaimable == 0 {
+				s = d.report(nil).Space
+				if s.Content == blocks*layout.BlockSize && s.Reclaimable == 0 {
 					break
 				}
 			}

@@ -38,7 +38,8 @@ func (s *Server) sweep(ctx context.Context, p *parts) {
 					s.log.Debug("cannot sweep a dropped version", zap.Uint64("copyset", uint64(id)), zap.Error(err))
 					break
 				}
-				if wait = 0; !pause(ctx, yield.Pause(time.Now(), <-took, sweepEvery, scrubDisk{p}.Requests())) {
+				wait = 0
+				if !pause(ctx, yield.Pause(time.Now(), <-took, sweepEvery, scrubDisk{p}.Requests())) {
 					return
 				}
 			}

@@ -33,7 +33,8 @@ func TestStoreFollowsLevel(t *testing.T) {
 			m.await(t, "the response is stored", func(r *metav1.ChunkserverHeartbeatRequest, _ *metav1.CopysetReport) bool {
 				return r.GetElectionRevision() == revision && format() >= step.format
 			})
-			if b.halt(1); format() != step.format {
+			b.halt(1)
+			if format() != step.format {
 				t.Errorf("format %d at level %d, want %d", format(), step.level, step.format)
 			}
 		}

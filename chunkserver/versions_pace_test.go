@@ -27,7 +27,8 @@ func TestPaceOfWorkers(t *testing.T) {
 			v := &versionService{p: &parts{pace: pace}}
 			pass := func(d, latency time.Duration) {
 				for ; d > 0; d -= usual {
-					if time.Sleep(min(d, usual)); c.latency > 0 {
+					time.Sleep(min(d, usual))
+					if c.latency > 0 {
 						pace.Timings([]chunkwire.Timing{{Took: latency}})
 					}
 				}

@@ -62,7 +62,8 @@ const (
 func buckets(n *qos.Counts, every int) (uint64, map[float64]uint64) {
 	below, bounds := uint64(0), map[float64]uint64{}
 	for i, count := range n.Latencies {
-		if below += count; i >= bucketFirst && i <= bucketLast && (i-bucketFirst)%every == 0 {
+		below += count
+		if i >= bucketFirst && i <= bucketLast && (i-bucketFirst)%every == 0 {
 			bounds[latency.Upper(i).Seconds()] = below
 		}
 	}

@@ -23,7 +23,8 @@ func (s *salvages) missed(m *metav1.Exports) *metav1.Exports {
 			others = append(others, v)
 		}
 	}
-	if *s = now; len(others) == len(m.GetVolumes()) {
+	*s = now
+	if len(others) == len(m.GetVolumes()) {
 		return nil
 	}
 	return &metav1.Exports{Volumes: others, Targets: m.GetTargets(), Gateways: m.GetGateways(), Reservations: m.GetReservations()}

@@ -37,7 +37,8 @@ func (n *reportFailures) note(log *zap.Logger, err error) {
 		*n = 0
 		return
 	}
-	if *n++; *n == reportFailuresMax {
+	*n++
+	if *n == reportFailuresMax {
 		log.Warn("cannot report the sessions: session lists are outdated, and rollbacks are refused", zap.Error(err))
 		return
 	}

@@ -134,7 +134,8 @@ func (t *term) copyOnce(ctx context.Context, store *metastore.Store, dir *record
 		}
 		f.Time, f.Term, f.Revision = h.Time, h.Term, h.Revision
 		sum := b.Content()
-		if copy(f.Content[:], sum[:]); have && f.Content == newest.Content {
+		copy(f.Content[:], sum[:])
+		if have && f.Content == newest.Content {
 			return errSame
 		}
 		return nil

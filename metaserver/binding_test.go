@@ -68,7 +68,8 @@ func (b *boundVolume) refused(of *metav1.Binding, why string) {
 	_, errs[1] = node.Number(ctx, &metav1.NumberRequest{Gateway: b.gateway.id, Volume: b.id, Initiator: name, Binding: number})
 	_, errs[2] = node.ShowReservations(ctx, &metav1.ShowReservationsRequest{Volume: b.id, Initiator: name, Binding: number})
 	_, errs[3] = b.reserve(of, reservation.RegisterAndIgnore, 0, 9)
-	if errs[4] = errs[3]; number != 0 {
+	errs[4] = errs[3]
+	if number != 0 {
 		_, errs[4] = b.reserve(of, reservation.UnitReset, 0, 0)
 	}
 	for _, err := range errs {
@@ -215,7 +216,8 @@ func TestUnbindWaitsForCopysets(t *testing.T) {
 				return nil
 			})
 			r := must(only.UnbindVolume(ctx, &metav1.UnbindVolumeRequest{Volume: "v", Host: "b", AllowPending: true}))(t)
-			if _ = g.Wait(); len(r.GetPendingCopysets()) != 1 {
+			_ = g.Wait()
+			if len(r.GetPendingCopysets()) != 1 {
 				t.Errorf("with allow_pending: %v", r)
 			}
 			for _, err := range errs {

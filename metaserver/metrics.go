@@ -147,7 +147,8 @@ func collectStatus(s *metav1.ClusterStatusReply, gauge func(*prometheus.Desc, fl
 	for _, kind := range topology.TaskKinds {
 		var done, total, rate, left uint64
 		for _, t := range s.GetTasks() {
-			if x := t.GetTransfer(); t.GetKind() == kind {
+			x := t.GetTransfer()
+			if t.GetKind() == kind {
 				done, total, rate, left = done+x.GetDoneBytes(), total+x.GetTotalBytes(), rate+x.GetBytesPerSecond(), max(left, x.GetSecondsLeft())
 			}
 		}

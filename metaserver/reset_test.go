@@ -121,7 +121,8 @@ func TestModesAreEverybodys(t *testing.T) {
 		if r := two.exports().GetReservations(); len(r) != 1 || !proto.Equal(r[0], now) {
 			t.Errorf("answered before the other gateway knew of it: %v", r)
 		}
-		if now = change(2, 0, false); now.GetSettings() != 0 || now.GetSavedSettings() == 0 || now.GetAccessGeneration() != v.GetAccessGeneration()+1 {
+		now = change(2, 0, false)
+		if now.GetSettings() != 0 || now.GetSavedSettings() == 0 || now.GetAccessGeneration() != v.GetAccessGeneration()+1 {
 			t.Errorf("%v", now)
 		}
 		two.Isolate()

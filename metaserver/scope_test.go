@@ -46,7 +46,8 @@ func (c *tenancy) create(by *metaclient.Client, name string) *metav1.Volume {
 func (c *tenancy) others() (out string) {
 	for _, deleted := range []bool{false, true} {
 		for _, v := range must(c.root.Admin().ListVolumes(c.t.Context(), &metav1.ListVolumesRequest{Deleted: deleted}))(c.t).GetVolumes() {
-			if v.UntilUnixMs = 0; !strings.HasPrefix(v.GetName(), "t-") {
+			v.UntilUnixMs = 0
+			if !strings.HasPrefix(v.GetName(), "t-") {
 				out += v.String() + "\n"
 			}
 		}
@@ -136,7 +137,8 @@ func TestLimitedUserIsConfined(t *testing.T) {
 						continue
 					}
 					got, want := c.answer(m, field, r.foreign), strings.ReplaceAll(c.answer(m, field, r.missing), r.foreign, "X")
-					if compared++; got != want {
+					compared++
+					if got != want {
 						t.Errorf("%s with %s %s: %s, but without such a volume: %s", m.Name(), name, r.foreign, got, want)
 					}
 				}
@@ -199,7 +201,8 @@ func TestLimitedUserRecord(t *testing.T) {
 		c.tenant = c.user(&metav1.CreateUserRequest{Name: "tenant", Role: "operator", Replace: true})
 		c.create(c.tenant, "t-a")
 		u := must(c.tenant.Trust().ShowCaller(ctx, &metav1.ShowCallerRequest{}))(t)
-		if u.CreatedUnixMs = 0; !proto.Equal(u, &metav1.User{Name: "tenant", Role: "operator", Prefix: "t-", Quota: 4 << 20, Provisioned: 1 << 20}) {
+		u.CreatedUnixMs = 0
+		if !proto.Equal(u, &metav1.User{Name: "tenant", Role: "operator", Prefix: "t-", Quota: 4 << 20, Provisioned: 1 << 20}) {
 			t.Errorf("the caller: %v", u)
 		}
 		grow := func(ctx context.Context, by *metaclient.Client, size uint64) error {

@@ -80,7 +80,8 @@ func TestCluster(t *testing.T) {
 		if got := c.enforced(v); got != 2 {
 			t.Errorf("when the unmapping is answered, a copyset enforces access generation %d", got)
 		}
-		if v = must(admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: "v"}))(t); v.GetAccessGeneration() != 2 || len(v.GetAttachments()) != 1 {
+		v = must(admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: "v"}))(t)
+		if v.GetAccessGeneration() != 2 || len(v.GetAttachments()) != 1 {
 			t.Errorf("after unmapping: %v", v)
 		}
 		c.write("v", 4*4096)

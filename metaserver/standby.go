@@ -21,7 +21,8 @@ func (s *Server) logStandby(ctx context.Context) {
 		if !ok || c.Address == last {
 			continue
 		}
-		if last = c.Address; last != s.cfg.advertised() {
+		last = c.Address
+		if last != s.cfg.advertised() {
 			s.log.Info("this metaserver is a standby", zap.String("active", c.Name), zap.String("address", c.Address))
 		}
 	}

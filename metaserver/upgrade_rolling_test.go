@@ -48,7 +48,8 @@ func (s *supervisor) end(t *testing.T, failure string) {
 	eventually(t, "an order", s.busy)
 	s.Lock()
 	defer s.Unlock()
-	if s.order = (&metav1.OrderStatus{Id: s.order.GetId(), State: "failed", Error: failure}); failure == "" {
+	s.order = (&metav1.OrderStatus{Id: s.order.GetId(), State: "failed", Error: failure})
+	if failure == "" {
 		s.order.State, s.running = "done", "2"
 	}
 }

@@ -249,7 +249,8 @@ func TestGrantRecords(t *testing.T) {
 		check("under the next metaserver", host+"b bob", host+"c")
 		must(admin.DeleteTarget(ctx, &metav1.DeleteTargetRequest{Iqn: iqn}))(t)
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
-		if check("of a target made anew"); len(tableOf(t, "grant")) > 0 {
+		check("of a target made anew")
+		if len(tableOf(t, "grant")) > 0 {
 			t.Error("entries of a deleted target are left")
 		}
 	})

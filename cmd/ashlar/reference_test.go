@@ -45,7 +45,8 @@ func TestReferenceCLI(t *testing.T) {
 				c.Flags, names = slices.Delete(c.Flags, i, i+1), append(names, "`--"+f.Name+"`")
 			}
 		}
-		if c.Common = strings.Join(names, ", "); len(names) == len(common) {
+		c.Common = strings.Join(names, ", ")
+		if len(names) == len(common) {
 			c.Common = "all"
 		}
 	}

@@ -15,7 +15,8 @@ func fakeSystem(t *testing.T, mountinfo string, devices map[string]map[string]st
 	t.Helper()
 	s := System{Root: t.TempDir()}
 	must := func(err error) {
-		if t.Helper(); err != nil {
+		t.Helper()
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

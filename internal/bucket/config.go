@@ -139,7 +139,8 @@ func splitURL(s string) (bucket, prefix string, err error) {
 	if !bucketPattern.MatchString(bucket) {
 		return "", "", errors.New("in s3://BUCKET/PREFIX, BUCKET must be a name of letters, digits, dots and hyphens; the server and the credentials are given separately")
 	}
-	if prefix = strings.TrimRight(prefix, "/"); prefix == "" {
+	prefix = strings.TrimRight(prefix, "/")
+	if prefix == "" {
 		return bucket, "", nil
 	}
 	if CheckName(prefix) != nil {

@@ -30,7 +30,8 @@ func TestValidate(t *testing.T) {
 		must(t, c.Validate())
 		change(&c)
 		err := c.Validate()
-		if wantError(t, err, nil, text); strings.Contains(err.Error(), "hunter2") {
+		wantError(t, err, nil, text)
+		if strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("the error has the secret: %v", err)
 		}
 	}
@@ -76,7 +77,8 @@ func TestParseCredentials(t *testing.T) {
 		{profiles, "other", "session token"},
 	} {
 		_, err := bucket.ParseCredentials([]byte(c[0]), c[1])
-		if wantError(t, err, nil, c[2]); strings.Contains(err.Error(), "hunter2") {
+		wantError(t, err, nil, c[2])
+		if strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("the error has the secret: %v", err)
 		}
 	}

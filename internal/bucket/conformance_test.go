@@ -65,7 +65,8 @@ func wantList(t *testing.T, b bucket.Bucket, dir string, recursive bool, want ..
 		got = append(got, o.Name)
 		return nil
 	}))
-	if slices.Sort(got); !slices.Equal(got, want) {
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
 		t.Fatalf("list %q: got %q, want %q", dir, got, want)
 	}
 }

@@ -54,7 +54,8 @@ func ParseCredentials(data []byte, profile string) (Credentials, error) {
 	}
 	var lines []string
 	for line := range strings.Lines(text) {
-		if line = strings.TrimSpace(line); line != "" && line[0] != '#' && line[0] != ';' {
+		line = strings.TrimSpace(line)
+		if line != "" && line[0] != '#' && line[0] != ';' {
 			lines = append(lines, line)
 		}
 	}
@@ -105,7 +106,8 @@ func fieldOf(name string) field {
 type profiles map[string]map[field][]string
 
 func (p profiles) add(profile string, f field, value string) {
-	if value = strings.TrimSpace(value); f == fieldOther || value == "" {
+	value = strings.TrimSpace(value)
+	if f == fieldOther || value == "" {
 		return
 	}
 	if p[profile] == nil {

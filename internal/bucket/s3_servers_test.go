@@ -171,7 +171,8 @@ func TestS3TLS(t *testing.T) {
 		return b.Put(t.Context(), "x", []byte("data"))
 	}
 	for addressing, want := range map[string]string{"": "example.com/bucket/p/x", bucket.AddressingVirtualHost: "bucket.example.com/p/x"} {
-		if must(t, put("https://example.com/", addressing, ca)); target.Load() != want {
+		must(t, put("https://example.com/", addressing, ca))
+		if target.Load() != want {
 			t.Errorf("got %s, want %s", target.Load(), want)
 		}
 	}

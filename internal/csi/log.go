@@ -45,7 +45,8 @@ func (c callLog) stream(server any, s grpc.ServerStream, info *grpc.StreamServer
 func (c callLog) ended(fullMethod string, began time.Time, err error, ids []zap.Field) {
 	method := path.Base(fullMethod)
 	fields := append([]zap.Field{zap.String("method", method), zap.Duration("took", time.Since(began))}, ids...)
-	switch st := status.Convert(err); {
+	st := status.Convert(err)
+	switch {
 	case err != nil:
 		c.log.Warn("call failed", append(fields, zap.Stringer("code", st.Code()), zap.String("error", st.Message()))...)
 	case strings.Contains(method, "Get") || strings.Contains(method, "List") || method == "Probe":

@@ -70,7 +70,8 @@ func sendTargets(h *wire.Host, s *Spec) ([]Portal, error) {
 		if r.Opcode() != wire.OpTextRsp {
 			return nil, fmt.Errorf("opcode %#02x in response to SendTargets", r.Opcode())
 		}
-		if text = append(text, r.Data...); r.Flags()&wire.Final != 0 {
+		text = append(text, r.Data...)
+		if r.Flags()&wire.Final != 0 {
 			_ = h.Logout() // the response is complete
 			return parseTargets(text, s.Target)
 		}
@@ -84,7 +85,8 @@ func parseTargets(text []byte, target string) (portals []Portal, err error) {
 	for _, pair := range wire.Pairs(text) {
 		switch key, value, _ := strings.Cut(pair, "="); {
 		case key == "TargetName":
-			if ours = strings.EqualFold(value, target); ours {
+			ours = strings.EqualFold(value, target)
+			if ours {
 				err = nil
 			}
 		case key == "TargetAddress" && ours:

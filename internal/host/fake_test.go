@@ -309,8 +309,11 @@ func (f *fake) multipath(call string) (string, error) {
 	case "-f", "remove":
 		if f.users() == 0 {
 			f.removeMap()
-		} else if f.dead = strings.Contains(call, "--deferred"); !f.dead {
-			return "", &exitError{words[0], 1, "map in use"}
+		} else {
+			f.dead = strings.Contains(call, "--deferred")
+			if !f.dead {
+				return "", &exitError{words[0], 1, "map in use"}
+			}
 		}
 	default:
 		f.t.Errorf("unexpected: %s", call)

@@ -112,7 +112,8 @@ func (v *volume) setMark(ctx context.Context, d *device, on bool) error {
 		if _, err := disk.ReadAt(b, at); err != nil || bytes.Equal(b, want) == on {
 			return nil, err
 		}
-		if clear(b); on {
+		clear(b)
+		if on {
 			copy(b, want)
 		}
 		_, err := disk.WriteAt(b, at)

@@ -187,14 +187,16 @@ func (v *volume) update(s Spec) error {
 		}
 		v.MountDir = dir
 	}
-	if s.Persistent = s.Persistent || v.Persistent; s.Mount != nil {
+	s.Persistent = s.Persistent || v.Persistent
+	if s.Mount != nil {
 		if err := s.Mount.Validate(s.Shared); err != nil { // an earlier mount may not be shared
 			return err
 		}
 	}
 	s.Portals = usablePortals(s.Portals)
 	s.Portals = s.Portals[:min(len(s.Portals), portalsMax)]
-	if v.Spec = s; v.Step != stepAttached {
+	v.Spec = s
+	if v.Step != stepAttached {
 		v.Step = stepAttaching
 	}
 	return v.save()
@@ -370,7 +372,8 @@ func (m *Manager) show(now view, naa string) (*Attachment, error) {
 		up := s.usable(naa) && d != nil && slices.Contains(d.disks, s.disk)
 		a.Paths = append(a.Paths, Path{gatewayOf(portals, s.portal), s.portal, s.disk, up})
 	}
-	if a.State, a.Problem = m.condition(r, a, at); damaged != nil {
+	a.State, a.Problem = m.condition(r, a, at)
+	if damaged != nil {
 		a.State, a.Problem = Failed, damaged.Error()
 	}
 	return a, nil

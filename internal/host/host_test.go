@@ -42,7 +42,8 @@ func (f *fake) killAt(n int32, op func(context.Context) error) bool {
 		return "", ctx.Err()
 	}
 	err := op(ctx)
-	if f.hook = nil; ctx.Err() == nil {
+	f.hook = nil
+	if ctx.Err() == nil {
 		f.must(err)
 	}
 	return ctx.Err() != nil
@@ -96,7 +97,8 @@ func TestKilled(t *testing.T) {
 			f.expect(Healthy, "12")
 			if f.killAt(n, detach) {
 				f.attach(s)
-				if f.expect(Healthy, "12"); !f.queueing {
+				f.expect(Healthy, "12")
+				if !f.queueing {
 					t.Errorf("killed at call %d: no queueing", n)
 				}
 				f.killAt(n, detach)
@@ -207,7 +209,8 @@ func TestGateways(t *testing.T) {
 			f.expectError(f.reconcile(), ErrNoPath)
 			time.Sleep(time.Hour)
 		}
-		if f.expect(Failed, ""); !f.queueing {
+		f.expect(Failed, "")
+		if !f.queueing {
 			f.must(errors.New("an outage has ended the queueing"))
 		}
 		f.m.portals = func(context.Context, string) []Portal { return []Portal{{Address: portal(5)}} }
@@ -290,7 +293,8 @@ func TestNewBinding(t *testing.T) {
 		}
 		f.open = 0
 		f.attach(f.spec())
-		if f.expect(Healthy, "12"); !f.queueing || f.count("multipath -f") != 1 {
+		f.expect(Healthy, "12")
+		if !f.queueing || f.count("multipath -f") != 1 {
 			t.Error("the old device was reused")
 		}
 	})
@@ -371,7 +375,8 @@ func TestResize(t *testing.T) {
 			}
 		}
 		a, err := f.m.Resize(t.Context(), testNAA, uint64(f.size))
-		if f.must(err); a.Size != uint64(f.size) || f.count("xfs_growfs") != 1 {
+		f.must(err)
+		if a.Size != uint64(f.size) || f.count("xfs_growfs") != 1 {
 			t.Errorf("%+v after\n%s", a, strings.Join(f.calls, "\n"))
 		}
 		f.setDown(f.portals[1], false)
@@ -383,7 +388,8 @@ func TestResize(t *testing.T) {
 func TestDatabaseLock(t *testing.T) {
 	simulate(t, func(t *testing.T, f *fake) {
 		f.write(databaseLock, "")
-		if f.attach(f.spec()); exists(f.root, databaseLock) {
+		f.attach(f.spec())
+		if exists(f.root, databaseLock) {
 			t.Error("the lock of a killed iscsiadm is still there")
 		}
 	})
@@ -404,7 +410,8 @@ func TestInvalid(t *testing.T) {
 			s := f.mountedSpec("")
 			change(&s)
 			err := f.attachError(s)
-			if f.expectError(err, ErrInvalid); len(f.calls) > 0 || strings.Contains(err.Error(), testSecret) {
+			f.expectError(err, ErrInvalid)
+			if len(f.calls) > 0 || strings.Contains(err.Error(), testSecret) {
 				t.Errorf("%v after %v", err, f.calls)
 			}
 		}

@@ -220,7 +220,8 @@ func (v *volume) rescan(ctx context.Context, disk string) error {
 
 // disableQueueing fails the I/O that waits for a path, now and in the future.
 func (v *volume) disableQueueing(ctx context.Context, d *device) error {
-	if v.NoQueue = true; v.known {
+	v.NoQueue = true
+	if v.known {
 		if err := v.save(); err != nil {
 			return err
 		}
@@ -239,7 +240,8 @@ func (v *volume) restoreQueueing(ctx context.Context, d *device) error {
 	if _, err := v.ask(ctx, "restorequeueing", "map", d.name); err != nil {
 		return err
 	}
-	if v.NoQueue = false; !v.known {
+	v.NoQueue = false
+	if !v.known {
 		return nil
 	}
 	return v.save()

@@ -62,7 +62,8 @@ func (v *volume) explainNoPath(ctx context.Context, own []session, failures map[
 			reasons, refused = append(reasons, address+": "+err.Error()), refused || errors.Is(err, errRefused)
 		}
 	}
-	if slices.Sort(reasons); len(v.candidates()) == 0 {
+	slices.Sort(reasons)
+	if len(v.candidates()) == 0 {
 		reasons = append(reasons, "no gateway has a portal with an address that a host can connect to")
 	}
 	kind := ErrNoPath
@@ -172,7 +173,8 @@ func (v *volume) addPaths(ctx context.Context, portals []string, failures map[st
 	}
 	var open []string
 	for i, p := range portals {
-		if failures[p] = errs[i]; errors.Is(errs[i], ErrMissing) {
+		failures[p] = errs[i]
+		if errors.Is(errs[i], ErrMissing) {
 			return errs[i]
 		} else if errs[i] == nil {
 			open = append(open, p)
@@ -185,7 +187,8 @@ func (v *volume) addPaths(ctx context.Context, portals []string, failures map[st
 		return err
 	}
 	for i, err := range v.login(ctx, open) {
-		if failures[open[i]] = err; errors.Is(err, ErrMissing) || err != nil && ctx.Err() != nil {
+		failures[open[i]] = err
+		if errors.Is(err, ErrMissing) || err != nil && ctx.Err() != nil {
 			return err
 		}
 	}

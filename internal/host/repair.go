@@ -189,7 +189,8 @@ func (m *Manager) Watch(ctx context.Context, passed func()) {
 			if r.Err == nil {
 				continue
 			}
-			if problems[r.NAA] = r.Err.Error(); problems[r.NAA] != last[r.NAA] {
+			problems[r.NAA] = r.Err.Error()
+			if problems[r.NAA] != last[r.NAA] {
 				m.log.Warn("cannot repair an attachment", zap.String("volume", r.Name), zap.String("naa", r.NAA), zap.Error(r.Err))
 			}
 		}

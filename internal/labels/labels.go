@@ -95,15 +95,21 @@ func ParseSelector(text string) (Selector, error) {
 	}
 	for part := range strings.SplitSeq(text, ",") {
 		var t term
-		if t.key, t.value, t.valued = strings.Cut(strings.TrimSpace(part), "="); !t.valued {
+		t.key, t.value, t.valued = strings.Cut(strings.TrimSpace(part), "=")
+		if !t.valued {
 			t.key, t.negated = strings.CutPrefix(t.key, "!")
-		} else if t.key, t.negated = strings.CutSuffix(t.key, "!"); !t.negated {
-			t.value = strings.TrimPrefix(t.value, "=")
+		} else {
+			t.key, t.negated = strings.CutSuffix(t.key, "!")
+			if !t.negated {
+				t.value = strings.TrimPrefix(t.value, "=")
+			}
 		}
-		if t.key, t.value = strings.TrimSpace(t.key), strings.TrimSpace(t.value); CheckKey(t.key) != nil {
+		t.key, t.value = strings.TrimSpace(t.key), strings.TrimSpace(t.value)
+		if CheckKey(t.key) != nil {
 			return Selector{}, fmt.Errorf("%.140q is not a term of a selector: use KEY=VALUE, KEY!=VALUE, KEY or !KEY, separated by commas", part)
 		}
-		if s.terms = append(s.terms, t); len(s.terms) > termsMax {
+		s.terms = append(s.terms, t)
+		if len(s.terms) > termsMax {
 			return Selector{}, fmt.Errorf("a selector can have at most %d terms", termsMax)
 		}
 	}

@@ -44,7 +44,8 @@ func TestReferences(t *testing.T) {
 		t.Fatal("a buffer with a reference was reused")
 	}
 	poison(want)
-	if b.Release(); !bytes.Equal(p, want) {
+	b.Release()
+	if !bytes.Equal(p, want) {
 		t.Error("a free buffer is not poisoned")
 	}
 	for name, misuse := range map[string]func(*Buffer){"Retain": func(b *Buffer) { b.Retain() }, "Release": (*Buffer).Release} {

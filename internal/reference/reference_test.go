@@ -127,7 +127,8 @@ func (r *recorder) Errorf(format string, args ...any) { r.errors += fmt.Sprintf(
 func TestFileCatches(t *testing.T) {
 	for name, want := range map[string]string{"go.mod": "go.mod is out of date: run make reference\nline 1 ", "gone.md": "run make reference"} {
 		r := &recorder{TB: t}
-		if File(r, name, "other\n"); !strings.Contains(r.errors, want) {
+		File(r, name, "other\n")
+		if !strings.Contains(r.errors, want) {
 			t.Errorf("%s: got %q, want %q", name, r.errors, want)
 		}
 	}

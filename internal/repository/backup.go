@@ -211,7 +211,8 @@ func newManifest(b Backup, plan backupState, parent *manifest, results map[uint3
 			return nil, fmt.Errorf("%w: the result of slice %d is not valid", ErrInvalid, slice)
 		}
 		b.UploadedBytes += result.Uploaded
-		if refs[slice] = result.Ref; result.Ref == (sliceRef{}) {
+		refs[slice] = result.Ref
+		if result.Ref == (sliceRef{}) {
 			delete(refs, slice)
 		}
 	}
@@ -221,7 +222,8 @@ func newManifest(b Backup, plan backupState, parent *manifest, results map[uint3
 		m.DataBytes += refs[slice].DataBytes
 	}
 	if parent != nil && parent.Size == m.Size && slices.Equal(parent.Slices, m.Slices) {
-		if m.UnchangedSince = parent.UnchangedSince; m.UnchangedSince == (Ref{}) {
+		m.UnchangedSince = parent.UnchangedSince
+		if m.UnchangedSince == (Ref{}) {
 			m.UnchangedSince = parent.Ref
 		}
 	}

@@ -144,8 +144,11 @@ func (b *sliceBackup) upload(ctx context.Context) error {
 	b.mu.Lock()
 	if err == nil {
 		b.flushLocked()
-	} else if cancel(err); b.mu.open != nil {
-		b.mu.open.put()
+	} else {
+		cancel(err)
+		if b.mu.open != nil {
+			b.mu.open.put()
+		}
 	}
 	b.mu.Unlock()
 	if failed := uploads.Wait(); failed != nil {

@@ -221,7 +221,8 @@ func TestCompressible(t *testing.T) {
 	for _, size := range []int{blockSize, 5 * blockSize, extentSize} {
 		data := make([]byte, size)
 		for range 20 {
-			if must(rng.Read(data)); compressible(data) {
+			must(rng.Read(data))
+			if compressible(data) {
 				t.Errorf("%d random bytes are compressible", size)
 			}
 		}

@@ -119,7 +119,8 @@ func (r *reader) deleted(family, id string) bool {
 			Before string
 			Keep   []string
 		}
-		if r.readJSON(name, &record); id < record.Before && !slices.Contains(record.Keep, id) {
+		r.readJSON(name, &record)
+		if id < record.Before && !slices.Contains(record.Keep, id) {
 			return true
 		}
 	}

@@ -139,7 +139,8 @@ func (m *model) advance(c *modelCluster, calls int) {
 		return
 	}
 	err := c.current.err
-	if c.current = nil; err == nil {
+	c.current = nil
+	if err == nil {
 		c.next()
 	} else if !errors.Is(err, errInjected) && !errors.Is(err, errRaced) {
 		m.t.Fatalf("a step of cluster %s failed: %v", c.id, err)
@@ -170,7 +171,8 @@ func setStep[T any](m *model, c *modelCluster, f func(context.Context, *Reposito
 
 func (m *model) startBackup(c *modelCluster) {
 	spec := m.spec(c.id, c.volume, c.parent)
-	if spec.Base = nil; c.base != nil && m.rng.IntN(8) > 0 {
+	spec.Base = nil
+	if c.base != nil && m.rng.IntN(8) > 0 {
 		spec.Base = c.base
 	}
 	c.backup, c.history = spec.Backup.Ref, append(c.history, m.content[spec.Backup.Ref])
@@ -233,7 +235,8 @@ func (m *model) deleteAtOnce(ref Ref) {
 	m.endJob(m.clusters[slices.Index([]string{clusterA, clusterB}, ref.Cluster)])
 	delete(m.finished, ref)
 	_, err := m.Prune(m.t.Context(), m.pruneSpec(ref.Cluster, ref), nil)
-	if m.deleted[ref] = m.deleted[ref] || err == nil; !errors.Is(err, errInjected) {
+	m.deleted[ref] = m.deleted[ref] || err == nil
+	if !errors.Is(err, errInjected) {
 		m.check(err)
 	}
 }

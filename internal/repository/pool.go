@@ -99,7 +99,8 @@ func (b *buffers) get(ctx context.Context) (buffer []byte, put func(), err error
 	select {
 	case b.reserved <- struct{}{}:
 	default:
-		if extra = b.memory.TryAcquire(int64(b.size)); !extra {
+		extra = b.memory.TryAcquire(int64(b.size))
+		if !extra {
 			select {
 			case b.reserved <- struct{}{}:
 			case <-ctx.Done():

@@ -103,7 +103,8 @@ func (p *prune) writeRecord(ctx context.Context) error {
 	}
 	slices.Sort(record.Keep)
 	err = p.r.putObject(ctx, familyDir(p.spec.Cluster, p.spec.Family)+"state/pruned/"+record.Before+"."+newToken(), mustJSON(record))
-	if p.recorded = err == nil; errors.Is(err, bucket.ErrFull) {
+	p.recorded = err == nil
+	if errors.Is(err, bucket.ErrFull) {
 		return nil
 	}
 	return err
@@ -141,7 +142,8 @@ func (p *prune) delete(ctx context.Context, objects []bucket.Object, count bool)
 		switch {
 		case errors.Is(err, bucket.ErrDenied):
 			p.refused.Add(1)
-			if kept[o.Name] = true; count {
+			kept[o.Name] = true
+			if count {
 				p.result.Undeleted++
 			}
 		case err != nil:

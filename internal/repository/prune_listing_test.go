@@ -170,7 +170,8 @@ func TestScheduleChecksLargeVolumePeriodically(t *testing.T) {
 	for _, pause := range []time.Duration{time.Minute, checkPeriod} {
 		spec := s.spec(clusterA, v, parent.Ref)
 		spec.Backup.Scheduled, spec.Backup.Taken = true, parent.Taken.Add(pause)
-		if parent = s.run(spec); listed.Load() != (pause == checkPeriod) {
+		parent = s.run(spec)
+		if listed.Load() != (pause == checkPeriod) {
 			t.Errorf("after %v, listed is %v", pause, listed.Load())
 		}
 	}

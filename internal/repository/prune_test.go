@@ -56,7 +56,8 @@ func TestCrashAtEveryCall(t *testing.T) {
 			if err == nil {
 				_, err = s.Prune(t.Context(), s.pruneSpec(clusterA, refs...), nil)
 			}
-			if reached = stop(); err != nil {
+			reached = stop()
+			if err != nil {
 				s.expect(err, errInjected)
 			}
 			s.checkAll()

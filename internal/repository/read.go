@@ -76,7 +76,8 @@ func (r *Repository) Read(ctx context.Context, s ReadSpec, p *Progress, f func(o
 		}
 		return nil
 	})
-	if err = group.Wait(); s.Deleted {
+	err = group.Wait()
+	if s.Deleted {
 		return err
 	}
 	return r.explain(ctx, s.Backup, err)

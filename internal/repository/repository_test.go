@@ -42,7 +42,8 @@ func TestOpen(t *testing.T) {
 	} {
 		s.mem.SetObject(configName, c.config)
 		_, err := s.open(c.o)
-		if s.expect(err, c.want); !bytes.Equal(s.mem.Object(configName), c.config) {
+		s.expect(err, c.want)
+		if !bytes.Equal(s.mem.Object(configName), c.config) {
 			t.Errorf("%v: ashlar.json has changed", c.want)
 		}
 	}

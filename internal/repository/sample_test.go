@@ -94,7 +94,8 @@ func TestReleasedFormat(t *testing.T) {
 	next := s.backup(s.content[refs[1]], refs[1])
 	s.prune(clusterA, refs[0])
 	s.prune(clusterB, refs[1])
-	if s.checkAll(next.Ref); next.UploadedBytes != 0 {
+	s.checkAll(next.Ref)
+	if next.UploadedBytes != 0 {
 		t.Errorf("a backup without changes uploads %d bytes", next.UploadedBytes)
 	}
 }

@@ -321,7 +321,8 @@ func (s *site) failFrom(n int, fault buckettest.Fault) (stop func() bool) {
 	s.mem.SetHook(func(buckettest.Call) buckettest.Fault {
 		mu.Lock()
 		defer mu.Unlock()
-		if n--; n > 0 {
+		n--
+		if n > 0 {
 			return buckettest.Fault{}
 		}
 		return fault

@@ -154,7 +154,8 @@ func (v *volume) Read(_ context.Context, offset int64, data []byte, crcs []uint3
 		}
 		b := v.at(n)
 		copy(data[i*blockSize:], b[:])
-		if crcs[i] = crc32.Checksum(b[:], castagnoli); v.badCRC {
+		crcs[i] = crc32.Checksum(b[:], castagnoli)
+		if v.badCRC {
 			crcs[i]++
 		}
 	}

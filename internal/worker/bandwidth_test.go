@@ -31,7 +31,8 @@ func TestBandwidthLimit(t *testing.T) {
 					}
 				})
 			}
-			if wg.Wait(); time.Since(began) != want {
+			wg.Wait()
+			if time.Since(began) != want {
 				t.Errorf("%d calls took %v, want %v", n, time.Since(began), want)
 			}
 		}

@@ -79,7 +79,8 @@ func newSite(t *testing.T) *site {
 	s.executor = newExecutor(s.volumes, 0, newMetrics(prometheus.NewRegistry(), &Worker{}))
 	s.base = &metav1.Assignment{Cluster: testCluster, Repository: "r", Access: &metav1.RepositoryAccess{Url: t.TempDir(), Key: bytes.Repeat([]byte{7}, 32)}}
 	opened := s.do(&metav1.WorkSpec{Work: &metav1.WorkSpec_Open{Open: &metav1.OpenWork{Create: true, Write: true}}})
-	if s.base.RepositoryId = opened.GetRepositoryId(); !opened.GetCreated() || opened.GetRepositoryId() == "" {
+	s.base.RepositoryId = opened.GetRepositoryId()
+	if !opened.GetCreated() || opened.GetRepositoryId() == "" {
 		t.Fatalf("opened %v", opened)
 	}
 	return s
@@ -89,7 +90,8 @@ func newSite(t *testing.T) *site {
 func (s *site) try(spec *metav1.WorkSpec) (result *metav1.WorkResult, err error) {
 	a := proto.CloneOf(s.base)
 	run := func(step metav1.WorkStep) {
-		if a.Spec, a.Step = spec, step; err == nil {
+		a.Spec, a.Step = spec, step
+		if err == nil {
 			result, err = s.executor.execute(s.t.Context(), a, &progress{})
 		}
 	}
@@ -156,7 +158,8 @@ func TestBackupRestoreAndPrune(t *testing.T) {
 	if found := s.do(scanAll).GetBackups(); len(found) != 1 || !proto.Equal(found[0], b) {
 		t.Errorf("the scan has found %v", found)
 	}
-	if s.do(restoreOf(b)); !bytes.Equal(s.volumes[1], s.volumes[2]) {
+	s.do(restoreOf(b))
+	if !bytes.Equal(s.volumes[1], s.volumes[2]) {
 		t.Error("the restored volume differs")
 	}
 	keep := &metav1.PruneWork{Family: testFamily, Keep: []string{"20200101-000000-000000"}, Before: "20200102-000000-000000"}

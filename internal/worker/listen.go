@@ -30,7 +30,8 @@ func (w *Worker) serve(ctx context.Context, server *grpc.Server) {
 			err = server.Serve(l)
 			w.address.Store(nil)
 		}
-		if tried(); ctx.Err() == nil && !warned {
+		tried()
+		if ctx.Err() == nil && !warned {
 			w.o.Log.Warn("cannot serve exports and imports, but backups are not affected: free the address, or set the key listen to another one", zap.Error(err))
 		}
 		if !sleep(ctx, listenEvery) {

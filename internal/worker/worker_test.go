@@ -45,7 +45,8 @@ func (n *fakeNode) with(f func()) {
 // await calls f with the lock held until the metaserver is up and f returns true.
 func (n *fakeNode) await(ctx context.Context, f func() bool) error {
 	for done := false; ctx.Err() == nil; sleep(ctx, 10*time.Millisecond) {
-		if n.with(func() { done = !n.down && f() }); done {
+		n.with(func() { done = !n.down && f() })
+		if done {
 			return nil
 		}
 	}
@@ -77,7 +78,8 @@ func (n *fakeNode) ClaimWork(ctx context.Context, q *metav1.ClaimWorkRequest, _ 
 			slice := a.GetStep() == metav1.WorkStep_WORK_STEP_SLICE
 			return slice && q.GetSlices() || !slice && q.GetOthers()
 		})
-		if refusal = n.refusal; i >= 0 {
+		refusal = n.refusal
+		if i >= 0 {
 			reply.Assignment, n.claims[n.queue[i].GetClaim()] = n.queue[i], true
 			n.queue = slices.Delete(n.queue, i, i+1)
 		}
@@ -176,7 +178,8 @@ func (r *rig) end(claim uint64, err error) {
 func (r *rig) wantRunning(want ...uint64) {
 	r.t.Helper()
 	var got []uint64
-	if r.with(func() { got = slices.Sorted(maps.Keys(r.running)) }); !slices.Equal(got, want) {
+	r.with(func() { got = slices.Sorted(maps.Keys(r.running)) })
+	if !slices.Equal(got, want) {
 		r.t.Fatalf("the steps %v are running, want %v", got, want)
 	}
 }
@@ -241,12 +244,14 @@ func TestWorkSurvivesAFailover(t *testing.T) {
 		r.with(func() { r.down = true })
 		r.end(1, nil)
 		time.Sleep(time.Minute)
-		if r.wantRunning(2); r.worker.Ready() == nil {
+		r.wantRunning(2)
+		if r.worker.Ready() == nil {
 			r.t.Error("ready without a metaserver")
 		}
 		r.with(func() { r.down, r.finishErrors = false, []error{status.Error(codes.Internal, "etcd")} })
 		time.Sleep(3 * time.Second)
-		if r.wantRunning(2); r.outcome(1).GetResult() == nil || r.worker.Ready() != nil {
+		r.wantRunning(2)
+		if r.outcome(1).GetResult() == nil || r.worker.Ready() != nil {
 			r.t.Errorf("outcome %v, ready: %v", r.outcome(1), r.worker.Ready())
 		}
 	})
@@ -276,7 +281,8 @@ func TestStopDeliversResultsAndGivesUpClaims(t *testing.T) {
 		r.end(1, nil)
 		time.AfterFunc(time.Second, func() { r.with(func() { r.down = false }) })
 		r.stop()
-		if r.wantRunning(); r.outcome(1).GetResult() == nil || r.outcome(2) != nil || !r.lastReport().GetStopping() {
+		r.wantRunning()
+		if r.outcome(1).GetResult() == nil || r.outcome(2) != nil || !r.lastReport().GetStopping() {
 			r.t.Errorf("outcomes %v and %v, last report %v", r.outcome(1), r.outcome(2), r.lastReport())
 		}
 	})
@@ -288,7 +294,8 @@ func TestStopWithoutAMetaserverIsBounded(t *testing.T) {
 		r.with(func() { r.down = true })
 		r.end(1, nil)
 		began := time.Now()
-		if r.stop(); time.Since(began) > stopMax+reportEvery {
+		r.stop()
+		if time.Since(began) > stopMax+reportEvery {
 			r.t.Errorf("the stop took %v", time.Since(began))
 		}
 	})

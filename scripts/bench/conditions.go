@@ -41,7 +41,8 @@ func (t *trial) stop() error { return errors.Join(t.stopNeighbour(), t.tg.stop()
 
 func (t *trial) stopNeighbour() error {
 	second := t.second
-	if t.second = nil; second == nil {
+	t.second = nil
+	if second == nil {
 		return nil
 	}
 	return second.stop()

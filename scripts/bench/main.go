@@ -263,7 +263,8 @@ func measureTarget(ctx context.Context, opt options, name string, round int, eac
 	}
 	run := &trial{opt: opt, tg: tg}
 	defer func() {
-		if err = errors.Join(err, run.stop()); !opt.keep {
+		err = errors.Join(err, run.stop())
+		if !opt.keep {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(opt.dir, name)))
 		}
 	}()

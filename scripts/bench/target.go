@@ -133,7 +133,8 @@ func (t target) writtenDuring(wait, window time.Duration) (float64, error) {
 // sumLines adds up the numbers that end the lines with a prefix, and reports whether there was one.
 func sumLines(text, prefix string) (total float64, found bool) {
 	for line := range strings.Lines(text) {
-		if fields := strings.Fields(line); strings.HasPrefix(line, prefix) {
+		fields := strings.Fields(line)
+		if strings.HasPrefix(line, prefix) {
 			n, err := strconv.ParseFloat(fields[len(fields)-1], 64)
 			total, found = total+n, found || err == nil
 		}

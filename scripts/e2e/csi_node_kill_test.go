@@ -163,7 +163,8 @@ func (k *csiKiller) run(t *testing.T, round csiKillRound, name string) {
 	// Only a mkfs that did not finish is repeated.
 	most := 0
 	if round.blank {
-		if most = 2; strings.HasPrefix(round.stage, "after") {
+		most = 2
+		if strings.HasPrefix(round.stage, "after") {
 			most = 1
 		}
 		k.fill(t, v)
@@ -234,7 +235,8 @@ func (k *csiKiller) interrupt(t *testing.T, victim, name, point string, call fun
 		} else {
 			k.g.sh(t, "kill_driver; await_driver_exit; %s", release)
 		}
-		if <-ended; first == nil {
+		<-ended
+		if first == nil {
 			t.Fatalf("%s has succeeded without a driver", name)
 		}
 		k.g.startDriver(t)

@@ -321,7 +321,8 @@ func TestCSINodeReboot(t *testing.T) {
 	g.startDriver(t)
 	start := func(name, kind string) *csiVolume {
 		v := r.create(t, name, csiSizes[kind], csiUse(kind, csiRWO), nil).on(t, g)
-		if path := v.start(t); kind == "block" {
+		path := v.start(t)
+		if kind == "block" {
 			g.sh(t, "dd if=/dev/urandom of=%s bs=1M count=1 oflag=direct", path)
 		} else {
 			v.write(t, "file")

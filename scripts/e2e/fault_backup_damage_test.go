@@ -42,7 +42,8 @@ func TestFaultBackupDamage(t *testing.T) {
 		// Either command is enough to keep the next backup from using the object.
 		readers := []string{"backup verify " + b.id + " --data --wait", "backup restore " + b.id + " --suffix -damaged --wait"}
 		first := r.rnd.IntN(2)
-		if r.fails(readers[first], name); name != b.id {
+		r.fails(readers[first], name)
+		if name != b.id {
 			r.awaitAlarm("backup-damaged", b.id, name)
 		}
 		r.checkExtracted(r.backUp(group...))
@@ -76,7 +77,8 @@ func (r *backupRig) damage(b *expectedBackup, c objectDamage) string {
 	}
 	name := own[r.rnd.IntN(len(own))]
 	object := r.repo.get(name)
-	switch r.logf("%s: %s", c.how, name); c.how {
+	r.logf("%s: %s", c.how, name)
+	switch c.how {
 	case "flipped":
 		const header = 48 // a restore does not need that of a pack
 		object[header+r.rnd.IntN(len(object)-header)] ^= 1 << r.rnd.IntN(8)

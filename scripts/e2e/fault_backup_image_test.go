@@ -36,7 +36,8 @@ func (m sparseImage) clone() sparseImage { return sparseImage{m.size, maps.Clone
 // write takes ownership of data.
 func (m sparseImage) write(offset int64, data []byte) {
 	for sector := range slices.Chunk(data, imageSector) {
-		if m.sectors[offset] = sector; bytes.Count(sector, []byte{0}) == imageSector {
+		m.sectors[offset] = sector
+		if bytes.Count(sector, []byte{0}) == imageSector {
 			delete(m.sectors, offset)
 		}
 		offset += imageSector

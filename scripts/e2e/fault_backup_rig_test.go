@@ -117,7 +117,8 @@ func (r *backupRig) fails(line string, texts ...string) {
 		r.t.Fatalf("%s has succeeded", line)
 	}
 	r.logf("%v", err)
-	if says(r.t, err.Error(), texts...); strings.Contains(err.Error(), r.server.AccessKeySecret) {
+	says(r.t, err.Error(), texts...)
+	if strings.Contains(err.Error(), r.server.AccessKeySecret) {
 		r.t.Errorf("the error of %s contains the secret", line)
 	}
 }
@@ -229,7 +230,8 @@ func (r *backupRig) change(volumes ...*backupVolume) {
 func (r *backupRig) awaitJob(j *metav1.Job) *metav1.Job {
 	r.t.Helper()
 	for began := time.Now(); j.GetEndedUnixMs() == 0; time.Sleep(20 * time.Millisecond) {
-		if j = backupCall(r, r.api.ShowJob, &metav1.ShowJobRequest{Id: j.GetId()}); elapsed(began) > backupCallMax {
+		j = backupCall(r, r.api.ShowJob, &metav1.ShowJobRequest{Id: j.GetId()})
+		if elapsed(began) > backupCallMax {
 			r.t.Fatalf("the job does not end: %v", j)
 		}
 	}
@@ -238,7 +240,8 @@ func (r *backupRig) awaitJob(j *metav1.Job) *metav1.Job {
 
 func (r *backupRig) awaitDone(j *metav1.Job) *metav1.Job {
 	r.t.Helper()
-	if j = r.awaitJob(j); j.GetState() != "done" {
+	j = r.awaitJob(j)
+	if j.GetState() != "done" {
 		r.t.Fatalf("the job has not succeeded: %v", j)
 	}
 	return j
@@ -283,7 +286,8 @@ func (r *backupRig) startBackup(q *metav1.CreateBackupRequest, volumes ...*backu
 	r.logf("job %d: backup %s of %v", j.GetId(), j.GetBackup(), q)
 	return startedJob{j, func() *metav1.Job {
 		ended := r.awaitJob(j)
-		if b.id = j.GetBackup(); ended.GetState() == "done" {
+		b.id = j.GetBackup()
+		if ended.GetState() == "done" {
 			r.backups = append(r.backups, b)
 		}
 		return ended
@@ -430,7 +434,8 @@ func (r *backupRig) checkListed(scan bool) {
 		}
 	}
 	slices.Sort(got)
-	if slices.Sort(want); !slices.Equal(got, want) || len(reply.GetWarnings()) > 0 {
+	slices.Sort(want)
+	if !slices.Equal(got, want) || len(reply.GetWarnings()) > 0 {
 		r.t.Fatalf("listed with scan=%v: %v with the warnings %q, want %v", scan, got, reply.GetWarnings(), want)
 	}
 }

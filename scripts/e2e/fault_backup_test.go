@@ -66,7 +66,8 @@ func TestFaultBackupRefused(t *testing.T) {
 			return buckettest.Pass
 		})
 		j := r.startBackup(&metav1.CreateBackupRequest{}, group...).end()
-		if r.logf("full at %q: %v", kind, j); j.GetState() != "failed" {
+		r.logf("full at %q: %v", kind, j)
+		if j.GetState() != "failed" {
 			t.Fatal("the backup has not failed")
 		}
 		says(t, j.GetError(), "no space left")
@@ -259,8 +260,10 @@ func (r *backupRig) holdAtEachRequest(job interruptedJob) (held []heldJob) {
 				break
 			}
 			r.release(trap)
-			if r.succeed(started); attempt == 3 {
-				if r.logf("no %s has sent %q again", job.name, kind); slices.Contains(job.requests, kind) {
+			r.succeed(started)
+			if attempt == 3 {
+				r.logf("no %s has sent %q again", job.name, kind)
+				if slices.Contains(job.requests, kind) {
 					r.t.FailNow()
 				}
 				break

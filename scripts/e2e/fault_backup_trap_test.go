@@ -79,7 +79,8 @@ func (s *requestTraps) hook(q buckettest.Request) buckettest.Action {
 		if !p.matches(q) {
 			continue
 		}
-		if p.skip--; p.skip < 0 {
+		p.skip--
+		if p.skip < 0 {
 			p.request = q.N
 			close(p.caught)
 			s.mu.Unlock()

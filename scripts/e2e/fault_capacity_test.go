@@ -156,7 +156,8 @@ func (m *capacityModel) followRemedies() {
 		}
 		for _, a := range s.Alarms {
 			key := a.ID + a.Remedy
-			if seen[key] = since[key]; seen[key].IsZero() {
+			seen[key] = since[key]
+			if seen[key].IsZero() {
 				seen[key] = time.Now()
 			}
 			if time.Since(seen[key]) >= steady && m.follow(a.ID, a.Remedy) {

@@ -164,7 +164,8 @@ func TestFaultHandoverPreempted(t *testing.T) {
 		t.Errorf("a later write of the preempted host: %v", err)
 	}
 	got := make([]byte, len(mine))
-	if must(t, b.Read(ctx, 0, 512, got)); !bytes.Equal(got, mine) {
+	must(t, b.Read(ctx, 0, 512, got))
+	if !bytes.Equal(got, mine) {
 		t.Error("a write of the preempted host took effect")
 	}
 }
@@ -223,7 +224,8 @@ func TestFaultHandoverFullDisks(t *testing.T) {
 		var at uint32
 		for full := false; !full; {
 			began := time.Now()
-			if full = f.write(4); elapsed(began) > longest {
+			full = f.write(4)
+			if elapsed(began) > longest {
 				longest, at = elapsed(began), f.next
 			}
 		}

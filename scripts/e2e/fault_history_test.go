@@ -119,7 +119,8 @@ func once(ctx context.Context, s *initiator.Session, lb int, o *linearizability.
 		return s.Write(ctx, at, lb, blockOf(lb, o.Value))
 	default:
 		err := s.CompareAndWrite(ctx, at, blockOf(lb, o.Expect[0]), blockOf(lb, o.Value))
-		if o.Miscompare = errors.Is(err, initiator.ErrMiscompare); o.Miscompare {
+		o.Miscompare = errors.Is(err, initiator.ErrMiscompare)
+		if o.Miscompare {
 			return nil
 		}
 		return err

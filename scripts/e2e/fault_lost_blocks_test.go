@@ -108,7 +108,8 @@ func (r *lossRack) content(volume string, chunks int) string {
 		err := r.do(volume, func(s *initiator.Session) error {
 			return s.Read(r.t.Context(), uint64(i*lossChunk/lossSector), lossSector, buf)
 		})
-		if out[i] = chunkValue(buf); err != nil {
+		out[i] = chunkValue(buf)
+		if err != nil {
 			r.sense(err, "03/11/00")
 			out[i] = '?'
 		}

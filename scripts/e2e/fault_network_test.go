@@ -73,7 +73,8 @@ func newRouted(t *testing.T) *routed {
 	}
 	t.Cleanup(func() {
 		for _, machine := range rooms {
-			if r.kill(machine); t.Failed() {
+			r.kill(machine)
+			if t.Failed() {
 				log, _ := os.ReadFile(filepath.Join(r.dir, machine+".log"))
 				t.Logf("--- %s\n%s", machine, log[max(0, len(log)-2000):])
 			}

@@ -243,7 +243,8 @@ func (m *restoreModel) delete(v *metav1.Volume, now bool) {
 		iqn, lun, _ := strings.Cut(v.GetMappedTo()[0], "/")
 		m.run("target unmap %s --lun %s", iqn, lun)
 	}
-	if m.run("volume delete %s --with-snapshots --now=%v", v.GetName(), now); now {
+	m.run("volume delete %s --with-snapshots --now=%v", v.GetName(), now)
+	if now {
 		delete(m.volumes, v.GetId())
 	}
 }
@@ -288,11 +289,14 @@ func (m *restoreModel) write(v *metav1.Volume) {
 		if m.rnd.IntN(5) > 0 {
 			m.t.Logf("write %s %d+%d", v.GetName(), 512*first, copy(part, m.random(len(part))))
 			must(m.t, again(func() error { return s.Write(m.t.Context(), uint64(first), 512, part) }))
-		} else if first = first / 8 * 8; first+8 <= sectors {
-			n := (sectors - first) / 8 * 8
-			m.t.Logf("unmap %s %d+%d", v.GetName(), 512*first, 512*n)
-			clear(data[512*first : 512*(first+n)])
-			must(m.t, again(func() error { return s.Unmap(m.t.Context(), uint64(first), uint32(n)) }))
+		} else {
+			first = first / 8 * 8
+			if first+8 <= sectors {
+				n := (sectors - first) / 8 * 8
+				m.t.Logf("unmap %s %d+%d", v.GetName(), 512*first, 512*n)
+				clear(data[512*first : 512*(first+n)])
+				must(m.t, again(func() error { return s.Unmap(m.t.Context(), uint64(first), uint32(n)) }))
+			}
 		}
 	}
 }

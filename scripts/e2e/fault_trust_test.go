@@ -145,7 +145,8 @@ func crowd(t *testing.T, id *trust.Identity, address string, n int) {
 		})
 	}
 	dials.Wait()
-	if t.Logf("%d links after %v", standing.Load(), time.Since(began).Round(time.Millisecond)); standing.Load() != int64(n) {
+	t.Logf("%d links after %v", standing.Load(), time.Since(began).Round(time.Millisecond))
+	if standing.Load() != int64(n) {
 		t.Errorf("want %d", n)
 	}
 	cancel()

@@ -84,7 +84,8 @@ func planFleet(t *testing.T) *fleet {
 	}
 	t.Cleanup(func() {
 		for name := range f.daemons {
-			if f.kill(name); t.Failed() {
+			f.kill(name)
+			if t.Failed() {
 				log := f.log(name)
 				t.Logf("--- %s\n%s", name, log[max(0, len(log)-2500):])
 			}
@@ -302,7 +303,8 @@ func (f *fleet) records() map[string]string {
 			Table, Key string
 			Value      json.RawMessage
 		}
-		if must(f.t, lines.Decode(&r)); r.Table != "" {
+		must(f.t, lines.Decode(&r))
+		if r.Table != "" {
 			out[r.Table+"/"+r.Key] = string(r.Value)
 		}
 	}

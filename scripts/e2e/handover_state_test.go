@@ -303,7 +303,8 @@ func TestHandoverLimit(t *testing.T) {
 	})
 	stop()
 	got := make([]byte, len(want))
-	if must(t, s.Read(t.Context(), 0, 512, got)); !bytes.Equal(got, want) {
+	must(t, s.Read(t.Context(), 0, 512, got))
+	if !bytes.Equal(got, want) {
 		t.Errorf("a write was lost, at %.0f writes per second", rate)
 	}
 }
@@ -339,7 +340,8 @@ func TestHandoverChanges(t *testing.T) {
 		v.run(fmt.Sprint("volume resize VOL --size ", len(v.want)))
 		for told := false; !told; {
 			_, err := command(t, v.s, 0, nil, 0x00)
-			if told = refusedWith(err, 0x06, 0x2A, 0x09); !initiator.Retryable(err) {
+			told = refusedWith(err, 0x06, 0x2A, 0x09)
+			if !initiator.Retryable(err) {
 				t.Fatalf("%s: no unit attention for the new size: %v", name, err)
 			}
 		}

@@ -154,7 +154,8 @@ func awaitAllocated(t *testing.T, u unit, ok func(int64) bool, what string) {
 	t.Helper()
 	var n int64
 	for range 100 {
-		if n = allocated(t, u); ok(n) {
+		n = allocated(t, u)
+		if ok(n) {
 			return
 		}
 		time.Sleep(200 * time.Millisecond)

@@ -55,7 +55,8 @@ func (r *readers) read(s *initiator.Session) (stop func()) {
 			for !stopped.Load() {
 				ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 				err := s.Read(ctx, 0, 512, buf)
-				if cancel(); err == nil {
+				cancel()
+				if err == nil {
 					r.done.Add(1)
 				} else if !statesChanged(err) {
 					r.t.Errorf("a read through %s: %v", s.Portal(), err)

@@ -179,7 +179,8 @@ func (w logWriter) Write(b []byte) (int, error) {
 func shared(t *testing.T) *cluster.Cluster {
 	t.Helper()
 	common.once.Do(func() {
-		if common.dir, common.err = os.MkdirTemp("", "ashlar-e2e-"); common.err != nil {
+		common.dir, common.err = os.MkdirTemp("", "ashlar-e2e-")
+		if common.err != nil {
 			return
 		}
 		switch os.Getenv("E2E_ORACLE") {

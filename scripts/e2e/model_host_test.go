@@ -142,7 +142,8 @@ func (h *modelHost) verify(salvaged, lost bool) {
 		if !bytes.Equal(got, pieceVersion(p, version)) || !current && !(salvaged && slices.Contains(h.written[p], version)) {
 			h.t.Fatalf("piece %d begins with %x, want one of the versions %v", p, got[:8], h.allowed[p])
 		}
-		if h.allowed[p] = []uint32{version}; !current {
+		h.allowed[p] = []uint32{version}
+		if !current {
 			older++
 		}
 	}

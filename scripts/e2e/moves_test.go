@@ -75,7 +75,8 @@ func TestPathsAtOnce(t *testing.T) {
 		end()
 		all := 0
 		for w, n := range done {
-			if all += n; n == 0 {
+			all += n
+			if n == 0 {
 				t.Errorf("%s: nothing of worker %d was served", way.name, w)
 			}
 		}

@@ -88,7 +88,8 @@ func (c *writeChain) start(s *drillSite, last uint64) <-chan error {
 			}
 			time.Sleep(time.Millisecond)
 		}
-		if sessions.logout(ctx); err != nil && ctx.Err() == nil {
+		sessions.logout(ctx)
+		if err != nil && ctx.Err() == nil {
 			s.t.Logf("chain %d ends after %d writes: %v", c.id, c.acked.Load(), err)
 		}
 		done <- err

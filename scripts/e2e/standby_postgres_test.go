@@ -26,7 +26,8 @@ func (s *drillSite) postgres(image, step string, progress *atomic.Int64) (first,
 		s.t.Logf("%s: %s", step, line)
 		if m := transactionsLine.FindStringSubmatch(line); m != nil {
 			last, _ = strconv.ParseInt(m[2], 10, 64) // the pattern allows only digits
-			if progress.Store(last); first < 0 {
+			progress.Store(last)
+			if first < 0 {
 				first = last
 			}
 		}

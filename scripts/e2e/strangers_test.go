@@ -191,7 +191,8 @@ func (v *visit) all(strangers []stranger) {
 		return
 	}
 	counted = refusals(v.t, v.f.daemons[v.daemon]) - counted
-	if v.t.Logf("%s: %d refusals", v.daemon, counted); counted < max(v.refused, len(strangers)) {
+	v.t.Logf("%s: %d refusals", v.daemon, counted)
+	if counted < max(v.refused, len(strangers)) {
 		v.t.Errorf("%s has counted %d of %d refusals", v.daemon, counted, v.refused)
 	}
 	if !strings.Contains(v.f.log(v.daemon), "refused a caller") {
@@ -210,7 +211,8 @@ func (v *visit) tellsNothing(answer string) {
 func (v *visit) others() {
 	for _, path := range []string{"/", "/metrics", "/readyz", "/version", "/members", "/v3/kv/range"} {
 		answer := httpText(v.address, path)
-		if v.tellsNothing(answer); v.guarded && answer != "" {
+		v.tellsNothing(answer)
+		if v.guarded && answer != "" {
 			v.t.Errorf("%s answers %s: %.200s", v.daemon, path, answer)
 		}
 	}
@@ -262,7 +264,8 @@ func (v *visit) methods(s *stranger) {
 		v.tellsNothing(answer.Message())
 		switch code := answer.Code(); {
 		case code == codes.Unauthenticated || code == codes.PermissionDenied:
-			if v.refused++; v.daemon == "m1/metaserver" && !right.BySecret {
+			v.refused++
+			if v.daemon == "m1/metaserver" && !right.BySecret {
 				says(v.t, answer.Message(), s.told)
 			}
 		case served && code == codes.Unimplemented && strings.HasPrefix(answer.Message(), "unknown service"):

@@ -196,7 +196,8 @@ func applyChanges(t *testing.T, from, to directImage) []byte {
 	copy(got, from.want)
 	must(t, to.Changes(t.Context(), from.Snapshot, 0, int64(len(got)), func(r volumeio.Range) error {
 		part := got[r.Offset:][:r.Length]
-		if clear(part); !r.Data {
+		clear(part)
+		if !r.Data {
 			return nil
 		}
 		return to.Read(t.Context(), r.Offset, part, make([]uint32, r.Length/layout.BlockSize))

@@ -109,7 +109,8 @@ func handOverAt(t *testing.T, u unit, step string) (reader func(line string), wa
 				continue
 			}
 			result, err := g.HandOver(ctx)
-			if n++; err != nil || result.Sessions == 0 {
+			n++
+			if err != nil || result.Sessions == 0 {
 				t.Errorf("handover %d: %+v, %v", n, result, err)
 				return
 			}
@@ -266,7 +267,8 @@ func TestVMStopped(t *testing.T) {
 		if err == nil {
 			err = cl.StartRole(ctx, "gateway-1")
 		}
-		if busy(began); err == nil && ctx.Err() == nil {
+		busy(began)
+		if err == nil && ctx.Err() == nil {
 			err = mapped("2")
 		}
 		if err != nil {

@@ -100,7 +100,8 @@ func (c Closed) Describe(ctx context.Context) (string, error) {
 		}
 		for _, row := range rows {
 			if is, _ := row["scheduled"].(bool); is {
-				if scheduled[row["volume"]]++; scheduled[row["volume"]] > 1 {
+				scheduled[row["volume"]]++
+				if scheduled[row["volume"]] > 1 {
 					continue
 				}
 			}

@@ -171,7 +171,8 @@ func (c Closed) CheckTrash(ctx context.Context) error {
 func (c Closed) checkImage(ctx context.Context, name string) error {
 	want := make([]byte, imageSize)
 	for _, p := range images[name] {
-		if clear(want[p.from:p.to]); p.word != "" {
+		clear(want[p.from:p.to])
+		if p.word != "" {
 			fill(want[p.from:p.to], p.from, p.word)
 		}
 	}

@@ -296,7 +296,8 @@ func (e *exporter) fields(typ *types.Named) (own, promoted string) {
 		if !ok || !f.Exported() {
 			continue
 		}
-		if line := "\t" + name + " " + e.spell(f.Type()) + "\n"; len(index) == 1 {
+		line := "\t" + name + " " + e.spell(f.Type()) + "\n"
+		if len(index) == 1 {
 			own += line
 		} else {
 			promoted += line

@@ -49,7 +49,8 @@ func (h History) Fill(ch layout.ChunkID, off, length uint32) error {
 		if err == nil {
 			err = h.fillZeroes(ch, first, n)
 		}
-		if first += n; err != nil {
+		first += n
+		if err != nil {
 			return err
 		}
 	}
@@ -61,7 +62,8 @@ func (h History) Fill(ch layout.ChunkID, off, length uint32) error {
 func (h History) Bases(v layout.VolumeID, n uint64) (all []layout.Base) {
 	for b := (layout.Base{Volume: v, Version: cmp.Or(n, extent.Now)}); ; all = append(all, b) {
 		live, _ := h.c.content.Versions(b.Volume)
-		if b = live.BaseOf(b.Version); !b.Is() {
+		b = live.BaseOf(b.Version)
+		if !b.Is() {
 			return all
 		}
 	}
@@ -91,7 +93,8 @@ func (h History) inherited(ch layout.ChunkID, first, n uint32) (mask uint64, err
 	if own == nil {
 		return mask, err
 	}
-	if h.c.content.Unpin(slot); at == first/extent.LeafBlocks {
+	h.c.content.Unpin(slot)
+	if at == first/extent.LeafBlocks {
 		mask &^= own.Allocated >> (first % extent.LeafBlocks)
 	}
 	return mask, nil

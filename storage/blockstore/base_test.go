@@ -72,7 +72,8 @@ func (m *model) rebase(c *Copyset, v layout.VolumeID, base modelVersion) error {
 		}
 		m.chunks[layout.ChunkID{Volume: v, Index: i}] = &next
 	}
-	if m.bases[modelVersion{v, 0}] = base; base.n == 0 {
+	m.bases[modelVersion{v, 0}] = base
+	if base.n == 0 {
 		delete(m.bases, modelVersion{v, 0})
 	}
 	return c.History().Rebase(v, n, layout.Base{Volume: base.volume, Version: base.n})

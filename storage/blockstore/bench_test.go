@@ -51,7 +51,8 @@ func benchWrite(b *testing.B, n int) {
 		if err := c.Write(ch, off, p, crcs); err != nil {
 			b.Fatal(err)
 		}
-		if i++; i%(64<<20/n) == 0 {
+		i++
+		if i%(64<<20/n) == 0 {
 			b.StopTimer()
 			mustCommit(b, s, c.Freeze(nil))
 			b.StartTimer()

@@ -132,13 +132,15 @@ func eachPlace(stacks [2]stack, first, least uint32, fn placeFunc) (next uint32,
 		for _, y := range s.layers {
 			end, err := step(y.walk, least, func(c extent.Chain) bool {
 				at := c.Place()
-				if at.Chunk.Volume = 0; places[at] == nil {
+				at.Chunk.Volume = 0
+				if places[at] == nil {
 					places[at] = new([2]extent.Leaf)
 				}
 				places[at][k].Inherit(c.At(y.version))
 				return at.Chunk.Index < next
 			})
-			if next = min(next, end); err != nil {
+			next = min(next, end)
+			if err != nil {
 				return 0, err
 			}
 		}
@@ -147,7 +149,8 @@ func eachPlace(stacks [2]stack, first, least uint32, fn placeFunc) (next uint32,
 		next = eachLosablePlace(stacks, places, first, least, next, fn)
 	}
 	for _, at := range slices.SortedFunc(maps.Keys(places), extent.LeafID.Compare) {
-		if l := places[at]; at.Chunk.Index < next {
+		l := places[at]
+		if at.Chunk.Index < next {
 			fn(at, &l[0], &l[1])
 		}
 	}

@@ -212,7 +212,8 @@ func TestLargeWritesStayTogether(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.file.Unallocate(runs)
-		if u := s.Usage(); round == 0 && len(runs) > 16 {
+		u := s.Usage()
+		if round == 0 && len(runs) > 16 {
 			t.Errorf("a large write has %d pieces, usage %+v", len(runs), u)
 		}
 	}

@@ -55,7 +55,8 @@ func gatherAll(t testing.TB, c *Copyset, ch layout.ChunkID) (moved int) {
 			}
 			moved += n
 		}
-		if first = next; next == 0 {
+		first = next
+		if next == 0 {
 			return moved
 		}
 	}

@@ -33,7 +33,8 @@ type tightFile struct {
 }
 
 func (f *tightFile) Write(p []byte) (int, error) {
-	if f.free -= len(p); f.free < 0 {
+	f.free -= len(p)
+	if f.free < 0 {
 		return 0, syscall.ENOSPC
 	}
 	return f.File.Write(p)

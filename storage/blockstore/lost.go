@@ -29,7 +29,8 @@ func (h History) Lost(n uint64, first layout.ChunkID) (lost []Change, next uint3
 	}
 	err = h.c.content.ReadMaps(func(m content.Moment) func() error {
 		bases, err := m.Bases(layout.Base{Volume: first.Volume, Version: n})
-		if lost, next = nil, NoChunk; err != nil || !content.LossOf(bases).Is() {
+		lost, next = nil, NoChunk
+		if err != nil || !content.LossOf(bases).Is() {
 			return func() error { return err }
 		}
 		stacks := [2]stack{1: stackOf(m, bases, first.Index)}
@@ -61,7 +62,8 @@ func eachLosablePlace(stacks [2]stack, places map[extent.LeafID]*[2]extent.Leaf,
 		for i := range n {
 			at := extent.LeafID{Chunk: layout.ChunkID{Index: chunk}, Index: i}
 			l := places[at]
-			if delete(places, at); l == nil {
+			delete(places, at)
+			if l == nil {
 				l = &none
 			}
 			l[0].SetLoss(a, chunk, i)

@@ -338,7 +338,8 @@ func (h *harness) strike() {
 	if h.armed == 0 || h.crashed != nil {
 		return
 	}
-	if h.armed--; h.armed > 0 {
+	h.armed--
+	if h.armed > 0 {
 		return
 	}
 	c := &testDisk{opts: h.d.opts}

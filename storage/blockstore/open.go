@@ -96,7 +96,8 @@ func (s *Store) open(fs vfs.FS, dir string, id Identity) error {
 	} else if err := s.openFiles(dir, i.Store); err != nil {
 		return err
 	}
-	if s.header = i; i.Deltas { // the last process may have ended in the middle of Upgrade
+	s.header = i
+	if i.Deltas { // the last process may have ended in the middle of Upgrade
 		if err := vfs.SyncDir(fs, dir); err != nil {
 			return disk.WrapIO("identity", err)
 		}

@@ -82,7 +82,8 @@ func collect(t *testing.T, c *Copyset, copies chan *Gathered, count *atomic.Int6
 	for {
 		g := &Gathered{c: c, chunk: chunk0}
 		all, _, err := g.scan(0)
-		if g.from = all; err == nil && len(all) > 0 {
+		g.from = all
+		if err == nil && len(all) > 0 {
 			err = g.copy()
 		}
 		if err != nil {

@@ -58,7 +58,8 @@ func (f *readFSFile) ReadBatch(ranges []vfs.Range) bool {
 	if f.fs.noBatch || !vfs.ReadBatch(f.File, ranges) {
 		return false
 	}
-	if f.fs.batches = append(f.fs.batches, len(ranges)); f.fs.batchErr != nil {
+	f.fs.batches = append(f.fs.batches, len(ranges))
+	if f.fs.batchErr != nil {
 		last := &ranges[len(ranges)-1]
 		clear(last.Data)
 		last.Err = f.fs.batchErr

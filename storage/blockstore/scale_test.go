@@ -84,7 +84,8 @@ func BenchmarkScale(b *testing.B) {
 			}
 		}
 		for at := uint64(0); at < size; at += 1 << 20 {
-			if write(at, 1<<20); at%(1<<30) == 0 {
+			write(at, 1<<20)
+			if at%(1<<30) == 0 {
 				mustCommit(b, s, c.Freeze(nil))
 			}
 		}

@@ -44,7 +44,8 @@ func (c *Copyset) Verify(id layout.ChunkID, first uint32) (Verified, error) {
 			break
 		}
 		pins[slot]++
-		if leaf = at; len(found)+bits.OnesCount64(l.Allocated) > disk.ScanMax {
+		leaf = at
+		if len(found)+bits.OnesCount64(l.Allocated) > disk.ScanMax {
 			v.Next = leaf * extent.LeafBlocks
 			break
 		}
@@ -70,7 +71,8 @@ func VersionLeafOf(e *ChecksumError) VersionLeaf {
 // holder returns the ID under which a live version has a leaf. ok is false for a leaf of the current content, one that
 // only dropped versions have, and one without blocks of its own.
 func holder(live extent.Versions, k extent.Link) (id VersionLeaf, ok bool) {
-	if id = k.ID; id.Version != 0 && !live.Has(id.Version) {
+	id = k.ID
+	if id.Version != 0 && !live.Has(id.Version) {
 		id.Version = live.Before(id.Version)
 	}
 	return id, id.Version > k.Leaf.Born && k.Leaf.Own() != 0
@@ -95,7 +97,8 @@ func (c *Copyset) VerifyVersions(from VersionLeaf) (v Verified, next VersionLeaf
 			begin = extent.AppendLeafKey(nil, inc, from)
 		}
 		err := c.s.index.EachLeaf(begin, end, func(_ uint64, id extent.LeafID, l *extent.Leaf) error {
-			if looked++; looked > lookedMax {
+			looked++
+			if looked > lookedMax {
 				next = id
 				return io.EOF
 			}

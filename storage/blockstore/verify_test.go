@@ -165,7 +165,8 @@ func TestVerifyAmongWrites(t *testing.T) {
 						t.Errorf("%v, %v", v.Damaged, err)
 						return
 					}
-					if next = v.Next; next == 0 {
+					next = v.Next
+					if next == 0 {
 						break
 					}
 				}

@@ -73,7 +73,8 @@ func (r *Router) Begin(a *Attempt, req *chunkwire.Request, dst []byte) {
 	if chargeOf(req).cost > 0 {
 		r.sharing.request(req.Chunk.Volume, now)
 	}
-	if a.sent = l.flow.enter(a.call, now); a.sent {
+	a.sent = l.flow.enter(a.call, now)
+	if a.sent {
 		l.Start(a.call)
 	}
 }
@@ -113,14 +114,18 @@ func (a *Attempt) Send(ctx context.Context, stop <-chan struct{}, turn Turn, sta
 	r, c := a.router, a.call
 	for since := r.now() - turn.Waited; !a.sent; {
 		l, cs, unroutable := r.route(c.Request.Copyset, a.past)
-		if a.cs = cs; unroutable != nil || chargeOf(&c.Request).cost == 0 {
+		a.cs = cs
+		if unroutable != nil || chargeOf(&c.Request).cost == 0 {
 			if err := stamp(&c.Request); err != nil {
 				return err
 			}
 			if unroutable != nil {
 				a.unroutable(unroutable)
-			} else if a.sent = l.flow.enter(c, r.now()); a.sent {
-				l.Start(c)
+			} else {
+				a.sent = l.flow.enter(c, r.now())
+				if a.sent {
+					l.Start(c)
+				}
 			}
 			continue
 		}

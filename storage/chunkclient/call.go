@@ -58,7 +58,8 @@ func (c *Call) lend(loan *stream.Loan) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.mu.loan = loan; c.mu.over {
+	c.mu.loan = loan
+	if c.mu.over {
 		loan.End()
 	}
 }

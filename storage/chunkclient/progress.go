@@ -175,7 +175,8 @@ func (f *flow) stallLocked(c *Call) {
 func (f *flow) unstallLocked(c *Call) {
 	id, t := c.Request.Copyset, &c.ticket
 	l := f.mu.stalled[id]
-	if *l.of(t.charge) -= t.cost; l.load == (load{}) {
+	*l.of(t.charge) -= t.cost
+	if l.load == (load{}) {
 		delete(f.mu.stalled, id)
 	} else {
 		f.mu.stalled[id] = l

@@ -145,7 +145,8 @@ func (r *Request) encode(f *stream.Frame, size int, lend bool) (loan *stream.Loa
 		b = protofield.AppendPrefix(b, requestData, len(r.Data))
 		rest := r.Data
 		if at, n := r.blocks(); n >= exceptMin {
-			if f.Buf = append(b, rest[:at]...); lend {
+			f.Buf = append(b, rest[:at]...)
+			if lend {
 				loan = f.Borrow(rest[at : at+n])
 			} else {
 				f.Buf = append(f.Buf, rest[at:at+n]...)

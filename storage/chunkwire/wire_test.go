@@ -315,7 +315,8 @@ func TestRequestsLimits(t *testing.T) {
 	if err := batch.Parse(encode(t, many)); err != nil || len(batch.List[0].CRCs) != keepCRCs+1 {
 		t.Errorf("checksums: %v", err)
 	}
-	if batch.Reset(); cap(batch.crcs) > keepCRCs {
+	batch.Reset()
+	if cap(batch.crcs) > keepCRCs {
 		t.Errorf("space for %d checksums is kept", cap(batch.crcs))
 	}
 }

@@ -42,7 +42,8 @@ func Quantile(counts []float64, q float64) time.Duration {
 	}
 	below := 0.0
 	for i, n := range counts {
-		if below += n; below >= total*q && n > 0 {
+		below += n
+		if below >= total*q && n > 0 {
 			return Upper(i)
 		}
 	}

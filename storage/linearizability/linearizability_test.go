@@ -136,7 +136,8 @@ func random(r *rand.Rand) (history []*Op) {
 				o.Expect[o.Differs] += 9
 			}
 		}
-		if o.Open = o.Kind != Read && r.IntN(4) == 0; o.Open && r.IntN(2) == 0 {
+		o.Open = o.Kind != Read && r.IntN(4) == 0
+		if o.Open && r.IntN(2) == 0 {
 			o.Return = Forever
 		}
 		if after, ok := o.step(now, 0); ok && (!o.Open || r.IntN(2) == 0) {

@@ -94,9 +94,11 @@ func (c *Client) Learn(list []string) {
 	if same {
 		return
 	}
-	if list = bounded(list); len(list) > 0 {
+	list = bounded(list)
+	if len(list) > 0 {
 		c.change(func(a *addresses) {
-			if a.listed = list; complete {
+			a.listed = list
+			if complete {
 				a.redirects = nil
 			}
 		})

@@ -101,7 +101,8 @@ func TestListNeedsTLS(t *testing.T) {
 		want int
 	}{{id, plain, 0}, {id, secure, 1}, {nil, plain, 1}} {
 		c := dialed(t, Options{Identity: tc.id}, tc.at.address)
-		if served(t, c, tc.at); len(c.Listed()) != tc.want {
+		served(t, c, tc.at)
+		if len(c.Listed()) != tc.want {
 			t.Errorf("with a certificate: %v, over TLS: %v: learned %v", tc.id != nil, tc.at == secure, c.Listed())
 		}
 	}
@@ -116,7 +117,8 @@ func TestOldAddressesMakeRoom(t *testing.T) {
 		c.redirected(fmt.Sprint("127.0.0.1:", n+1))
 	}
 	served(t, c, active)
-	if c.Learn([]string{standby.address}); !slices.Contains(c.Addresses(), active.address) || len(c.Addresses()) > 1+addressesMax {
+	c.Learn([]string{standby.address})
+	if !slices.Contains(c.Addresses(), active.address) || len(c.Addresses()) > 1+addressesMax {
 		t.Errorf("after a list: %v", c.Addresses())
 	}
 }

@@ -167,7 +167,8 @@ func TestFollow(t *testing.T) {
 	if got := who(t, c); got != b.address {
 		t.Errorf("%s answered, want %s", got, b.address)
 	}
-	if who(t, c); a.count() != 1 {
+	who(t, c)
+	if a.count() != 1 {
 		t.Errorf("the standby was asked %d times, want once", a.count())
 	}
 	// The active one ends: the other one takes over.

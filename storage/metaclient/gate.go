@@ -22,7 +22,8 @@ func passGates(ctx context.Context, opts []grpc.CallOption) error {
 		if !ok {
 			continue
 		}
-		if err := g.pass(ctx); ctx.Err() != nil {
+		err := g.pass(ctx)
+		if ctx.Err() != nil {
 			return status.FromContextError(ctx.Err()).Err()
 		} else if err != nil {
 			return err

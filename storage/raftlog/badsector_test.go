@@ -167,7 +167,8 @@ func TestBadSectors(t *testing.T) {
 					}
 					opened++
 					entries, lost := w.hit(name, from, to)
-					if gone += len(lost); !w.closed && newest && !unreadable && to > w.last && w.before.diff(l) == nil {
+					gone += len(lost)
+					if !w.closed && newest && !unreadable && to > w.last && w.before.diff(l) == nil {
 						mustClose(t, l)
 						continue // a torn write, for all that can be known
 					}

@@ -56,7 +56,8 @@ func BenchmarkSync(b *testing.B) {
 					b.Fatal(err)
 				}
 				d = append(d, time.Since(start))
-				if off += size; off+size > segment {
+				off += size
+				if off+size > segment {
 					off = 0
 				}
 			}

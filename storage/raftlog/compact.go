@@ -88,7 +88,8 @@ func (l *Log) compact(limit int64) (Compaction, error) {
 		out = Compaction{Pinning: []layout.CopysetID{damaged.Copyset}, Damaged: damaged}
 	}
 	if damaged != nil || rel.empty != l.floor && errors.As(err, new(*NoSpaceError)) { // free the empty segments at least
-		if rel = (relocation{floor: rel.empty, size: codec.BatchHeader}); rel.floor == l.floor {
+		rel = (relocation{floor: rel.empty, size: codec.BatchHeader})
+		if rel.floor == l.floor {
 			return out, nil
 		}
 		_, err = l.move(&rel)

@@ -428,7 +428,8 @@ func TestFailures(t *testing.T) {
 			fail, hits := false, 0
 			fs := vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
 				if fail && op.Kind == c.kind && op.Base() != distrustedName {
-					if hits++; hits == 1 {
+					hits++
+					if hits == 1 {
 						return vfs.Fault{Err: c.err, Short: pageSize}
 					}
 				}

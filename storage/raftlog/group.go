@@ -188,7 +188,8 @@ func (g *Group) collect(lo, hi, maxSize uint64) ([]*raftpb.Entry, []cacheMiss, e
 	slots := g.mu.slots[lo-g.mu.trunc-1 : hi-g.mu.trunc-1]
 	total, missing, n := uint64(0), 0, 0
 	for i := range slots {
-		if total += slots[i].wireSize(lo + uint64(i)); total > maxSize && i > 0 {
+		total += slots[i].wireSize(lo + uint64(i))
+		if total > maxSize && i > 0 {
 			break
 		}
 		if slots[i].entry == nil {
@@ -202,7 +203,8 @@ func (g *Group) collect(lo, hi, maxSize uint64) ([]*raftpb.Entry, []cacheMiss, e
 		absent = make([]cacheMiss, 0, missing)
 	}
 	for i := range entries {
-		if entries[i] = slots[i].entry; entries[i] == nil {
+		entries[i] = slots[i].entry
+		if entries[i] == nil {
 			slots[i].seg.readers.Add(1)
 			absent = append(absent, cacheMiss{slot: slots[i], index: lo + uint64(i)})
 		}
@@ -298,7 +300,8 @@ const cutWaste = 64
 func (g *Group) cutFrontLocked(n int, c *cache) {
 	g.dropLocked(g.mu.slots[:n], c)
 	g.mu.slots = g.mu.slots[n:]
-	if g.mu.cut += n; g.mu.cut > len(g.mu.slots)+cutWaste {
+	g.mu.cut += n
+	if g.mu.cut > len(g.mu.slots)+cutWaste {
 		g.mu.slots = append(make([]slot, 0, len(g.mu.slots)), g.mu.slots...)
 		g.mu.cut = 0
 	}

@@ -54,7 +54,8 @@ func TestInspect(t *testing.T) {
 				}
 			}
 		}
-		if slices.Sort(ids); !slices.Equal(ids, l.Copysets()) {
+		slices.Sort(ids)
+		if !slices.Equal(ids, l.Copysets()) {
 			t.Errorf("seed %d: copysets %v, want %v", seed, ids, l.Copysets())
 		}
 		mustClose(t, l)

@@ -306,7 +306,8 @@ func TestReusesFirstFiles(t *testing.T) {
 		mustAppend(t, l, Update{Copyset: 2, Entries: run(i, i, 1, 3000), HardState: hard(1, 1, i)})
 	}
 	for l.active.number < 20 {
-		if write(); i%4 == 0 {
+		write()
+		if i%4 == 0 {
 			mustAppend(t, l, Update{Copyset: 2, TruncateTo: i - 1})
 			if c, err := l.CompactUnused(); err != nil || c.Moved >= 3000 {
 				t.Fatalf("entry %d: %+v, %v", i, c, err)
@@ -318,7 +319,8 @@ func TestReusesFirstFiles(t *testing.T) {
 	}
 	for l.active.number < 30 { // without truncations it grows, and always has a spare beside the reserve
 		write()
-		if prepare(); l.Usage().Spares < 2 {
+		prepare()
+		if l.Usage().Spares < 2 {
 			t.Fatalf("entry %d: %+v", i, l.Usage())
 		}
 	}

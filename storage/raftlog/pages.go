@@ -110,7 +110,8 @@ func (w *pageWriter) write(p []byte, sync bool) error {
 
 // grow enlarges the buffer to n bytes, up to pageWriteMax. It preserves the bytes that are already in the file.
 func (w *pageWriter) grow(n int) {
-	if n = min(n, pageWriteMax); n <= len(w.buf) {
+	n = min(n, pageWriteMax)
+	if n <= len(w.buf) {
 		return
 	}
 	n = min(max(2*len(w.buf), (n+pageSize-1)&^(pageSize-1)), pageWriteMax)
@@ -135,7 +136,8 @@ func (w *pageWriter) writePages(p []byte, sync bool) error {
 		}
 		// Some file systems accept O_DIRECT in open and then reject the write.
 		err = w.direct.Close()
-		if w.direct = nil; err != nil {
+		w.direct = nil
+		if err != nil {
 			return err
 		}
 	}

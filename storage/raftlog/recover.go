@@ -234,7 +234,8 @@ func (r *recovery) apply(seg *segment, off uint32, rec codec.Record, payload []b
 		return b.entry(rec.Index, s, corrupt)
 	case codec.State, codec.Reset:
 		hs, ok := codec.ParseHardState(payload)
-		if b.lost = damaged; !ok && damaged == nil {
+		b.lost = damaged
+		if !ok && damaged == nil {
 			return corrupt("invalid state record of %d bytes", len(payload))
 		}
 		b.setState(groupState{hs: hs, trunc: rec.Index, truncTerm: rec.Term, home: seg}, rec.Type == codec.Reset)

@@ -43,7 +43,8 @@ func (r *recovery) report(e *CorruptError) {
 // restore restores the headers of the batch at which the chain breaks, and reports whether the chain now continues.
 func (r *recovery) restore(seg *segment, c *codec.Chain) bool {
 	d := &r.restored
-	if d.batches++; d.batches > restoredMax {
+	d.batches++
+	if d.batches > restoredMax {
 		return false
 	}
 	if d.segment != seg.number || !d.copies.Has(c.Off) {

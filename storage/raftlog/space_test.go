@@ -49,7 +49,8 @@ func TestFullDiskGoesRound(t *testing.T) {
 		next, vote := uint64(1), uint64(1)
 		for round := range 20 {
 			was := next
-			if next = fillUp(t, l, next, 1000); next == was {
+			next = fillUp(t, l, next, 1000)
+			if next == was {
 				t.Fatalf("%d files, round %d: no entry fits in a log without any", files, round)
 			}
 			for range 2 * round { // up to half of the reserve
@@ -170,7 +171,8 @@ func TestOpenWithoutDescriptors(t *testing.T) {
 		n := left
 		fs := vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
 			if op.Kind == vfs.OpCreate || op.Kind == vfs.OpOpen || op.Kind == vfs.OpOpenDir {
-				if n--; n < 0 {
+				n--
+				if n < 0 {
 					return vfs.Fault{Err: syscall.EMFILE}
 				}
 			}

@@ -22,7 +22,8 @@ func TestTargets(t *testing.T) {
 	if s.Allows(two, Write) {
 		t.Error("a RESERVE through one target is held through the other")
 	}
-	if s = steps(t, s, Request{Nexus: two, Action: NexusLost, Since: s.Version}); s.Legacy == nil {
+	s = steps(t, s, Request{Nexus: two, Action: NexusLost, Since: s.Version})
+	if s.Legacy == nil {
 		t.Error("the end of the session with one target ended the RESERVE through the other")
 	}
 
@@ -77,10 +78,12 @@ func TestWithoutTargets(t *testing.T) {
 	}
 	// A gateway of the release before asks for the same registration.
 	old := nexusA
-	if next = steps(t, next, Request{Nexus: old, Key: 9, ServiceKey: 10}); next.KeyOf(one) != 10 || !next.Allows(old, Write) || next.Holder != one {
+	next = steps(t, next, Request{Nexus: old, Key: 9, ServiceKey: 10})
+	if next.KeyOf(one) != 10 || !next.Allows(old, Write) || next.Holder != one {
 		t.Errorf("through a gateway of the release before: %+v", next)
 	}
-	if next = steps(t, next, Request{Nexus: old, Key: 10}); next.KeyOf(one) != 0 || next.Type != 0 {
+	next = steps(t, next, Request{Nexus: old, Key: 10})
+	if next.KeyOf(one) != 0 || next.Type != 0 {
 		t.Errorf("unregistered there: %+v", next)
 	}
 }

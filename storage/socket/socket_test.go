@@ -57,10 +57,12 @@ func TestLong(t *testing.T) {
 		buf := make([]byte, 2*shortMax)
 		for sent, full := 0, 0; len(got) < len(all); {
 			n, err := ways[1](a, all[sent:])
-			if sent += n; err == nil && sent < len(all) {
+			sent += n
+			if err == nil && sent < len(all) {
 				continue // until it is full
 			}
-			if full++; sent < len(all) && !errors.Is(err, syscall.EAGAIN) || full > len(all) {
+			full++
+			if sent < len(all) && !errors.Is(err, syscall.EAGAIN) || full > len(all) {
 				t.Fatalf("%s: write after %d bytes: %v", what, sent, err)
 			}
 			if n, err = ways[0](b, buf); err != nil {

@@ -214,7 +214,8 @@ func (c *Conn) payload(h *header, n int) ([]byte, error) {
 	n -= table
 	sum := checksum{crc: crc32.Update(crc32.Checksum(h[:8], castagnoli), castagnoli, in.buf[in.start:in.start+table])}
 	apart, err := spans(in.buf[in.start:in.start+table], n, in.apart)
-	if in.apart = apart; err != nil {
+	in.apart = apart
+	if err != nil {
 		return nil, err
 	}
 	in.start += table
@@ -229,7 +230,8 @@ func (c *Conn) payload(h *header, n int) ([]byte, error) {
 		return nil, err
 	}
 	sum.apart = apart
-	if sum.add(b); sum.crc != le.Uint32(h[8:]) {
+	sum.add(b)
+	if sum.crc != le.Uint32(h[8:]) {
 		return nil, fmt.Errorf("%w: checksum mismatch", ErrFrame)
 	}
 	return b, nil
@@ -294,7 +296,8 @@ func (c *Conn) nextLong(n int) ([]byte, error) {
 			in.long, b = long, more
 		}
 		k, err := c.read(b[have:])
-		if have += k; err != nil && have < n {
+		have += k
+		if err != nil && have < n {
 			return nil, err
 		}
 	}

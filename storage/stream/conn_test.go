@@ -206,7 +206,8 @@ func TestOrder(t *testing.T) {
 			t.Errorf("%d of %d after %d", n, from, last[from])
 		}
 		last[from] = n
-		if total++; total == senders*each {
+		total++
+		if total == senders*each {
 			close(seen)
 		}
 		return nil
@@ -315,7 +316,8 @@ func TestSettle(t *testing.T) {
 		go func() { ended <- c.Run(ctx, s, take, func() { s.put([]byte("answer")) }) }()
 		answers := 0
 		r := run(t, conn(t, b), func(p []byte) error {
-			if answers++; string(p) != "answer" {
+			answers++
+			if string(p) != "answer" {
 				t.Errorf("got %q", p)
 			}
 			return nil
@@ -436,11 +438,13 @@ func TestKeep(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if p = p[100-i:]; !vfs.IsAligned(p, 0) {
+		p = p[100-i:]
+		if !vfs.IsAligned(p, 0) {
 			t.Errorf("the blocks of batch %d are not aligned", i)
 		}
 		if i%2 == 0 {
-			if kept[i] = p; !c.Keep() || c.Keep() {
+			kept[i] = p
+			if !c.Keep() || c.Keep() {
 				t.Errorf("batch %d is not kept once", i)
 			}
 		}
@@ -621,7 +625,8 @@ func TestLate(t *testing.T) {
 				to.late = 3 * tick
 				taken := 0
 				r := run(t, to, func([]byte) error {
-					if taken++; taken == 2 {
+					taken++
+					if taken == 2 {
 						time.Sleep(to.late + tick)
 					}
 					return nil
@@ -659,7 +664,8 @@ func TestWatch(t *testing.T) {
 	}
 	n := 0
 	for w.tick(1001) {
-		if n++; n > 10*silentTicks {
+		n++
+		if n > 10*silentTicks {
 			t.Fatal("never silent")
 		}
 	}

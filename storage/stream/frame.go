@@ -194,7 +194,8 @@ func (h *header) check(limit int) (int, error) {
 	if h.kind() != kindBatch && h.apart() > 0 {
 		return 0, fmt.Errorf("%w: kind %#x", ErrFrame, kind)
 	}
-	if limit += spanSize * h.apart(); uint64(n) > uint64(limit) {
+	limit += spanSize * h.apart()
+	if uint64(n) > uint64(limit) {
 		return 0, fmt.Errorf("%w: %d bytes, %d are allowed", ErrFrame, n, limit)
 	}
 	return int(n), nil

@@ -45,7 +45,8 @@ func TestLoan(t *testing.T) {
 			s := &from.sender
 			s.source = &oneFrame{f}
 			s.state.Store(busy)
-			if s.drain(math.MaxInt, false); len(s.rest) < 2 || len(s.rest[0]) == size {
+			s.drain(math.MaxInt, false)
+			if len(s.rest) < 2 || len(s.rest[0]) == size {
 				t.Fatalf("the full socket left %d pieces", len(s.rest))
 			}
 			endAt("partly sent")
@@ -74,7 +75,8 @@ func TestLoanOfDiscardedFrame(t *testing.T) {
 	old := f.Borrow([]byte("old"))
 	f.Reset()
 	loan := f.Borrow([]byte("new"))
-	if old.End(); old.data != nil || loan == nil || string(f.Payload(nil)) != "new" {
+	old.End()
+	if old.data != nil || loan == nil || string(f.Payload(nil)) != "new" {
 		t.Errorf("the frame has %q", f.Payload(nil))
 	}
 }

@@ -75,7 +75,8 @@ func (c *cipher) write(fd uintptr, pieces [][]byte) (done int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	if c.sent += n; c.sent < len(c.out) {
+	c.sent += n
+	if c.sent < len(c.out) {
 		return 0, nil
 	}
 	return c.plain, nil

@@ -264,7 +264,8 @@ func (c *Conn) send(ctx context.Context, source Source) {
 				c.Flush()
 			}
 			alive := heard.tick(c.reads.Load())
-			if c.silent.Store(int32(heard.silent)); !alive {
+			c.silent.Store(int32(heard.silent))
+			if !alive {
 				c.fail(errSilent)
 			}
 		}
@@ -287,7 +288,8 @@ type watch struct {
 // tick returns false once the same read has been blocked for more than silentTicks. It counts ticks rather than time,
 // so that a pause of this process is not mistaken for the peer's silence.
 func (w *watch) tick(reads uint64) bool {
-	if w.silent++; reads != w.seen || reads%2 == 0 {
+	w.silent++
+	if reads != w.seen || reads%2 == 0 {
 		w.seen, w.silent = reads, 0
 	}
 	return w.silent <= silentTicks
@@ -321,7 +323,8 @@ func (s *sender) finish(cause error) {
 		f := NewFrame(helloMax)
 		text := cause.Error()
 		f.Buf = append(f.Buf, text[:min(len(text), helloMax)]...)
-		if s.rest = f.finish(kindEnd, nil); !s.send() {
+		s.rest = f.finish(kindEnd, nil)
+		if !s.send() {
 			return
 		}
 	}

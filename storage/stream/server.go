@@ -136,7 +136,8 @@ func (s *Server) hello(ctx context.Context, nc *trust.Conn) (*Conn, func(context
 	n := 0
 	for n < len(magic) && string(first[:n]) == magic[:n] {
 		k, err := nc.Read(first[n:])
-		if n += k; err != nil && n < len(magic) {
+		n += k
+		if err != nil && n < len(magic) {
 			return nil, nil, fmt.Errorf("stream: %w", err)
 		}
 	}

@@ -19,7 +19,8 @@ func (i *Identity) checkLocal(nc net.Conn) error {
 	if i == nil || !i.local.Load() || i.now().trusts() || IsLocal(nc.RemoteAddr().String()) {
 		return nil
 	}
-	if i.refresh(); i.now().trusts() {
+	i.refresh()
+	if i.now().trusts() {
 		return nil
 	}
 	return errors.New("trust: this machine has no certificate yet, so it accepts only its own connections")

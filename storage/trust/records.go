@@ -35,7 +35,8 @@ func (r *records) Read(b []byte) (int, error) {
 	if r.have < len(r.head) {
 		n, err := r.from.Read(b[:min(len(b), len(r.head)-r.have)])
 		copy(r.head[r.have:], b[:n])
-		if r.have += n; r.have == len(r.head) {
+		r.have += n
+		if r.have == len(r.head) {
 			r.left = int(r.head[3])<<8 | int(r.head[4])
 			r.spoke = r.spoke || r.head[0] == handshakeByte
 		}
@@ -86,7 +87,8 @@ func (c *Conn) Seal(dst []byte, pieces [][]byte, most int) (records []byte, took
 	for _, p := range pieces {
 		var n int
 		n, err = c.Write(p[:min(len(p), most-took)])
-		if took += n; err != nil || took == most {
+		took += n
+		if err != nil || took == most {
 			break
 		}
 	}

@@ -115,7 +115,8 @@ func (c *aioContext) read(fd uintptr, ranges []Range, name string) bool {
 	for next < end || flying > 0 {
 		if n := min(end-next, aioDepth-flying); n > 0 {
 			taken := c.submit(fd, ranges, next, n, &pinner)
-			if next, flying = next+taken, flying+taken; taken < n {
+			next, flying = next+taken, flying+taken
+			if taken < n {
 				end = next
 			}
 		}

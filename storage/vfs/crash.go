@@ -64,7 +64,8 @@ func (c *crasher) survivors(style crashStyle, n int) (keep []bool, torn int) {
 	keep, torn = make([]bool, n), -1
 	cut := n
 	if style == prefix {
-		if cut = c.rng.IntN(n + 1); cut < n {
+		cut = c.rng.IntN(n + 1)
+		if cut < n {
 			torn = cut
 			keep[cut] = true
 		}
@@ -125,7 +126,8 @@ func (c *crasher) build(n *memNode) *memNode {
 	for _, name := range sortedNames(names) {
 		child := c.build(names[name])
 		made.children[name], made.durable[name] = child, child
-		if child.links++; child.links == 1 {
+		child.links++
+		if child.links == 1 {
 			c.out.mu.used += int64(len(child.pages))
 		}
 	}

@@ -144,7 +144,8 @@ func (m *Mem) linkLocked(tx *memTx, dir *memNode, name string) {
 	}
 	dir.children[name] = tx.node
 	dir.pending = append(dir.pending, memEffect{tx: tx, name: name})
-	if tx.node.links++; tx.node.links == 1 {
+	tx.node.links++
+	if tx.node.links == 1 {
 		m.mu.used += int64(len(tx.node.pages))
 	}
 }
@@ -156,7 +157,8 @@ func (m *Mem) unlinkLocked(tx *memTx, dir *memNode, name string) {
 }
 
 func (m *Mem) dropLinkLocked(n *memNode) {
-	if n.links--; n.links == 0 {
+	n.links--
+	if n.links == 0 {
 		m.mu.used -= int64(len(n.pages))
 	}
 }

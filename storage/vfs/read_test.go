@@ -82,7 +82,8 @@ func TestReadBatchRefused(t *testing.T) {
 		ranges[i].Data = Aligned(DirectAlign)
 	}
 	for _, bad := range []int{0, 3, aioDepth, aioDepth + 3} {
-		if ranges[bad].Offset = -DirectAlign; ReadBatch(f, ranges) {
+		ranges[bad].Offset = -DirectAlign
+		if ReadBatch(f, ranges) {
 			t.Errorf("range %d has a negative offset, and was accepted", bad)
 		}
 		ranges[bad].Offset = 0
@@ -130,7 +131,8 @@ func TestMissReadsNothing(t *testing.T) {
 	}
 	defer noCachestat.Store(false)
 	for _, missing := range []bool{false, true} {
-		if noCachestat.Store(missing); !Cached(f, size/2+1, size/4) || Cached(f, 1, size-1) || !ReadCached(f, p, size/2) {
+		noCachestat.Store(missing)
+		if !Cached(f, size/2+1, size/4) || Cached(f, 1, size-1) || !ReadCached(f, p, size/2) {
 			t.Errorf("wrong answers; without cachestat: %v", missing)
 		}
 	}

@@ -149,7 +149,8 @@ func (t *transfer) writeSync(fd int) {
 	if synced {
 		return
 	}
-	if t.whole(unix.SYS_PWRITE64, fd); t.err == nil {
+	t.whole(unix.SYS_PWRITE64, fd)
+	if t.err == nil {
 		t.sync(fd)
 	}
 }

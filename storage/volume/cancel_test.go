@@ -35,7 +35,8 @@ func TestFenceReachesAllPieces(t *testing.T) {
 		if req.Op != chunkwire.Write {
 			return
 		}
-		if seen = append(seen, req.Fence.Generation); len(seen) == 1 {
+		seen = append(seen, req.Fence.Generation)
+		if len(seen) == 1 {
 			cancel()
 			h.Fence(nil)
 		}

@@ -124,7 +124,8 @@ func TestSuccessorFences(t *testing.T) {
 			ctx, abort := context.WithCancel(t.Context())
 			defer abort()
 			go func() { _ = old.write(ctx, 2) }()
-			if synctest.Wait(); canceled {
+			synctest.Wait()
+			if canceled {
 				abort()
 				synctest.Wait()
 			}
@@ -139,7 +140,8 @@ func TestSuccessorFences(t *testing.T) {
 			f.lead(1)
 			<-fenced
 			release()
-			if synctest.Wait(); f.first() != 1 {
+			synctest.Wait()
+			if f.first() != 1 {
 				t.Error("the write took effect after the fence")
 			}
 		})

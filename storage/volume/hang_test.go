@@ -58,7 +58,8 @@ func TestHangWhileLooking(t *testing.T) {
 			now := g.now()
 			time.Sleep(2 * hangMin)
 			g.look(now)
-			if next(g); g.seen.Load() != 1 {
+			next(g)
+			if g.seen.Load() != 1 {
 				t.Errorf("%d hangs", g.seen.Load())
 			}
 			if n := g.count(); n != 1 {

@@ -15,10 +15,12 @@ func TestRepetitionIsLeft(t *testing.T) {
 	c := h.claimLocked(1)
 	c.open = 1
 	c.settle(&piece{sent: true, request: chunkwire.Request{Fence: at(1)}}, at(2))
-	if h.confirmed(c, at(2)); c.left != at(2) {
+	h.confirmed(c, at(2))
+	if c.left != at(2) {
 		t.Errorf("left %v after generation 2 was confirmed", c.left)
 	}
-	if h.confirmed(c, at(3)); c.left != (layout.Fence{}) {
+	h.confirmed(c, at(3))
+	if c.left != (layout.Fence{}) {
 		t.Errorf("left %v after generation 3 was confirmed", c.left)
 	}
 }

@@ -71,7 +71,8 @@ func (c *Client) tryAttach(ctx context.Context, q attachCall, timeout time.Durat
 		return a, err
 	}
 	silent := err != nil && short.Err() != nil
-	if c.outage.lasts.Store(silent); silent {
+	c.outage.lasts.Store(silent)
+	if silent {
 		err = errSilent
 	}
 	return a, err

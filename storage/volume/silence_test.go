@@ -63,7 +63,8 @@ func (o *owners) tap(handle int) func(*chunkwire.Request) {
 		if other, ok := o.of[r.Fence.Epoch]; ok && other != handle {
 			o.t.Errorf("handles %d and %d both use epoch %d", other, handle, r.Fence.Epoch)
 		}
-		if o.last = max(o.last, r.Fence.Epoch); o.of[r.Fence.Epoch] == 0 {
+		o.last = max(o.last, r.Fence.Epoch)
+		if o.of[r.Fence.Epoch] == 0 {
 			o.moves++
 		}
 		o.of[r.Fence.Epoch] = handle

@@ -196,10 +196,12 @@ func (h *Handle) attach(ctx context.Context) error {
 	case own == 0 || ctx.Err() != nil || had == 0 && errors.Is(err, ErrAccessRevoked):
 		return fmt.Errorf("volume: attach %d for %s: %w", volume, h.initiator, err)
 	default:
-		if a = (Attachment{Initiator: id, Epoch: own}); next {
+		a = (Attachment{Initiator: id, Epoch: own})
+		if next {
 			a.Epoch = own.Above(seen)
 		}
-		if q.seen = a.Epoch; errors.Is(err, errSilent) {
+		q.seen = a.Epoch
+		if errors.Is(err, errSilent) {
 			h.client.owe(q)
 		}
 	}

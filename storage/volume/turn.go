@@ -24,7 +24,8 @@ func (o *operation) charge(ctx context.Context, p *piece) error {
 	if !c.budget.tryTake(o.bytes) {
 		began := time.Now()
 		err := c.budget.take(ctx, o.volume, o.bytes, o.turn(p), c.hangs.now)
-		if o.held(time.Since(began)); err != nil {
+		o.held(time.Since(began))
+		if err != nil {
 			return err
 		}
 	}
@@ -85,7 +86,8 @@ func (o *operation) send(ctx context.Context, p *piece) error {
 			return err
 		})
 	}
-	switch p.sent = err == nil; {
+	p.sent = err == nil
+	switch {
 	case errors.Is(err, chunkclient.ErrNoTurn):
 		return errNotProven
 	case errors.Is(err, chunkclient.ErrStopped):

@@ -56,7 +56,8 @@ func TestDeepQueueIsNotRetried(t *testing.T) {
 				all := n.arrivals()
 				seen, from := map[identity]bool{}, all[0].at.Add(c.learn)
 				for _, a := range all {
-					if id := (identity{a.Copyset, a.Seq}); !c.read && !a.at.Before(from) {
+					id := (identity{a.Copyset, a.Seq})
+					if !c.read && !a.at.Before(from) {
 						if seen[id] {
 							t.Fatalf("write %v was sent twice", id)
 						}
@@ -79,7 +80,8 @@ func TestSmallRequestsPass(t *testing.T) {
 		block := make([]byte, 4096)
 		for i := range 24 {
 			began, from, id := time.Now(), len(n.arrivals()), layout.VolumeID(1)
-			switch off := in(i%networkCopysets + 1); i % 4 {
+			off := in(i%networkCopysets + 1)
+			switch i % 4 {
 			case 0:
 				must(t, h.WriteAt(n.ctx, block, off))
 			case 1:

@@ -51,7 +51,8 @@ func (r *replica) run(log []copyset.Command, peers ...*replica) {
 		r.data.Begin(index, nil)
 		res, err := r.state.Apply(index, 1, c.AppendTo(nil), r.data)
 		var e *blockstore.ChecksumError
-		switch tries++; {
+		tries++
+		switch {
 		case err == nil && res.Outcome.Code != copyset.Invalid:
 			r.data.End(index, 1)
 			r.outcomes, tries = append(r.outcomes, res.Outcome), 0

@@ -98,7 +98,8 @@ func TestAhead(t *testing.T) {
 		if err := m.Write(second, 8*layout.BlockSize, blocks(1, 1), nil); err != nil {
 			t.Errorf("entry %d writes another block: %v", index, err)
 		}
-		if m.End(index, 1); m.Ahead() != (index < 14) {
+		m.End(index, 1)
+		if m.Ahead() != (index < 14) {
 			t.Errorf("after entry %d: ahead %v", index, m.Ahead())
 		}
 		if at, _ := m.cs.Applied(); at != index {

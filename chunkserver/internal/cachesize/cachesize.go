@@ -50,7 +50,8 @@ func Memory(root fs.FS, limit int64) int64 {
 			}
 		}
 	}
-	if limit = min(shared, own, limit); limit == math.MaxInt64 {
+	limit = min(shared, own, limit)
+	if limit == math.MaxInt64 {
 		return 0
 	}
 	return limit

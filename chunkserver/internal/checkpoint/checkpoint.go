@@ -203,7 +203,8 @@ func (c *Checkpointer[P]) Run(ctx context.Context) {
 			continue
 		}
 		changed := c.activity.Swap(unchanged) == active
-		if next = c.poll(ctx); changed || !c.activity.CompareAndSwap(unchanged, idle) {
+		next = c.poll(ctx)
+		if changed || !c.activity.CompareAndSwap(unchanged, idle) {
 			next = 0
 		}
 	}

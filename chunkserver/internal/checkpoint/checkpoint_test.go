@@ -198,7 +198,8 @@ func TestReplicasCheckpointApart(t *testing.T) {
 	if together > len(times)/10 {
 		t.Errorf("%d of %d checkpoints began with another disk's", together, len(times))
 	}
-	if slices.Sort(first); len(slices.Compact(first)) != 3 {
+	slices.Sort(first)
+	if len(slices.Compact(first)) != 3 {
 		t.Errorf("the stores' limits are scaled by %v", first)
 	}
 }

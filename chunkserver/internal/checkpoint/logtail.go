@@ -70,7 +70,8 @@ func (t *LogTail) Index(applied, entries uint64, bytes int64) uint64 {
 func (t *LogTail) Upto(applied, first, needed, entries uint64, bytes int64, how TruncateOptions) uint64 {
 	index := t.Index(applied, entries, bytes)
 	if how.All && index < first {
-		if index = applied; needed >= first {
+		index = applied
+		if needed >= first {
 			index = min(applied, needed)
 		}
 	}

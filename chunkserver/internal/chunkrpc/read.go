@@ -89,7 +89,8 @@ func (r *read) cached() *chunkwire.Response {
 	p := acquire()
 	reserve(p, int(r.n))
 	crcs, res, ok := r.g.ReadCached(r.chunk, r.off, p.Data, p.CRCs[:0], &r.access)
-	if p.CRCs = crcs; !ok || res.Status == multiraft.Behind {
+	p.CRCs = crcs
+	if !ok || res.Status == multiraft.Behind {
 		release(p)
 		return nil
 	}

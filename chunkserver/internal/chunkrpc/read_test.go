@@ -101,7 +101,8 @@ func answered(t *testing.T, se *session) (ids []uint64) {
 	synctest.Wait()
 	for se.Next() != nil {
 		for _, p := range se.sent {
-			if ids = append(ids, p.ID); p.Status != chunkwire.OK {
+			ids = append(ids, p.ID)
+			if p.Status != chunkwire.OK {
 				t.Errorf("request %d: status %d %s", p.ID, p.Status, p.Message)
 			}
 		}
@@ -205,7 +206,8 @@ func TestCachedReadsShareAFrame(t *testing.T) {
 		calls := &flushes{}
 		se.conn = calls
 		send(slices.Repeat([]*chunkv1.Request{readOf(1, 9, cachedChunk, 4096)}, 15)...)
-		if se.Next(); *calls != (flushes{flushed: 1}) || len(se.sent) != 15 {
+		se.Next()
+		if *calls != (flushes{flushed: 1}) || len(se.sent) != 15 {
 			t.Errorf("%+v, and the frame has %d responses", *calls, len(se.sent))
 		}
 	})
@@ -220,7 +222,8 @@ func TestSmallResponsesPass(t *testing.T) {
 	}
 	for range 5 {
 		q.batch(nil)
-		if q.push(small); q.batch(nil)[0] != small {
+		q.push(small)
+		if q.batch(nil)[0] != small {
 			t.Fatal("a small response waits for a second large one")
 		}
 	}
@@ -230,8 +233,11 @@ func TestSmallResponsesPass(t *testing.T) {
 	for passed := 0; q.large.len() > 0; {
 		if batch := q.batch(nil); batch[0] == large {
 			passed = 0
-		} else if passed += len(batch) * length(small); passed > length(large)+batchBytes {
-			t.Fatalf("%d bytes have passed a large response", passed)
+		} else {
+			passed += len(batch) * length(small)
+			if passed > length(large)+batchBytes {
+				t.Fatalf("%d bytes have passed a large response", passed)
+			}
 		}
 	}
 }
@@ -240,7 +246,8 @@ func TestSmallResponsesPass(t *testing.T) {
 func TestLongBuffersAreAligned(t *testing.T) {
 	for _, n := range []int{4096, 64 << 10, 36 << 10, 132 << 10, 256 << 10, 4096, 1 << 20, 516 << 10, readMax, 1<<20 + 4096} {
 		p := acquire()
-		if reserve(p, n); len(p.Data) != n || n >= chunkwire.LargeMin && !vfs.IsAligned(p.Data, 0) {
+		reserve(p, n)
+		if len(p.Data) != n || n >= chunkwire.LargeMin && !vfs.IsAligned(p.Data, 0) {
 			t.Errorf("%d bytes at %p for %d", len(p.Data), p.Data, n)
 		}
 		release(p)

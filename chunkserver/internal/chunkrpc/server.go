@@ -210,7 +210,8 @@ func (se *session) take(t *chunkwire.Requests) error {
 			return err
 		}
 		for i := range list[:n] {
-			if r := &list[i]; t.Version != chunkwire.Version {
+			r := &list[i]
+			if t.Version != chunkwire.Version {
 				se.answer(weight(r), refuse(r.ID, chunkwire.BadVersion))
 			} else {
 				se.begin(r)

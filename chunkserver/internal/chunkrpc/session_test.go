@@ -342,7 +342,8 @@ func TestFill(t *testing.T) {
 	for q.len() > 0 {
 		batch := q.batch(nil)
 		out.Reset()
-		if write(out, batch); len(batch) == 0 || len(batch) > 1 && out.Len() > batchBytes {
+		write(out, batch)
+		if len(batch) == 0 || len(batch) > 1 && out.Len() > batchBytes {
 			t.Fatalf("%d responses in %d bytes", len(batch), out.Len())
 		}
 	}

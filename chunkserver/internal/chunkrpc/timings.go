@@ -31,7 +31,8 @@ func (se *session) observe(t *chunkwire.Requests) {
 		se.measured = true
 		o.Timings(t.Timings)
 	case !se.measured && slices.ContainsFunc(t.List, ofHost):
-		if se.unmeasured++; se.unmeasured >= unmeasuredMin {
+		se.unmeasured++
+		if se.unmeasured >= unmeasuredMin {
 			o.Unmeasured()
 		}
 	}

@@ -115,7 +115,8 @@ func (s *State) release(b layout.Base, d Data) {
 	if !isVersion(b) {
 		return
 	}
-	if s.users[b]--; s.users[b] == 0 {
+	s.users[b]--
+	if s.users[b] == 0 {
 		delete(s.users, b)
 		s.collect(b, d)
 	}

@@ -85,7 +85,8 @@ func TestBases(t *testing.T) {
 			before := x.s.Marshal()
 			x.m.fail, x.m.calls = true, nil
 			out, err := x.apply(baseCommand(line))
-			if x.m.fail = false; err != nil {
+			x.m.fail = false
+			if err != nil {
 				if !bytes.Equal(before, x.s.Marshal()) {
 					t.Fatalf("%s: %s has failed, and changed the state", name, line)
 				}

@@ -134,7 +134,8 @@ func (c *Command) Validate() error {
 	case OpWrite:
 		want = uint64(c.Length)
 	case OpCompareAndWrite:
-		if want = 2 * uint64(c.Length); c.Length > compareMax {
+		want = 2 * uint64(c.Length)
+		if c.Length > compareMax {
 			return fmt.Errorf("compare and write of %d bytes", c.Length)
 		}
 	case OpDiscard, OpWriteZeroes:

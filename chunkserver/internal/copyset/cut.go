@@ -217,12 +217,14 @@ func VersionsOf(blob []byte) (map[layout.VolumeID][]uint64, error) {
 func (e *encoder) cuts(c *cuts, held, bases bool) {
 	e.u(c.last, uint64(len(c.versions)))
 	for _, v := range c.versions {
-		if e.u(v.number, v.index); bases {
+		e.u(v.number, v.index)
+		if bases {
 			e.u(uint64(v.base.Volume), v.base.Version)
 			e.bool(v.dropped)
 		}
 	}
-	if e.bool(held); bases {
+	e.bool(held)
+	if bases {
 		e.u(uint64(c.base.Volume), c.base.Version, c.rebased)
 	}
 }

@@ -43,7 +43,8 @@ func TestSalvage(t *testing.T) {
 	}
 	host := Command{Chunk: layout.ChunkID{Volume: 1}, Initiator: 1, Fence: layout.Fence{Epoch: 1}, Access: 7, Seq: 1, Length: SectorSize}
 	for _, host.Op = range []Op{OpDiscard, OpWriteZeroes, OpRaise} {
-		if apply(host, Closed, true); len(s.volumes) != 0 {
+		apply(host, Closed, true)
+		if len(s.volumes) != 0 {
 			t.Fatalf("op %d left a trace", host.Op)
 		}
 	}

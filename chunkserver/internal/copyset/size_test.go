@@ -81,7 +81,8 @@ func TestGrows(t *testing.T) {
 				continue
 			}
 			apply(c)
-			if took++; x.s.Size() > least+x.s.pairs*doneBytes {
+			took++
+			if x.s.Size() > least+x.s.pairs*doneBytes {
 				t.Fatalf("seed %d, command %d: %d bytes became %d by %+v", seed, i, least, x.s.Size(), c)
 			}
 			least = min(least, x.s.Size())

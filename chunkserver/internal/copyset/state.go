@@ -209,7 +209,8 @@ func (s *State) run(c *Command, index uint64, d Data) (Outcome, error) {
 	}
 	var ini *initiator
 	if vol != nil {
-		if ini = vol.initiators[c.Initiator]; ini != nil {
+		ini = vol.initiators[c.Initiator]
+		if ini != nil {
 			if out, done := ini.known(c); done {
 				if out.Code != StaleFence {
 					s.raise(c) // the operation is an old one, its fence may be new

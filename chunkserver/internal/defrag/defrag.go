@@ -263,7 +263,8 @@ func (c *Defragmenter) defragment(ctx context.Context, content Content, x candid
 		if !sleep(ctx, c.pace.pause(time.Now(), bytes, time.Since(began), c.disk.Requests())) {
 			return blocks, ctx.Err()
 		}
-		if first = next; next == 0 {
+		first = next
+		if next == 0 {
 			return blocks, nil
 		}
 	}

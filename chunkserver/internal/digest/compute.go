@@ -97,7 +97,8 @@ func (r *Result) versions(ctx context.Context, c Content) error {
 			cur = &r.Chunks[i]
 			_, _ = h.Write(cur.Sum[:]) // never fails
 		}
-		if b = le.AppendUint32(le.AppendUint64(b[:0], d.Version), d.Block); d.Allocated {
+		b = le.AppendUint32(le.AppendUint64(b[:0], d.Version), d.Block)
+		if d.Allocated {
 			b = le.AppendUint32(append(b, 1), d.CRC)
 		} else if d.Zeroed {
 			b = append(b, 2)

@@ -74,7 +74,8 @@ func TestUnmounted(t *testing.T) {
 			m := markerOn(t, root, c.dir, c.now)
 			got, err := m.Unmounted(c.uuid)
 			must(err)
-			if got = strings.TrimPrefix(got, root+"/"); got != c.want {
+			got = strings.TrimPrefix(got, root+"/")
+			if got != c.want {
 				t.Fatalf("not mounted: %q, want %q", got, c.want)
 			}
 			must(m.Remove())

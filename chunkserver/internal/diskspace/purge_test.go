@@ -18,7 +18,8 @@ func TestWritesWaitForPurge(t *testing.T) {
 		{0, true, Low}, {reclaimWait, true, Low}, {reclaimWait, false, Full}, {WaitMax - 1, true, Low}, {WaitMax, true, Full},
 	} {
 		d.SetPurgePossible(step.possible)
-		if d.Poll(step.now, func() Sample { return Sample{Usage: blockstore.Usage{Free: 100, Reserve: 100}} }, 50); d.Verdict() != step.want {
+		d.Poll(step.now, func() Sample { return Sample{Usage: blockstore.Usage{Free: 100, Reserve: 100}} }, 50)
+		if d.Verdict() != step.want {
 			t.Errorf("step %d: verdict %d, want %d", i, d.Verdict(), step.want)
 		}
 	}

@@ -43,7 +43,8 @@ func TestShares(t *testing.T) {
 	s.Expire(5)
 	take("it has died", Low)
 	s.Expire(9)
-	if take("all have expired", Open); s.limited.Load() {
+	take("all have expired", Open)
+	if s.limited.Load() {
 		t.Error("writes still take the lock")
 	}
 }

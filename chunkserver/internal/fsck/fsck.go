@@ -157,7 +157,8 @@ func Run(ctx context.Context, dir string, opts Options) (*Report, error) {
 }
 
 func (c *checker) found(f Finding) {
-	if c.report.Total++; len(c.report.Findings) < findingsMax {
+	c.report.Total++
+	if len(c.report.Findings) < findingsMax {
 		c.report.Findings = append(c.report.Findings, f)
 	}
 }

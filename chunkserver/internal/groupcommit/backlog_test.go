@@ -109,7 +109,8 @@ func TestNothingPassesAReset(t *testing.T) {
 func TestShortageIsNoFullDisk(t *testing.T) {
 	n := 0
 	l := &fakeLog{answer: func([]raftlog.Update) error {
-		if n++; n < 3 {
+		n++
+		if n < 3 {
 			return &raftlog.NoSpaceError{Err: syscall.EMFILE}
 		}
 		return nil

@@ -133,8 +133,11 @@ func (w *Writer) Post(u raftlog.Update, done Completion) {
 		if w.mu.add(request{update: u, done: done}, large) {
 			bell = w.storeBell
 		}
-	} else if w.mu.queue = append(w.mu.queue, request{update: u, done: done}); len(w.mu.queue) == 1 {
-		bell = w.bell
+	} else {
+		w.mu.queue = append(w.mu.queue, request{update: u, done: done})
+		if len(w.mu.queue) == 1 {
+			bell = w.bell
+		}
 	}
 	w.mu.Unlock()
 	if bell != nil {
@@ -325,7 +328,8 @@ const pinnedTimes = 3
 func (w *Writer) compact() {
 	w.compacted = w.clock.Now()
 	needed, truncated := w.needsCompaction(), w.truncated
-	if w.truncated = false; w.failure != nil || !needed && !truncated {
+	w.truncated = false
+	if w.failure != nil || !needed && !truncated {
 		return
 	}
 	steps, compact := compactStepsMax, w.log.Compact

@@ -199,7 +199,8 @@ func TestLargeGoAside(t *testing.T) {
 	for _, a := range l.appends {
 		for _, u := range a {
 			if u.Copyset == 1 {
-				if seen++; (seen == 1) != (len(u.Entries) > 0) {
+				seen++
+				if (seen == 1) != (len(u.Entries) > 0) {
 					t.Errorf("update %d of copyset 1 has %d entries", seen, len(u.Entries))
 				}
 			}
@@ -258,7 +259,8 @@ func TestBugIsAlone(t *testing.T) {
 func TestNoSpaceWaits(t *testing.T) {
 	n := 0
 	l := &fakeLog{answer: func([]raftlog.Update) error {
-		if n++; n < 3 {
+		n++
+		if n < 3 {
 			return &raftlog.NoSpaceError{Err: errors.New("full")}
 		}
 		return nil
@@ -357,7 +359,8 @@ func TestShortLogIsReused(t *testing.T) {
 	w := New(sched.NewClock(nil), l, 16, testLarge, Hooks{})
 	for i, step := range []struct{ truncateTo, unused int }{{0, 0}, {7, 1}, {0, 1}} {
 		w.write(t.Context(), []request{{update: raftlog.Update{Copyset: 1, TruncateTo: uint64(step.truncateTo)}}})
-		if w.compact(); l.unused != step.unused || l.compacted != 0 {
+		w.compact()
+		if l.unused != step.unused || l.compacted != 0 {
 			t.Errorf("step %d: %d calls of CompactUnused, %d of Compact", i, l.unused, l.compacted)
 		}
 	}
@@ -368,7 +371,8 @@ func TestPinned(t *testing.T) {
 	for _, c := range []struct{ segments, pinned int }{{4 * pinnedTimes, 0}, {4*pinnedTimes + 1, 1}} {
 		l := &fakeLog{segments: c.segments}
 		w := New(sched.NewClock(nil), l, 4, testLarge, Hooks{Pinning: func([]layout.CopysetID) {}})
-		if w.compact(); l.compacted != 1 || l.pinned != c.pinned {
+		w.compact()
+		if l.compacted != 1 || l.pinned != c.pinned {
 			t.Errorf("%d segments, 4 are wanted: %d looks, %d of them for a pinned log", c.segments, l.compacted, l.pinned)
 		}
 	}

@@ -62,7 +62,8 @@ func (p *payloads) pass(queue []request) []request {
 			rest = append(rest, a)
 			continue
 		}
-		if queue = append(queue, a.request); a.loaded {
+		queue = append(queue, a.request)
+		if a.loaded {
 			p.unwritten++
 		}
 	}

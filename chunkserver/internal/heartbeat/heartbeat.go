@@ -281,7 +281,8 @@ func (b *Beat) Run(ctx context.Context) error {
 		if err != nil && !failing && ctx.Err() == nil {
 			b.cfg.Logger.Warn("heartbeat failed", zap.Error(err))
 		}
-		if failing = err != nil; !failing && b.moving() {
+		failing = err != nil
+		if !failing && b.moving() {
 			pause = intervalMin
 		}
 		select {

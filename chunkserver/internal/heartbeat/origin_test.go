@@ -96,7 +96,8 @@ type undecided struct {
 }
 
 func (u *undecided) RegisterChunkserver(ctx context.Context, r *metav1.RegisterChunkserverRequest, _ ...grpc.CallOption) (*metav1.RegisterChunkserverReply, error) {
-	if u.calls--; u.calls >= 0 {
+	u.calls--
+	if u.calls >= 0 {
 		return nil, status.Error(codes.FailedPrecondition, "it was up elsewhere a moment ago")
 	}
 	return u.fakeMeta.RegisterChunkserver(ctx, r)

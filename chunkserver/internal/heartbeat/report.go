@@ -74,7 +74,8 @@ func (b *Beat) copyset(g *multiraft.Report) (awake *metav1.CopysetReport, quiet 
 		return nil, m.encoded
 	}
 	c := copysetReport(g)
-	if c.UsageKept = g.Leading && !usage; usage {
+	c.UsageKept = g.Leading && !usage
+	if usage {
 		c.Usage = volumeUsage(g)
 	}
 	if d != nil {

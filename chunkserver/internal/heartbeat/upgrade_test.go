@@ -14,7 +14,8 @@ func TestUpgrade(t *testing.T) {
 	b, m, _, _ := newBeat(t)
 	var got []level.Level
 	b.cfg.Upgrade = func(l level.Level) error {
-		if got = append(got, l); len(got) == 2 {
+		got = append(got, l)
+		if len(got) == 2 {
 			return errors.New("no space")
 		}
 		return nil

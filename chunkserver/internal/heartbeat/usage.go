@@ -71,7 +71,8 @@ func (u *usages) answered(r *metav1.ChunkserverHeartbeatReply) {
 		u.by = by
 		clear(u.reported) // the new metaserver has only this heartbeat
 	}
-	if u.forgets = !r.GetKeepsUsage(); !u.forgets {
+	u.forgets = !r.GetKeepsUsage()
+	if !u.forgets {
 		maps.Copy(u.reported, u.inFlight)
 	}
 }

@@ -56,7 +56,8 @@ func TestAnswers(t *testing.T) {
 		t.Error("who answered lately is not known")
 	}
 	a.Note(3, 30, 50)
-	if a.Forget(3); a.Of(3) != 0 || a.Of(2) != 20 {
+	a.Forget(3)
+	if a.Of(3) != 0 || a.Of(2) != 20 {
 		t.Error("not the answer of that peer is forgotten")
 	}
 	a.Reset()

@@ -75,7 +75,8 @@ func (g *Group) propose(c *copyset.Command, w Waiter, cached bool) bool {
 	if p == nil {
 		return true
 	}
-	if c.Exact = (c.Op == copyset.OpCompareAndWrite || c.Op == copyset.OpRaise && c.Seq != 0) && g.exact(); !c.Exact && c.Op == copyset.OpRaise {
+	c.Exact = (c.Op == copyset.OpCompareAndWrite || c.Op == copyset.OpRaise && c.Seq != 0) && g.exact()
+	if !c.Exact && c.Op == copyset.OpRaise {
 		c.Seq = 0 // older releases have no exchange to forget
 	}
 	g.node.Propose(p, c)

@@ -54,7 +54,8 @@ func TestLostBlocks(t *testing.T) {
 			if r := c.propose(1, cmd); r.Status == Done {
 				t.Fatalf("op %d in a closed copyset: %+v", cmd.Op, r)
 			}
-			if cmd.Fence.Epoch = 7; c.retry(cmd).Code != copyset.OK {
+			cmd.Fence.Epoch = 7
+			if c.retry(cmd).Code != copyset.OK {
 				t.Fatalf("op %d of the salvage fails", cmd.Op)
 			}
 		}

@@ -34,7 +34,8 @@ func TestPreloadOnAppend(t *testing.T) {
 		c.until("all replicas load the map", func() bool {
 			loaded := 0
 			for id, s := range c.servers {
-				if cmd := c.command(1, 2); write.Load() == 0 {
+				cmd := c.command(1, 2)
+				if write.Load() == 0 {
 					c.group(id).Propose(&cmd, make(waiter, 1))
 				}
 				if n := s.store.MapCache(); n.Preloads > 0 && n.Misses == 0 {

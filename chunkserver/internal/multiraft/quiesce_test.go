@@ -282,7 +282,8 @@ func (c *cluster) yields(lead layout.ChunkserverID) {
 		c.t.Fatal(err)
 	}
 	began := time.Now()
-	if c.leader(lead); time.Since(began) > time.Duration(Default().ElectionTicks)*testTick {
+	c.leader(lead)
+	if time.Since(began) > time.Duration(Default().ElectionTicks)*testTick {
 		c.t.Errorf("another one leads after %v, more than an election timeout", time.Since(began))
 	}
 }

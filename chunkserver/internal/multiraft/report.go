@@ -67,7 +67,8 @@ func (g *Group) Report() Report {
 	}
 	r.SendQueued, r.SendErr = g.images.Trouble()
 	r.Leaderless, r.LeaderlessLonger = g.node.Leaderless()
-	if changed := g.content.Changed(); g.log != nil {
+	changed := g.content.Changed()
+	if g.log != nil {
 		durable, _ := g.content.Store().Durable()
 		r.MembersDurable = max(durable, g.log.HardState().GetCommit()) >= changed
 		r.LastIndex, r.LastTerm = g.logEnd()
@@ -81,7 +82,8 @@ func (g *Group) Report() Report {
 	if err := g.node.Err(); err != nil {
 		r.Err, r.Leading = err, false
 	}
-	if r.OutOfSpace = outOfSpace(r.Err); r.OutOfSpace {
+	r.OutOfSpace = outOfSpace(r.Err)
+	if r.OutOfSpace {
 		r.Bytes = g.storedBytes()
 	}
 	if r.Leading {

@@ -333,7 +333,8 @@ func (s *imageSpace) take(n int64) error {
 	n = min(n, s.left) // the stream is a little longer than its blocks
 	s.left -= n
 	h.promised.Add(-n)
-	if h.spend(n); s.keep > 0 && h.space.Verdict() != diskspace.Open && n > max(s.free(), 0) {
+	h.spend(n)
+	if s.keep > 0 && h.space.Verdict() != diskspace.Open && n > max(s.free(), 0) {
 		return fmt.Errorf("%w for the rest of a raft snapshot", blockstore.ErrNoSpace)
 	}
 	return nil

@@ -29,7 +29,8 @@ func TestStateFull(t *testing.T) {
 		for r.Status != Busy && seq < 1000 {
 			seq++
 			for ini := range layout.InitiatorID(initiators) {
-				if r = c.propose(lead, miscompare(1+ini, seq)); r.Status != Done {
+				r = c.propose(lead, miscompare(1+ini, seq))
+				if r.Status != Done {
 					break
 				}
 			}

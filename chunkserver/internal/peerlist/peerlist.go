@@ -55,7 +55,8 @@ type Record struct {
 
 // after returns the record that follows old.
 func (r Record) after(old Record) Record {
-	if r.Removed = old.Removed; r.State == Removed {
+	r.Removed = old.Removed
+	if r.State == Removed {
 		r.Removed = max(r.Removed, r.Peer)
 	}
 	return r

@@ -95,7 +95,8 @@ func (l *link) add(m *multiraft.Message) queued {
 		return queuedLost
 	}
 	l.mu.bytes += size
-	if l.mu.queue = append(l.mu.queue, *m); len(l.mu.queue) == 1 {
+	l.mu.queue = append(l.mu.queue, *m)
+	if len(l.mu.queue) == 1 {
 		return queuedAny | queuedFirst
 	}
 	return queuedAny

@@ -165,7 +165,8 @@ func TestTimeoutNowBehindEntries(t *testing.T) {
 	defer b.sink.mu.Unlock()
 	last := uint64(0)
 	for _, m := range b.sink.got[before:] {
-		switch round := m.Stamp; m.Raft.GetType() {
+		round := m.Stamp
+		switch m.Raft.GetType() {
 		case raftpb.MsgApp:
 			last = round
 		case raftpb.MsgTimeoutNow:

@@ -250,7 +250,8 @@ func (r *snapReceiver) take(ctx context.Context, b []byte) (err error) {
 		return err
 	}
 	was := r.short
-	switch r.short = r.pause(ctx, len(b), time.Since(began), rateMin); {
+	r.short = r.pause(ctx, len(b), time.Since(began), rateMin)
+	switch {
 	case r.short && !was:
 		r.respond(short)
 	case !r.short && was:
@@ -262,7 +263,8 @@ func (r *snapReceiver) take(ctx context.Context, b []byte) (err error) {
 func (r *snapReceiver) finish() error {
 	err := r.in.Finish()
 	r.in.Close() // before the response, after which the sender may begin another one
-	if r.in, r.ended = nil, true; err != nil {
+	r.in, r.ended = nil, true
+	if err != nil {
 		return err
 	}
 	r.n.transferred()

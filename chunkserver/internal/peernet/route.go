@@ -81,7 +81,8 @@ func ordered(m *multiraft.Message) bool {
 func isLarge(m multiraft.Message) bool {
 	size := 0
 	for _, e := range m.Raft.GetEntries() {
-		if size += len(e.GetData()); len(e.GetData()) >= largeEntry {
+		size += len(e.GetData())
+		if len(e.GetData()) >= largeEntry {
 			return true
 		}
 	}
@@ -154,7 +155,8 @@ func (r *router) choose(large bool) int {
 // put queues a message on the route's stream.
 func (r *router) put(rt *route, m *multiraft.Message) {
 	if len(m.Raft.GetEntries()) > 0 {
-		if rt.sent = lastIndex(m); isLarge(*m) {
+		rt.sent = lastIndex(m)
+		if isLarge(*m) {
 			rt.large = rt.sent
 		}
 	}
@@ -175,7 +177,8 @@ func (r *router) acknowledged(m *multiraft.Message) {
 	if !ok || rt.term != m.Raft.GetTerm() || rt.to != m.Raft.GetFrom() {
 		return
 	}
-	if rt.silentFor = 0; m.Raft.GetIndex() >= rt.large {
+	rt.silentFor = 0
+	if m.Raft.GetIndex() >= rt.large {
 		rt.large = 0
 	}
 	if m.Raft.GetIndex() >= rt.sent {
@@ -195,12 +198,14 @@ func (r *router) acknowledged(m *multiraft.Message) {
 func (r *router) tick() {
 	for id, rt := range r.routes {
 		if len(rt.held) > 0 {
-			if rt.heldFor++; rt.heldFor >= holdTicks {
+			rt.heldFor++
+			if rt.heldFor >= holdTicks {
 				r.release(&rt)
 			}
 		}
 		rt.silentFor++
-		if r.routes[id] = rt; rt.silentFor >= forgetTicks && len(rt.held) == 0 {
+		r.routes[id] = rt
+		if rt.silentFor >= forgetTicks && len(rt.held) == 0 {
 			r.forget(id)
 		}
 	}

@@ -177,7 +177,8 @@ func (p *pair) deliver(s int) bool {
 		return false
 	}
 	m := (*q)[0]
-	if *q = (*q)[1:]; q != &p.responses {
+	*q = (*q)[1:]
+	if q != &p.responses {
 		_ = p.followers[m.Copyset].Step(m.Raft)
 		p.responses = append(p.responses, p.followers[m.Copyset].ready(m.Copyset)...)
 		return true

@@ -249,7 +249,8 @@ func (in *incoming) receive(b []byte, buffer *payload.Buffer) error {
 	if err := in.parse(b, buffer != nil); err != nil || buffer == nil {
 		return err
 	}
-	if buffer.Retain(); len(in.messages) == 1 {
+	buffer.Retain()
+	if len(in.messages) == 1 {
 		in.messages[0].Buffer = buffer
 	}
 	return nil
@@ -348,11 +349,13 @@ func (s *space) decode(b []byte) (*raftpb.Message, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.entries -= entries; s.entries < 0 {
+	s.entries -= entries
+	if s.entries < 0 {
 		return nil, fmt.Errorf("%w: more than %d entries", errTooMuch, entriesMax)
 	}
 	if general > 0 {
-		if s.general -= general; s.general < 0 {
+		s.general -= general
+		if s.general < 0 {
 			return nil, fmt.Errorf("%w: more than %d bytes outside entries", errTooMuch, generalMax)
 		}
 		m := &raftpb.Message{}

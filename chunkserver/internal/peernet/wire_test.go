@@ -105,7 +105,8 @@ func TestBatchEncoding(t *testing.T) {
 	out.reset()
 	for i := range msgs {
 		if !out.add(&msgs[i]) {
-			if out.reset(); !out.add(&msgs[i]) {
+			out.reset()
+			if !out.add(&msgs[i]) {
 				t.Fatal("an empty batch takes no message")
 			}
 		}

@@ -98,7 +98,8 @@ func (p *Liveness) Tick() (lost []layout.ChunkserverID) {
 		if s.lost {
 			continue
 		}
-		if s.missed++; s.missed >= p.missesMax {
+		s.missed++
+		if s.missed >= p.missesMax {
 			s.lost = true
 			lost = append(lost, cs)
 		}

@@ -50,7 +50,8 @@ func (a *Negotiation) Touch() { *a = Negotiation{} }
 // If not all followers agree within askTicks, the negotiation starts over.
 func (a *Negotiation) Tick(quietTicks, askTicks int) (due bool) {
 	if a.ticks > 0 {
-		if a.ticks++; a.ticks > askTicks {
+		a.ticks++
+		if a.ticks > askTicks {
 			a.Touch()
 		}
 		return false

@@ -75,7 +75,8 @@ func TestRenew(t *testing.T) {
 	p := NewLiveness(^Incarnation(0), period, election)
 	for range 3 {
 		old := p.Own()
-		if p.Renew(); p.Own() == old || p.Own() == 0 {
+		p.Renew()
+		if p.Own() == old || p.Own() == 0 {
 			t.Errorf("incarnation %d follows %d", p.Own(), old)
 		}
 	}

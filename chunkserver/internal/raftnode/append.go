@@ -44,7 +44,8 @@ func (r *appendRequest) Written(err error) {
 		n.w.enqueue(event{n: n, kind: evLocal, msg: m}, !r.unhurried)
 	}
 	n.appending.Add(-1)
-	if a := n.w.all; r.began != 0 {
+	a := n.w.all
+	if r.began != 0 {
 		a.cfg.Appended(r.bytes, a.now()-r.began)
 	}
 }

@@ -32,10 +32,12 @@ func TestAppliedWakes(t *testing.T) {
 		if c.quiet {
 			n.period.Add(1)
 		}
-		if n.Applied(&raftpb.Message{Entries: c.entries}); n.w.mu.rung != c.wakes || len(n.w.mu.queue) != 1 {
+		n.Applied(&raftpb.Message{Entries: c.entries})
+		if n.w.mu.rung != c.wakes || len(n.w.mu.queue) != 1 {
 			t.Errorf("%s: woken %v, with %d events", name, n.w.mu.rung, len(n.w.mu.queue))
 		}
-		if n.ConfirmDir(); !n.w.mu.rung {
+		n.ConfirmDir()
+		if !n.w.mu.rung {
 			t.Errorf("%s: the next event did not wake the worker", name)
 		}
 	}

@@ -66,7 +66,8 @@ func (w *worker) completeLarge(n *Node, appended []*raftpb.Entry) {
 			panic("raftnode: an accepted proposal is missing from the log") // before anything is sent or written
 		}
 		e := appended[at]
-		if e.Data = s.Data; len(s.given) < len(s.Data) {
+		e.Data = s.Data
+		if len(s.given) < len(s.Data) {
 			n.uncounted = append(n.uncounted, uncountedEntry{e.GetIndex(), uint64(len(s.Data))})
 		}
 		w.keep(n, s.buffer, appended[at:at+1])

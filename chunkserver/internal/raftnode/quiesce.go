@@ -194,7 +194,8 @@ func (q *quiescence) wake() {
 // call wakes the leader with an unsolicited heartbeat response, which tells raft nothing false.
 func (q *quiescence) call() {
 	n, w := q.n, q.n.w
-	if q.calling = n.state == raft.StateFollower && n.lead != 0; q.calling {
+	q.calling = n.state == raft.StateFollower && n.lead != 0
+	if q.calling {
 		w.send(n, &raftpb.Message{
 			Type: raftpb.MsgHeartbeatResp.Enum(), From: new(uint64(n.peer)), To: new(uint64(n.lead)), Term: new(n.term),
 		})

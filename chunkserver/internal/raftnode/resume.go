@@ -35,7 +35,8 @@ func Resume(log recoveredLog, index, term uint64) (hard *raftpb.HardState, reset
 		return nil, false, fmt.Errorf("its log starts at %d, its data ends at %d", first, index)
 	}
 	was := log.HardState()
-	if reset = index > last; !reset {
+	reset = index > last
+	if !reset {
 		at, err := log.Term(index)
 		if err != nil {
 			return nil, false, err

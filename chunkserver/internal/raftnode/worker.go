@@ -132,9 +132,11 @@ func (w *worker) round(events []event) {
 			ev.reply <- ErrStopped // not answered yet: handlers reply last
 		}
 	}
-	if w.ticked = w.now-w.lastTick >= w.all.cfg.Tick; w.ticked {
+	w.ticked = w.now-w.lastTick >= w.all.cfg.Tick
+	if w.ticked {
 		before := w.lastTick
-		if w.lastTick = w.now; lease.TicksMadeUp.Made() {
+		w.lastTick = w.now
+		if lease.TicksMadeUp.Made() {
 			w.lastTick = before + w.all.cfg.Tick
 		}
 		for _, n := range w.awake {
@@ -320,11 +322,13 @@ func (w *worker) tick(n *Node) {
 	if n.lead != 0 || !n.ballot.withholdsTick(n.appending.Load() > 0, w.now) {
 		n.tickRaft()
 	}
-	if n.ticks++; n.ticks%reportTicks == 0 {
+	n.ticks++
+	if n.ticks%reportTicks == 0 {
 		w.publishReport(n)
 	}
 	if n.transferTicks > 0 {
-		if n.transferTicks++; n.transferTicks > w.all.cfg.ElectionTicks+1 {
+		n.transferTicks++
+		if n.transferTicks > w.all.cfg.ElectionTicks+1 {
 			n.yield()
 		}
 	}
@@ -334,12 +338,14 @@ func (w *worker) tick(n *Node) {
 func (n *Node) tickRaft() {
 	n.raw.Tick()
 	if n.eager > 0 && n.lead == 0 {
-		if n.eager--; n.eager%2 == 0 {
+		n.eager--
+		if n.eager%2 == 0 {
 			_ = n.raw.Campaign() // retried
 		}
 	}
 	if n.campaignIn > 0 && n.lead == 0 { // not before drain has seen that the leader is forgotten
-		if n.campaignIn--; n.campaignIn == 0 {
+		n.campaignIn--
+		if n.campaignIn == 0 {
 			_ = n.raw.Campaign() // raft's own timeout is the retry
 		}
 	}

@@ -27,7 +27,8 @@ func TestOutgoing(t *testing.T) {
 	if !o.wanted(7) || o.order(8) || o.wanted(9) || !o.order(10) {
 		t.Error("the order does not last as long as raft asks")
 	}
-	if o.cancel(); !o.order(11) {
+	o.cancel()
+	if !o.order(11) {
 		t.Error("no other image can be ordered after one that was not made")
 	}
 	for name, x := range map[string]struct {
@@ -109,7 +110,8 @@ func TestKeep(t *testing.T) {
 		}
 	}
 	image = o.add(at(100))
-	if o.end(image, 0, false); o.Keep(1000, 0, 1000, nil) != 1000 {
+	o.end(image, 0, false)
+	if o.Keep(1000, 0, 1000, nil) != 1000 {
 		t.Error("the log is kept for an image that failed")
 	}
 }

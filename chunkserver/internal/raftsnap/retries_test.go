@@ -20,7 +20,8 @@ func TestRetries(t *testing.T) {
 	fail := func() (pause time.Duration) {
 		r.Ended(1, now, failed)
 		for began := now; len(due(now)) == 0; now += 100 * time.Millisecond {
-			if pause = now - began; pause > time.Minute {
+			pause = now - began
+			if pause > time.Minute {
 				t.Fatal("never")
 			}
 		}

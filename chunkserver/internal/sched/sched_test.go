@@ -115,7 +115,8 @@ func TestScheduler(t *testing.T) {
 	ts := c.NewTasks()
 	ran := false
 	ts.Run(func(context.Context) { ran = true })
-	if ts.Stop(); !ran {
+	ts.Stop()
+	if !ran {
 		t.Error("the task did not run")
 	}
 }

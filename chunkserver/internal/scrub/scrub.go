@@ -305,7 +305,8 @@ func (s *Scrubber) chunk(ctx context.Context, content Content, at Place) bool {
 			next = v.Next
 			return v, err
 		}, func(st *State) {
-			if at.Block = next; next == 0 {
+			at.Block = next
+			if next == 0 {
 				at.Chunk++
 			}
 			st.At = at
@@ -326,7 +327,8 @@ func (s *Scrubber) versions(ctx context.Context, content Content, id layout.Copy
 			v, next, err = content.VerifyVersions(from)
 			return v, err
 		}, func(*State) {})
-		if from = next; !goOn || next == (blockstore.VersionLeaf{}) {
+		from = next
+		if !goOn || next == (blockstore.VersionLeaf{}) {
 			return goOn
 		}
 	}

@@ -385,7 +385,8 @@ func TestRepair(t *testing.T) {
 		}
 		d.set(func() { d.help = true })
 		time.Sleep(retryEvery + time.Minute)
-		if st = b.Status(); len(st.Bad) != 0 || !st.Findings[1].Repaired || st.Pass != 2 {
+		st = b.Status()
+		if len(st.Bad) != 0 || !st.Findings[1].Repaired || st.Pass != 2 {
 			t.Fatalf("%+v", st)
 		}
 		if c := b.Counters(); c.Damaged.Load() != 2 || c.Repaired.Load() != 2 || c.Verified.Load() != 4000 {
@@ -559,7 +560,8 @@ func TestBounds(t *testing.T) {
 		t.Fatal(err)
 	}
 	st.Pass = 1
-	if st.end(time.Time{}); len(st.Bad) != 0 {
+	st.end(time.Time{})
+	if len(st.Bad) != 0 {
 		t.Errorf("%d blocks are damaged that the pass did not meet", len(st.Bad))
 	}
 }

@@ -72,7 +72,8 @@ func (o *Options) choose() *cluster.Plan {
 		p.Cure()
 		p.Copies = o.Bug == OlderServes
 	}
-	if p.Clones = o.Clones || lags; o.Cuts || p.Clones || o.Bug.cuts() {
+	p.Clones = o.Clones || lags
+	if o.Cuts || p.Clones || o.Bug.cuts() {
 		p.WithCuts()
 	}
 	if o.Bug.cuts() {

@@ -98,7 +98,8 @@ func TestWithoutDescriptors(t *testing.T) {
 		n := left
 		fs := vfs.NewFault(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
 			if op.Kind == vfs.OpCreate || op.Kind == vfs.OpOpen || op.Kind == vfs.OpOpenDir {
-				if n--; n == -1 {
+				n--
+				if n == -1 {
 					return vfs.Fault{Err: syscall.EMFILE}
 				}
 			}

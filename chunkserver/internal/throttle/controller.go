@@ -91,7 +91,8 @@ func (c *Controller) Observe(now time.Time, of Class, began time.Time, took time
 	c.mu.observed = now
 	hold, into := lastHold(began)
 	held := into >= holdMargin && into < holdLength-holdMargin && !hold.Equal(c.mu.spoiled)
-	if k := &c.mu.classes[of]; held || began.Sub(c.mu.stepped) > transfersLinger {
+	k := &c.mu.classes[of]
+	if held || began.Sub(c.mu.stepped) > transfersLinger {
 		k.learn(now, took)
 	} else {
 		k.count(took)

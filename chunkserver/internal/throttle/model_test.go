@@ -84,7 +84,8 @@ func (m *model) run(period time.Duration, l load) outcome {
 		case first != nil && first.running:
 			moved += first.size
 			pause, short := first.server.Pause(&first.Transfer, epoch.Add(m.now), m.now-first.began, time.Duration(first.size*float64(m.most)))
-			if first.running, first.next, first.size = false, m.now+pause, 1; short {
+			first.running, first.next, first.size = false, m.now+pause, 1
+			if short {
 				first.size = 0.25
 			}
 		case first != nil:
@@ -94,7 +95,8 @@ func (m *model) run(period time.Duration, l load) outcome {
 		}
 	}
 	o := outcome{share: moved * float64(m.step) / float64(period), rate: moved / period.Seconds()}
-	if slices.Sort(all); len(all) > 0 {
+	slices.Sort(all)
+	if len(all) > 0 {
 		o.p50, o.p99 = all[len(all)/2], all[len(all)*99/100]
 	}
 	return o

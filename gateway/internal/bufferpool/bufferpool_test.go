@@ -177,7 +177,8 @@ func TestPoolConcurrent(t *testing.T) {
 				if b == nil {
 					p.Await(&w, n)
 					<-wake
-					if b = p.Granted(&w); b == nil {
+					b = p.Granted(&w)
+					if b == nil {
 						t.Error("woken without memory")
 						return
 					}

@@ -20,7 +20,8 @@ type arrival struct {
 // data, memory or a limit, it does not outlive a reset, a preemption, a rollback or its mapping.
 func (n *Nexus) Arrive(c *Command) {
 	a := n.lookup(c.LUN)
-	if c.arrival = (arrival{recorded: true, at: a}); a == nil {
+	c.arrival = (arrival{recorded: true, at: a})
+	if a == nil {
 		return
 	}
 	c.arrival.content, c.arrival.reservations = a.unit.Content(), a.unit.Reservations()

@@ -31,7 +31,8 @@ func TestCopyArrivesBeforeARollback(t *testing.T) {
 	if err := r.nexus.Execute(t.Context(), c); err != nil || c.Status == sam.StatusGood || r.otherMem.data[0] != 0 {
 		t.Errorf("%v, status %v, written %v", err, c.Status, r.otherMem.data[0] != 0)
 	}
-	if wantGood(t, r.copied(list)); r.otherMem.data[0] != 1 {
+	wantGood(t, r.copied(list))
+	if r.otherMem.data[0] != 1 {
 		t.Error("a later copy is not written")
 	}
 }

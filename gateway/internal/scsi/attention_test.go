@@ -52,7 +52,8 @@ type soon struct {
 }
 
 func (c *soon) Err() error {
-	if c.looks--; c.looks < 0 {
+	c.looks--
+	if c.looks < 0 {
 		return context.Canceled
 	}
 	return nil
@@ -156,7 +157,8 @@ func TestReset(t *testing.T) {
 	if !a.ResetLogicalUnit(0, func() { done++ }) || done != 0 || len(fences) != 1 {
 		t.Fatalf("LUN 0 is absent, or done before the commands of the other nexus are without effect: %d, %d fences", done, len(fences))
 	}
-	if fences[0](); done != 1 {
+	fences[0]()
+	if done != 1 {
 		t.Fatal("there is somebody else to tell")
 	}
 	if told["a 0"] != 0 || told["b 0"] != 1 {
@@ -167,7 +169,8 @@ func TestReset(t *testing.T) {
 		wantGood(t, at(t, n, 0, cdbTestUnitReady))
 	}
 	b.ResetTarget(func() { done++ })
-	if fences[1](); done != 2 {
+	fences[1]()
+	if done != 2 {
 		t.Error("somebody else is told")
 	}
 	if told["a 0"] != 1 {

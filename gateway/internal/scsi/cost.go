@@ -151,7 +151,8 @@ func (a *attachment) unmapCost(c *Command) (cost throttle.Cost) {
 func (a *attachment) writeSameCost(c *Command) (cost throttle.Cost) {
 	e, block := extent10(c), c.DataOut
 	if c.CDB[0] == opWriteSame16 {
-		if e = extent16(c); c.CDB[1]&0x01 != 0 { // NDOB
+		e = extent16(c)
+		if c.CDB[1]&0x01 != 0 { // NDOB
 			block = backend.Zeroes[:]
 		}
 	}

@@ -40,7 +40,8 @@ func (r *rig) limit() (limiters []*throttle.Limiter) {
 // arrive returns a command for LUN 0 that has arrived under a limit.
 func (r *rig) arrive(cdb []byte, data []byte) *Command {
 	c := &Command{CDB: append(slices.Clone(cdb), make([]byte, 16-len(cdb))...), DataOut: data}
-	if r.nexus.Arrive(c); !r.nexus.Limited(c) {
+	r.nexus.Arrive(c)
+	if !r.nexus.Limited(c) {
 		r.t.Fatal("no limit applies")
 	}
 	return c

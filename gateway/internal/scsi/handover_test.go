@@ -41,7 +41,8 @@ func TestHandoverOfCopyResults(t *testing.T) {
 		return all
 	}
 	want := results()
-	if r.nexus = handOver(t, r.nexus); !bytes.Equal(results(), want) {
+	r.nexus = handOver(t, r.nexus)
+	if !bytes.Equal(results(), want) {
 		t.Errorf("got  % X\nwant % X", results(), want)
 	}
 }
@@ -94,7 +95,8 @@ func TestHandoverOfModeSettings(t *testing.T) {
 	config := testConfig(64, 512)
 	next := newRig(t, config)
 	config.DescriptorSense = true
-	if next.unit.Restore(newRig(t, config).unit.State(1)); next.unit.Settings() != reservation.DescriptorSense {
+	next.unit.Restore(newRig(t, config).unit.State(1))
+	if next.unit.Settings() != reservation.DescriptorSense {
 		t.Errorf("settings %v", next.unit.Settings())
 	}
 	next.good("00 00000000 00")

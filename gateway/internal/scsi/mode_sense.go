@@ -51,7 +51,8 @@ func (a *attachment) appendModePages(c *Command, p []byte) (pages []byte, ok boo
 		return nil, false
 	}
 	before := len(p)
-	if p = a.unit.Modes().Append(p, page, subpage, values); len(p) == before {
+	p = a.unit.Modes().Append(p, page, subpage, values)
+	if len(p) == before {
 		c.refuse(sense.InvalidFieldInCDB, sense.InCDB(3, 7))
 		return nil, false
 	}

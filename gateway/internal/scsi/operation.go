@@ -123,7 +123,8 @@ func (a *attachment) admit(c *Command) *operation {
 		c.refuse(sense.InvalidOperationCode, sense.InCDB(0, 7))
 		return nil
 	}
-	if c.content = c.arrival.content; !c.arrival.recorded {
+	c.content = c.arrival.content
+	if !c.arrival.recorded {
 		c.content = a.unit.Content()
 	}
 	if op.traits&ignoreUA == 0 {

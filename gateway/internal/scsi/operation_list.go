@@ -104,7 +104,8 @@ func (o *operation) badBit(cdb []byte) (field sense.Field, bad bool) {
 	}
 	at := 1
 	for wrong == 0 {
-		if at++; at >= last {
+		at++
+		if at >= last {
 			return sense.Field{}, false
 		}
 		wrong = cdb[at] &^ o.usage[at]

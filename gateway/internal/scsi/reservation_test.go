@@ -451,7 +451,8 @@ func TestOvertakenByAnAbort(t *testing.T) {
 	res := h.shared.state.Apply(&reservation.Request{
 		Nexus: h.nexuses['a'].config.Reservation, Action: reservation.PreemptAndAbort, Key: 1, ServiceKey: 2, Type: reservation.WriteExclusive,
 	})
-	if h.shared.state = res.State; res.Narrowed {
+	h.shared.state = res.State
+	if res.Narrowed {
 		h.shared.access++
 	}
 	h.want(h.as('b', write, bytes.Repeat([]byte{2}, 512)...), "06/2A/05")
@@ -469,12 +470,14 @@ func TestOldReservations(t *testing.T) {
 	newest := &backend.Reservations{Access: 5, State: state(3)}
 	u.SetReservations(newest)
 	for _, r := range []*backend.Reservations{{Access: 5, State: state(2)}, {Access: 4, State: state(3)}, {Access: 5, State: state(3)}, {Access: 4, State: state(2)}} {
-		if u.SetReservations(r); u.Reservations() != newest {
+		u.SetReservations(r)
+		if u.Reservations() != newest {
 			t.Errorf("replaced by version %d of %d", r.State.Version, r.Access)
 		}
 	}
 	for _, r := range []*backend.Reservations{{Access: 6, State: state(3)}, {Access: 6, State: state(4)}, {Access: 7, Rights: 6, State: state(5)}} {
-		if u.SetReservations(r); u.Reservations() != r {
+		u.SetReservations(r)
+		if u.Reservations() != r {
 			t.Errorf("version %d of %d was not taken", r.State.Version, r.Access)
 		}
 	}

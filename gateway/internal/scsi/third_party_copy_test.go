@@ -328,7 +328,8 @@ func TestExtendedCopyAborted(t *testing.T) {
 			if n := r.otherMem.fences.Load(); n != 1 || done {
 				t.Fatalf("%d fences of the destination, done %v", n, done)
 			}
-			if (<-r.otherMem.waits)(); !done {
+			(<-r.otherMem.waits)()
+			if !done {
 				t.Error("not done when the destination was fenced")
 			}
 			if err := <-end; !errors.Is(err, context.Canceled) {
@@ -728,7 +729,8 @@ func (e *erased) Sanitizing() sanitize.Status {
 	if e.asks == 0 {
 		return sanitize.Status{State: sanitize.Running}
 	}
-	if e.asks--; e.asks == 0 {
+	e.asks--
+	if e.asks == 0 {
 		e.begin()
 	}
 	return sanitize.Status{}
@@ -761,7 +763,8 @@ func TestThirdPartyCopyStops(t *testing.T) {
 			turn := func() { r.other.SetReservations(&backend.Reservations{Access: 8, State: &next}) }
 			e := &erased{barred: b, asks: 1, begin: turn}
 			r.remap(true, func(m *Mapping) {
-				if m.Backend = b; c.sanitize {
+				m.Backend = b
+				if c.sanitize {
 					m.Backend = e
 				}
 			})

@@ -73,7 +73,8 @@ func (l unmapList) check(descriptors int, most, capacity uint64) (at int, code s
 		if e.lba > capacity || e.blocks > capacity-e.lba {
 			return at, sense.LBAOutOfRange
 		}
-		if total += e.blocks; total > most {
+		total += e.blocks
+		if total > most {
 			return at + 8, sense.InvalidFieldInParameters
 		}
 	}

@@ -60,7 +60,8 @@ func FuzzUnmapList(f *testing.F) {
 			want += l.at(i).blocks
 		}
 		l.runs(func(e extent) bool {
-			if fits(e); e.blocks == 0 {
+			fits(e)
+			if e.blocks == 0 {
 				t.Fatalf("%+v", e)
 			}
 			got += e.blocks

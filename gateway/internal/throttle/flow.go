@@ -135,7 +135,8 @@ func (l *Limiter) payLocked(c *charge) bool {
 	var piece Cost
 	for u := range Units {
 		b := &l.mu.buckets[u]
-		if piece[u] = c.left[u]; b.limit != 0 {
+		piece[u] = c.left[u]
+		if b.limit != 0 {
 			piece[u] = min(piece[u], pieceMax[u])
 		}
 		c.left[u] -= piece[u]
@@ -154,7 +155,8 @@ func (l *Limiter) withdrawLocked(c *charge) (left Cost) {
 	if i < 0 {
 		return left
 	}
-	if q.waiting = slices.Delete(q.waiting, i, i+1); len(q.waiting) == 0 {
+	q.waiting = slices.Delete(q.waiting, i, i+1)
+	if len(q.waiting) == 0 {
 		heap.Remove(&l.mu.queues, q.index)
 	}
 	for u := range Units {

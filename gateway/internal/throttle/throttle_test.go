@@ -34,7 +34,8 @@ func startLoad(l *Limiter, depth int, cost Cost) *load {
 		next := func() {
 			for since = l.clock.Now(); f.Limited(); w.done++ {
 				r.Reset()
-				if r.Add(f, cost); !r.Submit(false) {
+				r.Add(f, cost)
+				if !r.Submit(false) {
 					return
 				}
 			}
@@ -124,7 +125,8 @@ func TestShares(t *testing.T) {
 		c.Limited != time.Second || u.Limited != time.Second || b.Limited != 0 || b.Used != 4096*c.Used {
 		t.Errorf("%+v", u)
 	}
-	if u = l.Usage(); u.Limited != 0 || u.Buckets[Commands].Used != 0 || u.Buckets[Commands].Returned != 0 {
+	u = l.Usage()
+	if u.Limited != 0 || u.Buckets[Commands].Used != 0 || u.Buckets[Commands].Returned != 0 {
 		t.Errorf("reported twice: %+v", u)
 	}
 	for _, step := range []struct {
@@ -144,7 +146,8 @@ func TestShares(t *testing.T) {
 		near(t, step.name, w.done, step.want)
 	}
 	w.done = 0
-	if l.SetLimit(Limit{}, 1); w.done != 3 {
+	l.SetLimit(Limit{}, 1)
+	if w.done != 3 {
 		t.Errorf("removing the limit released %d of 3 requests", w.done)
 	}
 }
@@ -195,14 +198,17 @@ func TestRequest(t *testing.T) {
 	both.Add(other.NewFlow(), Cost{1, 100 * mib})
 	both.Submit(false)
 	withdrawn, last, first := submit(f, Cost{1, 500 * mib}, false), submit(f, Cost{1, mib}, false), submit(f, Cost{1, mib}, true)
-	if clock.Advance(150 * time.Millisecond); !first.Granted() || last.Granted() || withdrawn.Affordable() || !last.Affordable() {
+	clock.Advance(150 * time.Millisecond)
+	if !first.Granted() || last.Granted() || withdrawn.Affordable() || !last.Affordable() {
 		t.Error("the request for the head of the queue is not the first, or 50 s of debt are affordable")
 	}
 	withdrawn.Reset()
-	if clock.Advance(2 * time.Second); !last.Granted() || both.Granted() {
+	clock.Advance(2 * time.Second)
+	if !last.Granted() || both.Granted() {
 		t.Error("a withdrawn request still waits, or one does not wait for its second volume")
 	}
-	if both.Force(); !both.Granted() || other.Status().Overruns != 1 || l.Status().Overruns != 0 {
+	both.Force()
+	if !both.Granted() || other.Status().Overruns != 1 || l.Status().Overruns != 0 {
 		t.Errorf("after Force: %+v, %+v", l.Status(), other.Status())
 	}
 	if u := other.Usage().Buckets[Bytes]; u.Used != 100*mib || u.Waiting != 0 {

@@ -148,7 +148,8 @@ func (ls *limits) usage(inUse map[layout.VolumeID]bool) (out []*metav1.LimitUsag
 	defer ls.mu.Unlock()
 	for id, l := range ls.mu.all {
 		was := l.reported
-		if l.reported = inUse[id] && l.config.GetIops()|l.config.GetBytesPerSecond() != 0; !l.reported {
+		l.reported = inUse[id] && l.config.GetIops()|l.config.GetBytesPerSecond() != 0
+		if !l.reported {
 			if was {
 				l.limiter.GiveUp(ls.mu.share)
 			}

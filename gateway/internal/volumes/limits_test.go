@@ -27,7 +27,8 @@ type sharing struct {
 func (s *sharing) ShareLimits(_ context.Context, q *metav1.ShareLimitsRequest, _ ...grpc.CallOption) (*metav1.ShareLimitsReply, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.reports = append(s.reports, q); s.share == 0 {
+	s.reports = append(s.reports, q)
+	if s.share == 0 {
 		return nil, errors.New("down")
 	}
 	reply := &metav1.ShareLimitsReply{Shares: []*metav1.LimitShare{{Volume: 999}}}

@@ -52,7 +52,8 @@ func (w *sanitizeWorker) run(ctx context.Context) error {
 			w.z.Failed = true
 			return errors.Join(err, w.report(ctx))
 		}
-		if w.z.Done += n; w.z.Done >= w.z.Total() {
+		w.z.Done += n
+		if w.z.Done >= w.z.Total() {
 			break
 		}
 		w.publishProgress()
@@ -74,7 +75,8 @@ func (w *sanitizeWorker) run(ctx context.Context) error {
 // piece sanitizes the next piece and returns its length in bytes, or 0 with an error.
 func (w *sanitizeWorker) piece(ctx context.Context, buf []byte) (int64, error) {
 	if w.handle == nil {
-		if w.handle = w.s.open(w.e.volume, layout.AccessGeneration(w.access)); w.handle == nil {
+		w.handle = w.s.open(w.e.volume, layout.AccessGeneration(w.access))
+		if w.handle == nil {
 			return 0, errUnexported
 		}
 	}

@@ -244,7 +244,8 @@ func (p *Proxy) serve(w http.ResponseWriter, in *http.Request) {
 	}
 	var after func(Request, int)
 	p.locked(func() {
-		if after = p.after; r.Op == Get && a.status/100 == 2 {
+		after = p.after
+		if r.Op == Get && a.status/100 == 2 {
 			p.counters.BytesRead += int64(len(a.body))
 		}
 	})
@@ -257,7 +258,8 @@ func (p *Proxy) serve(w http.ResponseWriter, in *http.Request) {
 func (p *Proxy) hold(ctx context.Context, req *http.Request, late bool) {
 	var timeout time.Duration
 	p.locked(func() {
-		if timeout = p.timeout; late {
+		timeout = p.timeout
+		if late {
 			p.late = append(p.late, req)
 		}
 	})

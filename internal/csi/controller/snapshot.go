@@ -113,7 +113,8 @@ func (s *Server) takeSnapshot(ctx context.Context, name string, ids []string, pa
 	}
 	// If an earlier attempt is still taking the snapshot, the cluster waits for its outcome.
 	reply, err := c.admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: names, Name: name})
-	if found, err = reply.GetSnapshots(), transient(err); is(err, codes.AlreadyExists) {
+	found, err = reply.GetSnapshots(), transient(err)
+	if is(err, codes.AlreadyExists) {
 		found, err = c.named(ctx, name)
 	}
 	if err != nil {

@@ -151,7 +151,8 @@ func TestRetry(t *testing.T) {
 		for fault, left := 0, -1; left < 0; fault++ {
 			left = fault / 2
 			k.before = func(string) error {
-				if left--; left != -1 {
+				left--
+				if left != -1 {
 					return nil
 				}
 				if fault%2 == 0 {
@@ -191,7 +192,8 @@ func TestRepeatChangesNothing(t *testing.T) {
 	for _, call := range []func() error{k.stage, func() error { return k.publish("a", true) }, func() error { return k.unpublish("a") }, k.unstage} {
 		k.ok(call())
 		k.changes = nil
-		if k.ok(call()); k.changes != nil {
+		k.ok(call())
+		if k.changes != nil {
 			t.Errorf("the repeat did %v", k.changes)
 		}
 	}
@@ -235,7 +237,8 @@ func TestFailedStage(t *testing.T) {
 	k.checkClean()
 
 	k.use, failing = capability("ext4", writers), []string{"resize"}
-	if k.ok(k.stage()); k.health() != "FileSystemNotGrown" {
+	k.ok(k.stage())
+	if k.health() != "FileSystemNotGrown" {
 		t.Errorf("health %q", k.health())
 	}
 }
@@ -245,7 +248,8 @@ func TestSweepKeepsStagedVolumes(t *testing.T) {
 		k := newKubelet(t, use)
 		k.ok(k.stage())
 		k.changes = nil
-		if k.s.sweep(t.Context()); k.changes != nil {
+		k.s.sweep(t.Context())
+		if k.changes != nil {
 			t.Errorf("%v: the sweep did %v", use, k.changes)
 		}
 	}
@@ -381,7 +385,8 @@ func TestStatisticsAndHealth(t *testing.T) {
 		t.Errorf("usage %v", usage)
 	}
 	for state, want := range map[host.State]string{host.Healthy: "", host.Degraded: "PathsLost", host.Failed: "NoPath", host.Stale: "NotAttached"} {
-		if k.attachment.State = state; k.health() != want {
+		k.attachment.State = state
+		if k.health() != want {
 			t.Errorf("%s: health %q, want %q", state, k.health(), want)
 		}
 	}

@@ -95,7 +95,8 @@ func joinPortals(portals []*metav1.BindingPortal) string {
 	size := 0
 	for _, p := range portals {
 		item := url.QueryEscape(p.GetGateway()) + "=" + p.GetAddress()
-		if size += len(item) + 1; size > portalsMax {
+		size += len(item) + 1
+		if size > portalsMax {
 			break
 		}
 		items = append(items, item)

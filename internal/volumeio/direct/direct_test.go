@@ -99,7 +99,8 @@ func TestChanges(t *testing.T) {
 							t.Errorf("from %d to %d: %+v after %d, in the slice at %d", k, i, r, end, at)
 						}
 						end = r.Offset + r.Length
-						if clear(got[r.Offset:end]); !r.Data {
+						clear(got[r.Offset:end])
+						if !r.Data {
 							return nil
 						}
 						data, err := read(t, to.Snapshot, r.Offset, r.Length)
@@ -250,7 +251,8 @@ func TestWriteAndZero(t *testing.T) {
 			}
 			first := rng.IntN(len(want))
 			part := want[first : first+1+rng.IntN(len(want)-first)]
-			if clear(part); i%3 == 0 {
+			clear(part)
+			if i%3 == 0 {
 				must(t, d.Zero(t.Context(), int64(first)*block, int64(len(part))*block))
 			} else {
 				var data []byte

@@ -250,7 +250,8 @@ func (s *fakeServer) apply(q *chunkwire.Request) chunkwire.Result {
 		return chunkwire.Result{Status: w.refuse(q)}
 	}
 	for at := uint32(0); at < q.Length; at += block {
-		if p := (place{q.Chunk.Index, q.Offset + at}); q.Op == chunkwire.Write {
+		p := (place{q.Chunk.Index, q.Offset + at})
+		if q.Op == chunkwire.Write {
 			w.volume[p] = q.Data[at]
 		} else {
 			delete(w.volume, p)

@@ -210,10 +210,12 @@ func (r *Client) Ask(ctx context.Context, c layout.CopysetID, f Call) error {
 func (r *Client) ask(ctx context.Context, c layout.CopysetID, f serverCall) error {
 	failure := &UnavailableError{Copyset: c, Last: errors.New("its chunkservers are down")}
 	for _, address := range r.order(c) {
-		if failure.Last = r.call(ctx, address, f); failure.Last == nil || ctx.Err() != nil {
+		failure.Last = r.call(ctx, address, f)
+		if failure.Last == nil || ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if failure.Tried++; status.Code(failure.Last) == codes.NotFound {
+		failure.Tried++
+		if status.Code(failure.Last) == codes.NotFound {
 			failure.Missing++
 		}
 	}

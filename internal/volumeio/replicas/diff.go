@@ -144,7 +144,8 @@ func Place(m *layout.Map, blocks []*chunkv1.ChangedBlocks, end uint32) (changes 
 			b := blocks[0]
 			for off, stop := b.GetOffset(), min(b.GetOffset()+b.GetLength(), m.ChunkSize); off < stop; {
 				n, at := min(stop-off, m.StripeUnit-off%m.StripeUnit), m.Offset(b.GetChunk(), off)
-				if off += n; at < m.Size {
+				off += n
+				if at < m.Size {
 					pieces = append(pieces, volumeio.Range{Offset: at, Length: min(int64(n), m.Size-at), Data: b.GetAllocated(), Lost: b.GetLost()})
 				}
 			}

@@ -72,7 +72,8 @@ func (p *pace) follow(a *chunkv1.PaceReply) {
 func (r *Client) Paced(ctx context.Context, e layout.Extent, f func(layout.Extent) error) error {
 	for end := e.Offset + e.Length; e.Offset < end; e.Offset += e.Length {
 		err := r.Step(ctx, e.Copyset, func(short bool) (uint32, error) {
-			if e.Length = end - e.Offset; short {
+			e.Length = end - e.Offset
+			if short {
 				e.Length = min(e.Length, shortStep)
 			}
 			return e.Length, f(e)
@@ -147,7 +148,8 @@ func awaitTurns(ctx context.Context, servers []*server) (release func(), short b
 			<-s.pace.turn
 			continue
 		}
-		if held, short = append(held, s), short || small; free.After(start) {
+		held, short = append(held, s), short || small
+		if free.After(start) {
 			start = free
 		}
 	}

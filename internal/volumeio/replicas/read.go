@@ -72,7 +72,8 @@ func (r *Client) readExtent(ctx context.Context, v Version, e layout.Extent, par
 	}
 	crcs := a.GetCrcs()
 	for _, p := range parts {
-		if crcs = crcs[copy(p.CRCs, crcs):]; len(parts) > 1 {
+		crcs = crcs[copy(p.CRCs, crcs):]
+		if len(parts) > 1 {
 			data = data[copy(p.Data, data):]
 		}
 	}

@@ -35,7 +35,8 @@ func Extents(m *layout.Map, offset, length int64, most uint32) iter.Seq[layout.E
 				e := layout.Extent{Chunk: layout.ChunkID{Volume: m.Volume, Index: uint32(start/stripe)*m.StripeCount + k}, Offset: below(offset-start, k)}
 				e.Copyset, _ = m.Copyset(e.Chunk.Index)
 				for end := below(offset+length-start, k); e.Offset < end; e.Offset += e.Length {
-					if e.Length = min(end-e.Offset, most); !yield(e) {
+					e.Length = min(end-e.Offset, most)
+					if !yield(e) {
 						return
 					}
 				}

@@ -246,11 +246,13 @@ func TestSurvivesFaults(t *testing.T) {
 		t.Errorf("%d and %d transfers, %d grants", first.Active(), second.Active(), c.grants)
 	}
 	first.age()
-	if u.check(t, ""); c.grants != 1 {
+	u.check(t, "")
+	if c.grants != 1 {
 		t.Errorf("%d grants after checking the ticket again", c.grants)
 	}
 	c.set(func() { c.fenced = c.grants })
-	if u.check(t, ""); c.grants != 2 {
+	u.check(t, "")
+	if c.grants != 2 {
 		t.Errorf("%d grants after one was revoked", c.grants)
 	}
 	c.set(func() { clear(c.tickets) }) // a failover

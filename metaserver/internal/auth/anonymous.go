@@ -39,7 +39,8 @@ func (ss *AnonymousCallers) Observe(address string, stranger bool) {
 	if _, known := ss.news[address]; !known && len(ss.news) >= anonymousMax {
 		return
 	}
-	if ss.news[address] = 0; stranger {
+	ss.news[address] = 0
+	if stranger {
 		ss.news[address] = ss.c.o.Now().UnixMilli()
 	}
 }

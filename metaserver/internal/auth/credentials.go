@@ -235,7 +235,8 @@ func (c *Credentials) Bind(ctx context.Context, chunkserver uint64, machine stri
 	}
 	return c.update(ctx, func(x *metastore.Tx) error {
 		s := c.State().next(c.o.Now())
-		if s.Chunkservers[chunkserver] = machine; machine == "" || s.HasRemoved(machine) {
+		s.Chunkservers[chunkserver] = machine
+		if machine == "" || s.HasRemoved(machine) {
 			delete(s.Chunkservers, chunkserver)
 		}
 		c.put(x, s)
@@ -254,7 +255,8 @@ func (c *Credentials) catchUp(ctx context.Context, kept *State) error {
 		s, lost := kept.next(c.o.Now()), false
 		for n, a := range s.Authorities {
 			at := slices.IndexFunc(old.Authorities, func(o Authority) bool { return bytes.Equal(o.Certificate, a.Certificate) })
-			if lost = lost || at < 0; at >= 0 {
+			lost = lost || at < 0
+			if at >= 0 {
 				s.Authorities[n] = old.Authorities[at]
 			}
 		}

@@ -207,7 +207,8 @@ func TestStrangers(t *testing.T) {
 		if got := b.AnonymousCallers.List(); len(got) != 1 || !strings.Contains(got[0], "192.0.2.1") {
 			t.Error(got)
 		}
-		if b.now = b.now.Add(2 * time.Hour); len(b.AnonymousCallers.List()) > 0 {
+		b.now = b.now.Add(2 * time.Hour)
+		if len(b.AnonymousCallers.List()) > 0 {
 			t.Error(b.AnonymousCallers.List())
 		}
 	})

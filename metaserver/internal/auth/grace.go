@@ -55,7 +55,8 @@ func (c *Credentials) grantGrace(ctx context.Context) error {
 	}
 	return c.update(ctx, func(x *metastore.Tx) error {
 		s := c.State().next(time.Time{}) // the clock may be wrong, so it must not raise the revision
-		if s.Grace = c.graceDue(s); s.Grace != nil {
+		s.Grace = c.graceDue(s)
+		if s.Grace != nil {
 			c.o.Log.Warn("the cluster was off for months, or the clock has jumped ahead: expired certificates are accepted for a grace period",
 				zap.Time("until", time.UnixMilli(s.Grace.UntilUnixMs)))
 			c.put(x, s)

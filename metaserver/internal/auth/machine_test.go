@@ -22,7 +22,8 @@ func TestClocksJumpAhead(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		b.o.CertificateEnd = func() time.Time { return time.UnixMilli(b.Find("a").ExpiresUnixMs) }
-		if b.must(b.grantGrace(t.Context())); b.State().Grace != nil {
+		b.must(b.grantGrace(t.Context()))
+		if b.State().Grace != nil {
 			t.Fatal("a grace period without an outage")
 		}
 		revision := b.State().Revision
@@ -41,7 +42,8 @@ func TestClocksJumpAhead(t *testing.T) {
 			t.Errorf("within the grace period: %v", b.Followers.Problems())
 		}
 		b.now = b.now.Add(graceLife)
-		if b.must(b.grantGrace(t.Context())); !b.raised(alarm.CertificateEnded) {
+		b.must(b.grantGrace(t.Context()))
+		if !b.raised(alarm.CertificateEnded) {
 			t.Errorf("after the grace period: %v", b.Followers.Problems())
 		}
 	})
@@ -52,13 +54,16 @@ func TestAuthorityExpires(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
 		b := newBench(t)
-		if b.now = b.now.Add(18 * trust.Life); b.raised(alarm.AuthorityExpires) {
+		b.now = b.now.Add(18 * trust.Life)
+		if b.raised(alarm.AuthorityExpires) {
 			t.Error("two years before the end")
 		}
-		if b.now = b.now.Add(trust.Life + time.Hour); !b.raised(alarm.AuthorityExpires) {
+		b.now = b.now.Add(trust.Life + time.Hour)
+		if !b.raised(alarm.AuthorityExpires) {
 			t.Error("no alarm in the last year")
 		}
-		if b.must(b.Rotation.RotateAuthority(t.Context(), true)); b.raised(alarm.AuthorityExpires) {
+		b.must(b.Rotation.RotateAuthority(t.Context(), true))
+		if b.raised(alarm.AuthorityExpires) {
 			t.Error("after the rotation")
 		}
 	})
@@ -84,7 +89,8 @@ func TestInitOnStandby(t *testing.T) {
 				standby := b.request("a")
 				standby.Remote = true
 				_, err := b.Init(t.Context(), standby, trust.Roles, c.first)
-				if b.must(err); b.State().Access != AccessMixed {
+				b.must(err)
+				if b.State().Access != AccessMixed {
 					t.Fatalf("after the first call: %v", b.State().Access)
 				}
 				if c.set {
@@ -92,7 +98,8 @@ func TestInitOnStandby(t *testing.T) {
 				}
 				b.term(b.o)
 				_, err = b.Init(t.Context(), b.request("b"), trust.Roles, c.second)
-				if b.must(err); b.State().Access != c.want {
+				b.must(err)
+				if b.State().Access != c.want {
 					t.Errorf("%v, want %v", b.State().Access, c.want)
 				}
 			})
@@ -111,11 +118,13 @@ func TestUncertifiedStandby(t *testing.T) {
 			t.Error("in a mixed cluster")
 		}
 		b.must(b.SetTrust(t.Context(), Settings{Access: new(AccessClosed)}))
-		if b.report(0, "b"); !b.Followers.Uncertified(address, started) || b.Followers.Uncertified(address, b.now) {
+		b.report(0, "b")
+		if !b.Followers.Uncertified(address, started) || b.Followers.Uncertified(address, b.now) {
 			t.Error("want an alarm for a running standby, and none for a starting one")
 		}
 		_, err := b.Followers.Follow(t.Context(), &trust.Caller{Machine: trust.Machine{ID: b.Find("b").ID}}, &Report{Daemon: "metaserver " + address, Time: b.now})
-		if b.must(err); b.Followers.Uncertified(address, started) {
+		b.must(err)
+		if b.Followers.Uncertified(address, started) {
 			t.Error("after its report")
 		}
 	})

@@ -50,7 +50,8 @@ func TestPasswordsAcrossReleases(t *testing.T) {
 		b := newBench(t)
 		b.user("anna")
 		b.must(b.Users.SetPassword(t.Context(), "anna", firstPassword, ""))
-		if b.earlierRelease("anna", func(u *User) { u.SignIns = nil }); !b.signsIn("anna", firstPassword) || len(b.Users.Notes()) > 0 {
+		b.earlierRelease("anna", func(u *User) { u.SignIns = nil })
+		if !b.signsIn("anna", firstPassword) || len(b.Users.Notes()) > 0 {
 			t.Errorf("after a sign-out at the earlier release: notes %q", b.Users.Notes())
 		}
 		hash, err := new(passwordGuard).hash(t.Context(), secondPassword)
@@ -63,7 +64,8 @@ func TestPasswordsAcrossReleases(t *testing.T) {
 		if notes := b.Users.Notes(); len(notes) != 1 || !strings.Contains(notes[0], "unsealed: 1") {
 			t.Errorf("%q", notes)
 		}
-		if b.earlierRelease("anna", func(u *User) { u.Token = trust.SecretSum("another") }); b.Users.Named("anna").HasPassword() {
+		b.earlierRelease("anna", func(u *User) { u.Token = trust.SecretSum("another") })
+		if b.Users.Named("anna").HasPassword() {
 			t.Error("the password has survived a new token")
 		}
 	})
@@ -83,11 +85,13 @@ func TestPasswordsWithoutKey(t *testing.T) {
 			t.Errorf("%v, %q", err, notes)
 		}
 		b.o.Sealer = nil
-		if b.restart(&State{}, false); !apierr.Is(b.Users.SetPassword(t.Context(), "anna", secondPassword, ""), apierr.Precondition) {
+		b.restart(&State{}, false)
+		if !apierr.Is(b.Users.SetPassword(t.Context(), "anna", secondPassword, ""), apierr.Precondition) {
 			t.Error("a password was stored without a key")
 		}
 		b.o.Sealer = b.sealer(1)
-		if b.restart(&State{}, false); !b.signsIn("anna", firstPassword) {
+		b.restart(&State{}, false)
+		if !b.signsIn("anna", firstPassword) {
 			t.Error("the password is lost")
 		}
 	})

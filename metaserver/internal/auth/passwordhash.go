@@ -112,7 +112,8 @@ func (h *PasswordHash) matches(text string) bool {
 
 // hash returns the hash of a new password, in Unicode normalization form C.
 func (g *passwordGuard) hash(ctx context.Context, text string) (*PasswordHash, error) {
-	if text = norm.NFC.String(text[:min(len(text), typedMax)]); utf8.RuneCountInString(text) < passwordMin || len(text) > passwordMax {
+	text = norm.NFC.String(text[:min(len(text), typedMax)])
+	if utf8.RuneCountInString(text) < passwordMin || len(text) > passwordMax {
 		return nil, apierr.New(apierr.Invalid, "a password must have at least %d characters and at most %d bytes", passwordMin, passwordMax)
 	}
 	leave, err := g.enter(ctx)

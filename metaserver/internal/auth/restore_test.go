@@ -60,10 +60,12 @@ func TestWrongBackupFirst(t *testing.T) {
 		if r := b.Users.Restored(); !slices.Equal(r.Removed, []string{"gone"}) {
 			t.Errorf("the right backup: %+v", r)
 		}
-		if right(&State{}); !slices.Equal(b.Users.Restored().Kept, []string{"anna", "ben", "gone"}) {
+		right(&State{})
+		if !slices.Equal(b.Users.Restored().Kept, []string{"anna", "ben", "gone"}) {
 			t.Errorf("on a new machine: %+v", b.Users.Restored())
 		}
-		if b.now = b.now.Add(restoredShown); len(b.Users.Notes()) > 0 {
+		b.now = b.now.Add(restoredShown)
+		if len(b.Users.Notes()) > 0 {
 			t.Errorf("after a week: %q", b.Users.Notes())
 		}
 	})
@@ -83,7 +85,8 @@ func TestRestoreManyUsers(t *testing.T) {
 		}
 		b.must(b.o.Store.Commit(t.Context(), &batch))
 		b.restart(kept, false)
-		if b.term(b.o); len(b.Users.List()) > 0 || len(b.Users.Restored().Removed) != metastore.BatchMax {
+		b.term(b.o)
+		if len(b.Users.List()) > 0 || len(b.Users.Restored().Removed) != metastore.BatchMax {
 			t.Errorf("%d users are left", len(b.Users.List()))
 		}
 	})

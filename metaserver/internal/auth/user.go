@@ -112,7 +112,8 @@ func (us *Users) plan(q UserSpec, old *User, n int) (*User, error) {
 // SetQuota changes the quota of a user with a prefix. The token stays valid.
 func (us *Users) SetQuota(ctx context.Context, name string, quota uint64) error {
 	return us.change(ctx, name, func(u *User) error {
-		if u.Quota = quota; u.Prefix == "" {
+		u.Quota = quota
+		if u.Prefix == "" {
 			return apierr.New(apierr.Precondition, "user %s has no prefix, to whose volumes a quota would apply: "+
 				"issue a limited token (ashlar user create %[1]s --role operator --prefix PREFIX --quota SIZE --replace)", name)
 		}

@@ -241,7 +241,8 @@ func (l *list) set(id string, r *backup) {
 		l.listed -= len(old.Members)
 		for i := range old.Members {
 			f := old.Members[i].Family
-			if l.chains[f] = slices.DeleteFunc(l.chains[f], func(o *backup) bool { return o == old }); len(l.chains[f]) == 0 {
+			l.chains[f] = slices.DeleteFunc(l.chains[f], func(o *backup) bool { return o == old })
+			if len(l.chains[f]) == 0 {
 				delete(l.chains, f)
 			}
 		}
@@ -258,7 +259,8 @@ func (l *list) set(id string, r *backup) {
 	if r.damaged() {
 		l.damaged[id] = true
 	}
-	switch l.backups[id] = r; r.State {
+	l.backups[id] = r
+	switch r.State {
 	case deleted:
 		l.deleted[id] = true
 	case listed:

@@ -148,7 +148,8 @@ func (b *Backups) protect(r *snapshots.Record) snapshots.Protection {
 // setReadsLocked replaces the snapshots that a job reads.
 func (b *Backups) setReadsLocked(job uint64, was, now []backupPart) {
 	for _, version := range readBy(was) {
-		if b.mu.reads[version] = slices.DeleteFunc(b.mu.reads[version], func(id uint64) bool { return id == job }); len(b.mu.reads[version]) == 0 {
+		b.mu.reads[version] = slices.DeleteFunc(b.mu.reads[version], func(id uint64) bool { return id == job })
+		if len(b.mu.reads[version]) == 0 {
 			delete(b.mu.reads, version)
 		}
 	}
@@ -161,7 +162,8 @@ func (b *Backups) setReadsLocked(job uint64, was, now []backupPart) {
 func readBy(parts []backupPart) (out []layout.Base) {
 	for i := range parts {
 		p := &parts[i]
-		if out = append(out, p.Source); p.Base != 0 {
+		out = append(out, p.Source)
+		if p.Base != 0 {
 			out = append(out, layout.Base{Volume: p.Source.Volume, Version: p.Base})
 		}
 	}

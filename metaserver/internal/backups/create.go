@@ -101,7 +101,8 @@ func (b *Backups) retried(call string) *metav1.Job {
 func (b *Backups) startCall(ctx context.Context, call string, start func(*metastore.Tx) (*jobs.Job, error)) (out *metav1.Job, err error) {
 	var j *jobs.Job
 	err = b.update(ctx, func(x *metastore.Tx) (err error) {
-		if out = b.retried(call); out == nil {
+		out = b.retried(call)
+		if out == nil {
 			j, err = start(x)
 		}
 		return err
@@ -186,7 +187,8 @@ func (b *Backups) beginAttempt(ctx context.Context, call string) (end func(), er
 	return func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		if a.running--; ctx.Err() != nil {
+		a.running--
+		if ctx.Err() != nil {
 			a.until = b.o.Now().Add(retryWait)
 		}
 		b.wake()

@@ -82,7 +82,8 @@ func TestExistingSnapshots(t *testing.T) {
 		older := r.workOf(r.ended(must(create("old", "log", "db"))(t), jobs.Done), "db")
 		r.wantParent(older, newer, nil)
 		r.wantParent(r.backup("db"), older, older)
-		if r.settle(); r.snapshots("db")[0].Name != "old" {
+		r.settle()
+		if r.snapshots("db")[0].Name != "old" {
 			t.Error("a user's snapshot was deleted")
 		}
 	})
@@ -235,7 +236,8 @@ func TestLargestGroup(t *testing.T) {
 		}
 		id := idOf(r.backup(names...))
 		r.ended(must(r.Delete(r.ctx, &metav1.BackupSelector{Id: id}, ""))(t), jobs.Done)
-		if r.wantOnlyBase("v63", nil); len(r.manifests()) > 0 {
+		r.wantOnlyBase("v63", nil)
+		if len(r.manifests()) > 0 {
 			t.Error(r.manifests())
 		}
 	})

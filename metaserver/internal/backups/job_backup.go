@@ -89,7 +89,8 @@ func (b *Backups) readable(version layout.Base, name string) (*metav1.VolumeVers
 // prepareBackup chooses the parents and bases. The earlier jobs of the volumes have ended by now.
 func (b *Backups) prepareBackup(ctx context.Context, j *jobs.Job) error {
 	return b.update(ctx, func(x *metastore.Tx) error {
-		if j = b.o.Jobs.Job(j.ID); j == nil {
+		j = b.o.Jobs.Job(j.ID)
+		if j == nil {
 			return nil
 		}
 		d, err := decode[backupJob](j)
@@ -106,11 +107,13 @@ func (b *Backups) prepareBackup(ctx context.Context, j *jobs.Job) error {
 			if _, err := b.readable(p.Source, p.Volume); err != nil {
 				return err
 			}
-			if p.Parent, p.Base = (Ref{}), 0; d.Full {
+			p.Parent, p.Base = (Ref{}), 0
+			if d.Full {
 				continue
 			}
 			m := b.parent(repository.Name, repository.ID, b.o.Catalog.Volumes.Record(p.Source.Volume))
-			if p.Parent = m.Backup; m.Cut < p.Source.Version {
+			p.Parent = m.Backup
+			if m.Cut < p.Source.Version {
 				p.Base = m.Cut
 			}
 		}

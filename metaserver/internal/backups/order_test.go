@@ -25,7 +25,8 @@ func TestLatestHasNewestData(t *testing.T) {
 		r.backupOfSnapshot("old", "db")
 		r.wantLatest("db", id)
 		v := &metav1.Volume{Id: uint64(r.named("db").ID)}
-		if r.Describe(v); v.GetBackups()[0].GetLast() != id || v.GetBackups()[0].GetLastUnixMs() != newest.GetTakenUnixMs() {
+		r.Describe(v)
+		if v.GetBackups()[0].GetLast() != id || v.GetBackups()[0].GetLastUnixMs() != newest.GetTakenUnixMs() {
 			t.Errorf("%v, want backup %s", v, id)
 		}
 		must(r.cat.Trash.Delete(r.ctx, catalog.DeleteRequest{Name: "db", Now: true, WithSnapshots: true}))(t)
@@ -73,11 +74,13 @@ func TestBackupOfOldSnapshotIsLate(t *testing.T) {
 			return r.late(&c, v)
 		}
 		for _, snapshot := range []string{"old", "older"} {
-			if r.backupOfSnapshot(snapshot, "db"); !late() {
+			r.backupOfSnapshot(snapshot, "db")
+			if !late() {
 				t.Errorf("not late after a backup of snapshot %s", snapshot)
 			}
 		}
-		if r.backup("db"); late() {
+		r.backup("db")
+		if late() {
 			t.Error("late after a backup of the current data")
 		}
 	})

@@ -215,7 +215,8 @@ func (b *Backups) duePrunes(l *list) map[string]string {
 		if j.Kind != kindPrune || j.Repository != l.repository {
 			continue
 		}
-		if running++; running == prunesMax {
+		running++
+		if running == prunesMax {
 			return nil
 		}
 		for _, p := range j.Parts {
@@ -305,15 +306,19 @@ func (b *Backups) endPrune(ctx context.Context, j *jobs.Job, results []*metav1.W
 					continue
 				}
 				next := r.clone()
-				if next.Members = slices.DeleteFunc(next.Members, func(m member) bool { return pruned[m.Family] }); len(next.Members) == len(r.Members) {
+				next.Members = slices.DeleteFunc(next.Members, func(m member) bool { return pruned[m.Family] })
+				if len(next.Members) == len(r.Members) {
 					continue
 				}
-				if b.put(x, next); x.Len() >= changesMax {
+				b.put(x, next)
+				if x.Len() >= changesMax {
 					return nil
 				}
 			}
-			if closed = true; b.o.Jobs.Job(j.ID) != nil {
-				if b.recordPrune(x, j, d.Families, pruned); undeleted > 0 && j.Call != "" {
+			closed = true
+			if b.o.Jobs.Job(j.ID) != nil {
+				b.recordPrune(x, j, d.Families, pruned)
+				if undeleted > 0 && j.Call != "" {
 					b.record(x, j.Repository, "undeleted", events.Info, "Repository %s refused to delete %d objects that no backup needs. Later prunes try again.",
 						j.Repository, undeleted)
 				}

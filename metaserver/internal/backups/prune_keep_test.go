@@ -38,7 +38,8 @@ func TestPruneKeepsVanishedBackups(t *testing.T) {
 			t.Error(r.actions(), r.Health())
 		}
 		r.setHook(nil)
-		if r.wantList("", true, want...); len(r.Health().Damaged) > 0 {
+		r.wantList("", true, want...)
+		if len(r.Health().Damaged) > 0 {
 			t.Error(r.Health())
 		}
 	})

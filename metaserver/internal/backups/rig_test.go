@@ -91,7 +91,8 @@ func newRig(t *testing.T) *rig {
 
 func must[T any](v T, err error) func(*testing.T) T {
 	return func(t *testing.T) T {
-		if t.Helper(); err != nil {
+		t.Helper()
+		if err != nil {
 			t.Fatal(err)
 		}
 		return v
@@ -115,7 +116,8 @@ func (r *rig) pass(d time.Duration) {
 func (r *rig) open(restored bool) {
 	t, log := r.t, zap.NewNop()
 	ctx, cancel := context.WithCancel(r.ctx)
-	if r.terms++; restored {
+	r.terms++
+	if restored {
 		r.era++
 	}
 	key := fmt.Sprint("/election/", t.Name(), "/", r.terms)
@@ -297,7 +299,8 @@ func (r *rig) start(volumes ...string) *metav1.Job {
 func (r *rig) ended(j *metav1.Job, want jobs.Outcome) *metav1.Job {
 	r.t.Helper()
 	r.await("the end of a job", func() bool { return r.e.Job(j.GetId()) == nil })
-	if j = must(r.e.Show(j.GetId()))(r.t); j.GetState() != string(want) {
+	j = must(r.e.Show(j.GetId()))(r.t)
+	if j.GetState() != string(want) {
 		r.t.Fatalf("job is not %s: %v", want, j)
 	}
 	return j
@@ -317,7 +320,8 @@ func idOf(w *metav1.BackupWork) string { return w.GetBackup().GetRef().GetId() }
 
 // wantParent checks the parent and the base of a backup. Each may be nil.
 func (r *rig) wantParent(w, parent, base *metav1.BackupWork) {
-	if r.t.Helper(); !proto.Equal(w.GetBackup().GetParent(), parent.GetBackup().GetRef()) || !proto.Equal(w.GetBase(), base.GetSnapshot()) {
+	r.t.Helper()
+	if !proto.Equal(w.GetBackup().GetParent(), parent.GetBackup().GetRef()) || !proto.Equal(w.GetBase(), base.GetSnapshot()) {
 		r.t.Fatalf("parent %v and base %v, want %v and %v", w.GetBackup().GetParent(), w.GetBase(), parent.GetBackup().GetRef(), base.GetSnapshot())
 	}
 }
@@ -332,13 +336,15 @@ func (r *rig) ids(volume string, scan bool) (out []string) {
 }
 
 func (r *rig) wantList(volume string, scan bool, want ...string) {
-	if r.t.Helper(); !slices.Equal(r.ids(volume, scan), want) {
+	r.t.Helper()
+	if !slices.Equal(r.ids(volume, scan), want) {
 		r.t.Fatalf("backups of %q: %v, want %v", volume, r.ids(volume, scan), want)
 	}
 }
 
 func (r *rig) refused(err error, kind apierr.Kind, text string) {
-	if r.t.Helper(); !apierr.Is(err, kind) || !strings.Contains(err.Error(), text) {
+	r.t.Helper()
+	if !apierr.Is(err, kind) || !strings.Contains(err.Error(), text) {
 		r.t.Fatalf("error %v, want one of kind %d with %q", err, kind, text)
 	}
 }

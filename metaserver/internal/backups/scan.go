@@ -253,7 +253,8 @@ func (b *Backups) read(ctx context.Context, l *list, cluster string) (*metav1.Wo
 		if err != nil {
 			return nil, err
 		}
-		if out.Backups, out.Warnings = append(out.Backups, part.GetBackups()...), append(out.Warnings, part.GetWarnings()...); len(out.Backups) > scanBackupsMax {
+		out.Backups, out.Warnings = append(out.Backups, part.GetBackups()...), append(out.Warnings, part.GetWarnings()...)
+		if len(out.Backups) > scanBackupsMax {
 			return nil, apierr.New(apierr.Exhausted, "repository %q has more than %d volume backups, which is the limit of a scan: select a backup by its id",
 				l.repository, scanBackupsMax)
 		}
@@ -308,7 +309,8 @@ func (b *Backups) reconcile(ctx context.Context, l *list, found map[string][]*me
 				b.record(x, l.repository, "missing", events.Warning, "Repository %s no longer has a readable manifest for all volumes of these backups: %s.",
 					l.repository, few(lost))
 			}
-			if done = len(ids) == 0; done {
+			done = len(ids) == 0
+			if done {
 				b.putScan(x, l)
 			}
 			return nil
@@ -382,7 +384,8 @@ func markMissing(r *backup, g []*metav1.VolumeBackup) {
 func (b *Backups) putScan(x *metastore.Tx, l *list) {
 	next, id := scanRecord{}, b.o.Jobs.NewBackupID(x)
 	if l.scanned != nil {
-		if next = *l.scanned; next.Era != b.o.Era {
+		next = *l.scanned
+		if next.Era != b.o.Era {
 			next.RestoredUnixMs, next.KeepBelow = b.o.Now().UnixMilli(), id
 		}
 	}
@@ -418,7 +421,8 @@ func (b *Backups) removeRepository(x *metastore.Tx, r *jobs.Repository) error {
 				volumes = append(volumes, v.Name)
 			}
 		}
-		if slices.Sort(volumes); c.Backup != nil && c.Backup.Repository == r.Name && len(volumes) > 0 {
+		slices.Sort(volumes)
+		if c.Backup != nil && c.Backup.Repository == r.Name && len(volumes) > 0 {
 			return apierr.New(apierr.Precondition, "a schedule backs up %s to repository %q: end its backups first (ashlar volume snapshot schedule %s --no-backup)",
 				few(volumes), r.Name, strings.Join(volumes, ","))
 		}

@@ -84,7 +84,8 @@ func TestPages(t *testing.T) {
 				for _, m := range page.GetBackups() {
 					have = append(have, m.GetRef().GetId())
 				}
-				if q.After = page.GetNext(); q.GetAfter() == "" {
+				q.After = page.GetNext()
+				if q.GetAfter() == "" {
 					break
 				}
 			}
@@ -231,7 +232,8 @@ func TestDamage(t *testing.T) {
 		reached()
 		r.refused(errorOf(r.Delete(r.ctx, &metav1.BackupSelector{Id: idOf(second)}, "")), apierr.Precondition, "in use by verify job")
 		release()
-		if r.ended(j, jobs.Done); len(r.Health().Damaged) > 0 {
+		r.ended(j, jobs.Done)
+		if len(r.Health().Damaged) > 0 {
 			t.Error("a clean check of all data has not cleared the damage")
 		}
 	})
@@ -261,7 +263,8 @@ func TestMetadataRestore(t *testing.T) {
 		next := r.backup("db")
 		r.wantParent(next, last, nil)
 		r.wantList("", false, idOf(second), j.GetBackup(), idOf(last), idOf(next))
-		if r.settle(); len(r.assigned(isPrune)) != prunes || strings.Contains(r.actions(), "missing") || len(r.snapshots("db")) != 3 {
+		r.settle()
+		if len(r.assigned(isPrune)) != prunes || strings.Contains(r.actions(), "missing") || len(r.snapshots("db")) != 3 {
 			t.Error(r.assigned(isPrune), r.actions(), r.snapshots("db"))
 		}
 		r.pass(restoreGrace)
@@ -281,12 +284,14 @@ func TestRestoredDeletionWaits(t *testing.T) {
 		r.saveMetadata()()
 		r.wantList("", true, idOf(second))
 		r.ended(must(r.Prune(r.ctx, repo, ""))(t), jobs.Done)
-		if r.settle(); len(r.manifests()) != 2 {
+		r.settle()
+		if len(r.manifests()) != 2 {
 			t.Fatal("a backup was deleted on the word of restored metadata")
 		}
 		r.wantParent(r.backup("db"), second, nil)
 		r.pass(restoreGrace)
-		if r.settle(); slices.Contains(r.manifests(), idOf(first)) {
+		r.settle()
+		if slices.Contains(r.manifests(), idOf(first)) {
 			t.Error("the deletion was never completed")
 		}
 	})

@@ -87,7 +87,8 @@ func TestSettingsAreInherited(t *testing.T) {
 		// A client of the previous release changes the interval, and adds a volume.
 		p = &snapshots.ScheduleRequest{Volumes: []string{"db", "log"}, Every: 2 * time.Hour, Keep: "5"}
 		must(r.schedule(p, false))(t)
-		if r.failover(); policy().Repository != repo || policy().Keep.String() != "30d" {
+		r.failover()
+		if policy().Repository != repo || policy().Keep.String() != "30d" {
 			t.Fatal(policy())
 		}
 		own := hourly("7d", "log")
@@ -95,7 +96,8 @@ func TestSettingsAreInherited(t *testing.T) {
 		must(r.schedule(own, true))(t)
 		r.refused(errorOf(r.schedule(p, false)), apierr.Precondition, "different backup settings")
 		p.NoBackups = true
-		if must(r.schedule(p, false))(t); policy() != nil || !strings.Contains(r.actions(), "unscheduled") {
+		must(r.schedule(p, false))(t)
+		if policy() != nil || !strings.Contains(r.actions(), "unscheduled") {
 			t.Error(policy(), r.actions())
 		}
 	})
@@ -147,14 +149,16 @@ func TestRetention(t *testing.T) {
 		must(r.schedule(hourly("1", "log"), true))(t)
 		r.must(r.retain(r.ctx))
 		r.wantList("db", true, all[3:]...) // the damaged backup does not displace the one before it
-		if r.settle(); len(r.assigned(isPrune)) > 0 {
+		r.settle()
+		if len(r.assigned(isPrune)) > 0 {
 			t.Error("the prune does not wait for more deletions")
 		}
 		must(r.schedule(&snapshots.ScheduleRequest{Volumes: []string{"db", "log"}}, false))(t)
 		r.refused(r.e.Repositories.Remove(r.ctx, repo), apierr.Precondition, "ashlar repository prune offsite --wait")
 		r.settle()
 		r.pass(pruneDelay)
-		if r.settle(); len(r.assigned(isPrune)) != 2 || slices.Contains(r.manifests(), old[0]) {
+		r.settle()
+		if len(r.assigned(isPrune)) != 2 || slices.Contains(r.manifests(), old[0]) {
 			t.Error(r.assigned(isPrune), r.manifests())
 		}
 		r.must(r.e.Repositories.Remove(r.ctx, repo))
@@ -194,7 +198,8 @@ func TestFailingSchedule(t *testing.T) {
 		r.failing(metav1.FailureKind_FAILURE_KIND_PERMANENT, isBackup)
 		must(r.schedule(hourly("5", "db"), false))(t)
 		r.served()
-		if r.settle(); len(r.assigned(isBackup)) != 1 {
+		r.settle()
+		if len(r.assigned(isBackup)) != 1 {
 			t.Fatal("no pause after a failure:", r.assigned(isBackup))
 		}
 		r.pass(retryMin)
@@ -204,7 +209,8 @@ func TestFailingSchedule(t *testing.T) {
 		}
 		r.settle()
 		m := &metav1.Volume{Id: uint64(r.named("db").ID)}
-		if r.Describe(m); len(m.GetBackups()) != 1 || m.GetBackups()[0].GetError() != "injected" || r.actions() != "failed" {
+		r.Describe(m)
+		if len(m.GetBackups()) != 1 || m.GetBackups()[0].GetError() != "injected" || r.actions() != "failed" {
 			t.Fatal(m, r.actions())
 		}
 		r.setHook(nil)
@@ -259,7 +265,8 @@ func TestLongBackupIsNotOverdue(t *testing.T) {
 				t.Fatal("a job with progress counts as stuck")
 			}
 		}
-		if j.Done--; working(time.Second) {
+		j.Done--
+		if working(time.Second) {
 			t.Fatal("a job without progress counts as working")
 		}
 

@@ -131,14 +131,16 @@ func (b *Backups) Resolve(ctx context.Context, sel *metav1.BackupSelector) ([]*m
 func (b *Backups) ownCandidates(repositories []*jobs.Repository, sel *metav1.BackupSelector) (f volumeFilter, found [][]*metav1.VolumeBackup, err error) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
-	if f = b.filter(sel.GetVolume()); !strings.HasPrefix(b.cluster, sel.GetCluster()) {
+	f = b.filter(sel.GetVolume())
+	if !strings.HasPrefix(b.cluster, sel.GetCluster()) {
 		return f, nil, nil
 	}
 	for _, repository := range repositories {
 		l := b.list(repository.Name)
 		r := l.backups[sel.GetId()]
 		if sel.GetId() == latest {
-			if r = l.latest(f.family); r != nil {
+			r = l.latest(f.family)
+			if r != nil {
 				found = append(found, r.messages(b.cluster, func(m *member) bool { return m.Family == f.family }))
 				continue
 			}
@@ -255,7 +257,8 @@ func (b *Backups) List(ctx context.Context, q *metav1.ListBackupsRequest) (*meta
 		}
 	}
 	b.mu.RUnlock()
-	if out.Warnings = out.Warnings[:min(len(out.Warnings), warningsMax)]; q.GetAfter() != "" {
+	out.Warnings = out.Warnings[:min(len(out.Warnings), warningsMax)]
+	if q.GetAfter() != "" {
 		out.Warnings = nil
 	}
 	b.fillPage(out, entries, q, f)

@@ -106,7 +106,8 @@ func (b *Backups) countJobs() {
 		if j.GetEndedUnixMs() == 0 {
 			continue
 		}
-		if counted[j.GetId()] = true; b.watch.counted != nil && !b.watch.counted[j.GetId()] {
+		counted[j.GetId()] = true
+		if b.watch.counted != nil && !b.watch.counted[j.GetId()] {
 			key := j.GetKind() + " " + j.GetState()
 			t := b.watch.totals[key]
 			b.watch.totals[key] = JobTotal{j.GetKind(), j.GetState(), t.Jobs + 1, t.Transferred + j.GetTransferred()}

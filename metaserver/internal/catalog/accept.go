@@ -117,7 +117,8 @@ func (vs *Volumes) Accept(ctx context.Context, name string) (*VolumeRecord, erro
 			return err
 		}
 		next := *old
-		switch rec = old; {
+		rec = old
+		switch {
 		case old.NeedsConfirmation == ConfirmDeleted:
 			return apierr.New(apierr.Precondition, "volume %q was deleted after the metadata backup was taken, and its data is gone: delete it (ashlar volume delete %s --now)",
 				name, name)

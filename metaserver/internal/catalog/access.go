@@ -89,7 +89,8 @@ func (a *Access) raiseListed(x *metastore.Tx, t *TargetRecord) {
 		if next == nil {
 			continue
 		}
-		if bytes += sizeOf(next); bytes > metastore.BytesMax || x.Len() >= raiseBatch {
+		bytes += sizeOf(next)
+		if bytes > metastore.BytesMax || x.Len() >= raiseBatch {
 			return
 		}
 		a.cat.Volumes.put(x, next)

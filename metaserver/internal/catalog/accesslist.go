@@ -91,7 +91,8 @@ func (l *accessLists) move(ctx context.Context, targets map[string]*TargetRecord
 // put stores the new or changed entry g of target t. list is the access list including g. The caller must add t to x
 // afterwards.
 func (l *accessLists) put(x *metastore.Tx, t *TargetRecord, list []SealedGrant, g SealedGrant) {
-	if l.set(t, list); l.apart() {
+	l.set(t, list)
+	if l.apart() {
 		x.Put(grantTable, grantKey(t.IQN, g.Name), grantRecord{t.IQN, g})
 	}
 }
@@ -99,7 +100,8 @@ func (l *accessLists) put(x *metastore.Tx, t *TargetRecord, list []SealedGrant, 
 // delete removes an initiator's entry from target t. list is the access list without it. The caller must add t to x
 // afterwards.
 func (l *accessLists) delete(x *metastore.Tx, t *TargetRecord, list []SealedGrant, initiator string) {
-	if l.set(t, list); l.apart() {
+	l.set(t, list)
+	if l.apart() {
 		x.Delete(grantTable, grantKey(t.IQN, initiator))
 	}
 }

@@ -25,7 +25,8 @@ func TestMoves(t *testing.T) {
 	}
 	since := a.SinceUnixMs
 	now = now.Add(time.Minute)
-	if a = p.next(a, a.Gateway, 0); a.SinceUnixMs != since {
+	a = p.next(a, a.Gateway, 0)
+	if a.SinceUnixMs != since {
 		t.Error("attaching again through the same gateway counts as a move")
 	}
 }

@@ -149,7 +149,8 @@ func (p *Attachments) forget(x *metastore.Tx, volume layout.VolumeID, most int) 
 func (p *Attachments) forgetLocked(a *Attachment) {
 	delete(p.mu.attachments[a.Volume], a.InitiatorID)
 	p.mu.pairs--
-	if p.mu.attached[a.InitiatorID]--; p.mu.attached[a.InitiatorID] == 0 {
+	p.mu.attached[a.InitiatorID]--
+	if p.mu.attached[a.InitiatorID] == 0 {
 		delete(p.mu.attached, a.InitiatorID)
 		delete(p.mu.initiators, a.Initiator)
 	}

@@ -73,7 +73,8 @@ func (ts *Targets) bind(x *metastore.Tx, q *BindRequest, out *BindResult) (err e
 	}
 	ts.put(x, t)
 	i, _ := t.search(g.Name)
-	if out.Target, out.Entry = t, t.Grants[i]; g.Binding.Generated {
+	out.Target, out.Entry = t, t.Grants[i]
+	if g.Binding.Generated {
 		out.Secret = g.ChapSecret
 	}
 	if old == nil && out.Entry.passesOn() { // another host may have registered the free name, with SPEC_I_PT
@@ -87,9 +88,12 @@ func (ts *Targets) bindingTarget(v *VolumeRecord) (*TargetRecord, error) {
 	t := ts.get(v.BindingTarget())
 	if t != nil {
 		t = t.clone()
-	} else if t = (&TargetRecord{IQN: v.BindingTarget(), CreatedUnixMs: ts.cat.o.Now().UnixMilli()}); len(ts.mu.targets) >= targetsMax {
-		return nil, apierr.New(apierr.Exhausted, "the cluster has reached the limit of %d targets, and each bound volume needs one: "+
-			"unbind another volume, or map this one to an existing target", len(ts.mu.targets))
+	} else {
+		t = (&TargetRecord{IQN: v.BindingTarget(), CreatedUnixMs: ts.cat.o.Now().UnixMilli()})
+		if len(ts.mu.targets) >= targetsMax {
+			return nil, apierr.New(apierr.Exhausted, "the cluster has reached the limit of %d targets, and each bound volume needs one: "+
+				"unbind another volume, or map this one to an existing target", len(ts.mu.targets))
+		}
 	}
 	for _, l := range t.LUNs {
 		switch {
@@ -215,7 +219,8 @@ func (ts *Targets) unbind(x *metastore.Tx, t *TargetRecord, r *UnbindResult, vol
 		ts.lists.deleteAll(x, t)
 	}
 	// The volume itself must not wait in t.Raise. If it is not mapped, a restore may be writing under its generation.
-	if t.Raise = append(t.Raise, volumes...); slices.Contains(t.Raise, r.Volume.ID) {
+	t.Raise = append(t.Raise, volumes...)
+	if slices.Contains(t.Raise, r.Volume.ID) {
 		t.Raise = slices.DeleteFunc(t.Raise, func(id layout.VolumeID) bool { return id == r.Volume.ID })
 		ts.cat.Volumes.put(x, ts.cat.Access.nextRights(r.Volume.ID))
 	}

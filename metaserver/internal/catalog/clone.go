@@ -58,7 +58,8 @@ func (c cloneVolumes) Put(x *metastore.Tx, id layout.VolumeID, change snapshots.
 		next = c.cat.Access.nextRights(id)
 		x.Apply(c.cat.revoker.wake)
 	}
-	if next.Clone = change.State; change.Size != 0 {
+	next.Clone = change.State
+	if change.Size != 0 {
 		next.Size, next.DataEnd = change.Size, 0
 	}
 	c.cat.Volumes.put(x, next)

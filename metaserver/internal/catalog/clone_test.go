@@ -270,7 +270,8 @@ func TestCloneInTheNextTerm(t *testing.T) {
 			t.Errorf("%+v is no clone of %+v", b, a)
 		}
 		_, err = r.Trash.Delete(ctx, DeleteRequest{Name: "a", WithSnapshots: true, Now: true})
-		if r.must(err); !r.View().Snapshots[1].Gone {
+		r.must(err)
+		if !r.View().Snapshots[1].Gone {
 			t.Error("the deleted volume is not known as a base")
 		}
 	})

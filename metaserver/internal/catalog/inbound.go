@@ -91,7 +91,8 @@ func (in *Inbound) Plan(specs []InboundSpec) (out []*VolumeRecord, err error) {
 		}
 		chunks := uint32(layout.ChunksFor(int64(q.Size), q.ChunkSize, q.StripeCount))
 		list, err := vs.place(q.Pool, chunks)
-		if sizes[q.Pool] += int64(q.Size); err == nil {
+		sizes[q.Pool] += int64(q.Size)
+		if err == nil {
 			err = vs.checkOvercommit(q.Pool, sizes[q.Pool])
 		}
 		if err != nil {
@@ -142,7 +143,8 @@ func (in *Inbound) Resized(v *VolumeRecord, size uint64) (*VolumeRecord, error) 
 	if err := placement.CheckSize(size, v.LogicalBlock, v.ChunkSize, v.StripeCount); err != nil {
 		return nil, err
 	}
-	if next.Size, next.DataEnd = int64(size), 0; next.Size > v.Size {
+	next.Size, next.DataEnd = int64(size), 0
+	if next.Size > v.Size {
 		if err := cmp.Or(vs.checkOvercommit(v.Pool, next.Size-v.Size), vs.extend(&next)); err != nil {
 			return nil, err
 		}

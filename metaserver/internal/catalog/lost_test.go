@@ -47,7 +47,8 @@ func (r *rig) Salvage(_ context.Context, c layout.CopysetID, _ uint64, step snap
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if s.Last, s.Versions = max(s.Last, n), versions; r.held.inv == nil {
+	s.Last, s.Versions = max(s.Last, n), versions
+	if r.held.inv == nil {
 		r.held.inv = snapshots.Inventory{}
 	}
 	r.held.inv[id] = snapshots.CopysetStates{c: s}

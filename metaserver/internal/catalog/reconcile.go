@@ -62,7 +62,8 @@ func (rs *Restores) reconcile(ctx context.Context, id layout.VolumeID, s *survey
 		if err := r.inbound(ctx, s.completeMarks); err != nil {
 			return err
 		}
-		if r.next.Clone.Lost = r.states.Lost(0); r.moved() {
+		r.next.Clone.Lost = r.states.Lost(0)
+		if r.moved() {
 			r.next.Clone.Replaced = snapshots.Replacement{} // its ranges are those of the old placement
 		}
 	}
@@ -190,7 +191,8 @@ func (r *reconciliation) versions(ctx context.Context, records []*snapshots.Reco
 		if r.moved() || old.Ranges > len(r.next.Ranges) {
 			r.place(&next)
 		}
-		if r.snapshots[old.Cut] = &next; !reflect.DeepEqual(old, &next) {
+		r.snapshots[old.Cut] = &next
+		if !reflect.DeepEqual(old, &next) {
 			r.changed = append(r.changed, &next)
 		}
 	}
@@ -202,7 +204,8 @@ func (r *reconciliation) versions(ctx context.Context, records []*snapshots.Reco
 		if err != nil {
 			return err
 		}
-		if r.snapshots[number] = found; r.keptAnywhere(number) {
+		r.snapshots[number] = found
+		if r.keptAnywhere(number) {
 			r.changed = append(r.changed, found)
 		}
 	}
@@ -244,7 +247,8 @@ func (r *reconciliation) recover(ctx context.Context, number uint64) (*snapshots
 	last := m.Ranges[len(m.Ranges)-1]
 	s.Size = int64(last.First+last.Chunks) * int64(m.ChunkSize)
 	end, err := r.cat.o.Replicas.End(ctx, snapshots.Version{Cut: number, Map: s.Map(&snapshots.Volume{Map: m})}, m.Size)
-	if s.Size = m.Size; end > m.Size {
+	s.Size = m.Size
+	if end > m.Size {
 		s.Size = end
 	}
 	return s, err
@@ -283,7 +287,8 @@ func (r *reconciliation) store(x *metastore.Tx) error {
 		next.Rights = next.Access
 	}
 	next.Size, next.DataEnd, next.Ranges, next.Clone = r.next.Size, r.next.DataEnd, r.next.Ranges, r.next.Clone
-	if next.Restore.end(); r.moved() {
+	next.Restore.end()
+	if r.moved() {
 		next.Pending = next.copysets()
 	}
 	for _, in := range r.states {
@@ -293,7 +298,8 @@ func (r *reconciliation) store(x *metastore.Tx) error {
 		w.To.Number = r.cat.Snapshots.Number(x)
 	}
 	if r.next.NeedsConfirmation == ConfirmDeleted {
-		if next.NeedsConfirmation = ConfirmDeleted; next.Trash != nil {
+		next.NeedsConfirmation = ConfirmDeleted
+		if next.Trash != nil {
 			next = *r.cat.Trash.gone(&next)
 		}
 	}

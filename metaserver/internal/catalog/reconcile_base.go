@@ -75,7 +75,8 @@ func (r *reconciliation) base() {
 	last, base := lastRebase(r.states)
 	switch {
 	case unfinished(r.old, r.states):
-		if s.Work.Decided = s.Work.Kind == snapshots.WorkRollback; s.Work.Decided {
+		s.Work.Decided = s.Work.Kind == snapshots.WorkRollback
+		if s.Work.Decided {
 			r.widen(&s.Work.To, func(c layout.CopysetID) bool { return r.states.Has(c, s.Work.To.Base().Version) })
 		}
 		return
@@ -123,7 +124,8 @@ func (r *reconciliation) endRebase(work *snapshots.Work, last uint64, base layou
 		// step.
 		s.Work.To, s.Work.Decided = s.Origin, work.Kind == snapshots.WorkRollback
 	case work.Kind == snapshots.WorkRollback && known:
-		if s.GiveUp(metadataRestored); !base.Is() {
+		s.GiveUp(metadataRestored)
+		if !base.Is() {
 			s.Work = snapshots.Work{}
 		}
 	default:

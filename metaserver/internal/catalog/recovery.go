@@ -45,7 +45,8 @@ func (cat *Catalog) RecoverAfterRestore(ctx context.Context, above uint64) error
 
 func (cat *Catalog) recoverVolume(x *metastore.Tx, old *VolumeRecord, above uint64, reason ConfirmReason) {
 	next := old.raised()
-	if next.Access = max(next.Access, layout.AccessGeneration(above)); old.Deleting {
+	next.Access = max(next.Access, layout.AccessGeneration(above))
+	if old.Deleting {
 		next.Access = old.Access
 	}
 	next.Rights = next.Access

@@ -148,7 +148,8 @@ func (rs *Reservations) Reserve(
 			return nil
 		}
 		res := out.State.Apply(r)
-		if status = res.Status; !res.Changed {
+		status = res.Status
+		if !res.Changed {
 			return nil
 		}
 		if r.Action == reservation.SanitizeBegin && rs.cat.outlivesSanitize(v) {
@@ -164,7 +165,8 @@ func (rs *Reservations) Reserve(
 		if reset {
 			out.Reset = next.State.Version
 		}
-		if narrowed = res.Narrowed; narrowed {
+		narrowed = res.Narrowed
+		if narrowed {
 			rs.cat.Volumes.put(x, v.raised())
 			out.Access++
 			if !reset {

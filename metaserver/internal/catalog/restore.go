@@ -228,7 +228,8 @@ func (rs *Restores) skip(v *VolumeRecord) error {
 	if !failed {
 		return apierr.New(apierr.Precondition, "volume %q is still being compared with its copysets, and no action is needed: see ashlar cluster status", v.Name)
 	}
-	if v.Restore.end(); v.Clone.Work.Kind == snapshots.WorkRollback && !v.Clone.Work.Decided {
+	v.Restore.end()
+	if v.Clone.Work.Kind == snapshots.WorkRollback && !v.Clone.Work.Decided {
 		v.Clone.GiveUp(metadataRestored)
 	}
 	return nil
@@ -310,7 +311,8 @@ func (rs *Restores) attempt(ctx context.Context, s *survey, pending []*VolumeRec
 	var g errgroup.Group
 	g.SetLimit(reconcileConcurrency)
 	for i, v := range pending {
-		if errs[i] = pools[v.Pool]; errs[i] == nil {
+		errs[i] = pools[v.Pool]
+		if errs[i] == nil {
 			g.Go(func() error { errs[i] = rs.reconcile(ctx, v.ID, s); return nil })
 		}
 	}

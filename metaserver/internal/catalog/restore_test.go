@@ -83,7 +83,8 @@ func (r *rig) reconciled() {
 func (r *rig) changes(want ...string) {
 	r.t.Helper()
 	got := slices.DeleteFunc(r.requests(), func(s string) bool { return strings.HasPrefix(s, "raise") })
-	if slices.Sort(got); !slices.Equal(got, want) {
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
 		r.t.Errorf("requests %q, want %q", got, want)
 	}
 }
@@ -273,7 +274,8 @@ func TestRestoredTrashStays(t *testing.T) {
 			r.must(err)
 		}
 		_, err := r.Trash.Delete(ctx, DeleteRequest{Name: "trashed"})
-		if r.must(errors.Join(err, r.Trash.empty(ctx))); len(r.View().Trash) > 0 {
+		r.must(errors.Join(err, r.Trash.empty(ctx)))
+		if len(r.View().Trash) > 0 {
 			t.Error("a full disk does not purge a volume that was deleted after the restore")
 		}
 	})

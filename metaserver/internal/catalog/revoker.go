@@ -328,7 +328,8 @@ func (r *revoker) start(ctx context.Context, wg *sync.WaitGroup, slots chan stru
 			stop()
 			again := r.markAcked(ctx, v, s)
 			r.mu.Lock()
-			if s.stop = nil; again {
+			s.stop = nil
+			if again {
 				s.turn = 0
 			}
 			r.mu.Unlock()
@@ -390,7 +391,8 @@ func (r *revoker) markAcked(ctx context.Context, v Revocation, s *revocationStat
 func (r *revoker) note(v Revocation, s *revocationState, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if s.failure = err.Error(); !s.logged && r.o.Now().Sub(s.since) > revokeLateAfter {
+	s.failure = err.Error()
+	if !s.logged && r.o.Now().Sub(s.since) > revokeLateAfter {
 		s.logged = true
 		r.o.Log.Warn("access revocation for a volume has not reached all copysets, retrying",
 			zap.String("volume", v.Name), zap.Error(err))

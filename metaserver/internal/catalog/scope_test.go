@@ -42,7 +42,8 @@ func TestQuotaConcurrently(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if r.term(); made.Load() != 5 || r.Volumes.Provisioned("a") != 24<<20 {
+		r.term()
+		if made.Load() != 5 || r.Volumes.Provisioned("a") != 24<<20 {
 			t.Errorf("%d calls succeeded, and %d bytes are provisioned", made.Load(), r.Volumes.Provisioned("a"))
 		}
 	})

@@ -59,7 +59,8 @@ func TestHolderPurged(t *testing.T) {
 		{"an existing snapshot", Holder{Record: &VolumeRecord{ID: 1}, Snapshots: both, Users: map[uint64][]User{1: clone}}, 0, nil},
 	} {
 		h := test.holder
-		if h.Kept = 7; h.Record != nil {
+		h.Kept = 7
+		if h.Record != nil {
 			h.Content = 1024
 		}
 		goes, volumes := h.Purged(purgeable)
@@ -81,11 +82,13 @@ func TestTrashOnFullDisk(t *testing.T) {
 		r, ctx := newRig(t), t.Context()
 		r.must(r.clone(ctx, "a", "b"))
 		_, err := r.Trash.Delete(ctx, DeleteRequest{Name: "a", WithSnapshots: true})
-		if r.must(errors.Join(err, r.Trash.empty(ctx))); len(r.View().Trash) != 1 || !r.Trash.PurgePossible(1) {
+		r.must(errors.Join(err, r.Trash.empty(ctx)))
+		if len(r.View().Trash) != 1 || !r.Trash.PurgePossible(1) {
 			t.Fatal("a volume was purged, or given up on, before its snapshot was counted")
 		}
 		_, err = r.Trash.Delete(ctx, DeleteRequest{Name: "b"})
-		if r.must(errors.Join(err, r.Trash.empty(ctx))); len(r.View().Trash) != 0 || !r.Trash.PurgePossible(1) {
+		r.must(errors.Join(err, r.Trash.empty(ctx)))
+		if len(r.View().Trash) != 0 || !r.Trash.PurgePossible(1) {
 			t.Fatal("the volume and its clone are not being purged")
 		}
 	})

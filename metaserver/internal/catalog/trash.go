@@ -215,7 +215,8 @@ func (t *Trash) Undelete(ctx context.Context, which, as, request string) (*Volum
 	}
 	var rec *VolumeRecord
 	err := t.cat.w.Update(ctx, func(x *metastore.Tx) error {
-		if rec = t.undeleted(request); rec != nil {
+		rec = t.undeleted(request)
+		if rec != nil {
 			return nil
 		}
 		old, err := t.find(which)

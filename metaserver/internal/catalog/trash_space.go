@@ -39,7 +39,8 @@ func (t *Trash) holdings(ctx context.Context) (out []placement.Holding, complete
 		copysets := h.copysets()
 		h.Content, h.Kept = t.cat.o.Space.Stored(id, copysets)
 		freed, known := h.Freed(goes, count)
-		if complete = complete && known; freed == 0 {
+		complete = complete && known
+		if freed == 0 {
 			continue
 		}
 		held := placement.Holding{Of: id, On: t.cat.o.Space.Held(id, copysets)}

@@ -309,7 +309,8 @@ func (vs *Volumes) add(x *metastore.Tx, rec *VolumeRecord) error {
 	ids := vs.cat.ids.In(x)
 	rec.ID = max(ids.Volume, vs.cat.o.Space.LastVolume()+1)
 	rec.Access, rec.Rights, rec.CreatedUnixMs = firstAccess, firstAccess, vs.cat.o.Now().UnixMilli()
-	if rec.Serial = hex.EncodeToString(rec.NAA[8:]); rec.NAA == [16]byte{} {
+	rec.Serial = hex.EncodeToString(rec.NAA[8:])
+	if rec.NAA == [16]byte{} {
 		rec.NAA, rec.Serial = vs.identity()
 	}
 	ids.Volume = rec.ID + 1
@@ -402,7 +403,8 @@ func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (*Volum
 			}
 		}
 		next := *old
-		if next.Size = int64(size); next.Size >= next.DataEnd {
+		next.Size = int64(size)
+		if next.Size >= next.DataEnd {
 			next.DataEnd = 0
 		}
 		if err := cmp.Or(snapshotVolumes{vs.cat}.Get(old.ID).Reconciled(), vs.cat.uncut(old), snapshots.CheckUsable(old.Name, &old.Clone), vs.extend(&next)); err != nil {

@@ -31,7 +31,8 @@ func TestNoWorkerBesidePlannedWork(t *testing.T) {
 		p.backupProblems()
 		status := &metav1.ClusterStatusReply{Machines: machines.all}
 		addAlarms(status, p.out)
-		if MarkConsequences(status); len(status.GetAlarms()) != c.alarms {
+		MarkConsequences(status)
+		if len(status.GetAlarms()) != c.alarms {
 			t.Errorf("%s: %v", name, status.GetAlarms())
 		}
 		for _, a := range status.GetAlarms() {

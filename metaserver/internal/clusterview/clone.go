@@ -13,7 +13,8 @@ import (
 // addClone adds a volume's base and running task to its message.
 func (p *View) addClone(out *metav1.Volume, v *catalog.VolumeRecord) {
 	s := &v.Clone
-	if out.BeforeRollback = s.Before; v.Deleting {
+	out.BeforeRollback = s.Before
+	if v.Deleting {
 		return
 	}
 	out.Lost = LostBlocks(s.Lost, p.Catalog.Losses[v.ID])

@@ -36,7 +36,8 @@ func (p *problems) lostProblems() {
 		if lost.GetBytes() > 0 {
 			amount = apierr.FormatBytes(lost.GetBytes())
 		}
-		if count++; count <= listMax {
+		count++
+		if count <= listMax {
 			p.raise(alarm.VolumeLostBlocks, alarm.With{"volume": v.Name, "amount": amount})
 		}
 	}

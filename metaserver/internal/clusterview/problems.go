@@ -24,7 +24,8 @@ func (p *problems) raise(k *alarm.Kind, values alarm.With) { p.out = append(p.ou
 
 // advise replaces the general remedy of the last alarm, unless remedy is empty.
 func (p *problems) advise(remedy action.Text) {
-	if last := &p.out[len(p.out)-1]; !remedy.Empty() {
+	last := &p.out[len(p.out)-1]
+	if !remedy.Empty() {
 		*last = last.WithAdvice(remedy)
 	}
 }

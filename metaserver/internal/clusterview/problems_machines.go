@@ -171,7 +171,8 @@ func (p *View) startAll(ids []layout.ChunkserverID) (out []action.Text) {
 			others = append(others, id)
 		}
 	}
-	if machines = distinct(machines); len(machines) > 0 {
+	machines = distinct(machines)
+	if len(machines) > 0 {
 		out = append(out, action.Format(one(len(machines), "Start machine %s and its daemons%s.", "Start machines %s and their daemons%s."), few(machines), service))
 	}
 	if len(others) > 0 {
@@ -221,7 +222,8 @@ func (p *View) degradedBy() (m *metav1.Machine) {
 		if h := p.health(p.copysets[v.Copyset]); v.Rule != placement.RuleReplicas || h != lacking && h != belowCount {
 			continue
 		}
-		if m = p.MachineOf(v.Chunkserver); m.GetState() != stateDown {
+		m = p.MachineOf(v.Chunkserver)
+		if m.GetState() != stateDown {
 			return nil
 		}
 	}

@@ -64,7 +64,8 @@ func (p *problems) explained(a alarm.Alarm) bool {
 		return p.expected(id)
 	case alarm.GatewayDown:
 		for _, g := range p.Cluster.Gateways {
-			if s := p.planned.Shutdown; action.Name(g.Name) == a.With["gateway"] {
+			s := p.planned.Shutdown
+			if action.Name(g.Name) == a.With["gateway"] {
 				return p.planned.Expected(g.Machine) || s != nil && slices.Contains(s.Gateways, g.ID)
 			}
 		}

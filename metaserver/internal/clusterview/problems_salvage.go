@@ -44,7 +44,8 @@ func (p *View) lostQuorum() (q lostQuorum) {
 	if v.Run != nil {
 		q.remedy = p.salvageStuck().Or(alarm.SalvageRunning.Raise(nil).Advice())
 	}
-	if without = slices.DeleteFunc(without, func(c topology.Copyset) bool { return v.Run.Has(c.Record.ID) }); len(without) > 0 {
+	without = slices.DeleteFunc(without, func(c topology.Copyset) bool { return v.Run.Has(c.Record.ID) })
+	if len(without) > 0 {
 		q.remedy = p.regainQuorum(without, q.missing)
 	}
 	return q

@@ -29,7 +29,8 @@ func (p *problems) volumeProblems() {
 			p.raise(alarm.VolumeGone, alarm.With{"volume": v.Name})
 		}
 		if why := p.stalled(v); why != "" {
-			if waiting++; waiting <= listMax {
+			waiting++
+			if waiting <= listMax {
 				p.raise(alarm.VolumeWaits, alarm.With{"volume": v.Name, "cause": why})
 			}
 		}
@@ -46,7 +47,8 @@ func (p *problems) pendingProblems(pending []catalog.Revocation) {
 			c, ok := p.copysets[id]
 			return ok && p.health(c) != stopped
 		})
-		switch n := len(v.Copysets); {
+		n := len(v.Copysets)
+		switch {
 		case len(waiting) > 0 && v.Deleting:
 			p.raise(alarm.DeletionWaits, alarm.With{"volume": v.Name, "copysets": copysetList(waiting)})
 		case len(waiting) > 0:
@@ -81,7 +83,8 @@ func (p *problems) workProblems(cat *catalog.Catalog) {
 	failing, stuck := 0, 0
 	for _, c := range cat.Snapshots.Schedules.List() {
 		if c.Failure != "" {
-			if failing++; failing <= listMax {
+			failing++
+			if failing <= listMax {
 				p.raise(alarm.ScheduleFails, alarm.With{"volumes": few(c.Names), "cause": c.Failure})
 				p.about("volume", c.Names...)
 			}
@@ -92,7 +95,8 @@ func (p *problems) workProblems(cat *catalog.Catalog) {
 	}
 	for _, v := range p.Catalog.Volumes {
 		if why := p.Catalog.WorkErrors[v.ID]; why != "" {
-			if stuck++; stuck <= listMax {
+			stuck++
+			if stuck <= listMax {
 				p.raise(alarm.WorkStuck, alarm.With{"work": v.Clone.Work.Kind, "volume": v.Name, "cause": why})
 			}
 		}

@@ -114,7 +114,8 @@ func (p *View) zoneRemedy(v placement.Violation) action.Text {
 	switch d, managed := p.managed(s); {
 	case !known && v.Peer == 0:
 		pool, n := p.Cluster.Placement.Pools[v.Pool], max(p.copysets[v.Copyset].Voters, len(p.zones(v.Pool)))
-		if n -= 1 - n%2; n < pool.Replicas && pool.Explicit && n >= p.mostVoters(v.Pool) {
+		n -= 1 - n%2
+		if n < pool.Replicas && pool.Explicit && n >= p.mostVoters(v.Pool) {
 			return action.Format("%s, or lower the replica count (%s).", add.Capital(), action.PoolReplicas.With(v.Pool, n).If(action.Otherwise))
 		}
 	case !known || s.Successor != 0:
@@ -148,7 +149,8 @@ func (p *View) addChunkserver(v placement.Violation) action.Text {
 	}
 	slices.Sort(taken)
 	text := action.Format("add a chunkserver to pool %q", v.Pool)
-	if taken = slices.Compact(taken); len(taken) > 0 {
+	taken = slices.Compact(taken)
+	if len(taken) > 0 {
 		text = action.Format("%s in a zone other than %s", text, strings.Join(taken, ", "))
 	}
 	if p.supervised() {

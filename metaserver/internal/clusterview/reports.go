@@ -52,7 +52,8 @@ func Report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
 		out.Kept = map[layout.VolumeID]placement.VersionUsage{}
 		for _, u := range c.GetUsage() {
 			id := layout.VolumeID(u.GetVolume())
-			if out.Usage[id] = u.GetAllocated(); u.GetKept() > 0 || u.GetVersions() > 0 || u.GetBased() {
+			out.Usage[id] = u.GetAllocated()
+			if u.GetKept() > 0 || u.GetVersions() > 0 || u.GetBased() {
 				out.Kept[id] = placement.VersionUsage{Bytes: u.GetKept(), Versions: int(u.GetVersions()), Based: u.GetBased()}
 			}
 		}

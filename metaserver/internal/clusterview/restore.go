@@ -30,7 +30,8 @@ func (p *problems) restoreProblems() {
 	var stuck []string
 	var cause string
 	for _, v := range p.Catalog.Volumes {
-		switch why := p.Catalog.ReconcileErrors[v.ID]; {
+		why := p.Catalog.ReconcileErrors[v.ID]
+		switch {
 		case v.Deleting:
 		case v.Restore.Pending != "":
 			if why != "" && (cause == "" || why == cause) {
@@ -60,7 +61,8 @@ func (p *View) restoreNotes(out *metav1.ClusterStatusReply) {
 			reconciling = append(reconciling, v.Name)
 		}
 		if s := p.Catalog.Snapshots[v.ID]; v.Restore.Recent(time.Now()) && s.Ready+s.Incomplete > 0 {
-			if until = v.Restore.Until(); s.Recovered > 0 {
+			until = v.Restore.Until()
+			if s.Recovered > 0 {
 				recovered = append(recovered, v.Name)
 			}
 		}

@@ -41,7 +41,8 @@ func (p *View) SalvagePlan(named []layout.ChunkserverID, m Metaserver) (*metav1.
 	if err := b.checkNames(); err != nil {
 		return nil, err
 	}
-	if b.loss.Lost = ascending(b.loss.Lost, named); b.running() {
+	b.loss.Lost = ascending(b.loss.Lost, named)
+	if b.running() {
 		return b.out, nil
 	}
 	used := p.usedCopysets()
@@ -49,7 +50,8 @@ func (p *View) SalvagePlan(named []layout.ChunkserverID, m Metaserver) (*metav1.
 		b.copyset(c, used[c.Record.ID])
 	}
 	b.absent, b.needed = ascending(b.absent), ascending(b.needed)
-	if b.out.Needed = len(b.out.GetCopysets()) > 0; !b.out.GetNeeded() {
+	b.out.Needed = len(b.out.GetCopysets()) > 0
+	if !b.out.GetNeeded() {
 		b.instead()
 		return b.out, nil
 	}
@@ -163,7 +165,8 @@ func (b *salvagePlan) volumes() {
 		}
 		for _, id := range (&layout.Map{Ranges: v.Ranges}).Copysets() {
 			if c := planned[id]; c != nil {
-				if m.Copysets++; c.GetWithoutSurvivor() {
+				m.Copysets++
+				if c.GetWithoutSurvivor() {
 					m.WithoutSurvivor++
 				}
 			}
@@ -202,7 +205,8 @@ func (b *salvagePlan) effects() {
 		if c.GetWithoutSurvivor() {
 			empty++
 		} else if all := c.GetSurvivors(); len(all) > 0 {
-			if survived++; oldest == nil || all[0].GetLeaderlessMs() > oldest.GetLeaderlessMs() {
+			survived++
+			if oldest == nil || all[0].GetLeaderlessMs() > oldest.GetLeaderlessMs() {
 				oldest = all[0]
 			}
 		}

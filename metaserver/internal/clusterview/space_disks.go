@@ -106,7 +106,8 @@ func dataOf(d topology.Chunkserver) uint64 {
 func (r *spaceReport) addDisks() (data uint64) {
 	shared := map[uint64][]topology.Chunkserver{}
 	for _, d := range r.disks {
-		if data += dataOf(d); d.Space.FileSystem == 0 {
+		data += dataOf(d)
+		if d.Space.FileSystem == 0 {
 			r.addFileSystem([]topology.Chunkserver{d})
 		} else {
 			shared[d.Space.FileSystem] = append(shared[d.Space.FileSystem], d)
@@ -135,7 +136,8 @@ func (r *spaceReport) addFileSystem(disks []topology.Chunkserver) {
 		free += writable - min(freeing+s.Logged, writable)
 		size, empty, spare, reserve = s.FileSystemSize, s.FileSystemFree, spare+s.Spare, max(reserve, s.Reserved)
 	}
-	if empty += spare; size == 0 { // an earlier release
+	empty += spare
+	if size == 0 { // an earlier release
 		empty = free + reserve
 	}
 	empty = min(empty, cmp.Or(size-min(files, size), empty)) // the numbers were not sampled at one instant
@@ -151,7 +153,8 @@ func (r *spaceReport) addFileSystem(disks []topology.Chunkserver) {
 func (r *spaceReport) splitFree(u *metav1.UsableSpace) {
 	zones, all := map[string]uint64{}, r.rows[rowFree].GetBytes()
 	for _, d := range r.disks {
-		if _, free := r.Cluster.Placement.Servers[d.ID].Space(); !d.Draining {
+		_, free := r.Cluster.Placement.Servers[d.ID].Space()
+		if !d.Draining {
 			zones[d.Zone] += free
 		}
 	}

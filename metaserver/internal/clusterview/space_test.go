@@ -72,7 +72,8 @@ func TestPoolFilling(t *testing.T) {
 			view := New(cluster, &catalog.View{Trash: []*catalog.VolumeRecord{{ID: 1}}}, 0)
 			forecasts.Observe(view, time.Unix(int64(minute)*60, 0))
 			p := &problems{View: view, m: &Metaserver{Forecasts: &forecasts}}
-			if p.forecastProblems(); len(p.out) > 0 != (trash == 0 && minute >= 210) {
+			p.forecastProblems()
+			if len(p.out) > 0 != (trash == 0 && minute >= 210) {
 				t.Fatalf("%d bytes in the trash, minute %d: %v", trash, minute, p.out)
 			}
 			if minute == 210 && trash == 0 && !strings.Contains(p.out[0].Text(), "10.5 GiB of usable space left and grows by 24.0 GiB a day, so it will be full in 11h") {
@@ -102,7 +103,8 @@ func TestSpaceOfSharedFileSystem(t *testing.T) {
 	want := map[string]uint64{"volumes": 300, "logs": 30, "index": 3, "reserve": 42, "other-files": 158, "unusable": 201, "free": 597}
 	rows := map[string]*metav1.SpaceRow{}
 	for _, r := range got.GetRows() {
-		if rows[r.GetKind()] = r; r.GetBytes() != want[r.GetKind()]*k {
+		rows[r.GetKind()] = r
+		if r.GetBytes() != want[r.GetKind()]*k {
 			t.Errorf("%s: %d blocks, want %d", r.GetKind(), r.GetBytes()/k, want[r.GetKind()])
 		}
 	}

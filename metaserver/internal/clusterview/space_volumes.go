@@ -142,7 +142,8 @@ func (r *spaceReport) volumeItem(h *catalog.Holder) *metav1.SpaceItem {
 	item.Frees = r.freed(h, func(n uint64) bool {
 		return !slices.ContainsFunc(h.Users[n], func(u catalog.User) bool { return u.Volume.ID != h.ID })
 	})
-	switch command := "ashlar volume delete " + h.Record.Name + " --now"; {
+	command := "ashlar volume delete " + h.Record.Name + " --now"
+	switch {
 	case item.GetFrees() == 0:
 		item.Note = "clones inherit its data"
 	case len(h.Snapshots) > 0:
@@ -196,7 +197,8 @@ func baseName(h *catalog.Holder) string {
 			}
 		}
 	}
-	switch slices.Sort(names); {
+	slices.Sort(names)
+	switch {
 	case len(names) > 0:
 		return few(slices.Compact(names))
 	case h.Record != nil:

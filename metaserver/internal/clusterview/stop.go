@@ -105,7 +105,8 @@ func (p *View) stopMetaservers(m *Metaserver) (out []stopcheck.Daemon) {
 			if d.GetRole() != roleMetaserver || d.GetName() == "" {
 				continue
 			}
-			if places[[2]string{d.GetName(), d.GetAddress()}] = (place{machine, d}); p.machines().missing(d) {
+			places[[2]string{d.GetName(), d.GetAddress()}] = (place{machine, d})
+			if p.machines().missing(d) {
 				out = append(out, stopcheck.Daemon{Name: "metaserver " + d.GetName(), Machine: machine.GetName(), Down: p.Cluster.Age >= p.grace})
 			}
 		}
@@ -132,7 +133,8 @@ func (p *View) addStopEtcd(c *stopcheck.Cluster, m *Metaserver) {
 		}
 		return
 	}
-	if c.EtcdUnknown = v == nil || slices.ContainsFunc(v.Members, func(e etcdmembers.Member) bool { return e.Machine == "" && !e.Learner }); c.EtcdUnknown {
+	c.EtcdUnknown = v == nil || slices.ContainsFunc(v.Members, func(e etcdmembers.Member) bool { return e.Machine == "" && !e.Learner })
+	if c.EtcdUnknown {
 		return
 	}
 	c.EtcdChanging = v.Changing()

@@ -149,7 +149,8 @@ func (e *Election) Run(ctx context.Context, m *TermFile, lead func(context.Conte
 		}
 		rest := retryPause
 		var p Pausing
-		if e.again = errors.As(err, &p); e.again {
+		e.again = errors.As(err, &p)
+		if e.again {
 			rest = p.Pause()
 		}
 		select {
@@ -181,7 +182,8 @@ func (e *Election) round(ctx context.Context, m *TermFile, lead func(context.Con
 	}
 	if !e.released { // etcd responds now; it may have started after this process, for example after a power failure
 		err := e.release(ctx, m)
-		if e.released = err == nil; !e.released {
+		e.released = err == nil
+		if !e.released {
 			e.o.Log.Debug("cannot revoke the previous process's lease yet", zap.Error(err))
 		}
 	}

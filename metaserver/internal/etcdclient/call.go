@@ -153,7 +153,8 @@ func (m *Client) All(ctx context.Context, timeout time.Duration, f func(context.
 	}
 	var err, refusal error
 	for range clients {
-		switch err = <-responses; {
+		err = <-responses
+		switch {
 		case Refused(err):
 			refusal = err
 		case !transient(err):

@@ -62,10 +62,12 @@ func TestUseKeepsTheCurrentMember(t *testing.T) {
 	m := must(New(Options{Endpoints: []string{b}, Log: zap.NewNop()}))(t)
 	defer m.Close()
 	first := m.Current()
-	if m.use([]string{a, b, c}); m.Current() != first {
+	m.use([]string{a, b, c})
+	if m.Current() != first {
 		t.Error("the calls have moved")
 	}
-	if m.use(nil); len(m.Endpoints()) != 3 {
+	m.use(nil)
+	if len(m.Endpoints()) != 3 {
 		t.Errorf("the endpoints are %v", m.Endpoints())
 	}
 	m.use([]string{a, c})

@@ -178,7 +178,8 @@ func (u *Maintainer) poll(ctx context.Context) int64 {
 		}
 		m.missed, m.Silent, m.Responded = 0, false, time.Now()
 		m.Size, m.InUse = r.DbSize, r.DbSizeInUse
-		if m.Quota, m.QuotaGuessed = defaultQuota, r.DbSizeQuota == 0; r.DbSizeQuota > 0 {
+		m.Quota, m.QuotaGuessed = defaultQuota, r.DbSizeQuota == 0
+		if r.DbSizeQuota > 0 {
 			m.Quota = r.DbSizeQuota
 		}
 		revision = max(revision, r.Header.GetRevision())
@@ -323,7 +324,8 @@ func (u *Maintainer) defragmentAll(ctx context.Context, members []MemberStatus) 
 			continue
 		}
 		err := u.defragment(ctx, m.Endpoint)
-		if u.rights.defragmentDenied = denied(err); err != nil {
+		u.rights.defragmentDenied = denied(err)
+		if err != nil {
 			u.log.Warn("cannot defragment an etcd member", zap.String("member", m.Endpoint), zap.Error(err))
 			return
 		}

@@ -72,7 +72,8 @@ func TestUnknownQuota(t *testing.T) {
 		if all, _ := u.Members(); !all[0].QuotaGuessed || all[0].Quota != e.size {
 			t.Errorf("while it is full: %+v", all[0])
 		}
-		if u.freeSpace(t.Context(), time.Now().Add(fullFor)); e.full || e.size != e.inUse {
+		u.freeSpace(t.Context(), time.Now().Add(fullFor))
+		if e.full || e.size != e.inUse {
 			t.Errorf("afterwards: %+v", e)
 		}
 	}

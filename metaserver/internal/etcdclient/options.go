@@ -80,7 +80,8 @@ func (o *Options) tls() (*tls.Config, error) {
 		if err != nil {
 			return nil, err
 		}
-		if c.RootCAs = x509.NewCertPool(); !c.RootCAs.AppendCertsFromPEM(text) {
+		c.RootCAs = x509.NewCertPool()
+		if !c.RootCAs.AppendCertsFromPEM(text) {
 			return nil, configs.Errorf("etcd-ca", "%s has no certificate in PEM form, which begins with -----BEGIN CERTIFICATE-----", o.CA)
 		}
 	}

@@ -91,7 +91,8 @@ func (c *Controller) Run(ctx context.Context) error {
 func (c *Controller) round(ctx context.Context) (busy bool) {
 	o, err := c.observe(ctx)
 	if err != nil {
-		if c.blind++; c.blind == blindRounds && ctx.Err() == nil {
+		c.blind++
+		if c.blind == blindRounds && ctx.Err() == nil {
 			c.o.Log.Warn("cannot manage the members of etcd", zap.Error(err))
 		}
 		return false

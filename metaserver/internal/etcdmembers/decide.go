@@ -207,7 +207,8 @@ func (v *View) thirdIsNear() bool {
 func (v *View) dispensable(m *Member) (rank int) {
 	shared := len(v.where(func(o *Member) bool { return !o.Learner && o.Zone == m.Zone })) > 1
 	for _, reason := range []bool{!m.Healthy && !m.Expected, m.Draining, !m.Healthy, shared, !m.Local, !m.Leader} {
-		if rank *= 2; reason {
+		rank *= 2
+		if reason {
 			rank++
 		}
 	}

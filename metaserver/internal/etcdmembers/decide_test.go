@@ -27,7 +27,8 @@ func parse(text string) *View {
 		default:
 			m := Member{Name: f[0], Machine: f[0], Zone: f[1], Learner: has("l"), Leader: has("L"), Local: has("L"), Gone: has("g")}
 			m.Expected, m.Draining = has("e"), has("r")
-			if m.Healthy = !has("d") && !has("s"); has("s") {
+			m.Healthy = !has("d") && !has("s")
+			if has("s") {
 				m.Down = learnerMax
 			}
 			v.Members = append(v.Members, m)
@@ -245,14 +246,17 @@ func (w *world) deliver(h *host, q *metav1.EtcdRequest) {
 
 func (w *world) apply(s Step) {
 	w.log("%v %s", s.Action, s.Name)
-	switch m := etcdwire.Find(w.members, s.Name); s.Action {
+	m := etcdwire.Find(w.members, s.Name)
+	switch s.Action {
 	case Add:
 		w.next++
-		if w.members = append(w.members, &metav1.EtcdPeer{Name: s.Name, Id: w.next, Learner: true}); m != nil {
+		w.members = append(w.members, &metav1.EtcdPeer{Name: s.Name, Id: w.next, Learner: true})
+		if m != nil {
 			w.fail("%s is added twice", s.Name)
 		}
 	case Promote:
-		if m.Learner = false; w.running(m) == nil {
+		m.Learner = false
+		if w.running(m) == nil {
 			w.fail("%s is promoted without a log", s.Name)
 		}
 	case Lead:
@@ -277,7 +281,8 @@ func (w *world) disturb() {
 		w.log("%s is up", h.ID)
 	case event == 5:
 		before := *h
-		if w.wipe(h); !w.couldRecover() {
+		w.wipe(h)
+		if !w.couldRecover() {
 			*h = before
 		}
 		w.log("%s has the directory %s", h.ID, h.name)
@@ -312,10 +317,12 @@ func (w *world) couldRecover() bool {
 // rest runs the controller until it has nothing to do.
 func (w *world) rest() {
 	for round, calm := 0, 0; calm < 5; round++ {
-		if w.now = w.now.Add(pairMax); round > 100 || !w.quorum() {
+		w.now = w.now.Add(pairMax)
+		if round > 100 || !w.quorum() {
 			w.fail("no rest")
 		}
-		if calm++; w.round(false) {
+		calm++
+		if w.round(false) {
 			calm = 0
 		}
 	}
@@ -407,7 +414,8 @@ func TestRequests(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 	o.states[0].Generation = etcdwire.Unrestored
-	if got = o.requests(new(observer).view(o)); len(got) != 1 || got["leader"].GetRestored() != "leader" {
+	got = o.requests(new(observer).view(o))
+	if len(got) != 1 || got["leader"].GetRestored() != "leader" {
 		t.Errorf("after a restore: got %v", got)
 	}
 }

@@ -102,7 +102,8 @@ func (b *observer) view(o *observation) *View {
 		v.Members = append(v.Members, m)
 	}
 	b.known, b.down = known, down
-	if b.pair = cmp.Or(b.pair, o.now); len(v.voters()) != 2 {
+	b.pair = cmp.Or(b.pair, o.now)
+	if len(v.voters()) != 2 {
 		b.pair = time.Time{}
 	} else {
 		v.Pair = o.now.Sub(b.pair)
@@ -165,7 +166,8 @@ func (o *observation) spares(v *View) (out []Spare) {
 // retirement of directories that are not in the membership.
 func (o *observation) requests(v *View) map[string]*metav1.EtcdRequest {
 	out, generation := map[string]*metav1.EtcdRequest{}, o.leader().GetGeneration()
-	if self := o.leader().GetSelf(); generation == etcdwire.Unrestored { // a term has begun, so it has the metadata
+	self := o.leader().GetSelf()
+	if generation == etcdwire.Unrestored { // a term has begun, so it has the metadata
 		return map[string]*metav1.EtcdRequest{self.GetAddress(): {Restored: self.GetName()}}
 	}
 	var members []*metav1.EtcdPeer

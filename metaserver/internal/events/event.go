@@ -121,7 +121,8 @@ func (e *Event) source() source { return source{e.Kind, e.Subject} }
 // Shorten returns valid UTF-8 text of at most limit bytes. It marks a cut with an ellipsis.
 func Shorten(text string, limit int) string {
 	const ellipsis = "…"
-	if text = strings.ToValidUTF8(text, "?"); len(text) <= limit {
+	text = strings.ToValidUTF8(text, "?")
+	if len(text) <= limit {
 		return text
 	}
 	return strings.ToValidUTF8(text[:limit-len(ellipsis)], "") + ellipsis

@@ -43,7 +43,8 @@ func (h *history) add(e *entry) (evicted []*entry) {
 func (h *history) count(e *entry, size int) {
 	h.bytes += size
 	h.kinds[e.Kind] += size
-	if h.sources[e.source()] += size; h.sources[e.source()] == 0 {
+	h.sources[e.source()] += size
+	if h.sources[e.source()] == 0 {
 		delete(h.sources, e.source())
 	}
 }

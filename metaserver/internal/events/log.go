@@ -113,7 +113,8 @@ func (l *Log) List(ctx context.Context, f Filter, limit int) (Page, error) {
 		if !f.matches(&e.Event) {
 			continue
 		}
-		if out.More = len(out.Events) == limit; out.More {
+		out.More = len(out.Events) == limit
+		if out.More {
 			break
 		}
 		out.Events = append(out.Events, e.Event)
@@ -172,7 +173,8 @@ func (l *Log) Flush(ctx context.Context) error {
 			return nil
 		}
 		err := l.store.Commit(ctx, b)
-		if done(err); err != nil {
+		done(err)
+		if err != nil {
 			return err
 		}
 	}

@@ -82,7 +82,8 @@ func (l *limiter) admit(e *Event, now time.Time) bool {
 	}
 	o := cmp.Or(l.omitted[s], &omission{since: now})
 	l.omitted[s] = o
-	if o.count++; e.Severity.AtLeast(o.severity) {
+	o.count++
+	if e.Severity.AtLeast(o.severity) {
 		o.severity = e.Severity
 	}
 	return false

@@ -69,7 +69,8 @@ func (v *Inventory) Collect(ctx context.Context, m *auth.Machine, id, daemon str
 func (ts *transfers) open(key transferKey, daemon string, now time.Time) (*transfer, error) {
 	ts.Lock()
 	defer ts.Unlock()
-	if ts.expire(now); ts.all == nil {
+	ts.expire(now)
+	if ts.all == nil {
 		ts.all = map[transferKey]*transfer{}
 	}
 	if ts.all[key] == nil {

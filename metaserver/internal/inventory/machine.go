@@ -126,7 +126,8 @@ func (v *Inventory) describe(m *Machine, seen, now time.Time) {
 	m.Record = *cmp.Or(stored, &Record{})
 	reported := v.began
 	if s != nil {
-		if reported = s.At; reported.After(seen) {
+		reported = s.At
+		if reported.After(seen) {
 			seen = reported
 		}
 		m.Supervised, m.Address, m.Zone, m.Version, m.ConsoleURL, m.Daemons = true, s.GetAddress(), s.GetZone(), s.GetVersion(), s.GetConsoleUrl(), nil
@@ -138,7 +139,8 @@ func (v *Inventory) describe(m *Machine, seen, now time.Time) {
 		m.Processes, m.ConfigError = s.processes(now), s.GetConfigError()
 		m.Installed, m.Order, m.Run = s.GetInstalled(), s.GetOrder(), s.GetRun()
 	}
-	if m.Heard, m.Silent = !seen.IsZero(), now.Sub(cmp.Or(seen, v.began)); !m.Heard {
+	m.Heard, m.Silent = !seen.IsZero(), now.Sub(cmp.Or(seen, v.began))
+	if !m.Heard {
 		return
 	}
 	if seen.Sub(reported) > unsupervisedAfter {

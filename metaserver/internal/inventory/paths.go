@@ -84,7 +84,8 @@ func (p *Paths) addLocked(l Login, gateway uint64) {
 func (p *Paths) dropLocked(l Login, gateway uint64) {
 	delete(p.mu.logins[gateway], l)
 	p.mu.gateways[l] = slices.DeleteFunc(slices.Clone(p.mu.gateways[l]), func(g uint64) bool { return g == gateway })
-	if p.mu.changed[l] = struct{}{}; len(p.mu.gateways[l]) == 0 {
+	p.mu.changed[l] = struct{}{}
+	if len(p.mu.gateways[l]) == 0 {
 		delete(p.mu.gateways, l)
 	}
 }

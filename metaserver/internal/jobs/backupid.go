@@ -16,7 +16,8 @@ func idAfter(last string, now time.Time) string {
 	if !ok || now.Truncate(time.Second).After(t) {
 		return backuporder.FormatID(now, rand.Uint64N(backuporder.IDSuffixes*3/4))
 	}
-	if suffix += 1 + rand.Uint64N(1<<12); suffix >= backuporder.IDSuffixes {
+	suffix += 1 + rand.Uint64N(1<<12)
+	if suffix >= backuporder.IDSuffixes {
 		t, suffix = t.Add(time.Second), suffix-backuporder.IDSuffixes
 	}
 	return backuporder.FormatID(t, suffix)

@@ -56,7 +56,8 @@ func (e *Engine) releaseLocked(c *claim) bool {
 	if e.mu.claims[c.ID] != c || c.finishing > 0 {
 		return false
 	}
-	if e.dropLocked(c); c.Step == metav1.WorkStep_WORK_STEP_SLICE {
+	e.dropLocked(c)
+	if c.Step == metav1.WorkStep_WORK_STEP_SLICE {
 		p := &c.state.parts[c.Part]
 		p.queue = append(p.queue, c.Slice)
 	}
@@ -73,8 +74,11 @@ func (e *Engine) loseLocked(c *claim, reason string) {
 	f := &metav1.WorkFailure{Kind: metav1.FailureKind_FAILURE_KIND_TEMPORARY, Text: "worker " + c.Worker + " " + reason}
 	if q := c.question; q == nil {
 		c.state.failed(verdict{text: f.GetText(), failure: f.GetKind(), part: c.Part}, e.o.Now(), e.kinds[c.Job.Kind].Patience)
-	} else if q.failures++; q.failures >= questionFailuresMax {
-		e.answerLocked(q, nil, newFailure(f))
+	} else {
+		q.failures++
+		if q.failures >= questionFailuresMax {
+			e.answerLocked(q, nil, newFailure(f))
+		}
 	}
 }
 
@@ -129,10 +133,13 @@ func (e *Engine) assign(r *metav1.ClaimWorkRequest) (c *claim, a *metav1.Assignm
 	var in *repository
 	if q := e.nextQuestionLocked(w, r); q != nil {
 		c, in = &claim{Claim: Claim{Step: metav1.WorkStep_WORK_STEP_SINGLE}, question: q}, q.in
-	} else if c = e.nextStepLocked(w, r); c != nil {
-		in = e.Repositories.all[c.Job.Repository]
 	} else {
-		return nil, nil, e.mu.work
+		c = e.nextStepLocked(w, r)
+		if c != nil {
+			in = e.Repositories.all[c.Job.Repository]
+		} else {
+			return nil, nil, e.mu.work
+		}
 	}
 	e.mu.lastClaim++
 	c.ID, c.Worker, c.run, c.renewed, c.moved = e.mu.lastClaim, w.Name, r.GetWorker().GetRun(), e.o.Now(), e.o.Now()
@@ -153,7 +160,8 @@ func (e *Engine) assign(r *metav1.ClaimWorkRequest) (c *claim, a *metav1.Assignm
 	} else {
 		p.claimed = true
 	}
-	if a.Job, a.Plan, a.Slice = c.Job.ID, p.plan, c.Slice; c.Step == metav1.WorkStep_WORK_STEP_FINISH {
+	a.Job, a.Plan, a.Slice = c.Job.ID, p.plan, c.Slice
+	if c.Step == metav1.WorkStep_WORK_STEP_FINISH {
 		a.Slices = p.sliceResults()
 	}
 	return c, a, e.mu.work

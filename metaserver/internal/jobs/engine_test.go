@@ -34,7 +34,8 @@ func TestFailoverAtEachStep(t *testing.T) {
 			a := w.claim("w")
 			w.finish("w", stale, &metav1.WorkResult{Slice: []byte("stale"), Plan: []byte("stale")})
 			volume, result := a.GetSpec().GetPrune().GetFamily(), planOf(2)
-			switch steps = append(steps, a.GetStep()); a.GetStep() {
+			steps = append(steps, a.GetStep())
+			switch a.GetStep() {
 			case slice:
 				result = &metav1.WorkResult{Slice: fmt.Append(nil, volume, a.GetSlice()), Transferred: 10}
 			case finish:
@@ -46,7 +47,8 @@ func TestFailoverAtEachStep(t *testing.T) {
 			}
 			w.finish("w", a, result)
 			w.finish("w", a, result) // a retry
-			if w.failover(); w.show(id).GetDone() < before {
+			w.failover()
+			if w.show(id).GetDone() < before {
 				t.Fatalf("the progress fell below %d", before)
 			}
 		}
@@ -83,7 +85,8 @@ func TestLostClaimIsRedoneAndProgressStays(t *testing.T) {
 		if j := w.await(id, "running", "worker w has stopped reporting"); j.GetDone() != 1000 || !slices.Equal(j.GetWorkers(), []string{"v"}) {
 			t.Errorf("after the loss: %v", j)
 		}
-		if w.failover(); w.show(id).GetDone() != 1000 {
+		w.failover()
+		if w.show(id).GetDone() != 1000 {
 			t.Errorf("after a failover: %v", w.show(id))
 		}
 		w.finish("v", second, &metav1.WorkResult{})
@@ -168,7 +171,8 @@ func TestSmallJobIsNotStarved(t *testing.T) {
 		served := map[uint64]int{}
 		for n := range 30 {
 			a := w.claim("w")
-			if served[a.GetJob()]++; n == 8 && served[small] != 4 {
+			served[a.GetJob()]++
+			if n == 8 && served[small] != 4 {
 				t.Fatalf("after 8 steps the small job had %d of its 4", served[small])
 			}
 			w.finish("w", a, planOf(3))
@@ -192,7 +196,8 @@ func TestTemporaryFailures(t *testing.T) {
 		for range 3 { // progress resets the limit
 			w.pass(20*time.Minute, "w")
 			w.fail("w", w.claim("w"), temporary, "503")
-			if w.pass(pauseMax, "w"); w.show(id).GetDone() == 0 {
+			w.pass(pauseMax, "w")
+			if w.show(id).GetDone() == 0 {
 				w.finish("w", w.claim("w"), &metav1.WorkResult{})
 			}
 		}
@@ -228,7 +233,8 @@ func TestInaccessibleRepository(t *testing.T) {
 		w.pass(time.Second)
 		w.finish("w", w.claim("w"), &metav1.WorkResult{})
 		w.finish("w", w.claim("w"), &metav1.WorkResult{})
-		if w.await(id, "done", ""); w.e.Repositories.Messages()[0].GetError() != "" {
+		w.await(id, "done", "")
+		if w.e.Repositories.Messages()[0].GetError() != "" {
 			t.Error("the repository's error stays after a backup")
 		}
 	})
@@ -335,7 +341,8 @@ func TestMetadataRestoreFailsAllJobs(t *testing.T) {
 		for _, id := range []uint64{done, waiting} {
 			w.await(id, "failed", "metadata was restored")
 		}
-		if w.stop(); !w.ends[done].job.Restored || w.start("backup", "a") != 1<<40 {
+		w.stop()
+		if !w.ends[done].job.Restored || w.start("backup", "a") != 1<<40 {
 			t.Errorf("End got %+v, and the jobs are %v", w.ends[done].job, w.e.List(false))
 		}
 	})
@@ -347,7 +354,8 @@ func TestLargestPlanFits(t *testing.T) {
 		w := newWorld(t)
 		largest := w.start("backup", "a")
 		w.finish("w", w.claim("w"), planOf(slicesMax))
-		if w.failover(); w.show(largest).GetTotal() != slicesMax*sliceSize {
+		w.failover()
+		if w.show(largest).GetTotal() != slicesMax*sliceSize {
 			t.Errorf("after a failover: %v", w.show(largest))
 		}
 		w.must(w.e.CancelJob(t.Context(), largest))
@@ -377,7 +385,8 @@ func TestHistoryIsBounded(t *testing.T) {
 			closed(32, Done)
 		}
 		w.until("the history is trimmed", func() bool { return len(w.e.List(true)) == endedMax })
-		if w.failover(); len(w.e.List(true)) != endedMax || w.show(1).GetState() != "failed" {
+		w.failover()
+		if len(w.e.List(true)) != endedMax || w.show(1).GetState() != "failed" {
 			t.Errorf("%d jobs are left", len(w.e.List(true)))
 		}
 	})
@@ -401,7 +410,8 @@ func TestBackupIDsIncrease(t *testing.T) {
 				return nil
 			})
 		}
-		if next(); !strings.HasPrefix(last, "20261227-10300") {
+		next()
+		if !strings.HasPrefix(last, "20261227-10300") {
 			t.Errorf("the id %s lacks the time", last)
 		}
 		w.elapsed.Add(int64(-time.Hour))

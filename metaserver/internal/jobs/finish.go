@@ -107,7 +107,8 @@ func (e *Engine) stepFailedLocked(c *claim, k *Kind, f *metav1.WorkFailure) {
 		}
 		s.declined[c.Worker] = true
 		avoid = backoff{pause: pauseMax / 2}.next(now)
-		if s.avoid[c.Worker] = avoid; !e.Workers.allUpLocked(s.declined) {
+		s.avoid[c.Worker] = avoid
+		if !e.Workers.allUpLocked(s.declined) {
 			return
 		}
 		fallthrough
@@ -116,7 +117,8 @@ func (e *Engine) stepFailedLocked(c *claim, k *Kind, f *metav1.WorkFailure) {
 		final = s.finished.Done < worthWaiting
 	default:
 	}
-	if s.avoid[c.Worker] = avoid; final {
+	s.avoid[c.Worker] = avoid
+	if final {
 		s.fail(v)
 	} else {
 		s.failed(v, now, k.Patience)

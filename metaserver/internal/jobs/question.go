@@ -148,7 +148,8 @@ func (e *Engine) join(call string, in *repository, spec *metav1.WorkSpec) (*ques
 func (e *Engine) leave(q *question) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if q.waiters--; q.call == "" {
+	q.waiters--
+	if q.call == "" {
 		e.forgetLocked(func(other *question) bool { return other == q })
 	}
 	for _, other := range e.mu.questions {

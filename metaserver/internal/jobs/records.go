@@ -146,7 +146,8 @@ func (e *Engine) Change(x *metastore.Tx, id uint64, f func(*Job)) error {
 	if j == nil {
 		return notFound(id)
 	}
-	if f(changed); j.Prepared && len(changed.Parts) != len(j.Parts) {
+	f(changed)
+	if j.Prepared && len(changed.Parts) != len(j.Parts) {
 		return fmt.Errorf("jobs: job %d is prepared, so its number of parts is fixed", id)
 	}
 	j.Backup, j.Data, j.Parts = changed.Backup, changed.Data, changed.Parts

@@ -83,7 +83,8 @@ type Repositories struct {
 func (rs *Repositories) load(ctx context.Context) error {
 	rs.troubles = map[string]trouble{}
 	return metastore.LoadAll(ctx, rs.e.o.Store, repositoryTable, func(_ string, r *repository) error {
-		if rs.all[r.Name] = r; rs.e.o.Sealer != nil {
+		rs.all[r.Name] = r
+		if rs.e.o.Sealer != nil {
 			access := &metav1.RepositoryAccess{}
 			if text, err := rs.e.o.Sealer.Open(r.Sealed, r.place()); err == nil && proto.Unmarshal([]byte(text), access) == nil {
 				r.access = access
@@ -104,7 +105,8 @@ func (rs *Repositories) find(name string, write bool) (*repository, error) {
 	var found *repository
 	var list []string
 	for _, r := range all {
-		if list = append(list, r.Name); r.Name == name || name == "" && len(all) == 1 {
+		list = append(list, r.Name)
+		if r.Name == name || name == "" && len(all) == 1 {
 			found = r
 		}
 	}

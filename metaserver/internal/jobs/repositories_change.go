@@ -181,7 +181,8 @@ func (rs *Repositories) Update(ctx context.Context, q *metav1.UpdateRepositoryRe
 		return nil, old.sealError()
 	}
 	r := withAccess(old.Repository, old.merged(q.GetAccess()))
-	if r.Call, r.Created = old.Call, old.Created; q.ReadOnly != nil {
+	r.Call, r.Created = old.Call, old.Created
+	if q.ReadOnly != nil {
 		r.ReadOnly = q.GetReadOnly()
 	}
 	if err := rs.checkAccess(r.access); err != nil {

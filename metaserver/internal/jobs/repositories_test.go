@@ -33,7 +33,8 @@ func (w *world) change(q *metav1.UpdateRepositoryRequest) <-chan error {
 }
 
 func (w *world) refused(err error, kind apierr.Kind, text string) {
-	if w.t.Helper(); !apierr.Is(err, kind) || !strings.Contains(err.Error(), text) {
+	w.t.Helper()
+	if !apierr.Is(err, kind) || !strings.Contains(err.Error(), text) {
 		w.t.Fatalf("got %v, want an error of kind %d with %q", err, kind, text)
 	}
 }
@@ -142,7 +143,8 @@ func TestQuestionOutlastsAnAttempt(t *testing.T) {
 		attempt, cancel := context.WithCancel(call)
 		first := w.ask(attempt)
 		a := w.claim("w")
-		if cancel(); !errors.Is(<-first, context.Canceled) {
+		cancel()
+		if !errors.Is(<-first, context.Canceled) {
 			t.Fatal("the first attempt did not end")
 		}
 		w.finish("w", a, &metav1.WorkResult{})

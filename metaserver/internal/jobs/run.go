@@ -66,7 +66,8 @@ func (e *Engine) advance(ctx context.Context, wg *sync.WaitGroup, ready bool) {
 			e.mu.Lock()
 			defer e.mu.Unlock()
 			*count--
-			if s.stopHook = nil; err != nil && in.Err() == nil {
+			s.stopHook = nil
+			if err != nil && in.Err() == nil {
 				e.hookFailedLocked(s, e.kinds[s.job.Kind], 0, err)
 			}
 			e.wakeLocked()
@@ -136,7 +137,8 @@ func (e *Engine) hookFailedLocked(s *state, k *Kind, part int, err error) {
 		s.fail(v)
 	default:
 		e.o.Log.Warn("a job cannot proceed", zap.Uint64("job", s.job.ID), zap.Error(err))
-		if s.retry = s.retry.next(now); ending {
+		s.retry = s.retry.next(now)
+		if ending {
 			s.lastError, s.waiting = v.text, ""
 		} else {
 			s.failed(v, now, k.Patience)

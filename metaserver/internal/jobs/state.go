@@ -98,7 +98,8 @@ func (s *state) progressed() { s.failures, s.lastError, s.waiting = 0, "", "" }
 
 // failed counts a temporary failure, and gives the job up if it has made no progress for too long.
 func (s *state) failed(v verdict, now time.Time, patience time.Duration) {
-	if s.failures++; s.failures == 1 {
+	s.failures++
+	if s.failures == 1 {
 		s.failing = now
 	}
 	s.lastError, s.waiting = v.text, ""
@@ -114,7 +115,8 @@ func (s *state) giveUp(v verdict, patience time.Duration) {
 
 // fail sets the outcome Failed, which Run stores.
 func (s *state) fail(v verdict) {
-	if v.outcome = Failed; s.verdict.outcome == "" {
+	v.outcome = Failed
+	if s.verdict.outcome == "" {
 		s.verdict = v
 	}
 }

@@ -127,7 +127,8 @@ func (ws *Workers) Report(r *metav1.ReportWorkerRequest, machine string) (lost [
 	if err != nil {
 		return nil, err
 	}
-	if w.transfers = r.GetTransfers(); r.GetStopping() && !w.stoppedRun(r.GetWorker().GetRun()) {
+	w.transfers = r.GetTransfers()
+	if r.GetStopping() && !w.stoppedRun(r.GetWorker().GetRun()) {
 		run := r.GetWorker().GetRun()
 		w.stopped, w.Down = &run, true
 		for _, c := range e.mu.claims {
@@ -153,7 +154,8 @@ func (c *claim) renew(r *metav1.ClaimProgress, now time.Time) {
 		p.Done = min(r.GetDone(), c.state.parts[c.Part].left[c.Slice])
 	}
 	c.renewed, c.trouble = now, names.Clean(r.GetTrouble(), errorMax)
-	if p = p.atLeast(c.progress); p.Done > c.progress.Done || c.trouble == "" {
+	p = p.atLeast(c.progress)
+	if p.Done > c.progress.Done || c.trouble == "" {
 		c.moved = now
 	}
 	c.progress = p
@@ -179,7 +181,8 @@ func (ws *Workers) storeLocked(x *metastore.Tx, removed map[string]bool, limit i
 		case w.Down && (removed[w.Machine] || ws.e.o.Now().Sub(w.heard) > forgetAfter):
 			x.Delete(workerTable, name)
 			ws.e.apply(x, func() {
-				if w.stored = (workerRecord{}); w.Down {
+				w.stored = (workerRecord{})
+				if w.Down {
 					delete(ws.all, name)
 				}
 			})

@@ -69,7 +69,8 @@ func newWorld(t *testing.T) *world {
 }
 
 func (w *world) must(err error) {
-	if w.t.Helper(); err != nil {
+	w.t.Helper()
+	if err != nil {
 		w.t.Fatal(err)
 	}
 }

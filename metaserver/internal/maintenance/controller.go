@@ -93,7 +93,8 @@ func Open(ctx context.Context, o Options) (*Controller, error) {
 			return nil
 		}),
 		metastore.LoadAll(ctx, o.Store, shutdownTable, func(_ string, s *Shutdown) error {
-			if s.resume(now); s.Stopping() { // the cluster may have been off for any time
+			s.resume(now)
+			if s.Stopping() { // the cluster may have been off for any time
 				s.end = now.Add(s.Length)
 			}
 			c.mu.shutdown = s
@@ -275,7 +276,8 @@ func put[T any](c *Controller, x *metastore.Tx, table, key string, r *T, apply f
 
 // set stores r in a map, or deletes the key if r is nil.
 func set[T any](m map[string]*T, key string, r *T) {
-	if m[key] = r; r == nil {
+	m[key] = r
+	if r == nil {
 		delete(m, key)
 	}
 }

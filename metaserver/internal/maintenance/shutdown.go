@@ -223,7 +223,8 @@ func (c *Controller) giveOrders() {
 		// Another order may have taken the place of the one that was to start the daemons.
 		replaced := r.GetOrder().GetState() != inventory.OrderRunning &&
 			slices.ContainsFunc(r.GetDaemons(), func(d *metav1.DaemonStatus) bool { return d.GetState() == inventory.Stopped })
-		if id := strings.TrimPrefix(r.GetOrder().GetId(), stopPrefix); isStopOrder(r.GetOrder()) || replaced {
+		id := strings.TrimPrefix(r.GetOrder().GetId(), stopPrefix)
+		if isStopOrder(r.GetOrder()) || replaced {
 			c.o.Inventory.Give(machine, &metav1.MachineOrder{Id: resumePrefix + id, Action: &metav1.MachineOrder_Stop{Stop: &metav1.StopOrder{Run: r.GetRun()}}})
 		}
 	}

@@ -70,7 +70,8 @@ func (n *nodes) stopping(s *Shutdown) (p Progress) {
 		}
 	}
 	for _, c := range n.Chunkservers {
-		if machine := n.owners[uint64(c.ID)]; s.Phase == Chunkservers && n.running(c) {
+		machine := n.owners[uint64(c.ID)]
+		if s.Phase == Chunkservers && n.running(c) {
 			p.add(fmt.Sprintf("chunkserver %d", c.ID), s.Runs[machine] != "", busy[machine])
 		}
 	}

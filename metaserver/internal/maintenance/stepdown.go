@@ -43,7 +43,8 @@ func (c *Controller) StepsDown() bool {
 func (c *Controller) handOver(ctx context.Context, stepDown func()) error {
 	due := false
 	err := c.w.Update(ctx, func(x *metastore.Tx) error {
-		if due = c.o.Now().Sub(c.mu.changed) >= stepDownAfter && c.StepsDown(); !due {
+		due = c.o.Now().Sub(c.mu.changed) >= stepDownAfter && c.StepsDown()
+		if !due {
 			return nil
 		}
 		local := c.o.Local()

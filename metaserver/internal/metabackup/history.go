@@ -278,7 +278,8 @@ func (h *History) CheckEtcd(ctx context.Context, id uint64) error {
 	forced := h.numbers.Etcd != 0 && h.recovery == nil
 	h.numbers.Etcd = id
 	var b metastore.Batch
-	if b.Put(historyTable, numbersKey, h.numbers); forced {
+	b.Put(historyTable, numbersKey, h.numbers)
+	if forced {
 		b.Put(historyTable, recoveryKey, PendingRecovery{Cause: cause, Term: h.own.Number})
 	}
 	if err := h.store.Commit(ctx, &b); err != nil || !forced {

@@ -31,7 +31,8 @@ func TestKeepers(t *testing.T) {
 	if got := round(3); got != "10 7 4 2 1 " {
 		t.Errorf("without 3: %s", got)
 	}
-	if round(0); round(0) != "7 4 3 2 1 " {
+	round(0)
+	if round(0) != "7 4 3 2 1 " {
 		t.Error("3 is back, and is not chosen")
 	}
 }

@@ -28,7 +28,8 @@ func (ts *trustServer) ListAudit(ctx context.Context, r *metav1.ListAuditRequest
 				Number: e.Number, TimeUnixMs: e.TimeUnixMs, Caller: e.Caller, Address: e.Address, Call: e.Call, Request: e.Request,
 			})
 		}
-		if read++; len(out.Entries) == limit || read == auditReadMax {
+		read++
+		if len(out.Entries) == limit || read == auditReadMax {
 			out.Next = e.Number
 		}
 		return out.Next == 0

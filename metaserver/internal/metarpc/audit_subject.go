@@ -63,7 +63,8 @@ func addField[T string | []string](e *metastore.Entry, name string, value T) {
 		return
 	}
 	text, _ := json.Marshal(value) // strings can always be encoded
-	if e.Request = strings.TrimSuffix(e.Request, "}"); e.Request != "{" {
+	e.Request = strings.TrimSuffix(e.Request, "}")
+	if e.Request != "{" {
 		e.Request += ","
 	}
 	e.Request += `"` + name + `":` + string(text) + "}"

@@ -145,7 +145,8 @@ func (e *Exports) build(t *topology.Topology, cat *catalog.Catalog) *metav1.Expo
 		if len(p.Catalog.Mapped[v.ID]) == 0 {
 			continue
 		}
-		if e.volumes[v] = before[v]; before[v] == nil {
+		e.volumes[v] = before[v]
+		if before[v] == nil {
 			e.volumes[v] = clusterview.Exported(v)
 		}
 		x.Volumes = append(x.Volumes, e.volumes[v])
@@ -203,7 +204,8 @@ func (e *Exports) target(p *clusterview.View, cat *catalog.Catalog, t *catalog.T
 	})
 	for _, g := range t.Grants {
 		o, err := cat.Targets.OpenGrant(t.IQN, g)
-		if at := t.IQN + " " + g.Name; err != nil {
+		at := t.IQN + " " + g.Name
+		if err != nil {
 			if !e.sealed[at] {
 				e.log.Error("an initiator is not exported because its secret cannot be unsealed",
 					zap.String("target", t.IQN), zap.String("initiator", g.Name), zap.Error(err))

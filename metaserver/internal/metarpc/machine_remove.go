@@ -145,7 +145,8 @@ func checkHosts(p *clusterview.View, m *auth.Machine) error {
 			hosts = append(hosts, l.GetInitiator())
 		}
 	}
-	if hosts = slices.Compact(hosts); len(hosts) == 0 {
+	hosts = slices.Compact(hosts)
+	if len(hosts) == 0 {
 		return nil
 	}
 	remedy := "log in at another gateway (ashlar gateway list has the portals) or log out"

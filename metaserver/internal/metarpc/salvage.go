@@ -50,7 +50,8 @@ func (s *Server) beginSalvage(ctx context.Context, plan *metav1.SalvagePlan, agr
 	}
 	var copysets, empty []layout.CopysetID
 	for _, c := range plan.GetCopysets() {
-		if copysets = append(copysets, layout.CopysetID(c.GetId())); !c.GetWithoutSurvivor() {
+		copysets = append(copysets, layout.CopysetID(c.GetId()))
+		if !c.GetWithoutSurvivor() {
 			continue
 		}
 		if !slices.Contains(agreed, c.GetId()) {

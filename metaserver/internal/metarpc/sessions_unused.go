@@ -62,7 +62,8 @@ func (t *sessionTable) hostsOf(ctx context.Context, gateways []topology.Gateway,
 		}
 	}
 	slices.Sort(hosts)
-	if hosts = slices.Compact(hosts); len(hosts) > namedMax {
+	hosts = slices.Compact(hosts)
+	if len(hosts) > namedMax {
 		hosts = append(hosts[:namedMax], "more")
 	}
 	return hosts, silent, ctx.Err()

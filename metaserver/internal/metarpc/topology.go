@@ -60,7 +60,8 @@ func (a *adminServer) RemoveChunkserver(ctx context.Context, r *metav1.RemoveChu
 }
 
 func (a *adminServer) ListGateways(ctx context.Context, r *metav1.ListGatewaysRequest) (*metav1.ListGatewaysReply, error) {
-	if t := termOf(ctx); r.GetSettled() {
+	t := termOf(ctx)
+	if r.GetSettled() {
 		if _, err := t.Exports.await(ctx, t.Topology, time.Now().Add(confirmMax)); err != nil {
 			return nil, err
 		}

@@ -124,7 +124,8 @@ func (w *world) work(count int, command func() error) {
 //	skip DURATION           the clock jumps
 func (w *world) changeBackups(verb, rest string) bool {
 	t, first := termOf(w.ctx), strings.SplitN(rest+" ", " ", 2)
-	switch latest := (&metav1.BackupSelector{Id: "latest", Volume: "db"}); verb {
+	latest := (&metav1.BackupSelector{Id: "latest", Volume: "db"})
+	switch verb {
 	case "repository":
 		w.site = &backupSite{}
 		w.elect("m1", "m2")
@@ -159,7 +160,8 @@ func (w *world) changeBackups(verb, rest string) bool {
 	case "worker":
 		w.site.workerDown = rest == "down"
 	case "standby":
-		if w.site.standbys = nil; rest != "" {
+		w.site.standbys = nil
+		if rest != "" {
 			w.site.standbys = []*metav1.Standby{{
 				Volumes: []string{"web", "web-log"}, Repository: "offsite", Applied: "1", AppliedUnixMs: w.now.UnixMilli(), Newest: first[0], Error: first[1],
 			}}

@@ -180,7 +180,8 @@ func (w *world) power(b *box, on bool) {
 func (w *world) login(hosts, gateways []string, in bool) {
 	for _, g := range gateways {
 		d := w.daemons[g]
-		if d.hosts = slices.DeleteFunc(d.hosts, func(h string) bool { return slices.Contains(hosts, h) }); in {
+		d.hosts = slices.DeleteFunc(d.hosts, func(h string) bool { return slices.Contains(hosts, h) })
+		if in {
 			d.hosts = append(d.hosts, hosts...)
 		}
 	}

@@ -84,7 +84,8 @@ type group struct {
 var metaservers = map[string]string{"m1": "192.0.2.1:7400", "m2": "192.0.2.2:7400"}
 
 func (w *world) must(err error) {
-	if w.t.Helper(); err != nil {
+	w.t.Helper()
+	if err != nil {
 		w.t.Fatal(err)
 	}
 }
@@ -98,7 +99,8 @@ func newWorld(t *testing.T) *world {
 	w.elect("m1", "m2")
 	for _, name := range []string{"c1", "c2", "c3", "g1", "g2"} {
 		d := &model{run: 1, size: 1 << 40, list: []string{metaservers["m1"], metaservers["m2"]}}
-		if w.daemons[name] = d; name[0] == 'g' {
+		w.daemons[name] = d
+		if name[0] == 'g' {
 			w.registerGateway(name)
 			continue
 		}
@@ -200,7 +202,8 @@ func (w *world) second() {
 	t := termOf(w.ctx).Topology
 	for _, name := range slices.Sorted(maps.Keys(w.daemons)) {
 		d := w.daemons[name]
-		switch links := w.links(name); {
+		links := w.links(name)
+		switch {
 		case !w.heard(name):
 		case name[0] == 'g':
 			_, err := (&nodeServer{s: w.s}).GatewayHeartbeat(w.from(name), &metav1.GatewayHeartbeatRequest{Id: d.id, Level: uint32(level.Newest), Links: links})
@@ -310,7 +313,8 @@ func (w *world) change(line string) {
 		return
 	}
 	for name := range strings.FieldsSeq(subjects) {
-		switch d := w.daemons[name]; verb {
+		d := w.daemons[name]
+		switch verb {
 		case "drop":
 			for to := range strings.FieldsSeq(objects) {
 				w.dropped[[2]string{name, to}] = true
@@ -327,7 +331,8 @@ func (w *world) change(line string) {
 		case "stop":
 			d.stopped = true
 		case "start":
-			if d.stopped, d.run = false, d.run+1; name[0] == 'c' {
+			d.stopped, d.run = false, d.run+1
+			if name[0] == 'c' {
 				w.register(name, d.size+d.size/4) // the whole file system, with the reserve
 			}
 		case "unannounce":

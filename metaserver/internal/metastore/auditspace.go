@@ -75,7 +75,8 @@ func (s *auditSpace) add(caller string, bytes int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.total += bytes
-	if s.byCaller[caller] += bytes; s.byCaller[caller] == 0 {
+	s.byCaller[caller] += bytes
+	if s.byCaller[caller] == 0 {
 		delete(s.byCaller, caller)
 	}
 }

@@ -103,12 +103,14 @@ func (s *Store) write(ctx context.Context, b *Batch) error {
 	if err != nil {
 		return err
 	}
-	if ctx = context.WithoutCancel(ctx); named {
+	ctx = context.WithoutCancel(ctx)
+	if named {
 		err = s.commitFirst(ctx, with, a)
 	} else {
 		err = s.commit(ctx, with)
 	}
-	if done(err); err == nil {
+	done(err)
+	if err == nil {
 		s.count(b) // an audit entry alone must not trigger an automatic backup, which would be newer than the backup that the entry describes
 	}
 	if Final(err) {

@@ -70,7 +70,8 @@ func (v *View) Tables(ctx context.Context) ([]string, error) {
 			return out, err
 		}
 		table, _, ok := strings.Cut(strings.TrimPrefix(string(page.Kvs[0].Key), prefix), "/")
-		if from = string(page.Kvs[0].Key) + "\x00"; ok { // otherwise it is formatKey or txnKey
+		from = string(page.Kvs[0].Key) + "\x00"
+		if ok { // otherwise it is formatKey or txnKey
 			out = append(out, table)
 			from = clientv3.GetPrefixRangeEnd(prefix + table + "/")
 		}
@@ -96,7 +97,8 @@ func (v *View) records(ctx context.Context, table string, f func(key string, rec
 			return nil
 		}
 		from = string(page.Kvs[len(page.Kvs)-1].Key) + "\x00"
-		if limit = min(2*limit, pageRecords); size > viewPage {
+		limit = min(2*limit, pageRecords)
+		if size > viewPage {
 			limit = max(limit/8, 1)
 		}
 	}

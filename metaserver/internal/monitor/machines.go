@@ -36,7 +36,8 @@ func (m *Monitor) observeMachines(o Observation, now time.Time) {
 		if in.Leaving && !r.Leaving {
 			m.machineEvent(in.Name, "leaving", "Machine %s is being removed.")
 		}
-		if r.Name, r.Leaving = in.Name, in.Leaving; in.Processes != nil {
+		r.Name, r.Leaving = in.Name, in.Leaving
+		if in.Processes != nil {
 			m.observeSupervisor(in, o.Reports[in.ID], &r)
 		}
 		seen[in.ID], m.machines.now[in.ID] = true, r
@@ -99,7 +100,8 @@ func (m *Monitor) observeExits(in *inventory.Machine, d inventory.Daemon, p inve
 			Kind: events.Daemon, Action: "exited", Severity: events.Warning, Machine: in.Name, Subject: d.Role + " on " + in.Name, Text: text + ".",
 		})
 	}
-	if m.exits.now[key] = p.Restarts; p.Restarts == 0 {
+	m.exits.now[key] = p.Restarts
+	if p.Restarts == 0 {
 		delete(m.exits.now, key)
 	}
 }

@@ -93,7 +93,8 @@ func (m *Monitor) Run(ctx context.Context) error {
 	for loaded := false; ; {
 		loaded = loaded || m.load(ctx) == nil
 		pause := observeEvery
-		if began := time.Now(); loaded {
+		began := time.Now()
+		if loaded {
 			if o := m.o.Observe(ctx); o.Status != nil {
 				m.o.Notify(m.step(o, time.Now()))
 			}

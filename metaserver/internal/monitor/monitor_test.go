@@ -106,7 +106,8 @@ func (c *cluster) open(want string) {
 	defer c.mu.Unlock()
 	var got []string
 	for _, a := range c.state.Alarms {
-		if got = append(got, a.ID); a.Shown.IsZero() {
+		got = append(got, a.ID)
+		if a.Shown.IsZero() {
 			got[len(got)-1] += "?"
 		}
 	}
@@ -142,7 +143,8 @@ func TestAlarmAcrossFailover(t *testing.T) {
 		c.expect("Ended after 3 min: A machine is down (machine m2).")
 		c.open("")
 		commits := c.store.Commits()
-		if c.after(time.Minute); c.store.Commits() != commits {
+		c.after(time.Minute)
+		if c.store.Commits() != commits {
 			t.Error("a quiet cluster writes to etcd")
 		}
 	})
@@ -197,7 +199,8 @@ func TestManyAlarms(t *testing.T) {
 		if len(got) != perKindMax+2 || !slices.Contains(got, "A disk has failed: 980 more alarms of this kind.") || !slices.Contains(got, "no-quorum ") {
 			t.Errorf("events %q", got)
 		}
-		if c.raise(5 * time.Second); len(c.recent()) != len(got) || len(c.store.Table(table)) != 1 {
+		c.raise(5 * time.Second)
+		if len(c.recent()) != len(got) || len(c.store.Table(table)) != 1 {
 			t.Errorf("not all have ended: %d records", len(c.store.Table(table)))
 		}
 	})

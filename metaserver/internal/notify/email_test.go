@@ -32,7 +32,8 @@ type mailServer struct {
 
 func (s *mailServer) serve(c net.Conn) {
 	defer func() { c.Close() }()
-	if s.secure = s.mode == implicitTLS; s.secure {
+	s.secure = s.mode == implicitTLS
+	if s.secure {
 		c = tls.Server(c, s.config)
 	}
 	for text, line := textproto.NewConn(c), "GREET"; ; {
@@ -65,12 +66,14 @@ func (s *mailServer) reply(text *textproto.Conn, line string) string {
 	case "GREET", "STARTTLS":
 		reply = "220 go"
 	case "EHLO":
-		if reply = "250-hello\r\n250 AUTH " + s.auth; s.mode == startTLS && !s.secure {
+		reply = "250-hello\r\n250 AUTH " + s.auth
+		if s.mode == startTLS && !s.secure {
 			reply = "250-hello\r\n250-STARTTLS\r\n250 AUTH " + s.auth
 		}
 	case "AUTH":
 		b, _ := base64.StdEncoding.DecodeString(strings.TrimPrefix(rest, "PLAIN "))
-		if s.credentials, reply = string(b), "235 ok"; rest == "LOGIN" {
+		s.credentials, reply = string(b), "235 ok"
+		if rest == "LOGIN" {
 			s.credentials = "\x00" + ask() + "\x00" + ask()
 		}
 	case "DATA":
@@ -91,7 +94,8 @@ func deliverTo(t *testing.T, s *mailServer, mode, user string, trusted bool, m *
 	source := httptest.NewTLSServer(nil) // only for its certificate
 	source.Close()
 	ca := ""
-	if s.config = (&tls.Config{Certificates: source.TLS.Certificates}); trusted {
+	s.config = (&tls.Config{Certificates: source.TLS.Certificates})
+	if trusted {
 		ca = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: source.Certificate().Raw}))
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")

@@ -68,7 +68,8 @@ func (n *notice) headline() string {
 func (m *message) byUrgency() []notice {
 	urgency := map[string]int{}
 	for _, n := range m.Notices {
-		if urgency[n.Incident] = slices.Index(events.Severities, n.Severity); n.State == ended {
+		urgency[n.Incident] = slices.Index(events.Severities, n.Severity)
+		if n.State == ended {
 			urgency[n.Incident] = 0
 		}
 	}
@@ -109,7 +110,8 @@ func (m *message) text(limit int) string {
 			fmt.Fprintf(&b, "\n%d more: see ashlar cluster status and ashlar cluster events.\n", len(m.Notices)-i)
 			break
 		}
-		if b.WriteString("\n"); len(m.Notices) > 1 {
+		b.WriteString("\n")
+		if len(m.Notices) > 1 {
 			b.WriteString(n.headline() + "\n")
 		}
 		if n.State == ended {

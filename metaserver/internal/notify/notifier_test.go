@@ -170,7 +170,8 @@ func TestFailoverAtEachStep(t *testing.T) {
 				dies := func(delivery bool) bool {
 					mu.Lock()
 					defer mu.Unlock()
-					if steps++; steps-1 == step {
+					steps++
+					if steps-1 == step {
 						mayRepeat = delivery && done || !delivery && !done && delivered
 						w.kill()
 					}
@@ -272,7 +273,8 @@ func TestReceiverIsDown(t *testing.T) {
 		if w.attempts["ops"] > 13 {
 			t.Errorf("%d attempts", w.attempts["ops"])
 		}
-		if w.failOver(); !w.info().Broken || w.info().Queued != 2 {
+		w.failOver()
+		if !w.info().Broken || w.info().Queued != 2 {
 			t.Fatalf("%+v", w.info())
 		}
 		w.pass(10 * time.Minute)
@@ -310,7 +312,8 @@ func TestQueueIsBounded(t *testing.T) {
 		for _, m := range w.take("ops") {
 			count += m.Omitted
 			for _, n := range m.Notices {
-				if open[n.ID+n.Subject] = true; n.State == ended {
+				open[n.ID+n.Subject] = true
+				if n.State == ended {
 					delete(open, n.ID+n.Subject)
 					count++
 				}
@@ -347,7 +350,8 @@ func TestHangingReceiver(t *testing.T) {
 		if err := w.n.Remove(w.term, "slow"); err != nil || time.Since(began) != 0 {
 			t.Fatal(err)
 		}
-		if w.pass(time.Minute); w.attempts["slow"] != 2 || len(w.store.Table(outboxTable)) != 1 || len(w.store.Table(channelTable)) != 1 {
+		w.pass(time.Minute)
+		if w.attempts["slow"] != 2 || len(w.store.Table(outboxTable)) != 1 || len(w.store.Table(channelTable)) != 1 {
 			t.Error("the channel is still there")
 		}
 	})
@@ -400,7 +404,8 @@ func TestChannels(t *testing.T) {
 		}
 		w.key = "b2"
 		w.failOver()
-		if w.pass(time.Minute); !strings.Contains(w.info().Error, "seal-key-file") {
+		w.pass(time.Minute)
+		if !strings.Contains(w.info().Error, "seal-key-file") {
 			t.Errorf("with another key: %+v", w.info())
 		}
 	})

@@ -158,7 +158,8 @@ func (s *sender) noteLocked(err error) bool {
 	if err != nil && (!r.Failing || r.Error != err.Error()) {
 		s.n.o.Log.Warn("cannot deliver a notification", zap.String("channel", s.Name), zap.Error(err))
 	}
-	if r.Failing, s.mu.unstored = err != nil, true; err != nil {
+	r.Failing, s.mu.unstored = err != nil, true
+	if err != nil {
 		r.Failed, r.Error = now, err.Error()
 	}
 	if err != nil && !errors.As(err, new(partialError)) {

@@ -150,7 +150,8 @@ func invalid(format string, args ...any) error { return apierr.New(apierr.Invali
 
 // complete validates the settings, and fills in the defaults. Its errors never quote a secret.
 func (s *Settings) complete() (err error) {
-	switch s.Name = s.NameOrDefault(); {
+	s.Name = s.NameOrDefault()
+	switch {
 	case (s.Webhook == nil) == (s.Email == nil):
 		return invalid("a channel needs either a webhook or an email address")
 	case strings.Contains(s.Name, "://"):
@@ -158,7 +159,8 @@ func (s *Settings) complete() (err error) {
 	case s.heartbeat() != 0 && s.Severity != "":
 		return invalid("a heartbeat channel gets no alarms: omit the severity")
 	case s.heartbeat() == 0:
-		if s.Severity = cmp.Or(s.Severity, events.Warning); s.Severity != events.Warning && s.Severity != events.Critical {
+		s.Severity = cmp.Or(s.Severity, events.Warning)
+		if s.Severity != events.Warning && s.Severity != events.Critical {
 			return invalid("%.40q is not a severity of alarms: use warning or critical", s.Severity)
 		}
 	}
@@ -246,7 +248,8 @@ func (e *Email) complete(s Secrets, ca string) error {
 	if strings.HasSuffix(e.Server, ":465") {
 		e.TLS = cmp.Or(e.TLS, implicitTLS)
 	}
-	switch e.TLS = cmp.Or(e.TLS, startTLS); {
+	e.TLS = cmp.Or(e.TLS, startTLS)
+	switch {
 	case e.TLS != startTLS && e.TLS != implicitTLS && e.TLS != noTLS:
 		return invalid("%.40q is not a TLS mode: use starttls, implicit or none", e.TLS)
 	case (e.User == "") != (s.Password == ""):

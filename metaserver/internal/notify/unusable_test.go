@@ -42,7 +42,8 @@ func TestOtherSealKey(t *testing.T) {
 			t.Errorf("with another key: %+v", i)
 		}
 		w.key = "a1"
-		if w.failOver(); w.info().Broken || w.info().Failing {
+		w.failOver()
+		if w.info().Broken || w.info().Failing {
 			t.Errorf("with the right key: %+v", w.info())
 		}
 	})

@@ -40,7 +40,8 @@ func serve(t *testing.T, config *tls.Config, h http.HandlerFunc) (url, ca string
 	s := httptest.NewUnstartedServer(h)
 	s.Config.ErrorLog = log.New(io.Discard, "", 0)
 	t.Cleanup(s.Close)
-	if s.TLS = config; config == nil {
+	s.TLS = config
+	if config == nil {
 		s.Start()
 		return s.URL, ""
 	}

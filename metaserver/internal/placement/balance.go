@@ -265,7 +265,8 @@ func (b *balancer) pairs(d *diskLoad) []move {
 func (b *balancer) needed(d *diskLoad) (move, bool) {
 	for _, m := range b.pairs(d) {
 		if m.from.deviation() > b.lo+stopSpread && m.to.deviation() < b.lo {
-			if m.set = b.pick(m.from, m.to); m.set != nil {
+			m.set = b.pick(m.from, m.to)
+			if m.set != nil {
 				return m, true
 			}
 		}
@@ -276,7 +277,8 @@ func (b *balancer) needed(d *diskLoad) (move, bool) {
 // helpful returns any move that brings d closer to the band.
 func (b *balancer) helpful(d *diskLoad) (move, bool) {
 	for _, m := range b.pairs(d) {
-		if m.set = b.pick(m.from, m.to); m.set != nil {
+		m.set = b.pick(m.from, m.to)
+		if m.set != nil {
 			return m, true
 		}
 	}

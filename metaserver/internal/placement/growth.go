@@ -53,7 +53,8 @@ func Grow(c *Cluster, pool string) Growth {
 			held[m.Chunkserver] += s.Bytes
 		}
 		// The pool had grown further than restored metadata says. One voter more is only a move.
-		if voters, _ := s.Voters(c); s.Record.Op == nil {
+		voters, _ := s.Voters(c)
+		if s.Record.Op == nil {
 			g.Replicas = max(g.Replicas, min(OddAtMost(voters), p.Goal))
 		}
 	}

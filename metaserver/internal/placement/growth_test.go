@@ -99,7 +99,8 @@ func TestSingleReplicasStayInOneZone(t *testing.T) {
 		}
 	}
 	c := growing(0, "a", "b")
-	if SetSpares(c); UsableSpace(c)["p"].Capacity != 100<<30 {
+	SetSpares(c)
+	if UsableSpace(c)["p"].Capacity != 100<<30 {
 		t.Errorf("usable space with a spare disk: %+v", UsableSpace(c))
 	}
 }

@@ -128,7 +128,8 @@ func (l *loads) describe(s *CopysetState) *setLoad {
 			continue
 		}
 		v := voter{Peer: p, disk: l.disks[p.Chunkserver]}
-		if v.live = v.disk != nil && v.disk.Up && s.works(p.Chunkserver, p.ID); v.live {
+		v.live = v.disk != nil && v.disk.Up && s.works(p.Chunkserver, p.ID)
+		if v.live {
 			set.live++
 		}
 		set.voters = append(set.voters, v)

@@ -79,10 +79,12 @@ func TestMaintenanceLeaders(t *testing.T) {
 	if to := EvacuateLeaders(c)[1]; to != 3 {
 		t.Errorf("the leader moves to peer %d, not to the healthy one", to)
 	}
-	if c.Servers[3].Draining = true; EvacuateLeaders(c)[1] == 0 || !c.Copysets[0].HasSuccessor(c) {
+	c.Servers[3].Draining = true
+	if EvacuateLeaders(c)[1] == 0 || !c.Copysets[0].HasSuccessor(c) {
 		t.Error("the leader stays although a slow or draining disk could have it")
 	}
-	if c = maintained(1, 1, 1); len(EvacuateLeaders(c)) > 0 || c.Copysets[0].HasSuccessor(c) {
+	c = maintained(1, 1, 1)
+	if len(EvacuateLeaders(c)) > 0 || c.Copysets[0].HasSuccessor(c) {
 		t.Error("the only replica has a successor")
 	}
 	c = maintained(3, 3, 2)

@@ -63,7 +63,8 @@ func PlanCopysets(c *Cluster, pool string, a CopysetTargets, rnd *rand.Rand) [][
 		return cmp.Or(cmp.Compare(t.need(), s.need()), cmp.Compare(s.lot, t.lot), cmp.Compare(s.id, t.id))
 	})
 	enter := func(s *slot) {
-		if s.lot = rnd.Uint64(); s.have*100 < s.want*(100+floatShare) {
+		s.lot = rnd.Uint64()
+		if s.have*100 < s.want*(100+floatShare) {
 			open.add(s)
 		}
 	}
@@ -114,7 +115,8 @@ func pick(open *ranking[*slot], replicas int) []*slot {
 				most = z.items[0].need()
 			}
 			for _, s := range z.items[:min(zoneCandidatesMax, len(z.items))] {
-				if seen++; s.need() < most-needSlack {
+				seen++
+				if s.need() < most-needSlack {
 					break
 				}
 				common := 0

@@ -130,7 +130,8 @@ func (w *world) line(t *testing.T, f []string) {
 		s.Successor = layout.ChunkserverID(number(a["successor"]))
 		s.Up = s.Down == 0
 		w.markSlow(s)
-		if s.Disk.Usual = duration(a["usual"]); a["sync"] != "" {
+		s.Disk.Usual = duration(a["usual"])
+		if a["sync"] != "" {
 			s.Disk.Syncs, s.Disk.SyncP50 = 20, duration(a["sync"])
 		}
 		s.Disk.Stalled = duration(a["stalled"])
@@ -148,7 +149,8 @@ func (w *world) line(t *testing.T, f []string) {
 			pid, cs := at(p)
 			r.Removed = append(r.Removed, Peer{ID: pid, Chunkserver: cs})
 		}
-		if r.Op = operation(a["op"]); r.Op != nil {
+		r.Op = operation(a["op"])
+		if r.Op != nil {
 			r.Op.NewSeen, r.Op.Abort, r.Op.Next = a["seen"] != "", a["abort"] != "", operation(a["next"])
 		}
 		w.c.Copysets = append(w.c.Copysets, &CopysetState{
@@ -185,7 +187,8 @@ func (w *world) healthy(s *CopysetState) {
 	for _, p := range s.Record.Peers {
 		if srv := w.c.Servers[p.Chunkserver]; srv != nil && srv.Up {
 			r := &ReplicaReport{Peer: p.ID, Leader: s.Leader == nil, Commit: 1, ConfVersion: s.Record.ConfVersion, ConfKept: true, Members: members}
-			if s.Reports[p.Chunkserver] = r; r.Leader {
+			s.Reports[p.Chunkserver] = r
+			if r.Leader {
 				s.Leader, s.LeaderOn = r, p.Chunkserver
 			}
 		}

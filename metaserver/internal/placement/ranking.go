@@ -52,7 +52,8 @@ func (r *ranking[T]) edit(x T, f func(items []T, i int, found bool) []T) {
 		r.zones = slices.Delete(r.zones, i, i+1)
 	}
 	i, found := slices.BinarySearchFunc(z.items, x, r.compare)
-	if z.items = f(z.items, i, found); len(z.items) > 0 {
+	z.items = f(z.items, i, found)
+	if len(z.items) > 0 {
 		r.zones = slices.Insert(r.zones, position(), z)
 	}
 }

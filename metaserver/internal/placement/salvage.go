@@ -178,7 +178,8 @@ func (s *CopysetState) outvoted(peers []Peer, gone func(layout.ChunkserverID) bo
 			continue
 		}
 		failed := (s.Leader == nil || s.Leader.Error != "") && (s.failed(p.Chunkserver) || p.Seen && s.lost(p.Chunkserver))
-		if voters++; !gone(p.Chunkserver) && !failed {
+		voters++
+		if !gone(p.Chunkserver) && !failed {
 			left++
 		}
 	}
@@ -262,7 +263,8 @@ func (l *Loss) Salvage(s *CopysetState, peer layout.PeerID, on Survivor, last *S
 		}
 	}
 	o.Term = (o.Term/salvageStep + 2) * salvageStep
-	if o.Empty = on.ReplicaReport == nil; o.Empty || on.Closed && LostData(on.Salvage) {
+	o.Empty = on.ReplicaReport == nil
+	if o.Empty || on.Closed && LostData(on.Salvage) {
 		o.Number++
 	}
 	return o, next

@@ -250,7 +250,8 @@ func (s *sim) alive(set *simSet, m Member) bool {
 func (s *sim) voters(set *simSet, members []Member) (n int, alive []layout.PeerID) {
 	for _, m := range members {
 		if m.Role == Voter {
-			if n++; s.alive(set, m) {
+			n++
+			if s.alive(set, m) {
 				alive = append(alive, m.ID)
 			}
 		}
@@ -276,7 +277,8 @@ func (s *sim) report(set *simSet) {
 	for id, r := range set.replicas {
 		if s.disks[id].Up {
 			rep := &ReplicaReport{Peer: r.peer, Leader: r.peer == set.leader, Commit: commit, ConfVersion: set.version, ConfKept: true, Members: members}
-			if set.Reports[id] = rep; rep.Leader {
+			set.Reports[id] = rep
+			if rep.Leader {
 				set.Leader, set.LeaderOn = rep, id
 			}
 		}

@@ -334,7 +334,8 @@ func simFirstCopysets(t *testing.T) {
 	s.settle()
 	first := len(s.sets)
 	for _, n := range []int{6, 15, 30, 60, 120} {
-		if s.fill(first, 0.8); testing.Short() && n > 6 {
+		s.fill(first, 0.8)
+		if testing.Short() && n > 6 {
 			break
 		}
 		s.settle()
@@ -475,7 +476,8 @@ func TestHysteresis(t *testing.T) {
 	if r := Rebalancing(s.c)["p"]; !r.Pending || r.Bytes < diskBytes/100*3 || r.Bytes > diskBytes/100*5 {
 		t.Errorf("got %+v, want 4 %% of a disk to move", r)
 	}
-	if s.settle(); s.spread() > stopSpread || len(s.c.Balancing) > 0 || Rebalancing(s.c)["p"].Pending {
+	s.settle()
+	if s.spread() > stopSpread || len(s.c.Balancing) > 0 || Rebalancing(s.c)["p"].Pending {
 		t.Errorf("rebalancing ends at a spread of %.3f, balancing: %v", s.spread(), s.c.Balancing)
 	}
 }
@@ -488,7 +490,8 @@ func TestSwap(t *testing.T) {
 	for _, set := range s.sets {
 		s.write(set, diskBytes/100*(14+7*uint64(set.LeaderOn)))
 	}
-	if s.settle(); s.moves != 2 || s.spread() > 0.001 {
+	s.settle()
+	if s.moves != 2 || s.spread() > 0.001 {
 		t.Errorf("%d moves, spread %.3f", s.moves, s.spread())
 	}
 }

@@ -83,7 +83,8 @@ func TestLeaving(t *testing.T) {
 	needs("the disks were not looked at since", seen, DiskBytes{2: 5})
 	needs("the disks were looked at", now, DiskBytes{1: 30, 2: 10})
 	now = now.Add(2 * purgingMax)
-	if needs("later", now, DiskBytes{1: 30, 2: 10}); len(l) != 0 {
+	needs("later", now, DiskBytes{1: 30, 2: 10})
+	if len(l) != 0 {
 		t.Error("a volume that went long ago is remembered")
 	}
 

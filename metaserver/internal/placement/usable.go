@@ -82,7 +82,8 @@ func Writable(free uint64, chunkSize uint32, copysets, onDisk int) uint64 {
 // fit returns the largest amount of data that zones with the given space can hold, with each replica in another zone.
 // The k largest zones hold at most k replicas of it, so the others need space for the remaining ones.
 func fit(zones map[string]uint64, replicas int) uint64 {
-	if replicas = min(replicas, len(zones)); replicas == 0 {
+	replicas = min(replicas, len(zones))
+	if replicas == 0 {
 		return 0
 	}
 	sizes := slices.Sorted(maps.Values(zones))

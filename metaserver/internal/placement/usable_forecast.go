@@ -44,7 +44,8 @@ func (f *Forecast) Observe(now time.Time, stored, free uint64) {
 		f.next = now
 	}
 	for ; !now.Before(f.next); f.next = f.next.Add(sampleEvery) {
-		if f.stored = append(f.stored[max(len(f.stored)-2*samplesPerDay, 0):], int64(stored)); len(f.stored) > recentMin {
+		f.stored = append(f.stored[max(len(f.stored)-2*samplesPerDay, 0):], int64(stored))
+		if len(f.stored) > recentMin {
 			f.growth = uint64(max(recentGrowth(f.stored), dailyGrowth(f.stored), 0))
 		}
 	}

@@ -11,7 +11,8 @@ func watch(days int, state func(time.Duration) (stored, free uint64)) (changes [
 	var f Forecast
 	for at := time.Duration(0); at < time.Duration(days)*day; at += time.Minute {
 		stored, free := state(at)
-		if f.Observe(time.Unix(0, 0).Add(at), stored, free); f.Warning(free) != (len(changes)%2 == 1) {
+		f.Observe(time.Unix(0, 0).Add(at), stored, free)
+		if f.Warning(free) != (len(changes)%2 == 1) {
 			changes = append(changes, at)
 		}
 	}
@@ -45,7 +46,8 @@ func TestForecastIgnoresBursts(t *testing.T) {
 		t.Errorf("a snapshot that is replaced every day changes the warning at %v, although the first day has shown that", changes)
 	}
 	if changes := watch(2, func(at time.Duration) (stored, free uint64) {
-		if stored = ramp(at, 0, 10*day, 1000e9); at%(5*time.Hour) < 20*time.Minute {
+		stored = ramp(at, 0, 10*day, 1000e9)
+		if at%(5*time.Hour) < 20*time.Minute {
 			return stored, 1
 		}
 		return stored, 1000e9 - stored

@@ -163,7 +163,8 @@ func (l *loads) repairs() []*repair {
 	}
 	slices.SortStableFunc(all, func(x, y *repair) int { return cmp.Compare(x.rank, y.rank) })
 	for _, r := range all {
-		if r.Blocker = a.blocker(r); r.Blocker != Unblocked {
+		r.Blocker = a.blocker(r)
+		if r.Blocker != Unblocked {
 			continue
 		}
 		if !r.set.Stalled() {
@@ -242,7 +243,8 @@ func (a *audit) examine(s *setLoad) []*repair {
 		if !pool.Explicit || a.c.Level < level.Pools {
 			break // the replica stays, so the other rules apply to it
 		}
-		if voters = voters[1:]; v.disk != nil && !out[len(out)-1].Running {
+		voters = voters[1:]
+		if v.disk != nil && !out[len(out)-1].Running {
 			v.disk.surplusBytes += float64(s.Bytes)
 			v.disk.surplus++
 		}

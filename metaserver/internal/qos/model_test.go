@@ -66,7 +66,8 @@ func (w *world) serve(g *gateway) {
 	asked, have := g.demand*tick.Seconds(), g.tokens+g.share*iops*tick.Seconds()
 	used := min(asked, have)
 	g.tokens, g.used, g.total = min(have-used, w.capacity(g)), g.used+used, g.total+used
-	if g.waits = used < asked; g.waits {
+	g.waits = used < asked
+	if g.waits {
 		g.limited += tick
 	}
 }
@@ -103,7 +104,8 @@ func (w *world) run(d time.Duration) []float64 {
 			if g.stopped {
 				continue
 			}
-			if before := g.total; !g.away {
+			before := g.total
+			if !g.away {
 				w.serve(g)
 				out[i] += (g.total - before) / iops / d.Seconds()
 			}

@@ -106,7 +106,8 @@ func (r *rate) share(q *rateReport) *BucketShare {
 	}
 	missed := reported > h.granted+1e-9 // beyond rounding
 	h.granted = min(r.due(i), available)
-	if h.held = h.granted; missed {
+	h.held = h.granted
+	if missed {
 		h.held = max(h.granted, reported)
 	}
 

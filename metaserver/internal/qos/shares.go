@@ -96,7 +96,8 @@ func (s *Shares) replaceLocked(gateway uint64, next lastReport) {
 			}
 		}
 	}
-	if s.mu.gateways[gateway] = next; len(next.limited) == 0 {
+	s.mu.gateways[gateway] = next
+	if len(next.limited) == 0 {
 		delete(s.mu.gateways, gateway)
 	}
 }

@@ -112,10 +112,12 @@ func TestSharesAtRandom(t *testing.T) {
 		w.each = func() {
 			total := 0.0
 			for i, g := range w.gateways {
-				if starved[i] += tick; g.stopped || g.away || g.share >= 0.9*idleShare/float64(n-1) {
+				starved[i] += tick
+				if g.stopped || g.away || g.share >= 0.9*idleShare/float64(n-1) {
 					starved[i] = 0
 				}
-				if total += g.total; starved[i] > 2*silenceMax+2*time.Second { // a failover, and a share that a stopped gateway holds
+				total += g.total
+				if starved[i] > 2*silenceMax+2*time.Second { // a failover, and a share that a stopped gateway holds
 					t.Fatalf("seed %d: gateway %d has had a share of %v for %v", seed, g.id, g.share, starved[i])
 				}
 			}

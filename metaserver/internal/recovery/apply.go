@@ -92,7 +92,8 @@ func (r *Recoverer) Recover(ctx context.Context, q *metav1.RecoverClusterRequest
 	}
 	var p *plan
 	err = r.inTurn(ctx, func() error {
-		if p = newPlan(src, r.local(q.GetPool()), q); q.GetDryRun() {
+		p = newPlan(src, r.local(q.GetPool()), q)
+		if q.GetDryRun() {
 			return nil
 		}
 		if err := r.o.Store.Audit.Note(ctx); err != nil {

@@ -119,7 +119,8 @@ func decodeDescription(content []byte) (*description, error) {
 		return nil, err
 	}
 	d := &description{}
-	if err = json.Unmarshal(text, d); d.Format > descriptionFormat { // even if a field has changed its type
+	err = json.Unmarshal(text, d)
+	if d.Format > descriptionFormat { // even if a field has changed its type
 		return nil, fmt.Errorf("it has format %d, and this release reads format %d: install the release that wrote it, or a newer one", d.Format, descriptionFormat)
 	}
 	return d, err
@@ -133,7 +134,8 @@ func (o *Options) describe() *description {
 	w.RLock()
 	labelBytes := 0
 	for _, v := range view.Volumes {
-		if origin, _ := o.Backups.Origin(v.ID); !v.Deleting {
+		origin, _ := o.Backups.Origin(v.ID)
+		if !v.Deleting {
 			out := volume{Name: v.Name, Family: families[v.ID], Limit: v.Limit, Standby: isStandby(v), Origin: origin.Backup}
 			for key, value := range v.Labels {
 				labelBytes += len(key) + len(value) + 1

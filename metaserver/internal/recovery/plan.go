@@ -146,7 +146,8 @@ func (p *plan) planVolumes() {
 	for i, c := range all {
 		b, old := p.src.latest[c.Family], here[c.Family]
 		v := &volumePlan{step: p.add("volume", c.Name, skip, "")}
-		switch p.volumes[c.Family] = v; {
+		p.volumes[c.Family] = v
+		switch {
 		case old != nil && isStandby(old):
 			v.step.Detail = "it is a standby volume here: promote it first (ashlar standby list), and run this command again"
 		case old != nil:
@@ -257,7 +258,8 @@ func (p *plan) planTargets() {
 				t.IQN, old.LUNs[i].LUN)
 			continue
 		}
-		if p.targets = append(p.targets, out); t.Redirected && out.step.GetAction() == create {
+		p.targets = append(p.targets, out)
+		if t.Redirected && out.step.GetAction() == create {
 			p.note("Target %s had redirects, which are not recovered.", t.IQN)
 		}
 		p.planAccess(out, &t, old)
@@ -277,7 +279,8 @@ func (p *plan) planAccess(out *targetPlan, t *target, old *catalog.TargetRecord)
 	for _, i := range t.Initiators {
 		switch {
 		case extra[i.Name]:
-			if delete(extra, i.Name); !chap[i.Name] && (i.ChapUser != "" || i.SecretsLost) {
+			delete(extra, i.Name)
+			if !chap[i.Name] && (i.ChapUser != "" || i.SecretsLost) {
 				weaker = append(weaker, i.Name)
 			}
 		case rebound && i.Binding.Number != 0:
@@ -341,10 +344,12 @@ func (p *plan) planSchedules() {
 		scheduled, failed := 0, false
 		for _, family := range s.Families {
 			v := p.volumes[family]
-			if failed = failed || v != nil && v.step.GetAction() == fail; !v.available() {
+			failed = failed || v != nil && v.step.GetAction() == fail
+			if !v.available() {
 				continue
 			}
-			if out.volumes, names = append(out.volumes, v), append(names, v.step.GetSubject()); p.local.scheduled[v.id] {
+			out.volumes, names = append(out.volumes, v), append(names, v.step.GetSubject())
+			if p.local.scheduled[v.id] {
 				scheduled++
 			}
 		}

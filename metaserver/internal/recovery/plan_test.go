@@ -121,7 +121,8 @@ func (f *fixture) expect(q *metav1.RecoverClusterRequest, want ...string) *plan 
 	for _, s := range p.steps {
 		got = append(got, strings.Join(strings.Fields(fmt.Sprintln(s.GetKind(), s.GetSubject(), s.GetAction(), s.GetBackup(), s.GetDetail())), " "))
 	}
-	if got = append(got, p.notes...); !slices.EqualFunc(got, want, strings.HasPrefix) {
+	got = append(got, p.notes...)
+	if !slices.EqualFunc(got, want, strings.HasPrefix) {
 		f.t.Errorf("got:\n%s\nwant:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 	return p

@@ -154,7 +154,8 @@ func (p *Publisher) start(ctx context.Context, wg *sync.WaitGroup, all []*jobs.R
 			if err != nil && b.err == nil && ctx.Err() == nil {
 				p.o.Log.Warn("cannot store the metadata in a repository, retrying", zap.String("repository", r.Name), zap.Error(err))
 			}
-			if b.busy, b.published, b.err = false, s, err; err == nil {
+			b.busy, b.published, b.err = false, s, err
+			if err == nil {
 				b.pause = 0
 				return
 			}
@@ -191,7 +192,8 @@ func (p *Publisher) publish(ctx context.Context, repository string, s *published
 	if err != nil {
 		return err
 	}
-	if s.description, s.described = v, now; !metadata {
+	s.description, s.described = v, now
+	if !metadata {
 		return nil
 	}
 	var file bytes.Buffer

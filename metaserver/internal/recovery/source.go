@@ -83,7 +83,8 @@ func (r *reader) choose(prefix string, documents []*metav1.Document, newest []*m
 	for _, doc := range documents {
 		id := doc.GetCluster()
 		d, err := decodeDescription(doc.GetContent())
-		switch described[id], unreadable[id] = d, err; {
+		described[id], unreadable[id] = d, err
+		switch {
 		case err != nil:
 			all[id] = "with an unreadable description"
 		case len(d.Volumes)+len(d.Targets) > 0:
@@ -166,7 +167,8 @@ func (r *reader) latest(ctx context.Context, cluster string, found manifests) (m
 		out, short := map[string]*metav1.VolumeBackup{}, []string(nil)
 		for family := range found {
 			b, more := found.newestComplete(family)
-			if short = append(short, more...); b != nil {
+			short = append(short, more...)
+			if b != nil {
 				out[family] = b
 			}
 		}

@@ -62,7 +62,8 @@ func (m *Manager) planJoining(s *standby, group []*metav1.VolumeBackup) ([]*cata
 	var all []string
 	var err error
 	for _, b := range group {
-		if all = append(all, b.GetVolume()); s.member(b.GetRef().GetFamily()) != nil || err != nil {
+		all = append(all, b.GetVolume())
+		if s.member(b.GetRef().GetFamily()) != nil || err != nil {
 			continue
 		}
 		var spec catalog.InboundSpec
@@ -121,7 +122,8 @@ func (m *Manager) prepareApply(ctx context.Context, j *jobs.Job) error {
 	var unknown []*catalog.VolumeRecord
 	for i, v := range volumes {
 		p := decode[part](j.Parts[i].Data)
-		if sizes[v] = int64(p.Size); p.Current == 0 && !p.Empty {
+		sizes[v] = int64(p.Size)
+		if p.Current == 0 && !p.Empty {
 			unknown = append(unknown, v)
 		}
 	}
@@ -241,7 +243,8 @@ func (m *Manager) endApply(ctx context.Context, j *jobs.Job, _ []*metav1.WorkRes
 		m.o.Jobs.Close(x, j.ID)
 		if s := m.standbyOf(j); s != nil {
 			known := false
-			if m.noteUnlocked(s.ID, func(st *status) { _, known = st.failed[j.Backup] }); !known {
+			m.noteUnlocked(s.ID, func(st *status) { _, known = st.failed[j.Backup] })
+			if !known {
 				m.reportDamage(x, j)
 			}
 			next := s.clone()
@@ -262,7 +265,8 @@ func (m *Manager) noteFailure(s *standby, j *jobs.Job) {
 		maps.DeleteFunc(st.failed, func(_ string, at time.Time) bool { return time.Since(at) > retryMax })
 		st.failed[j.Backup] = time.Now().Add(min(m.o.PollEvery<<min(st.failures, 16), retryMax))
 		// A backup that was pruned has a successor, so that is no reason for an alarm unless it happens again.
-		if st.failures++; j.Outcome == jobs.Failed && (j.Failure != metav1.FailureKind_FAILURE_KIND_GONE || st.failures > 1) {
+		st.failures++
+		if j.Outcome == jobs.Failed && (j.Failure != metav1.FailureKind_FAILURE_KIND_GONE || st.failures > 1) {
 			st.jobError = "cannot apply backup " + j.Backup + ": " + j.Error
 			m.o.Log.Warn("standby cannot apply a backup", zap.String("volumes", m.label(s)), zap.String("backup", j.Backup), zap.String("error", j.Error))
 		}
@@ -290,7 +294,8 @@ func (m *Manager) commit(ctx context.Context, j *jobs.Job) error {
 		next, renamed, then := s.clone(), map[string]bool{}, x.Then()
 		for i, v := range volumes {
 			b, p := &next.Members[i], decode[part](j.Parts[i].Data)
-			if m.follow(x, v, b, p.Name, renamed); b.Applied.Backup.ID == "" && v.Clone.Inbound.Mark != 0 {
+			m.follow(x, v, b, p.Name, renamed)
+			if b.Applied.Backup.ID == "" && v.Clone.Inbound.Mark != 0 {
 				m.recordOrigin(then, s.Repository, v.ID, p.Backup, 0) // frees the base of the backups from before the failback
 			}
 			b.Applied, b.Base = applied{Cut: cut, Backup: p.Backup, TakenUnixMs: p.TakenUnixMs, Salvage: p.Salvage}, applied{}
@@ -317,7 +322,8 @@ func (m *Manager) follow(x *metastore.Tx, v *catalog.VolumeRecord, b *member, na
 	if _, err := m.volumes.Named(name); err != nil && v.Name == b.Name && !renamed[name] && names.Volume(name) == nil {
 		next.Name, b.Name, renamed[name] = name, name, true
 	}
-	if next.Salvage.Withheld = false; next.Name != v.Name || v.Salvage.Withheld {
+	next.Salvage.Withheld = false
+	if next.Name != v.Name || v.Salvage.Withheld {
 		m.volumes.Put(x, &next)
 	}
 }

@@ -82,7 +82,8 @@ func (m *Manager) checkTests(s *standby, id layout.VolumeID) error {
 		if base := c.Clone.Origin.Base(); base.Volume != id {
 			continue
 		}
-		if versions[c.Clone.Origin.Base().Version] = true; c.Trash != nil {
+		versions[c.Clone.Origin.Base().Version] = true
+		if c.Trash != nil {
 			commands = append(commands, "ashlar volume purge "+strconv.FormatUint(uint64(c.ID), 10))
 		} else {
 			commands = append(commands, "ashlar volume delete "+c.Name+" --now")

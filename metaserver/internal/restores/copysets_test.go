@@ -88,7 +88,8 @@ func (cs *copysets) put(c layout.CopysetID, v layout.VolumeID, g snapshots.Grant
 		if g.Access < s.Access || g.Epoch < s.epochs[g.Initiator] {
 			return errFenced
 		}
-		if s.Access, s.epochs[g.Initiator], s.versions[0][index] = g.Access, g.Epoch, data; data == "" {
+		s.Access, s.epochs[g.Initiator], s.versions[0][index] = g.Access, g.Epoch, data
+		if data == "" {
 			delete(s.versions[0], index)
 		}
 		return nil
@@ -160,7 +161,8 @@ func (cs *copysets) Rebase(_ context.Context, c layout.CopysetID, v layout.Volum
 			return nil
 		}
 		next := content{}
-		if from := cs.volumes[base.Volume][c]; base.Is() {
+		from := cs.volumes[base.Volume][c]
+		if base.Is() {
 			if !from.Versions[base.Version].Kept {
 				return snapshots.ErrNoVersion
 			}

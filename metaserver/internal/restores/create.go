@@ -114,7 +114,8 @@ func (m *Manager) add(x *metastore.Tx, s *standby, chosen []*metav1.VolumeBackup
 		m.o.Jobs.Cancel(x, old.Job)
 		m.put(x, old)
 	}
-	if m.put(x, s); x.Len() > metastore.BatchMax-4 {
+	m.put(x, s)
+	if x.Len() > metastore.BatchMax-4 {
 		return apierr.New(apierr.Exhausted, "the volumes belong to too many standbys to merge them at once: delete some of those standbys first")
 	}
 	x.Apply(func() {
@@ -218,7 +219,8 @@ func selectHeads(all []*metav1.VolumeBackup, own, repository string, q *CreateRe
 	var known []string
 	for _, b := range others {
 		id, name := b.GetRef().GetCluster(), b.GetVolume()
-		if known = append(known, name); len(q.Volumes) > 0 && !slices.Contains(q.Volumes, name) {
+		known = append(known, name)
+		if len(q.Volumes) > 0 && !slices.Contains(q.Volumes, name) {
 			continue
 		}
 		if clusters[id] == nil {
@@ -260,7 +262,8 @@ func checkOneSource(candidates map[string]map[string]*metav1.VolumeBackup, other
 
 // listed joins the first few of some items, sorted and without duplicates.
 func listed(items []string, separator string) string {
-	if items = slices.Compact(slices.Sorted(slices.Values(items))); len(items) > listedMax {
+	items = slices.Compact(slices.Sorted(slices.Values(items)))
+	if len(items) > listedMax {
 		items = append(items[:listedMax], "others")
 	}
 	return strings.Join(items, separator)

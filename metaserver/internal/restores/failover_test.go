@@ -23,7 +23,8 @@ func (s *site) dumpAt(commits int) func() *clientv3.GetResponse {
 		return true
 	}))
 	return func() *clientv3.GetResponse {
-		if s.before.Store(nil); dump.Load() == nil {
+		s.before.Store(nil)
+		if dump.Load() == nil {
 			return s.dump()
 		}
 		return dump.Load()
@@ -156,7 +157,8 @@ func TestMetadataRestoreDuringFailback(t *testing.T) {
 		stalled()
 		a.restoreMetadata(dump())
 		a.untouchable("db", "standby")
-		if a.hook.Store(nil); a.standby("db") == nil {
+		a.hook.Store(nil)
+		if a.standby("db") == nil {
 			a.refused(last(a.promote("db", "log")), "ashlar standby create")
 			a.must(a.create(CreateRequest{}))
 		}

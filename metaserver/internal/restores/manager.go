@@ -124,7 +124,8 @@ func (m *Manager) due() map[any]func(context.Context) {
 	defer m.w.RUnlock()
 	tasks, families := map[any]func(context.Context){}, map[source]int{}
 	for id, s := range m.records.standbys {
-		if families[s.source] += len(s.Members); m.nextStep(s) != nil {
+		families[s.source] += len(s.Members)
+		if m.nextStep(s) != nil {
 			tasks[id] = func(ctx context.Context) { m.advance(ctx, id) }
 		}
 	}

@@ -50,7 +50,8 @@ func TestMetadataOfEarlierLevelDuringFailback(t *testing.T) {
 		a.must(a.create(CreateRequest{}))
 		stalled()
 		v := a.volume("db")
-		if a.active().stop(); i == 3 {
+		a.active().stop()
+		if i == 3 {
 			for _, c := range v.Content().Map.Copysets() {
 				a.must(a.data.in(c, v.ID, func(s *stored) error { clear(s.Versions); return nil }))
 			}
@@ -151,7 +152,8 @@ func TestMetadataRestoreDuringPromotion(t *testing.T) {
 		newer, newest := from.backup("db", "log")
 
 		old := dumps[[]int{1, 2, 0, 1, 2}[i/2]]
-		if to.restoreMetadata(old); !early {
+		to.restoreMetadata(old)
+		if !early {
 			to.expect(want, "db", "log")
 			to.until("the end of the standby", func() bool { return len(to.active().Standbys()) == 0 })
 			to.must(to.deleteVolume("db", true))

@@ -48,7 +48,8 @@ func (m *Manager) poll(ctx context.Context, from source) {
 	var failure error
 	for some := range slices.Chunk(families, scanFamilies) {
 		r, err := m.scan(ctx, from.Repository, &metav1.ScanWork{Cluster: from.Cluster, Families: some, Newest: 1})
-		if failure = err; err != nil {
+		failure = err
+		if err != nil {
 			break
 		}
 		for _, b := range r.GetBackups() {
@@ -117,7 +118,8 @@ func (m *Manager) check(ctx context.Context, s *standby, heads map[string]*metav
 	default:
 		why := m.stalled(s, own)
 		m.noteUnlocked(s.ID, func(st *status) {
-			if st.pollError = text(why); !pending {
+			st.pollError = text(why)
+			if !pending {
 				st.settled = key
 			}
 		})

@@ -45,7 +45,8 @@ func (m *Manager) Promote(ctx context.Context, names []string, call string) (*me
 	var s *standby
 	var out *metav1.PromoteStandbyReply
 	err := m.update(ctx, func(x *metastore.Tx) (err error) {
-		if out = m.promoted(names, call); out != nil && call != "" {
+		out = m.promoted(names, call)
+		if out != nil && call != "" {
 			return nil
 		}
 		if s, err = m.find(names, "promote"); err != nil || s.Promoting != "" {
@@ -118,7 +119,8 @@ func (m *Manager) promoted(names []string, call string) (out *metav1.PromoteStan
 		if out == nil {
 			out = &metav1.PromoteStandbyReply{Backup: v.Promotion.Backup, TakenUnixMs: v.Promotion.TakenUnixMs}
 		}
-		if out.Volumes = append(out.Volumes, name); len(m.volumes.Mapped(v.ID)) == 0 {
+		out.Volumes = append(out.Volumes, name)
+		if len(m.volumes.Mapped(v.ID)) == 0 {
 			out.Unmapped = append(out.Unmapped, name)
 		}
 	}
@@ -141,7 +143,8 @@ func (m *Manager) fenceForPromotion(ctx context.Context, s *standby) error {
 				}
 				continue
 			}
-			if next.Members = append(next.Members, s.Members[i]); !s.Members[i].clean(v) {
+			next.Members = append(next.Members, s.Members[i])
+			if !s.Members[i].clean(v) {
 				m.volumes.Fence(x, v)
 			}
 		}
@@ -258,7 +261,8 @@ func (m *Manager) promotedRecord(v *catalog.VolumeRecord, b *member, p catalog.P
 	if r := m.snapshot(v.ID, b.Applied.Cut); r != nil && b.Applied.Backup.ID != "" && r.Cut > s.Replaced.Number {
 		s.Replaced = snapshots.Replacement{Number: r.Cut, Ranges: r.Ranges}
 	}
-	if next.Promotion = p; len(s.Origin.Bases) >= flattenDepth {
+	next.Promotion = p
+	if len(s.Origin.Bases) >= flattenDepth {
 		s.Work = snapshots.Work{Kind: snapshots.WorkFlatten, StartedUnixMs: time.Now().UnixMilli()}
 	}
 	return &next

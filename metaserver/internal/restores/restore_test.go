@@ -22,7 +22,8 @@ func last(results ...any) error {
 
 // long skips a test under -short, and otherwise runs it in parallel.
 func long(t *testing.T) {
-	if t.Helper(); testing.Short() {
+	t.Helper()
+	if testing.Short() {
 		t.Skip("takes several seconds")
 	}
 	t.Parallel()
@@ -83,7 +84,8 @@ func TestRestore(t *testing.T) {
 		a.untouchable("db2", "is being restored")
 		a.before.Store(nil)
 		a.data.setDown(0)
-		if j = a.await(j); j.GetState() != "done" || a.volume("db2").NAA == a.volume("db").NAA {
+		j = a.await(j)
+		if j.GetState() != "done" || a.volume("db2").NAA == a.volume("db").NAA {
 			t.Fatalf("job %v, NAA %x", j, a.volume("db2").NAA)
 		}
 		a.expect(want, "db2", "log2")
@@ -102,7 +104,8 @@ func TestRestoreIdentity(t *testing.T) {
 		j, err := a.restore(id, Request{KeepIdentity: true})
 		a.must(err)
 		a.await(j)
-		if a.expect(want, "db"); a.volume("db").NAA != old.NAA || a.volume("db").Serial != old.Serial {
+		a.expect(want, "db")
+		if a.volume("db").NAA != old.NAA || a.volume("db").Serial != old.Serial {
 			t.Errorf("the identity is %x, want %x", a.volume("db").NAA, old.NAA)
 		}
 	})

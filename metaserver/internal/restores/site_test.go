@@ -101,13 +101,15 @@ func twoSites(t *testing.T) (a, b *site) {
 }
 
 func (s *site) must(err error) {
-	if s.t.Helper(); err != nil {
+	s.t.Helper()
+	if err != nil {
 		s.t.Fatal(err)
 	}
 }
 
 func (s *site) refused(err error, text string) {
-	if s.t.Helper(); err == nil || !strings.Contains(err.Error(), text) {
+	s.t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
 		s.t.Fatalf("got %v, want a refusal with %q", err, text)
 	}
 }
@@ -226,7 +228,8 @@ func (s *site) reconciled() {
 func (s *site) until(what string, done func() bool) {
 	s.t.Helper()
 	for began := time.Now(); !done(); time.Sleep(5 * time.Millisecond) {
-		if m := s.active(); time.Since(began) > time.Minute {
+		m := s.active()
+		if time.Since(began) > time.Minute {
 			s.t.Fatalf("timed out waiting for %s\nstandbys: %v\njobs: %v", what, m.Standbys(), m.o.Jobs.List(true))
 		}
 	}
@@ -301,7 +304,8 @@ func (s *site) images(names ...string) (out []image) {
 }
 
 func (s *site) expect(want []image, names ...string) {
-	if s.t.Helper(); !slices.EqualFunc(s.images(names...), want, image.equal) {
+	s.t.Helper()
+	if !slices.EqualFunc(s.images(names...), want, image.equal) {
 		s.t.Fatalf("%v have %v, want %v", names, s.images(names...), want)
 	}
 }
@@ -337,7 +341,8 @@ func (s *site) backup(names ...string) (string, []image) {
 		j, err = m.o.Backups.Create(ctx, backups.CreateRequest{Volumes: names, Call: call})
 		return err
 	}))
-	if j = s.await(j); j.GetState() != "done" {
+	j = s.await(j)
+	if j.GetState() != "done" {
 		s.t.Fatalf("backup: %v", j)
 	}
 	return j.GetBackup(), s.images(names...)
@@ -356,7 +361,8 @@ func (s *site) restore(id string, q Request) (j *metav1.Job, err error) {
 
 func (s *site) create(q CreateRequest) error {
 	return s.call(func(ctx context.Context, m *term, call string) error {
-		if q.Call = call; q.Unused == nil {
+		q.Call = call
+		if q.Unused == nil {
 			q.Unused = func(context.Context, string, []string) error { return nil }
 		}
 		_, err := m.Create(ctx, &q)
@@ -391,7 +397,8 @@ func (s *site) promote(names ...string) (r *metav1.PromoteStandbyReply, err erro
 func (s *site) promoted(id string, want []image, names ...string) {
 	s.t.Helper()
 	r, err := s.promote(names...)
-	if s.must(err); r.GetBackup() != id {
+	s.must(err)
+	if r.GetBackup() != id {
 		s.t.Fatalf("promoted with backup %q, want %q", r.GetBackup(), id)
 	}
 	s.expect(want, names...)

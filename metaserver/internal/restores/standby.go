@@ -312,7 +312,8 @@ func (m *Manager) advance(ctx context.Context, id uint64) {
 			step = m.nextStep(s)
 		}
 		m.w.RUnlock()
-		if last = s; step == nil {
+		last = s
+		if step == nil {
 			return
 		}
 		err := step(ctx, s)
@@ -499,7 +500,8 @@ func (m *Manager) message(s *standby, clones []*catalog.VolumeRecord) *metav1.St
 		out.Done, out.Total, stuck = j.GetDone(), j.GetTotal(), j.GetError()
 	}
 	m.note(s.ID, func(st *status) {
-		if out.Newest, out.Error = st.newest, st.stepError; s.Promoting == "" {
+		out.Newest, out.Error = st.newest, st.stepError
+		if s.Promoting == "" {
 			out.Error = cmp.Or(st.stepError, stuck, st.jobError, st.pollError, st.joinError)
 		}
 		if !st.checked.IsZero() {

@@ -99,7 +99,8 @@ func TestSourceChanges(t *testing.T) {
 		a.bucket.setEdit(func(m *metav1.VolumeBackup) bool { return m.GetVolume() == "data" })
 		a.backup("data", "log")
 		a.bucket.setEdit(nil)
-		if b.polled(); b.standby("data").GetApplied() != id || b.standby("data").GetError() != "" {
+		b.polled()
+		if b.standby("data").GetApplied() != id || b.standby("data").GetError() != "" {
 			t.Fatalf("%v, want backup %s", b.standby("data"), id)
 		}
 
@@ -142,7 +143,8 @@ func TestPromoteWhileGroupGrows(t *testing.T) {
 		a.backup("db", "index", "log")
 		stalled()
 		b.must(last(b.promote("db", "index", "log")))
-		if b.expect(want, "db", "log"); b.find("index") != nil || b.volume("db").Promotion.Backup != id {
+		b.expect(want, "db", "log")
+		if b.find("index") != nil || b.volume("db").Promotion.Backup != id {
 			t.Errorf("volumes %v", b.volumes())
 		}
 	})
@@ -223,7 +225,8 @@ func TestFailback(t *testing.T) {
 			t.Errorf("wrote %d chunks, want 1; kept %v", n, kept)
 		}
 		r, err := a.promote("db", "log")
-		if a.must(err); !slices.Equal(r.GetUnmapped(), []string{"log"}) {
+		a.must(err)
+		if !slices.Equal(r.GetUnmapped(), []string{"log"}) {
 			t.Errorf("%v, want db mapped", r)
 		}
 		a.expect(want, "db", "log")
@@ -258,7 +261,8 @@ func TestFailbackAfterLocalWrites(t *testing.T) {
 		stalled := a.stall(1)
 		a.must(a.create(q))
 		stalled()
-		if a.checkKept(local[0]); len(a.standby("db").GetKept()) != 2 {
+		a.checkKept(local[0])
+		if len(a.standby("db").GetKept()) != 2 {
 			t.Errorf("%v", a.standby("db"))
 		}
 		a.refused(a.active().Delete(t.Context(), []string{"db", "log"}, false), "--with-snapshots")

@@ -46,7 +46,8 @@ func (s *site) work(ctx context.Context, a *metav1.Assignment) (*metav1.WorkResu
 	case spec.GetScan() != nil:
 		s.scans.Add(1)
 	case spec.GetBackup() != nil && a.GetStep() == metav1.WorkStep_WORK_STEP_FINISH:
-		if a = proto.CloneOf(a); !s.upload(a.GetSpec().GetBackup()) {
+		a = proto.CloneOf(a)
+		if !s.upload(a.GetSpec().GetBackup()) {
 			return &metav1.WorkResult{Backups: []*metav1.VolumeBackup{spec.GetBackup().GetBackup()}}, nil
 		}
 	case spec.GetRestore() != nil && a.GetStep() == metav1.WorkStep_WORK_STEP_SLICE:

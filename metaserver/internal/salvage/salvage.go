@@ -157,11 +157,13 @@ func (s *Salvager) resume(ctx context.Context, closed []topology.ClosedCopyset) 
 		if s.o.Salvages.Has(c.ID) {
 			continue
 		}
-		if since[c.ID] = cmp.Or(s.unlisted[c.ID], now); now.Sub(since[c.ID]) >= closedMin {
+		since[c.ID] = cmp.Or(s.unlisted[c.ID], now)
+		if now.Sub(since[c.ID]) >= closedMin {
 			due = append(due, c.ID)
 		}
 	}
-	if s.unlisted = since; len(due) == 0 {
+	s.unlisted = since
+	if len(due) == 0 {
 		return nil
 	}
 	return s.o.Salvages.Begin(s.audited(ctx, "resume", fields{"copysets": len(due)}), nil, due, nil)
@@ -184,7 +186,8 @@ func (s *Salvager) openAll(ctx context.Context, run *topology.SalvageRun, closed
 	_ = g.Wait() // each copyset has its own error
 	s.opened = map[topology.ClosedCopyset]bool{}
 	for i, c := range closed {
-		if s.opened[c] = errs[i] == nil; errs[i] != nil {
+		s.opened[c] = errs[i] == nil
+		if errs[i] != nil {
 			errs[i] = fmt.Errorf("copyset %d cannot be opened: %w", c.ID, errs[i])
 		}
 	}
@@ -212,7 +215,8 @@ func (s *Salvager) open(ctx context.Context, run *topology.SalvageRun, c topolog
 	access := map[layout.VolumeID]layout.AccessGeneration{}
 	var repair []layout.VolumeID
 	for _, v := range s.o.Volumes.Select(affected) {
-		if access[v.ID] = v.Access; placed(v) && !v.Deleting {
+		access[v.ID] = v.Access
+		if placed(v) && !v.Deleting {
 			repair = append(repair, v.ID)
 		}
 		delete(unrecorded, v.ID)

@@ -89,7 +89,8 @@ func (c *Calendar) nth(n int, every time.Duration) time.Time {
 	}
 	t := time.Date(wall.Year(), wall.Month(), wall.Day(), 0, c.Minute, 0, 0, c.location)
 	_, offset := t.Zone()
-	switch start, end := t.ZoneBounds(); cmp.Compare(t.Unix()+int64(offset), wall.Unix()) {
+	start, end := t.ZoneBounds()
+	switch cmp.Compare(t.Unix()+int64(offset), wall.Unix()) {
 	case -1:
 		return end
 	case 1:

@@ -154,7 +154,8 @@ func (c *Clones) rebase(ctx context.Context, v *CloneVolume) error {
 	}
 	return c.advance(ctx, v, func(x *metastore.Tx, next *CloneChange) {
 		s := &next.State
-		if x.Quiet = s.Work.Kind == WorkClone; !x.Quiet {
+		x.Quiet = s.Work.Kind == WorkClone
+		if !x.Quiet {
 			s.Rollbacks, s.Before, next.Size = s.Rollbacks+1, s.Work.KeepAs, to.Size
 		}
 		s.Replaced, s.Lost = Replacement{to.Number, len(v.Map.Ranges)}, nil

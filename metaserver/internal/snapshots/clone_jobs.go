@@ -154,7 +154,8 @@ func (c *Clones) Follow(id layout.VolumeID, s CloneState) {
 	if j == nil && s.Work.Kind == "" || j != nil && j.state.same(&s) {
 		return
 	}
-	if delete(c.mu.jobs, id); j != nil && j.cancel != nil {
+	delete(c.mu.jobs, id)
+	if j != nil && j.cancel != nil {
 		j.cancel()
 	}
 	if s.Work.Kind != "" && s.Work.Kind != WorkImport {

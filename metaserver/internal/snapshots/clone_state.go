@@ -121,7 +121,8 @@ func (s *CloneState) Awaited() []layout.Base {
 // GiveUp aborts a rollback that no copyset has applied.
 func (s *CloneState) GiveUp(why string) {
 	w := s.Work
-	if s.Work, s.Failure = (Work{}), "the rollback was aborted, and the volume is unchanged: "+why; w.Flattening {
+	s.Work, s.Failure = (Work{}), "the rollback was aborted, and the volume is unchanged: "+why
+	if w.Flattening {
 		s.Work = Work{Kind: WorkFlatten, StartedUnixMs: w.StartedUnixMs, Done: w.Done}
 	}
 }

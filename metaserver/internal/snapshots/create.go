@@ -122,10 +122,12 @@ func (c *creator) join(call string) (j *createJob, isNew bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.mu.jobs, func(_ string, j *createJob) bool { return !j.ended.IsZero() && time.Since(j.ended) > jobLife })
-	if j = c.mu.jobs[call]; j != nil {
+	j = c.mu.jobs[call]
+	if j != nil {
 		return j, false
 	}
-	if j = (&createJob{done: make(chan struct{})}); call != "" {
+	j = (&createJob{done: make(chan struct{})})
+	if call != "" {
 		c.mu.jobs[call] = j
 	}
 	return j, true
@@ -170,7 +172,8 @@ func (c *creator) create(term, call context.Context, q *CreateRequest) ([]Volume
 		if used := new(UsedError); errors.As(failed, &used) {
 			least = used.Last + 1
 		}
-		if cuts++; failed.Step == cut.Wake || cuts > cutsMax {
+		cuts++
+		if failed.Step == cut.Wake || cuts > cutsMax {
 			return nil, barrierError(failed)
 		}
 	}
@@ -223,7 +226,8 @@ func (c *creator) admit(q *CreateRequest) ([]*Volume, error) {
 // snapshot, it returns those records instead.
 func (c *creator) begin(ctx context.Context, q *CreateRequest, least uint64) (all []VolumeSnapshots, err error) {
 	err = c.s.update(ctx, func(x *metastore.Tx) error {
-		if all = c.takenBy(q); all != nil {
+		all = c.takenBy(q)
+		if all != nil {
 			return nil
 		}
 		volumes, err := c.admit(q)

@@ -136,7 +136,8 @@ func (d *deleter) setLocked(r *Record, there bool) {
 		c.records[r.Volume], c.acked[r.Volume], c.last = r, map[layout.CopysetID]bool{}, time.Time{}
 		d.wake()
 	case c != nil:
-		if delete(c.records, r.Volume); len(c.records) == 0 {
+		delete(c.records, r.Volume)
+		if len(c.records) == 0 {
 			delete(d.mu.cuts, r.Cut)
 		}
 	}
@@ -258,7 +259,8 @@ func (d *deleter) round(ctx context.Context, n uint64, c *deletion) {
 	failed = !d.forget(ctx, done) || failed
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if c.running = false; failed {
+	c.running = false
+	if failed {
 		c.last = time.Now()
 	}
 }

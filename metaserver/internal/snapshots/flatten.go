@@ -99,7 +99,8 @@ func (c *Clones) flatten(ctx context.Context, v *CloneVolume, maps Differ, left 
 		for id, bytes := range byCopyset(base.Map, replicas.Within(data, done, reached)) {
 			left.bytes[id] -= min(bytes, left.bytes[id])
 		}
-		if done, err = reached, c.filled(ctx, v, reached); err != nil || len(todo) == 0 {
+		done, err = reached, c.filled(ctx, v, reached)
+		if err != nil || len(todo) == 0 {
 			return err
 		}
 		going()

@@ -164,7 +164,8 @@ func (hs *Holds) forget(x *metastore.Tx, h *hold) {
 		hs.mu.Lock()
 		defer hs.mu.Unlock()
 		hs.mu.count--
-		if delete(hs.mu.all[h.version()], h.Name); len(hs.mu.all[h.version()]) == 0 {
+		delete(hs.mu.all[h.version()], h.Name)
+		if len(hs.mu.all[h.version()]) == 0 {
 			delete(hs.mu.all, h.version())
 		}
 	})

@@ -36,15 +36,18 @@ func TestScheduleSparesAHeldSnapshot(t *testing.T) {
 				r.must(r.Holds.Hold(t.Context(), b, name))
 				r.runAt(2 * life)
 				r.term()
-				if r.runAt(3 * life); !r.has("a", first) {
+				r.runAt(3 * life)
+				if !r.has("a", first) {
 					t.Fatal("the held snapshot was deleted")
 				}
-				if r.runAt(3*life + time.Minute); r.has("a", first) {
+				r.runAt(3*life + time.Minute)
+				if r.has("a", first) {
 					t.Error("the hold has not expired")
 				}
 				r.refused(r.Holds.Hold(t.Context(), b, "late"), "it was deleted")
 				r.Holds.expire(t.Context())
-				if r.term(); r.Holds.holder(&Record{Volume: 1, Cut: 1}, true) != nil {
+				r.term()
+				if r.Holds.holder(&Record{Volume: 1, Cut: 1}, true) != nil {
 					t.Error("the next term has revived the hold")
 				}
 			})

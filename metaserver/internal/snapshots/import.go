@@ -90,7 +90,8 @@ func (c *Imports) Write(ctx context.Context, id layout.VolumeID, pieces []Import
 	total := 0
 	for i, p := range pieces {
 		extents, ok := padToBlock(v.Map).Split(nil, p.Offset, int64(len(p.Data)))
-		if total += len(p.Data); !ok || i >= importPiecesMax || total > importBytesMax || p.Offset%layout.BlockSize != 0 || len(p.Data) != len(p.CRCs)*layout.BlockSize {
+		total += len(p.Data)
+		if !ok || i >= importPiecesMax || total > importBytesMax || p.Offset%layout.BlockSize != 0 || len(p.Data) != len(p.CRCs)*layout.BlockSize {
 			return apierr.New(apierr.Invalid, "cannot write %d bytes at offset %d: send at most %d pieces of whole blocks within the volume, each block with "+
 				"its checksum, and at most %s in total", len(p.Data), p.Offset, importPiecesMax, apierr.FormatBytes(importBytesMax))
 		}

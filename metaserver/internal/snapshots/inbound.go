@@ -64,7 +64,8 @@ func (s *CloneState) Seal() {
 
 // Unseal turns an inbound volume into an ordinary one.
 func (s *CloneState) Unseal() {
-	if s.Inbound, s.Failure = (Inbound{}), ""; s.Work.Kind == WorkImport {
+	s.Inbound, s.Failure = (Inbound{}), ""
+	if s.Work.Kind == WorkImport {
 		s.Work = Work{}
 	}
 }

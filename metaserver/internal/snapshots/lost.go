@@ -154,7 +154,8 @@ func (l *Losses) Run(ctx context.Context, counter LossCounter) error {
 		volumes := maps.Clone(l.mu.volumes)
 		l.mu.Unlock()
 		for id, e := range volumes {
-			if began := time.Now(); l.countVolume(ctx, counter, id, e) == nil {
+			began := time.Now()
+			if l.countVolume(ctx, counter, id, e) == nil {
 				busy += time.Since(began)
 			}
 		}
@@ -204,7 +205,8 @@ func (l *Losses) countSnapshots(ctx context.Context, counter LossCounter) {
 			if len(r.Lost) == 0 || r.State != Ready {
 				continue
 			}
-			if v := s.o.Volumes.Get(id); l.checked[r.Version()] {
+			v := s.o.Volumes.Get(id)
+			if l.checked[r.Version()] {
 				checked[r.Version()] = true
 			} else if v != nil && !v.Reconciling {
 				todo[r] = r.Map(v)
@@ -217,14 +219,16 @@ func (l *Losses) countSnapshots(ctx context.Context, counter LossCounter) {
 		loss, err := counter.Lost(ctx, Version{Cut: r.Cut, Map: m}, r.Lost)
 		if err == nil && len(loss.Copysets) < len(r.Lost) {
 			err = s.update(ctx, func(x *metastore.Tx) error {
-				if next := *r; s.numbered(r.Volume, r.Cut) == r {
+				next := *r
+				if s.numbered(r.Volume, r.Cut) == r {
 					next.Lost = loss.Copysets
 					s.put(x, &next)
 				}
 				return nil
 			})
 		}
-		if checked[r.Version()] = err == nil; err != nil {
+		checked[r.Version()] = err == nil
+		if err != nil {
 			return
 		}
 	}

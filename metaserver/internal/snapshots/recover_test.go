@@ -18,11 +18,13 @@ func TestScheduleSparesRestoredSnapshots(t *testing.T) {
 		r.runAt(0)
 		r.keepBelow.Store(2)
 		r.runAt(time.Minute)
-		if r.runAt(2 * time.Minute); !r.has("a", before) || r.has("a", after) {
+		r.runAt(2 * time.Minute)
+		if !r.has("a", before) || r.has("a", after) {
 			t.Errorf("the snapshot from before the restore is there: %v; the one after it: %v", r.has("a", before), r.has("a", after))
 		}
 		r.keepBelow.Store(0)
-		if r.runAt(3 * time.Minute); r.has("a", before) {
+		r.runAt(3 * time.Minute)
+		if r.has("a", before) {
 			t.Error("the snapshot from before the restore stays for ever")
 		}
 	})

@@ -48,7 +48,8 @@ func (r *replica) ReadVersion(_ context.Context, q *chunkv1.ReadVersionRequest) 
 	for off := q.GetOffset(); off < q.GetOffset()+q.GetLength(); off += block {
 		out.Data = append(out.Data, bytes.Repeat([]byte{byte(striped.Offset(q.GetChunk(), off) / block)}, block)...)
 	}
-	if out.Crcs = layout.AppendCRCs(nil, out.GetData(), 0); r.damages {
+	out.Crcs = layout.AppendCRCs(nil, out.GetData(), 0)
+	if r.damages {
 		out.Data[7]++
 	}
 	return out, nil

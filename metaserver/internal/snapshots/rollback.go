@@ -124,7 +124,8 @@ func (c *Clones) decide(ctx context.Context, v *CloneVolume, age time.Duration) 
 		call := fmt.Sprint(rollbackCall, v.Work.To.Number)
 		taken, err = c.o.Snapshots.Create(ctx, &CreateRequest{Volumes: []string{v.Name}, Name: v.Work.KeepAs, Call: call, Rollback: true})
 	default:
-		if err = errors.New("a copyset is not responding, see ashlar cluster status"); age < undecidedMax {
+		err = errors.New("a copyset is not responding, see ashlar cluster status")
+		if age < undecidedMax {
 			return err
 		}
 	}

@@ -213,7 +213,8 @@ func (s *salvager) record(ctx context.Context, was *salvagedVolume, inv Inventor
 	for part := range slices.Chunk(was.records, volumesMax) {
 		err := snapshots.update(ctx, func(x *metastore.Tx) error {
 			for _, r := range part {
-				if r = snapshots.numbered(id, r.Cut); r != nil && r.State == Ready && in.Versions[r.Cut].Lost && !slices.Contains(r.Lost, s.Copyset) {
+				r = snapshots.numbered(id, r.Cut)
+				if r != nil && r.State == Ready && in.Versions[r.Cut].Lost && !slices.Contains(r.Lost, s.Copyset) {
 					next := *r
 					next.Lost = union(r.Lost, s.Copyset)
 					snapshots.put(x, &next)
@@ -237,8 +238,11 @@ func (s *salvager) record(ctx context.Context, was *salvagedVolume, inv Inventor
 		}
 		if w := &v.Work; w.Kind == WorkImport && v.Inbound.Kind == "" {
 			v.Failure = fmt.Sprintf("copyset %d was salvaged during the import, and may have lost some of it", s.Copyset)
-		} else if s.inherit(v, inv); w.Kind != "" {
-			w.StartedUnixMs++ // restarts the job, which may rely on earlier responses of the copyset
+		} else {
+			s.inherit(v, inv)
+			if w.Kind != "" {
+				w.StartedUnixMs++ // restarts the job, which may rely on earlier responses of the copyset
+			}
 		}
 		s.c.o.Volumes.Put(x, id, CloneChange{State: v.CloneState})
 		x.Apply(func() { s.c.Losses.changed(id) })
@@ -266,7 +270,8 @@ func (s *salvager) inherit(v *CloneVolume, inv Inventory) {
 			Bases: slices.Concat([]layout.Base{in.Base}, inv.Bases(in.Base)), Name: cmp.Or(s.c.o.Snapshots.NameOf(in.Base), fmt.Sprint("snapshot number ", in.Base.Version)),
 			Size: max(v.Map.Size, v.DataEnd), Ranges: len(v.Map.Ranges), Absent: others, Number: in.Rebased,
 		}
-		if w.Flattening = w.Kind == WorkRollback; w.Kind == "" {
+		w.Flattening = w.Kind == WorkRollback
+		if w.Kind == "" {
 			*w = Work{Kind: WorkFlatten, StartedUnixMs: s.c.o.Now().UnixMilli()}
 		}
 	}

@@ -141,7 +141,8 @@ func (cs *Schedules) put(x *metastore.Tx, c *Schedule) {
 	}
 	x.Apply(func() {
 		delete(cs.mu.failed, c.ID)
-		if cs.mu.all[c.ID] = c; len(c.Volumes) == 0 {
+		cs.mu.all[c.ID] = c
+		if len(c.Volumes) == 0 {
 			delete(cs.mu.all, c.ID)
 			if c.Calendar != nil { // the calendars of volumesMax schedules would not fit into the transaction
 				cs.orphans = append(cs.orphans, c.key())
@@ -225,7 +226,8 @@ func (cs *Schedules) Set(ctx context.Context, p *ScheduleRequest) (expiring []st
 		ids := cs.s.ids.In(x)
 		c.ID = ids.Schedule
 		ids.Schedule++
-		if cs.put(x, c); c.Calendar != nil {
+		cs.put(x, c)
+		if c.Calendar != nil {
 			x.Put(calendarTable, c.key(), c.Calendar)
 		}
 		return nil

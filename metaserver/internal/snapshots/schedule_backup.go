@@ -114,7 +114,8 @@ func (c *Schedule) ExpiringBackups(old *Schedule, taken []time.Time, now time.Ti
 	for i, t := range taken {
 		records[i] = &Record{Cut: uint64(i), Scheduled: true, CreatedUnixMs: t.UnixMilli()}
 	}
-	if old = old.forBackups(); old != nil && old.Backup.Repository != c.Backup.Repository {
+	old = old.forBackups()
+	if old != nil && old.Backup.Repository != c.Backup.Repository {
 		old = nil
 	}
 	expiring, lost = make([]bool, len(taken)), make([]bool, len(taken))

@@ -61,7 +61,8 @@ func (cs *Schedules) expiring(c *Schedule) (all, lost []string) {
 		records := slices.DeleteFunc(slices.Clone(cs.s.of(id)), func(r *Record) bool { return r.State != Ready && r.State != Cutting })
 		for r, isLost := range c.expiring(cs.Of(id), records, cs.s.o.Now()) {
 			name := cs.s.o.Volumes.Get(id).Name + "@" + r.Name
-			if all = append(all, name); isLost {
+			all = append(all, name)
+			if isLost {
 				lost = append(lost, name)
 			}
 		}

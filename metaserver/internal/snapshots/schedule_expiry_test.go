@@ -31,7 +31,8 @@ func TestNewScheduleNamesWhatItDeletes(t *testing.T) {
 		r.must(r.schedule(0, "", "a", "b"))
 		r.refused(r.schedule(day, "7d", "a"), "currently kept (3): "+first)
 		expiring, err := r.Schedules.Set(t.Context(), &ScheduleRequest{Volumes: []string{"a"}, Every: day, Keep: "7d", Delete: true})
-		if r.must(err); !slices.Equal(expiring, []string{first, second, third}) {
+		r.must(err)
+		if !slices.Equal(expiring, []string{first, second, third}) {
 			t.Errorf("the schedule announces %q", expiring)
 		}
 		r.runAt(2*time.Hour + time.Second)

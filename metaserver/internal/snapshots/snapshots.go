@@ -279,7 +279,8 @@ func (s *Snapshots) setLocked(r *Record, there bool) {
 		}
 		switch o.State {
 		case Ready:
-			if l.Ready++; o.ForBackup {
+			l.Ready++
+			if o.ForBackup {
 				l.ForBackup++
 			}
 		case Cutting:
@@ -318,7 +319,8 @@ func (s *Snapshots) Summary(id layout.VolumeID) (out Summary) {
 	if l := s.mu.volumes[id]; l != nil {
 		out = l.Summary
 	}
-	if out.Bases = len(s.mu.uses[id]); out.Bases == 0 {
+	out.Bases = len(s.mu.uses[id])
+	if out.Bases == 0 {
 		return out
 	}
 	out.Retained, out.Gone = out.Bases, s.o.Volumes.Get(id) == nil

@@ -123,7 +123,8 @@ func (r *rig) Step(ctx context.Context, c layout.CopysetID, step cut.Step, n uin
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, v := range volumes {
-		if key := fmt.Sprint(c, v, n); step == cut.Drop {
+		key := fmt.Sprint(c, v, n)
+		if step == cut.Drop {
 			delete(r.versions, key)
 		} else if step == cut.Hold {
 			r.versions[key] = true

@@ -192,7 +192,8 @@ func (c *SpaceCounter) count(ctx context.Context, m *layout.Map, known []Version
 		c.mu.running[m.Volume] = done
 	}
 	c.mu.Unlock()
-	if close(begun); other {
+	close(begun)
+	if other {
 		return
 	}
 	began := time.Now()

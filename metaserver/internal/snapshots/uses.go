@@ -20,7 +20,8 @@ func (u Uses) Change(was, now []layout.Base) {
 		u[b.Volume][b.Version]++
 	}
 	for _, b := range was {
-		if u[b.Volume][b.Version]--; u[b.Volume][b.Version] == 0 {
+		u[b.Volume][b.Version]--
+		if u[b.Volume][b.Version] == 0 {
 			delete(u[b.Volume], b.Version)
 		}
 		if len(u[b.Volume]) == 0 {

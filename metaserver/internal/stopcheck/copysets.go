@@ -69,7 +69,8 @@ func (k *check) copyset(s *placement.CopysetState) (few bool, faults []fault) {
 		if p.Role != placement.Voter {
 			continue
 		}
-		if voters++; !k.stops(k.Chunkservers[p.Chunkserver]) {
+		voters++
+		if !k.stops(k.Chunkservers[p.Chunkserver]) {
 			staying = append(staying, p)
 		}
 	}

@@ -59,7 +59,8 @@ func (k *check) paths() {
 }
 
 func (k *check) hosts(names []string, f fault) {
-	if slices.Sort(names); len(names) > 0 {
+	slices.Sort(names)
+	if len(names) > 0 {
 		k.add(LastPath, list("host", slices.Compact(names)), "lose the last path to a target", f)
 	}
 }

@@ -198,7 +198,8 @@ func (k *check) etcd() {
 		if m.Learner {
 			continue
 		}
-		if voters++; k.stops(m.Daemon) {
+		voters++
+		if k.stops(m.Daemon) {
 			continue
 		}
 		staying++

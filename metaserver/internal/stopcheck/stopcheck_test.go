@@ -156,7 +156,8 @@ func (m *model) copyset(id layout.CopysetID, s modelCopyset) *placement.CopysetS
 			out.Reports[p.Chunkserver] = &placement.ReplicaReport{Peer: p.ID, Error: map[bool]string{true: "failed"}[s.voters[i] == down]}
 		}
 	}
-	if out.LeaderOn = layout.ChunkserverID(s.leader); s.leader != 0 {
+	out.LeaderOn = layout.ChunkserverID(s.leader)
+	if s.leader != 0 {
 		out.Leader = out.Reports[out.LeaderOn]
 		out.Leader.Members, out.Leader.Commit = members, 1000
 	}

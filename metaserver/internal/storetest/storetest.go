@@ -75,7 +75,8 @@ func (s *Store) Commit(ctx context.Context, b *metastore.Batch) (err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	applied := true
-	if s.commits++; s.fault != nil {
+	s.commits++
+	if s.fault != nil {
 		applied, err = s.fault(s.commits)
 	}
 	if s.records == nil {

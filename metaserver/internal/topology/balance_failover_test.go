@@ -46,7 +46,8 @@ func TestRebalancingSurvivesAFailover(t *testing.T) {
 			t.Fatalf("after the sizes are reported: %+v, %d operations, %d copysets", s, l.operations(), len(c.Copysets))
 		}
 		l.Topology = must(topology.Open(t.Context(), l.options))(t)
-		if c = step(false); !c.Balancing[topology.DefaultPool] {
+		c = step(false)
+		if !c.Balancing[topology.DefaultPool] {
 			t.Error("the next metaserver does not continue rebalancing")
 		}
 	})

@@ -250,7 +250,8 @@ func (ss *Chunkservers) Register(ctx context.Context, r Registration) (layout.Ch
 	}
 	if r.Server == "" {
 		// Chunkservers on one machine are one server, whatever their ports.
-		if r.Server, _, _ = net.SplitHostPort(r.Address); r.Server == "" {
+		r.Server, _, _ = net.SplitHostPort(r.Address)
+		if r.Server == "" {
 			r.Server = r.Address
 		}
 	}

@@ -12,7 +12,8 @@ import (
 func (cs *Copysets) compare(c *copyset) {
 	var members, voters []layout.PeerID
 	for _, p := range c.rec.Peers {
-		if members = append(members, p.ID); p.Role == placement.Voter {
+		members = append(members, p.ID)
+		if p.Role == placement.Voter {
 			voters = append(voters, p.ID)
 		}
 	}

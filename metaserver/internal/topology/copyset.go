@@ -100,7 +100,8 @@ func (cs *Copysets) set(rec *placement.Copyset) {
 		c = &copyset{
 			reports: map[layout.ChunkserverID]*placement.ReplicaReport{}, failing: map[layout.ChunkserverID]time.Time{}, leaderless: cs.t.o.Now(),
 		}
-		if cs.mu.copysets[rec.ID] = c; !rec.Founded {
+		cs.mu.copysets[rec.ID] = c
+		if !rec.Founded {
 			c.made = cs.t.o.Now()
 		}
 	} else {

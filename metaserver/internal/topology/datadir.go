@@ -165,7 +165,8 @@ func (d *DataDir) CheckClaim(c DirClaim) error {
 		*r = rival{run: c.Run, address: c.Address, from: c.From, heardAt: c.Now}
 	}
 	if r.run == c.Run && r.address == c.Address && r.from == c.From {
-		if r.last = c.Now; r.heard >= 2 {
+		r.last = c.Now
+		if r.heard >= 2 {
 			d.copied = d.Generation
 			return apierr.New(apierr.Denied, "chunkserver %d runs at %s, so the directory of the one at %s is a copy and must not serve. Stop it. "+
 				"To add a chunkserver there, start it with an empty directory", d.ID, c.Recorded, c.Address)

@@ -123,7 +123,8 @@ func TestFailedDiskOnlyMoves(t *testing.T) {
 		}
 		l.disks[1] = placement.Disk{Stalled: 2 * time.Second}
 		for range 20 {
-			if l.step(time.Second); l.transfers(1) == len(l.Copysets.Members()) {
+			l.step(time.Second)
+			if l.transfers(1) == len(l.Copysets.Members()) {
 				break
 			}
 		}

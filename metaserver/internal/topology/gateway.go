@@ -180,7 +180,8 @@ func (gs *Gateways) Register(ctx context.Context, r GatewayRegistration) (Gatewa
 		}
 		rec = *old
 		rec.Portals, rec.AdminAddress, rec.Machine = slices.Clone(r.Portals), r.AdminAddress, r.Machine
-		if rec.UnannouncedPortals = nil; r.Unannounced {
+		rec.UnannouncedPortals = nil
+		if r.Unannounced {
 			rec.Portals, rec.UnannouncedPortals = nil, rec.Portals
 		}
 		rec.Removing = old.Removing && old.Machine == r.Machine

@@ -19,7 +19,8 @@ func (t *Topology) SetPlanned(p Planned) {
 	t.w.Lock()
 	old := t.planned
 	same := maps.Equal(old.Maintenance, p.Maintenance) && maps.Equal(old.Expected, p.Expected) && maps.Equal(old.Avoided, p.Avoided)
-	if t.planned = p; !same {
+	t.planned = p
+	if !same {
 		t.planner.hurryLocked()
 	}
 	t.w.Unlock()

@@ -242,7 +242,8 @@ func (ps *Pools) deleteMembers(x *metastore.Tx, name string) (more bool) {
 func (t *Topology) Overcommit(pool string) (ratio float64, capacity uint64) {
 	t.w.RLock()
 	defer t.w.RUnlock()
-	if ratio = t.Pools.mu.records[pool].OvercommitMax; ratio == 0 {
+	ratio = t.Pools.mu.records[pool].OvercommitMax
+	if ratio == 0 {
 		return 0, 0
 	}
 	c := t.state()

@@ -20,7 +20,8 @@ func (ps *Pools) goal() int {
 
 // fresh returns p with the count of a pool that has no copysets yet. zones are those of its working chunkservers.
 func (ps *Pools) fresh(p Pool, zones map[string]bool) Pool {
-	if p.Replicas, p.Goal = ps.t.o.Arrange.Replicas, ps.goal(); p.Goal > 0 {
+	p.Replicas, p.Goal = ps.t.o.Arrange.Replicas, ps.goal()
+	if p.Goal > 0 {
 		p.Replicas = min(placement.OddAtMost(len(zones)), p.Goal)
 	}
 	return p

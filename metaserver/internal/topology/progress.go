@@ -114,7 +114,8 @@ func (m *meter) observe(c *placement.Cluster, now time.Time) {
 		if !ok {
 			continue
 		}
-		if running[id] = true; m.tasks[id] == nil {
+		running[id] = true
+		if m.tasks[id] == nil {
 			m.tasks[id] = &metered{Progress: Progress{Started: now}}
 		}
 		if op.NewPeer == 0 {
@@ -176,7 +177,8 @@ func (t *metered) sample(now time.Time) {
 	for len(t.samples) > 2 && now.Sub(t.samples[0].at) > rateWindow {
 		t.samples = t.samples[1:]
 	}
-	if first := t.samples[0]; len(t.samples) > 1 {
+	first := t.samples[0]
+	if len(t.samples) > 1 {
 		t.Rate = uint64(float64(t.Done-first.done) / now.Sub(first.at).Seconds())
 	}
 }

@@ -64,7 +64,8 @@ func TestMeter(t *testing.T) {
 		}
 	}
 	place(b, 12, 2)
-	if m.observe(c, now); len(m.tasks) != 0 || len(m.copies) != 0 {
+	m.observe(c, now)
+	if len(m.tasks) != 0 || len(m.copies) != 0 {
 		t.Errorf("after the drain: %v, %v", m.tasks, m.copies)
 	}
 }

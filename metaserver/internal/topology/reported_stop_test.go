@@ -42,7 +42,8 @@ func TestReportedStop(t *testing.T) {
 			t.Error("the next process is not up before its stop and down after it")
 		}
 		for range recoverAfter / time.Second {
-			if step(time.Second); l.operations() > 0 {
+			step(time.Second)
+			if l.operations() > 0 {
 				t.Fatal("a rebuild begins before recover-after")
 			}
 		}

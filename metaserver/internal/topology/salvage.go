@@ -121,7 +121,8 @@ func (ss *Salvages) put(x *metastore.Tx, rec salvageRecord) {
 
 // set replaces the record in memory, and drops the lost chunkservers. Their records may still be in etcd.
 func (ss *Salvages) set(rec salvageRecord) {
-	if ss.mu.rec = rec; rec.Run == nil {
+	ss.mu.rec = rec
+	if rec.Run == nil {
 		ss.mu.failure = ""
 	}
 	for _, id := range rec.Lost {
@@ -218,7 +219,8 @@ func (ss *Salvages) Begin(ctx context.Context, lost []layout.ChunkserverID, copy
 
 // lose adds rec to x, with further lost chunkservers. The caller holds the lock.
 func (ss *Salvages) lose(x *metastore.Tx, rec salvageRecord, lost []layout.ChunkserverID) {
-	if rec.Lost = union(rec.Lost, lost); len(lost) > 0 {
+	rec.Lost = union(rec.Lost, lost)
+	if len(lost) > 0 {
 		ids := ss.t.ids.In(x)
 		ids.Chunkserver = max(ids.Chunkserver, slices.Max(lost)+1)
 	}

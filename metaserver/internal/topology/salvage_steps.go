@@ -37,7 +37,8 @@ func (ss *Salvages) Choose(ctx context.Context, note func([]*placement.SalvageOr
 				load[o.Chunkserver]++
 			}
 		}
-		if n = len(chosen); n > 0 {
+		n = len(chosen)
+		if n > 0 {
 			ss.putOrders(x, orders)
 			note(chosen)
 		}
@@ -62,7 +63,8 @@ func (ss *Salvages) choose(
 	if len(r.Survivors) > 0 {
 		on, peer = r.Survivors[0], r.Survivors[0].Peer
 	} else {
-		if on.Chunkserver = v.Destination(cl, st.Record.Pool, load); on.Chunkserver == 0 || !slices.Contains(v.Run.Empty, id) {
+		on.Chunkserver = v.Destination(cl, st.Record.Pool, load)
+		if on.Chunkserver == 0 || !slices.Contains(v.Run.Empty, id) {
 			return nil
 		}
 		ids := ss.t.ids.In(x)
@@ -131,7 +133,8 @@ func (ss *Salvages) finish(x *metastore.Tx, ids []layout.CopysetID) {
 	}
 	run := *rec.Run
 	run.Copysets = slices.DeleteFunc(slices.Clone(run.Copysets), func(id layout.CopysetID) bool { return slices.Contains(ids, id) })
-	if rec.Run = &run; len(run.Copysets) == 0 {
+	rec.Run = &run
+	if len(run.Copysets) == 0 {
 		rec.Run = nil
 	}
 	ss.putOrders(x, orders)

@@ -34,7 +34,8 @@ func (ss *Chunkservers) addSpace(states map[layout.ChunkserverID]*placement.Serv
 	}
 	for id, s := range ss.mu.servers {
 		st := states[id]
-		if st.Pending = s.pending(); users[s.space.FileSystem] > 1 {
+		st.Pending = s.pending()
+		if users[s.space.FileSystem] > 1 {
 			own := s.space.Spare + (s.space.FileSystemFree-min(s.space.Reserved, s.space.FileSystemFree))/users[s.space.FileSystem]
 			own -= own / 100 // for the index, as in the capacity that a chunkserver reports
 			free := s.capacity - min(s.used, s.capacity)

@@ -170,7 +170,8 @@ func (c *Controller) put(x *metastore.Tx, next *Record, cluster *Cluster) error 
 	}
 	x.Put(table, key, next)
 	x.Apply(func() {
-		if c.record = next; next.Phase != old.Phase || !next.Busy() {
+		c.record = next
+		if next.Phase != old.Phase || !next.Busy() {
 			c.text = ""
 		}
 		for _, e := range changes(old, next, cluster) {
@@ -243,7 +244,8 @@ func (c *Controller) forget(ctx context.Context) error {
 		}
 		x.Delete(table, key)
 		x.Apply(func() {
-			if c.record = (&Record{}); old.Open() {
+			c.record = (&Record{})
+			if old.Open() {
 				c.o.Events.Record(events.Event{
 					Kind: events.Upgrade, Action: Canceled, Severity: events.Warning, Subject: old.Version,
 					Text: "The upgrade to " + old.Version + " was canceled, because older metadata was restored. Start it again if it is still needed.",

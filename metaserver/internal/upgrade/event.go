@@ -26,7 +26,8 @@ func changes(old, next *Record, c *Cluster) (out []events.Event) {
 	case next.Ended[old.Machine] > old.Ended[old.Machine]:
 		add("ended", name, "Machine "+name+" runs version "+next.Version+", and has caught up.", old.Began[old.Machine])
 	}
-	switch the := "The upgrade to " + next.Version; {
+	the := "The upgrade to " + next.Version
+	switch {
 	case next.ID != old.ID:
 		add("started", "", the+" has started.", 0)
 	case next.State == old.State:

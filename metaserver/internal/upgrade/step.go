@@ -206,7 +206,8 @@ func (s *stepper) measure(m *Machine) {
 
 // wait waits for something, and stops with p if that takes too long.
 func (s *stepper) wait(text string, p problem) {
-	if s.Text = text; s.c.Now.Sub(s.Timers.progress) >= s.r.timeout() {
+	s.Text = text
+	if s.c.Now.Sub(s.Timers.progress) >= s.r.timeout() {
 		p.text = fmt.Sprintf("After %v without progress, %s", s.r.timeout(), strings.ToLower(p.text[:1])+p.text[1:])
 		s.stop(p)
 	}

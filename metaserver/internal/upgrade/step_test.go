@@ -43,7 +43,8 @@ func TestModel(t *testing.T) {
 
 // disturb makes one random thing happen.
 func (w *world) disturb() {
-	switch b := w.anyBox(); w.rnd.IntN(40) {
+	b := w.anyBox()
+	switch w.rnd.IntN(40) {
 	case 0:
 		w.powerOff(b)
 	case 1:
@@ -109,7 +110,8 @@ func TestOrderOfMachines(t *testing.T) {
 	w.ends(Done, "")
 	w.hasRestarted("m1 m3 m4 m2")
 	before := w.record
-	if w.begin(v2); w.record != before {
+	w.begin(v2)
+	if w.record != before {
 		t.Error("a repeated start has changed the record")
 	}
 }
@@ -270,7 +272,8 @@ func TestOrderOutlivesItsUpgrade(t *testing.T) {
 	if err := w.start(false); err != nil {
 		t.Fatal(err)
 	}
-	if w.until("the next order", w.busy); w.record.Machine != "m2" {
+	w.until("the next order", w.busy)
+	if w.record.Machine != "m2" {
 		t.Errorf("%s is next", w.record.Machine)
 	}
 }

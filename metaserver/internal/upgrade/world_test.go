@@ -198,7 +198,8 @@ func (w *world) supervise(b *box) {
 		}
 	}
 	due := (w.tick+slices.Index(w.boxes, b))%second == 0
-	if o := b.reply; due || w.chance(50) {
+	o := b.reply
+	if due || w.chance(50) {
 		b.reply = nil
 		w.take(b, o)
 	}
@@ -226,7 +227,8 @@ func (w *world) cluster() *Cluster {
 	for _, b := range w.boxes {
 		m := Machine{ID: b.name, Name: b.name}
 		if b.report != nil {
-			if m.Running = b.report.Running; w.tick-b.reportedAt <= 5*second {
+			m.Running = b.report.Running
+			if w.tick-b.reportedAt <= 5*second {
 				m = *b.report
 			}
 		}
@@ -262,7 +264,8 @@ func (w *world) store(next *Record) {
 		w.fatalf("the unknown field is lost: %s, %v", w.stored, err)
 	}
 	w.note("%s to %s: %s %s %s %s", next.State, next.Version, next.Machine, next.Phase, next.Order, next.Problem)
-	if w.record = next; w.chance(w.loss) {
+	w.record = next
+	if w.chance(w.loss) {
 		w.failover(w.anyBox())
 	}
 }

@@ -72,7 +72,8 @@ func (b *bench) consume(path string, pieces int) error {
 		if _, err := io.ReadFull(f, got); err != nil {
 			return fmt.Errorf("%s: %w", path, err)
 		}
-		if b.data.piece(want, n); !bytes.Equal(got, want) {
+		b.data.piece(want, n)
+		if !bytes.Equal(got, want) {
 			return fmt.Errorf("%s has wrong data in MiB %d", path, n)
 		}
 	}

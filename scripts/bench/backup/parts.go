@@ -186,7 +186,8 @@ func (b *bench) host(ctx context.Context) error {
 			time.Sleep(aloneTime)
 			before := h.Take()
 			m, err := work()
-			if during := h.Take(); err == nil {
+			during := h.Take()
+			if err == nil {
 				fmt.Printf("| %s | %.0f | %v | %v | %.1f |\n", name, float64(b.hostMiB)/m.took.Seconds(), before, during, float64(during.Quantile(0.99))/float64(before.Quantile(0.99)))
 			}
 			return err

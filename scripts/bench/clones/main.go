@@ -116,7 +116,8 @@ func (b *bench) image(ctx context.Context, binary string) error {
 	g.Go(func() (err error) {
 		p := make([]byte, 256*block)
 		for n := uint64(0); n < b.blocks && err == nil; n++ {
-			if stamp(p[n%256*block:], n); n%256 == 255 {
+			stamp(p[n%256*block:], n)
+			if n%256 == 255 {
 				_, err = w.Write(p)
 			}
 		}
@@ -153,7 +154,8 @@ func (b *bench) clone(ctx context.Context, n int, writes int64) (all []*initiato
 	for i := range n {
 		began := time.Now()
 		v, err := b.admin.CloneVolume(ctx, &metav1.CloneVolumeRequest{Volume: "golden", Snapshot: "v1", Name: fmt.Sprint("clone-", i)})
-		if took.Add(time.Since(began)); err != nil {
+		took.Add(time.Since(began))
+		if err != nil {
 			return nil, err
 		}
 		s, err := b.attach(ctx, v.GetName())

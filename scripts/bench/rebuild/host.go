@@ -13,7 +13,8 @@ const sector = host.Sector
 // filled creates a volume, logs in to it, and writes all of it in order.
 func (b *bench) filled(ctx context.Context, volume string, size uint64) (*initiator.Session, error) {
 	c, s, err := host.NewVolume(ctx, b.admin, b.c.Portals[0], volume, size)
-	if b.clients = append(b.clients, c); err != nil {
+	b.clients = append(b.clients, c)
+	if err != nil {
 		return nil, err
 	}
 	p := hugeBuffer()

@@ -36,7 +36,8 @@ func (b *bench) pause(ctx context.Context, n, cuts int) error {
 			time.Sleep(between)
 			began := time.Now()
 			s, err := r.Take(ctx, fmt.Sprint("cut-", i))
-			if commands.Add(time.Since(began)); err != nil {
+			commands.Add(time.Since(began))
+			if err != nil {
 				return nil, err
 			}
 			all = append(all, s)

@@ -236,7 +236,8 @@ func anotherSite(b *tab) {
 	r.Host = "example.com"
 	resp, err := http.DefaultClient.Do(r)
 	must(b.t, err)
-	if resp.Body.Close(); resp.StatusCode != http.StatusMisdirectedRequest {
+	resp.Body.Close()
+	if resp.StatusCode != http.StatusMisdirectedRequest {
 		b.t.Error(resp.Status)
 	}
 }

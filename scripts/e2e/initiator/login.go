@@ -146,7 +146,8 @@ func login(conn net.Conn, cfg Config) (p params, statSN, cmdSN, maxCmdSN uint32,
 		expStatSN = rsp.get32(24) + 1
 		text = nil
 		if rsp[1]&final != 0 {
-			if stage = rsp[1] & 3; stage == full {
+			stage = rsp[1] & 3
+			if stage == full {
 				return p, expStatSN, rsp.get32(28), rsp.get32(32), nil
 			}
 			text = all[split:]

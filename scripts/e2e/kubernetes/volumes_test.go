@@ -382,7 +382,8 @@ func uninstall(t *testing.T) {
 	eventually(t, func() error {
 		kinds := "pod,csidriver,storageclass,volumesnapshotclass,volumegroupsnapshotclass,clusterrole,clusterrolebinding"
 		left := kubectl(t, "get", "-A", kinds, "--selector", "app.kubernetes.io/instance="+release, "-o", "name")
-		if left += field(t, "csinode/node-1", ".spec.drivers[*].name"); left != "" {
+		left += field(t, "csinode/node-1", ".spec.drivers[*].name")
+		if left != "" {
 			return fmt.Errorf("left after the uninstallation:\n%s", left)
 		}
 		return nil

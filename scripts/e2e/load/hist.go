@@ -53,7 +53,8 @@ func (h *Hist) Quantile(q float64) time.Duration {
 	rank := int64(q*float64(h.n) + 0.999999)
 	seen := int64(0)
 	for i, c := range h.b {
-		if seen += int64(c); seen >= rank && c > 0 {
+		seen += int64(c)
+		if seen >= rank && c > 0 {
 			return min(time.Duration(middle(i)), h.max)
 		}
 	}

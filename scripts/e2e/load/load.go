@@ -278,7 +278,8 @@ func (l *Load) look(ctx context.Context, o op, buf []byte) bool {
 		if err == nil {
 			break
 		}
-		if l.note(err); !pause(ctx) {
+		l.note(err)
+		if !pause(ctx) {
 			return false
 		}
 	}
@@ -390,7 +391,8 @@ func (l *Load) Verify(ctx context.Context) error {
 			if err == nil {
 				break
 			}
-			if l.note(err); !pause(ctx) {
+			l.note(err)
+			if !pause(ctx) {
 				return fmt.Errorf("verify: %w", err)
 			}
 		}

@@ -264,7 +264,8 @@ func (c *previousCluster) wantLevel(want, format int) {
 	m := c.machines[0]
 	m.t.Helper()
 	var status struct{ Level int }
-	if m.runJSON("ashlar cluster upgrade status"+m.meta(), &status); status.Level != want {
+	m.runJSON("ashlar cluster upgrade status"+m.meta(), &status)
+	if status.Level != want {
 		m.t.Fatalf("the feature level is %d, want %d", status.Level, want)
 	}
 	for _, m := range c.machines {
@@ -321,7 +322,8 @@ func (c *previousCluster) restartAll(program string) {
 	for i, m := range c.machines {
 		began := time.Now()
 		m.restartByHand(program, "gateway")
-		if healthy(); i < 2 {
+		healthy()
+		if i < 2 {
 			m.awaitLogin(began)
 		}
 	}
@@ -339,7 +341,8 @@ func (c *previousCluster) standbysFirst() []*machine {
 	}
 	m1.runJSON("ashlar cluster status"+m1.meta(), &status)
 	for _, s := range status.Metaservers {
-		if i := slices.IndexFunc(c.machines, func(m *machine) bool { return s.Address == m.address+":7400" }); s.Active {
+		i := slices.IndexFunc(c.machines, func(m *machine) bool { return s.Address == m.address+":7400" })
+		if s.Active {
 			return slices.Concat(c.machines[:i], c.machines[i+1:], c.machines[i:i+1])
 		}
 	}

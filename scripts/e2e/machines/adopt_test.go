@@ -143,7 +143,8 @@ func holdPaths(t *testing.T, gateways ...*machine) (release func()) {
 					case <-ctx.Done():
 					case <-s.Done():
 					}
-					if s.Close(); paths.Add(-1) == 0 && ctx.Err() == nil {
+					s.Close()
+					if paths.Add(-1) == 0 && ctx.Err() == nil {
 						t.Errorf("the host lost its last path, through %s", m.name)
 					}
 				}
@@ -196,7 +197,8 @@ func TestAdoptOneMachine(t *testing.T) {
 	m.run("mkdir /srv/d1/second; ashlar machine disk add /srv/d1/second")
 	m.run("test -z \"$(find /var/lib/ashlar /srv/etcd /srv/d1/data /srv/d1/second ! -user 4711)\"")
 	var again struct{ Changed bool }
-	if m.runJSON("ashlar setup --adopt", &again); again.Changed {
+	m.runJSON("ashlar setup --adopt", &again)
+	if again.Changed {
 		t.Error("a second adoption changed something")
 	}
 }

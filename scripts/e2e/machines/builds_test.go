@@ -52,7 +52,8 @@ func (s *site) variant(mark string, replacements ...string) build {
 	eventually(s.t, "the new file", func() error { // a concurrent fork may still have it open for writing
 		return exec.Command(path, "version").Run()
 	})
-	if b = buildAt(s.t, path); b.version == old.version {
+	b = buildAt(s.t, path)
+	if b.version == old.version {
 		s.t.Fatalf("the copy has version %s too", b.version)
 	}
 	return b

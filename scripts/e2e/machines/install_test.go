@@ -108,7 +108,8 @@ func TestFaultInstalledCluster(t *testing.T) {
 		Portals []string
 	}
 	m2.runJSON(readme(t, "ashlar volume bind"), &binding)
-	if slices.Sort(binding.Portals); !slices.Equal(binding.Portals, []string{m1.portal(), m2.portal(), m3.portal()}) {
+	slices.Sort(binding.Portals)
+	if !slices.Equal(binding.Portals, []string{m1.portal(), m2.portal(), m3.portal()}) {
 		t.Fatalf("the host is given the portals %q", binding.Portals)
 	}
 	h := attach(t, readmeHost, binding.Target, m1.portal(), m2.portal())

@@ -29,7 +29,8 @@ func readPage(t *testing.T) *page {
 	for line := range strings.Lines(p.text) {
 		switch {
 		case strings.HasPrefix(line, "```"):
-			if inside = !inside; inside {
+			inside = !inside
+			if inside {
 				p.blocks[heading] = append(p.blocks[heading], "")
 			}
 		case inside:
@@ -164,7 +165,8 @@ func (m *machine) startInGuest(line string) (wait func() string) {
 			Err              []byte `json:"err-data"`
 		}
 		eventually(m.t, line, func() error {
-			if m.agent("guest-exec-status", map[string]any{"pid": process.PID}, &status); !status.Exited {
+			m.agent("guest-exec-status", map[string]any{"pid": process.PID}, &status)
+			if !status.Exited {
 				return fmt.Errorf("process %d is running", process.PID)
 			}
 			return nil

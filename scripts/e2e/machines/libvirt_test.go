@@ -153,7 +153,8 @@ func (l *libvirtSite) discard() {
 				Allocated int64 `json:"allocated_bytes"`
 			}
 			l.m1.runJSON("ashlar volume show vm-1", &v)
-			if n = v.Allocated; !ok(n) {
+			n = v.Allocated
+			if !ok(n) {
 				return fmt.Errorf("%d bytes are allocated", n)
 			}
 			return nil

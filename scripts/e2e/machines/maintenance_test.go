@@ -36,7 +36,8 @@ func newPlannedCluster(t *testing.T, n int, settings string) *plannedCluster {
 	var portals []string
 	for i := range n {
 		m := s.add(fmt.Sprint("m", i+1))
-		if c.machines, portals = append(c.machines, m), append(portals, m.portal()); i == 0 {
+		c.machines, portals = append(c.machines, m), append(portals, m.portal())
+		if i == 0 {
 			m.run("ashlar setup --disk /srv/d1")
 		} else {
 			m.join(strings.TrimSpace(c.machines[0].retry("ashlar machine token")))

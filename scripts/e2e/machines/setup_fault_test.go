@@ -142,7 +142,8 @@ func (m *machine) checkMachines(want ...string) {
 	for _, m := range machines {
 		names = append(names, m.Name)
 	}
-	if slices.Sort(names); !slices.Equal(names, want) {
+	slices.Sort(names)
+	if !slices.Equal(names, want) {
 		m.t.Errorf("the machines are %q, want %q", names, want)
 	}
 }

@@ -35,7 +35,8 @@ type setupResult struct {
 // setup runs "ashlar setup", and checks its outcome.
 func (m *machine) setup(flags, outcome string) (r setupResult) {
 	m.t.Helper()
-	if m.runJSON("ashlar setup "+flags, &r); r.Outcome != outcome {
+	m.runJSON("ashlar setup "+flags, &r)
+	if r.Outcome != outcome {
 		m.t.Fatalf("%s: setup %s: %+v, want %s", m.name, flags, r, outcome)
 	}
 	return r
@@ -227,7 +228,8 @@ func TestSetupAfterRemoval(t *testing.T) {
 	m3.refusesSetup("--disk /srv/d1", "was removed", "ashlar machine token")
 	identity := m3.run("cksum /srv/d1/CHUNKSERVER")
 	m3.setup("--join "+m1.newToken(""), "joined") // its replicas had nowhere to go
-	if m1.awaitHealthy(); m3.run("cksum /srv/d1/CHUNKSERVER") != identity {
+	m1.awaitHealthy()
+	if m3.run("cksum /srv/d1/CHUNKSERVER") != identity {
 		t.Error("the machine has not kept its chunkserver")
 	}
 

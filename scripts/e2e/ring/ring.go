@@ -222,7 +222,8 @@ func (r *Ring) stopInCut(ctx context.Context, cl *cluster.Cluster, metaserver st
 		}
 		time.Sleep(stillness / 2)
 		before := r.progress()
-		if time.Sleep(stillness); slices.Equal(before, r.progress()) {
+		time.Sleep(stillness)
+		if slices.Equal(before, r.progress()) {
 			return nil
 		}
 		if err := cl.Signal(metaserver, syscall.SIGCONT); err != nil {
@@ -268,7 +269,8 @@ func (r *Ring) Kill(ctx context.Context, cl *cluster.Cluster, metaserver, victim
 		ctx, cancel := context.WithTimeout(ctx, writeMax)
 		defer cancel()
 		err := r.stopInCut(ctx, cl, metaserver)
-		if close(stop); err != nil {
+		close(stop)
+		if err != nil {
 			return err
 		}
 		if err := cl.Kill(victim); err != nil || victim == metaserver {

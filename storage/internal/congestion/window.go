@@ -99,7 +99,8 @@ type round struct {
 
 // Size returns the cost that may be in flight.
 func (w *Window) Size(now time.Duration) int64 {
-	if w.advance(now); now < w.drained {
+	w.advance(now)
+	if now < w.drained {
 		return Min
 	}
 	return Min + w.extra
@@ -166,7 +167,8 @@ func (w *Window) Done(r Request, sent, now time.Duration, shared bool) {
 	w.advance(now)
 	delay := max(now-sent, 1)
 	b := w.base(r)
-	if b.last = now; b.now == 0 || delay < b.now {
+	b.last = now
+	if b.now == 0 || delay < b.now {
 		b.now = delay
 	}
 	o := &w.round

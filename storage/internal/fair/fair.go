@@ -117,7 +117,8 @@ func (q *Queue[T]) Pop(fits func(*Item[T]) bool) *Item[T] {
 	default:
 		return nil
 	}
-	if q.virtual = f.start; large != nil {
+	q.virtual = f.start
+	if large != nil {
 		q.virtual = min(f.start, large.start)
 	}
 	it := f.next()
@@ -147,7 +148,8 @@ func (q *Queue[T]) Remove(it *Item[T]) bool {
 		*list = slices.Delete(*list, at, at+1)
 	}
 	q.place(f)
-	if q.n--; q.n == 0 { // nobody competes, so nobody owes anything
+	q.n--
+	if q.n == 0 { // nobody competes, so nobody owes anything
 		clear(q.volumes)
 		q.virtual = 0
 	}

@@ -55,7 +55,8 @@ func damaged(c *blockstore.Copyset, ch layout.ChunkID) (blocks []uint32) {
 		for _, d := range v.Damaged {
 			blocks = append(blocks, d.Block)
 		}
-		if at = v.Next; at == 0 {
+		at = v.Next
+		if at == 0 {
 			return blocks
 		}
 	}

@@ -30,7 +30,8 @@ func (k *Checker) readSnapshot(p *cluster.Process, s *cluster.Copyset, snap *clu
 			}
 			continue
 		}
-		if snap.Seen[ch] = values; v == cluster.Volume { // in the history a snapshot is one read of all sectors
+		snap.Seen[ch] = values
+		if v == cluster.Volume { // in the history a snapshot is one read of all sectors
 			s.History = append(s.History, &cluster.Operation{N: cluster.Area, Call: snap.Call, Ret: snap.Ret, Seen: values})
 		}
 		if len(snap.Seen) == len(cluster.Volumes)*len(k.Sets) {

@@ -50,10 +50,12 @@ func TestBook(t *testing.T) {
 	defer s.Close() //nolint:errcheck // in memory
 	c, err = s.Copyset(1)
 	must(errors.Join(err, d.Check(s, 1), b.Check(c, chunk)))
-	if b.crcs[2]++; b.Check(c, chunk) == nil {
+	b.crcs[2]++
+	if b.Check(c, chunk) == nil {
 		t.Error("a version that holds something else is not noticed")
 	}
-	if b.crcs = b.crcs[:2]; b.Check(c, chunk) == nil {
+	b.crcs = b.crcs[:2]
+	if b.Check(c, chunk) == nil {
 		t.Error("a version that nobody took is not noticed")
 	}
 }

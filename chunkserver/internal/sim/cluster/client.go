@@ -93,12 +93,14 @@ func (c *Client) One(s *Copyset, o *Operation) {
 	if o.Kind == copyset.OpCompareAndWrite {
 		// The client expects the content that it has just read. That may have changed when the command arrives.
 		r := &Operation{First: o.First, N: o.N}
-		if c.One(s, r); r.Seen == nil {
+		c.One(s, r)
+		if r.Seen == nil {
 			return // no good copy is left
 		}
 		o.Expect = append([]uint32(nil), r.Seen...)
 	}
-	if c.expire(); o.Kind != 0 {
+	c.expire()
+	if o.Kind != 0 {
 		c.seq++
 		c.cl.values++
 		o.Value = c.cl.values

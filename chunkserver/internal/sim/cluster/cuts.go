@@ -89,7 +89,8 @@ func (c *Cutter) run() {
 		cl.Stats.Cuts++
 		cl.CompareReplicas(cl.Sets[cl.Dice.IntN(len(cl.Sets))])
 		old := c.Snapshots[cl.Dice.IntN(len(c.Snapshots))]
-		if cl.hooks.Snapshot(old); len(old.Seen) == len(Volumes)*len(cl.Sets) && !old.Dropped && cl.Dice.IntN(2) == 0 {
+		cl.hooks.Snapshot(old)
+		if len(old.Seen) == len(Volumes)*len(cl.Sets) && !old.Dropped && cl.Dice.IntN(2) == 0 {
 			old.Dropped = true
 			c.drop(old.Cut)
 		}
@@ -159,7 +160,8 @@ func (x *cutting) send(_ context.Context, step cut.Step, most time.Duration) (er
 		})
 	}
 	cl.Park(func() bool { return left == 0 || err != nil }, cl.Clock()+most)
-	switch over = true; {
+	over = true
+	switch {
 	case x.dead:
 		return errDead
 	case err == nil && left > 0:
@@ -175,7 +177,8 @@ func (x *cutting) ask(s *Copyset, cmd *copyset.Command, over *bool) (out copyset
 		if answered && r.Status == multiraft.Done {
 			return r.Outcome, true
 		}
-		if c.leader[s] = 0; answered {
+		c.leader[s] = 0
+		if answered {
 			c.leader[s] = r.Leader
 			x.cl.Sleep(x.cl.Within(10 * Latency))
 		}

@@ -43,7 +43,8 @@ func (m *Metaserver) tend(s *Copyset) {
 	moveAt := m.Now + m.Within(moveAfter)
 	since := map[layout.PeerID]time.Duration{}
 	for {
-		if m.Sleep(moveStep); s.salvaged {
+		m.Sleep(moveStep)
+		if s.salvaged {
 			return
 		}
 		if s.change != nil {

@@ -237,7 +237,8 @@ func (p *Process) cut() vfs.Fault {
 func (p *Process) obey() {
 	for {
 		wanted := p.Node.Cluster.Meta.wanted
-		if p.Placed = p.Placed && p.obeyed == wanted; !p.Placed {
+		p.Placed = p.Placed && p.obeyed == wanted
+		if !p.Placed {
 			p.Node.Cluster.Park(func() bool { return p.syncing == 0 }, 0)
 			if p.Node.Cluster.Meta.place(p) {
 				p.Placed, p.obeyed = true, wanted
@@ -287,7 +288,8 @@ func (p *Process) inject(op vfs.Op) vfs.Fault {
 	if changes(op.Kind) {
 		cl.Stats.DiskChanges++
 		if p.CrashIn > 0 {
-			if p.CrashIn--; p.CrashIn == 0 {
+			p.CrashIn--
+			if p.CrashIn == 0 {
 				if late := n.Rand.IntN(2) == 0; cl.opts.CrashAt == 0 && !late || cl.opts.CrashAt > 0 && !cl.opts.CrashLate {
 					return p.cut()
 				}

@@ -115,7 +115,8 @@ func (v *Salvage) lose() {
 		if stays := old.change != nil && p == old.change.Peer && !n.Sick(); n == v.Survivor || stays {
 			continue
 		}
-		if v.lost[n.ID] = n.Process; crash && n.Process != nil {
+		v.lost[n.ID] = n.Process
+		if crash && n.Process != nil {
 			n.Process.Crash()
 		}
 	}
@@ -126,7 +127,8 @@ func (v *Salvage) lose() {
 	v.Sleep(v.Within(stepMax))
 	v.Park(func() bool { return v.Survivor.Lost != nil || v.Survivor.serves() }, 0)
 	v.At, v.Current = v.Steps, v.current()
-	if v.access++; v.group() != nil {
+	v.access++
+	if v.group() != nil {
 		r := v.group().Report()
 		v.Say("copyset %d: the survivor has applied %d of %d, with members %v", old.ID, r.Applied, r.LastIndex, r.Members.Conf)
 	}
@@ -271,7 +273,8 @@ func (v *Salvage) resume(c *Client) {
 	v.Sleep(v.Within(stepMax))
 	for _, id := range slices.Sorted(maps.Keys(v.lost)) {
 		n := v.Nodes[id-1]
-		if n.Lost = errors.New("sim: powered off after a salvage"); n.Process != nil {
+		n.Lost = errors.New("sim: powered off after a salvage")
+		if n.Process != nil {
 			n.Process.Crash()
 		}
 	}
@@ -334,7 +337,8 @@ func (p *Process) add(s *Copyset, peer layout.PeerID) bool {
 	}
 	m, change := g.Members(), copyset.MemberChange{Peer: peer, Chunkserver: s.At(peer), Kind: copyset.AddLearner}
 	if m.Has(peer) {
-		if change.Kind = copyset.Promote; m.Voter(peer) || g.Report().Match[peer] == 0 {
+		change.Kind = copyset.Promote
+		if m.Voter(peer) || g.Report().Match[peer] == 0 {
 			return m.Voter(peer)
 		}
 	}

@@ -12,7 +12,8 @@ func TestAdd(t *testing.T) {
 		v.Field(i).SetInt(int64(i + 1))
 	}
 	sum.Add(&one)
-	if sum.Add(&one); sum.Time != 2*one.Time || sum.Time == 0 {
+	sum.Add(&one)
+	if sum.Time != 2*one.Time || sum.Time == 0 {
 		t.Errorf("%v", sum.Time)
 	}
 	for i, v := 0, reflect.ValueOf(sum); i < v.NumField(); i++ {

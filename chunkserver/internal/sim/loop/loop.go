@@ -218,7 +218,8 @@ func (l *Loop) runnable(t *Task, now time.Duration) bool {
 // step counts a step, and halts an endless loop.
 func (l *Loop) step() {
 	l.beat.Add(1)
-	if l.Steps++; l.Steps == StepsMax {
+	l.Steps++
+	if l.Steps == StepsMax {
 		l.Halt()
 		l.found(fmt.Errorf("more than %d steps", StepsMax))
 	}

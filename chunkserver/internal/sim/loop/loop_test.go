@@ -137,10 +137,12 @@ func TestStopAndDeath(t *testing.T) {
 		t.Error("it does not go on")
 	}
 	b.dead = true
-	if l.End(b); unwound != 2 {
+	l.End(b)
+	if unwound != 2 {
 		t.Errorf("%d of 2 are unwound", unwound)
 	}
-	if n = 0; l.Until(l.Now+time.Second, func() bool { return n > 0 }) {
+	n = 0
+	if l.Until(l.Now+time.Second, func() bool { return n > 0 }) {
 		t.Error("a dead owner's task runs")
 	}
 }
@@ -187,7 +189,8 @@ func TestEventsWithoutEnd(t *testing.T) {
 	var again func()
 	again = func() { l.After(0, again) }
 	again()
-	if l.Until(100*time.Hour, func() bool { return false }); found == nil {
+	l.Until(100*time.Hour, func() bool { return false })
+	if found == nil {
 		t.Error("it was not found")
 	}
 }

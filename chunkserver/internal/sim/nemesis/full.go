@@ -102,7 +102,8 @@ func (x *Nemesis) Outages() {
 		x.Stats.Pauses++
 		p.Paused = true
 		x.Sleep(outageMin + x.Within(outageMax-outageMin))
-		if p.Paused = false; !x.Quiet && x.Dice.IntN(2) == 0 {
+		p.Paused = false
+		if !x.Quiet && x.Dice.IntN(2) == 0 {
 			p.Crash()
 		}
 	}

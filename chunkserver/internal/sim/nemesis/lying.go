@@ -65,7 +65,8 @@ func (f *file) Sync() error {
 // WriteAt implements vfs.File.
 func (f *file) WriteAt(p []byte, off int64) (int, error) {
 	if f.fs.Write != nil {
-		if off = f.fs.Write(f.name, off); off < 0 {
+		off = f.fs.Write(f.name, off)
+		if off < 0 {
 			return len(p), nil
 		}
 	}

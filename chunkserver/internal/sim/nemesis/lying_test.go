@@ -115,7 +115,8 @@ func TestTail(t *testing.T) {
 		k    vfs.OpKind
 		want bool
 	}{{vfs.OpReadAt, false}, {vfs.OpSync, true}, {vfs.OpSync, true}, {vfs.OpWriteAt, true}, {vfs.OpSync, false}, {vfs.OpWriteAt, false}} {
-		if l.Next(x.k); l.Hidden() != x.want {
+		l.Next(x.k)
+		if l.Hidden() != x.want {
 			t.Errorf("%d: hidden %v", i, l.Hidden())
 		}
 	}

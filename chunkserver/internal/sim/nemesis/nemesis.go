@@ -235,7 +235,8 @@ func (x *Nemesis) partition(n *cluster.Node) {
 			if x.Quiet {
 				return
 			}
-			if x.Net.Cut = before; i%2 == 1 && i < flaps-1 {
+			x.Net.Cut = before
+			if i%2 == 1 && i < flaps-1 {
 				cut()
 			}
 		})

@@ -112,7 +112,8 @@ func (s *servers) reports(n int) []*metav1.CopysetReport {
 		r := &metav1.CopysetReport{Copyset: id, Peer: peer, ConfKept: true}
 		if g := s.copysets[id]; g != nil {
 			r.LeaderPeer, r.Term, r.ConfVersion = g.peers[0].GetId(), 1, 1
-			if r.Leader = r.LeaderPeer == peer; r.Leader {
+			r.Leader = r.LeaderPeer == peer
+			if r.Leader {
 				r.Peers = g.peers
 			}
 		}

@@ -92,7 +92,8 @@ func TestImportFitsProxyLimit(t *testing.T) {
 			t.Fatal(err)
 		}
 		mu.Lock()
-		if addBlocks(t, want, q); !maps.Equal(have, want) {
+		addBlocks(t, want, q)
+		if !maps.Equal(have, want) {
 			t.Errorf("%d pieces arrived with other content", len(q.GetPieces()))
 		}
 		mu.Unlock()

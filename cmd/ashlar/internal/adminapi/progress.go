@@ -45,7 +45,8 @@ func NewProgress(t *metav1.Task, now time.Time) Progress {
 	}
 	if age := now.Sub(time.UnixMilli(t.GetStartedUnixMs())); t.GetStartedUnixMs() != 0 && done > 0 && age >= time.Second {
 		rate := float64(done) / age.Seconds()
-		if p.Left = format.Duration(time.Duration(min(float64(total-done)/rate, 1e9) * float64(time.Second))); !copysets {
+		p.Left = format.Duration(time.Duration(min(float64(total-done)/rate, 1e9) * float64(time.Second)))
+		if !copysets {
 			p.Rate = format.Megabytes(rate) + " MB/s"
 		}
 	}

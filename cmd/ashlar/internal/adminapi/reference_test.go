@@ -166,7 +166,8 @@ func (p *apiPage) describe(d protoreflect.Descriptor) apiType {
 		mention := regexp.MustCompile("^(.*?)`?\\b" + name + "\\b`?")
 		switch own := &t.Fields[i].Comment; {
 		case *own != "":
-			if group = i; commentWord.FindString(*own) == name {
+			group = i
+			if commentWord.FindString(*own) == name {
 				*own = mention.ReplaceAllString(*own, "$1`"+name+"`")
 			}
 		case group >= 0 && mention.MatchString(t.Fields[group].Comment):
@@ -245,7 +246,8 @@ func protoComments(scope protoreflect.FullName, source string) map[protoreflect.
 	pending := ""
 	for line := range strings.Lines(source) {
 		code, comment, found := strings.Cut(line, "//")
-		if comment = strings.TrimSpace(comment); found && comment == "" {
+		comment = strings.TrimSpace(comment)
+		if found && comment == "" {
 			comment = "\n\n"
 		}
 		pending += " " + comment

@@ -83,7 +83,8 @@ func SalvageRows(p *metav1.SalvagePlan) (rows []*SalvageRow) {
 			rows = append(rows, groups[key])
 		}
 		r := groups[key]
-		if r.Copysets++; best.GetLeaderlessMs() > r.oldest.GetLeaderlessMs() {
+		r.Copysets++
+		if best.GetLeaderlessMs() > r.oldest.GetLeaderlessMs() {
 			r.oldest = best
 		}
 		r.Contact, r.Waits = lastContact(r.oldest), cmp.Or(r.Waits, c.GetWaits())

@@ -60,7 +60,8 @@ func expect(t *testing.T, h http.Handler, method, form string, body io.Reader, c
 	for i := 0; i < len(headers); i += 2 {
 		r.Header.Set(headers[i], headers[i+1])
 	}
-	if h.ServeHTTP(w, r); w.Code != code || !strings.Contains(w.Body.String(), text) {
+	h.ServeHTTP(w, r)
+	if w.Code != code || !strings.Contains(w.Body.String(), text) {
 		t.Errorf("%s as %s %q: %d %.200s, want %d with %q", method, form, headers, w.Code, w.Body, code, text)
 	}
 }

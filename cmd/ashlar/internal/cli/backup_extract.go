@@ -120,7 +120,8 @@ func (x *extractor) copy(ctx context.Context, to exportSink) error {
 	err := showProgress(ctx, x.s, &p, x.backup.DataBytes, func(ctx context.Context) error {
 		return x.repo.Read(ctx, repository.ReadSpec{Backup: x.backup.Ref, Deleted: x.deleted, From: x.out.ResumedBytes}, &p, to.put)
 	})
-	if x.out.TransferredBytes = p.Transferred.Load(); err != nil {
+	x.out.TransferredBytes = p.Transferred.Load()
+	if err != nil {
 		return err
 	}
 	return to.end()
@@ -143,7 +144,8 @@ func (x *extractor) toFile(ctx context.Context) error {
 		return err
 	}
 	defer f.close()
-	if x.out.ResumedBytes = f.mark.Done; f.mark.Done > 0 {
+	x.out.ResumedBytes = f.mark.Done
+	if f.mark.Done > 0 {
 		x.s.Err.Note("%s is intact: resuming after the first %s", f.name, format.Size(uint64(f.mark.Done)))
 	}
 	switch err = x.copy(ctx, f); {

@@ -75,7 +75,8 @@ func (s sample) checkImage(image []byte) {
 	lines := fmt.Appendln(nil, len(image))
 	for at := 0; at < len(image); at += 4096 {
 		block := make([]byte, 4096)
-		if copy(block, image[at:]); !bytes.Equal(block, zeroes[:4096]) {
+		copy(block, image[at:])
+		if !bytes.Equal(block, zeroes[:4096]) {
 			lines = fmt.Appendf(lines, "%d %x\n", at, block)
 		}
 	}
@@ -90,7 +91,8 @@ func TestExtract(t *testing.T) {
 	s.run("bbbb1111bbbb1111: last backup payroll@"+sampleSmall, "verify", "payroll@latest")
 	out, _ := s.run("", "extract", "payroll@latest", s.path("image"), "--cluster", "bbbb", "-o", "json")
 	var result extractOut
-	if s.check(json.Unmarshal([]byte(out), &result)); result.ID != sampleSmall || result.TransferredBytes == 0 {
+	s.check(json.Unmarshal([]byte(out), &result))
+	if result.ID != sampleSmall || result.TransferredBytes == 0 {
 		t.Errorf("%+v", result)
 	}
 	s.checkImage(s.read("image"))
@@ -107,7 +109,8 @@ func TestExtract(t *testing.T) {
 
 	s.check(os.Remove(s.path("repository/ashlar.json")))
 	out, notes := s.run("", "extract", sampleSmall, "-")
-	if s.checkImage([]byte(out)); !strings.Contains(notes, "key_check") {
+	s.checkImage([]byte(out))
+	if !strings.Contains(notes, "key_check") {
 		t.Errorf("no remedy for the lost ashlar.json: %s", notes)
 	}
 }
@@ -131,7 +134,8 @@ func TestExtractResumes(t *testing.T) {
 	var result extractOut
 	s.check(json.Unmarshal([]byte(out), &result))
 	info, err := os.Stat(s.path("image"))
-	if s.check(err); result.ResumedBytes == 0 || info.Size() != result.SizeBytes || info.Sys().(*syscall.Stat_t).Blocks*512 > 16<<20 {
+	s.check(err)
+	if result.ResumedBytes == 0 || info.Size() != result.SizeBytes || info.Sys().(*syscall.Stat_t).Blocks*512 > 16<<20 {
 		t.Errorf("%+v, %+v", result, info)
 	}
 }
@@ -168,7 +172,8 @@ func TestDeviceSinkOverwrites(t *testing.T) {
 		s.check(sink.put(offset, want[offset:offset+4096]))
 	}
 	s.check(sink.end())
-	if s.check(f.Close()); !bytes.Equal(s.read("device"), want) {
+	s.check(f.Close())
+	if !bytes.Equal(s.read("device"), want) {
 		t.Error("the device differs")
 	}
 }

@@ -50,7 +50,8 @@ func TestExtractLatestHasNewestData(t *testing.T) {
 		s.check(err)
 		out, _ := s.run("", "extract", "db@latest", s.path(c.id), "-o", "json")
 		var result extractOut
-		if s.check(json.Unmarshal([]byte(out), &result)); result.ID != c.latest {
+		s.check(json.Unmarshal([]byte(out), &result))
+		if result.ID != c.latest {
 			t.Errorf("after backup %s, the latest is %s, want %s", c.id, result.ID, c.latest)
 		}
 	}

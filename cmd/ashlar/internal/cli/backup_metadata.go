@@ -77,7 +77,8 @@ func (s *session) readMetadata(ctx context.Context, a *accessFlags, prefix strin
 		s.Err.Note("%s", text)
 	}
 	list := strings.Join(collect(all, func(d repository.Document) string { return d.Cluster + " (" + d.ID + ")" }), ", ")
-	switch all = slices.DeleteFunc(all, func(d repository.Document) bool { return !strings.HasPrefix(d.Cluster, prefix) }); {
+	all = slices.DeleteFunc(all, func(d repository.Document) bool { return !strings.HasPrefix(d.Cluster, prefix) })
+	switch {
 	case list == "":
 		return nil, errors.New("the repository has no metadata backup: look for a copy in DIR/records of a chunkserver")
 	case len(all) != 1:

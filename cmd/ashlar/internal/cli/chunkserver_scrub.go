@@ -345,7 +345,8 @@ func (s *session) awaitScrub(ctx context.Context, o *scrubOut, address string) (
 		switch code := status.Code(err); {
 		case err == nil:
 			o, text = now, fmt.Sprintf("chunkserver %d: %s, %s", now.Chunkserver, now.text(), now.damage())
-			if idle++; o.Running || again {
+			idle++
+			if o.Running || again {
 				idle = 0
 			}
 		case code == codes.FailedPrecondition || code == codes.Unimplemented:

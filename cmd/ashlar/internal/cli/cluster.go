@@ -108,7 +108,8 @@ func clusterStatus() *cobra.Command {
 				return err
 			}
 			o := newStatusOut(r)
-			if o.addDamage(s.requestScrubs(ctx, r.GetChunkservers())); check {
+			o.addDamage(s.requestScrubs(ctx, r.GetChunkservers()))
+			if check {
 				return o.printCheck(s)
 			}
 			return s.Print(o, func(w io.Writer) { o.table(w) })

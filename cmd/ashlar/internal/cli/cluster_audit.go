@@ -65,7 +65,8 @@ func readAudit(ctx context.Context, s *session, q *metav1.ListAuditRequest) ([]a
 			out = append(out, auditEntryOut{e.GetNumber(), e.GetTimeUnixMs(), e.GetCaller(), e.GetAddress(), e.GetCall(), e.GetRequest()})
 			q.Limit--
 		}
-		if q.Before = r.GetNext(); q.GetBefore() == 0 {
+		q.Before = r.GetNext()
+		if q.GetBefore() == 0 {
 			break
 		}
 	}

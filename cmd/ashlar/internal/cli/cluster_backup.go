@@ -103,7 +103,8 @@ func (s *session) fetchBackup(ctx context.Context, name string, w io.Writer) (*b
 		if _, err := w.Write(m.GetData()); err != nil {
 			return nil, err
 		}
-		if bytes += uint64(len(m.GetData())); time.Since(reported) > progressEvery {
+		bytes += uint64(len(m.GetData()))
+		if time.Since(reported) > progressEvery {
 			reported = time.Now()
 			fmt.Fprintf(s.Err, "%s so far\n", format.Size(bytes))
 		}

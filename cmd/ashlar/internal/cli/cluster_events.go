@@ -45,7 +45,8 @@ func clusterEvents() *cobra.Command {
 	var since, kinds string
 	var follow bool
 	c := newCommand("events", "Show the history of the cluster, newest last", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
-		if q.Kinds = splitList(kinds); since != "" {
+		q.Kinds = splitList(kinds)
+		if since != "" {
 			d, err := parseDurationFlag("since", since)
 			if err != nil {
 				return err
@@ -104,7 +105,8 @@ func readEvents(ctx context.Context, s *session, filter *metav1.ListEventsReques
 	for q.Limit = cmp.Or(q.GetLimit(), math.MaxUint32); q.GetLimit() > 0; {
 		call, cancel := context.WithTimeout(ctx, s.Timeout)
 		r, err := s.Admin.ListEvents(call, q)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			return out, err
 		}
 		for _, e := range r.GetEvents() {
@@ -115,7 +117,8 @@ func readEvents(ctx context.Context, s *session, filter *metav1.ListEventsReques
 			q.Limit--
 		}
 		out.last, out.next = cmp.Or(out.last, r.GetLast()), r.GetNext()
-		if q.Before = out.next; out.next == 0 {
+		q.Before = out.next
+		if out.next == 0 {
 			break
 		}
 	}
@@ -145,7 +148,8 @@ func followEvents(ctx context.Context, s *session, q *metav1.ListEventsRequest, 
 		case ctx.Err() != nil:
 			return nil //nolint:nilerr // Ctrl-C is how --follow ends
 		case code == codes.DeadlineExceeded || code == codes.Unavailable || code == codes.FailedPrecondition:
-			if page = (eventPage{}); !waiting {
+			page = (eventPage{})
+			if !waiting {
 				s.Err.Note("Waiting for a metaserver: %s", status.Convert(err).Message())
 			}
 		case err != nil:

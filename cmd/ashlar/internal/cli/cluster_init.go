@@ -55,7 +55,8 @@ func clusterInit() *cobra.Command {
 					return err
 				}
 				m := loaded.(*daemon.MetaserverConfig)
-				if j.Dir, keyFile = m.IdentityDir, m.SealKeyFile; !given {
+				j.Dir, keyFile = m.IdentityDir, m.SealKeyFile
+				if !given {
 					addresses = []string{m.Listen}
 				}
 			}

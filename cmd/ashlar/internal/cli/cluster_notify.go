@@ -122,7 +122,8 @@ func notifyTest() *cobra.Command {
 					out[i] = channelTestOut{name, r.GetError() == "", r.GetError()}
 				})
 			}
-			if wg.Wait(); cmp.Or(errs...) != nil {
+			wg.Wait()
+			if cmp.Or(errs...) != nil {
 				return cmp.Or(errs...)
 			}
 			return printChannelTests(s, out)

@@ -85,7 +85,8 @@ func (s *session) recoverEtcd(ctx context.Context, in io.Reader, file string, em
 	}
 	others := slices.DeleteFunc(before.GetMembers(), func(m *metav1.EtcdPeer) bool { return m.GetName() == before.GetSelf().GetName() })
 	_, _ = io.WriteString(s.Err, recoveryRisk(name, others, empty))
-	if f, ok := in.(*os.File); !yes {
+	f, ok := in.(*os.File)
+	if !yes {
 		if _, terminal := terminalSize(f); !ok || !terminal {
 			return errors.New("nothing was changed: to accept this risk, add --yes")
 		}

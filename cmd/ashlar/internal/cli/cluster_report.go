@@ -63,7 +63,8 @@ func (s *session) saveReport(ctx context.Context, name string, force bool) error
 	if cfg, err := machine.LoadInUse(machine.DefaultFile); err == nil {
 		o.LocalName, o.Local = cfg.Name, func(daemon string) (*metav1.DaemonFiles, error) { return machine.Files(cfg, daemon) }
 	}
-	if o.NoCredentials = s.NoCredentials; o.NoCredentials != nil && os.Geteuid() != 0 {
+	o.NoCredentials = s.NoCredentials
+	if o.NoCredentials != nil && os.Geteuid() != 0 {
 		return o.NoCredentials
 	}
 	if name == "-" {

@@ -112,7 +112,8 @@ func (s *session) offerBackup(ctx context.Context, f *os.File, older bool) (*met
 		if time.Since(begun) > stepDownMax || ctx.Err() != nil {
 			return nil, refusal
 		}
-		if stored = false; active == "" || active == addr {
+		stored = false
+		if active == "" || active == addr {
 			active, stored = s.Meta[i%len(s.Meta)], s.Stored
 		}
 		addr = active
@@ -162,7 +163,8 @@ func (s *session) restoreAt(ctx context.Context, addr string, stored bool, f *os
 		if err != nil {
 			return nil, err
 		}
-		if last = r; time.Since(reported) > progressEvery {
+		last = r
+		if time.Since(reported) > progressEvery {
 			reported = time.Now()
 			fmt.Fprintf(s.Err, "%d of %d records restored\n", r.GetDone(), r.GetFile().GetRecords())
 		}

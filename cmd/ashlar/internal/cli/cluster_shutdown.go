@@ -191,7 +191,8 @@ func (s *session) followShutdown(ctx context.Context, last *metav1.Shutdown) (*m
 		}
 		call, cancel := context.WithTimeout(ctx, timeout)
 		r, err := s.Admin.ClusterStatus(call, &metav1.ClusterStatusRequest{})
-		switch cancel(); {
+		cancel()
+		switch {
 		case ctx.Err() != nil:
 			return nil, errors.New("the shutdown continues: follow it with ashlar cluster shutdown, or cancel it with --cancel")
 		case err != nil && last.GetPhase() == lastPhase:

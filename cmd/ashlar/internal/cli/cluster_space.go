@@ -31,7 +31,8 @@ func newUsableOut(u *metav1.UsableSpace) usableOut {
 		ProvisionedBytes: u.GetProvisioned(), ProvisionedRatio: adminapi.ProvisionedRatio(u), text: adminapi.UsableText(u),
 	}
 	if t := u.GetTrend(); t != nil {
-		if out.GrowthBytesPerDay = new(t.GetBytesPerDay()); t.GetFullInSeconds() > 0 {
+		out.GrowthBytesPerDay = new(t.GetBytesPerDay())
+		if t.GetFullInSeconds() > 0 {
 			out.FullInSeconds = new(t.GetFullInSeconds())
 		}
 	}
@@ -137,7 +138,8 @@ func writeSpaceItem(w io.Writer, item *metav1.SpaceItem) {
 		lines = append(lines, "("+item.GetNote()+")")
 	}
 	commands, frees := item.GetCommands(), "-"
-	if lines = append(lines, commands[:min(len(commands), commandsShown)]...); len(commands) > commandsShown {
+	lines = append(lines, commands[:min(len(commands), commandsShown)]...)
+	if len(commands) > commandsShown {
 		lines = append(lines, fmt.Sprintf("(and %d more, which -o json lists)", len(commands)-commandsShown))
 	}
 	if item.GetFrees() > 0 {

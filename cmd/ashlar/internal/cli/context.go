@@ -92,7 +92,8 @@ func contextRemove() *cobra.Command {
 		func(_ context.Context, s *session, args []string) error {
 			return changeContexts(s, func(f *adminapi.ContextFile) error {
 				err := f.CheckExists(args[0])
-				if delete(f.Contexts, args[0]); f.Current == args[0] {
+				delete(f.Contexts, args[0])
+				if f.Current == args[0] {
 					f.Current = ""
 				}
 				return err

@@ -52,7 +52,8 @@ func (w *caller) saveContext(client *metaclient.Client) error {
 		}
 		return nil
 	})
-	if w.listed = listed; !rotated {
+	w.listed = listed
+	if !rotated {
 		return nil
 	}
 	if err == nil {

@@ -82,7 +82,8 @@ func compareDigests(copyset uint64, all map[uint64]*chunkv1.DigestReply) *verify
 	var at place
 	for _, d := range all {
 		p := place{d.GetIndex(), d.GetFormat()}
-		if count[p]++; count[p] > 1 && p.index >= at.index {
+		count[p]++
+		if count[p] > 1 && p.index >= at.index {
 			at = p
 		}
 	}

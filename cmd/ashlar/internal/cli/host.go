@@ -290,7 +290,8 @@ func (f *hostFlags) repair(ctx context.Context, s *session, args []string) (repo
 		if err != nil {
 			return nil, err
 		}
-		if reports = []host.Report{m.Repair(ctx, a.NAA)}; a.State == "" && len(reports[0].Actions) == 0 && reports[0].Err == nil {
+		reports = []host.Report{m.Repair(ctx, a.NAA)}
+		if a.State == "" && len(reports[0].Actions) == 0 && reports[0].Err == nil {
 			return nil, fmt.Errorf("volume %s is not attached to this host: run \"ashlar host attach %[1]s\"", a.Name)
 		}
 	}
@@ -301,7 +302,8 @@ func (f *hostFlags) repair(ctx context.Context, s *session, args []string) (repo
 			continue
 		}
 		after, err := m.Resize(ctx, r.NAA, 0)
-		if r.Err = err; err == nil && after.Size != before.Size {
+		r.Err = err
+		if err == nil && after.Size != before.Size {
 			r.Actions = append(r.Actions, "resized it to "+format.Size(after.Size))
 		}
 		if err == nil && after.State != host.Healthy {

@@ -62,7 +62,8 @@ func loadSetUpMachine() (*machine.Config, error) {
 // chunkserver starts, and closed by a later call of systemd.SetDisks.
 func saveDisks(ctx context.Context, cfg *machine.Config, disks []machine.Disk) error {
 	next := *cfg
-	if next.Disks = disks; len(disks) >= len(cfg.Disks) {
+	next.Disks = disks
+	if len(disks) >= len(cfg.Disks) {
 		if err := systemd.SetDisks(ctx, diskDirs(&next)); err != nil {
 			return err
 		}

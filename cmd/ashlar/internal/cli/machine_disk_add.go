@@ -97,7 +97,8 @@ func (a *diskAddition) check(ctx context.Context, request setup.DiskRequest) (er
 		return err
 	}
 	request.Existing, request.Systemd = a.cfg.Disks, a.service.Systemd
-	if request.Cluster = ownClusterID(a.cfg); request.Cluster == nil {
+	request.Cluster = ownClusterID(a.cfg)
+	if request.Cluster == nil {
 		request.Cluster, _ = hex.DecodeString(a.cluster.GetClusterId()) // empty if unknown
 	}
 	if a.plan, err = setup.CheckDisks(ctx, request); err != nil {

@@ -88,7 +88,8 @@ func (s *session) removeDisk(ctx context.Context, path string, force bool) (o di
 		return o, err
 	}
 	cfg, err := loadSetUpMachine()
-	if unlock(); err != nil {
+	unlock()
+	if err != nil {
 		return o, err
 	}
 	d, err := setup.FindDisk(cfg.Disks, path)
@@ -153,7 +154,8 @@ func (s *session) retireDisk(ctx context.Context, cfg *machine.Config, d machine
 		}
 		now := chunkserverOfDisk(r, cfg, d, uint64(disk.Owner.ID))
 		if now == nil {
-			if c = nil; daemonState(cfg, d) == machine.Running {
+			c = nil
+			if daemonState(cfg, d) == machine.Running {
 				return false, fmt.Errorf("a chunkserver is running in %s, but the cluster does not list it there: see ashlar cluster status, and retry", d.Dir)
 			}
 			return true, nil

@@ -52,7 +52,8 @@ func machineDrain() *cobra.Command {
 	var wait bool
 	c := newCommand("drain MACHINE", "Move everything off a machine, so that it can be removed", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
-			if q.Name = args[0]; q.GetCancel() && (wait || q.GetForce()) {
+			q.Name = args[0]
+			if q.GetCancel() && (wait || q.GetForce()) {
 				return errors.New("--cancel takes effect immediately and cannot be combined with --wait or --force")
 			}
 			return s.drainMachine(ctx, q, wait)

@@ -78,7 +78,8 @@ func (s *session) checkStop(ctx context.Context, names []string, wait bool) (*me
 		if err != nil {
 			return false, err
 		}
-		if last = r; wait && !r.GetOk() {
+		last = r
+		if wait && !r.GetOk() {
 			why := r.GetReasons()[0]
 			progress.note(why.GetId(), "Waiting: "+why.GetText()+" "+why.GetRemedy())
 		}

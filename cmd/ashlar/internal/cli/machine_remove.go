@@ -66,7 +66,8 @@ func removeMachine(ctx context.Context, s *session, name string, force bool) err
 		left, err := findMachine(ctx, s, m.GetId())
 		return left == nil, err
 	})
-	if end(); err != nil && ctx.Err() != nil {
+	end()
+	if err != nil && ctx.Err() != nil {
 		return fmt.Errorf("the removal of %s continues in the background: ashlar cluster status shows what it waits for", name)
 	}
 	if err != nil {

@@ -152,7 +152,8 @@ func poolSet() *cobra.Command {
 	var c *cobra.Command
 	c = newCommand("set POOL", "Change the replica count or overcommit limit of a pool", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
-			if q.Name = args[0]; c.Flags().Changed("replicas") {
+			q.Name = args[0]
+			if c.Flags().Changed("replicas") {
 				q.Replicas = &replicas
 			}
 			if c.Flags().Changed("overcommit-max") {

@@ -52,7 +52,8 @@ func repositoryAdd() *cobra.Command {
 				return err
 			}
 			out := addedRepositoryOut{}
-			if a.keyFile = cmp.Or(a.keyFile, q.GetName()+".key"); a.keyFile != "-" {
+			a.keyFile = cmp.Or(a.keyFile, q.GetName()+".key")
+			if a.keyFile != "-" {
 				if out.KeyFile, err = filepath.Abs(a.keyFile); err != nil {
 					return err
 				}

@@ -74,7 +74,8 @@ func (s *session) printSetup(r *setup.Result) error {
 			writeRow(w, "This machine is not set up. Nothing was changed.")
 			return
 		}
-		if writeRow(w, setupHeadlines[r.Outcome]); r.Config != nil {
+		writeRow(w, setupHeadlines[r.Outcome])
+		if r.Config != nil {
 			o.writeMachine(w)
 		}
 		if len(o.JoinCommands) > 0 {

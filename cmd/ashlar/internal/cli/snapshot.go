@@ -83,7 +83,8 @@ func bytesText(n *uint64) string {
 func parseVolumes(arg string) ([]string, error) {
 	names := strings.Split(arg, ",")
 	for i := range names {
-		if names[i] = strings.TrimSpace(names[i]); names[i] == "" {
+		names[i] = strings.TrimSpace(names[i])
+		if names[i] == "" {
 			return nil, fmt.Errorf("%q contains an empty name: expected a comma-separated list of volumes, such as db,log", arg)
 		}
 	}

@@ -25,7 +25,8 @@ func (l *holdLog) ReadSnapshot(ctx context.Context, q *metav1.ReadSnapshotReques
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
-	if l.last[q.GetHold()] = time.Now(); q.GetRelease() {
+	l.last[q.GetHold()] = time.Now()
+	if q.GetRelease() {
 		delete(l.last, q.GetHold())
 	}
 	return &metav1.ReadSnapshotReply{}, nil
@@ -55,7 +56,8 @@ func TestStalledExportRenewsItsHold(t *testing.T) {
 		held := len(l.last)
 		l.Unlock()
 		interrupt()
-		if release(); held != 1 || len(l.last) != 0 {
+		release()
+		if held != 1 || len(l.last) != 0 {
 			t.Errorf("%d holds during the export, %d after it", held, len(l.last))
 		}
 	})

@@ -88,7 +88,8 @@ func standbyCreate() *cobra.Command {
 		if err := s.Print(newStandbyOut(b), func(w io.Writer) { writeRow(w, line) }); err != nil {
 			return err
 		}
-		if s.noteStandby(b); !wait {
+		s.noteStandby(b)
+		if !wait {
 			s.Err.Note("To see its progress: ashlar standby list")
 		}
 		return nil

@@ -31,7 +31,8 @@ func (s *session) awaitStandby(ctx context.Context, volume string, created *meta
 	var since int64
 	if created == nil {
 		r, err := callWithTimeout(ctx, s, s.Admin.ListStandbys, &metav1.ListStandbysRequest{Poll: true})
-		if since = r.GetNowUnixMs(); err != nil {
+		since = r.GetNowUnixMs()
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -66,7 +67,8 @@ func (s *session) awaitStandby(ctx context.Context, volume string, created *meta
 			}
 			reached = time.Now()
 		default:
-			if reached = time.Now(); b.GetError() == "" {
+			reached = time.Now()
+			if b.GetError() == "" {
 				healthy = reached
 			}
 		}

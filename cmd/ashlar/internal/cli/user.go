@@ -56,7 +56,8 @@ func userCommand() *cobra.Command {
 func userCreate() *cobra.Command {
 	q, expires, quota := &metav1.CreateUserRequest{}, "", ""
 	c := newCommand("create USER", "Create a user and print their token", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
-		if q.Name = args[0]; expires != "never" {
+		q.Name = args[0]
+		if expires != "never" {
 			life, err := parseDurationFlag("expires", expires)
 			if err != nil {
 				return fmt.Errorf("%w, or never", err)

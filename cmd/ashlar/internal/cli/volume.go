@@ -164,7 +164,8 @@ func volumeCreate() *cobra.Command {
 				return err
 			}
 			var v *metav1.Volume
-			switch image.Stdin = c.InOrStdin(); {
+			image.Stdin = c.InOrStdin()
+			switch {
 			case image.From != "":
 				v, err = s.importVolume(ctx, q, image, c.Flags())
 			case image.Format != "" || image.SHA256 != nil:

@@ -144,10 +144,12 @@ func volumeRollback() *cobra.Command {
 	q := &metav1.RollbackVolumeRequest{}
 	c := newCommand("rollback VOLUME --to SNAPSHOT", "Roll a volume back to one of its snapshots", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
-			if q.Name = args[0]; strings.Contains(q.GetName(), "@") {
+			q.Name = args[0]
+			if strings.Contains(q.GetName(), "@") {
 				return fmt.Errorf("specify the snapshot with --to: ashlar volume rollback %s", strings.Replace(q.GetName(), "@", " --to ", 1))
 			}
-			if q.Snapshot = strings.TrimPrefix(q.GetSnapshot(), q.GetName()+"@"); strings.Contains(q.GetSnapshot(), "@") {
+			q.Snapshot = strings.TrimPrefix(q.GetSnapshot(), q.GetName()+"@")
+			if strings.Contains(q.GetSnapshot(), "@") {
 				return fmt.Errorf("--to %s is not a snapshot of %s. To use another volume's snapshot, clone it (ashlar volume clone)", q.GetSnapshot(), q.GetName())
 			}
 			v, err := s.Admin.RollbackVolume(ctx, q)

@@ -92,7 +92,8 @@ func volumeExport() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if x.noteImport(ctx); x.out.Lost != nil {
+			x.noteImport(ctx)
+			if x.out.Lost != nil {
 				s.Err.Note("The image has zeroes in place of the lost ranges. To list all of them: ashlar volume diff %s --to %s", volume, name)
 			}
 			return s.Print(x.out, func(w io.Writer) {
@@ -135,7 +136,8 @@ func (x *exporter) toFile(ctx context.Context, force bool) error {
 		return err
 	}
 	defer f.close()
-	if x.out.ResumedBytes = f.mark.Done; f.mark.Done > 0 {
+	x.out.ResumedBytes = f.mark.Done
+	if f.mark.Done > 0 {
 		x.s.Err.Note("%s is intact: resuming after the first %s", f.name, format.Size(uint64(f.mark.Done)))
 	}
 	switch err = x.copy(ctx, f); {
@@ -214,7 +216,8 @@ func splitReads(all iter.Seq2[changedRange, error], from int64) iter.Seq2[[]chan
 				yield(nil, err)
 				return
 			}
-			if end = c.end(); c.lost {
+			end = c.end()
+			if c.lost {
 				lostEnd = end
 				continue
 			}
@@ -271,7 +274,8 @@ func (x *exporter) store(reads <-chan *exportRead, to exportSink) error {
 	began := time.Now()
 	reported := began
 	for r := range reads {
-		if <-r.done; r.err != nil {
+		<-r.done
+		if r.err != nil {
 			return r.err
 		}
 		for _, c := range r.ranges { // only the last range of a snapshot can end within a block
@@ -305,7 +309,8 @@ func (s *streamSink) put(offset int64, data []byte) error {
 	}
 	for s.at < offset {
 		n, err := s.w.Write(zeroes[:min(offset-s.at, int64(len(zeroes)))])
-		if s.at += int64(n); err != nil {
+		s.at += int64(n)
+		if err != nil {
 			return err
 		}
 	}

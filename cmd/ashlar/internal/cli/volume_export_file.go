@@ -144,7 +144,8 @@ func (p *partFile) resume(ctx context.Context) error {
 		}
 		at += int64(len(b))
 	}
-	if is.Done = was.Done; is != was || was.Done < 0 || was.Done > p.size {
+	is.Done = was.Done
+	if is != was || was.Done < 0 || was.Done > p.size {
 		return errors.New("has changed since it was written")
 	}
 	p.mark = was
@@ -174,7 +175,8 @@ func (p *partFile) put(offset int64, data []byte) error {
 		_ = unix.SyncFileRange(int(p.f.Fd()), offset, int64(len(data)), unix.SYNC_FILE_RANGE_WRITE)
 	}
 	next.Done = offset + int64(len(data))
-	if p.mark, p.unsaved = next, p.unsaved+int64(len(data)); p.unsaved < checkpointEvery {
+	p.mark, p.unsaved = next, p.unsaved+int64(len(data))
+	if p.unsaved < checkpointEvery {
 		return nil
 	}
 	return p.save()

@@ -87,7 +87,8 @@ func (s *session) importVolume(ctx context.Context, q *metav1.CreateVolumeReques
 	}
 	defer im.Close()
 	s.chooseBlockSize(q, im, flags.Changed("block-size"))
-	switch block := int64(max(q.GetLogicalBlock(), 1)); {
+	block := int64(max(q.GetLogicalBlock(), 1))
+	switch {
 	case q.GetSize() == 0 && im.Size < 0:
 		return nil, fmt.Errorf("the size of %s is unknown: specify --size", im.Name)
 	case q.GetSize() == 0:

@@ -59,7 +59,8 @@ func (s *session) printLimit(o volumeOut) error {
 	s.warnPendingGateways(o.PendingGateways)
 	f := adminapi.NewLimitFields(nil)
 	if o.Limit != nil {
-		if f = adminapi.NewLimitFields(o.Limit.message); o.Limit.BytesPerSecond != 0 {
+		f = adminapi.NewLimitFields(o.Limit.message)
+		if o.Limit.BytesPerSecond != 0 {
 			f.Bandwidth = format.Size(o.Limit.BytesPerSecond) + "/s"
 		}
 	}

@@ -107,7 +107,8 @@ func (x *exporter) noteLost(c changedRange) {
 		x.out.Lost = &lostOut{Copysets: orEmpty(x.m.GetLost().GetCopysets()), Bytes: new(uint64)}
 	}
 	o := x.out.Lost
-	if *o.Bytes += uint64(c.length); len(o.Ranges) < lostRangesMax {
+	*o.Bytes += uint64(c.length)
+	if len(o.Ranges) < lostRangesMax {
 		o.Ranges = append(o.Ranges, lostRangeOut{uint64(c.offset), uint64(c.length)})
 	}
 }

@@ -109,7 +109,8 @@ func volumeStats() *cobra.Command {
 			volumes := newStatsOut(r.GetVolumes(), nil)
 			if len(args) == 0 || len(volumes) != 1 {
 				return s.Print(volumes, func(w io.Writer) {
-					if writeStats(w, "VOLUME", volumes, len(volumes)); len(volumes) == 0 {
+					writeStats(w, "VOLUME", volumes, len(volumes))
+					if len(volumes) == 0 {
 						fmt.Fprintln(w, "no volume had an operation in the last 2 s")
 					}
 				})

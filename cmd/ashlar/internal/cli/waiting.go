@@ -52,7 +52,8 @@ func startStatus(ctx context.Context, stdout, stderr io.Writer, json bool) (cont
 	ctx, call := awaited.Watch(ctx)
 	look, stop := context.WithCancel(ctx)
 	t := &statusWriter{out: stderr, call: call, stop: stop, done: make(chan struct{}), lastWrite: time.Now()}
-	if t.quiet = json && sameOutput(stdout, stderr); t.quiet {
+	t.quiet = json && sameOutput(stdout, stderr)
+	if t.quiet {
 		stop()
 	}
 	go func() {

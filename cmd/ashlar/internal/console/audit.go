@@ -189,7 +189,8 @@ func audit(ctx context.Context, v *visit) (data, error) {
 				found = append(found, entry.compact())
 			}
 		}
-		if q.Before = r.GetNext(); q.GetBefore() == 0 || volume == "" {
+		q.Before = r.GetNext()
+		if q.GetBefore() == 0 || volume == "" {
 			break
 		}
 	}

@@ -55,7 +55,8 @@ func (longAudit) ListAudit(_ context.Context, q *metav1.ListAuditRequest, _ ...g
 		if n%50 == 0 {
 			e.Request = `{"name":"db"}`
 		}
-		if r.Entries = append(r.Entries, e); len(r.GetEntries()) == int(q.GetLimit()) {
+		r.Entries = append(r.Entries, e)
+		if len(r.GetEntries()) == int(q.GetLimit()) {
 			r.Next = n
 		}
 	}

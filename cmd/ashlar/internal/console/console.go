@@ -116,7 +116,8 @@ func Listen(o Options) (*Console, error) {
 // URL returns the address for a browser.
 func (c *Console) URL() string {
 	u := url.URL{Scheme: "http", Host: c.listener.Addr().String(), Path: "/"}
-	if _, port, _ := net.SplitHostPort(u.Host); configs.Wildcard(u.Host) {
+	_, port, _ := net.SplitHostPort(u.Host)
+	if configs.Wildcard(u.Host) {
 		u.Host = net.JoinHostPort("localhost", port)
 	}
 	if c.keys != nil {

@@ -98,7 +98,8 @@ func (f *fake) called(method, want string) {
 		return
 	}
 	wanted := got.ProtoReflect().New().Interface()
-	if check(f.t, prototext.Unmarshal([]byte(want), wanted)); !proto.Equal(got, wanted) {
+	check(f.t, prototext.Unmarshal([]byte(want), wanted))
+	if !proto.Equal(got, wanted) {
 		f.t.Errorf("%s: %v, want %s", method, got, want)
 	}
 }

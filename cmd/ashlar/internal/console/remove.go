@@ -22,7 +22,8 @@ type removal struct {
 
 // removal looks up the subject in the fields "kind" and "name".
 func (v *visit) removal(ctx context.Context) (*removal, error) {
-	switch name := v.Field("name"); v.Field("kind") {
+	name := v.Field("name")
+	switch v.Field("kind") {
 	case "chunkserver":
 		return v.diskRemoval(ctx, name)
 	case "gateway":

@@ -55,7 +55,8 @@ func setSchedule(ctx context.Context, v *visit) (string, error) {
 		return "", errors.New("the active metaserver runs an older release: upgrade the metaservers, or use ashlar volume snapshot schedule")
 	}
 	q := &metav1.SetScheduleRequest{Volumes: []string{name}, Keep: f.Keep, TimeOfDay: f.At, TimeZone: f.TimeZone, DeleteSnapshots: v.r.PostForm.Get("typed") == name}
-	if q.NoBackups = f.Backup == noBackups; !q.GetNoBackups() {
+	q.NoBackups = f.Backup == noBackups
+	if !q.GetNoBackups() {
 		q.BackupRepository, q.KeepBackups = f.Backup, f.KeepBackups
 		q.DeleteBackups = q.GetDeleteSnapshots() && v.r.PostForm.Get("delete-backups") != ""
 	}

@@ -73,7 +73,8 @@ func (f clusterFlags) dial(token *trust.Invitation, log *zap.Logger) (*metaclien
 	}
 	addresses, o := splitList(f.meta), metaclient.Options{Log: log}
 	if token != nil {
-		if o.Identity = trust.User(token); len(addresses) == 0 {
+		o.Identity = trust.User(token)
+		if len(addresses) == 0 {
 			addresses = token.Metaservers
 		}
 	}

@@ -59,7 +59,8 @@ func (r *rig) listed() (ids []string) {
 		for _, e := range reply.GetEntries() {
 			ids = append(ids, e.GetVolume().GetVolumeId())
 		}
-		if q.StartingToken = reply.GetNextToken(); q.StartingToken == "" {
+		q.StartingToken = reply.GetNextToken()
+		if q.StartingToken == "" {
 			break
 		}
 	}
@@ -68,7 +69,8 @@ func (r *rig) listed() (ids []string) {
 		for _, e := range reply.GetEntries() {
 			ids = append(ids, e.GetSnapshot().GetSnapshotId())
 		}
-		if q.StartingToken = reply.GetNextToken(); q.StartingToken == "" {
+		q.StartingToken = reply.GetNextToken()
+		if q.StartingToken == "" {
 			return ids
 		}
 	}

@@ -365,7 +365,8 @@ func blockRanges[M interface {
 		} else if err != nil {
 			return "", 0, err
 		}
-		if capacity = m.GetVolumeCapacityBytes(); len(m.GetBlockMetadata()) > perMessage {
+		capacity = m.GetVolumeCapacityBytes()
+		if len(m.GetBlockMetadata()) > perMessage {
 			return "", 0, fmt.Errorf("a message has %d ranges", len(m.GetBlockMetadata()))
 		}
 		for _, b := range m.GetBlockMetadata() {

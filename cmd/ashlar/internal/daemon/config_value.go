@@ -35,7 +35,8 @@ func parseValue(key, text string, want any) (any, error) {
 	case []string:
 		list := []string{}
 		for s := range strings.SplitSeq(text, ",") {
-			if s = strings.TrimSpace(s); s != "" {
+			s = strings.TrimSpace(s)
+			if s != "" {
 				list = append(list, s)
 			}
 		}
@@ -164,7 +165,8 @@ func checkPath(key, path string) error {
 // inDev reports whether a path that does not exist would be created in the file system of /dev, which is in memory.
 func inDev(path string) bool {
 	var dev, parent syscall.Stat_t
-	if path = filepath.Clean(path); !strings.HasPrefix(path, "/dev/") || strings.HasPrefix(path, "/dev/shm/") || syscall.Stat("/dev", &dev) != nil {
+	path = filepath.Clean(path)
+	if !strings.HasPrefix(path, "/dev/") || strings.HasPrefix(path, "/dev/shm/") || syscall.Stat("/dev", &dev) != nil {
 		return false
 	}
 	for syscall.Stat(path, &parent) != nil && path != "/" {

@@ -214,7 +214,8 @@ func (r *rig) start(checkTimeout string) {
 	r.t.Cleanup(r.orphan)
 	r.t.Cleanup(func() {
 		_ = cmd.Process.Kill()
-		if <-exited; r.t.Failed() {
+		<-exited
+		if r.t.Failed() {
 			r.t.Logf("the gateway's log:\n%s", r.log())
 		}
 	})

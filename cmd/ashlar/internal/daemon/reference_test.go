@@ -166,7 +166,8 @@ func TestReferenceMetrics(t *testing.T) {
 		})
 	}
 	waitUntil(t, "the standby knows the members of etcd", func() error {
-		if page["standby"] = gatherRows(t, standby); page["standby"]["ashlar_metaserver_etcd_size_bytes"].Name == "" {
+		page["standby"] = gatherRows(t, standby)
+		if page["standby"]["ashlar_metaserver_etcd_size_bytes"].Name == "" {
 			return errors.New("no member")
 		}
 		return nil

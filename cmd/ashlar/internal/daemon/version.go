@@ -137,7 +137,8 @@ func moduleBuild(version string) Build {
 	if m := pseudoVersion.FindStringSubmatch(version); m != nil {
 		b := Build{Commit: m[5]}
 		b.Time, _ = time.Parse(timeLayout, m[4]) // zero if malformed
-		if patch, _ := strconv.Atoi(m[2]); m[3] != "" {
+		patch, _ := strconv.Atoi(m[2])
+		if m[3] != "" {
 			b.Tag = m[1] + "." + m[2] + m[3]
 		} else if patch > 0 { // Go has added 1
 			b.Tag = fmt.Sprint(m[1], ".", patch-1)

@@ -17,7 +17,8 @@ func TestLoopbackBackupAdmin(t *testing.T) {
 		if got := len(cfg.LoopbackCalls()) > 0; got != c.want {
 			t.Errorf("%+v: %v", c, got)
 		}
-		if cfg.LoopbackBackupAdmin = true; (cfg.Validate() == nil) != strings.HasPrefix(c.meta, "127.") {
+		cfg.LoopbackBackupAdmin = true
+		if (cfg.Validate() == nil) != strings.HasPrefix(c.meta, "127.") {
 			t.Errorf("%+v: %v", c, cfg.Validate())
 		}
 	}

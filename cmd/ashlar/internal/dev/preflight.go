@@ -214,7 +214,8 @@ func inUse(taken []listenAddress) error {
 	}
 	var names, flags []string
 	for _, c := range taken {
-		if names = append(names, c.String()); !slices.Contains(flags, c.flag) {
+		names = append(names, c.String())
+		if !slices.Contains(flags, c.flag) {
 			flags = append(flags, c.flag)
 		}
 	}

@@ -300,7 +300,8 @@ func (d *Daemon) followEtcd(ctx context.Context) error {
 		return d.retire("it was removed from etcd")
 	}
 	if closed(server.StopNotify()) {
-		if d.unserve(); d.stopped.IsZero() {
+		d.unserve()
+		if d.stopped.IsZero() {
 			d.stopped = time.Now()
 		}
 		if time.Since(d.stopped) > stoppedMax {
@@ -361,7 +362,8 @@ func (d *Daemon) hurryJoin(hasData bool) error {
 		d.unready = 0
 		return nil
 	}
-	if d.unready++; d.unready != hurrySteps {
+	d.unready++
+	if d.unready != hurrySteps {
 		return nil
 	}
 	return d.stopEtcd()

@@ -64,7 +64,8 @@ func newSite(t *testing.T) *site {
 }
 
 func (s *site) check(err error) {
-	if s.Helper(); err != nil {
+	s.Helper()
+	if err != nil {
 		s.Fatal(err)
 	}
 }
@@ -74,7 +75,8 @@ func (s *site) await(what string, f func(context.Context) error) {
 	for end := time.Now().Add(guard); ; time.Sleep(50 * time.Millisecond) {
 		ctx, cancel := context.WithTimeout(s.Context(), 3*time.Second)
 		err := f(ctx)
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			return
 		}
 		if time.Now().After(end) {
@@ -86,7 +88,8 @@ func (s *site) await(what string, f func(context.Context) error) {
 func (s *site) node() *node {
 	n := &node{s: s, Dir: filepath.Join(s.TempDir(), "etcd"), IdentityDir: s.ca.Dir(s.T, time.Now(), trust.Metaserver), Address: freeport.Address(s.T)}
 	s.Cleanup(func() {
-		if n.kill(); s.Failed() {
+		n.kill()
+		if s.Failed() {
 			text, _ := os.ReadFile(n.Dir + ".log")
 			s.Logf("%s:\n%s", n.Address, text[max(0, len(text)-6000):])
 		}

@@ -127,7 +127,8 @@ func (d directory) setAside(why string) error {
 	}
 	for i, kept := len(entries)-1, 1; i >= 0; i-- {
 		if name := entries[i].Name(); strings.HasPrefix(name, removedPrefix) {
-			if kept++; kept > removedKept {
+			kept++
+			if kept > removedKept {
 				_ = os.RemoveAll(d.join(name)) // it only takes space
 			}
 		}

@@ -42,7 +42,8 @@ func Recover(ctx context.Context, dir string, r *metav1.EtcdRecovery) (*metav1.E
 // serveControl serves the local socket, which only the daemon's user and root can reach.
 func (d *Daemon) serveControl(ctx context.Context, c net.Conn) {
 	var q metav1.EtcdRequest
-	if _ = c.SetReadDeadline(time.Now().Add(handshakeMax)); etcdwire.Read(c, &q) != nil {
+	_ = c.SetReadDeadline(time.Now().Add(handshakeMax))
+	if etcdwire.Read(c, &q) != nil {
 		return
 	}
 	var err error
@@ -58,7 +59,8 @@ func (d *Daemon) recover(r *metav1.EtcdRecovery, others []*metav1.EtcdState) err
 	if err := checkRecovery(own, others, r.GetEmpty()); err != nil || !r.GetApply() {
 		return err
 	}
-	if d.failed = d.stopEtcd(); d.failed != nil {
+	d.failed = d.stopEtcd()
+	if d.failed != nil {
 		return d.failed
 	}
 	generation := max(own.GetGeneration()+1, time.Now().UnixMilli())

@@ -21,7 +21,8 @@ func (d *Daemon) serveCaller(ctx context.Context, c *trust.Conn) {
 	if _, err := io.ReadFull(c, first); err != nil {
 		return
 	}
-	if c.Unread(first); string(first) != etcdwire.Magic {
+	c.Unread(first)
+	if string(first) != etcdwire.Magic {
 		d.serveClient(ctx, c)
 		return
 	}
@@ -82,7 +83,8 @@ func (d *Daemon) servePeer(ctx context.Context, c net.Conn, q *metav1.EtcdReques
 		return
 	}
 	etcd, err := d.proxy.dial(ctx, peerSocket)
-	if d.reply(c, err); err == nil {
+	d.reply(c, err)
+	if err == nil {
 		splice(ctx, d.peers.watch(c, q.GetFrom().GetSelf().GetName()), etcd)
 	}
 }

@@ -204,7 +204,8 @@ func (h *Host) Detach(ctx context.Context, arg string, force bool) (*Detached, e
 		} else if b != nil {
 			err = errors.New("its binding belongs to another machine or program with this host's name")
 		}
-		if out.Unbound = err == nil; status.Code(err) == codes.NotFound {
+		out.Unbound = err == nil
+		if status.Code(err) == codes.NotFound {
 			out.UnbindError = "the cluster has no such volume"
 		} else if err != nil {
 			out.UnbindError = status.Convert(err).Message()

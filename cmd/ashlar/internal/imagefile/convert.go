@@ -34,7 +34,8 @@ func (im *Image) convert(ctx context.Context, f *imageFormat) error {
 		return fmt.Errorf("%s has no VHD footer, so it is truncated: %s. If it is a raw image, %s", im.subject(), again, im.asRaw())
 	}
 	in := &inspector{f: im.file, size: im.Size, canceled: ctx.Err}
-	if f.inspect(in); in.err != nil {
+	f.inspect(in)
+	if in.err != nil {
 		return fmt.Errorf("%s, a %s image, %w", im.subject(), f.title, in.err)
 	}
 	// A null backing file is a second safeguard against reading other files.

@@ -60,7 +60,8 @@ func (im *Image) download(ctx context.Context) error {
 		return fmt.Errorf("%s: %w", name, failed.Err)
 	}
 	im.closers = append(im.closers, r.Body.Close)
-	if b.ReadCloser = r.Body; r.StatusCode != http.StatusOK {
+	b.ReadCloser = r.Body
+	if r.StatusCode != http.StatusOK {
 		return fmt.Errorf("%s: the server returned %s", name, r.Status)
 	}
 	im.textType = documentType.MatchString(r.Header.Get("Content-Type"))

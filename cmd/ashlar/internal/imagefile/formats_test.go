@@ -310,7 +310,8 @@ func TestTruncatedRaw(t *testing.T) {
 		w.gives(Options{From: w.write("whole", b)})
 		im, err := Open(t.Context(), Options{From: w.path("whole")})
 		must(t, err)
-		if im.Close(); im.BlockSize() != block {
+		im.Close()
+		if im.BlockSize() != block {
 			t.Errorf("block size %d, want %d", im.BlockSize(), block)
 		}
 		w.disk = b[:len(b)-sector]

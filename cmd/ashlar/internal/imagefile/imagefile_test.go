@@ -22,7 +22,8 @@ import (
 // read returns the bytes of an image, and how many of them came in pieces.
 func read(t *testing.T, o Options) (all []byte, given int, err error) {
 	t.Helper()
-	if o.Idle = cmp.Or(o.Idle, time.Minute); o.Note == nil {
+	o.Idle = cmp.Or(o.Idle, time.Minute)
+	if o.Note == nil {
 		o.Note = func(string, ...any) {}
 	}
 	im, err := Open(t.Context(), o)

@@ -55,7 +55,8 @@ func (in *inspector) need(at, length uint64) {
 func (in *inspector) read(at, length uint64) []byte {
 	b := make([]byte, length)
 	in.fail(in.canceled())
-	if in.need(at, length); in.err == nil {
+	in.need(at, length)
+	if in.err == nil {
 		if _, err := in.f.ReadAt(b, int64(at)); err != nil {
 			in.fail(fmt.Errorf("cannot be read: %w", err))
 			clear(b)

@@ -109,14 +109,16 @@ func (s *source) Read(p []byte) (n int, err error) {
 	if err = s.canceled(); err == nil {
 		n, err = s.r.Read(p)
 	}
-	if s.read += int64(n); s.sum != nil {
+	s.read += int64(n)
+	if s.sum != nil {
 		s.sum.Write(p[:n])
 		if errors.Is(err, io.EOF) && !bytes.Equal(s.sum.Sum(nil), s.want) {
 			err = fmt.Errorf("the SHA-256 of its %d bytes is %x, but --sha256 is %x: download it again, and check that the checksum belongs to this file",
 				s.read, s.sum.Sum(nil), s.want)
 		}
 	}
-	if s.err = err; err != nil && !errors.Is(err, io.EOF) {
+	s.err = err
+	if err != nil && !errors.Is(err, io.EOF) {
 		s.err = layerError{err}
 	}
 	return n, s.err

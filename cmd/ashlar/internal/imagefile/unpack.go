@@ -109,14 +109,16 @@ func (im *Image) unpack(ctx context.Context) error {
 // peek reads the first bytes of the innermost layer into im.head.
 func (im *Image) peek() (err error) {
 	var n int
-	if im.head = make([]byte, headBytes); im.file != nil {
+	im.head = make([]byte, headBytes)
+	if im.file != nil {
 		n, err = im.file.ReadAt(im.head, 0)
 	} else {
 		var head []byte
 		head, err = im.stream.Peek(headBytes)
 		n = copy(im.head, head)
 	}
-	switch im.head = im.head[:n]; {
+	im.head = im.head[:n]
+	switch {
 	case err != nil && !errors.Is(err, io.EOF):
 		return fmt.Errorf("%s: %w", im.Name, err)
 	case n == 0:
@@ -145,7 +147,8 @@ type layer struct {
 
 func (l *layer) Read(p []byte) (n int, err error) {
 	if l.err == nil {
-		if n, l.err = l.r.Read(p); l.err != nil && !errors.Is(l.err, io.EOF) {
+		n, l.err = l.r.Read(p)
+		if l.err != nil && !errors.Is(l.err, io.EOF) {
 			l.err = explain(l.kind, l.err)
 		}
 	}

@@ -23,7 +23,8 @@ func inspectVHDX(in *inspector) {
 	h := in.read(vhdxRegionTableAt, 16)
 	for _, r := range in.table(vhdxRegionTableAt+16, min(uint64(le.Uint32(h[8:])), vhdxEntriesMax), 32) {
 		at, length := le.Uint64(r[16:]), uint64(le.Uint32(r[24:]))
-		switch in.need(at, length); string(r[:16]) {
+		in.need(at, length)
+		switch string(r[:16]) {
 		case vhdxBAT:
 			batAt, batBytes = at, length
 		case vhdxMetadata:
@@ -36,7 +37,8 @@ func inspectVHDX(in *inspector) {
 		switch at := metadataAt + uint64(le.Uint32(item[16:])); string(item[:16]) {
 		case vhdxFileParameters:
 			b := in.read(at, 8)
-			if block = uint64(le.Uint32(b)); le.Uint32(b[4:])&vhdxHasParent != 0 {
+			block = uint64(le.Uint32(b))
+			if le.Uint32(b[4:])&vhdxHasParent != 0 {
 				in.fail(errors.New("is a differencing disk, which needs its parent: merge it first (Merge-VHD)"))
 			}
 		case vhdxDiskSize:

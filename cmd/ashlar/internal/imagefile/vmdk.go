@@ -39,7 +39,8 @@ func inspectVMDK(in *inspector) {
 	}
 	if in.err == nil && le.Uint64(h[56:]) == vmdkDirectoryAtEnd {
 		// The file ends with a marker, the footer and the end-of-stream marker.
-		if h = in.read(uint64(max(in.size-2*sector, 0)), sector); !has(h, 0, vmdkMagic) || le.Uint64(h[56:]) == vmdkDirectoryAtEnd {
+		h = in.read(uint64(max(in.size-2*sector, 0)), sector)
+		if !has(h, 0, vmdkMagic) || le.Uint64(h[56:]) == vmdkDirectoryAtEnd {
 			in.truncated("its footer")
 		}
 	}
@@ -58,7 +59,8 @@ func inspectVMDK(in *inspector) {
 			if at <= sector { // 0 is not allocated, and 1 is a grain of zeroes
 				continue
 			}
-			if last = max(last, at); flags&vmdkMarkers == 0 {
+			last = max(last, at)
+			if flags&vmdkMarkers == 0 {
 				in.need(at, part(i*perTable+j, grain, capacity)*sector)
 			}
 		}

@@ -39,7 +39,8 @@ func (c *Config) EffectiveEtcd() (*daemon.EtcdConfig, error) {
 
 // UseEtcd sets the keys with which a metaserver finds etcd.
 func (c *Config) UseEtcd(m *metaserver.Config) {
-	if m.Etcd, m.BuiltinEtcd = c.Etcd, c.RunsEtcd(); m.BuiltinEtcd {
+	m.Etcd, m.BuiltinEtcd = c.Etcd, c.RunsEtcd()
+	if m.BuiltinEtcd {
 		cfg, _ := c.EffectiveEtcd() // etcdSpec reports the error
 		m.Etcd = []string{cfg.Advertised()}
 	}

@@ -183,7 +183,8 @@ func (d *descriptors) add(c syscall.Conn) (fd int) {
 	if err == nil {
 		_ = raw.Control(func(from uintptr) { fd, err = unix.FcntlInt(from, unix.F_DUPFD, 3) }) // only the loop closes c
 	}
-	if d.err = errors.Join(d.err, err); err == nil {
+	d.err = errors.Join(d.err, err)
+	if err == nil {
 		d.fds = append(d.fds, fd)
 	}
 	return fd
@@ -226,7 +227,8 @@ func (s *supervisor) restore(saved *savedState) {
 		if i := slices.IndexFunc(s.specs, func(w *spec) bool { return w.name == d.GetName() }); i >= 0 {
 			p.spec = s.specs[i]
 		}
-		if s.processes = append(s.processes, p); sp.PID != 0 {
+		s.processes = append(s.processes, p)
+		if sp.PID != 0 {
 			p.running, _ = os.FindProcess(sp.PID) // it has no errors on Linux
 			p.output = &output{name: p.spec.name, pipe: reexec.Inherit(sp.Pipe), log: s.logs.of(p.spec.name), lines: sp.Output}
 			s.watch(p)
@@ -234,7 +236,8 @@ func (s *supervisor) restore(saved *savedState) {
 	}
 	for _, so := range saved.Orders {
 		o := &order{status: so.Status, upgrade: so.Upgrade, restartGateway: so.RestartGateway}
-		if s.orders = append(s.orders, o); o.running() {
+		s.orders = append(s.orders, o)
+		if o.running() {
 			s.begin(o, s.upgrade)
 		}
 	}

@@ -46,7 +46,8 @@ func TestMain(m *testing.M) {
 	default:
 		err = fakeDaemon(ctx, dir, os.Args[1], os.Args[2:])
 	}
-	if stop(); err != nil {
+	stop()
+	if err != nil {
 		fmt.Fprintf(os.Stderr, "ashlar: %v\n", err)
 		syscall.Exit(1)
 	}

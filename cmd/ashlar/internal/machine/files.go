@@ -64,7 +64,8 @@ func (s *supervisor) collect(ctx context.Context, name string) *metav1.DaemonFil
 		return out
 	}
 	log := s.logs.of(name).read()
-	if add("log.jsonl", log.Recent, ""); len(log.Crash) > 0 {
+	add("log.jsonl", log.Recent, "")
+	if len(log.Crash) > 0 {
 		add("crash.jsonl", log.Crash, "")
 	}
 	switch {

@@ -127,7 +127,8 @@ func (in *installation) examine(ctx context.Context) *binary {
 	in.busy.Lock()
 	defer in.busy.Unlock()
 	b := &binary{}
-	switch b.file, b.err = os.Stat(in.path); {
+	b.file, b.err = os.Stat(in.path)
+	switch {
 	case b.err != nil:
 		b.err = fmt.Errorf("the installed binary is missing (%w): install the package again", b.err)
 	case isRunning(in.path):

@@ -130,7 +130,8 @@ func (o *output) split(data []byte, last bool) {
 			break
 		}
 		o.logLine(line)
-		if rest = rest[len(line):]; whole {
+		rest = rest[len(line):]
+		if whole {
 			rest = rest[1:]
 		}
 	}
@@ -159,7 +160,8 @@ func (o *output) logLine(line []byte) {
 	}
 	entry, to := textLine(level, o.name, text), io.Writer(o.log)
 	if l.Reason != "" {
-		if l.Failure += len(entry); l.Failure > tailMax/2 { // the other goroutines must not push the cause out of the tail
+		l.Failure += len(entry)
+		if l.Failure > tailMax/2 { // the other goroutines must not push the cause out of the tail
 			to = o.log.queue
 		}
 	}

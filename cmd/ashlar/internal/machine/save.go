@@ -82,7 +82,8 @@ func copyComments(to, from *yaml.Node) {
 	if to.Kind != from.Kind {
 		return
 	}
-	if to.LineComment = from.LineComment; from.LineComment != "" {
+	to.LineComment = from.LineComment
+	if from.LineComment != "" {
 		to.Style = cmp.Or(from.Style&yaml.FlowStyle, to.Style)
 	}
 	step := 1

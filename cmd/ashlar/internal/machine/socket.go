@@ -56,7 +56,8 @@ func (k *statusSocket) listen(c *Config) error {
 // pause makes callers wait until resume is called. A caller whose connection is closed would take the service for stopped.
 // It returns nil if there is no socket.
 func (k *statusSocket) pause() (l *net.UnixListener, resume func()) {
-	if l = k.listener.Load(); l == nil {
+	l = k.listener.Load()
+	if l == nil {
 		return nil, nil
 	}
 	_ = l.SetDeadline(time.Now()) // it is open
@@ -86,7 +87,8 @@ func (s *supervisor) serveStatus(ctx context.Context, c *Config) {
 			_ = json.NewEncoder(conn).Encode(s.published.Load().state) // the caller reports errors
 			wg.Go(func() { s.serveRequest(ctx, conn) })
 		}
-		if s.socket.mu.Unlock(); err != nil {
+		s.socket.mu.Unlock()
+		if err != nil {
 			sleep(ctx, tickEvery)
 		}
 	}

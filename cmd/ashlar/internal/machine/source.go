@@ -60,10 +60,12 @@ func (s *source) changed() *Config {
 	}
 	text, err := readFile(s.file)
 	settled := bytes.Equal(text, s.seen)
-	if s.readAt, s.seen = time.Now(), text; !settled {
+	s.readAt, s.seen = time.Now(), text
+	if !settled {
 		return nil
 	}
-	if s.unreadable = err; err != nil || bytes.Equal(text, s.text) {
+	s.unreadable = err
+	if err != nil || bytes.Equal(text, s.text) {
 		return nil
 	}
 	var c *Config

@@ -21,7 +21,8 @@ func TestStatusTakesPIDFromKernel(t *testing.T) {
 		}
 	}()
 	s, err := Status(c)
-	if check(t, err); s.PID != os.Getpid() {
+	check(t, err)
+	if s.PID != os.Getpid() {
 		t.Errorf("PID %d, want %d", s.PID, os.Getpid())
 	}
 	if !c.HasRun() || c.ForgetRun() != nil || c.HasRun() {

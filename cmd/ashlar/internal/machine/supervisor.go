@@ -101,7 +101,8 @@ func (s *supervisor) run(ctx context.Context, c *Config, saved *savedState, hang
 	s.identity, _ = trust.Open(c.IdentityDir, trust.Gateway, nil) // followCertificate gets the error again
 	removed, _ := os.ReadFile(c.runFile("removed"))
 	s.removedID = string(removed)
-	if s.use(c); saved != nil {
+	s.use(c)
+	if saved != nil {
 		s.restore(saved)
 	}
 	s.step()
@@ -177,7 +178,8 @@ func (s *supervisor) step() {
 		} else if c != nil {
 			s.use(c)
 		}
-		if s.followCertificate(); !s.removed() && !s.ending {
+		s.followCertificate()
+		if !s.removed() && !s.ending {
 			wanted = s.wanted()
 		}
 	}
@@ -215,14 +217,16 @@ func (s *supervisor) reconcile(wanted []*spec) bool {
 		if i := slices.IndexFunc(s.processes, func(p *process) bool { return p.spec.name == w.name }); i >= 0 {
 			p = s.processes[i]
 		}
-		switch kept = append(kept, p); {
+		kept = append(kept, p)
+		switch {
 		case p.running != nil && (!p.spec.same(w) || !p.stopping.IsZero()):
 			obsolete = append(obsolete, p)
 			continue
 		case !p.spec.same(w): // the change may be the remedy
 			p.next, p.delay, p.exited = time.Time{}, 0, ""
 		}
-		if p.spec = w; p.running == nil {
+		p.spec = w
+		if p.running == nil {
 			s.start(p)
 		}
 	}
@@ -287,7 +291,8 @@ func (s *supervisor) publish() {
 	}
 	before := &State{}
 	if old := s.published.Swap(&snapshot{state, report}); old != nil {
-		if before = old.state; old.report.GetOrder() != report.GetOrder() {
+		before = old.state
+		if old.report.GetOrder() != report.GetOrder() {
 			select {
 			case s.news <- struct{}{}:
 			default:

@@ -165,7 +165,8 @@ func TestDelayDoublesUpToALimit(t *testing.T) {
 		delays = append(delays, p.delay/delayMin)
 	}
 	p.started = time.Now().Add(-2 * stableAfter)
-	if s.failed(p, ""); !slices.Equal(delays, []time.Duration{1, 2, 4, 8, 16, 32, 40, 40}) || p.delay != delayMin {
+	s.failed(p, "")
+	if !slices.Equal(delays, []time.Duration{1, 2, 4, 8, 16, 32, 40, 40}) || p.delay != delayMin {
 		t.Errorf("delays of %d times %v, and %v after a long run", delays, delayMin, p.delay)
 	}
 }

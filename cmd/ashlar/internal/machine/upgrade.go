@@ -42,7 +42,8 @@ var electionsMax = 2 * time.Second
 // what runs the installed build.
 func (s *supervisor) upgrade(ctx context.Context, o *order) error {
 	if err := s.until(ctx, func() (bool, error) {
-		if o.setStep("checking the installed binary"); len(s.stopped) > 0 {
+		o.setStep("checking the installed binary")
+		if len(s.stopped) > 0 {
 			return false, errors.New("the cluster is shutting down: cancel that first")
 		}
 		return true, nil
@@ -120,7 +121,8 @@ func (u *rollout) replace(ctx context.Context, p *process) error {
 		return u.handOver(ctx, p, &was)
 	}
 	if err := u.call(ctx, func() {
-		if u.order.setStep("restarting " + p.spec.name); p.running == was.running {
+		u.order.setStep("restarting " + p.spec.name)
+		if p.running == was.running {
 			p.awaited, p.next = p.awaited || !unready, time.Time{}
 			u.stop(p)
 		}
@@ -153,7 +155,8 @@ func (u *rollout) await(ctx context.Context, p *process) error {
 		if began.IsZero() {
 			began, awaited, exits = time.Now(), p.awaited, p.restarts
 		}
-		switch name := p.spec.name; {
+		name := p.spec.name
+		switch {
 		case !slices.Contains(u.processes, p): // removed from the file
 			return true, nil
 		case u.stuck(p):
@@ -230,7 +233,8 @@ func (s *supervisor) noteHandover(p *process, run *os.Process, h daemon.Handover
 	if h.State != daemon.HandoverDone && h.Version == p.build.Version {
 		return
 	}
-	if p.build = (build{Version: h.Version}); h.State == daemon.HandoverDone {
+	p.build = (build{Version: h.Version})
+	if h.State == daemon.HandoverDone {
 		p.handover.PauseMs, p.handover.DroppedSessions = uint32(h.PauseMs), uint32(h.DroppedSessions)
 	}
 	if b := s.installed.last.Load(); b != nil && b.Build.Version == h.Version {

@@ -69,7 +69,8 @@ func TestUpgradeAndWayBack(t *testing.T) {
 		if debug := strings.Contains(r.read("lib/run/gateway.yaml"), "debug"); debug != (path == v2) {
 			t.Errorf("the gateway of %s has the configuration of the other release", version)
 		}
-		if r.expect(r.upgrade(version, false), ""); changes(r.takeEvents()) != "" {
+		r.expect(r.upgrade(version, false), "")
+		if changes(r.takeEvents()) != "" {
 			t.Error("a repeated upgrade has changed something")
 		}
 	}
@@ -171,7 +172,8 @@ func TestGatewayThatRefusesIsNotRestarted(t *testing.T) {
 		t.Errorf("%+v", s)
 	}
 	r.expect(r.upgrade(v2, true), "")
-	if r.expectVersions(v2); changes(r.takeEvents()) != restartOf("gateway") {
+	r.expectVersions(v2)
+	if changes(r.takeEvents()) != restartOf("gateway") {
 		t.Errorf("events:\n%s", r.read("events"))
 	}
 
@@ -180,7 +182,8 @@ func TestGatewayThatRefusesIsNotRestarted(t *testing.T) {
 	version := r.install(self())
 	check(t, syscall.Kill(r.pids("gateway")[1], syscall.SIGHUP))
 	r.await("its version", func(s *State) bool { return s.Daemon("gateway").GetVersion() == version })
-	if r.expect(r.upgrade(version, false), ""); changes(r.takeEvents()) != "handover gateway" {
+	r.expect(r.upgrade(version, false), "")
+	if changes(r.takeEvents()) != "handover gateway" {
 		t.Errorf("events:\n%s", r.read("events"))
 	}
 }
@@ -309,7 +312,8 @@ func TestStopOrders(t *testing.T) {
 	r.expect(r.outcome(cluster, last), "keeps running")
 	r.expect(r.outcome(cluster, stopOrderOf("d", run, "gateway")), "keeps running")
 	r.expect(r.outcome(cluster, &metav1.MachineOrder{Id: "e"}), "does not know this kind of order")
-	if r.awaitReady(); strings.Contains(r.takeEvents(), "stop") {
+	r.awaitReady()
+	if strings.Contains(r.takeEvents(), "stop") {
 		t.Errorf("events:\n%s", r.read("events"))
 	}
 }

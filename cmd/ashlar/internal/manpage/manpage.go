@@ -102,7 +102,8 @@ func options(c *cobra.Command) string {
 func paragraphs(text string) string {
 	var b strings.Builder
 	for line := range strings.Lines(strings.Trim(text, "\n")) {
-		switch line = strings.TrimRight(line, " \t\n"); {
+		line = strings.TrimRight(line, " \t\n")
+		switch {
 		case line == "":
 			b.WriteString(".PP\n")
 		case line[0] == ' ' || line[0] == '\t':
@@ -120,7 +121,8 @@ var literals = strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "`", `\(ga
 
 // escape returns a text as one line that is not a troff request.
 func escape(text string) string {
-	if text = literals.Replace(text); strings.HasPrefix(text, ".") {
+	text = literals.Replace(text)
+	if strings.HasPrefix(text, ".") {
 		return `\&` + text
 	}
 	return text

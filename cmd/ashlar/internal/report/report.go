@@ -207,7 +207,8 @@ func (c *collector) versions(state *metav1.ClusterStatusReply, machines []*metav
 		}
 	}
 	row := func(daemon, version, admin string) {
-		if fmt.Fprintf(table, "%s\t%s\n", daemon, version); supervised[daemon] {
+		fmt.Fprintf(table, "%s\t%s\n", daemon, version)
+		if supervised[daemon] {
 			return
 		}
 		c.miss(daemon, "it was started by hand or by ashlar dev, so add its configuration and log yourself; its metrics and profiles are at "+cmp.Or(admin, "its admin-listen"))

@@ -54,7 +54,8 @@ func newRack(t *testing.T, settings ...string) *rack {
 	t.Helper()
 	s := transcript.New(t)
 	t.Cleanup(func() {
-		if steps := s.String(); t.Failed() {
+		steps := s.String()
+		if t.Failed() {
 			t.Logf("the last steps:\n%s", steps[max(0, len(steps)-4000):])
 		}
 	})

@@ -149,7 +149,8 @@ func atsHeartbeat(p *Probe) (string, error) {
 	for time.Now().Before(stop) && failed == nil {
 		won := false
 		d, err := timed(func() (err error) { won, err = swap(p, p.Host, 0, v, v+1); return err })
-		if failed = err; err == nil && !won {
+		failed = err
+		if err == nil && !won {
 			failed = fmt.Errorf("heartbeat %d miscompares although nobody else wrote", beats)
 		}
 		v, worst, beats = v+1, max(worst, d), beats+1

@@ -204,7 +204,8 @@ func odxCopy(p *Probe) (string, error) {
 	var worst time.Duration
 	step := func(what string, f func() error) error {
 		d, err := timed(f)
-		if worst = max(worst, d); err == nil && d > 4*time.Second {
+		worst = max(worst, d)
+		if err == nil && d > 4*time.Second {
 			err = fmt.Errorf("took %v", d)
 		}
 		if err != nil {

@@ -112,7 +112,8 @@ func (r *run) describeAdopted(ctx context.Context, found []*handStarted) (cfg *m
 	}
 	holder := identity(cfg).Holder()
 	host, _ := os.Hostname() // an empty name is refused below
-	if cfg.Name = cmp.Or(holder.Name, r.Name, host); r.Name != "" && r.Name != cfg.Name {
+	cfg.Name = cmp.Or(holder.Name, r.Name, host)
+	if r.Name != "" && r.Name != cfg.Name {
 		return nil, fmt.Errorf("this machine has joined as %s: leave out --name", cfg.Name)
 	}
 	if err := trust.CheckName(cfg.Name); err != nil {
@@ -174,7 +175,8 @@ func (r *run) placeConsole(ctx context.Context, cfg *machine.Config) {
 // those that it needs, because stopping a unit also stops the units that require it.
 func toReplace(cfg *machine.Config, found []*handStarted) (old []*handStarted, err error) {
 	for _, d := range found {
-		if d.name = cfg.DaemonAt(d.role.Name, d.listen()); d.name == "" {
+		d.name = cfg.DaemonAt(d.role.Name, d.listen())
+		if d.name == "" {
 			return nil, fmt.Errorf("this machine is already set up, and %s is not in %s: stop it, or add it to that file", d, machine.DefaultFile)
 		}
 		if d.process != nil {

@@ -209,7 +209,8 @@ func inspect(pid int, role daemon.Role, args []string) (*handStarted, error) {
 	if d.cfg, err = role.ConfigOf(args, procList(pid, "environ"), cwd); err != nil {
 		return nil, fmt.Errorf("cannot read the configuration of the %s that runs as process %d (%w): restore it, or stop that process", role.Name, pid, err)
 	}
-	if d.unit = unitOf(pid, d.parent); slices.Contains(restarters, procName(d.parent)) {
+	d.unit = unitOf(pid, d.parent)
+	if slices.Contains(restarters, procName(d.parent)) {
 		d.unit, d.restarter = "", describeProcess(d.parent)
 	}
 	return d, nil

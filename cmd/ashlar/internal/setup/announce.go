@@ -29,10 +29,12 @@ func setAnnounce(cfg *machine.Config, announce *bool) {
 	maps.Copy(all, cfg.Overrides)
 	maps.Copy(keys, all[role])
 	delete(keys, announceKey)
-	if cfg.Portals = nil; !*announce {
+	cfg.Portals = nil
+	if !*announce {
 		keys[announceKey], cfg.Portals = false, []string{net.JoinHostPort("127.0.0.1", portalPort)}
 	}
-	if all[role] = keys; len(keys) == 0 {
+	all[role] = keys
+	if len(keys) == 0 {
 		delete(all, role)
 	}
 	cfg.Overrides = all

@@ -40,7 +40,8 @@ func (p *DiskPlan) checkDirectory(d *PlannedDisk, exists bool) error {
 	if point := p.fstab.missing(d.Dir, m); point != "" {
 		return fmt.Errorf("%s lists a file system at %s, but it is not mounted: mount it (mount %s), or remove its line", p.host.fstab, point, point)
 	}
-	if p.recognize(d); !d.Known {
+	p.recognize(d)
+	if !d.Known {
 		if err := p.checkPlace(d.Dir, m); err != nil {
 			return err
 		}
@@ -97,7 +98,8 @@ func (p *DiskPlan) checkContent(d *PlannedDisk, dir string) error {
 	if err != nil {
 		return fmt.Errorf("cannot tell whose data is on %s: %w. Check the disk, or use another one", d.Path, err)
 	}
-	if d.Chunkserver = uint64(owner.ID); d.Known && (owner.ID == 0 || p.request.Cluster == nil) {
+	d.Chunkserver = uint64(owner.ID)
+	if d.Known && (owner.ID == 0 || p.request.Cluster == nil) {
 		return nil
 	}
 	if owner.ID != 0 && !bytes.Equal(owner.Cluster[:], p.request.Cluster) {

@@ -105,7 +105,8 @@ func (p *DiskPlan) checkDevice(ctx context.Context, d *PlannedDisk) error {
 	if err != nil {
 		return err
 	}
-	if d.Format = c.uuid == ""; d.Format {
+	d.Format = c.uuid == ""
+	if d.Format {
 		if !p.request.Format {
 			return fmt.Errorf("%s has no file system: add --format to format it with XFS", d.Path)
 		}
@@ -115,14 +116,16 @@ func (p *DiskPlan) checkDevice(ctx context.Context, d *PlannedDisk) error {
 	}
 	d.Dir = mounted
 	if line, ok := p.fstab.of(c.uuid); ok && !d.Format && mounted == "" {
-		if d.Dir = line.point; p.host.mountNumber(d.Dir) == 0 || p.mounts.Of(d.Dir).Point == d.Dir {
+		d.Dir = line.point
+		if p.host.mountNumber(d.Dir) == 0 || p.mounts.Of(d.Dir).Point == d.Dir {
 			return fmt.Errorf("%s mounts the file system of %s at %s: specify that directory instead, or remove the line", p.host.fstab, d.Path, d.Dir)
 		}
 	}
 	if d.Dir == "" {
 		d.Dir = p.host.mountPoint(p.freeNumber(p.vacant))
 	}
-	if p.recognize(d); !d.Known {
+	p.recognize(d)
+	if !d.Known {
 		for _, o := range p.Config() {
 			if blockdev.Within(d.Dir, blockdev.Resolve(o.Dir)) {
 				return fmt.Errorf("%s would be mounted at %s, inside the disk %s: mount it elsewhere yourself, and specify that directory", d.Path, d.Dir, o.Dir)
@@ -212,7 +215,8 @@ func (p *DiskPlan) applyDevice(ctx context.Context, d *PlannedDisk) error {
 // format makes a file system and returns its UUID. unfinished is that of an interrupted attempt, or empty.
 func (h diskHost) format(ctx context.Context, d blockdev.Device, unfinished string) (uuid string, err error) {
 	args := []string{"-q", "-f"}
-	if uuid = unfinished; uuid == "" {
+	uuid = unfinished
+	if uuid == "" {
 		args = []string{"-q"} // mkfs.xfs looks for signatures too
 		b := make([]byte, 16)
 		_, _ = rand.Read(b)                         // Read never fails

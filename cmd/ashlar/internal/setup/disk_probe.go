@@ -82,7 +82,8 @@ func (h diskHost) checkWhole(ctx context.Context, partition blockdev.Device) err
 	if err != nil {
 		return err
 	}
-	if types = slices.DeleteFunc(types, func(t string) bool { return t == "dos" || t == "gpt" || t == "PMBR" }); len(types) > 0 {
+	types = slices.DeleteFunc(types, func(t string) bool { return t == "dos" || t == "gpt" || t == "PMBR" })
+	if len(types) > 0 {
 		return unusable(useAnother, "is a partition of %s, which has a signature (%s)", whole.Path, types[0])
 	}
 	return nil
@@ -240,7 +241,8 @@ func (h diskHost) readContent(ctx context.Context, d blockdev.Device) (deviceCon
 		types = append(types, "xfs")
 	}
 	slices.Sort(types)
-	switch types = slices.Compact(types); {
+	types = slices.Compact(types)
+	switch {
 	case len(types) == 0:
 		return deviceContent{}, nil
 	case len(types) == 1 && sb.label == diskLabel && !sb.inProgress:

@@ -43,7 +43,8 @@ func (h diskHost) inspect(dir string) DiskState {
 	done := make(chan DiskState, 1)
 	go func() { // on a disk that hangs, it ends with the process
 		s := DiskState{Location: location}
-		if s.Owner, s.Err = chunkserver.ReadDir(dir); s.Err == nil {
+		s.Owner, s.Err = chunkserver.ReadDir(dir)
+		if s.Err == nil {
 			s.Space, s.Err = vfs.OS().Space(dir)
 		}
 		if errors.Is(s.Err, fs.ErrNotExist) {

@@ -52,7 +52,8 @@ func newDiskLab(t *testing.T) *diskLab {
 }
 
 func (l *diskLab) must(err error) {
-	if l.t.Helper(); err != nil {
+	l.t.Helper()
+	if err != nil {
 		l.t.Fatal(err)
 	}
 }
@@ -98,7 +99,8 @@ func (l *diskLab) add(existing []machine.Disk, paths ...string) *DiskPlan {
 }
 
 func (l *diskLab) says(got any, want string) {
-	if l.t.Helper(); !strings.Contains(fmt.Sprint(got), want) {
+	l.t.Helper()
+	if !strings.Contains(fmt.Sprint(got), want) {
 		l.t.Errorf("no %q in: %v", want, got)
 	}
 }
@@ -109,7 +111,8 @@ func (l *diskLab) refuses(device, why string) {
 	const sum = "dd if=%s bs=1M count=1 iflag=direct status=none | cksum"
 	before := l.sh(sum, device)
 	_, err := l.plan(nil, device)
-	if l.says(err, why); l.sh(sum, device) != before {
+	l.says(err, why)
+	if l.sh(sum, device) != before {
 		l.t.Errorf("%s has changed", device)
 	}
 }

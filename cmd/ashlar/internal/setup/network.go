@@ -26,7 +26,8 @@ const (
 
 // chooseAddress returns the machine's address for traffic within the cluster. old is its former address, or empty.
 func (r *run) chooseAddress(ctx context.Context, old string, questions bool) (address string, err error) {
-	if address = r.Address; address == "" {
+	address = r.Address
+	if address == "" {
 		candidates := ownAddresses()
 		if r.Token != nil {
 			if candidates, err = addressesTowards(ctx, r.metaservers()); err != nil {
@@ -153,7 +154,8 @@ func setAddresses(cfg *machine.Config, address string, portals []string) error {
 			}
 			host = ip.String()
 		}
-		if portal = net.JoinHostPort(host, port); !slices.Contains(cfg.Portals, portal) {
+		portal = net.JoinHostPort(host, port)
+		if !slices.Contains(cfg.Portals, portal) {
 			cfg.Portals = append(cfg.Portals, portal)
 		}
 	}
@@ -261,7 +263,8 @@ func connectAll(ctx context.Context, from string, addresses []string) []error {
 	for n, address := range addresses {
 		wg.Go(func() {
 			var conn net.Conn
-			if conn, errs[n] = dialer(from).DialContext(ctx, "tcp", address); errs[n] == nil {
+			conn, errs[n] = dialer(from).DialContext(ctx, "tcp", address)
+			if errs[n] == nil {
 				_ = conn.Close() // nothing was written
 			}
 		})

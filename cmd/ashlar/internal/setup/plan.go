@@ -78,8 +78,10 @@ func (r *run) describeMachine(ctx context.Context, p *plan, questions bool) (err
 		}
 		*value = cmp.Or(*value, proposal)
 	}
-	if held := identity(cfg).Machine().Name; p.member {
-		if r.Name = cmp.Or(r.Name, held); r.Name != held {
+	held := identity(cfg).Machine().Name
+	if p.member {
+		r.Name = cmp.Or(r.Name, held)
+		if r.Name != held {
 			return fmt.Errorf("this machine has already joined as %s: leave out --name", held)
 		}
 	}

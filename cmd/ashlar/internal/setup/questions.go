@@ -46,7 +46,8 @@ func (r *run) askDisks(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if r.Disks = strings.Fields(answer); len(r.Disks) == 0 {
+	r.Disks = strings.Fields(answer)
+	if len(r.Disks) == 0 {
 		return noDisk(ctx)
 	}
 	devices := slices.DeleteFunc(slices.Clone(r.Disks), func(path string) bool {
@@ -59,7 +60,8 @@ func (r *run) askDisks(ctx context.Context) error {
 	if answer, err = r.Ask(ctx, "Format "+strings.Join(devices, " and ")+"? Type yes or no", "no"); err != nil {
 		return err
 	}
-	if r.Format = answer == "yes"; !r.Format {
+	r.Format = answer == "yes"
+	if !r.Format {
 		return errors.New("nothing was changed: run the command again, with other disks or with the answer yes")
 	}
 	return nil

@@ -104,7 +104,8 @@ func (r *run) beginReset(ctx context.Context, cfg *machine.Config) (file string,
 	if err != nil {
 		return "", err
 	}
-	if file = resetKeeping; erase {
+	file = resetKeeping
+	if erase {
 		file = resetErasing
 	}
 	err = r.step(ctx, "Stopping the service", func(ctx context.Context) error { return r.service.Stop(ctx, cfg) })

@@ -55,7 +55,8 @@ func TestUnfinishedSetupDoesNotOwnLaterData(t *testing.T) {
 	l.says(Run(t.Context(), &again), "ashlar setup --adopt")
 	l.says(Adopt(t.Context(), l.options, nil), "ashlar setup --reset")
 	l.must(l.reset())
-	if l.checkKept(); holdsData(setupFile) {
+	l.checkKept()
+	if holdsData(setupFile) {
 		t.Error("the setup is still unfinished")
 	}
 }

@@ -193,13 +193,15 @@ func (r *run) move(ctx context.Context, next *machine.Config) (moved bool, err e
 		peers = append(slices.Clone(peers), next.Name+"="+next.Address)
 	}
 	if len(r.Meta) > 0 && r.Token == nil {
-		if moved, err = true, trust.AddMetaservers(next.IdentityDir, r.Meta); err != nil {
+		moved, err = true, trust.AddMetaservers(next.IdentityDir, r.Meta)
+		if err != nil {
 			return false, err
 		}
 	}
 	for _, peer := range peers {
 		name, address, _ := strings.Cut(peer, "=")
-		if moved, err = true, trust.MoveMachine(next.IdentityDir, name, address); err != nil {
+		moved, err = true, trust.MoveMachine(next.IdentityDir, name, address)
+		if err != nil {
 			return false, err
 		}
 	}

@@ -98,10 +98,12 @@ func TestRegisterSizes(t *testing.T) {
 func TestSort(t *testing.T) {
 	a := Registration{Targets: []string{"b", "a", "b"}, Portals: []Portal{{v4(1, 1, 1, 2), 2, 3}, {v4(1, 1, 1, 1), 2, 4}, {v4(1, 1, 1, 1), 2, 3}}}
 	b := Registration{Targets: []string{"a", "b"}, Portals: []Portal{{v4(1, 1, 1, 1), 2, 3}, {v4(1, 1, 1, 2), 2, 3}}}
-	if a.Sort(); !a.Equal(&b) {
+	a.Sort()
+	if !a.Equal(&b) {
 		t.Errorf("%+v", a)
 	}
-	if b.Portals[0].Port++; a.Equal(&b) {
+	b.Portals[0].Port++
+	if a.Equal(&b) {
 		t.Error("different ports are equal")
 	}
 }
@@ -122,7 +124,8 @@ func reply(payload []byte, size int) []byte {
 			out = binary.BigEndian.AppendUint16(out, v)
 		}
 		out = append(out, payload[:n]...)
-		if payload = payload[n:]; len(payload) == 0 {
+		payload = payload[n:]
+		if len(payload) == 0 {
 			return out
 		}
 	}

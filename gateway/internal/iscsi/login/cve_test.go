@@ -46,14 +46,16 @@ func TestHostileTextInLogin(t *testing.T) {
 	for _, c := range hostileText {
 		t.Run(c.name, func(t *testing.T) {
 			h := newHost(t, DefaultConfig(), newTestEnv())
-			if h.say(oper, oper, normal...); h.err != nil {
+			h.say(oper, oper, normal...)
+			if h.err != nil {
 				t.Fatal(h.err)
 			}
 			req := h.req
 			req.CSG, req.Continue, req.Data = oper, c.more, c.data
 			var resp pdu.LoginResponse
 			for range maxLoginRequests + 1 {
-				if resp = h.send(req); h.err != nil || !c.repeat {
+				resp = h.send(req)
+				if h.err != nil || !c.repeat {
 					break
 				}
 			}

@@ -161,7 +161,8 @@ func TestPermit(t *testing.T) {
 	h.wantStatus(StatusTargetError)
 	env.target.Auth = Auth{}
 	h = newHost(t, DefaultConfig(), env)
-	if h.say(sec, full, with("AuthMethod=None")...); h.done == nil {
+	h.say(sec, full, with("AuthMethod=None")...)
+	if h.done == nil {
 		t.Error(h.err)
 	}
 }

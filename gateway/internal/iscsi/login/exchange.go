@@ -149,8 +149,11 @@ func (x *Exchange) answer(pairs []Pair) error {
 				if x.sendTargets(p.Value) {
 					continue
 				}
-			} else if answer = x.keys.declared(p); answer == "" {
-				continue
+			} else {
+				answer = x.keys.declared(p)
+				if answer == "" {
+					continue
+				}
 			}
 		case use&useTargetOnly != 0 && isAnswer(p.Value):
 			continue

@@ -138,7 +138,8 @@ func (x *Exchange) Restore(state *sessionstate.TextExchange, segmentLength uint3
 		bounded{"the declared MaxRecvDataSegmentLength", declared, lengthMin, lengthMax},
 		bounded{"the number of Text Requests", state.GetRequestPdus(), 0, maxTextParts},
 	)
-	if x.sendMax = int(segmentLength); err != nil || state == nil {
+	x.sendMax = int(segmentLength)
+	if err != nil || state == nil {
 		return err
 	}
 	x.begin(pdu.ITT(state.GetItt()))

@@ -460,7 +460,8 @@ func TestCHAPAlgorithms(t *testing.T) {
 			if h.last[keyCHAPN] != "ashlar" || h.last[keyCHAPR] != want {
 				t.Errorf("%v, want %s", h.last, want)
 			}
-			if h.say(oper, full); h.done == nil || h.done.User != "alice" {
+			h.say(oper, full)
+			if h.done == nil || h.done.User != "alice" {
 				t.Errorf("result %+v, %v", h.done, h.err)
 			}
 		})
@@ -583,7 +584,8 @@ func TestOneAnswerForAllBadCredentials(t *testing.T) {
 func TestIdentityAgain(t *testing.T) {
 	h := newHost(t, DefaultConfig(), newTestEnv())
 	h.say(sec, oper, with("AuthMethod=CHAP,None")...)
-	if h.say(oper, full, with("MaxBurstLength=262144")...); h.done == nil {
+	h.say(oper, full, with("MaxBurstLength=262144")...)
+	if h.done == nil {
 		t.Errorf("refused: %v", h.err)
 	}
 }

@@ -114,7 +114,8 @@ func (n *negotiation) declared(p Pair) string {
 // negotiate applies the result function of an operational key and returns the answer.
 func (n *negotiation) negotiate(p Pair) string {
 	c, r := n.cfg, &n.params
-	switch v := p.Value; p.Key {
+	v := p.Value
+	switch p.Key {
 	case keyHeaderDigest:
 		return chooseFromList(v, c.HeaderDigests, &r.HeaderDigest)
 	case keyDataDigest:

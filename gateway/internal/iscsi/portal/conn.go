@@ -140,7 +140,8 @@ func (c *conn) logIn() (r *runner, err error) {
 				done = nil
 			}
 		}
-		if werr := c.writeLogin(responses); err == nil {
+		werr := c.writeLogin(responses)
+		if err == nil {
 			err = werr
 		}
 		if done != nil && err == nil {

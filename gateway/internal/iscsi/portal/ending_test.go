@@ -120,7 +120,8 @@ func TestPanicInTheEnd(t *testing.T) {
 			i.ready()
 			i.rw(0x2a, 0, 512, random(512))
 			eventually(t, "write", func() bool { return m.disks[testVolume].calls.Load() == 1 })
-			if end(i); name == "dropped" {
+			end(i)
+			if name == "dropped" {
 				for _, s := range r.Sessions() {
 					s.Close(target.ErrRemoved)
 				}

@@ -85,7 +85,8 @@ func TestEveryFieldIsDecided(t *testing.T) {
 			t.Fatalf("%s: %q is not a type, a decision and fields", path, line)
 		}
 		for _, name := range words[2:] {
-			if name = words[0] + "." + name; !undecided[name] {
+			name = words[0] + "." + name
+			if !undecided[name] {
 				t.Errorf("%s: %s does not exist, or is listed twice", path, name)
 			}
 			delete(undecided, name)

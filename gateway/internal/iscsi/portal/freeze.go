@@ -59,7 +59,8 @@ func (p *Portal) Freeze(ctx context.Context, finish time.Duration) (*Frozen, err
 		return nil, errors.New("portal: the gateway is already shutting down or handing over")
 	}
 	for _, step := range []func(context.Context, time.Duration){f.finishLogins, f.slow, f.pause, f.stopSockets} {
-		if step(ctx, finish); f.interrupted(ctx) {
+		step(ctx, finish)
+		if f.interrupted(ctx) {
 			f.Thaw()
 			return nil, fmt.Errorf("portal: the handover was interrupted: %w", errors.Join(ctx.Err(), p.closed()))
 		}
@@ -219,7 +220,8 @@ func (r *runner) loseClosed(all bool) {
 	for _, e := range r.engine.Conns() {
 		c := e.Owner.(*conn)
 		if c.writing.ended() || c.why.Load() != nil || all && e.Closing() {
-			if e.Lost(); !c.writing.ended() {
+			e.Lost()
+			if !c.writing.ended() {
 				_ = c.nc.Close()
 			}
 			c.reading.release()

@@ -212,7 +212,8 @@ func (g *gateway) state(f *Frozen) (*sessionstate.Portal, []int) {
 		g.t.Fatal(err)
 	}
 	b, err := proto.Marshal(state)
-	if state = new(sessionstate.Portal); err != nil || proto.Unmarshal(b, state) != nil {
+	state = new(sessionstate.Portal)
+	if err != nil || proto.Unmarshal(b, state) != nil {
 		g.t.Fatal("the state cannot be encoded: ", err)
 	}
 	return state, fds

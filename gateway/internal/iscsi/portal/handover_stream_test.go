@@ -41,7 +41,8 @@ func (c *cutter) Write(p []byte) (int, error) {
 				c.g.t.Fatal("the portal does not read")
 			}
 		}
-		if rest, c.left = rest[n:], c.left-n; c.left == 0 {
+		rest, c.left = rest[n:], c.left-n
+		if c.left == 0 {
 			c.g.handOver(c.next)
 			c.left = c.step
 		}
@@ -189,7 +190,8 @@ func (l *loader) start(slot int) {
 		d := pdu.DataOut{Final: true, ITT: l.itt, TTT: pdu.ReservedTag, BufferOffset: uint32(immediate)}
 		l.write(d.AppendHeader(nil, burst-immediate), c.data[immediate:burst])
 	}
-	if c.aborted = l.rnd.IntN(8) == 0; c.aborted {
+	c.aborted = l.rnd.IntN(8) == 0
+	if c.aborted {
 		abort := pdu.TMFRequest{
 			Immediate: true, Function: pdu.TMFAbortTask, ITT: l.itt + 1, ReferencedTaskTag: l.itt, RefCmdSN: h.CmdSN, InitiatorSNs: l.sns(true),
 		}
@@ -220,7 +222,8 @@ func (l *loader) receive() error {
 		l.answerR2T(a, c.data)
 		return nil
 	case pdu.OpDataIn:
-		if c.data = append(c.data, a.data...); partial {
+		c.data = append(c.data, a.data...)
+		if partial {
 			return nil
 		}
 	}
@@ -271,7 +274,8 @@ func (g *gateway) loaders(n int, base *uint32) (all []*loader) {
 		if err := i.login(testInitiator, byte(n), keys...); err != nil {
 			g.t.Fatal(err)
 		}
-		if i.digest = digest; cid == 0 {
+		i.digest = digest
+		if cid == 0 {
 			i.attention()
 			i.stat++
 			next.Store(uint32(i.cmdSN))
@@ -323,7 +327,8 @@ func TestHandoverUnderLoad(t *testing.T) {
 		}
 	}
 	s := g.p.Stats().Session
-	if t.Logf("%d commands were carried; %+v", tasks, s); tasks == 0 || s.Rejected+s.Spoiled+s.Failed != 4 { // the unit attentions of the logins
+	t.Logf("%d commands were carried; %+v", tasks, s)
+	if tasks == 0 || s.Rejected+s.Spoiled+s.Failed != 4 { // the unit attentions of the logins
 		t.Error("the load is not as intended")
 	}
 }

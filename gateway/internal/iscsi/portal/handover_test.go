@@ -85,7 +85,8 @@ func TestHandoverPingsFirst(t *testing.T) {
 		ping := i.must(pdu.OpNOPIn)
 		i.manage(pdu.TMFAbortTask)
 		i.answer(ping)
-		if i.must(pdu.OpTMFResponse); g.store.end(id) {
+		i.must(pdu.OpTMFResponse)
+		if g.store.end(id) {
 			t.Error("an abandoned write has run")
 		}
 		data, _ = stamped(512)
@@ -110,7 +111,8 @@ func TestHandoverWithASilentWriter(t *testing.T) {
 			g.handOver(next)
 		}
 		_, _ = i.nc.Write(stream[len(stream)-1:])
-		if i.good(); !g.store.disk.holds(0, data) {
+		i.good()
+		if !g.store.disk.holds(0, data) {
 			t.Error("the data differs")
 		}
 	})
@@ -226,7 +228,8 @@ func TestHandoverWithADeepQueue(t *testing.T) {
 		deep.good()
 	}
 	f := frozen()
-	if g.exec(f); len(f.Dropped) > 0 || deep.attention() != 0 {
+	g.exec(f)
+	if len(f.Dropped) > 0 || deep.attention() != 0 {
 		t.Errorf("dropped: %v", f.Dropped)
 	}
 }
@@ -400,7 +403,8 @@ func TestHandoverOfADiscoverySession(t *testing.T) {
 			}
 			i.write(h.AppendHeader(nil, len(data)), []byte(data))
 			a := i.must(pdu.OpTextResponse)
-			if text, ttt = text+string(a.data), a.TTT(); a.Final() {
+			text, ttt = text+string(a.data), a.TTT()
+			if a.Final() {
 				return text, pdus
 			}
 		}

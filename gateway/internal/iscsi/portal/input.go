@@ -98,7 +98,8 @@ func (in *input) read(p []byte) (int, error) {
 	}
 	if len(in.carried) > 0 {
 		n := copy(p, in.carried)
-		if in.carried = in.carried[n:]; len(in.carried) == 0 {
+		in.carried = in.carried[n:]
+		if len(in.carried) == 0 {
 			in.carried = nil
 		}
 		return n, nil
@@ -106,7 +107,8 @@ func (in *input) read(p []byte) (int, error) {
 	in.into = p
 	err := in.raw.Read(in.try)
 	for err != nil && in.stopper != nil && errors.Is(err, os.ErrDeadlineExceeded) {
-		if in.idle(); !in.stopper.wait() {
+		in.idle()
+		if !in.stopper.wait() {
 			break
 		}
 		err = in.raw.Read(in.try)

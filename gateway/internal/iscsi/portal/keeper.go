@@ -97,7 +97,8 @@ func (k *keeper) checkTime() {
 	late := false
 	k.r.locked("keeper", func() {
 		conns = slices.Clone(k.r.conns)
-		if late = !k.dropBy.IsZero() && time.Now().After(k.dropBy); late {
+		late = !k.dropBy.IsZero() && time.Now().After(k.dropBy)
+		if late {
 			k.r.engine.End()
 		} else {
 			k.r.engine.Tick()

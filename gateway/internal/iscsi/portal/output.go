@@ -85,7 +85,8 @@ func (o *output) send() error {
 func (o *output) sendBacklog() error {
 	n := min(len(o.backlog), batchBytes)
 	o.parts = append(o.parts[:0], o.backlog[:n])
-	if o.backlog = o.backlog[n:]; len(o.backlog) == 0 {
+	o.backlog = o.backlog[n:]
+	if len(o.backlog) == 0 {
 		o.backlog = nil
 	}
 	return o.finish(o.parts)
@@ -101,7 +102,8 @@ func (o *output) finish(parts [][]byte) error {
 	o.counters.bytesOut.Add(uint64(n))
 	o.counters.writes.Add(1)
 	if err != nil && errors.Is(err, os.ErrDeadlineExceeded) {
-		if err = nil; len(o.bufs) > 0 {
+		err = nil
+		if len(o.bufs) > 0 {
 			o.rest = o.bufs
 			return nil
 		}

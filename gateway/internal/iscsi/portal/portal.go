@@ -270,7 +270,8 @@ func (p *Portal) forget(c *conn) {
 	defer p.mu.Unlock()
 	delete(p.mu.conns, c)
 	n := p.mu.hosts[c.host]
-	if n.conns--; n.conns == 0 {
+	n.conns--
+	if n.conns == 0 {
 		delete(p.mu.hosts, c.host)
 	} else {
 		p.mu.hosts[c.host] = n

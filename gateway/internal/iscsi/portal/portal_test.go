@@ -529,7 +529,8 @@ func TestDrainFinishes(t *testing.T) {
 			t.Parallel()
 			simnet.Test(t, func(t *testing.T) {
 				p, _, m := testServer(t, func(c *Config) {
-					if c.FinishTimeout = 5 * time.Second; stalled {
+					c.FinishTimeout = 5 * time.Second
+					if stalled {
 						c.FinishTimeout = 300 * time.Millisecond
 					}
 				})

@@ -219,7 +219,8 @@ func (c *conn) finishDiscarding() error {
 		return c.refuse(err)
 	}
 	place, err := c.engine.RestoreClaim(&c.in.head, c.discarding)
-	if c.discarding = nil; err != nil {
+	c.discarding = nil
+	if err != nil {
 		return c.refuse(err)
 	}
 	return c.receiveData(&place)

@@ -50,7 +50,8 @@ func (g *gateway) busySession() (i *initiator, complete func()) {
 		if a := i.must(pdu.OpNOPIn); string(a.data) != "ping" {
 			g.t.Errorf("reply %q", a.data)
 		}
-		if i.good(); !g.store.disk.holds(0, data) || !g.store.disk.holds(100*512, early) {
+		i.good()
+		if !g.store.disk.holds(0, data) || !g.store.disk.holds(100*512, early) {
 			g.t.Error("the data differs")
 		}
 	}
@@ -75,7 +76,8 @@ func damage(m protoreflect.Message, path string, f func(what string)) {
 			m.Set(field, v)
 			f(fmt.Sprintf("%s, value %d", name, k))
 		}
-		if m.Clear(field); !had {
+		m.Clear(field)
+		if !had {
 			continue
 		}
 		f(name + ", cleared")
@@ -204,7 +206,8 @@ func TestRunDamagedStates(t *testing.T) {
 	g, state, input := sampleState(t)
 	n := 0
 	damage(state.ProtoReflect(), "", func(what string) {
-		if n++; !testing.Short() || n%5 == 0 {
+		n++
+		if !testing.Short() || n%5 == 0 {
 			t.Run(what, func(t *testing.T) { runState(t, g, state, sends(input)) })
 		}
 	})

@@ -104,7 +104,8 @@ func (f *Frozen) sessionState(r *runner) (*sessionstate.Session, error) {
 		if r.closeReason() != nil {
 			return
 		}
-		if r.loseClosed(true); r.engine.Ended() {
+		r.loseClosed(true)
+		if r.engine.Ended() {
 			return
 		}
 		conns := r.engine.Conns()

@@ -70,7 +70,8 @@ func (s *stopper) wait() bool {
 func (s *stopper) setDeadline(t time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.mu.deadline = t; s.mu.released == nil {
+	s.mu.deadline = t
+	if s.mu.released == nil {
 		_ = s.set(t)
 	}
 }

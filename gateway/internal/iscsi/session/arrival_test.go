@@ -59,7 +59,8 @@ func TestWaitingWriteIsBound(t *testing.T) {
 				event(h)
 				check(h.nexus.Execute(t.Context(), &scsi.Command{CDB: make([]byte, 6)}))
 				resume()
-				if h.receive(); len(h.sent) != 0 || (r.disk.data[0] == 1) != strings.HasPrefix(name, "nothing") {
+				h.receive()
+				if len(h.sent) != 0 || (r.disk.data[0] == 1) != strings.HasPrefix(name, "nothing") {
 					t.Errorf("written: %v, %d commands without a status", r.disk.data[0] == 1, len(h.sent))
 				}
 			})

@@ -97,7 +97,8 @@ func TestAbortCopy(t *testing.T) {
 	p.settle()
 	n := 0
 	p.take(t, c, func(u *PDU) {
-		if n++; u.Header.Opcode() != pdu.OpTMFResponse {
+		n++
+		if u.Header.Opcode() != pdu.OpTMFResponse {
 			t.Errorf("%v", u.Header.Opcode())
 		}
 	})

@@ -71,7 +71,8 @@ func TestDataOut(t *testing.T) {
 			t.Errorf("byte %d is %d, want %d", at, got, i+1)
 		}
 	}
-	if x.end(); x.data() != nil || x.r2ts() != 0 {
+	x.end()
+	if x.data() != nil || x.r2ts() != 0 {
 		t.Error("data are left for the next command")
 	}
 	if used, _ := pool.Used(); used != 0 {

@@ -35,7 +35,8 @@ type responseFences []*responseFence
 // function is sent after at most 2 s regardless.
 func (l responseFences) tick() {
 	for _, f := range l {
-		if f.age++; f.age >= responseFenceTicks {
+		f.age++
+		if f.age >= responseFenceTicks {
 			f.done = true
 		}
 	}

@@ -229,7 +229,8 @@ func TestThrottledEnds(t *testing.T) {
 			if u := r.limiter.Usage(); u.Buckets[throttle.Commands].Waiting != 0 || len(h.notes) != 0 {
 				t.Errorf("%+v, %q", u, h.notes)
 			}
-			if r.run(time.Second); r.disk.data[0] != 0 || len(h.ended) != len(h.failed) {
+			r.run(time.Second)
+			if r.disk.data[0] != 0 || len(h.ended) != len(h.failed) {
 				t.Error("the write was executed")
 			}
 		})
@@ -286,7 +287,8 @@ func TestThrottledWriteIsChecked(t *testing.T) {
 		t.Fatalf("ping %v, written %v", ttt, p.wrote(2))
 	}
 	p.pong(t, p.conns[0], ttt)
-	if p.complete(task, ended); !p.wrote(2) {
+	p.complete(task, ended)
+	if !p.wrote(2) {
 		t.Error("not written")
 	}
 	p.over(t)
@@ -391,7 +393,8 @@ func TestSharedTarget(t *testing.T) {
 		t.Fatalf("%d commands are outstanding, and the other logical unit is not served", len(h.sent))
 	}
 	h.depth = 0
-	if r.run(4 * time.Second); h.s.Window() != 128 || len(h.failed) != 0 {
+	r.run(4 * time.Second)
+	if h.s.Window() != 128 || len(h.failed) != 0 {
 		t.Errorf("the window stays at %d; %d commands failed", h.s.Window(), len(h.failed))
 	}
 }
@@ -465,7 +468,8 @@ func TestMemoryIsFair(t *testing.T) {
 	}
 	itt := h.command(medium, nil)
 	h.finish(1)
-	if h.receive(); len(h.s.memory.queue) < 50 || h.finish(itt) != 1 {
+	h.receive()
+	if len(h.s.memory.queue) < 50 || h.finish(itt) != 1 {
 		t.Errorf("it is not served before the %d that wait", len(h.s.memory.queue))
 	}
 	for h.hold = false; h.finish(pdu.ReservedTag) > 0; {

@@ -117,7 +117,8 @@ func (i *initiator) handoverStep(t *rapid.T, p *peer, c *Conn, see func()) *Conn
 		p.settle()
 	default:
 		for was, now := range p.handOver(t) {
-			if i.stat[now] = i.stat[was]; was == c {
+			i.stat[now] = i.stat[was]
+			if was == c {
 				c = now
 			}
 		}
@@ -164,7 +165,8 @@ func TestHandoverOfThrottledCommands(t *testing.T) {
 	if n := len(h.ended); n > 4 {
 		t.Errorf("%d commands of 1.6 s have ended after 5 s", n)
 	}
-	if r.run(throttle.WaitMax - 4*time.Second); len(h.sent) != 0 {
+	r.run(throttle.WaitMax - 4*time.Second)
+	if len(h.sent) != 0 {
 		t.Errorf("%d commands wait for longer than %v", len(h.sent), throttle.WaitMax)
 	}
 }
@@ -180,12 +182,14 @@ func TestHandoverOfCommandsWithoutMemory(t *testing.T) {
 		h.command(readOf(8*mib), nil)
 	}
 	running := len(h.tasks)
-	if h.handOver(); running == 4 || len(h.ended) != running {
+	h.handOver()
+	if running == 4 || len(h.ended) != running {
 		t.Fatalf("%d reads ran before the pause, and %d have ended", running, len(h.ended))
 	}
 	h.hold = false
 	h.finish(pdu.ReservedTag)
-	if h.receive(); len(h.ended) != 4 || len(h.failed) != 0 {
+	h.receive()
+	if len(h.ended) != 4 || len(h.failed) != 0 {
 		t.Errorf("%d reads have ended, %d failed", len(h.ended), len(h.failed))
 	}
 }

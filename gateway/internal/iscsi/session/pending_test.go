@@ -22,10 +22,12 @@ func TestPendingDetach(t *testing.T) {
 			one()
 			s.detach()
 			left := weak.Make(s)
-			if runtime.GC(); left.Value() != nil {
+			runtime.GC()
+			if left.Value() != nil {
 				t.Error("what has not ended keeps the session")
 			}
-			if other(); woken != 1 {
+			other()
+			if woken != 1 {
 				t.Errorf("woken %d times, want once: by what ended before", woken)
 			}
 		})

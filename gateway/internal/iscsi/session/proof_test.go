@@ -134,7 +134,8 @@ func TestProof(t *testing.T) {
 	before := a.ping
 	m.proof = new(backend.Proof)
 	one, ended = p.write(t, a, 5)
-	if ttt = p.pinged(t); ttt != before {
+	ttt = p.pinged(t)
+	if ttt != before {
 		t.Fatalf("ping %v, want %v", ttt, before)
 	}
 	p.pong(t, a, before)

@@ -58,7 +58,8 @@ func (i *initiator) see(t *rapid.T, c *Conn, u *PDU) {
 		if h.Opcode() == pdu.OpDataIn && h[1]&1 == 0 {
 			return
 		}
-		if i.status[h.ITT()]++; i.status[h.ITT()] > 1 {
+		i.status[h.ITT()]++
+		if i.status[h.ITT()] > 1 {
 			t.Fatalf("task %v has two statuses", h.ITT())
 		}
 	}

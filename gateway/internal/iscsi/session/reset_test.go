@@ -102,7 +102,8 @@ func TestResetWaits(t *testing.T) {
 		p.s.Tick()
 	}
 	result := pdu.TMFComplete
-	if p.take(t, c, func(u *PDU) { result = pdu.TMFResult(u.Header[2]) }); result != pdu.TMFRejected {
+	p.take(t, c, func(u *PDU) { result = pdu.TMFResult(u.Header[2]) })
+	if result != pdu.TMFRejected {
 		t.Fatalf("answered %v", result)
 	}
 	for i := range pendingResponsesMax + 1 {

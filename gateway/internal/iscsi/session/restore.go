@@ -85,7 +85,8 @@ func (s *Session) restoreConn(state *sessionstate.Connection, l *login.Result) e
 
 // restoredHeader returns the connection and the header of a request.
 func (s *Session) restoredHeader(cid uint32, header []byte) (c *Conn, h *pdu.Header, ahs []byte, err error) {
-	if c = find(s.conns, pdu.CID(cid)); c == nil || cid > math.MaxUint16 || len(header) < pdu.BHSLen {
+	c = find(s.conns, pdu.CID(cid))
+	if c == nil || cid > math.MaxUint16 || len(header) < pdu.BHSLen {
 		return nil, nil, nil, fmt.Errorf("a header of %d bytes on connection %d", len(header), cid)
 	}
 	return c, new(pdu.Header(header)), header[pdu.BHSLen:], nil
@@ -120,7 +121,8 @@ func (s *Session) restoreTask(state *sessionstate.Task) error {
 		return s.restoreHeld(t.cmdSN, held{conn: c, head: *h, task: t})
 	}
 	t.stage = stageData
-	if t.counted = !t.immediate; t.counted {
+	t.counted = !t.immediate
+	if t.counted {
 		s.window.active++
 	}
 	t.set = s.tasks.set(t.cmd.LUN)
@@ -162,8 +164,11 @@ func (t *Task) restoreData(state *sessionstate.Task) error {
 	m := &t.s.memory
 	if int(size) <= m.slot {
 		out.buf = m.pool.AcquireReserved(int(size))
-	} else if out.buf = m.pool.TryAcquire(int(size)); out.buf == nil {
-		return bufferpool.ErrLimit
+	} else {
+		out.buf = m.pool.TryAcquire(int(size))
+		if out.buf == nil {
+			return bufferpool.ErrLimit
+		}
 	}
 	m.charge(t, out.buf.Charged())
 	copy(out.buf.Bytes(), data)
@@ -212,7 +217,8 @@ func (s *Session) restoreRequest(state *sessionstate.Request) (held, error) {
 	case n == 0:
 		return r, nil
 	}
-	if r.place.buf, r.place.n = s.cfg.Pool.TryAcquire(n), n; r.place.buf == nil {
+	r.place.buf, r.place.n = s.cfg.Pool.TryAcquire(n), n
+	if r.place.buf == nil {
 		return held{}, bufferpool.ErrLimit
 	}
 	copy(r.place.Bytes(), state.GetData())

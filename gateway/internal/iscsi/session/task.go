@@ -82,7 +82,8 @@ type Task struct {
 // each time that the task appears in Effects.Start, and then call Session.Complete.
 func (t *Task) Run() {
 	// Do not execute an aborted command: it would consume the unit attention of the reset that aborted it.
-	if t.err = t.ctx.Err(); t.err == nil {
+	t.err = t.ctx.Err()
+	if t.err == nil {
 		t.err = t.s.cfg.Nexus.Execute(t.ctx, &t.cmd)
 	}
 }
@@ -277,7 +278,8 @@ func (t *Task) ready() {
 	}
 	if t.read && t.class.Direction == scsi.DirectionIn && t.in == nil && t.readLen() > 0 {
 		n := int(min(t.readLen(), bufferpool.SizeMax))
-		if t.in = s.memory.acquire(t, n); t.in == nil {
+		t.in = s.memory.acquire(t, n)
+		if t.in == nil {
 			t.stage = stageMemory
 			t.await(n)
 			return

@@ -65,7 +65,8 @@ func (w *window) allowed() int { return w.active + min(w.size+w.extra-w.active, 
 // size, which exceeds the default queue depth of one logical unit in common hosts, and by the memory for its slots.
 func (w *window) adapt(room, extra int, m *memory) (advanced bool) {
 	before := w.max
-	if extra = min(extra, 2*w.limit, WindowMax-w.limit); !m.grow(w.size + extra) {
+	extra = min(extra, 2*w.limit, WindowMax-w.limit)
+	if !m.grow(w.size + extra) {
 		extra = m.slots - w.size
 	}
 	w.room = room

@@ -26,7 +26,8 @@ func (l *Lister) Targets(initiator, name string) []login.TargetRecord {
 	for i := range out {
 		addresses := out[i].Addresses[:0]
 		for _, a := range out[i].Addresses {
-			if a = l.reachable(a); a != "" && !slices.Contains(addresses, a) {
+			a = l.reachable(a)
+			if a != "" && !slices.Contains(addresses, a) {
 				addresses = append(addresses, a)
 			}
 		}

@@ -16,7 +16,8 @@ func TestNexusOfATarget(t *testing.T) {
 	if r.HasNexus(one) || !r.HasNexus(two) {
 		t.Error("the end of one session is that of the other")
 	}
-	if one.Target = ""; !r.HasNexus(one) {
+	one.Target = ""
+	if !r.HasNexus(one) {
 		t.Error("the nexus is not known without its target")
 	}
 	b.End()

@@ -185,11 +185,13 @@ func (s *Session) End() {
 	if r.mu.nexuses[s.nexusKey()] == s {
 		delete(r.mu.nexuses, s.nexusKey())
 	}
-	if r.mu.perInitiator[s.initiator]--; r.mu.perInitiator[s.initiator] == 0 {
+	r.mu.perInitiator[s.initiator]--
+	if r.mu.perInitiator[s.initiator] == 0 {
 		delete(r.mu.perInitiator, s.initiator)
 	}
 	if m := r.mu.maps[s.key()]; nexus != nil && m != nil {
-		if m.uses--; m.uses == 0 {
+		m.uses--
+		if m.uses == 0 {
 			delete(r.mu.maps, s.key())
 			for _, l := range m.luns.Mappings() {
 				r.backends.Release(l.Backend)

@@ -55,7 +55,8 @@ func (m *backends) Open(v uint64, i string) backend.Backend {
 
 func (m *backends) Release(b backend.Backend) {
 	n := b.(nothing)
-	if m.uses[n]--; m.uses[n] == 0 {
+	m.uses[n]--
+	if m.uses[n] == 0 {
 		delete(m.uses, n)
 	}
 }
@@ -367,7 +368,8 @@ func TestApply(t *testing.T) {
 	}
 	a.Abort(sam.FlatLUN(0), func() {})
 	gone := false
-	if a.Abort(sam.FlatLUN(1), func() { gone = true }); !gone {
+	a.Abort(sam.FlatLUN(1), func() { gone = true })
+	if !gone {
 		t.Error("a fence of a LUN that is gone is never done")
 	}
 	b.Abort(sam.FlatLUN(0), func() {})
@@ -438,7 +440,8 @@ func TestFenceAfterCancel(t *testing.T) {
 		t.Fatal(err)
 	}
 	done = false
-	if a.AbortAll(func() { done = true }); !done {
+	a.AbortAll(func() { done = true })
+	if !done {
 		t.Error("nothing is left that could be fenced, and it is not done")
 	}
 }

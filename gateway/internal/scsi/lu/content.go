@@ -38,7 +38,8 @@ func (u *Unit) SetContent(c Content, capacity int64) {
 		blocks := uint64(capacity) >> u.shift
 		resized := u.blocks.Swap(blocks) != blocks
 		for l := range u.mu.listeners { // before storing the content, so that a command that sees it sees these too
-			if l.Attentions.Add(sense.AttentionMediumChanged); resized {
+			l.Attentions.Add(sense.AttentionMediumChanged)
+			if resized {
 				l.Attentions.Add(sense.AttentionCapacityChanged)
 			}
 		}

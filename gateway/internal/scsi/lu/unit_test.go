@@ -134,7 +134,8 @@ func TestReservations(t *testing.T) {
 		t.Errorf("commands of a %v, of b %v are over", a.over, b.over)
 	}
 	for _, late := range []*backend.Reservations{one, two, {Access: 1, State: two.State}} {
-		if u.SetReservations(late); u.Reservations() != two {
+		u.SetReservations(late)
+		if u.Reservations() != two {
 			t.Fatal("what came late was taken")
 		}
 	}

@@ -87,7 +87,8 @@ func (h Header) Pages(list []byte, ten bool) (at int, fault *Fault) {
 	if ten {
 		descriptor, long = int(binary.BigEndian.Uint16(list[6:])), list[4]&0x01 != 0
 	}
-	if at = header + descriptor; at > len(list) {
+	at = header + descriptor
+	if at > len(list) {
 		return 0, &Fault{Truncated: true}
 	}
 	if !h.same(list[header:at], long) {

@@ -123,7 +123,8 @@ func dataIn(t peer.T, g *peer.Target) {
 		if f&wire.Ack != 0 {
 			t.Errorf("A bit at ErrorRecoveryLevel 0")
 		}
-		if burst += len(d.Data); burst > 8192 {
+		burst += len(d.Data)
+		if burst > 8192 {
 			t.Errorf("a sequence of %d bytes, MaxBurstLength is 8192", burst)
 		}
 		if f&wire.Final != 0 {

@@ -476,7 +476,8 @@ func negotiateMRDSL(t peer.T, g *peer.Target) {
 			if len(d.Data) > limit || d.ITT() != itt || int(d.U32(40)) != got {
 				t.Fatalf("data-in of %d bytes at %d, the limit is %d", len(d.Data), d.U32(40), limit)
 			}
-			if got += len(d.Data); d.Flags()&wire.HasStatus != 0 {
+			got += len(d.Data)
+			if d.Flags()&wire.HasStatus != 0 {
 				if got != len(data) {
 					t.Fatalf("%d bytes", got)
 				}
@@ -516,7 +517,8 @@ func negotiateR2Ts(t peer.T, g *peer.Target) {
 				break
 			}
 			p.Must("R2T", err)
-			if open = append(open, r); r.Opcode() != wire.OpR2T || len(open) > limit {
+			open = append(open, r)
+			if r.Opcode() != wire.OpR2T || len(open) > limit {
 				t.Fatalf("opcode %#02x, %d R2Ts outstanding, the limit is %d", r.Opcode(), len(open), limit)
 			}
 		}

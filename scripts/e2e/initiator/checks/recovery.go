@@ -133,7 +133,8 @@ func recoverDataSNACK(t peer.T, g *peer.Target) {
 	for {
 		d, err := p.Next()
 		p.Must("read", err)
-		if got = append(got, d); d.Opcode() == wire.OpResponse || d.Flags()&wire.HasStatus != 0 {
+		got = append(got, d)
+		if d.Opcode() == wire.OpResponse || d.Flags()&wire.HasStatus != 0 {
 			break
 		}
 	}

@@ -75,7 +75,8 @@ func pass(f *os.File, buffer []byte, worker, done int, write bool) error {
 			if _, err := f.ReadAt(buffer, at); err != nil {
 				return err
 			}
-			if fill(want[:], done, at); !bytes.Equal(buffer, want[:]) {
+			fill(want[:], done, at)
+			if !bytes.Equal(buffer, want[:]) {
 				return fmt.Errorf("the block at %d differs from round %d, and begins with %q", at, done, buffer[:16])
 			}
 		}

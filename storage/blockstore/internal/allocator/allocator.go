@@ -319,7 +319,8 @@ func (a *Allocator) skipShortLocked(from extent.Addr) extent.Addr {
 	if k < 0 {
 		return a.mu.blocks
 	}
-	if w += k; w == 0 {
+	w += k
+	if w == 0 {
 		return 0
 	}
 	return max(from, extent.Addr(w*wordBlocks-bits.LeadingZeros64(^a.mu.free[w-1])))

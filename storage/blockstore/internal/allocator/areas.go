@@ -100,7 +100,8 @@ func (a *Allocator) TakeContiguous(n uint32) (extent.Run, bool) {
 	b, ok := a.restLocked(Defrag)
 	if !ok || a.runLenLocked(b, min(n, uint32(a.areaEndLocked(b)-b))) < n {
 		area := a.emptiestLocked(Defrag)
-		if b = extent.Addr(area) * AreaBlocks; a.mu.areas[area] < AreaBlocks || n > AreaBlocks {
+		b = extent.Addr(area) * AreaBlocks
+		if a.mu.areas[area] < AreaBlocks || n > AreaBlocks {
 			return extent.Run{}, false
 		}
 	}

@@ -49,7 +49,8 @@ func (m Bitmap) Put(runs []extent.Run, in bool) {
 		m.touch(part)
 		for _, r := range part {
 			for r.N > 0 {
-				if w, mask := cut(&r); in {
+				w, mask := cut(&r)
+				if in {
 					m[w] |= mask
 				} else {
 					m[w] &^= mask

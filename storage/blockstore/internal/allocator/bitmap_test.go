@@ -18,7 +18,8 @@ func TestReserveAll(t *testing.T) {
 		var long []extent.Run
 		for b, inUse := extent.Addr(0), rng.IntN(2) == 0; b < size; inUse = !inUse {
 			r := extent.Run{Start: b, N: uint32(min(1+rng.IntN(2*least), int(size-b)))}
-			if b += extent.Addr(r.N); !inUse {
+			b += extent.Addr(r.N)
+			if !inUse {
 				if r.N >= least {
 					long = append(long, r)
 				}

@@ -66,13 +66,17 @@ func (k *Cache) Trim() {
 	for rounds := 0; over(); {
 		if len(k.round) == 0 {
 			// Two whole rounds, because the first may find only recently used leaves.
-			if rounds++; rounds > 2 {
+			rounds++
+			if rounds > 2 {
 				return
 			}
 			k.round = k.all()
 			slices.SortFunc(k.round, func(a, b *Content) int { return cmp.Compare(a.ID, b.ID) })
-		} else if k.at = k.round[0].evict(k.at); k.at < 0 {
-			k.round[0], k.round, k.at = nil, k.round[1:], 0
+		} else {
+			k.at = k.round[0].evict(k.at)
+			if k.at < 0 {
+				k.round[0], k.round, k.at = nil, k.round[1:], 0
+			}
 		}
 	}
 }

@@ -31,7 +31,8 @@ func (c *Content) absentLocked(id layout.ChunkID, from, to uint32) uint32 {
 func (c *Content) Preload(id layout.ChunkID, from, to uint32) {
 	for range loadAttemptsMax + to - from {
 		c.mu.RLock()
-		if from = c.absentLocked(id, from, to); from == to {
+		from = c.absentLocked(id, from, to)
+		if from == to {
 			c.mu.RUnlock()
 			return
 		}

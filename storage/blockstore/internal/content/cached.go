@@ -14,7 +14,8 @@ func (c *Content) LookupCached(id layout.ChunkID, first uint32, ents []extent.En
 	}
 	defer c.mu.RUnlock()
 	slot, _, err := c.fillLocked(id, first, ents)
-	if ok = slot >= 0 && err == nil; ok { // a miss is counted by the Lookup that follows
+	ok = slot >= 0 && err == nil
+	if ok { // a miss is counted by the Lookup that follows
 		c.Cache.count(true)
 	}
 	return slot, ok

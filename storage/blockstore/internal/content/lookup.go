@@ -182,7 +182,8 @@ func (c *Content) Peek(id layout.ChunkID, from uint32) (l *extent.Leaf, at uint3
 			}
 		}
 		if found != nil {
-			if l = found.Clone(found.Gen, found.Seq); c.mu.Versions[id.Volume].End(l) != 0 {
+			l = found.Clone(found.Gen, found.Seq)
+			if c.mu.Versions[id.Volume].End(l) != 0 {
 				l = new(extent.Leaf)
 			}
 			slot = c.pin()

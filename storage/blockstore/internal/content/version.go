@@ -225,7 +225,8 @@ func (c *Content) LookupVersion(n uint64, ch layout.ChunkID, first uint32, ents 
 		if err == nil && same {
 			return slot, nil
 		}
-		if c.Unpin(slot); err != nil {
+		c.Unpin(slot)
+		if err != nil {
 			return 0, err
 		}
 	}

@@ -127,7 +127,8 @@ func (v *view) leaf(id extent.LeafID) (extent.LeafID, *extent.Leaf, error) {
 			return is, v.changed[is], nil
 		}
 	}
-	if is = id.Head(); better(is) {
+	is = id.Head()
+	if better(is) {
 		return is, v.changed[is], nil
 	}
 	return at, l, nil

@@ -99,7 +99,8 @@ func readCluster(c []wanted, p []byte, done []bool, read func(extent.Addr, []byt
 		return
 	}
 	for _, w := range c {
-		if done[w.i] = true; !inPlace {
+		done[w.i] = true
+		if !inPlace {
 			copy(p[w.i*layout.BlockSize:(w.i+1)*layout.BlockSize], into[int(w.addr-first.addr)*layout.BlockSize:])
 		}
 	}

@@ -37,7 +37,8 @@ func TestFindLongest(t *testing.T) {
 func TestBound(t *testing.T) {
 	b := NewFile(vfs.NewMem(), "/", 100*layout.BlockSize, 10*layout.BlockSize, 1<<20, 1)
 	for _, x := range []struct{ to, capacity, limit int64 }{{200, 100, 90}, {50, 50, 40}, {60, 50, 40}, {5, 5, 0}} {
-		if b.bound(x.to); b.capacity.Load() != x.capacity || int64(b.alloc.Counts().Limit) != x.limit {
+		b.bound(x.to)
+		if b.capacity.Load() != x.capacity || int64(b.alloc.Counts().Limit) != x.limit {
 			t.Errorf("bound by %d: capacity %d, limit %d", x.to, b.capacity.Load(), b.alloc.Counts().Limit)
 		}
 	}

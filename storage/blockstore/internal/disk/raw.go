@@ -230,7 +230,8 @@ func (b *raw) Parallel(n int, write func(i int) error) error {
 			if i >= n {
 				return
 			}
-			if errs[w] = write(i); errs[w] != nil {
+			errs[w] = write(i)
+			if errs[w] != nil {
 				failed.Store(1)
 			}
 		}

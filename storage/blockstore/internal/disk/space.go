@@ -164,7 +164,8 @@ func (b *space) grow(n uint32) error {
 		}
 		step -= int64(r.N) * layout.BlockSize
 	}
-	if missing = need(); missing <= 0 {
+	missing = need()
+	if missing <= 0 {
 		return nil
 	}
 	return b.extend(missing, step, allocator.StreamOf(n))

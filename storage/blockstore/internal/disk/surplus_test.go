@@ -82,7 +82,8 @@ func TestRestoreReserve(t *testing.T) {
 	for _, x := range []struct{ free, holes int64 }{{4 * area, 0}, {area + area/2, 3}} {
 		s, _ := mem.Space("/")
 		mem.SetCapacity(s.Total - s.Free + x.free)
-		if b.RestoreReserve(); b.Counts().Holes != x.holes*allocator.AreaBlocks {
+		b.RestoreReserve()
+		if b.Counts().Holes != x.holes*allocator.AreaBlocks {
 			t.Errorf("with %d bytes free: %+v", x.free, b.Counts())
 		}
 	}

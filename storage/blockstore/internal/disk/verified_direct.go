@@ -72,7 +72,8 @@ func (b *File) readDirect(ents []extent.Entry, dst []byte) (done bool, err error
 	ranges := (*list)[:0]
 	for len(ents) > 0 {
 		n := runLen(ents)
-		if p := dst[:n*layout.BlockSize]; ents[0].Addr == 0 {
+		p := dst[:n*layout.BlockSize]
+		if ents[0].Addr == 0 {
 			clear(p)
 		} else {
 			_ = b.eachStored(ents[0].Addr, p, func(at extent.Addr, p []byte) error {

@@ -130,7 +130,8 @@ func (f *Fold) Result() []byte {
 	}
 	for b := f.changes; len(b) > 0; {
 		c, n := parseChange(b)
-		if l.Set(c.block, c.entry); c.zeroed {
+		l.Set(c.block, c.entry)
+		if c.zeroed {
 			l.Zeroed |= 1 << c.block
 		}
 		b = b[n:]

@@ -264,11 +264,13 @@ func (l *Leaf) parseHeader(b []byte) ([]byte, error) {
 	}
 	flags := b[1]
 	l.Allocated = binary.LittleEndian.Uint64(b[2:])
-	if b = b[leafHeader:]; flags&flagZeroed != 0 {
+	b = b[leafHeader:]
+	if flags&flagZeroed != 0 {
 		if len(b) < leafZeroed {
 			return nil, &CorruptError{What: "leaf: the value is too short"}
 		}
-		if l.Zeroed, b = binary.LittleEndian.Uint64(b), b[leafZeroed:]; l.Zeroed == 0 || l.Zeroed&l.Allocated != 0 {
+		l.Zeroed, b = binary.LittleEndian.Uint64(b), b[leafZeroed:]
+		if l.Zeroed == 0 || l.Zeroed&l.Allocated != 0 {
 			return nil, &CorruptError{What: "leaf: the zeroed mask is empty or includes allocated blocks"}
 		}
 	}

@@ -203,7 +203,8 @@ func ParseVersions(b []byte) (Versions, error) {
 		if n <= before || n > v.Last || len(v.Numbers) == VersionsMax && !(based && parseBase(b[8:]).OfLostVersion()) {
 			return Versions{}, &CorruptError{What: fmt.Sprintf("versions: version %d follows version %d", n, before)}
 		}
-		if v.Numbers, before = append(v.Numbers, n), n; !based {
+		v.Numbers, before = append(v.Numbers, n), n
+		if !based {
 			continue
 		}
 		switch base := parseBase(b[8:]); {

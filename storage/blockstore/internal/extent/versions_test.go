@@ -40,7 +40,8 @@ func TestVersions(t *testing.T) {
 		}
 	}
 	var newer *VersionError
-	if b[0] = versionsBased + 1; true {
+	b[0] = versionsBased + 1
+	if true {
 		if _, err := ParseVersions(b); !errors.As(err, &newer) {
 			t.Error(err)
 		}

@@ -53,7 +53,8 @@ func (m *Map) Prepare(c *Change) (missing uint32, ok bool) {
 			m.setDirty(ch, i, l)
 		case l.Gen != m.Gen:
 			next := l.Clone(m.Gen, m.Seq)
-			if next.Clean = allClean(l); l.Seq == m.Seq { // an image has made it immutable within this checkpoint
+			next.Clean = allClean(l)
+			if l.Seq == m.Seq { // an image has made it immutable within this checkpoint
 				next.Clean = l.Clean
 			}
 			m.setDirty(ch, i, next)

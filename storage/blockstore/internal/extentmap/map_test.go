@@ -28,7 +28,8 @@ func write(t *testing.T, m *Map, first, n uint32, addr extent.Addr) (freed []ext
 
 func expectRuns(t *testing.T, what string, got []extent.Run, want ...extent.Run) {
 	t.Helper()
-	if got = extent.JoinRuns(got); !slices.Equal(got, want) {
+	got = extent.JoinRuns(got)
+	if !slices.Equal(got, want) {
 		t.Errorf("%s: freed %v, want %v", what, got, want)
 	}
 }
@@ -77,7 +78,8 @@ func TestVersionsFree(t *testing.T) {
 	head := m.Chunks[at].Leaf(0)
 	drop(&m, 7, extent.Chain{{ID: seven, Leaf: young}, {ID: id, Leaf: head}})
 	expectRuns(t, "version 7", m.Active.Discarded, extent.Run{Start: 200, N: 1}, extent.Run{Start: 301, N: 1}, extent.Run{Start: 400, N: 1})
-	if head = m.Chunks[at].Leaf(0); head.Shared != 0 || len(m.Kept) != 0 || m.Versions[1].Last != 7 {
+	head = m.Chunks[at].Leaf(0)
+	if head.Shared != 0 || len(m.Kept) != 0 || m.Versions[1].Last != 7 {
 		t.Errorf("%+v, kept %v, versions %+v", head, m.Kept, m.Versions[1])
 	}
 }

@@ -148,7 +148,8 @@ func appendLeaf(b []byte, id extent.LeafID, l *extent.Leaf) []byte {
 	b = binary.LittleEndian.AppendUint32(b, id.Index)
 	b = binary.LittleEndian.AppendUint64(b, id.Version)
 	b = binary.LittleEndian.AppendUint64(b, l.Born)
-	if b = binary.LittleEndian.AppendUint64(b, l.Shared); l.Zeroed != 0 {
+	b = binary.LittleEndian.AppendUint64(b, l.Shared)
+	if l.Zeroed != 0 {
 		b = binary.LittleEndian.AppendUint64(b, l.Zeroed)
 	}
 	return EndFrame(b, 0)
@@ -172,7 +173,8 @@ func parseLeaf(p []byte, before extent.LeafID, older *extent.Leaf) (id extent.Le
 		i := uint32(bits.TrailingZeros64(m))
 		l.Set(i, extent.Entry{Addr: older.Addr[i], CRC: older.CRC[i]})
 	}
-	if l.Shared = shared; len(p) > leafPayload {
+	l.Shared = shared
+	if len(p) > leafPayload {
 		l.Zeroed = binary.LittleEndian.Uint64(p[leafPayload:])
 	}
 	if l.Zeroed&shared != 0 {

@@ -69,7 +69,8 @@ func (in *Receiver) Write(p []byte) (int, error) {
 	if in.err != nil {
 		return 0, in.err
 	}
-	if in.err = in.splitter.write(p, in.whole); in.err != nil {
+	in.err = in.splitter.write(p, in.whole)
+	if in.err != nil {
 		return 0, in.err
 	}
 	return len(p), nil
@@ -232,7 +233,8 @@ func (in *Receiver) put(r Run) error {
 	for k, crc := range r.CRCs {
 		t := &in.stored[0]
 		in.leaf.Set(at+uint32(k), extent.Entry{Addr: t.Start, CRC: crc})
-		if t.Start, t.N = t.Start+1, t.N-1; t.N == 0 {
+		t.Start, t.N = t.Start+1, t.N-1
+		if t.N == 0 {
 			in.stored = in.stored[1:]
 		}
 	}

@@ -77,7 +77,8 @@ func differences(c extent.Chain, versions []uint64, fn func(Difference) bool) bo
 		for m := extent.Differing(l, newer); m != 0; m &= m - 1 {
 			i := uint32(bits.TrailingZeros64(m))
 			d := Difference{Chunk: place.Chunk, Block: place.Index*extent.LeafBlocks + i, Version: n, Allocated: l.Addr[i] != 0}
-			if d.Zeroed = l.Zeroed>>i&1 != 0; d.Allocated {
+			d.Zeroed = l.Zeroed>>i&1 != 0
+			if d.Allocated {
 				d.CRC = l.CRC[i]
 			}
 			if !fn(d) {

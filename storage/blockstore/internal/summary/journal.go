@@ -65,7 +65,8 @@ func (j *Journal) record(runs []extent.Run, used int64) {
 		}
 
 		head := int64(r.Start-j.end)<<flagBits | used
-		switch j.end = end; {
+		j.end = end
+		switch {
 		case j.whole:
 		case r.N == 1:
 			j.changes = binary.AppendVarint(j.changes, head)
@@ -154,7 +155,8 @@ func (j *Journal) replay(n uint64, v []byte) error {
 		}
 		r := extent.Run{Start: end + extent.Addr(head>>flagBits), N: uint32(blocks)}
 		used := head&flagUsed != 0
-		if end = r.Start + extent.Addr(r.N); k <= 0 || uint64(r.N) != blocks || end < r.Start || used && end > size {
+		end = r.Start + extent.Addr(r.N)
+		if k <= 0 || uint64(r.N) != blocks || end < r.Start || used && end > size {
 			return errors.New("a journal entry is damaged or beyond the data file")
 		}
 		r.N = uint32(min(end, size) - min(r.Start, size))

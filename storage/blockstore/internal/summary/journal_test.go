@@ -78,7 +78,8 @@ func TestJournal(t *testing.T) {
 		for range changes {
 			r := extent.Run{Start: 1 + extent.Addr(rng.Uint64N(uint64(size)-200)), N: max(1, uint32(rng.IntN(2)*rng.IntN(200)))}
 			used := rng.IntN(2) == 0
-			if want.Put([]extent.Run{r}, used); used {
+			want.Put([]extent.Run{r}, used)
+			if used {
 				j.Use([]extent.Run{r})
 			} else {
 				j.Free([]extent.Run{r})

@@ -92,7 +92,8 @@ func (s *Scan) copyset(ctx context.Context, c Copyset) (extentmap.Summary, error
 				c.ID, id.Chunk, id.Index, r.Start, r.N)}
 		}
 		m.Note(id, l)
-		if n++; n%scanStep != 0 {
+		n++
+		if n%scanStep != 0 {
 			return nil
 		}
 		s.advance(scanStep)

@@ -39,7 +39,8 @@ func (s *Summary) Search(scan *Scan) *Search {
 	surplus := s.Surplus
 	go func() {
 		defer close(x.done)
-		if x.err = errors.Join(x.subtract(ctx, scan, surplus), scan.Index.Close()); x.err != nil {
+		x.err = errors.Join(x.subtract(ctx, scan, surplus), scan.Index.Close())
+		if x.err != nil {
 			x.blocks = nil
 		}
 	}()

@@ -34,7 +34,8 @@ func (c *Chain) Next() (flags uint32, ok bool) {
 	if !ok {
 		return 0, false
 	}
-	if c.verify(h); len(c.damaged) > 0 && h.Seq > c.Durable {
+	c.verify(h)
+	if len(c.damaged) > 0 && h.Seq > c.Durable {
 		return 0, false
 	}
 	c.batch, c.at = h, c.Off

@@ -177,7 +177,8 @@ func checkRegister(block []*access) judgement {
 			continue
 		}
 		before := r.courses
-		if r.ret(e.access); len(r.courses) == 0 {
+		r.ret(e.access)
+		if len(r.courses) == 0 {
 			j := judgement{Wrong: e.access}
 			for _, c := range before {
 				if !slices.Contains(j.Have, c.have.value) {

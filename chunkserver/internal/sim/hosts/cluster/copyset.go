@@ -56,7 +56,8 @@ func (g *Copyset) serveLocked(at layout.ChunkserverID, r *chunkwire.Request, ans
 			Op: copyset.Op(r.Op), Chunk: r.Chunk, Offset: r.Offset, Length: r.Length, Initiator: r.Initiator, Fence: r.Fence,
 			Access: r.AccessGeneration, Seq: r.Seq, LowWater: r.LowWater, Payload: r.Data,
 		}, func(resp chunkwire.Result) { answer(nil, resp) }}
-		if p.command.Exact = g.cl.opts.Bug.exact(&p.command); r.Op == chunkwire.Raise && !p.command.Exact {
+		p.command.Exact = g.cl.opts.Bug.exact(&p.command)
+		if r.Op == chunkwire.Raise && !p.command.Exact {
 			p.command.Seq = 0
 		}
 		if g.Cut {

@@ -267,7 +267,8 @@ func (c *Command) do(ctx context.Context, h *volume.Handle) (out outcome) {
 		old, now := data[:copyset.SectorSize], data[copyset.SectorSize:2*copyset.SectorSize]
 		put(old, c.Expect)
 		put(now, c.Value)
-		if out.acknowledge, out.finding = h.CompareAndWrite(ctx, old, now, off); out.finding != nil {
+		out.acknowledge, out.finding = h.CompareAndWrite(ctx, old, now, off)
+		if out.finding != nil {
 			out.acknowledge = nil
 		}
 	}

@@ -132,7 +132,8 @@ func sleep(ctx context.Context, d time.Duration) error {
 // changeLocked makes the next reservations and has the gateways told.
 func (m *metaserver) changeLocked(initiator int, barred bool) {
 	next := &reservations{m.state.version + 1, m.state.access, maps.Clone(m.state.barred)}
-	if next.barred[initiator] = barred; barred {
+	next.barred[initiator] = barred
+	if barred {
 		next.access++
 	}
 	m.state = next

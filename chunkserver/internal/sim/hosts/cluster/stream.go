@@ -75,7 +75,8 @@ func (s *stream) arrive() {
 	take()
 	s.cl.Mu.Lock()
 	defer s.cl.Mu.Unlock()
-	if s.busy = len(s.wait) > 0; s.busy {
+	s.busy = len(s.wait) > 0
+	if s.busy {
 		s.setLocked()
 	}
 }

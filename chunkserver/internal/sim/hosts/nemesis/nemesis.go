@@ -208,7 +208,8 @@ func (x *Nemesis) outage(d time.Duration, which ...*cluster.Copyset) {
 
 // lag may have a gateway reach the chunkservers later than the other one, when an outage ends after d.
 func (x *Nemesis) lag(r *rand.Rand, gw *cluster.Gateway, d time.Duration) {
-	if later := cluster.Drawn(r, 0, holdMax); r.IntN(2) == 0 {
+	later := cluster.Drawn(r, 0, holdMax)
+	if r.IntN(2) == 0 {
 		x.Faults.Go(func() {
 			time.Sleep(d)
 			x.hold(gw, later, 0, 1, 2)
