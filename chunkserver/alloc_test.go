@@ -33,7 +33,9 @@ func (b *testbed) writer() func(data []byte, crcs []uint32) chunkwire.Status {
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	queue, statuses, ended := make(frameQueue, 1), make(chan chunkwire.Status, 1), make(chan struct{})
+	queue := make(frameQueue, 1)
+	statuses := make(chan chunkwire.Status, 1)
+	ended := make(chan struct{})
 	go func() { // the cleanup waits for it
 		defer close(ended)
 		in := chunkwire.Responses{Take: func(p *chunkwire.Response) { statuses <- p.Status }}
@@ -49,7 +51,12 @@ func (b *testbed) writer() func(data []byte, crcs []uint32) chunkwire.Status {
 	}
 	guard := time.After(2 * hangMax)
 	return func(data []byte, crcs []uint32) chunkwire.Status {
-		r.ID, r.Seq, r.LowWater, r.Length, r.Data, r.CRCs = r.ID+1, r.Seq+1, r.Seq, uint32(len(data)), data, crcs
+		r.ID++
+		r.LowWater = r.Seq
+		r.Seq++
+		r.Length = uint32(len(data))
+		r.Data = data
+		r.CRCs = crcs
 		f := &stream.Frame{Buf: make([]byte, 12, 256+r.Size()-r.Lent())}
 		chunkwire.Begin(f)
 		defer r.LendTo(f, r.Size()).End()
@@ -91,7 +98,8 @@ func TestWriteAllocations(t *testing.T) {
 				}
 			}
 			runtime.ReadMemStats(&after)
-			objects, size = (after.Mallocs-before.Mallocs)/writes, (after.TotalAlloc-before.TotalAlloc)/writes
+			objects = (after.Mallocs - before.Mallocs) / writes
+			size = (after.TotalAlloc - before.TotalAlloc) / writes
 			t.Logf("a write of %d bytes: %d objects, %d bytes", c.size, objects, size)
 			if objects <= c.objects && size <= c.bytes {
 				break

@@ -23,12 +23,16 @@ func (s *Server) capacity() int64 {
 // storeOptions returns the options of the store, and logs the sizes of its caches.
 func (s *Server) storeOptions() blockstore.Options {
 	o := blockstore.DefaultOptions()
-	o.Capacity, o.Reserve, o.Logger = s.cfg.Capacity, s.cfg.Reserve, s.log
+	o.Capacity = s.cfg.Capacity
+	o.Reserve = s.cfg.Reserve
+	o.Logger = s.log
 	o.IndexFS = s.opts.IndexFS
 	o.GrowStep = cmp.Or(s.opts.GrowStep, o.GrowStep)
-	capacity, memory := s.capacity(), cachesize.Memory(os.DirFS("/"), debug.SetMemoryLimit(-1))
+	capacity := s.capacity()
+	memory := cachesize.Memory(os.DirFS("/"), debug.SetMemoryLimit(-1))
 	maps, index := cachesize.Choose(capacity, memory)
-	o.CacheSize, o.IndexCacheSize = cmp.Or(s.cfg.MapCache, maps), cmp.Or(s.cfg.IndexCache, index)
+	o.CacheSize = cmp.Or(s.cfg.MapCache, maps)
+	o.IndexCacheSize = cmp.Or(s.cfg.IndexCache, index)
 	s.log.Info("cache sizes", zap.Int64("map_cache_bytes", o.CacheSize), zap.Int64("index_cache_bytes", o.IndexCacheSize),
 		zap.Int64("capacity_bytes", capacity), zap.Int64("memory_share_bytes", memory))
 	return o

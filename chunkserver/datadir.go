@@ -31,7 +31,8 @@ func ReadDir(dir string) (DirOwner, error) {
 // checkDir rejects a directory whose file system cannot hold a store. Otherwise the store, and all its replicas, would
 // fail on the first write.
 func (s *Server) checkDir() error {
-	fs, dir := s.opts.FS, s.cfg.Dir
+	fs := s.opts.FS
+	dir := s.cfg.Dir
 	f, err := fs.Create(path.Join(dir, probeName))
 	if err != nil {
 		return nil //nolint:nilerr // a full or broken disk is reported when the store is opened

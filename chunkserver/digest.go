@@ -103,7 +103,11 @@ func digestReply(d *digest.Result, asked uint64) *chunkv1.DigestReply {
 	if d == nil {
 		return out
 	}
-	out.Peer, out.Index, out.Format, out.Sum, out.State = uint64(d.Peer), d.Index, d.Format, d.Sum[:], d.State[:]
+	out.Peer = uint64(d.Peer)
+	out.Index = d.Index
+	out.Format = d.Format
+	out.Sum = d.Sum[:]
+	out.State = d.State[:]
 	out.EndedUnixMs, out.Blocks, out.TookUs = unixMs(d.Ended), d.Blocks, uint64(d.Took.Microseconds())
 	out.Chunks = make([]*chunkv1.ChunkDigest, 0, len(d.Chunks))
 	for _, c := range d.Chunks {

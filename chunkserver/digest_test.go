@@ -30,7 +30,8 @@ func (b *testbed) digest(id layout.ChunkserverID, start bool) (*chunkv1.DigestRe
 func (b *testbed) digests(index uint64) map[layout.ChunkserverID]*chunkv1.DigestReply {
 	b.t.Helper()
 	for end := time.Now().Add(hangMax); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		out, same := map[layout.ChunkserverID]*chunkv1.DigestReply{}, true
+		out := map[layout.ChunkserverID]*chunkv1.DigestReply{}
+		same := true
 		for id := range b.nodes {
 			r, err := b.digest(id, false)
 			if err != nil && status.Code(err) != codes.NotFound {
@@ -52,7 +53,8 @@ func (b *testbed) digests(index uint64) map[layout.ChunkserverID]*chunkv1.Digest
 func (b *testbed) forge(id layout.ChunkserverID, block uint32, index uint64) {
 	b.t.Helper()
 	opts := blockstore.DefaultOptions()
-	opts.Capacity, opts.Reserve = 4<<30, 64<<20
+	opts.Capacity = 4 << 30
+	opts.Reserve = 64 << 20
 	b.awaitCheckpoint(id, index)
 	b.halt(id)
 	s, err := blockstore.Open(vfs.OS(), b.nodes[id].dir+"/store", blockstore.Identity{Cluster: testCluster, Chunkserver: id}, opts)

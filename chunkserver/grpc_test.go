@@ -19,8 +19,12 @@ import (
 // serveClosed runs a chunkserver of a closed cluster, and returns a function that connects to it.
 func serveClosed(t *testing.T) (*trusttest.Cluster, func(...grpc.DialOption) *grpc.ClientConn) {
 	t.Helper()
-	cluster, cfg := trusttest.Closed(t), Default()
-	cfg.Dir, cfg.Listen, cfg.Capacity, cfg.Reserve = t.TempDir(), "127.0.0.1:0", 4<<30, 64<<20
+	cluster := trusttest.Closed(t)
+	cfg := Default()
+	cfg.Dir = t.TempDir()
+	cfg.Listen = "127.0.0.1:0"
+	cfg.Capacity = 4 << 30
+	cfg.Reserve = 64 << 20
 	s, err := New(cfg, Options{Identity: cluster.Machine(t, trust.Chunkserver), Static: &Static{Cluster: cluster.ID, ID: 1}, SegmentSize: testSegmentSize})
 	if err != nil {
 		t.Fatal(err)

@@ -47,7 +47,10 @@ func runIdle(text string) error {
 		return err
 	}
 	cfg := Default()
-	cfg.Dir, cfg.Listen, cfg.QuietAfter, cfg.Reserve = c.Dir, c.Addresses[c.ID], c.QuietAfter, 64<<20
+	cfg.Dir = c.Dir
+	cfg.Listen = c.Addresses[c.ID]
+	cfg.QuietAfter = c.QuietAfter
+	cfg.Reserve = 64 << 20
 	cfg.Scrub.Interval = 0            // it would read
 	cfg.CheckpointEvery = time.Second // what founding them left is durable before it is measured
 	s, err := New(cfg, Options{Static: &Static{Cluster: testCluster, ID: c.ID, Addresses: c.Addresses, Copysets: idleSets(c.Copysets)}})
@@ -121,7 +124,8 @@ func TestIdle(t *testing.T) {
 	for end := time.Now().Add(3 * time.Minute); ; {
 		quiet, led := 0, 0
 		for _, p := range all {
-			quiet, led = quiet+<-p.quiet, led+<-p.leads
+			quiet += <-p.quiet
+			led += <-p.leads
 		}
 		if led == n && quiet == 3*want {
 			break

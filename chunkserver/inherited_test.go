@@ -17,7 +17,8 @@ func TestDiffOmitsOverwrittenBlocks(t *testing.T) {
 		b := newTestbed(t, 1)
 		c := b.dial(b.leader())
 		defer c.close()
-		block, first := bytes.Repeat([]byte{7}, layout.BlockSize), request(chunkv1.Op_OP_WRITE, 0, 0, nil)
+		block := bytes.Repeat([]byte{7}, layout.BlockSize)
+		first := request(chunkv1.Op_OP_WRITE, 0, 0, nil)
 		volume := layout.VolumeID(first.GetVolume())
 		control := func(op chunkv1.Op, seq uint64, data []byte) *chunkv1.Request {
 			q := &chunkv1.Request{Op: op, Copyset: first.GetCopyset(), Seq: seq, Data: data}

@@ -64,7 +64,8 @@ func (v *versionService) ListChunks(ctx context.Context, q *chunkv1.ListChunksRe
 	out := &chunkv1.ListChunksReply{}
 	err := v.work(ctx, q.GetCopyset(), func(h blockstore.History) error {
 		chunks, next, err := h.Chunks(layout.ChunkID{Volume: layout.VolumeID(q.GetVolume()), Index: q.GetFirst()})
-		out.Chunks, out.Next = nil, next
+		out.Chunks = nil
+		out.Next = next
 		for _, c := range chunks {
 			out.Chunks = append(out.Chunks, &chunkv1.StoredChunk{Chunk: c.Index, End: c.End})
 		}

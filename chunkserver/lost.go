@@ -16,7 +16,8 @@ func (v *versionService) ListLost(ctx context.Context, q *chunkv1.ListLostReques
 	out := &chunkv1.ListLostReply{}
 	err := v.work(ctx, q.GetCopyset(), func(h blockstore.History) error {
 		lost, next, err := h.Lost(q.GetVersion(), layout.ChunkID{Volume: layout.VolumeID(q.GetVolume()), Index: q.GetFirst()})
-		out.Lost, out.Next = changedBlocks(lost), next
+		out.Lost = changedBlocks(lost)
+		out.Next = next
 		return err
 	})
 	return out, err

@@ -88,7 +88,8 @@ func (i *imagePace) Unmeasured() {
 
 // appended records the latency of a follower's append.
 func (i *imagePace) appended(bytes int64, took time.Duration) {
-	now, class := time.Now(), throttle.SmallAppend
+	now := time.Now()
+	class := throttle.SmallAppend
 	if bytes >= chunkwire.LargeMin {
 		class = throttle.LargeAppend
 	}

@@ -64,15 +64,21 @@ const salvageTick = 20 * time.Millisecond
 // instead of serving.
 func (b *testbed) restartWith(id layout.ChunkserverID, m *salvageMeta) error {
 	b.halt(id)
-	r, cfg := b.nodes[id], Default()
-	cfg.Dir, cfg.Listen, cfg.Capacity, cfg.Reserve, cfg.Tick = r.dir, b.addr[id], 4<<30, 64<<20, salvageTick
+	r := b.nodes[id]
+	cfg := Default()
+	cfg.Dir = r.dir
+	cfg.Listen = b.addr[id]
+	cfg.Capacity = 4 << 30
+	cfg.Reserve = 64 << 20
+	cfg.Tick = salvageTick
 	cfg.Metaservers = []string{metatest.Serve(b.t, m)}
 	s, err := New(cfg, Options{})
 	if err != nil {
 		b.t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	r.stop, r.done = cancel, make(chan error, 1)
+	r.stop = cancel
+	r.done = make(chan error, 1)
 	go func() { r.done <- s.Run(ctx) }()
 	select {
 	case <-s.Started():
@@ -87,7 +93,8 @@ func (b *testbed) restartWith(id layout.ChunkserverID, m *salvageMeta) error {
 // together. A metaserver rejects them. Without one they form no quorum, whether or not the survivor refuses them.
 func TestSalvage(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
-		b, data := newTestbed(t, 1), bytes.Repeat([]byte{7}, layout.BlockSize)
+		b := newTestbed(t, 1)
+		data := bytes.Repeat([]byte{7}, layout.BlockSize)
 		must := func(err error) {
 			t.Helper()
 			if err != nil {

@@ -151,7 +151,8 @@ func TestScrubVersions(t *testing.T) {
 		b := newTestbedOf(t, 1, 20*time.Millisecond)
 		c := b.dial(b.leader())
 		defer c.close()
-		special, other := bytes.Repeat([]byte("special."), layout.BlockSize/8), bytes.Repeat([]byte("another."), layout.BlockSize/8)
+		special := bytes.Repeat([]byte("special."), layout.BlockSize/8)
+		other := bytes.Repeat([]byte("another."), layout.BlockSize/8)
 		until := func(what string, f func(g *multiraft.Group, cs *blockstore.Copyset) bool) {
 			t.Helper()
 			end := time.Now().Add(hangMax)

@@ -231,11 +231,20 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	p.net = peernet.New(peernet.Config{Cluster: cluster, Self: id, Identity: s.opts.Identity, Pace: p.pace, Transferred: p.transferred, Logger: s.log})
 	p.net.Refuse(p.id.Lost())
 	mcfg := multiraft.Default()
-	mcfg.Self, mcfg.Log, mcfg.Store, mcfg.Transport, mcfg.Logger = id, p.log, p.store, p.net, s.log
-	mcfg.Exact, mcfg.Clock, mcfg.Appended = p.net.Exact, clock.New().Now, p.pace.appended
-	mcfg.FS, mcfg.Dir = data, s.cfg.Dir
+	mcfg.Self = id
+	mcfg.Log = p.log
+	mcfg.Store = p.store
+	mcfg.Transport = p.net
+	mcfg.Logger = s.log
+	mcfg.Exact = p.net.Exact
+	mcfg.Clock = clock.New().Now
+	mcfg.Appended = p.pace.appended
+	mcfg.FS = data
+	mcfg.Dir = s.cfg.Dir
 	mcfg.DirUnconfirmed = p.meta != nil && !p.id.Confirmed()
-	mcfg.Tick, mcfg.ElectionTicks, mcfg.CheckpointEvery = s.cfg.Tick, s.cfg.ElectionTicks, s.cfg.CheckpointEvery
+	mcfg.Tick = s.cfg.Tick
+	mcfg.ElectionTicks = s.cfg.ElectionTicks
+	mcfg.CheckpointEvery = s.cfg.CheckpointEvery
 	mcfg.QuietTicks = int(s.cfg.QuietAfter / s.cfg.Tick)
 	mcfg.SegmentsMax = int(s.cfg.LogBytes / s.opts.SegmentSize)
 	if s.cfg.Capacity > 0 {
@@ -295,8 +304,16 @@ func (s *Server) serve(ctx context.Context, p *parts) error {
 		addresses = s.opts.Static.Addresses
 	}
 	p.net.SetAddresses(addresses)
-	beat, disk, scrubber, rpc, host, listener := newPart(), newPart(), newPart(), newPart(), newPart(), newPart()
-	digests, compactor, copies, sweeper := newPart(), newPart(), newPart(), newPart()
+	beat := newPart()
+	disk := newPart()
+	scrubber := newPart()
+	rpc := newPart()
+	host := newPart()
+	listener := newPart()
+	digests := newPart()
+	compactor := newPart()
+	copies := newPart()
+	sweeper := newPart()
 	digests.run(func(ctx context.Context) error { p.digests.Run(ctx); return nil })
 	host.run(p.host.Run)
 	disk.run(func(ctx context.Context) error { p.disk.Run(ctx); return nil })

@@ -113,8 +113,11 @@ func (b *testbed) tryStart(id layout.ChunkserverID) error {
 	b.t.Helper()
 	r := b.nodes[id]
 	cfg := Default()
-	cfg.Dir, cfg.Listen, cfg.CheckpointEvery = r.dir, b.addr[id], b.every
-	cfg.Capacity, cfg.Reserve = 4<<30, 64<<20
+	cfg.Dir = r.dir
+	cfg.Listen = b.addr[id]
+	cfg.CheckpointEvery = b.every
+	cfg.Capacity = 4 << 30
+	cfg.Reserve = 64 << 20
 	s, err := New(cfg, Options{
 		Static: &Static{Cluster: testCluster, ID: id, Addresses: b.addr, Copysets: b.sets}, Registry: b.registry, FS: r.fs,
 		SegmentSize: b.segmentSize,
@@ -123,7 +126,9 @@ func (b *testbed) tryStart(id layout.ChunkserverID) error {
 		b.t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	r.s, r.stop, r.done = s, cancel, make(chan error, 1)
+	r.s = s
+	r.stop = cancel
+	r.done = make(chan error, 1)
 	go func() { r.done <- s.Run(ctx) }()
 	select {
 	case <-s.Started():
@@ -321,7 +326,8 @@ func TestOperations(t *testing.T) {
 		ask(ok, next(chunkv1.Op_OP_WRITE, 1, block(1)))
 		ask(ok, next(chunkv1.Op_OP_WRITE, 2, block(2)))
 		part := next(chunkv1.Op_OP_WRITE, 1, block(9)[:512])
-		part.Offset, part.Length = part.Offset+512, 512
+		part.Offset += 512
+		part.Length = 512
 		ask(ok, part)
 		merged := block(1)
 		copy(merged[512:], block(9)[:512])

@@ -30,14 +30,17 @@ func (s *Server) makeSpaceToStart(log *raftlog.Log) {
 
 // usage queries the disk's current usage.
 func (p *parts) usage() (blockstore.Usage, heartbeat.Space) {
-	u, s, c := p.store.Usage(), p.store.Space(), p.defrag.Stats()
+	u := p.store.Usage()
+	s := p.store.Space()
+	c := p.defrag.Stats()
 	out := heartbeat.Space{
 		DataFile: s.File, Incoming: s.Incoming, Logged: s.Logged, Reclaimable: s.Reclaimable, Spare: s.Spare, Holes: s.Holes,
 		RaftLog: p.log.Bytes(), Index: s.Index,
 		Blocks: c.Blocks, Pieces: c.Pieces, ScatteredChunks: c.Scattered, Moved: c.Moved, GivenBack: c.GivenBack,
 	}
 	for _, v := range s.Volumes {
-		out.Content, out.Versions = out.Content+v.Content, out.Versions+v.Versions
+		out.Content += v.Content
+		out.Versions += v.Versions
 	}
 	return u, out
 }
@@ -52,7 +55,9 @@ func (s *Server) withFileSystem(usage func() (blockstore.Usage, heartbeat.Space)
 		case errors.Is(err, syscall.EIO): // other errors may mean that the file system cannot tell
 			out.Err = fmt.Errorf("chunkserver: the free space cannot be read: %w", err)
 		case err == nil:
-			out.FileSystem, out.FileSystemSize, out.FileSystemFree = id, fs.Total, fs.Free
+			out.FileSystem = id
+			out.FileSystemSize = fs.Total
+			out.FileSystemFree = fs.Free
 		}
 		return u, out
 	}

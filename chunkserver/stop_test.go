@@ -38,8 +38,12 @@ func (m *stopMeta) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkserv
 // TestReportsItsStop: a chunkserver that stops in order reports that, and exits also without a response.
 func TestReportsItsStop(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
-		m, cfg := &stopMeta{heard: make(chan struct{}, 1)}, Default()
-		cfg.Dir, cfg.Listen, cfg.Capacity, cfg.Reserve = t.TempDir(), "127.0.0.1:0", 4<<30, 64<<20
+		m := &stopMeta{heard: make(chan struct{}, 1)}
+		cfg := Default()
+		cfg.Dir = t.TempDir()
+		cfg.Listen = "127.0.0.1:0"
+		cfg.Capacity = 4 << 30
+		cfg.Reserve = 64 << 20
 		cfg.Metaservers = []string{metatest.Serve(t, m)}
 		s, err := New(cfg, Options{SegmentSize: testSegmentSize})
 		if err != nil {

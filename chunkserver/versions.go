@@ -47,7 +47,8 @@ func (v *versionService) ReadVersion(ctx context.Context, q *chunkv1.ReadVersion
 	if n := q.GetLength(); n == 0 || n > versionReadMax || (n|q.GetOffset())%layout.BlockSize != 0 {
 		return nil, status.Errorf(codes.InvalidArgument, "%d bytes at %d", n, q.GetOffset())
 	}
-	out, ch := &chunkv1.ReadVersionReply{}, layout.ChunkID{Volume: layout.VolumeID(q.GetVolume()), Index: q.GetChunk()}
+	out := &chunkv1.ReadVersionReply{}
+	ch := layout.ChunkID{Volume: layout.VolumeID(q.GetVolume()), Index: q.GetChunk()}
 	took, err := v.run(ctx, q.GetCopyset(), func(h blockstore.History) (err error) {
 		out.Data = make([]byte, q.GetLength())
 		out.Crcs, err = h.Read(q.GetVersion(), ch, q.GetOffset(), out.Data, nil)
@@ -61,7 +62,8 @@ func (v *versionService) ReadVersion(ctx context.Context, q *chunkv1.ReadVersion
 
 // Pace implements chunkv1.VersionsServer.
 func (v *versionService) Pace(_ context.Context, q *chunkv1.PaceRequest) (*chunkv1.PaceReply, error) {
-	now, took := time.Now(), time.Duration(min(q.GetTookUs(), uint64(bulkStepMax.Microseconds())))*time.Microsecond
+	now := time.Now()
+	took := time.Duration(min(q.GetTookUs(), uint64(bulkStepMax.Microseconds()))) * time.Microsecond
 	control := &v.p.pace.bulk
 	wait, short := control.Pause(&throttle.Transfer{}, now, took, throttle.TransferTime(min(int64(q.GetBytes()), versionReadMax), bulkRateMin))
 	return &chunkv1.PaceReply{Hosts: control.Hosts(now), PauseUs: uint64(max(wait, 0).Microseconds()), Short: short}, nil
@@ -69,7 +71,8 @@ func (v *versionService) Pace(_ context.Context, q *chunkv1.PaceRequest) (*chunk
 
 // DiffVersions implements chunkv1.VersionsServer.
 func (v *versionService) DiffVersions(ctx context.Context, q *chunkv1.DiffVersionsRequest) (*chunkv1.DiffVersionsReply, error) {
-	out, first := &chunkv1.DiffVersionsReply{}, layout.ChunkID{Volume: layout.VolumeID(q.GetVolume()), Index: q.GetFirst()}
+	out := &chunkv1.DiffVersionsReply{}
+	first := layout.ChunkID{Volume: layout.VolumeID(q.GetVolume()), Index: q.GetFirst()}
 	diff := func(h blockstore.History) ([]blockstore.Change, uint32, error) {
 		return h.Diff(q.GetFrom(), q.GetTo(), first, q.GetLeast())
 	}
@@ -80,7 +83,8 @@ func (v *versionService) DiffVersions(ctx context.Context, q *chunkv1.DiffVersio
 	}
 	err := v.work(ctx, q.GetCopyset(), func(h blockstore.History) error {
 		changes, next, err := diff(h)
-		out.Changes, out.Next = changedBlocks(changes), next
+		out.Changes = changedBlocks(changes)
+		out.Next = next
 		return err
 	})
 	return out, err
@@ -98,7 +102,8 @@ func changedBlocks(changes []blockstore.Change) (out []*chunkv1.ChangedBlocks) {
 // Between two of them a volume only stops inheriting blocks, so even a lagging replica then omits none that is still
 // inherited. Before it, the volume's own blocks are those of an earlier content.
 func (v *versionService) inherits(ctx context.Context, q *chunkv1.DiffVersionsRequest) bool {
-	id, g := layout.VolumeID(q.GetInheritor()), v.p.host.Group(layout.CopysetID(q.GetCopyset()))
+	id := layout.VolumeID(q.GetInheritor())
+	g := v.p.host.Group(layout.CopysetID(q.GetCopyset()))
 	if id == 0 || q.GetFrom() != 0 || g == nil {
 		return false
 	}

@@ -34,7 +34,8 @@ func TestPaceOfWorkers(t *testing.T) {
 				}
 			}
 			pass(time.Second, usual)
-			steps, began := 0, time.Now()
+			steps := 0
+			began := time.Now()
 			for ; time.Since(began) < 30*time.Second; steps++ {
 				pass(took, c.latency)
 				pace.appended(step, took) // the worker's own write

@@ -17,7 +17,8 @@ import (
 func unannounced(t *testing.T) *Gateway {
 	t.Helper()
 	cfg := Default()
-	cfg.Name, cfg.Announce = "hv1", new(false)
+	cfg.Name = "hv1"
+	cfg.Announce = new(false)
 	g, err := New(cfg, Options{})
 	must(t, err)
 	g.registration = &metav1.RegisterGatewayReply{Id: 7, Tpgt: 8, RelativePort: 9}

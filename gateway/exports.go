@@ -70,7 +70,8 @@ func newExportsWith(m *metav1.Exports, self uint64, paths []*metav1.Gateway) (*e
 		}
 		e.targets.Reservations[v.GetId()] = now
 		e.volumes[placement.Volume] = volumes.State{Placement: placement, Reservations: now}
-		e.targets.Volumes[v.GetId()], e.limits[placement.Volume] = newUnit(v), v.GetLimit()
+		e.targets.Volumes[v.GetId()] = newUnit(v)
+		e.limits[placement.Volume] = v.GetLimit()
 	}
 	var here *metav1.Gateway
 	var down []target.Portal // listed last, because hosts try the portals in order

@@ -341,7 +341,8 @@ func (g *Gateway) heartbeat(ctx context.Context) error {
 		case err != nil:
 			g.log.Debug("heartbeat", zap.Error(err))
 		case askSpace:
-			asked, askedFor = time.Now(), applied
+			asked = time.Now()
+			askedFor = applied
 			g.applySpace(reply.GetSpace())
 		}
 		select {

@@ -35,7 +35,8 @@ func TestLeave(t *testing.T) {
 		g.id.Store(7)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		node, began := &silentNode{}, time.Now()
+		node := &silentNode{}
+		began := time.Now()
 		g.leave(ctx, node)
 		if took := time.Since(began); took != leaveTimeout {
 			t.Errorf("it took %v", took)

@@ -45,7 +45,8 @@ func loadFixture(t *testing.T) (*handoverstate.Gateway, Config) {
 		}))
 	}
 	cfg := Default()
-	cfg.Portals, cfg.Metaservers = []string{l.Addr().String()}, []string{freeport.Address(t)} // which is down
+	cfg.Portals = []string{l.Addr().String()}
+	cfg.Metaservers = []string{freeport.Address(t)} // which is down
 	return s, cfg
 }
 

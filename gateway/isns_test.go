@@ -277,7 +277,8 @@ func TestHostileISNSServer(t *testing.T) {
 // TestISNSServer registers with Debian's isnsd, and asks it what it knows.
 func TestISNSServer(t *testing.T) {
 	testenv.Need(t, "isnsd")
-	addr, dir := freeport.Address(t), t.TempDir()
+	addr := freeport.Address(t)
+	dir := t.TempDir()
 	conf := filepath.Join(dir, "isnsd.conf")
 	if err := os.WriteFile(conf, fmt.Appendf(nil, "SourceName = iqn.2026-11.com.example:server\nSecurity = 0\nBindAddress = %s\n"+
 		"Database = %s\nPIDFile = %s\nControlSocket = %s\nDefaultDiscoveryDomain = 1\n", addr, dir+"/db", dir+"/pid", dir+"/ctl"), 0o600); err != nil {

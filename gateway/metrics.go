@@ -60,7 +60,8 @@ const (
 
 // buckets returns the number of operations, and their cumulative counts by upper bound in seconds.
 func buckets(n *qos.Counts, every int) (uint64, map[float64]uint64) {
-	below, bounds := uint64(0), map[float64]uint64{}
+	below := uint64(0)
+	bounds := map[float64]uint64{}
 	for i, count := range n.Latencies {
 		below += count
 		if i >= bucketFirst && i <= bucketLast && (i-bucketFirst)%every == 0 {

@@ -60,7 +60,8 @@ func (r *reports) traffic() *metav1.Traffic {
 }
 
 func volumeTraffic(id layout.VolumeID, c *qos.Counts) *metav1.VolumeTraffic {
-	first, end := 0, len(c.Latencies)
+	first := 0
+	end := len(c.Latencies)
 	for first < end && c.Latencies[first] == 0 {
 		first++
 	}

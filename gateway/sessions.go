@@ -52,7 +52,8 @@ func (g *Gateway) reportSessions(ctx context.Context, node metav1.NodeClient) er
 	for count := 0; ; {
 		if p, n := g.portal.Load(), len(g.registry.Sessions()); p != nil && (n <= sessionsFew || n != count || time.Since(last) >= reportEveryFew) {
 			list := newSessions(p.Sessions())
-			last, count = time.Now(), n
+			last = time.Now()
+			count = n
 			attempt, cancel := context.WithTimeout(ctx, registerTimeout)
 			_, err := node.ReportSessions(attempt, &metav1.ReportSessionsRequest{Gateway: g.id.Load(), Sessions: list})
 			cancel()
@@ -70,7 +71,8 @@ func (g *Gateway) reportSessions(ctx context.Context, node metav1.NodeClient) er
 func newSessions(list []portal.SessionInfo) []*metav1.Session {
 	out := make([]*metav1.Session, 0, len(list))
 	for i := range list {
-		s, l := &list[i], list[i].Login
+		s := &list[i]
+		l := list[i].Login
 		m := &metav1.Session{
 			Tsih: uint32(l.TSIH), Isid: fmt.Sprint(l.ISID), Initiator: l.InitiatorName, Alias: l.InitiatorAlias, Target: l.TargetName,
 			User: l.User, SinceUnixMs: s.Since.UnixMilli(), Keys: keysOf(&l.Params),

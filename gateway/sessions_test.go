@@ -16,7 +16,8 @@ func TestNewSessions(t *testing.T) {
 		InitiatorName: "i", TargetName: "t", User: "u", TSIH: 7, ISID: pdu.ISID{0x80, 0, 0, 0, 0, 5}, Params: login.Default(),
 	}
 	second := *l
-	second.CID, second.Params.HeaderDigest = 1, login.DigestCRC32C
+	second.CID = 1
+	second.Params.HeaderDigest = login.DigestCRC32C
 	out := newSessions([]portal.SessionInfo{{
 		Login: l, Since: time.UnixMilli(99), InFlight: 3, Window: 128,
 		Stats: session.Stats{Commands: 10, Failed: 2, Aborted: 1, ReadBytes: 4096},

@@ -73,7 +73,9 @@ func exportedVolume(size uint64) *metav1.Volume {
 func runGateway(t *testing.T, meta metav1.NodeServer, log *zap.Logger) (g *Gateway, stop func()) {
 	t.Helper()
 	cfg := Default()
-	cfg.Name, cfg.Metaservers, cfg.Portals = "g", []string{metatest.Serve(t, meta)}, []string{freeport.Address(t)}
+	cfg.Name = "g"
+	cfg.Metaservers = []string{metatest.Serve(t, meta)}
+	cfg.Portals = []string{freeport.Address(t)}
 	g, err := New(cfg, Options{Log: log})
 	must(t, err)
 	ended := make(chan error, 1)

@@ -53,7 +53,8 @@ func TestOpenClusterClientLearns(t *testing.T) {
 	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		first := start(t, testConfig(), metaserver.Options{})
 		eventually(t, "the first one is active", first.Active)
-		second, client := start(t, testConfig(), metaserver.Options{}), dial(t, first.address)
+		second := start(t, testConfig(), metaserver.Options{})
+		client := dial(t, first.address)
 		eventually(t, "the client knows the standby", func() bool {
 			must(client.Admin().ListVolumes(t.Context(), &metav1.ListVolumesRequest{}))(t)
 			return slices.Contains(client.Addresses(), second.address)

@@ -33,24 +33,28 @@ func auditOf(t *testing.T, c metav1.TrustClient, caller string) (out []string) {
 func TestAuditCannotBeFlushed(t *testing.T) {
 	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		cfg := testConfig()
-		cfg.SealKeyFile, cfg.AuditMaxBytes = filepath.Join(t.TempDir(), "key"), metaserver.AuditBytesMin
+		cfg.SealKeyFile = filepath.Join(t.TempDir(), "key")
+		cfg.AuditMaxBytes = metaserver.AuditBytesMin
 		if err := os.WriteFile(cfg.SealKeyFile, []byte(sealKey), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		id, dir := identity(t)
 		d := start(t, cfg, metaserver.Options{Identity: id})
-		root, targets := found(t, d, dir), 0
+		root := found(t, d, dir)
+		targets := 0
 		create := func(a metav1.AdminClient) error {
 			targets++
 			_, err := a.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: fmt.Sprintf("iqn.2026-11.com.example:%0190d", targets)})
 			return err
 		}
-		olga, anna := userOf(t, root, d.address, "olga", "operator").Admin(), userOf(t, root, d.address, "anna", "admin").Admin()
+		olga := userOf(t, root, d.address, "olga", "operator").Admin()
+		anna := userOf(t, root, d.address, "anna", "admin").Admin()
 		for _, user := range []struct {
 			name  string
 			admin metav1.AdminClient
 		}{{"olga", olga}, {"anna", anna}} {
-			made, err := 0, create(user.admin)
+			made := 0
+			err := create(user.admin)
 			for ; err == nil && made < 200; err = create(user.admin) {
 				made++
 			}
@@ -81,7 +85,8 @@ func TestAuditCannotBeFlushed(t *testing.T) {
 // can store no entry gets no secret.
 func TestAuditOfRepeatedBind(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		c, ctx := newTenancy(t, func(cfg *metaserver.Config) { cfg.AuditMaxBytes = metaserver.AuditBytesMin }), t.Context()
+		c := newTenancy(t, func(cfg *metaserver.Config) { cfg.AuditMaxBytes = metaserver.AuditBytesMin })
+		ctx := t.Context()
 		c.create(c.tenant, "t-a")
 		q := &metav1.BindVolumeRequest{Volume: "t-a", Host: "node-1", Note: strings.Repeat("n", 500)}
 		secret := must(c.tenant.Admin().BindVolume(ctx, q))(t).GetCredentials().GetChapSecret()

@@ -95,7 +95,9 @@ func (t *term) copy(ctx context.Context, store *metastore.Store) error {
 	after := t.s.copyAfter()
 	tick := time.NewTicker(after / 10)
 	defer tick.Stop()
-	changed, last, failing := time.Now(), time.Time{}, false
+	changed := time.Now()
+	last := time.Time{}
+	failing := false
 	for done := ^uint64(0); ; { // the metadata may have changed since the previous term's last backup
 		select {
 		case <-ctx.Done():
@@ -132,7 +134,9 @@ func (t *term) copyOnce(ctx context.Context, store *metastore.Store, dir *record
 		if err != nil {
 			return err
 		}
-		f.Time, f.Term, f.Revision = h.Time, h.Term, h.Revision
+		f.Time = h.Time
+		f.Term = h.Term
+		f.Revision = h.Revision
 		sum := b.Content()
 		copy(f.Content[:], sum[:])
 		if have && f.Content == newest.Content {

@@ -62,7 +62,10 @@ func (b *boundVolume) reserve(of *metav1.Binding, action reservation.Action, key
 // refused checks that the metaserver rejects every call that a gateway makes for a session of the binding.
 func (b *boundVolume) refused(of *metav1.Binding, why string) {
 	b.t.Helper()
-	node, ctx, name, number := b.Client.Node(), b.t.Context(), of.GetInitiator(), of.GetNumber()
+	node := b.Client.Node()
+	ctx := b.t.Context()
+	name := of.GetInitiator()
+	number := of.GetNumber()
 	var errs [5]error
 	_, errs[0] = b.attach(of)
 	_, errs[1] = node.Number(ctx, &metav1.NumberRequest{Gateway: b.gateway.id, Volume: b.id, Initiator: name, Binding: number})
@@ -81,9 +84,11 @@ func (b *boundVolume) refused(of *metav1.Binding, why string) {
 // refused. The secret is not stored in the clear, and deleting the volume leaves nothing behind.
 func TestBindingPassesOn(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		b, ctx := newBoundVolume(oneDisk(t)), t.Context()
+		b := newBoundVolume(oneDisk(t))
+		ctx := t.Context()
 		first := b.bind("Node-1", false)
-		one, secret := first.GetBinding(), first.GetCredentials().GetChapSecret()
+		one := first.GetBinding()
+		secret := first.GetCredentials().GetChapSecret()
 		if again := b.bind("node-1", false); !proto.Equal(first, again) || one.GetNumber() == 0 || len(secret) != 16 {
 			t.Fatalf("bound: %v\nagain: %v", first, again)
 		}
@@ -106,7 +111,8 @@ func TestBindingPassesOn(t *testing.T) {
 		must(b.reserve(one, reservation.Register, 0, 1))(t)
 		must(b.reserve(one, reservation.Reserve, 1, 0))(t)
 
-		once, unbind := metadata.AppendToOutgoingContext(ctx, "ashlar-request", "unbind-1"), &metav1.UnbindVolumeRequest{Volume: "v"}
+		once := metadata.AppendToOutgoingContext(ctx, "ashlar-request", "unbind-1")
+		unbind := &metav1.UnbindVolumeRequest{Volume: "v"}
 		if r := must(b.Admin.UnbindVolume(once, unbind))(t); len(r.GetRemoved()) != 1 || len(b.gateway.exports().GetTargets()) != 0 {
 			t.Errorf("unbound: %v, exports %v", r, b.gateway.exports())
 		}
@@ -138,8 +144,10 @@ func TestBindingPassesOn(t *testing.T) {
 // TestSharedBindings: each host has its own name and reservations, and the commands for targets respect the bindings.
 func TestSharedBindings(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		b, ctx := newBoundVolume(oneDisk(t)), t.Context()
-		one, two := b.bind("a", true).GetBinding(), b.bind("b", true).GetBinding()
+		b := newBoundVolume(oneDisk(t))
+		ctx := t.Context()
+		one := b.bind("a", true).GetBinding()
+		two := b.bind("b", true).GetBinding()
 		must(b.reserve(one, reservation.Register, 0, 1))(t)
 		must(b.reserve(two, reservation.Register, 0, 2))(t)
 		must(b.reserve(one, reservation.Reserve, 1, 0))(t)
@@ -182,7 +190,8 @@ func TestSharedBindings(t *testing.T) {
 			{&metav1.BindVolumeRequest{Host: "e", Initiator: own}, codes.FailedPrecondition, "has the same initiator name"},
 			{&metav1.BindVolumeRequest{Host: "d"}, codes.FailedPrecondition, "with the initiator name " + own},
 		} {
-			c.q.Volume, c.q.Shared = "v", true
+			c.q.Volume = "v"
+			c.q.Shared = true
 			_, err := b.Admin.BindVolume(ctx, c.q)
 			wantCode(t, err, c.code, c.text)
 		}
@@ -196,7 +205,8 @@ func TestSharedBindings(t *testing.T) {
 // after a failover.
 func TestUnbindWaitsForCopysets(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		b, ctx := newBoundVolume(oneDisk(t)), t.Context()
+		b := newBoundVolume(oneDisk(t))
+		ctx := t.Context()
 		b.bind("a", false)
 		silent := b.show().GetRanges()[0].GetCopysets()[0]
 		b.silence(silent)
@@ -240,7 +250,8 @@ func TestUnbindWaitsForCopysets(t *testing.T) {
 // TestBindingsAfterRestore: metadata from before a volume changed hosts neither lets the old host back in nor repeats a number.
 func TestBindingsAfterRestore(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		b, ctx := newBoundVolume(oneDisk(t)), t.Context()
+		b := newBoundVolume(oneDisk(t))
+		ctx := t.Context()
 		old := b.bind("a", false).GetBinding()
 		before := recordsOf(t)
 		b.unbind("a")
@@ -270,7 +281,8 @@ func TestBindingsAfterRestore(t *testing.T) {
 func TestBindingsAtLowerLevel(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		const own = "iqn.2026-11.com.example:a"
-		b, ctx := newBoundVolume(oneDisk(t, startingAt(t, "1"))), t.Context()
+		b := newBoundVolume(oneDisk(t, startingAt(t, "1")))
+		ctx := t.Context()
 		q := &metav1.BindVolumeRequest{Volume: "v", Host: own, Initiator: own, Shared: true, Credentials: &metav1.BindingCredentials{}}
 		must(b.Admin.BindVolume(ctx, q))(t)
 		b.unbind(own)

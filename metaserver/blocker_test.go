@@ -76,7 +76,8 @@ func TestOtherSealKey(t *testing.T) {
 		cfg.SealKeyFile = key("1")
 		first := start(t, cfg, metaserver.Options{})
 		eventually(t, "the metaserver is active", first.Active)
-		admin, ctx := dial(t, first.address).Admin(), t.Context()
+		admin := dial(t, first.address).Admin()
+		ctx := t.Context()
 		const iqn = "iqn.2026-11.com.example:t"
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{
@@ -102,7 +103,8 @@ func TestOtherSealKey(t *testing.T) {
 		}
 		third.stop(t)
 		other.stop(t)
-		cfg.SealKeyFile, cfg.AcceptLostSecrets = key("2"), true
+		cfg.SealKeyFile = key("2")
+		cfg.AcceptLostSecrets = true
 		eventually(t, "one that may do without is active", start(t, cfg, metaserver.Options{}).Active)
 	})
 }

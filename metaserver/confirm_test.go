@@ -50,7 +50,8 @@ func TestConfirmed(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		const iqn, host = "iqn.2026-11.com.example:c", "iqn.2026-11.com.example:h"
 		c := oneDisk(t)
-		ctx, admin := t.Context(), c.Admin
+		ctx := t.Context()
+		admin := c.Admin
 		one, two := c.addGateway(), c.addGateway()
 		c.CreateVolume("v", 1<<30)
 		size := uint64(1 << 30)

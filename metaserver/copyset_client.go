@@ -92,11 +92,16 @@ func (r copysetClient) Salvage(ctx context.Context, c layout.CopysetID, salvage 
 	q := &chunkwire.Request{Copyset: c, Seq: layout.Seq(s.Number), Fence: layout.Fence{Epoch: layout.Epoch(salvage)}}
 	switch {
 	case s.Cut != 0:
-		q.Op, q.Data = cutOps[s.Cut], cut.Volumes([]layout.VolumeID{s.Volume})
+		q.Op = cutOps[s.Cut]
+		q.Data = cut.Volumes([]layout.VolumeID{s.Volume})
 	case s.Base.Lost():
-		q.Op, q.Chunk.Volume, q.Data = chunkwire.Lose, s.Volume, cut.Base(s.Base)
+		q.Op = chunkwire.Lose
+		q.Chunk.Volume = s.Volume
+		q.Data = cut.Base(s.Base)
 	default:
-		q.Op, q.Chunk.Volume, q.Data = chunkwire.Rebase, s.Volume, cut.Base(s.Base)
+		q.Op = chunkwire.Rebase
+		q.Chunk.Volume = s.Volume
+		q.Data = cut.Base(s.Base)
 	}
 	return r.send(ctx, q)
 }

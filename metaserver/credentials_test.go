@@ -26,7 +26,8 @@ func exportedCredentials(g *gateway) string {
 func TestOmittedCredentialsAreKept(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		const host, long = "iqn.2026-11.com.example:a", "a-secret-of-more-than-16-bytes"
-		b, ctx := newBoundVolume(oneDisk(t)), t.Context()
+		b := newBoundVolume(oneDisk(t))
+		ctx := t.Context()
 		type credentials = metav1.BindingCredentials
 		bind := func(c *credentials, replace bool) error {
 			_, err := b.Admin.BindVolume(ctx, &metav1.BindVolumeRequest{
@@ -79,7 +80,8 @@ func TestOmittedCredentialsAreKept(t *testing.T) {
 func TestGeneratedSecretIsKept(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		const own = "iqn.2026-11.com.example:a"
-		b, ctx := newBoundVolume(oneDisk(t)), t.Context()
+		b := newBoundVolume(oneDisk(t))
+		ctx := t.Context()
 		q := &metav1.BindVolumeRequest{Volume: "v", Host: "a", Initiator: own}
 		first := must(b.Admin.BindVolume(ctx, q))(t)
 		must(b.Admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: first.GetBinding().GetTarget(), Initiator: &metav1.Initiator{Name: own}}))(t)
@@ -94,7 +96,8 @@ func TestGeneratedSecretIsKept(t *testing.T) {
 func TestCredentialsAfterLostKey(t *testing.T) {
 	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		const iqn, host = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:h"
-		cfg, ctx := testConfig(), t.Context()
+		cfg := testConfig()
+		ctx := t.Context()
 		cfg.SealKeyFile = filepath.Join(t.TempDir(), "key")
 		cfg.AcceptLostSecrets = true
 		startWithKey := func(digit string) (*daemon, metav1.AdminClient) {
@@ -125,9 +128,11 @@ func TestCredentialsAfterLostKey(t *testing.T) {
 // TestWildcardOfLimitedUser: a limited user cannot offer a volume to every host without CHAP. An existing entry stays valid.
 func TestWildcardOfLimitedUser(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		c, ctx := newTenancy(t), t.Context()
+		c := newTenancy(t)
+		ctx := t.Context()
 		c.create(c.tenant, "t-a")
-		root, tenant := c.root.Admin(), c.tenant.Admin()
+		root := c.root.Admin()
+		tenant := c.tenant.Admin()
 		open := &metav1.BindVolumeRequest{Volume: "t-a", Host: "*", Initiator: "*", Credentials: &metav1.BindingCredentials{}}
 		_, err := tenant.BindVolume(ctx, open)
 		wantCode(t, err, codes.PermissionDenied, "without CHAP")

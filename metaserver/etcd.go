@@ -46,12 +46,14 @@ func (t *term) checkEtcd(ctx context.Context) error {
 
 // etcdMachines returns the registered machines, oldest first.
 func (t *term) etcdMachines() (out []etcdmembers.Machine) {
-	reports, planned := t.inventory.Reports(), t.maintenance.State()
+	reports := t.inventory.Reports()
+	planned := t.maintenance.State()
 	byAge := func(a, b *auth.Machine) int { return cmp.Compare(a.JoinedUnixMs, b.JoinedUnixMs) }
 	for _, m := range slices.SortedStableFunc(slices.Values(t.credentials.Machines()), byAge) {
 		r := reports[m.ID]
 		next := etcdmembers.Machine{ID: m.ID, Name: m.Name, Zone: r.GetZone(), Leaving: m.Leaving}
-		next.Expected, next.Draining = planned.Expected(m.ID), planned.Drains[m.ID] != nil
+		next.Expected = planned.Expected(m.ID)
+		next.Draining = planned.Drains[m.ID] != nil
 		if time.Since(r.At) < offerMax {
 			next.Offer = r.GetEtcd().GetClientAddress()
 		}

@@ -17,7 +17,8 @@ import (
 func TestChannelsAreRestored(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c, _ := lossy(t)
-		admin, ctx := c.Admin, t.Context()
+		admin := c.Admin
+		ctx := t.Context()
 		const destination = "http://127.0.0.1:8080"
 		receiver := &http.Server{Handler: http.NotFoundHandler(), ReadHeaderTimeout: time.Minute}
 		go receiver.Serve(must(network.Listen("127.0.0.1:8080"))(t)) //nolint:errcheck // Close ends it

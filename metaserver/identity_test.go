@@ -53,10 +53,14 @@ func restarted(t *testing.T, d *daemon, id *trust.Identity, meanwhile func()) *d
 func TestSetBackRevivesNoCredential(t *testing.T) {
 	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d, dir := trusting(t)
-		root, ctx := found(t, d, dir), t.Context()
-		anna, removed, replaced := adminToken(t, root, "anna"), adminToken(t, root, "removed"), adminToken(t, root, "replaced")
+		root := found(t, d, dir)
+		ctx := t.Context()
+		anna := adminToken(t, root, "anna")
+		removed := adminToken(t, root, "removed")
+		replaced := adminToken(t, root, "replaced")
 		must(root.SetPassword(ctx, &metav1.SetPasswordRequest{Name: "anna", Secret: oldPassword}))(t)
-		cookie, machine := browserToken(t, root, anna, "anna", oldPassword), invite(t, root, 0, "metaserver")
+		cookie := browserToken(t, root, anna, "anna", oldPassword)
+		machine := invite(t, root, 0, "metaserver")
 		before := recordsOf(t)
 		must(join(t, machine, must(trust.NewRequest("second"))(t)))(t)
 		must(root.RemoveUser(ctx, &metav1.RemoveUserRequest{Name: "removed"}))(t)
@@ -88,7 +92,8 @@ func TestSetBackRevivesNoCredential(t *testing.T) {
 func TestPasswordProtection(t *testing.T) {
 	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d, dir := trusting(t)
-		root, ctx := found(t, d, dir), t.Context()
+		root := found(t, d, dir)
+		ctx := t.Context()
 		anna := adminToken(t, root, "anna")
 		adminToken(t, root, "ben")
 		must(root.SetPassword(ctx, &metav1.SetPasswordRequest{Name: "anna", Secret: oldPassword}))(t)
@@ -131,9 +136,11 @@ func backdate(t *testing.T, dir string, role trust.Role) *trust.Identity {
 	for _, record := range tableOf(t, "trust") {
 		must(0, json.Unmarshal([]byte(record[strings.Index(record, "{"):]), &state))(t)
 	}
-	a, id := state.Authorities[0], must(trust.Open(dir, role, nil))(t)
+	a := state.Authorities[0]
+	id := must(trust.Open(dir, role, nil))(t)
 	key := must(must(seal.New([]byte(sealKey)))(t).Open(a.Key, seal.AuthorityPlace(a.Certificate)))(t)
-	r, signer := must(trust.NewRequest(id.Machine().Name))(t), must(trust.OpenAuthority(a.Certificate, []byte(key)))(t)
+	r := must(trust.NewRequest(id.Machine().Name))(t)
+	signer := must(trust.OpenAuthority(a.Certificate, []byte(key)))(t)
 	der := must(signer.Sign(r.GetRequest(), id.Machine(), [16]byte(id.State().GetClusterId()), time.Now().AddDate(0, -13, 0)))(t)
 	must(0, r.Save(dir, &metav1.JoinReply{Certificate: der, Lineage: [][]byte{a.Certificate}, Trust: id.State()}))(t)
 	return must(trust.Open(dir, role, nil))(t)

@@ -25,7 +25,8 @@ func TestReservationsAreInForce(t *testing.T) {
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: "*"}}))(t)
 		must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"}))(t)
-		gw, node := c.addGateway(), c.Client.Node()
+		gw := c.addGateway()
+		node := c.Client.Node()
 		number := byte(0)
 		request := func(initiator string, action reservation.Action, key, service uint64) *metav1.ReserveRequest {
 			number++
@@ -78,7 +79,8 @@ func TestCopysetsThatDoNotKnow(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		const iqn = "iqn.2026-11.com.example:t"
 		c := twoDisks(t)
-		ctx, admin := t.Context(), c.Admin
+		ctx := t.Context()
+		admin := c.Admin
 		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: "*"}}))(t)
@@ -110,7 +112,8 @@ func TestCopysetOfManyVolumes(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		const many, one, a, b = "iqn.2026-11.com.example:many", "iqn.2026-11.com.example:one", "iqn.2026-11.com.example:a", "iqn.2026-11.com.example:b"
 		c := twoDisks(t)
-		ctx, now := t.Context(), c.Client
+		ctx := t.Context()
+		now := c.Client
 		admin := now.Admin()
 		create := func(name string, size uint64) *metav1.Volume {
 			return must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: name, Size: size}))(t)
@@ -130,7 +133,8 @@ func TestCopysetOfManyVolumes(t *testing.T) {
 			free = create(fmt.Sprint("free", i), 1<<20)
 		}
 		must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: one, Volume: free.GetName()}))(t)
-		gw, number := c.addGateway(), byte(0)
+		gw := c.addGateway()
+		number := byte(0)
 		reserve := func(initiator string, action reservation.Action, key, service uint64) {
 			t.Helper()
 			number++

@@ -73,7 +73,8 @@ func TestAddRepository(t *testing.T) {
 func TestWaitingCallsEndWithTheTerm(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c := newCluster(t, testcluster.Config{Open: true})
-		conn, ended := plain(t, c.meta.Address), make(chan error, 2)
+		conn := plain(t, c.meta.Address)
+		ended := make(chan error, 2)
 		ctx := metadata.AppendToOutgoingContext(t.Context(), metaclient.ProtocolKey, metaclient.Protocol)
 		go func() { // the worker has no room, so the question stays open
 			for {

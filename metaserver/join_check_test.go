@@ -43,7 +43,8 @@ func TestCheckJoin(t *testing.T) {
 		listener := must(network.Listen("127.0.0.2:0"))(t)
 		defer listener.Close()
 		_, port, _ := net.SplitHostPort(d.address)
-		open, elsewhere := uint32(listener.Addr().(*net.TCPAddr).Port), uint32(must(strconv.Atoi(port))(t))
+		open := uint32(listener.Addr().(*net.TCPAddr).Port)
+		elsewhere := uint32(must(strconv.Atoi(port))(t))
 		before := time.Now().UnixMilli()
 		reply := must(check(&metav1.CheckJoinRequest{Secret: v.Secret, Name: "second", Ports: []uint32{open, elsewhere}}))(t)
 		if !slices.Equal(reply.GetUnreachablePorts(), []uint32{elsewhere}) || reply.GetCallerAddress() != "127.0.0.2" ||

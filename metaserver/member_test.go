@@ -45,11 +45,15 @@ func etcdMember(env string) int {
 	if _, err := fmt.Sscan(env, &number, &port, &cfg.Dir); err != nil {
 		return 1
 	}
-	cfg.Name, cfg.LogLevel, cfg.UnsafeNoFsync = fmt.Sprint("m", number), "fatal", true
+	cfg.Name = fmt.Sprint("m", number)
+	cfg.LogLevel = "fatal"
+	cfg.UnsafeNoFsync = true
 	cfg.BcryptCost = 4 // a quick login
 	client, peer := memberURL(port, number, false), memberURL(port, number, true)
-	cfg.ListenClientUrls, cfg.AdvertiseClientUrls = []url.URL{client}, []url.URL{client}
-	cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = []url.URL{peer}, []url.URL{peer}
+	cfg.ListenClientUrls = []url.URL{client}
+	cfg.AdvertiseClientUrls = []url.URL{client}
+	cfg.ListenPeerUrls = []url.URL{peer}
+	cfg.AdvertisePeerUrls = []url.URL{peer}
 	var all []string
 	for i := range etcdMembers {
 		u := memberURL(port, i, true)
@@ -128,7 +132,8 @@ func (m *processes) addUser(cfg *metaserver.Config) {
 	must(c.UserAdd(ctx, "root", "secret"))(t)
 	must(c.UserGrantRole(ctx, "root", "root"))(t)
 	must(c.AuthEnable(ctx))(t)
-	cfg.EtcdUser, cfg.EtcdPasswordFile = "root", filepath.Join(t.TempDir(), "password")
+	cfg.EtcdPasswordFile = filepath.Join(t.TempDir(), "password")
+	cfg.EtcdUser = "root"
 	if err := os.WriteFile(cfg.EtcdPasswordFile, []byte("secret"), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -111,7 +111,9 @@ func startAt(t *testing.T, cfg metaserver.Config, o metaserver.Options, address 
 		t.Fatal(err)
 	}
 	d := &daemon{address: l.Addr().String(), identity: o.Identity, done: make(chan struct{})}
-	cfg.Listen, cfg.Name, o.Listener = d.address, d.address, l
+	cfg.Listen = d.address
+	cfg.Name = d.address
+	o.Listener = l
 	d.cfg = cfg
 	if testing.Verbose() && o.Log == nil {
 		o.Log, _ = zap.NewDevelopment(zap.AddStacktrace(zap.FatalLevel))

@@ -149,7 +149,10 @@ func collectStatus(s *metav1.ClusterStatusReply, gauge func(*prometheus.Desc, fl
 		for _, t := range s.GetTasks() {
 			x := t.GetTransfer()
 			if t.GetKind() == kind {
-				done, total, rate, left = done+x.GetDoneBytes(), total+x.GetTotalBytes(), rate+x.GetBytesPerSecond(), max(left, x.GetSecondsLeft())
+				done += x.GetDoneBytes()
+				total += x.GetTotalBytes()
+				rate += x.GetBytesPerSecond()
+				left = max(left, x.GetSecondsLeft())
 			}
 		}
 		gauge(taskDoneDesc, float64(done), kind)

@@ -37,7 +37,9 @@ func collectBackups(t *metarpc.Term, ch chan<- prometheus.Metric) {
 		send(backupsDesc, prometheus.GaugeValue, float64(r.GetBackups()), r.GetName())
 		send(repositoryDesc, prometheus.GaugeValue, boolValue(r.GetError() == ""), r.GetName())
 	}
-	jobs, bytes, workers := map[[2]string]float64{}, map[string]float64{}, map[bool]float64{}
+	jobs := map[[2]string]float64{}
+	bytes := map[string]float64{}
+	workers := map[bool]float64{}
 	for _, j := range t.Jobs.List(false) {
 		jobs[[2]string{j.GetKind(), j.GetState()}]++
 	}

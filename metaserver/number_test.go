@@ -18,7 +18,8 @@ func TestNumbers(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c := oneDisk(t)
 		admin := c.Admin
-		ctx, node := t.Context(), c.Client.Node()
+		ctx := t.Context()
+		node := c.Client.Node()
 		const iqn, host, fresh = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:host", "iqn.2026-11.com.example:fresh"
 		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)

@@ -263,7 +263,8 @@ func TestOvercommit(t *testing.T) {
 func TestDeletePool(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c := oneDisk(t, func(m *metaserver.Config) { m.CopysetsPerChunkserver = 120 })
-		admin, ctx := c.Admin, t.Context()
+		admin := c.Admin
+		ctx := t.Context()
 		remove := func(force bool) error {
 			named := metadata.AppendToOutgoingContext(ctx, metaclient.RequestKey, "remove")
 			_, err := onlyTo(t, c.meta.Address).DeletePool(named, &metav1.DeletePoolRequest{Name: "default", Force: force})

@@ -44,7 +44,8 @@ func TestEtcdFillsUp(t *testing.T) {
 	withEtcd(t, func(t *testing.T, etcd *testetcd.Etcd) {
 		const quota, record = 48 << 20, 256 << 10
 		etcd.SetQuota(quota)
-		cfg, metrics := testConfig(), prometheus.NewRegistry()
+		cfg := testConfig()
+		metrics := prometheus.NewRegistry()
 		d := start(t, cfg, metaserver.Options{Registry: metrics})
 		eventually(t, "it is active", d.Active)
 		eventually(t, "the metrics have the size and the quota of etcd", func() bool {

@@ -35,7 +35,8 @@ func withTarget(t *testing.T, luns, initiators int, f func(volume map[string]any
 	must(admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
 	must(admin.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: raiseIQN}))(t)
 	c.meta.Stop()
-	etcd, table := etcdClient(t), prefix+"volume/"
+	etcd := etcdClient(t)
+	table := prefix + "volume/"
 	edit(t, "volume", func(rec map[string]any) {
 		for id := 2; id <= luns; id++ {
 			rec["id"], rec["name"], rec["serial"] = id, fmt.Sprint("v", id), fmt.Sprintf("%016x", id)
@@ -166,7 +167,8 @@ func TestNoSpace(t *testing.T) {
 	withEtcd(t, func(t *testing.T, etcd *testetcd.Etcd) {
 		d := start(t, testConfig(), metaserver.Options{})
 		eventually(t, "it is active", d.Active)
-		sameTerm, admin := watchTerm(t), onlyTo(t, d.address)
+		sameTerm := watchTerm(t)
+		admin := onlyTo(t, d.address)
 		must(admin.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: raiseIQN}))(t)
 		setNoSpace(t, etcd, pb.AlarmRequest_ACTIVATE)
 		_, err := admin.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: raiseIQN + "2"})

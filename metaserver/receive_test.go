@@ -88,7 +88,8 @@ func TestRefusedBeforeReading(t *testing.T) {
 func TestRequestLimits(t *testing.T) {
 	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d := start(t, testConfig(), metaserver.Options{})
-		c, zipped := dial(t, d.address), grpc.UseCompressor(gzip.Name)
+		c := dial(t, d.address)
+		zipped := grpc.UseCompressor(gzip.Name)
 		must(c.Admin().CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: "iqn.2026-11.com.example:zipped"}, zipped))(t)
 		_, err := c.Trust().SignIn(t.Context(), &metav1.SignInRequest{Name: strings.Repeat("a", 1<<20)}, zipped)
 		wantCode(t, err, codes.ResourceExhausted, "at most 16 KiB")
@@ -106,7 +107,8 @@ func TestRequestLimits(t *testing.T) {
 func TestStreamEndsWithItsToken(t *testing.T) {
 	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d, dir := trusting(t)
-		root, etcd := found(t, d, dir), etcdClient(t)
+		root := found(t, d, dir)
+		etcd := etcdClient(t)
 		for n := range 4 { // far more than the flow control window below
 			noise := make([]byte, 512<<10)
 			rand.Read(noise)

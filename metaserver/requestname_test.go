@@ -27,8 +27,10 @@ func withName(t *testing.T, name string) context.Context {
 func TestRequestNameReused(t *testing.T) {
 	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d, dir := trusting(t)
-		root, ticket := found(t, d, dir), withName(t, "ticket-4711")
-		anna, bob := userOf(t, root, d.address, "anna", "admin").Trust(), userOf(t, root, d.address, "bob", "admin").Trust()
+		root := found(t, d, dir)
+		ticket := withName(t, "ticket-4711")
+		anna := userOf(t, root, d.address, "anna", "admin").Trust()
+		bob := userOf(t, root, d.address, "bob", "admin").Trust()
 		for _, name := range []string{"lena", "lars"} {
 			must(anna.CreateUser(ticket, &metav1.CreateUserRequest{Name: name, Role: "viewer"}))(t)
 		}

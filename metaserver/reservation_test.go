@@ -147,7 +147,8 @@ func TestWithdrawnInTime(t *testing.T) {
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: host}}))(t)
 		must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"}))(t)
-		gw, node := c.addGateway(), c.Client.Node()
+		gw := c.addGateway()
+		node := c.Client.Node()
 		keyIs := func() uint64 {
 			t.Helper()
 			now := must(node.ShowReservations(ctx, &metav1.ShowReservationsRequest{Volume: v.GetId(), Initiator: host}))(t)
@@ -163,7 +164,8 @@ func TestWithdrawnInTime(t *testing.T) {
 				Action: uint32(reservation.RegisterAndIgnore), ServiceKey: n, Request: binary.BigEndian.AppendUint64(make([]byte, 8), n),
 			}
 			withdrawal := proto.CloneOf(change)
-			withdrawal.Action, withdrawal.ServiceKey = uint32(reservation.Withdraw), 0
+			withdrawal.Action = uint32(reservation.Withdraw)
+			withdrawal.ServiceKey = 0
 			answered := make(chan error, 1)
 			began := make(chan struct{})
 			go func() {

@@ -19,7 +19,8 @@ func TestReset(t *testing.T) {
 		const bounded = 5 * time.Second // the host has its answer after 9 s
 		c := oneDisk(t)
 		admin := c.Admin
-		ctx, node := t.Context(), c.Client.Node()
+		ctx := t.Context()
+		node := c.Client.Node()
 		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"}))(t)

@@ -169,7 +169,8 @@ func (re *restorer) checkHeader(h metabackup.Header, older bool) (term int64, er
 func (re *restorer) submit(ctx context.Context, job restoration) error {
 	tick := time.NewTicker(otherFor / 8)
 	defer tick.Stop()
-	other, since := "", time.Now()
+	other := ""
+	since := time.Now()
 	for {
 		re.s.election.Hurry()
 		select {
@@ -181,7 +182,8 @@ func (re *restorer) submit(ctx context.Context, job restoration) error {
 		}
 		c, ok := re.s.election.Active()
 		if !ok || c.Address == re.s.cfg.advertised() || c.Instance != other {
-			other, since = c.Instance, time.Now()
+			other = c.Instance
+			since = time.Now()
 		}
 		if time.Since(since) > otherFor {
 			return re.s.rpc.NotActive()

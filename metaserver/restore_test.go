@@ -68,7 +68,10 @@ func listed(t *testing.T, admin metav1.AdminClient) string {
 	t.Helper()
 	volumes := must(admin.ListVolumes(t.Context(), &metav1.ListVolumesRequest{}))(t)
 	for _, v := range volumes.GetVolumes() {
-		v.Attachments, v.AccessGeneration, v.Allocated, v.Stalled = nil, 0, 0, ""
+		v.Attachments = nil
+		v.AccessGeneration = 0
+		v.Allocated = 0
+		v.Stalled = ""
 		v.Reconciling = false
 	}
 	targets := must(admin.ListTargets(t.Context(), &metav1.ListTargetsRequest{}))(t)
@@ -98,7 +101,8 @@ const restoreHost = "iqn.2026-11.com.example:host"
 func lossy(t *testing.T) (*cluster, *metav1.Volume) {
 	t.Helper()
 	c := oneDisk(t)
-	admin, ctx := c.Admin, t.Context()
+	admin := c.Admin
+	ctx := t.Context()
 	v := c.CreateVolume("v", 4<<30)
 	const iqn = "iqn.2026-11.com.example:t"
 	must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)

@@ -301,7 +301,8 @@ func TestResizeAndMoves(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c := oneDisk(t)
 		admin := c.Admin
-		ctx, node := t.Context(), c.Client.Node()
+		ctx := t.Context()
+		node := c.Client.Node()
 		const iqn, host = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:host"
 		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 16 << 20}))(t)
 		if n := len(v.GetRanges()[0].GetCopysets()); n != 1 {

@@ -17,7 +17,8 @@ func TestSanitize(t *testing.T) {
 		const iqn, host = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:a"
 		c := oneDisk(t)
 		admin := c.Admin
-		ctx, node := t.Context(), c.Client.Node()
+		ctx := t.Context()
+		node := c.Client.Node()
 		v := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: host}}))(t)

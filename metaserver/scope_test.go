@@ -86,8 +86,10 @@ func (c *tenancy) answer(m protoreflect.MethodDescriptor, field protoreflect.Fie
 // result must be the same as for a volume that does not exist, and nothing may change.
 func TestLimitedUserIsConfined(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		c, ctx := newTenancy(t), t.Context()
-		root, tenant := c.root.Admin(), c.tenant.Admin()
+		c := newTenancy(t)
+		ctx := t.Context()
+		root := c.root.Admin()
+		tenant := c.tenant.Admin()
 		for _, name := range []string{"t-a", "t-old"} {
 			c.create(c.tenant, name)
 		}
@@ -109,7 +111,9 @@ func TestLimitedUserIsConfined(t *testing.T) {
 			t.Errorf("sessions of another user's target: %v", got)
 		}
 		must(node.GatewayHeartbeat(ctx, &metav1.GatewayHeartbeatRequest{Id: gateway, Leaving: true}))(t) // or changes would wait for it
-		before, noNAA, compared := c.others(), "naa:"+strings.Repeat("6", 32), 0
+		before := c.others()
+		noNAA := "naa:" + strings.Repeat("6", 32)
+		compared := 0
 		references := []reference{
 			{"payroll", "nowhere"},
 			{"payroll-old", "nowhere"},
@@ -136,7 +140,8 @@ func TestLimitedUserIsConfined(t *testing.T) {
 					if field == nil {
 						continue
 					}
-					got, want := c.answer(m, field, r.foreign), strings.ReplaceAll(c.answer(m, field, r.missing), r.foreign, "X")
+					got := c.answer(m, field, r.foreign)
+					want := strings.ReplaceAll(c.answer(m, field, r.missing), r.foreign, "X")
 					compared++
 					if got != want {
 						t.Errorf("%s with %s %s: %s, but without such a volume: %s", m.Name(), name, r.foreign, got, want)
@@ -158,7 +163,8 @@ func TestLimitedUserIsConfined(t *testing.T) {
 // TestLimitedUserAndSharedTarget: a volume that an administrator has added to the tenant's target stays out of reach.
 func TestLimitedUserAndSharedTarget(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		c, ctx := newTenancy(t), t.Context()
+		c := newTenancy(t)
+		ctx := t.Context()
 		tenant := c.tenant.Admin()
 		naa := naaOf(c.create(c.tenant, "t-a"))
 		c.create(c.root, "payroll")
@@ -187,7 +193,8 @@ func TestLimitedUserAndSharedTarget(t *testing.T) {
 // TestLimitedUserRecord: a new token keeps the limits, and a new quota keeps the token.
 func TestLimitedUserRecord(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		c, ctx := newTenancy(t), t.Context()
+		c := newTenancy(t)
+		ctx := t.Context()
 		for want, r := range map[string]*metav1.CreateUserRequest{
 			"add --prefix":          {Name: "u", Role: "operator", Quota: 1 << 30},
 			"not a valid prefix":    {Name: "u", Role: "operator", Prefix: "naa:"},

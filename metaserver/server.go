@@ -270,7 +270,9 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 			return metabackup.Backup(ctx, store, t.header(), w)
 		},
 	}
-	pub.Addresses, pub.Maintenance, pub.Upgrades = t.newAddresses(), t.maintenance, t.upgrades
+	pub.Addresses = t.newAddresses()
+	pub.Maintenance = t.maintenance
+	pub.Upgrades = t.upgrades
 	t.publishJobs(pub)
 	t.begin()
 	s.setTerm(pub)

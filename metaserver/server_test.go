@@ -219,7 +219,8 @@ func TestRefusing(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c := newCluster(t, testcluster.Config{Open: true})
 		admin := c.Admin
-		node, ctx := c.Client.Node(), t.Context()
+		node := c.Client.Node()
+		ctx := t.Context()
 		r := must(node.RegisterGateway(ctx, &metav1.RegisterGatewayRequest{Level: known, Name: "g", Portals: []string{"127.0.0.1:3260"}}))(t)
 		for _, why := range []string{"4096 sessions", ""} {
 			must(node.GatewayHeartbeat(ctx, &metav1.GatewayHeartbeatRequest{Level: known, Id: r.GetId(), Refusing: why}))(t)

@@ -48,7 +48,8 @@ func TestTwoEtcds(t *testing.T) {
 	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		cfg := testConfig()
 		d := start(t, cfg, metaserver.Options{})
-		node, ctx := dial(t, d.address).Node(), t.Context()
+		node := dial(t, d.address).Node()
+		ctx := t.Context()
 		uuid := append(make([]byte, 15), 1)
 		reg := must(node.RegisterChunkserver(ctx, &metav1.RegisterChunkserverRequest{Uuid: uuid, Address: "a:1", Level: known}))(t)
 		beat := &metav1.ChunkserverHeartbeatRequest{Level: known, Id: reg.GetId(), ClusterId: reg.GetClusterId()}

@@ -82,7 +82,8 @@ func (t *term) changed() {
 // open loads the metadata.
 func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	var err error
-	t.exports, t.events = metarpc.NewExports(t.s.log), events.New(store, t.s.log)
+	t.exports = metarpc.NewExports(t.s.log)
+	t.events = events.New(store, t.s.log)
 	o := t.s.topologyOptions(store, t.changed)
 	if o.Cluster, err = readCluster(t.s.cfg.clusterFile()); err != nil {
 		return &blocker{text: err.Error()}
@@ -119,7 +120,8 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 		cluster := t.topology.Cluster()
 		router := chunkclient.NewRouter(chunkclient.Options{Cluster: cluster[:], Identity: t.s.o.Identity, Patient: true})
 		t.router = &termRouter{router, t.election}
-		raiser, replicas = copysetClient{t.router}, t.replicas
+		raiser = copysetClient{t.router}
+		replicas = t.replicas
 	}
 	t.catalog, err = catalog.Open(ctx, catalog.Options{
 		Raiser: salvage.Raiser{Raiser: raiser, Salvages: t.topology.Salvages}, Salvaging: t.topology.Salvages.Has,

@@ -16,7 +16,9 @@ import (
 func TestTickets(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c := newCluster(t, testcluster.Config{Chunkservers: 1})
-		ctx, root, machine := t.Context(), c.Client.Trust(), c.Client
+		ctx := t.Context()
+		root := c.Client.Trust()
+		machine := c.Client
 		must(root.SetTrust(ctx, &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_MIXED.Enum()}))(t)
 		volume := must(machine.Admin().BeginImport(ctx, &metav1.CreateVolumeRequest{Name: "golden", Size: 1 << 30}))(t).GetId()
 		q := &metav1.OpenTransferRequest{VolumeId: volume}
@@ -40,7 +42,10 @@ func TestTickets(t *testing.T) {
 			return a.GetGrant()
 		}
 		olga := userOf(t, root, c.meta.Address, "olga", "operator").Admin()
-		ofOlga, ofOtto, ofRoot, ofNobody := open(olga), open(userOf(t, root, c.meta.Address, "otto", "operator").Admin()), open(machine.Admin()), open(dial(t, c.meta.Address).Admin())
+		ofOlga := open(olga)
+		ofOtto := open(userOf(t, root, c.meta.Address, "otto", "operator").Admin())
+		ofRoot := open(machine.Admin())
+		ofNobody := open(dial(t, c.meta.Address).Admin())
 		open(olga)
 		if got := auditOf(t, root, "olga"); len(got) != 1 || !strings.Contains(got[0], `"volume_name":"golden"`) {
 			t.Errorf("audit entries %q", got)

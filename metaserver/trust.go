@@ -78,7 +78,8 @@ func (t *term) openCredentials(ctx context.Context, store *metastore.Store, seal
 // certificate authority anyway, so this is how root regains access after all certificates are lost.
 func (t *term) certify(ctx context.Context) error {
 	id := t.s.o.Identity
-	name, held := "metaserver-"+trust.NewID()[:6], id.Holder()
+	name := "metaserver-" + trust.NewID()[:6]
+	held := id.Holder()
 	if held.Name != "" && (t.credentials.Find(held.ID) != nil || t.credentials.Find(held.Name) == nil) {
 		name = held.Name
 	}

@@ -99,7 +99,8 @@ func join(t *testing.T, v *trust.Invitation, r *trust.Request) (*metav1.JoinRepl
 // machineOf makes a machine that has joined.
 func machineOf(t *testing.T, trusted metav1.TrustClient, name string, roles ...string) (*trust.Identity, string) {
 	t.Helper()
-	r, dir := must(trust.NewRequest(name))(t), t.TempDir()
+	r := must(trust.NewRequest(name))(t)
+	dir := t.TempDir()
 	if err := r.Save(dir, must(join(t, invite(t, trusted, 0, roles...), r))(t)); err != nil {
 		t.Fatal(err)
 	}
@@ -208,7 +209,8 @@ func TestRenew(t *testing.T) {
 		c := found(t, d, dir)
 		id, _ := machineOf(t, c, "second", "gateway")
 		r := must(trust.NewRequest("first"))(t)
-		q, second := &metav1.RenewRequest{Machine: r.CertificateRequest}, dialAs(t, id, d.address).Trust()
+		q := &metav1.RenewRequest{Machine: r.CertificateRequest}
+		second := dialAs(t, id, d.address).Trust()
 		eventually(t, "all daemons had the time to report", d.Term().Credentials.Followers.Complete)
 		if m := must(second.Renew(t.Context(), q))(t).GetMachine(); m.GetId() != id.Machine().ID || m.GetName() != "second" || len(m.GetRoles()) != 1 {
 			t.Errorf("renewed as %v", m)

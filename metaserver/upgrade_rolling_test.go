@@ -67,7 +67,8 @@ func rolling(t *testing.T) (first *daemon, admin metav1.AdminClient, a, b *super
 	t.Cleanup(wg.Wait)
 	supervise := func(name string) *supervisor {
 		id, _ := machineOf(t, root, name, "gateway")
-		s, c := &supervisor{running: "1"}, dialAs(t, id, first.address, second.address).Trust()
+		s := &supervisor{running: "1"}
+		c := dialAs(t, id, first.address, second.address).Trust()
 		s.report(t.Context(), c, name)
 		wg.Go(func() {
 			for ; t.Context().Err() == nil; time.Sleep(100 * time.Millisecond) {

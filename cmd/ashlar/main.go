@@ -111,7 +111,8 @@ func newRoot() *cobra.Command {
 	for _, c := range cli.Commands() {
 		// "ashlar chunkserver" is a daemon; "ashlar chunkserver list" is a call to the metaserver.
 		if d := daemons[c.Name()]; d != nil {
-			d.GroupID, d.Short = "admin", c.Short+" (without a subcommand: run one)"
+			d.GroupID = "admin"
+			d.Short = c.Short + " (without a subcommand: run one)"
 			d.AddCommand(c.Commands()...)
 			d.PreRun = func(d *cobra.Command, _ []string) {
 				if f, ok := d.ErrOrStderr().(*os.File); ok && d.Flags().NFlag() == 0 && isTerminal(f) {

@@ -42,7 +42,8 @@ func TestReferenceCLI(t *testing.T) {
 		var names []string
 		for _, f := range common {
 			if i := slices.Index(c.Flags, f); i >= 0 {
-				c.Flags, names = slices.Delete(c.Flags, i, i+1), append(names, "`--"+f.Name+"`")
+				c.Flags = slices.Delete(c.Flags, i, i+1)
+				names = append(names, "`--"+f.Name+"`")
 			}
 		}
 		c.Common = strings.Join(names, ", ")

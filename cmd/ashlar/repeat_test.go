@@ -55,7 +55,8 @@ func TestRepeatedFlags(t *testing.T) {
 		{"volume list -o table --output json", "output", "json", true},
 		{"dev --dir a --dir b", "dir", "b", true},
 	} {
-		root, args := newRoot(), strings.Fields(test.line)
+		root := newRoot()
+		args := strings.Fields(test.line)
 		var stdout, stderr bytes.Buffer
 		root.SetOut(&stdout)
 		root.SetErr(&stderr)

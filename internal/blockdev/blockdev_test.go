@@ -99,7 +99,8 @@ func TestTextOfDevicesIsCleaned(t *testing.T) {
 	if d := l.Drives[0]; d.Serial != "S?N" || !strings.HasPrefix(d.Model, "a?[2J???ä") || len([]rune(d.Model)) != textMax {
 		t.Errorf("%q", d)
 	}
-	l.Drives, l.Machine = make([]Drive, 1000), "m\r1"
+	l.Drives = make([]Drive, 1000)
+	l.Machine = "m\r1"
 	l = l.Clean()
 	if again := l.Clean(); len(l.Drives) != drivesMax || !again.Equal(&l) || strings.ContainsFunc(l.String(), unicode.IsControl) {
 		t.Errorf("%q", l)

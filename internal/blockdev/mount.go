@@ -50,7 +50,8 @@ func Unescape(field string) string {
 		c := field[i]
 		if c == '\\' && i+3 < len(field) {
 			if n, err := strconv.ParseUint(field[i+1:i+4], 8, 8); err == nil {
-				c, i = byte(n), i+3
+				c = byte(n)
+				i += 3
 			}
 		}
 		out = append(out, c)

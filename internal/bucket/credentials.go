@@ -142,7 +142,8 @@ func (p profiles) addCSV(lines []string) bool {
 		var header []field
 		for _, line := range lines {
 			r := csv.NewReader(strings.NewReader(line))
-			r.Comma, r.LazyQuotes = comma, true
+			r.Comma = comma
+			r.LazyQuotes = true
 			row, err := r.Read()
 			if err != nil {
 				continue

@@ -10,7 +10,10 @@ import (
 // Hurry shortens the waits of an S3 bucket and the pages of its listings.
 func Hurry(b Bucket, stall time.Duration) {
 	s := b.(*s3Bucket)
-	s.limits.backoff, s.limits.backoffMax, s.limits.stall, s.pageSize = time.Millisecond, 2*time.Millisecond, stall, 3
+	s.limits.backoff = time.Millisecond
+	s.limits.backoffMax = 2 * time.Millisecond
+	s.limits.stall = stall
+	s.pageSize = 3
 }
 
 // SetDial replaces the network of an S3 bucket.

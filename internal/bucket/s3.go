@@ -225,7 +225,8 @@ func appendFrom(dst []byte, r io.Reader, length int64) ([]byte, error) {
 		}
 		free := dst[len(dst):cap(dst)]
 		n, err := r.Read(free[:min(length, int64(len(free)))])
-		dst, length = dst[:len(dst)+n], length-int64(n)
+		dst = dst[:len(dst)+n]
+		length -= int64(n)
 		if err != nil && length > 0 {
 			return dst, err
 		}

@@ -21,7 +21,8 @@ func TestS3RandomFaults(t *testing.T) {
 	b := open(t, p.NewConfig())
 	var names []string
 	for i := range 100 {
-		name, data := fmt.Sprintf("d/%02d", i), randomBytes(1000+i)
+		name := fmt.Sprintf("d/%02d", i)
+		data := randomBytes(1000 + i)
 		must(t, b.Put(t.Context(), name, data))
 		wantObject(t, b, name, data)
 		names = append(names, name)

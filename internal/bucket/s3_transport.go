@@ -99,7 +99,8 @@ func (b *s3Bucket) retry(ctx context.Context, verb, name string, f func(context.
 		last = b.explain(err)
 		left.attempts--
 		if errors.Is(err, errStalled) {
-			left.stalls, left.stall = left.stalls-1, 2*left.stall
+			left.stalls--
+			left.stall = 2 * left.stall
 		} else if connectError(err) != nil {
 			left.connectAttempts--
 		}

@@ -138,7 +138,9 @@ func Open(ctx context.Context, id *trust.Identity, address string, q *metav1.Etc
 	}
 	s, err := Exchange(ctx, c, q)
 	if s != nil {
-		s.Self.MachineId, s.Self.Machine, s.Self.Address = c.Caller.ID, c.Caller.Name, address
+		s.Self.MachineId = c.Caller.ID
+		s.Self.Machine = c.Caller.Name
+		s.Self.Address = address
 	}
 	if err != nil {
 		_ = c.Close() // the first error matters

@@ -81,7 +81,8 @@ func sendTargets(h *wire.Host, s *Spec) ([]Portal, error) {
 }
 
 func parseTargets(text []byte, target string) (portals []Portal, err error) {
-	err, ours := errRefused, false
+	err = errRefused
+	ours := false
 	for _, pair := range wire.Pairs(text) {
 		switch key, value, _ := strings.Cut(pair, "="); {
 		case key == "TargetName":

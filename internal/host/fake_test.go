@@ -65,7 +65,8 @@ func simulate(t *testing.T, test func(*testing.T, *fake)) {
 func (f *fake) manager(dir string) *Manager {
 	m, err := New(Options{StateDir: filepath.Join(f.root, dir)})
 	f.must(err)
-	m.sys, m.root = f, f.root
+	m.sys = f
+	m.root = f.root
 	return m
 }
 
@@ -135,7 +136,9 @@ func (f *fake) rebind() {
 func (f *fake) reboot() {
 	f.remove("sys")
 	f.write("proc/sys/kernel/random/boot_id", "second")
-	f.sessions, f.mapped, f.open = map[string]string{}, false, 0
+	f.sessions = map[string]string{}
+	f.mapped = false
+	f.open = 0
 	f.setMounts(nil)
 }
 
@@ -203,7 +206,8 @@ func nodeFile(target, portal string) string {
 
 func (f *fake) iscsiadm(call string, args []string) error {
 	arg := func(flag string) string { return args[slices.Index(args, flag)+1] }
-	name, node := arg("-I"), nodeFile(arg("-T"), arg("-p"))
+	name := arg("-I")
+	node := nodeFile(arg("-T"), arg("-p"))
 	if arg("-m") == "session" {
 		name = readText(f.root, "sys/class/iscsi_session/session"+arg("-r"), "ifacename")
 	}
@@ -267,7 +271,8 @@ func (f *fake) addPath(disk string) {
 	}
 	size := readText(f.root, "sys/block", disk, "size")
 	if !f.mapped {
-		f.mapped, f.queueing = true, f.configured
+		f.mapped = true
+		f.queueing = f.configured
 		for path, text := range map[string]string{
 			"dm/uuid": "mpath-" + wwid(testNAA), "dm/name": wwid(testNAA), "dm/suspended": "0", "dev": "253:0", "size": size,
 		} {

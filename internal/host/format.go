@@ -76,9 +76,11 @@ func (v *volume) inspect(ctx context.Context, d *device) (content, error) {
 		if _, err := disk.ReadAt(b, 0); err != nil {
 			return c, err
 		}
-		c.zeros, c.unfinished = !slices.ContainsFunc(b, nonZero), bytes.HasPrefix(b, []byte("XFSB")) && b[inProgress] != 0
+		c.zeros = !slices.ContainsFunc(b, nonZero)
+		c.unfinished = bytes.HasPrefix(b, []byte("XFSB")) && b[inProgress] != 0
 		_, err = disk.ReadAt(b, int64(d.size-edgeBytes))
-		c.zeros, c.marked = c.zeros && !slices.ContainsFunc(b, nonZero), bytes.HasPrefix(b, want)
+		c.zeros = c.zeros && !slices.ContainsFunc(b, nonZero)
+		c.marked = bytes.HasPrefix(b, want)
 		return c, err
 	})
 	if err != nil {
@@ -108,7 +110,8 @@ func (v *volume) inspect(ctx context.Context, d *device) (content, error) {
 func (v *volume) setMark(ctx context.Context, d *device, on bool) error {
 	want := mark(v.NAA)
 	_, err := withDisk(ctx, v.Manager, d, os.O_RDWR|os.O_EXCL|os.O_SYNC, func(disk *os.File, b []byte) (any, error) {
-		b, at := b[:markBytes], int64(d.size-edgeBytes)
+		b = b[:markBytes]
+		at := int64(d.size - edgeBytes)
 		if _, err := disk.ReadAt(b, at); err != nil || bytes.Equal(b, want) == on {
 			return nil, err
 		}
@@ -166,7 +169,8 @@ func (v *volume) prepare(ctx context.Context, d *device, format bool) (string, e
 func (v *volume) format(ctx context.Context, d *device, c content) (string, error) {
 	// A discard would erase the mark, and a new volume takes no space anyway. For the same reason inode tables are not
 	// written. Their place could be that of the mark.
-	fsType, args := cmp.Or(v.Mount.Type, FileSystems[0]), []string{"-q", "-m", "0", "-E", "nodiscard,lazy_itable_init=1"}
+	fsType := cmp.Or(v.Mount.Type, FileSystems[0])
+	args := []string{"-q", "-m", "0", "-E", "nodiscard,lazy_itable_init=1"}
 	if fsType == "xfs" {
 		args = []string{"-q", "-K"}
 	}

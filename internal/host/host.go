@@ -333,7 +333,8 @@ func (m *Manager) List() ([]*Attachment, error) {
 	if err != nil {
 		return nil, err
 	}
-	out, now := []*Attachment{}, m.view()
+	out := []*Attachment{}
+	now := m.view()
 	for _, naa := range naas {
 		if a, err := m.show(now, naa); err == nil {
 			out = append(out, a)
@@ -358,14 +359,17 @@ func (m *Manager) show(now view, naa string) (*Attachment, error) {
 	}
 	d := m.multipathDevice(now.devices, naa)
 	if d != nil {
-		a.Device, a.DeviceNumber, a.Size = d.path(), d.number, d.size
+		a.Device = d.path()
+		a.DeviceNumber = d.number
+		a.Size = d.size
 		for _, at := range m.mountsOf(now.mounts, d) {
 			a.Mounts = append(a.Mounts, at.dir)
 		}
 	}
 	at := r.ownMount(now.mounts, d)
 	if at != nil {
-		a.MountPoint, a.FileSystem = r.Mount.Dir, at.fsType
+		a.MountPoint = r.Mount.Dir
+		a.FileSystem = at.fsType
 	}
 	portals := r.candidates()
 	for _, s := range m.details(now.sessions, naa) {

@@ -126,7 +126,8 @@ func TestKilledMkfs(t *testing.T) {
 			}
 			f.expectError(f.attachError(f.mountedSpec(fsType)), context.Canceled)
 			f.expectClean()
-			f.hook, f.m = nil, f.manager("other")
+			f.m = f.manager("other")
+			f.hook = nil
 			f.attach(f.mountedSpec(fsType))
 		})
 	}

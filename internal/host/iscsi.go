@@ -59,7 +59,8 @@ func (v *volume) breakDatabaseLock(ctx context.Context, root string) error {
 		}
 		return at
 	}
-	first, since := taken(), time.Now()
+	first := taken()
+	since := time.Now()
 	for first != (syscall.Timespec{}) && taken() == first {
 		// A running iscsiadm may be the holder, or wait for the lock too. It gives up after 30 s.
 		if held := time.Since(since); held > 45*time.Second || held > 3*time.Second && len(processes(v.root+"/proc", "iscsiadm")) == 0 {

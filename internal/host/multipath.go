@@ -123,7 +123,8 @@ func (v *volume) assemble(ctx context.Context) (*device, error) {
 	}
 	var d *device
 	var asked error
-	next, patience := time.Now().Add(udevTimeout), deviceTimeout
+	next := time.Now().Add(udevTimeout)
+	patience := deviceTimeout
 	if v.multipath() == nil {
 		patience = toolTimeout // udev is slow on a busy host
 	}
@@ -134,7 +135,8 @@ func (v *volume) assemble(ctx context.Context) (*device, error) {
 			return v.ready(d)
 		}
 		if time.Now().After(next) {
-			asked, next = v.askForPaths(ctx, missing), time.Now().Add(2*udevTimeout)
+			asked = v.askForPaths(ctx, missing)
+			next = time.Now().Add(2 * udevTimeout)
 		}
 		return errors.Is(asked, ErrMissing)
 	})

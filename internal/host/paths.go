@@ -59,7 +59,8 @@ func (v *volume) explainNoPath(ctx context.Context, own []session, failures map[
 	refused := false
 	for address, err := range failures {
 		if err != nil {
-			reasons, refused = append(reasons, address+": "+err.Error()), refused || errors.Is(err, errRefused)
+			reasons = append(reasons, address+": "+err.Error())
+			refused = refused || errors.Is(err, errRefused)
 		}
 	}
 	slices.Sort(reasons)
@@ -100,7 +101,8 @@ func (v *volume) connectPatiently(ctx context.Context) error {
 }
 
 func (v *volume) gatewaysUp(own []session) map[string]bool {
-	up, portals := map[string]bool{}, v.candidates()
+	up := map[string]bool{}
+	portals := v.candidates()
 	for _, s := range own {
 		if v.usable(s) {
 			up[gatewayOf(portals, s.portal)] = true

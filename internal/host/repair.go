@@ -128,7 +128,8 @@ func (v *volume) maintain(ctx context.Context) error {
 		return errors.Join(err, v.revoke(ctx))
 	}
 	if !v.Refused.IsZero() && (err == nil || !v.Revoked) {
-		v.Refused, v.Revoked = time.Time{}, false
+		v.Refused = time.Time{}
+		v.Revoked = false
 		err = errors.Join(err, v.save())
 	}
 	if err != nil {

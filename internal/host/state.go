@@ -114,7 +114,8 @@ func (m *Manager) open(ctx context.Context, naa string, wait bool) (*volume, err
 	}
 	switch r, err := m.load(naa); {
 	case err == nil:
-		v.record, v.known = *r, true
+		v.record = *r
+		v.known = true
 	case errors.Is(err, errDamaged):
 		v.damaged = err
 	case !errors.Is(err, ErrNotAttached):

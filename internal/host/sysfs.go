@@ -65,7 +65,8 @@ func (m *Manager) details(all []session, naa string) (out []session) {
 		if !m.owns(s, naa) {
 			continue
 		}
-		dir, conn := m.root+"/sys/class/iscsi_session/session"+s.id, m.root+"/sys/class/iscsi_connection/connection"+s.id+":0"
+		dir := m.root + "/sys/class/iscsi_session/session" + s.id
+		conn := m.root + "/sys/class/iscsi_connection/connection" + s.id + ":0"
 		s.portal = net.JoinHostPort(readText(conn, "persistent_address"), readText(conn, "persistent_port"))
 		s.loggedIn = readText(dir, "state") == "LOGGED_IN"
 		if disks, _ := filepath.Glob(dir + "/device/target*/*:0/block/*"); len(disks) > 0 {

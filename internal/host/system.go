@@ -123,7 +123,8 @@ func (l *linux) run(ctx context.Context, c command) (string, error) {
 
 // execute runs a tool from the current thread.
 func execute(ctx context.Context, c command) (string, error) {
-	tool, dirs := c.args[0], append(filepath.SplitList(os.Getenv("PATH")), toolDirs...)
+	tool := c.args[0]
+	dirs := append(filepath.SplitList(os.Getenv("PATH")), toolDirs...)
 	i := slices.IndexFunc(dirs, func(dir string) bool {
 		return filepath.IsAbs(dir) && unix.Access(filepath.Join(dir, tool), unix.X_OK) == nil
 	})
@@ -136,11 +137,15 @@ func execute(ctx context.Context, c command) (string, error) {
 	var stdout, stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, filepath.Join(dirs[i], tool), c.args[1:]...)
 	cmd.Env = []string{"PATH=" + strings.Join(dirs, ":"), "LC_ALL=C"}
-	cmd.Stdout, cmd.Stderr, cmd.Dir, cmd.WaitDelay = &stdout, &stderr, "/", time.Second
+	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
+	cmd.Dir = "/"
+	cmd.WaitDelay = time.Second
 	// A process group of its own keeps Ctrl-C away from the tool.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	if c.lock != nil {
-		cmd.SysProcAttr.Pdeathsig, cmd.ExtraFiles = 0, []*os.File{c.lock}
+		cmd.SysProcAttr.Pdeathsig = 0
+		cmd.ExtraFiles = []*os.File{c.lock}
 	}
 	err := cmd.Run()
 	var exit *exec.ExitError

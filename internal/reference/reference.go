@@ -73,7 +73,8 @@ func firstDifference(have, want string) string {
 	if have == want {
 		return ""
 	}
-	a, b := append(strings.SplitAfter(have, "\n"), ""), append(strings.SplitAfter(want, "\n"), "")
+	a := append(strings.SplitAfter(have, "\n"), "")
+	b := append(strings.SplitAfter(want, "\n"), "")
 	i := 0
 	for a[i] == b[i] {
 		i++
@@ -115,7 +116,8 @@ func Size(bytes int64) string {
 		if bytes == 0 || bytes%1024 != 0 {
 			break
 		}
-		bytes, unit = bytes/1024, next
+		bytes = bytes / 1024
+		unit = next
 	}
 	return fmt.Sprintf("%d %s", bytes, unit)
 }

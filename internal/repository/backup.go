@@ -89,7 +89,8 @@ func (r *Repository) PlanBackup(ctx context.Context, s BackupSpec) (Plan, error)
 	if n := len(state.Repair); n > 0 {
 		plan.Warnings = append(plan.Warnings, fmt.Sprintf("backup %s has damaged or missing objects in %d slices; their data is uploaded again", state.Parent.ID, n))
 		if n > repairListMax {
-			state.Repair, state.RepairAll = nil, true
+			state.Repair = nil
+			state.RepairAll = true
 		}
 	}
 	maps.DeleteFunc(work, func(slice uint32, _ int64) bool { return extentOffset(slice, 0) >= s.Backup.Size })
@@ -195,7 +196,10 @@ func newManifest(b Backup, plan backupState, parent *manifest, results map[uint3
 	if len(results) != plan.Slices {
 		return nil, fmt.Errorf("%w: %d slices were planned, but %d are done", ErrInvalid, plan.Slices, len(results))
 	}
-	b.Parent, b.UnchangedSince, b.DataBytes, b.UploadedBytes = plan.Parent, Ref{}, 0, 0
+	b.Parent = plan.Parent
+	b.UnchangedSince = Ref{}
+	b.DataBytes = 0
+	b.UploadedBytes = 0
 	b.Taken, b.Finished = b.Taken.UTC(), time.Now().UTC().Truncate(time.Millisecond)
 	refs := map[uint32]sliceRef{}
 	if plan.Inherit && parent != nil {

@@ -66,7 +66,8 @@ func (r *Repository) BackupSlice(ctx context.Context, s BackupSpec, state []byte
 	b := &sliceBackup{r: r, snapshot: s.Snapshot, slice: slice, name: objectName{s.Backup.Ref, kindIndex, newToken()}, share: share, progress: p}
 	parent, err := b.readParent(ctx, plan)
 	if errors.Is(err, ErrDamaged) {
-		parent, b.old = nil, new(index)
+		parent = nil
+		b.old = new(index)
 	} else if err != nil {
 		return nil, err
 	}
@@ -84,7 +85,8 @@ func (r *Repository) BackupSlice(ctx context.Context, s BackupSpec, state []byte
 	if err := b.upload(ctx); err != nil {
 		return nil, err
 	}
-	result, x := sliceResult{Uploaded: b.mu.uploaded}, &b.survey.same
+	result := sliceResult{Uploaded: b.mu.uploaded}
+	x := &b.survey.same
 	if *x == *b.old {
 		result.Ref, _ = parent.slice(slice)
 	} else if len(x.extents()) > 0 {
@@ -191,7 +193,8 @@ func (b *sliceBackup) store(ctx context.Context, list []wanted, compare bool) er
 			default:
 				if repeats || compressible(data) {
 					if frame := b.r.pool.encoder.EncodeAll(data, spare[:0]); len(frame) < len(data) {
-						data, spare = frame, spare[len(frame):]
+						data = frame
+						spare = spare[len(frame):]
 					}
 				}
 				b.survey.same[n] = &extent{fingerprint: content, number: n}
@@ -226,7 +229,8 @@ func (b *sliceBackup) add(ctx context.Context, extents []*extent, payloads [][]b
 			b.mu.packs++
 		}
 		open := b.mu.open
-		e.pack, e.offset = open.pack, len(open.object)
+		e.pack = open.pack
+		e.offset = len(open.object)
 		open.object = open.cipher.seal(open.object, payloads[i])
 	}
 	return nil

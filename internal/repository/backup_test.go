@@ -55,7 +55,8 @@ func TestOnePercentChanged(t *testing.T) {
 func TestCostDoesNotDependOnSize(t *testing.T) {
 	var costs []buckettest.Counters
 	for _, size := range []int64{10 * gib, 1024 * gib} {
-		s, v := newSite(t), newVolume(size)
+		s := newSite(t)
+		v := newVolume(size)
 		v.fill(s.rng, 0, mib, noise)
 		v.fill(s.rng, 9*gib, mib, noise)
 		full := s.backup(v, Ref{})
@@ -84,7 +85,8 @@ func TestBackupStaysSmall(t *testing.T) {
 		"zeroes":    func(v *volume, _ func() *BackupSpec) { v.fill(nil, 0, extentSize, zeroes) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, v := newSite(t), newVolume(2*mib+1024)
+			s := newSite(t)
+			v := newVolume(2*mib + 1024)
 			v.fill(s.rng, 0, v.size, noise)
 			full := s.backup(v, Ref{})
 			var spec *BackupSpec
@@ -118,7 +120,8 @@ func TestUnchangedSince(t *testing.T) {
 }
 
 func TestSparsePackIsReplaced(t *testing.T) {
-	s, v := newSite(t), newVolume(mib)
+	s := newSite(t)
+	v := newVolume(mib)
 	v.fill(s.rng, 0, 2*extentSize, noise)
 	v.unmap(extentSize+20*blockSize, mib)
 	first := s.backup(v, Ref{})
@@ -203,7 +206,8 @@ func TestObjectsRevealNothing(t *testing.T) {
 }
 
 func TestProgress(t *testing.T) {
-	s, v := newSite(t), newVolume(8*gib)
+	s := newSite(t)
+	v := newVolume(8 * gib)
 	v.fill(s.rng, SliceSize-mib, 2*mib, text)
 	spec := s.spec(clusterA, v, Ref{})
 	if plan := must(s.PlanBackup(t.Context(), spec)); !slices.Equal(plan.Slices, []PlannedSlice{{0, mib}, {1, mib}}) {
@@ -237,7 +241,8 @@ func TestCompressible(t *testing.T) {
 
 // Steps that fail or compete for the smallest budget all end, and return their memory.
 func TestMemoryBudget(t *testing.T) {
-	s, v := newSite(t), newVolume(3*mib)
+	s := newSite(t)
+	v := newVolume(3 * mib)
 	s.pool = NewPool(0)
 	s.pool.packMax, s.pool.batchMax = mib, extentSize
 	v.fill(s.rng, 0, v.size, noise)
@@ -260,7 +265,8 @@ func TestMemoryBudget(t *testing.T) {
 
 // A distant bucket gets several requests at a time.
 func TestRequestsOverlap(t *testing.T) {
-	s, v := newSite(t), newVolume(4*mib)
+	s := newSite(t)
+	v := newVolume(4 * mib)
 	v.fill(s.rng, 0, v.size, noise)
 	for _, op := range []buckettest.Op{buckettest.Put, buckettest.Get} {
 		var calls atomic.Int64

@@ -20,7 +20,8 @@ func (discard) Zero(context.Context, int64, int64) error { return nil }
 // BenchmarkSlice measures the processing alone, without a network or a disk.
 func BenchmarkSlice(b *testing.B) {
 	for _, kind := range []string{"random", "text"} {
-		s, v := newSite(b), newVolume(128*mib)
+		s := newSite(b)
+		v := newVolume(128 * mib)
 		s.pool = NewPool(MemoryDefault)
 		v.fill(s.rng, 0, v.size, noise)
 		for n := int64(0); kind == "text" && n < v.size/blockSize; n++ {

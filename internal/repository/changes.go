@@ -13,7 +13,8 @@ import (
 // to Snapshot.Changes what a different size means. The ranges are not sorted, and may overlap.
 func changes(ctx context.Context, of, base volumeio.Snapshot, offset, end int64, f func(volumeio.Range) error) error {
 	clipped := func(r volumeio.Range) error {
-		from, to := max(r.Offset, offset), min(r.Offset+r.Length, end)
+		from := max(r.Offset, offset)
+		to := min(r.Offset+r.Length, end)
 		if from >= to {
 			return nil
 		}

@@ -88,7 +88,8 @@ func (p *Pool) batches(list []wanted) [][]wanted {
 		for n < len(list) && list[n].number == list[0].number+n && list[n].number%(p.batchMax/extentSize) != 0 {
 			n++
 		}
-		all, list = append(all, list[:n]), list[n:]
+		all = append(all, list[:n])
+		list = list[n:]
 	}
 	return all
 }
@@ -107,8 +108,10 @@ func readBatch(ctx context.Context, from volumeio.Snapshot, slice uint32, batch 
 	}
 	for i, w := range batch {
 		var content fingerprint
-		data, sums := buffer[i*extentSize:], crcs[i*extentBlocks:]
-		stored, repeats := 0, false
+		data := buffer[i*extentSize:]
+		sums := crcs[i*extentBlocks:]
+		stored := 0
+		repeats := false
 		for rest := w.blocks; rest != 0; rest &= rest - 1 {
 			n := bits.TrailingZeros64(rest)
 			block := data[n*blockSize:][:blockSize]

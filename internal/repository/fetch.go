@@ -27,7 +27,8 @@ func (p *Pool) downloads(extents []*extent) []download {
 	})
 	var all []download
 	for len(extents) > 0 {
-		n, size := 1, blockBytes(extents[0].blocks)
+		n := 1
+		size := blockBytes(extents[0].blocks)
 		for ; n < len(extents); n++ {
 			e := extents[n]
 			size += blockBytes(e.blocks)
@@ -36,7 +37,8 @@ func (p *Pool) downloads(extents []*extent) []download {
 				break
 			}
 		}
-		all, extents = append(all, extents[:n]), extents[n:]
+		all = append(all, extents[:n])
+		extents = extents[n:]
 	}
 	// Roughly in the order of the volume, which suits files and disks.
 	slices.SortFunc(all, func(a, b download) int { return cmp.Compare(a[0].number, b[0].number) })
@@ -50,16 +52,20 @@ func (r *Repository) fetch(ctx context.Context, share *share, d download, p *Pro
 		return err
 	}
 	defer put()
-	half, pack, start := len(buffer)/2, d[0].pack, d[0].offset
+	half := len(buffer) / 2
+	pack := d[0].pack
+	start := d[0].offset
 	records, err := r.getExactly(ctx, buffer[:half:half], pack.Name, int64(start), int64(d.end()-start))
 	if err != nil {
 		return err
 	}
 	p.add(0, int64(len(records)))
 	c := r.cipher(pack.Name, pack.Salt)
-	data, crcs := buffer[half:half], make([]uint32, 0, len(d)*extentBlocks)
+	data := buffer[half:half]
+	crcs := make([]uint32, 0, len(d)*extentBlocks)
 	for _, e := range d {
-		at, size := len(data), blockBytes(e.blocks)
+		at := len(data)
+		size := blockBytes(e.blocks)
 		if err := r.decode(c, e, records[e.offset-start:][:e.length], data[at:at:at+size+decodeSlack]); err != nil {
 			return err
 		}

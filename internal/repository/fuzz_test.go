@@ -85,7 +85,8 @@ func FuzzRecord(f *testing.F) {
 		if content, err := s.openCompressed(c, c.seal(nil, plain), 0, blockSize); err == nil && len(content) > blockSize {
 			t.Fatalf("%d bytes exceed the limit", len(content))
 		}
-		record, buffer := c.seal(nil, plain), make([]byte, 2*blockSize)
+		record := c.seal(nil, plain)
+		buffer := make([]byte, 2*blockSize)
 		_ = s.decode(c, &extent{fingerprint: fingerprint{blocks: 1}, length: len(record)}, record, buffer[:0:blockSize+decodeSlack])
 		if rest := buffer[blockSize+decodeSlack:]; !bytes.Equal(rest, zeroBlock[:len(rest)]) {
 			t.Fatal("the decompressor wrote beyond its buffer")

@@ -141,7 +141,9 @@ func parseExtents(ref sliceRef, packs []*pack, entries []byte, volumeSize int64)
 	if len(entries)%extentEntrySize != 0 {
 		return nil, damaged(ref.Index, "its extent table is not valid")
 	}
-	x, all, last := new(index), make([]extent, len(entries)/extentEntrySize), -1
+	x := new(index)
+	all := make([]extent, len(entries)/extentEntrySize)
+	last := -1
 	for i := range all {
 		entry := entries[i*extentEntrySize:]
 		field := func(n int) int { return int(binary.LittleEndian.Uint32(entry[4*n:])) }

@@ -149,13 +149,15 @@ func (m *model) advance(c *modelCluster, calls int) {
 
 func (m *model) abandon(c *modelCluster) {
 	if c.current != nil {
-		m.stalled, c.current = append(m.stalled, c.current), nil
+		m.stalled = append(m.stalled, c.current)
+		c.current = nil
 	}
 }
 
 func (m *model) endJob(c *modelCluster) {
 	m.abandon(c)
-	c.step, c.backup = nil, Ref{}
+	c.step = nil
+	c.backup = Ref{}
 }
 
 // setStep makes f the next step of the job. done gets the result of the attempt that counts.
@@ -175,7 +177,8 @@ func (m *model) startBackup(c *modelCluster) {
 	if c.base != nil && m.rng.IntN(8) > 0 {
 		spec.Base = c.base
 	}
-	c.backup, c.history = spec.Backup.Ref, append(c.history, m.content[spec.Backup.Ref])
+	c.backup = spec.Backup.Ref
+	c.history = append(c.history, m.content[spec.Backup.Ref])
 	results := map[uint32][]byte{}
 	var next func(Plan)
 	next = func(plan Plan) {
@@ -188,7 +191,8 @@ func (m *model) startBackup(c *modelCluster) {
 			},
 				func(b Backup) {
 					m.finished[b.Ref] = true
-					c.parent, c.base = b.Ref, m.content[b.Ref]
+					c.parent = b.Ref
+					c.base = m.content[b.Ref]
 					m.endJob(c)
 				})
 			return
@@ -246,7 +250,8 @@ func (m *model) restoreMetadata(c *modelCluster) {
 	m.endJob(c)
 	for _, ref := range m.existing() {
 		if ref.Cluster == c.id {
-			c.parent, c.base = ref, nil
+			c.parent = ref
+			c.base = nil
 		}
 	}
 }
@@ -258,12 +263,14 @@ func (m *model) failOver(c *modelCluster) {
 		return
 	}
 	m.endJob(c)
-	ref, current := refs[m.rng.IntN(len(refs))], c.volume.snapshot()
+	ref := refs[m.rng.IntN(len(refs))]
+	current := c.volume.snapshot()
 	want := m.content[ref]
 	c.volume.resize(want.size + int64(m.rng.IntN(2))*mib)
 	spec := RestoreSpec{Backup: ref, To: c.volume, Size: c.volume.size, Current: current}
 	if c.base != nil && m.rng.IntN(4) > 0 {
-		spec.Base, spec.BaseBackup = volumeio.Snapshot(c.base), c.parent
+		spec.Base = volumeio.Snapshot(c.base)
+		spec.BaseBackup = c.parent
 	}
 	stop := m.failFrom(m.calls(), faults[0])
 	if err := runRestore(m.t.Context(), m.Repository, spec); stop() || err != nil {

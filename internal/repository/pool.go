@@ -150,7 +150,8 @@ func cached[T any](r *Repository, name string) (T, bool) {
 // remember caches a value of about size bytes.
 func (r *Repository) remember(name string, value any, size int) {
 	const entryOverhead = 320
-	c, key := &r.pool.cache, cacheKey{r.id, name}
+	c := &r.pool.cache
+	key := cacheKey{r.id, name}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.entries == nil {

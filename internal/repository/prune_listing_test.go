@@ -154,7 +154,8 @@ func TestScanReportsLastID(t *testing.T) {
 
 // A schedule does not list the packs of a large volume for each backup, but still repairs what is missing.
 func TestScheduleChecksLargeVolumePeriodically(t *testing.T) {
-	s, v := newSite(t), newVolume((checkAlwaysMax+1)*SliceSize)
+	s := newSite(t)
+	v := newVolume((checkAlwaysMax + 1) * SliceSize)
 	for offset := int64(0); offset < v.size; offset += SliceSize {
 		v.fill(s.rng, offset, blockSize, noise)
 	}
@@ -169,7 +170,8 @@ func TestScheduleChecksLargeVolumePeriodically(t *testing.T) {
 	s.mem.SetObject(s.names("/data/")[0], nil)
 	for _, pause := range []time.Duration{time.Minute, checkPeriod} {
 		spec := s.spec(clusterA, v, parent.Ref)
-		spec.Backup.Scheduled, spec.Backup.Taken = true, parent.Taken.Add(pause)
+		spec.Backup.Taken = parent.Taken.Add(pause)
+		spec.Backup.Scheduled = true
 		parent = s.run(spec)
 		if listed.Load() != (pause == checkPeriod) {
 			t.Errorf("after %v, listed is %v", pause, listed.Load())

@@ -12,7 +12,8 @@ import (
 
 // chain makes backups of which each overwrites the first extent, and keeps the second from the first backup.
 func (s *site) chain(n int) (*volume, []Ref) {
-	v, refs := newVolume(4*mib), []Ref{{}}
+	v := newVolume(4 * mib)
+	refs := []Ref{{}}
 	v.fill(s.rng, extentSize, 2*blockSize, noise)
 	for i := range n {
 		v.fill(s.rng, 0, blockSize, noise)
@@ -87,7 +88,8 @@ func TestBackupBesidePruneOfItsParent(t *testing.T) {
 					if !pruneFirst {
 						first, second = second, first
 					}
-					firstEnded, secondEnded = first.advance(i), second.advance(j)
+					firstEnded = first.advance(i)
+					secondEnded = second.advance(j)
 					s.check(first.finish())
 					s.check(second.finish())
 					s.checkAll(spec.Backup.Ref)

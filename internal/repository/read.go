@@ -64,7 +64,8 @@ func (r *Repository) Read(ctx context.Context, s ReadSpec, p *Progress, f func(o
 	group.Go(func() error {
 		for w := range full {
 			for _, run := range runsOf(w.slice, w.extents) {
-				from, to := max(run.offset, s.From), min(run.offset+int64(run.count)*blockSize, m.Size)
+				from := max(run.offset, s.From)
+				to := min(run.offset+int64(run.count)*blockSize, m.Size)
 				if from >= to {
 					continue
 				}

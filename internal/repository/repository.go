@@ -207,7 +207,8 @@ func (r *Repository) recoverID(ctx context.Context) (found, readable bool, err e
 		if len(header) < headerSize || !strings.HasPrefix(string(header), magic) {
 			continue
 		}
-		found, r.id = true, [idSize]byte(header[len(magic):])
+		found = true
+		r.id = [idSize]byte(header[len(magic):])
 		if _, err := r.getObject(ctx, name, documentMax); !errors.Is(err, ErrDamaged) {
 			return true, err == nil, err
 		}

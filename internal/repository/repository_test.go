@@ -149,7 +149,8 @@ func TestDocuments(t *testing.T) {
 }
 
 func TestKeyFile(t *testing.T) {
-	key, path := NewKey(), filepath.Join(t.TempDir(), "key")
+	key := NewKey()
+	path := filepath.Join(t.TempDir(), "key")
 	if err := WriteKeyFile(path, key); err != nil || must(os.Stat(path)).Mode() != 0o600 {
 		t.Fatal(err)
 	}
@@ -191,7 +192,8 @@ func TestWithS3Server(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a server")
 	}
-	s, v := newSite(t), newVolume(5*gib)
+	s := newSite(t)
+	v := newVolume(5 * gib)
 	b := must(bucket.Open(buckettest.StartServer(t).NewConfig()))
 	s.Repository = must(Open(t.Context(), b, Options{Key: testKey, Pool: NewPool(MemoryDefault), Create: true}))
 	s.check(s.CheckWrite(t.Context(), clusterA))

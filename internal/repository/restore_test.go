@@ -9,7 +9,8 @@ import (
 
 // read returns what Read yields.
 func (s *site) read(spec ReadSpec) (*volume, error) {
-	v, end := newVolume(s.content[spec.Backup].size), spec.From
+	v := newVolume(s.content[spec.Backup].size)
+	end := spec.From
 	return v, s.Read(s.t.Context(), spec, nil, func(offset int64, data []byte) error {
 		if offset < end || offset+int64(len(data)) > v.size {
 			return fmt.Errorf("%d+%d follows %d", offset, len(data), end)
@@ -28,7 +29,8 @@ func TestRead(t *testing.T) {
 	if testing.Short() {
 		t.Skip("fills 96 MiB of buffers")
 	}
-	s, v := newSite(t), newVolume(SliceSize+extentSize+512)
+	s := newSite(t)
+	v := newVolume(SliceSize + extentSize + 512)
 	for n := range int64(windowsMax*windowExtents + 9) {
 		v.fill(s.rng, n*3*extentSize+n%70*blockSize, blockSize, text)
 	}
@@ -64,7 +66,8 @@ func TestRestoreWritesOnlyDifferences(t *testing.T) {
 		"base backup gone":   {func(s *site, _ *volume, spec *RestoreSpec) { s.prune(clusterA, spec.BaseBackup) }, 1, 4},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, v := newSite(t), newVolume(5*gib)
+			s := newSite(t)
+			v := newVolume(5 * gib)
 			v.fill(s.rng, 0, mib, text)
 			v.fill(s.rng, SliceSize, blockSize, text)
 			older := s.backup(v, Ref{})
@@ -92,7 +95,8 @@ func TestDamageIsFound(t *testing.T) {
 	other := s.backup(v, Ref{})
 	restore := RestoreSpec{Backup: refs[0], To: newVolume(v.size), Size: v.size}
 	for _, name := range s.names(refs[0].ID) {
-		intact, isPack := s.mem.Object(name), strings.Contains(name, "/data/")
+		intact := s.mem.Object(name)
+		isPack := strings.Contains(name, "/data/")
 		twin := s.names(strings.Split(name, "/")[2] + "/" + other.ID)[0]
 		for i, damage := range []func(){
 			func() { s.mem.SetObject(name, intact[:len(intact)-1]) },
@@ -125,7 +129,8 @@ func TestCorruptionBeforeEncryption(t *testing.T) {
 	s := newSite(t)
 	v, refs := s.chain(1)
 	e := must(s.readIndex(t.Context(), must(s.manifest(t.Context(), refs[0])), 0))[1]
-	object, c := s.mem.Object(e.pack.Name), s.cipher(e.pack.Name, e.pack.Salt)
+	object := s.mem.Object(e.pack.Name)
+	c := s.cipher(e.pack.Name, e.pack.Salt)
 	plain := must(c.open(nil, object[e.offset:][:e.length], e.offset))
 	plain[100] ^= 1
 	c.seal(object[:e.offset], plain)

@@ -33,7 +33,8 @@ func (v *volume) digest() string {
 // WriteSample writes a repository with every kind of object to dir/repository, its key to dir/key, and the digest of
 // each existing backup to dir/backups.json.
 func WriteSample(t *testing.T, dir string) {
-	s, v := newSite(t), newVolume(SliceSize+extentSize+512)
+	s := newSite(t)
+	v := newVolume(SliceSize + extentSize + 512)
 	v.fill(s.rng, 0, 2*extentSize, text)
 	v.fill(s.rng, 3*extentSize+blockSize, 2*blockSize, noise)
 	v.fill(s.rng, SliceSize+extentSize-blockSize, mib, text)
@@ -68,7 +69,8 @@ func TestReleasedFormat(t *testing.T) {
 	if *sampleDir != "" {
 		WriteSample(t, *sampleDir)
 	}
-	dir, s := t.TempDir(), newSite(t)
+	dir := t.TempDir()
+	s := newSite(t)
 	s.check(os.CopyFS(dir, os.DirFS("testdata/format-1")))
 	b := must(bucket.Open(bucket.Config{URL: filepath.Join(dir, "repository")}))
 	s.Repository = must(Open(t.Context(), b, Options{Key: must(ReadKeyFile(filepath.Join(dir, "key"))), Pool: s.pool}))
@@ -79,7 +81,8 @@ func TestReleasedFormat(t *testing.T) {
 		v := newVolume(b.Size)
 		s.check(runRestore(t.Context(), s.Repository, RestoreSpec{Backup: b.Ref, To: v, Size: v.size}))
 		s.check(s.verify(VerifySpec{Backup: b.Ref, Data: true}))
-		got[b.manifestName()], s.content[b.Ref] = v.digest(), v
+		got[b.manifestName()] = v.digest()
+		s.content[b.Ref] = v
 	}
 	if !maps.Equal(got, want) {
 		t.Fatalf("got %v, want %v", got, want)

@@ -32,7 +32,8 @@ var testKey = Key([]byte("a key for tests and nothing else"))
 // smallPool has packs of 1 MiB, so that little data fills several, and memory for any number of stalled steps.
 var smallPool = sync.OnceValue(func() *Pool {
 	p := NewPool(1 << 40)
-	p.packMax, p.batchMax = mib+kib, 2*extentSize
+	p.packMax = mib + kib
+	p.batchMax = 2 * extentSize
 	return p
 })
 
@@ -62,7 +63,8 @@ func newSite(t testing.TB) *site {
 // clone returns a copy with a history of its own.
 func (s *site) clone() *site {
 	c := *s
-	c.mem, c.content = s.mem.Clone(), maps.Clone(s.content)
+	c.mem = s.mem.Clone()
+	c.content = maps.Clone(s.content)
 	c.Repository = s.through(c.mem)
 	s.dropCache()
 	return &c
@@ -78,7 +80,8 @@ func (s *site) dropCache() {
 	c := &s.pool.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.entries, c.size = nil, 0
+	c.entries = nil
+	c.size = 0
 }
 
 func (s *site) check(err error) {
@@ -99,7 +102,8 @@ func (s *site) nextID() string { return fmt.Sprintf("20260101-%06d-abcdef", s.id
 
 // spec takes a snapshot for a new backup. Its base has the content of the parent, if there is one.
 func (s *site) spec(cluster string, v *volume, parent Ref) BackupSpec {
-	ref, snapshot := Ref{cluster, family, s.nextID()}, v.snapshot()
+	ref := Ref{cluster, family, s.nextID()}
+	snapshot := v.snapshot()
 	s.ids++
 	s.content[ref] = snapshot
 	spec := BackupSpec{Snapshot: snapshot, Backup: Backup{
@@ -249,7 +253,8 @@ type attempt struct {
 
 func (s *site) start(step func(ctx context.Context, r *Repository) error) *attempt {
 	a := &attempt{Bucket: s.mem, calls: make(chan chan struct{}), done: make(chan struct{})}
-	r, ctx := s.through(a), s.t.Context()
+	r := s.through(a)
+	ctx := s.t.Context()
 	go func() {
 		defer close(a.done)
 		a.err = step(ctx, r)

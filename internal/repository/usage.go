@@ -166,7 +166,8 @@ func (r *Repository) findManifests(ctx context.Context, spec PruneSpec, cluster 
 		}
 		for _, l := range list {
 			if !seen[l.ID] {
-				seen[l.ID], found = true, append(found, l)
+				found = append(found, l)
+				seen[l.ID] = true
 			}
 		}
 	}
@@ -247,7 +248,8 @@ func (u *usage) addOlderPacks(ctx context.Context) error {
 		for _, slice := range m.Slices {
 			name, _ := parseObjectName(slice.Index)
 			if key := u.r.pool.key(slice.Index); !done[key] && slice.NewBytes < slice.DataBytes && (name.Cluster == u.spec.Cluster || slice.Foreign) {
-				done[key], todo = true, append(todo, slice)
+				todo = append(todo, slice)
+				done[key] = true
 			}
 		}
 		if err := forEach(ctx, requestsMax, todo, u.addPacks); err != nil {

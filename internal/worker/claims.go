@@ -63,7 +63,8 @@ type claimSet struct {
 
 func newClaimSet() *claimSet {
 	s := &claimSet{turns: make(chan struct{}, longMax)}
-	s.mu.claims, s.mu.removed = map[*claim]struct{}{}, make(chan struct{})
+	s.mu.claims = map[*claim]struct{}{}
+	s.mu.removed = make(chan struct{})
 	return s
 }
 

@@ -139,7 +139,9 @@ func (s *site) backUp() *metav1.VolumeBackup {
 	}
 	work := &metav1.BackupWork{Backup: want, Snapshot: &metav1.VolumeVersion{Volume: 1}}
 	got := s.do(&metav1.WorkSpec{Work: &metav1.WorkSpec_Backup{Backup: work}}).GetBackups()[0]
-	want.DataBytes, want.UploadedBytes, want.FinishedUnixMs = testSize, max(got.GetUploadedBytes(), testSize), max(got.GetFinishedUnixMs(), 1)
+	want.DataBytes = testSize
+	want.UploadedBytes = max(got.GetUploadedBytes(), testSize)
+	want.FinishedUnixMs = max(got.GetFinishedUnixMs(), 1)
 	if !proto.Equal(got, want) {
 		s.t.Errorf("got %v\nwant %v", got, want)
 	}
@@ -222,7 +224,9 @@ func TestFinishedSliceIsNotUploadedAgain(t *testing.T) {
 		}
 		return n
 	}
-	first, again, other := uploaded("20261227-103000-000001"), uploaded("20261227-103000-000001"), uploaded("20261227-103000-000002")
+	first := uploaded("20261227-103000-000001")
+	again := uploaded("20261227-103000-000001")
+	other := uploaded("20261227-103000-000002")
 	if first < testSize || again > 4096 || other < testSize {
 		t.Errorf("uploaded %d bytes, then %d for the same slice, and %d for another backup", first, again, other)
 	}

@@ -54,9 +54,11 @@ func (n *fakeNode) await(ctx context.Context, f func() bool) error {
 }
 
 func (n *fakeNode) ReportWorker(ctx context.Context, q *metav1.ReportWorkerRequest, _ ...grpc.CallOption) (*metav1.ReportWorkerReply, error) {
-	reply, refusal := &metav1.ReportWorkerReply{}, error(nil)
+	reply := &metav1.ReportWorkerReply{}
+	refusal := error(nil)
 	if err := n.await(ctx, func() bool {
-		n.last, refusal = q, n.refusal
+		n.last = q
+		refusal = n.refusal
 		for _, c := range q.GetClaims() {
 			if !n.claims[c.GetClaim()] {
 				reply.Lost = append(reply.Lost, c.GetClaim())
@@ -70,7 +72,9 @@ func (n *fakeNode) ReportWorker(ctx context.Context, q *metav1.ReportWorkerReque
 }
 
 func (n *fakeNode) ClaimWork(ctx context.Context, q *metav1.ClaimWorkRequest, _ ...grpc.CallOption) (*metav1.ClaimWorkReply, error) {
-	reply, refusal, began := &metav1.ClaimWorkReply{}, error(nil), time.Now()
+	reply := &metav1.ClaimWorkReply{}
+	refusal := error(nil)
+	began := time.Now()
 	n.with(func() { n.requests++ })
 	if err := n.await(ctx, func() bool {
 		maps.DeleteFunc(n.claims, func(id uint64, _ bool) bool { return !slices.Contains(q.GetHeld(), id) })
@@ -80,7 +84,8 @@ func (n *fakeNode) ClaimWork(ctx context.Context, q *metav1.ClaimWorkRequest, _ 
 		})
 		refusal = n.refusal
 		if i >= 0 {
-			reply.Assignment, n.claims[n.queue[i].GetClaim()] = n.queue[i], true
+			reply.Assignment = n.queue[i]
+			n.claims[n.queue[i].GetClaim()] = true
 			n.queue = slices.Delete(n.queue, i, i+1)
 		}
 		return i >= 0 || refusal != nil || time.Since(began) >= 2*time.Second
@@ -248,7 +253,10 @@ func TestWorkSurvivesAFailover(t *testing.T) {
 		if r.worker.Ready() == nil {
 			r.t.Error("ready without a metaserver")
 		}
-		r.with(func() { r.down, r.finishErrors = false, []error{status.Error(codes.Internal, "etcd")} })
+		r.with(func() {
+			r.down = false
+			r.finishErrors = []error{status.Error(codes.Internal, "etcd")}
+		})
 		time.Sleep(3 * time.Second)
 		r.wantRunning(2)
 		if r.outcome(1).GetResult() == nil || r.worker.Ready() != nil {

@@ -80,7 +80,9 @@ func ashlarTarget(c *cluster.Cluster, env []string) (target, error) {
 
 // addNeighbour creates a second volume with a target of its own. The result is t with that unit.
 func addNeighbour(ctx context.Context, c *cluster.Cluster, t target) (target, error) {
-	t.unit.Target, t.unit.LUN, t.stop = t.unit.Target+"-neighbour", 0, func() error { return nil }
+	t.unit.Target += "-neighbour"
+	t.unit.LUN = 0
+	t.stop = func() error { return nil }
 	if _, err := c.Admin(ctx, "volume", "show", "neighbour"); err == nil { // from before a restart
 		return t, nil
 	}

@@ -128,7 +128,9 @@ func (t *trial) restart(ctx context.Context, smallCache bool) error {
 	if err != nil {
 		return err
 	}
-	t.tg, t.smallCache, t.warm = tg, smallCache, false
+	t.tg = tg
+	t.smallCache = smallCache
+	t.warm = false
 	s, lb, err := dial(ctx, tg.unit, 0, t.opt.size)
 	if err != nil {
 		return err
@@ -161,7 +163,8 @@ func evict(dir string) error {
 // neighbourOptions returns the options for the neighbour's volume, with a window that is longer by lead at each end.
 func (t *trial) neighbourOptions(lead time.Duration) options {
 	opt := t.opt
-	opt.size, opt.seconds = neighbourBytes, opt.seconds+2*lead
+	opt.size = neighbourBytes
+	opt.seconds += 2 * lead
 	return opt
 }
 
@@ -177,8 +180,13 @@ func (t *trial) besideNeighbour(ctx context.Context, wl workload) (result, error
 	time.Sleep(neighbourLead)
 	r, err := measure(ctx, t.opt, t.tg, wl)
 	err = errors.Join(err, g.Wait())
-	r.CPUMicros, r.RoleMicros, r.OwnMicros, r.Amplification = 0, nil, 0, 0
-	r.NeighbourMBps, r.Errors, r.FirstErrors = other.MBps, r.Errors+other.Errors, append(r.FirstErrors, other.FirstErrors...)
+	r.CPUMicros = 0
+	r.RoleMicros = nil
+	r.OwnMicros = 0
+	r.Amplification = 0
+	r.NeighbourMBps = other.MBps
+	r.Errors += other.Errors
+	r.FirstErrors = append(r.FirstErrors, other.FirstErrors...)
 	return r, err
 }
 

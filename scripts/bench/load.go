@@ -210,7 +210,8 @@ func measureHere(ctx context.Context, opt options, tg target, wl workload) (resu
 			return result{}, err
 		}
 		defer s.Close()
-		base, length := int64(0), opt.size
+		base := int64(0)
+		length := opt.size
 		if !wl.random {
 			length = opt.size / int64(wl.sessions) / int64(wl.block) * int64(wl.block)
 			base = int64(i) * length

@@ -66,7 +66,8 @@ func startTGT(ctx context.Context, o cluster.TGTOptions) (target, error) {
 		return target{}, err
 	}
 	second := o
-	second.Dir, second.Size = filepath.Join(o.Dir, "neighbour"), neighbourBytes
+	second.Dir = filepath.Join(o.Dir, "neighbour")
+	second.Size = neighbourBytes
 	return target{
 		unit: initiator.Config{Portal: t.Portal, Target: t.Target, LUN: t.LUN, Name: initiatorName},
 		pids: map[string][]int{"tgtd": {t.PID}}, stop: t.Stop, disks: []int{t.PID}, dir: o.Dir,
@@ -136,7 +137,8 @@ func sumLines(text, prefix string) (total float64, found bool) {
 		fields := strings.Fields(line)
 		if strings.HasPrefix(line, prefix) {
 			n, err := strconv.ParseFloat(fields[len(fields)-1], 64)
-			total, found = total+n, found || err == nil
+			total += n
+			found = found || err == nil
 		}
 	}
 	return total, found

@@ -38,7 +38,8 @@ func TestChecks(t *testing.T) {
 		}
 		v, why := judge(t, c, g)
 		if revive(t, g) {
-			v, why = vFail, "the target is gone: "+why
+			v = vFail
+			why = "the target is gone: " + why
 		}
 		count[v]++
 		switch {
@@ -137,7 +138,8 @@ func (r *run) Skipf(format string, args ...any) {
 
 func (r *run) note(v verdict, format string, args ...any) {
 	if r.verdict != vFail {
-		r.verdict, r.why = v, fmt.Sprintf(format, args...)
+		r.verdict = v
+		r.why = fmt.Sprintf(format, args...)
 	}
 }
 

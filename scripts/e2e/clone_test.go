@@ -117,7 +117,8 @@ func TestVMRollback(t *testing.T) {
 			}
 		}, "rollback.sh", u.portal, u.target)
 	}()
-	rollback, answers := "volume rollback "+u.volume+" --to full --attached", byte('0')
+	rollback := "volume rollback " + u.volume + " --to full --attached"
+	answers := byte('0')
 	for asked := range lines {
 		switch asked {
 		case "snapshot":

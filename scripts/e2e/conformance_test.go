@@ -134,8 +134,12 @@ func otherUnits(t *testing.T, u unit) map[string]unit {
 	if foreign() || u.cl == nil {
 		return nil
 	}
-	readOnly, large, fresh := u, u, u
-	readOnly.lun, large.lun, fresh.lun = 1, 2, 3
+	readOnly := u
+	large := u
+	fresh := u
+	readOnly.lun = 1
+	large.lun = 2
+	fresh.lun = 3
 	admin(t, u.cl, "volume", "create", u.volume+"-read", "--size", "256MiB")
 	admin(t, u.cl, "target", "map", u.target, "--lun", "1", "--volume", u.volume+"-read", "--read-only")
 	admin(t, u.cl, "volume", "create", u.volume+"-4096", "--size", "256MiB", "--block-size", "4096")

@@ -129,8 +129,10 @@ func TestCopyOffload(t *testing.T) {
 		must(t, s.Ready(ctx))
 		return s
 	}
-	source, destination := login(0, copyTarget, copyHost, 0), login(0, copyTarget, copyHost, 1)
-	neighbor, other := login(1, copyTarget, copyNeighbor, 0), login(1, copyTarget, copyNeighbor, 1)
+	source := login(0, copyTarget, copyHost, 0)
+	destination := login(0, copyTarget, copyHost, 1)
+	neighbor := login(1, copyTarget, copyNeighbor, 0)
+	other := login(1, copyTarget, copyNeighbor, 1)
 	unseen := login(1, copyOther, copyNeighbor, 0)
 	hidden := naa(ctx, t, unseen)
 	from, to := naa(ctx, t, source), naa(ctx, t, destination)

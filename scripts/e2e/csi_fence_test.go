@@ -31,7 +31,9 @@ func TestCSIFence(t *testing.T) {
 	t.Cleanup(resume)
 	block.fence(t)
 	files.fence(t)
-	block2, files2, unfenced2 := block.on(t, two), files.on(t, two), unfenced.on(t, two)
+	block2 := block.on(t, two)
+	files2 := files.on(t, two)
+	unfenced2 := unfenced.on(t, two)
 	for _, v := range []*csiVolume{block2, unfenced2} {
 		path := v.start(t)
 		two.sh(t, "dd if=%s bs=1M iflag=direct status=none | grep -ac node-1", path)
@@ -41,7 +43,9 @@ func TestCSIFence(t *testing.T) {
 	files2.verify(t, "first")
 	files2.write(t, "second")
 	two.sh(t, "echo node-2 >%s/busy; fsfreeze -f %[1]s", files2.target("a"))
-	blockSum, filesSum, unfencedSum := block2.deviceSum(t), files2.deviceSum(t), unfenced2.deviceSum(t)
+	blockSum := block2.deviceSum(t)
+	filesSum := files2.deviceSum(t)
+	unfencedSum := unfenced2.deviceSum(t)
 
 	resume()
 	eventually(t, "node 1 overwrites the volume that is not fenced", func() bool { return unfenced2.deviceSum(t) != unfencedSum })
@@ -59,7 +63,8 @@ func TestCSIFence(t *testing.T) {
 	two.sh(t, "fsfreeze -u %s", files2.target("a"))
 	block2.stop(t)
 	files2.stop(t)
-	block, files = block.on(t, one), files.on(t, one)
+	block = block.on(t, one)
+	files = files.on(t, one)
 	retryCSICall(t, "stage", block.stage)
 	block.start(t)
 	if block.deviceSum(t) != blockSum {

@@ -206,7 +206,9 @@ func (k *csiKiller) interrupt(t *testing.T, victim, name, point string, call fun
 		must(t, call(t.Context()))
 		return
 	}
-	hold, held, release := fmt.Sprintf("echo '%s' >/run/csi/hold", point), "test -s /run/csi/held", "rm /run/csi/held"
+	hold := fmt.Sprintf("echo '%s' >/run/csi/hold", point)
+	held := "test -s /run/csi/held"
+	release := "rm /run/csi/held"
 	switch point {
 	case killFrozen:
 		hold, release = "fsfreeze -f /var/lib/kubelet", "fsfreeze -u /var/lib/kubelet"
@@ -217,7 +219,8 @@ func (k *csiKiller) interrupt(t *testing.T, victim, name, point string, call fun
 	}
 	k.g.sh(t, "%s", hold)
 	var first error
-	ended, sent := make(chan struct{}), k.g.sent.Load()
+	ended := make(chan struct{})
+	sent := k.g.sent.Load()
 	go func() {
 		defer close(ended)
 		first = call(t.Context())

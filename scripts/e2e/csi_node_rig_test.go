@@ -63,7 +63,8 @@ func (r *csiRig) startController(t *testing.T) {
 	cmd := exec.Command(underTest(t), "csi", "--controller", "--endpoint", endpoint, "--prefix", "k8s-",
 		"--api", r.cl.Console(), "--token-file", filepath.Join(r.dir, "token"))
 	var log strings.Builder
-	cmd.Stderr, cmd.SysProcAttr = &log, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.Stderr = &log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	must(t, cmd.Start())
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill()
@@ -130,7 +131,9 @@ func (r *csiRig) boot(t *testing.T, name string, options ...string) *csiGuest {
 	options = append(options, "--smp", "1", "--share", r.dir, "--timeout", strconv.Itoa(int(csiGuestMax.Seconds())))
 	cmd := exec.Command("vm/run.sh", append(options, "vm/guest/csi.sh", commandsPort, relayPort)...)
 	var output strings.Builder
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &output, &output, 10*time.Second
+	cmd.Stdout = &output
+	cmd.Stderr = &output
+	cmd.WaitDelay = 10 * time.Second
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 	began := time.Now()
 	must(t, cmd.Start())
@@ -292,7 +295,8 @@ func (v *csiVolume) on(t *testing.T, g *csiGuest) *csiVolume {
 		&csi.ControllerPublishVolumeRequest{VolumeId: v.id, NodeId: g.id, VolumeCapability: v.use})
 	must(t, err)
 	there := *v
-	there.node, there.context = g, reply.GetPublishContext()
+	there.node = g
+	there.context = reply.GetPublishContext()
 	return &there
 }
 

@@ -329,8 +329,12 @@ func TestCSINodeReboot(t *testing.T) {
 		}
 		return v
 	}
-	block, unstaged, rebound, deleted := start("block", "block"), start("unstaged", "xfs"), start("rebound", "ext4"), start("deleted", "block")
-	sum, id := block.deviceSum(t), g.id
+	block := start("block", "block")
+	unstaged := start("unstaged", "xfs")
+	rebound := start("rebound", "ext4")
+	deleted := start("deleted", "block")
+	sum := block.deviceSum(t)
+	id := g.id
 	g.sh(t, "sync -f /")
 	must(t, syscall.Kill(g.qemu, syscall.SIGKILL))
 	<-g.ended
@@ -341,7 +345,9 @@ func TestCSINodeReboot(t *testing.T) {
 	if g.id != id {
 		t.Fatalf("the node's ID has changed from %s to %s", id, g.id)
 	}
-	block.node, unstaged.node, deleted.node = g, g, g
+	block.node = g
+	unstaged.node = g
+	deleted.node = g
 	g.sh(t, "test -f %s; test -d %s", deleted.target("a"), unstaged.target("a"))
 	must(t, unstaged.publish(t.Context(), "a", false))
 	unstaged.verify(t, "file")

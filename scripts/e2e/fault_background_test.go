@@ -99,9 +99,11 @@ func (b *background) sampleShares() {
 func TestFaultBackground(t *testing.T) {
 	long(t)
 	quiet := os.Getenv("E2E_QUIET") != ""
-	size, least := 128<<20, time.Second
+	size := 128 << 20
+	least := time.Second
 	if quiet {
-		size, least = 2<<30, 15*time.Second
+		size = 2 << 30
+		least = 15 * time.Second
 	}
 	cl := startCluster(t, cluster.Options{Chunkservers: 4})
 	bulk := createUnit(t, cl, fmt.Sprint(size))

@@ -109,11 +109,13 @@ func (a *auditedRepository) referenced(manifestName string) []string {
 			Split int
 		}
 	}
-	object, names := a.get(manifestName), []string{manifestName}
+	object := a.get(manifestName)
+	names := []string{manifestName}
 	must(a.t, json.Unmarshal(a.record(manifestName, object, header, len(object)), &manifest))
 	for _, s := range manifest.Slices {
 		var head struct{ Packs []struct{ Name string } }
-		object, names = a.get(s.Index), append(names, s.Index)
+		object = a.get(s.Index)
+		names = append(names, s.Index)
 		must(a.t, json.Unmarshal(a.record(s.Index, object, header, s.Split), &head))
 		for entry := range slices.Chunk(a.record(s.Index, object, s.Split, len(object)), entrySize) {
 			names = append(names, head.Packs[binary.LittleEndian.Uint32(entry[4:])].Name)
@@ -155,7 +157,9 @@ func (r *backupRig) checkPrune() {
 // checkObjects checks that the repository has all objects of the expected backups, and no others but its bookkeeping.
 func (r *backupRig) checkObjects() {
 	r.t.Helper()
-	have, want, pruned := r.repo.list(), map[string]bool{}, map[string]bool{}
+	have := r.repo.list()
+	want := map[string]bool{}
+	pruned := map[string]bool{}
 	for _, b := range r.backups {
 		for _, v := range b.volumes {
 			i := slices.IndexFunc(have, func(name string) bool { return strings.HasSuffix(name, "/"+v.family+"/backup/"+b.id) })

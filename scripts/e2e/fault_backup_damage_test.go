@@ -142,10 +142,15 @@ func TestFaultBackupAccess(t *testing.T) {
 	v := r.createSmall()
 	r.change(v)
 	b := r.backUp(v)
-	other, stranger := r.addRepository("other"), *r.server
+	other := r.addRepository("other")
+	stranger := *r.server
 	stranger.AccessKeySecret = "not-the-secret"
-	wrongCredentials, wrongKey, wrongBucket := *r.repo, *r.repo, *r.repo
-	wrongCredentials.credentialsFile, wrongKey.keyFile, wrongBucket.config.URL = stranger.CredentialsFile(t), other.keyFile, "s3://no-such-bucket/ashlar"
+	wrongCredentials := *r.repo
+	wrongKey := *r.repo
+	wrongBucket := *r.repo
+	wrongCredentials.credentialsFile = stranger.CredentialsFile(t)
+	wrongKey.keyFile = other.keyFile
+	wrongBucket.config.URL = "s3://no-such-bucket/ashlar"
 	r.run("repository remove other --yes")
 	for cause, a := range map[string]auditedRepository{"secret does not match": wrongCredentials, "key": wrongKey, "bucket does not exist": wrongBucket} {
 		r.fails("repository add again "+strings.TrimPrefix(a.directFlags(), "--repository-url "), cause)
@@ -160,7 +165,8 @@ func TestFaultBackupAccess(t *testing.T) {
 // otherConfig is the ashlar.json of a repository with another key.
 func (r *backupRig) checkSchedulesRecover(otherConfig []byte) {
 	causes := map[string]string{"revoked": "secret", "vanished": "bucket does not exist", "replaced": "different repository"}
-	repos, volumes := map[string]*auditedRepository{}, map[string]*backupVolume{}
+	repos := map[string]*auditedRepository{}
+	volumes := map[string]*backupVolume{}
 	for name := range causes {
 		repos[name], volumes[name] = r.addRepository(name), r.createSmall()
 		r.change(volumes[name])

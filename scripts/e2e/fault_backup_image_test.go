@@ -110,7 +110,8 @@ func (m sparseImage) borders() (offsets []int64) {
 
 // randomRange returns a range of whole units near a border, or an empty one if the image is smaller than a unit.
 func (m sparseImage) randomRange(rnd *rand.Rand, unit, lengthMax int64) (offset, length int64) {
-	borders, units := m.borders(), m.size/unit
+	borders := m.borders()
+	units := m.size / unit
 	first := (borders[rnd.IntN(len(borders))] + rnd.Int64N(4*backupExtent) - 2*backupExtent) / unit
 	first = max(min(first, units-1), 0)
 	return first * unit, min(1+rnd.Int64N(lengthMax/unit), units-first) * unit
@@ -118,7 +119,8 @@ func (m sparseImage) randomRange(rnd *rand.Rand, unit, lengthMax int64) (offset,
 
 // randomData returns bytes that are random below limit. With a low limit, they are compressible.
 func randomData(rnd *rand.Rand, length int64, limit int) []byte {
-	data, own := make([]byte, length), rand.New(rand.NewPCG(rnd.Uint64(), 0))
+	data := make([]byte, length)
+	own := rand.New(rand.NewPCG(rnd.Uint64(), 0))
 	for i := range data {
 		data[i] = byte(own.IntN(limit))
 	}

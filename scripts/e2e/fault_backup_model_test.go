@@ -135,7 +135,9 @@ func (m *backupModel) create(*backupVolume) bool {
 	case 1:
 		q.Size += uint64(backupSlice - mib)
 	case 2:
-		q.ChunkSize, q.StripeUnit, q.StripeCount = 64<<10, 16<<10, 2
+		q.ChunkSize = 64 << 10
+		q.StripeUnit = 16 << 10
+		q.StripeCount = 2
 	}
 	return m.writeSome(m.createVolume(q))
 }
@@ -180,7 +182,8 @@ func (m *backupModel) noteSnapshot(name string, volumes ...*backupVolume) {
 }
 
 func (m *backupModel) takeSnapshot(v *backupVolume) bool {
-	q, group := &metav1.CreateSnapshotRequest{Name: m.newName("s")}, m.group(v)
+	q := &metav1.CreateSnapshotRequest{Name: m.newName("s")}
+	group := m.group(v)
 	for _, v := range group {
 		q.Volumes = append(q.Volumes, v.name)
 	}

@@ -63,7 +63,8 @@ func newBackupRig(t *testing.T, seed uint64, opt cluster.Options) *backupRig {
 	t.Logf("E2E_SEED=%d", seed)
 	r := &backupRig{t: t, rnd: rand.New(rand.NewPCG(seed, 0)), server: buckettest.StartServer(t)}
 	r.proxy = buckettest.StartProxy(t, r.server)
-	opt.Volume, opt.Env = "demo=1MiB", append(opt.Env, "ASHLAR_NICE=0", "ASHLAR_COPYSETS_PER_CHUNKSERVER=4")
+	opt.Volume = "demo=1MiB"
+	opt.Env = append(opt.Env, "ASHLAR_NICE=0", "ASHLAR_COPYSETS_PER_CHUNKSERVER=4")
 	r.cl = startCluster(t, opt)
 	r.traps = newRequestTraps(t, r.proxy)
 	meta, err := metaclient.Dial(r.cl.Meta, metaclient.Options{})
@@ -216,7 +217,8 @@ func (r *backupRig) write(s *initiator.Session, v *backupVolume, offset int64, d
 func (r *backupRig) change(volumes ...*backupVolume) {
 	r.t.Helper()
 	for _, v := range volumes {
-		s, borders := r.login(v), v.image.borders()
+		s := r.login(v)
+		borders := v.image.borders()
 		for _, offset := range borders[:len(borders)-1] {
 			r.write(s, v, offset, randomData(r.rnd, 16<<10, 256))
 		}

@@ -230,7 +230,8 @@ func (r *backupRig) newGroup(n int) (group []*backupVolume) {
 
 // holdAtEachRequest starts a job for each kind of request, on volumes of its own.
 func (r *backupRig) holdAtEachRequest(job interruptedJob) (held []heldJob) {
-	kinds, counts := job.requests[:1], map[string]int{}
+	kinds := job.requests[:1]
+	counts := map[string]int{}
 	if !testing.Short() {
 		start := job.prepare(r, r.newGroup(1))
 		counts = r.traps.count(func() { r.succeed(start()) })

@@ -92,8 +92,11 @@ func (m *capacityModel) event() {
 		}
 	}
 	slices.Sort(up)
-	kind, pick, zone := m.rnd.IntN(12), m.rnd.IntN(1<<20), modelZones[m.rnd.IntN(len(modelZones))]
-	size, pause := m.someSize(), time.Duration(m.rnd.IntN(4000))*time.Millisecond
+	kind := m.rnd.IntN(12)
+	pick := m.rnd.IntN(1 << 20)
+	zone := modelZones[m.rnd.IntN(len(modelZones))]
+	size := m.someSize()
+	pause := time.Duration(m.rnd.IntN(4000)) * time.Millisecond
 	if len(up) == 0 {
 		m.add(zone, size)
 		return
@@ -144,13 +147,17 @@ func (m *capacityModel) replace(id uint64) {
 func (m *capacityModel) followRemedies() {
 	const limit, steady, settled = 6 * time.Minute, 4 * time.Second, 8 * time.Second
 	const disksMax = 7 // advice that asks for more new disks than this does not help
-	began, troubled, since, disks := time.Now(), time.Now(), map[string]time.Time{}, len(m.disks)
+	began := time.Now()
+	troubled := time.Now()
+	since := map[string]time.Time{}
+	disks := len(m.disks)
 	for ; time.Since(troubled) < settled; time.Sleep(500 * time.Millisecond) {
 		if elapsed(began) > limit || len(m.disks) > disks+disksMax {
 			m.t.Fatalf("the remedies do not lead to a healthy cluster:\n%s%s%s%s", m.run("cluster status"), m.run("cluster tasks"),
 				m.run("chunkserver list"), m.run("copyset list"))
 		}
-		s, seen := m.status(), map[string]time.Time{}
+		s := m.status()
+		seen := map[string]time.Time{}
 		if !s.Healthy {
 			troubled = time.Now()
 		}

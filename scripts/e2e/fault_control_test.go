@@ -133,7 +133,8 @@ func stopEtcd(t *testing.T, cl *cluster.Cluster, r *loaded) {
 	for _, role := range roles {
 		must(t, cl.Signal(role, syscall.SIGSTOP))
 	}
-	start, away := time.Now(), seconds(t, sized(9, 20)) // longer than the metaserver's lease of 5 s
+	start := time.Now()
+	away := seconds(t, sized(9, 20)) // longer than the metaserver's lease of 5 s
 	for _, at := range []time.Duration{away / 10, away / 2, away - time.Second} {
 		time.Sleep(time.Until(start.Add(at)))
 		if err := again(); err != nil {

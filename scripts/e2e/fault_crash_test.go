@@ -40,7 +40,8 @@ func TestFaultKillAll(t *testing.T) {
 		if cl.ReadyIn > restartMax {
 			t.Errorf("%s: the restart took %v, limit %v", phase, cl.ReadyIn, restartMax)
 		}
-		longest, sum = max(longest, cl.ReadyIn), sum+cl.ReadyIn
+		longest = max(longest, cl.ReadyIn)
+		sum += cl.ReadyIn
 		r.verify(phase)
 	}
 	t.Logf("%d rounds: serves after %v on average, %v at most", rounds, (sum / time.Duration(rounds)).Round(time.Millisecond), longest.Round(time.Millisecond))

@@ -105,7 +105,8 @@ func (d *damaged) put(file string, at int64, b []byte) {
 func (d *damaged) findFiles() {
 	d.t.Helper()
 	e, _ := placement(d.t, d.cl, "demo").Locate(0, layout.BlockSize)
-	where, set := places(d.t, d.cl), copysets(d.t, d.cl)[uint64(e.Copyset)]
+	where := places(d.t, d.cl)
+	set := copysets(d.t, d.cl)[uint64(e.Copyset)]
 	d.files = nil
 	for _, p := range set.Peers {
 		file := filepath.Join(d.cl.Dir(), where[p.Chunkserver].role, "store", "blocks")

@@ -133,10 +133,12 @@ func TestFaultHandoverMovedPath(t *testing.T) {
 func TestFaultHandoverPreempted(t *testing.T) {
 	long(t)
 	const keyA, keyB = 0xA, 0xB
-	ctx, in := t.Context(), newInstallation(t, "")
+	ctx := t.Context()
+	in := newInstallation(t, "")
 	cl := startCluster(t, cluster.Options{Gateways: 2, Env: in.env()})
 	awaitHealthy(t, cl, 30*time.Second)
-	a, b := host(ctx, t, cl, cl.Portals[0], "preempted"), host(ctx, t, cl, cl.Portals[1], "preempting")
+	a := host(ctx, t, cl, cl.Portals[0], "preempted")
+	b := host(ctx, t, cl, cl.Portals[1], "preempting")
 	stale, mine := bytes.Repeat([]byte{0xA1}, 4096), bytes.Repeat([]byte{0xB2}, 4096)
 	must(t, reserveOut(ctx, a, prRegister, 0, 0, keyA))
 	must(t, reserveOut(ctx, b, prRegister, 0, 0, keyB))
@@ -173,7 +175,8 @@ func TestFaultHandoverPreempted(t *testing.T) {
 // TestFaultHandoverAlone hands over a gateway of a closed cluster: with metaservers, without any, and while no copyset has a quorum.
 func TestFaultHandoverAlone(t *testing.T) {
 	long(t)
-	in, f := newInstallation(t, ""), newFleet(t)
+	in := newInstallation(t, "")
+	f := newFleet(t)
 	p := f.daemons["c3/gateway"]
 	p.binary = in.path // as an administrator starts it, without a variable
 	says(t, f.init(), `"access": "closed"`)
@@ -218,7 +221,8 @@ func TestFaultHandoverFullDisks(t *testing.T) {
 	long(t)
 	in := newInstallation(t, "")
 	cl := onSmallDisks(t, in.env()...)
-	g, f := in.firstGateway(cl), newFiller(t, demo(cl, "fill", cl.Portals...))
+	g := in.firstGateway(cl)
+	f := newFiller(t, demo(cl, "fill", cl.Portals...))
 	fill := func() {
 		var longest time.Duration
 		var at uint32
@@ -226,7 +230,8 @@ func TestFaultHandoverFullDisks(t *testing.T) {
 			began := time.Now()
 			full = f.write(4)
 			if elapsed(began) > longest {
-				longest, at = elapsed(began), f.next
+				longest = elapsed(began)
+				at = f.next
 			}
 		}
 		t.Logf("full at piece %d; the slowest writes took %v, at piece %d", f.next, longest.Round(time.Millisecond), at)

@@ -144,7 +144,8 @@ func (s *succession) logout() {
 // abort: the writes are on their way to a chunkserver that stands still when they are aborted.
 func (s *succession) abort() {
 	first, second := s.host("aborts"), s.host("writes-on")
-	a, b := first.login(0, 1), second.login(1, 1)
+	a := first.login(0, 1)
+	b := second.login(1, 1)
 	for i := range blocks {
 		first.write(a, s.lba(i), 1)
 		second.write(b, s.lba(i), 2)
@@ -168,7 +169,8 @@ func (s *succession) abort() {
 // switchedOff: the first host goes silent while there is no quorum, and the second one takes over before there is one again.
 func (s *succession) switchedOff() {
 	first, second := s.host("is-off"), s.host("takes-over")
-	a, b := first.login(0, 1), second.login(1, 1)
+	a := first.login(0, 1)
+	b := second.login(1, 1)
 	first.write(a, s.lba(0), 1)
 	second.read("before", b, s.lba(0), 1)
 	var tags []uint32
@@ -233,9 +235,11 @@ func miscompared(err error) bool {
 // lock: a host locks and crashes, another one breaks the lock and takes it, and the first one comes back through the other gateway.
 func (s *succession) lock() {
 	const lba = 9000
-	free, held := make([]byte, 512), bytes.Repeat([]byte{0x10}, 512)
+	free := make([]byte, 512)
+	held := bytes.Repeat([]byte{0x10}, 512)
 	first, second := s.host("locks"), s.host("breaks")
-	a, b := first.login(0, 1), second.login(0, 1)
+	a := first.login(0, 1)
+	b := second.login(0, 1)
 	must(s.t, s.swap(a, lba, free, held))
 	a.Close()
 	must(s.t, s.swap(b, lba, held, free))
@@ -249,7 +253,8 @@ func (s *succession) lock() {
 // gateway or at the other one. Nothing has changed the block since, so the repetition is GOOD, once.
 func (s *succession) lockAnswerLost() {
 	for portal, lba := range []uint16{9100, 9200} {
-		free, held := make([]byte, 512), bytes.Repeat([]byte{0x20}, 512)
+		free := make([]byte, 512)
+		held := bytes.Repeat([]byte{0x20}, 512)
 		h := s.host(fmt.Sprint("repeats-", portal))
 		a := h.login(0, 1)
 		h.read("before", a, uint32(lba), 0)

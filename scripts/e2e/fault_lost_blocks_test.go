@@ -153,7 +153,8 @@ func (r *lossRack) listed(command string, value byte) string {
 // has checks a volume's content, and the lost ranges that "volume show" lists.
 func (r *lossRack) has(volume, want string) {
 	r.t.Helper()
-	got, listed := r.content(volume, len(want)), r.listed("volume show "+volume, '.')
+	got := r.content(volume, len(want))
+	listed := r.listed("volume show "+volume, '.')
 	for i := range listed {
 		if got != want || (listed[i] == '?') != (want[i] == '?') {
 			r.t.Fatalf("volume %s has %s and lists %s, want %s", volume, got, listed, want)
@@ -317,7 +318,10 @@ func (r *lossRack) checkLostInConsole(volume, lostRange string) {
 	address := freeport.Address(r.t)
 	cmd := r.command("m1", "console --listen "+address)
 	must(r.t, cmd.Start())
-	defer func() { _, _ = cmd.Process.Kill(), cmd.Wait() }()
+	defer func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+	}()
 	var page string
 	r.await("the console lists the lost ranges", func() bool {
 		page = httpText(address, "/volume?name="+volume)
@@ -328,7 +332,9 @@ func (r *lossRack) checkLostInConsole(volume, lostRange string) {
 
 // checkLostCommands sends the commands that need the content of the lost block at offset, and one that reports it.
 func (r *lossRack) checkLostCommands(volume, other string, offset int) {
-	ctx, lba, sector := r.t.Context(), uint64(offset/lossSector), make([]byte, lossSector)
+	ctx := r.t.Context()
+	lba := uint64(offset / lossSector)
+	sector := make([]byte, lossSector)
 	r.sense(r.write(volume, offset, sector), "03/0c/00")
 	r.sense(r.do(volume, func(s *initiator.Session) error { return s.CompareAndWrite(ctx, lba, sector, sector) }), "sense 03/")
 	status := &initiator.Command{CDB: [16]byte{0x9e, 0x12, 13: 24}, In: make([]byte, 24)}

@@ -36,7 +36,8 @@ func TestFaultRecordsLost(t *testing.T) {
 	m := startMovers(t, cl)
 	m.move()
 	m.move() // each host is known at both gateways now
-	file, volumes := copyOf(t, cl, "chunkserver-2", since), volumesOf(t, cl)
+	file := copyOf(t, cl, "chunkserver-2", since)
+	volumes := volumesOf(t, cl)
 
 	must(t, cl.Kill("etcd-1"))
 	must(t, os.RemoveAll(filepath.Join(cl.Dir(), "etcd-1")))

@@ -45,7 +45,8 @@ func inOwnNetwork(t *testing.T) bool {
 	}
 	testenv.Need(t, testenv.Root)
 	cmd := exec.Command(os.Args[0], "-test.run", "^"+t.Name()+"$", "-test.v", "-test.timeout", "8m", fmt.Sprint("-test.short=", testing.Short()))
-	cmd.Env, cmd.SysProcAttr = append(os.Environ(), "E2E_ROUTER=yes"), &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
+	cmd.Env = append(os.Environ(), "E2E_ROUTER=yes")
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.CombinedOutput()
 	t.Log("\n| " + strings.ReplaceAll(string(out), "\n", "\n| "))
 	must(t, err)
@@ -108,7 +109,9 @@ func (r *routed) start(machine string, metaservers ...string) {
 	must(r.t, err)
 	defer log.Close()
 	cmd := exec.Command("nsenter", "-t", r.spaces[machine], "-n", underTest(r.t), kind, "--config", base+".yaml")
-	cmd.Stderr, cmd.SysProcAttr, cmd.Env = log, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}, append(os.Environ(), "GOMAXPROCS=1")
+	cmd.Stderr = log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 	must(r.t, cmd.Start())
 	r.daemons[machine] = cmd
 	for end := time.Now().Add(time.Minute); !strings.Contains(httpText(ip(machine)+":7440", "/readyz"), "ready\n"); time.Sleep(50 * time.Millisecond) {

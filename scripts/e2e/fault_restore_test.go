@@ -54,7 +54,8 @@ type restoreModel struct {
 // abandoned or one from the middle of an operation, and continues. No byte is wrong or lost, no work is stuck, and all space can be
 // freed. E2E_SEED is the first seed, and E2E_ROUNDS the number of clusters.
 func TestFaultRestoreModel(t *testing.T) {
-	restores, steps := sized(1, 4), 25
+	restores := sized(1, 4)
+	steps := 25
 	first := number(t, "E2E_SEED", 1)
 	for seed := first; seed < first+number(t, "E2E_ROUNDS", 1); seed++ {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
@@ -213,14 +214,16 @@ func (m *restoreModel) random(n int) []byte {
 
 // create makes an empty volume or imports one. Half of them are striped.
 func (m *restoreModel) create() {
-	name, size := m.name("v"), 512*(100+m.rnd.IntN(400))
+	name := m.name("v")
+	size := 512 * (100 + m.rnd.IntN(400))
 	form := "--chunk-size 64K" + []string{"", " --stripe-unit 16K --stripe-count 2"}[m.rnd.IntN(2)]
 	if m.rnd.IntN(2) == 0 {
 		m.run("volume create %s --size %d %s", name, size, form)
 		m.add(name, nil)
 		return
 	}
-	image, file := m.random(size), filepath.Join(m.t.TempDir(), "disk.raw")
+	image := m.random(size)
+	file := filepath.Join(m.t.TempDir(), "disk.raw")
 	must(m.t, os.WriteFile(file, image, 0o600))
 	m.run("volume create %s --from %s --format raw %s", name, file, form)
 	m.add(name, image)
@@ -281,7 +284,9 @@ func (m *restoreModel) login(v *metav1.Volume) (s *initiator.Session) {
 
 // write writes a few ranges, mostly near the end of the volume, and sometimes zeroes a long one.
 func (m *restoreModel) write(v *metav1.Volume) {
-	s, data, sectors := m.login(v), m.volumes[v.GetId()].data, int(v.GetSize()/512)
+	s := m.login(v)
+	data := m.volumes[v.GetId()].data
+	sectors := int(v.GetSize() / 512)
 	defer s.Close()
 	for range 3 {
 		first := sectors - 1 - m.rnd.IntN(1+m.rnd.IntN(sectors))
@@ -303,7 +308,8 @@ func (m *restoreModel) write(v *metav1.Volume) {
 
 // restore loses etcd, and restores a backup.
 func (m *restoreModel) restore() {
-	n, file := m.rnd.IntN(len(m.backups)), filepath.Join(m.t.TempDir(), "backup.gz")
+	n := m.rnd.IntN(len(m.backups))
+	file := filepath.Join(m.t.TempDir(), "backup.gz")
 	m.t.Logf("restore of backup %d of %d", n+1, len(m.backups))
 	must(m.t, os.WriteFile(file, m.backups[n], 0o600))
 	must(m.t, errors.Join(m.cl.Kill("metaserver-1"), m.cl.Kill("etcd-1"), os.RemoveAll(filepath.Join(m.cl.Dir(), "etcd-1"))))
@@ -345,7 +351,8 @@ func (m *restoreModel) verifyVolume(name string) {
 		m.run("%s", regexp.MustCompile(`volume resize `+name+` --size \w+`).FindString(m.run("cluster status")))
 		v = m.show(name)
 	}
-	s, got := m.login(v), make([]byte, v.GetSize())
+	s := m.login(v)
+	got := make([]byte, v.GetSize())
 	defer s.Close()
 	for at := 0; at < len(got); at += mib {
 		must(m.t, again(func() error { return s.Read(m.t.Context(), uint64(at/512), 512, got[at:min(at+mib, len(got))]) }))

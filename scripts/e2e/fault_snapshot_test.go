@@ -119,7 +119,9 @@ func TestFaultSnapshots(t *testing.T) {
 
 // loseQuorumAndDrain reads and deletes snapshots without a quorum, and then has replicas rebuilt on other chunkservers.
 func (c *cutting) loseQuorumAndDrain() {
-	t, cl, r := c.t, c.cl, c.r
+	t := c.t
+	cl := c.cl
+	r := c.r
 	for _, role := range []string{"chunkserver-1", "chunkserver-2"} {
 		must(t, cl.Kill(role))
 	}

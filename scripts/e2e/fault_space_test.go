@@ -270,7 +270,8 @@ func TestFaultFullDisk(t *testing.T) {
 		t.Fatal("writes were refused on disks that are not full")
 	}
 	f := newFiller(t, demo(cl, "fill", cl.Portals...))
-	before, began := daemons(t, cl), time.Now()
+	before := daemons(t, cl)
+	began := time.Now()
 	if !f.write(1 << 30 / pieceLen) {
 		t.Fatal("1 GiB is written, and the disks are not full")
 	}

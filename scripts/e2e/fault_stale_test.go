@@ -40,7 +40,8 @@ func (s staleHost) login(portal int, isid byte) *wire.Host {
 	})
 	must(s.t, err)
 	s.t.Cleanup(h.Close)
-	h.LUN, h.Timeout = wire.LUN(s.cl.LUN), toolMax
+	h.LUN = wire.LUN(s.cl.LUN)
+	h.Timeout = toolMax
 	must(s.t, h.Ready())
 	return h
 }

@@ -130,7 +130,8 @@ func TestFaultCertificates(t *testing.T) {
 // crowd begins n streams at once, and ends them when all stand. Like a gateway it dials again after a failure.
 func crowd(t *testing.T, id *trust.Identity, address string, n int) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	hello, began := stream.Hello{Purpose: stream.Chunk, Cluster: [16]byte(id.State().GetClusterId())}, time.Now()
+	hello := stream.Hello{Purpose: stream.Chunk, Cluster: [16]byte(id.State().GetClusterId())}
+	began := time.Now()
 	var dials, streams sync.WaitGroup
 	var standing atomic.Int64
 	for range n {

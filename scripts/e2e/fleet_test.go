@@ -136,8 +136,11 @@ func (f *fleet) launch(name string) {
 	log, err := os.OpenFile(f.path(name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	must(f.t, err)
 	defer log.Close()
-	cmd, ended := exec.Command(p.binary, p.kind, "--config", f.path(name+".yaml")), make(chan struct{})
-	cmd.Stderr, cmd.SysProcAttr, cmd.Env = log, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}, append(os.Environ(), "GOMAXPROCS=1")
+	cmd := exec.Command(p.binary, p.kind, "--config", f.path(name+".yaml"))
+	ended := make(chan struct{})
+	cmd.Stderr = log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 	must(f.t, cmd.Start())
 	p.cmd, p.ended = cmd, ended
 	go func() { _ = cmd.Wait(); close(ended) }()
@@ -199,7 +202,8 @@ func (f *fleet) command(machine, line string) *exec.Cmd {
 // on runs a command that has to succeed, and returns its stdout.
 func (f *fleet) on(machine, line string) string {
 	f.t.Helper()
-	cmd, stderr := f.command(machine, line), &bytes.Buffer{}
+	cmd := f.command(machine, line)
+	stderr := &bytes.Buffer{}
 	cmd.Stderr = stderr
 	out, err := cmd.Output()
 	if err != nil {

@@ -50,7 +50,8 @@ func TestHandoverHosts(t *testing.T) {
 	h.qemu(h.unit("qemu"))
 	own := startLoadOn(t, client(h.unit("own"), "own"), mixed)
 	h.awaitIO()
-	sockets, sessions := connections(t, cl.Portals[0]), h.sessions()
+	sockets := connections(t, cl.Portals[0])
+	sessions := h.sessions()
 	failed := h.g.metric("failed_commands_total", "") // the unit attentions of the logins
 	own.check("before the handovers", 0)
 	h.refusedBinary()
@@ -73,7 +74,8 @@ func TestHandoverHosts(t *testing.T) {
 				t.Fatalf("%v %s after handover %d", n, counter, round+1)
 			}
 		}
-		footprints, pauses = append(footprints, footprintOf(t, h.g.PID)), append(pauses, result.PauseMs)
+		footprints = append(footprints, footprintOf(t, h.g.PID))
+		pauses = append(pauses, result.PauseMs)
 		versions[result.Version]++
 	}
 	slices.Sort(pauses)
@@ -165,7 +167,8 @@ func (h *attachedHosts) background(name string, f func() error, quit func()) {
 // hostCommand prepares a program that is killed at the end of the test.
 func hostCommand(ctx context.Context, name string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.SysProcAttr, cmd.WaitDelay = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}, 2*time.Second
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.WaitDelay = 2 * time.Second
 	return cmd
 }
 

@@ -89,8 +89,11 @@ func (u unit) wire(t *testing.T, keys ...string) *peer.Peer {
 
 func keepsPersistentReservation(t *testing.T, u unit) func() {
 	const keyA, keyB = 0xA, 0xB
-	ctx, block := t.Context(), make([]byte, 4096)
-	holder, other, stranger := u.session(t, "holder"), u.session(t, "other"), u.session(t, "stranger")
+	ctx := t.Context()
+	block := make([]byte, 4096)
+	holder := u.session(t, "holder")
+	other := u.session(t, "other")
+	stranger := u.session(t, "stranger")
 	must(t, reserveOut(ctx, holder, prRegister, 0, 0, keyA))
 	must(t, reserveOut(ctx, other, prRegister, 0, 0, keyB))
 	must(t, reserveOut(ctx, holder, prReserve, prRegistrantsOnly, keyA, 0))
@@ -109,7 +112,8 @@ func keepsPersistentReservation(t *testing.T, u unit) func() {
 }
 
 func keepsReserve6(t *testing.T, u unit) func() {
-	ctx, block := t.Context(), make([]byte, 4096)
+	ctx := t.Context()
+	block := make([]byte, 4096)
 	holder, other := u.session(t, "holder"), u.session(t, "other")
 	_, err := command(t, holder, 0, nil, 0x16)
 	must(t, err)
@@ -273,7 +277,8 @@ func TestHandoverLimit(t *testing.T) {
 	u := createUnit(t, cl, "64MiB")
 	admin(t, cl, "target", "map", u.target, "--lun", "1", "--volume", "demo") // with a second LUN, the window does not shrink
 	admin(t, cl, "volume", "limit", u.volume, "--iops", fmt.Sprint(limit))
-	s, r := u.session(t, "deep"), &readers{t: t}
+	s := u.session(t, "deep")
+	r := &readers{t: t}
 	var quit atomic.Bool
 	var wg sync.WaitGroup
 	stop := func() { quit.Store(true); wg.Wait() }

@@ -19,7 +19,8 @@ import (
 
 // TestImport takes a cloud image to a host, and an export back into a volume.
 func TestImport(t *testing.T) {
-	cl, dir := startCluster(t, cluster.Options{Volume: "demo=16MiB"}), t.TempDir()
+	cl := startCluster(t, cluster.Options{Volume: "demo=16MiB"})
+	dir := t.TempDir()
 	shell := func(t *testing.T, script string) string {
 		t.Helper()
 		return tool(t, toolMax, "sh", "-ec", `cd "$1"; A=$2; export ASHLAR_META=$3; ashlar() { "$A" "$@"; }; `+script,

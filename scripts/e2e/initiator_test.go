@@ -105,7 +105,9 @@ func TestInitiatorSCSI(t *testing.T) {
 		t.Fatal(err)
 	}
 	lb := c.LogicalBlock()
-	zeroes, ones, twos := make([]byte, lb), make([]byte, lb), make([]byte, lb)
+	zeroes := make([]byte, lb)
+	ones := make([]byte, lb)
+	twos := make([]byte, lb)
 	for i := range lb {
 		ones[i], twos[i] = 1, 2
 	}

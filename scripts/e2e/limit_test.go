@@ -37,7 +37,8 @@ type readers struct {
 func (r *readers) login(portal, name string) *initiator.Session {
 	r.t.Helper()
 	cfg := r.target
-	cfg.Portal, cfg.Name = portal, "iqn.2026-11.dev.ashlar.test:"+name
+	cfg.Portal = portal
+	cfg.Name = "iqn.2026-11.dev.ashlar.test:" + name
 	s, err := initiator.Dial(r.t.Context(), cfg)
 	must(r.t, err)
 	r.t.Cleanup(s.Close)
@@ -147,7 +148,8 @@ func TestFaultLimit(t *testing.T) {
 	says(t, f.on("m1", "cluster audit"), "anna", "LimitVolume", "10485760")
 
 	r := &readers{t: t, target: initiator.Config{Target: fleetTarget}, size: 256 << 10}
-	g1, g2 := f.daemons["c3/gateway"].listen, f.daemons["g1/gateway"].listen
+	g1 := f.daemons["c3/gateway"].listen
+	g2 := f.daemons["g1/gateway"].listen
 	r.read(r.login(g1, "first"))
 	stop := r.read(r.login(g2, "second"))
 	r.holds("two gateways", limit, span)

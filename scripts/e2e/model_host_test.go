@@ -39,7 +39,8 @@ type modelHost struct {
 func newModelHost(t *testing.T, c *load.Client, seed uint64) *modelHost {
 	h := &modelHost{t: t, c: c, rnd: rand.New(rand.NewPCG(seed, 1))}
 	for p := range h.allowed {
-		h.allowed[p], h.written[p] = []uint32{0}, []uint32{0}
+		h.allowed[p] = []uint32{0}
+		h.written[p] = []uint32{0}
 	}
 	h.end.Store(modelPieces / 8)
 	t.Cleanup(func() { h.stop(); c.Close() })
@@ -56,7 +57,8 @@ func pieceVersion(p int, version uint32) []byte {
 func (h *modelHost) start() {
 	h.stop()
 	ctx, cancel := context.WithCancel(context.Background())
-	h.cancel, h.done = cancel, make(chan struct{})
+	h.cancel = cancel
+	h.done = make(chan struct{})
 	go func() {
 		defer close(h.done)
 		for ctx.Err() == nil {
@@ -127,13 +129,17 @@ func (h *modelHost) verify(salvaged, lost bool) {
 	h.c.Close()
 	s, err := h.c.Session(ctx)
 	must(h.t, err)
-	lb, got, older, discarded := h.c.LogicalBlock(), make([]byte, pieceLen), 0, 0
+	lb := h.c.LogicalBlock()
+	got := make([]byte, pieceLen)
+	older := 0
+	discarded := 0
 	for p := range modelPieces {
 		lba := uint64(p * (pieceLen / lb))
 		err := again(func() error { return s.Read(ctx, lba, lb, got) })
 		if st := new(*initiator.StatusError); lost && errors.As(err, st) && (*st).Key == 0x03 {
 			must(h.t, again(func() error { return s.Unmap(ctx, lba, uint32(pieceLen/lb)) }))
-			h.allowed[p], discarded = []uint32{0}, discarded+1
+			h.allowed[p] = []uint32{0}
+			discarded++
 			continue
 		}
 		must(h.t, err)

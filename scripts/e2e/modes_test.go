@@ -56,7 +56,8 @@ func TestWriteProtectionIsForAllGateways(t *testing.T) {
 	awaitHealthy(t, cl, 30*time.Second)
 	ctx, cancel := context.WithTimeout(t.Context(), 120*time.Second)
 	defer cancel()
-	a, b := host(ctx, t, cl, cl.Portals[0], "protects"), host(ctx, t, cl, cl.Portals[1], "writes")
+	a := host(ctx, t, cl, cl.Portals[0], "protects")
+	b := host(ctx, t, cl, cl.Portals[1], "writes")
 	_, length, err := b.Capacity(ctx)
 	must(t, err)
 	block := make([]byte, 4096)
@@ -114,7 +115,8 @@ func TestWriteProtectionIsForAllGateways(t *testing.T) {
 	must(t, cl.KillAll())
 	must(t, cl.Restart(ctx))
 	awaitHealthy(t, cl, 60*time.Second)
-	a, b = host(ctx, t, cl, cl.Portals[0], "protects"), host(ctx, t, cl, cl.Portals[1], "writes")
+	a = host(ctx, t, cl, cl.Portals[0], "protects")
+	b = host(ctx, t, cl, cl.Portals[1], "writes")
 	if err := b.Write(ctx, 0, length, block); !protected(err) {
 		t.Errorf("saved write protection is gone: %v", err)
 	}

@@ -30,7 +30,8 @@ func TestPathsAtOnce(t *testing.T) {
 	}
 	_, lb, err := paths[0].Capacity(ctx)
 	must(t, err)
-	h, length := newHistory(), sized(500*time.Millisecond, 2*time.Second)
+	h := newHistory()
+	length := sized(500*time.Millisecond, 2*time.Second)
 	worker := func(ctx context.Context, id int, path func(i int) *initiator.Session) int {
 		rnd := rand.New(rand.NewPCG(uint64(id), uint64(h.begin.UnixNano())))
 		for i := 0; ; i++ {

@@ -60,7 +60,8 @@ func needsOpenStack(t *testing.T) {
 // packaging/cinder/tests/e2e. That can ask for faults with a POST to the URL "control".
 func runCinder(t *testing.T, opt cluster.Options, module string) {
 	opt.Args, opt.Env = append(opt.Args, "--closed"), append(opt.Env, "ASHLAR_TRASH_KEEP=24h")
-	cl, dir := startCluster(t, opt), filepath.Dir(clusterDir(t))
+	cl := startCluster(t, opt)
+	dir := filepath.Dir(clusterDir(t))
 	t.Setenv("ASHLAR_IDENTITY_DIR", filepath.Join(cl.Dir(), "identity"))
 	t.Setenv("ASHLAR_META", allMeta(cl))
 	root, err := filepath.Abs("../..")
@@ -86,11 +87,14 @@ func runCinder(t *testing.T, opt cluster.Options, module string) {
 	if pattern := os.Getenv("E2E_CINDER"); pattern != "" {
 		cmd.Args = append(cmd.Args, "-k", pattern)
 	}
-	cmd.Dir, cmd.Env = filepath.Join(root, "packaging/cinder/tests/e2e"), append(os.Environ(), "E2E_SETTINGS="+string(settings))
+	cmd.Dir = filepath.Join(root, "packaging/cinder/tests/e2e")
+	cmd.Env = append(os.Environ(), "E2E_SETTINGS="+string(settings))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	out := console{line: func(line string) { t.Log(line) }}
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &out, &out, 2*time.Second
+	cmd.Stdout = &out
+	cmd.Stderr = &out
+	cmd.WaitDelay = 2 * time.Second
 	if err := cmd.Run(); err != nil {
 		t.Fatalf("%s: %v; with E2E_KEEP=1, Cinder's log stays in %s", module, err, dir)
 	}
@@ -140,7 +144,8 @@ type doorway struct {
 func (d *doorway) start() (stop func()) {
 	_, port, _ := strings.Cut(freeport.Address(d.t), ":")
 	cmd := exec.Command(underTest(d.t), "console", "--listen", ":"+port, "--dir", d.dir, "--meta", d.cl.Meta[0], "--identity-dir", d.cl.Dir()+"/identity")
-	cmd.Stderr, cmd.SysProcAttr = logWriter{d.t}, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.Stderr = logWriter{d.t}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.StdoutPipe()
 	must(d.t, err)
 	must(d.t, cmd.Start())

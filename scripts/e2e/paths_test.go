@@ -125,7 +125,9 @@ func TestPathsAreToldOf(t *testing.T) {
 			awaitStatesChanged(ctx, t, s, limit)
 		}
 	}
-	down, first, second := [2]byte{optimized, unavailable}, [2]byte{optimized, nonOptimized}, [2]byte{nonOptimized, optimized}
+	down := [2]byte{optimized, unavailable}
+	first := [2]byte{optimized, nonOptimized}
+	second := [2]byte{nonOptimized, optimized}
 
 	must(t, cl.Signal("gateway-2", syscall.SIGTERM))
 	all(2 * time.Second)

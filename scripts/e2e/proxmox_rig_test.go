@@ -41,7 +41,9 @@ type pveRig struct {
 
 // newPVERig starts the cluster. userFlags are added to "user create".
 func newPVERig(t *testing.T, opt cluster.Options, userFlags ...string) *pveRig {
-	opt.Args, opt.Env, opt.Volume = append(opt.Args, "--closed"), append(opt.Env, "ASHLAR_TRASH_KEEP=24h"), "demo=1MiB"
+	opt.Args = append(opt.Args, "--closed")
+	opt.Env = append(opt.Env, "ASHLAR_TRASH_KEEP=24h")
+	opt.Volume = "demo=1MiB"
 	r := &pveRig{t: t, cl: startCluster(t, opt), dir: t.TempDir()}
 	t.Setenv("ASHLAR_IDENTITY_DIR", filepath.Join(r.cl.Dir(), "identity"))
 	token, err := trust.ParseInvitation(r.run("user create tester --role admin"))
@@ -161,7 +163,9 @@ func (r *pveRig) start(name string, command func(port string) *exec.Cmd) *pveNod
 	defer l.Close()
 	cmd := command(strconv.Itoa(l.Addr().(*net.TCPAddr).Port))
 	var output strings.Builder
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &output, &output, 10*time.Second
+	cmd.Stdout = &output
+	cmd.Stderr = &output
+	cmd.WaitDelay = 10 * time.Second
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 	must(t, cmd.Start())
 	ended := make(chan struct{})

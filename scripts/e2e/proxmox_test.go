@@ -46,7 +46,8 @@ func TestProxmox(t *testing.T) {
 
 // pveConfiguration adds the storage tank, and returns its prefix.
 func pveConfiguration(r *pveRig, n *pveNode) string {
-	t, file := r.t, filepath.Join(n.root, "tokens", "tank.token")
+	t := r.t
+	file := filepath.Join(n.root, "tokens", "tank.token")
 	for version, want := range map[int]int{11: 11, 15: 15, 16: 15} {
 		n.gives(want, "api", version)
 	}
@@ -223,7 +224,8 @@ func TestProxmoxRepeatedRollbacks(t *testing.T) {
 	r := newPVERig(t, cluster.Options{Metaservers: 2})
 	n := r.node("one")
 	prefix := n.add("tank", r.token, "")
-	disk, volume := n.alloc("tank", 100, nil, 8*mib), prefix+".vm-100-disk-0"
+	disk := n.alloc("tank", 100, nil, 8*mib)
+	volume := prefix + ".vm-100-disk-0"
 	for i := range uint32(36) {
 		name := fmt.Sprint("s", i)
 		r.write(volume, i)
@@ -256,7 +258,8 @@ func TestProxmoxFullPool(t *testing.T) {
 	r := newPVERig(t, cluster.Options{Dir: dir, Env: slices.Clone(smallDisk)})
 	n := r.node("one")
 	prefix := n.add("tank", r.token, "")
-	disk, volume := n.alloc("tank", 100, nil, 1024*mib), prefix+".vm-100-disk-0"
+	disk := n.alloc("tank", 100, nil, 1024*mib)
+	volume := prefix + ".vm-100-disk-0"
 	r.write(volume, 7)
 	n.do("volume_snapshot", disk, "empty")
 	r.use(volume, func(v *snapped) {

@@ -176,7 +176,9 @@ func pveVMMigration(r *pveRig, source, target *pveNode, prefix string) {
 // pveVMLostNode freezes the node that has vm-300-disk-0 active, and recovers the guest on the other.
 func pveVMLostNode(r *pveRig, lost, other *pveNode, prefix string) {
 	const disk = "tank:vm-300-disk-0"
-	t, path, unused := r.t, lost.activate(disk), lost.alloc("tank", 300, nil, mib)
+	t := r.t
+	path := lost.activate(disk)
+	unused := lost.alloc("tank", 300, nil, mib)
 	lost.activate(unused)
 	lost.sh("put %s 0 snapshot; hold %[1]s", path)
 	lost.do("volume_snapshot", disk, "good")

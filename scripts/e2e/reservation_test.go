@@ -76,7 +76,8 @@ func TestPreemptedWritesDoNotLand(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)
 	defer cancel()
 	const keyA, keyB, block, blocks = 0xA, 0xB, 4096, 64
-	a, b := host(ctx, t, cl, cl.Portals[0], "preempted"), host(ctx, t, cl, cl.Portals[1], "preempting")
+	a := host(ctx, t, cl, cl.Portals[0], "preempted")
+	b := host(ctx, t, cl, cl.Portals[1], "preempting")
 	_, length, err := a.Capacity(ctx)
 	must(t, err)
 	at := func(i int) uint64 { return uint64(i * block / length) }
@@ -161,7 +162,8 @@ func TestReservationsSurvive(t *testing.T) {
 	must(t, cl.KillAll())
 	must(t, cl.Restart(ctx))
 	awaitHealthy(t, cl, 60*time.Second)
-	again, other := host(ctx, t, cl, cl.Portals[0], "holder"), host(ctx, t, cl, cl.Portals[0], "other")
+	again := host(ctx, t, cl, cl.Portals[0], "holder")
+	other := host(ctx, t, cl, cl.Portals[0], "other")
 	if keys := reservationKeys(ctx, t, other); len(keys) != 1 || keys[0] != 0xA {
 		t.Errorf("keys after the restart: %X", keys)
 	}

@@ -31,7 +31,8 @@ func TestResetIsForAllGateways(t *testing.T) {
 	defer cancel()
 	const writers = 8
 	rounds := sized(4, 10)
-	a, b := host(ctx, t, cl, cl.Portals[0], "resets"), host(ctx, t, cl, cl.Portals[1], "other-path")
+	a := host(ctx, t, cl, cl.Portals[0], "resets")
+	b := host(ctx, t, cl, cl.Portals[1], "other-path")
 	_, length, err := b.Capacity(ctx)
 	must(t, err)
 	var longest time.Duration
@@ -120,7 +121,8 @@ func TestResetDoesNotWaitForADeadGateway(t *testing.T) {
 	awaitHealthy(t, cl, 30*time.Second)
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 	defer cancel()
-	a, b := host(ctx, t, cl, cl.Portals[0], "resets"), host(ctx, t, cl, cl.Portals[1], "other-path")
+	a := host(ctx, t, cl, cl.Portals[0], "resets")
+	b := host(ctx, t, cl, cl.Portals[1], "other-path")
 	_, length, err := b.Capacity(ctx)
 	must(t, err)
 	must(t, b.Write(ctx, 0, length, make([]byte, 4096)))

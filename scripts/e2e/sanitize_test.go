@@ -93,7 +93,8 @@ func TestSanitizeIsTheClusters(t *testing.T) {
 	if took < 5*time.Second {
 		t.Error("it was complete before anybody can have gone on with it")
 	}
-	want, got := bytes.Repeat([]byte{0x5A}, 1<<20), make([]byte, 1<<20)
+	want := bytes.Repeat([]byte{0x5A}, 1<<20)
+	got := make([]byte, 1<<20)
 	for off := 0; off < size; off += len(got) {
 		must(t, b.Read(ctx, uint64(off/length), length, got))
 		if !bytes.Equal(got, want) {

@@ -65,7 +65,8 @@ func TestVMSnapshot(t *testing.T) {
 	const synced = 20
 	cl := startCluster(t, cluster.Options{Volume: "demo=16MiB"})
 	u := createUnit(t, cl, "128MiB")
-	file, copied := filepath.Join(t.TempDir(), "disk.raw"), u.target+"-copy"
+	file := filepath.Join(t.TempDir(), "disk.raw")
+	copied := u.target + "-copy"
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	out := guestWith(t, func(line string) {

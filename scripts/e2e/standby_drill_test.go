@@ -41,7 +41,9 @@ type writeChain struct {
 // step returns write n, counting from 1. The data of an UNMAP is zeroes.
 func (c *writeChain) step(n uint64) (lun, offset int, data []byte) {
 	r := rand.New(rand.NewPCG(c.id, n))
-	lun, offset, data = int(n%3), r.IntN(chainVolumeSize/chainPiece)*chainPiece, make([]byte, 0, chainPiece)
+	lun = int(n % 3)
+	offset = r.IntN(chainVolumeSize/chainPiece) * chainPiece
+	data = make([]byte, 0, chainPiece)
 	if n%chainUnmapEvery == 0 {
 		return lun, offset, data[:chainPiece]
 	}
@@ -72,7 +74,9 @@ func (all drillSessions) logout(ctx context.Context) {
 
 // start continues the chain up to write last, or until a write fails. The channel receives the outcome.
 func (c *writeChain) start(s *drillSite, last uint64) <-chan error {
-	ctx, sessions, done := s.t.Context(), s.login(""), make(chan error, 1)
+	ctx := s.t.Context()
+	sessions := s.login("")
+	done := make(chan error, 1)
 	go func() {
 		var err error
 		for n := c.acked.Load() + 1; n <= last && err == nil; n++ {
@@ -108,7 +112,8 @@ func (c *writeChain) advance(t *testing.T, n uint64) uint64 {
 // that starts from that content.
 func (c *writeChain) prefix(s *drillSite, suffix string, least, most uint64) *writeChain {
 	s.t.Helper()
-	sessions, next := s.login(suffix), &writeChain{id: c.id + 1}
+	sessions := s.login(suffix)
+	next := &writeChain{id: c.id + 1}
 	defer sessions.logout(s.t.Context())
 	var want [3][]byte
 	var last uint64
@@ -122,7 +127,8 @@ func (c *writeChain) prefix(s *drillSite, suffix string, least, most uint64) *wr
 				last = max(last, binary.LittleEndian.Uint64(piece[8:]))
 			}
 		}
-		next.base[lun], want[lun] = got, make([]byte, chainVolumeSize)
+		next.base[lun] = got
+		want[lun] = make([]byte, chainVolumeSize)
 		copy(want[lun], c.base[lun])
 	}
 	// The last write may be an UNMAP, which leaves no number.
@@ -169,7 +175,8 @@ func TestFaultStandbyDrill(t *testing.T) {
 	bucket := newSharedBucket(t)
 	first, second := bucket.newSite(t), bucket.newSite(t)
 	first.createVolumes(chainVolumeSize)
-	identities, chain := first.identities(), &writeChain{id: 1}
+	identities := first.identities()
+	chain := &writeChain{id: 1}
 	writing := chain.start(first, 1<<62)
 	chain.advance(t, 600)
 	first.backUp()

@@ -59,7 +59,8 @@ func TestStandbyPostgreSQL(t *testing.T) {
 	}()
 	defer func() { _ = first.cl.KillAll(); <-stopped }() // the load ends with its cluster
 	eventually(t, "transactions", func() bool { return committed.Load() > 0 })
-	least, since := committed.Load(), time.Now()
+	least := committed.Load()
+	since := time.Now()
 	var behind time.Duration
 	for range 3 {
 		previous := second.standby()

@@ -55,7 +55,8 @@ func TestStrangers(t *testing.T) {
 	for name, p := range f.daemons {
 		for _, address := range listening(t, p.cmd.Process.Pid) {
 			v := &visit{t: t, f: f, daemon: name, address: address, role: map[string]trust.Role{"chunkserver": trust.Chunkserver}[p.kind]}
-			v.role, v.guarded = cmp.Or(v.role, trust.Metaserver), address == p.listen && p.kind != "gateway"
+			v.role = cmp.Or(v.role, trust.Metaserver)
+			v.guarded = address == p.listen && p.kind != "gateway"
 			if address != p.listen && address != p.admin {
 				t.Errorf("%s listens on %s, which docs/security.md does not know", name, address)
 			}
@@ -111,7 +112,8 @@ func (f *fleet) strangers() []stranger {
 // wrongTokens has the refusals that people meet at the command line.
 func (f *fleet) wrongTokens() {
 	token := f.on("m1", "machine token --roles gateway")
-	late, counted := f.on("m1", "machine token --roles gateway --expires 1s"), refusals(f.t, f.daemons["m1/metaserver"])
+	late := f.on("m1", "machine token --roles gateway --expires 1s")
+	counted := refusals(f.t, f.daemons["m1/metaserver"])
 	end := time.After(time.Second)
 	v, err := trust.ParseInvitation(token)
 	must(f.t, err)
@@ -242,7 +244,8 @@ func (v *visit) methods(s *stranger) {
 	conn, err := grpc.NewClient("passthrough:///"+v.address, s.id.DialOptions(v.role)...)
 	must(v.t, err)
 	defer conn.Close()
-	patience, served := 200*time.Millisecond, v.guarded && v.daemon != "m1/etcd"
+	patience := 200 * time.Millisecond
+	served := v.guarded && v.daemon != "m1/etcd"
 	if v.guarded {
 		patience = time.Minute
 	}
@@ -279,7 +282,8 @@ func (v *visit) methods(s *stranger) {
 
 // streams begins each kind of stream in the name of chunkserver 2, and sends each operation that is not for s.
 func (v *visit) streams(s *stranger) {
-	served, patience := v.guarded && v.role == trust.Chunkserver, 50*time.Millisecond
+	served := v.guarded && v.role == trust.Chunkserver
+	patience := 50 * time.Millisecond
 	if served {
 		patience = time.Minute
 	}

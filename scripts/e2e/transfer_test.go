@@ -34,7 +34,8 @@ func piped(t *testing.T, cl *cluster.Cluster, line string, pump func(stdin io.Wr
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), underTest(t), strings.Fields(line)...)
 	var stderr bytes.Buffer
-	cmd.Env, cmd.Stderr = append(os.Environ(), "ASHLAR_META="+allMeta(cl)), &stderr
+	cmd.Env = append(os.Environ(), "ASHLAR_META="+allMeta(cl))
+	cmd.Stderr = &stderr
 	stdin, err := cmd.StdinPipe()
 	must(t, err)
 	stdout, err := cmd.StdoutPipe()
@@ -122,7 +123,8 @@ func TestChangesOnChunkservers(t *testing.T) {
 	defer servers.Close()
 
 	admin(t, cl, strings.Fields(fmt.Sprint("volume create parent --chunk-size 1M --stripe-unit 64K --stripe-count 4 --size ", 6*mib+512))...)
-	parent, rng := bound(t, cl, "parent", make([]byte, 6*mib+512)), mathrand.New(mathrand.NewPCG(1, 1))
+	parent := bound(t, cl, "parent", make([]byte, 6*mib+512))
+	rng := mathrand.New(mathrand.NewPCG(1, 1))
 	parent.write(mib, 5*mib+512)
 	parent.take("s")
 	parent.run("volume clone parent@s child")

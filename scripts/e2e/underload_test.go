@@ -63,7 +63,8 @@ func startLoadOn(t *testing.T, c *load.Client, cfg load.Config) *loaded {
 // begin starts the load with one of its Run methods; it goes on until stop.
 func (r *loaded) begin(run func(*load.Load, context.Context)) {
 	ctx, cancel := context.WithCancel(context.Background())
-	r.cancel, r.done = cancel, make(chan struct{})
+	r.cancel = cancel
+	r.done = make(chan struct{})
 	go func() { defer close(r.done); run(r.l, ctx) }()
 }
 
@@ -116,7 +117,8 @@ func (r *loaded) checkPauses(phase string, slow []load.Span, limit time.Duration
 		r.t.Fatalf("%s: cannot check a limit below %v", phase, load.SlowMin)
 	}
 	for _, op := range slow {
-		took, stalled := op.End.Sub(op.Begin), stalls.between(op.Begin, op.End)
+		took := op.End.Sub(op.Begin)
+		stalled := stalls.between(op.Begin, op.End)
 		if took <= limit {
 			continue
 		}
@@ -279,7 +281,9 @@ func readScrubs(t *testing.T, out []byte) (s scrubState) {
 	}
 	must(t, json.Unmarshal(out, &all))
 	for _, c := range all {
-		s.chunkservers, s.damaged, s.repaired = s.chunkservers+1, s.damaged+c.Last.Damaged, s.repaired+c.Last.Repaired
+		s.chunkservers++
+		s.damaged += c.Last.Damaged
+		s.repaired += c.Last.Repaired
 		s.left += len(c.Unrepairable)
 		if c.Running {
 			s.running++

@@ -62,7 +62,9 @@ func TestQEMUBind(t *testing.T) {
 	skipForeign(t)
 	const program = "qemu-system-x86_64"
 	cl := shared(t)
-	script, options, monitor := "cd "+t.TempDir()+"\n", "", ""
+	script := "cd " + t.TempDir() + "\n"
+	options := ""
+	monitor := ""
 	var targets []string
 	for i, c := range awkwardChap {
 		target, commands := printedCommands(t, cl, fmt.Sprint("qemu-bind-", i), "qemu", c)
@@ -70,7 +72,9 @@ func TestQEMUBind(t *testing.T) {
 		if c.secret != "" && strings.Contains(own, c.secret) {
 			t.Errorf("the secret is in the process list: %s", own)
 		}
-		script, options, targets = script+before, options+own, append(targets, target)
+		script += before
+		options += own
+		targets = append(targets, target)
 		monitor += fmt.Sprintf(`qemu-io virtio%d "write -P %d 0 4k"\n`, i, i+1)
 	}
 	script += fmt.Sprintf(`printf '%squit\n' | %s%s -S -nodefaults -display none -monitor stdio`, monitor, program, options)

@@ -23,7 +23,8 @@ func TestVMHost(t *testing.T) {
 	for volume, size := range map[string]string{"a": "64M", "b": "64M", "c": "320M"} {
 		admin(t, cl, "volume", "create", volume, "--size", size)
 	}
-	share, done := t.TempDir(), 0
+	share := t.TempDir()
+	done := 0
 	program, err := os.ReadFile(underTest(t))
 	must(t, errors.Join(err, os.WriteFile(filepath.Join(share, "ashlar"), program, 0o755)))
 	acknowledge := func() error { return os.WriteFile(filepath.Join(share, "done"), fmt.Append(nil, done), 0o644) }

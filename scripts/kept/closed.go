@@ -63,7 +63,8 @@ func (c Closed) run(ctx context.Context, stdin string, args ...string) ([]byte, 
 	cmd := c.Command(ctx, append(args, "--meta", c.Meta, "--timeout", "1m")...)
 	var stderr bytes.Buffer
 	cmd.Env = append(cmd.Environ(), "XDG_CONFIG_HOME="+filepath.Join(c.Dir, "config"), "ASHLAR_CONTEXT=", "ASHLAR_API=")
-	cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), &stderr
+	cmd.Stdin = strings.NewReader(stdin)
+	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
 		return nil, fmt.Errorf("ashlar %s: %w: %s", strings.Join(args, " "), err, &stderr)
@@ -88,7 +89,8 @@ func (c Closed) Describe(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	lines, scheduled := []string{text}, map[any]int{}
+	lines := []string{text}
+	scheduled := map[any]int{}
 	for _, l := range listings {
 		out, err := c.Run(ctx, strings.Fields(l.command+" -o json")...)
 		if err != nil {

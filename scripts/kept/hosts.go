@@ -63,12 +63,14 @@ func fill(b []byte, offset int, word string) {
 // login logs a host in to a logical unit.
 func (c Cluster) login(ctx context.Context, who string, lun uint16) (*wire.Host, error) {
 	l := logins[who]
-	l.Target, l.ISID = target, [6]byte{0x80, 0, 0, 0, 0, l.Initiator[len(l.Initiator)-1]}
+	l.Target = target
+	l.ISID = [6]byte{0x80, 0, 0, 0, 0, l.Initiator[len(l.Initiator)-1]}
 	h, err := wire.Open(ctx, c.Portal, l)
 	if err != nil {
 		return nil, fmt.Errorf("%s logs in: %w", who, err)
 	}
-	h.LUN, h.Timeout = wire.LUN(lun), time.Minute
+	h.LUN = wire.LUN(lun)
+	h.Timeout = time.Minute
 	return h, nil
 }
 

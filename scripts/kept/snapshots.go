@@ -94,7 +94,8 @@ func (c Closed) fillVolumes(ctx context.Context) error {
 	for _, step := range history {
 		_, err := c.Run(ctx, strings.Fields(step.command)...)
 		if err == nil && !mapped[step.volume] {
-			mapped[step.volume], err = true, c.mapVolume(ctx, step.volume)
+			err = c.mapVolume(ctx, step.volume)
+			mapped[step.volume] = true
 		}
 		for _, p := range step.writes {
 			err = errors.Join(err, c.write(ctx, step.volume, p))
@@ -120,7 +121,8 @@ func (c Closed) open(ctx context.Context, volume string) (*wire.Host, error) {
 	if err != nil {
 		return nil, fmt.Errorf("logging in to %s: %w", volume, err)
 	}
-	h.LUN, h.Timeout = wire.LUN(uint16(slices.Index(luns, volume))), 30*time.Second
+	h.LUN = wire.LUN(uint16(slices.Index(luns, volume)))
+	h.Timeout = 30 * time.Second
 	return h, nil
 }
 

@@ -204,7 +204,8 @@ func (e *exporter) declare(obj types.Object) {
 	name := e.name(obj)
 	switch obj := obj.(type) {
 	case *types.Const:
-		value, typ := obj.Val().ExactString(), " "+e.spell(obj.Type())
+		value := obj.Val().ExactString()
+		typ := " " + e.spell(obj.Type())
 		if obj.Val().Kind() == constant.Float {
 			value = fmt.Sprintf("%s.0 / %s", constant.Num(obj.Val()).ExactString(), constant.Denom(obj.Val()).ExactString())
 		}
@@ -263,7 +264,8 @@ func (e *exporter) declareType(name string, typ *types.Named) {
 	}
 	byValue := types.NewMethodSet(typ)
 	for sel := range types.NewMethodSet(types.NewPointer(typ)).Methods() {
-		m, star := sel.Obj(), "*"
+		m := sel.Obj()
+		star := "*"
 		if !m.Exported() {
 			continue
 		}

@@ -23,7 +23,8 @@ func TestRaised(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	kinds, ids := map[string]*Kind{}, map[string]bool{}
+	kinds := map[string]*Kind{}
+	ids := map[string]bool{}
 	for i, m := range regexp.MustCompile(`(\w+) += row\(`).FindAllSubmatch(table, -1) {
 		kinds[string(m[1])], ids[All[i].ID] = All[i], true
 	}
@@ -31,7 +32,8 @@ func TestRaised(t *testing.T) {
 		t.Errorf("%d ids for %d rows", len(ids), len(All))
 	}
 	files, _ := filepath.Glob("../../metaserver/internal/*/*.go")
-	raise, key := regexp.MustCompile(`(?s)alarm\.(\w+)(?:, |\.Raise\()alarm\.With\{(.*?)\}\)`), regexp.MustCompile(`"(\w+)": `)
+	raise := regexp.MustCompile(`(?s)alarm\.(\w+)(?:, |\.Raise\()alarm\.With\{(.*?)\}\)`)
+	key := regexp.MustCompile(`"(\w+)": `)
 	raised := map[*Kind]bool{}
 	for _, file := range files {
 		text, err := os.ReadFile(file)

@@ -140,7 +140,9 @@ func (r *replica) write(n int, at ...uint64) {
 	var places []where
 	for _, off := range at {
 		set := int(off / layout.DefaultChunkSize % amplifyCopysets)
-		index, term, typ := r.next[set], uint64(1), raftpb.EntryNormal
+		index := r.next[set]
+		term := uint64(1)
+		typ := raftpb.EntryNormal
 		r.next[set]++
 		commit := index - 1
 		data := bytes.Clone(r.data[:amplifyHeader+n])
@@ -167,7 +169,8 @@ func (r *replica) write(n int, at ...uint64) {
 	}
 	for i, off := range at {
 		ch := layout.ChunkID{Volume: 1, Index: uint32(off / layout.DefaultChunkSize)}
-		c, p := r.sets[places[i].set], places[i].data
+		c := r.sets[places[i].set]
+		p := places[i].data
 		g, _ := r.log.Group(c.ID())
 		var err error
 		if x := g.Extents(places[i].index, 1); x != nil {
@@ -260,7 +263,8 @@ func BenchmarkAmplification(b *testing.B) {
 							if c.random {
 								at[i] = r.rng.Uint64N(size/uint64(c.n)) * uint64(c.n)
 							} else {
-								at[i], seq = seq%size, seq+uint64(c.n)
+								at[i] = seq % size
+								seq += uint64(c.n)
 							}
 						}
 						r.write(c.n, at...)

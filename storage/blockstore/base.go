@@ -41,7 +41,8 @@ func (h History) Fill(ch layout.ChunkID, off, length uint32) error {
 			}
 			var i, k uint32
 			i, k, mask = firstRun(mask)
-			at, p := (first+i)*layout.BlockSize, buf[:k*layout.BlockSize]
+			at := (first + i) * layout.BlockSize
+			p := buf[:k*layout.BlockSize]
 			if crcs, err = h.c.Read(ch, at, p, crcs[:0]); err == nil {
 				err = h.c.Write(ch, at, p, crcs)
 			}

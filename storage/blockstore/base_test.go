@@ -16,7 +16,8 @@ import (
 
 // take notes a version.
 func (m *model) take(v layout.VolumeID, n uint64) {
-	m.versions[modelVersion{v, n}], m.last[v] = maps.Clone(m.chunks), n
+	m.versions[modelVersion{v, n}] = maps.Clone(m.chunks)
+	m.last[v] = n
 	if b, ok := m.bases[modelVersion{v, 0}]; ok {
 		m.bases[modelVersion{v, n}] = b
 	}
@@ -64,7 +65,9 @@ func (m *model) lends(v layout.VolumeID) bool {
 // rebase gives a volume the content of a version, or none.
 func (m *model) rebase(c *Copyset, v layout.VolumeID, base modelVersion) error {
 	n := max(m.last[v], base.n) + 1
-	m.versions[modelVersion{v, n}], m.ended[modelVersion{v, n}], m.last[v] = maps.Clone(m.chunks), true, n
+	m.versions[modelVersion{v, n}] = maps.Clone(m.chunks)
+	m.ended[modelVersion{v, n}] = true
+	m.last[v] = n
 	for i := range uint32(modelChunks) {
 		next := *m.versions[base].of(layout.ChunkID{Volume: base.volume, Index: i})
 		for b, wrote := range next.wrote {
@@ -83,7 +86,8 @@ func (m *model) fill(c *Copyset, ch layout.ChunkID, first, n int) error {
 	m.change(ch, func(c *modelChunkData) {
 		for b := first; b < first+n; b++ {
 			if c.inherited[b] {
-				c.wrote[b], c.inherited[b] = modelWrites.Add(1), false
+				c.wrote[b] = modelWrites.Add(1)
+				c.inherited[b] = false
 			}
 		}
 	})
@@ -118,7 +122,10 @@ func (m *model) inherit(c *Copyset, ch layout.ChunkID, rng *rand.Rand) (err erro
 // sweeps at once has the same digest. The scrub reads each block once, and in the end no space is lost.
 func TestBasesInSteps(t *testing.T) {
 	for seed := range uint64(scaled(8, 1)) {
-		rng, d, m, twin := rand.New(rand.NewPCG(seed, 1)), newDisk(t), newModel(), newModel()
+		rng := rand.New(rand.NewPCG(seed, 1))
+		d := newDisk(t)
+		m := newModel()
+		twin := newModel()
 		s := d.open(t)
 		c, quick := create(t, s, 1), create(t, newDisk(t).open(t), 1)
 		must := func(errs ...error) {
@@ -128,7 +135,8 @@ func TestBasesInSteps(t *testing.T) {
 			}
 		}
 		for step := range scaled(250, 100) {
-			ch, roll := layout.ChunkID{Volume: layout.VolumeID(rng.IntN(modelVolumes)), Index: rng.Uint32N(modelChunks)}, rng.Uint64()
+			ch := layout.ChunkID{Volume: layout.VolumeID(rng.IntN(modelVolumes)), Index: rng.Uint32N(modelChunks)}
+			roll := rng.Uint64()
 			must(m.act(c, ch, roll), twin.act(quick, ch, roll), sweepAll(quick, ch.Volume))
 			switch k := rng.IntN(20); {
 			case k < 4:
@@ -170,9 +178,11 @@ func TestBasesInSteps(t *testing.T) {
 
 // act does the operation that roll stands for. Dropped versions count as ended until they are swept.
 func (m *model) act(c *Copyset, ch layout.ChunkID, roll uint64) error {
-	rng, v := rand.New(rand.NewPCG(roll, 2)), ch.Volume
+	rng := rand.New(rand.NewPCG(roll, 2))
+	v := ch.Volume
 	first := rng.IntN(modelBlocks)
-	off, n := first*layout.BlockSize, (1+rng.IntN(min(modelBlocks-first, 1+rng.IntN(150))))*layout.BlockSize
+	off := first * layout.BlockSize
+	n := (1 + rng.IntN(min(modelBlocks-first, 1+rng.IntN(150)))) * layout.BlockSize
 	switch k, free := rng.IntN(20), m.free(v); {
 	case k < 7:
 		p := pattern(roll, min(n, 4*layout.BlockSize<<rng.IntN(5)))
@@ -234,7 +244,8 @@ const leafBytes = 256 << 10
 // cloneOf returns a copyset in which volume 2 is a clone of version 1 of volume 1, which has one full leaf.
 func cloneOf(t *testing.T, s *Store) (*Copyset, []byte) {
 	t.Helper()
-	c, data := create(t, s, 1), pattern(1, leafBytes)
+	c := create(t, s, 1)
+	data := pattern(1, leafBytes)
 	mustWrite(t, c, golden, 0, data)
 	if err := errors.Join(c.History().Take(1, 1), c.History().Rebase(2, 2, layout.Base{Volume: 1, Version: 1}), sweepAll(c, 2)); err != nil {
 		t.Fatal(err)
@@ -369,7 +380,8 @@ func TestClonesAreReadWhileBasesMove(t *testing.T) {
 	d.opts.CacheSize = 1
 	s := d.open(t)
 	leaves := scaled(24, 12) // more than the cache holds
-	c, data := create(t, s, 1), pattern(1, leaves*leafBytes)
+	c := create(t, s, 1)
+	data := pattern(1, leaves*leafBytes)
 	for _, b := range rand.New(rand.NewPCG(1, 1)).Perm(len(data) / layout.BlockSize) {
 		mustWrite(t, c, golden, uint32(b*layout.BlockSize), data[b*layout.BlockSize:][:layout.BlockSize])
 	}

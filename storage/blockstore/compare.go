@@ -160,16 +160,21 @@ func eachPlace(stacks [2]stack, first, least uint32, fn placeFunc) (next uint32,
 // appendChanges appends the changed blocks of a place, merging adjacent runs. l is the leaf of the second version.
 func appendChanges(to []Change, place extent.LeafID, changed uint64, l *extent.Leaf) []Change {
 	for lost := l.Lost(); changed != 0; {
-		c, alike := Change{Chunk: place.Chunk.Index}, ^(lost | l.Allocated)
+		c := Change{Chunk: place.Chunk.Index}
+		alike := ^(lost | l.Allocated)
 		switch first := changed & -changed; {
 		case lost&first != 0:
-			c.Allocated, c.Lost, alike = true, true, lost
+			c.Allocated = true
+			c.Lost = true
+			alike = lost
 		case l.Allocated&first != 0:
-			c.Allocated, alike = true, l.Allocated
+			alike = l.Allocated
+			c.Allocated = true
 		}
 		i, n, rest := firstRun(changed & alike)
 		changed = changed&^alike | rest
-		c.Offset, c.Length = (place.Index*extent.LeafBlocks+i)*layout.BlockSize, n*layout.BlockSize
+		c.Offset = (place.Index*extent.LeafBlocks + i) * layout.BlockSize
+		c.Length = n * layout.BlockSize
 		if k := len(to) - 1; k >= 0 && to[k].Chunk == c.Chunk && to[k].Allocated == c.Allocated && to[k].Lost == c.Lost && to[k].Offset+to[k].Length == c.Offset {
 			to[k].Length += c.Length
 			continue
@@ -195,9 +200,11 @@ type Lifetime = extent.Lifetime
 // CountLifetimes is Count, and also returns the number of blocks with each lifetime.
 func (h History) CountLifetimes(first layout.ChunkID) (counts []Count, lifetimes map[Lifetime]int64, next uint32, err error) {
 	err = h.c.content.ReadMaps(func(m content.Moment) func() error {
-		live, w := m.Live(first.Volume), m.Walk(first)
+		live := m.Live(first.Volume)
+		w := m.Walk(first)
 		return func() (err error) {
-			counts, lifetimes = make([]Count, len(live.Numbers)), map[Lifetime]int64{}
+			counts = make([]Count, len(live.Numbers))
+			lifetimes = map[Lifetime]int64{}
 			for i, n := range live.Numbers {
 				counts[i].Version = n
 			}
@@ -219,7 +226,9 @@ func (h History) CountLifetimes(first layout.ChunkID) (counts []Count, lifetimes
 // step passes the places of one step to fn, which reports whether it can take another chunk.
 func step(w *content.Walk, least uint32, fn func(extent.Chain) bool) (next uint32, err error) {
 	next = NoChunk
-	chunk, leaves, room := NoChunk, 0, true
+	chunk := NoChunk
+	leaves := 0
+	room := true
 	err = w.Each(func(c extent.Chain) bool {
 		at := c.Place().Chunk.Index
 		if at != chunk && at >= least && (!room || leaves >= stepLeaves) {

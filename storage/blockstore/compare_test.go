@@ -49,9 +49,11 @@ func (m *model) checkCompared(c *Copyset, v layout.VolumeID) error {
 	want := make([]Count, len(numbers))
 	for k, n := range numbers {
 		want[k].Version = n
-		from, older := uint64(0), modelContent{}
+		from := uint64(0)
+		older := modelContent{}
 		if k > 0 && n%2 == 0 {
-			from, older = numbers[k/2], contents[k/2]
+			from = numbers[k/2]
+			older = contents[k/2]
 		}
 		changed := map[[2]uint32]bool{}
 		for i := range uint32(modelChunks) {
@@ -87,7 +89,8 @@ func (m *model) checkCompared(c *Copyset, v layout.VolumeID) error {
 // checkLifetimes compares CountLifetimes with the model, in which each write has a number.
 func (m *model) checkLifetimes(c *Copyset, v layout.VolumeID) error {
 	numbers, contents := m.numbers(v)
-	numbers, want := append(numbers, ^uint64(0)), map[Lifetime]int64{}
+	numbers = append(numbers, ^uint64(0))
+	want := map[Lifetime]int64{}
 	for i := range uint32(modelChunks) {
 		lives := map[[2]uint64]Lifetime{}
 		for k, n := range numbers {
@@ -168,7 +171,9 @@ func differencesOf(t *testing.T, c *Copyset, versions []uint64) (all []Differenc
 // keep their content. A second replica deletes at once and has the same differences. In the end no space is lost.
 func TestSweepInSteps(t *testing.T) {
 	for seed := range uint64(scaled(6, 1)) {
-		rng, d, m := rand.New(rand.NewPCG(seed, 1)), newDisk(t), newModel()
+		rng := rand.New(rand.NewPCG(seed, 1))
+		d := newDisk(t)
+		m := newModel()
 		s := d.open(t)
 		c, quick := create(t, s, 1), create(t, newDisk(t).open(t), 1)
 		must := func(errs ...error) {
@@ -180,7 +185,8 @@ func TestSweepInSteps(t *testing.T) {
 		for step := range scaled(300, 150) {
 			ch := layout.ChunkID{Volume: 1, Index: rng.Uint32N(modelChunks)}
 			first := rng.IntN(modelBlocks)
-			off, n := first*layout.BlockSize, (1+rng.IntN(min(modelBlocks-first, 1+rng.IntN(80))))*layout.BlockSize
+			off := first * layout.BlockSize
+			n := (1 + rng.IntN(min(modelBlocks-first, 1+rng.IntN(80)))) * layout.BlockSize
 			live, _ := m.numbers(1)
 			switch k := rng.IntN(20); {
 			case k < 8:

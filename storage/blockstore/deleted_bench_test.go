@@ -45,7 +45,8 @@ func BenchmarkDeleteVolume(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		c, other := create(b, s, 1), layout.ChunkID{Volume: 2}
+		c := create(b, s, 1)
+		other := layout.ChunkID{Volume: 2}
 		if err := c.Write(other, 0, make([]byte, chunk), nil); err != nil {
 			b.Fatal(err)
 		}

@@ -193,7 +193,8 @@ func TestIndexFull(t *testing.T) {
 
 func TestNoSpaceAtCapacity(t *testing.T) {
 	d := newDisk(t)
-	d.opts.Capacity, d.opts.Reserve = 4<<20, 1<<20
+	d.opts.Capacity = 4 << 20
+	d.opts.Reserve = 1 << 20
 	s := d.open(t)
 	c := create(t, s, 1)
 	want := pattern(1, 3<<20-2*layout.BlockSize) // the header and one block are left

@@ -180,7 +180,8 @@ func (c *Copyset) Exchange(g *Gathered) (blocks int, err error) {
 		return 0, nil
 	}
 	defer g.unpin()
-	from, to := g.from, g.to.Start
+	from := g.from
+	to := g.to.Start
 	c.s.incoming.Add(-int64(len(from)))
 	moved := make([]bool, len(from))
 	if err = c.s.ready(); err == nil {

@@ -97,7 +97,8 @@ func TestGather(t *testing.T) {
 	c := create(t, s, 1)
 	const blocks = 2*stretchBlocks + 100
 	want := scatterInto(t, c, chunk0, blocks, 1)
-	before, used := scatterOf(t, c, chunk0), settled(t, s, c)
+	before := scatterOf(t, c, chunk0)
+	used := settled(t, s, c)
 	if before.Blocks != blocks || before.Pieces < blocks/2 || before.Least != 1 {
 		t.Fatalf("not scattered: %+v", before)
 	}
@@ -414,7 +415,8 @@ func BenchmarkGather(b *testing.B) {
 			survey := time.Now()
 			for _, ch := range c.Chunks() {
 				y := scatterOf(b, c, ch)
-				x.Blocks, x.Pieces = x.Blocks+y.Blocks, x.Pieces+y.Pieces
+				x.Blocks += y.Blocks
+				x.Pieces += y.Pieces
 			}
 			b.ReportMetric(float64(time.Since(survey).Milliseconds())*(1<<30)/float64(size), when+"-survey-ms/GiB")
 			uncache(b, path.Join(dir, disk.BlocksName))
@@ -448,7 +450,8 @@ func BenchmarkGather(b *testing.B) {
 		}
 		mustCommit(b, s, c.Freeze(nil))
 		report("overwritten")
-		began, moved := time.Now(), 0
+		began := time.Now()
+		moved := 0
 		for i, ch := range c.Chunks() {
 			moved += gatherAll(b, c, ch)
 			if i%16 == 15 {

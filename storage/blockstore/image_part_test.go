@@ -63,7 +63,8 @@ func (f *tracedFile) ReadAt(p []byte, off int64) (int, error) {
 	case f.fs.bad != 0 && off <= f.fs.bad && f.fs.bad < off+int64(len(p)):
 		return 0, syscall.EIO
 	case f.direct:
-		f.fs.direct, f.fs.last = f.fs.direct+1, off
+		f.fs.direct++
+		f.fs.last = off
 	case f.fs.announced[off]:
 		f.fs.prefetched++
 	default:
@@ -130,7 +131,8 @@ func transfer(t *testing.T, c *Copyset, to *Store) (*Copyset, error) {
 // prefetched. The receiver writes 1 MiB at a time.
 func TestImageIO(t *testing.T) {
 	const blocks = 256
-	data, shuffled := pattern(1, blocks*layout.BlockSize), rand.New(rand.NewPCG(1, 2)).Perm(blocks)
+	data := pattern(1, blocks*layout.BlockSize)
+	shuffled := rand.New(rand.NewPCG(1, 2)).Perm(blocks)
 	for name, x := range map[string]struct {
 		order                    []int
 		gap                      int
@@ -162,14 +164,16 @@ func TestImageIO(t *testing.T) {
 // TestImageBadSector: an unreadable block fails the image only if it belongs to it, and the error names it for the repair.
 func TestImageBadSector(t *testing.T) {
 	const blocks = 100
-	data, order := pattern(1, blocks*layout.BlockSize), rand.New(rand.NewPCG(1, 2)).Perm(blocks)
+	data := pattern(1, blocks*layout.BlockSize)
+	order := rand.New(rand.NewPCG(1, 2)).Perm(blocks)
 	from, fs := openTraced(t)
 	c := spaced(t, from, data, order, 1)
 	to, _ := openTraced(t)
 	if _, err := transfer(t, c, to); err != nil {
 		t.Fatal(err)
 	}
-	failed, first := 0, fs.last
+	failed := 0
+	first := fs.last
 	for at := range int64(6) {
 		fs.bad = first + at*layout.BlockSize
 		var want, got *ChecksumError

@@ -145,7 +145,8 @@ func (l *loader) summary() (*summary.Summary, error) {
 
 // scan returns a scan of all copysets that logs its progress.
 func (l *loader) scan(index pebble.Reader) *summary.Scan {
-	log, all := l.s.opts.Logger, len(l.live)
+	log := l.s.opts.Logger
+	all := len(l.live)
 	scan := &summary.Scan{Index: index, Size: l.size, Workers: 1, ProgressLeaves: progressLeaves}
 	if l.s.concurrent() {
 		scan.Workers = runtime.GOMAXPROCS(0)

@@ -15,9 +15,11 @@ func TestPreload(t *testing.T) {
 	const chunks, cached, depth = 1600, 512, 100
 	for _, writers := range []int{1, 0} { // without goroutines, and with them
 		d := newDisk(t)
-		d.opts.FlushWriters, d.opts.CacheSize = writers, cached*extent.LeafMemory
+		d.opts.FlushWriters = writers
+		d.opts.CacheSize = cached * extent.LeafMemory
 		s := d.open(t)
-		c, data := create(t, s, 1), pattern(1, layout.BlockSize)
+		c := create(t, s, 1)
+		data := pattern(1, layout.BlockSize)
 		chunk := func(i int) layout.ChunkID { return layout.ChunkID{Volume: 1, Index: uint32(i)} }
 		for i := range chunks {
 			mustWrite(t, c, chunk(i), 0, data)

@@ -148,7 +148,8 @@ type largeDisk struct {
 func newLargeDisk(b *testing.B, kind string, gib int, fill func(d *largeDisk, b *testing.B, dir string)) *largeDisk {
 	b.Helper()
 	d := &largeDisk{dir: *largeDir, opts: DefaultOptions(), blocks: uint64(gib) << 30 / layout.BlockSize}
-	d.opts.CacheSize, d.opts.IndexCacheSize = *largeMaps<<20, *largeIndex<<20
+	d.opts.CacheSize = *largeMaps << 20
+	d.opts.IndexCacheSize = *largeIndex << 20
 	d.rng = rand.New(rand.NewPCG(rand.Uint64(), 2)) // a store that is reused gets other writes
 	if d.dir == "" {
 		d.dir = b.TempDir()
@@ -187,7 +188,8 @@ func (d *largeDisk) fill(b *testing.B, dir string) {
 					l.Set(uint32(j), extent.Entry{Addr: extent.Addr(at + 1), CRC: d.rng.Uint32()})
 				}
 				id := extent.LeafID{Chunk: layout.ChunkID{Volume: 1, Index: uint32(chunk)}, Index: uint32(i)}
-				key, value = extent.AppendLeafKey(key[:0], incarnation, id), l.AppendTo(value[:0])
+				key = extent.AppendLeafKey(key[:0], incarnation, id)
+				value = l.AppendTo(value[:0])
 				check(b, batch.Set(key, value, nil))
 			}
 			if batch.Len() > 4<<20 {
@@ -214,13 +216,15 @@ func cpuTime(clock int32) time.Duration {
 func (d *largeDisk) open(b *testing.B, metric string) {
 	b.Helper()
 	runtime.GC()
-	start, cpu := time.Now(), cpuTime(unix.CLOCK_PROCESS_CPUTIME_ID)
+	start := time.Now()
+	cpu := cpuTime(unix.CLOCK_PROCESS_CPUTIME_ID)
 	s, err := Open(dropFS{vfs.OS()}, d.dir, testID, d.opts)
 	check(b, err)
 	s.Usage() // finds the holes
 	b.ReportMetric(time.Since(start).Seconds()*1e3, metric+"-ms")
 	b.ReportMetric((cpuTime(unix.CLOCK_PROCESS_CPUTIME_ID)-cpu).Seconds()*1e3, metric+"-cpu-ms")
-	d.s, d.sets = s, nil
+	d.s = s
+	d.sets = nil
 	for _, id := range s.Copysets() {
 		c, err := s.Copyset(id)
 		check(b, err)

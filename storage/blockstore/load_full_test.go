@@ -58,7 +58,8 @@ func TestSummaryDoesNotFit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			d := newDisk(t)
 			s := d.open(t)
-			c, data := create(t, s, 1), pattern(1, layout.BlockSize)
+			c := create(t, s, 1)
+			data := pattern(1, layout.BlockSize)
 			for i := range uint32(chunks) {
 				mustWrite(t, c, layout.ChunkID{Volume: 1, Index: i}, 0, data)
 			}

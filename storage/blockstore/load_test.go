@@ -94,7 +94,8 @@ func TestRestartFromSummary(t *testing.T) {
 func TestRestartAfterOtherRelease(t *testing.T) {
 	d := newDisk(t)
 	s := d.open(t)
-	c, data := create(t, s, 1), pattern(1, layout.BlockSize)
+	c := create(t, s, 1)
+	data := pattern(1, layout.BlockSize)
 	mustWrite(t, c, chunk0, 0, data)
 	mustCommit(t, s, c.Freeze(nil))
 	id := extent.LeafID{Chunk: chunk0}
@@ -122,7 +123,8 @@ func TestRestartWhileSweeping(t *testing.T) {
 	d := newDisk(t)
 	s := d.open(t)
 	s.bin.Leaves = 5
-	c, payload := create(t, s, 1), pattern(3, 1<<20)
+	c := create(t, s, 1)
+	payload := pattern(3, 1<<20)
 	fillVolume(t, s, c, 1)
 	fillVolume(t, s, c, 2)
 	logged, err := s.StoreBlocks(payload)

@@ -27,7 +27,8 @@ func TestLongestFile(t *testing.T) {
 	const most, step, reserve = 16 << 20, 1 << 20, 2 << 20
 	for _, shown := range []bool{false, true} {
 		d := newDisk(t)
-		d.opts.GrowStep, d.opts.Reserve = 4<<20, reserve
+		d.opts.GrowStep = 4 << 20
+		d.opts.Reserve = reserve
 		fs := longest(d, most, shown)
 		s, err := d.tryOpen(fs)
 		if err != nil {

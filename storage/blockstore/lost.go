@@ -29,7 +29,8 @@ func (h History) Lost(n uint64, first layout.ChunkID) (lost []Change, next uint3
 	}
 	err = h.c.content.ReadMaps(func(m content.Moment) func() error {
 		bases, err := m.Bases(layout.Base{Volume: first.Volume, Version: n})
-		lost, next = nil, NoChunk
+		lost = nil
+		next = NoChunk
 		if err != nil || !content.LossOf(bases).Is() {
 			return func() error { return err }
 		}
@@ -47,7 +48,8 @@ func (h History) Lost(n uint64, first layout.ChunkID) (lost []Change, next uint3
 // eachLosablePlace is the second half of eachPlace for stacks with a lost base: it also visits the places that these
 // cover and that have no stored leaf. It returns the chunk at which the step ends, which is at most next.
 func eachLosablePlace(stacks [2]stack, places map[extent.LeafID]*[2]extent.Leaf, first, least, next uint32, fn placeFunc) uint32 {
-	a, b := stacks[0].loss, stacks[1].loss
+	a := stacks[0].loss
+	b := stacks[1].loss
 	end := min(next, max(a.LostChunks(), b.LostChunks()))
 	stored := map[uint32]uint32{} // the number of leaves up to the last stored one, by chunk
 	for at := range places {

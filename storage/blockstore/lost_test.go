@@ -55,7 +55,8 @@ func (m *lossModel) change(now layout.Base) (err error) {
 	case 0:
 		err = m.c.Write(ch, off, bytes.Repeat([]byte{value}, n*layout.BlockSize), nil)
 	case 1:
-		value, err = 0, m.c.Discard(ch, off, uint32(n*layout.BlockSize))
+		value = 0
+		err = m.c.Discard(ch, off, uint32(n*layout.BlockSize))
 	default:
 		if blocks[first] != isLost {
 			return m.c.Write(ch, off+512, bytes.Repeat([]byte{blocks[first]}, 512), nil)
@@ -73,7 +74,8 @@ func (m *lossModel) change(now layout.Base) (err error) {
 
 // flatten fills only what Diff reports as not lost, as the metaserver does.
 func (m *lossModel) flatten(now layout.Base) error {
-	h, base := m.c.History(), m.bases[now]
+	h := m.c.History()
+	base := m.bases[now]
 	if !base.Is() {
 		return nil
 	}
@@ -89,7 +91,9 @@ func (m *lossModel) flatten(now layout.Base) error {
 }
 
 func (m *lossModel) step() error {
-	now, h, versions := layout.Base{Volume: layout.VolumeID(1 + m.rng.IntN(2))}, m.c.History(), m.versions()
+	now := layout.Base{Volume: layout.VolumeID(1 + m.rng.IntN(2))}
+	h := m.c.History()
+	versions := m.versions()
 	var some layout.Base
 	if len(versions) > 0 {
 		some = versions[m.rng.IntN(len(versions))]
@@ -97,7 +101,8 @@ func (m *lossModel) step() error {
 	m.last++
 	switch k, next := m.rng.IntN(20), (layout.Base{Volume: now.Volume, Version: m.last}); {
 	case k < 1:
-		m.blocks[now], m.bases[now] = allLost(), layout.Base{}
+		m.blocks[now] = allLost()
+		m.bases[now] = layout.Base{}
 		return errors.Join(h.Rebase(now.Volume, m.last, layout.LostBase(lossMap)), sweepAll(m.c, now.Volume))
 	case k < 2 && len(versions) < 6:
 		m.blocks[next] = allLost()
@@ -106,7 +111,8 @@ func (m *lossModel) step() error {
 		m.blocks[next], m.bases[next] = m.blocks[now], m.bases[now]
 		return h.Take(now.Volume, m.last)
 	case k < 7 && some.Is():
-		m.blocks[now], m.bases[now] = m.blocks[some], some
+		m.blocks[now] = m.blocks[some]
+		m.bases[now] = some
 		return errors.Join(h.Rebase(now.Volume, m.last, some), sweepAll(m.c, now.Volume))
 	case k < 9:
 		return m.flatten(now)
@@ -120,7 +126,9 @@ func (m *lossModel) step() error {
 
 // check compares every reader of a version with the model.
 func (m *lossModel) check(of layout.Base) error {
-	h, want, buf := m.c.History(), m.blocks[of], make([]byte, layout.BlockSize)
+	h := m.c.History()
+	want := m.blocks[of]
+	buf := make([]byte, layout.BlockSize)
 	lost, _, err := h.Lost(of.Version, layout.ChunkID{Volume: of.Volume})
 	same, _, errDiff := h.Diff(of.Version, of.Version, layout.ChunkID{Volume: of.Volume}, 2)
 	if err != nil || errDiff != nil || of.Is() && !slices.Equal(same, lost) {
@@ -165,7 +173,8 @@ func TestLostBlocks(t *testing.T) {
 				in, _ := s.NewInstaller(1)
 				_, errWrite := in.Write(image)
 				c, errFinish := in.Finish()
-				m.c, err = c, errors.Join(err, errWrite, errFinish)
+				m.c = c
+				err = errors.Join(err, errWrite, errFinish)
 			}
 			for of := range m.blocks {
 				if err == nil && step%scaled(3, 10) == 0 {

@@ -80,7 +80,9 @@ func newModel() *model {
 
 func (m *model) clone() *model {
 	c := *m
-	c.chunks, c.versions, c.last = maps.Clone(m.chunks), maps.Clone(m.versions), maps.Clone(m.last)
+	c.chunks = maps.Clone(m.chunks)
+	c.versions = maps.Clone(m.versions)
+	c.last = maps.Clone(m.last)
 	c.bases, c.ended = maps.Clone(m.bases), maps.Clone(m.ended)
 	return &c
 }
@@ -100,7 +102,8 @@ func (m *model) write(ch layout.ChunkID, off int, p []byte) {
 	m.change(ch, func(c *modelChunkData) {
 		copy(c.data[off:], p)
 		for b := off / layout.BlockSize; b*layout.BlockSize < off+len(p); b++ {
-			c.wrote[b], c.inherited[b] = modelWrites.Add(1), false
+			c.wrote[b] = modelWrites.Add(1)
+			c.inherited[b] = false
 		}
 	})
 }
@@ -110,13 +113,15 @@ func (m *model) unmap(ch layout.ChunkID, off, n int, zero bool) {
 	m.change(ch, func(c *modelChunkData) {
 		for b := (off + layout.BlockSize - 1) / layout.BlockSize; (b+1)*layout.BlockSize <= off+n; b++ {
 			clear(c.data[b*layout.BlockSize : (b+1)*layout.BlockSize])
-			c.wrote[b], c.inherited[b] = 0, false
+			c.wrote[b] = 0
+			c.inherited[b] = false
 		}
 		if zero {
 			clear(c.data[off : off+n])
 			for _, b := range []int{off / layout.BlockSize, (off + n - 1) / layout.BlockSize} {
 				if c.wrote[b] != 0 && (b*layout.BlockSize < off || (b+1)*layout.BlockSize > off+n) {
-					c.wrote[b], c.inherited[b] = modelWrites.Add(1), false
+					c.wrote[b] = modelWrites.Add(1)
+					c.inherited[b] = false
 				}
 			}
 		}
@@ -223,7 +228,8 @@ func (m *model) checkVersions(c *Copyset) error {
 	}
 	space := map[layout.VolumeID]VolumeSpace{}
 	c.content.AddSpace(space)
-	got, want := map[layout.VolumeID]int64{}, m.versionUsage()
+	got := map[layout.VolumeID]int64{}
+	want := m.versionUsage()
 	for v, u := range space {
 		if u.Versions != 0 {
 			got[v] = u.Versions
@@ -347,7 +353,8 @@ func (h *harness) strike() {
 		UnsyncedDataPercent: []int{0, 50, 100}[h.crashRNG.IntN(3)], RNG: h.crashRNG,
 	})
 	c.fs = h.d.fs.Crash(h.crashRNG)
-	h.crashed, h.crashLogged = c, slices.Clone(h.logged)
+	h.crashed = c
+	h.crashLogged = slices.Clone(h.logged)
 	h.crashWant = append(h.crashWant[:0], h.durable)
 	if h.next != nil {
 		h.crashWant = append(h.crashWant, h.next)
@@ -399,7 +406,8 @@ func (h *harness) transition(next map[layout.CopysetID]*model, fn func() error) 
 	h.mu.Unlock()
 	h.fail(fn())
 	h.mu.Lock()
-	h.next, h.durable = nil, next
+	h.next = nil
+	h.durable = next
 	h.mu.Unlock()
 }
 
@@ -415,7 +423,8 @@ func (h *harness) randRange() (off, n int) {
 	}
 	off = 512 * h.rng.IntN((modelChunk-n)/512+1)
 	if h.rng.IntN(2) == 0 {
-		off, n = off&^4095, (n+4095)&^4095
+		off = off &^ 4095
+		n = (n + 4095) &^ 4095
 		n = min(n, modelChunk-off)
 	}
 	return off, n
@@ -492,7 +501,8 @@ func (h *harness) operate() {
 }
 
 func (h *harness) mutate(id layout.CopysetID, m *model) {
-	c, ch := h.copyset(id), h.randChunk()
+	c := h.copyset(id)
+	ch := h.randChunk()
 	off, n := h.randRange()
 	switch k := h.rng.IntN(56); {
 	case k >= 50:
@@ -525,7 +535,8 @@ func (h *harness) mutate(id layout.CopysetID, m *model) {
 		delete(m.last, ch.Volume)
 	}
 	h.nextIndex++
-	m.index, m.term = h.nextIndex, 1+h.nextIndex/7
+	m.index = h.nextIndex
+	m.term = 1 + h.nextIndex/7
 	c.SetApplied(m.index, m.term)
 }
 
@@ -799,14 +810,20 @@ func (h *harness) reopen() {
 	for _, x := range h.held {
 		x.im.Close()
 	}
-	h.held, h.frozen, h.gathered = nil, nil, nil
+	h.held = nil
+	h.frozen = nil
+	h.gathered = nil
 	h.fail(h.s.Close())
 	h.mu.Lock()
 	want := []map[layout.CopysetID]*model{h.durable}
 	if h.crashed != nil {
-		h.d, want, h.logged = h.crashed, h.crashWant, h.crashLogged
+		h.d = h.crashed
+		want = h.crashWant
+		h.logged = h.crashLogged
 	}
-	h.armed, h.crashed, h.crashWant = 0, nil, nil
+	h.armed = 0
+	h.crashed = nil
+	h.crashWant = nil
 	h.mu.Unlock()
 	h.open()
 	for _, x := range h.logged {
@@ -906,7 +923,9 @@ type readerFunc func(p []byte) (int, error)
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
 func TestModel(t *testing.T) {
-	exchanged, deltas, seeds := 0, uint64(0), simScaled(6, 2)
+	exchanged := 0
+	deltas := uint64(0)
+	seeds := simScaled(6, 2)
 	for seed := range uint64(seeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			h := newHarness(t, seed)

@@ -41,7 +41,8 @@ func (h History) move(n uint64, ch layout.ChunkID, block uint32, from Addr, data
 	if err != nil {
 		return err
 	}
-	moved, err := false, s.file.Write(runs[0].Start, data)
+	moved := false
+	err = s.file.Write(runs[0].Start, data)
 	for _, owner := range append([]layout.Base{{Volume: ch.Volume}}, h.Bases(ch.Volume, n)...) {
 		if err == nil && !moved {
 			moved, err = h.c.content.Move(layout.ChunkID{Volume: owner.Volume, Index: ch.Index}, block, from, runs[0].Start)

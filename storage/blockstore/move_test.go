@@ -11,7 +11,9 @@ import (
 // moveSome moves some blocks of each version of a chunk, and repairs inherited blocks of its content. It returns how many
 // blocks with data it has moved.
 func moveSome(c *Copyset, ch layout.ChunkID, rng *rand.Rand) (moved int, err error) {
-	h, data, zeroes := c.History(), make([]byte, layout.BlockSize), make([]byte, layout.BlockSize)
+	h := c.History()
+	data := make([]byte, layout.BlockSize)
+	zeroes := make([]byte, layout.BlockSize)
 	for range 8 {
 		block := rng.Uint32N(modelBlocks)
 		off := block * layout.BlockSize
@@ -40,12 +42,17 @@ func moveSome(c *Copyset, ch layout.ChunkID, rng *rand.Rand) (moved int, err err
 // TestMoveKeepsContentAndSpace: moves between clones, rollbacks, sweeps and restarts change no content and no digest, and
 // lose no space.
 func TestMoveKeepsContentAndSpace(t *testing.T) {
-	moved, seeds, steps := 0, 4, simScaled(200, 80)
+	moved := 0
+	seeds := 4
+	steps := simScaled(200, 80)
 	if raceEnabled { // make test has them all
 		seeds = 1
 	}
 	for seed := range uint64(seeds) {
-		rng, d, m, twin := rand.New(rand.NewPCG(seed, 3)), newDisk(t), newModel(), newModel()
+		rng := rand.New(rand.NewPCG(seed, 3))
+		d := newDisk(t)
+		m := newModel()
+		twin := newModel()
 		s := d.open(t)
 		c, unmoved := create(t, s, 1), create(t, newDisk(t).open(t), 1)
 		must := func(errs ...error) {
@@ -55,7 +62,8 @@ func TestMoveKeepsContentAndSpace(t *testing.T) {
 			}
 		}
 		for step := range steps {
-			ch, roll := layout.ChunkID{Volume: layout.VolumeID(rng.IntN(modelVolumes)), Index: rng.Uint32N(modelChunks)}, rng.Uint64()
+			ch := layout.ChunkID{Volume: layout.VolumeID(rng.IntN(modelVolumes)), Index: rng.Uint32N(modelChunks)}
+			roll := rng.Uint64()
 			must(m.act(c, ch, roll), twin.act(unmoved, ch, roll))
 			n, err := moveSome(c, ch, rng)
 			moved += n

@@ -53,8 +53,10 @@ func Open(fs vfs.FS, dir string, id Identity, opts Options) (*Store, error) {
 func setDefaults(o *Options) {
 	d := DefaultOptions()
 	o.GrowStep = cmp.Or(o.GrowStep, d.GrowStep)
-	o.CacheSize, o.IndexCacheSize = cmp.Or(o.CacheSize, d.CacheSize), cmp.Or(o.IndexCacheSize, d.IndexCacheSize)
-	o.DeferBelow, o.DeferredBytes = cmp.Or(o.DeferBelow, d.DeferBelow), cmp.Or(o.DeferredBytes, d.DeferredBytes)
+	o.CacheSize = cmp.Or(o.CacheSize, d.CacheSize)
+	o.IndexCacheSize = cmp.Or(o.IndexCacheSize, d.IndexCacheSize)
+	o.DeferBelow = cmp.Or(o.DeferBelow, d.DeferBelow)
+	o.DeferredBytes = cmp.Or(o.DeferredBytes, d.DeferredBytes)
 	o.FlushWriters = cmp.Or(o.FlushWriters, disk.FlushWriters)
 	o.searchAbove = cmp.Or(o.searchAbove, searchAbove)
 	if o.IndexFS == nil {

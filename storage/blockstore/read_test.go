@@ -75,7 +75,8 @@ func mixedChunk(t *testing.T, d *testDisk, fs vfs.FS) (*Copyset, []byte) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = s.Close() })
-	c, want := create(t, s, 1), pattern(1, 64*layout.BlockSize)
+	c := create(t, s, 1)
+	want := pattern(1, 64*layout.BlockSize)
 	mustWrite(t, c, chunk0, 0, want)
 	overwrite := func(i int) {
 		p := want[i*layout.BlockSize:][:layout.BlockSize]
@@ -110,7 +111,8 @@ func TestDirectRead(t *testing.T) {
 		"transient":   {readFS{batchErr: syscall.EIO}, 1, 64, []int{5}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			d, fs := newDisk(t), &tc.fs
+			d := newDisk(t)
+			fs := &tc.fs
 			fs.FS = d.fs
 			c, want := mixedChunk(t, d, fs)
 			fs.waits = 0
@@ -132,7 +134,8 @@ func TestDirectRead(t *testing.T) {
 func TestDirectReadFindsDamage(t *testing.T) {
 	for _, block := range []uint32{0, 5, 30, 63} {
 		for _, unreadable := range []bool{false, true} {
-			d, bad := newDisk(t), int64(-1)
+			d := newDisk(t)
+			bad := int64(-1)
 			fs := &readFS{FS: vfs.NewFault(d.fs, func(op vfs.Op) vfs.Fault {
 				switch {
 				case op.Kind != vfs.OpReadAt || bad < op.Offset || bad >= op.Offset+op.Length:
@@ -218,7 +221,9 @@ func fillFragmented(b *testing.B, dir string, percent int) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	c, data, rng := create(b, s, 1), pattern(1, 1<<20), rand.New(rand.NewPCG(1, 2))
+	c := create(b, s, 1)
+	data := pattern(1, 1<<20)
+	rng := rand.New(rand.NewPCG(1, 2))
 	for i := range uint32(coldMiB) {
 		mustWrite(b, c, chunk0, i<<20, data)
 	}

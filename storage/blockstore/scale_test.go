@@ -121,9 +121,11 @@ func BenchmarkMemory(b *testing.B) {
 	const window = 256 << 20 / layout.BlockSize
 	opts := DefaultOptions()
 	opts.CacheSize = *memoryMap << 20
-	dir, fs := *memoryDir, vfs.OS()
+	dir := *memoryDir
+	fs := vfs.OS()
 	if dir == "" {
-		dir, fs = b.TempDir(), dropFS{fs}
+		dir = b.TempDir()
+		fs = dropFS{fs}
 	}
 	for b.Loop() {
 		before := heap()

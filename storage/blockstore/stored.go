@@ -20,11 +20,13 @@ type StoredChunk struct {
 // continue, or NoChunk.
 func (h History) Chunks(first layout.ChunkID) (chunks []StoredChunk, next uint32, err error) {
 	err = h.c.content.ReadMaps(func(m content.Moment) func() error {
-		live, w := m.Live(first.Volume), m.Walk(first)
+		live := m.Live(first.Volume)
+		w := m.Walk(first)
 		return func() (err error) {
 			chunks = nil
 			next, err = step(w, 0, func(c extent.Chain) bool {
-				at, now := c.Place(), c.At(extent.Now).Allocated
+				at := c.Place()
+				now := c.At(extent.Now).Allocated
 				if now == 0 && !slices.ContainsFunc(live.Numbers, func(n uint64) bool { return c.At(n).Allocated != 0 }) {
 					return true
 				}

@@ -102,7 +102,8 @@ func TestUpgrade(t *testing.T) {
 		w.write(c)
 		mustCommit(t, s, c.Freeze(nil))
 		after, _ := indexWrites(s)
-		got, n := readFile(t, d.fs, path.Join(testDir, "IDENTITY"))[8], (after-before)/leaves
+		got := readFile(t, d.fs, path.Join(testDir, "IDENTITY"))[8]
+		n := (after - before) / leaves
 		if got != format || n < bytesMin || n > bytesMax {
 			t.Errorf("%s: format %d, %d bytes of index per write; want %d, and %d to %d", when, got, n, format, bytesMin, bytesMax)
 		}

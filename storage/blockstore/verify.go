@@ -131,7 +131,8 @@ func (c *Copyset) VerifyVersions(from VersionLeaf) (v Verified, next VersionLeaf
 			n++
 		}
 		for _, e := range c.s.file.Compare(c.ID(), leaves[k].Chunk, found[k:n]) {
-			e.Block, e.Version = leaves[k].Index*extent.LeafBlocks+e.Block, leaves[k].Version
+			e.Block = leaves[k].Index*extent.LeafBlocks + e.Block
+			e.Version = leaves[k].Version
 			v.Damaged = append(v.Damaged, e)
 		}
 		k = n

@@ -15,7 +15,9 @@ func TestVersionSpace(t *testing.T) {
 	s := d.open(t)
 	c := create(t, s, 1)
 	const n, all = 10, 100 // blocks that change, of how many
-	base, first, second := pattern(1, all*layout.BlockSize), pattern(2, n*layout.BlockSize), pattern(3, n*layout.BlockSize)
+	base := pattern(1, all*layout.BlockSize)
+	first := pattern(2, n*layout.BlockSize)
+	second := pattern(3, n*layout.BlockSize)
 	expect := func(what string, content, versions int64) {
 		t.Helper()
 		mustCommit(t, s, c.Freeze(nil))

@@ -85,8 +85,10 @@ func (a *Attempt) prepare(req *chunkwire.Request, dst []byte) {
 	if c == nil {
 		c = NewCall()
 	}
-	c.Request, c.Dst = *req, dst
-	a.call, a.sent = c, false
+	c.Request = *req
+	c.Dst = dst
+	a.call = c
+	a.sent = false
 }
 
 // unroutable fails the call as a link would.
@@ -179,7 +181,8 @@ func (a *Attempt) awaitTurn(ctx context.Context, stop <-chan struct{}, late <-ch
 // Wait waits for the response to a request in flight. If that is not final, Wait returns after a backoff, and the request
 // has to be sent again. The errors are those of End, and end the attempt.
 func (a *Attempt) Wait(ctx context.Context, stop <-chan struct{}) (resp chunkwire.Result, final bool, err error) {
-	c, n := a.call, &a.router.counters
+	c := a.call
+	n := &a.router.counters
 	if err := a.await(ctx, stop); err != nil {
 		return resp, false, err
 	}
@@ -267,13 +270,15 @@ func (a *Attempt) canceled(ctx context.Context) error {
 
 // avoid records why the current chunkserver is of no use, so that the next try goes to another one.
 func (a *Attempt) avoid(err error) {
-	a.err, a.past = err, a.cs
+	a.err = err
+	a.past = a.cs
 	a.router.setLeader(a.call.Request.Copyset, a.cs, 0)
 }
 
 // judge decides whether a response is final.
 func (a *Attempt) judge(c *Call) (chunkwire.Result, bool) {
-	id, n := c.Request.Copyset, &a.router.counters
+	id := c.Request.Copyset
+	n := &a.router.counters
 	switch c.Response.Status {
 	case chunkwire.NotLeader:
 		n.leader.Add(1)

@@ -55,7 +55,8 @@ func TestBatches(t *testing.T) {
 		if err := proto.Unmarshal(f.Payload(nil), m); err != nil {
 			t.Fatal(err)
 		}
-		n, said := len(m.GetRequests()), l.taken[l.next-1].requests
+		n := len(m.GetRequests())
+		said := l.taken[l.next-1].requests
 		if m.GetVersion() != chunkwire.Version || n == 0 || n != said || n > batchRequests || f.Len() > batchBytes && n > 1 {
 			t.Fatalf("version %d: %d requests, said %d, in %d bytes", m.GetVersion(), n, said, f.Len())
 		}

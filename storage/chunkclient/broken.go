@@ -20,7 +20,8 @@ func (r *Router) Broken() map[layout.ChunkserverID]stream.Break {
 	out := map[layout.ChunkserverID]stream.Break{}
 	for cs := range members {
 		r.mu.RLock()
-		l, address := r.mu.links[cs], r.mu.dir.Addresses[cs]
+		l := r.mu.links[cs]
+		address := r.mu.dir.Addresses[cs]
 		r.mu.RUnlock()
 		if l == nil {
 			if address != "" {

@@ -241,7 +241,9 @@ func (f *flow) unlistLocked(c *Call) {
 		t.next.ticket.prev = t.prev
 		t.next.ticket.progress = max(t.next.ticket.progress, t.progress)
 	}
-	t.prev, t.next, t.listed = nil, nil, false
+	t.prev = nil
+	t.next = nil
+	t.listed = false
 	if t.stalled {
 		f.unstallLocked(c)
 	} else {
@@ -252,13 +254,16 @@ func (f *flow) unlistLocked(c *Call) {
 // done records that the link has finished a call, which may have been forgotten or have expired. result is nil if the
 // link broke.
 func (f *flow) done(c *Call, result *chunkwire.Result) {
-	now, t := f.router.now(), &c.ticket
+	now := f.router.now()
+	t := &c.ticket
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if c.Request.Op == chunkwire.ConfirmLeader {
 		f.confirmLocked(c.Request.Copyset, result, now)
 	} else if result != nil {
-		f.mu.progress, f.mu.stalls, t.progress = now, 0, now
+		f.mu.progress = now
+		f.mu.stalls = 0
+		t.progress = now
 		if !t.listed && f.mu.first != nil && f.mu.first.ticket.sent >= t.sent {
 			f.mu.first.ticket.progress = now
 		}

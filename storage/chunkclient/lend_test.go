@@ -16,7 +16,8 @@ func TestLargeWriteIsLent(t *testing.T) {
 		"expired":   func(c *Call) { c.complete(func(c *Call) { c.Err = errExpired }) },
 	} {
 		for _, offset := range []uint32{0, 512} {
-			l, c := &streamLink{}, NewCall()
+			l := &streamLink{}
+			c := NewCall()
 			l.mu.flight = map[uint64]*Call{}
 			want := bytes.Repeat([]byte("ashlar!!"), 1<<20/8)
 			data := bytes.Clone(want)

@@ -105,7 +105,8 @@ func (l *streamLink) Start(c *Call) {
 	loan := c.Request.LendTo(b.frame, size)
 	b.requests++
 	l.mu.queued++
-	first, alone := l.mu.queued == 1, len(l.mu.flight) == 1 && !l.mu.overlapped
+	first := l.mu.queued == 1
+	alone := len(l.mu.flight) == 1 && !l.mu.overlapped
 	l.mu.overlapped = len(l.mu.flight) > 1
 	l.mu.Unlock()
 	c.lend(loan)
@@ -200,7 +201,8 @@ func (l *streamLink) session(ctx context.Context) error {
 	in := chunkwire.Responses{Take: l.answered}
 	err = conn.Run(ctx, l, in.Parse, nil)
 	l.conn.Store(nil)
-	l.taken, l.next = nil, 0
+	l.taken = nil
+	l.next = 0
 	return err
 }
 
@@ -222,7 +224,9 @@ func (l *streamLink) answered(p *chunkwire.Response) {
 func (l *streamLink) fail(err error) {
 	l.mu.Lock()
 	flight := l.mu.flight
-	l.mu.flight, l.mu.queue, l.mu.queued = map[uint64]*Call{}, nil, 0
+	l.mu.flight = map[uint64]*Call{}
+	l.mu.queue = nil
+	l.mu.queued = 0
 	l.mu.down = err
 	l.mu.Unlock()
 	for _, c := range flight {

@@ -23,7 +23,8 @@ func await(t *testing.T, what string, f func() bool) {
 // TestLost: a request in flight leaves a lost chunkserver immediately. Neither a hint nor a later directory leads back
 // to it.
 func TestLost(t *testing.T) {
-	lost, survivor := &echo{answer: func(*chunkv1.Request) *chunkv1.Response { return nil }}, &echo{}
+	lost := &echo{answer: func(*chunkv1.Request) *chunkv1.Response { return nil }}
+	survivor := &echo{}
 	survivor.answer = func(*chunkv1.Request) *chunkv1.Response {
 		if survivor.count()%3 != 0 {
 			return &chunkv1.Response{Status: chunkv1.Status_STATUS_NOT_LEADER, Leader: 1}
@@ -58,7 +59,8 @@ func TestLost(t *testing.T) {
 // link from before the salvage.
 func TestLostAtSameAddress(t *testing.T) {
 	ok := func(*chunkv1.Request) *chunkv1.Response { return &chunkv1.Response{Status: chunkv1.Status_STATUS_OK} }
-	lost, replacement := &echo{answer: ok}, &echo{answer: ok}
+	lost := &echo{answer: ok}
+	replacement := &echo{answer: ok}
 	address, stop := serveAs(t, 4, replacement, "127.0.0.1:0")
 	d := Directory{
 		Members: map[layout.CopysetID][]layout.ChunkserverID{1: {4}}, Addresses: map[layout.ChunkserverID]string{1: address, 4: address},

@@ -80,7 +80,9 @@ func (f *flow) check() {
 // that ask the leaders of slow calls for a confirmation.
 func (f *flow) scanLocked(now time.Duration) (expired, asks []*Call) {
 	attempt, shared := f.router.opts.Attempt, f.router.sharing.active(now)
-	progress, next, stalls := time.Duration(0), time.Duration(math.MaxInt64), f.mu.stalls
+	progress := time.Duration(0)
+	next := time.Duration(math.MaxInt64)
+	stalls := f.mu.stalls
 	for c := f.mu.first; c != nil; c = c.ticket.next {
 		t := &c.ticket
 		progress = max(progress, t.progress)
@@ -109,7 +111,8 @@ func (f *flow) scanLocked(now time.Duration) (expired, asks []*Call) {
 		case waited >= patience:
 			f.stallLocked(c)
 			if t.sent >= f.mu.doubled { // calls that were in flight together count once
-				f.mu.stalls, f.mu.doubled = min(stalls+1, stallDoublings), now
+				f.mu.stalls = min(stalls+1, stallDoublings)
+				f.mu.doubled = now
 			}
 		}
 	}
@@ -133,7 +136,8 @@ func (f *flow) stuckLocked(expired []*Call, now time.Duration) (map[layout.Copys
 	}
 	for c := f.mu.first; c != nil; c = c.ticket.next {
 		if t := &c.ticket; !t.expired && stuck[c.Request.Copyset] {
-			t.expired, expired = true, append(expired, c)
+			t.expired = true
+			expired = append(expired, c)
 		}
 	}
 	return stuck, expired
@@ -173,7 +177,8 @@ func (f *flow) stallLocked(c *Call) {
 
 // unstallLocked takes the cost of a stalled call off its copyset, whose blocked calls return to the queue.
 func (f *flow) unstallLocked(c *Call) {
-	id, t := c.Request.Copyset, &c.ticket
+	id := c.Request.Copyset
+	t := &c.ticket
 	l := f.mu.stalled[id]
 	*l.of(t.charge) -= t.cost
 	if l.load == (load{}) {

@@ -30,5 +30,6 @@ func (t *timings) moveTo(f *stream.Frame, now time.Time) {
 		t.list[i].Age = now.Sub(began)
 	}
 	chunkwire.AppendTimings(f, t.list)
-	t.list, t.began = t.list[:0], t.began[:0]
+	t.list = t.list[:0]
+	t.began = t.began[:0]
 }

@@ -58,7 +58,8 @@ func TestTimings(t *testing.T) {
 		{chunkwire.Request{Op: chunkwire.Discard, Length: 4096, Seq: 1}, nil},
 		{chunkwire.Request{Op: chunkwire.Discard, Length: 4096, Seq: 1}, nil},
 	} {
-		c, now := NewCall(), time.Now()
+		c := NewCall()
+		now := time.Now()
 		c.Request = x.request
 		l.Start(c)
 		got := <-reports
@@ -67,6 +68,7 @@ func TestTimings(t *testing.T) {
 			t.Errorf("request %d came with %+v, want %+v", i, got, want)
 		}
 		<-c.Done()
-		want, began = x.timing, now
+		want = x.timing
+		began = now
 	}
 }

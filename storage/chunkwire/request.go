@@ -120,7 +120,8 @@ func (r *Request) LendTo(f *stream.Frame, size int) *stream.Loan {
 
 // blocks returns the offset and the length of the whole blocks in the data of a write.
 func (r *Request) blocks() (at, n int) {
-	at, n = int(-r.Offset%layout.BlockSize), len(r.CRCs)*layout.BlockSize
+	at = int(-r.Offset % layout.BlockSize)
+	n = len(r.CRCs) * layout.BlockSize
 	if r.Op != Write || at+n > len(r.Data) {
 		return 0, 0
 	}
@@ -152,7 +153,8 @@ func (r *Request) encode(f *stream.Frame, size int, lend bool) (loan *stream.Loa
 				f.Buf = append(f.Buf, rest[at:at+n]...)
 			}
 			f.Except(n)
-			b, rest = f.Buf, rest[at+n:]
+			b = f.Buf
+			rest = rest[at+n:]
 		}
 		b = append(b, rest...)
 	}

@@ -157,7 +157,8 @@ func sameRequests(t *testing.T, batch *Requests, b []byte) {
 	for i := range batch.List {
 		r := &batch.List[i]
 		got.Requests = append(got.Requests, generatedRequest(r))
-		size, before := r.Size(), f.Len()
+		size := r.Size()
+		before := f.Len()
 		r.AppendTo(f, size)
 		if n := f.Len() - before; n > size+RequestOverhead-2 {
 			t.Fatalf("%x: %d bytes, %d of content", b, n, size)

@@ -51,7 +51,8 @@ func start(running, asleep func() time.Duration) *Clock {
 
 // Now returns the current time, which is never 0.
 func (c *Clock) Now() time.Duration {
-	at, last := c.running(), c.last.Load()
+	at := c.running()
+	last := c.last.Load()
 	if at-last.at < fresh {
 		return at + last.asleep + 1
 	}

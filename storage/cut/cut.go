@@ -78,7 +78,8 @@ func Take(ctx context.Context, send Sender) error {
 	if err := send(ctx, Wake, wakeMax); err != nil {
 		return &Error{Wake, err}
 	}
-	step, err := Hold, send(ctx, Hold, answerMax)
+	step := Hold
+	err := send(ctx, Hold, answerMax)
 	if err == nil {
 		step, err = Keep, send(ctx, Keep, keepMax)
 	}

@@ -58,7 +58,8 @@ func random(r *rand.Rand, old *metav1.Exports, n int) *metav1.Exports {
 func TestParts(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var old *metav1.Exports
-	set, most := Set{}, 0
+	set := Set{}
+	most := 0
 	rounds := 6
 	if testing.Short() {
 		rounds = 3

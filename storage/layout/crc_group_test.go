@@ -35,7 +35,8 @@ func TestBlockCRCs(t *testing.T) {
 
 // BenchmarkBlockCRCs sums 1 MiB, block by block and in groups.
 func BenchmarkBlockCRCs(b *testing.B) {
-	p, crcs := slices.Repeat([]byte{1}, 1<<20), make([]uint32, 1<<20/BlockSize)
+	p := slices.Repeat([]byte{1}, 1<<20)
+	crcs := make([]uint32, 1<<20/BlockSize)
 	b.Run("single", func(b *testing.B) {
 		for b.Loop() {
 			for i := range crcs {

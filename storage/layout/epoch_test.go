@@ -18,7 +18,8 @@ func TestEpochs(t *testing.T) {
 		i, from := r.IntN(users), r.IntN(users)
 		seen[i] = max(seen[i], own[from])
 		if r.IntN(20) == 0 {
-			own[i], seen[i] = Early(numbers), 0
+			own[i] = Early(numbers)
+			seen[i] = 0
 			numbers++
 		}
 		var next Epoch
@@ -31,7 +32,9 @@ func TestEpochs(t *testing.T) {
 		if other, ok := of[next]; ok || next <= seen[i] {
 			t.Fatalf("user %d, who has seen %d, got %d, which user %d had", i, seen[i], next, other)
 		}
-		of[next], own[i], seen[i] = i, next, next
+		of[next] = i
+		own[i] = next
+		seen[i] = next
 	}
 	for _, e := range []Epoch{0, 7, issued, Early(3), 5<<numberBits | 9, 5<<numberBits | early | 9} {
 		for _, least := range []uint64{0, 8, 1 << 34, 1 << 35} {

@@ -21,7 +21,8 @@ const (
 // LostBase returns the base in which all blocks of m are lost. The chunk size must be a power of two, and the stripe
 // count below 256.
 func LostBase(m *Map) Base {
-	chunk, unit := bits.TrailingZeros32(m.ChunkSize/BlockSize), bits.TrailingZeros32(m.StripeUnit/BlockSize)
+	chunk := bits.TrailingZeros32(m.ChunkSize / BlockSize)
+	unit := bits.TrailingZeros32(m.StripeUnit / BlockSize)
 	return Base{
 		Volume:  lostMark | VolumeID(m.StripeCount)<<16 | VolumeID(chunk)<<8 | VolumeID(unit),
 		Version: uint64(m.Size+BlockSize-1) / BlockSize,
@@ -77,6 +78,7 @@ func (b Base) LostBlocks(index uint32) uint32 {
 	}
 	count, chunk, unit := b.geometry()
 	left := min(b.Version-uint64(index)/count*count<<chunk, count<<chunk) // of the chunk's stripe
-	row, start := count<<unit, uint64(index)%count<<unit
+	row := count << unit
+	start := uint64(index) % count << unit
 	return uint32(left/row<<unit + min(max(left%row, start)-start, 1<<unit))
 }

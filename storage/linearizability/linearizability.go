@@ -117,7 +117,8 @@ func split(history []*Op) (parts []*part) {
 			parts = append(parts, &part{first: o.First, end: o.First + 1})
 		}
 		p := parts[len(parts)-1]
-		p.ops, p.end = append(p.ops, o), max(p.end, o.First+o.N)
+		p.ops = append(p.ops, o)
+		p.end = max(p.end, o.First+o.N)
 	}
 	return parts
 }
@@ -153,7 +154,8 @@ func (p *part) model() porcupine.Model {
 			return len(next) > 0, next
 		},
 		Equal: func(a, b any) bool {
-			x, y := a.(contents), b.(contents)
+			x := a.(contents)
+			y := b.(contents)
 			return len(x) == len(y) && !slices.ContainsFunc(x, func(c content) bool { return !y.has(c) })
 		},
 		Hash: func(state any) uint64 { return state.(contents).hash() },

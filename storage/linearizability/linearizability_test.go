@@ -26,7 +26,8 @@ func swap(call, ret int64, first int, v uint64, expect ...uint64) *Op {
 }
 
 func differs(o *Op, at int) *Op {
-	o.Miscompare, o.Differs = true, at
+	o.Miscompare = true
+	o.Differs = at
 	return o
 }
 
@@ -132,7 +133,8 @@ func random(r *rand.Rand) (history []*Op) {
 		case CompareAndWrite:
 			o.Expect = slices.Clone(have)
 			if r.IntN(2) == 0 {
-				o.Differs, o.Miscompare = r.IntN(o.N), true
+				o.Differs = r.IntN(o.N)
+				o.Miscompare = true
 				o.Expect[o.Differs] += 9
 			}
 		}
@@ -158,7 +160,8 @@ func TestAgainstAllOrders(t *testing.T) {
 	}
 	for range histories {
 		history := random(r)
-		err, want := Check(history, time.Minute), explained(history, make(content, 3))
+		err := Check(history, time.Minute)
+		want := explained(history, make(content, 3))
 		if want {
 			right++
 		}

@@ -69,7 +69,8 @@ func TestStoredAddressOfAnotherCluster(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		cluster := trusttest.New(t, metav1.Access_ACCESS_MIXED)
 		id := cluster.Machine(t, trust.Gateway)
-		open, closed := serve(t), serve(t, trusttest.Closed(t).Machine(t, trust.Metaserver).ServerOption())
+		open := serve(t)
+		closed := serve(t, trusttest.Closed(t).Machine(t, trust.Metaserver).ServerOption())
 		own := serve(t, cluster.Machine(t, trust.Metaserver).ServerOption())
 		if err := trust.AddMetaservers(id.Dir(), []string{open.address, closed.address}); err != nil {
 			t.Fatal(err)
@@ -94,7 +95,8 @@ func TestStoredAddressOfAnotherCluster(t *testing.T) {
 func TestListNeedsTLS(t *testing.T) {
 	cluster := trusttest.New(t, metav1.Access_ACCESS_MIXED)
 	id := cluster.Machine(t, trust.Gateway)
-	plain, secure := serve(t, listing("127.0.0.1:1")), serve(t, listing("127.0.0.1:1"), cluster.Machine(t, trust.Metaserver).ServerOption())
+	plain := serve(t, listing("127.0.0.1:1"))
+	secure := serve(t, listing("127.0.0.1:1"), cluster.Machine(t, trust.Metaserver).ServerOption())
 	for _, tc := range []struct {
 		id   *trust.Identity
 		at   *fake

@@ -151,7 +151,8 @@ func Dial(addresses []string, o Options) (*Client, error) {
 func (c *Client) Close() error {
 	c.mu.Lock()
 	conns := c.mu.conns
-	c.mu.conns, c.mu.closed = nil, true
+	c.mu.conns = nil
+	c.mu.closed = true
 	c.mu.Unlock()
 	var errs []error
 	for _, conn := range conns {
@@ -275,7 +276,8 @@ func (c *Client) watchOnce(ctx context.Context, gateway uint64, seen *int64, f f
 		c.redirect(addr, err)
 		return false, err
 	}
-	got, set := false, exports.Set{}
+	got := false
+	set := exports.Set{}
 	for {
 		m, err := stream.Recv()
 		if err != nil {

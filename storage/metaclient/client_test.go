@@ -114,7 +114,9 @@ func (f *fake) CreateVolume(context.Context, *metav1.CreateVolumeRequest) (*meta
 
 func (f *fake) WatchExports(_ *metav1.WatchExportsRequest, s grpc.ServerStreamingServer[metav1.Exports]) error {
 	f.mu.Lock()
-	active, list, keep := f.active, f.exports, f.keep
+	active := f.active
+	list := f.exports
+	keep := f.keep
 	f.mu.Unlock()
 	if active != "" {
 		return metatest.Standby(active)
@@ -426,8 +428,11 @@ func TestWatchLeaves(t *testing.T) {
 		a, b := serve(t), serve(t)
 		hang := make(chan struct{})
 		defer close(hang)
-		a.hang, a.keep, a.exports = hang, true, []*metav1.Exports{{Revision: 1}}
-		b.keep, b.exports = true, []*metav1.Exports{{Revision: 2}}
+		a.hang = hang
+		a.keep = true
+		a.exports = []*metav1.Exports{{Revision: 1}}
+		b.keep = true
+		b.exports = []*metav1.Exports{{Revision: 2}}
 		b.set(a.address)
 		c := client(t, Options{}, a, b)
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -485,7 +490,8 @@ func TestDial(t *testing.T) {
 func TestGate(t *testing.T) {
 	a := serve(t)
 	a.set("-")
-	closed, passed := errors.New("closed"), 0
+	closed := errors.New("closed")
+	passed := 0
 	_, err := client(t, Options{}, a).Admin().ListVolumes(t.Context(), &metav1.ListVolumesRequest{}, Gate(func(context.Context) error {
 		if passed == 2 {
 			return closed

@@ -39,12 +39,15 @@ func (f *follower) Invoke(ctx context.Context, method string, args, reply any, o
 		ctx, cancel = context.WithTimeout(ctx, f.timeout)
 		defer cancel()
 	}
-	bare, request := ctx, newRequestID()
+	bare := ctx
+	request := newRequestID()
 	a := pendingCall{c: f.c, request: request, said: map[string]string{}}
 	defer awaited.On(ctx, a.text)()
 	ctx = outgoing(ctx, request)
 	begin := time.Now()
-	pause, hops, doubt := pauseMin, 0, false
+	pause := pauseMin
+	hops := 0
+	doubt := false
 	var last error // the most informative error of an attempt that ctx did not cut short
 	var from string
 	for {

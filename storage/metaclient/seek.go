@@ -26,7 +26,8 @@ func active(err error) bool { return err == nil || status.Code(err) == codes.Not
 func (c *Client) answered(addr string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.mu.active, c.mu.answer = addr, time.Now()
+	c.mu.active = addr
+	c.mu.answer = time.Now()
 	if c.mu.silent == addr {
 		c.mu.silent = ""
 	}

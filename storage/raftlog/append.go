@@ -211,7 +211,8 @@ func checkEntries(u *Update, st *stage) error {
 	if len(u.Entries) == 0 {
 		return nil
 	}
-	trunc, last := st.state.trunc, st.last
+	trunc := st.state.trunc
+	last := st.last
 	if u.Reset != nil {
 		trunc, last = u.Reset.Index, u.Reset.Index
 	}

@@ -72,7 +72,8 @@ func (w *written) tear(t *testing.T, l *Log) *Log {
 	t.Helper()
 	mustAppend(t, l, Update{Copyset: 8, HardState: hard(1, 1, 1)})
 	w.m, _ = w.m.with([]Update{{Copyset: 8, HardState: hard(1, 1, 1)}})
-	name, at := l.active.name(), l.off
+	name := l.active.name()
+	at := l.off
 	for i := range uint64(9) {
 		l.durable = 0 // as if they were not synced
 		mustAppend(t, l, Update{Copyset: 8, HardState: hard(2+i, 2, 2)})
@@ -92,7 +93,8 @@ func (w *written) tear(t *testing.T, l *Log) *Log {
 
 // hit tells what damage to [from, to) of a segment costs: the entries whose records it meets, and copysets by the payloads of their last states.
 func (w *written) hit(name string, from, to int) (entries map[place]bool, lost map[layout.CopysetID]bool) {
-	entries, lost = map[place]bool{}, map[layout.CopysetID]bool{}
+	entries = map[place]bool{}
+	lost = map[layout.CopysetID]bool{}
 	for _, r := range w.records[name] {
 		end := r.payload + int(r.Length)
 		if from < end && r.off < to {
@@ -116,7 +118,8 @@ func (m model) check(t *testing.T, l *Log, entries map[place]bool, lost map[layo
 		if !ok {
 			continue
 		}
-		hs, last := g.HardState(), g.mu.trunc+uint64(len(g.mu.slots))
+		hs := g.HardState()
+		last := g.mu.trunc + uint64(len(g.mu.slots))
 		if n := (codec.HardState{Term: hs.GetTerm(), Vote: hs.GetVote(), Commit: hs.GetCommit()}); n != want.hs || last != want.last() || g.mu.trunc != want.trunc {
 			t.Fatalf("copyset %d: %v with entries (%d, %d], want %v with (%d, %d]", id, n, g.mu.trunc, last, want.hs, want.trunc, want.last())
 		}
@@ -141,7 +144,9 @@ func (m model) check(t *testing.T, l *Log, entries map[place]bool, lost map[layo
 // report can be taken for a torn write when the log was killed.
 func TestBadSectors(t *testing.T) {
 	const sector = 512
-	opened, refusals, gone := 0, 0, 0
+	opened := 0
+	refusals := 0
+	gone := 0
 	for seed := range uint64(scaled(12, 4)) {
 		w := write(t, seed, seed%2 == 0)
 		names := segmentNames(t, w.fs)

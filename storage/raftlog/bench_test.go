@@ -93,11 +93,15 @@ func (a *appender) step(keep uint64) error {
 		u := Update{Copyset: layout.CopysetID(g + 1)}
 		for range a.per {
 			e := &storedEntry{term: 1, index: a.next[g]}
-			e.Term, e.Index, e.Type, e.Data = &e.term, &e.index, &e.typ, a.data
+			e.Term = &e.term
+			e.Index = &e.index
+			e.Type = &e.typ
+			e.Data = a.data
 			u.Entries = append(u.Entries, &e.Entry)
 			a.next[g]++
 		}
-		commit, vote := a.next[g]-1, uint64(1)
+		commit := a.next[g] - 1
+		vote := uint64(1)
 		u.HardState = &raftpb.HardState{Term: &vote, Vote: &vote, Commit: &commit}
 		if last := a.next[g] - 1 - uint64(a.per); last > keep {
 			u.TruncateTo = last - keep

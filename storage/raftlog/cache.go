@@ -69,7 +69,8 @@ func (c *cache) evict() {
 	if c.head > len(c.queue)/2 {
 		n := copy(c.queue, c.queue[c.head:])
 		clear(c.queue[n:])
-		c.queue, c.head = c.queue[:n], 0
+		c.queue = c.queue[:n]
+		c.head = 0
 	}
 	if int64(len(c.queue)-c.head) > 2*c.count.Load()+ringSlack {
 		live := c.queue[:0]
@@ -79,7 +80,8 @@ func (c *cache) evict() {
 			}
 		}
 		clear(c.queue[len(live):])
-		c.queue, c.head = live, 0
+		c.queue = live
+		c.head = 0
 	}
 }
 

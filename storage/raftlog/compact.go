@@ -126,7 +126,8 @@ func (l *Log) rotateEarly() (pinning []layout.CopysetID, err error) {
 func (l *Log) mostlyDead() bool {
 	live, size := int64(0), int64(0)
 	for _, s := range l.segments() {
-		live, size = live+s.bytes.Load(), size+s.size
+		live += s.bytes.Load()
+		size += s.size
 	}
 	return 2*live <= size
 }
@@ -160,7 +161,9 @@ func (l *Log) planCompaction(limit int64) (relocation, Compaction) {
 			}
 			break
 		}
-		rel.states, rel.entries, rel.floor = states, entries, s.number+1
+		rel.states = states
+		rel.entries = entries
+		rel.floor = s.number + 1
 	}
 	rel.size += len(rel.states) * codec.RecordSize(codec.StatePayload)
 	for i := range rel.entries {
@@ -173,7 +176,8 @@ func (l *Log) planCompaction(limit int64) (relocation, Compaction) {
 // before and again is false, it returns their copysets as pinning instead.
 func liveIn(s *segment, groups []*Group, limit int64, again bool) (states []*Group, entries []movedEntry, pinning []layout.CopysetID) {
 	var owners []layout.CopysetID
-	total, movable := int64(0), true
+	total := int64(0)
+	movable := true
 	for _, g := range groups {
 		g.mu.RLock()
 		if g.mu.home == s {
@@ -257,7 +261,8 @@ func (e *movedEntry) publish(seg *segment, c *cache) {
 	s := &e.g.mu.slots[e.index-e.g.mu.trunc-1]
 	s.seg.drop(s.bytes())
 	c.forget(s)
-	s.seg, s.off = seg, e.to
+	s.seg = seg
+	s.off = e.to
 	s.size |= movedBit
 	seg.hold(s.bytes())
 }

@@ -28,7 +28,8 @@ func TestCrashEverywhere(t *testing.T) {
 	points, torn := 0, 0
 	for seed := range uint64(simScaled(20, 2)) {
 		p, n := crashOnce(t, seed, seed%2 == 1)
-		points, torn = points+p, torn+n
+		points += p
+		torn += n
 	}
 	t.Logf("%d crash points, %d of them lost something", points, torn)
 	if torn == 0 {

@@ -305,7 +305,8 @@ func TestNewerRecord(t *testing.T) {
 		fs := vfs.NewMem()
 		l := mustOpen(t, fs, testOptions())
 		l.begin()
-		r.Batch, r.Copyset = uint32(l.nextSeq), 3
+		r.Batch = uint32(l.nextSeq)
+		r.Copyset = 3
 		l.buf = r.Append(l.buf, make([]byte, codec.StatePayload), l.active.seed)
 		if err := l.write(true); err != nil {
 			t.Fatal(err)
@@ -425,7 +426,8 @@ func TestFailures(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			mem := vfs.NewMem()
-			fail, hits := false, 0
+			fail := false
+			hits := 0
 			fs := vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
 				if fail && op.Kind == c.kind && op.Base() != distrustedName {
 					hits++
@@ -500,7 +502,8 @@ func TestRotationFailures(t *testing.T) {
 // TestKilledInRotation ends a run between the new name of a segment and the sync of the directory; the next run
 // must not build on a name that is not durable.
 func TestKilledInRotation(t *testing.T) {
-	mem, dead := vfs.NewMem(), false
+	mem := vfs.NewMem()
+	dead := false
 	fs := vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
 		if op.Kind == vfs.OpRename && strings.HasSuffix(op.NewPath, segmentName(2)) {
 			dead = true

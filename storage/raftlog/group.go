@@ -186,7 +186,9 @@ func (g *Group) collect(lo, hi, maxSize uint64) ([]*raftpb.Entry, []cacheMiss, e
 		return nil, nil, nil
 	}
 	slots := g.mu.slots[lo-g.mu.trunc-1 : hi-g.mu.trunc-1]
-	total, missing, n := uint64(0), 0, 0
+	total := uint64(0)
+	missing := 0
+	n := 0
 	for i := range slots {
 		total += slots[i].wireSize(lo + uint64(i))
 		if total > maxSize && i > 0 {
@@ -268,7 +270,9 @@ func (g *Group) readEntry(index uint64, s *slot, whole bool) (*raftpb.Entry, err
 		}
 	}
 	e := &storedEntry{term: s.term, index: index, typ: raftpb.EntryType(r.Entry)}
-	e.Term, e.Index, e.Type = &e.term, &e.index, &e.typ
+	e.Term = &e.term
+	e.Index = &e.index
+	e.Type = &e.typ
 	if len(data) > 0 {
 		e.Data = data
 	}
@@ -322,7 +326,8 @@ func (g *Group) dropLocked(slots []slot, c *cache) {
 
 func (g *Group) dropAllLocked(c *cache) {
 	g.dropLocked(g.mu.slots, c)
-	g.mu.slots, g.mu.cut = nil, 0
+	g.mu.slots = nil
+	g.mu.cut = 0
 }
 
 // remove drops everything.

@@ -150,7 +150,8 @@ func (l *Log) Usage() Usage {
 	}
 	u.Segments = len(segs)
 	if len(segs) > 0 {
-		u.Oldest, u.Newest = segs[0].number, segs[len(segs)-1].number
+		u.Oldest = segs[0].number
+		u.Newest = segs[len(segs)-1].number
 	}
 	u.Spares, _ = l.pool.count()
 	for _, g := range l.groups() {

@@ -231,7 +231,8 @@ func TestLargeBatch(t *testing.T) {
 
 // TestCompactMovesOnce follows the entries of a copyset that lags.
 func TestCompactMovesOnce(t *testing.T) {
-	fs, opts := vfs.NewMem(), testOptions()
+	fs := vfs.NewMem()
+	opts := testOptions()
 	opts.CacheBytes = 1 << 20
 	l := mustOpen(t, fs, opts)
 	mustAppend(t, l, Update{Copyset: 1, HardState: hard(1, 1, 0), Entries: run(1, 3, 1, 100)})
@@ -407,7 +408,8 @@ func TestReaderHoldsSegment(t *testing.T) {
 // TestCacheQueue keeps one copyset's entries for long while another one appends and truncates.
 func TestCacheQueue(t *testing.T) {
 	opts := testOptions()
-	opts.SegmentSize, opts.CacheBytes = 1<<20, 8<<10
+	opts.SegmentSize = 1 << 20
+	opts.CacheBytes = 8 << 10
 	l := mustOpen(t, vfs.NewMem(), opts)
 	defer l.Close()
 	mustAppend(t, l, Update{Copyset: 1, Entries: run(1, 2, 1, 10)})

@@ -102,7 +102,9 @@ func (m model) with(updates []Update) (next model, synced bool) {
 		}
 		next[u.Copyset] = g
 		if u.Reset != nil {
-			g.trunc, g.truncTerm, g.entries = u.Reset.Index, u.Reset.Term, nil
+			g.trunc = u.Reset.Index
+			g.truncTerm = u.Reset.Term
+			g.entries = nil
 			synced = true
 		}
 		if len(u.Entries) > 0 {
@@ -266,7 +268,9 @@ func TestModel(t *testing.T) {
 // checkCounters compares the live counts and the cache's with what the groups hold.
 func checkCounters(t *testing.T, l *Log) {
 	t.Helper()
-	live, cached, bytes := map[*segment]int64{}, 0, int64(0)
+	live := map[*segment]int64{}
+	cached := 0
+	bytes := int64(0)
 	for _, g := range l.groups() {
 		live[g.mu.home]++
 		for i := range g.mu.slots {

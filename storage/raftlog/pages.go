@@ -73,7 +73,8 @@ func (w *pageWriter) open(fs vfs.FS, name string, file vfs.File, off int64, begu
 	}
 	err = w.close()
 	w.file, w.direct = file, direct
-	w.page, w.fill = off&^(pageSize-1), len(begun)
+	w.page = off &^ (pageSize - 1)
+	w.fill = len(begun)
 	w.grow(pageSize)
 	copy(w.buf, begun)
 	return err

@@ -300,7 +300,8 @@ func (b *builder) cover(index uint64, corrupt func(string, ...any) error) error 
 	n := uint64(len(b.slots))
 	switch {
 	case n == 0:
-		b.first, b.slots = index, append(b.slots[:0], slot{})
+		b.first = index
+		b.slots = append(b.slots[:0], slot{})
 	case index < b.first:
 		gap := b.first - index
 		if gap > maxGroupHoles {

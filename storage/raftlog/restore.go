@@ -29,7 +29,8 @@ type recordAt struct {
 // newRecovery returns a recovery for l.
 func newRecovery(l *Log) *recovery {
 	r := &recovery{l: l, groups: map[layout.CopysetID]*builder{}}
-	r.restored.headers, r.restored.records = map[uint64]codec.Segment{}, map[recordAt]bool{}
+	r.restored.headers = map[uint64]codec.Segment{}
+	r.restored.records = map[recordAt]bool{}
 	return r
 }
 
@@ -48,7 +49,8 @@ func (r *recovery) restore(seg *segment, c *codec.Chain) bool {
 		return false
 	}
 	if d.segment != seg.number || !d.copies.Has(c.Off) {
-		d.segment, d.copies = seg.number, codec.Found{}
+		d.segment = seg.number
+		d.copies = codec.Found{}
 		d.copies.Search(seg.number, c.Buf, c.Off, seg.seed)
 		if next := r.peek(seg.number + 1); next != nil {
 			d.copies.Search(seg.number, next, codec.HeaderBlock, codec.Seed(r.l.opts.Identity, seg.number+1))

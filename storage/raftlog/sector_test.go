@@ -23,7 +23,8 @@ type place struct {
 // of them.
 func hurtPayloads(t *testing.T, rng *rand.Rand, fs vfs.FS) (hurt map[place]bool, lost map[layout.CopysetID]bool) {
 	t.Helper()
-	hurt, lost = map[place]bool{}, map[layout.CopysetID]bool{}
+	hurt = map[place]bool{}
+	lost = map[layout.CopysetID]bool{}
 	for _, name := range segmentNames(t, fs) {
 		eachBatch(t, readFile(t, fs, name), func(_ int, records []located) {
 			for _, r := range records {
@@ -119,7 +120,8 @@ func TestDamagedPayloads(t *testing.T) {
 			t.Fatalf("seed %d: told of %d damaged records, %d are", seed, len(l.Damaged()), len(hurt))
 		}
 		left, n := m.without(t, l, hurt, lost)
-		unread, gone = unread+n, gone+len(m)-len(left)
+		unread += n
+		gone = gone + len(m) - len(left)
 		if n > 0 {
 			continue
 		}
@@ -150,7 +152,8 @@ func TestUnreadableSectors(t *testing.T) {
 		return vfs.Fault{}
 	})
 	opts := testOptions()
-	opts.SegmentSize, opts.CacheBytes = 1<<20, -1
+	opts.SegmentSize = 1 << 20
+	opts.CacheBytes = -1
 	l := mustOpen(t, fs, opts)
 	mustAppend(t, l, Update{Copyset: 1, Entries: run(1, 3, 1, 100_000)}, Update{Copyset: 2, HardState: hard(3, 2, 0)})
 	mustClose(t, l)
@@ -173,7 +176,8 @@ func TestUnreadableSectors(t *testing.T) {
 		t.Errorf("without the header of the segment: %d copysets", n)
 	}
 	mustClose(t, l)
-	from, to = 4096, 1<<20
+	from = 4096
+	to = 1 << 20
 	if _, err := Open(fs, "log", opts); !errors.Is(err, syscall.EIO) {
 		t.Errorf("of a disk that reads nothing: %v", err)
 	}

@@ -133,7 +133,8 @@ func (l *Log) SyncTails(updates []Update) {
 	for i := range updates {
 		if u := &updates[i]; u.refs != nil {
 			if !synced {
-				err, synced = l.side.Sync(), true
+				err = l.side.Sync()
+				synced = true
 			}
 			u.unsynced = err
 		}
@@ -220,7 +221,8 @@ func (g *Group) Whole(e *raftpb.Entry) ([]byte, []Extent, error) {
 // loadTail returns the data of a sideloaded entry, given the head that is stored in the log. It also returns the data
 // if the tail is damaged.
 func (l *Log) loadTail(g *Group, index uint64, s *slot, head []byte) ([]byte, error) {
-	side, r := l.sideLoad.Load(), s.side
+	side := l.sideLoad.Load()
+	r := s.side
 	if side == nil || len(head) != r.Size-r.Bytes {
 		return nil, s.corrupt(g.id, "a sideloaded entry does not read back as written")
 	}

@@ -249,7 +249,8 @@ func TestSideFails(t *testing.T) {
 	if g.Extents(1, 1) != nil {
 		t.Fatal("it was sideloaded")
 	}
-	side.store, side.sync = nil, syscall.EIO
+	side.store = nil
+	side.sync = syscall.EIO
 	us := []Update{{Copyset: 1, Entries: run(2, 2, 1, 5000)}}
 	l.Sideload(us)
 	if err := l.Append(us); !errors.As(err, new(*FailedError)) {
@@ -264,7 +265,8 @@ func TestSideFails(t *testing.T) {
 // TestTailsUnsynced: no record points to a tail that no sync has covered.
 func TestTailsUnsynced(t *testing.T) {
 	l, _ := openSide(t, vfs.NewMem())
-	first, second := []Update{{Copyset: 1, Entries: run(1, 1, 1, 5000)}}, []Update{{Copyset: 2, Entries: run(1, 1, 1, 5000)}}
+	first := []Update{{Copyset: 1, Entries: run(1, 1, 1, 5000)}}
+	second := []Update{{Copyset: 2, Entries: run(1, 1, 1, 5000)}}
 	l.StoreTails(first)
 	l.StoreTails(second)
 	l.SyncTails(first)

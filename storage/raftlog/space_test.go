@@ -129,7 +129,8 @@ func TestShortageOfDescriptors(t *testing.T) {
 				return vfs.Fault{}
 			})
 			l := mustOpen(t, fs, testOptions())
-			next, refused := uint64(1), 0
+			next := uint64(1)
+			refused := 0
 			for round := range 60 {
 				short = round%20 >= 10
 				err := l.Append([]Update{{Copyset: 1, Entries: run(next, next, 1, 3000)}})
@@ -194,7 +195,8 @@ func TestOpenWithoutDescriptors(t *testing.T) {
 
 // TestFailureWithoutDescriptors: the disk fails while no file can be opened. The next run must know.
 func TestFailureWithoutDescriptors(t *testing.T) {
-	mem, broken := vfs.NewMem(), false
+	mem := vfs.NewMem()
+	broken := false
 	fs := vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
 		switch {
 		case broken && op.Kind == vfs.OpOpen:

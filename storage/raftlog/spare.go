@@ -91,7 +91,8 @@ func (p *sparePool) create(size int64, fill bool) (spareFile, error) {
 	}
 	err = f.Preallocate(0, size, false)
 	if errors.Is(err, syscall.EOPNOTSUPP) {
-		fill, err = true, nil
+		fill = true
+		err = nil
 	}
 	if cerr := f.Close(); err == nil {
 		err = cerr

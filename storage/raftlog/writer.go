@@ -159,7 +159,8 @@ func (w *writer) startSegment(need int64, reserve bool) error {
 	w.kept.Lock()
 	w.kept.segments = append(w.kept.segments, s)
 	w.kept.Unlock()
-	w.active, w.off = s, codec.HeaderBlock
+	w.active = s
+	w.off = codec.HeaderBlock
 	w.copies.AddSegment(&h)
 	return nil
 }
@@ -202,7 +203,8 @@ func (w *writer) recycleRetired() error {
 	if len(w.retired) == 0 {
 		return nil
 	}
-	rest, freed := w.retired[:0], []spareFile(nil)
+	rest := w.retired[:0]
+	freed := []spareFile(nil)
 	for _, s := range w.retired {
 		if s.readers.Load() > 0 {
 			rest = append(rest, s)

@@ -75,7 +75,8 @@ func (s *Store) Zero(off, length int64) error {
 		if err := s.Update(off, n, func(b []byte) { clear(b) }); err != nil {
 			return err
 		}
-		off, length = off+n, length-n
+		off += n
+		length -= n
 	}
 	return nil
 }
@@ -88,7 +89,8 @@ func (s *Store) each(p []byte, off int64, f func(m *sync.RWMutex, p, at []byte))
 	for len(p) > 0 {
 		n := min(int64(len(p)), lockSpan-off%lockSpan)
 		f(&s.locks[off/lockSpan%lockCount], p[:n], s.data[off:off+n])
-		p, off = p[n:], off+n
+		p = p[n:]
+		off += n
 	}
 	return nil
 }

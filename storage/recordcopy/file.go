@@ -79,13 +79,16 @@ func (l Limits) superfluous(files []File) (out []File) {
 		if i > 0 && files[i-1].Term-f.Term >= restoreStep {
 			restores++
 		}
-		hour, day := period{restores, f.Time.UTC().Truncate(time.Hour)}, period{restores, f.Time.UTC().Truncate(24 * time.Hour)}
+		hour := period{restores, f.Time.UTC().Truncate(time.Hour)}
+		day := period{restores, f.Time.UTC().Truncate(24 * time.Hour)}
 		keep := i == 0
 		if !slices.Contains(hours, hour) && len(hours) < l.Hours {
-			hours, keep = append(hours, hour), true
+			hours = append(hours, hour)
+			keep = true
 		}
 		if !slices.Contains(days, day) && len(days) < l.Days {
-			days, keep = append(days, day), true
+			days = append(days, day)
+			keep = true
 		}
 		if i > 0 && size+f.Size > l.Bytes {
 			keep = false

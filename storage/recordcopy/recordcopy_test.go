@@ -35,7 +35,8 @@ func open(t *testing.T, fs vfs.FS, l Limits) *Dir {
 
 // TestThin has a copy every ten minutes for 40 days, and looks at what is left.
 func TestThin(t *testing.T) {
-	fs, limits := vfs.NewMem(), Limits{Hours: 24, Days: 30, Bytes: 1 << 20}
+	fs := vfs.NewMem()
+	limits := Limits{Hours: 24, Days: 30, Bytes: 1 << 20}
 	d := open(t, fs, limits)
 	n := int64(0)
 	every := 10 * time.Minute

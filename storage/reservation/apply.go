@@ -200,7 +200,8 @@ func (s *State) reserve(r *Request) Status {
 }
 
 func (s *State) establish(t Type, holder Nexus) {
-	s.Type, s.Holder = t, Nexus{}
+	s.Type = t
+	s.Holder = Nexus{}
 	if !t.all() {
 		s.Holder = holder
 	}
@@ -224,7 +225,8 @@ func (s *State) free(by Nexus) {
 	if s.Type.registrants() {
 		s.notify(ReservationsReleased, false, s.others(by))
 	}
-	s.Type, s.Holder = 0, Nexus{}
+	s.Type = 0
+	s.Holder = Nexus{}
 }
 
 // others returns all registered nexuses except by.
@@ -242,7 +244,9 @@ func (s *State) others(by Nexus) []Nexus {
 func (s *State) clear(r *Request) Status {
 	own := s.Registrations[s.find(r.Nexus)]
 	s.notify(ReservationsPreempted, false, s.others(own.Nexus))
-	s.Registrations, s.Type, s.Holder = nil, 0, Nexus{}
+	s.Registrations = nil
+	s.Type = 0
+	s.Holder = Nexus{}
 	s.Generation++
 	return Good
 }

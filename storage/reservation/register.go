@@ -107,7 +107,8 @@ func (s *State) unregister(n Nexus) {
 
 // move is REGISTER AND MOVE (SPC-4 5.13.8).
 func (s *State) move(r *Request) Status {
-	own, to := s.Registrations[s.find(r.Nexus)], r.Destination
+	own := s.Registrations[s.find(r.Nexus)]
+	to := r.Destination
 	to.Target = r.Nexus.Target
 	switch {
 	case s.Type == 0 || s.Type.all() || !s.Holds(own):

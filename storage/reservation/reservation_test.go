@@ -271,12 +271,17 @@ func TestWhoIsTold(t *testing.T) {
 func TestMove(t *testing.T) {
 	held := []Request{reg(nexusA, 1), reg(nexusB, 2), hold(nexusA, 1, 5)}
 	move := Request{Nexus: nexusA, Action: RegisterAndMove, Key: 1, ServiceKey: 9, Destination: nexusC, Ports: ports}
-	unreg, self, nokey, noport, notHolder := move, move, move, move, move
+	unreg := move
+	self := move
+	nokey := move
+	noport := move
+	notHolder := move
 	unreg.Unregister = true
 	self.Destination = nexusA
 	nokey.ServiceKey = 0
 	noport.Destination.Port = 7
-	notHolder.Nexus, notHolder.Key = nexusB, 2
+	notHolder.Nexus = nexusB
+	notHolder.Key = 2
 	for _, c := range []struct {
 		name   string
 		before []Request
@@ -448,7 +453,8 @@ func request(s *State, b []byte) Request {
 		r.Key = Key(b[3] % 4)
 	}
 	if b[8]%4 == 0 && r.Action == Register {
-		r.SpecIPT, r.Initiators = true, []Nexus{nexuses[int(b[8])%len(nexuses)]}
+		r.SpecIPT = true
+		r.Initiators = []Nexus{nexuses[int(b[8])%len(nexuses)]}
 	}
 	return r
 }
@@ -571,7 +577,8 @@ func TestSanitize(t *testing.T) {
 		t.Fatalf("%+v", z)
 	}
 	do(SanitizeExit, nexusB, order, Good, false)
-	order.Exit, order.Passes = false, 0
+	order.Exit = false
+	order.Passes = 0
 	do(SanitizeBegin, nexusB, order, Good, true)
 	do(SanitizeReport, nexusB, Sanitize{ID: s.Sanitize.ID, Claim: 1, Failed: true}, Good, false)
 	do(SanitizeExit, nexusB, order, InvalidFieldInCDB, false)

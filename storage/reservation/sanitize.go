@@ -50,7 +50,12 @@ func (s *State) sanitize(r *Request) Status {
 			return Good
 		}
 		next := *r.Sanitize
-		next.ID, next.Done, next.Failed, next.Claim, next.Port, next.Beat = s.Version+1, 0, false, 1, r.Nexus.Port, 0
+		next.ID = s.Version + 1
+		next.Done = 0
+		next.Failed = false
+		next.Claim = 1
+		next.Port = r.Nexus.Port
+		next.Beat = 0
 		s.Sanitize = &next
 		return Good
 	}
@@ -60,11 +65,13 @@ func (s *State) sanitize(r *Request) Status {
 	next := *z
 	s.Sanitize = &next
 	if r.Action == SanitizeClaim {
-		next.Claim, next.Port = z.Claim+1, r.Nexus.Port
+		next.Claim = z.Claim + 1
+		next.Port = r.Nexus.Port
 		return Good
 	}
 	next.Beat++
-	next.Done, next.Failed = max(z.Done, r.Sanitize.Done), r.Sanitize.Failed
+	next.Done = max(z.Done, r.Sanitize.Done)
+	next.Failed = r.Sanitize.Failed
 	if next.Done >= next.Total() {
 		s.Sanitize = nil
 	}

@@ -53,7 +53,9 @@ func TestWithoutTargets(t *testing.T) {
 	if err := json.Unmarshal([]byte(before), &s); err != nil || !s.Valid() {
 		t.Fatal(err, s)
 	}
-	one, two, b := targets[0], targets[1], nexusB
+	one := targets[0]
+	two := targets[1]
+	b := nexusB
 	b.Target = one.Target
 	if !s.Allows(one, Write) || !s.Allows(two, Write) || s.Allows(b, Write) || s.KeyOf(b) != 2 {
 		t.Error("the rights have changed with the release")

@@ -3,7 +3,8 @@ package reservation
 import "testing"
 
 func TestWithout(t *testing.T) {
-	a, b := Nexus{Initiator: "a", Port: 1}, Nexus{Initiator: "b", Port: 1}
+	a := Nexus{Initiator: "a", Port: 1}
+	b := Nexus{Initiator: "b", Port: 1}
 	both := []Registration{{a, 1}, {Nexus{Initiator: "a", Port: 2}, 1}, {b, 2}}
 	for name, c := range map[string]struct {
 		before        State
@@ -17,7 +18,8 @@ func TestWithout(t *testing.T) {
 		"the last of all":  {State{Registrations: both[:2], Type: WriteExclusiveAll}, 0, 0, false},
 		"RESERVE of SPC-2": {State{Legacy: &Legacy{Nexus: a}}, 0, 0, false},
 	} {
-		next, released := c.before.Without("a"), false
+		next := c.before.Without("a")
+		released := false
 		next.Told(b, 0, func(what Attention, _ bool) { released = what == ReservationsReleased })
 		if !next.Valid() || next.Version != 1 || len(next.Registrations) != c.registrations || next.Type != c.reservation ||
 			next.Legacy != nil || released != c.released {

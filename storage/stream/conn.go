@@ -184,7 +184,9 @@ func (c *Conn) next() (kind byte, b []byte, err error) {
 	in.long = nil
 	in.wait = in.gap
 	if in.start == in.end {
-		in.start, in.end, in.wait = 0, 0, 0
+		in.start = 0
+		in.end = 0
+		in.wait = 0
 	}
 	if err := c.fill(headerSize); err != nil {
 		return 0, nil, err
@@ -317,13 +319,16 @@ func (c *Conn) read(b []byte) (int, error) {
 
 func (c *Conn) readSocket(b []byte) (int, error) {
 	in := &c.in
-	in.into, in.n, in.err = b, 0, nil
+	in.into = b
+	in.n = 0
+	in.err = nil
 	c.reads.Add(1)
 	err := c.raw.Read(in.step)
 	c.reads.Add(1)
 	if c.late > 0 {
 		now := ticks.Now()
-		in.gap, in.read = now-in.read, now
+		in.gap = now - in.read
+		in.read = now
 		in.wait = max(in.wait, in.gap)
 	}
 	if err == nil {

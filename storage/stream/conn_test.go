@@ -42,7 +42,10 @@ func pair(t testing.TB) (a, b network.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _, _ = c.Close(), d.Close() })
+	t.Cleanup(func() {
+		_ = c.Close()
+		_ = d.Close()
+	})
 	return c.(network.Conn), d.(network.Conn)
 }
 
@@ -198,7 +201,8 @@ func TestFrames(t *testing.T) {
 func TestOrder(t *testing.T) {
 	const senders, each = 8, 2000
 	a, b := pair(t)
-	last, seen := [senders]int{}, make(chan struct{})
+	last := [senders]int{}
+	seen := make(chan struct{})
 	total := 0
 	run(t, conn(t, b), func(p []byte) error {
 		from, n := int(p[0]), int(le.Uint32(p[1:]))
@@ -237,7 +241,8 @@ func TestOrder(t *testing.T) {
 // TestSlowReader: who sends to an end that does not read is never held up; what waited arrives when that reads again.
 func TestSlowReader(t *testing.T) {
 	a, b := pair(t)
-	s, r := run(t, conn(t, a), nil), conn(t, b)
+	s := run(t, conn(t, a), nil)
+	r := conn(t, b)
 	live(t, r)
 	for _, n := range []int{1000, hereMax / 2, hereMax + 1, 1 << 20} {
 		for range 64 {
@@ -302,7 +307,8 @@ func TestStopSendsWhatWaits(t *testing.T) {
 func TestSettle(t *testing.T) {
 	for _, full := range []bool{false, true} {
 		a, b := pair(t)
-		s, c := &lines{}, conn(t, a)
+		s := &lines{}
+		c := conn(t, a)
 		ctx, cancel := context.WithCancel(context.Background())
 		taken, ended := make(chan struct{}), make(chan error, 1)
 		take := func([]byte) error {
@@ -530,7 +536,8 @@ func TestExcept(t *testing.T) {
 // plainly returns what the checksum of a frame covers, given its header, its spans and its payload of n bytes, which may be cut off; false
 // when the spans are none.
 func plainly(h header, table, payload []byte, n int) ([]byte, bool) {
-	covered, from := slices.Concat(h[:8], table), 0
+	covered := slices.Concat(h[:8], table)
+	from := 0
 	for ; len(table) > 0; table = table[spanSize:] {
 		at, length := int(le.Uint32(table)), int(le.Uint32(table[4:]))
 		if at < from || length == 0 || at+length > n {
@@ -621,7 +628,8 @@ func TestLate(t *testing.T) {
 			t.Parallel()
 			simnet.Test(t, func(t *testing.T) {
 				a, b := pair(t)
-				from, to := run(t, conn(t, a), nil), conn(t, b)
+				from := run(t, conn(t, a), nil)
+				to := conn(t, b)
 				to.late = 3 * tick
 				taken := 0
 				r := run(t, to, func([]byte) error {
@@ -694,7 +702,8 @@ func FuzzRecv(f *testing.F) {
 				end = io.ErrUnexpectedEOF
 				break
 			}
-			h, rest = header(rest), rest[headerSize:]
+			h = header(rest)
+			rest = rest[headerSize:]
 			n := le.Uint32(h[:])
 			most, known := map[byte]uint32{kindBatch: limit, kindAlive: 0, kindEnd: helloMax}[h[4]]
 			if !known || h[6]|h[7] != 0 || n > most+spanSize*uint32(h[5]) || h[4] != kindBatch && h[5] > 0 {

@@ -49,7 +49,8 @@ func (c *Contact) Lost(err error) {
 	} else if c.since.IsZero() {
 		c.since = time.Now()
 	}
-	c.conn, c.cause = nil, Cause(err)
+	c.cause = Cause(err)
+	c.conn = nil
 }
 
 // Broken returns nil while the chunkserver is responsive.

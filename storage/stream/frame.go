@@ -57,7 +57,10 @@ func (f *Frame) Reset() {
 		f.loan = nil
 	}
 	clear(f.lent)
-	f.Buf, f.lent, f.size, f.apart = f.Buf[:headerSize], f.lent[:0], 0, f.apart[:0]
+	f.Buf = f.Buf[:headerSize]
+	f.lent = f.lent[:0]
+	f.size = 0
+	f.apart = f.apart[:0]
 }
 
 // Len returns the length of the payload, in bytes.
@@ -106,9 +109,11 @@ func (f *Frame) pieces(dst [][]byte) [][]byte {
 			dst = append(dst, f.Buf[at:l.at])
 		}
 		if f.loan != nil && f.loan.lent == i {
-			l.data, f.loan.piece = f.loan.data, len(dst)
+			l.data = f.loan.data
+			f.loan.piece = len(dst)
 		}
-		dst, at = append(dst, l.data), l.at
+		dst = append(dst, l.data)
+		at = l.at
 	}
 	if at < len(f.Buf) {
 		dst = append(dst, f.Buf[at:])
@@ -122,7 +127,8 @@ func (f *Frame) finish(kind byte, dst [][]byte) [][]byte {
 		f.loan.mu.Lock()
 		defer f.loan.mu.Unlock()
 	}
-	head, first := f.Buf[:headerSize], len(dst)
+	head := f.Buf[:headerSize]
+	first := len(dst)
 	if len(f.apart) > 0 {
 		f.head = append(f.head[:0], head...)
 		for _, a := range f.apart {
@@ -172,7 +178,8 @@ func (c *checksum) add(p []byte) {
 				c.apart = c.apart[1:]
 			}
 		}
-		p, c.at = p[n:], c.at+n
+		p = p[n:]
+		c.at += n
 	}
 }
 

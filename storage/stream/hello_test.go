@@ -108,7 +108,8 @@ func TestAnswer(t *testing.T) {
 
 // FuzzHello: whatever comes is parsed or refused; what is parsed says the same again.
 func FuzzHello(f *testing.F) {
-	h, a := sampleHello(), answer{code: BadFlags, version: 1, text: "why"}
+	h := sampleHello()
+	a := answer{code: BadFlags, version: 1, text: "why"}
 	f.Add(h.append(nil))
 	f.Add(a.append(nil))
 	f.Add([]byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"))

@@ -37,7 +37,8 @@ func (l *Loan) End() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.ended {
-		l.data, l.ended = bytes.Clone(l.data), true
+		l.data = bytes.Clone(l.data)
+		l.ended = true
 	}
 }
 

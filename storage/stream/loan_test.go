@@ -13,7 +13,8 @@ import (
 type oneFrame struct{ f *Frame }
 
 func (s *oneFrame) Next() (f *Frame) {
-	f, s.f = s.f, nil
+	f = s.f
+	s.f = nil
 	return f
 }
 
@@ -27,7 +28,10 @@ func TestLoan(t *testing.T) {
 				t.Fatal(err)
 			}
 			_ = y.SetReadDeadline(time.Now().Add(patience))
-			from, to, data, f := conn(t, x), conn(t, y), patterned(size), NewFrame(0)
+			from := conn(t, x)
+			to := conn(t, y)
+			data := patterned(size)
+			f := NewFrame(0)
 			want := slices.Concat([]byte("head"), data, []byte("second"))
 			f.Buf = append(f.Buf, "head"...)
 			loan := f.Borrow(data)
@@ -83,10 +87,12 @@ func TestLoanOfDiscardedFrame(t *testing.T) {
 
 // TestBlocksInBuffer: a frame of blocks gets a buffer even if it arrives together with its neighbors.
 func TestBlocksInBuffer(t *testing.T) {
-	f, data := NewFrame(0), patterned(blocksMin+1)
+	f := NewFrame(0)
+	data := patterned(blocksMin + 1)
 	f.Lend(data)
 	f.Except(blocksMin)
-	blocks, short := slices.Concat(f.finish(kindBatch, nil)...), framed(kindBatch, []byte("short"))
+	blocks := slices.Concat(f.finish(kindBatch, nil)...)
+	short := framed(kindBatch, []byte("short"))
 	_, y := pair(t)
 	c := conn(t, y)
 	c.in.buf = make([]byte, readSize)

@@ -34,7 +34,12 @@ func tap(t *testing.T, server string) (address string, seen func() []byte) {
 		wg.Go(func() { _, _ = io.Copy(from, to); _ = from.Close() })
 		_, _ = io.Copy(io.MultiWriter(&all, to), from)
 	})
-	seen = func() []byte { _, _ = lis.Close(), to.Close(); wg.Wait(); return all.Bytes() }
+	seen = func() []byte {
+		_ = lis.Close()
+		_ = to.Close()
+		wg.Wait()
+		return all.Bytes()
+	}
 	t.Cleanup(func() { seen() })
 	return lis.Addr().String(), seen
 }
@@ -131,7 +136,8 @@ func BenchmarkStream(b *testing.B) {
 				if mode != "clear" {
 					gateway, server = machines(b, mode == "encrypted", false)
 				}
-				got, p := make(chan struct{}, 1), patterned(size)
+				got := make(chan struct{}, 1)
+				p := patterned(size)
 				r := dialAs(b, gateway, serveAs(b, server, Service{Max: testMax, Serve: answer}), func([]byte) error { got <- struct{}{}; return nil })
 				b.SetBytes(int64(size))
 				for b.Loop() {

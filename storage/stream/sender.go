@@ -143,7 +143,8 @@ func (s *sender) load() bool {
 	if s.due.CompareAndSwap(true, false) {
 		s.rest = s.alive.finish(kindAlive, s.pieces[:0])
 	} else if f := s.source.Next(); f != nil {
-		s.rest, s.loan = f.finish(kindBatch, s.pieces[:0]), f.loan
+		s.rest = f.finish(kindBatch, s.pieces[:0])
+		s.loan = f.loan
 	} else {
 		return false
 	}
@@ -290,7 +291,8 @@ type watch struct {
 func (w *watch) tick(reads uint64) bool {
 	w.silent++
 	if reads != w.seen || reads%2 == 0 {
-		w.seen, w.silent = reads, 0
+		w.seen = reads
+		w.silent = 0
 	}
 	return w.silent <= silentTicks
 }

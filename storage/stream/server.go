@@ -174,7 +174,9 @@ func (s *Server) hello(ctx context.Context, nc *trust.Conn) (*Conn, func(context
 	if err != nil {
 		return nil, nil, err
 	}
-	c.From, c.Gate, c.late = h.From, gate, service.LateMax
+	c.From = h.From
+	c.Gate = gate
+	c.late = service.LateMax
 	return c, service.Serve, nil
 }
 

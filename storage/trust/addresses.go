@@ -77,9 +77,11 @@ func hostPorts(all []string) (out []string) {
 // its machine is confirming, or by one that is at least as new. An entry that got lacks stays, unless its machine was
 // removed or another one has its name.
 func MergeAddresses(kept, got *metav1.ClusterAddresses, removed []string) *metav1.ClusterAddresses {
-	byID, names := map[string]*metav1.MachineAddresses{}, map[string]bool{}
+	byID := map[string]*metav1.MachineAddresses{}
+	names := map[string]bool{}
 	for _, m := range got.GetMachines() {
-		byID[m.GetId()], names[m.GetName()] = m, true
+		byID[m.GetId()] = m
+		names[m.GetName()] = true
 	}
 	if bytes.Equal(kept.GetClusterId(), got.GetClusterId()) {
 		for _, m := range kept.GetMachines() {

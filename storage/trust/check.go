@@ -105,7 +105,8 @@ func (r *refusals) add() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if time.Since(r.minute) > time.Minute {
-		r.minute, r.logged = time.Now(), 0
+		r.minute = time.Now()
+		r.logged = 0
 	}
 	r.logged++
 	return r.logged <= refusalsLogged

@@ -121,7 +121,8 @@ func (i *Identity) Accept(nc net.Conn) (*Conn, error) {
 	case err != nil:
 		return nil, i.Refuse(&c.Caller, "TLS", fmt.Errorf("trust: handshake failed: %w", err))
 	}
-	c.Conn, c.Caller.Secure = t, true
+	c.Conn = t
+	c.Caller.Secure = true
 	if chain := t.ConnectionState().PeerCertificates; len(chain) > 0 {
 		c.peer = chain[0]
 		c.Caller.Machine, c.Caller.Refused = c.under.judge(c.peer, clock())
@@ -198,7 +199,9 @@ func (c *Conn) handshake(ctx context.Context, address string, role Role) error {
 		return fmt.Errorf("the %s at %s %w: if its machine has no certificate of this cluster, give it one (docs/security.md)", role, address, ErrNoTLS)
 	}
 	chain := t.ConnectionState().PeerCertificates
-	c.Conn, c.Caller.Secure, c.peer = t, true, chain[0]
+	c.Conn = t
+	c.Caller.Secure = true
+	c.peer = chain[0]
 	if c.under.pin != nil {
 		c.id.met.Store(new(Sum(chain[1].Raw)))
 	}

@@ -81,7 +81,8 @@ func meet(t *testing.T, from, to *trust.Identity, role trust.Role) meeting {
 
 // TestCallers: each kind of caller is told apart, and only the right one is believed.
 func TestCallers(t *testing.T) {
-	c, other := trusttest.New(t, metav1.Access_ACCESS_MIXED), trusttest.New(t, metav1.Access_ACCESS_MIXED)
+	c := trusttest.New(t, metav1.Access_ACCESS_MIXED)
+	other := trusttest.New(t, metav1.Access_ACCESS_MIXED)
 	server := c.Machine(t, trust.Chunkserver)
 	open := func(dir string) *trust.Identity {
 		i, err := trust.Open(dir, trust.Gateway, nil)
@@ -123,7 +124,8 @@ func TestCallers(t *testing.T) {
 
 // TestForeignCaller: a certificate of another cluster is refused with its reason, even if the caller trusts this one.
 func TestForeignCaller(t *testing.T) {
-	c, other := trusttest.New(t, metav1.Access_ACCESS_MIXED), trusttest.New(t, metav1.Access_ACCESS_MIXED)
+	c := trusttest.New(t, metav1.Access_ACCESS_MIXED)
+	other := trusttest.New(t, metav1.Access_ACCESS_MIXED)
 	other.State.Authorities = append(other.State.Authorities, c.State.Authorities...)
 	m := meet(t, other.Machine(t, trust.Gateway), c.Machine(t, trust.Chunkserver), trust.Chunkserver)
 	if m.err != nil || m.accepted.Caller.Refused == nil || !strings.Contains(m.accepted.Caller.Refused.Error(), "another cluster") {
@@ -140,9 +142,12 @@ func TestLearn(t *testing.T) {
 		t.Fatal(err)
 	}
 	stays, removed := c.Machine(t, trust.Gateway), c.Machine(t, trust.Gateway)
-	a, b, clear := meet(t, stays, server, trust.Chunkserver), meet(t, removed, server, trust.Chunkserver), meet(t, nil, server, trust.Chunkserver)
+	a := meet(t, stays, server, trust.Chunkserver)
+	b := meet(t, removed, server, trust.Chunkserver)
+	clear := meet(t, nil, server, trust.Chunkserver)
 	next := proto.CloneOf(c.State)
-	next.Revision, next.Removed = 2, []string{removed.Machine().ID}
+	next.Removed = []string{removed.Machine().ID}
+	next.Revision = 2
 	if err := server.Learn(next); err != nil {
 		t.Fatal(err)
 	}
@@ -156,7 +161,8 @@ func TestLearn(t *testing.T) {
 		t.Error("after a removal the wrong connections ended")
 	}
 	last := proto.CloneOf(next)
-	last.Revision, last.Access = 3, metav1.Access_ACCESS_CLOSED
+	last.Revision = 3
+	last.Access = metav1.Access_ACCESS_CLOSED
 	if err := server.Learn(last); err != nil {
 		t.Fatal(err)
 	}
@@ -218,7 +224,8 @@ func TestClear(t *testing.T) {
 
 // TestInvitation: an invitation finds its own cluster only, and survives being copied from a mail.
 func TestInvitation(t *testing.T) {
-	c, other := trusttest.New(t, metav1.Access_ACCESS_MIXED), trusttest.New(t, metav1.Access_ACCESS_MIXED)
+	c := trusttest.New(t, metav1.Access_ACCESS_MIXED)
+	other := trusttest.New(t, metav1.Access_ACCESS_MIXED)
 	v := &trust.Invitation{Metaservers: []string{"127.0.0.1:7400", "[::1]:7400"}, Secret: trust.NewSecret(), Authority: trust.Sum(c.State.GetAuthorities()[0])}
 	text := v.String()
 	got, err := trust.ParseInvitation("  " + text[:40] + "\r\n" + text[40:] + "\n")
@@ -248,7 +255,8 @@ func TestLineage(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.Authority, c.Former = next, append([][]byte{c.Authority.Certificate.Raw}, c.Former...)
+		c.Former = append([][]byte{c.Authority.Certificate.Raw}, c.Former...)
+		c.Authority = next
 		m := meet(t, user, c.Machine(t, trust.Metaserver), trust.Metaserver)
 		if (m.err == nil) != signed || (*user.Met() == trust.Sum(next.Certificate.Raw)) != signed {
 			t.Errorf("signed by its predecessor: %v: %v", signed, m.err)

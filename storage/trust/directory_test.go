@@ -95,7 +95,8 @@ func TestHonestLinks(t *testing.T) {
 // TestReadAndMarkThroughLinks: root neither reads nor truncates its own file through a link of the daemons' user.
 func TestReadAndMarkThroughLinks(t *testing.T) {
 	testenv.Need(t, testenv.Root)
-	file, dir := t.TempDir()+"/file", t.TempDir()
+	file := t.TempDir() + "/file"
+	dir := t.TempDir()
 	check(t, os.WriteFile(file, []byte("of root"), 0o600), userLink(file, trust.SealKeyFile(dir)), userLink(file, dir+"/mark"))
 	if text, err := trust.ReadFile(trust.SealKeyFile(dir)); err == nil {
 		t.Errorf("read %q", text)

@@ -50,7 +50,8 @@ func stamp(dir string) (seen stamps, err error) {
 		case err != nil:
 			return seen, fmt.Errorf("trust: %s: %w: let the daemon's user read it, or set identity-dir", filepath.Join(dir, name), err)
 		}
-		seen[n].time, seen[n].inode = time.Unix(s.Mtim.Unix()), s.Ino
+		seen[n].time = time.Unix(s.Mtim.Unix())
+		seen[n].inode = s.Ino
 	}
 	return seen, nil
 }

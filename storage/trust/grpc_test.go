@@ -34,8 +34,11 @@ func serve(t *testing.T, id *trust.Identity) string {
 
 // TestCalls: a call gets to its method only with the right, and a refusal says the remedy. Unimplemented is the answer of the method.
 func TestCalls(t *testing.T) {
-	closed, mixed := trusttest.New(t, metav1.Access_ACCESS_CLOSED), trusttest.New(t, metav1.Access_ACCESS_MIXED)
-	toClosed, toMixed, toOpen := serve(t, closed.Machine(t, trust.Metaserver)), serve(t, mixed.Machine(t, trust.Metaserver)), serve(t, nil)
+	closed := trusttest.New(t, metav1.Access_ACCESS_CLOSED)
+	mixed := trusttest.New(t, metav1.Access_ACCESS_MIXED)
+	toClosed := serve(t, closed.Machine(t, trust.Metaserver))
+	toMixed := serve(t, mixed.Machine(t, trust.Metaserver))
+	toOpen := serve(t, nil)
 	clear := []grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials())}
 	pool := x509.NewCertPool()
 	pool.AddCert(closed.Authority.Certificate)

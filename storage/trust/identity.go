@@ -177,7 +177,8 @@ func (i *Identity) reloadLocked() error {
 	case !m.Runs(i.role):
 		i.log.Warn("the certificate of this machine lacks the role of this daemon, and is not used: join the machine again, with a token that has the role",
 			zap.Any("role", i.role), zap.Any("roles", m.Roles))
-		k.certificate, k.unused = nil, m
+		k.certificate = nil
+		k.unused = m
 	}
 	k.certificate = cmp.Or(k.certificate, old.certificate)
 	if later(old.state, k.state) { // the file could not be written

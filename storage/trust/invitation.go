@@ -39,7 +39,8 @@ func ParseInvitation(s string) (*Invitation, error) {
 	if err != nil || len(b) < 4 {
 		return nil, errors.New("the token is incomplete: copy all of it")
 	}
-	text, sum := b[:len(b)-4], sha256.Sum256(b[:len(b)-4])
+	text := b[:len(b)-4]
+	sum := sha256.Sum256(b[:len(b)-4])
 	if string(sum[:4]) != string(b[len(b)-4:]) {
 		return nil, errors.New("the token is incomplete: copy all of it")
 	}

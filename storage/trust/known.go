@@ -74,7 +74,8 @@ func (k *known) revoked(c *x509.Certificate) bool {
 // local clock is wrong or the metaservers were down for months. The state then gets a grace period in which the other
 // machines can still renew.
 func (k *known) judge(c *x509.Certificate, now time.Time) (Machine, error) {
-	m, a := machineOf(c), k.issuer(c)
+	m := machineOf(c)
+	a := k.issuer(c)
 	sure := k.certificate == nil || now.Sub(k.certificate.Leaf.NotBefore) < OverdueAfter
 	switch {
 	case a == nil || c.IsCA || c.CheckSignatureFrom(a) != nil:
@@ -89,7 +90,8 @@ func (k *known) judge(c *x509.Certificate, now time.Time) (Machine, error) {
 
 // inGrace reports whether an expired certificate is still accepted.
 func (k *known) inGrace(c *x509.Certificate, now time.Time) bool {
-	g, at := k.state.GetGrace(), now.UnixMilli()
+	g := k.state.GetGrace()
+	at := now.UnixMilli()
 	return g != nil && c.NotAfter.UnixMilli() > g.GetExpiredAfterUnixMs() && g.GetFromUnixMs() <= at && at < g.GetUntilUnixMs()
 }
 
@@ -128,7 +130,8 @@ func descends(lineage []*x509.Certificate, pin [sha256.Size]byte) bool {
 // checked against k.
 func (k *known) ends(c *Conn, now time.Time) bool {
 	old := c.under
-	was, is := old.machine(), k.machine()
+	was := old.machine()
+	is := k.machine()
 	switch {
 	case old == k:
 		return false

@@ -68,7 +68,8 @@ func (r *records) Write(b []byte) (int, error) {
 func (r *records) swap(out []byte, sealing bool) []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mu.detached, r.mu.sealing = true, sealing
+	r.mu.detached = true
+	r.mu.sealing = sealing
 	r.mu.out, out = out, r.mu.out
 	return out
 }

@@ -111,11 +111,14 @@ func (o *osFile) ReadBatch(ranges []Range) (done bool) {
 func (c *aioContext) read(fd uintptr, ranges []Range, name string) bool {
 	var pinner runtime.Pinner // the kernel holds the addresses between the calls
 	defer pinner.Unpin()
-	next, end, flying := 0, len(ranges), 0
+	next := 0
+	end := len(ranges)
+	flying := 0
 	for next < end || flying > 0 {
 		if n := min(end-next, aioDepth-flying); n > 0 {
 			taken := c.submit(fd, ranges, next, n, &pinner)
-			next, flying = next+taken, flying+taken
+			next += taken
+			flying += taken
 			if taken < n {
 				end = next
 			}

@@ -61,7 +61,8 @@ func (c *crasher) styleOfNext() crashStyle {
 // survivors returns which of n consecutive changes survive. torn is the index of the change that survives only in part,
 // or -1.
 func (c *crasher) survivors(style crashStyle, n int) (keep []bool, torn int) {
-	keep, torn = make([]bool, n), -1
+	keep = make([]bool, n)
+	torn = -1
 	cut := n
 	if style == prefix {
 		cut = c.rng.IntN(n + 1)
@@ -170,7 +171,8 @@ func (c *crasher) crashData(d *memData) memData {
 func (c *crasher) crashPage(d, out *memData, i int64, keep []bool, sector func(change int32) bool) {
 	var p *page
 	for s := int64(0); s < memPage; s += SectorSize {
-		at, last := i*memPage+s, -1
+		at := i*memPage + s
+		last := -1
 		for k, change := range d.touched[i] {
 			if keep[change] && sector(change) {
 				last = k
@@ -196,7 +198,8 @@ func (c *crasher) crashPage(d, out *memData, i int64, keep []bool, sector func(c
 
 // replay applies the change to the bytes of a file that start at offset at.
 func (ch *memChange) replay(b []byte, at int64) {
-	lo, hi := max(ch.off, at), min(ch.end, at+int64(len(b)))
+	lo := max(ch.off, at)
+	hi := min(ch.end, at+int64(len(b)))
 	switch {
 	case lo >= hi:
 	case ch.data == nil:

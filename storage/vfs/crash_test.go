@@ -113,12 +113,14 @@ func TestCrashData(t *testing.T) {
 	// shape shows one letter per sector and fails on a torn one.
 	shape := func(t *testing.T) func(*Mem) string {
 		return func(fs *Mem) string {
-			s, out := content(t, fs, "f"), ""
+			s := content(t, fs, "f")
+			out := ""
 			for len(s) >= SectorSize {
 				if strings.Trim(s[:SectorSize], s[:1]) != "" {
 					t.Fatalf("torn sector %q", s[:SectorSize])
 				}
-				out, s = out+strings.ReplaceAll(s[:1], "\x00", "0"), s[SectorSize:]
+				out += strings.ReplaceAll(s[:1], "\x00", "0")
+				s = s[SectorSize:]
 			}
 			return out + s
 		}

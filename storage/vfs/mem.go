@@ -245,7 +245,8 @@ func (m *Mem) Rename(oldname, newname string) error {
 	if err != nil {
 		return err
 	}
-	n, target := from.children[oldbase], to.children[newbase]
+	n := from.children[oldbase]
+	target := to.children[newbase]
 	switch {
 	case n == nil:
 		return pathErr("rename", oldname, iofs.ErrNotExist)

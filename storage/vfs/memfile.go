@@ -65,7 +65,8 @@ func (d *memData) sync() {
 		}
 	}
 	d.stableSize = d.size
-	d.changes, d.changedBytes = nil, 0
+	d.changes = nil
+	d.changedBytes = 0
 	clear(d.touched)
 }
 

@@ -60,7 +60,8 @@ func cachedPages(fd uintptr, off, length int64) (int64, bool) {
 	if noCachestat.Load() {
 		return 0, false
 	}
-	r, stat := unix.CachestatRange{Off: uint64(off), Len: uint64(length)}, unix.Cachestat_t{}
+	r := unix.CachestatRange{Off: uint64(off), Len: uint64(length)}
+	stat := unix.Cachestat_t{}
 	_, _, errno := syscall.RawSyscall6(unix.SYS_CACHESTAT, fd, uintptr(unsafe.Pointer(&r)), uintptr(unsafe.Pointer(&stat)), 0, 0, 0)
 	if errno == syscall.ENOSYS || errno == syscall.EPERM {
 		noCachestat.Store(true)

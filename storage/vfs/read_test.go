@@ -40,7 +40,8 @@ func TestReadBatch(t *testing.T) {
 		var wg sync.WaitGroup
 		for _, n := range []int{1, 2, aioDepth, 2*aioDepth + 1} {
 			wg.Go(func() {
-				rng, ranges := rand.New(rand.NewPCG(1, uint64(n))), make([]Range, n)
+				rng := rand.New(rand.NewPCG(1, uint64(n)))
+				ranges := make([]Range, n)
 				for i := range ranges {
 					ranges[i] = Range{Data: Aligned((1 + rng.IntN(4)) * DirectAlign), Offset: rng.Int64N(size+2) * DirectAlign, Err: syscall.EIO}
 				}

@@ -94,7 +94,11 @@ func (o *osFile) run(op string, do func(*transfer, int), p []byte, off int64) (i
 		return 0, pathError(op, o.f.Name(), syscall.EINVAL)
 	}
 	t := transfers.Get().(*transfer)
-	t.do, t.p, t.off, t.n, t.err = do, p, off, 0, nil
+	t.do = do
+	t.p = p
+	t.off = off
+	t.n = 0
+	t.err = nil
 	if cerr := o.raw.Control(t.call); cerr != nil {
 		t.err = iofs.ErrClosed // the only way Control itself can fail
 	}

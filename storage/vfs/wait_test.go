@@ -36,7 +36,8 @@ func TestWaitingReads(t *testing.T) {
 		readers.Go(func() {
 			rng := rand.New(rand.NewPCG(1, uint64(i)))
 			for range 100 {
-				off, n := rng.Int64N(size), rng.IntN(64<<10)
+				off := rng.Int64N(size)
+				n := rng.IntN(64 << 10)
 				forget(t, f, off/2, int64(n))
 				b := make([]byte, n)
 				got, err := f.ReadAt(b, off)

@@ -106,7 +106,8 @@ func (o *operation) confirm(ctx context.Context, id layout.CopysetID) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.beginLocked()
-	c.epoch, c.since = p.request.Fence.Epoch, h.mu.tenancy
+	c.epoch = p.request.Fence.Epoch
+	c.since = h.mu.tenancy
 	return nil
 }
 
@@ -186,7 +187,9 @@ func (h *Handle) confirmFences(c *claim) {
 	stamp := func(r *chunkwire.Request) error {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		r.Initiator, r.Fence, r.AccessGeneration = h.mu.id, h.mu.fence, h.mu.access
+		r.Initiator = h.mu.id
+		r.Fence = h.mu.fence
+		r.AccessGeneration = h.mu.access
 		at = r.Fence
 		return nil
 	}
@@ -223,7 +226,8 @@ func (h *Handle) confirmed(c *claim, at layout.Fence) {
 	}
 	var done []*fence
 	for len(c.fences) > 0 && c.fences[0].at.Compare(at) <= 0 {
-		done, c.fences = append(done, c.fences[0]), c.fences[1:]
+		done = append(done, c.fences[0])
+		c.fences = c.fences[1:]
 	}
 	h.mu.Unlock()
 	for _, f := range done {

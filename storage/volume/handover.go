@@ -82,7 +82,9 @@ func (h *Handle) Thaw() {
 // sent, so the state remains valid for another successor until Resume or the first operation.
 func (c *Client) Restore(placement *layout.Map, initiator string, s *HandleState, newProof func() Proof) *Handle {
 	h := c.Open(placement, initiator, s.Access, newProof)
-	h.mu.id, h.mu.fence, h.mu.seen = s.Initiator, s.Fence, s.Seen
+	h.mu.id = s.Initiator
+	h.mu.fence = s.Fence
+	h.mu.seen = s.Seen
 	if s.Current {
 		h.beginLocked()
 		h.mu.first, h.mu.hangs = h.mu.tenancy, c.hangs.count()
@@ -92,7 +94,9 @@ func (c *Client) Restore(placement *layout.Map, initiator string, s *HandleState
 	}
 	for _, k := range s.Copysets {
 		claim := h.claimLocked(k.Copyset)
-		claim.epoch, claim.window.next, claim.window.low = k.Confirmed, k.Next, k.Next
+		claim.epoch = k.Confirmed
+		claim.window.next = k.Next
+		claim.window.low = k.Next
 		if k.Unfenced {
 			claim.left = s.Fence
 		}
@@ -107,7 +111,8 @@ func (c *Client) Restore(placement *layout.Map, initiator string, s *HandleState
 // flight, repeats its acknowledgements, and requests a number if it has none. Call it before the first operation.
 func (h *Handle) Resume() {
 	h.mu.Lock()
-	receipts, numbered := slices.Clone(h.mu.receipts), h.mu.fence.Epoch != 0
+	receipts := slices.Clone(h.mu.receipts)
+	numbered := h.mu.fence.Epoch != 0
 	h.mu.Unlock()
 	if !numbered {
 		h.Prepare()

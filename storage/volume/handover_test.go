@@ -44,7 +44,8 @@ func (p *process) write(ctx context.Context, b byte) error {
 
 // handOver ends p, and returns its successor.
 func (p *process) handOver(t *testing.T, newProof func() volume.Proof) *process {
-	state, client := p.Freeze(), p.client.State()
+	state := p.Freeze()
+	client := p.client.State()
 	p.router.Close()
 	p.Thaw()
 	next := newProcess(t, p.cluster, p.meta)
@@ -76,7 +77,8 @@ func (f *fakeCluster) highestEpoch() (e layout.Epoch) {
 // an earlier one.
 func TestSuccessorKeepsTheEpoch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, began := firstProcess(t), time.Now()
+		p := firstProcess(t)
+		began := time.Now()
 		p.meta.away.Store(true)
 		for b := byte(2); b < 10; b++ {
 			p.Fence(nil)
@@ -180,10 +182,12 @@ func TestSuccessorAndCompareAndWrite(t *testing.T) {
 			received, err := p.CompareAndWrite(t.Context(), bytes.Repeat([]byte{1}, 512), make([]byte, 512), 0)
 			must(t, err)
 			f.lead(99)
-			wantEpoch, wantKnown := layout.Epoch(2), []exchanged(nil)
+			wantEpoch := layout.Epoch(2)
+			wantKnown := []exchanged(nil)
 			if answered {
 				received(true)
-				wantEpoch, wantKnown = 1, []exchanged{{placement(false).Ranges[0].Copysets[0], 7, 1, 2}}
+				wantEpoch = 1
+				wantKnown = []exchanged{{placement(false).Ranges[0].Copysets[0], 7, 1, 2}}
 			}
 			p = p.handOver(t, alwaysWanted).handOver(t, alwaysWanted)
 			f.lead(1)

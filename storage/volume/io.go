@@ -205,7 +205,12 @@ func (o *operation) runPieces(ctx context.Context, op chunkwire.Op, data []byte,
 // begin sends one piece. If it first needs an epoch confirmation or a liveness check, finish sends it instead.
 func (o *operation) begin(ctx context.Context, p *piece, op chunkwire.Op, e layout.Extent, part []byte) error {
 	h := o.handle
-	p.dst, p.buf, p.skip, p.sent, p.done, p.claim = nil, nil, 0, false, false, nil
+	p.dst = nil
+	p.buf = nil
+	p.skip = 0
+	p.sent = false
+	p.done = false
+	p.claim = nil
 	p.request = chunkwire.Request{Op: op, Copyset: e.Copyset, Chunk: e.Chunk, Offset: e.Offset, Length: e.Length}
 	switch op {
 	case chunkwire.Read:
@@ -221,7 +226,8 @@ func (o *operation) begin(ctx context.Context, p *piece, op chunkwire.Op, e layo
 	case chunkwire.Write:
 		skip := (layout.BlockSize - int(e.Offset%layout.BlockSize)) % layout.BlockSize
 		p.crcs = layout.AppendCRCs(p.crcs[:0], part, skip)
-		p.request.Data, p.request.CRCs = part, p.crcs
+		p.request.Data = part
+		p.request.CRCs = p.crcs
 	case chunkwire.CompareAndWrite:
 		p.request.Data = part
 	}
@@ -425,7 +431,9 @@ func (h *Handle) awaitAccess(ctx context.Context, seen layout.AccessGeneration) 
 	bound := reservation.AccessOf(ctx) != 0
 	for {
 		h.mu.Lock()
-		access, changed, dead := h.mu.access, h.mu.accessChanged, h.mu.dead
+		access := h.mu.access
+		changed := h.mu.accessChanged
+		dead := h.mu.dead
 		h.mu.Unlock()
 		switch {
 		case dead != nil:

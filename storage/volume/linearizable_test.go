@@ -44,12 +44,15 @@ func (r *recorder) do(ctx context.Context, h *volume.Handle, o *linearizability.
 	default:
 		binary.BigEndian.PutUint64(old, o.Expect[0])
 		if err = swap(ctx, h, old, b, at); errors.As(err, new(*volume.MiscompareError)) {
-			o.Miscompare, err = true, nil
+			o.Miscompare = true
+			err = nil
 		}
 	}
 	o.Return = int64(time.Since(r.begin))
 	if errors.Is(err, volume.ErrStaleEpoch) && o.Kind != linearizability.Read {
-		o.Open, o.Return, err = true, linearizability.Forever, nil
+		o.Open = true
+		o.Return = linearizability.Forever
+		err = nil
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

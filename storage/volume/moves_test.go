@@ -38,7 +38,8 @@ func twoGateways(t *testing.T, f *fakeCluster, newProof func() volume.Proof) (on
 		list = append(list, sent{r.Copyset, r.Fence.Epoch, r.Seq})
 	}
 	r := f.router()
-	first, second := volume.New(&tappedDoer{r, tap}, f, 1<<20, nil), volume.New(r, f, 1<<20, nil)
+	first := volume.New(&tappedDoer{r, tap}, f, 1<<20, nil)
+	second := volume.New(r, f, 1<<20, nil)
 	t.Cleanup(func() { f.end(r, first, second) })
 	one = first.Open(placement(false), "iqn.a", 0, newProof)
 	two = second.Open(placement(false), "iqn.a", 0, alwaysWanted)
@@ -188,7 +189,8 @@ func TestPieceThatMayBeDone(t *testing.T) {
 	ok := &chunkwire.Result{Status: chunkwire.OK}
 	lost := (*chunkwire.Result)(nil)
 	elsewhere := &chunkwire.Result{Status: chunkwire.NotLeader, Leader: 1}
-	left, busy := &chunkwire.Result{Status: chunkwire.NotReady}, &chunkwire.Result{Status: chunkwire.Busy}
+	left := &chunkwire.Result{Status: chunkwire.NotReady}
+	busy := &chunkwire.Result{Status: chunkwire.Busy}
 	disk := &chunkwire.Result{Status: chunkwire.IO}
 	changed := &chunkwire.Result{Status: chunkwire.StaleAccess, AccessGeneration: 9}
 	restored := &chunkwire.Result{Status: chunkwire.StaleAccess, AccessGeneration: 2 << layout.EraShift}
@@ -267,7 +269,8 @@ func TestPieceThatMayBeDone(t *testing.T) {
 // host has gone on elsewhere, whatever initiator id the host has there. The next write asks for the epoch.
 func TestRestoredRecords(t *testing.T) {
 	const before, after = layout.AccessGeneration(3), layout.AccessGeneration(5 << layout.EraShift)
-	s, e := &script{}, &epochs{}
+	s := &script{}
+	e := &epochs{}
 	r := chunkclient.NewRouter(chunkclient.Options{
 		Attempt: 5 * time.Millisecond, Dial: func(string) (chunkclient.Link, error) { return s, nil },
 	})

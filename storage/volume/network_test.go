@@ -140,7 +140,8 @@ type networkLink struct {
 func (networkLink) Close() {}
 
 func (l networkLink) Start(c *chunkclient.Call) {
-	n, r := l.n, c.Request
+	n := l.n
+	r := c.Request
 	n.Lock()
 	defer n.Unlock()
 	leader, moved := n.leaders[r.Copyset]

@@ -52,7 +52,8 @@ func (c *Client) nextWaiting(again *Handle) *Handle {
 		n.mu.waiting = append(slices.DeleteFunc(n.mu.waiting, func(h *Handle) bool { return h.Err() != nil }), again)
 	}
 	if len(n.mu.waiting) == 0 || c.outage.open.Err() != nil {
-		n.mu.waiting, n.mu.asking = nil, false
+		n.mu.waiting = nil
+		n.mu.asking = false
 		return nil
 	}
 	h := n.mu.waiting[0]
@@ -71,7 +72,8 @@ func (h *Handle) number() bool {
 		return true
 	}
 	h.mu.Lock()
-	volume, needs := h.mu.placement.Volume, h.mu.dead == nil && h.mu.fence.Epoch == 0
+	volume := h.mu.placement.Volume
+	needs := h.mu.dead == nil && h.mu.fence.Epoch == 0
 	h.mu.Unlock()
 	if !needs {
 		return true

@@ -23,7 +23,10 @@ type pace struct {
 }
 
 // next starts a new tenancy, send records that a request is sent in it, and end records that it was overtaken.
-func (p *pace) next() { p.began, p.done = time.Time{}, false }
+func (p *pace) next() {
+	p.began = time.Time{}
+	p.done = false
+}
 
 func (p *pace) send() {
 	if p.began.IsZero() {

@@ -106,7 +106,8 @@ func TestMovesWithoutMetaserver(t *testing.T) {
 			return time.Since(begun)
 		}
 		for i := range 40 {
-			took, most := write(i), 600*time.Millisecond
+			took := write(i)
+			most := 600 * time.Millisecond
 			if i < 2 {
 				most += time.Second
 			}
@@ -163,7 +164,8 @@ func TestBothWithoutMetaserver(t *testing.T) {
 		for _, h := range handles { // so that nobody waits for an answer any more
 			must(t, h.WriteAt(t.Context(), make([]byte, 4096), 0))
 		}
-		begun, before := time.Now(), o.moves
+		begun := time.Now()
+		before := o.moves
 		var wg sync.WaitGroup
 		for w := range 8 {
 			wg.Go(func() {

@@ -100,7 +100,8 @@ func (h *Handle) beginLocked() {
 func (h *Handle) usableLocked() bool {
 	if n := h.client.hangs.count(); n != h.mu.hangs && h.mu.tenancy != 0 && h.newProof != nil {
 		h.beginLocked()
-		h.mu.hangs, h.mu.first = n, h.mu.tenancy
+		h.mu.hangs = n
+		h.mu.first = h.mu.tenancy
 	}
 	return h.mu.tenancy != 0 && !h.mu.overtaken && h.mu.sure == h.mu.doubts
 }
@@ -111,7 +112,9 @@ func (o *operation) enter(ctx context.Context) error {
 	for {
 		h.mu.Lock()
 		usable := h.usableLocked()
-		t, proof, dead := h.mu.tenancy, h.mu.proof, h.mu.dead
+		t := h.mu.tenancy
+		proof := h.mu.proof
+		dead := h.mu.dead
 		h.mu.Unlock()
 		switch {
 		case dead != nil:
@@ -167,8 +170,11 @@ func (h *Handle) attach(ctx context.Context) error {
 		defer h.mu.Unlock()
 		return h.mu.dead
 	}
-	volume, id, doubts := h.mu.placement.Volume, h.mu.id, h.mu.doubts
-	own, seen := h.mu.fence.Epoch, h.mu.seen
+	volume := h.mu.placement.Volume
+	id := h.mu.id
+	doubts := h.mu.doubts
+	own := h.mu.fence.Epoch
+	seen := h.mu.seen
 	var had layout.Epoch // own, if that is in doubt and not overtaken
 	var pause time.Duration
 	if h.mu.overtaken {
@@ -235,7 +241,9 @@ func (h *Handle) attached(a Attachment, had layout.Epoch, doubts uint64) (move *
 	h.releaseLocked(0)
 	h.beginLocked()
 	h.mu.first = h.mu.tenancy
-	h.mu.id, h.mu.fence, h.mu.seen = a.Initiator, layout.Fence{Epoch: a.Epoch}, a.Epoch
+	h.mu.id = a.Initiator
+	h.mu.fence = layout.Fence{Epoch: a.Epoch}
+	h.mu.seen = a.Epoch
 	h.mu.overtaken, h.mu.sure, h.mu.hangs = false, doubts, h.client.hangs.count()
 	h.mu.pace.next()
 	h.raiseAccessLocked(a.Access)

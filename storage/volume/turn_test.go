@@ -54,7 +54,8 @@ func TestDeepQueueIsNotRetried(t *testing.T) {
 					layout.Seq
 				}
 				all := n.arrivals()
-				seen, from := map[identity]bool{}, all[0].at.Add(c.learn)
+				seen := map[identity]bool{}
+				from := all[0].at.Add(c.learn)
 				for _, a := range all {
 					id := (identity{a.Copyset, a.Seq})
 					if !c.read && !a.at.Before(from) {
@@ -79,7 +80,9 @@ func TestSmallRequestsPass(t *testing.T) {
 		time.Sleep(time.Second)
 		block := make([]byte, 4096)
 		for i := range 24 {
-			began, from, id := time.Now(), len(n.arrivals()), layout.VolumeID(1)
+			began := time.Now()
+			from := len(n.arrivals())
+			id := layout.VolumeID(1)
 			off := in(i%networkCopysets + 1)
 			switch i % 4 {
 			case 0:
@@ -208,7 +211,8 @@ func TestAbortFindsQueuedWrites(t *testing.T) {
 			go func() { errs <- h.WriteAt(ctx, zeroes[:mib], 0) }()
 		}
 		synctest.Wait()
-		began, fenced := time.Now(), make(chan struct{})
+		began := time.Now()
+		fenced := make(chan struct{})
 		cancel()
 		h.Fence(func() { close(fenced) })
 		<-fenced
@@ -275,7 +279,8 @@ func TestQueueDoesNotDelayFailover(t *testing.T) {
 					}, 4096, 1, 4)
 				}
 				const writes = 32
-				began, errs := time.Now(), make(chan error, writes)
+				began := time.Now()
+				errs := make(chan error, writes)
 				for i := range writes {
 					go func() { errs <- h.WriteAt(n.ctx, zeroes[:mib], in(1+i%2*3)) }()
 				}

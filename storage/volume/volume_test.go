@@ -31,7 +31,8 @@ func placement(striped bool) *layout.Map {
 		Ranges: []layout.Range{{First: 0, Chunks: volumeSize / chunkSize, Copysets: []layout.CopysetID{1, 2, 3}}},
 	}
 	if striped {
-		m.StripeUnit, m.StripeCount = 8<<10, 4
+		m.StripeUnit = 8 << 10
+		m.StripeCount = 4
 	}
 	return m
 }
@@ -150,7 +151,8 @@ func TestNewerEpochEndsAHandleWithoutProof(t *testing.T) {
 	c := volume.New(r, f, 1<<20, nil)
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	first, second := c.Open(placement(false), "iqn.a", 0, nil), c.Open(placement(false), "iqn.a", 0, nil)
+	first := c.Open(placement(false), "iqn.a", 0, nil)
+	second := c.Open(placement(false), "iqn.a", 0, nil)
 	block := make([]byte, 4096)
 	must(t, first.WriteAt(ctx, block, 0))
 	block[0] = 2

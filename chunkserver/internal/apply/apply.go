@@ -315,7 +315,8 @@ func (a *Applier) retry(c *Content) {
 		return
 	}
 	tasks := c.waiting
-	c.waiting, c.stuck = nil, false
+	c.waiting = nil
+	c.stuck = false
 	for i := range tasks {
 		a.do(&tasks[i])
 	}
@@ -342,8 +343,10 @@ func (a *Applier) install(t *task) {
 // placed resumes with the content of an installed raft snapshot. Raft accepts only snapshots that cover every entry it
 // has handed out for applying, so the blocked entries are covered too.
 func (a *Applier) placed(t *task) {
-	c, later := t.c, t.c.later
-	c.replaced, c.later = false, nil
+	c := t.c
+	later := t.c.later
+	c.replaced = false
+	c.later = nil
 	if err := c.Use(t.data, t.err); err != nil {
 		c.end()
 		c.node.Stuck(fmt.Errorf("apply: raft snapshot: %w", err), true)

@@ -101,7 +101,8 @@ type bench struct {
 func newBench(t *testing.T, index uint64) *bench {
 	b := &bench{t: t, disk: slowDisk{begun: make(chan struct{}), gate: make(chan struct{})}, commit: make(chan error, 1)}
 	b.store = openStore(t, b.disk.fs())
-	clock, stopped := sched.NewClock(nil), make(chan struct{})
+	clock := sched.NewClock(nil)
+	stopped := make(chan struct{})
 	a := New(clock, stopped, Hooks{Changed: func() {}, Event: func(string, *Content, error) {}})
 	for i := range b.contents {
 		b.heard = listener{make(chan error, 1), make(chan error, 1)}
@@ -170,7 +171,8 @@ func TestImageBesideACheckpoint(t *testing.T) {
 	}
 	frozen := make(chan *blockstore.Frozen, 1)
 	c.Freeze(func(f *blockstore.Frozen) { frozen <- f })
-	later, index := make(chan error, 1), uint64(0)
+	later := make(chan error, 1)
+	index := uint64(0)
 	go func() {
 		var err error
 		index, err = b.own(t.Context(), c)

@@ -113,7 +113,10 @@ func (c *Content) Follow(log *raftlog.Group) (index, term uint64) {
 func (c *Content) Break() { c.end() }
 
 // end drops all waiting and future entries.
-func (c *Content) end() { c.dead, c.waiting = true, nil }
+func (c *Content) end() {
+	c.dead = true
+	c.waiting = nil
+}
 
 // postpone queues a task until the raft snapshot is installed. A checkpoint does not wait, and skips the content
 // instead.
@@ -182,7 +185,8 @@ func (c *Content) Own(ctx context.Context, fn func(*blockstore.Copyset) error) e
 
 // ask posts a task to the applier and waits for the result.
 func (c *Content) ask(ctx context.Context, t task) error {
-	t.c, t.reply = c, make(chan error, 1)
+	t.c = c
+	t.reply = make(chan error, 1)
 	c.ap.post(t)
 	answer, err := sched.Recv(ctx, c.ap.clock, t.reply, c.ap.stopped)
 	return cmp.Or(err, answer)

@@ -44,9 +44,12 @@ func (r *replica) applied() uint64 { return logBegin + uint64(len(r.outcomes)) }
 func (r *replica) run(log []copyset.Command, peers ...*replica) {
 	r.t.Helper()
 	for tries := 0; len(r.outcomes) < len(log); {
-		index, c := r.applied()+1, log[len(r.outcomes)]
+		index := r.applied() + 1
+		c := log[len(r.outcomes)]
 		if c.Op.Mutates() {
-			c.Initiator, c.Fence, c.Seq = 1, layout.Fence{Epoch: 1}, layout.Seq(index)
+			c.Initiator = 1
+			c.Fence = layout.Fence{Epoch: 1}
+			c.Seq = layout.Seq(index)
 		}
 		r.data.Begin(index, nil)
 		res, err := r.state.Apply(index, 1, c.AppendTo(nil), r.data)
@@ -55,7 +58,8 @@ func (r *replica) run(log []copyset.Command, peers ...*replica) {
 		switch {
 		case err == nil && res.Outcome.Code != copyset.Invalid:
 			r.data.End(index, 1)
-			r.outcomes, tries = append(r.outcomes, res.Outcome), 0
+			r.outcomes = append(r.outcomes, res.Outcome)
+			tries = 0
 		case tries > 3 || !errors.As(err, &e) || !slices.ContainsFunc(peers, func(p *replica) bool { return r.repair(e, p) == nil }):
 			r.t.Fatalf("entry %d: %v, %v", index, res.Outcome.Code, err)
 		}
@@ -63,7 +67,8 @@ func (r *replica) run(log []copyset.Command, peers ...*replica) {
 }
 
 func (r *replica) repair(e *blockstore.ChecksumError, peer *replica) error {
-	off, from := e.Block*layout.BlockSize, r.applied()
+	off := e.Block * layout.BlockSize
+	from := r.applied()
 	c, err := peer.data.Copy(e.Chunk, off, layout.BlockSize, from, peer.state.VersionAfter(e.Chunk.Volume, from))
 	if err != nil {
 		return err
@@ -120,9 +125,11 @@ func flatten(ch layout.ChunkID, rebased layout.Seq) commands {
 // TestInheritedAhead: a replica repairs a block with data that the volume got after a snapshot, because the peer has
 // dropped that snapshot. Nothing that inherits from the snapshot gets these data.
 func TestInheritedAhead(t *testing.T) {
-	clone, third := layout.ChunkID{Volume: 4, Index: second.Index}, layout.ChunkID{Volume: 5, Index: second.Index}
+	clone := layout.ChunkID{Volume: 4, Index: second.Index}
+	third := layout.ChunkID{Volume: 5, Index: second.Index}
 	begin := slices.Concat(write(second, 512, 0x11), cutSteps(second, 1, copyset.OpHold, copyset.OpKeep), write(second, layout.BlockSize, 0x55))
-	cloned, flat := rebase(clone, 2, second, 1), flatten(clone, 2)
+	cloned := rebase(clone, 2, second, 1)
+	flat := flatten(clone, 2)
 	for name, middle := range map[string]commands{
 		"flatten":        slices.Concat(cloned, flat),
 		"rollback":       slices.Concat(rebase(second, 2, second, 1), flatten(second, 2)),

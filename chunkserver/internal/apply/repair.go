@@ -102,7 +102,8 @@ func (r *Repairer) Repair(ctx context.Context, c *Content, e *blockstore.Checksu
 
 // fetchVersion repairs a block of a version, trying the other peers in turn.
 func (r *Repairer) fetchVersion(ctx context.Context, c *Content, e *blockstore.ChecksumError) error {
-	err, off := errNoPeer, e.Block*layout.BlockSize
+	err := errNoPeer
+	off := e.Block * layout.BlockSize
 	for _, cs := range r.others(c) {
 		var data []byte
 		if data, err = r.peers.ReadVersion(ctx, cs, c.id, e.Version, e.Chunk, off, layout.BlockSize); err != nil {

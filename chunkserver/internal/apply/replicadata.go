@@ -158,7 +158,8 @@ func (d *replicaData) RepairForEntry(ch layout.ChunkID, off uint32, c *Copy, bar
 	if d.ahead == nil {
 		d.ahead = map[place]uint64{}
 	}
-	d.ahead[p], d.needed = c.Through, need{}
+	d.ahead[p] = c.Through
+	d.needed = need{}
 	d.remember(c.Found...)
 	d.reach(at) // the other peer may have been no further
 	return nil

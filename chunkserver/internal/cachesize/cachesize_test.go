@@ -51,7 +51,8 @@ func TestMemory(t *testing.T) {
 		}, math.MaxInt64, 4 * gib},
 		"unknown": {files{"proc/meminfo": ""}, math.MaxInt64, 0},
 	} {
-		all, root := maps.Clone(machine), fstest.MapFS{}
+		all := maps.Clone(machine)
+		root := fstest.MapFS{}
 		maps.Copy(all, c.files)
 		for file, text := range all {
 			root[file] = &fstest.MapFile{Data: []byte(text)}

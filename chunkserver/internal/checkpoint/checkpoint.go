@@ -216,7 +216,9 @@ func (c *Checkpointer[P]) poll(ctx context.Context) (next time.Duration) {
 	c.mu.Lock()
 	forced, changed := c.mu.forced, c.mu.changed
 	reclaim = reclaim || c.mu.reclaim
-	c.mu.forced, c.mu.reclaim, c.mu.changed = map[layout.CopysetID]bool{}, false, false
+	c.mu.forced = map[layout.CopysetID]bool{}
+	c.mu.reclaim = false
+	c.mu.changed = false
 	c.mu.Unlock()
 	all := reclaim || u.Overlay > c.limits.overlay
 	peers := c.hooks.Peers()

@@ -51,7 +51,8 @@ func (p *peer) Truncate(_ uint64, how TruncateOptions) {
 
 func (p *peer) Freeze(done func(*blockstore.Frozen)) {
 	p.freezes++
-	p.behind, p.bytes = false, 0
+	p.behind = false
+	p.bytes = 0
 	p.grown.Store(false)
 	if p.stopped {
 		done(nil)
@@ -159,7 +160,8 @@ func TestDue(t *testing.T) {
 	if !slices.Equal(b.store.commits, []int{2}) || b.peers[1].freezes != 0 || !slices.Equal(b.peers[0].cuts, []TruncateOptions{{}}) {
 		t.Errorf("commits %v, %+v", b.store.commits, b.peers[1])
 	}
-	b.peers[1].behind, b.peers[1].bytes = true, 1000
+	b.peers[1].behind = true
+	b.peers[1].bytes = 1000
 	b.run(t, time.Second, nil)
 	if !slices.Equal(b.store.commits, []int{2, 1}) {
 		t.Errorf("a long log: %v", b.store.commits)
@@ -172,7 +174,8 @@ func TestReplicasCheckpointApart(t *testing.T) {
 	var first []float64
 	for seed := range uint64(3) {
 		b := newBench(t, 1)
-		b.seed, b.peers[0].busy = seed+1, true
+		b.seed = seed + 1
+		b.peers[0].busy = true
 		b.run(t, 10*time.Minute, nil)
 		for i, at := range b.store.times[1:] {
 			if gap := at.Sub(b.store.times[i]); gap > 10*time.Second+2*pollEvery || gap < (1-spread)*10000*time.Millisecond {
@@ -250,7 +253,8 @@ func TestAsked(t *testing.T) {
 	if !slices.Equal(b.store.commits, []int{2, 1, 2}) {
 		t.Errorf("much memory: %v", b.store.commits)
 	}
-	b.store.usage.Overlay, b.short = 0, true
+	b.store.usage.Overlay = 0
+	b.short = true
 	b.run(t, pollEvery*3/2, nil)
 	if n := len(b.peers[2].cuts); !slices.Equal(b.store.commits, []int{2, 1, 2, 2}) || b.peers[2].cuts[n-1] != (TruncateOptions{Reclaim: true}) {
 		t.Errorf("little space: %v, cuts %v", b.store.commits, b.peers[2].cuts)
@@ -277,7 +281,8 @@ func TestFails(t *testing.T) {
 	}
 	b = newBench(t, 1)
 	b.store.err = errors.New("the disk is gone")
-	b.peers[0].behind, b.peers[0].bytes = true, 1000
+	b.peers[0].behind = true
+	b.peers[0].bytes = 1000
 	b.run(t, 2*time.Second, func() { close(b.store.poison) })
 	if len(b.failed) != 1 || !errors.Is(b.failed[0], b.store.err) || len(b.store.commits) != 0 {
 		t.Errorf("failed %v, commits %v", b.failed, b.store.commits)

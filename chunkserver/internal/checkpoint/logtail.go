@@ -57,7 +57,8 @@ func (t *LogTail) Index(applied, entries uint64, bytes int64) uint64 {
 		if t.mu.total-s.total < bytes || s.index > applied {
 			break
 		}
-		index, keep = max(index, s.index), i
+		index = max(index, s.index)
+		keep = i
 	}
 	t.mu.samples = append(t.mu.samples[:0], t.mu.samples[keep:]...)
 	return min(index, applied)

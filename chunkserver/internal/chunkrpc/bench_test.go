@@ -126,7 +126,10 @@ func benchmark(b *testing.B, op chunkwire.Op, size, depth int) {
 		Initiator: 4, Fence: layout.Fence{Epoch: 123456, Generation: 3}, AccessGeneration: 3,
 	}
 	if op == chunkwire.Write {
-		req.Data, req.CRCs, req.Seq, req.LowWater = data, layout.AppendCRCs(nil, data, 0), 1234567, 1234500
+		req.Data = data
+		req.CRCs = layout.AppendCRCs(nil, data, 0)
+		req.Seq = 1234567
+		req.LowWater = 1234500
 	}
 	do := func(dst []byte) error {
 		q := req

@@ -28,7 +28,8 @@ func refuse(id uint64, status chunkwire.Status) *chunkwire.Response {
 
 // release returns a sent or unused response to the pool.
 func release(p *chunkwire.Response) {
-	data, crcs := p.Data[:0], p.CRCs[:0]
+	data := p.Data[:0]
+	crcs := p.CRCs[:0]
 	if cap(data) >= 1<<longMin {
 		long[bits.Len(uint(cap(data)-1))-longMin].Put(unsafe.SliceData(data))
 		data = nil

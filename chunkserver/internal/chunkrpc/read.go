@@ -48,13 +48,16 @@ func (se *session) read(g group, p *chunkwire.Request, weight int) {
 		r.queue()
 		return
 	}
-	se.short, se.shortBytes = append(se.short, r), se.shortBytes+weight
+	se.short = append(se.short, r)
+	se.shortBytes += weight
 }
 
 // serveCached serves the short reads whose data is in memory, and sends their responses together. It hands the others
 // to the readers, so it never waits for the disk.
 func (se *session) serveCached() {
-	weight, size, missed := 0, 0, se.short[:0]
+	weight := 0
+	size := 0
+	missed := se.short[:0]
 	for _, r := range se.short {
 		p := r.cached()
 		if p == nil {
@@ -73,7 +76,8 @@ func (se *session) serveCached() {
 		se.sendServed(weight)
 	}
 	clear(se.short)
-	se.short, se.shortBytes = se.short[:0], 0
+	se.short = se.short[:0]
+	se.shortBytes = 0
 }
 
 // sendServed sends the responses in se.served, whose requests had the given total weight.
@@ -155,7 +159,8 @@ func (r *read) once() (*chunkwire.Response, multiraft.Reply) {
 // response returns p, which has the data of an attempt, if that succeeded. Otherwise it releases p and returns a refusal.
 func (r *read) response(p *chunkwire.Response, res *multiraft.Reply) *chunkwire.Response {
 	if res.Status == multiraft.Done && res.Outcome.Code == copyset.OK {
-		p.ID, p.Status = r.id, chunkwire.OK
+		p.ID = r.id
+		p.Status = chunkwire.OK
 		return p
 	}
 	release(p)

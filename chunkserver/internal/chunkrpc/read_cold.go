@@ -22,7 +22,8 @@ var coldJobs = sync.Pool{New: func() any { return new(coldReads) }}
 func queueCold(list []*read) {
 	slices.SortStableFunc(list, func(a, b *read) int { return cmp.Compare(a.chunk.Volume, b.chunk.Volume) })
 	for len(list) > 0 {
-		first, n := list[0], 1
+		first := list[0]
+		n := 1
 		for n < min(len(list), coldReadsMax) && list[n].chunk.Volume == first.chunk.Volume {
 			n++
 		}
@@ -32,7 +33,8 @@ func queueCold(list []*read) {
 			continue
 		}
 		c := coldJobs.Get().(*coldReads)
-		c.list, list = append(c.list, list[:n]...), list[n:]
+		c.list = append(c.list, list[:n]...)
+		list = list[n:]
 		if !first.se.s.readers.add(c, first.chunk.Volume, first.n) {
 			c.each((*read).refuse)
 		}

@@ -91,7 +91,10 @@ func onGatedDisk(t *testing.T, f func(t *testing.T, g *gated, se *session, send 
 
 func readOf(id, volume uint64, chunk, length uint32) *chunkv1.Request {
 	r := writeOf(id, nil)
-	r.Op, r.Volume, r.Chunk, r.Length = chunkv1.Op_OP_READ, volume, chunk, length
+	r.Op = chunkv1.Op_OP_READ
+	r.Volume = volume
+	r.Chunk = chunk
+	r.Length = length
 	return r
 }
 
@@ -215,7 +218,8 @@ func TestCachedReadsShareAFrame(t *testing.T) {
 
 // TestSmallResponsesPass: a small response waits for at most one large one, and a flood of them starves no large one.
 func TestSmallResponsesPass(t *testing.T) {
-	small, large := &chunkwire.Response{Data: make([]byte, 4096)}, &chunkwire.Response{Data: make([]byte, 1<<20)}
+	small := &chunkwire.Response{Data: make([]byte, 4096)}
+	large := &chunkwire.Response{Data: make([]byte, 1<<20)}
 	var q responseQueue
 	for range 20 {
 		q.push(large)

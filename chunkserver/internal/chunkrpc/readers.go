@@ -27,8 +27,10 @@ type readers struct{ small, large lane }
 func newReaders(n int) *readers {
 	r := &readers{}
 	for _, l := range []*lane{&r.small, &r.large} {
-		l.goroutines, l.ready.L = n, &l.mu
-		l.mu.slots, l.mu.volumes = n, map[layout.VolumeID]*volumeJobs{}
+		l.goroutines = n
+		l.ready.L = &l.mu
+		l.mu.slots = n
+		l.mu.volumes = map[layout.VolumeID]*volumeJobs{}
 	}
 	return r
 }

@@ -178,9 +178,14 @@ func command(c *copyset.Command, r *chunkwire.Request) error {
 			return err
 		}
 	case copyset.OpRaise: // Seq is that of a compare and write which is acknowledged
-		c.Offset, c.Length, c.LowWater = 0, 0, 0
+		c.Offset = 0
+		c.Length = 0
+		c.LowWater = 0
 	case copyset.OpRaiseAccess, copyset.OpDeleteVolume:
-		c.Offset, c.Length, c.Seq, c.LowWater = 0, 0, 0, 0
+		c.Offset = 0
+		c.Length = 0
+		c.Seq = 0
+		c.LowWater = 0
 	}
 	if c.Length > copyset.WriteMax && o == copyset.OpWrite {
 		return fmt.Errorf("write of %d bytes", c.Length)
@@ -192,7 +197,8 @@ func command(c *copyset.Command, r *chunkwire.Request) error {
 func clone(borrowed *copyset.Command) *copyset.Command {
 	c := *borrowed
 	c.Buffer = nil
-	c.Payload, c.CRCs = bytes.Clone(c.Payload), slices.Clone(c.CRCs)
+	c.Payload = bytes.Clone(c.Payload)
+	c.CRCs = slices.Clone(c.CRCs)
 	return &c
 }
 
@@ -246,7 +252,9 @@ var mutations = sync.Pool{New: func() any { return new(mutation) }}
 
 // Done sends the response.
 func (m *mutation) Done(r multiraft.Reply) {
-	se, id, weight := m.se, m.id, m.weight
+	se := m.se
+	id := m.id
+	weight := m.weight
 	*m = mutation{}
 	mutations.Put(m) // Done is called only once
 	se.answer(weight, reply(id, &r))
@@ -265,7 +273,8 @@ func reply(id uint64, r *multiraft.Reply) *chunkwire.Response {
 	case multiraft.Done:
 		outcome(p, &r.Outcome)
 	case multiraft.NotLeader:
-		p.Status, p.Leader = chunkwire.NotLeader, r.Leader
+		p.Status = chunkwire.NotLeader
+		p.Leader = r.Leader
 	case multiraft.NotReady, multiraft.Behind:
 		p.Status = chunkwire.NotReady
 	case multiraft.Busy:
@@ -298,15 +307,21 @@ func outcome(p *chunkwire.Response, o *copyset.Outcome) {
 	case copyset.Forgotten:
 		p.Status = chunkwire.Forgotten
 	case copyset.Held:
-		p.Status, p.Message = chunkwire.Busy, "a snapshot of the volume is being taken"
+		p.Status = chunkwire.Busy
+		p.Message = "a snapshot of the volume is being taken"
 	case copyset.Lost:
-		p.Status, p.Message = chunkwire.Checksum, "the block was lost in a salvage"
+		p.Status = chunkwire.Checksum
+		p.Message = "the block was lost in a salvage"
 	case copyset.Closed:
-		p.Status, p.Message = chunkwire.Busy, "the copyset is being salvaged"
+		p.Status = chunkwire.Busy
+		p.Message = "the copyset is being salvaged"
 	case copyset.StaleCut:
-		p.Status, p.Cut = chunkwire.StaleCut, o.Cut
+		p.Status = chunkwire.StaleCut
+		p.Cut = o.Cut
 	default:
 		p.Status = chunkwire.Invalid
 	}
-	p.Fence, p.AccessGeneration, p.Offset = o.Fence, o.Access, o.Offset
+	p.Fence = o.Fence
+	p.AccessGeneration = o.Access
+	p.Offset = o.Offset
 }

@@ -122,7 +122,8 @@ func (s *Server) serve(ctx context.Context, conn *stream.Conn) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // ends a wait for capacity
 	se := newSession(s, conn)
-	se.ctx, se.gate = ctx, conn.Gate
+	se.ctx = ctx
+	se.gate = conn.Gate
 	take := func(b []byte) error {
 		se.buffer = conn.Buffer()
 		return se.receive(b)
@@ -180,7 +181,8 @@ func (se *session) receive(b []byte) error {
 	t := &se.batch
 	defer func() { // nothing may point to b any more
 		t.Reset()
-		se.command, se.buffer = copyset.Command{}, nil
+		se.command = copyset.Command{}
+		se.buffer = nil
 	}()
 	if err := t.Parse(b); err != nil {
 		return fmt.Errorf("chunkrpc: %w", err)
@@ -302,7 +304,8 @@ func signal(c chan struct{}) {
 
 // Next returns the next batch of responses; see stream.Source.
 func (se *session) Next() *stream.Frame {
-	sent, bytes := len(se.sent), 0
+	sent := len(se.sent)
+	bytes := 0
 	for _, r := range se.sent {
 		bytes += length(r)
 		release(r)
@@ -353,7 +356,8 @@ func (se *session) drain() {
 func (se *session) close() {
 	se.mu.Lock()
 	defer se.mu.Unlock()
-	se.mu.closed, se.mu.queue = true, responseQueue{}
+	se.mu.closed = true
+	se.mu.queue = responseQueue{}
 	se.frame.Free()
 	se.frame = nil
 }

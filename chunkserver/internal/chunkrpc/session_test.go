@@ -189,7 +189,8 @@ func TestReads(t *testing.T) {
 		batch.Requests = batch.Requests[:0]
 		for id := uint64(1); id <= 20; id++ {
 			r := writeOf(id, nil)
-			r.Op, r.Length = chunkv1.Op_OP_READ, uint32(id)*layout.BlockSize
+			r.Op = chunkv1.Op_OP_READ
+			r.Length = uint32(id) * layout.BlockSize
 			batch.Requests = append(batch.Requests, r)
 		}
 		p.send(t, batch)
@@ -261,7 +262,8 @@ func TestHeavyBatch(t *testing.T) {
 		const n = 20
 		for id := uint64(1); id <= n; id++ {
 			r := writeOf(id, nil)
-			r.Op, r.Length = chunkv1.Op_OP_READ, readMax
+			r.Op = chunkv1.Op_OP_READ
+			r.Length = readMax
 			batch.Requests = append(batch.Requests, r)
 		}
 		batch.Requests[2].Length = inlineReadMax // which is the last to be begun

@@ -22,7 +22,8 @@ func TestShared(t *testing.T) {
 		volume uint64
 		shared bool
 	}{{0, 9, false}, {1, 9, false}, {1, 7, true}, {0, 9, true}, {0, 9, false}, {1, 9, true}, {1, 9, false}} {
-		w, p := writeOf(uint64(i+1), make([]byte, 4096)), clients[step.client]
+		w := writeOf(uint64(i+1), make([]byte, 4096))
+		p := clients[step.client]
 		w.Volume = step.volume
 		p.send(t, &chunkv1.Requests{Version: 1, Requests: []*chunkv1.Request{w}})
 		if r, err := p.recv(); err != nil || r.GetResponses()[0].GetShared() != step.shared {

@@ -61,7 +61,8 @@ func (c *Command) base() layout.Base {
 
 // runBase runs one of these ops on a volume that is not deleted.
 func (s *State) runBase(c *Command, d Data) (Outcome, error) {
-	id, n := c.Chunk.Volume, uint64(c.Seq)
+	id := c.Chunk.Volume
+	n := uint64(c.Seq)
 	var now cuts
 	if v := s.volumes[id]; v != nil {
 		now = v.cuts
@@ -102,9 +103,12 @@ func (s *State) rebase(id layout.VolumeID, n uint64, base layout.Base, d Data) e
 	}
 	v := s.volume(id)
 	old := v.cuts.base
-	v.cuts.last, v.cuts.rebased, v.cuts.base = free, n, base
+	v.cuts.last = free
+	v.cuts.rebased = n
+	v.cuts.base = base
 	s.bytes -= v.bytes
-	v.exchanges, v.bytes = nil, 0 // their blocks have changed
+	v.exchanges = nil
+	v.bytes = 0 // their blocks have changed
 	s.users.add(base)
 	s.release(old, d)
 	return nil
@@ -142,10 +146,12 @@ func (s *State) deleteData(id layout.VolumeID, d Data) error {
 	if v == nil {
 		return d.DeleteVolume(id)
 	}
-	all, bases := slices.Clone(v.cuts.versions), []layout.Base{v.cuts.base}
+	all := slices.Clone(v.cuts.versions)
+	bases := []layout.Base{v.cuts.base}
 	foreign := 0 // the users of its versions, without its own
 	for _, x := range all {
-		bases, foreign = append(bases, x.base), foreign+s.users[layout.Base{Volume: id, Version: x.number}]
+		bases = append(bases, x.base)
+		foreign += s.users[layout.Base{Volume: id, Version: x.number}]
 	}
 	for _, b := range bases {
 		if b.Volume == id {

@@ -24,19 +24,26 @@ func baseCommand(line string) *Command {
 	c := &Command{Chunk: layout.ChunkID{Volume: id}, Seq: n}
 	switch op {
 	case "hold", "drop":
-		c.Op, c.Chunk.Volume, c.Payload = opNames[op], 0, cut.Volumes([]layout.VolumeID{id})
+		c.Op = opNames[op]
+		c.Chunk.Volume = 0
+		c.Payload = cut.Volumes([]layout.VolumeID{id})
 	case "rebase":
-		c.Op, c.Payload = OpRebase, cut.Base(base)
+		c.Op = OpRebase
+		c.Payload = cut.Base(base)
 	case "lose":
-		c.Op, c.Payload = OpLose, cut.Base(layout.LostBase(oneBlock))
+		c.Op = OpLose
+		c.Payload = cut.Base(layout.LostBase(oneBlock))
 	case "miss":
-		c.Op, c.Payload = OpLose, cut.Base(layout.LostVersionBase(oneBlock))
+		c.Op = OpLose
+		c.Payload = cut.Base(layout.LostVersionBase(oneBlock))
 	case "detach":
 		c.Op = OpDetach
 	case "fill":
-		c.Op, c.Length = OpFill, layout.BlockSize
+		c.Op = OpFill
+		c.Length = layout.BlockSize
 	case "delete":
-		c.Op, c.Access = OpDeleteVolume, layout.DeletedAccess
+		c.Op = OpDeleteVolume
+		c.Access = layout.DeletedAccess
 	}
 	return c
 }
@@ -83,7 +90,8 @@ func TestBases(t *testing.T) {
 		for _, want := range steps {
 			line, _, _ := strings.Cut(want, ":")
 			before := x.s.Marshal()
-			x.m.fail, x.m.calls = true, nil
+			x.m.fail = true
+			x.m.calls = nil
 			out, err := x.apply(baseCommand(line))
 			x.m.fail = false
 			if err != nil {

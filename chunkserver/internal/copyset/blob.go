@@ -152,7 +152,8 @@ func Unmarshal(b []byte) (*State, error) {
 	if len(b) < 5 || layout.CRC(b[:len(b)-4]) != binary.LittleEndian.Uint32(b[len(b)-4:]) {
 		return nil, fmt.Errorf("%w: checksum", errBlob)
 	}
-	d, version := decoder{b: b[1 : len(b)-4]}, b[0]&^blobSalvaged
+	d := decoder{b: b[1 : len(b)-4]}
+	version := b[0] &^ blobSalvaged
 	s := New(nil, d.u(), d.u())
 	s.members = d.members()
 	for range d.count(4) {
@@ -256,7 +257,8 @@ type decoder struct {
 func (d *decoder) u() uint64 {
 	v, n := binary.Uvarint(d.b)
 	if n <= 0 || d.bad {
-		d.bad, d.b = true, nil
+		d.bad = true
+		d.b = nil
 		return 0
 	}
 	d.b = d.b[n:]
@@ -275,7 +277,8 @@ func (d *decoder) bool() bool { return d.byte() == 1 }
 
 func (d *decoder) bytes(n int) []byte {
 	if d.bad || len(d.b) < n {
-		d.bad, d.b = true, nil
+		d.bad = true
+		d.b = nil
 		return nil
 	}
 	p := d.b[:n]
@@ -287,7 +290,8 @@ func (d *decoder) bytes(n int) []byte {
 func (d *decoder) count(size uint64) uint64 {
 	n := d.u()
 	if n > uint64(len(d.b))/size {
-		d.bad, d.b = true, nil
+		d.bad = true
+		d.b = nil
 		return 0
 	}
 	return n

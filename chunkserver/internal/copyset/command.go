@@ -129,7 +129,8 @@ func (c *Command) Validate() error {
 	if c.Access == layout.DeletedAccess && c.Op != OpDeleteVolume {
 		return errors.New("access generation of a deleted volume")
 	}
-	want, sequenced := uint64(0), true
+	want := uint64(0)
+	sequenced := true
 	switch c.Op {
 	case OpWrite:
 		want = uint64(c.Length)

@@ -49,13 +49,16 @@ func TestCommandVersion(t *testing.T) {
 
 func TestCommandValidate(t *testing.T) {
 	for name, change := range map[string]func(*Command){
-		"no volume":            func(c *Command) { c.Chunk.Volume = 0 },
-		"no seq":               func(c *Command) { c.Seq = 0 },
-		"no epoch":             func(c *Command) { c.Fence.Epoch = 0 },
-		"no initiator":         func(c *Command) { c.Initiator = 0 },
-		"access of a deleted":  func(c *Command) { c.Access = layout.DeletedAccess },
-		"odd offset":           func(c *Command) { c.Offset = 100 },
-		"no length":            func(c *Command) { c.Length, c.Payload = 0, nil },
+		"no volume":           func(c *Command) { c.Chunk.Volume = 0 },
+		"no seq":              func(c *Command) { c.Seq = 0 },
+		"no epoch":            func(c *Command) { c.Fence.Epoch = 0 },
+		"no initiator":        func(c *Command) { c.Initiator = 0 },
+		"access of a deleted": func(c *Command) { c.Access = layout.DeletedAccess },
+		"odd offset":          func(c *Command) { c.Offset = 100 },
+		"no length": func(c *Command) {
+			c.Length = 0
+			c.Payload = nil
+		},
 		"beyond the chunk":     func(c *Command) { c.Offset = chunkSizeMax },
 		"less payload":         func(c *Command) { c.Payload = c.Payload[512:] },
 		"a checksum too many":  func(c *Command) { c.CRCs = append(c.CRCs, 1) },

@@ -126,10 +126,12 @@ func (s *State) hold(n uint64, ids []layout.VolumeID, index uint64, d Data) (Out
 			s.drop(id, earlier, d)
 		}
 		v := s.volume(id)
-		v.cuts.last, v.cuts.versions = n, append(v.cuts.versions, version{number: n, index: index, base: v.cuts.base})
+		v.cuts.last = n
+		v.cuts.versions = append(v.cuts.versions, version{number: n, index: index, base: v.cuts.base})
 		s.users.add(v.cuts.base)
 		s.bytes += versionBytes
-		s.holds[id], s.stale[id] = n, struct{}{}
+		s.holds[id] = n
+		s.stale[id] = struct{}{}
 	}
 	return Outcome{Code: OK}, nil
 }
@@ -238,7 +240,8 @@ func (d *decoder) cuts(c *cuts, bases bool) (held uint64) {
 			v.base, v.dropped = d.base(), d.bool()
 		}
 		d.bad = d.bad || v.number <= held || v.number > c.last || !v.base.Before(v.number)
-		c.versions, held = append(c.versions, v), v.number
+		c.versions = append(c.versions, v)
+		held = v.number
 	}
 	holds := d.bool()
 	if bases {

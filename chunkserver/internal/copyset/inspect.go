@@ -46,7 +46,8 @@ func (s *State) Inspect(first layout.VolumeID, limit int) (out []VolumeInfo, nex
 			one.Base, one.Lost = s.describe(x.base)
 			info.Versions = append(info.Versions, one)
 		}
-		out, limit = append(out, info), limit-1-len(info.Versions)
+		out = append(out, info)
+		limit = limit - 1 - len(info.Versions)
 	}
 	return out, 0
 }

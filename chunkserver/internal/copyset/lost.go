@@ -44,7 +44,8 @@ func (s *State) loseVersion(id layout.VolumeID, n uint64, base layout.Base, d Da
 		s.drop(id, earlier, d)
 	}
 	c := &s.volume(id).cuts
-	c.last, c.versions = n, append(c.versions, version{number: n, base: base})
+	c.last = n
+	c.versions = append(c.versions, version{number: n, base: base})
 	s.bytes += versionBytes
 	return Outcome{Code: OK}, nil
 }

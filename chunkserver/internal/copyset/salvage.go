@@ -61,7 +61,8 @@ func (c *Salvage) Raft() *raftpb.ConfChangeV2 {
 
 // SalvageOf returns the salvage in a configuration change, or nil if it is an ordinary change.
 func SalvageOf(cc *raftpb.ConfChangeV2) *Salvage {
-	b, le := cc.GetContext(), binary.LittleEndian
+	b := cc.GetContext()
+	le := binary.LittleEndian
 	if len(b) != salvageBytes || b[0] != salvageVersion {
 		return nil
 	}
@@ -85,7 +86,8 @@ func (s *State) salvage(c *Salvage, term uint64) {
 		Conf:         &raftpb.ConfState{Voters: []uint64{uint64(c.Peer)}, AutoLeave: new(false)},
 		Chunkservers: map[layout.PeerID]layout.ChunkserverID{c.Peer: c.Chunkserver},
 	}
-	s.salvaged, s.view = Salvaged{Number: c.Number, Term: term, Closed: true}, nil
+	s.salvaged = Salvaged{Number: c.Number, Term: term, Closed: true}
+	s.view = nil
 }
 
 // Salvaged returns the copyset's last salvage.
@@ -113,7 +115,8 @@ func (s *State) open(number uint64) Outcome {
 	if number != s.salvaged.Number {
 		return Outcome{Code: StaleCut, Cut: s.salvaged.Number}
 	}
-	s.salvaged.Closed, s.view = false, nil
+	s.salvaged.Closed = false
+	s.view = nil
 	return Outcome{Code: OK}
 }
 

@@ -28,7 +28,8 @@ func TestSalvage(t *testing.T) {
 		if err != nil || res.Outcome.Code != want {
 			t.Fatalf("op %d: %v, %v", c.Op, res.Outcome.Code, err)
 		}
-		live, b := s.View().Salvaged(), s.Marshal()
+		live := s.View().Salvaged()
+		b := s.Marshal()
 		for n := range b {
 			if _, err := Unmarshal(b[:n]); err == nil {
 				t.Fatalf("%d of %d bytes were accepted", n, len(b))

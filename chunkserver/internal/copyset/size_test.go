@@ -68,7 +68,8 @@ func TestGrows(t *testing.T) {
 				apply(c)
 			}
 		}
-		least, took := x.s.Size(), 0
+		least := x.s.Size()
+		took := 0
 		for i := range 5000 {
 			c := cl.command()
 			switch i % 10 {

@@ -113,7 +113,8 @@ func (s *State) Apply(index, term uint64, data []byte, d Data) (Result, error) {
 		case err != nil:
 			res.Outcome = Outcome{Code: Invalid}
 		case c.Op == OpDigest:
-			res.Outcome, res.Digest = Outcome{Code: OK}, true
+			res.Outcome = Outcome{Code: OK}
+			res.Digest = true
 		case c.Op == OpOpen:
 			res.Outcome = s.open(uint64(c.Seq))
 		case s.salvaged.Rejects(&c):
@@ -291,9 +292,13 @@ func (s *State) deleteVolume(id layout.VolumeID, d Data) (Outcome, error) {
 	}
 	v := s.volume(id)
 	s.pairs -= len(v.initiators)
-	s.bytes, v.bytes = s.bytes-v.counted(), 0
+	s.bytes -= v.counted()
+	v.bytes = 0
 	delete(s.holds, id)
-	v.deleted, v.access, v.initiators, v.exchanges = true, layout.DeletedAccess, nil, nil
+	v.deleted = true
+	v.access = layout.DeletedAccess
+	v.initiators = nil
+	v.exchanges = nil
 	s.stale[id] = struct{}{}
 	return Outcome{Code: OK, Access: layout.DeletedAccess}, nil
 }
@@ -313,7 +318,8 @@ func (v *volume) mutate(ini *initiator, c *Command, held uint64, d Data) (Outcom
 	case held != 0:
 		return Outcome{Code: Held, Cut: held}, nil
 	}
-	out, err := Outcome{Code: OK}, error(nil)
+	out := Outcome{Code: OK}
+	err := error(nil)
 	switch c.Op {
 	case OpWrite:
 		err = d.Write(c.Chunk, c.Offset, c.Payload, c.CRCs)

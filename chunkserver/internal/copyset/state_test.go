@@ -88,7 +88,8 @@ func (x *machine) line(t *testing.T, line string) string {
 	case OpCompareAndWrite:
 		c.Payload = append(sector(was), sector(data)...)
 	case OpHold, OpKeep, OpDrop:
-		c.Chunk.Volume, c.Payload = 0, cut.Volumes([]layout.VolumeID{1, 2})
+		c.Chunk.Volume = 0
+		c.Payload = cut.Volumes([]layout.VolumeID{1, 2})
 	case OpAbandon:
 		c.Chunk.Volume = 0
 	}
@@ -192,7 +193,8 @@ func TestReplicas(t *testing.T) {
 	first := seedBase(t)
 	for seed := first; seed < first+20; seed++ {
 		rng := rand.New(rand.NewPCG(seed, 1))
-		a, b := &machine{New(founding(), 1, 1), newMem()}, &machine{New(founding(), 1, 1), newMem()}
+		a := &machine{New(founding(), 1, 1), newMem()}
+		b := &machine{New(founding(), 1, 1), newMem()}
 		for i := range 300 {
 			c := randomCommand(rng)
 			x, err1 := a.apply(c)
@@ -224,7 +226,8 @@ func TestSwapsHaveOneOrder(t *testing.T) {
 			Fence: layout.Fence{Epoch: 1}, Access: 1, Seq: layout.Seq(seq), Payload: append(sector(""), sector("locked")...),
 		}
 	}
-	a, b := &machine{New(founding(), 1, 1), newMem()}, &machine{New(founding(), 1, 1), newMem()}
+	a := &machine{New(founding(), 1, 1), newMem()}
+	b := &machine{New(founding(), 1, 1), newMem()}
 	for i := range swapsMax + 3 {
 		for _, x := range []*machine{a, b} {
 			if out, err := x.apply(swapAt(50 - i)); out.Code != OK || err != nil {

@@ -96,7 +96,8 @@ func (w *window) raise(low layout.Seq) {
 		word, bit := w.at(seq)
 		step := layout.Seq(1)
 		if bit == 1 && end-seq >= wordPlaces {
-			bit, step = ^uint64(0), wordPlaces
+			bit = ^uint64(0)
+			step = wordPlaces
 		}
 		w.n -= bits.OnesCount64(*word & bit)
 		*word &^= bit

@@ -175,7 +175,8 @@ func (c *Defragmenter) survey(ctx context.Context) (worst []candidate) {
 				}
 				continue
 			}
-			s.Blocks, s.Pieces = s.Blocks+int64(x.Blocks), s.Pieces+int64(x.Pieces)
+			s.Blocks += int64(x.Blocks)
+			s.Pieces += int64(x.Pieces)
 			if n := x.Pieces - x.Least; n >= scatteredMin {
 				s.Scattered++
 				if x := (candidate{id, ch, n, x.Changes}); !c.stuck[x] {
@@ -229,7 +230,8 @@ func (c *Defragmenter) round(ctx context.Context, found []candidate) (blocks int
 			c.stuck[x] = true
 			continue
 		}
-		chunks, blocks = chunks+1, blocks+n
+		chunks++
+		blocks += n
 	}
 	if blocks > 0 {
 		c.cfg.Logger.Info("defragmented", zap.Int("chunks", chunks), zap.Int("blocks", blocks))

@@ -165,7 +165,8 @@ func TestDamagedBlock(t *testing.T) {
 		first := d.scatter(cs, chunk(0), 1)[:layout.BlockSize]
 		f, err := d.fs.Open("/disk/store/blocks", vfs.ReadWrite)
 		d.must(err)
-		p, off := make([]byte, layout.BlockSize), int64(0)
+		p := make([]byte, layout.BlockSize)
+		off := int64(0)
 		for !bytes.Equal(p, first) {
 			off += layout.BlockSize
 			_, err = f.ReadAt(p, off)
@@ -185,7 +186,9 @@ func TestDamagedBlock(t *testing.T) {
 func TestCompact(t *testing.T) {
 	const rate = mib / 2
 	run(t, rate, func(d *testDisk, c *Defragmenter, cs *blockstore.Copyset) {
-		well, worst, bad := d.scatter(cs, chunk(0), chunkBlocks), d.scatter(cs, chunk(1), 1), d.scatter(cs, chunk(2), 4)
+		well := d.scatter(cs, chunk(0), chunkBlocks)
+		worst := d.scatter(cs, chunk(1), 1)
+		bad := d.scatter(cs, chunk(2), 4)
 		time.Sleep(settle + time.Second)
 		if s := c.Stats(); s.Surveys != 1 || s.Blocks != 3*chunkBlocks || s.Scattered != 2 || s.PiecesPerMiB() < 50 || s.Moved != 0 {
 			t.Errorf("after the first survey: %+v", s)

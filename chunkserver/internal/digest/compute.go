@@ -82,7 +82,9 @@ func (r *Result) versions(ctx context.Context, c Content) error {
 	if versions == nil {
 		return err
 	}
-	h, le, present := sha256.New(), binary.LittleEndian, len(r.Chunks)
+	h := sha256.New()
+	le := binary.LittleEndian
+	present := len(r.Chunks)
 	var cur *Chunk
 	var b []byte
 	err = c.Differences(versions, func(d blockstore.Difference) bool {
@@ -92,7 +94,8 @@ func (r *Result) versions(ctx context.Context, c Content) error {
 			}
 			i, found := slices.BinarySearchFunc(r.Chunks[:present], Chunk{ID: d.Chunk}, byID)
 			if !found {
-				i, r.Chunks = len(r.Chunks), append(r.Chunks, Chunk{ID: d.Chunk})
+				i = len(r.Chunks)
+				r.Chunks = append(r.Chunks, Chunk{ID: d.Chunk})
 			}
 			cur = &r.Chunks[i]
 			_, _ = h.Write(cur.Sum[:]) // never fails

@@ -32,7 +32,9 @@ func markerOn(t *testing.T, root, dir string, m mounts) *Marker {
 }
 
 func TestUnmounted(t *testing.T) {
-	known, other, none := [16]byte{1}, [16]byte{2}, [16]byte{}
+	known := [16]byte{1}
+	other := [16]byte{2}
+	none := [16]byte{}
 	disk := mounts{"srv/disk": 2}
 	for _, c := range []struct {
 		name, dir   string

@@ -88,7 +88,8 @@ func (d *Disk) SetPurgePossible(possible bool) { d.purge.Store(possible) }
 // Spend records that n bytes are being written. It returns true if they may exceed the available space. Writes then
 // wait, and Poll must be called soon.
 func (d *Disk) Spend(n int64) bool {
-	spent, upto := d.spent.Add(n), d.upto.Load()
+	spent := d.spent.Add(n)
+	upto := d.upto.Load()
 	return upto > 0 && spent > upto && d.verdict.CompareAndSwap(uint32(Open), uint32(Low))
 }
 
@@ -125,7 +126,8 @@ func (d *Disk) Report(leaders int) Report {
 
 // marginReport divides the margin among the leaders, from one margin before growth stops.
 func (d *Disk) marginReport(leaders int64) Margin {
-	spent, margin := d.spent.Load(), d.margin.Load()
+	spent := d.spent.Load()
+	margin := d.margin.Load()
 	free := d.end.Load() - spent
 	if margin == 0 || free >= 2*margin {
 		return Margin{}

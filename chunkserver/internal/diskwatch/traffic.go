@@ -28,7 +28,9 @@ func (f *flow) rate(span int, now time.Duration) Rate {
 	l, operations, bytes := &f.last[span], f.operations.Load(), f.bytes.Load()
 	seconds := max(now-l.at, time.Millisecond).Seconds()
 	r := Rate{float64(operations-l.operations) / seconds, float64(bytes-l.bytes) / seconds}
-	l.operations, l.bytes, l.at = operations, bytes, now
+	l.operations = operations
+	l.bytes = bytes
+	l.at = now
 	return r
 }
 

@@ -172,7 +172,8 @@ func (w *Watch) leave(op operation, h *histogram) {
 
 // tick ends a span. Time beyond stepMax since the last tick is discounted.
 func (w *Watch) tick() {
-	b, at := w.beat.Load(), time.Since(w.start)
+	b := w.beat.Load()
+	at := time.Since(w.start)
 	w.beat.Store(&beat{at: at, lost: b.lost + max(0, at-b.at-stepMax)})
 	w.last[w.at], w.lastReads[w.at] = w.syncs.take(), w.reads.take()
 	for i, n := range w.last[w.at] {

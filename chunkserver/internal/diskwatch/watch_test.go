@@ -39,7 +39,10 @@ func (g *gate) inject(op vfs.Op) vfs.Fault {
 func (g *gate) hold(base string, kind vfs.OpKind) (seen chan struct{}, release func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.base, g.kind, g.open, g.seen = base, kind, make(chan struct{}), make(chan struct{})
+	g.base = base
+	g.kind = kind
+	g.open = make(chan struct{})
+	g.seen = make(chan struct{})
 	return g.seen, func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()

@@ -93,7 +93,8 @@ func (c *checker) agree() error {
 		if p.State != peerlist.Live {
 			continue
 		}
-		s, g := data[id], logs[id]
+		s := data[id]
+		g := logs[id]
 		wrong := func(part, format string, args ...any) {
 			c.found(Finding{Part: part, Copyset: id, Text: fmt.Sprintf(format, args...)})
 		}

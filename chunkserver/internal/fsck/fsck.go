@@ -193,7 +193,8 @@ func (c *checker) identity() error {
 		c.found(Finding{Part: PartIdentity, Text: err.Error()})
 	} else {
 		cluster := c.id.Cluster()
-		c.report.Chunkserver, c.report.Cluster = c.id.Chunkserver(), fmt.Sprintf("%x", cluster[:])
+		c.report.Chunkserver = c.id.Chunkserver()
+		c.report.Cluster = fmt.Sprintf("%x", cluster[:])
 	}
 	if c.peers, err = peerlist.Open(c.fs, c.report.Dir); prevents(err) {
 		return err
@@ -214,7 +215,8 @@ func (c *checker) readLog() error {
 	var corrupt *raftlog.CorruptError
 	switch {
 	case err == nil:
-		c.log, c.report.Segments = in, in.Segments
+		c.log = in
+		c.report.Segments = in.Segments
 		for _, e := range in.Damaged {
 			c.found(Finding{Part: PartLog, Copyset: e.Copyset, Text: e.Error()})
 		}

@@ -53,7 +53,8 @@ func TestPrevented(t *testing.T) {
 		"no permission for the data":     {denied: "/blocks", want: fs.ErrPermission},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m, index := vfs.NewMem(), pebblevfs.NewMem()
+			m := vfs.NewMem()
+			index := pebblevfs.NewMem()
 			id, err := heartbeat.OpenIdentity(m, dir)
 			if err = errors.Join(err, id.Claim([16]byte{3}, 7)); err != nil {
 				t.Fatal(err)

@@ -204,7 +204,8 @@ func (w *Writer) Run(ctx context.Context) {
 			w.retry(ctx)
 		}
 		w.mu.Lock()
-		w.batch, w.mu.queue = w.mu.queue, w.spare[:0]
+		w.batch = w.mu.queue
+		w.mu.queue = w.spare[:0]
 		w.mu.Unlock()
 		if len(w.batch) == 0 {
 			w.spare = w.batch
@@ -244,7 +245,8 @@ func (w *Writer) compactDue() bool { return w.clock.Now()-w.compacted >= compact
 func (w *Writer) take(reqs []request, most int) int {
 	clear(w.updates)
 	w.updates = w.updates[:0]
-	size, limit := 0, min(appendBytesMax, w.log.BatchBytes())
+	size := 0
+	limit := min(appendBytesMax, w.log.BatchBytes())
 	for i := range reqs[:min(most, len(reqs))] {
 		size += raftlog.UpdateOverhead
 		for _, e := range reqs[i].update.Entries {
@@ -268,14 +270,16 @@ func (w *Writer) write(ctx context.Context, reqs []request) {
 		if alone > 0 {
 			most = 1
 		}
-		n, err := w.take(reqs, most), w.failure
+		n := w.take(reqs, most)
+		err := w.failure
 		if err == nil {
 			err = w.log.Append(w.updates)
 		}
 		var bug *raftlog.UpdateError
 		switch {
 		case errors.As(err, new(*raftlog.NoSpaceError)):
-			w.why, alone = err, 0
+			w.why = err
+			alone = 0
 			if by := w.sift(reqs); len(by) < len(reqs) {
 				reqs = by
 				continue
@@ -332,14 +336,16 @@ func (w *Writer) compact() {
 	if w.failure != nil || !needed && !truncated {
 		return
 	}
-	steps, compact := compactStepsMax, w.log.Compact
+	steps := compactStepsMax
+	compact := w.log.Compact
 	switch {
 	case !needed:
 		compact = w.log.CompactUnused
 	case w.short(): // a replica that waits for space cannot truncate its log, and must not block the others
 		compact = w.log.CompactPinned
 	case w.log.Length() > pinnedTimes*w.segments:
-		steps, compact = 1, w.log.CompactPinned
+		steps = 1
+		compact = w.log.CompactPinned
 	}
 	for range steps {
 		c, err := compact()

@@ -87,7 +87,8 @@ func (w *Writer) store(ctx context.Context) {
 		var batch []*aside
 		w.mu.Lock()
 		if w.mu.unsynced < unsyncedMax || ended {
-			batch, w.mu.toStore = w.mu.toStore, nil
+			batch = w.mu.toStore
+			w.mu.toStore = nil
 		}
 		for _, a := range batch {
 			a.loaded = true
@@ -126,7 +127,9 @@ func (w *Writer) sync(ctx context.Context) {
 			if w.mu.unsynced >= unsyncedMax {
 				w.storeBell.Ring()
 			}
-			batch, w.mu.toSync, w.mu.unsynced = w.mu.toSync, nil, 0
+			batch = w.mu.toSync
+			w.mu.toSync = nil
+			w.mu.unsynced = 0
 		}
 		updates := updatesOf(batch)
 		w.mu.Unlock()
@@ -140,7 +143,8 @@ func (w *Writer) sync(ctx context.Context) {
 		w.log.SyncTails(updates)
 		w.mu.Lock()
 		for i, a := range batch {
-			a.update, a.ready = updates[i], true
+			a.update = updates[i]
+			a.ready = true
 		}
 		w.mu.queue = w.mu.pass(w.mu.queue)
 		w.mu.Unlock()

@@ -12,7 +12,8 @@ import (
 // TestKeepsAllAddresses: the directory keeps each address of the largest cluster, also after chunkservers were replaced.
 func TestKeepsAllAddresses(t *testing.T) {
 	const largest = 10000
-	fs, listed := vfs.NewMem(), map[layout.ChunkserverID]string{}
+	fs := vfs.NewMem()
+	listed := map[layout.ChunkserverID]string{}
 	learn := func(addresses map[layout.ChunkserverID]string) {
 		t.Helper()
 		i, err := OpenIdentity(fs, "d")

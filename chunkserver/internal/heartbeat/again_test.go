@@ -11,7 +11,8 @@ import (
 
 // TestRegistersAgainWithPosition: a process that has to register again reports how far its log has come, and its origin.
 func TestRegistersAgainWithPosition(t *testing.T) {
-	m, position := &fakeMeta{cluster: [16]byte{9}, beatErr: status.Error(codes.NotFound, "register first")}, uint64(20)
+	m := &fakeMeta{cluster: [16]byte{9}, beatErr: status.Error(codes.NotFound, "register first")}
+	position := uint64(20)
 	i := run(t, vfs.NewMem(), &position)
 	if err := Register(t.Context(), m, i, config(), 1); err != nil {
 		t.Fatal(err)

@@ -62,7 +62,8 @@ func TestStuckDisk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m, h := &fakeMeta{cluster: [16]byte{9}}, &fakeHost{}
+	m := &fakeMeta{cluster: [16]byte{9}}
+	h := &fakeHost{}
 	if err := Register(t.Context(), m, i, config(), 100); err != nil {
 		t.Fatal(err)
 	}

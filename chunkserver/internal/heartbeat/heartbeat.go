@@ -527,7 +527,8 @@ func (b *Beat) order(ctx context.Context, o *metav1.Order) error {
 
 // distrust stops a replica, unless the digest cited in the order is not the one it computed.
 func (b *Beat) distrust(id layout.CopysetID, o *metav1.DistrustReplica) error {
-	peer, of := layout.PeerID(o.GetPeer()), o.GetDigest()
+	peer := layout.PeerID(o.GetPeer())
+	of := o.GetDigest()
 	own := b.cfg.Digest(id)
 	if own != nil && own.Peer == peer && own.Index == of.GetIndex() && own.Format == of.GetFormat() && !bytes.Equal(own.Sum[:], of.GetSum()) {
 		return fmt.Errorf("chunkserver: peer %d of copyset %d had another digest at index %d", peer, id, own.Index)

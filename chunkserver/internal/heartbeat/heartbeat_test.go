@@ -196,7 +196,8 @@ func newBeat(t *testing.T) (*Beat, *fakeMeta, *fakeHost, *vfs.Mem) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m, h := &fakeMeta{cluster: [16]byte{9}}, &fakeHost{}
+	m := &fakeMeta{cluster: [16]byte{9}}
+	h := &fakeHost{}
 	if err := i.Claim(m.cluster, 7); err != nil {
 		t.Fatal(err)
 	}
@@ -326,7 +327,9 @@ type quietHost struct {
 
 func (h *quietHost) Reports() []multiraft.Report {
 	r := h.fakeHost.Reports()
-	r[0].Peer, r[0].QuietPeriod, r[0].Applied = h.peer, h.still, h.applied
+	r[0].Peer = h.peer
+	r[0].QuietPeriod = h.still
+	r[0].Applied = h.applied
 	return r
 }
 
@@ -357,10 +360,16 @@ func TestQuietReport(t *testing.T) {
 		t.Error("it is made anew although nothing has changed")
 	}
 	for what, change := range map[string]func(){
-		"it was awake":   func() { h.still, h.applied = h.still+2, h.applied+1 },
+		"it was awake": func() {
+			h.still += 2
+			h.applied++
+		},
 		"another peer":   func() { h.peer++ },
 		"another digest": func() { sum = &digest.Result{Peer: h.peer, Index: h.applied} },
-		"it is awake":    func() { h.still, h.applied = 0, h.applied+1 },
+		"it is awake": func() {
+			h.still = 0
+			h.applied++
+		},
 	} {
 		change()
 		_, now := told()

@@ -46,7 +46,8 @@ func (l *lostList) confirm() (n uint32, sum uint64) {
 	stored, told := l.lists()
 	for _, id := range told {
 		if _, ok := slices.BinarySearch(stored, id); ok {
-			n, sum = n+1, sum+uint64(id)
+			n++
+			sum += uint64(id)
 		}
 	}
 	return n, sum

@@ -51,7 +51,8 @@ func (i *Identity) Follow(position func() uint64) {
 	var run [8]byte
 	_, _ = rand.Read(run[:]) // never fails
 	o := &i.origin
-	o.run, o.position = max(binary.LittleEndian.Uint64(run[:]), 1), position
+	o.run = max(binary.LittleEndian.Uint64(run[:]), 1)
+	o.position = position
 	if !o.stored {
 		o.at = position()
 	}

@@ -26,7 +26,9 @@ func run(t *testing.T, fs vfs.FS, position *uint64) *Identity {
 
 // TestOrigin: what is told of the log does not rise by what was written while no metaserver took the directory, however often it was started.
 func TestOrigin(t *testing.T) {
-	fs, m, at := vfs.NewMem(), &fakeMeta{cluster: [16]byte{9}}, uint64(0)
+	fs := vfs.NewMem()
+	m := &fakeMeta{cluster: [16]byte{9}}
+	at := uint64(0)
 	expect := func(what string, i *Identity, origin, position uint64) {
 		t.Helper()
 		if run, from, to := i.origin.report(); run == 0 || from != origin || to != position {
@@ -69,7 +71,9 @@ func TestOrigin(t *testing.T) {
 
 // TestNewest: the word of an administrator counts once.
 func TestNewest(t *testing.T) {
-	fs, m, at := vfs.NewMem(), &fakeMeta{cluster: [16]byte{9}}, uint64(5)
+	fs := vfs.NewMem()
+	m := &fakeMeta{cluster: [16]byte{9}}
+	at := uint64(5)
 	register := func(want bool) {
 		t.Helper()
 		if err := Register(t.Context(), m, run(t, fs, &at), config(), 1); err != nil {
@@ -105,7 +109,8 @@ func (u *undecided) RegisterChunkserver(ctx context.Context, r *metav1.RegisterC
 
 // TestUndecided: a chunkserver that may run elsewhere does not start before that is known.
 func TestUndecided(t *testing.T) {
-	at, m := uint64(1), &undecided{fakeMeta: &fakeMeta{cluster: [16]byte{9}}}
+	at := uint64(1)
+	m := &undecided{fakeMeta: &fakeMeta{cluster: [16]byte{9}}}
 	i := run(t, vfs.NewMem(), &at)
 	if err := i.Claim(m.cluster, 7); err != nil {
 		t.Fatal(err)

@@ -19,7 +19,8 @@ import (
 
 // report describes the chunkserver and all its copysets.
 func (b *Beat) report() *metav1.ChunkserverHeartbeatRequest {
-	cluster, d := b.id.Cluster(), b.cfg.Disk()
+	cluster := b.id.Cluster()
+	d := b.cfg.Disk()
 	r := &metav1.ChunkserverHeartbeatRequest{
 		Id: uint64(b.id.Chunkserver()), ClusterId: cluster[:], Address: b.cfg.Address, AdminAddress: b.cfg.AdminAddress,
 		Version: b.cfg.Version, Level: uint32(level.Newest), TimeUnixMs: time.Now().UnixMilli(), ElectionRevision: b.id.Revision(),
@@ -137,7 +138,8 @@ func (c *Config) scrubbing() *metav1.Scrubbing {
 		out.Damaged = append(out.Damaged, &metav1.DamagedBlock{Volume: uint64(f.Volume), Chunk: f.Chunk, Block: f.Block, ContentVersion: f.Version})
 	}
 	if s.Running {
-		out.BeganUnixMs, out.DoneBytes = s.Began.UnixMilli(), uint64(s.Tally.Verified)*layout.BlockSize
+		out.BeganUnixMs = s.Began.UnixMilli()
+		out.DoneBytes = uint64(s.Tally.Verified) * layout.BlockSize
 	}
 	return out
 }
@@ -176,7 +178,9 @@ func copysetReport(g *multiraft.Report) *metav1.CopysetReport {
 		c.SnapshotError = strings.ToValidUTF8(g.SendErr.Error(), "?") // it may quote the receiver
 	}
 	if g.Err != nil {
-		c.Error, c.OutOfSpace, c.ReplicaBytes = g.Err.Error(), g.OutOfSpace, uint64(g.Bytes)
+		c.Error = g.Err.Error()
+		c.OutOfSpace = g.OutOfSpace
+		c.ReplicaBytes = uint64(g.Bytes)
 	}
 	return c
 }

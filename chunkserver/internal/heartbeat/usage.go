@@ -39,7 +39,8 @@ func (u *usages) begin() {
 	if u.reported == nil {
 		u.reported = map[layout.CopysetID]reportedUsage{}
 	}
-	u.inFlight, u.room = map[layout.CopysetID]reportedUsage{}, usageMax
+	u.inFlight = map[layout.CopysetID]reportedUsage{}
+	u.room = usageMax
 }
 
 // due reports whether the heartbeat should carry a copyset's usage.

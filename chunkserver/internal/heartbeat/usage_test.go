@@ -56,7 +56,8 @@ func TestUsages(t *testing.T) {
 			known[g.Copyset] = map[layout.VolumeID]int64{7: 7} // the next leader's
 		case 1:
 			if !g.Leading {
-				g.Leading, g.Term = true, g.Term+1
+				g.Leading = true
+				g.Term++
 			}
 		case 2:
 			g.Term++ // was another's for less than a heartbeat

@@ -9,7 +9,9 @@ import (
 
 // majority is the quorum of peers 1 to 3.
 func majority(reached func(layout.PeerID) uint64) uint64 {
-	a, b, c := reached(1), reached(2), reached(3)
+	a := reached(1)
+	b := reached(2)
+	c := reached(3)
 	return max(min(a, b), min(a, c), min(b, c))
 }
 

@@ -90,12 +90,16 @@ func TestLargeWritesInFlight(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const inflight, size = 512 << 10, largeBlocks * (layout.BlockSize + 8)
-		c := newCluster(t, 3, func(cfg *Config) { cfg.MessageBytes, cfg.InflightBytes = 128<<10, inflight })
+		c := newCluster(t, 3, func(cfg *Config) {
+			cfg.MessageBytes = 128 << 10
+			cfg.InflightBytes = inflight
+		})
 		c.found(1, 2, 3)
 		c.retry(c.large(0, 1))
 		c.equal(1, 2, 3)
 		lead := c.leader()
-		silent, sent := lead%3+1, map[uint64]int64{} // by term
+		silent := lead%3 + 1
+		sent := map[uint64]int64{} // by term
 		c.net.cut(silent, lead, true)
 		c.net.lose(func(to layout.ChunkserverID, m *raftpb.Message) bool {
 			if to == silent {

@@ -257,9 +257,16 @@ func (c *cluster) start(id layout.ChunkserverID) {
 	}
 	s.store = s.openStore(c.t)
 	cfg := Default()
-	cfg.Self, cfg.Log, cfg.Store, cfg.Transport = id, s.log, s.store, &port{c.net, id}
-	cfg.FS, cfg.Dir, cfg.Workers, cfg.Appliers = s.fs, "store", 2, 2
-	cfg.Tick, cfg.SpaceMargin = testTick, 0
+	cfg.Self = id
+	cfg.Log = s.log
+	cfg.Store = s.store
+	cfg.Transport = &port{c.net, id}
+	cfg.FS = s.fs
+	cfg.Dir = "store"
+	cfg.Workers = 2
+	cfg.Appliers = 2
+	cfg.Tick = testTick
+	cfg.SpaceMargin = 0
 	if c.tune != nil {
 		c.tune(&cfg)
 	}
@@ -267,7 +274,8 @@ func (c *cluster) start(id layout.ChunkserverID) {
 		c.t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	s.stop, s.done = cancel, make(chan struct{})
+	s.stop = cancel
+	s.done = make(chan struct{})
 	go func() {
 		defer close(s.done)
 		if err := s.host.Run(ctx); err != nil {
@@ -280,7 +288,8 @@ func (c *cluster) start(id layout.ChunkserverID) {
 func (s *server) openStore(t *testing.T) *blockstore.Store {
 	t.Helper()
 	opts := blockstore.Options{IndexFS: wrapIndex(s.index), GrowStep: 4 << 20, DeferredBytes: s.deferred}
-	opts.Capacity, opts.Reserve = cmp.Or(s.capacity, 256<<20), s.reserve
+	opts.Capacity = cmp.Or(s.capacity, 256<<20)
+	opts.Reserve = s.reserve
 	st, err := blockstore.Open(wrapFS(s.fs), "store", blockstore.Identity{Cluster: [16]byte{1}, Chunkserver: s.id}, opts)
 	if err != nil {
 		t.Fatal(err)

@@ -41,14 +41,18 @@ func TestCutBeforeRaftHears(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) {
 			p := &heldPort{cfg.Transport, make(chan struct{}, 1), make(chan struct{}), make(chan struct{})}
 			ports[cfg.Self], cfg.Transport = p, p
-			cfg.CheckpointEvery, cfg.QuietTicks = time.Hour, 0
+			cfg.CheckpointEvery = time.Hour
+			cfg.QuietTicks = 0
 		})
 		c.found(1, 2, 3)
 		c.retry(c.command(0, 1))
 		c.equal(1, 2, 3)
 		at := c.leader()%3 + 1
-		g, h, p := c.group(at), c.servers[at].host, ports[at]
-		before, term := g.Applied(), g.Report().Term
+		g := c.group(at)
+		h := c.servers[at].host
+		p := ports[at]
+		before := g.Applied()
+		term := g.Report().Term
 		applier := make(chan struct{})
 		var wg sync.WaitGroup
 		wg.Go(func() { _ = g.Own(c.ctx(), func(*blockstore.Copyset) error { <-applier; return nil }) })

@@ -32,7 +32,8 @@ func TestImageCarriesDamage(t *testing.T) {
 		})
 		c.found(1)
 		first := c.command(0, 7)
-		ch, clone := first.Chunk, layout.ChunkID{Volume: first.Chunk.Volume + 1, Index: first.Chunk.Index}
+		ch := first.Chunk
+		clone := layout.ChunkID{Volume: first.Chunk.Volume + 1, Index: first.Chunk.Index}
 		c.retry(first)
 		for _, op := range []copyset.Op{copyset.OpHold, copyset.OpKeep} {
 			c.retry(copyset.Command{Op: op, Seq: 1, Payload: cut.Volumes([]layout.VolumeID{ch.Volume})})

@@ -23,7 +23,8 @@ func (c *cluster) damageState(id layout.ChunkserverID, set layout.CopysetID) {
 	if _, err := f.ReadAt(b, 0); err != nil {
 		c.t.Fatal(err)
 	}
-	le, at := binary.LittleEndian, 0
+	le := binary.LittleEndian
+	at := 0
 	for i := 4096; i+header < len(b); i += 8 {
 		if b[i+8] == state && le.Uint32(b[i+4:]) == 24 && le.Uint64(b[i+16:]) == uint64(set) {
 			at = i + header

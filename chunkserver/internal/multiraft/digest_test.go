@@ -67,7 +67,10 @@ func (d *digested) compare(ids ...layout.ChunkserverID) map[layout.ChunkserverID
 // restarts and replays its log, or loses its power and any part of what was not synced: replicas that hold the same are never taken for different.
 func TestDigestsAreEqual(t *testing.T) {
 	rng := rand.New(rand.NewPCG(21, 1))
-	d := newDigested(t, func(cfg *Config) { cfg.CheckpointEvery, cfg.TailEntries = 20*time.Millisecond, 4 })
+	d := newDigested(t, func(cfg *Config) {
+		cfg.CheckpointEvery = 20 * time.Millisecond
+		cfg.TailEntries = 4
+	})
 	for round := range scaled(12, 4) {
 		away := layout.ChunkserverID(1 + rng.IntN(3))
 		how := rng.IntN(3)
@@ -81,11 +84,20 @@ func TestDigestsAreEqual(t *testing.T) {
 			case 0:
 				cmd = d.large(rng.IntN(40), v)
 			case 1:
-				cmd.Op, cmd.Payload, cmd.CRCs, cmd.Length = copyset.OpDiscard, nil, nil, 8*layout.BlockSize
+				cmd.Op = copyset.OpDiscard
+				cmd.Payload = nil
+				cmd.CRCs = nil
+				cmd.Length = 8 * layout.BlockSize
 			case 2:
-				cmd.Op, cmd.Payload, cmd.CRCs, cmd.Offset = copyset.OpWriteZeroes, nil, nil, cmd.Offset+512
+				cmd.Op = copyset.OpWriteZeroes
+				cmd.Payload = nil
+				cmd.CRCs = nil
+				cmd.Offset += 512
 			case 3:
-				cmd.Offset, cmd.Length, cmd.CRCs, cmd.Payload = cmd.Offset+1024, 512, nil, cmd.Payload[:512]
+				cmd.Offset += 1024
+				cmd.Length = 512
+				cmd.CRCs = nil
+				cmd.Payload = cmd.Payload[:512]
 			}
 			d.retry(cmd)
 		}
@@ -130,7 +142,8 @@ func TestDigestFindsWrongData(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := d.compare(1, 2, 3)
-		a, b := odd%3+1, (odd+1)%3+1
+		a := odd%3 + 1
+		b := (odd+1)%3 + 1
 		if got[a].Sum != got[b].Sum || got[odd].Sum == got[a].Sum || got[odd].State != got[a].State {
 			t.Fatalf("%+v\n%+v\n%+v", got[odd], got[a], got[b])
 		}

@@ -22,7 +22,8 @@ func TestDistrust(t *testing.T) {
 		odd := c.leader()
 		c.retry(c.command(0, 1))
 		c.equal(1, 2, 3)
-		h, peer := c.servers[odd].host, layout.PeerID(odd*10)
+		h := c.servers[odd].host
+		peer := layout.PeerID(odd * 10)
 		if err := h.Distrust(testCopyset, peer+1); !errors.Is(err, ErrNoGroup) {
 			t.Errorf("another peer: %v", err)
 		}

@@ -32,7 +32,10 @@ func (c *cluster) crash(id layout.ChunkserverID, rng *rand.Rand) {
 // TestPowerCut cuts the power of all at once, again and again: what was answered is there.
 func TestPowerCut(t *testing.T) {
 	rng := rand.New(rand.NewPCG(11, 1))
-	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery, cfg.TailEntries = 30*time.Millisecond, 8 })
+	c := newCluster(t, 3, func(cfg *Config) {
+		cfg.CheckpointEvery = 30 * time.Millisecond
+		cfg.TailEntries = 8
+	})
 	c.found(1, 2, 3)
 	want := map[int]byte{}
 	for round := range scaled(4, 2) {
@@ -85,7 +88,10 @@ func TestRepair(t *testing.T) {
 			t.Fatalf("a repaired block reads %d: %v", v, r)
 		}
 		part := c.command(1, 33)
-		part.Offset, part.Length, part.Payload, part.CRCs = layout.BlockSize, 512, part.Payload[:512], nil
+		part.Offset = layout.BlockSize
+		part.Length = 512
+		part.Payload = part.Payload[:512]
+		part.CRCs = nil
 		c.retry(part)
 		c.equal(1, 2, 3)
 		if n := c.servers[lead].host.Repaired(); n != 2 {
@@ -101,7 +107,8 @@ func TestRepairFromBehind(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
 		c.found(1, 2, 3)
 		lead := c.leader()
-		behind, asks := lead%3+1, (lead+1)%3+1
+		behind := lead%3 + 1
+		asks := (lead+1)%3 + 1
 		c.retry(c.command(0, 11))
 		c.equal(1, 2, 3)
 		c.net.cut(lead, behind, true)
@@ -113,7 +120,8 @@ func TestRepairFromBehind(t *testing.T) {
 			c.damage(id, 11)
 		}
 		cs := c.group(asks).content.Store()
-		block, chunk := make([]byte, layout.BlockSize), c.command(0, 0).Chunk
+		block := make([]byte, layout.BlockSize)
+		chunk := c.command(0, 0).Chunk
 		_, err := cs.Read(chunk, 0, block, nil)
 		if err := c.servers[asks].host.Repair(c.ctx(), c.group(asks), checksumError(t, err)); err != nil {
 			t.Fatal(err)
@@ -216,7 +224,9 @@ func TestCompareOfDamaged(t *testing.T) {
 		}
 		swap := c.command(0, 33)
 		half := len(swap.Payload) / 2
-		swap.Op, swap.Length, swap.CRCs = copyset.OpCompareAndWrite, uint32(half), nil
+		swap.Op = copyset.OpCompareAndWrite
+		swap.Length = uint32(half)
+		swap.CRCs = nil
 		copy(swap.Payload, bytes.Repeat([]byte{11}, half))
 		if out := c.retry(swap); out.Code != copyset.OK {
 			t.Fatalf("%+v", out)
@@ -253,17 +263,23 @@ func TestOneRepairAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})
-		c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery, cfg.Transport = time.Hour, &slowPort{cfg.Transport, gate} })
+		c := newCluster(t, 3, func(cfg *Config) {
+			cfg.CheckpointEvery = time.Hour
+			cfg.Transport = &slowPort{cfg.Transport, gate}
+		})
 		c.found(1, 2, 3)
 		lead := c.leader()
 		hurt := lead%3 + 1
 		c.retry(c.command(0, 11))
 		c.equal(1, 2, 3)
-		g, h := c.group(hurt), c.servers[hurt].host
+		g := c.group(hurt)
+		h := c.servers[hurt].host
 		c.settle(hurt)
 		c.damage(hurt, 11)
 		part := c.command(0, 33)
-		part.Length, part.Payload, part.CRCs = 512, part.Payload[:512], nil
+		part.Length = 512
+		part.Payload = part.Payload[:512]
+		part.CRCs = nil
 		c.retry(part)
 		c.until("an entry that can not be applied", func() bool { return g.content.Blocked() != nil })
 		time.Sleep(2*apply.RetryEvery + apply.RetryEvery/2)
@@ -338,7 +354,8 @@ func TestBlockedInTheMiddle(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) {
-			cfg.CheckpointEvery, cfg.TailEntries = time.Hour, 1
+			cfg.CheckpointEvery = time.Hour
+			cfg.TailEntries = 1
 			if cfg.Self == 3 {
 				cfg.CheckpointEvery = 20 * time.Millisecond
 			}
@@ -347,7 +364,8 @@ func TestBlockedInTheMiddle(t *testing.T) {
 		c.retry(c.command(0, 1))
 		c.equal(1, 2, 3)
 		const full = 3
-		g, s := c.group(full), c.servers[full]
+		g := c.group(full)
+		s := c.servers[full]
 		c.net.isolate(full, true)
 		space, err := s.fs.Space("/")
 		if err != nil {
@@ -429,7 +447,8 @@ func TestRepairIsDurable(t *testing.T) {
 		lead := c.leader()
 		c.retry(c.command(0, 11))
 		c.equal(1, 2, 3)
-		g, s := c.group(lead), c.servers[lead]
+		g := c.group(lead)
+		s := c.servers[lead]
 		c.until("a checkpoint", func() bool {
 			durable, _ := g.content.Store().Durable()
 			return durable == g.Applied() && s.store.Usage().Deferred == 0

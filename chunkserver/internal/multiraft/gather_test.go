@@ -21,7 +21,8 @@ func TestGathered(t *testing.T) {
 			c.retry(c.command(i*29%64, byte(i*29%64)))
 		}
 		c.equal(1, 2, 3)
-		g, ch := c.group(1), layout.ChunkID{Volume: 3, Index: 1}
+		g := c.group(1)
+		ch := layout.ChunkID{Volume: 3, Index: 1}
 		cs := g.content.Store()
 		c.until("a checkpoint", func() bool { return !cs.Changed() })
 		before, err := cs.Scatter(ch)

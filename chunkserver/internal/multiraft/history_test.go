@@ -15,7 +15,8 @@ import (
 // TestLinearizable writes and reads a few blocks while messages are lost, leaders are cut off, restarted and moved.
 func TestLinearizable(t *testing.T) {
 	c := newCluster(t, 3, func(cfg *Config) {
-		cfg.CheckpointEvery, cfg.TailEntries = 100*time.Millisecond, 64
+		cfg.CheckpointEvery = 100 * time.Millisecond
+		cfg.TailEntries = 64
 	})
 	c.found(1, 2, 3)
 	c.leader()
@@ -77,14 +78,16 @@ func (c *cluster) client(n int, begin time.Time, stop chan struct{}, completed *
 	for v := byte(n); ; v += 4 {
 		o := &linearizability.Op{First: rng.IntN(3), N: 1, Call: int64(time.Since(begin))}
 		if rng.IntN(2) == 0 {
-			o.Kind, o.Value = linearizability.Write, uint64(v)
+			o.Kind = linearizability.Write
+			o.Value = uint64(v)
 		}
 		cmd := c.command(o.First, v)
 		for done := false; !done; {
 			select {
 			case <-stop:
 				if o.Kind == linearizability.Write {
-					o.Open, o.Return = true, linearizability.Forever
+					o.Open = true
+					o.Return = linearizability.Forever
 					history = append(history, o)
 				}
 				return history

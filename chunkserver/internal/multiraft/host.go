@@ -183,7 +183,9 @@ func (h *Host) Unreachable(cs layout.ChunkserverID) {
 
 // Run serves until ctx is done. The package comment describes the stop order.
 func (h *Host) Run(ctx context.Context) error {
-	first, second, third := h.clock.NewTasks(), h.clock.NewTasks(), h.clock.NewTasks()
+	first := h.clock.NewTasks()
+	second := h.clock.NewTasks()
+	third := h.clock.NewTasks()
 	h.nodes.Run(first)
 	first.Run(h.runBeats)
 	second.Run(h.writer.Run)

@@ -47,7 +47,9 @@ func TestLongestFile(t *testing.T) {
 		}
 		c.mustRead(0, 1)
 		discard := c.large(0, 0)
-		discard.Op, discard.Payload, discard.CRCs = copyset.OpDiscard, nil, nil
+		discard.Op = copyset.OpDiscard
+		discard.Payload = nil
+		discard.CRCs = nil
 		discard.Length = uint32(n / 2 * largeBlocks * layout.BlockSize)
 		c.retry(discard)
 		c.until("room", func() bool { return c.propose(c.leader(), c.large(0, 2)).Status == Done })

@@ -43,7 +43,8 @@ func TestLostBlocks(t *testing.T) {
 		c.halt(2)
 		c.halt(3)
 		c.salvage(1, salvageOrder(7, 10))
-		m, volume := &layout.Map{Size: 2 << 20, ChunkSize: 1 << 20, StripeUnit: 1 << 20, StripeCount: 1}, layout.ChunkID{Volume: 3}
+		m := &layout.Map{Size: 2 << 20, ChunkSize: 1 << 20, StripeUnit: 1 << 20, StripeCount: 1}
+		volume := layout.ChunkID{Volume: 3}
 		for _, cmd := range []copyset.Command{
 			{Op: copyset.OpLose, Chunk: volume, Seq: 1, Payload: cut.Base(layout.LostVersionBase(m))},
 			{Op: copyset.OpLose, Chunk: volume, Seq: 2, Payload: cut.Base(layout.LostBase(m))},
@@ -62,10 +63,18 @@ func TestLostBlocks(t *testing.T) {
 		c.open(1, 7)
 		c.grow(1, 4, 40, true)
 
-		sector, compare, zeroes := c.command(0, 9), c.command(0, 9), c.command(0, 0)
-		sector.Length, sector.Payload, sector.CRCs = 512, sector.Payload[:512], nil
-		compare.Op, compare.Payload = copyset.OpCompareAndWrite, append(make([]byte, layout.BlockSize), compare.Payload...)
-		zeroes.Op, zeroes.Length, zeroes.Payload, zeroes.CRCs = copyset.OpWriteZeroes, 512, nil, nil
+		sector := c.command(0, 9)
+		compare := c.command(0, 9)
+		zeroes := c.command(0, 0)
+		sector.Length = 512
+		sector.Payload = sector.Payload[:512]
+		sector.CRCs = nil
+		compare.Op = copyset.OpCompareAndWrite
+		compare.Payload = append(make([]byte, layout.BlockSize), compare.Payload...)
+		zeroes.Op = copyset.OpWriteZeroes
+		zeroes.Length = 512
+		zeroes.Payload = nil
+		zeroes.CRCs = nil
 		for _, cmd := range []copyset.Command{sector, compare, zeroes, sector} {
 			if out := c.retry(cmd); out.Code != copyset.Lost {
 				t.Errorf("op %d: %+v", cmd.Op, out)
@@ -77,7 +86,9 @@ func TestLostBlocks(t *testing.T) {
 			c.until("a failed read", func() bool { _, r := c.read(c.leader(), 0); return r.Status == Done && r.Outcome.Code == copyset.Lost })
 			c.until("equal states", func() bool { return bytes.Equal(c.encodedState(c.ctx(), 1), c.encodedState(c.ctx(), 4)) })
 			for _, id := range []layout.ChunkserverID{1, 4} {
-				cs, ch, buf := c.group(id).content.Store(), sector.Chunk, make([]byte, 512)
+				cs := c.group(id).content.Store()
+				ch := sector.Chunk
+				buf := make([]byte, 512)
 				_, errNow := cs.Read(ch, 0, buf, nil)
 				_, errVersion := cs.History().Read(1, ch, layout.BlockSize, buf, nil)
 				if r := c.group(id).Report(); !errors.Is(errNow, blockstore.ErrLost) || !errors.Is(errVersion, blockstore.ErrLost) || r.Err != nil {

@@ -67,7 +67,8 @@ func TestImage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) {
-			cfg.CheckpointEvery, cfg.TailEntries = 50*time.Millisecond, 4
+			cfg.CheckpointEvery = 50 * time.Millisecond
+			cfg.TailEntries = 4
 		})
 		c.found(1, 2, 3)
 		lead := c.leader()
@@ -119,7 +120,10 @@ func (c *cluster) hold(id layout.ChunkserverID) (goOn func()) {
 func TestImageOvertakesChange(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 4, func(cfg *Config) { cfg.CheckpointEvery, cfg.TailEntries = 50*time.Millisecond, 4 })
+		c := newCluster(t, 4, func(cfg *Config) {
+			cfg.CheckpointEvery = 50 * time.Millisecond
+			cfg.TailEntries = 4
+		})
 		c.found(1, 2, 3)
 		if err := c.servers[4].host.Join(c.ctx(), testCopyset, 40); err != nil {
 			t.Fatal(err)
@@ -127,9 +131,11 @@ func TestImageOvertakesChange(t *testing.T) {
 		c.retry(c.command(0, 1))
 		c.change(copyset.MemberChange{Peer: 40, Chunkserver: 4, Kind: copyset.AddLearner})
 		lead := c.leader()
-		slow, gone := lead%3+1, (lead+1)%3+1
+		slow := lead%3 + 1
+		gone := (lead+1)%3 + 1
 		c.equal(lead, slow, 4)
-		g, last := c.group(lead), c.group(lead).Applied()
+		g := c.group(lead)
+		last := c.group(lead).Applied()
 		leads, begins := c.hold(lead), c.hold(slow)
 		if err := g.ChangeMembers(c.ctx(), &copyset.Change{Replaces: g.Members().Version, Changes: []copyset.MemberChange{
 			{Peer: 40, Kind: copyset.Promote}, {Peer: layout.PeerID(gone * 10), Kind: copyset.Remove},
@@ -221,7 +227,8 @@ func TestSleepingLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var slept [4]atomic.Int64
 		c := newCluster(t, 3, func(cfg *Config) {
-			begin, mine := time.Now(), &slept[cfg.Self]
+			begin := time.Now()
+			mine := &slept[cfg.Self]
 			cfg.Clock = func() time.Duration { return time.Since(begin) + 1 + time.Duration(mine.Load()) }
 		})
 		c.found(1, 2, 3)
@@ -350,7 +357,10 @@ func TestDiskFull(t *testing.T) {
 func TestSpaceComesBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const room = 8 << 20 // of the 256 MiB that each disk has
-		c := newCluster(t, 3, func(cfg *Config) { cfg.SpaceMargin, cfg.CheckpointEvery = 256<<20-room, time.Minute })
+		c := newCluster(t, 3, func(cfg *Config) {
+			cfg.SpaceMargin = 256<<20 - room
+			cfg.CheckpointEvery = time.Minute
+		})
 		c.found(1, 2, 3)
 		lead := c.leader()
 		n := 0
@@ -378,7 +388,9 @@ func TestSpaceComesBack(t *testing.T) {
 		}
 		c.until("the end of all waits", func() bool { return noDisk(diskspace.Low) })
 		discard := c.large(0, 0)
-		discard.Op, discard.Payload, discard.CRCs = copyset.OpDiscard, nil, nil
+		discard.Op = copyset.OpDiscard
+		discard.Payload = nil
+		discard.CRCs = nil
 		discard.Length = uint32(n * largeBlocks * layout.BlockSize)
 		if r := c.propose(lead, discard); r.Status != Done {
 			t.Fatalf("a discard: %v", r)

@@ -201,7 +201,8 @@ func (g *Group) format(ctx context.Context, founding *copyset.State) error {
 			return err
 		}
 		hard = &raftpb.HardState{Term: &term, Vote: new(uint64(0)), Commit: &index}
-		u.HardState, u.Reset = hard, &raftlog.ResetPoint{Index: index, Term: term}
+		u.HardState = hard
+		u.Reset = &raftlog.ResetPoint{Index: index, Term: term}
 		voters := founding.Members().Conf.GetVoters()
 		if voters[uint64(g.id)%uint64(len(voters))] == uint64(g.peer) {
 			g.node.Campaign()
@@ -226,7 +227,8 @@ func (g *Group) format(ctx context.Context, founding *copyset.State) error {
 func (h *Host) Distrust(id layout.CopysetID, peer layout.PeerID) error {
 	h.orders.Lock()
 	defer h.orders.Unlock()
-	have, g := h.peers.Peer(id), h.Group(id)
+	have := h.peers.Peer(id)
+	g := h.Group(id)
 	switch {
 	case g == nil || have.Peer != peer:
 		return ErrNoGroup
@@ -252,7 +254,8 @@ func (h *Host) Remove(ctx context.Context, id layout.CopysetID, peer layout.Peer
 func (h *Host) remove(ctx context.Context, id layout.CopysetID, peer layout.PeerID) error {
 	h.orders.Lock()
 	defer h.orders.Unlock()
-	have, g := h.peers.Peer(id), h.Group(id)
+	have := h.peers.Peer(id)
+	g := h.Group(id)
 	if have.Peer != peer || have.State == peerlist.Removed || have.State == 0 {
 		return nil
 	}

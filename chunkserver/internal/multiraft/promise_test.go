@@ -16,13 +16,18 @@ import (
 func TestLateAnswerKeepsThePromise(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, func(cfg *Config) { cfg.ElectionTicks, cfg.QuietTicks = int(10*time.Second/cfg.Tick), 0 })
+		c := newCluster(t, 3, func(cfg *Config) {
+			cfg.ElectionTicks = int(10 * time.Second / cfg.Tick)
+			cfg.QuietTicks = 0
+		})
 		c.found(1, 2, 3)
 		lead := c.leader()
 		c.retry(c.command(0, 1))
 		c.equal(1, 2, 3)
-		promised, other := lead%3+1, (lead+1)%3+1
-		g, term := c.group(promised), c.group(lead).Report().Term
+		promised := lead%3 + 1
+		other := (lead+1)%3 + 1
+		g := c.group(promised)
+		term := c.group(lead).Report().Term
 		deliver := func(m *raftpb.Message) {
 			m.From, m.To = new(uint64(other*10)), new(uint64(promised*10))
 			c.servers[promised].host.Deliver(other, []Message{{Copyset: testCopyset, Raft: m}})

@@ -118,14 +118,19 @@ func TestQuietLeaderLost(t *testing.T) {
 func TestQuietLeaderLostByTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const tick = 3 * testTick
-		c := newCluster(t, 3, func(cfg *Config) { cfg.QuietTicks, cfg.Tick = cfg.ElectionTicks, tick })
+		c := newCluster(t, 3, func(cfg *Config) {
+			cfg.QuietTicks = cfg.ElectionTicks
+			cfg.Tick = tick
+		})
 		c.found(1, 2, 3)
 		c.leader()
 		c.retry(c.command(0, 1))
 		c.hushed(1, 2, 3)
 		lead := c.group(1).Members().Chunkservers[c.group(1).Report().LeaderPeer]
-		first, second := lead%3+1, (lead+1)%3+1
-		pulse, own := c.servers[second].host.nodes.Liveness(), c.servers[lead].host.nodes.Liveness().Own()
+		first := lead%3 + 1
+		second := (lead+1)%3 + 1
+		pulse := c.servers[second].host.nodes.Liveness()
+		own := c.servers[lead].host.nodes.Liveness().Own()
 		c.halt(lead)
 		c.until("the first campaigns", func() bool {
 			pulse.Heard(lead, own)
@@ -149,7 +154,10 @@ func TestQuietLeaderLostByTurns(t *testing.T) {
 func TestQuietLeaderRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const tick = 4 * testTick
-		c := newCluster(t, 3, func(cfg *Config) { cfg.QuietTicks, cfg.Tick = cfg.ElectionTicks, tick })
+		c := newCluster(t, 3, func(cfg *Config) {
+			cfg.QuietTicks = cfg.ElectionTicks
+			cfg.Tick = tick
+		})
 		c.found(1, 2, 3)
 		c.leader()
 		c.hushed(1, 2, 3)
@@ -157,7 +165,8 @@ func TestQuietLeaderRestarts(t *testing.T) {
 		began := time.Now()
 		c.restart(lead)
 		c.until("the others are awake", func() bool { return !c.group(lead%3+1).node.Quiet() && !c.group((lead+1)%3+1).node.Quiet() })
-		d, beat := time.Since(began), time.Duration(Default().HeartbeatTicks)*tick
+		d := time.Since(began)
+		beat := time.Duration(Default().HeartbeatTicks) * tick
 		if d > time.Duration(Default().ElectionTicks)*tick-beat {
 			t.Errorf("after %v, when it would have been missed", d)
 		}
@@ -354,7 +363,10 @@ func TestQuietAskedTwice(t *testing.T) {
 // TestQuietAsProcessRenews: a follower that goes quiet in the moment in which its leader's process begins another incarnation
 // takes part in raft again.
 func TestQuietAsProcessRenews(t *testing.T) {
-	c := newCluster(t, 3, func(cfg *Config) { cfg.QuietTicks, cfg.Tick = cfg.ElectionTicks, testTick/4 })
+	c := newCluster(t, 3, func(cfg *Config) {
+		cfg.QuietTicks = cfg.ElectionTicks
+		cfg.Tick = testTick / 4
+	})
 	c.found(1, 2, 3)
 	c.leader()
 	c.retry(c.command(0, 1))

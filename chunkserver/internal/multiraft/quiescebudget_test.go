@@ -49,7 +49,8 @@ func newHerd(t *testing.T, n int) *herd {
 		}
 	})
 	for i := range n {
-		id, members := layout.CopysetID(i+1), map[layout.PeerID]layout.ChunkserverID{}
+		id := layout.CopysetID(i + 1)
+		members := map[layout.PeerID]layout.ChunkserverID{}
 		for cs := range layout.ChunkserverID(3) {
 			members[layout.PeerID(i*10)+layout.PeerID(cs+1)] = cs + 1
 		}
@@ -100,7 +101,8 @@ func TestQuietBudget(t *testing.T) {
 			h.beats.Store(0)
 			h.others.Store(0)
 			time.Sleep(span)
-			beats, others := h.beats.Load(), h.others.Load()
+			beats := h.beats.Load()
+			others := h.others.Load()
 			runtime.ReadMemStats(&after)
 			made := after.Mallocs - before.Mallocs
 			t.Logf("%d idle copysets: %d beats, %d allocations in %v", n, beats, made, span)

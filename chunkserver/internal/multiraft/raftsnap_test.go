@@ -27,17 +27,22 @@ func TestImageUnblocks(t *testing.T) {
 		gate := make(chan struct{})
 		defer close(gate)
 		c := newCluster(t, 3, func(cfg *Config) {
-			cfg.CheckpointEvery, cfg.TailEntries, cfg.Transport = time.Hour, 1, &slowPort{cfg.Transport, gate}
+			cfg.CheckpointEvery = time.Hour
+			cfg.TailEntries = 1
+			cfg.Transport = &slowPort{cfg.Transport, gate}
 		})
 		c.found(1, 2, 3)
 		lead := c.leader()
-		hurt, other := lead%3+1, (lead+1)%3+1
+		hurt := lead%3 + 1
+		other := (lead+1)%3 + 1
 		c.retry(c.command(0, 11))
 		c.equal(1, 2, 3)
 		c.settle(hurt)
 		c.damage(hurt, 11)
 		part := c.command(0, 33)
-		part.Length, part.Payload, part.CRCs = 512, part.Payload[:512], nil
+		part.Length = 512
+		part.Payload = part.Payload[:512]
+		part.CRCs = nil
 		c.retry(part)
 		g := c.group(hurt)
 		c.until("an entry that can not be applied", func() bool { return g.content.Blocked() != nil })
@@ -88,11 +93,15 @@ func TestImageIsLetGoBesideRaft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := holdUp(t, vfs.OpPunchHole)
 		c := newCluster(t, 1, func(cfg *Config) {
-			cfg.CheckpointEvery, cfg.Workers, cfg.Appliers, cfg.ElectionTicks = time.Hour, 1, 1, 100 // the image stays until it is dropped
+			cfg.CheckpointEvery = time.Hour
+			cfg.Workers = 1
+			cfg.Appliers = 1
+			cfg.ElectionTicks = 100 // the image stays until it is dropped
 		})
 		c.found(1)
 		c.leader()
-		g, at := c.group(1), layout.ChunkID{Volume: 9}
+		g := c.group(1)
+		at := layout.ChunkID{Volume: 9}
 		const length = 4 << 20
 		content := func(change func(cs *blockstore.Copyset) error) {
 			t.Helper()
@@ -122,7 +131,10 @@ func TestImageIsLetGoBesideRaft(t *testing.T) {
 // are given back behind the checkpoint, and no raft group waits for that.
 func TestRefusedImageBesideACheckpoint(t *testing.T) {
 	slow := holdUp(t, vfs.OpSync)
-	c := newCluster(t, 1, func(cfg *Config) { cfg.CheckpointEvery, cfg.Workers = time.Hour, 1 })
+	c := newCluster(t, 1, func(cfg *Config) {
+		cfg.CheckpointEvery = time.Hour
+		cfg.Workers = 1
+	})
 	c.found(1)
 	w := c.command(0, 1)
 	c.retry(w)
@@ -200,7 +212,10 @@ func (i *sentImages) of(id layout.CopysetID) int {
 func imagesCluster(t *testing.T) (*cluster, *sentImages) {
 	all := &sentImages{gate: make(chan struct{}), sent: map[layout.CopysetID]int{}}
 	c := newCluster(t, 3, func(cfg *Config) {
-		cfg.CheckpointEvery, cfg.TailEntries, cfg.ImagesMax, cfg.QuietTicks = time.Hour, 1, 1, 0
+		cfg.CheckpointEvery = time.Hour
+		cfg.TailEntries = 1
+		cfg.ImagesMax = 1
+		cfg.QuietTicks = 0
 		cfg.Transport = imagesPort{cfg.Transport, all}
 	})
 	c.found(1, 2, 3)
@@ -353,11 +368,14 @@ func TestImageEndsEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var left atomic.Int64
 		c := newCluster(t, 3, func(cfg *Config) {
-			cfg.CheckpointEvery, cfg.TailEntries, cfg.Transport = time.Hour, 1, &cutPort{cfg.Transport.(*port), &left}
+			cfg.CheckpointEvery = time.Hour
+			cfg.TailEntries = 1
+			cfg.Transport = &cutPort{cfg.Transport.(*port), &left}
 		})
 		c.found(1, 2, 3)
 		lead := c.leader()
-		late, other := lead%3+1, (lead+1)%3+1
+		late := lead%3 + 1
+		other := (lead+1)%3 + 1
 		c.net.isolate(late, true)
 		for i := range 30 {
 			c.retry(c.command(i, 2))

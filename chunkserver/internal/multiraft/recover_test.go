@@ -185,7 +185,8 @@ func TestMembersAreKept(t *testing.T) {
 		c.found(1, 2, 3)
 		lead := c.leader()
 		c.retry(c.command(0, 1))
-		other, gone := lead%3+1, (lead+1)%3+1
+		other := lead%3 + 1
+		gone := (lead+1)%3 + 1
 		before := c.group(lead).Report()
 		if !before.MembersDurable {
 			t.Error("the founding members are not kept")

@@ -78,9 +78,14 @@ func (g *Group) Report() Report {
 	}
 	r.Err = cmp.Or(g.content.Blocked(), g.refused(), g.spaceErr())
 	p := g.node.Report()
-	r.Leading, r.LeaderPeer, r.Term, r.Commit, r.Match = p.Leading, p.Leader, p.Term, p.Commit, p.Match
+	r.Leading = p.Leading
+	r.LeaderPeer = p.Leader
+	r.Term = p.Term
+	r.Commit = p.Commit
+	r.Match = p.Match
 	if err := g.node.Err(); err != nil {
-		r.Err, r.Leading = err, false
+		r.Err = err
+		r.Leading = false
 	}
 	r.OutOfSpace = outOfSpace(r.Err)
 	if r.OutOfSpace {

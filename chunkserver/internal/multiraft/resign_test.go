@@ -32,7 +32,9 @@ func failedLeaderResigns(t *testing.T, heartbeat, idle int) {
 	var tick time.Duration
 	c := newCluster(t, 3, func(cfg *Config) {
 		tick = cfg.Tick
-		cfg.ElectionTicks, cfg.HeartbeatTicks, cfg.QuietTicks = int(10*time.Second/cfg.Tick), heartbeat, 0
+		cfg.ElectionTicks = int(10 * time.Second / cfg.Tick)
+		cfg.HeartbeatTicks = heartbeat
+		cfg.QuietTicks = 0
 	})
 	c.found(1, 2, 3)
 	lead := c.leader()

@@ -75,7 +75,8 @@ func (c *cluster) grow(lead, at layout.ChunkserverID, peer layout.PeerID, voter 
 	}
 	c.until("the new peer", func() bool {
 		g := c.group(lead)
-		m, change := g.Members(), copyset.MemberChange{Peer: peer, Chunkserver: at, Kind: copyset.AddLearner}
+		m := g.Members()
+		change := copyset.MemberChange{Peer: peer, Chunkserver: at, Kind: copyset.AddLearner}
 		switch {
 		case !m.Has(peer):
 		case voter && !m.Voter(peer) && c.group(at).Applied() > 0:
@@ -188,7 +189,8 @@ func TestSalvageInJointChange(t *testing.T) {
 		c.grow(lead, 4, 40, false)
 		c.equal(1, 2, 3, 4)
 		at := lead%3 + 1
-		g, peer := c.group(at), layout.PeerID(at*10)
+		g := c.group(at)
+		peer := layout.PeerID(at * 10)
 		c.net.lose(func(_ layout.ChunkserverID, m *raftpb.Message) bool { return m.GetType() == raftpb.MsgAppResp })
 		change := &copyset.Change{
 			Replaces: g.Members().Version, Changes: []copyset.MemberChange{{Peer: 40, Kind: copyset.Promote}, {Peer: peer, Kind: copyset.Remove}},
@@ -224,7 +226,8 @@ func TestSalvageKeepsHold(t *testing.T) {
 		if n, _ := HoldOf(c.group(1), 3); n != 5 {
 			t.Errorf("the volume is held by %d", n)
 		}
-		step.Op, step.Fence.Epoch = copyset.OpKeep, 1
+		step.Op = copyset.OpKeep
+		step.Fence.Epoch = 1
 		if out := c.retry(step); out.Code != copyset.OK {
 			t.Error(out)
 		}
@@ -294,12 +297,17 @@ func TestSalvageWithDamage(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery, cfg.ElectionTicks, cfg.QuietTicks = time.Hour, 200, 0 })
+				c := newCluster(t, 3, func(cfg *Config) {
+					cfg.CheckpointEvery = time.Hour
+					cfg.ElectionTicks = 200
+					cfg.QuietTicks = 0
+				})
 				c.found(1, 2, 3)
 				c.retry(c.command(0, 11))
 				c.equal(1, 2, 3)
 				lead := c.leader()
-				at, other := lead%3+1, (lead+1)%3+1
+				at := lead%3 + 1
+				other := (lead+1)%3 + 1
 				g, h, before := c.group(at), c.servers[at].host, c.group(at).Applied()
 				c.checkpointed(at)
 				c.until("the block is in the file", func() bool { return c.servers[at].store.Usage().Deferred == 0 })
@@ -310,7 +318,9 @@ func TestSalvageWithDamage(t *testing.T) {
 					return kind != "committed" && to == at && m.GetCommit() > before
 				})
 				part := c.command(0, 33)
-				part.Length, part.Payload, part.CRCs = 512, part.Payload[:512], nil
+				part.Length = 512
+				part.Payload = part.Payload[:512]
+				part.CRCs = nil
 				c.retry(part)
 				if kind != "uncommitted" {
 					c.retry(c.command(0, 44))

@@ -19,7 +19,8 @@ const largeBlocks = 24
 // large returns a write of largeBlocks blocks, each filled with v, large enough to be sideloaded.
 func (c *cluster) large(block int, v byte) copyset.Command {
 	cmd := c.command(block, v)
-	one, crc := cmd.Payload, cmd.CRCs[0]
+	one := cmd.Payload
+	crc := cmd.CRCs[0]
 	cmd.Payload, cmd.CRCs = nil, nil
 	for range largeBlocks {
 		cmd.Payload, cmd.CRCs = append(cmd.Payload, one...), append(cmd.CRCs, crc)
@@ -47,7 +48,10 @@ func (c *cluster) extents(id layout.ChunkserverID) (n int) {
 func TestSideload(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery, cfg.TailEntries = 50*time.Millisecond, 1000 })
+		c := newCluster(t, 3, func(cfg *Config) {
+			cfg.CheckpointEvery = 50 * time.Millisecond
+			cfg.TailEntries = 1000
+		})
 		c.uncached = true
 		for id := range c.servers {
 			c.restart(id)
@@ -115,16 +119,22 @@ func TestPayloadsLieAsProposed(t *testing.T) {
 // checkpoints free and reuse their blocks: what was answered is there.
 func TestSideloadPowerCut(t *testing.T) {
 	rng := rand.New(rand.NewPCG(12, 1))
-	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery, cfg.TailEntries = 20*time.Millisecond, 4 })
+	c := newCluster(t, 3, func(cfg *Config) {
+		cfg.CheckpointEvery = 20 * time.Millisecond
+		cfg.TailEntries = 4
+	})
 	c.found(1, 2, 3)
 	want := map[int]byte{}
 	for round := range scaled(5, 2) {
 		lead := c.leader()
 		for i := range 20 {
-			block, v := rng.IntN(3*largeBlocks), byte(round*20+i+1)
-			cmd, n := c.large(block, v), largeBlocks
+			block := rng.IntN(3 * largeBlocks)
+			v := byte(round*20 + i + 1)
+			cmd := c.large(block, v)
+			n := largeBlocks
 			if rng.IntN(3) == 0 {
-				cmd, n = c.command(block, v), 1
+				cmd = c.command(block, v)
+				n = 1
 			}
 			r := c.propose(lead, cmd)
 			if r.Status != Done || r.Outcome.Code != copyset.OK {
@@ -153,14 +163,18 @@ func TestSideloadPowerCut(t *testing.T) {
 // applied and checkpointed. Logs keep no entry in memory.
 func lagging(t *testing.T) (c *cluster, lead, behind, third layout.ChunkserverID) {
 	t.Helper()
-	c = newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery, cfg.TailEntries = 50*time.Millisecond, 1000 })
+	c = newCluster(t, 3, func(cfg *Config) {
+		cfg.CheckpointEvery = 50 * time.Millisecond
+		cfg.TailEntries = 1000
+	})
 	c.uncached = true
 	for id := range c.servers {
 		c.restart(id)
 	}
 	c.found(1, 2, 3)
 	lead = c.leader()
-	behind, third = lead%3+1, (lead+1)%3+1
+	behind = lead%3 + 1
+	third = (lead+1)%3 + 1
 	c.retry(c.command(200, 99))
 	c.equal(1, 2, 3)
 	c.net.isolate(behind, true)

@@ -169,7 +169,10 @@ func (g *Group) growth(c *copyset.Command, cached bool) (int64, error) {
 
 // inherits reports whether a fill may have blocks to copy. It waits for the applier.
 func (g *Group) inherits(c *copyset.Command) bool {
-	found, ch, first, n := make(chan bool, 1), c.Chunk, c.Offset/layout.BlockSize, c.Length/layout.BlockSize
+	found := make(chan bool, 1)
+	ch := c.Chunk
+	first := c.Offset / layout.BlockSize
+	n := c.Length / layout.BlockSize
 	err := g.Own(context.Background(), func(cs *blockstore.Copyset) (err error) {
 		inherited := false
 		for i := uint32(0); i < n && !inherited && err == nil; i++ {
@@ -242,9 +245,12 @@ var errEntriesTooLarge = fmt.Errorf("%w for the writes that this replica has mis
 // committed without them. Committed ones get half of that, so a replica that is far behind cannot use it all.
 func (g *Group) fit(m *raftpb.Message) bool {
 	h := g.host
-	applied, blocked, segment := g.Applied(), outOfSpace(g.content.Blocked()), int64(h.cfg.Log.BatchBytes())
+	applied := g.Applied()
+	blocked := outOfSpace(g.content.Blocked())
+	segment := int64(h.cfg.Log.BatchBytes())
 	for i, e := range m.GetEntries() {
-		need, most := copyset.PayloadNeed(e.GetData()), segment
+		need := copyset.PayloadNeed(e.GetData())
+		most := segment
 		if need == 0 || e.GetType() != raftpb.EntryNormal || e.GetIndex() <= applied {
 			continue
 		}
@@ -278,7 +284,8 @@ func (g *Group) hasEntry(index, term uint64) bool {
 // neededFrom returns the index up to which all live voters have the leader's log. A voter that loses the rest needs a
 // raft snapshot, for which a full disk has no space. Voters that lack entries up to least do not count.
 func (g *Group) neededFrom(r *raftnode.Report, least uint64) uint64 {
-	index, m := uint64(math.MaxUint64), g.Members()
+	index := uint64(math.MaxUint64)
+	m := g.Members()
 	for p, match := range r.Match {
 		if p != g.peer && m.Voter(p) && match >= least && g.host.nodes.Liveness().Alive(m.Chunkservers[p]) {
 			index = min(index, match)
@@ -298,7 +305,8 @@ type imageSpace struct {
 // reserveImage promises space to the raft snapshot that m announces, unless it does not fit beside the old content. One
 // that enlarges the replica leaves a part of the margin to the entries of other copysets.
 func (g *Group) reserveImage(m *Message) (*imageSpace, error) {
-	h, size := g.host, max(m.ImageBytes, 0)
+	h := g.host
+	size := max(m.ImageBytes, 0)
 	s := &imageSpace{g: g, index: m.Raft.GetSnapshot().GetMetadata().GetIndex(), term: m.Raft.GetTerm()}
 	if size == 0 { // empty, or from a release that does not send the size
 		return s, nil

@@ -29,7 +29,8 @@ const (
 // unevenCluster returns three chunkservers with one copyset, and its leader, which has a large disk.
 func unevenCluster(t *testing.T, tune func(*Config)) (*cluster, layout.ChunkserverID) {
 	c := newCluster(t, 3, func(cfg *Config) {
-		cfg.SpaceMargin, cfg.CheckpointEvery = smallMargin, 100*time.Millisecond
+		cfg.SpaceMargin = smallMargin
+		cfg.CheckpointEvery = 100 * time.Millisecond
 		tune(cfg)
 	})
 	c.servers[small].capacity = smallSize
@@ -57,7 +58,10 @@ func (c *cluster) fill() (n int) {
 // discard discards all but the first keep of n large writes.
 func (c *cluster) discard(keep, n int) {
 	cmd := c.command(keep*largeBlocks, 0)
-	cmd.Op, cmd.Payload, cmd.CRCs, cmd.Length = copyset.OpDiscard, nil, nil, uint32((n-keep)*largeBytes)
+	cmd.Op = copyset.OpDiscard
+	cmd.Payload = nil
+	cmd.CRCs = nil
+	cmd.Length = uint32((n - keep) * largeBytes)
 	c.retry(cmd)
 }
 
@@ -135,7 +139,10 @@ func (c *cluster) overtake() (n int) {
 func TestFollowerOutOfSpace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, _ := unevenCluster(t, func(cfg *Config) { cfg.MessageBytes, cfg.InflightBytes = 128<<10, 256<<10 })
+		c, _ := unevenCluster(t, func(cfg *Config) {
+			cfg.MessageBytes = 128 << 10
+			cfg.InflightBytes = 256 << 10
+		})
 		s := c.servers[small]
 		if err := s.host.Found(c.ctx(), testCopyset+1, 30, map[layout.PeerID]layout.ChunkserverID{30: small}); err != nil {
 			t.Fatal(err)
@@ -214,7 +221,10 @@ func TestRaftSnapshotTooLarge(t *testing.T) {
 func TestEverythingButWrites(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 4, func(cfg *Config) { cfg.SpaceMargin, cfg.CheckpointEvery = smallMargin, time.Hour })
+		c := newCluster(t, 4, func(cfg *Config) {
+			cfg.SpaceMargin = smallMargin
+			cfg.CheckpointEvery = time.Hour
+		})
 		for id := range layout.ChunkserverID(3) {
 			c.servers[id+1].capacity = smallSize
 			c.restart(id + 1)
@@ -233,7 +243,9 @@ func TestEverythingButWrites(t *testing.T) {
 		base := binary.LittleEndian.AppendUint64(cut.Volumes([]layout.VolumeID{3}), 1) // version 1 of that volume
 		fill := copyset.Command{Op: copyset.OpFill, Chunk: layout.ChunkID{Volume: 3, Index: 2}, Length: 1 << 20}
 		zeroes := c.command(1<<10, 0)
-		zeroes.Op, zeroes.Payload, zeroes.CRCs = copyset.OpWriteZeroes, nil, nil
+		zeroes.Op = copyset.OpWriteZeroes
+		zeroes.Payload = nil
+		zeroes.CRCs = nil
 		for _, cmd := range []copyset.Command{
 			{Op: copyset.OpRaise, Chunk: volume, Initiator: 6, Fence: testFence, Access: 1},
 			zeroes,
@@ -280,7 +292,8 @@ func TestForeignFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := unevenCluster(t, func(*Config) {})
 		s := c.servers[small]
-		s.capacity, s.reserve = 0, 64<<20
+		s.capacity = 0
+		s.reserve = 64 << 20
 		c.restart(small)
 		c.retry(c.large(0, 1))
 		c.equal(1, 2, 3)
@@ -314,13 +327,16 @@ func TestLogShrinks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, func(cfg *Config) {
-			cfg.SpaceMargin, cfg.CheckpointEvery, cfg.TailEntries = 16*smallMargin, 100*time.Millisecond, 1
+			cfg.SpaceMargin = 16 * smallMargin
+			cfg.CheckpointEvery = 100 * time.Millisecond
+			cfg.TailEntries = 1
 		})
 		c.found(1)
 		s := c.servers[1]
 		for s.log.Length() < 6 {
 			cmd := c.large(0, 1)
-			cmd.Offset, cmd.CRCs = copyset.SectorSize, nil // not sideloaded
+			cmd.Offset = copyset.SectorSize
+			cmd.CRCs = nil // not sideloaded
 			c.retry(cmd)
 		}
 		c.halt(1)

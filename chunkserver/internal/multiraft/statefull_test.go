@@ -18,7 +18,11 @@ func TestStateFull(t *testing.T) {
 		lead := c.leader()
 		miscompare := func(ini layout.InitiatorID, seq layout.Seq) copyset.Command {
 			cmd := c.command(0, 9)
-			cmd.Op, cmd.Length, cmd.CRCs, cmd.Initiator, cmd.Seq = copyset.OpCompareAndWrite, uint32(len(cmd.Payload)/2), nil, ini, seq
+			cmd.Op = copyset.OpCompareAndWrite
+			cmd.Length = uint32(len(cmd.Payload) / 2)
+			cmd.CRCs = nil
+			cmd.Initiator = ini
+			cmd.Seq = seq
 			return cmd
 		}
 		other := c.command(0, 1)
@@ -43,7 +47,8 @@ func TestStateFull(t *testing.T) {
 		}
 		for i := range 10 {
 			other = c.command(i, 2)
-			other.Initiator, other.LowWater = 1000, other.Seq
+			other.Initiator = 1000
+			other.LowWater = other.Seq
 			if r := c.propose(lead, other); r.Status != Done || r.Outcome.Code != copyset.OK {
 				t.Errorf("a write of another: %+v", r)
 			}

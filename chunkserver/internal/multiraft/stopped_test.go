@@ -17,7 +17,10 @@ func TestStoppedPeerLetsTheLogGo(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const wanted, stopped = 4, testCopyset + 1
-		c := newCluster(t, 1, func(cfg *Config) { cfg.CheckpointEvery, cfg.SegmentsMax = 20*time.Millisecond, wanted })
+		c := newCluster(t, 1, func(cfg *Config) {
+			cfg.CheckpointEvery = 20 * time.Millisecond
+			cfg.SegmentsMax = wanted
+		})
 		c.found(1)
 		if err := c.servers[1].host.Found(c.ctx(), stopped, 99, map[layout.PeerID]layout.ChunkserverID{99: 1}); err != nil {
 			t.Fatal(err)
@@ -25,7 +28,8 @@ func TestStoppedPeerLetsTheLogGo(t *testing.T) {
 		c.leader()
 		g := c.servers[1].host.Group(stopped)
 		c.until("entries of the other copyset", func() bool {
-			w, cmd := make(waiter, 1), c.command(0, 1)
+			w := make(waiter, 1)
+			cmd := c.command(0, 1)
 			g.Propose(&cmd, w)
 			return (<-w).Status == Done
 		})
@@ -39,7 +43,9 @@ func TestStoppedPeerLetsTheLogGo(t *testing.T) {
 		longest := 0
 		for i := range 10 * wanted * (1 << 20) / (blocks * layout.BlockSize) {
 			cmd := c.command(0, byte(i))
-			cmd.Length, cmd.Payload, cmd.CRCs = blocks*layout.BlockSize, bytes.Repeat(cmd.Payload, blocks), nil
+			cmd.Length = blocks * layout.BlockSize
+			cmd.Payload = bytes.Repeat(cmd.Payload, blocks)
+			cmd.CRCs = nil
 			if out := c.retry(cmd); out.Code != copyset.OK {
 				t.Fatal(out)
 			}

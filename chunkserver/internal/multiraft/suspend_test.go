@@ -16,12 +16,13 @@ func TestSuspendedLeader(t *testing.T) {
 		var asleep [4]atomic.Int64 // since when the machine sleeps, 0: it runs
 		c := newCluster(t, 3, func(cfg *Config) {
 			since := &asleep[cfg.Self]
-			cfg.QuietTicks, cfg.Clock = 0, func() time.Duration {
+			cfg.Clock = func() time.Duration {
 				if at := since.Load(); at != 0 {
 					return time.Duration(at)
 				}
 				return now()
 			}
+			cfg.QuietTicks = 0
 		})
 		c.found(1, 2, 3)
 		c.retry(c.command(0, 1))

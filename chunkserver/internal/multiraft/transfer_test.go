@@ -83,7 +83,10 @@ func TestTransferToAPeerThatLags(t *testing.T) {
 // TestTransferToAStartedPeer: it takes over at once, though it votes for nobody yet. The election timeout is ten seconds here.
 func TestTransferToAStartedPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, func(cfg *Config) { cfg.ElectionTicks, cfg.QuietTicks = int(10*time.Second/cfg.Tick), 0 })
+		c := newCluster(t, 3, func(cfg *Config) {
+			cfg.ElectionTicks = int(10 * time.Second / cfg.Tick)
+			cfg.QuietTicks = 0
+		})
 		c.found(1, 2, 3)
 		old := c.leader()
 		c.retry(c.command(0, 1))

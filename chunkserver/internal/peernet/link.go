@@ -158,13 +158,15 @@ func (l *link) drop() {
 
 // run maintains a stream until ctx is done. While there is none, queued messages are dropped.
 func (l *link) run(ctx context.Context) {
-	pause, told := redialMin, false
+	pause := redialMin
+	told := false
 	for ctx.Err() == nil {
 		began := time.Now()
 		err := l.session(ctx)
 		l.contact.Lost(err)
 		if time.Since(began) > redialMax {
-			pause, told = redialMin, false
+			pause = redialMin
+			told = false
 		}
 		if ctx.Err() == nil && !told {
 			l.net.log.Info("stream to chunkserver ended", zap.Uint64("to", uint64(l.to)), zap.Error(err))

@@ -21,7 +21,9 @@ import (
 
 // TestLost: the streams of a lost chunkserver end in both directions, and it gets no new one and no call through.
 func TestLost(t *testing.T) {
-	lost, b, other := start(t, 1, 9, "127.0.0.1:0"), start(t, 2, 9, "127.0.0.1:0"), start(t, 3, 9, "127.0.0.1:0")
+	lost := start(t, 1, 9, "127.0.0.1:0")
+	b := start(t, 2, 9, "127.0.0.1:0")
+	other := start(t, 3, 9, "127.0.0.1:0")
 	addresses := map[layout.ChunkserverID]string{1: lost.addr, 2: b.addr, 3: other.addr}
 	for _, n := range []*node{lost, b, other} {
 		n.SetAddresses(addresses)
@@ -46,7 +48,8 @@ func TestLost(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	client, cluster := raftv1.NewRaftClient(p.bulk), lost.cfg.Cluster[:]
+	client := raftv1.NewRaftClient(p.bulk)
+	cluster := lost.cfg.Cluster[:]
 	for from, refused := range map[uint64]bool{0: true, 1: true, 3: false} {
 		_, read := client.ReadBlocks(t.Context(), &raftv1.ReadBlocksRequest{Version: Version, Cluster: cluster, Chunkserver: from})
 		s, err := client.Install(t.Context())
@@ -84,7 +87,8 @@ func TestLostAtSameAddress(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g, s := grpc.NewServer(), &blockServer{}
+	g := grpc.NewServer()
+	s := &blockServer{}
 	raftv1.RegisterRaftServer(g, s)
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = g.Serve(lis) })

@@ -337,7 +337,9 @@ func (n *Net) ask(ctx context.Context, to layout.ChunkserverID, q *raftv1.ReadBl
 	}
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	q.Version, q.Cluster, q.Chunkserver = Version, n.cfg.Cluster[:], uint64(n.cfg.Self)
+	q.Version = Version
+	q.Cluster = n.cfg.Cluster[:]
+	q.Chunkserver = uint64(n.cfg.Self)
 	q.Salvage = n.salvageOf(layout.CopysetID(q.GetCopyset()))
 	r, err := raftv1.NewRaftClient(p.bulk).ReadBlocks(ctx, q)
 	if code := status.Code(err); code == codes.DataLoss || code == codes.NotFound {

@@ -39,7 +39,8 @@ func newPeer(n *Net, id layout.ChunkserverID, address string, bulk *grpc.ClientC
 		address: address, bulk: bulk,
 		control: newLink(n, id, address, stream.RaftControl, (*link).run), data: newLink(n, id, address, stream.RaftData, (*link).run),
 	}
-	p.mu.router, p.mu.links[0] = newRouter(p), p.data
+	p.mu.router = newRouter(p)
+	p.mu.links[0] = p.data
 	return p
 }
 
@@ -108,7 +109,8 @@ func (p *peer) route(f func(*router)) {
 	p.mu.Lock()
 	f(&p.mu.router)
 	if !p.mu.ticking && !p.mu.closed && len(p.mu.router.routes) > 0 {
-		p.mu.ticking, p.mu.timer = true, time.AfterFunc(routeTick, p.tick)
+		p.mu.ticking = true
+		p.mu.timer = time.AfterFunc(routeTick, p.tick)
 	}
 	links, queued := p.mu.links, p.mu.queued
 	clear(p.mu.queued[:])

@@ -198,7 +198,9 @@ func TestReconnect(t *testing.T) {
 }
 
 func TestStrangers(t *testing.T) {
-	a, other, wrong := start(t, 1, 9, "127.0.0.1:0"), start(t, 2, 8, "127.0.0.1:0"), start(t, 4, 9, "127.0.0.1:0")
+	a := start(t, 1, 9, "127.0.0.1:0")
+	other := start(t, 2, 8, "127.0.0.1:0")
+	wrong := start(t, 4, 9, "127.0.0.1:0")
 	a.SetAddresses(map[layout.ChunkserverID]string{2: other.addr, 3: wrong.addr})
 	for range 20 {
 		a.Send(2, []multiraft.Message{heartbeat(1)})

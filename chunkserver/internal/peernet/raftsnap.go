@@ -89,7 +89,8 @@ func (n *Net) sendSnapshot(ctx context.Context, to layout.ChunkserverID, address
 		return fmt.Errorf("peernet: %w", err)
 	}
 	s := &snapSender{n: n, conn: conn, responses: make(chan byte, 2)}
-	s.parts.free, s.parts.ready = make(chan *outPart, partsAhead), make(chan *outPart, partsAhead)
+	s.parts.free = make(chan *outPart, partsAhead)
+	s.parts.ready = make(chan *outPart, partsAhead)
 	var buffers [partsAhead]outPart
 	for i := range buffers {
 		buffers[i].frame = stream.NewFrame(partHeader)
@@ -162,7 +163,9 @@ func (s *snapSender) send(ctx context.Context, first *raftv1.ImagePart, im *bloc
 		if err != nil && !errors.Is(err, io.EOF) {
 			return err
 		}
-		took, size, rateMin := time.Since(began), len(p.Frames)+len(p.Data), s.n.rateMin(im.Copyset())
+		took := time.Since(began)
+		size := len(p.Frames) + len(p.Data)
+		rateMin := s.n.rateMin(im.Copyset())
 		f := p.frame
 		f.Reset()
 		f.Buf = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint64(f.Buf, rateMin), uint32(len(p.Frames)))
@@ -241,7 +244,9 @@ func (r *snapReceiver) take(ctx context.Context, b []byte) (err error) {
 	if r.ended || len(b) < partHeader || int64(binary.LittleEndian.Uint32(b[8:])) > int64(len(b)-partHeader) {
 		return errors.New("invalid part of a raft snapshot")
 	}
-	rateMin, frames, b := binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint32(b[8:]), b[partHeader:]
+	rateMin := binary.LittleEndian.Uint64(b)
+	frames := binary.LittleEndian.Uint32(b[8:])
+	b = b[partHeader:]
 	if len(b) == 0 {
 		return r.finish()
 	}
@@ -263,7 +268,8 @@ func (r *snapReceiver) take(ctx context.Context, b []byte) (err error) {
 func (r *snapReceiver) finish() error {
 	err := r.in.Finish()
 	r.in.Close() // before the response, after which the sender may begin another one
-	r.in, r.ended = nil, true
+	r.in = nil
+	r.ended = true
 	if err != nil {
 		return err
 	}

@@ -83,10 +83,15 @@ func startServer(t *testing.T, id layout.ChunkserverID, older bool) *server {
 	t.Helper()
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
-	s, cluster := &server{address: lis.Addr().String()}, [16]byte{9}
+	s := &server{address: lis.Addr().String()}
+	cluster := [16]byte{9}
 	s.Net = New(Config{Cluster: cluster, Self: id, Pace: s, Transferred: func() { s.installed.Add(1) }})
 	cfg := multiraft.Default()
-	cfg.Self, cfg.Transport, cfg.FS, cfg.Dir, cfg.SpaceMargin = id, s, vfs.NewFault(vfs.NewMem(), s.fault), "store", 0
+	cfg.Self = id
+	cfg.Transport = s
+	cfg.FS = vfs.NewFault(vfs.NewMem(), s.fault)
+	cfg.Dir = "store"
+	cfg.SpaceMargin = 0
 	cfg.Tick, cfg.ElectionTicks, cfg.Appended = 20*time.Millisecond, 50, func(bytes int64, _ time.Duration) { s.appended.Add(bytes) }
 	cfg.Log, err = raftlog.Open(cfg.FS, "log", raftlog.Options{Identity: cluster, SegmentSize: 1 << 20})
 	must(t, err)

@@ -136,9 +136,13 @@ func (r *router) holds(rt *route, m *multiraft.Message) bool {
 // choose returns the first stream of a class that has less than its share of copysets, or else the one with the fewest.
 // It returns stream 0 until a stream of the class is open.
 func (r *router) choose(large bool) int {
-	first, end, share := 0, smallStreams, smallShare
+	first := 0
+	end := smallStreams
+	share := smallShare
 	if large {
-		first, end, share = smallStreams, dataStreams, largeShare
+		first = smallStreams
+		end = dataStreams
+		share = largeShare
 	}
 	best := 0
 	for s := first; s < end && r.out.open(s); s++ {
@@ -168,7 +172,8 @@ func (r *router) release(rt *route) {
 	for i := range rt.held {
 		r.put(rt, &rt.held[i])
 	}
-	rt.held, rt.heldFor = nil, 0
+	rt.held = nil
+	rt.heldFor = 0
 }
 
 // acknowledged takes a MsgAppResp that is not a rejection.

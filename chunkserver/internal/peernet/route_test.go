@@ -58,8 +58,12 @@ func (q *queues) put(s int, m *multiraft.Message) {
 func TestRoutes(t *testing.T) {
 	type step = any // a message, "tick", or the number of a stream that breaks
 	S, L := smallData, largeData
-	nextTerm, replaced, stale := app(1, 2, L), app(1, 2, L), ack(1, 1)
-	nextTerm.Raft.Term, replaced.Raft.To, stale.Raft.Term = new(uint64(2)), new(uint64(3)), new(uint64(0))
+	nextTerm := app(1, 2, L)
+	replaced := app(1, 2, L)
+	stale := ack(1, 1)
+	nextTerm.Raft.Term = new(uint64(2))
+	replaced.Raft.To = new(uint64(3))
+	stale.Raft.Term = new(uint64(0))
 	for name, c := range map[string]struct {
 		steps []step
 		want  string
@@ -206,7 +210,8 @@ func (p *pair) deliverAll() {
 func TestNoRejections(t *testing.T) {
 	const copysets = 12
 	for seed := range uint64(20) {
-		rng, p := rand.New(rand.NewPCG(seed, 0)), &pair{}
+		rng := rand.New(rand.NewPCG(seed, 0))
+		p := &pair{}
 		p.router = newRouter(&p.queues)
 		for id := range layout.CopysetID(copysets) {
 			p.leaders, p.followers = append(p.leaders, newVoter(t, 1)), append(p.followers, newVoter(t, 2))
@@ -273,7 +278,10 @@ func (n *node) awaitLarge(t *testing.T, to layout.ChunkserverID) (l *link) {
 	t.Helper()
 	p := (*n.peers.Load())[to]
 	until(t, "a stream for large messages", func() (ok bool) {
-		p.route(func(*router) { ok, l = p.open(smallStreams), p.mu.links[smallStreams] })
+		p.route(func(*router) {
+			ok = p.open(smallStreams)
+			l = p.mu.links[smallStreams]
+		})
 		return ok
 	})
 	return l

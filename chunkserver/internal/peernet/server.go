@@ -65,7 +65,8 @@ func (n *Net) Streams() map[stream.Purpose]stream.Service {
 
 // serve receives the batches of a stream.
 func (n *Net) serve(ctx context.Context, conn *stream.Conn) {
-	host, in := *n.host.Load(), &incoming{}
+	host := *n.host.Load()
+	in := &incoming{}
 	ctx, done := n.lost.watch(ctx, conn.From)
 	defer done()
 	_ = conn.Run(ctx, silence{}, func(b []byte) error { // the other end knows why

@@ -76,7 +76,8 @@ type outgoing struct {
 func (o *outgoing) reset() {
 	payload.Release(o.lent)
 	clear(o.lent)
-	o.count, o.lent = 0, o.lent[:0]
+	o.count = 0
+	o.lent = o.lent[:0]
 	if o.frame == nil {
 		o.frame = stream.NewFrame(batchBytes)
 	}
@@ -86,7 +87,8 @@ func (o *outgoing) reset() {
 
 // add appends a message. It returns false if the batch must be sent first.
 func (o *outgoing) add(m *multiraft.Message) bool {
-	plain, n := true, 0
+	plain := true
+	n := 0
 	outer := protofield.SizeVarint(uint64(m.Copyset)) + protofield.SizeVarint(m.Stamp) + protofield.SizeVarint(uint64(m.Quiet))
 	if m.Raft == nil {
 		outer += sizeReport(&m.Space)
@@ -401,7 +403,8 @@ func (s *space) decode(b []byte) (*raftpb.Message, error) {
 // the generated decoder, and general is the length of all fields but the entries, in bytes.
 func survey(b []byte) (entries, general int, err error) {
 	var f protofield.Field
-	simple, rest := true, 0
+	simple := true
+	rest := 0
 	for len(b) > 0 {
 		before := len(b)
 		if b, err = f.Next(b); err != nil {
@@ -431,23 +434,32 @@ func (n *numbers) set(m *raftpb.Message, num protowire.Number, v uint64) {
 	case fieldMsgType:
 		n.typ, m.Type = raftpb.MessageType(int32(v)), &n.typ
 	case fieldTo:
-		n.to, m.To = v, &n.to
+		m.To = &n.to
+		n.to = v
 	case fieldFrom:
-		n.from, m.From = v, &n.from
+		m.From = &n.from
+		n.from = v
 	case fieldMsgTerm:
-		n.term, m.Term = v, &n.term
+		m.Term = &n.term
+		n.term = v
 	case fieldLogTerm:
-		n.logTerm, m.LogTerm = v, &n.logTerm
+		m.LogTerm = &n.logTerm
+		n.logTerm = v
 	case fieldMsgIndex:
-		n.index, m.Index = v, &n.index
+		m.Index = &n.index
+		n.index = v
 	case fieldCommit:
-		n.commit, m.Commit = v, &n.commit
+		m.Commit = &n.commit
+		n.commit = v
 	case fieldReject:
-		n.reject, m.Reject = v != 0, &n.reject
+		m.Reject = &n.reject
+		n.reject = v != 0
 	case fieldRejectHint:
-		n.rejectHint, m.RejectHint = v, &n.rejectHint
+		m.RejectHint = &n.rejectHint
+		n.rejectHint = v
 	case fieldVote:
-		n.vote, m.Vote = v, &n.vote
+		m.Vote = &n.vote
+		n.vote = v
 	}
 }
 

@@ -115,7 +115,8 @@ func TestDelay(t *testing.T) {
 	for _, n := range []int{1000, 10000} {
 		count := map[int]int{}
 		for id := range n {
-			first, second := Delay(layout.CopysetID(id+1), 0, election), Delay(layout.CopysetID(id+1), 1, election)
+			first := Delay(layout.CopysetID(id+1), 0, election)
+			second := Delay(layout.CopysetID(id+1), 1, election)
 			if first < 1 || first > election || second-first != election/2 {
 				t.Fatalf("copyset %d: after %d and %d ticks", id+1, first, second)
 			}
@@ -143,7 +144,11 @@ func TestFits(t *testing.T) {
 		{"another leader", func(_ *Request, s *PeerState) { s.Leader = 2 }, false},
 		{"no leader", func(_ *Request, s *PeerState) { s.Leader = 0 }, false},
 		{"entries of old", func(_ *Request, s *PeerState) { s.Last = 41 }, false},
-		{"entries missing", func(_ *Request, s *PeerState) { s.Last, s.Commit, s.Applied = 39, 39, 39 }, false},
+		{"entries missing", func(_ *Request, s *PeerState) {
+			s.Last = 39
+			s.Commit = 39
+			s.Applied = 39
+		}, false},
 		{"not committed", func(_ *Request, s *PeerState) { s.Commit = 39 }, false},
 		{"not applied", func(_ *Request, s *PeerState) { s.Applied = 39 }, false},
 		{"busy", func(_ *Request, s *PeerState) { s.Busy = true }, false},
@@ -188,7 +193,9 @@ func TestAsking(t *testing.T) {
 	}
 	busy, more := s, s
 	busy.Busy = true
-	more.Last, more.Commit, more.Applied = 41, 41, 41
+	more.Last = 41
+	more.Commit = 41
+	more.Applied = 41
 	if a.All(&busy, 1, members) || a.All(&more, 1, members) || a.All(&s, 1, map[layout.PeerID]layout.ChunkserverID{1: 1, 2: 2, 4: 4}) {
 		t.Error("quiet although something has changed")
 	}

@@ -112,12 +112,15 @@ func (w *worker) append(n *Node, m *raftpb.Message) {
 // newAppend returns the request for a MsgStorageAppend, whose list of responses it reuses.
 func (n *Node) newAppend(m *raftpb.Message) *appendRequest {
 	r := &appendRequest{n: n, update: raftlog.Update{Copyset: n.id, Entries: m.GetEntries(), HardState: n.hard}}
-	r.local, r.remote, r.to = m.GetResponses()[:0], r.oneRemote[:0], r.oneTo[:0]
+	r.local = m.GetResponses()[:0]
+	r.remote = r.oneRemote[:0]
+	r.to = r.oneTo[:0]
 	for _, resp := range m.GetResponses() {
 		if resp.GetTo() == uint64(n.peer) {
 			r.local = append(r.local, resp)
 		} else if to := n.locate(resp); to != 0 {
-			r.remote, r.to = append(r.remote, Message{Copyset: n.id, Raft: resp, Stamp: n.stampFor(resp)}), append(r.to, to)
+			r.remote = append(r.remote, Message{Copyset: n.id, Raft: resp, Stamp: n.stampFor(resp)})
+			r.to = append(r.to, to)
 		}
 	}
 	return r

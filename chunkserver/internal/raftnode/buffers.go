@@ -77,7 +77,8 @@ func (b *buffers) lend(entries []*raftpb.Entry) (lent []*payload.Buffer) {
 	if len(entries) == 0 {
 		return nil
 	}
-	first, last := entries[0].GetIndex(), entries[len(entries)-1].GetIndex()
+	first := entries[0].GetIndex()
+	last := entries[len(entries)-1].GetIndex()
 	for i := range b.pooled {
 		if p := &b.pooled[i]; p.first <= last && first <= p.last {
 			lent = append(lent, p.buffer.Retain())

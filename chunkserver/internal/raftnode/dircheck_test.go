@@ -55,7 +55,9 @@ func TestDoubt(t *testing.T) {
 			t.Errorf("%s: %v", c.what, got)
 		}
 	}
-	vote, before, far := doubtMessage(raftpb.MsgVote, 7, 0, 0), doubtMessage(raftpb.MsgPreVote, 6, 0, 0), position{LogTerm: 4, Last: 80}
+	vote := doubtMessage(raftpb.MsgVote, 7, 0, 0)
+	before := doubtMessage(raftpb.MsgPreVote, 6, 0, 0)
+	far := position{LogTerm: 4, Last: 80}
 	if !d.Sends(vote, far) || d.Sends(vote, position{LogTerm: 4, Last: 79}) || d.Sends(doubtMessage(raftpb.MsgVote, 6, 0, 0), far) ||
 		!d.Sends(before, far) || d.Sends(before, position{LogTerm: 3, Last: 99}) || !d.Sends(beat, position{}) {
 		t.Error("what it asks for")

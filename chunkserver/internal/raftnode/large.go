@@ -41,7 +41,8 @@ func (w *worker) proposeLarge(n *Node, p *Proposal) {
 		}
 		n.uncounted = slices.Delete(n.uncounted, 0, over)
 	}
-	given, size := p.Data, uint64(len(p.Data))
+	given := p.Data
+	size := uint64(len(p.Data))
 	short := n.uncountedBytes+size <= w.all.cfg.InflightBytes/2
 	if short {
 		given = copyset.Header(given)
@@ -71,7 +72,9 @@ func (w *worker) completeLarge(n *Node, appended []*raftpb.Entry) {
 			n.uncounted = append(n.uncounted, uncountedEntry{e.GetIndex(), uint64(len(s.Data))})
 		}
 		w.keep(n, s.buffer, appended[at:at+1])
-		s.Data, s.buffer, appended = nil, nil, appended[at+1:]
+		s.Data = nil
+		s.buffer = nil
+		appended = appended[at+1:]
 	}
 	clear(n.stepped)
 	n.stepped = n.stepped[:0]

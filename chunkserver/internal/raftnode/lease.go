@@ -84,7 +84,8 @@ func (l *readLease) stampFor(m *raftpb.Message) lease.Stamp {
 
 // acknowledge records that a follower echoed a stamp of this leader's term.
 func (l *readLease) acknowledge(from layout.PeerID, term uint64, at lease.Stamp) {
-	n, w := l.n, l.n.w
+	n := l.n
+	w := l.n.w
 	if n.state == raft.StateLeader && term == n.term {
 		l.answers.Note(from, at, w.now)
 	}
@@ -92,7 +93,8 @@ func (l *readLease) acknowledge(from layout.PeerID, term uint64, at lease.Stamp)
 
 // publishLease computes the lease's expiry from the acknowledged stamps.
 func (l *readLease) publishLease() {
-	n, w := l.n, l.n.w
+	n := l.n
+	w := l.n.w
 	handsOver := n.transferTicks > 0 && !lease.KeptInTransfer.Made()
 	if n.dead || n.state != raft.StateLeader || n.quiet || handsOver || n.appliedTerm != n.term {
 		n.lease.Store(0)

@@ -226,7 +226,8 @@ func (n *Node) Yield(ctx context.Context) error { return n.order(ctx, event{kind
 
 // order sends an event to the worker and waits for the reply.
 func (n *Node) order(ctx context.Context, ev event) error {
-	ev.n, ev.reply = n, make(chan error, 1)
+	ev.n = n
+	ev.reply = make(chan error, 1)
 	n.w.post(ev)
 	return n.w.all.await(ctx, ev.reply)
 }

@@ -62,7 +62,9 @@ func newProposals(limits proposalLimits, total *proposalBytes) *proposals {
 // Admit accounts for a proposal of the given size. ok is false if that exceeds a limit. The caller must finish the
 // proposal either way.
 func (s *proposals) Admit(id uint64, size int64, w Waiter) (p *Proposal, ok bool) {
-	count, bytes, total := s.count.Add(1), s.bytes.Add(size), s.total.bytes.Add(size)
+	count := s.count.Add(1)
+	bytes := s.bytes.Add(size)
+	total := s.total.bytes.Add(size)
 	return &Proposal{ID: id, size: size, w: w}, count <= s.limits.Count && bytes <= s.limits.Bytes && total <= s.limits.TotalBytes
 }
 
@@ -136,7 +138,8 @@ func (n *Node) Admit(bytes int, w Waiter) *Proposal {
 
 // Propose proposes an admitted command, which it encodes before it returns.
 func (n *Node) Propose(p *Proposal, c *copyset.Command) {
-	c.Proposer, c.Proposal = n.peer, p.ID
+	c.Proposer = n.peer
+	c.Proposal = p.ID
 	p.Data, p.buffer = sideload.Encode(c)
 	n.w.post(event{n: n, kind: evPropose, prop: p})
 }
@@ -186,7 +189,8 @@ func (w *worker) stepProposals(n *Node, props []*Proposal, data func(*Proposal) 
 		w.entries = append(w.entries, &raftpb.Entry{})
 	}
 	m := w.proposal
-	*m.From, m.Entries = uint64(n.peer), w.entries[:len(props)]
+	m.Entries = w.entries[:len(props)]
+	*m.From = uint64(n.peer)
 	for i, p := range props {
 		m.Entries[i].Data = data(p)
 	}

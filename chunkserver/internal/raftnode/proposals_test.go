@@ -19,7 +19,8 @@ func TestProposalLimits(t *testing.T) {
 		total := &proposalBytes{}
 		other := newProposals(proposalLimits{9, 100, 100}, total)
 		theirs, _ := other.Admit(1, 10, &replies{})
-		s, got := newProposals(c.limits, total), &replies{}
+		s := newProposals(c.limits, total)
+		got := &replies{}
 		var admitted []*Proposal
 		for id := range uint64(9) {
 			p, ok := s.Admit(id, 10, got)
@@ -47,7 +48,8 @@ func TestProposalLimits(t *testing.T) {
 
 // TestProposalOnce: each is answered once, whoever is quicker.
 func TestProposalOnce(t *testing.T) {
-	s, got := newProposals(proposalLimits{9, 99, 99}, &proposalBytes{}), &replies{}
+	s := newProposals(proposalLimits{9, 99, 99}, &proposalBytes{})
+	got := &replies{}
 	for id := range uint64(3) {
 		p, _ := s.Admit(id, 1, got)
 		if !s.Expect(p) {

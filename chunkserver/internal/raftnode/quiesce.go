@@ -43,7 +43,8 @@ func (n *Node) Rouse(cs layout.ChunkserverID) {
 
 // peerState returns the group's state for package quiesce.
 func (q *quiescence) peerState() *quiesce.PeerState {
-	n, w := q.n, q.n.w
+	n := q.n
+	w := q.n.w
 	last, err := n.log.LastIndex()
 	proposed, _ := n.proposals.Waiting()
 	busy := err != nil || n.dead || n.image != nil || n.installing || w.now < n.quarantine || n.transferTicks > 0 ||
@@ -54,7 +55,8 @@ func (q *quiescence) peerState() *quiesce.PeerState {
 
 // idle counts a leader's idle ticks. After enough of them, the leader asks its followers to quiesce.
 func (q *quiescence) idle() {
-	n, w := q.n, q.n.w
+	n := q.n
+	w := q.n.w
 	cfg := w.all.cfg
 	if q.calling && n.ticks%cfg.HeartbeatTicks == 0 {
 		q.call()
@@ -101,14 +103,16 @@ func (q *quiescence) asked(ev *event) {
 
 // agrees reports whether this follower accepts the request to quiesce (I2).
 func (q *quiescence) agrees() bool {
-	n, w := q.n, q.n.w
+	n := q.n
+	w := q.n.w
 	return q.ask.Incarnation != 0 && n.state == raft.StateFollower && q.ask.Matches(q.peerState()) &&
 		w.all.liveness.Trust(n.members.Chunkservers[n.lead], q.ask.Incarnation)
 }
 
 // agree sends the agreeing response and quiesces the node.
 func (q *quiescence) agree(m *raftpb.Message) {
-	n, w := q.n, q.n.w
+	n := q.n
+	w := q.n.w
 	if to := n.locate(m); to != 0 {
 		w.queue(to, Message{Copyset: n.id, Raft: m, Stamp: n.stampFor(m), Quiet: q.ask.Incarnation})
 	}
@@ -117,7 +121,8 @@ func (q *quiescence) agree(m *raftpb.Message) {
 
 // answered records that a follower agreed.
 func (q *quiescence) answered(ev *event) {
-	n, w := q.n, q.n.w
+	n := q.n
+	w := q.n.w
 	if ev.quiet == w.all.liveness.Own() && n.state == raft.StateLeader && ev.msg.GetTerm() == n.term {
 		q.asking.Agree(layout.PeerID(ev.msg.GetFrom()), ev.stamp)
 	}
@@ -125,7 +130,8 @@ func (q *quiescence) answered(ev *event) {
 
 // settle quiesces a leader once all followers have agreed, and clears the round's request.
 func (q *quiescence) settle() {
-	n, w := q.n, q.n.w
+	n := q.n
+	w := q.n.w
 	if _, asks := q.asking.Asks(); asks && q.asking.All(q.peerState(), n.peer, n.members.Chunkservers) {
 		q.quiesce()
 	}
@@ -140,7 +146,8 @@ func (q *quiescence) settle() {
 
 // quiesce stops the node's ticks and gives up the lease (I1).
 func (q *quiescence) quiesce() {
-	n, w := q.n, q.n.w
+	n := q.n
+	w := q.n.w
 	if q.quiet {
 		return // it was asked twice in this round
 	}
@@ -171,11 +178,13 @@ func (q *quiescence) wakeOnEvent(ev *event) {
 // wake restarts the node's ticks. A leader notifies its followers immediately. A follower calls its leader until it
 // hears from it.
 func (q *quiescence) wake() {
-	n, w := q.n, q.n.w
+	n := q.n
+	w := q.n.w
 	if !q.quiet || n.dead {
 		return
 	}
-	q.quiet, q.woke = false, w.now
+	q.quiet = false
+	q.woke = w.now
 	n.heard.Store(int64(w.now)) // its leader's process was heard from within an election timeout
 	n.period.Add(1)
 	w.awake = insert(w.awake, n)
@@ -193,7 +202,8 @@ func (q *quiescence) wake() {
 
 // call wakes the leader with an unsolicited heartbeat response, which tells raft nothing false.
 func (q *quiescence) call() {
-	n, w := q.n, q.n.w
+	n := q.n
+	w := q.n.w
 	q.calling = n.state == raft.StateFollower && n.lead != 0
 	if q.calling {
 		w.send(n, &raftpb.Message{
@@ -207,7 +217,8 @@ func (q *quiescence) call() {
 // forgets the leader and soon campaigns. A leader wakes for a restarted follower, which does not know the commit index
 // or has stopped. That follower is not eligible for a leadership transfer until it responds again.
 func (q *quiescence) rouse(cs layout.ChunkserverID) {
-	n, w := q.n, q.n.w
+	n := q.n
+	w := q.n.w
 	if !q.quiet && !q.calling {
 		return
 	}

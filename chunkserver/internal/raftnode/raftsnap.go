@@ -43,7 +43,8 @@ type installation struct {
 
 // receive steps the MsgSnap of a complete raft snapshot.
 func (i *installation) receive(ev *event) {
-	n, w := i.n, i.n.w
+	n := i.n
+	w := i.n.w
 	if i.image != nil || !n.dirCheck.Accepts(ev.image.Message) || n.outdated(ev.image.Message) {
 		ev.image.End(errors.New("raftnode: another raft snapshot is being installed, or the peer does not know its leader yet"))
 		return
@@ -65,7 +66,8 @@ func (i *installation) refuseImage() {
 func (i *installation) installed() {
 	n := i.n
 	i.image.End(nil)
-	i.image, i.installing = nil, false
+	i.image = nil
+	i.installing = false
 	for _, r := range i.held {
 		n.replica.Append(r.update, r)
 	}

@@ -66,7 +66,8 @@ func (n *Node) ResumeSalvage(applied copyset.Salvaged) {
 			continue // an unreadable entry stops the group when it is applied
 		}
 		if c := copyset.SalvageOf(cc); c != nil {
-			n.salvage, n.salvagePending = copyset.Salvaged{Number: c.Number, Term: term}, true
+			n.salvage = copyset.Salvaged{Number: c.Number, Term: term}
+			n.salvagePending = true
 		}
 	}
 }
@@ -89,7 +90,8 @@ func (w *worker) beginSalvage(n *Node, c *copyset.Salvage, term uint64) error {
 	if err != nil {
 		return fmt.Errorf("raftnode: %w", err)
 	}
-	term, index := max(term, n.term+1), n.end.Last+1
+	term = max(term, n.term+1)
+	index := n.end.Last + 1
 	err = n.raw.Step(&raftpb.Message{
 		Type: raftpb.MsgApp.Enum(), From: new(uint64(salvageLeader)), To: new(uint64(n.peer)), Term: &term,
 		Index: new(n.end.Last), LogTerm: new(n.end.LogTerm), Commit: &index,
@@ -99,7 +101,8 @@ func (w *worker) beginSalvage(n *Node, c *copyset.Salvage, term uint64) error {
 		return fmt.Errorf("raftnode: %w", err)
 	}
 	_ = n.raw.ForgetLeader() // cannot fail on a follower
-	n.salvage, n.salvagePending = copyset.Salvaged{Number: c.Number, Term: term}, true
+	n.salvage = copyset.Salvaged{Number: c.Number, Term: term}
+	n.salvagePending = true
 	n.dirCheck = nil // the order comes from a metaserver, which has confirmed the directory
 	w.drain(n)
 	n.Event("salvaging the copyset", nil)

@@ -109,7 +109,8 @@ func (w *worker) drain(n *Node) {
 func (w *worker) observe(n *Node, rd *raft.Ready) {
 	state, term := n.state, n.term
 	if rd.SoftState != nil {
-		n.state, n.lead = rd.SoftState.RaftState, layout.PeerID(rd.SoftState.Lead)
+		n.state = rd.SoftState.RaftState
+		n.lead = layout.PeerID(rd.SoftState.Lead)
 	}
 	if !raft.IsEmptyHardState(rd.HardState) {
 		n.term, n.commit = rd.HardState.GetTerm(), rd.HardState.GetCommit()

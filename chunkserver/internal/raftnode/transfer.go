@@ -87,7 +87,8 @@ func (s *leaderTransfer) transfer(to layout.PeerID) error {
 // handOver transfers leadership to a voter. It gives up the lease for the rest of the term before it notifies raft.
 func (s *leaderTransfer) handOver(to layout.PeerID) {
 	n := s.n
-	s.transferTicks, s.successor = 1, to
+	s.transferTicks = 1
+	s.successor = to
 	n.lease.Store(0)
 	n.raw.TransferLeader(uint64(to))
 }
@@ -99,7 +100,8 @@ const AnsweredTicks = 4
 // A follower that was quiesced until now counts as up if its process is alive and has not restarted since it responded
 // (see rouse).
 func (s *leaderTransfer) reachable(p layout.PeerID) bool {
-	n, w := s.n, s.n.w
+	n := s.n
+	w := s.n.w
 	d := AnsweredTicks * w.all.cfg.Tick
 	return n.answers.Within(p, d, w.now) || n.answers.Of(p) != 0 && w.now-n.woke <= d && w.all.liveness.Alive(n.members.Chunkservers[p])
 }
@@ -116,7 +118,8 @@ func (s *leaderTransfer) yield() {
 // for a transfer, and a voter also counts as reachable if it has responded within an election timeout or its process is
 // alive.
 func (s *leaderTransfer) successors(last bool) (all []follower) {
-	n, w := s.n, s.n.w
+	n := s.n
+	w := s.n.w
 	election := time.Duration(w.all.cfg.ElectionTicks) * w.all.cfg.Tick
 	if n.state != raft.StateLeader {
 		return nil
@@ -134,7 +137,8 @@ func (s *leaderTransfer) successors(last bool) (all []follower) {
 // final message of a transfer without waiting for the successor to catch up. A successor that lacks entries that the
 // others have is not elected, and they campaign after their timeouts. The lease ends before the message is sent.
 func (s *leaderTransfer) resign() {
-	n, w := s.n, s.n.w
+	n := s.n
+	w := s.n.w
 	if best := bestSuccessor(s.successors(true), 0); best != 0 {
 		w.send(n, &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: new(uint64(n.peer)), To: new(uint64(best)), Term: new(n.term)})
 	}

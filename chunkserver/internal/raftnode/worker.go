@@ -75,7 +75,8 @@ func (w *worker) enqueue(ev event, urgent bool) {
 func (w *worker) close() {
 	w.mu.Lock()
 	rest := w.mu.queue
-	w.mu.queue, w.mu.closed = nil, true
+	w.mu.queue = nil
+	w.mu.closed = true
 	w.mu.Unlock()
 	for i := range rest {
 		w.refuse(rest[i].n, &rest[i])
@@ -96,7 +97,8 @@ func (w *worker) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		w.mu.Lock()
 		events := w.mu.queue
-		w.mu.queue, w.mu.rung = w.spare[:0], false
+		w.mu.queue = w.spare[:0]
+		w.mu.rung = false
 		w.mu.Unlock()
 		if len(events) == 0 && w.all.now() < w.nextTick() {
 			w.spare = events
@@ -228,7 +230,8 @@ func (w *worker) handle(n *Node, ev *event) {
 	case evImage:
 		n.receive(ev)
 	case evInstalled:
-		n.members, n.salvagePending = ev.members, false
+		n.members = ev.members
+		n.salvagePending = false
 		n.installed()
 	default:
 		w.control(n, ev)
@@ -297,7 +300,9 @@ func (w *worker) stop(n *Node, err error) {
 	for _, p := range n.props {
 		n.proposals.Finish(p, n.failed())
 	}
-	n.props, n.arrivals, n.stepped = nil, nil, nil
+	n.props = nil
+	n.arrivals = nil
+	n.stepped = nil
 	w.forget(n, len(n.pooled))
 	n.proposals.Abandon(n.failed(), true)
 	if n.image != nil {

@@ -77,7 +77,8 @@ func (o *Outgoing) order(now time.Duration) bool {
 	defer o.mu.Unlock()
 	o.expireLocked(now)
 	first := !o.mu.ordered
-	o.mu.ordered, o.mu.wanted = true, now
+	o.mu.ordered = true
+	o.mu.wanted = now
 	return first
 }
 
@@ -163,7 +164,9 @@ func (o *Outgoing) await(ctx context.Context, clock *sched.Clock, x *offer, unti
 func (o *Outgoing) end(x *offer, now time.Duration, placed bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	x.placed, x.lack, x.due = placed, math.MaxUint64, now+gainEvery
+	x.placed = placed
+	x.lack = math.MaxUint64
+	x.due = now + gainEvery
 	if !placed {
 		o.mu.all = slices.DeleteFunc(o.mu.all, func(other *offer) bool { return other == x })
 	}
@@ -187,7 +190,8 @@ func (o *Outgoing) Keep(index uint64, now time.Duration, commit uint64, match ma
 				return true
 			}
 			if now >= x.due {
-				x.lack, x.due = lack, now+gainEvery
+				x.lack = lack
+				x.due = now + gainEvery
 			}
 		}
 		cut = min(cut, at)

@@ -42,7 +42,8 @@ func TestOutgoing(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				clock, image := sched.NewClock(nil), o.add(at(21))
+				clock := sched.NewClock(nil)
+				image := o.add(at(21))
 				if o.take().GetIndex() != 21 || o.take() != nil {
 					t.Error("raft does not get it once")
 				}
@@ -69,7 +70,8 @@ func TestOutgoing(t *testing.T) {
 // TestKeep: the log behind an image stays until the peer that got it has that too, or does not come closer to its end.
 func TestKeep(t *testing.T) {
 	var o Outgoing
-	clock, image := sched.NewClock(nil), o.add(at(100))
+	clock := sched.NewClock(nil)
+	image := o.add(at(100))
 	if got := o.Keep(90, 0, 90, nil); got != 90 {
 		t.Errorf("before the image the log is cut up to %d, not 90", got)
 	}

@@ -44,7 +44,8 @@ func (t *Transfer) run(ctx context.Context, clock *sched.Clock, wanted func() bo
 	watch.Run(func(over context.Context) {
 		for sent, since := t.Sent.Load(), clock.Now(); clock.Sleep(over, watchEvery, nil) == nil; {
 			if now := t.Sent.Load(); now != sent {
-				sent, since = now, clock.Now()
+				sent = now
+				since = clock.Now()
 			}
 			switch {
 			case !wanted():

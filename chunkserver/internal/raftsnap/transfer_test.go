@@ -26,7 +26,8 @@ func TestTransferIsGivenUp(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				clock, tr := sched.NewClock(nil), &Transfer{}
+				clock := sched.NewClock(nil)
+				tr := &Transfer{}
 				err := tr.run(t.Context(), clock, func() bool { return clock.Now() < x.leads }, func() {}, func(ctx context.Context) error {
 					for range steps {
 						if err := clock.Sleep(ctx, stallMax-time.Minute, nil); err != nil {

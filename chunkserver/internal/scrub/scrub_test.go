@@ -364,7 +364,8 @@ func TestRestart(t *testing.T) {
 // TestRepair: what a peer has is repaired at once, the rest when a peer has it, or is told as damaged until then.
 func TestRepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		first, second := Place{1, 3, 0, 7, 0}, Place{1, 3, 1, 600, 0}
+		first := Place{1, 3, 0, 7, 0}
+		second := Place{1, 3, 1, 600, 0}
 		d := &fakeDisk{copysets: map[layout.CopysetID]int{1: 2}, blocks: 1000, bad: map[Place]bool{first: true}, help: true}
 		b := newBench(t, d, 7*day, 64*mib)
 		defer func() { b.stop() }()
@@ -572,7 +573,8 @@ func TestVersions(t *testing.T) {
 		leaf := func(chunk, index uint32, version uint64) blockstore.VersionLeaf {
 			return blockstore.VersionLeaf{Chunk: layout.ChunkID{Volume: 3, Index: chunk}, Index: index, Version: version}
 		}
-		known, unknown := Place{1, 3, 0, 5, 7}, Place{1, 3, 9, 130, 4}
+		known := Place{1, 3, 0, 5, 7}
+		unknown := Place{1, 3, 9, 130, 4}
 		d := &fakeDisk{
 			copysets: map[layout.CopysetID]int{1: 3, 2: 1}, blocks: 1000, bad: map[Place]bool{known: true}, help: true,
 			versions: []blockstore.VersionLeaf{leaf(0, 0, 4), leaf(0, 0, 7), leaf(9, 2, 4)},

@@ -127,14 +127,20 @@ func (st *State) clone() State {
 // begin starts a pass.
 func (st *State) begin(now time.Time, asked bool) {
 	st.Pass++
-	st.Running, st.Asked, st.Began = true, asked, now
-	st.At, st.Tally = Place{}, Tally{}
+	st.Running = true
+	st.Asked = asked
+	st.Began = now
+	st.At = Place{}
+	st.Tally = Tally{}
 }
 
 // end finishes the pass. Bad blocks that it did not find damaged are healthy or gone, unless it skipped a chunk.
 func (st *State) end(now time.Time) {
-	st.Running, st.At = false, Place{}
-	st.LastPass, st.Ended, st.Last = st.Pass, now, st.Tally
+	st.Running = false
+	st.At = Place{}
+	st.LastPass = st.Pass
+	st.Ended = now
+	st.Last = st.Tally
 	if st.Tally.Skipped == 0 {
 		st.Bad = slices.DeleteFunc(st.Bad, func(f Finding) bool { return f.Pass < st.Pass })
 	}
@@ -170,7 +176,8 @@ func (st *State) markRepaired(p Place) {
 	st.forget(p)
 	for i := range st.Findings {
 		if f := &st.Findings[i]; f.Place == p {
-			f.Repaired, f.Error = true, ""
+			f.Repaired = true
+			f.Error = ""
 		}
 	}
 }

@@ -15,7 +15,8 @@ func TestSuspect(t *testing.T) {
 	for _, interval := range []time.Duration{0, 7 * day} {
 		synctest.Test(t, func(t *testing.T) {
 			ch := layout.ChunkID{Volume: 3, Index: 900}
-			current, old := Place{1, 3, 900, 7, 0}, Place{1, 3, 900, 70, 9}
+			current := Place{1, 3, 900, 7, 0}
+			old := Place{1, 3, 900, 70, 9}
 			d := &fakeDisk{
 				copysets: map[layout.CopysetID]int{1: 1000}, blocks: 1000, bad: map[Place]bool{current: true, old: true},
 				versions: []blockstore.VersionLeaf{{Chunk: ch, Index: 1, Version: 4}, {Chunk: ch, Index: 1, Version: 9}},

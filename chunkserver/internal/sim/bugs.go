@@ -276,21 +276,28 @@ func (b *bugHooks) propose(p *cluster.Process, g *multiraft.Group, cmd *copyset.
 		if now := cl.Epochs[cmd.Initiator]; cmd.Fence.Epoch < now {
 			cmd.Fence.Epoch = now
 			b.fresh++
-			cmd.Seq, cmd.LowWater = b.fresh, 0
+			cmd.Seq = b.fresh
+			cmd.LowWater = 0
 		}
 	case b.Bug == RetryTwice:
 		b.fresh++
-		cmd.Seq, cmd.LowWater = b.fresh, 0
+		cmd.Seq = b.fresh
+		cmd.LowWater = 0
 	case b.Bug == WriteSplit && cmd.Op == copyset.OpWrite && cmd.Length > layout.BlockSize:
 		half := *cmd
-		half.Length, half.CRCs = cmd.Length/2/copyset.SectorSize*copyset.SectorSize, nil
+		half.Length = cmd.Length / 2 / copyset.SectorSize * copyset.SectorSize
+		half.CRCs = nil
 		half.Payload = cmd.Payload[:half.Length]
 		if r := p.ProposeOnce(g, &half); r.Status != multiraft.Done || r.Outcome.Code != copyset.OK {
 			return r
 		}
 		b.fresh++
-		cmd.Offset, cmd.Length, cmd.CRCs = cmd.Offset+half.Length, cmd.Length-half.Length, nil
-		cmd.Payload, cmd.Seq, cmd.LowWater = cmd.Payload[half.Length:], b.fresh, 0
+		cmd.Offset += half.Length
+		cmd.Length -= half.Length
+		cmd.CRCs = nil
+		cmd.Payload = cmd.Payload[half.Length:]
+		cmd.Seq = b.fresh
+		cmd.LowWater = 0
 	case b.Bug == CompareApart && cmd.Op == copyset.OpCompareAndWrite:
 		n := cmd.Length
 		dst := make([]byte, n)
@@ -304,7 +311,8 @@ func (b *bugHooks) propose(p *cluster.Process, g *multiraft.Group, cmd *copyset.
 			}
 		}
 		cl.Sleep(cluster.Latency)
-		cmd.Op, cmd.Payload = copyset.OpWrite, cmd.Payload[n:]
+		cmd.Op = copyset.OpWrite
+		cmd.Payload = cmd.Payload[n:]
 	}
 	r := p.ProposeOnce(g, cmd)
 	switch b.Bug {

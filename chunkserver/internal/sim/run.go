@@ -64,7 +64,8 @@ const (
 
 // choose draws the plan of the run from the seed.
 func (o *Options) choose() *cluster.Plan {
-	p, lags := cluster.NewPlan(o.Seed), o.Lags || o.Bug == AheadInherited
+	p := cluster.NewPlan(o.Seed)
+	lags := o.Lags || o.Bug == AheadInherited
 	switch {
 	case o.CrashAt > 0:
 		p.Calm()
@@ -80,7 +81,8 @@ func (o *Options) choose() *cluster.Plan {
 		p.Cure()
 	}
 	if o.Bug == NewerInVersion {
-		p.Ill, p.Sick = cluster.Flips, 1
+		p.Ill = cluster.Flips
+		p.Sick = 1
 	}
 	if lags {
 		p.WithLags()
@@ -115,7 +117,8 @@ type simulation struct {
 
 // newSimulation joins the parts of a run.
 func newSimulation(o Options) *simulation {
-	h, b := cluster.NewHooks(), &bugHooks{Bug: o.Bug, fresh: freshSeq, given: map[given]uint64{}}
+	h := cluster.NewHooks()
+	b := &bugHooks{Bug: o.Bug, fresh: freshSeq, given: map[given]uint64{}}
 	b.holders = map[layout.CopysetID]*cluster.Process{}
 	h.Added = b.added
 	cl := cluster.New(cluster.Options{Seed: o.Seed, Plan: o.choose(), CrashAt: o.CrashAt, CrashLate: o.CrashLate, Log: o.Log, Hooks: h})
@@ -144,9 +147,14 @@ func newSimulation(o Options) *simulation {
 		}
 		b.crashed(n)
 	}
-	h.Snapshot, h.Copy = s.checker.Snapshot, b.copyBlocks
-	h.Left, h.Salvage = s.nemesis.Relapse, b.order
-	h.Sent, h.Received, h.Read, h.Propose = b.sent, b.received, b.read, b.propose
+	h.Snapshot = s.checker.Snapshot
+	h.Copy = b.copyBlocks
+	h.Left = s.nemesis.Relapse
+	h.Salvage = b.order
+	h.Sent = b.sent
+	h.Received = b.received
+	h.Read = b.read
+	h.Propose = b.propose
 	if o.Damage {
 		s.attachDamage(h)
 	}

@@ -28,7 +28,8 @@ func TestReplace(t *testing.T) {
 		}
 	}
 	newer, other := f, f
-	newer.Version, other.Magic = 1, "another8"
+	newer.Version = 1
+	other.Magic = "another8"
 	if _, err := newer.Read(); !errors.As(err, new(*VersionError)) {
 		t.Errorf("a newer version: %v", err)
 	}

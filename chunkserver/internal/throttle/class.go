@@ -78,7 +78,8 @@ func (k *class) judge(now time.Time, elapsed time.Duration) float64 {
 	for i, q := range quantiles {
 		allowed := max(float64(k.all)*(1-q), slowPerSecond*elapsed.Seconds())
 		step = min(step, riseMax*(allowed-float64(k.slow[i]))/max(allowed, 1))
-		k.slow[i], k.limits[i] = 0, time.Duration(slowFactor*float64(k.baseline(i)))
+		k.limits[i] = time.Duration(slowFactor * float64(k.baseline(i)))
+		k.slow[i] = 0
 	}
 	k.all = 0
 	return step

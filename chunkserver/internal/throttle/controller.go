@@ -137,7 +137,8 @@ func (c *Controller) shareLocked(now time.Time) float64 {
 func (c *Controller) Pause(t *Transfer, now time.Time, took, most time.Duration) (pause time.Duration, short bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	began, hosts := now.Add(-took), now.Sub(c.mu.observed) < hostsLinger
+	began := now.Add(-took)
+	hosts := now.Sub(c.mu.observed) < hostsLinger
 	c.adjustLocked(now, hosts)
 	if hold, into := lastHold(now); into >= holdMargin && began.Sub(hold) < holdLength-holdMargin {
 		c.mu.spoiled = hold
@@ -147,7 +148,8 @@ func (c *Controller) Pause(t *Transfer, now time.Time, took, most time.Duration)
 		t.due = began
 	}
 	t.due = later(t.due.Add(most), now.Add(-debtMax))
-	until, share := now, c.shareLocked(now)
+	until := now
+	share := c.shareLocked(now)
 	if share < 1 {
 		until = later(c.mu.free, began).Add(time.Duration(float64(took) / share))
 	}
@@ -165,7 +167,8 @@ func (c *Controller) Pause(t *Transfer, now time.Time, took, most time.Duration)
 
 // adjustLocked sets the level when transfers begin, and after each window.
 func (c *Controller) adjustLocked(now time.Time, hosts bool) {
-	elapsed, first := now.Sub(c.mu.adjusted), now.Sub(c.mu.stepped) > transfersLinger
+	elapsed := now.Sub(c.mu.adjusted)
+	first := now.Sub(c.mu.stepped) > transfersLinger
 	if elapsed < window && !first {
 		return
 	}
@@ -184,7 +187,8 @@ func (c *Controller) adjustLocked(now time.Time, hosts bool) {
 	case c.mu.limited: // at the minimum rate, a lower level would only delay the recovery
 		c.mu.level = max(c.mu.level-min(fall, fallMax), levelMin)
 	}
-	c.mu.adjusted, c.mu.limited = now, false
+	c.mu.adjusted = now
+	c.mu.limited = false
 }
 
 // lastHold returns the start of the last hold, on the wall clock, and the time since then.

@@ -71,27 +71,32 @@ type outcome struct {
 // run simulates a period.
 func (m *model) run(period time.Duration, l load) outcome {
 	var all []time.Duration
-	moved, end := 0.0, m.now+period
+	moved := 0.0
+	end := m.now + period
 	for arrival := m.arrival(l); m.now < end; {
 		var first *modelTransfer
 		m.now = min(arrival, end)
 		for _, t := range m.transfers {
 			if t.next < m.now {
-				first, m.now = t, t.next
+				first = t
+				m.now = t.next
 			}
 		}
 		switch {
 		case first != nil && first.running:
 			moved += first.size
 			pause, short := first.server.Pause(&first.Transfer, epoch.Add(m.now), m.now-first.began, time.Duration(first.size*float64(m.most)))
-			first.running, first.next, first.size = false, m.now+pause, 1
+			first.running = false
+			first.next = m.now + pause
+			first.size = 1
 			if short {
 				first.size = 0.25
 			}
 		case first != nil:
 			first.running, first.began, first.next = true, m.now, m.serve(time.Duration(first.size*float64(m.step)))
 		case m.now == arrival:
-			all, arrival = append(all, m.request(l)), m.arrival(l)
+			all = append(all, m.request(l))
+			arrival = m.arrival(l)
 		}
 	}
 	o := outcome{share: moved * float64(m.step) / float64(period), rate: moved / period.Seconds()}

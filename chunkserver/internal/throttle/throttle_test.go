@@ -9,7 +9,8 @@ const ms = time.Millisecond
 
 // TestRest: it rests only for requests that came in lately, as long as the step asks for and the caller allows.
 func TestRest(t *testing.T) {
-	r, now := New(4), time.Unix(1000, 0)
+	r := New(4)
+	now := time.Unix(1000, 0)
 	for i, x := range []struct {
 		after, took, most time.Duration
 		requests          uint64
@@ -33,7 +34,8 @@ func TestRest(t *testing.T) {
 // TestTogether: however many do the work, it has its part of the time and not much more.
 func TestTogether(t *testing.T) {
 	for _, workers := range []int{1, 2, 8} {
-		r, start := New(4), time.Unix(1000, 0)
+		r := New(4)
+		start := time.Unix(1000, 0)
 		end := start.Add(10 * time.Second)
 		next := make([]time.Time, workers)
 		for i := range next {
@@ -62,7 +64,8 @@ func TestTogether(t *testing.T) {
 
 // TestMost: who may not rest for long does not wait for those who may.
 func TestMost(t *testing.T) {
-	r, now := New(9), time.Unix(1000, 0)
+	r := New(9)
+	now := time.Unix(1000, 0)
 	if got := r.Pause(now, 10*ms, time.Second, 1); got != 90*ms {
 		t.Errorf("the first rests for %v", got)
 	}

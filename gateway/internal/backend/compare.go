@@ -34,7 +34,8 @@ func mismatch(p, expect []byte, start int64) int {
 		n := min(len(e), len(p)-at)
 		if !bytes.Equal(p[at:at+n], e[:n]) {
 			for p[at] == e[0] {
-				at, e = at+1, e[1:]
+				at++
+				e = e[1:]
 			}
 			return at
 		}

@@ -39,7 +39,8 @@ func Fill(ctx context.Context, b Backend, buffers *Buffers, off, length int64, p
 		if err := b.Write(ctx, p[:n], off); err != nil {
 			return err
 		}
-		off, length = off+n, length-n
+		off += n
+		length -= n
 	}
 	return nil
 }

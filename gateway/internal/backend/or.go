@@ -18,7 +18,8 @@ func Or(ctx context.Context, b Backend, buffers *Buffers, off int64, data []byte
 		if err := or(ctx, b, (*buf)[:n], data[:n], off); err != nil {
 			return err
 		}
-		data, off = data[n:], off+n
+		data = data[n:]
+		off += n
 	}
 	return nil
 }

@@ -18,7 +18,8 @@ func (p *Pool) ReserveBases(sessions int, size int64) {
 	p.bases.Lock()
 	defer p.bases.Unlock()
 	n := min(int64(sessions), p.reservable()/2/size)
-	p.bases.size, p.bases.expected = size, int(n)
+	p.bases.size = size
+	p.bases.expected = int(n)
 	p.used.Add(n * size)
 	p.reserved.Add(n * size)
 	p.bases.spare = p.unreserved()

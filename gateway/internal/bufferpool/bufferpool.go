@@ -168,7 +168,9 @@ func (p *Pool) Await(w *Waiter, n int) {
 		p.mu.Unlock()
 		panic("bufferpool: waiter queued twice")
 	}
-	w.need, w.state, w.queued = n, waiterQueued, p
+	w.need = n
+	w.state = waiterQueued
+	w.queued = p
 	p.mu.queue = append(p.mu.queue, w)
 	p.waiting.Store(int32(len(p.mu.queue)))
 	p.mu.Unlock()
@@ -276,7 +278,9 @@ func (b *Buffer) Release() {
 			copy(b.mem[n:], b.mem[:n])
 		}
 	}
-	size, charged, pool := int64(len(b.mem)), b.charged, b.pool
+	size := int64(len(b.mem))
+	charged := b.charged
+	pool := b.pool
 	pool.free[b.class].Put(b)
 	if charged {
 		pool.Refund(size)

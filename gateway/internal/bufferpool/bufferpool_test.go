@@ -95,7 +95,8 @@ func TestPoolLimits(t *testing.T) {
 	r := p.AcquireReserved(4096) // paid already
 	r.Release()
 	woken := 0
-	w, v := Waiter{Wake: func() { woken++ }}, Waiter{Wake: func() { woken += 10 }}
+	w := Waiter{Wake: func() { woken++ }}
+	v := Waiter{Wake: func() { woken += 10 }}
 	p.Await(&w, 200<<10)
 	p.Await(&v, 4096)
 	if p.Granted(&w) != nil || p.Granted(&v) != nil || woken != 0 {

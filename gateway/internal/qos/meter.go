@@ -89,7 +89,8 @@ func (c Counts) Since(before *Counts) Counts {
 	for i := range c.Latencies {
 		c.Latencies[i] -= min(before.Latencies[i], c.Latencies[i])
 	}
-	c.Took, c.Held = c.Took-before.Took, max(c.Held-before.Held, 0)
+	c.Took -= before.Took
+	c.Held = max(c.Held-before.Held, 0)
 	return c
 }
 

@@ -14,7 +14,8 @@ func (n *Nexus) executeAbsent(c *Command) {
 	last := len(op.usage) - 1
 	field, bad := op.badBit(c.CDB)
 	if c.CDB[last]&controlNACA != 0 {
-		field, bad = sense.InCDB(last, 2), true
+		field = sense.InCDB(last, 2)
+		bad = true
 	}
 	number, ok := c.LUN.Number()
 	zero := ok && number == 0

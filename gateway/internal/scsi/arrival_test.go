@@ -24,7 +24,8 @@ func TestMappedAfterArrival(t *testing.T) {
 func TestCopyArrivesBeforeARollback(t *testing.T) {
 	r := newCopyRig(t, 512, 512)
 	r.limit()
-	r.mem.data[0], r.mem.allocated[0] = 1, true
+	r.mem.data[0] = 1
+	r.mem.allocated[0] = true
 	list := r.list(1, blocksSegment(0, 1, 8, 0, 0))
 	c := r.arrive(fromHex(t, cdbCopyOut(0, 0, len(list))), list)
 	r.other.SetContent(lu.Content{Rollbacks: 1}, r.other.Config().Capacity)

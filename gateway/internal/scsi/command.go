@@ -72,8 +72,13 @@ const replyInline = 512
 // Reset clears c for the next command; it keeps Alloc.
 func (c *Command) Reset() {
 	alloc := c.Alloc
-	c.LUN, c.CDB, c.DataOut, c.MaxDataIn, c.unit = 0, nil, nil, 0, nil
-	c.arrival, c.declined = arrival{}, false
+	c.LUN = 0
+	c.CDB = nil
+	c.DataOut = nil
+	c.MaxDataIn = 0
+	c.unit = nil
+	c.arrival = arrival{}
+	c.declined = false
 	c.clearResult()
 	c.running.Forget()
 	c.Alloc = alloc
@@ -104,7 +109,12 @@ func (c *Command) Fail(code sense.Code) {
 
 func (c *Command) clearResult() {
 	c.again = false
-	c.Status, c.DataIn, c.Transfer, c.senseLen, c.aborted, c.attention = sam.StatusGood, nil, 0, 0, nil, sense.NoSense
+	c.Status = sam.StatusGood
+	c.DataIn = nil
+	c.Transfer = 0
+	c.senseLen = 0
+	c.aborted = nil
+	c.attention = sense.NoSense
 }
 
 // noteAttention remembers code if it is a unit attention. Nothing else has this sense key.

@@ -56,7 +56,8 @@ func (n *Nexus) Cost(c *Command, hasData bool, r *throttle.Request) Throttling {
 	if a == nil || c.remapped(a) {
 		return Counts
 	}
-	cost, how := throttle.Cost{}, Waits
+	cost := throttle.Cost{}
+	how := Waits
 	switch op := c.CDB[0]; {
 	case op != opUnmap && op != opWriteSame10 && op != opWriteSame16 && op != opCopyOut:
 		cost, how = a.transferCost(c)
@@ -137,7 +138,8 @@ func (a *attachment) unmapCost(c *Command) (cost throttle.Cost) {
 	if n < unmapHeader || len(c.DataOut) < n {
 		return cost
 	}
-	list, limits := parseUnmapList(c.DataOut[:n]), a.unit.Config().Limits
+	list := parseUnmapList(c.DataOut[:n])
+	limits := a.unit.Config().Limits
 	if _, code := list.check(limits.MaxUnmapDescriptors, uint64(limits.MaxUnmap)>>a.unit.Shift(), a.unit.Blocks()); code != sense.NoSense {
 		return cost
 	}
@@ -149,7 +151,8 @@ func (a *attachment) unmapCost(c *Command) (cost throttle.Cost) {
 }
 
 func (a *attachment) writeSameCost(c *Command) (cost throttle.Cost) {
-	e, block := extent10(c), c.DataOut
+	e := extent10(c)
+	block := c.DataOut
 	if c.CDB[0] == opWriteSame16 {
 		e = extent16(c)
 		if c.CDB[1]&0x01 != 0 { // NDOB

@@ -29,7 +29,8 @@ func (r *rig) limit() (limiters []*throttle.Limiter) {
 	for i := range maps {
 		l := throttle.New(new(throttletest.Clock))
 		l.SetLimit(throttle.Limit{PerSecond: throttle.Cost{100, 10 << 20}}, 1)
-		maps[i].Backend, limiters = &limited{maps[i].Backend, l}, append(limiters, l)
+		maps[i].Backend = &limited{maps[i].Backend, l}
+		limiters = append(limiters, l)
 	}
 	if err := r.luns.Update(maps...); err != nil {
 		r.t.Fatal(err)

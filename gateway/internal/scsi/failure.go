@@ -47,7 +47,8 @@ func (c *Command) failBackend(ctx context.Context, err error, writing bool) {
 			d.Code = sense.WriteError
 		}
 		if errors.As(err, &place) && place.Offset >= 0 {
-			d.Info, d.HasInfo = uint64(place.Offset)>>c.unit.Shift(), true
+			d.Info = uint64(place.Offset) >> c.unit.Shift()
+			d.HasInfo = true
 		}
 		c.fail(d)
 	default:

@@ -31,7 +31,9 @@ func FuzzCDB(f *testing.F) {
 		if kind&1 != 0 {
 			config = testConfig(9, 4096)
 		}
-		config.Limits.MaxTransfer, config.Limits.MaxWriteSame, config.Limits.MaxAtomic = 16384, 16384, 4096
+		config.Limits.MaxTransfer = 16384
+		config.Limits.MaxWriteSame = 16384
+		config.Limits.MaxAtomic = 4096
 		config.DescriptorSense = kind&2 != 0
 		r := newRig(t, config, func(m *Mapping) { m.ReadOnly = kind&4 != 0 })
 		lun := sam.FlatLUN(uint16(kind >> 3 & 1))

@@ -22,7 +22,8 @@ const lbaStatusReach = 1 << 30
 // The first descriptor begins at the requested LBA, and each next one at the end of the one before. STATUS is 0
 // mapped or 1 deallocated. There is room for at least one descriptor, even if the allocation length is shorter.
 func getLBAStatus(ctx context.Context, a *attachment, c *Command) {
-	start, allocation := c.u64(2), uint64(c.u32(10))
+	start := c.u64(2)
+	allocation := uint64(c.u32(10))
 	total := a.unit.Blocks()
 	if start >= total {
 		c.refuse(sense.LBAOutOfRange, sense.InCDB(2, -1))

@@ -85,12 +85,14 @@ func (n *Nexus) ArrivalState(c *Command) *sessionstate.Arrival {
 
 // RestoreArrival is Arrive for a command that arrived in another process.
 func (n *Nexus) RestoreArrival(c *Command, state *sessionstate.Arrival) {
-	c.arrival, c.declined = arrival{recorded: true}, state.GetDeclined()
+	c.arrival = arrival{recorded: true}
+	c.declined = state.GetDeclined()
 	a := n.lookup(c.LUN)
 	if a == nil || !bytes.Equal(a.naa(), state.GetNaa()) {
 		return
 	}
-	c.arrival.at, c.arrival.content = a, lu.Content{Rollbacks: state.GetRollbacks()}
+	c.arrival.at = a
+	c.arrival.content = lu.Content{Rollbacks: state.GetRollbacks()}
 	if state.Reservations != nil && a.unit.Reservations() != nil { // interrupted needs only the version
 		c.arrival.reservations = &backend.Reservations{State: &reservation.State{Version: state.GetReservations()}}
 	}

@@ -79,7 +79,8 @@ func TestHandoverOfAWaitingCopy(t *testing.T) {
 	} {
 		r := newCopyRig(t, 512, 512)
 		r.limit()
-		r.mem.data[0], r.mem.allocated[0] = 1, true
+		r.mem.data[0] = 1
+		r.mem.allocated[0] = true
 		list := r.list(1, blocksSegment(0, 1, 8, 0, 0))
 		c := r.arrive(fromHex(t, cdbCopyOut(0, 0, len(list))), list)
 		event(r, c)

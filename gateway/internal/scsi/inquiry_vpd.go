@@ -51,7 +51,8 @@ const thresholdSet = 24
 // blockLimits returns the values of the Block Limits page. backend.Block is both the physical block and the
 // unit of UNMAP.
 func blockLimits(u *lu.Unit) vpd.BlockLimits {
-	l, shift := u.Config().Limits, u.Shift()
+	l := u.Config().Limits
+	shift := u.Shift()
 	granularity, atomic := uint32(backend.Block>>shift), uint32(l.MaxAtomic>>shift)
 	return vpd.BlockLimits{
 		CompareAndWrite: compareAndWriteMax, Granularity: uint16(granularity),

@@ -70,8 +70,12 @@ func TestReportLUNs(t *testing.T) {
 	if _, _, ok := r.nexus.Unit(sam.FlatLUN(1)); ok {
 		t.Error("LUN 1 is there")
 	}
-	two, five, big := m, m, m
-	two.LUN, five.LUN, big.LUN = 2, 5, 300
+	two := m
+	five := m
+	big := m
+	two.LUN = 2
+	five.LUN = 5
+	big.LUN = 300
 	if err := r.luns.Update(big, five, two); err != nil {
 		t.Fatal(err)
 	}

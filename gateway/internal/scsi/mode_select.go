@@ -24,10 +24,12 @@ func modeSelect10(ctx context.Context, a *attachment, c *Command) {
 
 // modeSelect applies a parameter list of n bytes. ten is true for MODE SELECT(10).
 func (a *attachment) modeSelect(ctx context.Context, c *Command, n int, ten bool) {
-	modes, header := a.unit.Modes(), a.modeHeader()
+	modes := a.unit.Modes()
+	header := a.modeHeader()
 	reserver, ok := a.backend.(backend.Reserver)
 	shared := ok && modes.Saves
-	pf, sp := c.CDB[1]&0x10 != 0, c.CDB[1]&0x01 != 0
+	pf := c.CDB[1]&0x10 != 0
+	sp := c.CDB[1]&0x01 != 0
 	switch {
 	case sp && !shared:
 		c.refuse(sense.InvalidFieldInCDB, sense.InCDB(1, 0))

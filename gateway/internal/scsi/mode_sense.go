@@ -18,7 +18,8 @@ func modeSense6(_ context.Context, a *attachment, c *Command) {
 }
 
 func modeSense10(_ context.Context, a *attachment, c *Command) {
-	dbd, llbaa := c.CDB[1]&0x08 != 0, c.CDB[1]&0x10 != 0
+	dbd := c.CDB[1]&0x08 != 0
+	llbaa := c.CDB[1]&0x10 != 0
 	if p, ok := a.appendModePages(c, a.modeHeader().Begin10(c.small[:0], dbd, llbaa)); ok {
 		c.reply(mode.End10(p), uint64(c.u16(7)))
 	}
@@ -41,7 +42,9 @@ func (a *attachment) modeHeader() mode.Header {
 
 // appendModePages appends the pages that the CDB requests; ok is false if it ended c.
 func (a *attachment) appendModePages(c *Command, p []byte) (pages []byte, ok bool) {
-	values, page, subpage := mode.Values(c.CDB[2]>>6), c.CDB[2]&0x3F, c.CDB[3]
+	values := mode.Values(c.CDB[2] >> 6)
+	page := c.CDB[2] & 0x3F
+	subpage := c.CDB[3]
 	if values == mode.Saved && !a.unit.Modes().Saves {
 		c.refuse(sense.SavingNotSupported, sense.InCDB(2, 7))
 		return nil, false

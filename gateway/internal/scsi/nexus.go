@@ -209,7 +209,8 @@ func (n *Nexus) build(mappings []Mapping, old *view) *view {
 			a.listener = was.listener
 		} else {
 			a.listener = &listener{nexus: n}
-			a.LUN, a.Peer = m.LUN, &n.peer
+			a.LUN = m.LUN
+			a.Peer = &n.peer
 			if n.config.Attention != sense.NoSense {
 				a.Attentions.Add(n.config.Attention)
 			}

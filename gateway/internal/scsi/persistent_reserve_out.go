@@ -118,7 +118,9 @@ func parsePROut(p []byte, r *reservation.Request) error {
 	if r.Action == reservation.RegisterAndMove {
 		return parseRegisterAndMove(p, r)
 	}
-	r.SpecIPT, r.AllPorts, r.APTPL = p[20]&0x08 != 0, p[20]&0x04 != 0, p[20]&0x01 != 0
+	r.SpecIPT = p[20]&0x08 != 0
+	r.AllPorts = p[20]&0x04 != 0
+	r.APTPL = p[20]&0x01 != 0
 	if r.SpecIPT && r.Action == reservation.Register {
 		return parseInitiators(p, r)
 	}
@@ -150,7 +152,8 @@ func parseInitiators(p []byte, r *reservation.Request) error {
 
 // parseRegisterAndMove decodes the fields that only REGISTER AND MOVE has.
 func parseRegisterAndMove(p []byte, r *reservation.Request) error {
-	r.Unregister, r.APTPL = p[17]&0x02 != 0, p[17]&0x01 != 0
+	r.Unregister = p[17]&0x02 != 0
+	r.APTPL = p[17]&0x01 != 0
 	if uint64(binary.BigEndian.Uint32(p[20:])) != uint64(len(p)-prOutLength) {
 		return errPROutLength
 	}

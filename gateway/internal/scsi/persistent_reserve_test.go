@@ -117,7 +117,10 @@ func TestParseOut(t *testing.T) {
 		{"no initiators", reservation.Register, prOutListWithIDs(), reservation.Request{SpecIPT: true}},
 		{"move", reservation.RegisterAndMove, prMoveList(moved), reservation.Request{Unregister: true, APTPL: true, Destination: moved}},
 	} {
-		c.want.Nexus, c.want.Action, c.want.Key, c.want.ServiceKey = own, c.action, 1, 2
+		c.want.Nexus = own
+		c.want.Action = c.action
+		c.want.Key = 1
+		c.want.ServiceKey = 2
 		got := reservation.Request{Nexus: own, Action: c.action}
 		if err := parsePROut(c.p, &got); err != nil || !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: %v, %+v", c.name, err, got)
@@ -173,7 +176,8 @@ func TestEncodePRIn(t *testing.T) {
 		Registrations: []reservation.Registration{{Nexus: port1, Key: 0xA1}, {Nexus: any1, Key: 0xB2}},
 	}
 	all := *s
-	all.Type, all.Holder = reservation.ExclusiveAccessAll, reservation.Nexus{}
+	all.Type = reservation.ExclusiveAccessAll
+	all.Holder = reservation.Nexus{}
 	for _, c := range []struct {
 		name string
 		got  []byte

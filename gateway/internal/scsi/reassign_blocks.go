@@ -16,7 +16,8 @@ func reassignBlocks(_ context.Context, a *attachment, c *Command) {
 		c.fail(sense.Data{Code: sense.ParameterListLengthError})
 		return
 	}
-	length, size := uint64(binary.BigEndian.Uint16(list[2:])), 4
+	length := uint64(binary.BigEndian.Uint16(list[2:]))
+	size := 4
 	if c.CDB[1]&0x01 != 0 {
 		length = uint64(binary.BigEndian.Uint32(list))
 	}

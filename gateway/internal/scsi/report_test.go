@@ -18,9 +18,11 @@ func TestReportSupportedOperationCodes(t *testing.T) {
 	}
 	seen := map[key]bool{}
 	for _, timeouts := range []bool{false, true} {
-		cdb, step := all, 8
+		cdb := all
+		step := 8
 		if timeouts {
-			cdb, step = withTimeouts, 20
+			cdb = withTimeouts
+			step = 20
 		}
 		data := r.good(cdb)
 		if n := int(binary.BigEndian.Uint32(data)); n != len(data)-4 || n%step != 0 || n/step != len(allOperations.all) {

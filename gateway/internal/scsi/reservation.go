@@ -110,11 +110,13 @@ func (a *attachment) interrupted(c *Command, seen *backend.Reservations) bool {
 	if now == seen {
 		return false
 	}
-	news, abort := sense.NoSense, false
+	news := sense.NoSense
+	abort := false
 	now.State.Told(a.nexus.config.Reservation, seen.State.Version, func(t reservation.Attention, over bool) {
 		switch {
 		case t == reservation.UnitWasReset:
-			news, abort = sense.AttentionDeviceReset, abort || over
+			news = sense.AttentionDeviceReset
+			abort = abort || over
 		case over && news == sense.NoSense:
 			news = sense.AttentionRegistrationsPreempted
 		}

@@ -40,7 +40,8 @@ func TestReservationClass(t *testing.T) {
 func make10(opcode byte) []byte { return append([]byte{opcode}, make([]byte, 9)...) }
 
 func TestPermit(t *testing.T) {
-	a, b := reservation.Nexus{Initiator: "iqn.a", Port: 1}, reservation.Nexus{Initiator: "iqn.b", Port: 1}
+	a := reservation.Nexus{Initiator: "iqn.a", Port: 1}
+	b := reservation.Nexus{Initiator: "iqn.b", Port: 1}
 	s := &reservation.State{Type: reservation.WriteExclusive, Holder: a, Registrations: []reservation.Registration{{Nexus: a, Key: 1}}}
 	for c := reservation.Read; c <= reservation.Free; c++ {
 		if !newPermit(s, a).allows(c) || newPermit(s, b).allows(c) != (c != reservation.Write) {

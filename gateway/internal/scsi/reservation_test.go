@@ -296,7 +296,8 @@ func TestJudgedAgain(t *testing.T) {
 		}
 	}
 	block := make([]byte, 512)
-	a, b := h.nexuses['a'].config.Reservation, h.nexuses['b'].config.Reservation
+	a := h.nexuses['a'].config.Reservation
+	b := h.nexuses['b'].config.Reservation
 	h.want(h.as('a', write, block...), good)
 	h.want(h.as('b', write, block...), refused)
 	change(reservation.Request{Nexus: a, Action: reservation.Release, Key: 1, Type: 1})

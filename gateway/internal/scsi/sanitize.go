@@ -11,7 +11,8 @@ import (
 // With IMMED the command ends when the operation has begun. An abort of the command does not end the operation.
 
 func sanitizeOverwrite(ctx context.Context, a *attachment, c *Command) {
-	n, block := int(c.u16(7)), a.unit.BlockLength()
+	n := int(c.u16(7))
+	block := a.unit.BlockLength()
 	if !sanitize.Fits(n, block) {
 		c.refuse(sense.InvalidFieldInCDB, sense.InCDB(7, 7))
 		return

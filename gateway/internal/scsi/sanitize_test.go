@@ -32,7 +32,8 @@ func (e *erasable) Sanitize(_ context.Context, _ reservation.Nexus, o sanitize.O
 	if e.status.State == sanitize.Running {
 		return nil, backend.ErrSanitizing
 	}
-	e.orders, e.size = append(e.orders, o), size
+	e.orders = append(e.orders, o)
+	e.size = size
 	return e.done, nil
 }
 

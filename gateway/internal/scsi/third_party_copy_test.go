@@ -617,7 +617,8 @@ func TestThirdPartyPage(t *testing.T) {
 	var types []uint16
 	named := map[[2]byte]bool{}
 	for p := page[4:]; len(p) > 0; {
-		kind, n := binary.BigEndian.Uint16(p), int(binary.BigEndian.Uint16(p[2:]))
+		kind := binary.BigEndian.Uint16(p)
+		n := int(binary.BigEndian.Uint16(p[2:]))
 		if n%4 != 0 || n+4 > len(p) {
 			t.Fatalf("descriptor %04X of %d bytes", kind, n)
 		}
@@ -705,7 +706,8 @@ func TestExtendedCopyReserved(t *testing.T) {
 		state.Version = version
 		r.other.SetReservations(&backend.Reservations{Access: 7, State: &state})
 	}
-	there, back := r.list(1, blocksSegment(0, 1, 8, 0, 0)), r.list(2, blocksSegment(1, 0, 8, 0, 64))
+	there := r.list(1, blocksSegment(0, 1, 8, 0, 0))
+	back := r.list(2, blocksSegment(1, 0, 8, 0, 64))
 	reserve(reservation.WriteExclusive, 100)
 	wantSense(t, r.copied(there), 0x0A0D01)
 	if b.refreshed != 1 || len(r.otherMem.calls) != 0 {

@@ -22,7 +22,8 @@ func unmap(ctx context.Context, a *attachment, c *Command) {
 		c.fail(sense.Data{Code: sense.ParameterListLengthError})
 		return
 	}
-	list, limits := parseUnmapList(p), a.unit.Config().Limits
+	list := parseUnmapList(p)
+	limits := a.unit.Config().Limits
 	at, code := list.check(limits.MaxUnmapDescriptors, uint64(limits.MaxUnmap)>>a.unit.Shift(), a.unit.Blocks())
 	if code != sense.NoSense {
 		c.refuse(code, sense.InData(at, -1))
@@ -69,7 +70,8 @@ func (l unmapList) check(descriptors int, most, capacity uint64) (at int, code s
 	}
 	var total uint64
 	for i := range count {
-		e, at := l.at(i), unmapHeader+i*unmapDescriptorLength
+		e := l.at(i)
+		at := unmapHeader + i*unmapDescriptorLength
 		if e.lba > capacity || e.blocks > capacity-e.lba {
 			return at, sense.LBAOutOfRange
 		}

@@ -116,7 +116,8 @@ func (b *bucket) assign(s Share) {
 	if b.limit == 0 || math.IsNaN(s.Fraction) {
 		return
 	}
-	b.share, b.assigned = min(max(s.Fraction, 0), 1), true
+	b.share = min(max(s.Fraction, 0), 1)
+	b.assigned = true
 	b.returned += uint64(b.clip())
 	b.tokens += float64(s.Saved)
 	b.clip()

@@ -182,7 +182,8 @@ func (l *Limiter) serveLocked() (wakes []func()) {
 			continue
 		}
 		l.withdrawLocked(c)
-		r, wake := c.request, c.request.Wake
+		r := c.request
+		wake := c.request.Wake
 		if r.unpaid.Add(-1) == 0 { // from here on, its owner may reuse r
 			wakes = append(wakes, wake)
 		}

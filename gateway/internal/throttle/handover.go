@@ -24,7 +24,10 @@ func (l *Limiter) Balances() (out [Units]Balance) {
 func (l *Limiter) SetBalance(u Unit, to Balance) {
 	l.update(func() {
 		if b := &l.mu.buckets[u]; b.limit != 0 {
-			b.share, b.assigned, b.tokens, b.debt = to.Share, to.Assigned, to.Tokens, to.Debt
+			b.share = to.Share
+			b.assigned = to.Assigned
+			b.tokens = to.Tokens
+			b.debt = to.Debt
 			b.clip()
 		}
 	})

@@ -149,7 +149,8 @@ func (l *Limiter) GiveUp(share float64) {
 	l.update(func() {
 		for u := range Units {
 			b := &l.mu.buckets[u]
-			b.share, b.assigned = share, false
+			b.share = share
+			b.assigned = false
 			b.clip()
 		}
 	})
@@ -180,9 +181,12 @@ func (l *Limiter) Usage() (out Usage) {
 	for u := range Units {
 		b := &l.mu.buckets[u]
 		out.Buckets[u] = BucketUsage{uint64(b.limit), b.share, b.used, b.waiting, b.returned, b.limited}
-		b.used, b.returned, b.limited = 0, 0, 0
+		b.used = 0
+		b.returned = 0
+		b.limited = 0
 	}
-	out.Limited, l.mu.reported = l.mu.limited-l.mu.reported, l.mu.limited
+	out.Limited = l.mu.limited - l.mu.reported
+	l.mu.reported = l.mu.limited
 	return out
 }
 

@@ -28,9 +28,11 @@ type load struct {
 }
 
 func startLoad(l *Limiter, depth int, cost Cost) *load {
-	w, f := &load{}, l.NewFlow()
+	w := &load{}
+	f := l.NewFlow()
 	for range depth {
-		r, since := &Request{}, time.Duration(0)
+		r := &Request{}
+		since := time.Duration(0)
 		next := func() {
 			for since = l.clock.Now(); f.Limited(); w.done++ {
 				r.Reset()
@@ -41,7 +43,8 @@ func startLoad(l *Limiter, depth int, cost Cost) *load {
 			}
 		}
 		r.Wake = func() {
-			w.done, w.longest = w.done+1, max(w.longest, l.clock.Now()-since)
+			w.done++
+			w.longest = max(w.longest, l.clock.Now()-since)
 			next()
 		}
 		next()
@@ -155,7 +158,9 @@ func TestShares(t *testing.T) {
 // TestFairness: neither a deep queue nor large requests get a session more, and a light one waits for a few pieces.
 func TestFairness(t *testing.T) {
 	l, clock := newLimiter(lowest)
-	deep, large, light := startLoad(l, 128, Cost{1, mib}), startLoad(l, 16, Cost{1, 8 * mib}), startLoad(l, 2, Cost{1, 4096})
+	deep := startLoad(l, 128, Cost{1, mib})
+	large := startLoad(l, 16, Cost{1, 8 * mib})
+	light := startLoad(l, 2, Cost{1, 4096})
 	deep.done = 0
 	clock.Advance(time.Minute)
 	near(t, "MiB of the deep queue", deep.done, 8*large.done+deep.done%8)
@@ -172,7 +177,8 @@ func TestFairness(t *testing.T) {
 func TestCount(t *testing.T) {
 	for perStep, want := range map[int]int{2: 1600, 1000: 1000} {
 		l, clock := newLimiter(lowest)
-		w, f := startLoad(l, 4, Cost{1, 0}), l.NewFlow()
+		w := startLoad(l, 4, Cost{1, 0})
+		f := l.NewFlow()
 		w.done = 0
 		for range 200 {
 			var r Request
@@ -197,7 +203,9 @@ func TestRequest(t *testing.T) {
 	both.Add(f, Cost{1, 20 * mib})
 	both.Add(other.NewFlow(), Cost{1, 100 * mib})
 	both.Submit(false)
-	withdrawn, last, first := submit(f, Cost{1, 500 * mib}, false), submit(f, Cost{1, mib}, false), submit(f, Cost{1, mib}, true)
+	withdrawn := submit(f, Cost{1, 500 * mib}, false)
+	last := submit(f, Cost{1, mib}, false)
+	first := submit(f, Cost{1, mib}, true)
 	clock.Advance(150 * time.Millisecond)
 	if !first.Granted() || last.Granted() || withdrawn.Affordable() || !last.Affordable() {
 		t.Error("the request for the head of the queue is not the first, or 50 s of debt are affordable")
@@ -272,7 +280,8 @@ func TestConcurrent(t *testing.T) {
 	for range 4 {
 		wg.Go(func() {
 			woken := make(chan struct{}, 1)
-			f, r := l.NewFlow(), &Request{Wake: func() {
+			f := l.NewFlow()
+			r := &Request{Wake: func() {
 				select {
 				case woken <- struct{}{}:
 				default:

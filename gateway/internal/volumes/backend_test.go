@@ -192,7 +192,8 @@ func testVolumes(access layout.AccessGeneration) map[layout.VolumeID]State {
 func TestPathMoves(t *testing.T) {
 	f := newFakeStore()
 	bs := testBackends(t, f)
-	m, other := bs.open(testVolume, "iqn.a"), backendsOf(t, f, fakeNode{f, 2}).open(testVolume, "iqn.a")
+	m := bs.open(testVolume, "iqn.a")
+	other := backendsOf(t, f, fakeNode{f, 2}).open(testVolume, "iqn.a")
 	block := make([]byte, 4096)
 	must(t, m.Write(t.Context(), block, 0))
 	for i := range 3 {

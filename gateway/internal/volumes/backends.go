@@ -83,7 +83,8 @@ type State struct {
 // newBackends returns an empty table. inFlight limits the bytes in flight and must be at least 1.
 func newBackends(doer volume.Doer, attacher volume.Attacher, inFlight int64) *backends {
 	bs := &backends{unusedMax: unusedMax, sanitizer: newSanitizer(), newProof: func() volume.Proof { return new(backend.Proof) }}
-	bs.moves.log, bs.hangProof.proof = zap.NewNop(), &backend.Proof{Arrival: true}
+	bs.moves.log = zap.NewNop()
+	bs.hangProof.proof = &backend.Proof{Arrival: true}
 	bs.client = volume.New(doer, attacher, inFlight, bs.moves.note)
 	bs.client.Held = func(id layout.VolumeID, d time.Duration) { bs.Meters.Of(id).Held(d) }
 	bs.limits = newLimits(bs.client)

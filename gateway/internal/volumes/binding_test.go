@@ -63,7 +63,9 @@ func (boundMeta) AwaitReset(context.Context, *metav1.AwaitResetRequest, ...grpc.
 // TestCallsNameTheBinding: every call that a host can cause has the number of its binding.
 func TestCallsNameTheBinding(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, name, nexus := t.Context(), backend.BoundName("iqn.a", 7), reservation.Nexus{Initiator: "iqn.a", Port: 1}
+		ctx := t.Context()
+		name := backend.BoundName("iqn.a", 7)
+		nexus := reservation.Nexus{Initiator: "iqn.a", Port: 1}
 		f, r := newFakeMeta(1)
 		r.node = boundMeta{f, t}
 		a := &attacher{node: r.node, gateway: r.gateway}
@@ -73,7 +75,8 @@ func TestCallsNameTheBinding(t *testing.T) {
 		must(t, err)
 
 		bs := testBackends(t, newFakeStore())
-		bs.reserver, bs.sanitizer.change = r, r.change
+		bs.reserver = r
+		bs.sanitizer.change = r.change
 		runs(t, r)
 		b := bs.open(testVolume, name)
 		_, err = b.Reserve(ctx, &reservation.Request{Nexus: nexus, Action: reservation.Register})

@@ -117,14 +117,16 @@ func (v *Volumes) Limits() map[layout.VolumeID]LimitStatus {
 func (v *Volumes) shareLimits(ctx context.Context) error {
 	tick := time.NewTicker(shareEvery)
 	defer tick.Stop()
-	last, reported := time.Now(), false
+	last := time.Now()
+	reported := false
 	for {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		usage, span := v.limits.usage(v.inUse()), time.Since(last)
+		usage := v.limits.usage(v.inUse())
+		span := time.Since(last)
 		last = last.Add(span)
 		if len(usage) == 0 && !reported {
 			continue

@@ -41,7 +41,8 @@ func (s *sharing) ShareLimits(_ context.Context, q *metav1.ShareLimitsRequest, _
 // serve hands out share for 3 s, and returns the reports of that time.
 func (s *sharing) serve(share float64) []*metav1.ShareLimitsRequest {
 	s.mu.Lock()
-	s.share, s.reports = share, nil
+	s.share = share
+	s.reports = nil
 	s.mu.Unlock()
 	time.Sleep(3 * shareEvery)
 	synctest.Wait()

@@ -30,10 +30,12 @@ func (m *moves) note(e volume.Move) {
 	m.total.Add(1)
 	m.mu.Lock()
 	m.mu.since++
-	since, now := m.mu.since, time.Now()
+	since := m.mu.since
+	now := time.Now()
 	due := now.Sub(m.mu.logged) >= movesLogEvery
 	if due {
-		m.mu.since, m.mu.logged = 0, now
+		m.mu.since = 0
+		m.mu.logged = now
 	}
 	m.mu.Unlock()
 	if due {

@@ -55,7 +55,8 @@ func TestMovesAreTold(t *testing.T) {
 		if len(all) != 2 || m.total.Load() != 6 {
 			t.Fatalf("%d lines, %d moves", len(all), m.total.Load())
 		}
-		first, second := all[0].ContextMap(), all[1].ContextMap()
+		first := all[0].ContextMap()
+		second := all[1].ContextMap()
 		if first["moves"] != uint64(1) || second["moves"] != uint64(5) || second["initiator"] != testHost || second["pause"] != paceOfTest {
 			t.Errorf("%v, %v", first, second)
 		}

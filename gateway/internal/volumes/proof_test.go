@@ -182,7 +182,9 @@ func TestSanitizeIsProven(t *testing.T) {
 	f, _, one, two := twoGateways(t)
 	defer one.sanitizer.stop()
 	r := &record{store: f, state: &reservation.State{}, gateways: []*backends{one}}
-	one.sanitizer.change, one.sanitizer.rate, one.sanitizer.every = r.change, 100<<20, time.Millisecond
+	one.sanitizer.change = r.change
+	one.sanitizer.rate = 100 << 20
+	one.sanitizer.every = time.Millisecond
 	made, _ := proofs(one)
 	m := one.open(testVolume, testHost)
 	order := sanitize.Order{Passes: 31, Block: make([]byte, 512)}

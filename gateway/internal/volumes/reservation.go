@@ -86,8 +86,10 @@ func newReserver(node metav1.NodeClient, gateway func() uint64, log *zap.Logger)
 	r.unit = func(layout.VolumeID) *lu.Unit { return nil }
 	r.port, r.sanitizer = func() uint16 { return 0 }, newSanitizer()
 	r.mu.exported = make(chan struct{})
-	r.access, r.fences = func(layout.VolumeID) layout.AccessGeneration { return layout.DeletedAccess }, &fences{}
-	r.mu.queue, r.mu.sending = map[layout.VolumeID][]*queuedRequest{}, map[layout.VolumeID]bool{}
+	r.access = func(layout.VolumeID) layout.AccessGeneration { return layout.DeletedAccess }
+	r.fences = &fences{}
+	r.mu.queue = map[layout.VolumeID][]*queuedRequest{}
+	r.mu.sending = map[layout.VolumeID]bool{}
 	return r
 }
 
@@ -261,7 +263,9 @@ func withdrawalOf(m *metav1.ReserveRequest) *metav1.ReserveRequest {
 func (r *reserver) message(id layout.VolumeID, q *reservation.Request) *metav1.ReserveRequest {
 	m := reserveRequest(q)
 	m.Binding = q.Binding
-	m.Gateway, m.Volume, m.Request = r.gateway(), uint64(id), make([]byte, requestLen)
+	m.Gateway = r.gateway()
+	m.Volume = uint64(id)
+	m.Request = make([]byte, requestLen)
 	_, _ = rand.Read(m.Request) // never returns an error: it crashes the process instead
 	return m
 }

@@ -26,9 +26,11 @@ func TestAbortsWaitForChanges(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, r := newFakeMeta(3)
-			f.lose, f.late = 1<<30, true
+			f.lose = 1 << 30
+			f.late = true
 			bs := testBackends(t, newFakeStore())
-			bs.reserver, bs.sanitizer.change = r, r.change
+			bs.reserver = r
+			bs.sanitizer.change = r.change
 			m := bs.open(testVolume, sanitizeNexus.Initiator)
 			ctx, abort := context.WithCancel(t.Context())
 			ended := make(chan error, 1)

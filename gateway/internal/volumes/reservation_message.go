@@ -109,6 +109,7 @@ func ReservationsOf(v *metav1.Volume, m *metav1.VolumeReservations) (*backend.Re
 			return nil, err
 		}
 	}
-	now.Access, now.Rights = v.GetAccessGeneration(), 0
+	now.Access = v.GetAccessGeneration()
+	now.Rights = 0
 	return now, nil
 }

@@ -200,7 +200,8 @@ func TestRefresh(t *testing.T) {
 	f, r := newFakeMeta(3)
 	m, unit := reservedBackend(t, r, 2)
 	first := unit.Reservations()
-	f.reply.Type, f.reply.Registrations = 7, []*metav1.Registration{{Nexus: &metav1.Nexus{Initiator: "iqn.b", Isid: make([]byte, 6), Port: 1}, Key: 1}}
+	f.reply.Type = 7
+	f.reply.Registrations = []*metav1.Registration{{Nexus: &metav1.Nexus{Initiator: "iqn.b", Isid: make([]byte, 6), Port: 1}, Key: 1}}
 	must(t, m.Refresh(t.Context(), first))
 	if now := unit.Reservations(); m.mu.access != 3 || now.Access != 3 || now.State.Type != 7 {
 		t.Fatalf("%d, %+v", m.mu.access, now)
@@ -241,7 +242,8 @@ func TestChangeEndsBusy(t *testing.T) {
 		f, r := newFakeMeta(3)
 		m, _ := reservedBackend(t, r, 2)
 		f.lose = 1 << 30
-		began, q := time.Now(), &reservation.Request{Action: reservation.Register}
+		began := time.Now()
+		q := &reservation.Request{Action: reservation.Register}
 		if _, err := m.Reserve(t.Context(), q); backend.StatusOf(err) != sam.StatusBusy || time.Since(began) != readTimeout || len(f.got) > 0 {
 			t.Fatal(err, time.Since(began), f.got)
 		}
@@ -294,7 +296,8 @@ func TestReservationMessages(t *testing.T) {
 			{Version: 4, Attention: 99},
 		},
 	}
-	m.Settings, m.SavedSettings = uint32(reservation.WriteProtect), uint32(reservation.DescriptorSense)
+	m.Settings = uint32(reservation.WriteProtect)
+	m.SavedSettings = uint32(reservation.DescriptorSense)
 	now, err := newReservations(m)
 	want := reservation.Modes{Now: reservation.WriteProtect, Saved: reservation.DescriptorSense}
 	if err == nil && (now.State.Modes != want || now.State.Events[1].By.Initiator != "iqn.c") {

@@ -21,7 +21,9 @@ import (
 func (f *fakeMeta) AwaitReset(ctx context.Context, m *metav1.AwaitResetRequest, _ ...grpc.CallOption) (*metav1.AwaitResetReply, error) {
 	f.mu.Lock()
 	f.awaited = append(f.awaited, m.GetVersion())
-	took, reply, err := f.awaiting, f.awaitReply, f.awaitErr
+	took := f.awaiting
+	reply := f.awaitReply
+	err := f.awaitErr
 	f.mu.Unlock()
 	if err == nil {
 		err = sleep(ctx, took)
@@ -67,9 +69,13 @@ func TestResetIsAnswered(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f, r := newFakeMeta(3)
-				f.lose, f.awaiting, f.awaitReply, f.awaitErr = c.lose, took, c.reply, c.err
+				f.lose = c.lose
+				f.awaiting = took
+				f.awaitReply = c.reply
+				f.awaitErr = c.err
 				runs(t, r)
-				began, done := time.Now(), make(chan time.Duration, 2)
+				began := time.Now()
+				done := make(chan time.Duration, 2)
 				r.access = func(layout.VolumeID) layout.AccessGeneration {
 					if time.Since(began) > time.Second {
 						return 3
@@ -95,7 +101,8 @@ func TestResetIsAnswered(t *testing.T) {
 func TestResetEndsFences(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, r := newFakeMeta(3)
-		f.awaiting, f.awaitReply = time.Second, &metav1.AwaitResetReply{}
+		f.awaiting = time.Second
+		f.awaitReply = &metav1.AwaitResetReply{}
 		var before, elsewhere, after atomic.Int32
 		fence := func(id layout.VolumeID, n *atomic.Int32) (end func()) { return r.fences.begin(id, func() { n.Add(1) }) }
 		check := func(when string) {
@@ -147,7 +154,8 @@ func TestResetsAreJoined(t *testing.T) {
 func TestResetBehindOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, r := newFakeMeta(3)
-		f.lose, f.awaitReply = 1<<30, &metav1.AwaitResetReply{Raised: true}
+		f.lose = 1 << 30
+		f.awaitReply = &metav1.AwaitResetReply{Raised: true}
 		runs(t, r)
 		r.releaseLegacy(testVolume, &reservation.Request{Action: reservation.NexusLost, Since: 5})
 		var answered atomic.Int32
@@ -171,8 +179,11 @@ func TestResetBehindOthers(t *testing.T) {
 func TestResetsOfTwoUnits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, r := newFakeMeta(3)
-		f.asking, f.left, f.unanswered = 10*time.Millisecond, 500*time.Millisecond, testVolume+1
-		units, all := map[layout.VolumeID]*lu.Unit{}, map[uint64]*backend.Reservations{}
+		f.asking = 10 * time.Millisecond
+		f.left = 500 * time.Millisecond
+		f.unanswered = testVolume + 1
+		units := map[layout.VolumeID]*lu.Unit{}
+		all := map[uint64]*backend.Reservations{}
 		for id := testVolume; id <= testVolume+1; id++ {
 			units[id] = newTestUnit(t)
 			units[id].SetReservations(unreserved(3))

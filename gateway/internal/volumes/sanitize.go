@@ -136,11 +136,13 @@ func (e *sanitizeState) apply(state *reservation.State) {
 	if state.Version <= e.mu.version {
 		return
 	}
-	old, now := e.mu.now, state.Sanitize
+	old := e.mu.now
+	now := state.Sanitize
 	if now != nil && (old == nil || now.ID != old.ID || now.Claim != old.Claim || now.Beat != old.Beat) {
 		e.mu.renewed = time.Now()
 	}
-	e.mu.version, e.mu.now = state.Version, now
+	e.mu.version = state.Version
+	e.mu.now = now
 	e.status.Store(statusOf(now)) // before ended is closed: the next command must see the new status
 	if old.Runs() && !(now.Runs() && now.ID == old.ID) {
 		close(e.mu.ended)
@@ -201,7 +203,8 @@ func (b *volumeBackend) Sanitize(ctx context.Context, by reservation.Nexus, o sa
 	if err := h.Prove(ctx); err != nil {
 		return nil, backendError(err, 0)
 	}
-	e, s := b.sanitize, b.owner.sanitizer
+	e := b.sanitize
+	s := b.owner.sanitizer
 	if s.ctx.Err() != nil || !e.enter() {
 		return nil, backend.ErrSanitizing
 	}

@@ -33,8 +33,10 @@ func (r *record) gateway(t *testing.T) *backends {
 	t.Helper()
 	port := uint16(len(r.gateways) + 1)
 	bs := backendsOf(t, r.store, fakeNode{r.store, uint64(port)})
-	bs.sanitizer.rate, bs.sanitizer.every = 1<<40, 10*time.Millisecond
-	bs.sanitizer.change, bs.sanitizer.port = r.change, func() uint16 { return port }
+	bs.sanitizer.rate = 1 << 40
+	bs.sanitizer.every = 10 * time.Millisecond
+	bs.sanitizer.change = r.change
+	bs.sanitizer.port = func() uint16 { return port }
 	t.Cleanup(bs.sanitizer.stop)
 	r.gateways = append(r.gateways, bs)
 	return bs
@@ -159,7 +161,8 @@ func TestSanitizeGoesOverAllOfIt(t *testing.T) {
 	r := newRecord()
 	bs, elsewhere := r.gateway(t), r.gateway(t)
 	bs.sanitizer.every = 0 // each piece is recorded
-	m, other := bs.open(testVolume, "iqn.a"), elsewhere.open(testVolume, "iqn.b")
+	m := bs.open(testVolume, "iqn.a")
+	other := elsewhere.open(testVolume, "iqn.b")
 	const size = 1<<20 - 512
 	awaitDone(t, begin(t, m, 3, size))
 	if bytes, _ := r.store.written(); bytes != 3*size || r.sanitize() != nil {
@@ -185,7 +188,8 @@ func TestSanitizeOutlivesItsSession(t *testing.T) {
 	r := newRecord()
 	bs, elsewhere := r.gateway(t), r.gateway(t)
 	bs.sanitizer.rate = 1 // never gets on after the first piece
-	m, other := bs.open(testVolume, "iqn.a"), elsewhere.open(testVolume, "iqn.b")
+	m := bs.open(testVolume, "iqn.a")
+	other := elsewhere.open(testVolume, "iqn.b")
 	begin(t, m, 2, 1<<20)
 	bs.Release(m)
 	soon(t, "the other gateway does not see how far it is", func() bool { return other.Sanitizing().Progress > 0 })
@@ -271,7 +275,9 @@ func TestSanitizeOfALostAnswer(t *testing.T) {
 	t.Run("claim", func(t *testing.T) {
 		r, one, two := setup(t)
 		three := r.gateway(t)
-		one.sanitizer.rate, three.sanitizer.rate, three.sanitizer.after = 1, 1, 0
+		one.sanitizer.rate = 1
+		three.sanitizer.rate = 1
+		three.sanitizer.after = 0
 		begin(t, one.open(testVolume, "iqn.a"), passes, size)
 		one.sanitizer.stop()
 		r.loses(two, reservation.SanitizeClaim, func() { r.takes(t, three, 3) })
@@ -285,7 +291,8 @@ func TestSanitizeOfALostAnswer(t *testing.T) {
 
 // delayed has a gateway reach the backend for a SANITIZE only when goOn is called: no copyset hears of its epoch before.
 func delayed(bs *backends) (goOn func()) {
-	open, gate := bs.sanitizer.open, make(chan struct{})
+	open := bs.sanitizer.open
+	gate := make(chan struct{})
 	bs.sanitizer.open = func(id layout.VolumeID, access layout.AccessGeneration) *volume.Handle {
 		<-gate
 		return open(id, access)
@@ -363,7 +370,8 @@ func TestSanitizeGoesOnAfterARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRecord()
 		one := r.gateway(t)
-		one.sanitizer.rate, one.sanitizer.every = 1, time.Hour
+		one.sanitizer.rate = 1
+		one.sanitizer.every = time.Hour
 		begin(t, one.open(testVolume, "iqn.a"), 2, 1<<20)
 		soon(t, "nothing is written", func() bool { bytes, _ := r.store.written(); return bytes > 0 })
 		one.sanitizer.stop()
@@ -402,7 +410,8 @@ func TestSanitizeUnderReservations(t *testing.T) {
 func TestSanitizeFails(t *testing.T) {
 	r := newRecord()
 	bs, elsewhere := r.gateway(t), r.gateway(t)
-	m, other := bs.open(testVolume, "iqn.a"), elsewhere.open(testVolume, "iqn.b")
+	m := bs.open(testVolume, "iqn.a")
+	other := elsewhere.open(testVolume, "iqn.b")
 	r.store.answer = chunkwire.NoSpace
 	awaitDone(t, begin(t, m, 1, 1<<20))
 	r.sanitize() // waits until the other gateway has been told, too

@@ -27,7 +27,8 @@ type sanitizeWorker struct {
 // failure of the SANITIZE. After any other error, a gateway may take over the claim.
 func (w *sanitizeWorker) run(ctx context.Context) error {
 	defer w.release()
-	begun, from := time.Now(), w.z.Done
+	begun := time.Now()
+	from := w.z.Done
 	var buf []byte
 	if w.z.Passes > 0 {
 		buf = make([]byte, min(w.z.Size, overwritePiece))
@@ -116,7 +117,8 @@ func (w *sanitizeWorker) report(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	w.access, w.reported = now.Access, time.Now()
+	w.access = now.Access
+	w.reported = time.Now()
 	if w.handle != nil {
 		w.handle.SetAccess(layout.AccessGeneration(w.access))
 	}

@@ -50,12 +50,18 @@ type Volumes struct {
 
 // New returns an empty Volumes. Update populates it.
 func New(cfg Config) *Volumes {
-	id, port := func() uint64 { return cfg.Gateway }, func() uint16 { return cfg.Port }
+	id := func() uint64 { return cfg.Gateway }
+	port := func() uint16 { return cfg.Port }
 	v := &Volumes{newBackends(cfg.Store, &attacher{node: cfg.Meta, gateway: id}, cfg.InFlight), cfg}
 	v.reserver = newReserver(cfg.Meta, id, cfg.Log)
-	v.reserver.unit, v.reserver.port = cfg.Unit, port
-	v.reserver.access, v.reserver.fences, v.reserver.sanitizer = v.access, &v.fences, v.sanitizer
-	v.sanitizer.log, v.sanitizer.change, v.sanitizer.port = cfg.Log, v.reserver.change, port
+	v.reserver.unit = cfg.Unit
+	v.reserver.port = port
+	v.reserver.access = v.access
+	v.reserver.fences = &v.fences
+	v.reserver.sanitizer = v.sanitizer
+	v.sanitizer.log = cfg.Log
+	v.sanitizer.change = v.reserver.change
+	v.sanitizer.port = port
 	v.moves.log = cfg.Log
 	return v
 }

@@ -115,14 +115,20 @@ func (p *Proxy) Actions() (actions map[Action]int) {
 
 // ResetCounters resets Counters and Actions. Call.N continues.
 func (p *Proxy) ResetCounters() {
-	p.locked(func() { p.counters, p.actions = Counters{}, map[Action]int{} })
+	p.locked(func() {
+		p.counters = Counters{}
+		p.actions = map[Action]int{}
+	})
 }
 
 // LandLate forwards the requests that Late has held back, and returns how many the server has accepted. Their
 // signatures expire after 15 minutes.
 func (p *Proxy) LandLate() (accepted int) {
 	var late []*http.Request
-	p.locked(func() { late, p.late = p.late, nil })
+	p.locked(func() {
+		late = p.late
+		p.late = nil
+	})
 	for _, req := range late {
 		if a, err := p.forward(req); err == nil && a.status/100 == 2 {
 			accepted++
@@ -228,7 +234,10 @@ func (p *Proxy) serve(w http.ResponseWriter, in *http.Request) {
 		body[len(body)/2] ^= 1
 	}
 	out := in.Clone(context.Background())
-	out.RequestURI, out.URL.Scheme, out.URL.Host, out.Body = "", p.target.Scheme, p.target.Host, http.NoBody
+	out.RequestURI = ""
+	out.URL.Scheme = p.target.Scheme
+	out.URL.Host = p.target.Host
+	out.Body = http.NoBody
 	out.Header.Del("Expect")
 	if len(body) > 0 {
 		out.Body = io.NopCloser(bytes.NewReader(body))

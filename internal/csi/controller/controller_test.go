@@ -110,7 +110,8 @@ func (c *cluster) add(name string, of owner, snapshots ...*metav1.Snapshot) *met
 		v.Name = of.hiddenName(v)
 	}
 	for _, s := range snapshots {
-		s.VolumeId, s.State = v.GetId(), metav1.SnapshotState_SNAPSHOT_STATE_READY
+		s.VolumeId = v.GetId()
+		s.State = metav1.SnapshotState_SNAPSHOT_STATE_READY
 	}
 	c.volumes, c.snapshots = append(c.volumes, v), append(c.snapshots, snapshots...)
 	return v
@@ -161,7 +162,8 @@ func (c *cluster) DeleteSnapshot(_ context.Context, r *metav1.DeleteSnapshotRequ
 }
 
 func TestSweep(t *testing.T) {
-	now, c := time.Now(), &cluster{}
+	now := time.Now()
+	c := &cluster{}
 	old := now.Add(-2 * temporaryLife).UnixMilli()
 	c.add("a-source", "a-", &metav1.Snapshot{Name: "csi-clone.abandoned", CreatedUnixMs: old},
 		&metav1.Snapshot{Name: "csi-clone.new", CreatedUnixMs: now.UnixMilli()}, &metav1.Snapshot{Name: "csi.old", CreatedUnixMs: old})

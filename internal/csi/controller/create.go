@@ -102,7 +102,8 @@ func (c *creation) run(ctx context.Context) (*metav1.Volume, error) {
 	if unfinished(v) {
 		return c.finish(ctx, v)
 	}
-	size, r := int64(v.GetSize()), c.request.GetCapacityRange()
+	size := int64(v.GetSize())
+	r := c.request.GetCapacityRange()
 	if size < r.GetRequiredBytes() || r.GetLimitBytes() != 0 && size > r.GetLimitBytes() {
 		return nil, status.Errorf(codes.AlreadyExists, "volume %s already exists with %d bytes", c.name, size)
 	}

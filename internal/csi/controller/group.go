@@ -117,7 +117,8 @@ func (s *Server) DeleteVolumeGroupSnapshot(
 	}
 	var names, volumes []string
 	for _, m := range found {
-		names, volumes = append(names, byNAA(m.GetSourceVolumeId())), append(volumes, m.GetSourceVolumeId())
+		names = append(names, byNAA(m.GetSourceVolumeId()))
+		volumes = append(volumes, m.GetSourceVolumeId())
 	}
 	if len(found) > 0 {
 		_, err := c.admin.DeleteSnapshot(ctx, &metav1.DeleteSnapshotRequest{Volumes: names, Name: group})

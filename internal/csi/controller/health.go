@@ -118,7 +118,8 @@ func uses(v *metav1.Volume, copysets map[uint64]bool) bool {
 
 func (t troubles) health(v *metav1.Volume) *csi.VolumeHealth {
 	const degraded, inaccessible = csi.VolumeHealthErrorType_DEGRADED, csi.VolumeHealthErrorType_INACCESSIBLE
-	out, state := &csi.VolumeHealth{VolumeId: volumeID(v)}, v.GetState()
+	out := &csi.VolumeHealth{VolumeId: volumeID(v)}
+	state := v.GetState()
 	show := "see ashlar volume show " + v.GetName()
 	for _, e := range []struct {
 		applies         bool

@@ -73,7 +73,8 @@ func (s *Server) diff(
 	case r.GetStartingOffset() < 0 || uint64(r.GetStartingOffset()) > to.GetSize():
 		return status.Errorf(codes.OutOfRange, "the starting offset %d is outside the snapshot, which has %d bytes", r.GetStartingOffset(), to.GetSize())
 	}
-	start, sent := uint64(r.GetStartingOffset()), false
+	start := uint64(r.GetStartingOffset())
+	sent := false
 	stripe := uint64(v.GetChunkSize()) * uint64(v.GetStripeCount()) // the cluster starts a comparison only at a stripe
 	for at := start - start%stripe; at < to.GetSize() && start < to.GetSize(); {
 		step, cancel := context.WithTimeout(ctx, callMax)
@@ -87,7 +88,8 @@ func (s *Server) diff(
 		}
 		var ranges []*csi.BlockMetadata
 		for _, c := range reply.GetChanges() {
-			first, end := max(c.GetOffset(), start-start%sizeUnit), min(c.GetOffset()+c.GetLength(), to.GetSize())
+			first := max(c.GetOffset(), start-start%sizeUnit)
+			end := min(c.GetOffset()+c.GetLength(), to.GetSize())
 			if end > max(first, start) && (from != nil || c.GetData() || c.GetLost()) {
 				ranges = append(ranges, &csi.BlockMetadata{ByteOffset: int64(first), SizeBytes: int64(end - first)})
 			}

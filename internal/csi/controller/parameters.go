@@ -65,7 +65,8 @@ func (s *Server) parseClass(parameters, mutable map[string]string) (c class, err
 		return c, err
 	}
 	c.pool = cmp.Or(parameters["pool"], defaultPool)
-	c.namespace, c.claim = parameters[sidecarPrefix+"pvc/namespace"], parameters[sidecarPrefix+"pvc/name"]
+	c.namespace = parameters[sidecarPrefix+"pvc/namespace"]
+	c.claim = parameters[sidecarPrefix+"pvc/name"]
 	switch text := parameters["blockSize"]; text {
 	case "":
 	case "512":

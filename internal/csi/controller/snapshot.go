@@ -78,7 +78,8 @@ func (s *Server) takeSnapshot(ctx context.Context, name string, ids []string, pa
 	if err := checkKeys(parameters, nil); err != nil {
 		return nil, err
 	}
-	subjects, names := []string{snapshotSubject(name)}, []string{}
+	subjects := []string{snapshotSubject(name)}
+	names := []string{}
 	for _, id := range ids {
 		subjects, names = append(subjects, volumeSubject(id)), append(names, byNAA(id))
 	}
@@ -113,7 +114,8 @@ func (s *Server) takeSnapshot(ctx context.Context, name string, ids []string, pa
 	}
 	// If an earlier attempt is still taking the snapshot, the cluster waits for its outcome.
 	reply, err := c.admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: names, Name: name})
-	found, err = reply.GetSnapshots(), transient(err)
+	found = reply.GetSnapshots()
+	err = transient(err)
 	if is(err, codes.AlreadyExists) {
 		found, err = c.named(ctx, name)
 	}

@@ -54,7 +54,8 @@ func (s *Server) sweep(ctx context.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	kept, abandoned := map[uint64]bool{}, map[uint64][]*metav1.Snapshot{}
+	kept := map[uint64]bool{}
+	abandoned := map[uint64][]*metav1.Snapshot{}
 	for _, snapshot := range all {
 		id := snapshot.GetVolumeId()
 		kept[id] = kept[id] || keepsVolume(snapshot)

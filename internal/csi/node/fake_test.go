@@ -57,7 +57,9 @@ func (m *machine) add(d device, path, fsType string, readOnly bool) {
 		ID: 2, ParentID: 1, Major: int(unix.Major(d.number)), Minor: int(unix.Minor(d.number)), Root: "/", MountPoint: path, FsType: fsType,
 	}}
 	if fsType == "devtmpfs" {
-		e.Major, e.Minor, e.Root = 0, 5, "/"+d.name
+		e.Major = 0
+		e.Minor = 5
+		e.Root = "/" + d.name
 	}
 	if readOnly {
 		e.MountOptions = []string{"ro"}
@@ -170,7 +172,8 @@ func (m *machine) Attach(ctx context.Context, s host.Spec) (*host.Attachment, er
 	if s.CHAP.Secret != testSecret {
 		m.t.Errorf("attached with the secret %q", s.CHAP.Secret)
 	}
-	m.hasDisk, m.attachment = true, &host.Attachment{NAA: s.NAA, Binding: s.Binding, State: host.Attaching, DeviceNumber: "254:3"}
+	m.hasDisk = true
+	m.attachment = &host.Attachment{NAA: s.NAA, Binding: s.Binding, State: host.Attaching, DeviceNumber: "254:3"}
 	if s.Mount != nil {
 		if _, ok := m.table.at(s.Mount.Dir); !ok {
 			if err := m.mount(ctx, fakeDisk, s.Mount.Dir, cmp.Or(s.Mount.Type, "ext4"), s.Mount.Options); err != nil {
@@ -202,7 +205,8 @@ func (m *machine) Detach(_ context.Context, _ string, o host.DetachOptions) erro
 		return host.ErrInUse
 	}
 	m.table = slices.DeleteFunc(m.table, func(e entry) bool { return e.of(fakeDisk) })
-	m.attachment, m.hasDisk = nil, m.open
+	m.attachment = nil
+	m.hasDisk = m.open
 	return nil
 }
 

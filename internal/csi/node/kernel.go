@@ -89,7 +89,8 @@ func (linux) size(d device) (int64, error) {
 
 func (linux) mount(ctx context.Context, d device, dir, fsType string, options []string) error {
 	cmd := exec.CommandContext(ctx, "mount", "-t", fsType, "-o", strings.Join(options, ","), d.path(), dir)
-	cmd.SysProcAttr, cmd.WaitDelay = &unix.SysProcAttr{Pdeathsig: unix.SIGKILL}, time.Second
+	cmd.SysProcAttr = &unix.SysProcAttr{Pdeathsig: unix.SIGKILL}
+	cmd.WaitDelay = time.Second
 	runtime.LockOSThread() // the signal is sent when the starting thread exits
 	defer runtime.UnlockOSThread()
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -198,7 +199,8 @@ func (linux) loop(disk device) (device, error) {
 		if backing, err := readLine(file); err != nil || filepath.Base(backing) != disk.name {
 			continue
 		}
-		loop, ours := device{name: filepath.Base(filepath.Dir(filepath.Dir(file)))}, false
+		loop := device{name: filepath.Base(filepath.Dir(filepath.Dir(file)))}
+		ours := false
 		err := withDevice(loop.path(), func(f *os.File) (err error) {
 			info, err := unix.IoctlLoopGetStatus64(int(f.Fd()))
 			if err != nil {

@@ -133,7 +133,8 @@ func newServer(o Options, h attacher, k kernel) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{id: id, name: node.Name, key: key, maxVolumes: o.MaxVolumes, log: o.Log, host: h, kernel: k}
-	s.mu.busy, s.mu.failures = map[string]chan struct{}{}, map[string]failure{}
+	s.mu.busy = map[string]chan struct{}{}
+	s.mu.failures = map[string]failure{}
 	return s, nil
 }
 

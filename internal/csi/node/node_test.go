@@ -236,7 +236,8 @@ func TestFailedStage(t *testing.T) {
 	k.s.sweep(t.Context())
 	k.checkClean()
 
-	k.use, failing = capability("ext4", writers), []string{"resize"}
+	k.use = capability("ext4", writers)
+	failing = []string{"resize"}
 	k.ok(k.stage())
 	if k.health() != "FileSystemNotGrown" {
 		t.Errorf("health %q", k.health())

@@ -111,7 +111,8 @@ func (s *Server) NodeExpandVolume(ctx context.Context, r *csi.NodeExpandVolumeRe
 	if err := checkRequest(r.GetVolumeId(), required("volume_path", r.GetVolumePath()), err); err != nil {
 		return nil, err
 	}
-	size, limit := r.GetCapacityRange().GetRequiredBytes(), r.GetCapacityRange().GetLimitBytes()
+	size := r.GetCapacityRange().GetRequiredBytes()
+	limit := r.GetCapacityRange().GetLimitBytes()
 	if size < 0 || limit < 0 || limit > 0 && size > limit {
 		return nil, status.Errorf(codes.OutOfRange, "no size is between %d and %d bytes", size, limit)
 	}

@@ -47,7 +47,9 @@ func parseUsage(c *csi.VolumeCapability) (usage, error) {
 	case csi.VolumeCapability_AccessMode_SINGLE_NODE_READER_ONLY:
 		u.readerOnly = true
 	case csi.VolumeCapability_AccessMode_MULTI_NODE_READER_ONLY:
-		u.readerOnly, u.shared, u.manyTargets = true, true, true
+		u.readerOnly = true
+		u.shared = true
+		u.manyTargets = true
 	case csi.VolumeCapability_AccessMode_MULTI_NODE_SINGLE_WRITER, csi.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER:
 		u.shared, u.manyTargets = true, true
 	default:

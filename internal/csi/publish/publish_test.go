@@ -136,8 +136,11 @@ func TestContext(t *testing.T) {
 
 func TestContextSize(t *testing.T) {
 	key, id := newNode(t, "n")
-	reply, long := bound(), strings.Repeat("x", 255)
-	reply.Volume, reply.Binding.Target, reply.Binding.Initiator = long, long, long
+	reply := bound()
+	long := strings.Repeat("x", 255)
+	reply.Volume = long
+	reply.Binding.Target = long
+	reply.Binding.Initiator = long
 	reply.Credentials = &metav1.BindingCredentials{ChapUser: long, ChapSecret: long, MutualUser: long, MutualSecret: long}
 	for i := range 1000 {
 		reply.Portals = append(reply.Portals, &metav1.BindingPortal{Address: fmt.Sprintf("[2001:db8::1:%x]:3260", i)})

@@ -71,7 +71,8 @@ func New(o Options) *Cluster { return newCluster(o, nil) }
 // newCluster lets tests replace the connections for writes and for reads.
 func newCluster(o Options, link func(address string) (chunkclient.Link, error), dial ...grpc.DialOption) *Cluster {
 	c := &Cluster{o: o, link: link, fetching: make(chan struct{}, 1)}
-	c.mu.routes, c.mu.addresses = map[layout.CopysetID]route{}, map[layout.ChunkserverID]string{}
+	c.mu.routes = map[layout.CopysetID]route{}
+	c.mu.addresses = map[layout.ChunkserverID]string{}
 	c.replicas = replicas.New(replicas.Options{
 		Identity: o.Identity, CallMax: retryFor / 2, Paced: true, Dial: dial,
 		Where: func(id layout.CopysetID) []string { return c.route(id).readers },
@@ -106,7 +107,8 @@ func (c *Cluster) older(copysets []layout.CopysetID, age time.Duration) (old []l
 	limit := time.Now().Add(-age)
 	for _, id := range copysets {
 		if r, ok := c.mu.routes[id]; r.checked.Before(limit) {
-			old, unknown = append(old, id), unknown || !ok
+			old = append(old, id)
+			unknown = unknown || !ok
 		}
 	}
 	return old, unknown

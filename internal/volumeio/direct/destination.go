@@ -82,7 +82,8 @@ func (d *Destination) write(ctx context.Context, e layout.Extent, b replicas.Buf
 	parts := b.Parts(d.m, e)
 	data, crcs := parts[0].Data, parts[0].CRCs
 	if len(parts) > 1 {
-		data, crcs = make([]byte, 0, e.Length), nil
+		data = make([]byte, 0, e.Length)
+		crcs = nil
 		for _, p := range parts {
 			data, crcs = append(data, p.Data...), append(crcs, p.CRCs...)
 		}
@@ -123,8 +124,12 @@ func (d *Destination) each(ctx context.Context, extents iter.Seq[layout.Extent],
 
 // mutate completes q with the extent and the grant, and sends it.
 func (d *Destination) mutate(ctx context.Context, e layout.Extent, q *chunkwire.Request) error {
-	q.Copyset, q.Chunk, q.Offset, q.Length = e.Copyset, e.Chunk, e.Offset, e.Length
-	q.Initiator, q.Fence.Epoch = layout.InitiatorID(d.grant.GetInitiator()), layout.Epoch(d.grant.GetEpoch())
+	q.Copyset = e.Copyset
+	q.Chunk = e.Chunk
+	q.Offset = e.Offset
+	q.Length = e.Length
+	q.Initiator = layout.InitiatorID(d.grant.GetInitiator())
+	q.Fence.Epoch = layout.Epoch(d.grant.GetEpoch())
 	q.AccessGeneration = layout.AccessGeneration(d.grant.GetAccessGeneration())
 	ctx, cancel := context.WithTimeoutCause(ctx, retryFor, errNoQuorum)
 	defer cancel()

@@ -43,7 +43,8 @@ func plain(size int64) *layout.Map {
 
 func read(t *testing.T, s *Snapshot, offset, length int64) ([]byte, error) {
 	t.Helper()
-	data, crcs := bytes.Repeat([]byte{0xee}, int(length)), make([]uint32, length/block)
+	data := bytes.Repeat([]byte{0xee}, int(length))
+	crcs := make([]uint32, length/block)
 	err := s.Read(t.Context(), offset, data, crcs)
 	if err == nil && layout.VerifyBlocks(data, crcs) >= 0 {
 		t.Errorf("wrong checksums for %d bytes at %d", length, offset)
@@ -72,7 +73,8 @@ func randomImages(t *testing.T, w *world, rng *rand.Rand) (images []image) {
 		for range 30 {
 			values[rng.IntN(len(values))] = byte(rng.IntN(3))
 		}
-		blocks, want := map[int64]byte{}, make([]byte, replicas.WholeBlocks(size))
+		blocks := map[int64]byte{}
+		want := make([]byte, replicas.WholeBlocks(size))
 		for i := int64(0); i*block < size; i++ {
 			if values[i] != 0 {
 				blocks[i] = values[i]
@@ -91,7 +93,9 @@ func TestChanges(t *testing.T) {
 		images := randomImages(t, w, rng)
 		for i, to := range images {
 			for k, from := range append(images, image{}) {
-				got, end, step := make([]byte, len(to.want)), int64(0), (20+rng.Int64N(80))*block
+				got := make([]byte, len(to.want))
+				end := int64(0)
+				step := (20 + rng.Int64N(80)) * block
 				copy(got, from.want)
 				for at := int64(0); at < to.Size()+step; at += step {
 					must(t, to.Changes(t.Context(), from.Snapshot, at, step, func(r volumeio.Range) error {
@@ -119,7 +123,8 @@ func TestChanges(t *testing.T) {
 func TestSparseVolume(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		const size = 1 << 40
-		s, found := w.snapshot(t, plain(size), map[int64]byte{7: 1, size/block - 1: 2}), 0
+		s := w.snapshot(t, plain(size), map[int64]byte{7: 1, size/block - 1: 2})
+		found := 0
 		must(t, s.Changes(t.Context(), nil, 0, size, func(volumeio.Range) error { found++; return nil }))
 		if calls := w.server(1).diffs.Load(); found != 2 || calls != 6 {
 			t.Errorf("%d ranges in %d calls, want 2 in 6", found, calls)
@@ -216,7 +221,8 @@ func write(t *testing.T, d *Destination, offset int64, data []byte) error {
 func TestPace(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		const pause, size, steps = time.Second, 2 << 20, 8
-		s, d := w.snapshot(t, plain(16<<20), nil), w.destination(t, plain(16<<20))
+		s := w.snapshot(t, plain(16<<20), nil)
+		d := w.destination(t, plain(16<<20))
 		both := func() time.Duration {
 			began := time.Now()
 			var g errgroup.Group
@@ -239,8 +245,10 @@ func TestPace(t *testing.T) {
 // TestWriteAndZero compares random writes with a model, while the leader hangs and the replicas move.
 func TestWriteAndZero(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		m, rng := striped(90*block+512), rand.New(rand.NewPCG(2, 2))
-		d, want := w.destination(t, m), make([]byte, 91)
+		m := striped(90*block + 512)
+		rng := rand.New(rand.NewPCG(2, 2))
+		d := w.destination(t, m)
+		want := make([]byte, 91)
 		for i := range 60 {
 			switch i {
 			case 20:
@@ -280,7 +288,8 @@ func TestWriteAndZero(t *testing.T) {
 
 func TestWriteErrors(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		m, data := striped(64*block), make([]byte, block)
+		m := striped(64 * block)
+		data := make([]byte, block)
 		d := w.destination(t, m)
 		for refusal, want := range map[chunkwire.Status]error{
 			chunkwire.StaleAccess: volumeio.ErrFenced, chunkwire.StaleFence: volumeio.ErrFenced, chunkwire.NoSpace: ErrNoSpace, chunkwire.Busy: errNoQuorum,

@@ -123,7 +123,8 @@ func (w *world) routes(ctx context.Context, q *metav1.ShowRoutesRequest) (*metav
 // snapshot adds a version whose blocks have the given values, by their numbers in the volume.
 func (w *world) snapshot(t *testing.T, m *layout.Map, blocks map[int64]byte) *Snapshot {
 	t.Helper()
-	v, n := version{m, content{}}, uint64(0)
+	v := version{m, content{}}
+	n := uint64(0)
 	for i, value := range blocks {
 		e, _ := m.Locate(i*block, 1)
 		v.blocks[place{e.Chunk.Index, e.Offset}] = value

@@ -76,7 +76,8 @@ func (s *Snapshot) Changes(ctx context.Context, from volumeio.Snapshot, offset, 
 	}
 	// The block in which the smaller snapshot ends may differ by its padding alone.
 	smaller := min(base.Size(), s.Size())
-	shared, rest := smaller/layout.BlockSize*layout.BlockSize, replicas.WholeBlocks(smaller)
+	shared := smaller / layout.BlockSize * layout.BlockSize
+	rest := replicas.WholeBlocks(smaller)
 	if err := s.diff(ctx, base, offset, min(end, shared), f); err != nil {
 		return err
 	}
@@ -102,7 +103,8 @@ func (s *Snapshot) diff(ctx context.Context, base *Snapshot, offset, end int64, 
 	var from replicas.Version
 	copysets := s.copysets
 	if base != nil {
-		from, copysets = base.version, slices.Compact(slices.Sorted(slices.Values(slices.Concat(copysets, base.copysets))))
+		from = base.version
+		copysets = slices.Compact(slices.Sorted(slices.Values(slices.Concat(copysets, base.copysets))))
 	}
 	stripe := replicas.StripeSize(s.version.Map)
 	for at := offset / stripe * stripe; offset < end && at < min(end, s.Size()); {

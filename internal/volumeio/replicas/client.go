@@ -117,7 +117,8 @@ func (r *Client) server(address string) (*server, error) {
 		return s, nil
 	}
 	retry := backoff.DefaultConfig
-	retry.BaseDelay, retry.MaxDelay = reconnectMax/10, reconnectMax
+	retry.BaseDelay = reconnectMax / 10
+	retry.MaxDelay = reconnectMax
 	options := append(r.o.Identity.DialOptions(trust.Chunkserver),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(replyBytesMax)),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: retry, MinConnectTimeout: 2 * silenceMax}),

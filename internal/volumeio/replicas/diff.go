@@ -63,7 +63,8 @@ func (r *Client) compare(ctx context.Context, from, to Version, offset int64) (c
 	stripe := StripeSize(m)
 	first := uint32(offset/stripe) * m.StripeCount
 	at := slices.IndexFunc(m.Ranges, func(r layout.Range) bool { return first < r.First+r.Chunks })
-	older, newer := from.copysets(at), to.copysets(at)
+	older := from.copysets(at)
+	newer := to.copysets(at)
 	copysets := slices.Compact(slices.Sorted(slices.Values(slices.Concat(older, newer))))
 	replies := make([]*chunkv1.DiffVersionsReply, len(copysets))
 	err = Parallel(ctx, len(copysets), func(ctx context.Context, i int) error {
@@ -72,7 +73,9 @@ func (r *Client) compare(ctx context.Context, from, to Version, offset int64) (c
 			q.From = from.Cut
 		}
 		if slices.Contains(newer, copysets[i]) {
-			q.To, q.Inheritor, q.Rebased = to.Cut, uint64(to.Inheritor), to.Rebased
+			q.To = to.Cut
+			q.Inheritor = uint64(to.Inheritor)
+			q.Rebased = to.Rebased
 		}
 		return r.Ask(ctx, copysets[i], func(ctx context.Context, c chunkv1.VersionsClient) (err error) {
 			replies[i], err = c.DiffVersions(ctx, q)

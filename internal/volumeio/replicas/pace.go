@@ -64,7 +64,9 @@ func (p *pace) due() bool {
 func (p *pace) follow(a *chunkv1.PaceReply) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.mu.hosts, p.mu.short, p.mu.reported = a.GetHosts(), a.GetShort(), time.Now()
+	p.mu.hosts = a.GetHosts()
+	p.mu.short = a.GetShort()
+	p.mu.reported = time.Now()
 	p.mu.free = p.mu.reported.Add(time.Duration(min(a.GetPauseUs(), uint64(pauseMax.Microseconds()))) * time.Microsecond)
 }
 
@@ -148,7 +150,8 @@ func awaitTurns(ctx context.Context, servers []*server) (release func(), short b
 			<-s.pace.turn
 			continue
 		}
-		held, short = append(held, s), short || small
+		held = append(held, s)
+		short = short || small
 		if free.After(start) {
 			start = free
 		}

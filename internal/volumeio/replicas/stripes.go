@@ -22,7 +22,8 @@ func Inside(m *layout.Map, offset, length int64) bool {
 // Extents yields the parts of chunks that make up a range, which must be Inside the volume. Unlike Map.Split, it joins
 // the stripe units of a chunk, up to most bytes.
 func Extents(m *layout.Map, offset, length int64, most uint32) iter.Seq[layout.Extent] {
-	stripe, unit := StripeSize(m), int64(m.StripeUnit)
+	stripe := StripeSize(m)
+	unit := int64(m.StripeUnit)
 	row := unit * int64(m.StripeCount)
 	// below returns how many of the first n bytes of a stripe are in its chunk k.
 	below := func(n int64, k uint32) uint32 {

@@ -75,7 +75,8 @@ func (c *Client) Read(ctx context.Context, ranges []*metav1.Change, buffer []byt
 			return err
 		}
 		last, err := stream.Recv()
-		data, crcs = in.Data, last.GetCrcs()
+		data = in.Data
+		crcs = last.GetCrcs()
 		return err
 	}, func(ctx context.Context) error {
 		a, err := c.o.Admin.ReadSnapshot(ctx, &metav1.ReadSnapshotRequest{VolumeId: c.o.Volume, Cut: c.o.Cut, Ranges: ranges})
@@ -88,7 +89,8 @@ func (c *Client) Read(ctx context.Context, ranges []*metav1.Change, buffer []byt
 // Write is like Admin.WriteImport. The data of the pieces must not change afterwards, because a failed attempt may still
 // be sending it.
 func (c *Client) Write(ctx context.Context, pieces []*metav1.ImportPiece) error {
-	q, data := &workerv1.WriteRequest{}, mem.BufferSlice{}
+	q := &workerv1.WriteRequest{}
+	data := mem.BufferSlice{}
 	for _, p := range pieces {
 		q.Ranges = append(q.Ranges, &workerv1.Range{Offset: p.GetOffset(), Length: uint64(len(p.GetData()))})
 		q.Crcs, data = append(q.Crcs, p.GetCrcs()...), append(data, mem.SliceBuffer(p.GetData()))

@@ -94,7 +94,8 @@ func (r *router) current(ctx context.Context) (route, error) {
 		return route{}, err
 	}
 	r.mu.Lock()
-	r.mu.route, r.mu.chosen = next, time.Now()
+	r.mu.route = next
+	r.mu.chosen = time.Now()
 	reason = cmp.Or(r.mu.reason, reason)
 	r.mu.Unlock()
 	if next.worker != now.worker {
@@ -120,7 +121,9 @@ func (r *router) failed(w *worker, reason string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.mu.route.worker == w {
-		r.mu.chosen, r.mu.failures[w.address], r.mu.reason = time.Time{}, time.Now(), reason
+		r.mu.chosen = time.Time{}
+		r.mu.failures[w.address] = time.Now()
+		r.mu.reason = reason
 	}
 }
 

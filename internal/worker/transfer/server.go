@@ -116,7 +116,8 @@ func (s *Server) Read(q *workerv1.ReadRequest, stream grpc.ServerStreamingServer
 	if err != nil {
 		return err
 	}
-	data, crcs := s.buffers.Get(total), make([]uint32, total/layout.BlockSize)
+	data := s.buffers.Get(total)
+	crcs := make([]uint32, total/layout.BlockSize)
 	if err := eachRange(stream.Context(), q.GetRanges(), *data, crcs, se.snapshot.Read); err != nil {
 		s.buffers.Put(data)
 		return statusOf(err)
@@ -129,7 +130,9 @@ func (s *Server) Read(q *workerv1.ReadRequest, stream grpc.ServerStreamingServer
 
 // Write implements workerv1.TransferServer.
 func (s *Server) Write(stream grpc.ClientStreamingServer[workerv1.WriteRequest, workerv1.WriteReply]) error {
-	ctx, q, data := stream.Context(), &workerv1.WriteRequest{}, s.buffers.Get(volumeio.TransferMax)
+	ctx := stream.Context()
+	q := &workerv1.WriteRequest{}
+	data := s.buffers.Get(volumeio.TransferMax)
 	defer s.buffers.Put(data)
 	in := &bulkcodec.In{Data: *data, Rest: q}
 	if err := stream.RecvMsg(in); err != nil {
@@ -181,8 +184,10 @@ func eachRange(ctx context.Context, ranges []*workerv1.Range, data []byte, crcs 
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(rangesAhead)
 	for _, r := range ranges {
-		part, sums := data[:r.GetLength()], crcs[:r.GetLength()/layout.BlockSize]
-		data, crcs = data[len(part):], crcs[len(sums):]
+		part := data[:r.GetLength()]
+		sums := crcs[:r.GetLength()/layout.BlockSize]
+		data = data[len(part):]
+		crcs = crcs[len(sums):]
 		g.Go(func() error { return f(ctx, int64(r.GetOffset()), part, sums) })
 	}
 	return g.Wait()

@@ -111,7 +111,8 @@ func (ss *sessions) resolve(ctx context.Context, ticket string, se session) (ses
 	if err != nil {
 		return session{}, statusOf(err)
 	}
-	se.size, se.checked = int64(a.GetVolume().GetSize()), time.Now()
+	se.size = int64(a.GetVolume().GetSize())
+	se.checked = time.Now()
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	maps.DeleteFunc(ss.mu.byTicket, func(_ string, old session) bool { return time.Since(old.checked) > forgetAfter })

@@ -78,7 +78,8 @@ func (c *cluster) ReadSnapshot(_ context.Context, q *metav1.ReadSnapshotRequest,
 	for _, r := range q.GetRanges() {
 		out.Data = append(out.Data, c.data[r.GetOffset():][:r.GetLength()]...)
 	}
-	out.Crcs, c.relayed = layout.AppendCRCs(nil, out.GetData(), 0), c.relayed+min(len(q.GetRanges()), 1)
+	out.Crcs = layout.AppendCRCs(nil, out.GetData(), 0)
+	c.relayed += min(len(q.GetRanges()), 1)
 	return out, c.denied
 }
 
@@ -240,7 +241,9 @@ func (u user) check(t *testing.T, reason string) {
 
 func TestSurvivesFaults(t *testing.T) {
 	c := newCluster()
-	first, second, u := c.addWorker(t, nil), c.addWorker(t, nil), c.user(t, ClientOptions{})
+	first := c.addWorker(t, nil)
+	second := c.addWorker(t, nil)
+	u := c.user(t, ClientOptions{})
 	u.check(t, "")
 	if first.Active() != 2 || second.Active() != 0 || c.grants != 1 {
 		t.Errorf("%d and %d transfers, %d grants", first.Active(), second.Active(), c.grants)
@@ -264,7 +267,8 @@ func TestSurvivesFaults(t *testing.T) {
 	u.check(t, second.address+" failed")
 
 	c.addWorker(t, nil)
-	c.relayed, c.fallbacks = 0, nil
+	c.relayed = 0
+	c.fallbacks = nil
 	for _, client := range []*Client{u.in, u.out} {
 		client.route.mu.chosen = time.Now().Add(-avoidFor)
 	}
@@ -281,7 +285,8 @@ func TestFallback(t *testing.T) {
 		"no route":               func(c *cluster, _ *ClientOptions) { c.addWorker(t, nil); c.chunkservers = errors.New("no route") },
 	} {
 		t.Run(reason, func(t *testing.T) {
-			c, o := newCluster(), ClientOptions{}
+			c := newCluster()
+			o := ClientOptions{}
 			prepare(c, &o)
 			u := c.user(t, o)
 			must(t, u.roundTrip(t.Context()))
@@ -296,8 +301,10 @@ func TestErrorsOfTheCluster(t *testing.T) {
 		"the user was removed": func(c *cluster) { clear(c.tickets) },
 		"the disks are full":   func(c *cluster) { c.chunkservers = errors.New("full") },
 	} {
-		c, want := newCluster(), errors.New(name)
-		w, u := c.addWorker(t, nil), c.user(t, ClientOptions{})
+		c := newCluster()
+		want := errors.New(name)
+		w := c.addWorker(t, nil)
+		u := c.user(t, ClientOptions{})
 		u.check(t, "")
 		c.set(func() { fault(c); c.denied = want })
 		w.age()
@@ -308,7 +315,8 @@ func TestErrorsOfTheCluster(t *testing.T) {
 }
 
 func TestClosedCluster(t *testing.T) {
-	authority, c := trusttest.Closed(t), newCluster()
+	authority := trusttest.Closed(t)
+	c := newCluster()
 	c.addWorker(t, authority.Machine(t, trust.Gateway)) // not a worker, so the client passes over it
 	w := c.addWorker(t, authority.Machine(t, trust.Worker))
 	c.user(t, ClientOptions{Identity: authority.Machine(t, trust.Metaserver)}).check(t, "")
@@ -325,7 +333,8 @@ func TestBadRequests(t *testing.T) {
 	w, err := dial(nil, c.addWorker(t, nil).address)
 	must(t, err)
 	defer w.close()
-	client, before := workerv1.NewTransferClient(w.conn), bytes.Clone(c.data)
+	client := workerv1.NewTransferClient(w.conn)
+	before := bytes.Clone(c.data)
 	with := func(ticket string) context.Context {
 		return metadata.AppendToOutgoingContext(t.Context(), ticketKey, ticket)
 	}

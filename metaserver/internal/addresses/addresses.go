@@ -156,7 +156,10 @@ func (l *List) entry(m *Machine, old *metav1.MachineAddresses) *metav1.MachineAd
 	e := &metav1.MachineAddresses{Address: old.GetAddress(), Metaservers: old.GetMetaservers(), Etcd: old.GetEtcd()}
 	switch running := metaserversOf(m); {
 	case m.Report != nil:
-		e.Address, e.Metaservers, e.Etcd, e.Confirmed = m.Report.GetAddress(), running, "", true
+		e.Address = m.Report.GetAddress()
+		e.Metaservers = running
+		e.Etcd = ""
+		e.Confirmed = true
 		if m.Has(trust.Metaserver) {
 			e.Etcd = m.Report.GetEtcd().GetClientAddress()
 		}
@@ -165,7 +168,9 @@ func (l *List) entry(m *Machine, old *metav1.MachineAddresses) *metav1.MachineAd
 	case len(m.Daemons) > 0 && len(e.GetMetaservers()) == 0 && old.GetChangedUnixMs() == 0:
 		e.Address = m.From
 	}
-	e.Id, e.Name, e.ChangedUnixMs = m.ID, m.Name, old.GetChangedUnixMs()
+	e.Id = m.ID
+	e.Name = m.Name
+	e.ChangedUnixMs = old.GetChangedUnixMs()
 	if e.GetConfirmed() && (e.GetAddress() != old.GetAddress() || e.GetEtcd() != old.GetEtcd() || !slices.Equal(e.GetMetaservers(), old.GetMetaservers())) {
 		e.ChangedUnixMs = max(old.GetChangedUnixMs()+1, l.o.Now().UnixMilli())
 		l.o.Log.Info("learned the addresses of a machine", zap.String("machine", m.Name), zap.String("address", e.GetAddress()),

@@ -95,7 +95,8 @@ func TestMachinesStartedByHand(t *testing.T) {
 
 func TestOnlyMetaserverMachinesNameMetaservers(t *testing.T) {
 	s := &site{t: t, cluster: trusttest.Closed(t), machines: []Machine{machine("g", trust.Gateway, "metaserver g:1")}}
-	id, l := s.cluster.Machine(t, trust.Gateway), s.term(nil)
+	id := s.cluster.Machine(t, trust.Gateway)
+	l := s.term(nil)
 	s.follow(id, l, "joined []")
 	s.machines[0].Report = reporting("g")
 	s.follow(id, l, "g []")

@@ -62,10 +62,12 @@ func FormatBytes(n uint64) string {
 
 // RoundBytes formats a size with at most one decimal, in the largest binary unit that it reaches.
 func RoundBytes(n uint64) string {
-	size, unit := float64(n), " bytes"
+	size := float64(n)
+	unit := " bytes"
 	for _, u := range []string{"KiB", "MiB", "GiB", "TiB", "PiB"} {
 		if size >= 1024 {
-			size, unit = size/1024, u
+			size = size / 1024
+			unit = u
 		}
 	}
 	return strings.TrimSuffix(fmt.Sprintf("%.1f", size), ".0") + unit

@@ -99,7 +99,9 @@ func Open(ctx context.Context, o Options) (*Credentials, error) {
 	c.Removals = &Removals{c: c, since: map[string]time.Time{}}
 	c.AnonymousCallers = &AnonymousCallers{c: c, last: map[string]int64{}, news: map[string]int64{}}
 	c.mu.RWMutex, c.Users.mu.RWMutex = &c.w.RWMutex, &c.w.RWMutex
-	c.mu.state, c.mu.machines, c.mu.invitations = &State{}, map[string]*Machine{}, map[string]*invitation{}
+	c.mu.state = &State{}
+	c.mu.machines = map[string]*Machine{}
+	c.mu.invitations = map[string]*invitation{}
 	c.Users.mu.users = map[string]*User{}
 	err := cmp.Or(
 		metastore.LoadAll(ctx, o.Store, stateTable, func(key string, v *State) error {
@@ -216,7 +218,8 @@ func (c *Credentials) SetTrust(ctx context.Context, want Settings) error {
 		}
 		before := *s
 		if want.Access != nil {
-			s.Access, s.ClosePending = *want.Access, false
+			s.Access = *want.Access
+			s.ClosePending = false
 		}
 		if want.EncryptData != nil {
 			s.EncryptData = *want.EncryptData
@@ -252,7 +255,8 @@ func (c *Credentials) catchUp(ctx context.Context, kept *State) error {
 		if kept.Revision <= old.Revision {
 			return nil
 		}
-		s, lost := kept.next(c.o.Now()), false
+		s := kept.next(c.o.Now())
+		lost := false
 		for n, a := range s.Authorities {
 			at := slices.IndexFunc(old.Authorities, func(o Authority) bool { return bytes.Equal(o.Certificate, a.Certificate) })
 			lost = lost || at < 0

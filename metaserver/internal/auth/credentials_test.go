@@ -101,7 +101,9 @@ func TestRotation(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
 		b := newBench(t)
-		early, late, pin := b.Find("c").ID, b.Find("b").ID, b.State().Pin()
+		early := b.Find("c").ID
+		late := b.Find("b").ID
+		pin := b.State().Pin()
 		remove := func(name string) {
 			b.must(b.Removals.RemoveMachine(t.Context(), name, func(*Machine) error { return nil }))
 		}

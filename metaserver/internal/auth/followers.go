@@ -67,7 +67,8 @@ func (r *Followers) Follow(ctx context.Context, from *trust.Caller, p *Report) (
 	if len(p.Daemon) > daemonMax || len(p.Authority) > sha256.Size || !r.note(from.ID, p) {
 		return false, apierr.New(apierr.Exhausted, "a machine can have at most %d daemons, each with a name of at most %d bytes", daemonsMax, daemonMax)
 	}
-	m, ahead := c.Find(from.ID), p.Revision > c.State().Revision && !r.outrun.Load()
+	m := c.Find(from.ID)
+	ahead := p.Revision > c.State().Revision && !r.outrun.Load()
 	if m != nil && !ahead {
 		return c.Removals.Stopping(m), nil
 	}
@@ -95,7 +96,8 @@ func (r *Followers) note(machine string, p *Report) bool {
 	if r.machines[machine] == nil {
 		r.machines[machine] = map[string]report{}
 	}
-	daemons, now := r.machines[machine], r.c.o.Now()
+	daemons := r.machines[machine]
+	now := r.c.o.Now()
 	maps.DeleteFunc(daemons, func(name string, d report) bool { return name == p.Daemon || now.Sub(d.at) > silentAfter })
 	if len(daemons) >= daemonsMax {
 		return false

@@ -34,7 +34,8 @@ func (c *Credentials) InviteMachine(ctx context.Context, roles []trust.Role, lif
 	if life < 0 || life > invitationLifeMax {
 		return "", ends, apierr.New(apierr.Invalid, "a machine token can be valid for at most %d days", invitationLifeMax/(24*time.Hour))
 	}
-	secret, ends = trust.NewSecret(), c.o.Now().Add(life)
+	secret = trust.NewSecret()
+	ends = c.o.Now().Add(life)
 	key := trust.SecretSum(secret)
 	return secret, ends, c.update(ctx, func(x *metastore.Tx) error {
 		if _, err := c.signer(c.State()); err != nil { // the machine would not be able to join
@@ -93,13 +94,15 @@ func date(unixMs int64) string { return time.UnixMilli(unixMs).UTC().Format(time
 // Join issues a machine's first certificate in exchange for the secret of an invitation. The machine replaces one with
 // the same name and address, whose certificate is revoked.
 func (c *Credentials) Join(ctx context.Context, r *CertificateRequest, secret string) (out *Signed, err error) {
-	key, sum := trust.SecretSum(secret), sha256.Sum256(r.CSR)
+	key := trust.SecretSum(secret)
+	sum := sha256.Sum256(r.CSR)
 	err = c.update(ctx, func(x *metastore.Tx) error {
 		v, err := c.invited(key, sum[:])
 		if err = cmp.Or(err, c.check(r)); err != nil {
 			return err
 		}
-		m, old := Machine{ID: trust.NewID(), Name: r.Name, Roles: v.Roles, From: r.From}, c.Find(r.Name)
+		m := Machine{ID: trust.NewID(), Name: r.Name, Roles: v.Roles, From: r.From}
+		old := c.Find(r.Name)
 		switch {
 		case v.Machine != "":
 			m = *c.mu.machines[v.Machine]
@@ -121,7 +124,8 @@ func (c *Credentials) Join(ctx context.Context, r *CertificateRequest, secret st
 			c.put(x, c.State().next(c.o.Now()))
 		}
 		used := *v
-		used.Machine, used.Request = m.ID, sum[:]
+		used.Machine = m.ID
+		used.Request = sum[:]
 		x.Put(invitationTable, key, &used)
 		x.Apply(func() { c.mu.invitations[key] = &used })
 		return nil

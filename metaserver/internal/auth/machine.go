@@ -79,7 +79,8 @@ func (c *Credentials) sign(x *metastore.Tx, s *State, m Machine, csr []byte) (*S
 		return nil, err
 	}
 	sum := trust.Sum(a.Certificate.Raw)
-	m.ExpiresUnixMs, m.Authority = leaf.NotAfter.UnixMilli(), sum[:]
+	m.ExpiresUnixMs = leaf.NotAfter.UnixMilli()
+	m.Authority = sum[:]
 	if m.JoinedUnixMs == 0 {
 		m.JoinedUnixMs = now.UnixMilli()
 	}
@@ -130,7 +131,8 @@ func (c *Credentials) Init(ctx context.Context, r *CertificateRequest, roles []t
 		return nil, err
 	}
 	err = c.update(ctx, func(x *metastore.Tx) error {
-		s, m := c.State(), c.Find(r.Name)
+		s := c.State()
+		m := c.Find(r.Name)
 		switch {
 		case m == nil:
 			m = &Machine{ID: trust.NewID(), Name: r.Name}
@@ -139,7 +141,8 @@ func (c *Credentials) Init(ctx context.Context, r *CertificateRequest, roles []t
 		}
 		if s.Access == AccessOpen {
 			s = s.next(c.o.Now())
-			s.Access, s.ClosePending = access, access == AccessClosed && r.Remote
+			s.Access = access
+			s.ClosePending = access == AccessClosed && r.Remote
 			if s.ClosePending { // the active metaserver would have no certificate
 				s.Access = AccessMixed
 			}
@@ -149,11 +152,13 @@ func (c *Credentials) Init(ctx context.Context, r *CertificateRequest, roles []t
 			c.put(x, s)
 		} else if s.ClosePending && !r.Remote {
 			s = s.next(c.o.Now())
-			s.Access, s.ClosePending = access, false
+			s.Access = access
+			s.ClosePending = false
 			c.put(x, s)
 		}
 		next := *m
-		next.Roles, next.From = roles, r.From
+		next.Roles = roles
+		next.From = r.From
 		out, err = c.sign(x, s, next, r.CSR)
 		return err
 	})

@@ -78,9 +78,10 @@ func (us *Users) setHash(u *User, h *PasswordHash, exposed bool) error {
 	if err != nil {
 		return err
 	}
-	u.Unsealed, u.password = nil, &userPassword{
+	u.password = &userPassword{
 		Token: u.Token, ID: credentialID(h.Salt), Sealed: us.c.o.Sealer.Seal(string(text), seal.PasswordPlace(u.Name)), Exposed: exposed, hash: h,
 	}
+	u.Unsealed = nil
 	return nil
 }
 
@@ -123,7 +124,9 @@ func (us *Users) SetPassword(ctx context.Context, name, text, keep string) error
 // Reauthenticate rejects a user who has presented only a sign-in token. Otherwise the holder of a cookie could choose a
 // password and sign in forever. current is the user's password or own token, and may be empty.
 func (us *Users) Reauthenticate(ctx context.Context, name, token, current string) error {
-	u, sum, now := us.Named(name), trust.SecretSum(token), us.c.o.Now()
+	u := us.Named(name)
+	sum := trust.SecretSum(token)
+	now := us.c.o.Now()
 	if u == nil {
 		return errWrong
 	}

@@ -135,7 +135,8 @@ func (g *passwordGuard) check(ctx context.Context, name, text string, h *Passwor
 	}
 	defer leave()
 	if g.failures == nil {
-		g.seed, g.failures = maphash.MakeSeed(), make([]signInFailures, failureSlots)
+		g.seed = maphash.MakeSeed()
+		g.failures = make([]signInFailures, failureSlots)
 	}
 	f := &g.failures[maphash.String(g.seed, name)%failureSlots]
 	if now.Sub(f.last) > forgetAfter {
@@ -149,7 +150,8 @@ func (g *passwordGuard) check(ctx context.Context, name, text string, h *Passwor
 		h = &PasswordHash{Passes: argonPasses, Memory: argonMemory, Salt: make([]byte, saltBytes)}
 	}
 	if !h.matches(text) {
-		f.count, f.last = f.count+1, now
+		f.count++
+		f.last = now
 		return false, nil
 	}
 	f.count = 0

@@ -112,7 +112,8 @@ func (rs *Removals) revoke(x *metastore.Tx, id string) error {
 // step completes the removals that are due. It also deletes the records of removed machines that a restore has brought
 // back.
 func (rs *Removals) step(ctx context.Context) error {
-	c, now := rs.c, rs.c.o.Now()
+	c := rs.c
+	now := rs.c.o.Now()
 	for _, m := range c.Machines() {
 		stopping := rs.Stopping(m)
 		if stopping && rs.since[m.ID].IsZero() {

@@ -16,7 +16,9 @@ func TestRemovalSteps(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
 		b := newBench(t)
-		id, needed, failure := b.Find("b").ID, true, errors.New("etcd is full")
+		id := b.Find("b").ID
+		needed := true
+		failure := errors.New("etcd is full")
 		b.must(errors.Join(b.Bind(t.Context(), 7, id), b.Bind(t.Context(), 8, b.Find("a").ID)))
 		var released []layout.ChunkserverID
 		o := b.o

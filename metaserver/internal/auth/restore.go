@@ -83,7 +83,8 @@ func (us *Users) Restored() *Restored {
 func (c *Credentials) Start(ctx context.Context, kept *State, restored bool) error {
 	var valid *ValidIDs
 	if kept.Revision > c.State().Revision {
-		restored, valid = true, kept.Valid
+		restored = true
+		valid = kept.Valid
 	}
 	if restored && c.State().Access != AccessOpen {
 		if err := c.Users.reconcile(ctx, valid); err != nil {

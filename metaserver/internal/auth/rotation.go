@@ -128,7 +128,8 @@ func (r *Rotation) step(ctx context.Context) error {
 		case at > 0:
 			s.Authorities[0], s.Authorities[at] = s.Authorities[at], s.Authorities[0]
 		default:
-			s.Authorities, s.Forced = s.Authorities[:1], false
+			s.Authorities = s.Authorities[:1]
+			s.Forced = false
 			s.Removed = slices.DeleteFunc(s.Removed, func(r Removal) bool { return r.Revision < s.Authorities[0].Revision })
 		}
 		c.put(x, s)

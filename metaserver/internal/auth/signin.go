@@ -85,7 +85,8 @@ func (us *Users) SignInByToken(ctx context.Context, token string) (string, SignI
 
 // signIn creates a sign-in token for a user. proven reports whether the credential is still valid for the stored user.
 func (us *Users) signIn(ctx context.Context, name string, byToken bool, proven func(*User) bool) (string, SignIn, error) {
-	token, now := trust.NewSecret(), us.c.o.Now()
+	token := trust.NewSecret()
+	now := us.c.o.Now()
 	s := SignIn{Token: trust.SecretSum(token), ExpiresUnixMs: now.Add(signInLife).UnixMilli(), ByToken: byToken}
 	err := us.change(ctx, name, func(u *User) error {
 		switch {

@@ -72,7 +72,9 @@ type Removal struct {
 func (s *State) next(now time.Time) *State {
 	n := *s
 	n.Revision = max(s.Revision+1, uint64(max(now.UnixMilli(), 0)))
-	n.Authorities, n.Removed, n.Chunkservers = slices.Clone(s.Authorities), slices.Clone(s.Removed), map[uint64]string{}
+	n.Authorities = slices.Clone(s.Authorities)
+	n.Removed = slices.Clone(s.Removed)
+	n.Chunkservers = map[uint64]string{}
 	maps.Copy(n.Chunkservers, s.Chunkservers)
 	return &n
 }

@@ -139,7 +139,8 @@ func (us *Users) put(ctx context.Context, name string, f func(*User, int) (*User
 	token = trust.NewSecret()
 	err = us.c.update(ctx, func(x *metastore.Tx) error {
 		us.mu.RLock()
-		old, n := us.mu.users[name], len(us.mu.users)
+		old := us.mu.users[name]
+		n := len(us.mu.users)
 		us.mu.RUnlock()
 		var err error
 		if u, err = f(old, n); err != nil {
@@ -193,7 +194,8 @@ func (us *Users) ends(x *metastore.Tx, u *User) {
 // caller must not modify the user.
 func (us *Users) Authenticate(token string) (*User, trust.Rank, error) {
 	const remedy = "root on a metaserver's machine can create a new one with ashlar user create"
-	sum, now := trust.SecretSum(token), us.c.o.Now().UnixMilli()
+	sum := trust.SecretSum(token)
+	now := us.c.o.Now().UnixMilli()
 	us.mu.RLock()
 	defer us.mu.RUnlock()
 	for _, u := range us.mu.users {

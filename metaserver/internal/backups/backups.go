@@ -107,11 +107,16 @@ func Open(ctx context.Context, o Options) (*Backups, error) {
 		o.Now = time.Now
 	}
 	b := &Backups{o: o, w: o.Catalog.Writer(), cluster: o.Jobs.Cluster(), kick: make(chan struct{}, 1)}
-	b.mu.RWMutex, b.mu.lists, b.mu.origins = &b.w.RWMutex, map[string]*list{}, map[layout.VolumeID]*origin{}
-	b.mu.reads, b.mu.starting = map[layout.Base][]uint64{}, map[string]*attempts{}
+	b.mu.RWMutex = &b.w.RWMutex
+	b.mu.lists = map[string]*list{}
+	b.mu.origins = map[layout.VolumeID]*origin{}
+	b.mu.reads = map[layout.Base][]uint64{}
+	b.mu.starting = map[string]*attempts{}
 	b.mu.salvages = map[string]salvages{}
-	b.scans.last, b.scans.changed = map[string]*scan{}, map[string]time.Time{}
-	b.watch.probed, b.watch.totals = map[string]time.Time{}, map[string]JobTotal{}
+	b.scans.last = map[string]*scan{}
+	b.scans.changed = map[string]time.Time{}
+	b.watch.probed = map[string]time.Time{}
+	b.watch.totals = map[string]JobTotal{}
 	b.countJobs()
 	err := cmp.Or(
 		metastore.LoadAll(ctx, o.Store, backupTable, func(_ string, r *backup) error {
@@ -156,7 +161,8 @@ func (b *Backups) Run(ctx context.Context) error {
 		b.startProbes(ctx, &wg)
 		err := b.work(ctx)
 		if now := b.o.Now(); err == nil && now.Sub(tidied).Abs() >= tidyEvery {
-			tidied, err = now, cmp.Or(b.retain(ctx), b.forgetUnused(ctx))
+			tidied = now
+			err = cmp.Or(b.retain(ctx), b.forgetUnused(ctx))
 		}
 		if metastore.Final(err) || ctx.Err() != nil {
 			return cmp.Or(ctx.Err(), err)
@@ -277,7 +283,8 @@ func (l *list) set(id string, r *backup) {
 // family returns the record of a family, which need not be stored.
 func (l *list) family(name string) family {
 	f := l.families[name]
-	f.Repository, f.Family = l.repository, name
+	f.Repository = l.repository
+	f.Family = name
 	return f
 }
 

@@ -105,9 +105,12 @@ func (b *Backups) snapshot(version layout.Base) *snapshots.Record {
 // parent returns the parent and the base for the next backup of a volume: its newest backup in the repository, or its
 // origin if that is newer. The zero Match means a full backup.
 func (b *Backups) parent(repository, repositoryID string, v *catalog.VolumeRecord) (m Match) {
-	l, name, since := b.list(repository), Family(v), ""
+	l := b.list(repository)
+	name := Family(v)
+	since := ""
 	if r := l.newest(name); r != nil {
-		m, since = b.match(repositoryID, r, v), r.ID
+		m = b.match(repositoryID, r, v)
+		since = r.ID
 	}
 	if r := b.mu.origins[v.ID]; r != nil && r.Repository == repositoryID && r.Backup.Family == name && r.Since > since {
 		switch own := b.own(repository, r.Backup); {

@@ -51,7 +51,8 @@ func (b *Backups) Create(ctx context.Context, q CreateRequest) (*metav1.Job, err
 	if err != nil {
 		return nil, err
 	}
-	q.Repository, q.Call = repository.Name, cmp.Or(q.Call, rand.Text())
+	q.Repository = repository.Name
+	q.Call = cmp.Or(q.Call, rand.Text())
 	b.mu.RLock()
 	_, err = b.admit(&q)
 	b.mu.RUnlock()

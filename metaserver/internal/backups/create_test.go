@@ -247,9 +247,11 @@ func TestOrigin(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
 		r := newRig(t)
-		own, db := r.backup("db"), r.named("db")
+		own := r.backup("db")
+		db := r.named("db")
 		promote := func(name string) *metav1.BackupWork {
-			ref, s := Ref{otherCluster, Family(db), r.plant(otherCluster, r.now(), "db")}, r.snap(name, "db")
+			ref := Ref{otherCluster, Family(db), r.plant(otherCluster, r.now(), "db")}
+			s := r.snap(name, "db")
 			r.must(r.update(r.ctx, func(x *metastore.Tx) error {
 				r.RecordOrigin(x, db.ID, Match{Repository: repoID, Backup: ref, Cut: s.Cut})
 				return nil

@@ -97,7 +97,8 @@ func (b *Backups) Health() (h Health) {
 	if b == nil {
 		return h
 	}
-	standbys, workers := b.standbys(), b.o.Jobs.Workers.List()
+	standbys := b.standbys()
+	workers := b.o.Jobs.Workers.List()
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	b.watch.Lock()
@@ -175,13 +176,17 @@ func (b *Backups) late(c *snapshots.Schedule, v *catalog.VolumeRecord) bool {
 
 // schedule adds the problem of a schedule with backups to h, if it has one.
 func (o *observation) schedule(h *Health, c *snapshots.Schedule) {
-	l, late, working, stuck := o.list(c.Backup.Repository), false, false, ""
+	l := o.list(c.Backup.Repository)
+	late := false
+	working := false
+	stuck := ""
 	p := Problem{Repository: l.repository, LastUnixMs: o.now.UnixMilli()}
 	if _, err := o.o.Jobs.Repositories.FindWritable(l.repository); err != nil {
 		p.Cause = err.Error()
 	}
 	for _, v := range o.volumesOf(c) {
-		family, last := Family(v), int64(0)
+		family := Family(v)
+		last := int64(0)
 		if r := l.latest(family); r != nil {
 			last = r.member(family).TakenUnixMs
 		}
@@ -190,7 +195,8 @@ func (o *observation) schedule(h *Health, c *snapshots.Schedule) {
 			p.Cause = cmp.Or(p.Cause, f.Text)
 		}
 		for _, j := range o.jobs[jobs.FamilyKey(l.repository, family)] {
-			working, stuck = o.working(o.shown[j.ID], c) || working, cmp.Or(stuck, o.shown[j.ID].GetError())
+			working = o.working(o.shown[j.ID], c) || working
+			stuck = cmp.Or(stuck, o.shown[j.ID].GetError())
 		}
 	}
 	o.held(scheduleKey("late", c), late && !working, 0)
@@ -218,7 +224,8 @@ func (o *observation) working(j *metav1.Job, c *snapshots.Schedule) bool {
 
 // damage returns the damaged backups of a repository, and those of their volumes that have no newer backup without damage.
 func (o *observation) damage(l *list) Problem {
-	p, needy := Problem{Repository: l.repository, Backups: slices.Sorted(maps.Keys(l.damaged))}, map[string]bool{}
+	p := Problem{Repository: l.repository, Backups: slices.Sorted(maps.Keys(l.damaged))}
+	needy := map[string]bool{}
 	for _, id := range p.Backups {
 		r := l.backups[id]
 		for i := range r.Members {

@@ -63,7 +63,8 @@ func (d *backupJob) backup(j *jobs.Job) *backup {
 // readable returns a snapshot of the named volume for a worker, or why it cannot be backed up. The caller holds the turn
 // or the lock.
 func (b *Backups) readable(version layout.Base, name string) (*metav1.VolumeVersion, error) {
-	v, r := b.o.Catalog.Volumes.Record(version.Volume), b.snapshot(version)
+	v := b.o.Catalog.Volumes.Record(version.Volume)
+	r := b.snapshot(version)
 	switch {
 	case v == nil || r == nil:
 		return nil, apierr.New(apierr.Precondition, "a snapshot of volume %q was deleted during the backup: start another backup", name)
@@ -107,7 +108,8 @@ func (b *Backups) prepareBackup(ctx context.Context, j *jobs.Job) error {
 			if _, err := b.readable(p.Source, p.Volume); err != nil {
 				return err
 			}
-			p.Parent, p.Base = (Ref{}), 0
+			p.Parent = (Ref{})
+			p.Base = 0
 			if d.Full {
 				continue
 			}
@@ -183,7 +185,8 @@ func (b *Backups) endBackup(ctx context.Context, j *jobs.Job, results []*metav1.
 // fill completes a backup with what its manifests say. It returns false if a result is for another backup.
 func (b *Backups) fill(r *backup, results []*metav1.WorkResult) bool {
 	for i := range r.Members {
-		m, found := &r.Members[i], results[i].GetBackups()
+		m := &r.Members[i]
+		found := results[i].GetBackups()
 		if len(found) != 1 || RefOf(found[0].GetRef()) != (Ref{b.cluster, m.Family, r.ID}) {
 			return false
 		}
@@ -196,13 +199,16 @@ func (b *Backups) fill(r *backup, results []*metav1.WorkResult) bool {
 
 // recordOutcome updates the families of a job, and records an event unless it is routine.
 func (b *Backups) recordOutcome(x *metastore.Tx, j *jobs.Job, d *backupJob) {
-	l, cut := b.list(j.Repository), d.Parts[0].Source.Version
-	before, text := l.family(d.Parts[0].Family).Failure, events.Shorten(j.Error, textMax)
+	l := b.list(j.Repository)
+	cut := d.Parts[0].Source.Version
+	before := l.family(d.Parts[0].Family).Failure
+	text := events.Shorten(j.Error, textMax)
 	for i := range d.Parts {
 		f := l.family(d.Parts[i].Family)
 		switch {
 		case j.Outcome == jobs.Done:
-			f.Failure, f.ForeignDamage = failure{}, f.ForeignDamage && d.Parts[i].Parent != Ref{}
+			f.Failure = failure{}
+			f.ForeignDamage = f.ForeignDamage && d.Parts[i].Parent != Ref{}
 		case j.Outcome == jobs.Failed && !j.Restored:
 			f.Failure = failure{Count: f.Failure.Count + 1, Text: text, Kind: j.Failure, Cut: cut, Scheduled: d.Scheduled || f.Failure.Scheduled, UnixMs: b.o.Now().UnixMilli()}
 		}

@@ -132,7 +132,8 @@ func (b *Backups) Prune(ctx context.Context, name, call string) (*metav1.Job, er
 		return nil, err
 	}
 	return b.startCall(ctx, call, func(x *metastore.Tx) (*jobs.Job, error) {
-		l, names := b.list(repository.Name), map[string]string{}
+		l := b.list(repository.Name)
+		names := map[string]string{}
 		for f := range l.families {
 			names[f] = ""
 		}
@@ -195,7 +196,8 @@ func (b *Backups) startPrunes(ctx context.Context) error {
 
 // duePrunes returns the volume names of the families that are due to be pruned and have no prune yet.
 func (b *Backups) duePrunes(l *list) map[string]string {
-	now, due := b.o.Now(), map[string]string{}
+	now := b.o.Now()
+	due := map[string]string{}
 	for f := range l.prunes {
 		due[f] = ""
 	}
@@ -210,7 +212,8 @@ func (b *Backups) duePrunes(l *list) map[string]string {
 	if len(due) == 0 {
 		return nil
 	}
-	pruning, running := map[string]bool{}, 0
+	pruning := map[string]bool{}
+	running := 0
 	for _, j := range b.o.Jobs.Jobs() {
 		if j.Kind != kindPrune || j.Repository != l.repository {
 			continue
@@ -293,9 +296,11 @@ func (b *Backups) endPrune(ctx context.Context, j *jobs.Job, results []*metav1.W
 	if err != nil {
 		return err
 	}
-	pruned, undeleted := map[string]bool{}, uint64(0)
+	pruned := map[string]bool{}
+	undeleted := uint64(0)
 	for i, f := range d.Families {
-		pruned[f], undeleted = results[i] != nil && !j.Restored, undeleted+results[i].GetUndeleted()
+		undeleted += results[i].GetUndeleted()
+		pruned[f] = results[i] != nil && !j.Restored
 	}
 	for closed := false; !closed; {
 		err := b.update(ctx, func(x *metastore.Tx) error {
@@ -336,7 +341,8 @@ func (b *Backups) endPrune(ctx context.Context, j *jobs.Job, results []*metav1.W
 
 // recordPruneWarning records why a prune has kept objects. An automatic prune does so at most once in pruneWarningEvery.
 func (b *Backups) recordPruneWarning(x *metastore.Tx, j *jobs.Job, results []*metav1.WorkResult) {
-	i, now := slices.IndexFunc(results, func(r *metav1.WorkResult) bool { return len(r.GetWarnings()) > 0 }), b.o.Now()
+	i := slices.IndexFunc(results, func(r *metav1.WorkResult) bool { return len(r.GetWarnings()) > 0 })
+	now := b.o.Now()
 	if i < 0 || j.Call == "" && now.Sub(b.list(j.Repository).pruneWarned).Abs() < pruneWarningEvery {
 		return
 	}

@@ -50,7 +50,8 @@ func unkept(c *snapshots.Schedule, chain []*backup, family string) map[*backup]b
 
 // expired returns the backups that retention may delete now, oldest first. The caller holds the turn or the lock.
 func (b *Backups) expired(l *list) (out []*backup) {
-	votes, now := map[*backup]int{}, b.o.Now()
+	votes := map[*backup]int{}
+	now := b.o.Now()
 	for c := range b.o.Catalog.Snapshots.Schedules.All() {
 		for _, v := range b.volumesOf(c) {
 			if c.Backup.Repository != l.repository {
@@ -103,12 +104,14 @@ func (b *Backups) checkSchedule(c *snapshots.Schedule, force bool) (expiring []s
 	if _, err := b.o.Jobs.Repositories.FindWritable(c.Backup.Repository); err != nil {
 		return nil, err
 	}
-	l, schedules := b.list(c.Backup.Repository), b.o.Catalog.Snapshots.Schedules
+	l := b.list(c.Backup.Repository)
+	schedules := b.o.Catalog.Snapshots.Schedules
 	if !b.scanned(l) && !force {
 		return nil, apierr.New(apierr.Precondition, "repository %q has not been read yet, so it is unknown which backups the schedule would delete: "+
 			"see ashlar repository list, or add --delete-backups", l.repository)
 	}
-	votes, lost := map[*backup]int{}, map[string]bool{}
+	votes := map[*backup]int{}
+	lost := map[string]bool{}
 	for _, id := range c.Volumes {
 		family := Family(b.o.Catalog.Volumes.Record(id))
 		all, taken := scheduledOf(l.chains[family], family, anyBackup)
@@ -163,7 +166,8 @@ func (b *Backups) SetSchedule(ctx context.Context, p *snapshots.ScheduleRequest,
 	if expiring, err = b.o.Catalog.Snapshots.Schedules.Set(ctx, p); err != nil {
 		return nil, nil, err
 	}
-	after, ended := b.destinations(p.Volumes), map[string][]string{}
+	after := b.destinations(p.Volumes)
+	ended := map[string][]string{}
 	for _, name := range p.Volumes {
 		if was := before[name]; was != "" && after[name] != was {
 			ended[was] = append(ended[was], name)

@@ -114,7 +114,8 @@ func (r *rig) pass(d time.Duration) {
 
 // open starts a term. restored makes it the first one after a metadata restore.
 func (r *rig) open(restored bool) {
-	t, log := r.t, zap.NewNop()
+	t := r.t
+	log := zap.NewNop()
 	ctx, cancel := context.WithCancel(r.ctx)
 	r.terms++
 	if restored {

@@ -56,7 +56,8 @@ func (b *Backups) noteSalvages(x *metastore.Tx, volumes []*catalog.VolumeRecord,
 		if v.Salvage.Number <= s.Number {
 			continue
 		}
-		s.Number, s.First = v.Salvage.Number, id
+		s.Number = v.Salvage.Number
+		s.First = id
 		running := b.backupJobs()
 		for repository, l := range b.mu.lists {
 			last := lastBefore(l.chains[family], id)
@@ -79,7 +80,8 @@ func (b *Backups) noteSalvages(x *metastore.Tx, volumes []*catalog.VolumeRecord,
 // learnSalvages records the salvages that only the manifests know of, as after a metadata restore. found has the groups of
 // this cluster in a repository, by id.
 func (b *Backups) learnSalvages(ctx context.Context, repository string, found map[string][]*metav1.VolumeBackup) error {
-	chains, firsts := map[string][]*backup{}, map[string][]string{}
+	chains := map[string][]*backup{}
+	firsts := map[string][]string{}
 	for _, id := range slices.Sorted(maps.Keys(found)) {
 		r := reconciled(repository, nil, found[id], false)
 		for _, m := range found[id] {

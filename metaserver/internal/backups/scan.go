@@ -157,10 +157,13 @@ func (b *Backups) startScans(ctx context.Context, wg *sync.WaitGroup) {
 	defer b.scans.Unlock()
 	now := b.o.Now()
 	for _, repository := range b.o.Jobs.Repositories.All() {
-		l, s := b.list(repository.Name), b.scans.last[repository.Name]
-		due, pause := true, firstScanRetry
+		l := b.list(repository.Name)
+		s := b.scans.last[repository.Name]
+		due := true
+		pause := firstScanRetry
 		if b.scanned(l) {
-			due, pause = now.Sub(time.UnixMilli(l.scanned.UnixMs)).Abs() >= scanEvery, scanRetry
+			due = now.Sub(time.UnixMilli(l.scanned.UnixMs)).Abs() >= scanEvery
+			pause = scanRetry
 		}
 		if due && (s == nil || !s.ended.IsZero() && now.Sub(s.ended) >= pause) {
 			b.scans.last[repository.Name] = &scan{done: make(chan struct{})}
@@ -175,7 +178,10 @@ func (b *Backups) startScans(ctx context.Context, wg *sync.WaitGroup) {
 				foreign, warnings, err := b.scan(ctx, repository, all)
 				b.scans.Lock()
 				defer b.scans.Unlock()
-				s.foreign, s.warnings, s.err, s.ended = foreign, warnings, err, b.o.Now()
+				s.foreign = foreign
+				s.warnings = warnings
+				s.err = err
+				s.ended = b.o.Now()
 				close(s.done)
 				b.wake()
 			})
@@ -253,7 +259,8 @@ func (b *Backups) read(ctx context.Context, l *list, cluster string) (*metav1.Wo
 		if err != nil {
 			return nil, err
 		}
-		out.Backups, out.Warnings = append(out.Backups, part.GetBackups()...), append(out.Warnings, part.GetWarnings()...)
+		out.Backups = append(out.Backups, part.GetBackups()...)
+		out.Warnings = append(out.Warnings, part.GetWarnings()...)
 		if len(out.Backups) > scanBackupsMax {
 			return nil, apierr.New(apierr.Exhausted, "repository %q has more than %d volume backups, which is the limit of a scan: select a backup by its id",
 				l.repository, scanBackupsMax)
@@ -291,7 +298,8 @@ func (b *Backups) reconcile(ctx context.Context, l *list, found map[string][]*me
 			}
 			var lost []string
 			for running := b.unfinished(l.repository); len(ids) > 0 && x.Len() < changesMax && x.Bytes() < metastore.BytesMax/2; ids = ids[1:] {
-				id, old := ids[0], l.backups[ids[0]]
+				id := ids[0]
+				old := l.backups[ids[0]]
 				if l.changed[id] || running[id] || old != nil && old.State == deleted {
 					continue
 				}
@@ -382,14 +390,17 @@ func markMissing(r *backup, g []*metav1.VolumeBackup) {
 
 // putScan adds the record of a finished scan to x. It allocates an id, which stores the highest one that was observed.
 func (b *Backups) putScan(x *metastore.Tx, l *list) {
-	next, id := scanRecord{}, b.o.Jobs.NewBackupID(x)
+	next := scanRecord{}
+	id := b.o.Jobs.NewBackupID(x)
 	if l.scanned != nil {
 		next = *l.scanned
 		if next.Era != b.o.Era {
-			next.RestoredUnixMs, next.KeepBelow = b.o.Now().UnixMilli(), id
+			next.RestoredUnixMs = b.o.Now().UnixMilli()
+			next.KeepBelow = id
 		}
 	}
-	next.UnixMs, next.Era = b.o.Now().UnixMilli(), b.o.Era
+	next.UnixMs = b.o.Now().UnixMilli()
+	next.Era = b.o.Era
 	x.Put(scanTable, l.repository, next)
 	x.Apply(func() { l.scanned = &next })
 }

@@ -52,7 +52,8 @@ func TestOtherClusters(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
 		r := newRig(t)
-		a, b := r.plant(otherCluster, r.now().Add(-time.Hour), "db", "log"), r.plant("cccc", r.now(), "db")
+		a := r.plant(otherCluster, r.now().Add(-time.Hour), "db", "log")
+		b := r.plant("cccc", r.now(), "db")
 		r.wantList("", false)
 		r.wantList("", true, a, b)
 		r.wantList("log", true, a)
@@ -180,7 +181,9 @@ func TestMissingManifests(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
 		r := newRig(t)
-		first, second, third := r.backup("db", "log"), r.backup("db", "log"), r.backup("db")
+		first := r.backup("db", "log")
+		second := r.backup("db", "log")
+		third := r.backup("db")
 		r.lose(idOf(second), "log")
 		r.lose(idOf(third), "db")
 		r.wantList("", true, idOf(first))

@@ -64,7 +64,8 @@ func (b *Backups) startScheduled(ctx context.Context) (first error) {
 			if c == nil {
 				return nil
 			}
-			cut, volumes := b.dueCut(c, b.backupJobs()), b.volumesOf(c)
+			cut := b.dueCut(c, b.backupJobs())
+			volumes := b.volumesOf(c)
 			if cut == 0 {
 				return nil
 			}
@@ -101,7 +102,9 @@ func (b *Backups) dueCut(c *snapshots.Schedule, running map[string][]*jobs.Job) 
 	if len(volumes) == 0 || !b.scanned(b.list(c.Backup.Repository)) {
 		return 0
 	}
-	l, r, now := b.list(c.Backup.Repository), b.newestScheduled(volumes), b.o.Now()
+	l := b.list(c.Backup.Repository)
+	r := b.newestScheduled(volumes)
+	now := b.o.Now()
 	if r == nil {
 		return 0
 	}
@@ -134,7 +137,8 @@ func (b *Backups) lastTaken(l *list, v *catalog.VolumeRecord) (unixMs int64) {
 
 // pausing reports whether the backup of a cut has to wait because the family's last one has failed.
 func (b *Backups) pausing(f family, cut uint64) bool {
-	most, failed := newRetryMax, time.UnixMilli(f.Failure.UnixMs)
+	most := newRetryMax
+	failed := time.UnixMilli(f.Failure.UnixMs)
 	if f.Failure.Cut == cut {
 		most = retryMax
 	}

@@ -55,7 +55,8 @@ func TestNothingPilesUp(t *testing.T) {
 			r.served()
 		}
 		r.must(r.work(r.ctx))
-		running, taken := r.e.List(false), r.snapshots("db")
+		running := r.e.List(false)
+		taken := r.snapshots("db")
 		if len(running) != 1 || len(taken) != 2 {
 			t.Fatal(running, taken)
 		}
@@ -175,7 +176,8 @@ func TestRetentionWaitsForStandbysAndRestores(t *testing.T) {
 		r.settle()
 		r.pass(successorAge - time.Minute)
 		r.must(r.retain(r.ctx))
-		both, restore := r.ids("", false), r.saveMetadata()
+		both := r.ids("", false)
+		restore := r.saveMetadata()
 		if len(both) != 2 || both[0] != old[0] {
 			t.Fatal(both)
 		}
@@ -255,9 +257,12 @@ func TestLongBackupIsNotOverdue(t *testing.T) {
 		must(r.schedule(p, false))(t)
 		reached()
 		o := &observation{Backups: r.Backups, now: r.now(), next: map[string]time.Time{}}
-		c, j := r.cat.Snapshots.Schedules.List()[0].Schedule, &metav1.Job{Id: 1}
+		c := r.cat.Snapshots.Schedules.List()[0].Schedule
+		j := &metav1.Job{Id: 1}
 		working := func(d time.Duration) bool {
-			o.now, o.was, o.next = o.now.Add(d), o.next, map[string]time.Time{}
+			o.now = o.now.Add(d)
+			o.was = o.next
+			o.next = map[string]time.Time{}
 			return o.working(j, c)
 		}
 		for j.Done = 0; j.GetDone() < 50; j.Done++ {

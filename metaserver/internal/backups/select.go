@@ -69,7 +69,8 @@ func (f volumeFilter) pick(g []*metav1.VolumeBackup) (out []*metav1.VolumeBackup
 func markForeign(g []*metav1.VolumeBackup, repository string) (out []*metav1.VolumeBackup) {
 	for _, m := range g {
 		m = proto.CloneOf(m)
-		m.Repository, m.Foreign = repository, true
+		m.Repository = repository
+		m.Foreign = true
 		out = append(out, m)
 	}
 	return out
@@ -267,7 +268,9 @@ func (b *Backups) List(ctx context.Context, q *metav1.ListBackupsRequest) (*meta
 
 // fillPage adds the entries of the requested page to out.
 func (b *Backups) fillPage(out *metav1.ListBackupsReply, entries []listEntry, q *metav1.ListBackupsRequest, f volumeFilter) {
-	order, members, limit := 1, 0, int(min(cmp.Or(q.GetLimit(), pageMax), pageMax))
+	order := 1
+	members := 0
+	limit := int(min(cmp.Or(q.GetLimit(), pageMax), pageMax))
 	if q.GetNewestFirst() {
 		order = -1
 	}
@@ -287,7 +290,8 @@ func (b *Backups) fillPage(out *metav1.ListBackupsReply, entries []listEntry, q 
 			}
 		}
 		for _, m := range g {
-			out.Backups, members = append(out.Backups, m), members+len(m.GetGroup())
+			out.Backups = append(out.Backups, m)
+			members += len(m.GetGroup())
 		}
 	}
 }

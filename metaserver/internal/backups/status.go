@@ -18,7 +18,9 @@ func (b *Backups) Describe(volumes ...*metav1.Volume) {
 	}
 	b.mu.RLock()
 	defer b.mu.RUnlock()
-	repositories, running, schedules := b.o.Jobs.Repositories.All(), b.backupJobs(), map[layout.VolumeID]*snapshots.Schedule{}
+	repositories := b.o.Jobs.Repositories.All()
+	running := b.backupJobs()
+	schedules := map[layout.VolumeID]*snapshots.Schedule{}
 	for c := range b.o.Catalog.Snapshots.Schedules.All() {
 		for _, v := range b.scheduledVolumes(c) {
 			schedules[v.ID] = c
@@ -29,7 +31,8 @@ func (b *Backups) Describe(volumes ...*metav1.Volume) {
 		if v == nil {
 			continue
 		}
-		family, c := Family(v), schedules[v.ID]
+		family := Family(v)
+		c := schedules[v.ID]
 		for _, repository := range repositories {
 			l := b.list(repository.Name)
 			s := &metav1.BackupStatus{Repository: l.repository, Backups: uint32(len(l.chains[family])), Error: l.families[family].Failure.Text}

@@ -26,7 +26,8 @@ func (b *Backups) Verify(ctx context.Context, sel *metav1.BackupSelector, data b
 	if err != nil {
 		return nil, err
 	}
-	j, d := jobs.Job{Kind: kindVerify, Repository: found[0].GetRepository(), Backup: found[0].GetRef().GetId(), Call: call}, verifyJob{Data: data}
+	j := jobs.Job{Kind: kindVerify, Repository: found[0].GetRepository(), Backup: found[0].GetRef().GetId(), Call: call}
+	d := verifyJob{Data: data}
 	for _, m := range found {
 		j.Parts, d.Backups = append(j.Parts, jobs.Part{Volume: m.GetVolume()}), append(d.Backups, RefOf(m.GetRef()))
 	}
@@ -64,7 +65,8 @@ func (b *Backups) endVerify(ctx context.Context, j *jobs.Job, _ []*metav1.WorkRe
 			r = r.clone()
 			for _, ref := range d.Backups {
 				if m := r.member(ref.Family); d.Data || m.Damage == "" {
-					m.VerifiedUnixMs, m.Damage = b.o.Now().UnixMilli(), ""
+					m.VerifiedUnixMs = b.o.Now().UnixMilli()
+					m.Damage = ""
 				}
 			}
 			b.put(x, r)
@@ -85,19 +87,22 @@ func (b *Backups) own(repository string, ref Ref) *backup {
 // ReportDamage records that a job has found a backup in the named repository to be damaged. The next backup of the volume
 // is then a full one, unless there has been one since. It adds up to three changes to x.
 func (b *Backups) ReportDamage(x *metastore.Tx, repository string, ref Ref, text string) {
-	l, text := b.list(repository), events.Shorten(text, textMax)
+	l := b.list(repository)
+	text = events.Shorten(text, textMax)
 	b.record(x, repository, "damaged", events.Critical, "Backup %s in repository %s is damaged: %s.", ref.ID, repository, text)
 	if r := b.own(repository, ref); r != nil {
 		r = r.clone()
 		m := r.member(ref.Family)
-		m.VerifiedUnixMs, m.Damage = b.o.Now().UnixMilli(), text
+		m.VerifiedUnixMs = b.o.Now().UnixMilli()
+		m.Damage = text
 		b.put(x, r)
 		if b.startsOver(l, ref) {
 			return
 		}
 	}
 	f := l.family(ref.Family)
-	f.DamagedBelow, f.ForeignDamage = b.o.Jobs.NewBackupID(x), f.ForeignDamage || ref.Cluster != b.cluster
+	f.DamagedBelow = b.o.Jobs.NewBackupID(x)
+	f.ForeignDamage = f.ForeignDamage || ref.Cluster != b.cluster
 	b.putFamily(x, f)
 }
 

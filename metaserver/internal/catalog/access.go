@@ -266,7 +266,8 @@ func (a *Access) noteTarget(iqn string, err error) {
 func (a *Access) Unraised() map[string]string {
 	a.mu.RLock()
 	defer a.mu.RUnlock()
-	out, listed := maps.Clone(a.mu.unraised), a.cat.Targets.listed()
+	out := maps.Clone(a.mu.unraised)
+	listed := a.cat.Targets.listed()
 	maps.DeleteFunc(out, func(iqn, _ string) bool { return len(listed[iqn]) == 0 })
 	return out
 }

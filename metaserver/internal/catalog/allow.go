@@ -54,7 +54,9 @@ func (ts *Targets) updated(iqn string, old *SealedGrant, g Grant) (Grant, error)
 		if err != nil {
 			return g, errUndecryptable(old)
 		}
-		g.ChapUser, g.ChapSecret, g.ChapOldSecret = kept.ChapUser, kept.ChapSecret, kept.ChapOldSecret
+		g.ChapUser = kept.ChapUser
+		g.ChapSecret = kept.ChapSecret
+		g.ChapOldSecret = kept.ChapOldSecret
 	}
 	if g.MutualUser == "" {
 		g.MutualUser, g.MutualSecret = kept.MutualUser, kept.MutualSecret

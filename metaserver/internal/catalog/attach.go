@@ -98,7 +98,8 @@ func (p *Attachments) admit(x *metastore.Tx, volume layout.VolumeID, initiator s
 func (p *Attachments) next(old *Attachment, gateway uint64, seen layout.Epoch) *Attachment {
 	now := p.cat.o.Now().UnixMilli()
 	a := *old
-	a.Epoch, a.Gateway = old.Epoch.Next(seen).AtLeast(p.cat.o.LeastEpoch), gateway
+	a.Epoch = old.Epoch.Next(seen).AtLeast(p.cat.o.LeastEpoch)
+	a.Gateway = gateway
 	if old.Epoch == 0 {
 		a.SinceUnixMs = now
 		return &a

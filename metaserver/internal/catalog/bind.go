@@ -73,7 +73,8 @@ func (ts *Targets) bind(x *metastore.Tx, q *BindRequest, out *BindResult) (err e
 	}
 	ts.put(x, t)
 	i, _ := t.search(g.Name)
-	out.Target, out.Entry = t, t.Grants[i]
+	out.Target = t
+	out.Entry = t.Grants[i]
 	if g.Binding.Generated {
 		out.Secret = g.ChapSecret
 	}
@@ -120,7 +121,8 @@ func (ts *Targets) bindingGrant(x *metastore.Tx, q *BindRequest, v *VolumeRecord
 		kept, err := ts.secrets.open(t.IQN, *old)
 		switch {
 		case err == nil:
-			g, generate = kept, false
+			g = kept
+			generate = false
 		case !old.Binding.Generated:
 			return g, errUndecryptable(old)
 		}
@@ -195,7 +197,10 @@ func (ts *Targets) Unbind(ctx context.Context, volume, host string, number uint6
 		return nil
 	})
 	if errors.Is(err, metastore.ErrAlreadyApplied) { // the host was bound again after an earlier attempt, and stays
-		out.Removed, out.Left, emptied, err = nil, slices.Concat(out.Left, out.Removed), false, nil
+		out.Left = slices.Concat(out.Left, out.Removed)
+		out.Removed = nil
+		emptied = false
+		err = nil
 	}
 	if err != nil {
 		return out, err

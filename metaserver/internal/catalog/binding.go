@@ -112,7 +112,8 @@ func (q *BindRequest) existing(volume string, t *TargetRecord) (own *SealedGrant
 	for i := range t.Grants {
 		g := &t.Grants[i]
 		unbind := fmt.Sprintf("ashlar volume unbind %s --from %s", volume, names.Shell(g.Host()))
-		sameHost, sameName := g.Host() == q.Host, g.Name == q.Grant.Name
+		sameHost := g.Host() == q.Host
+		sameName := g.Name == q.Grant.Name
 		switch {
 		case sameHost && q.Grant.Name == "" && g.passesOn(), sameName && (sameHost || g.Host() == g.Name || q.Host == g.Name):
 			own = g

@@ -60,7 +60,8 @@ func (c cloneVolumes) Put(x *metastore.Tx, id layout.VolumeID, change snapshots.
 	}
 	next.Clone = change.State
 	if change.Size != 0 {
-		next.Size, next.DataEnd = change.Size, 0
+		next.Size = change.Size
+		next.DataEnd = 0
 	}
 	c.cat.Volumes.put(x, next)
 }

@@ -250,7 +250,8 @@ func (r *rig) asked(want ...string) {
 func TestCloneInTheNextTerm(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		r, ctx := newRig(t), t.Context()
+		r := newRig(t)
+		ctx := t.Context()
 		r.fail("keep")
 		r.refused("nothing was changed: copyset 1")(r.clone(ctx, "a", "b"))
 		r.stuck("rebase", func(ctx context.Context) error { return r.clone(ctx, "a", "b") })
@@ -281,7 +282,8 @@ func TestCloneInTheNextTerm(t *testing.T) {
 func TestRollbackOrder(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		r, ctx := newRig(t), t.Context()
+		r := newRig(t)
+		ctx := t.Context()
 		_, err := r.Volumes.Resize(ctx, "a", 1<<30)
 		r.must(err)
 		r.stuck("raise", func(ctx context.Context) error { return r.rollback(ctx, "one") })
@@ -311,7 +313,8 @@ func TestRollbackOrder(t *testing.T) {
 func TestFlatten(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		r, ctx := newRig(t), t.Context()
+		r := newRig(t)
+		ctx := t.Context()
 		r.must(errors.Join(r.clone(ctx, "a", "b"), r.take("b", "s")))
 		r.requests()
 		r.stuck("fill 2048", func(ctx context.Context) error { _, err := r.Clones.Flatten(ctx, "b", false); return err })
@@ -335,7 +338,9 @@ func TestFlatten(t *testing.T) {
 func TestCloneLimits(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		r, ctx, last := newRig(t), t.Context(), "a"
+		r := newRig(t)
+		ctx := t.Context()
+		last := "a"
 		for i := range snapshots.CloneDepthMax {
 			r.must(errors.Join(r.clone(ctx, last, fmt.Sprint("c", i)), r.take(fmt.Sprint("c", i), "s")))
 			last = fmt.Sprint("c", i)
@@ -356,7 +361,8 @@ func TestCloneLimits(t *testing.T) {
 func TestImport(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		r, ctx := newRig(t), t.Context()
+		r := newRig(t)
+		ctx := t.Context()
 		v, err := r.Volumes.Create(ctx, VolumeSpec{Name: "b", Geometry: placement.Geometry{Size: 8<<10 + 512}, Import: true})
 		r.must(err)
 		block := make([]byte, layout.BlockSize)

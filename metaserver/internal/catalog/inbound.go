@@ -78,7 +78,8 @@ func (in *Inbound) Pool(wanted string) string {
 
 // Plan checks that the volumes can be created together, and returns their records without ids.
 func (in *Inbound) Plan(specs []InboundSpec) (out []*VolumeRecord, err error) {
-	vs, sizes := in.cat.Volumes, map[string]int64{}
+	vs := in.cat.Volumes
+	sizes := map[string]int64{}
 	for _, q := range specs {
 		if err := cmp.Or(q.Check(), in.checkIdentity(q.NAA)); err != nil {
 			return nil, err
@@ -139,11 +140,13 @@ func (in *Inbound) Fence(x *metastore.Tx, next *VolumeRecord) {
 
 // Resized returns a copy of a record with another size. The caller has zeroed the data beyond a smaller one.
 func (in *Inbound) Resized(v *VolumeRecord, size uint64) (*VolumeRecord, error) {
-	vs, next := in.cat.Volumes, *v
+	vs := in.cat.Volumes
+	next := *v
 	if err := placement.CheckSize(size, v.LogicalBlock, v.ChunkSize, v.StripeCount); err != nil {
 		return nil, err
 	}
-	next.Size, next.DataEnd = int64(size), 0
+	next.Size = int64(size)
+	next.DataEnd = 0
 	if next.Size > v.Size {
 		if err := cmp.Or(vs.checkOvercommit(v.Pool, next.Size-v.Size), vs.extend(&next)); err != nil {
 			return nil, err

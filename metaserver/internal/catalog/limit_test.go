@@ -12,7 +12,8 @@ import (
 func TestLimitStaysWithTheVolume(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		r, ctx := newRig(t), t.Context()
+		r := newRig(t)
+		ctx := t.Context()
 		want := qos.Limit{IOPS: 500, Weight: 7}
 		_, err := r.Volumes.ChangeLimit(ctx, "a", func(qos.Limit) (qos.Limit, error) { return want, nil })
 		r.must(errors.Join(err, r.take("a", "limited"), r.clone(ctx, "a", "b"), r.rollback(ctx, "one")))

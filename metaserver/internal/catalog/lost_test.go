@@ -17,8 +17,11 @@ import (
 // Salvage applies a step to what the rig's copysets hold, by the rules of package copyset.
 func (r *rig) Salvage(_ context.Context, c layout.CopysetID, _ uint64, step snapshots.SalvageStep) error {
 	r.mu.Lock()
-	id, n, base := step.Volume, step.Number, step.Base
-	s, from := r.held.inv[id][c], r.held.inv[base.Volume][c].Versions
+	id := step.Volume
+	n := step.Number
+	base := step.Base
+	s := r.held.inv[id][c]
+	from := r.held.inv[base.Volume][c].Versions
 	r.mu.Unlock()
 	var text string
 	versions := map[uint64]snapshots.VersionState{}
@@ -27,27 +30,36 @@ func (r *rig) Salvage(_ context.Context, c layout.CopysetID, _ uint64, step snap
 	}
 	switch _, exists := from[base.Version]; {
 	case step.Cut == cut.Keep:
-		text, versions[n] = fmt.Sprintf("keep %d@%d", id, n), snapshots.VersionState{Kept: true}
+		text = fmt.Sprintf("keep %d@%d", id, n)
+		versions[n] = snapshots.VersionState{Kept: true}
 	case step.Cut == cut.Drop:
 		text = fmt.Sprintf("drop %d@%d", id, n)
 		delete(versions, n)
 	case base.OfLostVersion() && n <= s.Last, !base.Lost() && base.Is() && !exists:
 		return snapshots.ErrNoVersion
 	case base.OfLostVersion():
-		text, versions[n] = fmt.Sprintf("lose %d@%d", id, n), snapshots.VersionState{Kept: true, Lost: true, Missed: true}
+		text = fmt.Sprintf("lose %d@%d", id, n)
+		versions[n] = snapshots.VersionState{Kept: true, Lost: true, Missed: true}
 	case n <= s.Rebased:
 		return nil
 	case base.Lost():
-		text, s.Rebased, s.Base, s.Lost = fmt.Sprintf("lose %d as %d", id, n), n, layout.Base{}, true
+		text = fmt.Sprintf("lose %d as %d", id, n)
+		s.Rebased = n
+		s.Base = layout.Base{}
+		s.Lost = true
 	default:
-		text, s.Rebased, s.Base, s.Lost = fmt.Sprintf("rebase %d as %d to %d@%d", id, n, base.Volume, base.Version), n, base, from[base.Version].Lost
+		text = fmt.Sprintf("rebase %d as %d to %d@%d", id, n, base.Volume, base.Version)
+		s.Rebased = n
+		s.Base = base
+		s.Lost = from[base.Version].Lost
 	}
 	if err := r.ask("%s", text); err != nil {
 		return err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	s.Last, s.Versions = max(s.Last, n), versions
+	s.Last = max(s.Last, n)
+	s.Versions = versions
 	if r.held.inv == nil {
 		r.held.inv = snapshots.Inventory{}
 	}
@@ -224,7 +236,8 @@ func TestSalvageRepeatsFlatten(t *testing.T) {
 func TestWorkAfterSalvage(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		r, ctx := newRig(t), t.Context()
+		r := newRig(t)
+		ctx := t.Context()
 		cloneB(r)
 		r.stuck("fill", func(ctx context.Context) error { _, err := r.Clones.Flatten(ctx, "b", false); return err })
 		imported := r.importVolume("c")

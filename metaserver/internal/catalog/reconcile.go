@@ -37,7 +37,8 @@ type reconciliation struct {
 // reconcile corrects the metadata of a volume. The record of the volume is stored last, so an interrupted attempt is retried.
 func (rs *Restores) reconcile(ctx context.Context, id layout.VolumeID, s *survey) error {
 	rs.mu.RLock()
-	old, records := rs.cat.Volumes.any(id), rs.cat.Snapshots.Records(id)
+	old := rs.cat.Volumes.any(id)
+	records := rs.cat.Snapshots.Records(id)
 	rs.mu.RUnlock()
 	if old == nil || !old.reconciling() {
 		return nil
@@ -85,7 +86,8 @@ func (r *reconciliation) deleted() bool {
 
 // lose drops the base, the operation in progress and the snapshots of a volume whose data is gone.
 func (r *reconciliation) lose(records []*snapshots.Record) {
-	r.next.NeedsConfirmation, r.next.DataEnd = ConfirmDeleted, 0
+	r.next.NeedsConfirmation = ConfirmDeleted
+	r.next.DataEnd = 0
 	r.next.Clone = snapshots.CloneState{Rollbacks: r.old.Clone.Rollbacks}
 	for _, old := range records {
 		next := *old
@@ -286,7 +288,10 @@ func (r *reconciliation) store(x *metastore.Tx) error {
 		next = *now.raised()
 		next.Rights = next.Access
 	}
-	next.Size, next.DataEnd, next.Ranges, next.Clone = r.next.Size, r.next.DataEnd, r.next.Ranges, r.next.Clone
+	next.Size = r.next.Size
+	next.DataEnd = r.next.DataEnd
+	next.Ranges = r.next.Ranges
+	next.Clone = r.next.Clone
 	next.Restore.end()
 	if r.moved() {
 		next.Pending = next.copysets()

@@ -84,7 +84,8 @@ func (r *reconciliation) base() {
 		r.finishRollback(last, base)
 		return
 	}
-	work, known := s.Work, s.Origin.Number == last
+	work := s.Work
+	known := s.Origin.Number == last
 	if known {
 		r.next.DataEnd = max(r.next.DataEnd, r.ownEnd)
 	} else {
@@ -122,7 +123,8 @@ func (r *reconciliation) endRebase(work *snapshots.Work, last uint64, base layou
 	case work.To.Number == last && base.Is() && work.To.DataEnd > work.To.Size && r.ownEnd <= edge:
 		// The data beyond the snapshot's size may not be zeroed yet. Hosts have written nothing there, so redo that
 		// step.
-		s.Work.To, s.Work.Decided = s.Origin, work.Kind == snapshots.WorkRollback
+		s.Work.To = s.Origin
+		s.Work.Decided = work.Kind == snapshots.WorkRollback
 	case work.Kind == snapshots.WorkRollback && known:
 		s.GiveUp(metadataRestored)
 		if !base.Is() {
@@ -136,7 +138,8 @@ func (r *reconciliation) endRebase(work *snapshots.Work, last uint64, base layou
 // adopt takes over a REBASE that differs from the volume's recorded origin. The volume never shrinks.
 func (r *reconciliation) adopt(number uint64, base layout.Base) {
 	s := &r.next.Clone
-	s.Before, r.next.DataEnd = "", r.ownEnd
+	s.Before = ""
+	r.next.DataEnd = r.ownEnd
 	switch {
 	case !base.Is():
 		return
@@ -148,9 +151,12 @@ func (r *reconciliation) adopt(number uint64, base layout.Base) {
 	if base.Volume == r.old.ID { // only a clone's first REBASE names another volume's snapshot, and that one is recorded
 		s.Origin = snapshots.OriginOf(r.old.Name, r.snapshots[base.Version])
 	}
-	r.next.Size, r.next.DataEnd = max(r.next.Size, s.Origin.Size), max(r.next.DataEnd, s.Origin.DataEnd)
+	r.next.Size = max(r.next.Size, s.Origin.Size)
+	r.next.DataEnd = max(r.next.DataEnd, s.Origin.DataEnd)
 	// Data beyond the snapshot's size may be inherited, so a flatten has to copy it.
-	s.Origin.Number, s.Origin.Size, s.Origin.DataEnd = number, max(s.Origin.Size, s.Origin.DataEnd), 0
+	s.Origin.Number = number
+	s.Origin.Size = max(s.Origin.Size, s.Origin.DataEnd)
+	s.Origin.DataEnd = 0
 }
 
 // widen gives an origin the entire new placement, minus the copysets that do not have it.

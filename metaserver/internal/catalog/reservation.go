@@ -136,7 +136,8 @@ func (rs *Reservations) Reserve(
 	}
 	var out ReservationState
 	var status reservation.Status
-	narrowed, reset := false, r.Action == reservation.UnitReset
+	narrowed := false
+	reset := r.Action == reservation.UnitReset
 	err := rs.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		v, err := rs.reservable(volume, r)
 		if err != nil {

@@ -60,7 +60,11 @@ func (r *Restore) Until() time.Time { return time.UnixMilli(r.UnixMs).Add(restor
 // Recent reports whether now is within the grace period of a restore.
 func (r *Restore) Recent(now time.Time) bool { return r.UnixMs != 0 && now.Before(r.Until()) }
 
-func (r *Restore) end() { r.Pending, r.Unsafe, r.Hold = "", false, false }
+func (r *Restore) end() {
+	r.Pending = ""
+	r.Unsafe = false
+	r.Hold = false
+}
 
 func (v *VolumeRecord) reconciling() bool { return v.Restore.Pending != "" && !v.Deleting }
 
@@ -114,7 +118,8 @@ func (rs *Restores) safe(ctx context.Context) (out map[layout.VolumeID]bool, inv
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	used, pools := map[layout.CopysetID]bool{}, map[string]bool{}
+	used := map[layout.CopysetID]bool{}
+	pools := map[string]bool{}
 	for v := range rs.cat.Volumes.all() {
 		for _, c := range v.copysets() {
 			used[c] = true
@@ -127,7 +132,8 @@ func (rs *Restores) safe(ctx context.Context) (out map[layout.VolumeID]bool, inv
 		}
 		pools[v.Pool] = true
 	}
-	inv, out = snapshots.Inventory{}, map[layout.VolumeID]bool{}
+	inv = snapshots.Inventory{}
+	out = map[layout.VolumeID]bool{}
 	failed := rs.cat.o.Replicas.Inspect(ctx, slices.Collect(maps.Keys(used)), inv)
 	for v := range rs.cat.Volumes.all() {
 		out[v.ID] = !v.Restore.Unsafe && servable(v, inv[v.ID], failed) && !rs.mayRollBack(v, inv[v.ID])
@@ -179,11 +185,14 @@ func (rs *Restores) begin(old *VolumeRecord, above uint64, safe, failback bool) 
 		}
 		// No copyset is known to have deleted the volume, and another restore may have revived it. Reconciliation will
 		// find out.
-		next.Deleting, next.Access, next.Trash = false, layout.AccessGeneration(above), &TrashEntry{DeletedUnixMs: rs.cat.o.Now().UnixMilli()}
+		next.Deleting = false
+		next.Access = layout.AccessGeneration(above)
+		next.Trash = &TrashEntry{DeletedUnixMs: rs.cat.o.Now().UnixMilli()}
 	}
 	if next.Trash != nil {
 		discarded := *next.Trash
-		discarded.Until, discarded.Restored = rs.cat.Trash.clock()+max(rs.cat.o.TrashKeep, restoreGrace), true
+		discarded.Until = rs.cat.Trash.clock() + max(rs.cat.o.TrashKeep, restoreGrace)
+		discarded.Restored = true
 		next.Trash = &discarded
 	}
 	if failback {
@@ -260,10 +269,12 @@ type survey struct {
 func (rs *Restores) Run(ctx context.Context) error {
 	var s survey
 	for {
-		pause, pending := reconcileEvery, rs.pending()
+		pause := reconcileEvery
+		pending := rs.pending()
 		switch {
 		case len(pending) == 0:
-			s, pause = survey{}, time.Second
+			s = survey{}
+			pause = time.Second
 		case rs.cat.o.Space.Complete():
 			if slices.ContainsFunc(pending, func(v *VolumeRecord) bool { return !s.volumes[v.ID] }) {
 				s = survey{volumes: map[layout.VolumeID]bool{}, inv: snapshots.Inventory{}, replied: map[layout.CopysetID]bool{}}
@@ -285,7 +296,8 @@ func (rs *Restores) Run(ctx context.Context) error {
 func (rs *Restores) ask(ctx context.Context, s *survey, pending []*VolumeRecord) map[string]error {
 	pools := map[string]error{}
 	for _, v := range pending {
-		s.volumes[v.ID], pools[v.Pool] = true, nil
+		s.volumes[v.ID] = true
+		pools[v.Pool] = nil
 	}
 	for pool := range pools {
 		candidates, _ := rs.cat.o.Space.Candidates(pool)

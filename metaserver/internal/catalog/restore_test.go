@@ -102,13 +102,16 @@ func (r *rig) listed(volume string) (text string) {
 func kept(numbers ...uint64) snapshots.CopysetState {
 	s := snapshots.CopysetState{Versions: map[uint64]snapshots.VersionState{}}
 	for _, n := range numbers {
-		s.Versions[n], s.Last = snapshots.VersionState{Kept: true}, n
+		s.Versions[n] = snapshots.VersionState{Kept: true}
+		s.Last = n
 	}
 	return s
 }
 
 func rebased(s snapshots.CopysetState, number uint64, base layout.Base) snapshots.CopysetState {
-	s.Rebased, s.Last, s.Base = number, max(s.Last, number), base
+	s.Rebased = number
+	s.Last = max(s.Last, number)
+	s.Base = base
 	return s
 }
 
@@ -197,7 +200,8 @@ func TestRollbackOutOfSight(t *testing.T) {
 func TestRestoreWaitsForCopysets(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		r, ctx := newRig(t), t.Context()
+		r := newRig(t)
+		ctx := t.Context()
 		r.must(r.take("a", "t"))
 		r.fail("drop")
 		_, err := r.Snapshots.Delete(ctx, []string{"a"}, "t") // a record that is cutting is loaded in the same state
@@ -253,7 +257,8 @@ func TestRestoreWithOldChunkservers(t *testing.T) {
 func TestRestoredTrashStays(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		r, ctx := newRig(t), t.Context()
+		r := newRig(t)
+		ctx := t.Context()
 		for _, name := range []string{"trashed", "deleting", "deleted"} {
 			_, err := r.Volumes.Create(ctx, VolumeSpec{Name: name, Geometry: placement.Geometry{Size: 1 << 20}})
 			r.must(err)
@@ -285,7 +290,8 @@ func TestRestoredTrashStays(t *testing.T) {
 func TestRestoredImport(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		r, ctx := newRig(t), t.Context()
+		r := newRig(t)
+		ctx := t.Context()
 		_, err := r.Volumes.Create(ctx, VolumeSpec{Name: "b", Geometry: placement.Geometry{Size: 1 << 20}, Import: true})
 		r.must(err)
 		r.restored(heldData{inv: snapshots.Inventory{1: {1: kept(1)}}})
@@ -346,7 +352,8 @@ func TestRollbackAfterLostHistory(t *testing.T) {
 func TestDataBeyondSize(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		r, ctx := newRig(t), t.Context()
+		r := newRig(t)
+		ctx := t.Context()
 		r.restored(heldData{inv: snapshots.Inventory{1: {1: {Last: 1}}}, chunks: []snapshots.Chunk{{Copyset: 1, End: 6 << 20}}})
 		r.reconciled()
 		r.until(func() bool { return r.listed("a") == "" })
@@ -367,7 +374,8 @@ func TestDataBeyondSize(t *testing.T) {
 func TestContradiction(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		r, ctx := newRig(t), t.Context()
+		r := newRig(t)
+		ctx := t.Context()
 		r.must(r.rollback(ctx, "one"))
 		r.hold(heldData{inv: snapshots.Inventory{1: {1: rebased(kept(1, 3), 9, first)}}, refusal: snapshots.ErrNoVersion})
 		r.fail("detach 1 of 4")
@@ -384,7 +392,8 @@ func TestContradiction(t *testing.T) {
 func TestGivenUpRollbackResumesFlatten(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		r, ctx := newRig(t), t.Context()
+		r := newRig(t)
+		ctx := t.Context()
 		r.must(r.rollback(ctx, "one"))
 		r.stuck("detach", func(ctx context.Context) error { _, err := r.Clones.Flatten(ctx, "a", false); return err })
 		r.stuck("raise", func(ctx context.Context) error { return r.rollback(ctx, "two") })
@@ -402,7 +411,8 @@ func TestGivenUpRollbackResumesFlatten(t *testing.T) {
 func TestUndoAtTheLimit(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		r, ctx := newRig(t), t.Context()
+		r := newRig(t)
+		ctx := t.Context()
 		back := func(to string) error {
 			_, err := r.Clones.Rollback(ctx, &snapshots.RollbackRequest{Volume: "a", Snapshot: to, Unused: func(context.Context, layout.VolumeID) error { return nil }})
 			return err

@@ -130,7 +130,10 @@ func (r *revoker) set(v Revocation) {
 	case pending && s == nil:
 		r.mu.raising[v.ID] = &revocationState{volume: v, acked: map[layout.CopysetID]bool{}, done: make(chan struct{}), since: r.o.Now()}
 	case pending && s.volume.Access != v.Access:
-		s.volume, s.acked, s.turn, s.failure = v, map[layout.CopysetID]bool{}, 0, ""
+		s.volume = v
+		s.acked = map[layout.CopysetID]bool{}
+		s.turn = 0
+		s.failure = ""
 		s.publishing, s.published = false, false
 		if s.stop != nil {
 			s.stop() // otherwise an unresponsive copyset would delay this generation for the others

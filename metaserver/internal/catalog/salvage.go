@@ -56,7 +56,8 @@ func (vs *Volumes) Withhold(ctx context.Context, salvage uint64, affected func(*
 					continue
 				}
 				next := old.raised()
-				next.Rights, next.Salvage = next.Access, Salvage{Number: salvage, Withheld: true}
+				next.Rights = next.Access
+				next.Salvage = Salvage{Number: salvage, Withheld: true}
 				if x.Len() > 0 && x.Bytes()+sizeOf(next) > metastore.BytesMax/2 {
 					break
 				}

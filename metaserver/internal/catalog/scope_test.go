@@ -27,7 +27,8 @@ func TestQuotaConcurrently(t *testing.T) {
 		var made atomic.Int32
 		for i := range 24 {
 			wg.Go(func() {
-				ctx, name := r.within(24<<20), fmt.Sprint("a", i)
+				ctx := r.within(24 << 20)
+				name := fmt.Sprint("a", i)
 				var err error
 				if i%2 == 0 {
 					err = r.clone(ctx, "a", name)
@@ -54,7 +55,8 @@ func TestQuota(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
 		r := newRig(t)
-		ctx, over := r.within(8<<20), r.refused("has a quota of 8MiB")
+		ctx := r.within(8 << 20)
+		over := r.refused("has a quota of 8MiB")
 		over(r.Volumes.Resize(ctx, "a", 9<<20))
 		_, err := r.Volumes.Resize(ctx, "a", 8<<20)
 		r.must(err)
@@ -88,7 +90,8 @@ func TestScopeInTransaction(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		naa := fmt.Sprintf("naa:%x", r.volume("a").NAA)
-		ctx, gone := r.within(0, naa), r.refused("there is no volume")
+		ctx := r.within(0, naa)
+		gone := r.refused("there is no volume")
 		_, err := r.Volumes.Rename(t.Context(), "a", "b")
 		r.must(err)
 		gone(r.Volumes.Rename(ctx, naa, "a"))

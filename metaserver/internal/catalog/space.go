@@ -118,11 +118,13 @@ func (h *Holder) Freed(goes func(version uint64) bool, count func(*Holder) *snap
 	for _, r := range h.Snapshots {
 		versions = append(versions, r.Cut)
 	}
-	most, content := h.Kept, goes(snapshots.Content)
+	most := h.Kept
+	content := goes(snapshots.Content)
 	if content {
 		most += h.Content
 	}
-	some, all := slices.ContainsFunc(versions, goes), !slices.ContainsFunc(versions, func(n uint64) bool { return !goes(n) })
+	some := slices.ContainsFunc(versions, goes)
+	all := !slices.ContainsFunc(versions, func(n uint64) bool { return !goes(n) })
 	switch {
 	case all && (some || content):
 		return most, true

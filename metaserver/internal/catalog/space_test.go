@@ -15,7 +15,8 @@ import (
 func TestFlattenWaitsForSpace(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		r, ctx := newRig(t), t.Context()
+		r := newRig(t)
+		ctx := t.Context()
 		r.must(r.clone(ctx, "a", "b"))
 		r.requests()
 		const inherited = 1<<20 + 8<<10
@@ -41,7 +42,9 @@ func TestHolderPurged(t *testing.T) {
 		},
 	}
 	trashed := func(id layout.VolumeID) *VolumeRecord { return &VolumeRecord{ID: id, Trash: &TrashEntry{}} }
-	live, clone, second := []User{{Volume: &VolumeRecord{ID: 2}}}, []User{{Volume: trashed(3)}}, []*snapshots.Record{{Cut: 2}}
+	live := []User{{Volume: &VolumeRecord{ID: 2}}}
+	clone := []User{{Volume: trashed(3)}}
+	second := []*snapshots.Record{{Cut: 2}}
 	both := []*snapshots.Record{{Cut: 1}, {Cut: 2}}
 	for _, test := range []struct {
 		name   string
@@ -79,7 +82,8 @@ func TestHolderPurged(t *testing.T) {
 func TestTrashOnFullDisk(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		r, ctx := newRig(t), t.Context()
+		r := newRig(t)
+		ctx := t.Context()
 		r.must(r.clone(ctx, "a", "b"))
 		_, err := r.Trash.Delete(ctx, DeleteRequest{Name: "a", WithSnapshots: true})
 		r.must(errors.Join(err, r.Trash.empty(ctx)))

@@ -97,7 +97,8 @@ func (t *Trash) load(ctx context.Context) error {
 			return nil
 		}
 		v := r.Volume
-		v.Rights, v.Trash = v.Access, &r.TrashEntry
+		v.Rights = v.Access
+		v.Trash = &r.TrashEntry
 		t.cat.Volumes.setLocked(v)
 		return nil
 	})
@@ -199,7 +200,9 @@ func (t *Trash) moveToTrash(x *metastore.Tx, v *VolumeRecord, request string) *V
 // gone returns the record of v after its permanent deletion.
 func (t *Trash) gone(v *VolumeRecord) *VolumeRecord {
 	next := *v
-	next.Trash, next.Deleting, next.Access = nil, true, layout.DeletedAccess
+	next.Trash = nil
+	next.Deleting = true
+	next.Access = layout.DeletedAccess
 	next.Pending = slices.Compact(slices.Sorted(slices.Values(append(v.copysets(), t.cat.o.Space.Holding(v.ID)...))))
 	t.leaving.Add(v.ID, t.cat.o.Space.Held(v.ID, next.Pending), t.cat.o.Now())
 	return &next
@@ -234,7 +237,9 @@ func (t *Trash) Undelete(ctx context.Context, which, as, request string) (*Volum
 			return apierr.New(apierr.Exists, "volume %q was restored from a backup with the identity of this one: delete it first", name)
 		}
 		next := *old
-		next.Trash, next.Name, next.Request = nil, cmp.Or(as, old.Name), request
+		next.Trash = nil
+		next.Name = cmp.Or(as, old.Name)
+		next.Request = request
 		if _, taken := t.cat.Volumes.mu.names[next.Name]; taken {
 			return apierr.New(apierr.Exists, "volume %q already exists: undelete this one under another name (ashlar volume undelete %s --as NAME)", next.Name, which)
 		}

@@ -29,7 +29,8 @@ func (t *Trash) holdings(ctx context.Context) (out []placement.Holding, complete
 	ctx, cancel := context.WithTimeout(ctx, countWait)
 	defer cancel()
 	count := func(h *Holder) *snapshots.SpaceCount { return t.cat.Count(ctx, h) }
-	holders, complete := t.cat.Holders(), true
+	holders := t.cat.Holders()
+	complete = true
 	for _, id := range slices.Sorted(maps.Keys(holders)) {
 		h := holders[id]
 		goes, volumes := h.Purged(purgeable)
@@ -57,7 +58,8 @@ func (t *Trash) holdings(ctx context.Context) (out []placement.Holding, complete
 
 // due returns the volumes to purge. holdings and complete are from Trash.holdings. The caller holds the turn.
 func (t *Trash) due(holdings []placement.Holding, complete bool) (out []*VolumeRecord) {
-	nearlyFull, now := t.cat.o.Space.NearlyFull(), t.cat.o.Now()
+	nearlyFull := t.cat.o.Space.NearlyFull()
+	now := t.cat.o.Now()
 	over := t.leaving.Needed(nearlyFull, now, func(id layout.VolumeID) bool { return t.cat.Volumes.get(id) == nil })
 	var all []placement.TrashedVolume
 	for _, v := range t.oldest() {

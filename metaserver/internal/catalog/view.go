@@ -47,7 +47,8 @@ func (cat *Catalog) ViewOf(ids ...layout.VolumeID) *View {
 	summaries := map[layout.VolumeID]snapshots.Summary{}
 	for _, id := range ids {
 		if r := cat.Volumes.mu.records[id]; r != nil {
-			volumes, summaries[id] = append(volumes, r), cat.Snapshots.Summary(id)
+			volumes = append(volumes, r)
+			summaries[id] = cat.Snapshots.Summary(id)
 		}
 	}
 	v := cat.view(volumes, nil, slices.DeleteFunc(slices.Collect(maps.Values(cat.Targets.mu.targets)), func(t *TargetRecord) bool {

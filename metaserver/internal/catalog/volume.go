@@ -308,7 +308,9 @@ func (vs *Volumes) add(x *metastore.Tx, rec *VolumeRecord) error {
 	}
 	ids := vs.cat.ids.In(x)
 	rec.ID = max(ids.Volume, vs.cat.o.Space.LastVolume()+1)
-	rec.Access, rec.Rights, rec.CreatedUnixMs = firstAccess, firstAccess, vs.cat.o.Now().UnixMilli()
+	rec.Access = firstAccess
+	rec.Rights = firstAccess
+	rec.CreatedUnixMs = vs.cat.o.Now().UnixMilli()
 	rec.Serial = hex.EncodeToString(rec.NAA[8:])
 	if rec.NAA == [16]byte{} {
 		rec.NAA, rec.Serial = vs.identity()

@@ -99,7 +99,8 @@ func markWorkers(out *metav1.ClusterStatusReply) {
 		for _, m := range out.GetMachines() {
 			failing := func(d *metav1.MachineDaemon) bool { return d.GetFailing() && d.GetRole() == roleWorker }
 			if a.GetId() == alarm.NoWorker.ID && m.GetState() != stateDown && slices.ContainsFunc(m.GetKnownDaemons(), failing) {
-				a.PartOf, a.Machine = alarm.DaemonFailing.ID, m.GetName()
+				a.PartOf = alarm.DaemonFailing.ID
+				a.Machine = m.GetName()
 				a.Objects = append(a.Objects, &metav1.AlarmObject{Kind: "machine", Name: m.GetName()})
 			}
 		}

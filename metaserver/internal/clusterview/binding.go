@@ -69,7 +69,8 @@ func BindingPortals(gateways []topology.Gateway, t *catalog.TargetRecord, initia
 // to other machines.
 func reachable(portal, from string) string {
 	host, port, err := net.SplitHostPort(portal)
-	wildcard, ip := err == nil && (host == "" || net.ParseIP(host).IsUnspecified()), net.ParseIP(from)
+	wildcard := err == nil && (host == "" || net.ParseIP(host).IsUnspecified())
+	ip := net.ParseIP(from)
 	if !wildcard || ip == nil || ip.IsLoopback() {
 		return portal
 	}

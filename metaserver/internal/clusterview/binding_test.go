@@ -22,7 +22,8 @@ func TestBindingPortals(t *testing.T) {
 	all = append(all, topology.Gateway{GatewayRecord: local, MayServe: true}) // never offered
 	target := &catalog.TargetRecord{Redirects: []catalog.Redirect{{Gateway: "2", Address: "a:1"}}}
 	for i := range 8 {
-		name, want := fmt.Sprint("iqn.host", i), []string{"a:1 true", "192.0.2.4:1 true", "redirects:1 true", "down:1 false"}
+		name := fmt.Sprint("iqn.host", i)
+		want := []string{"a:1 true", "192.0.2.4:1 true", "redirects:1 true", "down:1 false"}
 		if iscsiname.Rank(name, 4) > iscsiname.Rank(name, 3) {
 			slices.Reverse(want[:2])
 		}

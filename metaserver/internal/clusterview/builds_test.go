@@ -17,7 +17,9 @@ func TestMixedBuilds(t *testing.T) {
 	}
 	p := &View{Cluster: &topology.View{Gateways: make([]topology.Gateway, 1)}}
 	g := &p.Cluster.Gateways[0]
-	g.Name, g.Version, g.Level = "g", "old", level.Newest
+	g.Name = "g"
+	g.Version = "old"
+	g.Level = level.Newest
 	const want = "The daemons run different builds: old (gateway g); new (metaserver a, metaserver b, metaserver c and 2 more). Install"
 	for _, m.Level = range []level.Level{level.Newest - 1, level.Newest} {
 		for _, g.Up = range []bool{false, true} {

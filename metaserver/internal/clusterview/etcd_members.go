@@ -104,7 +104,9 @@ func addEtcdMembers(out *metav1.ClusterStatusReply, v *etcdmembers.View) {
 	for _, m := range v.Members {
 		e := &metav1.EtcdMember{Endpoint: m.Address, Answers: m.Down < memberDownAfter && (m.Healthy || m.Responds), Learner: m.Learner, MachineName: m.MachineName}
 		if i := slices.IndexFunc(polled, func(p *metav1.EtcdMember) bool { return p.GetEndpoint() == m.Address }); i >= 0 {
-			e.Size, e.InUse, e.Quota = polled[i].GetSize(), polled[i].GetInUse(), polled[i].GetQuota()
+			e.Size = polled[i].GetSize()
+			e.InUse = polled[i].GetInUse()
+			e.Quota = polled[i].GetQuota()
 		}
 		out.Etcd = append(out.Etcd, e)
 	}

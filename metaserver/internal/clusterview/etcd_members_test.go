@@ -11,7 +11,8 @@ import (
 
 func TestEtcdMemberProblems(t *testing.T) {
 	type members = []etcdmembers.Member
-	a, b := etcdmembers.Member{MachineName: "a", Healthy: true}, etcdmembers.Member{MachineName: "b", Healthy: true}
+	a := etcdmembers.Member{MachineName: "a", Healthy: true}
+	b := etcdmembers.Member{MachineName: "b", Healthy: true}
 	learner := etcdmembers.Member{MachineName: "b", Healthy: true, Learner: true}
 	for want, list := range map[string]members{
 		"":                                  {a, b, {MachineName: "c", Down: time.Second}},
@@ -24,7 +25,8 @@ func TestEtcdMemberProblems(t *testing.T) {
 		"Add machines until three have the": {a, learner},
 		"The cluster is adding members":     {a, learner, {MachineName: "c", Learner: true, Responds: true, Down: 10 * time.Second}},
 	} {
-		p, got := &problems{}, ""
+		p := &problems{}
+		got := ""
 		p.etcdMemberProblems(&etcdmembers.View{Members: list, Machines: len(list)})
 		for _, a := range p.out {
 			got += a.Text() + " " + a.Remedy()

@@ -77,10 +77,14 @@ func (p *problems) hostProblems(down []string) {
 		}
 		s := all[len(all)-1]
 		host = l.GetInitiator()
-		s.hosts, s.targets, s.gateways = append(s.hosts, host), append(s.targets, l.GetTarget()), append(s.gateways, l.GetGateway())
+		s.hosts = append(s.hosts, host)
+		s.targets = append(s.targets, l.GetTarget())
+		s.gateways = append(s.gateways, l.GetGateway())
 	}
 	for _, s := range all {
-		hosts, volumes, gateways := distinct(s.hosts), p.volumesOf(distinct(s.targets)), distinct(s.gateways)
+		hosts := distinct(s.hosts)
+		volumes := p.volumesOf(distinct(s.targets))
+		gateways := distinct(s.gateways)
 		p.raise(alarm.HostWithoutPath, alarm.With{
 			"hosts":   fmt.Sprintf(one(len(hosts), "Host %s has lost its", "Hosts %s have lost their"), few(hosts)),
 			"volumes": one(len(volumes), "volume ", "volumes ") + few(volumes),

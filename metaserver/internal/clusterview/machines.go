@@ -104,8 +104,14 @@ func (p *View) indexMachines(all []*inventory.Machine, candidates []election.Can
 	}
 	for _, m := range all {
 		b := &machineBuilder{View: p, in: m, out: Machine(m.Machine), heard: m.Heard, silent: m.Silent}
-		b.out.Address, b.out.Daemons, b.out.LastSeenUnixMs = cmp.Or(m.Address, m.From), m.Following, m.SeenUnixMs
-		b.out.Supervised, b.out.Zone, b.out.Version, b.out.ConsoleUrl, b.out.ConfigError = m.Supervised, m.Zone, m.Version, m.ConsoleURL, m.ConfigError
+		b.out.Address = cmp.Or(m.Address, m.From)
+		b.out.Daemons = m.Following
+		b.out.LastSeenUnixMs = m.SeenUnixMs
+		b.out.Supervised = m.Supervised
+		b.out.Zone = m.Zone
+		b.out.Version = m.Version
+		b.out.ConsoleUrl = m.ConsoleURL
+		b.out.ConfigError = m.ConfigError
 		x.downMetaservers = append(x.downMetaservers, b.addMetaservers(candidates)...)
 		if m.Order.GetState() == inventory.OrderRunning {
 			x.ordered = append(x.ordered, m.ID)
@@ -116,7 +122,8 @@ func (p *View) indexMachines(all []*inventory.Machine, candidates []election.Can
 		b.addSupervised()
 		b.setState(down)
 		p.addPlanned(b.out)
-		x.all, x.byID[m.ID] = append(x.all, b.out), b.out
+		x.all = append(x.all, b.out)
+		x.byID[m.ID] = b.out
 		for _, id := range m.Chunkservers {
 			x.byChunkserver[id] = b.out
 		}
@@ -147,7 +154,8 @@ func (b *machineBuilder) add(d *metav1.MachineDaemon, up bool, version string, l
 		d.State = stateDown
 	}
 	if !last.IsZero() {
-		b.heard, b.silent = true, min(b.silent, b.Cluster.Now.Sub(last))
+		b.silent = min(b.silent, b.Cluster.Now.Sub(last))
+		b.heard = true
 	}
 	if !seen.IsZero() {
 		b.out.LastSeenUnixMs = max(b.out.GetLastSeenUnixMs(), seen.UnixMilli())
@@ -176,7 +184,8 @@ func (b *machineBuilder) addChunkservers() {
 		if !ok {
 			continue
 		}
-		zones, b.serving = append(zones, c.Zone), b.serving || c.Silent
+		zones = append(zones, c.Zone)
+		b.serving = b.serving || c.Silent
 		b.out.Disks = append(b.out.Disks, &metav1.MachineDisk{
 			Chunkserver: uint64(id), Pool: c.Pool, State: b.diskState(c), Capacity: c.Capacity, Used: c.Used, Location: locationMessage(c.Location),
 		})
@@ -270,7 +279,9 @@ func match(registered []*metav1.MachineDaemon, s inventory.Daemon) *metav1.Machi
 
 // addProcess adds the state of a daemon's process. For a daemon that has registered, running is not enough to be up.
 func addProcess(d *metav1.MachineDaemon, p inventory.Process) {
-	d.Failing, d.Error, d.Restarts = p.Failing, p.Error, p.Restarts
+	d.Failing = p.Failing
+	d.Error = p.Error
+	d.Restarts = p.Restarts
 	switch {
 	case p.State == inventory.Failed:
 		d.State = stateFailed

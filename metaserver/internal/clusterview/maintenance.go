@@ -84,8 +84,10 @@ func (p *View) drain(m *metav1.Machine) *metav1.MachineDrain {
 		c := p.Servers[layout.ChunkserverID(d.GetChunkserver())]
 		id := topology.TaskID{Kind: topology.TaskDrain, Chunkserver: c.ID}
 		x := p.transfer(id)
-		out.DoneBytes, out.TotalBytes = out.GetDoneBytes()+x.GetDoneBytes(), out.GetTotalBytes()+x.GetTotalBytes()
-		out.BytesPerSecond, out.ReplicasLeft = out.GetBytesPerSecond()+x.GetBytesPerSecond(), out.GetReplicasLeft()+uint32(c.Copysets)
+		out.DoneBytes = out.GetDoneBytes() + x.GetDoneBytes()
+		out.TotalBytes = out.GetTotalBytes() + x.GetTotalBytes()
+		out.BytesPerSecond = out.GetBytesPerSecond() + x.GetBytesPerSecond()
+		out.ReplicasLeft = out.GetReplicasLeft() + uint32(c.Copysets)
 		switch vs := p.work()[id].violations; {
 		case !c.Draining:
 			out.Pending = append(out.Pending, fmt.Sprintf("chunkserver %d", c.ID))

@@ -13,7 +13,8 @@ import (
 // Pools converts the pools to API messages.
 func (p *View) Pools() []*metav1.Pool {
 	var out []*metav1.Pool
-	byName, usable := map[string]*metav1.Pool{}, placement.UsableSpace(p.Cluster.Placement)
+	byName := map[string]*metav1.Pool{}
+	usable := placement.UsableSpace(p.Cluster.Placement)
 	for _, pool := range p.Cluster.Pools {
 		m := &metav1.Pool{
 			Name: pool.Name, Replicas: uint32(pool.Replicas), Explicit: pool.Explicit, OvercommitMax: pool.OvercommitMax,
@@ -22,7 +23,8 @@ func (p *View) Pools() []*metav1.Pool {
 		if pool.Replicas < pool.Goal {
 			m.ReplicasGoal, m.Warnings = uint32(pool.Goal), []string{p.growthRemedy(pool).Plain()}
 		}
-		out, byName[pool.Name] = append(out, m), m
+		out = append(out, m)
+		byName[pool.Name] = m
 	}
 	for _, c := range p.Cluster.Chunkservers {
 		byName[c.Pool].Chunkservers++

@@ -56,7 +56,8 @@ func (p *View) health(c topology.Copyset) health {
 
 // copysetProblems raises the alarms about copysets.
 func (p *problems) copysetProblems() {
-	ids, examples := map[health][]layout.CopysetID{}, map[health]topology.Copyset{}
+	ids := map[health][]layout.CopysetID{}
+	examples := map[health]topology.Copyset{}
 	var behind []placement.Daemon
 	for _, c := range p.Cluster.Copysets {
 		h := p.health(c)

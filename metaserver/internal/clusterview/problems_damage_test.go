@@ -23,7 +23,8 @@ func TestDamageIsNamed(t *testing.T) {
 		2: {Users: map[uint64][]catalog.User{4: {{Volume: clone}}}},
 	}
 	var server topology.Chunkserver
-	server.ID, server.Up = 7, true
+	server.ID = 7
+	server.Up = true
 	p := &problems{
 		View: &View{Cluster: &topology.View{Chunkservers: []topology.Chunkserver{server}}},
 		m: &Metaserver{Scrubs: map[layout.ChunkserverID]*metav1.Scrubbing{7: {Unrepairable: 6, Damaged: []*metav1.DamagedBlock{
@@ -63,7 +64,8 @@ func TestStallIsShown(t *testing.T) {
 // TestDamageOfUnrecordedVolume: blocks that no host can overwrite go with their volume.
 func TestDamageOfUnrecordedVolume(t *testing.T) {
 	var server topology.Chunkserver
-	server.ID, server.Up = 7, true
+	server.ID = 7
+	server.Up = true
 	cluster := &topology.View{Chunkservers: []topology.Chunkserver{server}, Usage: map[layout.VolumeID]uint64{8: 4096, 9: 4096}}
 	scrub := &metav1.Scrubbing{Unrepairable: 1, Damaged: []*metav1.DamagedBlock{{Volume: 9}}}
 	p := &problems{

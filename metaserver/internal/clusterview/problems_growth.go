@@ -29,7 +29,8 @@ func (p *problems) redundancyProblems() {
 
 // growthRemedy says what a pool that is below its goal needs for two more replicas.
 func (p *View) growthRemedy(pool topology.Pool) action.Text {
-	g, next := placement.Grow(p.Cluster.Placement, pool.Name), pool.Replicas+2
+	g := placement.Grow(p.Cluster.Placement, pool.Name)
+	next := pool.Replicas + 2
 	switch lack := next - len(g.Zones); {
 	case lack > 0:
 		text := action.Format("Add %s (%s prints the command): the pool then goes to %d replicas by itself.",

@@ -37,7 +37,8 @@ func (p *View) named(all []placement.Daemon, more ...string) string {
 
 // linkProblems raises the alarms about chunkservers that are up but unreachable.
 func (p *problems) linkProblems() {
-	from, missed := map[layout.ChunkserverID][]placement.Daemon{}, map[uint64][]placement.Daemon{}
+	from := map[layout.ChunkserverID][]placement.Daemon{}
+	missed := map[uint64][]placement.Daemon{}
 	causes := map[layout.ChunkserverID]string{}
 	for _, pair := range p.Cluster.Links.Pairs {
 		if _, cut := p.Cluster.Links.CutOff[pair.From.Gateway]; cut {
@@ -72,7 +73,8 @@ func (p *problems) linkProblems() {
 // silenceProblems raises the alarms about daemons that cannot reach a metaserver or are not configured with it. It
 // reports whether any silent chunkserver is not configured with the active one.
 func (p *problems) silenceProblems() (unknown bool) {
-	lists, named := map[string][]placement.Daemon{}, map[placement.Daemon]bool{}
+	lists := map[string][]placement.Daemon{}
+	named := map[placement.Daemon]bool{}
 	for d, list := range p.Cluster.Links.Lists {
 		text := strings.Join(list, ", ")
 		lists[text] = append(lists[text], d)
@@ -85,7 +87,9 @@ func (p *problems) silenceProblems() (unknown bool) {
 			var heard, silent []placement.Daemon
 			for _, d := range lists[text] {
 				if i == 0 && p.Servers[d.Chunkserver].Silent {
-					silent, named[d], unknown = append(silent, d), true, true
+					silent = append(silent, d)
+					named[d] = true
+					unknown = true
 				} else {
 					heard = append(heard, d)
 				}

@@ -35,7 +35,8 @@ func (p *problems) restoreProblems() {
 		case v.Deleting:
 		case v.Restore.Pending != "":
 			if why != "" && (cause == "" || why == cause) {
-				stuck, cause = append(stuck, v.Name), why
+				stuck = append(stuck, v.Name)
+				cause = why
 			}
 		case snapshots.Truncated(v.Size, v.DataEnd):
 			p.raise(alarm.VolumeTruncated, alarm.With{"volume": v.Name, "size": fmt.Sprintf("%dKiB", v.DataEnd>>10)})

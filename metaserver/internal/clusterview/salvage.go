@@ -158,7 +158,8 @@ func (p *View) salvageStuck() action.Text {
 		if !ok {
 			continue
 		}
-		r, o := v.Remains(p.Cluster.Placement, c.CopysetState), v.Orders[id]
+		r := v.Remains(p.Cluster.Placement, c.CopysetState)
+		o := v.Orders[id]
 		if why := p.salvageWaits(&v.Loss, c, &r, o, nil); !why.Empty() {
 			return why
 		}

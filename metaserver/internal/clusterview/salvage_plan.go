@@ -96,8 +96,9 @@ func (b *salvagePlan) checkNames() error {
 // running adds an obstacle if a named chunkserver is or may be running, and reports whether it did.
 func (b *salvagePlan) running() bool {
 	if b.Cluster.Age <= b.grace {
-		b.out.Retry, b.out.Obstacles = true, []string{fmt.Sprintf("This metaserver has just become active, and cannot tell yet which "+
+		b.out.Obstacles = []string{fmt.Sprintf("This metaserver has just become active, and cannot tell yet which "+
 			"chunkservers are down. Retry in %v.", (b.grace-b.Cluster.Age).Truncate(time.Second)+time.Second)}
+		b.out.Retry = true
 		return true
 	}
 	for _, id := range b.fresh {
@@ -119,7 +120,9 @@ func (b *salvagePlan) running() bool {
 
 // copyset adds a copyset to the plan.
 func (b *salvagePlan) copyset(c topology.Copyset, used bool) {
-	v, cl, id := &b.Cluster.Salvage, b.Cluster.Placement, c.Record.ID
+	v := &b.Cluster.Salvage
+	cl := b.Cluster.Placement
+	id := c.Record.ID
 	r := b.loss.Remains(cl, c.CopysetState)
 	switch {
 	case !used && !v.Run.Has(id) && r.Hopeless && b.loss.Abandoned(cl, c.CopysetState):

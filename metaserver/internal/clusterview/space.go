@@ -26,7 +26,8 @@ func Spaces(cluster *topology.View, volumes []*catalog.VolumeRecord) []*metav1.V
 			continue
 		}
 		if s := spaceOf(v, cluster.Placement.Servers, copysets); s != nil {
-			s.Used, s.Available = cluster.Usage[v.ID], min(s.GetAvailable(), usable[v.Pool].Free)
+			s.Used = cluster.Usage[v.ID]
+			s.Available = min(s.GetAvailable(), usable[v.Pool].Free)
 			out = append(out, s)
 		}
 	}
@@ -74,7 +75,9 @@ func (p *View) Usable(forecasts *Forecasts) (out []*metav1.UsableSpace) {
 	if p.young {
 		return nil
 	}
-	provisioned, usable, trash := map[string]uint64{}, placement.UsableSpace(p.Cluster.Placement), p.trashByPool()
+	provisioned := map[string]uint64{}
+	usable := placement.UsableSpace(p.Cluster.Placement)
+	trash := p.trashByPool()
 	for _, v := range p.Catalog.Volumes {
 		if !v.Deleting {
 			provisioned[v.Pool] += uint64(v.Size)

@@ -65,7 +65,8 @@ type spaceReport struct {
 // PoolSpace accounts for every byte on a pool's disks. The totals come from the disks, and the copyset leaders' reports
 // divide up their data. restored is true if older metadata was ever restored.
 func (p *View) PoolSpace(u *metav1.UsableSpace, holders map[layout.VolumeID]*catalog.Holder, c SpaceCounter, restored bool) *metav1.PoolSpace {
-	r, out := &spaceReport{View: p, counter: c, holders: holders}, &metav1.PoolSpace{Usable: u}
+	r := &spaceReport{View: p, counter: c, holders: holders}
+	out := &metav1.PoolSpace{Usable: u}
 	for i, row := range spaceRows {
 		r.rows[i] = &metav1.SpaceRow{Kind: row.kind, Title: row.title, Remedy: row.remedy}
 	}
@@ -83,7 +84,8 @@ func (p *View) PoolSpace(u *metav1.UsableSpace, holders map[layout.VolumeID]*cat
 	r.rows[rowMoving].Bytes += data - min(r.addVolumes(restored), data) // replicas that are no longer members
 	r.splitFree(u)
 	for _, row := range r.rows {
-		out.Rows, out.Total = append(out.Rows, row), out.GetTotal()+row.GetBytes()
+		out.Rows = append(out.Rows, row)
+		out.Total = out.GetTotal() + row.GetBytes()
 	}
 	if len(missing) > 0 {
 		out.Notes = append(out.Notes, fmt.Sprintf("Chunkservers that are down or have failed are left out: %s.", few(missing)))
@@ -123,7 +125,8 @@ func (r *spaceReport) addDisks() (data uint64) {
 func (r *spaceReport) addFileSystem(disks []topology.Chunkserver) {
 	var size, empty, spare, files, free, reserve uint64
 	for _, d := range disks {
-		s, state := d.Space, r.Cluster.Placement.Servers[d.ID]
+		s := d.Space
+		state := r.Cluster.Placement.Servers[d.ID]
 		header := min(layout.BlockSize, s.DataFile)
 		known := header + dataOf(d) + s.Incoming + s.Logged + s.Spare + s.Holes
 		freeing := s.DataFile - min(known, s.DataFile) // more than Reclaimable while deleted blocks are being looked up
@@ -134,7 +137,10 @@ func (r *spaceReport) addFileSystem(disks []topology.Chunkserver) {
 		files += known - s.Spare - s.Holes + freeing + s.RaftLog + s.Index
 		_, writable := state.Space()
 		free += writable - min(freeing+s.Logged, writable)
-		size, empty, spare, reserve = s.FileSystemSize, s.FileSystemFree, spare+s.Spare, max(reserve, s.Reserved)
+		size = s.FileSystemSize
+		empty = s.FileSystemFree
+		spare += s.Spare
+		reserve = max(reserve, s.Reserved)
 	}
 	empty += spare
 	if size == 0 { // an earlier release
@@ -151,7 +157,8 @@ func (r *spaceReport) addFileSystem(disks []topology.Chunkserver) {
 
 // splitFree moves the free space that hosts cannot use to its own row, and names the zones that limit them.
 func (r *spaceReport) splitFree(u *metav1.UsableSpace) {
-	zones, all := map[string]uint64{}, r.rows[rowFree].GetBytes()
+	zones := map[string]uint64{}
+	all := r.rows[rowFree].GetBytes()
 	for _, d := range r.disks {
 		_, free := r.Cluster.Placement.Servers[d.ID].Space()
 		if !d.Draining {
@@ -175,7 +182,8 @@ func (r *spaceReport) splitFree(u *metav1.UsableSpace) {
 
 // weigh sets replicas and scale, and returns the volumes that have data on the disks, largest first.
 func (r *spaceReport) weigh() []layout.VolumeID {
-	expected, sizes := map[layout.ChunkserverID]uint64{}, map[layout.CopysetID]uint64{}
+	expected := map[layout.ChunkserverID]uint64{}
+	sizes := map[layout.CopysetID]uint64{}
 	for _, c := range r.Cluster.Copysets {
 		sizes[c.Record.ID] = c.Allocated
 		for _, k := range c.Kept {
@@ -189,7 +197,8 @@ func (r *spaceReport) weigh() []layout.VolumeID {
 	for _, d := range r.disks {
 		present[d.ID] = min(float64(dataOf(d))/float64(max(expected[d.ID], 1)), 1)
 	}
-	r.replicas, r.scale = map[layout.CopysetID]float64{}, map[layout.VolumeID]float64{}
+	r.replicas = map[layout.CopysetID]float64{}
+	r.scale = map[layout.VolumeID]float64{}
 	raw := map[layout.VolumeID]float64{}
 	for _, c := range r.Cluster.Copysets {
 		for _, p := range c.Record.Peers {

@@ -27,7 +27,9 @@ type Forecasts struct {
 
 // Observe records the state of the pools; see placement.Forecast.Observe.
 func (f *Forecasts) Observe(p *View, now time.Time) {
-	stored, usable, trash := map[string]uint64{}, placement.UsableSpace(p.Cluster.Placement), p.trashByPool()
+	stored := map[string]uint64{}
+	usable := placement.UsableSpace(p.Cluster.Placement)
+	trash := p.trashByPool()
 	for _, c := range p.Cluster.Copysets {
 		stored[c.Record.Pool] += c.Allocated
 		for _, k := range c.Kept {

@@ -38,7 +38,8 @@ func TestSpaces(t *testing.T) {
 	type on = []layout.ChunkserverID
 	view := spaceView([][2]uint64{{1000, 100}, {1000, 200}, {1000, 849}, {1000, 850}, {0, 0}, {10, 20}, {1000, 1000}},
 		on{1, 2, 3}, on{1, 2, 4}, on{1, 2, 5}, on{6}, on{1, 3, 7})
-	view.Usage, view.Placement.Servers[7].Up = map[layout.VolumeID]uint64{1: 77}, false
+	view.Usage = map[layout.VolumeID]uint64{1: 77}
+	view.Placement.Servers[7].Up = false
 	volume := func(id layout.VolumeID, copysets ...layout.CopysetID) *catalog.VolumeRecord {
 		return &catalog.VolumeRecord{ID: id, ChunkSize: 100, Ranges: []layout.Range{{Chunks: 20, Copysets: copysets}}}
 	}
@@ -68,7 +69,8 @@ func TestPoolFilling(t *testing.T) {
 			used := trash + minute*gib/60
 			disk := [2]uint64{trash + 14*gib, used}
 			cluster := spaceView([][2]uint64{disk, disk, disk}, []layout.ChunkserverID{1, 2, 3})
-			cluster.Copysets[0].Allocated, cluster.Usage = used, map[layout.VolumeID]uint64{1: trash}
+			cluster.Copysets[0].Allocated = used
+			cluster.Usage = map[layout.VolumeID]uint64{1: trash}
 			view := New(cluster, &catalog.View{Trash: []*catalog.VolumeRecord{{ID: 1}}}, 0)
 			forecasts.Observe(view, time.Unix(int64(minute)*60, 0))
 			p := &problems{View: view, m: &Metaserver{Forecasts: &forecasts}}
@@ -88,11 +90,14 @@ func TestSpaceOfSharedFileSystem(t *testing.T) {
 	const k = layout.BlockSize
 	cluster := spaceView([][2]uint64{{700 * k, 101 * k}, {700 * k, 101 * k}, {300 * k, 101 * k}}, []layout.ChunkserverID{1, 2, 3})
 	cluster.Usage = map[layout.VolumeID]uint64{1: 100 * k}
-	cluster.Copysets[0].Allocated, cluster.Copysets[0].Usage = 100*k, cluster.Usage
+	cluster.Copysets[0].Allocated = 100 * k
+	cluster.Copysets[0].Usage = cluster.Usage
 	for i := range cluster.Chunkservers {
 		s := topology.Space{DataFile: 101 * k, Content: 100 * k, RaftLog: 10 * k, Reserved: 21 * k}
 		if i < 2 {
-			s.FileSystem, s.FileSystemSize, s.FileSystemFree = 9, 1000*k, 620*k
+			s.FileSystem = 9
+			s.FileSystemSize = 1000 * k
+			s.FileSystemFree = 620 * k
 			cluster.Placement.Servers[layout.ChunkserverID(i+1)].Shared = 599 * k / 2
 		}
 		cluster.Chunkservers[i].Space = s

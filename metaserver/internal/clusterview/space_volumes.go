@@ -70,7 +70,8 @@ func (r *spaceReport) addVolumes(restored bool) (sum uint64) {
 			parts[row] = append(parts[row], part)
 			continue
 		}
-		h.Content, h.Kept = r.Cluster.Usage[id], r.Cluster.Kept[id].Bytes
+		h.Content = r.Cluster.Usage[id]
+		h.Kept = r.Cluster.Kept[id].Bytes
 		var trash uint64
 		goes, purged := h.Purged(inTrash)
 		if len(purged) > 0 {
@@ -79,7 +80,8 @@ func (r *spaceReport) addVolumes(restored bool) (sum uint64) {
 		bases := r.raw(id, h.Content+h.Kept)
 		if h.Record != nil && !inTrash(h.Record) {
 			bases = max(trash, r.freed(h, func(n uint64) bool { return len(h.Users[n]) > 0 && h.Snapshot(n) == nil }))
-			kept, row := r.raw(id, h.Kept)-bases, rowSnapshots
+			kept := r.raw(id, h.Kept) - bases
+			row := rowSnapshots
 			if len(h.Snapshots) == 0 && !restored {
 				row = rowFreeing
 			}
@@ -92,7 +94,8 @@ func (r *spaceReport) addVolumes(restored bool) (sum uint64) {
 	}
 	for row, all := range parts {
 		for _, p := range all {
-			r.rows[row].Bytes, sum = r.rows[row].GetBytes()+p.bytes, sum+p.bytes
+			r.rows[row].Bytes = r.rows[row].GetBytes() + p.bytes
+			sum += p.bytes
 		}
 		if row != rowFreeing {
 			r.rows[row].Items = spaceItems(all)
@@ -163,7 +166,8 @@ func deleteSnapshot(v *catalog.VolumeRecord, s *snapshots.Record) string {
 func (r *spaceReport) snapshotParts(h *catalog.Holder, all uint64) (parts []spacePart) {
 	together := &metav1.SpaceItem{Frees: r.freed(h, func(n uint64) bool { return h.Snapshot(n) != nil && len(h.Users[n]) == 0 })}
 	if len(h.Snapshots) == 0 {
-		together.Name, together.Frees = "unrecorded snapshots of "+h.Record.Name, all
+		together.Name = "unrecorded snapshots of " + h.Record.Name
+		together.Frees = all
 		together.Commands = []string{"ashlar volume snapshot delete " + h.Record.Name + " --unrecorded"}
 		return []spacePart{{bytes: all, item: func() *metav1.SpaceItem { return together }}}
 	}
@@ -177,7 +181,8 @@ func (r *spaceReport) snapshotParts(h *catalog.Holder, all uint64) (parts []spac
 			parts = append(parts, spacePart{bytes: bytes, item: func() *metav1.SpaceItem { return r.release(item, users) }})
 			continue
 		}
-		together.Commands, unique = append(together.Commands, item.GetCommands()...), unique+bytes
+		together.Commands = append(together.Commands, item.GetCommands()...)
+		unique += bytes
 		single = append(single, spacePart{bytes: bytes, item: func() *metav1.SpaceItem { return item }})
 	}
 	if together.GetFrees() <= 2*unique {
@@ -208,7 +213,8 @@ func baseName(h *catalog.Holder) string {
 }
 
 func (r *spaceReport) baseItem(h *catalog.Holder, bytes uint64) *metav1.SpaceItem {
-	item, trashed := &metav1.SpaceItem{Name: baseName(h), Frees: bytes}, h.Record != nil && inTrash(h.Record)
+	item := &metav1.SpaceItem{Name: baseName(h), Frees: bytes}
+	trashed := h.Record != nil && inTrash(h.Record)
 	if trashed {
 		item.Commands = []string{r.purge(h.Record)}
 	}
@@ -244,7 +250,8 @@ func (r *spaceReport) purge(v *catalog.VolumeRecord) string {
 // release adds the commands that remove the users of a base to its item, and subtracts the data that flattens copy. If
 // nothing is gained, or that data does not fit, it replaces the commands with a note.
 func (r *spaceReport) release(item *metav1.SpaceItem, users []catalog.User) *metav1.SpaceItem {
-	commands, heirs := item.GetCommands(), map[string]*catalog.VolumeRecord{}
+	commands := item.GetCommands()
+	heirs := map[string]*catalog.VolumeRecord{}
 	for _, u := range users {
 		switch {
 		case inTrash(u.Volume):
@@ -266,16 +273,20 @@ func (r *spaceReport) release(item *metav1.SpaceItem, users []catalog.User) *met
 	for id, bytes := range copies {
 		cost += uint64(float64(bytes) * r.replicas[id])
 	}
-	item.Note, item.Frees = "base of "+few(names), item.GetFrees()-min(cost, item.GetFrees())
+	item.Note = "base of " + few(names)
+	item.Frees = item.GetFrees() - min(cost, item.GetFrees())
 	switch short := r.counter.Shortage(copies); {
 	case !known && len(heirs) == 1:
-		item.Note, item.Frees = item.GetNote()+"; a flatten frees only the blocks that have been overwritten", 0
+		item.Note = item.GetNote() + "; a flatten frees only the blocks that have been overwritten"
+		item.Frees = 0
 	case !known || item.GetFrees() == 0:
-		item.Commands, item.Frees = nil, 0
+		item.Commands = nil
+		item.Frees = 0
 		return item
 	case short.Disk != 0:
 		item.Note += fmt.Sprintf("; a flatten first needs %s more on chunkserver %d", about(short.Need-short.Free), short.Disk)
-		item.Commands, item.Frees = nil, 0
+		item.Commands = nil
+		item.Frees = 0
 		return item
 	}
 	for _, name := range names {

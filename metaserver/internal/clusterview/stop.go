@@ -115,7 +115,8 @@ func (p *View) stopMetaservers(m *Metaserver) (out []stopcheck.Daemon) {
 		at := places[[2]string{c.Name, c.Address}]
 		d := stopcheck.Daemon{Name: "metaserver " + c.Name, Machine: p.placeOf(at.machine, c.Address), Last: p.Cluster.Now}
 		if i > 0 && at.machine != nil {
-			d.Last, d.Down = p.lastSeen(at.machine), at.daemon.GetState() != stateUp
+			d.Last = p.lastSeen(at.machine)
+			d.Down = at.daemon.GetState() != stateUp
 		}
 		d.Down = d.Down || i > 0 && slices.ContainsFunc(m.Blocked, func(b Blocked) bool { return b.Name == c.Name })
 		out = append(out, d)

@@ -31,7 +31,8 @@ func (p *View) backlogs() map[topology.TaskID]backlog {
 		if !ok {
 			continue
 		}
-		b, c := out[id], p.copysets[v.Copyset]
+		b := out[id]
+		c := p.copysets[v.Copyset]
 		b.violations = append(b.violations, v)
 		switch {
 		case v.Rule == placement.RuleSurplus:
@@ -79,7 +80,9 @@ func (p *View) transfers() (out []*metav1.Task) {
 			x.SecondsLeft = 0
 		}
 		if len(b.violations) > 0 && b.moves == 0 && !proceeds(b.violations) {
-			t.Error, x.BytesPerSecond, x.SecondsLeft = obstacle(mostUrgent(b.violations)), 0, 0
+			t.Error = obstacle(mostUrgent(b.violations))
+			x.BytesPerSecond = 0
+			x.SecondsLeft = 0
 		}
 		out = append(out, t)
 	}
@@ -96,12 +99,16 @@ func (p *View) transfers() (out []*metav1.Task) {
 // describeDrain fills in the fields of a drain's task that count copysets.
 func describeDrain(t *metav1.Task, c topology.Chunkserver) {
 	total := max(c.DrainCopysets, c.Copysets)
-	t.Subject, t.Done, t.Total, t.StartedUnixMs = fmt.Sprintf("chunkserver %d", c.ID), uint64(total-c.Copysets), uint64(total), c.DrainUnixMs
+	t.Subject = fmt.Sprintf("chunkserver %d", c.ID)
+	t.Done = uint64(total - c.Copysets)
+	t.Total = uint64(total)
+	t.StartedUnixMs = c.DrainUnixMs
 }
 
 // transfer returns the progress of a task.
 func (p *View) transfer(id topology.TaskID) *metav1.Transfer {
-	b, progress := p.work()[id], p.Cluster.Progress[id]
+	b := p.work()[id]
+	progress := p.Cluster.Progress[id]
 	x := &metav1.Transfer{
 		DoneBytes: progress.Done, TotalBytes: progress.Done + b.bytes, BytesPerSecond: progress.Rate, ReplicasLeft: uint32(len(b.violations) + b.moves),
 	}

@@ -77,7 +77,8 @@ func (p *View) unrecorded(out *metav1.ClusterStatusReply) {
 
 // about formats a size in the largest unit in which it is at least 1.
 func about(bytes uint64) string {
-	n, unit := float64(bytes)/(1<<10), 0
+	n := float64(bytes) / (1 << 10)
+	unit := 0
 	units := []string{"KiB", "MiB", "GiB", "TiB", "PiB"}
 	for ; n >= 1<<10 && unit < len(units)-1; unit++ {
 		n /= 1 << 10

@@ -18,7 +18,8 @@ import (
 // EtcdMembers.
 func (p *View) UpgradeCluster(m Metaserver, all []*inventory.Machine) *upgrade.Cluster {
 	out := &upgrade.Cluster{Now: p.Cluster.Now, Level: m.Level}
-	supervised, behind := map[[2]string]bool{}, p.replicasBehind()
+	supervised := map[[2]string]bool{}
+	behind := p.replicasBehind()
 	for _, in := range all {
 		state := p.machines().byID[in.ID]
 		if state == nil || !in.Supervised {
@@ -51,7 +52,8 @@ func upgradeMachine(in *inventory.Machine, state *metav1.Machine) *upgrade.Machi
 		Reporting: in.Processes != nil, TakesOrders: in.Run != "", Installed: in.Installed, Order: in.Order, Running: []string{in.Version},
 	}
 	for _, process := range in.Processes {
-		u.Running, u.Restarts = append(u.Running, cmp.Or(process.Version, in.Version)), u.Restarts+process.Restarts
+		u.Running = append(u.Running, cmp.Or(process.Version, in.Version))
+		u.Restarts += process.Restarts
 		if process.Version != in.Installed.GetVersion() {
 			u.Left++
 		}

@@ -50,7 +50,8 @@ func New(c *topology.View, n *catalog.View, grace time.Duration) *View {
 	}
 	p.violations = sync.OnceValue(p.findViolations)
 	p.work = sync.OnceValue(p.backlogs)
-	p.machines, p.lostPaths = func() *machineIndex { return &machineIndex{} }, func(...uint64) []inventory.LostPath { return nil }
+	p.machines = func() *machineIndex { return &machineIndex{} }
+	p.lostPaths = func(...uint64) []inventory.LostPath { return nil }
 	p.lost = sync.OnceValue(func() []*metav1.LostPath { return p.LostPaths() })
 	for _, s := range c.Chunkservers {
 		p.Servers[s.ID] = s
@@ -102,8 +103,10 @@ func Exported(v *catalog.VolumeRecord) *metav1.Volume {
 // Volume converts a volume to the API message for administrators, with the given paths.
 func (p *View) Volume(v *catalog.VolumeRecord, paths []*catalog.Attachment) *metav1.Volume {
 	out := Exported(v)
-	out.Allocated, out.Labels = p.Cluster.Usage[v.ID], v.Labels
-	out.Snapshots, out.SnapshotBytes = uint32(p.Catalog.Snapshots[v.ID].Ready), p.Cluster.Kept[v.ID].Bytes
+	out.Allocated = p.Cluster.Usage[v.ID]
+	out.Labels = v.Labels
+	out.Snapshots = uint32(p.Catalog.Snapshots[v.ID].Ready)
+	out.SnapshotBytes = p.Cluster.Kept[v.ID].Bytes
 	p.addClone(out, v)
 	addRestore(out, v)
 	out.MappedTo = p.Catalog.Mapped[v.ID]
@@ -270,7 +273,8 @@ func (p *View) Copyset(c topology.Copyset) *metav1.Copyset {
 			NewChunkserver: uint64(op.NewChunkserver), StartedUnixMs: op.StartedUnixMs, Error: op.Error, Stalled: stall(c),
 		}
 		if c.Leader != nil && c.Leader.SnapshotPeer == op.NewPeer {
-			out.Operation.DoneBytes, out.Operation.TotalBytes = c.Leader.SnapshotDone, c.Leader.SnapshotTotal
+			out.Operation.DoneBytes = c.Leader.SnapshotDone
+			out.Operation.TotalBytes = c.Leader.SnapshotTotal
 		}
 	}
 	return out

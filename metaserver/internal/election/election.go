@@ -335,7 +335,8 @@ func (e *Election) observeOnce(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	member, changes := e.o.Etcd.Current(), make(chan struct{}, 1)
+	member := e.o.Etcd.Current()
+	changes := make(chan struct{}, 1)
 	wg.Go(func() {
 		defer close(changes)
 		watch(ctx, member, e.o.Prefix+"/", revision+1, changes)
@@ -363,7 +364,8 @@ func (e *Election) read(ctx context.Context) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	list, first := make([]Candidate, 0, len(r.Kvs)), int64(0)
+	list := make([]Candidate, 0, len(r.Kvs))
+	first := int64(0)
 	for i, kv := range r.Kvs {
 		if i == 0 {
 			first = kv.CreateRevision
@@ -380,7 +382,8 @@ func (e *Election) read(ctx context.Context) (int64, error) {
 func (e *Election) set(list []Candidate, first int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.mu.candidates, e.mu.read = list, time.Now()
+	e.mu.candidates = list
+	e.mu.read = time.Now()
 	if e.mu.first != first {
 		e.mu.first = first
 		close(e.mu.changed)

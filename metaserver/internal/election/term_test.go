@@ -10,7 +10,8 @@ import (
 
 // testTerm returns a term whose short lease of one second was last renewed at the given time.
 func testTerm(sent time.Time) (*Term, *lease) {
-	term, short := &Term{long: &lease{ttl: longTTL}, lost: make(chan struct{})}, &lease{ttl: time.Second}
+	term := &Term{long: &lease{ttl: longTTL}, lost: make(chan struct{})}
+	short := &lease{ttl: time.Second}
 	term.long.renewed(time.Now())
 	short.renewed(sent)
 	term.setShort(short)

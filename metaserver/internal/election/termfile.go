@@ -132,7 +132,8 @@ func (l *TermFile) read() error {
 		return nil //nolint:nilerr // an unreadable file counts as missing
 	}
 	if p, n, err := decodeNote(b); err == nil && p == l.here {
-		l.former, l.known = n, true
+		l.former = n
+		l.known = true
 	}
 	return nil
 }

@@ -46,7 +46,8 @@ func (m *Client) Endpoints() []string { return m.members.Load().endpoints }
 
 // New returns a Client with one connection per endpoint. Each connects on its first call.
 func New(o Options) (*Client, error) {
-	m, all := &Client{o: o, problem: problem{log: o.Log}}, &members{endpoints: o.Endpoints}
+	m := &Client{o: o, problem: problem{log: o.Log}}
+	all := &members{endpoints: o.Endpoints}
 	m.members.Store(all)
 	for _, e := range o.Endpoints {
 		c, err := m.connect(&o, e)

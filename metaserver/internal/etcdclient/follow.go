@@ -104,7 +104,8 @@ func (m *Client) survey(ctx context.Context, rotation *etcdwire.Rotation) {
 	}
 	led := slices.ContainsFunc(states, func(s *metav1.EtcdState) bool { return s.GetLeader() != 0 && s.GetClusterId() == b.best.GetClusterId() })
 	if led {
-		b.leaderless, b.problem = time.Time{}, nil
+		b.leaderless = time.Time{}
+		b.problem = nil
 	} else {
 		b.leaderless = cmp.Or(b.leaderless, time.Now())
 		b.problem = noQuorum(b.best, states, time.Since(b.leaderless) > leaderWait)
@@ -131,7 +132,8 @@ func voterAddresses(best *metav1.EtcdState, states []*metav1.EtcdState) (out []s
 
 // use replaces the endpoints, unless there are none. Calls stay with the current member if it remains.
 func (m *Client) use(endpoints []string) {
-	old, next := m.members.Load(), &members{endpoints: endpoints}
+	old := m.members.Load()
+	next := &members{endpoints: endpoints}
 	if len(endpoints) == 0 || slices.Equal(old.endpoints, endpoints) {
 		return
 	}

@@ -58,7 +58,9 @@ func TestVoterAddresses(t *testing.T) {
 
 // TestUseKeepsTheCurrentMember: a change of the voters does not move calls to a member that may be down.
 func TestUseKeepsTheCurrentMember(t *testing.T) {
-	a, b, c := "127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"
+	a := "127.0.0.1:1"
+	b := "127.0.0.1:2"
+	c := "127.0.0.1:3"
 	m := must(New(Options{Endpoints: []string{b}, Log: zap.NewNop()}))(t)
 	defer m.Close()
 	first := m.Current()

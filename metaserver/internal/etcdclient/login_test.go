@@ -41,9 +41,12 @@ func TestUserWithoutRoot(t *testing.T) {
 	setup := must(put(t, o))(t).Current()
 	lease := must(setup.Grant(t.Context(), 600))(t).ID
 	addUsers(t, setup)
-	o.User, o.PasswordFile = "root", text(t, "root's")
+	o.PasswordFile = text(t, "root's")
+	o.User = "root"
 	root := must(put(t, o))(t).Current()
-	o.User, o.PasswordFile, o.Log = "ashlar", text(t, "secret 1 "), zap.NewNop()
+	o.PasswordFile = text(t, "secret 1 ")
+	o.User = "ashlar"
+	o.Log = zap.NewNop()
 	m := must(New(o))(t)
 	defer m.Close()
 	renew := func() error {

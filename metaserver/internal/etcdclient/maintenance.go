@@ -176,9 +176,12 @@ func (u *Maintainer) poll(ctx context.Context) int64 {
 			m.Silent = m.missed >= silentAfter
 			continue
 		}
-		m.missed, m.Silent, m.Responded = 0, false, time.Now()
+		m.missed = 0
+		m.Silent = false
+		m.Responded = time.Now()
 		m.Size, m.InUse = r.DbSize, r.DbSizeInUse
-		m.Quota, m.QuotaGuessed = defaultQuota, r.DbSizeQuota == 0
+		m.Quota = defaultQuota
+		m.QuotaGuessed = r.DbSizeQuota == 0
 		if r.DbSizeQuota > 0 {
 			m.Quota = r.DbSizeQuota
 		}
@@ -254,14 +257,17 @@ func (u *Maintainer) compact(ctx context.Context, now time.Time, revision int64)
 		u.inUse = inUse
 	}
 	if n := len(u.marks); revision < u.compacted || n > 0 && revision < u.marks[n-1].revision { // etcd was restored from a backup
-		u.compacted, u.marks = 0, nil
+		u.compacted = 0
+		u.marks = nil
 	}
 	upTo := int64(0)
 	for len(u.marks) > 0 && now.Sub(u.marks[0].at) >= historyKept && now.After(u.resting) {
-		upTo, u.marks = u.marks[0].revision, u.marks[1:]
+		upTo = u.marks[0].revision
+		u.marks = u.marks[1:]
 	}
 	if inUse-u.inUse > compactGrowth || full {
-		upTo, u.inUse = revision, 0
+		upTo = revision
+		u.inUse = 0
 		u.marks = nil
 	}
 	if n := len(u.marks); n == 0 || now.Sub(u.marks[n-1].at) >= historyKept/5 {
@@ -291,7 +297,9 @@ func (u *Maintainer) freeSpace(ctx context.Context, now time.Time) {
 	u.mu.Lock()
 	full := !u.full.IsZero() && now.Sub(u.full) >= fullFor
 	u.mu.Unlock()
-	large, helps, guessed := false, true, false
+	large := false
+	helps := true
+	guessed := false
 	for _, m := range members {
 		large = large || m.Full() >= largePercent
 		guessed = guessed || m.QuotaGuessed

@@ -40,7 +40,8 @@ func (u *Maintainer) afterCompact(ctx context.Context, now time.Time, revision i
 		}
 		r.overdue = !u.gone(ctx, 1) || now.Sub(r.wanted.at) >= autoCompactMax
 	case err == nil || errors.Is(err, rpctypes.ErrCompacted):
-		r.wanted, r.overdue = revisionMark{}, false
+		r.wanted = revisionMark{}
+		r.overdue = false
 	}
 }
 

@@ -66,7 +66,8 @@ func (e *oldEtcd) AlarmDisarm(context.Context, *clientv3.AlarmMember) (*clientv3
 // below or above the default.
 func TestUnknownQuota(t *testing.T) {
 	for _, e := range []*oldEtcd{{size: 2 << 20, inUse: 1 << 10}, {size: 8 << 30, inUse: 3 << 30}} {
-		e.revision, e.full = 10, true
+		e.revision = 10
+		e.full = true
 		u := NewMaintainer(e, fixed("a"), "record", zap.NewNop())
 		u.poll(t.Context())
 		if all, _ := u.Members(); !all[0].QuotaGuessed || all[0].Quota != e.size {
@@ -94,7 +95,8 @@ func TestDefragmentationDenied(t *testing.T) {
 // TestCompactionDenied: a user without the role root is reported, unless etcd compacts itself and has free space.
 func TestCompactionDenied(t *testing.T) {
 	e := &oldEtcd{size: 1 << 20, revision: 10, denial: rpctypes.ErrPermissionDenied}
-	u, now := NewMaintainer(e, fixed("a"), "record", zap.NewNop()), time.Now()
+	u := NewMaintainer(e, fixed("a"), "record", zap.NewNop())
+	now := time.Now()
 	u.compact(t.Context(), now, e.revision)
 	for _, step := range []struct {
 		name   string
@@ -111,7 +113,8 @@ func TestCompactionDenied(t *testing.T) {
 		{"the user has the role root", pollEvery, func() { e.denial = nil }, false},
 	} {
 		step.change()
-		now, e.revision = now.Add(step.after), e.revision+10
+		now = now.Add(step.after)
+		e.revision += 10
 		u.compact(t.Context(), now, u.poll(t.Context()))
 		u.reportDenied()
 		if all, _ := u.Members(); all[0].Denied != step.want {

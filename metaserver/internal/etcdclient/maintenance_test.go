@@ -20,10 +20,15 @@ import (
 func start(t *testing.T, quota int64) (*Maintainer, *clientv3.Client) {
 	t.Helper()
 	cfg := embed.NewConfig()
-	cfg.Dir, cfg.QuotaBackendBytes, cfg.UnsafeNoFsync = t.TempDir(), quota, true
-	client, peer := url.URL{Scheme: "http", Host: freeport.Address(t)}, url.URL{Scheme: "http", Host: freeport.Address(t)}
-	cfg.ListenClientUrls, cfg.AdvertiseClientUrls = []url.URL{client}, []url.URL{client}
-	cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = []url.URL{peer}, []url.URL{peer}
+	cfg.Dir = t.TempDir()
+	cfg.QuotaBackendBytes = quota
+	cfg.UnsafeNoFsync = true
+	client := url.URL{Scheme: "http", Host: freeport.Address(t)}
+	peer := url.URL{Scheme: "http", Host: freeport.Address(t)}
+	cfg.ListenClientUrls = []url.URL{client}
+	cfg.AdvertiseClientUrls = []url.URL{client}
+	cfg.ListenPeerUrls = []url.URL{peer}
+	cfg.AdvertisePeerUrls = []url.URL{peer}
 	cfg.InitialCluster = cfg.InitialClusterFromName(cfg.Name)
 	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.NewNop())
 	e, err := embed.StartEtcd(cfg)
@@ -117,7 +122,8 @@ func (c *compactions) Compact(_ context.Context, revision int64, _ ...clientv3.C
 // TestRestored: an etcd that was restored from a backup, with lower revisions, is compacted as before.
 func TestRestored(t *testing.T) {
 	c := &compactions{}
-	u, now := NewMaintainer(c, fixed("a"), "record", zap.NewNop()), time.Now()
+	u := NewMaintainer(c, fixed("a"), "record", zap.NewNop())
+	now := time.Now()
 	for _, first := range []int64{1000, 10, 500} {
 		c.last = 0
 		for i := range int64(3) {

@@ -130,7 +130,8 @@ func readText(key, path string) ([]byte, error) {
 	if err != nil {
 		return nil, configs.Errorf(key, "%v", err)
 	}
-	little, big := bytes.HasPrefix(b, []byte{0xff, 0xfe}), bytes.HasPrefix(b, []byte{0xfe, 0xff})
+	little := bytes.HasPrefix(b, []byte{0xff, 0xfe})
+	big := bytes.HasPrefix(b, []byte{0xfe, 0xff})
 	if !little && !big {
 		return bytes.TrimPrefix(b, []byte("\ufeff")), nil
 	}

@@ -100,7 +100,8 @@ func startEtcd(t *testing.T, ca *authority) (address string) {
 	cfg.TickMs = 20
 	cfg.ElectionMs = 200
 	cfg.ClientTLSInfo.CertFile, cfg.ClientTLSInfo.KeyFile = ca.sign("etcd", time.Hour)
-	cfg.ClientTLSInfo.TrustedCAFile, cfg.ClientTLSInfo.ClientCertAuth = ca.file, true
+	cfg.ClientTLSInfo.TrustedCAFile = ca.file
+	cfg.ClientTLSInfo.ClientCertAuth = true
 	cfg.BcryptCost = 4 // the least, for speed
 	e := must(embed.StartEtcd(cfg))(t)
 	t.Cleanup(e.Close)
@@ -163,7 +164,8 @@ func TestEtcdOfYourOwn(t *testing.T) {
 		t.Fatal(err)
 	}
 	addUsers(t, m.Current())
-	o.User, o.PasswordFile = "ashlar", text(t, "\ufeffsecret 1 \r\n")
+	o.PasswordFile = text(t, "\ufeffsecret 1 \r\n")
+	o.User = "ashlar"
 	m, err = put(t, o)
 	if err != nil {
 		t.Fatal(err)
@@ -174,16 +176,19 @@ func TestEtcdOfYourOwn(t *testing.T) {
 		change func(*Options)
 		want   string
 	}{
-		"good":                       {func(*Options) {}, ""},
-		"without a scheme":           {func(o *Options) { o.Endpoints = []string{address} }, ""},
-		"wrong authority":            {func(o *Options) { o.CA = stranger.file }, "does not contain that authority"},
-		"no authority":               {func(o *Options) { o.CA = "" }, "set etcd-ca"},
-		"wrong name":                 {func(o *Options) { o.Endpoints = []string{"https://localhost:" + port} }, "use a name from the certificate"},
-		"no certificate":             {func(o *Options) { o.Cert, o.Key = "", "" }, "set etcd-cert and etcd-key"},
-		"certificate of a stranger":  {func(o *Options) { o.Cert, o.Key = foreignCert, foreignKey }, "rejects the certificate"},
-		"no user":                    {func(o *Options) { o.User, o.PasswordFile = "", "" }, "set etcd-user"},
-		"wrong password":             {func(o *Options) { o.PasswordFile = text(t, "secret 1") }, "rejects the user ashlar"},
-		"user without rights":        {func(o *Options) { o.User, o.PasswordFile = "other", text(t, "x") }, "grant-permission"},
+		"good":                      {func(*Options) {}, ""},
+		"without a scheme":          {func(o *Options) { o.Endpoints = []string{address} }, ""},
+		"wrong authority":           {func(o *Options) { o.CA = stranger.file }, "does not contain that authority"},
+		"no authority":              {func(o *Options) { o.CA = "" }, "set etcd-ca"},
+		"wrong name":                {func(o *Options) { o.Endpoints = []string{"https://localhost:" + port} }, "use a name from the certificate"},
+		"no certificate":            {func(o *Options) { o.Cert, o.Key = "", "" }, "set etcd-cert and etcd-key"},
+		"certificate of a stranger": {func(o *Options) { o.Cert, o.Key = foreignCert, foreignKey }, "rejects the certificate"},
+		"no user":                   {func(o *Options) { o.User, o.PasswordFile = "", "" }, "set etcd-user"},
+		"wrong password":            {func(o *Options) { o.PasswordFile = text(t, "secret 1") }, "rejects the user ashlar"},
+		"user without rights": {func(o *Options) {
+			o.PasswordFile = text(t, "x")
+			o.User = "other"
+		}, "grant-permission"},
 		"user that etcd has not got": {func(o *Options) { o.User = "nobody" }, "rejects the user nobody"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -204,7 +209,8 @@ func TestEtcdOfYourOwn(t *testing.T) {
 
 	t.Run("new password", func(t *testing.T) { // the client of before goes on with the new content of the file
 		root := o
-		root.User, root.PasswordFile = "root", text(t, "root's")
+		root.PasswordFile = text(t, "root's")
+		root.User = "root"
 		r, err := put(t, root)
 		if err != nil {
 			t.Fatal(err)

@@ -146,7 +146,8 @@ func (c *Controller) observe(ctx context.Context) (*observation, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.now, o.cluster = time.Now(), list.Header.GetClusterId()
+	o.now = time.Now()
+	o.cluster = list.Header.GetClusterId()
 	for _, m := range list.Members {
 		name := etcdwire.NameOf(m.GetPeerURLs())
 		if name == "" {
@@ -162,9 +163,11 @@ func (c *Controller) observe(ctx context.Context) (*observation, error) {
 
 // ask returns the states of the members' daemons, and of the other daemons that are offered.
 func (c *Controller) ask(ctx context.Context, machines []Machine) []*metav1.EtcdState {
-	always, members := etcdwire.Addresses(c.o.Etcd.Members()), map[string]bool{}
+	always := etcdwire.Addresses(c.o.Etcd.Members())
+	members := map[string]bool{}
 	for _, m := range c.Members() {
-		always, members[m.Machine] = append(always, m.Address), true
+		always = append(always, m.Address)
+		members[m.Machine] = true
 	}
 	var others []string
 	for _, m := range machines {

@@ -167,7 +167,8 @@ func promote(v *View) Step {
 
 // addsZone reports whether three healthy voters that share a zone would gain one by a member in zone.
 func (v *View) addsZone(zone string) bool {
-	voters, zones := v.voters(), map[string]bool{}
+	voters := v.voters()
+	zones := map[string]bool{}
 	for _, m := range voters {
 		if !m.Healthy || m.Gone || m.Expected || m.Zone == "" {
 			return false

@@ -138,7 +138,9 @@ func (w *world) fail(format string, args ...any) {
 
 func (w *world) wipe(h *host) {
 	w.next++
-	h.name, h.phase, h.id = fmt.Sprintf("%s-%d", h.ID, w.next), etcdwire.Idle, 0
+	h.name = fmt.Sprintf("%s-%d", h.ID, w.next)
+	h.phase = etcdwire.Idle
+	h.id = 0
 }
 
 func (w *world) addHost() *host {
@@ -209,7 +211,8 @@ func (w *world) round(lossy bool) bool {
 	}
 	o := w.observe()
 	w.view = w.observer.view(o)
-	requests, step := o.requests(w.view), Decide(w.view)
+	requests := o.requests(w.view)
+	step := Decide(w.view)
 	for _, h := range w.hosts {
 		if q := requests[h.ID]; q != nil && (!lossy || w.rand.IntN(3) > 0) {
 			w.deliver(h, q)
@@ -240,7 +243,10 @@ func (w *world) deliver(h *host, q *metav1.EtcdRequest) {
 	case w.started[m.GetId()] || !m.GetLearner():
 		w.fail("%s starts with an empty log as %v", h.name, m)
 	default:
-		h.phase, h.id, m.MachineId, w.started[m.GetId()] = etcdwire.Member, m.GetId(), h.ID, true
+		h.phase = etcdwire.Member
+		h.id = m.GetId()
+		m.MachineId = h.ID
+		w.started[m.GetId()] = true
 	}
 }
 
@@ -305,7 +311,8 @@ func (w *world) disturb() {
 
 // couldRecover reports whether there would be a quorum if all machines were up.
 func (w *world) couldRecover() bool {
-	voters, intact := etcdwire.Voters(w.members), 0
+	voters := etcdwire.Voters(w.members)
+	intact := 0
 	for _, m := range voters {
 		if slices.ContainsFunc(w.hosts, func(h *host) bool { return !h.removed && h.id == m.GetId() }) {
 			intact++
@@ -353,7 +360,9 @@ func (w *world) settle() {
 		h.Draining = false
 	}
 	w.rest()
-	staying, zones, used := 0, map[string]bool{}, map[string]bool{}
+	staying := 0
+	zones := map[string]bool{}
+	used := map[string]bool{}
 	for _, h := range w.hosts {
 		if !h.removed {
 			staying++
@@ -385,7 +394,9 @@ func TestRandomEvents(t *testing.T) {
 		w := &world{T: t, rand: rand.New(rand.NewPCG(seed, 0)), now: time.Unix(1, 0), started: map[uint64]bool{}}
 		w.log("seed %d", seed)
 		h := w.addHost()
-		h.phase, h.id, w.next = etcdwire.Member, 100, 100
+		h.phase = etcdwire.Member
+		h.id = 100
+		w.next = 100
 		w.members = []*metav1.EtcdPeer{{Name: h.name, Id: h.id, MachineId: h.ID}}
 		for range w.rand.IntN(3) {
 			w.addHost()

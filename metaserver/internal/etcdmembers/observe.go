@@ -82,7 +82,9 @@ func (o *observation) own(name string) *metav1.EtcdState {
 
 // view returns the View of an observation that has a leader.
 func (b *observer) view(o *observation) *View {
-	v, known, down := &View{Machines: len(o.machines), At: o.now}, map[string]*metav1.EtcdPeer{}, map[string]time.Time{}
+	v := &View{Machines: len(o.machines), At: o.now}
+	known := map[string]*metav1.EtcdPeer{}
+	down := map[string]time.Time{}
 	for _, e := range o.members {
 		known[e.GetName()] = b.locate(o, e.GetName())
 		m := o.member(e, known[e.GetName()])
@@ -130,7 +132,8 @@ func (b *observer) locate(o *observation, name string) *metav1.EtcdPeer {
 }
 
 func (o *observation) member(e, at *metav1.EtcdPeer) Member {
-	leader, s := o.leader(), o.own(e.GetName())
+	leader := o.leader()
+	s := o.own(e.GetName())
 	machine, _ := o.machine(at.GetMachineId())
 	m := Member{
 		Name: e.GetName(), ID: e.GetId(), Learner: e.GetLearner(), Leader: e.GetId() == leader.GetLeader(),
@@ -165,7 +168,8 @@ func (o *observation) spares(v *View) (out []Spare) {
 // requests returns what to send to the daemons, by address: assignments for learners that have not started, and the
 // retirement of directories that are not in the membership.
 func (o *observation) requests(v *View) map[string]*metav1.EtcdRequest {
-	out, generation := map[string]*metav1.EtcdRequest{}, o.leader().GetGeneration()
+	out := map[string]*metav1.EtcdRequest{}
+	generation := o.leader().GetGeneration()
 	self := o.leader().GetSelf()
 	if generation == etcdwire.Unrestored { // a term has begun, so it has the metadata
 		return map[string]*metav1.EtcdRequest{self.GetAddress(): {Restored: self.GetName()}}

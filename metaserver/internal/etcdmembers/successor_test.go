@@ -13,7 +13,8 @@ func TestAwaitsSuccessor(t *testing.T) {
 		"down":        {Member{}, false},
 		"leaving":     {Member{Responds: true, Gone: true}, false},
 	} {
-		c.learner.Machine, c.learner.Learner = "b", true
+		c.learner.Machine = "b"
+		c.learner.Learner = true
 		v := View{Members: []Member{{Machine: "a", Healthy: true, Responds: true}, c.learner}}
 		if got := v.awaitsSuccessor("a"); got != c.want {
 			t.Errorf("%s: %t", name, got)

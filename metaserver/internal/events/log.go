@@ -141,7 +141,9 @@ func (l *Log) load(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	recent := l.mu.entries
-	l.mu.history, l.mu.obsolete, l.mu.last = newHistory(), damaged, 0
+	l.mu.history = newHistory()
+	l.mu.obsolete = damaged
+	l.mu.last = 0
 	for _, e := range stored {
 		l.addLocked(e)
 	}
@@ -194,7 +196,8 @@ func (l *Log) nextBatch() (*metastore.Batch, func(error)) {
 	for i := 0; l.mu.unstored && i < len(l.mu.entries) && b.Len() < metastore.BatchMax; i++ {
 		if e := l.mu.entries[i]; !e.stored {
 			b.Put(table, key(e.ID), e.Event)
-			e.stored, written = true, append(written, e)
+			written = append(written, e)
+			e.stored = true
 		}
 	}
 	l.mu.unstored = b.Len() == metastore.BatchMax

@@ -107,7 +107,8 @@ func TestBurst(t *testing.T) {
 		l.Record(Event{Kind: Alarm, Severity: Warning, Subject: "machine-down", Machine: "m1", Text: "a"})
 		l.Record(Event{Kind: Daemon, Severity: Warning, Subject: "gateway m1", Machine: "m1", Text: "b"})
 		time.Sleep(summaryAfter + time.Second)
-		total, all := 0, list(t, l, Filter{})
+		total := 0
+		all := list(t, l, Filter{})
 		for _, e := range all {
 			total += int(max(e.Omitted, 1))
 		}
@@ -147,7 +148,8 @@ func TestCapacity(t *testing.T) {
 				if err := l.Flush(t.Context()); err != nil {
 					t.Fatal(err)
 				}
-				records, bytes := store.Table(table), 0
+				records := store.Table(table)
+				bytes := 0
 				for _, r := range records {
 					bytes += len(r)
 				}

@@ -70,7 +70,8 @@ func newLimiter() limiter {
 
 // admit reports whether an event is within the limits, and counts it as omitted otherwise.
 func (l *limiter) admit(e *Event, now time.Time) bool {
-	s, c := e.source(), class{e.Kind, e.Severity}
+	s := e.source()
+	c := class{e.Kind, e.Severity}
 	switch {
 	case s.subject != "" && !l.sources.has(s, sourceRate, now):
 	case !l.classes.has(c, classRate, now):

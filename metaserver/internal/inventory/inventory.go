@@ -67,7 +67,9 @@ func Open(ctx context.Context, o Options) (*Inventory, error) {
 		o.Now = time.Now
 	}
 	v := &Inventory{o: o, began: o.Now(), w: metastore.NewWriter(o.Store, func() {})}
-	v.mu.RWMutex, v.mu.stored, v.mu.supervisors = &v.w.RWMutex, map[string]*Record{}, map[string]*supervisor{}
+	v.mu.RWMutex = &v.w.RWMutex
+	v.mu.stored = map[string]*Record{}
+	v.mu.supervisors = map[string]*supervisor{}
 	v.mu.orders, v.Paths = map[string]*metav1.MachineOrder{}, newPaths(o)
 	return v, cmp.Or(v.Paths.load(ctx), metastore.LoadAll(ctx, o.Store, machineTable, func(id string, r *Record) error {
 		v.mu.stored[id] = r

@@ -121,7 +121,8 @@ func (v *Inventory) Machines() []*Machine {
 // of its daemons, or zero.
 func (v *Inventory) describe(m *Machine, seen, now time.Time) {
 	v.mu.RLock()
-	stored, s := v.mu.stored[m.ID], v.mu.supervisors[m.ID]
+	stored := v.mu.stored[m.ID]
+	s := v.mu.supervisors[m.ID]
 	v.mu.RUnlock()
 	m.Record = *cmp.Or(stored, &Record{})
 	reported := v.began
@@ -130,14 +131,22 @@ func (v *Inventory) describe(m *Machine, seen, now time.Time) {
 		if reported.After(seen) {
 			seen = reported
 		}
-		m.Supervised, m.Address, m.Zone, m.Version, m.ConsoleURL, m.Daemons = true, s.GetAddress(), s.GetZone(), s.GetVersion(), s.GetConsoleUrl(), nil
+		m.Supervised = true
+		m.Address = s.GetAddress()
+		m.Zone = s.GetZone()
+		m.Version = s.GetVersion()
+		m.ConsoleURL = s.GetConsoleUrl()
+		m.Daemons = nil
 		for _, d := range s.GetDaemons() {
 			m.Daemons = append(m.Daemons, Daemon{d.GetRole(), d.GetAddress(), d.GetDir()})
 		}
 	}
 	if s != nil && now.Sub(s.At) <= reportLife {
-		m.Processes, m.ConfigError = s.processes(now), s.GetConfigError()
-		m.Installed, m.Order, m.Run = s.GetInstalled(), s.GetOrder(), s.GetRun()
+		m.Processes = s.processes(now)
+		m.ConfigError = s.GetConfigError()
+		m.Installed = s.GetInstalled()
+		m.Order = s.GetOrder()
+		m.Run = s.GetRun()
 	}
 	m.Heard, m.Silent = !seen.IsZero(), now.Sub(cmp.Or(seen, v.began))
 	if !m.Heard {
@@ -203,7 +212,8 @@ func assignMetaservers(all []*Machine, candidates []election.Candidate) {
 // storeMachines stores the records that have changed, and deletes those of machines that are gone.
 func (v *Inventory) storeMachines(ctx context.Context) error {
 	return v.w.Update(ctx, func(x *metastore.Tx) error {
-		all, now := v.Machines(), v.o.Now()
+		all := v.Machines()
+		now := v.o.Now()
 		every := max(refreshEvery, time.Duration(len(all))*refreshEach)
 		known := map[string]bool{}
 		for _, m := range all {

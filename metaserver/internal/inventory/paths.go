@@ -52,7 +52,9 @@ type Paths struct {
 
 func newPaths(o Options) *Paths {
 	p := &Paths{o: o}
-	p.mu.gateways, p.mu.logins, p.mu.changed = map[Login][]uint64{}, map[uint64]map[Login]bool{}, map[Login]struct{}{}
+	p.mu.gateways = map[Login][]uint64{}
+	p.mu.logins = map[uint64]map[Login]bool{}
+	p.mu.changed = map[Login]struct{}{}
 	return p
 }
 
@@ -77,7 +79,8 @@ func (p *Paths) addLocked(l Login, gateway uint64) {
 	}
 	p.mu.logins[gateway][l] = false
 	if at, has := slices.BinarySearch(old, gateway); !has {
-		p.mu.gateways[l], p.mu.changed[l] = slices.Insert(slices.Clone(old), at, gateway), struct{}{}
+		p.mu.gateways[l] = slices.Insert(slices.Clone(old), at, gateway)
+		p.mu.changed[l] = struct{}{}
 	}
 }
 
@@ -169,7 +172,9 @@ func (p *Paths) Lost(stopping ...uint64) (out []LostPath) {
 
 // store stores one transaction of changed records. Calls must not overlap.
 func (p *Paths) store(ctx context.Context) error {
-	serving, x, taken := p.o.Gateways(), &metastore.Tx{}, map[Login]struct{}{}
+	serving := p.o.Gateways()
+	x := &metastore.Tx{}
+	taken := map[Login]struct{}{}
 	p.mu.Lock()
 	p.pruneLocked(serving)
 	for l := range p.mu.changed {

@@ -71,7 +71,8 @@ func (h history) next(d *metav1.DaemonStatus, now time.Time) history {
 	if exited && h.running {
 		h.crashes = append(slices.Clone(h.crashes[max(len(h.crashes)-crashesMax+1, 0):]), now)
 	}
-	h.running, h.restarts = d.GetState() == Running, d.GetRestarts()
+	h.running = d.GetState() == Running
+	h.restarts = d.GetRestarts()
 	switch {
 	case h.running || d.GetState() == Stopped:
 		h.failed = time.Time{}

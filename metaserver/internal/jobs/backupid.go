@@ -18,7 +18,8 @@ func idAfter(last string, now time.Time) string {
 	}
 	suffix += 1 + rand.Uint64N(1<<12)
 	if suffix >= backuporder.IDSuffixes {
-		t, suffix = t.Add(time.Second), suffix-backuporder.IDSuffixes
+		t = t.Add(time.Second)
+		suffix -= backuporder.IDSuffixes
 	}
 	return backuporder.FormatID(t, suffix)
 }

@@ -132,7 +132,8 @@ func (e *Engine) assign(r *metav1.ClaimWorkRequest) (c *claim, a *metav1.Assignm
 	}
 	var in *repository
 	if q := e.nextQuestionLocked(w, r); q != nil {
-		c, in = &claim{Claim: Claim{Step: metav1.WorkStep_WORK_STEP_SINGLE}, question: q}, q.in
+		c = &claim{Claim: Claim{Step: metav1.WorkStep_WORK_STEP_SINGLE}, question: q}
+		in = q.in
 	} else {
 		c = e.nextStepLocked(w, r)
 		if c != nil {
@@ -142,17 +143,24 @@ func (e *Engine) assign(r *metav1.ClaimWorkRequest) (c *claim, a *metav1.Assignm
 		}
 	}
 	e.mu.lastClaim++
-	c.ID, c.Worker, c.run, c.renewed, c.moved = e.mu.lastClaim, w.Name, r.GetWorker().GetRun(), e.o.Now(), e.o.Now()
+	c.ID = e.mu.lastClaim
+	c.run = r.GetWorker().GetRun()
+	c.Worker = w.Name
+	c.renewed = e.o.Now()
+	c.moved = e.o.Now()
 	e.mu.claims[c.ID] = c
 	a = &metav1.Assignment{
 		Claim: c.ID, Cluster: e.o.Cluster, Repository: in.Name, RepositoryId: in.ID, Access: in.access, ReadOnly: in.ReadOnly, Step: c.Step,
 	}
 	if c.question != nil {
-		c.question.claim, a.Spec = c, c.question.spec
+		c.question.claim = c
+		a.Spec = c.question.spec
 		return c, a, e.mu.work
 	}
-	s, p := c.state, &c.state.parts[c.Part]
-	s.claims[c.ID], s.lastClaim = c, c.ID
+	s := c.state
+	p := &c.state.parts[c.Part]
+	s.claims[c.ID] = c
+	s.lastClaim = c.ID
 	s.specs++
 	if c.Step == metav1.WorkStep_WORK_STEP_SLICE {
 		c.Slice, p.queue = p.queue[0], p.queue[1:]
@@ -160,7 +168,9 @@ func (e *Engine) assign(r *metav1.ClaimWorkRequest) (c *claim, a *metav1.Assignm
 	} else {
 		p.claimed = true
 	}
-	a.Job, a.Plan, a.Slice = c.Job.ID, p.plan, c.Slice
+	a.Job = c.Job.ID
+	a.Plan = p.plan
+	a.Slice = c.Slice
 	if c.Step == metav1.WorkStep_WORK_STEP_FINISH {
 		a.Slices = p.sliceResults()
 	}
@@ -185,7 +195,9 @@ func (e *Engine) specify(ctx context.Context, c *claim, a *metav1.Assignment) bo
 		e.releaseLocked(c)
 		return false
 	}
-	a.Spec, c.state.waiting, c.state.retry = spec, "", backoff{}
+	a.Spec = spec
+	c.state.waiting = ""
+	c.state.retry = backoff{}
 	return true
 }
 
@@ -207,8 +219,10 @@ func (e *Engine) nextStepLocked(w *worker, r *metav1.ClaimWorkRequest) *claim {
 }
 
 func (e *Engine) compareLocked(a, b *claim) int {
-	x, y := a.state, b.state
-	sliceA, sliceB := a.Step == metav1.WorkStep_WORK_STEP_SLICE, b.Step == metav1.WorkStep_WORK_STEP_SLICE
+	x := a.state
+	y := b.state
+	sliceA := a.Step == metav1.WorkStep_WORK_STEP_SLICE
+	sliceB := b.Step == metav1.WorkStep_WORK_STEP_SLICE
 	if sliceA && sliceB && e.mu.slices%2 == 0 {
 		return cmp.Compare(x.total-x.finished.Done, y.total-y.finished.Done)
 	}
@@ -217,7 +231,9 @@ func (e *Engine) compareLocked(a, b *claim) int {
 
 // runnableLocked reports whether a worker may get a step of a job now.
 func (e *Engine) runnableLocked(s *state, w *worker) bool {
-	k, in, now := e.kinds[s.job.Kind], e.Repositories.all[s.job.Repository], e.o.Now()
+	k := e.kinds[s.job.Kind]
+	in := e.Repositories.all[s.job.Repository]
+	now := e.o.Now()
 	switch {
 	case !e.mu.ready || k == nil || in == nil || in.access == nil || !s.job.Prepared || s.job.Outcome != "" || s.verdict.outcome != "":
 		return false

@@ -103,7 +103,9 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 	e := &Engine{o: o, level: o.Store.Level(), began: o.Now(), kinds: map[string]*Kind{}, kick: make(chan struct{}, 1)}
 	e.Repositories = &Repositories{e: e, all: map[string]*repository{}}
 	e.Workers = &Workers{e: e, all: map[string]*worker{}}
-	e.mu.claims, e.mu.lastClaim, e.mu.work = map[uint64]*claim{}, o.Term<<32, make(chan struct{})
+	e.mu.claims = map[uint64]*claim{}
+	e.mu.lastClaim = o.Term << 32
+	e.mu.work = make(chan struct{})
 	var err error
 	if e.ids, err = metastore.LoadIDs(ctx, o.Store, "jobs", ids{Job: 1}); err != nil {
 		return nil, err

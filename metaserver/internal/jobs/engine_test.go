@@ -33,7 +33,8 @@ func TestFailoverAtEachStep(t *testing.T) {
 			}
 			a := w.claim("w")
 			w.finish("w", stale, &metav1.WorkResult{Slice: []byte("stale"), Plan: []byte("stale")})
-			volume, result := a.GetSpec().GetPrune().GetFamily(), planOf(2)
+			volume := a.GetSpec().GetPrune().GetFamily()
+			result := planOf(2)
 			steps = append(steps, a.GetStep())
 			switch a.GetStep() {
 			case slice:

@@ -95,7 +95,8 @@ func (e *Engine) stepFailedLocked(c *claim, k *Kind, f *metav1.WorkFailure) {
 	if !e.releaseLocked(c) {
 		return
 	}
-	s, now := c.state, e.o.Now()
+	s := c.state
+	now := e.o.Now()
 	v := verdict{text: f.GetText(), failure: f.GetKind(), part: c.Part}
 	avoid := s.avoid[c.Worker].next(now)
 	final := concernsPart(f.GetKind())

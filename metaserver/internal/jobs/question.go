@@ -198,7 +198,9 @@ func (e *Engine) answerLocked(q *question, result *metav1.WorkResult, err error)
 	if q.claim != nil {
 		e.dropLocked(q.claim)
 	}
-	q.answered, q.result, q.err = true, result, err
+	q.answered = true
+	q.result = result
+	q.err = err
 	close(q.done)
 }
 
@@ -239,13 +241,15 @@ func (e *Engine) refuseLocked(q *question, f *metav1.WorkFailure) {
 
 // expireQuestionsLocked fails the questions that cannot be answered in time, and forgets those that nobody waits for.
 func (e *Engine) expireQuestionsLocked() {
-	now, calling := e.o.Now(), map[string]bool{}
+	now := e.o.Now()
+	calling := map[string]bool{}
 	for _, q := range e.mu.questions {
 		calling[q.call] = calling[q.call] || q.waiters > 0
 	}
 	e.forgetLocked(func(q *question) bool { return !calling[q.call] && now.Sub(q.wanted) > retryWait })
 	for _, q := range e.mu.questions {
-		age, trouble := now.Sub(q.asked), ""
+		age := now.Sub(q.asked)
+		trouble := ""
 		if q.claim != nil {
 			trouble = q.claim.trouble
 		}

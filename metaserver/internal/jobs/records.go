@@ -68,13 +68,15 @@ func (e *Engine) setLocked(j *Job) {
 			s.stopHook()
 		}
 	}
-	s.job, e.mu.holders = j, nil
+	s.job = j
+	e.mu.holders = nil
 }
 
 // stagedIn returns the records that x has changed so far.
 func (e *Engine) stagedIn(x *metastore.Tx) map[uint64]*Job {
 	if e.staged.x != x {
-		e.staged.x, e.staged.jobs = x, map[uint64]*Job{}
+		e.staged.x = x
+		e.staged.jobs = map[uint64]*Job{}
 	}
 	return e.staged.jobs
 }
@@ -134,7 +136,10 @@ func (e *Engine) Start(x *metastore.Tx, j Job) (*Job, error) {
 		return nil, apierr.New(apierr.Exhausted, "%d jobs are waiting or running, which is the limit: try again when some have ended", count)
 	}
 	next := e.ids.In(x)
-	j.ID, j.Repository, j.StartedUnixMs, j.Prepared = next.Job, r.Name, e.o.Now().UnixMilli(), k.Prepare == nil
+	j.ID = next.Job
+	j.Repository = r.Name
+	j.StartedUnixMs = e.o.Now().UnixMilli()
+	j.Prepared = k.Prepare == nil
 	next.Job++
 	e.put(x, &j)
 	return &j, nil
@@ -150,7 +155,9 @@ func (e *Engine) Change(x *metastore.Tx, id uint64, f func(*Job)) error {
 	if j.Prepared && len(changed.Parts) != len(j.Parts) {
 		return fmt.Errorf("jobs: job %d is prepared, so its number of parts is fixed", id)
 	}
-	j.Backup, j.Data, j.Parts = changed.Backup, changed.Data, changed.Parts
+	j.Backup = changed.Backup
+	j.Data = changed.Data
+	j.Parts = changed.Parts
 	if err := checkSize(j); err != nil {
 		return err
 	}
@@ -172,7 +179,8 @@ func (e *Engine) CancelJob(ctx context.Context, id uint64) error {
 // Fail gives a job the outcome Failed, with one change. It replaces Done, so End can reject a result.
 func (e *Engine) Fail(x *metastore.Tx, id uint64, reason string) {
 	if j := e.current(x, id); j != nil && (j.Outcome == "" || j.Outcome == Done) {
-		j.Outcome, j.Error = Failed, names.Clean(reason, errorMax)
+		j.Outcome = Failed
+		j.Error = names.Clean(reason, errorMax)
 		e.put(x, j)
 	}
 }
@@ -188,7 +196,10 @@ type verdict struct {
 // conclude stores the outcome of a job that has none yet.
 func (e *Engine) conclude(x *metastore.Tx, id uint64, v verdict) {
 	if j := e.current(x, id); j != nil && j.Outcome == "" {
-		j.Outcome, j.Error, j.Failure, j.FailedPart = v.outcome, names.Clean(v.text, errorMax), v.failure, v.part
+		j.Outcome = v.outcome
+		j.Error = names.Clean(v.text, errorMax)
+		j.Failure = v.failure
+		j.FailedPart = v.part
 		e.put(x, j)
 	}
 }
@@ -209,7 +220,8 @@ func (e *Engine) Close(x *metastore.Tx, id uint64) {
 	x.Put(endedTable, key(id), sum)
 	e.apply(x, func() {
 		if i, ok := e.findLocked(id); ok {
-			e.mu.jobs, e.mu.holders = slices.Delete(e.mu.jobs, i, i+1), nil
+			e.mu.jobs = slices.Delete(e.mu.jobs, i, i+1)
+			e.mu.holders = nil
 		}
 		e.mu.ended = append(slices.DeleteFunc(e.mu.ended, func(old *summary) bool { return old.ID == id }), sum)
 		e.o.Log.Info("job ended", zap.Uint64("job", id), zap.String("kind", j.Kind), zap.String("outcome", string(j.Outcome)), zap.String("error", j.Error))
@@ -243,7 +255,9 @@ func (e *Engine) RecoverAfterRestore(ctx context.Context, above uint64) error {
 		err := e.update(ctx, func(x *metastore.Tx) error {
 			for ; len(all) > 0 && x.Len() < metastore.BatchMax && x.Bytes() < metastore.BytesMax-recordMax; all = all[1:] {
 				j := e.current(x, all[0].ID)
-				j.Outcome, j.Restored, j.Failure = Failed, true, metav1.FailureKind_FAILURE_KIND_UNSPECIFIED
+				j.Outcome = Failed
+				j.Restored = true
+				j.Failure = metav1.FailureKind_FAILURE_KIND_UNSPECIFIED
 				j.Error = "the cluster's metadata was restored while the job was in progress: start it again"
 				e.put(x, j)
 			}
@@ -274,7 +288,8 @@ func notFound(id uint64) error {
 func (e *Engine) AwaitClosed(ctx context.Context, id uint64) {
 	for ctx.Err() == nil {
 		e.mu.Lock()
-		s, changed := e.stateLocked(id), e.mu.work
+		s := e.stateLocked(id)
+		changed := e.mu.work
 		e.mu.Unlock()
 		if s == nil {
 			return

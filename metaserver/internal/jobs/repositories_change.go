@@ -97,7 +97,9 @@ func (rs *Repositories) add(ctx context.Context, q *metav1.AddRepositoryRequest,
 		return nil, err
 	}
 	next := *r
-	next.ID, next.Created, next.Call = opened.GetRepositoryId(), opened.GetCreated(), call
+	next.ID = opened.GetRepositoryId()
+	next.Created = opened.GetCreated()
+	next.Call = call
 	return &next, rs.store(ctx, &next, func() error {
 		for _, other := range rs.records() {
 			if other.ID == next.ID && other.Name != next.Name {

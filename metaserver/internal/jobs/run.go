@@ -77,7 +77,8 @@ func (e *Engine) advance(ctx context.Context, wg *sync.WaitGroup, ready bool) {
 
 // actionLocked returns what has to be done for a job apart from its claims, if anything, and the counter of such actions.
 func (e *Engine) actionLocked(s *state) (action func(context.Context) error, count *int) {
-	j, k := s.job, e.kinds[s.job.Kind]
+	j := s.job
+	k := e.kinds[s.job.Kind]
 	if k == nil {
 		return nil, nil
 	}
@@ -128,7 +129,8 @@ func (e *Engine) end(ctx context.Context, k *Kind, j *Job, results []*metav1.Wor
 
 // hookFailedLocked handles an error from a function of a Kind, or from storing its result.
 func (e *Engine) hookFailedLocked(s *state, k *Kind, part int, err error) {
-	now, v := e.o.Now(), verdict{text: names.Clean(err.Error(), errorMax), part: part}
+	now := e.o.Now()
+	v := verdict{text: names.Clean(err.Error(), errorMax), part: part}
 	ending := s.job.Outcome != "" || s.verdict.outcome != ""
 	switch {
 	case errors.As(err, new(*waitError)):
@@ -139,7 +141,8 @@ func (e *Engine) hookFailedLocked(s *state, k *Kind, part int, err error) {
 		e.o.Log.Warn("a job cannot proceed", zap.Uint64("job", s.job.ID), zap.Error(err))
 		s.retry = s.retry.next(now)
 		if ending {
-			s.lastError, s.waiting = v.text, ""
+			s.lastError = v.text
+			s.waiting = ""
 		} else {
 			s.failed(v, now, k.Patience)
 		}

@@ -100,9 +100,12 @@ func (e *Engine) trimLocked(x *metastore.Tx, limit int) {
 // messageLocked returns the message of a job that is not closed.
 func (e *Engine) messageLocked(s *state) *metav1.Job {
 	m := summarize(s.job, s, e.o.Now()).message()
-	m.State, m.EndedUnixMs, m.Error = "running", 0, cmp.Or(s.waiting, s.lastError, s.job.Error)
+	m.State = "running"
+	m.EndedUnixMs = 0
+	m.Error = cmp.Or(s.waiting, s.lastError, s.job.Error)
 	for _, c := range s.claims {
-		m.Workers, m.Error = append(m.Workers, c.Worker), cmp.Or(c.trouble, m.GetError())
+		m.Workers = append(m.Workers, c.Worker)
+		m.Error = cmp.Or(c.trouble, m.GetError())
 	}
 	slices.Sort(m.GetWorkers())
 	m.Workers = slices.Compact(m.GetWorkers())
@@ -110,7 +113,8 @@ func (e *Engine) messageLocked(s *state) *metav1.Job {
 		return m
 	}
 	if reason := e.obstacleLocked(s); reason != "" {
-		m.State, m.Error = "waiting", reason
+		m.State = "waiting"
+		m.Error = reason
 	} else if s.lastClaim == 0 && m.GetDone() == 0 {
 		m.State = "waiting"
 	}

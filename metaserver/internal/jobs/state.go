@@ -94,7 +94,11 @@ func newState(j *Job) *state {
 }
 
 // progressed forgets the failures.
-func (s *state) progressed() { s.failures, s.lastError, s.waiting = 0, "", "" }
+func (s *state) progressed() {
+	s.failures = 0
+	s.lastError = ""
+	s.waiting = ""
+}
 
 // failed counts a temporary failure, and gives the job up if it has made no progress for too long.
 func (s *state) failed(v verdict, now time.Time, patience time.Duration) {
@@ -102,7 +106,8 @@ func (s *state) failed(v verdict, now time.Time, patience time.Duration) {
 	if s.failures == 1 {
 		s.failing = now
 	}
-	s.lastError, s.waiting = v.text, ""
+	s.lastError = v.text
+	s.waiting = ""
 	if s.failures >= failuresMin && now.Sub(s.failing) >= patience {
 		s.giveUp(v, patience)
 	}

@@ -101,14 +101,19 @@ func (s *state) add(c *Claim, r *step) error {
 	s.finished.Transferred += r.Transferred
 	switch {
 	case c.Step == metav1.WorkStep_WORK_STEP_PLAN:
-		p.planned, p.plan, p.left, p.slices = true, r.Data, map[uint32]uint64{}, map[uint32][]byte{}
+		p.planned = true
+		p.plan = r.Data
+		p.left = map[uint32]uint64{}
+		p.slices = map[uint32][]byte{}
 		for rest := r.Slices; len(rest) > 0; {
 			slice, n := binary.Uvarint(rest)
 			size, m := binary.Uvarint(rest[max(n, 0):])
 			if n <= 0 || m <= 0 {
 				return errDamagedPlan
 			}
-			p.left[uint32(slice)], p.queue, rest = size, append(p.queue, uint32(slice)), rest[n+m:]
+			p.queue = append(p.queue, uint32(slice))
+			p.left[uint32(slice)] = size
+			rest = rest[n+m:]
 			s.total += size
 		}
 	case c.Step == metav1.WorkStep_WORK_STEP_SLICE && p.planned:
@@ -144,9 +149,11 @@ func stepOf(c *Claim, p *part, r *metav1.WorkResult) (*step, error) {
 			seen[s.GetSlice()] = true
 			out.Slices = binary.AppendUvarint(binary.AppendUvarint(out.Slices, uint64(s.GetSlice())), min(s.GetBytes(), 4*sliceSize))
 		}
-		out.Data, limit = r.GetPlan(), planMax
+		out.Data = r.GetPlan()
+		limit = planMax
 	case metav1.WorkStep_WORK_STEP_SLICE:
-		out.Data, limit = r.GetSlice(), min(sliceResultMax, sliceResultsMax-p.sliceBytes)
+		out.Data = r.GetSlice()
+		limit = min(sliceResultMax, sliceResultsMax-p.sliceBytes)
 	default:
 		short := proto.CloneOf(r)
 		short.Warnings = short.GetWarnings()[:min(len(short.GetWarnings()), warningsMax)]

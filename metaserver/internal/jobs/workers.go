@@ -85,7 +85,9 @@ func (ws *Workers) allUpLocked(set map[string]bool) bool {
 
 // heardLocked notes a call of a worker. A new process ends the claims of the earlier ones.
 func (ws *Workers) heardLocked(id *metav1.WorkerIdentity, machine string) (*worker, error) {
-	e, name, w := ws.e, id.GetName(), ws.all[id.GetName()]
+	e := ws.e
+	name := id.GetName()
+	w := ws.all[id.GetName()]
 	switch {
 	case name == "" || name != names.Clean(name, textMax):
 		return nil, apierr.New(apierr.Invalid, "the name of a worker must have 1 to %d printable characters", textMax)
@@ -111,7 +113,8 @@ func (ws *Workers) heardLocked(id *metav1.WorkerIdentity, machine string) (*work
 			}
 		}
 	}
-	w.heard, w.workerRecord = e.o.Now(), workerRecord{
+	w.heard = e.o.Now()
+	w.workerRecord = workerRecord{
 		Name: name, Machine: machine, Address: names.Clean(id.GetAddress(), textMax), Version: names.Clean(id.GetVersion(), textMax), Level: level.Level(id.GetLevel()),
 	}
 	return w, nil
@@ -130,7 +133,8 @@ func (ws *Workers) Report(r *metav1.ReportWorkerRequest, machine string) (lost [
 	w.transfers = r.GetTransfers()
 	if r.GetStopping() && !w.stoppedRun(r.GetWorker().GetRun()) {
 		run := r.GetWorker().GetRun()
-		w.stopped, w.Down = &run, true
+		w.stopped = &run
+		w.Down = true
 		for _, c := range e.mu.claims {
 			if c.of(r.GetWorker()) {
 				e.releaseLocked(c)
@@ -153,7 +157,8 @@ func (c *claim) renew(r *metav1.ClaimProgress, now time.Time) {
 	if c.Step == metav1.WorkStep_WORK_STEP_SLICE {
 		p.Done = min(r.GetDone(), c.state.parts[c.Part].left[c.Slice])
 	}
-	c.renewed, c.trouble = now, names.Clean(r.GetTrouble(), errorMax)
+	c.renewed = now
+	c.trouble = names.Clean(r.GetTrouble(), errorMax)
 	p = p.atLeast(c.progress)
 	if p.Done > c.progress.Done || c.trouble == "" {
 		c.moved = now

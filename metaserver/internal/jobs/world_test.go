@@ -97,7 +97,8 @@ func (w *world) failover() { w.open(); w.run() }
 func (w *world) open() {
 	w.stop()
 	w.term++
-	ctx, election := w.t.Context(), fmt.Sprintf("%s/election/%d", w.prefix(), w.term)
+	ctx := w.t.Context()
+	election := fmt.Sprintf("%s/election/%d", w.prefix(), w.term)
 	r, err := w.etcd.Put(ctx, election, "")
 	w.must(err)
 	store, err := metastore.Open(ctx, metastore.Options{
@@ -225,7 +226,8 @@ func (w *world) try(name string, wait time.Duration) *metav1.Assignment {
 			if w.seen[a.GetClaim()] {
 				w.t.Fatalf("claim %d was issued twice", a.GetClaim())
 			}
-			w.seen[a.GetClaim()], w.held[name] = true, append(w.held[name], a.GetClaim())
+			w.held[name] = append(w.held[name], a.GetClaim())
+			w.seen[a.GetClaim()] = true
 			return a
 		}
 	}

@@ -79,9 +79,13 @@ func Open(ctx context.Context, o Options) (*Controller, error) {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
-	c, now := &Controller{o: o}, o.Now()
+	c := &Controller{o: o}
+	now := o.Now()
 	c.w = metastore.NewWriter(o.Store, c.publish)
-	c.mu.RWMutex, c.mu.windows, c.mu.drains, c.mu.changed = &c.w.RWMutex, map[string]*Window{}, map[string]*Drain{}, now
+	c.mu.RWMutex = &c.w.RWMutex
+	c.mu.windows = map[string]*Window{}
+	c.mu.drains = map[string]*Drain{}
+	c.mu.changed = now
 	err := cmp.Or(
 		metastore.LoadAll(ctx, o.Store, windowTable, func(key string, w *Window) error {
 			w.resume(now)
@@ -205,7 +209,8 @@ func (c *Controller) State() State {
 	}
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	now, s := c.o.Now(), State{Maintenance: map[string]*Window{}, Drains: maps.Clone(c.mu.drains)}
+	now := c.o.Now()
+	s := State{Maintenance: map[string]*Window{}, Drains: maps.Clone(c.mu.drains)}
 	for key, w := range c.mu.windows {
 		switch {
 		case !now.Before(w.end):

@@ -44,10 +44,12 @@ func (c *Controller) Drain(ctx context.Context, name string, cancel bool, check 
 		switch {
 		case cancel && draining:
 			c.putDrain(x, m.ID, nil)
-			e.Action, e.Text = "canceled", fmt.Sprintf("The drain of machine %s was canceled.", m.Name)
+			e.Action = "canceled"
+			e.Text = fmt.Sprintf("The drain of machine %s was canceled.", m.Name)
 		case !cancel && !draining:
 			c.putDrain(x, m.ID, &Drain{SinceUnixMs: c.o.Now().UnixMilli()})
-			e.Action, e.Text = "draining", fmt.Sprintf("Machine %s is being drained.", m.Name)
+			e.Action = "draining"
+			e.Text = fmt.Sprintf("Machine %s is being drained.", m.Name)
 		default:
 			return nil
 		}

@@ -88,7 +88,8 @@ func (c *Controller) Shutdown(ctx context.Context, d time.Duration) error {
 		if old == nil {
 			old = &Shutdown{}
 		}
-		n, s := c.observe(), &Shutdown{Period: newPeriod(c.o.Now(), d), ID: rand.Text(), Phase: Gateways, Runs: map[string]string{}}
+		n := c.observe()
+		s := &Shutdown{Period: newPeriod(c.o.Now(), d), ID: rand.Text(), Phase: Gateways, Runs: map[string]string{}}
 		for _, m := range n.machines {
 			if m.Run != "" {
 				s.Runs[m.ID] = m.Run

@@ -36,10 +36,12 @@ func (c *Controller) Progress(s *Shutdown) Progress {
 
 // ShutdownPlan returns the names of the machines that a shutdown would stop, and the daemons that it could not.
 func (c *Controller) ShutdownPlan() (machines, byHand []string) {
-	n, s := c.observe(), &Shutdown{Runs: map[string]string{}}
+	n := c.observe()
+	s := &Shutdown{Runs: map[string]string{}}
 	for _, m := range n.machines {
 		if m.Run != "" {
-			s.Runs[m.ID], machines = m.Run, append(machines, m.Name)
+			machines = append(machines, m.Name)
+			s.Runs[m.ID] = m.Run
 		}
 	}
 	for _, s.Phase = range []string{Gateways, Chunkservers, Metaservers} {
@@ -61,7 +63,8 @@ func (n *nodes) stopping(s *Shutdown) (p Progress) {
 		case o.GetState() == inventory.OrderFailed:
 			p.add(fmt.Sprintf("%s (%s)", m.Name, o.GetError()), false, false)
 		case o == nil || s.Phase != Metaservers:
-			busy[m.ID], p.Pending = true, append(p.Pending, m.Name)
+			p.Pending = append(p.Pending, m.Name)
+			busy[m.ID] = true
 		}
 	}
 	for _, g := range n.Gateways {
@@ -102,7 +105,9 @@ func (n *nodes) restarted(s *Shutdown) bool {
 // missing returns the record without what is back, or was given up.
 func (n *nodes) missing(s *Shutdown) *Shutdown {
 	next := *s
-	next.Machines, next.Chunkservers, next.Gateways = nil, nil, nil
+	next.Machines = nil
+	next.Chunkservers = nil
+	next.Gateways = nil
 	for _, m := range n.machines {
 		idle := slices.ContainsFunc(m.Processes, func(p inventory.Process) bool { return p.State != inventory.Running && !p.Failing })
 		if slices.Contains(s.Machines, m.ID) && !m.Leaving && (!m.Heard || m.Silent > silenceMax || idle || n.obeys(s, m)) {

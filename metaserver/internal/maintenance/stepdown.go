@@ -24,7 +24,8 @@ func (c *Controller) StepsDown() bool {
 	if len(s.Maintenance)+len(s.Drains) == 0 || s.Shutdown.Stopping() {
 		return false
 	}
-	w, d := s.Maintenance[c.o.Local()], s.Drains[c.o.Local()]
+	w := s.Maintenance[c.o.Local()]
+	d := s.Drains[c.o.Local()]
 	if (w == nil || w.StepDowns >= stepDownsMax) && (d == nil || d.StepDowns >= stepDownsMax) {
 		return false
 	}

@@ -305,7 +305,9 @@ func (h *History) judge(mark []byte) (string, uint64) {
 		return "", 0
 	}
 	le := binary.LittleEndian
-	number, nonce, txn := le.Uint64(mark[16:]), le.Uint64(mark[24:]), le.Uint64(mark[32:])
+	number := le.Uint64(mark[16:])
+	nonce := le.Uint64(mark[24:])
+	txn := le.Uint64(mark[32:])
 	t, known := h.terms[number]
 	last := h.store.Txn()
 	if next, followed := h.terms[number+1]; followed {

@@ -38,7 +38,8 @@ func (s *Server) viewOf(ctx context.Context, ids ...layout.VolumeID) *clustervie
 // not. It waits even if f returns NotFound, which may be due to a removal by an earlier attempt whose response was
 // lost.
 func confirmed(ctx context.Context, f func(*catalog.Catalog) error) ([]string, error) {
-	t, until := termOf(ctx), time.Now().Add(confirmMax)
+	t := termOf(ctx)
+	until := time.Now().Add(confirmMax)
 	err := f(t.Catalog)
 	if alreadyApplied(ctx, err) {
 		err = nil

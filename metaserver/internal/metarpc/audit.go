@@ -19,7 +19,8 @@ const (
 
 // ListAudit implements metav1.TrustServer.
 func (ts *trustServer) ListAudit(ctx context.Context, r *metav1.ListAuditRequest) (*metav1.ListAuditReply, error) {
-	out, limit := &metav1.ListAuditReply{}, int(min(cmp.Or(r.GetLimit(), auditEntriesDefault), auditEntriesMax))
+	out := &metav1.ListAuditReply{}
+	limit := int(min(cmp.Or(r.GetLimit(), auditEntriesDefault), auditEntriesMax))
 	read := 0
 	return out, termOf(ctx).Audit.Each(ctx, r.GetBefore(), func(e *metastore.Entry) bool {
 		_, name, _ := strings.Cut(e.Caller, " ")

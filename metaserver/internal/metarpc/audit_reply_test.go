@@ -36,7 +36,8 @@ func suspectFields(m protoreflect.MessageDescriptor, above []protoreflect.FieldD
 
 // withField returns a message in which only the field at a path is set.
 func withField(path []protoreflect.FieldDescriptor) protoreflect.Message {
-	f, value := path[0], protoreflect.ValueOfString("x")
+	f := path[0]
+	value := protoreflect.ValueOfString("x")
 	if len(path) > 1 {
 		value = protoreflect.ValueOfMessage(withField(path[1:]))
 	} else if f.Kind() == protoreflect.BytesKind {

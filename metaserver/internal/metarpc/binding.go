@@ -17,7 +17,9 @@ import (
 )
 
 func (a *adminServer) BindVolume(ctx context.Context, r *metav1.BindVolumeRequest) (*metav1.BindVolumeReply, error) {
-	t, until, c := termOf(ctx), time.Now().Add(confirmMax), r.GetCredentials()
+	t := termOf(ctx)
+	until := time.Now().Add(confirmMax)
+	c := r.GetCredentials()
 	q := &catalog.BindRequest{
 		Volume: r.GetVolume(), Host: r.GetHost(), Note: r.GetNote(), Shared: r.GetShared(), Generate: c == nil,
 		Limited: scopeOf(ctx) != nil,
@@ -56,7 +58,8 @@ func (a *adminServer) BindVolume(ctx context.Context, r *metav1.BindVolumeReques
 }
 
 func (*adminServer) UnbindVolume(ctx context.Context, r *metav1.UnbindVolumeRequest) (*metav1.UnbindVolumeReply, error) {
-	t, until := termOf(ctx), time.Now().Add(confirmMax)
+	t := termOf(ctx)
+	until := time.Now().Add(confirmMax)
 	u, err := t.Catalog.Targets.Unbind(ctx, r.GetVolume(), r.GetHost(), r.GetNumber())
 	if err != nil {
 		return nil, err
@@ -68,7 +71,8 @@ func (*adminServer) UnbindVolume(ctx context.Context, r *metav1.UnbindVolumeRequ
 	if err != nil {
 		return nil, err
 	}
-	target, total := u.Volume.BindingTarget(), len(u.Removed)+len(u.Left)
+	target := u.Volume.BindingTarget()
+	total := len(u.Removed) + len(u.Left)
 	return &metav1.UnbindVolumeReply{
 		Removed: clusterview.Bindings(target, total, u.Removed...), Left: clusterview.Bindings(target, len(u.Left), u.Left...),
 		PendingGateways: pending, PendingCopysets: layout.Numbers(u.Pending),

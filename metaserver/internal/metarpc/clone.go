@@ -106,7 +106,8 @@ func (a *adminServer) BeginImport(ctx context.Context, r *metav1.CreateVolumeReq
 
 // WriteImport implements metav1.AdminServer.
 func (a *adminServer) WriteImport(ctx context.Context, r *metav1.WriteImportRequest) (*metav1.WriteImportReply, error) {
-	t, id := termOf(ctx), layout.VolumeID(r.GetVolumeId())
+	t := termOf(ctx)
+	id := layout.VolumeID(r.GetVolumeId())
 	if err := t.Catalog.Volumes.CheckImport(id); err != nil {
 		return nil, err
 	}
@@ -131,7 +132,8 @@ func (a *adminServer) noteWriter(ctx context.Context, id layout.VolumeID) error 
 
 // FinishImport implements metav1.AdminServer.
 func (a *adminServer) FinishImport(ctx context.Context, r *metav1.FinishImportRequest) (*metav1.Volume, error) {
-	t, id := termOf(ctx), layout.VolumeID(r.GetVolumeId())
+	t := termOf(ctx)
+	id := layout.VolumeID(r.GetVolumeId())
 	if err := t.Catalog.Volumes.CheckImport(id); err != nil {
 		return nil, err
 	}

@@ -53,13 +53,15 @@ func (s *Server) Status(ctx context.Context) *metav1.ClusterStatusReply {
 
 func (a *adminServer) ShowFigures(ctx context.Context, r *metav1.ShowFiguresRequest) (*metav1.ShowFiguresReply, error) {
 	t := termOf(ctx)
-	volumes, name := t.Catalog.View().Volumes, r.GetVolume()
+	volumes := t.Catalog.View().Volumes
+	name := r.GetVolume()
 	if name != "" {
 		v, err := t.Catalog.Volumes.Find(name)
 		if err != nil {
 			return nil, err
 		}
-		volumes, name = []*catalog.VolumeRecord{v}, v.Name
+		volumes = []*catalog.VolumeRecord{v}
+		name = v.Name
 	}
 	if s := scopeOf(ctx); s != nil {
 		volumes = slices.DeleteFunc(volumes, func(v *catalog.VolumeRecord) bool { return !s.Covers(v.Name) })

@@ -113,7 +113,8 @@ func (e *Exports) Run(ctx context.Context, t *topology.Topology, cat *catalog.Ca
 		e.mu.Lock()
 		if len(parts) > 0 {
 			revision++
-			e.mu.last, e.mu.step = x, step{last.GetRevision(), parts}
+			e.mu.last = x
+			e.mu.step = step{last.GetRevision(), parts}
 			close(e.mu.next)
 			e.mu.next = make(chan struct{})
 		}
@@ -174,7 +175,9 @@ func (e *Exports) build(t *topology.Topology, cat *catalog.Catalog) *metav1.Expo
 			continue
 		}
 		m := clusterview.Gateway(g)
-		m.LastHeartbeatUnixMs, m.Sessions, m.ClockSkewMs = 0, 0, 0
+		m.LastHeartbeatUnixMs = 0
+		m.Sessions = 0
+		m.ClockSkewMs = 0
 		m.Up = g.MayServe && !g.CutOff // do not report gateways as down just because this metaserver has just become active
 		if !g.MayServe && min(time.Since(g.Last), p.Cluster.Age) > goneAfter {
 			m.Portals = nil

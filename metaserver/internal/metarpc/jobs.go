@@ -52,7 +52,8 @@ func (n *nodeServer) FinishClaim(ctx context.Context, r *metav1.FinishClaimReque
 // ShowRoutes implements metav1.NodeServer. It omits the copysets that do not exist.
 func (n *nodeServer) ShowRoutes(ctx context.Context, r *metav1.ShowRoutesRequest) (*metav1.ShowRoutesReply, error) {
 	t := termOf(ctx).Topology
-	cluster, addresses := t.Cluster(), t.Chunkservers.Addresses()
+	cluster := t.Cluster()
+	addresses := t.Chunkservers.Addresses()
 	out := &metav1.ShowRoutesReply{ClusterId: cluster[:], Addresses: map[uint64]string{}}
 	for _, id := range t.Salvages.Lost() {
 		out.LostChunkservers = append(out.LostChunkservers, uint64(id))

@@ -120,7 +120,8 @@ func (ts *trustServer) Follow(ctx context.Context, r *metav1.FollowRequest) (*me
 
 // ReportMachine implements metav1.TrustServer.
 func (ts *trustServer) ReportMachine(ctx context.Context, r *metav1.ReportMachineRequest) (*metav1.ReportMachineReply, error) {
-	t, from := termOf(ctx), new(trust.CallerOf(ctx).Machine)
+	t := termOf(ctx)
+	from := new(trust.CallerOf(ctx).Machine)
 	if err := t.Inventory.Report(from, r); err != nil {
 		return nil, err
 	}

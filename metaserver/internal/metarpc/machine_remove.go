@@ -62,7 +62,8 @@ func (t *activeTerm) awaitHeartbeats(ctx context.Context) error {
 // checkRemoval returns why a machine cannot be removed, or nil. Removals are checked one at a time, and each check counts
 // the machines that are leaving as gone.
 func (s *Server) checkRemoval(ctx context.Context, m *auth.Machine, force bool) error {
-	t, p := termOf(ctx), s.viewOf(ctx)
+	t := termOf(ctx)
+	p := s.viewOf(ctx)
 	own := m.ID == s.o.Identity.Machine().ID
 	if own && !p.HasStandbyBesides(m.ID) {
 		return apierr.New(apierr.Precondition, "the active metaserver runs on %s, and no other machine has a standby: start one, or set up a machine "+
@@ -84,13 +85,15 @@ func (s *Server) checkRemoval(ctx context.Context, m *auth.Machine, force bool) 
 
 // checkCopysets rejects the removal of a machine that has a voter of a copyset with no quorum elsewhere.
 func (t *activeTerm) checkCopysets(p *clusterview.View, m *auth.Machine) error {
-	s, stays := t.Credentials.State(), map[layout.ChunkserverID]bool{}
+	s := t.Credentials.State()
+	stays := map[layout.ChunkserverID]bool{}
 	for _, c := range p.Cluster.Chunkservers {
 		on := t.Credentials.Find(s.Chunkservers[uint64(c.ID)])
 		stays[c.ID] = c.Up && c.DiskError == "" && !c.Orphaned && (on == nil && s.Access != auth.AccessClosed || on != nil && !on.Leaving)
 	}
 	var needed []layout.ChunkserverID
-	copysets, stopped := 0, false
+	copysets := 0
+	stopped := false
 	for _, c := range p.Cluster.Copysets {
 		var here []layout.ChunkserverID
 		elsewhere := 0
@@ -104,7 +107,9 @@ func (t *activeTerm) checkCopysets(p *clusterview.View, m *auth.Machine) error {
 			}
 		}
 		if len(here) > 0 && elsewhere <= c.Voters/2 {
-			copysets, stopped, needed = copysets+1, stopped || c.Live <= c.Voters/2, append(needed, here...)
+			copysets++
+			stopped = stopped || c.Live <= c.Voters/2
+			needed = append(needed, here...)
 		}
 	}
 	switch {

@@ -18,7 +18,8 @@ func TestReportNeedsTheRole(t *testing.T) {
 		w := newWorld(t)
 		w.certify(true)
 		w.report()
-		id, ts := w.signer.Machine(t, trust.Gateway), &trustServer{s: w.s}
+		id := w.signer.Machine(t, trust.Gateway)
+		ts := &trustServer{s: w.s}
 		ctx := peer.NewContext(w.ctx, w.callerOf(id))
 		w.boxes["machine-2"].off = true
 		w.must(w.remove("machine-2", true))

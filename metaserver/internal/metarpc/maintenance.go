@@ -114,7 +114,8 @@ func (a *adminServer) CheckStop(ctx context.Context, r *metav1.CheckStopRequest)
 
 // findMachine returns the message of a machine. byHand says what to do in a cluster without machines.
 func (s *Server) findMachine(ctx context.Context, name, byHand string) (*metav1.Machine, error) {
-	all, found := s.viewOf(ctx).Machines(), termOf(ctx).Credentials.Find(name)
+	all := s.viewOf(ctx).Machines()
+	found := termOf(ctx).Credentials.Find(name)
 	for _, m := range all {
 		if found != nil && m.GetId() == found.ID {
 			return m, nil
@@ -128,7 +129,9 @@ func (s *Server) findMachine(ctx context.Context, name, byHand string) (*metav1.
 
 // SetMaintenance implements metav1.AdminServer.
 func (a *adminServer) SetMaintenance(ctx context.Context, r *metav1.SetMaintenanceRequest) (*metav1.SetMaintenanceReply, error) {
-	t, until, out := termOf(ctx), time.Now().Add(confirmMax), &metav1.SetMaintenanceReply{}
+	t := termOf(ctx)
+	until := time.Now().Add(confirmMax)
+	out := &metav1.SetMaintenanceReply{}
 	m, err := a.s.findMachine(ctx, r.GetName(), "check the server with ashlar machine ok-to-stop ADDRESS, and start its daemons again within the "+
 		"metaservers' recover-after")
 	switch {
@@ -159,7 +162,8 @@ func (a *adminServer) SetMaintenance(ctx context.Context, r *metav1.SetMaintenan
 
 // beginMaintenance starts or extends a maintenance, and returns the reasons that force has overridden.
 func (s *Server) beginMaintenance(ctx context.Context, m *metav1.Machine, r *metav1.SetMaintenanceRequest) (warnings []string, err error) {
-	t, q := termOf(ctx), s.newStopQuery(ctx, m.GetName())
+	t := termOf(ctx)
+	q := s.newStopQuery(ctx, m.GetName())
 	d, err := maintenance.Length(r.GetSeconds())
 	if err != nil {
 		return nil, err
@@ -188,7 +192,8 @@ func (s *Server) beginMaintenance(ctx context.Context, m *metav1.Machine, r *met
 
 // DrainMachine implements metav1.AdminServer.
 func (a *adminServer) DrainMachine(ctx context.Context, r *metav1.DrainMachineRequest) (*metav1.DrainMachineReply, error) {
-	t, out := termOf(ctx), &metav1.DrainMachineReply{}
+	t := termOf(ctx)
+	out := &metav1.DrainMachineReply{}
 	m, err := a.s.findMachine(ctx, r.GetName(), "drain each chunkserver of the server (ashlar chunkserver drain ID --wait)")
 	if err != nil {
 		return nil, err
@@ -203,7 +208,8 @@ func (a *adminServer) DrainMachine(ctx context.Context, r *metav1.DrainMachineRe
 		drains := t.Maintenance.State().Drains
 		err := t.EtcdMembers.CheckDrain(m.GetId(), m.GetName(), func(id string) bool { return drains[id] != nil })
 		if err != nil && r.GetForce() {
-			out.Warnings, err = append(out.Warnings, fmt.Sprintf("The etcd member of %s stays until another machine can take it.", m.GetName())), nil
+			out.Warnings = append(out.Warnings, fmt.Sprintf("The etcd member of %s stays until another machine can take it.", m.GetName()))
+			err = nil
 		}
 		return err
 	}

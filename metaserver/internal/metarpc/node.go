@@ -179,7 +179,8 @@ func (n *nodeServer) GatewayHeartbeat(ctx context.Context, r *metav1.GatewayHear
 		}
 	}
 	for _, refused := range r.GetRefused() {
-		id, seen := layout.VolumeID(refused.GetVolume()), layout.AccessGeneration(refused.GetAccessGeneration())
+		id := layout.VolumeID(refused.GetVolume())
+		seen := layout.AccessGeneration(refused.GetAccessGeneration())
 		if err := t.History.CheckAccess(ctx, id, seen, t.Catalog.Volumes.Access(id)); err != nil {
 			return nil, err
 		}
@@ -269,7 +270,8 @@ func (n *nodeServer) Number(ctx context.Context, r *metav1.NumberRequest) (*meta
 // ownChunkserver rejects the heartbeat of a chunkserver that is registered to another machine. If the disk was moved,
 // the chunkserver then registers again, which proves that the machine has the directory.
 func (n *nodeServer) ownChunkserver(ctx context.Context, id uint64) error {
-	caller, s := trust.CallerOf(ctx), termOf(ctx).Credentials.State()
+	caller := trust.CallerOf(ctx)
+	s := termOf(ctx).Credentials.State()
 	if own, ok := s.Chunkservers[id]; !ok || own == caller.ID || s.Access != auth.AccessClosed {
 		return nil
 	}
@@ -279,7 +281,8 @@ func (n *nodeServer) ownChunkserver(ctx context.Context, id uint64) error {
 
 // bind records the machine of a chunkserver. If that fails, the next heartbeat retries.
 func (n *nodeServer) bind(ctx context.Context, id layout.ChunkserverID) {
-	t, machine := termOf(ctx), trust.CallerOf(ctx).ID
+	t := termOf(ctx)
+	machine := trust.CallerOf(ctx).ID
 	err := t.Credentials.Bind(ctx, uint64(id), machine)
 	if m := t.Credentials.Find(machine); err == nil && (m == nil || !m.Leaving) && !t.Credentials.State().HasRemoved(machine) {
 		err = t.Topology.Chunkservers.TakeBack(ctx, id)

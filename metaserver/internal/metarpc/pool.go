@@ -77,7 +77,8 @@ func (a *adminServer) changePool(ctx context.Context, q topology.PoolChange) (*m
 }
 
 func (a *adminServer) DeletePool(ctx context.Context, r *metav1.DeletePoolRequest) (*metav1.DeletePoolReply, error) {
-	t, name := termOf(ctx), r.GetName()
+	t := termOf(ctx)
+	name := r.GetName()
 	// Most of Delete's transactions do not carry the call's name, so a late retry must not reach them.
 	if c, _ := ctx.Value(namedCallKey{}).(namedCall); t.Applied(c.Request) {
 		return &metav1.DeletePoolReply{}, nil

@@ -39,7 +39,8 @@ func (n *nodeServer) Reserve(ctx context.Context, m *metav1.ReserveRequest) (*me
 	if err != nil {
 		return nil, err
 	}
-	id, name := layout.VolumeID(m.GetVolume()), hex.EncodeToString(m.GetRequest())
+	id := layout.VolumeID(m.GetVolume())
+	name := hex.EncodeToString(m.GetRequest())
 	if r.Action == reservation.Withdraw {
 		now, err := t.Catalog.Reservations.Withdraw(ctx, id, r.Nexus, name)
 		if err != nil {
@@ -79,7 +80,8 @@ func (*nodeServer) ShowReservations(ctx context.Context, m *metav1.ShowReservati
 			return nil, err
 		}
 	}
-	cat, id := t.Catalog, layout.VolumeID(m.GetVolume())
+	cat := t.Catalog
+	id := layout.VolumeID(m.GetVolume())
 	now, err := cat.Reservations.Show(id, m.GetInitiator(), m.GetBinding())
 	if err == nil && m.GetInForce() {
 		err = cat.Reservations.Await(ctx, id)

@@ -97,7 +97,8 @@ func (r *resets) left(ctx context.Context, k resetKey, gateway uint64) time.Dura
 	defer hold.Stop()
 	for {
 		r.mu.Lock()
-		x, news := r.of[k], r.news
+		x := r.of[k]
+		news := r.news
 		if x != nil && x.awaited {
 			left := time.Until(x.until)
 			if left > 0 && !slices.Contains(x.owing, gateway) {

@@ -11,7 +11,8 @@ import (
 // than that one promised.
 func TestResetLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k, other := resetKey{1, 5}, uint64(2)
+		k := resetKey{1, 5}
+		other := uint64(2)
 		r := newResets()
 		began := time.Now()
 		if left := r.left(t.Context(), k, other); left != 0 || time.Since(began) != resetHold {
@@ -44,7 +45,8 @@ func TestResetLeft(t *testing.T) {
 func TestResetTooLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newResets()
-		late, unknown := resetKey{1, 5}, resetKey{1, 6}
+		late := resetKey{1, 5}
+		unknown := resetKey{1, 6}
 		r.made(late, time.Now())
 		time.Sleep(resetWait)
 		if until := r.await(late, time.Now()); until.After(time.Now()) {

@@ -13,7 +13,8 @@ import (
 
 // RestoreBackup implements metav1.AdminServer.
 func (a *adminServer) RestoreBackup(ctx context.Context, r *metav1.RestoreBackupRequest) (*metav1.Job, error) {
-	t, call := termOf(ctx), requestOf(ctx)
+	t := termOf(ctx)
+	call := requestOf(ctx)
 	if j := t.Jobs.ByCall(call); call != "" && j != nil {
 		return j, nil
 	}
@@ -53,7 +54,8 @@ func (a *adminServer) checkLoggedOut(ctx context.Context, volumes string, luns [
 
 // ListStandbys implements metav1.AdminServer.
 func (a *adminServer) ListStandbys(ctx context.Context, r *metav1.ListStandbysRequest) (*metav1.ListStandbysReply, error) {
-	m, now := termOf(ctx).Restores, time.Now()
+	m := termOf(ctx).Restores
+	now := time.Now()
 	if r.GetPoll() {
 		m.Poll()
 	}
@@ -67,7 +69,8 @@ func (a *adminServer) TestStandby(ctx context.Context, r *metav1.TestStandbyRequ
 
 // PromoteStandby implements metav1.AdminServer.
 func (a *adminServer) PromoteStandby(ctx context.Context, r *metav1.PromoteStandbyRequest) (*metav1.PromoteStandbyReply, error) {
-	t, began := termOf(ctx), time.Now()
+	t := termOf(ctx)
+	began := time.Now()
 	out, err := t.Restores.Promote(ctx, r.GetVolumes(), requestOf(ctx))
 	if err == nil && len(out.GetUnmapped()) < len(out.GetVolumes()) {
 		_, err = t.Exports.await(ctx, t.Topology, began.Add(confirmMax))

@@ -132,7 +132,8 @@ func (replyFilter) statistics(r *metav1.ShowFiguresReply) error {
 // copysets leaves the health of the copysets, without their content.
 func (replyFilter) copysets(r *metav1.ListCopysetsReply) error {
 	for _, c := range r.GetCopysets() {
-		c.Allocated, c.Comparison = 0, nil
+		c.Allocated = 0
+		c.Comparison = nil
 	}
 	return nil
 }

@@ -33,7 +33,8 @@ var refusedCalls = strings.Fields(`
 func TestLimitedCallsAreClassified(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		scope, seen := &catalog.Scope{Prefix: "t-"}, 0
+		scope := &catalog.Scope{Prefix: "t-"}
+		seen := 0
 		cat := termOf(newWorld(t).ctx).Catalog
 		empty := func(d protoreflect.MessageDescriptor) any {
 			m, err := protoregistry.GlobalTypes.FindMessageByName(d.FullName())
@@ -49,7 +50,8 @@ func TestLimitedCallsAreClassified(t *testing.T) {
 					m := service.Methods().Get(j)
 					method := "/" + string(service.FullName()) + "/" + string(m.Name())
 					rule, allowed := limitedCalls[method]
-					refused, right := slices.Contains(refusedCalls, string(m.Name())), trust.Method(method, empty(m.Input()))
+					refused := slices.Contains(refusedCalls, string(m.Name()))
+					right := trust.Method(method, empty(m.Input()))
 					if allowed || refused {
 						seen++
 					}

@@ -82,7 +82,8 @@ func (t *sessionTable) await(ctx context.Context, g *topology.Gateway, began tim
 
 // unreported returns the error for a gateway without a fresh report.
 func unreported(g *topology.Gateway, volume string) error {
-	name, attached := names.Shell(g.Name), "Or unmount the volume on every host and pass --attached"
+	name := names.Shell(g.Name)
+	attached := "Or unmount the volume on every host and pass --attached"
 	if g.Up {
 		return apierr.New(apierr.Precondition, "gateway %s does not report its sessions, so hosts may be using volume %q through it. "+
 			"Retry, and restart the gateway if this persists. %s", name, volume, attached)

@@ -16,7 +16,8 @@ const hostsListed, hostsNamed = 1000, 20
 
 // ShutdownCluster implements metav1.AdminServer.
 func (a *adminServer) ShutdownCluster(ctx context.Context, r *metav1.ShutdownClusterRequest) (*metav1.ShutdownClusterReply, error) {
-	t, out := termOf(ctx), &metav1.ShutdownClusterReply{}
+	t := termOf(ctx)
+	out := &metav1.ShutdownClusterReply{}
 	d, err := maintenance.Length(r.GetStartSeconds())
 	switch {
 	case err != nil:
@@ -39,7 +40,8 @@ func (a *adminServer) ShutdownCluster(ctx context.Context, r *metav1.ShutdownClu
 
 // checkShutdown returns the hosts that are logged in, or why the cluster cannot be shut down.
 func (s *Server) checkShutdown(ctx context.Context, force bool) (hosts []string, err error) {
-	t, began := termOf(ctx), time.Now()
+	t := termOf(ctx)
+	began := time.Now()
 	if err := t.Maintenance.ShutdownAdmissible(); err != nil {
 		return nil, err
 	}

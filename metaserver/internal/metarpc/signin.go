@@ -28,7 +28,8 @@ var errPlaintext = trust.Unknown("passwords are accepted only over TLS: use a co
 
 // SetPassword implements metav1.TrustServer.
 func (ts *trustServer) SetPassword(ctx context.Context, r *metav1.SetPasswordRequest) (*metav1.SetPasswordReply, error) {
-	t, caller := termOf(ctx), trust.CallerOf(ctx)
+	t := termOf(ctx)
+	caller := trust.CallerOf(ctx)
 	name, rank, err := t.callingUser(ctx)
 	switch {
 	case err != nil:
@@ -55,7 +56,8 @@ func (ts *trustServer) SetPassword(ctx context.Context, r *metav1.SetPasswordReq
 // SignIn implements metav1.TrustServer. A retry creates another token, because the first one was lost with its
 // response.
 func (ts *trustServer) SignIn(ctx context.Context, r *metav1.SignInRequest) (*metav1.SignInReply, error) {
-	users, caller := termOf(ctx).Credentials.Users, trust.CallerOf(ctx)
+	users := termOf(ctx).Credentials.Users
+	caller := trust.CallerOf(ctx)
 	ctx = metastore.WithRequest(ctx, "")
 	var token string
 	var in auth.SignIn

@@ -20,7 +20,8 @@ const countWait = 3 * time.Second
 
 // CreateSnapshot implements metav1.AdminServer.
 func (a *adminServer) CreateSnapshot(ctx context.Context, r *metav1.CreateSnapshotRequest) (*metav1.CreateSnapshotReply, error) {
-	s, q := termOf(ctx).Catalog.Snapshots, &snapshots.CreateRequest{Volumes: r.GetVolumes(), Name: r.GetName(), Call: requestOf(ctx)}
+	s := termOf(ctx).Catalog.Snapshots
+	q := &snapshots.CreateRequest{Volumes: r.GetVolumes(), Name: r.GetName(), Call: requestOf(ctx)}
 	if err := a.s.requireLevel(ctx, level.Snapshots, "snapshots", func() error { return s.Check(q) }); err != nil {
 		return nil, err
 	}

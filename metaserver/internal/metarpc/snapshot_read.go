@@ -38,7 +38,8 @@ func (a *adminServer) DiffSnapshots(ctx context.Context, r *metav1.DiffSnapshots
 
 // ReadSnapshot implements metav1.AdminServer.
 func (a *adminServer) ReadSnapshot(ctx context.Context, r *metav1.ReadSnapshotRequest) (*metav1.ReadSnapshotReply, error) {
-	t, snapshot := termOf(ctx), layout.Base{Volume: layout.VolumeID(r.GetVolumeId()), Version: r.GetCut()}
+	t := termOf(ctx)
+	snapshot := layout.Base{Volume: layout.VolumeID(r.GetVolumeId()), Version: r.GetCut()}
 	if r.GetRelease() {
 		return &metav1.ReadSnapshotReply{}, t.Catalog.Snapshots.Holds.Release(ctx, snapshot, r.GetHold())
 	}

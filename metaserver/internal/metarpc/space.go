@@ -18,14 +18,17 @@ const forecastEvery = time.Minute
 
 // ClusterSpace implements metav1.AdminServer.
 func (a *adminServer) ClusterSpace(ctx context.Context, r *metav1.ClusterSpaceRequest) (*metav1.ClusterSpaceReply, error) {
-	t, view, out := termOf(ctx), a.s.view(ctx), &metav1.ClusterSpaceReply{}
+	t := termOf(ctx)
+	view := a.s.view(ctx)
+	out := &metav1.ClusterSpaceReply{}
 	usable := view.Usable(&t.forecasts)
 	if len(usable) == 0 && len(view.Cluster.Chunkservers) > 0 {
 		return nil, apierr.New(apierr.Precondition, "this metaserver has just become active, and not all disks have reported yet: retry in a few seconds")
 	}
 	ctx, cancel := context.WithTimeout(ctx, countWait)
 	defer cancel()
-	holders, counter := t.Catalog.Holders(), &spaceCounter{ctx, t.Term, map[layout.VolumeID]*snapshots.SpaceCount{}}
+	holders := t.Catalog.Holders()
+	counter := &spaceCounter{ctx, t.Term, map[layout.VolumeID]*snapshots.SpaceCount{}}
 	for _, u := range usable {
 		if r.GetPool() == "" || r.GetPool() == u.GetPool() {
 			out.Pools = append(out.Pools, view.PoolSpace(u, holders, counter, t.History.Restored()))

@@ -60,9 +60,11 @@ func (t *statsTable) chunkserver(id layout.ChunkserverID, disk *metav1.Figures, 
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.disks == nil {
-		t.disks, t.scrubs = map[layout.ChunkserverID]statsReport[*metav1.Figures]{}, map[layout.ChunkserverID]*metav1.Scrubbing{}
+		t.disks = map[layout.ChunkserverID]statsReport[*metav1.Figures]{}
+		t.scrubs = map[layout.ChunkserverID]*metav1.Scrubbing{}
 	}
-	t.disks[id], t.scrubs[id] = statsReport[*metav1.Figures]{disk, time.Now()}, scrub
+	t.disks[id] = statsReport[*metav1.Figures]{disk, time.Now()}
+	t.scrubs[id] = scrub
 }
 
 // lastScrubs returns the last scrub reports. The caller must not modify them.
@@ -74,14 +76,16 @@ func (t *statsTable) lastScrubs() map[layout.ChunkserverID]*metav1.Scrubbing {
 
 // show builds the response to ShowFigures for the named volume, or for all if volume is empty.
 func (t *statsTable) show(cluster *topology.View, volumes []*catalog.VolumeRecord, limited qos.Limited, volume string) (*metav1.ShowFiguresReply, error) {
-	shown, sums := map[uint64]*catalog.VolumeRecord{}, map[uint64]*statsSum{}
+	shown := map[uint64]*catalog.VolumeRecord{}
+	sums := map[uint64]*statsSum{}
 	var only *catalog.VolumeRecord
 	for _, v := range volumes {
 		if !v.Deleting && (volume == "" || v.Name == volume) {
 			shown[uint64(v.ID)] = v
 		}
 		if !v.Deleting && v.Name == volume {
-			only, sums[uint64(v.ID)] = v, &statsSum{} // listed even if it has no I/O
+			only = v
+			sums[uint64(v.ID)] = &statsSum{} // listed even if it has no I/O
 		}
 	}
 	if volume != "" && only == nil {
@@ -90,7 +94,8 @@ func (t *statsTable) show(cluster *topology.View, volumes []*catalog.VolumeRecor
 	t.mu.Lock()
 	gateways, disks := maps.Clone(t.gateways), maps.Clone(t.disks)
 	t.mu.Unlock()
-	out, total := &metav1.ShowFiguresReply{}, &statsSum{}
+	out := &metav1.ShowFiguresReply{}
+	total := &statsSum{}
 	for _, g := range cluster.Gateways {
 		row, own, traffic := &metav1.NamedFigures{Id: g.ID, Name: g.Name}, &statsSum{}, gateways[g.ID].fresh()
 		for _, v := range traffic.GetVolumes() {
@@ -112,7 +117,8 @@ func (t *statsTable) show(cluster *topology.View, volumes []*catalog.VolumeRecor
 		out.Gateways = append(out.Gateways, row)
 	}
 	for id, s := range sums {
-		v, figures := shown[id], s.message()
+		v := shown[id]
+		figures := s.message()
 		if v.Limit.Limited() {
 			figures.Limited = limited.Of(v.ID)
 		}
@@ -146,7 +152,8 @@ func (s *statsSum) add(v *metav1.VolumeTraffic, spanMs uint64) {
 	rate := func(n uint64) float64 { return float64(n) * 1000 / float64(spanMs) }
 	s.reads, s.writes = s.reads+rate(v.GetReads()), s.writes+rate(v.GetWrites())
 	s.read, s.written = s.read+rate(v.GetReadBytes()), s.written+rate(v.GetWrittenBytes())
-	s.heldUs, s.waiting = s.heldUs+rate(v.GetHeldUs()), s.waiting+v.GetWaiting()
+	s.heldUs += rate(v.GetHeldUs())
+	s.waiting += v.GetWaiting()
 	for i, n := range v.GetLatencies() {
 		s.latencies[min(uint64(v.GetFirstBucket())+uint64(i), latency.Buckets-1)] += float64(n)
 	}

@@ -38,7 +38,8 @@ func TestScenarios(t *testing.T) {
 	t.Parallel()
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		simnet.Test(t, func(t *testing.T) {
-			w, before := newWorld(t), ""
+			w := newWorld(t)
+			before := ""
 			datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 				var seconds int
 				d.ScanArgs(t, "seconds", &seconds)

@@ -29,7 +29,8 @@ func (a *adminServer) DeleteVolume(ctx context.Context, r *metav1.DeleteVolumeRe
 	}
 	out := &metav1.DeleteVolumeReply{PendingCopysets: layout.Numbers(d.Pending)}
 	if d.Volume != nil {
-		out.Id, out.UntilUnixMs = uint64(d.Volume.ID), clusterview.Until(cat, d.Volume)
+		out.Id = uint64(d.Volume.ID)
+		out.UntilUnixMs = clusterview.Until(cat, d.Volume)
 	}
 	return out, err
 }

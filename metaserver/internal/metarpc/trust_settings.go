@@ -69,7 +69,8 @@ func (ts *trustServer) uncertifiedCallers(t *activeTerm) (out []string) {
 
 // SetTrust implements metav1.TrustServer.
 func (ts *trustServer) SetTrust(ctx context.Context, r *metav1.SetTrustRequest) (*metav1.TrustReply, error) {
-	t, want := termOf(ctx), auth.Settings{EncryptData: r.EncryptData}
+	t := termOf(ctx)
+	want := auth.Settings{EncryptData: r.EncryptData}
 	if r.Access != nil {
 		a, err := clusterview.Access(r.GetAccess())
 		if err == nil && a == auth.AccessClosed && t.Credentials.State().Access == auth.AccessMixed {

@@ -38,11 +38,13 @@ func (s *Server) observer(ctx context.Context) func() *upgrade.Cluster {
 }
 
 func (a *adminServer) UpgradeStatus(ctx context.Context, _ *metav1.UpgradeStatusRequest) (*metav1.UpgradeStatusReply, error) {
-	t, observe := termOf(ctx), sync.OnceValue(a.s.observer(ctx))
+	t := termOf(ctx)
+	observe := sync.OnceValue(a.s.observer(ctx))
 	out := a.s.view(ctx).Upgrade(clusterview.Metaserver{Level: t.Level, Candidates: a.s.o.Candidates()})
 	out.Progress = t.Upgrades.Progress(observe)
 	if why, remedy := upgrade.Unfinished(t.Upgrades.Record(), observe()); why != "" {
-		out.Obstacles, out.Next = slices.Insert(out.Obstacles, 0, why), remedy
+		out.Obstacles = slices.Insert(out.Obstacles, 0, why)
+		out.Next = remedy
 	} else if next := upgrade.Available(observe()); next != "" {
 		out.Next = next
 	}

@@ -63,7 +63,8 @@ func (ts *trustServer) SetQuota(ctx context.Context, r *metav1.SetQuotaRequest) 
 
 // ListUsers implements metav1.TrustServer.
 func (ts *trustServer) ListUsers(ctx context.Context, _ *metav1.ListUsersRequest) (*metav1.ListUsersReply, error) {
-	out, users := &metav1.ListUsersReply{}, termOf(ctx).Credentials.Users
+	out := &metav1.ListUsersReply{}
+	users := termOf(ctx).Credentials.Users
 	for _, u := range users.List() {
 		out.Users = append(out.Users, termOf(ctx).userMessage(u))
 	}

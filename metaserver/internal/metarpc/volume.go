@@ -36,7 +36,8 @@ func (a *adminServer) ListVolumes(ctx context.Context, r *metav1.ListVolumesRequ
 	if err != nil {
 		return nil, apierr.New(apierr.Invalid, "%v", err)
 	}
-	p, cat := a.s.view(ctx), termOf(ctx).Catalog
+	p := a.s.view(ctx)
+	cat := termOf(ctx).Catalog
 	if r.GetDeleted() {
 		deleted := slices.DeleteFunc(p.Deleted(cat), func(v *metav1.Volume) bool { return !selector.Matches(v.GetLabels()) })
 		return &metav1.ListVolumesReply{Volumes: deleted, TrashKeepMs: uint64(cat.Trash.Keep().Milliseconds())}, nil

@@ -58,7 +58,8 @@ func (s *backupSite) do(ctx context.Context, a *metav1.Assignment) (*metav1.Work
 // catalogOptions completes the options of the world's catalog.
 func (w *world) catalogOptions(o catalog.Options) catalog.Options {
 	if w.site != nil {
-		o.Copysets, o.Now = w.site, func() time.Time { return w.now }
+		o.Copysets = w.site
+		o.Now = func() time.Time { return w.now }
 	}
 	return o
 }
@@ -123,7 +124,8 @@ func (w *world) work(count int, command func() error) {
 //	standby NEWEST [ERROR]  the state of a standby that has applied backup 1; without words it is removed
 //	skip DURATION           the clock jumps
 func (w *world) changeBackups(verb, rest string) bool {
-	t, first := termOf(w.ctx), strings.SplitN(rest+" ", " ", 2)
+	t := termOf(w.ctx)
+	first := strings.SplitN(rest+" ", " ", 2)
 	latest := (&metav1.BackupSelector{Id: "latest", Volume: "db"})
 	switch verb {
 	case "repository":

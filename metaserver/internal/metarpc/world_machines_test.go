@@ -78,7 +78,8 @@ func (w *world) report() {
 		if b.off {
 			continue
 		}
-		ctx, daemons := peer.NewContext(w.ctx, b.caller), w.daemonsOf(b)
+		ctx := peer.NewContext(w.ctx, b.caller)
+		daemons := w.daemonsOf(b)
 		for _, d := range daemons {
 			if d.GetState() == "running" {
 				_, err := ts.Follow(ctx, &metav1.FollowRequest{
@@ -114,7 +115,8 @@ func (w *world) daemonsOf(b *box) (out []*metav1.DaemonStatus) {
 	add := func(role, address string, d *model) {
 		s := &metav1.DaemonStatus{Name: role, Role: role, Address: address, State: "running", Restarts: d.restarts}
 		if d.stopped {
-			s.State, s.Error = "failed", d.cause
+			s.State = "failed"
+			s.Error = d.cause
 		}
 		out = append(out, s)
 	}
@@ -150,7 +152,9 @@ func (w *world) changeMachines(verb string, subjects []string, objects string) b
 		}
 	case "crash":
 		d := w.daemons[subjects[0]]
-		d.stopped, d.cause, d.restarts = true, objects, d.restarts+1
+		d.stopped = true
+		d.cause = objects
+		d.restarts++
 	case "misconfigure":
 		w.boxes[subjects[0]].configError = objects
 	case "login", "logout":
@@ -193,7 +197,8 @@ func (w *world) login(hosts, gateways []string, in bool) {
 
 // unbind denies a host, without waiting for the copysets: those of the world take no calls.
 func (w *world) unbind(host string) {
-	cat, done := termOf(w.ctx).Catalog, make(chan struct{})
+	cat := termOf(w.ctx).Catalog
+	done := make(chan struct{})
 	ctx, cancel := context.WithCancel(w.ctx)
 	go func() {
 		defer close(done)

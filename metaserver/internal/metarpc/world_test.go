@@ -142,7 +142,9 @@ func (w *world) elect(names ...string) {
 	for _, name := range names {
 		w.servers = append(w.servers, election.Candidate{Name: name, Address: metaservers[name]})
 	}
-	ctx, log, valid := w.t.Context(), zap.NewNop(), func() bool { return true }
+	ctx := w.t.Context()
+	log := zap.NewNop()
+	valid := func() bool { return true }
 	key := fmt.Sprint("/", w.t.Name(), "/election/", w.now.Unix())
 	put, err := w.etcd.Put(ctx, key, "")
 	w.must(err)
@@ -159,7 +161,8 @@ func (w *world) elect(names ...string) {
 	t.Catalog, err = catalog.Open(ctx, w.catalogOptions(catalog.Options{Store: store, Log: log, Space: t.Topology}))
 	w.must(err)
 	w.openBackups(t, store)
-	now, candidates := func() time.Time { return w.now }, func() []election.Candidate { return w.servers }
+	now := func() time.Time { return w.now }
+	candidates := func() []election.Candidate { return w.servers }
 	sealer, err := seal.New(make([]byte, trust.SealKeySize))
 	w.must(err)
 	t.Credentials, err = auth.Open(ctx, auth.Options{Store: store, Log: log, Now: now, Sealer: sealer, Release: t.Topology.Release})
@@ -227,7 +230,8 @@ func (w *world) advance(id uint64, g *group) {
 		return len(slices.DeleteFunc(slices.Clone(g.peers), func(p *metav1.Peer) bool { return !w.talk(c, p.Chunkserver) })) > len(g.peers)/2
 	}
 	if g.leader == 0 || !leads(g.leader) {
-		g.leader, g.term = 0, g.term+1
+		g.leader = 0
+		g.term++
 		for i := range uint64(3) {
 			if c := (id+i)%3 + 1; g.leader == 0 && leads(c) {
 				g.leader = c
@@ -248,7 +252,8 @@ func (w *world) advance(id uint64, g *group) {
 func (w *world) links(from string) *metav1.Links {
 	out := &metav1.Links{Metaservers: w.daemons[from].list}
 	for _, to := range []string{"c1", "c2", "c3"} {
-		pair, d := [2]string{from, to}, w.daemons[to]
+		pair := [2]string{from, to}
+		d := w.daemons[to]
 		if w.reaches(from, to) || !w.runs(from) {
 			delete(w.broken, pair)
 		} else if w.broken[pair].IsZero() {
@@ -289,7 +294,8 @@ func (w *world) beat(d *model, links *metav1.Links) {
 		case g == nil:
 			w.copysets[o.GetCopyset()] = &group{peers: o.GetCreate().GetPeers()}
 		case o.GetTransfer() != nil:
-			g.leader, g.term = g.peers[slices.IndexFunc(g.peers, func(p *metav1.Peer) bool { return p.Id == o.GetTransfer().GetPeer() })].Chunkserver, g.term+1
+			g.leader = g.peers[slices.IndexFunc(g.peers, func(p *metav1.Peer) bool { return p.Id == o.GetTransfer().GetPeer() })].Chunkserver
+			g.term++
 		}
 	}
 }
@@ -331,7 +337,8 @@ func (w *world) change(line string) {
 		case "stop":
 			d.stopped = true
 		case "start":
-			d.stopped, d.run = false, d.run+1
+			d.stopped = false
+			d.run++
 			if name[0] == 'c' {
 				w.register(name, d.size+d.size/4) // the whole file system, with the reserve
 			}

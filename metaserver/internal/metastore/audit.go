@@ -98,7 +98,8 @@ func (a *Audit) join(ctx context.Context, b *Batch) (_ *Batch, done func(error),
 	if err := a.space.admit(e, time.Now()); err != nil {
 		return nil, nil, err
 	}
-	with, entry := &Batch{ops: slices.Clone(b.ops)}, *e
+	with := &Batch{ops: slices.Clone(b.ops)}
+	entry := *e
 	entry.Number = a.last.Load() + 1
 	with.Put(auditTable, entryKey(entry.Number), entry)
 	with.Put(idsTable, auditTable, auditEnd{entry.Number})
@@ -125,7 +126,8 @@ func (e *Entry) fields() []zap.Field {
 // Note stores the entry of a call that changes no metadata. The call must not proceed after an error. If etcd rejects
 // changes, the entry waits in the Backlog and the call proceeds, because that is when a backup is needed most.
 func (a *Audit) Note(ctx context.Context) error {
-	err, e := a.s.write(WithRequest(ctx, ""), &Batch{}), EntryOf(ctx)
+	err := a.s.write(WithRequest(ctx, ""), &Batch{})
+	e := EntryOf(ctx)
 	if e == nil || !errors.As(err, new(*RefusedError)) {
 		return err
 	}

@@ -23,7 +23,8 @@ func TestAuditWithChange(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
 		c := connect(t)
-		s, ctx := elect(t, c, "/audited", "a"), WithEntry(t.Context(), &Entry{})
+		s := elect(t, c, "/audited", "a")
+		ctx := WithEntry(t.Context(), &Entry{})
 		commit := func(key string, v any) error {
 			var b Batch
 			b.Put("things", key, v)
@@ -57,7 +58,8 @@ func TestAuditBounds(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
 		const old, all = BatchMax + 10, pageRecords + 20
-		s, now := elect(t, connect(t), "/bounded", "a"), time.Now()
+		s := elect(t, connect(t), "/bounded", "a")
+		now := time.Now()
 		note := func(age time.Duration) {
 			if err := s.Audit.Note(WithEntry(t.Context(), &Entry{TimeUnixMs: now.Add(-age).UnixMilli()})); err != nil {
 				t.Fatal(err)

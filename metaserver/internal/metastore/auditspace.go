@@ -38,7 +38,10 @@ type auditSpace struct {
 func (s *auditSpace) reset(capacity int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.max, s.total, s.byCaller, s.throttled = capacity, 0, map[string]int64{}, map[string]int{}
+	s.max = capacity
+	s.total = 0
+	s.byCaller = map[string]int64{}
+	s.throttled = map[string]int{}
 }
 
 // admit rejects an entry whose caller is over a limit.

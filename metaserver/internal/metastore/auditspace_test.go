@@ -16,7 +16,8 @@ import (
 func TestAuditSpace(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		c, now := connect(t), time.Now()
+		c := connect(t)
+		now := time.Now()
 		s := elect(t, c, "/space", "a")
 		core, logged := observer.New(zap.InfoLevel)
 		s.o.Log = zap.New(core)
@@ -48,7 +49,8 @@ func TestAuditSpace(t *testing.T) {
 func TestAuditThrottle(t *testing.T) {
 	var s auditSpace
 	s.reset(DefaultAuditMax)
-	now, e := time.Now(), &Entry{Caller: "user victor", Throttled: true}
+	now := time.Now()
+	e := &Entry{Caller: "user victor", Throttled: true}
 	for range throttledMax {
 		if err := s.admit(e, now); err != nil {
 			t.Fatal(err)

@@ -58,19 +58,22 @@ var randomName = regexp.MustCompile(`^[0-9a-f]{32}$`)
 // Earlier releases look for the name in those records. Therefore id is the name if the name is random and no other call
 // is known to use it, or if an earlier release served the first attempt. Otherwise id is the digest.
 func (s *Store) Attempt(ctx context.Context, q Request) (in context.Context, id string, end func()) {
-	a, r := &attempt{Request: q}, &s.requests
+	a := &attempt{Request: q}
+	r := &s.requests
 	r.Lock()
 	defer r.Unlock()
 	bare, shared := false, false
 	for i := range r.places {
 		if rec := &r.places[i]; rec.Name == q.Name && rec.Digest != q.Digest {
-			bare, shared = bare || r.matches(rec, q), true
+			bare = bare || r.matches(rec, q)
+			shared = true
 		}
 	}
 	for other := range r.running {
 		shared = shared || other.Name == q.Name && other.Digest != q.Digest
 	}
-	r.running[a], id = true, q.Digest
+	r.running[a] = true
+	id = q.Digest
 	if bare || !shared && randomName.MatchString(q.Name) {
 		id = q.Name
 	}
@@ -116,7 +119,8 @@ func requestPlace(n int) string { return fmt.Sprintf("%04d", n) }
 
 // loadRequests reads the names.
 func (s *Store) loadRequests(ctx context.Context) error {
-	s.requests.running, s.requests.loaded = map[*attempt]bool{}, time.Now()
+	s.requests.running = map[*attempt]bool{}
+	s.requests.loaded = time.Now()
 	last := -1
 	err := LoadAll(ctx, s, requestTable, func(key string, v *requestRecord) error {
 		var n int

@@ -23,7 +23,8 @@ func attemptOnce(t *testing.T, s *Store, q Request) (string, error) {
 func TestSharedName(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		c, name := connect(t), strings.Repeat("5e", 16)
+		c := connect(t)
+		name := strings.Repeat("5e", 16)
 		s := elect(t, c, "/shared-name", "a")
 		_, first, end := s.Attempt(t.Context(), Request{name, "one"})
 		if second, err := attemptOnce(t, s, Request{name, "two"}); err != nil || second == first {
@@ -49,7 +50,8 @@ func TestRetryAcrossReleases(t *testing.T) {
 			Name string `json:"name"`
 			Txn  uint64 `json:"txn"`
 		}
-		c, random := connect(t), strings.Repeat("5e", 16)
+		c := connect(t)
+		random := strings.Repeat("5e", 16)
 		var b Batch
 		b.Put(requestTable, requestPlace(0), oldRecord{"served-by-old", 1})
 		if err := elect(t, c, "/releases", "old").Commit(t.Context(), &b); err != nil {

@@ -115,7 +115,9 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 	if o.Timeout <= 0 {
 		o.Timeout = time.Minute
 	}
-	o.Log, o.AuditMax, o.Backlog = cmp.Or(o.Log, zap.NewNop()), cmp.Or(o.AuditMax, DefaultAuditMax), cmp.Or(o.Backlog, &Backlog{})
+	o.Log = cmp.Or(o.Log, zap.NewNop())
+	o.AuditMax = cmp.Or(o.AuditMax, DefaultAuditMax)
+	o.Backlog = cmp.Or(o.Backlog, &Backlog{})
 	s := &Store{o: o, turn: make(chan struct{}, 1)}
 	s.Audit.s = s
 	s.turn <- struct{}{}
@@ -220,7 +222,8 @@ func (s *Store) count(b *Batch) {
 func (s *Store) Load(ctx context.Context, table string, f func(key string, value []byte) error) error {
 	prefix := s.key(table) + "/"
 	end := clientv3.GetPrefixRangeEnd(prefix)
-	from, revision := prefix, int64(0)
+	from := prefix
+	revision := int64(0)
 	for {
 		page, err := s.page(ctx, from, end, revision)
 		if err != nil {

@@ -167,7 +167,8 @@ func TestSlowCommit(t *testing.T) {
 		c := connect(t)
 		s := elect(t, c, "/t/slow", "a")
 		c.KV = slowKV{c.KV, 2200 * time.Millisecond}
-		s.o.Etcd, s.o.Timeout = etcdclient.Of(c, c, c), 4*time.Second
+		s.o.Etcd = etcdclient.Of(c, c, c)
+		s.o.Timeout = 4 * time.Second
 		if err := put(s, "x", 1); err != nil || s.Txn() != 1 {
 			t.Errorf("%v, transaction %d", err, s.Txn())
 		}
@@ -356,7 +357,9 @@ func TestRefusalInDoubt(t *testing.T) {
 			{lossy{before: 1, refuse: 4}, true}, // there are rights again before the doubt ends
 			{lossy{refuse: 1}, false},
 		} {
-			l.before, l.after, l.refuse = x.before, x.after, x.refuse
+			l.before = x.before
+			l.after = x.after
+			l.refuse = x.refuse
 			before := read(t, s)["x"]
 			var refused *RefusedError
 			if err := put(s, "x", i+1); (err == nil) != x.made || err != nil && !errors.As(err, &refused) {

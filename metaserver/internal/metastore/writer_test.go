@@ -20,7 +20,8 @@ func TestWriter(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		c := connect(t)
 		s := elect(t, c, "/t/writer", "a")
-		changed, applied := 0, map[string]int{}
+		changed := 0
+		applied := map[string]int{}
 		w := NewWriter(s, func() { changed++ })
 		ids, err := LoadIDs(t.Context(), s, "things", numbers{A: 1, B: 1})
 		if err != nil {

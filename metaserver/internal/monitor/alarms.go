@@ -63,7 +63,9 @@ func alarmKey(a *metav1.Alarm) string {
 // selectAlarms returns the alarms to follow, by key. An alarm that is part of another is followed only if it has
 // started on its own.
 func (m *Monitor) selectAlarms(s *status) map[string]*metav1.Alarm {
-	out, counts, others := map[string]*metav1.Alarm{}, map[string]int{}, map[string]int{}
+	out := map[string]*metav1.Alarm{}
+	counts := map[string]int{}
+	others := map[string]int{}
 	for _, r := range m.alarms.now {
 		if r.Subject != othersSubject {
 			counts[r.ID]++
@@ -99,13 +101,16 @@ func (m *Monitor) observeAlarms(s *status, now time.Time) (out []notify.Alarm) {
 		m.alarmRaised(key, raised[key], now)
 	}
 	for _, key := range slices.Sorted(maps.Keys(m.alarms.now)) {
-		r, a := m.alarms.now[key], raised[key]
+		r := m.alarms.now[key]
+		a := raised[key]
 		if a == nil && m.alarmAbsent(s, key, now) {
 			continue
 		}
 		n := notify.Alarm{ID: r.ID, Subject: r.Subject, Machine: r.Machine, Severity: r.Severity, Title: r.Title, Since: r.Since}
 		if a != nil {
-			n.Shown, n.Text, n.Remedy = r.Shown, events.Shorten(a.GetText(), textMax), events.Shorten(a.GetRemedy(), textMax)
+			n.Shown = r.Shown
+			n.Text = events.Shorten(a.GetText(), textMax)
+			n.Remedy = events.Shorten(a.GetRemedy(), textMax)
 		}
 		out = append(out, n)
 	}
@@ -171,7 +176,8 @@ func (m *Monitor) alarmAbsent(s *status, key string, now time.Time) bool {
 // hidden reports whether the status would omit an alarm that still applies. A disk that has failed raises no alarm while
 // its chunkserver is down, and a machine raises none during maintenance.
 func (s *status) hidden(r alarmRecord) bool {
-	m, c := s.machines[r.Machine], s.chunkservers[r.Chunkserver]
+	m := s.machines[r.Machine]
+	c := s.chunkservers[r.Chunkserver]
 	switch {
 	case m.GetMaintenance() != nil:
 		return true

@@ -66,7 +66,8 @@ func (m *Monitor) observeDaemons(s *status) {
 			seen[name] = true
 			return
 		}
-		seen[name], m.daemons.now[name] = true, r
+		seen[name] = true
+		m.daemons.now[name] = r
 		if known && old.StartedUnixMs != r.StartedUnixMs {
 			m.o.Events.Record(events.DaemonStarted(s.machineOf[name], name, r.Version))
 		}

@@ -40,7 +40,8 @@ func (m *Monitor) observeMachines(o Observation, now time.Time) {
 		if in.Processes != nil {
 			m.observeSupervisor(in, o.Reports[in.ID], &r)
 		}
-		seen[in.ID], m.machines.now[in.ID] = true, r
+		seen[in.ID] = true
+		m.machines.now[in.ID] = r
 	}
 	for _, id := range slices.Sorted(maps.Keys(m.machines.now)) {
 		if !seen[id] {
@@ -81,10 +82,12 @@ func (m *Monitor) observeSupervisor(in *inventory.Machine, report inventory.Repo
 
 // observeExits records the unplanned exits of a supervised daemon.
 func (m *Monitor) observeExits(in *inventory.Machine, d inventory.Daemon, p inventory.Process) {
-	key, daemon := in.ID+"/"+d.Role, "the "+d.Role
+	key := in.ID + "/" + d.Role
+	daemon := "the " + d.Role
 	switch d.Role {
 	case "chunkserver":
-		key, daemon = key+"/"+d.Dir, daemon+" for "+d.Dir
+		key = key + "/" + d.Dir
+		daemon = daemon + " for " + d.Dir
 	case "etcd":
 		daemon = d.Role
 	}
@@ -119,10 +122,12 @@ func (m *Monitor) observeHandover(machine string, h *metav1.GatewayHandover, r *
 	}
 	switch n := h.GetDroppedSessions(); {
 	case h.GetRefusal() != "":
-		e.Action, e.Severity = "refused", events.Warning
+		e.Action = "refused"
+		e.Severity = events.Warning
 		e.Text = fmt.Sprintf("The gateway on %s refused a handover: %s.", machine, strings.TrimRight(h.GetRefusal(), ". "))
 	case n > 0:
-		e.Severity, e.Text = events.Warning, fmt.Sprintf("%s Sessions that had to log in again: %d.", e.Text, n)
+		e.Severity = events.Warning
+		e.Text = fmt.Sprintf("%s Sessions that had to log in again: %d.", e.Text, n)
 	}
 	m.o.Events.Record(e)
 }

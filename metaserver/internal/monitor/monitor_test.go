@@ -52,7 +52,8 @@ func simulate(t *testing.T, f func(*cluster)) {
 func (c *cluster) failOver(name string) {
 	c.end()
 	ctx, cancel := context.WithCancel(c.t.Context())
-	c.end, c.log = func() { cancel(); synctest.Wait() }, events.New(&c.store, zap.NewNop())
+	c.end = func() { cancel(); synctest.Wait() }
+	c.log = events.New(&c.store, zap.NewNop())
 	m := New(Options{
 		Store: &c.store, Events: c.log, Name: name, Settle: settle,
 		Observe: func(context.Context) Observation { c.mu.Lock(); defer c.mu.Unlock(); return c.now },
@@ -86,7 +87,8 @@ func (c *cluster) recent() (out []string) {
 		c.t.Fatal(err)
 	}
 	for _, e := range slices.Backward(page.Events) {
-		out, c.read = append(out, e.Text), e.ID
+		out = append(out, e.Text)
+		c.read = e.ID
 	}
 	return out
 }
@@ -126,7 +128,8 @@ func raised(k *alarm.Kind, subject string) *metav1.Alarm {
 // TestAlarmAcrossFailover: an alarm has one start and one end, although a new term does not raise it at first.
 func TestAlarmAcrossFailover(t *testing.T) {
 	simulate(t, func(c *cluster) {
-		down, part := raised(alarm.MachineDown, "machine m2"), raised(alarm.ChunkserverDown, "chunkserver 2")
+		down := raised(alarm.MachineDown, "machine m2")
+		part := raised(alarm.ChunkserverDown, "chunkserver 2")
 		c.raise(time.Second, part) // a moment before its machine
 		part = proto.CloneOf(part)
 		part.PartOf = down.GetId()
@@ -266,7 +269,8 @@ func TestDaemonsAndMachines(t *testing.T) {
 		c.failOver("a")
 		report("2", 2, m)
 		c.change(0, func(o *Observation) { o.Reports = nil })
-		m.Run, m.Processes = "r2", []inventory.Process{{}}
+		m.Run = "r2"
+		m.Processes = []inventory.Process{{}}
 		report("2", 2, m)
 		c.change(time.Minute, func(o *Observation) { o.Machines = o.Machines[:1] })
 		c.expect("Metaserver a took over from b.", "The service on machine m2 started.", "Machine m2 left the cluster.")

@@ -175,6 +175,7 @@ func (a *loginAuth) Next(_ []byte, more bool) (answer []byte, err error) {
 	if len(a.answers) == 0 {
 		return nil, errors.New("too many challenges")
 	}
-	answer, a.answers = []byte(a.answers[0]), a.answers[1:]
+	answer = []byte(a.answers[0])
+	a.answers = a.answers[1:]
 	return answer, nil
 }

@@ -44,7 +44,8 @@ func (s *mailServer) serve(c net.Conn) {
 			return
 		}
 		if line == "STARTTLS" && reply == "220 go" {
-			c, s.secure = tls.Server(c, s.config), true
+			c = tls.Server(c, s.config)
+			s.secure = true
 			text = textproto.NewConn(c)
 		}
 		var err error
@@ -72,7 +73,8 @@ func (s *mailServer) reply(text *textproto.Conn, line string) string {
 		}
 	case "AUTH":
 		b, _ := base64.StdEncoding.DecodeString(strings.TrimPrefix(rest, "PLAIN "))
-		s.credentials, reply = string(b), "235 ok"
+		s.credentials = string(b)
+		reply = "235 ok"
 		if rest == "LOGIN" {
 			s.credentials = "\x00" + ask() + "\x00" + ask()
 		}
@@ -118,7 +120,8 @@ func deliverTo(t *testing.T, s *mailServer, mode, user string, trusted bool, m *
 // TestEmail: each way to connect delivers the message, and no text from an alarm becomes a header or ends the message.
 func TestEmail(t *testing.T) {
 	m := example()
-	m.Notices[0].Subject, m.Notices[0].Text = "é\r\nBcc: x@example.com "+strings.Repeat("€", 90), "é\r\n.\r\n"+strings.Repeat("long ", 199)
+	m.Notices[0].Subject = "é\r\nBcc: x@example.com " + strings.Repeat("€", 90)
+	m.Notices[0].Text = "é\r\n.\r\n" + strings.Repeat("long ", 199)
 	for _, s := range []*mailServer{{mode: startTLS, auth: "LOGIN PLAIN"}, {mode: implicitTLS, auth: "NTLM LOGIN"}, {mode: noTLS}} {
 		user, credentials := "u", "\x00u\x00hush"
 		if s.mode == noTLS {

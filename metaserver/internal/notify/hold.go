@@ -92,9 +92,11 @@ func (v *view) next(s State, now time.Time, hold time.Duration) *view {
 		key := keyOf(a.ID, a.Subject)
 		old, known := v.alarms[key]
 		if !old.gone.IsZero() && now.Sub(old.gone) >= hold {
-			old, known = held{}, false
+			old = held{}
+			known = false
 		}
-		h, shown := held{Alarm: a, shownFor: old.shownFor}, !a.Shown.IsZero()
+		h := held{Alarm: a, shownFor: old.shownFor}
+		shown := !a.Shown.IsZero()
 		if known {
 			h.Since = old.Since
 		}
@@ -109,7 +111,9 @@ func (v *view) next(s State, now time.Time, hold time.Duration) *view {
 			continue
 		}
 		if old.gone.IsZero() {
-			old.gone, old.Shown, old.due = now, time.Time{}, false
+			old.gone = now
+			old.Shown = time.Time{}
+			old.due = false
 		}
 		out.alarms[key] = old
 	}

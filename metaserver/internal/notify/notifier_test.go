@@ -62,7 +62,9 @@ func (w *world) failOver() {
 		w.t.Fatal(err)
 	}
 	term, kill := context.WithCancel(w.t.Context())
-	w.term, w.kill, w.began = term, kill, time.Now()
+	w.term = term
+	w.kill = kill
+	w.began = time.Now()
 	if w.n, err = Open(term, Options{Store: &w.store, Log: zap.NewNop(), Sealer: sealer, Hold: hold}); err != nil {
 		w.t.Fatal(err)
 	}
@@ -73,7 +75,8 @@ func (w *world) failOver() {
 func (w *world) send(ctx context.Context, s *Settings, _ Secrets, m *message) (err error) {
 	w.mu.Lock()
 	w.attempts[s.Name]++
-	accepted, receive := true, w.receive
+	accepted := true
+	receive := w.receive
 	w.mu.Unlock()
 	if receive != nil {
 		accepted, err = receive(ctx, s.Name)
@@ -166,7 +169,9 @@ func TestFailoverAtEachStep(t *testing.T) {
 		for _, done := range []bool{false, true} {
 			simulate(t, func(w *world) {
 				var mu sync.Mutex
-				steps, delivered, mayRepeat := 0, false, false
+				steps := 0
+				delivered := false
+				mayRepeat := false
 				dies := func(delivery bool) bool {
 					mu.Lock()
 					defer mu.Unlock()
@@ -308,7 +313,8 @@ func TestQueueIsBounded(t *testing.T) {
 		}
 		w.setReceiver(nil)
 		w.pass(6*time.Minute, "no-quorum")
-		open, count := map[string]bool{}, 0
+		open := map[string]bool{}
+		count := 0
 		for _, m := range w.take("ops") {
 			count += m.Omitted
 			for _, n := range m.Notices {
@@ -335,7 +341,8 @@ func TestHangingReceiver(t *testing.T) {
 			}
 			return ctx.Err() == nil, ctx.Err()
 		})
-		began, failure := time.Now(), ""
+		began := time.Now()
+		failure := ""
 		for range 3 {
 			ctx, cancel := context.WithTimeout(w.term, 4*time.Second)
 			failure, _ = w.n.Test(ctx, "slow", "request", func(context.Context) error { return nil })

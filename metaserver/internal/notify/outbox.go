@@ -69,7 +69,8 @@ func newID() string { return strings.ToLower(rand.Text()) }
 // compare queues the differences between the alarms and what the channel was told. It reports whether it has changed
 // the outbox.
 func (o *outbox) compare(v *view, s *Settings, hold time.Duration) bool {
-	waiting, omitted := len(o.Waiting), o.Omitted
+	waiting := len(o.Waiting)
+	omitted := o.Omitted
 	// Critical alarms get the first places. The end of an alarm comes before the start of its milder stage.
 	o.queueStarts(v, s, events.Critical)
 	o.queueEnds(v, hold)
@@ -105,7 +106,9 @@ func (o *outbox) queueStarts(v *view, s *Settings, least events.Severity) {
 		n := notice{State: started, Incident: newID(), Alarm: h.Alarm}
 		for _, k := range milder {
 			if before, ok := o.Told[k]; ok {
-				n.State, n.Incident, n.Since = escalated, before.Incident, before.Since
+				n.State = escalated
+				n.Incident = before.Incident
+				n.Since = before.Since
 				delete(o.Told, k)
 			}
 		}
@@ -137,7 +140,9 @@ func (o *outbox) queueEnds(v *view, hold time.Duration) {
 // frame turns the waiting notices into the next message.
 func (o *outbox) frame(m *message) {
 	m.Notices, m.Omitted = o.Waiting, o.Omitted
-	o.Sending, o.Waiting, o.Omitted = m, nil, 0
+	o.Sending = m
+	o.Waiting = nil
+	o.Omitted = 0
 }
 
 // queued returns the number of messages that wait for delivery.

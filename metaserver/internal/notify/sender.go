@@ -136,7 +136,8 @@ func (s *sender) due(now time.Time) *message {
 		return newMessage(kindHeartbeat, o.Cluster, v.console)
 	case s.mu.Sending == nil && !s.mu.gathering.IsZero() && now.Sub(s.mu.gathering) >= o.Hold/gatherShare:
 		s.mu.frame(newMessage(kindAlarms, o.Cluster, v.console))
-		s.mu.gathering, s.mu.unstored = time.Time{}, true
+		s.mu.gathering = time.Time{}
+		s.mu.unstored = true
 	}
 	return s.mu.Sending
 }
@@ -154,11 +155,13 @@ func (s *sender) deliver(ctx context.Context, m *message, timeout time.Duration)
 
 // noteLocked records the outcome of an attempt, and reports whether the message was delivered.
 func (s *sender) noteLocked(err error) bool {
-	r, now := &s.mu.Results, time.Now()
+	r := &s.mu.Results
+	now := time.Now()
 	if err != nil && (!r.Failing || r.Error != err.Error()) {
 		s.n.o.Log.Warn("cannot deliver a notification", zap.String("channel", s.Name), zap.Error(err))
 	}
-	r.Failing, s.mu.unstored = err != nil, true
+	r.Failing = err != nil
+	s.mu.unstored = true
 	if err != nil {
 		r.Failed, r.Error = now, err.Error()
 	}
@@ -173,13 +176,18 @@ func (s *sender) noteLocked(err error) bool {
 func (s *sender) attempted(began time.Time, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r, hold, now := &s.mu.Results, s.n.o.Hold, time.Now()
+	r := &s.mu.Results
+	hold := s.n.o.Hold
+	now := time.Now()
 	if errors.Is(err, errRemoved) {
 		return
 	}
 	if s.noteLocked(err) {
-		s.mu.Sending, r.FailingSince, r.Broken = nil, time.Time{}, false
-		s.mu.next, s.mu.delay = began.Add(s.heartbeat()), 0
+		s.mu.Sending = nil
+		r.FailingSince = time.Time{}
+		r.Broken = false
+		s.mu.next = began.Add(s.heartbeat())
+		s.mu.delay = 0
 		return
 	}
 	if r.FailingSince.IsZero() {

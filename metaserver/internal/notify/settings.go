@@ -99,7 +99,8 @@ func (r *record) seal(sealer *seal.Sealer) error {
 			"\"(umask 077; openssl rand -hex 32 > FILE)\", set seal-key-file to a copy of it on each metaserver, and restart them")
 	}
 	text, err := json.Marshal(r.Secrets) //nolint:gosec // it is sealed below
-	r.Sealed, r.Secrets = sealer.Seal(string(text), r.place()), Secrets{}
+	r.Sealed = sealer.Seal(string(text), r.place())
+	r.Secrets = Secrets{}
 	return err
 }
 
@@ -187,7 +188,8 @@ func certificatesOf(text string) (string, error) {
 	count := 0
 	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
 		if _, err := x509.ParseCertificate(block.Bytes); err == nil && block.Type == "CERTIFICATE" {
-			out, count = append(out, pem.EncodeToMemory(&pem.Block{Type: block.Type, Bytes: block.Bytes})...), count+1
+			out = append(out, pem.EncodeToMemory(&pem.Block{Type: block.Type, Bytes: block.Bytes})...)
+			count++
 		}
 	}
 	switch {
@@ -236,7 +238,8 @@ func (e *Email) complete(s Secrets, ca string) error {
 	if len(e.To) == 0 || len(e.To) > recipientsMax {
 		return invalid("an email channel needs 1 to %d recipients", recipientsMax)
 	}
-	e.From, e.To = cmp.Or(e.From, e.To[0]), slices.Compact(slices.Sorted(slices.Values(e.To)))
+	e.From = cmp.Or(e.From, e.To[0])
+	e.To = slices.Compact(slices.Sorted(slices.Values(e.To)))
 	for _, address := range append([]string{e.From}, e.To...) {
 		if a, err := mail.ParseAddress(address); err != nil || a.Address != address || !headerSafe(address) || len(address) > addressMax {
 			return invalid("%.80q is not an email address: expected NAME@DOMAIN in ASCII, without a display name", address)

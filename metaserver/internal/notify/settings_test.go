@@ -37,7 +37,10 @@ func TestInvalidSettings(t *testing.T) {
 		{with(func(s *Settings) { s.Name = "a b" }), "not a valid channel name"},
 		{with(func(s *Settings) { s.Severity = "info" }), "warning or critical"},
 		{with(func(s *Settings) { s.Webhook.Heartbeat = time.Second }), "between 10s and 24h"},
-		{with(func(s *Settings) { s.Webhook.Heartbeat, s.Severity = time.Minute, "critical" }), "gets no alarms"},
+		{with(func(s *Settings) {
+			s.Webhook.Heartbeat = time.Minute
+			s.Severity = "critical"
+		}), "gets no alarms"},
 		{with(func(s *Settings) { s.CA = "hush" }), "no certificate"},
 		{with(func(s *Settings) { s.CA = "-----BEGIN CERTIFICATE-----\nhush" }), "damaged"},
 		{with(func(s *Settings) { s.CA = "-----BEGIN PRIVATE KEY-----\nhush\n-----END PRIVATE KEY-----\n" }), "private key"},

@@ -77,7 +77,8 @@ func TestChatText(t *testing.T) {
 	m := example()
 	for i := range noticesMax - 1 {
 		n := m.Notices[0]
-		n.Incident, n.Text = string(rune(i)), strings.Repeat("<!channel>", 100)
+		n.Incident = string(rune(i))
+		n.Text = strings.Repeat("<!channel>", 100)
 		m.Notices = append(m.Notices, n)
 	}
 	m.Notices[50].Severity = events.Critical

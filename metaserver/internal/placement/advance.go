@@ -83,7 +83,9 @@ func (s *CopysetState) adopt(r *Copyset) bool {
 	if !r.Founded {
 		r.FoundingVersion = l.ConfVersion
 	}
-	r.Peers, r.ConfVersion, r.Founded = peers, l.ConfVersion, true
+	r.Peers = peers
+	r.ConfVersion = l.ConfVersion
+	r.Founded = true
 	return true
 }
 
@@ -161,7 +163,8 @@ func (s *CopysetState) progress(r *Copyset) bool {
 	case !old && op.OldPeer != 0 && op.Next == nil:
 		// The old peer left while the operation was being aborted. Without the new peer, the copyset would permanently
 		// lack a member.
-		op.Abort, op.Error = false, ""
+		op.Abort = false
+		op.Error = ""
 	default:
 		r.remove(Peer{ID: op.NewPeer, Chunkserver: op.NewChunkserver, Role: Learner})
 		r.Op = op.Next
@@ -184,7 +187,8 @@ func (s *CopysetState) release(r *Copyset) bool {
 	for i, p := range r.Removed {
 		_, up := s.Missing[p.Chunkserver]
 		if p.Role == Voter && !up && s.Reports[p.Chunkserver] == nil && slices.Contains(s.Record.Removed, p) && !s.unsure(0) {
-			r.Removed[i].Role, changed = Learner, true
+			r.Removed[i].Role = Learner
+			changed = true
 		}
 	}
 	return changed

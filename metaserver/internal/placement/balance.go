@@ -100,7 +100,8 @@ func (p *planner) newBalancer(pool *poolLoad) *balancer {
 	for _, d := range pool.disks {
 		if d.member() {
 			b.members = append(b.members, d)
-			least, most = min(least, d.deviation()), max(most, d.deviation())
+			least = min(least, d.deviation())
+			most = max(most, d.deviation())
 		}
 	}
 	b.spread = max(most-least, 0)
@@ -302,7 +303,8 @@ func (b *balancer) pick(from, to *diskLoad) *setLoad {
 	if most < least {
 		return nil
 	}
-	high, low := from.deviation(), to.deviation()
+	high := from.deviation()
+	low := to.deviation()
 	merit := func(s *setLoad) float64 {
 		n := float64(s.Bytes)
 		return (b.distance(high)-b.distance(high-n/from.size()))*from.size() + (b.distance(low)-b.distance(low+n/to.size()))*to.size() - n/2
@@ -363,7 +365,9 @@ func (b *balancer) exchange(from, to *diskLoad) (large, small *setLoad) {
 		i, _ := slices.BinarySearchFunc(back, want, func(x *setLoad, n float64) int { return cmp.Compare(float64(x.Bytes), n) })
 		for _, t := range back[max(i-1, 0):min(i+1, len(back))] {
 			if off := math.Abs(float64(t.Bytes) - want); off < miss {
-				large, small, miss = s, t, off
+				large = s
+				small = t
+				miss = off
 			}
 		}
 	}

@@ -58,7 +58,8 @@ func (c *DigestComparison) Compare(members, voters []layout.PeerID) DigestChange
 			delete(c.disproved, id)
 		}
 	}
-	old, v := c.Verdict, compareDigests(voters, digests)
+	old := c.Verdict
+	v := compareDigests(voters, digests)
 	if !v.Differ && len(c.disproved) > 0 {
 		return DigestsUnchanged // the remaining members agree, as expected
 	}

@@ -8,7 +8,9 @@ import (
 )
 
 func TestJudge(t *testing.T) {
-	a, b, c := [16]byte{1}, [16]byte{2}, [16]byte{3}
+	a := [16]byte{1}
+	b := [16]byte{2}
+	c := [16]byte{3}
 	ids := func(p ...layout.PeerID) []layout.PeerID { return p }
 	voters := ids(1, 2, 3)
 	for _, x := range []struct {

@@ -43,12 +43,15 @@ func OddAtMost(n int) int { return max(n-1+n%2, 1) }
 // Grow returns the growth of a pool that is below its Goal.
 func Grow(c *Cluster, pool string) Growth {
 	p := c.Pools[pool]
-	g, held, sure := Growth{Replicas: p.Replicas}, map[layout.ChunkserverID]uint64{}, true
+	g := Growth{Replicas: p.Replicas}
+	held := map[layout.ChunkserverID]uint64{}
+	sure := true
 	for _, s := range c.Copysets {
 		if s.Record.Pool != pool {
 			continue
 		}
-		g.Stored, sure = g.Stored+s.Bytes, sure && !(s.Estimated && s.Leader != nil)
+		g.Stored += s.Bytes
+		sure = sure && !(s.Estimated && s.Leader != nil)
 		for _, m := range s.Record.Peers {
 			held[m.Chunkserver] += s.Bytes
 		}
@@ -88,7 +91,9 @@ func SetSpares(c *Cluster) {
 
 // homeZones returns the zones in which a pool has replicas that are meant to stay, or else its largest zone.
 func homeZones(c *Cluster, pool string) map[string]bool {
-	home, sizes, n := map[string]bool{}, map[string]uint64{}, counts(c)
+	home := map[string]bool{}
+	sizes := map[string]uint64{}
+	n := counts(c)
 	for _, s := range c.Servers {
 		switch {
 		case s.Pool != pool || s.Draining:
@@ -123,7 +128,10 @@ type smallCopies struct {
 	bytes uint64
 }
 
-func (n *smallCopies) add(s *setLoad) { n.count, n.bytes = n.count+1, n.bytes+s.Bytes }
+func (n *smallCopies) add(s *setLoad) {
+	n.count++
+	n.bytes += s.Bytes
+}
 
 // startSmall adds a replica to a small copyset, and reports whether the limits allow that.
 func (p *planner) startSmall(s *setLoad) bool {

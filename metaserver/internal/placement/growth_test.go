@@ -86,12 +86,18 @@ func TestSingleReplicasStayInOneZone(t *testing.T) {
 		change func(*Cluster)
 		want   string
 	}{
-		"a second machine":        {growing(512<<20, "a", "b"), func(*Cluster) {}, ""},
-		"a second disk":           {growing(512<<20, "a", "b", "a"), func(*Cluster) {}, "a"},
-		"a disk is replaced":      {growing(512<<20, "a", "b", "a"), func(c *Cluster) { c.Servers[1].Draining, c.Servers[2].Capacity = true, 1<<40 }, "a"},
+		"a second machine": {growing(512<<20, "a", "b"), func(*Cluster) {}, ""},
+		"a second disk":    {growing(512<<20, "a", "b", "a"), func(*Cluster) {}, "a"},
+		"a disk is replaced": {growing(512<<20, "a", "b", "a"), func(c *Cluster) {
+			c.Servers[1].Draining = true
+			c.Servers[2].Capacity = 1 << 40
+		}, "a"},
 		"the machine is replaced": {growing(512<<20, "a", "b"), func(c *Cluster) { c.Servers[1].Draining = true }, "b"},
-		"no copysets yet":         {growing(0, "a", "b"), func(c *Cluster) { c.Copysets, c.Servers[2].Capacity = nil, 1<<40 }, "b"},
-		"one replica by choice":   {growing(512<<20, "a", "b"), func(c *Cluster) { c.Pools["p"] = Pool{Replicas: 1, Explicit: true} }, "b"},
+		"no copysets yet": {growing(0, "a", "b"), func(c *Cluster) {
+			c.Copysets = nil
+			c.Servers[2].Capacity = 1 << 40
+		}, "b"},
+		"one replica by choice": {growing(512<<20, "a", "b"), func(c *Cluster) { c.Pools["p"] = Pool{Replicas: 1, Explicit: true} }, "b"},
 	} {
 		tc.change(tc.c)
 		if got := destinations(tc.c); len(got) != len(tc.want) || tc.want != "" && got[tc.want] == 0 {

@@ -26,7 +26,8 @@ func BalanceLeaders(c *Cluster, avoid func(layout.CopysetID) bool) (LeaderMove, 
 			leads[s.LeaderOn]++
 		}
 	}
-	best, gain := LeaderMove{}, 1
+	best := LeaderMove{}
+	gain := 1
 	for _, s := range c.Copysets {
 		from := c.Servers[s.LeaderOn]
 		if s.Leader == nil || s.Record.Op != nil || from == nil || from.Slow || from.Avoided || from.Maintenance || avoid(s.Record.ID) {
@@ -45,7 +46,8 @@ func BalanceLeaders(c *Cluster, avoid func(layout.CopysetID) bool) (LeaderMove, 
 				continue
 			}
 			if to := c.Servers[m.Chunkserver]; to != nil && to != from && to.leads() && ready(c, s, m) {
-				best, gain = LeaderMove{Copyset: s.Record.ID, To: m.ID}, g
+				best = LeaderMove{Copyset: s.Record.ID, To: m.ID}
+				gain = g
 			}
 		}
 	}

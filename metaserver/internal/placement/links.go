@@ -121,7 +121,8 @@ func (t *Links) Report(from Daemon, r LinkReport, now time.Time) {
 	defer t.mu.Unlock()
 	d := t.of(from)
 	if d.run != r.Run {
-		d.run, d.beats = r.Run, span{}
+		d.run = r.Run
+		d.beats = span{}
 	}
 	d.beats.extend(now)
 	d.broken, d.list = r.Broken, r.Metaservers

@@ -57,7 +57,8 @@ func planLinks(c *Cluster, misses map[uint64]serverSet) linkPlan {
 		both := maps.Clone(p.avoided)
 		maps.Copy(both, misses[g])
 		if len(both) == len(p.avoided) || !slices.ContainsFunc(c.Copysets, func(s *CopysetState) bool { return leaderless(s, both) }) {
-			p.avoided, served = both, true
+			p.avoided = both
+			served = true
 		} else {
 			p.cutOff[g] = false
 		}

@@ -102,7 +102,8 @@ func (t *Links) sample(c *Cluster) {
 		if s.Leader == nil {
 			continue
 		}
-		at, h := t.beats(s.LeaderOn).to, before[s.Record.ID]
+		at := t.beats(s.LeaderOn).to
+		h := before[s.Record.ID]
 		if h == nil || h.term != s.Leader.Term {
 			h = &commits{term: s.Leader.Term}
 		}

@@ -98,7 +98,9 @@ func newLoads(c *Cluster) *loads {
 		l.count(l.sets[i])
 	}
 	for _, p := range l.pools {
-		members, count, size := 0.0, 0.0, 0.0
+		members := 0.0
+		count := 0.0
+		size := 0.0
 		for _, d := range p.disks {
 			d.peak = max(d.peak, d.stored) // Used may be a second old
 			p.unsure = p.unsure || (d.Expected || !d.Up && d.Down < awayMax) && d.count > 0 && d.Successor == 0
@@ -267,7 +269,9 @@ func holds(free int64, s *CopysetState) bool { return free >= int64(max(s.Bytes,
 // setTargets sets the targets of the disks: the same utilization everywhere, except that a zone holds at most one
 // replica of each copyset. The disks of a zone that is too large for that get a lower target.
 func (p *poolLoad) setTargets() {
-	sizes, rest, size := map[string]float64{}, p.missing, 0.0
+	sizes := map[string]float64{}
+	rest := p.missing
+	size := 0.0
 	var zones []string
 	for _, d := range p.disks {
 		if !d.member() {
@@ -283,7 +287,8 @@ func (p *poolLoad) setTargets() {
 	targets := make(map[string]float64, len(zones))
 	for _, z := range zones {
 		targets[z] = min(rest/size, p.bytes/sizes[z])
-		rest, size = rest-targets[z]*sizes[z], size-sizes[z]
+		rest -= targets[z] * sizes[z]
+		size -= sizes[z]
 	}
 	for _, d := range p.disks {
 		d.target = targets[d.Zone]

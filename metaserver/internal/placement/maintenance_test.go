@@ -18,27 +18,34 @@ func maintained(n, replicas, leader int) *Cluster {
 	s := &CopysetState{Record: &Copyset{ID: 1, Pool: "p", Founded: true}, Reports: map[layout.ChunkserverID]*ReplicaReport{}, Bytes: 1 << 30}
 	var members []Member
 	for i := 1; i <= n; i++ {
-		id, peer := layout.ChunkserverID(i), layout.PeerID(i)
+		id := layout.ChunkserverID(i)
+		peer := layout.PeerID(i)
 		c.Servers[id] = &Server{ID: id, Pool: "p", Zone: fmt.Sprint(i), Up: true, Capacity: 100 << 30, Maintenance: i == 1, Expected: i == 1}
 		if i <= replicas {
-			s.Record.Peers, s.Reports[id] = append(s.Record.Peers, Peer{ID: peer, Chunkserver: id, Seen: true}), &ReplicaReport{Peer: peer, ConfKept: true}
+			s.Record.Peers = append(s.Record.Peers, Peer{ID: peer, Chunkserver: id, Seen: true})
+			s.Reports[id] = &ReplicaReport{Peer: peer, ConfKept: true}
 			members = append(members, Member{ID: peer, Chunkserver: id})
 		}
 	}
 	s.LeaderOn = layout.ChunkserverID(leader)
-	s.Leader, c.Copysets = s.Reports[s.LeaderOn], []*CopysetState{s}
+	c.Copysets = []*CopysetState{s}
+	s.Leader = s.Reports[s.LeaderOn]
 	s.Leader.Members = members
 	return c
 }
 
 func takeDown(c *Cluster, id layout.ChunkserverID, d time.Duration) {
-	c.Servers[id].Up, c.Servers[id].Down = false, d
+	c.Servers[id].Up = false
+	c.Servers[id].Down = d
 	delete(c.Copysets[0].Reports, id)
 }
 
 func TestMaintenanceReplacements(t *testing.T) {
 	elsewhere := func(c *Cluster) { // the chunkserver in maintenance is the first without a replica
-		c.Servers[1].Maintenance, c.Servers[1].Expected, c.Servers[4].Maintenance, c.Servers[4].Expected = false, false, true, true
+		c.Servers[1].Maintenance = false
+		c.Servers[1].Expected = false
+		c.Servers[4].Maintenance = true
+		c.Servers[4].Expected = true
 	}
 	for name, tc := range map[string]struct {
 		c      *Cluster

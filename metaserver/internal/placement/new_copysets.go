@@ -103,7 +103,9 @@ func pick(open *ranking[*slot], replicas int) []*slot {
 	set := []*slot{open.zones[0].items[0]}
 	for len(set) < replicas {
 		var best *slot
-		seen, fewest, most := 0, 0, 0.0
+		seen := 0
+		fewest := 0
+		most := 0.0
 		for _, z := range open.zones {
 			if seen >= candidatesMax {
 				break
@@ -162,7 +164,8 @@ func slotsOf(c *Cluster, pool string, a CopysetTargets) []*slot {
 func countPartners(c *Cluster, slots []*slot) {
 	byID := map[layout.ChunkserverID]*slot{}
 	for _, s := range slots {
-		byID[s.id], s.partners = s, map[layout.ChunkserverID]int{}
+		byID[s.id] = s
+		s.partners = map[layout.ChunkserverID]int{}
 	}
 	for _, s := range c.Copysets {
 		for _, p := range s.Record.Peers {

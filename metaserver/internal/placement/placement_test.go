@@ -120,7 +120,8 @@ func items(s string) []string {
 }
 
 func (w *world) line(t *testing.T, f []string) {
-	id, a := number(f[1]), args(f[2:])
+	id := number(f[1])
+	a := args(f[2:])
 	switch f[0] {
 	case "server":
 		s := &Server{
@@ -132,7 +133,8 @@ func (w *world) line(t *testing.T, f []string) {
 		w.markSlow(s)
 		s.Disk.Usual = duration(a["usual"])
 		if a["sync"] != "" {
-			s.Disk.Syncs, s.Disk.SyncP50 = 20, duration(a["sync"])
+			s.Disk.SyncP50 = duration(a["sync"])
+			s.Disk.Syncs = 20
 		}
 		s.Disk.Stalled = duration(a["stalled"])
 		if a["disk-error"] != "" {
@@ -168,7 +170,8 @@ func (w *world) line(t *testing.T, f []string) {
 		w.c.Pools = map[string]Pool{"p": {Replicas: int(id), Explicit: a["explicit"] != ""}}
 		w.c.Level = level.Level(cmp.Or(number(a["level"]), uint64(level.Pools)))
 	case "missing":
-		s, cs := w.state(id), layout.ChunkserverID(number(a["on"]))
+		s := w.state(id)
+		cs := layout.ChunkserverID(number(a["on"]))
 		s.Missing[cs] = duration(a["for"])
 		delete(s.Reports, cs)
 	default:
@@ -189,7 +192,8 @@ func (w *world) healthy(s *CopysetState) {
 			r := &ReplicaReport{Peer: p.ID, Leader: s.Leader == nil, Commit: 1, ConfVersion: s.Record.ConfVersion, ConfKept: true, Members: members}
 			s.Reports[p.Chunkserver] = r
 			if r.Leader {
-				s.Leader, s.LeaderOn = r, p.Chunkserver
+				s.Leader = r
+				s.LeaderOn = p.Chunkserver
 			}
 		}
 	}
@@ -231,7 +235,8 @@ func (w *world) report(s *CopysetState, a map[string]string) {
 		var mm Member
 		mm.ID, mm.Chunkserver = at(who)
 		if strings.HasSuffix(match, "L") {
-			mm.Role, match = Learner, strings.TrimSuffix(match, "L")
+			mm.Role = Learner
+			match = strings.TrimSuffix(match, "L")
 		}
 		match, mm.NeedsSnapshot = strings.CutSuffix(match, "S")
 		mm.Match = number(match)
@@ -246,7 +251,8 @@ func (w *world) report(s *CopysetState, a map[string]string) {
 	case r.Leader:
 		s.Leader, s.LeaderOn = r, cs
 	case s.LeaderOn == cs:
-		s.Leader, s.LeaderOn = nil, 0
+		s.Leader = nil
+		s.LeaderOn = 0
 	}
 }
 
@@ -260,7 +266,8 @@ func (w *world) advance() string {
 			if !ok {
 				break
 			}
-			s.Record, changed = r, true
+			s.Record = r
+			changed = true
 		}
 		if changed {
 			b.WriteString(show(s.Record))
@@ -426,7 +433,8 @@ func (w *world) arrange(t *testing.T, d *datadriven.TestData) string {
 	replicas = 3
 	d.MaybeScanArgs(t, "replicas", &replicas)
 	sets := PlanCopysets(w.c, "p", CopysetTargets{Replicas: replicas, PerServer: per}, rand.New(rand.NewPCG(1, 2)))
-	n, partners := map[layout.ChunkserverID]int{}, map[layout.ChunkserverID]map[layout.ChunkserverID]bool{}
+	n := map[layout.ChunkserverID]int{}
+	partners := map[layout.ChunkserverID]map[layout.ChunkserverID]bool{}
 	for _, set := range sets {
 		zones := map[string]bool{}
 		for _, id := range set {
@@ -459,7 +467,8 @@ func TestArrangeLarge(t *testing.T) {
 		c.Servers[i] = &Server{ID: i, Pool: "p", Zone: strconv.Itoa(int(i) % 5), Up: true, Capacity: 1 << 40}
 	}
 	sets := PlanCopysets(c, "p", CopysetTargets{Replicas: 3, PerServer: 100}, rand.New(rand.NewPCG(3, 4)))
-	have, partners := map[layout.ChunkserverID]int{}, map[layout.ChunkserverID]map[layout.ChunkserverID]bool{}
+	have := map[layout.ChunkserverID]int{}
+	partners := map[layout.ChunkserverID]map[layout.ChunkserverID]bool{}
 	for _, set := range sets {
 		for _, a := range set {
 			have[a]++

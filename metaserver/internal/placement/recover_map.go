@@ -60,7 +60,8 @@ func cover(first, end, stripeCount uint32, stored []StoredChunk, vacant func(uin
 	for first < end {
 		best := layout.Range{First: first}
 		for n := min(rangeCopysetsMax, end-first); n > 0 && best.Chunks < end-first; n-- {
-			list, chunks := make([]layout.CopysetID, n), end-first
+			list := make([]layout.CopysetID, n)
+			chunks := end - first
 			for _, s := range stored {
 				slot := &list[(s.Chunk-first)%n]
 				if *slot != 0 && *slot != s.Copyset {
@@ -76,7 +77,8 @@ func cover(first, end, stripeCount uint32, stored []StoredChunk, vacant func(uin
 		for i, c := range best.Copysets {
 			best.Copysets[i] = cmp.Or(c, vacant(first+uint32(i)))
 		}
-		out, first = append(out, best), first+best.Chunks
+		out = append(out, best)
+		first += best.Chunks
 		stored = stored[countBelow(stored, first):]
 	}
 	return out

@@ -335,7 +335,9 @@ func (p *planner) giveUp(s *setLoad, why string) {
 		}
 		to.gain(s, 1)
 		s.copyTo(to, s.Bytes)
-		d.Kind, d.OldPeer, d.NewChunkserver = op.Kind, op.OldPeer, to.ID
+		d.Kind = op.Kind
+		d.OldPeer = op.OldPeer
+		d.NewChunkserver = to.ID
 	}
 	p.out = append(p.out, d)
 }

@@ -90,7 +90,8 @@ func (r *Remains) FailedAhead() bool {
 	if len(r.Failed) == 0 || len(r.Survivors) == 0 {
 		return false
 	}
-	f, s := r.Failed[0], r.Survivors[0]
+	f := r.Failed[0]
+	s := r.Survivors[0]
 	return cmp.Or(cmp.Compare(f.LastTerm, s.LastTerm), cmp.Compare(f.LastIndex, s.LastIndex)) > 0
 }
 

@@ -99,13 +99,15 @@ func (s *sim) setReplicas(n int) { s.c.Pools = map[string]Pool{"p": {Replicas: n
 func (s *sim) add(zone string, capacity uint64) *simDisk {
 	id := layout.ChunkserverID(len(s.disks) + 1)
 	d := &simDisk{Server: &Server{ID: id, Pool: "p", Zone: zone, Up: true, Capacity: capacity}}
-	s.disks[id], s.c.Servers[id] = d, d.Server
+	s.disks[id] = d
+	s.c.Servers[id] = d.Server
 	return d
 }
 
 // setUp starts or stops a chunkserver.
 func (s *sim) setUp(d *simDisk, up bool) {
-	d.Up, d.Down = up, 0
+	d.Up = up
+	d.Down = 0
 	for _, set := range s.sets {
 		if set.replicas[d.ID] != nil {
 			s.report(set)
@@ -152,7 +154,8 @@ func (s *sim) round() (active bool) {
 		sets = PlanCopysets(s.c, "p", CopysetTargets{PerServer: s.perServer}, s.rnd)
 	}
 	took := cpuTime() - began
-	s.cpu, s.slowest = s.cpu+took, max(s.slowest, took)
+	s.cpu += took
+	s.slowest = max(s.slowest, took)
 
 	s.c.Balancing = plan.Balancing
 	for _, d := range plan.Decisions {
@@ -198,7 +201,8 @@ func (s *sim) begin(d Decision) {
 
 // checkLimits verifies that new operations respect the limits.
 func (s *sim) checkLimits(decisions []Decision) {
-	running, copies := 0, map[layout.ChunkserverID]int{}
+	running := 0
+	copies := map[layout.ChunkserverID]int{}
 	for _, set := range s.sets {
 		if op := set.Record.Op; op != nil && set.leader != 0 && (op.NewPeer == 0 || s.disks[op.Last().NewChunkserver].Up) {
 			running++
@@ -273,7 +277,10 @@ func (s *sim) report(set *simSet) {
 			members[i].Match = commit
 		}
 	}
-	set.Reports, set.Leader, set.LeaderOn, set.Missing = map[layout.ChunkserverID]*ReplicaReport{}, nil, 0, nil
+	set.Reports = map[layout.ChunkserverID]*ReplicaReport{}
+	set.Leader = nil
+	set.LeaderOn = 0
+	set.Missing = nil
 	for id, r := range set.replicas {
 		if s.disks[id].Up {
 			rep := &ReplicaReport{Peer: r.peer, Leader: r.peer == set.leader, Commit: commit, ConfVersion: set.version, ConfKept: true, Members: members}
@@ -323,8 +330,11 @@ func (s *sim) operate(set *simSet) (active bool) {
 func (s *sim) copy(set *simSet) bool {
 	for _, m := range set.members {
 		if r := set.replicas[m.Chunkserver]; set.leader != 0 && s.alive(set, m) && !r.current {
-			d, n := s.disks[m.Chunkserver], min(set.Bytes-r.bytes, simRate)
-			r.bytes, d.stored, s.copied = r.bytes+n, d.stored+n, s.copied+float64(n)
+			d := s.disks[m.Chunkserver]
+			n := min(set.Bytes-r.bytes, simRate)
+			r.bytes += n
+			d.stored += n
+			s.copied += float64(n)
 			r.current = r.bytes == set.Bytes
 			if d.used() > d.Capacity/100*FullShare {
 				s.t.Fatalf("a copy fills chunkserver %d to %.1f %%", d.ID, 100*float64(d.used())/float64(d.Capacity))
@@ -343,7 +353,8 @@ func (s *sim) execute(set *simSet, on layout.ChunkserverID, o Order) {
 		if slices.ContainsFunc(set.members, func(m Member) bool { return m.ID == o.Peer }) {
 			s.t.Fatalf("copyset %d: the replica of member %d is deleted", o.Copyset, o.Peer)
 		}
-		d, r := s.disks[on], set.replicas[on]
+		d := s.disks[on]
+		r := set.replicas[on]
 		d.stored -= r.bytes
 		d.freeing[simFreeRounds-1] += r.bytes
 		delete(set.replicas, on)

@@ -52,7 +52,8 @@ func (s *sim) members() (out []*simDisk) {
 // fill writes to the first n copysets, some much more than to others, until the fullest disk reaches a utilization.
 func (s *sim) fill(n int, utilization float64) {
 	sets := s.sets[:min(n, len(s.sets))]
-	weights, sums := make([]float64, len(sets)), map[layout.ChunkserverID]float64{}
+	weights := make([]float64, len(sets))
+	sums := map[layout.ChunkserverID]float64{}
 	for i, set := range sets {
 		weights[i] = math.Exp(s.rnd.NormFloat64() * 0.3)
 		for id := range set.replicas {
@@ -79,7 +80,8 @@ func (s *sim) start(utilization float64) {
 // idealUtilization returns the utilization of each zone in a perfectly balanced pool. It is found by bisection, so that
 // it does not share a mistake with setTargets.
 func (s *sim) idealUtilization() map[string]float64 {
-	sizes, data := map[string]float64{}, 0.0
+	sizes := map[string]float64{}
+	data := 0.0
 	for _, d := range s.members() {
 		sizes[d.Zone] += float64(d.Capacity)
 	}
@@ -88,7 +90,8 @@ func (s *sim) idealUtilization() map[string]float64 {
 	}
 	low, high := 0.0, 100.0
 	for range 60 {
-		mid, sum := (low+high)/2, 0.0
+		mid := (low + high) / 2
+		sum := 0.0
 		for _, size := range sizes {
 			sum += min(data, mid*size)
 		}
@@ -110,7 +113,8 @@ func (s *sim) spread() float64 {
 	least, most := math.Inf(1), math.Inf(-1)
 	for _, d := range s.members() {
 		off := float64(d.stored)/float64(d.Capacity) - ideal[d.Zone]
-		least, most = min(least, off), max(most, off)
+		least = min(least, off)
+		most = max(most, off)
 	}
 	return most - least
 }
@@ -121,8 +125,11 @@ func (s *sim) spread() float64 {
 // copysets as divisible, and takes the best band. Either of two replicas in one zone may leave, and cannot stay in that
 // zone, so the disks of such a zone count as one, except that each keeps its other replicas.
 func (s *sim) necessary() func(spread float64) float64 {
-	forced, held := 0.0, map[layout.ChunkserverID]float64{}
-	shared, leaving, kept := "", 0.0, map[layout.ChunkserverID]float64{}
+	forced := 0.0
+	held := map[layout.ChunkserverID]float64{}
+	shared := ""
+	leaving := 0.0
+	kept := map[layout.ChunkserverID]float64{}
 	for _, set := range s.sets {
 		if len(set.members) > s.c.Pools["p"].Replicas {
 			return func(float64) float64 { return 0 } // the choice of the surplus replicas may be enough
@@ -136,7 +143,8 @@ func (s *sim) necessary() func(spread float64) float64 {
 			if !slices.Contains(gone, m) {
 				held[m.Chunkserver] += float64(set.Bytes)
 			} else if d := s.disks[m.Chunkserver]; d.Up && !d.Draining {
-				shared, leaving = d.Zone, leaving+float64(set.Bytes)
+				shared = d.Zone
+				leaving += float64(set.Bytes)
 			}
 		}
 	}
@@ -145,7 +153,11 @@ func (s *sim) necessary() func(spread float64) float64 {
 		best := math.Inf(1)
 		for i := range 501 {
 			// The shared zone lacks what is missing to the band, and at least the overflow of the other disks.
-			low, out, in, lack, overflow := -spread*float64(i)/500, forced, 0.0, 0.0, 0.0
+			low := -spread * float64(i) / 500
+			out := forced
+			in := 0.0
+			lack := 0.0
+			overflow := 0.0
 			for _, d := range disks {
 				size := float64(d.Capacity)
 				if d.Zone == shared {
@@ -344,7 +356,8 @@ func simFirstCopysets(t *testing.T) {
 		share := float64(largest) / diskBytes
 		want := goal{promisedSpread, wasteMax, true}
 		if share > startSpread { // beyond what the manual promises
-			want.spread, want.waste = share, 1.5
+			want.spread = share
+			want.waste = 1.5
 		}
 		s.measure(fmt.Sprintf("only the first copysets hold data, up to %.0f %% of a disk each", 100*share), want)
 	}
@@ -427,7 +440,8 @@ func TestEmptyPoolEvensOut(t *testing.T) {
 				if set.replicas[d.ID] != nil {
 					all++
 					if i < old {
-						count, provisioned = count+1, provisioned+set.Provisioned
+						count++
+						provisioned += set.Provisioned
 					}
 				}
 			}

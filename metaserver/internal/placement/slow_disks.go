@@ -97,17 +97,20 @@ func (s *Slowness) check(d Disk, normal time.Duration) {
 	limit := min(max(slowFloor, slowFactor*normal), slowCeiling)
 	switch {
 	case d.Stalled >= stalledMax:
-		s.bad, s.out = slowChecks, 0
+		s.bad = slowChecks
+		s.out = 0
 		s.delay = d.Stalled
 		s.Why = fmt.Sprintf("it has not responded for %v", d.Stalled.Round(100*time.Millisecond))
 		return
 	case d.Syncs > 0 && d.SyncP50 > limit:
-		s.bad, s.out = s.bad+1, 0
+		s.bad++
+		s.out = 0
 		s.delay = d.SyncP50
 	case d.Syncs > 0 && d.SyncP50 > limit/2:
 		s.bad, s.out = 0, 0
 	default:
-		s.bad, s.out = 0, s.out+1
+		s.bad = 0
+		s.out++
 	}
 	switch {
 	case s.bad >= slowChecks, s.bad > 0 && d.SyncP50 >= stalledMax:

@@ -76,7 +76,8 @@ func (a *Advancement) Observe(s *CopysetState, now time.Time) {
 
 // advance records how far the operation is, and reports whether that is further than before.
 func (a *Advancement) advance(s *CopysetState) (further bool) {
-	l, peer := s.Leader, s.Record.Op.NewPeer
+	l := s.Leader
+	peer := s.Record.Op.NewPeer
 	step, _, _ := Step(s)
 	if step != StepWait && !slices.Contains(a.steps, step) {
 		a.steps = append(a.steps, step)
@@ -92,7 +93,8 @@ func (a *Advancement) advance(s *CopysetState) (further bool) {
 	}
 	m, _ := l.Member(peer)
 	if lag := l.Commit - min(m.Match, l.Commit); m.Match > 0 && (!a.hasLag || lag < a.lag) {
-		a.lag, a.hasLag = lag, true
+		a.lag = lag
+		a.hasLag = true
 		further = true
 	}
 	return further

@@ -12,16 +12,34 @@ func TestAdvancement(t *testing.T) {
 		stalled bool
 	}{
 		"nothing is sent": {func(uint64, *CopysetState) {}, true},
-		"slow":            {func(n uint64, s *CopysetState) { s.Leader.SnapshotPeer, s.Leader.SnapshotDone = 2, n/50 }, false},
-		"starts over":     {func(n uint64, s *CopysetState) { s.Leader.SnapshotPeer, s.Leader.SnapshotDone = 2, n%10 }, true},
-		"restarts once":   {func(n uint64, s *CopysetState) { s.Leader.SnapshotPeer, s.Leader.SnapshotDone = 2, n%100 }, false},
-		"another peer's":  {func(n uint64, s *CopysetState) { s.Leader.SnapshotPeer, s.Leader.SnapshotDone = 9, n }, true},
-		"queued":          {func(_ uint64, s *CopysetState) { s.Leader.SnapshotQueued = true }, false},
-		"queued again":    {func(_ uint64, s *CopysetState) { s.Leader.SnapshotQueued, s.Leader.SnapshotError = true, "refused" }, true},
-		"catches up":      {func(n uint64, s *CopysetState) { s.Leader.Members[1].Match = n }, false},
-		"falls behind":    {func(n uint64, s *CopysetState) { s.Leader.Members[1].Match, s.Leader.Commit = n, 1000+2*n }, true},
-		"no leader":       {func(_ uint64, s *CopysetState) { s.Leader = nil }, false},
-		"new operations":  {func(n uint64, s *CopysetState) { s.Record.Op.StartedUnixMs = int64(n / 50) }, false},
+		"slow": {func(n uint64, s *CopysetState) {
+			s.Leader.SnapshotPeer = 2
+			s.Leader.SnapshotDone = n / 50
+		}, false},
+		"starts over": {func(n uint64, s *CopysetState) {
+			s.Leader.SnapshotPeer = 2
+			s.Leader.SnapshotDone = n % 10
+		}, true},
+		"restarts once": {func(n uint64, s *CopysetState) {
+			s.Leader.SnapshotPeer = 2
+			s.Leader.SnapshotDone = n % 100
+		}, false},
+		"another peer's": {func(n uint64, s *CopysetState) {
+			s.Leader.SnapshotPeer = 9
+			s.Leader.SnapshotDone = n
+		}, true},
+		"queued": {func(_ uint64, s *CopysetState) { s.Leader.SnapshotQueued = true }, false},
+		"queued again": {func(_ uint64, s *CopysetState) {
+			s.Leader.SnapshotQueued = true
+			s.Leader.SnapshotError = "refused"
+		}, true},
+		"catches up": {func(n uint64, s *CopysetState) { s.Leader.Members[1].Match = n }, false},
+		"falls behind": {func(n uint64, s *CopysetState) {
+			s.Leader.Members[1].Match = n
+			s.Leader.Commit = 1000 + 2*n
+		}, true},
+		"no leader":      {func(_ uint64, s *CopysetState) { s.Leader = nil }, false},
+		"new operations": {func(n uint64, s *CopysetState) { s.Record.Op.StartedUnixMs = int64(n / 50) }, false},
 	} {
 		var a Advancement
 		var s *CopysetState

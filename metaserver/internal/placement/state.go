@@ -75,7 +75,9 @@ func (o *Operation) Same() bool { return o.OldChunkserver == o.NewChunkserver }
 // removed.
 func (o *Operation) GiveUp(why string, next *Operation) *Operation {
 	given := *o
-	given.Abort, given.Error, given.Next = true, why, next
+	given.Abort = true
+	given.Error = why
+	given.Next = next
 	return &given
 }
 
@@ -370,8 +372,10 @@ func (s *CopysetState) unsure(replaced layout.PeerID) bool {
 
 // Without returns the copyset without its operation and learners, for choosing another new peer.
 func (s *CopysetState) Without() *CopysetState {
-	free, r := *s, *s.Record
-	r.Op, r.Peers = nil, slices.DeleteFunc(slices.Clone(r.Peers), func(p Peer) bool { return p.Role == Learner })
+	free := *s
+	r := *s.Record
+	r.Op = nil
+	r.Peers = slices.DeleteFunc(slices.Clone(r.Peers), func(p Peer) bool { return p.Role == Learner })
 	free.Record = &r
 	return &free
 }

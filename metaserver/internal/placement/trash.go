@@ -51,7 +51,8 @@ type Holding struct {
 // first. over is the space that disks need to free; what will be freed is subtracted from it. A holding is as old as its
 // youngest volume.
 func DueForPurge(all []TrashedVolume, over DiskBytes, holdings []Holding) (volumes []layout.VolumeID, freed []Holding) {
-	due, position := overdue(all), map[layout.VolumeID]int{}
+	due := overdue(all)
+	position := map[layout.VolumeID]int{}
 	for i, v := range all {
 		position[v.ID] = i + 1
 	}
@@ -94,13 +95,17 @@ func DueForPurge(all []TrashedVolume, over DiskBytes, holdings []Holding) (volum
 
 // overdue returns the volumes that have expired, or exceed the limits of the trash.
 func overdue(all []TrashedVolume) map[layout.VolumeID]bool {
-	volumes, attachments, due := len(all), 0, map[layout.VolumeID]bool{}
+	volumes := len(all)
+	attachments := 0
+	due := map[layout.VolumeID]bool{}
 	for _, v := range all {
 		attachments += v.Attachments
 	}
 	for _, v := range all {
 		if v.Left <= 0 || volumes > trashMax || attachments > trashMax && v.Attachments > 0 {
-			due[v.ID], volumes, attachments = true, volumes-1, attachments-v.Attachments
+			due[v.ID] = true
+			volumes--
+			attachments -= v.Attachments
 		}
 	}
 	return due

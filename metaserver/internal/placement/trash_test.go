@@ -63,7 +63,8 @@ func TestBounds(t *testing.T) {
 
 // TestLeaving: the space of a volume that went is counted on until the disk was looked at after that.
 func TestLeaving(t *testing.T) {
-	now, told := time.Unix(1000, 0), false
+	now := time.Unix(1000, 0)
+	told := false
 	l := Purging{}
 	l.Add(7, DiskBytes{1: 30, 2: 5}, now)
 	needs := func(what string, at time.Time, want DiskBytes) {

@@ -51,7 +51,8 @@ func UsableSpace(c *Cluster) map[string]Usable {
 	for _, st := range c.Copysets {
 		p := get(st.Record.Pool)
 		voters, _ := st.Voters(c)
-		p.stored, p.voters = p.stored+st.Bytes, max(p.voters, voters)
+		p.stored += st.Bytes
+		p.voters = max(p.voters, voters)
 	}
 	out := make(map[string]Usable, len(pools))
 	for name, p := range pools {

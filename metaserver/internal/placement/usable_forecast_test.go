@@ -58,7 +58,8 @@ func TestForecastIgnoresBursts(t *testing.T) {
 
 func TestForecastWarnsOnce(t *testing.T) {
 	for seed := range uint64(10) {
-		r, stored := rand.New(rand.NewPCG(seed, 0)), uint64(0)
+		r := rand.New(rand.NewPCG(seed, 0))
+		stored := uint64(0)
 		changes := watch(4, func(at time.Duration) (uint64, uint64) {
 			stored = min(stored+r.Uint64N(2e9), 4320e9) // full after three days
 			if at < 70*time.Hour {

@@ -13,9 +13,17 @@ func TestUsableSpace(t *testing.T) {
 	disk := func(zone string, capacity, used uint64) Server {
 		return Server{Pool: "p", Zone: zone, Up: true, Capacity: capacity, Used: used}
 	}
-	a, b, c := disk("a", 100, 30), disk("b", 100, 30), disk("c", 100, 30)
-	down, failed, draining, other := c, c, c, c
-	down.Up, failed.DiskError, draining.Draining, other.Pool = false, "EIO", true, "q"
+	a := disk("a", 100, 30)
+	b := disk("b", 100, 30)
+	c := disk("c", 100, 30)
+	down := c
+	failed := c
+	draining := c
+	other := c
+	down.Up = false
+	failed.DiskError = "EIO"
+	draining.Draining = true
+	other.Pool = "q"
 	for _, test := range []struct {
 		name   string
 		disks  []Server
@@ -52,12 +60,14 @@ func TestUsableSpace(t *testing.T) {
 func TestFitIsWhatCanBePlaced(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 500 {
-		left, zones := make([]uint64, 1+r.IntN(6)), map[string]uint64{}
+		left := make([]uint64, 1+r.IntN(6))
+		zones := map[string]uint64{}
 		for i := range left {
 			left[i] = r.Uint64N(1 << r.IntN(8))
 			zones[fmt.Sprint(i)] = left[i]
 		}
-		replicas, placed := 1+r.IntN(len(left)), uint64(0)
+		replicas := 1 + r.IntN(len(left))
+		placed := uint64(0)
 		for slices.Sort(left); left[len(left)-replicas] > 0; slices.Sort(left) {
 			for i := range replicas {
 				left[len(left)-1-i]--

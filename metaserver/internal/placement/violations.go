@@ -205,7 +205,8 @@ func shares(v voter, others []voter) bool {
 
 // examine returns the repairs of one copyset, in the order in which they have to happen.
 func (a *audit) examine(s *setLoad) []*repair {
-	zones, voters := s.zones(), slices.Clone(s.voters)
+	zones := s.zones()
+	voters := slices.Clone(s.voters)
 	op := a.progressing(s)
 	if op != nil {
 		if s.Record.votes(op.NewPeer) && op.OldPeer != 0 { // only the old peer is left to remove
@@ -223,7 +224,9 @@ func (a *audit) examine(s *setLoad) []*repair {
 		r := &repair{set: s, kind: kind, rank: rank, zones: &zones}
 		r.Violation = Violation{Copyset: s.Record.ID, Pool: s.pool.name, Rule: rule, Peer: p.ID, Chunkserver: p.Chunkserver}
 		if op != nil && op.OldPeer == p.ID {
-			r.Running, r.Bytes, op = true, s.remaining(op), nil
+			r.Bytes = s.remaining(op)
+			r.Running = true
+			op = nil
 		} else if rule != RuleSurplus {
 			r.Bytes = s.Bytes
 		}
@@ -374,7 +377,8 @@ func (s *setLoad) changeable(lost bool) bool {
 
 // reserve takes the space for a repair from the eligible disk that has the most, or returns why there is none.
 func (a *audit) reserve(r *repair) Blocker {
-	s, why := r.set, NoZone
+	s := r.set
+	why := NoZone
 	spaces := a.space(s.pool)
 	for _, z := range spaces.zones {
 		if r.zones.taken(z.name, r.Peer) {

@@ -8,7 +8,8 @@ import (
 )
 
 func TestLimitWith(t *testing.T) {
-	u64, u32 := func(n uint64) *uint64 { return &n }, func(n uint32) *uint32 { return &n }
+	u64 := func(n uint64) *uint64 { return &n }
+	u32 := func(n uint32) *uint32 { return &n }
 	full := Limit{5000, 200 << 20, 60_000, 200}
 	for _, c := range []struct {
 		old     Limit

@@ -63,9 +63,12 @@ func (w *world) start(g *gateway) {
 func (w *world) capacity(g *gateway) float64 { return g.share * iops * w.limit.burst().Seconds() }
 
 func (w *world) serve(g *gateway) {
-	asked, have := g.demand*tick.Seconds(), g.tokens+g.share*iops*tick.Seconds()
+	asked := g.demand * tick.Seconds()
+	have := g.tokens + g.share*iops*tick.Seconds()
 	used := min(asked, have)
-	g.tokens, g.used, g.total = min(have-used, w.capacity(g)), g.used+used, g.total+used
+	g.tokens = min(have-used, w.capacity(g))
+	g.used += used
+	g.total += used
 	g.waits = used < asked
 	if g.waits {
 		g.limited += tick
@@ -81,7 +84,10 @@ func (w *world) report(g *gateway) {
 	if !g.away {
 		r.Volumes = []Usage{{Volume: 7, Commands: u, Limited: u.Limited}}
 	}
-	g.used, g.limited, g.returned, g.reported = 0, 0, 0, w.now
+	g.used = 0
+	g.limited = 0
+	g.returned = 0
+	g.reported = w.now
 	if w.shares == nil || g.cutOff {
 		return
 	}

@@ -93,10 +93,12 @@ func (r *rate) share(q *rateReport) *BucketShare {
 	i := slices.IndexFunc(r.holders, func(h holder) bool { return h.gateway == q.gateway })
 	first := i < 0
 	if first {
-		i, r.holders = len(r.holders), append(r.holders, holder{gateway: q.gateway, granted: reported})
+		i = len(r.holders)
+		r.holders = append(r.holders, holder{gateway: q.gateway, granted: reported})
 	}
 	h := &r.holders[i]
-	h.demand, h.held = q.demand(), 0
+	h.demand = q.demand()
+	h.held = 0
 	available := r.free()
 	if first { // other gateways may hold initial shares too; those that hold more make way with their next reports
 		available = reported
@@ -132,7 +134,8 @@ func (r *rate) free() float64 {
 // Otherwise the small demands are met, and the others get equal shares of the rest.
 func (r *rate) due(i int) float64 {
 	least := idleShare / float64(max(len(r.holders)-1, 1))
-	demands, total := make([]float64, 0, 8), 0.0
+	demands := make([]float64, 0, 8)
+	total := 0.0
 	for j := range r.holders {
 		demands = append(demands, max(r.holders[j].demand, least))
 		total += demands[j]

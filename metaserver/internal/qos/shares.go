@@ -34,7 +34,8 @@ type volume struct{ commands, bytes rate }
 // NewShares returns the empty table of a term that begins now.
 func NewShares(now time.Time) *Shares {
 	s := &Shares{began: now}
-	s.mu.gateways, s.mu.volumes = map[uint64]lastReport{}, map[layout.VolumeID]*volume{}
+	s.mu.gateways = map[uint64]lastReport{}
+	s.mu.volumes = map[layout.VolumeID]*volume{}
 	return s
 }
 
@@ -53,9 +54,11 @@ func (s *Shares) Report(now time.Time, r Report, limitOf func(layout.VolumeID) L
 		}
 	}
 	q := rateReport{gateway: r.Gateway, now: now, span: r.Span, settled: now.Sub(s.began) > silenceMax}
-	last, out := lastReport{now, make(map[layout.VolumeID]float64, len(limits))}, make([]Share, 0, len(limits))
+	last := lastReport{now, make(map[layout.VolumeID]float64, len(limits))}
+	out := make([]Share, 0, len(limits))
 	for i, u := range r.Volumes {
-		id, limit := u.Volume, limits[i]
+		id := u.Volume
+		limit := limits[i]
 		if !limit.Limited() {
 			continue
 		}
@@ -65,11 +68,15 @@ func (s *Shares) Report(now time.Time, r Report, limitOf func(layout.VolumeID) L
 			s.mu.volumes[id] = v
 		}
 		share := Share{Volume: u.Volume}
-		q.burst, q.perSecond, q.usage = limit.burst(), float64(limit.IOPS), u.Commands
+		q.burst = limit.burst()
+		q.perSecond = float64(limit.IOPS)
+		q.usage = u.Commands
 		share.Commands = v.commands.share(&q)
-		q.perSecond, q.usage = float64(limit.BytesPerSecond), u.Bytes
+		q.perSecond = float64(limit.BytesPerSecond)
+		q.usage = u.Bytes
 		share.Bytes = v.bytes.share(&q)
-		out, last.limited[id] = append(out, share), fraction(u.Limited, q.span)
+		out = append(out, share)
+		last.limited[id] = fraction(u.Limited, q.span)
 	}
 	s.replaceLocked(r.Gateway, last)
 	return out

@@ -14,13 +14,16 @@ func TestSharesFollowDemand(t *testing.T) {
 		w.run(2 * time.Second)
 		w.neverExceeds()
 		w.want("one busy gateway", 2*time.Second, 0.95, 0, 0)
-		g[0].demand, g[1].demand = 0, greedy
+		g[0].demand = 0
+		g[1].demand = greedy
 		w.want("the host has moved", 5*time.Second, 0, 0.95, 0)
 		g[0].demand, g[2].demand = greedy, greedy
 		w.want("all are busy", 5*time.Second, 0.333, 0.333, 0.333)
 		g[0].demand = 0.1 * iops
 		w.want("one wants little", 4*time.Second, 0.1, 0.445, 0.445)
-		g[0].demand, g[1].demand, g[2].demand = 0.6*iops, 0.2*iops, 0.05*iops
+		g[0].demand = 0.6 * iops
+		g[1].demand = 0.2 * iops
+		g[2].demand = 0.05 * iops
 		w.want("the limit covers all", 5*time.Second, 0.6, 0.2, 0.05)
 		if limited := w.shares.Limited(w.now).Of(7); limited != 0 {
 			t.Fatalf("limited for %v of the time", limited)
@@ -44,7 +47,8 @@ func TestSharesOfGatewaysThatComeAndGo(t *testing.T) {
 			t.Fatal("a late report has cost a gateway its share")
 		}
 		w.want("stall", silenceMax, 0, 1)
-		g[0].stopped, w.each = false, func() {}
+		g[0].stopped = false
+		w.each = func() {}
 		w.run(2 * time.Second)
 		w.neverExceeds()
 		w.want("resume", 2*time.Second, 0.5, 0.5)
@@ -59,9 +63,11 @@ func TestSharesInFailover(t *testing.T) {
 	phases(t, time.Second, []float64{greedy, 0}, func(w *world, g []*gateway) {
 		w.run(5 * time.Second)
 		w.neverExceeds()
-		w.shares, g[1].demand = nil, greedy
+		w.shares = nil
+		g[1].demand = greedy
 		w.want("no metaserver", time.Second, 0.95, 0.05)
-		w.shares, g[0].cutOff = NewShares(w.now), true
+		w.shares = NewShares(w.now)
+		g[0].cutOff = true
 		w.run(2 * time.Second)
 		g[0].cutOff = false
 		w.want("a new metaserver", 5*time.Second, 0.5, 0.5)
@@ -72,7 +78,8 @@ func TestSharesInFailover(t *testing.T) {
 func TestSharesWithLostResponses(t *testing.T) {
 	phases(t, time.Second, []float64{greedy, 0}, func(w *world, g []*gateway) {
 		w.run(5 * time.Second)
-		g[0].deaf, g[1].demand = true, greedy
+		g[0].deaf = true
+		g[1].demand = greedy
 		w.run(5 * time.Second)
 		w.neverExceeds()
 		w.want("lost responses", 0, 0.95, 0.05)
@@ -108,7 +115,10 @@ func TestSharesAtRandom(t *testing.T) {
 	for seed := range seeds {
 		n := 2 + int(seed%5)
 		w := newWorld(t, seed, time.Duration(1+seed%3*10)*time.Second, make([]float64, n)...)
-		began, arrived, starved, arrivals := w.now, w.now, make([]time.Duration, n), 1.0
+		began := w.now
+		arrived := w.now
+		starved := make([]time.Duration, n)
+		arrivals := 1.0
 		w.each = func() {
 			total := 0.0
 			for i, g := range w.gateways {
@@ -140,7 +150,8 @@ func TestSharesAtRandom(t *testing.T) {
 				} else {
 					w.start(g)
 				}
-				arrived, arrivals = w.now, arrivals+1
+				arrived = w.now
+				arrivals++
 			case 4:
 				if w.now.Sub(w.shares.began) > 10*time.Second && w.now.Sub(arrived) > 2*time.Second {
 					w.shares = NewShares(w.now)
@@ -192,7 +203,8 @@ func TestReport(t *testing.T) {
 // BenchmarkReport measures one report of one of four gateways that each serve 10,000 volumes with both limits.
 func BenchmarkReport(b *testing.B) {
 	now := time.Unix(1e9, 0)
-	s, r := NewShares(now.Add(-time.Hour)), Report{Span: time.Second}
+	s := NewShares(now.Add(-time.Hour))
+	r := Report{Span: time.Second}
 	for id := range uint64(10_000) {
 		u := &BucketUsage{Share: 0.25, Used: id}
 		r.Volumes = append(r.Volumes, Usage{Volume: layout.VolumeID(id), Commands: u, Bytes: u})

@@ -112,7 +112,8 @@ func (r *Recoverer) Recover(ctx context.Context, q *metav1.RecoverClusterRequest
 func (r *Recoverer) withProgress(m *metav1.RecoverClusterReply) *metav1.RecoverClusterReply {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	m.Pending, m.Errors = uint32(len(r.mu.pending)), slices.Clone(r.mu.errors)
+	m.Pending = uint32(len(r.mu.pending))
+	m.Errors = slices.Clone(r.mu.errors)
 	return m
 }
 
@@ -153,7 +154,8 @@ func rejected(err error, steps ...*metav1.RecoveryStep) error {
 		return err
 	}
 	for _, s := range steps {
-		s.Action, s.Detail = fail, why.Text
+		s.Action = fail
+		s.Detail = why.Text
 	}
 	return nil
 }
@@ -191,7 +193,8 @@ func (r *Recoverer) apply(ctx context.Context, p *plan) error {
 			next.Volumes = append(next.Volumes, v.id)
 		}
 		if slices.Contains(next.Volumes, 0) {
-			s.step.Action, s.step.Detail = skip, "a volume is not recovered"
+			s.step.Action = skip
+			s.step.Detail = "a volume is not recovered"
 		} else if err := r.put(ctx, next); err != nil {
 			return err
 		}

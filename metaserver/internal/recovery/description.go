@@ -128,7 +128,8 @@ func decodeDescription(content []byte) (*description, error) {
 
 // describe returns the description of this cluster, without UnixMs and LastBackup.
 func (o *Options) describe() *description {
-	d, view := &description{Format: descriptionFormat}, o.Catalog.View()
+	d := &description{Format: descriptionFormat}
+	view := o.Catalog.View()
 	families := familiesOf(view)
 	w := o.Catalog.Writer()
 	w.RLock()

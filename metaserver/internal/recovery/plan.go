@@ -144,7 +144,8 @@ func (p *plan) planVolumes() {
 	}
 	all := p.src.candidates()
 	for i, c := range all {
-		b, old := p.src.latest[c.Family], here[c.Family]
+		b := p.src.latest[c.Family]
+		old := here[c.Family]
 		v := &volumePlan{step: p.add("volume", c.Name, skip, "")}
 		p.volumes[c.Family] = v
 		switch {
@@ -184,10 +185,14 @@ func existing(name string, v *catalog.VolumeRecord) string {
 }
 
 func (p *plan) planRestore(v *volumePlan, b *metav1.VolumeBackup) {
-	name, id := v.step.GetSubject(), b.GetRef().GetId()
-	v.step.Backup, v.step.TakenUnixMs, v.step.Size = id, b.GetTakenUnixMs(), b.GetSize()
+	name := v.step.GetSubject()
+	id := b.GetRef().GetId()
+	v.step.Backup = id
+	v.step.TakenUnixMs = b.GetTakenUnixMs()
+	v.step.Size = b.GetSize()
 	if slices.ContainsFunc(p.local.view.Volumes, func(o *catalog.VolumeRecord) bool { return o.Name == name && !o.Deleting }) {
-		v.step.Action, v.step.Detail = fail, fmt.Sprintf("another volume has this name: rename it (ashlar volume rename %s NEW)", name)
+		v.step.Action = fail
+		v.step.Detail = fmt.Sprintf("another volume has this name: rename it (ashlar volume rename %s NEW)", name)
 		return
 	}
 	pool, err := p.local.check(b, name)
@@ -232,25 +237,31 @@ func (p *plan) planLabels(c candidate, old *catalog.VolumeRecord) {
 }
 
 func (p *plan) planTargets() {
-	here, families := map[string]*catalog.TargetRecord{}, familiesOf(p.local.view)
+	here := map[string]*catalog.TargetRecord{}
+	families := familiesOf(p.local.view)
 	for _, t := range p.local.view.Targets {
 		here[t.IQN] = t
 	}
 	for _, t := range p.src.Targets {
-		out, old := &targetPlan{step: p.add("target", t.IQN, keep, "it exists")}, here[t.IQN]
+		out := &targetPlan{step: p.add("target", t.IQN, keep, "it exists")}
+		old := here[t.IQN]
 		if old == nil {
-			old, out.step.Action, out.step.Detail = &catalog.TargetRecord{}, create, ""
+			old = &catalog.TargetRecord{}
+			out.step.Action = create
+			out.step.Detail = ""
 		}
 		foreign := func(id layout.VolumeID) bool {
 			return families[id] != "" && !slices.ContainsFunc(t.LUNs, func(was lun) bool { return was.Family == families[id] })
 		}
 		if slices.ContainsFunc(p.local.promised[t.IQN], foreign) {
-			out.step.Action, out.step.Detail = fail, "another recovery is about to map other volumes there: wait for it (ashlar backup jobs), and run this command again"
+			out.step.Action = fail
+			out.step.Detail = "another recovery is about to map other volumes there: wait for it (ashlar backup jobs), and run this command again"
 			continue
 		}
 		if i := slices.IndexFunc(old.LUNs, func(l catalog.LUN) bool { return foreign(l.Volume) }); i >= 0 {
 			if !slices.ContainsFunc(t.LUNs, func(l lun) bool { return p.volumes[l.Family].available() }) {
-				out.step.Action, out.step.Detail = skip, "it exists with other volumes, and none of its own is recovered"
+				out.step.Action = skip
+				out.step.Detail = "it exists with other volumes, and none of its own is recovered"
 				continue
 			}
 			out.step.Action = fail
@@ -272,7 +283,8 @@ func (p *plan) planTargets() {
 func (p *plan) planAccess(out *targetPlan, t *target, old *catalog.TargetRecord) {
 	extra, chap := map[string]bool{}, map[string]bool{}
 	for _, g := range old.Grants {
-		extra[g.Name], chap[g.Name] = true, g.ChapUser != ""
+		extra[g.Name] = true
+		chap[g.Name] = g.ChapUser != ""
 	}
 	var lost, added, weaker, replaced []string
 	rebound := t.reboundIn(old)
@@ -327,13 +339,17 @@ func (p *plan) planLUN(iqn string, l lun, old *catalog.TargetRecord) {
 	step := p.add("lun", fmt.Sprintf("%s/%d", iqn, l.LUN), create, name)
 	switch {
 	case !v.available():
-		step.Action, step.Detail = skip, name+" is not recovered"
+		step.Action = skip
+		step.Detail = name + " is not recovered"
 	case slices.ContainsFunc(old.LUNs, func(o catalog.LUN) bool { return o.Volume == v.id }):
-		step.Action, step.Detail = keep, name+" is mapped"
+		step.Action = keep
+		step.Detail = name + " is mapped"
 	case slices.ContainsFunc(old.LUNs, func(o catalog.LUN) bool { return o.LUN == l.LUN }):
-		step.Action, step.Detail = fail, fmt.Sprintf("another volume is in the place of %s: unmap it (ashlar target unmap %s --lun %d)", name, iqn, l.LUN)
+		step.Action = fail
+		step.Detail = fmt.Sprintf("another volume is in the place of %s: unmap it (ashlar target unmap %s --lun %d)", name, iqn, l.LUN)
 	default:
-		v.luns, v.dependent = append(v.luns, mapping{IQN: iqn, LUN: l.LUN, ReadOnly: l.ReadOnly}), append(v.dependent, step)
+		v.luns = append(v.luns, mapping{IQN: iqn, LUN: l.LUN, ReadOnly: l.ReadOnly})
+		v.dependent = append(v.dependent, step)
 	}
 }
 
@@ -341,7 +357,8 @@ func (p *plan) planSchedules() {
 	for _, s := range p.src.Schedules {
 		out := &schedulePlan{pendingSchedule: pendingSchedule{timing: s.timing}}
 		var names []string
-		scheduled, failed := 0, false
+		scheduled := 0
+		failed := false
 		for _, family := range s.Families {
 			v := p.volumes[family]
 			failed = failed || v != nil && v.step.GetAction() == fail
@@ -369,7 +386,8 @@ func (p *plan) planSchedules() {
 		}
 		out.step = p.add("schedule", subject, create, s.text())
 		if i := slices.IndexFunc(p.local.repositories, func(r *jobs.Repository) bool { return r.ID == s.Repository && !r.ReadOnly }); i >= 0 {
-			out.Repository, out.KeepBackups = p.local.repositories[i].Name, s.KeepBackups
+			out.Repository = p.local.repositories[i].Name
+			out.KeepBackups = s.KeepBackups
 			out.step.Detail += ", backups to " + out.Repository
 		} else if s.Repository != "" {
 			out.step.Detail += ", without its backups"

@@ -63,7 +63,8 @@ func (f *fixture) do(cluster string, spec *metav1.WorkSpec) *metav1.WorkResult {
 }
 
 func (f *fixture) describe(cluster string, d description) {
-	d.Format, d.UnixMs = max(d.Format, descriptionFormat), 1
+	d.Format = max(d.Format, descriptionFormat)
+	d.UnixMs = 1
 	content, err := d.encode()
 	if err != nil {
 		f.t.Fatal(err)
@@ -198,7 +199,8 @@ func TestBackupOfOldSnapshotIsNotTheLatest(t *testing.T) {
 func TestTargetsThatAreInUse(t *testing.T) {
 	f := newFixture(t)
 	f.backUp("old", 1, "db")
-	luns, hosts := []lun{{0, family("db"), false}}, []initiator{{Name: "host", ChapUser: "u"}}
+	luns := []lun{{0, family("db"), false}}
+	hosts := []initiator{{Name: "host", ChapUser: "u"}}
 	f.describe("old", description{Volumes: volumes("db"), Targets: []target{{IQN: "open", LUNs: luns, Initiators: hosts}, {IQN: "shared", LUNs: luns, Initiators: hosts}}})
 	db, other := f.have("db", "db"), f.have("other", "other")
 	f.local.view.Targets = []*catalog.TargetRecord{{IQN: "open", Grants: []catalog.SealedGrant{{Name: "host"}}}, {IQN: "shared"}}
@@ -264,7 +266,8 @@ func TestNothingIsOverwritten(t *testing.T) {
 	d.Volumes[2].Labels = map[string]string{"claim": "orders"}
 	f.describe("old", d)
 	done, other := f.have("done", "done"), f.have("other", "other")
-	done.Limit, f.local.scheduled[done.ID] = qos.Limit{IOPS: 500}, true
+	done.Limit = qos.Limit{IOPS: 500}
+	f.local.scheduled[done.ID] = true
 	f.have("here", "promoted")
 	f.have("standby", "standby").Clone.Inbound.Kind = snapshots.InboundStandby
 	f.local.repositories = []*jobs.Repository{{Name: "offsite", ID: "id"}}
@@ -291,9 +294,11 @@ func TestNothingIsOverwritten(t *testing.T) {
 }
 
 func TestWhenDocumentsAreDue(t *testing.T) {
-	start, v := time.Now(), version{changes: 1}
+	start := time.Now()
+	v := version{changes: 1}
 	s := published{description: v, metadata: v, described: start, backedUp: start}
-	snapshot, changed := version{changes: 2}, version{[32]byte{1}, 2}
+	snapshot := version{changes: 2}
+	changed := version{[32]byte{1}, 2}
 	for _, c := range []struct {
 		v                     version
 		after                 time.Duration

@@ -80,7 +80,9 @@ func (p *Publisher) retryNow(r *jobs.Repository) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if b := p.mu.outboxes[r.Name]; b != nil {
-		b.err, b.pause, b.retry = nil, 0, time.Time{}
+		b.err = nil
+		b.pause = 0
+		b.retry = time.Time{}
 	}
 }
 
@@ -120,7 +122,9 @@ func (p *Publisher) Run(ctx context.Context) error {
 			return ctx.Err()
 		case <-tick.C:
 		}
-		all, start, changes := p.o.Jobs.Repositories.All(), time.Now(), p.o.Store.Changes()
+		all := p.o.Jobs.Repositories.All()
+		start := time.Now()
+		changes := p.o.Store.Changes()
 		if len(all) > 0 && (next.IsZero() || changes != v.changes && start.After(next)) {
 			v = version{p.o.describe().sum(), changes}
 			next = start.Add(describeShare * time.Since(start))
@@ -133,7 +137,8 @@ func (p *Publisher) Run(ctx context.Context) error {
 func (p *Publisher) start(ctx context.Context, wg *sync.WaitGroup, all []*jobs.Repository, v version) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	old, now := p.mu.outboxes, time.Now()
+	old := p.mu.outboxes
+	now := time.Now()
 	p.mu.outboxes = map[string]*outbox{}
 	for _, r := range all {
 		b := old[r.Name]
@@ -154,7 +159,9 @@ func (p *Publisher) start(ctx context.Context, wg *sync.WaitGroup, all []*jobs.R
 			if err != nil && b.err == nil && ctx.Err() == nil {
 				p.o.Log.Warn("cannot store the metadata in a repository, retrying", zap.String("repository", r.Name), zap.Error(err))
 			}
-			b.busy, b.published, b.err = false, s, err
+			b.busy = false
+			b.published = s
+			b.err = err
 			if err == nil {
 				b.pause = 0
 				return
@@ -181,7 +188,8 @@ func (p *Publisher) publish(ctx context.Context, repository string, s *published
 	if err != nil {
 		return err
 	}
-	now, v := time.Now(), version{changes: p.o.Store.Changes()}
+	now := time.Now()
+	v := version{changes: p.o.Store.Changes()}
 	d := p.o.describe()
 	v.description = d.sum()
 	d.UnixMs, d.LastBackup, s.id = now.UnixMilli(), last, p.o.Jobs.DocumentID(s.id)

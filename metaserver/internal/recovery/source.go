@@ -74,7 +74,9 @@ func (r *reader) read(ctx context.Context, prefix string) (*source, error) {
 
 // choose selects the lost cluster. It ignores clusters that have stored nothing but an empty description.
 func (r *reader) choose(prefix string, documents []*metav1.Document, newest []*metav1.VolumeBackup) (*source, error) {
-	all, described, unreadable := map[string]string{}, map[string]*description{}, map[string]error{}
+	all := map[string]string{}
+	described := map[string]*description{}
+	unreadable := map[string]error{}
 	last := map[string]string{}
 	for _, b := range newest { // sorted by id
 		all[b.GetRef().GetCluster()] = "without a description"
@@ -131,7 +133,8 @@ func (l *listing) truncated() bool { return l != nil && uint32(len(l.backups)) >
 // listings are too short to tell, it returns the families that need a longer one instead.
 func (m manifests) newestComplete(family string) (best *metav1.VolumeBackup, short []string) {
 	for _, b := range m[family].backups {
-		id, complete := b.GetRef().GetId(), true
+		id := b.GetRef().GetId()
+		complete := true
 		for _, member := range b.GetGroup() {
 			switch l := m[member.GetFamily()]; {
 			case l != nil && slices.ContainsFunc(l.backups, func(o *metav1.VolumeBackup) bool { return o.GetRef().GetId() == id }):
@@ -164,7 +167,8 @@ func (m manifests) newestComplete(family string) (best *metav1.VolumeBackup, sho
 // enough, because a repository may have very many.
 func (r *reader) latest(ctx context.Context, cluster string, found manifests) (map[string]*metav1.VolumeBackup, error) {
 	for limit := uint32(8); ; limit = uint32(min(8*uint64(limit), math.MaxInt32)) {
-		out, short := map[string]*metav1.VolumeBackup{}, []string(nil)
+		out := map[string]*metav1.VolumeBackup{}
+		short := []string(nil)
 		for family := range found {
 			b, more := found.newestComplete(family)
 			short = append(short, more...)

@@ -161,7 +161,8 @@ func (m *Manager) prepareApply(ctx context.Context, j *jobs.Job) error {
 // changeParts adds a change of a job's parts to x, and records that the job is opened.
 func (m *Manager) changeParts(x *metastore.Tx, j *jobs.Job, f func(int, *part)) error {
 	return m.o.Jobs.Change(x, j.ID, func(j *jobs.Job) {
-		j.Data, j.Parts = encode(progress{Opened: true}), slices.Clone(j.Parts)
+		j.Data = encode(progress{Opened: true})
+		j.Parts = slices.Clone(j.Parts)
 		for i := range j.Parts {
 			p := decode[part](j.Parts[i].Data)
 			f(i, &p)
@@ -180,10 +181,12 @@ func (m *Manager) open(ctx context.Context, j *jobs.Job) (volumes []*catalog.Vol
 		}
 		next := s.clone()
 		if s.Mark != 0 { // a promotion was abandoned, and may have marked some volumes complete
-			next.Mark, next.Superseding = 0, m.o.Catalog.Snapshots.Number(x)
+			next.Superseding = m.o.Catalog.Snapshots.Number(x)
+			next.Mark = 0
 		}
 		err := m.changeParts(x, j, func(i int, p *part) {
-			b, v := &next.Members[i], volumes[i]
+			b := &next.Members[i]
+			v := volumes[i]
 			base := b.Applied
 			if base.Backup.ID == "" {
 				base = b.Base
@@ -230,7 +233,8 @@ func (m *Manager) resize(ctx context.Context, j *jobs.Job) error {
 // are: the next job or the promotion corrects them.
 func (m *Manager) endApply(ctx context.Context, j *jobs.Job, _ []*metav1.WorkResult) error {
 	if j.Outcome == jobs.Done && !j.Restored {
-		err, why := m.commit(ctx, j), new(apierr.Error)
+		err := m.commit(ctx, j)
+		why := new(apierr.Error)
 		if !errors.As(err, &why) {
 			return err
 		}
@@ -291,14 +295,17 @@ func (m *Manager) commit(ctx context.Context, j *jobs.Job) error {
 		if err != nil {
 			return err
 		}
-		next, renamed, then := s.clone(), map[string]bool{}, x.Then()
+		next := s.clone()
+		renamed := map[string]bool{}
+		then := x.Then()
 		for i, v := range volumes {
 			b, p := &next.Members[i], decode[part](j.Parts[i].Data)
 			m.follow(x, v, b, p.Name, renamed)
 			if b.Applied.Backup.ID == "" && v.Clone.Inbound.Mark != 0 {
 				m.recordOrigin(then, s.Repository, v.ID, p.Backup, 0) // frees the base of the backups from before the failback
 			}
-			b.Applied, b.Base = applied{Cut: cut, Backup: p.Backup, TakenUnixMs: p.TakenUnixMs, Salvage: p.Salvage}, applied{}
+			b.Applied = applied{Cut: cut, Backup: p.Backup, TakenUnixMs: p.TakenUnixMs, Salvage: p.Salvage}
+			b.Base = applied{}
 			b.CleanAt = sealed[i].Access
 		}
 		next.Job = 0
@@ -307,7 +314,8 @@ func (m *Manager) commit(ctx context.Context, j *jobs.Job) error {
 		x.Apply(func() {
 			m.note(s.ID, func(st *status) {
 				if !slices.ContainsFunc(slices.Collect(maps.Keys(st.failed)), func(id string) bool { return id > j.Backup }) {
-					st.jobError, st.failures = "", 0
+					st.jobError = ""
+					st.failures = 0
 				}
 			})
 		})
@@ -320,7 +328,9 @@ func (m *Manager) commit(ctx context.Context, j *jobs.Job) error {
 func (m *Manager) follow(x *metastore.Tx, v *catalog.VolumeRecord, b *member, name string, renamed map[string]bool) {
 	next := *v
 	if _, err := m.volumes.Named(name); err != nil && v.Name == b.Name && !renamed[name] && names.Volume(name) == nil {
-		next.Name, b.Name, renamed[name] = name, name, true
+		next.Name = name
+		b.Name = name
+		renamed[name] = true
 	}
 	next.Salvage.Withheld = false
 	if next.Name != v.Name || v.Salvage.Withheld {

@@ -63,7 +63,8 @@ func TestNewStandbyDoesNotChooseBetweenClusters(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
 		a, drill := following(t)
-		id, want := drill.standby("db").GetApplied(), a.images("db", "log")
+		id := drill.standby("db").GetApplied()
+		want := a.images("db", "log")
 		drill.promoted(id, want, "db", "log")
 		drill.write("db", content{0: "test data"})
 		b := newSite(t, a.bucket, "c")

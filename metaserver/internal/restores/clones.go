@@ -34,7 +34,8 @@ func (m *Manager) Test(ctx context.Context, volumes []string, suffix, call strin
 				return err
 			}
 			clones, out.Volumes = append(clones, id), append(out.Volumes, name+suffix)
-			out.Backup, out.TakenUnixMs = from.Backup.ID, from.TakenUnixMs
+			out.Backup = from.Backup.ID
+			out.TakenUnixMs = from.TakenUnixMs
 		}
 		return nil
 	})

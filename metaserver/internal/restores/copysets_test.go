@@ -122,7 +122,8 @@ func (cs *copysets) RaiseEpoch(_ context.Context, c layout.CopysetID, v layout.V
 
 func (cs *copysets) DeleteVolume(_ context.Context, c layout.CopysetID, v layout.VolumeID) error {
 	return cs.in(c, v, func(s *stored) error {
-		s.Access, s.versions[0] = layout.DeletedAccess, content{}
+		s.Access = layout.DeletedAccess
+		s.versions[0] = content{}
 		clear(s.Versions)
 		return nil
 	})
@@ -138,7 +139,8 @@ func (cs *copysets) Step(_ context.Context, c layout.CopysetID, step cut.Step, n
 			case step == cut.Hold && n <= s.Last:
 				return &snapshots.UsedError{Last: s.Last}
 			case step == cut.Hold:
-				s.versions[n], s.Versions[n] = maps.Clone(s.versions[0]), snapshots.VersionState{Base: s.Base}
+				s.versions[n] = maps.Clone(s.versions[0])
+				s.Versions[n] = snapshots.VersionState{Base: s.Base}
 			case step == cut.Keep && !has:
 				return snapshots.ErrNoVersion
 			case step == cut.Keep:
@@ -168,7 +170,10 @@ func (cs *copysets) Rebase(_ context.Context, c layout.CopysetID, v layout.Volum
 			}
 			maps.Copy(next, from.versions[base.Version])
 		}
-		s.versions[0], s.Rebased, s.Last, s.Base = next, n, max(s.Last, n), base
+		s.versions[0] = next
+		s.Rebased = n
+		s.Last = max(s.Last, n)
+		s.Base = base
 		return nil
 	})
 }

@@ -152,7 +152,8 @@ func (m *Manager) takeOver(x *metastore.Tx, s *standby, v *catalog.VolumeRecord,
 	if err := m.volumes.CheckAdopt(v); err != nil {
 		return err
 	}
-	family, next := b.GetRef().GetFamily(), *v
+	family := b.GetRef().GetFamily()
+	next := *v
 	next.Clone.Inbound.Owner = s.ID
 	switch old := m.records.standbys[v.Clone.Inbound.Owner]; {
 	case old != nil && old.Promoting != "":
@@ -174,7 +175,8 @@ func (m *Manager) takeOver(x *metastore.Tx, s *standby, v *catalog.VolumeRecord,
 		own.Adopting = m.o.Catalog.Snapshots.Number(x)
 		s.Members = append(s.Members, own)
 		next.Clone.Inbound = snapshots.Inbound{Kind: snapshots.InboundStandby, Owner: s.ID, Mark: own.Adopting}
-		next.Clone.Work.StartedUnixMs, next.Promotion = time.Now().UnixMilli(), catalog.Promotion{}
+		next.Clone.Work.StartedUnixMs = time.Now().UnixMilli()
+		next.Promotion = catalog.Promotion{}
 		m.volumes.Fence(x, &next)
 	}
 	return nil
@@ -218,7 +220,8 @@ func selectHeads(all []*metav1.VolumeBackup, own, repository string, q *CreateRe
 	})
 	var known []string
 	for _, b := range others {
-		id, name := b.GetRef().GetCluster(), b.GetVolume()
+		id := b.GetRef().GetCluster()
+		name := b.GetVolume()
 		known = append(known, name)
 		if len(q.Volumes) > 0 && !slices.Contains(q.Volumes, name) {
 			continue

@@ -48,7 +48,8 @@ func (m *Manager) checkFailback(ctx context.Context, repository *jobs.Repository
 					v.Name, len(v.Clone.Origin.Bases))
 			}
 			own := m.localMember(v, repository.ID, b)
-			local[own.Family], members = own, append(members, own)
+			members = append(members, own)
+			local[own.Family] = own
 			volumes, luns = append(volumes, v), append(luns, m.volumes.Mapped(v.ID)...)
 		}
 		return nil
@@ -96,7 +97,8 @@ func (m *Manager) localMember(v *catalog.VolumeRecord, repository string, b *met
 			continue
 		}
 		if shared := common(match, b); out.Base.Cut == 0 || shared && !out.Common {
-			out.Base, out.Common = applied{Cut: match.Cut, Backup: match.Backup, Salvage: v.Salvage.Number}, shared
+			out.Base = applied{Cut: match.Cut, Backup: match.Backup, Salvage: v.Salvage.Number}
+			out.Common = shared
 		}
 	}
 	return out
@@ -104,7 +106,9 @@ func (m *Manager) localMember(v *catalog.VolumeRecord, repository string, b *met
 
 // common reports whether the history of another cluster's backup contains the content of a local snapshot.
 func common(local backups.Match, other *metav1.VolumeBackup) bool {
-	last, first, origin := local.Backup, local.UnchangedSince, backups.RefOf(other.GetOrigin())
+	last := local.Backup
+	first := local.UnchangedSince
+	origin := backups.RefOf(other.GetOrigin())
 	if first.ID == "" {
 		first = last
 	}
@@ -167,9 +171,11 @@ func (m *Manager) adopt(ctx context.Context, s *standby) error {
 		return err
 	}
 	return m.change(ctx, s, func(x *metastore.Tx, next *standby, all []*catalog.VolumeRecord) error {
-		mark, then := m.o.Catalog.Snapshots.Number(x), x.Then()
+		mark := m.o.Catalog.Snapshots.Number(x)
+		then := x.Then()
 		for k, i := range indexes {
-			b, v := &next.Members[i], *all[i]
+			b := &next.Members[i]
+			v := *all[i]
 			r := m.snapshot(v.ID, cut)
 			switch {
 			case r == nil:
@@ -179,7 +185,9 @@ func (m *Manager) adopt(ctx context.Context, s *standby) error {
 			default:
 				m.o.Catalog.Snapshots.Own(then, r)
 			}
-			b.Adopting, b.CleanAt, b.Applied = 0, volumes[k].Access, applied{Cut: cut, TakenUnixMs: r.CreatedUnixMs, Salvage: v.Salvage.Number}
+			b.Adopting = 0
+			b.CleanAt = volumes[k].Access
+			b.Applied = applied{Cut: cut, TakenUnixMs: r.CreatedUnixMs, Salvage: v.Salvage.Number}
 			v.Clone.Inbound.Mark = mark
 			m.volumes.Put(x, &v)
 		}

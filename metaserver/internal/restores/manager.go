@@ -80,8 +80,11 @@ func Open(ctx context.Context, o Options) (*Manager, error) {
 		o.PollEvery = pollEveryDefault
 	}
 	m := &Manager{o: o, w: o.Catalog.Writer(), volumes: o.Catalog.Inbound, kick: make(chan struct{}, 1)}
-	m.records.standbys, m.records.news = map[uint64]*standby{}, make(chan struct{})
-	m.mu.status, m.mu.running, m.mu.polled = map[uint64]*status{}, map[any]bool{}, map[source]time.Time{}
+	m.records.standbys = map[uint64]*standby{}
+	m.records.news = make(chan struct{})
+	m.mu.status = map[uint64]*status{}
+	m.mu.running = map[any]bool{}
+	m.mu.polled = map[source]time.Time{}
 	o.Jobs.Register(jobs.Kind{Name: kindRestore, Steps: jobs.Sliced, Spec: m.spec, End: m.endRestore, Patience: patience})
 	o.Jobs.Register(jobs.Kind{Name: kindStandby, Steps: jobs.Sliced, Prepare: m.prepareApply, Spec: m.spec, End: m.endApply, Patience: patience})
 	o.Jobs.Repositories.Hook(jobs.RepositoryHooks{Remove: m.checkUnfollowed})
@@ -122,7 +125,8 @@ func (m *Manager) Run(ctx context.Context) error {
 func (m *Manager) due() map[any]func(context.Context) {
 	m.w.RLock()
 	defer m.w.RUnlock()
-	tasks, families := map[any]func(context.Context){}, map[source]int{}
+	tasks := map[any]func(context.Context){}
+	families := map[source]int{}
 	for id, s := range m.records.standbys {
 		families[s.source] += len(s.Members)
 		if m.nextStep(s) != nil {

@@ -42,7 +42,8 @@ func TestMetadataOfEarlierLevelDuringFailback(t *testing.T) {
 	long(t)
 	variants(t, 4, func(t *testing.T, i int) {
 		a, b := following(t)
-		old, silent := a.dumpOfLevel([]level.Level{level.Snapshots, level.Clones}[i%2]), i >= 2
+		old := a.dumpOfLevel([]level.Level{level.Snapshots, level.Clones}[i%2])
+		silent := i >= 2
 		b.must(last(b.promote("db", "log")))
 		b.write("db", content{0: "at b", 1: "at b"})
 		id, want := b.backup("db", "log")
@@ -94,7 +95,9 @@ func TestMetadataOfEarlierLevel(t *testing.T) {
 			a.must(last(a.active().cat.Snapshots.Create(t.Context(), &snapshots.CreateRequest{Volumes: volumes, Name: name})))
 		}
 		take("known", "db", "log")
-		old, want, db := a.dumpOfLevel(level.Clones), a.images("db", "log"), a.volume("db").ID
+		old := a.dumpOfLevel(level.Clones)
+		want := a.images("db", "log")
+		db := a.volume("db").ID
 		take("later", "log")
 		a.data.unmarked.Store(new(func(v layout.VolumeID, _ snapshots.Grant) bool { return v == db }))
 		a.restoreMetadata(old)
@@ -126,7 +129,8 @@ func TestMetadataRestoreDuringPromotion(t *testing.T) {
 	long(t)
 	variants(t, 10, func(t *testing.T, i int) {
 		from, to := following(t)
-		dumps, early := []*clientv3.GetResponse{from.dump()}, i%2 == 1
+		dumps := []*clientv3.GetResponse{from.dump()}
+		early := i%2 == 1
 		want := from.images("db", "log")
 		if i >= 4 {
 			var id string
@@ -179,7 +183,8 @@ func TestMetadataRestoreAfterAbandonedPromotion(t *testing.T) {
 	long(t)
 	simnet.Test(t, func(t *testing.T) {
 		from, to := following(t)
-		old, stopped := to.dump(), to.withhold("log", false)
+		old := to.dump()
+		stopped := to.withhold("log", false)
 		done := make(chan error, 1)
 		go func() { done <- last(to.active().Promote(t.Context(), []string{"db", "log"}, "call")) }()
 		stopped()
@@ -222,7 +227,8 @@ func TestMetadataRestoreAtEndOfRestore(t *testing.T) {
 		j, err := b.restore(id, Request{})
 		b.must(err)
 		stalled()
-		early, stopped := b.dump(), b.withhold("log", true)
+		early := b.dump()
+		stopped := b.withhold("log", true)
 		b.hook.Store(nil)
 		stopped()
 		old := []*clientv3.GetResponse{early, b.dump()}[i]

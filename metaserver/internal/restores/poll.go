@@ -59,7 +59,10 @@ func (m *Manager) poll(ctx context.Context, from source) {
 	}
 	for _, s := range standbys {
 		if failure != nil {
-			m.noteUnlocked(s.ID, func(st *status) { st.pollError, st.settled = "cannot check for new backups: "+failure.Error(), "" })
+			m.noteUnlocked(s.ID, func(st *status) {
+				st.pollError = "cannot check for new backups: " + failure.Error()
+				st.settled = ""
+			})
 		} else {
 			m.check(ctx, s, heads, warnings)
 			m.noteUnlocked(s.ID, func(st *status) { st.checked = began })
@@ -86,14 +89,19 @@ func (m *Manager) check(ctx context.Context, s *standby, heads map[string]*metav
 	key := ""
 	for _, b := range s.Members {
 		if h := heads[b.Family]; h != nil {
-			own, key = append(own, h), key+h.GetRef().GetId()+" "
+			own = append(own, h)
+			key = key + h.GetRef().GetId() + " "
 		}
 		if i := slices.IndexFunc(warnings, func(w string) bool { return strings.Contains(w, b.Family) }); i >= 0 {
-			defer m.noteUnlocked(s.ID, func(st *status) { st.pollError, st.settled = cmp.Or(st.pollError, warnings[i]), "" })
+			defer m.noteUnlocked(s.ID, func(st *status) {
+				st.pollError = cmp.Or(st.pollError, warnings[i])
+				st.settled = ""
+			})
 		}
 	}
 	m.w.RLock()
-	q, skip := m.wanted(s), s.Job != 0 || s.adopting() || m.records.standbys[s.ID] != s
+	q := m.wanted(s)
+	skip := s.Job != 0 || s.adopting() || m.records.standbys[s.ID] != s
 	key += fmt.Sprint(q.again, slices.Sorted(maps.Keys(q.failed)))
 	m.note(s.ID, func(st *status) {
 		if skip {
@@ -218,7 +226,8 @@ func (q *query) candidates(all []*metav1.VolumeBackup) (out [][]*metav1.VolumeBa
 // search returns all volumes of the newest complete backup that q wants, or nil. heads are the newest backups of q's
 // families. pending means that a backup may become complete without a change of heads.
 func (m *Manager) search(ctx context.Context, from source, q query, heads []*metav1.VolumeBackup) (group []*metav1.VolumeBackup, pending bool, err error) {
-	found, tried := heads, map[string]bool{}
+	found := heads
+	tried := map[string]bool{}
 	for _, depth := range []uint32{1, searchDepth, 0} {
 		if depth != 1 {
 			r, err := m.scan(ctx, from.Repository, &metav1.ScanWork{Cluster: from.Cluster, Families: q.families, Newest: depth})

@@ -22,7 +22,8 @@ const flattenDepth = 4
 // promotable returns the snapshot that each member would have after a promotion. It is nil for a volume that has joined
 // the group after the last backup that was applied. The caller holds the turn or the lock.
 func (m *Manager) promotable(s *standby) ([]*snapshots.Record, error) {
-	out, some := make([]*snapshots.Record, len(s.Members)), false
+	out := make([]*snapshots.Record, len(s.Members))
+	some := false
 	for i, b := range s.Members {
 		out[i] = m.snapshot(b.Volume, b.Applied.Cut)
 		v := m.volumes.Get(b.Volume)
@@ -89,7 +90,8 @@ func (m *Manager) awaitPromotion(ctx context.Context, s *standby, names []string
 	})()
 	for {
 		m.w.RLock()
-		news, now := m.records.news, m.records.standbys[s.ID]
+		news := m.records.news
+		now := m.records.standbys[s.ID]
 		var out *metav1.PromoteStandbyReply
 		if now == nil {
 			out = m.promoted(names, s.Call)
@@ -135,7 +137,8 @@ func (m *Manager) fenceForPromotion(ctx context.Context, s *standby) error {
 			next.Promoting = ""
 			return nil //nolint:nilerr // the caller of Promote gets this error when it tries again
 		}
-		next.Promoting, next.Members = fencing, nil
+		next.Promoting = fencing
+		next.Members = nil
 		for i, v := range volumes {
 			if to[i] == nil {
 				if err := m.volumes.Discard(x, v); err != nil {
@@ -239,11 +242,13 @@ func (m *Manager) release(ctx context.Context, s *standby) error {
 	}
 	last := s.oldest()
 	return m.change(ctx, s, func(x *metastore.Tx, next *standby, volumes []*catalog.VolumeRecord) error {
-		x.Quiet, next.Members = false, nil
+		x.Quiet = false
+		next.Members = nil
 		for i, v := range volumes {
 			m.volumes.Put(x, m.promotedRecord(v, &s.Members[i], catalog.Promotion{Request: s.Call, Backup: last.Backup.ID, TakenUnixMs: last.TakenUnixMs}))
 		}
-		names, content := nameList(volumes), "backup "+last.Backup.ID
+		names := nameList(volumes)
+		content := "backup " + last.Backup.ID
 		if last.Backup.ID == "" {
 			content = "the data from before the failback"
 		}
@@ -291,7 +296,8 @@ func (m *Manager) Delete(ctx context.Context, names []string, withSnapshots bool
 				return err
 			}
 		}
-		next, label := s.clone(), m.label(s)
+		next := s.clone()
+		label := m.label(s)
 		next.Members = nil
 		m.put(x, next)
 		m.o.Jobs.Cancel(x, s.Job)

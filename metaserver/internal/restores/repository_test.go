@@ -57,7 +57,8 @@ func TestBackupPrunedWhileApplied(t *testing.T) {
 	long(t)
 	variants(t, 3, func(t *testing.T, i int) {
 		a, b := following(t)
-		id, want := b.standby("db").GetApplied(), a.images("db", "log")
+		id := b.standby("db").GetApplied()
+		want := a.images("db", "log")
 		var chunks atomic.Int64
 		gone := make(chan struct{})
 		b.hook.Store(new(func(ctx context.Context, _ *metav1.RestoreWork) *metav1.WorkFailure {

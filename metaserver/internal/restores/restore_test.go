@@ -36,7 +36,9 @@ func (s *site) deleteVolume(name string, now bool) error {
 // untouchable checks that no call uses or changes a volume.
 func (s *site) untouchable(name, why string) {
 	s.t.Helper()
-	ctx, cat, v := s.t.Context(), s.active().cat, s.volume(name)
+	ctx := s.t.Context()
+	cat := s.active().cat
+	v := s.volume(name)
 	_, _ = cat.Targets.Create(ctx, target, "") // it may exist
 	for _, err := range []error{
 		cat.Clones.Imports.Finish(ctx, v.ID), cat.Clones.Imports.Write(ctx, v.ID, nil), last(cat.Clones.Imports.Grant(v.ID)),
@@ -174,7 +176,8 @@ func TestGrants(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
 		a, _ := twoSites(t)
-		id, epochs := a.volume("db").ID, map[layout.InitiatorID]layout.Epoch{}
+		id := a.volume("db").ID
+		epochs := map[layout.InitiatorID]layout.Epoch{}
 		for range 2 {
 			m := a.active()
 			m.w.RLock()

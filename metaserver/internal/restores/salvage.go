@@ -24,7 +24,8 @@ func (s *standby) crossesSalvage(group []*metav1.VolumeBackup) bool {
 func (m *Manager) keepBeforeSalvage(x *metastore.Tx, s *standby) {
 	var kept []string
 	for _, b := range s.Members {
-		v, r := m.volumes.Get(b.Volume), m.snapshot(b.Volume, b.Applied.Cut)
+		v := m.volumes.Get(b.Volume)
+		r := m.snapshot(b.Volume, b.Applied.Cut)
 		if r != nil && v.Clone.Inbound.Owns(r) {
 			name := m.o.Catalog.Snapshots.Disown(x, r, "before-salvage-"+b.Applied.Backup.ID, salvageCall)
 			kept = append(kept, v.Name+"@"+name)

@@ -19,7 +19,8 @@ func TestStandbyKeepsDataFromBeforeSalvage(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
 		a, b := following(t)
-		before, newer := b.standby("db").GetApplied(), a.images("db", "log")
+		before := b.standby("db").GetApplied()
+		newer := a.images("db", "log")
 		a.salvage(content{0: "older"})
 		a.must(last(a.active().cat.Volumes.Accept(t.Context(), "db")))
 
@@ -57,7 +58,8 @@ func TestFailbackOntoSalvagedVolumes(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
 		a, b := following(t)
-		id, want := b.standby("db").GetApplied(), a.images("db", "log")
+		id := b.standby("db").GetApplied()
+		want := a.images("db", "log")
 		a.salvage(content{0: "older"})
 		b.promoted(id, want, "db", "log")
 		id, _ = b.backup("db", "log")

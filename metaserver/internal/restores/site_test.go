@@ -126,7 +126,8 @@ func (s *site) open(restored bool) {
 		Valid: func() bool { f := s.before.Load(); return !opened.Load() || f == nil || (*f)(s.commits.Add(1)) },
 	})
 	s.must(err)
-	log, record := zap.NewNop(), func(events.Event) {}
+	log := zap.NewNop()
+	record := func(events.Event) {}
 	cat, err := catalog.Open(ctx, catalog.Options{
 		Store: store, Log: log, Space: space{}, Raiser: s.data, Copysets: s.data, Fences: s.data, Replicas: s.data, Revision: put.Header.Revision,
 		TrashKeep: time.Hour, RaiseWait: 200 * time.Millisecond, RaiseRetry: 20 * time.Millisecond,

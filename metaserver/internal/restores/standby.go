@@ -469,10 +469,12 @@ func (m *Manager) testClones() map[uint64][]*catalog.VolumeRecord {
 }
 
 func (m *Manager) message(s *standby, clones []*catalog.VolumeRecord) *metav1.Standby {
-	volumes, last := m.volumesOf(s), s.oldest()
+	volumes := m.volumesOf(s)
+	last := s.oldest()
 	out := &metav1.Standby{Volumes: sortedNames(volumes), Repository: s.Repository, Cluster: s.Cluster, Job: s.Job, Clones: sortedNames(clones)}
 	if _, err := m.promotable(s); err == nil && last.Backup.ID != "" {
-		out.Applied, out.AppliedUnixMs = last.Backup.ID, last.TakenUnixMs
+		out.Applied = last.Backup.ID
+		out.AppliedUnixMs = last.TakenUnixMs
 	}
 	switch {
 	case s.Promoting != "":
@@ -497,7 +499,9 @@ func (m *Manager) message(s *standby, clones []*catalog.VolumeRecord) *metav1.St
 	}
 	stuck := ""
 	if j, err := m.o.Jobs.Show(s.Job); s.Job != 0 && err == nil {
-		out.Done, out.Total, stuck = j.GetDone(), j.GetTotal(), j.GetError()
+		out.Done = j.GetDone()
+		out.Total = j.GetTotal()
+		stuck = j.GetError()
 	}
 	m.note(s.ID, func(st *status) {
 		out.Newest, out.Error = st.newest, st.stepError

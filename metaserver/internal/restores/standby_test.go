@@ -63,7 +63,8 @@ func TestStandby(t *testing.T) {
 
 		b.active().stopWorker()
 		b.promoted(id, want, "db", "log")
-		m, v := b.active(), b.volume("db")
+		m := b.active()
+		v := b.volume("db")
 		m.w.RLock()
 		defer m.w.RUnlock()
 		if origin, _ := m.o.Backups.Origin(v.ID); origin.Backup.ID != id || origin.Cut == 0 || len(v.Clone.Origin.Bases) > 0 {
@@ -76,7 +77,8 @@ func TestSourceChanges(t *testing.T) {
 	long(t)
 	simnet.Test(t, func(t *testing.T) {
 		a, b := following(t)
-		ctx, cat := t.Context(), a.active().cat
+		ctx := t.Context()
+		cat := a.active().cat
 		follow := func(names ...string) (string, []image) {
 			t.Helper()
 			id, want := a.backup(names...)
@@ -115,7 +117,8 @@ func TestGroupSplits(t *testing.T) {
 	long(t)
 	simnet.Test(t, func(t *testing.T) {
 		a, b := following(t)
-		first, log := b.standby("db").GetApplied(), a.images("log")
+		first := b.standby("db").GetApplied()
+		log := a.images("log")
 		a.bucket.setEdit(func(m *metav1.VolumeBackup) bool { m.Scheduled = true; return true })
 		a.write("db", content{0: "alone"})
 		id, want := a.backup("db")
@@ -135,7 +138,8 @@ func TestPromoteWhileGroupGrows(t *testing.T) {
 	long(t)
 	simnet.Test(t, func(t *testing.T) {
 		a, b := following(t)
-		id, want := b.standby("db").GetApplied(), a.images("db", "log")
+		id := b.standby("db").GetApplied()
+		want := a.images("db", "log")
 		a.must(last(a.active().cat.Volumes.Resize(t.Context(), "db", 8*chunk)))
 		a.write("db", content{0: "new", 6: "new", 7: "new"})
 		a.createVolume("index")
@@ -211,7 +215,8 @@ func TestFailback(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
 		a, b := following(t)
-		ctx, cat := t.Context(), a.active().cat
+		ctx := t.Context()
+		cat := a.active().cat
 		a.must(errors.Join(last(cat.Targets.Create(ctx, target, "")), last(cat.Targets.MapLUN(ctx, target, 0, "db", false))))
 		b.must(last(b.promote("db", "log")))
 		a.backup("db", "log")
@@ -241,7 +246,8 @@ func TestFailbackAfterLocalWrites(t *testing.T) {
 		b.write("db", content{0: "at b", 1: "at b"})
 		b.backup("db", "log")
 		a.write("db", content{3: "at a"})
-		local, q := a.images("db", "log"), CreateRequest{ReplaceLocal: true}
+		local := a.images("db", "log")
+		q := CreateRequest{ReplaceLocal: true}
 		switch when {
 		case 1: // the writes are in a backup that the other site has not applied
 			a.backup("db", "log")
@@ -276,7 +282,8 @@ func TestSwitchovers(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		old, b := following(t)
 		b.must(last(b.promote("db", "log")))
-		from, to := b, newSite(t, old.bucket, "c")
+		from := b
+		to := newSite(t, old.bucket, "c")
 		for round := range 2*flattenDepth + 2 {
 			from.write("db", content{0: fmt.Sprint("round ", round)})
 			id, want := from.backup("db", "log")

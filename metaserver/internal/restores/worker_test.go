@@ -60,7 +60,8 @@ func (s *site) work(ctx context.Context, a *metav1.Assignment) (*metav1.WorkResu
 
 // upload stores the content of a backup, and reports whether its manifest is to be written.
 func (s *site) upload(w *metav1.BackupWork) bool {
-	b, m := s.bucket, w.GetBackup()
+	b := s.bucket
+	m := w.GetBackup()
 	now := image{int64(m.GetSize()), s.read(w.GetSnapshot())}
 	if parent, ok := b.get(m.GetParent()); ok && parent.equal(now) {
 		since, _ := b.since.LoadOrStore(backups.RefOf(m.GetParent()), m.GetParent())

@@ -151,7 +151,8 @@ func (s *Salvager) advance(ctx context.Context) error {
 
 // resume starts a salvage for the closed copysets that the metadata does not know to be closed, as after a restore.
 func (s *Salvager) resume(ctx context.Context, closed []topology.ClosedCopyset) error {
-	now, since := s.o.Now(), map[layout.CopysetID]time.Time{}
+	now := s.o.Now()
+	since := map[layout.CopysetID]time.Time{}
 	var due []layout.CopysetID
 	for _, c := range closed {
 		if s.o.Salvages.Has(c.ID) {

@@ -43,7 +43,8 @@ func TestCalendarTimes(t *testing.T) {
 			if before := next.Add(-time.Second); !c.Next(before).Equal(next) || !c.Next(next).Equal(next) {
 				t.Errorf("%+v: the schedule is not due exactly at %v", tc.plan, next)
 			}
-			now, got = next, append(got, next.In(c.location()).Format("Jan 2 15:04 -0700"))
+			now = next
+			got = append(got, next.In(c.location()).Format("Jan 2 15:04 -0700"))
 		}
 		if strings.Join(got, ", ") != tc.want {
 			t.Errorf("%+v: %q, want %s", tc.plan, got, tc.want)

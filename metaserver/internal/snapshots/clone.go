@@ -46,7 +46,8 @@ func (c *Clones) origin(volume, snapshot string, kind WorkKind) (*CloneVolume, O
 	if v.Inbound.Owns(r) {
 		return nil, Origin{}, v.Inbound.refusal(v.Name)
 	}
-	o, depthMax := OriginOf(v.Name, r), CloneDepthMax
+	o := OriginOf(v.Name, r)
+	depthMax := CloneDepthMax
 	switch {
 	case kind == WorkRollback && (strings.HasPrefix(r.Request, rollbackCall) || r.Recovered):
 		depthMax = undoDepthMax
@@ -63,7 +64,8 @@ func (c *Clones) origin(volume, snapshot string, kind WorkKind) (*CloneVolume, O
 // reach checks that all copysets of m respond and have the snapshot. Otherwise the operation would start but not
 // finish.
 func (c *Clones) reach(ctx context.Context, m *layout.Map, o *Origin) error {
-	base, have := o.Base(), o.Placed(m).Copysets()
+	base := o.Base()
+	have := o.Placed(m).Copysets()
 	err := askCopysets(ctx, m.Copysets(), reachMax, func(ctx context.Context, id layout.CopysetID) error {
 		step := cut.Wake
 		if slices.Contains(have, id) {
@@ -122,7 +124,8 @@ func (c *Clones) Clone(ctx context.Context, q *CloneRequest) (layout.VolumeID, e
 		if err != nil {
 			return err
 		}
-		x.Quiet, o.Number = true, c.o.Snapshots.Number(x)
+		o.Number = c.o.Snapshots.Number(x)
+		x.Quiet = true
 		work := Work{Kind: WorkClone, StartedUnixMs: c.o.Now().UnixMilli(), To: o}
 		id, err = c.o.Volumes.Add(x, q.Name, q.Labels, o.Placed(v.Map), CloneState{Request: q.Call, Work: work})
 		return err
@@ -156,12 +159,17 @@ func (c *Clones) rebase(ctx context.Context, v *CloneVolume) error {
 		s := &next.State
 		x.Quiet = s.Work.Kind == WorkClone
 		if !x.Quiet {
-			s.Rollbacks, s.Before, next.Size = s.Rollbacks+1, s.Work.KeepAs, to.Size
+			s.Rollbacks++
+			s.Before = s.Work.KeepAs
+			next.Size = to.Size
 		}
-		s.Replaced, s.Lost = Replacement{to.Number, len(v.Map.Ranges)}, nil
+		s.Replaced = Replacement{to.Number, len(v.Map.Ranges)}
+		s.Lost = nil
 		if r := c.o.Snapshots.numbered(to.Base().Volume, to.Base().Version); r != nil {
 			s.Lost = r.Lost
 		}
-		s.Origin, s.Work, next.Fence = to, Work{}, trimmed // so that no delayed trim request overwrites a host's data
+		s.Origin = to
+		s.Work = Work{}
+		next.Fence = trimmed // so that no delayed trim request overwrites a host's data
 	})
 }

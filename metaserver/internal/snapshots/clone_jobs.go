@@ -141,7 +141,8 @@ func NewClones(o CloneOptions) *Clones {
 	c := &Clones{o: o, flattens: make(chan struct{}, flattensMax), kick: make(chan struct{}, 1)}
 	c.Imports.o, c.Losses = &c.o, newLosses(&c.o)
 	c.Imports.grants.volumes = map[layout.VolumeID]grantCount{}
-	c.mu.jobs, c.mu.news = map[layout.VolumeID]*cloneJob{}, make(chan struct{})
+	c.mu.jobs = map[layout.VolumeID]*cloneJob{}
+	c.mu.news = make(chan struct{})
 	return c
 }
 

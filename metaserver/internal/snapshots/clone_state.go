@@ -75,7 +75,9 @@ func OriginOf(volume string, r *Record) Origin {
 // Placed returns the placement of the snapshot, given the volume's placement m.
 func (o *Origin) Placed(m *layout.Map) *layout.Map {
 	base := *m
-	base.Volume, base.Size, base.Ranges = o.Base().Volume, o.Size, m.Ranges[:o.Ranges]
+	base.Volume = o.Base().Volume
+	base.Size = o.Size
+	base.Ranges = m.Ranges[:o.Ranges]
 	return withoutCopysets(&base, o.Absent)
 }
 
@@ -121,7 +123,8 @@ func (s *CloneState) Awaited() []layout.Base {
 // GiveUp aborts a rollback that no copyset has applied.
 func (s *CloneState) GiveUp(why string) {
 	w := s.Work
-	s.Work, s.Failure = (Work{}), "the rollback was aborted, and the volume is unchanged: "+why
+	s.Work = (Work{})
+	s.Failure = "the rollback was aborted, and the volume is unchanged: " + why
 	if w.Flattening {
 		s.Work = Work{Kind: WorkFlatten, StartedUnixMs: w.StartedUnixMs, Done: w.Done}
 	}

@@ -157,7 +157,8 @@ func (c *creator) create(term, call context.Context, q *CreateRequest) ([]Volume
 		case err != nil || all[0].Records[0].State == Ready:
 			return all, err
 		}
-		n, where := all[0].Records[0].Cut, spread{}
+		n := all[0].Records[0].Cut
+		where := spread{}
 		for _, v := range all {
 			where.add(v.Map)
 		}

@@ -133,7 +133,9 @@ func (d *deleter) setLocked(r *Record, there bool) {
 			c = &deletion{acked: map[layout.VolumeID]map[layout.CopysetID]bool{}, records: map[layout.VolumeID]*Record{}}
 			d.mu.cuts[r.Cut] = c
 		}
-		c.records[r.Volume], c.acked[r.Volume], c.last = r, map[layout.CopysetID]bool{}, time.Time{}
+		c.records[r.Volume] = r
+		c.acked[r.Volume] = map[layout.CopysetID]bool{}
+		c.last = time.Time{}
 		d.wake()
 	case c != nil:
 		delete(c.records, r.Volume)
@@ -226,10 +228,12 @@ func (d *deleter) run(ctx context.Context) error {
 func (d *deleter) due(most int) map[uint64]*deletion {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	out, cuts := map[uint64]*deletion{}, d.mu.cuts
+	out := map[uint64]*deletion{}
+	cuts := d.mu.cuts
 	for _, n := range slices.SortedFunc(maps.Keys(cuts), func(a, b uint64) int { return cmp.Or(cuts[a].last.Compare(cuts[b].last), cmp.Compare(a, b)) }) {
 		if c := cuts[n]; len(out) < most && !c.running && time.Since(c.last) >= dropEvery {
-			c.running, out[n] = true, c
+			out[n] = c
+			c.running = true
 		}
 	}
 	return out

@@ -16,7 +16,8 @@ func TestRoundOfAReplacedDeletion(t *testing.T) {
 		r := newRig(t)
 		r.must(r.Step(t.Context(), 1, cut.Hold, 7, []layout.VolumeID{2}))
 		d := newDeleter(r.Snapshots) // it does not run
-		a, b := &Record{Volume: 1, Cut: 7, State: Deleting, Ranges: 1}, &Record{Volume: 2, Cut: 7, State: Deleting, Ranges: 1}
+		a := &Record{Volume: 1, Cut: 7, State: Deleting, Ranges: 1}
+		b := &Record{Volume: 2, Cut: 7, State: Deleting, Ranges: 1}
 		d.setLocked(a, true)
 		stale := d.due(1)[7]
 		d.setLocked(a, false)

@@ -38,7 +38,8 @@ func (c *Clones) Flatten(ctx context.Context, name string, cancel bool) (id layo
 		if err != nil {
 			return err
 		}
-		id, x.Quiet = v.Map.Volume, true
+		id = v.Map.Volume
+		x.Quiet = true
 		switch err := CheckUsable(name, &v.CloneState); {
 		case err != nil:
 			return err
@@ -70,7 +71,8 @@ func (c *Clones) flatten(ctx context.Context, v *CloneVolume, maps Differ, left 
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	base, done := v.Origin.Inherited(v.Map), v.Work.Done
+	base := v.Origin.Inherited(v.Map)
+	done := v.Work.Done
 	if len(without(base.Map.Copysets(), v.Origin.Absent...)) == 0 { // salvages have left no copyset with the base
 		return c.filled(ctx, v, v.Origin.Size)
 	}
@@ -99,7 +101,8 @@ func (c *Clones) flatten(ctx context.Context, v *CloneVolume, maps Differ, left 
 		for id, bytes := range byCopyset(base.Map, replicas.Within(data, done, reached)) {
 			left.bytes[id] -= min(bytes, left.bytes[id])
 		}
-		done, err = reached, c.filled(ctx, v, reached)
+		done = reached
+		err = c.filled(ctx, v, reached)
 		if err != nil || len(todo) == 0 {
 			return err
 		}
@@ -195,7 +198,8 @@ func windows(data []Range, from int64) (out []window, err error) {
 		for at := max(c.Offset, from); at < end; {
 			n := min(end-at, fillMax-at%fillMax)
 			if k := len(out) - 1; k >= 0 && out[k].offset/fillMax == at/fillMax {
-				out[k].length, out[k].data = at+n-out[k].offset, out[k].data+n
+				out[k].length = at + n - out[k].offset
+				out[k].data += n
 			} else {
 				out = append(out, window{at, n, n})
 			}
@@ -209,7 +213,8 @@ func windows(data []Range, from int64) (out []window, err error) {
 func (c *Clones) fill(ctx context.Context, m *layout.Map, todo []window) ([]window, error) {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(fillConcurrency)
-	began, data := time.Now(), int64(0)
+	began := time.Now()
+	data := int64(0)
 	for ; len(todo) > 0 && ctx.Err() == nil && time.Since(began) < recordEvery; todo = todo[1:] {
 		extents, ok := padToBlock(m).Split(nil, todo[0].offset, todo[0].length)
 		if !ok {
@@ -237,7 +242,10 @@ func padToBlock(m *layout.Map) *layout.Map {
 
 // filled records the progress.
 func (c *Clones) filled(ctx context.Context, v *CloneVolume, offset int64) error {
-	return c.advance(ctx, v, func(x *metastore.Tx, next *CloneChange) { x.Quiet, next.State.Work.Done = true, offset })
+	return c.advance(ctx, v, func(x *metastore.Tx, next *CloneChange) {
+		x.Quiet = true
+		next.State.Work.Done = offset
+	})
 }
 
 // detach removes the base in all copysets, and then finishes the flatten.
@@ -249,6 +257,8 @@ func (c *Clones) detach(ctx context.Context, v *CloneVolume) error {
 		return err
 	}
 	return c.advance(ctx, v, func(x *metastore.Tx, next *CloneChange) {
-		x.Quiet, next.State.Origin, next.State.Work = true, Origin{}, Work{}
+		x.Quiet = true
+		next.State.Origin = Origin{}
+		next.State.Work = Work{}
 	})
 }

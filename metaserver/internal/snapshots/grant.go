@@ -64,10 +64,12 @@ func (c *Imports) NextGrant(id layout.VolumeID, access layout.AccessGeneration) 
 		maps.DeleteFunc(g.volumes, func(id layout.VolumeID, _ grantCount) bool { return c.o.Volumes.Get(id) == nil })
 	}
 	if n.access != access {
-		n.access, n.current = access, 0
+		n.access = access
+		n.current = 0
 	}
 	out := Grant{Initiator: marker - 1 - layout.InitiatorID(n.current%grantInitiators), Epoch: c.o.Epoch<<grantBits + layout.Epoch(n.all+1), Access: access}
-	n.all, n.current = n.all+1, n.current+1
+	n.all++
+	n.current++
 	g.volumes[id] = n
 	return out
 }

@@ -67,7 +67,8 @@ func TestDeleteOfAHeldSnapshot(t *testing.T) {
 		}
 		r.must(r.create("x", "", "a", "b"))
 		r.must(r.create("y", "", "a", "b"))
-		x, y := layout.Base{Volume: 2, Version: 1}, layout.Base{Volume: 2, Version: 2}
+		x := layout.Base{Volume: 2, Version: 1}
+		y := layout.Base{Volume: 2, Version: 2}
 		for _, name := range []string{"one", "two", ""} {
 			r.must(r.Holds.Hold(ctx, x, name))
 		}

@@ -101,7 +101,8 @@ func (c *Imports) Write(ctx context.Context, id layout.VolumeID, pieces []Import
 		for _, e := range extents {
 			n := e.Length / layout.BlockSize
 			writes = append(writes, &ChunkWrite{Extent: e, Data: p.Data[:e.Length], CRCs: p.CRCs[:n], Initiator: importer, Epoch: c.o.Epoch, Access: v.Access})
-			p.Data, p.CRCs = p.Data[e.Length:], p.CRCs[n:]
+			p.Data = p.Data[e.Length:]
+			p.CRCs = p.CRCs[n:]
 		}
 	}
 	g, inner := errgroup.WithContext(ctx)
@@ -137,7 +138,8 @@ func (c *Imports) Finish(ctx context.Context, id layout.VolumeID) error {
 			return err
 		}
 		c.o.Snapshots.RecoverAfterRestore(x, firstNumber+1)
-		v.Work, v.Replaced = Work{}, marked
+		v.Work = Work{}
+		v.Replaced = marked
 		c.o.Volumes.Put(x, id, CloneChange{State: v.CloneState, Fence: true})
 		return nil
 	})

@@ -58,13 +58,15 @@ func (in Inbound) refusal(name string) error {
 // know Inbound, also in an older metaserver, then neither writes to the volume nor makes it usable.
 func (s *CloneState) Seal() {
 	if s.Inbound.Kind != "" && s.Work.Kind != WorkRollback {
-		s.Work, s.Failure = Work{Kind: WorkImport, StartedUnixMs: s.Work.StartedUnixMs}, "it receives its data from a backup"
+		s.Work = Work{Kind: WorkImport, StartedUnixMs: s.Work.StartedUnixMs}
+		s.Failure = "it receives its data from a backup"
 	}
 }
 
 // Unseal turns an inbound volume into an ordinary one.
 func (s *CloneState) Unseal() {
-	s.Inbound, s.Failure = (Inbound{}), ""
+	s.Inbound = (Inbound{})
+	s.Failure = ""
 	if s.Work.Kind == WorkImport {
 		s.Work = Work{}
 	}
@@ -132,7 +134,8 @@ func (s *Snapshots) DropOwned(x *metastore.Tx, r *Record) {
 // Own adds to x that a snapshot belongs to the standby of its volume.
 func (s *Snapshots) Own(x *metastore.Tx, r *Record) {
 	next := *r
-	next.Request, next.ForBackup = StandbyCall, true
+	next.Request = StandbyCall
+	next.ForBackup = true
 	s.put(x, &next)
 }
 

@@ -65,7 +65,8 @@ func (inv Inventory) Bases(of layout.Base) (out []layout.Base) {
 		if !next.Is() {
 			return out
 		}
-		out, of = append(out, next), next
+		out = append(out, next)
+		of = next
 	}
 }
 
@@ -112,7 +113,8 @@ func (r *Replicas) inspect(ctx context.Context, c layout.CopysetID, closed bool)
 			case a.GetNextVolume() != 0 && a.GetNextVolume() <= first:
 				return replicas.BadReply("the next volume is %d", a.GetNextVolume())
 			}
-			volumes, first = append(volumes, a.GetVolumes()...), a.GetNextVolume()
+			volumes = append(volumes, a.GetVolumes()...)
+			first = a.GetNextVolume()
 			return nil
 		})
 		if err != nil {

@@ -74,7 +74,8 @@ func (r *Replicas) Lost(ctx context.Context, v Version, in []layout.CopysetID) (
 	out := Loss{At: time.Now()}
 	for i, n := range bytes {
 		if n > 0 {
-			out.Copysets, out.Bytes = append(out.Copysets, in[i]), out.Bytes+n
+			out.Copysets = append(out.Copysets, in[i])
+			out.Bytes += n
 		}
 	}
 	ranges, _ := replicas.Place(v.Map, slices.Concat(runs...), replicas.NoChunk)
@@ -198,7 +199,9 @@ func (l *Losses) countVolume(ctx context.Context, counter LossCounter, id layout
 // countSnapshots shortens the lists of snapshots. One that was taken right after the last lost block was overwritten
 // still has the volume's list. It stops at the first error.
 func (l *Losses) countSnapshots(ctx context.Context, counter LossCounter) {
-	s, todo, checked := l.o.Snapshots, map[*Record]*layout.Map{}, map[layout.Base]bool{}
+	s := l.o.Snapshots
+	todo := map[*Record]*layout.Map{}
+	checked := map[layout.Base]bool{}
 	s.mu.RLock()
 	for id, list := range s.mu.volumes {
 		for _, r := range list.records {

@@ -79,10 +79,12 @@ func (r *Replicas) Read(ctx context.Context, m *layout.Map, n uint64, ranges []R
 		return nil, nil, ctx.Err()
 	}
 	data, crcs = make([]byte, total), make([]uint32, total/layout.BlockSize)
-	buffers, at := make([]replicas.Buffer, len(ranges)), int64(0)
+	buffers := make([]replicas.Buffer, len(ranges))
+	at := int64(0)
 	for i, c := range ranges {
 		end := at + replicas.WholeBlocks(c.Length)
-		buffers[i], at = replicas.Buffer{Offset: c.Offset, Data: data[at:end], CRCs: crcs[at/layout.BlockSize : end/layout.BlockSize]}, end
+		buffers[i] = replicas.Buffer{Offset: c.Offset, Data: data[at:end], CRCs: crcs[at/layout.BlockSize : end/layout.BlockSize]}
+		at = end
 	}
 	return data, crcs, replicaError(r.client.Read(ctx, Version{Cut: n, Map: m}, buffers...))
 }

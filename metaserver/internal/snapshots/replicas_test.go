@@ -120,11 +120,14 @@ func TestDiff(t *testing.T) {
 		older := *striped
 		older.Ranges = older.Ranges[:1]
 		for seed := range uint64(12) {
-			rng, want := rand.New(rand.NewPCG(seed, 0)), make([]bool, 91)
+			rng := rand.New(rand.NewPCG(seed, 0))
+			want := make([]bool, 91)
 			for i := range want {
 				want[i] = rng.Uint64N(12) <= seed
 			}
-			r, got, end := serve(t, &replica{allocated: want}), make([]bool, len(want)), int64(0)
+			r := serve(t, &replica{allocated: want})
+			got := make([]bool, len(want))
+			end := int64(0)
 			for at := int64(0); at < striped.Size; {
 				changes, next, err := r.Diff(t.Context(), Version{Cut: 3, Map: &older}, Version{Cut: 7, Map: striped}, at)
 				if err != nil || next <= at {
@@ -151,7 +154,8 @@ func TestDiff(t *testing.T) {
 func TestDiffAfterRestore(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		r, smaller := serve(t, &replica{allocated: []bool{true, false, false, true}, stale: true, same: true}), *striped
+		r := serve(t, &replica{allocated: []bool{true, false, false, true}, stale: true, same: true})
+		smaller := *striped
 		smaller.Size = 2 * block
 		for from, want := range map[Version][]Range{{}: {{Length: block, Data: true}, {Offset: 3 * block, Length: block, Data: true}}, {Cut: 3, Map: &smaller}: {{Offset: 3 * block, Length: block, Data: true}}} {
 			if got, _, err := r.Diff(t.Context(), from, Version{Cut: 7, Map: striped}, 0); err != nil || !slices.Equal(got, want) {

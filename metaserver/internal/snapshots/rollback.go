@@ -46,7 +46,8 @@ func (c *Clones) plan(q *RollbackRequest) (*CloneVolume, Work, error) {
 	now := c.o.Now()
 	w := Work{Kind: WorkRollback, StartedUnixMs: now.UnixMilli(), To: o, KeepAs: q.KeepAs}
 	if v.Work.Kind == WorkFlatten {
-		w.Flattening, w.Done = true, v.Work.Done
+		w.Flattening = true
+		w.Done = v.Work.Done
 	}
 	if w.KeepAs == "" {
 		w.KeepAs = c.o.Snapshots.freeName(v.Map.Volume, "before-rollback-"+now.UTC().Format("20060102-150405"))
@@ -102,7 +103,9 @@ func (c *Clones) Rollback(ctx context.Context, q *RollbackRequest) (layout.Volum
 			return apierr.New(apierr.Precondition, "the name %q now belongs to another volume: nothing was changed", q.Volume)
 		}
 		w.To.Number = c.o.Snapshots.Number(x)
-		v.Work, v.Request, v.Failure = w, q.Call, ""
+		v.Work = w
+		v.Request = q.Call
+		v.Failure = ""
 		c.o.Volumes.Put(x, id, CloneChange{State: v.CloneState, Fence: true})
 		return nil
 	})

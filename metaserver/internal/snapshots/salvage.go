@@ -128,7 +128,8 @@ func (s *salvager) replay(ctx context.Context, v *salvagedVolume, inv Inventory)
 		}
 		step := SalvageStep{Volume: r.Volume, Number: r.Cut, Cut: cut.Keep}
 		if !ok {
-			step.Cut, step.Base = 0, layout.LostVersionBase(m)
+			step.Cut = 0
+			step.Base = layout.LostVersionBase(m)
 		}
 		// A copyset that has used the number has dropped the version, and the metadata is from an older backup.
 		if err := s.send(ctx, step); err != nil && !errors.Is(err, ErrNoVersion) {
@@ -208,7 +209,8 @@ func (s *salvager) drop(ctx context.Context, v *salvagedVolume, inv Inventory) e
 
 // record stores what the copyset has lost, and corrects the volume's operation in progress.
 func (s *salvager) record(ctx context.Context, was *salvagedVolume, inv Inventory) error {
-	id, snapshots := was.Map.Volume, s.c.o.Snapshots
+	id := was.Map.Volume
+	snapshots := s.c.o.Snapshots
 	in := inv[id][s.Copyset]
 	for part := range slices.Chunk(was.records, volumesMax) {
 		err := snapshots.update(ctx, func(x *metastore.Tx) error {
@@ -253,7 +255,9 @@ func (s *salvager) record(ctx context.Context, was *salvagedVolume, inv Inventor
 // inherit makes the volume's origin say whether the copyset has its base, and has a flatten copy what the copyset may
 // still inherit.
 func (s *salvager) inherit(v *CloneVolume, inv Inventory) {
-	in, o, w := inv[v.Map.Volume][s.Copyset], &v.Origin, &v.Work
+	in := inv[v.Map.Volume][s.Copyset]
+	o := &v.Origin
+	w := &v.Work
 	others := slices.DeleteFunc(v.Map.Copysets(), func(c layout.CopysetID) bool { return c == s.Copyset })
 	switch {
 	case !in.Base.Is():
@@ -264,7 +268,8 @@ func (s *salvager) inherit(v *CloneVolume, inv Inventory) {
 		if (w.Kind == WorkFlatten || w.Flattening) && w.Done >= o.Size {
 			o.Absent = others // they are filled, and may have dropped the base
 		}
-		o.Absent, w.Done = without(o.Absent, s.Copyset), 0
+		o.Absent = without(o.Absent, s.Copyset)
+		w.Done = 0
 	case !o.Base().Is() && !v.Reconciling && w.Kind != WorkClone: // the flatten has finished everywhere else
 		*o = Origin{
 			Bases: slices.Concat([]layout.Base{in.Base}, inv.Bases(in.Base)), Name: cmp.Or(s.c.o.Snapshots.NameOf(in.Base), fmt.Sprint("snapshot number ", in.Base.Version)),

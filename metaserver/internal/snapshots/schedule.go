@@ -101,7 +101,9 @@ type failure struct {
 
 func newSchedules(s *Snapshots) *Schedules {
 	cs := &Schedules{s: s, slots: make(chan struct{}, scheduleConcurrency), served: make(chan struct{}, 1)}
-	cs.mu.RWMutex, cs.mu.all, cs.mu.failed = s.mu.RWMutex, map[uint64]*Schedule{}, map[uint64]failure{}
+	cs.mu.RWMutex = s.mu.RWMutex
+	cs.mu.all = map[uint64]*Schedule{}
+	cs.mu.failed = map[uint64]failure{}
 	cs.mu.running = map[uint64]bool{}
 	return cs
 }

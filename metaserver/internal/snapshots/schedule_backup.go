@@ -120,7 +120,8 @@ func (c *Schedule) ExpiringBackups(old *Schedule, taken []time.Time, now time.Ti
 	}
 	expiring, lost = make([]bool, len(taken)), make([]bool, len(taken))
 	for r, isLost := range c.forBackups().expiring(old, records, now) {
-		expiring[r.Cut], lost[r.Cut] = true, isLost
+		expiring[r.Cut] = true
+		lost[r.Cut] = isLost
 	}
 	return expiring, lost
 }

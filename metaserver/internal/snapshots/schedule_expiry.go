@@ -73,10 +73,13 @@ func (cs *Schedules) expiring(c *Schedule) (all, lost []string) {
 // expiring is Schedules.expiring for the records of one volume, whose current schedule old may be nil. It yields the
 // records that c will delete, and whether each is lost.
 func (c *Schedule) expiring(old *Schedule, records []*Record, now time.Time) iter.Seq2[*Record, bool] {
-	reach, next, shorter := c.Keep.span(c.Every), c.unkept(records, c.Next(now)), true
+	reach := c.Keep.span(c.Every)
+	next := c.unkept(records, c.Next(now))
+	shorter := true
 	var anyway []*Record
 	if old != nil {
-		anyway, shorter = old.unkept(records, old.Next(now)), reach < old.Keep.span(old.Every)
+		anyway = old.unkept(records, old.Next(now))
+		shorter = reach < old.Keep.span(old.Every)
 	}
 	return func(yield func(*Record, bool) bool) {
 		for _, r := range records {

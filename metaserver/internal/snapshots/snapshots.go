@@ -90,7 +90,8 @@ func (r *Record) in(s State) *Record {
 // Map returns the placement of the snapshot.
 func (r *Record) Map(v *Volume) *layout.Map {
 	m := *v.Map
-	m.Size, m.Ranges = r.Size, m.Ranges[:min(r.Ranges, len(m.Ranges))]
+	m.Size = r.Size
+	m.Ranges = m.Ranges[:min(r.Ranges, len(m.Ranges))]
 	return withoutCopysets(&m, r.Absent)
 }
 
@@ -192,7 +193,9 @@ type Summary struct {
 // Open loads the records.
 func Open(ctx context.Context, o Options) (*Snapshots, error) {
 	s := &Snapshots{o: o}
-	s.mu.RWMutex, s.mu.volumes, s.mu.uses = &o.Writer.RWMutex, map[layout.VolumeID]*list{}, Uses{}
+	s.mu.RWMutex = &o.Writer.RWMutex
+	s.mu.volumes = map[layout.VolumeID]*list{}
+	s.mu.uses = Uses{}
 	s.creator, s.deleter, s.Schedules, s.Holds = newCreator(s), newDeleter(s), newSchedules(s), newHolds(s)
 	var err error
 	if s.ids, err = metastore.LoadIDs(ctx, o.Store, "snapshots", ids{Cut: 1, Schedule: 1}); err != nil {
@@ -272,7 +275,8 @@ func (s *Snapshots) setLocked(r *Record, there bool) {
 		i, _ := slices.BinarySearchFunc(l.records, r.Cut, func(o *Record, cut uint64) int { return cmp.Compare(o.Cut, cut) })
 		l.records = slices.Insert(l.records, i, r)
 	}
-	l.Records, l.Changed = len(l.records), s.o.Now()
+	l.Records = len(l.records)
+	l.Changed = s.o.Now()
 	for _, o := range l.records {
 		if o.Recovered && o.State != Deleting {
 			l.Recovered++
@@ -290,7 +294,8 @@ func (s *Snapshots) setLocked(r *Record, there bool) {
 		case Deleting:
 		}
 	}
-	s.mu.volumes[r.Volume], s.mu.records = l, s.mu.records+len(l.records)-len(old)
+	s.mu.records = s.mu.records + len(l.records) - len(old)
+	s.mu.volumes[r.Volume] = l
 	s.deleter.setLocked(r, there)
 }
 

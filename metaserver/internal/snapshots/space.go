@@ -41,7 +41,8 @@ type Lifetime struct{ First, Last uint64 }
 // count adds the space usage of the versions in a volume's copysets to sum. m is the placement of the volume. A replica
 // that lacks one of the known versions is lagging, so another one is tried.
 func (r *Replicas) count(ctx context.Context, m *layout.Map, known []Version, sum *SpaceCount) error {
-	copysets, due := m.Copysets(), map[layout.CopysetID]uint64{}
+	copysets := m.Copysets()
+	due := map[layout.CopysetID]uint64{}
 	for _, v := range known {
 		for _, c := range v.Map.Copysets() {
 			due[c] = max(due[c], v.Cut)
@@ -131,7 +132,8 @@ type SpaceCounter struct {
 // NewSpaceCounter returns a SpaceCounter that counts while Run runs.
 func NewSpaceCounter(r *Replicas) *SpaceCounter {
 	c := &SpaceCounter{replicas: r, start: make(chan func(context.Context))}
-	c.mu.last, c.mu.running = map[layout.VolumeID]SpaceCount{}, map[layout.VolumeID]chan struct{}{}
+	c.mu.last = map[layout.VolumeID]SpaceCount{}
+	c.mu.running = map[layout.VolumeID]chan struct{}{}
 	return c
 }
 
@@ -163,7 +165,8 @@ func (c *SpaceCounter) Count(ctx context.Context, m *layout.Map, known []Version
 	}
 	for asked := time.Now(); ; {
 		c.mu.Lock()
-		last, done := c.mu.last[m.Volume], c.mu.running[m.Volume]
+		last := c.mu.last[m.Volume]
+		done := c.mu.running[m.Volume]
 		good = slices.Equal(last.cuts, cuts) && (!last.At.Before(asked) || last.Err == nil && time.Since(last.At) < min(goodShare*last.took, goodMax))
 		var start chan func(context.Context)
 		if !good && done == nil {
@@ -187,7 +190,8 @@ func (c *SpaceCounter) Count(ctx context.Context, m *layout.Map, known []Version
 // count counts a volume, unless it is already being counted. It closes begun once a count is running.
 func (c *SpaceCounter) count(ctx context.Context, m *layout.Map, known []Version, cuts []uint64, begun chan struct{}) {
 	c.mu.Lock()
-	other, done := c.mu.running[m.Volume] != nil, make(chan struct{})
+	other := c.mu.running[m.Volume] != nil
+	done := make(chan struct{})
 	if !other {
 		c.mu.running[m.Volume] = done
 	}
@@ -199,7 +203,8 @@ func (c *SpaceCounter) count(ctx context.Context, m *layout.Map, known []Version
 	began := time.Now()
 	sum := SpaceCount{Space: map[uint64]Space{}, Lifetimes: map[Lifetime]uint64{}, cuts: cuts}
 	sum.Err = c.replicas.count(ctx, m, known, &sum)
-	sum.At, sum.took = time.Now(), time.Since(began)
+	sum.At = time.Now()
+	sum.took = time.Since(began)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.mu.last, func(_ layout.VolumeID, old SpaceCount) bool { return time.Since(old.At) > 2*goodMax })

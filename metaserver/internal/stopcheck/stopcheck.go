@@ -175,7 +175,8 @@ func silent(d Daemon) fault {
 func (k *check) add(id, subject, loss string, f fault) {
 	would := "would"
 	if f.unknown {
-		id, would = Unknown, "might"
+		id = Unknown
+		would = "might"
 	}
 	k.out = append(k.out, Reason{ID: id, Text: fmt.Sprintf("%s %s %s, because %s.", subject, would, loss, f.cause), Remedy: f.remedy, Temporary: f.temporary})
 }

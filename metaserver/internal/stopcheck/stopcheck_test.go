@@ -146,7 +146,8 @@ func (m *model) copyset(id layout.CopysetID, s modelCopyset) *placement.CopysetS
 	for i := 1; i <= len(m.chunkservers); i++ {
 		p := placement.Peer{ID: layout.PeerID(i), Chunkserver: layout.ChunkserverID(i)}
 		if i == s.learner {
-			p.Role, out.Record.Op = placement.Learner, &placement.Operation{NewPeer: p.ID, NewChunkserver: p.Chunkserver}
+			p.Role = placement.Learner
+			out.Record.Op = &placement.Operation{NewPeer: p.ID, NewChunkserver: p.Chunkserver}
 		} else if !has(s.voters, i) {
 			continue
 		}
@@ -159,7 +160,8 @@ func (m *model) copyset(id layout.CopysetID, s modelCopyset) *placement.CopysetS
 	out.LeaderOn = layout.ChunkserverID(s.leader)
 	if s.leader != 0 {
 		out.Leader = out.Reports[out.LeaderOn]
-		out.Leader.Members, out.Leader.Commit = members, 1000
+		out.Leader.Members = members
+		out.Leader.Commit = 1000
 	}
 	return out
 }
@@ -213,13 +215,15 @@ func (m *model) uncertain(paths bool) bool {
 
 // TestModel compares Check with a search through all possible worlds.
 func TestModel(t *testing.T) {
-	seeds, allowed := uint64(200_000), 0
+	seeds := uint64(200_000)
+	allowed := 0
 	if testing.Short() {
 		seeds = 3000
 	}
 	for seed := range seeds {
 		r := rand.New(rand.NewPCG(seed, 0))
-		m, paths := randomModel(r, []int{0, 5, 20}[seed%3]), seed%4 > 0
+		m := randomModel(r, []int{0, 5, 20}[seed%3])
+		paths := seed%4 > 0
 		reasons := Check(m.cluster(), m.machines, Options{IgnorePaths: !paths})
 		if want := m.survives(paths) && !m.uncertain(paths); want != (len(reasons) == 0) {
 			t.Fatalf("seed %d: want ok = %v for %+v, got %q", seed, want, m, reasons)
@@ -276,7 +280,9 @@ func TestReasons(t *testing.T) {
 			away: map[string]string{}, chunkservers: all, gateways: all, metaservers: all, etcd: all,
 			copysets: []modelCopyset{{voters: all, leader: 1}}, hosts: []map[int]time.Duration{{1: time.Hour, 2: time.Hour}},
 		}
-		c, o, got := m.cluster(), Options{}, ""
+		c := m.cluster()
+		o := Options{}
+		got := ""
 		tc.change(c, &o)
 		if reasons := Check(c, []string{"m1"}, o); len(reasons) > 0 {
 			var ids []string

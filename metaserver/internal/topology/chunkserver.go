@@ -329,8 +329,12 @@ func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.Chunk
 	ss.mu.Lock()
 	old := ss.mu.servers[id]
 	if old != nil {
-		rec.Draining, rec.Generation = old.rec.Draining, max(r.Generation, old.dir.Generation)
-		rec.DrainCopysets, rec.DrainUnixMs, rec.Removing, rec.Orphaned = old.rec.DrainCopysets, old.rec.DrainUnixMs, old.rec.Removing, old.rec.Orphaned
+		rec.Draining = old.rec.Draining
+		rec.Generation = max(r.Generation, old.dir.Generation)
+		rec.DrainCopysets = old.rec.DrainCopysets
+		rec.DrainUnixMs = old.rec.DrainUnixMs
+		rec.Removing = old.rec.Removing
+		rec.Orphaned = old.rec.Orphaned
 		if r.Location == nil || r.Location.Equal(old.rec.Location) {
 			rec.Location = old.rec.Location
 		}
@@ -355,7 +359,10 @@ func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.Chunk
 			ss.mu.registered = ss.t.o.Now()
 			ss.t.Copysets.involve(s)
 		}
-		s.rec, s.version, s.level, s.location = rec, r.Version, r.Level, rec.Location
+		s.rec = rec
+		s.version = r.Version
+		s.level = r.Level
+		s.location = rec.Location
 		if s.beat.IsZero() { // heartbeats exclude the reserve, and so report less
 			s.capacity = r.Capacity
 		}
@@ -526,9 +533,16 @@ func (ss *Chunkservers) take(s *server, b *Heartbeat) bool {
 	if !s.up {
 		ss.t.planner.hurryLocked()
 	}
-	s.beat, s.wall, s.up = now, now, true
-	s.version, s.level, s.used, s.revision, s.disk = b.Version, b.Level, b.Used, b.Revision, b.Disk
-	s.space, s.location = b.Space, cmp.Or(b.Location, s.location)
+	s.beat = now
+	s.wall = now
+	s.up = true
+	s.version = b.Version
+	s.level = b.Level
+	s.used = b.Used
+	s.revision = b.Revision
+	s.disk = b.Disk
+	s.space = b.Space
+	s.location = cmp.Or(b.Location, s.location)
 	s.dir.Observe(&b.DirReport, now)
 	if b.Capacity > 0 {
 		s.capacity = b.Capacity

@@ -172,7 +172,8 @@ func (cs *Copysets) lead(c *copyset) bool {
 	var term uint64
 	for id, r := range c.reports {
 		if s := cs.t.Chunkservers.get(id); r.Leader && s != nil && s.up && (r.Term > term || leader == 0) {
-			leader, term = id, r.Term
+			leader = id
+			term = r.Term
 		}
 	}
 	if leader == c.leader {
@@ -215,7 +216,8 @@ func (cs *Copysets) state(c *copyset) *placement.CopysetState {
 		}
 	}
 	if c.leader != 0 {
-		st.Leader, st.LeaderOn = st.Reports[c.leader], c.leader
+		st.Leader = st.Reports[c.leader]
+		st.LeaderOn = c.leader
 	}
 	return st
 }

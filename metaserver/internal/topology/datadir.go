@@ -42,7 +42,8 @@ func (k *DirState) take(tr *DirReport) {
 	if k.older(tr) != nil {
 		return
 	}
-	k.Run, k.Generation = tr.Run, max(k.Generation, tr.Generation)
+	k.Run = tr.Run
+	k.Generation = max(k.Generation, tr.Generation)
 	k.Position = max(k.Position, tr.Position)
 	if tr.From != "" {
 		k.From = tr.From
@@ -124,7 +125,8 @@ func (d *DataDir) Observe(tr *DirReport, now time.Time) {
 // registered makes a process the user of the directory.
 func (d *DataDir) registered(tr *DirReport, now time.Time) {
 	d.take(tr)
-	d.seen, d.rival = now, rival{}
+	d.seen = now
+	d.rival = rival{}
 }
 
 // newest forgets the known progress, so that an older directory is accepted. An administrator has confirmed that there

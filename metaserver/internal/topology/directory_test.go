@@ -37,7 +37,8 @@ func (p *tenant) register() error { return p.registerAs(false) }
 // registerAs registers it, as the newest one by the word of an administrator or not.
 func (p *tenant) registerAs(newest bool) error {
 	r := topology.Registration{ID: 1, UUID: [16]byte{1}, Address: p.address, Zone: "a", Capacity: 1 << 40, DirReport: p.DirReport}
-	r.Position, r.Newest = r.Origin, newest
+	r.Position = r.Origin
+	r.Newest = newest
 	_, err := p.l.Chunkservers.Register(p.l.t.Context(), r)
 	return err
 }
@@ -180,7 +181,8 @@ func TestNewestByWord(t *testing.T) {
 func TestOvertakenHeartbeat(t *testing.T) {
 	t.Parallel()
 	var d topology.DataDir
-	running, now := &topology.DirReport{Run: 12, Origin: 100, Position: 150}, time.Now()
+	running := &topology.DirReport{Run: 12, Origin: 100, Position: 150}
+	now := time.Now()
 	d.Observe(running, now)
 	d.Observe(&topology.DirReport{Run: 11, Origin: 50, Position: 100}, now)
 	if err := d.CheckClaim(topology.DirClaim{DirReport: running, Now: now}); err != nil {

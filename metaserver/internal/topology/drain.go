@@ -90,7 +90,8 @@ func (ss *Chunkservers) checkDrainAll(machine string, all []*server) error {
 	if now := ss.t.o.Now(); !ss.t.heard(now) {
 		return ss.t.tooYoung(now)
 	}
-	c, ids := ss.t.state(), map[layout.ChunkserverID]bool{}
+	c := ss.t.state()
+	ids := map[layout.ChunkserverID]bool{}
 	before := homeless(c)
 	for _, s := range all {
 		c.Servers[s.rec.ID].Draining, ids[s.rec.ID] = true, true
@@ -100,7 +101,8 @@ func (ss *Chunkservers) checkDrainAll(machine string, all []*server) error {
 		v := after[max(slices.IndexFunc(after, func(v placement.Violation) bool { return ids[v.Chunkserver] }), 0)]
 		why, remedy := "no other machine is up in a zone that lacks a replica", ""
 		if v.Blocker == placement.NoSpace {
-			why, remedy = fmt.Sprintf("the other disks would be more than %d %% full", placement.FullShare), "free space (ashlar cluster space), or "
+			why = fmt.Sprintf("the other disks would be more than %d %% full", placement.FullShare)
+			remedy = "free space (ashlar cluster space), or "
 		}
 		return apierr.New(apierr.Precondition, "the replicas of %s have nowhere to go, because %s: first %sadd a machine with a disk in pool %q "+
 			"(ashlar machine token)", machine, why, remedy, v.Pool)
@@ -135,9 +137,14 @@ func (ss *Chunkservers) drained(s *server, o DrainOptions) ChunkserverRecord {
 	rec := *s.rec
 	switch {
 	case o.Cancel:
-		rec.Draining, rec.DrainCopysets, rec.DrainUnixMs, rec.Orphaned = false, 0, 0, false
+		rec.Draining = false
+		rec.DrainCopysets = 0
+		rec.DrainUnixMs = 0
+		rec.Orphaned = false
 	case !rec.Draining:
-		rec.Draining, rec.DrainCopysets, rec.DrainUnixMs = true, len(s.copysets), ss.t.o.Now().UnixMilli()
+		rec.Draining = true
+		rec.DrainCopysets = len(s.copysets)
+		rec.DrainUnixMs = ss.t.o.Now().UnixMilli()
 	}
 	rec.Removing = !o.Cancel && (rec.Removing || o.Remove)
 	return rec

@@ -179,10 +179,13 @@ func (gs *Gateways) Register(ctx context.Context, r GatewayRegistration) (Gatewa
 			old = &GatewayRecord{ID: id, Name: r.Name, TPGT: uint16(id), RelativePort: uint16(id)}
 		}
 		rec = *old
-		rec.Portals, rec.AdminAddress, rec.Machine = slices.Clone(r.Portals), r.AdminAddress, r.Machine
+		rec.Portals = slices.Clone(r.Portals)
+		rec.AdminAddress = r.AdminAddress
+		rec.Machine = r.Machine
 		rec.UnannouncedPortals = nil
 		if r.Unannounced {
-			rec.Portals, rec.UnannouncedPortals = nil, rec.Portals
+			rec.UnannouncedPortals = rec.Portals
+			rec.Portals = nil
 		}
 		rec.Removing = old.Removing && old.Machine == r.Machine
 		stored := rec
@@ -196,8 +199,14 @@ func (gs *Gateways) Register(ctx context.Context, r GatewayRegistration) (Gatewa
 				gs.mu.gateways[rec.ID] = g
 			}
 			now := gs.t.o.Now()
-			g.rec, g.said.Version, g.said.Level, g.said.From = &stored, r.Version, r.Level, r.From
-			g.up, g.left, g.beat, g.wall = true, time.Time{}, now, now
+			g.rec = &stored
+			g.said.Version = r.Version
+			g.said.Level = r.Level
+			g.said.From = r.From
+			g.up = true
+			g.left = time.Time{}
+			g.beat = now
+			g.wall = now
 		})
 		return nil
 	})
@@ -253,7 +262,10 @@ func (gs *Gateways) Heartbeat(id uint64, at time.Time, said GatewayHeartbeat) (t
 	// the gateway is serving, and that the Leave was the delayed message.
 	up := g.left.IsZero() || now.Sub(g.left) > gs.t.o.DownAfter
 	changed := up != g.up
-	g.beat, g.wall, g.up, g.said = now, now, up, said
+	g.beat = now
+	g.wall = now
+	g.up = up
+	g.said = said
 	g.skew.add(at, now)
 	gs.mu.Unlock()
 	if changed {
@@ -271,7 +283,10 @@ func (gs *Gateways) Leave(id uint64) error {
 		return apierr.New(apierr.NotFound, "gateway %d is not registered: register first", id)
 	}
 	now := gs.t.o.Now()
-	g.beat, g.wall, g.up, g.left = now, now, false, now
+	g.beat = now
+	g.wall = now
+	g.up = false
+	g.left = now
 	name := g.rec.Name
 	gs.mu.Unlock()
 	gs.t.o.Log.Info("gateway stopping", zap.String("gateway", name))
@@ -347,7 +362,8 @@ func (gs *Gateways) MayServe() []Serving {
 func (gs *Gateways) States() map[uint64]bool {
 	gs.mu.RLock()
 	defer gs.mu.RUnlock()
-	now, out := gs.t.o.Now(), make(map[uint64]bool, len(gs.mu.gateways))
+	now := gs.t.o.Now()
+	out := make(map[uint64]bool, len(gs.mu.gateways))
 	for id, g := range gs.mu.gateways {
 		out[id] = gs.mayServe(g, now)
 	}
@@ -370,7 +386,8 @@ func (gs *Gateways) Bind(ctx context.Context, id uint64, machine string) error {
 	return gs.t.w.Update(ctx, func(x *metastore.Tx) error {
 		if g := outdated(); g != nil {
 			rec := *g.rec
-			rec.Machine, rec.Removing = machine, false
+			rec.Machine = machine
+			rec.Removing = false
 			x.Put(gatewayTable, key(id), &rec)
 			x.Apply(func() { g.rec = &rec })
 		}

@@ -71,7 +71,8 @@ func (p *planner) due() bool {
 	now := p.t.o.Now()
 	due := p.mu.hurry && !now.Before(p.mu.rest) || now.Sub(p.mu.planned) >= planEvery
 	if due {
-		p.mu.hurry, p.mu.planned = false, now
+		p.mu.hurry = false
+		p.mu.planned = now
 	}
 	return due
 }
@@ -132,7 +133,8 @@ func (p *planner) run(ctx context.Context) error {
 	p.provision(began)
 	p.mu.RLock()
 	cl := p.t.state()
-	settled, heard := p.settled(began), p.t.heard(began)
+	settled := p.settled(began)
+	heard := p.t.heard(began)
 	p.mu.RUnlock()
 	if settled && heard {
 		if grown, err := p.t.Pools.grow(ctx, cl); grown || err != nil {
@@ -259,7 +261,9 @@ func (p *planner) leaders(cl *placement.Cluster) {
 	maps.DeleteFunc(m.recent, func(_ layout.CopysetID, at time.Time) bool { return now.Sub(at) > leaderRest })
 	move, ok := placement.BalanceLeaders(cl, func(id layout.CopysetID) bool { _, r := m.recent[id]; return r })
 	if ok {
-		m.copyset, m.to, m.began = move.Copyset, move.To, now
+		m.copyset = move.Copyset
+		m.to = move.To
+		m.began = now
 		m.recent[move.Copyset] = now
 	}
 }

@@ -16,7 +16,8 @@ func BenchmarkState(b *testing.B) {
 	t.Chunkservers, t.Copysets, t.planner, t.Pools = newChunkservers(t), newCopysets(t), newPlanner(t), newPools(t)
 	for id := layout.ChunkserverID(1); id <= disks; id++ {
 		s := newServer(&ChunkserverRecord{ID: id, Pool: DefaultPool})
-		t.Chunkservers.mu.servers[id], s.up = s, true
+		t.Chunkservers.mu.servers[id] = s
+		s.up = true
 	}
 	for i := range disks * 100 / 3 {
 		rec := &placement.Copyset{ID: layout.CopysetID(i + 1), Pool: DefaultPool, Founded: true}

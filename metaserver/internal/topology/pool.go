@@ -50,7 +50,8 @@ type Pools struct {
 func newPools(t *Topology) *Pools {
 	ps := &Pools{t: t}
 	ps.mu.RWMutex = &t.w.RWMutex
-	ps.mu.records, ps.mu.derived = map[string]Pool{}, map[string]struct{}{}
+	ps.mu.records = map[string]Pool{}
+	ps.mu.derived = map[string]struct{}{}
 	return ps
 }
 
@@ -80,11 +81,13 @@ func (ps *Pools) derive() {
 		votes[c.rec.Pool][SettledVoters(c.rec)]++
 	}
 	for name, copysets := range votes {
-		p, most := Pool{Name: name, Replicas: ps.t.o.Arrange.Replicas, Goal: ps.goal()}, 1
+		p := Pool{Name: name, Replicas: ps.t.o.Arrange.Replicas, Goal: ps.goal()}
+		most := 1
 		// An even count is left by a replacement whose record a restore has dropped.
 		for _, n := range slices.Sorted(maps.Keys(copysets)) {
 			if n%2 == 1 && copysets[n] >= most {
-				p.Replicas, most = n, copysets[n]
+				p.Replicas = n
+				most = copysets[n]
 			}
 		}
 		ps.mu.records[name] = p

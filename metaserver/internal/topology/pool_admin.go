@@ -94,7 +94,10 @@ func (ps *Pools) changed(q PoolChange) (Pool, error) {
 		if err := ps.confirmed(p, *q.Replicas); err != nil && !q.Force {
 			return p, err
 		}
-		p.Replicas, p.Explicit, p.Restored, p.Goal = *q.Replicas, true, false, 0
+		p.Replicas = *q.Replicas
+		p.Explicit = true
+		p.Restored = false
+		p.Goal = 0
 	}
 	if q.OvercommitMax != nil {
 		p.OvercommitMax = *q.OvercommitMax

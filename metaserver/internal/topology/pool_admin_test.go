@@ -16,7 +16,8 @@ func TestDeleteKeepsFormerVoter(t *testing.T) {
 	top := &Topology{o: Options{Now: time.Now}, w: metastore.NewWriter(nil, func() {})}
 	top.Chunkservers, top.Copysets, top.planner, top.Pools = newChunkservers(top), newCopysets(top), newPlanner(top), newPools(top)
 	voter := newServer(&ChunkserverRecord{ID: 1, Pool: DefaultPool})
-	top.Chunkservers.mu.servers[1], voter.up = voter, true
+	top.Chunkservers.mu.servers[1] = voter
+	voter.up = true
 	top.Chunkservers.mu.servers[2] = newServer(&ChunkserverRecord{ID: 2, Pool: "other"})
 	top.Copysets.set(&placement.Copyset{
 		ID: 1, Pool: DefaultPool, Founded: true, ConfVersion: 5,

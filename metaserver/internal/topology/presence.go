@@ -55,7 +55,8 @@ func (p *PresenceProber) Run(ctx context.Context) error {
 func (p *PresenceProber) round(ctx context.Context, before map[layout.ChunkserverID]int) map[layout.ChunkserverID]int {
 	ctx, cancel := context.WithTimeout(ctx, presenceEvery)
 	defer cancel()
-	unheard, rounds := p.Overdue(), map[layout.ChunkserverID]int{}
+	unheard := p.Overdue()
+	rounds := map[layout.ChunkserverID]int{}
 	for id := range unheard {
 		rounds[id] = before[id] + 1
 	}

@@ -103,9 +103,11 @@ type replicaCopy struct {
 
 // observe updates the tasks. It has to see every operation at least once.
 func (m *meter) observe(c *placement.Cluster, now time.Time) {
-	running, copies := map[TaskID]bool{}, map[layout.CopysetID]*replicaCopy{}
+	running := map[TaskID]bool{}
+	copies := map[layout.CopysetID]*replicaCopy{}
 	for _, st := range c.Copysets {
-		known, op := m.copies[st.Record.ID], st.Record.Op
+		known := m.copies[st.Record.ID]
+		op := st.Record.Op
 		known.count(st)
 		if op == nil {
 			continue

@@ -28,15 +28,21 @@ func drainedCluster() *placement.Cluster {
 
 // place ends a copyset's operation, with one peer as its only member.
 func place(st *placement.CopysetState, peer layout.PeerID, on layout.ChunkserverID) {
-	st.Record.Peers, st.Record.Op = []placement.Peer{{ID: peer, Chunkserver: on, Seen: true}}, nil
-	st.Leader, st.LeaderOn = &placement.ReplicaReport{Peer: peer, Leader: true}, on
+	st.Record.Peers = []placement.Peer{{ID: peer, Chunkserver: on, Seen: true}}
+	st.Record.Op = nil
+	st.Leader = &placement.ReplicaReport{Peer: peer, Leader: true}
+	st.LeaderOn = on
 	st.Reports = map[layout.ChunkserverID]*placement.ReplicaReport{on: st.Leader}
 }
 
 // TestMeter follows a drain through a restarted copy, a pause between operations, growing data and a failover.
 func TestMeter(t *testing.T) {
-	c, now, m := drainedCluster(), time.Unix(1e9, 0), meter{tasks: map[TaskID]*metered{}}
-	id, a, b := TaskID{Kind: TaskDrain, Chunkserver: 1}, c.Copysets[0], c.Copysets[1]
+	c := drainedCluster()
+	now := time.Unix(1e9, 0)
+	m := meter{tasks: map[TaskID]*metered{}}
+	id := TaskID{Kind: TaskDrain, Chunkserver: 1}
+	a := c.Copysets[0]
+	b := c.Copysets[1]
 	begin := func(st *placement.CopysetState, peer layout.PeerID) {
 		st.Record.Op = &placement.Operation{Kind: placement.KindDrain, OldPeer: st.Leader.Peer, OldChunkserver: 1, NewPeer: peer, NewChunkserver: 2}
 	}

@@ -68,7 +68,8 @@ func (cs *Copysets) recoverAfterRestore(x *metastore.Tx, rec *placement.Copyset)
 		return
 	}
 	next := *rec
-	next.Op, next.Peers = nil, slices.Clone(rec.Peers)
+	next.Op = nil
+	next.Peers = slices.Clone(rec.Peers)
 	for i := range next.Peers {
 		next.Peers[i].Seen = true
 	}

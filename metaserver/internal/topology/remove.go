@@ -54,7 +54,8 @@ func (ss *Chunkservers) remove(x *metastore.Tx, s *server) {
 
 // removable returns why a chunkserver cannot be removed, or nil if it can.
 func (ss *Chunkservers) removable(s *server) error {
-	id, now := s.rec.ID, ss.t.o.Now()
+	id := s.rec.ID
+	now := ss.t.o.Now()
 	switch {
 	case s.up:
 		return apierr.New(apierr.Precondition, "chunkserver %d is up: drain it (ashlar chunkserver drain %d), then stop it, and remove it when it is down", id, id)
@@ -66,7 +67,8 @@ func (ss *Chunkservers) removable(s *server) error {
 
 // Needed returns the reason why the copysets still need a chunkserver, or nil if they do not.
 func Needed(s ChunkserverRecord, copysets []*placement.CopysetState) error {
-	id, peers := s.ID, 0
+	id := s.ID
+	peers := 0
 	var moving, missing layout.CopysetID
 	for _, c := range copysets {
 		if _, ok := c.Record.On(id); ok {

@@ -19,7 +19,8 @@ func (cs *Copysets) ReplacePeer(ctx context.Context, id layout.CopysetID, peer l
 		var st *placement.CopysetState
 		var cl *placement.Cluster
 		if c != nil {
-			st, cl = cs.state(c), cs.t.state()
+			st = cs.state(c)
+			cl = cs.t.state()
 		}
 		cs.mu.RUnlock()
 		if c == nil {
@@ -27,7 +28,8 @@ func (cs *Copysets) ReplacePeer(ctx context.Context, id layout.CopysetID, peer l
 		}
 		why := ""
 		if op := st.Record.Op; op != nil {
-			last, hangs := op.Last(), placement.Stuck(cl, st)
+			last := op.Last()
+			hangs := placement.Stuck(cl, st)
 			switch {
 			case last.OldPeer == 0 || last.NewPeer == 0:
 				return apierr.New(apierr.Precondition, "copyset %d is changing its number of replicas: wait for it to finish (ashlar copyset show %d)", id, id)

@@ -52,7 +52,8 @@ func (n *Resolver) resolve(ctx context.Context, host string) []netip.Addr {
 	}
 	n.mu.Lock()
 	if len(n.known) >= resolvedMax || time.Since(n.since) > lookupLife {
-		n.known, n.since = map[string][]netip.Addr{}, time.Now()
+		n.known = map[string][]netip.Addr{}
+		n.since = time.Now()
 	}
 	all, ok := n.known[host]
 	n.mu.Unlock()

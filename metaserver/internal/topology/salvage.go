@@ -204,7 +204,9 @@ func (ss *Salvages) Begin(ctx context.Context, lost []layout.ChunkserverID, copy
 		rec.Number++
 		run := &SalvageRun{Number: rec.Number, StartedUnixMs: ss.t.o.Now().UnixMilli()}
 		if old := rec.Run; old != nil {
-			run.Copysets, run.Empty, run.Total = old.Copysets, old.Empty, old.Total-len(old.Copysets)
+			run.Empty = old.Empty
+			run.Total = old.Total - len(old.Copysets)
+			run.Copysets = old.Copysets
 		}
 		run.Copysets, run.Empty = union(run.Copysets, copysets), union(run.Empty, empty)
 		run.Total += len(run.Copysets)

@@ -22,7 +22,8 @@ func (ss *Salvages) Choose(ctx context.Context, note func([]*placement.SalvageOr
 		if v.Run == nil || ss.t.young(ss.t.o.Now()) {
 			return nil
 		}
-		cl, load := ss.t.state(), map[layout.ChunkserverID]int{}
+		cl := ss.t.state()
+		load := map[layout.ChunkserverID]int{}
 		for _, o := range v.Orders {
 			load[o.Chunkserver]++
 		}
@@ -33,7 +34,8 @@ func (ss *Salvages) Choose(ctx context.Context, note func([]*placement.SalvageOr
 				continue
 			}
 			if o := ss.choose(x, &v, cl, st, load); o != nil {
-				chosen, orders[o.Copyset] = append(chosen, o), o
+				chosen = append(chosen, o)
+				orders[o.Copyset] = o
 				load[o.Chunkserver]++
 			}
 		}
@@ -53,7 +55,8 @@ func (ss *Salvages) choose(
 	x *metastore.Tx, v *SalvageView, cl *placement.Cluster, st *placement.CopysetState, load map[layout.ChunkserverID]int,
 ) *placement.SalvageOrder {
 	id := st.Record.ID
-	r, last := v.Remains(cl, st), v.Orders[id]
+	r := v.Remains(cl, st)
+	last := v.Orders[id]
 	unfenced := func(s placement.Survivor) bool { return !ss.fenced(s.Chunkserver) }
 	if !r.Ready() || last != nil && !v.Superseded(st, &r, last) || slices.ContainsFunc(r.Survivors, unfenced) {
 		return nil
@@ -61,7 +64,8 @@ func (ss *Salvages) choose(
 	var on placement.Survivor
 	var peer layout.PeerID
 	if len(r.Survivors) > 0 {
-		on, peer = r.Survivors[0], r.Survivors[0].Peer
+		on = r.Survivors[0]
+		peer = r.Survivors[0].Peer
 	} else {
 		on.Chunkserver = v.Destination(cl, st.Record.Pool, load)
 		if on.Chunkserver == 0 || !slices.Contains(v.Run.Empty, id) {
@@ -90,7 +94,8 @@ func (ss *Salvages) Progress() (closed []ClosedCopyset, open []layout.CopysetID)
 	defer ss.mu.RUnlock()
 	var cl *placement.Cluster
 	for id, c := range ss.t.Copysets.all() {
-		leader, listed := c.reports[c.leader], ss.mu.rec.Run.Has(id)
+		leader := c.reports[c.leader]
+		listed := ss.mu.rec.Run.Has(id)
 		// A new leader that is still applying its log may not have reached the entry that opened the copyset.
 		if leader == nil || !listed && (!leader.Closed || leader.Applied < leader.Commit) {
 			continue
@@ -168,7 +173,8 @@ func (ss *Salvages) Abandoned() (out []layout.CopysetID) {
 	if ss.t.young(ss.t.o.Now()) || !ss.anyIncomplete() {
 		return nil
 	}
-	cl, v := ss.t.state(), ss.view()
+	cl := ss.t.state()
+	v := ss.view()
 	for _, st := range cl.Copysets {
 		if v.Abandoned(cl, st) {
 			out = append(out, st.Record.ID)

@@ -49,7 +49,8 @@ func (ss *Chunkservers) addSpace(states map[layout.ChunkserverID]*placement.Serv
 func (t *Topology) Shortage(more map[layout.CopysetID]uint64) (worst placement.Shortage) {
 	t.w.RLock()
 	defer t.w.RUnlock()
-	need, servers := placement.DiskBytes{}, t.Chunkservers.states()
+	need := placement.DiskBytes{}
+	servers := t.Chunkservers.states()
 	for id, bytes := range more {
 		if c := t.Copysets.mu.copysets[id]; c != nil {
 			for _, p := range c.rec.Peers {
@@ -165,7 +166,8 @@ func (t *Topology) Stored(volume layout.VolumeID, in []layout.CopysetID) (conten
 	defer t.w.RUnlock()
 	for _, id := range in {
 		if c := t.Copysets.mu.copysets[id]; c != nil {
-			content, kept = content+c.usage[volume], kept+c.kept[volume].Bytes
+			content += c.usage[volume]
+			kept += c.kept[volume].Bytes
 		}
 	}
 	return content, kept

@@ -253,7 +253,8 @@ func TestGatewaysOfOneName(t *testing.T) {
 		l := newTimeline(t)
 		first := topology.GatewayRegistration{Name: "g", Portals: []string{"0.0.0.0:3260"}, From: "10.0.0.1"}
 		elsewhere, otherPort := first, first
-		elsewhere.From, otherPort.Portals = "10.0.0.2", []string{"0.0.0.0:3261"}
+		elsewhere.From = "10.0.0.2"
+		otherPort.Portals = []string{"0.0.0.0:3261"}
 		id := must(l.Gateways.Register(t.Context(), first))(t).ID
 		refused := func(in *topology.Topology) {
 			t.Helper()
@@ -303,7 +304,8 @@ func TestYoungTerm(t *testing.T) {
 		}
 		want(true, true)
 		must(next.Gateways.Heartbeat(1, time.Time{}, topology.GatewayHeartbeat{}))(t)
-		l.now, changed = l.now.Add(time.Second), 0
+		l.now = l.now.Add(time.Second)
+		changed = 0
 		if err := next.Tick(t.Context()); err != nil {
 			t.Fatal(err)
 		}

@@ -108,7 +108,8 @@ func (c *Cluster) risk(r *Record, m *Machine, since time.Time) (worst Risk, foun
 			continue
 		}
 		if !found || worst.Temporary && !k.Temporary {
-			worst, found = k, true
+			worst = k
+			found = true
 		}
 	}
 	return worst, found

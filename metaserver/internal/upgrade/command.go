@@ -29,14 +29,17 @@ func start(r *Record, c *Cluster, q *metav1.StartUpgradeRequest, id string) (*Re
 			return next, err
 		}
 		return next.with(func(n *Record) {
-			n.AcceptPause, n.TimeoutSeconds = n.AcceptPause || q.GetAcceptPause(), cmp.Or(q.GetMachineTimeoutSeconds(), n.TimeoutSeconds)
+			n.AcceptPause = n.AcceptPause || q.GetAcceptPause()
+			n.TimeoutSeconds = cmp.Or(q.GetMachineTimeoutSeconds(), n.TimeoutSeconds)
 		}), nil
 	case r.State == Done && r.Version == p.GetVersion() &&
 		!slices.ContainsFunc(p.GetMachines(), func(m *metav1.UpgradeMachine) bool { return m.GetState() != Done }):
 		return r, nil
 	}
 	return r.successor(p.GetVersion()).with(func(n *Record) {
-		n.ID, n.State, n.StartedUnixMs = id, Running, c.Now.UnixMilli()
+		n.ID = id
+		n.State = Running
+		n.StartedUnixMs = c.Now.UnixMilli()
 		n.AcceptPause, n.TimeoutSeconds = q.GetAcceptPause(), q.GetMachineTimeoutSeconds()
 	}), nil
 }
@@ -60,7 +63,12 @@ func resume(r *Record) (*Record, error) {
 	case r.State == Running:
 		return r, nil
 	}
-	return r.with(func(n *Record) { n.State, n.Problem, n.Remedy, n.Attempts = Running, "", "", n.Attempts+1 }), nil
+	return r.with(func(n *Record) {
+		n.State = Running
+		n.Problem = ""
+		n.Remedy = ""
+		n.Attempts++
+	}), nil
 }
 
 func cancel(r *Record, nowUnixMs int64) (*Record, error) {
@@ -70,5 +78,10 @@ func cancel(r *Record, nowUnixMs int64) (*Record, error) {
 	case !r.Open():
 		return nil, errNone
 	}
-	return r.with(func(n *Record) { n.State, n.Problem, n.Remedy, n.EndedUnixMs = Canceled, "", "", nowUnixMs }), nil
+	return r.with(func(n *Record) {
+		n.State = Canceled
+		n.Problem = ""
+		n.Remedy = ""
+		n.EndedUnixMs = nowUnixMs
+	}), nil
 }

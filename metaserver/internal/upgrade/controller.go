@@ -130,7 +130,8 @@ func (c *Controller) step(ctx context.Context, observe func() *Cluster) error {
 		return nil
 	}
 	return c.w.Update(ctx, func(x *metastore.Tx) error {
-		r, cluster := c.record, observe()
+		r := c.record
+		cluster := observe()
 		d := Step(r, cluster, c.timers)
 		c.timers = d.Timers
 		if d.Order != nil {

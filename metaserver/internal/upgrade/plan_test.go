@@ -35,11 +35,14 @@ func TestPlan(t *testing.T) {
 		change         func(*Cluster)
 		obstacle, note string
 	}{
-		"healthy":          {func(*Cluster) {}, "", ""},
-		"forgotten":        {func(c *Cluster) { c.Machines[1].Installed.Version = v1 }, "1 on m2; 2 on m1, m3", ""},
-		"broken binary":    {func(c *Cluster) { c.Machines[1].Installed = &metav1.InstalledBinary{Error: "bad ELF"} }, "m2 cannot switch to its installed binary: bad ELF.", ""},
-		"after finish":     {func(c *Cluster) { c.Level = level.Newest + 1 }, "cannot go back. Install version 1 there again", ""},
-		"old supervisor":   {func(c *Cluster) { c.Machines[1].TakesOrders, c.Machines[1].Installed = false, nil }, "systemctl restart ashlar", ""},
+		"healthy":       {func(*Cluster) {}, "", ""},
+		"forgotten":     {func(c *Cluster) { c.Machines[1].Installed.Version = v1 }, "1 on m2; 2 on m1, m3", ""},
+		"broken binary": {func(c *Cluster) { c.Machines[1].Installed = &metav1.InstalledBinary{Error: "bad ELF"} }, "m2 cannot switch to its installed binary: bad ELF.", ""},
+		"after finish":  {func(c *Cluster) { c.Level = level.Newest + 1 }, "cannot go back. Install version 1 there again", ""},
+		"old supervisor": {func(c *Cluster) {
+			c.Machines[1].TakesOrders = false
+			c.Machines[1].Installed = nil
+		}, "systemctl restart ashlar", ""},
 		"invalid file":     {func(c *Cluster) { c.Machines[1].ConfigError = "line 3" }, "m2 is invalid: line 3.", ""},
 		"down":             {func(c *Cluster) { c.Machines[1].Reporting = false }, "m2 is not reporting", ""},
 		"degraded":         {func(c *Cluster) { c.Risks = risks(Risk{Text: "No quorum.", Remedy: "Repair."}) }, "No quorum. Repair.", ""},

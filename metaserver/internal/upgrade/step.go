@@ -54,7 +54,11 @@ func Step(r *Record, c *Cluster, t Timers) Decision {
 	s := &stepper{Decision{Timers: t}, r, c}
 	switch m := c.machine(r.Machine); {
 	case r.Machine != "" && m == nil:
-		s.Record = r.with(func(n *Record) { n.Machine, n.Phase, n.Order = "", "", "" })
+		s.Record = r.with(func(n *Record) {
+			n.Machine = ""
+			n.Phase = ""
+			n.Order = ""
+		})
 	case r.Phase == Restarting:
 		s.restarting(m)
 	case r.Phase == CatchingUp:
@@ -79,12 +83,16 @@ func (s *stepper) restarting(m *Machine) {
 	case !m.Reporting:
 		s.wait(fmt.Sprintf("Waiting for %s to report.", m.Name), silent(m))
 	case taken && m.Order.GetState() == inventory.OrderDone:
-		s.Record = s.r.with(func(n *Record) { n.Phase, n.Order = CatchingUp, "" })
+		s.Record = s.r.with(func(n *Record) {
+			n.Phase = CatchingUp
+			n.Order = ""
+		})
 	case taken && m.Order.GetState() == inventory.OrderFailed:
 		s.stop(orderFailed(m))
 	case taken:
 		if t := &s.Timers; !t.taken {
-			t.taken, t.progress = true, s.c.Now
+			t.taken = true
+			t.progress = s.c.Now
 		}
 		step := cmp.Or(m.Order.GetStep(), "starting")
 		s.wait(fmt.Sprintf("Machine %s: %s.", m.Name, step), stuck(m, step))
@@ -95,7 +103,8 @@ func (s *stepper) restarting(m *Machine) {
 
 // offer offers the order if that is still safe. Much may have happened since it was stored, above all in a failover.
 func (s *stepper) offer(m *Machine) {
-	text, p := fmt.Sprintf("Machine %s: starting.", m.Name), stuck(m, "it has not taken the order")
+	text := fmt.Sprintf("Machine %s: starting.", m.Name)
+	p := stuck(m, "it has not taken the order")
 	if !m.settled() {
 		if s.awaitOthers(m) {
 			return
@@ -119,7 +128,8 @@ func (s *stepper) catchingUp(m *Machine) {
 	s.measure(m)
 	t := &s.Timers
 	if !m.known() || m.Unready != "" || m.Restarts != t.restarts || !m.runs(s.r.Version) {
-		t.steady, t.restarts = time.Time{}, m.Restarts
+		t.steady = time.Time{}
+		t.restarts = m.Restarts
 	} else {
 		t.steady = cmp.Or(t.steady, s.c.Now)
 	}
@@ -134,7 +144,11 @@ func (s *stepper) catchingUp(m *Machine) {
 		text := cmp.Or(m.Unready, "checking that its daemons keep running")
 		s.wait(fmt.Sprintf("Machine %s: %s.", m.Name, text), stuck(m, text))
 	default:
-		s.Record = s.r.with(func(n *Record) { n.Machine, n.Phase, n.Ended[m.ID] = "", "", s.c.Now.UnixMilli() })
+		s.Record = s.r.with(func(n *Record) {
+			n.Machine = ""
+			n.Phase = ""
+			n.Ended[m.ID] = s.c.Now.UnixMilli()
+		})
 	}
 }
 
@@ -155,7 +169,12 @@ func (s *stepper) next() {
 		return
 	}
 	if first == nil {
-		s.Record = s.r.with(func(n *Record) { n.State, n.EndedUnixMs, n.Machine, n.Phase = Done, s.c.Now.UnixMilli(), "", "" })
+		s.Record = s.r.with(func(n *Record) {
+			n.State = Done
+			n.EndedUnixMs = s.c.Now.UnixMilli()
+			n.Machine = ""
+			n.Phase = ""
+		})
 		return
 	}
 	if k, found := s.c.risk(s.r, first, time.Time{}); found {
@@ -167,7 +186,10 @@ func (s *stepper) next() {
 	}
 	s.Record = s.r.with(func(n *Record) {
 		n.Attempts++
-		n.Machine, n.Phase, n.Order, n.Began[first.ID] = first.ID, Restarting, fmt.Sprint(n.ID, "-", n.Attempts), s.c.Now.UnixMilli()
+		n.Machine = first.ID
+		n.Phase = Restarting
+		n.Order = fmt.Sprint(n.ID, "-", n.Attempts)
+		n.Began[first.ID] = s.c.Now.UnixMilli()
 		delete(n.Ended, first.ID)
 	})
 }
@@ -200,7 +222,8 @@ func (s *stepper) awaitOthers(first *Machine) bool {
 // measure restarts the timeout whenever the current machine gets further than before.
 func (s *stepper) measure(m *Machine) {
 	if t := &s.Timers; m.Reporting && m.Left > 0 && (t.left == 0 || m.Left < t.left) {
-		t.left, t.progress = m.Left, s.c.Now
+		t.left = m.Left
+		t.progress = s.c.Now
 	}
 }
 
@@ -215,13 +238,16 @@ func (s *stepper) wait(text string, p problem) {
 
 // stop stops the upgrade. The current machine's order stays in the record until it has ended.
 func (s *stepper) stop(p problem) {
-	s.Order, s.Text = nil, ""
+	s.Order = nil
+	s.Text = ""
 	s.Record = s.r.with(func(n *Record) {
 		if n.Machine != "" {
 			n.Phase = Failed
 		}
 		if n.Open() {
-			n.State, n.Problem, n.Remedy = Stopped, p.text, p.fix+" "+proceed
+			n.State = Stopped
+			n.Problem = p.text
+			n.Remedy = p.fix + " " + proceed
 		}
 	})
 }

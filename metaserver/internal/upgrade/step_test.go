@@ -11,7 +11,8 @@ import (
 // TestModel mixes failures with commands. The world checks the invariants, and the same command must finish in the end.
 func TestModel(t *testing.T) {
 	first, _ := strconv.ParseUint(os.Getenv("SIM_SEED"), 10, 64)
-	seeds, restarts := uint64(1000), 0
+	seeds := uint64(1000)
+	restarts := 0
 	if testing.Short() {
 		seeds = 40
 	}
@@ -225,22 +226,30 @@ func TestWaits(t *testing.T) {
 		change  func(c *Cluster, minute int)
 		problem string
 	}{
-		"rebuild":       {change: func(c *Cluster, _ int) { c.Risks = risks(Risk{Text: "A rebuild.", Temporary: true}) }},
-		"maintenance":   {change: func(c *Cluster, _ int) { c.Machines[2].Maintenance, c.Machines[2].Reporting = true, false }},
-		"dead disk":     {change: func(c *Cluster, _ int) { c.Risks = risks(Risk{Temporary: true}, Risk{Text: "A dead disk."}) }, problem: "A dead disk."},
-		"new pool":      {change: func(c *Cluster, _ int) { c.Risks = risks(Risk{Text: "One replica.", Inherent: true}) }, problem: "One replica."},
-		"slow":          {CatchingUp, func(c *Cluster, minute int) { c.Machines[1].Unready, c.Machines[1].Left = "behind", 100-minute }, ""},
-		"stuck":         {CatchingUp, func(c *Cluster, minute int) { c.Machines[1].Unready, c.Machines[1].Left = "behind", 5+minute%2 }, "m2 is not back in service: behind."},
+		"rebuild":     {change: func(c *Cluster, _ int) { c.Risks = risks(Risk{Text: "A rebuild.", Temporary: true}) }},
+		"maintenance": {change: func(c *Cluster, _ int) { c.Machines[2].Maintenance, c.Machines[2].Reporting = true, false }},
+		"dead disk":   {change: func(c *Cluster, _ int) { c.Risks = risks(Risk{Temporary: true}, Risk{Text: "A dead disk."}) }, problem: "A dead disk."},
+		"new pool":    {change: func(c *Cluster, _ int) { c.Risks = risks(Risk{Text: "One replica.", Inherent: true}) }, problem: "One replica."},
+		"slow": {CatchingUp, func(c *Cluster, minute int) {
+			c.Machines[1].Unready = "behind"
+			c.Machines[1].Left = 100 - minute
+		}, ""},
+		"stuck": {CatchingUp, func(c *Cluster, minute int) {
+			c.Machines[1].Unready = "behind"
+			c.Machines[1].Left = 5 + minute%2
+		}, "m2 is not back in service: behind."},
 		"exits":         {CatchingUp, func(c *Cluster, minute int) { c.Machines[1].Restarts = uint32(1 + minute) }, "m2 is not back in service"},
 		"unknown phase": {"future", func(*Cluster, int) {}, ""},
 	} {
-		r, d := &Record{State: Running, Version: v2, Phase: c.phase}, Decision{}
+		r := &Record{State: Running, Version: v2, Phase: c.phase}
+		d := Decision{}
 		if c.phase != "" {
 			r.Machine = "m2"
 		}
 		for minute := 0; minute < 60 && d.Record == nil && d.Order == nil; minute++ {
 			cluster := installed(v2)
-			cluster.Now, cluster.Machines[1].Installed.Pending = time.Unix(int64(minute)*60, 0), c.phase == ""
+			cluster.Now = time.Unix(int64(minute)*60, 0)
+			cluster.Machines[1].Installed.Pending = c.phase == ""
 			c.change(cluster, minute)
 			d = Step(r, cluster, d.Timers)
 		}

@@ -115,7 +115,10 @@ func (w *world) failover(to *box) {
 	if !strings.Contains(string(w.stored), `"future"`) {
 		w.stored = []byte(strings.Replace(`{"future":[1],`+string(w.stored[1:]), ",}", "}", 1))
 	}
-	w.active, w.record, w.timers, w.offered = to, &Record{}, Timers{}, map[string]*metav1.MachineOrder{}
+	w.active = to
+	w.record = &Record{}
+	w.timers = Timers{}
+	w.offered = map[string]*metav1.MachineOrder{}
 	if err := json.Unmarshal(w.stored, w.record); err != nil {
 		w.fatalf("%v", err)
 	}
@@ -131,7 +134,8 @@ func (w *world) serving(b *box) bool { return !b.off && b.running != crashes && 
 // interrupt takes a machine out of service for a while.
 func (w *world) interrupt(b *box, planned bool) {
 	if w.serving(b) {
-		b.outSince, b.planned = w.tick, planned
+		b.outSince = w.tick
+		b.planned = planned
 	}
 	b.upAt = w.tick + 1 + w.rnd.IntN(3*second)
 	b.caughtUpAt = b.upAt + w.rnd.IntN(8*second)
@@ -140,14 +144,18 @@ func (w *world) interrupt(b *box, planned bool) {
 func (w *world) powerOff(b *box) {
 	w.note("%s off", b.name)
 	w.interrupt(b, false)
-	b.off, b.order, b.reply = true, nil, nil
+	b.off = true
+	b.order = nil
+	b.reply = nil
 }
 
 func (w *world) powerOn(b *box) {
 	if b.off {
 		w.note("%s on", b.name)
 		w.interrupt(b, false)
-		b.off, b.running, b.restarts = false, b.installed, 0
+		b.off = false
+		b.running = b.installed
+		b.restarts = 0
 	}
 }
 
@@ -163,7 +171,8 @@ func (w *world) take(b *box, o *metav1.MachineOrder) {
 		return
 	}
 	w.note("%s takes %s", b.name, o.GetId())
-	b.order, b.target = &metav1.OrderStatus{Id: o.GetId(), State: inventory.OrderRunning, Step: "restarting a daemon"}, o.GetUpgrade().GetVersion()
+	b.order = &metav1.OrderStatus{Id: o.GetId(), State: inventory.OrderRunning, Step: "restarting a daemon"}
+	b.target = o.GetUpgrade().GetVersion()
 	if b.target != b.installed || b.running == b.target || b.target == refused {
 		return
 	}
@@ -180,7 +189,8 @@ func (w *world) take(b *box, o *metav1.MachineOrder) {
 		w.fatalf("%s restarts, and nobody has accepted the pause", b.name)
 	}
 	w.interrupt(b, true)
-	b.running, w.restarted = b.target, append(w.restarted, b.name)
+	b.running = b.target
+	w.restarted = append(w.restarted, b.name)
 	if b == w.active {
 		w.failover(w.boxes[(slices.Index(w.boxes, b)+1)%len(w.boxes)])
 	}
@@ -194,7 +204,9 @@ func (w *world) supervise(b *box) {
 	if b.order.GetState() == inventory.OrderRunning && w.tick >= b.upAt {
 		b.order = &metav1.OrderStatus{Id: b.order.GetId(), State: inventory.OrderDone}
 		if b.running != b.target || b.running == crashes {
-			b.order.State, b.order.Step, b.order.Error = inventory.OrderFailed, "switching to "+b.target, "it does not work"
+			b.order.State = inventory.OrderFailed
+			b.order.Step = "switching to " + b.target
+			b.order.Error = "it does not work"
 		}
 	}
 	due := (w.tick+slices.Index(w.boxes, b))%second == 0
@@ -206,7 +218,8 @@ func (w *world) supervise(b *box) {
 	if !due || w.active.off || w.chance(w.loss) {
 		return
 	}
-	b.reportedAt, b.report = w.tick, &Machine{
+	b.reportedAt = w.tick
+	b.report = &Machine{
 		ID: b.name, Name: b.name, Reporting: true, TakesOrders: true, Order: b.order, Running: []string{b.running}, Restarts: b.restarts,
 		Installed: &metav1.InstalledBinary{Version: b.installed, Level: uint32(level.Newest), Pending: b.installed != b.running},
 	}
@@ -297,7 +310,9 @@ func (w *world) run(ticks int) {
 		}
 		r := w.record
 		d := Step(r, w.cluster(), w.timers)
-		w.timers, w.text, w.offered = d.Timers, d.Text, map[string]*metav1.MachineOrder{r.Machine: d.Order}
+		w.timers = d.Timers
+		w.text = d.Text
+		w.offered = map[string]*metav1.MachineOrder{r.Machine: d.Order}
 		if d.Order != nil && (d.Order.GetId() != r.Order || r.Phase != Restarting) {
 			w.fatalf("an order is given that is not stored")
 		}

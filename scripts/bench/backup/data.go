@@ -25,7 +25,8 @@ func newGenerator() *generator {
 			words[i] = append(words[i], byte('a'+rng.IntN(26)))
 		}
 	}
-	g, zipf := &generator{}, rand.NewZipf(rng, 1.2, 1, uint64(len(words)-1))
+	g := &generator{}
+	zipf := rand.NewZipf(rng, 1.2, 1, uint64(len(words)-1))
 	for len(g.text) < textBytes {
 		g.text = append(append(g.text, words[zipf.Uint64()]...), ' ')
 	}

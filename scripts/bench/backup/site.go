@@ -78,15 +78,21 @@ func (s *site) startS3(ctx context.Context, program string) error {
 	if err := os.MkdirAll(s.objects(""), 0o700); err != nil {
 		return err
 	}
-	address, secret := fmt.Sprint("127.0.0.1:", port), rand.Text()
-	s.endpoint, s.keys = "http://"+address, []string{"AWS_ACCESS_KEY_ID=bench", "AWS_SECRET_ACCESS_KEY=" + secret}
+	address := fmt.Sprint("127.0.0.1:", port)
+	secret := rand.Text()
+	s.endpoint = "http://" + address
+	s.keys = []string{"AWS_ACCESS_KEY_ID=bench", "AWS_SECRET_ACCESS_KEY=" + secret}
 	s.s3 = exec.CommandContext(ctx, program, "--port", address, "--keep-alive", "--quiet", "posix", filepath.Dir(s.objects("")))
-	s.s3.Env, s.s3.Stderr = []string{"ROOT_ACCESS_KEY=bench", "ROOT_SECRET_KEY=" + secret}, os.Stderr
+	s.s3.Env = []string{"ROOT_ACCESS_KEY=bench", "ROOT_SECRET_KEY=" + secret}
+	s.s3.Stderr = os.Stderr
 	s.s3.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := s.s3.Start(); err != nil {
 		return err
 	}
-	s.closers = append(s.closers, func() { _, _ = s.s3.Process.Kill(), s.s3.Wait() }) // it ends by being killed
+	s.closers = append(s.closers, func() {
+		_ = s.s3.Process.Kill()
+		_ = s.s3.Wait()
+	}) // it ends by being killed
 	return cluster.AwaitPort(ctx, address, time.Minute)
 }
 

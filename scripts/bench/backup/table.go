@@ -39,7 +39,8 @@ func (t *table) rate(m sample) float64 { return float64(t.mib) / m.took.Seconds(
 func (t *table) print() {
 	fmt.Printf("| | MiB/s | lowest, highest | CPU s/GiB: %s | total |\n|---|%s\n", strings.Join(processes, " | "), strings.Repeat("--:|", len(processes)+3))
 	for _, row := range slices.Sorted(maps.Keys(t.all)) {
-		rates, total := values(t.all[row], t.rate), 0.0
+		rates := values(t.all[row], t.rate)
+		total := 0.0
 		fmt.Printf("| %s | %.0f | %.0f, %.0f |", row, median(t.all[row], t.rate), rates[0], rates[len(rates)-1])
 		for _, name := range processes {
 			cpu := median(t.all[row], func(m sample) float64 { return m.cpu[name].Seconds() * 1024 / float64(t.mib) })

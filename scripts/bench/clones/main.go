@@ -188,7 +188,8 @@ func (b *bench) random(ctx context.Context, all []*initiator.Session, write bool
 	for range depth {
 		g.Go(func() (err error) {
 			for p := make([]byte, block); err == nil && more(done.Load()); done.Add(1) {
-				s, n := all[rand.IntN(len(all))], rand.Uint64N(b.blocks)
+				s := all[rand.IntN(len(all))]
+				n := rand.Uint64N(b.blocks)
 				if write {
 					stamp(p, n)
 					err = s.Write(ctx, n*block/512, 512, p)
@@ -237,7 +238,8 @@ func (b *bench) compare(ctx context.Context, clones []*initiator.Session, turns 
 // byTurns returns the operations per second of two groups of sessions. Their order changes with each turn.
 func (b *bench) byTurns(ctx context.Context, groups [2][]*initiator.Session, write bool, turns int) (rates [2]float64, _ error) {
 	for k := range 2 * (1 + turns) {
-		i, began := (k+k/2)%2, time.Now()
+		i := (k + k/2) % 2
+		began := time.Now()
 		done, err := b.random(ctx, groups[i], write, func(int64) bool { return time.Since(began) < turnTime })
 		if err != nil {
 			return rates, err

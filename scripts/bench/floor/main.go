@@ -71,7 +71,9 @@ func measure(n int, dir string) (err error) {
 	all := make([]*exec.Cmd, len(roles))
 	for i, r := range roles {
 		c := exec.Command(os.Args[0], "-role", r) //nolint:gosec,noctx // this program; it ends with its connection
-		c.Stdout, c.Stderr, c.SysProcAttr = &out[i], os.Stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+		c.Stdout = &out[i]
+		c.Stderr = os.Stderr
+		c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 		if err := c.Start(); err != nil {
 			return err
 		}
@@ -120,7 +122,8 @@ func serve(role []string) error {
 		}
 		next = append(next, fd)
 	}
-	b, log := vfs.Aligned(pages), -1
+	b := vfs.Aligned(pages)
+	log := -1
 	if role[1] != "" {
 		if log, err = syscall.Open(role[1], syscall.O_RDWR|syscall.O_CREAT|syscall.O_DIRECT, 0o600); err != nil {
 			return err

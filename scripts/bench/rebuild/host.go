@@ -23,6 +23,7 @@ func (b *bench) filled(ctx context.Context, volume string, size uint64) (*initia
 
 // fragment overwrites every second block in random order.
 func fragment(ctx context.Context, s *initiator.Session, blocks int) error {
-	order, p := rand.Perm(blocks/2), hugeBuffer()[:block]
+	order := rand.Perm(blocks / 2)
+	p := hugeBuffer()[:block]
 	return host.Each(64, len(order), func(i int) error { return s.Write(ctx, uint64(2*order[i])*block/sector, sector, p) })
 }

@@ -46,7 +46,8 @@ func (b *bench) rebuild(ctx context.Context, name string, begin func()) (r resul
 		return r, err
 	}
 	begin()
-	pids, began := b.c.PIDs("chunkserver"), time.Now()
+	pids := b.c.PIDs("chunkserver")
+	began := time.Now()
 	before, err := cluster.CPU(pids)
 	if err != nil {
 		return r, err
@@ -56,7 +57,8 @@ func (b *bench) rebuild(ctx context.Context, name string, begin func()) (r resul
 	err = b.await(ctx, false, func(c *metav1.Copyset) bool {
 		return c.GetOperation() != nil || slices.ContainsFunc(c.GetPeers(), func(p *metav1.Peer) bool { return p.GetChunkserver() == lost })
 	})
-	r.bytes, r.took = b.mib*mib+hostBytes, time.Since(began)
+	r.bytes = b.mib*mib + hostBytes
+	r.took = time.Since(began)
 	after, cpuErr := cluster.CPU(pids)
 	r.cpu = after - before
 	return r, errors.Join(err, cpuErr, profiles.Wait())

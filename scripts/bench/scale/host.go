@@ -65,7 +65,8 @@ func discover(ctx context.Context, portal string) (int, error) {
 		return 0, err
 	}
 	defer h.Close()
-	itt, targets := h.NextITT(), 0
+	itt := h.NextITT()
+	targets := 0
 	ask := wire.Text(wire.Final, itt, wire.Reserved, wire.Keys("SendTargets=All"))
 	var text []byte
 	for {

@@ -60,7 +60,8 @@ func (f *fake) load(file string) {
 	must(f.b.t, err)
 	var all map[string]json.RawMessage
 	must(f.b.t, json.Unmarshal(text, &all))
-	replies, methods := map[string]proto.Message{}, metav1.File_api_meta_v1_meta_proto.Services().ByName("Admin").Methods()
+	replies := map[string]proto.Message{}
+	methods := metav1.File_api_meta_v1_meta_proto.Services().ByName("Admin").Methods()
 	for method, reply := range all {
 		replies[method] = dynamicpb.NewMessage(methods.ByName(protoreflect.Name(method)).Output())
 		must(f.b.t, protojson.Unmarshal(reply, replies[method]))

@@ -120,7 +120,8 @@ func (c *Cluster) Restart(ctx context.Context) error {
 	}
 	defer log.Close()
 	cmd := exec.Command(c.opt.Binary, c.args...) //nolint:noctx // it outlives ctx and is stopped by Stop or Kill
-	cmd.Stderr, cmd.Env = log, append(os.Environ(), c.opt.Env...)
+	cmd.Stderr = log
+	cmd.Env = append(os.Environ(), c.opt.Env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -134,7 +135,8 @@ func (c *Cluster) Restart(ctx context.Context) error {
 		r.Close()
 		return err
 	}
-	c.cmd, c.exit = cmd, make(chan error, 1)
+	c.cmd = cmd
+	c.exit = make(chan error, 1)
 	exit := c.exit
 	go func() { exit <- cmd.Wait() }()
 	ready := make(chan string, 1)
@@ -194,7 +196,8 @@ func (c *Cluster) parseURL(url string) error {
 	if err != nil {
 		return fmt.Errorf("ready line with the URL %q: %w", url, err)
 	}
-	c.Target, c.LUN = parts[1], uint16(lun)
+	c.Target = parts[1]
+	c.LUN = uint16(lun)
 	return nil
 }
 

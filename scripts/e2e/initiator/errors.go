@@ -80,9 +80,13 @@ func statusError(status byte, data []byte) error {
 	}
 	switch {
 	case len(sense) >= 4 && sense[0]&0x7f >= 0x72:
-		e.Key, e.ASC, e.ASCQ = sense[1]&0x0f, sense[2], sense[3]
+		e.Key = sense[1] & 0x0f
+		e.ASC = sense[2]
+		e.ASCQ = sense[3]
 	case len(sense) >= 14:
-		e.Key, e.ASC, e.ASCQ = sense[2]&0x0f, sense[12], sense[13]
+		e.Key = sense[2] & 0x0f
+		e.ASC = sense[12]
+		e.ASCQ = sense[13]
 	}
 	return e
 }

@@ -112,7 +112,8 @@ func login(conn net.Conn, cfg Config) (p params, statSN, cmdSN, maxCmdSN uint32,
 	all := offers(cfg)
 	split := bytes.Index(all, []byte("HeaderDigest"))
 	const security, operational, full = 0, 1, 3
-	stage, text := byte(security), all[:split]
+	stage := byte(security)
+	text := all[:split]
 	var expStatSN uint32
 	for range loginRoundsMax {
 		next := byte(operational)

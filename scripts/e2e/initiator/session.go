@@ -64,7 +64,9 @@ func newSession(conn net.Conn, cfg Config, p params, statSN, cmdSN, maxCmdSN uin
 	s.mu.window.L = &s.mu.Mutex
 	s.mu.outgoing.L = &s.mu.Mutex
 	s.mu.tasks = map[uint32]*task{}
-	s.mu.cmdSN, s.mu.maxCmdSN, s.mu.expStatSN = cmdSN, maxCmdSN, statSN
+	s.mu.cmdSN = cmdSN
+	s.mu.maxCmdSN = maxCmdSN
+	s.mu.expStatSN = statSN
 	s.wg.Add(2)
 	go func() { defer s.wg.Done(); s.fail(s.readLoop()) }()
 	go func() { defer s.wg.Done(); s.fail(s.writeLoop()) }()

@@ -83,7 +83,9 @@ func startController(t *testing.T, tokenFile string) {
 		}
 		defer log.Close()
 		cmd := exec.CommandContext(t.Context(), command[0], append(command[1:], decode[[]string](t, paths.Replace(args))...)...)
-		cmd.Env, cmd.Stdout, cmd.Stderr = []string{}, log, log // without the administrator's identity
+		cmd.Env = []string{}
+		cmd.Stdout = log
+		cmd.Stderr = log // without the administrator's identity
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}

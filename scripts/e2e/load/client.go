@@ -77,7 +77,8 @@ func (c *Client) Session(ctx context.Context) (*initiator.Session, error) {
 			if c.mu.connected {
 				c.reconnects.Add(1)
 			}
-			c.mu.sess, c.mu.connected = s, true
+			c.mu.sess = s
+			c.mu.connected = true
 			return s, nil
 		}
 		c.mu.portal = (c.mu.portal + 1) % len(c.portals)
@@ -136,7 +137,8 @@ func (c *Client) LogicalBlock() int {
 func (c *Client) Use(portal string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.portals, c.mu.portal = []string{portal}, 0
+	c.portals = []string{portal}
+	c.mu.portal = 0
 	if c.mu.sess != nil {
 		c.mu.sess.Close()
 		c.mu.sess = nil

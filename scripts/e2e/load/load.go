@@ -301,7 +301,8 @@ func (l *Load) look(ctx context.Context, o op, buf []byte) bool {
 		}
 	}
 	chunkBlocks := cmp.Or(l.cfg.ChunkBlocks, defaultChunkBlocks)
-	first, last := (l.cfg.Base+o.base)/chunkBlocks, (l.cfg.Base+o.base+uint64(o.n)-1)/chunkBlocks
+	first := (l.cfg.Base + o.base) / chunkBlocks
+	last := (l.cfg.Base + o.base + uint64(o.n) - 1) / chunkBlocks
 	if o.kind == 'w' && made != 0 && made != o.n && first == last {
 		l.violationLocked(fmt.Sprintf("blocks %d+%d: %d of them hold version %d: a torn write", l.cfg.Base+o.base, o.n, made, o.version))
 	}

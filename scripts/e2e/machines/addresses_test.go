@@ -35,7 +35,9 @@ func (m *machine) awaitPrinted(line string, texts ...string) {
 func TestFaultAllMachinesRenumbered(t *testing.T) {
 	long(t)
 	s := newSite(t)
-	m1, m2, m3 := s.add("m1"), s.add("m2"), s.add("m3")
+	m1 := s.add("m1")
+	m2 := s.add("m2")
+	m3 := s.add("m3")
 	all := []*machine{m1, m2, m3}
 	setUpCluster(m1, m2)
 	m1.awaitPrinted("ashlar volume create vm-1 --size 1G")
@@ -79,7 +81,9 @@ func TestFaultAllMachinesRenumbered(t *testing.T) {
 func TestFaultMetaserverMovedWhileOff(t *testing.T) {
 	long(t)
 	s := newSite(t)
-	m1, m2, m3 := s.add("m1"), s.add("m2"), s.add("m3")
+	m1 := s.add("m1")
+	m2 := s.add("m2")
+	m3 := s.add("m3")
 	setUpCluster(m1)
 	m2.run("ashlar setup --disk /srv/d1 --join " + strings.TrimSpace(m1.run("ashlar machine token --roles chunkserver,gateway")))
 	m3.run("ashlar setup --join " + strings.TrimSpace(m1.run("ashlar machine token --roles gateway")))

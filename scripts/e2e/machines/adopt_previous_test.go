@@ -227,7 +227,8 @@ func (c *previousCluster) scheduled(volume string) (names []string) {
 
 // finish raises the feature level, and checks that everything of the previous release is intact and can still be used.
 func (c *previousCluster) finish(t *testing.T) {
-	m1, s := c.machines[0], c.images
+	m1 := c.machines[0]
+	s := c.images
 	s.program = "ashlar"
 	c.wantLevel(4, 2)
 	s.verify("before the finish")

@@ -90,8 +90,11 @@ func (m *machine) exportVolume(program string) {
 
 // startPreviousRelease starts three machines of the previous release by hand, with etcd on the first, and exports a volume.
 func startPreviousRelease(t *testing.T, closed bool) (old string, m1, m2, m3 *machine) {
-	old, s := previousRelease(t), newSite(t)
-	m1, m2, m3 = s.add("m1"), s.add("m2"), s.add("m3")
+	old = previousRelease(t)
+	s := newSite(t)
+	m1 = s.add("m1")
+	m2 = s.add("m2")
+	m3 = s.add("m3")
 	m1.startByHand(old, "etcd", "listen: "+m1.address+":2379\n")
 	for _, m := range []*machine{m1, m2, m3} {
 		m.run(writeSealKey)
@@ -267,8 +270,12 @@ func (m *machine) awaitVoters(want int) {
 // machine has no metaserver, and one has a chunkserver that is stopped.
 func TestFaultAdoptOpenCluster(t *testing.T) {
 	long(t)
-	old, s := previousRelease(t), newSite(t)
-	m1, m2, m3, external := s.add("m1"), s.add("m2"), s.add("m3"), s.add("m4")
+	old := previousRelease(t)
+	s := newSite(t)
+	m1 := s.add("m1")
+	m2 := s.add("m2")
+	m3 := s.add("m3")
+	external := s.add("m4")
 	external.startByHand(old, "etcd", "listen: "+external.address+":2379\n")
 	for _, m := range []*machine{m1, m2} {
 		m.run(writeSealKey)

@@ -11,7 +11,9 @@ import (
 func TestUnannouncedGateways(t *testing.T) {
 	long(t)
 	s := newSite(t)
-	m1, hv1, hv2 := s.add("m1").setUp(nil), s.add("hv1"), s.add("hv2")
+	m1 := s.add("m1").setUp(nil)
+	hv1 := s.add("hv1")
+	hv2 := s.add("hv2")
 	hv1.setup("--announce=false --join "+m1.newToken("--roles gateway"), "joined")
 	hv1.setup("--announce=false", "unchanged")
 	hv2.setup("--join "+m1.newToken("--roles gateway"), "joined")

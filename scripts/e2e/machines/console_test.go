@@ -83,7 +83,9 @@ func (v *visitor) signIn(password string) {
 func TestConsoleOfMachines(t *testing.T) {
 	long(t)
 	s := newSite(t)
-	m1, m2, m3 := s.add("m1"), s.add("m2"), s.add("m3")
+	m1 := s.add("m1")
+	m2 := s.add("m2")
+	m3 := s.add("m3")
 	var first struct {
 		Fingerprint string `json:"console_fingerprint"`
 		Password    string `json:"admin_password"`

@@ -48,7 +48,8 @@ func (m *machine) awaitDiskRemedy(disk, device string) (remove, add string) {
 		if match == nil {
 			return fmt.Errorf("%v\n%s", err, out) //nolint:errorlint // err may be nil
 		}
-		remove, add = match[1], strings.Replace(match[2], "DEVICE", device, 1)
+		remove = match[1]
+		add = strings.Replace(match[2], "DEVICE", device, 1)
 		return nil
 	})
 	return remove, add
@@ -88,8 +89,12 @@ func TestFaultReplacedDisks(t *testing.T) {
 	long(t)
 	const disk1, disk2 = "/srv/ashlar/disk-1", "/srv/ashlar/disk-2"
 	s := newSite(t)
-	a, b, c := s.blankDevice("a"), s.blankDevice("b"), s.blankDevice("c")
-	m1, m2, m3 := s.add("m1"), s.add("m2"), s.add("m3")
+	a := s.blankDevice("a")
+	b := s.blankDevice("b")
+	c := s.blankDevice("c")
+	m1 := s.add("m1")
+	m2 := s.add("m2")
+	m3 := s.add("m3")
 	var first struct {
 		Tokens []string `json:"join_tokens"`
 	}

@@ -104,7 +104,8 @@ func TestFaultEtcdRecovery(t *testing.T) {
 	const initiator = "iqn.1993-08.org.debian:01:abc"
 	s := newSite(t)
 	m1 := s.add("m1").setUp(nil)
-	m2, m3 := s.add("m2").setUp(m1), s.add("m3").setUp(m1)
+	m2 := s.add("m2").setUp(m1)
+	m3 := s.add("m3").setUp(m1)
 	m1.run("ashlar volume create kept --size 1G")
 	var binding struct{ Target string }
 	m1.runJSON("ashlar volume bind kept --to "+initiator, &binding)

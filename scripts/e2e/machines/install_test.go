@@ -95,9 +95,12 @@ func (m *machine) members() (out []string, err error) {
 // TestFaultInstalledCluster builds a cluster with the README's commands. Under verified load, it then survives an
 // upgrade and a downgrade, a power cut of all machines, the loss and replacement of the first machine, and a change of address.
 func TestFaultInstalledCluster(t *testing.T) {
-	s, began := newSite(t), time.Now()
+	s := newSite(t)
+	began := time.Now()
 	step := func(name string) string { return fmt.Sprintf("%s, at %.0f s", name, time.Since(began).Seconds()) }
-	m1, m2, m3 := s.add("m1"), s.add("m2"), s.add("m3")
+	m1 := s.add("m1")
+	m2 := s.add("m2")
+	m3 := s.add("m3")
 	tokens := joinTokens(t, m1.run(readme(t, "ashlar setup --disk")), 2)
 	m2.join(tokens[0])
 	m3.join(tokens[1])

@@ -25,7 +25,8 @@ func readPage(t *testing.T) *page {
 	text, err := os.ReadFile("../../../docs/libvirt.md")
 	check(t, err)
 	p := &page{t: t, text: string(text), blocks: map[string][]string{}, ran: map[string]bool{}}
-	heading, inside := "", false
+	heading := ""
+	inside := false
 	for line := range strings.Lines(p.text) {
 		switch {
 		case strings.HasPrefix(line, "```"):

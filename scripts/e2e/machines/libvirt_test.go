@@ -119,7 +119,8 @@ func (l *libvirtSite) migrate() {
 
 // handOver upgrades all machines. The guest keeps its sessions.
 func (l *libvirtSite) handOver() {
-	before, next := l.awaitSessions("hv2", "m1"), l.m1.site.variant("x")
+	before := l.awaitSessions("hv2", "m1")
+	next := l.m1.site.variant("x")
 	install(next, l.m1, l.hv1, l.hv2)
 	l.m1.retry(startUpgrade + " --accept-pause --dry-run | grep '^Version: *" + next.version + "$'")
 	l.m1.show(startUpgrade + " --accept-pause")
@@ -245,7 +246,8 @@ func (l *libvirtSite) fence() {
 
 // refusals checks the messages for a guest that cannot start, and for names that are taken.
 func (l *libvirtSite) refusals() {
-	hv, start := l.hv2, "virsh start vm-1 --paused"
+	hv := l.hv2
+	start := "virsh start vm-1 --paused"
 	l.fails(hv, start, "Authorization failure(514)")
 	hv.run("virsh dumpxml vm-1 | sed \"s/example:vm-1'/example:vm-1.2'/\" >/run/vm-1.xml; virsh define /run/vm-1.xml")
 	hv.run(start + " && virsh destroy vm-1")

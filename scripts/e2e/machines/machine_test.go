@@ -79,7 +79,8 @@ func (s *site) add(name string) *machine {
 func (m *machine) boot() {
 	m.t.Helper()
 	m.init = exec.Command("bash", "-c", bootScript, "init", m.name)
-	m.init.Dir, m.init.Stderr = m.dir, os.Stderr
+	m.init.Dir = m.dir
+	m.init.Stderr = os.Stderr
 	m.init.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET | syscall.CLONE_NEWUTS | syscall.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL,
 	}

@@ -25,7 +25,9 @@ func TestMain(m *testing.M) {
 	}
 	runtime.LockOSThread() // Pdeathsig follows the thread
 	cmd := exec.Command(os.Args[0], os.Args[1:]...)
-	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), "E2E_ISOLATED=yes"), os.Stdout, os.Stderr
+	cmd.Env = append(os.Environ(), "E2E_ISOLATED=yes")
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Run(); err != nil {
 		if _, exited := errors.AsType[*exec.ExitError](err); !exited {

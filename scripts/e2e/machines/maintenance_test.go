@@ -32,7 +32,8 @@ type plannedCluster struct {
 // newPlannedCluster sets up n machines. With settings, their metaservers get these overrides.
 func newPlannedCluster(t *testing.T, n int, settings string) *plannedCluster {
 	t.Helper()
-	s, c := newSite(t), &plannedCluster{t: t}
+	s := newSite(t)
+	c := &plannedCluster{t: t}
 	var portals []string
 	for i := range n {
 		m := s.add(fmt.Sprint("m", i+1))
@@ -222,7 +223,9 @@ func (c *plannedCluster) enterMaintenance(m, admin *machine) {
 // TestFaultMaintenance reboots the machine that has the active metaserver, the etcd leader and the host's path.
 func TestFaultMaintenance(t *testing.T) {
 	c := newPlannedCluster(t, 3, "")
-	m1, m2, m3 := c.machines[0], c.machines[1], c.machines[2]
+	m1 := c.machines[0]
+	m2 := c.machines[1]
+	m3 := c.machines[2]
 	c.addPath(m2)
 	c.enterMaintenance(m1, m2)
 	m3.refuses("ashlar machine maintenance m3 on --force", "m1 is in maintenance")
@@ -240,7 +243,10 @@ func TestFaultMaintenance(t *testing.T) {
 func TestFaultMaintenanceOutlastsRecoverAfter(t *testing.T) {
 	long(t)
 	c := newPlannedCluster(t, 4, fmt.Sprintf("recover-after: %v, balance: false", shortRecoverAfter))
-	m1, m2, m3, m4 := c.machines[0], c.machines[1], c.machines[2], c.machines[3]
+	m1 := c.machines[0]
+	m2 := c.machines[1]
+	m3 := c.machines[2]
+	m4 := c.machines[3]
 	m2.refuses("ashlar machine ok-to-stop m1 >&2", readmeHost)
 	m2.refuses("ashlar machine maintenance m1 on", readmeHost)
 	c.addPath(m2)
@@ -290,7 +296,9 @@ func TestFaultMaintenanceOutlastsRecoverAfter(t *testing.T) {
 func TestFaultDrainAndRemove(t *testing.T) {
 	long(t)
 	c := newPlannedCluster(t, 3, "")
-	m1, m2, m3 := c.machines[0], c.machines[1], c.machines[2]
+	m1 := c.machines[0]
+	m2 := c.machines[1]
+	m3 := c.machines[2]
 	m2.awaitCluster(m1, m2, m3)
 	m2.refuses("ashlar machine drain m1", "has nowhere to go")
 	m2.refuses("ashlar machine drain m1 --force", "the replicas of m1 have nowhere to go")
@@ -336,7 +344,10 @@ func awaitStopped(machines ...*machine) {
 func TestFaultShutdown(t *testing.T) {
 	long(t)
 	c := newPlannedCluster(t, 4, fmt.Sprintf("recover-after: %v, balance: false", shortRecoverAfter))
-	m1, m2, m3, m4 := c.machines[0], c.machines[1], c.machines[2], c.machines[3]
+	m1 := c.machines[0]
+	m2 := c.machines[1]
+	m3 := c.machines[2]
+	m4 := c.machines[3]
 	c.host.verify("installed")
 	m2.refuses("ashlar cluster shutdown --yes", readmeHost)
 	m2.refuses("ashlar cluster shutdown --force", "add --yes")

@@ -48,13 +48,16 @@ func (r *notifyReceiver) await(t *testing.T, want ...string) {
 // is killed in between.
 func TestFaultNotifications(t *testing.T) {
 	long(t)
-	s, receiver := newSite(t), &notifyReceiver{}
+	s := newSite(t)
+	receiver := &notifyReceiver{}
 	l, err := net.Listen("tcp", s.address(100)+":0")
 	check(t, err)
 	server := &http.Server{Handler: receiver}
 	go server.Serve(l) //nolint:errcheck // it ends with Close
 	defer server.Close()
-	m1, m2, m3 := s.add("m1"), s.add("m2"), s.add("m3")
+	m1 := s.add("m1")
+	m2 := s.add("m2")
+	m3 := s.add("m3")
 	tokens := joinTokens(t, m1.run(readme(t, "ashlar setup --disk")), 2)
 	m2.join(tokens[0])
 	m3.join(tokens[1])

@@ -34,7 +34,8 @@ func (m *machine) report(t *testing.T, flags string) map[string]string {
 		}
 		return packed
 	}
-	files, in := map[string]string{}, tar.NewReader(bytes.NewReader(unzip(os.ReadFile(path))))
+	files := map[string]string{}
+	in := tar.NewReader(bytes.NewReader(unzip(os.ReadFile(path))))
 	for h, err := in.Next(); err == nil; h, err = in.Next() {
 		content, err := io.ReadAll(in)
 		if strings.HasSuffix(h.Name, ".pprof") {

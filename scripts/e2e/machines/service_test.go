@@ -40,7 +40,9 @@ func TestConsoleLendsNoRights(t *testing.T) {
 	token := func(name, role string) string {
 		return strings.TrimSpace(m.run("ashlar user create " + name + " --role " + role))
 	}
-	viewer, operator, revoked := token("v", "viewer"), token("o", "operator"), token("r", "admin")
+	viewer := token("v", "viewer")
+	operator := token("o", "operator")
+	revoked := token("r", "admin")
 	m.run("ashlar user remove r")
 	const admin, trust, create = "/ashlar.meta.v1.Admin/", "/ashlar.meta.v1.Trust/", `{"name":"x","size":"1073741824","logicalBlock":512}`
 	for _, access := range []string{"closed", "mixed"} {

@@ -190,7 +190,9 @@ func TestSetupNetwork(t *testing.T) {
 func TestSetupForgottenJoin(t *testing.T) {
 	long(t)
 	s := newSite(t)
-	m1, m2, m3 := s.add("m1"), s.add("m2"), s.add("m3")
+	m1 := s.add("m1")
+	m2 := s.add("m2")
+	m3 := s.add("m3")
 	join := "--disk /srv/d1 --join " + m1.setup("--disk /srv/d1", "created").Tokens[0]
 	other := m2.setup("--disk /srv/d1", "created")
 	m3.refusesSetup("--disk /srv/d1 --meta "+m1.address+":7400 --join "+other.Tokens[0], "does not belong to the cluster of this token")
@@ -213,7 +215,9 @@ func TestSetupForgottenJoin(t *testing.T) {
 func TestSetupAfterRemoval(t *testing.T) {
 	long(t)
 	s := newSite(t)
-	m1, m2, m3 := s.add("m1"), s.add("m2"), s.add("m3")
+	m1 := s.add("m1")
+	m2 := s.add("m2")
+	m3 := s.add("m3")
 	tokens := m1.setup("--disk /srv/d1", "created").Tokens
 	m2.setup("--disk /srv/d1 --join "+tokens[0], "joined")
 	if r := m3.setup("--disk /srv/d1 --join "+tokens[1], "joined"); !strings.HasPrefix(r.Redundancy, "3 replicas") || !strings.HasSuffix(r.Redundancy, "metadata on 3 machines") {
@@ -234,7 +238,8 @@ func TestSetupAfterRemoval(t *testing.T) {
 	}
 
 	cutPower(m3)
-	m4, join := s.add("m3"), "--disk /srv/d1 --join "+m1.newToken("")
+	m4 := s.add("m3")
+	join := "--disk /srv/d1 --join " + m1.newToken("")
 	m4.refusesSetup(join, "ashlar machine remove m3")
 	m1.run("ashlar machine remove m3 --timeout 3m")
 	m4.setup(join, "joined")
@@ -259,9 +264,12 @@ func TestSetupAfterRemoval(t *testing.T) {
 func TestSetupAddress(t *testing.T) {
 	long(t)
 	s := newSite(t)
-	m1, m2, m3 := s.add("m1"), s.add("m2"), s.add("m3")
+	m1 := s.add("m1")
+	m2 := s.add("m2")
+	m3 := s.add("m3")
 	m1.setup("--disk /srv/d1 --portal "+m1.address+":3261", "created")
-	old, next := m1.address, s.address(11)
+	old := m1.address
+	next := s.address(11)
 	m1.refusesSetup("--address "+next, "not an address of this machine", "--force")
 	m1.setup("--force --address "+next, "moved")
 	m1.setAddress(next)
@@ -280,7 +288,8 @@ func TestSetupAddress(t *testing.T) {
 	m2.run("ip address add " + s.address(12) + "/24 dev eth0")
 	m2.setup("--address "+s.address(12), "moved")
 
-	all, peers := []*machine{m1, m2, m3}, ""
+	all := []*machine{m1, m2, m3}
+	peers := ""
 	for n, m := range all {
 		m.setAddress(s.address(21 + n))
 		peers += " --peer " + m.name + "=" + m.address
@@ -299,7 +308,9 @@ func TestSetupAddress(t *testing.T) {
 func TestSetupExternalEtcd(t *testing.T) {
 	long(t)
 	s := newSite(t)
-	m1, m2, other := s.add("m1"), s.add("m2"), s.add("other")
+	m1 := s.add("m1")
+	m2 := s.add("m2")
+	other := s.add("other")
 	etcd := "--disk /srv/d1 --etcd http://" + other.address + ":2379"
 	m1.refusesSetup(etcd, "cannot reach etcd", "connection refused")
 	other.run("printf 'listen: " + other.address + ":2379' >/run/etcd.yaml; setsid -f ashlar etcd --config /run/etcd.yaml >/var/log/etcd.log 2>&1 </dev/null")
@@ -326,7 +337,9 @@ func (m *machine) onTerminal(line string, answers ...string) string {
 	ctx, cancel := context.WithTimeout(context.Background(), hangGuard)
 	defer cancel()
 	cmd := m.command(ctx, line)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = terminal, terminal, terminal
+	cmd.Stdin = terminal
+	cmd.Stdout = terminal
+	cmd.Stderr = terminal
 	check(m.t, cmd.Start())
 	check(m.t, terminal.Close())
 	for _, answer := range answers {

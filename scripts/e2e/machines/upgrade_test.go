@@ -30,7 +30,8 @@ type loneHost struct {
 // attachLone creates a volume, and starts a host on it at the machine's gateway.
 func (m *machine) attachLone() *loneHost {
 	m.t.Helper()
-	volume, name := "at-"+m.name, "iqn.2026-12.com.example:at-"+m.name
+	volume := "at-" + m.name
+	name := "iqn.2026-12.com.example:at-" + m.name
 	m.run("ashlar volume create " + volume + " --size 1G --timeout 3m")
 	var binding struct{ Target string }
 	m.runJSON("ashlar volume bind "+volume+" --to "+name, &binding)
@@ -166,7 +167,8 @@ func (c *installed) upgrade(name string, to build, flags string, during func()) 
 	c.t.Helper()
 	install(to, c.machines...)
 	c.machines[0].awaitPlan(to)
-	began, wait := time.Now(), c.machines[0].background(startUpgrade+flags)
+	began := time.Now()
+	wait := c.machines[0].background(startUpgrade + flags)
 	during()
 	out, err := wait()
 	check(c.t, err)
@@ -222,7 +224,8 @@ func (m *machine) watchAlarms() (verify func()) {
 func TestFaultUpgradePaused(t *testing.T) {
 	long(t)
 	s := newSite(t)
-	c, next := withHosts(s.setUpMachines()...), s.variant("x")
+	c := withHosts(s.setUpMachines()...)
+	next := s.variant("x")
 	m1 := c.machines[0]
 	m1.awaitHealthy()
 	verify := m1.watchAlarms()
@@ -260,7 +263,8 @@ func TestFaultUpgradePaused(t *testing.T) {
 func TestFaultUpgradeLosesMachine(t *testing.T) {
 	long(t)
 	s := newSite(t)
-	c, next := &installed{t: t, machines: s.setUpMachines()}, s.variant("x")
+	c := &installed{t: t, machines: s.setUpMachines()}
+	next := s.variant("x")
 	last := c.active()
 	h := last.attachLone()
 	install(next, c.machines...)
@@ -289,7 +293,8 @@ func TestFaultUpgradeLosesMachine(t *testing.T) {
 func TestFaultUpgradeToBrokenBuild(t *testing.T) {
 	long(t)
 	s := newSite(t)
-	c, good := withHosts(s.setUpMachines()...), s.current()
+	c := withHosts(s.setUpMachines()...)
+	good := s.current()
 	m1, m3 := c.machines[0], c.machines[2]
 	truncated := build{path: filepath.Join(s.dir, "truncated")}
 	check(t, os.WriteFile(truncated.path, []byte("\x7fELF"), 0o755))
@@ -318,7 +323,8 @@ func TestFaultUpgradeToBrokenBuild(t *testing.T) {
 func TestFaultUpgradeSmallCluster(t *testing.T) {
 	long(t)
 	s := newSite(t)
-	m1, next := s.add("m1").setUp(nil), s.variant("x")
+	m1 := s.add("m1").setUp(nil)
+	next := s.variant("x")
 	c := withHosts(m1)
 	install(next, m1)
 	m1.awaitOutput(startUpgrade, "--accept-pause")
@@ -337,7 +343,8 @@ func TestFaultUpgradeSmallCluster(t *testing.T) {
 func TestFaultUpgradeKilledAtEachStep(t *testing.T) {
 	long(t)
 	s := newSite(t)
-	c, builds := &installed{t: t, machines: s.setUpMachines()}, []build{s.variant("x"), s.current()}
+	c := &installed{t: t, machines: s.setUpMachines()}
+	builds := []build{s.variant("x"), s.current()}
 	m1 := c.machines[0]
 	m1.run("ashlar volume create v --size 1G")
 	var binding struct{ Target string }
@@ -371,7 +378,8 @@ func TestFaultUpgradeKilledAtEachStep(t *testing.T) {
 func TestFaultUpgradeFullCluster(t *testing.T) {
 	long(t)
 	s := newSite(t)
-	c, next := withHosts(s.setUpMachines()...), s.variant("x")
+	c := withHosts(s.setUpMachines()...)
+	next := s.variant("x")
 	m1, full := c.machines[0], c.machines[0]
 	if c.active() == m1 { // the full disk is on the first machine to restart
 		full = c.machines[1]

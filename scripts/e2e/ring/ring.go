@@ -119,7 +119,8 @@ func (r *Ring) Run(ctx context.Context, stop <-chan struct{}, pause time.Duratio
 			}
 		})
 	}
-	err, all := g.Wait(), &load.Hist{}
+	err := g.Wait()
+	all := &load.Hist{}
 	for i := range hists {
 		all.Merge(&hists[i])
 	}
@@ -172,7 +173,8 @@ func (r *Ring) Take(ctx context.Context, name string) (*Snapshot, error) {
 
 // Check reads a snapshot and verifies that it shows a single point in time during the call that took it.
 func (r *Ring) Check(ctx context.Context, s *Snapshot) error {
-	lanes, data := len(r.answered), make([][]byte, len(r.Volumes))
+	lanes := len(r.answered)
+	data := make([][]byte, len(r.Volumes))
 	for _, m := range s.taken {
 		i := slices.Index(r.Volumes, m.GetVolume())
 		for first, step := 0, min(chunks, 4<<20/(lanes*block)); first < chunks; first += step {

@@ -353,7 +353,9 @@ func (s *Store) Verify(ctx context.Context, progress func(blocks int), found fun
 	err := s.eachLeaf(ctx, func(Finding) {}, func(c *Copyset, id extent.LeafID, l *extent.Leaf) {
 		if c != of || id.Chunk != chunk || id.Version != version || len(batch)+extent.LeafBlocks > disk.ScanMax {
 			flush()
-			of, chunk, version = c, id.Chunk, id.Version
+			of = c
+			chunk = id.Chunk
+			version = id.Version
 		}
 		eachBlock(id, l, func(block uint32, e extent.Entry) {
 			if e.Addr < s.size { // otherwise Walk has reported it

@@ -220,7 +220,10 @@ func TestIndex(t *testing.T) {
 	t.Run("summary", func(t *testing.T) {
 		s := newSample(t)
 		const free = 2*blocks + 50
-		s.leaf(1, 0, func(l *extent.Leaf) { l.Addr[9], l.CRC[9] = free, extent.ZeroCRC })
+		s.leaf(1, 0, func(l *extent.Leaf) {
+			l.Addr[9] = free
+			l.CRC[9] = extent.ZeroCRC
+		})
 		out, _ := s.check(nil)
 		s.expect(out, fmt.Sprintf("copyset 0: blockstore: damaged: index: block %d is in use, but free in the summary", free))
 	})
@@ -418,7 +421,8 @@ func TestPrevents(t *testing.T) {
 
 // TestVersions: blocks that only a version has are checked as those of the content are.
 func TestVersions(t *testing.T) {
-	fs, index := vfs.NewMem(), pebblevfs.NewMem()
+	fs := vfs.NewMem()
+	index := pebblevfs.NewMem()
 	st, err := blockstore.Open(fs, dir, owner, blockstore.Options{GrowStep: blockstore.GrowStepMin, IndexFS: index})
 	if err != nil {
 		t.Fatal(err)
@@ -454,7 +458,10 @@ func TestVersions(t *testing.T) {
 	out, _ = s.check(nil)
 	s.expect(out, fmt.Sprintf("copyset 1: 3/8 block 2 at %d of version 4: checksum mismatch", old.Addr[2]),
 		"copyset 1: chunk 3/8: blockstore: damaged: leaf: shared block 1 is missing from the previous leaf")
-	s.change(1, extent.LeafID{Chunk: chunk}, func(l *extent.Leaf) { l.Shared, l.Born = head.Shared, 5 })
+	s.change(1, extent.LeafID{Chunk: chunk}, func(l *extent.Leaf) {
+		l.Shared = head.Shared
+		l.Born = 5
+	})
 	out, _ = s.check(nil)
 	s.expect(out, fmt.Sprintf("copyset 1: 3/8 block 2 at %d of version 4: checksum mismatch", old.Addr[2]),
 		"copyset 1: chunk 3/8: blockstore: damaged: leaf 0 of version 0 was created after version 5, but the volume has versions [4]")

@@ -115,12 +115,14 @@ func (w *Window) advance(now time.Duration) {
 		return
 	}
 	start := now - now%period
-	w.next, w.drained = start+period, start+min(w.delay*3/2, period/4)+probe
+	w.next = start + period
+	w.drained = start + min(w.delay*3/2, period/4) + probe
 	w.round = round{began: w.drained}
 	for i := range classes {
 		for _, b := range [...]*base{&w.reads[i], &w.writes[i]} {
 			if b.now != 0 {
-				b.now, b.before = 0, b.now
+				b.before = b.now
+				b.now = 0
 			}
 		}
 	}
@@ -189,14 +191,17 @@ func (w *Window) Done(r Request, sent, now time.Duration, shared bool) {
 	if o.responses < roundMin || o.cost < float64(size)/2 {
 		return
 	}
-	step, load := int64(aloneStep), max(o.load/o.cost, 1.0/ratioMax)
+	step := int64(aloneStep)
+	load := max(o.load/o.cost, 1.0/ratioMax)
 	if shared { // small writes are a small part of the cost, but the queue is kept short for them
-		step, load = sharedStep, max(load, o.smallLoad/max(o.smallWrites, 1))
+		step = sharedStep
+		load = max(load, o.smallLoad/max(o.smallWrites, 1))
 	}
 	next := int64(float64(size)/math.Sqrt(load)) + step
 	if !o.full {
 		next = min(next, size)
 	}
-	w.extra, w.delay = max(next-Min, 0), time.Duration(o.delay/o.cost)
+	w.extra = max(next-Min, 0)
+	w.delay = time.Duration(o.delay / o.cost)
 	w.round = round{began: now}
 }

@@ -63,7 +63,8 @@ func (p *path) run(d time.Duration) (busy float64, delay time.Duration) {
 			c.Full()
 		}
 		f := p.flight[0]
-		p.flight, p.now = p.flight[1:], f.done
+		p.flight = p.flight[1:]
+		p.now = f.done
 		f.load -= Min
 		f.client.done++
 		f.Done(mibWrite, f.sent+f.clock, f.done+f.clock, p.shared)
@@ -145,7 +146,8 @@ func TestFollowsChanges(t *testing.T) {
 	if _, delay := p.run(time.Second); delay > 80*ms {
 		t.Errorf("slower: delay %v", delay)
 	}
-	p.service, p.shared = ms, true
+	p.service = ms
+	p.shared = true
 	p.run(time.Second / 2)
 	if _, delay := p.run(time.Second); delay > 8*ms {
 		t.Errorf("shared: delay %v", delay)

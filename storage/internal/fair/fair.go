@@ -94,7 +94,8 @@ func (q *Queue[T]) Push(it *Item[T]) {
 		f = &flow[T]{}
 		q.volumes[it.Volume] = f
 	}
-	f.start, f.weight = max(f.start, q.virtual), float64(it.Weight)
+	f.start = max(f.start, q.virtual)
+	f.weight = float64(it.Weight)
 	list := f.list(it.Large)
 	at := len(*list)
 	for at > 0 && (*list)[at-1].Since > it.Since {
@@ -107,7 +108,8 @@ func (q *Queue[T]) Push(it *Item[T]) {
 
 // Pop removes and returns the request whose turn it is, if fits accepts it. Otherwise it returns nil.
 func (q *Queue[T]) Pop(fits func(*Item[T]) bool) *Item[T] {
-	small, large := q.small.first(), q.large.first()
+	small := q.small.first()
+	large := q.large.first()
 	var f *flow[T]
 	switch {
 	case small != nil && (large == nil || small.start <= large.start+lead/small.weight) && fits(small.next()):

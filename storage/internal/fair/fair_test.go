@@ -22,7 +22,8 @@ func TestShares(t *testing.T) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
 		var q Queue[int]
 		var now time.Duration
-		weights, waiting := []int{100, 100, 300, 1000, 25}, make([][]*Item[int], 5)
+		weights := []int{100, 100, 300, 1000, 25}
+		waiting := make([][]*Item[int], 5)
 		push := func(v int) {
 			it := item(v, weights[v], sizes[rnd.IntN(1+(v+int(seed))%len(sizes))], now)
 			waiting[v] = append(waiting[v], it)

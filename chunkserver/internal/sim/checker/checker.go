@@ -196,7 +196,9 @@ func (k *Checker) compare(s *cluster.Copyset) {
 	var first []byte
 	var usage map[layout.VolumeID]int64
 	for _, p := range k.Replicas(s) {
-		all, err, done := apply.Copy{}, error(nil), false
+		all := apply.Copy{}
+		err := error(nil)
+		done := false
 		k.Spawn(p, "compare", func() {
 			for range cluster.RepairsMax {
 				g := p.Host.Group(s.ID)
@@ -220,7 +222,8 @@ func (k *Checker) compare(s *cluster.Copyset) {
 			return
 		}
 		if first == nil {
-			first, usage = all.Data, cs.Usage()
+			first = all.Data
+			usage = cs.Usage()
 		}
 		if !bytes.Equal(first, all.Data) {
 			k.Find("the replicas of copyset %d differ", s.ID)

@@ -65,7 +65,8 @@ func damaged(c *blockstore.Copyset, ch layout.ChunkID) (blocks []uint32) {
 // helps reports whether a block is good in c, and has the checksum that other has for it. It repairs the block in
 // other.
 func helps(c, other *blockstore.Copyset, ch layout.ChunkID, block uint32) bool {
-	data, off := make([]byte, layout.BlockSize), block*layout.BlockSize
+	data := make([]byte, layout.BlockSize)
+	off := block * layout.BlockSize
 	_, err := c.Read(ch, off, data, nil)
 	return err == nil && other.Repair(ch, off, data) == nil
 }

@@ -24,7 +24,8 @@ func (k *Checker) salvaged(v *cluster.Salvage) {
 	if v.Current {
 		for i, read := range v.Found {
 			read.Call = k.Steps + uint64(2*i+1)
-			read.Ret, history = read.Call+1, append(history, read)
+			history = append(history, read)
+			read.Ret = read.Call + 1
 		}
 	}
 	switch err := checkHistory(history); {

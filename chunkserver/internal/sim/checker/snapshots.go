@@ -77,8 +77,12 @@ func (k *Checker) inReplicas(name string, f func(*cluster.Process, *cluster.Copy
 			if k.Finding != nil || p == nil || p.Host == nil {
 				continue
 			}
-			err, done := error(nil), false
-			k.Spawn(p, name, func() { err, done = f(p, s), true })
+			err := error(nil)
+			done := false
+			k.Spawn(p, name, func() {
+				err = f(p, s)
+				done = true
+			})
 			k.Until(k.Now+progressMax, func() bool { return done })
 			if (err != nil || !done) && slices.Contains(k.Replicas(s), p) {
 				k.Find("chunkserver %d: copyset %d: %s: %v", p.Node.ID, s.ID, name, err)

@@ -14,7 +14,9 @@ import (
 
 // TestBook: versions hold what was there, what is on the disk is there after a start, and the checks see if it is not so.
 func TestBook(t *testing.T) {
-	fs, index, chunk := vfs.NewMem(), pebblevfs.NewMem(), layout.ChunkID{Volume: 1}
+	fs := vfs.NewMem()
+	index := pebblevfs.NewMem()
+	chunk := layout.ChunkID{Volume: 1}
 	must := func(err error) {
 		t.Helper()
 		if err != nil {

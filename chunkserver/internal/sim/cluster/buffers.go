@@ -25,7 +25,8 @@ func (t *port) giveBack(m *multiraft.Message) {
 		return
 	}
 	original, sent, lent := m.Raft, clone(m.Raft), m.Lent
-	m.Raft, m.Lent = sent, nil
+	m.Raft = sent
+	m.Lent = nil
 	t.cl.After(time.Duration(sent.GetIndex()%8)*holdStep, func() {
 		if !proto.Equal(original, sent) {
 			t.cl.Find("chunkserver %d: the entries after %d changed in the send queue", t.process.Node.ID, sent.GetIndex())

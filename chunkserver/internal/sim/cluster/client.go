@@ -106,7 +106,9 @@ func (c *Client) One(s *Copyset, o *Operation) {
 		o.Value = c.cl.values
 	}
 	c.cl.Stats.Operations++
-	o.Call, c.now, c.at = c.cl.Steps, o, s
+	c.now = o
+	o.Call = c.cl.Steps
+	c.at = s
 	ok := c.repeat(s, o)
 	o.Ret = c.cl.Steps
 	c.cl.Note(uint64(c.id), uint64(o.Value), uint64(o.Out.Code))
@@ -122,7 +124,8 @@ func (c *Client) One(s *Copyset, o *Operation) {
 // Leave stops the client. A mutation in flight enters the history with an unknown outcome.
 func (c *Client) Leave() {
 	if o := c.now; o != nil && o.Kind != 0 {
-		o.Maybe, o.Ret = true, c.cl.Steps+1
+		o.Maybe = true
+		o.Ret = c.cl.Steps + 1
 		c.at.History = append(c.at.History, o)
 	}
 }
@@ -132,7 +135,8 @@ func (c *Client) repeat(s *Copyset, o *Operation) bool {
 	leave := o.Kind != 0 && !c.cl.Quiet && c.id < probers && c.rng.IntN(moveEvery) == 0
 	if leave && c.rng.IntN(2) == 0 {
 		// The gateway hangs with the command, and goes on when another gateway serves the client.
-		cmd, to := c.command(s, o), c.where(s)
+		cmd := c.command(s, o)
+		to := c.where(s)
 		c.cl.After(time.Duration(c.rng.Int64N(int64(zombieMax))), func() {
 			c.cl.Spawn(nil, "zombie", func() { c.propose(s, to, &cmd) })
 		})

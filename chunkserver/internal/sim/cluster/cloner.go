@@ -83,12 +83,14 @@ func (c *Cloner) cloneSnapshot() {
 // clone makes a clone of version n, and returns nil if it cannot. dropped reports whether the version may be gone.
 func (c *Cloner) clone(of *Copyset, n uint64, values []uint32, dropped func() bool) *cloned {
 	slot := *of // it shares the maps of peers
-	slot.Chunk.Volume, slot.History = layout.VolumeID(cloneFirst+c.made), nil
+	slot.Chunk.Volume = layout.VolumeID(cloneFirst + c.made)
+	slot.History = nil
 	c.made++
 	k := &cloned{Copyset: &slot}
 	switch code := c.rebase(k, layout.Base{Volume: of.Chunk.Volume, Version: n}, values); {
 	case code == copyset.OK:
-		k.snapshots, c.clones = map[uint64][]uint32{}, append(c.clones, k)
+		c.clones = append(c.clones, k)
+		k.snapshots = map[uint64][]uint32{}
 		c.cl.Stats.Clones++
 		return k
 	case !dropped():
@@ -104,7 +106,8 @@ func (c *Cloner) number() uint64 {
 }
 
 func (c *Cloner) rebase(k *cloned, base layout.Base, values []uint32) copyset.Code {
-	k.rebased, k.values = c.number(), slices.Clone(values)
+	k.rebased = c.number()
+	k.values = slices.Clone(values)
 	return c.send(k, copyset.Command{Op: copyset.OpRebase, Chunk: k.Chunk, Seq: layout.Seq(k.rebased), Payload: cut.Base(base)})
 }
 
@@ -124,7 +127,8 @@ func (c *Cloner) must(k *cloned, cmds ...copyset.Command) {
 
 // step does one thing with a clone.
 func (c *Cloner) step(k *cloned) {
-	cl, id := c.cl, k.Chunk.Volume
+	cl := c.cl
+	id := k.Chunk.Volume
 	var some uint64
 	if len(k.snapshots) > 0 {
 		some = slices.Sorted(maps.Keys(k.snapshots))[cl.Dice.IntN(len(k.snapshots))]
@@ -193,7 +197,8 @@ func (c *Cloner) keep(of *Copyset, n uint64, values []uint32) {
 		c.change(k, c.client.Draw())
 	}
 	c.flatten(k)
-	c.clones, c.kept = c.clones[:len(c.clones)-1], append(c.kept, k)
+	c.clones = c.clones[:len(c.clones)-1]
+	c.kept = append(c.kept, k)
 }
 
 func (c *Cloner) delete(k *cloned) {
@@ -212,7 +217,9 @@ func (c *Cloner) change(k *cloned, o *Operation) {
 		}
 		return
 	case copyset.OpDiscard:
-		first, end, o.Value = (first+BlockSectors-1)/BlockSectors*BlockSectors, end/BlockSectors*BlockSectors, 0
+		first = (first + BlockSectors - 1) / BlockSectors * BlockSectors
+		end = end / BlockSectors * BlockSectors
+		o.Value = 0
 	case copyset.OpWriteZeroes:
 		o.Value = 0
 	case copyset.OpCompareAndWrite:
@@ -230,7 +237,8 @@ func (c *Cloner) End() {
 	if c == nil {
 		return
 	}
-	c.clones, c.kept = append(c.clones, c.kept...), nil
+	c.clones = append(c.clones, c.kept...)
+	c.kept = nil
 	for len(c.clones) > 0 {
 		c.change(c.clones[0], &Operation{N: Area})
 		c.delete(c.clones[0])

@@ -160,7 +160,10 @@ type Waiter struct {
 }
 
 // Done implements multiraft.Waiter.
-func (a *Waiter) Done(r multiraft.Reply) { a.done, a.reply = true, r }
+func (a *Waiter) Done(r multiraft.Reply) {
+	a.done = true
+	a.reply = r
+}
 
 // Some returns a random chunkserver.
 func (cl *Cluster) Some() *Node { return cl.Nodes[cl.Dice.IntN(len(cl.Nodes))] }

@@ -85,7 +85,8 @@ func (c *Cutter) run() {
 			c.drop(x.n)
 			continue
 		}
-		snap.Ret, c.Snapshots = cl.Steps, append(c.Snapshots, snap)
+		c.Snapshots = append(c.Snapshots, snap)
+		snap.Ret = cl.Steps
 		cl.Stats.Cuts++
 		cl.CompareReplicas(cl.Sets[cl.Dice.IntN(len(cl.Sets))])
 		old := c.Snapshots[cl.Dice.IntN(len(c.Snapshots))]
@@ -133,12 +134,14 @@ func (x *cutting) send(_ context.Context, step cut.Step, most time.Duration) (er
 	if x.dead {
 		return errDead
 	}
-	cl, cmd := x.cl, copyset.Command{Op: cutOps[step], Seq: layout.Seq(x.n), Payload: cut.Volumes(Volumes)}
+	cl := x.cl
+	cmd := copyset.Command{Op: cutOps[step], Seq: layout.Seq(x.n), Payload: cut.Volumes(Volumes)}
 	if step == cut.Wake {
 		cmd = copyset.Command{Op: copyset.OpRaiseAccess, Chunk: layout.ChunkID{Volume: Volume}}
 	}
 	x.dead = step == x.dies
-	left, over := len(cl.Sets), false
+	left := len(cl.Sets)
+	over := false
 	for _, s := range cl.Sets {
 		cl.Spawn(nil, "step", func() {
 			if x.dead && cl.Dice.IntN(2) == 0 {

@@ -29,7 +29,10 @@ const (
 // peer replaced in the others.
 func (p *Plan) WithDamage(seed uint64) {
 	p.Cure()
-	p.Nodes, p.Copysets, p.Moves, p.Versions = 4, 1, true, false
+	p.Nodes = 4
+	p.Copysets = 1
+	p.Moves = true
+	p.Versions = false
 	p.CheckpointEvery = min(p.CheckpointEvery, 400*time.Millisecond)
 	if random(seed, planStream, 2).IntN(2) == 0 {
 		p.WithSalvage()
@@ -141,7 +144,8 @@ func (d *Damage) send(cmd copyset.Command) {
 
 // checkpointed waits until all replicas have what any of them has applied in a checkpoint.
 func (d *Damage) checkpointed() bool {
-	s, applied := d.cl.Sets[0], uint64(0)
+	s := d.cl.Sets[0]
+	applied := uint64(0)
 	for _, p := range d.cl.Replicas(s) {
 		applied = max(applied, p.Host.Group(s.ID).Applied())
 	}
@@ -214,7 +218,9 @@ func (d *Damage) checkReplicas() {
 
 // checkBlock reads a block of a version, or of the current content, as the data path does.
 func (d *Damage) checkBlock(p *Process, g *multiraft.Group, of layout.Base, block uint32, want *fragile) {
-	ch, off, got := layout.ChunkID{Volume: of.Volume}, block*layout.BlockSize, make([]byte, layout.BlockSize)
+	ch := layout.ChunkID{Volume: of.Volume}
+	off := block * layout.BlockSize
+	got := make([]byte, layout.BlockSize)
 	read := func() error {
 		cs, err := p.Store.Copyset(g.ID())
 		switch {

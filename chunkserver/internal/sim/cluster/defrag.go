@@ -26,7 +26,8 @@ func (cl *Cluster) Background(every time.Duration, name string, f func(p *Proces
 		if cl.Quiet {
 			return
 		}
-		p, s := cl.Some().Process, cl.Sets[cl.Dice.IntN(len(cl.Sets))]
+		p := cl.Some().Process
+		s := cl.Sets[cl.Dice.IntN(len(cl.Sets))]
 		if p != nil && p.Host != nil {
 			if g := p.Host.Group(s.ID); g != nil { // it may be gone when the task begins
 				cl.Spawn(p, name, func() { p.Check(name, s, f(p, g, s)) })

@@ -25,7 +25,11 @@ const (
 func (p *Plan) WithUneven(seed uint64) {
 	r := random(seed, planStream, 1)
 	p.Cure()
-	p.Nodes, p.Copysets, p.Moves, p.Versions, p.Tight = 3, 2+r.IntN(2), false, false, true
+	p.Copysets = 2 + r.IntN(2)
+	p.Nodes = 3
+	p.Moves = false
+	p.Versions = false
+	p.Tight = true
 	p.Sizes = []int64{6<<20 + r.Int64N(2<<20), 5<<20 + r.Int64N(3<<20), 7<<19 + r.Int64N(1<<20)}
 }
 
@@ -82,7 +86,8 @@ func (f *Filler) Done() bool {
 func (f *Filler) run() {
 	cl := f.cl
 	for !cl.Quiet {
-		first, passes := f.cutter.last+1, 0
+		first := f.cutter.last + 1
+		passes := 0
 		for ; !cl.Quiet && f.overwrite(); passes++ {
 			f.cutter.last++
 			f.step(copyset.OpHold, f.cutter.last)
@@ -118,7 +123,8 @@ func (f *Filler) send(cmd copyset.Command) {
 
 // overwrite has all writers overwrite their parts concurrently. It returns false if a write was rejected.
 func (f *Filler) overwrite() bool {
-	ok, left := true, len(f.writers)
+	ok := true
+	left := len(f.writers)
 	for i, c := range f.writers {
 		f.cl.Spawn(nil, "fill", func() {
 			for at := 0; at < fillSectors && ok; {
@@ -238,7 +244,8 @@ func (f *Filler) othersCurrent(s *Copyset, but layout.PeerID) bool {
 
 // replace replaces a peer in place: it is removed before a new one joins on the same chunkserver.
 func (f *Filler) replace(s *Copyset, old layout.PeerID) {
-	m, at := f.cl.Meta, s.At(old)
+	m := f.cl.Meta
+	at := s.At(old)
 	peer := movedPeers + old%movedPeers + movedPeers*layout.PeerID(len(s.joined))
 	m.Say("copyset %d: peer %d on %d is out of space, and is replaced by %d", s.ID, old, at, peer)
 	var left uint64
@@ -252,7 +259,8 @@ func (f *Filler) replace(s *Copyset, old layout.PeerID) {
 	for !m.settled(s, old, left) {
 		m.Sleep(moveStep)
 	}
-	s.gone[old], s.joined[peer] = true, at
+	s.gone[old] = true
+	s.joined[peer] = at
 	m.wanted++
 	f.change(s, func(g *multiraft.Group) *copyset.MemberChange {
 		if g.Members().Has(peer) {

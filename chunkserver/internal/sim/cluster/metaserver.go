@@ -62,7 +62,8 @@ func (m *Metaserver) tend(s *Copyset) {
 			}
 		}
 		if old == 0 && s.moves && m.Now >= moveAt {
-			s.moves, old = false, s.Peers()[m.Dice.IntN(len(s.Peers()))]
+			old = s.Peers()[m.Dice.IntN(len(s.Peers()))]
+			s.moves = false
 		}
 		if old != 0 {
 			m.begin(s, old)
@@ -116,7 +117,8 @@ func (m *Metaserver) order(s *Copyset) {
 		return
 	}
 	m.Stats.Replaced++
-	s.gone[c.Gone], s.change = true, nil
+	s.gone[c.Gone] = true
+	s.change = nil
 	m.wanted++
 	m.Say("copyset %d: peer %d is gone", s.ID, c.Gone)
 }
@@ -150,7 +152,9 @@ func (p *Process) replace(s *Copyset, c *Replacement) layout.PeerID {
 	if g == nil || !g.Leading() {
 		return 0
 	}
-	m, r, ctx := g.Members(), g.Report(), p.Node.Cluster.Ctx
+	m := g.Members()
+	r := g.Report()
+	ctx := p.Node.Cluster.Ctx
 	c.member = c.member || m.Has(c.Peer)
 	order := &copyset.Change{Replaces: m.Version}
 	switch {

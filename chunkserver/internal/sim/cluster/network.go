@@ -89,7 +89,10 @@ func (n *Network) send(from, to int, once bool, f func()) bool {
 // Heal ends all faults of the network.
 func (n *Network) Heal() {
 	n.Cut = [NodesMax + 1][NodesMax + 1]bool{}
-	n.Loss, n.Dup, n.Far, n.Take = 0, 0, 0, nil
+	n.Loss = 0
+	n.Dup = 0
+	n.Far = 0
+	n.Take = nil
 }
 
 // Deliver sends raft messages as one packet. It returns false if the packet is lost immediately.
@@ -229,7 +232,8 @@ func (p *Process) take(m multiraft.Message, frames [][]byte) error {
 
 // ReadVersion implements multiraft.Transport.
 func (t *port) ReadVersion(_ context.Context, to layout.ChunkserverID, id layout.CopysetID, n uint64, ch layout.ChunkID, off, length uint32) ([]byte, error) {
-	data, err := make([]byte, length), errNoAnswer
+	data := make([]byte, length)
+	err := errNoAnswer
 	t.cl.call(int(t.process.Node.ID), int(to), "readversion", readTimeout, true, func(p *Process) {
 		if g := p.Host.Group(id); g != nil {
 			err = g.History(func(h blockstore.History) error {

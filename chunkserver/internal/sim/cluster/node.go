@@ -93,7 +93,8 @@ var errCrashed = errors.New("sim: crashed")
 
 // Format gives the chunkserver an empty disk.
 func (n *Node) Format() {
-	n.Mem, n.Index = vfs.NewMem(), pebblevfs.NewCrashableMem()
+	n.Mem = vfs.NewMem()
+	n.Index = pebblevfs.NewCrashableMem()
 	n.Mem.SetCapacity(n.Size())
 }
 
@@ -160,14 +161,26 @@ func (p *Process) run() (err error) {
 		return err
 	}
 	cfg := multiraft.Default()
-	cfg.Self, cfg.Log, cfg.Store, cfg.Transport = n.ID, p.Log, p.Store, &port{cl: n.Cluster, process: p}
-	cfg.FS, cfg.Dir, cfg.Scheduler = p.fs, "/", processScheduler{p}
+	cfg.Self = n.ID
+	cfg.Log = p.Log
+	cfg.Store = p.Store
+	cfg.Transport = &port{cl: n.Cluster, process: p}
+	cfg.FS = p.fs
+	cfg.Dir = "/"
+	cfg.Scheduler = processScheduler{p}
 	cfg.Workers, cfg.Appliers = 1, 1
-	cfg.MessageBytes, cfg.InflightBytes, cfg.InflightMessages = messageBytes, inflightBytes, 16
-	cfg.CheckpointEvery, cfg.CheckpointBytes = n.Cluster.Plan.CheckpointEvery, 256<<10
-	cfg.SegmentsMax, cfg.TailEntries, cfg.TailBytes = segmentsMax, n.Cluster.Plan.TailEntries, 128<<10
-	cfg.ImagesMax, cfg.SpaceMargin = 1, spaceMargin
-	cfg.Logger, cfg.QuietTicks = n.logger(), n.Cluster.Plan.QuietTicks
+	cfg.MessageBytes = messageBytes
+	cfg.InflightBytes = inflightBytes
+	cfg.InflightMessages = 16
+	cfg.CheckpointEvery = n.Cluster.Plan.CheckpointEvery
+	cfg.CheckpointBytes = 256 << 10
+	cfg.SegmentsMax = segmentsMax
+	cfg.TailEntries = n.Cluster.Plan.TailEntries
+	cfg.TailBytes = 128 << 10
+	cfg.ImagesMax = 1
+	cfg.SpaceMargin = spaceMargin
+	cfg.Logger = n.logger()
+	cfg.QuietTicks = n.Cluster.Plan.QuietTicks
 	p.judge(&cfg)
 	n.Cluster.hooks.Configure(p, &cfg)
 	host, err := multiraft.New(cfg)
@@ -241,7 +254,8 @@ func (p *Process) obey() {
 		if !p.Placed {
 			p.Node.Cluster.Park(func() bool { return p.syncing == 0 }, 0)
 			if p.Node.Cluster.Meta.place(p) {
-				p.Placed, p.obeyed = true, wanted
+				p.Placed = true
+				p.obeyed = wanted
 			}
 		}
 		p.Node.Cluster.Sleep(orderEvery)
@@ -338,7 +352,8 @@ const judgeMax = 5 * time.Second
 // judge has a metaserver check the directory of a process after a while. Until then the chunkserver may be in doubt
 // (raftnode/dircheck.go).
 func (p *Process) judge(cfg *multiraft.Config) {
-	cl, n := p.Node.Cluster, p.Node
+	cl := p.Node.Cluster
+	n := p.Node
 	if cl.Salvage.isLost(n.ID) { // no metaserver ever confirms it
 		cfg.DirUnconfirmed = true
 		return

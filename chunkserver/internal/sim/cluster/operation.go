@@ -108,7 +108,8 @@ func drawOperation(rng *rand.Rand) *Operation {
 		o.Kind = copyset.OpWrite
 		sectors(12)
 	case k < 54: // large enough for a sidecar
-		o.Kind, o.N = copyset.OpWrite, 16*BlockSectors
+		o.Kind = copyset.OpWrite
+		o.N = 16 * BlockSectors
 		o.First = rng.IntN(AreaBlocks-16+1) * BlockSectors
 	case k < 66:
 		o.Kind = copyset.OpCompareAndWrite

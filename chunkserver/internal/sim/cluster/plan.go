@@ -114,13 +114,24 @@ func NewPlan(seed uint64) *Plan {
 func (p *Plan) Damages() bool { return p.Ill != Healthy }
 
 // Cure makes all disks healthy, with enough free space.
-func (p *Plan) Cure() { p.Ill, p.Sick, p.Hopeless, p.Tight, p.Copies = Healthy, 0, false, false, false }
+func (p *Plan) Cure() {
+	p.Ill = Healthy
+	p.Sick = 0
+	p.Hopeless = false
+	p.Tight = false
+	p.Copies = false
+}
 
 // WithCuts adds snapshots to the plan. They need several copysets, and a good copy of each block.
 func (p *Plan) WithCuts() {
-	p.Cuts, p.Versions, p.Copysets, p.Sick, p.Hopeless = true, false, p.Copysets+1, min(p.Sick, 1), false
+	p.Cuts = true
+	p.Versions = false
+	p.Copysets++
+	p.Sick = min(p.Sick, 1)
+	p.Hopeless = false
 	if p.Ill == Healthy && !p.Copies && p.Operations%4 == 0 { // repairs meet versions often
-		p.Ill, p.Sick = Flips, 1
+		p.Ill = Flips
+		p.Sick = 1
 	}
 }
 
@@ -128,23 +139,43 @@ func (p *Plan) WithCuts() {
 // the log, because an image would replace what they have computed.
 func (p *Plan) WithLags() {
 	p.Cure()
-	p.Lags, p.Ill, p.Sick, p.TailEntries, p.Nodes = true, Flips, 1, 256, 3
+	p.Lags = true
+	p.Ill = Flips
+	p.Sick = 1
+	p.TailEntries = 256
+	p.Nodes = 3
 	// Each write reaches the disk, and the cloner has time for many steps between two faults.
-	p.DeferBelow, p.Slow, p.NemesisMax = -1, 0, 3*p.NemesisMax
-	p.Copysets, p.Clients, p.Operations, p.Moves = 2, 1, 4*p.Operations, false
+	p.DeferBelow = -1
+	p.Slow = 0
+	p.NemesisMax = 3 * p.NemesisMax
+	p.Copysets = 2
+	p.Clients = 1
+	p.Operations = 4 * p.Operations
+	p.Moves = false
 }
 
 // WithSalvage adds a salvage to the plan. The clients are still busy at the time of the loss.
 func (p *Plan) WithSalvage() {
-	p.Salvage, p.Copysets, p.Nodes, p.Operations = true, 1, 4, 2*p.Operations
-	p.Sick, p.Hopeless, p.Versions, p.Copies = min(p.Sick, 1), false, false, false
+	p.Salvage = true
+	p.Copysets = 1
+	p.Nodes = 4
+	p.Operations = 2 * p.Operations
+	p.Sick = min(p.Sick, 1)
+	p.Hopeless = false
+	p.Versions = false
+	p.Copies = false
 }
 
 // Calm reduces the plan to a short run without faults.
 func (p *Plan) Calm() {
 	p.Cure()
-	p.Nodes, p.Copysets, p.Clients, p.Operations, p.Slow = 3, 1, 2, 12, 0
-	p.CheckpointEvery, p.Moves = 50*time.Millisecond, false
+	p.Nodes = 3
+	p.Copysets = 1
+	p.Clients = 2
+	p.Operations = 12
+	p.Slow = 0
+	p.CheckpointEvery = 50 * time.Millisecond
+	p.Moves = false
 }
 
 // stream numbers the independent random sources of a seed.

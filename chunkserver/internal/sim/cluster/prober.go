@@ -46,7 +46,9 @@ func (c *Client) glance(s *Copyset, at int, n *Node) {
 	}
 	answered := c.cl.call(Outside, int(n.ID), "glance", timeout, true, func(p *Process) { r, seen = p.read(s, o, a) })
 	if answered && r.Status == multiraft.Done && r.Outcome.Code == copyset.OK {
-		o.Seen, o.Out, o.Ret = seen, r.Outcome, c.cl.Steps
+		o.Seen = seen
+		o.Out = r.Outcome
+		o.Ret = c.cl.Steps
 		s.History = append(s.History, o)
 	}
 }
@@ -66,7 +68,8 @@ func (c *Client) Insist(s *Copyset, at int, where []*Node, until time.Duration) 
 		cmd := c.command(s, o)
 		r, answered := c.proposeIn(s, int(where[i%len(where)].ID), &cmd, probeTimeout)
 		if answered && r.Status == multiraft.Done && r.Outcome.Code == copyset.OK {
-			o.Out, o.Ret = r.Outcome, c.cl.Steps
+			o.Out = r.Outcome
+			o.Ret = c.cl.Steps
 			break
 		}
 		c.cl.Sleep(1 + time.Duration(c.rng.Int64N(int64(probeEvery/4))))

@@ -43,7 +43,8 @@ func runRing(cl *Cluster) {
 	for _, v := range Volumes[1:] {
 		for _, s := range cl.Sets {
 			slot := *s // it shares the maps of peers
-			slot.Chunk.Volume, slot.History = v, nil
+			slot.Chunk.Volume = v
+			slot.History = nil
 			r.Slots = append(r.Slots, Slot{&slot, 0}, Slot{&slot, 1}) // two writes of one block, which a repair may bring together
 		}
 	}
@@ -56,7 +57,8 @@ func runRing(cl *Cluster) {
 		i, next := k%ringClients, (k+1)%ringClients
 		slot := r.Slots[k%len(r.Slots)]
 		o := &Operation{Kind: copyset.OpWrite, First: slot.Sector, N: 1}
-		r.Writes, busy[i] = append(r.Writes, o), true
+		r.Writes = append(r.Writes, o)
+		busy[i] = true
 		cl.Spawn(nil, "ring", func() {
 			clients[i].One(slot.Copyset, o)
 			busy[i] = false

@@ -60,7 +60,8 @@ type Salvage struct {
 // StartSalvage starts a salvage. The cluster is not Done before it has ended.
 func (cl *Cluster) StartSalvage() {
 	v := &Salvage{Cluster: cl, Old: cl.Sets[0], lost: map[layout.ChunkserverID]*Process{}, peers: salvagePeers}
-	cl.Salvage, v.clients = v, slices.Clone(cl.Clients)
+	cl.Salvage = v
+	v.clients = slices.Clone(cl.Clients)
 	c := cl.addClient(len(cl.Clients) + 1)
 	cl.Spawn(nil, "salvage", func() {
 		if v.Dice.IntN(2) == 0 && len(v.Nodes) > len(v.Old.Members) { // while a peer is being replaced
@@ -70,7 +71,8 @@ func (cl *Cluster) StartSalvage() {
 			v.Sleep(v.Within(lossMax))
 		}
 		v.lose()
-		cl.Clients, c.access = []*Client{c}, cl.access
+		cl.Clients = []*Client{c}
+		c.access = cl.access
 		v.force()
 		v.Sleep(v.Within(stepMax))
 		v.read()
@@ -105,7 +107,10 @@ func (v *Salvage) isLost(id layout.ChunkserverID) bool {
 func (v *Salvage) lose() {
 	old := v.Old
 	peer := old.Peers()[v.Dice.IntN(len(old.Peers()))]
-	v.Survivor, v.alone, v.fenced, old.salvaged = v.Nodes[old.At(peer)-1], true, true, true
+	v.Survivor = v.Nodes[old.At(peer)-1]
+	v.alone = true
+	v.fenced = true
+	old.salvaged = true
 	v.set = &Copyset{ID: old.ID, Chunk: old.Chunk, joined: maps.Clone(old.joined), gone: map[layout.PeerID]bool{}}
 	maps.Copy(v.set.joined, old.Members)
 	crash := v.Dice.IntN(2) == 0
@@ -136,7 +141,8 @@ func (v *Salvage) lose() {
 
 // choose makes a peer the only one of the new copyset.
 func (v *Salvage) choose(peer layout.PeerID, n *Node) {
-	v.Survivor, v.set.Members = n, map[layout.PeerID]layout.ChunkserverID{peer: n.ID}
+	v.Survivor = n
+	v.set.Members = map[layout.PeerID]layout.ChunkserverID{peer: n.ID}
 	delete(v.set.joined, peer)
 	delete(v.set.gone, peer)
 }
@@ -184,14 +190,17 @@ func (v *Salvage) force() {
 			since = v.Now
 		} else if v.Now-since > refusalMax {
 			v.Say("copyset %d: the survivor cannot be used: %v", v.Old.ID, r.Err)
-			v.lost[v.Survivor.ID], v.Empty, v.Current = v.Survivor.Process, true, false
+			v.lost[v.Survivor.ID] = v.Survivor.Process
+			v.Empty = true
+			v.Current = false
 			v.peers++
 			v.choose(v.peers, v.spare())
 			v.order = &multiraft.Salvage{Number: 2, Peer: v.peers, Version: 2 * SalvageTerm, Term: 2 * SalvageTerm, Empty: true}
 			v.Meta.wanted++
 		}
 	}
-	v.alone, v.fenced = false, v.Empty || v.Dice.IntN(2) == 0
+	v.fenced = v.Empty || v.Dice.IntN(2) == 0
+	v.alone = false
 	v.Say("copyset %d is salvaged; current: %v, fenced: %v", v.Old.ID, v.Current, v.fenced)
 	v.Stats.Salvages++
 	if v.Current {
@@ -235,7 +244,8 @@ func (v *Salvage) read() {
 			v.Sleep(moveStep)
 			continue
 		}
-		p, done := v.Survivor.Process, false
+		p := v.Survivor.Process
+		done := false
 		v.Spawn(p, "found", func() {
 			c, err := g.ReadBlocks(v.Ctx, v.Old.Chunk, uint32(b)*layout.BlockSize, layout.BlockSize, 0)
 			switch seen, ok := valuesOf(c.Data); {
@@ -246,7 +256,8 @@ func (v *Salvage) read() {
 			case err == nil || !p.Node.Sick():
 				v.Find("chunkserver %d has wrong bytes in block %d after the salvage: %v", p.Node.ID, b, err)
 			}
-			b, done = b+1, true
+			b++
+			done = true
 		})
 		v.Park(func() bool { return done || p.dead }, 0)
 	}
@@ -318,7 +329,8 @@ func (v *Salvage) grow() {
 		to := v.spare()
 		v.Park(func() bool { return to.serves() && to.Process.Host.Group(v.set.ID) == nil }, 0) // its old peer is removed
 		v.peers++
-		peer, voter := v.peers, false
+		peer := v.peers
+		voter := false
 		v.set.joined[peer] = to.ID
 		v.Meta.wanted++
 		for ; !voter; v.Sleep(moveStep) {
@@ -335,7 +347,8 @@ func (p *Process) add(s *Copyset, peer layout.PeerID) bool {
 	if g == nil || !g.Leading() {
 		return false
 	}
-	m, change := g.Members(), copyset.MemberChange{Peer: peer, Chunkserver: s.At(peer), Kind: copyset.AddLearner}
+	m := g.Members()
+	change := copyset.MemberChange{Peer: peer, Chunkserver: s.At(peer), Kind: copyset.AddLearner}
 	if m.Has(peer) {
 		change.Kind = copyset.Promote
 		if m.Voter(peer) || g.Report().Match[peer] == 0 {
@@ -397,7 +410,8 @@ func (v *Salvage) Before(end uint64) (history []*Operation) {
 			history = append(history, o)
 		} else if o.Kind != 0 {
 			open := *o
-			open.Maybe, open.Ret = true, end
+			open.Maybe = true
+			open.Ret = end
 			history = append(history, &open)
 		}
 	}

@@ -69,7 +69,8 @@ func (n *Node) slowLogSync() time.Duration {
 func (cl *Cluster) CheckSlowDisks() {
 	done := false
 	cl.Spawn(nil, "slow", func() {
-		c, s := cl.Clients[0], cl.Sets[0]
+		c := cl.Clients[0]
+		s := cl.Sets[0]
 		election := electionSyncs*cl.Plan.AllSlow + electionSlack
 		c.writeWithin(s, election, "before the disks are slow")
 		cl.setSlow(true)
@@ -120,7 +121,8 @@ func (c *Client) writeWithin(s *Copyset, limit time.Duration, when string) {
 		r, answered := c.proposeIn(s, int(leader.Node.ID), &cmd, began+limit-cl.Now)
 		if answered && r.Status == multiraft.Done && r.Outcome.Code == copyset.OK {
 			cl.Say("a write %s takes %v with syncs of %v", when, cl.Now-began, cl.Plan.AllSlow)
-			o.Out, o.Ret = r.Outcome, cl.Steps
+			o.Out = r.Outcome
+			o.Ret = cl.Steps
 			s.History = append(s.History, o)
 			return
 		}

@@ -122,7 +122,8 @@ func TestHostsBugs(t *testing.T) {
 		if raced {
 			break
 		}
-		seed, found := seeds[bug], []checker.Finding(nil)
+		seed := seeds[bug]
+		found := []checker.Finding(nil)
 		for ; found == nil && seed < seeds[bug]+tries; seed++ {
 			_, found = run(t, cluster.Options{Seed: seed, Bug: bug, Handovers: bug.NeedsHandovers()})
 		}

@@ -17,7 +17,8 @@ type Run struct {
 // New runs a simulation to completion. It must be called in a testing/synctest bubble.
 func New(o cluster.Options) *Run {
 	cl := cluster.New(o)
-	n, c := nemesis.New(cl), checker.New(cl)
+	n := nemesis.New(cl)
+	c := checker.New(cl)
 	n.Run()
 	if cl.Plan.Alone {
 		n.LeaveAlone()

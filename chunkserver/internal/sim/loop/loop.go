@@ -175,7 +175,9 @@ func (l *Loop) Park(ready func() bool, until time.Duration) {
 		t.lag = l.Now + time.Duration(l.choose.Int64N(int64(lagMax)))
 	}
 	ok := t.yield(struct{}{})
-	t.ready, t.until, t.lag = nil, 0, 0
+	t.ready = nil
+	t.until = 0
+	t.lag = 0
 	if !ok || t.dying {
 		t.dying = true
 		panic(killed{})
@@ -261,7 +263,9 @@ func (l *Loop) Close() {
 	for i := 0; i < len(l.tasks); i++ {
 		l.end(l.tasks[i])
 	}
-	l.tasks, l.ready, l.queue = nil, nil, nil
+	l.tasks = nil
+	l.ready = nil
+	l.queue = nil
 }
 
 // Until runs the loop until done returns true. It returns false if the deadline comes first or the loop is halted.
@@ -292,7 +296,8 @@ func (l *Loop) Until(deadline time.Duration, done func() bool) bool {
 func (l *Loop) look() {
 	l.ready = l.ready[:0]
 	live := l.tasks[:0]
-	owner, now := Owner(nil), l.Now // kept from one task to the next, since most have the same owner
+	owner := Owner(nil)
+	now := l.Now // kept from one task to the next, since most have the same owner
 	for _, t := range l.tasks {
 		if t.done {
 			continue

@@ -75,7 +75,8 @@ func TestTime(t *testing.T) {
 	var event, woke, rung time.Duration
 	bell := false
 	l.After(time.Second, func() {
-		event, bell = l.Now, true
+		event = l.Now
+		bell = true
 		if l.Current() != nil {
 			t.Error("an event has a task")
 		}
@@ -198,7 +199,9 @@ func TestEventsWithoutEnd(t *testing.T) {
 // TestWatch: a task that waits for what the loop does not see is told with its stack; one that goes on is not.
 func TestWatch(t *testing.T) {
 	l := newLoop(t, 1, none(t))
-	begun, goOn, done := make(chan struct{}), make(chan struct{}), make(chan struct{})
+	begun := make(chan struct{})
+	goOn := make(chan struct{})
+	done := make(chan struct{})
 	ended := false
 	l.Spawn(nil, "blocks", func() {
 		l.Sleep(time.Second)

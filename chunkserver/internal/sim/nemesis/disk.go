@@ -54,7 +54,8 @@ func (x *Disks) disk(n *cluster.Node) *disk {
 // Mount returns the file system of a starting chunkserver, which may lose or misdirect writes.
 func (x *Disks) Mount(p *cluster.Process, fs vfs.FS) vfs.FS {
 	d := x.disk(p.Node)
-	d.tail, d.ballast = logTail{}, nil
+	d.tail = logTail{}
+	d.ballast = nil
 	if ill := x.Plan.Ill; ill != cluster.Losses && ill != cluster.Strays {
 		return fs
 	}
@@ -85,7 +86,8 @@ func (x *Disks) ill(p *cluster.Process, every int) bool {
 
 // Fault returns the fault to inject into a disk operation.
 func (x *Disks) Fault(p *cluster.Process, op vfs.Op) vfs.Fault {
-	d, rng := x.disk(p.Node), p.Node.Rand
+	d := x.disk(p.Node)
+	rng := p.Node.Rand
 	blocks := op.Path == cluster.BlocksFile
 	once := func() bool {
 		if d.failed || !x.ill(p, seldom) {

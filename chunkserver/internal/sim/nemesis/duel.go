@@ -117,7 +117,8 @@ func (x *Nemesis) lonely(n *cluster.Node, until time.Duration) {
 
 // hand asks a leader to hand over. From then on the leader hears no chunkserver.
 func (x *Nemesis) hand(s *cluster.Copyset, from, to *cluster.Node) {
-	p, other := from.Process, to.Process
+	p := from.Process
+	other := to.Process
 	if p == nil || p.Host == nil || other == nil || other.Host == nil || other.Host.Group(s.ID) == nil {
 		return
 	}
@@ -139,7 +140,8 @@ func (x *Nemesis) hand(s *cluster.Copyset, from, to *cluster.Node) {
 
 // second returns a new client that the copyset knows, or nil if that takes longer than secondMax.
 func (x *Nemesis) second(s *cluster.Copyset) *cluster.Client {
-	c, known := x.Prober(x.duels), false
+	c := x.Prober(x.duels)
+	known := false
 	x.Spawn(nil, "second", func() {
 		c.Raise(s)
 		known = true

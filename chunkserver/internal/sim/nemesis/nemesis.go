@@ -299,7 +299,9 @@ func (x *Nemesis) Heal() {
 		n.Slow = 0
 		x.disks.room(n)
 		if n.Process != nil {
-			n.Process.Paused, n.Process.CrashIn, n.Process.CrashLate = false, 0, false
+			n.Process.Paused = false
+			n.Process.CrashIn = 0
+			n.Process.CrashLate = false
 		}
 	}
 }

@@ -36,6 +36,8 @@ func (x *Disks) putBack(n *cluster.Node) bool {
 	}
 	x.Say("chunkserver %d gets an older copy of its disk", n.ID)
 	x.Stats.PutBack++
-	x.Older, n.Mem, n.Index = n, c.mem, c.index
+	x.Older = n
+	n.Mem = c.mem
+	n.Index = c.index
 	return true
 }

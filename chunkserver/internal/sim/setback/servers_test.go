@@ -111,7 +111,9 @@ func (s *servers) reports(n int) []*metav1.CopysetReport {
 	for id, peer := range s.replicas[n] {
 		r := &metav1.CopysetReport{Copyset: id, Peer: peer, ConfKept: true}
 		if g := s.copysets[id]; g != nil {
-			r.LeaderPeer, r.Term, r.ConfVersion = g.peers[0].GetId(), 1, 1
+			r.LeaderPeer = g.peers[0].GetId()
+			r.Term = 1
+			r.ConfVersion = 1
 			r.Leader = r.LeaderPeer == peer
 			if r.Leader {
 				r.Peers = g.peers

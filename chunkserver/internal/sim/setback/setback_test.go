@@ -45,10 +45,16 @@ type cluster struct {
 func newCluster(t *testing.T) *cluster {
 	t.Helper()
 	cfg := embed.NewConfig()
-	client, peer := url.URL{Scheme: "http", Host: freeport.Address(t)}, url.URL{Scheme: "http", Host: freeport.Address(t)}
-	cfg.Dir, cfg.UnsafeNoFsync, cfg.TickMs, cfg.ElectionMs = t.TempDir(), true, 20, 200
-	cfg.ListenClientUrls, cfg.AdvertiseClientUrls = []url.URL{client}, []url.URL{client}
-	cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = []url.URL{peer}, []url.URL{peer}
+	client := url.URL{Scheme: "http", Host: freeport.Address(t)}
+	peer := url.URL{Scheme: "http", Host: freeport.Address(t)}
+	cfg.Dir = t.TempDir()
+	cfg.UnsafeNoFsync = true
+	cfg.TickMs = 20
+	cfg.ElectionMs = 200
+	cfg.ListenClientUrls = []url.URL{client}
+	cfg.AdvertiseClientUrls = []url.URL{client}
+	cfg.ListenPeerUrls = []url.URL{peer}
+	cfg.AdvertisePeerUrls = []url.URL{peer}
 	cfg.InitialCluster = cfg.InitialClusterFromName(cfg.Name)
 	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.NewNop())
 	e, err := embed.StartEtcd(cfg)
@@ -66,8 +72,13 @@ func newCluster(t *testing.T) *cluster {
 	for i := range out.servers.replicas {
 		out.servers.replicas[i] = map[uint64]uint64{}
 	}
-	out.cfg.Dir, out.cfg.Etcd, out.cfg.Listen, out.cfg.Lease = "", []string{client.Host}, freeport.Address(t), 10*time.Second
-	out.cfg.CopysetsPerChunkserver, out.cfg.CopysetSettle, out.cfg.DownAfter = 4, 200*time.Millisecond, 2*time.Second
+	out.cfg.Dir = ""
+	out.cfg.Etcd = []string{client.Host}
+	out.cfg.Listen = freeport.Address(t)
+	out.cfg.Lease = 10 * time.Second
+	out.cfg.CopysetsPerChunkserver = 4
+	out.cfg.CopysetSettle = 200 * time.Millisecond
+	out.cfg.DownAfter = 2 * time.Second
 	return out
 }
 
@@ -247,7 +258,8 @@ func (a *administrator) must(err error) {
 // create makes a volume, whose id and data nobody has had.
 func (a *administrator) create() {
 	a.t.Helper()
-	name, ctx := fmt.Sprint("v", len(a.made)), a.t.Context()
+	name := fmt.Sprint("v", len(a.made))
+	ctx := a.t.Context()
 	v, err := a.admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: name, Size: hosts * chunks * chunkSize, ChunkSize: chunkSize})
 	a.must(err)
 	if a.made[v.GetId()] {

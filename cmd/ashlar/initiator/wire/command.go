@@ -53,12 +53,14 @@ func (h *Host) Do(cdb []byte, in int, out []byte) (Result, error) {
 // Start sends a command with its unsolicited data.
 func (h *Host) Start(cdb []byte, in int, out []byte) (itt uint32, err error) {
 	itt = h.NextITT()
-	flags, length := byte(0), in
+	flags := byte(0)
+	length := in
 	if in > 0 {
 		flags = Read
 	}
 	if len(out) > 0 {
-		flags, length = Write, len(out)
+		flags = Write
+		length = len(out)
 	}
 	first := min(len(out), h.FirstBurst)
 	now := 0
@@ -127,7 +129,8 @@ func (h *Host) Finish(itt uint32, out []byte) (Result, error) {
 		default:
 			return r, fmt.Errorf("opcode %#02x for a command", p.Opcode())
 		}
-		r.Status, r.Response = p.BHS[3], p
+		r.Status = p.BHS[3]
+		r.Response = p
 		r.Residual = residual(&p)
 		return r, nil
 	}

@@ -107,7 +107,8 @@ func (c *Conn) encode(b []byte, p *PDU) []byte {
 func (c *Conn) digest(b []byte, at int, corrupt *bool) []byte {
 	sum := crc32.Checksum(b[at:], castagnoli)
 	if *corrupt {
-		sum, *corrupt = ^sum, false
+		sum = ^sum
+		*corrupt = false
 	}
 	return binary.LittleEndian.AppendUint32(b, sum)
 }

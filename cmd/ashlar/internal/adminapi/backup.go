@@ -16,7 +16,8 @@ const LatestBackup = "latest"
 func ParseBackupName(name string) (volume, id string, err error) {
 	volume, id, qualified := strings.Cut(name, "@")
 	if !qualified {
-		volume, id = "", name
+		volume = ""
+		id = name
 	}
 	switch {
 	case qualified && strings.Contains(volume, ","):
@@ -42,7 +43,8 @@ const backupsMax = 1 << 20
 func AllBackups(ctx context.Context, q *metav1.ListBackupsRequest,
 	list func(context.Context, *metav1.ListBackupsRequest) (*metav1.ListBackupsReply, error),
 ) (*metav1.ListBackupsReply, error) {
-	all, seen := &metav1.ListBackupsReply{}, map[string]bool{}
+	all := &metav1.ListBackupsReply{}
+	seen := map[string]bool{}
 	for after := ""; ; {
 		r, err := list(ctx, &metav1.ListBackupsRequest{Repository: q.GetRepository(), Volume: q.GetVolume(), Scan: q.GetScan(), After: after})
 		if err != nil {
@@ -51,7 +53,8 @@ func AllBackups(ctx context.Context, q *metav1.ListBackupsRequest,
 		all.Backups = append(all.Backups, r.GetBackups()...)
 		for _, w := range r.GetWarnings() {
 			if !seen[w] {
-				seen[w], all.Warnings = true, append(all.Warnings, w)
+				all.Warnings = append(all.Warnings, w)
+				seen[w] = true
 			}
 		}
 		switch {

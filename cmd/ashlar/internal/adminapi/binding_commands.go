@@ -143,7 +143,8 @@ func linuxCommands(b *Binding, portals []portal) (out []string) {
 func windowsCommands(b *Binding, portals []portal) (out []string) {
 	chap, multipath := "", ""
 	if len(portals) > 1 {
-		out, multipath = []string{"Install-WindowsFeature Multipath-IO", "Enable-MSDSMAutomaticClaim -BusType iSCSI"}, " -IsMultipathEnabled $true"
+		out = []string{"Install-WindowsFeature Multipath-IO", "Enable-MSDSMAutomaticClaim -BusType iSCSI"}
+		multipath = " -IsMultipathEnabled $true"
 	}
 	out = append(out, "Set-Service MSiSCSI -StartupType Automatic", "Start-Service MSiSCSI")
 	if b.ChapUser != "" {

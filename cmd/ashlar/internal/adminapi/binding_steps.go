@@ -74,7 +74,8 @@ func ignoreNotFound(err error) error {
 func unbindInSteps(
 	ctx context.Context, admin metav1.AdminClient, t *metav1.Target, meant func(*metav1.Initiator) bool,
 ) (*metav1.UnbindVolumeReply, error) {
-	iqn, out := t.GetIqn(), &metav1.UnbindVolumeReply{}
+	iqn := t.GetIqn()
+	out := &metav1.UnbindVolumeReply{}
 	for _, i := range t.GetInitiators() {
 		if !meant(i) {
 			out.Left = append(out.Left, &metav1.Binding{Host: i.GetName(), Initiator: i.GetName(), Target: iqn})
@@ -84,7 +85,8 @@ func unbindInSteps(
 		if ignoreNotFound(err) != nil {
 			return nil, err
 		}
-		out.PendingGateways, out.PendingCopysets = changed.GetPendingGateways(), changed.GetPendingCopysets()
+		out.PendingGateways = changed.GetPendingGateways()
+		out.PendingCopysets = changed.GetPendingCopysets()
 	}
 	if len(out.GetLeft()) > 0 {
 		return out, nil

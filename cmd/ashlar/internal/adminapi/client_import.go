@@ -47,7 +47,8 @@ func blocksOf(q *metav1.WriteImportRequest) int {
 
 // splitImport returns the first blocks of q, and the rest. Both borrow the data of q.
 func splitImport(q *metav1.WriteImportRequest, blocks int) (head, tail *metav1.WriteImportRequest) {
-	head, tail = &metav1.WriteImportRequest{VolumeId: q.GetVolumeId()}, &metav1.WriteImportRequest{VolumeId: q.GetVolumeId()}
+	head = &metav1.WriteImportRequest{VolumeId: q.GetVolumeId()}
+	tail = &metav1.WriteImportRequest{VolumeId: q.GetVolumeId()}
 	for _, p := range q.GetPieces() {
 		n := min(blocks, len(p.GetCrcs()))
 		at := n * layout.BlockSize

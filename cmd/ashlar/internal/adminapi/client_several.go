@@ -38,7 +38,8 @@ func DialAny(addresses []string, token string, fingerprints []string) (*metaclie
 		if err != nil {
 			return nil, err
 		}
-		order, clients[hostPort] = append(order, hostPort), c
+		order = append(order, hostPort)
+		clients[hostPort] = c
 	}
 	return dialThrough(order, func(
 		ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption,

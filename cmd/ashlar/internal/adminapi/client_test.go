@@ -109,7 +109,8 @@ func TestImportFitsProxyLimit(t *testing.T) {
 
 // TestSplitKnowsAllFields fails when the request gets a field that split would drop.
 func TestSplitKnowsAllFields(t *testing.T) {
-	request, piece := (&metav1.WriteImportRequest{}).ProtoReflect(), (&metav1.ImportPiece{}).ProtoReflect()
+	request := (&metav1.WriteImportRequest{}).ProtoReflect()
+	piece := (&metav1.ImportPiece{}).ProtoReflect()
 	if request.Descriptor().Fields().Len() != 2 || piece.Descriptor().Fields().Len() != 3 {
 		t.Error("copy the new field in split")
 	}

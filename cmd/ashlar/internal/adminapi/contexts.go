@@ -197,7 +197,8 @@ func (f *ContextFile) Learn(name string, listed []string, authority *[sha256.Siz
 	if len(listed) > 0 {
 		own := slices.DeleteFunc(slices.Clone(c.Metaservers), func(a string) bool { return slices.Contains(c.Listed, a) || slices.Contains(listed, a) })
 		all := slices.Concat(own, listed)
-		c.Metaservers, c.Listed = all[:min(len(all), metaserversMax)], listed
+		c.Metaservers = all[:min(len(all), metaserversMax)]
+		c.Listed = listed
 	}
 	f.Contexts[name] = c
 }

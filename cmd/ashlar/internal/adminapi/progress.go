@@ -34,12 +34,14 @@ func NewProgress(t *metav1.Task, now time.Time) Progress {
 		p.setTransfer(t.GetTransfer())
 		return p
 	}
-	done, total := min(t.GetDone(), t.GetTotal()), t.GetTotal()
+	done := min(t.GetDone(), t.GetTotal())
+	total := t.GetTotal()
 	if total == 0 {
 		return p
 	}
 	copysets := t.GetKind() == "drain" || t.GetKind() == "salvage"
-	p.Amount, p.Percent = format.Size(done)+" of "+format.Size(total), int(float64(done)*100/float64(total))
+	p.Amount = format.Size(done) + " of " + format.Size(total)
+	p.Percent = int(float64(done) * 100 / float64(total))
 	if copysets {
 		p.Amount = fmt.Sprintf("%d of %d copysets", done, total)
 	}
@@ -56,7 +58,8 @@ func NewProgress(t *metav1.Task, now time.Time) Progress {
 // setTransfer formats the progress of a task that copies many replicas.
 func (p *Progress) setTransfer(x *metav1.Transfer) {
 	if done, total := x.GetDoneBytes(), x.GetTotalBytes(); total > 0 {
-		p.Amount, p.Percent = format.Size(done)+" of "+format.Size(total), int(float64(done)*100/float64(total))
+		p.Amount = format.Size(done) + " of " + format.Size(total)
+		p.Percent = int(float64(done) * 100 / float64(total))
 	} else if n := x.GetReplicasLeft(); n > 0 {
 		p.Amount = fmt.Sprintf("replicas left: %d", n)
 	}

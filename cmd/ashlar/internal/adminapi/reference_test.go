@@ -107,7 +107,8 @@ func (p *apiPage) addService(d protoreflect.ServiceDescriptor) {
 			p.t.Errorf("%s has no comment in %s: add one, then run make reference", m.FullName(), d.ParentFile().Path())
 		}
 		if _, err := methodOf(c.Route); err != nil {
-			c.Route, c.Comment = fmt.Sprintf("%s.%s", d.Name(), m.Name()), strings.ReplaceAll(c.Comment, "\n\n", " ")
+			c.Route = fmt.Sprintf("%s.%s", d.Name(), m.Name())
+			c.Comment = strings.ReplaceAll(c.Comment, "\n\n", " ")
 			p.Others = append(p.Others, c)
 			continue
 		}
@@ -258,7 +259,8 @@ func protoComments(scope protoreflect.FullName, source string) map[protoreflect.
 			name := scopes[len(scopes)-1] // a oneof is not a scope of names
 			if m := protoName.FindStringSubmatch(statement); m != nil {
 				name = name.Append(protoreflect.Name(m[1] + m[2]))
-				comments[name], pending = strings.TrimSpace(strings.ReplaceAll(pending, " \n\n ", "\n\n")), ""
+				comments[name] = strings.TrimSpace(strings.ReplaceAll(pending, " \n\n ", "\n\n"))
+				pending = ""
 			}
 			switch statement[len(statement)-1] {
 			case '{':

@@ -41,8 +41,10 @@ func CheckNewRepository(ctx context.Context, admin metav1.AdminClient, q *metav1
 			return fmt.Errorf("%s has already been added, as repository %s", other.GetUrl(), other.GetName())
 		}
 	}
-	probe, key := proto.CloneOf(q), repository.NewKey()
-	probe.Existing, probe.Access.Key = true, key[:]
+	probe := proto.CloneOf(q)
+	key := repository.NewKey()
+	probe.Existing = true
+	probe.Access.Key = key[:]
 	switch _, err = admin.AddRepository(ctx, probe); status.Code(err) {
 	case codes.NotFound:
 		return nil

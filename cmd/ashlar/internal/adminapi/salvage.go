@@ -69,7 +69,8 @@ func SalvageRows(p *metav1.SalvagePlan) (rows []*SalvageRow) {
 		var others []uint64
 		from := "not chosen yet"
 		if all := c.GetSurvivors(); len(all) > 0 {
-			best, from = all[0], fmt.Sprint("chunkserver ", all[0].GetChunkserver())
+			best = all[0]
+			from = fmt.Sprint("chunkserver ", all[0].GetChunkserver())
 			for _, s := range all[1:] {
 				others = append(others, s.GetChunkserver())
 			}
@@ -87,7 +88,8 @@ func SalvageRows(p *metav1.SalvagePlan) (rows []*SalvageRow) {
 		if best.GetLeaderlessMs() > r.oldest.GetLeaderlessMs() {
 			r.oldest = best
 		}
-		r.Contact, r.Waits = lastContact(r.oldest), cmp.Or(r.Waits, c.GetWaits())
+		r.Contact = lastContact(r.oldest)
+		r.Waits = cmp.Or(r.Waits, c.GetWaits())
 	}
 	return rows
 }

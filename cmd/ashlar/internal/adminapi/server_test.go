@@ -55,7 +55,8 @@ func (m *metaserver) handler() http.Handler {
 // expect sends a call, and checks the status and a text of the response. headers come in pairs.
 func expect(t *testing.T, h http.Handler, method, form string, body io.Reader, code int, text string, headers ...string) {
 	t.Helper()
-	r, w := httptest.NewRequestWithContext(t.Context(), http.MethodPost, method, body), httptest.NewRecorder()
+	r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, method, body)
+	w := httptest.NewRecorder()
 	r.Header.Set("Content-Type", form)
 	for i := 0; i < len(headers); i += 2 {
 		r.Header.Set(headers[i], headers[i+1])

@@ -38,7 +38,8 @@ func NewLimitFields(l *metav1.VolumeLimit) LimitFields {
 			f.Bandwidth = strconv.FormatUint(n, 10)
 		}
 	}
-	f.Burst, f.Weight = strconv.FormatFloat(float64(l.GetBurstMs())/1000, 'f', -1, 64)+"s", fmt.Sprint(l.GetWeight())
+	f.Burst = strconv.FormatFloat(float64(l.GetBurstMs())/1000, 'f', -1, 64) + "s"
+	f.Weight = fmt.Sprint(l.GetWeight())
 	return f
 }
 

@@ -47,7 +47,8 @@ func selectBackup(b *metav1.BackupSelector, arg string) (err error) {
 }
 
 func backupCreate() *cobra.Command {
-	q, wait := &metav1.CreateBackupRequest{}, false
+	q := &metav1.CreateBackupRequest{}
+	wait := false
 	c := newCommand("create VOLUME[,VOLUME...]", "Back up one or more volumes", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) (err error) {
 			volumes, snapshot, named := strings.Cut(args[0], "@")
@@ -78,7 +79,8 @@ each backup can be restored and deleted on its own.`
 }
 
 func backupVerify() *cobra.Command {
-	q, wait := &metav1.VerifyBackupRequest{Backup: &metav1.BackupSelector{}}, false
+	q := &metav1.VerifyBackupRequest{Backup: &metav1.BackupSelector{}}
+	wait := false
 	c := newCommand("verify BACKUP", "Check that a backup is complete and undamaged", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			if err := selectBackup(q.GetBackup(), args[0]); err != nil {
@@ -106,7 +108,9 @@ has the result, and with --wait damage gives a non-zero exit status.`
 }
 
 func backupRestore() *cobra.Command {
-	q, to, wait := &metav1.RestoreBackupRequest{Backup: &metav1.BackupSelector{}}, "", false
+	q := &metav1.RestoreBackupRequest{Backup: &metav1.BackupSelector{}}
+	to := ""
+	wait := false
 	c := newCommand("restore BACKUP", "Restore a backup to new volumes", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) (err error) {
 			if err := selectBackup(q.GetBackup(), args[0]); err != nil {
@@ -145,7 +149,9 @@ restore has finished.`
 }
 
 func backupDelete() *cobra.Command {
-	b, yes, wait := &metav1.BackupSelector{}, false, false
+	b := &metav1.BackupSelector{}
+	yes := false
+	wait := false
 	var c *cobra.Command
 	c = newCommand("delete BACKUP", "Permanently delete a backup", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {

@@ -53,7 +53,9 @@ type extractor struct {
 }
 
 func backupExtract() *cobra.Command {
-	x, a, cluster := &extractor{}, &accessFlags{}, ""
+	x := &extractor{}
+	a := &accessFlags{}
+	cluster := ""
 	c := newLocalCommand("extract BACKUP FILE", "Copy a backup to a raw image, without a cluster", cobra.ExactArgs(2),
 		func(ctx context.Context, s *session, args []string) error {
 			if a.url == "" {
@@ -73,7 +75,8 @@ func backupExtract() *cobra.Command {
 			if len(all) > 1 {
 				return fmt.Errorf("backup %s has %d volumes: extract each of them, starting with %s@%s", all[0].ID, len(all), all[0].Volume, all[0].ID)
 			}
-			x.s, x.backup = s, all[0]
+			x.s = s
+			x.backup = all[0]
 			return x.run(ctx, args[1])
 		})
 	c.Long = extractHelp + credentialsHelp

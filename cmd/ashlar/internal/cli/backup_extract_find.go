@@ -145,7 +145,8 @@ func (q repositoryQuery) notFound(ctx context.Context, r *repository.Repository,
 
 // listWithoutCluster adds --repository-url to backup list.
 func listWithoutCluster(c *cobra.Command) *cobra.Command {
-	deleted, inCluster := false, c.RunE
+	deleted := false
+	inCluster := c.RunE
 	c.Flags().BoolVar(&deleted, "deleted", false, "with --repository-url, list the deleted backups whose manifests remain")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if deleted {
@@ -227,7 +228,8 @@ func verifyWithoutCluster(c *cobra.Command) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out, damage = append(out, directVerifyOut{backup.ID, backup.Volume, backup.Cluster, data, found}), append(damage, found...)
+			out = append(out, directVerifyOut{backup.ID, backup.Volume, backup.Cluster, data, found})
+			damage = append(damage, found...)
 		}
 		err = s.Print(out, func(w io.Writer) {
 			writeRow(w, "ID", "VOLUME", "DATA READ", "DAMAGED")
@@ -251,7 +253,8 @@ func verifyWithoutCluster(c *cobra.Command) *cobra.Command {
 
 // verifyDirectly returns the damage of a backup, with one entry for each damaged slice.
 func verifyDirectly(ctx context.Context, s *session, r *repository.Repository, b repository.Backup, data bool) ([]string, error) {
-	spec, damage := repository.VerifySpec{Backup: b.Ref, Data: data}, []string{}
+	spec := repository.VerifySpec{Backup: b.Ref, Data: data}
+	damage := []string{}
 	var p repository.Progress
 	err := showProgress(ctx, s, &p, b.DataBytes, func(ctx context.Context) error {
 		plan, err := r.PlanVerify(ctx, spec)
@@ -269,7 +272,9 @@ func verifyDirectly(ctx context.Context, s *session, r *repository.Repository, b
 
 // showProgress runs f, and prints its progress meanwhile.
 func showProgress(ctx context.Context, s *session, p *repository.Progress, total int64, f func(context.Context) error) error {
-	done, began, ticker := make(chan error, 1), time.Now(), time.NewTicker(progressEvery)
+	done := make(chan error, 1)
+	began := time.Now()
+	ticker := time.NewTicker(progressEvery)
 	defer ticker.Stop()
 	go func() { done <- f(ctx) }()
 	for {

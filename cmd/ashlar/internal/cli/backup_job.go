@@ -94,14 +94,18 @@ func (s *session) followJob(ctx context.Context, j *metav1.Job, wait bool) (err 
 // pollJob returns a job after it has ended. It tolerates an unreachable cluster for the session's timeout.
 func (s *session) pollJob(ctx context.Context, j *metav1.Job) (*metav1.Job, error) {
 	var meter rateMeter
-	id, reached, reported, trouble := j.GetId(), time.Now(), time.Now(), ""
+	id := j.GetId()
+	reached := time.Now()
+	reported := time.Now()
+	trouble := ""
 	poll := time.NewTicker(jobPoll)
 	defer poll.Stop()
 	for !adminapi.JobEnded(j) {
 		rate := meter.add(time.Now(), j.GetDone())
 		if j.GetError() != trouble && j.GetError() != "" || time.Since(reported) >= progressEvery-2*jobPoll {
 			s.Err.Note("%s", jobStatus(j, rate))
-			reported, trouble = time.Now(), j.GetError()
+			reported = time.Now()
+			trouble = j.GetError()
 		}
 		select {
 		case <-ctx.Done():
@@ -110,7 +114,8 @@ func (s *session) pollJob(ctx context.Context, j *metav1.Job) (*metav1.Job, erro
 		next, err := callWithTimeout(ctx, s, s.Admin.ShowJob, &metav1.ShowJobRequest{Id: id})
 		switch code := status.Code(err); {
 		case err == nil:
-			j, reached = next, time.Now()
+			j = next
+			reached = time.Now()
 		case ctx.Err() != nil:
 			return nil, &callError{fmt.Sprintf("interrupted, but job %d continues.\nTo follow it: ashlar backup wait %[1]d\nTo stop it: ashlar backup cancel %[1]d", id), err}
 		case code != codes.Unavailable && code != codes.DeadlineExceeded:

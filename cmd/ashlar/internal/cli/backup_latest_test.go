@@ -21,7 +21,8 @@ func (emptySnapshot) Changes(context.Context, volumeio.Snapshot, int64, int64, f
 }
 
 func TestExtractLatestHasNewestData(t *testing.T) {
-	s, ctx := newSample(t), t.Context()
+	s := newSample(t)
+	ctx := t.Context()
 	b, err := bucket.Open(bucket.Config{URL: s.path("repository")})
 	s.check(err)
 	key, err := repository.ReadKeyFile(s.path("key"))

@@ -26,7 +26,8 @@ type metadataOut struct {
 }
 
 func backupExtractMetadata() *cobra.Command {
-	a, cluster := &accessFlags{}, ""
+	a := &accessFlags{}
+	cluster := ""
 	c := newLocalCommand("extract-metadata FILE", "Copy the newest metadata backup from a repository, without a cluster", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			if a.url == "" {

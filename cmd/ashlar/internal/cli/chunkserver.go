@@ -378,7 +378,8 @@ func (s *session) awaitDrain(ctx context.Context, c *metav1.Chunkserver) (*metav
 	still := 0
 	for last := ""; !drained(c); still++ {
 		if text := drainText(c); text != last {
-			last, still = text, 0
+			last = text
+			still = 0
 			_, _ = fmt.Fprintln(s.Err, text)
 		}
 		if still == drainStallPolls && c.GetCopysets() > 0 {

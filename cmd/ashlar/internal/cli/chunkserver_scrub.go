@@ -344,7 +344,8 @@ func (s *session) awaitScrub(ctx context.Context, o *scrubOut, address string) (
 		var text string
 		switch code := status.Code(err); {
 		case err == nil:
-			o, text = now, fmt.Sprintf("chunkserver %d: %s, %s", now.Chunkserver, now.text(), now.damage())
+			o = now
+			text = fmt.Sprintf("chunkserver %d: %s, %s", now.Chunkserver, now.text(), now.damage())
 			idle++
 			if o.Running || again {
 				idle = 0

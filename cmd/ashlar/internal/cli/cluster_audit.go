@@ -25,7 +25,8 @@ type auditEntryOut struct {
 }
 
 func clusterAudit() *cobra.Command {
-	q, since := &metav1.ListAuditRequest{}, ""
+	q := &metav1.ListAuditRequest{}
+	since := ""
 	c := newCommand("audit", "Show the latest entries of the audit log, newest last", cobra.NoArgs,
 		func(ctx context.Context, s *session, _ []string) error {
 			if since != "" {

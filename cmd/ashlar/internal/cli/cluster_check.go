@@ -142,13 +142,16 @@ func (o *statusOut) addDamage(scrubs map[uint64]*scrubOut) {
 
 // printCheck prints the status for a monitoring system: a summary in the first line, then the problems.
 func (o *statusOut) printCheck(s *session) error {
-	word, exit := "OK", 0
+	word := "OK"
+	exit := 0
 	switch {
 	case o.CopysetsWithoutQuorum > 0 && len(o.Alarms) == 0, // a metaserver of the first release reports no alarms
 		slices.ContainsFunc(o.Alarms, func(a alarmOut) bool { return a.Severity == string(alarm.Critical) }):
-		word, exit = "CRITICAL", checkCritical
+		word = "CRITICAL"
+		exit = checkCritical
 	case !o.Healthy:
-		word, exit = "WARNING", checkWarning
+		word = "WARNING"
+		exit = checkWarning
 	}
 	var ids []string
 	for _, a := range o.Alarms {
@@ -182,9 +185,11 @@ func CheckFailure(c *cobra.Command, args []string, err error) error {
 	if err == nil || errors.As(err, new(*ExitError)) || !group && c.CommandPath() != "ashlar cluster status" || !hasCheck(args) {
 		return err
 	}
-	word, exit := "UNKNOWN", checkUnknown
+	word := "UNKNOWN"
+	exit := checkUnknown
 	if code := status.Code(err); code == codes.DeadlineExceeded || code == codes.Unavailable {
-		word, exit = "CRITICAL", checkCritical
+		word = "CRITICAL"
+		exit = checkCritical
 	}
 	if output := c.Flag("output"); output == nil || output.Value.String() != "json" {
 		reason, _, _ := strings.Cut(err.Error(), "\n")

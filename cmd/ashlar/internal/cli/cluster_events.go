@@ -101,7 +101,8 @@ type eventPage struct {
 
 // readEvents returns the newest events that match. A limit of 0 means all.
 func readEvents(ctx context.Context, s *session, filter *metav1.ListEventsRequest) (eventPage, error) {
-	q, out := proto.CloneOf(filter), eventPage{events: []eventOut{}}
+	q := proto.CloneOf(filter)
+	out := eventPage{events: []eventOut{}}
 	for q.Limit = cmp.Or(q.GetLimit(), math.MaxUint32); q.GetLimit() > 0; {
 		call, cancel := context.WithTimeout(ctx, s.Timeout)
 		r, err := s.Admin.ListEvents(call, q)
@@ -116,7 +117,8 @@ func readEvents(ctx context.Context, s *session, filter *metav1.ListEventsReques
 			})
 			q.Limit--
 		}
-		out.last, out.next = cmp.Or(out.last, r.GetLast()), r.GetNext()
+		out.last = cmp.Or(out.last, r.GetLast())
+		out.next = r.GetNext()
 		q.Before = out.next
 		if out.next == 0 {
 			break

@@ -191,7 +191,8 @@ func readCertificates(flag, name string) (string, error) {
 	count := 0
 	for block, rest := pem.Decode([]byte(strings.Join(lines, "\n"))); block != nil; block, rest = pem.Decode(rest) {
 		if _, err := x509.ParseCertificate(block.Bytes); err == nil && block.Type == "CERTIFICATE" {
-			out, count = append(out, pem.EncodeToMemory(block)...), count+1
+			out = append(out, pem.EncodeToMemory(block)...)
+			count++
 		}
 	}
 	switch {

@@ -83,14 +83,17 @@ func (o *recoveryOut) table(w io.Writer) {
 	for _, s := range o.Steps {
 		action, detail := s.Action, s.Detail
 		if s.Kind == "volume" && action == "create" {
-			action, detail = "restore", fmt.Sprintf("%s from backup %s, taken %s", format.Size(s.SizeBytes), s.Backup, localMinute(s.TakenUnixMs))
+			action = "restore"
+			detail = fmt.Sprintf("%s from backup %s, taken %s", format.Size(s.SizeBytes), s.Backup, localMinute(s.TakenUnixMs))
 		}
 		writeRow(w, s.Kind, s.Subject, action, format.OrDash(detail))
 	}
 }
 
 func clusterRecover() *cobra.Command {
-	q, apply, wait := &metav1.RecoverClusterRequest{}, false, false
+	q := &metav1.RecoverClusterRequest{}
+	apply := false
+	wait := false
 	c := newCommand("recover", "Recreate a lost cluster from its backups", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		switch {
 		case wait && !apply:

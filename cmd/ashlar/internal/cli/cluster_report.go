@@ -61,7 +61,8 @@ to stdout.`
 func (s *session) saveReport(ctx context.Context, name string, force bool) error {
 	o := report.Options{Admin: s.Admin, Trust: s.Trust, Progress: func(p report.Progress) { s.Err.Note("collected %s (%d of %d)", p.Step, p.Done, p.Total) }}
 	if cfg, err := machine.LoadInUse(machine.DefaultFile); err == nil {
-		o.LocalName, o.Local = cfg.Name, func(daemon string) (*metav1.DaemonFiles, error) { return machine.Files(cfg, daemon) }
+		o.LocalName = cfg.Name
+		o.Local = func(daemon string) (*metav1.DaemonFiles, error) { return machine.Files(cfg, daemon) }
 	}
 	o.NoCredentials = s.NoCredentials
 	if o.NoCredentials != nil && os.Geteuid() != 0 {

@@ -95,7 +95,9 @@ func (s *session) offerBackup(ctx context.Context, f *os.File, older bool) (*met
 	if s.Console {
 		return nil, adminapi.ErrStream
 	}
-	addr, stored, begun := s.Meta[0], s.Stored, time.Now()
+	addr := s.Meta[0]
+	stored := s.Stored
+	begun := time.Now()
 	var refusal *callError // the last one before the timeout
 	for i := 1; ; i++ {
 		last, err := s.restoreAt(ctx, addr, stored, f, older)
@@ -114,7 +116,8 @@ func (s *session) offerBackup(ctx context.Context, f *os.File, older bool) (*met
 		}
 		stored = false
 		if active == "" || active == addr {
-			active, stored = s.Meta[i%len(s.Meta)], s.Stored
+			active = s.Meta[i%len(s.Meta)]
+			stored = s.Stored
 		}
 		addr = active
 		select {
@@ -255,12 +258,14 @@ func (s *session) awaitReconciled(ctx context.Context) (todo []string) {
 		if listErr != nil || statusErr != nil {
 			return []string{"The volumes are still being compared with their copysets: see ashlar cluster status."}
 		}
-		total, stuck := len(volumes.GetVolumes()), false
+		total := len(volumes.GetVolumes())
+		stuck := false
 		left := len(slices.DeleteFunc(volumes.GetVolumes(), func(v *metav1.Volume) bool { return !v.GetReconciling() }))
 		todo = nil
 		for _, a := range status.GetAlarms() {
 			if slices.Contains(restoreAlarms, a.GetId()) {
-				todo, stuck = append(todo, a.GetText()+" "+a.GetRemedy()), stuck || a.GetId() == alarm.VolumeUnreconciled.ID
+				todo = append(todo, a.GetText()+" "+a.GetRemedy())
+				stuck = stuck || a.GetId() == alarm.VolumeUnreconciled.ID
 			}
 		}
 		if left == 0 || stuck {

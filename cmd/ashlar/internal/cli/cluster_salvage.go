@@ -278,7 +278,8 @@ func (s *session) applySalvage(ctx context.Context, plan *metav1.SalvagePlan) er
 		return err
 	}
 	o := newSalvageOut(plan)
-	o.Applied, o.Next = true, nextAfterSalvage(plan)
+	o.Next = nextAfterSalvage(plan)
+	o.Applied = true
 	return s.Print(o, func(w io.Writer) { writeList(w, "The salvage is complete. Next:", o.Next) })
 }
 
@@ -287,7 +288,9 @@ const salvageStuckMax = 20 * time.Second
 
 // awaitSalvage waits until no salvage is running, and prints its progress on stderr.
 func (s *session) awaitSalvage(ctx context.Context) error {
-	last, progressed, working := "", time.Now(), time.Now()
+	last := ""
+	progressed := time.Now()
+	working := time.Now()
 	return pollUntil(ctx, func() (bool, error) {
 		ask, cancel := context.WithTimeout(ctx, s.Timeout)
 		defer cancel()
@@ -301,7 +304,9 @@ func (s *session) awaitSalvage(ctx context.Context) error {
 		}
 		t := r.GetTasks()[at]
 		if text := fmt.Sprintf("%d of %d copysets are salvaged", t.GetDone(), t.GetTotal()); text != last {
-			last, progressed, working = text, time.Now(), time.Now()
+			last = text
+			progressed = time.Now()
+			working = time.Now()
 			s.Err.Note("%s", text)
 		}
 		switch {

@@ -170,7 +170,9 @@ func (s *session) confirmShutdown(ctx context.Context, plan *metav1.ShutdownClus
 func (s *session) followShutdown(ctx context.Context, last *metav1.Shutdown) (*metav1.Shutdown, error) {
 	progress := progressNotes{s: s}
 	for stopping(last) {
-		pending, byHand, timeout := last.GetPending(), last.GetByHand(), s.Timeout
+		pending := last.GetPending()
+		byHand := last.GetByHand()
+		timeout := s.Timeout
 		text := "Stopping the " + last.GetPhase()
 		switch {
 		case last.GetPhase() == lastPhase && len(byHand) > 0 && len(byHand) == len(pending):

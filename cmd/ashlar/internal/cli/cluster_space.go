@@ -137,7 +137,8 @@ func writeSpaceItem(w io.Writer, item *metav1.SpaceItem) {
 	if item.GetNote() != "" {
 		lines = append(lines, "("+item.GetNote()+")")
 	}
-	commands, frees := item.GetCommands(), "-"
+	commands := item.GetCommands()
+	frees := "-"
 	lines = append(lines, commands[:min(len(commands), commandsShown)]...)
 	if len(commands) > commandsShown {
 		lines = append(lines, fmt.Sprintf("(and %d more, which -o json lists)", len(commands)-commandsShown))
@@ -145,9 +146,12 @@ func writeSpaceItem(w io.Writer, item *metav1.SpaceItem) {
 	if item.GetFrees() > 0 {
 		frees = format.Size(item.GetFrees())
 	}
-	name, size := "  "+item.GetName(), format.Size(item.GetBytes())
+	name := "  " + item.GetName()
+	size := format.Size(item.GetBytes())
 	for _, line := range lines {
 		writeRow(w, name, size, frees, line)
-		name, size, frees = "", "", ""
+		name = ""
+		size = ""
+		frees = ""
 	}
 }

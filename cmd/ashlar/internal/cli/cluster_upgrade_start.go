@@ -238,7 +238,8 @@ func (s *session) followUpgrade(ctx context.Context, p *metav1.UpgradeProgress, 
 func (s *session) awaitUpgrade(ctx context.Context, p *metav1.UpgradeProgress) (*metav1.UpgradeStatusReply, error) {
 	tick := time.NewTicker(upgradePollEvery)
 	defer tick.Stop()
-	last, done := "", map[string]bool{}
+	last := ""
+	done := map[string]bool{}
 	for _, m := range p.GetMachines() {
 		done[m.GetName()] = m.GetState() == "done"
 	}
@@ -246,7 +247,8 @@ func (s *session) awaitUpgrade(ctx context.Context, p *metav1.UpgradeProgress) (
 		ask, cancel := context.WithTimeout(ctx, callTimeout)
 		r, err := s.Admin.UpgradeStatus(ask, &metav1.UpgradeStatusRequest{})
 		cancel()
-		now, code := r.GetProgress(), status.Code(err)
+		now := r.GetProgress()
+		code := status.Code(err)
 		switch {
 		case ctx.Err() != nil:
 			return nil, fmt.Errorf("the upgrade continues in the background: see ashlar cluster upgrade status, or pause it with "+

@@ -103,7 +103,8 @@ func (w *caller) asUser(c *cobra.Command) error {
 	if w.token, err = file.Get(w.context); err != nil {
 		return err
 	}
-	w.id, w.listed = trust.User(w.token), file.Contexts[w.context].Listed
+	w.id = trust.User(w.token)
+	w.listed = file.Contexts[w.context].Listed
 	if !given {
 		w.meta = strings.Join(w.token.Metaservers, ",")
 		w.ifMoved = "run the command once with --context " + w.context + " --meta HOST:PORT"

@@ -38,7 +38,10 @@ func (w *caller) asMachine(dir string, chosen, given bool) error {
 		}
 	}
 	if len(trust.MetaserverAddresses(id.Addresses())) > 0 {
-		w.meta, w.id, w.stored, w.ifMoved = "", id, true, "name one with --meta HOST:PORT"
+		w.meta = ""
+		w.id = id
+		w.stored = true
+		w.ifMoved = "name one with --meta HOST:PORT"
 		if _, err := os.Stat(machine.DefaultFile); err == nil {
 			w.ifMoved = "tell this machine: ashlar setup --meta HOST:PORT"
 		}

@@ -41,7 +41,8 @@ func (w *caller) followContext(ctx context.Context, client *metaclient.Client) (
 // saveContext stores the cluster's metaservers in the context, and its new certificate authority after a rotation, which
 // invalidates the old one. A context that cannot be written still works with its old addresses, so that is no error.
 func (w *caller) saveContext(client *metaclient.Client) error {
-	listed, met := client.Listed(), w.id.Met()
+	listed := client.Listed()
+	met := w.id.Met()
 	rotated := met != nil && *met != w.token.Authority
 	if !rotated && (len(listed) == 0 || slices.Equal(listed, w.listed)) {
 		return nil

@@ -253,7 +253,8 @@ func extendTimeoutForWait(c *cobra.Command, wait *bool, timeout time.Duration) {
 
 // awaitReplacement waits for a replacement to finish and prints its progress on stderr.
 func (s *session) awaitReplacement(ctx context.Context, c *metav1.Copyset) (*metav1.Copyset, error) {
-	peer, last := c.GetOperation().GetNewPeer(), ""
+	peer := c.GetOperation().GetNewPeer()
+	last := ""
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
 	for {

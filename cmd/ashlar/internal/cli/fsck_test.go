@@ -39,7 +39,9 @@ func fsck(t *testing.T, args ...string) (out string, status int) {
 func TestFsckStatus(t *testing.T) {
 	dir := t.TempDir()
 	cfg := chunkserver.Default()
-	cfg.Dir, cfg.Listen, cfg.Reserve = dir, "127.0.0.1:0", 0
+	cfg.Dir = dir
+	cfg.Listen = "127.0.0.1:0"
+	cfg.Reserve = 0
 	static := &chunkserver.Static{
 		Cluster: [16]byte{1}, ID: 1, Addresses: map[layout.ChunkserverID]string{},
 		Copysets: map[layout.CopysetID]map[layout.PeerID]layout.ChunkserverID{4: {11: 1}},

@@ -122,7 +122,8 @@ func checkAttach(o *hostcmd.AttachOptions, mount host.Mount) (err error) {
 	if mount.Dir, err = filepath.Abs(mount.Dir); err != nil {
 		return err
 	}
-	mount.Format, o.Mount = mount.Type != "", &mount
+	o.Mount = &mount
+	mount.Format = mount.Type != ""
 	return mount.Validate(o.Shared)
 }
 
@@ -140,7 +141,8 @@ func explainAttach(err error, volume string) error {
 
 // startService makes sure that the attachments are repaired from now on, or says what is missing.
 func (f *hostFlags) startService(ctx context.Context, s *session, a *host.Attachment) {
-	started, watch := false, "ashlar host repair --watch"
+	started := false
+	watch := "ashlar host repair --watch"
 	if f.stateDir == hostcmd.DefaultStateDir {
 		var err error
 		if started, err = systemd.StartHostUnit(ctx); err != nil {
@@ -320,7 +322,8 @@ func (s *session) printRepairs(reports []host.Report) error {
 	for _, r := range reports {
 		o := repairedOut{Volume: r.Name, NAA: r.NAA, Actions: orEmpty(r.Actions)}
 		if r.Err != nil {
-			o.Error, errs = r.Err.Error(), append(errs, r.Err)
+			o.Error = r.Err.Error()
+			errs = append(errs, r.Err)
 		}
 		out = append(out, o)
 	}

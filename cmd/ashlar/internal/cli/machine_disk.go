@@ -28,13 +28,15 @@ import (
 const listClusterTimeout = 3 * time.Second
 
 func machineDiskCommand() *cobra.Command {
-	add, remove := machineDiskAdd(), machineDiskRemove()
+	add := machineDiskAdd()
+	remove := machineDiskRemove()
 	c := newGroup("disk", "Manage the disks of this machine", machineDiskList(), add, remove)
 	for _, leaf := range c.Commands() {
 		markLongRunning(leaf)
 		leaf.Annotations[credentialsOptional] = "yes" // root is an administrator only on a machine with a metaserver
 	}
-	add.ValidArgsFunction, remove.ValidArgsFunction = nil, completeDiskDirs
+	add.ValidArgsFunction = nil
+	remove.ValidArgsFunction = completeDiskDirs
 	return c
 }
 
@@ -126,7 +128,8 @@ func isDown(c *metav1.Chunkserver) bool {
 // chunkserverOfDisk returns the chunkserver of a disk, or nil if it has none. id is the one stored on the disk, or 0 if
 // the disk does not tell. A chunkserver whose disk has moved to another machine no longer belongs to this entry.
 func chunkserverOfDisk(r *metav1.ClusterStatusReply, cfg *machine.Config, d machine.Disk, id uint64) *metav1.Chunkserver {
-	dir, ports := blockdev.Location{Dir: d.Dir}.Clean().Dir, diskPorts(cfg, d)
+	dir := blockdev.Location{Dir: d.Dir}.Clean().Dir
+	ports := diskPorts(cfg, d)
 	for _, c := range slices.Backward(r.GetChunkservers()) { // the newest first
 		// A chunkserver that is down may have the machine's former address. One without a certificate has the host name.
 		address := len(ports) > 0 && c.GetAddress() == ports[0].Address || d.Overrides["advertise"] == c.GetAddress()
@@ -177,16 +180,20 @@ func newLocalDiskOut(cfg *machine.Config, d machine.Disk, disk setup.DiskState, 
 	case disk.Missing:
 		o.State, o.Error = "missing", "the disk is not mounted"
 	case c.GetDiskError() != "" && !isDown(c):
-		o.State, o.Error = "failed", c.GetDiskError()
+		o.State = "failed"
+		o.Error = c.GetDiskError()
 	case disk.Err != nil && !errors.Is(disk.Err, fs.ErrPermission):
-		o.State, o.Error = "failed", disk.Err.Error()
+		o.Error = disk.Err.Error()
+		o.State = "failed"
 	case service == nil:
 		o.State = "unknown"
 	case !service.Running || service.Removed:
-		o.State, o.Error = "stopped", service.Ready().Error()
+		o.Error = service.Ready().Error()
+		o.State = "stopped"
 	case service.Daemon(d.Name()).GetState() != machine.Running:
 		daemon := service.Daemon(d.Name())
-		o.State, o.Error = cmp.Or(daemon.GetState(), machine.Starting), daemon.GetError()
+		o.State = cmp.Or(daemon.GetState(), machine.Starting)
+		o.Error = daemon.GetError()
 	case c.GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DRAINING:
 		o.State = "draining"
 	}
@@ -196,7 +203,9 @@ func newLocalDiskOut(cfg *machine.Config, d machine.Disk, disk setup.DiskState, 
 func localDiskTable(w io.Writer, disks []localDiskOut) {
 	writeRow(w, "CHUNKSERVER", "STATE", "POOL", "DIRECTORY", "DEVICE", "MODEL", "SERIAL", "USED", "SIZE")
 	for _, d := range disks {
-		id, used, size := "-", "-", "-"
+		id := "-"
+		used := "-"
+		size := "-"
 		if d.Chunkserver != 0 {
 			id = fmt.Sprint(d.Chunkserver)
 		}
@@ -269,7 +278,8 @@ func machineDiskList() *cobra.Command {
 			}
 			for _, d := range cfg.Disks {
 				disk := setup.InspectDisk(d.Dir)
-				o.Disks, used = append(o.Disks, newLocalDiskOut(cfg, d, disk, service, cluster)), append(used, disk.Location.Device)
+				o.Disks = append(o.Disks, newLocalDiskOut(cfg, d, disk, service, cluster))
+				used = append(used, disk.Location.Device)
 			}
 		} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err

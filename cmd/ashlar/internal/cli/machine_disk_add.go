@@ -96,7 +96,8 @@ func (a *diskAddition) check(ctx context.Context, request setup.DiskRequest) (er
 	if a.cluster, err = a.ownStatus(ctx, a.cfg, min(a.Timeout, callTimeout)); err != nil && !lacksRights(err) {
 		return err
 	}
-	request.Existing, request.Systemd = a.cfg.Disks, a.service.Systemd
+	request.Existing = a.cfg.Disks
+	request.Systemd = a.service.Systemd
 	request.Cluster = ownClusterID(a.cfg)
 	if request.Cluster == nil {
 		request.Cluster, _ = hex.DecodeString(a.cluster.GetClusterId()) // empty if unknown

@@ -241,7 +241,8 @@ type progressNote struct {
 
 func (p *progressNote) show(text string) {
 	if text != p.last && time.Since(p.at) >= progressEvery {
-		p.last, p.at = text, time.Now()
+		p.last = text
+		p.at = time.Now()
 		p.out.Note("%s", text)
 	}
 }

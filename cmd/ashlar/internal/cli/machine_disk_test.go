@@ -13,7 +13,10 @@ import (
 
 func machineWithDisk() (*machine.Config, machine.Disk) {
 	cfg := machine.Default()
-	cfg.Name, cfg.Zone, cfg.Address, cfg.Disks = "m1", "m1", "192.0.2.1", []machine.Disk{{Number: 1, Dir: "/srv/d1"}}
+	cfg.Name = "m1"
+	cfg.Zone = "m1"
+	cfg.Address = "192.0.2.1"
+	cfg.Disks = []machine.Disk{{Number: 1, Dir: "/srv/d1"}}
 	return cfg, cfg.Disks[0]
 }
 
@@ -26,7 +29,8 @@ func chunkserverAt(id uint64, address, name, dir string) *metav1.Chunkserver {
 // TestChunkserverOfDisk: "machine disk remove" drains the chunkserver that this function returns.
 func TestChunkserverOfDisk(t *testing.T) {
 	cfg, d := machineWithDisk()
-	here, moved := chunkserverAt(1, "192.0.2.1:7500", "m1", "/srv/d1"), chunkserverAt(1, "192.0.2.2:7500", "m2", "/srv/d1")
+	here := chunkserverAt(1, "192.0.2.1:7500", "m1", "/srv/d1")
+	moved := chunkserverAt(1, "192.0.2.2:7500", "m2", "/srv/d1")
 	successor := chunkserverAt(5, "192.0.2.1:7500", "m1", "/srv/d1")
 	for name, c := range map[string]struct {
 		cluster      []*metav1.Chunkserver

@@ -127,5 +127,6 @@ stdin.`
 // metaOfToken adjusts the help of --meta for a command whose token contains the addresses.
 func metaOfToken(c *cobra.Command) {
 	f := c.Flag("meta")
-	f.DefValue, f.Usage = "", "metaserver addresses as `HOST:PORT[,...]` (default: those in the token)"
+	f.DefValue = ""
+	f.Usage = "metaserver addresses as `HOST:PORT[,...]` (default: those in the token)"
 }

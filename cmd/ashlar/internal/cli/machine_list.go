@@ -159,7 +159,8 @@ func (m *machineStateOut) space() string {
 	var used, capacity uint64
 	for _, d := range m.Disks {
 		if d.State != "failed" && d.State != "replaced" {
-			used, capacity = used+d.UsedBytes, capacity+d.CapacityBytes
+			used += d.UsedBytes
+			capacity += d.CapacityBytes
 		}
 	}
 	if capacity == 0 {

@@ -131,7 +131,9 @@ type progressNotes struct {
 // note prints text if it belongs to a new step. Within a step, it prints changes at most every progressEvery.
 func (p *progressNotes) note(step, text string) {
 	if step != p.step || text != p.text && time.Since(p.at) >= progressEvery {
-		p.step, p.text, p.at = step, text, time.Now()
+		p.step = step
+		p.text = text
+		p.at = time.Now()
 		p.s.Err.Note("%s", text)
 	}
 }

@@ -55,9 +55,11 @@ role metaserver also runs a worker.`
 // in a log, so the token is not repeated there.
 func printJoinCommand(s *session, r *metav1.InviteReply, disks bool) error {
 	o := machineTokenOut{tokenOut{r.GetInvitation(), r.GetExpiresUnixMs()}, adminapi.JoinCommand(r.GetInvitation())}
-	line, advice := o.Command, "Run this command as root on the new machine."
+	line := o.Command
+	advice := "Run this command as root on the new machine."
 	if !isTerminal(s.Out) {
-		line, advice = o.Token, `As root on the new machine, run "`+adminapi.JoinCommand("TOKEN")+`".`
+		line = o.Token
+		advice = `As root on the new machine, run "` + adminapi.JoinCommand("TOKEN") + `".`
 	}
 	if disks {
 		advice += " It asks for the disks, unless you add --disk."

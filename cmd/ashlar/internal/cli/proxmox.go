@@ -85,7 +85,9 @@ func (p *proxmoxCall) connect(ctx context.Context, operation string) error {
 	if err := p.session.Connect(token.Metaservers, trust.User(token)); err != nil {
 		return err
 	}
-	p.Admin, p.Users, p.Warn = p.session.Admin, p.session.Trust, p.session.Err.Note
+	p.Admin = p.session.Admin
+	p.Users = p.session.Trust
+	p.Warn = p.session.Err.Note
 	portals := (&hostcmd.Host{Admin: p.Admin}).Portals
 	if p.Manager, err = host.New(host.Options{StateDir: p.stateDir(), Log: noteLog(p.session), Portals: portals}); err != nil {
 		return err

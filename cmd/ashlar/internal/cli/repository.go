@@ -72,7 +72,8 @@ failed.`
 }
 
 func repositoryUpdate() *cobra.Command {
-	a, readOnly := &accessFlags{}, false
+	a := &accessFlags{}
+	readOnly := false
 	c := newCommand("update REPOSITORY", "Change the credentials or the address of a repository", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) (err error) {
 			q := &metav1.UpdateRepositoryRequest{Name: args[0]}

@@ -106,7 +106,8 @@ func (a *accessFlags) access(ctx context.Context) (*metav1.RepositoryAccess, err
 		out.Endpoint = cmp.Or(out.GetEndpoint(), os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"))
 		out.Region = cmp.Or(out.GetRegion(), os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION"))
 		if a.credentialsFile == "" {
-			out.AccessKeyId, out.AccessKeySecret = os.Getenv("AWS_ACCESS_KEY_ID"), os.Getenv("AWS_SECRET_ACCESS_KEY")
+			out.AccessKeyId = os.Getenv("AWS_ACCESS_KEY_ID")
+			out.AccessKeySecret = os.Getenv("AWS_SECRET_ACCESS_KEY")
 			if out.GetAccessKeyId() == "" || out.GetAccessKeySecret() == "" {
 				return nil, errors.New("an S3 bucket needs credentials: specify --credentials-file FILE, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 			}
@@ -191,7 +192,8 @@ type directCommand func(ctx context.Context, s *session, c *cobra.Command, b buc
 
 // withoutCluster adds --repository-url and the access flags to c. With them, c runs f and does not connect to a cluster.
 func withoutCluster(c *cobra.Command, f directCommand) *cobra.Command {
-	a, inCluster := &accessFlags{}, c.RunE
+	a := &accessFlags{}
+	inCluster := c.RunE
 	a.add(c)
 	a.addURL(c)
 	c.RunE = func(c *cobra.Command, args []string) error {

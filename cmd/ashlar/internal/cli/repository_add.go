@@ -41,10 +41,13 @@ type addedRepositoryOut struct {
 }
 
 func repositoryAdd() *cobra.Command {
-	q, a := &metav1.AddRepositoryRequest{}, &accessFlags{}
+	q := &metav1.AddRepositoryRequest{}
+	a := &accessFlags{}
 	c := newCommand("add NAME LOCATION", "Add an S3 bucket or a directory as a repository for backups", cobra.ExactArgs(2),
 		func(ctx context.Context, s *session, args []string) (err error) {
-			q.Name, a.url, q.Existing = args[0], args[1], q.GetExisting() || q.GetReadOnly()
+			q.Name = args[0]
+			a.url = args[1]
+			q.Existing = q.GetExisting() || q.GetReadOnly()
 			if filepath.Base(q.GetName()) != q.GetName() {
 				return errors.New("NAME must not contain a slash, and comes first: ashlar repository add NAME LOCATION")
 			}
@@ -69,7 +72,8 @@ func repositoryAdd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out.repositoryOut, out.Created = newRepositoryOut(r), r.GetCreated() || out.KeyGenerated
+			out.repositoryOut = newRepositoryOut(r)
+			out.Created = r.GetCreated() || out.KeyGenerated
 			return s.printAddedRepository(out)
 		})
 	c.Long = repositoryAddHelp

@@ -84,9 +84,11 @@ func runCloneTest(ctx context.Context, admin metav1.AdminClient) (_ *selftest.Re
 		{"rollback", "tells the host, and brings the data back", "06/28/00, then the bytes of the snapshot", r.rollBack},
 		{"flatten", "keeps the data, also without the snapshot", "the same bytes, no base", r.flatten},
 	} {
-		x, began := selftest.Result{Area: c.area, Check: c.title, Verdict: selftest.Pass, Expected: c.want}, time.Now()
+		x := selftest.Result{Area: c.area, Check: c.title, Verdict: selftest.Pass, Expected: c.want}
+		began := time.Now()
 		if report.Failed > 0 {
-			x.Verdict, x.Found = selftest.Skip, "depends on the failed check"
+			x.Verdict = selftest.Skip
+			x.Found = "depends on the failed check"
 		} else if err := c.do(ctx); err != nil {
 			x.Verdict, x.Found, x.Advice = selftest.Fail, status.Convert(err).Message(), "See ashlar cluster status."
 		} else {

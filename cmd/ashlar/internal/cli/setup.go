@@ -76,7 +76,9 @@ func SetupCommand() *cobra.Command {
 		if c.Flags().Changed("announce") {
 			o.Announce = &f.announce
 		}
-		o.Timeout, o.Note, o.Print = s.Timeout, s.Err.Note, s.printSetup
+		o.Timeout = s.Timeout
+		o.Note = s.Err.Note
+		o.Print = s.printSetup
 		if isTerminal(c.InOrStdin()) && !s.JSON {
 			o.Ask = asker(c.InOrStdin(), s.Err)
 		}
@@ -93,7 +95,8 @@ func SetupCommand() *cobra.Command {
 		}
 		return setup.Run(ctx, &o)
 	})
-	c.Long, c.Example = c.Short+setupHelp, setupExample
+	c.Long = c.Short + setupHelp
+	c.Example = setupExample
 	c.Args = func(c *cobra.Command, args []string) error {
 		if strings.HasPrefix(f.join, "--") { // it has taken the next flag as its value, which readToken explains
 			return nil

@@ -42,7 +42,10 @@ func newSetupOut(r *setup.Result) setupOut {
 		AdminPassword: r.Password, JoinTokens: []string{}, JoinCommands: []string{}, Next: orEmpty(r.Next), Unannounced: r.Unannounced,
 	}
 	if cfg := r.Config; cfg != nil {
-		o.Name, o.Zone, o.Address, o.Roles = cfg.Name, cfg.Zone, cfg.Address, cfg.Roles
+		o.Name = cfg.Name
+		o.Zone = cfg.Zone
+		o.Address = cfg.Address
+		o.Roles = cfg.Roles
 		for _, d := range cfg.Disks {
 			o.Disks = append(o.Disks, d.Dir)
 		}
@@ -51,7 +54,9 @@ func newSetupOut(r *setup.Result) setupOut {
 		o.AdminUser = setup.AdminUser
 	}
 	for _, v := range r.Invitations {
-		o.JoinTokens, o.JoinCommands, o.JoinExpiresUnixMs = append(o.JoinTokens, v.Token), append(o.JoinCommands, v.Command), v.ExpiresUnixMs
+		o.JoinTokens = append(o.JoinTokens, v.Token)
+		o.JoinCommands = append(o.JoinCommands, v.Command)
+		o.JoinExpiresUnixMs = v.ExpiresUnixMs
 	}
 	return o
 }

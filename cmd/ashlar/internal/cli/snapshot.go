@@ -53,7 +53,9 @@ func newSnapshotOut(m *metav1.Snapshot) snapshotOut {
 		ForBackup: m.GetForBackup(), Lost: newLostOut(m.GetLost()),
 	}
 	if s := m.GetSpace(); s != nil {
-		o.UsedBytes, o.UniqueBytes, o.CountedUnixMs = &s.Used, &s.Unique, &s.CountedUnixMs
+		o.UsedBytes = &s.Used
+		o.UniqueBytes = &s.Unique
+		o.CountedUnixMs = &s.CountedUnixMs
 	}
 	return o
 }
@@ -234,7 +236,8 @@ func snapshotDelete() *cobra.Command {
 	q := &metav1.DeleteSnapshotRequest{}
 	c := newCommand("delete VOLUME[,VOLUME...]@NAME", "Delete a snapshot permanently", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) (err error) {
-			volumes, text := args[0], "snapshots of "+args[0]+" without a record"
+			volumes := args[0]
+			text := "snapshots of " + args[0] + " without a record"
 			if !q.GetUnrecorded() {
 				if volumes, q.Name, err = parseSnapshotName(args[0]); err != nil {
 					return err

@@ -68,7 +68,9 @@ Weekly snapshots are taken on Monday, monthly ones on the first day of the
 month.`
 
 func snapshotSchedule() *cobra.Command {
-	q, every, off := &metav1.SetScheduleRequest{}, "", false
+	q := &metav1.SetScheduleRequest{}
+	every := ""
+	off := false
 	c := newCommand("schedule [VOLUME[,VOLUME...]]", "Set or list snapshot schedules and their retention", cobra.MaximumNArgs(1),
 		func(ctx context.Context, s *session, args []string) (err error) {
 			if len(args) > 0 {
@@ -143,7 +145,11 @@ func setScheduleBackups(ctx context.Context, s *session, q *metav1.SetScheduleRe
 	if !slices.Equal(slices.Sorted(slices.Values(old.GetVolumes())), slices.Sorted(slices.Values(q.GetVolumes()))) {
 		return fmt.Errorf("the schedule of %s is for %s: name exactly these volumes, or specify --every and --keep for a new schedule", first, strings.Join(old.GetVolumes(), ","))
 	}
-	q.EverySeconds, q.EveryMonths, q.Keep, q.TimeOfDay, q.TimeZone = old.GetEverySeconds(), old.GetEveryMonths(), old.GetKeep(), old.GetTimeOfDay(), old.GetTimeZone()
+	q.EverySeconds = old.GetEverySeconds()
+	q.EveryMonths = old.GetEveryMonths()
+	q.Keep = old.GetKeep()
+	q.TimeOfDay = old.GetTimeOfDay()
+	q.TimeZone = old.GetTimeZone()
 	if q.GetEveryMonths() != 0 {
 		q.EverySeconds = 0
 	}
@@ -242,9 +248,11 @@ func printSchedules(s *session, r *metav1.ListSchedulesReply) error {
 			if c.BackupRepository != "" {
 				keepBackups = cmp.Or(c.KeepBackups, c.Keep)
 			}
-			next, problem := localTime(c.NextUnixMs), c.Error
+			next := localTime(c.NextUnixMs)
+			problem := c.Error
 			if c.Paused != "" {
-				next, problem = "paused", c.Paused
+				next = "paused"
+				problem = c.Paused
 			}
 			row(strings.Join(c.Volumes, ","), adminapi.ScheduleText(r.GetSchedules()[i]), c.Keep, format.OrDash(c.BackupRepository), keepBackups,
 				localTime(c.LastUnixMs), next, format.OrDash(problem))

@@ -66,7 +66,9 @@ func standbyCommand() *cobra.Command {
 }
 
 func standbyCreate() *cobra.Command {
-	q, volumes, wait := &metav1.CreateStandbyRequest{}, "", false
+	q := &metav1.CreateStandbyRequest{}
+	volumes := ""
+	wait := false
 	c := newCommand("create", "Make volumes follow another cluster's backups", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) (err error) {
 		if volumes != "" {
 			if q.Volumes, err = parseVolumes(volumes); err != nil {
@@ -261,7 +263,8 @@ promote with --wait.`
 
 // notePromotion prints the next steps after the promotion of a standby.
 func (s *session) notePromotion(before *metav1.Standby, asked []string, r *metav1.PromoteStandbyReply) {
-	names, repository := strings.Join(r.GetVolumes(), ","), before.GetRepository()
+	names := strings.Join(r.GetVolumes(), ",")
+	repository := before.GetRepository()
 	if dropped := slices.DeleteFunc(asked, func(name string) bool { return slices.Contains(r.GetVolumes(), name) }); len(dropped) > 0 {
 		s.Err.Note("Deleted %s, which joined the group after that backup.", strings.Join(dropped, ","))
 	}
@@ -280,7 +283,8 @@ func (s *session) notePromotion(before *metav1.Standby, asked []string, r *metav
 }
 
 func standbyDelete() *cobra.Command {
-	q, yes := &metav1.DeleteStandbyRequest{}, false
+	q := &metav1.DeleteStandbyRequest{}
+	yes := false
 	var c *cobra.Command
 	c = newCommand("delete VOLUME[,VOLUME...]", "End a standby, and permanently delete its volumes", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) (err error) {

@@ -392,7 +392,8 @@ func (s *session) warnAffectedHosts(what string, hosts []string) {
 	}
 	more := ""
 	if n := len(hosts) - hostsShown; n > 0 {
-		hosts, more = hosts[:hostsShown], fmt.Sprintf(" and %d more", n)
+		hosts = hosts[:hostsShown]
+		more = fmt.Sprintf(" and %d more", n)
 	}
 	_, _ = fmt.Fprintf(s.Err, "%s: %s%s\n", what, strings.Join(hosts, ", "), more)
 }

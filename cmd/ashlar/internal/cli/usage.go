@@ -49,7 +49,8 @@ func ExplainUsageErrors(root *cobra.Command) {
 				if i := slices.IndexFunc(given, inQuotes); i >= 0 {
 					return &usageError{fmt.Sprintf("%q was passed as one argument: remove the quotes", given[i]), err}
 				}
-				verb, must := "is", missingFlags(c)
+				verb := "is"
+				must := missingFlags(c)
 				if len(must) > 1 {
 					verb = "are"
 				}
@@ -116,13 +117,14 @@ func makeHelpStrict(root *cobra.Command) {
 			continue
 		}
 		show := h.Run
-		h.Run, h.RunE = nil, func(c *cobra.Command, words []string) error {
+		h.RunE = func(c *cobra.Command, words []string) error {
 			if of, rest, err := root.Find(words); err == nil && len(rest) > 0 && of.HasSubCommands() {
 				return errors.New(unknownCommand(of, rest))
 			}
 			show(c, words)
 			return nil
 		}
+		h.Run = nil
 	}
 }
 
@@ -159,9 +161,11 @@ func inQuotes(argument string) bool { return strings.Contains(argument, " --") }
 
 // unknownFlag returns the error message for an unknown flag, suggesting similar ones.
 func unknownFlag(c *cobra.Command, err *pflag.NotExistError) string {
-	typed, name := "--"+err.GetSpecifiedName(), err.GetSpecifiedName()
+	typed := "--" + err.GetSpecifiedName()
+	name := err.GetSpecifiedName()
 	if short := err.GetSpecifiedShortnames(); short != "" {
-		typed, name = "-"+short, short
+		typed = "-" + short
+		name = short
 	}
 	if flag, _, several := strings.Cut(name, " "); several && c.Flags().Lookup(flag) != nil {
 		return fmt.Sprintf("%q was passed as one argument: remove the quotes", typed)

@@ -54,7 +54,9 @@ func userCommand() *cobra.Command {
 }
 
 func userCreate() *cobra.Command {
-	q, expires, quota := &metav1.CreateUserRequest{}, "", ""
+	q := &metav1.CreateUserRequest{}
+	expires := ""
+	quota := ""
 	c := newCommand("create USER", "Create a user and print their token", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
 		q.Name = args[0]
 		if expires != "never" {

@@ -48,7 +48,8 @@ func (s *session) createUser(ctx context.Context, q *metav1.CreateUserRequest) (
 func (s *session) describeLimits(ctx context.Context, u *metav1.User, all []*metav1.User) {
 	s.Err.Note("%s is limited to volumes whose names begin with %q. %s", u.GetName(), u.GetPrefix(), quotaSentence(u))
 	for _, o := range all {
-		a, b := u.GetPrefix(), o.GetPrefix()
+		a := u.GetPrefix()
+		b := o.GetPrefix()
 		if b != "" && a != b && (strings.HasPrefix(a, b) || strings.HasPrefix(b, a)) {
 			s.Err.Note("The prefix overlaps with %q of user %s: both can use the volumes whose names begin with %q.", b, o.GetName(), max(a, b))
 		}

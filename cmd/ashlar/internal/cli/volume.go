@@ -159,7 +159,11 @@ func volumeCreate() *cobra.Command {
 			if chunk > most || stripe > most || block > most {
 				return errors.New("--chunk-size and --stripe-unit: at most 256MiB; --block-size: 512 or 4096")
 			}
-			q.Name, q.Size, q.ChunkSize, q.StripeUnit, q.LogicalBlock = args[0], uint64(bytes), uint32(chunk), uint32(stripe), uint32(block)
+			q.Name = args[0]
+			q.Size = uint64(bytes)
+			q.ChunkSize = uint32(chunk)
+			q.StripeUnit = uint32(stripe)
+			q.LogicalBlock = uint32(block)
 			if q.Labels, err = s.newLabels(ctx, pairs); err != nil {
 				return err
 			}
@@ -265,7 +269,8 @@ func (s *session) printVolumeOut(o volumeOut) error {
 }
 
 func volumeList() *cobra.Command {
-	q, showLabels := &metav1.ListVolumesRequest{}, false
+	q := &metav1.ListVolumesRequest{}
+	showLabels := false
 	c := newCommand("list", "List volumes", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		out, err := s.listVolumes(ctx, q)
 		if err != nil {

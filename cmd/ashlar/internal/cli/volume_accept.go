@@ -61,7 +61,8 @@ func (s *session) acceptVolumes(ctx context.Context, names []string) error {
 			}
 		}
 	}
-	out, salvaged := []volumeOut{}, false
+	out := []volumeOut{}
+	salvaged := false
 	var failed error
 	defer func() {
 		if salvaged {

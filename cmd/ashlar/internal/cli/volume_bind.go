@@ -208,7 +208,8 @@ func (s *session) unbind(ctx context.Context, volume string, from []string) erro
 		out.UnboundHosts = hosts
 	}
 	for _, b := range r.GetLeft() {
-		out.Initiators, out.Hosts = append(out.Initiators, b.GetInitiator()), append(out.Hosts, b.GetHost())
+		out.Initiators = append(out.Initiators, b.GetInitiator())
+		out.Hosts = append(out.Hosts, b.GetHost())
 	}
 	return s.Print(out, func(w io.Writer) { writeField(w, "Still bound to", format.List(out.Hosts)) })
 }

@@ -182,7 +182,8 @@ content. See docs/hosts.md for the steps on each host.`
 }
 
 func volumeFlatten() *cobra.Command {
-	q, wait := &metav1.FlattenVolumeRequest{}, false
+	q := &metav1.FlattenVolumeRequest{}
+	wait := false
 	c := newCommand("flatten VOLUME", "Make a volume independent of its base snapshot", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			q.Name = args[0]

@@ -89,11 +89,17 @@ is always listed, and marked "lost".`
 
 // printChanges streams the changes, because there may be millions. After an error the JSON array is left unterminated.
 func printChanges(w io.Writer, json bool, all iter.Seq2[changedRange, error]) error {
-	head, row, comma, tail := fmt.Sprintf("%-16s  %-16s  KIND\n", "OFFSET", "LENGTH"), "%-16d  %-16d  %s%s\n", "", ""
+	head := fmt.Sprintf("%-16s  %-16s  KIND\n", "OFFSET", "LENGTH")
+	row := "%-16d  %-16d  %s%s\n"
+	comma := ""
+	tail := ""
 	lost := " lost"
 	if json {
 		lost = `, "lost": true`
-		head, row, comma, tail = "[", "\n  {\"offset_bytes\": %d, \"length_bytes\": %d, \"kind\": %q%s}", ",", "\n]\n"
+		head = "["
+		row = "\n  {\"offset_bytes\": %d, \"length_bytes\": %d, \"kind\": %q%s}"
+		comma = ","
+		tail = "\n]\n"
 	}
 	for c, err := range all {
 		if err != nil {

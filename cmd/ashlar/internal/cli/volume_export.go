@@ -163,7 +163,8 @@ type exportRead struct {
 // copy reads the snapshot from x.out.ResumedBytes onwards, with several reads in flight, and writes it to the sink in
 // order. Errors are taken in order too, so everything before the first one is written.
 func (x *exporter) copy(ctx context.Context, to exportSink) error {
-	x.source, x.buffers = x.s.newTransfer(x.m.GetVolumeId(), x.m.GetCut()), make(chan []byte, exportReadsAhead+1)
+	x.source = x.s.newTransfer(x.m.GetVolumeId(), x.m.GetCut())
+	x.buffers = make(chan []byte, exportReadsAhead+1)
 	defer x.source.Close()
 	g, ctx := errgroup.WithContext(ctx)
 	reads := make(chan *exportRead, exportReadsAhead-1)
@@ -226,17 +227,21 @@ func splitReads(all iter.Seq2[changedRange, error], from int64) iter.Seq2[[]chan
 				if k >= 0 && ranges[k].offset >= lostEnd && at-ranges[k].end() <= exportGapMax && at-ranges[k].end() < room {
 					at = ranges[k].end()
 				} else {
-					ranges, k = append(ranges, changedRange{offset: at}), k+1
+					ranges = append(ranges, changedRange{offset: at})
+					k++
 				}
 				n := min(c.end()-at, room)
-				ranges[k].length, at, room = ranges[k].length+n, at+n, room-n
+				ranges[k].length += n
+				at += n
+				room -= n
 				if room > 0 && len(ranges) < exportReadRanges {
 					continue
 				}
 				if !yield(ranges, nil) {
 					return
 				}
-				ranges, room = nil, exportReadBytes
+				ranges = nil
+				room = exportReadBytes
 			}
 		}
 		if len(ranges) > 0 {
@@ -282,11 +287,13 @@ func (x *exporter) store(reads <-chan *exportRead, to exportSink) error {
 			if err := to.put(c.offset, r.data[:c.length]); err != nil {
 				return err
 			}
-			r.data, x.out.ReadBytes = r.data[c.length:], x.out.ReadBytes+c.length
+			r.data = r.data[c.length:]
+			x.out.ReadBytes += c.length
 		}
 		x.buffers <- r.buffer
 		if now := time.Now(); now.Sub(reported) >= progressEvery {
-			at, all := r.ranges[len(r.ranges)-1].end(), x.m.GetSize()
+			at := r.ranges[len(r.ranges)-1].end()
+			all := x.m.GetSize()
 			x.s.Err.Note("at %s of %s (%.0f %%), %s read, %s/s", format.Size(uint64(at)), format.Size(all), 100*float64(at)/float64(all),
 				format.Size(uint64(x.out.ReadBytes)), format.Size(uint64(float64(x.out.ReadBytes)/now.Sub(began).Seconds())))
 			reported = now

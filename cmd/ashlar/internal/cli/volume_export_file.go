@@ -127,7 +127,8 @@ func (p *partFile) resume(ctx context.Context) error {
 	if was.Serial != p.mark.Serial || was.Cut != p.mark.Cut || was.Created != p.mark.Created {
 		return errors.New("is from the export of another snapshot")
 	}
-	is, buf := p.mark, make([]byte, len(zeroes))
+	is := p.mark
+	buf := make([]byte, len(zeroes))
 	for at := int64(0); at < was.Done && ctx.Err() == nil; {
 		switch next, err := p.f.Seek(at, unix.SEEK_DATA); {
 		case errors.Is(err, unix.ENXIO):
@@ -157,7 +158,8 @@ func (p *partFile) put(offset int64, data []byte) error {
 	if offset < p.mark.Done {
 		return rangeOrderError(offset, p.mark.Done)
 	}
-	next, from := p.mark, 0
+	next := p.mark
+	from := 0
 	for i := 0; i < len(data); i += layout.BlockSize {
 		end := min(i+layout.BlockSize, len(data))
 		stop := end
@@ -175,7 +177,8 @@ func (p *partFile) put(offset int64, data []byte) error {
 		_ = unix.SyncFileRange(int(p.f.Fd()), offset, int64(len(data)), unix.SYNC_FILE_RANGE_WRITE)
 	}
 	next.Done = offset + int64(len(data))
-	p.mark, p.unsaved = next, p.unsaved+int64(len(data))
+	p.mark = next
+	p.unsaved += int64(len(data))
 	if p.unsaved < checkpointEvery {
 		return nil
 	}

@@ -80,7 +80,10 @@ func (s *session) chooseBlockSize(q *metav1.CreateVolumeRequest, im *imagefile.I
 // importVolume creates a volume from an image, and deletes it if writing the image fails. Unless --timeout is set, each
 // step after the first is bounded by importStepTimeout.
 func (s *session) importVolume(ctx context.Context, q *metav1.CreateVolumeRequest, o imagefile.Options, flags *pflag.FlagSet) (*metav1.Volume, error) {
-	o.Idle, o.Note, o.ProgressEvery, o.Sized = s.Timeout, s.Err.Note, progressEvery, q.GetSize() > 0
+	o.Idle = s.Timeout
+	o.Note = s.Err.Note
+	o.ProgressEvery = progressEvery
+	o.Sized = q.GetSize() > 0
 	im, err := imagefile.Open(ctx, o)
 	if err != nil {
 		return nil, err
@@ -143,7 +146,8 @@ func (s *session) writeImage(ctx context.Context, v *metav1.Volume, im *imagefil
 	defer to.Close()
 	g, inner := errgroup.WithContext(ctx)
 	g.SetLimit(importsAhead)
-	began, written := time.Now(), 0
+	began := time.Now()
+	written := 0
 	for reported := began; inner.Err() == nil; {
 		pieces, err := im.Next(importBytes)
 		switch {
@@ -159,7 +163,8 @@ func (s *session) writeImage(ctx context.Context, v *metav1.Volume, im *imagefil
 		for part := range slices.Chunk(pieces, importPieces) {
 			var q []*metav1.ImportPiece
 			for _, p := range part {
-				q, written = append(q, &metav1.ImportPiece{Offset: uint64(p.Offset), Data: p.Data, Crcs: layout.AppendCRCs(nil, p.Data, 0)}), written+len(p.Data)
+				q = append(q, &metav1.ImportPiece{Offset: uint64(p.Offset), Data: p.Data, Crcs: layout.AppendCRCs(nil, p.Data, 0)})
+				written += len(p.Data)
 			}
 			g.Go(func() error { return to.Write(inner, q) })
 		}

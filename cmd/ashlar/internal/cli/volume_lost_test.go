@@ -49,7 +49,8 @@ func checkLostBlocks(t *testing.T, c exportSource) {
 	wantFailure(t, x.toFile(t.Context(), false), "4096 bytes at offset 5242880 were lost")
 
 	x = c.exporter(t, file)
-	x.s.Admin, x.zeroLost = withLostBlock{c}, true
+	x.s.Admin = withLostBlock{c}
+	x.zeroLost = true
 	want := slices.Clone(c.data)
 	clear(want[lostAt:][:exportBlock])
 	wantContent(t, x.toFile(t.Context(), false), file, want)

@@ -54,7 +54,8 @@ func newStatsOut(all []*metav1.NamedFigures, limit *metav1.VolumeLimit) []statsO
 // writeStats writes a table of up to most rows. kind is the heading of the first column. The columns about limits
 // appear only if a row has one.
 func writeStats(w io.Writer, kind string, all []statsOut, most int) {
-	heads, shown := []any{kind, "R/s", "W/s", "R MB/s", "W MB/s", "P50", "P99", "WAITING", "HELD ms/s"}, all[:min(len(all), most)]
+	heads := []any{kind, "R/s", "W/s", "R MB/s", "W MB/s", "P50", "P99", "WAITING", "HELD ms/s"}
+	shown := all[:min(len(all), most)]
 	if slices.ContainsFunc(shown, func(f statsOut) bool { return f.Limit != nil }) {
 		heads = append(heads, "AT LIMIT", "LIMIT")
 	} else if slices.ContainsFunc(shown, func(f statsOut) bool { return f.Limited != nil }) {
@@ -62,9 +63,11 @@ func writeStats(w io.Writer, kind string, all []statsOut, most int) {
 	}
 	writeRow(w, heads...)
 	for _, f := range shown {
-		name, held := f.Name, format.Count(f.HeldMsPerSecond)
+		name := f.Name
+		held := format.Count(f.HeldMsPerSecond)
 		if kind == "DISK" {
-			name, held = fmt.Sprintf("%d %s", f.ID, f.Name), "-"
+			name = fmt.Sprintf("%d %s", f.ID, f.Name)
+			held = "-"
 		}
 		if !f.Reported {
 			writeRow(w, append([]any{name}, slices.Repeat([]any{"-"}, len(heads)-1)...)...)

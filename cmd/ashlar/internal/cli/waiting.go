@@ -120,7 +120,8 @@ func (t *statusWriter) printWaiting(text string) {
 	if text == t.lastWaiting {
 		return
 	}
-	t.lastWaiting, t.lastWrite = text, time.Now()
+	t.lastWaiting = text
+	t.lastWrite = time.Now()
 	_, _ = fmt.Fprintf(t.out, "waiting for %s\n", format.Escape(text))
 }
 

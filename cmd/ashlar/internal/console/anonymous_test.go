@@ -18,11 +18,13 @@ import (
 func TestAnonymousVisitorStaysInTheCluster(t *testing.T) {
 	cluster := trusttest.New(t, metav1.Access_ACCESS_MIXED)
 	var strayed atomic.Int32
-	own, other := serveRecorder(t, cluster), metatest.Serve(t, nil, grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
+	own := serveRecorder(t, cluster)
+	other := metatest.Serve(t, nil, grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
 		strayed.Add(1)
 		return s.SendMsg(&emptypb.Empty{})
 	}))
-	learned, machine := []string{other, own.address}, cluster.Machine(t, trust.Metaserver)
+	learned := []string{other, own.address}
+	machine := cluster.Machine(t, trust.Metaserver)
 	check(t, trust.AddMetaservers(machine.Dir(), learned))
 	user := trust.User(&trust.Invitation{Authority: trust.Sum(cluster.Authority.Certificate.Raw), Secret: "secret"})
 	for name, o := range map[string]Options{"machine": {Identity: machine, Stored: true}, "context": {Identity: user, Metaservers: learned}} {

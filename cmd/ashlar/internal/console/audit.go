@@ -113,7 +113,8 @@ func (known auditVolumes) field(call, name, value string) auditField {
 	number := err == nil
 	switch {
 	case name == "iqn" && known[value] != "":
-		name, value = "volume", known[value]
+		name = "volume"
+		value = known[value]
 	case number && (name == "deleted" || name == "volume" && call == "UndeleteVolume"): // the metaserver adds volume_name
 		name = "volume_id"
 	case name == "volumes", name == "volume_name", name == "volume_names", name == "deleted", name == "name" && ofVolume:
@@ -128,15 +129,19 @@ func (known auditVolumes) field(call, name, value string) auditField {
 		value = "yes"
 	case !number:
 	case name == "bytes_per_second":
-		name, value = "bandwidth", sizeText(n)+"/s"
+		name = "bandwidth"
+		value = sizeText(n) + "/s"
 	case sizeField.MatchString(name):
 		value = sizeText(n)
 	case strings.HasSuffix(name, "_unix_ms"):
-		name, value = strings.TrimSuffix(name, "_unix_ms"), moment(int64(n))
+		name = strings.TrimSuffix(name, "_unix_ms")
+		value = moment(int64(n))
 	case strings.HasSuffix(name, "_ms"):
-		name, value = strings.TrimSuffix(name, "_ms"), value+" ms"
+		name = strings.TrimSuffix(name, "_ms")
+		value += " ms"
 	case strings.HasSuffix(name, "_seconds"):
-		name, value = strings.TrimSuffix(name, "_seconds"), format.Seconds(n)
+		name = strings.TrimSuffix(name, "_seconds")
+		value = format.Seconds(n)
 	}
 	return auditField{strings.ReplaceAll(strings.TrimPrefix(name, "initiator_"), "_", " "), value}
 }
@@ -166,7 +171,8 @@ func (e auditEntry) compact() auditEntry {
 
 // audit shows a page of the audit log. The metaserver filters by caller, and the console by volume.
 func audit(ctx context.Context, v *visit) (data, error) {
-	q, volume := &metav1.ListAuditRequest{Limit: rowsMax, Caller: v.Field("by")}, v.Field("volume")
+	q := &metav1.ListAuditRequest{Limit: rowsMax, Caller: v.Field("by")}
+	volume := v.Field("volume")
 	q.Before, _ = strconv.ParseUint(v.Field("before"), 10, 64) // 0 starts at the newest entry
 	if volume != "" {
 		q.Limit = auditBatch

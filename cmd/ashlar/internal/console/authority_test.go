@@ -51,7 +51,8 @@ func serveRecorder(t *testing.T, c *trusttest.Cluster) *recorder {
 func (r *recorder) take() (out []call) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	out, r.calls = r.calls, nil
+	out = r.calls
+	r.calls = nil
 	return out
 }
 
@@ -69,7 +70,8 @@ func onMachine(t *testing.T, c *trusttest.Cluster, meta string) *Console {
 
 // visitWith requests a page with the token of a sign-in, or without one. It posts the form if there is one.
 func visitWith(t *testing.T, c *Console, token, target string, form url.Values) *httptest.ResponseRecorder {
-	r, w := httptest.NewRequestWithContext(t.Context(), http.MethodGet, target, strings.NewReader(form.Encode())), httptest.NewRecorder()
+	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, target, strings.NewReader(form.Encode()))
+	w := httptest.NewRecorder()
 	if form != nil {
 		r.Method = http.MethodPost
 		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
@@ -133,9 +135,12 @@ func TestReplacedAuthorityGetsNoTokens(t *testing.T) {
 			t.Error("a metaserver that has not renewed its certificate is refused during the rotation")
 		}
 	}
-	cluster.Authority, cluster.Former = next, [][]byte{previous.Certificate.Raw}
-	cluster.State.Revision, cluster.State.Authorities = 4, [][]byte{next.Certificate.Raw}
-	moved, renewed := serveRecorder(t, cluster), cluster.Dir(t, time.Now(), trust.Metaserver)
+	cluster.Authority = next
+	cluster.Former = [][]byte{previous.Certificate.Raw}
+	cluster.State.Revision = 4
+	cluster.State.Authorities = [][]byte{next.Certificate.Raw}
+	moved := serveRecorder(t, cluster)
+	renewed := cluster.Dir(t, time.Now(), trust.Metaserver)
 	files, err := os.ReadDir(renewed)
 	check(t, err)
 	for _, f := range files {

@@ -29,7 +29,8 @@ func TestCertificateFollowsFiles(t *testing.T) {
 		renewKey()
 		p, err := (&Options{CertFile: cert, KeyFile: key}).certificate("")
 		check(t, err)
-		old, lines := p.fingerprint(), make(chan string, 100)
+		old := p.fingerprint()
+		lines := make(chan string, 100)
 		go p.follow(t.Context(), nil, func(format string, _ ...any) { lines <- format })
 
 		check(t, makeCertificate(cert, "new"))

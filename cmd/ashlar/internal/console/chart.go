@@ -62,7 +62,8 @@ func newChart(title string, points []*point, step time.Duration, label func(floa
 			if p == nil {
 				continue
 			}
-			x, y := chartWidth*(1-float64(len(points)-1-k)/float64(steps)), chartHeight*(1-float64(p[first+i])/highest)
+			x := chartWidth * (1 - float64(len(points)-1-k)/float64(steps))
+			y := chartHeight * (1 - float64(p[first+i])/highest)
 			if run.Len() == 0 {
 				from = x
 			}

@@ -173,9 +173,11 @@ type chartSet struct {
 // charts returns the charts of a series. The caller must already have made a call that requires the viewer role,
 // and for a volume one that shows it. The other series include the I/O of all volumes, so a limited visitor gets none.
 func (v *visit) charts(kind string, id uint64) chartSet {
-	r, other := lastMinutes, "day"
+	r := lastMinutes
+	other := "day"
 	if v.Field("range") == "day" {
-		r, other = lastDay, "minutes"
+		r = lastDay
+		other = "minutes"
 	}
 	if v.Limited() && kind != "volume" {
 		return chartSet{}

@@ -146,7 +146,8 @@ func (c *Console) Run(ctx context.Context) error {
 	err := server.Serve(c.listener)
 	cancel()
 	wg.Wait()
-	_, _ = c.own.Close(), c.open.Close() // no data can be lost
+	_ = c.own.Close()
+	_ = c.open.Close() // no data can be lost
 	if signed := c.signed.Load(); signed != nil {
 		_ = signed.Close()
 	}

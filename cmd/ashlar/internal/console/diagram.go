@@ -60,7 +60,8 @@ type diagram struct {
 func newDiagram(s *metav1.ClusterStatusReply, hosts []*host, tasks []*metav1.Task) *diagram {
 	p := &diagram{Hosts: hostBoxes(hosts), Gateways: gatewayBoxes(s), Zones: zoneBoxes(s)}
 	p.Width = columnWidth * max(len(p.Hosts), len(p.Gateways), len(p.Zones), 3)
-	disks, y := map[uint64]*diagramBox{}, margin
+	disks := map[uint64]*diagramBox{}
+	y := margin
 	for _, row := range [][]*diagramBox{p.Hosts, p.Gateways, p.Zones} {
 		for i, b := range row {
 			b.place((p.Width-len(row)*columnWidth)/2+i*columnWidth+columnWidth/2, y, disks)
@@ -89,7 +90,9 @@ func newDiagram(s *metav1.ClusterStatusReply, hosts []*host, tasks []*metav1.Tas
 
 // place sets the position and the size of a box and of those inside it, and collects the disks.
 func (b *diagramBox) place(center, y int, disks map[uint64]*diagramBox) {
-	b.Y, b.Width, b.Height = y, boxWidth, boxHeight
+	b.Y = y
+	b.Width = boxWidth
+	b.Height = boxHeight
 	switch {
 	case b.chunkserver != 0:
 		b.Height, disks[b.chunkserver] = diskHeight, b
@@ -98,7 +101,8 @@ func (b *diagramBox) place(center, y int, disks map[uint64]*diagramBox) {
 	}
 	for _, inner := range b.Inside {
 		inner.place(center, y+b.Height, disks)
-		b.Width, b.Height = max(b.Width, inner.Width+2*inset), b.Height+inner.Height+inset
+		b.Width = max(b.Width, inner.Width+2*inset)
+		b.Height = b.Height + inner.Height + inset
 	}
 	b.X = center - b.Width/2
 }
@@ -143,7 +147,8 @@ func hostBoxes(hosts []*host) (out []*diagramBox) {
 				b.Detail += " to a target"
 			}
 		} else if len(h.Lost) > 0 {
-			b.Detail, b.State = fmt.Sprintf("%s, %d lost", b.Detail, len(h.Lost)), "warning"
+			b.Detail = fmt.Sprintf("%s, %d lost", b.Detail, len(h.Lost))
+			b.State = "warning"
 		}
 		out = append(out, b)
 	}
@@ -171,7 +176,8 @@ func gatewayBoxes(s *metav1.ClusterStatusReply) (out []*diagramBox) {
 // zoneBoxes returns the zones with their machines and disks. A machine without a supervisor appears in each zone in which it
 // has a disk, and one without disks in its own zone.
 func zoneBoxes(s *metav1.ClusterStatusReply) (out []*diagramBox) {
-	zones, frames := map[string][]*diagramBox{}, map[[2]string]*diagramBox{}
+	zones := map[string][]*diagramBox{}
+	frames := map[[2]string]*diagramBox{}
 	frame := func(zone string, m machine) *diagramBox {
 		key := [2]string{zone, m.GetId()}
 		if frames[key] == nil {
@@ -214,10 +220,12 @@ func zoneBoxes(s *metav1.ClusterStatusReply) (out []*diagramBox) {
 func diskBox(d disk) *diagramBox {
 	const bar = boxWidth - 24
 	b := newBox("box", d.Name(), d.Badge.Word, d.Badge.Severity, d.URL())
-	b.Title, b.chunkserver = cmp.Or(d.GetLocation().GetSummary(), d.GetAddress()), d.GetId()
+	b.Title = cmp.Or(d.GetLocation().GetSummary(), d.GetAddress())
+	b.chunkserver = d.GetId()
 	if d.GetCapacity() > 0 {
 		share := min(d.share(), 1)
-		b.Detail, b.Fill = fmt.Sprintf("%s, %d %% full", b.Detail, int(share*100)), int(share*bar)
+		b.Detail = fmt.Sprintf("%s, %d %% full", b.Detail, int(share*100))
+		b.Fill = int(share * bar)
 	}
 	if d.GetPool() != "default" {
 		b.Detail += ", " + d.GetPool()
@@ -226,7 +234,10 @@ func diskBox(d disk) *diagramBox {
 }
 
 func newDiagramLink(from, to *diagramBox, state string) diagramLink {
-	x0, y0, x1, y1 := from.X+from.Width/2, from.Y+from.Height, to.X+to.Width/2, to.Y
+	x0 := from.X + from.Width/2
+	y0 := from.Y + from.Height
+	x1 := to.X + to.Width/2
+	y1 := to.Y
 	return diagramLink{Path: fmt.Sprintf("M%d,%d C%[1]d,%[3]d %[4]d,%[3]d %[4]d,%[5]d", x0, y0, (y0+y1)/2, x1, y1), State: state}
 }
 
@@ -246,8 +257,12 @@ func (p *diagram) moves(tasks []*metav1.Task, disks map[uint64]*diagramBox) {
 		sums[k] = [3]uint64{sums[k][0] + 1, sums[k][1] + t.GetDone(), sums[k][2] + t.GetTotal()}
 	}
 	for i, k := range pairs[:min(len(pairs), boxesPerRow)] {
-		from, to, sum, y := disks[k.from], disks[k.to], sums[k], p.Height+18
-		x0, x1 := from.X+boxWidth+2*inset+5+2*i, to.X-2*inset-5-2*i
+		from := disks[k.from]
+		to := disks[k.to]
+		sum := sums[k]
+		y := p.Height + 18
+		x0 := from.X + boxWidth + 2*inset + 5 + 2*i
+		x1 := to.X - 2*inset - 5 - 2*i
 		label := fmt.Sprintf("%d → %d: %s", k.from, k.to, countText(int(sum[0]), "replica"))
 		if sum[2] > 0 {
 			label += ", " + format.Size(sum[1]) + " of " + format.Size(sum[2])

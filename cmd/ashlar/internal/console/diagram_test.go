@@ -41,7 +41,8 @@ func TestHostLabels(t *testing.T) {
 // TestLargeDiagramShowsWhatIsDown has more of everything than fits, and the last of each kind is down.
 func TestLargeDiagramShowsWhatIsDown(t *testing.T) {
 	const zones, perZone, perMachine = 8, 8, 4
-	s, id := &metav1.ClusterStatusReply{}, uint64(0)
+	s := &metav1.ClusterStatusReply{}
+	id := uint64(0)
 	var hosts []*host
 	for n := range zones * perZone {
 		m := &metav1.Machine{Id: text(n), Name: fmt.Sprintf("m%02d", n), State: "up"}
@@ -50,11 +51,14 @@ func TestLargeDiagramShowsWhatIsDown(t *testing.T) {
 			m.Disks = append(m.Disks, &metav1.MachineDisk{Chunkserver: id})
 			s.Chunkservers = append(s.Chunkservers, &metav1.Chunkserver{Id: id, Zone: text(n / perZone), State: metav1.ChunkserverState_CHUNKSERVER_STATE_UP})
 		}
-		s.Machines, s.Gateways = append(s.Machines, m), append(s.Gateways, &metav1.Gateway{Name: fmt.Sprint("g", n), Up: n < 63})
+		s.Machines = append(s.Machines, m)
+		s.Gateways = append(s.Gateways, &metav1.Gateway{Name: fmt.Sprint("g", n), Up: n < 63})
 		hosts = append(hosts, &host{Name: fmt.Sprint("iqn.2026-12.a:h", n), Gateways: []string{"g0"}})
 	}
 	s.Chunkservers[id-1].State = metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN
-	hosts[63].Gateways, hosts[63].Lost, hosts[63].Stranded = nil, []string{"g63"}, []string{"target"}
+	hosts[63].Gateways = nil
+	hosts[63].Lost = []string{"g63"}
+	hosts[63].Stranded = []string{"target"}
 	p := newDiagram(s, hosts, nil)
 	var critical []string
 	var walk func(outer *diagramBox, boxes []*diagramBox)

@@ -58,7 +58,8 @@ func (f *fake) handle(_ any, s grpc.ServerStream) error {
 	if err != nil {
 		return err
 	}
-	request, reply := dynamicpb.NewMessage(d.(protoreflect.MethodDescriptor).Input()), dynamicpb.NewMessage(d.(protoreflect.MethodDescriptor).Output())
+	request := dynamicpb.NewMessage(d.(protoreflect.MethodDescriptor).Input())
+	reply := dynamicpb.NewMessage(d.(protoreflect.MethodDescriptor).Output())
 	if err := s.RecvMsg(request); err != nil {
 		return err
 	}

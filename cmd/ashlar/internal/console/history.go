@@ -115,7 +115,8 @@ func (h *statsHistory) Add(f *metav1.ShowFiguresReply, now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.series == nil {
-		h.began, h.series = now, map[seriesKey]*series{}
+		h.began = now
+		h.series = map[seriesKey]*series{}
 	}
 	for r := range timeRanges {
 		*h.samples[r].at(h.step(timeRange(r), now), timeRanges[r].steps)++
@@ -137,13 +138,15 @@ func (h *statsHistory) addVolumes(all []*metav1.NamedFigures, now time.Time) {
 	var kept []seriesKey
 	for k, s := range h.series {
 		if k.Kind == "volume" {
-			kept, s.busy = append(kept, k), s.busy*(1-activityWeight)
+			kept = append(kept, k)
+			s.busy *= (1 - activityWeight)
 		}
 	}
 	slices.SortFunc(kept, func(a, b seriesKey) int { return cmp.Compare(h.series[a].busy, h.series[b].busy) })
 	room := historyVolumesMax - len(kept)
 	for _, v := range all {
-		k, busy := seriesKey{"volume", v.GetId()}, v.GetFigures().GetReadsPerSecond()+v.GetFigures().GetWritesPerSecond()
+		k := seriesKey{"volume", v.GetId()}
+		busy := v.GetFigures().GetReadsPerSecond() + v.GetFigures().GetWritesPerSecond()
 		switch {
 		case h.series[k] != nil:
 			h.add(k, v.GetFigures(), now).busy += busy * activityWeight
@@ -183,12 +186,14 @@ func (h *statsHistory) Series(k seriesKey, r timeRange, now time.Time) (out []*p
 	if h.series == nil {
 		return nil
 	}
-	s, last := cmp.Or(h.series[k], &series{}), h.step(r, now)
+	s := cmp.Or(h.series[k], &series{})
+	last := h.step(r, now)
 	if h.samples[r].get(last) == 0 { // its sample is still to come
 		last--
 	}
 	for step := max(last-timeRanges[r].steps+1, 0); step <= last; step++ {
-		n, p := h.samples[r].get(step), s.points[r].get(step)
+		n := h.samples[r].get(step)
+		p := s.points[r].get(step)
 		if n == 0 {
 			out = append(out, nil)
 			continue

@@ -21,7 +21,8 @@ func shortName(name string) string {
 // of these that no other host has: the alias, the name without its naming authority and domain, the name without its naming
 // authority, and the name from where it differs.
 func hostLabels(hosts []*host) func(int) string {
-	candidates, users := make([][]string, len(hosts)), map[string]int{}
+	candidates := make([][]string, len(hosts))
+	users := map[string]int{}
 	for i, h := range hosts {
 		own := h.Name
 		if _, after, ok := strings.Cut(h.Name, ":"); ok {
@@ -48,9 +49,11 @@ func hostLabels(hosts []*host) func(int) string {
 
 // differingPart returns the part of a host's name around the last character that is needed to tell it from the others.
 func differingPart(hosts []*host, i int) string {
-	name, common := []rune(hosts[i].Name), 0
+	name := []rune(hosts[i].Name)
+	common := 0
 	for k, h := range hosts {
-		n, other := 0, []rune(h.Name)
+		n := 0
+		other := []rune(h.Name)
 		for k != i && n < min(len(name), len(other)) && name[n] == other[n] {
 			n++
 		}

@@ -52,7 +52,9 @@ func (v *visit) hosts(ctx context.Context, q *metav1.ListSessionsRequest) ([]*ho
 			from, _, _ := net.SplitHostPort(c.GetInitiator())
 			addOnce(&h.Addresses, from)
 		}
-		h.SinceUnixMs, h.ReadBytes, h.WrittenBytes = min(h.SinceUnixMs, s.GetSinceUnixMs()), h.ReadBytes+s.GetReadBytes(), h.WrittenBytes+s.GetWriteBytes()
+		h.SinceUnixMs = min(h.SinceUnixMs, s.GetSinceUnixMs())
+		h.ReadBytes += s.GetReadBytes()
+		h.WrittenBytes += s.GetWriteBytes()
 	}
 	for _, p := range r.GetLostPaths() {
 		h := cmp.Or(all[p.GetInitiator()], &host{Name: p.GetInitiator()})

@@ -53,7 +53,8 @@ func (m machine) Summary() string {
 func (m machine) Space() (out struct{ Used, Capacity uint64 }) {
 	for _, d := range m.GetDisks() {
 		if d.GetState() != "replaced" {
-			out.Used, out.Capacity = out.Used+d.GetUsed(), out.Capacity+d.GetCapacity()
+			out.Used += d.GetUsed()
+			out.Capacity += d.GetCapacity()
 		}
 	}
 	return out

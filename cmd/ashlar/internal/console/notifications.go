@@ -73,7 +73,8 @@ func addWebhook(ctx context.Context, v *visit) (string, error) {
 		if err != nil || d < time.Second {
 			return "", errors.New("enter the heartbeat interval as a duration such as 5m, or leave it empty")
 		}
-		w.HeartbeatSeconds, q.Severity = uint32(min(d/time.Second, math.MaxUint32)), ""
+		w.HeartbeatSeconds = uint32(min(d/time.Second, math.MaxUint32))
+		q.Severity = ""
 	}
 	return v.addChannel(ctx, q)
 }

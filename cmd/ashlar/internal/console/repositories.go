@@ -84,7 +84,8 @@ func addRepository(ctx context.Context, v *visit) (string, error) {
 	q := &metav1.AddRepositoryRequest{Name: v.Field("name"), Access: v.repositoryAccess(), Existing: v.Field("existing") != ""}
 	text := v.postedSecret("new-key")
 	if q.GetExisting() {
-		text, q.ReadOnly = v.postedSecret("key"), v.r.PostForm.Get("read-only") != ""
+		text = v.postedSecret("key")
+		q.ReadOnly = v.r.PostForm.Get("read-only") != ""
 	} else if v.r.PostForm.Get("stored") == "" {
 		return "", errors.New("store a copy of the key outside the cluster first, and confirm that in the form")
 	}

@@ -16,7 +16,8 @@ import (
 // respond sends a request to the routes of a console that admits users only and has no metaserver. headers come in pairs.
 func respond(t *testing.T, method, target string, body io.Reader, headers ...string) *httptest.ResponseRecorder {
 	t.Helper()
-	r, w := httptest.NewRequestWithContext(t.Context(), method, target, body), httptest.NewRecorder()
+	r := httptest.NewRequestWithContext(t.Context(), method, target, body)
+	w := httptest.NewRecorder()
 	for i := 0; i < len(headers); i += 2 {
 		r.Header.Set(headers[i], headers[i+1])
 	}

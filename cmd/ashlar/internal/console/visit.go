@@ -157,7 +157,8 @@ func (v *visit) identify(ctx context.Context) (context.Context, error) {
 	if err != nil {
 		return ctx, err
 	}
-	v.admin, v.trust = metav1.NewAdminClient(conn), metav1.NewTrustClient(conn)
+	v.admin = metav1.NewAdminClient(conn)
+	v.trust = metav1.NewTrustClient(conn)
 	if v.User, err = v.trust.ShowCaller(ask, &metav1.ShowCallerRequest{}); err != nil {
 		return ctx, err
 	}
@@ -167,7 +168,8 @@ func (v *visit) identify(ctx context.Context) (context.Context, error) {
 
 // authenticate authenticates the visitor, and then reads the form. If it returns false, it has sent the response.
 func (v *visit) authenticate(p page) (context.Context, bool) {
-	ctx, limit := v.r.Context(), int64(publicFormMax)
+	ctx := v.r.Context()
+	limit := int64(publicFormMax)
 	if !p.public {
 		if v.linked() {
 			v.redirect(address("/link", "to", v.r.URL.RequestURI()))
@@ -259,7 +261,8 @@ func statusOf(err error) int {
 // renderError renders the error page. The error of a failed action takes precedence over err.
 func (v *visit) renderError(err error) {
 	code := status.Code(err)
-	v.Page, v.Error = "trouble", cmp.Or(v.Error, sentence(err))
+	v.Error = cmp.Or(v.Error, sentence(err))
+	v.Page = "trouble"
 	v.Data = data{"Away": code == codes.Unavailable || code == codes.DeadlineExceeded, "Denied": code == codes.Unauthenticated || code == codes.PermissionDenied}
 	if v.r.Method == http.MethodPost { // an automatic retry would replace the error with an empty form
 		v.Data["Form"] = v.r.URL.RequestURI()

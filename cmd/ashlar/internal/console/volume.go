@@ -63,7 +63,8 @@ func (v *visit) accesses(ctx context.Context, m *metav1.Volume) (out []access, e
 // accessList returns the entries of a target.
 func (v *visit) accessList(ctx context.Context, t *metav1.Target) (out []access, err error) {
 	hosts, err := v.hosts(ctx, &metav1.ListSessionsRequest{Target: t.GetIqn()})
-	by, stranded := map[string][]*host{}, map[string]int{}
+	by := map[string][]*host{}
+	stranded := map[string]int{}
 	for _, h := range hosts {
 		entry := "*"
 		if slices.ContainsFunc(t.GetInitiators(), func(i *metav1.Initiator) bool { return i.GetName() == h.Name }) {

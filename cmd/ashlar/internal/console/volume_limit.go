@@ -30,7 +30,8 @@ func (v *visit) limitFields() adminapi.LimitFields {
 
 // setLimit sets all values of a volume's limit. An empty field has its default.
 func setLimit(ctx context.Context, v *visit) (string, error) {
-	f, unset := v.limitFields(), adminapi.NewLimitFields(nil)
+	f := v.limitFields()
+	unset := adminapi.NewLimitFields(nil)
 	q, err := adminapi.LimitFields{
 		IOPS: cmp.Or(f.IOPS, unset.IOPS), Bandwidth: cmp.Or(f.Bandwidth, unset.Bandwidth), Burst: cmp.Or(f.Burst, unset.Burst), Weight: cmp.Or(f.Weight, unset.Weight),
 	}.Request(v.Field("name"))

@@ -46,7 +46,8 @@ func (v *visit) scheduleForm(c *metav1.Schedule) scheduleForm {
 
 // setSchedule changes the schedule for all of its volumes, whose snapshots must still be taken together.
 func setSchedule(ctx context.Context, v *visit) (string, error) {
-	name, f := v.Field("name"), v.scheduleForm(nil)
+	name := v.Field("name")
+	f := v.scheduleForm(nil)
 	r, err := v.admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{})
 	if err != nil {
 		return "", err

@@ -49,7 +49,8 @@ func volumes(ctx context.Context, v *visit) (data, error) {
 		return nil, err
 	}
 	var found []volumeRow
-	figures, wanted := byID(f.GetVolumes()), volumeSearch(v.Field("find"))
+	figures := byID(f.GetVolumes())
+	wanted := volumeSearch(v.Field("find"))
 	for _, m := range r.GetVolumes() {
 		if wanted(m) {
 			found = append(found, volumeRow{Volume: m, Figures: figures[m.GetId()]})

@@ -31,7 +31,8 @@ type clusterFlags struct{ api, fingerprint, meta, tokenFile string }
 
 // token returns the current token, or nil if none is configured.
 func (f clusterFlags) token() (*trust.Invitation, error) {
-	source, text := "$"+tokenEnv, os.Getenv(tokenEnv)
+	source := "$" + tokenEnv
+	text := os.Getenv(tokenEnv)
 	if f.tokenFile != "" {
 		content, err := os.ReadFile(f.tokenFile)
 		if err != nil {
@@ -71,7 +72,8 @@ func (f clusterFlags) dial(token *trust.Invitation, log *zap.Logger) (*metaclien
 		}
 		return client, nil
 	}
-	addresses, o := splitList(f.meta), metaclient.Options{Log: log}
+	addresses := splitList(f.meta)
+	o := metaclient.Options{Log: log}
 	if token != nil {
 		o.Identity = trust.User(token)
 		if len(addresses) == 0 {
@@ -122,7 +124,8 @@ func (c *connection) current() *metaclient.Client {
 		var next *metaclient.Client
 		if next, err = c.flags.dial(token, c.log); err == nil {
 			_ = c.mu.client.Close() // its calls fail, and the sidecars retry them
-			c.mu.token, c.mu.client = tokenText(token), next
+			c.mu.token = tokenText(token)
+			c.mu.client = next
 			c.log.Info("using a new token")
 		}
 	}

@@ -86,7 +86,8 @@ func (r *rig) lists(want ...string) {
 func (r *rig) checkParameters() {
 	q := r.claim(1_000_000, "", "blockSize", "4096", "trash", "false", "iops", "500", "bandwidth", "20Mi",
 		"csi.storage.k8s.io/pvc/name", "data", "csi.storage.k8s.io/pvc/namespace", "shop")
-	q.MutableParameters, q.Secrets = map[string]string{"iops": "700"}, map[string]string{"key": "a secret of the class"}
+	q.MutableParameters = map[string]string{"iops": "700"}
+	q.Secrets = map[string]string{"key": "a secret of the class"}
 	r.secrets = append(r.secrets, q.Secrets["key"])
 	id := result(r, r.CreateVolume, q).GetVolume().GetVolumeId()
 	v := r.show(id)
@@ -123,7 +124,9 @@ func (r *rig) checkParameters() {
 
 func (r *rig) checkDeletedClaim() {
 	id, content := r.written()
-	name, first, second := r.show(id).GetName(), r.take(id), r.take(id)
+	name := r.show(id).GetName()
+	first := r.take(id)
+	second := r.take(id)
 	r.remove(id, id)
 	r.lists(first, second)
 	refusal(r, r.ControllerGetVolume, &csi.ControllerGetVolumeRequest{VolumeId: id}, codes.NotFound, "kept for its snapshots")
@@ -174,7 +177,9 @@ func (r *rig) checkStaticVolume() {
 	create := func(name string, labels map[string]string) string {
 		return hex.EncodeToString(result(r, r.cluster.Admin.CreateVolume, &metav1.CreateVolumeRequest{Name: name, Size: mib, Labels: labels}).GetNaa())
 	}
-	id, outside, node := create(claimPrefix+"old", nil), create("outside", nil), r.node("worker-1")
+	id := create(claimPrefix+"old", nil)
+	outside := create("outside", nil)
+	node := r.node("worker-1")
 	other := create(claimPrefix+"b-pvc", map[string]string{"csi.ashlar.dev/owner": claimPrefix + "b-*"})
 	r.run("volume snapshot create naa:%s --name csi.other", other)
 	r.lists()
@@ -197,7 +202,8 @@ func (r *rig) checkStaticVolume() {
 	})
 	r.expect(r.open(node, id, result(r, r.ControllerPublishVolume, node.request(id, alone)))(), "the login")
 	result(r, r.ControllerExpandVolume, &csi.ControllerExpandVolumeRequest{VolumeId: id, CapacityRange: &csi.CapacityRange{RequiredBytes: 2 * mib}})
-	snapshot, clone := r.take(id), r.create(2*mib, id)
+	snapshot := r.take(id)
+	clone := r.create(2*mib, id)
 	r.lists(id, snapshot, clone)
 	result(r, r.ControllerUnpublishVolume, &csi.ControllerUnpublishVolumeRequest{VolumeId: id, NodeId: node.id})
 	r.remove(snapshot, clone)
@@ -209,7 +215,9 @@ func (r *rig) checkStaticVolume() {
 
 func (r *rig) checkPublish() {
 	const alone, shared = csi.VolumeCapability_AccessMode_SINGLE_NODE_WRITER, csi.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER
-	id, a, b := r.create(mib, ""), r.node("worker-1"), r.node("worker-2")
+	id := r.create(mib, "")
+	a := r.node("worker-1")
+	b := r.node("worker-2")
 	published := func(n keyedNode, mode csi.VolumeCapability_AccessMode_Mode) func() bool {
 		logsIn := r.open(n, id, result(r, r.ControllerPublishVolume, n.request(id, mode)))
 		r.expect(logsIn(), "the login of "+n.id)
@@ -241,7 +249,9 @@ func (r *rig) checkPublish() {
 
 // checkExclusion holds up the request of a call whose caller has given up.
 func (r *rig) checkExclusion() {
-	id, other, node := r.create(mib, ""), r.create(mib, ""), r.node("worker-1")
+	id := r.create(mib, "")
+	other := r.create(mib, "")
+	node := r.node("worker-1")
 	ctx, giveUp := context.WithCancel(r.t.Context())
 	defer giveUp()
 	release := make(chan struct{})
@@ -326,7 +336,8 @@ func (r *rig) checkLargestGroup() {
 
 func (r *rig) checkChangedBlocks() {
 	const kib = 1024
-	id, content := r.create(40*mib, ""), make([]byte, 48*mib)
+	id := r.create(40*mib, "")
+	content := make([]byte, 48*mib)
 	empty := r.take(id)
 	r.use(id, content, func(v *attached) {
 		v.write(0, 8*kib)
@@ -435,7 +446,8 @@ func (r *rig) awaitHealth(id, want string) {
 
 // checkNoQuorum checks that a node is not reported as unpublished before it is fenced.
 func (r *rig) checkNoQuorum() {
-	id, node := r.create(mib, ""), r.node("worker-1")
+	id := r.create(mib, "")
+	node := r.node("worker-1")
 	r.expect(r.open(node, id, result(r, r.ControllerPublishVolume, node.request(id, csi.VolumeCapability_AccessMode_SINGLE_NODE_WRITER)))(), id)
 	r.awaitHealth(id, "")
 	r.cluster.Chunkservers[0].Kill()
@@ -547,7 +559,9 @@ func (r *rig) checkManyClaims(count int) {
 	for i := range 10 {
 		nodes = append(nodes, r.node(fmt.Sprint("worker-", i)))
 	}
-	claims, ids, replies := make([]*csi.CreateVolumeRequest, count), make([]string, count), make([]*csi.ControllerPublishVolumeResponse, count)
+	claims := make([]*csi.CreateVolumeRequest, count)
+	ids := make([]string, count)
+	replies := make([]*csi.ControllerPublishVolumeResponse, count)
 	for i := range claims {
 		claims[i] = r.claim(1024*mib, "", "csi.storage.k8s.io/pvc/name", fmt.Sprint("data-", i), "csi.storage.k8s.io/pvc/namespace", "shop")
 	}

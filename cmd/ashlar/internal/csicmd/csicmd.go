@@ -109,7 +109,8 @@ func (o *flags) run(ctx context.Context, logTo io.Writer, serve serveFunc) error
 	}
 	if o.node {
 		hostName, _ := os.Hostname() // node.New rejects an empty name
-		o.nodeOptions.Name, o.nodeOptions.Log = cmp.Or(o.nodeOptions.Name, hostName), log
+		o.nodeOptions.Name = cmp.Or(o.nodeOptions.Name, hostName)
+		o.nodeOptions.Log = log
 		if driver.Node, err = node.New(o.nodeOptions); err != nil {
 			return err
 		}

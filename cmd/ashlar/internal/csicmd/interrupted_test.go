@@ -211,7 +211,9 @@ func (r *rig) snapshotCases() controllerCases {
 
 func (r *rig) streaming(delta bool, want string) interruptedCall {
 	id, content := r.written()
-	first, from, got := r.take(id), "", ""
+	first := r.take(id)
+	from := ""
+	got := ""
 	r.use(id, content, func(v *attached) { v.write(65536, 4096) })
 	second := r.take(id)
 	if delta {
@@ -340,7 +342,10 @@ func (r *rig) daemonOf(victim string) *testcluster.Daemon {
 func (r *rig) interrupt(victim string, n int, c interruptedCall) bool {
 	daemon := r.daemonOf(victim)
 	var count atomic.Int64
-	reached, proceed, forwarded, killed := make(chan string), make(chan struct{}), make(chan struct{}), make(chan struct{})
+	reached := make(chan string)
+	proceed := make(chan struct{})
+	forwarded := make(chan struct{})
+	killed := make(chan struct{})
 	kill := sync.OnceFunc(func() { close(killed) })
 	defer kill()
 	r.proxy.trap.Store(new(func(method string, forward func()) bool {

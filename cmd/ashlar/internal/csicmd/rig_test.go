@@ -298,7 +298,8 @@ func (r *rig) use(id string, content []byte, f func(*attached)) {
 // written creates a volume of 1 MiB with random data in it.
 func (r *rig) written() (id string, content []byte) {
 	r.t.Helper()
-	id, content = r.create(mib, ""), make([]byte, mib)
+	id = r.create(mib, "")
+	content = make([]byte, mib)
 	r.use(id, content, func(v *attached) { v.write(8192, 16384) })
 	return id, content
 }

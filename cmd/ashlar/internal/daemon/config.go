@@ -67,7 +67,8 @@ func (f *configFile) load(cfg any, env func(string) (string, bool), flags *pflag
 	if err != nil {
 		return err
 	}
-	leaves, places := flatten("", known), f.origins
+	leaves := flatten("", known)
+	places := f.origins
 	v := viper.New()
 	for key, value := range leaves {
 		v.SetDefault(key, value)
@@ -106,7 +107,10 @@ func (f *configFile) load(cfg any, env func(string) (string, bool), flags *pflag
 		return err
 	}
 	err = v.UnmarshalExact(cfg, func(c *mapstructure.DecoderConfig) {
-		c.TagName, c.ZeroFields, c.WeaklyTypedInput, c.DecodeHook = keyTag, true, false, nil
+		c.TagName = keyTag
+		c.ZeroFields = true
+		c.WeaklyTypedInput = false
+		c.DecodeHook = nil
 	})
 	if err != nil {
 		return fmt.Errorf("configuration: %w", err)

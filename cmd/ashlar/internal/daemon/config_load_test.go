@@ -86,7 +86,12 @@ func TestOrderOfSources(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want.Zone, want.Nested.Server, want.Tick, want.N, want.Level, want.List = "", "environment", 250*time.Millisecond, 3, "warn", []string{"a:1", "b:2"}
+	want.Zone = ""
+	want.Nested.Server = "environment"
+	want.Tick = 250 * time.Millisecond
+	want.N = 3
+	want.Level = "warn"
+	want.List = []string{"a:1", "b:2"}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
 	}

@@ -72,7 +72,9 @@ func (h *handover) watchStops() { signal.Notify(h.stops, os.Interrupt, syscall.S
 
 // start is called with the gateway before it runs. It resumes the predecessor's state, if any.
 func (h *handover) start(g *gateway.Gateway, cfg *GatewayConfig, log *zap.Logger) error {
-	h.gateway, h.cfg, h.log = g, cfg, log
+	h.gateway = g
+	h.cfg = cfg
+	h.log = log
 	if h.inherited != nil {
 		return h.resume()
 	}
@@ -170,14 +172,16 @@ func (h *handover) finish(s HandoverStatus) {
 	h.mu.Lock()
 	all := &h.mu.history
 	s.Attempts, s.From = all.Last.Attempts, all.Last.From
-	all.Last, all.Dropped = s, all.Dropped+s.DroppedSessions
+	all.Last = s
+	all.Dropped += s.DroppedSessions
 	if s.State == HandoverDone {
 		all.Done++
 	} else {
 		all.Refused++
 	}
 	h.mu.Unlock()
-	pause, dropped := zap.Duration("pause", time.Duration(s.PauseMs)*time.Millisecond), zap.Int("dropped", s.DroppedSessions)
+	pause := zap.Duration("pause", time.Duration(s.PauseMs)*time.Millisecond)
+	dropped := zap.Int("dropped", s.DroppedSessions)
 	if s.State == HandoverDone {
 		h.log.Info("handover done", zap.String("from", s.From), zap.String("version", Version), pause, zap.Int("sessions", s.Sessions), dropped)
 	} else {

@@ -150,14 +150,18 @@ func (b *installedBinary) check(ctx context.Context) (report checkReport, err er
 	const firstExtraFile = 3
 	var stdout, stderr headBuffer
 	cmd := exec.CommandContext(ctx, descriptorPath(firstExtraFile))
-	cmd.Args, cmd.ExtraFiles = append(slices.Clone(os.Args), "--"+checkHandoverFlag), []*os.File{b.file}
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &stdout, &stderr, time.Second
+	cmd.Args = append(slices.Clone(os.Args), "--"+checkHandoverFlag)
+	cmd.ExtraFiles = []*os.File{b.file}
+	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
+	cmd.WaitDelay = time.Second
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	runtime.LockOSThread() // the child is killed when this thread ends
 	defer runtime.UnlockOSThread()
 	err = cmd.Run()
-	name, said := b.file.Name(), strings.TrimPrefix(strings.Join(strings.Fields(string(stderr.head)), " "), "ashlar: ")
+	name := b.file.Name()
+	said := strings.TrimPrefix(strings.Join(strings.Fields(string(stderr.head)), " "), "ashlar: ")
 	switch {
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return report, fmt.Errorf("%s did not finish --%s within %v: try again, or install the package again", name, checkHandoverFlag, checkTimeout)

@@ -160,11 +160,13 @@ func (h *handover) resume() error {
 	if err != nil {
 		return err
 	}
-	h.inherited, h.mu.history = nil, in.History
+	h.inherited = nil
+	h.mu.history = in.History
 	in.close()
 	outcome := HandoverStatus{State: HandoverDone, PauseMs: (monotonic() - in.Paused).Milliseconds(), Sessions: sessions, DroppedSessions: in.Dropped}
 	if in.Failure != "" {
-		outcome.State, outcome.Reason = HandoverRefused, in.Failure
+		outcome.State = HandoverRefused
+		outcome.Reason = in.Failure
 	}
 	signal.Notify(h.hangups, unix.SIGHUP) // before the outcome is logged, which may prompt the next one
 	h.finish(outcome)

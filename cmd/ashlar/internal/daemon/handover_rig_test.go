@@ -134,13 +134,17 @@ func errorOf(_ any, err error) error { return err }
 func newRig(t *testing.T) *rig {
 	r := &rig{t: t, dir: t.TempDir(), cfg: Gateway.Config().(*GatewayConfig)}
 	etcd := Etcd.Config().(*EtcdConfig)
-	etcd.Dir, etcd.Listen, etcd.PeerListen = t.TempDir(), freeport.Address(t), freeport.Address(t)
+	etcd.Dir = t.TempDir()
+	etcd.Listen = freeport.Address(t)
+	etcd.PeerListen = freeport.Address(t)
 	startDaemon(t, etcd)
 	m := Metaserver.Config().(*MetaserverConfig)
 	m.Dir, m.Listen, m.Etcd, m.AdminListen, m.IdentityDir = t.TempDir(), freeport.Address(t), []string{etcd.Listen}, "", ""
 	m.SealKeyFile = r.path("seal.key")
 	must(t, os.WriteFile(m.SealKeyFile, bytes.Repeat([]byte("0f"), 32), 0o600))
-	m.Replicas, m.CopysetsPerChunkserver, m.CopysetSettle = 1, 1, 0
+	m.Replicas = 1
+	m.CopysetsPerChunkserver = 1
+	m.CopysetSettle = 0
 	m.Lease, m.DownAfter = time.Minute, time.Minute // no failover on a busy machine
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -166,7 +170,10 @@ func newRig(t *testing.T) *rig {
 			Iqn: rigTarget, Initiator: &metav1.Initiator{Name: "*", ChapUser: "user", ChapSecret: rigSecret},
 		})),
 	))
-	r.cfg.Portals, r.cfg.AdminListen, r.cfg.Metaservers, r.cfg.IdentityDir = []string{freeport.Address(t)}, freeport.Address(t), []string{m.Listen}, ""
+	r.cfg.Portals = []string{freeport.Address(t)}
+	r.cfg.AdminListen = freeport.Address(t)
+	r.cfg.Metaservers = []string{m.Listen}
+	r.cfg.IdentityDir = ""
 	r.configure(r.cfg)
 	r.copyOfSelf("first")
 	return r
@@ -199,8 +206,11 @@ func (r *rig) start(checkTimeout string) {
 	defer log.Close()
 	cmd := exec.Command(r.path("installed"), "--config", r.path("gateway.yaml")) //nolint:noctx // the cleanup ends it
 	cmd.Env = append(os.Environ(), asGateway+"="+checkTimeout, "GODEBUG="+KeepFreedGODEBUG(""))
-	cmd.Stderr, cmd.SysProcAttr = log, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	started, orphaned, exited := make(chan error), make(chan struct{}), make(chan struct{})
+	cmd.Stderr = log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	started := make(chan error)
+	orphaned := make(chan struct{})
+	exited := make(chan struct{})
 	go onNewThread(func() {
 		started <- cmd.Start()
 		<-orphaned
@@ -299,7 +309,8 @@ func (r *rig) awaitDescriptors(had int) {
 // secondGateway starts another gateway, in the test's process.
 func (r *rig) secondGateway() *GatewayConfig {
 	cfg := *r.cfg
-	cfg.Name, cfg.Portals = "gateway-2", []string{freeport.Address(r.t)}
+	cfg.Name = "gateway-2"
+	cfg.Portals = []string{freeport.Address(r.t)}
 	startDaemon(r.t, &cfg)
 	return &cfg
 }

@@ -54,9 +54,12 @@ func rounds(short, long int) int {
 func repeatedHandovers(t *testing.T, r *rig) {
 	r.start("1m")
 	stop := r.login(r.cfg, "a").load(t)
-	name, open, n := r.proc("comm"), len(r.descriptors()), rounds(3, 100)
+	name := r.proc("comm")
+	open := len(r.descriptors())
+	n := rounds(3, 100)
 	for i := range n {
-		from, to := []string{"first", "second"}[i%2], []string{"second", "first"}[i%2]
+		from := []string{"first", "second"}[i%2]
+		to := []string{"second", "first"}[i%2]
 		r.install(to)
 		s, err := r.handOver()
 		must(t, err)
@@ -106,7 +109,8 @@ func brokenBinaries(t *testing.T, r *rig) {
 		os.Mkdir(r.path("directory"), 0o700), syscall.Mkfifo(r.path("fifo"), 0o700),
 	))
 	r.start("1m")
-	stop, open := r.login(r.cfg, "a").load(t), len(r.descriptors())
+	stop := r.login(r.cfg, "a").load(t)
+	open := len(r.descriptors())
 	refused := func(binary, reason string) {
 		t.Helper()
 		r.install(binary)
@@ -189,7 +193,9 @@ func changesInThePause(t *testing.T, r *rig) {
 	second := r.secondGateway()
 	r.awaitTwoPaths(r.cfg)
 	r.awaitTwoPaths(second)
-	a, elsewhere, b := r.login(r.cfg, "a"), r.login(second, "a"), r.login(second, "b")
+	a := r.login(r.cfg, "a")
+	elsewhere := r.login(second, "a")
+	b := r.login(second, "b")
 	// inPause returns the result of a write of n by a, which is sent before change.
 	inPause := func(n uint64, change func()) wire.Result {
 		t.Helper()

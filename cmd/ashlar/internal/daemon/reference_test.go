@@ -83,14 +83,17 @@ func configSections(t *testing.T, r Role) []configSection {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defaults, flags := flatten("", nested), Command(r).Flags()
-	sections, mappings := []configSection{{}}, []*yaml.Node{file.Content[0]}
+	defaults := flatten("", nested)
+	flags := Command(r).Flags()
+	sections := []configSection{{}}
+	mappings := []*yaml.Node{file.Content[0]}
 	for i := 0; i < len(sections); i++ { // the loop appends
 		for pair := range slices.Chunk(mappings[i].Content, 2) {
 			key := strings.TrimPrefix(sections[i].Name+"."+pair[0].Value, ".")
 			comment := strings.TrimPrefix(strings.ReplaceAll(pair[0].HeadComment, "\n# ", " "), "# ")
 			if pair[1].Kind == yaml.MappingNode {
-				sections, mappings = append(sections, configSection{Name: key, Comment: comment}), append(mappings, pair[1])
+				sections = append(sections, configSection{Name: key, Comment: comment})
+				mappings = append(mappings, pair[1])
 			} else if value, ok := defaults[key]; ok && comment != "" {
 				variable := envPrefix + "_" + strings.ToUpper(envNames.Replace(key))
 				sections[i].Keys = append(sections[i].Keys, configKey{key, variable, configDefault(key, value), comment, flags.Lookup(key) != nil})
@@ -127,7 +130,9 @@ func configDefault(key string, value any) string {
 // a standby metaserver, a volume that a host uses, a backup and a standby volume, so that every registered metric has a value.
 func TestReferenceMetrics(t *testing.T) {
 	etcd := Etcd.Config().(*EtcdConfig)
-	etcd.Dir, etcd.Listen, etcd.PeerListen = t.TempDir(), freeport.Address(t), freeport.Address(t)
+	etcd.Dir = t.TempDir()
+	etcd.Listen = freeport.Address(t)
+	etcd.PeerListen = freeport.Address(t)
 	startDaemon(t, etcd)
 	sealKey := t.TempDir() + "/seal.key"
 	if err := os.WriteFile(sealKey, []byte(strings.Repeat("ab", 32)), 0o600); err != nil {
@@ -136,22 +141,30 @@ func TestReferenceMetrics(t *testing.T) {
 	startMetaserver := func() (string, *prometheus.Registry) {
 		c := Metaserver.Config().(*MetaserverConfig)
 		c.Dir, c.Listen, c.Etcd, c.SealKeyFile = t.TempDir(), freeport.Address(t), []string{etcd.Listen}, sealKey
-		c.Replicas, c.CopysetsPerChunkserver, c.CopysetSettle = 1, 1, 0
+		c.Replicas = 1
+		c.CopysetsPerChunkserver = 1
+		c.CopysetSettle = 0
 		c.Lease, c.DownAfter = time.Minute, time.Minute // no failover on a busy machine
 		return c.Listen, startDaemon(t, c)
 	}
 	meta, active := startMetaserver()
 	c := Chunkserver.Config().(*ChunkserverConfig)
-	c.Dir, c.Listen, c.Metaservers, c.Capacity, c.Reserve = t.TempDir(), freeport.Address(t), []string{meta}, 4<<30, 64<<20
+	c.Dir = t.TempDir()
+	c.Listen = freeport.Address(t)
+	c.Metaservers = []string{meta}
+	c.Capacity = 4 << 30
+	c.Reserve = 64 << 20
 	chunkserver := startDaemon(t, c)
 	g := Gateway.Config().(*GatewayConfig)
-	g.Portals, g.Metaservers = []string{freeport.Address(t)}, []string{meta}
+	g.Portals = []string{freeport.Address(t)}
+	g.Metaservers = []string{meta}
 	gateway := startDaemon(t, g)
 	new(handover).register(gateway)
 	useVolume(t, meta, g.Portals[0])
 	backups := t.TempDir() // it is removed after the worker has stopped
 	w := Worker.Config().(*WorkerConfig)
-	w.Listen, w.Metaservers = freeport.Address(t), []string{meta}
+	w.Listen = freeport.Address(t)
+	w.Metaservers = []string{meta}
 	worker := startDaemon(t, w)
 	useRepositories(t, meta, backups)
 	_, standby := startMetaserver()
@@ -225,7 +238,8 @@ func useVolume(t *testing.T, meta, portal string) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	ctx, admin := t.Context(), client.Admin()
+	ctx := t.Context()
+	admin := client.Admin()
 	failure := func(_ any, err error) error { return err }
 	waitUntil(t, "the pool has a copyset", func() error {
 		return failure(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 20, LogicalBlock: 512}))
@@ -265,7 +279,8 @@ func useRepositories(t *testing.T, meta, dir string) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	ctx, admin := t.Context(), client.Admin()
+	ctx := t.Context()
+	admin := client.Admin()
 	failure := func(_ any, err error) error { return err }
 	waitUntil(t, "the worker is up", func() error {
 		return failure(admin.AddRepository(ctx, &metav1.AddRepositoryRequest{Name: "own", Access: &metav1.RepositoryAccess{Url: dir, Key: key[:]}}))

@@ -65,7 +65,8 @@ func TestTouchAhead(t *testing.T) {
 		return
 	}
 	useHugePages()
-	h, before := <-idleHugeHeap, memory(t, "Rss")
+	h := <-idleHugeHeap
+	before := memory(t, "Rss")
 	for range 10 {
 		if _, err := h.touch(heapInUse()); err != nil {
 			t.Skip("the kernel cannot fault in pages on request: ", err)
@@ -143,7 +144,8 @@ func TestMonitorThread(t *testing.T) {
 		t.Fatal(err)
 	}
 	const fewest = 5 // it looks after 20 µs at first, then every 10 ms
-	before, runs := sleeps(t, tid), time.Now()
+	before := sleeps(t, tid)
+	runs := time.Now()
 	for time.Since(runs) < 200*time.Millisecond {
 	}
 	if n := sleeps(t, tid) - before; n < fewest {

@@ -90,13 +90,16 @@ func listen(t *testing.T, address string) {
 // gatewayAt returns a gateway with its portal and its HTTP endpoint.
 func gatewayAt(portal, admin string) *instance {
 	cfg := daemon.Gateway.Config().(*daemon.GatewayConfig)
-	cfg.Portals, cfg.AdminListen = []string{portal}, admin
+	cfg.Portals = []string{portal}
+	cfg.AdminListen = admin
 	return &instance{role: daemon.Gateway, number: 1, cfg: cfg}
 }
 
 // TestOccupiedPortIsNamed: all addresses on which something else listens are named at once, with the flags that choose others.
 func TestOccupiedPortIsNamed(t *testing.T) {
-	portal, admin, free := freeport.Address(t), freeport.Address(t), freeport.Address(t)
+	portal := freeport.Address(t)
+	admin := freeport.Address(t)
+	free := freeport.Address(t)
 	listen(t, portal)
 	listen(t, admin)
 	for _, c := range []struct {

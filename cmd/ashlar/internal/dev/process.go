@@ -137,7 +137,8 @@ func instanceNamed(name string) (*instance, error) {
 // awaitGone waits for the daemons of an earlier run, whose parent was killed, to exit. Its error names those that
 // remain.
 func awaitGone(ctx context.Context, dir string, stderr io.Writer) error {
-	began, reported := time.Now(), false
+	began := time.Now()
+	reported := false
 	for {
 		left := alive(dir)
 		if len(left) == 0 {

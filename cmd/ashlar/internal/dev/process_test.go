@@ -24,7 +24,10 @@ func TestStartsAtOnce(t *testing.T) {
 			stdin, err := cmd.StdinPipe()
 			if err == nil && inst.launch(cmd, dir) == nil {
 				started <- cmd.Process.Pid
-				t.Cleanup(func() { _, _ = stdin.Close(), cmd.Wait() })
+				t.Cleanup(func() {
+					_ = stdin.Close()
+					_ = cmd.Wait()
+				})
 			}
 		})
 	}

@@ -109,7 +109,8 @@ type volumeSetup struct {
 
 // volume creates the volume, unless it exists. It warns if the existing volume has a different size.
 func (e *volumeSetup) volume(ctx context.Context) error {
-	name, want := e.opts.volumeName, uint64(e.opts.volumeSize)
+	name := e.opts.volumeName
+	want := uint64(e.opts.volumeSize)
 	v, err := e.admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: name})
 	switch {
 	case status.Code(err) == codes.NotFound:

@@ -22,7 +22,8 @@ import (
 // TestUntilDone: a step is repeated while the cluster is not ready for it, and if that lasts it is told why. A full disk is an error
 // soon, because it does not pass by itself.
 func TestUntilDone(t *testing.T) {
-	notYet, noRoom := status.Error(codes.Unavailable, "no leader yet"), status.Error(codes.ResourceExhausted, "no copyset has room")
+	notYet := status.Error(codes.Unavailable, "no leader yet")
+	noRoom := status.Error(codes.ResourceExhausted, "no copyset has room")
 	refused := status.Error(codes.InvalidArgument, "no such size")
 	for _, x := range []struct {
 		what  string

@@ -196,7 +196,8 @@ func (d *Daemon) found() error {
 // checkMachine ties the member to the machine in the certificate. With another certificate, the directory may be a copy
 // or from another cluster, so only a member that is the only voter continues.
 func (d *Daemon) checkMachine() error {
-	m, s := d.o.Identity.Machine(), proto.CloneOf(d.mu.state)
+	m := d.o.Identity.Machine()
+	s := proto.CloneOf(d.mu.state)
 	if m.ID == "" || m.ID == s.GetSelf().GetMachineId() || s.GetPhase() == etcdwire.Stale {
 		return nil
 	}
@@ -235,7 +236,8 @@ func (d *Daemon) startEtcd() error {
 	for _, m := range s.GetMembers() {
 		initial = append(initial, m.GetName()+"="+etcdwire.PeerURL(m.GetName()))
 	}
-	cfg.ClusterState, cfg.InitialCluster = embed.ClusterStateFlagExisting, strings.Join(initial, ",")
+	cfg.ClusterState = embed.ClusterStateFlagExisting
+	cfg.InitialCluster = strings.Join(initial, ",")
 	if s.GetPhase() == etcdwire.Member && !HasData(d.o.Dir) { // etcd would join with the old id
 		return fmt.Errorf("the raft log in %s has been removed", d.dir.join(memberDir))
 	}
@@ -252,7 +254,8 @@ func (d *Daemon) startEtcd() error {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.mu.etcd, d.stopped = e, time.Time{}
+	d.mu.etcd = e
+	d.stopped = time.Time{}
 	d.tick = normalTick
 	return nil
 }
@@ -314,7 +317,8 @@ func (d *Daemon) followEtcd(ctx context.Context) error {
 		return fmt.Errorf("a listener of etcd has failed: %w", err)
 	default:
 	}
-	ready, s := closed(server.ReadyNotify()), proto.CloneOf(d.mu.state)
+	ready := closed(server.ReadyNotify())
+	s := proto.CloneOf(d.mu.state)
 	self := server.Cluster().Member(server.MemberID())
 	if !ready && s.GetPhase() == etcdwire.Joining { // the membership may not be complete yet
 		return d.hurryJoin(server.CommittedIndex() > 0)
@@ -331,13 +335,16 @@ func (d *Daemon) followEtcd(ctx context.Context) error {
 	}
 	s.Phase, s.ClusterId, s.Members = etcdwire.Member, uint64(server.Cluster().ID()), nil
 	s.Generation = d.peers.generationOf(s)
-	s.Self.Id, s.Self.Learner, s.Self.Address = uint64(self.ID), self.IsLearner, d.o.Advertise
+	s.Self.Id = uint64(self.ID)
+	s.Self.Learner = self.IsLearner
+	s.Self.Address = d.o.Advertise
 	for _, m := range server.Cluster().Members() {
 		p := proto.CloneOf(s.GetSelf())
 		if m.ID != self.ID {
 			p = d.peers.describe(etcdwire.NameOf(m.PeerURLs))
 		}
-		p.Id, p.Learner = uint64(m.ID), m.IsLearner
+		p.Id = uint64(m.ID)
+		p.Learner = m.IsLearner
 		s.Members = append(s.Members, p)
 	}
 	if d.mu.state.GetPhase() == etcdwire.Joining { // it may be promoted as soon as it reports the new phase
@@ -427,7 +434,8 @@ func (d *Daemon) trySave() {
 // state returns the state for others. The caller owns it.
 func (d *Daemon) state() *metav1.EtcdState {
 	d.mu.Lock()
-	s, e := proto.CloneOf(d.mu.state), d.mu.etcd
+	s := proto.CloneOf(d.mu.state)
+	e := d.mu.etcd
 	d.mu.Unlock()
 	s.Self.Address = d.o.Advertise
 	if takesPart(s) && movedTo(s, d.o.Identity.Machine()) { // checkMachine has not seen it yet

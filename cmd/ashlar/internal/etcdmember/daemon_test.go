@@ -103,7 +103,8 @@ func (n *node) start() *node {
 	defer log.Close()
 	config, _ := json.Marshal(n)
 	n.cmd = exec.Command("/proc/self/exe")
-	n.cmd.Env, n.cmd.Stderr = append(os.Environ(), nodeEnv+"="+string(config)), log
+	n.cmd.Env = append(os.Environ(), nodeEnv+"="+string(config))
+	n.cmd.Stderr = log
 	n.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	n.s.check(n.cmd.Start())
 	return n
@@ -111,7 +112,9 @@ func (n *node) start() *node {
 
 func (n *node) kill() {
 	if n.cmd != nil {
-		_, _, n.cmd = n.cmd.Process.Kill(), n.cmd.Wait(), nil
+		_ = n.cmd.Process.Kill()
+		_ = n.cmd.Wait()
+		n.cmd = nil
 	}
 }
 
@@ -212,7 +215,9 @@ func (s *site) founder() *node {
 }
 
 func (s *site) three() (a, b, c *node) {
-	a, b, c = s.founder(), s.node().start(), s.node().start()
+	a = s.founder()
+	b = s.node().start()
+	c = s.node().start()
 	a.put("1")
 	a.add(b)
 	a.add(c)
@@ -232,7 +237,8 @@ func long(t *testing.T) {
 func TestLearnerIsForced(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	a, b := s.founder(), s.node().start()
+	a := s.founder()
+	b := s.node().start()
 	b.in(etcdwire.Idle)
 	b.recover(&metav1.EtcdRecovery{Apply: true}, "has no etcd member")
 	a.put("1")
@@ -318,7 +324,8 @@ func TestLostLog(t *testing.T) {
 func TestSingleMemberGrows(t *testing.T) {
 	long(t)
 	s := newSite(t)
-	a, b := s.node(), s.node().start()
+	a := s.node()
+	b := s.node().start()
 	o := Options{Dir: a.Dir, Listen: a.Address, Advertise: a.Address, Identity: s.id, Log: zap.NewNop()}
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan error, 1)
@@ -395,7 +402,8 @@ func TestCrashInNewCluster(t *testing.T) {
 
 // revoke makes n reject the certificate of a machine.
 func (n *node) revoke(machine string) {
-	n.s.ca.State.Revision, n.s.ca.State.Removed = n.s.ca.State.GetRevision()+1, append(n.s.ca.State.GetRemoved(), machine)
+	n.s.ca.State.Revision = n.s.ca.State.GetRevision() + 1
+	n.s.ca.State.Removed = append(n.s.ca.State.GetRemoved(), machine)
 	id, err := trust.Open(n.IdentityDir, trust.Metaserver, nil)
 	n.s.check(errors.Join(err, id.Learn(n.s.ca.State)))
 }
@@ -405,7 +413,8 @@ func (n *node) revoke(machine string) {
 func TestRemovedVoterReturns(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	a, b := s.founder(), s.node().start()
+	a := s.founder()
+	b := s.node().start()
 	a.put("1")
 	a.add(b)
 	b.holds("1")
@@ -440,7 +449,8 @@ func TestRemovedVoterReturns(t *testing.T) {
 
 // TestUnreadableLog: a log that cannot be read at the moment is not a lost one.
 func TestUnreadableLog(t *testing.T) {
-	s, d := newSite(t), directory{t.TempDir(), zap.NewNop()}
+	s := newSite(t)
+	d := directory{t.TempDir(), zap.NewNop()}
 	want, err := d.newCluster(0, false, make(fatalHook, 1))
 	s.check(err)
 	log := d.join(memberDir, "wal")

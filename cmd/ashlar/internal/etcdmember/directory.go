@@ -82,7 +82,8 @@ func (d directory) load() (*metav1.EtcdState, error) {
 	if _, err := os.ReadDir(d.join(memberDir, "wal")); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err // HasData would take the log for lost
 	}
-	path, s := d.join(memberDir, stateFile), &metav1.EtcdState{}
+	path := d.join(memberDir, stateFile)
+	s := &metav1.EtcdState{}
 	text, err := os.ReadFile(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && HasData(d.path): // a single member so far; its ids are known once it runs

@@ -93,7 +93,9 @@ func (p *peers) mentionLocked(m *metav1.EtcdPeer) *peer {
 			p.mu.known[m.GetName()] = k
 		}
 	}
-	k.machineID, k.machine, k.address = cmp.Or(k.machineID, m.GetMachineId()), cmp.Or(k.machine, m.GetMachine()), cmp.Or(k.address, m.GetAddress())
+	k.machineID = cmp.Or(k.machineID, m.GetMachineId())
+	k.machine = cmp.Or(k.machine, m.GetMachine())
+	k.address = cmp.Or(k.address, m.GetAddress())
 	k.mentioned = time.Now()
 	return k
 }
@@ -114,7 +116,9 @@ func (p *peers) meet(other *metav1.EtcdState) {
 	}
 	self := other.GetSelf()
 	k := p.mentionLocked(self)
-	k.machineID, k.machine, k.address = self.GetMachineId(), self.GetMachine(), self.GetAddress()
+	k.machineID = self.GetMachineId()
+	k.machine = self.GetMachine()
+	k.address = self.GetAddress()
 	k.sync = syncTime(other)
 	k.met = time.Now()
 }
@@ -287,7 +291,8 @@ func (p *peers) missing(s *metav1.EtcdState) []*metav1.EtcdPeer {
 // greet exchanges states with the given addresses, the missing members and n other daemons. It returns the states of
 // those that respond.
 func (p *peers) greet(ctx context.Context, always []string, n int) []*metav1.EtcdState {
-	own, learned := p.state(), p.proxy.id.Addresses()
+	own := p.state()
+	learned := p.proxy.id.Addresses()
 	missing := p.missing(own)
 	always = append(always, etcdwire.Addresses(missing)...)
 	for _, m := range learned.GetMachines() {

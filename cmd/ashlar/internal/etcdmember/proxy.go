@@ -161,6 +161,7 @@ func splice(ctx context.Context, a, b net.Conn) {
 	wg.Go(func() { _, _ = io.Copy(a, b); end() })
 	wg.Go(func() { _, _ = io.Copy(b, a); end() })
 	<-ctx.Done()
-	_, _ = a.Close(), b.Close()
+	_ = a.Close()
+	_ = b.Close()
 	wg.Wait()
 }

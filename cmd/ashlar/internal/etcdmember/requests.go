@@ -120,7 +120,10 @@ func (d *Daemon) join(a *metav1.EtcdAssignment) error {
 	case d.mu.etcd != nil, s.GetPhase() != etcdwire.Idle && s.GetPhase() != etcdwire.Joining:
 		return nil
 	}
-	s.Phase, s.ClusterId, s.Generation, s.Members = etcdwire.Joining, a.GetClusterId(), a.GetGeneration(), a.GetMembers()
+	s.Phase = etcdwire.Joining
+	s.ClusterId = a.GetClusterId()
+	s.Generation = a.GetGeneration()
+	s.Members = a.GetMembers()
 	if err := d.save(s); err != nil {
 		return err
 	}

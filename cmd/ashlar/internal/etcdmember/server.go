@@ -85,7 +85,8 @@ func embedConfig(o *Options, p *proxy, peer url.URL, fatal fatalHook) *embed.Con
 	cfg.Dir = o.Dir
 	cfg.ListenClientUrls = []url.URL{{Scheme: "unix", Path: p.path(clientSocket)}}
 	cfg.AdvertiseClientUrls = []url.URL{{Scheme: "http", Host: o.Advertise}}
-	cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = nil, []url.URL{peer}
+	cfg.ListenPeerUrls = nil
+	cfg.AdvertisePeerUrls = []url.URL{peer}
 	cfg.InitialCluster = cfg.InitialClusterFromName(cfg.Name)
 	// ashlar never reads old revisions, and attaching hosts create many of them.
 	cfg.AutoCompactionMode, cfg.AutoCompactionRetention = "periodic", "5m"

@@ -40,9 +40,11 @@ func DecodeText(b []byte) (string, error) {
 	var order binary.ByteOrder
 	switch {
 	case bytes.HasPrefix(b, bomUTF16LE):
-		b, order = b[2:], binary.LittleEndian
+		b = b[2:]
+		order = binary.LittleEndian
 	case bytes.HasPrefix(b, bomUTF16BE):
-		b, order = b[2:], binary.BigEndian
+		b = b[2:]
+		order = binary.BigEndian
 	case len(b) >= 2 && b[0] != 0 && b[1] == 0:
 		order = binary.LittleEndian
 	case len(b) >= 2 && b[0] == 0 && b[1] != 0:

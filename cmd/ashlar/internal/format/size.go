@@ -35,7 +35,8 @@ func ParseSize(text string) (int64, error) {
 	if m == nil {
 		return 0, fmt.Errorf("%q is not a size: expected a number with K, M, G, T or P, such as 10G or 1.5TiB, or plain bytes", text)
 	}
-	digits, unit := m[1], uint64(1)
+	digits := m[1]
+	unit := uint64(1)
 	for i, u := range sizeUnits {
 		if u.letter != m[2] {
 			continue

@@ -82,7 +82,8 @@ func (h *Host) Attach(ctx context.Context, volume string, o AttachOptions) (*hos
 	if err != nil {
 		return nil, err
 	}
-	naa, before := hex.EncodeToString(v.GetNaa()), bindingOf(v, h.Name)
+	naa := hex.EncodeToString(v.GetNaa())
+	before := bindingOf(v, h.Name)
 	if err := h.checkOwner(v, before); err != nil {
 		return nil, err
 	}

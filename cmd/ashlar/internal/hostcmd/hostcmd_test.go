@@ -108,7 +108,8 @@ func TestDetach(t *testing.T) {
 	if _, err := h.Detach(t.Context(), "db", false); !errors.Is(err, host.ErrInUse) || f.binding == nil {
 		t.Errorf("in use: %v, with the binding %v", err, f.binding)
 	}
-	f.failure, f.down = nil, true
+	f.failure = nil
+	f.down = true
 	if out, err := h.Detach(t.Context(), "/srv/db/", false); err != nil || out.Unbound || out.UnbindError != "no metaserver" || f.attached != nil {
 		t.Errorf("without the cluster: %+v, %v", out, err)
 	}

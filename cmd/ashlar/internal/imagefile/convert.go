@@ -98,7 +98,9 @@ var inputName = regexp.MustCompile(`json:\{.*\}|/dev/fd/3`)
 func (im *Image) qemuImg(ctx context.Context, stdout io.Writer, files []*os.File, args ...string) (string, error) {
 	var said firstBytes
 	c := exec.CommandContext(ctx, "qemu-img", args...)
-	c.ExtraFiles, c.Stdout, c.Stderr = files, stdout, &said
+	c.ExtraFiles = files
+	c.Stdout = stdout
+	c.Stderr = &said
 	err := c.Run()
 	return inputName.ReplaceAllLiteralString(string(bytes.TrimSpace(said)), "FILE"), err
 }

@@ -46,7 +46,8 @@ func (im *Image) download(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	im.Name, im.inner = name, strings.ToLower(path.Base(u.Path))
+	im.Name = name
+	im.inner = strings.ToLower(path.Base(u.Path))
 	ctx, cancel := context.WithCancelCause(ctx)
 	b := &body{idle: im.o.Idle, cause: func() error { return context.Cause(ctx) }}
 	b.timer = time.AfterFunc(b.idle, func() { cancel(fmt.Errorf("the server has sent nothing for %v", b.idle)) })

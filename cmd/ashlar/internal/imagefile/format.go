@@ -160,7 +160,8 @@ func describe(head []byte) (kind, remedy string) {
 // identify returns the format of the innermost layer, nil for raw.
 func (im *Image) identify() (*imageFormat, error) {
 	kind, remedy := describe(im.head)
-	given, found := formatNamed(im.o.Format), formatOf(im.head)
+	given := formatNamed(im.o.Format)
+	found := formatOf(im.head)
 	if found == nil && remedy == "" && path.Ext(im.inner) == ".vhd" || im.isFixedVHD() { // a fixed VHD has only a footer
 		found = formatNamed("vhd")
 	}

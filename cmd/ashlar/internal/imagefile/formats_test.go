@@ -246,7 +246,9 @@ func TestDamagedAndAmbiguous(t *testing.T) {
 	w.sh(`cp disk.raw second.img; tar -czf two.tgz disk.raw second.img; echo x >README; tar -cf none.tar README
 		mkdir tree; cp disk.raw tree; cd tree; touch $(seq 70); cd ..; tar -cf tree.tar tree
 		to qcow2 d.qcow2; gzip -1 <disk.raw >d.gz; cp d.gz deep; for i in 1 2 3 4 5 6; do gzip deep; mv deep.gz deep; done`)
-	gz, refcounts, version := w.bytes("d.gz"), w.bytes("d.qcow2"), w.bytes("d.qcow2")
+	gz := w.bytes("d.gz")
+	refcounts := w.bytes("d.qcow2")
+	version := w.bytes("d.qcow2")
 	gz[len(gz)-6] ^= 1
 	clear(refcounts[be.Uint64(refcounts[be.Uint64(refcounts[48:]):]):][:64])
 	version[7] = 9
@@ -330,7 +332,8 @@ func TestHTTPHeaders(t *testing.T) {
 		_, _ = to.Write(w.bytes(r.FormValue("file")))
 	}))
 	defer server.Close()
-	at, sum := server.URL+"/disk.raw?file=", sha256.Sum256(w.bytes("gz"))
+	at := server.URL + "/disk.raw?file="
+	sum := sha256.Sum256(w.bytes("gz"))
 	w.gives(Options{From: at + "disk.raw"})
 	w.gives(Options{From: at + "gz&encoding=gzip", Format: formatRaw, SHA256: sum[:]})
 	w.gives(Options{From: at + "gz.zst&encoding=x-gzip,zstd"})

@@ -40,7 +40,8 @@ func read(t *testing.T, o Options) (all []byte, given int, err error) {
 			return nil, 0, err
 		}
 		for _, p := range pieces {
-			all, given = append(append(all, make([]byte, p.Offset-int64(len(all)))...), p.Data...), given+len(p.Data)
+			all = append(append(all, make([]byte, p.Offset-int64(len(all)))...), p.Data...)
+			given += len(p.Data)
 		}
 	}
 }
@@ -54,7 +55,8 @@ func must(t *testing.T, err error) {
 
 // TestSources: each source gives the same bytes, without the blocks of zeroes. The image is sparse, and ends within a block.
 func TestSources(t *testing.T) {
-	dir, want := t.TempDir(), make([]byte, 3<<20+512)
+	dir := t.TempDir()
+	want := make([]byte, 3<<20+512)
 	raw, qcow2 := filepath.Join(dir, "disk.raw"), filepath.Join(dir, "disk.qcow2")
 	f, err := os.Create(raw)
 	must(t, err)

@@ -56,7 +56,9 @@ func gptEnd(head []byte) int64 {
 		return 0
 	}
 	h := head[block:]
-	at, entries, entryBytes := min(le.Uint64(h[72:]), lbaMax)*block, le.Uint32(h[80:]), uint64(le.Uint32(h[84:]))
+	at := min(le.Uint64(h[72:]), lbaMax) * block
+	entries := le.Uint32(h[80:])
+	entryBytes := uint64(le.Uint32(h[84:]))
 	var end uint64
 	for ; entries > 0 && entryBytes >= entryMin && at+entryBytes <= uint64(len(head)); entries, at = entries-1, at+entryBytes {
 		if used := le.Uint64(head[at:]) != 0; used {

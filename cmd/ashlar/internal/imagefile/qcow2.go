@@ -26,8 +26,13 @@ func isQcow2(head []byte) bool { return has(head, 0, qcowMagic) && !has(head, 4,
 // inspectQcow2 follows the tables itself, because qemu-img check accepts a file whose last cluster is incomplete.
 func inspectQcow2(in *inspector) {
 	h := in.read(0, 80)
-	version, backing, clusterBits, disk, encryption := be.Uint32(h[4:]), be.Uint64(h[8:]), be.Uint32(h[20:]), be.Uint64(h[24:]), be.Uint32(h[32:])
-	l1Entries, l1At := uint64(be.Uint32(h[36:])), be.Uint64(h[40:])
+	version := be.Uint32(h[4:])
+	backing := be.Uint64(h[8:])
+	clusterBits := be.Uint32(h[20:])
+	disk := be.Uint64(h[24:])
+	encryption := be.Uint32(h[32:])
+	l1Entries := uint64(be.Uint32(h[36:]))
+	l1At := be.Uint64(h[40:])
 	var features uint64
 	if version >= 3 {
 		features = be.Uint64(h[72:])
@@ -45,7 +50,8 @@ func inspectQcow2(in *inspector) {
 		return
 	}
 	in.checkable = features&qcowDirty == 0 // the reference counts of a dirty image are stale, and not needed to read it
-	cluster, entryBytes := uint64(1)<<clusterBits, uint64(8)
+	cluster := uint64(1) << clusterBits
+	entryBytes := uint64(8)
 	if features&qcowExtendedL2 != 0 {
 		entryBytes = 16
 	}
@@ -56,7 +62,8 @@ func inspectQcow2(in *inspector) {
 			continue
 		}
 		for j, l2 := range in.table(l2At, l2Entries, entryBytes) {
-			entry, length := be.Uint64(l2), part(i*l2Entries+j, cluster, disk)
+			entry := be.Uint64(l2)
+			length := part(i*l2Entries+j, cluster, disk)
 			if entryBytes == 16 { // only up to the last allocated subcluster
 				length = min(length, uint64(bits.Len32(be.Uint32(l2[12:])))*cluster/32)
 			}
@@ -74,7 +81,8 @@ func inspectQcow2(in *inspector) {
 // the last one. Then the cluster has to decompress from the bytes that are there.
 func needCompressed(in *inspector, entry uint64, clusterBits uint32, withZstd bool) {
 	offsetBits := 62 - (clusterBits - 8)
-	at, sectors := entry&(1<<offsetBits-1), entry>>offsetBits&(1<<(clusterBits-8)-1)+1
+	at := entry & (1<<offsetBits - 1)
+	sectors := entry>>offsetBits&(1<<(clusterBits-8)-1) + 1
 	length := sectors*sector - at%sector
 	if in.inside(at, length) {
 		return

@@ -31,7 +31,8 @@ func (im *Image) open(ctx context.Context) error {
 		im.readSource(ctx, im.o.Stdin, -1)
 		return nil
 	}
-	im.Name, im.inner = im.o.From, strings.ToLower(filepath.Base(im.o.From))
+	im.Name = im.o.From
+	im.inner = strings.ToLower(filepath.Base(im.o.From))
 	f, err := os.Open(im.Name)
 	if bad := new(fs.PathError); errors.As(err, &bad) {
 		return fmt.Errorf("--from %s: %w", password.ReplaceAllString(im.Name, ":***@"), bad.Err)
@@ -54,7 +55,8 @@ func (im *Image) open(ctx context.Context) error {
 
 // readFile makes a regular file or a block device the innermost layer.
 func (im *Image) readFile(f *os.File) (err error) {
-	im.file, im.stream = f, nil
+	im.file = f
+	im.stream = nil
 	im.Size, err = f.Seek(0, io.SeekEnd)
 	return err
 }
@@ -76,7 +78,8 @@ func (im *Image) checkFile(ctx context.Context) error {
 func (im *Image) readSource(ctx context.Context, r io.Reader, total int64) {
 	im.source = &source{r: r, canceled: ctx.Err, total: total}
 	if im.file == nil && im.o.SHA256 != nil { // a file has been checked already
-		im.source.sum, im.source.want = sha256.New(), im.o.SHA256
+		im.source.sum = sha256.New()
+		im.source.want = im.o.SHA256
 	}
 	im.push(im.source, total)
 }
@@ -84,7 +87,9 @@ func (im *Image) readSource(ctx context.Context, r io.Reader, total int64) {
 // push makes a stream the innermost layer. r must repeat its last error, because Peek consumes it.
 func (im *Image) push(r io.Reader, length int64) {
 	stream := bufio.NewReaderSize(r, headBytes)
-	im.file, im.stream, im.Size = nil, stream, length
+	im.file = nil
+	im.stream = stream
+	im.Size = length
 	im.verifiers = append(im.verifiers, func() error {
 		_, err := io.Copy(io.Discard, stream)
 		return err

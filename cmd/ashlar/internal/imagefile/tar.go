@@ -71,7 +71,8 @@ func (im *Image) untar() error {
 		return err
 	})
 	im.o.Note("%s is a tar archive: reading %q", im.Name, h.Name)
-	im.inner, im.packed = strings.ToLower(path.Base(h.Name)), true
+	im.inner = strings.ToLower(path.Base(h.Name))
+	im.packed = true
 	im.push(content, h.Size)
 	return nil
 }

@@ -82,7 +82,8 @@ func (im *Image) unpack(ctx context.Context) error {
 			return err
 		}
 		c := compressionOf(im.head)
-		inner, named := im.inner, tarNames[path.Ext(im.inner)]
+		inner := im.inner
+		named := tarNames[path.Ext(im.inner)]
 		if c != nil {
 			inner, named = c.strip(im.inner)
 		}
@@ -92,7 +93,8 @@ func (im *Image) unpack(ctx context.Context) error {
 		if im.file != nil {
 			im.readSource(ctx, io.NewSectionReader(im.file, 0, im.Size), im.Size)
 		}
-		im.inner, im.unnamed = inner, im.unnamed || !named
+		im.inner = inner
+		im.unnamed = im.unnamed || !named
 		var err error
 		if c != nil {
 			err = im.decompress(c)

@@ -15,8 +15,12 @@ func inspectVDI(in *inspector) {
 	if le.Uint32(h[0x4c:]) > vdiStatic {
 		in.fail(errors.New("is a differencing disk, which needs its parent: merge it first (VBoxManage clonemedium)"))
 	}
-	mapAt, dataAt, disk := uint64(le.Uint32(h[0x154:])), uint64(le.Uint32(h[0x158:])), le.Uint64(h[0x170:])
-	block, extra, blocks := uint64(le.Uint32(h[0x178:])), le.Uint32(h[0x17c:]), uint64(le.Uint32(h[0x180:]))
+	mapAt := uint64(le.Uint32(h[0x154:]))
+	dataAt := uint64(le.Uint32(h[0x158:]))
+	disk := le.Uint64(h[0x170:])
+	block := uint64(le.Uint32(h[0x178:]))
+	extra := le.Uint32(h[0x17c:])
+	blocks := uint64(le.Uint32(h[0x180:]))
 	if extra != 0 { // qemu-img ignores the field, and would read from wrong offsets
 		in.fail(errors.New("has extra data in its blocks: convert it first (VBoxManage clonemedium --format RAW FILE disk.raw)"))
 	}

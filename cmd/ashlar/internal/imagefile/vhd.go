@@ -59,7 +59,9 @@ func inspectVHD(in *inspector) {
 		in.fail(errors.New("is a differencing disk, which needs its parent: merge it first (Merge-VHD, or VBoxManage clonemedium)"))
 	}
 	dynamic := in.read(be.Uint64(h[16:]), sector)
-	tableAt, entries, block := be.Uint64(dynamic[16:]), uint64(be.Uint32(dynamic[28:])), uint64(be.Uint32(dynamic[32:]))
+	tableAt := be.Uint64(dynamic[16:])
+	entries := uint64(be.Uint32(dynamic[28:]))
+	block := uint64(be.Uint32(dynamic[32:]))
 	bitmap := ceilDiv(block/sector, 8*sector) * sector
 	for i, e := range in.table(tableAt, entries, 4) {
 		if at := be.Uint32(e); at != 1<<32-1 {

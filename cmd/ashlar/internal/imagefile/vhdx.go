@@ -22,7 +22,8 @@ func inspectVHDX(in *inspector) {
 	var batAt, batBytes, metadataAt uint64
 	h := in.read(vhdxRegionTableAt, 16)
 	for _, r := range in.table(vhdxRegionTableAt+16, min(uint64(le.Uint32(h[8:])), vhdxEntriesMax), 32) {
-		at, length := le.Uint64(r[16:]), uint64(le.Uint32(r[24:]))
+		at := le.Uint64(r[16:])
+		length := uint64(le.Uint32(r[24:]))
 		in.need(at, length)
 		switch string(r[:16]) {
 		case vhdxBAT:

@@ -44,7 +44,11 @@ func inspectVMDK(in *inspector) {
 			in.truncated("its footer")
 		}
 	}
-	flags, capacity, grain, perTable, directory := le.Uint32(h[8:]), le.Uint64(h[12:]), le.Uint64(h[20:]), uint64(le.Uint32(h[44:])), le.Uint64(h[56:])
+	flags := le.Uint32(h[8:])
+	capacity := le.Uint64(h[12:])
+	grain := le.Uint64(h[20:])
+	perTable := uint64(le.Uint32(h[44:]))
+	directory := le.Uint64(h[56:])
 	if grain == 0 || grain > 1<<21 || perTable == 0 || perTable > 512 || capacity > vmdkSectorsMax || directory > vmdkSectorsMax {
 		in.damaged("invalid header")
 		return

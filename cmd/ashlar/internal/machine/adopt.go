@@ -18,15 +18,20 @@ import (
 // Adopt sets the roles, the disks and the overrides of a configuration that has none, so that it generates exactly the given
 // configurations. At most one may be given for each role but chunkserver.
 func (c *Config) Adopt(daemons []daemon.Config) error {
-	byName, roles := map[string]daemon.Config{}, map[trust.Role]bool{}
+	byName := map[string]daemon.Config{}
+	roles := map[trust.Role]bool{}
 	for _, d := range daemons {
 		switch d := d.(type) {
 		case *daemon.EtcdConfig:
-			byName[roleEtcd], c.StandaloneEtcd = d, true
+			byName[roleEtcd] = d
+			c.StandaloneEtcd = true
 		case *daemon.MetaserverConfig:
-			byName[roleMetaserver], roles[trust.Metaserver], c.Etcd = d, true, d.Etcd
+			byName[roleMetaserver] = d
+			roles[trust.Metaserver] = true
+			c.Etcd = d.Etcd
 		case *daemon.GatewayConfig:
-			byName[roleGateway], roles[trust.Gateway] = d, true
+			byName[roleGateway] = d
+			roles[trust.Gateway] = true
 			if !slices.Equal(d.Portals, []string{c.HostPort(PortGateway)}) {
 				c.Portals = d.Portals
 			}

@@ -86,7 +86,10 @@ func run(ctx context.Context, file string, stopMax time.Duration, stderr io.Writ
 	sv := service{source: &source{file: file}, stopMax: stopMax}
 	var tails map[string]savedTail
 	if saved != nil {
-		sv.source.text, sv.installed, sv.runID, tails = saved.Config, &installation{path: saved.Installed}, saved.Run, saved.Logs
+		sv.source.text = saved.Config
+		sv.installed = &installation{path: saved.Installed}
+		sv.runID = saved.Run
+		tails = saved.Logs
 	} else {
 		if c, err = sv.source.first(); err != nil {
 			return err
@@ -94,7 +97,8 @@ func run(ctx context.Context, file string, stopMax time.Duration, stderr io.Writ
 		if err := becomeOwner(c); err != nil {
 			return err
 		}
-		sv.installed, sv.runID = &installation{path: startPath()}, rand.Text()
+		sv.installed = &installation{path: startPath()}
+		sv.runID = rand.Text()
 	}
 	hangup, broken := make(chan os.Signal, 1), make(chan os.Signal, 1)
 	signal.Notify(hangup, syscall.SIGHUP)
@@ -116,7 +120,8 @@ func run(ctx context.Context, file string, stopMax time.Duration, stderr io.Writ
 		if err := s.run(ctx, c, saved, hangup); err != nil {
 			return err
 		}
-		c, saved = s.successor, nil
+		c = s.successor
+		saved = nil
 	}
 	log.Info("stopped")
 	return nil

@@ -60,7 +60,10 @@ func TestExampleHasAllKeysWithDefaults(t *testing.T) {
 		}
 	}
 	want := Default()
-	want.Name, want.Zone, want.Address, want.Disks = "m1", "m1", "10.0.0.1", []Disk{{Number: 1, Dir: "/srv/d1"}}
+	want.Name = "m1"
+	want.Zone = "m1"
+	want.Address = "10.0.0.1"
+	want.Disks = []Disk{{Number: 1, Dir: "/srv/d1"}}
 	if got := mustParse(t, string(text)); got.Version() != want.Version() {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
@@ -121,8 +124,10 @@ overrides:
   chunkserver: {readers: 2, reserve-bytes: 2G, scrub: {interval: 14d}}
   gateway: {admin-listen: ""}
 `)
-	a, b := generated(t, c, "chunkserver-1").(*daemon.ChunkserverConfig), generated(t, c, "chunkserver-3").(*daemon.ChunkserverConfig)
-	gateway, meta := generated(t, c, "gateway").(*daemon.GatewayConfig), generated(t, c, "metaserver").(*daemon.MetaserverConfig)
+	a := generated(t, c, "chunkserver-1").(*daemon.ChunkserverConfig)
+	b := generated(t, c, "chunkserver-3").(*daemon.ChunkserverConfig)
+	gateway := generated(t, c, "gateway").(*daemon.GatewayConfig)
+	meta := generated(t, c, "metaserver").(*daemon.MetaserverConfig)
 	got := fmt.Sprintln(a.Readers, a.Zone, a.Server, a.Pool, b.Readers, b.Zone, b.Pool, b.Listen, b.AdminListen, b.Reserve>>30, b.Scrub.Interval,
 		b.Scrub.RateMax>>20, gateway.Name, gateway.Portals, gateway.AdminListen == "", meta.Name, meta.Listen)
 	if want := "2 z m1 default 3 1.10 fast 10.0.0.1:7502 10.0.0.1:7602 2 336h0m0s 64 m1 [10.0.0.1:3260] true m1 10.0.0.1:7400\n"; got != want {

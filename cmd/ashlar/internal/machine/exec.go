@@ -94,7 +94,11 @@ func (s *supervisor) save(format int) *savedState {
 	for _, p := range s.processes {
 		sp := savedProcess{Status: p.status(), Exited: p.exited, Awaited: p.awaited}
 		if p.running != nil {
-			sp.PID, sp.Build, sp.Admin, sp.Started, sp.Stopping = p.running.Pid, p.build, p.admin, p.started, p.stopping
+			sp.PID = p.running.Pid
+			sp.Build = p.build
+			sp.Admin = p.admin
+			sp.Started = p.started
+			sp.Stopping = p.stopping
 		}
 		saved.Processes = append(saved.Processes, sp)
 	}
@@ -154,7 +158,8 @@ func (s *supervisor) exec(format int) error {
 	for i, p := range s.processes {
 		if p.running != nil {
 			defer p.output.pause()()
-			saved.Processes[i].Pipe, saved.Processes[i].Output = kept.add(p.output.pipe), p.output.lines
+			saved.Processes[i].Pipe = kept.add(p.output.pipe)
+			saved.Processes[i].Output = p.output.lines
 		}
 	}
 	saved.Logs = s.logs.save()
@@ -209,7 +214,10 @@ func inheritedState() (*savedState, *Config, error) {
 // restore continues where the previous program has stopped. Each daemon counts as started with the configuration that
 // this release generates, which may differ from its own. The upgrade restarts them one at a time.
 func (s *supervisor) restore(saved *savedState) {
-	s.locked, s.removedID, s.reported, s.applied = reexec.Inherit(saved.Lock), saved.RemovedID, saved.Reported, s.version
+	s.locked = reexec.Inherit(saved.Lock)
+	s.removedID = saved.RemovedID
+	s.reported = saved.Reported
+	s.applied = s.version
 	if saved.Status != 0 {
 		f := reexec.Inherit(saved.Status)
 		if l, err := net.FileListener(f); err == nil { // otherwise a new socket is created

@@ -111,7 +111,9 @@ type rig struct {
 func newRig(t *testing.T, roles ...string) *rig {
 	t.Parallel()
 	r := &rig{t: t, dir: t.TempDir(), cfg: Default()}
-	r.cfg.Name, r.cfg.Zone, r.cfg.Address = "m1", "z", fmt.Sprintf("127.%d.%d.1", 1+rand.N(254), rand.N(256))
+	r.cfg.Name = "m1"
+	r.cfg.Zone = "z"
+	r.cfg.Address = fmt.Sprintf("127.%d.%d.1", 1+rand.N(254), rand.N(256))
 	r.cfg.Dir, r.cfg.IdentityDir, r.cfg.Roles = r.path("lib"), trusttest.Closed(t).Dir(t, time.Now(), trust.Roles...), roles
 	if r.cfg.Has(trust.Chunkserver) {
 		r.cfg.Disks = []Disk{{Number: 1, Dir: r.path("d1")}}
@@ -119,7 +121,8 @@ func newRig(t *testing.T, roles ...string) *rig {
 	r.install(self())
 	t.Cleanup(func() {
 		if r.cmd != nil {
-			_, _ = r.cmd.Process.Kill(), r.cmd.Wait()
+			_ = r.cmd.Process.Kill()
+			_ = r.cmd.Wait()
 		}
 		if t.Failed() {
 			t.Log(r.read("log"))

@@ -80,12 +80,15 @@ func fakeHandover(dir string, events io.Writer, mux *http.ServeMux) (resumed boo
 		for range hangup {
 			h.Attempts++
 			if why, err := os.ReadFile(filepath.Join(dir, "gateway.refuse")); err == nil {
-				h.State, h.Reason = daemon.HandoverRefused, string(why)
+				h.State = daemon.HandoverRefused
+				h.Reason = string(why)
 				shown.Store(new(h))
 				continue
 			}
 			fmt.Fprintln(events, "handover gateway")
-			h.State, h.Reason, h.PauseMs = daemon.HandoverDone, "", 7
+			h.State = daemon.HandoverDone
+			h.Reason = ""
+			h.PauseMs = 7
 			text, _ := json.Marshal(h)
 			os.Setenv("TEST_HANDOVER", string(text))
 			syscall.RawSyscall(syscall.SYS_PRCTL, syscall.PR_SET_PDEATHSIG, uintptr(syscall.SIGKILL), 0)
@@ -181,7 +184,8 @@ func (r *rig) serveCluster() *fakeCluster {
 	check(r.t, err)
 	l, err := net.Listen("tcp", r.cfg.MetaAddress())
 	check(r.t, err)
-	c, server := &fakeCluster{}, grpc.NewServer(id.ServerOption())
+	c := &fakeCluster{}
+	server := grpc.NewServer(id.ServerOption())
 	c.give(nil)
 	metav1.RegisterTrustServer(server, c)
 	metav1.RegisterNodeServer(server, c)

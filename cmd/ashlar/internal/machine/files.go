@@ -116,7 +116,8 @@ func fetchAll(ctx context.Context, admin string) []*metav1.DaemonFile {
 			case len(content) <= e.max:
 				f.Content = content
 			case strings.HasSuffix(e.name, ".txt"):
-				f.Content, f.Error = content[:e.max], fmt.Sprintf("it was truncated to %d KiB", e.max>>10)
+				f.Content = content[:e.max]
+				f.Error = fmt.Sprintf("it was truncated to %d KiB", e.max>>10)
 			default:
 				f.Error = fmt.Sprintf("it is larger than %d KiB: fetch it from %s on that machine", e.max>>10, admin)
 			}

@@ -176,7 +176,11 @@ func (in *installation) run(ctx context.Context, stdin []byte, args ...string) (
 	defer cancel()
 	stdout, stderr := &head{}, &head{}
 	cmd := exec.CommandContext(ctx, in.path, args...)
-	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = environment(), bytes.NewReader(stdin), stdout, stderr, time.Second
+	cmd.Env = environment()
+	cmd.Stdin = bytes.NewReader(stdin)
+	cmd.Stdout = stdout
+	cmd.Stderr = stderr
+	cmd.WaitDelay = time.Second
 	err := cmd.Run()
 	switch line, _, _ := strings.Cut(strings.TrimPrefix(string(stderr.bytes), "ashlar: "), "\n"); {
 	case err == nil:

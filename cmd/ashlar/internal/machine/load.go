@@ -104,7 +104,8 @@ func (c *Config) decodeDisks(dec *daemon.Decoder, list *yaml.Node) (err error) {
 		if node, ok := v["overrides"].(*yaml.Node); ok {
 			d.Overrides, bad = plainMap(node), errors.Join(bad, dec.Into(key+".overrides", node, defaults(roleChunkserver)))
 		}
-		c.Disks, err = append(c.Disks, d), errors.Join(err, bad)
+		c.Disks = append(c.Disks, d)
+		err = errors.Join(err, bad)
 	}
 	return err
 }

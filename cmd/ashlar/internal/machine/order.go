@@ -66,7 +66,8 @@ func (s *supervisor) accept(m *metav1.MachineOrder, restartGateway bool) {
 	}
 	for _, old := range s.orders {
 		old.change(func(st *metav1.OrderStatus) {
-			st.State, st.Error = OrderFailed, "it was replaced by a later order, from the cluster or from ashlar machine upgrade"
+			st.State = OrderFailed
+			st.Error = "it was replaced by a later order, from the cluster or from ashlar machine upgrade"
 		})
 	}
 	o := &order{status: &metav1.OrderStatus{Id: m.GetId(), State: OrderRunning}, upgrade: m.GetUpgrade(), stop: m.GetStop(), restartGateway: restartGateway}
@@ -88,7 +89,8 @@ func (s *supervisor) accept(m *metav1.MachineOrder, restartGateway bool) {
 func (s *supervisor) begin(o *order, work func(context.Context, *order) error) {
 	s.cancelWork()
 	ctx, cancel := context.WithCancel(context.Background())
-	previous, done := s.working, make(chan struct{})
+	previous := s.working
+	done := make(chan struct{})
 	s.cancelWork, s.working = cancel, done
 	go func() { // ends with the loop
 		defer close(done)
@@ -111,7 +113,8 @@ func (s *supervisor) finish(o *order, err error) {
 			s.log.Error("an order has failed", zap.String("id", st.GetId()), zap.String("step", st.GetStep()), zap.Error(err))
 			return
 		}
-		st.State, st.Step = OrderDone, ""
+		st.State = OrderDone
+		st.Step = ""
 		s.log.Info("an order is done", zap.String("id", st.GetId()))
 	})
 }
@@ -166,7 +169,10 @@ func (s *supervisor) stopRoles(ctx context.Context, o *order) error {
 		return err
 	}
 	sleep(ctx, min(time.Duration(o.stop.GetDelayMs())*time.Millisecond, stopDelayMax))
-	if err := s.call(ctx, func() { s.stopped, s.stoppedAt = roles, time.Now() }); err != nil {
+	if err := s.call(ctx, func() {
+		s.stopped = roles
+		s.stoppedAt = time.Now()
+	}); err != nil {
 		return err
 	}
 	err := s.until(ctx, func() (bool, error) {
@@ -204,7 +210,8 @@ func (s *supervisor) stopRoles(ctx context.Context, o *order) error {
 func (s *supervisor) recordStop(o *order) error {
 	file := s.cfg.runFile("stop-orders")
 	text, _ := os.ReadFile(file)
-	ids, id := strings.Fields(string(text)), fmt.Sprintf("%x", o.status.GetId())
+	ids := strings.Fields(string(text))
+	id := fmt.Sprintf("%x", o.status.GetId())
 	if run := o.stop.GetRun(); run != "" && run != s.runID || slices.Contains(ids, id) {
 		return errors.New("the machine was started after the shutdown had begun, so it keeps running")
 	}

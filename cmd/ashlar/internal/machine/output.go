@@ -143,10 +143,13 @@ func (o *output) logLine(line []byte) {
 		_, _ = o.log.Write(fmt.Appendf(nil, `{"daemon":%q,%s`+"\n", o.name, line[1:]))
 		return
 	}
-	l, text, level := &o.lines, string(line), "info"
+	l := &o.lines
+	text := string(line)
+	level := "info"
 	switch rest, failed := strings.CutPrefix(text, "ashlar: "); {
 	case failed:
-		l.Reason, l.Continues = strings.TrimPrefix(rest, strings.Split(o.name, "-")[0]+": "), true
+		l.Reason = strings.TrimPrefix(rest, strings.Split(o.name, "-")[0]+": ")
+		l.Continues = true
 	case l.Reason == "" && (strings.HasPrefix(text, "panic: ") || strings.HasPrefix(text, "fatal error: ") || strings.HasPrefix(text, "SIG")):
 		l.Reason = "it crashed, and the log has the stack trace: " + text
 	case l.Continues && len(l.Reason) < reasonMax:
@@ -158,7 +161,8 @@ func (o *output) logLine(line []byte) {
 	if l.Reason != "" {
 		level = "error"
 	}
-	entry, to := textLine(level, o.name, text), io.Writer(o.log)
+	entry := textLine(level, o.name, text)
+	to := io.Writer(o.log)
 	if l.Reason != "" {
 		l.Failure += len(entry)
 		if l.Failure > tailMax/2 { // the other goroutines must not push the cause out of the tail

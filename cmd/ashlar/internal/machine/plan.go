@@ -71,7 +71,10 @@ func defaults(role string) any {
 func (c *Config) plan() ([]*spec, error) {
 	var specs []*spec
 	var first error
-	add := func(s *spec, err error) { specs, first = append(specs, s), cmp.Or(first, err) }
+	add := func(s *spec, err error) {
+		specs = append(specs, s)
+		first = cmp.Or(first, err)
+	}
 	if c.StandaloneEtcd || c.RunsEtcd() {
 		add(c.etcdSpec())
 	}
@@ -135,7 +138,8 @@ func (s *spec) listens(key, purpose string, addresses ...string) {
 const forMetrics = "metrics and health checks"
 
 func (c *Config) etcdSpec() (*spec, error) {
-	s, cfg := &spec{name: roleEtcd, role: roleEtcd}, c.EtcdConfig()
+	s := &spec{name: roleEtcd, role: roleEtcd}
+	cfg := c.EtcdConfig()
 	if c.StandaloneEtcd {
 		cfg = daemon.Etcd.Config().(*daemon.EtcdConfig)
 		cfg.Dir = c.EtcdDir()
@@ -151,7 +155,8 @@ func (c *Config) etcdSpec() (*spec, error) {
 }
 
 func (c *Config) metaserverSpec() (*spec, error) {
-	s, cfg := &spec{name: roleMetaserver, role: roleMetaserver}, daemon.Metaserver.Config().(*daemon.MetaserverConfig)
+	s := &spec{name: roleMetaserver, role: roleMetaserver}
+	cfg := daemon.Metaserver.Config().(*daemon.MetaserverConfig)
 	cfg.Name, cfg.Listen, cfg.Dir = c.Name, c.HostPort(PortMetaserver), filepath.Join(c.Dir, "metaserver")
 	cfg.GrowReplicas = true
 	c.UseEtcd(&cfg.Config)
@@ -164,9 +169,12 @@ func (c *Config) metaserverSpec() (*spec, error) {
 
 func (c *Config) chunkserverSpec(index int) (*spec, error) {
 	d := c.Disks[index]
-	s, cfg := &spec{name: d.Name(), role: roleChunkserver, disk: index, dir: d.Dir}, daemon.Chunkserver.Config().(*daemon.ChunkserverConfig)
+	s := &spec{name: d.Name(), role: roleChunkserver, disk: index, dir: d.Dir}
+	cfg := daemon.Chunkserver.Config().(*daemon.ChunkserverConfig)
 	cfg.Dir, cfg.Listen, cfg.Metaservers = d.Dir, c.HostPort(PortChunkserver+d.Number-1), c.ownMetaserver()
-	cfg.Pool, cfg.Zone, cfg.Server = cmp.Or(d.Pool, cfg.Pool), c.Zone, c.Name
+	cfg.Pool = cmp.Or(d.Pool, cfg.Pool)
+	cfg.Zone = c.Zone
+	cfg.Server = c.Name
 	err := c.generate(s, cfg, PortChunkserverAdmin+d.Number-1)
 	s.advertised = cfg.Advertise
 	s.listens("listen", "all machines", cfg.Listen)
@@ -175,7 +183,8 @@ func (c *Config) chunkserverSpec(index int) (*spec, error) {
 }
 
 func (c *Config) gatewaySpec() (*spec, error) {
-	s, cfg := &spec{name: roleGateway, role: roleGateway}, daemon.Gateway.Config().(*daemon.GatewayConfig)
+	s := &spec{name: roleGateway, role: roleGateway}
+	cfg := daemon.Gateway.Config().(*daemon.GatewayConfig)
 	cfg.Name, cfg.Portals, cfg.Metaservers = c.Name, slices.Clone(c.Portals), c.ownMetaserver()
 	if len(c.Portals) == 0 {
 		cfg.Portals = []string{c.HostPort(PortGateway)}
@@ -196,7 +205,8 @@ func (c *Config) workerSpec(others []*spec) (*spec, error) {
 		}
 		return port
 	}
-	s, cfg := &spec{name: roleWorker, role: roleWorker, mayBeRefused: c.Open}, daemon.Worker.Config().(*daemon.WorkerConfig)
+	s := &spec{name: roleWorker, role: roleWorker, mayBeRefused: c.Open}
+	cfg := daemon.Worker.Config().(*daemon.WorkerConfig)
 	port := unused(PortWorker)
 	cfg.Name, cfg.Listen, cfg.Metaservers = c.Name, c.HostPort(port), c.ownMetaserver()
 	err := c.generate(s, cfg, unused(max(PortWorkerAdmin, port+1)))
@@ -208,7 +218,8 @@ func (c *Config) workerSpec(others []*spec) (*spec, error) {
 
 // consoleSpec never passes --anonymous. The console uses the machine's certificate only for its charts.
 func (c *Config) consoleSpec() (*spec, error) {
-	s, cfg := &spec{name: roleConsole, role: roleConsole, dir: c.ConsoleDir()}, &consoleConfig{Listen: c.HostPort(PortConsole)}
+	s := &spec{name: roleConsole, role: roleConsole, dir: c.ConsoleDir()}
+	cfg := &consoleConfig{Listen: c.HostPort(PortConsole)}
 	err := override("overrides.console", c.Overrides[roleConsole], cfg)
 	s.args = []string{"--listen", cfg.Listen, "--meta", strings.Join(c.ownMetaserver(), ","), "--identity-dir", c.IdentityDir, "--dir", s.dir}
 	if cfg.Cert != "" || cfg.Key != "" {

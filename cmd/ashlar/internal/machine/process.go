@@ -102,9 +102,11 @@ func (s *supervisor) start(p *process) {
 	if time.Now().Before(p.next) {
 		return
 	}
-	state, err := Starting, s.checkCertificate(p.spec.role)
+	state := Starting
+	err := s.checkCertificate(p.spec.role)
 	if err == nil {
-		state, err = Failed, s.cfg.checkPorts(p.spec)
+		state = Failed
+		err = s.cfg.checkPorts(p.spec)
 	}
 	if err != nil {
 		level := zap.WarnLevel
@@ -131,7 +133,8 @@ func (s *supervisor) failed(p *process, reason string) {
 		p.delay = 0
 	}
 	p.delay = min(max(2*p.delay, delayMin), delayMax)
-	p.next, p.exited = time.Now().Add(p.delay), reason
+	p.next = time.Now().Add(p.delay)
+	p.exited = reason
 	p.restarts++
 	p.set(Failed, reason)
 	s.log.Error("a daemon has failed", zap.String("name", p.spec.name), zap.String("why", reason), zap.Duration("restart in", p.delay))
@@ -231,8 +234,13 @@ func (s *supervisor) watch(p *process) {
 func (s *supervisor) exited(p *process, printed string) {
 	state, _ := p.running.Wait() // exitReason does without
 	_ = p.output.pipe.Close()    // only read from
-	planned, log := !p.stopping.IsZero(), p.output.log
-	p.running, p.stopping, p.output, p.build, p.handover = nil, time.Time{}, nil, build{}, nil
+	planned := !p.stopping.IsZero()
+	log := p.output.log
+	p.running = nil
+	p.stopping = time.Time{}
+	p.output = nil
+	p.build = build{}
+	p.handover = nil
 	if planned {
 		p.set(Starting, "")
 		return
@@ -254,7 +262,8 @@ func (s *supervisor) awaitReady(ctx context.Context, p *process, run *os.Process
 			case why != nil:
 				p.set(Starting, cmp.Or(p.exited, strings.TrimPrefix(why.Error(), spec.role+": ")))
 			default:
-				p.exited, p.awaited = "", false
+				p.exited = ""
+				p.awaited = false
 				p.set(Running, "")
 				s.log.Info("a daemon is ready", zap.String("name", spec.name))
 			}
@@ -295,7 +304,8 @@ func (s *supervisor) passConfig(cmd *exec.Cmd, spec *spec) (done func(), err err
 	if err != nil {
 		return nil, err
 	}
-	cmd.Args, cmd.ExtraFiles = append(cmd.Args, "--config", "/proc/self/fd/3"), []*os.File{f}
+	cmd.Args = append(cmd.Args, "--config", "/proc/self/fd/3")
+	cmd.ExtraFiles = []*os.File{f}
 	return func() { _ = f.Close() }, nil
 }
 

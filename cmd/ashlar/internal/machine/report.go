@@ -45,7 +45,8 @@ func (l *link) close() {
 
 // checkCertificate says why a daemon has to wait for the machine's certificate.
 func (s *supervisor) checkCertificate(role string) error {
-	holder, needs := s.identity.Holder(), trust.Role(role)
+	holder := s.identity.Holder()
+	needs := trust.Role(role)
 	if role == roleConsole {
 		needs = trust.Metaserver
 	}
@@ -69,7 +70,8 @@ func (s *supervisor) removed() bool {
 // followCertificate keeps a link while the machine has a certificate.
 func (s *supervisor) followCertificate() {
 	s.certificateError = s.identity.Reload()
-	holder, key := s.identity.Holder(), ""
+	holder := s.identity.Holder()
+	key := ""
 	if len(holder.Roles) > 0 && !s.removed() {
 		key = fmt.Sprint(holder.ID, s.cfg.Metaservers())
 	}

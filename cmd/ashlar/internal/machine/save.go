@@ -27,7 +27,8 @@ func (c *Config) Save(file string) error {
 	if err := root.Encode(c); err != nil {
 		return err
 	}
-	doc, old := yaml.Node{Kind: yaml.DocumentNode, HeadComment: fileComment, Content: []*yaml.Node{&root}}, yaml.Node{}
+	doc := yaml.Node{Kind: yaml.DocumentNode, HeadComment: fileComment, Content: []*yaml.Node{&root}}
+	old := yaml.Node{}
 	if text, err := readFile(file); err == nil && yaml.Unmarshal(text, &old) == nil && len(old.Content) == 1 {
 		doc.HeadComment, doc.FootComment = old.HeadComment, old.FootComment
 		copyComments(&root, old.Content[0])
@@ -57,7 +58,8 @@ func encode(v any) ([]byte, error) {
 func (c *Config) Version() string {
 	// Reading the overrides back gives their values the types that they have after Load.
 	v := *c
-	v.Disks, v.Overrides = slices.Clone(c.Disks), map[string]map[string]any{}
+	v.Disks = slices.Clone(c.Disks)
+	v.Overrides = map[string]map[string]any{}
 	for i, d := range v.Disks {
 		v.Disks[i].Overrides = plainMap(nodeOf(d.Overrides))
 	}

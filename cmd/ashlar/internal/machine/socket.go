@@ -115,7 +115,8 @@ func (s *supervisor) serveRequest(ctx context.Context, conn *net.UnixConn) {
 // Upgrade makes the supervisor of a configuration carry out an upgrade, and returns its outcome. It calls progress with each
 // step. The upgrade continues if ctx ends first.
 func Upgrade(ctx context.Context, c *Config, to *metav1.UpgradeOrder, restartGateway bool, progress func(step string)) (*metav1.OrderStatus, error) {
-	r, step := request{Upgrade: to, Order: "local-" + rand.Text(), RestartGateway: restartGateway}, ""
+	r := request{Upgrade: to, Order: "local-" + rand.Text(), RestartGateway: restartGateway}
+	step := ""
 	for ; ctx.Err() == nil; sleep(ctx, tickEvery/2) {
 		s, err := exchange(c, func(s *State, conn net.Conn, _ *json.Decoder) error {
 			if s.Version == "" {

@@ -39,7 +39,8 @@ func (s *source) first() (*Config, error) {
 	if err == nil {
 		return c, nil
 	}
-	c, s.invalid = Default(), err
+	c = Default()
+	s.invalid = err
 	if m := dirLine.FindSubmatch(text); m != nil {
 		c.Dir = string(m[1])
 	}
@@ -60,7 +61,8 @@ func (s *source) changed() *Config {
 	}
 	text, err := readFile(s.file)
 	settled := bytes.Equal(text, s.seen)
-	s.readAt, s.seen = time.Now(), text
+	s.readAt = time.Now()
+	s.seen = text
 	if !settled {
 		return nil
 	}

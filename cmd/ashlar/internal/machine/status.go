@@ -128,7 +128,8 @@ func exchange(c *Config, more func(*State, net.Conn, *json.Decoder) error) (*Sta
 	}
 	defer conn.Close()                              //nolint:errcheck // only read from
 	_ = conn.SetDeadline(time.Now().Add(statusMax)) // Decode reports any error again
-	s, in := &State{}, json.NewDecoder(io.LimitReader(conn, responseMax))
+	s := &State{}
+	in := json.NewDecoder(io.LimitReader(conn, responseMax))
 	switch err := in.Decode(s); {
 	case errors.Is(err, io.EOF) || errors.Is(err, unix.ECONNRESET): // it has just exited
 		return &State{}, nil

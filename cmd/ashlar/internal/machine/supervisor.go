@@ -97,7 +97,10 @@ func (s *supervisor) run(ctx context.Context, c *Config, saved *savedState, hang
 			return err
 		}
 	}
-	s.events, s.done, s.news, s.cancelWork = make(chan func()), make(chan struct{}), make(chan struct{}, 1), func() {}
+	s.events = make(chan func())
+	s.done = make(chan struct{})
+	s.news = make(chan struct{}, 1)
+	s.cancelWork = func() {}
 	s.identity, _ = trust.Open(c.IdentityDir, trust.Gateway, nil) // followCertificate gets the error again
 	removed, _ := os.ReadFile(c.runFile("removed"))
 	s.removedID = string(removed)
@@ -154,7 +157,8 @@ func (s *supervisor) loop(ctx context.Context, hangup <-chan os.Signal) {
 // end makes the supervisor stop the daemons and exit.
 func (s *supervisor) end() {
 	if !s.ending || s.successor != nil {
-		s.ending, s.successor = true, nil
+		s.ending = true
+		s.successor = nil
 		s.cancelWork()
 		s.notify("STOPPING=1")
 	}
@@ -173,7 +177,8 @@ func (s *supervisor) step() {
 	var wanted []*spec
 	if !s.ending {
 		if c := s.source.changed(); c != nil && (c.Dir != s.cfg.Dir || c.IdentityDir != s.cfg.IdentityDir) {
-			s.successor, s.ending = c, true
+			s.successor = c
+			s.ending = true
 			s.cancelWork()
 		} else if c != nil {
 			s.use(c)
@@ -223,7 +228,9 @@ func (s *supervisor) reconcile(wanted []*spec) bool {
 			obsolete = append(obsolete, p)
 			continue
 		case !p.spec.same(w): // the change may be the remedy
-			p.next, p.delay, p.exited = time.Time{}, 0, ""
+			p.next = time.Time{}
+			p.delay = 0
+			p.exited = ""
 		}
 		p.spec = w
 		if p.running == nil {

@@ -94,7 +94,8 @@ func TestChangesRestartOnlyWhatChanged(t *testing.T) {
 	starts("a new disk", 2, 1)
 
 	r.write("gateway.hang", "")
-	r.cfg.Disks, r.cfg.Overrides = r.cfg.Disks[1:], map[string]map[string]any{"gateway": {"log-level": "debug"}}
+	r.cfg.Disks = r.cfg.Disks[1:]
+	r.cfg.Overrides = map[string]map[string]any{"gateway": {"log-level": "debug"}}
 	r.save()
 	r.await("the gateway's stop", func(*State) bool { return strings.Contains(r.read("events"), "stop gateway") })
 	if s, err := Status(r.cfg); err != nil || s.Applied == r.cfg.Version() {
@@ -158,7 +159,8 @@ func TestFailuresAreExplainedAndRetried(t *testing.T) {
 func TestDelayDoublesUpToALimit(t *testing.T) {
 	log, err := daemon.NewLogger(io.Discard, "info")
 	check(t, err)
-	s, p := &supervisor{service: service{log: log}}, &process{spec: &spec{}, started: time.Now()}
+	s := &supervisor{service: service{log: log}}
+	p := &process{spec: &spec{}, started: time.Now()}
 	var delays []time.Duration
 	for range 8 {
 		s.failed(p, "")

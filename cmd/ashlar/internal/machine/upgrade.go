@@ -123,7 +123,8 @@ func (u *rollout) replace(ctx context.Context, p *process) error {
 	if err := u.call(ctx, func() {
 		u.order.setStep("restarting " + p.spec.name)
 		if p.running == was.running {
-			p.awaited, p.next = p.awaited || !unready, time.Time{}
+			p.awaited = p.awaited || !unready
+			p.next = time.Time{}
 			u.stop(p)
 		}
 	}); err != nil {
@@ -150,10 +151,14 @@ func (u *rollout) awaitElections(ctx context.Context, p *process) error {
 // await waits until a daemon runs no other build and, if an upgrade has stopped it while it was ready, is ready again. Others
 // are not awaited, so that a failed disk prevents neither an upgrade nor the way back.
 func (u *rollout) await(ctx context.Context, p *process) error {
-	began, awaited, exits := time.Time{}, false, uint32(0)
+	began := time.Time{}
+	awaited := false
+	exits := uint32(0)
 	return u.until(ctx, func() (bool, error) {
 		if began.IsZero() {
-			began, awaited, exits = time.Now(), p.awaited, p.restarts
+			began = time.Now()
+			awaited = p.awaited
+			exits = p.restarts
 		}
 		name := p.spec.name
 		switch {
@@ -204,7 +209,9 @@ func (u *rollout) handOver(ctx context.Context, p, was *process) error {
 	return u.until(context.WithoutCancel(ctx), func() (bool, error) {
 		u.noteHandover(p, was.running, h)
 		u.order.change(func(st *metav1.OrderStatus) {
-			st.HandedOver, st.PauseMs, st.DroppedSessions = true, uint32(h.PauseMs), uint32(h.DroppedSessions)
+			st.HandedOver = true
+			st.PauseMs = uint32(h.PauseMs)
+			st.DroppedSessions = uint32(h.DroppedSessions)
 		})
 		if p.running != was.running || p.build != ownBuild() {
 			return false, fmt.Errorf("the gateway has exited or runs another build (%s) after its handover: see its log, and upgrade again", h.Version)
@@ -235,7 +242,8 @@ func (s *supervisor) noteHandover(p *process, run *os.Process, h daemon.Handover
 	}
 	p.build = (build{Version: h.Version})
 	if h.State == daemon.HandoverDone {
-		p.handover.PauseMs, p.handover.DroppedSessions = uint32(h.PauseMs), uint32(h.DroppedSessions)
+		p.handover.PauseMs = uint32(h.PauseMs)
+		p.handover.DroppedSessions = uint32(h.DroppedSessions)
 	}
 	if b := s.installed.last.Load(); b != nil && b.Build.Version == h.Version {
 		p.build = b.Build

@@ -270,7 +270,8 @@ func TestSignalAtAnyStep(t *testing.T) {
 		time.Sleep(rand.N(300 * time.Millisecond)) // picks the step
 		check(t, r.cmd.Process.Signal([]os.Signal{syscall.SIGTERM, syscall.SIGKILL}[i/2%2]))
 		guard := time.AfterFunc(hangGuard, func() { t.Error("the signal was lost"); r.cmd.Process.Kill() })
-		_, _ = r.cmd.Wait(), guard.Stop()
+		_ = r.cmd.Wait()
+		_ = guard.Stop()
 		r.await("no orphans", func(*State) bool {
 			return !slices.ContainsFunc(append(r.pids("gateway"), r.pids("chunkserver")...), alive)
 		})

@@ -79,7 +79,8 @@ func (c *Config) validateDisks() error {
 		return keyError("disks", "a machine with disks needs the role chunkserver")
 	}
 	for i, d := range c.Disks {
-		key, dir := diskKey(i), filepath.Clean(d.Dir)
+		key := diskKey(i)
+		dir := filepath.Clean(d.Dir)
 		switch _, moved := d.Overrides["dir"]; {
 		case d.Number < 1 || d.Number > DisksMax:
 			return keyError(key+".number", "each disk needs a number from 1 to %d", DisksMax)
@@ -110,7 +111,8 @@ func (c *Config) validatePorts(specs []*spec) error {
 				seen = append(seen, p)
 				continue
 			}
-			changed, other := p, seen[i]
+			changed := p
+			other := seen[i]
 			if !c.overrides(s, p.key) && p.key != "portals" {
 				changed, other = other, changed
 			}

@@ -32,7 +32,8 @@ func TestWorkerPorts(t *testing.T) {
 
 func TestAdoptWorker(t *testing.T) {
 	byHand := daemon.Worker.Config().(*daemon.WorkerConfig)
-	byHand.Name, byHand.Bandwidth = "w", 1<<20
+	byHand.Name = "w"
+	byHand.Bandwidth = 1 << 20
 	c := mustParse(t, minimal)
 	check(t, c.Adopt([]daemon.Config{byHand}))
 	check(t, c.Validate())

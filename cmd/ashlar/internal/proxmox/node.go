@@ -99,7 +99,8 @@ func (s *Storage) Activate(ctx context.Context, disk, snapshot string) (a *host.
 	if err != nil {
 		return nil, err
 	}
-	link, naa := s.link(disk, snapshot), naaOf(v)
+	link := s.link(disk, snapshot)
+	naa := naaOf(v)
 	if old := linked(link); old != "" && old != naa { // another node has deleted or renamed the disk that had this name
 		if err := s.detach(ctx, old); err != nil {
 			return nil, err

@@ -31,7 +31,8 @@ func TestLocalFilesWithoutTheCluster(t *testing.T) {
 		"failure":        {Admin: metav1.NewAdminClient(vanishing{}), Trust: metav1.NewTrustClient(vanishing{})},
 	} {
 		asked := 0
-		o.LocalName, o.Local = "m4", func(string) (*metav1.DaemonFiles, error) { asked++; return &metav1.DaemonFiles{}, nil }
+		o.LocalName = "m4"
+		o.Local = func(string) (*metav1.DaemonFiles, error) { asked++; return &metav1.DaemonFiles{}, nil }
 		if summary, err := Write(t.Context(), io.Discard, o); err != nil || asked != 1 || len(summary.Missing) == 0 {
 			t.Errorf("%s: asked %d times: %+v, %v", name, asked, summary, err)
 		}

@@ -100,7 +100,8 @@ func parsePortGroups(d []byte, extended bool) ([]portGroup, error) {
 		for i := 8; i < n; i += 4 {
 			g.ports = append(g.ports, binary.BigEndian.Uint16(d[i+2:]))
 		}
-		out, d = append(out, g), d[n:]
+		out = append(out, g)
+		d = d[n:]
 	}
 	return out, nil
 }

@@ -90,14 +90,17 @@ func atsRace(p *Probe) (string, error) {
 		err error
 	}
 	for i := range 200 {
-		old, mine, yours := byte(0), byte(2*i+1), byte(2*i+2)
+		old := byte(0)
+		mine := byte(2*i + 1)
+		yours := byte(2*i + 2)
 		b, err := p.ReadAt(0, p.BlockLen)
 		if err != nil {
 			return "", err
 		}
 		old = b[0]
 		if old == mine || old == yours {
-			mine, yours = mine+100, yours+100
+			mine += 100
+			yours += 100
 		}
 		c := make(chan outcome, 1)
 		go func() {
@@ -145,7 +148,8 @@ func atsHeartbeat(p *Probe) (string, error) {
 	}
 	var worst time.Duration
 	var failed error
-	v, beats := byte(0), 0
+	v := byte(0)
+	beats := 0
 	for time.Now().Before(stop) && failed == nil {
 		won := false
 		d, err := timed(func() (err error) { won, err = swap(p, p.Host, 0, v, v+1); return err })
@@ -153,7 +157,9 @@ func atsHeartbeat(p *Probe) (string, error) {
 		if err == nil && !won {
 			failed = fmt.Errorf("heartbeat %d miscompares although nobody else wrote", beats)
 		}
-		v, worst, beats = v+1, max(worst, d), beats+1
+		v++
+		worst = max(worst, d)
+		beats++
 		time.Sleep(50 * time.Millisecond)
 	}
 	failed = errors.Join(failed, <-load, <-load)

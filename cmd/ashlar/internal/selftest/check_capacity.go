@@ -72,7 +72,8 @@ func capacities(p *Probe) (string, error) {
 	if err != nil || len(b) != 8 {
 		return "", fmt.Errorf("READ CAPACITY(10): %d bytes: %w", len(b), orGood(err))
 	}
-	last, length := uint64(binary.BigEndian.Uint32(b)), int(binary.BigEndian.Uint32(b[4:]))
+	last := uint64(binary.BigEndian.Uint32(b))
+	length := int(binary.BigEndian.Uint32(b[4:]))
 	if want := min(p.Blocks-1, 0xffffffff); last != want || length != p.BlockLen {
 		return "", fmt.Errorf("(10): last block %d of %d bytes; (16): last block %d of %d bytes", last, length, p.Blocks-1, p.BlockLen)
 	}
@@ -230,7 +231,8 @@ func supportedOpcodes(p *Probe) (string, error) {
 	if len(b) < 4 || int(binary.BigEndian.Uint32(b))+4 != len(b) {
 		return "", fmt.Errorf("%d bytes", len(b))
 	}
-	seen, n := map[byte]bool{}, 0
+	seen := map[byte]bool{}
+	n := 0
 	for d := b[4:]; len(d) >= 8; n++ {
 		seen[d[0]] = true
 		size := 8

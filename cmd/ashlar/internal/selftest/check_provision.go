@@ -217,7 +217,8 @@ func unmapLatency(p *Probe) (string, error) {
 	var failed error
 	for i := 0; time.Now().Before(stop) && failed == nil; i++ {
 		d, err := timed(func() error { return p.WriteAt(i%256*4096, data) })
-		took, failed = append(took, d), err
+		took = append(took, d)
+		failed = err
 	}
 	if err := <-done; failed == nil {
 		failed = err

@@ -287,7 +287,8 @@ func reserve6(p *Probe) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	reserve, release := []byte{0x16, 0, 0, 0, 0, 0}, []byte{0x17, 0, 0, 0, 0, 0}
+	reserve := []byte{0x16, 0, 0, 0, 0, 0}
+	release := []byte{0x17, 0, 0, 0, 0, 0}
 	defer func() { _ = retryUnitAttention(a, release, nil) }()
 	var s stepper
 	s.do("reserve", func() error { return mustSupport("RESERVE(6)", retryUnitAttention(a, reserve, nil)) })

@@ -109,7 +109,8 @@ func (r *Report) Add(x Result) {
 func runCheck(p *Probe, c targetCheck) Result {
 	r := Result{Area: c.Area, Check: c.Title, Verdict: Pass, Expected: c.Want}
 	if c.Writes && p.Writes.Count == 0 {
-		r.Verdict, r.Found = Skip, "changes the logical unit: allow it with --allow-writes"
+		r.Verdict = Skip
+		r.Found = "changes the logical unit: allow it with --allow-writes"
 		return r
 	}
 	if err := p.EnsureSession(); err != nil {
@@ -130,7 +131,8 @@ func verdictOf(c targetCheck, found string, err error) Result {
 	var s *skipError
 	switch {
 	case errors.As(err, &s):
-		r.Verdict, r.Found = Skip, s.Why
+		r.Verdict = Skip
+		r.Found = s.Why
 	case err != nil:
 		r.Verdict, r.Found, r.Advice = Fail, err.Error(), c.Advice
 	}

@@ -60,7 +60,8 @@ func (r *run) adopt(ctx context.Context, files []string) error {
 	if err != nil {
 		return err
 	}
-	cfg, outcome := r.current, Adopted
+	cfg := r.current
+	outcome := Adopted
 	if cfg == nil {
 		if cfg, err = r.describeAdopted(ctx, found); err != nil {
 			return err

@@ -26,7 +26,8 @@ func UseBuiltinEtcd(ctx context.Context, o *Options) error {
 	if err != nil {
 		return err
 	}
-	cfg, outcome := r.current, Unchanged
+	cfg := r.current
+	outcome := Unchanged
 	switch {
 	case cfg == nil:
 		return errors.New(`this machine is not set up: run "ashlar setup --adopt" first`)
@@ -96,5 +97,7 @@ func switchEtcd(cfg *machine.Config) {
 			keys["advertise"] = net.JoinHostPort(cfg.Address, port)
 		}
 	}
-	cfg.Etcd, cfg.StandaloneEtcd, cfg.Open = nil, false, false
+	cfg.Etcd = nil
+	cfg.StandaloneEtcd = false
+	cfg.Open = false
 }

@@ -80,7 +80,8 @@ func (d *handStarted) paths() (dirs, files []string) {
 	case *daemon.EtcdConfig:
 		dirs = []string{c.Dir}
 	case *daemon.MetaserverConfig:
-		dirs, files = []string{c.Dir}, []string{c.SealKeyFile, c.EtcdCA, c.EtcdCert, c.EtcdKey, c.EtcdPasswordFile}
+		dirs = []string{c.Dir}
+		files = []string{c.SealKeyFile, c.EtcdCA, c.EtcdCert, c.EtcdKey, c.EtcdPasswordFile}
 	case *daemon.ChunkserverConfig:
 		dirs = []string{c.Dir}
 	}
@@ -145,10 +146,12 @@ func findDaemons(files []string) ([]*handStarted, error) {
 
 // daemonOfFile reads FILE or ROLE=FILE. Without a role, the keys or the name of the file must tell it.
 func daemonOfFile(arg string) (*handStarted, error) {
-	roles, file := daemon.Roles, arg
+	roles := daemon.Roles
+	file := arg
 	if name, rest, ok := strings.Cut(arg, "="); ok {
 		if i := slices.IndexFunc(roles, func(r daemon.Role) bool { return r.Name == name }); i >= 0 {
-			roles, file = roles[i:i+1], rest
+			roles = roles[i : i+1]
+			file = rest
 		}
 	}
 	cwd, err := os.Getwd()
@@ -211,7 +214,8 @@ func inspect(pid int, role daemon.Role, args []string) (*handStarted, error) {
 	}
 	d.unit = unitOf(pid, d.parent)
 	if slices.Contains(restarters, procName(d.parent)) {
-		d.unit, d.restarter = "", describeProcess(d.parent)
+		d.restarter = describeProcess(d.parent)
+		d.unit = ""
 	}
 	return d, nil
 }
@@ -256,7 +260,8 @@ func checkTogether(found []*handStarted) error {
 	}
 	for i, a := range found {
 		for _, b := range found[:i] {
-			dirA, dirB := a.cfg.Base().IdentityDir, b.cfg.Base().IdentityDir
+			dirA := a.cfg.Base().IdentityDir
+			dirB := b.cfg.Base().IdentityDir
 			switch {
 			case a.role.Name == b.role.Name && a.role.Name != "chunkserver":
 				return fmt.Errorf("a machine can run one %s, but this one has %s and %s: stop one for good", a.role.Name, b, a)

@@ -34,7 +34,8 @@ type clusterWatch struct {
 
 // watchCluster connects as the machine if that has the role metaserver, and otherwise with a context of root, if there is one.
 func (r *run) watchCluster(cfg *machine.Config, old []*handStarted) (*clusterWatch, error) {
-	w, addresses := &clusterWatch{note: r.Note}, metaserversOf(old)
+	w := &clusterWatch{note: r.Note}
+	addresses := metaserversOf(old)
 	if len(old) == 0 {
 		return w, nil
 	}
@@ -146,7 +147,8 @@ func (w *clusterWatch) awaitSafe(ctx context.Context, daemons ...*handStarted) e
 
 // await calls blocker until it returns no reason. It prints the reason if the wait takes long.
 func (w *clusterWatch) await(ctx context.Context, blocker func() (why string, err error)) error {
-	last, noteAt := "", time.Now().Add(5*time.Second)
+	last := ""
+	noteAt := time.Now().Add(5 * time.Second)
 	for {
 		why, err := blocker()
 		switch {

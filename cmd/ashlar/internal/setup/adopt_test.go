@@ -52,7 +52,8 @@ func TestStoppedDaemonStillCountsAsUp(t *testing.T) {
 func TestGatewayWaitsForASecondPath(t *testing.T) {
 	b := &metav1.Gateway{Name: "b", Up: true, LastHeartbeatUnixMs: 100_000}
 	gateways := []*metav1.Gateway{{Name: "a", Up: true, Sessions: 1}, b}
-	own, discovery := &metav1.Session{Gateway: "a", Initiator: "h", Target: "t"}, &metav1.Session{Gateway: "a", Initiator: "x"}
+	own := &metav1.Session{Gateway: "a", Initiator: "h", Target: "t"}
+	discovery := &metav1.Session{Gateway: "a", Initiator: "x"}
 	blocker := func(sessions ...*metav1.Session) string { return lastPath(sessions, gateways, "a") }
 	const single = "the host h has no second path to t"
 	wantBlocker(t, blocker(), "has not reported its sessions")

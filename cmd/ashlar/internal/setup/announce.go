@@ -25,13 +25,15 @@ func setAnnounce(cfg *machine.Config, announce *bool) {
 		return
 	}
 	role := string(trust.Gateway)
-	all, keys := map[string]map[string]any{}, map[string]any{}
+	all := map[string]map[string]any{}
+	keys := map[string]any{}
 	maps.Copy(all, cfg.Overrides)
 	maps.Copy(keys, all[role])
 	delete(keys, announceKey)
 	cfg.Portals = nil
 	if !*announce {
-		keys[announceKey], cfg.Portals = false, []string{net.JoinHostPort("127.0.0.1", portalPort)}
+		cfg.Portals = []string{net.JoinHostPort("127.0.0.1", portalPort)}
+		keys[announceKey] = false
 	}
 	all[role] = keys
 	if len(keys) == 0 {

@@ -9,7 +9,10 @@ import (
 
 func TestSetAnnounce(t *testing.T) {
 	first := machine.Default()
-	first.Name, first.Zone, first.Address, first.Roles = "hv1", "hv1", "10.0.0.1", []string{"gateway"}
+	first.Name = "hv1"
+	first.Zone = "hv1"
+	first.Address = "10.0.0.1"
+	first.Roles = []string{"gateway"}
 	first.Overrides = map[string]map[string]any{"gateway": {"log-level": "debug"}}
 	cfg := first
 	for n, step := range []struct {

@@ -165,9 +165,12 @@ func hasAuthority(s *metav1.TrustState, token *trust.Invitation) bool {
 
 // checkJoin calls CheckJoin, and checks the clock. The machine is listening on the ports.
 func (r *run) checkJoin(ctx context.Context, p *plan, ports []uint32) (*metav1.CheckJoinReply, error) {
-	request, id := &metav1.CheckJoinRequest{Ports: ports}, identity(p.cfg)
+	request := &metav1.CheckJoinRequest{Ports: ports}
+	id := identity(p.cfg)
 	if !p.member {
-		request.Secret, request.Name, id = r.Token.Secret, p.cfg.Name, trust.Invited(r.Token)
+		request.Secret = r.Token.Secret
+		request.Name = p.cfg.Name
+		id = trust.Invited(r.Token)
 		request.Request = trust.KeptRequest(r.Token, p.cfg.IdentityDir)
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
@@ -194,9 +197,11 @@ func (r *run) checkJoin(ctx context.Context, p *plan, ports []uint32) (*metav1.C
 
 // checkClock compares this machine's clock with a time that the cluster read between sent and received.
 func checkClock(sent, received, cluster time.Time) (warning string, err error) {
-	skew, direction := sent.Sub(cluster), "ahead of"
+	skew := sent.Sub(cluster)
+	direction := "ahead of"
 	if behind := cluster.Sub(received); behind > skew {
-		skew, direction = behind, "behind"
+		skew = behind
+		direction = "behind"
 	}
 	switch {
 	case skew > skewMax:

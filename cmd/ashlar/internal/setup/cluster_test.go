@@ -117,7 +117,8 @@ func TestSetAddresses(t *testing.T) {
 		{"", "10.0.0.9", "10.0.0.1/24", "error"},
 	} {
 		old := &machine.Config{Address: "10.0.0.1", Roles: []string{"gateway"}, Portals: strings.Fields(c.old)}
-		cfg, got := new(*old), "error"
+		cfg := new(*old)
+		got := "error"
 		if setAddresses(cfg, c.address, strings.Fields(c.given)) == nil {
 			got = strings.Join(portals(cfg), " ")
 		}
@@ -148,7 +149,9 @@ func TestOverridesFollowAddress(t *testing.T) {
 
 // TestRedundancy: the summary never claims more than the cluster survives.
 func TestRedundancy(t *testing.T) {
-	voter, learner, three := &metav1.EtcdMember{Answers: true}, &metav1.EtcdMember{Answers: true, Learner: true}, []string{"a", "b", "c"}
+	voter := &metav1.EtcdMember{Answers: true}
+	learner := &metav1.EtcdMember{Answers: true, Learner: true}
+	three := []string{"a", "b", "c"}
 	for _, c := range []struct {
 		pool *metav1.Pool
 		etcd []*metav1.EtcdMember
@@ -182,7 +185,10 @@ func TestRedundancy(t *testing.T) {
 // TestPortalBehindAdvertise: hosts would not be told of a new portal, so it is refused.
 func TestPortalBehindAdvertise(t *testing.T) {
 	cfg := machine.Default()
-	cfg.Name, cfg.Zone, cfg.Address, cfg.IdentityDir = "m1", "m1", "10.0.0.1", t.TempDir()
+	cfg.IdentityDir = t.TempDir()
+	cfg.Name = "m1"
+	cfg.Zone = "m1"
+	cfg.Address = "10.0.0.1"
 	cfg.Overrides = map[string]map[string]any{"gateway": {"advertise": []string{"192.0.2.1:3260"}}}
 	for portal, refused := range map[string]bool{"10.0.0.1": false, "10.1.0.1": true} {
 		r := &run{Options: &Options{Portals: []string{portal}, Force: true}, current: cfg}

@@ -168,7 +168,8 @@ func (p *DiskPlan) add(ctx context.Context, path string) error {
 func (p *DiskPlan) recognize(d *PlannedDisk) {
 	for _, e := range p.request.Existing {
 		if p.sameDir(e.Dir, d.Dir) {
-			d.Disk, d.Known = e, true
+			d.Disk = e
+			d.Known = true
 		}
 	}
 }

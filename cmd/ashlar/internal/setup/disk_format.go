@@ -181,7 +181,8 @@ func peek(device string, f func(dir string) error) error {
 func (p *DiskPlan) applyDevice(ctx context.Context, d *PlannedDisk) error {
 	h := p.host
 	now, err := h.sys.ByNumber(d.device.Number)
-	before, after := d.location, h.sys.Describe(now)
+	before := d.location
+	after := h.sys.Describe(now)
 	if err != nil || now.Size != d.device.Size || now.Medium != d.device.Medium || !before.Equal(&after) {
 		return fmt.Errorf("%s is no longer the device that was checked: see ashlar machine disk list, and run the command again", d.Path)
 	}

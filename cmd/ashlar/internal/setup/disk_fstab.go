@@ -42,7 +42,8 @@ func readFstab(file string) (fstab, error) {
 	for line := range strings.Lines(string(text)) {
 		l := fstabLine{text: line}
 		if f := strings.Fields(line); len(f) >= 2 && f[0][0] != '#' && filepath.IsAbs(f[1]) {
-			l.source, l.point = strings.ReplaceAll(blockdev.Unescape(f[0]), `"`, ""), blockdev.Resolve(filepath.Clean(blockdev.Unescape(f[1])))
+			l.source = strings.ReplaceAll(blockdev.Unescape(f[0]), `"`, "")
+			l.point = blockdev.Resolve(filepath.Clean(blockdev.Unescape(f[1])))
 			if len(f) >= 4 {
 				l.options = strings.Split(f[3], ",")
 			}
@@ -112,7 +113,8 @@ func (h diskHost) writeFstab(t fstab) (err error) {
 	_, err = f.WriteString(text.String())
 	mode := fs.FileMode(0o644)
 	if old, missing := os.Stat(file); missing == nil {
-		mode, err = old.Mode().Perm(), errors.Join(err, f.Chown(int(fileStat(old).Uid), int(fileStat(old).Gid)))
+		mode = old.Mode().Perm()
+		err = errors.Join(err, f.Chown(int(fileStat(old).Uid), int(fileStat(old).Gid)))
 	}
 	if err := errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err != nil {
 		return err

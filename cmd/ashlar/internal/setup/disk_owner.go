@@ -117,7 +117,8 @@ func chownTree(dir string, uid, gid int) error {
 			info, err = root.Lstat(name)
 		}
 		if err == nil && int(fileStat(info).Uid) != uid && (info.IsDir() || fileStat(info).Nlink == 1) {
-			changed, err = true, root.Lchown(name, uid, gid)
+			changed = true
+			err = root.Lchown(name, uid, gid)
 		}
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil // its chunkserver is running

@@ -280,7 +280,9 @@ func runTool(ctx context.Context, name, systemPackage string, args ...string) (s
 	}
 	var out, complaints bytes.Buffer
 	c := exec.CommandContext(ctx, path, args...)
-	c.Stdout, c.Stderr, c.WaitDelay = &out, &complaints, time.Second
+	c.Stdout = &out
+	c.Stderr = &complaints
+	c.WaitDelay = time.Second
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	err = c.Run()
 	stderr, _, _ = strings.Cut(strings.TrimSpace(complaints.String()), "\n")

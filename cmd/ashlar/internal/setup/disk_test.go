@@ -247,7 +247,8 @@ func TestUsedDeviceIsNeverFormatted(t *testing.T) {
 	holder := exec.Command("sleep", "1000")
 	f, err := os.Open(device)
 	l.must(err)
-	holder.Stdin, holder.SysProcAttr = f, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	holder.Stdin = f
+	holder.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	l.must(holder.Start())
 	l.refuses(device, "is open in process")
 	l.must(holder.Process.Kill())
@@ -422,7 +423,8 @@ func TestPartitionOfUsedDisk(t *testing.T) {
 	holder := exec.Command("sleep", "1000")
 	f, err := os.Open(device)
 	l.must(err)
-	holder.Stdin, holder.SysProcAttr = f, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	holder.Stdin = f
+	holder.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	l.must(holder.Start())
 	l.refuses(partition, "is open in process")
 	l.must(holder.Process.Kill())

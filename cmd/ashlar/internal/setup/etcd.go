@@ -90,7 +90,8 @@ func (e *ExternalEtcd) configure(cfg *machine.Config) (err error) {
 
 // checkEtcd checks that the machine is about to use the cluster's etcd, and that an external one works.
 func (r *run) checkEtcd(ctx context.Context, p *plan) error {
-	e, external := etcdOf(p.cfg), p.cluster.GetExternalEtcd()
+	e := etcdOf(p.cfg)
+	external := p.cluster.GetExternalEtcd()
 	switch {
 	case len(e.Endpoints) == 0 && len(external) > 0:
 		return fmt.Errorf("the cluster uses an external etcd: add --etcd %s, and the flags for its TLS files and user if it has any", strings.Join(external, ","))
@@ -110,7 +111,12 @@ func (r *run) checkEtcd(ctx context.Context, p *plan) error {
 // check connects to etcd. It must hold the metadata of the cluster, or none if that is nil.
 func (e *ExternalEtcd) check(ctx context.Context, cluster *metav1.CheckJoinReply) error {
 	m := metaserver.Default()
-	m.Etcd, m.EtcdCA, m.EtcdCert, m.EtcdKey, m.EtcdUser, m.EtcdPasswordFile = e.Endpoints, e.CA, e.Cert, e.Key, e.User, e.PasswordFile
+	m.Etcd = e.Endpoints
+	m.EtcdCA = e.CA
+	m.EtcdCert = e.Cert
+	m.EtcdKey = e.Key
+	m.EtcdUser = e.User
+	m.EtcdPasswordFile = e.PasswordFile
 	var addresses []string
 	for _, endpoint := range e.Endpoints {
 		if u, err := url.Parse(endpoint); err == nil && u.Host != "" {
@@ -149,7 +155,8 @@ func (s *Service) canRead(file string) bool {
 		if err != nil {
 			continue
 		}
-		mode, stat := info.Mode().Perm(), info.Sys().(*syscall.Stat_t)
+		mode := info.Mode().Perm()
+		stat := info.Sys().(*syscall.Stat_t)
 		if int(stat.Uid) == s.Owner.UID {
 			mode >>= 6
 		} else if int(stat.Gid) == s.Owner.GID {

@@ -159,7 +159,8 @@ func setAddresses(cfg *machine.Config, address string, portals []string) error {
 			cfg.Portals = append(cfg.Portals, portal)
 		}
 	}
-	cfg.Overrides, cfg.Disks = maps.Clone(cfg.Overrides), slices.Clone(cfg.Disks)
+	cfg.Overrides = maps.Clone(cfg.Overrides)
+	cfg.Disks = slices.Clone(cfg.Disks)
 	for role, keys := range cfg.Overrides {
 		cfg.Overrides[role] = moveKeys(keys, cfg.Address, address)
 	}

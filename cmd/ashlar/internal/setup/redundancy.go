@@ -112,11 +112,14 @@ func (c *clusterState) redundancy(cfg *machine.Config) string {
 		var text string
 		switch replicas, zones := int(p.GetReplicas()), len(p.GetZones()); {
 		case replicas == 1 && p.GetReplicasGoal() == 0:
-			text, single = "none: data has one replica", true
+			text = "none: data has one replica"
+			single = true
 		case replicas == 1 && zones >= replicasSafe:
-			text, single = "none yet: the pool is about to go to three replicas (see ashlar cluster status)", true
+			text = "none yet: the pool is about to go to three replicas (see ashlar cluster status)"
+			single = true
 		case replicas == 1:
-			text, single = fmt.Sprintf("none: data has one replica until there are disks in three zones (now %d)", zones), true
+			text = fmt.Sprintf("none: data has one replica until there are disks in three zones (now %d)", zones)
+			single = true
 		case zones < replicas:
 			text = fmt.Sprintf("reduced: %d replicas need as many zones, and %d are up", replicas, zones)
 		case p.GetCopysetsBelow() > 0 || c.status.GetCopysetsDegraded() > 0:

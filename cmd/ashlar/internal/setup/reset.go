@@ -53,7 +53,8 @@ func Reset(ctx context.Context, o *Options) error {
 	if err != nil {
 		return err
 	}
-	file, cfg := interruptedReset(), cmp.Or(r.previous(), machine.Default())
+	file := interruptedReset()
+	cfg := cmp.Or(r.previous(), machine.Default())
 	switch {
 	case file != "":
 		if cfg, err = machine.Load(file); err == nil && cfg.HasRun() {
@@ -187,7 +188,8 @@ func (r *run) reset(ctx context.Context, cfg *machine.Config, file string) error
 	if err := r.service.Stop(stopping, cfg); err != nil { // a service may have started just before machine.yaml was renamed
 		return err
 	}
-	erase, cluster := file == resetErasing, identity(cfg).State().GetClusterId()
+	erase := file == resetErasing
+	cluster := identity(cfg).State().GetClusterId()
 	own := func(o chunkserver.DirOwner) bool { return bytes.Equal(o.Cluster[:], cluster) }
 	r.Note("Deleting the machine's keys and metadata")
 	result := &Result{Outcome: WasReset}

@@ -26,7 +26,10 @@ func newResetLab(t *testing.T) *resetLab {
 	if l.diskLab == nil {
 		return nil
 	}
-	l.cfg.Name, l.cfg.Zone, l.cfg.Address, l.cfg.Disks = "m1", "m1", "127.0.0.1", []machine.Disk{{Number: 1, Dir: l.dir + "/d1"}}
+	l.cfg.Name = "m1"
+	l.cfg.Zone = "m1"
+	l.cfg.Address = "127.0.0.1"
+	l.cfg.Disks = []machine.Disk{{Number: 1, Dir: l.dir + "/d1"}}
 	l.options = &Options{Timeout: time.Minute, Note: t.Logf, Print: func(*Result) error { return nil }}
 	l.sh(`for d in /etc /run /var/lib; do mount -n -t tmpfs none $d; done; mkdir -p /etc/ashlar /var/lib/ashlar/run %s/d1/store
 		cd /var/lib/ashlar; mkdir -p etcd/member/wal; touch etcd/member/wal/0.wal; cp -r %s identity`,
@@ -51,7 +54,8 @@ func TestUnfinishedSetupDoesNotOwnLaterData(t *testing.T) {
 	l.sh("rm /var/lib/ashlar/identity/*")
 	l.must((&journal{}).write())
 	again := *l.options
-	again.Name, again.Disks = "localhost", []string{l.dir + "/d1"} // the name is refused later, so nothing can start
+	again.Name = "localhost"
+	again.Disks = []string{l.dir + "/d1"} // the name is refused later, so nothing can start
 	l.says(Run(t.Context(), &again), "ashlar setup --adopt")
 	l.says(Adopt(t.Context(), l.options, nil), "ashlar setup --reset")
 	l.must(l.reset())

@@ -50,7 +50,8 @@ func (r *run) revisit(ctx context.Context) error {
 
 // checkSame returns an error if the options contradict what cannot be changed.
 func (r *run) checkSame(ctx context.Context) error {
-	cfg, again := r.current, `run "ashlar setup --reset" and set it up again`
+	cfg := r.current
+	again := `run "ashlar setup --reset" and set it up again`
 	if r.journal == nil || r.journal.Join {
 		again = "remove it from its cluster (ashlar machine remove " + cfg.Name + ") and join it again"
 	}
@@ -86,7 +87,8 @@ func (r *run) checkSame(ctx context.Context) error {
 
 // planMove returns the configuration with the addresses of the options, and checks those that are new.
 func (r *run) planMove(ctx context.Context) (*machine.Config, error) {
-	next, address := new(*r.current), r.current.Address
+	next := new(*r.current)
+	address := r.current.Address
 	if r.Address != "" {
 		ip, err := parseIP("--address", r.Address)
 		if err != nil {
@@ -151,10 +153,12 @@ func (r *run) checkNewAddress(ctx context.Context, next *machine.Config, ports [
 
 // checkPeers checks --peer, and that no two machines end up with the same address.
 func (r *run) checkPeers(next *machine.Config) error {
-	addresses, names := map[string]string{}, []string{}
+	addresses := map[string]string{}
+	names := []string{}
 	for _, m := range identity(next).Addresses().GetMachines() {
 		if m.GetName() != next.Name {
-			addresses[m.GetName()], names = m.GetAddress(), append(names, m.GetName())
+			names = append(names, m.GetName())
+			addresses[m.GetName()] = m.GetAddress()
 		}
 	}
 	for n, peer := range r.Peers {
@@ -193,14 +197,16 @@ func (r *run) move(ctx context.Context, next *machine.Config) (moved bool, err e
 		peers = append(slices.Clone(peers), next.Name+"="+next.Address)
 	}
 	if len(r.Meta) > 0 && r.Token == nil {
-		moved, err = true, trust.AddMetaservers(next.IdentityDir, r.Meta)
+		moved = true
+		err = trust.AddMetaservers(next.IdentityDir, r.Meta)
 		if err != nil {
 			return false, err
 		}
 	}
 	for _, peer := range peers {
 		name, address, _ := strings.Cut(peer, "=")
-		moved, err = true, trust.MoveMachine(next.IdentityDir, name, address)
+		moved = true
+		err = trust.MoveMachine(next.IdentityDir, name, address)
 		if err != nil {
 			return false, err
 		}
@@ -228,7 +234,8 @@ func (r *run) finishMove(ctx context.Context, cfg *machine.Config) error {
 		err = r.step(ctx, "Waiting for the daemons", func(ctx context.Context) error { return r.awaitContact(ctx, cfg) })
 	}
 	if err != nil && len(r.Peers) > 0 && ctx.Err() == nil {
-		result.Next, err = append(result.Next, "The cluster is not back yet. Run ashlar setup --address with --peer on the other machines too."), nil
+		result.Next = append(result.Next, "The cluster is not back yet. Run ashlar setup --address with --peer on the other machines too.")
+		err = nil
 	}
 	if err := r.Print(result); err != nil {
 		return err

@@ -44,7 +44,8 @@ type Service struct {
 // FindService returns the service of this machine.
 func FindService(ctx context.Context) (*Service, error) {
 	if !systemd.HasUnit(ctx) {
-		owner, run := Owner{os.Geteuid(), os.Getegid()}, syscall.Stat_t{}
+		owner := Owner{os.Geteuid(), os.Getegid()}
+		run := syscall.Stat_t{}
 		if syscall.Stat(filepath.Join(machine.DefaultDir, "run"), &run) == nil { // "machine run" switches to its owner
 			owner = Owner{int(run.Uid), int(run.Gid)}
 		}
@@ -125,7 +126,10 @@ func startDetached() (exited <-chan error, err error) {
 	}
 	defer log.Close()                           //nolint:errcheck // only the child writes
 	cmd := exec.Command(self, "machine", "run") //nolint:noctx // it outlives this command
-	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = "/", log, log, &syscall.SysProcAttr{Setsid: true}
+	cmd.Dir = "/"
+	cmd.Stdout = log
+	cmd.Stderr = log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "ASHLAR_") })
 	if err := cmd.Start(); err != nil {
 		return nil, err

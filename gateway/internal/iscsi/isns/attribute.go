@@ -53,7 +53,8 @@ func parseAttributes(b []byte) ([]Attribute, error) {
 		if len(b) < 8 {
 			return nil, formatErrorf("%d bytes where an attribute should begin", len(b))
 		}
-		tag, n := Tag(binary.BigEndian.Uint32(b)), binary.BigEndian.Uint32(b[4:])
+		tag := Tag(binary.BigEndian.Uint32(b))
+		n := binary.BigEndian.Uint32(b[4:])
 		b = b[8:]
 		if n%4 != 0 || uint64(n) > uint64(len(b)) {
 			return nil, formatErrorf("attribute %d has a length of %d bytes, but only %d are left", tag, n, len(b))

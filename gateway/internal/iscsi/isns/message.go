@@ -123,7 +123,8 @@ func NewReader(f Function, id uint16) *Reader { return &Reader{function: f | rep
 // a *FormatError, after which the connection cannot be used.
 func (r *Reader) Header(h *[HeaderLen]byte) (int, error) {
 	field := func(i int) uint16 { return binary.BigEndian.Uint16(h[2*i:]) }
-	n, flags := int(field(2)), field(3)
+	n := int(field(2))
+	flags := field(3)
 	switch {
 	case field(0) != version:
 		return 0, formatErrorf("version %d", field(0))
@@ -144,7 +145,8 @@ func (r *Reader) Header(h *[HeaderLen]byte) (int, error) {
 	case len(r.payload)+n > ReplyMax:
 		return 0, formatErrorf("a reply of more than %d bytes", ReplyMax)
 	}
-	r.want, r.last = n, flags&flagLast != 0
+	r.want = n
+	r.last = flags&flagLast != 0
 	r.next++
 	return n, nil
 }

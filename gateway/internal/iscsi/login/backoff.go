@@ -86,7 +86,9 @@ func NewBackoff(cfg BackoffConfig) *Backoff {
 
 // placeLocked returns the table and the key under which the failures of a are counted.
 func (t *Backoff) placeLocked(now time.Time, a Attempt) (*failureTable, Attempt) {
-	trusted, failing, shared := t.mu.trusted, t.mu.failing, t.mu.shared
+	trusted := t.mu.trusted
+	failing := t.mu.failing
+	shared := t.mu.shared
 	for _, table := range []*failureTable{trusted, failing, shared} {
 		table.expire(now.Add(-t.cfg.Forget))
 	}

@@ -41,7 +41,8 @@ func (c *Challenges) add(challenge []byte) bool {
 		return false
 	}
 	delete(c.known, c.ring[c.next])
-	c.ring[c.next], c.known[sum] = sum, struct{}{}
+	c.ring[c.next] = sum
+	c.known[sum] = struct{}{}
 	c.next = (c.next + 1) % challengesKept
 	return true
 }

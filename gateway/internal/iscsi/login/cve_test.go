@@ -51,7 +51,9 @@ func TestHostileTextInLogin(t *testing.T) {
 				t.Fatal(h.err)
 			}
 			req := h.req
-			req.CSG, req.Continue, req.Data = oper, c.more, c.data
+			req.CSG = oper
+			req.Continue = c.more
+			req.Data = c.data
 			var resp pdu.LoginResponse
 			for range maxLoginRequests + 1 {
 				resp = h.send(req)

@@ -241,7 +241,8 @@ func TestRepeatedChallenge(t *testing.T) {
 // TestReflectionToAnotherLogin sends the challenge of one login in another.
 func TestReflectionToAnotherLogin(t *testing.T) {
 	cfg := DefaultConfig()
-	cfg.Challenges, cfg.Rand = NewChallenges(), &counting{}
+	cfg.Challenges = NewChallenges()
+	cfg.Rand = &counting{}
 	login := func() *host {
 		env := newTestEnv()
 		env.target.Auth = mutual

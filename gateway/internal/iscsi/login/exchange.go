@@ -78,13 +78,18 @@ func (x *Exchange) Receive(req *pdu.TextRequest, ttt pdu.TTT) (TextReply, error)
 }
 
 func (x *Exchange) reset() {
-	x.active, x.ttt = false, pdu.ReservedTag
-	x.text, x.keys, x.out, x.rest = textReader{}, nil, nil, nil
+	x.active = false
+	x.ttt = pdu.ReservedTag
+	x.text = textReader{}
+	x.keys = nil
+	x.out = nil
+	x.rest = nil
 }
 
 func (x *Exchange) begin(itt pdu.ITT) {
 	x.reset()
-	x.active, x.itt = true, itt
+	x.active = true
+	x.itt = itt
 	x.keys, x.out = newNegotiation(&Config{}), newTextWriter(2*MaxTextLen)
 	x.keys.params.InitiatorMaxRecvDataSegmentLength = 0 // nothing declared yet
 }
@@ -123,9 +128,11 @@ func (x *Exchange) respond(req *pdu.TextRequest, ttt pdu.TTT) TextReply {
 	r.Response.Data, r.Response.Continue = x.out.Next(x.sendMax)
 	x.ttt = ttt
 	if req.Final && !r.Response.Continue {
-		r.Response.Final, r.Response.TTT = true, pdu.ReservedTag
+		r.Response.Final = true
+		r.Response.TTT = pdu.ReservedTag
 		if n := x.keys.params.InitiatorMaxRecvDataSegmentLength; n != 0 {
-			r.InitiatorMaxRecvDataSegmentLength, x.sendMax = n, int(n)
+			r.InitiatorMaxRecvDataSegmentLength = n
+			x.sendMax = int(n)
 		}
 		x.reset()
 	}

@@ -125,7 +125,8 @@ func FuzzLogin(f *testing.F) {
 				break
 			}
 			req := disturbed(h.req, part[1])
-			req.Transit, req.Continue = part[0]&0x80 != 0, part[0]&0x40 != 0
+			req.Transit = part[0]&0x80 != 0
+			req.Continue = part[0]&0x40 != 0
 			req.CSG, req.NSG = pdu.LoginStage(part[0]>>2&3), pdu.LoginStage(part[0]&3)
 			req.Data = part[2:]
 			if c := h.login.security.chap; c != nil && bytes.Contains(req.Data, []byte("$R")) {

@@ -119,7 +119,9 @@ func (l *Login) step(req *pdu.LoginRequest) (pdu.LoginResponse, *Result, error) 
 func (l *Login) checkHeader(req *pdu.LoginRequest) error {
 	l.requests++
 	if l.requests == 1 {
-		l.first, l.stage, l.statSN = *req, req.CSG, req.ExpStatSN
+		l.first = *req
+		l.stage = req.CSG
+		l.statSN = req.ExpStatSN
 		l.first.Data = nil
 		l.keys.joined = req.TSIH != 0
 	}
@@ -226,7 +228,8 @@ func (l *Login) respond(req *pdu.LoginRequest) (pdu.LoginResponse, *Result, erro
 	if resp.Continue || !req.Transit || l.stage == pdu.StageSecurity && l.security.step != authDone {
 		return resp, nil, nil
 	}
-	resp.Transit, resp.NSG = true, req.NSG
+	resp.Transit = true
+	resp.NSG = req.NSG
 	l.stage = req.NSG
 	if l.stage != pdu.StageFullFeature {
 		return resp, nil, nil
@@ -235,7 +238,9 @@ func (l *Login) respond(req *pdu.LoginRequest) (pdu.LoginResponse, *Result, erro
 	if err != nil {
 		return pdu.LoginResponse{}, nil, err
 	}
-	resp.TSIH, resp.ExpCmdSN, resp.MaxCmdSN = done.TSIH, done.ExpCmdSN, done.MaxCmdSN
+	resp.TSIH = done.TSIH
+	resp.ExpCmdSN = done.ExpCmdSN
+	resp.MaxCmdSN = done.MaxCmdSN
 	return resp, done, nil
 }
 

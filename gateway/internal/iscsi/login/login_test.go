@@ -140,7 +140,8 @@ func (h *host) say(csg, nsg pdu.LoginStage, kv ...string) pdu.LoginResponse {
 	req := h.req
 	req.CSG, req.Data = csg, textOf(kv...)
 	if nsg != csg {
-		req.Transit, req.NSG = true, nsg
+		req.Transit = true
+		req.NSG = nsg
 	}
 	return h.send(req)
 }
@@ -312,7 +313,8 @@ var failures = []struct {
 	{"CSG behind the stage", nil, func(h *host) { h.say(sec, oper, normal...); h.say(sec, full) }, StatusInitiatorError},
 	{"T to the same stage", nil, func(h *host) {
 		req := h.req
-		req.Transit, req.Data = true, textOf(normal...)
+		req.Data = textOf(normal...)
+		req.Transit = true
 		h.send(req)
 	}, StatusInitiatorError},
 	{"T and C", nil, func(h *host) {

@@ -35,14 +35,16 @@ func (n *negotiation) once(key string) error {
 // operational answers the pairs of one list in LoginOperationalNegotiation. The errors are *StatusError.
 func (n *negotiation) operational(pairs []Pair) ([]Pair, error) {
 	out := make([]Pair, 0, len(pairs)+1)
-	firstBurst, offered := -1, ""
+	firstBurst := -1
+	offered := ""
 	for _, p := range pairs {
 		answer, err := n.answer(p)
 		if err != nil {
 			return nil, err
 		}
 		if answer == answerFirstBurst {
-			firstBurst, offered = len(out), p.Value
+			firstBurst = len(out)
+			offered = p.Value
 		}
 		if answer != "" {
 			out = append(out, Pair{p.Key, answer})
@@ -236,7 +238,8 @@ func pick[T number](value string, lo, hi uint64, dst *T, f func(T) T) string {
 func parseNumber(s string, lo, hi uint64) (uint64, bool) {
 	base := 10
 	if strings.HasPrefix(s, "0x") || strings.HasPrefix(s, "0X") {
-		s, base = s[2:], 16
+		s = s[2:]
+		base = 16
 	}
 	v, err := strconv.ParseUint(s, base, 64)
 	if err != nil || v < lo || v > hi {

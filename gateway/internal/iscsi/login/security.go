@@ -141,6 +141,8 @@ func (s *security) finishCHAP(keys securityKeys) ([]Pair, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.user, s.proof, s.step = found.auth.Initiator.User, found.proof, authDone
+	s.user = found.auth.Initiator.User
+	s.proof = found.proof
+	s.step = authDone
 	return out, nil
 }

@@ -106,7 +106,9 @@ func Reject(req *pdu.LoginRequest, e *StatusError) pdu.LoginResponse {
 		StatusClass:  e.Status.Class(),
 		StatusDetail: e.Status.Detail(),
 	}
-	resp.StatSN, resp.ExpCmdSN, resp.MaxCmdSN = req.ExpStatSN, req.CmdSN, req.CmdSN
+	resp.StatSN = req.ExpStatSN
+	resp.ExpCmdSN = req.CmdSN
+	resp.MaxCmdSN = req.CmdSN
 	if e.Address != "" {
 		resp.Data = appendPair(nil, keyTargetAddress, e.Address)
 	}

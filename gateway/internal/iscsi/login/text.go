@@ -168,7 +168,8 @@ func (w *textWriter) Len() int { return len(w.buf) }
 // Next returns up to size bytes, which the caller owns, and whether more follow (the C bit).
 func (w *textWriter) Next(size int) (data []byte, more bool) {
 	if len(w.buf) <= size {
-		data, w.buf = w.buf, nil
+		data = w.buf
+		w.buf = nil
 		return data, false
 	}
 	data, w.buf = w.buf[:size:size], w.buf[size:]

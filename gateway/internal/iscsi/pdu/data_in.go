@@ -104,6 +104,8 @@ func (p *SCSIResponse) ToDataIn(d *DataIn) bool {
 		return false
 	}
 	d.Final, d.HasStatus = true, true
-	d.Status, d.Residual, d.TargetSNs = p.Status, p.Residual, p.TargetSNs
+	d.Status = p.Status
+	d.Residual = p.Residual
+	d.TargetSNs = p.TargetSNs
 	return true
 }

@@ -454,7 +454,9 @@ func TestAppendTrailer(t *testing.T) {
 func TestWrongLengths(t *testing.T) {
 	for _, v := range vectors {
 		wire := v.p.AppendHeader(nil, len(dataOf(v.p)))
-		h, ahs, data := (*Header)(wire), wire[BHSLen:], dataOf(v.p)
+		h := (*Header)(wire)
+		ahs := wire[BHSLen:]
+		data := dataOf(v.p)
 		var fe *FormatError
 		if _, err := parse(h, ahs, append(data[:len(data):len(data)], 1)); !errors.As(err, &fe) {
 			t.Errorf("%s: data too long: %v", v.name, err)

@@ -102,7 +102,8 @@ func (p *SCSICommand) parseAHS(ahs []byte) error {
 		if len(ahs) < ahsHeaderLen+1 {
 			return formatErrorf(RejectInvalidPDUField, "AHS of %d bytes", len(ahs))
 		}
-		n, typ := int(binary.BigEndian.Uint16(ahs)), ahs[2]&maskAHSType
+		n := int(binary.BigEndian.Uint16(ahs))
+		typ := ahs[2] & maskAHSType
 		size := ahsHeaderLen + n
 		size += padLen(size)
 		if n < 1 || size > len(ahs) {
@@ -113,7 +114,8 @@ func (p *SCSICommand) parseAHS(ahs []byte) error {
 		case typ == ahsTypeCDB && p.ExtendedCDB == nil && len(body) > 0 && len(body) <= MaxCDBLen-baseCDBLen:
 			p.ExtendedCDB = body
 		case typ == ahsTypeBidi && !p.Bidirectional && n == bidiAHSLen && p.Read && p.Write:
-			p.Bidirectional, p.BidiReadLength = true, binary.BigEndian.Uint32(body)
+			p.BidiReadLength = binary.BigEndian.Uint32(body)
+			p.Bidirectional = true
 		default:
 			return formatErrorf(RejectInvalidPDUField, "AHS of type %d with %d bytes is unknown, repeated or does not fit the command", typ, n)
 		}

@@ -59,7 +59,8 @@ func elsewhere(t testing.TB) (addr string, moved []target.Target) {
 		c := exported(at, testSize, 512)
 		for _, name := range []string{movedTarget, goneTarget} {
 			to := c.Targets[0]
-			to.Name, to.Redirect = name, &login.Redirect{Permanent: name == goneTarget, Address: addr}
+			to.Name = name
+			to.Redirect = &login.Redirect{Permanent: name == goneTarget, Address: addr}
 			moved = append(moved, to)
 		}
 		c.Targets = moved

@@ -307,7 +307,8 @@ func (c *conn) receiveData(place *session.Place) (err error) {
 	if c.in.size.Data > 0 {
 		away := !c.in.dataReady()
 		if away {
-			c.in.within, c.in.place = true, *place
+			c.in.within = true
+			c.in.place = *place
 			c.pause()
 		}
 		if place.Discard() {
@@ -317,7 +318,8 @@ func (c *conn) receiveData(place *session.Place) (err error) {
 		}
 		if away {
 			c.lock()
-			c.in.within, c.in.place = false, session.Place{}
+			c.in.within = false
+			c.in.place = session.Place{}
 		}
 		if err != nil {
 			place.Release()

@@ -16,7 +16,9 @@ import (
 func (i *initiator) more(p *Portal, cid pdu.CID) (*initiator, error) {
 	i.t.Helper()
 	j := dial(i.t, p)
-	j.tsih, j.cid, j.cmdSN = i.tsih, cid, i.cmdSN
+	j.tsih = i.tsih
+	j.cid = cid
+	j.cmdSN = i.cmdSN
 	j.itt = pdu.ITT(cid) << 20
 	return j, j.login(testInitiator, 1)
 }
@@ -62,7 +64,8 @@ func TestConnections(t *testing.T) {
 	if n := len(r.Sessions()); n != 1 {
 		t.Errorf("%d sessions", n)
 	}
-	sn, data := a.cmdSN, random(512)
+	sn := a.cmdSN
+	data := random(512)
 	b.cmdSN = sn + 1
 	b.attr = pdu.AttrOrdered
 	read := p.Stats().BytesIn

@@ -20,7 +20,9 @@ func TestCrowd(t *testing.T) {
 	cfg := Default()
 	cfg.Addresses = []string{"127.0.0.1:0"}
 	cfg.PingInterval = 0
-	cfg.ConnsPerAddressMax, cfg.LoginsMax, cfg.LoginsPerAddressMax = cfg.ConnsMax, cfg.ConnsMax, cfg.ConnsMax
+	cfg.ConnsPerAddressMax = cfg.ConnsMax
+	cfg.LoginsMax = cfg.ConnsMax
+	cfg.LoginsPerAddressMax = cfg.ConnsMax
 	m := &backends{disks: map[uint64]*disk{testVolume: newDisk(testSize)}}
 	p, _ := serverOf(t, cfg, m, func(addr string) target.Config { return exported(addr, testSize, 512) })
 	all := make([]*initiator, sessions)

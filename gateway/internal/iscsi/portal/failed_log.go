@@ -23,13 +23,15 @@ func (f *failedLog) pass(now time.Time) (hidden uint64, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if s := now.Unix(); s != f.mu.second {
-		f.mu.second, f.mu.logged = s, 0
+		f.mu.second = s
+		f.mu.logged = 0
 	}
 	if f.mu.logged == failedLogMax {
 		f.mu.hidden++
 		return 0, false
 	}
 	f.mu.logged++
-	hidden, f.mu.hidden = f.mu.hidden, 0
+	hidden = f.mu.hidden
+	f.mu.hidden = 0
 	return hidden, true
 }

@@ -169,7 +169,8 @@ func (f *Frozen) pause(ctx context.Context, finish time.Duration) {
 	for _, r := range f.runners {
 		r.locked("freeze", r.engine.Pause)
 	}
-	waiting, late := slices.Clone(f.runners), false
+	waiting := slices.Clone(f.runners)
+	late := false
 	settle := func() bool {
 		waiting = slices.DeleteFunc(waiting, func(r *runner) bool {
 			settled, stuck := r.settle(late)
@@ -199,7 +200,8 @@ func (r *runner) settle(late bool) (settled, stuck bool) {
 			r.engine.EndOrdering()
 		}
 		idle := r.engine.Idle()
-		settled, stuck = idle && !r.engine.Ordering(), late && !idle
+		settled = idle && !r.engine.Ordering()
+		stuck = late && !idle
 		quiet := settled
 		for _, e := range r.engine.Conns() {
 			switch c := e.Owner.(*conn); {

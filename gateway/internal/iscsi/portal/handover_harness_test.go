@@ -156,7 +156,8 @@ func newGateway(t testing.TB, change func(*gateway)) *gateway {
 		t: t, cfg: Default(), exports: exported("127.0.0.1:3260", int64(len(d.data)), 512), finish: 30 * time.Second,
 		store: &store{Backend: d, t: t, disk: d, ended: map[uint64]bool{}, receipts: make(chan bool, 1)},
 	}
-	g.cfg.Addresses, g.cfg.PingInterval = []string{"127.0.0.1:0"}, 0
+	g.cfg.Addresses = []string{"127.0.0.1:0"}
+	g.cfg.PingInterval = 0
 	if change != nil {
 		change(g)
 	}

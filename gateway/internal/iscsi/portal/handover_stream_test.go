@@ -41,7 +41,8 @@ func (c *cutter) Write(p []byte) (int, error) {
 				c.g.t.Fatal("the portal does not read")
 			}
 		}
-		rest, c.left = rest[n:], c.left-n
+		rest = rest[n:]
+		c.left -= n
 		if c.left == 0 {
 			c.g.handOver(c.next)
 			c.left = c.step
@@ -184,7 +185,10 @@ func (l *loader) start(slot int) {
 	c.data, c.id = stamped(blocks * 512)
 	burst := min(len(c.data), 8192)
 	immediate := l.rnd.IntN(burst + 1)
-	h.Read, h.Write, h.CDB[0], h.Final = false, true, 0x2a, immediate == burst || l.rnd.IntN(2) == 0
+	h.Final = immediate == burst || l.rnd.IntN(2) == 0
+	h.Read = false
+	h.Write = true
+	h.CDB[0] = 0x2a
 	l.write(h.AppendHeader(nil, immediate), c.data[:immediate])
 	if !h.Final {
 		d := pdu.DataOut{Final: true, ITT: l.itt, TTT: pdu.ReservedTag, BufferOffset: uint32(immediate)}
@@ -205,8 +209,10 @@ func (l *loader) receive() error {
 	if err != nil {
 		return err
 	}
-	op, c := a.Opcode(), l.open[a.ITT()&^1]
-	stat, last := pdu.StatSN(binary.BigEndian.Uint32(a.Header[24:])), pdu.CmdSN(binary.BigEndian.Uint32(a.Header[32:]))
+	op := a.Opcode()
+	c := l.open[a.ITT()&^1]
+	stat := pdu.StatSN(binary.BigEndian.Uint32(a.Header[24:]))
+	last := pdu.CmdSN(binary.BigEndian.Uint32(a.Header[32:]))
 	partial := op == pdu.OpDataIn && a.Header[1]&1 == 0
 	if last.Less(l.max) || !partial && stat != l.stat || c == nil && op != pdu.OpNOPIn {
 		return fmt.Errorf("%v for %v with StatSN %d and MaxCmdSN %d, after %d and %d", op, a.ITT(), stat, last, l.stat, l.max)
@@ -263,9 +269,13 @@ func (l *loader) run(stop *atomic.Bool, rounds *atomic.Int64) error {
 func (g *gateway) loaders(n int, base *uint32) (all []*loader) {
 	next := new(atomic.Uint32)
 	for cid := range n {
-		i, keys := dial(g.t, g.p), []string{"MaxConnections=4", "FirstBurstLength=8192", "MaxBurstLength=65536"}
+		i := dial(g.t, g.p)
+		keys := []string{"MaxConnections=4", "FirstBurstLength=8192", "MaxBurstLength=65536"}
 		if cid > 0 {
-			i.tsih, i.cid, i.cmdSN, keys = all[0].tsih, pdu.CID(cid), all[0].cmdSN, nil
+			i.tsih = all[0].tsih
+			i.cid = pdu.CID(cid)
+			i.cmdSN = all[0].cmdSN
+			keys = nil
 		}
 		digest := (n+cid)%2 == 0
 		if digest {

@@ -32,7 +32,8 @@ func TestHandoverKeepsTheSession(t *testing.T) {
 		if got := b.attention(); got != 0x3807 {
 			t.Fatalf("attention %04x", got)
 		}
-		before, total := describe(g.p), g.p.Stats().Session
+		before := describe(g.p)
+		total := g.p.Stats().Session
 		g.handOver(next)
 		if after := describe(g.p); !slices.Equal(after, before) || g.p.Stats().Session != total {
 			t.Errorf("before: %v %v\nafter:  %v %v", before, total, after, g.p.Stats().Session)
@@ -57,7 +58,9 @@ func TestHandoverKeepsTheSession(t *testing.T) {
 func describe(p *Portal) (out []string) {
 	for _, s := range p.Sessions() {
 		l := *s.Login
-		l.ExpCmdSN, l.MaxCmdSN, l.StatSN = 0, 0, 0
+		l.ExpCmdSN = 0
+		l.MaxCmdSN = 0
+		l.StatSN = 0
 		line := fmt.Sprint(l, s.Since.UnixNano(), s.Window, s.Stats)
 		for _, c := range s.Conns {
 			line += " " + c.Initiator + " " + c.Portal
@@ -259,7 +262,8 @@ func TestHandoverDropsAStuckSession(t *testing.T) {
 	if other.attention() != 0 {
 		t.Error("the other session has noticed")
 	}
-	again, done := dial(t, g.p), make(chan error, 1)
+	again := dial(t, g.p)
+	done := make(chan error, 1)
 	go func() { done <- again.login(testInitiator, 1) }()
 	eventually(t, "the login is admitted", func() bool { return len(g.registry.Sessions()) == 3 })
 	<-fences // of the first process
@@ -287,7 +291,8 @@ func TestHandoverWaitsForFences(t *testing.T) {
 		eventually(t, "the write reaches the store", func() bool { return g.store.came.Load() == 1 })
 		frozen := g.freezeInBackground()
 		i.manage(function)
-		done, r := <-fences, g.p.runners()[0]
+		done := <-fences
+		r := g.p.runners()[0]
 		eventually(t, "the write returns", func() (is bool) {
 			r.locked("test", func() { is = r.engine.Running() == 0 })
 			return is
@@ -397,7 +402,8 @@ func TestHandoverOfADiscoverySession(t *testing.T) {
 	exchange := func(parts ...string) (text string, pdus int) {
 		for ttt := pdu.TTT(pdu.ReservedTag); ; pdus++ {
 			g.handOver((*gateway).exec)
-			h, data := pdu.TextRequest{Final: len(parts) <= 1, Continue: len(parts) > 1, ITT: 7, TTT: ttt, InitiatorSNs: i.sns()}, ""
+			h := pdu.TextRequest{Final: len(parts) <= 1, Continue: len(parts) > 1, ITT: 7, TTT: ttt, InitiatorSNs: i.sns()}
+			data := ""
 			if len(parts) > 0 {
 				data, parts = parts[0], parts[1:]
 			}

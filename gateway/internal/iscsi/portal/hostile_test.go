@@ -187,7 +187,8 @@ func discover(t testing.TB, p *Portal, name string) ([]byte, error) {
 		if len(r.Data) > 512 {
 			return nil, fmt.Errorf("a segment of %d bytes", len(r.Data))
 		}
-		i.stat, got = r.StatSN.Next(), append(got, r.Data...)
+		i.stat = r.StatSN.Next()
+		got = append(got, r.Data...)
 		if r.Final {
 			return got, nil
 		}

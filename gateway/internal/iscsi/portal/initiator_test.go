@@ -82,7 +82,8 @@ func (i *initiator) login(name string, isid byte, more ...string) error {
 			i.tsih = r.TSIH
 			return nil
 		}
-		req.Data, req.ExpStatSN = nil, i.stat
+		req.Data = nil
+		req.ExpStatSN = i.stat
 	}
 }
 

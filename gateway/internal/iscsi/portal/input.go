@@ -133,7 +133,8 @@ func (in *input) tryRead(fd uintptr) bool {
 		in.got, in.err = n, err
 		return true
 	case !errors.Is(err, syscall.EAGAIN):
-		in.got, in.err = 0, fmt.Errorf("portal: read: %w", err)
+		in.got = 0
+		in.err = fmt.Errorf("portal: read: %w", err)
 		return true
 	}
 	if in.idle != nil {

@@ -49,8 +49,13 @@ func (k *keeper) run() {
 // handlePosted carries out the posted requests.
 func (k *keeper) handlePosted() {
 	k.r.posted.Lock()
-	end, memory, gone, lunsChanged := k.r.posted.close, k.r.posted.memory, k.r.posted.gone, k.r.posted.lunsChanged
-	k.r.posted.memory, k.r.posted.gone, k.r.posted.lunsChanged = false, nil, nil
+	end := k.r.posted.close
+	memory := k.r.posted.memory
+	gone := k.r.posted.gone
+	lunsChanged := k.r.posted.lunsChanged
+	k.r.posted.memory = false
+	k.r.posted.gone = nil
+	k.r.posted.lunsChanged = nil
 	k.r.posted.Unlock()
 	var conns []*conn
 	k.r.locked("keeper", func() {
@@ -119,7 +124,8 @@ func (c *conn) checkTime() {
 	if c.reading.asked.Load() { // no reply can be read during a handover
 		return
 	}
-	cfg, now := &c.p.cfg, sinceEpoch()
+	cfg := &c.p.cfg
+	now := sinceEpoch()
 	if since := c.out.since.Load(); since != 0 {
 		if now-since > int64(cfg.SendTimeout) {
 			c.kill(&c.p.counters.sendTimeouts, fmt.Errorf("portal: the initiator has not read any data for %v", cfg.SendTimeout))

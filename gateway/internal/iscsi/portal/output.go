@@ -163,13 +163,15 @@ func (o *output) release() {
 	}
 	o.pdus = o.pdus[:0]
 	clear(o.parts)
-	o.parts, o.rest = o.parts[:0], nil
+	o.parts = o.parts[:0]
+	o.rest = nil
 }
 
 // assemble lays out the PDUs in parts. Headers, trailers and short data go into the arena, where adjacent bytes form
 // one part.
 func (o *output) assemble() {
-	o.arena, o.parts = o.arena[:0], o.parts[:0]
+	o.arena = o.arena[:0]
+	o.parts = o.parts[:0]
 	from := 0 // start of the current arena part
 	for i := range o.pdus {
 		p := &o.pdus[i]

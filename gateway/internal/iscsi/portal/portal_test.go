@@ -386,7 +386,8 @@ func TestPing(t *testing.T) {
 // TestKilledOnce: a connection that is killed again before its reader has seen the first time counts once, for the first reason.
 func TestKilledOnce(t *testing.T) {
 	var pings, sends atomic.Uint64
-	first, c := errors.New("no answer"), &conn{nc: &net.TCPConn{}}
+	first := errors.New("no answer")
+	c := &conn{nc: &net.TCPConn{}}
 	c.kill(&pings, first)
 	c.kill(&pings, errors.New("no answer for longer"))
 	c.kill(&sends, errors.New("nothing taken"))
@@ -401,7 +402,9 @@ func TestSilentReader(t *testing.T) {
 	t.Parallel() // it waits most of the time
 	p, _, _ := testServer(t, func(c *Config) {
 		// A ping is due before the send timeout, and no sooner than the socket is full, also on a busy machine.
-		c.PingInterval, c.PingTimeout, c.SendTimeout = keepTick, 8*keepTick, 12*keepTick
+		c.PingInterval = keepTick
+		c.PingTimeout = 8 * keepTick
+		c.SendTimeout = 12 * keepTick
 	})
 	i := dial(t, p)
 	if err := i.login(testInitiator, 1); err != nil {

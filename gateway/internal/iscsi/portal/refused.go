@@ -23,7 +23,8 @@ type refused struct {
 func (p *Portal) refuse(format string, args ...any) {
 	p.refused.Lock()
 	defer p.refused.Unlock()
-	p.refused.at, p.refused.why = time.Now(), fmt.Sprintf(format, args...)
+	p.refused.at = time.Now()
+	p.refused.why = fmt.Sprintf(format, args...)
 }
 
 // refuseLogin records a login that failed with err, if a limit was the cause.

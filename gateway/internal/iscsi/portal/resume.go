@@ -132,9 +132,12 @@ func (u *resumption) restoreSession(state *sessionstate.Session) error {
 		return err
 	}
 	for i, e := range r.engine.Conns() {
-		c, socket := conns[i], state.GetSockets()[i]
+		c := conns[i]
+		socket := state.GetSockets()[i]
 		c.bind(r, e, logins[i])
-		c.in.carried, c.discarding, c.out.backlog = socket.GetUnread(), socket.GetDiscard(), slices.Clip(socket.GetUnsent())
+		c.in.carried = socket.GetUnread()
+		c.discarding = socket.GetDiscard()
+		c.out.backlog = slices.Clip(socket.GetUnsent())
 	}
 	p.mu.runners[r] = struct{}{}
 	u.runners = append(u.runners, r)
@@ -159,7 +162,8 @@ func (u *resumption) restoreSockets(sockets []*sessionstate.Socket) (conns []*co
 		c.inLogin = false
 		n := u.p.mu.hosts[c.host]
 		n.conns++
-		u.p.mu.conns[c], u.p.mu.hosts[c.host] = struct{}{}, n
+		u.p.mu.conns[c] = struct{}{}
+		u.p.mu.hosts[c.host] = n
 		conns, logins = append(conns, c), append(logins, l)
 	}
 	return conns, logins, nil

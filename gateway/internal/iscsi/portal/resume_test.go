@@ -30,7 +30,8 @@ func (g *gateway) busySession() (i *initiator, complete func()) {
 	i.write(text.AppendHeader(nil, 4), []byte("Send"))
 	i.must(pdu.OpTextResponse)
 	i.rw(0x2a, 0, len(data), data[:512])
-	r2t, gap := i.must(pdu.OpR2T), i.sns()
+	r2t := i.must(pdu.OpR2T)
+	gap := i.sns()
 	early, _ := stamped(512)
 	ping := pdu.NOPOut{ITT: 51, TTT: pdu.ReservedTag}
 	g.received(3*pdu.BHSLen+512+4+10, func() {
@@ -62,7 +63,9 @@ func damage(m protoreflect.Message, path string, f func(what string)) {
 	fields := m.Descriptor().Fields()
 	for n := range fields.Len() {
 		field := fields.Get(n)
-		name, had, was := path+"."+string(field.Name()), m.Has(field), m.Get(field)
+		name := path + "." + string(field.Name())
+		had := m.Has(field)
+		was := m.Get(field)
 		if field.IsMap() {
 			continue
 		}
@@ -95,7 +98,8 @@ func damage(m protoreflect.Message, path string, f func(what string)) {
 }
 
 func damagedValues(m protoreflect.Message, field protoreflect.FieldDescriptor) (out []protoreflect.Value) {
-	of, was := protoreflect.ValueOf, m.Get(field)
+	of := protoreflect.ValueOf
+	was := m.Get(field)
 	switch {
 	case field.IsList():
 		twice, more := m.NewField(field), m.NewField(field)
@@ -122,7 +126,8 @@ func TestResumeLeavesTheSocketsAlone(t *testing.T) {
 	f := g.freeze()
 	state, fds := g.state(f)
 	g.exit(f)
-	want, refused := proto.CloneOf(state), 0
+	want := proto.CloneOf(state)
+	refused := 0
 	damage(state.ProtoReflect(), "", func(string) {
 		g.newRegistry()
 		p, err := Resume(g.cfg, g.registry, testLog(t), state, fds)

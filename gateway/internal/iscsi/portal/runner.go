@@ -95,7 +95,9 @@ func (c *conn) begin(place *target.Session, done *login.Result) (*runner, error)
 func newRunner(p *Portal, entry *target.Session, first *login.Result, host string, since time.Time) *runner {
 	r := &runner{p: p, entry: entry, login: first, host: host, since: since, log: p.log.With(zap.Uint16("session", uint16(entry.TSIH())))}
 	r.keeper = keeper{r: r, kick: make(chan struct{}, 1), over: make(chan struct{}), kept: make(chan struct{})}
-	r.workers.r, r.workers.work, r.workers.quit = r, make(chan *session.Task, idleMax), make(chan struct{})
+	r.workers.r = r
+	r.workers.work = make(chan *session.Task, idleMax)
+	r.workers.quit = make(chan struct{})
 	r.posted.workers = map[*worker]struct{}{}
 	return r
 }
@@ -168,7 +170,9 @@ func (c *conn) attach(r *runner, done *login.Result) error {
 // bind makes c the socket of a connection of the engine of r.
 func (c *conn) bind(r *runner, engine *session.Conn, done *login.Result) {
 	engine.Owner = c
-	c.engine, c.r, c.login = engine, r, done
+	c.engine = engine
+	c.r = r
+	c.login = done
 	c.log = r.log.With(zap.Stringer("peer", peerOf(c.nc)))
 	r.conns = append(r.conns, c)
 	c.out = newOutput(c.nc, &c.p.counters)
@@ -196,7 +200,8 @@ func (r *runner) Close(why error) {
 // AbortUnit implements target.Control. It cancels running tasks immediately, but leaves it to the keeper to notify the
 // engine, because the caller holds another session's mutex.
 func (r *runner) AbortUnit(lun sam.LUN, done func()) {
-	u, one := unitReset{lun, r.resets.Add(1)}, done
+	u := unitReset{lun, r.resets.Add(1)}
+	one := done
 	r.post(func() {
 		r.posted.aborts = append(r.posted.aborts, u)
 		one = backend.Countdown(len(r.posted.workers)+1, done)
@@ -326,7 +331,8 @@ func (r *runner) do(e *session.Effects) {
 		e.Write[i] = nil
 		c.Owner.(*conn).signal()
 	}
-	e.Start, e.Write = e.Start[:0], e.Write[:0]
+	e.Start = e.Start[:0]
+	e.Write = e.Write[:0]
 }
 
 // breakLocked ends a session whose engine panicked. The engine's state cannot be trusted, so it is only asked to end.

@@ -128,7 +128,8 @@ func (f *Frozen) sessionState(r *runner) (*sessionstate.Session, error) {
 		if r.nexus != nil {
 			state.Nexus = r.nexus.State()
 		}
-		state.Engine, state.Sockets = r.engine.State(), sockets
+		state.Engine = r.engine.State()
+		state.Sockets = sockets
 	})
 	return state, err
 }

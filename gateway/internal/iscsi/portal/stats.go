@@ -83,7 +83,8 @@ func (p *Portal) Stats() Stats {
 	}
 	s.MemoryUsed, s.MemoryMax = p.pool.Used()
 	p.mu.Lock()
-	s.Conns, s.Logins = len(p.mu.conns), p.mu.logins
+	s.Conns = len(p.mu.conns)
+	s.Logins = p.mu.logins
 	p.mu.Unlock()
 	return s
 }

@@ -48,7 +48,8 @@ func (s *stopper) release() {
 	}
 	s.asked.Store(false)
 	close(s.mu.released)
-	s.mu.released, s.mu.stopped = nil, false
+	s.mu.released = nil
+	s.mu.stopped = false
 }
 
 // wait is called by the goroutine after a timeout, or when asked is set. It blocks while the goroutine is to stay

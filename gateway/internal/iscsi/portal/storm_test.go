@@ -14,7 +14,8 @@ import (
 // checks what they read. Run it with -race.
 func TestStorm(t *testing.T) {
 	p, r, _ := testServer(t, func(c *Config) {
-		c.MemoryMax, c.SessionMemoryMax = 80<<20, 16<<20
+		c.MemoryMax = 80 << 20
+		c.SessionMemoryMax = 16 << 20
 		c.PingInterval = 0 // these initiators answer no ping, and may wait long for their turn on a busy machine
 	})
 	lives := 4

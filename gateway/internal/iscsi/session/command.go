@@ -71,10 +71,15 @@ func (c *Conn) receiveCommand(h *pdu.Header, ahs []byte, pl Place) (*Task, error
 	}
 	s := c.s
 	t := s.tasks.add(c)
-	t.itt, t.cmdSN, t.lun = p.ITT, p.CmdSN, p.LUN
+	t.itt = p.ITT
+	t.cmdSN = p.CmdSN
+	t.lun = p.LUN
 	t.resets = s.cfg.Resets.Load()
 	t.attr, t.immediate = p.Attr, p.Immediate
-	t.read, t.write, t.bidi, t.bidiLen = p.Read, p.Write, p.Bidirectional, p.BidiReadLength
+	t.read = p.Read
+	t.write = p.Write
+	t.bidi = p.Bidirectional
+	t.bidiLen = p.BidiReadLength
 	t.edtl = p.ExpectedDataTransferLength
 	if p.Immediate {
 		s.tasks.immediate++
@@ -97,7 +102,8 @@ func (c *Conn) receiveCommand(h *pdu.Header, ahs []byte, pl Place) (*Task, error
 // claimDataOut checks a Data-Out against the state of its task and returns the destination of the data. Data for an
 // unknown task is discarded: the task was aborted while the data was in flight.
 func (c *Conn) claimDataOut(h *pdu.Header) (Place, error) {
-	s, n := c.s, h.DataSegmentLen()
+	s := c.s
+	n := h.DataSegmentLen()
 	if h.ITT().IsReserved() {
 		return Place{}, protocolError("Data-Out with the reserved tag")
 	}

@@ -137,13 +137,15 @@ func (c *Conn) receiveRequest(h *pdu.Header, ahs []byte, pl Place) error {
 		r.place = Place{refuse: s.refusal(h)}
 	case s.quiesced:
 		pl.Release()
-		r.place, r.skip = Place{}, true
+		r.place = Place{}
+		r.skip = true
 	default:
 		t, err := c.receiveCommand(h, ahs, pl)
 		if err != nil {
 			return err
 		}
-		r.task, r.place = t, Place{}
+		r.task = t
+		r.place = Place{}
 	}
 	if h.Immediate() {
 		return c.immediate(r)
@@ -164,7 +166,8 @@ func (c *Conn) receiveRequest(h *pdu.Header, ahs []byte, pl Place) error {
 // received (RFC 7143 section 4.2.3.3).
 func (c *Conn) immediate(r held) error {
 	s := c.s
-	sn, about := r.head.CmdSN(), scopeTask
+	sn := r.head.CmdSN()
+	about := scopeTask
 	if r.head.Opcode() == pdu.OpTMFRequest && s.window.exp.Less(sn) && !s.discovery {
 		about = scopeOf(&r.head)
 	}

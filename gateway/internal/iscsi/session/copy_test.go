@@ -51,7 +51,8 @@ func (p *peer) copy(t *testing.T, c *Conn) (task *Task, ended chan struct{}) {
 	if err := p.send(c, header(&h, len(list)), nil, list); err != nil || len(p.tasks) != 1 {
 		t.Fatalf("%d tasks, %v", len(p.tasks), err)
 	}
-	task, p.tasks = p.tasks[0], nil
+	task = p.tasks[0]
+	p.tasks = nil
 	ended = make(chan struct{})
 	go func() {
 		defer close(ended)

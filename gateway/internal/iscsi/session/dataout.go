@@ -36,7 +36,9 @@ type r2tSequence struct {
 // begin starts a transfer with n bytes of immediate data in buf, which may be nil. unsolicited is true if an
 // unsolicited sequence follows.
 func (t *dataOut) begin(buf *bufferpool.Buffer, n int, unsolicited bool) {
-	t.buf, t.received, t.unsolicited = buf, uint32(n), unsolicited
+	t.buf = buf
+	t.received = uint32(n)
+	t.unsolicited = unsolicited
 }
 
 // release releases the buffer once the data is no longer needed.

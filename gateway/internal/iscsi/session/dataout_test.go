@@ -34,7 +34,8 @@ func sendDataOut(t *testing.T, x *dataOut, p pdu.DataOut, n int, mark byte) erro
 // TestDataOut gathers immediate, unsolicited and solicited data of one command.
 func TestDataOut(t *testing.T) {
 	const size = firstBurst + maxBurst + 512
-	pool, tags := bufferpool.New(1<<20), transferTags{}
+	pool := bufferpool.New(1 << 20)
+	tags := transferTags{}
 	var x dataOut
 	x.begin(pool.TryAcquire(firstBurst), 512, true)
 	x.setWanted(size)

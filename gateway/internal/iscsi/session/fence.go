@@ -117,6 +117,7 @@ func (f *responseFence) open() bool {
 // pass records that the response of f was the last PDU sent on q.
 func (q *sendQueue) pass(f *responseFence) {
 	if f != nil && f.conn == q.conn {
-		f.sent, f.sn = true, q.statSN-1
+		f.sent = true
+		f.sn = q.statSN - 1
 	}
 }

@@ -44,7 +44,8 @@ func FuzzSession(f *testing.F) {
 		f.Add(s, false)
 	}
 	o := defaults()
-	o.params.ISCSIProtocolLevel, o.params.TaskReporting = levelRFC7144, login.TaskReportingFastAbort
+	o.params.ISCSIProtocolLevel = levelRFC7144
+	o.params.TaskReporting = login.TaskReportingFastAbort
 	o.disk = &disk{data: make([]byte, diskSize)}
 	f.Fuzz(func(t *testing.T, wire []byte, hold bool) {
 		p := newPeer(t, o)

@@ -192,9 +192,11 @@ func (g *gate) fit() {
 	if s.discovery || s.ended {
 		return
 	}
-	room, extra := math.MaxInt, len(g.held)
+	room := math.MaxInt
+	extra := len(g.held)
 	if f := s.cfg.Nexus.OwnFlow(); f != nil {
-		room, extra = g.room(f), 0
+		room = g.room(f)
+		extra = 0
 	}
 	if s.window.adapt(room, extra, &s.memory) {
 		s.announce()

@@ -101,9 +101,11 @@ func (h *host) lock(c pdu.SCSICommand, data []byte, at place) time.Duration {
 func (r *limitRig) locks(d time.Duration, at place) (longest time.Duration, n int) {
 	for end := r.clock.Now() + d; r.clock.Now() < end; n++ {
 		h := r.hosts[n/2%2*(len(r.hosts)-1)]
-		c, data := writeOf(blockSize), make([]byte, blockSize)
+		c := writeOf(blockSize)
+		data := make([]byte, blockSize)
 		if n%2 == 1 {
-			c, data = pdu.SCSICommand{CDB: [16]byte{0x89, 13: 1}}, make([]byte, 2*blockSize)
+			c = pdu.SCSICommand{CDB: [16]byte{0x89, 13: 1}}
+			data = make([]byte, 2*blockSize)
 		}
 		r.run(time.Duration(1+n%7) * 11 * limitStep)
 		longest = max(longest, h.lock(c, data, at))
@@ -114,7 +116,8 @@ func (r *limitRig) locks(d time.Duration, at place) (longest time.Duration, n in
 // TestLocksUnderLimit: lock commands and lease writes from the sessions of the load complete in time, from the moment
 // that the limit applies. The load gets the limit and no more, and none of it starves.
 func TestLocksUnderLimit(t *testing.T) {
-	none, higher := &throttle.Limit{}, &throttle.Limit{PerSecond: throttle.Cost{5000, 500 * mib}}
+	none := &throttle.Limit{}
+	higher := &throttle.Limit{PerSecond: throttle.Cost{5000, 500 * mib}}
 	for name, c := range map[string]lockCase{
 		"a window opened by small commands": {hosts: 2, luns: 1, depth: 128, size: mib, before: &lowestLimit},
 		"many sessions":                     {hosts: 16, luns: 1, depth: 32, size: mib},

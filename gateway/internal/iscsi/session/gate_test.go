@@ -100,7 +100,9 @@ type host struct {
 
 func (r *limitRig) host(luns int) *host {
 	o := defaults()
-	o.luns, o.window, o.disk = luns, 128, r.disk
+	o.luns = luns
+	o.window = 128
+	o.disk = r.disk
 	o.params.InitiatorMaxRecvDataSegmentLength, o.params.MaxBurstLength = 8*mib, 8*mib
 	h := &host{peer: newPeer(r.t, o), r: r, next: firstSN, sent: map[pdu.ITT]time.Duration{}}
 	h.maxSN = h.next.Add(WindowMin - 1)
@@ -111,11 +113,15 @@ func (r *limitRig) host(luns int) *host {
 
 // command sends a command with immediate data, and returns its tag.
 func (h *host) command(c pdu.SCSICommand, data []byte) pdu.ITT {
-	c.Final, c.ITT, c.CmdSN = true, pdu.ITT(h.next.Sub(firstSN)+1), h.next
+	c.ITT = pdu.ITT(h.next.Sub(firstSN) + 1)
+	c.Final = true
+	c.CmdSN = h.next
 	if data != nil {
-		c.Write, c.ExpectedDataTransferLength = true, max(c.ExpectedDataTransferLength, uint32(len(data)))
+		c.Write = true
+		c.ExpectedDataTransferLength = max(c.ExpectedDataTransferLength, uint32(len(data)))
 	}
-	h.next, h.sent[c.ITT] = h.next.Next(), h.r.clock.Now()
+	h.next = h.next.Next()
+	h.sent[c.ITT] = h.r.clock.Now()
 	check(h.send(h.conns[0], header(&c, len(data)), nil, data))
 	h.receive()
 	return c.ITT
@@ -250,7 +256,9 @@ func TestThrottledOrder(t *testing.T) {
 	simple := with(pdu.AttrSimple)
 	lock := h.command(pdu.SCSICommand{CDB: [16]byte{0x89, 13: 1}}, make([]byte, 2*blockSize))
 	ready := h.command(pdu.SCSICommand{}, nil)
-	ordered, later, head := with(pdu.AttrOrdered), with(pdu.AttrSimple), with(pdu.AttrHeadOfQueue)
+	ordered := with(pdu.AttrOrdered)
+	later := with(pdu.AttrSimple)
+	head := with(pdu.AttrHeadOfQueue)
 	if len(h.ended) != 2 {
 		t.Fatalf("ended without waiting: %v", h.ended)
 	}
@@ -276,7 +284,8 @@ func TestThrottledWriteIsChecked(t *testing.T) {
 	check(p.send(p.conns[0], header(&c, blockSize), nil, []byte{0: 2, 511: 0}))
 	r.clock.Advance(200 * time.Millisecond)
 	p.settle()
-	task, ended := p.tasks[0], make(chan struct{})
+	task := p.tasks[0]
+	ended := make(chan struct{})
 	p.tasks = nil
 	go func() {
 		defer close(ended)
@@ -319,7 +328,8 @@ func TestWindowFollowsLimit(t *testing.T) {
 				if h.longest > throttle.WaitMax {
 					t.Errorf("a command waited for %v", h.longest)
 				}
-				h.ended, h.longest = nil, 0
+				h.ended = nil
+				h.longest = 0
 			}
 			overruns := r.limiter.Status().Overruns
 			r.run(40 * time.Second)
@@ -412,7 +422,8 @@ func TestThrottledCopy(t *testing.T) {
 		list[3] = 2 * 32
 		binary.BigEndian.PutUint32(list[8:], uint32(28*segments))
 		for i, m := range h.luns.Mappings() {
-			d, id := list[16+32*i:], m.Unit.Identity().NAA
+			d := list[16+32*i:]
+			id := m.Unit.Identity().NAA
 			d[0], d[4], d[5], d[7] = 0xE4, 1, 3, byte(copy(d[8:], id[:]))
 		}
 		for i := range segments {
@@ -432,14 +443,20 @@ func TestThrottledCopy(t *testing.T) {
 // TestMemoryIsLeftToOthers: with a gateway's default memory, 8 sessions of 32 x 1 MiB make no other session wait.
 func TestMemoryIsLeftToOthers(t *testing.T) {
 	o := defaults()
-	o.window, o.bytes, o.params.FirstBurstLength, o.pool = 128, 128*mib, 64<<10, bufferpool.New(1<<30)
+	o.window = 128
+	o.bytes = 128 * mib
+	o.params.FirstBurstLength = 64 << 10
+	o.pool = bufferpool.New(1 << 30)
 	o.pool.ReserveBases(2048, BaseBytes)
 	start := func(sizes ...int) int {
 		p := newPeer(t, o)
-		o.disk, p.hold = p.disk, true
+		o.disk = p.disk
+		p.hold = true
 		for i, n := range sizes {
 			c := readOf(n)
-			c.Final, c.ITT, c.CmdSN = true, pdu.ITT(i), p.s.window.exp
+			c.Final = true
+			c.ITT = pdu.ITT(i)
+			c.CmdSN = p.s.window.exp
 			check(p.send(p.conns[0], header(&c, 0), nil, nil))
 		}
 		return len(p.tasks)

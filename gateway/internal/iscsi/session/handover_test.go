@@ -45,7 +45,9 @@ func (p *peer) rest(take func()) bool {
 // the new connection for each old one.
 func (p *peer) handOver(t failer) map[*Conn]*Conn {
 	old, conns := p.s, p.s.Conns()
-	state, before, cfg := old.State(), describe(old), old.cfg
+	state := old.State()
+	before := describe(old)
+	cfg := old.cfg
 	var logins []*login.Result
 	for _, c := range conns {
 		l := *cfg.Login
@@ -56,9 +58,12 @@ func (p *peer) handOver(t failer) map[*Conn]*Conn {
 	old.End()
 	p.nexus.Close()
 	used, limit := p.pool.Used()
-	p.pool, p.nexus = bufferpool.New(limit), scsi.NewNexus(scsi.NexusConfig{}, p.luns)
+	p.pool = bufferpool.New(limit)
+	p.nexus = scsi.NewNexus(scsi.NexusConfig{}, p.luns)
 	check(p.nexus.Restore(nexus))
-	cfg.Pool, cfg.Nexus, cfg.Resets = p.pool, p.nexus, nil
+	cfg.Pool = p.pool
+	cfg.Nexus = p.nexus
+	cfg.Resets = nil
 	var err error
 	if p.s, err = Restore(cfg, state, logins); err != nil || used != 0 {
 		t.Fatalf("%v, with %d bytes left in the old pool: %v", err, used, state)
@@ -74,7 +79,8 @@ func (p *peer) handOver(t failer) map[*Conn]*Conn {
 		t.Fatalf("before: %v\nafter:  %v", state, again)
 	}
 	moved := map[*Conn]*Conn{}
-	p.conns, p.e = p.s.Conns(), Effects{}
+	p.conns = p.s.Conns()
+	p.e = Effects{}
 	for k, c := range conns {
 		moved[c] = p.conns[k]
 	}
@@ -236,7 +242,9 @@ func TestStaleClaim(t *testing.T) {
 	a, b := p.conns[0], p.join(t, o, 1)
 	write := func(itt pdu.ITT, sn pdu.CmdSN) *pdu.Header {
 		c := writeOf(blockSize)
-		c.Final, c.ITT, c.CmdSN = true, itt, sn
+		c.Final = true
+		c.ITT = itt
+		c.CmdSN = sn
 		return new(header(&c, blockSize))
 	}
 	during := func(h *pdu.Header, f func()) {

@@ -148,7 +148,8 @@ type options struct {
 
 func defaults() options {
 	p := login.Default()
-	p.InitialR2T, p.MaxConnections = false, 4
+	p.InitialR2T = false
+	p.MaxConnections = 4
 	p.FirstBurstLength, p.MaxBurstLength = 4096, 8192
 	p.InitiatorMaxRecvDataSegmentLength = 2048
 	p.TargetMaxRecvDataSegmentLength = 65536
@@ -162,7 +163,8 @@ func result(o options, cid pdu.CID) *login.Result {
 	}
 	r.MaxCmdSN = r.ExpCmdSN.Add(WindowMin - 1)
 	if o.discovery {
-		r.Type, r.TargetName = login.SessionDiscovery, ""
+		r.Type = login.SessionDiscovery
+		r.TargetName = ""
 	}
 	return r
 }
@@ -272,7 +274,8 @@ func (p *peer) settle() {
 
 // finish runs the kept task with tag itt, or all if itt is reserved.
 func (p *peer) finish(itt pdu.ITT) int {
-	n, kept := 0, p.tasks[:0]
+	n := 0
+	kept := p.tasks[:0]
 	run := []*Task{}
 	for _, t := range p.tasks {
 		if itt.IsReserved() || t.itt == itt {

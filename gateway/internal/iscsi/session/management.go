@@ -53,7 +53,8 @@ func (m *taskManager) receive(c *Conn, h *pdu.Header) error {
 	if err != nil {
 		return err
 	}
-	r, many := pdu.TMFResponse{ITT: p.ITT, Result: pdu.TMFComplete}, scopeOf(h) != scopeTask
+	r := pdu.TMFResponse{ITT: p.ITT, Result: pdu.TMFComplete}
+	many := scopeOf(h) != scopeTask
 	m.pending.respond(m.manage(c, &p, &r), func(fenced bool) {
 		if !fenced {
 			r.Result = pdu.TMFRejected
@@ -278,7 +279,8 @@ func (s *Session) AbortUnit(lun sam.LUN, reset uint32) {
 // UNIT NOT SUPPORTED unless they have already finished. The others fail in that way when they run, whatever is
 // mapped at lun by then.
 func (s *Session) RemoveUnit(lun sam.LUN) {
-	match, fence := on(lun), false
+	match := on(lun)
+	fence := false
 	for _, t := range s.tasks.byTag {
 		if t.stage == stageRunning && match(t) {
 			t.removed = true

@@ -55,7 +55,9 @@ func (m *memory) reserve(window int) error {
 		m.pool.ReleaseBase()
 		return err
 	}
-	m.entered, m.extra, m.slots = true, more, WindowMin
+	m.entered = true
+	m.extra = more
+	m.slots = WindowMin
 	if m.pool.HasHeadroom(int64(window-WindowMin) * int64(m.slot)) {
 		m.grow(window)
 	}
@@ -71,7 +73,8 @@ func (m *memory) restore(slots int) error {
 	if err := m.pool.Reserve(n); err != nil {
 		return err
 	}
-	m.extra, m.slots = m.extra+n, slots
+	m.extra += n
+	m.slots = slots
 	return nil
 }
 
@@ -80,7 +83,9 @@ func (m *memory) unreserve() {
 	if m.entered {
 		m.pool.Unreserve(m.extra)
 		m.pool.ReleaseBase()
-		m.entered, m.extra, m.slots = false, 0, 0
+		m.entered = false
+		m.extra = 0
+		m.slots = 0
 	}
 }
 

@@ -34,7 +34,10 @@ type pause struct {
 func (s *Session) Slow() { s.pause.mode = slowed }
 
 // Pause keeps all commands from starting and sends no more R2Ts, until Continue. PDUs are still received.
-func (s *Session) Pause() { s.pause.mode, s.memory.paused = paused, true }
+func (s *Session) Pause() {
+	s.pause.mode = paused
+	s.memory.paused = true
+}
 
 // Continue ends Slow or Pause. The connections may not have been read for a while, so the initiator must reply to a new
 // ping before a command passes a liveness check.
@@ -45,7 +48,8 @@ func (s *Session) Continue() {
 			c.resumed.Store(uint64(mark))
 		}
 	}
-	s.pause.mode, s.memory.paused = unpaused, false
+	s.pause.mode = unpaused
+	s.memory.paused = false
 	s.pause.release()
 	s.Poll()
 }

@@ -35,7 +35,8 @@ func (p *pinger) Ping() {
 	if p.conn.closing || !p.ping.IsReserved() {
 		return
 	}
-	p.ping, p.pinged = p.conn.s.tags.next(), p.conn.s.cfg.Marks.Now()
+	p.ping = p.conn.s.tags.next()
+	p.pinged = p.conn.s.cfg.Marks.Now()
 	p.conn.enqueueHeader(nopIn(p.ping), statNext)
 }
 

@@ -28,7 +28,8 @@ func (m *proving) Write(ctx context.Context, p []byte, off int64) error {
 func newProvingPeer(t *testing.T) (*peer, *proving) {
 	t.Helper()
 	p := newPeer(t, defaults())
-	p.asks, p.hold = make(chan ask), true
+	p.asks = make(chan ask)
+	p.hold = true
 	m := &proving{p.disk, new(backend.Proof)}
 	maps := p.luns.Mappings()
 	maps[0].Backend = m
@@ -270,7 +271,8 @@ func TestPingAmongStreams(t *testing.T) {
 			case pdu.OpR2T:
 				r2ts = append(r2ts, u.Header)
 			case pdu.OpNOPIn:
-				ping, ttt = len(r2ts), u.Header.TTT()
+				ping = len(r2ts)
+				ttt = u.Header.TTT()
 			}
 		})
 	}
@@ -310,7 +312,8 @@ func TestPingIsSentAnyway(t *testing.T) {
 		one, ended := p.write(t, c, n)
 		a := <-p.asks
 		a.reply <- a.c.Prove(a.m)
-		ttt, ticks := pdu.TTT(pdu.ReservedTag), 0
+		ttt := pdu.TTT(pdu.ReservedTag)
+		ticks := 0
 		for ; ttt.IsReserved() && ticks <= pingTicks; ticks++ {
 			p.s.Tick()
 			p.settle()
@@ -376,7 +379,8 @@ func TestUnwanted(t *testing.T) {
 func TestProofOfACopy(t *testing.T) {
 	p, _ := newProvingPeer(t)
 	maps := p.luns.Mappings()
-	maps[0].Backend, maps[1].Backend = p.disk, maps[0].Backend
+	maps[1].Backend = maps[0].Backend
+	maps[0].Backend = p.disk
 	if err := p.luns.Update(maps...); err != nil {
 		t.Fatal(err)
 	}

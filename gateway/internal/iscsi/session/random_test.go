@@ -108,7 +108,8 @@ func TestRandom(t *testing.T) {
 			}
 			if len(p.conns) > 1 && rapid.IntRange(0, 15).Draw(rt, "again") == 0 && !p.s.Ended() && !p.s.quiesced {
 				if n, err := p.s.AddConn(result(o, c.cid)); err == nil { // a connection that there is, or was
-					p.conns, i.stat[n] = append(p.conns, n), firstStat
+					p.conns = append(p.conns, n)
+					i.stat[n] = firstStat
 				}
 			}
 			if rapid.IntRange(0, 3).Draw(rt, "finish") == 0 {
@@ -195,11 +196,13 @@ func (i *initiator) step(t *rapid.T, p *peer, c *Conn) {
 		h.ExpectedDataTransferLength = uint32(max(0, blocks+rapid.SampledFrom([]int{0, 0, 0, 1, -1, 30000}).Draw(t, "more")) * blockSize)
 		data := 0
 		if rapid.Bool().Draw(t, "write") {
-			h.Write, h.CDB = true, rw10(0x2a, uint32(rapid.IntRange(0, 70000).Draw(t, "lba")), uint16(blocks))
+			h.CDB = rw10(0x2a, uint32(rapid.IntRange(0, 70000).Draw(t, "lba")), uint16(blocks))
+			h.Write = true
 			data = rapid.SampledFrom([]int{0, 512, 4096, 5000}).Draw(t, "data")
 			h.Final = rapid.Bool().Draw(t, "final")
 		} else {
-			h.Read, h.CDB = true, rw10(rapid.SampledFrom([]byte{0x28, 0x12, 0x00, 0xa0}).Draw(t, "op"), 0, uint16(blocks))
+			h.CDB = rw10(rapid.SampledFrom([]byte{0x28, 0x12, 0x00, 0xa0}).Draw(t, "op"), 0, uint16(blocks))
+			h.Read = true
 		}
 		next()
 		_ = p.send(c, header(&h, data), nil, make([]byte, data))
@@ -267,7 +270,10 @@ func (i *initiator) answer(t *rapid.T, p *peer, c *Conn, stat pdu.StatSN) {
 	if len(i.r2ts) > 0 {
 		r := i.r2ts[0]
 		i.r2ts = i.r2ts[1:]
-		h.ITT, h.TTT, h.BufferOffset, n = r.ITT, r.TTT, r.BufferOffset, int(r.DesiredDataTransferLength)
+		h.ITT = r.ITT
+		h.TTT = r.TTT
+		h.BufferOffset = r.BufferOffset
+		n = int(r.DesiredDataTransferLength)
 	}
 	if rapid.IntRange(0, 19).Draw(t, "wrong") == 0 {
 		h.DataSN++
@@ -278,7 +284,8 @@ func (i *initiator) answer(t *rapid.T, p *peer, c *Conn, stat pdu.StatSN) {
 // TestMemoryWaits has writes wait for memory of the session, and aborts one that waits.
 func TestMemoryWaits(t *testing.T) {
 	o := defaults()
-	o.bytes, o.memory = bufferpool.SizeMax, 256<<20
+	o.bytes = bufferpool.SizeMax
+	o.memory = 256 << 20
 	p := newPeer(t, o)
 	c := p.conns[0]
 	p.hold = true
@@ -314,7 +321,8 @@ func TestMemoryWaits(t *testing.T) {
 // TestPoolWaitAcrossSessions has one session wait for memory that another one holds.
 func TestPoolWaitAcrossSessions(t *testing.T) {
 	o := defaults()
-	o.memory, o.window = 17<<20, 16
+	o.memory = 17 << 20
+	o.window = 16
 	p := newPeer(t, o)
 	big := p.pool.TryAcquire(bufferpool.SizeMax)
 	p.hold = true
@@ -359,7 +367,8 @@ func (p *peer) reads(t *testing.T, n int, blocks uint16) int {
 func TestSlowTakers(t *testing.T) {
 	const sessions, mib = 8, 1 << 20
 	o := defaults()
-	o.disk, o.pool = &disk{data: make([]byte, diskSize)}, bufferpool.New(64*mib)
+	o.disk = &disk{data: make([]byte, diskSize)}
+	o.pool = bufferpool.New(64 * mib)
 	o.window = 64
 	var slow []*peer
 	for range sessions {
@@ -394,7 +403,8 @@ func TestSlowTakers(t *testing.T) {
 // TestWindow follows the window of an initiator that uses all of it, and then little, while memory becomes short.
 func TestWindow(t *testing.T) {
 	o := defaults()
-	o.window, o.memory = 200, 16<<20
+	o.window = 200
+	o.memory = 16 << 20
 	o.pool = bufferpool.New(o.memory)
 	if first := newPeer(t, o); first.s.Window() != 200 {
 		t.Errorf("begins with a window of %d although memory is plenty", first.s.Window())
@@ -485,7 +495,8 @@ func benchmark(b *testing.B, op byte) {
 	h := pdu.SCSICommand{Final: true, Attr: 1, ExpectedDataTransferLength: 4096}
 	n := 0
 	if op == 0x2a {
-		h.Write, n = true, 4096
+		h.Write = true
+		n = 4096
 	} else {
 		h.Read = true
 	}

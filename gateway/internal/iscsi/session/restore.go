@@ -75,7 +75,9 @@ func (s *Session) restoreConn(state *sessionstate.Connection, l *login.Result) e
 	if err != nil {
 		return err
 	}
-	c.statSN, c.acked, c.sentMax = pdu.StatSN(state.GetStatSn()), pdu.StatSN(state.GetExpStatSn()), pdu.CmdSN(state.GetSentMaxCmdSn())
+	c.statSN = pdu.StatSN(state.GetStatSn())
+	c.acked = pdu.StatSN(state.GetExpStatSn())
+	c.sentMax = pdu.CmdSN(state.GetSentMaxCmdSn())
 	c.maxSend = int(state.GetSegmentLength())
 	if state != nil && state.Ping != nil {
 		c.ping = pdu.TTT(state.GetPing()) // with mark 0: its reply is no liveness check
@@ -136,8 +138,10 @@ func (s *Session) restoreTask(state *sessionstate.Task) error {
 
 // restoreData gives t the data that it has received, in a buffer that has room for the data that is on its way.
 func (t *Task) restoreData(state *sessionstate.Task) error {
-	out, data := &t.out, state.GetData()
-	size, solicited := min(t.edtl, t.s.params.FirstBurstLength), state.GetR2Ts() > 0
+	out := &t.out
+	data := state.GetData()
+	size := min(t.edtl, t.s.params.FirstBurstLength)
+	solicited := state.GetR2Ts() > 0
 	if solicited {
 		size = min(t.edtl, bufferpool.SizeMax)
 	}
@@ -149,8 +153,10 @@ func (t *Task) restoreData(state *sessionstate.Task) error {
 		len(state.GetSequences()) > int(min(state.GetR2Ts(), r2tMax)):
 		return errors.New("it cannot have been sent these R2Ts")
 	}
-	out.received, out.dataSN = uint32(len(data)), pdu.DataSN(state.GetDataSn())
-	out.r2tSN, out.spoiled = pdu.R2TSN(state.GetR2Ts()), state.GetSpoiled()
+	out.received = uint32(len(data))
+	out.dataSN = pdu.DataSN(state.GetDataSn())
+	out.r2tSN = pdu.R2TSN(state.GetR2Ts())
+	out.spoiled = state.GetSpoiled()
 	for _, q := range state.GetSequences() {
 		if q.GetEnd() <= max(out.asked, out.received) || q.GetEnd() > size || pdu.TTT(q.GetTtt()).IsReserved() {
 			return fmt.Errorf("R2T %#x up to offset %d is invalid", q.GetTtt(), q.GetEnd())
@@ -209,7 +215,9 @@ func (s *Session) restoreRequest(state *sessionstate.Request) (held, error) {
 	if err != nil {
 		return held{}, err
 	}
-	r, op, n := held{conn: c, head: *h, place: Place{refuse: pdu.RejectReason(state.GetReject())}}, h.Opcode(), len(state.GetData())
+	r := held{conn: c, head: *h, place: Place{refuse: pdu.RejectReason(state.GetReject())}}
+	op := h.Opcode()
+	n := len(state.GetData())
 	switch {
 	case op == pdu.OpSCSICommand && r.place.refuse == 0 && !s.discovery,
 		n > 0 && (n != h.DataSegmentLen() || r.place.refuse != 0 || op != pdu.OpNOPOut && op != pdu.OpTextRequest):
@@ -217,7 +225,8 @@ func (s *Session) restoreRequest(state *sessionstate.Request) (held, error) {
 	case n == 0:
 		return r, nil
 	}
-	r.place.buf, r.place.n = s.cfg.Pool.TryAcquire(n), n
+	r.place.buf = s.cfg.Pool.TryAcquire(n)
+	r.place.n = n
 	if r.place.buf == nil {
 		return held{}, bufferpool.ErrLimit
 	}

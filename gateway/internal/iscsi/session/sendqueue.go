@@ -80,7 +80,9 @@ func (p *PDU) Data() []byte {
 // held.
 func (p *PDU) Release() {
 	p.buf.Release()
-	p.buf, p.data, p.small = nil, nil, 0
+	p.buf = nil
+	p.data = nil
+	p.small = 0
 }
 
 // acknowledge records that the initiator has received all responses before sn.
@@ -178,7 +180,9 @@ func (q *sendQueue) Take(dst []PDU, maxBytes int) []PDU {
 		dst = append(dst, PDU{})
 		p := &dst[len(dst)-1]
 		if i.task == nil {
-			p.Header, p.data, p.buf = i.head, i.data, i.buf
+			p.Header = i.head
+			p.data = i.data
+			p.buf = i.buf
 			q.stamp(p, i.stat)
 			*i = item{}
 			n++

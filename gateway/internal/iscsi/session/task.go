@@ -140,9 +140,20 @@ func (t *Task) recycle() {
 	t.stage = stageGone
 	t.life++
 	t.onReceipt.notify(false)
-	t.itt, t.err, t.need, t.onReceipt, t.in = 0, nil, 0, nil, nil
-	t.immediate, t.read, t.write, t.bidi = false, false, false, false
-	t.entered, t.waits, t.aborted, t.removed, t.counted = false, false, false, false, false
+	t.itt = 0
+	t.err = nil
+	t.need = 0
+	t.onReceipt = nil
+	t.in = nil
+	t.immediate = false
+	t.read = false
+	t.write = false
+	t.bidi = false
+	t.entered = false
+	t.waits = false
+	t.aborted = false
+	t.removed = false
+	t.counted = false
 	t.next, s.tasks.free = s.tasks.free, t
 	s.memory.pump()
 }

@@ -29,7 +29,8 @@ func (a *tasks) add(c *Conn) *Task {
 	}
 	if t.ctx == nil {
 		ctx, cancel := context.WithCancel(c.s.ctx)
-		t.ctx, t.cancel = backend.WithCommand(ctx, t), cancel
+		t.ctx = backend.WithCommand(ctx, t)
+		t.cancel = cancel
 	}
 	t.conn, t.stage = c, stageOrder
 	return t

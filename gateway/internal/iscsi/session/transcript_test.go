@@ -45,7 +45,8 @@ func TestTranscripts(t *testing.T) {
 					p.over(t)
 				}
 				o = optionsOf(d)
-				p, keep = newPeer(t, o), false
+				p = newPeer(t, o)
+				keep = false
 				return "ok\n"
 			}
 			if err := p.step(t, d, o, &keep, &b); err != nil {
@@ -226,7 +227,8 @@ func (p *peer) step(t *testing.T, d *datadriven.TestData, o options, keep *bool,
 func (p *peer) command(d *datadriven.TestData, c *Conn, h pdu.SCSICommand) error {
 	blocks := number(d, "blocks", 1)
 	data := number(d, "data", 0)
-	h.Final, h.Attr = !d.HasArg("more"), pdu.AttrSimple
+	h.Final = !d.HasArg("more")
+	h.Attr = pdu.AttrSimple
 	switch {
 	case d.HasArg("ordered"):
 		h.Attr = pdu.AttrOrdered
@@ -236,9 +238,11 @@ func (p *peer) command(d *datadriven.TestData, c *Conn, h pdu.SCSICommand) error
 	h.ExpectedDataTransferLength = uint32(number(d, "edtl", blocks*blockSize))
 	switch d.Cmd {
 	case "read":
-		h.Read, h.CDB = true, rw10(0x28, uint32(number(d, "lba", 0)), uint16(blocks))
+		h.CDB = rw10(0x28, uint32(number(d, "lba", 0)), uint16(blocks))
+		h.Read = true
 	case "write":
-		h.Write, h.CDB = true, rw10(0x2a, uint32(number(d, "lba", 0)), uint16(blocks))
+		h.CDB = rw10(0x2a, uint32(number(d, "lba", 0)), uint16(blocks))
+		h.Write = true
 	default:
 		var hex string
 		d.ScanArgs(&testing.T{}, "hex", &hex)

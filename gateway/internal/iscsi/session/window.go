@@ -41,7 +41,9 @@ type held struct {
 
 // start opens the window as far as a login has promised. advance opens the rest.
 func (w *window) start(exp pdu.CmdSN, size, limit int) {
-	w.exp, w.size, w.limit = exp, size, limit
+	w.exp = exp
+	w.size = size
+	w.limit = limit
 	w.room = math.MaxInt
 	w.max = exp.Add(WindowMin) - 1
 	w.held = make(map[pdu.CmdSN]held)

@@ -31,7 +31,8 @@ func TestNameChangesBinding(t *testing.T) {
 		return err
 	}
 	logIn := func(isid byte) (*Session, *control) {
-		e, c := begin(), &control{}
+		e := begin()
+		c := &control{}
 		if err := finish(e, isid, 0); err != nil {
 			t.Fatal(err)
 		}

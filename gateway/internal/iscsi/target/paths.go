@@ -27,16 +27,21 @@ type Gateway struct {
 // target's initiators is chosen only if all gateways do.
 func (v *view) groups(t *target, initiator string) []scsi.PortGroup {
 	out := make([]scsi.PortGroup, len(v.gateways))
-	best, most, bestServes := -1, uint64(0), false
+	best := -1
+	most := uint64(0)
+	bestServes := false
 	for i, g := range v.gateways {
 		out[i] = scsi.PortGroup{Tag: g.Port.Group, Port: g.Port.RelativeID, State: scsi.Unavailable}
 		if !g.Up {
 			continue
 		}
 		out[i].State = scsi.ActiveNonOptimized
-		w, serves := iscsiname.Rank(initiator, g.ID), !slices.Contains(t.elsewhere, g.ID)
+		w := iscsiname.Rank(initiator, g.ID)
+		serves := !slices.Contains(t.elsewhere, g.ID)
 		if best < 0 || serves && !bestServes || serves == bestServes && w > most {
-			best, most, bestServes = i, w, serves
+			best = i
+			most = w
+			bestServes = serves
 		}
 	}
 	if best >= 0 {

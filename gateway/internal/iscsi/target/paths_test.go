@@ -29,7 +29,8 @@ func optimized(t *testing.T, s *view, tg *target, initiator string) int {
 		case !gw.Up:
 			want = scsi.Unavailable
 		case g.State == scsi.ActiveOptimized && found < 0:
-			found, want = i, scsi.ActiveOptimized
+			found = i
+			want = scsi.ActiveOptimized
 		}
 		if g.State != want || g.Tag != gw.Port.Group || g.Port != gw.Port.RelativeID {
 			t.Fatalf("gateway %d: %+v, want state %d", gw.ID, g, want)

@@ -8,7 +8,8 @@ func TestNexusOfATarget(t *testing.T) {
 	r, _ := newRegistry(t, roomy)
 	a, _ := admit(t, r, host1, nameA, 1)
 	b, _ := admit(t, r, host1, nameB, 1)
-	one, two := a.reservationNexus(), b.reservationNexus()
+	one := a.reservationNexus()
+	two := b.reservationNexus()
 	if one == two || !r.HasNexus(one) || !r.HasNexus(two) {
 		t.Errorf("%+v and %+v", one, two)
 	}

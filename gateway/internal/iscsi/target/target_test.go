@@ -252,7 +252,8 @@ func TestBackendsInUse(t *testing.T) {
 			t.Fatalf("%s: %v, want %v", when, m.uses, uses)
 		}
 	}
-	one, two := nothing{1, host1}, nothing{2, host1}
+	one := nothing{1, host1}
+	two := nothing{2, host1}
 	a, _ := admit(t, r, host1, nameA, 1)
 	b, _ := admit(t, r, host1, nameA, 2)
 	want("two sessions of one target", map[nothing]int{one: 1, two: 1})
@@ -426,7 +427,8 @@ func TestFenceAfterCancel(t *testing.T) {
 	if n := m.fenced(&done); n != 2 || !done {
 		t.Errorf("the reset is done after %d fences: %v", n, done)
 	}
-	m.notes, done = nil, false
+	m.notes = nil
+	done = false
 	a.AbortAll(func() { done = true })
 	if want := []string{"abort 1 " + host1, "abort 2 " + host1}; !slices.Equal(m.notes, want) {
 		t.Errorf("%q, want %q", m.notes, want)

@@ -40,7 +40,8 @@ func (q *AttentionQueue) Add(code sense.Code) {
 		}
 	}
 	if q.mu.n == attentionsMax {
-		q.mu.codes[0], q.mu.n = powerOn, 1
+		q.mu.codes[0] = powerOn
+		q.mu.n = 1
 	} else {
 		q.mu.codes[q.mu.n] = code
 		q.mu.n++
@@ -52,7 +53,8 @@ func (q *AttentionQueue) Add(code sense.Code) {
 func (q *AttentionQueue) Reset(code sense.Code) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.mu.codes[0], q.mu.n = code, 1
+	q.mu.codes[0] = code
+	q.mu.n = 1
 	q.pending.Store(true)
 }
 
@@ -84,7 +86,8 @@ func (q *AttentionQueue) Restore(code sense.Code) {
 		}
 	}
 	if q.mu.n == attentionsMax {
-		q.mu.codes[0], q.mu.n = powerOn, 1
+		q.mu.codes[0] = powerOn
+		q.mu.n = 1
 	} else {
 		copy(q.mu.codes[1:], q.mu.codes[:q.mu.n])
 		q.mu.codes[0] = code

@@ -14,7 +14,8 @@ func (u *Unit) Settings() reservation.Settings { return reservation.Settings(u.s
 func (u *Unit) Modes() mode.Unit {
 	m := mode.Unit{Now: u.Settings(), Default: u.defaultModes(), SenseMax: sense.Max}
 	if r := u.Reservations(); r != nil {
-		m.Saves, m.Saved = true, r.State.Modes.Saved
+		m.Saves = true
+		m.Saved = r.State.Modes.Saved
 	}
 	return m
 }

@@ -65,8 +65,12 @@ func wantTold(t *testing.T, l *Listener, want ...sense.Code) {
 
 // TestWhoIsTold: everybody, all but one nexus whatever its LUNs, and nobody who went away.
 func TestWhoIsTold(t *testing.T) {
-	u, a, b := newUnit(t), newHost("a"), newHost("b")
-	one, two, other := a.sees(u, 1), a.sees(u, 2), b.sees(u, 300)
+	u := newUnit(t)
+	a := newHost("a")
+	b := newHost("b")
+	one := a.sees(u, 1)
+	two := a.sees(u, 2)
+	other := b.sees(u, 300)
 	u.Attention(sense.AttentionSpaceThreshold, nil)
 	u.Attention(sense.AttentionLUNsChanged, &a.Peer)
 	wantTold(t, one, sense.AttentionSpaceThreshold)
@@ -91,8 +95,11 @@ func TestWhoIsTold(t *testing.T) {
 
 // TestModes: what one nexus changes the others are told, if it is a change; a reset takes it back.
 func TestModes(t *testing.T) {
-	u, a, b := newUnit(t), newHost("a"), newHost("b")
-	own, other := a.sees(u, 0), b.sees(u, 0)
+	u := newUnit(t)
+	a := newHost("a")
+	b := newHost("b")
+	own := a.sees(u, 0)
+	other := b.sees(u, 0)
 	list := append([]byte{0, 0, 0, 0}, u.Modes().Append(nil, mode.Control, 0, mode.Current)...)
 	for _, step := range []struct {
 		swp  byte
@@ -120,8 +127,11 @@ func TestModes(t *testing.T) {
 
 // TestReservations: events are told once, with the version that they came with, and only by what is newer.
 func TestReservations(t *testing.T) {
-	u, a, b := newUnit(t), newHost("a"), newHost("b")
-	own, other := a.sees(u, 0), b.sees(u, 0)
+	u := newUnit(t)
+	a := newHost("a")
+	b := newHost("b")
+	own := a.sees(u, 0)
+	other := b.sees(u, 0)
 	one := &backend.Reservations{Access: 1, State: &reservation.State{Version: 1}}
 	u.SetReservations(one)
 	two := &backend.Reservations{Access: 2, State: &reservation.State{Version: 2, Events: []reservation.Event{

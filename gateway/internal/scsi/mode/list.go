@@ -83,9 +83,11 @@ func (h Header) Pages(list []byte, ten bool) (at int, fault *Fault) {
 	if len(list) < header {
 		return 0, &Fault{Truncated: true}
 	}
-	descriptor, long := int(list[3]), false
+	descriptor := int(list[3])
+	long := false
 	if ten {
-		descriptor, long = int(binary.BigEndian.Uint16(list[6:])), list[4]&0x01 != 0
+		descriptor = int(binary.BigEndian.Uint16(list[6:]))
+		long = list[4]&0x01 != 0
 	}
 	at = header + descriptor
 	if at > len(list) {
@@ -106,10 +108,12 @@ func (h Header) same(d []byte, long bool) bool {
 	var blocks, length, all uint64
 	switch {
 	case !long && len(d) == 8:
-		blocks, all = uint64(binary.BigEndian.Uint32(d)), math.MaxUint32
+		blocks = uint64(binary.BigEndian.Uint32(d))
+		all = math.MaxUint32
 		length = uint64(binary.BigEndian.Uint32(d[4:]) & 0xFFFFFF)
 	case long && len(d) == 16:
-		blocks, all = binary.BigEndian.Uint64(d), math.MaxUint64
+		blocks = binary.BigEndian.Uint64(d)
+		all = math.MaxUint64
 		length = uint64(binary.BigEndian.Uint32(d[12:]))
 	default:
 		return false

@@ -59,7 +59,10 @@ func find(list []byte, at int) (*page, *Fault) {
 	if len(p) < 2 || !short && len(p) < 4 {
 		return nil, &Fault{Truncated: true}
 	}
-	code, subpage, length, where := p[0]&0x3F, byte(0), int(p[1])+2, 1
+	code := p[0] & 0x3F
+	subpage := byte(0)
+	length := int(p[1]) + 2
+	where := 1
 	if !short {
 		subpage, length, where = p[1], int(binary.BigEndian.Uint16(p[2:]))+4, 2
 	}

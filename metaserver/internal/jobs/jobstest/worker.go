@@ -151,14 +151,17 @@ type repository struct {
 func (rs *Repositories) Do(_ context.Context, a *metav1.Assignment) (*metav1.WorkResult, *metav1.WorkFailure) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	url, key := a.GetAccess().GetUrl(), string(a.GetAccess().GetKey())
-	out, r := &metav1.WorkResult{}, rs.all[url]
+	url := a.GetAccess().GetUrl()
+	key := string(a.GetAccess().GetKey())
+	out := &metav1.WorkResult{}
+	r := rs.all[url]
 	if r == nil && a.GetSpec().GetOpen().GetCreate() {
 		r = &repository{key: key, documents: map[string]map[string]*metav1.Document{"metadata": {}, "description": {}}}
 		if rs.all == nil {
 			rs.all = map[string]*repository{}
 		}
-		rs.all[url], out.Created = r, true
+		rs.all[url] = r
+		out.Created = true
 	}
 	switch {
 	case r == nil:

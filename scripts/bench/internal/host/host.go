@@ -106,7 +106,8 @@ func (h *Load) Take() *Latencies {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	l := &Latencies{h.mu.hist, time.Since(h.mu.since)}
-	h.mu.hist, h.mu.since = load.Hist{}, time.Now()
+	h.mu.hist = load.Hist{}
+	h.mu.since = time.Now()
 	return l
 }
 

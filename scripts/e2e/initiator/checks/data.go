@@ -288,12 +288,14 @@ func dataSolicited(t peer.T, g *peer.Target) {
 			t.Fatalf("R2T for %d bytes at %d, %d came", n, off, at)
 		}
 		for sn := uint32(0); n > 0; sn++ { // one block at a time
-			k, f := min(n, bl), byte(0)
+			k := min(n, bl)
+			f := byte(0)
 			if k == n {
 				f = wire.Final
 			}
 			p.Must("data", p.Request(wire.DataOut(f, itt, r.TTT(), p.LUN, sn, uint32(off), data[off:off+k])))
-			off, n = off+k, n-k
+			off += k
+			n -= k
 		}
 		at = off
 	}
@@ -490,7 +492,8 @@ func dataInterleaved(t peer.T, g *peer.Target) {
 		t.Skipf("the target asks for parts")
 	}
 	for sn := range uint32(4) {
-		at, f := int(sn)*bl, byte(0)
+		at := int(sn) * bl
+		f := byte(0)
 		if sn == 3 {
 			f = wire.Final
 		}

@@ -43,7 +43,9 @@ func Feature() []peer.Check {
 
 func featureOrder(t peer.T, g *peer.Target) {
 	p := g.Session(t)
-	first, second, third := p.Nth(0), p.Nth(1), p.Nth(2)
+	first := p.Nth(0)
+	second := p.Nth(1)
+	third := p.Nth(2)
 	p.Must("send", p.Send(third, second))
 	p.Quiet() // they wait for the one before them
 	p.Must("send", p.Send(first))
@@ -336,7 +338,8 @@ func featureDiscovery(t peer.T, g *peer.Target) {
 	p := discover(g, t)
 	p.Must("text", p.Request(wire.Text(wire.Final, p.NextITT(), wire.Reserved, wire.Keys("SendTargets=All"))))
 	all := p.Want(wire.OpTextRsp)
-	found, address := false, ""
+	found := false
+	address := ""
 	for _, kv := range wire.Pairs(all.Data) {
 		k, v, _ := strings.Cut(kv, "=")
 		switch {

@@ -228,7 +228,9 @@ func taskQuery(t peer.T, g *peer.Target) {
 func join(p *peer.Peer, cid uint16) (*peer.Peer, error) {
 	p.Helper()
 	q := p.G.Dial(p.T)
-	q.ISID, q.CmdSN, q.MaxCmdSN = p.ISID, p.CmdSN, p.MaxCmdSN
+	q.ISID = p.ISID
+	q.CmdSN = p.CmdSN
+	q.MaxCmdSN = p.MaxCmdSN
 	err := q.Login(wire.Login{
 		Initiator: p.G.Initiator, Target: p.G.Name, ISID: p.ISID, TSIH: p.TSIH, CID: cid,
 		Keys: []string{"HeaderDigest=None", "DataDigest=None", "MaxRecvDataSegmentLength=262144"},

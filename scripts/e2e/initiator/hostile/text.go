@@ -106,7 +106,8 @@ func hostileUnterminated(t peer.T, g *peer.Target) {
 // hostileEmptyContinue continues an empty text for ever: the target must stop it.
 func hostileEmptyContinue(t peer.T, g *peer.Target) {
 	p := g.Session(t)
-	itt, ttt := p.NextITT(), uint32(wire.Reserved)
+	itt := p.NextITT()
+	ttt := uint32(wire.Reserved)
 	for range 10000 {
 		if p.Request(wire.Text(wire.Continue, itt, ttt, nil)) != nil {
 			return

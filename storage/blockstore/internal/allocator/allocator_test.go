@@ -30,7 +30,8 @@ func (m *modelAlloc) set(t *testing.T, r extent.Run, from, to byte) {
 }
 
 func (m *modelAlloc) counts() (c Counts) {
-	c.File, c.Limit = int64(len(m.state)), modelLimit
+	c.File = int64(len(m.state))
+	c.Limit = modelLimit
 	for _, s := range m.state {
 		switch s {
 		case blockFree:
@@ -57,7 +58,8 @@ func TestAllocatorModel(t *testing.T) {
 			if len(*from) == 0 {
 				return extent.Run{}, false
 			}
-			i, k := rng.IntN(len(*from)), len(*from)-1
+			i := rng.IntN(len(*from))
+			k := len(*from) - 1
 			r := (*from)[i]
 			(*from)[i] = (*from)[k]
 			*from = (*from)[:k]

@@ -38,8 +38,10 @@ func (m Bitmap) End() extent.Addr {
 // cut removes the blocks that share a word with the first from r, and returns the word's index and their bits.
 func cut(r *extent.Run) (word extent.Addr, mask uint64) {
 	k := min(r.N, wordBlocks-uint32(r.Start%wordBlocks))
-	word, mask = r.Start/wordBlocks, ^uint64(0)>>(wordBlocks-k)<<(r.Start%wordBlocks)
-	r.Start, r.N = r.Start+extent.Addr(k), r.N-k
+	word = r.Start / wordBlocks
+	mask = ^uint64(0) >> (wordBlocks - k) << (r.Start % wordBlocks)
+	r.Start += extent.Addr(k)
+	r.N -= k
 	return word, mask
 }
 

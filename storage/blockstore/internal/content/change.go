@@ -102,7 +102,8 @@ func (c *Content) Trash(v *layout.VolumeID) (*Trash, error) {
 	changes := c.overlaysLocked().Changes(v)
 	c.mu.RUnlock()
 	// A concurrent checkpoint can only have added leaves to the index that are also in changes.
-	from, to := extent.AppendIncarnationKey(nil, extent.KeyLeaf, inc), extent.AppendIncarnationKey(nil, extent.KeyLeaf, inc+1)
+	from := extent.AppendIncarnationKey(nil, extent.KeyLeaf, inc)
+	to := extent.AppendIncarnationKey(nil, extent.KeyLeaf, inc+1)
 	if v != nil {
 		from, to = extent.VolumeRange(inc, *v)
 	}

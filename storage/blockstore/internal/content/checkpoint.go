@@ -31,7 +31,8 @@ func (c *Content) Freeze(state []byte) *Frozen {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f := &Frozen{c: c, Seq: c.mu.Seq, Index: c.mu.index, Term: c.mu.term, State: state, deleted: c.mu.deleted}
-	f.overlay, c.mu.deleted = c.mu.Freeze(), nil
+	f.overlay = c.mu.Freeze()
+	c.mu.deleted = nil
 	c.mu.frozen = append(c.mu.frozen, f)
 	return f
 }
@@ -58,7 +59,9 @@ func (f *Frozen) Deferred() []extent.Run { return f.overlay.Deferred }
 // concurrently.
 func (f *Frozen) AddTo(b *pebble.Batch, j *summary.Journal, deltas bool) error {
 	r, _, _ := f.c.State()
-	r.Index, r.Term, r.State = f.Index, f.Term, f.State
+	r.Index = f.Index
+	r.Term = f.Term
+	r.State = f.State
 	if err := disk.AddOverlay(b, r.Incarnation, &f.overlay, deltas); err != nil {
 		return err
 	}
@@ -73,7 +76,9 @@ func (f *Frozen) Done() {
 	c := f.c
 	c.mu.Lock()
 	c.mu.durable = f.Seq
-	c.mu.record.Index, c.mu.record.Term, c.mu.record.State = f.Index, f.Term, f.State
+	c.mu.record.Index = f.Index
+	c.mu.record.Term = f.Term
+	c.mu.record.State = f.State
 	c.mu.frozen = append([]*Frozen(nil), c.mu.frozen[1:]...)
 	b := Freed{owner: c, seq: f.Seq, epoch: c.epoch, Overwritten: f.overlay.Overwritten, Discarded: f.overlay.Discarded, Deleted: f.deleted}
 	c.mu.Forget(&f.overlay)
@@ -95,6 +100,7 @@ func (c *Content) Image(state []byte, end func()) (src image.Source, hold *Hold,
 	c.mu.Gen++
 	c.mu.imaged = c.mu.Seq
 	src.Index, src.Term = c.mu.index, c.mu.term
-	src.Versions, src.Incarnation = maps.Clone(c.mu.Versions), c.mu.record.Incarnation
+	src.Versions = maps.Clone(c.mu.Versions)
+	src.Incarnation = c.mu.record.Incarnation
 	return src, c.Freed.hold(c, c.mu.Seq, end), nil
 }

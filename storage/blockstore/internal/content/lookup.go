@@ -75,7 +75,8 @@ func (c *Content) lookupSlow(id layout.ChunkID, first uint32, ents []extent.Entr
 // loadAndUnlock releases the shared lock, under which leaf i of a chunk was found absent, and reads the leaf from the
 // index into the cache.
 func (c *Content) loadAndUnlock(id layout.ChunkID, i uint32) (cached bool, err error) {
-	ch, inc := c.mu.Chunks[id], c.mu.record.Incarnation
+	ch := c.mu.Chunks[id]
+	inc := c.mu.record.Incarnation
 	changes := ch.Changes
 	c.mu.RUnlock()
 	l, err := c.Index.Leaf(inc, extent.LeafID{Chunk: id, Index: i})
@@ -113,11 +114,13 @@ func (c *Content) fillLocked(id layout.ChunkID, first uint32, ents []extent.Entr
 	if c.mu.removed {
 		return -1, missing, ErrRemoved
 	}
-	ch, versions := c.mu.Chunks[id], c.mu.Versions[id.Volume]
+	ch := c.mu.Chunks[id]
+	versions := c.mu.Versions[id.Volume]
 	for len(ents) > 0 {
 		i, b := first/extent.LeafBlocks, first%extent.LeafBlocks
 		part := ents[:min(extent.LeafBlocks-int(b), len(ents))]
-		first, ents = first+uint32(len(part)), ents[len(part):]
+		first += uint32(len(part))
+		ents = ents[len(part):]
 		inherited := ^uint64(0) >> (extent.LeafBlocks - len(part))
 		switch l := ch.Leaf(i); {
 		case l == nil && ch.Has(i):
@@ -188,7 +191,9 @@ func (c *Content) Peek(id layout.ChunkID, from uint32) (l *extent.Leaf, at uint3
 			}
 			slot = c.pin()
 		}
-		was, changes, at = ch, ch.Changes, i
+		was = ch
+		changes = ch.Changes
+		at = i
 		inc := c.mu.record.Incarnation
 		c.mu.RUnlock()
 		if l != nil || err != nil {

@@ -10,7 +10,8 @@ import (
 // Move points one block of a chunk to its copy at to, in the current content and all versions of the chunk's volume
 // that have the block at from. It reports whether there were any. Owner only.
 func (c *Content) Move(ch layout.ChunkID, block uint32, from, to extent.Addr) (moved bool, err error) {
-	place, i := extent.LeafID{Chunk: ch, Index: block / extent.LeafBlocks}, block%extent.LeafBlocks
+	place := extent.LeafID{Chunk: ch, Index: block / extent.LeafBlocks}
+	i := block % extent.LeafBlocks
 	var chain extent.Chain
 	err = c.walk(place).Each(func(k extent.Chain) bool {
 		chain = k

@@ -32,7 +32,9 @@ func (c *Content) Replace(r extent.Record, m *extentmap.Map, old *Trash) {
 	if m == nil {
 		c.mu.removed = true
 	} else {
-		c.mu.record, c.mu.index, c.mu.term = r, r.Index, r.Term
+		c.mu.record = r
+		c.mu.index = r.Index
+		c.mu.term = r.Term
 	}
 	c.mu.Map.Replace(m)
 	c.mu.Unlock()

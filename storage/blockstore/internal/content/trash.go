@@ -54,11 +54,13 @@ func (t *Trash) Next() (runs []extent.Run, more bool, err error) {
 	if !t.begun {
 		t.begin()
 	}
-	looked, most := 0, cmp.Or(t.bin.Leaves, trashLeavesMax)
+	looked := 0
+	most := cmp.Or(t.bin.Leaves, trashLeavesMax)
 	full := func() bool { return looked >= most || len(runs) >= trashRunsMax }
 	for ; len(t.newer) > 0 && !full(); looked++ {
 		l := t.changes.Leaves[t.newer[0]]
-		runs, t.newer = l.AppendRuns(runs, l.Own()), t.newer[1:]
+		runs = l.AppendRuns(runs, l.Own())
+		t.newer = t.newer[1:]
 	}
 	err = disk.EachLeaf(t.snap, t.from, t.to, func(inc uint64, id extent.LeafID, l *extent.Leaf) error {
 		if full() {

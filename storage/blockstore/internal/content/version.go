@@ -192,7 +192,8 @@ func (c *Content) Relocate(ch layout.ChunkID, from []disk.Placed, to extent.Addr
 		head := k.At(extent.Now)
 		for j, b := range from {
 			if i := b.Block % extent.LeafBlocks; b.Block/extent.LeafBlocks == k.Place().Index && head.Addr[i] == b.Addr {
-				copies[i], moved[j] = to+extent.Addr(j), true
+				copies[i] = to + extent.Addr(j)
+				moved[j] = true
 				n++
 			}
 		}

@@ -53,7 +53,8 @@ func AddOverlay(b *pebble.Batch, incarnation uint64, o *extentmap.Overlay, delta
 // DeleteIncarnation adds the deletion of all leaves and versions of an incarnation to a batch.
 func DeleteIncarnation(b *pebble.Batch, incarnation uint64) error {
 	for _, kind := range []byte{extent.KeyLeaf, extent.KeyVolume} {
-		from, to := extent.AppendIncarnationKey(nil, kind, incarnation), extent.AppendIncarnationKey(nil, kind, incarnation+1)
+		from := extent.AppendIncarnationKey(nil, kind, incarnation)
+		to := extent.AppendIncarnationKey(nil, kind, incarnation+1)
 		if err := b.DeleteRange(from, to, nil); err != nil {
 			return err
 		}

@@ -38,11 +38,13 @@ func (b *File) ReadBulk(ents []extent.Entry, p []byte, bad func(i int, err error
 	for len(all) > 0 {
 		n := clusterLen(all, gapMax)
 		if n >= directMin {
-			dense, all = append(dense, all[:n]), all[n:]
+			dense = append(dense, all[:n])
+			all = all[n:]
 			continue
 		}
 		n = clusterLen(all, 0) // a gap may be written meanwhile, with direct I/O, so it must stay out of the page cache
-		sparse, all = append(sparse, all[:n]), all[n:]
+		sparse = append(sparse, all[:n])
+		all = all[n:]
 	}
 	if len(dense)+len(sparse) > 1 {
 		for _, c := range sparse {

@@ -108,14 +108,16 @@ func (b *File) Prefetch(at extent.Addr, n uint32) {
 		return
 	}
 	for n > 0 {
-		here, absent := uint32(0), n
+		here := uint32(0)
+		absent := n
 		if b.deferred.bytes.Load() != 0 {
 			here, absent = b.deferred.span(at, n)
 		}
 		if absent > 0 {
 			p.Prefetch(int64(at+extent.Addr(here))*layout.BlockSize, int64(absent)*layout.BlockSize)
 		}
-		at, n = at+extent.Addr(here+absent), n-here-absent
+		at += extent.Addr(here + absent)
+		n = n - here - absent
 	}
 }
 
@@ -130,13 +132,15 @@ func (b *File) eachStored(at extent.Addr, p []byte, read func(extent.Addr, []byt
 	for len(p) > 0 {
 		// Absent blocks are already in the file, and stay in place while the caller may read them.
 		here, absent := b.deferred.read(at, p)
-		p, at = p[here*layout.BlockSize:], at+extent.Addr(here)
+		p = p[here*layout.BlockSize:]
+		at += extent.Addr(here)
 		if absent > 0 {
 			n := absent * layout.BlockSize
 			if err := read(at, p[:n]); err != nil {
 				return err
 			}
-			p, at = p[n:], at+extent.Addr(absent)
+			p = p[n:]
+			at += extent.Addr(absent)
 		}
 	}
 	return nil

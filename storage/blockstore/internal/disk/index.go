@@ -266,7 +266,8 @@ func (x *Index) Leaf(incarnation uint64, id extent.LeafID) (*extent.Leaf, error)
 // FirstLeaf reads the first leaf of the same place, at or after id, for which skip returns false. It returns nil if
 // there is none.
 func (x *Index) FirstLeaf(incarnation uint64, id extent.LeafID, skip func(extent.LeafID) bool) (at extent.LeafID, l *extent.Leaf, err error) {
-	from, last := extent.AppendLeafKey(nil, incarnation, id), extent.AppendLeafKey(nil, incarnation, id.Head())
+	from := extent.AppendLeafKey(nil, incarnation, id)
+	last := extent.AppendLeafKey(nil, incarnation, id.Head())
 	err = x.EachLeaf(from, append(last, 0), func(_ uint64, i extent.LeafID, found *extent.Leaf) error {
 		if skip(i) {
 			return nil

@@ -121,7 +121,8 @@ func (b *raw) Write(at extent.Addr, p []byte) error {
 		if err := b.writeAligned(at, (*buf)[:n]); err != nil {
 			return err
 		}
-		p, at = p[n:], at+extent.Addr(n/layout.BlockSize)
+		p = p[n:]
+		at += extent.Addr(n / layout.BlockSize)
 	}
 	return nil
 }
@@ -148,7 +149,9 @@ func (b *raw) WriteSpan(sp extent.Span, runs []extent.Run, data []byte, e *exten
 			if err := b.Write(at, e.Head[:]); err != nil {
 				return err
 			}
-			i, at, n = 1, at+1, n-1
+			i = 1
+			at++
+			n--
 		}
 		last := i+n == sp.N && n > 0 && e.Tail != nil
 		if last {
@@ -159,7 +162,8 @@ func (b *raw) WriteSpan(sp extent.Span, runs []extent.Run, data []byte, e *exten
 			if err := b.Write(at, data[from:from+int(n)*layout.BlockSize]); err != nil {
 				return err
 			}
-			i, at = i+n, at+extent.Addr(n)
+			i += n
+			at += extent.Addr(n)
 		}
 		if last {
 			if err := b.Write(at, e.Tail[:]); err != nil {

@@ -28,16 +28,19 @@ func (b *File) Scan(at extent.Addr, n int, fn func(p []byte)) error {
 // readUncached is like Read, but bypasses the page cache if the file system allows. p must be aligned.
 func (b *File) readUncached(at extent.Addr, p []byte) error {
 	for len(p) > 0 {
-		here, absent := 0, len(p)/layout.BlockSize
+		here := 0
+		absent := len(p) / layout.BlockSize
 		if b.deferred.bytes.Load() > 0 {
 			here, absent = b.deferred.read(at, p)
 		}
-		p, at = p[here*layout.BlockSize:], at+extent.Addr(here)
+		p = p[here*layout.BlockSize:]
+		at += extent.Addr(here)
 		if absent > 0 {
 			if err := b.readDisk(at, p[:absent*layout.BlockSize]); err != nil {
 				return err
 			}
-			p, at = p[absent*layout.BlockSize:], at+extent.Addr(absent)
+			p = p[absent*layout.BlockSize:]
+			at += extent.Addr(absent)
 		}
 	}
 	return nil

@@ -16,7 +16,8 @@ func TestSpreadFailsOnce(t *testing.T) {
 	const areas, spare = 16, allocator.AreaBlocks / 4 // free blocks in each area
 	mem := vfs.NewMem()
 	mem.SetCapacity(1 << 30)
-	refused, refuse := 0, false
+	refused := 0
+	refuse := false
 	b := NewFile(vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
 		if op.Kind == vfs.OpPreallocate && refuse {
 			refused++
@@ -64,12 +65,14 @@ func TestUsageWhileGrowing(t *testing.T) {
 	mem := vfs.NewMem()
 	mem.SetCapacity(capacity)
 	var b *File
-	least, looks := int64(capacity), 0
+	least := int64(capacity)
+	looks := 0
 	b = NewFile(vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
 		if op.Kind == vfs.OpPreallocate && op.Offset > 0 {
 			mem.SetCapacity(capacity - step/2) // half of it is done
 			_, room := b.Usage()
-			least, looks = min(least, room), looks+1
+			least = min(least, room)
+			looks++
 			mem.SetCapacity(capacity)
 		}
 		return vfs.Fault{}

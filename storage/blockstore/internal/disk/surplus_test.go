@@ -44,7 +44,8 @@ func TestGiveBack(t *testing.T) {
 	b.Unallocate([]extent.Run{
 		{Start: 8 * allocator.AreaBlocks, N: 32*allocator.AreaBlocks + 5}, {Start: 40*allocator.AreaBlocks + 6, N: 24*allocator.AreaBlocks - 6},
 	})
-	had, before := b.Counts(), free()
+	had := b.Counts()
+	before := free()
 	refuse = true
 	if n := b.GiveBack(); n != 0 || b.Counts() != had || free() != before {
 		t.Errorf("what the file system refused: %d blocks, %+v became %+v", n, had, b.Counts())

@@ -69,7 +69,8 @@ func (b *File) ReadCached(ents []extent.Entry, dst []byte) bool {
 		} else if b.eachStored(ents[0].Addr, p, read) != nil || firstMismatch(ents[:n], p) >= 0 {
 			return false
 		}
-		ents, dst = ents[n:], dst[n*layout.BlockSize:]
+		ents = ents[n:]
+		dst = dst[n*layout.BlockSize:]
 	}
 	return true
 }
@@ -103,7 +104,8 @@ func (b *File) verify(id layout.CopysetID, ch layout.ChunkID, first uint32, ents
 		if e.Addr == 0 {
 			continue
 		}
-		block, err := p[i*layout.BlockSize:(i+1)*layout.BlockSize], whole
+		block := p[i*layout.BlockSize : (i+1)*layout.BlockSize]
+		err := whole
 		if len(ents) > 1 {
 			// Find the unreadable block. Reads are safe to retry.
 			err = b.Read(e.Addr, block)

@@ -35,7 +35,8 @@ func (r *recentReads) repeated(at extent.Addr) bool {
 
 // runLen returns how many entries at the start of ents are contiguous in the file, or all unallocated.
 func runLen(ents []extent.Entry) int {
-	n, step := 1, min(ents[0].Addr, 1)
+	n := 1
+	step := min(ents[0].Addr, 1)
 	for n < len(ents) && ents[n].Addr == ents[n-1].Addr+step {
 		n++
 	}
@@ -50,7 +51,8 @@ func (b *File) cold(ents []extent.Entry) bool {
 	for len(ents) > 0 {
 		n := runLen(ents)
 		if n > longest && ents[0].Addr != 0 {
-			at, longest = ents[0].Addr, n
+			at = ents[0].Addr
+			longest = n
 		}
 		ents = ents[n:]
 	}
@@ -81,7 +83,8 @@ func (b *File) readDirect(ents []extent.Entry, dst []byte) (done bool, err error
 				return nil
 			})
 		}
-		ents, dst = ents[n:], dst[n*layout.BlockSize:]
+		ents = ents[n:]
+		dst = dst[n*layout.BlockSize:]
 	}
 	*list = ranges
 	defer clear(ranges)

@@ -71,7 +71,8 @@ func (c Chain) Count(counts []Count) {
 	if len(counts) == 0 {
 		return
 	}
-	older, l := noBlocks, c.At(counts[0].Version)
+	older := noBlocks
+	l := c.At(counts[0].Version)
 	for i := range counts {
 		newer := c.At(Now)
 		if i+1 < len(counts) {
@@ -94,14 +95,16 @@ func (c Chain) Lifetimes(versions []uint64, blocks map[Lifetime]int64) {
 	var first [LeafBlocks]uint64
 	end := func(mask, last uint64) {
 		for mask != 0 {
-			born, n := first[bits.TrailingZeros64(mask)], int64(0)
+			born := first[bits.TrailingZeros64(mask)]
+			n := int64(0)
 			for ; mask != 0 && first[bits.TrailingZeros64(mask)] == born; mask &= mask - 1 {
 				n++
 			}
 			blocks[Lifetime{born, last}] += n
 		}
 	}
-	older, last := noBlocks, uint64(0)
+	older := noBlocks
+	last := uint64(0)
 	for _, n := range versions {
 		l := c.At(n)
 		moved := Moved(older, l)

@@ -80,7 +80,10 @@ type Fold struct {
 }
 
 // Reset removes all values and keeps the memory.
-func (f *Fold) Reset() { f.changes, f.whole = f.changes[:0], false }
+func (f *Fold) Reset() {
+	f.changes = f.changes[:0]
+	f.whole = false
+}
 
 // AddNewer adds a value that is newer than all others. It is copied.
 func (f *Fold) AddNewer(value []byte) {
@@ -103,7 +106,10 @@ func (f *Fold) AddOlder(value []byte) {
 	}
 }
 
-func (f *Fold) setLeaf(value []byte) { f.leaf, f.whole = append(f.leaf[:0], value...), true }
+func (f *Fold) setLeaf(value []byte) {
+	f.leaf = append(f.leaf[:0], value...)
+	f.whole = true
+}
 
 func validDelta(value []byte) bool {
 	if !isDelta(value) {

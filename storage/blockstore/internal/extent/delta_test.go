@@ -72,7 +72,8 @@ func TestFoldKeepsDamage(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 3))
 	l := Leaf{Clean: ^uint64(0)}
 	l.Set(5, Entry{Addr: 1 << 30, CRC: 7})
-	delta, leaf := l.AppendDelta(nil), l.AppendTo(nil)
+	delta := l.AppendDelta(nil)
+	leaf := l.AppendTo(nil)
 	cases := [][][]byte{
 		{delta, delta},
 		{leaf, {deltaVersion, 3 * LeafBlocks}, delta},

@@ -121,7 +121,8 @@ type Leaf struct {
 
 // Set changes block i. It returns the block's old address, and whether an older leaf shares that block.
 func (l *Leaf) Set(i uint32, e Entry) (old Addr, shared bool) {
-	old, shared = l.Addr[i], l.Shared&(1<<i) != 0
+	old = l.Addr[i]
+	shared = l.Shared&(1<<i) != 0
 	l.Addr[i], l.CRC[i] = e.Addr, e.CRC
 	l.Shared &^= 1 << i
 	l.Zeroed &^= 1 << i
@@ -180,7 +181,12 @@ func NewLeaf(gen, seq uint64) *Leaf {
 // Clone returns a copy that the owner may change in generation gen, and that checkpoint seq makes durable.
 func (l *Leaf) Clone(gen, seq uint64) *Leaf {
 	c := NewLeaf(gen, seq)
-	c.Addr, c.CRC, c.Allocated, c.Shared, c.Zeroed, c.Born = l.Addr, l.CRC, l.Allocated, l.Shared, l.Zeroed, l.Born
+	c.Addr = l.Addr
+	c.CRC = l.CRC
+	c.Allocated = l.Allocated
+	c.Shared = l.Shared
+	c.Zeroed = l.Zeroed
+	c.Born = l.Born
 	return c
 }
 
@@ -212,7 +218,8 @@ func (l *Leaf) AppendTo(b []byte) []byte {
 	}
 	for m := l.Allocated; m != 0; {
 		i := bits.TrailingZeros64(m)
-		start, n := l.Addr[i], 0
+		start := l.Addr[i]
+		n := 0
 		for m != 0 && bits.TrailingZeros64(m) == i+n && l.Addr[i+n] == start+Addr(n) {
 			m &= m - 1
 			n++
@@ -232,7 +239,8 @@ func (l *Leaf) AppendTo(b []byte) []byte {
 
 // Parse fills l from the encoding b.
 func (l *Leaf) Parse(b []byte) error {
-	l.Addr, l.CRC = [LeafBlocks]Addr{}, [LeafBlocks]uint32{}
+	l.Addr = [LeafBlocks]Addr{}
+	l.CRC = [LeafBlocks]uint32{}
 	b, err := l.parseHeader(b)
 	if err != nil {
 		return err
@@ -252,7 +260,10 @@ func (l *Leaf) Parse(b []byte) error {
 
 // parseHeader decodes the part before the runs, and returns the rest.
 func (l *Leaf) parseHeader(b []byte) ([]byte, error) {
-	l.Allocated, l.Shared, l.Zeroed, l.Born = 0, 0, 0, 0
+	l.Allocated = 0
+	l.Shared = 0
+	l.Zeroed = 0
+	l.Born = 0
 	if isDelta(b) {
 		return nil, &CorruptError{What: "leaf: a delta is damaged, or its leaf is missing"}
 	}
@@ -269,7 +280,8 @@ func (l *Leaf) parseHeader(b []byte) ([]byte, error) {
 		if len(b) < leafZeroed {
 			return nil, &CorruptError{What: "leaf: the value is too short"}
 		}
-		l.Zeroed, b = binary.LittleEndian.Uint64(b), b[leafZeroed:]
+		l.Zeroed = binary.LittleEndian.Uint64(b)
+		b = b[leafZeroed:]
 		if l.Zeroed == 0 || l.Zeroed&l.Allocated != 0 {
 			return nil, &CorruptError{What: "leaf: the zeroed mask is empty or includes allocated blocks"}
 		}

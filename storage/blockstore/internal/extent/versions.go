@@ -117,7 +117,8 @@ func (v Versions) From(n uint64) []uint64 {
 
 // Take returns v with version n, the newest.
 func (v Versions) Take(n uint64) Versions {
-	v.Last, v.Numbers = n, append(slices.Clone(v.Numbers), n)
+	v.Last = n
+	v.Numbers = append(slices.Clone(v.Numbers), n)
 	if v.Base.Is() {
 		bases := map[uint64]layout.Base{n: v.Base}
 		maps.Copy(bases, v.Bases)
@@ -129,7 +130,8 @@ func (v Versions) Take(n uint64) Versions {
 // Rebase returns v with its content ended as version n, and a new content that inherits all blocks from base.
 func (v Versions) Rebase(n uint64, base layout.Base) Versions {
 	v = v.Take(n)
-	v.Base, v.Ends = base, append(slices.Clone(v.Ends), n)
+	v.Base = base
+	v.Ends = append(slices.Clone(v.Ends), n)
 	return v
 }
 
@@ -138,7 +140,8 @@ func (v Versions) Drop(n uint64) Versions {
 	if !v.Has(n) && !v.IsLost(n) {
 		return v
 	}
-	v.Numbers, v.Bases = slices.DeleteFunc(slices.Clone(v.Numbers), func(o uint64) bool { return o == n }), maps.Clone(v.Bases)
+	v.Numbers = slices.DeleteFunc(slices.Clone(v.Numbers), func(o uint64) bool { return o == n })
+	v.Bases = maps.Clone(v.Bases)
 	v.Ends = slices.DeleteFunc(slices.Clone(v.Ends), func(end uint64) bool { return end == n })
 	delete(v.Bases, n)
 	return v
@@ -182,13 +185,15 @@ func parseBase(b []byte) layout.Base {
 
 // ParseVersions decodes a Versions.
 func ParseVersions(b []byte) (Versions, error) {
-	header, each := versionsHeader, 8
+	header := versionsHeader
+	each := 8
 	if len(b) >= 2 && (b[0] < versionsPlain || b[0] > versionsBased || b[1] != 0 && (b[1] != flagLost || b[0] != versionsBased)) {
 		return Versions{}, &VersionError{What: "versions", Have: uint32(b[0]) | uint32(b[1])<<8, Knows: versionsBased}
 	}
 	based := len(b) > 0 && b[0] == versionsBased
 	if based {
-		header, each = versionsHeader+baseLen, basedLen
+		header = versionsHeader + baseLen
+		each = basedLen
 	}
 	if len(b) < header || (len(b)-header)%each != 0 {
 		return Versions{}, &CorruptError{What: fmt.Sprintf("versions: invalid length of %d bytes", len(b))}
@@ -203,13 +208,15 @@ func ParseVersions(b []byte) (Versions, error) {
 		if n <= before || n > v.Last || len(v.Numbers) == VersionsMax && !(based && parseBase(b[8:]).OfLostVersion()) {
 			return Versions{}, &CorruptError{What: fmt.Sprintf("versions: version %d follows version %d", n, before)}
 		}
-		v.Numbers, before = append(v.Numbers, n), n
+		v.Numbers = append(v.Numbers, n)
+		before = n
 		if !based {
 			continue
 		}
 		switch base := parseBase(b[8:]); {
 		case base.OfLostVersion():
-			v.Numbers, v.Bases[n] = v.Numbers[:len(v.Numbers)-1], base
+			v.Numbers = v.Numbers[:len(v.Numbers)-1]
+			v.Bases[n] = base
 		case !base.Before(n):
 			return Versions{}, &CorruptError{What: fmt.Sprintf("versions: version %d is not above its base, version %d", n, base.Version)}
 		case base.Is():

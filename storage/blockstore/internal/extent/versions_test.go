@@ -55,7 +55,8 @@ func TestLineage(t *testing.T) {
 		old.Set(i, Entry{Addr: Addr(10 + i), CRC: i})
 	}
 	young := old.Clone(0, 0)
-	young.Shared, young.Born = old.Allocated, 3
+	young.Shared = old.Allocated
+	young.Born = 3
 	young.Set(1, Entry{Addr: 50, CRC: 9})
 	at := LeafID{Index: 7}
 	aside := at
@@ -65,7 +66,9 @@ func TestLineage(t *testing.T) {
 		id  LeafID
 		l   *Leaf
 	}
-	moved, other, late := young.Clone(0, 0), young.Clone(0, 0), old.Clone(0, 0)
+	moved := young.Clone(0, 0)
+	other := young.Clone(0, 0)
+	late := old.Clone(0, 0)
 	moved.Addr[2] = 77
 	other.CRC[2] = 77
 	late.Born = 3

@@ -44,7 +44,8 @@ func (c *Cache) SetLeaf(ch *Chunk, i uint32, l *extent.Leaf) {
 func (c *Cache) uncache(ch *Chunk) {
 	k := len(c.Cached) - 1
 	last := c.Cached[k]
-	c.Cached[ch.slot], last.slot = last, ch.slot
+	c.Cached[ch.slot] = last
+	last.slot = ch.slot
 	c.Cached[k] = nil
 	c.Cached = c.Cached[:k]
 	ch.leaves = nil

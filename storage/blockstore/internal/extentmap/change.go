@@ -28,7 +28,8 @@ func (m *Map) Prepare(c *Change) (missing uint32, ok bool) {
 		ch := m.Chunks[id]
 		l := ch.Leaf(i)
 		if l == nil && ch.Has(i) {
-			missing, ok = i, false
+			missing = i
+			ok = false
 			return false
 		}
 		if l != nil && versions.Last != 0 && m.rekey(m.Versions[id.Volume].Link(extent.LeafID{Chunk: id, Index: i}, l)) {
@@ -49,7 +50,8 @@ func (m *Map) Prepare(c *Change) (missing uint32, ok bool) {
 			// The versions since Born share the leaf. Set it aside for them; the head continues with a copy.
 			m.addDirty(extent.LeafID{Chunk: id, Index: i, Version: newest}, l)
 			l = l.Clone(m.Gen, m.Seq)
-			l.Born, l.Shared = versions.Last, l.Allocated
+			l.Born = versions.Last
+			l.Shared = l.Allocated
 			m.setDirty(ch, i, l)
 		case l.Gen != m.Gen:
 			next := l.Clone(m.Gen, m.Seq)
@@ -126,7 +128,8 @@ func (m *Map) Switch(c *Change) (freed uint64) {
 		if !ch.Has(i) {
 			return true
 		}
-		l, inherited := ch.Leaf(i), c.inherited(i)
+		l := ch.Leaf(i)
+		inherited := c.inherited(i)
 		for b := from; b < to; b++ {
 			var e extent.Entry
 			if c.Entries != nil {

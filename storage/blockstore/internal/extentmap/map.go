@@ -96,13 +96,21 @@ func (m *Map) Replace(n *Map) {
 		m.counters.Resident.Add(-int64(ch.resident))
 		ch.Changes++
 	}
-	m.Cached, m.Bases, m.Active = nil, nil, Overlay{}
+	m.Cached = nil
+	m.Bases = nil
+	m.Active = Overlay{}
 	_ = m.Freeze()
 	clear(m.Dropping)
 	m.Reshaped++
-	m.Chunks, m.Usage, m.Kept, m.Versions = nil, nil, nil, nil
+	m.Chunks = nil
+	m.Usage = nil
+	m.Kept = nil
+	m.Versions = nil
 	if n != nil {
-		m.Chunks, m.Usage, m.Kept, m.Versions = n.Chunks, n.Usage, n.Kept, n.Versions
+		m.Chunks = n.Chunks
+		m.Usage = n.Usage
+		m.Kept = n.Kept
+		m.Versions = n.Versions
 	}
 }
 

@@ -71,7 +71,8 @@ func (m *Map) DropVersion(v layout.VolumeID, n uint64) {
 // after them, or nil at the end. It returns the number of blocks freed.
 func (m *Map) SweepVersion(v layout.VolumeID, chains []extent.Chain, next *extent.LeafID) (freed uint64) {
 	d := m.Dropping[v]
-	before, gone := m.Versions[v].Before(d.Version), new(extent.Leaf)
+	before := m.Versions[v].Before(d.Version)
+	gone := new(extent.Leaf)
 	for _, c := range chains {
 		m.rekey(c[len(c)-1])
 		i := slices.IndexFunc(c, func(k extent.Link) bool { return k.ID.Version == d.Version })
@@ -102,7 +103,8 @@ func (m *Map) SweepVersion(v layout.VolumeID, chains []extent.Chain, next *exten
 	left := m.Versions[v].Drop(d.Version)
 	m.Versions[v], m.Active.Versions[v] = left, left
 	if i := slices.IndexFunc(left.Numbers, func(n uint64) bool { return !d.Live.Has(n) }); i >= 0 {
-		d.Version, d.Next = left.Numbers[i], extent.LeafID{Chunk: layout.ChunkID{Volume: v}}
+		d.Version = left.Numbers[i]
+		d.Next = extent.LeafID{Chunk: layout.ChunkID{Volume: v}}
 	} else {
 		delete(m.Dropping, v)
 	}

@@ -17,7 +17,8 @@ func sample() (older, younger *extent.Leaf, before, id extent.LeafID) {
 		older.Set(i, extent.Entry{Addr: extent.Addr(10 + i), CRC: i})
 	}
 	younger = older.Clone(0, 0)
-	younger.Shared, younger.Born = older.Allocated, 4
+	younger.Shared = older.Allocated
+	younger.Born = 4
 	younger.Set(1, extent.Entry{Addr: 99, CRC: 5})
 	id = extent.LeafID{Chunk: layout.ChunkID{Volume: 7, Index: 8}, Index: 9}
 	before = id

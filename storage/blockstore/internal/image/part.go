@@ -46,7 +46,8 @@ func (r *Reader) NextPart(p *Part, short bool) error {
 	if p.buf == nil {
 		p.buf = partBuffers.Get().(*[]byte)
 	}
-	p.Frames, p.Data = p.Frames[:0], nil
+	p.Frames = p.Frames[:0]
+	p.Data = nil
 	enough := disk.ScanMax - extent.LeafBlocks + 1 // another run might not fit
 	if short {
 		enough = extent.LeafBlocks
@@ -59,7 +60,8 @@ func (r *Reader) NextPart(p *Part, short bool) error {
 		if err != nil {
 			return err
 		}
-		r.frame, p.Frames = f, append(p.Frames, f...)
+		r.frame = f
+		p.Frames = append(p.Frames, f...)
 	}
 	data, err := r.readLocked(*p.buf)
 	if err != nil {
@@ -99,7 +101,8 @@ func (in *Receiver) part(frames, data []byte) error {
 		if err := in.handle(frames[:head], data[:blocks]); err != nil {
 			return err
 		}
-		frames, data = frames[head:], data[blocks:]
+		frames = frames[head:]
+		data = data[blocks:]
 	}
 	if len(data) > 0 {
 		return &Error{What: "a part has data that belongs to no frame"}

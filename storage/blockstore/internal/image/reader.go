@@ -145,7 +145,8 @@ func (r *Reader) NextRun() (Run, error) {
 	if good == 0 {
 		return Run{}, err
 	}
-	run.CRCs, run.Data = run.CRCs[:good], data
+	run.CRCs = run.CRCs[:good]
+	run.Data = data
 	return run, nil
 }
 
@@ -203,7 +204,8 @@ func (r *Reader) queueLocked(run Run) {
 // bad one.
 func (r *Reader) readLocked(p []byte) ([]byte, error) {
 	ents, names := r.unread, r.names
-	r.unread, r.names = ents[:0], names[:0]
+	r.unread = ents[:0]
+	r.names = names[:0]
 	good, err := r.src.File.ReadBulk(ents, p, func(i int, err error) error {
 		bad := names[i]
 		e := &extent.ChecksumError{Copyset: r.src.Copyset, Chunk: bad.chunk, Block: bad.block, Version: bad.version, Err: err}
@@ -251,7 +253,8 @@ func (r *Reader) nextLeafLocked() error {
 			if err := r.fromIndex.Parse(r.it.Value()); err != nil {
 				return err
 			}
-			r.cur, r.curID = &r.fromIndex, id
+			r.cur = &r.fromIndex
+			r.curID = id
 		} else {
 			r.cur, r.curID = r.changed[0].l, r.changed[0].id
 			r.changed = r.changed[1:]

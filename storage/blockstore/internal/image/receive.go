@@ -153,7 +153,8 @@ func (in *Receiver) header(kind byte, p []byte) error {
 	if id != in.copyset {
 		return &Error{What: fmt.Sprintf("the image is for copyset %d, not %d", id, in.copyset)}
 	}
-	in.begun, in.stateLen = true, state
+	in.begun = true
+	in.stateLen = state
 	in.Record.Index, in.Record.Term = r.Index, r.Term
 	return nil
 }
@@ -219,7 +220,8 @@ func (in *Receiver) put(r Run) error {
 		if in.older != nil && in.olderID.Compare(id) >= 0 {
 			return &Error{What: fmt.Sprintf("chunk %v block %d is out of order", r.Chunk, r.First)}
 		}
-		in.leaf, in.leafID = extent.NewLeaf(0, 0), id
+		in.leaf = extent.NewLeaf(0, 0)
+		in.leafID = id
 	}
 	at := r.First % extent.LeafBlocks
 	if in.leaf.Own()>>at != 0 || (in.leaf.Shared|in.leaf.Zeroed)>>at&(^uint64(0)>>(extent.LeafBlocks-len(r.CRCs))) != 0 {
@@ -233,7 +235,8 @@ func (in *Receiver) put(r Run) error {
 	for k, crc := range r.CRCs {
 		t := &in.stored[0]
 		in.leaf.Set(at+uint32(k), extent.Entry{Addr: t.Start, CRC: crc})
-		t.Start, t.N = t.Start+1, t.N-1
+		t.Start++
+		t.N--
 		if t.N == 0 {
 			in.stored = in.stored[1:]
 		}
@@ -254,7 +257,9 @@ func (in *Receiver) endLeaf(flush bool) error {
 			return &Error{What: fmt.Sprintf("chunk %v leaf %d has no blocks", in.leafID.Chunk, in.leafID.Index)}
 		}
 		in.Map.Note(in.leafID, in.leaf)
-		in.older, in.olderID, in.leaf = in.leaf, in.leafID, nil
+		in.older = in.leaf
+		in.olderID = in.leafID
+		in.leaf = nil
 	}
 	if in.batch.Len() < batchSize && !flush || in.batch.Empty() {
 		return nil

@@ -25,7 +25,8 @@ func (c *frameSplitter) take(p []byte, handle func(b []byte) error) ([]byte, err
 	whole := p
 	if len(c.buf) > 0 || len(p) < frameHeader {
 		n := min(len(p), max(0, frameHeader-len(c.buf)))
-		c.buf, p = append(c.buf, p[:n]...), p[n:]
+		c.buf = append(c.buf, p[:n]...)
+		p = p[n:]
 		whole = c.buf
 		if len(whole) < frameHeader {
 			return p, nil
@@ -37,7 +38,8 @@ func (c *frameSplitter) take(p []byte, handle func(b []byte) error) ([]byte, err
 	}
 	if len(c.buf) > 0 {
 		k := min(len(p), n-len(c.buf))
-		c.buf, p = append(c.buf, p[:k]...), p[k:]
+		c.buf = append(c.buf, p[:k]...)
+		p = p[k:]
 		if len(c.buf) < n {
 			return p, nil
 		}

@@ -42,7 +42,8 @@ func (r *Reader) nextFrameLocked(buf []byte) ([]byte, error) {
 	buf = buf[:0]
 	switch r.stage {
 	case stageHeader:
-		r.stage, r.unsent = stageState, slices.Sorted(maps.Keys(r.src.Versions))
+		r.stage = stageState
+		r.unsent = slices.Sorted(maps.Keys(r.src.Versions))
 		return AppendHeader(buf, r.src.Copyset, r.src.Index, r.src.Term, len(r.src.State), len(r.src.Versions) == 0), nil
 	case stageState:
 		if rest := r.src.State[r.stateSent:]; len(rest) > 0 {

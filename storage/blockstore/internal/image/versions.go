@@ -66,7 +66,8 @@ func (r *Reader) nextLink() (extent.Link, error) {
 
 // differences passes the differences at one place to fn.
 func differences(c extent.Chain, versions []uint64, fn func(Difference) bool) bool {
-	newer, place := c.At(extent.Now), c.Place()
+	newer := c.At(extent.Now)
+	place := c.Place()
 	for m := newer.Zeroed; m != 0; m &= m - 1 {
 		if !fn(Difference{Chunk: place.Chunk, Block: place.Index*extent.LeafBlocks + uint32(bits.TrailingZeros64(m)), Zeroed: true}) {
 			return false

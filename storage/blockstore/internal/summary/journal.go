@@ -76,7 +76,8 @@ func (j *Journal) record(runs []extent.Run, used int64) {
 	}
 	j.used.Put(runs, used != 0)
 	if uint64(pageFactor*len(j.changes)) > j.pagesLocked()*pageBytes {
-		j.changes, j.whole = nil, true
+		j.changes = nil
+		j.whole = true
 	}
 }
 
@@ -112,12 +113,15 @@ func (j *Journal) AddTo(b *pebble.Batch) error {
 		for ; j.first < j.cycle && err == nil; j.first++ {
 			err = b.Delete(appendNumberKey(key[:0], keyEntry, j.first), nil)
 		}
-		j.cycle, j.page = j.next+1, 0
+		j.cycle = j.next + 1
+		j.page = 0
 	}
 	value = append(appendWords(value[:0], []uint64{j.page, j.cycle}), j.changes...)
 	err = cmp.Or(err, b.Set(appendNumberKey(key[:0], keyEntry, j.next), value, nil))
 	j.next++
-	j.changes, j.end, j.whole = nil, 0, false
+	j.changes = nil
+	j.end = 0
+	j.whole = false
 	return err
 }
 
@@ -144,8 +148,10 @@ func (j *Journal) replay(n uint64, v []byte) error {
 	if j.cycle > j.next {
 		return errors.New("a journal entry is damaged")
 	}
-	end, size := extent.Addr(0), extent.Addr(len(j.used))*64
-	runs, were := make([]extent.Run, 0, replayRuns), false // changes that have yet to be applied, and their flag
+	end := extent.Addr(0)
+	size := extent.Addr(len(j.used)) * 64
+	runs := make([]extent.Run, 0, replayRuns)
+	were := false // changes that have yet to be applied, and their flag
 	for v = v[entryHeader:]; len(v) > 0; {
 		head, k := binary.Varint(v)
 		blocks := uint64(1)
@@ -162,9 +168,11 @@ func (j *Journal) replay(n uint64, v []byte) error {
 		r.N = uint32(min(end, size) - min(r.Start, size))
 		if used != were || len(runs) == replayRuns {
 			j.used.Put(runs, were)
-			runs, were = runs[:0], used
+			runs = runs[:0]
+			were = used
 		}
-		runs, v = append(runs, r), v[k:]
+		runs = append(runs, r)
+		v = v[k:]
 	}
 	j.used.Put(runs, were)
 	return nil

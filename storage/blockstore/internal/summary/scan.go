@@ -81,7 +81,8 @@ func (s *Scan) copyset(ctx context.Context, c Copyset) (extentmap.Summary, error
 	var runs []extent.Run
 	var places extent.Lineage
 	var n int64
-	from, to := extent.AppendIncarnationKey(nil, extent.KeyLeaf, c.Incarnation), extent.AppendIncarnationKey(nil, extent.KeyLeaf, c.Incarnation+1)
+	from := extent.AppendIncarnationKey(nil, extent.KeyLeaf, c.Incarnation)
+	to := extent.AppendIncarnationKey(nil, extent.KeyLeaf, c.Incarnation+1)
 	err := disk.EachLeaf(s.Index, from, to, func(_ uint64, id extent.LeafID, l *extent.Leaf) error {
 		if err := places.Next(c.Incarnation, id, l); err != nil {
 			return fmt.Errorf("copyset %d chunk %v: %w", c.ID, id.Chunk, err)

@@ -77,7 +77,9 @@ func (x *Search) Next() (runs []extent.Run, more bool, err error) {
 			n++
 		}
 	}
-	err, x.err, x.blocks = x.err, nil, nil
+	err = x.err
+	x.err = nil
+	x.blocks = nil
 	return runs, false, err
 }
 

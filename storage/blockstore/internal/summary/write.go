@@ -71,7 +71,8 @@ func Drop(b *pebble.Batch) (*Journal, error) {
 func AddMap(b *pebble.Batch, incarnation uint64, s extentmap.Summary) error {
 	var key, value []byte
 	for v, c := range s.Counts {
-		key, value = appendVolumeKey(key[:0], incarnation, v), value[:0]
+		key = appendVolumeKey(key[:0], incarnation, v)
+		value = value[:0]
 		if c != (extentmap.Counts{}) {
 			value = appendWords(value, []uint64{uint64(c.Usage), uint64(c.Kept)})
 		}

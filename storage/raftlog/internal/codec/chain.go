@@ -38,8 +38,11 @@ func (c *Chain) Next() (flags uint32, ok bool) {
 	if len(c.damaged) > 0 && h.Seq > c.Durable {
 		return 0, false
 	}
-	c.batch, c.at = h, c.Off
-	c.Off, c.Seq, c.Floor = c.Off+int(h.Length), h.Seq, h.Floor
+	c.batch = h
+	c.at = c.Off
+	c.Off += int(h.Length)
+	c.Seq = h.Seq
+	c.Floor = h.Floor
 	return h.Flags, true
 }
 
@@ -127,7 +130,8 @@ func (c *Chain) Records(fn func(off uint32, rec Record, payload []byte) error) e
 		rec := headerOf(c.Buf[at:])
 		payload := c.Buf[at+RecordHeader : at+RecordHeader+int(rec.Length)]
 		if len(damaged) > 0 && damaged[0] == at {
-			payload, damaged = nil, damaged[1:]
+			payload = nil
+			damaged = damaged[1:]
 		}
 		if err := fn(uint32(at), rec, payload); err != nil {
 			return err
@@ -144,12 +148,14 @@ func (c *Chain) Evidence() (seen, durable uint64, says int) {
 	note := func(h Batch, at int) {
 		seen = max(seen, h.Seq)
 		if h.Durable > durable {
-			durable, says = h.Durable, at
+			durable = h.Durable
+			says = at
 		}
 	}
 	for h, ok := w.peek(); ok; h, ok = w.peek() {
 		note(h, w.Off)
-		w.Off, w.Seq = w.Off+int(h.Length), h.Seq
+		w.Off += int(h.Length)
+		w.Seq = h.Seq
 	}
 	for at := w.Off; at+BatchHeader <= len(w.Buf); at += RecordAlign {
 		if le.Uint32(w.Buf[at:]) != batchMagic {

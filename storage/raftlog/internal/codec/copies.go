@@ -37,7 +37,8 @@ func (c *Copies) AddBatch(segment uint64, off int, b []byte) {
 	c.headers = append(c.headers, b[:BatchHeader]...)
 	for at := BatchHeader; at < len(b); at += RecordSize(int(le.Uint32(b[at+4:]))) {
 		c.headers = append(c.headers, b[at:at+RecordHeader]...)
-		w.end, w.size = off+at+RecordHeader, w.size+RecordHeader
+		w.end = off + at + RecordHeader
+		w.size += RecordHeader
 	}
 	c.add(w)
 }
@@ -57,7 +58,8 @@ func (c *Copies) ready(segment uint64, off, room int) (n, size int) {
 		if w.segment == segment && w.start/pageSize >= off/pageSize || w.segment != c.waiting[0].segment || RecordSize(size+w.size) > room {
 			break
 		}
-		n, size = n+1, size+w.size
+		n++
+		size += w.size
 	}
 	return n, size
 }
@@ -67,7 +69,8 @@ func (c *Copies) ready(segment uint64, off, room int) (n, size int) {
 func (c *Copies) copied(segment uint64, off, n, size int) {
 	if w := &c.waiting[n-1]; w.segment == segment && (w.end-1)/pageSize >= off/pageSize {
 		w.start = off
-		n, size = n-1, size-w.size
+		n--
+		size -= w.size
 	}
 	c.headers = slices.Delete(c.headers, 0, size)
 	c.waiting = slices.Delete(c.waiting, 0, n)
@@ -140,9 +143,11 @@ func (f Found) Search(segment uint64, buf []byte, off int, seed uint32) {
 // add adds the copies in a record's payload.
 func (f Found) add(seq uint64, p []byte) {
 	for len(p) >= BatchHeader {
-		off, n := 0, HeaderBytes
+		off := 0
+		n := HeaderBytes
 		if !bytes.HasPrefix(p, []byte(segmentMagic)) {
-			off, n = int(le.Uint64(p[56:])), BatchHeader+RecordHeader*int(le.Uint32(p[12:]))
+			off = int(le.Uint64(p[56:]))
+			n = BatchHeader + RecordHeader*int(le.Uint32(p[12:]))
 		}
 		if n > len(p) {
 			return

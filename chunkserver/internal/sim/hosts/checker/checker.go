@@ -163,7 +163,8 @@ func (k *Checker) registers() *registers {
 				Known: known, Maybe: !answered || c.Out.Status == cluster.Conflict, Call: c.Call, Ret: ret,
 			}
 			if !mutation {
-				a.Value, a.Seen = 0, c.Out.Seen[i]
+				a.Value = 0
+				a.Seen = c.Out.Seen[i]
 			}
 			if c.Kind == copyset.OpCompareAndWrite {
 				if c.Repeats != nil && c.Repeats.Fate == cluster.Lost {
@@ -246,10 +247,12 @@ func (b *registers) explain(block int, j *judgement) Finding {
 		f.Kind = "swap"
 	}
 	fmt.Fprintf(&s, "; it may have held %v", j.Have)
-	all, from := b.blocks[block], wrong.Call
+	all := b.blocks[block]
+	from := wrong.Call
 	for _, a := range all {
 		if a.Kind != 0 && a.Value == wrong.Seen && wrong.Kind == 0 {
-			f.Kind, from = b.of[a].Fate.String(), min(from, a.Call)
+			f.Kind = b.of[a].Fate.String()
+			from = min(from, a.Call)
 			fmt.Fprintf(&s, "; it saw %v", b.of[a])
 		}
 	}

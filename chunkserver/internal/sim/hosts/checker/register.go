@@ -223,7 +223,8 @@ func (r *blockRegister) call(a *access) bool {
 	if at < 0 {
 		return false
 	}
-	r.pending[at], r.top = a, max(r.top, at+1)
+	r.pending[at] = a
+	r.top = max(r.top, at+1)
 	if a.Maybe {
 		r.maybe.add(at)
 	}

@@ -17,7 +17,8 @@ import (
 var oracle = porcupine.Model{
 	Init: func() any { return []holding{{}} },
 	Step: func(state, input, _ any) (bool, any) {
-		a, next := input.(*access), []holding(nil)
+		a := input.(*access)
+		next := []holding(nil)
 		for _, last := range state.([]holding) {
 			if n, ok := a.step(last); ok && !slices.Contains(next, n) {
 				next = append(next, n)
@@ -29,7 +30,8 @@ var oracle = porcupine.Model{
 		return len(next) > 0, next
 	},
 	Equal: func(a, b any) bool {
-		x, y := a.([]holding), b.([]holding)
+		x := a.([]holding)
+		y := b.([]holding)
 		return len(x) == len(y) && !slices.ContainsFunc(x, func(h holding) bool { return !slices.Contains(y, h) })
 	},
 }
@@ -48,7 +50,8 @@ func random(r *rand.Rand) []*access {
 	var out []*access
 	var last holding
 	for i := range 2 + r.IntN(8) {
-		call, ret := uint64(moments[2*i])+1, uint64(moments[2*i+1])+1
+		call := uint64(moments[2*i]) + 1
+		ret := uint64(moments[2*i+1]) + 1
 		a := &access{Initiator: r.IntN(2), Call: min(call, ret), Ret: max(call, ret), Value: uint32(r.IntN(3)), Expect: uint32(r.IntN(3))}
 		switch r.IntN(3) {
 		case 1:
@@ -57,7 +60,9 @@ func random(r *rand.Rand) []*access {
 			a.Kind, a.Maybe = copyset.OpCompareAndWrite, r.IntN(2) == 0
 			if len(out) > 0 {
 				if o := out[r.IntN(len(out))]; o.Kind == a.Kind && o.Maybe {
-					a.Initiator, a.Expect, a.Value = o.Initiator, o.Expect, o.Value
+					a.Initiator = o.Initiator
+					a.Expect = o.Expect
+					a.Value = o.Value
 					if o.Ret < a.Call {
 						a.Repeats = o
 					}
@@ -66,7 +71,8 @@ func random(r *rand.Rand) []*access {
 			a.Known = uint64(r.IntN(100))
 			a.Miscompare = !a.Maybe && a.Expect != last.value
 		default:
-			a.Seen, a.Value = last.value, 0
+			a.Seen = last.value
+			a.Value = 0
 		}
 		if r.IntN(8) == 0 {
 			a.Seen = uint32(r.IntN(3))
@@ -85,7 +91,8 @@ func TestRegisterAgainstSearch(t *testing.T) {
 	right := 0
 	for range 20000 {
 		h := random(r)
-		got, want := checkRegister(h), judge(h)
+		got := checkRegister(h)
+		want := judge(h)
 		if want {
 			right++
 		}
@@ -109,7 +116,8 @@ func TestRegisterAgainstLinearizability(t *testing.T) {
 		block := random(r)
 		ops := make([]*linearizability.Op, len(block))
 		for i, a := range block {
-			a.Known, a.Repeats = 0, nil
+			a.Known = 0
+			a.Repeats = nil
 			ops[i] = &linearizability.Op{
 				Kind: kinds[a.Kind], N: 1, Value: uint64(a.Value), Expect: []uint64{uint64(a.Expect)}, Seen: []uint64{uint64(a.Seen)},
 				Miscompare: a.Miscompare, Open: a.Maybe, Call: int64(a.Call), Return: int64(a.Ret),

@@ -221,6 +221,7 @@ func (g *Copyset) Versions() copyset.Versions { return nil }
 // clone returns a request that shares no data with r.
 func clone(r *chunkwire.Request) *chunkwire.Request {
 	c := *r
-	c.Data, c.CRCs = bytes.Clone(r.Data), nil
+	c.Data = bytes.Clone(r.Data)
+	c.CRCs = nil
 	return &c
 }

@@ -80,7 +80,9 @@ func (gw *Gateway) start(learned chunkclient.Learned) {
 	client := volume.New(router, attacher{gw, gw.starts + 1}, 1<<20, nil)
 	ctx, cancel := context.WithCancel(context.Background())
 	cl.Mu.Lock()
-	gw.router, gw.client, gw.end = router, client, cancel
+	gw.router = router
+	gw.client = client
+	gw.end = cancel
 	gw.starts++
 	cl.Mu.Unlock()
 	cl.Tasks.Go(func() { _ = client.Watch(watched{ctx, &gw.watch}) })
@@ -194,7 +196,8 @@ func (gw *Gateway) learn(now *reservations) {
 func (gw *Gateway) perform(ctx context.Context, c *Command) outcome {
 	for asked := false; ; {
 		gw.cl.Mu.Lock()
-		known, handle := gw.known, c.Session.Unit.handle.Load()
+		known := gw.known
+		handle := c.Session.Unit.handle.Load()
 		gw.cl.Mu.Unlock()
 		if known.barred[c.Initiator] && c.Kind != 0 {
 			if asked {
@@ -251,7 +254,8 @@ type outcome struct {
 
 // do executes the command at the store.
 func (c *Command) do(ctx context.Context, h *volume.Handle) (out outcome) {
-	off, data := int64(c.First)*layout.BlockSize, make([]byte, c.N*layout.BlockSize)
+	off := int64(c.First) * layout.BlockSize
+	data := make([]byte, c.N*layout.BlockSize)
 	switch c.Kind {
 	case 0:
 		out.finding = h.ReadAt(ctx, data, off)

@@ -16,7 +16,8 @@ func (cl *Cluster) Handovers() bool { return cl.opts.Handovers }
 
 // HandOver replaces the gateway's process, which takes d. Sessions stay, unless their commands do not finish.
 func (gw *Gateway) HandOver(d time.Duration) {
-	cl, resumed := gw.cl, make(chan struct{})
+	cl := gw.cl
+	resumed := make(chan struct{})
 	cl.Mu.Lock()
 	gw.resumed = resumed
 	cl.Mu.Unlock()
@@ -54,15 +55,20 @@ func (gw *Gateway) busy() (busy []*session, awake bool) {
 func (gw *Gateway) replace(d time.Duration) {
 	cl := gw.cl
 	cl.Mu.Lock()
-	units, client, router, end := maps.Clone(gw.units), gw.client, gw.router, gw.end
+	units := maps.Clone(gw.units)
+	client := gw.client
+	router := gw.router
+	end := gw.end
 	cl.Stats.Handovers++
 	cl.Mu.Unlock()
-	order, states := slices.Sorted(maps.Keys(units)), map[int]*volume.HandleState{}
+	order := slices.Sorted(maps.Keys(units))
+	states := map[int]*volume.HandleState{}
 	for _, i := range order {
 		states[i] = new(units[i].handle.Load().Freeze())
 		cl.opts.Bug.handOver(states[i])
 	}
-	owed, learned := client.State(), router.Learned()
+	owed := client.State()
+	learned := router.Learned()
 	router.Close()
 	end()
 	cl.Tasks.Go(client.Wait)

@@ -100,7 +100,8 @@ func (h *Host) IsOff() bool {
 
 // event acts on the path, and returns the gateway to log in at if there is no path then.
 func (h *Host) event(path *session) int {
-	cl, here := h.cl, path.Gw.ID-1
+	cl := h.cl
+	here := path.Gw.ID - 1
 	other := (here + 1) % len(cl.Gateways)
 	cl.Mu.Lock()
 	kept := h.sessions[other]
@@ -208,7 +209,8 @@ func (h *Host) abortAll(r *rand.Rand, s *session, logout bool) {
 
 // abort aborts one command. If that does not succeed the host gives the connection up.
 func (h *Host) abort(r *rand.Rand, c *Command) {
-	cl, s := h.cl, c.Session
+	cl := h.cl
+	s := c.Session
 	rejected := make(chan struct{})
 	cl.Mu.Lock()
 	cl.Stats.Aborted++

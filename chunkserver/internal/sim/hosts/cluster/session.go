@@ -121,7 +121,9 @@ func (s *session) begin(c *Command) {
 		return
 	}
 	ctx, cancel := context.WithCancel(context.WithValue(context.Background(), commandKey{}, c))
-	s.tasks[c], c.cancel, c.wanted = c.Call, cancel, s.cl.Now()
+	s.tasks[c] = c.Call
+	c.cancel = cancel
+	c.wanted = s.cl.Now()
 	s.cl.Tasks.Go(func() {
 		defer cancel()
 		defer s.work()()
@@ -170,7 +172,8 @@ func (s *session) answer(c *Command, out outcome) {
 		c.endLocked(Answered)
 	})
 	if swap {
-		s.unknown, s.unheard = append(s.unknown, c), true
+		s.unknown = append(s.unknown, c)
+		s.unheard = true
 		s.pingLocked()
 	}
 }
@@ -246,7 +249,8 @@ type proof struct {
 func (p *proof) Await(ctx context.Context) error {
 	p.gw.Awake()
 	c := ctx.Value(commandKey{}).(*Command)
-	s, cl := c.Session, p.gw.cl
+	s := c.Session
+	cl := p.gw.cl
 	for mark := time.Duration(0); ; {
 		cl.Mu.Lock()
 		if p.mark == 0 {
@@ -278,15 +282,18 @@ func (s *session) pingLocked() <-chan struct{} {
 	if s.answered != nil {
 		return s.answered
 	}
-	done, sent := make(chan struct{}), s.cl.Now()
-	s.answered, s.unheard = done, false
+	done := make(chan struct{})
+	sent := s.cl.Now()
+	s.answered = done
+	s.unheard = false
 	s.hearLocked(func() {
 		s.cl.Mu.Lock()
 		defer s.cl.Mu.Unlock()
 		s.tellLocked(func() {
 			s.cl.Mu.Lock()
 			defer s.cl.Mu.Unlock()
-			s.proven, s.answered = sent, nil
+			s.proven = sent
+			s.answered = nil
 			close(done)
 			if s.unheard {
 				s.pingLocked()

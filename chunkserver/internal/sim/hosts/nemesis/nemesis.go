@@ -85,9 +85,11 @@ func (x *Nemesis) handOver(gw *cluster.Gateway, last <-chan struct{}) {
 
 // fault causes one fault. Faults that take time go on beside the next ones.
 func (x *Nemesis) fault(r *rand.Rand) {
-	k, d := r.IntN(100), r.Float64()
+	k := r.IntN(100)
+	d := r.Float64()
 	upTo := func(most time.Duration) time.Duration { return time.Duration(d * d * float64(most)) }
-	server, gw := r.IntN(cluster.Servers), x.Gateways[r.IntN(cluster.Gateways)]
+	server := r.IntN(cluster.Servers)
+	gw := x.Gateways[r.IntN(cluster.Gateways)]
 	if x.Plan.Reserved && r.IntN(takeoverOneIn) == 0 {
 		x.takeover(r, gw)
 		return
@@ -264,7 +266,8 @@ const takeoverOneIn = 8
 // takeover has an initiator lose the reservation while copysets have no quorum and a gateway hangs, so they cannot
 // be told. Soon after that the metaserver is away.
 func (x *Nemesis) takeover(r *rand.Rand, gw *cluster.Gateway) {
-	first, away := r.IntN(len(x.Copysets)), cluster.Drawn(r, faultMax, awayMax)
+	first := r.IntN(len(x.Copysets))
+	away := cluster.Drawn(r, faultMax, awayMax)
 	begin := cluster.Noticed + cluster.Drawn(r, faultMax, 2*faultMax)
 	hang, outage := begin+cluster.Drawn(r, 0, faultMax), begin+cluster.Drawn(r, 0, 2*faultMax)
 	x.outage(outage, x.Copysets[first:]...)
@@ -289,7 +292,9 @@ func (x *Nemesis) power(r *rand.Rand) {
 	}
 	x.Logf("host %d is switched off", h.ID)
 	h.SwitchOff()
-	k, boot, replace := r.IntN(3), cluster.Drawn(r, bootMin, bootMax), cluster.Drawn(r, replaceMin, replaceMax)
+	k := r.IntN(3)
+	boot := cluster.Drawn(r, bootMin, bootMax)
+	replace := cluster.Drawn(r, replaceMin, replaceMax)
 	x.Faults.Go(func() {
 		switch {
 		case k == 0:
