@@ -50,7 +50,7 @@ func backupCreate() *cobra.Command {
 	q := &metav1.CreateBackupRequest{}
 	wait := false
 	c := newCommand("create VOLUME[,VOLUME...]", "Back up one or more volumes", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) (err error) {
+		func(ctx context.Context, inv *invocation, args []string) (err error) {
 			volumes, snapshot, named := strings.Cut(args[0], "@")
 			if named {
 				return fmt.Errorf("specify the snapshot with --snapshot: ashlar backup create %s --snapshot %s", volumes, snapshot)
@@ -58,11 +58,11 @@ func backupCreate() *cobra.Command {
 			if q.Volumes, err = parseVolumes(volumes); err != nil {
 				return err
 			}
-			j, err := callWithTimeout(ctx, s, s.Admin.CreateBackup, q)
+			j, err := callWithTimeout(ctx, inv, inv.Admin.CreateBackup, q)
 			if err != nil {
-				return s.explainUnstarted(err)
+				return inv.explainUnstarted(err)
 			}
-			return s.followJob(ctx, j, wait)
+			return inv.followJob(ctx, j, wait)
 		})
 	c.Long = c.Short + `.
 
@@ -82,16 +82,16 @@ func backupVerify() *cobra.Command {
 	q := &metav1.VerifyBackupRequest{Backup: &metav1.BackupSelector{}}
 	wait := false
 	c := newCommand("verify BACKUP", "Check that a backup is complete and undamaged", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			if err := selectBackup(q.GetBackup(), args[0]); err != nil {
 				return err
 			}
-			j, err := callWithTimeout(ctx, s, s.Admin.VerifyBackup, q)
+			j, err := callWithTimeout(ctx, inv, inv.Admin.VerifyBackup, q)
 			if err != nil {
-				return s.explainUnstarted(err)
+				return inv.explainUnstarted(err)
 			}
-			if err = s.followJob(ctx, j, wait); err == nil && wait && !q.GetData() {
-				s.Err.Note("The data itself was not read. To check it too, add --data.")
+			if err = inv.followJob(ctx, j, wait); err == nil && wait && !q.GetData() {
+				inv.Err.Note("The data itself was not read. To check it too, add --data.")
 			}
 			return err
 		})
@@ -112,7 +112,7 @@ func backupRestore() *cobra.Command {
 	to := ""
 	wait := false
 	c := newCommand("restore BACKUP", "Restore a backup to new volumes", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) (err error) {
+		func(ctx context.Context, inv *invocation, args []string) (err error) {
 			if err := selectBackup(q.GetBackup(), args[0]); err != nil {
 				return err
 			}
@@ -124,12 +124,12 @@ func backupRestore() *cobra.Command {
 					return fmt.Errorf("--to: %w", err)
 				}
 			}
-			j, err := callWithTimeout(ctx, s, s.Admin.RestoreBackup, q)
+			j, err := callWithTimeout(ctx, inv, inv.Admin.RestoreBackup, q)
 			if err != nil {
-				return s.explainUnstarted(err)
+				return inv.explainUnstarted(err)
 			}
-			if err = s.followJob(ctx, j, wait); err == nil && wait {
-				s.Err.Note("No host has access yet: see ashlar volume bind --help.")
+			if err = inv.followJob(ctx, j, wait); err == nil && wait {
+				inv.Err.Note("No host has access yet: see ashlar volume bind --help.")
 			}
 			return err
 		})
@@ -154,25 +154,25 @@ func backupDelete() *cobra.Command {
 	wait := false
 	var c *cobra.Command
 	c = newCommand("delete BACKUP", "Permanently delete a backup", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			if err := selectBackup(b, args[0]); err != nil {
 				return err
 			}
-			exact, what, err := s.backupToDelete(ctx, b)
+			exact, what, err := inv.backupToDelete(ctx, b)
 			if err != nil {
 				return err
 			}
 			if !yes {
-				if err := s.confirmOrYes(ctx, c, "This permanently deletes "+what+".", exact.GetId()); err != nil {
+				if err := inv.confirmOrYes(ctx, c, "This permanently deletes "+what+".", exact.GetId()); err != nil {
 					return err
 				}
 			}
-			j, err := callWithTimeout(ctx, s, s.Admin.DeleteBackup, &metav1.DeleteBackupRequest{Backup: exact})
+			j, err := callWithTimeout(ctx, inv, inv.Admin.DeleteBackup, &metav1.DeleteBackupRequest{Backup: exact})
 			if err != nil {
 				return err
 			}
-			s.Err.Note("Deleted %s. A prune frees the space that no other backup needs.", what)
-			return s.followJob(ctx, j, wait)
+			inv.Err.Note("Deleted %s. A prune frees the space that no other backup needs.", what)
+			return inv.followJob(ctx, j, wait)
 		})
 	c.Long = c.Short + `.
 
@@ -190,8 +190,8 @@ The command asks for confirmation. Without a terminal, it needs --yes.`
 
 // backupToDelete returns a selector that means the same backup even if there is a newer one by the time of the deletion,
 // and a description of that backup.
-func (s *session) backupToDelete(ctx context.Context, b *metav1.BackupSelector) (exact *metav1.BackupSelector, what string, err error) {
-	r, err := callWithTimeout(ctx, s, s.Admin.ShowBackup, &metav1.ShowBackupRequest{Backup: b})
+func (inv *invocation) backupToDelete(ctx context.Context, b *metav1.BackupSelector) (exact *metav1.BackupSelector, what string, err error) {
+	r, err := callWithTimeout(ctx, inv, inv.Admin.ShowBackup, &metav1.ShowBackupRequest{Backup: b})
 	switch {
 	case status.Code(err) == codes.FailedPrecondition && b.GetVolume() == "": // an incomplete group can be deleted, but not shown
 		return b, "backup " + b.GetId(), nil
@@ -210,11 +210,11 @@ func (s *session) backupToDelete(ctx context.Context, b *metav1.BackupSelector) 
 }
 
 // confirmOrYes prints a warning, and has the user type want. Without a terminal, it returns an error that asks for --yes.
-func (s *session) confirmOrYes(ctx context.Context, c *cobra.Command, warning, want string) error {
+func (inv *invocation) confirmOrYes(ctx context.Context, c *cobra.Command, warning, want string) error {
 	if in, ok := c.InOrStdin().(*os.File); ok && isTerminalFile(in) {
-		return s.askToType(ctx, in, warning, want)
+		return inv.askToType(ctx, in, warning, want)
 	}
-	s.Err.Note("%s", warning)
+	inv.Err.Note("%s", warning)
 	return errors.New("nothing was changed: to confirm, add --yes")
 }
 

@@ -45,7 +45,7 @@ type extractOut struct {
 
 // extractor copies the backup of one volume.
 type extractor struct {
-	s              *session
+	inv            *invocation
 	repo           *repository.Repository
 	backup         repository.Backup
 	force, deleted bool
@@ -57,7 +57,7 @@ func backupExtract() *cobra.Command {
 	a := &accessFlags{}
 	cluster := ""
 	c := newLocalCommand("extract BACKUP FILE", "Copy a backup to a raw image, without a cluster", cobra.ExactArgs(2),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			if a.url == "" {
 				return errors.New("specify the repository with --repository-url and --key-file; to restore to a volume of a cluster, use ashlar backup restore")
 			}
@@ -65,17 +65,17 @@ func backupExtract() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if x.repo, err = openDirectly(ctx, s, b, key); err != nil {
+			if x.repo, err = openDirectly(ctx, inv, b, key); err != nil {
 				return err
 			}
-			all, err := findDirectly(ctx, s, x.repo, args[0], repositoryQuery{cluster: cluster, deleted: x.deleted})
+			all, err := findDirectly(ctx, inv, x.repo, args[0], repositoryQuery{cluster: cluster, deleted: x.deleted})
 			if err != nil {
 				return err
 			}
 			if len(all) > 1 {
 				return fmt.Errorf("backup %s has %d volumes: extract each of them, starting with %s@%s", all[0].ID, len(all), all[0].Volume, all[0].ID)
 			}
-			x.s = s
+			x.inv = inv
 			x.backup = all[0]
 			return x.run(ctx, args[1])
 		})
@@ -95,11 +95,11 @@ func backupExtract() *cobra.Command {
 func (x *extractor) run(ctx context.Context, file string) (err error) {
 	b := &x.backup
 	x.out = extractOut{ID: b.ID, Volume: b.Volume, ClusterID: b.Cluster, File: file, SizeBytes: b.Size, DataBytes: b.DataBytes, LogicalBlock: b.LogicalBlock}
-	x.s.Err.Note("Extracting %s@%s, taken %s.", b.Volume, b.ID, localMinute(b.Taken.UnixMilli()))
+	x.inv.Err.Note("Extracting %s@%s, taken %s.", b.Volume, b.ID, localMinute(b.Taken.UnixMilli()))
 	switch info, _ := os.Stat(file); {
 	case file == "-":
 		err = x.toStream(ctx)
-		x.s.Out = x.s.Err
+		x.inv.Out = x.inv.Err
 	case info != nil && info.Mode().Type() == fs.ModeDevice:
 		err = x.toDevice(ctx)
 	case info != nil && !info.IsDir() && !info.Mode().IsRegular():
@@ -112,7 +112,7 @@ func (x *extractor) run(ctx context.Context, file string) (err error) {
 	} else if err != nil {
 		return err
 	}
-	return x.s.Print(x.out, func(w io.Writer) {
+	return x.inv.Print(x.out, func(w io.Writer) {
 		writeRow(w, fmt.Sprintf("backup %s@%s extracted: %s with %s of data, in blocks of %d bytes",
 			b.Volume, b.ID, format.Size(uint64(b.Size)), format.Size(uint64(b.DataBytes)), b.LogicalBlock))
 	})
@@ -120,7 +120,7 @@ func (x *extractor) run(ctx context.Context, file string) (err error) {
 
 func (x *extractor) copy(ctx context.Context, to exportSink) error {
 	var p repository.Progress
-	err := showProgress(ctx, x.s, &p, x.backup.DataBytes, func(ctx context.Context) error {
+	err := showProgress(ctx, x.inv, &p, x.backup.DataBytes, func(ctx context.Context) error {
 		return x.repo.Read(ctx, repository.ReadSpec{Backup: x.backup.Ref, Deleted: x.deleted, From: x.out.ResumedBytes}, &p, to.put)
 	})
 	x.out.TransferredBytes = p.Transferred.Load()
@@ -131,12 +131,12 @@ func (x *extractor) copy(ctx context.Context, to exportSink) error {
 }
 
 func (x *extractor) toStream(ctx context.Context) error {
-	if f, ok := x.s.Out.(*os.File); ok {
+	if f, ok := x.inv.Out.(*os.File); ok {
 		if _, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS); err == nil {
 			return errors.New("standard output is a terminal: extract to a file or a pipe")
 		}
 	}
-	return x.copy(ctx, &streamSink{w: x.s.Out, size: x.backup.Size})
+	return x.copy(ctx, &streamSink{w: x.inv.Out, size: x.backup.Size})
 }
 
 func (x *extractor) toFile(ctx context.Context) error {
@@ -149,14 +149,14 @@ func (x *extractor) toFile(ctx context.Context) error {
 	defer f.close()
 	x.out.ResumedBytes = f.mark.Done
 	if f.mark.Done > 0 {
-		x.s.Err.Note("%s is intact: resuming after the first %s", f.name, format.Size(uint64(f.mark.Done)))
+		x.inv.Err.Note("%s is intact: resuming after the first %s", f.name, format.Size(uint64(f.mark.Done)))
 	}
 	switch err = x.copy(ctx, f); {
 	case err == nil:
 	case f.mark.Done == 0:
 		f.discard()
 	case f.save() == nil:
-		x.s.Err.Note("%s contains the first %s: to resume, extract %s@%s to the same file again", f.name, format.Size(uint64(f.mark.Done)), b.Volume, b.ID)
+		x.inv.Err.Note("%s contains the first %s: to resume, extract %s@%s to the same file again", f.name, format.Size(uint64(f.mark.Done)), b.Volume, b.ID)
 	}
 	return err
 }
@@ -181,11 +181,11 @@ func (x *extractor) toDevice(ctx context.Context) error {
 		return fmt.Errorf("%s is too small: it has %d bytes, and the backup needs %d", name, size, x.backup.Size)
 	}
 	if sector, err := unix.IoctlGetUint32(int(f.Fd()), unix.BLKSSZGET); err == nil && sector != x.backup.LogicalBlock {
-		x.s.Err.Note("%s has blocks of %d bytes, and the volume had %d: a partition table on it may not be recognized.", name, sector, x.backup.LogicalBlock)
+		x.inv.Err.Note("%s has blocks of %d bytes, and the volume had %d: a partition table on it may not be recognized.", name, sector, x.backup.LogicalBlock)
 	}
 	sink := &deviceSink{ctx: ctx, f: f, size: x.backup.Size}
 	if err = x.copy(ctx, sink); err != nil && sink.at > 0 {
-		x.s.Err.Note("%s is partly overwritten: do not use it.", name)
+		x.inv.Err.Note("%s is partly overwritten: do not use it.", name)
 	}
 	return err
 }

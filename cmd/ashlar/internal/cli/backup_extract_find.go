@@ -20,7 +20,7 @@ import (
 )
 
 // openDirectly opens a repository for reading, even if it has lost its ashlar.json.
-func openDirectly(ctx context.Context, s *session, b bucket.Bucket, key repository.Key) (*repository.Repository, error) {
+func openDirectly(ctx context.Context, inv *invocation, b bucket.Bucket, key repository.Key) (*repository.Repository, error) {
 	o := repository.Options{Key: key, Pool: repository.NewPool(repository.MemoryDefault)}
 	r, err := repository.Open(ctx, b, o)
 	if !errors.Is(err, repository.ErrLostConfig) {
@@ -29,7 +29,7 @@ func openDirectly(ctx context.Context, s *session, b bucket.Bucket, key reposito
 	o.WithoutConfig = true
 	r, again := repository.Open(ctx, b, o)
 	if again == nil {
-		s.Err.Note("Warning: %v", err)
+		inv.Err.Note("Warning: %v", err)
 	}
 	return r, again
 }
@@ -93,7 +93,7 @@ func (s *scanned) checkOneCluster() error {
 }
 
 // findDirectly returns the volumes of the backup that the argument BACKUP names.
-func findDirectly(ctx context.Context, s *session, r *repository.Repository, name string, q repositoryQuery) (_ []repository.Backup, err error) {
+func findDirectly(ctx context.Context, inv *invocation, r *repository.Repository, name string, q repositoryQuery) (_ []repository.Backup, err error) {
 	if q.volume, q.id, err = adminapi.ParseBackupName(name); err != nil {
 		return nil, err
 	}
@@ -106,14 +106,14 @@ func findDirectly(ctx context.Context, s *session, r *repository.Repository, nam
 		return nil, err
 	}
 	for _, warning := range found.warnings {
-		s.Err.Note("Warning: %s", warning)
+		inv.Err.Note("Warning: %s", warning)
 	}
 	if err := found.checkOneCluster(); err != nil {
 		return nil, err
 	}
 	all := found.whole
 	if !latest && len(found.partial) > 0 {
-		s.Err.Note("Warning: backup %s is incomplete: some volumes of its group are missing.", q.id)
+		inv.Err.Note("Warning: backup %s is incomplete: some volumes of its group are missing.", q.id)
 		all = append(all, found.partial...)
 	}
 	switch {
@@ -156,8 +156,8 @@ func listWithoutCluster(c *cobra.Command) *cobra.Command {
 	}
 	c.Long += "\n\nWith --repository-url and --key-file, the command reads the repository itself\nand needs no cluster."
 	c.Example += "\n  ashlar backup list --repository-url /mnt/backups --key-file offsite.key"
-	return withoutCluster(c, func(ctx context.Context, s *session, _ *cobra.Command, b bucket.Bucket, key repository.Key, args []string) error {
-		r, err := openDirectly(ctx, s, b, key)
+	return withoutCluster(c, func(ctx context.Context, inv *invocation, _ *cobra.Command, b bucket.Bucket, key repository.Key, args []string) error {
+		r, err := openDirectly(ctx, inv, b, key)
 		if err != nil {
 			return err
 		}
@@ -166,13 +166,13 @@ func listWithoutCluster(c *cobra.Command) *cobra.Command {
 			return err
 		}
 		if n := len(found.partial); n > 0 {
-			defer s.Err.Note("Backups whose group is incomplete are not listed (%d). The newest is %s@%s.", n, found.partial[n-1].Volume, found.partial[n-1].ID)
+			defer inv.Err.Note("Backups whose group is incomplete are not listed (%d). The newest is %s@%s.", n, found.partial[n-1].Volume, found.partial[n-1].ID)
 		}
 		var messages []*metav1.VolumeBackup
 		for _, backup := range found.whole {
 			messages = append(messages, volumeBackupMessage(backup))
 		}
-		return s.printBackups(messages, found.warnings)
+		return inv.printBackups(messages, found.warnings)
 	})
 }
 
@@ -208,30 +208,30 @@ type directVerifyOut struct {
 func verifyWithoutCluster(c *cobra.Command) *cobra.Command {
 	c.Long += "\n\nWith --repository-url and --key-file, the command reads the repository itself,\nneeds no cluster, and always waits."
 	c.Example += "\n  ashlar backup verify db@latest --data --repository-url /mnt/backups --key-file offsite.key"
-	return withoutCluster(c, func(ctx context.Context, s *session, c *cobra.Command, b bucket.Bucket, key repository.Key, args []string) error {
+	return withoutCluster(c, func(ctx context.Context, inv *invocation, c *cobra.Command, b bucket.Bucket, key repository.Key, args []string) error {
 		data, err := c.Flags().GetBool("data")
 		if err != nil {
 			return err
 		}
-		r, err := openDirectly(ctx, s, b, key)
+		r, err := openDirectly(ctx, inv, b, key)
 		if err != nil {
 			return err
 		}
-		all, err := findDirectly(ctx, s, r, args[0], repositoryQuery{cluster: c.Flag("cluster").Value.String()})
+		all, err := findDirectly(ctx, inv, r, args[0], repositoryQuery{cluster: c.Flag("cluster").Value.String()})
 		if err != nil {
 			return err
 		}
 		var out []directVerifyOut
 		var damage []string
 		for _, backup := range all {
-			found, err := verifyDirectly(ctx, s, r, backup, data)
+			found, err := verifyDirectly(ctx, inv, r, backup, data)
 			if err != nil {
 				return err
 			}
 			out = append(out, directVerifyOut{backup.ID, backup.Volume, backup.Cluster, data, found})
 			damage = append(damage, found...)
 		}
-		err = s.Print(out, func(w io.Writer) {
+		err = inv.Print(out, func(w io.Writer) {
 			writeRow(w, "ID", "VOLUME", "DATA READ", "DAMAGED")
 			for _, o := range out {
 				writeRow(w, o.ID, o.Volume, format.YesNo(o.Data), format.YesNo(len(o.Damage) > 0))
@@ -245,18 +245,18 @@ func verifyWithoutCluster(c *cobra.Command) *cobra.Command {
 		case !strings.Contains(args[0], "@") && len(all) < len(all[0].Group):
 			return fmt.Errorf("backup %s has only %d of its %d volumes", args[0], len(all), len(all[0].Group))
 		case !data:
-			s.Err.Note("The data itself was not read. To check it too, add --data.")
+			inv.Err.Note("The data itself was not read. To check it too, add --data.")
 		}
 		return nil
 	})
 }
 
 // verifyDirectly returns the damage of a backup, with one entry for each damaged slice.
-func verifyDirectly(ctx context.Context, s *session, r *repository.Repository, b repository.Backup, data bool) ([]string, error) {
+func verifyDirectly(ctx context.Context, inv *invocation, r *repository.Repository, b repository.Backup, data bool) ([]string, error) {
 	spec := repository.VerifySpec{Backup: b.Ref, Data: data}
 	damage := []string{}
 	var p repository.Progress
-	err := showProgress(ctx, s, &p, b.DataBytes, func(ctx context.Context) error {
+	err := showProgress(ctx, inv, &p, b.DataBytes, func(ctx context.Context) error {
 		plan, err := r.PlanVerify(ctx, spec)
 		for _, slice := range plan.Slices {
 			if err := r.VerifySlice(ctx, spec, slice.Slice, &p); errors.Is(err, repository.ErrDamaged) {
@@ -271,7 +271,7 @@ func verifyDirectly(ctx context.Context, s *session, r *repository.Repository, b
 }
 
 // showProgress runs f, and prints its progress meanwhile.
-func showProgress(ctx context.Context, s *session, p *repository.Progress, total int64, f func(context.Context) error) error {
+func showProgress(ctx context.Context, inv *invocation, p *repository.Progress, total int64, f func(context.Context) error) error {
 	done := make(chan error, 1)
 	began := time.Now()
 	ticker := time.NewTicker(progressEvery)
@@ -283,7 +283,7 @@ func showProgress(ctx context.Context, s *session, p *repository.Progress, total
 			return err
 		case now := <-ticker.C:
 			at := p.Done.Load()
-			s.Err.Note("%s of %s (%.0f %%), downloading %s/s", format.Size(uint64(at)), format.Size(uint64(total)), 100*float64(at)/float64(max(total, 1)),
+			inv.Err.Note("%s of %s (%.0f %%), downloading %s/s", format.Size(uint64(at)), format.Size(uint64(total)), 100*float64(at)/float64(max(total, 1)),
 				format.Size(uint64(float64(p.Transferred.Load())/now.Sub(began).Seconds())))
 		}
 	}

@@ -63,15 +63,15 @@ func addWaitFlag(c *cobra.Command, wait *bool) {
 
 // followJob prints a job that a command has started, and how to follow it. With wait, it prints the job after it has
 // ended. It returns an error if the job has failed or was canceled.
-func (s *session) followJob(ctx context.Context, j *metav1.Job, wait bool) (err error) {
+func (inv *invocation) followJob(ctx context.Context, j *metav1.Job, wait bool) (err error) {
 	if wait && !adminapi.JobEnded(j) {
-		s.Err.Note("Job %d: %s", j.GetId(), jobTitle(j))
-		if j, err = s.pollJob(ctx, j); err != nil {
+		inv.Err.Note("Job %d: %s", j.GetId(), jobTitle(j))
+		if j, err = inv.pollJob(ctx, j); err != nil {
 			return err
 		}
 	}
 	failure := jobFailure(j)
-	err = s.Print(newJobOut(j), func(w io.Writer) {
+	err = inv.Print(newJobOut(j), func(w io.Writer) {
 		switch {
 		case !adminapi.JobEnded(j):
 			writeRow(w, fmt.Sprintf("job %d started: %s", j.GetId(), jobTitle(j)))
@@ -84,15 +84,15 @@ func (s *session) followJob(ctx context.Context, j *metav1.Job, wait bool) (err 
 	}
 	if !adminapi.JobEnded(j) {
 		if j.GetError() != "" {
-			s.Err.Note("%s", jobStatus(j, 0))
+			inv.Err.Note("%s", jobStatus(j, 0))
 		}
-		s.Err.Note("To follow it: ashlar backup wait %d", j.GetId())
+		inv.Err.Note("To follow it: ashlar backup wait %d", j.GetId())
 	}
 	return failure
 }
 
-// pollJob returns a job after it has ended. It tolerates an unreachable cluster for the session's timeout.
-func (s *session) pollJob(ctx context.Context, j *metav1.Job) (*metav1.Job, error) {
+// pollJob returns a job after it has ended. It tolerates an unreachable cluster for the invocation's timeout.
+func (inv *invocation) pollJob(ctx context.Context, j *metav1.Job) (*metav1.Job, error) {
 	var meter rateMeter
 	id := j.GetId()
 	reached := time.Now()
@@ -103,7 +103,7 @@ func (s *session) pollJob(ctx context.Context, j *metav1.Job) (*metav1.Job, erro
 	for !adminapi.JobEnded(j) {
 		rate := meter.add(time.Now(), j.GetDone())
 		if j.GetError() != trouble && j.GetError() != "" || time.Since(reported) >= progressEvery-2*jobPoll {
-			s.Err.Note("%s", jobStatus(j, rate))
+			inv.Err.Note("%s", jobStatus(j, rate))
 			reported = time.Now()
 			trouble = j.GetError()
 		}
@@ -111,7 +111,7 @@ func (s *session) pollJob(ctx context.Context, j *metav1.Job) (*metav1.Job, erro
 		case <-ctx.Done():
 		case <-poll.C:
 		}
-		next, err := callWithTimeout(ctx, s, s.Admin.ShowJob, &metav1.ShowJobRequest{Id: id})
+		next, err := callWithTimeout(ctx, inv, inv.Admin.ShowJob, &metav1.ShowJobRequest{Id: id})
 		switch code := status.Code(err); {
 		case err == nil:
 			j = next
@@ -120,8 +120,8 @@ func (s *session) pollJob(ctx context.Context, j *metav1.Job) (*metav1.Job, erro
 			return nil, &callError{fmt.Sprintf("interrupted, but job %d continues.\nTo follow it: ashlar backup wait %[1]d\nTo stop it: ashlar backup cancel %[1]d", id), err}
 		case code != codes.Unavailable && code != codes.DeadlineExceeded:
 			return nil, err
-		case time.Since(reached) >= s.Timeout:
-			s.Err.Note("Job %d was not canceled. To follow it again: ashlar backup wait %[1]d", id)
+		case time.Since(reached) >= inv.Timeout:
+			inv.Err.Note("Job %d was not canceled. To follow it again: ashlar backup wait %[1]d", id)
 			return nil, err
 		}
 	}
@@ -234,14 +234,14 @@ func damageRemedy(j *metav1.Job) string {
 }
 
 // findJob returns the job with a number, or the unfinished job of the backup with an id.
-func (s *session) findJob(ctx context.Context, arg string) (*metav1.Job, error) {
+func (inv *invocation) findJob(ctx context.Context, arg string) (*metav1.Job, error) {
 	if id, err := strconv.ParseUint(arg, 10, 64); err == nil {
-		return callWithTimeout(ctx, s, s.Admin.ShowJob, &metav1.ShowJobRequest{Id: id})
+		return callWithTimeout(ctx, inv, inv.Admin.ShowJob, &metav1.ShowJobRequest{Id: id})
 	}
 	if !adminapi.IsBackupID(arg) {
 		return nil, fmt.Errorf("%q is not a job: expected a number from ashlar backup jobs", arg)
 	}
-	r, err := callWithTimeout(ctx, s, s.Admin.ListJobs, &metav1.ListJobsRequest{})
+	r, err := callWithTimeout(ctx, inv, inv.Admin.ListJobs, &metav1.ListJobsRequest{})
 	if err != nil {
 		return nil, err
 	}
@@ -255,8 +255,8 @@ func (s *session) findJob(ctx context.Context, arg string) (*metav1.Job, error) 
 
 func backupJobs() *cobra.Command {
 	running := false
-	c := newCommand("jobs", "List running and recent jobs", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
-		r, err := s.Admin.ListJobs(ctx, &metav1.ListJobsRequest{Ended: !running})
+	c := newCommand("jobs", "List running and recent jobs", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
+		r, err := inv.Admin.ListJobs(ctx, &metav1.ListJobsRequest{Ended: !running})
 		if err != nil {
 			return err
 		}
@@ -264,7 +264,7 @@ func backupJobs() *cobra.Command {
 		for _, j := range r.GetJobs() {
 			out = append(out, newJobOut(j))
 		}
-		return s.Print(out, func(w io.Writer) {
+		return inv.Print(out, func(w io.Writer) {
 			writeRow(w, "JOB", "KIND", "STATE", "VOLUMES", "REPOSITORY", "BACKUP", "PROGRESS", "STARTED", "ERROR")
 			for i, o := range out {
 				writeRow(w, o.ID, o.Kind, o.State, format.OrDash(strings.Join(o.Volumes, ",")), format.OrDash(o.Repository), format.OrDash(o.Backup),
@@ -284,12 +284,12 @@ job has failed, is waiting or is retrying.`
 
 func backupWaitCommand() *cobra.Command {
 	c := newCommand("wait JOB", "Wait for a job and show its progress", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
-			j, err := s.findJob(ctx, args[0])
+		func(ctx context.Context, inv *invocation, args []string) error {
+			j, err := inv.findJob(ctx, args[0])
 			if err != nil {
 				return err
 			}
-			return s.followJob(ctx, j, true)
+			return inv.followJob(ctx, j, true)
 		})
 	c.Long = c.Short + `.
 
@@ -302,18 +302,18 @@ The exit status is 0 only if the job succeeds. Ctrl-C does not cancel the job.`
 
 func backupCancel() *cobra.Command {
 	c := newCommand("cancel JOB", "Cancel a backup, a restore or another job", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
-			j, err := s.findJob(ctx, args[0])
+		func(ctx context.Context, inv *invocation, args []string) error {
+			j, err := inv.findJob(ctx, args[0])
 			if err != nil {
 				return err
 			}
-			if j, err = s.Admin.CancelJob(ctx, &metav1.CancelJobRequest{Id: j.GetId()}); err != nil {
+			if j, err = inv.Admin.CancelJob(ctx, &metav1.CancelJobRequest{Id: j.GetId()}); err != nil {
 				return err
 			}
 			if j.GetState() == "done" {
 				return fmt.Errorf("job %d was not canceled: the %s has already finished", j.GetId(), jobTitle(j))
 			}
-			return s.Print(newJobOut(j), func(w io.Writer) {
+			return inv.Print(newJobOut(j), func(w io.Writer) {
 				state := "canceled"
 				if j.GetState() == "failed" {
 					state = "had already failed"
@@ -331,9 +331,9 @@ Earlier backups are not affected.`
 }
 
 // explainUnstarted notes that a job may have started although its call timed out or was interrupted. It returns err.
-func (s *session) explainUnstarted(err error) error {
+func (inv *invocation) explainUnstarted(err error) error {
 	if adminapi.OutcomeUnknown(err) {
-		s.Err.Note("If the job has started, it continues in the background: see ashlar backup jobs")
+		inv.Err.Note("If the job has started, it continues in the background: see ashlar backup jobs")
 	}
 	return err
 }

@@ -57,18 +57,18 @@ func newVolumeBackupsOut(all []*metav1.VolumeBackup) []volumeBackupOut {
 
 func backupList() *cobra.Command {
 	q := &metav1.ListBackupsRequest{}
-	c := newCommand("list [VOLUME]", "List backups", cobra.MaximumNArgs(1), func(ctx context.Context, s *session, args []string) error {
+	c := newCommand("list [VOLUME]", "List backups", cobra.MaximumNArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
 		q.Volume = firstArg(args)
 		r, err := adminapi.AllBackups(ctx, q, func(ctx context.Context, page *metav1.ListBackupsRequest) (*metav1.ListBackupsReply, error) {
-			return callWithTimeout(ctx, s, s.Admin.ListBackups, page)
+			return callWithTimeout(ctx, inv, inv.Admin.ListBackups, page)
 		})
 		if err != nil {
 			return err
 		}
 		if len(r.GetBackups()) == 0 && !q.GetScan() {
-			defer s.Err.Note("Only this cluster's backups are listed. To include those of other clusters, add --scan.")
+			defer inv.Err.Note("Only this cluster's backups are listed. To include those of other clusters, add --scan.")
 		}
-		return s.printBackups(r.GetBackups(), r.GetWarnings())
+		return inv.printBackups(r.GetBackups(), r.GetWarnings())
 	})
 	c.Long = c.Short + `.
 
@@ -84,9 +84,9 @@ is the name that the volume had at the time of the backup.`
 }
 
 // printBackups prints a list of backups. It returns an error if there are warnings, because the list may be incomplete.
-func (s *session) printBackups(all []*metav1.VolumeBackup, warnings []string) error {
+func (inv *invocation) printBackups(all []*metav1.VolumeBackup, warnings []string) error {
 	out := newVolumeBackupsOut(all)
-	err := s.Print(out, func(w io.Writer) {
+	err := inv.Print(out, func(w io.Writer) {
 		heads := []any{"ID", "VOLUME", "REPOSITORY", "TAKEN", "SIZE", "DATA", "UPLOADED", "SCHEDULED", "VERIFIED"}
 		if slices.ContainsFunc(out, func(o volumeBackupOut) bool { return o.Foreign || o.ClusterID != out[0].ClusterID }) {
 			heads = append(heads, "CLUSTER")
@@ -107,7 +107,7 @@ func (s *session) printBackups(all []*metav1.VolumeBackup, warnings []string) er
 		}
 	}
 	if len(kept) > 0 {
-		s.Err.Note("The last backups from before a salvage are kept until you delete them: %s", strings.Join(slices.Compact(kept), ", "))
+		inv.Err.Note("The last backups from before a salvage are kept until you delete them: %s", strings.Join(slices.Compact(kept), ", "))
 	}
 	if err != nil || len(warnings) == 0 {
 		return err
@@ -117,16 +117,16 @@ func (s *session) printBackups(all []*metav1.VolumeBackup, warnings []string) er
 
 func backupShow() *cobra.Command {
 	b := &metav1.BackupSelector{}
-	c := newCommand("show BACKUP", "Show a backup", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
+	c := newCommand("show BACKUP", "Show a backup", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
 		if err := selectBackup(b, args[0]); err != nil {
 			return err
 		}
-		r, err := s.Admin.ShowBackup(ctx, &metav1.ShowBackupRequest{Backup: b})
+		r, err := inv.Admin.ShowBackup(ctx, &metav1.ShowBackupRequest{Backup: b})
 		if err != nil {
 			return err
 		}
 		out := newVolumeBackupsOut(r.GetBackups())
-		return s.Print(out, func(w io.Writer) {
+		return inv.Print(out, func(w io.Writer) {
 			for i, o := range out {
 				if i == 0 {
 					o.writeGroup(w)

@@ -29,18 +29,18 @@ func backupExtractMetadata() *cobra.Command {
 	a := &accessFlags{}
 	cluster := ""
 	c := newLocalCommand("extract-metadata FILE", "Copy the newest metadata backup from a repository, without a cluster", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			if a.url == "" {
 				return errors.New("specify the repository with --repository-url and --key-file; a running cluster writes the file with ashlar cluster backup")
 			}
-			d, err := s.readMetadata(ctx, a, strings.ToLower(cluster))
+			d, err := inv.readMetadata(ctx, a, strings.ToLower(cluster))
 			if err != nil {
 				return err
 			}
 			if err := writeNewFile(args[0], d.Content); err != nil {
 				return err
 			}
-			return s.Print(metadataOut{args[0], len(d.Content), d.Cluster, d.ID}, func(w io.Writer) {
+			return inv.Print(metadataOut{args[0], len(d.Content), d.Cluster, d.ID}, func(w io.Writer) {
 				writeRow(w, fmt.Sprintf("metadata %s of cluster %s written to %s", d.ID, d.Cluster, args[0]))
 			})
 		})
@@ -61,12 +61,12 @@ it: use "ashlar cluster recover". FILE must not exist.
 }
 
 // readMetadata returns the newest metadata backup of the cluster whose id starts with prefix.
-func (s *session) readMetadata(ctx context.Context, a *accessFlags, prefix string) (*repository.Document, error) {
+func (inv *invocation) readMetadata(ctx context.Context, a *accessFlags, prefix string) (*repository.Document, error) {
 	b, key, err := a.open(ctx)
 	if err != nil {
 		return nil, err
 	}
-	r, err := openDirectly(ctx, s, b, key)
+	r, err := openDirectly(ctx, inv, b, key)
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func (s *session) readMetadata(ctx context.Context, a *accessFlags, prefix strin
 		return nil, err
 	}
 	for _, text := range warnings {
-		s.Err.Note("%s", text)
+		inv.Err.Note("%s", text)
 	}
 	list := strings.Join(collect(all, func(d repository.Document) string { return d.Cluster + " (" + d.ID + ")" }), ", ")
 	all = slices.DeleteFunc(all, func(d repository.Document) bool { return !strings.HasPrefix(d.Cluster, prefix) })

@@ -181,8 +181,8 @@ func chunkserverCommand() *cobra.Command {
 }
 
 func chunkserverList() *cobra.Command {
-	c := newCommand("list", "List chunkservers", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
-		r, err := s.Admin.ListChunkservers(ctx, &metav1.ListChunkserversRequest{})
+	c := newCommand("list", "List chunkservers", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
+		r, err := inv.Admin.ListChunkservers(ctx, &metav1.ListChunkserversRequest{})
 		if err != nil {
 			return err
 		}
@@ -190,7 +190,7 @@ func chunkserverList() *cobra.Command {
 		for _, c := range r.GetChunkservers() {
 			out = append(out, newChunkserverOut(c))
 		}
-		return s.Print(out, func(w io.Writer) {
+		return inv.Print(out, func(w io.Writer) {
 			writeRow(w, "ID", "ADDRESS", "STATE", "POOL", "ZONE", "USED", "CAPACITY", "COPYSETS", "LEADERS", "DISK", "HEARTBEAT", "LOCATION")
 			for _, c := range out {
 				writeRow(w, c.ID, c.Address, c.state(), c.Pool, c.Zone, format.Size(c.UsedBytes), format.Size(c.CapacityBytes), c.Copysets, c.Leaders,
@@ -281,24 +281,24 @@ func damagedTable(w io.Writer, all []damagedOut) {
 }
 
 func chunkserverShow() *cobra.Command {
-	return newCommand("show ID", "Show a chunkserver and its copysets", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
+	return newCommand("show ID", "Show a chunkserver and its copysets", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
 		id, err := parseID("chunkserver", args[0])
 		if err != nil {
 			return err
 		}
-		r, err := s.Admin.ShowChunkserver(ctx, &metav1.ShowChunkserverRequest{Id: id})
+		r, err := inv.Admin.ShowChunkserver(ctx, &metav1.ShowChunkserverRequest{Id: id})
 		if err != nil {
 			return err
 		}
 		o := chunkserverShowOut{newChunkserverOut(r.GetChunkserver()), []copysetOut{}, nil, []damagedOut{}}
-		o.Scrub = s.requestScrubs(ctx, []*metav1.Chunkserver{r.GetChunkserver()})[o.ID]
+		o.Scrub = inv.requestScrubs(ctx, []*metav1.Chunkserver{r.GetChunkserver()})[o.ID]
 		for _, c := range r.GetCopysets() {
 			o.CopysetList = append(o.CopysetList, newCopysetOut(c))
 		}
 		for _, d := range r.GetDamaged() {
 			o.Damaged = append(o.Damaged, damagedOut{d.GetOwner(), d.GetOffset(), d.GetLength()})
 		}
-		return s.Print(o, func(w io.Writer) {
+		return inv.Print(o, func(w io.Writer) {
 			o.table(w)
 			if o.Scrub != nil {
 				o.Scrub.table(w)
@@ -314,7 +314,7 @@ func chunkserverDrain() *cobra.Command {
 	q := &metav1.DrainChunkserverRequest{}
 	var wait bool
 	c := newCommand("drain ID", "Move all replicas off a chunkserver", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			var err error
 			if q.Id, err = parseID("chunkserver", args[0]); err != nil {
 				return err
@@ -324,21 +324,21 @@ func chunkserverDrain() *cobra.Command {
 			}
 			ask, cancel := context.WithTimeout(ctx, callTimeout)
 			defer cancel()
-			r, err := s.Admin.DrainChunkserver(ask, q)
+			r, err := inv.Admin.DrainChunkserver(ask, q)
 			if err != nil {
 				return err
 			}
 			switch {
 			case q.GetCancel():
 			case wait:
-				if r, err = s.awaitDrain(ctx, r); err != nil {
+				if r, err = inv.awaitDrain(ctx, r); err != nil {
 					return err
 				}
 			case !drained(r):
-				s.Err.Note("%s: see ashlar cluster status, or wait with --wait", drainText(r))
+				inv.Err.Note("%s: see ashlar cluster status, or wait with --wait", drainText(r))
 			}
 			o := newChunkserverOut(r)
-			return s.Print(o, o.table)
+			return inv.Print(o, o.table)
 		})
 	c.Long = c.Short + `.
 
@@ -372,7 +372,7 @@ func drainText(c *metav1.Chunkserver) string {
 }
 
 // awaitDrain waits for a drain to finish and prints its progress on stderr.
-func (s *session) awaitDrain(ctx context.Context, c *metav1.Chunkserver) (*metav1.Chunkserver, error) {
+func (inv *invocation) awaitDrain(ctx context.Context, c *metav1.Chunkserver) (*metav1.Chunkserver, error) {
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
 	still := 0
@@ -380,10 +380,10 @@ func (s *session) awaitDrain(ctx context.Context, c *metav1.Chunkserver) (*metav
 		if text := drainText(c); text != last {
 			last = text
 			still = 0
-			_, _ = fmt.Fprintln(s.Err, text)
+			_, _ = fmt.Fprintln(inv.Err, text)
 		}
 		if still == drainStallPolls && c.GetCopysets() > 0 {
-			s.Err.Note("no progress for %v: see ashlar cluster status for the reason", drainStallPolls*pollEvery)
+			inv.Err.Note("no progress for %v: see ashlar cluster status for the reason", drainStallPolls*pollEvery)
 		}
 		select {
 		case <-ctx.Done():
@@ -391,7 +391,7 @@ func (s *session) awaitDrain(ctx context.Context, c *metav1.Chunkserver) (*metav
 		case <-tick.C:
 		}
 		ask, cancel := context.WithTimeout(ctx, callTimeout)
-		r, err := s.Admin.ShowChunkserver(ask, &metav1.ShowChunkserverRequest{Id: c.GetId()})
+		r, err := inv.Admin.ShowChunkserver(ask, &metav1.ShowChunkserverRequest{Id: c.GetId()})
 		cancel()
 		if err != nil {
 			return nil, err
@@ -403,15 +403,15 @@ func (s *session) awaitDrain(ctx context.Context, c *metav1.Chunkserver) (*metav
 
 func chunkserverRemove() *cobra.Command {
 	c := newCommand("remove ID", "Remove a drained and stopped chunkserver from the cluster", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			id, err := parseID("chunkserver", args[0])
 			if err != nil {
 				return err
 			}
-			if _, err := s.Admin.RemoveChunkserver(ctx, &metav1.RemoveChunkserverRequest{Id: id}); err != nil {
+			if _, err := inv.Admin.RemoveChunkserver(ctx, &metav1.RemoveChunkserverRequest{Id: id}); err != nil {
 				return err
 			}
-			return s.printRemoved("chunkserver", args[0])
+			return inv.printRemoved("chunkserver", args[0])
 		})
 	c.Long = c.Short + `.
 

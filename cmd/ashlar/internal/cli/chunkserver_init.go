@@ -21,7 +21,7 @@ type initDirOut struct {
 func chunkserverInit() *cobra.Command {
 	var c *cobra.Command
 	c = newLocalCommand("init DIR", "Confirm that a data directory is new, although its former disk is not mounted", cobra.ExactArgs(1),
-		func(_ context.Context, s *session, args []string) error {
+		func(_ context.Context, inv *invocation, args []string) error {
 			identity := c.Flag("identity-dir").Value.String()
 			if identity == "" {
 				return errors.New("--identity-dir is empty: specify the identity-dir of the chunkserver's configuration")
@@ -30,7 +30,7 @@ func chunkserverInit() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("cannot confirm %s: %w. Run the command on the chunkserver's machine, as root or as the chunkserver's user", args[0], err)
 			}
-			return s.Print(initDirOut{Dir: args[0], Changed: changed}, func(w io.Writer) {
+			return inv.Print(initDirOut{Dir: args[0], Changed: changed}, func(w io.Writer) {
 				if changed {
 					fmt.Fprintf(w, "%s is confirmed. Start the chunkserver: it will store its data there.\n", args[0])
 					return

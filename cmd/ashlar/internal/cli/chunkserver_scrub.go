@@ -160,9 +160,9 @@ func (o *scrubOut) table(w io.Writer) {
 // scrubService returns a client for the scrub service of the chunkserver at address, and a function that releases it.
 // Callers with a certificate or token go through the metaserver. Others connect directly, which a cluster running the
 // first release requires.
-func (s *session) scrubService(address string) (chunkv1.ScrubClient, func(), error) {
-	if s.Identity != nil || s.Console {
-		return s.Client.Scrub(), func() {}, nil
+func (inv *invocation) scrubService(address string) (chunkv1.ScrubClient, func(), error) {
+	if inv.Identity != nil || inv.Console {
+		return inv.Client.Scrub(), func() {}, nil
 	}
 	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(network.Dialer(&net.Dialer{})), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(digestBytesMax)))
@@ -173,8 +173,8 @@ func (s *session) scrubService(address string) (chunkv1.ScrubClient, func(), err
 }
 
 // requestScrub fetches a chunkserver's scrub status. If start is set, it also starts a pass.
-func (s *session) requestScrub(ctx context.Context, id uint64, address string, start bool) (*scrubOut, error) {
-	service, end, err := s.scrubService(address)
+func (inv *invocation) requestScrub(ctx context.Context, id uint64, address string, start bool) (*scrubOut, error) {
+	service, end, err := inv.scrubService(address)
 	if err != nil {
 		return nil, err
 	}
@@ -207,7 +207,7 @@ func chunkserverError(id uint64, address, things string, err error) error {
 }
 
 // requestScrubs concurrently queries all chunkservers that are up, and returns their responses by ID.
-func (s *session) requestScrubs(ctx context.Context, all []*metav1.Chunkserver) map[uint64]*scrubOut {
+func (inv *invocation) requestScrubs(ctx context.Context, all []*metav1.Chunkserver) map[uint64]*scrubOut {
 	ctx, cancel := context.WithTimeout(ctx, scrubQuickTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -218,7 +218,7 @@ func (s *session) requestScrubs(ctx context.Context, all []*metav1.Chunkserver) 
 			continue
 		}
 		wg.Go(func() {
-			if o, err := s.requestScrub(ctx, c.GetId(), c.GetAddress(), false); err == nil {
+			if o, err := inv.requestScrub(ctx, c.GetId(), c.GetAddress(), false); err == nil {
 				mu.Lock()
 				out[c.GetId()] = o
 				mu.Unlock()
@@ -238,18 +238,18 @@ var (
 func chunkserverScrub() *cobra.Command {
 	var all, wait bool
 	c := newCommand("scrub ID|--all", "Verify a chunkserver's data and repair damaged blocks", cobra.MaximumNArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			if all == (len(args) == 1) {
 				return errors.New("specify either a chunkserver ID or --all")
 			}
-			targets, err := s.scrubTargets(ctx, args)
+			targets, err := inv.scrubTargets(ctx, args)
 			if err != nil {
 				return err
 			}
 			var errs []error
 			out := []*scrubOut{}
 			for _, t := range targets {
-				o, err := s.requestScrub(ctx, t.GetId(), t.GetAddress(), true)
+				o, err := inv.requestScrub(ctx, t.GetId(), t.GetAddress(), true)
 				if err != nil {
 					errs = append(errs, err)
 					continue
@@ -257,9 +257,9 @@ func chunkserverScrub() *cobra.Command {
 				out = append(out, o)
 			}
 			if wait {
-				errs = append(errs, s.awaitScrubs(ctx, targets, out))
+				errs = append(errs, inv.awaitScrubs(ctx, targets, out))
 			}
-			return errors.Join(append(errs, s.printScrubs(out, all))...)
+			return errors.Join(append(errs, inv.printScrubs(out, all))...)
 		})
 	c.Long = c.Short + `.
 
@@ -273,7 +273,7 @@ from other replicas. This command starts a scrub immediately.`
 }
 
 // scrubTargets returns the chunkserver in args, or all that are up.
-func (s *session) scrubTargets(ctx context.Context, args []string) ([]*metav1.Chunkserver, error) {
+func (inv *invocation) scrubTargets(ctx context.Context, args []string) ([]*metav1.Chunkserver, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if len(args) == 1 {
@@ -281,20 +281,20 @@ func (s *session) scrubTargets(ctx context.Context, args []string) ([]*metav1.Ch
 		if err != nil {
 			return nil, err
 		}
-		r, err := s.Admin.ShowChunkserver(ctx, &metav1.ShowChunkserverRequest{Id: id})
+		r, err := inv.Admin.ShowChunkserver(ctx, &metav1.ShowChunkserverRequest{Id: id})
 		if err != nil {
 			return nil, err
 		}
 		return []*metav1.Chunkserver{r.GetChunkserver()}, nil
 	}
-	r, err := s.Admin.ListChunkservers(ctx, &metav1.ListChunkserversRequest{})
+	r, err := inv.Admin.ListChunkservers(ctx, &metav1.ListChunkserversRequest{})
 	if err != nil {
 		return nil, err
 	}
 	var out []*metav1.Chunkserver
 	for _, c := range r.GetChunkservers() {
 		if c.GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN {
-			fmt.Fprintf(s.Err, "chunkserver %d is down, skipping it\n", c.GetId())
+			fmt.Fprintf(inv.Err, "chunkserver %d is down, skipping it\n", c.GetId())
 			continue
 		}
 		out = append(out, c)
@@ -304,14 +304,14 @@ func (s *session) scrubTargets(ctx context.Context, args []string) ([]*metav1.Ch
 
 // awaitScrubs waits for the passes to finish and prints their progress on stderr. It replaces the entries of out with
 // the final states.
-func (s *session) awaitScrubs(ctx context.Context, targets []*metav1.Chunkserver, out []*scrubOut) error {
+func (inv *invocation) awaitScrubs(ctx context.Context, targets []*metav1.Chunkserver, out []*scrubOut) error {
 	address := map[uint64]string{}
 	for _, t := range targets {
 		address[t.GetId()] = t.GetAddress()
 	}
 	var errs []error
 	for i, o := range out {
-		o, err := s.awaitScrub(ctx, o, address[o.Chunkserver])
+		o, err := inv.awaitScrub(ctx, o, address[o.Chunkserver])
 		out[i] = o
 		switch {
 		case err != nil:
@@ -329,7 +329,7 @@ func (s *session) awaitScrubs(ctx context.Context, targets []*metav1.Chunkserver
 
 // awaitScrub waits for one pass to finish. A chunkserver that restarts before the pass starts loses the request, so
 // awaitScrub sends it again.
-func (s *session) awaitScrub(ctx context.Context, o *scrubOut, address string) (*scrubOut, error) {
+func (inv *invocation) awaitScrub(ctx context.Context, o *scrubOut, address string) (*scrubOut, error) {
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
 	idle := 0
@@ -340,7 +340,7 @@ func (s *session) awaitScrub(ctx context.Context, o *scrubOut, address string) (
 		case <-tick.C:
 		}
 		again := idle > 1
-		now, err := s.requestScrub(ctx, o.Chunkserver, address, again)
+		now, err := inv.requestScrub(ctx, o.Chunkserver, address, again)
 		var text string
 		switch code := status.Code(err); {
 		case err == nil:
@@ -357,22 +357,22 @@ func (s *session) awaitScrub(ctx context.Context, o *scrubOut, address string) (
 		}
 		if text != last {
 			last = text
-			fmt.Fprintln(s.Err, text)
+			fmt.Fprintln(inv.Err, text)
 		}
 	}
 	return o, nil
 }
 
 // printScrubs prints the scrub statuses. If all is set, the JSON output is an array.
-func (s *session) printScrubs(out []*scrubOut, all bool) error {
-	if !all && s.JSON && len(out) == 0 {
+func (inv *invocation) printScrubs(out []*scrubOut, all bool) error {
+	if !all && inv.JSON && len(out) == 0 {
 		return nil // the caller's error explains why
 	}
 	var v any = out
 	if !all && len(out) == 1 {
 		v = out[0]
 	}
-	return s.Print(v, func(w io.Writer) {
+	return inv.Print(v, func(w io.Writer) {
 		for i, o := range out {
 			if i > 0 {
 				writeRow(w)

@@ -5,7 +5,7 @@
 // help, example and flags. The other files are shared:
 //
 //	execute.go   running a command line, and its exit status
-//	command.go   building a command, and the session in which it runs
+//	command.go   building a command, and its invocation
 //	connect.go   choosing the cluster and the credentials
 //	flags.go     parsing and validating flags and arguments
 //	token.go     reading and printing tokens

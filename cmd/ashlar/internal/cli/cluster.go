@@ -102,17 +102,17 @@ func clusterCommand() *cobra.Command {
 func clusterStatus() *cobra.Command {
 	var check bool
 	c := newCommand("status", "Show the health of the cluster", cobra.NoArgs,
-		func(ctx context.Context, s *session, _ []string) error {
-			r, err := s.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
+		func(ctx context.Context, inv *invocation, _ []string) error {
+			r, err := inv.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
 			if err != nil {
 				return err
 			}
 			o := newStatusOut(r)
-			o.addDamage(s.requestScrubs(ctx, r.GetChunkservers()))
+			o.addDamage(inv.requestScrubs(ctx, r.GetChunkservers()))
 			if check {
-				return o.printCheck(s)
+				return o.printCheck(inv)
 			}
-			return s.Print(o, func(w io.Writer) { o.table(w) })
+			return inv.Print(o, func(w io.Writer) { o.table(w) })
 		})
 	c.Long = c.Short + `.
 

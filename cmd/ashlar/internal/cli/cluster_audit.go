@@ -28,7 +28,7 @@ func clusterAudit() *cobra.Command {
 	q := &metav1.ListAuditRequest{}
 	since := ""
 	c := newCommand("audit", "Show the latest entries of the audit log, newest last", cobra.NoArgs,
-		func(ctx context.Context, s *session, _ []string) error {
+		func(ctx context.Context, inv *invocation, _ []string) error {
 			if since != "" {
 				d, err := parseDurationFlag("since", since)
 				if err != nil {
@@ -36,11 +36,11 @@ func clusterAudit() *cobra.Command {
 				}
 				q.SinceUnixMs = time.Now().Add(-d).UnixMilli()
 			}
-			out, err := readAudit(ctx, s, q)
+			out, err := readAudit(ctx, inv, q)
 			if err != nil {
 				return err
 			}
-			return s.Print(out, func(w io.Writer) {
+			return inv.Print(out, func(w io.Writer) {
 				writeRow(w, "NUMBER", "TIME", "CALLER", "FROM", "CALL", "REQUEST")
 				for _, e := range out {
 					writeRow(w, e.Number, utcTime(e.TimeUnixMs), e.Caller, e.Address, e.Call, e.Request)
@@ -55,10 +55,10 @@ func clusterAudit() *cobra.Command {
 }
 
 // readAudit reads entries page by page, and returns the oldest first.
-func readAudit(ctx context.Context, s *session, q *metav1.ListAuditRequest) ([]auditEntryOut, error) {
+func readAudit(ctx context.Context, inv *invocation, q *metav1.ListAuditRequest) ([]auditEntryOut, error) {
 	out := []auditEntryOut{}
 	for q.Limit = cmp.Or(q.GetLimit(), math.MaxUint32); q.GetLimit() > 0; {
-		r, err := s.Trust.ListAudit(ctx, q)
+		r, err := inv.Trust.ListAudit(ctx, q)
 		if err != nil {
 			return nil, err
 		}
@@ -72,7 +72,7 @@ func readAudit(ctx context.Context, s *session, q *metav1.ListAuditRequest) ([]a
 		}
 	}
 	if q.GetLimit() == 0 {
-		s.Err.Note("Showing the last %d entries. Use --limit 0 to list all.", len(out))
+		inv.Err.Note("Showing the last %d entries. Use --limit 0 to list all.", len(out))
 	}
 	slices.Reverse(out)
 	return out, nil

@@ -42,7 +42,9 @@ func newBackupOut(name string, bytes uint64, f *metav1.BackupFile) *backupOut {
 func clusterBackup() *cobra.Command {
 	force := false
 	c := newCommand("backup FILE", "Back up the cluster's metadata to a file", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error { return s.backup(ctx, args[0], force) })
+		func(ctx context.Context, inv *invocation, args []string) error {
+			return inv.backup(ctx, args[0], force)
+		})
 	c.Long = c.Short + `.
 
 The backup contains the metadata, such as volumes, targets and access lists. It
@@ -55,11 +57,11 @@ the backup is written to stdout.`
 }
 
 // backup writes a metadata backup to a file, or to stdout for "-".
-func (s *session) backup(ctx context.Context, name string, force bool) error {
+func (inv *invocation) backup(ctx context.Context, name string, force bool) error {
 	if name == "-" {
-		o, err := s.fetchBackup(ctx, name, s.Out)
+		o, err := inv.fetchBackup(ctx, name, inv.Out)
 		if err == nil {
-			s.Err.Note("backed up %d records of cluster %s", o.Records, o.ClusterID)
+			inv.Err.Note("backed up %d records of cluster %s", o.Records, o.ClusterID)
 		}
 		return err
 	}
@@ -68,23 +70,23 @@ func (s *session) backup(ctx context.Context, name string, force bool) error {
 	}
 	var o *backupOut
 	err := atomicfile.WriteFrom(name, 0o600, func(w io.Writer) (err error) {
-		o, err = s.fetchBackup(ctx, name, w)
+		o, err = inv.fetchBackup(ctx, name, w)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	s.Err.Note("Also back up the metaservers' seal-key-file, in a separate place: it is needed to decrypt the CHAP secrets.")
-	return s.Print(o, o.table)
+	inv.Err.Note("Also back up the metaservers' seal-key-file, in a separate place: it is needed to decrypt the CHAP secrets.")
+	return inv.Print(o, o.table)
 }
 
 // fetchBackup writes a backup to w.
-func (s *session) fetchBackup(ctx context.Context, name string, w io.Writer) (*backupOut, error) {
+func (inv *invocation) fetchBackup(ctx context.Context, name string, w io.Writer) (*backupOut, error) {
 	// Make a unary call first: unlike a stream, it finds the active metaserver.
-	if _, err := s.Admin.ListGateways(ctx, &metav1.ListGatewaysRequest{}); err != nil {
+	if _, err := inv.Admin.ListGateways(ctx, &metav1.ListGatewaysRequest{}); err != nil {
 		return nil, err
 	}
-	stream, err := s.Admin.Backup(ctx, &metav1.BackupRequest{})
+	stream, err := inv.Admin.Backup(ctx, &metav1.BackupRequest{})
 	if err != nil {
 		return nil, err
 	}
@@ -106,7 +108,7 @@ func (s *session) fetchBackup(ctx context.Context, name string, w io.Writer) (*b
 		bytes += uint64(len(m.GetData()))
 		if time.Since(reported) > progressEvery {
 			reported = time.Now()
-			fmt.Fprintf(s.Err, "%s so far\n", format.Size(bytes))
+			fmt.Fprintf(inv.Err, "%s so far\n", format.Size(bytes))
 		}
 	}
 }

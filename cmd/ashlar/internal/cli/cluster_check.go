@@ -141,7 +141,7 @@ func (o *statusOut) addDamage(scrubs map[uint64]*scrubOut) {
 }
 
 // printCheck prints the status for a monitoring system: a summary in the first line, then the problems.
-func (o *statusOut) printCheck(s *session) error {
+func (o *statusOut) printCheck(inv *invocation) error {
 	word := "OK"
 	exit := 0
 	switch {
@@ -166,7 +166,7 @@ func (o *statusOut) printCheck(s *session) error {
 	case summary == "":
 		summary = fmt.Sprintf("problems: %d", len(o.Problems))
 	}
-	err := s.Print(o, func(w io.Writer) {
+	err := inv.Print(o, func(w io.Writer) {
 		for _, line := range append([]string{word + ": " + summary}, o.causes()...) {
 			writeRow(w, line)
 		}

@@ -108,11 +108,11 @@ func (o *statusOut) writeDaemons(w io.Writer) {
 
 func clusterRemoveMetaserver() *cobra.Command {
 	c := newCommand("remove-metaserver METASERVER", "Remove a metaserver that is permanently down from the status", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
-			if _, err := s.Admin.RemoveMetaserver(ctx, &metav1.RemoveMetaserverRequest{Name: args[0]}); err != nil {
+		func(ctx context.Context, inv *invocation, args []string) error {
+			if _, err := inv.Admin.RemoveMetaserver(ctx, &metav1.RemoveMetaserverRequest{Name: args[0]}); err != nil {
 				return err
 			}
-			return s.printRemoved("metaserver", args[0])
+			return inv.printRemoved("metaserver", args[0])
 		})
 	c.Long = c.Short + `.
 

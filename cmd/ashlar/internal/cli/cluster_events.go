@@ -44,7 +44,7 @@ func clusterEvents() *cobra.Command {
 	q := &metav1.ListEventsRequest{}
 	var since, kinds string
 	var follow bool
-	c := newCommand("events", "Show the history of the cluster, newest last", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	c := newCommand("events", "Show the history of the cluster, newest last", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
 		q.Kinds = splitList(kinds)
 		if since != "" {
 			d, err := parseDurationFlag("since", since)
@@ -53,17 +53,17 @@ func clusterEvents() *cobra.Command {
 			}
 			q.SinceUnixMs = time.Now().Add(-d).UnixMilli()
 		}
-		page, err := readEvents(ctx, s, q)
+		page, err := readEvents(ctx, inv, q)
 		if err != nil {
 			return err
 		}
 		if follow {
-			return followEvents(ctx, s, q, page)
+			return followEvents(ctx, inv, q, page)
 		}
 		if page.next != 0 {
-			s.Err.Note("Showing the last %d events. Use --before %d for the previous ones, or --limit 0 for all.", len(page.events), page.next)
+			inv.Err.Note("Showing the last %d events. Use --before %d for the previous ones, or --limit 0 for all.", len(page.events), page.next)
 		}
-		return s.Print(page.events, func(w io.Writer) {
+		return inv.Print(page.events, func(w io.Writer) {
 			writeRow(w, "TIME", "SEVERITY", "KIND", "MACHINE", "EVENT")
 			for _, e := range page.events {
 				writeRow(w, utcTime(e.TimeUnixMs), e.Severity, e.Kind, cmp.Or(e.Machine, "-"), e.Text)
@@ -100,12 +100,12 @@ type eventPage struct {
 }
 
 // readEvents returns the newest events that match. A limit of 0 means all.
-func readEvents(ctx context.Context, s *session, filter *metav1.ListEventsRequest) (eventPage, error) {
+func readEvents(ctx context.Context, inv *invocation, filter *metav1.ListEventsRequest) (eventPage, error) {
 	q := proto.CloneOf(filter)
 	out := eventPage{events: []eventOut{}}
 	for q.Limit = cmp.Or(q.GetLimit(), math.MaxUint32); q.GetLimit() > 0; {
-		call, cancel := context.WithTimeout(ctx, s.Timeout)
-		r, err := s.Admin.ListEvents(call, q)
+		call, cancel := context.WithTimeout(ctx, inv.Timeout)
+		r, err := inv.Admin.ListEvents(call, q)
 		cancel()
 		if err != nil {
 			return out, err
@@ -129,12 +129,12 @@ func readEvents(ctx context.Context, s *session, filter *metav1.ListEventsReques
 }
 
 // followEvents prints page and all later events, until ctx is done. It waits for a metaserver for any length of time.
-func followEvents(ctx context.Context, s *session, q *metav1.ListEventsRequest, page eventPage) error {
-	s.Err.Stop()
+func followEvents(ctx context.Context, inv *invocation, q *metav1.ListEventsRequest, page eventPage) error {
+	inv.Err.Stop()
 	q.Limit = 0
 	for waiting := false; ; {
 		for _, e := range page.events {
-			if err := printEventLine(s, e); err != nil {
+			if err := printEventLine(inv, e); err != nil {
 				return err
 			}
 		}
@@ -145,14 +145,14 @@ func followEvents(ctx context.Context, s *session, q *metav1.ListEventsRequest, 
 		case <-time.After(followEvery):
 		}
 		var err error
-		page, err = readEvents(ctx, s, q)
+		page, err = readEvents(ctx, inv, q)
 		switch code := status.Code(err); {
 		case ctx.Err() != nil:
 			return nil //nolint:nilerr // Ctrl-C is how --follow ends
 		case code == codes.DeadlineExceeded || code == codes.Unavailable || code == codes.FailedPrecondition:
 			page = (eventPage{})
 			if !waiting {
-				s.Err.Note("Waiting for a metaserver: %s", status.Convert(err).Message())
+				inv.Err.Note("Waiting for a metaserver: %s", status.Convert(err).Message())
 			}
 		case err != nil:
 			return err
@@ -162,15 +162,15 @@ func followEvents(ctx context.Context, s *session, q *metav1.ListEventsRequest, 
 }
 
 // printEventLine prints an event without knowing the widths of later ones.
-func printEventLine(s *session, e eventOut) error {
+func printEventLine(inv *invocation, e eventOut) error {
 	line := format.Escape(fmt.Sprintf("%s  %-8s  %-11s  %-8s  %s", utcTime(e.TimeUnixMs), e.Severity, e.Kind, cmp.Or(e.Machine, "-"), e.Text))
-	if s.JSON {
+	if inv.JSON {
 		text, err := json.Marshal(e)
 		if err != nil {
 			return err
 		}
 		line = format.EscapeJSON(string(text))
 	}
-	_, err := fmt.Fprintln(s.Out, line)
+	_, err := fmt.Fprintln(inv.Out, line)
 	return err
 }

@@ -46,7 +46,7 @@ func clusterInit() *cobra.Command {
 	var config, keyFile string
 	var mixed bool
 	c = newLocalCommand("init", "Create the cluster's certificate authority and this machine's certificate", cobra.NoArgs,
-		func(ctx context.Context, s *session, _ []string) error {
+		func(ctx context.Context, inv *invocation, _ []string) error {
 			addresses, given := metaAddresses(c)
 			j.Dir = c.Flag("identity-dir").Value.String()
 			if config != "" {
@@ -60,7 +60,7 @@ func clusterInit() *cobra.Command {
 					addresses = []string{m.Listen}
 				}
 			}
-			return j.initCommand(ctx, s, addresses, keyFile, mixed)
+			return j.initCommand(ctx, inv, addresses, keyFile, mixed)
 		})
 	c.Long = c.Short + `.
 
@@ -78,23 +78,23 @@ callers without either, and I/O continues.`
 	return c
 }
 
-func (j *Joiner) initCommand(ctx context.Context, s *session, addresses []string, keyFile string, mixed bool) error {
+func (j *Joiner) initCommand(ctx context.Context, inv *invocation, addresses []string, keyFile string, mixed bool) error {
 	if _, err := os.Stat(trust.SealKeyFile(j.Dir)); err != nil && keyFile == "" {
 		return errors.New("this command authenticates with the seal key: specify --config with a metaserver configuration that sets seal-key-file, " +
 			"or --seal-key-file. To create a key, run \"(umask 077; openssl rand -hex 32 > FILE)\" and copy it to all metaservers")
 	}
 	if err := trust.CheckSealKeyMode(keyFile); err != nil {
-		s.Err.Note("Warning: %v", err)
+		inv.Err.Note("Warning: %v", err)
 	}
-	if err := s.Connect(addresses, nil); err != nil {
+	if err := inv.Connect(addresses, nil); err != nil {
 		return err
 	}
-	reply, err := j.Init(ctx, s.Trust, cmp.Or(keyFile, trust.SealKeyFile(j.Dir)), mixed)
+	reply, err := j.Init(ctx, inv.Trust, cmp.Or(keyFile, trust.SealKeyFile(j.Dir)), mixed)
 	if err != nil {
 		return err
 	}
 	id, err := trust.Open(j.Dir, trust.Metaserver, nil)
-	if err = cmp.Or(err, s.Connect(addresses, id)); err != nil {
+	if err = cmp.Or(err, inv.Connect(addresses, id)); err != nil {
 		return err
 	}
 	next := "For each other machine, run ashlar machine token here and ashlar machine join there."
@@ -103,8 +103,8 @@ func (j *Joiner) initCommand(ctx context.Context, s *session, addresses []string
 	}
 	ctx, cancel := context.WithTimeout(ctx, confirmMax)
 	defer cancel()
-	if _, err := s.Trust.ListUsers(ctx, &metav1.ListUsersRequest{}); err != nil { // this call requires TLS
+	if _, err := inv.Trust.ListUsers(ctx, &metav1.ListUsersRequest{}); err != nil { // this call requires TLS
 		next = "The active metaserver (the first one above) has no certificate yet: run this command again on its machine, with its --config."
 	}
-	return j.print(s, reply, next)
+	return j.print(inv, reply, next)
 }

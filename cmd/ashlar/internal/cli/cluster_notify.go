@@ -54,8 +54,8 @@ func clusterNotify() *cobra.Command {
 
 func notifyList() *cobra.Command {
 	c := newCommand("list", "List the notification channels, with their last delivery and last error", cobra.NoArgs,
-		func(ctx context.Context, s *session, _ []string) error {
-			r, err := s.Admin.ListChannels(ctx, &metav1.ListChannelsRequest{})
+		func(ctx context.Context, inv *invocation, _ []string) error {
+			r, err := inv.Admin.ListChannels(ctx, &metav1.ListChannelsRequest{})
 			if err != nil {
 				return err
 			}
@@ -63,7 +63,7 @@ func notifyList() *cobra.Command {
 			for _, c := range r.GetChannels() {
 				out = append(out, newChannelOut(c))
 			}
-			return s.Print(out, func(w io.Writer) {
+			return inv.Print(out, func(w io.Writer) {
 				writeRow(w, "NAME", "DESTINATION", "SENDS", "STATE", "QUEUED", "LAST DELIVERY", "LAST ERROR")
 				for _, c := range out {
 					state, failure := "ok", "-"
@@ -85,11 +85,11 @@ func notifyList() *cobra.Command {
 
 func notifyRemove() *cobra.Command {
 	c := newCommand("remove CHANNEL", "Remove a notification channel, with the messages that wait for it", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
-			if _, err := s.Admin.RemoveChannel(ctx, &metav1.RemoveChannelRequest{Name: args[0]}); err != nil {
+		func(ctx context.Context, inv *invocation, args []string) error {
+			if _, err := inv.Admin.RemoveChannel(ctx, &metav1.RemoveChannelRequest{Name: args[0]}); err != nil {
 				return err
 			}
-			return printRemovedName(s, "Channel", args[0])
+			return printRemovedName(inv, "Channel", args[0])
 		})
 	c.Example = "  ashlar cluster notify remove ops"
 	return c
@@ -104,9 +104,9 @@ type channelTestOut struct {
 
 func notifyTest() *cobra.Command {
 	c := newCommand("test [CHANNEL]", "Send a test message to one channel, or to all", cobra.MaximumNArgs(1),
-		func(ctx context.Context, s *session, names []string) (err error) {
+		func(ctx context.Context, inv *invocation, names []string) (err error) {
 			if len(names) == 0 {
-				if names, err = channelNames(ctx, completionClient{AdminClient: s.Admin}, nil); err != nil {
+				if names, err = channelNames(ctx, completionClient{AdminClient: inv.Admin}, nil); err != nil {
 					return err
 				}
 			}
@@ -118,7 +118,7 @@ func notifyTest() *cobra.Command {
 			for i, name := range names {
 				wg.Go(func() {
 					var r *metav1.TestChannelReply
-					r, errs[i] = s.Admin.TestChannel(ctx, &metav1.TestChannelRequest{Name: name})
+					r, errs[i] = inv.Admin.TestChannel(ctx, &metav1.TestChannelRequest{Name: name})
 					out[i] = channelTestOut{name, r.GetError() == "", r.GetError()}
 				})
 			}
@@ -126,7 +126,7 @@ func notifyTest() *cobra.Command {
 			if cmp.Or(errs...) != nil {
 				return cmp.Or(errs...)
 			}
-			return printChannelTests(s, out)
+			return printChannelTests(inv, out)
 		})
 	c.Long = c.Short + `.
 
@@ -136,14 +136,14 @@ The exit status is 1 if a message was not delivered.`
 	return c
 }
 
-func printChannelTests(s *session, out []channelTestOut) error {
+func printChannelTests(inv *invocation, out []channelTestOut) error {
 	var failed []string
 	for _, t := range out {
 		if !t.Delivered {
 			failed = append(failed, t.Name)
 		}
 	}
-	err := s.Print(out, func(w io.Writer) {
+	err := inv.Print(out, func(w io.Writer) {
 		for _, t := range out {
 			writeRow(w, t.Name+":", cmp.Or(t.Error, "delivered"))
 		}

@@ -40,7 +40,7 @@ func notifyAdd() *cobra.Command {
 	o := &channelFlags{}
 	var c *cobra.Command
 	c = newCommand("add [CHANNEL]", "Add a webhook or email address that is notified when an alarm starts and ends", cobra.MaximumNArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			if err := o.check(c); err != nil {
 				return err
 			}
@@ -48,12 +48,12 @@ func notifyAdd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			r, err := s.Admin.AddChannel(ctx, q)
+			r, err := inv.Admin.AddChannel(ctx, q)
 			if err != nil {
 				return err
 			}
 			out := newChannelOut(r)
-			return s.Print(out, func(w io.Writer) {
+			return inv.Print(out, func(w io.Writer) {
 				writeRow(w, fmt.Sprintf("Channel %s sends %s to %s.", out.Name, out.sends(), out.Destination))
 				writeRow(w, "Check it with: ashlar cluster notify test "+out.Name)
 			})

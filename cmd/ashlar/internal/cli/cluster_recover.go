@@ -94,7 +94,7 @@ func clusterRecover() *cobra.Command {
 	q := &metav1.RecoverClusterRequest{}
 	apply := false
 	wait := false
-	c := newCommand("recover", "Recreate a lost cluster from its backups", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	c := newCommand("recover", "Recreate a lost cluster from its backups", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
 		switch {
 		case wait && !apply:
 			return errors.New("--wait requires --apply")
@@ -102,7 +102,7 @@ func clusterRecover() *cobra.Command {
 			return errors.New("--deleted and --pool concern restored volumes, so they cannot be combined with --no-restore")
 		}
 		q.DryRun = !apply
-		return s.recoverCluster(ctx, q, wait)
+		return inv.recoverCluster(ctx, q, wait)
 	})
 	c.Long = c.Short + recoverHelp
 	c.Example = `  ashlar cluster recover
@@ -120,44 +120,44 @@ func clusterRecover() *cobra.Command {
 	return c
 }
 
-func (s *session) recoverCluster(ctx context.Context, q *metav1.RecoverClusterRequest, wait bool) error {
-	r, err := callWithTimeout(ctx, s, s.Admin.RecoverCluster, q)
+func (inv *invocation) recoverCluster(ctx context.Context, q *metav1.RecoverClusterRequest, wait bool) error {
+	r, err := callWithTimeout(ctx, inv, inv.Admin.RecoverCluster, q)
 	if err != nil {
 		if !q.GetDryRun() && adminapi.OutcomeUnknown(err) {
-			s.Err.Note("The recovery may have started. To continue it, run the same command again.")
+			inv.Err.Note("The recovery may have started. To continue it, run the same command again.")
 		}
 		return err
 	}
 	o := newRecoveryOut(r, !q.GetDryRun())
 	if o.DescribedUnixMs != 0 {
-		s.Err.Note("Cluster %s in repository %s, as of %s.", o.ClusterID, o.Repository, localMinute(o.DescribedUnixMs))
+		inv.Err.Note("Cluster %s in repository %s, as of %s.", o.ClusterID, o.Repository, localMinute(o.DescribedUnixMs))
 	}
 	for _, text := range o.Notes {
-		s.Err.Note("%s", text)
+		inv.Err.Note("%s", text)
 	}
 	if wait {
-		if o.Errors, err = s.awaitRecovery(ctx, o.Jobs); err != nil {
+		if o.Errors, err = inv.awaitRecovery(ctx, o.Jobs); err != nil {
 			return err
 		}
 	}
-	if err := s.Print(o, o.table); err != nil {
+	if err := inv.Print(o, o.table); err != nil {
 		return err
 	}
-	return s.concludeRecovery(o, wait)
+	return inv.concludeRecovery(o, wait)
 }
 
 // concludeRecovery says what is left to do. It returns an error if a part of an applied plan has failed.
-func (s *session) concludeRecovery(o *recoveryOut, waited bool) error {
+func (inv *invocation) concludeRecovery(o *recoveryOut, waited bool) error {
 	failed := o.count("fail") + len(o.Errors)
 	switch {
 	case o.Applied && len(o.Jobs) > 0 && !waited:
-		s.Err.Note("Each volume is mapped when its restore is complete. To follow the restores, add --wait or run ashlar backup jobs.")
+		inv.Err.Note("Each volume is mapped when its restore is complete. To follow the restores, add --wait or run ashlar backup jobs.")
 	case o.count("create")+failed+len(o.Jobs) == 0:
-		s.Err.Note("There is nothing left to recover.")
+		inv.Err.Note("There is nothing left to recover.")
 	case !o.Applied:
-		s.Err.Note("This is only the plan. Make sure that the lost cluster stays off, and add --apply to carry it out.")
+		inv.Err.Note("This is only the plan. Make sure that the lost cluster stays off, and add --apply to carry it out.")
 	case failed == 0:
-		s.Err.Note("Point the hosts at the new gateways (ashlar gateway list).")
+		inv.Err.Note("Point the hosts at the new gateways (ashlar gateway list).")
 	}
 	if o.Applied && failed > 0 {
 		return errors.New("the recovery is incomplete: fix what has failed, and run the same command again")
@@ -166,41 +166,41 @@ func (s *session) concludeRecovery(o *recoveryOut, waited bool) error {
 }
 
 // awaitRecovery waits for the restores, and for the LUNs and schedules that follow them. It returns what has failed.
-func (s *session) awaitRecovery(ctx context.Context, jobs []uint64) (failures []string, err error) {
+func (inv *invocation) awaitRecovery(ctx context.Context, jobs []uint64) (failures []string, err error) {
 	failures = []string{}
 	for i, id := range jobs {
-		j, err := callWithTimeout(ctx, s, s.Admin.ShowJob, &metav1.ShowJobRequest{Id: id})
+		j, err := callWithTimeout(ctx, inv, inv.Admin.ShowJob, &metav1.ShowJobRequest{Id: id})
 		if status.Code(err) == codes.NotFound { // it ended long ago, while the command waited for others
 			continue
 		}
 		if err != nil {
 			return nil, err
 		}
-		s.Err.Note("Job %d (%d of %d): %s", id, i+1, len(jobs), jobTitle(j))
-		if j, err = s.pollJob(ctx, j); err != nil {
+		inv.Err.Note("Job %d (%d of %d): %s", id, i+1, len(jobs), jobTitle(j))
+		if j, err = inv.pollJob(ctx, j); err != nil {
 			return nil, err
 		}
 		if failure := jobFailure(j); failure != nil {
-			s.Err.Note("%v", failure)
+			inv.Err.Note("%v", failure)
 			failures = append(failures, failure.Error())
 		}
 	}
 	poll := time.NewTicker(jobPoll)
 	defer poll.Stop()
 	for reported := time.Now(); ; {
-		r, err := callWithTimeout(ctx, s, s.Admin.RecoverCluster, &metav1.RecoverClusterRequest{ProgressOnly: true})
+		r, err := callWithTimeout(ctx, inv, inv.Admin.RecoverCluster, &metav1.RecoverClusterRequest{ProgressOnly: true})
 		if err != nil {
 			return nil, err
 		}
 		if r.GetPending() == 0 {
 			for _, text := range r.GetErrors() {
-				s.Err.Note("%s", text)
+				inv.Err.Note("%s", text)
 			}
 			return append(failures, r.GetErrors()...), nil
 		}
 		if time.Since(reported) > progressEvery {
 			reported = time.Now()
-			s.Err.Note("Waiting for the LUNs and schedules: %d left.", r.GetPending())
+			inv.Err.Note("Waiting for the LUNs and schedules: %d left.", r.GetPending())
 		}
 		select {
 		case <-ctx.Done():

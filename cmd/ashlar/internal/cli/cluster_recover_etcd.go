@@ -31,8 +31,8 @@ func clusterRecoverEtcd() *cobra.Command {
 	var file string
 	var empty, yes bool
 	c = newLocalCommand("recover-etcd", "Continue with this machine's etcd member after the quorum is permanently lost", cobra.NoArgs,
-		func(ctx context.Context, s *session, _ []string) error {
-			return s.recoverEtcd(ctx, c.InOrStdin(), file, empty, yes)
+		func(ctx context.Context, inv *invocation, _ []string) error {
+			return inv.recoverEtcd(ctx, c.InOrStdin(), file, empty, yes)
 		})
 	c.Long = c.Short + `.
 
@@ -69,13 +69,13 @@ func localEtcd(file string) (name, dir string, err error) {
 	return cfg.Name, etcd.Dir, err
 }
 
-func (s *session) recoverEtcd(ctx context.Context, in io.Reader, file string, empty, yes bool) error {
+func (inv *invocation) recoverEtcd(ctx context.Context, in io.Reader, file string, empty, yes bool) error {
 	name, dir, err := localEtcd(file)
 	if err != nil {
 		return err
 	}
 	send := func(apply bool) (*metav1.EtcdState, error) {
-		ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+		ctx, cancel := context.WithTimeout(ctx, inv.Timeout)
 		defer cancel()
 		return etcdmember.Recover(ctx, dir, &metav1.EtcdRecovery{Apply: apply, Empty: empty})
 	}
@@ -84,27 +84,27 @@ func (s *session) recoverEtcd(ctx context.Context, in io.Reader, file string, em
 		return err
 	}
 	others := slices.DeleteFunc(before.GetMembers(), func(m *metav1.EtcdPeer) bool { return m.GetName() == before.GetSelf().GetName() })
-	_, _ = io.WriteString(s.Err, recoveryRisk(name, others, empty))
+	_, _ = io.WriteString(inv.Err, recoveryRisk(name, others, empty))
 	f, ok := in.(*os.File)
 	if !yes {
 		if _, terminal := terminalSize(f); !ok || !terminal {
 			return errors.New("nothing was changed: to accept this risk, add --yes")
 		}
-		if err := s.confirmByTyping(ctx, f, name); err != nil {
+		if err := inv.confirmByTyping(ctx, f, name); err != nil {
 			return err
 		}
 	}
 	if _, err := send(true); err != nil {
 		return err
 	}
-	if err := awaitEtcdLeader(ctx, dir, s.Timeout); err != nil {
+	if err := awaitEtcdLeader(ctx, dir, inv.Timeout); err != nil {
 		return err
 	}
 	out := recoverEtcdOut{Machine: name, Empty: empty, Dropped: []string{}}
 	for _, m := range others {
 		out.Dropped = append(out.Dropped, m.GetMachine())
 	}
-	return s.Print(out, out.table)
+	return inv.Print(out, out.table)
 }
 
 // recoveryRisk says what a recovery does, and what it can lose.

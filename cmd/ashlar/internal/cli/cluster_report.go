@@ -34,8 +34,8 @@ func (o *reportOut) table(w io.Writer) {
 func clusterReport() *cobra.Command {
 	force := false
 	c := newCommand("report [FILE]", "Collect status, configurations, logs and profiles in one archive", cobra.MaximumNArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
-			return s.saveReport(ctx, append(args, report.FileName(time.Now()))[0], force)
+		func(ctx context.Context, inv *invocation, args []string) error {
+			return inv.saveReport(ctx, append(args, report.FileName(time.Now()))[0], force)
 		})
 	c.Long = c.Short + `.
 
@@ -58,18 +58,18 @@ to stdout.`
 }
 
 // saveReport writes a report to a file, or to stdout for "-".
-func (s *session) saveReport(ctx context.Context, name string, force bool) error {
-	o := report.Options{Admin: s.Admin, Trust: s.Trust, Progress: func(p report.Progress) { s.Err.Note("collected %s (%d of %d)", p.Step, p.Done, p.Total) }}
+func (inv *invocation) saveReport(ctx context.Context, name string, force bool) error {
+	o := report.Options{Admin: inv.Admin, Trust: inv.Trust, Progress: func(p report.Progress) { inv.Err.Note("collected %s (%d of %d)", p.Step, p.Done, p.Total) }}
 	if cfg, err := machine.LoadInUse(machine.DefaultFile); err == nil {
 		o.LocalName = cfg.Name
 		o.Local = func(daemon string) (*metav1.DaemonFiles, error) { return machine.Files(cfg, daemon) }
 	}
-	o.NoCredentials = s.NoCredentials
+	o.NoCredentials = inv.NoCredentials
 	if o.NoCredentials != nil && os.Geteuid() != 0 {
 		return o.NoCredentials
 	}
 	if name == "-" {
-		_, err := report.Write(ctx, s.Out, o)
+		_, err := report.Write(ctx, inv.Out, o)
 		return err
 	}
 	if info, err := os.Stat(name); err == nil && (!force || !info.Mode().IsRegular()) {
@@ -85,5 +85,5 @@ func (s *session) saveReport(ctx context.Context, name string, force bool) error
 	}
 	summary.Missing = orEmpty(summary.Missing)
 	out := &reportOut{name, summary}
-	return s.Print(out, out.table)
+	return inv.Print(out, out.table)
 }

@@ -33,7 +33,9 @@ const (
 func clusterRestore() *cobra.Command {
 	older := false
 	c := newCommand("restore FILE", "Restore the cluster's metadata from a backup", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error { return s.restore(ctx, args[0], older) })
+		func(ctx context.Context, inv *invocation, args []string) error {
+			return inv.restore(ctx, args[0], older)
+		})
 	c.Long = c.Short + `.
 
 Use this command for disaster recovery, after etcd has lost the metadata. FILE
@@ -65,7 +67,7 @@ func (o *restoreOut) table(w io.Writer) {
 }
 
 // restore sends the backup to a metaserver that has stepped down, and waits for the cluster to recover.
-func (s *session) restore(ctx context.Context, name string, older bool) error {
+func (inv *invocation) restore(ctx context.Context, name string, older bool) error {
 	f, err := os.Open(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return &callError{Text: name + " does not exist: specify a file written by ashlar cluster backup, or a copy in DIR/records of a chunkserver", Cause: err}
@@ -78,29 +80,29 @@ func (s *session) restore(ctx context.Context, name string, older bool) error {
 	if err != nil {
 		return err
 	}
-	last, err := s.offerBackup(ctx, f, older)
+	last, err := inv.offerBackup(ctx, f, older)
 	if err != nil {
 		return err
 	}
 	o := &restoreOut{backupOut: newBackupOut(name, uint64(info.Size()), last.GetFile())}
-	if s.awaitActive(ctx) {
-		o.Users, o.Todo = s.restoredUsers(ctx), s.awaitReconciled(ctx)
+	if inv.awaitActive(ctx) {
+		o.Users, o.Todo = inv.restoredUsers(ctx), inv.awaitReconciled(ctx)
 	}
-	return s.Print(o, o.table)
+	return inv.Print(o, o.table)
 }
 
 // offerBackup tries the metaservers in turn until one accepts the file. It returns a refusal by the active metaserver
 // immediately, because that best explains why there is nothing to restore.
-func (s *session) offerBackup(ctx context.Context, f *os.File, older bool) (*metav1.RestoreReply, error) {
-	if s.Console {
+func (inv *invocation) offerBackup(ctx context.Context, f *os.File, older bool) (*metav1.RestoreReply, error) {
+	if inv.Console {
 		return nil, adminapi.ErrStream
 	}
-	addr := s.Meta[0]
-	stored := s.Stored
+	addr := inv.Meta[0]
+	stored := inv.Stored
 	begun := time.Now()
 	var refusal *callError // the last one before the timeout
 	for i := 1; ; i++ {
-		last, err := s.restoreAt(ctx, addr, stored, f, older)
+		last, err := inv.restoreAt(ctx, addr, stored, f, older)
 		if err == nil {
 			return last, nil
 		}
@@ -116,8 +118,8 @@ func (s *session) offerBackup(ctx context.Context, f *os.File, older bool) (*met
 		}
 		stored = false
 		if active == "" || active == addr {
-			active = s.Meta[i%len(s.Meta)]
-			stored = s.Stored
+			active = inv.Meta[i%len(inv.Meta)]
+			stored = inv.Stored
 		}
 		addr = active
 		select {
@@ -139,11 +141,11 @@ func standbyOf(err error) (active string, standby bool) {
 
 // restoreAt sends the file to one metaserver and prints the progress of the restore. An address that was stored in the
 // identity directory may belong to another cluster by now.
-func (s *session) restoreAt(ctx context.Context, addr string, stored bool, f *os.File, older bool) (last *metav1.RestoreReply, err error) {
+func (inv *invocation) restoreAt(ctx context.Context, addr string, stored bool, f *os.File, older bool) (last *metav1.RestoreReply, err error) {
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return nil, err
 	}
-	client, err := metaclient.Dial([]string{addr}, metaclient.Options{Identity: s.Identity, TLSOnly: stored})
+	client, err := metaclient.Dial([]string{addr}, metaclient.Options{Identity: inv.Identity, TLSOnly: stored})
 	if err != nil {
 		return nil, err
 	}
@@ -169,7 +171,7 @@ func (s *session) restoreAt(ctx context.Context, addr string, stored bool, f *os
 		last = r
 		if time.Since(reported) > progressEvery {
 			reported = time.Now()
-			fmt.Fprintf(s.Err, "%d of %d records restored\n", r.GetDone(), r.GetFile().GetRecords())
+			fmt.Fprintf(inv.Err, "%d of %d records restored\n", r.GetDone(), r.GetFile().GetRecords())
 		}
 	}
 }
@@ -195,11 +197,11 @@ func sendBackup(f func(*metav1.RestoreRequest) error, file io.Reader, older bool
 }
 
 // awaitActive waits for a metaserver to serve the restored metadata, and reports whether one does.
-func (s *session) awaitActive(ctx context.Context) bool {
+func (inv *invocation) awaitActive(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, activeMax)
 	defer cancel()
-	if _, err := s.Admin.ListGateways(ctx, &metav1.ListGatewaysRequest{}); err != nil {
-		s.Err.Note("The metadata is restored, but no metaserver is active yet: see ashlar cluster status for the reason.")
+	if _, err := inv.Admin.ListGateways(ctx, &metav1.ListGatewaysRequest{}); err != nil {
+		inv.Err.Note("The metadata is restored, but no metaserver is active yet: see ashlar cluster status for the reason.")
 		return false
 	}
 	return true
@@ -224,10 +226,10 @@ func (o *restoredUsersOut) table(w io.Writer) {
 }
 
 // restoredUsers returns the effect of the restore on the users.
-func (s *session) restoredUsers(ctx context.Context) *restoredUsersOut {
-	reply, err := s.Trust.ListUsers(ctx, &metav1.ListUsersRequest{})
+func (inv *invocation) restoredUsers(ctx context.Context) *restoredUsersOut {
+	reply, err := inv.Trust.ListUsers(ctx, &metav1.ListUsersRequest{})
 	if err != nil {
-		s.Err.Note("Cannot list the restored users (%s). Check them with ashlar user list.", status.Convert(err).Message())
+		inv.Err.Note("Cannot list the restored users (%s). Check them with ashlar user list.", status.Convert(err).Message())
 	}
 	r := reply.GetRestored()
 	if r == nil {
@@ -249,12 +251,12 @@ var restoreAlarms = []string{alarm.VolumeUnreconciled.ID, alarm.VolumeTruncated.
 
 // awaitReconciled waits until the restored volumes have been compared with their copysets, or the comparison is stuck.
 // It returns what is left for the administrator to do.
-func (s *session) awaitReconciled(ctx context.Context) (todo []string) {
+func (inv *invocation) awaitReconciled(ctx context.Context) (todo []string) {
 	ctx, cancel := context.WithTimeout(ctx, reconcileMax)
 	defer cancel()
 	for reported := time.Now(); ; {
-		volumes, listErr := s.Admin.ListVolumes(ctx, &metav1.ListVolumesRequest{})
-		status, statusErr := s.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
+		volumes, listErr := inv.Admin.ListVolumes(ctx, &metav1.ListVolumesRequest{})
+		status, statusErr := inv.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
 		if listErr != nil || statusErr != nil {
 			return []string{"The volumes are still being compared with their copysets: see ashlar cluster status."}
 		}
@@ -273,7 +275,7 @@ func (s *session) awaitReconciled(ctx context.Context) (todo []string) {
 		}
 		if time.Since(reported) > progressEvery {
 			reported = time.Now()
-			fmt.Fprintf(s.Err, "%d of %d volumes compared with their copysets\n", total-left, total)
+			fmt.Fprintf(inv.Err, "%d of %d volumes compared with their copysets\n", total-left, total)
 		}
 		select {
 		case <-ctx.Done():

@@ -136,31 +136,31 @@ func clusterSalvage() *cobra.Command {
 	var apply, yes bool
 	var c *cobra.Command
 	c = newCommand("salvage --lost ID,ID", "Recover copysets whose quorum is permanently lost", cobra.NoArgs,
-		func(ctx context.Context, s *session, _ []string) error {
+		func(ctx context.Context, inv *invocation, _ []string) error {
 			ids, err := adminapi.ParseIDs(lost)
 			if err != nil {
 				return fmt.Errorf("--lost: %w", err)
 			}
-			plan, err := s.planSalvage(ctx, ids)
+			plan, err := inv.planSalvage(ctx, ids)
 			if err != nil {
 				return err
 			}
 			if !apply || !plan.GetNeeded() || len(plan.GetObstacles()) > 0 {
-				return s.showSalvage(plan, apply)
+				return inv.showSalvage(plan, apply)
 			}
-			if !s.JSON {
-				if err := s.Print(nil, func(w io.Writer) { writeSalvagePlan(w, plan) }); err != nil {
+			if !inv.JSON {
+				if err := inv.Print(nil, func(w io.Writer) { writeSalvagePlan(w, plan) }); err != nil {
 					return err
 				}
 			}
 			if in, ok := c.InOrStdin().(*os.File); ok && !yes {
 				if _, terminal := terminalSize(in); terminal {
-					if err := s.confirmSalvage(ctx, in, plan); err != nil {
+					if err := inv.confirmSalvage(ctx, in, plan); err != nil {
 						return err
 					}
 				}
 			}
-			return s.applySalvage(ctx, plan)
+			return inv.applySalvage(ctx, plan)
 		})
 	c.Long = c.Short + `.
 
@@ -185,16 +185,16 @@ Chunkservers of an earlier salvage need not be named again.`
 }
 
 // planSalvage returns a plan. It waits while a metaserver that has just become active cannot make one.
-func (s *session) planSalvage(ctx context.Context, lost []uint64) (plan *metav1.SalvagePlan, err error) {
-	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+func (inv *invocation) planSalvage(ctx context.Context, lost []uint64) (plan *metav1.SalvagePlan, err error) {
+	ctx, cancel := context.WithTimeout(ctx, inv.Timeout)
 	defer cancel()
 	noted := false
 	err = pollUntil(ctx, func() (bool, error) {
 		ask, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
-		if plan, err = s.Admin.PlanSalvage(ask, &metav1.PlanSalvageRequest{Lost: lost}); plan.GetRetry() && !noted {
+		if plan, err = inv.Admin.PlanSalvage(ask, &metav1.PlanSalvageRequest{Lost: lost}); plan.GetRetry() && !noted {
 			noted = true
-			s.Err.Note("waiting for the metaserver to hear from all chunkservers")
+			inv.Err.Note("waiting for the metaserver to hear from all chunkservers")
 		}
 		return !plan.GetRetry(), err
 	})
@@ -202,7 +202,7 @@ func (s *session) planSalvage(ctx context.Context, lost []uint64) (plan *metav1.
 }
 
 // showSalvage prints a plan that is not applied.
-func (s *session) showSalvage(plan *metav1.SalvagePlan, apply bool) error {
+func (inv *invocation) showSalvage(plan *metav1.SalvagePlan, apply bool) error {
 	o := newSalvageOut(plan)
 	if o.Needed && len(o.Obstacles) == 0 {
 		command := "ashlar cluster salvage"
@@ -211,7 +211,7 @@ func (s *session) showSalvage(plan *metav1.SalvagePlan, apply bool) error {
 		}
 		o.Next = []string{"Nothing was changed. To carry out this plan: " + command + " --apply"}
 	}
-	err := s.Print(o, func(w io.Writer) {
+	err := inv.Print(o, func(w io.Writer) {
 		writeSalvagePlan(w, plan)
 		for _, n := range o.Next {
 			writeRow(w)
@@ -230,18 +230,18 @@ func (s *session) showSalvage(plan *metav1.SalvagePlan, apply bool) error {
 }
 
 // confirmSalvage has the administrator type the lost chunkservers.
-func (s *session) confirmSalvage(ctx context.Context, in *os.File, plan *metav1.SalvagePlan) error {
-	return s.confirmByTyping(ctx, in, adminapi.SalvageConfirmation(plan))
+func (inv *invocation) confirmSalvage(ctx context.Context, in *os.File, plan *metav1.SalvagePlan) error {
+	return inv.confirmByTyping(ctx, in, adminapi.SalvageConfirmation(plan))
 }
 
 // confirmByTyping returns an error unless the user types want.
-func (s *session) confirmByTyping(ctx context.Context, in *os.File, want string) error {
-	return s.askToType(ctx, in, "This cannot be undone.", want)
+func (inv *invocation) confirmByTyping(ctx context.Context, in *os.File, want string) error {
+	return inv.askToType(ctx, in, "This cannot be undone.", want)
 }
 
 // askToType prints a warning, and returns an error unless the user types want.
-func (s *session) askToType(ctx context.Context, in *os.File, warning, want string) error {
-	_, _ = fmt.Fprintf(s.Err, "\n%s To continue, type %q: ", warning, want)
+func (inv *invocation) askToType(ctx context.Context, in *os.File, warning, want string) error {
+	_, _ = fmt.Fprintf(inv.Err, "\n%s To continue, type %q: ", warning, want)
 	typed := make(chan string, 1)
 	go func() { // a read from a terminal cannot be canceled, and ends with the process
 		line, _ := bufio.NewReader(in).ReadString('\n') // without input, nothing is confirmed
@@ -258,43 +258,43 @@ func (s *session) askToType(ctx context.Context, in *os.File, warning, want stri
 }
 
 // applySalvage starts a salvage, waits for its end, and prints the next steps.
-func (s *session) applySalvage(ctx context.Context, plan *metav1.SalvagePlan) error {
+func (inv *invocation) applySalvage(ctx context.Context, plan *metav1.SalvagePlan) error {
 	q := &metav1.SalvageRequest{Lost: plan.GetLost(), WithoutSurvivor: adminapi.WithoutSurvivor(plan)}
 	begin := func() (*metav1.SalvagePlan, error) {
-		ask, cancel := context.WithTimeout(ctx, s.Timeout)
+		ask, cancel := context.WithTimeout(ctx, inv.Timeout)
 		defer cancel()
-		return s.Admin.Salvage(ask, q)
+		return inv.Admin.Salvage(ask, q)
 	}
 	_, err := begin()
 	if status.Code(err) == codes.FailedPrecondition { // raising the feature level starts a new term, which cannot plan at first
-		if _, err = s.planSalvage(ctx, q.GetLost()); err == nil {
+		if _, err = inv.planSalvage(ctx, q.GetLost()); err == nil {
 			_, err = begin()
 		}
 	}
 	if err != nil {
 		return err
 	}
-	if err := s.awaitSalvage(ctx); err != nil {
+	if err := inv.awaitSalvage(ctx); err != nil {
 		return err
 	}
 	o := newSalvageOut(plan)
 	o.Next = nextAfterSalvage(plan)
 	o.Applied = true
-	return s.Print(o, func(w io.Writer) { writeList(w, "The salvage is complete. Next:", o.Next) })
+	return inv.Print(o, func(w io.Writer) { writeList(w, "The salvage is complete. Next:", o.Next) })
 }
 
 // salvageStuckMax is how long the command waits for a salvage that needs an administrator.
 const salvageStuckMax = 20 * time.Second
 
 // awaitSalvage waits until no salvage is running, and prints its progress on stderr.
-func (s *session) awaitSalvage(ctx context.Context) error {
+func (inv *invocation) awaitSalvage(ctx context.Context) error {
 	last := ""
 	progressed := time.Now()
 	working := time.Now()
 	return pollUntil(ctx, func() (bool, error) {
-		ask, cancel := context.WithTimeout(ctx, s.Timeout)
+		ask, cancel := context.WithTimeout(ctx, inv.Timeout)
 		defer cancel()
-		r, err := s.Admin.ListTasks(ask, &metav1.ListTasksRequest{})
+		r, err := inv.Admin.ListTasks(ask, &metav1.ListTasksRequest{})
 		if err != nil {
 			return false, fmt.Errorf("the salvage continues in the background, see ashlar cluster tasks: %w", err)
 		}
@@ -307,15 +307,15 @@ func (s *session) awaitSalvage(ctx context.Context) error {
 			last = text
 			progressed = time.Now()
 			working = time.Now()
-			s.Err.Note("%s", text)
+			inv.Err.Note("%s", text)
 		}
 		switch {
 		case t.GetError() == "":
 			working = time.Now()
-		case time.Since(working) > min(salvageStuckMax, s.Timeout):
+		case time.Since(working) > min(salvageStuckMax, inv.Timeout):
 			return false, fmt.Errorf("%s, and the others are waiting.\n%s", last, t.GetError())
 		}
-		if time.Since(progressed) > s.Timeout {
+		if time.Since(progressed) > inv.Timeout {
 			return false, fmt.Errorf("%s, and the salvage continues in the background: see ashlar cluster tasks", last)
 		}
 		return false, nil

@@ -46,7 +46,7 @@ type settingsOut struct {
 	Unconfirmed []string `json:"unconfirmed"`
 }
 
-func printSettings(s *session, r *metav1.TrustReply, err error) error {
+func printSettings(inv *invocation, r *metav1.TrustReply, err error) error {
 	if err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func printSettings(s *session, r *metav1.TrustReply, err error) error {
 	for _, a := range t.GetAuthorities() {
 		o.Authorities = append(o.Authorities, fmt.Sprintf("%x", trust.Sum(a)))
 	}
-	return s.Print(o, func(w io.Writer) {
+	return inv.Print(o, func(w io.Writer) {
 		writeField(w, "Access", explainAccess(o.Access))
 		writeField(w, "Encrypt data", map[bool]string{true: "on", false: "off"}[o.EncryptData])
 		writeField(w, "Authority", format.List(o.Authorities))
@@ -73,9 +73,9 @@ func printSettings(s *session, r *metav1.TrustReply, err error) error {
 
 func clusterSettings() *cobra.Command {
 	c := newCommand("settings", "Show the cluster's security settings", cobra.NoArgs,
-		func(ctx context.Context, s *session, _ []string) error {
-			r, err := s.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{})
-			return printSettings(s, r, err)
+		func(ctx context.Context, inv *invocation, _ []string) error {
+			r, err := inv.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{})
+			return printSettings(inv, r, err)
 		})
 	c.Long = c.Short + `.
 
@@ -88,7 +88,7 @@ and lists the callers that still have no certificate or token.`
 func clusterSet() *cobra.Command {
 	q := &metav1.SetTrustRequest{}
 	c := newCommand("set SETTING VALUE", "Change a security setting", cobra.ExactArgs(2),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			switch setting := strings.Join(args, " "); setting {
 			case "access mixed":
 				q.Access = metav1.Access_ACCESS_MIXED.Enum()
@@ -101,15 +101,15 @@ func clusterSet() *cobra.Command {
 			default:
 				return fmt.Errorf("invalid setting %q: choose access mixed|closed or encrypt-data on|off", setting)
 			}
-			if _, err := s.Trust.SetTrust(ctx, q); err != nil {
+			if _, err := inv.Trust.SetTrust(ctx, q); err != nil {
 				return err
 			}
 			if q.GetAccess() == metav1.Access_ACCESS_CLOSED {
-				defer s.Err.Note("Until a cluster is closed, anyone who can reach the embedded etcd can add users and machines: " +
+				defer inv.Err.Note("Until a cluster is closed, anyone who can reach the embedded etcd can add users and machines: " +
 					"check ashlar user list and ashlar machine list.")
 			}
-			r, err := awaitConfirmation(ctx, s)
-			return printSettings(s, r, err)
+			r, err := awaitConfirmation(ctx, inv)
+			return printSettings(inv, r, err)
 		})
 	c.Long = c.Short + `.
 
@@ -126,15 +126,15 @@ The settings are:
 
 // awaitConfirmation waits up to confirmMax for all machines to apply the current settings, and prints a note about
 // those that have not.
-func awaitConfirmation(ctx context.Context, s *session) (r *metav1.TrustReply, err error) {
+func awaitConfirmation(ctx context.Context, inv *invocation) (r *metav1.TrustReply, err error) {
 	defer awaited.On(ctx, awaited.Named("all machines to confirm"))()
 	until := time.Now().Add(confirmMax)
 	err = pollUntil(ctx, func() (bool, error) {
-		r, err = s.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{})
+		r, err = inv.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{})
 		return len(r.GetUnconfirmed()) == 0 || time.Now().After(until), err
 	})
 	if late := r.GetUnconfirmed(); len(late) > 0 {
-		s.Err.Note("These machines keep their previous settings until their daemons reach a metaserver: %s.", format.List(late))
+		inv.Err.Note("These machines keep their previous settings until their daemons reach a metaserver: %s.", format.List(late))
 	}
 	return r, err
 }
@@ -142,8 +142,8 @@ func awaitConfirmation(ctx context.Context, s *session) (r *metav1.TrustReply, e
 func clusterRotateCA() *cobra.Command {
 	q := &metav1.RotateAuthorityRequest{}
 	c := newCommand("rotate-ca", "Rotate the certificate authority and all certificates", cobra.NoArgs,
-		func(ctx context.Context, s *session, _ []string) error {
-			r, err := s.Trust.RotateAuthority(ctx, q)
+		func(ctx context.Context, inv *invocation, _ []string) error {
+			r, err := inv.Trust.RotateAuthority(ctx, q)
 			if err != nil {
 				return err
 			}
@@ -151,18 +151,18 @@ func clusterRotateCA() *cobra.Command {
 			err = pollUntil(ctx, func() (bool, error) {
 				if now := r.GetRotation(); now != reported {
 					reported = now
-					s.Err.Note("%s", now)
+					inv.Err.Note("%s", now)
 				}
-				r, err = s.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{})
+				r, err = inv.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{})
 				return r.GetRotation() == "", err
 			})
 			if ctx.Err() != nil {
 				return fmt.Errorf("the rotation continues in the background: %s.\nStart the daemons on these machines, remove the machines, or add --force", reported)
 			}
 			if err == nil {
-				r, err = awaitConfirmation(ctx, s)
+				r, err = awaitConfirmation(ctx, inv)
 			}
-			return printSettings(s, r, err)
+			return printSettings(inv, r, err)
 		})
 	c.Long = c.Short + `.
 

@@ -53,16 +53,16 @@ func clusterShutdown() *cobra.Command {
 	var within string
 	var yes bool
 	c = newCommand("shutdown", "Stop all machines in order, without rebuilds at the next start", cobra.NoArgs,
-		func(ctx context.Context, s *session, _ []string) error {
+		func(ctx context.Context, inv *invocation, _ []string) error {
 			d, err := parseDurationFlag("start-within", within)
 			if err != nil {
 				return err
 			}
 			if q.GetCancel() {
-				return s.cancelShutdown(ctx)
+				return inv.cancelShutdown(ctx)
 			}
 			q.StartSeconds = uint64(d / time.Second)
-			return s.shutDown(ctx, q, c.InOrStdin(), yes)
+			return inv.shutDown(ctx, q, c.InOrStdin(), yes)
 		})
 	c.Long = c.Short + `.
 
@@ -85,18 +85,18 @@ only for those that are still missing after --start-within.`
 	return c
 }
 
-func (s *session) requestShutdown(ctx context.Context, q *metav1.ShutdownClusterRequest) (*metav1.ShutdownClusterReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, min(s.Timeout, callTimeout))
+func (inv *invocation) requestShutdown(ctx context.Context, q *metav1.ShutdownClusterRequest) (*metav1.ShutdownClusterReply, error) {
+	ctx, cancel := context.WithTimeout(ctx, min(inv.Timeout, callTimeout))
 	defer cancel()
-	return s.Admin.ShutdownCluster(ctx, q)
+	return inv.Admin.ShutdownCluster(ctx, q)
 }
 
-func (s *session) cancelShutdown(ctx context.Context) error {
-	r, err := s.requestShutdown(ctx, &metav1.ShutdownClusterRequest{Cancel: true})
+func (inv *invocation) cancelShutdown(ctx context.Context) error {
+	r, err := inv.requestShutdown(ctx, &metav1.ShutdownClusterRequest{Cancel: true})
 	if err != nil {
 		return err
 	}
-	return s.Print(shutdownResultOut{true, []string{}, []string{}}, func(w io.Writer) {
+	return inv.Print(shutdownResultOut{true, []string{}, []string{}}, func(w io.Writer) {
 		if r.GetShutdown() == nil {
 			writeRow(w, "The cluster is not shutting down, and waits for no machine.")
 			return
@@ -108,27 +108,27 @@ func (s *session) cancelShutdown(ctx context.Context) error {
 // stopping reports whether a shutdown is stopping daemons.
 func stopping(s *metav1.Shutdown) bool { return s != nil && s.GetPhase() != "starting" }
 
-func (s *session) shutDown(ctx context.Context, q *metav1.ShutdownClusterRequest, in io.Reader, yes bool) error {
-	r, err := s.requestShutdown(ctx, &metav1.ShutdownClusterRequest{Check: true, Force: q.GetForce(), StartSeconds: q.GetStartSeconds()})
+func (inv *invocation) shutDown(ctx context.Context, q *metav1.ShutdownClusterRequest, in io.Reader, yes bool) error {
+	r, err := inv.requestShutdown(ctx, &metav1.ShutdownClusterRequest{Check: true, Force: q.GetForce(), StartSeconds: q.GetStartSeconds()})
 	if err != nil {
 		return err
 	}
 	plan := r
 	if !stopping(r.GetShutdown()) {
-		if err := s.confirmShutdown(ctx, plan, in, yes); err != nil {
+		if err := inv.confirmShutdown(ctx, plan, in, yes); err != nil {
 			return err
 		}
-		if r, err = s.requestShutdown(ctx, q); err != nil {
+		if r, err = inv.requestShutdown(ctx, q); err != nil {
 			return err
 		}
 	}
-	last, err := s.followShutdown(ctx, r.GetShutdown())
+	last, err := inv.followShutdown(ctx, r.GetShutdown())
 	if err != nil {
 		return err
 	}
 	o := shutdownResultOut{Running: orEmpty(last.GetPending())}
 	o.Stopped = orEmpty(slices.DeleteFunc(plan.GetMachines(), func(name string) bool { return slices.Contains(o.Running, name) }))
-	return s.Print(o, func(w io.Writer) {
+	return inv.Print(o, func(w io.Writer) {
 		if len(o.Running) == 0 {
 			writeRow(w, "The cluster has stopped. You can switch the machines off.")
 		} else {
@@ -144,22 +144,22 @@ func (s *session) shutDown(ctx context.Context, q *metav1.ShutdownClusterRequest
 }
 
 // confirmShutdown describes a shutdown, and returns an error unless the user agrees.
-func (s *session) confirmShutdown(ctx context.Context, plan *metav1.ShutdownClusterReply, in io.Reader, yes bool) error {
+func (inv *invocation) confirmShutdown(ctx context.Context, plan *metav1.ShutdownClusterReply, in io.Reader, yes bool) error {
 	if names := plan.GetMachines(); len(names) > 0 {
-		s.Err.Note("This stops ashlar on %s.", format.List(names))
+		inv.Err.Note("This stops ashlar on %s.", format.List(names))
 	}
 	if names := plan.GetByHand(); len(names) > 0 {
-		s.Err.Note("You have to stop these by hand, when it is their turn: %s.", format.List(names))
+		inv.Err.Note("You have to stop these by hand, when it is their turn: %s.", format.List(names))
 	}
 	if names := plan.GetHosts(); len(names) > 0 {
-		s.Err.Note("These hosts are logged in, and lose their volumes: %s.", format.List(names))
+		inv.Err.Note("These hosts are logged in, and lose their volumes: %s.", format.List(names))
 	}
 	if yes {
 		return nil
 	}
 	if f, ok := in.(*os.File); ok {
 		if _, terminal := terminalSize(f); terminal {
-			return s.askToType(ctx, f, "No volume is available until the next start.", "shutdown")
+			return inv.askToType(ctx, f, "No volume is available until the next start.", "shutdown")
 		}
 	}
 	return errors.New("nothing was changed: to shut the cluster down, add --yes")
@@ -167,12 +167,12 @@ func (s *session) confirmShutdown(ctx context.Context, plan *metav1.ShutdownClus
 
 // followShutdown prints the progress until the metaservers have stopped, or only the administrator can stop them. It returns
 // the last state.
-func (s *session) followShutdown(ctx context.Context, last *metav1.Shutdown) (*metav1.Shutdown, error) {
-	progress := progressNotes{s: s}
+func (inv *invocation) followShutdown(ctx context.Context, last *metav1.Shutdown) (*metav1.Shutdown, error) {
+	progress := progressNotes{inv: inv}
 	for stopping(last) {
 		pending := last.GetPending()
 		byHand := last.GetByHand()
-		timeout := s.Timeout
+		timeout := inv.Timeout
 		text := "Stopping the " + last.GetPhase()
 		switch {
 		case last.GetPhase() == lastPhase && len(byHand) > 0 && len(byHand) == len(pending):
@@ -192,7 +192,7 @@ func (s *session) followShutdown(ctx context.Context, last *metav1.Shutdown) (*m
 		case <-time.After(pollEvery):
 		}
 		call, cancel := context.WithTimeout(ctx, timeout)
-		r, err := s.Admin.ClusterStatus(call, &metav1.ClusterStatusRequest{})
+		r, err := inv.Admin.ClusterStatus(call, &metav1.ClusterStatusRequest{})
 		cancel()
 		switch {
 		case ctx.Err() != nil:

@@ -78,8 +78,8 @@ func newPoolSpaceOut(p *metav1.PoolSpace) poolSpaceOut {
 func clusterSpace() *cobra.Command {
 	var pool string
 	c := newCommand("space", "Show what uses the disks, and how to free space", cobra.NoArgs,
-		func(ctx context.Context, s *session, _ []string) error {
-			r, err := s.Admin.ClusterSpace(ctx, &metav1.ClusterSpaceRequest{Pool: pool})
+		func(ctx context.Context, inv *invocation, _ []string) error {
+			r, err := inv.Admin.ClusterSpace(ctx, &metav1.ClusterSpaceRequest{Pool: pool})
 			if err != nil {
 				return err
 			}
@@ -87,7 +87,7 @@ func clusterSpace() *cobra.Command {
 			for _, p := range r.GetPools() {
 				out = append(out, newPoolSpaceOut(p))
 			}
-			return s.Print(out, func(w io.Writer) {
+			return inv.Print(out, func(w io.Writer) {
 				if len(out) == 0 {
 					writeRow(w, "There are no chunkservers yet.")
 				}

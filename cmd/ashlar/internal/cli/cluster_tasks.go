@@ -55,13 +55,13 @@ func collectTasks(tasks []*metav1.Task) []taskOut {
 // clusterTasks returns the command "cluster tasks".
 func clusterTasks() *cobra.Command {
 	c := newCommand("tasks", "Show the progress of rebuilds, rebalancing and other tasks", cobra.NoArgs,
-		func(ctx context.Context, s *session, _ []string) error {
-			r, err := s.Admin.ListTasks(ctx, &metav1.ListTasksRequest{})
+		func(ctx context.Context, inv *invocation, _ []string) error {
+			r, err := inv.Admin.ListTasks(ctx, &metav1.ListTasksRequest{})
 			if err != nil {
 				return err
 			}
 			out := collectTasks(r.GetTasks())
-			return s.Print(out, func(w io.Writer) {
+			return inv.Print(out, func(w io.Writer) {
 				writeRow(w, "KIND", "SUBJECT", "DONE", "RATE", "TIME LEFT", "ERROR")
 				for _, t := range out {
 					p := t.progress

@@ -79,17 +79,17 @@ func clusterUpgrade() *cobra.Command {
 
 func upgradeStatus() *cobra.Command {
 	return newCommand("status", "Show the progress, the daemons' versions and feature levels, and the next step", cobra.NoArgs,
-		func(ctx context.Context, s *session, _ []string) error {
-			r, err := s.Admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{})
-			return s.printUpgrade(r, err)
+		func(ctx context.Context, inv *invocation, _ []string) error {
+			r, err := inv.Admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{})
+			return inv.printUpgrade(r, err)
 		})
 }
 
 func upgradeFinish() *cobra.Command {
 	c := newCommand("finish", "Finish an upgrade and enable the features of the new release", cobra.NoArgs,
-		func(ctx context.Context, s *session, _ []string) error {
-			r, err := s.Admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
-			return s.printUpgrade(r, err)
+		func(ctx context.Context, inv *invocation, _ []string) error {
+			r, err := inv.Admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
+			return inv.printUpgrade(r, err)
 		})
 	c.Long = c.Short + `.
 
@@ -101,10 +101,10 @@ running, paused or stopped.`
 }
 
 // printUpgrade prints the progress of an upgrade.
-func (s *session) printUpgrade(r *metav1.UpgradeStatusReply, err error) error {
+func (inv *invocation) printUpgrade(r *metav1.UpgradeStatusReply, err error) error {
 	if err != nil {
 		return err
 	}
 	o := newUpgradeOut(r)
-	return s.Print(o, o.table)
+	return inv.Print(o, o.table)
 }

@@ -119,12 +119,12 @@ func (o *upgradeProgressOut) summary(w io.Writer) {
 	}
 }
 
-func (s *session) printUpgradeProgress(p *metav1.UpgradeProgress, err error) error {
+func (inv *invocation) printUpgradeProgress(p *metav1.UpgradeProgress, err error) error {
 	if err != nil {
 		return err
 	}
 	o := newUpgradeProgressOut(p)
-	return s.Print(o, func(w io.Writer) { o.summary(w); writeUpgradeMachines(w, o.Machines) })
+	return inv.Print(o, func(w io.Writer) { o.summary(w); writeUpgradeMachines(w, o.Machines) })
 }
 
 func upgradeStart() *cobra.Command {
@@ -132,25 +132,25 @@ func upgradeStart() *cobra.Command {
 	var dryRun, wait bool
 	var machineTimeout time.Duration
 	c := newCommand("start", "Switch the machines to the installed version, one at a time", cobra.NoArgs,
-		func(ctx context.Context, s *session, _ []string) error {
+		func(ctx context.Context, inv *invocation, _ []string) error {
 			if machineTimeout != 0 && (machineTimeout < 5*time.Second || machineTimeout.Seconds() > math.MaxUint32) {
 				return fmt.Errorf("--machine-timeout %v: expected a duration of at least 5s, such as 30m", machineTimeout)
 			}
-			plan, err := s.planUpgrade(ctx)
+			plan, err := inv.planUpgrade(ctx)
 			if err != nil {
 				return err
 			}
-			if err := s.showUpgradePlan(plan, dryRun); err != nil || dryRun {
+			if err := inv.showUpgradePlan(plan, dryRun); err != nil || dryRun {
 				return err
 			}
 			q.Version, q.MachineTimeoutSeconds = plan.GetVersion(), uint32(machineTimeout.Seconds())
 			ask, cancel := context.WithTimeout(ctx, callTimeout)
 			defer cancel()
-			p, err := s.Admin.StartUpgrade(ask, q)
+			p, err := inv.Admin.StartUpgrade(ask, q)
 			if err != nil {
 				return err
 			}
-			return s.followUpgrade(ctx, p, wait)
+			return inv.followUpgrade(ctx, p, wait)
 		})
 	c.Long = c.Short + `.
 
@@ -177,12 +177,12 @@ func addUpgradeWait(c *cobra.Command, wait *bool) {
 }
 
 // planUpgrade returns the plan. It gives the machines time to report a package that was installed just before.
-func (s *session) planUpgrade(ctx context.Context) (plan *metav1.UpgradePlan, err error) {
+func (inv *invocation) planUpgrade(ctx context.Context) (plan *metav1.UpgradePlan, err error) {
 	until := time.Now().Add(planPatience)
 	err = pollUntil(ctx, func() (bool, error) {
 		ask, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
-		plan, err = s.Admin.PlanUpgrade(ask, &metav1.PlanUpgradeRequest{})
+		plan, err = inv.Admin.PlanUpgrade(ask, &metav1.PlanUpgradeRequest{})
 		work := slices.ContainsFunc(plan.GetMachines(), func(m *metav1.UpgradeMachine) bool { return m.GetState() != "done" })
 		return work && len(plan.GetObstacles()) == 0 || len(plan.GetMachines()) == 0 || time.Now().After(until), err
 	})
@@ -190,10 +190,10 @@ func (s *session) planUpgrade(ctx context.Context) (plan *metav1.UpgradePlan, er
 }
 
 // showUpgradePlan prints a plan, and returns its obstacles as an error. JSON has the plan only if nothing follows.
-func (s *session) showUpgradePlan(p *metav1.UpgradePlan, last bool) error {
+func (inv *invocation) showUpgradePlan(p *metav1.UpgradePlan, last bool) error {
 	o := &upgradePlanOut{p.GetVersion(), newUpgradeMachinesOut(p.GetMachines()), orEmpty(p.GetObstacles()), orEmpty(p.GetPauses()), orEmpty(p.GetNotes())}
-	if !s.JSON && len(o.Machines) > 0 || s.JSON && (last || len(o.Obstacles) > 0) {
-		if err := s.Print(o, func(w io.Writer) { o.table(w); writeRow(w) }); err != nil {
+	if !inv.JSON && len(o.Machines) > 0 || inv.JSON && (last || len(o.Obstacles) > 0) {
+		if err := inv.Print(o, func(w io.Writer) { o.table(w); writeRow(w) }); err != nil {
 			return err
 		}
 	}
@@ -205,16 +205,16 @@ func (s *session) showUpgradePlan(p *metav1.UpgradePlan, last bool) error {
 
 // followUpgrade prints the result of an upgrade, or its current state unless wait is set. It fails if the upgrade does
 // not reach its end.
-func (s *session) followUpgrade(ctx context.Context, p *metav1.UpgradeProgress, wait bool) error {
+func (inv *invocation) followUpgrade(ctx context.Context, p *metav1.UpgradeProgress, wait bool) error {
 	if !wait {
-		return s.printUpgradeProgress(p, nil)
+		return inv.printUpgradeProgress(p, nil)
 	}
-	r, err := s.awaitUpgrade(ctx, p)
+	r, err := inv.awaitUpgrade(ctx, p)
 	if err != nil {
 		return err
 	}
 	o := newUpgradeProgressOut(r.GetProgress())
-	if err := s.Print(o, func(w io.Writer) {
+	if err := inv.Print(o, func(w io.Writer) {
 		if o.State == "done" {
 			o.summary(w)
 			writeField(w, "Next", r.GetNext())
@@ -235,7 +235,7 @@ func (s *session) followUpgrade(ctx context.Context, p *metav1.UpgradeProgress, 
 
 // awaitUpgrade waits while the upgrade p is running, and prints its steps on stderr. It outlasts the restarts of the
 // metaservers and consoles.
-func (s *session) awaitUpgrade(ctx context.Context, p *metav1.UpgradeProgress) (*metav1.UpgradeStatusReply, error) {
+func (inv *invocation) awaitUpgrade(ctx context.Context, p *metav1.UpgradeProgress) (*metav1.UpgradeStatusReply, error) {
 	tick := time.NewTicker(upgradePollEvery)
 	defer tick.Stop()
 	last := ""
@@ -245,7 +245,7 @@ func (s *session) awaitUpgrade(ctx context.Context, p *metav1.UpgradeProgress) (
 	}
 	for {
 		ask, cancel := context.WithTimeout(ctx, callTimeout)
-		r, err := s.Admin.UpgradeStatus(ask, &metav1.UpgradeStatusRequest{})
+		r, err := inv.Admin.UpgradeStatus(ask, &metav1.UpgradeStatusRequest{})
 		cancel()
 		now := r.GetProgress()
 		code := status.Code(err)
@@ -263,7 +263,7 @@ func (s *session) awaitUpgrade(ctx context.Context, p *metav1.UpgradeProgress) (
 		for i, m := range now.GetMachines() {
 			if m.GetState() == "done" && !done[m.GetName()] {
 				done[m.GetName()] = true
-				s.Err.Note("Machine %s is done (%d of %d).", m.GetName(), i+1, len(now.GetMachines()))
+				inv.Err.Note("Machine %s is done (%d of %d).", m.GetName(), i+1, len(now.GetMachines()))
 			}
 		}
 		if now.GetState() != "running" {
@@ -271,7 +271,7 @@ func (s *session) awaitUpgrade(ctx context.Context, p *metav1.UpgradeProgress) (
 		}
 		if step := now.GetStep(); step != "" && step != last {
 			last = step
-			s.Err.Note("%s", step)
+			inv.Err.Note("%s", step)
 		}
 		select {
 		case <-ctx.Done():
@@ -282,8 +282,8 @@ func (s *session) awaitUpgrade(ctx context.Context, p *metav1.UpgradeProgress) (
 
 func upgradePause() *cobra.Command {
 	c := newCommand("pause", "Pause a rolling upgrade after the current machine", cobra.NoArgs,
-		func(ctx context.Context, s *session, _ []string) error {
-			return s.printUpgradeProgress(s.Admin.PauseUpgrade(ctx, &metav1.PauseUpgradeRequest{}))
+		func(ctx context.Context, inv *invocation, _ []string) error {
+			return inv.printUpgradeProgress(inv.Admin.PauseUpgrade(ctx, &metav1.PauseUpgradeRequest{}))
 		})
 	c.Long = c.Short + `.
 
@@ -296,14 +296,14 @@ machines of both versions until "ashlar cluster upgrade resume".`
 func upgradeResume() *cobra.Command {
 	var wait bool
 	c := newCommand("resume", "Continue a paused or stopped rolling upgrade", cobra.NoArgs,
-		func(ctx context.Context, s *session, _ []string) error {
+		func(ctx context.Context, inv *invocation, _ []string) error {
 			ask, cancel := context.WithTimeout(ctx, callTimeout)
 			defer cancel()
-			p, err := s.Admin.ResumeUpgrade(ask, &metav1.ResumeUpgradeRequest{})
+			p, err := inv.Admin.ResumeUpgrade(ask, &metav1.ResumeUpgradeRequest{})
 			if err != nil {
 				return err
 			}
-			return s.followUpgrade(ctx, p, wait)
+			return inv.followUpgrade(ctx, p, wait)
 		})
 	c.Long = c.Short + `.
 
@@ -315,8 +315,8 @@ A machine that has failed is tried again. Ctrl-C leaves the upgrade running.`
 
 func upgradeCancel() *cobra.Command {
 	c := newCommand("cancel", "End a rolling upgrade, and leave each machine at its version", cobra.NoArgs,
-		func(ctx context.Context, s *session, _ []string) error {
-			return s.printUpgradeProgress(s.Admin.CancelUpgrade(ctx, &metav1.CancelUpgradeRequest{}))
+		func(ctx context.Context, inv *invocation, _ []string) error {
+			return inv.printUpgradeProgress(inv.Admin.CancelUpgrade(ctx, &metav1.CancelUpgradeRequest{}))
 		})
 	c.Long = c.Short + `.
 

@@ -27,8 +27,8 @@ type commonFlags struct {
 	timeout time.Duration
 }
 
-// session holds the connection and output streams of a running command.
-type session struct {
+// invocation holds the connection and output streams of a running command.
+type invocation struct {
 	Admin metav1.AdminClient
 	Trust metav1.TrustClient
 	// Client owns the connections. Identity is nil for a caller without a certificate or token.
@@ -63,20 +63,20 @@ func newGroup(use, short string, leaves ...*cobra.Command) *cobra.Command {
 }
 
 // newCommand returns a command that connects to the cluster and runs f.
-func newCommand(use, short string, args cobra.PositionalArgs, f func(context.Context, *session, []string) error) *cobra.Command {
+func newCommand(use, short string, args cobra.PositionalArgs, f func(context.Context, *invocation, []string) error) *cobra.Command {
 	var c *cobra.Command
-	c = newLocalCommand(use, short, args, func(ctx context.Context, s *session, args []string) error {
+	c = newLocalCommand(use, short, args, func(ctx context.Context, inv *invocation, args []string) error {
 		if client, err := dialAPI(c); err != nil {
 			return err
 		} else if client != nil {
-			s.use(client, client.Addresses(), nil)
-			s.Console = true
-			return f(ctx, s, args)
+			inv.use(client, client.Addresses(), nil)
+			inv.Console = true
+			return f(ctx, inv, args)
 		}
 		w, err := callerOf(c)
 		if err != nil && c.Annotations[credentialsOptional] != "" && !c.Flag("context").Changed && !c.Flag("identity-dir").Changed {
-			s.NoCredentials = err
-			return f(ctx, s, args)
+			inv.NoCredentials = err
+			return f(ctx, inv, args)
 		}
 		if err != nil {
 			return err
@@ -85,14 +85,14 @@ func newCommand(use, short string, args cobra.PositionalArgs, f func(context.Con
 		if err != nil {
 			return err
 		}
-		s.use(client, client.Addresses(), w.id)
-		s.Stored = w.stored
+		inv.use(client, client.Addresses(), w.id)
+		inv.Stored = w.stored
 		stop := w.followContext(ctx, client)
-		err = f(ctx, s, args)
+		err = f(ctx, inv, args)
 		if kept := stop(); kept != nil {
-			s.Err.Note("The cluster has a new certificate authority, but it could not be saved in the context: %v", kept)
+			inv.Err.Note("The cluster has a new certificate authority, but it could not be saved in the context: %v", kept)
 		}
-		return w.explain(err, s.Meta)
+		return w.explain(err, inv.Meta)
 	})
 	addMetaFlag(c)
 	addIdentityFlag(c)
@@ -102,7 +102,7 @@ func newCommand(use, short string, args cobra.PositionalArgs, f func(context.Con
 }
 
 // newLocalCommand returns a command that runs f without a connection. f may open one with Connect.
-func newLocalCommand(use, short string, args cobra.PositionalArgs, f func(context.Context, *session, []string) error) *cobra.Command {
+func newLocalCommand(use, short string, args cobra.PositionalArgs, f func(context.Context, *invocation, []string) error) *cobra.Command {
 	o := &commonFlags{}
 	c := &cobra.Command{
 		Use: use, Short: short, Args: args, Aliases: aliases[strings.Fields(use)[0]],
@@ -113,7 +113,7 @@ func newLocalCommand(use, short string, args cobra.PositionalArgs, f func(contex
 	return c
 }
 
-func (o *commonFlags) run(c *cobra.Command, args []string, f func(context.Context, *session, []string) error) error {
+func (o *commonFlags) run(c *cobra.Command, args []string, f func(context.Context, *invocation, []string) error) error {
 	if o.output != "table" && o.output != "json" {
 		return fmt.Errorf("-o %q: choose table or json", o.output)
 	}
@@ -130,34 +130,34 @@ func (o *commonFlags) run(c *cobra.Command, args []string, f func(context.Contex
 	}
 	ctx, stderr := startStatus(ctx, c.OutOrStdout(), c.ErrOrStderr(), o.output == "json")
 	defer stderr.Stop()
-	s := &session{Out: c.OutOrStdout(), Err: stderr, JSON: o.output == "json", Timeout: o.timeout}
-	defer s.close()
-	err := f(ctx, s, args)
-	if code := status.Code(err); s.Console && (code == codes.DeadlineExceeded || code == codes.Unavailable) {
-		return &callError{fmt.Sprintf("%s\nAre the console at %s and its metaservers running? See --api.", status.Convert(err).Message(), s.Meta[0]), err}
+	inv := &invocation{Out: c.OutOrStdout(), Err: stderr, JSON: o.output == "json", Timeout: o.timeout}
+	defer inv.close()
+	err := f(ctx, inv, args)
+	if code := status.Code(err); inv.Console && (code == codes.DeadlineExceeded || code == codes.Unavailable) {
+		return &callError{fmt.Sprintf("%s\nAre the console at %s and its metaservers running? See --api.", status.Convert(err).Message(), inv.Meta[0]), err}
 	}
-	return explainError(err, strings.Join(s.Meta, ","))
+	return explainError(err, strings.Join(inv.Meta, ","))
 }
 
-// Connect replaces the connection of the session. id may be nil.
-func (s *session) Connect(addresses []string, id *trust.Identity) error {
+// Connect replaces the connection of the invocation. id may be nil.
+func (inv *invocation) Connect(addresses []string, id *trust.Identity) error {
 	meta := strings.Join(addresses, ",")
 	client, err := dialMeta(meta, id)
 	if err != nil {
 		return err
 	}
-	s.use(client, splitList(meta), id)
+	inv.use(client, splitList(meta), id)
 	return nil
 }
 
-func (s *session) use(client *metaclient.Client, meta []string, id *trust.Identity) {
-	s.close()
-	s.Client, s.Admin, s.Trust, s.Identity, s.Meta = client, client.Admin(), client.Trust(), id, meta
+func (inv *invocation) use(client *metaclient.Client, meta []string, id *trust.Identity) {
+	inv.close()
+	inv.Client, inv.Admin, inv.Trust, inv.Identity, inv.Meta = client, client.Admin(), client.Trust(), id, meta
 }
 
-func (s *session) close() {
-	if s.Client != nil {
-		_ = s.Client.Close() // nothing to flush
+func (inv *invocation) close() {
+	if inv.Client != nil {
+		_ = inv.Client.Close() // nothing to flush
 	}
 }
 

@@ -21,24 +21,24 @@ import (
 func ConsoleCommand() *cobra.Command {
 	var o console.Options
 	c := newCommand("console", "Serve the web console and the HTTP API", cobra.NoArgs,
-		func(ctx context.Context, s *session, _ []string) error {
-			if s.Console {
+		func(ctx context.Context, inv *invocation, _ []string) error {
+			if inv.Console {
 				return errors.New("the console must connect to the metaservers directly: specify --meta or --context")
 			}
-			s.Err.Stop() // the pages report an unresponsive metaserver
-			o.Metaservers, o.Identity = s.Meta, s.Identity
-			if s.Stored {
+			inv.Err.Stop() // the pages report an unresponsive metaserver
+			o.Metaservers, o.Identity = inv.Meta, inv.Identity
+			if inv.Stored {
 				o.Metaservers = nil
 			}
 			// In a closed cluster, --meta cannot name another cluster than the machine's.
-			o.Stored = s.Stored || s.Identity.State().GetAccess() == metav1.Access_ACCESS_CLOSED
+			o.Stored = inv.Stored || inv.Identity.State().GetAccess() == metav1.Access_ACCESS_CLOSED
 			server, err := console.Listen(o)
 			if errors.Is(err, syscall.EADDRINUSE) {
 				return fmt.Errorf("%s is in use, perhaps by the console of ashlar dev: choose another address with --listen", o.Listen)
 			} else if err != nil {
 				return err
 			}
-			return serveConsole(ctx, s, server)
+			return serveConsole(ctx, inv, server)
 		})
 	markLongRunning(c)
 	c.Long = c.Short + `.
@@ -64,7 +64,7 @@ SIGHUP.`
 }
 
 // serveConsole prints the address of a console, and runs it. SIGHUP reloads its certificate.
-func serveConsole(ctx context.Context, s *session, c *console.Console) error {
+func serveConsole(ctx context.Context, inv *invocation, c *console.Console) error {
 	hangup := make(chan os.Signal, 1)
 	signal.Notify(hangup, syscall.SIGHUP)
 	defer signal.Stop(hangup)
@@ -72,10 +72,10 @@ func serveConsole(ctx context.Context, s *session, c *console.Console) error {
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	fmt.Fprintf(s.Out, "ready %s\n", c.URL())
+	fmt.Fprintf(inv.Out, "ready %s\n", c.URL())
 	if fingerprint := c.Fingerprint(); fingerprint != "" {
-		fmt.Fprintf(s.Out, "fingerprint %s\n", fingerprint)
-		wg.Go(func() { c.ReloadCertificate(ctx, hangup, s.Err.Note) })
+		fmt.Fprintf(inv.Out, "fingerprint %s\n", fingerprint)
+		wg.Go(func() { c.ReloadCertificate(ctx, hangup, inv.Err.Note) })
 	}
 	return c.Run(ctx)
 }

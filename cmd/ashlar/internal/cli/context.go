@@ -29,7 +29,7 @@ func contextCommand() *cobra.Command {
 func contextAdd() *cobra.Command {
 	var c *cobra.Command
 	c = newLocalCommand("add CONTEXT TOKEN", "Save a user's token as a named context", cobra.ExactArgs(2),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			v, err := readToken(ctx, args[1], c.InOrStdin())
 			if err = cmp.Or(err, trust.CheckName(args[0])); err != nil {
 				return err
@@ -38,13 +38,13 @@ func contextAdd() *cobra.Command {
 			if c.Flag("meta").Changed {
 				v.Metaservers, _ = metaAddresses(c)
 			}
-			if err := s.Connect(v.Metaservers, trust.User(v)); err != nil {
+			if err := inv.Connect(v.Metaservers, trust.User(v)); err != nil {
 				return err
 			}
-			if _, err := s.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{}); err != nil {
+			if _, err := inv.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{}); err != nil {
 				return err
 			}
-			return changeContexts(s, func(f *adminapi.ContextFile) error {
+			return changeContexts(inv, func(f *adminapi.ContextFile) error {
 				if old, ok := f.Contexts[args[0]]; ok && !old.SameCluster(v) {
 					return fmt.Errorf("the context %q already exists for the cluster at %s: choose another name, or remove it first", args[0], format.List(old.Metaservers))
 				}
@@ -69,13 +69,13 @@ since the last command, run one with --context CONTEXT --meta HOST:PORT.`
 }
 
 func contextList() *cobra.Command {
-	return newLocalCommand("list", "List contexts", cobra.NoArgs, func(_ context.Context, s *session, _ []string) error { return printContexts(s) })
+	return newLocalCommand("list", "List contexts", cobra.NoArgs, func(_ context.Context, inv *invocation, _ []string) error { return printContexts(inv) })
 }
 
 func contextUse() *cobra.Command {
 	c := newLocalCommand("use CONTEXT", "Set the current context", cobra.ExactArgs(1),
-		func(_ context.Context, s *session, args []string) error {
-			return changeContexts(s, func(f *adminapi.ContextFile) error {
+		func(_ context.Context, inv *invocation, args []string) error {
+			return changeContexts(inv, func(f *adminapi.ContextFile) error {
 				f.Current = args[0]
 				return f.CheckExists(args[0])
 			})
@@ -89,8 +89,8 @@ Commands use the current context unless --context or --meta is given.`
 
 func contextRemove() *cobra.Command {
 	c := newLocalCommand("remove CONTEXT", "Remove a context", cobra.ExactArgs(1),
-		func(_ context.Context, s *session, args []string) error {
-			return changeContexts(s, func(f *adminapi.ContextFile) error {
+		func(_ context.Context, inv *invocation, args []string) error {
+			return changeContexts(inv, func(f *adminapi.ContextFile) error {
 				err := f.CheckExists(args[0])
 				delete(f.Contexts, args[0])
 				if f.Current == args[0] {
@@ -108,14 +108,14 @@ The token remains valid until it expires or is revoked with
 }
 
 // changeContexts updates the contexts file and prints the contexts.
-func changeContexts(s *session, change func(*adminapi.ContextFile) error) error {
+func changeContexts(inv *invocation, change func(*adminapi.ContextFile) error) error {
 	if err := adminapi.UpdateContexts(change); err != nil {
 		return err
 	}
-	return printContexts(s)
+	return printContexts(inv)
 }
 
-func printContexts(s *session) error {
+func printContexts(inv *invocation) error {
 	f, err := adminapi.LoadContexts()
 	if err != nil {
 		return err
@@ -124,7 +124,7 @@ func printContexts(s *session) error {
 	for _, name := range f.Names() {
 		out = append(out, contextOut{name, name == f.Current, f.Contexts[name].Metaservers})
 	}
-	return s.Print(out, func(w io.Writer) {
+	return inv.Print(out, func(w io.Writer) {
 		writeRow(w, "NAME", "CURRENT", "METASERVERS")
 		for _, c := range out {
 			writeRow(w, c.Name, format.YesNo(c.Current), format.List(c.Metaservers))

@@ -103,8 +103,8 @@ func copysetCommand() *cobra.Command {
 }
 
 func copysetList() *cobra.Command {
-	return newCommand("list", "List copysets", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
-		r, err := s.Admin.ListCopysets(ctx, &metav1.ListCopysetsRequest{})
+	return newCommand("list", "List copysets", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
+		r, err := inv.Admin.ListCopysets(ctx, &metav1.ListCopysetsRequest{})
 		if err != nil {
 			return err
 		}
@@ -112,7 +112,7 @@ func copysetList() *cobra.Command {
 		for _, c := range r.GetCopysets() {
 			out = append(out, newCopysetOut(c))
 		}
-		return s.Print(out, func(w io.Writer) { copysetTable(w, out) })
+		return inv.Print(out, func(w io.Writer) { copysetTable(w, out) })
 	})
 }
 
@@ -168,9 +168,9 @@ func (o *operationOut) text() string {
 }
 
 // printCopyset prints one copyset.
-func (s *session) printCopyset(c *metav1.Copyset) error {
+func (inv *invocation) printCopyset(c *metav1.Copyset) error {
 	o := newCopysetOut(c)
-	return s.Print(o, func(w io.Writer) {
+	return inv.Print(o, func(w io.Writer) {
 		writeField(w, "Copyset", o.ID)
 		writeField(w, "Pool", o.Pool)
 		writeField(w, "Quorum", format.YesNo(o.Quorum))
@@ -191,16 +191,16 @@ func (s *session) printCopyset(c *metav1.Copyset) error {
 }
 
 func copysetShow() *cobra.Command {
-	return newCommand("show COPYSET", "Show a copyset", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
+	return newCommand("show COPYSET", "Show a copyset", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
 		id, err := parseID("copyset", args[0])
 		if err != nil {
 			return err
 		}
-		c, err := s.Admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: id})
+		c, err := inv.Admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: id})
 		if err != nil {
 			return err
 		}
-		return s.printCopyset(c)
+		return inv.printCopyset(c)
 	})
 }
 
@@ -208,7 +208,7 @@ func copysetReplacePeer() *cobra.Command {
 	q := &metav1.ReplacePeerRequest{}
 	var wait bool
 	c := newCommand("replace-peer COPYSET --peer N", "Rebuild or move one replica of a copyset", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			var err error
 			if q.Copyset, err = parseID("copyset", args[0]); err != nil {
 				return err
@@ -216,16 +216,16 @@ func copysetReplacePeer() *cobra.Command {
 			// The call itself has the usual timeout; only the wait for the rebuild is longer.
 			ask, cancel := context.WithTimeout(ctx, callTimeout)
 			defer cancel()
-			r, err := s.Admin.ReplacePeer(ask, q)
+			r, err := inv.Admin.ReplacePeer(ask, q)
 			if err != nil {
 				return err
 			}
 			if wait {
-				if r, err = s.awaitReplacement(ctx, r); err != nil {
+				if r, err = inv.awaitReplacement(ctx, r); err != nil {
 					return err
 				}
 			}
-			return s.printCopyset(r)
+			return inv.printCopyset(r)
 		})
 	c.Long = c.Short + `.
 
@@ -252,7 +252,7 @@ func extendTimeoutForWait(c *cobra.Command, wait *bool, timeout time.Duration) {
 }
 
 // awaitReplacement waits for a replacement to finish and prints its progress on stderr.
-func (s *session) awaitReplacement(ctx context.Context, c *metav1.Copyset) (*metav1.Copyset, error) {
+func (inv *invocation) awaitReplacement(ctx context.Context, c *metav1.Copyset) (*metav1.Copyset, error) {
 	peer := c.GetOperation().GetNewPeer()
 	last := ""
 	tick := time.NewTicker(pollEvery)
@@ -264,7 +264,7 @@ func (s *session) awaitReplacement(ctx context.Context, c *metav1.Copyset) (*met
 		}
 		if text := newCopysetOut(c).Operation.text(); text != last {
 			last = text
-			fmt.Fprintln(s.Err, text)
+			fmt.Fprintln(inv.Err, text)
 		}
 		select {
 		case <-ctx.Done():
@@ -272,7 +272,7 @@ func (s *session) awaitReplacement(ctx context.Context, c *metav1.Copyset) (*met
 		case <-tick.C:
 		}
 		ask, cancel := context.WithTimeout(ctx, callTimeout)
-		next, err := s.Admin.ShowCopyset(ask, &metav1.ShowCopysetRequest{Id: c.GetId()})
+		next, err := inv.Admin.ShowCopyset(ask, &metav1.ShowCopysetRequest{Id: c.GetId()})
 		cancel()
 		if err != nil {
 			return nil, err

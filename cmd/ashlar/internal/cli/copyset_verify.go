@@ -189,16 +189,16 @@ func (o *verifyOut) table(w io.Writer) {
 func copysetVerify() *cobra.Command {
 	var last bool
 	c := newCommand("verify COPYSET", "Check that the replicas of a copyset are identical", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			id, err := parseID("copyset", args[0])
 			if err != nil {
 				return err
 			}
-			o, err := s.verify(ctx, id, last)
+			o, err := inv.verify(ctx, id, last)
 			if err != nil {
 				return err
 			}
-			if err := s.Print(o, o.table); err != nil {
+			if err := inv.Print(o, o.table); err != nil {
 				return err
 			}
 			switch {
@@ -219,11 +219,11 @@ command fails if they differ, or if fewer than two could be compared.`
 
 // replicaAddresses returns a copyset, the addresses of its chunkservers that are up, and a message for each one that is
 // down. If former is set, it returns the addresses of all chunkservers that are up, members or not.
-func (s *session) replicaAddresses(ctx context.Context, id uint64, former bool) (c *metav1.Copyset, address map[uint64]string, missing []string, err error) {
-	if c, err = s.Admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: id}); err != nil {
+func (inv *invocation) replicaAddresses(ctx context.Context, id uint64, former bool) (c *metav1.Copyset, address map[uint64]string, missing []string, err error) {
+	if c, err = inv.Admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: id}); err != nil {
 		return nil, nil, nil, err
 	}
-	r, err := s.Admin.ListChunkservers(ctx, &metav1.ListChunkserversRequest{})
+	r, err := inv.Admin.ListChunkservers(ctx, &metav1.ListChunkserversRequest{})
 	if err != nil {
 		return nil, nil, nil, err
 	}
@@ -241,21 +241,21 @@ func (s *session) replicaAddresses(ctx context.Context, id uint64, former bool) 
 }
 
 // verify compares the replicas of a copyset or, if last is set, returns the last comparison.
-func (s *session) verify(ctx context.Context, id uint64, last bool) (*verifyOut, error) {
+func (inv *invocation) verify(ctx context.Context, id uint64, last bool) (*verifyOut, error) {
 	var index uint64
 	var err error
 	if !last {
-		if index, err = s.startDigest(ctx, id); err != nil {
+		if index, err = inv.startDigest(ctx, id); err != nil {
 			return nil, err
 		}
 	}
-	_, address, missing, err := s.replicaAddresses(ctx, id, last)
+	_, address, missing, err := inv.replicaAddresses(ctx, id, last)
 	if err != nil {
 		return nil, err
 	}
 	all := map[uint64]*chunkv1.DigestReply{}
 	for _, cs := range slices.Sorted(maps.Keys(address)) {
-		d, err := s.awaitDigest(ctx, cs, address[cs], id, index)
+		d, err := inv.awaitDigest(ctx, cs, address[cs], id, index)
 		switch {
 		case err == nil:
 			all[cs] = d
@@ -270,19 +270,19 @@ func (s *session) verify(ctx context.Context, id uint64, last bool) (*verifyOut,
 
 // startDigest asks a copyset's leader to start a comparison, and returns the index at which the replicas are compared.
 // During a leader change it waits briefly for the new leader.
-func (s *session) startDigest(ctx context.Context, id uint64) (uint64, error) {
+func (inv *invocation) startDigest(ctx context.Context, id uint64) (uint64, error) {
 	wait, cancel := context.WithTimeout(ctx, scrubRequestTimeout)
 	defer cancel()
 	defer awaited.On(ctx, awaited.Named(fmt.Sprintf("a leader of copyset %d", id)))()
 	for {
-		c, address, _, err := s.replicaAddresses(ctx, id, false) // on every attempt: a newly active metaserver sees no chunkserver as up yet
+		c, address, _, err := inv.replicaAddresses(ctx, id, false) // on every attempt: a newly active metaserver sees no chunkserver as up yet
 		if err != nil {
 			return 0, err
 		}
 		err = fmt.Errorf("copyset %d has no leader to start the comparison: see ashlar cluster status", id)
 		if lead := c.GetLeader(); address[lead] != "" {
 			var d *chunkv1.DigestReply
-			if d, err = s.requestDigest(ctx, lead, address[lead], id, true); err == nil {
+			if d, err = inv.requestDigest(ctx, lead, address[lead], id, true); err == nil {
 				return d.GetAsked(), nil
 			}
 			switch status.Code(err) {
@@ -300,12 +300,12 @@ func (s *session) startDigest(ctx context.Context, id uint64) (uint64, error) {
 }
 
 // awaitDigest polls a chunkserver until it has a digest for index or a later one. Index 0 returns its last digest.
-func (s *session) awaitDigest(ctx context.Context, cs uint64, address string, copyset, index uint64) (*chunkv1.DigestReply, error) {
+func (inv *invocation) awaitDigest(ctx context.Context, cs uint64, address string, copyset, index uint64) (*chunkv1.DigestReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, scrubRequestTimeout)
 	defer cancel()
 	defer awaited.On(ctx, awaited.Named(fmt.Sprintf("chunkserver %d to compute the digest of copyset %d", cs, copyset)))()
 	for {
-		d, err := s.requestDigest(ctx, cs, address, copyset, false)
+		d, err := inv.requestDigest(ctx, cs, address, copyset, false)
 		if err == nil && d.GetIndex() >= max(index, 1) {
 			return d, nil
 		}
@@ -321,8 +321,8 @@ func (s *session) awaitDigest(ctx context.Context, cs uint64, address string, co
 }
 
 // requestDigest sends a request for a digest to a chunkserver.
-func (s *session) requestDigest(ctx context.Context, cs uint64, address string, copyset uint64, start bool) (*chunkv1.DigestReply, error) {
-	service, end, err := s.scrubService(address)
+func (inv *invocation) requestDigest(ctx context.Context, cs uint64, address string, copyset uint64, start bool) (*chunkv1.DigestReply, error) {
+	service, end, err := inv.scrubService(address)
 	if err != nil {
 		return nil, err
 	}

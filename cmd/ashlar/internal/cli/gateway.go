@@ -59,8 +59,8 @@ func gatewayCommand() *cobra.Command {
 }
 
 func gatewayList() *cobra.Command {
-	c := newCommand("list", "List gateways", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
-		r, err := s.Admin.ListGateways(ctx, &metav1.ListGatewaysRequest{})
+	c := newCommand("list", "List gateways", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
+		r, err := inv.Admin.ListGateways(ctx, &metav1.ListGatewaysRequest{})
 		if err != nil {
 			return err
 		}
@@ -68,7 +68,7 @@ func gatewayList() *cobra.Command {
 		for _, g := range r.GetGateways() {
 			out = append(out, newGatewayOut(g))
 		}
-		return s.Print(out, func(w io.Writer) {
+		return inv.Print(out, func(w io.Writer) {
 			writeRow(w, "NAME", "PORTALS", "STATE", "SESSIONS", "VERSION", "HEARTBEAT")
 			for _, g := range out {
 				writeRow(w, g.Name, g.portals(), g.state(), g.Sessions, format.OrDash(g.Version), format.Age(g.LastHeartbeatUnixMs))
@@ -84,11 +84,11 @@ the commands for a host.`
 }
 
 func gatewayRemove() *cobra.Command {
-	c := newCommand("remove GATEWAY", "Remove a gateway that is permanently down", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
-		if _, err := s.Admin.RemoveGateway(ctx, &metav1.RemoveGatewayRequest{Name: args[0]}); err != nil {
+	c := newCommand("remove GATEWAY", "Remove a gateway that is permanently down", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
+		if _, err := inv.Admin.RemoveGateway(ctx, &metav1.RemoveGatewayRequest{Name: args[0]}); err != nil {
 			return err
 		}
-		return s.printRemoved("gateway", args[0])
+		return inv.printRemoved("gateway", args[0])
 	})
 	c.Example = "  ashlar gateway remove gateway-2"
 	return c

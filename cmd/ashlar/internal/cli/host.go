@@ -48,7 +48,7 @@ func (f *hostFlags) add(c *cobra.Command) {
 }
 
 // open returns this host and its manager. log may be nil.
-func (f *hostFlags) open(s *session, log *zap.Logger) (*hostcmd.Host, *host.Manager, error) {
+func (f *hostFlags) open(inv *invocation, log *zap.Logger) (*hostcmd.Host, *host.Manager, error) {
 	if os.Geteuid() != 0 {
 		return nil, nil, errors.New("this command must run as root")
 	}
@@ -56,7 +56,7 @@ func (f *hostFlags) open(s *session, log *zap.Logger) (*hostcmd.Host, *host.Mana
 	if err != nil {
 		return nil, nil, err
 	}
-	h := &hostcmd.Host{Name: cmp.Or(f.name, name), Note: hostcmd.MachineNote(), Admin: s.Admin, NoAdmin: s.NoCredentials}
+	h := &hostcmd.Host{Name: cmp.Or(f.name, name), Note: hostcmd.MachineNote(), Admin: inv.Admin, NoAdmin: inv.NoCredentials}
 	m, err := host.New(host.Options{StateDir: f.stateDir, Log: log, Portals: h.Portals})
 	h.Manager = m
 	return h, m, err
@@ -67,11 +67,11 @@ func hostAttach() *cobra.Command {
 	var o hostcmd.AttachOptions
 	var mount host.Mount
 	c := newCommand("attach VOLUME", "Attach a volume to this host and print its device", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			if err := checkAttach(&o, mount); err != nil {
 				return err
 			}
-			h, _, err := f.open(s, nil)
+			h, _, err := f.open(inv, nil)
 			if err != nil {
 				return err
 			}
@@ -80,10 +80,10 @@ func hostAttach() *cobra.Command {
 				return explainAttach(err, args[0])
 			}
 			if a.State != host.Healthy {
-				s.Err.Note("volume %s is %s: %s", a.Name, a.State, a.Problem)
+				inv.Err.Note("volume %s is %s: %s", a.Name, a.State, a.Problem)
 			}
-			f.startService(ctx, s, a)
-			return s.Print(a, func(w io.Writer) { writeRow(w, a.Device) })
+			f.startService(ctx, inv, a)
+			return inv.Print(a, func(w io.Writer) { writeRow(w, a.Device) })
 		})
 	c.Long = c.Short + `.
 
@@ -140,19 +140,19 @@ func explainAttach(err error, volume string) error {
 }
 
 // startService makes sure that the attachments are repaired from now on, or says what is missing.
-func (f *hostFlags) startService(ctx context.Context, s *session, a *host.Attachment) {
+func (f *hostFlags) startService(ctx context.Context, inv *invocation, a *host.Attachment) {
 	started := false
 	watch := "ashlar host repair --watch"
 	if f.stateDir == hostcmd.DefaultStateDir {
 		var err error
 		if started, err = systemd.StartHostUnit(ctx); err != nil {
-			s.Err.Note("%s was not started: %v", systemd.HostUnit, err)
+			inv.Err.Note("%s was not started: %v", systemd.HostUnit, err)
 		}
 	} else {
 		watch += " --state-dir " + f.stateDir
 	}
 	if !started && a.Persistent && a.MountPoint != "" {
-		s.Err.Note("%s does not manage this attachment. To mount the volume after a reboot, run this at boot: %s", systemd.HostUnit, watch)
+		inv.Err.Note("%s does not manage this attachment. To mount the volume after a reboot, run this at boot: %s", systemd.HostUnit, watch)
 	}
 }
 
@@ -160,8 +160,8 @@ func hostDetach() *cobra.Command {
 	var f hostFlags
 	var force bool
 	c := newCommand("detach VOLUME", "Unmount a volume, remove its device from this host, and unbind it", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
-			h, _, err := f.open(s, noteLog(s))
+		func(ctx context.Context, inv *invocation, args []string) error {
+			h, _, err := f.open(inv, noteLog(inv))
 			if err != nil {
 				return err
 			}
@@ -172,9 +172,9 @@ func hostDetach() *cobra.Command {
 				return err
 			}
 			if !out.Unbound {
-				s.Err.Note("volume %s was not unbound: %s\nTo unbind it later: ashlar volume unbind %[1]s --from %[3]s", out.Volume, out.UnbindError, out.Host)
+				inv.Err.Note("volume %s was not unbound: %s\nTo unbind it later: ashlar volume unbind %[1]s --from %[3]s", out.Volume, out.UnbindError, out.Host)
 			}
-			return s.Print(out, func(w io.Writer) { writeRow(w, "volume "+out.Volume+" detached") })
+			return inv.Print(out, func(w io.Writer) { writeRow(w, "volume "+out.Volume+" detached") })
 		})
 	c.Long = c.Short + `.
 
@@ -192,15 +192,15 @@ host until the command is repeated.`
 }
 
 // noteLog returns a logger that prints warnings on stderr.
-func noteLog(s *session) *zap.Logger {
+func noteLog(inv *invocation) *zap.Logger {
 	encoder := zapcore.NewConsoleEncoder(zapcore.EncoderConfig{MessageKey: "message"})
-	return zap.New(zapcore.NewCore(encoder, zapcore.AddSync(s.Err), zap.WarnLevel))
+	return zap.New(zapcore.NewCore(encoder, zapcore.AddSync(inv.Err), zap.WarnLevel))
 }
 
 func hostList() *cobra.Command {
 	var f hostFlags
 	c := newLocalCommand("list", "List the volumes that are attached to this host, with their paths", cobra.NoArgs,
-		func(_ context.Context, s *session, _ []string) error {
+		func(_ context.Context, inv *invocation, _ []string) error {
 			m, err := host.New(host.Options{StateDir: f.stateDir})
 			if err != nil {
 				return err
@@ -211,7 +211,7 @@ func hostList() *cobra.Command {
 			} else if err != nil {
 				return err
 			}
-			return s.Print(all, func(w io.Writer) { writeAttachments(w, all) })
+			return inv.Print(all, func(w io.Writer) { writeAttachments(w, all) })
 		})
 	c.Example = "  ashlar host list -o json"
 	f.addStateDir(c)
@@ -243,20 +243,20 @@ func hostRepair() *cobra.Command {
 	var f hostFlags
 	var watch bool
 	c := newCommand("repair [VOLUME]", "Add missing paths, apply a new size, and clean up after a crash or reboot", cobra.MaximumNArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			if watch && len(args) > 0 {
 				return errors.New("--watch repairs all volumes: omit VOLUME")
 			}
 			if watch {
-				return f.watch(ctx, s)
+				return f.watch(ctx, inv)
 			}
-			ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+			ctx, cancel := context.WithTimeout(ctx, inv.Timeout)
 			defer cancel()
-			reports, err := f.repair(ctx, s, args)
+			reports, err := f.repair(ctx, inv, args)
 			if err != nil {
 				return err
 			}
-			return s.printRepairs(reports)
+			return inv.printRepairs(reports)
 		})
 	c.Long = c.Short + `.
 
@@ -278,8 +278,8 @@ new sizes.`
 	return c
 }
 
-func (f *hostFlags) repair(ctx context.Context, s *session, args []string) (reports []host.Report, err error) {
-	h, m, err := f.open(s, noteLog(s))
+func (f *hostFlags) repair(ctx context.Context, inv *invocation, args []string) (reports []host.Report, err error) {
+	h, m, err := f.open(inv, noteLog(inv))
 	if err != nil {
 		return nil, err
 	}
@@ -316,7 +316,7 @@ func (f *hostFlags) repair(ctx context.Context, s *session, args []string) (repo
 }
 
 // printRepairs prints the reports, and fails if a volume is not healthy.
-func (s *session) printRepairs(reports []host.Report) error {
+func (inv *invocation) printRepairs(reports []host.Report) error {
 	out := []repairedOut{}
 	var errs []error
 	for _, r := range reports {
@@ -327,7 +327,7 @@ func (s *session) printRepairs(reports []host.Report) error {
 		}
 		out = append(out, o)
 	}
-	return errors.Join(append(errs, s.Print(out, func(w io.Writer) {
+	return errors.Join(append(errs, inv.Print(out, func(w io.Writer) {
 		for _, o := range out {
 			for _, action := range o.Actions {
 				writeRow(w, o.Volume+": "+action)
@@ -339,15 +339,15 @@ func (s *session) printRepairs(reports []host.Report) error {
 	}))...)
 }
 
-func (f *hostFlags) watch(ctx context.Context, s *session) error {
-	s.Err.Stop()
+func (f *hostFlags) watch(ctx context.Context, inv *invocation) error {
+	inv.Err.Stop()
 	config := zap.NewProductionEncoderConfig()
 	config.EncodeTime = zapcore.ISO8601TimeEncoder
 	encoder := zapcore.NewConsoleEncoder(config)
-	if s.JSON {
+	if inv.JSON {
 		encoder = zapcore.NewJSONEncoder(config)
 	}
-	_, m, err := f.open(s, zap.New(zapcore.NewCore(encoder, zapcore.Lock(zapcore.AddSync(s.Out)), zap.InfoLevel)))
+	_, m, err := f.open(inv, zap.New(zapcore.NewCore(encoder, zapcore.Lock(zapcore.AddSync(inv.Out)), zap.InfoLevel)))
 	if err != nil {
 		return err
 	}

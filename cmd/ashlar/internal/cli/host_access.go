@@ -59,12 +59,12 @@ func (f *chapFlags) read(ctx context.Context) (func(initiator string) adminapi.A
 }
 
 // warnOfChange reports credentials that a host no longer has.
-func (s *session) warnOfChange(initiator string, c adminapi.Change) {
+func (inv *invocation) warnOfChange(initiator string, c adminapi.Change) {
 	if c.CHAPRemoved {
-		s.warnAffectedHosts("CHAP is no longer required for", []string{initiator})
+		inv.warnAffectedHosts("CHAP is no longer required for", []string{initiator})
 	}
 	if c.Warning != "" {
-		writeRow(s.Err, c.Warning)
+		writeRow(inv.Err, c.Warning)
 	}
 }
 

@@ -26,14 +26,14 @@ type machineUpgradeOut struct {
 func machineUpgrade() *cobra.Command {
 	var file string
 	var restartGateway bool
-	c := newLocalCommand("upgrade", "Switch this machine to its installed package, without a metaserver", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	c := newLocalCommand("upgrade", "Switch this machine to its installed package, without a metaserver", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
 		cfg, err := machine.Load(file)
 		if errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("%s does not exist: restart daemons that were started by hand one at a time, and send SIGHUP to the gateway", file)
 		} else if err != nil {
 			return err
 		}
-		st, err := machine.Upgrade(ctx, cfg, &metav1.UpgradeOrder{Version: daemon.Version}, restartGateway, func(step string) { s.Err.Note("%s", step) })
+		st, err := machine.Upgrade(ctx, cfg, &metav1.UpgradeOrder{Version: daemon.Version}, restartGateway, func(step string) { inv.Err.Note("%s", step) })
 		switch {
 		case ctx.Err() != nil:
 			return errors.New("interrupted, but the service continues the upgrade: run the command again to wait for it")
@@ -43,7 +43,7 @@ func machineUpgrade() *cobra.Command {
 			return fmt.Errorf("the upgrade has failed while %s: %s", st.GetStep(), st.GetError())
 		}
 		o := machineUpgradeOut{daemon.Version, st.GetHandedOver(), st.GetPauseMs(), st.GetDroppedSessions()}
-		return s.Print(o, func(w io.Writer) {
+		return inv.Print(o, func(w io.Writer) {
 			fmt.Fprintf(w, "Machine %s runs version %s.\n", cfg.Name, o.Version)
 			if o.HandedOver {
 				fmt.Fprintf(w, "The gateway was handed over in %d ms; sessions dropped: %d.\n", o.PauseMs, o.DroppedSessions)

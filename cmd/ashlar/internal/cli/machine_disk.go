@@ -92,13 +92,13 @@ func ownClusterID(cfg *machine.Config) []byte {
 
 // ownStatus returns the status of the machine's cluster. A context or a flag may select another cluster, whose
 // chunkservers have the same ids.
-func (s *session) ownStatus(ctx context.Context, cfg *machine.Config, timeout time.Duration) (*metav1.ClusterStatusReply, error) {
-	if s.NoCredentials != nil {
-		return nil, status.Error(codes.Unauthenticated, s.NoCredentials.Error())
+func (inv *invocation) ownStatus(ctx context.Context, cfg *machine.Config, timeout time.Duration) (*metav1.ClusterStatusReply, error) {
+	if inv.NoCredentials != nil {
+		return nil, status.Error(codes.Unauthenticated, inv.NoCredentials.Error())
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	r, err := s.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
+	r, err := inv.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
 	if err != nil {
 		return nil, err
 	}
@@ -264,17 +264,17 @@ func (o diskListOut) table(w io.Writer) {
 }
 
 func machineDiskList() *cobra.Command {
-	c := newCommand("list", "List the disks of this machine, and the devices that can be added", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	c := newCommand("list", "List the disks of this machine, and the devices that can be added", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
 		o := diskListOut{Disks: []localDiskOut{}, Devices: []otherDeviceOut{}}
 		var used []string
 		if cfg, err := machine.Load(machine.DefaultFile); err == nil && len(cfg.Disks) > 0 {
 			service, err := machine.Status(cfg)
 			if err != nil {
-				s.Err.Note("The state of the chunkservers is unknown: %v", err)
+				inv.Err.Note("The state of the chunkservers is unknown: %v", err)
 			}
-			cluster, err := s.ownStatus(ctx, cfg, min(s.Timeout, listClusterTimeout))
+			cluster, err := inv.ownStatus(ctx, cfg, min(inv.Timeout, listClusterTimeout))
 			if err != nil && !lacksRights(err) {
-				s.Err.Note("The cluster's status is not available, so this list has only what the machine knows.")
+				inv.Err.Note("The cluster's status is not available, so this list has only what the machine knows.")
 			}
 			for _, d := range cfg.Disks {
 				disk := setup.InspectDisk(d.Dir)
@@ -293,7 +293,7 @@ func machineDiskList() *cobra.Command {
 				o.Devices = append(o.Devices, otherDeviceOut{d.Path, d.Size, d.Model, d.Serial, d.Unusable == "", d.Unusable, d.Formatted})
 			}
 		}
-		return s.Print(o, o.table)
+		return inv.Print(o, o.table)
 	})
 	c.Long = c.Short + `.
 

@@ -25,14 +25,14 @@ type diskAddOut struct {
 
 func machineDiskAdd() *cobra.Command {
 	var request setup.DiskRequest
-	c := newCommand("add DISK...", "Add disks to this machine", cobra.MinimumNArgs(1), func(ctx context.Context, s *session, args []string) error {
+	c := newCommand("add DISK...", "Add disks to this machine", cobra.MinimumNArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
 		unlock, err := setup.Lock()
 		if err != nil {
 			return err
 		}
 		defer unlock()
 		request.Paths = args
-		a := &diskAddition{session: s}
+		a := &diskAddition{invocation: inv}
 		if err := a.check(ctx, request); err != nil {
 			return err
 		}
@@ -44,7 +44,7 @@ func machineDiskAdd() *cobra.Command {
 		for _, d := range a.plan.Disks {
 			o.Disks = append(o.Disks, newLocalDiskOut(a.cfg, d.Disk, setup.InspectDisk(d.Dir), service, nil))
 		}
-		return s.Print(o, func(w io.Writer) { localDiskTable(w, o.Disks) })
+		return inv.Print(o, func(w io.Writer) { localDiskTable(w, o.Disks) })
 	})
 	c.Long = c.Short + `.
 
@@ -66,7 +66,7 @@ A disk from another machine of this cluster is added with its data, and needs no
 
 // diskAddition is the state of "machine disk add".
 type diskAddition struct {
-	*session
+	*invocation
 	cfg     *machine.Config
 	service *setup.Service
 	plan    *setup.DiskPlan

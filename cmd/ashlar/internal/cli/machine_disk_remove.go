@@ -42,12 +42,12 @@ type diskRemoveOut struct {
 func machineDiskRemove() *cobra.Command {
 	var force bool
 	c := newCommand("remove DISK", "Move the data off a disk of this machine, and remove the disk", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
-			o, err := s.removeDisk(ctx, args[0], force)
+		func(ctx context.Context, inv *invocation, args []string) error {
+			o, err := inv.removeDisk(ctx, args[0], force)
 			if err != nil {
 				return err
 			}
-			return s.Print(o, func(w io.Writer) {
+			return inv.Print(o, func(w io.Writer) {
 				name := o.Removed
 				if o.Location != nil {
 					name = o.Location.Summary
@@ -82,7 +82,7 @@ to another machine, or before a salvage.`
 }
 
 // removeDisk holds the machine's lock only while it changes the machine, so that a disk can be added during the drain.
-func (s *session) removeDisk(ctx context.Context, path string, force bool) (o diskRemoveOut, err error) {
+func (inv *invocation) removeDisk(ctx context.Context, path string, force bool) (o diskRemoveOut, err error) {
 	unlock, err := setup.Lock()
 	if err != nil {
 		return o, err
@@ -102,7 +102,7 @@ func (s *session) removeDisk(ctx context.Context, path string, force bool) (o di
 	}
 	var c *metav1.Chunkserver
 	if d.Number != 0 && !force {
-		if c, err = s.retireDisk(ctx, cfg, d); err != nil {
+		if c, err = inv.retireDisk(ctx, cfg, d); err != nil {
 			return o, explainRetirement(ctx, err, c)
 		}
 	}
@@ -113,7 +113,7 @@ func (s *session) removeDisk(ctx context.Context, path string, force bool) (o di
 	if cfg, err = loadSetUpMachine(); err != nil {
 		return o, err
 	}
-	if err := s.dropDisk(ctx, cfg, service, d); err != nil {
+	if err := inv.dropDisk(ctx, cfg, service, d); err != nil {
 		return o, err
 	}
 	o = diskRemoveOut{Removed: d.Dir, Chunkserver: c.GetId(), Location: newLocationOut(c.GetLocation()), Copysets: c.GetCopysets()}
@@ -121,7 +121,7 @@ func (s *session) removeDisk(ctx context.Context, path string, force bool) (o di
 	case force:
 		o.Next = "Its chunkserver stays in the cluster, and is down until the disk is added to a machine (ashlar machine disk add)."
 	case c != nil:
-		o.Next = s.afterRemoval(ctx, c)
+		o.Next = inv.afterRemoval(ctx, c)
 	}
 	return o, nil
 }
@@ -143,12 +143,12 @@ var errDrainCanceled = errors.New("the drain was canceled, so the disk stays")
 
 // retireDisk returns once the chunkserver of a disk may be stopped for good. It returns nil if the disk has none. With
 // an error, it returns the chunkserver if its drain has begun.
-func (s *session) retireDisk(ctx context.Context, cfg *machine.Config, d machine.Disk) (*metav1.Chunkserver, error) {
+func (inv *invocation) retireDisk(ctx context.Context, cfg *machine.Config, d machine.Disk) (*metav1.Chunkserver, error) {
 	var c *metav1.Chunkserver
-	progress := &progressNote{out: s.Err}
+	progress := &progressNote{out: inv.Err}
 	err := pollWithin(ctx, func() (bool, error) {
 		disk := setup.InspectDisk(d.Dir)
-		r, err := s.ownStatus(ctx, cfg, s.Timeout)
+		r, err := inv.ownStatus(ctx, cfg, inv.Timeout)
 		if err != nil || alarmOf(r, alarm.Young, 0) != nil { // it cannot tell yet which chunkservers are down
 			return false, err
 		}
@@ -162,13 +162,13 @@ func (s *session) retireDisk(ctx context.Context, cfg *machine.Config, d machine
 		}
 		dead := diskIsDead(cfg, d, disk, now)
 		if !dead && (c == nil || isDown(now)) {
-			if now, err = s.drainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: now.GetId(), IfPossible: true}); err != nil {
+			if now, err = inv.drainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: now.GetId(), IfPossible: true}); err != nil {
 				return false, err
 			}
 			c = now
 		}
 		if dead || now.GetCopysets() == 0 {
-			done, err := s.drainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: now.GetId(), Remove: true})
+			done, err := inv.drainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: now.GetId(), Remove: true})
 			if status.Code(err) == codes.FailedPrecondition && !dead {
 				progress.show(storingChange)
 				return false, nil
@@ -247,18 +247,18 @@ func (p *progressNote) show(text string) {
 	}
 }
 
-func (s *session) drainChunkserver(ctx context.Context, q *metav1.DrainChunkserverRequest) (*metav1.Chunkserver, error) {
-	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+func (inv *invocation) drainChunkserver(ctx context.Context, q *metav1.DrainChunkserverRequest) (*metav1.Chunkserver, error) {
+	ctx, cancel := context.WithTimeout(ctx, inv.Timeout)
 	defer cancel()
-	return s.Admin.DrainChunkserver(ctx, q)
+	return inv.Admin.DrainChunkserver(ctx, q)
 }
 
 // dropDisk takes a disk off the machine: it stops the chunkserver, and undoes the mount. The caller holds the lock.
-func (s *session) dropDisk(ctx context.Context, cfg *machine.Config, service *setup.Service, d machine.Disk) error {
+func (inv *invocation) dropDisk(ctx context.Context, cfg *machine.Config, service *setup.Service, d machine.Disk) error {
 	if err := saveDisks(ctx, cfg, without(cfg.Disks, d)); err != nil {
 		return err
 	}
-	wait, cancel := context.WithTimeout(ctx, s.Timeout)
+	wait, cancel := context.WithTimeout(ctx, inv.Timeout)
 	defer cancel()
 	err := pollWithin(wait, func() (bool, error) {
 		state, err := machine.Status(cfg)
@@ -280,12 +280,12 @@ func (s *session) dropDisk(ctx context.Context, cfg *machine.Config, service *se
 const removalWait = 10 * time.Second
 
 // afterRemoval returns what remains to be done for a chunkserver that has stopped, or "".
-func (s *session) afterRemoval(ctx context.Context, c *metav1.Chunkserver) string {
+func (inv *invocation) afterRemoval(ctx context.Context, c *metav1.Chunkserver) string {
 	ctx, cancel := context.WithTimeout(ctx, removalWait)
 	defer cancel()
 	if c.GetCopysets() == 0 {
 		err := pollWithin(ctx, func() (bool, error) {
-			_, err := s.Admin.ShowChunkserver(ctx, &metav1.ShowChunkserverRequest{Id: c.GetId()})
+			_, err := inv.Admin.ShowChunkserver(ctx, &metav1.ShowChunkserverRequest{Id: c.GetId()})
 			return false, err
 		})
 		if status.Code(err) == codes.NotFound {
@@ -294,7 +294,7 @@ func (s *session) afterRemoval(ctx context.Context, c *metav1.Chunkserver) strin
 		return fmt.Sprintf("Chunkserver %d leaves the cluster once all replicas of its former copysets are up.", c.GetId())
 	}
 	// The chunkserver is being drained already, so this only asks whether that can succeed.
-	if _, err := s.drainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: c.GetId(), IfPossible: true}); status.Code(err) == codes.FailedPrecondition {
+	if _, err := inv.drainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: c.GetId(), IfPossible: true}); status.Code(err) == codes.FailedPrecondition {
 		add := "ashlar machine disk add DEVICE --format"
 		if c.GetPool() != "default" {
 			add += " --pool " + c.GetPool()

@@ -51,12 +51,12 @@ func machineDrain() *cobra.Command {
 	q := &metav1.DrainMachineRequest{}
 	var wait bool
 	c := newCommand("drain MACHINE", "Move everything off a machine, so that it can be removed", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			q.Name = args[0]
 			if q.GetCancel() && (wait || q.GetForce()) {
 				return errors.New("--cancel takes effect immediately and cannot be combined with --wait or --force")
 			}
-			return s.drainMachine(ctx, q, wait)
+			return inv.drainMachine(ctx, q, wait)
 		})
 	c.Long = c.Short + `.
 
@@ -75,18 +75,18 @@ drain continues in the background; "ashlar machine show" has its progress. After
 	return c
 }
 
-func (s *session) drainMachine(ctx context.Context, q *metav1.DrainMachineRequest, wait bool) error {
+func (inv *invocation) drainMachine(ctx context.Context, q *metav1.DrainMachineRequest, wait bool) error {
 	call, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	r, err := s.Admin.DrainMachine(call, q)
+	r, err := inv.Admin.DrainMachine(call, q)
 	if err != nil {
 		return err
 	}
 	for _, w := range r.GetWarnings() {
-		s.Err.Note("Warning: %s", w)
+		inv.Err.Note("Warning: %s", w)
 	}
-	progress := progressNotes{s: s}
-	m, err := s.awaitMachine(ctx, q.GetName(), func(m *metav1.Machine) bool {
+	progress := progressNotes{inv: inv}
+	m, err := inv.awaitMachine(ctx, q.GetName(), func(m *metav1.Machine) bool {
 		more := wait && m.GetDrain() != nil && !m.GetDrain().GetDone()
 		if more {
 			progress.note("draining", machineDrainText(m))
@@ -101,7 +101,7 @@ func (s *session) drainMachine(ctx context.Context, q *metav1.DrainMachineReques
 	case !q.GetCancel() && m.GetDrain() == nil:
 		return fmt.Errorf("the drain of %s was canceled: see ashlar cluster events", m.GetName())
 	}
-	return s.Print(newMachinesOut([]*metav1.Machine{m})[0], func(w io.Writer) {
+	return inv.Print(newMachinesOut([]*metav1.Machine{m})[0], func(w io.Writer) {
 		switch {
 		case q.GetCancel():
 			writeRow(w, m.GetName()+" is not being drained.")

@@ -72,9 +72,9 @@ type joinedOut struct {
 	Metaservers []string `json:"metaservers"`
 }
 
-func (j *Joiner) print(s *session, r *metav1.JoinReply, next string) error {
+func (j *Joiner) print(inv *invocation, r *metav1.JoinReply, next string) error {
 	o := joinedOut{newMachineOut(r.GetMachine()), hex.EncodeToString(r.GetTrust().GetClusterId()), accessName(r.GetTrust()), j.Dir, r.GetMetaservers()}
-	return s.Print(o, func(w io.Writer) {
+	return inv.Print(o, func(w io.Writer) {
 		writeField(w, "Cluster", o.ClusterID)
 		writeField(w, "Access", explainAccess(o.Access))
 		writeField(w, "Metaservers", format.List(o.Metaservers))
@@ -89,7 +89,7 @@ func machineJoin() *cobra.Command {
 	var c *cobra.Command
 	var j Joiner
 	c = newLocalCommand("join TOKEN", "Join this machine to a cluster and obtain its certificate", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			j.Dir = c.Flag("identity-dir").Value.String()
 			v, err := readToken(ctx, args[0], c.InOrStdin())
 			if err != nil {
@@ -98,21 +98,21 @@ func machineJoin() *cobra.Command {
 			if c.Flag("meta").Changed {
 				v.Metaservers, _ = metaAddresses(c)
 			}
-			if err := cmp.Or(j.prepare(), s.Connect(v.Metaservers, trust.Invited(v))); err != nil {
+			if err := cmp.Or(j.prepare(), inv.Connect(v.Metaservers, trust.Invited(v))); err != nil {
 				return err
 			}
 			r, err := trust.RequestFor(v, j.Dir, j.Name)
 			if err != nil {
 				return err
 			}
-			reply, err := s.Trust.Join(ctx, &metav1.JoinRequest{Machine: r.CertificateRequest, Secret: v.Secret})
+			reply, err := inv.Trust.Join(ctx, &metav1.JoinRequest{Machine: r.CertificateRequest, Secret: v.Secret})
 			if err != nil {
 				return err
 			}
 			if err := j.save(r, reply); err != nil {
 				return err
 			}
-			return j.print(s, reply, "Running daemons load the certificate automatically. Start the others.")
+			return j.print(inv, reply, "Running daemons load the certificate automatically. Start the others.")
 		})
 	c.Long = c.Short + `.
 

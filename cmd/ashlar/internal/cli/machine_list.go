@@ -170,13 +170,13 @@ func (m *machineStateOut) space() string {
 }
 
 func machineList() *cobra.Command {
-	c := newCommand("list", "List machines with their state, daemons and disks", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
-		r, err := s.Trust.ListMachines(ctx, &metav1.ListMachinesRequest{})
+	c := newCommand("list", "List machines with their state, daemons and disks", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
+		r, err := inv.Trust.ListMachines(ctx, &metav1.ListMachinesRequest{})
 		if err != nil {
 			return err
 		}
 		out := newMachinesOut(r.GetMachines())
-		return s.Print(out, func(w io.Writer) {
+		return inv.Print(out, func(w io.Writer) {
 			writeRow(w, "NAME", "ADDRESS", "STATE", "ZONE", "DISKS", "USED", "DAEMONS")
 			for _, m := range out {
 				writeRow(w, m.Name, m.Address, format.OrDash(m.State)+m.planned(), format.OrDash(m.Zone), len(m.Disks), m.space(), m.daemons())
@@ -194,13 +194,13 @@ roles, the certificate and the errors.`
 }
 
 func machineShow() *cobra.Command {
-	c := newCommand("show MACHINE", "Show a machine with its daemons and disks", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
-		m, err := findMachine(ctx, s, args[0])
+	c := newCommand("show MACHINE", "Show a machine with its daemons and disks", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
+		m, err := findMachine(ctx, inv, args[0])
 		if m == nil {
 			return cmp.Or(err, fmt.Errorf("there is no machine %q: see ashlar machine list", args[0]))
 		}
 		o := newMachinesOut([]*metav1.Machine{m})[0]
-		return s.Print(o, o.table)
+		return inv.Print(o, o.table)
 	})
 	c.Example = "  ashlar machine show m2"
 	return c
@@ -250,8 +250,8 @@ func (m *machineStateOut) table(w io.Writer) {
 }
 
 // findMachine returns the machine with the given name or ID, or nil if there is none.
-func findMachine(ctx context.Context, s *session, name string) (*metav1.Machine, error) {
-	r, err := s.Trust.ListMachines(ctx, &metav1.ListMachinesRequest{})
+func findMachine(ctx context.Context, inv *invocation, name string) (*metav1.Machine, error) {
+	r, err := inv.Trust.ListMachines(ctx, &metav1.ListMachinesRequest{})
 	if at := slices.IndexFunc(r.GetMachines(), func(m *metav1.Machine) bool { return m.GetName() == name || m.GetId() == name }); at >= 0 {
 		return r.GetMachines()[at], nil
 	}

@@ -35,7 +35,7 @@ func machineMaintenance() *cobra.Command {
 	var length string
 	var force bool
 	c = newCommand("maintenance MACHINE on|off", "Prepare a machine for a reboot or repair, or return it to service", cobra.ExactArgs(2),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			q := &metav1.SetMaintenanceRequest{Name: args[0], On: args[1] == "on", Force: force}
 			d, err := parseDurationFlag("for", length)
 			switch {
@@ -48,7 +48,7 @@ func machineMaintenance() *cobra.Command {
 			case q.GetOn():
 				q.Seconds = uint64(d / time.Second)
 			}
-			return s.setMaintenance(ctx, q)
+			return inv.setMaintenance(ctx, q)
 		})
 	c.Long = c.Short + `.
 
@@ -68,18 +68,18 @@ maintenance at a time, even with --force.`
 	return c
 }
 
-func (s *session) setMaintenance(ctx context.Context, q *metav1.SetMaintenanceRequest) error {
+func (inv *invocation) setMaintenance(ctx context.Context, q *metav1.SetMaintenanceRequest) error {
 	call, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	r, err := s.Admin.SetMaintenance(call, q)
+	r, err := inv.Admin.SetMaintenance(call, q)
 	if err != nil {
 		return err
 	}
 	for _, w := range r.GetWarnings() {
-		s.Err.Note("Warning: %s", w)
+		inv.Err.Note("Warning: %s", w)
 	}
-	progress := progressNotes{s: s}
-	m, err := s.awaitMachine(ctx, q.GetName(), func(m *metav1.Machine) bool {
+	progress := progressNotes{inv: inv}
+	m, err := inv.awaitMachine(ctx, q.GetName(), func(m *metav1.Machine) bool {
 		pending := m.GetMaintenance().GetPending()
 		if q.GetOn() && len(pending) > 0 {
 			progress.note("moving", "Moving away: "+format.List(pending))
@@ -95,7 +95,7 @@ func (s *session) setMaintenance(ctx context.Context, q *metav1.SetMaintenanceRe
 	case q.GetOn() && m.GetMaintenance() == nil:
 		return fmt.Errorf("the maintenance of %s has expired or was ended: turn it on again", m.GetName())
 	}
-	return s.Print(newMachinesOut([]*metav1.Machine{m})[0], func(w io.Writer) {
+	return inv.Print(newMachinesOut([]*metav1.Machine{m})[0], func(w io.Writer) {
 		if !q.GetOn() {
 			writeRow(w, m.GetName()+" is not in maintenance.")
 			return
@@ -106,9 +106,9 @@ func (s *session) setMaintenance(ctx context.Context, q *metav1.SetMaintenanceRe
 }
 
 // awaitMachine polls a machine until done returns true. It returns the last state that it has seen, even with an error.
-func (s *session) awaitMachine(ctx context.Context, name string, done func(*metav1.Machine) bool) (last *metav1.Machine, err error) {
+func (inv *invocation) awaitMachine(ctx context.Context, name string, done func(*metav1.Machine) bool) (last *metav1.Machine, err error) {
 	err = poll(ctx, func(ctx context.Context) (bool, error) {
-		m, err := findMachine(ctx, s, name)
+		m, err := findMachine(ctx, inv, name)
 		switch {
 		case err != nil:
 			return false, err

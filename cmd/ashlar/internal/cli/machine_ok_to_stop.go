@@ -35,8 +35,8 @@ type stopReasonOut struct {
 func machineOKToStop() *cobra.Command {
 	var wait bool
 	c := newCommand("ok-to-stop MACHINE...", "Check whether machines can be stopped without interrupting anything", cobra.MinimumNArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
-			r, err := s.checkStop(ctx, args, wait)
+		func(ctx context.Context, inv *invocation, args []string) error {
+			r, err := inv.checkStop(ctx, args, wait)
 			if err != nil {
 				return err
 			}
@@ -44,7 +44,7 @@ func machineOKToStop() *cobra.Command {
 			for _, why := range r.GetReasons() {
 				o.Reasons = append(o.Reasons, stopReasonOut{why.GetId(), why.GetText(), why.GetRemedy(), why.GetTemporary()})
 			}
-			if err := s.Print(o, o.table); err != nil || o.OK {
+			if err := inv.Print(o, o.table); err != nil || o.OK {
 				return err
 			}
 			return &ExitError{Status: 1}
@@ -67,14 +67,14 @@ its address in "ashlar chunkserver list".`
 }
 
 // checkStop returns the result of the check. With wait, it repeats the check until that succeeds or the time is up.
-func (s *session) checkStop(ctx context.Context, names []string, wait bool) (*metav1.CheckStopReply, error) {
+func (inv *invocation) checkStop(ctx context.Context, names []string, wait bool) (*metav1.CheckStopReply, error) {
 	var last *metav1.CheckStopReply
-	progress := progressNotes{s: s}
+	progress := progressNotes{inv: inv}
 	err := poll(ctx, func(ctx context.Context) (bool, error) {
 		if last != nil { // each check waits for the daemons, which is not worth another line
 			ctx, _ = awaited.Watch(ctx)
 		}
-		r, err := s.Admin.CheckStop(ctx, &metav1.CheckStopRequest{Names: names})
+		r, err := inv.Admin.CheckStop(ctx, &metav1.CheckStopRequest{Names: names})
 		if err != nil {
 			return false, err
 		}
@@ -123,7 +123,7 @@ func poll(ctx context.Context, done func(context.Context) (bool, error)) error {
 
 // progressNotes prints the progress of a wait.
 type progressNotes struct {
-	s          *session
+	inv        *invocation
 	step, text string
 	at         time.Time
 }
@@ -134,6 +134,6 @@ func (p *progressNotes) note(step, text string) {
 		p.step = step
 		p.text = text
 		p.at = time.Now()
-		p.s.Err.Note("%s", text)
+		p.inv.Err.Note("%s", text)
 	}
 }

@@ -18,8 +18,8 @@ import (
 func machineRemove() *cobra.Command {
 	force := false
 	c := newCommand("remove MACHINE", "Remove a dead or running machine with its daemons, disks and certificate", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
-			return removeMachine(ctx, s, args[0], force)
+		func(ctx context.Context, inv *invocation, args []string) error {
+			return removeMachine(ctx, inv, args[0], force)
 		})
 	c.Long = c.Short + `.
 
@@ -37,33 +37,33 @@ last path. To keep all replicas while you retire a running machine, first run
 	return c
 }
 
-func removeMachine(ctx context.Context, s *session, name string, force bool) error {
-	m, err := findMachine(ctx, s, name)
+func removeMachine(ctx context.Context, inv *invocation, name string, force bool) error {
+	m, err := findMachine(ctx, inv, name)
 	if err != nil {
 		return err
 	}
-	if m != nil && m.GetId() == s.Identity.Machine().ID {
+	if m != nil && m.GetId() == inv.Identity.Machine().ID {
 		return fmt.Errorf("this command is authenticated with the certificate of %s: run it on another metaserver's machine, or use a token", m.GetName())
 	}
 	for _, d := range m.GetKnownDaemons() {
 		if d.GetRole() == string(trust.Gateway) && d.GetName() != "" { // the removal ends the alarm about its hosts, so name them once more
-			_, _ = s.listSessions(ctx, &metav1.ListSessionsRequest{Gateway: d.GetName()})
+			_, _ = inv.listSessions(ctx, &metav1.ListSessionsRequest{Gateway: d.GetName()})
 		}
 	}
-	hasReplicas := !m.GetLeaving() && servesReplicas(ctx, s, m)
-	if _, err := s.Trust.RemoveMachine(ctx, &metav1.RemoveMachineRequest{Name: name, Force: force}); err != nil {
+	hasReplicas := !m.GetLeaving() && servesReplicas(ctx, inv, m)
+	if _, err := inv.Trust.RemoveMachine(ctx, &metav1.RemoveMachineRequest{Name: name, Force: force}); err != nil {
 		return err
 	}
 	if hasReplicas {
-		s.Err.Note("%s was not drained, so its copysets lack a replica until they are rebuilt. To avoid that next time, first run: ashlar machine drain MACHINE --wait",
+		inv.Err.Note("%s was not drained, so its copysets lack a replica until they are rebuilt. To avoid that next time, first run: ashlar machine drain MACHINE --wait",
 			m.GetName())
 	}
 	if len(m.GetDaemons()) > 0 {
-		s.Err.Note("Stopping these daemons: %s.", format.List(m.GetDaemons()))
+		inv.Err.Note("Stopping these daemons: %s.", format.List(m.GetDaemons()))
 	}
 	end := awaited.On(ctx, awaited.Named(name+" to leave etcd and stop its daemons"))
 	err = pollUntil(ctx, func() (bool, error) {
-		left, err := findMachine(ctx, s, m.GetId())
+		left, err := findMachine(ctx, inv, m.GetId())
 		return left == nil, err
 	})
 	end()
@@ -73,26 +73,26 @@ func removeMachine(ctx context.Context, s *session, name string, force bool) err
 	if err != nil {
 		return err
 	}
-	r, err := awaitConfirmation(ctx, s)
+	r, err := awaitConfirmation(ctx, inv)
 	if err != nil {
 		return err
 	}
 	if r.GetTrust().GetAccess() != metav1.Access_ACCESS_CLOSED {
-		s.Err.Note("The cluster is not closed, so the machine can still connect without its certificate.")
+		inv.Err.Note("The cluster is not closed, so the machine can still connect without its certificate.")
 	}
 	if slices.Contains(m.GetRoles(), string(trust.Metaserver)) {
-		s.Err.Note("The machine had the seal key. If it may be compromised, replace the keys: see docs/security.md.")
+		inv.Err.Note("The machine had the seal key. If it may be compromised, replace the keys: see docs/security.md.")
 	}
-	explainRemoval(ctx, s, m)
-	return printRemovedName(s, "Machine", name)
+	explainRemoval(ctx, inv, m)
+	return printRemovedName(inv, "Machine", name)
 }
 
 // servesReplicas reports whether a working disk of m has replicas. It is only for advice, so an error counts as no.
-func servesReplicas(ctx context.Context, s *session, m *metav1.Machine) bool {
+func servesReplicas(ctx context.Context, inv *invocation, m *metav1.Machine) bool {
 	if len(m.GetDisks()) == 0 {
 		return false
 	}
-	r, _ := s.Admin.ListChunkservers(ctx, &metav1.ListChunkserversRequest{})
+	r, _ := inv.Admin.ListChunkservers(ctx, &metav1.ListChunkserversRequest{})
 	return slices.ContainsFunc(r.GetChunkservers(), func(c *metav1.Chunkserver) bool {
 		return c.GetCopysets() > 0 && c.GetState() != metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN && c.GetDiskError() == "" &&
 			slices.ContainsFunc(m.GetDisks(), func(d *metav1.MachineDisk) bool { return d.GetChunkserver() == c.GetId() })
@@ -100,25 +100,25 @@ func servesReplicas(ctx context.Context, s *session, m *metav1.Machine) bool {
 }
 
 // explainRemoval says what is left to do after the removal of m.
-func explainRemoval(ctx context.Context, s *session, m *metav1.Machine) {
+func explainRemoval(ctx context.Context, inv *invocation, m *metav1.Machine) {
 	if m.GetSupervised() && m.GetState() != "down" {
-		s.Err.Note("The service on %s is now idle. To turn it off, run there: systemctl disable --now ashlar", m.GetName())
+		inv.Err.Note("The service on %s is now idle. To turn it off, run there: systemctl disable --now ashlar", m.GetName())
 	}
 	if len(m.GetDisks()) == 0 {
 		return
 	}
-	r, err := s.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
+	r, err := inv.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
 	if err != nil { // the removal has succeeded
 		return
 	}
 	for _, c := range r.GetChunkservers() {
 		if c.GetCopysets() > 0 && slices.ContainsFunc(m.GetDisks(), func(d *metav1.MachineDisk) bool { return d.GetChunkserver() == c.GetId() }) {
-			s.Err.Note("Chunkserver %d is removed once its %d replicas are rebuilt. Keep its disk until ashlar cluster status is healthy.", c.GetId(), c.GetCopysets())
+			inv.Err.Note("Chunkserver %d is removed once its %d replicas are rebuilt. Keep its disk until ashlar cluster status is healthy.", c.GetId(), c.GetCopysets())
 		}
 	}
 	for _, a := range r.GetAlarms() {
 		if a.GetId() == alarm.Degraded.ID {
-			s.Err.Note("%s", a.GetRemedy())
+			inv.Err.Note("%s", a.GetRemedy())
 		}
 	}
 }

@@ -23,7 +23,7 @@ type machineTokenOut struct {
 func machineToken() *cobra.Command {
 	var roles []string
 	var expires string
-	c := newCommand("token", "Print a command that lets one machine join the cluster", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	c := newCommand("token", "Print a command that lets one machine join the cluster", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
 		life, err := parseDurationFlag("expires", expires)
 		if err != nil {
 			return err
@@ -31,11 +31,11 @@ func machineToken() *cobra.Command {
 		for n := range roles {
 			roles[n] = strings.TrimSpace(roles[n])
 		}
-		r, err := s.Trust.InviteMachine(ctx, &metav1.InviteMachineRequest{Roles: roles, ValidSeconds: uint64(life.Seconds())})
+		r, err := inv.Trust.InviteMachine(ctx, &metav1.InviteMachineRequest{Roles: roles, ValidSeconds: uint64(life.Seconds())})
 		if err != nil {
 			return err
 		}
-		return printJoinCommand(s, r, slices.Contains(roles, string(trust.Chunkserver)))
+		return printJoinCommand(inv, r, slices.Contains(roles, string(trust.Chunkserver)))
 	})
 	c.Long = c.Short + `.
 
@@ -53,17 +53,17 @@ role metaserver also runs a worker.`
 
 // printJoinCommand prints the command for a person, and only the token for a program. A program's stderr often ends up
 // in a log, so the token is not repeated there.
-func printJoinCommand(s *session, r *metav1.InviteReply, disks bool) error {
+func printJoinCommand(inv *invocation, r *metav1.InviteReply, disks bool) error {
 	o := machineTokenOut{tokenOut{r.GetInvitation(), r.GetExpiresUnixMs()}, adminapi.JoinCommand(r.GetInvitation())}
 	line := o.Command
 	advice := "Run this command as root on the new machine."
-	if !isTerminal(s.Out) {
+	if !isTerminal(inv.Out) {
 		line = o.Token
 		advice = `As root on the new machine, run "` + adminapi.JoinCommand("TOKEN") + `".`
 	}
 	if disks {
 		advice += " It asks for the disks, unless you add --disk."
 	}
-	defer s.Err.Note("%s The token is shown only once. Expires: %s.", advice, utcTime(r.GetExpiresUnixMs()))
-	return s.Print(o, func(w io.Writer) { writeRow(w, line) })
+	defer inv.Err.Note("%s The token is shown only once. Expires: %s.", advice, utcTime(r.GetExpiresUnixMs()))
+	return inv.Print(o, func(w io.Writer) { writeRow(w, line) })
 }

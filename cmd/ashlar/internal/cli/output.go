@@ -12,11 +12,11 @@ import (
 )
 
 // Print prints v as JSON with -o json, and otherwise calls table.
-func (s *session) Print(v any, table func(io.Writer)) error {
-	if s.JSON {
-		return printJSON(s.Out, v)
+func (inv *invocation) Print(v any, table func(io.Writer)) error {
+	if inv.JSON {
+		return printJSON(inv.Out, v)
 	}
-	w := tabwriter.NewWriter(s.Out, 0, 0, 2, ' ', 0)
+	w := tabwriter.NewWriter(inv.Out, 0, 0, 2, ' ', 0)
 	table(w)
 	return w.Flush()
 }
@@ -81,12 +81,12 @@ type removedOut struct {
 }
 
 // printRemoved reports that a daemon was removed from the metadata.
-func (s *session) printRemoved(what, name string) error {
-	return s.Print(removedOut{name}, func(w io.Writer) { writeRow(w, what+" "+name+" removed") })
+func (inv *invocation) printRemoved(what, name string) error {
+	return inv.Print(removedOut{name}, func(w io.Writer) { writeRow(w, what+" "+name+" removed") })
 }
 
-func printRemovedName(s *session, kind, name string) error {
-	return s.Print(removedOut{name}, func(w io.Writer) { writeRow(w, fmt.Sprintf("%s %s is removed.", kind, name)) })
+func printRemovedName(inv *invocation, kind, name string) error {
+	return inv.Print(removedOut{name}, func(w io.Writer) { writeRow(w, fmt.Sprintf("%s %s is removed.", kind, name)) })
 }
 
 // deletedOut is the result of a deletion in JSON.
@@ -95,6 +95,6 @@ type deletedOut struct {
 }
 
 // printDeleted reports that something was deleted.
-func (s *session) printDeleted(what, name string) error {
-	return s.Print(deletedOut{name}, func(w io.Writer) { writeRow(w, what+" "+name+" deleted") })
+func (inv *invocation) printDeleted(what, name string) error {
+	return inv.Print(deletedOut{name}, func(w io.Writer) { writeRow(w, what+" "+name+" deleted") })
 }

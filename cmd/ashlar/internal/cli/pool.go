@@ -49,8 +49,8 @@ func poolReplicas(p *metav1.Pool) string {
 	return fmt.Sprint(p.GetReplicas())
 }
 
-func (s *session) printPool(p *metav1.Pool) error {
-	return s.Print(newPoolOut(p), func(w io.Writer) {
+func (inv *invocation) printPool(p *metav1.Pool) error {
+	return inv.Print(newPoolOut(p), func(w io.Writer) {
 		writeField(w, "Name", p.GetName())
 		writeField(w, "Usable space", format.Size(p.GetUsableFree())+" free of "+format.Size(p.GetUsableCapacity()))
 		writeField(w, "Provisioned", format.Size(p.GetProvisioned()))
@@ -76,8 +76,8 @@ func poolNames(ctx context.Context, a completionClient, _ []string) ([]string, e
 }
 
 func poolList() *cobra.Command {
-	c := newCommand("list", "List pools", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
-		r, err := s.Admin.ListPools(ctx, &metav1.ListPoolsRequest{})
+	c := newCommand("list", "List pools", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
+		r, err := inv.Admin.ListPools(ctx, &metav1.ListPoolsRequest{})
 		if err != nil {
 			return err
 		}
@@ -85,7 +85,7 @@ func poolList() *cobra.Command {
 		for _, p := range r.GetPools() {
 			out = append(out, newPoolOut(p))
 		}
-		return s.Print(out, func(w io.Writer) {
+		return inv.Print(out, func(w io.Writer) {
 			writeRow(w, "NAME", "USABLE FREE", "USABLE CAPACITY", "PROVISIONED", "OVERCOMMIT", "REPLICAS", "ZONES", "CHUNKSERVERS", "COPYSETS")
 			for _, p := range r.GetPools() {
 				writeRow(w, p.GetName(), format.Size(p.GetUsableFree()), format.Size(p.GetUsableCapacity()), format.Size(p.GetProvisioned()),
@@ -103,12 +103,12 @@ of the volumes as a multiple of the usable capacity.`
 }
 
 func poolShow() *cobra.Command {
-	c := newCommand("show POOL", "Show a pool", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
-		p, err := s.Admin.ShowPool(ctx, &metav1.ShowPoolRequest{Name: args[0]})
+	c := newCommand("show POOL", "Show a pool", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
+		p, err := inv.Admin.ShowPool(ctx, &metav1.ShowPoolRequest{Name: args[0]})
 		if err != nil {
 			return err
 		}
-		return s.printPool(p)
+		return inv.printPool(p)
 	})
 	c.Example = "  ashlar pool show default"
 	return c
@@ -121,7 +121,7 @@ func poolCreate() *cobra.Command {
 	q := &metav1.CreatePoolRequest{}
 	var ratio string
 	var c *cobra.Command
-	c = newCommand("create POOL", "Create a pool", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) (err error) {
+	c = newCommand("create POOL", "Create a pool", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) (err error) {
 		if c.Flags().Changed("replicas") && q.GetReplicas() == 0 {
 			return errors.New("--replicas 0: expected 1, 3, 5 or 7")
 		}
@@ -129,11 +129,11 @@ func poolCreate() *cobra.Command {
 			return err
 		}
 		q.Name = args[0]
-		p, err := s.Admin.CreatePool(ctx, q)
+		p, err := inv.Admin.CreatePool(ctx, q)
 		if err != nil {
 			return err
 		}
-		return s.printPool(p)
+		return inv.printPool(p)
 	})
 	c.Long = c.Short + `.
 
@@ -151,7 +151,7 @@ func poolSet() *cobra.Command {
 	var ratio string
 	var c *cobra.Command
 	c = newCommand("set POOL", "Change the replica count or overcommit limit of a pool", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			q.Name = args[0]
 			if c.Flags().Changed("replicas") {
 				q.Replicas = &replicas
@@ -166,14 +166,14 @@ func poolSet() *cobra.Command {
 			if q.Replicas == nil && q.OvercommitMax == nil {
 				return errors.New("nothing to change: specify --replicas N or --overcommit-max RATIO")
 			}
-			p, err := s.Admin.SetPool(ctx, q)
+			p, err := inv.Admin.SetPool(ctx, q)
 			if err != nil {
 				return err
 			}
 			if q.Replicas != nil && p.GetCopysetsBelow()+p.GetCopysetsAbove() > 0 {
-				s.Err.Note("the copysets change in the background: see ashlar cluster tasks")
+				inv.Err.Note("the copysets change in the background: see ashlar cluster tasks")
 			}
-			return s.printPool(p)
+			return inv.printPool(p)
 		})
 	c.Long = c.Short + `.
 
@@ -193,12 +193,12 @@ or undeleted. Existing volumes and their writes are not affected.`
 
 func poolDelete() *cobra.Command {
 	q := &metav1.DeletePoolRequest{}
-	c := newCommand("delete POOL", "Delete a pool that has no volumes", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
+	c := newCommand("delete POOL", "Delete a pool that has no volumes", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
 		q.Name = args[0]
-		if _, err := s.Admin.DeletePool(ctx, q); err != nil {
+		if _, err := inv.Admin.DeletePool(ctx, q); err != nil {
 			return err
 		}
-		return s.printDeleted("pool", args[0])
+		return inv.printDeleted("pool", args[0])
 	})
 	c.Long = c.Short + `.
 

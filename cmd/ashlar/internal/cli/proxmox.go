@@ -21,8 +21,8 @@ import (
 // proxmoxCall is a running operation of "ashlar proxmox". Each operation uses only some of the arguments.
 type proxmoxCall struct {
 	proxmox.Storage
-	session *session
-	stdin   io.Reader
+	inv   *invocation
+	stdin io.Reader
 
 	tokenFile                   string
 	disk, snapshot, guest, name string
@@ -36,9 +36,9 @@ func ProxmoxCommand() *cobra.Command {
 	var p proxmoxCall
 	var c *cobra.Command
 	c = newLocalCommand("proxmox OPERATION", "Run an operation of the Proxmox VE storage plugin", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
-			p.session, p.stdin = s, c.InOrStdin()
-			s.Err.Stop()
+		func(ctx context.Context, inv *invocation, args []string) error {
+			p.inv, p.stdin = inv, c.InOrStdin()
+			inv.Err.Stop()
 			if args[0] == "import" { // it bounds each of its steps
 				ctx = c.Context()
 			}
@@ -49,7 +49,7 @@ func ProxmoxCommand() *cobra.Command {
 			if err != nil {
 				return p.explain(err)
 			}
-			return printJSON(s.Out, out)
+			return printJSON(inv.Out, out)
 		})
 	c.Hidden = true
 	f := c.Flags()
@@ -82,14 +82,14 @@ func (p *proxmoxCall) connect(ctx context.Context, operation string) error {
 	if err != nil {
 		return fmt.Errorf("%w\nThe option --keyring takes a file with the output of \"ashlar user create\"", err)
 	}
-	if err := p.session.Connect(token.Metaservers, trust.User(token)); err != nil {
+	if err := p.inv.Connect(token.Metaservers, trust.User(token)); err != nil {
 		return err
 	}
-	p.Admin = p.session.Admin
-	p.Users = p.session.Trust
-	p.Warn = p.session.Err.Note
+	p.Admin = p.inv.Admin
+	p.Users = p.inv.Trust
+	p.Warn = p.inv.Err.Note
 	portals := (&hostcmd.Host{Admin: p.Admin}).Portals
-	if p.Manager, err = host.New(host.Options{StateDir: p.stateDir(), Log: noteLog(p.session), Portals: portals}); err != nil {
+	if p.Manager, err = host.New(host.Options{StateDir: p.stateDir(), Log: noteLog(p.inv), Portals: portals}); err != nil {
 		return err
 	}
 	if operation == "check" { // it may choose the prefix first
@@ -101,7 +101,7 @@ func (p *proxmoxCall) connect(ctx context.Context, operation string) error {
 func (p *proxmoxCall) stateDir() string { return filepath.Join(p.Root, hostcmd.DefaultStateDir) }
 
 func (p *proxmoxCall) startService(ctx context.Context) {
-	(&hostFlags{stateDir: p.stateDir()}).startService(ctx, p.session, &host.Attachment{})
+	(&hostFlags{stateDir: p.stateDir()}).startService(ctx, p.inv, &host.Attachment{})
 }
 
 // run returns the result of an operation.
@@ -120,7 +120,7 @@ func (p *proxmoxCall) run(ctx context.Context, operation string) (any, error) {
 	case "allocate":
 		return p.Allocate(ctx, p.guest, p.name, p.size)
 	case "import":
-		return p.Import(ctx, p.disk, p.stdin, proxmox.ImportOptions{Rename: p.rename, Step: p.session.Timeout, Activated: p.startService})
+		return p.Import(ctx, p.disk, p.stdin, proxmox.ImportOptions{Rename: p.rename, Step: p.inv.Timeout, Activated: p.startService})
 	case "free":
 		return nothing, p.Free(ctx, p.disk)
 	case "resize":
@@ -158,7 +158,7 @@ func (p *proxmoxCall) explain(err error) error {
 		return &callError{fmt.Sprintf("%s\nTo replace the token: pvesm set %s --keyring FILE", st.Message(), p.ID), err}
 	case (st.Code() == codes.DeadlineExceeded || st.Code() == codes.Unavailable) && len(st.Details()) == 0:
 		return &callError{fmt.Sprintf("the ashlar cluster does not respond: %s\nCheck that this node reaches the metaservers at %s, "+
-			"and see \"ashlar cluster status\".", st.Message(), strings.Join(p.session.Meta, ",")), err}
+			"and see \"ashlar cluster status\".", st.Message(), strings.Join(p.inv.Meta, ",")), err}
 	}
 	return err
 }

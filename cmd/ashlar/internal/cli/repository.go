@@ -50,13 +50,13 @@ func repositoryCommand() *cobra.Command {
 }
 
 func repositoryList() *cobra.Command {
-	c := newCommand("list", "List repositories", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
-		r, err := s.Admin.ListRepositories(ctx, &metav1.ListRepositoriesRequest{})
+	c := newCommand("list", "List repositories", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
+		r, err := inv.Admin.ListRepositories(ctx, &metav1.ListRepositoriesRequest{})
 		if err != nil {
 			return err
 		}
 		out := collect(r.GetRepositories(), newRepositoryOut)
-		return s.Print(out, func(w io.Writer) {
+		return inv.Print(out, func(w io.Writer) {
 			writeRow(w, "NAME", "LOCATION", "READ-ONLY", "BACKUPS", "METADATA", "ERROR")
 			for _, o := range out {
 				writeRow(w, o.Name, o.location(), format.YesNo(o.ReadOnly), o.Backups, format.Age(o.MetadataUnixMs), format.OrDash(o.Error))
@@ -75,7 +75,7 @@ func repositoryUpdate() *cobra.Command {
 	a := &accessFlags{}
 	readOnly := false
 	c := newCommand("update REPOSITORY", "Change the credentials or the address of a repository", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) (err error) {
+		func(ctx context.Context, inv *invocation, args []string) (err error) {
 			q := &metav1.UpdateRepositoryRequest{Name: args[0]}
 			if q.Access, err = a.settings(ctx); err != nil {
 				return err
@@ -85,12 +85,12 @@ func repositoryUpdate() *cobra.Command {
 			} else if proto.Size(q.GetAccess()) == 0 {
 				return errors.New("nothing to change: specify --credentials-file, --url, --endpoint, --read-only or another flag from --help")
 			}
-			r, err := s.Admin.UpdateRepository(ctx, q)
+			r, err := inv.Admin.UpdateRepository(ctx, q)
 			if err != nil {
 				return err
 			}
 			o := newRepositoryOut(r)
-			return s.Print(o, func(w io.Writer) { writeRow(w, "repository "+o.Name+" updated; it is at "+o.location()) })
+			return inv.Print(o, func(w io.Writer) { writeRow(w, "repository "+o.Name+" updated; it is at "+o.location()) })
 		})
 	c.Long = c.Short + `.
 
@@ -109,8 +109,8 @@ func repositoryRemove() *cobra.Command {
 	yes := false
 	var c *cobra.Command
 	c = newCommand("remove REPOSITORY", "Remove a repository from the cluster, and keep its backups", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
-			r, err := callWithTimeout(ctx, s, s.Admin.ListRepositories, &metav1.ListRepositoriesRequest{})
+		func(ctx context.Context, inv *invocation, args []string) error {
+			r, err := callWithTimeout(ctx, inv, inv.Admin.ListRepositories, &metav1.ListRepositoriesRequest{})
 			if err != nil {
 				return err
 			}
@@ -119,14 +119,14 @@ func repositoryRemove() *cobra.Command {
 					continue
 				}
 				warning := "The backups stay in " + known.GetUrl() + ", but the cluster forgets their key. Without your copy of the key file, they can never be restored."
-				if err := s.confirmOrYes(ctx, c, warning, args[0]); err != nil {
+				if err := inv.confirmOrYes(ctx, c, warning, args[0]); err != nil {
 					return err
 				}
 			}
-			if _, err := callWithTimeout(ctx, s, s.Admin.RemoveRepository, &metav1.RemoveRepositoryRequest{Name: args[0]}); err != nil {
+			if _, err := callWithTimeout(ctx, inv, inv.Admin.RemoveRepository, &metav1.RemoveRepositoryRequest{Name: args[0]}); err != nil {
 				return err
 			}
-			return s.printRemoved("repository", args[0])
+			return inv.printRemoved("repository", args[0])
 		})
 	c.Long = c.Short + `.
 
@@ -144,12 +144,12 @@ The command asks for confirmation. Without a terminal, it needs --yes.`
 func repositoryPrune() *cobra.Command {
 	wait := false
 	c := newCommand("prune [REPOSITORY]", "Delete the objects that no backup needs", cobra.MaximumNArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
-			j, err := callWithTimeout(ctx, s, s.Admin.PruneRepository, &metav1.PruneRepositoryRequest{Name: firstArg(args)})
+		func(ctx context.Context, inv *invocation, args []string) error {
+			j, err := callWithTimeout(ctx, inv, inv.Admin.PruneRepository, &metav1.PruneRepositoryRequest{Name: firstArg(args)})
 			if err != nil {
-				return s.explainUnstarted(err)
+				return inv.explainUnstarted(err)
 			}
-			return s.followJob(ctx, j, wait)
+			return inv.followJob(ctx, j, wait)
 		})
 	c.Long = c.Short + `.
 

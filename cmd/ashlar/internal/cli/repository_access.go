@@ -188,7 +188,7 @@ func repositoryURL(location string) (string, error) {
 }
 
 // directCommand is the form of a command that reads a repository without a cluster.
-type directCommand func(ctx context.Context, s *session, c *cobra.Command, b bucket.Bucket, key repository.Key, args []string) error
+type directCommand func(ctx context.Context, inv *invocation, c *cobra.Command, b bucket.Bucket, key repository.Key, args []string) error
 
 // withoutCluster adds --repository-url and the access flags to c. With them, c runs f and does not connect to a cluster.
 func withoutCluster(c *cobra.Command, f directCommand) *cobra.Command {
@@ -213,12 +213,12 @@ func withoutCluster(c *cobra.Command, f directCommand) *cobra.Command {
 			return err
 		}
 		common := &commonFlags{output: c.Flag("output").Value.String(), timeout: timeout}
-		return common.run(c, args, func(ctx context.Context, s *session, args []string) error {
+		return common.run(c, args, func(ctx context.Context, inv *invocation, args []string) error {
 			b, key, err := a.open(ctx)
 			if err != nil {
 				return err
 			}
-			return f(ctx, s, c, b, key, args)
+			return f(ctx, inv, c, b, key, args)
 		})
 	}
 	return c

@@ -44,7 +44,7 @@ func repositoryAdd() *cobra.Command {
 	q := &metav1.AddRepositoryRequest{}
 	a := &accessFlags{}
 	c := newCommand("add NAME LOCATION", "Add an S3 bucket or a directory as a repository for backups", cobra.ExactArgs(2),
-		func(ctx context.Context, s *session, args []string) (err error) {
+		func(ctx context.Context, inv *invocation, args []string) (err error) {
 			q.Name = args[0]
 			a.url = args[1]
 			q.Existing = q.GetExisting() || q.GetReadOnly()
@@ -65,16 +65,16 @@ func repositoryAdd() *cobra.Command {
 			}
 			var r *metav1.Repository
 			if out.KeyGenerated {
-				r, err = s.createRepository(ctx, q, out.KeyFile)
+				r, err = inv.createRepository(ctx, q, out.KeyFile)
 			} else {
-				r, err = s.addWithKey(ctx, q, a)
+				r, err = inv.addWithKey(ctx, q, a)
 			}
 			if err != nil {
 				return err
 			}
 			out.repositoryOut = newRepositoryOut(r)
 			out.Created = r.GetCreated() || out.KeyGenerated
-			return s.printAddedRepository(out)
+			return inv.printAddedRepository(out)
 		})
 	c.Long = repositoryAddHelp
 	c.Example = "  ashlar repository add local ./backups\n" +
@@ -89,23 +89,23 @@ func repositoryAdd() *cobra.Command {
 }
 
 // addWithKey adds a repository with the key in an existing file.
-func (s *session) addWithKey(ctx context.Context, q *metav1.AddRepositoryRequest, a *accessFlags) (*metav1.Repository, error) {
+func (inv *invocation) addWithKey(ctx context.Context, q *metav1.AddRepositoryRequest, a *accessFlags) (*metav1.Repository, error) {
 	if !a.c.Flag("key-file").Changed {
-		s.Err.Note("Using the key in the existing file %s.", a.keyFile)
+		inv.Err.Note("Using the key in the existing file %s.", a.keyFile)
 	}
 	key, err := a.key(ctx)
 	if err != nil {
 		return nil, err
 	}
 	q.Access.Key = key[:]
-	return s.Admin.AddRepository(ctx, q)
+	return inv.Admin.AddRepository(ctx, q)
 }
 
 // createRepository creates a repository with a new key.
 //
 // Invariant: the key is durably in its file before the repository is created, and the file is removed only if a worker
 // has then found no repository at the location.
-func (s *session) createRepository(ctx context.Context, q *metav1.AddRepositoryRequest, keyFile string) (*metav1.Repository, error) {
+func (inv *invocation) createRepository(ctx context.Context, q *metav1.AddRepositoryRequest, keyFile string) (*metav1.Repository, error) {
 	url := q.GetAccess().GetUrl()
 	if q.GetExisting() {
 		return nil, fmt.Errorf("an existing repository needs its key, but %s does not exist: specify the key with --key-file FILE", keyFile)
@@ -113,7 +113,7 @@ func (s *session) createRepository(ctx context.Context, q *metav1.AddRepositoryR
 	if below, err := filepath.Rel(url, keyFile); err == nil && filepath.IsLocal(below) {
 		return nil, fmt.Errorf("the key file %s would be inside the repository: choose another place with --key-file FILE", keyFile)
 	}
-	if err := adminapi.CheckNewRepository(ctx, s.Admin, q); errors.Is(err, adminapi.ErrKeyNeeded) {
+	if err := adminapi.CheckNewRepository(ctx, inv.Admin, q); errors.Is(err, adminapi.ErrKeyNeeded) {
 		return nil, fmt.Errorf("%s has a repository already, and its key is needed, but %s does not exist.\n"+
 			"Specify the file that was written when the repository was created with --key-file FILE, or choose another location", url, keyFile)
 	} else if err != nil {
@@ -124,15 +124,15 @@ func (s *session) createRepository(ctx context.Context, q *metav1.AddRepositoryR
 		return nil, fmt.Errorf("%w; choose another place with --key-file FILE", err)
 	}
 	q.Access.Key = key[:]
-	r, keyUsed, err := adminapi.CreateRepository(ctx, s.Admin, q)
+	r, keyUsed, err := adminapi.CreateRepository(ctx, inv.Admin, q)
 	if err != nil && (keyUsed || os.Remove(keyFile) != nil) {
-		s.Err.Note("Keep %s: the repository may have been created with this key. The same command uses it again.", keyFile)
+		inv.Err.Note("Keep %s: the repository may have been created with this key. The same command uses it again.", keyFile)
 	}
 	return r, err
 }
 
-func (s *session) printAddedRepository(o addedRepositoryOut) error {
-	err := s.Print(o, func(w io.Writer) {
+func (inv *invocation) printAddedRepository(o addedRepositoryOut) error {
+	err := inv.Print(o, func(w io.Writer) {
 		verb := "added"
 		if o.Created {
 			verb = "created"
@@ -140,11 +140,11 @@ func (s *session) printAddedRepository(o addedRepositoryOut) error {
 		writeRow(w, fmt.Sprintf("repository %s %s at %s", o.Name, verb, o.location()))
 	})
 	if o.Created {
-		s.Err.Note("\nIts encryption key is in %s.\nKEEP A COPY OF THE KEY OUTSIDE THE CLUSTER, such as in a password manager.\n"+
+		inv.Err.Note("\nIts encryption key is in %s.\nKEEP A COPY OF THE KEY OUTSIDE THE CLUSTER, such as in a password manager.\n"+
 			"If the cluster is lost, no backup can be restored without it.\n", cmp.Or(o.KeyFile, "the input of this command"))
-		s.Err.Note("To back up a volume: ashlar backup create VOLUME --repository %s --wait", o.Name)
+		inv.Err.Note("To back up a volume: ashlar backup create VOLUME --repository %s --wait", o.Name)
 	} else {
-		s.Err.Note("Keep a copy of its key outside the cluster.\nTo list its backups: ashlar backup list --repository %s --scan", o.Name)
+		inv.Err.Note("Keep a copy of its key outside the cluster.\nTo list its backups: ashlar backup list --repository %s --scan", o.Name)
 	}
 	return err
 }

@@ -21,12 +21,12 @@ import (
 // selftestClones returns the command that tests snapshots, clones and rollbacks in a cluster.
 func selftestClones() *cobra.Command {
 	c := newCommand("clones", "Test snapshot, clone, rollback and flatten in this cluster", cobra.NoArgs,
-		func(ctx context.Context, s *session, _ []string) error {
-			r, err := runCloneTest(ctx, s.Admin)
+		func(ctx context.Context, inv *invocation, _ []string) error {
+			r, err := runCloneTest(ctx, inv.Admin)
 			if r == nil {
 				return err
 			}
-			return errors.Join(finishSelftest(s.Out, r, s.JSON), err)
+			return errors.Join(finishSelftest(inv.Out, r, inv.JSON), err)
 		})
 	c.Long = c.Short + `.
 

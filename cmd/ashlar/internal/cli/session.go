@@ -94,14 +94,14 @@ func newLostPathsOut(all []*metav1.LostPath) []lostPathOut {
 }
 
 // listSessions returns the sessions that match a request. It reports the matching hosts that have lost their last path.
-func (s *session) listSessions(ctx context.Context, r *metav1.ListSessionsRequest) ([]sessionOut, error) {
-	reply, err := s.Admin.ListSessions(ctx, r)
+func (inv *invocation) listSessions(ctx context.Context, r *metav1.ListSessionsRequest) ([]sessionOut, error) {
+	reply, err := inv.Admin.ListSessions(ctx, r)
 	if err != nil {
 		return nil, err
 	}
 	for _, l := range reply.GetLostPaths() {
 		if l.GetLast() {
-			s.Err.Note("Host %s has no path to %s: gateway %s is down.", l.GetInitiator(), l.GetTarget(), l.GetGateway())
+			inv.Err.Note("Host %s has no path to %s: gateway %s is down.", l.GetInitiator(), l.GetTarget(), l.GetGateway())
 		}
 	}
 	out := []sessionOut{}
@@ -114,17 +114,17 @@ func (s *session) listSessions(ctx context.Context, r *metav1.ListSessionsReques
 func sessionList() *cobra.Command {
 	r := &metav1.ListSessionsRequest{}
 	keys := false
-	c := newCommand("list", "List iSCSI sessions", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
-		out, err := s.listSessions(ctx, r)
+	c := newCommand("list", "List iSCSI sessions", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
+		out, err := inv.listSessions(ctx, r)
 		if err != nil {
 			return err
 		}
 		if len(out) == 0 && r.GetTarget() != "" {
-			if _, err := s.Admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: r.GetTarget()}); err != nil {
-				s.Err.Note("%s", status.Convert(err).Message()) // not an error: the target may have been deleted, and the empty list is correct
+			if _, err := inv.Admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: r.GetTarget()}); err != nil {
+				inv.Err.Note("%s", status.Convert(err).Message()) // not an error: the target may have been deleted, and the empty list is correct
 			}
 		}
-		return s.Print(out, func(w io.Writer) {
+		return inv.Print(out, func(w io.Writer) {
 			writeRow(w, "GATEWAY", "TSIH", "INITIATOR", "FROM", "TARGET", "SINCE", "DEPTH", "COMMANDS", "READ", "WRITTEN", "FAILED", "ABORTED")
 			for _, o := range out {
 				writeRow(w, o.Gateway, o.TSIH, o.Initiator, o.from(), format.OrDash(o.Target), format.Age(o.SinceUnixMs), o.depth(), o.Commands,

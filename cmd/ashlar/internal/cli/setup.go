@@ -69,18 +69,18 @@ func SetupCommand() *cobra.Command {
 	var c *cobra.Command
 	var o setup.Options
 	var f setupFlags
-	c = newLocalCommand("setup", "Create a cluster on this machine, or join it to one", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	c = newLocalCommand("setup", "Create a cluster on this machine, or join it to one", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
 		if err := checkSetupFlags(c.Flags(), &o); err != nil {
 			return err
 		}
 		if c.Flags().Changed("announce") {
 			o.Announce = &f.announce
 		}
-		o.Timeout = s.Timeout
-		o.Note = s.Err.Note
-		o.Print = s.printSetup
-		if isTerminal(c.InOrStdin()) && !s.JSON {
-			o.Ask = asker(c.InOrStdin(), s.Err)
+		o.Timeout = inv.Timeout
+		o.Note = inv.Err.Note
+		o.Print = inv.printSetup
+		if isTerminal(c.InOrStdin()) && !inv.JSON {
+			o.Ask = asker(c.InOrStdin(), inv.Err)
 		}
 		switch {
 		case f.reset:

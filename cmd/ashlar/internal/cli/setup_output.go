@@ -72,9 +72,9 @@ var setupHeadlines = map[setup.Outcome]string{
 	setup.WasReset:     "This machine is no longer set up.",
 }
 
-func (s *session) printSetup(r *setup.Result) error {
+func (inv *invocation) printSetup(r *setup.Result) error {
 	o := newSetupOut(r)
-	return s.Print(o, func(w io.Writer) {
+	return inv.Print(o, func(w io.Writer) {
 		if r.Config == nil && !o.Changed {
 			writeRow(w, "This machine is not set up. Nothing was changed.")
 			return

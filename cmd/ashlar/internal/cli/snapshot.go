@@ -103,10 +103,10 @@ func parseSnapshotName(arg string) (volume, name string, err error) {
 }
 
 // findSnapshot returns the named snapshot, without its space usage.
-func findSnapshot(ctx context.Context, s *session, volume, name string) (*metav1.Snapshot, error) {
-	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+func findSnapshot(ctx context.Context, inv *invocation, volume, name string) (*metav1.Snapshot, error) {
+	ctx, cancel := context.WithTimeout(ctx, inv.Timeout)
 	defer cancel()
-	return s.Admin.ShowSnapshot(ctx, &metav1.ShowSnapshotRequest{Volume: volume, Name: name, NoSpace: true})
+	return inv.Admin.ShowSnapshot(ctx, &metav1.ShowSnapshotRequest{Volume: volume, Name: name, NoSpace: true})
 }
 
 // snapshotTimeout allows for five attempts at the write barrier, or for raising the feature level and a metaserver
@@ -116,7 +116,7 @@ const snapshotTimeout = time.Minute
 func snapshotCreate() *cobra.Command {
 	name := ""
 	c := newCommand("create VOLUME[,VOLUME...] --name NAME", "Take a snapshot of one or more volumes", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			arg, at, named := strings.Cut(args[0], "@")
 			switch {
 			case named && name != "" && name != at:
@@ -130,12 +130,12 @@ func snapshotCreate() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			r, err := s.Admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: volumes, Name: name})
+			r, err := inv.Admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: volumes, Name: name})
 			if err != nil {
 				return err
 			}
 			out := newSnapshotsOut(r.GetSnapshots())
-			return s.Print(out, func(w io.Writer) {
+			return inv.Print(out, func(w io.Writer) {
 				for i := range out {
 					writeRow(w, "snapshot "+out[i].String()+" taken")
 				}
@@ -170,16 +170,16 @@ the base of clones is freed with its last clone.`
 
 func snapshotList() *cobra.Command {
 	c := newCommand("list [VOLUME]", "List all snapshots, or a volume's snapshots with their space usage", cobra.MaximumNArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
-			r, err := s.Admin.ListSnapshots(ctx, &metav1.ListSnapshotsRequest{Volume: strings.Join(args, "")})
+		func(ctx context.Context, inv *invocation, args []string) error {
+			r, err := inv.Admin.ListSnapshots(ctx, &metav1.ListSnapshotsRequest{Volume: strings.Join(args, "")})
 			if err != nil {
 				return err
 			}
 			if r.GetUncounted() != "" {
-				s.Err.Note("Space usage is not up to date: %s", r.GetUncounted())
+				inv.Err.Note("Space usage is not up to date: %s", r.GetUncounted())
 			}
 			out := newSnapshotsOut(r.GetSnapshots())
-			return s.Print(out, func(w io.Writer) {
+			return inv.Print(out, func(w io.Writer) {
 				columns := 4 + 2*len(args)
 				writeRow(w, []any{"SNAPSHOT", "TAKEN", "STATE", "SIZE", "USED", "UNIQUE"}[:columns]...)
 				for i := range out {
@@ -193,20 +193,20 @@ func snapshotList() *cobra.Command {
 }
 
 func snapshotShow() *cobra.Command {
-	c := newCommand("show VOLUME@NAME", "Show a snapshot and its space usage", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
+	c := newCommand("show VOLUME@NAME", "Show a snapshot and its space usage", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
 		volume, name, err := parseSnapshotName(args[0])
 		if err != nil {
 			return err
 		}
-		m, err := s.Admin.ShowSnapshot(ctx, &metav1.ShowSnapshotRequest{Volume: volume, Name: name})
+		m, err := inv.Admin.ShowSnapshot(ctx, &metav1.ShowSnapshotRequest{Volume: volume, Name: name})
 		if err != nil {
 			return err
 		}
 		o := newSnapshotOut(m)
 		if o.UsedBytes == nil {
-			s.Err.Note("Space usage has not been computed yet: see ashlar volume snapshot list %s", volume)
+			inv.Err.Note("Space usage has not been computed yet: see ashlar volume snapshot list %s", volume)
 		}
-		return s.Print(o, func(w io.Writer) {
+		return inv.Print(o, func(w io.Writer) {
 			writeField(w, "Snapshot", &o)
 			writeField(w, "State", o.State)
 			writeField(w, "Taken", localTime(o.CreatedUnixMs)+", "+format.Age(o.CreatedUnixMs))
@@ -235,7 +235,7 @@ type deletedSnapshotsOut struct {
 func snapshotDelete() *cobra.Command {
 	q := &metav1.DeleteSnapshotRequest{}
 	c := newCommand("delete VOLUME[,VOLUME...]@NAME", "Delete a snapshot permanently", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) (err error) {
+		func(ctx context.Context, inv *invocation, args []string) (err error) {
 			volumes := args[0]
 			text := "snapshots of " + args[0] + " without a record"
 			if !q.GetUnrecorded() {
@@ -247,14 +247,14 @@ func snapshotDelete() *cobra.Command {
 			if q.Volumes, err = parseVolumes(volumes); err != nil {
 				return err
 			}
-			r, err := s.Admin.DeleteSnapshot(ctx, q)
+			r, err := inv.Admin.DeleteSnapshot(ctx, q)
 			if err != nil {
 				return err
 			}
 			if n := len(r.GetPendingCopysets()); n > 0 {
-				s.Err.Note("%d copysets have not responded yet and will free the space when they do: see ashlar cluster status", n)
+				inv.Err.Note("%d copysets have not responded yet and will free the space when they do: see ashlar cluster status", n)
 			}
-			return s.Print(deletedSnapshotsOut{args[0], orEmpty(r.GetPendingCopysets())}, func(w io.Writer) { writeRow(w, text+" deleted") })
+			return inv.Print(deletedSnapshotsOut{args[0], orEmpty(r.GetPendingCopysets())}, func(w io.Writer) { writeRow(w, text+" deleted") })
 		})
 	c.Long = c.Short + `.
 

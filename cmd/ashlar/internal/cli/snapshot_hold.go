@@ -37,8 +37,8 @@ func (h holdingClient) ReadSnapshot(ctx context.Context, q *metav1.ReadSnapshotR
 var brokenPipes = make(chan os.Signal, 1)
 
 // holdSnapshot protects a snapshot from deletion until release is called, even while the session is not reading.
-func holdSnapshot(ctx context.Context, s *session, m *metav1.Snapshot) (release func(), err error) {
-	end, err := keepHold(ctx, s, m)
+func holdSnapshot(ctx context.Context, inv *invocation, m *metav1.Snapshot) (release func(), err error) {
+	end, err := keepHold(ctx, inv, m)
 	if err != nil {
 		return nil, err
 	}
@@ -51,18 +51,18 @@ func holdSnapshot(ctx context.Context, s *session, m *metav1.Snapshot) (release 
 
 // keepHold acquires a hold and renews it until release is called. An older metaserver treats these calls as empty
 // reads.
-func keepHold(ctx context.Context, s *session, m *metav1.Snapshot) (release func(), err error) {
-	h := holdingClient{s.Admin, rand.Text()}
+func keepHold(ctx context.Context, inv *invocation, m *metav1.Snapshot) (release func(), err error) {
+	h := holdingClient{inv.Admin, rand.Text()}
 	call := func(ctx context.Context, timeout time.Duration, release bool) error {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		_, err := h.ReadSnapshot(ctx, &metav1.ReadSnapshotRequest{VolumeId: m.GetVolumeId(), Cut: m.GetCut(), Release: release})
 		return err
 	}
-	if err := call(ctx, s.Timeout, false); err != nil {
+	if err := call(ctx, inv.Timeout, false); err != nil {
 		return nil, err
 	}
-	s.Admin = h
+	inv.Admin = h
 	renewing, stop := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {

@@ -36,14 +36,14 @@ func (l *holdLog) ReadSnapshot(ctx context.Context, q *metav1.ReadSnapshotReques
 func TestStalledExportRenewsItsHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &holdLog{last: map[string]time.Time{}}
-		s := &session{Admin: l, Timeout: time.Minute}
+		inv := &invocation{Admin: l, Timeout: time.Minute}
 		ctx, interrupt := context.WithCancel(t.Context())
 		defer interrupt()
-		release, err := keepHold(ctx, s, &metav1.Snapshot{VolumeId: 1, Cut: 2})
+		release, err := keepHold(ctx, inv, &metav1.Snapshot{VolumeId: 1, Cut: 2})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := s.Admin.ReadSnapshot(ctx, &metav1.ReadSnapshotRequest{}); err != nil {
+		if _, err := inv.Admin.ReadSnapshot(ctx, &metav1.ReadSnapshotRequest{}); err != nil {
 			t.Error(err)
 		}
 		time.Sleep(time.Hour)

@@ -72,7 +72,7 @@ func snapshotSchedule() *cobra.Command {
 	every := ""
 	off := false
 	c := newCommand("schedule [VOLUME[,VOLUME...]]", "Set or list snapshot schedules and their retention", cobra.MaximumNArgs(1),
-		func(ctx context.Context, s *session, args []string) (err error) {
+		func(ctx context.Context, inv *invocation, args []string) (err error) {
 			if len(args) > 0 {
 				if q.Volumes, err = parseVolumes(args[0]); err != nil {
 					return err
@@ -81,24 +81,24 @@ func snapshotSchedule() *cobra.Command {
 			backups := q.GetBackupRepository()+q.GetKeepBackups() != "" || q.GetDeleteBackups()
 			switch set := every+q.GetKeep()+q.GetTimeOfDay()+q.GetTimeZone() != "" || q.GetDeleteSnapshots() || backups || q.GetNoBackups(); {
 			case !set && !off:
-				return listSchedules(ctx, s, q.GetVolumes())
+				return listSchedules(ctx, inv, q.GetVolumes())
 			case len(args) == 0:
 				return errors.New("VOLUME is missing: ashlar volume snapshot schedule VOLUME[,VOLUME...] --every 1h --keep 24h,7d")
 			case off && set:
 				return errors.New("--off cannot be combined with --every, --keep, --at, --time-zone, --delete-snapshots or the flags for backups")
 			case off:
-				return removeSchedule(ctx, s, q)
+				return removeSchedule(ctx, inv, q)
 			case backups && q.GetNoBackups():
 				return errors.New("--no-backup cannot be combined with --backup, --keep-backups or --delete-backups")
 			case every+q.GetKeep()+q.GetTimeOfDay()+q.GetTimeZone() == "" && (backups || q.GetNoBackups()):
-				return setScheduleBackups(ctx, s, q)
+				return setScheduleBackups(ctx, inv, q)
 			case every == "" || q.GetKeep() == "":
 				return errors.New("a schedule needs both --every and --keep, such as --every 1h --keep 24h,7d")
 			}
 			if q.EverySeconds, q.EveryMonths, err = adminapi.ParseEvery(every); err != nil {
 				return fmt.Errorf("--every %w", err)
 			}
-			return setSchedule(ctx, s, q)
+			return setSchedule(ctx, inv, q)
 		})
 	c.Long = scheduleHelp
 	c.Example = "  ashlar volume snapshot schedule db,db-log --every 1h --keep 24h,7d,4w\n  ashlar volume snapshot schedule db,db-log --off\n" +
@@ -118,21 +118,21 @@ func snapshotSchedule() *cobra.Command {
 	return c
 }
 
-func removeSchedule(ctx context.Context, s *session, q *metav1.SetScheduleRequest) error {
-	r, err := s.Admin.SetSchedule(ctx, q)
+func removeSchedule(ctx context.Context, inv *invocation, q *metav1.SetScheduleRequest) error {
+	r, err := inv.Admin.SetSchedule(ctx, q)
 	if err != nil {
 		return err
 	}
-	if s.JSON {
-		return printSchedules(s, r)
+	if inv.JSON {
+		return printSchedules(inv, r)
 	}
-	_, err = fmt.Fprintf(s.Out, "no schedule takes snapshots of %s any more; the snapshots stay\n", strings.Join(q.GetVolumes(), ","))
+	_, err = fmt.Fprintf(inv.Out, "no schedule takes snapshots of %s any more; the snapshots stay\n", strings.Join(q.GetVolumes(), ","))
 	return err
 }
 
 // setScheduleBackups changes only the backup settings of an existing schedule.
-func setScheduleBackups(ctx context.Context, s *session, q *metav1.SetScheduleRequest) error {
-	r, err := s.Admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{})
+func setScheduleBackups(ctx context.Context, inv *invocation, q *metav1.SetScheduleRequest) error {
+	r, err := inv.Admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{})
 	if err != nil {
 		return err
 	}
@@ -153,17 +153,17 @@ func setScheduleBackups(ctx context.Context, s *session, q *metav1.SetScheduleRe
 	if q.GetEveryMonths() != 0 {
 		q.EverySeconds = 0
 	}
-	return setSchedule(ctx, s, q)
+	return setSchedule(ctx, inv, q)
 }
 
 // setSchedule sets a schedule and reports what it replaces and deletes.
-func setSchedule(ctx context.Context, s *session, q *metav1.SetScheduleRequest) error {
-	before, err := s.Admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{})
+func setSchedule(ctx context.Context, inv *invocation, q *metav1.SetScheduleRequest) error {
+	before, err := inv.Admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{})
 	if err != nil {
 		return err
 	}
 	if q.GetBackupRepository()+q.GetKeepBackups() != "" { // an older metaserver would ignore the fields, and make no backups
-		if _, err := s.Admin.ListRepositories(ctx, &metav1.ListRepositoriesRequest{}); err != nil {
+		if _, err := inv.Admin.ListRepositories(ctx, &metav1.ListRepositoriesRequest{}); err != nil {
 			return err
 		}
 	}
@@ -171,26 +171,26 @@ func setSchedule(ctx context.Context, s *session, q *metav1.SetScheduleRequest) 
 		if q.GetEveryMonths() != 0 || q.GetTimeOfDay()+q.GetTimeZone() != "" {
 			return errors.New("the active metaserver runs an older release, which does not support months, --at or --time-zone: upgrade the metaservers first")
 		}
-		s.Err.Note("The active metaserver runs an older release: it will delete the scheduled snapshots that --keep %s does not keep, without listing them.", q.GetKeep())
+		inv.Err.Note("The active metaserver runs an older release: it will delete the scheduled snapshots that --keep %s does not keep, without listing them.", q.GetKeep())
 	}
-	r, err := s.Admin.SetSchedule(ctx, q)
+	r, err := inv.Admin.SetSchedule(ctx, q)
 	if err != nil {
 		return err
 	}
 	for _, old := range before.GetSchedules() {
-		noteReplaced(s, old, q.GetVolumes())
+		noteReplaced(inv, old, q.GetVolumes())
 	}
 	if names := r.GetExpiring(); len(names) > 0 {
-		s.Err.Note("The schedule will delete these snapshots (%d):\n  %s", len(names), strings.Join(names, "\n  "))
+		inv.Err.Note("The schedule will delete these snapshots (%d):\n  %s", len(names), strings.Join(names, "\n  "))
 	}
 	if ids := r.GetExpiringBackups(); len(ids) > 0 {
-		s.Err.Note("The schedule will delete these backups (%d):\n  %s", len(ids), strings.Join(ids, "\n  "))
+		inv.Err.Note("The schedule will delete these backups (%d):\n  %s", len(ids), strings.Join(ids, "\n  "))
 	}
-	return printSchedules(s, r)
+	return printSchedules(inv, r)
 }
 
 // noteReplaced reports which of the volumes have left an old schedule, and which volumes remain in it.
-func noteReplaced(s *session, old *metav1.Schedule, volumes []string) {
+func noteReplaced(inv *invocation, old *metav1.Schedule, volumes []string) {
 	var left, stay []string
 	for _, v := range old.GetVolumes() {
 		if slices.Contains(volumes, v) {
@@ -202,30 +202,30 @@ func noteReplaced(s *session, old *metav1.Schedule, volumes []string) {
 	if len(left) == 0 {
 		return
 	}
-	s.Err.Note("This replaces the schedule of %s (every %s, keep %s).", strings.Join(left, ","), adminapi.ScheduleText(old), old.GetKeep())
+	inv.Err.Note("This replaces the schedule of %s (every %s, keep %s).", strings.Join(left, ","), adminapi.ScheduleText(old), old.GetKeep())
 	if len(stay) > 0 {
-		s.Err.Note("The old schedule continues for %s, whose snapshots are no longer taken together with %s.", strings.Join(stay, ","), strings.Join(left, ","))
+		inv.Err.Note("The old schedule continues for %s, whose snapshots are no longer taken together with %s.", strings.Join(stay, ","), strings.Join(left, ","))
 	}
 }
 
 // listSchedules prints the schedules that include any of the volumes, or all schedules if volumes is empty.
-func listSchedules(ctx context.Context, s *session, volumes []string) error {
+func listSchedules(ctx context.Context, inv *invocation, volumes []string) error {
 	for _, v := range volumes { // a misspelled name must not look like a volume without a schedule
-		if _, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: v}); err != nil {
+		if _, err := inv.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: v}); err != nil {
 			return err
 		}
 	}
-	r, err := s.Admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{})
+	r, err := inv.Admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{})
 	if err != nil {
 		return err
 	}
 	r.Schedules = slices.DeleteFunc(r.GetSchedules(), func(c *metav1.Schedule) bool {
 		return len(volumes) > 0 && !slices.ContainsFunc(c.GetVolumes(), func(v string) bool { return slices.Contains(volumes, v) })
 	})
-	return printSchedules(s, r)
+	return printSchedules(inv, r)
 }
 
-func printSchedules(s *session, r *metav1.ListSchedulesReply) error {
+func printSchedules(inv *invocation, r *metav1.ListSchedulesReply) error {
 	out := []scheduleOut{}
 	for _, c := range r.GetSchedules() {
 		out = append(out, scheduleOut{
@@ -234,7 +234,7 @@ func printSchedules(s *session, r *metav1.ListSchedulesReply) error {
 			c.GetPaused(),
 		})
 	}
-	return s.Print(out, func(w io.Writer) {
+	return inv.Print(out, func(w io.Writer) {
 		backups := slices.ContainsFunc(out, func(c scheduleOut) bool { return c.BackupRepository != "" })
 		row := func(cells ...any) {
 			if !backups {

@@ -69,30 +69,30 @@ func standbyCreate() *cobra.Command {
 	q := &metav1.CreateStandbyRequest{}
 	volumes := ""
 	wait := false
-	c := newCommand("create", "Make volumes follow another cluster's backups", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) (err error) {
+	c := newCommand("create", "Make volumes follow another cluster's backups", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) (err error) {
 		if volumes != "" {
 			if q.Volumes, err = parseVolumes(volumes); err != nil {
 				return fmt.Errorf("--volumes: %w", err)
 			}
 		}
-		b, err := callWithTimeout(ctx, s, s.Admin.CreateStandby, q)
+		b, err := callWithTimeout(ctx, inv, inv.Admin.CreateStandby, q)
 		if err != nil {
-			return s.explainStandbyTimeout(err)
+			return inv.explainStandbyTimeout(err)
 		}
 		line := fmt.Sprintf("standby %s follows cluster %s in repository %s", standbyName(b), b.GetCluster(), b.GetRepository())
 		if wait {
-			s.Err.Note("Created %s.", strings.Replace(line, " follows ", ", which follows ", 1))
-			if b, err = s.awaitStandby(ctx, b.GetVolumes()[0], b); err != nil {
+			inv.Err.Note("Created %s.", strings.Replace(line, " follows ", ", which follows ", 1))
+			if b, err = inv.awaitStandby(ctx, b.GetVolumes()[0], b); err != nil {
 				return err
 			}
 			line = fmt.Sprintf("standby %s has applied backup %s, taken %s", standbyName(b), b.GetApplied(), format.Age(b.GetAppliedUnixMs()))
 		}
-		if err := s.Print(newStandbyOut(b), func(w io.Writer) { writeRow(w, line) }); err != nil {
+		if err := inv.Print(newStandbyOut(b), func(w io.Writer) { writeRow(w, line) }); err != nil {
 			return err
 		}
-		s.noteStandby(b)
+		inv.noteStandby(b)
 		if !wait {
-			s.Err.Note("To see its progress: ashlar standby list")
+			inv.Err.Note("To see its progress: ashlar standby list")
 		}
 		return nil
 	})
@@ -123,35 +123,35 @@ with --cluster to follow another cluster.`
 func standbyName(b *metav1.Standby) string { return strings.Join(b.GetVolumes(), ",") }
 
 // explainStandbyTimeout notes that a call may have taken effect although it timed out or was interrupted. It returns err.
-func (s *session) explainStandbyTimeout(err error) error {
+func (inv *invocation) explainStandbyTimeout(err error) error {
 	if adminapi.OutcomeUnknown(err) {
-		s.Err.Note("If the command has taken effect, it continues in the background: see ashlar standby list")
+		inv.Err.Note("If the command has taken effect, it continues in the background: see ashlar standby list")
 	}
 	return err
 }
 
 // noteStandby prints what uses space beside a standby.
-func (s *session) noteStandby(b *metav1.Standby) {
-	s.noteKept(b)
+func (inv *invocation) noteStandby(b *metav1.Standby) {
+	inv.noteKept(b)
 	if clones := b.GetClones(); len(clones) > 0 {
-		s.Err.Note("Standby %s has test clones, which keep its old data (now %s per replica): %s.\nDelete them when you are done (ashlar volume delete NAME --now), or purge them from the trash.",
+		inv.Err.Note("Standby %s has test clones, which keep its old data (now %s per replica): %s.\nDelete them when you are done (ashlar volume delete NAME --now), or purge them from the trash.",
 			standbyName(b), format.Size(b.GetSnapshotBytes()), strings.Join(clones, ", "))
 	}
 }
 
-func (s *session) noteKept(b *metav1.Standby) {
+func (inv *invocation) noteKept(b *metav1.Standby) {
 	if kept := b.GetKept(); len(kept) > 0 {
-		s.Err.Note("Writes that the other cluster may lack are kept in %s.\nTo read them: ashlar volume clone %s NEW", strings.Join(kept, ", "), kept[0])
+		inv.Err.Note("Writes that the other cluster may lack are kept in %s.\nTo read them: ashlar volume clone %s NEW", strings.Join(kept, ", "), kept[0])
 	}
 }
 
 func standbyList() *cobra.Command {
-	c := newCommand("list", "List the standbys, and how far behind they are", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
-		r, err := s.Admin.ListStandbys(ctx, &metav1.ListStandbysRequest{})
+	c := newCommand("list", "List the standbys, and how far behind they are", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
+		r, err := inv.Admin.ListStandbys(ctx, &metav1.ListStandbysRequest{})
 		if err != nil {
 			return err
 		}
-		err = s.Print(orEmpty(collect(r.GetStandbys(), newStandbyOut)), func(w io.Writer) {
+		err = inv.Print(orEmpty(collect(r.GetStandbys(), newStandbyOut)), func(w io.Writer) {
 			writeRow(w, "VOLUMES", "STATE", "REPOSITORY", "CLUSTER", "APPLIED", "TAKEN", "CHECKED", "APPLYING")
 			for _, b := range r.GetStandbys() {
 				writeRow(w, standbyName(b), b.GetState(), b.GetRepository(), b.GetCluster()[:min(len(b.GetCluster()), 8)], format.OrDash(b.GetApplied()),
@@ -160,9 +160,9 @@ func standbyList() *cobra.Command {
 		})
 		for _, b := range r.GetStandbys() {
 			if b.GetError() != "" {
-				s.Err.Note("Standby %s: %s", standbyName(b), b.GetError())
+				inv.Err.Note("Standby %s: %s", standbyName(b), b.GetError())
 			}
-			s.noteStandby(b)
+			inv.noteStandby(b)
 		}
 		return err
 	})
@@ -191,21 +191,21 @@ func standbyProgress(b *metav1.Standby) string {
 func standbyTest() *cobra.Command {
 	q := &metav1.TestStandbyRequest{}
 	c := newCommand("test VOLUME[,VOLUME...]", "Create writable clones of standby volumes", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) (err error) {
+		func(ctx context.Context, inv *invocation, args []string) (err error) {
 			if q.Volumes, err = parseVolumes(args[0]); err != nil {
 				return err
 			}
-			r, err := s.Admin.TestStandby(ctx, q)
+			r, err := inv.Admin.TestStandby(ctx, q)
 			if err != nil {
 				return err
 			}
 			out := standbyCopyOut{r.GetVolumes(), r.GetBackup(), r.GetTakenUnixMs()}
-			err = s.Print(out, func(w io.Writer) {
+			err = inv.Print(out, func(w io.Writer) {
 				writeRow(w, fmt.Sprintf("created %s, with %s", strings.Join(out.Volumes, ","), out.content()))
 			})
-			s.Err.Note("To give a host access: ashlar volume bind --help\nThe clones keep old data while the standby continues. When you are done:")
+			inv.Err.Note("To give a host access: ashlar volume bind --help\nThe clones keep old data while the standby continues. When you are done:")
 			for _, name := range out.Volumes {
-				s.Err.Note("  ashlar volume delete %s --now", name)
+				inv.Err.Note("  ashlar volume delete %s --now", name)
 			}
 			return err
 		})
@@ -222,27 +222,27 @@ their own. Use them to rehearse a recovery. The standby continues meanwhile.`
 func standbyPromote() *cobra.Command {
 	wait := false
 	c := newCommand("promote VOLUME[,VOLUME...]", "Turn standby volumes into ordinary volumes", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			volumes, err := parseVolumes(args[0])
 			if err != nil {
 				return err
 			}
-			before, err := s.findStandby(ctx, volumes[0])
+			before, err := inv.findStandby(ctx, volumes[0])
 			if err == nil && wait && before != nil && len(volumes) == len(before.GetVolumes()) { // otherwise the call explains the mistake
-				before, err = s.awaitStandby(ctx, volumes[0], nil)
+				before, err = inv.awaitStandby(ctx, volumes[0], nil)
 			}
 			if err != nil {
 				return err
 			}
-			r, err := callWithTimeout(ctx, s, s.Admin.PromoteStandby, &metav1.PromoteStandbyRequest{Volumes: volumes})
+			r, err := callWithTimeout(ctx, inv, inv.Admin.PromoteStandby, &metav1.PromoteStandbyRequest{Volumes: volumes})
 			if err != nil {
-				return s.explainStandbyTimeout(err)
+				return inv.explainStandbyTimeout(err)
 			}
 			out := standbyCopyOut{r.GetVolumes(), r.GetBackup(), r.GetTakenUnixMs()}
-			err = s.Print(out, func(w io.Writer) {
+			err = inv.Print(out, func(w io.Writer) {
 				writeRow(w, fmt.Sprintf("promoted %s, with %s", strings.Join(out.Volumes, ","), out.content()))
 			})
-			s.notePromotion(before, volumes, r)
+			inv.notePromotion(before, volumes, r)
 			return err
 		})
 	c.Long = c.Short + `.
@@ -262,24 +262,24 @@ promote with --wait.`
 }
 
 // notePromotion prints the next steps after the promotion of a standby.
-func (s *session) notePromotion(before *metav1.Standby, asked []string, r *metav1.PromoteStandbyReply) {
+func (inv *invocation) notePromotion(before *metav1.Standby, asked []string, r *metav1.PromoteStandbyReply) {
 	names := strings.Join(r.GetVolumes(), ",")
 	repository := before.GetRepository()
 	if dropped := slices.DeleteFunc(asked, func(name string) bool { return slices.Contains(r.GetVolumes(), name) }); len(dropped) > 0 {
-		s.Err.Note("Deleted %s, which joined the group after that backup.", strings.Join(dropped, ","))
+		inv.Err.Note("Deleted %s, which joined the group after that backup.", strings.Join(dropped, ","))
 	}
 	if before.GetNewest() > r.GetBackup() || before.GetApplied() == r.GetBackup() && adminapi.StandbyBehind(before) {
-		s.Err.Note("The newer backup %s had not been applied. To get its data: ashlar backup restore %[1]s --repository %s --suffix -newer", before.GetNewest(), repository)
+		inv.Err.Note("The newer backup %s had not been applied. To get its data: ashlar backup restore %[1]s --repository %s --suffix -newer", before.GetNewest(), repository)
 	}
-	s.noteKept(before)
-	s.Err.Note("Next steps:\n  1. Make sure that no host uses these volumes in the other cluster.")
+	inv.noteKept(before)
+	inv.Err.Note("Next steps:\n  1. Make sure that no host uses these volumes in the other cluster.")
 	if len(r.GetUnmapped()) > 0 {
-		s.Err.Note("  2. Recreate their targets and access lists: ashlar cluster recover --repository %s --cluster %s --no-restore --apply", repository, before.GetCluster())
+		inv.Err.Note("  2. Recreate their targets and access lists: ashlar cluster recover --repository %s --cluster %s --no-restore --apply", repository, before.GetCluster())
 	} else {
-		s.Err.Note("  2. Their mappings work again: let the hosts log in.")
+		inv.Err.Note("  2. Their mappings work again: let the hosts log in.")
 	}
-	s.Err.Note("  3. Back them up from here. A failback needs that: ashlar backup create %s --repository %s", names, repository)
-	s.Err.Note("     Check that they have a schedule with --backup: ashlar volume snapshot schedule --help")
+	inv.Err.Note("  3. Back them up from here. A failback needs that: ashlar backup create %s --repository %s", names, repository)
+	inv.Err.Note("     Check that they have a schedule with --backup: ashlar volume snapshot schedule --help")
 }
 
 func standbyDelete() *cobra.Command {
@@ -287,21 +287,21 @@ func standbyDelete() *cobra.Command {
 	yes := false
 	var c *cobra.Command
 	c = newCommand("delete VOLUME[,VOLUME...]", "End a standby, and permanently delete its volumes", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) (err error) {
+		func(ctx context.Context, inv *invocation, args []string) (err error) {
 			if q.Volumes, err = parseVolumes(args[0]); err != nil {
 				return err
 			}
-			b, err := s.findStandby(ctx, q.GetVolumes()[0])
+			b, err := inv.findStandby(ctx, q.GetVolumes()[0])
 			if err == nil && !yes && len(b.GetVolumes()) == len(q.GetVolumes()) { // otherwise the call explains the mistake
-				err = s.confirmOrYes(ctx, c, fmt.Sprintf("This permanently deletes the standby volumes %s. Their backups stay in repository %s.", args[0], b.GetRepository()), args[0])
+				err = inv.confirmOrYes(ctx, c, fmt.Sprintf("This permanently deletes the standby volumes %s. Their backups stay in repository %s.", args[0], b.GetRepository()), args[0])
 			}
 			if err != nil {
 				return err
 			}
-			if _, err := callWithTimeout(ctx, s, s.Admin.DeleteStandby, q); err != nil {
+			if _, err := callWithTimeout(ctx, inv, inv.Admin.DeleteStandby, q); err != nil {
 				return err
 			}
-			return s.Print(struct {
+			return inv.Print(struct {
 				Volumes []string `json:"volumes"`
 			}{q.GetVolumes()}, func(w io.Writer) { writeRow(w, "deleted standby "+args[0]) })
 		})

@@ -16,8 +16,8 @@ import (
 const standbyPatience = 20 * time.Second
 
 // findStandby returns the standby of a volume, or nil.
-func (s *session) findStandby(ctx context.Context, volume string) (*metav1.Standby, error) {
-	r, err := callWithTimeout(ctx, s, s.Admin.ListStandbys, &metav1.ListStandbysRequest{})
+func (inv *invocation) findStandby(ctx context.Context, volume string) (*metav1.Standby, error) {
+	r, err := callWithTimeout(ctx, inv, inv.Admin.ListStandbys, &metav1.ListStandbysRequest{})
 	if i := slices.IndexFunc(r.GetStandbys(), func(b *metav1.Standby) bool { return slices.Contains(b.GetVolumes(), volume) }); i >= 0 {
 		return r.GetStandbys()[i], nil
 	}
@@ -26,11 +26,11 @@ func (s *session) findStandby(ctx context.Context, volume string) (*metav1.Stand
 
 // awaitStandby waits until the standby of a volume has applied the newest backup. If it has just been created, created is
 // its state then, and the newest backup of that time is enough. It prints the progress on stderr, and tolerates an
-// unreachable cluster for the session's timeout.
-func (s *session) awaitStandby(ctx context.Context, volume string, created *metav1.Standby) (*metav1.Standby, error) {
+// unreachable cluster for the invocation's timeout.
+func (inv *invocation) awaitStandby(ctx context.Context, volume string, created *metav1.Standby) (*metav1.Standby, error) {
 	var since int64
 	if created == nil {
-		r, err := callWithTimeout(ctx, s, s.Admin.ListStandbys, &metav1.ListStandbysRequest{Poll: true})
+		r, err := callWithTimeout(ctx, inv, inv.Admin.ListStandbys, &metav1.ListStandbysRequest{Poll: true})
 		since = r.GetNowUnixMs()
 		if err != nil {
 			return nil, err
@@ -46,11 +46,11 @@ func (s *session) awaitStandby(ctx context.Context, volume string, created *meta
 	}
 	reached, healthy := time.Now(), time.Now()
 	for {
-		b, err := s.findStandby(ctx, volume)
+		b, err := inv.findStandby(ctx, volume)
 		switch code := status.Code(err); {
 		case ctx.Err() != nil:
 			return nil, &callError{"interrupted, but the standby continues: see ashlar standby list", ctx.Err()}
-		case err != nil && (code != codes.Unavailable && code != codes.DeadlineExceeded || time.Since(reached) >= s.Timeout):
+		case err != nil && (code != codes.Unavailable && code != codes.DeadlineExceeded || time.Since(reached) >= inv.Timeout):
 			return nil, err
 		case err != nil:
 		case b == nil:
@@ -60,8 +60,8 @@ func (s *session) awaitStandby(ctx context.Context, volume string, created *meta
 		case b.GetError() != "" && time.Since(healthy) >= standbyPatience:
 			return nil, fmt.Errorf("standby %s cannot follow, and keeps trying: %s", standbyName(b), b.GetError())
 		case b.GetJob() != 0:
-			if j, err := callWithTimeout(ctx, s, s.Admin.ShowJob, &metav1.ShowJobRequest{Id: b.GetJob()}); err == nil {
-				if j, _ = s.pollJob(ctx, j); j.GetState() == "done" { // the next round reports an error
+			if j, err := callWithTimeout(ctx, inv, inv.Admin.ShowJob, &metav1.ShowJobRequest{Id: b.GetJob()}); err == nil {
+				if j, _ = inv.pollJob(ctx, j); j.GetState() == "done" { // the next round reports an error
 					healthy = time.Now()
 				}
 			}

@@ -76,16 +76,16 @@ func targetCommand() *cobra.Command {
 }
 
 // printTarget prints one target.
-func (s *session) printTarget(t *metav1.Target, err error) error {
+func (inv *invocation) printTarget(t *metav1.Target, err error) error {
 	if err != nil {
 		return err
 	}
-	return s.showTarget(newTargetOut(t))
+	return inv.showTarget(newTargetOut(t))
 }
 
-func (s *session) showTarget(o targetOut) error {
-	s.warnPendingRevocation(o.PendingGateways, o.PendingCopysets)
-	return s.Print(o, func(w io.Writer) {
+func (inv *invocation) showTarget(o targetOut) error {
+	inv.warnPendingRevocation(o.PendingGateways, o.PendingCopysets)
+	return inv.Print(o, func(w io.Writer) {
 		writeField(w, "IQN", o.IQN)
 		writeField(w, "Created", format.Age(o.CreatedUnixMs))
 		for _, l := range o.LUNs {
@@ -113,25 +113,25 @@ func (s *session) showTarget(o targetOut) error {
 }
 
 // warnPendingGateways reports gateways that have not confirmed a change. The change is in effect everywhere else.
-func (s *session) warnPendingGateways(gateways []string) {
+func (inv *invocation) warnPendingGateways(gateways []string) {
 	for _, g := range gateways {
-		_, _ = fmt.Fprintf(s.Err, "gateway %s has not confirmed the change; it will apply it when it reaches a metaserver\n", g)
+		_, _ = fmt.Fprintf(inv.Err, "gateway %s has not confirmed the change; it will apply it when it reaches a metaserver\n", g)
 	}
 }
 
 // warnPendingCopysets reports copysets that have not received a change yet. meanwhile describes the consequence until
 // they do.
-func (s *session) warnPendingCopysets(copysets []uint64, meanwhile string) {
+func (inv *invocation) warnPendingCopysets(copysets []uint64, meanwhile string) {
 	if len(copysets) > 0 {
-		_, _ = fmt.Fprintf(s.Err, "copysets %d have not received the change; they will when they have a quorum, and until then %s\n",
+		_, _ = fmt.Fprintf(inv.Err, "copysets %d have not received the change; they will when they have a quorum, and until then %s\n",
 			copysets, meanwhile)
 	}
 }
 
 // warnPendingRevocation reports the gateways and copysets that a revocation of access has not reached yet.
-func (s *session) warnPendingRevocation(gateways []string, copysets []uint64) {
-	s.warnPendingGateways(gateways)
-	s.warnPendingCopysets(copysets, "writes that were in flight may still be applied there")
+func (inv *invocation) warnPendingRevocation(gateways []string, copysets []uint64) {
+	inv.warnPendingGateways(gateways)
+	inv.warnPendingCopysets(copysets, "writes that were in flight may still be applied there")
 }
 
 // authText describes the authentication of an initiator.
@@ -150,16 +150,16 @@ func authText(i initiatorOut) string {
 }
 
 func targetCreate() *cobra.Command {
-	c := newCommand("create IQN", "Create a target", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
-		return s.printTarget(s.Admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: args[0]}))
+	c := newCommand("create IQN", "Create a target", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
+		return inv.printTarget(inv.Admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: args[0]}))
 	})
 	c.Example = "  ashlar target create iqn.2026-12.com.example:vm-1"
 	return c
 }
 
 func targetList() *cobra.Command {
-	return newCommand("list", "List targets", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
-		r, err := s.Admin.ListTargets(ctx, &metav1.ListTargetsRequest{})
+	return newCommand("list", "List targets", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
+		r, err := inv.Admin.ListTargets(ctx, &metav1.ListTargetsRequest{})
 		if err != nil {
 			return err
 		}
@@ -167,7 +167,7 @@ func targetList() *cobra.Command {
 		for _, t := range r.GetTargets() {
 			out = append(out, newTargetOut(t))
 		}
-		return s.Print(out, func(w io.Writer) {
+		return inv.Print(out, func(w io.Writer) {
 			writeRow(w, "IQN", "LUNS", "INITIATORS")
 			for _, t := range out {
 				writeRow(w, t.IQN, len(t.LUNs), len(t.Initiators))
@@ -177,28 +177,28 @@ func targetList() *cobra.Command {
 }
 
 func targetShow() *cobra.Command {
-	return newCommand("show IQN", "Show a target and its sessions", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
-		t, err := s.Admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: args[0]})
+	return newCommand("show IQN", "Show a target and its sessions", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
+		t, err := inv.Admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: args[0]})
 		if err != nil {
 			return err
 		}
 		o := newTargetOut(t)
-		o.Sessions, err = s.listSessions(ctx, &metav1.ListSessionsRequest{Target: t.GetIqn()})
+		o.Sessions, err = inv.listSessions(ctx, &metav1.ListSessionsRequest{Target: t.GetIqn()})
 		if err != nil && status.Code(err) != codes.Unimplemented { // an older metaserver
 			return err
 		}
-		return s.showTarget(o)
+		return inv.showTarget(o)
 	})
 }
 
 func targetDelete() *cobra.Command {
-	c := newCommand("delete IQN", "Delete a target that has no LUNs", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
-		r, err := s.Admin.DeleteTarget(ctx, &metav1.DeleteTargetRequest{Iqn: args[0]})
+	c := newCommand("delete IQN", "Delete a target that has no LUNs", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
+		r, err := inv.Admin.DeleteTarget(ctx, &metav1.DeleteTargetRequest{Iqn: args[0]})
 		if err != nil {
 			return err
 		}
-		s.warnPendingGateways(r.GetPendingGateways())
-		return s.printDeleted("target", args[0])
+		inv.warnPendingGateways(r.GetPendingGateways())
+		return inv.printDeleted("target", args[0])
 	})
 	c.Example = "  ashlar target delete iqn.2026-12.com.example:vm-1"
 	return c
@@ -207,9 +207,9 @@ func targetDelete() *cobra.Command {
 func targetMap() *cobra.Command {
 	q := &metav1.MapLUNRequest{}
 	c := newCommand("map IQN --lun N --volume NAME", "Map a volume to a LUN of a target", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			q.Iqn = args[0]
-			return s.printTarget(s.Admin.MapLUN(ctx, q))
+			return inv.printTarget(inv.Admin.MapLUN(ctx, q))
 		})
 	c.Example = "  ashlar target map iqn.2026-12.com.example:vm-1 --lun 0 --volume vm-1"
 	c.Flags().Uint32Var(&q.Lun, "lun", 0, "`LUN` from 0 to 255")
@@ -223,14 +223,14 @@ func targetMap() *cobra.Command {
 func targetUnmap() *cobra.Command {
 	q := &metav1.UnmapLUNRequest{}
 	c := newCommand("unmap IQN --lun N", "Remove a LUN from a target", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			q.Iqn = args[0]
-			hosts := s.loggedInHosts(ctx, q.GetIqn(), "")
-			t, err := s.Admin.UnmapLUN(ctx, q)
+			hosts := inv.loggedInHosts(ctx, q.GetIqn(), "")
+			t, err := inv.Admin.UnmapLUN(ctx, q)
 			if err == nil {
-				s.warnAffectedHosts(fmt.Sprintf("LUN %d was removed from hosts that are logged in", q.GetLun()), hosts)
+				inv.warnAffectedHosts(fmt.Sprintf("LUN %d was removed from hosts that are logged in", q.GetLun()), hosts)
 			}
-			return s.printTarget(t, err)
+			return inv.printTarget(t, err)
 		})
 	c.Example = "  ashlar target unmap iqn.2026-12.com.example:vm-1 --lun 0"
 	c.Flags().Uint32Var(&q.Lun, "lun", 0, "`LUN` from 0 to 255")
@@ -242,8 +242,8 @@ func targetAllow() *cobra.Command {
 	var initiators []string
 	var chap chapFlags
 	c := newCommand("allow IQN --initiator NAME", "Allow initiators to access a target", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
-			return s.allow(ctx, args[0], initiators, &chap)
+		func(ctx context.Context, inv *invocation, args []string) error {
+			return inv.allow(ctx, args[0], initiators, &chap)
 		})
 	c.Long = c.Short + `.
 
@@ -264,7 +264,7 @@ them, use --no-chap.`
 }
 
 // allow adds initiators to a target's access list, and prints the target.
-func (s *session) allow(ctx context.Context, iqn string, initiators []string, chap *chapFlags) error {
+func (inv *invocation) allow(ctx context.Context, iqn string, initiators []string, chap *chapFlags) error {
 	initiators, err := distinctHosts("initiator", initiators)
 	if err != nil {
 		return err
@@ -273,20 +273,20 @@ func (s *session) allow(ctx context.Context, iqn string, initiators []string, ch
 	if err != nil {
 		return err
 	}
-	t, err := s.Admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: iqn})
+	t, err := inv.Admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: iqn})
 	if err != nil {
 		return err
 	}
 	err = forEachHost(initiators, func(initiator string) error {
-		next, change, err := adminapi.Allow(ctx, s.Admin, t, access(initiator))
+		next, change, err := adminapi.Allow(ctx, inv.Admin, t, access(initiator))
 		if err != nil {
 			return err
 		}
 		t = next
-		s.warnOfChange(initiator, change)
+		inv.warnOfChange(initiator, change)
 		return nil
 	})
-	return s.printTarget(t, err)
+	return inv.printTarget(t, err)
 }
 
 // allowsHost reports whether a target's access list admits a host.
@@ -297,7 +297,9 @@ func allowsHost(t *metav1.Target, host string) bool {
 func targetDeny() *cobra.Command {
 	var initiators []string
 	c := newCommand("deny IQN --initiator NAME", "Revoke the access of initiators to a target", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error { return s.deny(ctx, args[0], initiators) })
+		func(ctx context.Context, inv *invocation, args []string) error {
+			return inv.deny(ctx, args[0], initiators)
+		})
 	c.Example = "  ashlar target deny iqn.2026-12.com.example:vm-1 --initiator iqn.1991-05.com.microsoft:host-1"
 	c.Flags().StringArrayVar(&initiators, "initiator", nil, "iSCSI `NAME` of an initiator, or * for the wildcard entry; can be repeated")
 	requireFlag(c, "initiator")
@@ -305,7 +307,7 @@ func targetDeny() *cobra.Command {
 }
 
 // deny removes initiators from a target's access list, and prints the target.
-func (s *session) deny(ctx context.Context, iqn string, initiators []string) error {
+func (inv *invocation) deny(ctx context.Context, iqn string, initiators []string) error {
 	initiators, err := distinctHosts("initiator", initiators)
 	if err != nil {
 		return err
@@ -313,8 +315,8 @@ func (s *session) deny(ctx context.Context, iqn string, initiators []string) err
 	var t *metav1.Target
 	var loggedIn []string
 	err = forEachHost(initiators, func(initiator string) error {
-		hosts := s.loggedInHosts(ctx, iqn, initiator)
-		next, err := s.Admin.DenyInitiator(ctx, &metav1.DenyInitiatorRequest{Iqn: iqn, Initiator: initiator})
+		hosts := inv.loggedInHosts(ctx, iqn, initiator)
+		next, err := inv.Admin.DenyInitiator(ctx, &metav1.DenyInitiatorRequest{Iqn: iqn, Initiator: initiator})
 		if err != nil {
 			return err
 		}
@@ -324,11 +326,11 @@ func (s *session) deny(ctx context.Context, iqn string, initiators []string) err
 	})
 	slices.Sort(loggedIn)
 	revoked := slices.DeleteFunc(slices.Compact(loggedIn), func(h string) bool { return allowsHost(t, h) })
-	s.warnAffectedHosts("access revoked for hosts that are logged in", revoked)
+	inv.warnAffectedHosts("access revoked for hosts that are logged in", revoked)
 	if err != nil {
-		s.warnPendingRevocation(t.GetPendingGateways(), t.GetPendingCopysets())
+		inv.warnPendingRevocation(t.GetPendingGateways(), t.GetPendingCopysets())
 	}
-	return s.printTarget(t, err)
+	return inv.printTarget(t, err)
 }
 
 // redirectText describes a redirect.
@@ -347,12 +349,12 @@ func targetRedirect() *cobra.Command {
 	q := &metav1.RedirectTargetRequest{Redirect: &metav1.Redirect{}}
 	off := false
 	c := newCommand("redirect IQN --to HOST:PORT | --off", "Redirect logins to a target to another gateway", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			if off == (q.Redirect.GetAddress() != "") {
 				return errors.New("specify either --to HOST:PORT to redirect initiators, or --off to remove a redirect")
 			}
 			q.Iqn = args[0]
-			return s.printTarget(s.Admin.RedirectTarget(ctx, q))
+			return inv.printTarget(inv.Admin.RedirectTarget(ctx, q))
 		})
 	c.Example = "  ashlar target redirect iqn.2026-12.com.example:vm-1 --to 10.0.0.2:3260"
 	c.Flags().StringVar(&q.Redirect.Gateway, "gateway", "", "`NAME` of the gateway that redirects (default: all except the one at --to)")
@@ -367,11 +369,11 @@ const hostsShown = 10
 
 // loggedInHosts returns the hosts that are logged in to a target, filtered by initiator unless that is empty or "*". It
 // returns nil on error, because a missing warning must not block the change.
-func (s *session) loggedInHosts(ctx context.Context, target, initiator string) []string {
+func (inv *invocation) loggedInHosts(ctx context.Context, target, initiator string) []string {
 	if initiator == "*" {
 		initiator = ""
 	}
-	list, err := s.listSessions(ctx, &metav1.ListSessionsRequest{Target: target, Initiator: initiator})
+	list, err := inv.listSessions(ctx, &metav1.ListSessionsRequest{Target: target, Initiator: initiator})
 	if err != nil {
 		return nil
 	}
@@ -386,7 +388,7 @@ func (s *session) loggedInHosts(ctx context.Context, target, initiator string) [
 }
 
 // warnAffectedHosts lists the hosts that a change affects.
-func (s *session) warnAffectedHosts(what string, hosts []string) {
+func (inv *invocation) warnAffectedHosts(what string, hosts []string) {
 	if len(hosts) == 0 {
 		return
 	}
@@ -395,5 +397,5 @@ func (s *session) warnAffectedHosts(what string, hosts []string) {
 		hosts = hosts[:hostsShown]
 		more = fmt.Sprintf(" and %d more", n)
 	}
-	_, _ = fmt.Fprintf(s.Err, "%s: %s%s\n", what, strings.Join(hosts, ", "), more)
+	_, _ = fmt.Fprintf(inv.Err, "%s: %s%s\n", what, strings.Join(hosts, ", "), more)
 }

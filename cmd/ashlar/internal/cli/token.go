@@ -47,7 +47,7 @@ type tokenOut struct {
 }
 
 // printToken prints only the token on stdout, so that it can be piped. The advice goes to stderr.
-func printToken(s *session, r *metav1.InviteReply, advice string) error {
-	defer s.Err.Note("%s The token is shown only once. Expires: %s.", advice, utcTime(r.GetExpiresUnixMs()))
-	return s.Print(tokenOut{r.GetInvitation(), r.GetExpiresUnixMs()}, func(w io.Writer) { writeRow(w, r.GetInvitation()) })
+func printToken(inv *invocation, r *metav1.InviteReply, advice string) error {
+	defer inv.Err.Note("%s The token is shown only once. Expires: %s.", advice, utcTime(r.GetExpiresUnixMs()))
+	return inv.Print(tokenOut{r.GetInvitation(), r.GetExpiresUnixMs()}, func(w io.Writer) { writeRow(w, r.GetInvitation()) })
 }

@@ -58,20 +58,20 @@ type topScreen struct {
 func topCommand() *cobra.Command {
 	var once bool
 	var sort string
-	c := newCommand("top", "Show live I/O statistics of volumes, gateways and disks", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	c := newCommand("top", "Show live I/O statistics of volumes, gateways and disks", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
 		order := topOrders[sort]
 		if order == nil {
 			return fmt.Errorf("--sort %q: choose iops, bytes, p99 or waiting", sort)
 		}
-		first, err := fetchScreen(ctx, s, order, s.Timeout)
+		first, err := fetchScreen(ctx, inv, order, inv.Timeout)
 		if err != nil {
 			return err
 		}
-		if _, terminal := terminalSize(s.Out); once || s.JSON || !terminal {
-			return s.Print(first, func(w io.Writer) { first.write(w, math.MaxInt) })
+		if _, terminal := terminalSize(inv.Out); once || inv.JSON || !terminal {
+			return inv.Print(first, func(w io.Writer) { first.write(w, math.MaxInt) })
 		}
-		s.Err.Stop() // the screen reports an unresponsive metaserver
-		return watchScreen(ctx, s, first, order)
+		inv.Err.Stop() // the screen reports an unresponsive metaserver
+		return watchScreen(ctx, inv, first, order)
 	})
 	markLongRunning(c)
 	setDefaultTimeout(c, callTimeout)
@@ -85,14 +85,14 @@ Otherwise it is printed once.`
 	return c
 }
 
-func fetchScreen(ctx context.Context, s *session, order func(statsOut) float64, limit time.Duration) (*topScreen, error) {
+func fetchScreen(ctx context.Context, inv *invocation, order func(statsOut) float64, limit time.Duration) (*topScreen, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	st, err := s.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
+	st, err := inv.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
 	if err != nil {
 		return nil, err
 	}
-	r, err := s.Admin.ShowFigures(ctx, &metav1.ShowFiguresRequest{})
+	r, err := inv.Admin.ShowFigures(ctx, &metav1.ShowFiguresRequest{})
 	if err != nil {
 		return nil, err
 	}
@@ -131,13 +131,13 @@ func (o *topScreen) write(w io.Writer, lines int) {
 }
 
 // watchScreen redraws the view until ctx is done.
-func watchScreen(ctx context.Context, s *session, o *topScreen, order func(statsOut) float64) error {
-	_, _ = io.WriteString(s.Out, ansiEnter)
-	defer io.WriteString(s.Out, ansiLeave) //nolint:errcheck // the terminal is gone then
+func watchScreen(ctx context.Context, inv *invocation, o *topScreen, order func(statsOut) float64) error {
+	_, _ = io.WriteString(inv.Out, ansiEnter)
+	defer io.WriteString(inv.Out, ansiLeave) //nolint:errcheck // the terminal is gone then
 	tick := time.NewTicker(topRefresh)
 	defer tick.Stop()
 	for {
-		if _, err := io.WriteString(s.Out, o.frame(s.Out)); err != nil {
+		if _, err := io.WriteString(inv.Out, o.frame(inv.Out)); err != nil {
 			return err
 		}
 		select {
@@ -145,7 +145,7 @@ func watchScreen(ctx context.Context, s *session, o *topScreen, order func(stats
 			return nil
 		case <-tick.C:
 		}
-		next, err := fetchScreen(ctx, s, order, topTimeout)
+		next, err := fetchScreen(ctx, inv, order, topTimeout)
 		switch code := status.Code(err); {
 		case ctx.Err() != nil:
 			return nil

@@ -57,7 +57,7 @@ func userCreate() *cobra.Command {
 	q := &metav1.CreateUserRequest{}
 	expires := ""
 	quota := ""
-	c := newCommand("create USER", "Create a user and print their token", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
+	c := newCommand("create USER", "Create a user and print their token", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
 		q.Name = args[0]
 		if expires != "never" {
 			life, err := parseDurationFlag("expires", expires)
@@ -75,11 +75,11 @@ func userCreate() *cobra.Command {
 				return fmt.Errorf("--replace keeps the user's quota: remove it with ashlar user quota %s none", q.GetName())
 			}
 		}
-		r, err := s.createUser(ctx, q)
+		r, err := inv.createUser(ctx, q)
 		if err != nil {
 			return err
 		}
-		return printToken(s, r, "The user runs \"ashlar context add NAME -\", pastes the token, and presses Ctrl-D.")
+		return printToken(inv, r, "The user runs \"ashlar context add NAME -\", pastes the token, and presses Ctrl-D.")
 	})
 	c.Long = c.Short + `.
 
@@ -102,8 +102,8 @@ lift the prefix, remove the user first.`
 }
 
 func userList() *cobra.Command {
-	return newCommand("list", "List users and their roles", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
-		r, err := s.Trust.ListUsers(ctx, &metav1.ListUsersRequest{})
+	return newCommand("list", "List users and their roles", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
+		r, err := inv.Trust.ListUsers(ctx, &metav1.ListUsersRequest{})
 		if err != nil {
 			return err
 		}
@@ -116,9 +116,9 @@ func userList() *cobra.Command {
 			}
 		}
 		if len(exposed) > 0 {
-			defer s.Err.Note("These users should change their passwords, because old backups may contain the unencrypted hashes: %s.", format.List(exposed))
+			defer inv.Err.Note("These users should change their passwords, because old backups may contain the unencrypted hashes: %s.", format.List(exposed))
 		}
-		return s.Print(out, func(w io.Writer) {
+		return inv.Print(out, func(w io.Writer) {
 			heads := []any{"NAME", "ROLE", "CREATED", "TOKEN ENDS"}
 			if slices.ContainsFunc(out, func(u userOut) bool { return u.Prefix != "" }) {
 				heads = append(heads, "PREFIX", "PROVISIONED", "QUOTA")
@@ -135,15 +135,15 @@ func userList() *cobra.Command {
 func userPassword() *cobra.Command {
 	var file string
 	c := newCommand("password USER --password-file FILE", "Set a user's console password", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			secret, err := readSecret(ctx, "--password-file", file)
 			if err != nil {
 				return err
 			}
-			if _, err := s.Trust.SetPassword(ctx, &metav1.SetPasswordRequest{Name: args[0], Secret: secret}); err != nil {
+			if _, err := inv.Trust.SetPassword(ctx, &metav1.SetPasswordRequest{Name: args[0], Secret: secret}); err != nil {
 				return err
 			}
-			return s.Print(map[string]string{"name": args[0]}, func(w io.Writer) { writeRow(w, "User "+args[0]+" has a new password") })
+			return inv.Print(map[string]string{"name": args[0]}, func(w io.Writer) { writeRow(w, "User "+args[0]+" has a new password") })
 		})
 	c.Example = "  ashlar user password anna --password-file password.txt"
 	c.Flags().StringVar(&file, "password-file", "", "read the password (at least 12 characters) from `FILE`, or - for stdin")
@@ -152,11 +152,11 @@ func userPassword() *cobra.Command {
 }
 
 func userRemove() *cobra.Command {
-	c := newCommand("remove USER", "Remove a user and revoke their token", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
-		if _, err := s.Trust.RemoveUser(ctx, &metav1.RemoveUserRequest{Name: args[0]}); err != nil {
+	c := newCommand("remove USER", "Remove a user and revoke their token", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
+		if _, err := inv.Trust.RemoveUser(ctx, &metav1.RemoveUserRequest{Name: args[0]}); err != nil {
 			return err
 		}
-		return printRemovedName(s, "User", args[0])
+		return printRemovedName(inv, "User", args[0])
 	})
 	c.Long = c.Short + `.
 

@@ -17,22 +17,22 @@ import (
 
 // createUser creates a user, and describes the limits of the new token. It never returns a token that lacks the requested
 // limits.
-func (s *session) createUser(ctx context.Context, q *metav1.CreateUserRequest) (*metav1.InviteReply, error) {
+func (inv *invocation) createUser(ctx context.Context, q *metav1.CreateUserRequest) (*metav1.InviteReply, error) {
 	limited := q.GetPrefix() != "" || q.GetQuota() != 0
 	if limited {
-		if err := s.requireLabelSupport(ctx, "--prefix and --quota"); err != nil {
+		if err := inv.requireLabelSupport(ctx, "--prefix and --quota"); err != nil {
 			return nil, err
 		}
 	}
-	r, err := s.Trust.CreateUser(ctx, q)
+	r, err := inv.Trust.CreateUser(ctx, q)
 	if err != nil || !limited && (!q.GetReplace() || q.GetRole() == "admin") {
 		return r, err
 	}
-	list, err := s.Trust.ListUsers(ctx, &metav1.ListUsersRequest{})
+	list, err := inv.Trust.ListUsers(ctx, &metav1.ListUsersRequest{})
 	all := list.GetUsers()
 	switch i := slices.IndexFunc(all, func(u *metav1.User) bool { return u.GetName() == q.GetName() }); {
 	case i >= 0 && all[i].GetPrefix() != "":
-		s.describeLimits(ctx, all[i], all)
+		inv.describeLimits(ctx, all[i], all)
 	case !limited:
 	case err != nil:
 		return nil, fmt.Errorf("user %s was created, but the token is not shown, because its limits could not be confirmed (%s): "+
@@ -45,17 +45,17 @@ func (s *session) createUser(ctx context.Context, q *metav1.CreateUserRequest) (
 }
 
 // describeLimits notes what a user is limited to, and what weakens that.
-func (s *session) describeLimits(ctx context.Context, u *metav1.User, all []*metav1.User) {
-	s.Err.Note("%s is limited to volumes whose names begin with %q. %s", u.GetName(), u.GetPrefix(), quotaSentence(u))
+func (inv *invocation) describeLimits(ctx context.Context, u *metav1.User, all []*metav1.User) {
+	inv.Err.Note("%s is limited to volumes whose names begin with %q. %s", u.GetName(), u.GetPrefix(), quotaSentence(u))
 	for _, o := range all {
 		a := u.GetPrefix()
 		b := o.GetPrefix()
 		if b != "" && a != b && (strings.HasPrefix(a, b) || strings.HasPrefix(b, a)) {
-			s.Err.Note("The prefix overlaps with %q of user %s: both can use the volumes whose names begin with %q.", b, o.GetName(), max(a, b))
+			inv.Err.Note("The prefix overlaps with %q of user %s: both can use the volumes whose names begin with %q.", b, o.GetName(), max(a, b))
 		}
 	}
-	if r, err := s.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{}); err == nil && r.GetTrust().GetAccess() != metav1.Access_ACCESS_CLOSED {
-		s.Err.Note("The cluster is not closed, so a caller without a token can use all volumes. To close it: ashlar cluster set access closed")
+	if r, err := inv.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{}); err == nil && r.GetTrust().GetAccess() != metav1.Access_ACCESS_CLOSED {
+		inv.Err.Note("The cluster is not closed, so a caller without a token can use all volumes. To close it: ashlar cluster set access closed")
 	}
 }
 
@@ -81,19 +81,19 @@ func parseQuota(text string) (uint64, error) {
 
 func userQuota() *cobra.Command {
 	c := newCommand("quota USER SIZE", "Change the quota of a user with a prefix", cobra.ExactArgs(2),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			quota, err := parseQuota(args[1])
 			if err != nil {
 				return err
 			}
-			u, err := s.Trust.SetQuota(ctx, &metav1.SetQuotaRequest{Name: args[0], Quota: quota})
+			u, err := inv.Trust.SetQuota(ctx, &metav1.SetQuotaRequest{Name: args[0], Quota: quota})
 			if err != nil {
 				return err
 			}
 			if quota != 0 && u.GetProvisioned() > quota {
-				s.Err.Note("The user's volumes exceed the quota. They keep working, but the user cannot create or grow any.")
+				inv.Err.Note("The user's volumes exceed the quota. They keep working, but the user cannot create or grow any.")
 			}
-			return s.Print(newUserOut(u), func(w io.Writer) { writeRow(w, "User "+u.GetName()+": "+quotaSentence(u)) })
+			return inv.Print(newUserOut(u), func(w io.Writer) { writeRow(w, "User "+u.GetName()+": "+quotaSentence(u)) })
 		})
 	c.Long = c.Short + `.
 

@@ -27,7 +27,7 @@ type versionOut struct {
 
 // VersionCommand returns the command that prints the version of this program.
 func VersionCommand() *cobra.Command {
-	c := newLocalCommand("version", "Print the version", cobra.NoArgs, func(_ context.Context, s *session, _ []string) error {
+	c := newLocalCommand("version", "Print the version", cobra.NoArgs, func(_ context.Context, inv *invocation, _ []string) error {
 		b := daemon.ThisBuild
 		o := versionOut{
 			Version: daemon.Version, Commit: b.Commit, Dirty: b.Dirty, NewestLevel: uint32(level.Newest),
@@ -36,7 +36,7 @@ func VersionCommand() *cobra.Command {
 		if !b.Time.IsZero() {
 			o.CommitTime = b.Time.UTC().Format(time.RFC3339)
 		}
-		return s.Print(o, func(w io.Writer) { writeRow(w, "ashlar version "+o.Version) })
+		return inv.Print(o, func(w io.Writer) { writeRow(w, "ashlar version "+o.Version) })
 	})
 	c.Long = `Print the version of this program.
 

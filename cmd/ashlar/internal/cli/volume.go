@@ -154,7 +154,7 @@ func volumeCreate() *cobra.Command {
 	var pairs []string
 	var c *cobra.Command
 	c = newCommand("create NAME --size SIZE", "Create an empty volume, or import a disk image", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) (err error) {
+		func(ctx context.Context, inv *invocation, args []string) (err error) {
 			const most = 1<<32 - 1
 			if chunk > most || stripe > most || block > most {
 				return errors.New("--chunk-size and --stripe-unit: at most 256MiB; --block-size: 512 or 4096")
@@ -164,26 +164,26 @@ func volumeCreate() *cobra.Command {
 			q.ChunkSize = uint32(chunk)
 			q.StripeUnit = uint32(stripe)
 			q.LogicalBlock = uint32(block)
-			if q.Labels, err = s.newLabels(ctx, pairs); err != nil {
+			if q.Labels, err = inv.newLabels(ctx, pairs); err != nil {
 				return err
 			}
 			var v *metav1.Volume
 			image.Stdin = c.InOrStdin()
 			switch {
 			case image.From != "":
-				v, err = s.importVolume(ctx, q, image, c.Flags())
+				v, err = inv.importVolume(ctx, q, image, c.Flags())
 			case image.Format != "" || image.SHA256 != nil:
 				err = errors.New("--format and --sha256 describe an image and require --from")
 			default:
-				v, err = callWithTimeout(ctx, s, s.Admin.CreateVolume, q)
+				v, err = callWithTimeout(ctx, inv, inv.Admin.CreateVolume, q)
 			}
 			if err = cmp.Or(err, checkLabeled(v, q.GetLabels())); err != nil {
 				return err
 			}
 			if q.GetSize() < smallVolumeSize && image.From == "" {
-				s.Err.Note("the volume is only %d bytes: a size without a unit (such as G) is in bytes", q.GetSize())
+				inv.Err.Note("the volume is only %d bytes: a size without a unit (such as G) is in bytes", q.GetSize())
 			}
-			return s.printVolume(v)
+			return inv.printVolume(v)
 		})
 	c.Long = c.Short + `.
 
@@ -213,11 +213,13 @@ the size of the image.`
 }
 
 // printVolume prints one volume.
-func (s *session) printVolume(v *metav1.Volume) error { return s.printVolumeOut(newVolumeOut(v)) }
+func (inv *invocation) printVolume(v *metav1.Volume) error {
+	return inv.printVolumeOut(newVolumeOut(v))
+}
 
-func (s *session) printVolumeOut(o volumeOut) error {
-	s.warnPendingGateways(o.PendingGateways)
-	return s.Print(o, func(w io.Writer) {
+func (inv *invocation) printVolumeOut(o volumeOut) error {
+	inv.warnPendingGateways(o.PendingGateways)
+	return inv.Print(o, func(w io.Writer) {
 		writeField(w, "Name", o.Name)
 		writeField(w, "Id", o.ID)
 		writeField(w, "State", o.State)
@@ -271,8 +273,8 @@ func (s *session) printVolumeOut(o volumeOut) error {
 func volumeList() *cobra.Command {
 	q := &metav1.ListVolumesRequest{}
 	showLabels := false
-	c := newCommand("list", "List volumes", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
-		out, err := s.listVolumes(ctx, q)
+	c := newCommand("list", "List volumes", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
+		out, err := inv.listVolumes(ctx, q)
 		if err != nil {
 			return err
 		}
@@ -283,9 +285,9 @@ func volumeList() *cobra.Command {
 			writeRow(w, cells...)
 		}
 		if q.GetDeleted() {
-			return s.printDeletedVolumes(out, row)
+			return inv.printDeletedVolumes(out, row)
 		}
-		return s.Print(out, func(w io.Writer) {
+		return inv.Print(out, func(w io.Writer) {
 			heads := []any{"NAME", "SIZE", "ALLOCATED", "STATE", "MAPPED TO"}
 			if slices.ContainsFunc(out, func(v volumeOut) bool { return v.Limit != nil }) {
 				heads = append(heads, "LIMIT")
@@ -317,24 +319,24 @@ func volumeList() *cobra.Command {
 }
 
 func volumeShow() *cobra.Command {
-	return newCommand("show NAME", "Show a volume", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
-		o, err := s.showVolume(ctx, args[0])
+	return newCommand("show NAME", "Show a volume", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
+		o, err := inv.showVolume(ctx, args[0])
 		if err != nil {
 			return err
 		}
-		return s.printVolumeOut(o)
+		return inv.printVolumeOut(o)
 	})
 }
 
 func volumeResize() *cobra.Command {
 	var bytes sizeFlag
 	c := newCommand("resize NAME --size SIZE", "Grow a volume", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
-			v, err := s.Admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: args[0], Size: uint64(bytes)})
+		func(ctx context.Context, inv *invocation, args []string) error {
+			v, err := inv.Admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: args[0], Size: uint64(bytes)})
 			if err != nil {
 				return err
 			}
-			return s.printVolume(v)
+			return inv.printVolume(v)
 		})
 	c.Example = "  ashlar volume resize vm-1 --size 1.5T"
 	c.Flags().Var(&bytes, "size", "new size, such as 10G or 1.5TiB (binary units; a plain number is bytes)")
@@ -344,12 +346,12 @@ func volumeResize() *cobra.Command {
 
 func volumeRename() *cobra.Command {
 	c := newCommand("rename NAME NEW-NAME", "Rename a volume", cobra.ExactArgs(2),
-		func(ctx context.Context, s *session, args []string) error {
-			v, err := s.Admin.RenameVolume(ctx, &metav1.RenameVolumeRequest{Name: args[0], NewName: args[1]})
+		func(ctx context.Context, inv *invocation, args []string) error {
+			v, err := inv.Admin.RenameVolume(ctx, &metav1.RenameVolumeRequest{Name: args[0], NewName: args[1]})
 			if err != nil {
 				return err
 			}
-			return s.printVolume(v)
+			return inv.printVolume(v)
 		})
 	c.Long = c.Short + `.
 

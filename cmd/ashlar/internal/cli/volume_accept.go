@@ -19,11 +19,11 @@ func volumeAccept() *cobra.Command {
 		return nil
 	}
 	c := newCommand("accept NAME", "Release volumes to their hosts after a salvage or a metadata restore", args,
-		func(ctx context.Context, s *session, names []string) error {
+		func(ctx context.Context, inv *invocation, names []string) error {
 			if all && len(names) > 0 {
 				return errors.New("specify either volume names or --all")
 			}
-			return s.acceptVolumes(ctx, names)
+			return inv.acceptVolumes(ctx, names)
 		})
 	c.Long = c.Short + `.
 
@@ -48,10 +48,10 @@ why.`
 
 // acceptVolumes accepts volumes, or all that a salvage has withheld if there are no names. One that is rejected does not
 // keep the others from being accepted.
-func (s *session) acceptVolumes(ctx context.Context, names []string) error {
+func (inv *invocation) acceptVolumes(ctx context.Context, names []string) error {
 	single := len(names) == 1
 	if len(names) == 0 {
-		r, err := s.Admin.ListVolumes(ctx, &metav1.ListVolumesRequest{})
+		r, err := inv.Admin.ListVolumes(ctx, &metav1.ListVolumesRequest{})
 		if err != nil {
 			return err
 		}
@@ -66,29 +66,29 @@ func (s *session) acceptVolumes(ctx context.Context, names []string) error {
 	var failed error
 	defer func() {
 		if salvaged {
-			s.Err.Note("A salvage may have lost the last writes: check the file system (fsck, chkdsk) before you mount it.")
+			inv.Err.Note("A salvage may have lost the last writes: check the file system (fsck, chkdsk) before you mount it.")
 		}
 	}()
 	for _, name := range names {
-		v, err := s.Admin.AcceptVolume(ctx, &metav1.AcceptVolumeRequest{Name: name})
+		v, err := inv.Admin.AcceptVolume(ctx, &metav1.AcceptVolumeRequest{Name: name})
 		salvaged = salvaged || v.GetSalvage() != 0
 		switch {
 		case err == nil && single:
-			return s.printVolume(v)
+			return inv.printVolume(v)
 		case err == nil:
 			out = append(out, newVolumeOut(v))
 		case single || ctx.Err() != nil:
 			return err
 		case failed != nil:
-			s.Err.Note("%v", explainError(err, ""))
+			inv.Err.Note("%v", explainError(err, ""))
 		default:
 			failed = err
 		}
 	}
 	if len(names) == 0 {
-		s.Err.Note("No volume is withheld after a salvage.")
+		inv.Err.Note("No volume is withheld after a salvage.")
 	}
-	err := s.Print(out, func(w io.Writer) {
+	err := inv.Print(out, func(w io.Writer) {
 		for _, v := range out {
 			writeRow(w, "volume "+v.Name+" accepted")
 		}

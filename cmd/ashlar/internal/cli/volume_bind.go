@@ -26,7 +26,7 @@ type bindFlags struct {
 func volumeBind() *cobra.Command {
 	o := &bindFlags{}
 	c := newCommand("bind NAME --to INITIATOR", "Give a host access to a volume and print the commands to connect", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error { return s.bind(ctx, args[0], o) })
+		func(ctx context.Context, inv *invocation, args []string) error { return inv.bind(ctx, args[0], o) })
 	c.Long = c.Short + `.
 
 The command creates a target for the volume, maps the volume as LUN 0, and
@@ -46,23 +46,23 @@ CHAP credentials, unless you specify new ones or --no-chap. For several hosts,
 }
 
 // isBound reports whether a volume has a binding, which prevents its deletion.
-func (s *session) isBound(ctx context.Context, volume string) bool {
-	v, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
+func (inv *invocation) isBound(ctx context.Context, volume string) bool {
+	v, err := inv.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
 	return err == nil && slices.Contains(v.GetMappedTo(), adminapi.BindingTarget(v)+"/0")
 }
 
 // warnOtherTargets warns about other targets through which hosts can access a bound volume.
-func (s *session) warnOtherTargets(v *metav1.Volume) {
+func (inv *invocation) warnOtherTargets(v *metav1.Volume) {
 	for _, m := range v.GetMappedTo() {
 		if !strings.HasPrefix(m, adminapi.BindingTarget(v)+"/") {
-			s.Err.Note("volume %s is also mapped as %s: hosts that use both will corrupt each other's data, unless their file system is designed for shared disks",
+			inv.Err.Note("volume %s is also mapped as %s: hosts that use both will corrupt each other's data, unless their file system is designed for shared disks",
 				v.GetName(), m)
 		}
 	}
 }
 
 // bind binds a volume to hosts, and prints the bindings.
-func (s *session) bind(ctx context.Context, volume string, o *bindFlags) error {
+func (inv *invocation) bind(ctx context.Context, volume string, o *bindFlags) error {
 	hosts, err := distinctHosts("to", o.hosts)
 	if err != nil {
 		return err
@@ -78,7 +78,7 @@ func (s *session) bind(ctx context.Context, volume string, o *bindFlags) error {
 	if err != nil {
 		return err
 	}
-	v, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
+	v, err := inv.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
 	if err != nil {
 		return err
 	}
@@ -86,35 +86,35 @@ func (s *session) bind(ctx context.Context, volume string, o *bindFlags) error {
 	err = forEachHost(hosts, func(host string) error {
 		q := access(host)
 		q.Alone = !o.shared
-		b, change, err := adminapi.Bind(ctx, s.Admin, v, q)
+		b, change, err := adminapi.Bind(ctx, inv.Admin, v, q)
 		if err != nil {
 			return err
 		}
 		bindings = append(bindings, b)
-		s.warnOfChange(host, change)
+		inv.warnOfChange(host, change)
 		return nil
 	})
 	if err != nil {
 		return err
 	}
 	if !o.shared {
-		s.warnOtherTargets(v)
+		inv.warnOtherTargets(v)
 	}
-	return s.printBindings(bindings, system)
+	return inv.printBindings(bindings, system)
 }
 
 // printBindings prints the bindings of one volume. If system is not nil, it prints only the commands for that system.
-func (s *session) printBindings(bindings []*adminapi.Binding, system *adminapi.HostSystem) error {
+func (inv *invocation) printBindings(bindings []*adminapi.Binding, system *adminapi.HostSystem) error {
 	last := bindings[len(bindings)-1]
-	s.warnPendingGateways(last.PendingGateways)
+	inv.warnPendingGateways(last.PendingGateways)
 	if system != nil {
-		s.noteOnCommands(bindings, system)
+		inv.noteOnCommands(bindings, system)
 	}
 	var out any = bindings
 	if len(bindings) == 1 {
 		out = last
 	}
-	return s.Print(out, func(w io.Writer) {
+	return inv.Print(out, func(w io.Writer) {
 		if system == nil {
 			writeField(w, "Volume", last.Volume)
 			writeField(w, "Target", last.Target)
@@ -137,13 +137,13 @@ func (s *session) printBindings(bindings []*adminapi.Binding, system *adminapi.H
 }
 
 // noteOnCommands writes each remark and advice on the commands for a system once.
-func (s *session) noteOnCommands(bindings []*adminapi.Binding, system *adminapi.HostSystem) {
+func (inv *invocation) noteOnCommands(bindings []*adminapi.Binding, system *adminapi.HostSystem) {
 	written := map[string]bool{}
 	for _, b := range bindings {
 		for _, note := range []string{b.Remark(), b.Advice(system)} {
 			if note != "" && !written[note] {
 				written[note] = true
-				s.Err.Note("%s", note)
+				inv.Err.Note("%s", note)
 			}
 		}
 	}
@@ -152,7 +152,7 @@ func (s *session) noteOnCommands(bindings []*adminapi.Binding, system *adminapi.
 func volumeUnbind() *cobra.Command {
 	var from []string
 	c := newCommand("unbind NAME", "Revoke the access of some or all hosts to a bound volume", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error { return s.unbind(ctx, args[0], from) })
+		func(ctx context.Context, inv *invocation, args []string) error { return inv.unbind(ctx, args[0], from) })
 	c.Long = c.Short + `.
 
 Unmount the volume on the host first, or data in its cache is lost. The host need
@@ -176,7 +176,7 @@ type unboundOut struct {
 }
 
 // unbind removes the bindings of the hosts in from, or of all hosts if there are none.
-func (s *session) unbind(ctx context.Context, volume string, from []string) error {
+func (inv *invocation) unbind(ctx context.Context, volume string, from []string) error {
 	hosts, err := distinctHosts("from", from)
 	if err != nil {
 		return err
@@ -184,24 +184,24 @@ func (s *session) unbind(ctx context.Context, volume string, from []string) erro
 	if len(hosts) == 0 {
 		hosts = []string{""}
 	}
-	v, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
+	v, err := inv.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
 	if err != nil {
 		return err
 	}
 	var r *metav1.UnbindVolumeReply
 	err = forEachHost(hosts, func(host string) error {
-		next, err := adminapi.Unbind(ctx, s.Admin, v, host)
+		next, err := adminapi.Unbind(ctx, inv.Admin, v, host)
 		if err == nil {
 			r = next
 		}
 		return err
 	})
-	s.warnPendingRevocation(r.GetPendingGateways(), r.GetPendingCopysets())
+	inv.warnPendingRevocation(r.GetPendingGateways(), r.GetPendingCopysets())
 	if err != nil {
 		return err
 	}
 	if len(r.GetLeft()) == 0 {
-		return s.printDeleted("binding of volume", volume)
+		return inv.printDeleted("binding of volume", volume)
 	}
 	out := unboundOut{Volume: volume, Unbound: hosts[len(hosts)-1]}
 	if len(hosts) > 1 {
@@ -211,7 +211,7 @@ func (s *session) unbind(ctx context.Context, volume string, from []string) erro
 		out.Initiators = append(out.Initiators, b.GetInitiator())
 		out.Hosts = append(out.Hosts, b.GetHost())
 	}
-	return s.Print(out, func(w io.Writer) { writeField(w, "Still bound to", format.List(out.Hosts)) })
+	return inv.Print(out, func(w io.Writer) { writeField(w, "Still bound to", format.List(out.Hosts)) })
 }
 
 // bindingOut is a binding of a volume, in JSON.

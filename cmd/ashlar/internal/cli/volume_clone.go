@@ -90,42 +90,42 @@ func (w *workOut) String() string {
 
 // explainUnfinished notes that an operation may still be running if its call timed out or was cancelled. It returns
 // err.
-func (s *session) explainUnfinished(err error, work, volume string) error {
+func (inv *invocation) explainUnfinished(err error, work, volume string) error {
 	if code := status.Code(err); code == codes.DeadlineExceeded || code == codes.Canceled {
-		s.Err.Note("If the %s has started, it continues in the background: see ashlar volume show %s", work, volume)
+		inv.Err.Note("If the %s has started, it continues in the background: see ashlar volume show %s", work, volume)
 	}
 	return err
 }
 
 // warnDepth warns if a volume's snapshots can no longer be cloned.
-func (s *session) warnDepth(v *metav1.Volume) {
+func (inv *invocation) warnDepth(v *metav1.Volume) {
 	if n := v.GetBase().GetDepth(); n >= cloneDepthMax {
-		s.Err.Note("%s inherits through %d snapshots, so its own snapshots cannot be cloned. To allow that, run: ashlar volume flatten %s", v.GetName(), n, v.GetName())
+		inv.Err.Note("%s inherits through %d snapshots, so its own snapshots cannot be cloned. To allow that, run: ashlar volume flatten %s", v.GetName(), n, v.GetName())
 	}
 }
 
 func volumeClone() *cobra.Command {
 	var pairs []string
 	c := newCommand("clone VOLUME@NAME NEW-NAME", "Create a writable clone of a snapshot", cobra.ExactArgs(2),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			volume, name, err := parseSnapshotName(args[0])
 			if err != nil {
 				return err
 			}
-			labels, err := s.newLabels(ctx, pairs)
+			labels, err := inv.newLabels(ctx, pairs)
 			if err != nil {
 				return err
 			}
-			v, err := s.Admin.CloneVolume(ctx, &metav1.CloneVolumeRequest{Volume: volume, Snapshot: name, Name: args[1], Labels: labels})
+			v, err := inv.Admin.CloneVolume(ctx, &metav1.CloneVolumeRequest{Volume: volume, Snapshot: name, Name: args[1], Labels: labels})
 			if err != nil {
-				return s.explainUnfinished(err, "clone", args[1])
+				return inv.explainUnfinished(err, "clone", args[1])
 			}
 			if err := checkLabeled(v, labels); err != nil {
 				return err
 			}
-			s.warnDepth(v)
-			s.warnLost(v)
-			return s.printVolume(v)
+			inv.warnDepth(v)
+			inv.warnLost(v)
+			return inv.printVolume(v)
 		})
 	c.Long = c.Short + `.
 
@@ -143,7 +143,7 @@ The first clone in a cluster finishes a pending upgrade.`
 func volumeRollback() *cobra.Command {
 	q := &metav1.RollbackVolumeRequest{}
 	c := newCommand("rollback VOLUME --to SNAPSHOT", "Roll a volume back to one of its snapshots", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			q.Name = args[0]
 			if strings.Contains(q.GetName(), "@") {
 				return fmt.Errorf("specify the snapshot with --to: ashlar volume rollback %s", strings.Replace(q.GetName(), "@", " --to ", 1))
@@ -152,14 +152,14 @@ func volumeRollback() *cobra.Command {
 			if strings.Contains(q.GetSnapshot(), "@") {
 				return fmt.Errorf("--to %s is not a snapshot of %s. To use another volume's snapshot, clone it (ashlar volume clone)", q.GetSnapshot(), q.GetName())
 			}
-			v, err := s.Admin.RollbackVolume(ctx, q)
+			v, err := inv.Admin.RollbackVolume(ctx, q)
 			if err != nil {
-				return s.explainUnfinished(err, "rollback", q.GetName())
+				return inv.explainUnfinished(err, "rollback", q.GetName())
 			}
-			s.warnDepth(v)
-			s.warnLost(v)
-			s.warnPendingGateways(v.GetPendingGateways())
-			return s.Print(newVolumeOut(v), func(w io.Writer) {
+			inv.warnDepth(v)
+			inv.warnLost(v)
+			inv.warnPendingGateways(v.GetPendingGateways())
+			return inv.Print(newVolumeOut(v), func(w io.Writer) {
 				writeRow(w, fmt.Sprintf("volume %s rolled back to %s (%s)", v.GetName(), q.GetSnapshot(), format.Size(v.GetSize())))
 				writeRow(w, fmt.Sprintf("To undo that: ashlar volume rollback %s --to %s", v.GetName(), v.GetBeforeRollback()))
 			})
@@ -185,16 +185,16 @@ func volumeFlatten() *cobra.Command {
 	q := &metav1.FlattenVolumeRequest{}
 	wait := false
 	c := newCommand("flatten VOLUME", "Make a volume independent of its base snapshot", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			q.Name = args[0]
-			v, err := callWithTimeout(ctx, s, s.Admin.FlattenVolume, q)
+			v, err := callWithTimeout(ctx, inv, inv.Admin.FlattenVolume, q)
 			if err == nil && wait {
-				v, err = s.awaitFlatten(ctx, v)
+				v, err = inv.awaitFlatten(ctx, v)
 			}
 			if err != nil {
-				return s.explainUnfinished(err, "flatten", q.GetName())
+				return inv.explainUnfinished(err, "flatten", q.GetName())
 			}
-			return s.Print(newVolumeOut(v), func(w io.Writer) {
+			return inv.Print(newVolumeOut(v), func(w io.Writer) {
 				switch {
 				case v.GetWork() != nil:
 					writeRow(w, fmt.Sprintf("volume %s is being flattened: see ashlar volume show %[1]s, or use --wait", v.GetName()))
@@ -218,14 +218,14 @@ base, but its earlier snapshots still do.`
 }
 
 // awaitFlatten waits for a flatten to finish and prints its progress.
-func (s *session) awaitFlatten(ctx context.Context, v *metav1.Volume) (_ *metav1.Volume, err error) {
+func (inv *invocation) awaitFlatten(ctx context.Context, v *metav1.Volume) (_ *metav1.Volume, err error) {
 	for reported := time.Now(); err == nil && v.GetWork().GetKind() == "flatten"; {
 		if time.Since(reported) >= progressEvery-2*flattenPoll {
-			s.Err.Note("%v", newWorkOut(v.GetWork()))
+			inv.Err.Note("%v", newWorkOut(v.GetWork()))
 			reported = time.Now()
 		}
 		time.Sleep(flattenPoll)
-		if v, err = callWithTimeout(ctx, s, s.Admin.ShowVolume, &metav1.ShowVolumeRequest{Name: v.GetName()}); err == nil && v.GetWork().GetKind() != "flatten" && v.GetBase() != nil {
+		if v, err = callWithTimeout(ctx, inv, inv.Admin.ShowVolume, &metav1.ShowVolumeRequest{Name: v.GetName()}); err == nil && v.GetWork().GetKind() != "flatten" && v.GetBase() != nil {
 			err = fmt.Errorf("the flatten of volume %s was cancelled, or stopped by a rollback", v.GetName())
 		}
 	}

@@ -25,12 +25,12 @@ func (c changedRange) end() int64 { return c.offset + c.length }
 
 // changedRanges yields the changes between the snapshot whose cut is from and the snapshot to, in order, merging
 // adjacent ranges. An error ends the sequence.
-func changedRanges(ctx context.Context, s *session, from uint64, to *metav1.Snapshot) iter.Seq2[changedRange, error] {
+func changedRanges(ctx context.Context, inv *invocation, from uint64, to *metav1.Snapshot) iter.Seq2[changedRange, error] {
 	return func(yield func(changedRange, error) bool) {
 		var last changedRange
 		for q := (&metav1.DiffSnapshotsRequest{VolumeId: to.GetVolumeId(), From: from, To: to.GetCut()}); q.GetOffset() < to.GetSize(); {
-			call, cancel := context.WithTimeout(ctx, s.Timeout)
-			r, err := s.Admin.DiffSnapshots(call, q)
+			call, cancel := context.WithTimeout(ctx, inv.Timeout)
+			r, err := inv.Admin.DiffSnapshots(call, q)
 			cancel()
 			if err == nil && r.GetNext() <= q.GetOffset() {
 				err = fmt.Errorf("the metaserver's diff makes no progress at offset %d", q.GetOffset())
@@ -61,17 +61,17 @@ func changedRanges(ctx context.Context, s *session, from uint64, to *metav1.Snap
 func volumeDiff() *cobra.Command {
 	var from, to string
 	c := newCommand("diff VOLUME --to SNAPSHOT", "List the ranges that were written or unmapped between two snapshots", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			var older *metav1.Snapshot
-			newer, err := findSnapshot(ctx, s, args[0], strings.TrimPrefix(to, args[0]+"@"))
+			newer, err := findSnapshot(ctx, inv, args[0], strings.TrimPrefix(to, args[0]+"@"))
 			if err == nil && from != "" {
-				older, err = findSnapshot(ctx, s, args[0], strings.TrimPrefix(from, args[0]+"@"))
+				older, err = findSnapshot(ctx, inv, args[0], strings.TrimPrefix(from, args[0]+"@"))
 			}
 			if err != nil {
 				return err
 			}
-			w := bufio.NewWriter(s.Out)
-			return cmp.Or(printChanges(w, s.JSON, changedRanges(ctx, s, older.GetCut(), newer)), w.Flush())
+			w := bufio.NewWriter(inv.Out)
+			return cmp.Or(printChanges(w, inv.JSON, changedRanges(ctx, inv, older.GetCut(), newer)), w.Flush())
 		})
 	c.Long = c.Short + `.
 

@@ -65,27 +65,27 @@ type exportSink interface {
 func volumeExport() *cobra.Command {
 	var force, zeroLost bool
 	c := newCommand("export VOLUME@NAME FILE", "Export a snapshot to a raw image file or stdout", cobra.ExactArgs(2),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			volume, name, err := parseSnapshotName(args[0])
 			if err != nil {
 				return err
 			}
-			m, err := findSnapshot(ctx, s, volume, name)
+			m, err := findSnapshot(ctx, inv, volume, name)
 			if err != nil {
 				return err
 			}
-			release, err := holdSnapshot(ctx, s, m)
+			release, err := holdSnapshot(ctx, inv, m)
 			if err != nil {
 				return err
 			}
 			defer release()
-			x := &exporter{s: s, m: m, zeroLost: zeroLost, out: exportOut{Snapshot: args[0], File: args[1], SizeBytes: m.GetSize()}}
+			x := &exporter{inv: inv, m: m, zeroLost: zeroLost, out: exportOut{Snapshot: args[0], File: args[1], SizeBytes: m.GetSize()}}
 			if err := x.checkLost(ctx); err != nil {
 				return err
 			}
 			if args[1] == "-" {
 				err = x.toStream(ctx)
-				s.Out = s.Err
+				inv.Out = inv.Err
 			} else {
 				err = x.toFile(ctx, force)
 			}
@@ -94,9 +94,9 @@ func volumeExport() *cobra.Command {
 			}
 			x.noteImport(ctx)
 			if x.out.Lost != nil {
-				s.Err.Note("The image has zeroes in place of the lost ranges. To list all of them: ashlar volume diff %s --to %s", volume, name)
+				inv.Err.Note("The image has zeroes in place of the lost ranges. To list all of them: ashlar volume diff %s --to %s", volume, name)
 			}
-			return s.Print(x.out, func(w io.Writer) {
+			return inv.Print(x.out, func(w io.Writer) {
 				writeRow(w, fmt.Sprintf("snapshot %s exported: %s, of which %s were read", args[0], format.Size(m.GetSize()), format.Size(uint64(x.out.ReadBytes))))
 				x.out.Lost.write(w)
 			})
@@ -111,7 +111,7 @@ func volumeExport() *cobra.Command {
 
 // exporter copies one snapshot.
 type exporter struct {
-	s   *session
+	inv *invocation
 	m   *metav1.Snapshot
 	out exportOut
 	// zeroLost exports lost blocks as zeroes.
@@ -122,12 +122,12 @@ type exporter struct {
 }
 
 func (x *exporter) toStream(ctx context.Context) error {
-	if f, ok := x.s.Out.(*os.File); ok {
+	if f, ok := x.inv.Out.(*os.File); ok {
 		if _, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS); err == nil {
 			return errors.New("standard output is a terminal: export to a file or a pipe")
 		}
 	}
-	return x.copy(ctx, &streamSink{w: x.s.Out, size: int64(x.m.GetSize())})
+	return x.copy(ctx, &streamSink{w: x.inv.Out, size: int64(x.m.GetSize())})
 }
 
 func (x *exporter) toFile(ctx context.Context, force bool) error {
@@ -138,14 +138,14 @@ func (x *exporter) toFile(ctx context.Context, force bool) error {
 	defer f.close()
 	x.out.ResumedBytes = f.mark.Done
 	if f.mark.Done > 0 {
-		x.s.Err.Note("%s is intact: resuming after the first %s", f.name, format.Size(uint64(f.mark.Done)))
+		x.inv.Err.Note("%s is intact: resuming after the first %s", f.name, format.Size(uint64(f.mark.Done)))
 	}
 	switch err = x.copy(ctx, f); {
 	case err == nil:
 	case f.mark.Done == 0, errors.Is(err, errRangeOrder): // the partial file may have gaps, so it must not be resumed
 		f.discard()
 	case f.save() == nil:
-		x.s.Err.Note("%s contains the first %s: run the same command again to resume", f.name, format.Size(uint64(f.mark.Done)))
+		x.inv.Err.Note("%s contains the first %s: run the same command again to resume", f.name, format.Size(uint64(f.mark.Done)))
 	}
 	return err
 }
@@ -163,7 +163,7 @@ type exportRead struct {
 // copy reads the snapshot from x.out.ResumedBytes onwards, with several reads in flight, and writes it to the sink in
 // order. Errors are taken in order too, so everything before the first one is written.
 func (x *exporter) copy(ctx context.Context, to exportSink) error {
-	x.source = x.s.newTransfer(x.m.GetVolumeId(), x.m.GetCut())
+	x.source = x.inv.newTransfer(x.m.GetVolumeId(), x.m.GetCut())
 	x.buffers = make(chan []byte, exportReadsAhead+1)
 	defer x.source.Close()
 	g, ctx := errgroup.WithContext(ctx)
@@ -294,7 +294,7 @@ func (x *exporter) store(reads <-chan *exportRead, to exportSink) error {
 		if now := time.Now(); now.Sub(reported) >= progressEvery {
 			at := r.ranges[len(r.ranges)-1].end()
 			all := x.m.GetSize()
-			x.s.Err.Note("at %s of %s (%.0f %%), %s read, %s/s", format.Size(uint64(at)), format.Size(all), 100*float64(at)/float64(all),
+			x.inv.Err.Note("at %s of %s (%.0f %%), %s read, %s/s", format.Size(uint64(at)), format.Size(all), 100*float64(at)/float64(all),
 				format.Size(uint64(x.out.ReadBytes)), format.Size(uint64(float64(x.out.ReadBytes)/now.Sub(began).Seconds())))
 			reported = now
 		}
@@ -342,8 +342,8 @@ func (x *exporter) noteImport(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, progressEvery) // the export is complete, and does not wait long for a hint
 	defer cancel()
 	block := "BLOCK-SIZE-OF-THE-VOLUME"
-	if v, err := x.s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: x.m.GetVolume()}); err == nil && v.GetId() == x.m.GetVolumeId() {
+	if v, err := x.inv.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: x.m.GetVolume()}); err == nil && v.GetId() == x.m.GetVolumeId() {
 		block = fmt.Sprint(v.GetLogicalBlock())
 	}
-	x.s.Err.Note("To import it: ashlar volume create %.50s-copy --from %s --format raw --block-size %s", x.m.GetVolume(), from, block)
+	x.inv.Err.Note("To import it: ashlar volume create %.50s-copy --from %s --format raw --block-size %s", x.m.GetVolume(), from, block)
 }

@@ -126,7 +126,7 @@ func (c exportSource) exporter(t *testing.T, file string) *exporter {
 	t.Helper()
 	_, stderr := startStatus(t.Context(), &bytes.Buffer{}, &bytes.Buffer{}, false)
 	t.Cleanup(stderr.Stop)
-	return &exporter{s: &session{Admin: c, Out: &bytes.Buffer{}, Err: stderr, Timeout: time.Minute}, m: c.snapshot, out: exportOut{File: file}}
+	return &exporter{inv: &invocation{Admin: c, Out: &bytes.Buffer{}, Err: stderr, Timeout: time.Minute}, m: c.snapshot, out: exportOut{File: file}}
 }
 
 // TestExport runs all checks on one cluster. It has no worker, so the data passes through the client with the faults.
@@ -164,7 +164,7 @@ func wantContent(t *testing.T, err error, file string, want []byte) {
 
 func checkStream(t *testing.T, c exportSource) {
 	x := c.exporter(t, "-")
-	if err := x.toStream(t.Context()); err != nil || !bytes.Equal(x.s.Out.(*bytes.Buffer).Bytes(), c.data) || x.out.ReadBytes > 13<<20 {
+	if err := x.toStream(t.Context()); err != nil || !bytes.Equal(x.inv.Out.(*bytes.Buffer).Bytes(), c.data) || x.out.ReadBytes > 13<<20 {
 		t.Errorf("%+v: %v", x.out, err)
 	}
 }
@@ -244,7 +244,7 @@ func checkChanges(t *testing.T, cluster *testcluster.Cluster) {
 		x := newExportSource(t, cluster, fmt.Sprint("changes-", want), data).exporter(t, "")
 		var out bytes.Buffer
 		var got []map[string]any
-		if err := errors.Join(printChanges(&out, true, changedRanges(t.Context(), x.s, 0, x.m)), json.Unmarshal(out.Bytes(), &got)); err != nil || got == nil || len(got) != want {
+		if err := errors.Join(printChanges(&out, true, changedRanges(t.Context(), x.inv, 0, x.m)), json.Unmarshal(out.Bytes(), &got)); err != nil || got == nil || len(got) != want {
 			t.Errorf("%s: %v", &out, err)
 		}
 	}
@@ -268,7 +268,7 @@ func checkDisorder(t *testing.T, c exportSource) {
 		"descending":  {Offset: 0, Length: exportBlock, Data: true},
 	} {
 		x := c.exporter(t, filepath.Join(t.TempDir(), "v.raw"))
-		x.s.Admin = cannedDiff{c, []*metav1.Change{{Offset: 1 << 20, Length: 19 << 20, Data: true}, second}}
+		x.inv.Admin = cannedDiff{c, []*metav1.Change{{Offset: 1 << 20, Length: 19 << 20, Data: true}, second}}
 		wantFailure(t, x.toStream(t.Context()), "out of order")
 		wantFailure(t, x.toFile(t.Context(), false), "out of order")
 		if left, _ := filepath.Glob(x.out.File + "*"); len(left) > 0 {

@@ -34,8 +34,8 @@ const (
 )
 
 // callWithTimeout makes one call of a long-running command, bounded by --timeout.
-func callWithTimeout[Q, A, O any](ctx context.Context, s *session, method func(context.Context, Q, ...O) (A, error), q Q) (A, error) {
-	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+func callWithTimeout[Q, A, O any](ctx context.Context, inv *invocation, method func(context.Context, Q, ...O) (A, error), q Q) (A, error) {
+	ctx, cancel := context.WithTimeout(ctx, inv.Timeout)
 	defer cancel()
 	return method(ctx, q)
 }
@@ -66,22 +66,22 @@ func importFlags(c *cobra.Command, o *imagefile.Options) {
 }
 
 // chooseBlockSize sets the logical block size to that of the image's GPT, unless the user specified one.
-func (s *session) chooseBlockSize(q *metav1.CreateVolumeRequest, im *imagefile.Image, given bool) {
+func (inv *invocation) chooseBlockSize(q *metav1.CreateVolumeRequest, im *imagefile.Image, given bool) {
 	switch block := uint32(im.BlockSize()); {
 	case block == 0 || block == q.GetLogicalBlock():
 	case given:
-		s.Err.Note("The partition table of %s is for --block-size %d: hosts will not find it with a block size of %d bytes", im.Name, block, q.GetLogicalBlock())
+		inv.Err.Note("The partition table of %s is for --block-size %d: hosts will not find it with a block size of %d bytes", im.Name, block, q.GetLogicalBlock())
 	default:
 		q.LogicalBlock = block
-		s.Err.Note("The partition table of %s is for blocks of %d bytes: using --block-size %d", im.Name, block, block)
+		inv.Err.Note("The partition table of %s is for blocks of %d bytes: using --block-size %d", im.Name, block, block)
 	}
 }
 
 // importVolume creates a volume from an image, and deletes it if writing the image fails. Unless --timeout is set, each
 // step after the first is bounded by importStepTimeout.
-func (s *session) importVolume(ctx context.Context, q *metav1.CreateVolumeRequest, o imagefile.Options, flags *pflag.FlagSet) (*metav1.Volume, error) {
-	o.Idle = s.Timeout
-	o.Note = s.Err.Note
+func (inv *invocation) importVolume(ctx context.Context, q *metav1.CreateVolumeRequest, o imagefile.Options, flags *pflag.FlagSet) (*metav1.Volume, error) {
+	o.Idle = inv.Timeout
+	o.Note = inv.Err.Note
 	o.ProgressEvery = progressEvery
 	o.Sized = q.GetSize() > 0
 	im, err := imagefile.Open(ctx, o)
@@ -89,7 +89,7 @@ func (s *session) importVolume(ctx context.Context, q *metav1.CreateVolumeReques
 		return nil, err
 	}
 	defer im.Close()
-	s.chooseBlockSize(q, im, flags.Changed("block-size"))
+	inv.chooseBlockSize(q, im, flags.Changed("block-size"))
 	block := int64(max(q.GetLogicalBlock(), 1))
 	switch {
 	case q.GetSize() == 0 && im.Size < 0:
@@ -99,24 +99,24 @@ func (s *session) importVolume(ctx context.Context, q *metav1.CreateVolumeReques
 	case im.Size > 0 && uint64(im.Size) > q.GetSize():
 		return nil, fmt.Errorf("%s is %s, which exceeds --size: omit --size", im.Name, format.Size(uint64(im.Size)))
 	}
-	v, err := callWithTimeout(ctx, s, s.Admin.BeginImport, q)
+	v, err := callWithTimeout(ctx, inv, inv.Admin.BeginImport, q)
 	if err != nil {
 		return nil, err
 	}
 	if !flags.Changed("timeout") {
-		s.Timeout = importStepTimeout
+		inv.Timeout = importStepTimeout
 	}
-	written, err := s.writeImage(ctx, v, im)
+	written, err := inv.writeImage(ctx, v, im)
 	if err != nil {
-		s.discardImport(ctx, v)
+		inv.discardImport(ctx, v)
 		return nil, err
 	}
 	if im.Size < 0 && uint64(im.At()) < v.GetSize() {
-		s.Err.Note("%s ended after %d bytes (%s): the rest of the volume reads as zeroes", im.Name, im.At(), format.Size(uint64(im.At())))
+		inv.Err.Note("%s ended after %d bytes (%s): the rest of the volume reads as zeroes", im.Name, im.At(), format.Size(uint64(im.At())))
 	}
-	whole, err := callWithTimeout(ctx, s, s.Admin.FinishImport, &metav1.FinishImportRequest{VolumeId: v.GetId()})
+	whole, err := callWithTimeout(ctx, inv, inv.Admin.FinishImport, &metav1.FinishImportRequest{VolumeId: v.GetId()})
 	if err != nil { // the volume may be complete and in use, so keep it
-		s.Err.Note("All data was written. If ashlar volume show %s reports the state preparing, delete the volume and import it again", v.GetName())
+		inv.Err.Note("All data was written. If ashlar volume show %s reports the state preparing, delete the volume and import it again", v.GetName())
 		return nil, err
 	}
 	whole.Allocated = uint64(written) // the metaserver learns this only from the next heartbeats
@@ -124,15 +124,15 @@ func (s *session) importVolume(ctx context.Context, q *metav1.CreateVolumeReques
 }
 
 // discardImport deletes the volume of a failed import, unless its name now belongs to another volume.
-func (s *session) discardImport(ctx context.Context, v *metav1.Volume) {
+func (inv *invocation) discardImport(ctx context.Context, v *metav1.Volume) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), discardMax)
 	defer cancel()
-	now, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: v.GetName()})
+	now, err := inv.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: v.GetName()})
 	if err == nil && now.GetId() == v.GetId() {
-		_, err = s.Admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: v.GetName(), Now: true})
+		_, err = inv.Admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: v.GetName(), Now: true})
 	}
 	if err != nil && status.Code(err) != codes.NotFound {
-		s.Err.Note("The incomplete volume could not be deleted. Run: ashlar volume delete %s", v.GetName())
+		inv.Err.Note("The incomplete volume could not be deleted. Run: ashlar volume delete %s", v.GetName())
 	}
 }
 
@@ -141,8 +141,8 @@ const discardMax = 5 * time.Second
 
 // writeImage writes an image's data with several calls in flight, and prints the progress. It returns the number of
 // bytes written.
-func (s *session) writeImage(ctx context.Context, v *metav1.Volume, im *imagefile.Image) (int, error) {
-	to := s.newTransfer(v.GetId(), 0)
+func (inv *invocation) writeImage(ctx context.Context, v *metav1.Volume, im *imagefile.Image) (int, error) {
+	to := inv.newTransfer(v.GetId(), 0)
 	defer to.Close()
 	g, inner := errgroup.WithContext(ctx)
 	g.SetLimit(importsAhead)
@@ -173,7 +173,7 @@ func (s *session) writeImage(ctx context.Context, v *metav1.Volume, im *imagefil
 			if im.Size > 0 {
 				all = uint64(im.Size)
 			}
-			s.Err.Note("at %s of %s (%.0f %%), %s written, %s/s", format.Size(uint64(im.At())), format.Size(all), 100*float64(im.At())/float64(all),
+			inv.Err.Note("at %s of %s (%.0f %%), %s written, %s/s", format.Size(uint64(im.At())), format.Size(all), 100*float64(im.At())/float64(all),
 				format.Size(uint64(written)), format.Size(uint64(float64(written)/now.Sub(began).Seconds())))
 			reported = now
 		}

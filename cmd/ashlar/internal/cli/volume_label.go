@@ -17,24 +17,24 @@ import (
 func volumeLabel() *cobra.Command {
 	var remove []string
 	c := newCommand("label NAME [KEY=VALUE...]", "Show, set or remove the labels of a volume", cobra.MinimumNArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			set, err := parseLabels(args[1:])
 			if err != nil {
 				return err
 			}
 			var v *metav1.Volume
 			if len(set)+len(remove) == 0 {
-				v, err = s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: args[0]})
+				v, err = inv.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: args[0]})
 			} else {
-				v, err = s.Admin.LabelVolume(ctx, &metav1.LabelVolumeRequest{Name: args[0], Set: set, Remove: remove})
+				v, err = inv.Admin.LabelVolume(ctx, &metav1.LabelVolumeRequest{Name: args[0], Set: set, Remove: remove})
 			}
 			if err != nil {
 				return err
 			}
 			if len(v.GetLabels()) == 0 {
-				s.Err.Note("Volume %s has no labels.", v.GetName())
+				inv.Err.Note("Volume %s has no labels.", v.GetName())
 			}
-			return s.Print(newVolumeOut(v), func(w io.Writer) {
+			return inv.Print(newVolumeOut(v), func(w io.Writer) {
 				for _, pair := range labels.Pairs(v.GetLabels()) {
 					writeRow(w, pair)
 				}
@@ -80,18 +80,18 @@ func labelFlag(c *cobra.Command, pairs *[]string) {
 }
 
 // newLabels parses the values of --label, and checks that the metaserver will store them.
-func (s *session) newLabels(ctx context.Context, pairs []string) (map[string]string, error) {
+func (inv *invocation) newLabels(ctx context.Context, pairs []string) (map[string]string, error) {
 	all, err := parseLabels(pairs)
 	if err != nil || len(all) == 0 {
 		return nil, err
 	}
-	return all, s.requireLabelSupport(ctx, "--label")
+	return all, inv.requireLabelSupport(ctx, "--label")
 }
 
 // requireLabelSupport returns an error if the metaserver's release has neither labels nor limited users. Such a
 // metaserver would drop the unknown fields of a request, and carry out the rest.
-func (s *session) requireLabelSupport(ctx context.Context, flag string) error {
-	_, err := callWithTimeout(ctx, s, s.Admin.LabelVolume, &metav1.LabelVolumeRequest{}) // it names no volume, so it changes nothing
+func (inv *invocation) requireLabelSupport(ctx context.Context, flag string) error {
+	_, err := callWithTimeout(ctx, inv, inv.Admin.LabelVolume, &metav1.LabelVolumeRequest{}) // it names no volume, so it changes nothing
 	switch status.Code(err) {
 	case codes.Unimplemented:
 		return fmt.Errorf("the metaserver does not support %s: it runs an older version, upgrade it. Nothing was changed", flag)
@@ -112,12 +112,12 @@ func checkLabeled(v *metav1.Volume, want map[string]string) error {
 
 // listVolumes returns the volumes that a request selects. It applies the selector itself too, because an older metaserver
 // ignores it.
-func (s *session) listVolumes(ctx context.Context, q *metav1.ListVolumesRequest) ([]volumeOut, error) {
+func (inv *invocation) listVolumes(ctx context.Context, q *metav1.ListVolumesRequest) ([]volumeOut, error) {
 	selector, err := labels.ParseSelector(q.GetSelector())
 	if err != nil {
 		return nil, err
 	}
-	r, err := s.Admin.ListVolumes(ctx, q)
+	r, err := inv.Admin.ListVolumes(ctx, q)
 	out := []volumeOut{}
 	for _, v := range r.GetVolumes() {
 		if q.GetDeleted() && v.GetDeletedUnixMs() == 0 { // an older metaserver ignores Deleted and lists the live volumes

@@ -38,8 +38,8 @@ func (l *limitOut) String() string {
 }
 
 // showVolume fetches a volume, with the fraction of the time in which it reached its limit.
-func (s *session) showVolume(ctx context.Context, name string) (volumeOut, error) {
-	v, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: name})
+func (inv *invocation) showVolume(ctx context.Context, name string) (volumeOut, error) {
+	v, err := inv.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: name})
 	o := newVolumeOut(v)
 	if adminapi.Limited(v.GetLimit()) {
 		o.Limited = new(v.GetLimited())
@@ -55,8 +55,8 @@ func (o *volumeOut) writeLimited(w io.Writer) {
 }
 
 // printLimit prints the limit of a volume. The JSON is the whole volume.
-func (s *session) printLimit(o volumeOut) error {
-	s.warnPendingGateways(o.PendingGateways)
+func (inv *invocation) printLimit(o volumeOut) error {
+	inv.warnPendingGateways(o.PendingGateways)
 	f := adminapi.NewLimitFields(nil)
 	if o.Limit != nil {
 		f = adminapi.NewLimitFields(o.Limit.message)
@@ -64,7 +64,7 @@ func (s *session) printLimit(o volumeOut) error {
 			f.Bandwidth = format.Size(o.Limit.BytesPerSecond) + "/s"
 		}
 	}
-	return s.Print(o, func(w io.Writer) {
+	return inv.Print(o, func(w io.Writer) {
 		writeField(w, "Name", o.Name)
 		writeField(w, "IOPS", f.IOPS)
 		writeField(w, "Bandwidth", f.Bandwidth)
@@ -78,7 +78,7 @@ func volumeLimit() *cobra.Command {
 	var fields adminapi.LimitFields
 	var remove bool
 	c := newCommand("limit NAME", "Set or show the I/O limit and the weight of a volume", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			f := fields
 			switch given := f != (adminapi.LimitFields{}); {
 			case remove && given:
@@ -86,21 +86,21 @@ func volumeLimit() *cobra.Command {
 			case remove:
 				f = adminapi.NewLimitFields(nil)
 			case !given:
-				o, err := s.showVolume(ctx, args[0])
+				o, err := inv.showVolume(ctx, args[0])
 				if err != nil {
 					return err
 				}
-				return s.printLimit(o)
+				return inv.printLimit(o)
 			}
 			q, err := f.Request(args[0])
 			if err != nil {
 				return err
 			}
-			v, err := s.Admin.LimitVolume(ctx, q)
+			v, err := inv.Admin.LimitVolume(ctx, q)
 			if err != nil {
 				return err
 			}
-			return s.printLimit(newVolumeOut(v))
+			return inv.printLimit(newVolumeOut(v))
 		})
 	c.Long = c.Short + `.
 

@@ -61,9 +61,9 @@ func (o *lostOut) write(w io.Writer) {
 }
 
 // warnLost warns if a clone or a rollback has given a volume lost blocks.
-func (s *session) warnLost(v *metav1.Volume) {
+func (inv *invocation) warnLost(v *metav1.Volume) {
 	if v.GetLost() != nil {
-		s.Err.Note("Part of the snapshot was lost in a salvage. Reads of these blocks of %s fail until they are overwritten: see ashlar volume show %[1]s", v.GetName())
+		inv.Err.Note("Part of the snapshot was lost in a salvage. Reads of these blocks of %s fail until they are overwritten: see ashlar volume show %[1]s", v.GetName())
 	}
 }
 
@@ -83,7 +83,7 @@ func (x *exporter) checkLost(ctx context.Context) error {
 // ranges yields the ranges of the snapshot that are not zeroes. A lost range is an error, unless zeroLost is set.
 func (x *exporter) ranges(ctx context.Context) iter.Seq2[changedRange, error] {
 	return func(yield func(changedRange, error) bool) {
-		for c, err := range changedRanges(ctx, x.s, 0, x.m) {
+		for c, err := range changedRanges(ctx, x.inv, 0, x.m) {
 			switch {
 			case err != nil:
 			case !c.data:

@@ -45,11 +45,11 @@ func (c withLostBlock) ReadSnapshot(ctx context.Context, q *metav1.ReadSnapshotR
 func checkLostBlocks(t *testing.T, c exportSource) {
 	file := filepath.Join(t.TempDir(), "v.raw")
 	x := c.exporter(t, file)
-	x.s.Admin = withLostBlock{c}
+	x.inv.Admin = withLostBlock{c}
 	wantFailure(t, x.toFile(t.Context(), false), "4096 bytes at offset 5242880 were lost")
 
 	x = c.exporter(t, file)
-	x.s.Admin = withLostBlock{c}
+	x.inv.Admin = withLostBlock{c}
 	x.zeroLost = true
 	want := slices.Clone(c.data)
 	clear(want[lostAt:][:exportBlock])
@@ -59,7 +59,7 @@ func checkLostBlocks(t *testing.T, c exportSource) {
 	}
 
 	var diff bytes.Buffer
-	err := printChanges(&diff, true, changedRanges(t.Context(), x.s, 0, x.m))
+	err := printChanges(&diff, true, changedRanges(t.Context(), x.inv, 0, x.m))
 	if err != nil || !bytes.Contains(diff.Bytes(), []byte(`{"offset_bytes": 5242880, "length_bytes": 4096, "kind": "data", "lost": true}`)) {
 		t.Errorf("%.300s: %v", &diff, err)
 	}

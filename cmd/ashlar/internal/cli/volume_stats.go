@@ -100,18 +100,18 @@ type volumeStatsOut struct {
 // volumeStats returns the command "volume stats".
 func volumeStats() *cobra.Command {
 	c := newCommand("stats [VOLUME]", "Show the IOPS, throughput and latency of volumes", cobra.MaximumNArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			q := &metav1.ShowFiguresRequest{}
 			if len(args) > 0 {
 				q.Volume = args[0]
 			}
-			r, err := s.Admin.ShowFigures(ctx, q)
+			r, err := inv.Admin.ShowFigures(ctx, q)
 			if err != nil {
 				return err
 			}
 			volumes := newStatsOut(r.GetVolumes(), nil)
 			if len(args) == 0 || len(volumes) != 1 {
-				return s.Print(volumes, func(w io.Writer) {
+				return inv.Print(volumes, func(w io.Writer) {
 					writeStats(w, "VOLUME", volumes, len(volumes))
 					if len(volumes) == 0 {
 						fmt.Fprintln(w, "no volume had an operation in the last 2 s")
@@ -119,7 +119,7 @@ func volumeStats() *cobra.Command {
 				})
 			}
 			o := volumeStatsOut{volumes[0], newStatsOut(r.GetGateways(), r.GetVolumes()[0].GetLimit())}
-			return s.Print(o, func(w io.Writer) {
+			return inv.Print(o, func(w io.Writer) {
 				writeStats(w, "VOLUME", volumes, 1)
 				writeStatsGap(w)
 				writeStats(w, "THROUGH", o.Gateways, len(o.Gateways))

@@ -25,15 +25,15 @@ type deletedVolumeOut struct {
 func volumeDelete() *cobra.Command {
 	now, snapshots := false, false
 	c := newCommand("delete NAME", "Delete a volume", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
-			r, err := s.Admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: args[0], Now: now, WithSnapshots: snapshots})
-			if status.Code(err) == codes.FailedPrecondition && s.isBound(ctx, args[0]) {
+		func(ctx context.Context, inv *invocation, args []string) error {
+			r, err := inv.Admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: args[0], Now: now, WithSnapshots: snapshots})
+			if status.Code(err) == codes.FailedPrecondition && inv.isBound(ctx, args[0]) {
 				return &callError{Text: fmt.Sprintf("volume %s is bound to a host: unbind it first (ashlar volume unbind %s)", args[0], args[0]), Cause: err}
 			}
 			if err != nil {
 				return err
 			}
-			return s.printDeletedVolume(args[0], r)
+			return inv.printDeletedVolume(args[0], r)
 		})
 	c.Long = c.Short + `.
 
@@ -47,18 +47,18 @@ hours by default), unless a disk needs the space earlier.`
 }
 
 // printDeletedVolume reports that a volume was deleted, and how to restore it.
-func (s *session) printDeletedVolume(name string, r *metav1.DeleteVolumeReply) error {
+func (inv *invocation) printDeletedVolume(name string, r *metav1.DeleteVolumeReply) error {
 	meanwhile := "they do not free the volume's space"
 	if r.GetUntilUnixMs() != 0 {
 		meanwhile = "writes that were in flight may still be applied there"
 	}
-	s.warnPendingCopysets(r.GetPendingCopysets(), meanwhile)
+	inv.warnPendingCopysets(r.GetPendingCopysets(), meanwhile)
 	out := deletedVolumeOut{deletedOut{name}, r.GetId(), r.GetUntilUnixMs()}
-	if err := s.Print(out, func(w io.Writer) { writeRow(w, "volume "+name+" deleted") }); err != nil {
+	if err := inv.Print(out, func(w io.Writer) { writeRow(w, "volume "+name+" deleted") }); err != nil {
 		return err
 	}
 	if out.UntilUnixMs != 0 {
-		s.Err.Note("ashlar volume undelete %d can restore it until %s, unless a disk needs the space.", out.ID, localMinute(out.UntilUnixMs))
+		inv.Err.Note("ashlar volume undelete %d can restore it until %s, unless a disk needs the space.", out.ID, localMinute(out.UntilUnixMs))
 	}
 	return nil
 }
@@ -66,16 +66,16 @@ func (s *session) printDeletedVolume(name string, r *metav1.DeleteVolumeReply) e
 func volumeUndelete() *cobra.Command {
 	q := &metav1.UndeleteVolumeRequest{}
 	c := newCommand("undelete NAME|ID", "Restore a deleted volume from the trash", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+		func(ctx context.Context, inv *invocation, args []string) error {
 			q.Volume = args[0]
-			v, err := s.Admin.UndeleteVolume(ctx, q)
+			v, err := inv.Admin.UndeleteVolume(ctx, q)
 			if err != nil {
 				return err
 			}
-			if err := s.printVolume(v); err != nil {
+			if err := inv.printVolume(v); err != nil {
 				return err
 			}
-			s.Err.Note("No host has access yet: see ashlar volume bind --help and ashlar target map --help.")
+			inv.Err.Note("No host has access yet: see ashlar volume bind --help and ashlar target map --help.")
 			return nil
 		})
 	c.Long = c.Short + `.
@@ -89,12 +89,12 @@ again to give hosts access.`
 
 func volumePurge() *cobra.Command {
 	c := newCommand("purge NAME|ID", "Permanently delete a volume from the trash", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
-			r, err := s.Admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Deleted: args[0]})
+		func(ctx context.Context, inv *invocation, args []string) error {
+			r, err := inv.Admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Deleted: args[0]})
 			if err != nil {
 				return err
 			}
-			return s.printDeletedVolume(args[0], r)
+			return inv.printDeletedVolume(args[0], r)
 		})
 	c.Long = c.Short + `.
 
@@ -104,8 +104,8 @@ Its space is freed immediately, and it can no longer be restored.`
 }
 
 // printDeletedVolumes prints the volumes in the trash. row writes a row, to which it may add the labels.
-func (s *session) printDeletedVolumes(out []volumeOut, row func(w io.Writer, labels string, cells ...any)) error {
-	return s.Print(out, func(w io.Writer) {
+func (inv *invocation) printDeletedVolumes(out []volumeOut, row func(w io.Writer, labels string, cells ...any)) error {
+	return inv.Print(out, func(w io.Writer) {
 		row(w, "LABELS", "NAME", "ID", "SIZE", "ALLOCATED", "DELETED", "UNTIL")
 		for _, v := range out {
 			row(w, format.List(labels.Pairs(v.Labels)),

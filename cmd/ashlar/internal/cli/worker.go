@@ -24,8 +24,8 @@ type workerOut struct {
 func workerCommand() *cobra.Command { return newGroup("worker", "Show backup workers", workerList()) }
 
 func workerList() *cobra.Command {
-	c := newCommand("list", "List workers", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
-		r, err := s.Admin.ListWorkers(ctx, &metav1.ListWorkersRequest{})
+	c := newCommand("list", "List workers", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
+		r, err := inv.Admin.ListWorkers(ctx, &metav1.ListWorkersRequest{})
 		if err != nil {
 			return err
 		}
@@ -33,7 +33,7 @@ func workerList() *cobra.Command {
 		for _, k := range r.GetWorkers() {
 			out = append(out, workerOut{k.GetName(), k.GetMachine(), k.GetAddress(), k.GetVersion(), k.GetUp(), orEmpty(k.GetJobs())})
 		}
-		return s.Print(out, func(w io.Writer) {
+		return inv.Print(out, func(w io.Writer) {
 			writeRow(w, "NAME", "STATE", "MACHINE", "ADDRESS", "VERSION", "JOBS")
 			for _, o := range out {
 				state := "down"
