@@ -22,6 +22,9 @@ var none = []string{}
 // noIO is what a package without sockets, files and processes has no use for.
 var noIO = []string{"net", "os", "syscall", "golang.org/x/sys"}
 
+// general are the packages that any package may import, unless its row allows none at all.
+var general = []string{"internal/format", "internal/wait"}
+
 // sessionState has the messages of a gateway's handover. Each package that has such state fills in its own.
 const sessionState = "gateway/internal/sessionstate"
 
@@ -55,6 +58,8 @@ var table = []rule{
 		why: "a node has no token, and never calls the cluster",
 	},
 	{from: "internal/network", inside: none, only: "std", why: "it opens sockets, for daemons and initiators alike"},
+	{from: "internal/format", inside: none, why: "text, for daemons and commands alike"},
+	{from: "internal/wait", inside: none, only: "std", ban: noIO, why: "timers"},
 	{from: "internal/iolock", inside: none, only: "std", ban: noIO, why: "a mutex"},
 	{from: "internal/payload", inside: none, only: "std", ban: noIO, why: "memory knows no holder"},
 	{
@@ -265,6 +270,7 @@ func checkRow(r rule, s source) []string {
 	for _, p := range s.imports() {
 		local, inside := strings.CutPrefix(p, module+"/")
 		switch {
+		case inside && len(r.inside) > 0 && matchesAny(local, general):
 		case inside && r.inside != nil && !matchesAny(local, r.inside):
 			out = append(out, fmt.Sprintf("%s imports %s: %s", s.path, local, r.why))
 		case r.only == "std" && !inside && !isStd(p):

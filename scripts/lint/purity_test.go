@@ -23,6 +23,7 @@ var pure = []string{
 // impure are the calls that a pure package never makes. time.Duration and time.Time as values are fine.
 var impure = map[string][]string{
 	"time": {"Now", "Since", "Until", "Sleep", "After", "AfterFunc", "NewTimer", "NewTicker", "Tick"},
+	"wait": {"Sleep", "Until"},
 }
 
 // checkPurity finds clock calls and go statements in the pure packages.

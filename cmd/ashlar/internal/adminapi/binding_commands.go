@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/configs"
+	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
 // HostSystem is a host operating system or hypervisor.

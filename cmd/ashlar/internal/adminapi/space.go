@@ -5,7 +5,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
 // ProvisionedRatio returns a pool's provisioned size as a multiple of its usable capacity, or 0 if it has no capacity.

@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/internal/atomicfile"
+	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
 // backupWait is the default --timeout of backup and restore.

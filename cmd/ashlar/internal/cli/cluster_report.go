@@ -10,10 +10,10 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/report"
 	"github.com/ashlar-storage/ashlar/internal/atomicfile"
+	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
 // reportOut describes a report in JSON.

@@ -16,10 +16,10 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/hostcmd"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/systemd"
 	"github.com/ashlar-storage/ashlar/configs"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/internal/host"
 )
 

@@ -16,11 +16,11 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/setup"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/systemd"
 	"github.com/ashlar-storage/ashlar/internal/blockdev"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 

@@ -6,8 +6,8 @@ import (
 	"io"
 	"strings"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/setup"
+	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
 // setupOut is the result of "setup" in JSON.

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/internal/worker/transfer"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )

@@ -7,7 +7,7 @@ import (
 	"iter"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
 // lostRangesMax is the number of lost ranges that an export lists. It matches the metaserver's limit for volumes.

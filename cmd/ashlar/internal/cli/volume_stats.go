@@ -11,7 +11,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
 // statsOut holds the statistics of a volume, gateway or disk over the last 2 s, in JSON.

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
 

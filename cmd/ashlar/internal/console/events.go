@@ -7,7 +7,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
 // eventKinds are the kinds of events that the filter offers.

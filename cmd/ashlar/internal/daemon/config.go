@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/viper"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/configs"
+	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
 // envPrefix is the prefix of environment variables: key "raft.tick" is ASHLAR_RAFT_TICK.

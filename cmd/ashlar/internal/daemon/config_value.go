@@ -18,7 +18,7 @@ import (
 
 	"github.com/go-viper/mapstructure/v2"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
 // parseValue converts the text of a key to the type of want. Durations and sizes have the units of the command line.

@@ -6,7 +6,7 @@ import (
 	"os"
 	"syscall"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
 // copyBytes is the buffer size for reading a whole layer.

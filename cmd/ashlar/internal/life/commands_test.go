@@ -9,8 +9,8 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/transcript"
+	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
 // lateMax is how long after its failure a command may still take effect.

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
 // bytesMax bounds the unpacked size of an archive.

@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/internal/atomicfile"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 

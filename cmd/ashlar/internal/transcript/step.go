@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
 const (

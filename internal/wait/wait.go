@@ -1,0 +1,32 @@
+// Package wait sleeps and polls until a context is done.
+package wait
+
+import (
+	"context"
+	"time"
+)
+
+// Sleep returns after d, or with ctx.Err() as soon as ctx is done.
+func Sleep(ctx context.Context, d time.Duration) error {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// Until calls done now and after each pause, until it reports true or fails. It returns ctx.Err() if ctx is done first.
+func Until(ctx context.Context, pause time.Duration, done func() (bool, error)) error {
+	for {
+		ok, err := done()
+		if ok || err != nil {
+			return err
+		}
+		if err := Sleep(ctx, pause); err != nil {
+			return err
+		}
+	}
+}

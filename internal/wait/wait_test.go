@@ -1,0 +1,42 @@
+package wait
+
+import (
+	"context"
+	"errors"
+	"io"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestUntil(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		calls  int // after which the condition holds or fails
+		result error
+		want   error
+		took   time.Duration
+	}{
+		{"at once", 1, nil, nil, 0},
+		{"later", 3, nil, nil, 2 * time.Second},
+		{"failure", 2, io.EOF, io.EOF, time.Second},
+		{"never", 100, nil, context.DeadlineExceeded, 4500 * time.Millisecond},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), 4500*time.Millisecond)
+			defer cancel()
+			began := time.Now()
+			calls := 0
+			err := Until(ctx, time.Second, func() (bool, error) {
+				calls++
+				if calls < c.calls {
+					return false, nil
+				}
+				return c.result == nil, c.result
+			})
+			if took := time.Since(began); !errors.Is(err, c.want) || took != c.took {
+				t.Errorf("%s: %v after %v, want %v after %v", c.name, err, took, c.want, c.took)
+			}
+		})
+	}
+}
