@@ -35,15 +35,15 @@ const (
 // restoration is the job of a term that only loads a backup.
 type restoration func(ctx context.Context, store *metastore.Store)
 
-// restorer restores a cluster's metadata from a backup file.
-type restorer struct {
+// metadataRestorer restores a cluster's metadata from a backup file.
+type metadataRestorer struct {
 	s *Server
 	// jobs delivers a job when this metaserver is next allowed to write.
 	jobs chan restoration
 }
 
 // restore reads a backup from r and returns once it is stored in etcd.
-func (re *restorer) restore(ctx context.Context, r io.Reader, older bool, progress func(metarpc.RestoreProgress)) error {
+func (re *metadataRestorer) restore(ctx context.Context, r io.Reader, older bool, progress func(metarpc.RestoreProgress)) error {
 	if err := re.vacant(ctx); err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func (re *restorer) restore(ctx context.Context, r io.Reader, older bool, progre
 }
 
 // vacant returns nil if, as far as this metaserver knows, etcd holds no cluster that is in use.
-func (re *restorer) vacant(ctx context.Context) error {
+func (re *metadataRestorer) vacant(ctx context.Context) error {
 	re.s.mu.Lock()
 	t := re.s.mu.term
 	re.s.mu.Unlock()
@@ -109,7 +109,7 @@ func (re *restorer) vacant(ctx context.Context) error {
 }
 
 // spool copies r to an unlinked temporary file, which disappears when it is closed.
-func (re *restorer) spool(r io.Reader) (*os.File, error) {
+func (re *metadataRestorer) spool(r io.Reader) (*os.File, error) {
 	file, err := os.CreateTemp(re.s.cfg.Dir, "restore-*")
 	if err != nil {
 		return nil, fmt.Errorf("spooling the backup: %w", err)
@@ -141,7 +141,7 @@ func damaged(err error) error {
 }
 
 // checkHeader checks that a backup may be restored here. It returns the highest election revision known to have been used.
-func (re *restorer) checkHeader(h metabackup.Header, older bool) (term int64, err error) {
+func (re *metadataRestorer) checkHeader(h metabackup.Header, older bool) (term int64, err error) {
 	id, err := readCluster(re.s.cfg.clusterFile())
 	if err != nil {
 		return 0, apierr.New(apierr.Precondition, "%v", err)
@@ -166,7 +166,7 @@ func (re *restorer) checkHeader(h metabackup.Header, older bool) (term int64, er
 }
 
 // submit passes a job to the next term of this metaserver.
-func (re *restorer) submit(ctx context.Context, job restoration) error {
+func (re *metadataRestorer) submit(ctx context.Context, job restoration) error {
 	tick := time.NewTicker(otherFor / 8)
 	defer tick.Stop()
 	other := ""
@@ -192,7 +192,7 @@ func (re *restorer) submit(ctx context.Context, job restoration) error {
 }
 
 // run runs the pending job, if any, and reports whether there was one.
-func (re *restorer) run(ctx context.Context, store *metastore.Store) bool {
+func (re *metadataRestorer) run(ctx context.Context, store *metastore.Store) bool {
 	select {
 	case job := <-re.jobs:
 		job(ctx, store)
@@ -203,7 +203,7 @@ func (re *restorer) run(ctx context.Context, store *metastore.Store) bool {
 }
 
 // load loads a backup file into etcd.
-func (re *restorer) load(ctx context.Context, store *metastore.Store, file io.ReadSeeker, term int64, x metarpc.RestoreProgress, stored *atomic.Int64) error {
+func (re *metadataRestorer) load(ctx context.Context, store *metastore.Store, file io.ReadSeeker, term int64, x metarpc.RestoreProgress, stored *atomic.Int64) error {
 	id, err := parseCluster(x.Header.Cluster)
 	if err != nil {
 		return apierr.New(apierr.Invalid, "the file does not contain a cluster id: use a file written by ashlar cluster backup")

@@ -72,9 +72,9 @@ type Server struct {
 	etcd       *etcdclient.Client
 	maintainer *etcdclient.Maintainer
 	// fatal ends Run with an error.
-	fatal    func(error)
-	restorer restorer
-	copies   copies
+	fatal            func(error)
+	metadataRestorer metadataRestorer
+	copies           copies
 	// auditBacklog holds the audit entries that are waiting for space in etcd.
 	auditBacklog metastore.Backlog
 	// blocked is the reason why the last term could not start, or nil if it started.
@@ -93,7 +93,7 @@ func New(cfg Config, o Options) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{cfg: cfg, o: o, log: o.Log, copies: copies{root: cfg.Dir}}
-	s.restorer = restorer{s: s, jobs: make(chan restoration)}
+	s.metadataRestorer = metadataRestorer{s: s, jobs: make(chan restoration)}
 	if s.log == nil {
 		s.log = zap.NewNop()
 	}
@@ -112,7 +112,7 @@ func New(cfg Config, o Options) (*Server, error) {
 	s.rpc = metarpc.New(metarpc.Options{
 		Log: s.log, Version: o.Version, Address: cfg.advertised(), Candidates: s.election.Candidates, StartGrace: cfg.DownAfter,
 		Blocker: s.why, Blocked: s.blockedOthers, Etcd: s.maintainer.Members, ExternalEtcd: s.externalEtcd, LoopbackCalls: cfg.LoopbackCalls(),
-		Restore: s.restorer.restore, LatestBackup: s.copies.last, Identity: o.Identity, ClearEtcd: func() []string { return etcd.On("") },
+		Restore: s.metadataRestorer.restore, LatestBackup: s.copies.last, Identity: o.Identity, ClearEtcd: func() []string { return etcd.On("") },
 		EtcdWriteTime: etcd.WriteTime,
 	})
 	if o.Registry != nil {
@@ -252,7 +252,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	if err != nil {
 		return err
 	}
-	if s.restorer.run(ctx, store) {
+	if s.metadataRestorer.run(ctx, store) {
 		return nil
 	}
 	t := &term{s: s, election: e, reach: topology.Reachability{Identity: s.o.Identity}, kick: make(chan struct{}, 1)}
@@ -307,7 +307,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	var job restoration
 	select {
 	case <-gctx.Done():
-	case job = <-s.restorer.jobs: // replaces an empty cluster
+	case job = <-s.metadataRestorer.jobs: // replaces an empty cluster
 		stop()
 	}
 	// Calls finish first, because they use the workers' state.

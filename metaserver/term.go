@@ -48,20 +48,20 @@ type term struct {
 	topology *topology.Topology
 	catalog  *catalog.Catalog
 	// credentials holds the machines and users.
-	credentials *auth.Credentials
-	inventory   *inventory.Inventory
-	maintenance *maintenance.Controller
-	upgrades    *upgrade.Controller
-	etcdMembers *etcdmembers.Controller
-	exports     *metarpc.Exports
-	events      *events.Log
-	jobs        *jobs.Engine
-	publisher   *recovery.Publisher
-	recoverer   *recovery.Recoverer
-	notifier    *notify.Notifier
+	credentials       *auth.Credentials
+	inventory         *inventory.Inventory
+	maintenance       *maintenance.Controller
+	upgrades          *upgrade.Controller
+	etcdMembers       *etcdmembers.Controller
+	exports           *metarpc.Exports
+	events            *events.Log
+	jobs              *jobs.Engine
+	metadataPublisher *recovery.Publisher
+	clusterRecoverer  *recovery.Recoverer
+	notifier          *notify.Notifier
 	// volumeBackups holds the backups of volumes, as opposed to those of the metadata.
-	volumeBackups *backups.Backups
-	restores      *restores.Manager
+	volumeBackups  *backups.Backups
+	volumeRestores *restores.Manager
 	// router is nil when the process passed its own Raiser.
 	router   *termRouter
 	replicas *snapshots.Replicas
@@ -197,7 +197,7 @@ func (t *term) recoverAfterRestore(ctx context.Context) error {
 	if err := t.catalog.RecoverAfterRestore(ctx, t.history.Above()); err != nil {
 		return err
 	}
-	if err := t.recoverJobs(ctx); err != nil {
+	if err := t.endJobsAfterRestore(ctx); err != nil {
 		return err
 	}
 	return t.history.FinishRecovery(ctx)
@@ -223,7 +223,7 @@ func (t *term) volumeWork(ctx context.Context) error {
 	g.Go(func() error { return t.catalog.Snapshots.Run(ctx) })
 	g.Go(func() error { return t.catalog.Clones.Run(ctx, t.replicas) })
 	g.Go(func() error { return t.catalog.Clones.Losses.Run(ctx, t.replicas) })
-	g.Go(func() error { return t.catalog.Restores.Run(ctx) })
+	g.Go(func() error { return t.catalog.Reconciler.Run(ctx) })
 	g.Go(func() error { return t.salvager().Run(ctx) })
 	return g.Wait()
 }

@@ -28,12 +28,12 @@ func (t *term) openJobs(ctx context.Context, store *metastore.Store, sealer *sea
 	}
 	t.volumeBackups, err = backups.Open(ctx, backups.Options{
 		Store: store, Catalog: t.catalog, Jobs: t.jobs, Log: t.s.log, Record: t.events.Record, Era: t.history.RestoredBelow(),
-		Standbys: func() []*metav1.Standby { return t.restores.Standbys() },
+		Standbys: func() []*metav1.Standby { return t.volumeRestores.Standbys() },
 	})
 	if err != nil {
 		return err
 	}
-	t.restores, err = restores.Open(ctx, restores.Options{
+	t.volumeRestores, err = restores.Open(ctx, restores.Options{
 		Store: store, Catalog: t.catalog, Jobs: t.jobs, Backups: t.volumeBackups, Log: t.s.log, Record: t.events.Record, Differ: t.replicas,
 	})
 	if err != nil {
@@ -45,20 +45,20 @@ func (t *term) openJobs(ctx context.Context, store *metastore.Store, sealer *sea
 // openRecovery prepares for the loss of this cluster, and for the recovery of another one.
 func (t *term) openRecovery(ctx context.Context, store *metastore.Store) (err error) {
 	o := recovery.Options{
-		Store: store, Catalog: t.catalog, Jobs: t.jobs, Backups: t.volumeBackups, Restores: t.restores, Events: t.events, Log: t.s.log,
+		Store: store, Catalog: t.catalog, Jobs: t.jobs, Backups: t.volumeBackups, Restores: t.volumeRestores, Events: t.events, Log: t.s.log,
 		Backup: func(ctx context.Context, w io.Writer) error {
 			_, _, err := metabackup.Backup(ctx, store, t.header(), w)
 			return err
 		},
 	}
-	t.publisher = recovery.NewPublisher(o)
-	t.recoverer, err = recovery.Open(ctx, o)
+	t.metadataPublisher = recovery.NewPublisher(o)
+	t.clusterRecoverer, err = recovery.Open(ctx, o)
 	return err
 }
 
-// recoverJobs ends all jobs after a metadata restore.
-func (t *term) recoverJobs(ctx context.Context) error {
-	if err := t.recoverer.RecoverAfterRestore(ctx); err != nil {
+// endJobsAfterRestore ends all jobs after a metadata restore.
+func (t *term) endJobsAfterRestore(ctx context.Context) error {
+	if err := t.clusterRecoverer.RecoverAfterRestore(ctx); err != nil {
 		return err
 	}
 	return t.jobs.RecoverAfterRestore(ctx, t.history.Above())
@@ -68,8 +68,8 @@ func (t *term) recoverJobs(ctx context.Context) error {
 func (t *term) publishJobs(pub *metarpc.Term) {
 	pub.Jobs = t.jobs
 	pub.VolumeBackups = t.volumeBackups
-	pub.Restores = t.restores
-	pub.Recoverer = t.recoverer
+	pub.Restores = t.volumeRestores
+	pub.Recoverer = t.clusterRecoverer
 }
 
 // runJobs runs the engine and its users until ctx is done. The users start late for the same reason as volumeWork.
@@ -80,8 +80,8 @@ func (t *term) runJobs(ctx context.Context) error {
 		return g.Wait()
 	}
 	g.Go(func() error { return t.volumeBackups.Run(ctx) })
-	g.Go(func() error { return t.restores.Run(ctx) })
-	g.Go(func() error { return t.publisher.Run(ctx) })
-	g.Go(func() error { return t.recoverer.Run(ctx) })
+	g.Go(func() error { return t.volumeRestores.Run(ctx) })
+	g.Go(func() error { return t.metadataPublisher.Run(ctx) })
+	g.Go(func() error { return t.clusterRecoverer.Run(ctx) })
 	return g.Wait()
 }

@@ -129,7 +129,7 @@ func (vs *Volumes) Accept(ctx context.Context, name string) (*VolumeRecord, erro
 		case old.NeedsConfirmation != "":
 			next.NeedsConfirmation = ""
 		case old.reconciling():
-			if err := vs.cat.Restores.skip(&next); err != nil {
+			if err := vs.cat.Reconciler.skip(&next); err != nil {
 				return err
 			}
 		case old.ImportUnknown():

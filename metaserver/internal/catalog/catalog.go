@@ -107,7 +107,7 @@ type Catalog struct {
 	Attachments  *Attachments
 	Snapshots    *snapshots.Snapshots
 	Clones       *snapshots.Clones
-	Restores     *Restores
+	Reconciler   *Reconciler
 	Inbound      *Inbound
 
 	o Options
@@ -140,8 +140,13 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 		o.RaiseRetry = time.Second
 	}
 	cat := &Catalog{o: o, w: metastore.NewWriter(o.Store, o.Changed), awaited: snapshots.Uses{}}
-	cat.Volumes, cat.Trash, cat.Targets, cat.Reservations, cat.Access = newVolumes(cat), newTrash(cat), newTargets(cat), newReservations(cat), newAccess(cat)
-	cat.Restores, cat.Inbound = newRestores(cat), &Inbound{cat: cat}
+	cat.Volumes = newVolumes(cat)
+	cat.Trash = newTrash(cat)
+	cat.Targets = newTargets(cat)
+	cat.Reservations = newReservations(cat)
+	cat.Access = newAccess(cat)
+	cat.Reconciler = newReconciler(cat)
+	cat.Inbound = &Inbound{cat: cat}
 	cat.revoker = newRevoker(revokerOptions{
 		Log: o.Log, Raiser: o.Raiser, Retry: o.RaiseRetry, Now: o.Now,
 		Next: cat.Access.raiseTargets, Publish: o.Publish, Acked: cat.Access.recordAcks,

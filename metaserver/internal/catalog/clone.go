@@ -71,7 +71,7 @@ func (c cloneVolumes) Fenced(ctx context.Context, id layout.VolumeID) (bool, err
 }
 
 func (c cloneVolumes) Reconcile(ctx context.Context, id layout.VolumeID) {
-	c.cat.Restores.request(ctx, id)
+	c.cat.Reconciler.request(ctx, id)
 }
 
 // followLocked passes a volume's new record to the parts that track its bases and its operation in progress. old may be

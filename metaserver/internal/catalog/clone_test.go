@@ -79,7 +79,7 @@ func (r *rig) term() {
 	wg.Go(func() { _ = cat.Run(ctx) })
 	wg.Go(func() { _ = cat.Snapshots.Run(ctx) })
 	wg.Go(func() { _ = cat.Clones.Run(ctx, r) })
-	wg.Go(func() { _ = cat.Restores.Run(ctx) })
+	wg.Go(func() { _ = cat.Reconciler.Run(ctx) })
 	r.Catalog, r.stop = cat, func() { cancel(); wg.Wait() }
 }
 

@@ -11,7 +11,7 @@
 //	Attachments    see attachments.go   which gateway owns the path of an initiator to a volume
 //	Snapshots      package snapshots    snapshots and their schedules
 //	Clones         package snapshots    clones, rollbacks, flattens and imports; their state is in VolumeRecord
-//	Restores       no table             reconciles volumes with their copysets after a metadata restore
+//	Reconciler     no table             reconciles volumes with their copysets after a metadata restore
 //	Inbound        package restores     volumes that receive backups; their state is in VolumeRecord
 //
 // The table "ids" holds the next free ids under the key "namespace". Ids are 16 hexadecimal digits.

@@ -35,11 +35,11 @@ type reconciliation struct {
 }
 
 // reconcile corrects the metadata of a volume. The record of the volume is stored last, so an interrupted attempt is retried.
-func (rs *Restores) reconcile(ctx context.Context, id layout.VolumeID, s *survey) error {
-	rs.mu.RLock()
-	old := rs.cat.Volumes.any(id)
-	records := rs.cat.Snapshots.Records(id)
-	rs.mu.RUnlock()
+func (rc *Reconciler) reconcile(ctx context.Context, id layout.VolumeID, s *survey) error {
+	rc.mu.RLock()
+	old := rc.cat.Volumes.any(id)
+	records := rc.cat.Snapshots.Records(id)
+	rc.mu.RUnlock()
 	if old == nil || !old.reconciling() {
 		return nil
 	}
@@ -48,7 +48,7 @@ func (rs *Restores) reconcile(ctx context.Context, id layout.VolumeID, s *survey
 			return fmt.Errorf("copyset %d is not in the metadata, and no leader has reported it", c)
 		}
 	}
-	r := &reconciliation{cat: rs.cat, inv: s.inv, states: s.inv[id], old: old, next: *old, snapshots: map[uint64]*snapshots.Record{}}
+	r := &reconciliation{cat: rc.cat, inv: s.inv, states: s.inv[id], old: old, next: *old, snapshots: map[uint64]*snapshots.Record{}}
 	if r.deleted() {
 		r.lose(records)
 	} else {
@@ -68,10 +68,10 @@ func (rs *Restores) reconcile(ctx context.Context, id layout.VolumeID, s *survey
 			r.next.Clone.Replaced = snapshots.Replacement{} // its ranges are those of the old placement
 		}
 	}
-	if err := rs.cat.Snapshots.Replace(ctx, r.changed); err != nil {
+	if err := rc.cat.Snapshots.Replace(ctx, r.changed); err != nil {
 		return err
 	}
-	return rs.cat.w.Update(ctx, r.store)
+	return rc.cat.w.Update(ctx, r.store)
 }
 
 // deleted reports whether the volume's data is gone, in whole or in part.
@@ -297,7 +297,7 @@ func (r *reconciliation) store(x *metastore.Tx) error {
 		next.Pending = next.copysets()
 	}
 	for _, in := range r.states {
-		r.cat.Snapshots.RecoverAfterRestore(x, in.Last+1)
+		r.cat.Snapshots.RaiseNextCut(x, in.Last+1)
 	}
 	if w := &next.Clone.Work; w.Kind == snapshots.WorkRollback && w.To.Number == 0 {
 		w.To.Number = r.cat.Snapshots.Number(x)

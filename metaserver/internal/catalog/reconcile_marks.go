@@ -18,13 +18,13 @@ import (
 // stores its mark. The level of restored metadata does not rule a failback out, because the cluster may have reached a
 // higher one since. That snapshot is then newer than all in the metadata. Chunkservers of all levels can report an epoch.
 // The caller holds the lock.
-func (rs *Restores) mayBeMarked(v *VolumeRecord, states snapshots.CopysetStates) bool {
-	if rs.cat.o.Fences == nil {
+func (rc *Reconciler) mayBeMarked(v *VolumeRecord, states snapshots.CopysetStates) bool {
+	if rc.cat.o.Fences == nil {
 		return false
 	}
 	var known, last uint64
-	for _, r := range rs.cat.Snapshots.Records(v.ID) {
-		if !r.Recovered && rs.cat.o.Store.Level() < level.Workers {
+	for _, r := range rc.cat.Snapshots.Records(v.ID) {
+		if !r.Recovered && rc.cat.o.Store.Level() < level.Workers {
 			known = max(known, r.Cut, v.Clone.Origin.Number)
 		}
 	}
@@ -40,13 +40,13 @@ func (rs *Restores) mayBeMarked(v *VolumeRecord, states snapshots.CopysetStates)
 // failbacks returns the volumes that are ordinary in restored metadata, but inbound according to a copyset. Hosts must not
 // use them even until their reconciliation, which asks all copysets. It runs before access generations are raised, and
 // raises none.
-func (rs *Restores) failbacks(ctx context.Context, inv snapshots.Inventory) map[layout.VolumeID]bool {
+func (rc *Reconciler) failbacks(ctx context.Context, inv snapshots.Inventory) map[layout.VolumeID]bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	fenced := map[layout.VolumeID][]layout.CopysetID{}
-	rs.mu.RLock()
-	for v := range rs.cat.Volumes.all() {
-		if v.Clone.Inbound.Kind != "" || !rs.mayBeMarked(v, inv[v.ID]) {
+	rc.mu.RLock()
+	for v := range rc.cat.Volumes.all() {
+		if v.Clone.Inbound.Kind != "" || !rc.mayBeMarked(v, inv[v.ID]) {
 			continue
 		}
 		for c, in := range inv[v.ID] {
@@ -55,7 +55,7 @@ func (rs *Restores) failbacks(ctx context.Context, inv snapshots.Inventory) map[
 			}
 		}
 	}
-	rs.mu.RUnlock()
+	rc.mu.RUnlock()
 	var mu sync.Mutex
 	var g errgroup.Group
 	g.SetLimit(reconcileConcurrency)
@@ -64,7 +64,7 @@ func (rs *Restores) failbacks(ctx context.Context, inv snapshots.Inventory) map[
 		g.Go(func() (err error) {
 			var m snapshots.Mark
 			for _, c := range copysets { // one response is enough, because a failback marks all of them before it writes
-				if m, err = snapshots.ExchangeMark(ctx, rs.cat.o.Fences, []layout.CopysetID{c}, id, inv[id][c].Access, snapshots.Mark{}); err == nil {
+				if m, err = snapshots.ExchangeMark(ctx, rc.cat.o.Fences, []layout.CopysetID{c}, id, inv[id][c].Access, snapshots.Mark{}); err == nil {
 					break
 				}
 			}
@@ -79,16 +79,16 @@ func (rs *Restores) failbacks(ctx context.Context, inv snapshots.Inventory) map[
 }
 
 // completeMarks returns the numbers of the complete marks of all volumes.
-func (rs *Restores) completeMarks(ctx context.Context, inv snapshots.Inventory) (map[uint64]bool, error) {
+func (rc *Reconciler) completeMarks(ctx context.Context, inv snapshots.Inventory) (map[uint64]bool, error) {
 	var volumes []*VolumeRecord
-	rs.mu.RLock()
-	for v := range rs.cat.Volumes.all() {
+	rc.mu.RLock()
+	for v := range rc.cat.Volumes.all() {
 		states, surveyed := inv[v.ID]
-		if !v.Deleting && v.NeedsConfirmation != ConfirmDeleted && (!surveyed || rs.mayBeMarked(v, states)) {
+		if !v.Deleting && v.NeedsConfirmation != ConfirmDeleted && (!surveyed || rc.mayBeMarked(v, states)) {
 			volumes = append(volumes, v)
 		}
 	}
-	rs.mu.RUnlock()
+	rc.mu.RUnlock()
 	var mu sync.Mutex
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(reconcileConcurrency)
@@ -96,7 +96,7 @@ func (rs *Restores) completeMarks(ctx context.Context, inv snapshots.Inventory) 
 	for _, v := range volumes {
 		g.Go(func() error {
 			copysets := slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(slices.Clone(v.copysets()), maps.Keys(inv[v.ID])))))
-			m, err := snapshots.ExchangeMark(ctx, rs.cat.o.Fences, copysets, v.ID, v.Access, snapshots.Mark{})
+			m, err := snapshots.ExchangeMark(ctx, rc.cat.o.Fences, copysets, v.ID, v.Access, snapshots.Mark{})
 			if err != nil {
 				return fmt.Errorf("cannot tell whether it was promoted together with volume %q: %w", v.Name, err)
 			}
@@ -128,7 +128,7 @@ func (r *reconciliation) mark(ctx context.Context, completeMarks func() (map[uin
 // inbound corrects whether the volume is inbound.
 func (r *reconciliation) inbound(ctx context.Context, completeMarks func() (map[uint64]bool, error)) error {
 	r.cat.w.RLock()
-	marked := r.cat.Restores.mayBeMarked(r.old, r.states)
+	marked := r.cat.Reconciler.mayBeMarked(r.old, r.states)
 	r.cat.w.RUnlock()
 	if !marked {
 		return nil

@@ -11,7 +11,7 @@ import (
 
 // RecoverAfterRestore raises the next free ids to above, which must exceed every id that nodes may have seen since the
 // backup. It also raises all access generations, so that copysets reject delayed requests and gateways ask for new
-// epochs (layout.AccessGeneration.Era), and marks every volume for reconciliation (Restores). It must run before cat is
+// epochs (layout.AccessGeneration.Era), and marks every volume for reconciliation (Reconciler). It must run before cat is
 // shared, and is safe to retry.
 func (cat *Catalog) RecoverAfterRestore(ctx context.Context, above uint64) error {
 	err := cat.w.Update(ctx, func(x *metastore.Tx) error {
@@ -19,20 +19,20 @@ func (cat *Catalog) RecoverAfterRestore(ctx context.Context, above uint64) error
 		ids.Volume = max(ids.Volume, layout.VolumeID(above))
 		ids.Initiator = max(ids.Initiator, layout.InitiatorID(above))
 		cat.Attachments.recoverAfterRestore(x)
-		cat.Snapshots.RecoverAfterRestore(x, above)
+		cat.Snapshots.RaiseNextCut(x, above)
 		return nil
 	})
 	if err != nil {
 		return err
 	}
 	reasons := cat.Volumes.confirmReasons(ctx)
-	safe, inv := cat.Restores.safe(ctx)
-	failbacks := cat.Restores.failbacks(ctx, inv)
+	safe, inv := cat.Reconciler.safe(ctx)
+	failbacks := cat.Reconciler.failbacks(ctx, inv)
 	all := slices.SortedFunc(cat.Volumes.all(), func(a, b *VolumeRecord) int { return cmp.Compare(a.ID, b.ID) })
 	for len(all) > 0 {
 		err := cat.w.Update(ctx, func(x *metastore.Tx) error {
 			for ; len(all) > 0 && x.Len()+3 <= raiseBatch && x.Bytes() < metastore.BytesMax/2; all = all[1:] {
-				cat.recoverVolume(x, cat.Restores.begin(all[0], above, safe[all[0].ID], failbacks[all[0].ID]), above, reasons[all[0].ID])
+				cat.recoverVolume(x, cat.Reconciler.begin(all[0], above, safe[all[0].ID], failbacks[all[0].ID]), above, reasons[all[0].ID])
 			}
 			return nil
 		})

@@ -80,7 +80,7 @@ type Replicas interface {
 	End(ctx context.Context, v snapshots.Version, offset int64) (int64, error)
 }
 
-// Restores reconciles volumes after a metadata restore. The copysets have the data, so a volume's record is made to
+// Reconciler reconciles volumes after a metadata restore. The copysets have the data, so a volume's record is made to
 // match them: its placement, base, snapshots and operation in progress.
 //
 // Invariants:
@@ -91,7 +91,7 @@ type Replicas interface {
 //  3. Each chunk of a volume has data in at most one copyset, and the placement lists every copyset that has versions
 //     or a base of the volume. Reconciliation preserves this, so it also holds for a later restore of any backup.
 //  4. Reconciliation deletes no data that anything could still read.
-type Restores struct {
+type Reconciler struct {
 	cat *Catalog
 	// requested holds the volumes that were marked for reconciliation in this term because of a contradiction. The turn
 	// guards it.
@@ -104,28 +104,28 @@ type Restores struct {
 	}
 }
 
-func newRestores(cat *Catalog) *Restores {
-	rs := &Restores{cat: cat, requested: map[layout.VolumeID]bool{}}
-	rs.mu.RWMutex = &cat.w.RWMutex
-	return rs
+func newReconciler(cat *Catalog) *Reconciler {
+	rc := &Reconciler{cat: cat, requested: map[layout.VolumeID]bool{}}
+	rc.mu.RWMutex = &cat.w.RWMutex
+	return rc
 }
 
 // safe returns the volumes that hosts can use before their reconciliation. It runs before access generations are raised.
 // inv is what the copysets have reported.
-func (rs *Restores) safe(ctx context.Context) (out map[layout.VolumeID]bool, inv snapshots.Inventory) {
-	if rs.cat.o.Replicas == nil {
+func (rc *Reconciler) safe(ctx context.Context) (out map[layout.VolumeID]bool, inv snapshots.Inventory) {
+	if rc.cat.o.Replicas == nil {
 		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	used := map[layout.CopysetID]bool{}
 	pools := map[string]bool{}
-	for v := range rs.cat.Volumes.all() {
+	for v := range rc.cat.Volumes.all() {
 		for _, c := range v.copysets() {
 			used[c] = true
 		}
 		if !pools[v.Pool] { // a rollback may have reached only copysets into which the volume has grown
-			candidates, _ := rs.cat.o.Space.Candidates(v.Pool)
+			candidates, _ := rc.cat.o.Space.Candidates(v.Pool)
 			for _, r := range candidates {
 				used[r.ID] = true
 			}
@@ -134,9 +134,9 @@ func (rs *Restores) safe(ctx context.Context) (out map[layout.VolumeID]bool, inv
 	}
 	inv = snapshots.Inventory{}
 	out = map[layout.VolumeID]bool{}
-	failed := rs.cat.o.Replicas.Inspect(ctx, slices.Collect(maps.Keys(used)), inv)
-	for v := range rs.cat.Volumes.all() {
-		out[v.ID] = !v.Restore.Unsafe && servable(v, inv[v.ID], failed) && !rs.mayRollBack(v, inv[v.ID])
+	failed := rc.cat.o.Replicas.Inspect(ctx, slices.Collect(maps.Keys(used)), inv)
+	for v := range rc.cat.Volumes.all() {
+		out[v.ID] = !v.Restore.Unsafe && servable(v, inv[v.ID], failed) && !rc.mayRollBack(v, inv[v.ID])
 	}
 	return out, inv
 }
@@ -144,7 +144,7 @@ func (rs *Restores) safe(ctx context.Context) (out map[layout.VolumeID]bool, inv
 // mayRollBack reports whether copysets show the start of a rollback that is missing from the metadata: a fence and a
 // new snapshot, with no REBASE after it. Copysets that are unresponsive or newer than the backup may have that REBASE.
 // Reconciliation would then finish the rollback, overwriting everything that hosts wrote in the meantime.
-func (rs *Restores) mayRollBack(v *VolumeRecord, states snapshots.CopysetStates) bool {
+func (rc *Reconciler) mayRollBack(v *VolumeRecord, states snapshots.CopysetStates) bool {
 	numbers := states.Numbers()
 	if len(numbers) == 0 {
 		return false
@@ -152,7 +152,7 @@ func (rs *Restores) mayRollBack(v *VolumeRecord, states snapshots.CopysetStates)
 	newest := numbers[len(numbers)-1]
 	last, _ := lastRebase(states)
 	return newest > last &&
-		!slices.ContainsFunc(rs.cat.Snapshots.Records(v.ID), func(r *snapshots.Record) bool { return r.Cut == newest }) &&
+		!slices.ContainsFunc(rc.cat.Snapshots.Records(v.ID), func(r *snapshots.Record) bool { return r.Cut == newest }) &&
 		slices.ContainsFunc(v.copysets(), func(c layout.CopysetID) bool { return states[c].Access > v.Access })
 }
 
@@ -176,9 +176,9 @@ func servable(v *VolumeRecord, states snapshots.CopysetStates, failed map[layout
 }
 
 // begin returns the record of a volume after a restore.
-func (rs *Restores) begin(old *VolumeRecord, above uint64, safe, failback bool) *VolumeRecord {
+func (rc *Reconciler) begin(old *VolumeRecord, above uint64, safe, failback bool) *VolumeRecord {
 	next := *old
-	inspects := rs.cat.o.Replicas != nil
+	inspects := rc.cat.o.Replicas != nil
 	if old.Deleting {
 		if !inspects || old.Size == 0 || len(old.Pending) < len(old.copysets()) {
 			return old
@@ -187,52 +187,52 @@ func (rs *Restores) begin(old *VolumeRecord, above uint64, safe, failback bool) 
 		// find out.
 		next.Deleting = false
 		next.Access = layout.AccessGeneration(above)
-		next.Trash = &TrashEntry{DeletedUnixMs: rs.cat.o.Now().UnixMilli()}
+		next.Trash = &TrashEntry{DeletedUnixMs: rc.cat.o.Now().UnixMilli()}
 	}
 	if next.Trash != nil {
 		discarded := *next.Trash
-		discarded.Until = rs.cat.Trash.clock() + max(rs.cat.o.TrashKeep, restoreGrace)
+		discarded.Until = rc.cat.Trash.clock() + max(rc.cat.o.TrashKeep, restoreGrace)
 		discarded.Restored = true
 		next.Trash = &discarded
 	}
 	if failback {
 		next.Clone.Inbound = snapshots.Inbound{Kind: snapshots.InboundStandby}
 	}
-	next.Restore = Restore{UnixMs: rs.cat.o.Now().UnixMilli(), Above: above}
+	next.Restore = Restore{UnixMs: rc.cat.o.Now().UnixMilli(), Above: above}
 	if inspects {
-		next.Restore.Pending, next.Restore.Unsafe, next.Restore.Hold = Restored, !safe, !safe && rs.cat.o.Store.Level() >= level.Clones
+		next.Restore.Pending, next.Restore.Unsafe, next.Restore.Hold = Restored, !safe, !safe && rc.cat.o.Store.Level() >= level.Clones
 	}
 	return &next
 }
 
 // request marks a volume for reconciliation because a copyset contradicts its record. It does so at most once per term.
-func (rs *Restores) request(ctx context.Context, id layout.VolumeID) {
-	err := rs.cat.w.Update(ctx, func(x *metastore.Tx) error {
-		old := rs.cat.Volumes.get(id)
-		if rs.cat.o.Replicas == nil || rs.requested[id] || old == nil || old.Deleting || old.reconciling() {
+func (rc *Reconciler) request(ctx context.Context, id layout.VolumeID) {
+	err := rc.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		old := rc.cat.Volumes.get(id)
+		if rc.cat.o.Replicas == nil || rc.requested[id] || old == nil || old.Deleting || old.reconciling() {
 			return nil
 		}
-		if err := rs.cat.uncut(old); err != nil {
+		if err := rc.cat.uncut(old); err != nil {
 			return err
 		}
 		next := *old
 		next.Restore.Pending = Contradicted
-		rs.cat.Volumes.put(x, &next)
-		x.Apply(func() { rs.requested[id] = true })
+		rc.cat.Volumes.put(x, &next)
+		x.Apply(func() { rc.requested[id] = true })
 		return nil
 	})
 	if err != nil { // the operation will fail and call request again
-		rs.cat.o.Log.Debug("cannot mark volume for reconciliation", zap.Uint64("volume", uint64(id)), zap.Error(err))
+		rc.cat.o.Log.Debug("cannot mark volume for reconciliation", zap.Uint64("volume", uint64(id)), zap.Error(err))
 	}
 }
 
 // skip abandons the reconciliation of a volume, provided that an attempt has failed. The caller holds the turn.
-func (rs *Restores) skip(v *VolumeRecord) error {
-	rs.mu.RLock()
-	failed := rs.mu.errors[v.ID] != ""
-	rs.mu.RUnlock()
+func (rc *Reconciler) skip(v *VolumeRecord) error {
+	rc.mu.RLock()
+	failed := rc.mu.errors[v.ID] != ""
+	rc.mu.RUnlock()
 	if v.Clone.Inbound.Kind != "" {
-		return snapshotVolumes{rs.cat}.Get(v.ID).Reconciled() // only the copysets know whether hosts have used it
+		return snapshotVolumes{rc.cat}.Get(v.ID).Reconciled() // only the copysets know whether hosts have used it
 	}
 	if !failed {
 		return apierr.New(apierr.Precondition, "volume %q is still being compared with its copysets, and no action is needed: see ashlar cluster status", v.Name)
@@ -245,10 +245,10 @@ func (rs *Restores) skip(v *VolumeRecord) error {
 }
 
 // pending returns the volumes to reconcile.
-func (rs *Restores) pending() (out []*VolumeRecord) {
-	rs.mu.RLock()
-	defer rs.mu.RUnlock()
-	for v := range rs.cat.Volumes.all() {
+func (rc *Reconciler) pending() (out []*VolumeRecord) {
+	rc.mu.RLock()
+	defer rc.mu.RUnlock()
+	for v := range rc.cat.Volumes.all() {
 		if v.reconciling() {
 			out = append(out, v)
 		}
@@ -261,25 +261,25 @@ type survey struct {
 	volumes map[layout.VolumeID]bool
 	inv     snapshots.Inventory
 	replied map[layout.CopysetID]bool
-	// completeMarks calls Restores.completeMarks at most once per attempt.
+	// completeMarks calls Reconciler.completeMarks at most once per attempt.
 	completeMarks func() (map[uint64]bool, error)
 }
 
 // Run reconciles volumes until ctx is done.
-func (rs *Restores) Run(ctx context.Context) error {
+func (rc *Reconciler) Run(ctx context.Context) error {
 	var s survey
 	for {
 		pause := reconcileEvery
-		pending := rs.pending()
+		pending := rc.pending()
 		switch {
 		case len(pending) == 0:
 			s = survey{}
 			pause = time.Second
-		case rs.cat.o.Space.Complete():
+		case rc.cat.o.Space.Complete():
 			if slices.ContainsFunc(pending, func(v *VolumeRecord) bool { return !s.volumes[v.ID] }) {
 				s = survey{volumes: map[layout.VolumeID]bool{}, inv: snapshots.Inventory{}, replied: map[layout.CopysetID]bool{}}
 			}
-			if !rs.attempt(ctx, &s, pending) {
+			if !rc.attempt(ctx, &s, pending) {
 				pause = reconcileRetry
 			}
 		}
@@ -293,21 +293,21 @@ func (rs *Restores) Run(ctx context.Context) error {
 
 // ask queries the copysets in the volumes' pools that have not responded yet. It returns an error for each pool in
 // which a query fails.
-func (rs *Restores) ask(ctx context.Context, s *survey, pending []*VolumeRecord) map[string]error {
+func (rc *Reconciler) ask(ctx context.Context, s *survey, pending []*VolumeRecord) map[string]error {
 	pools := map[string]error{}
 	for _, v := range pending {
 		s.volumes[v.ID] = true
 		pools[v.Pool] = nil
 	}
 	for pool := range pools {
-		candidates, _ := rs.cat.o.Space.Candidates(pool)
+		candidates, _ := rc.cat.o.Space.Candidates(pool)
 		var missing []layout.CopysetID
 		for _, r := range candidates {
 			if !s.replied[r.ID] {
 				missing = append(missing, r.ID)
 			}
 		}
-		failed := rs.cat.o.Replicas.Inspect(ctx, missing, s.inv)
+		failed := rc.cat.o.Replicas.Inspect(ctx, missing, s.inv)
 		for _, c := range missing {
 			s.replied[c], pools[pool] = failed[c] == nil, cmp.Or(pools[pool], failed[c])
 		}
@@ -316,16 +316,16 @@ func (rs *Restores) ask(ctx context.Context, s *survey, pending []*VolumeRecord)
 }
 
 // attempt reconciles the pending volumes, and reports whether all of them are done.
-func (rs *Restores) attempt(ctx context.Context, s *survey, pending []*VolumeRecord) bool {
-	pools := rs.ask(ctx, s, pending)
-	s.completeMarks = sync.OnceValues(func() (map[uint64]bool, error) { return rs.completeMarks(ctx, s.inv) })
+func (rc *Reconciler) attempt(ctx context.Context, s *survey, pending []*VolumeRecord) bool {
+	pools := rc.ask(ctx, s, pending)
+	s.completeMarks = sync.OnceValues(func() (map[uint64]bool, error) { return rc.completeMarks(ctx, s.inv) })
 	errs := make([]error, len(pending))
 	var g errgroup.Group
 	g.SetLimit(reconcileConcurrency)
 	for i, v := range pending {
 		errs[i] = pools[v.Pool]
 		if errs[i] == nil {
-			g.Go(func() error { errs[i] = rs.reconcile(ctx, v.ID, s); return nil })
+			g.Go(func() error { errs[i] = rc.reconcile(ctx, v.ID, s); return nil })
 		}
 	}
 	_ = g.Wait() // each volume has its own error
@@ -337,12 +337,12 @@ func (rs *Restores) attempt(ctx context.Context, s *survey, pending []*VolumeRec
 			delete(s.volumes, v.ID)
 		}
 	}
-	rs.mu.Lock()
-	first := len(rs.mu.errors) == 0
-	rs.mu.errors = failed
-	rs.mu.Unlock()
+	rc.mu.Lock()
+	first := len(rc.mu.errors) == 0
+	rc.mu.errors = failed
+	rc.mu.Unlock()
 	if first && len(failed) > 0 && ctx.Err() == nil {
-		rs.cat.o.Log.Warn("cannot compare volumes with their copysets, retrying", zap.Int("volumes", len(failed)), zap.Error(cmp.Or(errs...)))
+		rc.cat.o.Log.Warn("cannot compare volumes with their copysets, retrying", zap.Int("volumes", len(failed)), zap.Error(cmp.Or(errs...)))
 	}
 	return len(failed) == 0
 }

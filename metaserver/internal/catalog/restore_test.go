@@ -73,7 +73,7 @@ func (r *rig) restored(h heldData) {
 func (r *rig) reconciled() {
 	r.t.Helper()
 	r.until(func() bool {
-		return len(r.Restores.pending()) == 0 && !slices.ContainsFunc(r.View().Volumes, func(v *VolumeRecord) bool {
+		return len(r.Reconciler.pending()) == 0 && !slices.ContainsFunc(r.View().Volumes, func(v *VolumeRecord) bool {
 			return v.Clone.Work.Kind != "" && v.Clone.Work.Kind != snapshots.WorkImport
 		})
 	})
@@ -157,7 +157,7 @@ func TestRestoreFinishesRollback(t *testing.T) {
 				r.copysets = 1
 				h := heldData{inv: snapshots.Inventory{1: {1: c.one, 2: c.two}}, chunks: []snapshots.Chunk{{Index: 1, Copyset: 2}}}
 				r.hold(h)
-				if safe, _ := r.Restores.safe(t.Context()); safe[1] != (c.want == nil) {
+				if safe, _ := r.Reconciler.safe(t.Context()); safe[1] != (c.want == nil) {
 					t.Errorf("hosts are served before the reconciliation: %v", safe[1])
 				}
 				r.restored(h)
@@ -188,7 +188,7 @@ func TestRollbackOutOfSight(t *testing.T) {
 			state := kept(c.versions...)
 			state.Access = c.access
 			r.hold(heldData{inv: snapshots.Inventory{1: {1: state}}})
-			if safe, _ := r.Restores.safe(t.Context()); safe[1] != c.safe {
+			if safe, _ := r.Reconciler.safe(t.Context()); safe[1] != c.safe {
 				t.Errorf("versions %v, access generation %d: hosts are served: %v", c.versions, c.access, safe[1])
 			}
 		}

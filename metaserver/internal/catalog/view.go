@@ -63,7 +63,7 @@ func (cat *Catalog) view(volumes, trash []*VolumeRecord, targets []*TargetRecord
 	v := &View{
 		Volumes: volumes, Trash: trash, Targets: targets, Mapped: map[layout.VolumeID][]string{}, WorkErrors: cat.Clones.Errors(),
 		Sanitizing: map[layout.VolumeID]*reservation.Sanitize{}, BaseNames: map[layout.Base]string{},
-		ReconcileErrors: cat.Restores.mu.errors, Losses: cat.Clones.Losses.Last(),
+		ReconcileErrors: cat.Reconciler.mu.errors, Losses: cat.Clones.Losses.Last(),
 	}
 	for _, r := range slices.Concat(volumes, trash) {
 		if b := r.Clone.Origin.Base(); b.Is() && v.BaseNames[b] == "" {

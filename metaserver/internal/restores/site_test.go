@@ -150,7 +150,7 @@ func (s *site) open(restored bool) {
 	opened.Store(true)
 	var wg sync.WaitGroup
 	clones := func(ctx context.Context) error { return cat.Clones.Run(ctx, s.data) }
-	for _, run := range []func(context.Context) error{cat.Run, cat.Snapshots.Run, cat.Restores.Run, clones, engine.Run, own.Run, m.Run} {
+	for _, run := range []func(context.Context) error{cat.Run, cat.Snapshots.Run, cat.Reconciler.Run, clones, engine.Run, own.Run, m.Run} {
 		wg.Go(func() { _ = run(ctx) })
 	}
 	stopWorker := jobstest.Start(ctx, jobstest.Direct{Engine: engine}, "worker", s.work)

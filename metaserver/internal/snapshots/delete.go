@@ -75,7 +75,7 @@ func (s *Snapshots) DeleteUnrecorded(ctx context.Context, id layout.VolumeID, cu
 				if v == nil || slices.ContainsFunc(s.of(id), func(r *Record) bool { return r.Cut == n }) {
 					continue
 				}
-				s.RecoverAfterRestore(x, n+1)
+				s.RaiseNextCut(x, n+1)
 				gone = append(gone, &Record{Volume: id, Cut: n, State: Deleting, Size: v.Map.Size, Ranges: len(v.Map.Ranges)})
 				s.put(x, gone[len(gone)-1])
 			}

@@ -137,7 +137,7 @@ func (c *Imports) Finish(ctx context.Context, id layout.VolumeID) error {
 		if err != nil {
 			return err
 		}
-		c.o.Snapshots.RecoverAfterRestore(x, firstNumber+1)
+		c.o.Snapshots.RaiseNextCut(x, firstNumber+1)
 		v.Work = Work{}
 		v.Replaced = marked
 		c.o.Volumes.Put(x, id, CloneChange{State: v.CloneState, Fence: true})

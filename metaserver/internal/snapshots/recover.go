@@ -56,7 +56,7 @@ func (s *Snapshots) Replace(ctx context.Context, records []*Record) error {
 			if other := s.find(r.Volume, r.Name); r.State != Deleting && other != nil && other.Cut != r.Cut {
 				next.Name = s.freeName(r.Volume, r.Name)
 			}
-			s.RecoverAfterRestore(x, r.Cut+1)
+			s.RaiseNextCut(x, r.Cut+1)
 			s.put(x, &next)
 			return nil
 		})

@@ -220,8 +220,8 @@ func (s *Snapshots) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// RecoverAfterRestore raises the next cut number to above, because restored metadata may lack numbers that are in use.
-func (s *Snapshots) RecoverAfterRestore(x *metastore.Tx, above uint64) {
+// RaiseNextCut raises the next cut number to at least above, for a caller that knows of lower numbers in use.
+func (s *Snapshots) RaiseNextCut(x *metastore.Tx, above uint64) {
 	ids := s.ids.In(x)
 	ids.Cut = max(ids.Cut, above)
 }
