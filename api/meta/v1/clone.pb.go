@@ -23,6 +23,63 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// FlattenAdvice says whether a volume should be flattened because of the length of its chain of bases.
+type FlattenAdvice int32
+
+const (
+	// FLATTEN_ADVICE_UNSPECIFIED: the metaserver runs release 0.3.0 or an older one.
+	FlattenAdvice_FLATTEN_ADVICE_UNSPECIFIED FlattenAdvice = 0
+	// FLATTEN_ADVICE_NOT_NEEDED: the chain is short.
+	FlattenAdvice_FLATTEN_ADVICE_NOT_NEEDED FlattenAdvice = 1
+	// FLATTEN_ADVICE_ADVISED: the chain is close to the limit. A program that clones clones should start a flatten now.
+	FlattenAdvice_FLATTEN_ADVICE_ADVISED FlattenAdvice = 2
+	// FLATTEN_ADVICE_REQUIRED: the chain has reached the limit, so snapshots that are taken now cannot be cloned.
+	FlattenAdvice_FLATTEN_ADVICE_REQUIRED FlattenAdvice = 3
+)
+
+// Enum value maps for FlattenAdvice.
+var (
+	FlattenAdvice_name = map[int32]string{
+		0: "FLATTEN_ADVICE_UNSPECIFIED",
+		1: "FLATTEN_ADVICE_NOT_NEEDED",
+		2: "FLATTEN_ADVICE_ADVISED",
+		3: "FLATTEN_ADVICE_REQUIRED",
+	}
+	FlattenAdvice_value = map[string]int32{
+		"FLATTEN_ADVICE_UNSPECIFIED": 0,
+		"FLATTEN_ADVICE_NOT_NEEDED":  1,
+		"FLATTEN_ADVICE_ADVISED":     2,
+		"FLATTEN_ADVICE_REQUIRED":    3,
+	}
+)
+
+func (x FlattenAdvice) Enum() *FlattenAdvice {
+	p := new(FlattenAdvice)
+	*p = x
+	return p
+}
+
+func (x FlattenAdvice) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (FlattenAdvice) Descriptor() protoreflect.EnumDescriptor {
+	return file_api_meta_v1_clone_proto_enumTypes[0].Descriptor()
+}
+
+func (FlattenAdvice) Type() protoreflect.EnumType {
+	return &file_api_meta_v1_clone_proto_enumTypes[0]
+}
+
+func (x FlattenAdvice) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use FlattenAdvice.Descriptor instead.
+func (FlattenAdvice) EnumDescriptor() ([]byte, []int) {
+	return file_api_meta_v1_clone_proto_rawDescGZIP(), []int{0}
+}
+
 // Base is the snapshot from which a volume inherits the blocks that it has not changed.
 type Base struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -35,7 +92,9 @@ type Base struct {
 	Name    string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	Deleted bool   `protobuf:"varint,4,opt,name=deleted,proto3" json:"deleted,omitempty"`
 	// depth is the length of the chain of bases, including this one.
-	Depth         uint32 `protobuf:"varint,5,opt,name=depth,proto3" json:"depth,omitempty"`
+	Depth uint32 `protobuf:"varint,5,opt,name=depth,proto3" json:"depth,omitempty"`
+	// flatten says whether the chain is so long that the volume should be flattened.
+	Flatten       FlattenAdvice `protobuf:"varint,6,opt,name=flatten,proto3,enum=ashlar.meta.v1.FlattenAdvice" json:"flatten,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -103,6 +162,13 @@ func (x *Base) GetDepth() uint32 {
 		return x.Depth
 	}
 	return 0
+}
+
+func (x *Base) GetFlatten() FlattenAdvice {
+	if x != nil {
+		return x.Flatten
+	}
+	return FlattenAdvice_FLATTEN_ADVICE_UNSPECIFIED
 }
 
 // Work is an operation on a volume that takes several steps.
@@ -585,13 +651,14 @@ var File_api_meta_v1_clone_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_clone_proto_rawDesc = "" +
 	"\n" +
-	"\x17api/meta/v1/clone.proto\x12\x0eashlar.meta.v1\"y\n" +
+	"\x17api/meta/v1/clone.proto\x12\x0eashlar.meta.v1\"\xb2\x01\n" +
 	"\x04Base\x12\x1b\n" +
 	"\tvolume_id\x18\x01 \x01(\x04R\bvolumeId\x12\x10\n" +
 	"\x03cut\x18\x02 \x01(\x04R\x03cut\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x18\n" +
 	"\adeleted\x18\x04 \x01(\bR\adeleted\x12\x14\n" +
-	"\x05depth\x18\x05 \x01(\rR\x05depth\"\x82\x01\n" +
+	"\x05depth\x18\x05 \x01(\rR\x05depth\x127\n" +
+	"\aflatten\x18\x06 \x01(\x0e2\x1d.ashlar.meta.v1.FlattenAdviceR\aflatten\"\x82\x01\n" +
 	"\x04Work\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\x04R\x04done\x12\x14\n" +
@@ -623,7 +690,12 @@ const file_api_meta_v1_clone_proto_rawDesc = "" +
 	"\x04crcs\x18\x03 \x03(\aR\x04crcs\"\x12\n" +
 	"\x10WriteImportReply\"2\n" +
 	"\x13FinishImportRequest\x12\x1b\n" +
-	"\tvolume_id\x18\x01 \x01(\x04R\bvolumeIdB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
+	"\tvolume_id\x18\x01 \x01(\x04R\bvolumeId*\x87\x01\n" +
+	"\rFlattenAdvice\x12\x1e\n" +
+	"\x1aFLATTEN_ADVICE_UNSPECIFIED\x10\x00\x12\x1d\n" +
+	"\x19FLATTEN_ADVICE_NOT_NEEDED\x10\x01\x12\x1a\n" +
+	"\x16FLATTEN_ADVICE_ADVISED\x10\x02\x12\x1b\n" +
+	"\x17FLATTEN_ADVICE_REQUIRED\x10\x03B5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
 
 var (
 	file_api_meta_v1_clone_proto_rawDescOnce sync.Once
@@ -637,27 +709,30 @@ func file_api_meta_v1_clone_proto_rawDescGZIP() []byte {
 	return file_api_meta_v1_clone_proto_rawDescData
 }
 
+var file_api_meta_v1_clone_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_api_meta_v1_clone_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_api_meta_v1_clone_proto_goTypes = []any{
-	(*Base)(nil),                  // 0: ashlar.meta.v1.Base
-	(*Work)(nil),                  // 1: ashlar.meta.v1.Work
-	(*CloneVolumeRequest)(nil),    // 2: ashlar.meta.v1.CloneVolumeRequest
-	(*FlattenVolumeRequest)(nil),  // 3: ashlar.meta.v1.FlattenVolumeRequest
-	(*RollbackVolumeRequest)(nil), // 4: ashlar.meta.v1.RollbackVolumeRequest
-	(*WriteImportRequest)(nil),    // 5: ashlar.meta.v1.WriteImportRequest
-	(*ImportPiece)(nil),           // 6: ashlar.meta.v1.ImportPiece
-	(*WriteImportReply)(nil),      // 7: ashlar.meta.v1.WriteImportReply
-	(*FinishImportRequest)(nil),   // 8: ashlar.meta.v1.FinishImportRequest
-	nil,                           // 9: ashlar.meta.v1.CloneVolumeRequest.LabelsEntry
+	(FlattenAdvice)(0),            // 0: ashlar.meta.v1.FlattenAdvice
+	(*Base)(nil),                  // 1: ashlar.meta.v1.Base
+	(*Work)(nil),                  // 2: ashlar.meta.v1.Work
+	(*CloneVolumeRequest)(nil),    // 3: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),  // 4: ashlar.meta.v1.FlattenVolumeRequest
+	(*RollbackVolumeRequest)(nil), // 5: ashlar.meta.v1.RollbackVolumeRequest
+	(*WriteImportRequest)(nil),    // 6: ashlar.meta.v1.WriteImportRequest
+	(*ImportPiece)(nil),           // 7: ashlar.meta.v1.ImportPiece
+	(*WriteImportReply)(nil),      // 8: ashlar.meta.v1.WriteImportReply
+	(*FinishImportRequest)(nil),   // 9: ashlar.meta.v1.FinishImportRequest
+	nil,                           // 10: ashlar.meta.v1.CloneVolumeRequest.LabelsEntry
 }
 var file_api_meta_v1_clone_proto_depIdxs = []int32{
-	9, // 0: ashlar.meta.v1.CloneVolumeRequest.labels:type_name -> ashlar.meta.v1.CloneVolumeRequest.LabelsEntry
-	6, // 1: ashlar.meta.v1.WriteImportRequest.pieces:type_name -> ashlar.meta.v1.ImportPiece
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	0,  // 0: ashlar.meta.v1.Base.flatten:type_name -> ashlar.meta.v1.FlattenAdvice
+	10, // 1: ashlar.meta.v1.CloneVolumeRequest.labels:type_name -> ashlar.meta.v1.CloneVolumeRequest.LabelsEntry
+	7,  // 2: ashlar.meta.v1.WriteImportRequest.pieces:type_name -> ashlar.meta.v1.ImportPiece
+	3,  // [3:3] is the sub-list for method output_type
+	3,  // [3:3] is the sub-list for method input_type
+	3,  // [3:3] is the sub-list for extension type_name
+	3,  // [3:3] is the sub-list for extension extendee
+	0,  // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_clone_proto_init() }
@@ -670,13 +745,14 @@ func file_api_meta_v1_clone_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_clone_proto_rawDesc), len(file_api_meta_v1_clone_proto_rawDesc)),
-			NumEnums:      0,
+			NumEnums:      1,
 			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_api_meta_v1_clone_proto_goTypes,
 		DependencyIndexes: file_api_meta_v1_clone_proto_depIdxs,
+		EnumInfos:         file_api_meta_v1_clone_proto_enumTypes,
 		MessageInfos:      file_api_meta_v1_clone_proto_msgTypes,
 	}.Build()
 	File_api_meta_v1_clone_proto = out.File

@@ -53,8 +53,11 @@ type Job struct {
 	// deleted_objects and deleted_bytes are what a prune has deleted.
 	DeletedObjects uint64 `protobuf:"varint,14,opt,name=deleted_objects,json=deletedObjects,proto3" json:"deleted_objects,omitempty"`
 	DeletedBytes   uint64 `protobuf:"varint,15,opt,name=deleted_bytes,json=deletedBytes,proto3" json:"deleted_bytes,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// failure is the kind of error, if a worker has reported the error with which the job failed. Releases up to 0.3.0 leave
+	// it unspecified.
+	Failure       FailureKind `protobuf:"varint,16,opt,name=failure,proto3,enum=ashlar.meta.v1.FailureKind" json:"failure,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
@@ -190,6 +193,13 @@ func (x *Job) GetDeletedBytes() uint64 {
 		return x.DeletedBytes
 	}
 	return 0
+}
+
+func (x *Job) GetFailure() FailureKind {
+	if x != nil {
+		return x.Failure
+	}
+	return FailureKind_FAILURE_KIND_UNSPECIFIED
 }
 
 type ListJobsRequest struct {
@@ -548,7 +558,7 @@ var File_api_meta_v1_job_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x15api/meta/v1/job.proto\x12\x0eashlar.meta.v1\"\xa7\x03\n" +
+	"\x15api/meta/v1/job.proto\x12\x0eashlar.meta.v1\x1a\x16api/meta/v1/work.proto\"\xde\x03\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -567,7 +577,8 @@ const file_api_meta_v1_job_proto_rawDesc = "" +
 	"\x05error\x18\f \x01(\tR\x05error\x12\x18\n" +
 	"\aworkers\x18\r \x03(\tR\aworkers\x12'\n" +
 	"\x0fdeleted_objects\x18\x0e \x01(\x04R\x0edeletedObjects\x12#\n" +
-	"\rdeleted_bytes\x18\x0f \x01(\x04R\fdeletedBytes\"'\n" +
+	"\rdeleted_bytes\x18\x0f \x01(\x04R\fdeletedBytes\x125\n" +
+	"\afailure\x18\x10 \x01(\x0e2\x1b.ashlar.meta.v1.FailureKindR\afailure\"'\n" +
 	"\x0fListJobsRequest\x12\x14\n" +
 	"\x05ended\x18\x01 \x01(\bR\x05ended\"8\n" +
 	"\rListJobsReply\x12'\n" +
@@ -609,15 +620,17 @@ var file_api_meta_v1_job_proto_goTypes = []any{
 	(*Worker)(nil),             // 5: ashlar.meta.v1.Worker
 	(*ListWorkersRequest)(nil), // 6: ashlar.meta.v1.ListWorkersRequest
 	(*ListWorkersReply)(nil),   // 7: ashlar.meta.v1.ListWorkersReply
+	(FailureKind)(0),           // 8: ashlar.meta.v1.FailureKind
 }
 var file_api_meta_v1_job_proto_depIdxs = []int32{
-	0, // 0: ashlar.meta.v1.ListJobsReply.jobs:type_name -> ashlar.meta.v1.Job
-	5, // 1: ashlar.meta.v1.ListWorkersReply.workers:type_name -> ashlar.meta.v1.Worker
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	8, // 0: ashlar.meta.v1.Job.failure:type_name -> ashlar.meta.v1.FailureKind
+	0, // 1: ashlar.meta.v1.ListJobsReply.jobs:type_name -> ashlar.meta.v1.Job
+	5, // 2: ashlar.meta.v1.ListWorkersReply.workers:type_name -> ashlar.meta.v1.Worker
+	3, // [3:3] is the sub-list for method output_type
+	3, // [3:3] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_job_proto_init() }
@@ -625,6 +638,7 @@ func file_api_meta_v1_job_proto_init() {
 	if File_api_meta_v1_job_proto != nil {
 		return
 	}
+	file_api_meta_v1_work_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -257,7 +257,7 @@ func (x MemberChange_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MemberChange_Kind.Descriptor instead.
 func (MemberChange_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{79, 0}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{80, 0}
 }
 
 // NotActive is the detail of the FAILED_PRECONDITION error that a standby returns.
@@ -311,6 +311,63 @@ func (x *NotActive) GetActive() string {
 func (x *NotActive) GetWhy() string {
 	if x != nil {
 		return x.Why
+	}
+	return ""
+}
+
+// Advice is the detail of an error that the caller can avoid by setting a field of its request. Releases up to 0.3.0 do
+// not send it.
+type Advice struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// field is the field with the name of its message, such as "ShutdownClusterRequest.force".
+	Field string `protobuf:"bytes,1,opt,name=field,proto3" json:"field,omitempty"`
+	// text is the part of the error's message that says how to set the field on the command line, such as "add --force".
+	// Other clients can replace it with their own words.
+	Text          string `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Advice) Reset() {
+	*x = Advice{}
+	mi := &file_api_meta_v1_meta_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Advice) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Advice) ProtoMessage() {}
+
+func (x *Advice) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_meta_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Advice.ProtoReflect.Descriptor instead.
+func (*Advice) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Advice) GetField() string {
+	if x != nil {
+		return x.Field
+	}
+	return ""
+}
+
+func (x *Advice) GetText() string {
+	if x != nil {
+		return x.Text
 	}
 	return ""
 }
@@ -396,7 +453,7 @@ type Volume struct {
 
 func (x *Volume) Reset() {
 	*x = Volume{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[1]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -408,7 +465,7 @@ func (x *Volume) String() string {
 func (*Volume) ProtoMessage() {}
 
 func (x *Volume) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[1]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -421,7 +478,7 @@ func (x *Volume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Volume.ProtoReflect.Descriptor instead.
 func (*Volume) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{1}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Volume) GetId() uint64 {
@@ -697,7 +754,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[2]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -709,7 +766,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[2]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -722,7 +779,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{2}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Range) GetFirst() uint32 {
@@ -767,7 +824,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[3]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -779,7 +836,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[3]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -792,7 +849,7 @@ func (x *Attachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attachment.ProtoReflect.Descriptor instead.
 func (*Attachment) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{3}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Attachment) GetInitiator() string {
@@ -861,7 +918,7 @@ type CreateVolumeRequest struct {
 
 func (x *CreateVolumeRequest) Reset() {
 	*x = CreateVolumeRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[4]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -873,7 +930,7 @@ func (x *CreateVolumeRequest) String() string {
 func (*CreateVolumeRequest) ProtoMessage() {}
 
 func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[4]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -886,7 +943,7 @@ func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CreateVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{4}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CreateVolumeRequest) GetName() string {
@@ -958,7 +1015,7 @@ type ListVolumesRequest struct {
 
 func (x *ListVolumesRequest) Reset() {
 	*x = ListVolumesRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[5]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -970,7 +1027,7 @@ func (x *ListVolumesRequest) String() string {
 func (*ListVolumesRequest) ProtoMessage() {}
 
 func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[5]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -983,7 +1040,7 @@ func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{5}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListVolumesRequest) GetDeleted() bool {
@@ -1013,7 +1070,7 @@ type ListVolumesReply struct {
 
 func (x *ListVolumesReply) Reset() {
 	*x = ListVolumesReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[6]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1025,7 +1082,7 @@ func (x *ListVolumesReply) String() string {
 func (*ListVolumesReply) ProtoMessage() {}
 
 func (x *ListVolumesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[6]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1038,7 +1095,7 @@ func (x *ListVolumesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesReply.ProtoReflect.Descriptor instead.
 func (*ListVolumesReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{6}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListVolumesReply) GetVolumes() []*Volume {
@@ -1065,7 +1122,7 @@ type ShowVolumeRequest struct {
 
 func (x *ShowVolumeRequest) Reset() {
 	*x = ShowVolumeRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[7]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1077,7 +1134,7 @@ func (x *ShowVolumeRequest) String() string {
 func (*ShowVolumeRequest) ProtoMessage() {}
 
 func (x *ShowVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[7]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1090,7 +1147,7 @@ func (x *ShowVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ShowVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{7}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ShowVolumeRequest) GetName() string {
@@ -1112,7 +1169,7 @@ type ResizeVolumeRequest struct {
 
 func (x *ResizeVolumeRequest) Reset() {
 	*x = ResizeVolumeRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[8]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1124,7 +1181,7 @@ func (x *ResizeVolumeRequest) String() string {
 func (*ResizeVolumeRequest) ProtoMessage() {}
 
 func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[8]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1137,7 +1194,7 @@ func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{8}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ResizeVolumeRequest) GetName() string {
@@ -1164,7 +1221,7 @@ type AcceptVolumeRequest struct {
 
 func (x *AcceptVolumeRequest) Reset() {
 	*x = AcceptVolumeRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[9]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1176,7 +1233,7 @@ func (x *AcceptVolumeRequest) String() string {
 func (*AcceptVolumeRequest) ProtoMessage() {}
 
 func (x *AcceptVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[9]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1189,7 +1246,7 @@ func (x *AcceptVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptVolumeRequest.ProtoReflect.Descriptor instead.
 func (*AcceptVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{9}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *AcceptVolumeRequest) GetName() string {
@@ -1211,7 +1268,7 @@ type RenameVolumeRequest struct {
 
 func (x *RenameVolumeRequest) Reset() {
 	*x = RenameVolumeRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[10]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1223,7 +1280,7 @@ func (x *RenameVolumeRequest) String() string {
 func (*RenameVolumeRequest) ProtoMessage() {}
 
 func (x *RenameVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[10]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1236,7 +1293,7 @@ func (x *RenameVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RenameVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{10}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RenameVolumeRequest) GetName() string {
@@ -1269,7 +1326,7 @@ type DeleteVolumeRequest struct {
 
 func (x *DeleteVolumeRequest) Reset() {
 	*x = DeleteVolumeRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[11]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1281,7 +1338,7 @@ func (x *DeleteVolumeRequest) String() string {
 func (*DeleteVolumeRequest) ProtoMessage() {}
 
 func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[11]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1294,7 +1351,7 @@ func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{11}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DeleteVolumeRequest) GetName() string {
@@ -1338,7 +1395,7 @@ type DeleteVolumeReply struct {
 
 func (x *DeleteVolumeReply) Reset() {
 	*x = DeleteVolumeReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[12]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1350,7 +1407,7 @@ func (x *DeleteVolumeReply) String() string {
 func (*DeleteVolumeReply) ProtoMessage() {}
 
 func (x *DeleteVolumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[12]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1363,7 +1420,7 @@ func (x *DeleteVolumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeReply.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{12}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DeleteVolumeReply) GetPendingCopysets() []uint64 {
@@ -1399,7 +1456,7 @@ type UndeleteVolumeRequest struct {
 
 func (x *UndeleteVolumeRequest) Reset() {
 	*x = UndeleteVolumeRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[13]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1411,7 +1468,7 @@ func (x *UndeleteVolumeRequest) String() string {
 func (*UndeleteVolumeRequest) ProtoMessage() {}
 
 func (x *UndeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[13]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1424,7 +1481,7 @@ func (x *UndeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*UndeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{13}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *UndeleteVolumeRequest) GetVolume() string {
@@ -1465,7 +1522,7 @@ type Target struct {
 
 func (x *Target) Reset() {
 	*x = Target{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[14]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1477,7 +1534,7 @@ func (x *Target) String() string {
 func (*Target) ProtoMessage() {}
 
 func (x *Target) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[14]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1490,7 +1547,7 @@ func (x *Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Target.ProtoReflect.Descriptor instead.
 func (*Target) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{14}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Target) GetIqn() string {
@@ -1557,7 +1614,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[15]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1569,7 +1626,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[15]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1582,7 +1639,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{15}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Redirect) GetGateway() string {
@@ -1622,7 +1679,7 @@ type LUN struct {
 
 func (x *LUN) Reset() {
 	*x = LUN{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[16]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1634,7 +1691,7 @@ func (x *LUN) String() string {
 func (*LUN) ProtoMessage() {}
 
 func (x *LUN) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[16]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1647,7 +1704,7 @@ func (x *LUN) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LUN.ProtoReflect.Descriptor instead.
 func (*LUN) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{16}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *LUN) GetLun() uint32 {
@@ -1704,7 +1761,7 @@ type Initiator struct {
 
 func (x *Initiator) Reset() {
 	*x = Initiator{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[17]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1716,7 +1773,7 @@ func (x *Initiator) String() string {
 func (*Initiator) ProtoMessage() {}
 
 func (x *Initiator) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[17]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1729,7 +1786,7 @@ func (x *Initiator) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Initiator.ProtoReflect.Descriptor instead.
 func (*Initiator) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{17}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Initiator) GetName() string {
@@ -1798,7 +1855,7 @@ type CreateTargetRequest struct {
 
 func (x *CreateTargetRequest) Reset() {
 	*x = CreateTargetRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[18]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1810,7 +1867,7 @@ func (x *CreateTargetRequest) String() string {
 func (*CreateTargetRequest) ProtoMessage() {}
 
 func (x *CreateTargetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[18]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1823,7 +1880,7 @@ func (x *CreateTargetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTargetRequest.ProtoReflect.Descriptor instead.
 func (*CreateTargetRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{18}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CreateTargetRequest) GetIqn() string {
@@ -1841,7 +1898,7 @@ type ListTargetsRequest struct {
 
 func (x *ListTargetsRequest) Reset() {
 	*x = ListTargetsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[19]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1853,7 +1910,7 @@ func (x *ListTargetsRequest) String() string {
 func (*ListTargetsRequest) ProtoMessage() {}
 
 func (x *ListTargetsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[19]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1866,7 +1923,7 @@ func (x *ListTargetsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTargetsRequest.ProtoReflect.Descriptor instead.
 func (*ListTargetsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{19}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{20}
 }
 
 type ListTargetsReply struct {
@@ -1879,7 +1936,7 @@ type ListTargetsReply struct {
 
 func (x *ListTargetsReply) Reset() {
 	*x = ListTargetsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[20]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1891,7 +1948,7 @@ func (x *ListTargetsReply) String() string {
 func (*ListTargetsReply) ProtoMessage() {}
 
 func (x *ListTargetsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[20]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1904,7 +1961,7 @@ func (x *ListTargetsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTargetsReply.ProtoReflect.Descriptor instead.
 func (*ListTargetsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{20}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListTargetsReply) GetTargets() []*Target {
@@ -1924,7 +1981,7 @@ type ShowTargetRequest struct {
 
 func (x *ShowTargetRequest) Reset() {
 	*x = ShowTargetRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[21]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1936,7 +1993,7 @@ func (x *ShowTargetRequest) String() string {
 func (*ShowTargetRequest) ProtoMessage() {}
 
 func (x *ShowTargetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[21]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1949,7 +2006,7 @@ func (x *ShowTargetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowTargetRequest.ProtoReflect.Descriptor instead.
 func (*ShowTargetRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{21}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ShowTargetRequest) GetIqn() string {
@@ -1969,7 +2026,7 @@ type DeleteTargetRequest struct {
 
 func (x *DeleteTargetRequest) Reset() {
 	*x = DeleteTargetRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[22]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1981,7 +2038,7 @@ func (x *DeleteTargetRequest) String() string {
 func (*DeleteTargetRequest) ProtoMessage() {}
 
 func (x *DeleteTargetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[22]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1994,7 +2051,7 @@ func (x *DeleteTargetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTargetRequest.ProtoReflect.Descriptor instead.
 func (*DeleteTargetRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{22}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *DeleteTargetRequest) GetIqn() string {
@@ -2014,7 +2071,7 @@ type DeleteTargetReply struct {
 
 func (x *DeleteTargetReply) Reset() {
 	*x = DeleteTargetReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[23]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2026,7 +2083,7 @@ func (x *DeleteTargetReply) String() string {
 func (*DeleteTargetReply) ProtoMessage() {}
 
 func (x *DeleteTargetReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[23]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2039,7 +2096,7 @@ func (x *DeleteTargetReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTargetReply.ProtoReflect.Descriptor instead.
 func (*DeleteTargetReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{23}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DeleteTargetReply) GetPendingGateways() []string {
@@ -2065,7 +2122,7 @@ type MapLUNRequest struct {
 
 func (x *MapLUNRequest) Reset() {
 	*x = MapLUNRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[24]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2077,7 +2134,7 @@ func (x *MapLUNRequest) String() string {
 func (*MapLUNRequest) ProtoMessage() {}
 
 func (x *MapLUNRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[24]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2090,7 +2147,7 @@ func (x *MapLUNRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLUNRequest.ProtoReflect.Descriptor instead.
 func (*MapLUNRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{24}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *MapLUNRequest) GetIqn() string {
@@ -2133,7 +2190,7 @@ type UnmapLUNRequest struct {
 
 func (x *UnmapLUNRequest) Reset() {
 	*x = UnmapLUNRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[25]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2145,7 +2202,7 @@ func (x *UnmapLUNRequest) String() string {
 func (*UnmapLUNRequest) ProtoMessage() {}
 
 func (x *UnmapLUNRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[25]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2158,7 +2215,7 @@ func (x *UnmapLUNRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLUNRequest.ProtoReflect.Descriptor instead.
 func (*UnmapLUNRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{25}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *UnmapLUNRequest) GetIqn() string {
@@ -2194,7 +2251,7 @@ type AllowInitiatorRequest struct {
 
 func (x *AllowInitiatorRequest) Reset() {
 	*x = AllowInitiatorRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[26]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2206,7 +2263,7 @@ func (x *AllowInitiatorRequest) String() string {
 func (*AllowInitiatorRequest) ProtoMessage() {}
 
 func (x *AllowInitiatorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[26]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2219,7 +2276,7 @@ func (x *AllowInitiatorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowInitiatorRequest.ProtoReflect.Descriptor instead.
 func (*AllowInitiatorRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{26}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *AllowInitiatorRequest) GetIqn() string {
@@ -2269,7 +2326,7 @@ type DenyInitiatorRequest struct {
 
 func (x *DenyInitiatorRequest) Reset() {
 	*x = DenyInitiatorRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[27]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2281,7 +2338,7 @@ func (x *DenyInitiatorRequest) String() string {
 func (*DenyInitiatorRequest) ProtoMessage() {}
 
 func (x *DenyInitiatorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[27]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2294,7 +2351,7 @@ func (x *DenyInitiatorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DenyInitiatorRequest.ProtoReflect.Descriptor instead.
 func (*DenyInitiatorRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{27}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DenyInitiatorRequest) GetIqn() string {
@@ -2323,7 +2380,7 @@ type RedirectTargetRequest struct {
 
 func (x *RedirectTargetRequest) Reset() {
 	*x = RedirectTargetRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[28]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2335,7 +2392,7 @@ func (x *RedirectTargetRequest) String() string {
 func (*RedirectTargetRequest) ProtoMessage() {}
 
 func (x *RedirectTargetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[28]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2348,7 +2405,7 @@ func (x *RedirectTargetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedirectTargetRequest.ProtoReflect.Descriptor instead.
 func (*RedirectTargetRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{28}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RedirectTargetRequest) GetIqn() string {
@@ -2421,7 +2478,7 @@ type Chunkserver struct {
 
 func (x *Chunkserver) Reset() {
 	*x = Chunkserver{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[29]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2433,7 +2490,7 @@ func (x *Chunkserver) String() string {
 func (*Chunkserver) ProtoMessage() {}
 
 func (x *Chunkserver) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[29]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2446,7 +2503,7 @@ func (x *Chunkserver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chunkserver.ProtoReflect.Descriptor instead.
 func (*Chunkserver) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{29}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Chunkserver) GetId() uint64 {
@@ -2637,7 +2694,7 @@ type DiskHealth struct {
 
 func (x *DiskHealth) Reset() {
 	*x = DiskHealth{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[30]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2649,7 +2706,7 @@ func (x *DiskHealth) String() string {
 func (*DiskHealth) ProtoMessage() {}
 
 func (x *DiskHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[30]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2662,7 +2719,7 @@ func (x *DiskHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskHealth.ProtoReflect.Descriptor instead.
 func (*DiskHealth) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{30}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DiskHealth) GetLogSyncs() uint64 {
@@ -2772,7 +2829,7 @@ type DiskSpace struct {
 
 func (x *DiskSpace) Reset() {
 	*x = DiskSpace{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[31]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2784,7 +2841,7 @@ func (x *DiskSpace) String() string {
 func (*DiskSpace) ProtoMessage() {}
 
 func (x *DiskSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[31]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2797,7 +2854,7 @@ func (x *DiskSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpace.ProtoReflect.Descriptor instead.
 func (*DiskSpace) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{31}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *DiskSpace) GetDataFile() uint64 {
@@ -2954,7 +3011,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[32]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2966,7 +3023,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[32]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2979,7 +3036,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{32}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Peer) GetId() uint64 {
@@ -3054,7 +3111,7 @@ type Copyset struct {
 
 func (x *Copyset) Reset() {
 	*x = Copyset{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[33]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3066,7 +3123,7 @@ func (x *Copyset) String() string {
 func (*Copyset) ProtoMessage() {}
 
 func (x *Copyset) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[33]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3079,7 +3136,7 @@ func (x *Copyset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copyset.ProtoReflect.Descriptor instead.
 func (*Copyset) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{33}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Copyset) GetId() uint64 {
@@ -3176,7 +3233,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[34]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3188,7 +3245,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[34]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3201,7 +3258,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{34}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Comparison) GetIndex() uint64 {
@@ -3262,7 +3319,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[35]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3274,7 +3331,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[35]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3287,7 +3344,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{35}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Operation) GetKind() string {
@@ -3368,7 +3425,7 @@ type ListChunkserversRequest struct {
 
 func (x *ListChunkserversRequest) Reset() {
 	*x = ListChunkserversRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[36]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3380,7 +3437,7 @@ func (x *ListChunkserversRequest) String() string {
 func (*ListChunkserversRequest) ProtoMessage() {}
 
 func (x *ListChunkserversRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[36]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3393,7 +3450,7 @@ func (x *ListChunkserversRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChunkserversRequest.ProtoReflect.Descriptor instead.
 func (*ListChunkserversRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{36}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{37}
 }
 
 type ListChunkserversReply struct {
@@ -3406,7 +3463,7 @@ type ListChunkserversReply struct {
 
 func (x *ListChunkserversReply) Reset() {
 	*x = ListChunkserversReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[37]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3418,7 +3475,7 @@ func (x *ListChunkserversReply) String() string {
 func (*ListChunkserversReply) ProtoMessage() {}
 
 func (x *ListChunkserversReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[37]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3431,7 +3488,7 @@ func (x *ListChunkserversReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChunkserversReply.ProtoReflect.Descriptor instead.
 func (*ListChunkserversReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{37}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ListChunkserversReply) GetChunkservers() []*Chunkserver {
@@ -3451,7 +3508,7 @@ type ShowChunkserverRequest struct {
 
 func (x *ShowChunkserverRequest) Reset() {
 	*x = ShowChunkserverRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[38]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3463,7 +3520,7 @@ func (x *ShowChunkserverRequest) String() string {
 func (*ShowChunkserverRequest) ProtoMessage() {}
 
 func (x *ShowChunkserverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[38]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3476,7 +3533,7 @@ func (x *ShowChunkserverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowChunkserverRequest.ProtoReflect.Descriptor instead.
 func (*ShowChunkserverRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{38}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ShowChunkserverRequest) GetId() uint64 {
@@ -3501,7 +3558,7 @@ type ShowChunkserverReply struct {
 
 func (x *ShowChunkserverReply) Reset() {
 	*x = ShowChunkserverReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[39]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3513,7 +3570,7 @@ func (x *ShowChunkserverReply) String() string {
 func (*ShowChunkserverReply) ProtoMessage() {}
 
 func (x *ShowChunkserverReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[39]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3526,7 +3583,7 @@ func (x *ShowChunkserverReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowChunkserverReply.ProtoReflect.Descriptor instead.
 func (*ShowChunkserverReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{39}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ShowChunkserverReply) GetChunkserver() *Chunkserver {
@@ -3565,7 +3622,7 @@ type DamagedRange struct {
 
 func (x *DamagedRange) Reset() {
 	*x = DamagedRange{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[40]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3577,7 +3634,7 @@ func (x *DamagedRange) String() string {
 func (*DamagedRange) ProtoMessage() {}
 
 func (x *DamagedRange) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[40]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3590,7 +3647,7 @@ func (x *DamagedRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DamagedRange.ProtoReflect.Descriptor instead.
 func (*DamagedRange) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{40}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DamagedRange) GetOwner() string {
@@ -3632,7 +3689,7 @@ type DrainChunkserverRequest struct {
 
 func (x *DrainChunkserverRequest) Reset() {
 	*x = DrainChunkserverRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[41]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3644,7 +3701,7 @@ func (x *DrainChunkserverRequest) String() string {
 func (*DrainChunkserverRequest) ProtoMessage() {}
 
 func (x *DrainChunkserverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[41]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3657,7 +3714,7 @@ func (x *DrainChunkserverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainChunkserverRequest.ProtoReflect.Descriptor instead.
 func (*DrainChunkserverRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{41}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DrainChunkserverRequest) GetId() uint64 {
@@ -3698,7 +3755,7 @@ type RemoveChunkserverRequest struct {
 
 func (x *RemoveChunkserverRequest) Reset() {
 	*x = RemoveChunkserverRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[42]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3710,7 +3767,7 @@ func (x *RemoveChunkserverRequest) String() string {
 func (*RemoveChunkserverRequest) ProtoMessage() {}
 
 func (x *RemoveChunkserverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[42]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3723,7 +3780,7 @@ func (x *RemoveChunkserverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveChunkserverRequest.ProtoReflect.Descriptor instead.
 func (*RemoveChunkserverRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{42}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RemoveChunkserverRequest) GetId() uint64 {
@@ -3741,7 +3798,7 @@ type RemoveChunkserverReply struct {
 
 func (x *RemoveChunkserverReply) Reset() {
 	*x = RemoveChunkserverReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[43]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3753,7 +3810,7 @@ func (x *RemoveChunkserverReply) String() string {
 func (*RemoveChunkserverReply) ProtoMessage() {}
 
 func (x *RemoveChunkserverReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[43]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3766,7 +3823,7 @@ func (x *RemoveChunkserverReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveChunkserverReply.ProtoReflect.Descriptor instead.
 func (*RemoveChunkserverReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{43}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{44}
 }
 
 type ListGatewaysRequest struct {
@@ -3780,7 +3837,7 @@ type ListGatewaysRequest struct {
 
 func (x *ListGatewaysRequest) Reset() {
 	*x = ListGatewaysRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[44]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3792,7 +3849,7 @@ func (x *ListGatewaysRequest) String() string {
 func (*ListGatewaysRequest) ProtoMessage() {}
 
 func (x *ListGatewaysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[44]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3805,7 +3862,7 @@ func (x *ListGatewaysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGatewaysRequest.ProtoReflect.Descriptor instead.
 func (*ListGatewaysRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{44}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListGatewaysRequest) GetSettled() bool {
@@ -3825,7 +3882,7 @@ type ListGatewaysReply struct {
 
 func (x *ListGatewaysReply) Reset() {
 	*x = ListGatewaysReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[45]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3837,7 +3894,7 @@ func (x *ListGatewaysReply) String() string {
 func (*ListGatewaysReply) ProtoMessage() {}
 
 func (x *ListGatewaysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[45]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3850,7 +3907,7 @@ func (x *ListGatewaysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGatewaysReply.ProtoReflect.Descriptor instead.
 func (*ListGatewaysReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{45}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ListGatewaysReply) GetGateways() []*Gateway {
@@ -3870,7 +3927,7 @@ type RemoveGatewayRequest struct {
 
 func (x *RemoveGatewayRequest) Reset() {
 	*x = RemoveGatewayRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[46]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3882,7 +3939,7 @@ func (x *RemoveGatewayRequest) String() string {
 func (*RemoveGatewayRequest) ProtoMessage() {}
 
 func (x *RemoveGatewayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[46]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3895,7 +3952,7 @@ func (x *RemoveGatewayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveGatewayRequest.ProtoReflect.Descriptor instead.
 func (*RemoveGatewayRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{46}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RemoveGatewayRequest) GetName() string {
@@ -3913,7 +3970,7 @@ type RemoveGatewayReply struct {
 
 func (x *RemoveGatewayReply) Reset() {
 	*x = RemoveGatewayReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[47]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3925,7 +3982,7 @@ func (x *RemoveGatewayReply) String() string {
 func (*RemoveGatewayReply) ProtoMessage() {}
 
 func (x *RemoveGatewayReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[47]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3938,7 +3995,7 @@ func (x *RemoveGatewayReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveGatewayReply.ProtoReflect.Descriptor instead.
 func (*RemoveGatewayReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{47}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{48}
 }
 
 // ShowAwaitedRequest identifies a call in progress by the value of its gRPC metadata key "ashlar-request".
@@ -3952,7 +4009,7 @@ type ShowAwaitedRequest struct {
 
 func (x *ShowAwaitedRequest) Reset() {
 	*x = ShowAwaitedRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[48]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3964,7 +4021,7 @@ func (x *ShowAwaitedRequest) String() string {
 func (*ShowAwaitedRequest) ProtoMessage() {}
 
 func (x *ShowAwaitedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[48]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3977,7 +4034,7 @@ func (x *ShowAwaitedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowAwaitedRequest.ProtoReflect.Descriptor instead.
 func (*ShowAwaitedRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{48}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ShowAwaitedRequest) GetRequest() string {
@@ -3999,7 +4056,7 @@ type ShowAwaitedReply struct {
 
 func (x *ShowAwaitedReply) Reset() {
 	*x = ShowAwaitedReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[49]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4011,7 +4068,7 @@ func (x *ShowAwaitedReply) String() string {
 func (*ShowAwaitedReply) ProtoMessage() {}
 
 func (x *ShowAwaitedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[49]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4024,7 +4081,7 @@ func (x *ShowAwaitedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowAwaitedReply.ProtoReflect.Descriptor instead.
 func (*ShowAwaitedReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{49}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ShowAwaitedReply) GetAwaited() string {
@@ -4042,7 +4099,7 @@ type ListCopysetsRequest struct {
 
 func (x *ListCopysetsRequest) Reset() {
 	*x = ListCopysetsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[50]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4054,7 +4111,7 @@ func (x *ListCopysetsRequest) String() string {
 func (*ListCopysetsRequest) ProtoMessage() {}
 
 func (x *ListCopysetsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[50]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4067,7 +4124,7 @@ func (x *ListCopysetsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopysetsRequest.ProtoReflect.Descriptor instead.
 func (*ListCopysetsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{50}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{51}
 }
 
 type ListCopysetsReply struct {
@@ -4080,7 +4137,7 @@ type ListCopysetsReply struct {
 
 func (x *ListCopysetsReply) Reset() {
 	*x = ListCopysetsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[51]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4092,7 +4149,7 @@ func (x *ListCopysetsReply) String() string {
 func (*ListCopysetsReply) ProtoMessage() {}
 
 func (x *ListCopysetsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[51]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4105,7 +4162,7 @@ func (x *ListCopysetsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopysetsReply.ProtoReflect.Descriptor instead.
 func (*ListCopysetsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{51}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ListCopysetsReply) GetCopysets() []*Copyset {
@@ -4125,7 +4182,7 @@ type ShowCopysetRequest struct {
 
 func (x *ShowCopysetRequest) Reset() {
 	*x = ShowCopysetRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[52]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4137,7 +4194,7 @@ func (x *ShowCopysetRequest) String() string {
 func (*ShowCopysetRequest) ProtoMessage() {}
 
 func (x *ShowCopysetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[52]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4150,7 +4207,7 @@ func (x *ShowCopysetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowCopysetRequest.ProtoReflect.Descriptor instead.
 func (*ShowCopysetRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{52}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ShowCopysetRequest) GetId() uint64 {
@@ -4175,7 +4232,7 @@ type ReplacePeerRequest struct {
 
 func (x *ReplacePeerRequest) Reset() {
 	*x = ReplacePeerRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[53]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4187,7 +4244,7 @@ func (x *ReplacePeerRequest) String() string {
 func (*ReplacePeerRequest) ProtoMessage() {}
 
 func (x *ReplacePeerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[53]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4200,7 +4257,7 @@ func (x *ReplacePeerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplacePeerRequest.ProtoReflect.Descriptor instead.
 func (*ReplacePeerRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{53}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ReplacePeerRequest) GetCopyset() uint64 {
@@ -4236,7 +4293,7 @@ type ListSessionsRequest struct {
 
 func (x *ListSessionsRequest) Reset() {
 	*x = ListSessionsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[54]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4248,7 +4305,7 @@ func (x *ListSessionsRequest) String() string {
 func (*ListSessionsRequest) ProtoMessage() {}
 
 func (x *ListSessionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[54]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4261,7 +4318,7 @@ func (x *ListSessionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessionsRequest.ProtoReflect.Descriptor instead.
 func (*ListSessionsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{54}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ListSessionsRequest) GetTarget() string {
@@ -4297,7 +4354,7 @@ type ListSessionsReply struct {
 
 func (x *ListSessionsReply) Reset() {
 	*x = ListSessionsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[55]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4309,7 +4366,7 @@ func (x *ListSessionsReply) String() string {
 func (*ListSessionsReply) ProtoMessage() {}
 
 func (x *ListSessionsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[55]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4322,7 +4379,7 @@ func (x *ListSessionsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessionsReply.ProtoReflect.Descriptor instead.
 func (*ListSessionsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{55}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ListSessionsReply) GetSessions() []*Session {
@@ -4381,7 +4438,7 @@ type Session struct {
 
 func (x *Session) Reset() {
 	*x = Session{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[56]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4393,7 +4450,7 @@ func (x *Session) String() string {
 func (*Session) ProtoMessage() {}
 
 func (x *Session) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[56]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4406,7 +4463,7 @@ func (x *Session) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Session.ProtoReflect.Descriptor instead.
 func (*Session) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{56}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Session) GetGateway() string {
@@ -4553,7 +4610,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[57]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4565,7 +4622,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[57]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4578,7 +4635,7 @@ func (x *Connection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connection.ProtoReflect.Descriptor instead.
 func (*Connection) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{57}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Connection) GetCid() uint32 {
@@ -4624,7 +4681,7 @@ type ClusterStatusRequest struct {
 
 func (x *ClusterStatusRequest) Reset() {
 	*x = ClusterStatusRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[58]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4636,7 +4693,7 @@ func (x *ClusterStatusRequest) String() string {
 func (*ClusterStatusRequest) ProtoMessage() {}
 
 func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[58]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4649,7 +4706,7 @@ func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusRequest.ProtoReflect.Descriptor instead.
 func (*ClusterStatusRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{58}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{59}
 }
 
 type ClusterStatusReply struct {
@@ -4719,7 +4776,7 @@ type ClusterStatusReply struct {
 
 func (x *ClusterStatusReply) Reset() {
 	*x = ClusterStatusReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[59]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4731,7 +4788,7 @@ func (x *ClusterStatusReply) String() string {
 func (*ClusterStatusReply) ProtoMessage() {}
 
 func (x *ClusterStatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[59]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4744,7 +4801,7 @@ func (x *ClusterStatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusReply.ProtoReflect.Descriptor instead.
 func (*ClusterStatusReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{59}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ClusterStatusReply) GetClusterId() string {
@@ -4972,7 +5029,7 @@ type EtcdMember struct {
 
 func (x *EtcdMember) Reset() {
 	*x = EtcdMember{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[60]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4984,7 +5041,7 @@ func (x *EtcdMember) String() string {
 func (*EtcdMember) ProtoMessage() {}
 
 func (x *EtcdMember) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[60]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4997,7 +5054,7 @@ func (x *EtcdMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EtcdMember.ProtoReflect.Descriptor instead.
 func (*EtcdMember) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{60}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *EtcdMember) GetEndpoint() string {
@@ -5068,7 +5125,7 @@ type Metaserver struct {
 
 func (x *Metaserver) Reset() {
 	*x = Metaserver{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[61]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5080,7 +5137,7 @@ func (x *Metaserver) String() string {
 func (*Metaserver) ProtoMessage() {}
 
 func (x *Metaserver) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[61]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5093,7 +5150,7 @@ func (x *Metaserver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Metaserver.ProtoReflect.Descriptor instead.
 func (*Metaserver) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{61}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Metaserver) GetName() string {
@@ -5175,7 +5232,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[62]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5187,7 +5244,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[62]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5200,7 +5257,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{62}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Gateway) GetId() uint64 {
@@ -5316,7 +5373,7 @@ type UpgradeStatusRequest struct {
 
 func (x *UpgradeStatusRequest) Reset() {
 	*x = UpgradeStatusRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[63]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5328,7 +5385,7 @@ func (x *UpgradeStatusRequest) String() string {
 func (*UpgradeStatusRequest) ProtoMessage() {}
 
 func (x *UpgradeStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[63]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5341,7 +5398,7 @@ func (x *UpgradeStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeStatusRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeStatusRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{63}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{64}
 }
 
 type FinishUpgradeRequest struct {
@@ -5352,7 +5409,7 @@ type FinishUpgradeRequest struct {
 
 func (x *FinishUpgradeRequest) Reset() {
 	*x = FinishUpgradeRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[64]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5364,7 +5421,7 @@ func (x *FinishUpgradeRequest) String() string {
 func (*FinishUpgradeRequest) ProtoMessage() {}
 
 func (x *FinishUpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[64]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5377,7 +5434,7 @@ func (x *FinishUpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishUpgradeRequest.ProtoReflect.Descriptor instead.
 func (*FinishUpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{64}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{65}
 }
 
 type UpgradeStatusReply struct {
@@ -5399,7 +5456,7 @@ type UpgradeStatusReply struct {
 
 func (x *UpgradeStatusReply) Reset() {
 	*x = UpgradeStatusReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[65]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5411,7 +5468,7 @@ func (x *UpgradeStatusReply) String() string {
 func (*UpgradeStatusReply) ProtoMessage() {}
 
 func (x *UpgradeStatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[65]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5424,7 +5481,7 @@ func (x *UpgradeStatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeStatusReply.ProtoReflect.Descriptor instead.
 func (*UpgradeStatusReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{65}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *UpgradeStatusReply) GetLevel() uint32 {
@@ -5489,7 +5546,7 @@ type UpgradeDaemon struct {
 
 func (x *UpgradeDaemon) Reset() {
 	*x = UpgradeDaemon{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[66]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5501,7 +5558,7 @@ func (x *UpgradeDaemon) String() string {
 func (*UpgradeDaemon) ProtoMessage() {}
 
 func (x *UpgradeDaemon) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[66]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5514,7 +5571,7 @@ func (x *UpgradeDaemon) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeDaemon.ProtoReflect.Descriptor instead.
 func (*UpgradeDaemon) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{66}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *UpgradeDaemon) GetKind() string {
@@ -5596,7 +5653,7 @@ type RegisterChunkserverRequest struct {
 
 func (x *RegisterChunkserverRequest) Reset() {
 	*x = RegisterChunkserverRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[67]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5608,7 +5665,7 @@ func (x *RegisterChunkserverRequest) String() string {
 func (*RegisterChunkserverRequest) ProtoMessage() {}
 
 func (x *RegisterChunkserverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[67]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5621,7 +5678,7 @@ func (x *RegisterChunkserverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterChunkserverRequest.ProtoReflect.Descriptor instead.
 func (*RegisterChunkserverRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{67}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *RegisterChunkserverRequest) GetId() uint64 {
@@ -5760,7 +5817,7 @@ type RegisterChunkserverReply struct {
 
 func (x *RegisterChunkserverReply) Reset() {
 	*x = RegisterChunkserverReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[68]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5772,7 +5829,7 @@ func (x *RegisterChunkserverReply) String() string {
 func (*RegisterChunkserverReply) ProtoMessage() {}
 
 func (x *RegisterChunkserverReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[68]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5785,7 +5842,7 @@ func (x *RegisterChunkserverReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterChunkserverReply.ProtoReflect.Descriptor instead.
 func (*RegisterChunkserverReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{68}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RegisterChunkserverReply) GetId() uint64 {
@@ -5851,7 +5908,7 @@ type ChunkserverHeartbeatRequest struct {
 
 func (x *ChunkserverHeartbeatRequest) Reset() {
 	*x = ChunkserverHeartbeatRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[69]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5863,7 +5920,7 @@ func (x *ChunkserverHeartbeatRequest) String() string {
 func (*ChunkserverHeartbeatRequest) ProtoMessage() {}
 
 func (x *ChunkserverHeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[69]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5876,7 +5933,7 @@ func (x *ChunkserverHeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkserverHeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*ChunkserverHeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{69}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ChunkserverHeartbeatRequest) GetId() uint64 {
@@ -6126,7 +6183,7 @@ type CopysetReport struct {
 
 func (x *CopysetReport) Reset() {
 	*x = CopysetReport{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[70]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6138,7 +6195,7 @@ func (x *CopysetReport) String() string {
 func (*CopysetReport) ProtoMessage() {}
 
 func (x *CopysetReport) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[70]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6151,7 +6208,7 @@ func (x *CopysetReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopysetReport.ProtoReflect.Descriptor instead.
 func (*CopysetReport) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{70}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *CopysetReport) GetCopyset() uint64 {
@@ -6357,7 +6414,7 @@ type ReplicaDigest struct {
 
 func (x *ReplicaDigest) Reset() {
 	*x = ReplicaDigest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[71]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6369,7 +6426,7 @@ func (x *ReplicaDigest) String() string {
 func (*ReplicaDigest) ProtoMessage() {}
 
 func (x *ReplicaDigest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[71]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6382,7 +6439,7 @@ func (x *ReplicaDigest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaDigest.ProtoReflect.Descriptor instead.
 func (*ReplicaDigest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{71}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ReplicaDigest) GetIndex() uint64 {
@@ -6421,7 +6478,7 @@ type VolumeUsage struct {
 
 func (x *VolumeUsage) Reset() {
 	*x = VolumeUsage{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[72]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6433,7 +6490,7 @@ func (x *VolumeUsage) String() string {
 func (*VolumeUsage) ProtoMessage() {}
 
 func (x *VolumeUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[72]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6446,7 +6503,7 @@ func (x *VolumeUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeUsage.ProtoReflect.Descriptor instead.
 func (*VolumeUsage) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{72}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *VolumeUsage) GetVolume() uint64 {
@@ -6518,7 +6575,7 @@ type ChunkserverHeartbeatReply struct {
 
 func (x *ChunkserverHeartbeatReply) Reset() {
 	*x = ChunkserverHeartbeatReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[73]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6530,7 +6587,7 @@ func (x *ChunkserverHeartbeatReply) String() string {
 func (*ChunkserverHeartbeatReply) ProtoMessage() {}
 
 func (x *ChunkserverHeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[73]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6543,7 +6600,7 @@ func (x *ChunkserverHeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkserverHeartbeatReply.ProtoReflect.Descriptor instead.
 func (*ChunkserverHeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{73}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ChunkserverHeartbeatReply) GetElectionRevision() int64 {
@@ -6640,7 +6697,7 @@ type ChunkserverAddress struct {
 
 func (x *ChunkserverAddress) Reset() {
 	*x = ChunkserverAddress{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[74]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6652,7 +6709,7 @@ func (x *ChunkserverAddress) String() string {
 func (*ChunkserverAddress) ProtoMessage() {}
 
 func (x *ChunkserverAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[74]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6665,7 +6722,7 @@ func (x *ChunkserverAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkserverAddress.ProtoReflect.Descriptor instead.
 func (*ChunkserverAddress) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{74}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ChunkserverAddress) GetId() uint64 {
@@ -6702,7 +6759,7 @@ type Order struct {
 
 func (x *Order) Reset() {
 	*x = Order{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[75]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6714,7 +6771,7 @@ func (x *Order) String() string {
 func (*Order) ProtoMessage() {}
 
 func (x *Order) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[75]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6727,7 +6784,7 @@ func (x *Order) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Order.ProtoReflect.Descriptor instead.
 func (*Order) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{75}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Order) GetCopyset() uint64 {
@@ -6858,7 +6915,7 @@ type SalvageCopyset struct {
 
 func (x *SalvageCopyset) Reset() {
 	*x = SalvageCopyset{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[76]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6870,7 +6927,7 @@ func (x *SalvageCopyset) String() string {
 func (*SalvageCopyset) ProtoMessage() {}
 
 func (x *SalvageCopyset) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[76]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6883,7 +6940,7 @@ func (x *SalvageCopyset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SalvageCopyset.ProtoReflect.Descriptor instead.
 func (*SalvageCopyset) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{76}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *SalvageCopyset) GetNumber() uint64 {
@@ -6933,7 +6990,7 @@ type CreatePeer struct {
 
 func (x *CreatePeer) Reset() {
 	*x = CreatePeer{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[77]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6945,7 +7002,7 @@ func (x *CreatePeer) String() string {
 func (*CreatePeer) ProtoMessage() {}
 
 func (x *CreatePeer) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[77]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6958,7 +7015,7 @@ func (x *CreatePeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePeer.ProtoReflect.Descriptor instead.
 func (*CreatePeer) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{77}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *CreatePeer) GetPeer() uint64 {
@@ -6994,7 +7051,7 @@ type ChangeMembers struct {
 
 func (x *ChangeMembers) Reset() {
 	*x = ChangeMembers{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[78]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7006,7 +7063,7 @@ func (x *ChangeMembers) String() string {
 func (*ChangeMembers) ProtoMessage() {}
 
 func (x *ChangeMembers) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[78]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7019,7 +7076,7 @@ func (x *ChangeMembers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembers.ProtoReflect.Descriptor instead.
 func (*ChangeMembers) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{78}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ChangeMembers) GetReplaces() uint64 {
@@ -7047,7 +7104,7 @@ type MemberChange struct {
 
 func (x *MemberChange) Reset() {
 	*x = MemberChange{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[79]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7059,7 +7116,7 @@ func (x *MemberChange) String() string {
 func (*MemberChange) ProtoMessage() {}
 
 func (x *MemberChange) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[79]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7072,7 +7129,7 @@ func (x *MemberChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberChange.ProtoReflect.Descriptor instead.
 func (*MemberChange) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{79}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *MemberChange) GetPeer() uint64 {
@@ -7106,7 +7163,7 @@ type RemoveReplica struct {
 
 func (x *RemoveReplica) Reset() {
 	*x = RemoveReplica{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[80]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7118,7 +7175,7 @@ func (x *RemoveReplica) String() string {
 func (*RemoveReplica) ProtoMessage() {}
 
 func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[80]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7131,7 +7188,7 @@ func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplica.ProtoReflect.Descriptor instead.
 func (*RemoveReplica) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{80}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *RemoveReplica) GetPeer() uint64 {
@@ -7150,7 +7207,7 @@ type TransferLeader struct {
 
 func (x *TransferLeader) Reset() {
 	*x = TransferLeader{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[81]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7162,7 +7219,7 @@ func (x *TransferLeader) String() string {
 func (*TransferLeader) ProtoMessage() {}
 
 func (x *TransferLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[81]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7175,7 +7232,7 @@ func (x *TransferLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeader.ProtoReflect.Descriptor instead.
 func (*TransferLeader) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{81}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *TransferLeader) GetPeer() uint64 {
@@ -7198,7 +7255,7 @@ type DistrustReplica struct {
 
 func (x *DistrustReplica) Reset() {
 	*x = DistrustReplica{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[82]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7210,7 +7267,7 @@ func (x *DistrustReplica) String() string {
 func (*DistrustReplica) ProtoMessage() {}
 
 func (x *DistrustReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[82]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7223,7 +7280,7 @@ func (x *DistrustReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DistrustReplica.ProtoReflect.Descriptor instead.
 func (*DistrustReplica) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{82}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *DistrustReplica) GetPeer() uint64 {
@@ -7254,7 +7311,7 @@ type RegisterGatewayRequest struct {
 
 func (x *RegisterGatewayRequest) Reset() {
 	*x = RegisterGatewayRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[83]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7266,7 +7323,7 @@ func (x *RegisterGatewayRequest) String() string {
 func (*RegisterGatewayRequest) ProtoMessage() {}
 
 func (x *RegisterGatewayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[83]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7279,7 +7336,7 @@ func (x *RegisterGatewayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterGatewayRequest.ProtoReflect.Descriptor instead.
 func (*RegisterGatewayRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{83}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *RegisterGatewayRequest) GetName() string {
@@ -7329,7 +7386,7 @@ type RegisterGatewayReply struct {
 
 func (x *RegisterGatewayReply) Reset() {
 	*x = RegisterGatewayReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[84]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7341,7 +7398,7 @@ func (x *RegisterGatewayReply) String() string {
 func (*RegisterGatewayReply) ProtoMessage() {}
 
 func (x *RegisterGatewayReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[84]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7354,7 +7411,7 @@ func (x *RegisterGatewayReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterGatewayReply.ProtoReflect.Descriptor instead.
 func (*RegisterGatewayReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{84}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *RegisterGatewayReply) GetId() uint64 {
@@ -7416,7 +7473,7 @@ type GatewayHeartbeatRequest struct {
 
 func (x *GatewayHeartbeatRequest) Reset() {
 	*x = GatewayHeartbeatRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[85]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7428,7 +7485,7 @@ func (x *GatewayHeartbeatRequest) String() string {
 func (*GatewayHeartbeatRequest) ProtoMessage() {}
 
 func (x *GatewayHeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[85]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7441,7 +7498,7 @@ func (x *GatewayHeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*GatewayHeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{85}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *GatewayHeartbeatRequest) GetId() uint64 {
@@ -7554,7 +7611,7 @@ type NameConflict struct {
 
 func (x *NameConflict) Reset() {
 	*x = NameConflict{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[86]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7566,7 +7623,7 @@ func (x *NameConflict) String() string {
 func (*NameConflict) ProtoMessage() {}
 
 func (x *NameConflict) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[86]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7579,7 +7636,7 @@ func (x *NameConflict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameConflict.ProtoReflect.Descriptor instead.
 func (*NameConflict) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{86}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *NameConflict) GetInitiator() string {
@@ -7606,7 +7663,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[87]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7618,7 +7675,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[87]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7631,7 +7688,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{87}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Refused) GetVolume() uint64 {
@@ -7663,7 +7720,7 @@ type GatewayHeartbeatReply struct {
 
 func (x *GatewayHeartbeatReply) Reset() {
 	*x = GatewayHeartbeatReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[88]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7675,7 +7732,7 @@ func (x *GatewayHeartbeatReply) String() string {
 func (*GatewayHeartbeatReply) ProtoMessage() {}
 
 func (x *GatewayHeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[88]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7688,7 +7745,7 @@ func (x *GatewayHeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHeartbeatReply.ProtoReflect.Descriptor instead.
 func (*GatewayHeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{88}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *GatewayHeartbeatReply) GetIntervalMs() uint32 {
@@ -7734,7 +7791,7 @@ type VolumeSpace struct {
 
 func (x *VolumeSpace) Reset() {
 	*x = VolumeSpace{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[89]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7746,7 +7803,7 @@ func (x *VolumeSpace) String() string {
 func (*VolumeSpace) ProtoMessage() {}
 
 func (x *VolumeSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[89]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7759,7 +7816,7 @@ func (x *VolumeSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeSpace.ProtoReflect.Descriptor instead.
 func (*VolumeSpace) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{89}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *VolumeSpace) GetVolume() uint64 {
@@ -7801,7 +7858,7 @@ type ReportSessionsRequest struct {
 
 func (x *ReportSessionsRequest) Reset() {
 	*x = ReportSessionsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[90]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7813,7 +7870,7 @@ func (x *ReportSessionsRequest) String() string {
 func (*ReportSessionsRequest) ProtoMessage() {}
 
 func (x *ReportSessionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[90]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7826,7 +7883,7 @@ func (x *ReportSessionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSessionsRequest.ProtoReflect.Descriptor instead.
 func (*ReportSessionsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{90}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ReportSessionsRequest) GetGateway() uint64 {
@@ -7851,7 +7908,7 @@ type ReportSessionsReply struct {
 
 func (x *ReportSessionsReply) Reset() {
 	*x = ReportSessionsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[91]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7863,7 +7920,7 @@ func (x *ReportSessionsReply) String() string {
 func (*ReportSessionsReply) ProtoMessage() {}
 
 func (x *ReportSessionsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[91]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7876,7 +7933,7 @@ func (x *ReportSessionsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSessionsReply.ProtoReflect.Descriptor instead.
 func (*ReportSessionsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{91}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{92}
 }
 
 type WatchExportsRequest struct {
@@ -7890,7 +7947,7 @@ type WatchExportsRequest struct {
 
 func (x *WatchExportsRequest) Reset() {
 	*x = WatchExportsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7902,7 +7959,7 @@ func (x *WatchExportsRequest) String() string {
 func (*WatchExportsRequest) ProtoMessage() {}
 
 func (x *WatchExportsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7915,7 +7972,7 @@ func (x *WatchExportsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchExportsRequest.ProtoReflect.Descriptor instead.
 func (*WatchExportsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{92}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *WatchExportsRequest) GetGateway() uint64 {
@@ -7959,7 +8016,7 @@ type Exports struct {
 
 func (x *Exports) Reset() {
 	*x = Exports{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7971,7 +8028,7 @@ func (x *Exports) String() string {
 func (*Exports) ProtoMessage() {}
 
 func (x *Exports) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7984,7 +8041,7 @@ func (x *Exports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exports.ProtoReflect.Descriptor instead.
 func (*Exports) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{93}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Exports) GetRevision() int64 {
@@ -8086,7 +8143,7 @@ type ExportsGone struct {
 
 func (x *ExportsGone) Reset() {
 	*x = ExportsGone{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8098,7 +8155,7 @@ func (x *ExportsGone) String() string {
 func (*ExportsGone) ProtoMessage() {}
 
 func (x *ExportsGone) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8111,7 +8168,7 @@ func (x *ExportsGone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportsGone.ProtoReflect.Descriptor instead.
 func (*ExportsGone) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{94}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ExportsGone) GetTargets() []string {
@@ -8174,7 +8231,7 @@ type AttachRequest struct {
 
 func (x *AttachRequest) Reset() {
 	*x = AttachRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8186,7 +8243,7 @@ func (x *AttachRequest) String() string {
 func (*AttachRequest) ProtoMessage() {}
 
 func (x *AttachRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8199,7 +8256,7 @@ func (x *AttachRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachRequest.ProtoReflect.Descriptor instead.
 func (*AttachRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{95}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *AttachRequest) GetGateway() uint64 {
@@ -8255,7 +8312,7 @@ type AttachReply struct {
 
 func (x *AttachReply) Reset() {
 	*x = AttachReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8267,7 +8324,7 @@ func (x *AttachReply) String() string {
 func (*AttachReply) ProtoMessage() {}
 
 func (x *AttachReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8280,7 +8337,7 @@ func (x *AttachReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachReply.ProtoReflect.Descriptor instead.
 func (*AttachReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{96}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *AttachReply) GetInitiatorId() uint64 {
@@ -8317,7 +8374,7 @@ type NumberRequest struct {
 
 func (x *NumberRequest) Reset() {
 	*x = NumberRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8329,7 +8386,7 @@ func (x *NumberRequest) String() string {
 func (*NumberRequest) ProtoMessage() {}
 
 func (x *NumberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8342,7 +8399,7 @@ func (x *NumberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NumberRequest.ProtoReflect.Descriptor instead.
 func (*NumberRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{97}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *NumberRequest) GetGateway() uint64 {
@@ -8384,7 +8441,7 @@ type NumberReply struct {
 
 func (x *NumberReply) Reset() {
 	*x = NumberReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8396,7 +8453,7 @@ func (x *NumberReply) String() string {
 func (*NumberReply) ProtoMessage() {}
 
 func (x *NumberReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8409,7 +8466,7 @@ func (x *NumberReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NumberReply.ProtoReflect.Descriptor instead.
 func (*NumberReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{98}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *NumberReply) GetInitiatorId() uint64 {
@@ -8448,7 +8505,7 @@ type BackupFile struct {
 
 func (x *BackupFile) Reset() {
 	*x = BackupFile{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8460,7 +8517,7 @@ func (x *BackupFile) String() string {
 func (*BackupFile) ProtoMessage() {}
 
 func (x *BackupFile) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8473,7 +8530,7 @@ func (x *BackupFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupFile.ProtoReflect.Descriptor instead.
 func (*BackupFile) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{99}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *BackupFile) GetClusterId() string {
@@ -8540,7 +8597,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8552,7 +8609,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8565,7 +8622,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{100}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{101}
 }
 
 type BackupReply struct {
@@ -8579,7 +8636,7 @@ type BackupReply struct {
 
 func (x *BackupReply) Reset() {
 	*x = BackupReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8591,7 +8648,7 @@ func (x *BackupReply) String() string {
 func (*BackupReply) ProtoMessage() {}
 
 func (x *BackupReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8604,7 +8661,7 @@ func (x *BackupReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupReply.ProtoReflect.Descriptor instead.
 func (*BackupReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{101}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *BackupReply) GetData() []byte {
@@ -8633,7 +8690,7 @@ type RestoreRequest struct {
 
 func (x *RestoreRequest) Reset() {
 	*x = RestoreRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8645,7 +8702,7 @@ func (x *RestoreRequest) String() string {
 func (*RestoreRequest) ProtoMessage() {}
 
 func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8658,7 +8715,7 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{102}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *RestoreRequest) GetData() []byte {
@@ -8686,7 +8743,7 @@ type RestoreReply struct {
 
 func (x *RestoreReply) Reset() {
 	*x = RestoreReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8698,7 +8755,7 @@ func (x *RestoreReply) String() string {
 func (*RestoreReply) ProtoMessage() {}
 
 func (x *RestoreReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8711,7 +8768,7 @@ func (x *RestoreReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreReply.ProtoReflect.Descriptor instead.
 func (*RestoreReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{103}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *RestoreReply) GetFile() *BackupFile {
@@ -8738,7 +8795,7 @@ type FetchRecordsRequest struct {
 
 func (x *FetchRecordsRequest) Reset() {
 	*x = FetchRecordsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8750,7 +8807,7 @@ func (x *FetchRecordsRequest) String() string {
 func (*FetchRecordsRequest) ProtoMessage() {}
 
 func (x *FetchRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8763,7 +8820,7 @@ func (x *FetchRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchRecordsRequest.ProtoReflect.Descriptor instead.
 func (*FetchRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{104}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *FetchRecordsRequest) GetContent() []byte {
@@ -8784,7 +8841,7 @@ type FetchRecordsReply struct {
 
 func (x *FetchRecordsReply) Reset() {
 	*x = FetchRecordsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[105]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8796,7 +8853,7 @@ func (x *FetchRecordsReply) String() string {
 func (*FetchRecordsReply) ProtoMessage() {}
 
 func (x *FetchRecordsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[105]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8809,7 +8866,7 @@ func (x *FetchRecordsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchRecordsReply.ProtoReflect.Descriptor instead.
 func (*FetchRecordsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{105}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *FetchRecordsReply) GetFile() *BackupFile {
@@ -8833,7 +8890,10 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x18api/meta/v1/backup.proto\x1a\x19api/meta/v1/binding.proto\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/disk.proto\x1a\x17api/meta/v1/event.proto\x1a\x15api/meta/v1/job.proto\x1a\x17api/meta/v1/label.proto\x1a\x17api/meta/v1/limit.proto\x1a\x16api/meta/v1/lost.proto\x1a\x19api/meta/v1/machine.proto\x1a\x1dapi/meta/v1/maintenance.proto\x1a\x18api/meta/v1/notify.proto\x1a\x16api/meta/v1/pool.proto\x1a\x19api/meta/v1/recover.proto\x1a\x18api/meta/v1/report.proto\x1a\x1capi/meta/v1/repository.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x19api/meta/v1/salvage.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/space.proto\x1a\x19api/meta/v1/standby.proto\x1a\x1aapi/meta/v1/transfer.proto\x1a\x17api/meta/v1/trust.proto\x1a\x19api/meta/v1/upgrade.proto\x1a\x17api/meta/v1/watch.proto\x1a\x16api/meta/v1/work.proto\"5\n" +
 	"\tNotActive\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\tR\x06active\x12\x10\n" +
-	"\x03why\x18\x02 \x01(\tR\x03why\"\xa0\v\n" +
+	"\x03why\x18\x02 \x01(\tR\x03why\"2\n" +
+	"\x06Advice\x12\x14\n" +
+	"\x05field\x18\x01 \x01(\tR\x05field\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\"\xa0\v\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -9718,601 +9778,602 @@ func file_api_meta_v1_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_api_meta_v1_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_api_meta_v1_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 109)
+var file_api_meta_v1_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 110)
 var file_api_meta_v1_meta_proto_goTypes = []any{
 	(VolumeState)(0),                    // 0: ashlar.meta.v1.VolumeState
 	(ChunkserverState)(0),               // 1: ashlar.meta.v1.ChunkserverState
 	(PeerRole)(0),                       // 2: ashlar.meta.v1.PeerRole
 	(MemberChange_Kind)(0),              // 3: ashlar.meta.v1.MemberChange.Kind
 	(*NotActive)(nil),                   // 4: ashlar.meta.v1.NotActive
-	(*Volume)(nil),                      // 5: ashlar.meta.v1.Volume
-	(*Range)(nil),                       // 6: ashlar.meta.v1.Range
-	(*Attachment)(nil),                  // 7: ashlar.meta.v1.Attachment
-	(*CreateVolumeRequest)(nil),         // 8: ashlar.meta.v1.CreateVolumeRequest
-	(*ListVolumesRequest)(nil),          // 9: ashlar.meta.v1.ListVolumesRequest
-	(*ListVolumesReply)(nil),            // 10: ashlar.meta.v1.ListVolumesReply
-	(*ShowVolumeRequest)(nil),           // 11: ashlar.meta.v1.ShowVolumeRequest
-	(*ResizeVolumeRequest)(nil),         // 12: ashlar.meta.v1.ResizeVolumeRequest
-	(*AcceptVolumeRequest)(nil),         // 13: ashlar.meta.v1.AcceptVolumeRequest
-	(*RenameVolumeRequest)(nil),         // 14: ashlar.meta.v1.RenameVolumeRequest
-	(*DeleteVolumeRequest)(nil),         // 15: ashlar.meta.v1.DeleteVolumeRequest
-	(*DeleteVolumeReply)(nil),           // 16: ashlar.meta.v1.DeleteVolumeReply
-	(*UndeleteVolumeRequest)(nil),       // 17: ashlar.meta.v1.UndeleteVolumeRequest
-	(*Target)(nil),                      // 18: ashlar.meta.v1.Target
-	(*Redirect)(nil),                    // 19: ashlar.meta.v1.Redirect
-	(*LUN)(nil),                         // 20: ashlar.meta.v1.LUN
-	(*Initiator)(nil),                   // 21: ashlar.meta.v1.Initiator
-	(*CreateTargetRequest)(nil),         // 22: ashlar.meta.v1.CreateTargetRequest
-	(*ListTargetsRequest)(nil),          // 23: ashlar.meta.v1.ListTargetsRequest
-	(*ListTargetsReply)(nil),            // 24: ashlar.meta.v1.ListTargetsReply
-	(*ShowTargetRequest)(nil),           // 25: ashlar.meta.v1.ShowTargetRequest
-	(*DeleteTargetRequest)(nil),         // 26: ashlar.meta.v1.DeleteTargetRequest
-	(*DeleteTargetReply)(nil),           // 27: ashlar.meta.v1.DeleteTargetReply
-	(*MapLUNRequest)(nil),               // 28: ashlar.meta.v1.MapLUNRequest
-	(*UnmapLUNRequest)(nil),             // 29: ashlar.meta.v1.UnmapLUNRequest
-	(*AllowInitiatorRequest)(nil),       // 30: ashlar.meta.v1.AllowInitiatorRequest
-	(*DenyInitiatorRequest)(nil),        // 31: ashlar.meta.v1.DenyInitiatorRequest
-	(*RedirectTargetRequest)(nil),       // 32: ashlar.meta.v1.RedirectTargetRequest
-	(*Chunkserver)(nil),                 // 33: ashlar.meta.v1.Chunkserver
-	(*DiskHealth)(nil),                  // 34: ashlar.meta.v1.DiskHealth
-	(*DiskSpace)(nil),                   // 35: ashlar.meta.v1.DiskSpace
-	(*Peer)(nil),                        // 36: ashlar.meta.v1.Peer
-	(*Copyset)(nil),                     // 37: ashlar.meta.v1.Copyset
-	(*Comparison)(nil),                  // 38: ashlar.meta.v1.Comparison
-	(*Operation)(nil),                   // 39: ashlar.meta.v1.Operation
-	(*ListChunkserversRequest)(nil),     // 40: ashlar.meta.v1.ListChunkserversRequest
-	(*ListChunkserversReply)(nil),       // 41: ashlar.meta.v1.ListChunkserversReply
-	(*ShowChunkserverRequest)(nil),      // 42: ashlar.meta.v1.ShowChunkserverRequest
-	(*ShowChunkserverReply)(nil),        // 43: ashlar.meta.v1.ShowChunkserverReply
-	(*DamagedRange)(nil),                // 44: ashlar.meta.v1.DamagedRange
-	(*DrainChunkserverRequest)(nil),     // 45: ashlar.meta.v1.DrainChunkserverRequest
-	(*RemoveChunkserverRequest)(nil),    // 46: ashlar.meta.v1.RemoveChunkserverRequest
-	(*RemoveChunkserverReply)(nil),      // 47: ashlar.meta.v1.RemoveChunkserverReply
-	(*ListGatewaysRequest)(nil),         // 48: ashlar.meta.v1.ListGatewaysRequest
-	(*ListGatewaysReply)(nil),           // 49: ashlar.meta.v1.ListGatewaysReply
-	(*RemoveGatewayRequest)(nil),        // 50: ashlar.meta.v1.RemoveGatewayRequest
-	(*RemoveGatewayReply)(nil),          // 51: ashlar.meta.v1.RemoveGatewayReply
-	(*ShowAwaitedRequest)(nil),          // 52: ashlar.meta.v1.ShowAwaitedRequest
-	(*ShowAwaitedReply)(nil),            // 53: ashlar.meta.v1.ShowAwaitedReply
-	(*ListCopysetsRequest)(nil),         // 54: ashlar.meta.v1.ListCopysetsRequest
-	(*ListCopysetsReply)(nil),           // 55: ashlar.meta.v1.ListCopysetsReply
-	(*ShowCopysetRequest)(nil),          // 56: ashlar.meta.v1.ShowCopysetRequest
-	(*ReplacePeerRequest)(nil),          // 57: ashlar.meta.v1.ReplacePeerRequest
-	(*ListSessionsRequest)(nil),         // 58: ashlar.meta.v1.ListSessionsRequest
-	(*ListSessionsReply)(nil),           // 59: ashlar.meta.v1.ListSessionsReply
-	(*Session)(nil),                     // 60: ashlar.meta.v1.Session
-	(*Connection)(nil),                  // 61: ashlar.meta.v1.Connection
-	(*ClusterStatusRequest)(nil),        // 62: ashlar.meta.v1.ClusterStatusRequest
-	(*ClusterStatusReply)(nil),          // 63: ashlar.meta.v1.ClusterStatusReply
-	(*EtcdMember)(nil),                  // 64: ashlar.meta.v1.EtcdMember
-	(*Metaserver)(nil),                  // 65: ashlar.meta.v1.Metaserver
-	(*Gateway)(nil),                     // 66: ashlar.meta.v1.Gateway
-	(*UpgradeStatusRequest)(nil),        // 67: ashlar.meta.v1.UpgradeStatusRequest
-	(*FinishUpgradeRequest)(nil),        // 68: ashlar.meta.v1.FinishUpgradeRequest
-	(*UpgradeStatusReply)(nil),          // 69: ashlar.meta.v1.UpgradeStatusReply
-	(*UpgradeDaemon)(nil),               // 70: ashlar.meta.v1.UpgradeDaemon
-	(*RegisterChunkserverRequest)(nil),  // 71: ashlar.meta.v1.RegisterChunkserverRequest
-	(*RegisterChunkserverReply)(nil),    // 72: ashlar.meta.v1.RegisterChunkserverReply
-	(*ChunkserverHeartbeatRequest)(nil), // 73: ashlar.meta.v1.ChunkserverHeartbeatRequest
-	(*CopysetReport)(nil),               // 74: ashlar.meta.v1.CopysetReport
-	(*ReplicaDigest)(nil),               // 75: ashlar.meta.v1.ReplicaDigest
-	(*VolumeUsage)(nil),                 // 76: ashlar.meta.v1.VolumeUsage
-	(*ChunkserverHeartbeatReply)(nil),   // 77: ashlar.meta.v1.ChunkserverHeartbeatReply
-	(*ChunkserverAddress)(nil),          // 78: ashlar.meta.v1.ChunkserverAddress
-	(*Order)(nil),                       // 79: ashlar.meta.v1.Order
-	(*SalvageCopyset)(nil),              // 80: ashlar.meta.v1.SalvageCopyset
-	(*CreatePeer)(nil),                  // 81: ashlar.meta.v1.CreatePeer
-	(*ChangeMembers)(nil),               // 82: ashlar.meta.v1.ChangeMembers
-	(*MemberChange)(nil),                // 83: ashlar.meta.v1.MemberChange
-	(*RemoveReplica)(nil),               // 84: ashlar.meta.v1.RemoveReplica
-	(*TransferLeader)(nil),              // 85: ashlar.meta.v1.TransferLeader
-	(*DistrustReplica)(nil),             // 86: ashlar.meta.v1.DistrustReplica
-	(*RegisterGatewayRequest)(nil),      // 87: ashlar.meta.v1.RegisterGatewayRequest
-	(*RegisterGatewayReply)(nil),        // 88: ashlar.meta.v1.RegisterGatewayReply
-	(*GatewayHeartbeatRequest)(nil),     // 89: ashlar.meta.v1.GatewayHeartbeatRequest
-	(*NameConflict)(nil),                // 90: ashlar.meta.v1.NameConflict
-	(*Refused)(nil),                     // 91: ashlar.meta.v1.Refused
-	(*GatewayHeartbeatReply)(nil),       // 92: ashlar.meta.v1.GatewayHeartbeatReply
-	(*VolumeSpace)(nil),                 // 93: ashlar.meta.v1.VolumeSpace
-	(*ReportSessionsRequest)(nil),       // 94: ashlar.meta.v1.ReportSessionsRequest
-	(*ReportSessionsReply)(nil),         // 95: ashlar.meta.v1.ReportSessionsReply
-	(*WatchExportsRequest)(nil),         // 96: ashlar.meta.v1.WatchExportsRequest
-	(*Exports)(nil),                     // 97: ashlar.meta.v1.Exports
-	(*ExportsGone)(nil),                 // 98: ashlar.meta.v1.ExportsGone
-	(*AttachRequest)(nil),               // 99: ashlar.meta.v1.AttachRequest
-	(*AttachReply)(nil),                 // 100: ashlar.meta.v1.AttachReply
-	(*NumberRequest)(nil),               // 101: ashlar.meta.v1.NumberRequest
-	(*NumberReply)(nil),                 // 102: ashlar.meta.v1.NumberReply
-	(*BackupFile)(nil),                  // 103: ashlar.meta.v1.BackupFile
-	(*BackupRequest)(nil),               // 104: ashlar.meta.v1.BackupRequest
-	(*BackupReply)(nil),                 // 105: ashlar.meta.v1.BackupReply
-	(*RestoreRequest)(nil),              // 106: ashlar.meta.v1.RestoreRequest
-	(*RestoreReply)(nil),                // 107: ashlar.meta.v1.RestoreReply
-	(*FetchRecordsRequest)(nil),         // 108: ashlar.meta.v1.FetchRecordsRequest
-	(*FetchRecordsReply)(nil),           // 109: ashlar.meta.v1.FetchRecordsReply
-	nil,                                 // 110: ashlar.meta.v1.Volume.LabelsEntry
-	nil,                                 // 111: ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
-	nil,                                 // 112: ashlar.meta.v1.Session.KeysEntry
-	(*Sanitize)(nil),                    // 113: ashlar.meta.v1.Sanitize
-	(*Base)(nil),                        // 114: ashlar.meta.v1.Base
-	(*Work)(nil),                        // 115: ashlar.meta.v1.Work
-	(*LostBlocks)(nil),                  // 116: ashlar.meta.v1.LostBlocks
-	(*VolumeLimit)(nil),                 // 117: ashlar.meta.v1.VolumeLimit
-	(*BackupStatus)(nil),                // 118: ashlar.meta.v1.BackupStatus
-	(*Binding)(nil),                     // 119: ashlar.meta.v1.Binding
-	(*DiskLocation)(nil),                // 120: ashlar.meta.v1.DiskLocation
-	(*LostPath)(nil),                    // 121: ashlar.meta.v1.LostPath
-	(*Alarm)(nil),                       // 122: ashlar.meta.v1.Alarm
-	(*Note)(nil),                        // 123: ashlar.meta.v1.Note
-	(*Task)(nil),                        // 124: ashlar.meta.v1.Task
-	(*UsableSpace)(nil),                 // 125: ashlar.meta.v1.UsableSpace
-	(*Machine)(nil),                     // 126: ashlar.meta.v1.Machine
-	(*Shutdown)(nil),                    // 127: ashlar.meta.v1.Shutdown
-	(*UpgradeProgress)(nil),             // 128: ashlar.meta.v1.UpgradeProgress
-	(*Links)(nil),                       // 129: ashlar.meta.v1.Links
-	(*Figures)(nil),                     // 130: ashlar.meta.v1.Figures
-	(*Scrubbing)(nil),                   // 131: ashlar.meta.v1.Scrubbing
-	(*Traffic)(nil),                     // 132: ashlar.meta.v1.Traffic
-	(*VolumeReservations)(nil),          // 133: ashlar.meta.v1.VolumeReservations
-	(*LimitVolumeRequest)(nil),          // 134: ashlar.meta.v1.LimitVolumeRequest
-	(*LabelVolumeRequest)(nil),          // 135: ashlar.meta.v1.LabelVolumeRequest
-	(*CreateSnapshotRequest)(nil),       // 136: ashlar.meta.v1.CreateSnapshotRequest
-	(*ListSnapshotsRequest)(nil),        // 137: ashlar.meta.v1.ListSnapshotsRequest
-	(*ShowSnapshotRequest)(nil),         // 138: ashlar.meta.v1.ShowSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),       // 139: ashlar.meta.v1.DeleteSnapshotRequest
-	(*SetScheduleRequest)(nil),          // 140: ashlar.meta.v1.SetScheduleRequest
-	(*ListSchedulesRequest)(nil),        // 141: ashlar.meta.v1.ListSchedulesRequest
-	(*DiffSnapshotsRequest)(nil),        // 142: ashlar.meta.v1.DiffSnapshotsRequest
-	(*ReadSnapshotRequest)(nil),         // 143: ashlar.meta.v1.ReadSnapshotRequest
-	(*CloneVolumeRequest)(nil),          // 144: ashlar.meta.v1.CloneVolumeRequest
-	(*FlattenVolumeRequest)(nil),        // 145: ashlar.meta.v1.FlattenVolumeRequest
-	(*RollbackVolumeRequest)(nil),       // 146: ashlar.meta.v1.RollbackVolumeRequest
-	(*WriteImportRequest)(nil),          // 147: ashlar.meta.v1.WriteImportRequest
-	(*FinishImportRequest)(nil),         // 148: ashlar.meta.v1.FinishImportRequest
-	(*OpenTransferRequest)(nil),         // 149: ashlar.meta.v1.OpenTransferRequest
-	(*AddRepositoryRequest)(nil),        // 150: ashlar.meta.v1.AddRepositoryRequest
-	(*UpdateRepositoryRequest)(nil),     // 151: ashlar.meta.v1.UpdateRepositoryRequest
-	(*ListRepositoriesRequest)(nil),     // 152: ashlar.meta.v1.ListRepositoriesRequest
-	(*RemoveRepositoryRequest)(nil),     // 153: ashlar.meta.v1.RemoveRepositoryRequest
-	(*ListWorkersRequest)(nil),          // 154: ashlar.meta.v1.ListWorkersRequest
-	(*ListJobsRequest)(nil),             // 155: ashlar.meta.v1.ListJobsRequest
-	(*ShowJobRequest)(nil),              // 156: ashlar.meta.v1.ShowJobRequest
-	(*CancelJobRequest)(nil),            // 157: ashlar.meta.v1.CancelJobRequest
-	(*CreateBackupRequest)(nil),         // 158: ashlar.meta.v1.CreateBackupRequest
-	(*ListBackupsRequest)(nil),          // 159: ashlar.meta.v1.ListBackupsRequest
-	(*ShowBackupRequest)(nil),           // 160: ashlar.meta.v1.ShowBackupRequest
-	(*VerifyBackupRequest)(nil),         // 161: ashlar.meta.v1.VerifyBackupRequest
-	(*DeleteBackupRequest)(nil),         // 162: ashlar.meta.v1.DeleteBackupRequest
-	(*PruneRepositoryRequest)(nil),      // 163: ashlar.meta.v1.PruneRepositoryRequest
-	(*RestoreBackupRequest)(nil),        // 164: ashlar.meta.v1.RestoreBackupRequest
-	(*CreateStandbyRequest)(nil),        // 165: ashlar.meta.v1.CreateStandbyRequest
-	(*ListStandbysRequest)(nil),         // 166: ashlar.meta.v1.ListStandbysRequest
-	(*TestStandbyRequest)(nil),          // 167: ashlar.meta.v1.TestStandbyRequest
-	(*PromoteStandbyRequest)(nil),       // 168: ashlar.meta.v1.PromoteStandbyRequest
-	(*DeleteStandbyRequest)(nil),        // 169: ashlar.meta.v1.DeleteStandbyRequest
-	(*RecoverClusterRequest)(nil),       // 170: ashlar.meta.v1.RecoverClusterRequest
-	(*BindVolumeRequest)(nil),           // 171: ashlar.meta.v1.BindVolumeRequest
-	(*UnbindVolumeRequest)(nil),         // 172: ashlar.meta.v1.UnbindVolumeRequest
-	(*ClusterSpaceRequest)(nil),         // 173: ashlar.meta.v1.ClusterSpaceRequest
-	(*ShowFiguresRequest)(nil),          // 174: ashlar.meta.v1.ShowFiguresRequest
-	(*ListTasksRequest)(nil),            // 175: ashlar.meta.v1.ListTasksRequest
-	(*ListEventsRequest)(nil),           // 176: ashlar.meta.v1.ListEventsRequest
-	(*AddChannelRequest)(nil),           // 177: ashlar.meta.v1.AddChannelRequest
-	(*ListChannelsRequest)(nil),         // 178: ashlar.meta.v1.ListChannelsRequest
-	(*RemoveChannelRequest)(nil),        // 179: ashlar.meta.v1.RemoveChannelRequest
-	(*TestChannelRequest)(nil),          // 180: ashlar.meta.v1.TestChannelRequest
-	(*ListPoolsRequest)(nil),            // 181: ashlar.meta.v1.ListPoolsRequest
-	(*ShowPoolRequest)(nil),             // 182: ashlar.meta.v1.ShowPoolRequest
-	(*CreatePoolRequest)(nil),           // 183: ashlar.meta.v1.CreatePoolRequest
-	(*SetPoolRequest)(nil),              // 184: ashlar.meta.v1.SetPoolRequest
-	(*DeletePoolRequest)(nil),           // 185: ashlar.meta.v1.DeletePoolRequest
-	(*PlanSalvageRequest)(nil),          // 186: ashlar.meta.v1.PlanSalvageRequest
-	(*SalvageRequest)(nil),              // 187: ashlar.meta.v1.SalvageRequest
-	(*RemoveMetaserverRequest)(nil),     // 188: ashlar.meta.v1.RemoveMetaserverRequest
-	(*CheckStopRequest)(nil),            // 189: ashlar.meta.v1.CheckStopRequest
-	(*SetMaintenanceRequest)(nil),       // 190: ashlar.meta.v1.SetMaintenanceRequest
-	(*DrainMachineRequest)(nil),         // 191: ashlar.meta.v1.DrainMachineRequest
-	(*ShutdownClusterRequest)(nil),      // 192: ashlar.meta.v1.ShutdownClusterRequest
-	(*PlanUpgradeRequest)(nil),          // 193: ashlar.meta.v1.PlanUpgradeRequest
-	(*StartUpgradeRequest)(nil),         // 194: ashlar.meta.v1.StartUpgradeRequest
-	(*PauseUpgradeRequest)(nil),         // 195: ashlar.meta.v1.PauseUpgradeRequest
-	(*ResumeUpgradeRequest)(nil),        // 196: ashlar.meta.v1.ResumeUpgradeRequest
-	(*CancelUpgradeRequest)(nil),        // 197: ashlar.meta.v1.CancelUpgradeRequest
-	(*CollectFilesRequest)(nil),         // 198: ashlar.meta.v1.CollectFilesRequest
-	(*ShareLimitsRequest)(nil),          // 199: ashlar.meta.v1.ShareLimitsRequest
-	(*ReserveRequest)(nil),              // 200: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),     // 201: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),           // 202: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),         // 203: ashlar.meta.v1.ResetAwaitedRequest
-	(*ReportWorkerRequest)(nil),         // 204: ashlar.meta.v1.ReportWorkerRequest
-	(*ClaimWorkRequest)(nil),            // 205: ashlar.meta.v1.ClaimWorkRequest
-	(*FinishClaimRequest)(nil),          // 206: ashlar.meta.v1.FinishClaimRequest
-	(*ShowRoutesRequest)(nil),           // 207: ashlar.meta.v1.ShowRoutesRequest
-	(*ResolveTransferRequest)(nil),      // 208: ashlar.meta.v1.ResolveTransferRequest
-	(*CreateSnapshotReply)(nil),         // 209: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),          // 210: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                    // 211: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),         // 212: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),          // 213: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),          // 214: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),           // 215: ashlar.meta.v1.ReadSnapshotReply
-	(*WriteImportReply)(nil),            // 216: ashlar.meta.v1.WriteImportReply
-	(*OpenTransferReply)(nil),           // 217: ashlar.meta.v1.OpenTransferReply
-	(*Repository)(nil),                  // 218: ashlar.meta.v1.Repository
-	(*ListRepositoriesReply)(nil),       // 219: ashlar.meta.v1.ListRepositoriesReply
-	(*RemoveRepositoryReply)(nil),       // 220: ashlar.meta.v1.RemoveRepositoryReply
-	(*ListWorkersReply)(nil),            // 221: ashlar.meta.v1.ListWorkersReply
-	(*ListJobsReply)(nil),               // 222: ashlar.meta.v1.ListJobsReply
-	(*Job)(nil),                         // 223: ashlar.meta.v1.Job
-	(*ListBackupsReply)(nil),            // 224: ashlar.meta.v1.ListBackupsReply
-	(*ShowBackupReply)(nil),             // 225: ashlar.meta.v1.ShowBackupReply
-	(*Standby)(nil),                     // 226: ashlar.meta.v1.Standby
-	(*ListStandbysReply)(nil),           // 227: ashlar.meta.v1.ListStandbysReply
-	(*TestStandbyReply)(nil),            // 228: ashlar.meta.v1.TestStandbyReply
-	(*PromoteStandbyReply)(nil),         // 229: ashlar.meta.v1.PromoteStandbyReply
-	(*DeleteStandbyReply)(nil),          // 230: ashlar.meta.v1.DeleteStandbyReply
-	(*RecoverClusterReply)(nil),         // 231: ashlar.meta.v1.RecoverClusterReply
-	(*BindVolumeReply)(nil),             // 232: ashlar.meta.v1.BindVolumeReply
-	(*UnbindVolumeReply)(nil),           // 233: ashlar.meta.v1.UnbindVolumeReply
-	(*ClusterSpaceReply)(nil),           // 234: ashlar.meta.v1.ClusterSpaceReply
-	(*ShowFiguresReply)(nil),            // 235: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),              // 236: ashlar.meta.v1.ListTasksReply
-	(*ListEventsReply)(nil),             // 237: ashlar.meta.v1.ListEventsReply
-	(*Channel)(nil),                     // 238: ashlar.meta.v1.Channel
-	(*ListChannelsReply)(nil),           // 239: ashlar.meta.v1.ListChannelsReply
-	(*RemoveChannelReply)(nil),          // 240: ashlar.meta.v1.RemoveChannelReply
-	(*TestChannelReply)(nil),            // 241: ashlar.meta.v1.TestChannelReply
-	(*ListPoolsReply)(nil),              // 242: ashlar.meta.v1.ListPoolsReply
-	(*Pool)(nil),                        // 243: ashlar.meta.v1.Pool
-	(*DeletePoolReply)(nil),             // 244: ashlar.meta.v1.DeletePoolReply
-	(*SalvagePlan)(nil),                 // 245: ashlar.meta.v1.SalvagePlan
-	(*RemoveMetaserverReply)(nil),       // 246: ashlar.meta.v1.RemoveMetaserverReply
-	(*CheckStopReply)(nil),              // 247: ashlar.meta.v1.CheckStopReply
-	(*SetMaintenanceReply)(nil),         // 248: ashlar.meta.v1.SetMaintenanceReply
-	(*DrainMachineReply)(nil),           // 249: ashlar.meta.v1.DrainMachineReply
-	(*ShutdownClusterReply)(nil),        // 250: ashlar.meta.v1.ShutdownClusterReply
-	(*UpgradePlan)(nil),                 // 251: ashlar.meta.v1.UpgradePlan
-	(*CollectFilesReply)(nil),           // 252: ashlar.meta.v1.CollectFilesReply
-	(*ShareLimitsReply)(nil),            // 253: ashlar.meta.v1.ShareLimitsReply
-	(*ReserveReply)(nil),                // 254: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),             // 255: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),           // 256: ashlar.meta.v1.ResetAwaitedReply
-	(*ReportWorkerReply)(nil),           // 257: ashlar.meta.v1.ReportWorkerReply
-	(*ClaimWorkReply)(nil),              // 258: ashlar.meta.v1.ClaimWorkReply
-	(*FinishClaimReply)(nil),            // 259: ashlar.meta.v1.FinishClaimReply
-	(*ShowRoutesReply)(nil),             // 260: ashlar.meta.v1.ShowRoutesReply
-	(*ResolveTransferReply)(nil),        // 261: ashlar.meta.v1.ResolveTransferReply
+	(*Advice)(nil),                      // 5: ashlar.meta.v1.Advice
+	(*Volume)(nil),                      // 6: ashlar.meta.v1.Volume
+	(*Range)(nil),                       // 7: ashlar.meta.v1.Range
+	(*Attachment)(nil),                  // 8: ashlar.meta.v1.Attachment
+	(*CreateVolumeRequest)(nil),         // 9: ashlar.meta.v1.CreateVolumeRequest
+	(*ListVolumesRequest)(nil),          // 10: ashlar.meta.v1.ListVolumesRequest
+	(*ListVolumesReply)(nil),            // 11: ashlar.meta.v1.ListVolumesReply
+	(*ShowVolumeRequest)(nil),           // 12: ashlar.meta.v1.ShowVolumeRequest
+	(*ResizeVolumeRequest)(nil),         // 13: ashlar.meta.v1.ResizeVolumeRequest
+	(*AcceptVolumeRequest)(nil),         // 14: ashlar.meta.v1.AcceptVolumeRequest
+	(*RenameVolumeRequest)(nil),         // 15: ashlar.meta.v1.RenameVolumeRequest
+	(*DeleteVolumeRequest)(nil),         // 16: ashlar.meta.v1.DeleteVolumeRequest
+	(*DeleteVolumeReply)(nil),           // 17: ashlar.meta.v1.DeleteVolumeReply
+	(*UndeleteVolumeRequest)(nil),       // 18: ashlar.meta.v1.UndeleteVolumeRequest
+	(*Target)(nil),                      // 19: ashlar.meta.v1.Target
+	(*Redirect)(nil),                    // 20: ashlar.meta.v1.Redirect
+	(*LUN)(nil),                         // 21: ashlar.meta.v1.LUN
+	(*Initiator)(nil),                   // 22: ashlar.meta.v1.Initiator
+	(*CreateTargetRequest)(nil),         // 23: ashlar.meta.v1.CreateTargetRequest
+	(*ListTargetsRequest)(nil),          // 24: ashlar.meta.v1.ListTargetsRequest
+	(*ListTargetsReply)(nil),            // 25: ashlar.meta.v1.ListTargetsReply
+	(*ShowTargetRequest)(nil),           // 26: ashlar.meta.v1.ShowTargetRequest
+	(*DeleteTargetRequest)(nil),         // 27: ashlar.meta.v1.DeleteTargetRequest
+	(*DeleteTargetReply)(nil),           // 28: ashlar.meta.v1.DeleteTargetReply
+	(*MapLUNRequest)(nil),               // 29: ashlar.meta.v1.MapLUNRequest
+	(*UnmapLUNRequest)(nil),             // 30: ashlar.meta.v1.UnmapLUNRequest
+	(*AllowInitiatorRequest)(nil),       // 31: ashlar.meta.v1.AllowInitiatorRequest
+	(*DenyInitiatorRequest)(nil),        // 32: ashlar.meta.v1.DenyInitiatorRequest
+	(*RedirectTargetRequest)(nil),       // 33: ashlar.meta.v1.RedirectTargetRequest
+	(*Chunkserver)(nil),                 // 34: ashlar.meta.v1.Chunkserver
+	(*DiskHealth)(nil),                  // 35: ashlar.meta.v1.DiskHealth
+	(*DiskSpace)(nil),                   // 36: ashlar.meta.v1.DiskSpace
+	(*Peer)(nil),                        // 37: ashlar.meta.v1.Peer
+	(*Copyset)(nil),                     // 38: ashlar.meta.v1.Copyset
+	(*Comparison)(nil),                  // 39: ashlar.meta.v1.Comparison
+	(*Operation)(nil),                   // 40: ashlar.meta.v1.Operation
+	(*ListChunkserversRequest)(nil),     // 41: ashlar.meta.v1.ListChunkserversRequest
+	(*ListChunkserversReply)(nil),       // 42: ashlar.meta.v1.ListChunkserversReply
+	(*ShowChunkserverRequest)(nil),      // 43: ashlar.meta.v1.ShowChunkserverRequest
+	(*ShowChunkserverReply)(nil),        // 44: ashlar.meta.v1.ShowChunkserverReply
+	(*DamagedRange)(nil),                // 45: ashlar.meta.v1.DamagedRange
+	(*DrainChunkserverRequest)(nil),     // 46: ashlar.meta.v1.DrainChunkserverRequest
+	(*RemoveChunkserverRequest)(nil),    // 47: ashlar.meta.v1.RemoveChunkserverRequest
+	(*RemoveChunkserverReply)(nil),      // 48: ashlar.meta.v1.RemoveChunkserverReply
+	(*ListGatewaysRequest)(nil),         // 49: ashlar.meta.v1.ListGatewaysRequest
+	(*ListGatewaysReply)(nil),           // 50: ashlar.meta.v1.ListGatewaysReply
+	(*RemoveGatewayRequest)(nil),        // 51: ashlar.meta.v1.RemoveGatewayRequest
+	(*RemoveGatewayReply)(nil),          // 52: ashlar.meta.v1.RemoveGatewayReply
+	(*ShowAwaitedRequest)(nil),          // 53: ashlar.meta.v1.ShowAwaitedRequest
+	(*ShowAwaitedReply)(nil),            // 54: ashlar.meta.v1.ShowAwaitedReply
+	(*ListCopysetsRequest)(nil),         // 55: ashlar.meta.v1.ListCopysetsRequest
+	(*ListCopysetsReply)(nil),           // 56: ashlar.meta.v1.ListCopysetsReply
+	(*ShowCopysetRequest)(nil),          // 57: ashlar.meta.v1.ShowCopysetRequest
+	(*ReplacePeerRequest)(nil),          // 58: ashlar.meta.v1.ReplacePeerRequest
+	(*ListSessionsRequest)(nil),         // 59: ashlar.meta.v1.ListSessionsRequest
+	(*ListSessionsReply)(nil),           // 60: ashlar.meta.v1.ListSessionsReply
+	(*Session)(nil),                     // 61: ashlar.meta.v1.Session
+	(*Connection)(nil),                  // 62: ashlar.meta.v1.Connection
+	(*ClusterStatusRequest)(nil),        // 63: ashlar.meta.v1.ClusterStatusRequest
+	(*ClusterStatusReply)(nil),          // 64: ashlar.meta.v1.ClusterStatusReply
+	(*EtcdMember)(nil),                  // 65: ashlar.meta.v1.EtcdMember
+	(*Metaserver)(nil),                  // 66: ashlar.meta.v1.Metaserver
+	(*Gateway)(nil),                     // 67: ashlar.meta.v1.Gateway
+	(*UpgradeStatusRequest)(nil),        // 68: ashlar.meta.v1.UpgradeStatusRequest
+	(*FinishUpgradeRequest)(nil),        // 69: ashlar.meta.v1.FinishUpgradeRequest
+	(*UpgradeStatusReply)(nil),          // 70: ashlar.meta.v1.UpgradeStatusReply
+	(*UpgradeDaemon)(nil),               // 71: ashlar.meta.v1.UpgradeDaemon
+	(*RegisterChunkserverRequest)(nil),  // 72: ashlar.meta.v1.RegisterChunkserverRequest
+	(*RegisterChunkserverReply)(nil),    // 73: ashlar.meta.v1.RegisterChunkserverReply
+	(*ChunkserverHeartbeatRequest)(nil), // 74: ashlar.meta.v1.ChunkserverHeartbeatRequest
+	(*CopysetReport)(nil),               // 75: ashlar.meta.v1.CopysetReport
+	(*ReplicaDigest)(nil),               // 76: ashlar.meta.v1.ReplicaDigest
+	(*VolumeUsage)(nil),                 // 77: ashlar.meta.v1.VolumeUsage
+	(*ChunkserverHeartbeatReply)(nil),   // 78: ashlar.meta.v1.ChunkserverHeartbeatReply
+	(*ChunkserverAddress)(nil),          // 79: ashlar.meta.v1.ChunkserverAddress
+	(*Order)(nil),                       // 80: ashlar.meta.v1.Order
+	(*SalvageCopyset)(nil),              // 81: ashlar.meta.v1.SalvageCopyset
+	(*CreatePeer)(nil),                  // 82: ashlar.meta.v1.CreatePeer
+	(*ChangeMembers)(nil),               // 83: ashlar.meta.v1.ChangeMembers
+	(*MemberChange)(nil),                // 84: ashlar.meta.v1.MemberChange
+	(*RemoveReplica)(nil),               // 85: ashlar.meta.v1.RemoveReplica
+	(*TransferLeader)(nil),              // 86: ashlar.meta.v1.TransferLeader
+	(*DistrustReplica)(nil),             // 87: ashlar.meta.v1.DistrustReplica
+	(*RegisterGatewayRequest)(nil),      // 88: ashlar.meta.v1.RegisterGatewayRequest
+	(*RegisterGatewayReply)(nil),        // 89: ashlar.meta.v1.RegisterGatewayReply
+	(*GatewayHeartbeatRequest)(nil),     // 90: ashlar.meta.v1.GatewayHeartbeatRequest
+	(*NameConflict)(nil),                // 91: ashlar.meta.v1.NameConflict
+	(*Refused)(nil),                     // 92: ashlar.meta.v1.Refused
+	(*GatewayHeartbeatReply)(nil),       // 93: ashlar.meta.v1.GatewayHeartbeatReply
+	(*VolumeSpace)(nil),                 // 94: ashlar.meta.v1.VolumeSpace
+	(*ReportSessionsRequest)(nil),       // 95: ashlar.meta.v1.ReportSessionsRequest
+	(*ReportSessionsReply)(nil),         // 96: ashlar.meta.v1.ReportSessionsReply
+	(*WatchExportsRequest)(nil),         // 97: ashlar.meta.v1.WatchExportsRequest
+	(*Exports)(nil),                     // 98: ashlar.meta.v1.Exports
+	(*ExportsGone)(nil),                 // 99: ashlar.meta.v1.ExportsGone
+	(*AttachRequest)(nil),               // 100: ashlar.meta.v1.AttachRequest
+	(*AttachReply)(nil),                 // 101: ashlar.meta.v1.AttachReply
+	(*NumberRequest)(nil),               // 102: ashlar.meta.v1.NumberRequest
+	(*NumberReply)(nil),                 // 103: ashlar.meta.v1.NumberReply
+	(*BackupFile)(nil),                  // 104: ashlar.meta.v1.BackupFile
+	(*BackupRequest)(nil),               // 105: ashlar.meta.v1.BackupRequest
+	(*BackupReply)(nil),                 // 106: ashlar.meta.v1.BackupReply
+	(*RestoreRequest)(nil),              // 107: ashlar.meta.v1.RestoreRequest
+	(*RestoreReply)(nil),                // 108: ashlar.meta.v1.RestoreReply
+	(*FetchRecordsRequest)(nil),         // 109: ashlar.meta.v1.FetchRecordsRequest
+	(*FetchRecordsReply)(nil),           // 110: ashlar.meta.v1.FetchRecordsReply
+	nil,                                 // 111: ashlar.meta.v1.Volume.LabelsEntry
+	nil,                                 // 112: ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
+	nil,                                 // 113: ashlar.meta.v1.Session.KeysEntry
+	(*Sanitize)(nil),                    // 114: ashlar.meta.v1.Sanitize
+	(*Base)(nil),                        // 115: ashlar.meta.v1.Base
+	(*Work)(nil),                        // 116: ashlar.meta.v1.Work
+	(*LostBlocks)(nil),                  // 117: ashlar.meta.v1.LostBlocks
+	(*VolumeLimit)(nil),                 // 118: ashlar.meta.v1.VolumeLimit
+	(*BackupStatus)(nil),                // 119: ashlar.meta.v1.BackupStatus
+	(*Binding)(nil),                     // 120: ashlar.meta.v1.Binding
+	(*DiskLocation)(nil),                // 121: ashlar.meta.v1.DiskLocation
+	(*LostPath)(nil),                    // 122: ashlar.meta.v1.LostPath
+	(*Alarm)(nil),                       // 123: ashlar.meta.v1.Alarm
+	(*Note)(nil),                        // 124: ashlar.meta.v1.Note
+	(*Task)(nil),                        // 125: ashlar.meta.v1.Task
+	(*UsableSpace)(nil),                 // 126: ashlar.meta.v1.UsableSpace
+	(*Machine)(nil),                     // 127: ashlar.meta.v1.Machine
+	(*Shutdown)(nil),                    // 128: ashlar.meta.v1.Shutdown
+	(*UpgradeProgress)(nil),             // 129: ashlar.meta.v1.UpgradeProgress
+	(*Links)(nil),                       // 130: ashlar.meta.v1.Links
+	(*Figures)(nil),                     // 131: ashlar.meta.v1.Figures
+	(*Scrubbing)(nil),                   // 132: ashlar.meta.v1.Scrubbing
+	(*Traffic)(nil),                     // 133: ashlar.meta.v1.Traffic
+	(*VolumeReservations)(nil),          // 134: ashlar.meta.v1.VolumeReservations
+	(*LimitVolumeRequest)(nil),          // 135: ashlar.meta.v1.LimitVolumeRequest
+	(*LabelVolumeRequest)(nil),          // 136: ashlar.meta.v1.LabelVolumeRequest
+	(*CreateSnapshotRequest)(nil),       // 137: ashlar.meta.v1.CreateSnapshotRequest
+	(*ListSnapshotsRequest)(nil),        // 138: ashlar.meta.v1.ListSnapshotsRequest
+	(*ShowSnapshotRequest)(nil),         // 139: ashlar.meta.v1.ShowSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),       // 140: ashlar.meta.v1.DeleteSnapshotRequest
+	(*SetScheduleRequest)(nil),          // 141: ashlar.meta.v1.SetScheduleRequest
+	(*ListSchedulesRequest)(nil),        // 142: ashlar.meta.v1.ListSchedulesRequest
+	(*DiffSnapshotsRequest)(nil),        // 143: ashlar.meta.v1.DiffSnapshotsRequest
+	(*ReadSnapshotRequest)(nil),         // 144: ashlar.meta.v1.ReadSnapshotRequest
+	(*CloneVolumeRequest)(nil),          // 145: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),        // 146: ashlar.meta.v1.FlattenVolumeRequest
+	(*RollbackVolumeRequest)(nil),       // 147: ashlar.meta.v1.RollbackVolumeRequest
+	(*WriteImportRequest)(nil),          // 148: ashlar.meta.v1.WriteImportRequest
+	(*FinishImportRequest)(nil),         // 149: ashlar.meta.v1.FinishImportRequest
+	(*OpenTransferRequest)(nil),         // 150: ashlar.meta.v1.OpenTransferRequest
+	(*AddRepositoryRequest)(nil),        // 151: ashlar.meta.v1.AddRepositoryRequest
+	(*UpdateRepositoryRequest)(nil),     // 152: ashlar.meta.v1.UpdateRepositoryRequest
+	(*ListRepositoriesRequest)(nil),     // 153: ashlar.meta.v1.ListRepositoriesRequest
+	(*RemoveRepositoryRequest)(nil),     // 154: ashlar.meta.v1.RemoveRepositoryRequest
+	(*ListWorkersRequest)(nil),          // 155: ashlar.meta.v1.ListWorkersRequest
+	(*ListJobsRequest)(nil),             // 156: ashlar.meta.v1.ListJobsRequest
+	(*ShowJobRequest)(nil),              // 157: ashlar.meta.v1.ShowJobRequest
+	(*CancelJobRequest)(nil),            // 158: ashlar.meta.v1.CancelJobRequest
+	(*CreateBackupRequest)(nil),         // 159: ashlar.meta.v1.CreateBackupRequest
+	(*ListBackupsRequest)(nil),          // 160: ashlar.meta.v1.ListBackupsRequest
+	(*ShowBackupRequest)(nil),           // 161: ashlar.meta.v1.ShowBackupRequest
+	(*VerifyBackupRequest)(nil),         // 162: ashlar.meta.v1.VerifyBackupRequest
+	(*DeleteBackupRequest)(nil),         // 163: ashlar.meta.v1.DeleteBackupRequest
+	(*PruneRepositoryRequest)(nil),      // 164: ashlar.meta.v1.PruneRepositoryRequest
+	(*RestoreBackupRequest)(nil),        // 165: ashlar.meta.v1.RestoreBackupRequest
+	(*CreateStandbyRequest)(nil),        // 166: ashlar.meta.v1.CreateStandbyRequest
+	(*ListStandbysRequest)(nil),         // 167: ashlar.meta.v1.ListStandbysRequest
+	(*TestStandbyRequest)(nil),          // 168: ashlar.meta.v1.TestStandbyRequest
+	(*PromoteStandbyRequest)(nil),       // 169: ashlar.meta.v1.PromoteStandbyRequest
+	(*DeleteStandbyRequest)(nil),        // 170: ashlar.meta.v1.DeleteStandbyRequest
+	(*RecoverClusterRequest)(nil),       // 171: ashlar.meta.v1.RecoverClusterRequest
+	(*BindVolumeRequest)(nil),           // 172: ashlar.meta.v1.BindVolumeRequest
+	(*UnbindVolumeRequest)(nil),         // 173: ashlar.meta.v1.UnbindVolumeRequest
+	(*ClusterSpaceRequest)(nil),         // 174: ashlar.meta.v1.ClusterSpaceRequest
+	(*ShowFiguresRequest)(nil),          // 175: ashlar.meta.v1.ShowFiguresRequest
+	(*ListTasksRequest)(nil),            // 176: ashlar.meta.v1.ListTasksRequest
+	(*ListEventsRequest)(nil),           // 177: ashlar.meta.v1.ListEventsRequest
+	(*AddChannelRequest)(nil),           // 178: ashlar.meta.v1.AddChannelRequest
+	(*ListChannelsRequest)(nil),         // 179: ashlar.meta.v1.ListChannelsRequest
+	(*RemoveChannelRequest)(nil),        // 180: ashlar.meta.v1.RemoveChannelRequest
+	(*TestChannelRequest)(nil),          // 181: ashlar.meta.v1.TestChannelRequest
+	(*ListPoolsRequest)(nil),            // 182: ashlar.meta.v1.ListPoolsRequest
+	(*ShowPoolRequest)(nil),             // 183: ashlar.meta.v1.ShowPoolRequest
+	(*CreatePoolRequest)(nil),           // 184: ashlar.meta.v1.CreatePoolRequest
+	(*SetPoolRequest)(nil),              // 185: ashlar.meta.v1.SetPoolRequest
+	(*DeletePoolRequest)(nil),           // 186: ashlar.meta.v1.DeletePoolRequest
+	(*PlanSalvageRequest)(nil),          // 187: ashlar.meta.v1.PlanSalvageRequest
+	(*SalvageRequest)(nil),              // 188: ashlar.meta.v1.SalvageRequest
+	(*RemoveMetaserverRequest)(nil),     // 189: ashlar.meta.v1.RemoveMetaserverRequest
+	(*CheckStopRequest)(nil),            // 190: ashlar.meta.v1.CheckStopRequest
+	(*SetMaintenanceRequest)(nil),       // 191: ashlar.meta.v1.SetMaintenanceRequest
+	(*DrainMachineRequest)(nil),         // 192: ashlar.meta.v1.DrainMachineRequest
+	(*ShutdownClusterRequest)(nil),      // 193: ashlar.meta.v1.ShutdownClusterRequest
+	(*PlanUpgradeRequest)(nil),          // 194: ashlar.meta.v1.PlanUpgradeRequest
+	(*StartUpgradeRequest)(nil),         // 195: ashlar.meta.v1.StartUpgradeRequest
+	(*PauseUpgradeRequest)(nil),         // 196: ashlar.meta.v1.PauseUpgradeRequest
+	(*ResumeUpgradeRequest)(nil),        // 197: ashlar.meta.v1.ResumeUpgradeRequest
+	(*CancelUpgradeRequest)(nil),        // 198: ashlar.meta.v1.CancelUpgradeRequest
+	(*CollectFilesRequest)(nil),         // 199: ashlar.meta.v1.CollectFilesRequest
+	(*ShareLimitsRequest)(nil),          // 200: ashlar.meta.v1.ShareLimitsRequest
+	(*ReserveRequest)(nil),              // 201: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),     // 202: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),           // 203: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),         // 204: ashlar.meta.v1.ResetAwaitedRequest
+	(*ReportWorkerRequest)(nil),         // 205: ashlar.meta.v1.ReportWorkerRequest
+	(*ClaimWorkRequest)(nil),            // 206: ashlar.meta.v1.ClaimWorkRequest
+	(*FinishClaimRequest)(nil),          // 207: ashlar.meta.v1.FinishClaimRequest
+	(*ShowRoutesRequest)(nil),           // 208: ashlar.meta.v1.ShowRoutesRequest
+	(*ResolveTransferRequest)(nil),      // 209: ashlar.meta.v1.ResolveTransferRequest
+	(*CreateSnapshotReply)(nil),         // 210: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),          // 211: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                    // 212: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),         // 213: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),          // 214: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),          // 215: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),           // 216: ashlar.meta.v1.ReadSnapshotReply
+	(*WriteImportReply)(nil),            // 217: ashlar.meta.v1.WriteImportReply
+	(*OpenTransferReply)(nil),           // 218: ashlar.meta.v1.OpenTransferReply
+	(*Repository)(nil),                  // 219: ashlar.meta.v1.Repository
+	(*ListRepositoriesReply)(nil),       // 220: ashlar.meta.v1.ListRepositoriesReply
+	(*RemoveRepositoryReply)(nil),       // 221: ashlar.meta.v1.RemoveRepositoryReply
+	(*ListWorkersReply)(nil),            // 222: ashlar.meta.v1.ListWorkersReply
+	(*ListJobsReply)(nil),               // 223: ashlar.meta.v1.ListJobsReply
+	(*Job)(nil),                         // 224: ashlar.meta.v1.Job
+	(*ListBackupsReply)(nil),            // 225: ashlar.meta.v1.ListBackupsReply
+	(*ShowBackupReply)(nil),             // 226: ashlar.meta.v1.ShowBackupReply
+	(*Standby)(nil),                     // 227: ashlar.meta.v1.Standby
+	(*ListStandbysReply)(nil),           // 228: ashlar.meta.v1.ListStandbysReply
+	(*TestStandbyReply)(nil),            // 229: ashlar.meta.v1.TestStandbyReply
+	(*PromoteStandbyReply)(nil),         // 230: ashlar.meta.v1.PromoteStandbyReply
+	(*DeleteStandbyReply)(nil),          // 231: ashlar.meta.v1.DeleteStandbyReply
+	(*RecoverClusterReply)(nil),         // 232: ashlar.meta.v1.RecoverClusterReply
+	(*BindVolumeReply)(nil),             // 233: ashlar.meta.v1.BindVolumeReply
+	(*UnbindVolumeReply)(nil),           // 234: ashlar.meta.v1.UnbindVolumeReply
+	(*ClusterSpaceReply)(nil),           // 235: ashlar.meta.v1.ClusterSpaceReply
+	(*ShowFiguresReply)(nil),            // 236: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),              // 237: ashlar.meta.v1.ListTasksReply
+	(*ListEventsReply)(nil),             // 238: ashlar.meta.v1.ListEventsReply
+	(*Channel)(nil),                     // 239: ashlar.meta.v1.Channel
+	(*ListChannelsReply)(nil),           // 240: ashlar.meta.v1.ListChannelsReply
+	(*RemoveChannelReply)(nil),          // 241: ashlar.meta.v1.RemoveChannelReply
+	(*TestChannelReply)(nil),            // 242: ashlar.meta.v1.TestChannelReply
+	(*ListPoolsReply)(nil),              // 243: ashlar.meta.v1.ListPoolsReply
+	(*Pool)(nil),                        // 244: ashlar.meta.v1.Pool
+	(*DeletePoolReply)(nil),             // 245: ashlar.meta.v1.DeletePoolReply
+	(*SalvagePlan)(nil),                 // 246: ashlar.meta.v1.SalvagePlan
+	(*RemoveMetaserverReply)(nil),       // 247: ashlar.meta.v1.RemoveMetaserverReply
+	(*CheckStopReply)(nil),              // 248: ashlar.meta.v1.CheckStopReply
+	(*SetMaintenanceReply)(nil),         // 249: ashlar.meta.v1.SetMaintenanceReply
+	(*DrainMachineReply)(nil),           // 250: ashlar.meta.v1.DrainMachineReply
+	(*ShutdownClusterReply)(nil),        // 251: ashlar.meta.v1.ShutdownClusterReply
+	(*UpgradePlan)(nil),                 // 252: ashlar.meta.v1.UpgradePlan
+	(*CollectFilesReply)(nil),           // 253: ashlar.meta.v1.CollectFilesReply
+	(*ShareLimitsReply)(nil),            // 254: ashlar.meta.v1.ShareLimitsReply
+	(*ReserveReply)(nil),                // 255: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),             // 256: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),           // 257: ashlar.meta.v1.ResetAwaitedReply
+	(*ReportWorkerReply)(nil),           // 258: ashlar.meta.v1.ReportWorkerReply
+	(*ClaimWorkReply)(nil),              // 259: ashlar.meta.v1.ClaimWorkReply
+	(*FinishClaimReply)(nil),            // 260: ashlar.meta.v1.FinishClaimReply
+	(*ShowRoutesReply)(nil),             // 261: ashlar.meta.v1.ShowRoutesReply
+	(*ResolveTransferReply)(nil),        // 262: ashlar.meta.v1.ResolveTransferReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
-	6,   // 0: ashlar.meta.v1.Volume.ranges:type_name -> ashlar.meta.v1.Range
+	7,   // 0: ashlar.meta.v1.Volume.ranges:type_name -> ashlar.meta.v1.Range
 	0,   // 1: ashlar.meta.v1.Volume.state:type_name -> ashlar.meta.v1.VolumeState
-	7,   // 2: ashlar.meta.v1.Volume.attachments:type_name -> ashlar.meta.v1.Attachment
-	113, // 3: ashlar.meta.v1.Volume.sanitize:type_name -> ashlar.meta.v1.Sanitize
-	114, // 4: ashlar.meta.v1.Volume.base:type_name -> ashlar.meta.v1.Base
-	115, // 5: ashlar.meta.v1.Volume.work:type_name -> ashlar.meta.v1.Work
-	116, // 6: ashlar.meta.v1.Volume.lost:type_name -> ashlar.meta.v1.LostBlocks
-	117, // 7: ashlar.meta.v1.Volume.limit:type_name -> ashlar.meta.v1.VolumeLimit
-	118, // 8: ashlar.meta.v1.Volume.backups:type_name -> ashlar.meta.v1.BackupStatus
-	119, // 9: ashlar.meta.v1.Volume.bindings:type_name -> ashlar.meta.v1.Binding
-	110, // 10: ashlar.meta.v1.Volume.labels:type_name -> ashlar.meta.v1.Volume.LabelsEntry
-	111, // 11: ashlar.meta.v1.CreateVolumeRequest.labels:type_name -> ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
-	5,   // 12: ashlar.meta.v1.ListVolumesReply.volumes:type_name -> ashlar.meta.v1.Volume
-	20,  // 13: ashlar.meta.v1.Target.luns:type_name -> ashlar.meta.v1.LUN
-	21,  // 14: ashlar.meta.v1.Target.initiators:type_name -> ashlar.meta.v1.Initiator
-	19,  // 15: ashlar.meta.v1.Target.redirects:type_name -> ashlar.meta.v1.Redirect
-	18,  // 16: ashlar.meta.v1.ListTargetsReply.targets:type_name -> ashlar.meta.v1.Target
-	21,  // 17: ashlar.meta.v1.AllowInitiatorRequest.initiator:type_name -> ashlar.meta.v1.Initiator
-	19,  // 18: ashlar.meta.v1.RedirectTargetRequest.redirect:type_name -> ashlar.meta.v1.Redirect
+	8,   // 2: ashlar.meta.v1.Volume.attachments:type_name -> ashlar.meta.v1.Attachment
+	114, // 3: ashlar.meta.v1.Volume.sanitize:type_name -> ashlar.meta.v1.Sanitize
+	115, // 4: ashlar.meta.v1.Volume.base:type_name -> ashlar.meta.v1.Base
+	116, // 5: ashlar.meta.v1.Volume.work:type_name -> ashlar.meta.v1.Work
+	117, // 6: ashlar.meta.v1.Volume.lost:type_name -> ashlar.meta.v1.LostBlocks
+	118, // 7: ashlar.meta.v1.Volume.limit:type_name -> ashlar.meta.v1.VolumeLimit
+	119, // 8: ashlar.meta.v1.Volume.backups:type_name -> ashlar.meta.v1.BackupStatus
+	120, // 9: ashlar.meta.v1.Volume.bindings:type_name -> ashlar.meta.v1.Binding
+	111, // 10: ashlar.meta.v1.Volume.labels:type_name -> ashlar.meta.v1.Volume.LabelsEntry
+	112, // 11: ashlar.meta.v1.CreateVolumeRequest.labels:type_name -> ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
+	6,   // 12: ashlar.meta.v1.ListVolumesReply.volumes:type_name -> ashlar.meta.v1.Volume
+	21,  // 13: ashlar.meta.v1.Target.luns:type_name -> ashlar.meta.v1.LUN
+	22,  // 14: ashlar.meta.v1.Target.initiators:type_name -> ashlar.meta.v1.Initiator
+	20,  // 15: ashlar.meta.v1.Target.redirects:type_name -> ashlar.meta.v1.Redirect
+	19,  // 16: ashlar.meta.v1.ListTargetsReply.targets:type_name -> ashlar.meta.v1.Target
+	22,  // 17: ashlar.meta.v1.AllowInitiatorRequest.initiator:type_name -> ashlar.meta.v1.Initiator
+	20,  // 18: ashlar.meta.v1.RedirectTargetRequest.redirect:type_name -> ashlar.meta.v1.Redirect
 	1,   // 19: ashlar.meta.v1.Chunkserver.state:type_name -> ashlar.meta.v1.ChunkserverState
-	34,  // 20: ashlar.meta.v1.Chunkserver.disk:type_name -> ashlar.meta.v1.DiskHealth
-	35,  // 21: ashlar.meta.v1.Chunkserver.space:type_name -> ashlar.meta.v1.DiskSpace
-	120, // 22: ashlar.meta.v1.Chunkserver.location:type_name -> ashlar.meta.v1.DiskLocation
+	35,  // 20: ashlar.meta.v1.Chunkserver.disk:type_name -> ashlar.meta.v1.DiskHealth
+	36,  // 21: ashlar.meta.v1.Chunkserver.space:type_name -> ashlar.meta.v1.DiskSpace
+	121, // 22: ashlar.meta.v1.Chunkserver.location:type_name -> ashlar.meta.v1.DiskLocation
 	2,   // 23: ashlar.meta.v1.Peer.role:type_name -> ashlar.meta.v1.PeerRole
-	36,  // 24: ashlar.meta.v1.Copyset.peers:type_name -> ashlar.meta.v1.Peer
-	39,  // 25: ashlar.meta.v1.Copyset.operation:type_name -> ashlar.meta.v1.Operation
-	38,  // 26: ashlar.meta.v1.Copyset.comparison:type_name -> ashlar.meta.v1.Comparison
-	33,  // 27: ashlar.meta.v1.ListChunkserversReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
-	33,  // 28: ashlar.meta.v1.ShowChunkserverReply.chunkserver:type_name -> ashlar.meta.v1.Chunkserver
-	37,  // 29: ashlar.meta.v1.ShowChunkserverReply.copysets:type_name -> ashlar.meta.v1.Copyset
-	44,  // 30: ashlar.meta.v1.ShowChunkserverReply.damaged:type_name -> ashlar.meta.v1.DamagedRange
-	66,  // 31: ashlar.meta.v1.ListGatewaysReply.gateways:type_name -> ashlar.meta.v1.Gateway
-	37,  // 32: ashlar.meta.v1.ListCopysetsReply.copysets:type_name -> ashlar.meta.v1.Copyset
-	60,  // 33: ashlar.meta.v1.ListSessionsReply.sessions:type_name -> ashlar.meta.v1.Session
-	121, // 34: ashlar.meta.v1.ListSessionsReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
-	61,  // 35: ashlar.meta.v1.Session.connections:type_name -> ashlar.meta.v1.Connection
-	112, // 36: ashlar.meta.v1.Session.keys:type_name -> ashlar.meta.v1.Session.KeysEntry
-	65,  // 37: ashlar.meta.v1.ClusterStatusReply.metaservers:type_name -> ashlar.meta.v1.Metaserver
-	33,  // 38: ashlar.meta.v1.ClusterStatusReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
-	66,  // 39: ashlar.meta.v1.ClusterStatusReply.gateways:type_name -> ashlar.meta.v1.Gateway
-	64,  // 40: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
-	122, // 41: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
-	123, // 42: ashlar.meta.v1.ClusterStatusReply.notes_with_actions:type_name -> ashlar.meta.v1.Note
-	124, // 43: ashlar.meta.v1.ClusterStatusReply.tasks:type_name -> ashlar.meta.v1.Task
-	125, // 44: ashlar.meta.v1.ClusterStatusReply.usable:type_name -> ashlar.meta.v1.UsableSpace
-	126, // 45: ashlar.meta.v1.ClusterStatusReply.machines:type_name -> ashlar.meta.v1.Machine
-	65,  // 46: ashlar.meta.v1.ClusterStatusReply.down_metaservers:type_name -> ashlar.meta.v1.Metaserver
-	121, // 47: ashlar.meta.v1.ClusterStatusReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
-	127, // 48: ashlar.meta.v1.ClusterStatusReply.shutdown:type_name -> ashlar.meta.v1.Shutdown
-	128, // 49: ashlar.meta.v1.ClusterStatusReply.upgrade:type_name -> ashlar.meta.v1.UpgradeProgress
-	70,  // 50: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
-	128, // 51: ashlar.meta.v1.UpgradeStatusReply.progress:type_name -> ashlar.meta.v1.UpgradeProgress
-	120, // 52: ashlar.meta.v1.RegisterChunkserverRequest.location:type_name -> ashlar.meta.v1.DiskLocation
-	74,  // 53: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
-	34,  // 54: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
-	35,  // 55: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
-	129, // 56: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	130, // 57: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
-	131, // 58: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
-	120, // 59: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
-	36,  // 60: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
-	76,  // 61: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
-	75,  // 62: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	79,  // 63: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
-	78,  // 64: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
-	81,  // 65: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
-	82,  // 66: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
-	84,  // 67: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
-	85,  // 68: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
-	86,  // 69: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
-	80,  // 70: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
-	36,  // 71: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
-	83,  // 72: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
+	37,  // 24: ashlar.meta.v1.Copyset.peers:type_name -> ashlar.meta.v1.Peer
+	40,  // 25: ashlar.meta.v1.Copyset.operation:type_name -> ashlar.meta.v1.Operation
+	39,  // 26: ashlar.meta.v1.Copyset.comparison:type_name -> ashlar.meta.v1.Comparison
+	34,  // 27: ashlar.meta.v1.ListChunkserversReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
+	34,  // 28: ashlar.meta.v1.ShowChunkserverReply.chunkserver:type_name -> ashlar.meta.v1.Chunkserver
+	38,  // 29: ashlar.meta.v1.ShowChunkserverReply.copysets:type_name -> ashlar.meta.v1.Copyset
+	45,  // 30: ashlar.meta.v1.ShowChunkserverReply.damaged:type_name -> ashlar.meta.v1.DamagedRange
+	67,  // 31: ashlar.meta.v1.ListGatewaysReply.gateways:type_name -> ashlar.meta.v1.Gateway
+	38,  // 32: ashlar.meta.v1.ListCopysetsReply.copysets:type_name -> ashlar.meta.v1.Copyset
+	61,  // 33: ashlar.meta.v1.ListSessionsReply.sessions:type_name -> ashlar.meta.v1.Session
+	122, // 34: ashlar.meta.v1.ListSessionsReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
+	62,  // 35: ashlar.meta.v1.Session.connections:type_name -> ashlar.meta.v1.Connection
+	113, // 36: ashlar.meta.v1.Session.keys:type_name -> ashlar.meta.v1.Session.KeysEntry
+	66,  // 37: ashlar.meta.v1.ClusterStatusReply.metaservers:type_name -> ashlar.meta.v1.Metaserver
+	34,  // 38: ashlar.meta.v1.ClusterStatusReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
+	67,  // 39: ashlar.meta.v1.ClusterStatusReply.gateways:type_name -> ashlar.meta.v1.Gateway
+	65,  // 40: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
+	123, // 41: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
+	124, // 42: ashlar.meta.v1.ClusterStatusReply.notes_with_actions:type_name -> ashlar.meta.v1.Note
+	125, // 43: ashlar.meta.v1.ClusterStatusReply.tasks:type_name -> ashlar.meta.v1.Task
+	126, // 44: ashlar.meta.v1.ClusterStatusReply.usable:type_name -> ashlar.meta.v1.UsableSpace
+	127, // 45: ashlar.meta.v1.ClusterStatusReply.machines:type_name -> ashlar.meta.v1.Machine
+	66,  // 46: ashlar.meta.v1.ClusterStatusReply.down_metaservers:type_name -> ashlar.meta.v1.Metaserver
+	122, // 47: ashlar.meta.v1.ClusterStatusReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
+	128, // 48: ashlar.meta.v1.ClusterStatusReply.shutdown:type_name -> ashlar.meta.v1.Shutdown
+	129, // 49: ashlar.meta.v1.ClusterStatusReply.upgrade:type_name -> ashlar.meta.v1.UpgradeProgress
+	71,  // 50: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
+	129, // 51: ashlar.meta.v1.UpgradeStatusReply.progress:type_name -> ashlar.meta.v1.UpgradeProgress
+	121, // 52: ashlar.meta.v1.RegisterChunkserverRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	75,  // 53: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
+	35,  // 54: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
+	36,  // 55: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
+	130, // 56: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	131, // 57: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
+	132, // 58: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
+	121, // 59: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	37,  // 60: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
+	77,  // 61: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
+	76,  // 62: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	80,  // 63: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
+	79,  // 64: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
+	82,  // 65: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
+	83,  // 66: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
+	85,  // 67: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
+	86,  // 68: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
+	87,  // 69: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
+	81,  // 70: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
+	37,  // 71: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
+	84,  // 72: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
 	3,   // 73: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
-	75,  // 74: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	129, // 75: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	132, // 76: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
-	91,  // 77: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
-	90,  // 78: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
-	93,  // 79: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
-	60,  // 80: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
-	18,  // 81: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
-	5,   // 82: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
-	37,  // 83: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
-	78,  // 84: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
-	66,  // 85: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
-	133, // 86: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	98,  // 87: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
-	103, // 88: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
-	103, // 89: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
-	103, // 90: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
-	8,   // 91: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	9,   // 92: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
-	11,  // 93: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
-	12,  // 94: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
-	15,  // 95: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
-	17,  // 96: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
-	14,  // 97: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
-	134, // 98: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
-	135, // 99: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
-	13,  // 100: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	136, // 101: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
-	137, // 102: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
-	138, // 103: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
-	139, // 104: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
-	140, // 105: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
-	141, // 106: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
-	142, // 107: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
-	143, // 108: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
-	144, // 109: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
-	145, // 110: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
-	146, // 111: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
-	8,   // 112: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	147, // 113: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
-	148, // 114: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
-	149, // 115: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
-	150, // 116: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
-	151, // 117: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
-	152, // 118: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
-	153, // 119: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
-	154, // 120: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
-	155, // 121: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
-	156, // 122: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
-	157, // 123: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
-	158, // 124: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
-	159, // 125: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
-	160, // 126: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
-	161, // 127: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
-	162, // 128: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
-	163, // 129: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
-	164, // 130: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
-	165, // 131: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
-	166, // 132: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
-	167, // 133: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
-	168, // 134: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
-	169, // 135: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
-	170, // 136: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
-	171, // 137: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
-	172, // 138: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
-	22,  // 139: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	23,  // 140: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	25,  // 141: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	26,  // 142: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	28,  // 143: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	29,  // 144: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	30,  // 145: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	31,  // 146: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	32,  // 147: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	58,  // 148: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	62,  // 149: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	173, // 150: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
-	174, // 151: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
-	175, // 152: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
-	176, // 153: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
-	177, // 154: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
-	178, // 155: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
-	179, // 156: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
-	180, // 157: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
-	181, // 158: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
-	182, // 159: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
-	183, // 160: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
-	184, // 161: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
-	185, // 162: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
-	40,  // 163: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	42,  // 164: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	45,  // 165: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	46,  // 166: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	186, // 167: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
-	187, // 168: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
-	48,  // 169: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	50,  // 170: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	188, // 171: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
-	189, // 172: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
-	190, // 173: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
-	191, // 174: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
-	192, // 175: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
-	54,  // 176: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	56,  // 177: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	57,  // 178: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	52,  // 179: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	67,  // 180: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	68,  // 181: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	193, // 182: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
-	194, // 183: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
-	195, // 184: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
-	196, // 185: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
-	197, // 186: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
-	198, // 187: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
-	104, // 188: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	106, // 189: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	71,  // 190: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	73,  // 191: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	87,  // 192: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	87,  // 193: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	89,  // 194: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	94,  // 195: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	199, // 196: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
-	96,  // 197: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	99,  // 198: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	101, // 199: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	200, // 200: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	201, // 201: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	202, // 202: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	203, // 203: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	108, // 204: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	204, // 205: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
-	205, // 206: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
-	206, // 207: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
-	207, // 208: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
-	208, // 209: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
-	5,   // 210: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	10,  // 211: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	5,   // 212: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 213: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	16,  // 214: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	5,   // 215: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 216: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 217: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 218: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 219: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	209, // 220: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	210, // 221: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	211, // 222: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	212, // 223: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	213, // 224: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	213, // 225: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	214, // 226: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	215, // 227: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	5,   // 228: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 229: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 230: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 231: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	216, // 232: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	5,   // 233: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	217, // 234: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
-	218, // 235: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
-	218, // 236: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
-	219, // 237: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
-	220, // 238: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
-	221, // 239: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
-	222, // 240: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
-	223, // 241: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
-	223, // 242: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
-	223, // 243: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
-	224, // 244: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
-	225, // 245: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
-	223, // 246: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
-	223, // 247: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
-	223, // 248: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
-	223, // 249: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
-	226, // 250: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
-	227, // 251: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
-	228, // 252: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
-	229, // 253: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
-	230, // 254: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
-	231, // 255: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
-	232, // 256: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
-	233, // 257: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
-	18,  // 258: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	24,  // 259: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	18,  // 260: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	27,  // 261: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	18,  // 262: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 263: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 264: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 265: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 266: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	59,  // 267: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	63,  // 268: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	234, // 269: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
-	235, // 270: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	236, // 271: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	237, // 272: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
-	238, // 273: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
-	239, // 274: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
-	240, // 275: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
-	241, // 276: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
-	242, // 277: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
-	243, // 278: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
-	243, // 279: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
-	243, // 280: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
-	244, // 281: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
-	41,  // 282: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	43,  // 283: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	33,  // 284: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	47,  // 285: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	245, // 286: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
-	245, // 287: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
-	49,  // 288: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	51,  // 289: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	246, // 290: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
-	247, // 291: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
-	248, // 292: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
-	249, // 293: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
-	250, // 294: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
-	55,  // 295: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	37,  // 296: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	37,  // 297: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	53,  // 298: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	69,  // 299: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	69,  // 300: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	251, // 301: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
-	128, // 302: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	128, // 303: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	128, // 304: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	128, // 305: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	252, // 306: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
-	105, // 307: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	107, // 308: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	72,  // 309: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	77,  // 310: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	88,  // 311: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	88,  // 312: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	92,  // 313: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	95,  // 314: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	253, // 315: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
-	97,  // 316: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	100, // 317: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	102, // 318: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	254, // 319: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	133, // 320: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	255, // 321: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	256, // 322: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	109, // 323: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	257, // 324: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
-	258, // 325: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
-	259, // 326: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
-	260, // 327: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
-	261, // 328: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
+	76,  // 74: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	130, // 75: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	133, // 76: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
+	92,  // 77: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
+	91,  // 78: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
+	94,  // 79: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
+	61,  // 80: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
+	19,  // 81: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
+	6,   // 82: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
+	38,  // 83: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
+	79,  // 84: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
+	67,  // 85: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
+	134, // 86: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	99,  // 87: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
+	104, // 88: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
+	104, // 89: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
+	104, // 90: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
+	9,   // 91: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	10,  // 92: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
+	12,  // 93: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
+	13,  // 94: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
+	16,  // 95: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
+	18,  // 96: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
+	15,  // 97: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
+	135, // 98: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
+	136, // 99: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
+	14,  // 100: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
+	137, // 101: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
+	138, // 102: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
+	139, // 103: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
+	140, // 104: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
+	141, // 105: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
+	142, // 106: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
+	143, // 107: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
+	144, // 108: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
+	145, // 109: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
+	146, // 110: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
+	147, // 111: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
+	9,   // 112: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	148, // 113: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
+	149, // 114: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
+	150, // 115: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
+	151, // 116: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
+	152, // 117: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
+	153, // 118: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
+	154, // 119: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
+	155, // 120: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
+	156, // 121: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
+	157, // 122: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
+	158, // 123: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
+	159, // 124: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
+	160, // 125: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
+	161, // 126: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
+	162, // 127: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
+	163, // 128: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
+	164, // 129: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
+	165, // 130: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
+	166, // 131: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
+	167, // 132: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
+	168, // 133: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
+	169, // 134: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
+	170, // 135: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
+	171, // 136: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
+	172, // 137: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
+	173, // 138: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
+	23,  // 139: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	24,  // 140: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	26,  // 141: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	27,  // 142: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	29,  // 143: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	30,  // 144: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	31,  // 145: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	32,  // 146: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	33,  // 147: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	59,  // 148: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	63,  // 149: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	174, // 150: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
+	175, // 151: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
+	176, // 152: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
+	177, // 153: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
+	178, // 154: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
+	179, // 155: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
+	180, // 156: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
+	181, // 157: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
+	182, // 158: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
+	183, // 159: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
+	184, // 160: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
+	185, // 161: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
+	186, // 162: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
+	41,  // 163: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	43,  // 164: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	46,  // 165: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	47,  // 166: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	187, // 167: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
+	188, // 168: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
+	49,  // 169: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	51,  // 170: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	189, // 171: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
+	190, // 172: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
+	191, // 173: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
+	192, // 174: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
+	193, // 175: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
+	55,  // 176: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	57,  // 177: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	58,  // 178: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	53,  // 179: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	68,  // 180: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	69,  // 181: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	194, // 182: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
+	195, // 183: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
+	196, // 184: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
+	197, // 185: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
+	198, // 186: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
+	199, // 187: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
+	105, // 188: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	107, // 189: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	72,  // 190: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	74,  // 191: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	88,  // 192: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	88,  // 193: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	90,  // 194: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	95,  // 195: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	200, // 196: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
+	97,  // 197: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	100, // 198: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	102, // 199: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	201, // 200: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	202, // 201: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	203, // 202: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	204, // 203: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	109, // 204: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	205, // 205: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
+	206, // 206: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
+	207, // 207: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
+	208, // 208: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
+	209, // 209: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
+	6,   // 210: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	11,  // 211: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	6,   // 212: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 213: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	17,  // 214: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	6,   // 215: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 216: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 217: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 218: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 219: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	210, // 220: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	211, // 221: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	212, // 222: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	213, // 223: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	214, // 224: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	214, // 225: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	215, // 226: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	216, // 227: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	6,   // 228: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 229: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 230: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 231: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	217, // 232: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	6,   // 233: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	218, // 234: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
+	219, // 235: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
+	219, // 236: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
+	220, // 237: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
+	221, // 238: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
+	222, // 239: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
+	223, // 240: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
+	224, // 241: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
+	224, // 242: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
+	224, // 243: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
+	225, // 244: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
+	226, // 245: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
+	224, // 246: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
+	224, // 247: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
+	224, // 248: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
+	224, // 249: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
+	227, // 250: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
+	228, // 251: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
+	229, // 252: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
+	230, // 253: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
+	231, // 254: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
+	232, // 255: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
+	233, // 256: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
+	234, // 257: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
+	19,  // 258: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	25,  // 259: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	19,  // 260: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	28,  // 261: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	19,  // 262: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 263: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 264: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 265: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 266: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	60,  // 267: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	64,  // 268: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	235, // 269: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
+	236, // 270: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	237, // 271: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	238, // 272: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
+	239, // 273: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
+	240, // 274: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
+	241, // 275: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
+	242, // 276: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
+	243, // 277: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
+	244, // 278: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
+	244, // 279: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
+	244, // 280: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
+	245, // 281: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
+	42,  // 282: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	44,  // 283: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	34,  // 284: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	48,  // 285: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	246, // 286: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
+	246, // 287: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
+	50,  // 288: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	52,  // 289: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	247, // 290: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
+	248, // 291: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
+	249, // 292: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
+	250, // 293: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
+	251, // 294: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
+	56,  // 295: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	38,  // 296: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	38,  // 297: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	54,  // 298: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	70,  // 299: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	70,  // 300: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	252, // 301: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
+	129, // 302: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	129, // 303: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	129, // 304: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	129, // 305: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	253, // 306: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
+	106, // 307: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	108, // 308: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	73,  // 309: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	78,  // 310: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	89,  // 311: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	89,  // 312: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	93,  // 313: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	96,  // 314: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	254, // 315: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
+	98,  // 316: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	101, // 317: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	103, // 318: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	255, // 319: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	134, // 320: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	256, // 321: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	257, // 322: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	110, // 323: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	258, // 324: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
+	259, // 325: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
+	260, // 326: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
+	261, // 327: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
+	262, // 328: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
 	210, // [210:329] is the sub-list for method output_type
 	91,  // [91:210] is the sub-list for method input_type
 	91,  // [91:91] is the sub-list for extension type_name
@@ -10351,7 +10412,7 @@ func file_api_meta_v1_meta_proto_init() {
 	file_api_meta_v1_upgrade_proto_init()
 	file_api_meta_v1_watch_proto_init()
 	file_api_meta_v1_work_proto_init()
-	file_api_meta_v1_meta_proto_msgTypes[75].OneofWrappers = []any{
+	file_api_meta_v1_meta_proto_msgTypes[76].OneofWrappers = []any{
 		(*Order_Create)(nil),
 		(*Order_Change)(nil),
 		(*Order_Remove)(nil),
@@ -10365,7 +10426,7 @@ func file_api_meta_v1_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_meta_proto_rawDesc), len(file_api_meta_v1_meta_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   109,
+			NumMessages:   110,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -1223,6 +1223,8 @@ type Task struct {
 	// from_chunkserver and to_chunkserver are the source and destination of a replica move.
 	FromChunkserver uint64 `protobuf:"varint,7,opt,name=from_chunkserver,json=fromChunkserver,proto3" json:"from_chunkserver,omitempty"`
 	ToChunkserver   uint64 `protobuf:"varint,8,opt,name=to_chunkserver,json=toChunkserver,proto3" json:"to_chunkserver,omitempty"`
+	// chunkserver is the subject of a drain or a scrub. Releases up to 0.3.0 leave it 0.
+	Chunkserver uint64 `protobuf:"varint,9,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
 	// transfer is set for the kinds rebuild, replicas, drain and rebalance.
 	Transfer      *Transfer `protobuf:"bytes,70,opt,name=transfer,proto3" json:"transfer,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1311,6 +1313,13 @@ func (x *Task) GetFromChunkserver() uint64 {
 func (x *Task) GetToChunkserver() uint64 {
 	if x != nil {
 		return x.ToChunkserver
+	}
+	return 0
+}
+
+func (x *Task) GetChunkserver() uint64 {
+	if x != nil {
+		return x.Chunkserver
 	}
 	return 0
 }
@@ -1501,7 +1510,7 @@ const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\x05limit\x18d \x01(\v2\x1b.ashlar.meta.v1.VolumeLimitR\x05limit\"\x12\n" +
 	"\x10ListTasksRequest\"<\n" +
 	"\x0eListTasksReply\x12*\n" +
-	"\x05tasks\x18\x01 \x03(\v2\x14.ashlar.meta.v1.TaskR\x05tasks\"\xa4\x02\n" +
+	"\x05tasks\x18\x01 \x03(\v2\x14.ashlar.meta.v1.TaskR\x05tasks\"\xc6\x02\n" +
 	"\x04Task\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x12\n" +
@@ -1510,7 +1519,8 @@ const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\x0fstarted_unix_ms\x18\x05 \x01(\x03R\rstartedUnixMs\x12\x14\n" +
 	"\x05error\x18\x06 \x01(\tR\x05error\x12)\n" +
 	"\x10from_chunkserver\x18\a \x01(\x04R\x0ffromChunkserver\x12%\n" +
-	"\x0eto_chunkserver\x18\b \x01(\x04R\rtoChunkserver\x124\n" +
+	"\x0eto_chunkserver\x18\b \x01(\x04R\rtoChunkserver\x12 \n" +
+	"\vchunkserver\x18\t \x01(\x04R\vchunkserver\x124\n" +
 	"\btransfer\x18F \x01(\v2\x18.ashlar.meta.v1.TransferR\btransfer\"\xbc\x01\n" +
 	"\bTransfer\x12\x1d\n" +
 	"\n" +

@@ -84,16 +84,19 @@ func (WorkStep) EnumDescriptor() ([]byte, []int) {
 	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{0}
 }
 
+// FailureKind classifies the error of a worker.
 type FailureKind int32
 
 const (
+	// FAILURE_KIND_UNSPECIFIED: no worker has reported an error.
 	FailureKind_FAILURE_KIND_UNSPECIFIED FailureKind = 0
 	// FAILURE_KIND_TEMPORARY: a timeout, a server error, a copyset without a quorum, a full disk. The step is retried.
 	FailureKind_FAILURE_KIND_TEMPORARY FailureKind = 1
 	// FAILURE_KIND_NO_REPOSITORY: this worker finds no bucket, directory or repository there, or another one. Others may.
 	FailureKind_FAILURE_KIND_NO_REPOSITORY FailureKind = 2
 	// FAILURE_KIND_DENIED: wrong credentials, missing permissions, an untrusted certificate, or a full bucket.
-	FailureKind_FAILURE_KIND_DENIED    FailureKind = 3
+	FailureKind_FAILURE_KIND_DENIED FailureKind = 3
+	// FAILURE_KIND_WRONG_KEY: the key does not open the repository.
 	FailureKind_FAILURE_KIND_WRONG_KEY FailureKind = 4
 	// FAILURE_KIND_DAMAGED: an object of the backup is damaged or missing.
 	FailureKind_FAILURE_KIND_DAMAGED FailureKind = 5
