@@ -2,7 +2,7 @@
 // and the daemons' configuration share it, so that a size or a duration is written the same way everywhere.
 //
 //	size.go, duration.go  sizes in binary units; durations and ages
-//	stats.go, text.go     rates and latencies; table cells
+//	stats.go, text.go     rates and latencies; table cells and lists
 //	input.go, yaml.go     files and arguments, which editors and word processors may have altered
 //	escape.go             text from users, hosts and daemons, made safe for a terminal
 package format

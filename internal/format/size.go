@@ -11,11 +11,13 @@ import (
 // sizeMax is the largest size.
 const sizeMax = 1<<63 - 1
 
-// sizeUnits are binary, as in qemu-img and lvcreate.
-var sizeUnits = []struct {
+type sizeUnit struct {
 	letter string
 	bytes  uint64
-}{{"E", 1 << 60}, {"P", 1 << 50}, {"T", 1 << 40}, {"G", 1 << 30}, {"M", 1 << 20}, {"K", 1 << 10}}
+}
+
+// sizeUnits are binary, as in qemu-img and lvcreate.
+var sizeUnits = []sizeUnit{{"E", 1 << 60}, {"P", 1 << 50}, {"T", 1 << 40}, {"G", 1 << 30}, {"M", 1 << 20}, {"K", 1 << 10}}
 
 // sizeForm matches a number with an optional fraction and an optional unit: a letter, optionally followed by "i", "iB"
 // or "B".
@@ -69,17 +71,59 @@ func multiply(digits string, unit *big.Int) *big.Rat {
 	return n.Mul(n, new(big.Rat).SetInt(unit))
 }
 
-// Size formats a number of bytes in the largest binary unit that does not exceed it, with one decimal unless it is a
-// whole number.
-func Size(n uint64) string {
+// unitOf returns the largest unit that does not exceed n, but at least KiB.
+func unitOf(n uint64) sizeUnit {
 	for _, u := range sizeUnits {
-		switch {
-		case n < u.bytes:
-		case n%u.bytes == 0:
-			return strconv.FormatUint(n/u.bytes, 10) + u.letter + "iB"
-		default:
-			return strconv.FormatFloat(float64(n)/float64(u.bytes), 'f', 1, 64) + u.letter + "iB"
+		if n >= u.bytes {
+			return u
 		}
 	}
-	return strconv.FormatUint(n, 10)
+	return sizeUnits[len(sizeUnits)-1]
+}
+
+func (u sizeUnit) name() string { return u.letter + "iB" }
+
+// decimal formats n bytes as a number of u, with one decimal.
+func (u sizeUnit) decimal(n uint64) string {
+	return strconv.FormatFloat(float64(n)/float64(u.bytes), 'f', 1, 64)
+}
+
+// Size formats a number of bytes in the largest binary unit that does not exceed it, with one decimal unless it is a
+// whole number: "512", "1GiB", "1.0GiB", "1.5GiB".
+func Size(n uint64) string {
+	u := unitOf(n)
+	switch {
+	case n < u.bytes:
+		return strconv.FormatUint(n, 10)
+	case n%u.bytes == 0:
+		return strconv.FormatUint(n/u.bytes, 10) + u.name()
+	}
+	return u.decimal(n) + u.name()
+}
+
+// SizeWithUnit is like Size, but also names the unit of a size below 1 KiB: "512 bytes".
+func SizeWithUnit(n uint64) string {
+	if n < 1<<10 {
+		return fmt.Sprintf("%d bytes", n)
+	}
+	return Size(n)
+}
+
+// RoundedSize is like SizeWithUnit, but omits a decimal of 0 even if the size is not a whole number.
+func RoundedSize(n uint64) string { return strings.Replace(SizeWithUnit(n), ".0", "", 1) }
+
+// EstimatedSize formats a measured or predicted size for a sentence, always with one decimal: "0.5 KiB", "1.0 GiB".
+func EstimatedSize(n uint64) string {
+	u := unitOf(n)
+	return u.decimal(n) + " " + u.name()
+}
+
+// ExactSize formats a size without rounding, in the largest binary unit that divides it: "1000 bytes", "1536MiB".
+func ExactSize(n uint64) string {
+	for _, u := range sizeUnits[1:] { // up to PiB
+		if n > 0 && n%u.bytes == 0 {
+			return strconv.FormatUint(n/u.bytes, 10) + u.name()
+		}
+	}
+	return fmt.Sprintf("%d bytes", n)
 }

@@ -72,3 +72,22 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func TestSizeStyles(t *testing.T) {
+	// The columns are SizeWithUnit, RoundedSize, EstimatedSize and ExactSize.
+	for n, want := range map[uint64][4]string{
+		0:            {"0 bytes", "0 bytes", "0.0 KiB", "0 bytes"},
+		1000:         {"1000 bytes", "1000 bytes", "1.0 KiB", "1000 bytes"},
+		1 << 10:      {"1KiB", "1KiB", "1.0 KiB", "1KiB"},
+		10 << 30:     {"10GiB", "10GiB", "10.0 GiB", "10GiB"},
+		1<<30 + 4096: {"1.0GiB", "1GiB", "1.0 GiB", "1048580KiB"},
+		3 << 29:      {"1.5GiB", "1.5GiB", "1.5 GiB", "1536MiB"},
+		1 << 50:      {"1PiB", "1PiB", "1.0 PiB", "1PiB"},
+		5 << 60:      {"5EiB", "5EiB", "5.0 EiB", "5120PiB"},
+	} {
+		got := [4]string{SizeWithUnit(n), RoundedSize(n), EstimatedSize(n), ExactSize(n)}
+		if got != want {
+			t.Errorf("%d: %q, want %q", n, got, want)
+		}
+	}
+}

@@ -1,6 +1,9 @@
 package format
 
-import "strings"
+import (
+	"fmt"
+	"strings"
+)
 
 // OrDash returns s, or a dash if s is empty.
 func OrDash(s string) string {
@@ -12,6 +15,14 @@ func OrDash(s string) string {
 
 // List joins items with commas. It returns a dash for an empty list.
 func List(items []string) string { return OrDash(strings.Join(items, ", ")) }
+
+// Few joins up to limit items with commas, and counts the rest: "a, b and 3 more".
+func Few(items []string, limit int) string {
+	if len(items) <= limit {
+		return strings.Join(items, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(items[:limit], ", "), len(items)-limit)
+}
 
 // YesNo returns "yes" or "no".
 func YesNo(b bool) string {
