@@ -7,7 +7,6 @@ package action
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 )
 
@@ -45,11 +44,14 @@ func (a Action) line(quote func(string) string) string {
 
 func unquoted(word string) string { return word }
 
-var shellWord = regexp.MustCompile(`^[A-Za-z0-9_.:,\-]+$`)
-
 // Quote quotes a text as one POSIX shell word, if it needs that.
-func Quote(word string) string {
-	if shellWord.MatchString(word) {
+func Quote(word string) string { return QuoteUnless(word, "_.:,-") }
+
+// QuoteUnless quotes a text as one POSIX shell word, unless it consists of ASCII letters, digits and the given
+// punctuation. The punctuation must have no special meaning to a shell.
+func QuoteUnless(word, punctuation string) string {
+	const alphanumeric = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789"
+	if word != "" && strings.Trim(word, alphanumeric+punctuation) == "" {
 		return word
 	}
 	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
