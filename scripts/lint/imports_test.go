@@ -42,7 +42,7 @@ var table = []rule{
 	{from: "storage/protofield", inside: none, ban: noIO, why: "a codec"},
 	{from: "storage/chunkwire", inside: []string{"storage/layout", "storage/protofield", "storage/stream"}, ban: noIO, why: "a codec"},
 	{from: "internal/atomicfile", inside: none, only: "std", why: "it writes files, for daemons and commands alike"},
-	{from: "internal/blockdev", inside: none, only: "std", why: "it reads sysfs, for daemons and commands alike"},
+	{from: "internal/blockdev", inside: none, why: "it reads sysfs, for daemons and commands alike"},
 	{
 		from: "internal/bucket", inside: []string{"internal/network"}, ban: []string{"github.com/aws/aws-sdk-go-v2/config"},
 		why: "a bucket uses only the settings and credentials that it is given",
@@ -50,11 +50,11 @@ var table = []rule{
 	{from: "internal/backuporder", inside: none, only: "std", ban: noIO, why: "an order of ids and times"},
 	{from: "internal/labels", inside: none, only: "std", ban: noIO, why: "a label is a string"},
 	{
-		from: "internal/host/...", inside: []string{"internal/host/...", "cmd/ashlar/initiator/wire"},
+		from: "internal/host/...", inside: []string{"internal/host/...", "internal/atomicfile", "internal/blockdev", "cmd/ashlar/initiator/wire"},
 		why: "a host needs no metaserver to attach a volume",
 	},
 	{
-		from: "internal/csi/node", inside: []string{"internal/csi/publish", "internal/host/..."},
+		from: "internal/csi/node", inside: []string{"internal/blockdev", "internal/csi/publish", "internal/host/..."},
 		why: "a node has no token, and never calls the cluster",
 	},
 	{from: "internal/network", inside: none, only: "std", why: "it opens sockets, for daemons and initiators alike"},
@@ -171,7 +171,7 @@ var table = []rule{
 		why:  "hosts know neither their faults nor their checks",
 	},
 	{
-		from: "chunkserver/...", inside: []string{"chunkserver/...", "storage/...", "api/...", "configs", "internal/blockdev", "internal/iolock", "internal/network", "internal/payload"},
+		from: "chunkserver/...", inside: []string{"chunkserver/...", "storage/...", "api/...", "configs", "internal/action", "internal/blockdev", "internal/iolock", "internal/network", "internal/payload"},
 		why: "daemons meet through api/",
 	},
 
