@@ -46,6 +46,13 @@ type invocation struct {
 	JSON          bool
 	// Timeout is the value of --timeout. A long-running command bounds each of its calls by it.
 	Timeout time.Duration
+	// connection holds the connection flags of the command line, quoted for a shell.
+	connection []string
+}
+
+// commandLine returns a command with the connection flags of this one, so that it reaches the same cluster.
+func (inv *invocation) commandLine(command string) string {
+	return strings.Join(append([]string{command}, inv.connection...), " ")
 }
 
 // newGroup returns a command that only groups subcommands.
@@ -130,7 +137,7 @@ func (o *commonFlags) run(c *cobra.Command, args []string, f func(context.Contex
 	}
 	ctx, stderr := startStatus(ctx, c.OutOrStdout(), c.ErrOrStderr(), o.output == "json")
 	defer stderr.Stop()
-	inv := &invocation{Out: c.OutOrStdout(), Err: stderr, JSON: o.output == "json", Timeout: o.timeout}
+	inv := &invocation{Out: c.OutOrStdout(), Err: stderr, JSON: o.output == "json", Timeout: o.timeout, connection: givenConnectionFlags(c)}
 	defer inv.close()
 	err := f(ctx, inv, args)
 	if code := status.Code(err); inv.Console && (code == codes.DeadlineExceeded || code == codes.Unavailable) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/flagrepeat"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -37,6 +38,19 @@ type caller struct {
 	token   *trust.Invitation
 	// listed is the cluster's list of metaservers as the context has stored it.
 	listed []string
+}
+
+// connectionFlags are the names of the flags that select the cluster and the credentials.
+var connectionFlags = []string{"api", "api-fingerprint", "context", "identity-dir", "meta", "token-file"}
+
+// givenConnectionFlags returns the connection flags on a command line with their values, quoted for a shell.
+func givenConnectionFlags(c *cobra.Command) (words []string) {
+	for _, name := range connectionFlags {
+		if f := c.Flag(name); f != nil && f.Changed {
+			words = append(words, "--"+name, action.Quote(f.Value.String()))
+		}
+	}
+	return words
 }
 
 // addMetaFlag adds --meta to a command.
