@@ -93,36 +93,33 @@ func (t *term) copy(ctx context.Context, store *metastore.Store) error {
 	}
 	defer t.s.copies.present.Store(nil)
 	after := t.s.copyAfter()
-	tick := time.NewTicker(after / 10)
-	defer tick.Stop()
 	changed := time.Now()
-	last := time.Time{}
-	failing := false
-	for done := ^uint64(0); ; { // the metadata may have changed since the previous term's last backup
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-		}
+	var last time.Time
+	var failure error  // of the last attempt
+	done := ^uint64(0) // the metadata may have changed since the previous term's last backup
+	step := func(ctx context.Context) error {
 		now := store.Changes()
 		newest, _, _ := dir.Newest()
 		switch {
 		case now == done:
 			changed = time.Now()
-			continue
+			return nil
 		case time.Since(changed) < after, newest.Size > largeCopy && time.Since(last) < largePause:
-			continue
+			return failure
 		}
-		changed, last = time.Now(), time.Now()
-		err := t.copyOnce(ctx, store, dir)
-		if err == nil {
+		changed = time.Now()
+		last = changed
+		failure = t.copyOnce(ctx, store, dir)
+		if failure == nil {
 			done = now
 			t.s.copies.present.Store(dir)
-		} else if !failing && ctx.Err() == nil {
-			t.s.log.Warn("automatic metadata backup failed, retrying", zap.Error(err))
 		}
-		failing = err != nil
+		return failure
 	}
+	return metastore.Loop{
+		Every: after / 10, Step: step,
+		Log: t.s.log, Failure: "automatic metadata backup failed, retrying",
+	}.Run(ctx)
 }
 
 // copyOnce writes a backup, unless the newest one has the same content.

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/internal/atomicfile"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
@@ -77,10 +78,8 @@ func (s *Server) learnCluster(ctx context.Context) {
 			last = err.Error()
 			s.log.Warn("cannot save the cluster id: if etcd loses the metadata, this metaserver may create a new cluster", zap.Error(err))
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, learnEvery) != nil {
 			return
-		case <-time.After(learnEvery):
 		}
 	}
 }

@@ -111,21 +111,16 @@ const expireEvery = time.Hour
 
 // expireAudit deletes expired audit entries until ctx is done. It deletes none while the clock is unconfirmed.
 func (t *term) expireAudit(ctx context.Context, audit *metastore.Audit) error {
-	tick := time.NewTicker(expireEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-		}
+	step := func(ctx context.Context) error {
 		if !t.credentials.Followers.ClockConfirmed() {
-			continue
+			return nil
 		}
-		if err := audit.Expire(ctx, time.Now()); err != nil && ctx.Err() == nil {
-			t.s.log.Warn("cannot delete expired audit log entries", zap.Error(err))
-		}
+		return audit.Expire(ctx, time.Now())
 	}
+	return metastore.Loop{
+		Every: expireEvery, Step: step,
+		Log: t.s.log, Failure: "cannot delete expired audit log entries",
+	}.Run(ctx)
 }
 
 // trusted applies a committed State to this machine's identity.

@@ -6,16 +6,15 @@ import (
 	"time"
 )
 
-// Sleep returns after d, or with ctx.Err() as soon as ctx is done.
+// Sleep returns ctx.Err() after d, or as soon as ctx is done. A loop around it thus ends with ctx, even if d is 0.
 func Sleep(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
 	case <-timer.C:
-		return nil
 	case <-ctx.Done():
-		return ctx.Err()
 	}
+	return ctx.Err()
 }
 
 // Until calls done now and after each pause, until it reports true or fails. It returns ctx.Err() if ctx is done first.

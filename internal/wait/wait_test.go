@@ -40,3 +40,13 @@ func TestUntil(t *testing.T) {
 		})
 	}
 }
+
+func TestSleepReportsADoneContext(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	for range 100 { // the timer is ready too
+		if err := Sleep(ctx, 0); !errors.Is(err, context.Canceled) {
+			t.Fatalf("Sleep returned %v", err)
+		}
+	}
+}

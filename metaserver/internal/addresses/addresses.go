@@ -26,6 +26,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -84,20 +85,13 @@ func New(o Options) *List {
 
 // Run keeps the list current, and stores it on this machine, until ctx is done.
 func (l *List) Run(ctx context.Context) error {
-	tick := time.NewTicker(updateEvery)
-	defer tick.Stop()
-	for failing := false; ; {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-		}
-		err := l.o.Identity.LearnAddresses(l.Update())
-		if err != nil && !failing {
-			l.o.Log.Warn("cannot save the cluster's addresses to disk, retrying", zap.Error(err))
-		}
-		failing = err != nil
+	step := func(context.Context) error {
+		return l.o.Identity.LearnAddresses(l.Update())
 	}
+	return metastore.Loop{
+		Every: updateEvery, Step: step,
+		Log: l.o.Log, Failure: "cannot save the cluster's addresses to disk, retrying",
+	}.Run(ctx)
 }
 
 // Current returns the list, which the caller must not modify.

@@ -141,23 +141,13 @@ const stepEvery = 500 * time.Millisecond
 // Run drives rotations and removals to completion, and stores anonymous callers and grace periods, until ctx is done or
 // the term ends.
 func (c *Credentials) Run(ctx context.Context) error {
-	tick := time.NewTicker(stepEvery)
-	defer tick.Stop()
-	for failing := false; ; {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-		}
-		err := errors.Join(c.grantGrace(ctx), c.Removals.step(ctx), c.Rotation.step(ctx), c.AnonymousCallers.step(ctx), c.Followers.recordMoves(ctx))
-		if metastore.Final(err) {
-			return err
-		}
-		if err != nil && !failing && ctx.Err() == nil {
-			c.o.Log.Warn("cannot store a change to the cluster's credentials, retrying", zap.Error(err))
-		}
-		failing = err != nil
+	step := func(ctx context.Context) error {
+		return errors.Join(c.grantGrace(ctx), c.Removals.step(ctx), c.Rotation.step(ctx), c.AnonymousCallers.step(ctx), c.Followers.recordMoves(ctx))
 	}
+	return metastore.Loop{
+		Every: stepEvery, Step: step,
+		Log: c.o.Log, Failure: "cannot store a change to the cluster's credentials, retrying",
+	}.Run(ctx)
 }
 
 // SealKey returns the key that seals secrets in etcd, to pass to another metaserver. It returns nil if there is none.

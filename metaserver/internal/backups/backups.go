@@ -153,30 +153,38 @@ func Open(ctx context.Context, o Options) (*Backups, error) {
 func (b *Backups) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	tick := time.NewTicker(workEvery)
-	defer tick.Stop()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	wg.Go(func() { b.wakeWhenServed(ctx) })
 	var tidied time.Time
-	for failing := false; ; {
+	step := func(ctx context.Context) error {
+		b.countJobs()
 		b.startScans(ctx, &wg)
 		b.startProbes(ctx, &wg)
-		err := b.work(ctx)
-		if now := b.o.Now(); err == nil && now.Sub(tidied).Abs() >= tidyEvery {
-			tidied = now
-			err = cmp.Or(b.retain(ctx), b.forgetUnused(ctx))
+		if err := b.work(ctx); err != nil {
+			return err
 		}
-		if metastore.Final(err) || ctx.Err() != nil {
-			return cmp.Or(ctx.Err(), err)
+		now := b.o.Now()
+		if now.Sub(tidied).Abs() < tidyEvery {
+			return nil
 		}
-		if err != nil && !failing {
-			b.o.Log.Error("cannot start scheduled backups or delete old ones, retrying", zap.Error(err))
-		}
-		failing = err != nil
+		tidied = now
+		return cmp.Or(b.retain(ctx), b.forgetUnused(ctx))
+	}
+	return metastore.Loop{
+		Every: workEvery, Wake: b.kick, StepFirst: true, Step: step,
+		Log: b.o.Log, Failure: "cannot start scheduled backups or delete old ones, retrying",
+	}.Run(ctx)
+}
+
+// wakeWhenServed wakes Run whenever a schedule with backups has taken its snapshot, until ctx is done.
+func (b *Backups) wakeWhenServed(ctx context.Context) {
+	for {
 		select {
 		case <-ctx.Done():
-		case <-tick.C:
-			b.countJobs()
-		case <-b.kick:
+			return
 		case <-b.o.Catalog.Snapshots.Schedules.Served():
+			b.wake()
 		}
 	}
 }

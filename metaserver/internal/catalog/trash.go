@@ -349,23 +349,10 @@ func (t *Trash) oldest() []*VolumeRecord {
 // Run purges expired volumes, and the oldest ones when space is short. It returns when ctx is done or the store has
 // failed permanently.
 func (t *Trash) Run(ctx context.Context) error {
-	tick := time.NewTicker(trashEvery)
-	defer tick.Stop()
-	for failing := false; ; {
-		err := t.empty(ctx)
-		if metastore.Final(err) || ctx.Err() != nil {
-			return err
-		}
-		if err != nil && !failing {
-			t.cat.o.Log.Error("cannot purge deleted volumes, retrying", zap.Error(err))
-		}
-		failing = err != nil
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-		}
-	}
+	return metastore.Loop{
+		Every: trashEvery, StepFirst: true, Step: t.empty,
+		Log: t.cat.o.Log, Failure: "cannot purge deleted volumes, retrying",
+	}.Run(ctx)
 }
 
 func (t *Trash) empty(ctx context.Context) error {

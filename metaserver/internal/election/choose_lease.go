@@ -9,6 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 )
 
@@ -38,7 +39,7 @@ func (t *Term) chooseLease(ctx context.Context) error {
 			if t.final(ctx, err) {
 				return err
 			}
-			if err := pause(ctx, retryPause); err != nil {
+			if err := wait.Sleep(ctx, retryPause); err != nil {
 				return err
 			}
 		}
@@ -52,7 +53,7 @@ func (t *Term) chooseLease(ctx context.Context) error {
 			took = longTTL
 		}
 		if took >= etcdclient.SlowWrite {
-			if err := pause(ctx, min(probeShare*took, longTTL)); err != nil {
+			if err := wait.Sleep(ctx, min(probeShare*took, longTTL)); err != nil {
 				return err
 			}
 		}
@@ -93,7 +94,7 @@ func (t *Term) useShortLease(ctx context.Context) error {
 		if err == nil {
 			break
 		}
-		if err := pause(ctx, retryPause); err != nil {
+		if err := wait.Sleep(ctx, retryPause); err != nil {
 			return err
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 )
 
@@ -320,7 +321,7 @@ func (e *Election) observe(ctx context.Context) {
 		if err := e.observeOnce(ctx); err != nil && ctx.Err() == nil {
 			e.o.Log.Debug("observing the election", zap.Error(err))
 			e.set(nil, 0)
-			_ = pause(ctx, retryPause)
+			_ = wait.Sleep(ctx, retryPause)
 		}
 	}
 }
@@ -354,7 +355,7 @@ func (e *Election) observeOnce(ctx context.Context) error {
 			return err
 		}
 	}
-	return pause(ctx, watchPause)
+	return wait.Sleep(ctx, watchPause)
 }
 
 // read reads the candidates, and returns etcd's revision.
@@ -388,17 +389,5 @@ func (e *Election) set(list []Candidate, first int64) {
 		e.mu.first = first
 		close(e.mu.changed)
 		e.mu.changed = make(chan struct{})
-	}
-}
-
-// pause waits for d or until ctx is done.
-func pause(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
-		return nil
 	}
 }

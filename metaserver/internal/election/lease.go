@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 )
 
@@ -85,7 +86,7 @@ func (l *lease) trusted() time.Duration { return l.ttl - l.ttl/marginShare }
 // awaitAge waits until the lease has the given age, or ctx is done.
 func (l *lease) awaitAge(ctx context.Context, age time.Duration) error {
 	for l.age() < age {
-		if err := pause(ctx, age-l.age()); err != nil {
+		if err := wait.Sleep(ctx, age-l.age()); err != nil {
 			return err
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/network"
 	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 )
 
@@ -46,7 +47,7 @@ func campaign(t *testing.T, etcd *testetcd.Etcd, delay time.Duration) *slowCandi
 		if err := invoke(ctx, method, q, r, cc, o...); err != nil {
 			return err
 		}
-		return pause(ctx, time.Duration(s.delay.Load()))
+		return wait.Sleep(ctx, time.Duration(s.delay.Load()))
 	}
 	streams := func(
 		ctx context.Context, d *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, o ...grpc.CallOption,

@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 )
 
@@ -96,7 +97,7 @@ func (t *Term) awaitValid(ctx context.Context) error {
 		if !t.Lasts() {
 			return errLost
 		}
-		if err := pause(ctx, validEvery); err != nil {
+		if err := wait.Sleep(ctx, validEvery); err != nil {
 			return err
 		}
 	}
@@ -113,7 +114,7 @@ func (t *Term) While(ctx context.Context, f func(context.Context) error) error {
 	valid, cancel := context.WithCancel(ctx)
 	defer cancel()
 	wg.Go(func() {
-		for pause(valid, validEvery) == nil {
+		for wait.Sleep(valid, validEvery) == nil {
 			if !t.Valid() {
 				cancel()
 			}

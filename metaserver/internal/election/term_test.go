@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // testTerm returns a term whose short lease of one second was last renewed at the given time.
@@ -54,7 +56,7 @@ func TestPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		term, short := testTerm(began)
-		err := term.While(t.Context(), func(ctx context.Context) error { return pause(ctx, time.Hour) })
+		err := term.While(t.Context(), func(ctx context.Context) error { return wait.Sleep(ctx, time.Hour) })
 		if took := time.Since(began); !errors.Is(err, errPaused) || took >= short.ttl {
 			t.Errorf("running work: %v after %v", err, took)
 		}

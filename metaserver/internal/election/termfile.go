@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // A TermFile records the lease of a metaserver process in its data directory. If the process is killed, the next one on
@@ -103,10 +105,8 @@ func (l *TermFile) lock(ctx context.Context, dir string) error {
 		case time.Now().After(deadline):
 			return &DirInUseError{dir}
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, lockPoll) != nil {
 			return context.Cause(ctx)
-		case <-time.After(lockPoll):
 		}
 	}
 }

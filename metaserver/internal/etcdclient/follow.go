@@ -13,6 +13,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/etcdwire"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -66,10 +67,8 @@ func (m *Client) Follow(ctx context.Context) {
 		if m.o.Identity.Certified() && (m.Builtin() || round%probeRounds == 0 && m.probe(ctx)) {
 			m.survey(ctx, &rotation)
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, followEvery) != nil {
 			return
-		case <-time.After(followEvery):
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/etcdwire"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -79,10 +80,8 @@ func (c *Controller) Run(ctx context.Context) error {
 		if c.o.Etcd.Builtin() && c.round(ctx) {
 			pause = busyEvery
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(pause):
+		if err := wait.Sleep(ctx, pause); err != nil {
+			return err
 		}
 	}
 }
@@ -270,13 +269,11 @@ func (c *Controller) CheckRemoval(ctx context.Context, machine, name string) err
 	defer cancel()
 	v := c.last.Load()
 	for ; v == nil || time.Since(v.at) > viewMax || v.awaitsSuccessor(machine); v = c.last.Load() {
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, busyEvery) != nil {
 			if v != nil && v.awaitsSuccessor(machine) {
 				return apierr.New(apierr.Precondition, "the etcd member that would take over from %s has not caught up yet: retry in a moment", name)
 			}
 			return apierr.New(apierr.Precondition, "the state of etcd's members is not known: see ashlar cluster status, and retry")
-		case <-time.After(busyEvery):
 		}
 	}
 	needed, down := v.Needed(machine)

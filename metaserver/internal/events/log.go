@@ -225,29 +225,19 @@ func (l *Log) summarize(age time.Duration) {
 
 // Run reads the history and stores new events, until ctx is done or the Store becomes unusable.
 func (l *Log) Run(ctx context.Context) error {
-	tick := time.NewTicker(flushEvery)
-	defer tick.Stop()
-	for loaded, failing := false, false; ; {
-		var err error
+	loaded := false
+	step := func(ctx context.Context) error {
 		if !loaded {
-			err = l.load(ctx)
-			loaded = err == nil
+			if err := l.load(ctx); err != nil {
+				return err
+			}
+			loaded = true
 		}
-		if loaded {
-			l.summarize(summaryAfter)
-			err = l.Flush(ctx)
-		}
-		if metastore.Final(err) {
-			return err
-		}
-		if err != nil && !failing && ctx.Err() == nil {
-			l.log.Warn("events are kept in memory until etcd accepts them", zap.Error(err))
-		}
-		failing = err != nil
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-		}
+		l.summarize(summaryAfter)
+		return l.Flush(ctx)
 	}
+	return metastore.Loop{
+		Every: flushEvery, StepFirst: true, Step: step,
+		Log: l.log, Failure: "events are kept in memory until etcd accepts them",
+	}.Run(ctx)
 }

@@ -79,28 +79,19 @@ func Open(ctx context.Context, o Options) (*Inventory, error) {
 
 // Run calls Step until ctx is done or the term ends.
 func (v *Inventory) Run(ctx context.Context) error {
-	tick := time.NewTicker(stepEvery)
-	defer tick.Stop()
 	var stepped time.Time
-	for failing := false; ; {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
+	var err error // of the last step that was not skipped
+	step := func(ctx context.Context) error {
+		if time.Since(stepped) >= v.o.Store.CachePause() {
+			err = v.Step(ctx)
+			stepped = time.Now()
 		}
-		if time.Since(stepped) < v.o.Store.CachePause() {
-			continue
-		}
-		err := v.Step(ctx)
-		stepped = time.Now()
-		if metastore.Final(err) {
-			return err
-		}
-		if err != nil && !failing && ctx.Err() == nil {
-			v.o.Log.Warn("cannot store the state of machines and hosts, retrying", zap.Error(err))
-		}
-		failing = err != nil
+		return err
 	}
+	return metastore.Loop{
+		Every: stepEvery, Step: step,
+		Log: v.o.Log, Failure: "cannot store the state of machines and hosts, retrying",
+	}.Run(ctx)
 }
 
 // Step stores the changes since the last call, in at most one transaction for machines and one for paths.

@@ -26,17 +26,11 @@ func (e *Engine) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { e.runStore(ctx) })
-	tick := time.NewTicker(waitPause)
-	defer tick.Stop()
-	for {
+	step := func(ctx context.Context) error {
 		e.advance(ctx, &wg, e.o.Ready == nil || e.o.Ready())
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-e.kick:
-		case <-tick.C:
-		}
+		return nil
 	}
+	return metastore.Loop{Every: waitPause, Wake: e.kick, StepFirst: true, Step: step}.Run(ctx)
 }
 
 // advance expires claims and questions, and starts the next action of each job that needs one.
@@ -162,18 +156,11 @@ func (e *Engine) expireClaimsLocked() {
 	}
 }
 
-// runStore stores what changes without a transaction of its own, until ctx is done.
+// runStore stores what changes without a transaction of its own, until ctx is done or the store becomes unusable.
 func (e *Engine) runStore(ctx context.Context) {
-	tick := time.NewTicker(storeEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	step := func(ctx context.Context) error {
 		removed := e.Workers.removed()
-		err := e.update(ctx, func(x *metastore.Tx) error {
+		return e.update(ctx, func(x *metastore.Tx) error {
 			e.mu.Lock()
 			defer e.mu.Unlock()
 			e.Workers.storeLocked(x, removed, metastore.BatchMax/4)
@@ -181,10 +168,11 @@ func (e *Engine) runStore(ctx context.Context) {
 			e.trimLocked(x, metastore.BatchMax)
 			return nil
 		})
-		if err != nil { // the store reports its own errors
-			e.o.Log.Debug("cannot store the progress of jobs", zap.Error(err))
-		}
 	}
+	_ = metastore.Loop{
+		Every: storeEvery, Step: step,
+		Log: e.o.Log, Failure: "cannot store the progress of jobs, retrying",
+	}.Run(ctx) // an unusable store ends the term by itself
 }
 
 // storeProgressLocked adds the progress of running claims to x, until x has limit changes. Only stored progress is shown,

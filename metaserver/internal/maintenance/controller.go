@@ -136,23 +136,13 @@ func (c *Controller) Writer() *metastore.Writer { return c.w }
 
 // Run calls Step until ctx is done, the store becomes unusable, or this metaserver has to step down.
 func (c *Controller) Run(ctx context.Context, stepDown func()) error {
-	tick := time.NewTicker(stepEvery)
-	defer tick.Stop()
-	for failing := false; ; {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-		}
-		err := errors.Join(c.Step(ctx), c.handOver(ctx, stepDown))
-		if metastore.Final(err) {
-			return err
-		}
-		if err != nil && !failing && ctx.Err() == nil {
-			c.o.Log.Warn("cannot store the state of maintenance, retrying", zap.Error(err))
-		}
-		failing = err != nil
+	step := func(ctx context.Context) error {
+		return errors.Join(c.Step(ctx), c.handOver(ctx, stepDown))
 	}
+	return metastore.Loop{
+		Every: stepEvery, Step: step,
+		Log: c.o.Log, Failure: "cannot store the state of maintenance, retrying",
+	}.Run(ctx)
 }
 
 // Step deletes the records that have ended, and advances a shutdown.

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
@@ -49,14 +49,7 @@ func (ts *trustServer) RemoveMachine(ctx context.Context, r *metav1.RemoveMachin
 // awaitHeartbeats waits until the term is old enough to tell which chunkservers are down.
 func (t *activeTerm) awaitHeartbeats(ctx context.Context) error {
 	defer awaited.On(ctx, awaited.Named("the chunkservers"))()
-	for !t.Topology.Heard() {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(freshPoll):
-		}
-	}
-	return nil
+	return wait.Until(ctx, freshPoll, func() (bool, error) { return t.Topology.Heard(), nil })
 }
 
 // checkRemoval returns why a machine cannot be removed, or nil. Removals are checked one at a time, and each check counts

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/maintenance"
@@ -42,14 +43,7 @@ func (s *Server) stopState(t *Term, blocked []clusterview.Blocked) *stopcheck.Cl
 // awaitReports calls settled until it returns true, or until reportsMax after began.
 func awaitReports(ctx context.Context, began time.Time, settled func() bool) error {
 	defer awaited.On(ctx, awaited.Named("the daemons"))()
-	for !settled() && time.Since(began) < reportsMax {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(reportsPoll):
-		}
-	}
-	return nil
+	return wait.Until(ctx, reportsPoll, func() (bool, error) { return settled() || time.Since(began) >= reportsMax, nil })
 }
 
 // stopQuery asks whether machines can be stopped, by the reports that arrive after the call began.

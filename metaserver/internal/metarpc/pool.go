@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -21,14 +22,9 @@ const heardWait, heardPoll = 1500 * time.Millisecond, 50 * time.Millisecond
 // pools returns the pools. Early in a term, as after the feature level was raised, it first waits briefly for the disks
 // to report their space.
 func (s *Server) pools(ctx context.Context) []*metav1.Pool {
-	wait, cancel := context.WithTimeout(ctx, heardWait)
+	brief, cancel := context.WithTimeout(ctx, heardWait)
 	defer cancel()
-	for !termOf(ctx).Topology.Heard() && wait.Err() == nil {
-		select {
-		case <-wait.Done():
-		case <-time.After(heardPoll):
-		}
-	}
+	_ = wait.Until(brief, heardPoll, func() (bool, error) { return termOf(ctx).Topology.Heard(), nil })
 	return s.view(ctx).Pools()
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -68,14 +69,9 @@ func (c *spaceCounter) Shortage(more map[layout.CopysetID]uint64) placement.Shor
 
 // Forecast observes the growth of the pools until ctx is done.
 func (t *Term) Forecast(ctx context.Context) error {
-	tick := time.NewTicker(forecastEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-			t.forecasts.Observe(clusterview.New(t.Topology.View(), t.Catalog.View(), 0), time.Now())
-		}
+	step := func(context.Context) error {
+		t.forecasts.Observe(clusterview.New(t.Topology.View(), t.Catalog.View(), 0), time.Now())
+		return nil
 	}
+	return metastore.Loop{Every: forecastEvery, Step: step}.Run(ctx)
 }

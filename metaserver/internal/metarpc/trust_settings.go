@@ -7,6 +7,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
@@ -100,10 +101,8 @@ func (ts *trustServer) mayClose(ctx context.Context, t *activeTerm, force bool) 
 			return apierr.New(apierr.Precondition, "a closed cluster would lock out these callers, which have presented no certificate or token:\n  %s\n"+
 				"Join their machines (ashlar machine token), and give administrators tokens (ashlar user create). Or add --force", strings.Join(all, "\n  "))
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(uncertifiedPoll):
+		if err := wait.Sleep(ctx, uncertifiedPoll); err != nil {
+			return err
 		}
 	}
 	if t.Level < level.Closed {

@@ -237,17 +237,9 @@ func (a *Audit) Expire(ctx context.Context, now time.Time) error {
 
 // Run counts the entries of earlier terms and flushes the Backlog, until ctx is done or the Store becomes unusable.
 func (a *Audit) Run(ctx context.Context) error {
-	tick := time.NewTicker(problemEvery)
-	defer tick.Stop()
-	for {
-		_ = a.count(ctx) // the next round continues
-		if err := a.s.o.Backlog.store(ctx, a.s); Final(err) {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-		}
+	step := func(ctx context.Context) error {
+		_ = a.count(ctx) // the next step continues
+		return a.s.o.Backlog.store(ctx, a.s)
 	}
+	return Loop{Every: problemEvery, StepFirst: true, Step: step}.Run(ctx)
 }

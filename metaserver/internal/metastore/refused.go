@@ -47,21 +47,13 @@ func (s *Store) Problem() string {
 // Run probes an etcd that rejects all changes, to detect when it accepts them again. It returns when ctx is done or the
 // Store becomes unusable.
 func (s *Store) Run(ctx context.Context) error {
-	tick := time.NewTicker(problemEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-		}
+	step := func(ctx context.Context) error {
 		if s.problem.Load() == nil {
-			continue
+			return nil
 		}
-		if err := s.write(ctx, &Batch{}); Final(err) {
-			return err
-		}
+		return s.write(ctx, &Batch{})
 	}
+	return Loop{Every: problemEvery, Step: step}.Run(ctx)
 }
 
 func refusal(err error) *RefusedError {

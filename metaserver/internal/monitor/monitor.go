@@ -90,25 +90,23 @@ func (m *Monitor) tables() []recordSet {
 
 // Run observes the cluster until ctx is done or the Store becomes unusable.
 func (m *Monitor) Run(ctx context.Context) error {
-	for loaded := false; ; {
-		loaded = loaded || m.load(ctx) == nil
-		pause := observeEvery
-		began := time.Now()
-		if loaded {
-			if o := m.o.Observe(ctx); o.Status != nil {
-				m.o.Notify(m.step(o, time.Now()))
-			}
-			pause = min(max(pause, idleFactor*time.Since(began)), m.o.Settle/3+observeEvery)
-			if err := m.store(ctx); metastore.Final(err) {
+	loaded := false
+	pause := observeEvery
+	step := func(ctx context.Context) error {
+		if !loaded {
+			if err := m.load(ctx); err != nil {
 				return err
 			}
+			loaded = true
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(pause):
+		began := time.Now()
+		if o := m.o.Observe(ctx); o.Status != nil {
+			m.o.Notify(m.step(o, time.Now()))
 		}
+		pause = min(max(observeEvery, idleFactor*time.Since(began)), m.o.Settle/3+observeEvery)
+		return m.store(ctx)
 	}
+	return metastore.Loop{Pause: func() time.Duration { return pause }, StepFirst: true, Step: step}.Run(ctx)
 }
 
 // step records the events that follow from an observation, and returns the state for notifications.

@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -98,26 +96,25 @@ func (r *Recoverer) RecoverAfterRestore(ctx context.Context) error {
 	return r.update(ctx, func(x *metastore.Tx) { x.DeleteAll(pendingTable, "") }, func(m map[string]*pending) { clear(m) })
 }
 
-// Run sets up the volumes whose restores have ended, until ctx is done.
+// Run sets up the volumes whose restores have ended, until ctx is done or the store becomes unusable.
 func (r *Recoverer) Run(ctx context.Context) error {
-	tick := time.NewTicker(pendingEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-		}
-		r.mu.Lock()
-		keys := slices.Sorted(maps.Keys(r.mu.pending))
-		r.mu.Unlock()
-		for _, key := range keys {
-			if err := r.inTurn(ctx, func() error { return r.advance(ctx, key) }); err != nil { // the store reports its own errors
-				r.o.Log.Debug("cannot continue the recovery", zap.Error(err))
-				break
-			}
+	return metastore.Loop{
+		Every: pendingEvery, Step: r.advancePending,
+		Log: r.o.Log, Failure: "cannot continue the recovery, retrying",
+	}.Run(ctx)
+}
+
+// advancePending advances each pending recovery, up to the first error.
+func (r *Recoverer) advancePending(ctx context.Context) error {
+	r.mu.Lock()
+	keys := slices.Sorted(maps.Keys(r.mu.pending))
+	r.mu.Unlock()
+	for _, key := range keys {
+		if err := r.inTurn(ctx, func() error { return r.advance(ctx, key) }); err != nil {
+			return err
 		}
 	}
+	return nil
 }
 
 // advance carries out a pending record and removes it, unless one of its volumes is incomplete.

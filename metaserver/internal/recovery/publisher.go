@@ -12,6 +12,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
 const (
@@ -112,16 +113,9 @@ func (s *published) due(v version, now time.Time) (description, metadata bool) {
 func (p *Publisher) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	tick := time.NewTicker(checkEvery)
-	defer tick.Stop()
 	var v version
 	var next time.Time
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-		}
+	step := func(ctx context.Context) error {
 		all := p.o.Jobs.Repositories.All()
 		start := time.Now()
 		changes := p.o.Store.Changes()
@@ -130,7 +124,9 @@ func (p *Publisher) Run(ctx context.Context) error {
 			next = start.Add(describeShare * time.Since(start))
 		}
 		p.start(ctx, &wg, all, v)
+		return nil
 	}
+	return metastore.Loop{Every: checkEvery, Step: step}.Run(ctx)
 }
 
 // start starts to publish to the repositories that are behind v.

@@ -100,9 +100,7 @@ func Open(ctx context.Context, o Options) (*Manager, error) {
 func (m *Manager) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	tick := time.NewTicker(min(stepEvery, m.o.PollEvery))
-	defer tick.Stop()
-	for {
+	step := func(ctx context.Context) error {
 		for key, task := range m.due() {
 			wg.Go(func() {
 				task(ctx)
@@ -111,13 +109,9 @@ func (m *Manager) Run(ctx context.Context) error {
 				delete(m.mu.running, key)
 			})
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-m.kick:
-		case <-tick.C:
-		}
+		return nil
 	}
+	return metastore.Loop{Every: min(stepEvery, m.o.PollEvery), Wake: m.kick, StepFirst: true, Step: step}.Run(ctx)
 }
 
 // due returns the tasks to start, and marks them as running: one for each standby that has a step to take, and one for

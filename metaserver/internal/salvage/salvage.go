@@ -27,6 +27,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
@@ -86,25 +87,16 @@ func New(o Options) *Salvager { return &Salvager{o: o} }
 
 // Run runs rounds until ctx is done or the store has failed permanently.
 func (s *Salvager) Run(ctx context.Context) error {
-	for logged := false; ; {
-		err := s.Round(ctx)
-		if metastore.Final(err) || ctx.Err() != nil {
-			return cmp.Or(ctx.Err(), err)
-		}
-		if err != nil && !logged {
-			s.o.Log.Warn("a step of the salvage failed, retrying", zap.Error(err))
-		}
-		logged = err != nil
-		pause := idleEvery
+	pause := func() time.Duration {
 		if s.o.Salvages.Run() != nil {
-			pause = busyEvery
+			return busyEvery
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(pause):
-		}
+		return idleEvery
 	}
+	return metastore.Loop{
+		Pause: pause, StepFirst: true, Step: s.Round,
+		Log: s.o.Log, Failure: "a step of the salvage failed, retrying",
+	}.Run(ctx)
 }
 
 // Round takes every step that is possible now.
@@ -310,13 +302,7 @@ func (r Raiser) DeleteVolume(ctx context.Context, c layout.CopysetID, v layout.V
 	defer cancel()
 	go func() {
 		defer cancel()
-		for !r.Salvages.Has(c) {
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(deletionPoll):
-			}
-		}
+		_ = wait.Until(ctx, deletionPoll, func() (bool, error) { return r.Salvages.Has(c), nil })
 	}()
 	return r.Raiser.DeleteVolume(ctx, c, v)
 }

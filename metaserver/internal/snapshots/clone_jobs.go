@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
@@ -216,7 +217,7 @@ func (c *Clones) work(ctx context.Context, id layout.VolumeID, j *cloneJob, maps
 			c.o.Volumes.Reconcile(ctx, id)
 		}
 		if err != nil {
-			pause(ctx, retryPause)
+			_ = wait.Sleep(ctx, retryPause)
 		}
 	}
 }
@@ -338,13 +339,3 @@ func (e mismatchError) Error() string {
 }
 
 func (mismatchError) Unwrap() error { return ErrNoVersion }
-
-// pause waits for d, or until ctx is done.
-func pause(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
-	}
-}

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ashlar-storage/ashlar/internal/volumeio/replicas"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -228,7 +229,7 @@ func (c *Clones) fill(ctx context.Context, m *layout.Map, todo []window) ([]wind
 			})
 		}
 		data += todo[0].data
-		pause(ctx, time.Duration(data)*time.Second/fillRate-time.Since(began))
+		_ = wait.Sleep(ctx, time.Duration(data)*time.Second/fillRate-time.Since(began))
 	}
 	return todo, g.Wait()
 }

@@ -192,16 +192,11 @@ func (hs *Holds) expire(ctx context.Context) {
 }
 
 func (hs *Holds) run(ctx context.Context) error {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-			hs.expire(ctx)
-		}
+	step := func(ctx context.Context) error {
+		hs.expire(ctx)
+		return nil
 	}
+	return metastore.Loop{Every: time.Second, Step: step}.Run(ctx)
 }
 
 // holder returns the oldest unexpired hold on a snapshot, or nil. If unnamed is true, the unnamed hold counts too.

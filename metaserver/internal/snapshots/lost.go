@@ -10,6 +10,7 @@ import (
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	"github.com/ashlar-storage/ashlar/internal/volumeio/replicas"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -161,7 +162,7 @@ func (l *Losses) Run(ctx context.Context, counter LossCounter) error {
 			}
 		}
 		l.countSnapshots(ctx, counter)
-		pause(ctx, max(lostEvery, lostShare*busy))
+		_ = wait.Sleep(ctx, max(lostEvery, lostShare*busy))
 	}
 	return ctx.Err()
 }

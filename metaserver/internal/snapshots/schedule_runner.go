@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
 const (
@@ -22,16 +24,11 @@ const (
 func (cs *Schedules) run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	tick := time.NewTicker(scheduleEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-			wg.Go(func() { cs.work(ctx) })
-		}
+	step := func(ctx context.Context) error {
+		wg.Go(func() { cs.work(ctx) })
+		return nil
 	}
+	return metastore.Loop{Every: scheduleEvery, Step: step}.Run(ctx)
 }
 
 // work starts due schedules until the next call of work takes over, and waits for those that it has started.

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -38,17 +39,12 @@ type PresenceProber struct {
 
 // Run probes in rounds until ctx is done.
 func (p *PresenceProber) Run(ctx context.Context) error {
-	tick := time.NewTicker(presenceEvery)
-	defer tick.Stop()
 	var unanswered map[layout.ChunkserverID]int
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-			unanswered = p.round(ctx, unanswered)
-		}
+	step := func(ctx context.Context) error {
+		unanswered = p.round(ctx, unanswered)
+		return nil
 	}
+	return metastore.Loop{Every: presenceEvery, Step: step}.Run(ctx)
 }
 
 // round probes the overdue chunkservers, and returns for how many rounds each has not responded.

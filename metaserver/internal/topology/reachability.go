@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/stream"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -47,16 +48,11 @@ type probeFailure struct {
 
 // Run probes the chunkservers that up returns, in rounds, until ctx is done.
 func (w *Reachability) Run(ctx context.Context, cluster [16]byte, up func() map[layout.ChunkserverID]string) error {
-	pause := time.NewTicker(probeEvery)
-	defer pause.Stop()
-	for {
+	step := func(ctx context.Context) error {
 		w.round(ctx, cluster, up())
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-pause.C:
-		}
+		return nil
 	}
+	return metastore.Loop{Every: probeEvery, StepFirst: true, Step: step}.Run(ctx)
 }
 
 func (w *Reachability) round(ctx context.Context, cluster [16]byte, up map[layout.ChunkserverID]string) {

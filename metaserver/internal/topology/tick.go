@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
@@ -18,27 +16,10 @@ const tickEvery = 100 * time.Millisecond
 // Run calls Tick until ctx is done or the store becomes unusable, and returns that error. A change that etcd rejects,
 // for example because it is full, is retried.
 func (t *Topology) Run(ctx context.Context) error {
-	tick := time.NewTicker(tickEvery)
-	defer tick.Stop()
-	failing := false
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-		case <-t.kick:
-		}
-		err := t.Tick(ctx)
-		switch {
-		case err == nil:
-			failing = false
-		case metastore.Final(err) || ctx.Err() != nil:
-			return err
-		case !failing:
-			failing = true
-			t.o.Log.Error("cannot store changes from heartbeats, retrying", zap.Error(err))
-		}
-	}
+	return metastore.Loop{
+		Every: tickEvery, Wake: t.kick, Step: t.Tick,
+		Log: t.o.Log, Failure: "cannot store changes from heartbeats, retrying",
+	}.Run(ctx)
 }
 
 // wake makes Run call Tick immediately.

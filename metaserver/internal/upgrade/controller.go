@@ -102,26 +102,17 @@ func (c *Controller) Progress(observe func() *Cluster) *metav1.UpgradeProgress {
 
 // Run takes steps until ctx is done or the term ends.
 func (c *Controller) Run(ctx context.Context, observe func() *Cluster) error {
-	tick := time.NewTicker(stepEvery)
-	defer tick.Stop()
-	for failing := false; ; {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-		}
+	step := func(ctx context.Context) error {
 		err := c.step(ctx, observe)
-		if metastore.Final(err) {
-			return err
-		}
-		if err != nil && ctx.Err() == nil {
+		if err != nil && !metastore.Final(err) && ctx.Err() == nil {
 			c.setText("The progress cannot be stored: " + phrase(err.Error()) + ".")
-			if !failing {
-				c.o.Log.Warn("cannot store the progress of the upgrade, retrying", zap.Error(err))
-			}
 		}
-		failing = err != nil
+		return err
 	}
+	return metastore.Loop{
+		Every: stepEvery, Step: step,
+		Log: c.o.Log, Failure: "cannot store the progress of the upgrade, retrying",
+	}.Run(ctx)
 }
 
 // step executes one Step.

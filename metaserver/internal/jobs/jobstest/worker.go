@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -91,21 +92,15 @@ func (w *worker) drop(claims ...uint64) {
 	}
 }
 
-func sleep(ctx context.Context) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(pause):
-	}
-}
-
 func (w *worker) report(ctx context.Context) {
-	for ; ctx.Err() == nil; sleep(ctx) {
+	for ctx.Err() == nil {
 		r := &metav1.ReportWorkerRequest{Worker: w.id}
 		for _, id := range w.claims() {
 			r.Claims = append(r.Claims, &metav1.ClaimProgress{Claim: id})
 		}
 		reply, _ := w.node.ReportWorker(ctx, r) // the next report retries
 		w.drop(reply.GetLost()...)
+		_ = wait.Sleep(ctx, pause)
 	}
 }
 
@@ -114,7 +109,7 @@ func (w *worker) claim(ctx context.Context) {
 		reply, _ := w.node.ClaimWork(ctx, &metav1.ClaimWorkRequest{Worker: w.id, Slices: true, Others: true, Held: w.claims()})
 		a := reply.GetAssignment()
 		if a == nil {
-			sleep(ctx)
+			_ = wait.Sleep(ctx, pause)
 			continue
 		}
 		in, cancel := context.WithCancel(ctx)
@@ -124,10 +119,12 @@ func (w *worker) claim(ctx context.Context) {
 		w.wg.Go(func() {
 			defer w.drop(a.GetClaim())
 			r := &metav1.FinishClaimRequest{Worker: w.id, Claim: a.GetClaim()}
-			for r.Result, r.Failure = w.do(in, a); in.Err() == nil; sleep(in) {
+			r.Result, r.Failure = w.do(in, a)
+			for in.Err() == nil {
 				if _, err := w.node.FinishClaim(in, r); err == nil {
 					return
 				}
+				_ = wait.Sleep(in, pause)
 			}
 		})
 	}
