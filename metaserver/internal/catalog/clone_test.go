@@ -45,6 +45,10 @@ type rig struct {
 	free atomic.Pointer[uint64]
 	// overcommit is the pool's limit, as a multiple of the size of the volume a.
 	overcommit float64
+	// frozen makes the next term neither reconcile volumes nor advance their clones, rollbacks and flattens.
+	frozen bool
+	// salvaging and diskFull apply to all copysets.
+	salvaging, diskFull atomic.Bool
 }
 
 func newRig(t *testing.T) *rig {
@@ -69,7 +73,10 @@ func (r *rig) term() {
 		Etcd: etcdclient.Of(r.etcd), Prefix: "/" + r.t.Name(), ElectionKey: key, Revision: put.Header.Revision, Valid: func() bool { return true },
 	})
 	r.must(err)
-	cat, err := Open(ctx, Options{Store: store, Log: zap.NewNop(), Space: r, Raiser: r, Copysets: r, Revision: put.Header.Revision, TrashKeep: time.Hour, Replicas: r})
+	cat, err := Open(ctx, Options{
+		Store: store, Log: zap.NewNop(), Space: r, Raiser: r, Copysets: r, Revision: put.Header.Revision, TrashKeep: time.Hour, Replicas: r,
+		Salvaging: func(layout.CopysetID) bool { return r.salvaging.Load() },
+	})
 	r.must(err)
 	if r.restore {
 		r.restore = false
@@ -78,8 +85,10 @@ func (r *rig) term() {
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = cat.Run(ctx) })
 	wg.Go(func() { _ = cat.Snapshots.Run(ctx) })
-	wg.Go(func() { _ = cat.Clones.Run(ctx, r) })
-	wg.Go(func() { _ = cat.Reconciler.Run(ctx) })
+	if !r.frozen {
+		wg.Go(func() { _ = cat.Clones.Run(ctx, r) })
+		wg.Go(func() { _ = cat.Reconciler.Run(ctx) })
+	}
 	r.Catalog, r.stop = cat, func() { cancel(); wg.Wait() }
 }
 
@@ -94,8 +103,14 @@ func (r *rig) Candidates(string) (rooms []placement.Candidate, known bool) {
 func (r *rig) Holding(layout.VolumeID) []layout.CopysetID                        { return nil }
 func (r *rig) Overcommit(string) (float64, uint64)                               { return r.overcommit, 4 << 20 }
 func (r *rig) LastVolume() layout.VolumeID                                       { return 0 }
-func (r *rig) FullDisk([]layout.CopysetID) layout.ChunkserverID                  { return 0 }
 func (r *rig) Stored(layout.VolumeID, []layout.CopysetID) (content, kept uint64) { return 1, 0 }
+
+func (r *rig) FullDisk([]layout.CopysetID) layout.ChunkserverID {
+	if r.diskFull.Load() {
+		return 1
+	}
+	return 0
+}
 
 // Shortage says that each copyset is on a disk of its own, with the space in free.
 func (r *rig) Shortage(more map[layout.CopysetID]uint64) placement.Shortage {
