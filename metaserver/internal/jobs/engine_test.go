@@ -393,6 +393,25 @@ func TestHistoryIsBounded(t *testing.T) {
 	})
 }
 
+func TestHistoryKeepsTheKindOfFailure(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		const damaged = metav1.FailureKind_FAILURE_KIND_DAMAGED
+		w := newWorld(t)
+		w.update(func(x *metastore.Tx) error {
+			j, err := w.e.Start(x, Job{Kind: "prune", Repository: "r"})
+			w.must(err)
+			w.e.conclude(x, j.ID, verdict{outcome: Failed, text: "any words", failure: damaged})
+			w.e.Close(x, j.ID)
+			return nil
+		})
+		w.failover()
+		if j := w.show(1); j.GetFailure() != damaged {
+			t.Errorf("the closed job is %v, want the failure %v", j, damaged)
+		}
+	})
+}
+
 func TestBackupIDsIncrease(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {

@@ -21,25 +21,26 @@ const (
 
 // summary is the record of a closed job.
 type summary struct {
-	ID             uint64   `json:"id"`
-	Kind           string   `json:"kind"`
-	Repository     string   `json:"repository"`
-	Volumes        []string `json:"volumes,omitempty"`
-	Backup         string   `json:"backup,omitempty"`
-	Call           string   `json:"call,omitempty"`
-	Outcome        Outcome  `json:"outcome"`
-	Error          string   `json:"error,omitempty"`
-	Progress       progress `json:"progress"`
-	Total          uint64   `json:"total"`
-	StartedUnixMs  int64    `json:"started_unix_ms"`
-	EndedUnixMs    int64    `json:"ended_unix_ms"`
-	DeletedObjects uint64   `json:"deleted_objects,omitempty"`
-	DeletedBytes   uint64   `json:"deleted_bytes,omitempty"`
+	ID             uint64             `json:"id"`
+	Kind           string             `json:"kind"`
+	Repository     string             `json:"repository"`
+	Volumes        []string           `json:"volumes,omitempty"`
+	Backup         string             `json:"backup,omitempty"`
+	Call           string             `json:"call,omitempty"`
+	Outcome        Outcome            `json:"outcome"`
+	Error          string             `json:"error,omitempty"`
+	Failure        metav1.FailureKind `json:"failure,omitempty"`
+	Progress       progress           `json:"progress"`
+	Total          uint64             `json:"total"`
+	StartedUnixMs  int64              `json:"started_unix_ms"`
+	EndedUnixMs    int64              `json:"ended_unix_ms"`
+	DeletedObjects uint64             `json:"deleted_objects,omitempty"`
+	DeletedBytes   uint64             `json:"deleted_bytes,omitempty"`
 }
 
 func summarize(j *Job, s *state, now time.Time) *summary {
 	out := &summary{
-		ID: j.ID, Kind: j.Kind, Repository: j.Repository, Backup: j.Backup, Call: j.Call, Outcome: j.Outcome, Error: j.Error,
+		ID: j.ID, Kind: j.Kind, Repository: j.Repository, Backup: j.Backup, Call: j.Call, Outcome: j.Outcome, Error: j.Error, Failure: j.Failure,
 		Progress: s.stored.atLeast(s.finished), StartedUnixMs: j.StartedUnixMs, EndedUnixMs: now.UnixMilli(),
 	}
 	if s.planned() {
@@ -61,7 +62,7 @@ func (s *summary) message() *metav1.Job {
 	return &metav1.Job{
 		Id: s.ID, Kind: s.Kind, State: string(s.Outcome), Repository: s.Repository, Volumes: slices.Clone(s.Volumes), Backup: s.Backup,
 		Done: s.Progress.Done, Total: s.Total, Transferred: s.Progress.Transferred, StartedUnixMs: s.StartedUnixMs, EndedUnixMs: s.EndedUnixMs,
-		Error: s.Error, DeletedObjects: s.DeletedObjects, DeletedBytes: s.DeletedBytes,
+		Error: s.Error, Failure: s.Failure, DeletedObjects: s.DeletedObjects, DeletedBytes: s.DeletedBytes,
 	}
 }
 
