@@ -177,8 +177,7 @@ func (p *View) salvageStuck() action.Text {
 func (p *View) withSalvage(tasks []*metav1.Task) []*metav1.Task {
 	q := p.lostQuorum()
 	for _, t := range tasks {
-		blocked := func(id layout.ChunkserverID) bool { return t.GetSubject() == "chunkserver "+id.String() }
-		if t.GetKind() == "drain" && slices.ContainsFunc(q.members, blocked) {
+		if t.GetKind() == topology.TaskDrain && slices.Contains(q.members, layout.ChunkserverID(t.GetChunkserver())) {
 			t.Error = "Some of its copysets have no quorum. " + q.remedy.Plain()
 		}
 	}

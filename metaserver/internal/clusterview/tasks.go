@@ -15,7 +15,8 @@ func Tasks(p *View, scrubs map[layout.ChunkserverID]*metav1.Scrubbing) *metav1.L
 		subject := fmt.Sprintf("chunkserver %d", c.ID)
 		if s := scrubs[c.ID]; c.Up && s.GetBeganUnixMs() != 0 {
 			out = append(out, &metav1.Task{
-				Kind: "scrub", Subject: subject, Done: s.GetDoneBytes(), Total: max(c.Space.Content+c.Space.Versions, s.GetDoneBytes()), StartedUnixMs: s.GetBeganUnixMs(),
+				Kind: "scrub", Subject: subject, Chunkserver: uint64(c.ID),
+				Done: s.GetDoneBytes(), Total: max(c.Space.Content+c.Space.Versions, s.GetDoneBytes()), StartedUnixMs: s.GetBeganUnixMs(),
 			})
 		}
 	}

@@ -100,6 +100,7 @@ func (p *View) transfers() (out []*metav1.Task) {
 func describeDrain(t *metav1.Task, c topology.Chunkserver) {
 	total := max(c.DrainCopysets, c.Copysets)
 	t.Subject = fmt.Sprintf("chunkserver %d", c.ID)
+	t.Chunkserver = uint64(c.ID)
 	t.Done = uint64(total - c.Copysets)
 	t.Total = uint64(total)
 	t.StartedUnixMs = c.DrainUnixMs

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -186,6 +185,7 @@ func (s *status) hidden(r alarmRecord) bool {
 	case c != nil:
 		return c.GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN && c.GetCopysets() > 0
 	}
-	ofMachine := r.ID == alarm.DaemonFailing.ID || strings.HasPrefix(r.Subject, "machine ")
+	machineDown := alarm.MachineDown.Raise(nil).On(r.Machine)
+	ofMachine := r.ID == alarm.DaemonFailing.ID || r.Subject == machineDown.Subject()
 	return ofMachine && (m.GetState() == "down" || m.GetState() == "unknown")
 }

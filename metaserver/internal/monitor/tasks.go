@@ -40,7 +40,10 @@ func (m *Monitor) observeTasks(s *status, tasks []*metav1.Task, now time.Time) {
 			if t.GetKind() == "move" || counts[t.GetKind()] >= tasksMax {
 				continue
 			}
-			r := taskRecord{Kind: t.GetKind(), Subject: t.GetSubject(), Machine: s.machineOf[t.GetSubject()], Since: now}
+			r := taskRecord{Kind: t.GetKind(), Subject: t.GetSubject(), Since: now}
+			if id := t.GetChunkserver(); id != 0 {
+				r.Machine = s.machineOf[daemonName("chunkserver", "", id)]
+			}
 			m.o.Events.Record(events.Event{Kind: events.Task, Action: "started", Machine: r.Machine, Subject: r.Kind, Text: r.name() + " started."})
 			m.tasks.now[key] = r
 			counts[r.Kind]++

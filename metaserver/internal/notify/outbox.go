@@ -89,6 +89,7 @@ func (o *outbox) told(key string) bool { _, ok := o.Told[key]; return ok }
 // queueStarts queues the alarms of at least a severity that are due and new to the channel.
 func (o *outbox) queueStarts(v *view, s *Settings, least events.Severity) {
 	due := func(key string) bool { return v.alarms[key].due }
+	ownFailure := alarm.ChannelFailing.Raise(alarm.With{"channel": s.Name})
 	for _, key := range slices.Sorted(maps.Keys(v.alarms)) {
 		h := v.alarms[key]
 		milder, worse := h.otherStages()
@@ -97,7 +98,7 @@ func (o *outbox) queueStarts(v *view, s *Settings, least events.Severity) {
 			continue
 		case slices.ContainsFunc(worse, o.told) || slices.ContainsFunc(worse, due):
 			continue
-		case h.ID == alarm.ChannelFailing.ID && h.Subject == "channel "+s.Name: // the news would arrive when it is no longer true
+		case h.ID == ownFailure.Kind.ID && h.Subject == ownFailure.Subject(): // the news would arrive when it is no longer true
 			continue
 		case len(o.Waiting) >= noticesMax:
 			o.deferred[key] = true
