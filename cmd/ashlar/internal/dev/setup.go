@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/cli"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 	"github.com/ashlar-storage/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
 // targetName returns the name of the target that exports a dev cluster's volume. Target names are lower case.
@@ -43,9 +45,9 @@ func setUp(ctx context.Context, o *options, reporter *waitReporter) (lun uint32,
 		if err != nil {
 			return // the step reports the same error
 		}
-		for _, problem := range st.GetProblems() {
-			if !o.isOwnGateway(problem) {
-				reporter.report(problem)
+		for _, a := range st.GetAlarms() {
+			if !o.isExpected(a) {
+				reporter.report(a.GetText() + " " + a.GetRemedy())
 			}
 		}
 	}
@@ -76,15 +78,24 @@ func awaitPaths(ctx context.Context, o *options) error {
 	return nil
 }
 
-// isOwnGateway reports whether a problem concerns one of this run's gateways. They start last, so they are expected to
-// be down.
-func (o *options) isOwnGateway(problem string) bool {
+// isExpected reports whether an alarm is raised only because this run's gateways start last.
+func (o *options) isExpected(a *metav1.Alarm) bool {
+	switch a.GetId() {
+	case alarm.HostWithoutPath.ID: // hosts of the previous run have no path yet
+		return true
+	case alarm.GatewayDown.ID, alarm.GatewayCutOff.ID, alarm.GatewayRefuses.ID:
+		return slices.ContainsFunc(a.GetObjects(), o.isOwnGateway)
+	}
+	return false
+}
+
+func (o *options) isOwnGateway(object *metav1.AlarmObject) bool {
 	for n := range o.gateways {
-		if strings.HasPrefix(problem, "Gateway "+gatewayName(n)+" ") {
+		if object.GetKind() == "gateway" && object.GetName() == gatewayName(n) {
 			return true
 		}
 	}
-	return strings.HasPrefix(problem, "Host") // hosts of the previous run have no path yet
+	return false
 }
 
 // allStarted adds a likely cause to err, if an earlier run had more chunkservers.

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
 // TestUntilDone: a step is repeated while the cluster is not ready for it, and if that lasts it is told why. A full disk is an error
@@ -214,11 +215,20 @@ func TestFewerChunkservers(t *testing.T) {
 // TestOwnGatewayIsNoProblem: gateways start last, so nobody is told to remove them while the store starts.
 func TestOwnGatewayIsNoProblem(t *testing.T) {
 	o := &options{gateways: 2}
-	for problem, want := range map[string]bool{
-		"Gateway gateway-2 (127.0.0.1:3261) is down": true, "Gateway gateway-20 (127.0.0.1:3279) is down": false, "The disk is full": false,
+	for _, c := range []struct {
+		alarm      *alarm.Kind
+		kind, name string
+		want       bool
+	}{
+		{alarm.GatewayDown, "gateway", "gateway-2", true},
+		{alarm.GatewayDown, "gateway", "gateway-20", false},
+		{alarm.GatewayDown, "machine", "gateway-2", false},
+		{alarm.HostWithoutPath, "initiator", "iqn.2025-01.test:host", true},
+		{alarm.VolumeDoubted, "volume", "dev", false},
 	} {
-		if got := o.isOwnGateway(problem); got != want {
-			t.Errorf("%s: %t", problem, got)
+		a := &metav1.Alarm{Id: c.alarm.ID, Objects: []*metav1.AlarmObject{{Kind: c.kind, Name: c.name}}}
+		if got := o.isExpected(a); got != c.want {
+			t.Errorf("isExpected(%v) = %t, want %t", a, got, c.want)
 		}
 	}
 }
