@@ -179,14 +179,14 @@ func tokenResult(p *Probe) (status byte, token []byte, err error) {
 	return b[5] & 0x7f, token, nil
 }
 
-// useToken sends WRITE USING TOKEN for the second MiB of the allowed range.
-func useToken(p *Probe, token []byte) error {
-	out := make([]byte, 536, 536+16)
+// writeUsingToken returns a WRITE USING TOKEN command for the second MiB of the allowed range.
+func writeUsingToken(p *Probe, token []byte) (cdb, out []byte) {
+	out = make([]byte, 536, 536+16)
 	copy(out[16:], token)
 	binary.BigEndian.PutUint16(out[534:], 16)
 	out = append(out, rangeOf(p, copyBytes)...)
 	binary.BigEndian.PutUint16(out, uint16(len(out)-2))
-	return p.Run(tokenCDB(0x11, len(out)), out)
+	return tokenCDB(0x11, len(out)), out
 }
 
 func odxCopy(p *Probe) (string, error) {
@@ -228,7 +228,7 @@ func odxCopy(p *Probe) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if err := step("WRITE USING TOKEN", func() error { return useToken(p, token) }); err != nil {
+	if err := step("WRITE USING TOKEN", func() error { return p.Run(writeUsingToken(p, token)) }); err != nil {
 		return "", err
 	}
 	return "1 MiB, the slowest command " + worst.Round(time.Microsecond).String(), expectData(p, copyBytes, data)
@@ -238,9 +238,6 @@ func odxBadToken(p *Probe) (string, error) {
 	if err := needODX(p); err != nil {
 		return "", err
 	}
-	err := useToken(p, filledBytes(512, 0x5a))
-	if err == nil || !strings.Contains(err.Error(), "05/23/") {
-		return "", fmt.Errorf("%w", orGood(err))
-	}
-	return err.Error(), nil
+	cdb, out := writeUsingToken(p, filledBytes(512, 0x5a))
+	return p.Sense(cdb, 0, out, 5, 0x23)
 }
