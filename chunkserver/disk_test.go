@@ -16,7 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// TestDiskReport: the capacity told is what hosts can use, so that a disk that refuses writes is told as full.
+// TestDiskReport: the reported capacity is what hosts can use, so a disk that rejects writes is reported as full.
 func TestDiskReport(t *testing.T) {
 	u := blockstore.Usage{Capacity: 1000, Used: 500, PendingFree: 100, Free: 400, Reserve: 150}
 	d := newDisk(zap.NewNop(), diskwatch.New(), func() (blockstore.Usage, heartbeat.Space) { return u, heartbeat.Space{Content: u.Used, Spare: 3} }, 50, nil)
@@ -35,9 +35,9 @@ func TestDiskReport(t *testing.T) {
 	}
 }
 
-// TestGuard: while a write does not come back what others have committed is handed over, again and again; while reads do
-// not come back everything is. The metaserver is told when that is late for such an operation, and that the disk has failed when
-// it is much too late.
+// TestGuard: while a write is stalled, the leaders of copysets in which others have committed entries are transferred, repeatedly.
+// While a read is stalled, all leaders are. The metaserver is notified at the limit for that kind of operation, and much later that
+// the disk has failed.
 func TestGuard(t *testing.T) {
 	for name, c := range map[string]struct {
 		class       diskwatch.Class
@@ -52,8 +52,8 @@ func TestGuard(t *testing.T) {
 	}
 }
 
-// guard has an operation of a class not come back: everything, or not, is to be handed over after the time yield, and the
-// metaserver told after the time told.
+// guard stalls an operation of a class. It expects leaders to be transferred after yield, all of them if all is set, and the
+// metaserver to be notified after told.
 func guard(t *testing.T, class diskwatch.Class, all bool, yield, told time.Duration) {
 	held := make(chan struct{})
 	fs := vfs.NewFault(vfs.NewMem(), func(op vfs.Op) vfs.Fault {

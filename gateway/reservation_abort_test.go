@@ -13,7 +13,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// slowMeta is a metaserver that keeps what it is asked about reservations until it is told to answer.
+// slowMeta is a metaserver that holds reservation changes until the test releases them.
 type slowMeta struct {
 	exporter
 	asked  chan *metav1.ReserveRequest
@@ -46,8 +46,8 @@ func (m *slowMeta) next(t *testing.T) *metav1.ReserveRequest {
 	}
 }
 
-// reservingHost runs a gateway with one volume, and returns the connection of a host that has sent a command which asks for a change
-// of reservations, with the tag and the number of that command.
+// reservingHost runs a gateway with one volume, and has a host send a command that changes reservations. It returns the host, and
+// the command's task tag and CmdSN.
 func reservingHost(t *testing.T, meta *slowMeta, cdb, data []byte) (h *wire.Host, itt, sn uint32) {
 	t.Helper()
 	const iqn = "iqn.2026-11.com.example:t"
@@ -71,8 +71,8 @@ func reservingHost(t *testing.T, meta *slowMeta, cdb, data []byte) (h *wire.Host
 	return h, itt, sn
 }
 
-// TestAbortOfAReservation: the abort of a command that asks for a change of reservations is answered when the metaserver has said that
-// the change was made, or never will be; and as one that was not done when there is no such word.
+// TestAbortOfAReservation: the abort of a reservation change completes when the metaserver confirms that the change was made or
+// never will be. Without that confirmation the abort is rejected.
 func TestAbortOfAReservation(t *testing.T) {
 	register := []byte{0x5F, 0, 0, 0, 0, 0, 0, 0, 24, 0}
 	for name, c := range map[string]struct {

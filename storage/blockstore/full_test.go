@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-// fullFor is a file system of an index that has no room, while on is set, for files that Pebble makes for a certain purpose.
+// fullFor is a file system for an index. While on is set, it has no space for the files that Pebble creates for one purpose.
 type fullFor struct {
 	pebblevfs.FS
 	purpose string
@@ -27,12 +27,12 @@ func (f fullFor) Create(name string, c pebblevfs.DiskWriteCategory) (pebblevfs.F
 	return f.FS.Create(name, c)
 }
 
-// TestIndexStaysFull: the file system is full for long, for all of the index or a part of it. Whoever changes the store hears of that and
-// does not wait, reads go on, and so does all else when there is room. The store can be closed meanwhile too.
+// TestIndexStaysFull: the file system stays full, for the whole index or for some of its files. Changes fail instead of blocking,
+// reads continue, and everything resumes once there is space. The store can also be closed in the meantime.
 func TestIndexStaysFull(t *testing.T) {
 	for _, x := range []struct {
 		part string
-		// commits are more than Pebble takes before it has its caller wait, refused are those that have no room.
+		// commits exceeds the number after which Pebble stalls its caller. refused is the number that lack space.
 		commits, refused int
 	}{{".sst", 20, 20}, {"MANIFEST", 20, 20}, {"compaction", 100, 20}} {
 		t.Run(x.part, func(t *testing.T) {
@@ -101,8 +101,8 @@ func TestIndexStaysFull(t *testing.T) {
 	}
 }
 
-// TestRecordWithoutRoom: the index can write no table from the moment on when a copyset is made, removed or replaced by an image. That is refused, the
-// store goes on with what it had, and the same is done when it can.
+// TestRecordWithoutRoom: the index cannot write a table when a copyset is created, removed or replaced by a raft snapshot. The
+// operation fails and leaves the store unchanged, and a later retry succeeds.
 func TestRecordWithoutRoom(t *testing.T) {
 	for _, errno := range []syscall.Errno{syscall.ENOSPC, syscall.EMFILE} {
 		d := newDisk(t)

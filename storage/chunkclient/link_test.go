@@ -23,7 +23,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// echo answers reads with a pattern, and everything else with what answer says.
+// echo is a chunkserver whose responses come from the function answer.
 type echo struct {
 	answer func(*chunkv1.Request) *chunkv1.Response
 	mu     sync.Mutex
@@ -57,7 +57,7 @@ func (e *echo) do(ctx context.Context, conn *stream.Conn) {
 	}, nil)
 }
 
-// serve serves e, and returns the address and how to end it.
+// serve serves e, and returns its address and a function that stops it.
 func serve(t *testing.T, e *echo, address string) (string, func()) {
 	t.Helper()
 	return serveAs(t, 0, e, address)
@@ -111,7 +111,7 @@ func TestReadOverStream(t *testing.T) {
 	}
 }
 
-// TestDamagedAnswerIsNotReturned: bytes that do not match their checksum are asked for again, never handed out.
+// TestDamagedAnswerIsNotReturned: data that does not match its checksum is read again, and never returned.
 func TestDamagedAnswerIsNotReturned(t *testing.T) {
 	var bad atomic.Int32
 	bad.Store(3)
@@ -171,7 +171,7 @@ func (e *echo) count() int {
 	return len(e.seen)
 }
 
-// TestStoppedLeader: who has not answered is not the next one to be asked, wherever it is among the members.
+// TestStoppedLeader: a retry goes to another member than the one that did not respond, whatever its position in the list.
 func TestStoppedLeader(t *testing.T) {
 	for stopped := range 3 {
 		addresses := map[layout.ChunkserverID]string{}
@@ -202,8 +202,8 @@ func TestStoppedLeader(t *testing.T) {
 	}
 }
 
-// TestServerComesBack: requests in flight when the connection breaks are repeated, with the same number, when the
-// chunkserver is there again.
+// TestServerComesBack: requests that are in flight when the connection breaks are retried with the same sequence number when the
+// chunkserver returns.
 func TestServerComesBack(t *testing.T) {
 	silent := &echo{answer: func(*chunkv1.Request) *chunkv1.Response { return nil }}
 	address, stop := serve(t, silent, freeport.Address(t))

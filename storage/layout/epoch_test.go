@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestEpochs has users of a path issue epochs by turns, some by the metaserver, which may not have heard of the others: each epoch is
-// above what its user had seen, and nobody else ever has it. Some users begin anew, with an early number.
+// TestEpochs: the users of a path take epochs in random order, either their own or from a metaserver that may not know the others.
+// Each epoch is above all that its user has seen, and no two users get the same one. Some users restart with an early number.
 func TestEpochs(t *testing.T) {
 	const users, steps = 4, 20000
 	r := rand.New(rand.NewPCG(1, 1))

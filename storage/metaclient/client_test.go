@@ -22,21 +22,21 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fake is a metaserver that answers as it is told.
+// fake is a metaserver with scripted responses.
 type fake struct {
 	metav1.UnimplementedAdminServer
 	metav1.UnimplementedNodeServer
 	address string
 
 	mu       sync.Mutex
-	active   string // not its own: NotActive{active}; "-" for none
+	active   string // if another address, calls get NotActive{active}; "-" means that none is active
 	fail     []error
 	hang     chan struct{}
 	calls    int
 	requests []string
 	targets  map[string]bool
-	exports  []*metav1.Exports // one stream sends each and ends
-	keep     bool              // it does not end
+	exports  []*metav1.Exports // a stream sends each of these, and then ends
+	keep     bool              // keeps the stream open
 }
 
 func serve(t *testing.T, o ...grpc.ServerOption) *fake {
@@ -150,7 +150,7 @@ func client(t *testing.T, o Options, fakes ...*fake) *Client {
 	return c
 }
 
-// who asks and returns the address of the one that answered.
+// who makes a call and returns the address of the metaserver that served it.
 func who(t *testing.T, c *Client) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -165,7 +165,7 @@ func who(t *testing.T, c *Client) string {
 func TestFollow(t *testing.T) {
 	a, b := serve(t), serve(t)
 	a.set(b.address)
-	c := client(t, Options{}, a) // b is told by a
+	c := client(t, Options{}, a) // the client learns b's address from a
 	if got := who(t, c); got != b.address {
 		t.Errorf("%s answered, want %s", got, b.address)
 	}
@@ -173,7 +173,7 @@ func TestFollow(t *testing.T) {
 	if a.count() != 1 {
 		t.Errorf("the standby was asked %d times, want once", a.count())
 	}
-	// The active one ends: the other one takes over.
+	// The active metaserver steps down, and the other takes over.
 	b.set(a.address)
 	a.set("")
 	if got := who(t, c); got != a.address {
@@ -197,7 +197,7 @@ func TestNobody(t *testing.T) {
 		if a.count() == 0 || b.count() == 0 || a.count()+b.count() > 30 {
 			t.Errorf("asked %d and %d times", a.count(), b.count())
 		}
-		// Both say that the other one is active: no endless loop at full speed.
+		// Each names the other as active. The client must not spin.
 		a.set(b.address)
 		b.set(a.address)
 		before := a.count() + b.count()
@@ -266,7 +266,8 @@ func (*fake) ShowReservations(context.Context, *metav1.ShowReservationsRequest) 
 	return nil, status.Error(codes.NotFound, "there is no volume 0")
 }
 
-// TestWaiting: a call that waits for a copyset takes no other one away from the active metaserver: the next one may be dead.
+// TestWaiting: a call that waits for a copyset does not make the client leave the active metaserver, because the next one may be
+// dead.
 func TestWaiting(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		a, b := serve(t), serve(t)
@@ -283,7 +284,8 @@ func TestWaiting(t *testing.T) {
 	})
 }
 
-// TestWaitsLeaveRoom: a metaserver takes a bounded number of calls on one connection. However many wait for copysets, others are answered.
+// TestWaitsLeaveRoom: a metaserver limits the concurrent calls on a connection. Other calls still succeed, however many are waiting
+// for copysets.
 func TestWaitsLeaveRoom(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		a := serve(t, grpc.MaxConcurrentStreams(waitsMax+1))
@@ -308,7 +310,7 @@ func TestWaitsLeaveRoom(t *testing.T) {
 	})
 }
 
-// TestReasonIsKept: when the time ends in the middle of an attempt the caller is told what the one before said.
+// TestReasonIsKept: if the deadline expires during an attempt, the error includes the result of the previous attempt.
 func TestReasonIsKept(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
@@ -344,7 +346,7 @@ func TestDown(t *testing.T) {
 	}
 }
 
-// TestRefusal: what is refused for good is returned at once.
+// TestRefusal: a permanent error is returned without a retry.
 func TestRefusal(t *testing.T) {
 	a := serve(t)
 	c := client(t, Options{}, a)
@@ -363,7 +365,7 @@ func TestRefusal(t *testing.T) {
 	}
 }
 
-// TestLostAnswer: a removal whose answer was lost is found done; every attempt of a call has the same name.
+// TestLostAnswer: a deletion whose response was lost succeeds on the retry. All attempts of a call have the same name.
 func TestLostAnswer(t *testing.T) {
 	a := serve(t)
 	c := client(t, Options{}, a)
@@ -421,7 +423,8 @@ func TestWatch(t *testing.T) {
 	})
 }
 
-// TestWatchLeaves: the active metaserver hangs, another one takes over, and the stream of exports goes there with the heartbeats.
+// TestWatchLeaves: when the active metaserver hangs and another takes over, the stream of exports follows the heartbeats to the new
+// one.
 func TestWatchLeaves(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
@@ -486,7 +489,7 @@ func TestDial(t *testing.T) {
 	})
 }
 
-// TestGate: a gate is passed before each attempt, and its error ends the call.
+// TestGate: the gate is called before each attempt, and its error ends the call.
 func TestGate(t *testing.T) {
 	a := serve(t)
 	a.set("-")

@@ -12,20 +12,20 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// written is a log that is not open, with all that it should hold.
+// written is the files of a log, with their expected content.
 type written struct {
 	fs *vfs.Mem
 	m  model
-	// before is the model without the last Append, whose batch begins at last in the newest segment.
+	// before is the model without the last Append, whose batch starts at offset last in the newest segment.
 	before model
 	last   int
 	closed bool
-	// records are those of each segment, home has the last state of each copyset.
+	// records lists the records of each segment, and home locates the last state of each copyset.
 	records map[string][]located
 	home    map[layout.CopysetID]place
 }
 
-// write makes a log of a few segments. It is killed, or closed.
+// write creates a log of a few segments, and closes or kills it.
 func write(t *testing.T, seed uint64, closed bool) *written {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(seed, 9))
@@ -67,7 +67,7 @@ func write(t *testing.T, seed uint64, closed bool) *written {
 	return w
 }
 
-// tear kills the log when the first of two batches is torn. What is left of them lies behind the end of the log.
+// tear kills the log after tearing the first of two batches. Their remains lie beyond the end of the log.
 func (w *written) tear(t *testing.T, l *Log) *Log {
 	t.Helper()
 	mustAppend(t, l, Update{Copyset: 8, HardState: hard(1, 1, 1)})
@@ -91,7 +91,8 @@ func (w *written) tear(t *testing.T, l *Log) *Log {
 	return l
 }
 
-// hit tells what damage to [from, to) of a segment costs: the entries whose records it meets, and copysets by the payloads of their last states.
+// hit returns what damage to [from, to) of a segment destroys: the entries whose records it overlaps, and the copysets whose last
+// state it overlaps.
 func (w *written) hit(name string, from, to int) (entries map[place]bool, lost map[layout.CopysetID]bool) {
 	entries = map[place]bool{}
 	lost = map[layout.CopysetID]bool{}
@@ -107,7 +108,7 @@ func (w *written) hit(name string, from, to int) (entries map[place]bool, lost m
 	return entries, lost
 }
 
-// check compares a log with the model but for what is hit.
+// check compares a log with the model, except for the damaged entries and lost copysets.
 func (m model) check(t *testing.T, l *Log, entries map[place]bool, lost map[layout.CopysetID]bool) {
 	t.Helper()
 	for id, want := range m {
@@ -139,9 +140,9 @@ func (m model) check(t *testing.T, l *Log, entries map[place]bool, lost map[layo
 	}
 }
 
-// TestBadSectors damages each sector of some logs, one at a time. It costs the copysets with their last state there, and the entries; everything else is
-// there, and the log goes on. Only the last page is in no copy: the log is refused when the disk does not read it. Damage there that the disk does not
-// report can be taken for a torn write when the log was killed.
+// TestBadSectors damages each sector of several logs, one at a time. Only the entries in the sector and the copysets whose last
+// state is there are lost, and the log stays usable. The last page has no copy, so Open fails if it is unreadable. If the log was
+// killed, silent damage to that page may be taken for a torn write.
 func TestBadSectors(t *testing.T) {
 	const sector = 512
 	opened := 0
@@ -175,7 +176,7 @@ func TestBadSectors(t *testing.T) {
 					gone += len(lost)
 					if !w.closed && newest && !unreadable && to > w.last && w.before.diff(l) == nil {
 						mustClose(t, l)
-						continue // a torn write, for all that can be known
+						continue // indistinguishable from a torn write
 					}
 					w.m.check(t, l, entries, lost)
 					w.goOn(t, l, entries, lost)
@@ -199,7 +200,7 @@ func (w *written) damaged(t *testing.T, name string, from, to int, unreadable bo
 			switch op.Kind {
 			case vfs.OpReadAt:
 				return vfs.Fault{Err: syscall.EIO}
-			case vfs.OpWriteAt: // the disk takes another sector for it
+			case vfs.OpWriteAt: // the disk remaps the sector
 				bad = false
 			}
 		}
@@ -224,7 +225,7 @@ func (w *written) damaged(t *testing.T, name string, from, to int, unreadable bo
 	return l
 }
 
-// goOn votes in all copysets that are left, and begins those anew that are lost. The log has both after a restart.
+// goOn stores a vote in each surviving copyset, and recreates the lost ones. Both must survive a restart.
 func (w *written) goOn(t *testing.T, l *Log, entries map[place]bool, lost map[layout.CopysetID]bool) {
 	t.Helper()
 	m := w.m
@@ -245,8 +246,8 @@ func (w *written) goOn(t *testing.T, l *Log, entries map[place]bool, lost map[la
 	mustClose(t, l)
 }
 
-// TestTornBeforeASegment: a batch was torn, and the next one went to a new segment, because it found no room in the place of that one. What is left of the
-// torn one is no part of the log.
+// TestTornBeforeASegment: a batch is torn, and the next one goes to a new segment because it does not fit in its place. The remains
+// of the torn batch are not part of the log.
 func TestTornBeforeASegment(t *testing.T) {
 	fs := vfs.NewMem()
 	l := mustOpen(t, fs, testOptions())

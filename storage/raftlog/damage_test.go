@@ -84,10 +84,10 @@ func refused[E error](t testing.TB, fs vfs.FS, opts Options) E {
 	return want
 }
 
-// unpadded is a payload that leaves no padding, whose bytes mean nothing.
+// unpadded is a payload size that needs no padding, so damage to any byte of a batch matters.
 const unpadded = 904
 
-// filled returns a file system with a log of three segments and where the batches of the last lie.
+// filled returns a file system with a log of three segments, and the offsets of the batches in the last one.
 func filled(t testing.TB, clean bool) (fs *vfs.Mem, batches []int64) {
 	t.Helper()
 	fs = vfs.NewMem()
@@ -108,7 +108,7 @@ func filled(t testing.TB, clean bool) (fs *vfs.Mem, batches []int64) {
 	return fs.Crash(nil), batches
 }
 
-// located is a record and where its payload lies in the segment.
+// located is a record with its offset and that of its payload in the segment.
 type located struct {
 	codec.Record
 	off, payload int
@@ -163,8 +163,8 @@ func TestTornTail(t *testing.T) {
 	}
 }
 
-// TestDroppedTailStaysDropped loses the first of two batches that no sync covers, in two runs one after the other,
-// and writes another batch of the same length in its place: the second one must not join the chain again.
+// TestDroppedTailStaysDropped loses the first of two unsynced batches, in two consecutive runs, and writes another batch of the same
+// length in its place. The second batch must not become part of the log again.
 func TestDroppedTailStaysDropped(t *testing.T) {
 	fs := vfs.NewMem()
 	l := mustOpen(t, fs, testOptions())
@@ -219,7 +219,7 @@ func TestForeignIdentity(t *testing.T) {
 	}
 }
 
-// TestForeignObsolete puts another log's segment below the floor, where recovery has no use for it.
+// TestForeignObsolete puts another log's segment below the floor. Open must reject it, although recovery does not need it.
 func TestForeignObsolete(t *testing.T) {
 	fs := freed(t)
 	h := codec.Segment{Version: 1, Identity: [16]byte{9}, Number: 1, Size: MinSegmentSize}
@@ -316,7 +316,7 @@ func TestNewerRecord(t *testing.T) {
 	}
 }
 
-// TestReadBackDamage hurts an entry behind the back of an open log.
+// TestReadBackDamage damages an entry on disk while the log is open.
 func TestReadBackDamage(t *testing.T) {
 	fs := vfs.NewMem()
 	opts := testOptions()
@@ -338,12 +338,12 @@ func TestReadBackDamage(t *testing.T) {
 	if n := l.active.readers.Load(); n != 0 {
 		t.Errorf("%d readers are left", n)
 	}
-	// Compact can not move it either, and frees the segment when the entry is cut off.
+	// Compact cannot move the entry either, and frees the segment once the entry is truncated.
 	for i := uint64(2); l.active.number < 3; i++ {
 		mustAppend(t, l, Update{Copyset: 4, Entries: run(i, i, 1, 4000)})
 	}
 	mustAppend(t, l, Update{Copyset: 4, TruncateTo: 4})
-	for range 3 { // again and again
+	for range 3 { // the result must not change
 		c, err := l.Compact()
 		if err != nil || c.Freed != 0 || c.Damaged == nil || c.Damaged.Copyset != 3 || c.Damaged.Offset != at || !slices.Equal(c.Pinning, []layout.CopysetID{3}) {
 			t.Fatalf("compact: %+v, %v", c, err)
@@ -367,7 +367,7 @@ func TestReadBackDamage(t *testing.T) {
 	}
 }
 
-// TestCompactUnreadable: a sector that can not be read keeps its segment, and not the empty ones before it.
+// TestCompactUnreadable: an unreadable sector pins its own segment, but not the empty ones before it.
 func TestCompactUnreadable(t *testing.T) {
 	mem := vfs.NewMem()
 	bad := int64(-1)
@@ -406,7 +406,7 @@ func TestCompactUnreadable(t *testing.T) {
 	if segs := l.segments(); segs[0].number != 2 {
 		t.Errorf("the oldest segment is %d", segs[0].number)
 	}
-	mustAppend(t, l, Update{Copyset: 4, Entries: run(next, next, 1, 100)}) // the log goes on
+	mustAppend(t, l, Update{Copyset: 4, Entries: run(next, next, 1, 100)}) // the log is still usable
 	mustAppend(t, l, Update{Copyset: 3, Entries: run(4, 4, 1, 100)}, Update{Copyset: 3, TruncateTo: 2})
 	if c, err := l.Compact(); err != nil || c.Damaged != nil || c.Freed == 0 {
 		t.Errorf("compact: %+v, %v", c, err)
@@ -499,8 +499,8 @@ func TestRotationFailures(t *testing.T) {
 	}
 }
 
-// TestKilledInRotation ends a run between the new name of a segment and the sync of the directory; the next run
-// must not build on a name that is not durable.
+// TestKilledInRotation kills the log between renaming a segment and syncing the directory. The next run must not rely on a name that
+// is not durable.
 func TestKilledInRotation(t *testing.T) {
 	mem := vfs.NewMem()
 	dead := false
@@ -531,8 +531,7 @@ func TestKilledInRotation(t *testing.T) {
 	}
 }
 
-// TestFull fills the disk: entries are refused, nothing breaks, and the reserve lets a truncation and Compact make
-// room again.
+// TestFull fills the disk. Entries are rejected without harm, and the reserve lets a truncation and Compact free space.
 func TestFull(t *testing.T) {
 	mem := vfs.NewMem()
 	l := mustOpen(t, mem, testOptions())
@@ -554,7 +553,7 @@ func TestFull(t *testing.T) {
 	if ok, err := l.PrepareSpare(); ok || !errors.As(err, &full) {
 		t.Errorf("prepare: %v, %v", ok, err)
 	}
-	// Votes still go in, far beyond the room of the active segment.
+	// Votes are still accepted, far beyond the capacity of the active segment.
 	for v := range uint64(60) {
 		mustAppend(t, l, Update{Copyset: 1, HardState: hard(v+2, 1, 0)})
 	}

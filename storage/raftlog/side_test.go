@@ -17,14 +17,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// fakeSide is a sidecar in one file. It gives a block that was released last out first, so that one released too early
-// is overwritten at once.
+// fakeSide is a sidecar in one file. It reuses the most recently released block first, so a block that is released too early is
+// overwritten immediately.
 type fakeSide struct {
 	f    vfs.File
 	held map[uint64]bool
 	free []uint64
 	next uint64
-	// failing are the errors of the next calls.
+	// store and sync are the errors of the next calls.
 	store, sync error
 }
 
@@ -188,7 +188,7 @@ func TestSideModel(t *testing.T) {
 	}
 }
 
-// TestSideWrittenOnce: the tail is not in the log, is read back from the sidecar, and what it reads is checked.
+// TestSideWrittenOnce: an entry's tail is stored only in the sidecar, and is verified when it is read back.
 func TestSideWrittenOnce(t *testing.T) {
 	fs := vfs.NewMem()
 	l, _ := openSide(t, fs)
@@ -240,7 +240,7 @@ func TestSideWrittenOnce(t *testing.T) {
 	mustClose(t, l)
 }
 
-// TestSideFails: without room the entry goes into the log; a sync that fails ends the log.
+// TestSideFails: if the sidecar has no space, the entry goes into the log. A failed sync of the sidecar fails the log.
 func TestSideFails(t *testing.T) {
 	l, side := openSide(t, vfs.NewMem())
 	side.store = syscall.ENOSPC
@@ -279,7 +279,7 @@ func TestTailsUnsynced(t *testing.T) {
 	_ = l.Close()
 }
 
-// TestSideNoRoom: when the log has no room for the record, the tail stays stored for the next try, and Unload gives it back.
+// TestSideNoRoom: if the log has no space for the record, the tail stays stored for the next attempt, and Unload frees it.
 func TestSideNoRoom(t *testing.T) {
 	fs := vfs.NewMem()
 	l, side := openSide(t, fs)

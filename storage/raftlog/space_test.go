@@ -9,7 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// fillUp appends entries of copyset 1 from next on until there is no room, and returns the index of the one that is refused.
+// fillUp appends entries to copyset 1, starting at next, until the disk is full. It returns the index of the rejected entry.
 func fillUp(t *testing.T, l *Log, next uint64, size int) uint64 {
 	t.Helper()
 	for end := next + 10_000; next < end; next++ {
@@ -25,7 +25,7 @@ func fillUp(t *testing.T, l *Log, next uint64, size int) uint64 {
 	return 0
 }
 
-// compactAll compacts until there is nothing more to do.
+// compactAll compacts until nothing more is freed.
 func compactAll(t *testing.T, l *Log) {
 	t.Helper()
 	for range 10 {
@@ -40,7 +40,8 @@ func compactAll(t *testing.T, l *Log) {
 	t.Fatal("there is always something to compact")
 }
 
-// TestFullDiskGoesRound: a log that has nothing but its own files, the fewest among them, is filled, voted in, cut and filled again.
+// TestFullDiskGoesRound: on a disk with space for only a few segments, down to the minimum, a log is repeatedly filled, accepts
+// votes, and is truncated.
 func TestFullDiskGoesRound(t *testing.T) {
 	for _, files := range []int64{2, 3, 5} {
 		mem := vfs.NewMem()
@@ -73,7 +74,7 @@ func TestFullDiskGoesRound(t *testing.T) {
 	}
 }
 
-// TestFullDiskPinned: a log of one segment has too many entries to be moved, and tells whose they are.
+// TestFullDiskPinned: if the only segment has too many live entries to move, Compact reports the copyset that pins it.
 func TestFullDiskPinned(t *testing.T) {
 	mem := vfs.NewMem()
 	l := mustOpen(t, mem, testOptions())
@@ -89,7 +90,7 @@ func TestFullDiskPinned(t *testing.T) {
 	mustAppend(t, l, Update{Copyset: 1, Entries: run(next, next, 1, 1000)})
 }
 
-// TestFullDiskLargeBatch: a batch that needs a segment of its own size gets the room of spares, but for the reserve.
+// TestFullDiskLargeBatch: a batch that needs an oversized segment may use the space of the spare segments, except for the reserve.
 func TestFullDiskLargeBatch(t *testing.T) {
 	mem := vfs.NewMem()
 	l := mustOpen(t, mem, testOptions())
@@ -112,8 +113,8 @@ func TestFullDiskLargeBatch(t *testing.T) {
 	mustAppend(t, l, Update{Copyset: 1, HardState: hard(9, 1, 0)})
 }
 
-// TestShortageOfDescriptors: for a while the process can open no file, or the system has no memory for a name. The log takes what needs none,
-// refuses the rest, and has all of it when that is over.
+// TestShortageOfDescriptors: file operations temporarily fail for lack of descriptors or memory. The log accepts the updates that
+// need no new file and rejects the others. Afterwards it has everything that it accepted.
 func TestShortageOfDescriptors(t *testing.T) {
 	for _, errno := range []syscall.Errno{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM} {
 		for _, kinds := range [][]vfs.OpKind{
@@ -162,7 +163,7 @@ func TestShortageOfDescriptors(t *testing.T) {
 	}
 }
 
-// TestOpenWithoutDescriptors: a log that can not be opened for lack of descriptors can be when there are some.
+// TestOpenWithoutDescriptors: a log that fails to open for lack of descriptors opens once they are available.
 func TestOpenWithoutDescriptors(t *testing.T) {
 	mem := vfs.NewMem()
 	l := mustOpen(t, mem, testOptions())
@@ -193,7 +194,7 @@ func TestOpenWithoutDescriptors(t *testing.T) {
 	}
 }
 
-// TestFailureWithoutDescriptors: the disk fails while no file can be opened. The next run must know.
+// TestFailureWithoutDescriptors: a disk failure is remembered across a restart, even if no file could be opened when it happened.
 func TestFailureWithoutDescriptors(t *testing.T) {
 	mem := vfs.NewMem()
 	broken := false

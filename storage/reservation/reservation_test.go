@@ -22,7 +22,7 @@ var (
 	ports   = []uint16{1, 2}
 )
 
-// steps runs requests that must be answered GOOD.
+// steps applies requests that must all succeed.
 func steps(t *testing.T, s *State, requests ...Request) *State {
 	t.Helper()
 	for i := range requests {
@@ -57,7 +57,7 @@ func TestRegister(t *testing.T) {
 		do     Request
 		status Status
 		want   map[Nexus]Key
-		gen    uint32 // how much PRGENERATION rises
+		gen    uint32 // the increase of PRGENERATION
 	}{
 		{"new", nil, reg(nexusA, 1), Good, map[Nexus]Key{nexusA: 1}, 1},
 		{"nothing", nil, reg(nexusA, 0), Good, map[Nexus]Key{}, 0},
@@ -182,7 +182,7 @@ func TestReserveAndRelease(t *testing.T) {
 	}
 }
 
-// told returns by what a nexus is told of the step from version since to s.
+// told returns the unit attentions that a nexus gets for the changes from version since to s.
 func told(s *State, n Nexus, since uint64) []Attention {
 	var out []Attention
 	s.Told(n, since, func(a Attention, _ bool) { out = append(out, a) })
@@ -375,7 +375,7 @@ func TestIgnoreISID(t *testing.T) {
 	}
 }
 
-// check runs one request and asserts what holds for all.
+// check applies one request and asserts the invariants that hold for every request.
 func check(t *testing.T, s *State, r Request) *State {
 	t.Helper()
 	before := *s
@@ -400,14 +400,14 @@ func check(t *testing.T, s *State, r Request) *State {
 			less = less || s.Allows(n, c) && !next.Allows(n, c)
 		}
 		if i := s.find(n); i >= 0 && next.KeyOf(n) == 0 && !n.Is(r.Nexus) && !r.AllPorts && told(next, n, s.Version) == nil &&
-			(n.Target == "" || s.Registrations[i].Target != "") { // else another one has registered anew
+			(n.Target == "" || s.Registrations[i].Target != "") { // otherwise another nexus has registered
 			t.Fatalf("%+v: %+v lost its registration and is not told", r, n)
 		}
 	}
 	if less && !res.Narrowed {
 		t.Fatalf("%+v takes access away unnoticed: %+v to %+v", r, s, next)
 	}
-	several := 0 // without a target it may be more than one
+	several := 0 // a nexus without a target may match several
 	for _, g := range s.Registrations {
 		if g.Is(r.Nexus) {
 			several++
@@ -437,7 +437,7 @@ func TestRandom(t *testing.T) {
 	}
 }
 
-// request makes a request of 9 bytes that is often one that succeeds.
+// request derives a request from 9 bytes, biased towards requests that succeed.
 func request(s *State, b []byte) Request {
 	actions := []Action{
 		Register, Reserve, Release, Clear, Preempt, PreemptAndAbort, RegisterAndIgnore, RegisterAndMove, LegacyReserve, LegacyRelease,
@@ -480,7 +480,8 @@ func TestEventsAreBounded(t *testing.T) {
 	}
 }
 
-// TestResetSince: a reset is for the nexuses of other target ports, and ends their commands where it is known to be in time.
+// TestResetSince: a reset is reported to the nexuses of other target ports, and aborts their commands where it is known to have
+// arrived in time.
 func TestResetSince(t *testing.T) {
 	s := steps(t, &State{}, Request{Nexus: nexusA, Action: UnitReset}, Request{Nexus: nexusAp, Action: UnitReset}, reg(nexusA, 1))
 	for _, c := range []struct {
@@ -505,7 +506,7 @@ func TestResetSince(t *testing.T) {
 	}
 }
 
-// TestModes: settings are for all nexuses, of which the others are told, and a reset leaves what was saved.
+// TestModes: settings apply to all nexuses, and all but the sender are notified. A reset restores the saved settings.
 func TestModes(t *testing.T) {
 	s := new(State)
 	do := func(r Request, status Status, now, saved Settings, narrowed bool, told ...Nexus) {
@@ -540,7 +541,8 @@ func TestModes(t *testing.T) {
 	do(Request{Nexus: nexusA, Settings: WriteProtect}, Conflict, DescriptorSense, DescriptorSense, false)
 }
 
-// TestSanitize: one runs at a time, who has the claim tells how far it is, another one may take the claim, and a failure stays.
+// TestSanitize: one SANITIZE runs at a time. The claim holder reports its progress, another gateway may take the claim, and a
+// failure persists.
 func TestSanitize(t *testing.T) {
 	s := new(State)
 	do := func(action Action, by Nexus, z Sanitize, status Status, narrowed bool) {

@@ -94,7 +94,7 @@ func (l *lines) Next() *Frame {
 		l.frame.Buf = append(l.frame.Buf, p...)
 		return l.frame
 	}
-	for i := 0; len(p) > 0; i++ { // in pieces, every other lent
+	for i := 0; len(p) > 0; i++ { // in pieces, of which every second one is lent
 		n := min(len(p), 1+len(p)/3)
 		if i%2 == 0 {
 			l.frame.Lend(p[:n])
@@ -106,7 +106,7 @@ func (l *lines) Next() *Frame {
 	return l.frame
 }
 
-// running is an end of a stream that runs until the test ends.
+// running is one end of a stream, which runs until the test ends.
 type running struct {
 	*Conn
 	*lines
@@ -114,7 +114,7 @@ type running struct {
 	done chan error
 }
 
-// run runs an end of a stream; take may be nil.
+// run starts one end of a stream. take may be nil.
 func run(t testing.TB, c *Conn, take func([]byte) error) *running {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -127,7 +127,7 @@ func run(t testing.TB, c *Conn, take func([]byte) error) *running {
 	return r
 }
 
-// live has an end of a stream show that it is alive, until the test ends. It reads nothing.
+// live sends keepalives on c until the test ends. It reads nothing.
 func live(t testing.TB, c *Conn) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -159,7 +159,7 @@ func patterned(n int) []byte {
 	return b
 }
 
-// TestFrames: what is sent arrives, whatever its length, copied or lent, and however the network cuts it.
+// TestFrames: payloads of any length arrive intact, whether they are copied or lent, and however TCP splits them.
 func TestFrames(t *testing.T) {
 	var sizes []int
 	for _, n := range []int{1, 4096, hereMax, readSize, growMin} {
@@ -197,7 +197,7 @@ func TestFrames(t *testing.T) {
 	}
 }
 
-// TestOrder: what many goroutines send arrives once and in the order of each, whoever writes it.
+// TestOrder: the payloads of concurrent senders arrive exactly once, and in each sender's order.
 func TestOrder(t *testing.T) {
 	const senders, each = 8, 2000
 	a, b := pair(t)
@@ -238,7 +238,7 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-// TestSlowReader: who sends to an end that does not read is never held up; what waited arrives when that reads again.
+// TestSlowReader: a sender never blocks on a peer that does not read. The queued data arrives when the peer resumes.
 func TestSlowReader(t *testing.T) {
 	a, b := pair(t)
 	s := run(t, conn(t, a), nil)
@@ -254,7 +254,7 @@ func TestSlowReader(t *testing.T) {
 			}
 		}
 	}
-	time.Sleep(3 * waitMax) // the sender waits for the socket, again and again
+	time.Sleep(3 * waitMax) // the sender's wait for the socket times out several times
 	if s.left() == 0 {
 		t.Fatal("the socket took everything")
 	}
@@ -266,14 +266,14 @@ func TestSlowReader(t *testing.T) {
 			}
 		}
 	}
-	s.put(patterned(5)) // and it goes on as before
+	s.put(patterned(5)) // the stream still works
 	s.Flush()
 	if p, err := r.recv(); err != nil || len(p) != 5 {
 		t.Fatalf("%d bytes: %v", len(p), err)
 	}
 }
 
-// TestStopSendsWhatWaits: an end that stops sends what waits, and then that it has ended.
+// TestStopSendsWhatWaits: a stopping end sends its queued data before it closes the stream.
 func TestStopSendsWhatWaits(t *testing.T) {
 	a, b := pair(t)
 	s := run(t, conn(t, a), nil)
@@ -302,8 +302,8 @@ func TestStopSendsWhatWaits(t *testing.T) {
 	}
 }
 
-// TestSettle: an end that stops takes nothing more, and lets what it took be answered, also when it has no room for what it
-// is about to take.
+// TestSettle: a stopping end accepts no more batches, but still sends the responses to those that it has accepted. That also holds
+// while take is waiting for capacity.
 func TestSettle(t *testing.T) {
 	for _, full := range []bool{false, true} {
 		a, b := pair(t)
@@ -341,7 +341,7 @@ func TestSettle(t *testing.T) {
 	}
 }
 
-// TestBrokenWhileTaking: when a stream breaks while take waits, its goroutines rest until that is over.
+// TestBrokenWhileTaking: if a stream breaks while take is blocked, its goroutines stay idle until take returns.
 func TestBrokenWhileTaking(t *testing.T) {
 	t.Parallel()
 	a, b := pair(t)
@@ -353,13 +353,13 @@ func TestBrokenWhileTaking(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-taking
-	_ = b.SetLinger(0) // what fails here fails below too
+	_ = b.SetLinger(0) // if this fails, so does the check below
 	_ = b.Close()
 	for end := time.Now().Add(patience); s.ended.Load() == nil && time.Now().Before(end); time.Sleep(time.Millisecond) {
 		s.put(patterned(100))
 		s.Flush()
 	}
-	time.Sleep(tick) // it may be that Run is still about to take note
+	time.Sleep(tick) // Run may not have noticed the failure yet
 	for range 1000 {
 		if state := s.sender.state.Load(); state != left || len(s.sender.bell) > 0 {
 			t.Fatalf("it is at it again: %d", state)
@@ -372,11 +372,11 @@ func TestBrokenWhileTaking(t *testing.T) {
 	}
 }
 
-// TestReason: the other end is told why a stream was ended.
+// TestReason: the peer receives the reason why a stream was closed.
 func TestReason(t *testing.T) {
 	a, b := pair(t)
 	c := conn(t, a)
-	c.max = 0 // it takes no batches
+	c.max = 0 // it accepts no batches
 	s := run(t, c, nil)
 	wrong := fmt.Errorf("that is %w\xff", errors.New("not what I like"))
 	r := run(t, conn(t, b), func([]byte) error { return wrong })
@@ -391,18 +391,18 @@ func TestReason(t *testing.T) {
 	}
 }
 
-// framed returns a frame as it is sent.
+// framed returns the wire encoding of a frame.
 func framed(kind byte, p []byte) []byte {
 	f := NewFrame(len(p))
 	f.Buf = append(f.Buf, p...)
 	return slices.Concat(f.finish(kind, nil)...)
 }
 
-// received returns what is received when b is sent and the connection closed.
+// received sends b, closes the connection, and returns the payloads that the receiver gets.
 func received(t testing.TB, limit int, b []byte) (got [][]byte, err error) {
 	t.Helper()
 	x, y := pair(t)
-	go func() { // ends when y reads it all or is closed
+	go func() { // returns when y has read everything or is closed
 		_, _ = x.Write(b)
 		_ = x.CloseWrite()
 	}()
@@ -419,20 +419,20 @@ func received(t testing.TB, limit int, b []byte) (got [][]byte, err error) {
 	}
 }
 
-// TestKeep: a long batch that is kept stays as it is when others come, one that is not gives its buffer to them; in both the first blocks
-// lie as direct I/O wants them. A short one can not be kept.
+// TestKeep: later batches do not overwrite a long batch that was kept, but reuse the buffer of one that was not. In both cases the
+// first blocks are aligned for direct I/O. A short batch cannot be kept.
 func TestKeep(t *testing.T) {
 	const blocks = 64 * vfs.DirectAlign
 	var b []byte
 	for i := range 6 {
 		f := NewFrame(0)
-		f.Buf = append(f.Buf, make([]byte, 100-i)...) // each fits where the one before was
+		f.Buf = append(f.Buf, make([]byte, 100-i)...) // each frame fits in the buffer of the previous one
 		f.Lend(bytes.Repeat([]byte{byte(i + 1)}, blocks))
 		f.Except(blocks)
 		b = append(b, slices.Concat(f.finish(kindBatch, nil)...)...)
 	}
 	x, y := pair(t)
-	go func() { // ends when y reads it all or is closed
+	go func() { // returns when y has read everything or is closed
 		_, _ = x.Write(append(b, framed(kindBatch, []byte("short"))...))
 	}()
 	c := conn(t, y)
@@ -465,7 +465,7 @@ func TestKeep(t *testing.T) {
 	}
 }
 
-// TestDamage: no bit of a frame can change unnoticed, and a frame that is cut is none.
+// TestDamage: a flipped bit in any byte of a frame is detected, and so is a truncated frame.
 func TestDamage(t *testing.T) {
 	b := framed(kindBatch, []byte("twenty bytes of data"))
 	for i := range b {
@@ -489,7 +489,8 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// TestExcept: what a frame leaves out of its checksum may change, and nothing else; the payload is the same.
+// TestExcept: only the spans that a frame excludes from its checksum may change undetected. Excluding them does not alter the
+// payload.
 func TestExcept(t *testing.T) {
 	f := NewFrame(0)
 	f.Buf = append(f.Buf, "head of data"...)
@@ -533,8 +534,8 @@ func TestExcept(t *testing.T) {
 	}
 }
 
-// plainly returns what the checksum of a frame covers, given its header, its spans and its payload of n bytes, which may be cut off; false
-// when the spans are none.
+// plainly returns the bytes that a frame's checksum covers, given its header, its table of spans and its payload of n bytes, which
+// may be truncated. It returns false if the spans are invalid.
 func plainly(h header, table, payload []byte, n int) ([]byte, bool) {
 	covered := slices.Concat(h[:8], table)
 	from := 0
@@ -549,7 +550,7 @@ func plainly(h header, table, payload []byte, n int) ([]byte, bool) {
 	return append(covered, payload[min(from, len(payload)):]...), true
 }
 
-// TestHostileLengths: a length that is told costs no memory until the bytes come.
+// TestHostileLengths: the length in a header allocates little memory until the data arrives.
 func TestHostileLengths(t *testing.T) {
 	taken := func(limit int, n uint32) (uint64, error) {
 		head := make([]byte, headerSize)
@@ -573,8 +574,7 @@ func TestHostileLengths(t *testing.T) {
 	}
 }
 
-// TestSilence: an end of which nothing is heard is given up; one that shows that it is alive is not, even if it takes
-// nothing.
+// TestSilence: the stream to a silent peer is closed. A peer that sends keepalives stays connected, even if it reads nothing.
 func TestSilence(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
@@ -584,7 +584,7 @@ func TestSilence(t *testing.T) {
 		d, a := run(t, conn(t, dead), nil), run(t, conn(t, alive), nil)
 		live(t, conn(t, other))
 		for range 64 {
-			d.put(patterned(1 << 20)) // more than the sockets take
+			d.put(patterned(1 << 20)) // more than the socket buffers hold
 			a.put(patterned(1 << 20))
 		}
 		d.Flush()
@@ -603,12 +603,12 @@ func TestSilence(t *testing.T) {
 	})
 }
 
-// TestSilenceDropsTheRest: the other end takes nothing, so the kernel holds what was written. When the stream has ended because of that,
-// nothing of it arrives any more.
+// TestSilenceDropsTheRest: the peer does not read, so written data is queued in the kernel. Closing the stream for silence discards
+// that data.
 func TestSilenceDropsTheRest(t *testing.T) {
 	t.Parallel()
 	a, b := pair(t)
-	more := make([]byte, 64<<20) // than the sockets take
+	more := make([]byte, 64<<20) // more than the socket buffers hold
 	_ = a.SetWriteDeadline(time.Now().Add(time.Second))
 	wrote, err := a.Write(more)
 	if wrote == 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
@@ -620,7 +620,7 @@ func TestSilenceDropsTheRest(t *testing.T) {
 	}
 }
 
-// TestLate: a batch that waited in the socket while its receiver did not read is not taken, and an idle stream goes on.
+// TestLate: a batch that waited too long in the socket is rejected. An idle stream stays open.
 func TestLate(t *testing.T) {
 	t.Parallel()
 	for name, size := range map[string]int{"short": 10, "taken by several reads": 4 * readSize} {
@@ -639,7 +639,7 @@ func TestLate(t *testing.T) {
 					}
 					return nil
 				})
-				for _, pause := range []time.Duration{to.late + tick, tick, 0} { // the third one comes while the second is taken
+				for _, pause := range []time.Duration{to.late + tick, tick, 0} { // the third batch arrives while take handles the second
 					from.put(patterned(size))
 					from.Flush()
 					time.Sleep(pause)
@@ -655,7 +655,7 @@ func TestLate(t *testing.T) {
 	}
 }
 
-// TestWatch: only a read that waits, for ticks on end, is silence.
+// TestWatch: only a single read that blocks for many consecutive ticks counts as silence.
 func TestWatch(t *testing.T) {
 	var w watch
 	for i := range uint64(3 * silentTicks) {
@@ -682,7 +682,7 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-// FuzzRecv: what comes in is frames, or ends the stream, as a plain reading of the format says.
+// FuzzRecv compares recv with a simple reference parser: both must yield the same frames and the same error.
 func FuzzRecv(f *testing.F) {
 	f.Add(slices.Concat(framed(kindBatch, []byte("a")), framed(kindAlive, nil), framed(kindBatch, patterned(300)), framed(kindEnd, []byte("why"))))
 	f.Add(framed(kindBatch, patterned(2000)))
@@ -748,7 +748,7 @@ func FuzzRecv(f *testing.F) {
 	})
 }
 
-// TestFramesAreKept: a frame has the room that was asked for, whatever was given back before.
+// TestFramesAreKept: a frame has the requested capacity, whichever frames were freed before.
 func TestFramesAreKept(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(3, 4))
 	for range 200 {
@@ -759,7 +759,7 @@ func TestFramesAreKept(t *testing.T) {
 		}
 		f.Buf = append(f.Buf, make([]byte, n)...)
 		if rnd.IntN(4) == 0 {
-			f.Buf = append(f.Buf, make([]byte, rnd.IntN(9000))...) // grown by the way
+			f.Buf = append(f.Buf, make([]byte, rnd.IntN(9000))...) // the buffer may grow before it is freed
 		}
 		f.Free()
 	}

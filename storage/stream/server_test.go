@@ -119,7 +119,8 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// TestNewerPeer: one that knows more versions than the server joins, one that needs what is not known is told.
+// TestNewerPeer: a client that supports newer versions too is accepted. One that requires an unknown version or flag gets the reason
+// for its rejection.
 func TestNewerPeer(t *testing.T) {
 	s := serve(t, 10)
 	for name, c := range map[string]struct {
@@ -147,7 +148,8 @@ func TestNewerPeer(t *testing.T) {
 	}
 }
 
-// TestMixedFirstBytes: who begins otherwise is another listener's, with all that it sent, and holds up nobody.
+// TestMixedFirstBytes: a connection that does not start with the magic goes to the other listener with all its bytes, and blocks no
+// other connection.
 func TestMixedFirstBytes(t *testing.T) {
 	s := serve(t, 10)
 	for _, first := range []string{"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "ashlar/t and more", "a\x00", "x"} {
@@ -184,7 +186,7 @@ func TestMixedFirstBytes(t *testing.T) {
 	}
 }
 
-// TestStrangers: connections that say nothing are few, end with the server, and hold up nobody who says something.
+// TestStrangers: connections without a hello are limited in number, do not delay other clients, and are closed with the server.
 func TestStrangers(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		s := serve(t, 2)
@@ -208,7 +210,7 @@ func TestStrangers(t *testing.T) {
 	})
 }
 
-// TestStalledNeighbour: a client that sends and never reads holds up its own stream only.
+// TestStalledNeighbour: a client that sends but never reads blocks only its own stream.
 func TestStalledNeighbour(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		s := serve(t, 10)
@@ -241,14 +243,14 @@ func TestStalledNeighbour(t *testing.T) {
 			}
 		}
 		began := time.Now()
-		s.stop() // what can not be sent does not hold up the end
+		s.stop() // unsent data does not delay the shutdown
 		if d := time.Since(began); d > flushMax+2*time.Second {
 			t.Errorf("the server stopped after %v", d)
 		}
 	})
 }
 
-// TestDialGivesUp: a server that does not answer, and one that answers something else.
+// TestDialGivesUp: Dial fails if the server does not respond, or responds in another protocol.
 func TestDialGivesUp(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {

@@ -19,13 +19,13 @@ import (
 
 const patience = time.Minute
 
-// meeting is a connection with both ends, or the error of the end that dialled.
+// meeting holds both ends of a connection, or the dialer's error.
 type meeting struct {
 	dialled, accepted *trust.Conn
 	err               error
 }
 
-// meet has one machine connect to another.
+// meet connects one machine to another.
 func meet(t *testing.T, from, to *trust.Identity, role trust.Role) meeting {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -66,7 +66,7 @@ func meet(t *testing.T, from, to *trust.Identity, role trust.Role) meeting {
 		case a := <-accepted:
 			t.Cleanup(func() { _ = a.Close() })
 			b := make([]byte, 5)
-			if _, err := io.ReadFull(a, b); err != nil { // an attempt with TLS at an end that speaks none
+			if _, err := io.ReadFull(a, b); err != nil { // the dialer tried TLS with a server that does not use it
 				continue
 			}
 			if string(b) != "hello" {
@@ -79,7 +79,7 @@ func meet(t *testing.T, from, to *trust.Identity, role trust.Role) meeting {
 	}
 }
 
-// TestCallers: each kind of caller is told apart, and only the right one is believed.
+// TestCallers: the server distinguishes each kind of caller, and trusts only a valid machine of its cluster.
 func TestCallers(t *testing.T) {
 	c := trusttest.New(t, metav1.Access_ACCESS_MIXED)
 	other := trusttest.New(t, metav1.Access_ACCESS_MIXED)
@@ -133,7 +133,7 @@ func TestForeignCaller(t *testing.T) {
 	}
 }
 
-// TestLearn: connections that a new state forbids end, the others go on, and the state is there after a restart.
+// TestLearn: a new trust state closes the connections that it forbids and keeps the others. It survives a restart.
 func TestLearn(t *testing.T) {
 	c := trusttest.New(t, metav1.Access_ACCESS_MIXED)
 	dir := c.Dir(t, time.Now(), trust.Chunkserver)
@@ -181,7 +181,7 @@ func TestLearn(t *testing.T) {
 	}
 }
 
-// TestClosed: in a closed cluster a machine does not go on in the clear.
+// TestClosed: a machine of a closed cluster does not fall back to plaintext.
 func TestClosed(t *testing.T) {
 	c := trusttest.New(t, metav1.Access_ACCESS_CLOSED)
 	if m := meet(t, c.Machine(t, trust.Gateway), nil, trust.Chunkserver); m.err == nil || !strings.Contains(m.err.Error(), "does not use TLS") {
@@ -222,7 +222,7 @@ func TestClear(t *testing.T) {
 	}
 }
 
-// TestInvitation: an invitation finds its own cluster only, and survives being copied from a mail.
+// TestInvitation: an invitation accepts only its own cluster, and still parses with the whitespace that an email adds.
 func TestInvitation(t *testing.T) {
 	c := trusttest.New(t, metav1.Access_ACCESS_MIXED)
 	other := trusttest.New(t, metav1.Access_ACCESS_MIXED)

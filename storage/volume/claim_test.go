@@ -16,7 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/volume"
 )
 
-// held has the writes that begin from now on wait for the returned function on their way to the copysets.
+// held holds new writes in flight until release is called.
 func (f *fakeCluster) held() (release func()) {
 	hold := make(chan struct{})
 	f.Lock()
@@ -25,7 +25,7 @@ func (f *fakeCluster) held() (release func()) {
 	return func() { close(hold) }
 }
 
-// pass lets the writes that begin from now on through.
+// pass stops holding new writes.
 func (f *fakeCluster) pass() {
 	f.Lock()
 	defer f.Unlock()
@@ -40,8 +40,9 @@ func (f *fakeCluster) first() byte {
 	return f.chunk(ext[0].Chunk)[0]
 }
 
-// TestEpochIsConfirmedFirst: an initiator has used one gateway, the other one, and the first again, each in some copysets. A write is
-// stuck on its way from there, and the initiator goes on at the other gateway. The stuck write must not land on what it writes there.
+// TestEpochIsConfirmedFirst: an initiator has used gateway one, then two, then one again, each in some copysets. A write through
+// gateway one is stuck in flight, and the initiator continues through gateway two. The stuck write must not overwrite the newer
+// data.
 func TestEpochIsConfirmedFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(1, 3, 1)
@@ -53,7 +54,7 @@ func TestEpochIsConfirmedFirst(t *testing.T) {
 			must(t, one.WriteAt(ctx, fill(1), i*chunkSize))
 			must(t, two.WriteAt(ctx, fill(2), i*chunkSize))
 		}
-		must(t, one.WriteAt(ctx, fill(3), chunkSize)) // the first copyset has not heard of this epoch
+		must(t, one.WriteAt(ctx, fill(3), chunkSize)) // the first copyset has not seen this epoch
 		release := f.held()
 		begun()
 		done := make(chan error, 1)
@@ -68,7 +69,7 @@ func TestEpochIsConfirmedFirst(t *testing.T) {
 		release()
 		time.Sleep(20 * time.Millisecond)
 		giveUp()
-		// On a slow machine it was sent twice: then it may have been done before the other gateway's, or nobody knows.
+		// If the write was retried, its outcome is either success, before the other gateway's write, or unknown.
 		if err := <-done; err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, volume.ErrStaleEpoch) {
 			t.Errorf("the stuck write: %v", err)
 		}
@@ -78,8 +79,8 @@ func TestEpochIsConfirmedFirst(t *testing.T) {
 	})
 }
 
-// TestFenceWaits: a write was cancelled while it was on its way. The fence is done when the copyset refuses the write, which takes a
-// leader, and not before.
+// TestFenceWaits: a write is canceled in flight. The fence completes only when the copyset will reject the write, which needs a
+// leader.
 func TestFenceWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(1, 3, 1)
@@ -115,7 +116,7 @@ func TestFenceWaits(t *testing.T) {
 		abort()
 		done := fence()
 		<-ended
-		again := fence() // when the write has ended here
+		again := fence() // the write has returned to its caller by now
 		select {
 		case <-done:
 			t.Error("done without a leader")
@@ -136,8 +137,8 @@ func TestFenceWaits(t *testing.T) {
 	})
 }
 
-// TestLateIsProvenAnew: a host is switched off while there is no leader, for longer than its command counts as wanted. The write is not
-// sent when there is a leader again.
+// TestLateIsProvenAnew: a host is powered off while the copyset has no leader, for longer than a liveness check is valid. Its write
+// is not sent when a leader returns.
 func TestLateIsProvenAnew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(1, 3, 1)
@@ -163,7 +164,7 @@ func TestLateIsProvenAnew(t *testing.T) {
 		if got := f.first(); got != 1 {
 			t.Errorf("the medium has %d: a write of a host that is silent has landed", got)
 		}
-		g.open() // it was only busy
+		g.open() // the host was only busy
 		must(t, <-done)
 		if got := f.first(); got != 2 {
 			t.Errorf("the medium has %d", got)
@@ -173,8 +174,8 @@ func TestLateIsProvenAnew(t *testing.T) {
 	})
 }
 
-// TestFailureIsForGood: a write got no answer, and was refused when it was repeated, because the disks are full. Before its host is told
-// so, the copyset has been told to refuse the first one.
+// TestFailureIsForGood: a write gets no response, and its retry is rejected because the disks are full. Before the host gets the
+// error, the copyset's fence is raised, so the first attempt cannot take effect.
 func TestFailureIsForGood(t *testing.T) {
 	var s script
 	raised := make(chan layout.Fence, 8)
@@ -205,7 +206,7 @@ func TestFailureIsForGood(t *testing.T) {
 	}
 }
 
-// raises is a link that notes the fences that were raised.
+// raises is a link that records the fences that are raised.
 type raises struct {
 	*script
 	raised chan layout.Fence
@@ -218,8 +219,8 @@ func (l *raises) Start(c *chunkclient.Call) {
 	l.script.Start(c)
 }
 
-// TestRepeatTakesAnotherEpoch: a compare and write was cancelled with its answer on the way. The next command is sent under another epoch,
-// where its copyset knows a repetition from the command of a second user.
+// TestRepeatTakesAnotherEpoch: a compare and write is canceled before its response arrives. The next command uses a new epoch, in
+// which the copyset can distinguish a retry from a second user's command.
 func TestRepeatTakesAnotherEpoch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(1, 3, 1)
@@ -253,8 +254,8 @@ func TestRepeatTakesAnotherEpoch(t *testing.T) {
 	})
 }
 
-// TestLostAnswerTakesAnotherEpoch: the answer to a compare and write is lost with its connection, and the host has another session at the same
-// gateway. A repetition is sent under another epoch, where its copyset recognises it.
+// TestLostAnswerTakesAnotherEpoch: the response to a compare and write is lost with its connection, and the host has another session
+// at the same gateway. The retry uses a new epoch, in which the copyset recognizes it.
 func TestLostAnswerTakesAnotherEpoch(t *testing.T) {
 	f := newFakeCluster(1, 3, 1)
 	one, _, begun := twoGateways(t, f, alwaysWanted)
@@ -270,8 +271,8 @@ func TestLostAnswerTakesAnotherEpoch(t *testing.T) {
 	}
 }
 
-// TestAcknowledged: a copyset keeps the outcome of a compare and write until its initiator has the answer. It is told at once, whatever else
-// is under way, and also when the path has moved meanwhile.
+// TestAcknowledged: a copyset keeps the outcome of a compare and write until the initiator has the response. The copyset is then
+// notified immediately, even if other requests are stuck or the path has moved.
 func TestAcknowledged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(1, 3, 1)
@@ -321,7 +322,7 @@ func TestAcknowledged(t *testing.T) {
 		f.Unlock()
 		abort()
 		<-stuck
-		for range 10_000 { // as many as nobody acknowledges do not fill the window for good
+		for range 10_000 { // unacknowledged outcomes must not fill the window permanently
 			must(t, swap(t.Context(), h, make([]byte, 512), make([]byte, 512), 2*chunkSize))
 		}
 		r.Close()

@@ -17,14 +17,15 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/volume"
 )
 
-// sent is a request as the copysets got it.
+// sent is a request as a copyset received it.
 type sent struct {
 	copyset layout.CopysetID
 	epoch   layout.Epoch
 	seq     layout.Seq
 }
 
-// twoGateways are two handles of one initiator, before one cluster; what the first one begins is noted.
+// twoGateways returns two handles of one initiator on one cluster. begun returns the requests that the first handle has sent since
+// the last call.
 func twoGateways(t *testing.T, f *fakeCluster, newProof func() volume.Proof) (one, two *volume.Handle, begun func() []sent) {
 	t.Helper()
 	var mu sync.Mutex
@@ -59,8 +60,8 @@ func within(t *testing.T, d time.Duration) context.Context {
 	return ctx
 }
 
-// TestPathMovesInPlace: a path goes to and fro between two gateways. Of a write over three copysets the pieces that were refused
-// are sent again, once, in the next epoch, and those that were answered are not.
+// TestPathMovesInPlace: a path moves back and forth between two gateways. For a write that spans three copysets, the rejected pieces
+// are sent once more in the next epoch, and the acknowledged ones are not.
 func TestPathMovesInPlace(t *testing.T) {
 	f := newFakeCluster(1, 3, 1)
 	one, two, begun := twoGateways(t, f, alwaysWanted)
@@ -90,7 +91,7 @@ func TestPathMovesInPlace(t *testing.T) {
 	}
 }
 
-// TestCompareAndWriteMoves: one that was refused compares with what the other gateway has written.
+// TestCompareAndWriteMoves: a compare and write that is retried in a new epoch compares with the other gateway's data.
 func TestCompareAndWriteMoves(t *testing.T) {
 	f := newFakeCluster(1, 3, 1)
 	one, two, _ := twoGateways(t, f, alwaysWanted)
@@ -106,8 +107,8 @@ func TestCompareAndWriteMoves(t *testing.T) {
 	}
 }
 
-// TestProvenInEachEpoch: what was refused is not sent again before its initiator has shown, in the next epoch, that it wants
-// it, and not at all when it is given up, whether or not it was fenced, while another operation is.
+// TestProvenInEachEpoch: a rejected write is sent again only after a liveness check in the next epoch. A canceled one is never sent
+// again, whether or not it was fenced, even though another write is.
 func TestProvenInEachEpoch(t *testing.T) {
 	f := newFakeCluster(1, 3, 1)
 	g := newGate()
@@ -140,7 +141,7 @@ func TestProvenInEachEpoch(t *testing.T) {
 	}
 }
 
-// script is a link to the only chunkserver, whose answer to each request comes from the test; nil: none comes. A raise is answered OK.
+// script is a link to the only chunkserver. play returns the response to each request, or nil for none. A raise always succeeds.
 type script struct {
 	mu   sync.Mutex
 	seen []chunkwire.Request
@@ -168,7 +169,7 @@ func (s *script) Start(c *chunkclient.Call) {
 	}
 }
 
-// epochs are those of an Attacher that always issues the next one. One operation asks at a time.
+// epochs is an Attacher that always issues the next epoch. It is not safe for concurrent use.
 type epochs struct {
 	volume.Attacher
 	last layout.Epoch
@@ -183,8 +184,8 @@ func stale(epoch layout.Epoch, generation layout.Generation) *chunkwire.Result {
 	return &chunkwire.Result{Status: chunkwire.StaleFence, Fence: layout.Fence{Epoch: epoch, Generation: generation}}
 }
 
-// TestPieceThatMayBeDone: a piece that was sent before in an epoch which is over, and got no answer to that, may have been done, and is
-// not sent again, unless it only reads, or a copyset has said in between that it was not done. The handle goes on.
+// TestPieceThatMayBeDone: a piece that got no response in an earlier epoch may have been applied, so it is not sent again. The
+// exceptions are reads, and pieces that a copyset has since reported as not applied. The handle stays usable.
 func TestPieceThatMayBeDone(t *testing.T) {
 	ok := &chunkwire.Result{Status: chunkwire.OK}
 	lost := (*chunkwire.Result)(nil)
@@ -265,8 +266,8 @@ func TestPieceThatMayBeDone(t *testing.T) {
 	}
 }
 
-// TestRestoredRecords: a write that had no answer before the cluster's records were restored keeps its access generation. So copysets refuse it after the
-// host has gone on elsewhere, whatever initiator id the host has there. The next write asks for the epoch.
+// TestRestoredRecords: a write that was unanswered when the metadata was restored keeps its access generation. Copysets therefore
+// reject it after the host has moved to another gateway, whatever initiator id it has there. The next write requests a new epoch.
 func TestRestoredRecords(t *testing.T) {
 	const before, after = layout.AccessGeneration(3), layout.AccessGeneration(5 << layout.EraShift)
 	s := &script{}
@@ -312,8 +313,8 @@ func TestRestoredRecords(t *testing.T) {
 	}
 }
 
-// TestDoubt: a handle that nobody used goes on with its epoch, under a new generation, if the path was not elsewhere or there is
-// no answer, and with the next epoch else.
+// TestDoubt: a handle that was unused keeps its epoch, under a new generation, if the path has not moved or the metaserver does not
+// respond. Otherwise it takes the next epoch.
 func TestDoubt(t *testing.T) {
 	f := newFakeCluster(1, 3, 1)
 	a := &silent{Attacher: f}
@@ -350,7 +351,7 @@ func TestDoubt(t *testing.T) {
 	must(t, two.WriteAt(ctx, block, 0))
 	one.Doubt()
 	want("was away", 3, 0)
-	a.during = func() { // one more leaves while the question is on its way
+	a.during = func() { // another session ends while the request is in flight
 		a.during = nil
 		one.Doubt()
 		must(t, two.WriteAt(ctx, block, 0))
@@ -359,7 +360,7 @@ func TestDoubt(t *testing.T) {
 	want("left again", 5, 0)
 }
 
-// silent is an Attacher that may give no answer to questions about an epoch in doubt.
+// silent is an Attacher that can fail the requests to confirm a cached epoch.
 type silent struct {
 	volume.Attacher
 	silent atomic.Bool
@@ -377,8 +378,7 @@ func (s *silent) Attach(ctx context.Context, v layout.VolumeID, initiator string
 	return a, err
 }
 
-// TestProvenAfterAHang: after a hang nothing is sent, nor repeated, before its initiator has shown that it still wants it, in the
-// same epoch.
+// TestProvenAfterAHang: after a hang, no request is sent or retried before a new liveness check. The epoch stays the same.
 func TestProvenAfterAHang(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(1, 3, 1)
@@ -410,12 +410,12 @@ func TestProvenAfterAHang(t *testing.T) {
 				f.leaders[s] = id
 			}
 		}
-		lead(99) // so that it is repeated for a while
+		lead(99) // without a leader, the write keeps being retried
 		go write(ctx, 0)
 		time.Sleep(5 * time.Millisecond)
 		g.close()
 		c.Hang()
-		<-g.come // the one that is repeated
+		<-g.come // the write that is being retried
 		given, giveUp := context.WithCancel(ctx)
 		go write(given, 4096)
 		<-g.come
@@ -433,7 +433,7 @@ func TestProvenAfterAHang(t *testing.T) {
 		must(t, <-done)
 		mu.Lock()
 		defer mu.Unlock()
-		if len(fences) != 2 || fences[1] != fences[0] { // what is repeated is not begun
+		if len(fences) != 2 || fences[1] != fences[0] { // the tap does not see retries
 			t.Errorf("begun under %v", fences)
 		}
 	})

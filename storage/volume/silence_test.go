@@ -13,8 +13,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/volume"
 )
 
-// absent is an Attacher that may be away. It then answers nothing, and counts what it was asked. One of an older release does not know what
-// was seen.
+// absent is an Attacher that blocks and counts requests while away is set. With older set, it ignores the epoch that was seen, as a
+// metaserver of an earlier release does.
 type absent struct {
 	volume.Attacher
 	away, older atomic.Bool
@@ -46,7 +46,7 @@ func (a *absent) Number(ctx context.Context, v layout.VolumeID, initiator string
 	return a.Attacher.Number(ctx, v, initiator)
 }
 
-// owners notes which handle has used an epoch.
+// owners records which handle has used each epoch.
 type owners struct {
 	mu    sync.Mutex
 	t     *testing.T
@@ -57,7 +57,7 @@ type owners struct {
 
 func (o *owners) tap(handle int) func(*chunkwire.Request) {
 	return func(r *chunkwire.Request) {
-		time.Sleep(200 * time.Microsecond) // as a network does
+		time.Sleep(200 * time.Microsecond) // network latency
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		if other, ok := o.of[r.Fence.Epoch]; ok && other != handle {
@@ -71,7 +71,7 @@ func (o *owners) tap(handle int) func(*chunkwire.Request) {
 	}
 }
 
-// withoutMetaserver has f use two handles of one initiator that both had the path, before the attacher goes away.
+// withoutMetaserver runs f with two handles of one initiator. Both have had the path, and the attacher is then unreachable.
 func withoutMetaserver(t *testing.T, f func(t *testing.T, a *absent, o *owners, handles [2]*volume.Handle)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -96,8 +96,8 @@ func withoutMetaserver(t *testing.T, f func(t *testing.T, a *absent, o *owners, 
 	})
 }
 
-// TestMovesWithoutMetaserver: a path moves although nobody issues epochs. Only the first operation at each gateway waits for an answer.
-// When there are answers again, they are above all that was used.
+// TestMovesWithoutMetaserver: a path moves while no metaserver issues epochs. Only the first operation at each gateway waits for
+// one. When it is back, its epochs are above all that were used.
 func TestMovesWithoutMetaserver(t *testing.T) {
 	withoutMetaserver(t, func(t *testing.T, a *absent, o *owners, handles [2]*volume.Handle) {
 		write := func(i int) time.Duration {
@@ -134,7 +134,7 @@ func TestMovesWithoutMetaserver(t *testing.T) {
 	})
 }
 
-// TestOlderMetaserver: a metaserver that is not told of the epochs which gateways have issued goes on below them. The path moves all the same.
+// TestOlderMetaserver: a metaserver that ignores the gateways' own epochs keeps issuing lower ones. The path still moves.
 func TestOlderMetaserver(t *testing.T) {
 	withoutMetaserver(t, func(t *testing.T, a *absent, o *owners, handles [2]*volume.Handle) {
 		a.older.Store(true)
@@ -158,10 +158,10 @@ func TestOlderMetaserver(t *testing.T) {
 	})
 }
 
-// TestBothWithoutMetaserver: two gateways that are both busy hold one another back, and both get on.
+// TestBothWithoutMetaserver: two busy gateways compete for the path, and both make progress.
 func TestBothWithoutMetaserver(t *testing.T) {
 	withoutMetaserver(t, func(t *testing.T, _ *absent, o *owners, handles [2]*volume.Handle) {
-		for _, h := range handles { // so that nobody waits for an answer any more
+		for _, h := range handles { // after this, neither waits for the metaserver
 			must(t, h.WriteAt(t.Context(), make([]byte, 4096), 0))
 		}
 		begun := time.Now()

@@ -43,7 +43,7 @@ func open(f *fakeCluster, striped bool) (*volume.Handle, func()) {
 	return c.Open(placement(striped), "iqn.2026-11.test:host", 0, alwaysWanted), func() { f.end(r, c) }
 }
 
-// end ends the clients of a router, whose fences and acknowledgements go on in the background, and then the cluster.
+// end closes the router, and waits for the clients' background fences and acknowledgements and then for the cluster.
 func (f *fakeCluster) end(r *chunkclient.Router, clients ...*volume.Client) {
 	r.Close()
 	for _, c := range clients {
@@ -52,8 +52,8 @@ func (f *fakeCluster) end(r *chunkclient.Router, clients ...*volume.Client) {
 	f.wg.Wait()
 }
 
-// TestAgainstModel runs random operations of concurrent workers, each on a part of its own, over links that lose,
-// delay and repeat, and leaders that move; every read must show what the worker last did.
+// TestAgainstModel runs concurrent workers with random operations, each on its own range. Links lose, delay and duplicate requests,
+// and leaders move. Every read must return the worker's latest data.
 func TestAgainstModel(t *testing.T) {
 	seed := seedBase(t)
 	for _, striped := range []bool{false, true} {
@@ -116,8 +116,8 @@ func modelWorker(t *testing.T, h *volume.Handle, w int, seed uint64) {
 	}
 }
 
-// TestCompareAndWriteTakesEffectOnce counts to 200 through a lossy network: a repetition that took effect twice, or
-// whose first answer was lost, would show as a miscompare.
+// TestCompareAndWriteTakesEffectOnce counts to 200 over a lossy network. A retry that took effect twice, or that was compared again
+// after a lost response, would cause a miscompare.
 func TestCompareAndWriteTakesEffectOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(7+seedBase(t), 3, 3)
@@ -143,7 +143,8 @@ func TestCompareAndWriteTakesEffectOnce(t *testing.T) {
 	})
 }
 
-// TestNewerEpochEndsAHandleWithoutProof: nobody can be asked whether its operations are still wanted.
+// TestNewerEpochEndsAHandleWithoutProof: a handle without liveness checks cannot take its path back, so it fails once its epoch is
+// superseded.
 func TestNewerEpochEndsAHandleWithoutProof(t *testing.T) {
 	f := newFakeCluster(1, 3, 3)
 	r := f.router()
@@ -164,7 +165,7 @@ func TestNewerEpochEndsAHandleWithoutProof(t *testing.T) {
 	if err := first.Err(); !errors.Is(err, volume.ErrStaleEpoch) {
 		t.Fatalf("the handle goes on: %v", err)
 	}
-	// A copyset that the second has not touched would still take the first's epoch: the handle itself must refuse.
+	// A copyset that the second handle has not used would still accept the old epoch, so the handle itself must refuse.
 	if err := first.WriteAt(ctx, block, chunkSize); !errors.Is(err, volume.ErrStaleEpoch) {
 		t.Fatalf("got %v, want ErrStaleEpoch", err)
 	}
@@ -248,7 +249,8 @@ func TestAccessIsJudgedAgain(t *testing.T) {
 	})
 }
 
-// TestReservedVolume: what was judged by older reservations ends; what is not bound to them waits.
+// TestReservedVolume: an operation fails if it was checked against other reservations than the current ones. One that is exempt from
+// reservations waits for the new access generation.
 func TestReservedVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(1, 3, 3)

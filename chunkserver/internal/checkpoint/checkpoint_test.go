@@ -20,10 +20,10 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// testBytes is how long a log makes a peer due.
+// testBytes is the log size at which a peer is due for a checkpoint.
 const testBytes = 1000
 
-// peer is one that has something to checkpoint while behind is set.
+// peer has changes to checkpoint while behind is set.
 type peer struct {
 	cs      *blockstore.Copyset
 	behind  bool
@@ -32,7 +32,7 @@ type peer struct {
 	busy    bool // always has changes
 	freezes int
 	cuts    []TruncateOptions
-	// grown may be set while the checkpointer runs: there are changes, and a long log.
+	// grown gives the peer changes and a long log. It may be set while the checkpointer runs.
 	grown atomic.Bool
 }
 
@@ -61,7 +61,7 @@ func (p *peer) Freeze(done func(*blockstore.Frozen)) {
 	done(p.cs.Freeze(nil))
 }
 
-// counting is a store that counts commits and has room again after some.
+// counting is a store that records commits. The field full is the number that still fail for lack of space.
 type counting struct {
 	*blockstore.Store
 	commits []int
@@ -128,7 +128,7 @@ func newBench(t *testing.T, n int) *bench {
 func (b *bench) run(t *testing.T, d time.Duration, with func()) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		b.store.poison = make(chan struct{}) // of this bubble
+		b.store.poison = make(chan struct{}) // a channel of this synctest bubble
 		b.c = New(sched.NewClock(nil), b.store, Options{Every: 10 * time.Second, Bytes: testBytes, Seed: b.seed}, Hooks[*peer]{
 			Peers: func() []*peer { return b.peers },
 			Poll: func() (blockstore.Usage, bool, bool) {
@@ -148,7 +148,7 @@ func (b *bench) run(t *testing.T, d time.Duration, with func()) {
 	})
 }
 
-// TestDue: what is old enough takes all that have changes with it, into one commit.
+// TestDue: when one peer is due, all peers with changes are checkpointed in one commit.
 func TestDue(t *testing.T) {
 	b := newBench(t, 3)
 	b.peers[0].behind, b.peers[2].behind = true, true
@@ -221,7 +221,7 @@ func TestPressureOnce(t *testing.T) {
 	}
 }
 
-// TestGone: nothing is kept of a peer that was removed while it had something to checkpoint.
+// TestGone: no state is kept for a peer that was removed while it had changes.
 func TestGone(t *testing.T) {
 	b := newBench(t, 2)
 	b.peers[0].behind, b.peers[1].behind = true, true
@@ -236,7 +236,7 @@ func TestGone(t *testing.T) {
 	})
 }
 
-// TestAsked: Kick takes all, Force whom it names; who has stopped has no part.
+// TestAsked: Kick checkpoints all peers, and Force the named ones. Stopped peers are skipped.
 func TestAsked(t *testing.T) {
 	b := newBench(t, 3)
 	b.peers[1].stopped = true
@@ -261,7 +261,7 @@ func TestAsked(t *testing.T) {
 	}
 }
 
-// TestNoSpace: what was frozen is committed when there is room, and cut only then.
+// TestNoSpace: a frozen state is committed once there is space, and only then is the log truncated.
 func TestNoSpace(t *testing.T) {
 	b := newBench(t, 2)
 	b.store.full = 3
@@ -271,7 +271,7 @@ func TestNoSpace(t *testing.T) {
 	}
 }
 
-// TestFails: a commit that fails, or a store that gave up, is told once, and nothing is tried afterwards.
+// TestFails: a failed commit or a poisoned store is reported once, and no commit follows.
 func TestFails(t *testing.T) {
 	b := newBench(t, 1)
 	b.store.err = errors.New("the disk is gone")
@@ -289,7 +289,7 @@ func TestFails(t *testing.T) {
 	}
 }
 
-// TestDoze: while nothing changes it looks seldom, and yet a peer is checkpointed when it is due, and what changes is seen at once.
+// TestDoze: an idle checkpointer polls rarely, but still checkpoints a peer when it is due, and notices changes immediately.
 func TestDoze(t *testing.T) {
 	b := newBench(t, 2)
 	b.run(t, time.Minute, nil)

@@ -29,7 +29,7 @@ var testCluster = [16]byte{1, 2, 3}
 // peer is a client.
 type peer struct{ *streamtest.Peer }
 
-// dial begins a stream with a server of these groups.
+// dial opens a stream to a server that serves g.
 func dial(t *testing.T, g groups) peer {
 	t.Helper()
 	s := New(nil, 2)
@@ -62,7 +62,7 @@ func writeOf(id uint64, data []byte) *chunkv1.Request {
 	}
 }
 
-// TestMalformedBatch: a batch that can not be parsed ends its stream with an error that says so.
+// TestMalformedBatch: a batch that cannot be parsed closes its stream with the parser's error.
 func TestMalformedBatch(t *testing.T) {
 	for name, b := range map[string][]byte{
 		"truncated": {0x12, 5, 8}, "field": {0}, "inner": {0x12, 2, 0x6a, 9}, "requests": bytes.Repeat([]byte{0x12, 0}, chunkwire.RequestsMax+1),
@@ -76,7 +76,7 @@ func TestMalformedBatch(t *testing.T) {
 	}
 }
 
-// TestVersion: a batch of another version is answered, request by request.
+// TestVersion: each request in a batch of an unknown version gets STATUS_VERSION.
 func TestVersion(t *testing.T) {
 	p := dial(t, newFake())
 	p.send(t, &chunkv1.Requests{Version: 2, Requests: []*chunkv1.Request{writeOf(7, make([]byte, 4096))}})
@@ -85,12 +85,12 @@ func TestVersion(t *testing.T) {
 	}
 }
 
-// noting notes the commands that are proposed, when the readers have taken them.
+// noting records the payloads of proposed commands.
 type noting struct {
 	fake
 	mu   sync.Mutex
 	got  map[layout.Seq][]byte
-	hold chan struct{} // what Probe waits for
+	hold chan struct{} // Probe blocks on this channel
 	cold bool          // no extent map is in memory
 }
 
@@ -118,7 +118,8 @@ type deaf struct{}
 func (deaf) Flush() {}
 func (deaf) Wake()  {}
 
-// TestBorrowedBytes: what a request needs when its batch was taken is a copy, whether it waits for a reader or not.
+// TestBorrowedBytes: a request copies the bytes that it needs after its batch has been handled, whether or not it waits for a
+// reader.
 func TestBorrowedBytes(t *testing.T) {
 	t.Run("cached", func(t *testing.T) { testBorrowedBytes(t, false) })
 	t.Run("cold", func(t *testing.T) { testBorrowedBytes(t, true) })
@@ -139,7 +140,7 @@ func testBorrowedBytes(t *testing.T, cold bool) {
 	for id := uint64(1); id <= 20; id++ {
 		data := bytes.Repeat([]byte{byte(id)}, layout.BlockSize)
 		if id%2 == 0 {
-			data = data[:512] // a part of a block
+			data = data[:512] // a partial block
 		}
 		batch.Requests = append(batch.Requests, writeOf(id, data))
 	}
@@ -180,7 +181,7 @@ func testBorrowedBytes(t *testing.T, cold bool) {
 	}
 }
 
-// TestReads: reads of one batch are answered wherever they run, and pooled responses do not mix.
+// TestReads: each read of a batch gets its own data, whichever goroutine serves it, although responses are pooled.
 func TestReads(t *testing.T) {
 	f := newFake()
 	p := dial(t, f)
@@ -209,7 +210,7 @@ func TestReads(t *testing.T) {
 	}
 }
 
-// stuck is a disk that lets reads go on when it is told to.
+// stuck is a group whose reads block until hold is closed.
 type stuck struct {
 	fake
 	hold chan struct{}
@@ -226,8 +227,8 @@ func (s *stuck) ReadCached(layout.ChunkID, uint32, []byte, []uint32, *multiraft.
 	return nil, multiraft.Reply{}, false
 }
 
-// within runs f on a session of a server of these groups, on simulated time; take has the session receive a batch, and tells
-// its error when that has been received.
+// within runs f in virtual time on a session of a server that serves g. take passes a batch to the session, and returns a channel
+// that gets the result once the batch has been handled.
 func within(t *testing.T, g groups, f func(t *testing.T, se *session, take func(batch *chunkv1.Requests) chan error)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(nil, 2)
@@ -253,7 +254,8 @@ func within(t *testing.T, g groups, f func(t *testing.T, se *session, take func(
 	})
 }
 
-// TestHeavyBatch: what a batch asks for is begun only as far as there is room for it, for as long as the disk takes.
+// TestHeavyBatch: the reads of a batch start only while they fit in the session's memory limit. The others wait, however long the
+// disk takes.
 func TestHeavyBatch(t *testing.T) {
 	g := &stuck{}
 	within(t, g, func(t *testing.T, se *session, take func(*chunkv1.Requests) chan error) {
@@ -266,7 +268,7 @@ func TestHeavyBatch(t *testing.T) {
 			r.Length = readMax
 			batch.Requests = append(batch.Requests, r)
 		}
-		batch.Requests[2].Length = inlineReadMax // which is the last to be begun
+		batch.Requests[2].Length = inlineReadMax // the last request to start
 		done := take(batch)
 		time.Sleep(3 * takeMax)
 		if se.mu.bytes > inflightBytes || len(done) > 0 || se.mu.held > inflightBytes/readMax+1 {
@@ -280,13 +282,13 @@ func TestHeavyBatch(t *testing.T) {
 	})
 }
 
-// TestAnswersNotTaken: who takes no answers gets room for no more requests, and his stream is ended in the end; when he takes
-// them it goes on.
+// TestAnswersNotTaken: the session stops accepting requests from a client that reads no responses, and eventually closes its stream.
+// It resumes if the client reads them in time.
 func TestAnswersNotTaken(t *testing.T) {
 	within(t, newFake(), func(t *testing.T, se *session, take func(*chunkv1.Requests) chan error) {
 		all := &chunkv1.Requests{Version: 1}
 		for id := uint64(1); id <= inflightMax; id++ {
-			all.Requests = append(all.Requests, writeOf(id, nil)) // which is refused
+			all.Requests = append(all.Requests, writeOf(id, nil)) // an invalid request, which is rejected
 		}
 		one := &chunkv1.Requests{Version: 1, Requests: all.Requests[:1]}
 		if done := take(all); len(done) != 1 || <-done != nil {
@@ -297,7 +299,7 @@ func TestAnswersNotTaken(t *testing.T) {
 		if len(more) > 0 || se.mu.queue.len() != inflightMax {
 			t.Fatalf("%d answers are held", se.mu.queue.len())
 		}
-		for range 2 { // the second time it is the answer to what waited
+		for range 2 { // the second round reads the response to the request that waited
 			for se.Next() != nil {
 			}
 			synctest.Wait()
@@ -316,7 +318,7 @@ func TestAnswersNotTaken(t *testing.T) {
 	})
 }
 
-// TestStopWithoutRoom: a session that waits for room when the chunkserver stops says that this is why it ends.
+// TestStopWithoutRoom: a session that is waiting for capacity when the chunkserver stops returns the context's error.
 func TestStopWithoutRoom(t *testing.T) {
 	within(t, newFake(), func(t *testing.T, se *session, take func(*chunkv1.Requests) chan error) {
 		ctx, cancel := context.WithCancel(se.ctx)
@@ -330,7 +332,7 @@ func TestStopWithoutRoom(t *testing.T) {
 	})
 }
 
-// TestFill: responses are cut into messages that keep to the limit, unless one alone is larger.
+// TestFill: responses are split into batches within the size limit, unless a single response exceeds it.
 func TestFill(t *testing.T) {
 	list := make([]*chunkwire.Response, 200)
 	for i := range list {
@@ -351,7 +353,7 @@ func TestFill(t *testing.T) {
 	}
 }
 
-// TestSay: an error that is not UTF-8 becomes a message that the generated code reads.
+// TestSay: an error with invalid UTF-8 becomes a message that the generated code can decode.
 func TestSay(t *testing.T) {
 	p := &chunkwire.Response{}
 	setMessage(p, errors.New("name \xff\xfe"))

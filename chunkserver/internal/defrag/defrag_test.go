@@ -37,7 +37,7 @@ type testDisk struct {
 	full      bool
 	exchanged []layout.ChunkID
 	times     []time.Time
-	meanwhile func() // what the owner does before it exchanges
+	meanwhile func() // runs before each exchange
 }
 
 func newTestDisk(t *testing.T) *testDisk {
@@ -62,7 +62,7 @@ func (d *testDisk) Copyset(id layout.CopysetID) (Content, error) {
 	return observed{c, d}, nil
 }
 
-// observed notes which chunks are gathered.
+// observed records which chunks are defragmented.
 type observed struct {
 	*blockstore.Copyset
 	d *testDisk
@@ -113,8 +113,7 @@ func (d *testDisk) commit(c *blockstore.Copyset) {
 	d.must(d.store.Commit([]*blockstore.Frozen{c.Freeze(nil)}))
 }
 
-// scatter writes every step-th block of a chunk on its own, in random order, and the rest of the chunk before at once, and returns
-// what it holds.
+// scatter writes a whole chunk, and then overwrites every step-th block separately, in random order. It returns the content.
 func (d *testDisk) scatter(c *blockstore.Copyset, ch layout.ChunkID, step int) []byte {
 	d.t.Helper()
 	r := rand.New(rand.NewPCG(uint64(ch.Index), 3))
@@ -142,7 +141,7 @@ func (d *testDisk) check(c *blockstore.Copyset, ch layout.ChunkID, want []byte) 
 
 func chunk(i uint32) layout.ChunkID { return layout.ChunkID{Volume: 1, Index: i} }
 
-// run runs a compactor in a bubble while fn looks at it.
+// run runs a defragmenter in virtual time while fn runs.
 func run(t *testing.T, rate int64, fn func(d *testDisk, c *Defragmenter, cs *blockstore.Copyset)) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newTestDisk(t)
@@ -182,7 +181,7 @@ func TestDamagedBlock(t *testing.T) {
 	})
 }
 
-// TestCompact: the worst chunks come first, all end up in few pieces with what they held, and the rate is kept.
+// TestCompact: the worst chunks are defragmented first. All end up in few fragments with unchanged content, within the rate limit.
 func TestCompact(t *testing.T) {
 	const rate = mib / 2
 	run(t, rate, func(d *testDisk, c *Defragmenter, cs *blockstore.Copyset) {
@@ -213,7 +212,7 @@ func TestCompact(t *testing.T) {
 	})
 }
 
-// TestCompactYields: nothing is moved while there are many requests, or the disk has no room, and afterwards it is.
+// TestCompactYields: nothing is moved under heavy load or while the disk is full, and the work resumes afterwards.
 func TestCompactYields(t *testing.T) {
 	run(t, 64*mib, func(d *testDisk, c *Defragmenter, cs *blockstore.Copyset) {
 		d.scatter(cs, chunk(1), 1)
@@ -243,8 +242,8 @@ func TestCompactYields(t *testing.T) {
 	})
 }
 
-// TestCompactAmongWrites: a chunk that is written between survey and round waits for the next one; what is written while a
-// stretch is copied is there in the end.
+// TestCompactAmongWrites: a chunk that is written between the survey and the round waits for the next round. A write during the copy
+// is not lost.
 func TestCompactAmongWrites(t *testing.T) {
 	run(t, 64*mib, func(d *testDisk, c *Defragmenter, cs *blockstore.Copyset) {
 		want := d.scatter(cs, chunk(1), 1)
@@ -272,7 +271,7 @@ func TestCompactAmongWrites(t *testing.T) {
 	})
 }
 
-// TestCompactOff: with a rate of 0 the disk is looked at and nothing is moved.
+// TestCompactOff: with a rate of 0, the disk is surveyed but nothing is moved.
 func TestCompactOff(t *testing.T) {
 	run(t, 0, func(d *testDisk, c *Defragmenter, cs *blockstore.Copyset) {
 		d.scatter(cs, chunk(1), 1)
@@ -283,7 +282,7 @@ func TestCompactOff(t *testing.T) {
 	})
 }
 
-// TestKeep: of many candidates the worst are kept, the worst of all first.
+// TestKeep: only the worst candidates are kept, in descending order.
 func TestKeep(t *testing.T) {
 	var worst []candidate
 	for _, i := range rand.New(rand.NewPCG(1, 1)).Perm(5 * candidatesMax) {
@@ -300,7 +299,7 @@ func TestKeep(t *testing.T) {
 	}
 }
 
-// TestPace: rate, share and rest.
+// TestPace: the pause follows from the rate limit and from the requests of hosts.
 func TestPace(t *testing.T) {
 	at := time.Unix(1000, 0)
 	p := pace{max: 10 * mib, yield: throttle.New(yieldFactor)}
@@ -331,7 +330,7 @@ func TestPace(t *testing.T) {
 		requests uint64
 		want     bool
 	}{
-		{0, 200, true}, // nothing is known of before
+		{0, 200, true}, // no earlier sample
 		{time.Second, 240, false},
 		{100 * time.Millisecond, 400, false}, // too early to tell
 		{900 * time.Millisecond, 400, true},

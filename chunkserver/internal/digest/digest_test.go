@@ -66,8 +66,8 @@ func (r *replica) digest(t testing.TB, peer layout.PeerID) *Result {
 	return d
 }
 
-// TestReplicas changes two stores in the same way at random, checkpoints them at different times, and lets a third one begin
-// from an image: the digests are the same however the blocks lie, and another one as soon as anything differs.
+// TestReplicas applies the same random changes to two stores, checkpoints them at different times, and fills a third from a raft
+// snapshot. The digests are equal whatever the layout of the blocks, and differ as soon as any content does.
 func TestReplicas(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 9))
 	all := []*replica{newReplica(t, 1), newReplica(t, 2)}
@@ -137,7 +137,7 @@ func TestReplicas(t *testing.T) {
 	}
 }
 
-// imaged returns a replica that was filled by an image of r.
+// imaged returns a replica that was filled from a raft snapshot of r.
 func imaged(t *testing.T, r *replica) *replica {
 	t.Helper()
 	n := newReplica(t, 3)
@@ -166,7 +166,7 @@ type fake struct {
 	closed int
 	begun  chan struct{}
 	goOn   chan struct{}
-	// runs are what NextSums returns, onClose is called by Close.
+	// NextSums returns runs, and Close calls onClose.
 	runs    []blockstore.BlockRun
 	onClose func()
 }
@@ -200,8 +200,8 @@ func (f *fake) NextSums() (blockstore.BlockRun, error) {
 	return blockstore.BlockRun{}, io.EOF
 }
 
-// TestRunner: every content is closed once, what is too much is dropped, what fails leaves the last digest, and after the end
-// nothing is kept.
+// TestRunner: each content is closed exactly once, and those beyond the queue's limit are dropped. A failure keeps the previous
+// digest. Nothing is retained after Run has returned.
 func TestRunner(t *testing.T) {
 	r := New(nil)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -214,7 +214,7 @@ func TestRunner(t *testing.T) {
 	r.Take(1, 10, slow)
 	<-slow.begun
 	waiting := make([]*fake, queueMax+3)
-	free := func() { // what closes a content, and waits for the disk, keeps nobody else waiting
+	free := func() { // closing a content may wait for the disk, so it must not hold the lock
 		if !r.mu.TryLock() {
 			t.Error("a content is closed under the lock")
 			return
@@ -264,8 +264,8 @@ func TestRunner(t *testing.T) {
 	}
 }
 
-// TestSeenAtOneIndex: replicas are compared again and again, as fast as may be, and apply the entries at different times. Who is told
-// of the last digests once in a second, at another moment by each chunkserver, still sees those of all replicas at each index.
+// TestSeenAtOneIndex: replicas are compared as often as possible, and apply the entries at different times. An observer that gets
+// each chunkserver's latest digest once a second, at different moments, still sees all replicas at each index.
 func TestSeenAtOneIndex(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -286,7 +286,7 @@ func TestSeenAtOneIndex(t *testing.T) {
 		})
 		var told [len(all)]uint64
 		seen := map[uint64]bool{}
-		for step := range 310 { // of 0.1 s
+		for step := range 310 { // steps of 0.1 s
 			time.Sleep(100 * time.Millisecond)
 			for i, r := range all {
 				if last, _ := r.Last(1); last != nil && step%10 == 3*i {
@@ -310,8 +310,8 @@ func TestSeenAtOneIndex(t *testing.T) {
 	})
 }
 
-// TestSum: releases that call their digests by the same version must have the same of the same content. Whoever has to change the
-// sums here lets Version rise.
+// TestSum: releases with the same digest Version must compute the same digest for the same content. If you have to change the sums
+// here, increase Version.
 func TestSum(t *testing.T) {
 	r := New(nil)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -349,7 +349,7 @@ func TestSum(t *testing.T) {
 	}
 }
 
-// BenchmarkDigest computes the digest of a GiB whose maps are in the index, as they are when the scrub comes by.
+// BenchmarkDigest computes the digest of a GiB whose extent maps are in the index, as they are during a scrub.
 func BenchmarkDigest(b *testing.B) {
 	r := newReplica(b, 1)
 	data := make([]byte, 16<<20)

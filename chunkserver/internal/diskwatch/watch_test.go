@@ -14,7 +14,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// gate lets an operation through when it is told to.
+// gate blocks a chosen file operation until it is released.
 type gate struct {
 	mu   sync.Mutex
 	base string
@@ -35,7 +35,7 @@ func (g *gate) inject(op vfs.Op) vfs.Fault {
 	return vfs.Fault{}
 }
 
-// hold lets the next such operation wait, and returns what is closed when it does, and what lets it go on.
+// hold blocks the next operation of this kind on the file base. seen is closed when it blocks, and release resumes it.
 func (g *gate) hold(base string, kind vfs.OpKind) (seen chan struct{}, release func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -51,7 +51,7 @@ func (g *gate) hold(base string, kind vfs.OpKind) (seen chan struct{}, release f
 	}
 }
 
-// TestStalled: what does not come back is seen in its class, for as long as it lasts, and nobody else waits for it.
+// TestStalled: a blocked operation is reported in its class for as long as it lasts, and blocks no other operation.
 func TestStalled(t *testing.T) {
 	g := &gate{}
 	w := New()
@@ -132,17 +132,17 @@ func readCached(f vfs.File) error {
 	return nil
 }
 
-// TestStopped: the time in which the process was stopped is no time in which the disk did not answer, whoever looks first.
+// TestStopped: time during which the process was suspended does not count as a stall, whether Stalled or tick runs first afterwards.
 func TestStopped(t *testing.T) {
 	w := New()
 	goOn := func(d time.Duration) { w.start = w.start.Add(-d) }
 	op := w.enter(Log)
-	goOn(time.Minute) // it was stopped, and nobody has looked at the clock since
+	goOn(time.Minute) // the process was suspended, and has not read the clock since
 	if d := w.Stalled(Log); d > stepMax {
 		t.Errorf("stopped for a minute: the disk has not answered for %v", d)
 	}
 	w.tick()
-	step := stepMax - op.begin // the clock goes on from New, a moment before the operation
+	step := stepMax - op.begin // the clock resumes from New, just before the operation
 	if d := w.Stalled(Log); d < step || d > step+pace {
 		t.Errorf("after the next tick: it has not answered for %v", d)
 	}
@@ -162,7 +162,7 @@ func TestStopped(t *testing.T) {
 	w.leave(next, nil)
 }
 
-// TestSlots: more operations than there are slots lose nothing but their place.
+// TestSlots: operations beyond the number of slots get no slot, but are still counted.
 func TestSlots(t *testing.T) {
 	w := New()
 	var ops []operation
@@ -182,7 +182,7 @@ func TestSlots(t *testing.T) {
 	}
 }
 
-// TestHealth: the last seconds follow the disk at once, what is usual slowly.
+// TestHealth: the recent latency follows the disk immediately, and the usual latency slowly.
 func TestHealth(t *testing.T) {
 	w := New()
 	span := func(n int, d time.Duration) {

@@ -25,7 +25,7 @@ func vote(term uint64) *raftpb.HardState {
 	return &raftpb.HardState{Term: &term, Vote: new(uint64(1)), Commit: new(uint64(0))}
 }
 
-// hasEntries tells whether one of the updates has.
+// hasEntries reports whether any update has entries.
 func hasEntries(us []raftlog.Update) bool {
 	for i := range us {
 		if len(us[i].Entries) > 0 {
@@ -35,8 +35,9 @@ func hasEntries(us []raftlog.Update) bool {
 	return false
 }
 
-// TestPassesEntriesWithoutRoom: while the log has no room for entries it is compacted, short as it is, and takes what needs none: all but what was
-// posted behind entries of the same copyset. Of that only a truncation that leaves them alone passes.
+// TestPassesEntriesWithoutRoom: a log without space for entries is compacted, however short it is, and still accepts updates without
+// entries. An update that was posted after waiting entries of its copyset waits too, unless it is a truncation that does not touch
+// them.
 func TestPassesEntriesWithoutRoom(t *testing.T) {
 	for name, size := range map[string]int{"small": 1, "large": testLarge} {
 		t.Run(name, func(t *testing.T) {
@@ -90,7 +91,8 @@ func TestPassesEntriesWithoutRoom(t *testing.T) {
 	}
 }
 
-// TestNothingPassesAReset: a truncation belongs to the log that the copyset has when it was posted.
+// TestNothingPassesAReset: a truncation does not overtake a reset or a removal, because it applies to the log as of the time it was
+// posted.
 func TestNothingPassesAReset(t *testing.T) {
 	for name, u := range map[string]raftlog.Update{"reset": {Copyset: 1, Reset: &raftlog.ResetPoint{Index: 9}}, "remove": {Copyset: 1, Remove: true}} {
 		l := backlog{}
@@ -105,7 +107,7 @@ func TestNothingPassesAReset(t *testing.T) {
 	}
 }
 
-// TestShortageIsNoFullDisk: when there is no file descriptor for a segment, it does not help to reclaim space.
+// TestShortageIsNoFullDisk: a lack of file descriptors is not reported as a full disk, because reclaiming space would not help.
 func TestShortageIsNoFullDisk(t *testing.T) {
 	n := 0
 	l := &fakeLog{answer: func([]raftlog.Update) error {
@@ -124,7 +126,8 @@ func TestShortageIsNoFullDisk(t *testing.T) {
 	}
 }
 
-// TestStopWithoutRoom: who waits for room when the writer stops is told that there was none, and so is who stands behind.
+// TestStopWithoutRoom: when the writer stops, updates that are waiting for space get NoSpaceError, and so do those queued behind
+// them.
 func TestStopWithoutRoom(t *testing.T) {
 	l := &fakeLog{answer: func(us []raftlog.Update) error {
 		if hasEntries(us) {
@@ -148,8 +151,8 @@ func TestStopWithoutRoom(t *testing.T) {
 	}
 }
 
-// TestFullDisk: several copysets write to a log on a disk that is full all the time, and cut it when they are told. All goes on, and what was
-// answered is there.
+// TestFullDisk: several copysets write to a log on a constantly full disk, and truncate it on request. All make progress, and no
+// acknowledged entry is lost.
 func TestFullDisk(t *testing.T) {
 	const copysets, entries = 4, 100
 	mem := vfs.NewMem()

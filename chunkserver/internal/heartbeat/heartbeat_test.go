@@ -25,7 +25,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fakeMeta answers what it is told to.
+// fakeMeta is a metaserver with scripted responses.
 type fakeMeta struct {
 	mu       sync.Mutex
 	cluster  [16]byte
@@ -54,13 +54,13 @@ func (m *fakeMeta) ChunkserverHeartbeat(_ context.Context, r *metav1.Chunkserver
 	return m.reply, m.beatErr
 }
 
-// fakeHost notes orders.
+// fakeHost records orders.
 type fakeHost struct {
 	mu      sync.Mutex
 	founded map[layout.PeerID]layout.ChunkserverID
 	joined  []layout.PeerID
 	removed []layout.PeerID
-	// distrusted are the peers that were ended.
+	// distrusted are the peers that were stopped.
 	distrusted []layout.PeerID
 	salvaged   []multiraft.Salvage
 }
@@ -222,7 +222,7 @@ func TestReport(t *testing.T) {
 	}
 }
 
-// beat sends one heartbeat and carries its answer out.
+// beat sends one heartbeat and executes its response.
 func (b *Beat) beat() (time.Duration, error) {
 	b.stores, b.moves = make(chan *response, 1), make(chan []*metav1.Order, 1)
 	pause, err := b.once(context.Background())
@@ -236,8 +236,8 @@ func (b *Beat) beat() (time.Duration, error) {
 	return pause, err
 }
 
-// TestDigest: a replica's digest is reported, and the replica ended by an order that names it, not by one that holds another's
-// against it.
+// TestDigest: a replica's digest is reported. An order to distrust the replica takes effect, unless it cites a different digest for
+// the same index.
 func TestDigest(t *testing.T) {
 	b, _, h, _ := newBeat(t)
 	d := b.report().GetCopysets()[0].GetDigest()
@@ -317,7 +317,7 @@ func TestForgotten(t *testing.T) {
 	}
 }
 
-// quietHost has one copyset, which is quiet in the period given.
+// quietHost has one copyset, whose quiet period is still.
 type quietHost struct {
 	fakeHost
 	peer    layout.PeerID
@@ -333,8 +333,8 @@ func (h *quietHost) Reports() []multiraft.Report {
 	return r
 }
 
-// TestQuietReport: what is told of a quiet copyset is encoded once, and anew when it was awake, is another peer, or has another digest.
-// The metaserver sees no difference.
+// TestQuietReport: the report of a quiesced copyset is encoded once, and again only if it was awake, has another peer or has a new
+// digest. The metaserver sees no difference.
 func TestQuietReport(t *testing.T) {
 	h := &quietHost{peer: 51, still: 1, applied: 9}
 	var sum *digest.Result

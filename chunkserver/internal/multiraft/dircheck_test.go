@@ -10,11 +10,11 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// quietFor is for how long nothing is to happen.
+// quietFor is how long a test waits to see that nothing happens.
 const quietFor = 40 * testTick
 
-// TestDoubt: without a metaserver a copyset goes on as soon as all of its voters are there, although each may be an older copy. When one is away
-// it waits until a metaserver has taken the directories.
+// TestDoubt: without a metaserver, a copyset resumes once all its voters are up, although each might be a stale copy. If one is
+// down, it waits until a metaserver confirms the directories.
 func TestDoubt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -48,8 +48,8 @@ func TestDoubt(t *testing.T) {
 	})
 }
 
-// TestOlderDirectory: a write that two of three peers have stored is there when one of them comes back with an older copy of its disk, without
-// a metaserver. The third has never heard of the write.
+// TestOlderDirectory: a write that two of three peers have stored survives when one of them restarts with a stale copy of its disk,
+// without a metaserver. The third peer never received the write.
 func TestOlderDirectory(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -69,7 +69,7 @@ func TestOlderDirectory(t *testing.T) {
 		c.servers[1] = older
 		c.start(1)
 		c.start(3)
-		time.Sleep(quietFor) // they would elect each other
+		time.Sleep(quietFor) // long enough for the two to elect a leader, if they could
 		c.start(2)
 		c.mustRead(0, 2)
 	})

@@ -20,7 +20,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// crash stops a server and leaves on its disk what was durable, and any part of the rest.
+// crash stops a server. Its disk keeps the synced data and a random part of the rest.
 func (c *cluster) crash(id layout.ChunkserverID, rng *rand.Rand) {
 	s := c.servers[id]
 	fs := s.fs.Crash(rng)
@@ -29,7 +29,7 @@ func (c *cluster) crash(id layout.ChunkserverID, rng *rand.Rand) {
 	s.fs, s.index = fs, index
 }
 
-// TestPowerCut cuts the power of all at once, again and again: what was answered is there.
+// TestPowerCut repeatedly cuts the power of all servers together. No acknowledged write is lost.
 func TestPowerCut(t *testing.T) {
 	rng := rand.New(rand.NewPCG(11, 1))
 	c := newCluster(t, 3, func(cfg *Config) {
@@ -62,8 +62,7 @@ func TestPowerCut(t *testing.T) {
 	c.equal(1, 2, 3)
 }
 
-// TestRepair damages a block of the leader: the reader gets it from another peer, and a write of a part of it waits for
-// the repair.
+// TestRepair damages blocks of the leader. A read gets the block from another peer, and a partial write waits for the repair.
 func TestRepair(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -100,7 +99,7 @@ func TestRepair(t *testing.T) {
 	})
 }
 
-// TestRepairFromBehind: a peer that lags, and can not catch up, has the good copy of a block that is damaged on both others.
+// TestRepairFromBehind: a lagging peer that cannot catch up supplies the only good copy of a block.
 func TestRepairFromBehind(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -132,8 +131,8 @@ func TestRepairFromBehind(t *testing.T) {
 	})
 }
 
-// TestCopyTellsOfAnImage: an image is in place, and the group does not know yet. Who asks for a block gets the image's, and hears up
-// to where entries may be in it.
+// TestCopyTellsOfAnImage: a raft snapshot is installed, but the group has not processed it yet. A peer that requests a block gets
+// the snapshot's data, with the highest index that the data may reflect.
 func TestCopyTellsOfAnImage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -164,8 +163,8 @@ func TestCopyTellsOfAnImage(t *testing.T) {
 	})
 }
 
-// TestCopyTellsOfEntries: a copy in place of a damaged block keeps nobody from reading, and no checkpoint from being made, when it has
-// what is applied here: else a copyset to which nobody writes would wait for ever. A copy of a block that is ahead itself says so.
+// TestCopyTellsOfEntries: a repair delays neither reads nor checkpoints if the copy has only entries that are applied here.
+// Otherwise an idle copyset would wait forever. A block that is ahead of the log is served with the index that it may reflect.
 func TestCopyTellsOfEntries(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -178,7 +177,7 @@ func TestCopyTellsOfEntries(t *testing.T) {
 		g, other := c.group(lead), c.group(lead%3+1)
 		at := g.Applied()
 		mend := func(g *Group, v byte, through uint64) {
-			good := &apply.Copy{Data: bytes.Repeat([]byte{v}, layout.BlockSize), From: at, Through: through} // which fits no checksum
+			good := &apply.Copy{Data: bytes.Repeat([]byte{v}, layout.BlockSize), From: at, Through: through} // matches no stored checksum
 			if err := g.content.RepairForEntry(c.ctx(), cmd.Chunk, 0, good); err != nil {
 				t.Fatal(err)
 			}
@@ -206,8 +205,8 @@ func TestCopyTellsOfEntries(t *testing.T) {
 	})
 }
 
-// TestCompareOfDamaged: two of three replicas have damaged the block that a compare and write changes in part. The third has done it
-// already, and remembers what it found: nobody has to stop.
+// TestCompareOfDamaged: a compare and write changes part of a block that is damaged on two of three replicas. The third has applied
+// the command and supplies its result, so no replica stops.
 func TestCompareOfDamaged(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -237,7 +236,7 @@ func TestCompareOfDamaged(t *testing.T) {
 	})
 }
 
-// settle waits until what a server has applied is on its disk.
+// settle waits until a checkpoint has made all of a server's applied entries durable.
 func (c *cluster) settle(id layout.ChunkserverID) {
 	c.t.Helper()
 	c.servers[id].host.checkpoints.Kick()
@@ -247,7 +246,7 @@ func (c *cluster) settle(id layout.ChunkserverID) {
 	})
 }
 
-// slowPort is a port over which no damaged block is repaired before the gate opens.
+// slowPort is a transport that blocks the reads for repairs until gate is closed.
 type slowPort struct {
 	Transport
 	gate chan struct{}
@@ -258,7 +257,7 @@ func (p *slowPort) ReadBlocks(ctx context.Context, to layout.ChunkserverID, id l
 	return p.Transport.ReadBlocks(ctx, to, id, ch, off, length, from)
 }
 
-// TestOneRepairAtATime: while a good copy of a block is awaited, without which an entry can not be applied, no other is ordered.
+// TestOneRepairAtATime: while an entry waits for a good copy of a block, no second repair starts.
 func TestOneRepairAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -292,7 +291,7 @@ func TestOneRepairAtATime(t *testing.T) {
 	})
 }
 
-// streamOf returns an image of a copyset with one write, made at an index.
+// streamOf returns a raft snapshot at index of a copyset that contains only the write w.
 func streamOf(t *testing.T, id layout.CopysetID, index uint64, w *copyset.Command) []byte {
 	t.Helper()
 	s, err := blockstore.Open(vfs.NewMem(), "other", blockstore.Identity{Cluster: [16]byte{1}, Chunkserver: 9}, blockstore.Options{
@@ -301,7 +300,7 @@ func streamOf(t *testing.T, id layout.CopysetID, index uint64, w *copyset.Comman
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer s.Close() //nolint:errcheck // nothing is asked of it any more
+	defer s.Close() //nolint:errcheck // the store is not used again
 	cs, err := s.Create(id)
 	if err != nil {
 		t.Fatal(err)
@@ -322,8 +321,8 @@ func streamOf(t *testing.T, id layout.CopysetID, index uint64, w *copyset.Comman
 	return b.Bytes()
 }
 
-// TestOldCopyIsRefused: a block could not be read and another peer was asked for it, then it could, and an entry was applied
-// with it: the copy, which does not have the entry, comes too late. Nobody waits for what else might have been in it.
+// TestOldCopyIsRefused: a copy of an unreadable block arrives after the block has become readable and a later entry has changed it.
+// The copy lacks that entry and is rejected, and the group does not wait for the index that the copy names.
 func TestOldCopyIsRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -348,8 +347,8 @@ func TestOldCopyIsRefused(t *testing.T) {
 	})
 }
 
-// TestBlockedInTheMiddle: a follower's disk gets full in the middle of what raft gave it to apply at once. What of that is applied
-// is checkpointed, but stays in the log: raft, which has not heard of it, looks at it when the follower campaigns.
+// TestBlockedInTheMiddle: a follower's disk fills up in the middle of a batch of committed entries. The applied part is checkpointed
+// but stays in the log, because raft does not know that it is applied, and reads it when the follower campaigns.
 func TestBlockedInTheMiddle(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -387,7 +386,7 @@ func TestBlockedInTheMiddle(t *testing.T) {
 			return g.content.Blocked() != nil && durable > before && durable == g.Applied()
 		})
 		for range 10 {
-			c.campaign(full) // it is not elected, or is and can not serve
+			c.campaign(full) // it loses, or wins and cannot serve
 			time.Sleep(testTick)
 		}
 		if e := g.node.Err(); e != nil {
@@ -399,8 +398,8 @@ func TestBlockedInTheMiddle(t *testing.T) {
 	})
 }
 
-// TestStartOnAFullDisk: a crash left a peer half made and another half removed, and there is no room to note how they end. The
-// chunkserver starts, and both orders are obeyed when there is room.
+// TestStartOnAFullDisk: a crash left one peer half created and another half removed, and the disk has no space to record their
+// cleanup. The chunkserver starts anyway, and carries out both orders once there is space.
 func TestStartOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -438,7 +437,7 @@ func TestStartOnAFullDisk(t *testing.T) {
 	})
 }
 
-// TestRepairIsDurable: a repaired block of a copyset that nobody writes to is on the disk after a while, not only in memory.
+// TestRepairIsDurable: a repaired block reaches the disk even if its copyset gets no writes.
 func TestRepairIsDurable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -475,7 +474,8 @@ func TestRepairIsDurable(t *testing.T) {
 	})
 }
 
-// TestPeerWithoutData: a peer whose data is lost only reports it. Others go on, with checkpoints, and a repair is refused.
+// TestPeerWithoutData: a peer that has lost its data only reports the loss, and rejects repairs. Other groups keep running and
+// checkpointing.
 func TestPeerWithoutData(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -538,7 +538,7 @@ func (c *cluster) damage(id layout.ChunkserverID, v byte) {
 	}
 }
 
-// TestPressure: small writes that are only in memory are checkpointed when they reach their bound.
+// TestPressure: a checkpoint starts when the small writes in memory reach their limit.
 func TestPressure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
@@ -560,7 +560,7 @@ func TestPressure(t *testing.T) {
 	})
 }
 
-// TestDiskFails: a peer whose log fails stops and says why; the others go on, also when it led.
+// TestDiskFails: a peer whose log fails stops and reports the reason. The others continue, even if it was the leader.
 func TestDiskFails(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

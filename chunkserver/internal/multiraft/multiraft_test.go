@@ -62,7 +62,7 @@ func TestLeaderLost(t *testing.T) {
 	})
 }
 
-// TestImage lets a peer miss so much that the log does not have it any more.
+// TestImage: a peer that has missed entries which the log no longer has catches up from a raft snapshot.
 func TestImage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -92,7 +92,7 @@ func TestImage(t *testing.T) {
 	})
 }
 
-// change makes a change of members.
+// change changes the membership and waits until the change is complete.
 func (c *cluster) change(changes ...copyset.MemberChange) {
 	c.t.Helper()
 	version := c.group(c.leader()).Members().Version
@@ -106,17 +106,18 @@ func (c *cluster) change(changes ...copyset.MemberChange) {
 	})
 }
 
-// hold has the applier of a peer stand still, behind what it has to do already, until the function that it returns is called.
+// hold blocks a peer's applier, after the work that is already queued, until goOn is called.
 func (c *cluster) hold(id layout.ChunkserverID) (goOn func()) {
 	g := c.group(id)
-	ctx, cancel := context.WithCancel(c.ctx()) // it ends with the test too
+	ctx, cancel := context.WithCancel(c.ctx()) // also canceled when the test ends
 	over, now := context.WithCancel(ctx)
-	now() // nobody waits for it
+	now() // Own returns without waiting
 	_ = g.Own(over, func(*blockstore.Copyset) error { <-ctx.Done(); return nil })
 	return cancel
 }
 
-// TestImageOvertakesChange: raft takes the members of an image while the end of a change from before it still is to be applied.
+// TestImageOvertakesChange: raft adopts the membership of a raft snapshot while the last entry of an earlier membership change is
+// still waiting to be applied.
 func TestImageOvertakesChange(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -159,7 +160,7 @@ func TestImageOvertakesChange(t *testing.T) {
 		})
 		c.net.isolate(slow, false)
 		c.until("an image", func() bool { return g.Report().Sending != nil })
-		time.Sleep(100 * time.Millisecond) // it is small: raft has it, and the applier does not
+		time.Sleep(100 * time.Millisecond) // the snapshot is small, so raft has it by now, but the applier does not
 		ends()
 		c.equal(lead, slow, 4)
 		c.noneStopped(lead)
@@ -222,7 +223,7 @@ func TestReplacePeer(t *testing.T) {
 	})
 }
 
-// TestSleepingLeader: a leader whose clock went on while it stood still must not serve from its old lease.
+// TestSleepingLeader: a leader that was suspended past the end of its lease must not serve reads under that lease.
 func TestSleepingLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var slept [4]atomic.Int64
@@ -244,7 +245,7 @@ func TestSleepingLeader(t *testing.T) {
 	})
 }
 
-// TestIsolatedLeader: nobody else leads before the lease ended, and then the old leader does not read.
+// TestIsolatedLeader: no other peer leads before the old leader's lease has expired, and the old leader serves no reads after that.
 func TestIsolatedLeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -296,7 +297,7 @@ func TestDuplicate(t *testing.T) {
 	})
 }
 
-// TestFences: what an older fence or access generation asks changes and reads nothing.
+// TestFences: a request with an older fence or access generation neither changes nor reads anything.
 func TestFences(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -336,7 +337,7 @@ func TestFences(t *testing.T) {
 	})
 }
 
-// TestDiskFull: a leader without space refuses writes before it proposes them, and everything else goes on.
+// TestDiskFull: a leader without space rejects writes before proposing them, and still accepts other commands.
 func TestDiskFull(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -351,9 +352,9 @@ func TestDiskFull(t *testing.T) {
 	})
 }
 
-// TestSpaceComesBack: no more is written than there is room for, however fast that goes. What was discarded on a full disk gives room at
-// once, although the entries that wrote it are few enough to stay in the log for followers that lag. A write waits for that and is
-// not refused.
+// TestSpaceComesBack: writes never exceed the free space, however fast they arrive. Discarding data on a full disk frees its space
+// promptly, although the entries that wrote it fit in the log's tail for lagging followers. A write waits for that space instead of
+// failing.
 func TestSpaceComesBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const room = 8 << 20 // of the 256 MiB that each disk has
@@ -373,7 +374,7 @@ func TestSpaceComesBack(t *testing.T) {
 			}
 			return r.Status == NoSpace
 		})
-		// Some may be on their way when it is noticed.
+		// Some writes may be in flight when the disk is found to be full.
 		if full := largeBlocks * layout.BlockSize * n; full < room/2 || full > room+4*largeBlocks*layout.BlockSize {
 			t.Fatalf("full with %d bytes, there was room for %d", full, room)
 		}
@@ -411,7 +412,7 @@ func TestSpaceComesBack(t *testing.T) {
 	})
 }
 
-// TestBusy: what is above the limit of waiting proposals is refused at once and counts nothing afterwards.
+// TestBusy: proposals above the limit are rejected immediately, and do not count against the limit afterwards.
 func TestBusy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -10,9 +10,9 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// TestLateAnswerKeepsThePromise: a follower has promised its leader to elect nobody for an election timeout, which is ten seconds here.
-// Then an answer of a higher term comes, late: to a vote that it asked for before it heard the leader again, or to what it sent when it
-// led. The promise holds.
+// TestLateAnswerKeepsThePromise: a follower has promised its leader not to vote for an election timeout, 10 s here. It then gets a
+// delayed response with a higher term, either to an earlier vote request or to a message that it sent as leader. The promise must
+// still hold.
 func TestLateAnswerKeepsThePromise(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -44,7 +44,7 @@ func TestLateAnswerKeepsThePromise(t *testing.T) {
 	})
 }
 
-// campaign has a peer campaign as the successor of its leader does.
+// campaign makes a peer campaign as in a leadership transfer.
 func (c *cluster) campaign(id layout.ChunkserverID) {
 	from := id%3 + 1
 	c.servers[id].host.Deliver(from, []Message{{Copyset: testCopyset, Raft: &raftpb.Message{
@@ -52,10 +52,10 @@ func (c *cluster) campaign(id layout.ChunkserverID) {
 	}}})
 }
 
-// handled returns when the worker has done all that it was given for the peer.
+// handled waits until the worker has processed everything that is queued for the peer.
 func (c *cluster) handled(id layout.ChunkserverID) {
 	c.t.Helper()
-	for range 2 { // an order is answered in the middle of a round
+	for range 2 { // an order completes in the middle of a round
 		if err := c.group(id).Yield(c.ctx()); err != nil {
 			c.t.Fatal(err)
 		}

@@ -10,10 +10,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// quick has groups go quiet after a short while.
+// quick makes groups quiesce after one election timeout.
 func quick(cfg *Config) { cfg.QuietTicks = cfg.ElectionTicks }
 
-// hushed waits until the peers on these chunkservers are quiet.
+// hushed waits until the peers on these chunkservers have quiesced.
 func (c *cluster) hushed(ids ...layout.ChunkserverID) {
 	c.t.Helper()
 	c.until("quiet groups", func() bool {
@@ -26,7 +26,7 @@ func (c *cluster) hushed(ids ...layout.ChunkserverID) {
 	})
 }
 
-// quietCluster is three chunkservers with a quiet copyset, in which block 0 is 1.
+// quietCluster returns three chunkservers with a quiesced copyset, whose block 0 is filled with 1.
 func quietCluster(t *testing.T) (c *cluster, lead layout.ChunkserverID) {
 	t.Helper()
 	c = newCluster(t, 3, quick)
@@ -50,7 +50,7 @@ func quietCluster(t *testing.T) (c *cluster, lead layout.ChunkserverID) {
 	return c, lead
 }
 
-// TestQuiet: a quiet group has a leader and no lease; it stays so, and a read or a write wakes it.
+// TestQuiet: a quiesced group has a leader but no lease. It stays quiesced until a read or a write wakes it.
 func TestQuiet(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -82,7 +82,7 @@ func TestQuiet(t *testing.T) {
 	})
 }
 
-// TestQuietIsUsed: a group that is read does not go quiet.
+// TestQuietIsUsed: a group that serves reads does not quiesce.
 func TestQuietIsUsed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, lead := quietCluster(t)
@@ -95,7 +95,7 @@ func TestQuietIsUsed(t *testing.T) {
 	})
 }
 
-// TestQuietLeaderLost: the others notice that the process of a quiet leader is gone.
+// TestQuietLeaderLost: the followers of a quiesced group notice that the leader's process has stopped.
 func TestQuietLeaderLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, lead := quietCluster(t)
@@ -113,8 +113,8 @@ func TestQuietLeaderLost(t *testing.T) {
 	})
 }
 
-// TestQuietLeaderLostByTurns: one follower notices that the leader's process is gone, campaigns, and is not heard, because the other
-// one has not noticed. When that one does it does not wait for a leader that it calls in vain.
+// TestQuietLeaderLostByTurns: one follower notices that the leader's process has stopped and campaigns, but the other has not
+// noticed yet and ignores it. Once the second follower notices too, it must not keep waiting for the old leader.
 func TestQuietLeaderLostByTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const tick = 3 * testTick
@@ -150,7 +150,8 @@ func TestQuietLeaderLostByTurns(t *testing.T) {
 	})
 }
 
-// TestQuietLeaderRestarts sooner than it is missed, and than it could campaign: its other incarnation is noticed.
+// TestQuietLeaderRestarts: the leader's process restarts before it is missed, and before it could campaign. The followers notice its
+// new incarnation and wake up.
 func TestQuietLeaderRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const tick = 4 * testTick
@@ -176,7 +177,7 @@ func TestQuietLeaderRestarts(t *testing.T) {
 	})
 }
 
-// TestQuietFollowerRestarts: it hears what is committed from a leader that was quiet.
+// TestQuietFollowerRestarts: a restarted follower learns the commit index from a leader that had quiesced.
 func TestQuietFollowerRestarts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -191,7 +192,7 @@ func TestQuietFollowerRestarts(t *testing.T) {
 	})
 }
 
-// TestQuietLeaderIsolated: the others elect one; the old leader serves nothing, and wakes into the new term.
+// TestQuietLeaderIsolated: the followers elect a new leader. The old one serves no reads, and joins the new term when it wakes.
 func TestQuietLeaderIsolated(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -212,7 +213,8 @@ func TestQuietLeaderIsolated(t *testing.T) {
 	})
 }
 
-// TestQuietLeaderDeaf: a follower that does not hear the leader any more wakes the group, and changes nothing in it.
+// TestQuietLeaderDeaf: a follower that stops receiving the leader's messages wakes the group, but the leader and the term stay the
+// same.
 func TestQuietLeaderDeaf(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -230,7 +232,7 @@ func TestQuietLeaderDeaf(t *testing.T) {
 	})
 }
 
-// TestQuietLeaderStops: the group of a quiet leader stops, and its process does not: the followers hear of it.
+// TestQuietLeaderStops: the followers notice that a quiesced leader's peer has stopped, although its process keeps running.
 func TestQuietLeaderStops(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -246,8 +248,8 @@ func TestQuietLeaderStops(t *testing.T) {
 	})
 }
 
-// TestQuietFollowerStops: the group of a quiet follower stops, and its process does not. The leader wakes, and is not followed by a
-// peer that is not there.
+// TestQuietFollowerStops: a quiesced follower's peer stops while its process keeps running. The leader wakes, and does not choose
+// that peer as its successor.
 func TestQuietFollowerStops(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -259,7 +261,8 @@ func TestQuietFollowerStops(t *testing.T) {
 	})
 }
 
-// TestQuietFollowerStopsBeforeTransfer: the leader hands over in the moment in which it hears of it, when nobody has answered since.
+// TestQuietFollowerStopsBeforeTransfer: the leader transfers its leadership right after learning that a follower has stopped, before
+// any follower has responded again.
 func TestQuietFollowerStopsBeforeTransfer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -270,7 +273,7 @@ func TestQuietFollowerStopsBeforeTransfer(t *testing.T) {
 	})
 }
 
-// stopFollower stops the peer that has the higher number of the two followers.
+// stopFollower stops the follower with the higher id.
 func (c *cluster) stopFollower(lead layout.ChunkserverID) layout.ChunkserverID {
 	c.t.Helper()
 	stopped := layout.ChunkserverID(3)
@@ -284,7 +287,7 @@ func (c *cluster) stopFollower(lead layout.ChunkserverID) layout.ChunkserverID {
 	return stopped
 }
 
-// yields has the leader hand over, which takes no election timeout.
+// yields makes the leader transfer its leadership, and checks that this takes at most an election timeout.
 func (c *cluster) yields(lead layout.ChunkserverID) {
 	c.t.Helper()
 	if err := c.group(lead).Yield(c.ctx()); err != nil {
@@ -297,7 +300,7 @@ func (c *cluster) yields(lead layout.ChunkserverID) {
 	}
 }
 
-// TestQuietTransfer: leadership of a quiet group is handed over at the first request.
+// TestQuietTransfer: the first request to transfer the leadership of a quiesced group succeeds.
 func TestQuietTransfer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -315,7 +318,7 @@ func TestQuietTransfer(t *testing.T) {
 	})
 }
 
-// TestQuietDiskFails: a quiet leader whose disk fails hands over at once.
+// TestQuietDiskFails: a quiesced leader whose disk fails transfers its leadership immediately.
 func TestQuietDiskFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, lead := quietCluster(t)
@@ -328,7 +331,7 @@ func TestQuietDiskFails(t *testing.T) {
 	})
 }
 
-// TestQuietUnderLoss: groups that go quiet and wake while messages are lost answer everything.
+// TestQuietUnderLoss: a group that quiesces and wakes while messages are lost still serves all requests.
 func TestQuietUnderLoss(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -347,7 +350,8 @@ func TestQuietUnderLoss(t *testing.T) {
 	})
 }
 
-// TestQuietAskedTwice: a follower that is asked twice before it answers knows that it is quiet, and wakes.
+// TestQuietAskedTwice: a follower that gets the request to quiesce twice before it responds still records that it has quiesced, and
+// wakes again.
 func TestQuietAskedTwice(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -360,8 +364,7 @@ func TestQuietAskedTwice(t *testing.T) {
 	})
 }
 
-// TestQuietAsProcessRenews: a follower that goes quiet in the moment in which its leader's process begins another incarnation
-// takes part in raft again.
+// TestQuietAsProcessRenews: a follower that quiesces just as its leader's process starts a new incarnation rejoins raft.
 func TestQuietAsProcessRenews(t *testing.T) {
 	c := newCluster(t, 3, func(cfg *Config) {
 		cfg.QuietTicks = cfg.ElectionTicks
@@ -384,7 +387,8 @@ func TestQuietAsProcessRenews(t *testing.T) {
 	c.hushed(1, 2, 3)
 }
 
-// TestQuietTooSoon: who was told to ask again must not find the group quiet again.
+// TestQuietTooSoon: Validate rejects an idle time below the election timeout, because a client that retries must not find the group
+// quiesced again.
 func TestQuietTooSoon(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -19,8 +19,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// TestImageUnblocks: a peer can not apply an entry, because the block that it changes in part is damaged and nobody gives another copy.
-// An image that has the outcome is installed all the same, and the peer votes and stores entries again.
+// TestImageUnblocks: a peer cannot apply a partial write, because the block is damaged and no other copy arrives. A raft snapshot
+// that covers the entry is installed anyway, and the peer votes and stores entries again.
 func TestImageUnblocks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -64,13 +64,13 @@ func TestImageUnblocks(t *testing.T) {
 	})
 }
 
-// operation is one on a data file for which the disk takes until the gate opens.
+// operation is an operation on a data file that blocks until gate is closed.
 type operation struct {
-	next        atomic.Bool // the next one of its kind is it
+	next        atomic.Bool // if set, the next operation of its kind blocks
 	begun, gate chan struct{}
 }
 
-// holdUp returns an operation of the disks of the next cluster. It changes wrapFS, so the test must not be parallel.
+// holdUp returns an operation that can block the disks of the next cluster. It changes wrapFS, so the test must not be parallel.
 func holdUp(t *testing.T, kind vfs.OpKind) *operation {
 	o := &operation{begun: make(chan struct{}), gate: make(chan struct{})}
 	old := wrapFS
@@ -87,8 +87,8 @@ func holdUp(t *testing.T, kind vfs.OpKind) *operation {
 	return o
 }
 
-// TestImageIsLetGoBesideRaft: an image that nobody wants any more was the last to have some blocks, and the disk takes its time to take
-// them back. Neither raft nor the applier waits for that.
+// TestImageIsLetGoBesideRaft: dropping an unused raft snapshot frees the blocks that only it held, which is slow on this disk.
+// Neither raft nor the applier waits for that.
 func TestImageIsLetGoBesideRaft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := holdUp(t, vfs.OpPunchHole)
@@ -96,7 +96,7 @@ func TestImageIsLetGoBesideRaft(t *testing.T) {
 			cfg.CheckpointEvery = time.Hour
 			cfg.Workers = 1
 			cfg.Appliers = 1
-			cfg.ElectionTicks = 100 // the image stays until it is dropped
+			cfg.ElectionTicks = 100 // the snapshot does not expire before it is dropped
 		})
 		c.found(1)
 		c.leader()
@@ -127,8 +127,8 @@ func TestImageIsLetGoBesideRaft(t *testing.T) {
 	})
 }
 
-// TestRefusedImageBesideACheckpoint: raft does not want an image that came in, while a checkpoint waits for the disk. The image's blocks
-// are given back behind the checkpoint, and no raft group waits for that.
+// TestRefusedImageBesideACheckpoint: raft rejects a received snapshot while a checkpoint waits for the disk. The snapshot's blocks
+// are freed after the checkpoint, and no raft group waits for that.
 func TestRefusedImageBesideACheckpoint(t *testing.T) {
 	slow := holdUp(t, vfs.OpSync)
 	c := newCluster(t, 1, func(cfg *Config) {
@@ -145,7 +145,7 @@ func TestRefusedImageBesideACheckpoint(t *testing.T) {
 	<-slow.begun
 	meta := &raftpb.SnapshotMetadata{Index: &index, Term: new(uint64(1)), ConfState: &raftpb.ConfState{Voters: []uint64{10}}}
 	in, err := h.ReceiveImage(Message{Copyset: testCopyset, Raft: &raftpb.Message{
-		Type: raftpb.MsgSnap.Enum(), From: new(uint64(20)), To: new(uint64(10)), Term: new(uint64(1)), // it leads itself by now
+		Type: raftpb.MsgSnap.Enum(), From: new(uint64(20)), To: new(uint64(10)), Term: new(uint64(1)), // the receiver is the leader by now
 		Snapshot: &raftpb.Snapshot{Metadata: meta},
 	}})
 	if err != nil {
@@ -178,7 +178,7 @@ func TestRefusedImageBesideACheckpoint(t *testing.T) {
 	}
 }
 
-// imagesPort counts the images that are sent of each copyset. The first one takes until the gate opens.
+// imagesPort counts the raft snapshots that are sent for each copyset. The first one blocks until gate is closed.
 type imagesPort struct {
 	Transport
 	*sentImages
@@ -201,14 +201,14 @@ func (p imagesPort) Install(ctx context.Context, to layout.ChunkserverID, m Mess
 	return p.Transport.Install(ctx, to, m, im, sent)
 }
 
-// of returns how many images of a copyset were sent.
+// of returns the number of raft snapshots that were sent for a copyset.
 func (i *sentImages) of(id layout.CopysetID) int {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.sent[id]
 }
 
-// imagesCluster returns a cluster that sends one image at a time and keeps one entry of the log for who lags.
+// imagesCluster returns a cluster that sends one raft snapshot at a time, and retains one log entry for lagging followers.
 func imagesCluster(t *testing.T) (*cluster, *sentImages) {
 	all := &sentImages{gate: make(chan struct{}), sent: map[layout.CopysetID]int{}}
 	c := newCluster(t, 3, func(cfg *Config) {
@@ -222,14 +222,14 @@ func imagesCluster(t *testing.T) (*cluster, *sentImages) {
 	return c, all
 }
 
-// write makes writes to a copyset that a server leads.
+// write makes n writes to a copyset that the server id leads.
 func (c *cluster) write(id layout.ChunkserverID, set layout.CopysetID, n int) {
 	for range n {
 		c.alone(id, set)
 	}
 }
 
-// cut has the log of a copyset cut as far as it can be, and tells whether nothing of it stays but the tail.
+// cut truncates a copyset's log as far as possible, and reports whether only the tail remains.
 func (c *cluster) cut(id layout.ChunkserverID, set layout.CopysetID) bool {
 	h := c.servers[id].host
 	g := h.Group(set)
@@ -247,7 +247,7 @@ func (c *cluster) cut(id layout.ChunkserverID, set layout.CopysetID) bool {
 	return false
 }
 
-// mustCut is cut with the patience that a busy machine needs.
+// mustCut retries cut, and fails the test if the log is never truncated.
 func (c *cluster) mustCut(id layout.ChunkserverID, set layout.CopysetID) {
 	c.t.Helper()
 	for range 20 {
@@ -258,8 +258,8 @@ func (c *cluster) mustCut(id layout.ChunkserverID, set layout.CopysetID) {
 	c.t.Errorf("the log of copyset %d is kept", set)
 }
 
-// TestImageIsMadeWhenItCanBeSent: a chunkserver comes back and needs images of two copysets, of which one is sent at a time. What is
-// written to the other meanwhile does not make its image useless.
+// TestImageIsMadeWhenItCanBeSent: a returning chunkserver needs raft snapshots of two copysets, which are sent one at a time. Writes
+// to the second copyset in the meantime do not make its snapshot obsolete.
 func TestImageIsMadeWhenItCanBeSent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -294,7 +294,7 @@ func TestImageIsMadeWhenItCanBeSent(t *testing.T) {
 			waits = other
 		}
 		c.write(lead, waits, 30)
-		c.mustCut(lead, waits) // there is no image that keeps the log
+		c.mustCut(lead, waits) // no raft snapshot pins the log
 		close(sent.gate)
 		c.until("it has all", func() bool { return c.servers[away].host.Group(waits).Applied() == h.Group(waits).Applied() })
 		if n := sent.of(waits); n != 1 {
@@ -303,8 +303,8 @@ func TestImageIsMadeWhenItCanBeSent(t *testing.T) {
 	})
 }
 
-// TestLogStaysBehindAnImage: who got an image lacks what was written while it was on its way, and gets that from the log, however
-// soon a checkpoint comes.
+// TestLogStaysBehindAnImage: the entries that were written during the transfer of a raft snapshot stay in the log for its receiver,
+// however soon a checkpoint follows.
 func TestLogStaysBehindAnImage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -336,7 +336,7 @@ func TestLogStaysBehindAnImage(t *testing.T) {
 	})
 }
 
-// cutPort ends the first images early, as if they were whole.
+// cutPort truncates the first raft snapshots without reporting an error.
 type cutPort struct {
 	*port
 	left *atomic.Int64
@@ -362,7 +362,7 @@ func (p *cutPort) Install(ctx context.Context, to layout.ChunkserverID, m Messag
 	return in.Finish()
 }
 
-// TestImageEndsEarly: an image ends before all of it has come, without an error. Raft hears nothing of it, and asks for another one.
+// TestImageEndsEarly: a raft snapshot is truncated without an error. Raft never sees it, and requests another.
 func TestImageEndsEarly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// TestTransfer: a leader that hands over serves no reads any more in its term, and another one does.
+// TestTransfer: once a transfer has begun, the old leader serves no more reads in its term. The new leader does.
 func TestTransfer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -20,7 +20,7 @@ func TestTransfer(t *testing.T) {
 		c.found(1, 2, 3)
 		c.retry(c.command(0, 1))
 		var old, to layout.ChunkserverID
-		c.until("the transfer begins", func() bool { // refused while the other has not answered lately
+		c.until("the transfer begins", func() bool { // refused unless the follower has responded recently
 			old = c.leader()
 			to = old%3 + 1
 			return c.group(old).TransferLeader(c.ctx(), layout.PeerID(to*10)) == nil
@@ -33,7 +33,7 @@ func TestTransfer(t *testing.T) {
 	})
 }
 
-// TestTransferToAPeerThatIsAway: it is refused, and the leader keeps its lease and takes writes.
+// TestTransferToAPeerThatIsAway: the transfer is refused, and the leader keeps its lease and accepts writes.
 func TestTransferToAPeerThatIsAway(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -54,7 +54,7 @@ func TestTransferToAPeerThatIsAway(t *testing.T) {
 	})
 }
 
-// TestTransferToAPeerThatLags: it is refused, and writes go on. Until such a peer has the log nobody could write.
+// TestTransferToAPeerThatLags: the transfer is refused, because it would block writes until the peer has caught up.
 func TestTransferToAPeerThatLags(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -80,7 +80,8 @@ func TestTransferToAPeerThatLags(t *testing.T) {
 	})
 }
 
-// TestTransferToAStartedPeer: it takes over at once, though it votes for nobody yet. The election timeout is ten seconds here.
+// TestTransferToAStartedPeer: a peer that has just started takes over immediately, although it does not vote yet. The election
+// timeout is 10 s here.
 func TestTransferToAStartedPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) {
@@ -102,7 +103,7 @@ func TestTransferToAStartedPeer(t *testing.T) {
 	})
 }
 
-// TestTransferOrderedAgain: orders that are repeated do not keep a leader waiting for a successor that does not take over.
+// TestTransferOrderedAgain: repeated orders do not keep a leader waiting for a successor that does not take over.
 func TestTransferOrderedAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -118,7 +119,7 @@ func TestTransferOrderedAgain(t *testing.T) {
 		order := func() error { return c.group(old).TransferLeader(c.ctx(), layout.PeerID(deaf*10)) }
 		c.until("the transfer begins", func() bool { return order() == nil })
 		c.until("another leader", func() bool {
-			_ = order() // again and again, until it does not lead
+			_ = order() // repeated until it is no longer the leader
 			return c.group(deaf).Leading() || c.group(6-old-deaf).Leading()
 		})
 	})

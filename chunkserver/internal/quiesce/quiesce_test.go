@@ -16,7 +16,8 @@ const (
 	election = 8
 )
 
-// TestPulse: a process is lost after an election timeout of whole periods, once, and is there again when it is heard.
+// TestPulse: a silent process is reported as lost once, after an election timeout in whole periods. It is alive again with its next
+// beat.
 func TestPulse(t *testing.T) {
 	p := NewLiveness(1, period, election)
 	if p.Heard(2, 7) || p.Heard(3, 7) || !p.Alive(2) || p.Alive(4) {
@@ -35,7 +36,7 @@ func TestPulse(t *testing.T) {
 		}
 		break
 	}
-	// Between the last sign and the first tick there may be nothing.
+	// The first tick may follow the last beat immediately.
 	if (ticks-1)*period < election || (ticks-2)*period >= election {
 		t.Errorf("lost after %d periods of %d ticks, the timeout is %d", ticks, period, election)
 	}
@@ -50,7 +51,7 @@ func TestPulse(t *testing.T) {
 	}
 }
 
-// TestTrust: only the incarnation that is heard is trusted, and trust is a sign of life.
+// TestTrust: only the incarnation of the latest beat is trusted, and trusting it counts as a sign of life.
 func TestTrust(t *testing.T) {
 	p := NewLiveness(1, period, election)
 	if p.Trust(2, 7) || p.Trust(2, 0) {
@@ -109,8 +110,8 @@ func TestRun(t *testing.T) {
 	})
 }
 
-// TestDelay states the bound of the storm: of n groups about n/ElectionTicks campaign in one tick, and those of one group never in
-// the same.
+// TestDelay bounds the election storm: of n groups, about n/ElectionTicks campaign in each tick, and the peers of one group never in
+// the same tick.
 func TestDelay(t *testing.T) {
 	for _, n := range []int{1000, 10000} {
 		count := map[int]int{}
@@ -182,7 +183,7 @@ func TestAsking(t *testing.T) {
 	if index, ok := a.Asks(); !ok || index != 40 {
 		t.Errorf("it asks for %d: %v", index, ok)
 	}
-	a.Agree(2, 99) // an answer to an earlier question
+	a.Agree(2, 99) // a response to an earlier request
 	a.Agree(3, 100)
 	if a.All(&s, 1, members) {
 		t.Error("quiet without having heard all")
@@ -203,7 +204,7 @@ func TestAsking(t *testing.T) {
 	if _, ok := a.Asks(); ok || a.All(&s, 1, members) {
 		t.Error("it asks although something was done")
 	}
-	a.Agree(2, 102) // nobody asked
+	a.Agree(2, 102) // an unsolicited response
 	a = begun()
 	for range 4 {
 		if a.Tick(3, 4) {

@@ -19,25 +19,25 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// stepBlocks is what one Verify of a fakeDisk reads.
+// stepBlocks is the number of blocks that one Verify of a fakeDisk reads.
 const stepBlocks = 256
 
-// fakeDisk has copysets of chunks that are all of the same size, in blocks, and takes its time to read them.
+// fakeDisk has copysets with chunks of equal size, and a configurable read latency.
 type fakeDisk struct {
-	copysets map[layout.CopysetID]int // chunks
-	blocks   uint32                   // of a chunk
-	took     time.Duration            // of a read
+	copysets map[layout.CopysetID]int // the number of chunks in each
+	blocks   uint32                   // per chunk
+	took     time.Duration            // the duration of a read
 
 	mu       sync.Mutex
 	err      error
 	requests uint64
-	serving  bool // a request comes with each read
+	serving  bool // a host's request arrives during each read
 	bad      map[Place]bool
-	versions []blockstore.VersionLeaf // of copyset 1: what only versions have, 64 blocks each
+	versions []blockstore.VersionLeaf // leaves of copyset 1 that only versions have, 64 blocks each
 	help     bool                     // the peers have good copies
-	helped   layout.CopysetID         // its peers have, whatever help says
-	slow     time.Duration            // that a repair takes
-	torn     map[layout.ChunkID]bool  // chunks whose extent map can not be read
+	helped   layout.CopysetID         // a copyset whose peers have good copies regardless of help
+	slow     time.Duration            // the duration of a repair
+	torn     map[layout.ChunkID]bool  // chunks whose extent map is unreadable
 	reads    []Place
 	compared []layout.CopysetID
 }
@@ -46,7 +46,7 @@ func (d *fakeDisk) Compare(_ context.Context, id layout.CopysetID) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.compared = append(d.compared, id)
-	return errors.New("nobody leads") // which hinders nothing
+	return errors.New("nobody leads") // the scrub continues regardless
 }
 
 func (d *fakeDisk) Err() error {
@@ -156,7 +156,7 @@ func (c *fakeContent) VerifyVersions(from blockstore.VersionLeaf) (v blockstore.
 	return v, next, nil
 }
 
-// look returns what was read since the last look.
+// look returns the places that were read since the last call.
 func (d *fakeDisk) look() []Place {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -176,7 +176,7 @@ const (
 	day = 24 * time.Hour
 )
 
-// bench is a scrubber that runs in a bubble of synctest.
+// bench is a scrubber that runs in virtual time.
 type bench struct {
 	t    *testing.T
 	fs   *vfs.Mem
@@ -210,7 +210,7 @@ func (b *bench) start() {
 	}
 }
 
-// TestWithinTheInterval: passes begin each interval, end a tenth before the next, and read everything once.
+// TestWithinTheInterval: a pass starts once per interval, takes nine tenths of it, and reads each block once.
 func TestWithinTheInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &fakeDisk{copysets: map[layout.CopysetID]int{2: 90, 7: 110}, blocks: 4096, took: 5 * time.Millisecond} // 3200 MiB
@@ -240,8 +240,8 @@ func TestWithinTheInterval(t *testing.T) {
 	})
 }
 
-// TestCompares: each pass has the replicas of each copyset compared once, behind its chunks; that it does not work hinders
-// nothing, and a pass that a restart interrupts compares what is left.
+// TestCompares: each pass compares the replicas of each copyset once, after reading its chunks. A failed comparison does not stop
+// the pass, and after a restart only the remaining copysets are compared.
 func TestCompares(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &fakeDisk{copysets: map[layout.CopysetID]int{2: 3, 7: 3, 9: 3}, blocks: 4096, took: 5 * time.Millisecond}
@@ -268,7 +268,7 @@ func TestCompares(t *testing.T) {
 	})
 }
 
-// TestPace: the floor, the ceiling, and that it yields to requests but not when it is late.
+// TestPace: the rate stays between its minimum and maximum. The scrub yields to requests unless it is late.
 func TestPace(t *testing.T) {
 	count := func(t *testing.T, d *fakeDisk, interval time.Duration, rateMax int64, from, took time.Duration, asked bool) (n int) {
 		synctest.Test(t, func(t *testing.T) {
@@ -314,7 +314,7 @@ func TestPace(t *testing.T) {
 	}
 }
 
-// TestRestart: a pass goes on where it was, and what was found is known.
+// TestRestart: after a restart, a pass resumes at its position and keeps its findings.
 func TestRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &fakeDisk{copysets: map[layout.CopysetID]int{1: 10, 2: 10}, blocks: 1000, bad: map[Place]bool{}}
@@ -344,7 +344,7 @@ func TestRestart(t *testing.T) {
 		if st := b.Status(); st.Running || st.LastPass != 1 || st.Last != (Tally{Verified: 20000, Damaged: 1, Unrepairable: 1}) {
 			t.Errorf("%+v", st)
 		}
-		// A state that can not be read is no reason not to scrub.
+		// An unreadable state file does not prevent scrubbing.
 		b.stop()
 		f, err := b.fs.Open("disk/"+Name, vfs.ReadWrite)
 		if err != nil {
@@ -361,7 +361,7 @@ func TestRestart(t *testing.T) {
 	})
 }
 
-// TestRepair: what a peer has is repaired at once, the rest when a peer has it, or is told as damaged until then.
+// TestRepair: a damaged block is repaired immediately if a peer has a good copy. Otherwise it is reported until a peer has one.
 func TestRepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first := Place{1, 3, 0, 7, 0}
@@ -396,15 +396,15 @@ func TestRepair(t *testing.T) {
 	})
 }
 
-// TestAsk: a pass that is asked for begins anew when a planned one runs, is joined when it runs already, and runs when none
-// is planned at all. A failed disk is not scrubbed.
+// TestAsk: a requested pass restarts a scheduled one, joins another requested one, and also runs if none is scheduled. A failed disk
+// is not scrubbed.
 func TestAsk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &fakeDisk{copysets: map[layout.CopysetID]int{1: 100}, blocks: 4096}
 		b := newBench(t, d, 7*day, 64*mib)
 		defer func() { b.stop() }()
 		time.Sleep(10 * time.Second)
-		synctest.Wait() // what is to be done at this moment is done
+		synctest.Wait() // lets the scrubber finish the work that is due now
 		d.look()
 		pass, err := b.Start()
 		if err != nil || pass != 2 {
@@ -443,14 +443,14 @@ func TestAsk(t *testing.T) {
 	})
 }
 
-// TestMuchDamage: a region that nobody can repair, of peers that do not answer, keeps neither a pass that is asked for nor the
-// end of Run waiting, and is tried again for a bounded time.
+// TestMuchDamage: many damaged blocks and unresponsive peers delay neither a requested pass nor the return of Run. A round of
+// retries takes a bounded time.
 func TestMuchDamage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &fakeDisk{copysets: map[layout.CopysetID]int{1: 4}, blocks: 1024, bad: map[Place]bool{}, slow: repairTimeout, took: 200 * time.Millisecond}
 		many := badMax
 		if testing.Short() {
-			many = int(2 * retryMax / repairTimeout) // still more than one round of retries gets through
+			many = int(2 * retryMax / repairTimeout) // still more than one round of retries can cover
 		}
 		for i := range uint32(many) {
 			d.bad[Place{1, 3, 0, i, 0}] = true
@@ -467,13 +467,13 @@ func TestMuchDamage(t *testing.T) {
 			}
 		}
 		ask("at first", 1)
-		b.change(func(st *State) { st.Asked = false }) // or it is joined
+		b.change(func(st *State) { st.Asked = false }) // otherwise the next request would join this pass
 		ask("while damage is being repaired", 2)
 		time.Sleep(24 * time.Hour)
 		if st := b.Status(); st.LastPass != 2 || len(st.Bad) != many {
 			t.Fatalf("pass %d ended, %d blocks are damaged", st.LastPass, len(st.Bad))
 		}
-		time.Sleep(retryEvery) // some try is under way, or over
+		time.Sleep(retryEvery) // a round of retries has started by now
 		ask("while repair is tried again", 3)
 		began := time.Now()
 		b.stop()
@@ -483,7 +483,8 @@ func TestMuchDamage(t *testing.T) {
 	})
 }
 
-// TestRetryReachesAll: damage behind more than one try can go through, which stays, is repaired when its peers are back.
+// TestRetryReachesAll: a block is repaired when its peers return, even if it is listed behind more unrepairable blocks than one
+// round of retries covers.
 func TestRetryReachesAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &fakeDisk{copysets: map[layout.CopysetID]int{1: 1, 2: 1}, blocks: 1024, bad: map[Place]bool{}, slow: repairTimeout, took: 200 * time.Millisecond}
@@ -528,7 +529,7 @@ func TestOverwriteEndsDamageSoon(t *testing.T) {
 	})
 }
 
-// TestTornChunk: a chunk that could not be read is told of, and what is known to be damaged in it is not forgotten.
+// TestTornChunk: a chunk with an unreadable extent map is reported as skipped, and its known damage stays on the list.
 func TestTornChunk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		bad := Place{1, 3, 1, 5, 0}
@@ -567,7 +568,7 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// TestVersions: what only versions have is read too, behind the chunks, and damage there is repaired, or remembered until it is.
+// TestVersions: blocks that only versions have are read after the chunks. Damage there is repaired, or listed until it can be.
 func TestVersions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leaf := func(chunk, index uint32, version uint64) blockstore.VersionLeaf {

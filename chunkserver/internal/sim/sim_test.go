@@ -15,10 +15,10 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/loop"
 )
 
-// The environment says what is run: SIM_SEED is the first seed (then SIM_SEEDS of them run, 500 unless it is said), SIM_LOG
-// tells what happens.
+// The environment selects the runs: SIM_SEED is the first seed, SIM_SEEDS their number (500 by default), and SIM_LOG prints the
+// events.
 const (
-	// seedsShort is how many seeds a test runs that nobody told a seed, seedsLong one that was told.
+	// The number of seeds is seedsShort without SIM_SEED, and seedsLong with it.
 	seedsShort  = 20
 	seedsLong   = 500
 	seedsCuts   = 100
@@ -27,9 +27,8 @@ const (
 	seedsBrief = 60
 	// seedsLags takes the place of seedsShort in TestSimLags, whose runs are longer.
 	seedsLags = 6
-	// heapMax is at how much memory garbage is collected, in bytes, and not before: a simulation makes much of it and holds
-	// little. It is not a share of what is in use, because the pools of stores that have ended keep these alive through two
-	// collections: the share of much is more each time.
+	// heapMax is the heap size in bytes below which no garbage is collected. A simulation allocates much and retains little. A limit
+	// relative to the live heap would keep growing, because pools keep finished stores alive for two collections.
 	heapMax = 512 << 20
 )
 
@@ -59,7 +58,7 @@ func run(t *testing.T, o Options) Result {
 	}
 	r := Run(o)
 	if errors.As(r.Err, new(*loop.StuckError)) {
-		t.Fatal(r.Err) // it has the process's random numbers
+		t.Fatal(r.Err) // the stuck run still holds the global random source
 	}
 	return r
 }
@@ -108,7 +107,7 @@ func skipIfRacedAndShort(t *testing.T) {
 	}
 }
 
-// simulate runs the seeds that the environment asks for, and so many if it names only the first.
+// simulate runs the seeds that the environment selects. seeds is their number if only SIM_SEED is set.
 func simulate(t *testing.T, o Options, seeds uint64) {
 	switch {
 	case testing.Short() && (o.Cuts || o.Salvage):
@@ -147,7 +146,7 @@ func simulate(t *testing.T, o Options, seeds uint64) {
 	t.Logf("%d seeds from %d, %.0f per minute: %v", n, first, float64(n)/time.Since(begin).Minutes(), &sum)
 }
 
-// TestSimFound: seeds that found a bug. 1240: a leader that had lost the answer to an image sent it again for ever.
+// TestSimFound reruns seeds that found a bug. 1240: a leader that lost the response to a raft snapshot resent it forever.
 func TestSimFound(t *testing.T) {
 	skipIfRacedAndShort(t)
 	for _, seed := range []uint64{1240} {
@@ -160,7 +159,7 @@ func TestSimFound(t *testing.T) {
 	}
 }
 
-// TestSimRepeats: a seed does the same each time, and leaves nothing behind.
+// TestSimRepeats: a seed reproduces its run exactly, and no run leaks a goroutine.
 func TestSimRepeats(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	last := uint64(8)
@@ -179,8 +178,8 @@ func TestSimRepeats(t *testing.T) {
 	}
 }
 
-// TestSimEveryCrash has a chunkserver crash at each change of its disk, before it is made and after, from its first start
-// through the founding of a copyset, writes and checkpoints. What of the unsynced data survives is drawn.
+// TestSimEveryCrash crashes a chunkserver before and after each change to its disk, from its first start through the founding of a
+// copyset, writes and checkpoints. A random part of the unsynced data survives.
 func TestSimEveryCrash(t *testing.T) {
 	skipIfRacedAndShort(t)
 	const atMost, few = 2000, 60
@@ -228,7 +227,7 @@ var seeds = [bugs]uint64{
 	TailDropped: 134, TermTooLow: 12, OldMembersAnswered: 142, OpenedEarly: 5, LostUnchecked: 3,
 }
 
-// TestSimBugs: the simulation finds what is wrong.
+// TestSimBugs: the simulation finds each deliberate bug.
 func TestSimBugs(t *testing.T) {
 	const tries = 200
 	for bug := NoBug + 1; bug < bugs; bug++ {

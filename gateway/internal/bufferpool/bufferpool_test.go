@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// TestReservationsLeaveRoomForLoans: sessions that come can not take the memory that those which are there work with.
+// TestReservationsLeaveRoomForLoans: the reservations of new sessions cannot use up the memory that existing sessions need for
+// buffers.
 func TestReservationsLeaveRoomForLoans(t *testing.T) {
 	p := New(1 << 20)
 	for i := range 12 {
@@ -29,7 +30,7 @@ func TestReservationsLeaveRoomForLoans(t *testing.T) {
 	}
 }
 
-// TestPlaces: the sessions that are expected find their places, whatever others have extended and lent.
+// TestPlaces: the expected number of sessions get their base reservations, however much others have reserved or acquired.
 func TestPlaces(t *testing.T) {
 	const place, expected = 4 << 10, 20
 	p := New(1 << 20)
@@ -92,7 +93,7 @@ func TestPoolLimits(t *testing.T) {
 	if err := p.Reserve(1); !errors.Is(err, ErrLimit) {
 		t.Fatalf("reservation beyond the limit: %v", err)
 	}
-	r := p.AcquireReserved(4096) // paid already
+	r := p.AcquireReserved(4096) // covered by the reservation
 	r.Release()
 	woken := 0
 	w := Waiter{Wake: func() { woken++ }}
@@ -163,7 +164,7 @@ func TestPoolClasses(t *testing.T) {
 	}
 }
 
-// TestPoolConcurrent has many goroutines wait for little memory: each gets some, and the limit holds all the time.
+// TestPoolConcurrent: many goroutines compete for little memory. Each gets its buffers, and the limit is never exceeded.
 func TestPoolConcurrent(t *testing.T) {
 	p := New(64 << 10)
 	var held atomic.Int64

@@ -41,7 +41,7 @@ func TestORWrite(t *testing.T) {
 	}
 }
 
-// busy is a memory that somebody else writes between any read and what follows.
+// busy is a memory that another writer modifies right after a read.
 type busy struct {
 	*memory
 	meddle func(m *memory)
@@ -57,7 +57,7 @@ func (b *busy) Read(ctx context.Context, p []byte, off int64) error {
 	return err
 }
 
-// TestORWriteLosesNothing: what others write while it runs stays.
+// TestORWriteLosesNothing: ORWRITE preserves concurrent writes.
 func TestORWriteLosesNothing(t *testing.T) {
 	r := disk512(t)
 	b := &busy{memory: r.mem, left: 3, meddle: func(m *memory) {
@@ -75,7 +75,7 @@ func TestORWriteLosesNothing(t *testing.T) {
 	}
 }
 
-// Many at once on the same blocks: all bits are there in the end.
+// Concurrent ORWRITEs to the same blocks lose no bit.
 func TestORWriteConcurrent(t *testing.T) {
 	r := disk512(t)
 	var wg sync.WaitGroup

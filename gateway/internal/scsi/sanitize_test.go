@@ -12,7 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
-// erasable is a memory that is told to be sanitized, and says of it what the test wants.
+// erasable is a memory that records SANITIZE orders, and reports the status that the test sets.
 type erasable struct {
 	*memory
 	status sanitize.Status
@@ -96,7 +96,7 @@ func TestSanitizeOrders(t *testing.T) {
 		t.Errorf("%d orders, %d exits", len(e.orders), e.exits)
 	}
 
-	plain := disk512(t) // a backend that can not
+	plain := disk512(t) // a backend without SANITIZE
 	for _, cdb := range []string{"48 02 0000000000 0000 00", "48 1F 0000000000 0000 00"} {
 		plain.sense(sense.InvalidOperationCode, cdb)
 	}
@@ -104,7 +104,7 @@ func TestSanitizeOrders(t *testing.T) {
 	readOnly.sense(sense.WriteProtected, "48 02 0000000000 0000 00")
 }
 
-// TestWhileSanitized: what the standard leaves runs, and everything else says how far it is.
+// TestWhileSanitized: the commands that the standard allows still run, and all others fail with the progress.
 func TestWhileSanitized(t *testing.T) {
 	r, e := erasableRig(t)
 	e.status = sanitize.Status{State: sanitize.Running, Progress: 0x1234}
@@ -132,7 +132,7 @@ func TestWhileSanitized(t *testing.T) {
 	wantBytes(t, r.good("03 01 0000 FF 00"), "72 02 041B 000000 08 02 06 0000 801234 00")
 	r.good("12 00 00 00FF 00")
 	r.good("A0 00 00 000000 00000100 00 00")
-	r.unit.Attention(sense.AttentionCapacityChanged, nil) // comes first
+	r.unit.Attention(sense.AttentionCapacityChanged, nil) // a unit attention takes precedence
 	wantBytes(t, r.good("03 00 0000 FF 00"), "70 00 06 00000000 0A 00000000 2A09 00 000000")
 	if len(e.orders) != 0 {
 		t.Error("a second one was begun")
@@ -145,7 +145,7 @@ func TestSanitizeFails(t *testing.T) {
 	r.sense(sense.SanitizeFailed, cdbTestUnitReady)
 	r.sense(sense.SanitizeFailed, "28 00 00000000 00 0001 00")
 	wantBytes(t, r.good("03 00 0000 FF 00"), "70 00 03 00000000 0A 00000000 3103 00 000000")
-	r.sense(sense.SanitizeFailed, "48 02 0000000000 0000 00")    // was begun, and the outcome is a failure again
+	r.sense(sense.SanitizeFailed, "48 02 0000000000 0000 00")    // it starts, and fails again
 	r.good("48 82 0000000000 0000 00")                           // IMMED
 	r.sense(sense.InvalidFieldInCDB, "48 1F 0000000000 0000 00") // AUSE was not set
 	e.status.Exit = true
@@ -155,7 +155,7 @@ func TestSanitizeFails(t *testing.T) {
 	}
 }
 
-// TestSanitizeAborted: the command ends without a status; it is nobody's business to end the operation.
+// TestSanitizeAborted: an aborted command ends without a status, and does not stop the operation.
 func TestSanitizeAborted(t *testing.T) {
 	r, e := erasableRig(t)
 	e.done = make(chan struct{})

@@ -24,7 +24,7 @@ import (
 type fenced struct {
 	*memory
 	fences atomic.Int64
-	// waits takes what is to be called when a fence is done; nil: each is at once.
+	// waits receives the callback of each fence. If it is nil, fences complete immediately.
 	waits chan func()
 }
 
@@ -42,7 +42,7 @@ type copyRig struct {
 	*rig
 	other, hidden *lu.Unit
 	otherMem      *fenced
-	otherLUNs     *LUNMap // of the other initiator: the second and the third
+	otherLUNs     *LUNMap // the other initiator's: the second and third logical unit
 }
 
 const copyBlocks = 16384 // 8 MiB with 512-byte blocks
@@ -74,7 +74,7 @@ func newCopyRig(t testing.TB, block int, otherBlock int) *copyRig {
 	return r
 }
 
-// remap maps the logical units, the second one if there is to be one.
+// remap maps the first logical unit, and the second if both is set.
 func (r *copyRig) remap(both bool, change ...func(*Mapping)) {
 	maps := []Mapping{{LUN: 0, Unit: r.unit, Backend: r.mem}}
 	if both {
@@ -150,11 +150,11 @@ func TestExtendedCopy(t *testing.T) {
 	want := slices.Clone(r.mem.data)
 	wantGood(t, r.copied(nil))
 	list := r.list(7,
-		blocksSegment(0, 1, 4096, 16, 100),                         // 2 MiB to the other one, more than one buffer
-		bytesSegment(0, thirdparty.SelfCSCD, 1024, 2, 16000, 0, 0), // within the one that got the command
+		blocksSegment(0, 1, 4096, 16, 100),                         // 2 MiB to the other unit, more than one buffer
+		bytesSegment(0, thirdparty.SelfCSCD, 1024, 2, 16000, 0, 0), // within the unit that got the command
 		bytesSegment(0, 1, 512, 0, 0, 512, 1024),                   // with offsets
-		blocksSegment(0, 1, 0, 0, copyBlocks),                      // nothing
-		bytesSegment(0, 1, 4<<20, 4096, 8192, 0, 0),                // 1 MiB of data, 3 MiB of nothing
+		blocksSegment(0, 1, 0, 0, copyBlocks),                      // an empty segment
+		bytesSegment(0, 1, 4<<20, 4096, 8192, 0, 0),                // 1 MiB of data and 3 MiB unallocated
 	)
 	wantGood(t, r.copied(list))
 	if !bytes.Equal(r.otherMem.data[100*512:][:2<<20], want[16*512:][:2<<20]) || !bytes.Equal(r.mem.data[16000*512:][:1024], want[1024:2048]) ||
@@ -182,7 +182,7 @@ func TestExtendedCopy(t *testing.T) {
 	}
 }
 
-// Where source and destination overlap, the destination has what the source had.
+// If source and destination overlap, the destination gets the source's original data.
 func TestExtendedCopyOverlap(t *testing.T) {
 	for _, c := range []struct{ from, to, blocks uint64 }{
 		{0, 1, 4096},
@@ -217,7 +217,7 @@ func TestExtendedCopyRefuses(t *testing.T) {
 	for name, c := range map[string]struct {
 		list []byte
 		code sense.Code
-		at   uint16 // in the segment descriptor, 0 none
+		at   uint16 // the offset in the segment descriptor, or 0 for none
 	}{
 		"index":                     {r.list(1, blocksSegment(0, 2, 8, 0, 0)), 0x0A0804, 6},
 		"index of a source":         {r.list(1, blocksSegment(0xF800, 1, 8, 0, 0)), 0x0A0804, 4},
@@ -248,14 +248,14 @@ func TestExtendedCopyRefuses(t *testing.T) {
 			t.Errorf("%s: something was written", name)
 		}
 	}
-	wantGood(t, r.copied(r.list(1, bytesSegment(0, 1, 512, 3, 1, 0, 512)))) // a part of a block, whole sectors
+	wantGood(t, r.copied(r.list(1, bytesSegment(0, 1, 512, 3, 1, 0, 512)))) // a partial block of whole sectors
 	r.remap(true, func(m *Mapping) { m.ReadOnly = true })
 	r.run("00 00 00 00 00 00") // the unit attention
 	wantSense(t, r.copied(r.list(1, one)), 0x0A2700)
-	wantGood(t, r.copied(r.list(1, blocksSegment(1, 0, 1, 0, 0)))) // it can be read
+	wantGood(t, r.copied(r.list(1, blocksSegment(1, 0, 1, 0, 0)))) // it can still be a source
 }
 
-// What was copied before the segment that failed, and why that failed, can be asked once.
+// After a failed segment, the initiator can request the progress and the reason once.
 func TestExtendedCopyFails(t *testing.T) {
 	r := newCopyRig(t, 512, 512)
 	copy(r.mem.data, pattern(4096, 1))
@@ -284,7 +284,7 @@ func TestExtendedCopyFails(t *testing.T) {
 	wantGood(t, r.copied(list))
 }
 
-// stall makes writes to the second logical unit wait for their context; begun is closed by the first one.
+// stall blocks writes to the second logical unit until their context ends. The first one closes begun.
 func (r *copyRig) stall() (begun chan struct{}) {
 	copy(r.mem.data, pattern(8192, 1))
 	r.mem.allocated[0] = true
@@ -307,7 +307,7 @@ func (r *copyRig) start(ctx context.Context, list []byte) (c *Command, end chan 
 	return c, end
 }
 
-// TestExtendedCopyAborted: the abort fences the destination, also if the command has ended before the fence is asked for.
+// TestExtendedCopyAborted: an abort fences the destination, even if the command ends before the fence is requested.
 func TestExtendedCopyAborted(t *testing.T) {
 	for name, late := range map[string]bool{"at once": false, "after the end": true} {
 		t.Run(name, func(t *testing.T) {
@@ -398,7 +398,7 @@ func TestExtendedCopyUnmapped(t *testing.T) {
 	}
 }
 
-// Only so many copies of a nexus run at a time, and only so many results are kept.
+// The concurrent copies of a nexus and the stored results are both limited.
 func TestExtendedCopyBounds(t *testing.T) {
 	r := newCopyRig(t, 512, 512)
 	one := blocksSegment(0, 1, 8, 0, 0)
@@ -506,7 +506,7 @@ func TestToken(t *testing.T) {
 	}
 }
 
-// A token is never written by once its source has changed, whoever changed it; what has not changed goes on.
+// A token never writes source data that has changed, whoever changed it. The pieces before the change are written.
 func TestTokenRevoked(t *testing.T) {
 	r := newCopyRig(t, 512, 512)
 	copy(r.mem.data, pattern(4<<20, 1))
@@ -514,7 +514,7 @@ func TestTokenRevoked(t *testing.T) {
 		r.mem.allocated[i] = true
 	}
 	token := r.populate(1, thirdparty.Range{LBA: 0, Blocks: 8192})
-	r.mem.data[2<<20+5] ^= 1 // as through another gateway
+	r.mem.data[2<<20+5] ^= 1 // as if written through another gateway
 	want := slices.Clone(r.mem.data[:2<<20])
 	c := use(t, r.nexus, 1, 0, 0, token, thirdparty.Range{LBA: 0, Blocks: 8192})
 	wantSense(t, c, 0x052306)
@@ -537,7 +537,7 @@ func TestTokenRevoked(t *testing.T) {
 	wantSense(t, use(t, r.nexus, 1, 0, 0, token, thirdparty.Range{LBA: 0, Blocks: 1}), 0x052306)
 }
 
-// A token is worth nothing to who does not see its source, and says so as for one that nobody made.
+// An initiator that does not see a token's source cannot use the token, and gets the same error as for a forged one.
 func TestTokenOfAnother(t *testing.T) {
 	r := newCopyRig(t, 512, 512)
 	copy(r.mem.data, pattern(4096, 1))
@@ -552,7 +552,7 @@ func TestTokenOfAnother(t *testing.T) {
 	}
 	made = thirdparty.Token{0x00, 0x01}
 	wantSense(t, use(t, r.nexus, 1, 0, 0, &made, thirdparty.Range{LBA: 0, Blocks: 8}), 0x052301)
-	// The results are those of a nexus and a logical unit.
+	// Results are kept per nexus and logical unit.
 	second := r.login(sense.NoSense)
 	for lun, n := range map[uint16]*Nexus{0: second, 1: r.nexus} {
 		c := &Command{LUN: sam.FlatLUN(lun), CDB: fromHex(t, "84 07 00000001 00000000 00000400 00 00"), MaxDataIn: 1024}
@@ -607,7 +607,7 @@ func TestTokenRefuses(t *testing.T) {
 	wantSense(t, use(t, without, 0, 0, 0, &zero, thirdparty.Range{LBA: 0, Blocks: 1}), sense.InsufficientResources)
 }
 
-// The Third-party Copy page is well formed, and names the commands that there are.
+// The Third-party Copy page is well formed, and lists the supported commands.
 func TestThirdPartyPage(t *testing.T) {
 	r := newCopyRig(t, 4096, 4096)
 	page := r.good("12 01 8F 0400 00")
@@ -681,7 +681,7 @@ func (b *barred) Write(ctx context.Context, p []byte, off int64) error {
 	return b.fenced.Write(ctx, p, off)
 }
 
-// The reservations of the destination count, and those of the source, not only those of who got the command.
+// A copy respects the reservations of its source and destination, not only those of the unit that got the command.
 func TestExtendedCopyReserved(t *testing.T) {
 	r := newCopyRig(t, 512, 512)
 	b := &barred{fenced: r.otherMem}
@@ -717,10 +717,10 @@ func TestExtendedCopyReserved(t *testing.T) {
 	reserve(reservation.ExclusiveAccess, 200)
 	wantSense(t, r.copied(back), 0x0A0D01)
 	r.other.SetReservations(&backend.Reservations{Access: 8, State: &reservation.State{Version: 300}})
-	wantSense(t, r.copied(there), 0x0A0D01) // not reserved, and bound to 8, which is not what this Backend looks for
+	wantSense(t, r.copied(there), 0x0A0D01) // not reserved, but bound to generation 8, which this backend rejects
 }
 
-// erased is a Backend of which a SANITIZE begins right after it was asked asks times whether there is one.
+// erased is a Backend on which a SANITIZE starts right after Sanitizing has been called asks times.
 type erased struct {
 	*barred
 	asks  int
@@ -744,7 +744,7 @@ func (*erased) Sanitize(context.Context, reservation.Nexus, sanitize.Order, int6
 	return nil, backend.ErrSanitizing
 }
 
-// What comes between two writes of a copy ends it: somebody sets SWP in the destination, or begins to sanitize it.
+// A copy ends if SWP is set or a SANITIZE starts on its destination between two writes.
 func TestThirdPartyCopyStops(t *testing.T) {
 	for _, c := range []struct {
 		name     string
@@ -778,7 +778,7 @@ func TestThirdPartyCopyStops(t *testing.T) {
 			if !c.sanitize {
 				next.Modes.Now = reservation.WriteProtect
 			}
-			r.otherMem.gate = func(context.Context) error { // as the copysets of another gateway's change do
+			r.otherMem.gate = func(context.Context) error { // as the copysets respond after a change through another gateway
 				if !c.sanitize {
 					turn()
 				}
@@ -786,7 +786,7 @@ func TestThirdPartyCopyStops(t *testing.T) {
 			}
 			var got *Command
 			if c.token {
-				e.asks += 2 // by the command, when it is admitted and when it begins
+				e.asks += 2 // the command checks on admission and again when it starts
 				got = use(t, r.nexus, 1, 0, 0, token, thirdparty.Range{LBA: 0, Blocks: 8})
 			} else {
 				got = r.copied(r.list(1, blocksSegment(0, 1, 8, 0, 0)))
@@ -799,7 +799,7 @@ func TestThirdPartyCopyStops(t *testing.T) {
 	}
 }
 
-// A write of a copy that the store refuses because access was taken away is judged by the mapping as it is then.
+// If the store rejects a copy's write because access was revoked, the write is checked against the current mapping.
 func TestThirdPartyCopyIsJudgedByTheMapping(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -833,8 +833,8 @@ func TestThirdPartyCopyIsJudgedByTheMapping(t *testing.T) {
 	}
 }
 
-// FuzzThirdPartyCopy throws parameter lists at the commands that copy. Whatever is in them, nothing is written to what the
-// initiator does not see, and a command ends with a status.
+// FuzzThirdPartyCopy sends arbitrary parameter lists to the copy commands. Each ends with a status, and none writes to a logical
+// unit that the initiator does not see.
 func FuzzThirdPartyCopy(f *testing.F) {
 	r := newCopyRig(f, 512, 512)
 	copy(r.mem.data, pattern(8192, 1))

@@ -15,10 +15,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/volume"
 )
 
-// asked is the proof of an initiator that answers when the test says so.
+// asked is a liveness check that passes when the test allows it.
 type asked struct {
-	come   chan struct{} // a token for each command
-	answer chan struct{} // closed: it has answered
+	come   chan struct{} // receives a value for each waiting command
+	answer chan struct{} // closed when the initiator has responded
 }
 
 // Await implements volume.Proof.
@@ -32,7 +32,7 @@ func (p *asked) Await(ctx context.Context) error {
 	}
 }
 
-// proofs are those that the backends of bs ask for, in their order. After free initiators show all at once.
+// proofs returns the liveness checks that the backends of bs create, in order. After free, new checks pass immediately.
 func proofs(bs *backends) (made chan *asked, free func()) {
 	made = make(chan *asked, 8)
 	var freed atomic.Bool
@@ -47,15 +47,15 @@ func proofs(bs *backends) (made chan *asked, free func()) {
 	return made, func() { freed.Store(true) }
 }
 
-// served returns how many requests the store has got.
+// served returns the number of requests that the store has received.
 func (f *fakeStore) served() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return len(f.requests)
 }
 
-// TestProofOfEachCommand: whatever a command does with the backend, it is not served before its initiator has shown that it
-// still wants it, which it is asked after the epoch was issued; and not at all when it is given up.
+// TestProofOfEachCommand: every kind of access waits for a liveness check that follows the issue of its epoch. A canceled command
+// never reaches the store.
 func TestProofOfEachCommand(t *testing.T) {
 	block := make([]byte, 4096)
 	for name, access := range map[string]func(m *volumeBackend, ctx context.Context) error{
@@ -97,7 +97,7 @@ func TestProofOfEachCommand(t *testing.T) {
 			}
 			free()
 			close(p.answer)
-			if err := <-results; name != "allocation" && err != nil { // the store knows no runs
+			if err := <-results; name != "allocation" && err != nil { // the fake store does not report allocation
 				t.Error(err)
 			}
 			if n := f.served(); n == 0 {
@@ -107,8 +107,8 @@ func TestProofOfEachCommand(t *testing.T) {
 	}
 }
 
-// TestProofOfEachEpoch: each epoch has proofs of its own, whether it begins with the first command, after it was
-// overtaken while no session was there, or because a command that is there was refused; one that goes on keeps its own.
+// TestProofOfEachEpoch: each new epoch needs new liveness checks, whether it starts with the first command, after it was superseded
+// between sessions, or after a copyset rejected a command. An epoch that continues needs none.
 func TestProofOfEachEpoch(t *testing.T) {
 	_, _, one, two := twoGateways(t)
 	made, _ := proofs(one)
@@ -127,7 +127,7 @@ func TestProofOfEachEpoch(t *testing.T) {
 					t.Fatalf("%s: %v", when, err)
 				}
 			}
-			if n != 2 { // for the epoch, and for the copyset that has confirmed it
+			if n != 2 { // one for the epoch, and one after the copyset has confirmed it
 				t.Errorf("%s: %d proofs", when, n)
 			}
 			return
@@ -146,8 +146,8 @@ func TestProofOfEachEpoch(t *testing.T) {
 	}
 }
 
-// TestWakesUp: a gateway goes on that hung since the login, with a write in the socket of a host which has moved meanwhile
-// and does not answer any more. The write is not served, and the host goes on at the other gateway as if nothing were.
+// TestWakesUp: a gateway resumes after hanging since the login. Its socket holds writes of a host that has moved to another gateway
+// and no longer replies to pings. The writes are not served, and the host's I/O at the other gateway is unaffected.
 func TestWakesUp(t *testing.T) {
 	f, _, one, two := twoGateways(t)
 	made, _ := proofs(one)
@@ -168,7 +168,7 @@ func TestWakesUp(t *testing.T) {
 		<-p.come
 	}
 	must(t, moved.Write(t.Context(), make([]byte, 512), 0))
-	cancel() // its connection is found to be gone
+	cancel() // the gateway notices that the connection is closed
 	wg.Wait()
 	must(t, moved.Write(t.Context(), make([]byte, 512), 0))
 	if last := f.last(); f.served() != 3 || last.Fence.Epoch != 1 || two.moves.total.Load() != 0 {
@@ -176,8 +176,8 @@ func TestWakesUp(t *testing.T) {
 	}
 }
 
-// TestSanitizeIsProven: SANITIZE begins nothing before its initiator has shown that it still wants it. Then it is the volume's, and
-// does not end with the path of its initiator.
+// TestSanitizeIsProven: a SANITIZE starts only after a liveness check. From then on it belongs to the volume, and continues when its
+// initiator's path moves.
 func TestSanitizeIsProven(t *testing.T) {
 	f, _, one, two := twoGateways(t)
 	defer one.sanitizer.stop()
@@ -214,7 +214,8 @@ func TestSanitizeIsProven(t *testing.T) {
 	}
 }
 
-// TestNobodyToAsk: without a command of a session nothing begins a tenancy.
+// TestNobodyToAsk: an access that belongs to no session's command has no liveness check, and therefore fails without reaching the
+// store.
 func TestNobodyToAsk(t *testing.T) {
 	f := newFakeStore()
 	bs := testBackends(t, f)

@@ -24,28 +24,28 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// unreserved is what is known of a volume that was never reserved.
+// unreserved returns the reservations of a volume that was never reserved.
 func unreserved(access layout.AccessGeneration) *backend.Reservations {
 	return &backend.Reservations{Access: uint64(access), State: &reservation.State{}}
 }
 
-// fakeMeta is a metaserver that loses the first answers.
+// fakeMeta is a metaserver that loses its first responses.
 type fakeMeta struct {
 	metav1.NodeClient
 	mu    sync.Mutex
 	lose  int
-	late  bool // the loss spares the question before a change
+	late  bool // the read that precedes a change is not lost
 	deny  bool
-	wrong string // the initiator whose requests are wrong
+	wrong string // the initiator whose requests are invalid
 	got   []*metav1.ReserveRequest
 	reply *metav1.VolumeReservations
-	// of resets
+	// These fields control resets.
 	awaited      []uint64
 	awaiting     time.Duration
 	awaitErr     error
 	awaitReply   *metav1.AwaitResetReply
 	asking, left time.Duration
-	unanswered   layout.VolumeID // the volume for which no word comes
+	unanswered   layout.VolumeID // ResetAwaited does not respond for this volume
 }
 
 func (f *fakeMeta) answer() (*metav1.VolumeReservations, error) {
@@ -109,7 +109,7 @@ func runs(t *testing.T, r *reserver) {
 	})
 }
 
-// sent returns what was asked for.
+// sent returns the requests that the metaserver has received.
 func (f *fakeMeta) sent() []*metav1.ReserveRequest {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -141,7 +141,7 @@ func TestReserveIsRepeatedUnderOneName(t *testing.T) {
 	})
 }
 
-// TestEndsGoFirst: what ended a reservation of SPC-2 is told before anything else about the volume.
+// TestEndsGoFirst: the release of an SPC-2 reservation is sent before any other request for the volume.
 func TestEndsGoFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, r := newFakeMeta(3)
@@ -162,7 +162,7 @@ func TestEndsGoFirst(t *testing.T) {
 	})
 }
 
-// TestEndThatIsRefused: an end that the metaserver never takes does not keep what comes after it waiting. One that has no answer
+// TestEndThatIsRefused: a release that the metaserver rejects permanently does not block later requests. One without a response
 // does.
 func TestEndThatIsRefused(t *testing.T) {
 	f, r := newFakeMeta(3)
@@ -187,7 +187,7 @@ func TestEndThatIsRefused(t *testing.T) {
 	}
 }
 
-// reservedBackend is a backend whose logical unit knows of no reservations, and goes by an access generation.
+// reservedBackend returns a backend whose logical unit has no reservations and the given access generation.
 func reservedBackend(t *testing.T, r *reserver, access layout.AccessGeneration) (*volumeBackend, *lu.Unit) {
 	unit := newTestUnit(t)
 	unit.SetReservations(unreserved(access))
@@ -195,7 +195,7 @@ func reservedBackend(t *testing.T, r *reserver, access layout.AccessGeneration) 
 	return &volumeBackend{owner: &backends{reserver: r}, backendKey: backendKey{testVolume, "iqn.a"}, refreshing: make(chan struct{}, 1)}, unit
 }
 
-// TestRefresh: reservations are read anew unless newer ones are known, and an access generation is never taken back.
+// TestRefresh: reservations are read again unless newer ones are known, and the access generation never decreases.
 func TestRefresh(t *testing.T) {
 	f, r := newFakeMeta(3)
 	m, unit := reservedBackend(t, r, 2)
@@ -206,7 +206,7 @@ func TestRefresh(t *testing.T) {
 	if now := unit.Reservations(); m.mu.access != 3 || now.Access != 3 || now.State.Type != 7 {
 		t.Fatalf("%d, %+v", m.mu.access, now)
 	}
-	f.deny = true // not asked: more than first is known by now
+	f.deny = true // no request is sent, because the unit has a state newer than first
 	must(t, m.Refresh(t.Context(), first))
 	m.adoptAccess(first)
 	if m.mu.access != 3 {
@@ -220,7 +220,8 @@ func TestRefresh(t *testing.T) {
 	}
 }
 
-// TestReadEndsBusy: without a metaserver a PERSISTENT RESERVE IN ends before the host aborts it, and the next one is answered.
+// TestReadEndsBusy: without a metaserver, PERSISTENT RESERVE IN ends with BUSY before the host would abort it. The next one
+// succeeds.
 func TestReadEndsBusy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, r := newFakeMeta(3)
@@ -236,7 +237,7 @@ func TestReadEndsBusy(t *testing.T) {
 	})
 }
 
-// TestChangeEndsBusy: without a metaserver a change ends before the host aborts it, and it was never sent.
+// TestChangeEndsBusy: without a metaserver, a change ends with BUSY before the host would abort it, and is never sent.
 func TestChangeEndsBusy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, r := newFakeMeta(3)
@@ -254,8 +255,8 @@ func TestChangeEndsBusy(t *testing.T) {
 	})
 }
 
-// TestMappingsComeFirst: an access generation that rose because of a mapping judges no command before the exports have come with
-// it. The reservations are known at once.
+// TestMappingsComeFirst: an access generation that a mapping change raised is used only after the exports with that change have
+// arrived. The reservations take effect immediately.
 func TestMappingsComeFirst(t *testing.T) {
 	for name, rights := range map[string]uint64{"told": 3, "by a metaserver of the release before": 0} {
 		t.Run(name, func(t *testing.T) {
@@ -319,8 +320,7 @@ func TestReservationMessages(t *testing.T) {
 	}
 }
 
-// TestRefreshIsShared: of many commands that wait for a metaserver which does not answer, no two wait one after the other for
-// long.
+// TestRefreshIsShared: commands that wait for an unresponsive metaserver share a refresh, so their timeouts do not add up.
 func TestRefreshIsShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, r := newFakeMeta(3)

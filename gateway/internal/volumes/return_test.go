@@ -13,11 +13,11 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/volume"
 )
 
-// watchedNode is a metaserver whose answers pass through a function.
+// watchedNode is a metaserver whose responses the test can replace.
 type watchedNode struct {
 	fakeNode
-	asked atomic.Int64 // for an epoch that was had
-	// answer, if set, makes the answer of a question for had; with deaf other ones get none.
+	asked atomic.Int64 // requests to confirm a cached epoch
+	// answer,, if set, responds to requests that confirm the epoch had. If deaf is set, other requests get no response.
 	answer func(ctx context.Context, had layout.Epoch) (volume.Attachment, error)
 	deaf   bool
 }
@@ -38,7 +38,7 @@ func (n *watchedNode) Attach(ctx context.Context, id layout.VolumeID, initiator 
 
 const testHost = "iqn.a"
 
-// twoGateways are the backends of two gateways before one store.
+// twoGateways returns the backends of two gateways that share one store.
 func twoGateways(t *testing.T) (f *fakeStore, node *watchedNode, one, two *backends) {
 	t.Helper()
 	f = newFakeStore()
@@ -47,7 +47,7 @@ func twoGateways(t *testing.T) (f *fakeStore, node *watchedNode, one, two *backe
 	return f, node, one, two
 }
 
-// stay is a session of testHost that writes once, if it can, and ends.
+// stay opens a session of testHost, writes once, and closes it.
 func stay(bs *backends) error {
 	m := bs.open(testVolume, testHost)
 	defer bs.Release(m)
@@ -56,8 +56,8 @@ func stay(bs *backends) error {
 	return m.Write(ctx, make([]byte, 512), 0)
 }
 
-// TestReturn has a host come back to a gateway: if it was away, its first command is served under the next epoch and none
-// is refused; else it goes on with the epoch and the sequence that it had.
+// TestReturn: a host logs in to a gateway again. If it has used another gateway since, its first command gets a new epoch and no
+// request is rejected. Otherwise it continues with its epoch and sequence numbers.
 func TestReturn(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -88,7 +88,7 @@ func TestReturn(t *testing.T) {
 			if last := f.last(); last.Fence != c.want || last.Seq != c.seq {
 				t.Errorf("writes under %v as number %d, want %v and %d", last.Fence, last.Seq, c.want, c.seq)
 			}
-			again := one.open(testVolume, testHost) // a second session beside the first one
+			again := one.open(testVolume, testHost) // a second, concurrent session
 			must(t, again.Write(context.Background(), make([]byte, 512), 0))
 			if n := node.asked.Load(); n != 1 {
 				t.Errorf("asked %d times", n)
@@ -100,8 +100,8 @@ func TestReturn(t *testing.T) {
 	}
 }
 
-// TestReturnWithoutMetaserver: a host that comes back waits for a metaserver that does not answer, but not for long. Then the
-// epoch that it had is used; if that one is refused because the path has moved, the gateway issues the next one.
+// TestReturnWithoutMetaserver: a returning host waits only briefly for an unresponsive metaserver, and then uses its cached epoch.
+// If that is rejected because the path has moved, the gateway issues the next epoch itself.
 func TestReturnWithoutMetaserver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, away := range []bool{false, true} {
@@ -123,7 +123,7 @@ func TestReturnWithoutMetaserver(t *testing.T) {
 			impatient, cancel := context.WithCancel(context.Background())
 			answer := node.answer
 			node.answer = func(ctx context.Context, _ layout.Epoch) (volume.Attachment, error) {
-				cancel() // while it is waited for
+				cancel() // while the command waits for the metaserver
 				<-ctx.Done()
 				return volume.Attachment{}, ctx.Err()
 			}
@@ -149,8 +149,8 @@ func TestReturnWithoutMetaserver(t *testing.T) {
 	})
 }
 
-// TestFirstUseWithoutMetaserver: a host that is logged in at two gateways, and has used one of them, goes on at the other one when no
-// metaserver answers. It may have logged in anew there meanwhile.
+// TestFirstUseWithoutMetaserver: a host that is logged in at two gateways can switch to the unused one while no metaserver responds,
+// even after a new login there.
 func TestFirstUseWithoutMetaserver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, node, one, two := twoGateways(t)
@@ -166,8 +166,8 @@ func TestFirstUseWithoutMetaserver(t *testing.T) {
 	})
 }
 
-// TestAnswerForAnEndedSession: what the metaserver says to one session is not believed by the next one, for the path may
-// have moved in between.
+// TestAnswerForAnEndedSession: a session does not trust the metaserver's response to an earlier session, because the path may have
+// moved in between.
 func TestAnswerForAnEndedSession(t *testing.T) {
 	for _, away := range []bool{false, true} {
 		f, node, one, two := twoGateways(t)
@@ -193,8 +193,8 @@ func TestAnswerForAnEndedSession(t *testing.T) {
 	}
 }
 
-// TestForgottenInitiator: the metaserver may forget an initiator and begin again with a new ID, so an epoch of the same
-// number need not be the one that was had.
+// TestForgottenInitiator: the metaserver may forget an initiator and give it a new ID, so an epoch with the same number is not
+// necessarily the cached one.
 func TestForgottenInitiator(t *testing.T) {
 	f, node, one, _ := twoGateways(t)
 	must(t, stay(one))

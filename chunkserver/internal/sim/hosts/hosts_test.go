@@ -15,18 +15,17 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/hosts/cluster"
 )
 
-// The environment says what is run: SIM_SEED is the first seed (then SIM_SEEDS of them run, 500 unless it is said), and SIM_LOG
-// tells what happens.
+// The environment selects the runs: SIM_SEED is the first seed, SIM_SEEDS their number (500 by default), and SIM_LOG prints the
+// events.
 const (
-	// seedsShort is how many seeds a test runs that nobody told a seed, seedsLong one that was told, and seedsRaced one with the
-	// race detector.
+	// The number of seeds is seedsShort without SIM_SEED, seedsLong with it, and seedsRaced under the race detector.
 	seedsShort, seedsLong, seedsRaced = 100, 500, 5
-	// heapMax is at how much memory garbage is collected, in bytes, and not before.
+	// heapMax is the heap size in bytes below which no garbage is collected.
 	heapMax = 256 << 20
 )
 
 func TestMain(m *testing.M) {
-	runtime.GOMAXPROCS(1) // goroutines then run in one order, nearly always
+	runtime.GOMAXPROCS(1) // makes the order of goroutines nearly deterministic
 	debug.SetGCPercent(-1)
 	debug.SetMemoryLimit(heapMax)
 	os.Exit(m.Run())
@@ -86,7 +85,7 @@ func simulate(t *testing.T, handovers bool) {
 	t.Logf("%d seeds from %d, %.0f per minute: %v", n, first, float64(n)/time.Since(begin).Minutes(), &sum)
 }
 
-// TestHostsRepeats: a seed does the same each time, mostly, and leaves nothing behind.
+// TestHostsRepeats: most seeds reproduce their trace, and no run leaks a goroutine.
 func TestHostsRepeats(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	n, same := uint64(seedsShort), uint64(0)
@@ -109,13 +108,13 @@ func TestHostsRepeats(t *testing.T) {
 	}
 }
 
-// seeds are those that found a bug first. Any change of the code gives a seed another run, so the search goes on from there.
+// seeds has the first seed that found each bug. Any code change may alter its run, so the search continues from there.
 var seeds = [cluster.Bugs]uint64{
 	cluster.AbortedEarly: 195, cluster.LoggedOutEarly: 23, cluster.NobodyAsked: 4, cluster.EpochTwice: 1, cluster.NumberTwice: 18, cluster.EpochUnconfirmed: 5, cluster.SwapRemembered: 17, cluster.PreemptedEarly: 11,
 	cluster.Unbound: 29, cluster.SwapUnacknowledged: 5, cluster.SequenceRestarted: 1,
 }
 
-// TestHostsBugs: the simulation finds what is wrong.
+// TestHostsBugs: the simulation finds each deliberate bug.
 func TestHostsBugs(t *testing.T) {
 	const tries = 1000
 	for bug := cluster.NoBug + 1; bug < cluster.Bugs; bug++ {

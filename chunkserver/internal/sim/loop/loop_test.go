@@ -14,7 +14,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// box is an owner whose clock is fast times as fast.
+// box is an owner whose clock runs at fast times the true speed.
 type box struct {
 	l             *Loop
 	fast          time.Duration
@@ -37,7 +37,7 @@ func none(t *testing.T) func(error) {
 	return func(err error) { t.Error(err) }
 }
 
-// TestOrder: a seed decides the order, another seed another one.
+// TestOrder: the same seed gives the same order, and another seed a different one.
 func TestOrder(t *testing.T) {
 	order := func(seed uint64) (names []string, trace uint64) {
 		l := newLoop(t, seed, none(t))
@@ -68,7 +68,7 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-// TestTime: events and waits happen at their times, by each owner's clock, and late by lagMax at most.
+// TestTime: events and waits fire on time by each owner's clock, at most lagMax late.
 func TestTime(t *testing.T) {
 	l := newLoop(t, 1, none(t))
 	b := &box{l: l, fast: 2}
@@ -108,7 +108,7 @@ func TestTime(t *testing.T) {
 	}
 }
 
-// TestStopAndDeath: tasks of a stopped owner stand still; those of one that died are unwound, with what they deferred.
+// TestStopAndDeath: the tasks of a stopped owner pause. Those of a dead owner are unwound, which runs their deferred calls.
 func TestStopAndDeath(t *testing.T) {
 	l := newLoop(t, 1, none(t))
 	b := &box{l: l, fast: 1}
@@ -162,7 +162,7 @@ func TestKill(t *testing.T) {
 	}
 }
 
-// TestFound: a panic and a loop without end are reported, and the loop is halted.
+// TestFound: a panic and an endless loop are reported, and halt the simulation.
 func TestFound(t *testing.T) {
 	var found []string
 	l := newLoop(t, 1, func(err error) { found = append(found, err.Error()) })
@@ -183,7 +183,7 @@ func TestFound(t *testing.T) {
 	}
 }
 
-// TestEventsWithoutEnd: events that make each other at one moment are a loop without end too.
+// TestEventsWithoutEnd: events that keep scheduling each other at one instant count as an endless loop.
 func TestEventsWithoutEnd(t *testing.T) {
 	var found error
 	l := newLoop(t, 1, func(err error) { found = err })
@@ -196,7 +196,7 @@ func TestEventsWithoutEnd(t *testing.T) {
 	}
 }
 
-// TestWatch: a task that waits for what the loop does not see is told with its stack; one that goes on is not.
+// TestWatch: a task that blocks outside the loop's control is reported with its stack. A task that makes progress is not.
 func TestWatch(t *testing.T) {
 	l := newLoop(t, 1, none(t))
 	begun := make(chan struct{})
@@ -224,7 +224,7 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-// TestClock: whoever waits until a clock shows something goes on when it does, however fast it goes, and after it was moved.
+// TestClock: a wait for a clock's time ends at that time, at any rate of the clock and after it has jumped.
 func TestClock(t *testing.T) {
 	c := Clock{Since: time.Second, Base: time.Hour, Rate: 0.5}
 	if c.At(3*time.Second) != time.Hour+time.Second {

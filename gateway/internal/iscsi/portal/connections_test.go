@@ -12,7 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 )
 
-// more logs in with a connection more for the session of i.
+// more adds a connection to the session of i.
 func (i *initiator) more(p *Portal, cid pdu.CID) (*initiator, error) {
 	i.t.Helper()
 	j := dial(i.t, p)
@@ -48,8 +48,8 @@ func (i *initiator) read1(sn pdu.CmdSN, lba uint32) {
 	i.rw(0x28, lba, 512, nil)
 }
 
-// TestConnections spreads commands over the connections of a session: one order of commands, answers where they were
-// asked for.
+// TestConnections spreads commands over the connections of a session. They run in CmdSN order, and each response uses the connection
+// of its command.
 func TestConnections(t *testing.T) {
 	p, r, _ := testServer(t, nil)
 	all := several(t, p, 4)
@@ -69,7 +69,7 @@ func TestConnections(t *testing.T) {
 	b.cmdSN = sn + 1
 	b.attr = pdu.AttrOrdered
 	read := p.Stats().BytesIn
-	b.rw(0x28, 0, 512, nil) // comes before the write that is before it
+	b.rw(0x28, 0, 512, nil) // arrives before the write with the lower CmdSN
 	eventually(t, "the read arrives", func() bool { return p.Stats().BytesIn >= read+pdu.BHSLen })
 	a.rw(0x2a, 0, 512, data)
 	a.must(pdu.OpSCSIResponse)
@@ -84,7 +84,7 @@ func TestConnections(t *testing.T) {
 		i.read1(sn+2+pdu.CmdSN(n), 0)
 		i.readData()
 	}
-	// A connection can be logged out on another one.
+	// A logout on one connection can close another.
 	h := pdu.LogoutRequest{Immediate: true, Reason: pdu.LogoutCloseConnection, CID: 2, ITT: 77, InitiatorSNs: pdu.InitiatorSNs{CmdSN: sn + 6}}
 	a.write(h.AppendHeader(nil, 0), nil)
 	if x := a.must(pdu.OpLogoutResponse); x.Header[2] != 0 {
@@ -100,8 +100,8 @@ func TestConnections(t *testing.T) {
 	eventually(t, "the session ends", func() bool { return len(r.Sessions()) == 0 && p.Stats().Conns == 0 })
 }
 
-// TestConnectionLost loses a connection with a write in flight, which is fenced. The session goes on, and so it does when
-// the initiator brings a connection again that the target still has.
+// TestConnectionLost loses a connection with a write in flight, which is fenced. The session continues, also if the initiator
+// reinstates a connection that the target still has.
 func TestConnectionLost(t *testing.T) {
 	for _, again := range []bool{false, true} {
 		t.Run(fmt.Sprint("again ", again), func(t *testing.T) {
@@ -142,8 +142,8 @@ func TestConnectionLost(t *testing.T) {
 	}
 }
 
-// TestReinstatementOfSeveral logs in under the name of a session with several connections: all of them are closed, and their
-// running writes are fenced, before the login is answered.
+// TestReinstatementOfSeveral reinstates a session with several connections. All of them are closed, and their running writes fenced,
+// before the login completes.
 func TestReinstatementOfSeveral(t *testing.T) {
 	p, r, m := testServer(t, nil)
 	all := several(t, p, 3)
@@ -173,7 +173,7 @@ func TestReinstatementOfSeveral(t *testing.T) {
 	next.logout()
 }
 
-// TestOneConnectionAgain brings the only connection of a session again: the session goes on.
+// TestOneConnectionAgain reinstates the only connection of a session. The session continues.
 func TestOneConnectionAgain(t *testing.T) {
 	p, r, _ := testServer(t, nil)
 	a := dial(t, p)
@@ -195,12 +195,12 @@ func TestOneConnectionAgain(t *testing.T) {
 	eventually(t, "the session ends", func() bool { return len(r.Sessions()) == 0 })
 }
 
-// TestConnectionStorm has the connections of a session work at the same time; one is lost and brought again all the time.
-// Run it with -race.
+// TestConnectionStorm uses all connections of a session concurrently, while one is repeatedly dropped and reinstated. Run it with
+// -race.
 func TestConnectionStorm(t *testing.T) {
 	p, r, _ := testServer(t, func(c *Config) { c.PingInterval = 0 })
 	all := several(t, p, 4)
-	var mu sync.Mutex // the numbers of the session, in the order of sending on each connection
+	var mu sync.Mutex // guards next, the session's CmdSN
 	next := all[0].cmdSN
 	send := func(i *initiator, op byte, lba uint32, data []byte) {
 		mu.Lock()
@@ -250,21 +250,21 @@ func TestConnectionStorm(t *testing.T) {
 	eventually(t, "the session ends", func() bool { return p.Stats().Conns == 0 && p.Stats().MemoryUsed == 0 })
 }
 
-// pong answers the NOP-In that comes next, and so acknowledges what came before.
+// pong replies to the next NOP-In, which acknowledges all earlier responses.
 func (i *initiator) pong() {
 	i.t.Helper()
 	i.answer(i.must(pdu.OpNOPIn))
 }
 
-// answer answers a NOP-In.
+// answer replies to a NOP-In.
 func (i *initiator) answer(a answer) {
 	i.t.Helper()
 	h := pdu.NOPOut{Immediate: true, ITT: pdu.ReservedTag, TTT: a.TTT(), InitiatorSNs: pdu.InitiatorSNs{CmdSN: i.cmdSN, ExpStatSN: pdu.StatSN(binary.BigEndian.Uint32(a.Header[24:]))}}
 	i.write(h.AppendHeader(nil, 0), nil)
 }
 
-// TestResponseFence resets a logical unit on one connection while the answer of a command on the other one is not
-// acknowledged: the answer to the reset comes after that.
+// TestResponseFence resets a logical unit on one connection while a response on the other is unacknowledged. The response to the
+// reset waits for that acknowledgement.
 func TestResponseFence(t *testing.T) {
 	t.Parallel() // it waits most of the time
 	p, _, _ := testServer(t, nil)
@@ -286,7 +286,7 @@ func TestResponseFence(t *testing.T) {
 	if c, err := a.in.ReadByte(); err == nil {
 		t.Fatalf("opcode %#x before the initiator had what was sent on the other connection", c)
 	}
-	b.read1(sn+1, 0) // finds the unit attention, which waits until the initiator has the answer to the reset
+	b.read1(sn+1, 0) // gets the unit attention, which waits until the response to the reset is acknowledged
 	b.pong()
 	if r := a.must(pdu.OpTMFResponse); r.Header[2] != 0 {
 		t.Errorf("result %d", r.Header[2])

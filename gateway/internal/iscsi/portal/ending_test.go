@@ -12,15 +12,15 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 )
 
-// halfway is a connection of p whose login was granted, and not answered yet: of a new session, or of the one with number
-// tsih.
+// halfway returns a connection of p whose login is granted but has no response yet. It joins the session tsih, or starts one if tsih
+// is 0.
 func halfway(t *testing.T, p *Portal, tsih pdu.TSIH, cid pdu.CID) (*conn, *runner, *target.Session) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer l.Close() //nolint:errcheck // has no more to give
+	defer l.Close() //nolint:errcheck // the listener is not used again
 	near, err := net.Dial("tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -52,8 +52,8 @@ func halfway(t *testing.T, p *Portal, tsih pdu.TSIH, cid pdu.CID) (*conn, *runne
 	return c, r, env.Admitted()
 }
 
-// TestUndo has the first connection of a session fail before its login is answered, when another one has joined the session:
-// the session goes on, and ends with that one.
+// TestUndo: a session's first connection fails before its login response, after a second connection has joined. The session
+// continues, and ends with the second connection.
 func TestUndo(t *testing.T) {
 	p, registry, _ := testServer(t, nil)
 	first, r, place := halfway(t, p, 0, 0)
@@ -76,7 +76,8 @@ func TestUndo(t *testing.T) {
 	}
 }
 
-// TestNumbersOfNoSession: the table knows a session before it has an engine, and knows it a while longer when it gets none.
+// TestNumbersOfNoSession: Numbers works without an engine, because the session table lists a session before it has one, and briefly
+// after it has failed to get one.
 func TestNumbersOfNoSession(t *testing.T) {
 	r := &runner{}
 	if exp, last := r.Numbers(); exp != 0 || last != 0 {
@@ -84,10 +85,10 @@ func TestNumbersOfNoSession(t *testing.T) {
 	}
 }
 
-// broken are backends whose first fences panic: the one that a session ends with, and the one with which it is tried again.
+// broken are backends whose first two fences panic: the one that ends a session, and its retry.
 type broken struct {
 	*backends
-	fences chan struct{} // has a token for each of them; cap 2
+	fences chan struct{} // gets a value for each panic; its capacity is 2
 }
 
 func (b broken) Abort(volume uint64, initiator string, done func()) {
@@ -99,8 +100,8 @@ func (b broken) Abort(volume uint64, initiator string, done func()) {
 	}
 }
 
-// TestPanicInTheEnd has the engine panic while it ends a session, with a write under way: the write is cancelled and fenced
-// all the same, the session leaves nothing behind, and the next one works.
+// TestPanicInTheEnd: the engine panics while it ends a session with a write in flight. The write is still canceled and fenced, the
+// session leaks nothing, and the next one works.
 func TestPanicInTheEnd(t *testing.T) {
 	for name, end := range map[string]func(i *initiator){
 		"lost":    func(i *initiator) { _ = i.nc.Close() },
@@ -142,7 +143,7 @@ func TestPanicInTheEnd(t *testing.T) {
 	}
 }
 
-// watched are backends that note with each fence whether the writes under way were cancelled.
+// watched are backends that record at each fence whether the writes in flight were canceled.
 type watched struct {
 	*backends
 	m     *watchedDisk
@@ -168,7 +169,7 @@ func (w watched) Abort(_ uint64, _ string, done func()) {
 // watchedDisk has writes that last until they are cancelled.
 type watchedDisk struct {
 	backend.Backend
-	writes int // that are wanted
+	writes int // the expected number
 	under  chan context.Context
 }
 
@@ -178,8 +179,8 @@ func (d *watchedDisk) Write(ctx context.Context, _ []byte, _ int64) error {
 	return ctx.Err()
 }
 
-// TestResetFencesWhatIsCancelled resets a logical unit under running writes of another session: when the fence comes, which
-// is before the answer, they were cancelled. What is still wanted at a fence would be repeated after it.
+// TestResetFencesWhatIsCancelled resets a logical unit while another session has writes running. They must be canceled before the
+// fence, which precedes the response, because a fence retries the commands that are still wanted.
 func TestResetFencesWhatIsCancelled(t *testing.T) {
 	const writes = 3
 	d := &watchedDisk{newDisk(testSize), writes, make(chan context.Context, writes)}
@@ -210,7 +211,7 @@ func TestResetFencesWhatIsCancelled(t *testing.T) {
 		t.Fatal("no fence")
 	}
 	eventually(t, "aborts", func() bool { return p.Stats().Session.Aborted == writes })
-	a.ready() // no status of the writes comes
+	a.ready() // the writes get no status
 	a.logout()
 	b.logout()
 }

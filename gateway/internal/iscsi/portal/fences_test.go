@@ -7,7 +7,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 )
 
-// writing logs in and has a write under way, whose fences are done when the test says so.
+// writing logs in and starts a write that blocks. The test decides when fences complete.
 func writing(t *testing.T, change func(*Config)) (*Portal, *backends, *initiator) {
 	t.Helper()
 	p, _, m := testServer(t, change)
@@ -24,7 +24,7 @@ func writing(t *testing.T, change func(*Config)) (*Portal, *backends, *initiator
 	return p, m, i
 }
 
-// TestLoginWaitsForFences: an initiator that comes back is answered when nothing of what it had under way can take effect any more.
+// TestLoginWaitsForFences: the login of a returning initiator completes only when none of its earlier commands can take effect.
 func TestLoginWaitsForFences(t *testing.T) {
 	for name, back := range map[string]func(p *Portal, i *initiator) error{
 		"over a session that is there": func(p *Portal, i *initiator) error { return dial(i.t, p).login(testInitiator, 1) },
@@ -56,7 +56,7 @@ func TestLoginWaitsForFences(t *testing.T) {
 	}
 }
 
-// TestLoginWithoutFences: a store that does not answer keeps nobody out for longer than FenceTimeout.
+// TestLoginWithoutFences: an unresponsive store delays a login by at most FenceTimeout.
 func TestLoginWithoutFences(t *testing.T) {
 	const bound = 100 * time.Millisecond
 	p, _, _ := writing(t, func(c *Config) { c.FenceTimeout = bound })
@@ -70,7 +70,7 @@ func TestLoginWithoutFences(t *testing.T) {
 	}
 }
 
-// TestLogoutWaitsForFences: the answer to a logout comes when the write is fenced, and then the connection is closed.
+// TestLogoutWaitsForFences: the response to a logout is sent once the write is fenced, and the connection is then closed.
 func TestLogoutWaitsForFences(t *testing.T) {
 	p, m, i := writing(t, nil)
 	i.itt++

@@ -14,7 +14,7 @@ import (
 
 const guardSecret, guardMutual = "0123456789abcdef", "fedcba9876543210"
 
-// guarded starts a portal on which testInitiator has to prove itself and anybody else has not.
+// guarded starts a portal that requires CHAP from testInitiator, and no authentication from others.
 func guarded(t *testing.T, change func(*Config), adjust func(*target.Config)) *Portal {
 	t.Helper()
 	cfg := Default()
@@ -39,7 +39,7 @@ func guarded(t *testing.T, change func(*Config), adjust func(*target.Config)) *P
 	return p
 }
 
-// security sends keys in SecurityNegotiation and returns the status and the keys of the answer.
+// security sends keys in SecurityNegotiation, and returns the status and the keys of the response.
 func (i *initiator) security(transit bool, keys ...string) (login.Status, map[string]string) {
 	i.t.Helper()
 	var b []byte
@@ -71,7 +71,7 @@ func (i *initiator) security(transit bool, keys ...string) (login.Status, map[st
 	return login.Status(uint16(r.StatusClass)<<8 | uint16(r.StatusDetail)), got
 }
 
-// challenged goes on to the target's challenge, which it returns, or the status of a refusal.
+// challenged logs in as far as the target's challenge and returns it, or the status of a refusal.
 func (i *initiator) challenged(name string) (login.Status, map[string]string) {
 	i.t.Helper()
 	s, _ := i.security(false, "InitiatorName="+name, "TargetName="+testTarget, "SessionType=Normal", "AuthMethod=CHAP")
@@ -105,7 +105,7 @@ func responseTo(t testing.TB, c map[string]string, secret string) string {
 	return "0x" + hex.EncodeToString(login.CHAPResponse(login.CHAPMD5, uint8(id), login.Secret(secret), challenge))
 }
 
-// TestBackoff guesses a secret until it is held off, sees that this is for nobody else, and gets in when the time is over.
+// TestBackoff guesses a secret until logins are refused. Other initiators are unaffected, and the login succeeds after the delay.
 func TestBackoff(t *testing.T) {
 	t.Parallel() // it waits most of the time
 	p := guarded(t, func(c *Config) {
@@ -136,7 +136,7 @@ func TestBackoff(t *testing.T) {
 	}
 }
 
-// TestReflectionOverTwoConnections has the target asked its own challenge through a second connection.
+// TestReflectionOverTwoConnections sends the target its own challenge on a second connection.
 func TestReflectionOverTwoConnections(t *testing.T) {
 	p := guarded(t, nil, nil)
 	a := dial(t, p)
@@ -149,7 +149,7 @@ func TestReflectionOverTwoConnections(t *testing.T) {
 	}
 }
 
-// TestHalfOpenPerAddress keeps connections of one address that do not log in; another address is served.
+// TestHalfOpenPerAddress: an address that has reached its limit of unfinished logins does not block another address.
 func TestHalfOpenPerAddress(t *testing.T) {
 	p := guarded(t, func(c *Config) { c.LoginsPerAddressMax = 2 }, nil)
 	first := dial(t, p)
@@ -161,7 +161,7 @@ func TestHalfOpenPerAddress(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	i := dial(t, p) // for its fields; it is one too many itself
+	i := dial(t, p) // only its fields are used; this connection exceeds the limit
 	_ = i.nc.Close()
 	i.nc = nc
 	i.in.Reset(nc)
@@ -190,7 +190,7 @@ func TestRedirectHere(t *testing.T) {
 	}
 }
 
-// TestMove asks the initiators of one target to leave.
+// TestMove asks the initiators of one target to log out.
 func TestMove(t *testing.T) {
 	p := guarded(t, nil, nil)
 	i := dial(t, p)
@@ -220,7 +220,7 @@ func TestGuardKey(t *testing.T) {
 	}
 }
 
-// TestIPv6 logs in over IPv6 and asks where the target is.
+// TestIPv6 logs in over IPv6, and checks the address that SendTargets returns.
 func TestIPv6(t *testing.T) {
 	if l, err := net.Listen("tcp", "[::1]:0"); err != nil {
 		t.Skip("this machine has no IPv6")
@@ -242,7 +242,7 @@ func TestIPv6(t *testing.T) {
 	}
 }
 
-// TestEveryAddress listens on every address of the machine, which is nothing that a host can be told.
+// TestEveryAddress listens on the wildcard address, which must not be advertised to hosts.
 func TestEveryAddress(t *testing.T) {
 	for _, listen := range []string{"0.0.0.0:0", ":0"} {
 		p := guarded(t, func(c *Config) { c.Addresses = []string{listen} }, func(c *target.Config) {

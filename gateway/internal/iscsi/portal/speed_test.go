@@ -18,10 +18,10 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 )
 
-// batch is a run of commands that are sent and answered in one go, without allocating anything.
+// batch is a list of commands that are sent together, and whose responses are read together, without allocations.
 type batch struct {
 	i       *initiator
-	step    int // from one command to the next, bytes
+	step    int // the size of one command in bytes
 	out, in []byte
 	depth   uint32
 }
@@ -51,7 +51,7 @@ func newBatch(i *initiator, op byte, depth, size int) *batch {
 	return b
 }
 
-// run sends the commands and reads the answers.
+// run sends the commands and reads the responses.
 func (b *batch) run() error {
 	for at := 0; at < len(b.out); at += b.step {
 		sns := b.i.sns()
@@ -68,7 +68,7 @@ func (b *batch) run() error {
 	return nil
 }
 
-// TestNoAllocation counts what is allocated for a command once all that is reused is there.
+// TestNoAllocation counts the allocations per command after a warm-up.
 func TestNoAllocation(t *testing.T) {
 	if race {
 		t.Skip("the pools of package sync forget on purpose under the race detector")
@@ -77,7 +77,7 @@ func TestNoAllocation(t *testing.T) {
 		for _, op := range []byte{0x28, 0x2a} {
 			for _, depth := range []int{1, 32} {
 				t.Run(fmt.Sprintf("op %02x depth %d mode %d", op, depth, mode), func(t *testing.T) {
-					// A worker that is started, and a timer of the runtime's, are no cost of a command.
+					// The threshold allows for new workers and runtime timers, which are not allocated per command.
 					if n := allocations(t, mode, op, depth); n > 0.1 {
 						t.Errorf("%.3f allocations for each command", n)
 					}
@@ -116,7 +116,7 @@ func allocations(t *testing.T, mode int32, op byte, depth int) float64 {
 	return float64(after.Mallocs-before.Mallocs) / commands
 }
 
-// latent is a backend whose reads take a millisecond, and which counts how many there are at a time.
+// latent is a backend whose reads take a millisecond. It records the highest number of concurrent reads.
 type latent struct {
 	backend.Backend
 	now, most atomic.Int32
@@ -131,7 +131,7 @@ func (l *latent) Read(ctx context.Context, p []byte, off int64) error {
 	return l.Backend.Read(ctx, p, off)
 }
 
-// latentBackends has the same backend for everybody.
+// latentBackends returns the same backend for all initiators.
 type latentBackends struct {
 	*backends
 	l *latent
@@ -139,7 +139,7 @@ type latentBackends struct {
 
 func (m latentBackends) Open(uint64, string) backend.Backend { return m.l }
 
-// TestConcurrency: a backend that takes its time is asked for all that the initiator wants at once.
+// TestConcurrency: an initiator's commands reach a slow backend concurrently.
 func TestConcurrency(t *testing.T) {
 	m := &backends{disks: map[uint64]*disk{testVolume: newDisk(testSize)}}
 	l := &latent{Backend: m.disks[testVolume]}
@@ -163,8 +163,8 @@ func TestConcurrency(t *testing.T) {
 	}
 }
 
-// TestSlowTaker: an initiator that does not take its answers for a while gets all of them, whole and in order, and the
-// target neither waits for it nor forgets what the socket did not take.
+// TestSlowTaker: an initiator that stops reading for a while gets all its responses, complete and in order. The target does not
+// block on the socket, and keeps the unsent data.
 func TestSlowTaker(t *testing.T) {
 	for _, mode := range []int32{always, everyOther} {
 		p, _, m := testServer(t, nil)
@@ -202,8 +202,8 @@ func TestSlowTaker(t *testing.T) {
 	}
 }
 
-// TestGoneTaker: an initiator that takes nothing and goes away leaves nothing behind, whoever was about to send. That no
-// memory stays borrowed is checked by testServer.
+// TestGoneTaker: an initiator that reads nothing and then disconnects leaks nothing, whichever goroutine was about to send.
+// testServer checks that all buffers are released.
 func TestGoneTaker(t *testing.T) {
 	for _, mode := range []int32{always, everyOther, never} {
 		p, _, m := testServer(t, nil)

@@ -6,8 +6,8 @@ import (
 	"weak"
 )
 
-// TestPendingDetach: what goes on when nobody is there any more wakes nobody, and keeps nothing of the session: a copyset without a quorum
-// keeps fences and resets open for as long as it has none.
+// TestPendingDetach: fences and resets that outlive their session neither wake it nor keep it in memory. They can stay open for as
+// long as a copyset has no quorum.
 func TestPendingDetach(t *testing.T) {
 	for what, begin := range map[string]func(*pendingSet, func(func())){
 		"reset": func(s *pendingSet, f func(func())) { s.begin(f) },

@@ -11,7 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 )
 
-// proving is a backend whose writes come to a Proof.
+// proving is a backend whose writes wait for a liveness check.
 type proving struct {
 	*disk
 	proof *backend.Proof
@@ -24,7 +24,7 @@ func (m *proving) Write(ctx context.Context, p []byte, off int64) error {
 	return m.disk.Write(ctx, p, off)
 }
 
-// newProvingPeer is a peer whose LUN 0 has such a backend. Its tasks are kept.
+// newProvingPeer returns a peer whose LUN 0 has a proving backend. Its tasks do not run by themselves.
 func newProvingPeer(t *testing.T) (*peer, *proving) {
 	t.Helper()
 	p := newPeer(t, defaults())
@@ -39,8 +39,7 @@ func newProvingPeer(t *testing.T) (*peer, *proving) {
 	return p, m
 }
 
-// write has block n written with n on a connection, and returns the task, which runs on a goroutine of its own until ended
-// is closed.
+// write writes n to block n on a connection. The returned task runs in its own goroutine, which closes ended when it is done.
 func (p *peer) write(t *testing.T, c *Conn, n byte) (task *Task, ended chan struct{}) {
 	t.Helper()
 	task = p.begin(t, c, n)
@@ -52,7 +51,7 @@ func (p *peer) write(t *testing.T, c *Conn, n byte) (task *Task, ended chan stru
 	return task, ended
 }
 
-// begin sends a write of block n with n, and returns the task, which does not run yet.
+// begin sends a write of n to block n, and returns the task without running it.
 func (p *peer) begin(t *testing.T, c *Conn, n byte) *Task {
 	t.Helper()
 	h := pdu.SCSICommand{
@@ -69,10 +68,10 @@ func (p *peer) begin(t *testing.T, c *Conn, n byte) *Task {
 	return task
 }
 
-// wrote tells whether block n was written.
+// wrote reports whether block n was written.
 func (p *peer) wrote(n byte) bool { return p.disk.data[int(n)*blockSize] == n }
 
-// pinged answers the next call of Config.Prove, and returns the tag of the NOP-In that came of it, reserved if none did.
+// pinged serves the next call of Config.Prove, and returns the tag of the resulting NOP-In, or the reserved tag if none was sent.
 func (p *peer) pinged(t *testing.T) pdu.TTT {
 	t.Helper()
 	var a ask
@@ -107,8 +106,8 @@ func (p *peer) complete(task *Task, ended chan struct{}) {
 	p.settle()
 }
 
-// TestProof: a command reaches the backend when its own connection has answered a ping, those after it at once, and those of a
-// connection that began later too.
+// TestProof: a command reaches the backend after its own connection has replied to a ping. Later commands need no ping, and neither
+// do those of a newer connection.
 func TestProof(t *testing.T) {
 	p, m := newProvingPeer(t)
 	a, b := p.conns[0], p.join(t, defaults(), 1)
@@ -120,7 +119,7 @@ func TestProof(t *testing.T) {
 	p.pong(t, a, ttt)
 	p.complete(one, ended)
 	p.complete(p.write(t, a, 2))
-	other, ended := p.write(t, b, 3) // not proven by a
+	other, ended := p.write(t, b, 3) // the ping on a does not cover b
 	ttt = p.pinged(t)
 	if !p.wrote(1) || !p.wrote(2) || p.wrote(3) {
 		t.Fatalf("written %v, %v and %v", p.wrote(1), p.wrote(2), p.wrote(3))
@@ -131,7 +130,7 @@ func TestProof(t *testing.T) {
 	if !p.wrote(3) || !p.wrote(4) {
 		t.Errorf("written %v and %v", p.wrote(3), p.wrote(4))
 	}
-	a.Ping() // before the next moment
+	a.Ping() // this ping precedes the next liveness check
 	before := a.ping
 	m.proof = new(backend.Proof)
 	one, ended = p.write(t, a, 5)
@@ -152,8 +151,8 @@ func TestProof(t *testing.T) {
 	p.over(t)
 }
 
-// TestProofOfALateCommand: a command that waited for a second before it begins is asked for, although its connection has shown that it is
-// there since the moment of the backend.
+// TestProofOfALateCommand: a command that has waited a second before it starts needs a new ping, even if its connection has already
+// passed the backend's liveness check.
 func TestProofOfALateCommand(t *testing.T) {
 	p, _ := newProvingPeer(t)
 	c := p.conns[0]
@@ -184,8 +183,8 @@ func TestProofOfALateCommand(t *testing.T) {
 	}
 }
 
-// TestPingWaitsForData: the ping is not sent while a write of the connection has data to send, and is when that has come, or
-// is not wanted any more.
+// TestPingWaitsForData: the ping waits while a write on the connection has data to send. It is sent once that data has arrived, or
+// the write is aborted.
 func TestPingWaitsForData(t *testing.T) {
 	for name, abort := range map[string]bool{"data": false, "abort": true} {
 		t.Run(name, func(t *testing.T) {
@@ -240,7 +239,7 @@ func TestPingWaitsForData(t *testing.T) {
 	}
 }
 
-// stream sends a write of size bytes to LUN 1, which asks for no proof, without any data.
+// stream sends a write of size bytes without data to LUN 1, which needs no liveness check.
 func (p *peer) stream(t *testing.T, c *Conn, itt pdu.ITT, size uint32, final bool) {
 	t.Helper()
 	h := pdu.SCSICommand{
@@ -252,7 +251,7 @@ func (p *peer) stream(t *testing.T, c *Conn, itt pdu.ITT, size uint32, final boo
 	}
 }
 
-// TestPingAmongStreams: long writes are asked for no more data before the ping is sent, and for the rest in their order then.
+// TestPingAmongStreams: long writes get no further R2T until the ping is sent, and then get the remaining ones in order.
 func TestPingAmongStreams(t *testing.T) {
 	const streams = 31
 	p, _ := newProvingPeer(t)
@@ -263,7 +262,7 @@ func TestPingAmongStreams(t *testing.T) {
 		p.stream(t, c, pdu.ITT(100+i), 3*burst, true)
 	}
 	var r2ts []pdu.Header
-	ping := -1 // R2Ts that came before
+	ping := -1 // the number of R2Ts before the ping
 	var ttt pdu.TTT
 	look := func() {
 		p.take(t, c, func(u *PDU) {
@@ -302,13 +301,13 @@ func TestPingAmongStreams(t *testing.T) {
 	p.over(t)
 }
 
-// TestPingIsSentAnyway: what comes unsolicited delays the ping no longer than pingTicks, a second one neither.
+// TestPingIsSentAnyway: outstanding unsolicited data delays a ping by at most pingTicks. The same holds for the next ping.
 func TestPingIsSentAnyway(t *testing.T) {
 	p, m := newProvingPeer(t)
 	c := p.conns[0]
 	for n := byte(1); n <= 2; n++ {
 		m.proof = new(backend.Proof)
-		p.stream(t, c, pdu.ITT(100+n), blockSize, false) // its data do not come
+		p.stream(t, c, pdu.ITT(100+n), blockSize, false) // its data never arrives
 		one, ended := p.write(t, c, n)
 		a := <-p.asks
 		a.reply <- a.c.Prove(a.m)
@@ -332,7 +331,7 @@ func TestPingIsSentAnyway(t *testing.T) {
 	p.over(t)
 }
 
-// TestUnwanted: what the initiator sent before its answer ends the command, which does not reach the backend then.
+// TestUnwanted: whatever cancels a command before the reply to the ping keeps it from reaching the backend.
 func TestUnwanted(t *testing.T) {
 	for name, end := range map[string]func(t *testing.T, p *peer, c *Conn, ttt pdu.TTT){
 		"abort": func(t *testing.T, p *peer, c *Conn, ttt pdu.TTT) {
@@ -374,8 +373,7 @@ func TestUnwanted(t *testing.T) {
 	}
 }
 
-// TestProofOfACopy: a copy from one logical unit to another is asked for on the connection of its command, whichever of their
-// backends asks.
+// TestProofOfACopy: a copy between logical units is checked on the connection of its command, whichever backend requests the check.
 func TestProofOfACopy(t *testing.T) {
 	p, _ := newProvingPeer(t)
 	maps := p.luns.Mappings()
@@ -400,7 +398,7 @@ func TestProofOfACopy(t *testing.T) {
 	p.over(t)
 }
 
-// TestNoCommand: only a command that an initiator waits for comes past a Proof.
+// TestNoCommand: a liveness check fails unless its context belongs to a command that an initiator is waiting for.
 func TestNoCommand(t *testing.T) {
 	p, m := newProvingPeer(t)
 	inline := p.s.tasks.add(p.conns[0])

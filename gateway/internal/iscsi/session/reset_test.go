@@ -11,12 +11,12 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
-// elsewhere is a backend that other processes serve too. Its resets wait until told is called.
+// elsewhere is a backend that other gateways serve too. Each reset waits until its function in told is called.
 type elsewhere struct {
 	*disk
 	told  []func()
-	err   error  // of writes
-	learn func() // learns of changes
+	err   error  // the result of writes
+	learn func() // delivers new reservations
 }
 
 func (e *elsewhere) Write(context.Context, []byte, int64) error { return e.err }
@@ -36,7 +36,7 @@ func (e *elsewhere) Refresh(context.Context, *backend.Reservations) error {
 	return nil
 }
 
-// newElsewhere makes a session of which both logical units lead to the same backend.
+// newElsewhere returns a session whose two logical units share one backend.
 func newElsewhere(t *testing.T) (*peer, *elsewhere) {
 	t.Helper()
 	p := newPeer(t, defaults())
@@ -52,7 +52,7 @@ func newElsewhere(t *testing.T) (*peer, *elsewhere) {
 	return p, e
 }
 
-// answers takes what c sends, each as the kind and the tag of the request.
+// answers drains the PDUs that c sends, and returns the opcode and task tag of each.
 func (p *peer) answers(t *testing.T, c *Conn) []string {
 	t.Helper()
 	var out []string
@@ -68,7 +68,8 @@ func (p *peer) manage(t *testing.T, f pdu.TMFFunction, itt pdu.ITT, sn uint32) {
 	}
 }
 
-// TestResetWaits: a reset is answered when other processes have been told of it, and commands meanwhile are.
+// TestResetWaits: the response to a reset waits until the other gateways have been notified. Other commands complete in the
+// meantime.
 func TestResetWaits(t *testing.T) {
 	p, e := newElsewhere(t)
 	c := p.conns[0]
@@ -98,7 +99,7 @@ func TestResetWaits(t *testing.T) {
 		t.Fatalf("answered %v, %d were told", got, len(e.told))
 	}
 	p.manage(t, pdu.TMFLogicalUnitReset, 4, 1)
-	for range FenceTicks { // nobody tells that it is done
+	for range FenceTicks { // the reset never completes
 		p.s.Tick()
 	}
 	result := pdu.TMFComplete
@@ -120,7 +121,7 @@ func TestResetWaits(t *testing.T) {
 	p.over(t)
 }
 
-// TestResetElsewhere: a command that another process's reset aborted gets no status, and its place in the window is free again.
+// TestResetElsewhere: a command that a reset through another gateway has aborted gets no status, and frees its slot in the window.
 func TestResetElsewhere(t *testing.T) {
 	p, e := newElsewhere(t)
 	c := p.conns[0]
@@ -146,8 +147,8 @@ func TestResetElsewhere(t *testing.T) {
 	p.over(t)
 }
 
-// TestResetOfWhatGoes: a logical unit that is unmapped while a reset of it ends its commands is told to be absent, and the
-// reset has no place among those that wait.
+// TestResetOfWhatGoes: if a logical unit is unmapped while its reset aborts commands, the response says that the LUN does not exist,
+// and the reset does not stay pending.
 func TestResetOfWhatGoes(t *testing.T) {
 	p, e := newElsewhere(t)
 	c := p.conns[0]

@@ -9,7 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 )
 
-// paths are n gateways that are up, with IDs from 1 on, and a target that all of them serve.
+// paths returns n running gateways with IDs from 1, and a target that all of them serve.
 func paths(n int) (*view, *target) {
 	s := &view{}
 	for i := range n {
@@ -18,7 +18,7 @@ func paths(n int) (*view, *target) {
 	return s, &target{}
 }
 
-// optimized returns the place of the one group that is active/optimized, and checks that there is one and what the others are.
+// optimized returns the index of the active/optimized group. It checks that there is exactly one, and the states of the others.
 func optimized(t *testing.T, s *view, tg *target, initiator string) int {
 	t.Helper()
 	found := -1
@@ -53,7 +53,7 @@ func TestOneGatewayIsOptimized(t *testing.T) {
 			t.Errorf("gateway %d has %d of %d hosts", i+1, n, hosts)
 		}
 	}
-	// Only the hosts of the gateway that goes down move, and they come back to it.
+	// Only the hosts of the failed gateway move, and they return when it recovers.
 	s.gateways[1].Up = false
 	for i := range hosts {
 		if now := optimized(t, s, tg, name(i)); before[i] != 1 && now != before[i] || now == 1 {
@@ -66,7 +66,7 @@ func TestOneGatewayIsOptimized(t *testing.T) {
 			t.Fatalf("host %d is at %d, was at %d", i, now, before[i])
 		}
 	}
-	// The order in which gateways are known makes no difference.
+	// The order of the gateways makes no difference.
 	s.gateways[0], s.gateways[2] = s.gateways[2], s.gateways[0]
 	for i := range hosts {
 		if now := optimized(t, s, tg, name(i)); now != 2-before[i] {
@@ -83,7 +83,7 @@ func TestRedirectedGatewayIsNotOptimized(t *testing.T) {
 			t.Fatalf("host %d is at %d", i, now)
 		}
 	}
-	s.gateways[1].Up = false // then one that redirects: a host that is still there goes on
+	s.gateways[1].Up = false // a redirecting gateway is chosen then, so its remaining hosts continue
 	for i := range 100 {
 		if now := optimized(t, s, tg, fmt.Sprint(i)); now != 0 && now != 2 {
 			t.Fatalf("host %d is at %d", i, now)
@@ -98,7 +98,7 @@ func TestRedirectedGatewayIsNotOptimized(t *testing.T) {
 	}
 }
 
-// TestPathsOfSessions: sessions are told of the gateways as they are when they begin, and of changes.
+// TestPathsOfSessions: a session reports the gateways' states as of its login, and is notified of changes.
 func TestPathsOfSessions(t *testing.T) {
 	r, _ := newRegistry(t, roomy)
 	c := config()
@@ -144,7 +144,7 @@ func TestPathsOfSessions(t *testing.T) {
 	if both[0].Tag != 1 || both[1].Tag != 2 || both[0].State == both[1].State {
 		t.Fatalf("%+v", both)
 	}
-	// The volume's other properties are as they were: nothing is told.
+	// Unchanged exports cause no unit attention.
 	if err := r.Apply(c); err != nil || ready() != sense.NoSense {
 		t.Fatal("something was told")
 	}

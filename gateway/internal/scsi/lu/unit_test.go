@@ -25,7 +25,7 @@ func newUnit(t *testing.T) *Unit {
 	return u
 }
 
-// host is a nexus with the commands that it was told to be over.
+// host is a nexus that records the LUNs whose commands were aborted.
 type host struct {
 	Peer
 	over []sam.LUN
@@ -48,7 +48,7 @@ func (h *host) sees(u *Unit, lun uint16) *Listener {
 	return l
 }
 
-// told takes what waits.
+// told drains the pending unit attentions.
 func told(l *Listener) (codes []sense.Code) {
 	for code, ok := l.Attentions.Take(); ok; code, ok = l.Attentions.Take() {
 		codes = append(codes, code)
@@ -63,7 +63,7 @@ func wantTold(t *testing.T, l *Listener, want ...sense.Code) {
 	}
 }
 
-// TestWhoIsTold: everybody, all but one nexus whatever its LUNs, and nobody who went away.
+// TestWhoIsTold: a unit attention reaches all listeners, or all except those of one nexus at any LUN, and never a detached one.
 func TestWhoIsTold(t *testing.T) {
 	u := newUnit(t)
 	a := newHost("a")
@@ -93,7 +93,7 @@ func TestWhoIsTold(t *testing.T) {
 	}
 }
 
-// TestModes: what one nexus changes the others are told, if it is a change; a reset takes it back.
+// TestModes: the other nexuses are notified of a MODE SELECT only if it changes something. A reset undoes the change.
 func TestModes(t *testing.T) {
 	u := newUnit(t)
 	a := newHost("a")
@@ -125,7 +125,7 @@ func TestModes(t *testing.T) {
 	}
 }
 
-// TestReservations: events are told once, with the version that they came with, and only by what is newer.
+// TestReservations: each event is reported once, with the version that brings it, and an older state reports nothing.
 func TestReservations(t *testing.T) {
 	u := newUnit(t)
 	a := newHost("a")
