@@ -72,15 +72,15 @@ func (b *testbed) scrub(id layout.ChunkserverID) *chunkv1.ScrubReply {
 	return r
 }
 
-// TestScrub damages a block on every chunkserver in turn: its scrub finds it, though nobody reads it, and repairs it from a
-// peer. Damaged on all of them it is told, until it is written anew.
+// TestScrub damages a block on each chunkserver in turn. The scrub finds it without any read by a host, and repairs it from a peer.
+// A block that is damaged on all replicas is reported until it is overwritten.
 func TestScrub(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
 		b := newTestbedOf(t, 1, 20*time.Millisecond)
 		id := b.leader()
 		c := b.dial(id)
-		data := bytes.Repeat([]byte("ashlar!!"), 16*layout.BlockSize/8) // large enough to go to the file at once
+		data := bytes.Repeat([]byte("ashlar!!"), 16*layout.BlockSize/8) // large enough to be written directly to the data file
 		const first = 20
 		special := bytes.Repeat([]byte("special."), layout.BlockSize/8)
 		copy(data[5*layout.BlockSize:], special)
@@ -121,7 +121,7 @@ func TestScrub(t *testing.T) {
 				t.Errorf("chunkserver %d, once more: %v", id, r)
 			}
 		}
-		for at, r := range b.nodes { // a repaired block has two places, of which one is in memory until a checkpoint
+		for at, r := range b.nodes { // a repaired block has two copies, one of which is in memory until a checkpoint
 			for end := time.Now().Add(hangMax); b.copies(at, special, false) != 2; time.Sleep(50 * time.Millisecond) {
 				if time.Now().After(end) {
 					t.Fatalf("the repaired block is not in the file of chunkserver %d: %v", at, r.s.Ready())
@@ -143,8 +143,8 @@ func TestScrub(t *testing.T) {
 	})
 }
 
-// TestScrubVersions: a block that only a version has is found damaged, and repaired from a peer that has the version; one that has
-// not can not help.
+// TestScrubVersions: damage to a block that only a version has is found, and repaired from a peer with that version. A peer without
+// it cannot help.
 func TestScrubVersions(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
@@ -218,7 +218,7 @@ func TestScrubVersions(t *testing.T) {
 	})
 }
 
-// TestScrubRefuses: another chunkserver is not scrubbed by mistake.
+// TestScrubRefuses: a request that names another chunkserver is rejected.
 func TestScrubRefuses(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		b := newTestbed(t, 1)

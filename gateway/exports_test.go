@@ -10,8 +10,8 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 )
 
-// TestExportedSecrets looks at the proof that an entry of an access list asks for. One that is damaged must not let anybody
-// in who proves nothing.
+// TestExportedSecrets checks the authentication that each access list entry requires. A malformed entry must not admit an initiator
+// without authentication.
 func TestExportedSecrets(t *testing.T) {
 	for _, c := range []struct {
 		name    string
@@ -87,7 +87,7 @@ func TestExportedRedirects(t *testing.T) {
 	}
 }
 
-// TestMovedTargets follows targets that are redirected, stay so, are redirected elsewhere, and are served again.
+// TestMovedTargets: a target is redirected, stays redirected, is redirected elsewhere, and is served again.
 func TestMovedTargets(t *testing.T) {
 	var before map[string]string
 	to := func(address string) target.Target {
@@ -113,8 +113,8 @@ func TestMovedTargets(t *testing.T) {
 	}
 }
 
-// TestExportedGateways: all gateways are there in the order of their groups, this one is up whatever the metaserver thinks, and
-// a target knows which of them send its initiators elsewhere.
+// TestExportedGateways: all gateways are listed in the order of their groups, and this one is up whatever the metaserver reports.
+// Each target lists the gateways that redirect it.
 func TestExportedGateways(t *testing.T) {
 	e, err := newExports(&metav1.Exports{
 		Gateways: []*metav1.Gateway{

@@ -26,13 +26,13 @@ import (
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
 )
 
-// isnsServer answers iSNS requests as a test wants it.
+// isnsServer is an iSNS server with scripted responses.
 type isnsServer struct {
 	addr string
 	mu   sync.Mutex
-	seen []string // function, and whether with the replace flag
+	seen []string // the function and the replace flag of each request
 	last []byte   // the last payload
-	// answer makes the reply to a request of n, counted from 0; nil: status 0.
+	// answer builds the reply to request n, counted from 0. If it is nil, replies have status 0.
 	answer func(n int, request []byte) []byte
 }
 
@@ -190,7 +190,7 @@ func TestRegistration(t *testing.T) {
 	}
 }
 
-// TestRegistrationAnew has a server that lost what it had.
+// TestRegistrationAnew: the gateway registers again with a server that has lost its data.
 func TestRegistrationAnew(t *testing.T) {
 	s := newISNSServer(t, func(n int, h []byte) []byte {
 		if n == 1 {
@@ -209,7 +209,7 @@ func TestRegistrationAnew(t *testing.T) {
 	}
 }
 
-// TestRegistrationPeriod has a server that wants to hear of the cluster every three seconds.
+// TestRegistrationPeriod: the gateway refreshes its registration within the server's period of three seconds.
 func TestRegistrationPeriod(t *testing.T) {
 	s := newISNSServer(t, func(_ int, h []byte) []byte {
 		return isnsReply(h, 0, 0, 0, 0, 6, 0, 0, 0, 4, 0, 0, 0, 3)
@@ -227,8 +227,8 @@ func TestRegistrationPeriod(t *testing.T) {
 	}
 }
 
-// TestHostileISNSServer is the published defect of iSNS clients (CVE-2010-2221) and what is like it: replies that lie about
-// their length or never end. The registration fails, and the gateway goes on.
+// TestHostileISNSServer covers CVE-2010-2221 and similar defects of iSNS clients: replies with a false length or without an end. The
+// registration fails, and the gateway keeps running.
 func TestHostileISNSServer(t *testing.T) {
 	huge := func(h []byte) []byte { // PDU after PDU, none of which is the last
 		var out []byte
@@ -274,7 +274,7 @@ func TestHostileISNSServer(t *testing.T) {
 	}
 }
 
-// TestISNSServer registers with Debian's isnsd, and asks it what it knows.
+// TestISNSServer registers with Debian's isnsd, and queries the result.
 func TestISNSServer(t *testing.T) {
 	testenv.Need(t, "isnsd")
 	addr := freeport.Address(t)
@@ -331,7 +331,7 @@ func TestISNSServer(t *testing.T) {
 	if got := isnsNodes(t, addr, "iqn.2026-11.com.example:c"); got != "iqn.2026-11.com.example:c" {
 		t.Errorf("registered are %q", got)
 	}
-	three := newRegistrar(cfg, 2, []byte{1}, zaptest.NewLogger(t)) // as after a restart, when all targets are others
+	three := newRegistrar(cfg, 2, []byte{1}, zaptest.NewLogger(t)) // as after a restart with entirely different targets
 	sync(three, isnsExports("iqn.2026-11.com.example:d"))
 	if got := isnsNodes(t, addr, "iqn.2026-11.com.example:d"); got != "iqn.2026-11.com.example:d" {
 		t.Errorf("registered are %q", got)

@@ -18,7 +18,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// scatterInto writes the chunk's first n blocks one by one, in random order, with others' between them, and makes that durable.
+// scatterInto writes the chunk's first n blocks one by one in random order, interleaved with those of another chunk, and commits
+// them.
 func scatterInto(t testing.TB, c *Copyset, ch layout.ChunkID, n int, seed uint64) []byte {
 	t.Helper()
 	want := pattern(seed, n*layout.BlockSize)
@@ -40,7 +41,7 @@ func scatterOf(t testing.TB, c *Copyset, ch layout.ChunkID) Scatter {
 	return x
 }
 
-// gatherAll gathers a whole chunk and returns how many blocks moved.
+// gatherAll defragments a whole chunk and returns the number of blocks moved.
 func gatherAll(t testing.TB, c *Copyset, ch layout.ChunkID) (moved int) {
 	t.Helper()
 	for first := uint32(0); ; {
@@ -71,7 +72,7 @@ func mustGather(t testing.TB, c *Copyset, ch layout.ChunkID) *Gathered {
 	return g
 }
 
-// settled is the space of the store without what waits.
+// settled commits the copysets, and returns the store's space after checking that it adds up and nothing is pending.
 func settled(t testing.TB, s *Store, cs ...*Copyset) Space {
 	t.Helper()
 	for _, c := range cs {
@@ -89,8 +90,8 @@ func settled(t testing.TB, s *Store, cs ...*Copyset) Space {
 	return u
 }
 
-// TestGather: what was written in random order lies together afterwards, holds the same, also after a reopen, and takes the same
-// space.
+// TestGather: blocks that were written in random order become contiguous. Their content and the space used stay the same, also after
+// reopening.
 func TestGather(t *testing.T) {
 	d := newDisk(t)
 	s := d.open(t)
@@ -136,8 +137,8 @@ func TestGather(t *testing.T) {
 	}
 }
 
-// TestExchangeAmongChanges: blocks that were overwritten, discarded or deleted since they were copied stay as they are, and the
-// copies are given back.
+// TestExchangeAmongChanges: Exchange skips blocks that were overwritten, discarded or deleted since they were copied, and frees
+// their copies.
 func TestExchangeAmongChanges(t *testing.T) {
 	s := newDisk(t).open(t)
 	c := create(t, s, 1)
@@ -167,7 +168,7 @@ func TestExchangeAmongChanges(t *testing.T) {
 	if moved, err := c.Exchange(g); moved != 0 || err != nil {
 		t.Errorf("of a deleted volume moved %d, %v", moved, err)
 	}
-	g.Drop() // it has ended
+	g.Drop() // already finished
 	settled(t, s, c)
 
 	scatterInto(t, c, chunk0, stretchBlocks, 5)
@@ -181,8 +182,8 @@ func TestExchangeAmongChanges(t *testing.T) {
 	settled(t, s)
 }
 
-// TestGatheredHolds: while a stretch is gathered its blocks are not used again, whatever becomes of them: else an address could come
-// to mean other bytes before the exchange compares it.
+// TestGatheredHolds: the blocks of a range that is being defragmented are not reused, even if they are overwritten. Otherwise an
+// address could refer to other data by the time Exchange compares it.
 func TestGatheredHolds(t *testing.T) {
 	s := newDisk(t).open(t)
 	c := create(t, s, 1)
@@ -206,8 +207,8 @@ func TestGatheredHolds(t *testing.T) {
 	}
 }
 
-// TestGatherVersions: a block moves for all versions that share it, also for one that was taken meanwhile. So no block is
-// there twice, and no version differs from the next one by that.
+// TestGatherVersions: a block moves for all versions that share it, including one that was taken during the copy. So no block is
+// duplicated, and the move creates no difference between versions.
 func TestGatherVersions(t *testing.T) {
 	d := newDisk(t)
 	s := d.open(t)
@@ -243,7 +244,7 @@ func TestGatherVersions(t *testing.T) {
 	}
 }
 
-// TestGatherLeaves: what others have too, what waits for a checkpoint, and what is damaged stays where it is.
+// TestGatherLeaves: blocks that are shared, wait for a checkpoint or are damaged do not move.
 func TestGatherLeaves(t *testing.T) {
 	d := newDisk(t)
 	s := d.open(t)
@@ -274,7 +275,7 @@ func TestGatherLeaves(t *testing.T) {
 	settled(t, s, c)
 }
 
-// TestGatherLogged: blocks that the raft log holds stay, until it lets them go.
+// TestGatherLogged: blocks that the raft log refers to do not move until it releases them.
 func TestGatherLogged(t *testing.T) {
 	s := newDisk(t).open(t)
 	c := create(t, s, 1)
@@ -305,7 +306,7 @@ func TestGatherLogged(t *testing.T) {
 	settled(t, s, c)
 }
 
-// TestGatherFull: without free space that is any better nothing moves and nothing is lost.
+// TestGatherFull: without less fragmented free space, nothing moves and nothing is lost.
 func TestGatherFull(t *testing.T) {
 	d := newDisk(t)
 	d.opts.Capacity = (3*stretchBlocks + 1) * layout.BlockSize
@@ -321,7 +322,7 @@ func TestGatherFull(t *testing.T) {
 	settled(t, s, c)
 }
 
-// TestCrashGather: whatever file operation of a compaction is the last before a crash, the content is there after it.
+// TestCrashGather: the content survives a crash after any file operation of a defragmentation.
 func TestCrashGather(t *testing.T) {
 	step := 1
 	if raceEnabled {
@@ -367,7 +368,7 @@ func TestCrashGather(t *testing.T) {
 	}
 }
 
-// uncache has the system forget what it keeps of a file in memory.
+// uncache evicts a file from the page cache.
 func uncache(b *testing.B, name string) {
 	b.Helper()
 	f, err := os.Open(name)
@@ -384,7 +385,7 @@ var gatherGiB = flag.Float64("gather-gib", 0.125, "size of the volume of Benchma
 
 var gatherVersions = flag.Int64("gather-versions", 0, "versions that BenchmarkGather takes between its random overwrites")
 
-// BenchmarkGather measures what random overwrites of 4 KiB do to sequential reads, and what gathering gives back.
+// BenchmarkGather measures how random 4 KiB overwrites slow down sequential reads, and how much defragmentation restores.
 func BenchmarkGather(b *testing.B) {
 	dir := *amplifyDir
 	if dir == "" {

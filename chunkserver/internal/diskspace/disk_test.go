@@ -7,7 +7,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 )
 
-// TestDisk plays what is seen of a disk with a reserve of 100 and a margin of 50, which always has space for overwrites.
+// TestDisk feeds a sequence of samples to a disk with a reserve of 100 and a margin of 50, which always has space for overwrites.
 func TestDisk(t *testing.T) {
 	var d Disk
 	if d.Verdict() != Open {
@@ -22,17 +22,17 @@ func TestDisk(t *testing.T) {
 	}{
 		{0 * second, 1000, 500, Open, false},
 		{1 * second, 150, 0, Open, false},
-		{2 * second, 149, 0, Low, true}, // it may be for a moment
+		{2 * second, 149, 0, Low, true}, // the shortage may be brief
 		{3 * second, 149, 0, Low, false},
 		{4 * second, 149, 0, Full, false},
-		{5 * second, 130, 19, Full, false}, // not enough to be of use
+		{5 * second, 130, 19, Full, false}, // too little is reclaimable
 		{6 * second, 130, 20, Low, true},
 		{6*second + 200*time.Millisecond, 130, 20, Low, false},
 		{6*second + 500*time.Millisecond, 140, 10, Low, true},
 		{7 * second, 150, 0, Open, false},
 		{8 * second, 130, 50, Low, true},
 		{9 * second, 130, 50, Low, true},
-		{10 * second, 130, 50, Full, false}, // something keeps it
+		{10 * second, 130, 50, Full, false}, // the reclaimable space is pinned
 		{11 * second, 130, 50, Full, false},
 		{19 * second, 130, 50, Full, true},
 		{20 * second, 130, 60, Low, true}, // more was deleted
@@ -47,7 +47,7 @@ func TestDisk(t *testing.T) {
 	}
 }
 
-// TestDiskSpent: writes wait as soon as more was written than there was room for, and go on when a look finds room.
+// TestDiskSpent: writes wait as soon as the accepted bytes exceed the free space, and resume when a poll finds space.
 func TestDiskSpent(t *testing.T) {
 	var d Disk
 	if d.Spend(1<<40) || d.Verdict() != Open {
@@ -65,10 +65,10 @@ func TestDiskSpent(t *testing.T) {
 	}
 	look()
 	spend(false, false, true, false)
-	look() // what was written was given back in the meantime
+	look() // the written data has been freed in the meantime
 	spend(false, false, true, false)
 	d.Poll(0, func() Sample {
-		d.Spend(425) // nobody knows whether this is in u
+		d.Spend(425) // it is unknown whether u includes this
 		return Sample{Usage: u}
 	}, 50)
 	spend(false, true, false)

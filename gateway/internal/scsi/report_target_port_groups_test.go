@@ -18,10 +18,10 @@ const (
 	cdbPortGroupsExtended = "A3 2A 00000000 00000400 00 00"
 )
 
-// TestReportTargetPortGroups: the group of page 83h is there, and more than one make a device with several ports.
+// TestReportTargetPortGroups: the report includes the group of VPD page 83h, and several groups make a multiport device.
 func TestReportTargetPortGroups(t *testing.T) {
 	r := disk512(t)
-	wantBytes(t, r.good(cdbPortGroups), "0000000C 00 0B 0304 00 00 00 01 0000 0102") // its own, of testPort
+	wantBytes(t, r.good(cdbPortGroups), "0000000C 00 0B 0304 00 00 00 01 0000 0102") // the nexus's own group, that of testPort
 	full := fromHex(t, "00000010 10 0A 0000 00 0B 0304 00 00 00 01 0000 0102")
 	for n := range len(full) + 2 {
 		c := r.run(fmt.Sprintf("A3 2A 00000000 %08X 00 00", n))
@@ -53,7 +53,7 @@ func TestReportTargetPortGroups(t *testing.T) {
 	}
 }
 
-// TestReportManyTargetPortGroups: more groups than fit the reply that needs no allocation.
+// TestReportManyTargetPortGroups: the groups exceed the preallocated reply buffer.
 func TestReportManyTargetPortGroups(t *testing.T) {
 	const groups = 1000
 	r := newRig(t, testConfig(64, 512), func(m *Mapping) {
@@ -66,7 +66,7 @@ func TestReportManyTargetPortGroups(t *testing.T) {
 	}
 }
 
-// TestPortGroupsWhoMayAsk: the report is there while a reservation of another host is, and needs no backend.
+// TestPortGroupsWhoMayAsk: the command is allowed while another host holds a reservation, and needs no backend.
 func TestPortGroupsWhoMayAsk(t *testing.T) {
 	if c := Classify(fromHex(t, cdbPortGroupsExtended)); c.Blocking || c.Writes || c.Direction != DirectionIn {
 		t.Errorf("%+v", c)
@@ -84,7 +84,7 @@ func TestPortGroupsWhoMayAsk(t *testing.T) {
 	}
 }
 
-// TestPortGroupsChange: a change is told once, to every nexus, also the one through whose port it was.
+// TestPortGroupsChange: a change is reported once to every nexus, including the one whose port changed.
 func TestPortGroupsChange(t *testing.T) {
 	r := disk512(t)
 	other := r.login(sense.NoSense)
@@ -119,7 +119,7 @@ func TestPortGroupsChange(t *testing.T) {
 			}
 		}
 	}
-	// Changes that come together are told together.
+	// Several changes in a row cause one unit attention.
 	for _, s := range []AccessState{ActiveNonOptimized, Unavailable, ActiveNonOptimized, Unavailable} {
 		m.Groups = second(s)
 		if err := r.luns.Update(m); err != nil {

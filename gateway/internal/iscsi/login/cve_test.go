@@ -12,19 +12,18 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 )
 
-// The defects that were found in the login, text and CHAP code of other targets and initiators, each as a test by its number.
-// What they did there: overflow of a buffer or a stack, a loop without end, a login without a secret. What is asked for here:
-// the login ends with a status, the exchange with a Reject, and no answer or allocation is longer than the limits of this
-// package.
+// These tests cover published defects in the login, text and CHAP code of other targets and initiators: buffer and stack overflows,
+// endless loops, and logins without a secret. Here a login must end with a status and a text exchange with a Reject, and no response
+// or allocation may exceed the limits of this package.
 
 // hostileText is text that broke other targets, for a login and for an exchange.
 var hostileText = []struct {
 	name string
 	data []byte
 	more bool // the C bit
-	// repeat sends it until it is refused.
+	// repeat sends the data until it is rejected.
 	repeat bool
-	// fine says that it is within the limits, and answered.
+	// fine means that the data is within the limits and gets a normal response.
 	fine bool
 }{
 	{"CVE-2013-2850 unknown key of 64 bytes", []byte(strings.Repeat("k", 64) + "=1\x00"), false, false, false},
@@ -98,8 +97,8 @@ func TestHostileTextInFullFeaturePhase(t *testing.T) {
 	}
 }
 
-// TestHostileCHAPValues gives responses and challenges that are too long for what they are decoded into; their length must be
-// seen before they are decoded.
+// TestHostileCHAPValues sends responses and challenges that exceed their decoding buffers. The length must be checked before
+// decoding.
 func TestHostileCHAPValues(t *testing.T) {
 	huge := strings.Repeat("ab", 1024)
 	for _, c := range []struct{ name, key, value string }{
@@ -138,8 +137,7 @@ func TestHostileCHAPValues(t *testing.T) {
 	}
 }
 
-// TestCVE_2024_45751 looks at the challenges of targets that begin again: they must not be those of the last time, which a
-// generator with a fixed seed would make.
+// TestCVE_2024_45751: a restarted target must not repeat its challenges, as it would with a fixed seed.
 func TestCVE_2024_45751(t *testing.T) {
 	if l := NewLogin(DefaultConfig(), newTestEnv()); l.rand != rand.Reader {
 		t.Fatal("the default generator is not the system's")

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// authLister has a target for each name, which asks for what the map says.
+// authLister maps the names of targets to the authentication that they require.
 type authLister map[string]Auth
 
 func (l authLister) Targets(_, name string) []TargetRecord {
@@ -22,8 +22,8 @@ func (l authLister) Targets(_, name string) []TargetRecord {
 	return out
 }
 
-// TestDiscoveryByProof has four targets: one open, two with a user of the same name and different secrets, one with another
-// user. A discovery session lists those that take what its login has proven.
+// TestDiscoveryByProof uses four targets: an open one, two with the same user but different secrets, and one with another user. A
+// discovery session lists those that accept the credentials of its login.
 func TestDiscoveryByProof(t *testing.T) {
 	user := func(name string, secrets ...string) Auth {
 		c := &Credentials{User: name}
@@ -38,10 +38,10 @@ func TestDiscoveryByProof(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		offer  string
-		open   bool // is there an open target
+		open   bool // whether there is an open target
 		user   string
 		secret string
-		want   string // targets listed; "0201" a refusal
+		want   string // the listed targets, or "0201" for a refusal
 		mutual string
 	}{
 		{"no proof", "None", true, "", "", "open", ""},
@@ -95,7 +95,7 @@ func TestDiscoveryByProof(t *testing.T) {
 			if s := strings.Join(got, " "); s != c.want {
 				t.Errorf("listed %q, want %q", s, c.want)
 			}
-			for n := range all { // by name it hears no more
+			for n := range all { // asking for a target by name reveals no more
 				reply, err := x.Receive(ask("SendTargets=iqn.2026-11.dev.ashlar:"+n), 9)
 				if listed := strings.Contains(" "+c.want+" ", " "+n+" "); err != nil || (len(reply.Response.Data) > 0) != listed {
 					t.Errorf("asked for %s: %q, %v", n, reply.Response.Data, err)
@@ -141,8 +141,8 @@ func TestProof(t *testing.T) {
 	}
 }
 
-// TestPermit has the surroundings refuse CHAP: nothing is asked of the initiator then, and nothing counted. Who needs no CHAP
-// is not held off.
+// TestPermit: if the environment refuses CHAP, the initiator gets no challenge and no failure is counted. A login that needs no CHAP
+// is not refused.
 func TestPermit(t *testing.T) {
 	env := newTestEnv()
 	env.target.Auth = oneWay
@@ -167,7 +167,7 @@ func TestPermit(t *testing.T) {
 	}
 }
 
-// TestAuthenticatedIsTold follows what the surroundings hear of CHAP: each proof that was tried, and nothing else.
+// TestAuthenticatedIsTold: the environment is notified of each CHAP response that was checked, and of nothing else.
 func TestAuthenticatedIsTold(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -218,7 +218,7 @@ func TestChallenges(t *testing.T) {
 	}
 }
 
-// TestRepeatedChallenge has a generator that begins again, as one without entropy after a restart may.
+// TestRepeatedChallenge: the login fails if the random source repeats a challenge, as one without entropy may after a restart.
 func TestRepeatedChallenge(t *testing.T) {
 	cfg := DefaultConfig()
 	cfg.Challenges = NewChallenges()

@@ -69,7 +69,7 @@ func elsewhere(t testing.TB) (addr string, moved []target.Target) {
 	return addr, moved
 }
 
-// checkedServer is a portal over memory for the checks, and what they are told of it.
+// checkedServer returns a portal with in-memory disks, and its description for the checks.
 func checkedServer(t testing.TB) (*Portal, *peer.Target) {
 	t.Helper()
 	cfg := Default()
@@ -95,8 +95,7 @@ func checkedServer(t testing.TB) (*Portal, *peer.Target) {
 	}
 }
 
-// witness is an initiator that must not notice what the checks do to others. It has a logical unit of its own, whose
-// data it reads back all the time.
+// witness runs an initiator that the checks must not affect. It keeps reading back the data of its own logical unit.
 func witness(t *testing.T, g *peer.Target) (rounds *atomic.Int64) {
 	t.Helper()
 	h, err := wire.Open(t.Context(), g.Portal, wire.Login{Initiator: "iqn.2026-11.dev.ashlar:other", Target: foreignTarget})
@@ -136,14 +135,14 @@ func witness(t *testing.T, g *peer.Target) (rounds *atomic.Int64) {
 	return rounds
 }
 
-// Bounds of what the portal holds when nobody but the witness is there.
+// Limits on the portal's resources when only the witness is connected.
 const (
-	idleGoroutines = 24 // beyond those that were there before the checks
+	idleGoroutines = 24 // in addition to those from before the checks
 	idleBytes      = 32 << 20
 )
 
-// TestChecks runs the checks of an independent initiator, each over sockets of its own: no panic, no memory or goroutine
-// left behind, and a witness that notices nothing. CHECKS selects by regular expression (suite/title).
+// TestChecks runs the checks of an independent initiator, each on its own connections. None may cause a panic, leak memory or
+// goroutines, or affect the witness. CHECKS is a regular expression that selects by suite/title.
 func TestChecks(t *testing.T) {
 	only := regexp.MustCompile(os.Getenv("CHECKS"))
 	p, g := checkedServer(t)
@@ -181,7 +180,7 @@ func TestChecks(t *testing.T) {
 	}
 }
 
-// TestChecksDrain runs the check that ends the target.
+// TestChecksDrain runs the check that stops the target.
 func TestChecksDrain(t *testing.T) {
 	p, g := checkedServer(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)

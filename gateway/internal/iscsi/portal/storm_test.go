@@ -16,7 +16,7 @@ func TestStorm(t *testing.T) {
 	p, r, _ := testServer(t, func(c *Config) {
 		c.MemoryMax = 80 << 20
 		c.SessionMemoryMax = 16 << 20
-		c.PingInterval = 0 // these initiators answer no ping, and may wait long for their turn on a busy machine
+		c.PingInterval = 0 // these initiators do not reply to pings, and may wait long on a busy machine
 	})
 	lives := 4
 	if testing.Short() {
@@ -49,7 +49,7 @@ func TestStorm(t *testing.T) {
 	}
 }
 
-// storm writes eight regions of the 16 MiB from lba on, at once, and reads them back; in between it aborts one write.
+// storm concurrently writes eight regions of the 16 MiB from lba on, aborts one write, and reads the regions back.
 func (i *initiator) storm(rnd *rand.Rand, lba uint32, life int) {
 	for round := range 6 {
 		want := map[pdu.ITT][]byte{}
@@ -96,7 +96,7 @@ func (i *initiator) storm(rnd *rand.Rand, lba uint32, life int) {
 			}
 		}
 		sn := i.cmdSN
-		itt := i.rw(0x2a, lba+32767-8, 4096, nil) // waits for its R2T, which is not answered
+		itt := i.rw(0x2a, lba+32767-8, 4096, nil) // its R2T is ignored
 		h := pdu.TMFRequest{
 			Immediate: true, Function: pdu.TMFAbortTask, ITT: 1 << 20, ReferencedTaskTag: itt, RefCmdSN: sn,
 			InitiatorSNs: pdu.InitiatorSNs{CmdSN: i.cmdSN, ExpStatSN: i.stat},
@@ -115,7 +115,7 @@ func (i *initiator) storm(rnd *rand.Rand, lba uint32, life int) {
 	}
 }
 
-// TestDigestErrors breaks a data digest, which is rejected, and a header digest, which is not answered at all.
+// TestDigestErrors: a bad data digest gets a Reject, and a bad header digest no response.
 func TestDigestErrors(t *testing.T) {
 	for _, header := range []bool{false, true} {
 		p, _, _ := testServer(t, nil)

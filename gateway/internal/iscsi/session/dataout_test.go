@@ -14,7 +14,7 @@ const (
 	maxBurst   = 8192
 )
 
-// sendDataOut gives t a Data-Out of n bytes whose first byte is mark, and returns the error of Claim.
+// sendDataOut passes x a Data-Out of n bytes whose first byte is mark, and returns the error of claim.
 func sendDataOut(t *testing.T, x *dataOut, p pdu.DataOut, n int, mark byte) error {
 	t.Helper()
 	buf, err := x.claim(&p, n, firstBurst)
@@ -81,7 +81,8 @@ func TestDataOut(t *testing.T) {
 	}
 }
 
-// TestWrongDataOut: data that breaks a rule ends the connection. Missing data spoils the command, whose sequence still goes on to its end.
+// TestWrongDataOut: data that violates the protocol closes the connection. Missing data fails the command, whose sequence is still
+// received to its end.
 func TestWrongDataOut(t *testing.T) {
 	for name, c := range map[string]struct {
 		p     pdu.DataOut
@@ -127,7 +128,7 @@ func TestWrongDataOut(t *testing.T) {
 	}
 }
 
-// TestAbandonDataOut: the data of an aborted command is known by its tag until the sequence ends.
+// TestAbandonDataOut: late data of an aborted command is recognized by its tag until its sequence ends.
 func TestAbandonDataOut(t *testing.T) {
 	var x dataOut
 	var tags transferTags

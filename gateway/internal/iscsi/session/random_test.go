@@ -14,17 +14,17 @@ import (
 	"pgregory.net/rapid"
 )
 
-// initiator keeps the numbers of a well-behaved initiator, so that random sequences get deep.
+// initiator tracks the sequence numbers of a well-behaved initiator, so that random PDUs reach deep states.
 type initiator struct {
 	cmdSN  pdu.CmdSN
 	itt    pdu.ITT
 	r2ts   []pdu.R2T
 	maxSN  pdu.CmdSN
-	status map[pdu.ITT]int // answers by tag
+	status map[pdu.ITT]int // the number of responses by tag
 	stat   map[*Conn]pdu.StatSN
 }
 
-// see takes what the target sent and checks the rules that always hold.
+// see receives a PDU from the target and checks the invariants.
 func (i *initiator) see(t *rapid.T, c *Conn, u *PDU) {
 	h := &u.Header
 	exp, top := pdu.CmdSN(be32(h, 28)), pdu.CmdSN(be32(h, 32))
@@ -69,8 +69,8 @@ func be32(h *pdu.Header, at int) uint32 {
 	return uint32(h[at])<<24 | uint32(h[at+1])<<16 | uint32(h[at+2])<<8 | uint32(h[at+3])
 }
 
-// TestRandom sends random PDUs, most of them nearly right: nothing panics, no limit is passed, every number that is sent
-// follows its rule, no task has two statuses, and at the end everything was given back.
+// TestRandom sends random PDUs, most of them nearly valid. Nothing panics, no limit is exceeded, all sequence numbers follow their
+// rules, no task gets two statuses, and all memory is released at the end.
 func TestRandom(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		o := defaults()
@@ -107,7 +107,7 @@ func TestRandom(t *testing.T) {
 				see()
 			}
 			if len(p.conns) > 1 && rapid.IntRange(0, 15).Draw(rt, "again") == 0 && !p.s.Ended() && !p.s.quiesced {
-				if n, err := p.s.AddConn(result(o, c.cid)); err == nil { // a connection that there is, or was
+				if n, err := p.s.AddConn(result(o, c.cid)); err == nil { // the CID of a current or former connection
 					p.conns = append(p.conns, n)
 					i.stat[n] = firstStat
 				}
@@ -152,7 +152,7 @@ func throttleStep(t *rapid.T, p *peer, l *throttle.Limiter, clock *throttletest.
 	p.settle()
 }
 
-// drain acknowledges what comes until nothing comes any more: no connection is held up then.
+// drain acknowledges responses until no more arrive. No connection may be blocked after that.
 func (i *initiator) drain(t *rapid.T, p *peer, see func()) {
 	for range 100 {
 		see()
@@ -172,7 +172,7 @@ func (i *initiator) drain(t *rapid.T, p *peer, see func()) {
 	}
 }
 
-// step sends one PDU, or has something else happen.
+// step sends one PDU, or triggers another event.
 func (i *initiator) step(t *rapid.T, p *peer, c *Conn) {
 	sns := pdu.InitiatorSNs{CmdSN: i.cmdSN, ExpStatSN: i.stat[c] - pdu.StatSN(rapid.IntRange(-1, 2).Draw(t, "stat"))}
 	if rapid.IntRange(0, 9).Draw(t, "off") == 0 {
@@ -263,7 +263,7 @@ func (i *initiator) step(t *rapid.T, p *peer, c *Conn) {
 	}
 }
 
-// answer sends a Data-Out for the oldest R2T, most often the right one.
+// answer sends a Data-Out for the oldest R2T, which is usually valid.
 func (i *initiator) answer(t *rapid.T, p *peer, c *Conn, stat pdu.StatSN) {
 	h := pdu.DataOut{ITT: i.itt, TTT: pdu.ReservedTag, Final: true, ExpStatSN: stat}
 	n := rapid.SampledFrom([]int{0, 512, 3584}).Draw(t, "len")
@@ -312,7 +312,7 @@ func TestMemoryWaits(t *testing.T) {
 	}
 	got = nil
 	take()
-	if len(got) != 3 || len(p.s.memory.queue) != 2 { // two answers, and the R2T of the next
+	if len(got) != 3 || len(p.s.memory.queue) != 2 { // two responses, and the R2T of the next write
 		t.Fatalf("%v and %d waiting", got, len(p.s.memory.queue))
 	}
 	p.over(t)
@@ -363,7 +363,8 @@ func (p *peer) reads(t *testing.T, n int, blocks uint16) int {
 	return n - int(p.s.Stats().MemoryWait-before)
 }
 
-// TestSlowTakers: initiators that ask for much and take nothing leave memory for the next one, and short reads are served without.
+// TestSlowTakers: initiators that request much data and read none leave memory for the next session. Short reads need no shared
+// memory.
 func TestSlowTakers(t *testing.T) {
 	const sessions, mib = 8, 1 << 20
 	o := defaults()
@@ -400,7 +401,7 @@ func TestSlowTakers(t *testing.T) {
 	}
 }
 
-// TestWindow follows the window of an initiator that uses all of it, and then little, while memory becomes short.
+// TestWindow checks the window of an initiator that first fills it and then uses little of it, while memory becomes scarce.
 func TestWindow(t *testing.T) {
 	o := defaults()
 	o.window = 200
@@ -411,7 +412,7 @@ func TestWindow(t *testing.T) {
 	} else {
 		first.over(t)
 	}
-	var early int64 // is taken when the session begins
+	var early int64 // memory that is in use when the session starts
 	for o.pool.HasHeadroom(0) && o.pool.Extend(64<<10) {
 		early += 64 << 10
 	}
