@@ -39,11 +39,21 @@ func rules() string {
 }
 
 func TestReferenceAlarms(t *testing.T) {
-	var rows []Kind
+	type pageRow struct {
+		Kind
+		Effect string
+	}
+	var rows []pageRow
 	for _, k := range All {
-		row := *k
+		row := pageRow{Kind: *k, Effect: effects[k.ID]}
 		row.Remedy = plain(inWords.Replace(k.Remedy))
+		if row.Effect == "" {
+			t.Errorf("alarm %s has no effect: add it to effects_test.go", k.ID)
+		}
 		rows = append(rows, row)
+	}
+	if len(effects) > len(All) {
+		t.Errorf("effects_test.go has %d effects for %d alarms", len(effects), len(All))
 	}
 	reference.Page(t, "alarms.md", rows)
 }
