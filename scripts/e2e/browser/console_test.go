@@ -333,8 +333,16 @@ func TestPicture(t *testing.T) {
 		t.Skip("make picture runs it")
 	}
 	dir := os.Getenv("E2E_PICTURE_DIR")
-	if dir == "" { // run again in namespaces, so that the picture has neither this machine's name nor a temporary path
-		const script = `hostname demo && mount --bind "$0" /srv && E2E_PICTURE_DIR=/srv/ashlar exec "$1" -test.run '^TestPicture$'`
+	if dir == "" {
+		// Run again in namespaces, so that the picture has no temporary path, and neither this machine's name nor its serial numbers.
+		const script = `set -e
+			hostname demo
+			echo DEMO0001 >"$0/serial"
+			for file in /sys/block/*/serial /sys/block/*/device/serial; do
+				if [ -f "$file" ]; then mount --bind "$0/serial" "$file"; fi
+			done
+			mount --bind "$0" /srv
+			E2E_PICTURE_DIR=/srv/ashlar exec "$1" -test.run '^TestPicture$'`
 		if out, err := exec.CommandContext(t.Context(), "unshare", "-r", "-m", "-u", "sh", "-c", script, t.TempDir(), os.Args[0]).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
