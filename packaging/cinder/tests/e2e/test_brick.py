@@ -10,6 +10,14 @@ from pathlib import Path
 import eventlet.wsgi
 
 
+def multipath_settings():
+    """Return the settings of docs/hosts.md, changed as docs/openstack.md says."""
+    hosts = Path(rig.SETTINGS["root"], "docs/hosts.md").read_text()
+    settings = re.search(r"```conf\n(.*?)```", hosts, re.DOTALL)[1]
+    retry = re.search(r"no_path_retry \d+", rig.PAGE)[0]
+    return settings.replace("no_path_retry queue", retry)
+
+
 class Brick(rig.Case):
     def test_multipath(self):
         listener = eventlet.listen(("127.0.0.1", 0))
@@ -22,7 +30,7 @@ class Brick(rig.Case):
         done = rig.run(
             str(Path(rig.SETTINGS["root"], "scripts/e2e/vm/run.sh")),
             *("--timeout", "840", "--share", "/usr", str(here / "guest.sh")),
-            re.search(r"```conf\n(.*?)```", rig.PAGE, re.DOTALL)[1],
+            multipath_settings(),
             (here / "guest.py").read_text(),
             f"http://127.0.0.1:{listener.getsockname()[1]}",
             rig.SETTINGS["control"],

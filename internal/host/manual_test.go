@@ -1,0 +1,20 @@
+package host
+
+import (
+	"os"
+	"strings"
+	"testing"
+)
+
+// Hosts that are configured by hand get the same settings as those that this package configures.
+func TestManualHasMultipathSettings(t *testing.T) {
+	page, err := os.ReadFile("../../docs/hosts.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, settings, _ := strings.Cut(configText, "\n") // without the comment
+	want := "```conf\n" + strings.ReplaceAll(settings, "\t", "    ") + "```"
+	if !strings.Contains(string(page), want) {
+		t.Errorf("docs/hosts.md lacks this block:\n%s", want)
+	}
+}
