@@ -58,7 +58,7 @@ func TestStrangers(t *testing.T) {
 			v.role = cmp.Or(v.role, trust.Metaserver)
 			v.guarded = address == p.listen && p.kind != "gateway"
 			if address != p.listen && address != p.admin {
-				t.Errorf("%s listens on %s, which docs/security.md does not know", name, address)
+				t.Errorf("%s listens on %s, which docs/install.md does not list", name, address)
 			}
 			v.all(all)
 		}
