@@ -23,6 +23,8 @@ import (
 	"strings"
 	"testing"
 	"text/template"
+
+	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
 var write = flag.Bool("reference.write", false, "write the generated files instead of checking them")
@@ -109,15 +111,9 @@ func Anchor(heading string) string {
 	return "#" + strings.ReplaceAll(strings.ToLower(heading), " ", "-")
 }
 
-// Size formats a number of bytes in the largest binary unit that divides it.
+// Size is format.ExactSize with a space before every unit.
 func Size(bytes int64) string {
-	unit := "bytes"
-	for _, next := range []string{"KiB", "MiB", "GiB", "TiB", "PiB"} {
-		if bytes == 0 || bytes%1024 != 0 {
-			break
-		}
-		bytes = bytes / 1024
-		unit = next
-	}
-	return fmt.Sprintf("%d %s", bytes, unit)
+	text := format.ExactSize(uint64(bytes))
+	unit := strings.TrimLeft(text, "0123456789")
+	return strings.TrimSuffix(text, unit) + " " + strings.TrimSpace(unit)
 }

@@ -3,11 +3,11 @@ package adminapi
 import (
 	"fmt"
 	"net"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/ashlar-storage/ashlar/configs"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
@@ -230,15 +230,8 @@ func (b *Binding) usablePortals() (portals []portal, remarks []string) {
 	return portals, remarks
 }
 
-var shellWord = regexp.MustCompile(`^[A-Za-z0-9_.:@/\-]+$`)
-
 // quoteShell returns text as one POSIX shell word, quoted only if necessary.
-func quoteShell(text string) string {
-	if shellWord.MatchString(text) {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
-}
+func quoteShell(text string) string { return action.QuoteUnless(text, "_.:@/-") }
 
 // powerShellQuotes doubles the quotation marks inside a string. PowerShell ends a string at typographic marks too.
 var powerShellQuotes = strings.NewReplacer("'", "''", "‘", "‘‘", "’", "’’", "‚", "‚‚", "‛", "‛‛")

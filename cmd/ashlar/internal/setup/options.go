@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -82,12 +83,4 @@ func (l *commandLine) add(flag string, values ...string) {
 }
 
 // quote quotes a word for a POSIX shell if necessary.
-func quote(word string) string {
-	special := func(r rune) bool {
-		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune("/._-:,@=+", r)
-	}
-	if strings.ContainsFunc(word, special) {
-		return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-	}
-	return word
-}
+func quote(word string) string { return action.QuoteUnless(word, "/._-:,@=+") }
