@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 )
 
 // configFile is written if multipathd has no settings for our devices.
@@ -67,7 +69,7 @@ func (v *volume) configureMultipath(ctx context.Context) error {
 	}
 	if file := root + configFile; !exists(file) {
 		if err = os.MkdirAll(filepath.Dir(file), 0o755); err == nil {
-			err = replaceFile(file, file+"."+v.NAA, []byte(configText), 0o644)
+			err = atomicfile.WriteVia(file+"."+v.NAA, file, []byte(configText), 0o644)
 		}
 		if err != nil {
 			return fmt.Errorf("%w\nAdd this to the configuration of multipathd:\n%s", err, configText)

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 )
 
 // Each volume has an iface record of open-iscsi, which gives its sessions their initiator name and marks them as ours.
@@ -53,7 +55,7 @@ func usedByDiscovery(file string) bool { return hasSetting(readText(file), trans
 
 // writeRecord replaces a file in a database. The temporary file is outside the directories that iscsiadm reads.
 func (v *volume) writeRecord(database, file, text string) error {
-	return replaceFile(file, filepath.Join(database, "."+v.iface()), []byte(text), 0o600)
+	return atomicfile.WriteVia(filepath.Join(database, "."+v.iface()), file, []byte(text), 0o600)
 }
 
 // createIface creates the iface record, unless it is complete. It writes the file, because iscsiadm would add a transport.

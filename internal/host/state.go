@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 )
 
 // The steps of a record.
@@ -159,7 +161,7 @@ func (v *volume) save() error {
 		return err
 	}
 	v.known = true
-	return replaceFile(v.stateFile(v.NAA), v.stateFile(v.NAA)+".new", b, 0o600)
+	return atomicfile.WriteVia(v.stateFile(v.NAA)+".new", v.stateFile(v.NAA), b, 0o600)
 }
 
 // forget removes the state file.
@@ -168,27 +170,5 @@ func (v *volume) forget() error {
 	if err := os.Remove(v.stateFile(v.NAA)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return syncPath(v.dir)
-}
-
-// replaceFile writes a file atomically and durably, through a temporary file in the same file system.
-func replaceFile(path, temporary string, content []byte, mode os.FileMode) error {
-	if err := os.WriteFile(temporary, content, mode); err != nil {
-		return err
-	}
-	if err := syncPath(temporary); err != nil {
-		return err
-	}
-	if err := os.Rename(temporary, path); err != nil {
-		return err
-	}
-	return syncPath(filepath.Dir(path))
-}
-
-func syncPath(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
+	return atomicfile.SyncDir(v.dir)
 }

@@ -9,10 +9,11 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 )
 
 const (
@@ -103,20 +104,8 @@ func ReadKeyFile(path string) (Key, error) {
 
 // WriteKeyFile durably writes a key file that only its owner can read. It fails with fs.ErrExist if the file exists.
 func WriteKeyFile(path string, key Key) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
+	if err := atomicfile.Create(path, key.FileText()); err != nil {
 		return fmt.Errorf("write the key file: %w", err)
-	}
-	_, err = f.Write(key.FileText())
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return fmt.Errorf("write the key file: %w", errors.Join(err, os.Remove(path)))
-	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err == nil {
-		err = errors.Join(dir.Sync(), dir.Close())
-	}
-	if err != nil {
-		return fmt.Errorf("sync the directory of the key file: %w", err)
 	}
 	return nil
 }

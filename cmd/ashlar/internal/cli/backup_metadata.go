@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -88,17 +87,11 @@ func (inv *invocation) readMetadata(ctx context.Context, a *accessFlags, prefix 
 	return &all[0], nil
 }
 
-// writeNewFile creates a file that only its owner can read. It leaves no file after an error.
+// writeNewFile creates a file that only its owner can read.
 func writeNewFile(name string, content []byte) error {
-	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	err := atomicfile.Create(name, content)
 	if errors.Is(err, os.ErrExist) {
 		return fmt.Errorf("%s already exists: choose another name", name)
-	} else if err != nil {
-		return err
 	}
-	_, err = f.Write(content)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return errors.Join(err, os.Remove(name))
-	}
-	return atomicfile.SyncDir(filepath.Dir(name))
+	return err
 }

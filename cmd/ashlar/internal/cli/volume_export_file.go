@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -192,15 +193,7 @@ func (p *partFile) save() error {
 		return err
 	}
 	p.unsaved = 0
-	f, err := os.OpenFile(p.name+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC|syscall.O_NOFOLLOW, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(text)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	return os.Rename(f.Name(), p.name+".json")
+	return atomicfile.WriteVia(p.name+".new", p.name+".json", text, 0o600)
 }
 
 // end durably renames the file to its final name.
@@ -211,11 +204,7 @@ func (p *partFile) end() error {
 	if err := os.Rename(p.name, p.final); err != nil {
 		return err
 	}
-	dir, err := os.Open(filepath.Dir(p.final))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close(), os.Remove(p.name+".json"))
+	return errors.Join(atomicfile.SyncDir(filepath.Dir(p.final)), os.Remove(p.name+".json"))
 }
 
 func (p *partFile) close() { _ = p.f.Close() } // end and save have synced the data

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 	"github.com/ashlar-storage/ashlar/internal/etcdwire"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -63,12 +64,12 @@ func Found(dir string) error {
 	if err := trust.Mark(filepath.Join(dir, foundFile)); err != nil {
 		return err
 	}
-	return syncDir(filepath.Dir(dir))
+	return atomicfile.SyncDir(filepath.Dir(dir))
 }
 
 // load returns the stored state. It completes or undoes whatever a crash has interrupted.
 func (d directory) load() (*metav1.EtcdState, error) {
-	if err := cmp.Or(os.Chmod(d.path, 0o700), syncDir(filepath.Dir(d.path))); err != nil {
+	if err := cmp.Or(os.Chmod(d.path, 0o700), atomicfile.SyncDir(filepath.Dir(d.path))); err != nil {
 		return nil, err
 	}
 	if !exists(d.join(memberDir)) && exists(d.join(newDir, stateFile)) {
@@ -111,7 +112,7 @@ func (d directory) reset(why string) (*metav1.EtcdState, error) {
 		return nil, err
 	}
 	s := &metav1.EtcdState{Phase: etcdwire.Idle, Self: &metav1.EtcdPeer{Name: etcdwire.NewName()}}
-	if err := cmp.Or(os.Mkdir(d.join(memberDir), 0o700), syncDir(d.path)); err != nil {
+	if err := cmp.Or(os.Mkdir(d.join(memberDir), 0o700), atomicfile.SyncDir(d.path)); err != nil {
 		return nil, err
 	}
 	return s, d.save(memberDir, s)
@@ -143,7 +144,7 @@ func (d directory) rename(from, to string) error {
 	if err := os.Rename(d.join(from), d.join(to)); err != nil {
 		return err
 	}
-	return syncDir(d.path)
+	return atomicfile.SyncDir(d.path)
 }
 
 // save replaces the state file in the subdirectory sub atomically.
@@ -153,18 +154,7 @@ func (d directory) save(sub string, s *metav1.EtcdState) error {
 		return err
 	}
 	path := d.join(sub, stateFile)
-	f, err := os.OpenFile(path+".tmp", os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(append(text, '\n'))
-	if err = cmp.Or(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(path+".tmp", path); err != nil {
-		return err
-	}
-	return syncDir(d.join(sub))
+	return atomicfile.WriteVia(path+".tmp", path, append(text, '\n'), 0o600)
 }
 
 // dropFound removes the permission to create a cluster.
@@ -172,13 +162,5 @@ func (d directory) dropFound() error {
 	if !exists(d.join(foundFile)) {
 		return nil
 	}
-	return cmp.Or(os.Remove(d.join(foundFile)), syncDir(d.path))
-}
-
-func syncDir(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return cmp.Or(f.Sync(), f.Close())
+	return cmp.Or(os.Remove(d.join(foundFile)), atomicfile.SyncDir(d.path))
 }

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 	"github.com/ashlar-storage/ashlar/internal/etcdwire"
 )
 
@@ -45,7 +46,7 @@ func (d directory) newCluster(generation int64, keep bool, fatal fatalHook) (*me
 	if err := fatal.run(func() error { return cmp.Or(resetBackend(log, db, self), createLog(log, d.join(newDir, "wal"), s)) }); err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(syncDir(d.join(newDir, "snap")), syncDir(d.join(newDir)), syncDir(d.path)); err != nil {
+	if err := cmp.Or(atomicfile.SyncDir(d.join(newDir, "snap")), atomicfile.SyncDir(d.join(newDir)), atomicfile.SyncDir(d.path)); err != nil {
 		return nil, err
 	}
 	if err := d.save(newDir, s); err != nil {

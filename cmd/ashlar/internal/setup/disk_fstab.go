@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 	"github.com/ashlar-storage/ashlar/internal/blockdev"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 const (
@@ -83,7 +83,7 @@ func (h diskHost) addToFstab(uuid, point string) error {
 		return err
 	}
 	if l, ok := t.of(uuid); ok && l.point == point {
-		return vfs.SyncDir(vfs.OS(), filepath.Dir(blockdev.Resolve(h.fstab))) // an interrupted run may have stopped short of this
+		return atomicfile.SyncDir(filepath.Dir(blockdev.Resolve(h.fstab))) // an interrupted run may have stopped short of this
 	}
 	if n := len(t); n > 0 && !strings.HasSuffix(t[n-1].text, "\n") {
 		t[n-1].text += "\n"
@@ -93,36 +93,15 @@ func (h diskHost) addToFstab(uuid, point string) error {
 }
 
 // writeFstab replaces the file atomically and durably, and keeps its owner and mode.
-func (h diskHost) writeFstab(t fstab) (err error) {
-	file := blockdev.Resolve(h.fstab)
-	temporary := file + ".ashlar-new"
-	defer func() {
-		if err != nil {
-			_ = os.Remove(temporary) // it may not exist
-			err = fmt.Errorf("cannot update %s: %w. Correct that, and run the command again", h.fstab, err)
-		}
-	}()
-	f, err := os.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	var text strings.Builder
+func (h diskHost) writeFstab(t fstab) error {
+	var text []byte
 	for _, l := range t {
-		text.WriteString(l.text)
+		text = append(text, l.text...)
 	}
-	_, err = f.WriteString(text.String())
-	mode := fs.FileMode(0o644)
-	if old, missing := os.Stat(file); missing == nil {
-		mode = old.Mode().Perm()
-		err = errors.Join(err, f.Chown(int(fileStat(old).Uid), int(fileStat(old).Gid)))
+	if err := atomicfile.Rewrite(blockdev.Resolve(h.fstab), text, 0o644); err != nil {
+		return fmt.Errorf("cannot update %s: %w. Correct that, and run the command again", h.fstab, err)
 	}
-	if err := errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(temporary, file); err != nil {
-		return err
-	}
-	return vfs.SyncDir(vfs.OS(), filepath.Dir(file))
+	return nil
 }
 
 // hasMountUnit reports whether a systemd unit mounts a file system at point.
