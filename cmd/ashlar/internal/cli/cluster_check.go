@@ -87,14 +87,8 @@ func newAlarmsOut(all []*metav1.Alarm) []alarmOut {
 	return out
 }
 
-// newDamageOut converts an alarm that the CLI has raised about a chunkserver. It keeps the remedy of the same alarm in
-// reported, because the metaserver knows whether the machine is supervised.
-func newDamageOut(a alarm.Alarm, chunkserver uint64, reported []alarmOut) alarmOut {
-	if i := slices.IndexFunc(reported, func(r alarmOut) bool { return r.ID == a.Kind.ID && r.Chunkserver == chunkserver }); i >= 0 {
-		o := reported[i]
-		o.Text = a.Text()
-		return o
-	}
+// newDamageOut converts an alarm that the CLI has raised about a chunkserver.
+func newDamageOut(a alarm.Alarm, chunkserver uint64) alarmOut {
 	o := alarmOut{
 		ID: a.Kind.ID, Severity: string(a.Kind.Severity), Title: a.Kind.Title, Text: a.Text(), Remedy: a.Remedy(), Chunkserver: chunkserver,
 		Actions: []actionOut{}, Objects: []objectOut{{"chunkserver", strconv.FormatUint(chunkserver, 10)}},
@@ -106,38 +100,36 @@ func newDamageOut(a alarm.Alarm, chunkserver uint64, reported []alarmOut) alarmO
 	return o
 }
 
-// addDamage replaces the alarms about disk damage with what the chunkservers report directly. Their heartbeats may be a
-// second old, and in the first release do not include damage. The metaserver's alarm about damaged blocks stays if the
-// chunkserver confirms it, because only the metaserver can name the volumes.
+// addDamage adds the alarms about disk damage that the metaserver has not raised. The heartbeats of the first release
+// do not include damage, so only the chunkservers themselves can report it. The metaserver's alarms stay as they are.
 func (o *statusOut) addDamage(scrubs map[uint64]*scrubOut) {
-	reported := slices.Clone(o.Alarms)
-	o.Alarms = slices.DeleteFunc(o.Alarms, func(a alarmOut) bool {
-		s := scrubs[a.Chunkserver]
-		old := s != nil && (a.ID == alarm.BlocksDamaged.ID && len(s.Unrepairable) == 0 || a.ID == alarm.IndexDamaged.ID)
-		if old {
-			o.Problems = slices.DeleteFunc(o.Problems, func(p string) bool { return p == a.Text+" "+a.Remedy })
-		}
-		return old
-	})
 	for _, c := range o.Chunkservers {
+		scrub := scrubs[c.ID]
+		if scrub == nil {
+			continue
+		}
 		disk := c.Address
 		if c.Location != nil {
 			disk += ", " + c.Location.Summary
 		}
-		add := func(a alarm.Alarm) {
-			damage := newDamageOut(a, c.ID, reported)
-			o.Problems = append(o.Problems, damage.Text+" "+damage.Remedy)
-			o.Alarms = append(o.Alarms, damage)
+		if n := len(scrub.Unrepairable); n > 0 {
+			o.addMissingAlarm(alarm.BlocksDamaged.Raise(alarm.With{"chunkserver": c.ID, "disk": disk, "count": n}), c.ID)
 		}
-		named := slices.ContainsFunc(reported, func(r alarmOut) bool { return r.ID == alarm.BlocksDamaged.ID && r.Chunkserver == c.ID })
-		if s := scrubs[c.ID]; s != nil && len(s.Unrepairable) > 0 && !named {
-			add(alarm.BlocksDamaged.Raise(alarm.With{"chunkserver": c.ID, "disk": disk, "count": len(s.Unrepairable)}))
-		}
-		if s := scrubs[c.ID]; s != nil && s.Last.SkippedChunks > 0 {
-			add(alarm.IndexDamaged.Raise(alarm.With{"chunkserver": c.ID, "disk": disk, "count": s.Last.SkippedChunks}))
+		if n := scrub.Last.SkippedChunks; n > 0 {
+			o.addMissingAlarm(alarm.IndexDamaged.Raise(alarm.With{"chunkserver": c.ID, "disk": disk, "count": n}), c.ID)
 		}
 	}
-	o.Healthy = len(o.Problems) == 0
+}
+
+// addMissingAlarm adds an alarm about a chunkserver, unless the status has one of that kind about it.
+func (o *statusOut) addMissingAlarm(a alarm.Alarm, chunkserver uint64) {
+	if slices.ContainsFunc(o.Alarms, func(r alarmOut) bool { return r.ID == a.Kind.ID && r.Chunkserver == chunkserver }) {
+		return
+	}
+	damage := newDamageOut(a, chunkserver)
+	o.Alarms = append(o.Alarms, damage)
+	o.Problems = append(o.Problems, damage.Text+" "+damage.Remedy)
+	o.Healthy = false
 }
 
 // printCheck prints the status for a monitoring system: a summary in the first line, then the problems.

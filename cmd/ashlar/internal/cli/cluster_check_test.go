@@ -25,9 +25,8 @@ func TestAlarmActionsInJSON(t *testing.T) {
 	}{
 		{reported[0], `"actions":[],"objects":[]}`},
 		{reported[1], fromMetaserver},
-		{newDamageOut(alarm.IndexDamaged.Raise(alarm.With{"chunkserver": 3}), 3, reported), fromMetaserver},
 		{
-			newDamageOut(alarm.BlocksDamaged.Raise(alarm.With{"chunkserver": 3}), 3, reported),
+			newDamageOut(alarm.BlocksDamaged.Raise(alarm.With{"chunkserver": 3}), 3),
 			`"actions":[{"command":"chunkserver show","arguments":["3"],"incomplete":false,"changes":false,"condition":"","machine":""}],` +
 				`"objects":[{"kind":"chunkserver","name":"3"}]}`,
 		},
@@ -35,6 +34,31 @@ func TestAlarmActionsInJSON(t *testing.T) {
 		got, err := json.Marshal(c.alarm)
 		if err != nil || !strings.HasSuffix(string(got), c.want) {
 			t.Errorf("%s, %v\nwant the end %s", got, err, c.want)
+		}
+	}
+}
+
+// TestDamageKeepsReportedAlarms checks that the CLI shows the metaserver's alarms as the console does, and only adds to them.
+func TestDamageKeepsReportedAlarms(t *testing.T) {
+	reply := &metav1.ClusterStatusReply{
+		Chunkservers: []*metav1.Chunkserver{{Id: 1}, {Id: 2}},
+		Alarms:       []*metav1.Alarm{{Id: alarm.IndexDamaged.ID, Chunkserver: 1, Text: "Damaged.", Remedy: "Replace it."}},
+		Problems:     []string{"Damaged. Replace it."},
+	}
+	damaged := &scrubOut{}
+	damaged.Last.SkippedChunks = 3
+	for name, c := range map[string]struct {
+		scrubs map[uint64]*scrubOut
+		want   int
+	}{
+		"confirmed":     {map[uint64]*scrubOut{1: damaged}, 1},
+		"not confirmed": {map[uint64]*scrubOut{1: {}}, 1},
+		"not reported":  {map[uint64]*scrubOut{2: damaged}, 2},
+	} {
+		o := newStatusOut(reply)
+		o.addDamage(c.scrubs)
+		if o.Healthy || len(o.Alarms) != c.want || len(o.Problems) != c.want || o.Alarms[0].Text != "Damaged." {
+			t.Errorf("%s: healthy %v, alarms %+v, problems %q", name, o.Healthy, o.Alarms, o.Problems)
 		}
 	}
 }
