@@ -14,27 +14,19 @@ package main
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
-	"os/signal"
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/scripts/bench/internal/harness"
 )
 
 const mib = 1 << 20
 
-func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	err := run(ctx, os.Args[1:])
-	stop()
-	if err != nil && !errors.Is(err, flag.ErrHelp) {
-		fmt.Fprintln(os.Stderr, "backup:", err)
-		os.Exit(1)
-	}
-}
+func main() { harness.Main("backup", run) }
 
 type bench struct {
 	binary, other, restic, versitygw string
@@ -53,8 +45,7 @@ var parts = map[string]func(*bench, context.Context) error{
 }
 
 func (b *bench) parse(args []string) error {
-	f := flag.NewFlagSet("backup", flag.ContinueOnError)
-	f.StringVar(&b.binary, "binary", "bin/ashlar", "the program to measure")
+	f := harness.Flags("backup", &b.binary)
 	f.StringVar(&b.other, "other", "", "another ashlar binary, for the part transfer")
 	f.StringVar(&b.restic, "restic", "restic", "restic, for the part full; empty to do without")
 	f.StringVar(&b.versitygw, "versitygw", "bin/tools/versitygw", "the S3 server")

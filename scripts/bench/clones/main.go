@@ -11,13 +11,10 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"os"
 	"os/exec"
-	"os/signal"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -26,10 +23,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/scripts/bench/internal/harness"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
-	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
 const (
@@ -39,15 +36,7 @@ const (
 	turnTime = 2 * time.Second
 )
 
-func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	err := run(ctx, os.Args[1:])
-	stop()
-	if err != nil && !errors.Is(err, flag.ErrHelp) {
-		fmt.Fprintln(os.Stderr, "clones:", err)
-		os.Exit(1)
-	}
-}
+func main() { harness.Main("clones", run) }
 
 type bench struct {
 	c       *cluster.Cluster
@@ -56,9 +45,9 @@ type bench struct {
 	clients []*load.Client
 }
 
-func run(ctx context.Context, args []string) (err error) {
-	f := flag.NewFlagSet("clones", flag.ContinueOnError)
-	binary := f.String("binary", "bin/ashlar", "the program to measure")
+func run(ctx context.Context, args []string) error {
+	var binary string
+	f := harness.Flags("clones", &binary)
 	gib := f.Uint64("gib", 10, "size of the image in GiB; the disk needs room for three copies")
 	clones := f.Int("clones", 100, "number of clones")
 	writes := f.Int64("writes", 1000, "random writes to each clone before the turns")
@@ -66,35 +55,23 @@ func run(ctx context.Context, args []string) (err error) {
 	if err := f.Parse(args); err != nil {
 		return err
 	}
-	dir, err := os.MkdirTemp("", "ashlar-clones-")
+	binary, err := filepath.Abs(binary)
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir) //nolint:errcheck // the folder is temporary
-	path, err := filepath.Abs(*binary)
-	if err != nil {
-		return err
-	}
-	c, err := cluster.Start(ctx, cluster.Options{Binary: path, Dir: dir, Volume: "demo=64MiB"})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, c.Stop()) }()
-	meta, err := metaclient.Dial(c.Meta, metaclient.Options{})
-	if err != nil {
-		return err
-	}
-	defer meta.Close()
-	b := &bench{c: c, admin: meta.Admin(), blocks: *gib << 30 / block}
-	defer b.close()
-	if err := b.image(ctx, path); err != nil {
-		return err
-	}
-	all, err := b.clone(ctx, *clones, *writes)
-	if err != nil {
-		return err
-	}
-	return b.compare(ctx, all, *turns)
+	options := cluster.Options{Binary: binary, Volume: "demo=64MiB"}
+	return harness.WithCluster(ctx, "clones", options, func(c *cluster.Cluster, admin metav1.AdminClient) error {
+		b := &bench{c: c, admin: admin, blocks: *gib << 30 / block}
+		defer b.close()
+		if err := b.image(ctx, binary); err != nil {
+			return err
+		}
+		all, err := b.clone(ctx, *clones, *writes)
+		if err != nil {
+			return err
+		}
+		return b.compare(ctx, all, *turns)
+	})
 }
 
 func (b *bench) close() {

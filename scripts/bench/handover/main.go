@@ -14,18 +14,16 @@ package main
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"os/signal"
-	"path/filepath"
 	"strings"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/scripts/bench/internal/harness"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
@@ -50,51 +48,32 @@ var cases = map[string][]workload{
 	"sessions": {{sessions: 999, depth: 1, bytes: 4096, every: time.Second}},
 }
 
-func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	err := run(ctx, os.Args[1:])
-	stop()
-	if err != nil && !errors.Is(err, flag.ErrHelp) {
-		fmt.Fprintln(os.Stderr, "handover:", err)
-		os.Exit(1)
-	}
-}
+func main() { harness.Main("handover", run) }
 
-func run(ctx context.Context, args []string) (err error) {
-	f := flag.NewFlagSet("handover", flag.ContinueOnError)
-	binary := f.String("binary", "bin/ashlar", "the program to measure")
+func run(ctx context.Context, args []string) error {
+	var binary string
+	f := harness.Flags("handover", &binary)
 	rounds := f.Int("rounds", 100, "number of handovers in each case")
 	names := f.String("cases", "idle,load,sessions", "the cases to measure")
 	if err := f.Parse(args); err != nil {
 		return err
 	}
-	dir, err := os.MkdirTemp("", "ashlar-handover-")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(dir) //nolint:errcheck // the folder is temporary
-	path, err := filepath.Abs(*binary)
-	if err != nil {
-		return err
-	}
-	c, err := cluster.Start(ctx, cluster.Options{Binary: path, Dir: dir, Volume: fmt.Sprint("demo=", volumeBytes)})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, c.Stop()) }()
-	fmt.Println("| case | pause: median, p99, maximum | longest command of any host | as the gateway reports it | without a handover |\n|---|---|---|---|---|")
-	for name := range strings.SplitSeq(*names, ",") {
-		workloads, ok := cases[name]
-		if !ok {
-			return fmt.Errorf("there is no case %q: use idle, load or sessions", name)
+	options := cluster.Options{Binary: binary, Volume: fmt.Sprint("demo=", volumeBytes)}
+	return harness.WithCluster(ctx, "handover", options, func(c *cluster.Cluster, _ metav1.AdminClient) error {
+		fmt.Println("| case | pause: median, p99, maximum | longest command of any host | as the gateway reports it | without a handover |\n|---|---|---|---|---|")
+		for name := range strings.SplitSeq(*names, ",") {
+			workloads, ok := cases[name]
+			if !ok {
+				return fmt.Errorf("there is no case %q: use idle, load or sessions", name)
+			}
+			row, err := measure(ctx, c, workloads, *rounds)
+			if err != nil {
+				return fmt.Errorf("%s: %w", name, err)
+			}
+			fmt.Printf("| %s | %s |\n", name, row)
 		}
-		row, err := measure(ctx, c, workloads, *rounds)
-		if err != nil {
-			return fmt.Errorf("%s: %w", name, err)
-		}
-		fmt.Printf("| %s | %s |\n", name, row)
-	}
-	return nil
+		return nil
+	})
 }
 
 // measure runs the workloads beside the probing host, and returns the cells of their row.

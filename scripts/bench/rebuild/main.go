@@ -13,19 +13,17 @@ package main
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/scripts/bench/internal/harness"
 	"github.com/ashlar-storage/ashlar/scripts/bench/internal/host"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
-	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
 const (
@@ -37,15 +35,7 @@ const (
 	beforeTime = 3 * time.Second
 )
 
-func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	err := run(ctx, os.Args[1:])
-	stop()
-	if err != nil && !errors.Is(err, flag.ErrHelp) {
-		fmt.Fprintln(os.Stderr, "rebuild:", err)
-		os.Exit(1)
-	}
-}
+func main() { harness.Main("rebuild", run) }
 
 type bench struct {
 	binary, profiles     string
@@ -61,8 +51,7 @@ type bench struct {
 }
 
 func (b *bench) parse(args []string) (err error) {
-	f := flag.NewFlagSet("rebuild", flag.ContinueOnError)
-	f.StringVar(&b.binary, "binary", "bin/ashlar", "the program to measure")
+	f := harness.Flags("rebuild", &b.binary)
 	f.IntVar(&b.mib, "mib", 1024, "data to rebuild, in MiB; the disk in $TMPDIR needs six times as much")
 	f.IntVar(&b.copysets, "copysets", 12, "copysets per chunkserver")
 	f.IntVar(&b.depth, "depth", 4, "queue depth of the host; 0 skips the rows with a host")
@@ -79,7 +68,7 @@ func (b *bench) parse(args []string) (err error) {
 	return err
 }
 
-func run(ctx context.Context, args []string) (err error) {
+func run(ctx context.Context, args []string) error {
 	b := &bench{}
 	if err := b.parse(args); err != nil {
 		return err
@@ -96,25 +85,19 @@ func run(ctx context.Context, args []string) (err error) {
 	b.disk = min(write, read)
 	fmt.Printf("%s, %d MiB in %d copysets\ndisk: sequential write %.0f MiB/s, read %.0f MiB/s; a copy within it at most %.0f MiB/s\n",
 		b.binary, b.mib, b.copysets, write/mib, read/mib, 1/(1/write+1/read)/mib)
-	b.c, err = cluster.Start(ctx, cluster.Options{Binary: b.binary, Dir: dir, Volume: "demo=64MiB", Env: []string{
+	options := cluster.Options{Binary: b.binary, Volume: "demo=64MiB", Env: []string{
 		"ASHLAR_DOWN_AFTER=2s", "ASHLAR_COMPACTION_RATE_MAX_BYTES=0", fmt.Sprint("ASHLAR_COPYSETS_PER_CHUNKSERVER=", b.copysets),
-	}})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, b.c.Stop()) }()
-	meta, err := metaclient.Dial(b.c.Meta, metaclient.Options{})
-	if err != nil {
-		return err
-	}
-	defer meta.Close()
-	b.admin = meta.Admin()
-	defer func() {
-		for _, c := range b.clients {
-			c.Close()
-		}
-	}()
-	return b.table(ctx)
+	}}
+	return harness.WithCluster(ctx, "rebuild", options, func(c *cluster.Cluster, admin metav1.AdminClient) error {
+		b.c = c
+		b.admin = admin
+		defer func() {
+			for _, c := range b.clients {
+				c.Close()
+			}
+		}()
+		return b.table(ctx)
+	})
 }
 
 // table writes the data and prints the rows.

@@ -21,11 +21,8 @@ package main
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"os"
-	"os/signal"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -34,8 +31,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/scripts/bench/internal/harness"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
-	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
 const (
@@ -45,62 +42,38 @@ const (
 	atOnce        = 16 // calls that make volumes
 )
 
-func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	err := run(ctx, os.Args[1:])
-	stop()
-	if err != nil && !errors.Is(err, flag.ErrHelp) {
-		fmt.Fprintln(os.Stderr, "scale:", err)
-		os.Exit(1)
-	}
-}
+func main() { harness.Main("scale", run) }
 
-func run(ctx context.Context, args []string) (err error) {
-	f := flag.NewFlagSet("scale", flag.ContinueOnError)
-	binary := f.String("binary", "bin/ashlar", "the program to measure")
+func run(ctx context.Context, args []string) error {
+	var binary string
+	f := harness.Flags("scale", &binary)
 	volumes := f.String("volumes", "100,1000,10000", "numbers of volumes, rising")
 	sessions := f.String("sessions", "10,2000", "numbers of sessions, rising")
 	allowed := f.String("allowed", "", "numbers of initiators to allow, such as 10000")
 	if err := f.Parse(args); err != nil {
 		return err
 	}
-	perVolumes, err := numbers(*volumes)
+	perVolumes, err := harness.Numbers(*volumes)
 	if err != nil {
 		return err
 	}
-	perSessions, err := numbers(*sessions)
+	perSessions, err := harness.Numbers(*sessions)
 	if err != nil {
 		return err
 	}
-	perAllowed, err := numbers(*allowed)
+	perAllowed, err := harness.Numbers(*allowed)
 	if err != nil {
 		return err
 	}
-	dir, err := os.MkdirTemp("", "ashlar-scale-")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(dir) //nolint:errcheck // the folder is temporary
-	path, err := filepath.Abs(*binary)
-	if err != nil {
-		return err
-	}
-	c, err := cluster.Start(ctx, cluster.Options{Binary: path, Dir: dir, Volume: "demo=64MiB"})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, c.Stop()) }()
-	meta, err := metaclient.Dial(c.Meta, metaclient.Options{})
-	if err != nil {
-		return err
-	}
-	defer meta.Close()
-	b := &bench{c: c, admin: meta.Admin()}
-	return errors.Join(
-		table(ctx, perVolumes, "volumes", "change | longest | list | discover | serves | metaserver | gateway", b.volumes),
-		table(ctx, perSessions, "sessions", "4 KiB write p50 | p99 | gateway", b.sessions),
-		table(ctx, perAllowed, "allowed", "time | etcd", b.allowed),
-	)
+	options := cluster.Options{Binary: binary, Volume: "demo=64MiB"}
+	return harness.WithCluster(ctx, "scale", options, func(c *cluster.Cluster, admin metav1.AdminClient) error {
+		b := &bench{c: c, admin: admin}
+		return errors.Join(
+			table(ctx, perVolumes, "volumes", "change | longest | list | discover | serves | metaserver | gateway", b.volumes),
+			table(ctx, perSessions, "sessions", "4 KiB write p50 | p99 | gateway", b.sessions),
+			table(ctx, perAllowed, "allowed", "time | etcd", b.allowed),
+		)
+	})
 }
 
 // table measures each size and prints a row for it.
@@ -115,21 +88,6 @@ func table(ctx context.Context, sizes []int, of, columns string, measure func(co
 		}
 	}
 	return nil
-}
-
-func numbers(list string) ([]int, error) {
-	var out []int
-	for s := range strings.SplitSeq(list, ",") {
-		if s == "" {
-			continue
-		}
-		n, err := strconv.Atoi(s)
-		if err != nil || n < 1 {
-			return nil, fmt.Errorf("%q is not a number of 1 or more", s)
-		}
-		out = append(out, n)
-	}
-	return out, nil
 }
 
 type bench struct {
