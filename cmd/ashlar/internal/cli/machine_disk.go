@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -12,16 +11,12 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/setup"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/systemd"
 	"github.com/ashlar-storage/ashlar/internal/blockdev"
 	"github.com/ashlar-storage/ashlar/internal/format"
-	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // listClusterTimeout limits how long "machine disk list" waits for the cluster, which it can do without.
@@ -42,107 +37,14 @@ func machineDiskCommand() *cobra.Command {
 
 func completeDiskDirs(_ *cobra.Command, args []string, _ string) (dirs []string, _ cobra.ShellCompDirective) {
 	if cfg, err := machine.Load(machine.DefaultFile); err == nil && len(args) == 0 {
-		dirs = slices.DeleteFunc(diskDirs(cfg), func(dir string) bool { return !completableName.MatchString(dir) })
+		dirs = slices.DeleteFunc(setup.DiskDirs(cfg), func(dir string) bool { return !completableName.MatchString(dir) })
 	}
 	return dirs, cobra.ShellCompDirectiveNoFileComp
 }
 
-func diskDirs(cfg *machine.Config) []string {
-	return collect(cfg.Disks, func(d machine.Disk) string { return d.Dir })
-}
-
-// loadSetUpMachine reads the configuration of a machine whose disks are to be changed.
-func loadSetUpMachine() (*machine.Config, error) {
-	cfg, err := machine.Load(machine.DefaultFile)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, errors.New("this machine is not set up: run ashlar setup, or run this command on the machine that has the disk")
-	}
-	return cfg, err
-}
-
-// saveDisks stores a new list of disks, and gives the service access to them. The sandbox is opened before a
-// chunkserver starts, and closed by a later call of systemd.SetDisks.
-func saveDisks(ctx context.Context, cfg *machine.Config, disks []machine.Disk) error {
-	next := *cfg
-	next.Disks = disks
-	if len(disks) >= len(cfg.Disks) {
-		if err := systemd.SetDisks(ctx, diskDirs(&next)); err != nil {
-			return err
-		}
-	}
-	if err := next.Save(machine.DefaultFile); err != nil {
-		return err
-	}
-	*cfg = next
-	return nil
-}
-
-// ownClusterID returns the id of the machine's cluster, or nil if neither its certificate nor its disks have one.
-func ownClusterID(cfg *machine.Config) []byte {
-	if id, err := trust.Open(cfg.IdentityDir, trust.Chunkserver, nil); err == nil && len(id.State().GetClusterId()) > 0 {
-		return id.State().GetClusterId()
-	}
-	for _, d := range cfg.Disks {
-		if owner := setup.InspectDisk(d.Dir).Owner; owner.ID != 0 {
-			return owner.Cluster[:]
-		}
-	}
-	return nil
-}
-
-// ownStatus returns the status of the machine's cluster. A context or a flag may select another cluster, whose
-// chunkservers have the same ids.
-func (inv *invocation) ownStatus(ctx context.Context, cfg *machine.Config, timeout time.Duration) (*metav1.ClusterStatusReply, error) {
-	if inv.NoCredentials != nil {
-		return nil, status.Error(codes.Unauthenticated, inv.NoCredentials.Error())
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	r, err := inv.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
-	if err != nil {
-		return nil, err
-	}
-	if own := ownClusterID(cfg); own != nil && hex.EncodeToString(own) != r.GetClusterId() {
-		return nil, fmt.Errorf("this machine belongs to cluster %x, but the command has reached cluster %s: specify --identity-dir %s, or another --context",
-			own, r.GetClusterId(), cfg.IdentityDir)
-	}
-	return r, nil
-}
-
-// lacksRights reports whether the caller has no credentials that the cluster accepts for a call.
-func lacksRights(err error) bool {
-	return status.Code(err) == codes.Unauthenticated || status.Code(err) == codes.PermissionDenied
-}
-
-func findChunkserver(r *metav1.ClusterStatusReply, id uint64) *metav1.Chunkserver {
-	if i := slices.IndexFunc(r.GetChunkservers(), func(c *metav1.Chunkserver) bool { return c.GetId() == id }); i >= 0 {
-		return r.GetChunkservers()[i]
-	}
-	return nil
-}
-
-func isDown(c *metav1.Chunkserver) bool {
-	return c.GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN && !c.GetSilent()
-}
-
-// chunkserverOfDisk returns the chunkserver of a disk, or nil if it has none. id is the one stored on the disk, or 0 if
-// the disk does not tell. A chunkserver whose disk has moved to another machine no longer belongs to this entry.
-func chunkserverOfDisk(r *metav1.ClusterStatusReply, cfg *machine.Config, d machine.Disk, id uint64) *metav1.Chunkserver {
-	dir := blockdev.Location{Dir: d.Dir}.Clean().Dir
-	ports := diskPorts(cfg, d)
-	for _, c := range slices.Backward(r.GetChunkservers()) { // the newest first
-		// A chunkserver that is down may have the machine's former address. One without a certificate has the host name.
-		address := len(ports) > 0 && c.GetAddress() == ports[0].Address || d.Overrides["advertise"] == c.GetAddress()
-		l := c.GetLocation()
-		if (id == 0 || id == c.GetId()) && (l == nil && address || l.GetDir() == dir && (address || l.GetMachine() == cfg.Name)) {
-			return c
-		}
-	}
-	return nil
-}
-
-func diskPorts(cfg *machine.Config, d machine.Disk) []machine.Port {
-	return slices.DeleteFunc(cfg.Ports(), func(p machine.Port) bool { return p.Daemon != d.Name() })
+// ownCluster returns the command's connection in the form that package setup takes.
+func (inv *invocation) ownCluster() setup.Cluster {
+	return setup.Cluster{Admin: inv.Admin, NoCredentials: inv.NoCredentials, Timeout: inv.Timeout}
 }
 
 // localDiskOut is a disk of this machine in JSON.
@@ -164,7 +66,7 @@ type localDiskOut struct {
 
 // newLocalDiskOut joins what the disk, the service and the cluster report. service and cluster may be nil.
 func newLocalDiskOut(cfg *machine.Config, d machine.Disk, disk setup.DiskState, service *machine.State, cluster *metav1.ClusterStatusReply) localDiskOut {
-	c := chunkserverOfDisk(cluster, cfg, d, uint64(disk.Owner.ID))
+	c := setup.ChunkserverOfDisk(cluster, cfg, d, uint64(disk.Owner.ID))
 	l := disk.Location
 	if disk.Owner.ID == 0 && c.GetLocation() != nil && (disk.Err != nil && l.Device == "" || disk.Err == nil) {
 		l = blockdev.Location{Device: c.GetLocation().GetDevice()} // where the disk was
@@ -179,7 +81,7 @@ func newLocalDiskOut(cfg *machine.Config, d machine.Disk, disk setup.DiskState, 
 	switch {
 	case disk.Missing:
 		o.State, o.Error = "missing", "the disk is not mounted"
-	case c.GetDiskError() != "" && !isDown(c):
+	case c.GetDiskError() != "" && !setup.IsDown(c):
 		o.State = "failed"
 		o.Error = c.GetDiskError()
 	case disk.Err != nil && !errors.Is(disk.Err, fs.ErrPermission):
@@ -272,8 +174,8 @@ func machineDiskList() *cobra.Command {
 			if err != nil {
 				inv.Err.Note("The state of the chunkservers is unknown: %v", err)
 			}
-			cluster, err := inv.ownStatus(ctx, cfg, min(inv.Timeout, listClusterTimeout))
-			if err != nil && !lacksRights(err) {
+			cluster, err := inv.ownCluster().Status(ctx, cfg, min(inv.Timeout, listClusterTimeout))
+			if err != nil && !setup.LacksRights(err) {
 				inv.Err.Note("The cluster's status is not available, so this list has only what the machine knows.")
 			}
 			for _, d := range cfg.Disks {
@@ -304,18 +206,4 @@ device, model and serial number are those that the cluster has last seen.
 "ashlar chunkserver list" shows the disks of all machines.`
 	c.Example = "  ashlar machine disk list"
 	return c
-}
-
-// pollWithin calls done until it reports true or fails. It returns ctx.Err() if ctx ends first.
-func pollWithin(ctx context.Context, done func() (bool, error)) error {
-	for {
-		if ok, err := done(); ok || err != nil {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(pollEvery):
-		}
-	}
 }

@@ -46,7 +46,7 @@ func TestChunkserverOfDisk(t *testing.T) {
 		"dead before an upgrade":     {[]*metav1.Chunkserver{{Id: 1, Address: "192.0.2.1:7500"}}, 0, 1},
 		"another disk had this port": {[]*metav1.Chunkserver{chunkserverAt(1, "192.0.2.1:7500", "m1", "/srv/d2")}, 0, 0},
 	} {
-		if got := chunkserverOfDisk(&metav1.ClusterStatusReply{Chunkservers: c.cluster}, cfg, d, c.onDisk); got.GetId() != c.want {
+		if got := setup.ChunkserverOfDisk(&metav1.ClusterStatusReply{Chunkservers: c.cluster}, cfg, d, c.onDisk); got.GetId() != c.want {
 			t.Errorf("%s: chunkserver %d, want %d", name, got.GetId(), c.want)
 		}
 	}

@@ -10,6 +10,8 @@
 //  5. Start the service, [close the cluster and create the user admin,] and wait for the daemons (finish.go).
 //  6. Print the result, and remove setup.json.
 //
+// AddDisks (disk_add.go) and DiskRemoval (disk_remove.go) change the disks of a machine that is set up.
+//
 // Invariants:
 //
 //  1. A setup that fails in step 1 has changed nothing, and its token is still unused.
