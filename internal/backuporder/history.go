@@ -23,6 +23,9 @@ func (b Backup) String() string {
 	return fmt.Sprintf("%s, continued from backup %s of cluster %s", last, b.OriginID, b.OriginCluster)
 }
 
+// ChooseCluster is the advice in the error of CheckOneCluster.
+const ChooseCluster = "Choose one with --cluster ID"
+
 // CheckOneCluster returns an error that lists the choices unless all backups are of one cluster. subject names their volumes.
 // own is the id of the cluster that asks, and may be empty.
 func CheckOneCluster(backups []Backup, subject, own string) error {
@@ -43,6 +46,6 @@ func CheckOneCluster(backups []Backup, subject, own string) error {
 		}
 		choices.WriteString(": " + last[cluster].String())
 	}
-	return fmt.Errorf("several clusters have backups of %s, and each may have writes that the others lack. Choose one with --cluster ID:%s",
-		subject, choices.String())
+	return fmt.Errorf("several clusters have backups of %s, and each may have writes that the others lack. %s:%s",
+		subject, ChooseCluster, choices.String())
 }

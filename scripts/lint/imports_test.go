@@ -182,7 +182,8 @@ var table = []rule{
 	{
 		from: "metaserver/...",
 		inside: []string{
-			"metaserver/...", "storage/...", "api/...", "configs", "internal/action", "internal/atomicfile", "internal/backuporder", "internal/blockdev", "internal/bucket",
+			"metaserver/...", "storage/...", "api/...", "configs", "internal/action", "internal/advice", "internal/apistate",
+			"internal/atomicfile", "internal/backuporder", "internal/blockdev", "internal/bucket",
 			"internal/etcdwire", "internal/labels", "internal/lastpath", "internal/network", "internal/volumeio/...",
 		},
 		why: "daemons meet through api/",

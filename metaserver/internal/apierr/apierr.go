@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+
+	"github.com/ashlar-storage/ashlar/internal/advice"
 )
 
 // Kind classifies an Error.
@@ -32,13 +34,21 @@ type Error struct {
 	Kind Kind
 	// Text is the message, without a trailing period.
 	Text string
+	// Advice has the parts of Text that are about command-line flags.
+	Advice []advice.Advice
 }
 
 func (e *Error) Error() string { return e.Text }
 
-// New returns an *Error with a formatted message.
+// New returns an *Error with a formatted message. The arguments of type advice.Advice become its Advice.
 func New(k Kind, format string, args ...any) error {
-	return &Error{Kind: k, Text: fmt.Sprintf(format, args...)}
+	e := &Error{Kind: k, Text: fmt.Sprintf(format, args...)}
+	for _, arg := range args {
+		if a, ok := arg.(advice.Advice); ok {
+			e.Advice = append(e.Advice, a)
+		}
+	}
+	return e
 }
 
 // Is reports whether err is or wraps an *Error of kind k.

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/advice"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
@@ -84,7 +85,8 @@ func (us *Users) plan(q UserSpec, old *User, n int) (*User, error) {
 	case len(us.c.State().Authorities) == 0:
 		return nil, errOpen
 	case old != nil && !q.Replace:
-		return nil, apierr.New(apierr.Exists, "user %q already exists: if the token is lost or has expired, add --replace, which revokes the old token", q.Name)
+		return nil, apierr.New(apierr.Exists, "user %q already exists: if the token is lost or has expired, %s",
+			q.Name, advice.ReplaceUser.Say("add --replace, which revokes the old token"))
 	case old == nil && n >= usersMax:
 		return nil, apierr.New(apierr.Exhausted, "there are %d users, which is the limit: remove some (ashlar user remove)", n)
 	}

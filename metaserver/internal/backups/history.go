@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/advice"
 	"github.com/ashlar-storage/ashlar/internal/backuporder"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
@@ -25,7 +26,8 @@ func CheckOneCluster(all []*metav1.VolumeBackup, subject, own string) error {
 		histories = append(histories, HistoryOf(m))
 	}
 	if err := backuporder.CheckOneCluster(histories, subject, own); err != nil {
-		return apierr.New(apierr.Precondition, "%v", err)
+		choose := advice.BackupCluster.Say(backuporder.ChooseCluster)
+		return &apierr.Error{Kind: apierr.Precondition, Text: err.Error(), Advice: []advice.Advice{choose}}
 	}
 	return nil
 }

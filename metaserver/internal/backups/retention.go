@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/advice"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -106,9 +107,10 @@ func (b *Backups) checkSchedule(c *snapshots.Schedule, force bool) (expiring []s
 	}
 	l := b.list(c.Backup.Repository)
 	schedules := b.o.Catalog.Snapshots.Schedules
+	deleteBackups := advice.DeleteBackups.Say("add --delete-backups")
 	if !b.scanned(l) && !force {
 		return nil, apierr.New(apierr.Precondition, "repository %q has not been read yet, so it is unknown which backups the schedule would delete: "+
-			"see ashlar repository list, or add --delete-backups", l.repository)
+			"see ashlar repository list, or %s", l.repository, deleteBackups)
 	}
 	votes := map[*backup]int{}
 	lost := map[string]bool{}
@@ -142,8 +144,8 @@ func (b *Backups) checkSchedule(c *snapshots.Schedule, force bool) (expiring []s
 	}
 	slices.Sort(expiring)
 	if kept := slices.DeleteFunc(slices.Clone(expiring), func(id string) bool { return !lost[id] }); len(kept) > 0 && !force {
-		return nil, apierr.New(apierr.Precondition, "the new schedule would delete backups that are currently kept (%d): %s. Nothing was changed: "+
-			"specify --keep-backups rules that keep them, or add --delete-backups", len(kept), few(kept))
+		return nil, apierr.New(apierr.Precondition, "the new schedule would delete backups that are currently kept (%d): %s. Nothing was changed: %s, or %s",
+			len(kept), few(kept), advice.KeepBackups.Say("specify --keep-backups rules that keep them"), deleteBackups)
 	}
 	return expiring, nil
 }

@@ -80,7 +80,7 @@ func (a *adminServer) Restore(stream grpc.BidiStreamingServer[metav1.RestoreRequ
 	})
 	var r *apierr.Error
 	if errors.As(err, &r) {
-		return status.Error(kindCode(r.Kind), r.Text)
+		return rejection(r)
 	}
 	if _, ok := status.FromError(err); ok {
 		return err

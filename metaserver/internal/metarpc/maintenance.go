@@ -8,6 +8,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/advice"
 	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
@@ -178,8 +179,8 @@ func (s *Server) beginMaintenance(ctx context.Context, m *metav1.Machine, r *met
 		if len(lines) == 0 || r.GetForce() {
 			return nil
 		}
-		return apierr.New(apierr.Precondition, "%s cannot be stopped now:\n%s\nWait until it can (ashlar machine ok-to-stop %s --wait), or add --force to accept this",
-			m.GetName(), strings.Join(lines, "\n"), names.Shell(m.GetName()))
+		return apierr.New(apierr.Precondition, "%s cannot be stopped now:\n%s\nWait until it can (ashlar machine ok-to-stop %s --wait), or %s",
+			m.GetName(), strings.Join(lines, "\n"), names.Shell(m.GetName()), advice.ForceMaintenance.Say("add --force to accept this"))
 	})
 	return warnings, err
 }

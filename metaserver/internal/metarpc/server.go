@@ -433,7 +433,7 @@ func (s *Server) toStatus(t *activeTerm, method string, err error) error {
 	var refused *metastore.RefusedError
 	switch {
 	case errors.As(err, &r) && t.Valid(): // otherwise the rejection may be based on stale metadata
-		return status.Error(kindCode(r.Kind), r.Text)
+		return rejection(r)
 	case errors.As(err, &lost):
 		s.o.Log.Warn("stepping down", zap.Error(err))
 		t.End()
@@ -462,6 +462,18 @@ func (s *Server) toStatus(t *activeTerm, method string, err error) error {
 	}
 	s.o.Log.Error("call failed", zap.String("method", method), zap.Error(err))
 	return status.Error(codes.Internal, err.Error())
+}
+
+// rejection turns an apierr.Error into a gRPC status, with its advice as details.
+func rejection(e *apierr.Error) error {
+	st := status.New(kindCode(e.Kind), e.Text)
+	for _, a := range e.Advice {
+		detailed, err := st.WithDetails(&metav1.Advice{Field: string(a.Field), Text: a.Text})
+		if err == nil { // otherwise the message alone has to do
+			st = detailed
+		}
+	}
+	return st.Err()
 }
 
 // isAdminMethod reports whether a method belongs to a service for administrators.

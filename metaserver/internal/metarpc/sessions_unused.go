@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/advice"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -21,6 +22,8 @@ const (
 	namedMax = 3
 )
 
+var passAttached = advice.RollbackAttached.Say("pass --attached")
+
 // checkUnused rejects the rollback of a volume unless every gateway reports, after the call began, that no host is
 // logged in to a target with one of the volume's LUNs ("IQN/LUN").
 //
@@ -33,7 +36,7 @@ func (t *sessionTable) checkUnused(ctx context.Context, gateways []topology.Gate
 		return err
 	case len(hosts) > 0:
 		return apierr.New(apierr.Precondition, "hosts are logged in to volume %q: %s. Their caches would corrupt the restored data. Log them out, or unmount "+
-			"the volume on each of them and pass --attached", volume, strings.Join(hosts, ", "))
+			"the volume on each of them and %s", volume, strings.Join(hosts, ", "), passAttached)
 	case silent != nil:
 		return unreported(silent, volume)
 	}
@@ -83,11 +86,11 @@ func (t *sessionTable) await(ctx context.Context, g *topology.Gateway, began tim
 // unreported returns the error for a gateway without a fresh report.
 func unreported(g *topology.Gateway, volume string) error {
 	name := names.Shell(g.Name)
-	attached := "Or unmount the volume on every host and pass --attached"
+	const orUnmount = "Or unmount the volume on every host and"
 	if g.Up {
 		return apierr.New(apierr.Precondition, "gateway %s does not report its sessions, so hosts may be using volume %q through it. "+
-			"Retry, and restart the gateway if this persists. %s", name, volume, attached)
+			"Retry, and restart the gateway if this persists. %s %s", name, volume, orUnmount, passAttached)
 	}
 	return apierr.New(apierr.Precondition, "gateway %s is down or cannot reach the metaservers, so hosts may still have volume %q mounted through it. "+
-		"Start it, or remove it if it is gone for good (ashlar gateway remove %[1]s). %[3]s", name, volume, attached)
+		"Start it, or remove it if it is gone for good (ashlar gateway remove %[1]s). %[3]s %s", name, volume, orUnmount, passAttached)
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/advice"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/maintenance"
 )
@@ -52,6 +53,7 @@ func (s *Server) checkShutdown(ctx context.Context, force bool) (hosts []string,
 			return m.GetSupervised() && m.GetState() != "down" && t.Inventory.Reports()[m.GetId()].At.IsZero()
 		})
 	})
+	addForce := advice.ForceShutdown.Say("add --force")
 	switch {
 	case err != nil || force:
 		return hosts[:min(len(hosts), hostsListed)], err
@@ -59,10 +61,10 @@ func (s *Server) checkShutdown(ctx context.Context, force bool) (hosts []string,
 		hosts = append(hosts[:hostsNamed], "more (ashlar session list)")
 		fallthrough
 	case len(hosts) > 0:
-		return nil, apierr.New(apierr.Precondition, "hosts are logged in, and their I/O would stall: %s. Shut them down or log them out, or add --force",
-			strings.Join(hosts, ", "))
+		return nil, apierr.New(apierr.Precondition, "hosts are logged in, and their I/O would stall: %s. Shut them down or log them out, or %s",
+			strings.Join(hosts, ", "), addForce)
 	case len(silent) > 0:
-		return nil, apierr.New(apierr.Precondition, "hosts may be logged in, because %s has not reported its sessions: retry, or add --force", silent[0])
+		return nil, apierr.New(apierr.Precondition, "hosts may be logged in, because %s has not reported its sessions: retry, or %s", silent[0], addForce)
 	}
 	return nil, nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/advice"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
@@ -129,7 +130,8 @@ func (ps *Pools) confirmed(p Pool, n int) error {
 	if n == 1 {
 		effect = "With one replica, I/O stops whenever a chunkserver is down, and a failed disk or a damaged block loses data permanently"
 	}
-	return apierr.New(apierr.Precondition, "this deletes replicas of %d copysets in pool %q. %s. To confirm, pass --force", copysets, p.Name, effect)
+	return apierr.New(apierr.Precondition, "this deletes replicas of %d copysets in pool %q. %s. To confirm, %s",
+		copysets, p.Name, effect, advice.ForceSetPool.Say("pass --force"))
 }
 
 // CheckDelete returns the error with which Delete would reject the call now.
@@ -162,7 +164,7 @@ func (ps *Pools) CheckDelete(name string, force bool) error {
 	}
 	if len(servers) > 0 && !force {
 		return apierr.New(apierr.Precondition, "this also removes the chunkservers of pool %q (%d in all), whose data directories cannot be used again. "+
-			"To confirm, pass --force", name, len(servers))
+			"To confirm, %s", name, len(servers), advice.ForceDeletePool.Say("pass --force"))
 	}
 	return nil
 }

@@ -12,8 +12,6 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"google.golang.org/grpc/status"
-
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/format"
@@ -51,7 +49,6 @@ var templateFuncs = template.FuncMap{
 	"upgradeBadge":  upgradeBadge,
 	"upgraded":      upgraded,
 	"units":         units,
-	"advice":        flagsToForms.Replace,
 	"backupAddress": backupAddress,
 	"lastBackup":    lastBackup,
 	"backupTrouble": backupTrouble,
@@ -105,34 +102,6 @@ func capital(s string) string {
 		return s
 	}
 	return string(unicode.ToUpper(first)) + s[n:]
-}
-
-// flagsToForms rewrites advice about command-line flags in a metaserver's errors into advice for the console. It also
-// covers the wording of older metaservers.
-var flagsToForms = strings.NewReplacer(
-	"To confirm, pass --force", "To confirm, type the pool name in the form",
-	"pass --attached", "choose “Hosts may stay logged in”",
-	"give --attached", "choose “Hosts may stay logged in”",
-	"add --replace, which revokes the old token", "choose “New token” in the user's row",
-	"add --replace, and the old token counts no more", "choose “New token” in the user's row",
-	"specify --keep rules that keep them, or add --delete-snapshots", "enter a retention that keeps them, or type the volume name in the form",
-	"specify --keep-backups rules that keep them", "enter a backup retention that keeps them",
-	"Choose one with --cluster ID", "Enter the id of one in the form",
-	"add --delete-backups", "choose “Also delete backups” and type the volume name in the form",
-	"or add --force to accept this", "or choose “Start the maintenance anyway”",
-	"or add --force to move everything else", "or choose “Drain it even if no other machine can take over its etcd member”",
-	"log them out, or add --force", "log them out, or choose “Shut down although hosts may be logged in”",
-	"its sessions: retry, or add --force", "its sessions: retry, or choose “Shut down although hosts may be logged in”",
-	"--smtp-tls none", "add the channel again with TLS set to none",
-	"--long-secrets permits", "ashlar target allow --long-secrets permits",
-)
-
-// sentence returns an error as a sentence.
-func sentence(err error) string {
-	if older(err) {
-		return "This is not available, because the active metaserver runs an older release."
-	}
-	return capital(strings.TrimSuffix(flagsToForms.Replace(status.Convert(err).Message()), ".")) + "."
 }
 
 // sizeText is format.Size with a non-breaking space before the unit.
