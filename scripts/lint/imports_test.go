@@ -241,6 +241,7 @@ var apiImporters = []string{
 	"internal/worker/...",
 	"internal/testcluster/...",
 	"internal/csi/...",
+	"internal/apistate",
 	"internal/lastpath",
 	"internal/etcdwire",
 	"metaserver/internal/metastore",

@@ -12,17 +12,11 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 )
 
-const (
-	// depthMax is the cluster's limit for the chain of bases below a clone.
-	depthMax = 8
-	// flattenDepth is the depth from which a new clone is flattened. The rest up to depthMax is for snapshots that are
-	// taken before the flatten ends.
-	flattenDepth = 6
-	// preparePoll is the interval at which a retry checks the clone that an earlier attempt has started.
-	preparePoll = 200 * time.Millisecond
-)
+// preparePoll is the interval at which a retry checks the clone that an earlier attempt has started.
+const preparePoll = 200 * time.Millisecond
 
 // creation is a CreateVolume call.
 type creation struct {
@@ -213,7 +207,7 @@ func (c *creation) snapshotSource(ctx context.Context, name string) (*metav1.Vol
 	if err := c.checkSource(from, from.GetSize()); err != nil {
 		return nil, err
 	}
-	if from.GetBase().GetDepth() >= depthMax && c.owns(from) {
+	if apistate.FlattenRequired(from) && c.owns(from) {
 		if _, err := c.admin.FlattenVolume(ctx, &metav1.FlattenVolumeRequest{Name: byNAA(c.fromVolume)}); err != nil {
 			return nil, transient(err)
 		}
@@ -254,7 +248,7 @@ func (c *creation) finish(ctx context.Context, v *metav1.Volume) (_ *metav1.Volu
 	if err := c.setLimit(ctx, id, c.limit); err != nil {
 		return nil, err
 	}
-	if v.GetBase().GetDepth() >= flattenDepth {
+	if apistate.FlattenAdvised(v) {
 		if _, err := c.admin.FlattenVolume(ctx, &metav1.FlattenVolumeRequest{Name: byNAA(id)}); err != nil {
 			return nil, transient(err)
 		}

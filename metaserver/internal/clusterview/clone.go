@@ -22,6 +22,7 @@ func (p *View) addClone(out *metav1.Volume, v *catalog.VolumeRecord) {
 		name := p.Catalog.BaseNames[b]
 		out.Base = &metav1.Base{
 			VolumeId: uint64(b.Volume), Cut: b.Version, Name: cmp.Or(name, s.Origin.Name), Deleted: name == "", Depth: uint32(len(s.Origin.Bases)),
+			Flatten: flattenAdvice(len(s.Origin.Bases)),
 		}
 	}
 	if s.Work.Kind != "" {
@@ -30,6 +31,21 @@ func (p *View) addClone(out *metav1.Volume, v *catalog.VolumeRecord) {
 	if s.Work.Kind == snapshots.WorkFlatten {
 		out.Work.Done, out.Work.Total = uint64(s.Work.Done), uint64(s.Origin.Size)
 	}
+}
+
+// flattenMargin is how far below the limit for clones a flatten is advised. It leaves room for the snapshots that are
+// taken before the flatten ends.
+const flattenMargin = 2
+
+// flattenAdvice returns the advice for a volume whose chain has depth bases.
+func flattenAdvice(depth int) metav1.FlattenAdvice {
+	switch {
+	case depth >= snapshots.CloneDepthMax:
+		return metav1.FlattenAdvice_FLATTEN_ADVICE_REQUIRED
+	case depth >= snapshots.CloneDepthMax-flattenMargin:
+		return metav1.FlattenAdvice_FLATTEN_ADVICE_ADVISED
+	}
+	return metav1.FlattenAdvice_FLATTEN_ADVICE_NOT_NEEDED
 }
 
 // Clones returns the names of the volumes whose base is b.

@@ -50,7 +50,7 @@ func (f replyFilter) volume(v *metav1.Volume) error {
 		return errLeftScope
 	}
 	if b := v.GetBase(); b != nil && !f.Covers(b.GetName()) {
-		v.Base = &metav1.Base{Name: hiddenBase, Depth: b.GetDepth()}
+		v.Base = &metav1.Base{Name: hiddenBase, Depth: b.GetDepth(), Flatten: b.GetFlatten()}
 	}
 	if w := v.GetWork(); w.GetKind() == string(snapshots.InboundRestore) || w.GetKind() == string(snapshots.InboundStandby) {
 		hideError(&w.Error)

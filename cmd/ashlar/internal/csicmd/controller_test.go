@@ -292,11 +292,18 @@ func (r *rig) checkChain() {
 	r.reads(id, mib, content)
 
 	for r.show(id).GetBase().GetDepth() < 8 { // rollbacks lengthen the chain too
+		base := r.show(id).GetBase()
+		if advised := base.GetFlatten() == metav1.FlattenAdvice_FLATTEN_ADVICE_ADVISED; advised != (base.GetDepth() >= 6) {
+			r.t.Errorf("the base %v has the wrong advice", base)
+		}
 		snapshot := r.take(id)
 		_, name, _ := strings.Cut(snapshot, "@")
 		r.run("volume rollback naa:%s --to %s --keep-as before --attached", id, name)
 		r.remove(snapshot)
 		r.run("volume snapshot delete naa:%s@before", id)
+	}
+	if base := r.show(id).GetBase(); base.GetFlatten() != metav1.FlattenAdvice_FLATTEN_ADVICE_REQUIRED {
+		r.t.Errorf("the base %v does not require a flatten", base)
 	}
 	tooDeep := r.take(id)
 	refusal(r, r.CreateVolume, r.claim(mib, tooDeep), codes.ResourceExhausted, "flatten")

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 )
 
 // The names of snapshots. Others belong to administrators, schedules and backups.
@@ -17,9 +18,6 @@ const (
 	templateSnapshot = "pve-template"
 	rollbackSnapshot = "pve-before-rollback"
 )
-
-// flattenDepth is the number of bases at which a disk is flattened. With 8, its snapshots could no longer be cloned or read.
-const flattenDepth = 6
 
 // Snapshot takes a snapshot of a disk.
 func (s *Storage) Snapshot(ctx context.Context, disk, name string) error {
@@ -101,7 +99,7 @@ func (s *Storage) Rollback(ctx context.Context, disk, name string) error {
 
 // shortenChain starts to flatten v if it has many bases, so that rollbacks and clones can be repeated indefinitely.
 func (s *Storage) shortenChain(ctx context.Context, v *metav1.Volume) {
-	if v.GetBase().GetDepth() < flattenDepth {
+	if !apistate.FlattenAdvised(v) {
 		return
 	}
 	if _, err := s.Admin.FlattenVolume(ctx, &metav1.FlattenVolumeRequest{Name: byNAA(v)}); err != nil {

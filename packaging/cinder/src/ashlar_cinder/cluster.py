@@ -27,8 +27,6 @@ OWNER = "cinder.ashlar.dev/id"
 TEMPORARY = "cinder-temporary."
 # The age in seconds at which no operation can still need such a snapshot.
 TEMPORARY_AGE_MAX = 3600
-# A chain has at most 8 bases. The rest is for snapshots from before a flatten ends.
-FLATTEN_DEPTH = 6
 # For how many seconds a change is retried while another operation blocks it.
 BUSY_MAX = 10
 # For how many seconds a clone or rollback may still run after its call has returned.
@@ -50,6 +48,16 @@ def owner(volume: Message) -> str | None:
     """Return the name_id of the Cinder volume, if the volume has one."""
     labels: dict[str, str] = volume.get("labels", {})
     return labels.get(OWNER)
+
+
+def flatten_advised(volume: Message) -> bool:
+    """Report whether the chain of bases is so long that it should be flattened."""
+    base = volume.get("base", {})
+    advice = base.get("flatten", "FLATTEN_ADVICE_UNSPECIFIED")
+    if advice == "FLATTEN_ADVICE_UNSPECIFIED":
+        # Fallback for releases up to 0.3.0, which report only the depth.
+        return int(base.get("depth", 0)) >= 6
+    return advice in ("FLATTEN_ADVICE_ADVISED", "FLATTEN_ADVICE_REQUIRED")
 
 
 def automatic(snapshot: Message) -> bool:
@@ -171,7 +179,7 @@ class Cluster:
                 )
             time.sleep(POLL)
             volume = self.call("ShowVolume", {"name": ref(volume)})
-        if volume.get("base", {}).get("depth", 0) >= FLATTEN_DEPTH:
+        if flatten_advised(volume):
             with optional(f"flatten {volume['name']}"):
                 self.change("FlattenVolume", {"name": ref(volume)})
         return volume

@@ -1,0 +1,99 @@
+// Package apistate has the values of the fields that report a state in the metaserver's API. They are part of the API
+// and of stored records, so none may change. A client must expect further values from a later release.
+package apistate
+
+// The values of Job.State.
+const (
+	JobWaiting  = "waiting"
+	JobRunning  = "running"
+	JobDone     = "done"
+	JobFailed   = "failed"
+	JobCanceled = "canceled"
+)
+
+// The values of Machine.State.
+const (
+	MachineUp = "up"
+	// MachineDegraded means that a daemon or a disk does not work.
+	MachineDegraded = "degraded"
+	MachineDown     = "down"
+	MachineLeaving  = "leaving"
+	// MachineIdle means that no daemon is known.
+	MachineIdle = "idle"
+	// MachineUnknown means that the metaserver has just become active.
+	MachineUnknown = "unknown"
+)
+
+// The values of MachineDaemon.State, which is the metaserver's view of a daemon.
+const (
+	DaemonUp       = "up"
+	DaemonStarting = ProcessStarting
+	DaemonFailed   = ProcessFailed
+	DaemonDown     = "down"
+	DaemonUnknown  = "unknown"
+)
+
+// The values of DaemonStatus.State, which is the supervisor's view of a daemon.
+const (
+	// ProcessStarting means that the daemon is not ready yet, or waits for the machine's certificate.
+	ProcessStarting = "starting"
+	// ProcessRunning means that the daemon has become ready.
+	ProcessRunning = "running"
+	// ProcessFailed means that the daemon has exited or cannot start. It is retried.
+	ProcessFailed = "failed"
+	// ProcessStopped means that the daemon has exited for a shutdown of the cluster.
+	ProcessStopped = "stopped"
+)
+
+// The values of MachineDisk.State.
+const (
+	DiskOK       = "ok"
+	DiskSlow     = "slow"
+	DiskDraining = "draining"
+	DiskFailed   = "failed"
+	DiskReplaced = "replaced"
+	DiskDown     = "down"
+	DiskUnknown  = "unknown"
+)
+
+// The values of OrderStatus.State.
+const (
+	OrderRunning = "running"
+	OrderDone    = "done"
+	OrderFailed  = "failed"
+)
+
+// The values of Shutdown.Phase, in their order.
+const (
+	ShutdownGateways     = "gateways"
+	ShutdownChunkservers = "chunkservers"
+	ShutdownMetaservers  = "metaservers"
+	ShutdownStarting     = "starting"
+)
+
+// The values of Standby.State.
+const (
+	StandbyPreparing = "preparing"
+	StandbySyncing   = "syncing"
+	StandbyFollowing = "following"
+	StandbyPromoting = "promoting"
+)
+
+// The values of UpgradeProgress.State.
+const (
+	UpgradeRunning  = "running"
+	UpgradePaused   = "paused"
+	UpgradeStopped  = "stopped"
+	UpgradeCanceled = "canceled"
+	UpgradeDone     = "done"
+)
+
+// The values of UpgradeMachine.State.
+const (
+	UpgradeMachinePending    = "pending"
+	UpgradeMachineWaiting    = "waiting"
+	UpgradeMachineRestarting = "restarting"
+	UpgradeMachineCatchingUp = "catching-up"
+	UpgradeMachineDone       = "done"
+	UpgradeMachineFailed     = "failed"
+)
