@@ -6,6 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/recordcopy"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
@@ -64,10 +65,8 @@ func (r *metadataCopier) run(ctx context.Context, meta *metaclient.Client) {
 		if ctx.Err() == nil {
 			r.log.Warn("cannot copy the cluster's metadata; retrying", zap.Error(err))
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, recordsPause) != nil {
 			return
-		case <-time.After(recordsPause):
 		}
 	}
 }

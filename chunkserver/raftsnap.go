@@ -7,6 +7,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/peernet"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/throttle"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 )
 
@@ -47,15 +48,9 @@ func (i *imagePace) Begin() peernet.Pause {
 		if rateMin == 0 { // the sender runs an older release
 			rateMin = uint64(i.cfg.Images.RateMin)
 		}
-		wait, short := i.control.Pause(&transfer, time.Now(), took, throttle.TransferTime(int64(bytes), int64(min(rateMin, math.MaxInt64))))
-		if wait <= 0 {
-			return short
-		}
-		t := time.NewTimer(wait)
-		defer t.Stop()
-		select {
-		case <-t.C:
-		case <-ctx.Done():
+		rest, short := i.control.Pause(&transfer, time.Now(), took, throttle.TransferTime(int64(bytes), int64(min(rateMin, math.MaxInt64))))
+		if rest > 0 {
+			_ = wait.Sleep(ctx, rest)
 		}
 		return short
 	}

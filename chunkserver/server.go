@@ -24,6 +24,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/peernet"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/scrub"
 	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/clock"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -428,12 +429,7 @@ func handOver(h *multiraft.Host) {
 	ctx, cancel := context.WithTimeout(context.Background(), handoverMax)
 	defer cancel()
 	yield(ctx, h, true, 0)
-	for leads(h) > 0 && ctx.Err() == nil {
-		select {
-		case <-time.After(5 * time.Millisecond):
-		case <-ctx.Done():
-		}
-	}
+	_ = wait.Until(ctx, 5*time.Millisecond, func() (bool, error) { return leads(h) == 0, nil })
 }
 
 // close closes all opened parts.

@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/throttle"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 )
 
@@ -21,8 +22,8 @@ const (
 // entries.
 func (s *Server) sweep(ctx context.Context, p *parts) {
 	yield := throttle.New(sweepPauseFactor)
-	for wait := sweepEvery; pause(ctx, wait); {
-		wait = sweepEvery
+	for rest := sweepEvery; wait.Sleep(ctx, rest) == nil; {
+		rest = sweepEvery
 		for id, g := range p.host.Groups() {
 			c, err := p.store.Copyset(id)
 			if err != nil {
@@ -38,8 +39,8 @@ func (s *Server) sweep(ctx context.Context, p *parts) {
 					s.log.Debug("cannot sweep a dropped version", zap.Uint64("copyset", uint64(id)), zap.Error(err))
 					break
 				}
-				wait = 0
-				if !pause(ctx, yield.Pause(time.Now(), <-took, sweepEvery, scrubDisk{p}.Requests())) {
+				rest = 0
+				if wait.Sleep(ctx, yield.Pause(time.Now(), <-took, sweepEvery, scrubDisk{p}.Requests())) != nil {
 					return
 				}
 			}

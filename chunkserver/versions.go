@@ -10,6 +10,7 @@ import (
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/throttle"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -65,8 +66,8 @@ func (v *versionService) Pace(_ context.Context, q *chunkv1.PaceRequest) (*chunk
 	now := time.Now()
 	took := time.Duration(min(q.GetTookUs(), uint64(bulkStepMax.Microseconds()))) * time.Microsecond
 	control := &v.p.pace.bulk
-	wait, short := control.Pause(&throttle.Transfer{}, now, took, throttle.TransferTime(min(int64(q.GetBytes()), versionReadMax), bulkRateMin))
-	return &chunkv1.PaceReply{Hosts: control.Hosts(now), PauseUs: uint64(max(wait, 0).Microseconds()), Short: short}, nil
+	rest, short := control.Pause(&throttle.Transfer{}, now, took, throttle.TransferTime(min(int64(q.GetBytes()), versionReadMax), bulkRateMin))
+	return &chunkv1.PaceReply{Hosts: control.Hosts(now), PauseUs: uint64(max(rest, 0).Microseconds()), Short: short}, nil
 }
 
 // DiffVersions implements chunkv1.VersionsServer.
@@ -141,7 +142,7 @@ func (v *versionService) work(ctx context.Context, copyset uint64, f func(blocks
 }
 
 func (v *versionService) pause(ctx context.Context, took time.Duration) {
-	pause(ctx, v.yield.Pause(time.Now(), took, versionPauseMax, scrubDisk{v.p}.Requests()))
+	_ = wait.Sleep(ctx, v.yield.Pause(time.Now(), took, versionPauseMax, scrubDisk{v.p}.Requests()))
 }
 
 // run calls f with a replica's versions, and retries it after repairing a damaged block. It returns how long f took.
@@ -174,15 +175,4 @@ func (v *versionService) run(ctx context.Context, copyset uint64, f func(blockst
 		return 0, status.Error(codes.Unavailable, err.Error())
 	}
 	return took, nil
-}
-
-// pause sleeps for d. It returns false if ctx is done.
-func pause(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }

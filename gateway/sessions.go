@@ -11,6 +11,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/portal"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // Sessions are reported to the metaserver every second. With more than sessionsFew sessions, reports are less frequent
@@ -59,10 +60,8 @@ func (g *Gateway) reportSessions(ctx context.Context, node metav1.NodeClient) er
 			cancel()
 			failures.note(g.log, err)
 		}
-		select {
-		case <-time.After(reportEvery):
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := wait.Sleep(ctx, reportEvery); err != nil {
+			return err
 		}
 	}
 }

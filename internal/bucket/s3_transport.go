@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // limits bound the retries of one request.
@@ -108,10 +109,7 @@ func (b *s3Bucket) retry(ctx context.Context, verb, name string, f func(context.
 			return fmt.Errorf("%s %s: %w", verb, b.url(name), last)
 		}
 		observeRetry(ctx, fmt.Errorf("%s %s: %w", verb, b.url(name), last))
-		select {
-		case <-time.After(left.backoff/2 + rand.N(left.backoff/2)):
-		case <-ctx.Done():
-		}
+		_ = wait.Sleep(ctx, left.backoff/2+rand.N(left.backoff/2))
 		left.backoff = min(2*left.backoff, left.backoffMax)
 	}
 	if last != nil {

@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ashlar-storage/ashlar/internal/bucket"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // link counts and limits the traffic in one direction. It delays whole requests, so the limit holds on average.
@@ -31,10 +32,10 @@ func (l *link) admit(ctx context.Context, n int) error {
 	cost := time.Duration(float64(n) / float64(l.rate) * float64(time.Second))
 	l.mu.Lock()
 	now := time.Now()
-	wait := max(l.mu.free.Sub(now), 0)
-	l.mu.free = now.Add(wait + cost)
+	delay := max(l.mu.free.Sub(now), 0)
+	l.mu.free = now.Add(delay + cost)
 	l.mu.Unlock()
-	if sleep(ctx, wait) {
+	if wait.Sleep(ctx, delay) == nil {
 		return nil
 	}
 	l.mu.Lock()

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // listenEvery is the interval between attempts to listen on an address that is not available.
@@ -34,7 +35,7 @@ func (w *Worker) serve(ctx context.Context, server *grpc.Server) {
 		if ctx.Err() == nil && !warned {
 			w.o.Log.Warn("cannot serve exports and imports, but backups are not affected: free the address, or set the key listen to another one", zap.Error(err))
 		}
-		if !sleep(ctx, listenEvery) {
+		if wait.Sleep(ctx, listenEvery) != nil {
 			return
 		}
 	}

@@ -11,6 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 const (
@@ -45,9 +47,9 @@ func (w *Worker) claimLoop(ctx, delivery context.Context) {
 			}()
 		case now != free:
 		case err != nil: // reportLoop logs the cause
-			sleep(ctx, retryPause)
+			_ = wait.Sleep(ctx, retryPause)
 		default:
-			sleep(ctx, pollMin-time.Since(began))
+			_ = wait.Sleep(ctx, pollMin-time.Since(began))
 		}
 	}
 }
@@ -136,8 +138,8 @@ func (w *Worker) deliver(ctx context.Context, q *metav1.FinishClaimRequest) (err
 			q = &metav1.FinishClaimRequest{
 				Worker: q.GetWorker(), Claim: q.GetClaim(), Failure: &metav1.WorkFailure{Kind: metav1.FailureKind_FAILURE_KIND_PERMANENT, Text: text},
 			}
-		} else if err == nil || !sleep(ctx, retryPause) {
-			return nil
+		} else if err == nil || wait.Sleep(ctx, retryPause) != nil {
+			return nil //nolint:nilerr // an outcome that was interrupted has not been refused
 		}
 	}
 	return err

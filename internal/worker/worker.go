@@ -149,13 +149,3 @@ func (w *Worker) identity() *metav1.WorkerIdentity {
 	}
 	return id
 }
-
-// sleep waits for d, and reports false if ctx is done first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}

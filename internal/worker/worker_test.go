@@ -18,6 +18,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // fakeNode is a metaserver behind a metaclient: while it is down, calls wait.
@@ -44,11 +46,13 @@ func (n *fakeNode) with(f func()) {
 
 // await calls f with the lock held until the metaserver is up and f returns true.
 func (n *fakeNode) await(ctx context.Context, f func() bool) error {
-	for done := false; ctx.Err() == nil; sleep(ctx, 10*time.Millisecond) {
+	for ctx.Err() == nil {
+		done := false
 		n.with(func() { done = !n.down && f() })
 		if done {
 			return nil
 		}
+		_ = wait.Sleep(ctx, 10*time.Millisecond)
 	}
 	return status.FromContextError(ctx.Err()).Err()
 }

@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/throttle"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -124,34 +125,22 @@ type candidate struct {
 // Run defragments until ctx is done.
 func (c *Defragmenter) Run(ctx context.Context) {
 	c.pace.measured = c.disk.Requests()
-	for wait := settle; sleep(ctx, wait); {
+	for rest := settle; wait.Sleep(ctx, rest) == nil; {
 		began := time.Now()
 		found := c.survey(ctx)
-		wait = max(surveyEvery, surveyShare*time.Since(began))
+		rest = max(surveyEvery, surveyShare*time.Since(began))
 		if len(found) > 0 && c.cfg.RateMax > 0 {
-			if !sleep(ctx, settle) {
+			if wait.Sleep(ctx, settle) != nil {
 				return
 			}
 			if c.round(ctx, found) > 0 {
-				wait = settle
+				rest = settle
 			}
 		}
 		if n := c.cfg.GiveBack(); n > 0 {
 			c.givenBack.Add(n)
 			c.cfg.Logger.Info("released disk space", zap.Int64("bytes", n))
 		}
-	}
-}
-
-// sleep sleeps for d. It returns false if ctx is done.
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
 	}
 }
 
@@ -183,7 +172,7 @@ func (c *Defragmenter) survey(ctx context.Context) (worst []candidate) {
 					worst = keep(worst, x)
 				}
 			}
-			if !sleep(ctx, c.pace.pause(time.Now(), 0, time.Since(began), c.disk.Requests())) {
+			if wait.Sleep(ctx, c.pace.pause(time.Now(), 0, time.Since(began), c.disk.Requests())) != nil {
 				return nil
 			}
 		}
@@ -262,7 +251,7 @@ func (c *Defragmenter) defragment(ctx context.Context, content Content, x candid
 			}
 			return blocks, err
 		}
-		if !sleep(ctx, c.pace.pause(time.Now(), bytes, time.Since(began), c.disk.Requests())) {
+		if wait.Sleep(ctx, c.pace.pause(time.Now(), bytes, time.Since(began), c.disk.Requests())) != nil {
 			return blocks, ctx.Err()
 		}
 		first = next
@@ -275,7 +264,7 @@ func (c *Defragmenter) defragment(ctx context.Context, content Content, x candid
 // yield waits until the disk is not busy and has free space. It returns false if ctx is done.
 func (c *Defragmenter) yield(ctx context.Context) bool {
 	for c.pace.busy(time.Now(), c.disk.Requests()) || !c.disk.HasFreeSpace() {
-		if !sleep(ctx, busyPause) {
+		if wait.Sleep(ctx, busyPause) != nil {
 			return false
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -123,12 +124,7 @@ func (r *Runner) Await(ctx context.Context, id layout.CopysetID) error {
 		next = rec.taken.Add(Every)
 	}
 	r.mu.Unlock()
-	select {
-	case <-time.After(time.Until(next)):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return wait.Sleep(ctx, time.Until(next))
 }
 
 // Run computes until ctx is done.

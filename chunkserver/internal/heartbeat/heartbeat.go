@@ -20,6 +20,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/diskwatch"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/scrub"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/recordcopy"
@@ -148,9 +149,7 @@ func Register(ctx context.Context, meta Meta, i *Identity, c Config, capacity in
 			c.Logger.Info("waiting to be registered", zap.Error(err))
 			told = true
 		}
-		select {
-		case <-time.After(retryPause):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, retryPause) != nil {
 			return fmt.Errorf("chunkserver: not registered: %w", err)
 		}
 	}
@@ -184,9 +183,7 @@ func confirm(ctx context.Context, meta Meta, i *Identity, c Config, capacity int
 			c.Logger.Warn("waiting for the metaserver to accept the chunkserver", zap.Error(err))
 			told = true
 		}
-		select {
-		case <-time.After(retryPause):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, retryPause) != nil {
 			return fmt.Errorf("chunkserver: not registered: %w", err)
 		}
 	}
@@ -289,10 +286,7 @@ func (b *Beat) Run(ctx context.Context) error {
 		case <-time.After(max(pause-time.Since(began), intervalMin)):
 		case <-b.nudge:
 			// Not immediately: an order that changes nothing is repeated in every response.
-			select {
-			case <-time.After(intervalMin - time.Since(began)):
-			case <-ctx.Done():
-			}
+			_ = wait.Sleep(ctx, intervalMin-time.Since(began))
 		case <-ctx.Done():
 		}
 	}

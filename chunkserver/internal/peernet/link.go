@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/stream"
 )
@@ -174,10 +175,7 @@ func (l *link) run(ctx context.Context) {
 		}
 		l.drop()
 		l.unreachable()
-		select {
-		case <-ctx.Done():
-		case <-time.After(pause):
-		}
+		_ = wait.Sleep(ctx, pause)
 		pause = min(2*pause, redialMax)
 	}
 }
@@ -193,10 +191,7 @@ func (l *link) runOnce(ctx context.Context) {
 		l.drop()
 		l.unreachable()
 	}
-	select {
-	case <-ctx.Done():
-	case <-time.After(redialMax):
-	}
+	_ = wait.Sleep(ctx, redialMax)
 }
 
 // session runs one stream until it breaks. Only keepalives come back on it.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/smallfile"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/throttle"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
@@ -458,12 +459,8 @@ func (s *Scrubber) damaged(ctx context.Context, content Content, e *blockstore.C
 func (s *Scrubber) repair(ctx context.Context, content Content, e *blockstore.ChecksumError, tries int) (err error) {
 	for try := range tries {
 		if try > 0 {
-			t := time.NewTimer(repairPause)
-			select {
-			case <-t.C:
-			case <-ctx.Done():
-				t.Stop()
-				return ctx.Err()
+			if err := wait.Sleep(ctx, repairPause); err != nil {
+				return err
 			}
 		}
 		rctx, cancel := context.WithTimeout(ctx, repairTimeout)

@@ -8,16 +8,18 @@ import (
 	"sync"
 	"time"
 
-	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
-	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/metaclient"
-	"github.com/ashlar-storage/ashlar/storage/reservation"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
+	"github.com/ashlar-storage/ashlar/internal/wait"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/metaclient"
+	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
 const (
@@ -167,7 +169,7 @@ func (r *reserver) persist(ctx context.Context, m *metav1.ReserveRequest) {
 			return
 		}
 		r.log.Debug("queued reservation request failed", zap.Uint64("volume", m.GetVolume()), zap.Error(err))
-		_ = sleep(ctx, retryPause)
+		_ = wait.Sleep(ctx, retryPause)
 	}
 }
 
@@ -372,10 +374,8 @@ func (r *reserver) retry(ctx context.Context, call func(context.Context) error) 
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, retryPause) != nil {
 			return context.Cause(ctx)
-		case <-time.After(retryPause):
 		}
 	}
 }

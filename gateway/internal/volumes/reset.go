@@ -5,13 +5,15 @@ import (
 	"sync"
 	"time"
 
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
-	"go.uber.org/zap"
-	"golang.org/x/sync/errgroup"
 )
 
 // A logical unit reset reaches the sessions of all gateways:
@@ -102,7 +104,7 @@ func (r *reserver) awaitReset(ctx context.Context, e *queuedRequest, now *backen
 		case err == nil && (reply.GetRaised() || len(late) == 0 && r.serves(id, now.Access)):
 			return true
 		}
-		if sleep(ctx, retryPause) != nil {
+		if wait.Sleep(ctx, retryPause) != nil {
 			log.Warn("a reset timed out: copysets are not responding, and gateways have not applied it", zap.Strings("gateways", late))
 			return false
 		}

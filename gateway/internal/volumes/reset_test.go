@@ -7,14 +7,16 @@ import (
 	"testing/synctest"
 	"time"
 
-	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
-	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/reservation"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
+	"github.com/ashlar-storage/ashlar/internal/wait"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
 // AwaitReset takes awaiting and answers awaitReply, or fails with awaitErr.
@@ -26,7 +28,7 @@ func (f *fakeMeta) AwaitReset(ctx context.Context, m *metav1.AwaitResetRequest, 
 	err := f.awaitErr
 	f.mu.Unlock()
 	if err == nil {
-		err = sleep(ctx, took)
+		err = wait.Sleep(ctx, took)
 	}
 	return reply, err
 }
@@ -39,7 +41,7 @@ func (f *fakeMeta) ResetAwaited(
 	if m.GetVolume() == uint64(f.unanswered) {
 		asking = time.Hour
 	}
-	err := sleep(ctx, asking)
+	err := wait.Sleep(ctx, asking)
 	return &metav1.ResetAwaitedReply{LeftMs: uint32(f.left.Milliseconds())}, err
 }
 

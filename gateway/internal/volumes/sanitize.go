@@ -7,12 +7,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sanitize"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 	"github.com/ashlar-storage/ashlar/storage/volume"
-	"go.uber.org/zap"
 )
 
 // Limits of a SANITIZE.
@@ -332,21 +333,6 @@ func (s *sanitizer) start(e *sanitizeState, now *backend.Reservations) {
 			s.log.Warn("sanitize stopped on this gateway", zap.Uint64("volume", uint64(e.volume)), zap.Error(err))
 		}
 	})
-}
-
-// sleep waits for d or until ctx ends.
-func sleep(ctx context.Context, d time.Duration) error {
-	if d <= 0 {
-		return ctx.Err()
-	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }
 
 // errUnexported means that the volume is no longer exported. A gateway that exports it again resumes the SANITIZE.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sanitize"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 	"github.com/ashlar-storage/ashlar/storage/volume"
@@ -44,8 +45,8 @@ func (w *sanitizeWorker) run(ctx context.Context) error {
 			return context.Cause(ctx)
 		case errors.Is(err, volume.ErrAccessChanged), errors.Is(err, volume.ErrStaleEpoch), errors.Is(err, volume.ErrAccessRevoked):
 			w.release() // only the claim holder may reopen the volume; report checks the claim
-			if err := sleep(ctx, retryPause); err != nil {
-				return err
+			if wait.Sleep(ctx, retryPause) != nil {
+				return context.Cause(ctx)
 			}
 		case errors.Is(err, errUnexported):
 			return err
@@ -132,8 +133,8 @@ func (w *sanitizeWorker) throttle(ctx context.Context, due time.Time) error {
 		if left <= 0 {
 			return ctx.Err()
 		}
-		if err := sleep(ctx, min(left, max(w.s.every-time.Since(w.reported), 0)+time.Millisecond)); err != nil {
-			return err
+		if wait.Sleep(ctx, min(left, max(w.s.every-time.Since(w.reported), 0)+time.Millisecond)) != nil {
+			return context.Cause(ctx)
 		}
 		if time.Since(w.reported) >= w.s.every {
 			if err := w.report(ctx); err != nil {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/bucket"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // Op is a method of bucket.Bucket.
@@ -159,10 +160,7 @@ func (m *Memory) call(ctx context.Context, c Call, effect func() error) error {
 		fault = hook(c)
 	}
 	if fault.Delay > 0 {
-		select {
-		case <-time.After(fault.Delay):
-		case <-ctx.Done():
-		}
+		_ = wait.Sleep(ctx, fault.Delay)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

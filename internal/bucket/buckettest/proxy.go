@@ -15,6 +15,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // Action is what a Proxy does with a request.
@@ -272,10 +274,7 @@ func (p *Proxy) hold(ctx context.Context, req *http.Request, late bool) {
 			p.late = append(p.late, req)
 		}
 	})
-	select {
-	case <-time.After(timeout):
-	case <-ctx.Done():
-	}
+	_ = wait.Sleep(ctx, timeout)
 }
 
 // answer is the server's reply.

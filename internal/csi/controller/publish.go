@@ -12,6 +12,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/csi/publish"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // noHost is the name of no node. Unbinding it changes nothing, but waits for the fence of earlier calls.
@@ -150,11 +151,9 @@ func (c call) fence(ctx context.Context, v *metav1.Volume, q *metav1.UnbindVolum
 		case pending == nil || final(transient(err)):
 			return transient(err)
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, fencePoll) != nil {
 			return status.Errorf(codes.Unavailable, "the node is not fenced from volume %s yet, because copyset %d has not confirmed: "+
 				"see ashlar copyset show %[2]d", v.GetName(), pending[0])
-		case <-time.After(fencePoll):
 		}
 	}
 }

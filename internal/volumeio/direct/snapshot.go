@@ -10,6 +10,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/volumeio"
 	"github.com/ashlar-storage/ashlar/internal/volumeio/replicas"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -154,9 +155,7 @@ func (c *Cluster) retry(ctx context.Context, copysets []layout.CopysetID, read f
 		if time.Since(failing) >= retryFor {
 			return err
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, pause) != nil {
 			return fmt.Errorf("%w (%w)", ctx.Err(), err)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -157,10 +158,7 @@ func awaitTurns(ctx context.Context, servers []*server) (release func(), short b
 		}
 	}
 	if pause := time.Until(start); pause > 0 {
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
+		_ = wait.Sleep(ctx, pause)
 	}
 	return release, short, ctx.Err()
 }

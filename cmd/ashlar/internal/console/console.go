@@ -23,6 +23,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/configs"
 	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -186,10 +187,8 @@ func (c *Console) watch(ctx context.Context) {
 		ask, cancel := context.WithTimeout(ctx, 2*pageTimeout)
 		c.followAuthority(ask)
 		cancel()
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, watchEvery) != nil {
 			return
-		case <-time.After(watchEvery):
 		}
 	}
 }

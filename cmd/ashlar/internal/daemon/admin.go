@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -68,16 +69,12 @@ const adminRetryEvery = 5 * time.Second
 
 // serveAdminLater serves the endpoint from when its address is free until ctx is done.
 func serveAdminLater(ctx context.Context, address string, e env, ready func() error) error {
-	for {
-		select {
-		case <-time.After(adminRetryEvery):
-		case <-ctx.Done():
-			return nil
-		}
+	for wait.Sleep(ctx, adminRetryEvery) == nil {
 		if admin, err := newAdminServer(address, e, ready); err == nil {
 			return admin.Run(ctx)
 		}
 	}
+	return nil
 }
 
 // listenAdmin returns the listener of the admin endpoint. If h is not nil, the listener is passed from process to process.

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // InstalledBinaryEnv names the environment variable with the path of the binary that a gateway hands over to. The
@@ -105,9 +107,7 @@ func awaitHandover(ctx context.Context, pid int, admin string, attempts int) (Ha
 		case errors.Is(err, ErrNoHandover), err == nil && s.Attempts >= attempts && s.State != HandoverRunning:
 			return s, err
 		}
-		select {
-		case <-time.After(statusEvery):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, statusEvery) != nil {
 			return s, fmt.Errorf("the gateway did not report the outcome of a handover: see its log: %w", errors.Join(ctx.Err(), err))
 		}
 	}

@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
@@ -98,9 +99,7 @@ func touchHeapAhead(ctx context.Context) {
 		if err != nil {
 			return // an older kernel, or memory is short: pages are faulted in on first use
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, pause) != nil {
 			return
 		}
 	}

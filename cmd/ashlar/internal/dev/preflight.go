@@ -16,6 +16,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 
 	"github.com/ashlar-storage/ashlar/internal/format"
 )
@@ -186,10 +187,8 @@ func listenBy(ctx context.Context, address string, deadline time.Time) (net.List
 		if !errors.Is(err, syscall.EADDRINUSE) || !time.Now().Before(deadline) {
 			return l, err
 		}
-		select {
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-time.After(pollEvery):
+		if err := wait.Sleep(ctx, pollEvery); err != nil {
+			return nil, err
 		}
 	}
 }

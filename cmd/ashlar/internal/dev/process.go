@@ -17,6 +17,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/child"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // daemonProcess returns the command and the log file of a daemon whose configuration is in dir. The caller closes the
@@ -152,10 +153,8 @@ func awaitGone(ctx context.Context, dir string, stderr io.Writer) error {
 			reported = true
 			fmt.Fprintf(stderr, "ashlar dev: waiting: %s\n", leftoverMessage(dir, left))
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(pollEvery):
+		if err := wait.Sleep(ctx, pollEvery); err != nil {
+			return err
 		}
 	}
 }

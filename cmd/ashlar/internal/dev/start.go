@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // startCommand returns "ashlar dev start".
@@ -114,10 +115,8 @@ func (i *instance) awaitStart(ctx context.Context, dir string, pid int, logged i
 		case !answered.IsZero() && time.Since(answered) > startSettle:
 			return nil
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(pollEvery):
+		if err := wait.Sleep(ctx, pollEvery); err != nil {
+			return err
 		}
 	}
 	return nil

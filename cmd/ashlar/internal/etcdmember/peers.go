@@ -12,6 +12,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/etcdwire"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -225,7 +226,7 @@ func (p *peers) forward(ctx context.Context, etcd net.Conn, name string) {
 		p.meet(s)
 	}
 	if err != nil {
-		pause(dial, redialPause)
+		_ = wait.Sleep(dial, redialPause)
 		return
 	}
 	splice(ctx, p.watch(c, name), etcd)
@@ -268,7 +269,7 @@ func (w *watched) Write(b []byte) (int, error) {
 // also notifies the members of a slow disk.
 func (p *peers) run(ctx context.Context) {
 	for round := 1; ctx.Err() == nil; round++ {
-		pause(ctx, greetEvery)
+		_ = wait.Sleep(ctx, greetEvery)
 		switch s := p.state(); {
 		case !takesPart(s):
 		case syncTime(s) >= slowSync:

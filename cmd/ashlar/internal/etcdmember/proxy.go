@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -116,7 +117,7 @@ func accept(l net.Listener, handle func(context.Context, net.Conn)) (stop func()
 		for ctx.Err() == nil {
 			nc, err := l.Accept()
 			if err != nil {
-				pause(ctx, acceptPause)
+				_ = wait.Sleep(ctx, acceptPause)
 				continue
 			}
 			wg.Go(func() {
@@ -131,13 +132,6 @@ func accept(l net.Listener, handle func(context.Context, net.Conn)) (stop func()
 		cancel()
 		_ = l.Close() // unblocks Accept
 		wg.Wait()
-	}
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
 	}
 }
 

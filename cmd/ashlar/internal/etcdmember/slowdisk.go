@@ -11,6 +11,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/etcdwire"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // A member syncs its vote before it sends it, and a candidate waits only ten ticks of raft's clock for votes. With syncs
@@ -64,7 +65,7 @@ func (d *Daemon) measureSyncs(ctx context.Context) {
 	var meter syncMeter
 	for ctx.Err() == nil {
 		d.syncMs.Store(uint32(meter.add(syncTotals()).Milliseconds()))
-		pause(ctx, sampleEvery)
+		_ = wait.Sleep(ctx, sampleEvery)
 	}
 }
 

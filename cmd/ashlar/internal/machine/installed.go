@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
@@ -114,7 +115,7 @@ func (in *installation) unchanged(b *binary) bool {
 // follow examines the file whenever it changes, until ctx is done.
 func (in *installation) follow(ctx context.Context) {
 	var examined time.Time
-	for pause := time.Duration(0); sleep(ctx, pause); pause = lookEvery {
+	for pause := time.Duration(0); wait.Sleep(ctx, pause) == nil; pause = lookEvery {
 		if b := in.last.Load(); b == nil || !in.unchanged(b) || b.err != nil && time.Since(examined) > retryEvery {
 			in.examine(ctx)
 			examined = time.Now()

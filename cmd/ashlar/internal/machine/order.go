@@ -14,6 +14,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine/internal/reexec"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // The values of OrderStatus.State.
@@ -142,15 +143,13 @@ func (s *supervisor) call(ctx context.Context, f func()) error {
 }
 
 // until runs f in the loop repeatedly, until it returns true or an error.
-func (s *supervisor) until(ctx context.Context, f func() (bool, error)) (err error) {
-	for ok := false; ; sleep(ctx, tickEvery/5) {
-		if ended := s.call(ctx, func() { ok, err = f() }); ended != nil {
-			return ended
+func (s *supervisor) until(ctx context.Context, f func() (bool, error)) error {
+	return wait.Until(ctx, tickEvery/5, func() (done bool, err error) {
+		if ended := s.call(ctx, func() { done, err = f() }); ended != nil {
+			return false, ended
 		}
-		if ok || err != nil {
-			return err
-		}
-	}
+		return done, err
+	})
 }
 
 // stopRoles carries out a StopOrder.
@@ -168,7 +167,7 @@ func (s *supervisor) stopRoles(ctx context.Context, o *order) error {
 	}); err != nil {
 		return err
 	}
-	sleep(ctx, min(time.Duration(o.stop.GetDelayMs())*time.Millisecond, stopDelayMax))
+	_ = wait.Sleep(ctx, min(time.Duration(o.stop.GetDelayMs())*time.Millisecond, stopDelayMax))
 	if err := s.call(ctx, func() {
 		s.stopped = roles
 		s.stoppedAt = time.Now()

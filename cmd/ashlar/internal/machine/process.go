@@ -20,6 +20,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/child"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 const (
@@ -251,7 +252,7 @@ func (s *supervisor) exited(p *process, printed string) {
 
 // awaitReady probes one run of a daemon until it is ready.
 func (s *supervisor) awaitReady(ctx context.Context, p *process, run *os.Process, admin string, spec *spec) {
-	for pause := tickEvery / 2; sleep(ctx, pause); pause = min(pause+tickEvery/10, time.Second) {
+	for pause := tickEvery / 2; wait.Sleep(ctx, pause) == nil; pause = min(pause+tickEvery/10, time.Second) {
 		responds, why := probe(ctx, admin, spec)
 		if !responds {
 			continue

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // statusSocket is the socket for local commands. The supervisor sends its State to each caller. Root and the supervisor's
@@ -71,7 +73,7 @@ func (k *statusSocket) pause() (l *net.UnixListener, resume func()) {
 // serveStatus serves the socket until ctx is done. If the disk has no space for it, it retries.
 func (s *supervisor) serveStatus(ctx context.Context, c *Config) {
 	for s.socket.listen(c) != nil {
-		if !sleep(ctx, time.Second) {
+		if wait.Sleep(ctx, time.Second) != nil {
 			return
 		}
 	}
@@ -89,7 +91,7 @@ func (s *supervisor) serveStatus(ctx context.Context, c *Config) {
 		}
 		s.socket.mu.Unlock()
 		if err != nil {
-			sleep(ctx, tickEvery)
+			_ = wait.Sleep(ctx, tickEvery)
 		}
 	}
 }
@@ -117,7 +119,7 @@ func (s *supervisor) serveRequest(ctx context.Context, conn *net.UnixConn) {
 func Upgrade(ctx context.Context, c *Config, to *metav1.UpgradeOrder, restartGateway bool, progress func(step string)) (*metav1.OrderStatus, error) {
 	r := request{Upgrade: to, Order: "local-" + rand.Text(), RestartGateway: restartGateway}
 	step := ""
-	for ; ctx.Err() == nil; sleep(ctx, tickEvery/2) {
+	for ctx.Err() == nil {
 		s, err := exchange(c, func(s *State, conn net.Conn, _ *json.Decoder) error {
 			if s.Version == "" {
 				return errors.New("the running service is too old to be upgraded in place: " + restartRemedy)
@@ -139,6 +141,7 @@ func Upgrade(ctx context.Context, c *Config, to *metav1.UpgradeOrder, restartGat
 			step = o.GetStep()
 			progress(step)
 		}
+		_ = wait.Sleep(ctx, tickEvery/2)
 	}
 	return nil, ctx.Err()
 }

@@ -2,7 +2,6 @@ package machine
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -183,16 +182,6 @@ func atSocket(c *Config, f func(path string) error) error {
 	}
 	defer dir.Close() //nolint:errcheck // only read from
 	return f(fmt.Sprintf("/proc/self/fd/%d/status", dir.Fd()))
-}
-
-// sleep waits for d, and reports whether ctx is still active.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }
 
 // lock excludes other supervisors until the result is closed. It locks the directory itself, which needs no space on the disk.

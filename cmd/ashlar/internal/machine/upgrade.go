@@ -13,6 +13,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // upgradeOrder is the order in which the daemons get the installed build. At SIGTERM a chunkserver and etcd transfer their
@@ -222,7 +223,7 @@ func (u *rollout) handOver(ctx context.Context, p, was *process) error {
 
 // followHandovers notices the handovers of one run of a gateway, which anybody may start with SIGHUP.
 func (s *supervisor) followHandovers(ctx context.Context, p *process, run *os.Process, admin string) {
-	for seen := 0; admin != "" && sleep(ctx, lookEvery); {
+	for seen := 0; admin != "" && wait.Sleep(ctx, lookEvery) == nil; {
 		if h, err := daemon.ReadHandover(ctx, admin); err == nil && h.Attempts > seen && h.State != daemon.HandoverRunning {
 			seen = h.Attempts
 			s.installed.examine(ctx)

@@ -18,6 +18,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/hostcmd"
 	"github.com/ashlar-storage/ashlar/internal/host"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 const (
@@ -79,10 +80,8 @@ func (s *Storage) locked(ctx context.Context, naa string, f func() error) error 
 		} else if !errors.Is(err, unix.EWOULDBLOCK) {
 			return fmt.Errorf("locking %s: %w", file.Name(), err)
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, lockPoll) != nil {
 			return errors.New("another task is activating or deactivating the disk on this node: try again when it has finished")
-		case <-time.After(lockPoll):
 		}
 	}
 }

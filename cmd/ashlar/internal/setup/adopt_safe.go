@@ -19,6 +19,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/internal/lastpath"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -161,10 +162,7 @@ func (w *clusterWatch) await(ctx context.Context, blocker func() (why string, er
 			w.note("Waiting, because %s", why)
 		}
 		last = why
-		select {
-		case <-ctx.Done():
-		case <-time.After(askEvery):
-		}
+		_ = wait.Sleep(ctx, askEvery)
 	}
 }
 

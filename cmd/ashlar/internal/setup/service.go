@@ -19,6 +19,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/systemd"
 	"github.com/ashlar-storage/ashlar/internal/atomicfile"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
 
@@ -226,10 +227,8 @@ func await(ctx context.Context, try func() error) error {
 		if time.Since(began) > usualWait {
 			shown.Store("a problem to clear: " + last.Error())
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, pollEvery) != nil {
 			return last
-		case <-time.After(pollEvery):
 		}
 	}
 }
