@@ -16,6 +16,7 @@ import (
 	raftv1 "github.com/ashlar-storage/ashlar/api/raft/v1"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/heartbeat"
 	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/metaclient/metatest"
 	"github.com/ashlar-storage/ashlar/storage/stream"
@@ -44,17 +45,13 @@ func (m *salvageMeta) ChunkserverHeartbeat(_ context.Context, r *metav1.Chunkser
 // await waits for a heartbeat with one copyset that satisfies f.
 func (m *salvageMeta) await(t *testing.T, what string, f func(*metav1.ChunkserverHeartbeatRequest, *metav1.CopysetReport) bool) {
 	t.Helper()
-	for end := time.Now().Add(hangMax); ; time.Sleep(5 * time.Millisecond) {
+	var r *metav1.ChunkserverHeartbeatRequest
+	testenv.Poll{Every: 5 * time.Millisecond, Details: func() string { return r.String() }}.Eventually(t, what, func() bool {
 		m.mu.Lock()
-		r := m.last
+		r = m.last
 		m.mu.Unlock()
-		if len(r.GetCopysets()) == 1 && f(r, r.GetCopysets()[0]) {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatalf("not in time: %s: %v", what, r)
-		}
-	}
+		return len(r.GetCopysets()) == 1 && f(r, r.GetCopysets()[0])
+	})
 }
 
 // salvageTick is the tick of the chunkservers that restartWith starts.

@@ -6,10 +6,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"go.uber.org/goleak"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -54,12 +57,5 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// soon waits until what holds.
-func soon(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !holds(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal(what)
-		}
-	}
-}
+// soon waits for a condition.
+var soon = testenv.Poll{Limit: 30 * time.Second, Every: time.Millisecond}.Eventually

@@ -17,6 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/network"
 	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
@@ -161,18 +162,8 @@ func etcdClient(t *testing.T) *clientv3.Client {
 	return c
 }
 
-// eventually polls until f is true, for a minute at most.
-func eventually(t *testing.T, what string, f func() bool) {
-	t.Helper()
-	began := time.Now()
-	for !f() {
-		waited := time.Since(began)
-		if waited > time.Minute {
-			t.Fatalf("not in time: %s", what)
-		}
-		time.Sleep(max(100*time.Millisecond, waited/10))
-	}
-}
+// eventually waits for a condition.
+var eventually = testenv.Poll{Pause: func(waited time.Duration) time.Duration { return max(100*time.Millisecond, waited/10) }}.Eventually
 
 // known is the feature level in the messages that tests send.
 const known = uint32(level.Newest)

@@ -16,6 +16,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/dev"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
 	"github.com/ashlar-storage/ashlar/scripts/kept"
 	"github.com/ashlar-storage/ashlar/storage/level"
@@ -211,12 +212,5 @@ func devAt(t *testing.T, dir string) []string {
 	}
 }
 
-// await waits up to a minute for a condition.
-func await(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !holds(); time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within a minute: %s", what)
-		}
-	}
-}
+// await waits for a condition.
+var await = testenv.Poll{Every: 50 * time.Millisecond}.Eventually

@@ -13,6 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway"
 	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/internal/worker"
 	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
@@ -213,18 +214,8 @@ func (c *Cluster) Status() (*metav1.ClusterStatusReply, error) {
 // Await calls f until it returns nil. After limit, the test fails with f's last error.
 func (c *Cluster) Await(what string, limit time.Duration, f func() error) {
 	c.t.Helper()
-	began := time.Now()
-	for {
-		err := f()
-		if err == nil {
-			return
-		}
-		waited := time.Since(began)
-		if waited >= limit {
-			c.t.Fatalf("waited %v for %s: %v", limit, what, err)
-		}
-		time.Sleep(max(pollEvery, waited/50))
-	}
+	pause := func(waited time.Duration) time.Duration { return max(pollEvery, waited/50) }
+	testenv.Poll{Limit: limit, Pause: pause}.Succeeds(c.t, what, f)
 }
 
 // AwaitStatus waits for a status that meets a condition, and returns it.

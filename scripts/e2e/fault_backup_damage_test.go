@@ -14,6 +14,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/bucket/buckettest"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
 )
 
@@ -112,12 +113,8 @@ func (r *backupRig) deleteDamaged(b *expectedBackup) {
 // awaitSlowly waits for something that depends on a schedule, its pauses after failures, or the delay of an alarm.
 func (r *backupRig) awaitSlowly(event string, happened func() bool) {
 	r.t.Helper()
-	const limit = 8 * time.Minute
-	for began := time.Now(); !happened(); time.Sleep(min(time.Since(began)/4, 2*time.Second)) {
-		if time.Since(began) > limit {
-			r.t.Fatalf("not within %v: %s", limit, event)
-		}
-	}
+	pause := func(waited time.Duration) time.Duration { return min(waited/4, 2*time.Second) }
+	testenv.Poll{Limit: 8 * time.Minute, Pause: pause}.Eventually(r.t, event, happened)
 	r.logf("seen: %s", event)
 }
 

@@ -12,20 +12,14 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
 )
 
 // spin is eventually for a state that lasts only milliseconds.
-func spin(t *testing.T, event string, happened func() bool) {
-	t.Helper()
-	for began := time.Now(); !happened(); time.Sleep(100 * time.Microsecond) {
-		if time.Since(began) > toolMax {
-			t.Fatalf("not within %v: %s", toolMax, event)
-		}
-	}
-}
+var spin = testenv.Poll{Limit: toolMax, Every: 100 * time.Microsecond}.Eventually
 
 // begin installs the other build and sends SIGHUP.
 func (g upgradable) begin(t *testing.T) (wait func() (cluster.Handover, error)) {

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
@@ -179,11 +180,7 @@ func httpText(address, path string) string {
 
 func (f *fleet) await(event string, happened func() bool) {
 	f.t.Helper()
-	for until := time.Now().Add(time.Minute); !happened(); time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(until) {
-			f.t.Fatalf("not within a minute: %s", event)
-		}
-	}
+	testenv.Poll{Every: 100 * time.Millisecond}.Eventually(f.t, event, happened)
 }
 
 // logs waits until a daemon has logged a text.

@@ -114,16 +114,10 @@ func sized[T any](short, full T) T {
 }
 
 // eventually waits until something has happened. Its limit only guards against a hang.
-func eventually(t *testing.T, event string, happened func() bool) {
-	t.Helper()
-	const limit = 3 * time.Minute
-	for began, pause := time.Now(), 10*time.Millisecond; !happened(); pause = min(2*pause, 200*time.Millisecond) {
-		if time.Since(began) > limit {
-			t.Fatalf("not within %v: %s", limit, event)
-		}
-		time.Sleep(pause)
-	}
-}
+var eventually = testenv.Poll{
+	Limit: 3 * time.Minute,
+	Pause: func(waited time.Duration) time.Duration { return min(waited+10*time.Millisecond, 200*time.Millisecond) },
+}.Eventually
 
 // startCluster starts a cluster for one test and stops it at its end. A directory that opt names is the caller's to remove.
 func startCluster(t *testing.T, opt cluster.Options) *cluster.Cluster {

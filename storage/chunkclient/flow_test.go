@@ -10,6 +10,7 @@ import (
 	"time"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -144,11 +145,11 @@ func TestSmallHasItsOwnStream(t *testing.T) {
 	if _, err := r.Do(ctx, &write, nil); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the second stream is up", func() bool { return r.mu.links[1].Link.(*pair).large.conn.Load() != nil })
+	testenv.Eventually(t, "the second stream is up", func() bool { return r.mu.links[1].Link.(*pair).large.conn.Load() != nil })
 	var a Attempt
 	write.Seq = 1
 	r.Begin(&a, &write, nil)
-	await(t, "the large request arrives", func() bool {
+	testenv.Eventually(t, "the large request arrives", func() bool {
 		e.mu.Lock()
 		defer e.mu.Unlock()
 		return e.seen[len(e.seen)-1].GetSeq() == 1

@@ -7,18 +7,10 @@ import (
 	"time"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
-
-func await(t *testing.T, what string, f func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !f(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not in time: %s", what)
-		}
-	}
-}
 
 // TestLost: a request in flight leaves a lost chunkserver immediately. Neither a hint nor a later directory leads back
 // to it.
@@ -41,7 +33,7 @@ func TestLost(t *testing.T) {
 	defer cancel()
 	var a Attempt
 	r.Begin(&a, &chunkwire.Request{Op: chunkwire.Discard, Copyset: 1}, nil)
-	await(t, "the request arrives", func() bool { return lost.count() == 1 })
+	testenv.Eventually(t, "the request arrives", func() bool { return lost.count() == 1 })
 	r.SetDirectory(Directory{Members: d.Members, Addresses: d.Addresses, Lost: []layout.ChunkserverID{1}})
 	if res, err := a.End(ctx, nil, nil); err != nil || res.Status != chunkwire.OK || !a.Open() {
 		t.Fatalf("%+v, %v, open: %v", res, err, a.Open())
@@ -77,7 +69,7 @@ func TestLostAtSameAddress(t *testing.T) {
 	}
 	stop()
 	serveAs(t, 1, lost, address)
-	await(t, "the stream is refused", func() bool {
+	testenv.Eventually(t, "the stream is refused", func() bool {
 		try, cancel := context.WithTimeout(ctx, 20*time.Millisecond)
 		defer cancel()
 		_, err := r.Do(try, &chunkwire.Request{Op: chunkwire.Discard, Copyset: 1}, nil)

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
@@ -35,16 +36,6 @@ func newStuckDisk() *stuckDisk {
 		return vfs.Fault{}
 	})
 	return d
-}
-
-// wait polls until f is true.
-func wait(t *testing.T, what string, f func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !f(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("not in time: " + what)
-		}
-	}
 }
 
 // beats returns how many heartbeats came, and the last one.
@@ -82,15 +73,15 @@ func TestStuckDisk(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- b.Run(ctx) }()
-	wait(t, "five heartbeats", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.beats) >= 5 })
-	wait(t, "the order to move a leader", func() bool {
+	testenv.Eventually(t, "five heartbeats", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.beats) >= 5 })
+	testenv.Eventually(t, "the order to move a leader", func() bool {
 		return len(seen.FilterField(zap.Uint64("copyset", 4)).All()) > 0 // the fake host has no such copyset
 	})
 	m.mu.Lock()
 	m.reply = &metav1.ChunkserverHeartbeatReply{ElectionRevision: 6, IntervalMs: 1, Orders: m.reply.GetOrders()}
 	m.mu.Unlock()
 	n, last := m.last()
-	wait(t, "five more", func() bool { now, _ := m.last(); return now >= n+5 })
+	testenv.Eventually(t, "five more", func() bool { now, _ := m.last(); return now >= n+5 })
 	h.mu.Lock()
 	if len(h.joined) != 0 || last.GetElectionRevision() != 5 || last.GetDisk().GetStalledMs() != 3000 {
 		t.Errorf("joined %v before the disk answered, %v", h.joined, last)
@@ -98,7 +89,7 @@ func TestStuckDisk(t *testing.T) {
 	h.mu.Unlock()
 	disk.held.Store(false)
 	close(disk.release)
-	wait(t, "the orders of the new election", func() bool {
+	testenv.Eventually(t, "the orders of the new election", func() bool {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		_, last := m.last()

@@ -18,6 +18,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
@@ -347,12 +348,7 @@ func (c *cluster) group(id layout.ChunkserverID) *Group {
 // until waits for a condition.
 func (c *cluster) until(what string, f func() bool) {
 	c.t.Helper()
-	for end := time.Now().Add(hangMax); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
-		if f() {
-			return
-		}
-	}
-	c.t.Fatalf("not in time: %s", what)
+	testenv.Eventually(c.t, what, f)
 }
 
 // leased reports whether g is a leader with a lease. A quiesced leader has none, so it is woken, as by a read.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/stream/streamtest"
 )
@@ -31,7 +32,7 @@ func TestDamagedEntry(t *testing.T) {
 	noise := &streamtest.Noise{Mark: bytes.Repeat([]byte{fill}, layout.BlockSize)}
 	a, b := start(t, 1, 9, "127.0.0.1:0"), start(t, 2, 9, "127.0.0.1:0")
 	a.SetAddresses(map[layout.ChunkserverID]string{2: noise.Listen(t, b.addr), 1: a.addr})
-	until(t, "the entry", func() bool {
+	testenv.Eventually(t, "the entry", func() bool {
 		a.Send(2, []multiraft.Message{want})
 		n, _ := b.sink.count()
 		return n > 0

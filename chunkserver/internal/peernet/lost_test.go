@@ -15,6 +15,7 @@ import (
 
 	raftv1 "github.com/ashlar-storage/ashlar/api/raft/v1"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/stream"
 )
@@ -33,7 +34,7 @@ func TestLost(t *testing.T) {
 	b.Refuse([]layout.ChunkserverID{1})
 	b.SetAddresses(addresses)
 	p := (*lost.peers.Load())[2]
-	until(t, "the idle streams end", func() bool { return p.control.conn.Load() == nil && p.data.conn.Load() == nil })
+	testenv.Eventually(t, "the idle streams end", func() bool { return p.control.conn.Load() == nil && p.data.conn.Load() == nil })
 	if _, err := stream.Dial(t.Context(), nil, b.addr, stream.Hello{Purpose: stream.RaftControl, Cluster: [16]byte{9}, From: 1, To: 2}, 0); err == nil {
 		t.Error("a new stream was accepted")
 	}
@@ -42,7 +43,7 @@ func TestLost(t *testing.T) {
 	}
 	other.awaitStreams(t, 2)
 	other.Send(2, []multiraft.Message{heartbeat(1)})
-	until(t, "the message of another", func() bool { n, _ := b.sink.count(); return n == 1 })
+	testenv.Eventually(t, "the message of another", func() bool { n, _ := b.sink.count(); return n == 1 })
 
 	snap, err := proto.Marshal(&raftpb.Message{Type: raftpb.MsgSnap.Enum()})
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 
 	raftv1 "github.com/ashlar-storage/ashlar/api/raft/v1"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/stream"
@@ -88,21 +89,11 @@ func (n *node) stop() {
 	n.Close()
 }
 
-func until(t *testing.T, what string, f func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
-		if f() {
-			return
-		}
-	}
-	t.Fatalf("not in time: %s", what)
-}
-
 // awaitStreams waits until both streams to a chunkserver are up.
 func (n *node) awaitStreams(t *testing.T, to layout.ChunkserverID) {
 	t.Helper()
 	p := (*n.peers.Load())[to]
-	until(t, "both streams", func() bool { return p.control.conn.Load() != nil && p.data.conn.Load() != nil })
+	testenv.Eventually(t, "both streams", func() bool { return p.control.conn.Load() != nil && p.data.conn.Load() != nil })
 }
 
 func heartbeat(i uint64) multiraft.Message {
@@ -122,13 +113,13 @@ func TestSend(t *testing.T) {
 	if a.Exact(3) {
 		t.Error("knows what a chunkserver speaks that was never reached")
 	}
-	until(t, "what the other one speaks", func() bool { return a.Exact(2) })
+	testenv.Eventually(t, "what the other one speaks", func() bool { return a.Exact(2) })
 	a.awaitStreams(t, 2)
 	before, _ := b.sink.count()
 	for i := range uint64(100) {
 		a.Send(2, []multiraft.Message{heartbeat(i), entries(i, 100<<10)})
 	}
-	until(t, "all messages", func() bool { n, _ := b.sink.count(); return n >= before+200 })
+	testenv.Eventually(t, "all messages", func() bool { n, _ := b.sink.count(); return n >= before+200 })
 	b.sink.mu.Lock()
 	defer b.sink.mu.Unlock()
 	if b.sink.from != 1 {
@@ -160,7 +151,7 @@ func TestTimeoutNowBehindEntries(t *testing.T) {
 		now.Stamp = i + 2
 		a.Send(2, []multiraft.Message{now})
 	}
-	until(t, "all messages", func() bool { n, _ := b.sink.count(); return n >= before+2*rounds })
+	testenv.Eventually(t, "all messages", func() bool { n, _ := b.sink.count(); return n >= before+2*rounds })
 	b.sink.mu.Lock()
 	defer b.sink.mu.Unlock()
 	last := uint64(0)
@@ -187,14 +178,14 @@ func TestReconnect(t *testing.T) {
 			return n > 0
 		}
 	}
-	until(t, "the first message", arrives(b))
+	testenv.Eventually(t, "the first message", arrives(b))
 	b.stop()
-	until(t, "unreachable", func() bool { _, n := a.sink.count(); return n > 0 })
+	testenv.Eventually(t, "unreachable", func() bool { _, n := a.sink.count(); return n > 0 })
 	again := start(t, 2, 9, b.addr)
-	until(t, "a message after a restart", arrives(again))
+	testenv.Eventually(t, "a message after a restart", arrives(again))
 	moved := start(t, 2, 9, "127.0.0.1:0")
 	a.SetAddresses(map[layout.ChunkserverID]string{2: moved.addr})
-	until(t, "a message at the new address", arrives(moved))
+	testenv.Eventually(t, "a message at the new address", arrives(moved))
 }
 
 func TestStrangers(t *testing.T) {

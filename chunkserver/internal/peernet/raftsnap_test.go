@@ -16,6 +16,7 @@ import (
 	raftv1 "github.com/ashlar-storage/ashlar/api/raft/v1"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
@@ -138,7 +139,7 @@ func write(t *testing.T, g *multiraft.Group, seq layout.Seq, data []byte) {
 	for at := 0; at < len(data); at += layout.BlockSize {
 		c.CRCs = append(c.CRCs, layout.CRC(data[at:at+layout.BlockSize]))
 	}
-	until(t, "a write", func() bool {
+	testenv.Eventually(t, "a write", func() bool {
 		w := make(replies, 1)
 		g.Propose(c, w)
 		return (<-w).Status == multiraft.Done
@@ -173,7 +174,7 @@ func TestRaftSnapshot(t *testing.T) {
 			must(t, b.host.Join(t.Context(), 5, 52))
 			change := func(kind copyset.MemberChange, done func() bool) {
 				c := &copyset.Change{Replaces: g.Members().Version, Changes: []copyset.MemberChange{kind}}
-				until(t, "a change", func() bool { _ = g.ChangeMembers(t.Context(), c); return done() })
+				testenv.Eventually(t, "a change", func() bool { _ = g.ChangeMembers(t.Context(), c); return done() })
 			}
 			change(copyset.MemberChange{Kind: copyset.AddLearner, Peer: 52, Chunkserver: 2}, func() bool { return a.installed.Load() > 0 })
 			c, err := b.store.Copyset(5)
@@ -190,7 +191,7 @@ func TestRaftSnapshot(t *testing.T) {
 			if n := b.appended.Load(); n != 0 {
 				t.Errorf("%d bytes of the move itself count as a host's", n)
 			}
-			until(t, "a measured append", func() bool { write(t, g, 2, data[:layout.BlockSize]); return b.appended.Load() >= layout.BlockSize })
+			testenv.Eventually(t, "a measured append", func() bool { write(t, g, 2, data[:layout.BlockSize]); return b.appended.Load() >= layout.BlockSize })
 		})
 	}
 }

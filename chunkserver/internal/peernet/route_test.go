@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -277,7 +278,7 @@ func (s *sink) order() (out []string) {
 func (n *node) awaitLarge(t *testing.T, to layout.ChunkserverID) (l *link) {
 	t.Helper()
 	p := (*n.peers.Load())[to]
-	until(t, "a stream for large messages", func() (ok bool) {
+	testenv.Eventually(t, "a stream for large messages", func() (ok bool) {
 		p.route(func(*router) {
 			ok = p.open(smallStreams)
 			l = p.mu.links[smallStreams]
@@ -298,9 +299,9 @@ func TestSmallPassesLarge(t *testing.T) {
 	a.awaitStreams(t, 2)
 	a.awaitLarge(t, 2)
 	a.Send(2, []multiraft.Message{app(1, 0, make([]byte, 1<<20)), app(1, 1, smallData), app(1, 2), timeoutNow(1), app(2, 0, smallData), heartbeat(1)})
-	until(t, "the small messages", func() bool { n, _ := g.count(); return n >= 2 })
+	testenv.Eventually(t, "the small messages", func() bool { n, _ := g.count(); return n >= 2 })
 	open()
-	until(t, "all messages", func() bool { n, _ := g.count(); return n == 6 })
+	testenv.Eventually(t, "all messages", func() bool { n, _ := g.count(); return n == 6 })
 	if got, want := fmt.Sprint(g.order()), "[2:1 1:1 1:2 1:2 1:0]"; got != want {
 		t.Errorf("arrived as %s, want %s", got, want)
 	}
@@ -315,11 +316,11 @@ func TestResponses(t *testing.T) {
 	b.awaitStreams(t, 1)
 	a.awaitLarge(t, 2)
 	a.Send(2, []multiraft.Message{app(1, 0, smallData), app(1, 1, largeData)})
-	until(t, "the held message", func() bool { return len(b.sink.order()) == 2 })
+	testenv.Eventually(t, "the held message", func() bool { return len(b.sink.order()) == 2 })
 	rejection := ack(3, 7)
 	rejection.Raft.Reject = new(true)
 	b.Send(1, []multiraft.Message{rejection, ack(1, 2)})
-	until(t, "the responses", func() bool { n, _ := a.sink.count(); return n == 2 })
+	testenv.Eventually(t, "the responses", func() bool { n, _ := a.sink.count(); return n == 2 })
 	(*a.peers.Load())[2].route(func(r *router) {
 		if len(r.routes) > 0 || a.Rejections() != 1 {
 			t.Errorf("%d routes, %d rejections", len(r.routes), a.Rejections())
@@ -335,13 +336,13 @@ func TestLargeStreamBreaks(t *testing.T) {
 	a.awaitStreams(t, 2)
 	l := a.awaitLarge(t, 2)
 	a.Send(2, []multiraft.Message{app(1, 0, largeData)})
-	until(t, "the first message", func() bool { return len(b.sink.order()) == 1 })
+	testenv.Eventually(t, "the first message", func() bool { return len(b.sink.order()) == 1 })
 	_, before := a.sink.count()
 	l.conn.Load().Close()
-	until(t, "unreachable", func() bool { _, n := a.sink.count(); return n > before })
+	testenv.Eventually(t, "unreachable", func() bool { _, n := a.sink.count(); return n > before })
 	a.Send(2, []multiraft.Message{app(1, 1, largeData)})
-	until(t, "the second message", func() bool { return len(b.sink.order()) == 2 })
+	testenv.Eventually(t, "the second message", func() bool { return len(b.sink.order()) == 2 })
 	l = a.awaitLarge(t, 2)
 	b.Refuse([]layout.ChunkserverID{1})
-	until(t, "the end of the stream", func() bool { return l.conn.Load() == nil })
+	testenv.Eventually(t, "the end of the stream", func() bool { return l.conn.Load() == nil })
 }

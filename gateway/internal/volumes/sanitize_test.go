@@ -11,6 +11,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sanitize"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -145,15 +146,8 @@ func awaitDone(t *testing.T, done <-chan struct{}) {
 	}
 }
 
-// soon waits until what holds.
-func soon(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !holds(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal(what)
-		}
-	}
-}
+// soon waits for a condition.
+var soon = testenv.Poll{Limit: 30 * time.Second, Every: time.Millisecond}.Eventually
 
 // TestSanitizeGoesOverAllOfIt: an overwrite writes each byte as often as it says, an erasure unmaps all and writes the tail
 // that is no whole block; every backend of the volume, also of other gateways, sees how it is.

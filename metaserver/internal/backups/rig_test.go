@@ -16,6 +16,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
@@ -247,11 +248,8 @@ func (r *rig) actions() string {
 
 func (r *rig) await(what string, done func() bool) {
 	r.t.Helper()
-	for deadline := time.Now().Add(time.Minute); !done(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			r.t.Fatalf("timed out waiting for %s; jobs: %v", what, r.e.List(true))
-		}
-	}
+	details := func() string { return fmt.Sprint("jobs: ", r.e.List(true)) }
+	testenv.Poll{Details: details}.Eventually(r.t, what, done)
 }
 
 // settle waits until no job is left, and nothing is due that needs no time to pass.

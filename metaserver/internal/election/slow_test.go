@@ -16,6 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/network"
 	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 )
@@ -99,14 +100,8 @@ func (s *slowCandidate) elected(t *testing.T) *Term {
 	}
 }
 
-func await(t *testing.T, what string, f func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(2 * longTTL); !f(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not in time: %s", what)
-		}
-	}
-}
+// await waits for a condition.
+var await = testenv.Poll{Limit: 2 * longTTL, Every: 5 * time.Millisecond}.Eventually
 
 // TestElectedWhileSlow: a candidate is elected although each response takes longer than the lease.
 func TestElectedWhileSlow(t *testing.T) {

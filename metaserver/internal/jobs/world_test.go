@@ -15,6 +15,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
@@ -291,11 +292,8 @@ func (w *world) show(id uint64) *metav1.Job {
 
 func (w *world) until(what string, f func() bool) {
 	w.t.Helper()
-	for end := time.Now().Add(20 * time.Second); !f(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(end) {
-			w.t.Fatalf("timeout: %s; the jobs are %v", what, w.e.List(false))
-		}
-	}
+	details := func() string { return fmt.Sprint("jobs: ", w.e.List(false)) }
+	testenv.Poll{Limit: 20 * time.Second, Details: details}.Eventually(w.t, what, f)
 }
 
 // await waits until a job has a state, and an error that contains text.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -15,11 +16,7 @@ import (
 // eventually waits for a condition.
 func (r *rig) eventually(what string, so func() bool) {
 	r.t.Helper()
-	for began := time.Now(); !so(); time.Sleep(5 * time.Millisecond) {
-		if time.Since(began) > time.Minute {
-			r.t.Fatal("timed out: ", what)
-		}
-	}
+	testenv.Poll{Every: 5 * time.Millisecond}.Eventually(r.t, what, so)
 }
 
 // has reports whether a snapshot is ready.

@@ -63,20 +63,11 @@ func check(t *testing.T, err error) {
 // hangGuard bounds every command and every wait.
 const hangGuard = 3 * time.Minute
 
-// eventually waits until try returns nil.
-func eventually(t *testing.T, event string, try func() error) {
-	t.Helper()
-	for began, pause := time.Now(), 10*time.Millisecond; ; pause = min(2*pause, 500*time.Millisecond) {
-		err := try()
-		if err == nil {
-			return
-		}
-		if time.Since(began) > hangGuard {
-			t.Fatalf("waiting for %s: %v", event, err)
-		}
-		time.Sleep(pause)
-	}
-}
+// eventually waits until a function returns nil.
+var eventually = testenv.Poll{
+	Limit: hangGuard,
+	Pause: func(waited time.Duration) time.Duration { return min(waited+10*time.Millisecond, 500*time.Millisecond) },
+}.Succeeds
 
 // system runs a program outside the machines.
 func system(t *testing.T, args ...string) {

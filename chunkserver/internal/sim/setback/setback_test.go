@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -284,14 +285,8 @@ func (a *administrator) takeAway() {
 	a.must(err)
 }
 
-func eventually(t *testing.T, what string, f func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !f(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not in time: %s", what)
-		}
-	}
-}
+// eventually waits for a condition.
+var eventually = testenv.Poll{Limit: 30 * time.Second, Every: 20 * time.Millisecond}.Eventually
 
 // TestSetBack sets etcd back again and again while hosts write through two gateways: to records of any age, also of a history that was lost before.
 // No answered write is missing, no aborted or late one lands, hosts go on, and no volume has an id or data of another one.

@@ -20,6 +20,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
 	"github.com/ashlar-storage/ashlar/internal/reference"
 	"github.com/ashlar-storage/ashlar/internal/repository"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -191,16 +192,8 @@ func TestReferenceMetrics(t *testing.T) {
 	reference.Page(t, "metrics.md", page)
 }
 
-func waitUntil(t *testing.T, what string, check func() error) {
-	t.Helper()
-	deadline := time.Now().Add(time.Minute)
-	for err := check(); err != nil; err = check() {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s: %v", what, err)
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
-}
+// waitUntil waits until a check passes.
+var waitUntil = testenv.Poll{Every: 20 * time.Millisecond}.Succeeds
 
 func openIdentity(t *testing.T, c Config) *trust.Identity {
 	id, err := trust.Open("", c.member().role, zap.NewNop())

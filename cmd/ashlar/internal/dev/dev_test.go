@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
 )
 
@@ -61,15 +62,8 @@ func names(all []*instance) []string {
 	return out
 }
 
-// await waits until something is so.
-func await(t *testing.T, what string, so func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(readyTimeout); !so(); time.Sleep(pollEvery) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within %v: %s", readyTimeout, what)
-		}
-	}
-}
+// await waits for a condition.
+var await = testenv.Poll{Limit: readyTimeout, Every: pollEvery}.Eventually
 
 // TestDevEndsItsDaemons: no daemon outlives "ashlar dev". A closed terminal ends them as an interrupt does. When "ashlar dev" is killed, its
 // children end by themselves, and those that "ashlar dev start" started are named all at once, with the command that ends them.

@@ -20,6 +20,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/etcdwire"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 	"github.com/ashlar-storage/ashlar/storage/trust/trusttest"
@@ -72,17 +73,11 @@ func (s *site) check(err error) {
 
 func (s *site) await(what string, f func(context.Context) error) {
 	s.Helper()
-	for end := time.Now().Add(guard); ; time.Sleep(50 * time.Millisecond) {
+	testenv.Poll{Limit: guard, Every: 50 * time.Millisecond}.Succeeds(s, what, func() error {
 		ctx, cancel := context.WithTimeout(s.Context(), 3*time.Second)
-		err := f(ctx)
-		cancel()
-		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			s.Fatalf("%s: %v", what, err)
-		}
-	}
+		defer cancel()
+		return f(ctx)
+	})
 }
 
 func (s *site) node() *node {

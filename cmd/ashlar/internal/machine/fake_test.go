@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 	"github.com/ashlar-storage/ashlar/storage/trust/trusttest"
 )
@@ -169,15 +170,15 @@ const hangGuard = 2 * time.Minute
 // await waits until the supervisor's state meets a condition.
 func (r *rig) await(what string, ok func(*State) bool) *State {
 	r.t.Helper()
-	for began := time.Now(); ; time.Sleep(20 * time.Millisecond) {
-		s, err := Status(r.cfg)
-		if err == nil && ok(s) {
-			return s
+	var s *State
+	testenv.Poll{Limit: hangGuard, Every: 20 * time.Millisecond}.Succeeds(r.t, what, func() (err error) {
+		s, err = Status(r.cfg)
+		if err == nil && !ok(s) {
+			return fmt.Errorf("the state is %+v", s)
 		}
-		if time.Since(began) > hangGuard {
-			r.t.Fatalf("waiting for %s: %+v, %v", what, s, err)
-		}
-	}
+		return err
+	})
+	return s
 }
 
 func (r *rig) awaitReady() *State {

@@ -18,6 +18,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 	"github.com/ashlar-storage/ashlar/internal/network"
 	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -38,15 +39,8 @@ func testServer(t testing.TB, change func(*Config)) (*Portal, *target.Registry, 
 	return p, r, m
 }
 
-// eventually waits until f is true.
-func eventually(t testing.TB, what string, f func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !f(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: never", what)
-		}
-	}
-}
+// eventually waits for a condition.
+var eventually = testenv.Poll{Limit: 30 * time.Second}.Eventually
 
 func random(n int) []byte {
 	b := make([]byte, n)
