@@ -39,19 +39,29 @@ func TestReferenceCLI(t *testing.T) {
 	commands := describeCommands(root)
 	common := commonFlags(commands)
 	for _, c := range commands {
-		var names []string
-		for _, f := range common {
-			if i := slices.Index(c.Flags, f); i >= 0 {
-				c.Flags = slices.Delete(c.Flags, i, i+1)
-				names = append(names, "`--"+f.Name+"`")
-			}
-		}
-		c.Common = strings.Join(names, ", ")
-		if len(names) == len(common) {
-			c.Common = "all"
-		}
+		c.Common = commonException(c, common)
+		c.Flags = slices.DeleteFunc(c.Flags, func(f flagDoc) bool { return slices.Contains(common, f) })
 	}
 	reference.Page(t, "cli.md", map[string]any{"Commands": commands, "Common": common})
+}
+
+// commonException says which common flags a command takes. It returns "" for a group, and for a command that takes all.
+func commonException(c *commandDoc, common []flagDoc) string {
+	var shared []string
+	all := true
+	for _, f := range common {
+		if slices.Contains(c.Flags, f) {
+			shared = append(shared, "`--"+f.Name+"`")
+		}
+		all = all && slices.ContainsFunc(c.Flags, func(own flagDoc) bool { return own.Name == f.Name })
+	}
+	switch {
+	case all || c.Usage == c.Path+" COMMAND":
+		return ""
+	case len(shared) == 0:
+		return "The [common flags](#common-flags) do not apply."
+	}
+	return "Of the [common flags](#common-flags), it takes only " + strings.Join(shared, ", ") + "."
 }
 
 // commonFlags returns the flags that at least a third of the commands have, with the same help and default.

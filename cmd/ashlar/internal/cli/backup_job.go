@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
@@ -18,12 +16,8 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/repository"
 )
 
-const (
-	// jobPoll is the polling interval of --wait.
-	jobPoll = 250 * time.Millisecond
-	// rateWindow is the period over which the rate of a job is averaged. Workers report only every few seconds.
-	rateWindow = 20 * time.Second
-)
+// rateWindow is the period over which the rate of a job is averaged. Workers report only every few seconds.
+const rateWindow = 20 * time.Second
 
 // jobOut is a job in JSON.
 type jobOut struct {
@@ -66,7 +60,7 @@ func addWaitFlag(c *cobra.Command, wait *bool) {
 func (inv *invocation) followJob(ctx context.Context, j *metav1.Job, wait bool) (err error) {
 	if wait && !adminapi.JobEnded(j) {
 		inv.Err.Note("Job %d: %s", j.GetId(), jobTitle(j))
-		if j, err = inv.pollJob(ctx, j); err != nil {
+		if j, err = inv.awaitJob(ctx, j); err != nil {
 			return err
 		}
 	}
@@ -86,46 +80,39 @@ func (inv *invocation) followJob(ctx context.Context, j *metav1.Job, wait bool) 
 		if j.GetError() != "" {
 			inv.Err.Note("%s", jobStatus(j, 0))
 		}
-		inv.Err.Note("To follow it: ashlar backup wait %d", j.GetId())
+		inv.Err.Note("To follow it: %s", inv.commandLine(jobWork(j).Resume))
 	}
 	return failure
 }
 
-// pollJob returns a job after it has ended. It tolerates an unreachable cluster for the invocation's timeout.
-func (inv *invocation) pollJob(ctx context.Context, j *metav1.Job) (*metav1.Job, error) {
-	var meter rateMeter
-	id := j.GetId()
-	reached := time.Now()
-	reported := time.Now()
-	trouble := ""
-	poll := time.NewTicker(jobPoll)
-	defer poll.Stop()
-	for !adminapi.JobEnded(j) {
-		rate := meter.add(time.Now(), j.GetDone())
-		if j.GetError() != trouble && j.GetError() != "" || time.Since(reported) >= progressEvery-2*jobPoll {
-			inv.Err.Note("%s", jobStatus(j, rate))
-			reported = time.Now()
-			trouble = j.GetError()
-		}
-		select {
-		case <-ctx.Done():
-		case <-poll.C:
-		}
-		next, err := callWithTimeout(ctx, inv, inv.Admin.ShowJob, &metav1.ShowJobRequest{Id: id})
-		switch code := status.Code(err); {
-		case err == nil:
-			j = next
-			reached = time.Now()
-		case ctx.Err() != nil:
-			return nil, &callError{fmt.Sprintf("interrupted, but job %d continues.\nTo follow it: ashlar backup wait %[1]d\nTo stop it: ashlar backup cancel %[1]d", id), err}
-		case code != codes.Unavailable && code != codes.DeadlineExceeded:
-			return nil, err
-		case time.Since(reached) >= inv.Timeout:
-			inv.Err.Note("Job %d was not canceled. To follow it again: ashlar backup wait %[1]d", id)
-			return nil, err
-		}
+// jobWork returns the name of a job, and the commands that follow and cancel it.
+func jobWork(j *metav1.Job) work {
+	return work{
+		Name:   fmt.Sprintf("job %d", j.GetId()),
+		Resume: fmt.Sprintf("ashlar backup wait %d", j.GetId()),
+		Cancel: fmt.Sprintf("ashlar backup cancel %d", j.GetId()),
 	}
-	return j, nil
+}
+
+// awaitJob returns a job after it has ended.
+func (inv *invocation) awaitJob(ctx context.Context, j *metav1.Job) (*metav1.Job, error) {
+	var meter rateMeter
+	q := &metav1.ShowJobRequest{Id: j.GetId()}
+	w := jobWork(j)
+	w.Start = jobProgress(j, &meter)
+	err := inv.follow(ctx, w, func(ctx context.Context) (_ progress, err error) {
+		if j, err = inv.Admin.ShowJob(ctx, q); err != nil {
+			return progress{}, err
+		}
+		return jobProgress(j, &meter), nil
+	})
+	return j, err
+}
+
+// jobProgress adds the state of a job to meter, and describes it. Each error of the job is a stage.
+func jobProgress(j *metav1.Job, meter *rateMeter) progress {
+	rate := meter.add(time.Now(), j.GetDone())
+	return progress{Text: jobStatus(j, rate), Stage: j.GetError(), Done: adminapi.JobEnded(j)}
 }
 
 // rateMeter computes the recent rate of a job.

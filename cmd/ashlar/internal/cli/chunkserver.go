@@ -353,9 +353,8 @@ stop it, and run "ashlar chunkserver remove".`
 	return c
 }
 
-// drainStallPolls is the number of polls without progress after which a drain may be stuck, for example for lack of a
-// free zone.
-const drainStallPolls = 20
+// drainStall is the time without progress after which a drain may be stuck, for example for lack of a free zone.
+const drainStall = 10 * time.Second
 
 // drained reports whether a chunkserver can be stopped for good.
 func drained(c *metav1.Chunkserver) bool { return c.GetCopysets() == 0 && c.GetFormerCopysets() == 0 }
@@ -373,32 +372,33 @@ func drainText(c *metav1.Chunkserver) string {
 
 // awaitDrain waits for a drain to finish and prints its progress on stderr.
 func (inv *invocation) awaitDrain(ctx context.Context, c *metav1.Chunkserver) (*metav1.Chunkserver, error) {
-	tick := time.NewTicker(pollEvery)
-	defer tick.Stop()
-	still := 0
-	for last := ""; !drained(c); still++ {
-		if text := drainText(c); text != last {
-			last = text
-			still = 0
-			_, _ = fmt.Fprintln(inv.Err, text)
-		}
-		if still == drainStallPolls && c.GetCopysets() > 0 {
-			inv.Err.Note("no progress for %v: see ashlar cluster status for the reason", drainStallPolls*pollEvery)
-		}
-		select {
-		case <-ctx.Done():
-			return nil, fmt.Errorf("%s, and the drain continues in the background: see ashlar cluster status: %w", last, ctx.Err())
-		case <-tick.C:
-		}
-		ask, cancel := context.WithTimeout(ctx, callTimeout)
-		r, err := inv.Admin.ShowChunkserver(ask, &metav1.ShowChunkserverRequest{Id: c.GetId()})
-		cancel()
+	w := work{
+		Name:   fmt.Sprintf("the drain of chunkserver %d", c.GetId()),
+		Resume: inv.sameCommand(),
+		Cancel: fmt.Sprintf("ashlar chunkserver drain %d --cancel", c.GetId()),
+		Start:  progress{Text: drainText(c), Stage: "moving", Done: drained(c)},
+	}
+	changed := time.Now()
+	err := inv.follow(ctx, w, func(ctx context.Context) (progress, error) {
+		r, err := inv.Admin.ShowChunkserver(ctx, &metav1.ShowChunkserverRequest{Id: c.GetId()})
 		if err != nil {
-			return nil, err
+			return progress{}, err
+		}
+		if r.GetChunkserver().GetCopysets() != c.GetCopysets() {
+			changed = time.Now()
 		}
 		c = r.GetChunkserver()
-	}
-	return c, nil
+		switch {
+		case c.GetCopysets() == 0:
+			return progress{Text: drainText(c), Stage: "storing", Done: drained(c)}, nil
+		case c.GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_UP:
+			return progress{}, fmt.Errorf("%s was canceled: see ashlar cluster events", w.Name)
+		case time.Since(changed) >= drainStall:
+			return progress{Text: fmt.Sprintf("%s; no progress for %v: see ashlar cluster status for the reason", drainText(c), drainStall), Stage: "stalled"}, nil
+		}
+		return progress{Text: drainText(c), Stage: "moving"}, nil
+	})
+	return c, err
 }
 
 func chunkserverRemove() *cobra.Command {

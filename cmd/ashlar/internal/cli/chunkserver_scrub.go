@@ -314,6 +314,8 @@ func (inv *invocation) awaitScrubs(ctx context.Context, targets []*metav1.Chunks
 		o, err := inv.awaitScrub(ctx, o, address[o.Chunkserver])
 		out[i] = o
 		switch {
+		case err != nil && ctx.Err() != nil: // the error covers the other chunkservers too
+			return errors.Join(append(errs, err)...)
 		case err != nil:
 		case len(o.Unrepairable) > 0:
 			err = errUnrepairable
@@ -330,37 +332,33 @@ func (inv *invocation) awaitScrubs(ctx context.Context, targets []*metav1.Chunks
 // awaitScrub waits for one pass to finish. A chunkserver that restarts before the pass starts loses the request, so
 // awaitScrub sends it again.
 func (inv *invocation) awaitScrub(ctx context.Context, o *scrubOut, address string) (*scrubOut, error) {
-	tick := time.NewTicker(pollEvery)
-	defer tick.Stop()
+	pass := o.Pass
 	idle := 0
-	for pass, last := o.Pass, ""; o.LastPass < pass; {
-		select {
-		case <-ctx.Done():
-			return o, fmt.Errorf("chunkserver %d is still being scrubbed: see ashlar chunkserver show %d: %w", o.Chunkserver, o.Chunkserver, ctx.Err())
-		case <-tick.C:
-		}
+	w := work{Name: "the scrub", Resume: inv.sameCommand(), Start: progress{Done: o.LastPass >= pass}}
+	err := inv.follow(ctx, w, func(ctx context.Context) (progress, error) {
 		again := idle > 1
 		now, err := inv.requestScrub(ctx, o.Chunkserver, address, again)
-		var text string
 		switch code := status.Code(err); {
-		case err == nil:
-			o = now
-			text = fmt.Sprintf("chunkserver %d: %s, %s", now.Chunkserver, now.text(), now.damage())
-			idle++
-			if o.Running || again {
-				idle = 0
-			}
 		case code == codes.FailedPrecondition || code == codes.Unimplemented:
-			return o, err
-		default:
-			text = err.Error() // the chunkserver may come back
+			return progress{}, err
+		case isOutage(err) && inv.Identity != nil: // a metaserver forwards the request, and reports a silent chunkserver as Aborted
+			return progress{}, err
+		case err != nil: // the chunkserver may come back
+			return progress{Text: err.Error(), Stage: "unreachable"}, nil
 		}
-		if text != last {
-			last = text
-			fmt.Fprintln(inv.Err, text)
+		o = now
+		idle++
+		if o.Running || again {
+			idle = 0
 		}
-	}
-	return o, nil
+		text := fmt.Sprintf("chunkserver %d: %s, %s", o.Chunkserver, o.text(), o.damage())
+		if o.LastPass >= pass {
+			inv.Err.Note("%s", text)
+			return progress{Done: true}, nil
+		}
+		return progress{Text: text, Stage: fmt.Sprint(o.Pass, o.Running)}, nil
+	})
+	return o, err
 }
 
 // printScrubs prints the scrub statuses. If all is set, the JSON output is an array.

@@ -19,6 +19,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/flagrepeat"
 	"github.com/ashlar-storage/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // followEvery is the interval at which --follow asks for new events.
@@ -139,10 +140,8 @@ func followEvents(ctx context.Context, inv *invocation, q *metav1.ListEventsRequ
 			}
 		}
 		q.After = max(q.GetAfter(), page.last)
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(followEvery):
+		if wait.Sleep(ctx, followEvery) != nil {
+			return nil //nolint:nilerr // Ctrl-C is how --follow ends
 		}
 		var err error
 		page, err = readEvents(ctx, inv, q)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/codes"
@@ -166,18 +165,27 @@ func (inv *invocation) concludeRecovery(o *recoveryOut, waited bool) error {
 }
 
 // awaitRecovery waits for the restores, and for the LUNs and schedules that follow them. It returns what has failed.
-func (inv *invocation) awaitRecovery(ctx context.Context, jobs []uint64) (failures []string, err error) {
-	failures = []string{}
+func (inv *invocation) awaitRecovery(ctx context.Context, jobs []uint64) ([]string, error) {
+	failures := []string{}
+	recovery := work{Name: "the recovery", Resume: inv.sameCommand()}
 	for i, id := range jobs {
-		j, err := callWithTimeout(ctx, inv, inv.Admin.ShowJob, &metav1.ShowJobRequest{Id: id})
-		if status.Code(err) == codes.NotFound { // it ended long ago, while the command waited for others
+		var j *metav1.Job
+		var meter rateMeter
+		err := inv.follow(ctx, recovery, func(ctx context.Context) (progress, error) {
+			now, err := inv.Admin.ShowJob(ctx, &metav1.ShowJobRequest{Id: id})
+			if err != nil {
+				return progress{}, err
+			}
+			if j == nil {
+				inv.Err.Note("Job %d (%d of %d): %s", id, i+1, len(jobs), jobTitle(now))
+			}
+			j = now
+			return jobProgress(j, &meter), nil
+		})
+		if j == nil && status.Code(err) == codes.NotFound { // it ended long ago, while the command waited for others
 			continue
 		}
 		if err != nil {
-			return nil, err
-		}
-		inv.Err.Note("Job %d (%d of %d): %s", id, i+1, len(jobs), jobTitle(j))
-		if j, err = inv.pollJob(ctx, j); err != nil {
 			return nil, err
 		}
 		if failure := jobFailure(j); failure != nil {
@@ -185,26 +193,16 @@ func (inv *invocation) awaitRecovery(ctx context.Context, jobs []uint64) (failur
 			failures = append(failures, failure.Error())
 		}
 	}
-	poll := time.NewTicker(jobPoll)
-	defer poll.Stop()
-	for reported := time.Now(); ; {
-		r, err := callWithTimeout(ctx, inv, inv.Admin.RecoverCluster, &metav1.RecoverClusterRequest{ProgressOnly: true})
-		if err != nil {
-			return nil, err
-		}
-		if r.GetPending() == 0 {
-			for _, text := range r.GetErrors() {
-				inv.Err.Note("%s", text)
-			}
-			return append(failures, r.GetErrors()...), nil
-		}
-		if time.Since(reported) > progressEvery {
-			reported = time.Now()
-			inv.Err.Note("Waiting for the LUNs and schedules: %d left.", r.GetPending())
-		}
-		select {
-		case <-ctx.Done():
-		case <-poll.C:
-		}
+	var r *metav1.RecoverClusterReply
+	err := inv.follow(ctx, recovery, func(ctx context.Context) (_ progress, err error) {
+		r, err = inv.Admin.RecoverCluster(ctx, &metav1.RecoverClusterRequest{ProgressOnly: true})
+		return progress{Text: fmt.Sprintf("Waiting for the LUNs and schedules: %d left.", r.GetPending()), Done: r.GetPending() == 0}, err
+	})
+	if err != nil {
+		return nil, err
 	}
+	for _, text := range r.GetErrors() {
+		inv.Err.Note("%s", text)
+	}
+	return append(failures, r.GetErrors()...), nil
 }

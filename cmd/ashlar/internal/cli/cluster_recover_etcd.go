@@ -16,6 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/etcdmember"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/internal/etcdwire"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // recoverEtcdOut is the result of cluster recover-etcd.
@@ -122,16 +123,14 @@ func recoveryRisk(name string, others []*metav1.EtcdPeer, empty bool) string {
 func awaitEtcdLeader(ctx context.Context, dir string, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	for {
-		if state, _ := etcdmember.Recover(ctx, dir, nil); etcdwire.Leads(state) {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return errors.New("the new etcd was created, but has not started: read the log of etcd on this machine")
-		case <-time.After(200 * time.Millisecond):
-		}
+	err := wait.Until(ctx, 200*time.Millisecond, func() (bool, error) {
+		state, _ := etcdmember.Recover(ctx, dir, nil) // it fails until the member has started
+		return etcdwire.Leads(state), nil
+	})
+	if err != nil {
+		return errors.New("the new etcd was created, but has not started: read the log of etcd on this machine")
 	}
+	return nil
 }
 
 func (o recoverEtcdOut) table(w io.Writer) {

@@ -17,6 +17,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
@@ -122,9 +123,8 @@ func (inv *invocation) offerBackup(ctx context.Context, f *os.File, older bool) 
 			stored = inv.Stored
 		}
 		addr = active
-		select {
-		case <-ctx.Done():
-		case <-time.After(pollEvery):
+		if wait.Sleep(ctx, retryPause) != nil {
+			return nil, refusal
 		}
 	}
 }
@@ -238,13 +238,9 @@ func (inv *invocation) restoredUsers(ctx context.Context) *restoredUsersOut {
 	return &restoredUsersOut{orEmpty(r.GetKept()), orEmpty(r.GetRemoved()), orEmpty(r.GetPasswordsRemoved())}
 }
 
-const (
-	// reconcileMax bounds the wait for the restored volumes to be reconciled. The metaserver continues after the
-	// command exits.
-	reconcileMax = 10 * time.Minute
-	// reconcilePoll is the polling interval of that wait.
-	reconcilePoll = 500 * time.Millisecond
-)
+// reconcileMax bounds the wait for the restored volumes to be reconciled. The metaserver continues after the command
+// exits.
+const reconcileMax = 10 * time.Minute
 
 // restoreAlarms are the alarms that a restore can leave for the administrator.
 var restoreAlarms = []string{alarm.VolumeUnreconciled.ID, alarm.VolumeTruncated.ID, alarm.ImportUnknown.ID, alarm.VolumeDoubted.ID, alarm.VolumeGone.ID}
@@ -254,11 +250,15 @@ var restoreAlarms = []string{alarm.VolumeUnreconciled.ID, alarm.VolumeTruncated.
 func (inv *invocation) awaitReconciled(ctx context.Context) (todo []string) {
 	ctx, cancel := context.WithTimeout(ctx, reconcileMax)
 	defer cancel()
-	for reported := time.Now(); ; {
-		volumes, listErr := inv.Admin.ListVolumes(ctx, &metav1.ListVolumesRequest{})
-		status, statusErr := inv.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
-		if listErr != nil || statusErr != nil {
-			return []string{"The volumes are still being compared with their copysets: see ashlar cluster status."}
+	w := work{Name: "the comparison of the volumes", Resume: "ashlar cluster status"}
+	err := inv.follow(ctx, w, func(ctx context.Context) (progress, error) {
+		volumes, err := inv.Admin.ListVolumes(ctx, &metav1.ListVolumesRequest{})
+		if err != nil {
+			return progress{}, err
+		}
+		status, err := inv.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
+		if err != nil {
+			return progress{}, err
 		}
 		total := len(volumes.GetVolumes())
 		stuck := false
@@ -270,16 +270,10 @@ func (inv *invocation) awaitReconciled(ctx context.Context) (todo []string) {
 				stuck = stuck || a.GetId() == alarm.VolumeUnreconciled.ID
 			}
 		}
-		if left == 0 || stuck {
-			return todo
-		}
-		if time.Since(reported) > progressEvery {
-			reported = time.Now()
-			fmt.Fprintf(inv.Err, "%d of %d volumes compared with their copysets\n", total-left, total)
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(reconcilePoll):
-		}
+		return progress{Text: fmt.Sprintf("%d of %d volumes compared with their copysets", total-left, total), Done: left == 0 || stuck}, nil
+	})
+	if err != nil {
+		return []string{"The volumes are still being compared with their copysets: see ashlar cluster status."}
 	}
+	return todo
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/flagrepeat"
 	"github.com/ashlar-storage/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // salvageOut is the plan of a salvage in JSON. See metav1.SalvagePlan for the fields.
@@ -189,7 +190,7 @@ func (inv *invocation) planSalvage(ctx context.Context, lost []uint64) (plan *me
 	ctx, cancel := context.WithTimeout(ctx, inv.Timeout)
 	defer cancel()
 	noted := false
-	err = pollUntil(ctx, func() (bool, error) {
+	err = wait.Until(ctx, retryPause, func() (bool, error) {
 		ask, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
 		if plan, err = inv.Admin.PlanSalvage(ask, &metav1.PlanSalvageRequest{Lost: lost}); plan.GetRetry() && !noted {
@@ -198,7 +199,7 @@ func (inv *invocation) planSalvage(ctx context.Context, lost []uint64) (plan *me
 		}
 		return !plan.GetRetry(), err
 	})
-	return plan, err
+	return plan, asCallError(err)
 }
 
 // showSalvage prints a plan that is not applied.
@@ -291,34 +292,37 @@ func (inv *invocation) awaitSalvage(ctx context.Context) error {
 	last := ""
 	progressed := time.Now()
 	working := time.Now()
-	return pollUntil(ctx, func() (bool, error) {
-		ask, cancel := context.WithTimeout(ctx, inv.Timeout)
-		defer cancel()
-		r, err := inv.Admin.ListTasks(ask, &metav1.ListTasksRequest{})
+	w := work{Name: "the salvage", Resume: "ashlar cluster tasks"}
+	return inv.follow(ctx, w, func(ctx context.Context) (progress, error) {
+		asked := time.Now()
+		r, err := inv.Admin.ListTasks(ctx, &metav1.ListTasksRequest{})
+		if err != nil || time.Since(asked) > progressEvery { // after an outage, the new metaserver gets its own time
+			working = time.Now()
+		}
 		if err != nil {
-			return false, fmt.Errorf("the salvage continues in the background, see ashlar cluster tasks: %w", err)
+			return progress{}, err
 		}
 		at := slices.IndexFunc(r.GetTasks(), func(t *metav1.Task) bool { return t.GetKind() == "salvage" })
 		if at < 0 {
-			return true, nil
+			return progress{Done: true}, nil
 		}
 		t := r.GetTasks()[at]
-		if text := fmt.Sprintf("%d of %d copysets are salvaged", t.GetDone(), t.GetTotal()); text != last {
+		text := fmt.Sprintf("%d of %d copysets are salvaged", t.GetDone(), t.GetTotal())
+		if text != last {
 			last = text
 			progressed = time.Now()
 			working = time.Now()
-			inv.Err.Note("%s", text)
 		}
 		switch {
 		case t.GetError() == "":
 			working = time.Now()
 		case time.Since(working) > min(salvageStuckMax, inv.Timeout):
-			return false, fmt.Errorf("%s, and the others are waiting.\n%s", last, t.GetError())
+			return progress{}, fmt.Errorf("%s, and the others are waiting.\n%s", text, t.GetError())
 		}
 		if time.Since(progressed) > inv.Timeout {
-			return false, fmt.Errorf("%s, and the salvage continues in the background: see ashlar cluster tasks", last)
+			return progress{}, fmt.Errorf("%s, and the salvage continues in the background: see %s", text, inv.commandLine(w.Resume))
 		}
-		return false, nil
+		return progress{Text: text, Stage: "salvaging"}, nil
 	})
 }
 

@@ -129,9 +129,10 @@ The settings are:
 func awaitConfirmation(ctx context.Context, inv *invocation) (r *metav1.TrustReply, err error) {
 	defer awaited.On(ctx, awaited.Named("all machines to confirm"))()
 	until := time.Now().Add(confirmMax)
-	err = pollUntil(ctx, func() (bool, error) {
+	w := work{Name: "the change on the machines", Resume: "ashlar cluster settings"}
+	err = inv.follow(ctx, w, func(ctx context.Context) (_ progress, err error) {
 		r, err = inv.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{})
-		return len(r.GetUnconfirmed()) == 0 || time.Now().After(until), err
+		return progress{Done: len(r.GetUnconfirmed()) == 0 || time.Now().After(until)}, err
 	})
 	if late := r.GetUnconfirmed(); len(late) > 0 {
 		inv.Err.Note("These machines keep their previous settings until their daemons reach a metaserver: %s.", format.List(late))
@@ -147,17 +148,13 @@ func clusterRotateCA() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			reported := ""
-			err = pollUntil(ctx, func() (bool, error) {
-				if now := r.GetRotation(); now != reported {
-					reported = now
-					inv.Err.Note("%s", now)
-				}
-				r, err = inv.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{})
-				return r.GetRotation() == "", err
+			w := work{Name: "the rotation", Resume: inv.sameCommand(), Start: progress{Text: r.GetRotation(), Stage: r.GetRotation()}}
+			err = inv.follow(ctx, w, func(ctx context.Context) (progress, error) {
+				r, err := inv.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{})
+				return progress{Text: r.GetRotation(), Stage: r.GetRotation(), Done: r.GetRotation() == ""}, err
 			})
-			if ctx.Err() != nil {
-				return fmt.Errorf("the rotation continues in the background: %s.\nStart the daemons on these machines, remove the machines, or add --force", reported)
+			if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+				return &callError{err.Error() + "\nIf it waits for machines, start their daemons, remove the machines, or add --force.", err}
 			}
 			if err == nil {
 				r, err = awaitConfirmation(ctx, inv)
@@ -176,20 +173,4 @@ exits. Run the command again to follow a rotation in progress.`
 	c.Flags().BoolVar(&q.Force, "force", false, "do not wait for machines without a running daemon; they must join again")
 	setDefaultTimeout(c, 2*time.Minute)
 	return c
-}
-
-// trustPollEvery is the polling interval of pollUntil.
-const trustPollEvery = 200 * time.Millisecond
-
-// pollUntil calls done until it returns true or an error. done must fail once ctx is done.
-func pollUntil(ctx context.Context, done func() (bool, error)) error {
-	for {
-		if ok, err := done(); ok || err != nil {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(trustPollEvery):
-		}
-	}
 }

@@ -168,41 +168,48 @@ func (inv *invocation) confirmShutdown(ctx context.Context, plan *metav1.Shutdow
 // followShutdown prints the progress until the metaservers have stopped, or only the administrator can stop them. It returns
 // the last state.
 func (inv *invocation) followShutdown(ctx context.Context, last *metav1.Shutdown) (*metav1.Shutdown, error) {
-	progress := progressNotes{inv: inv}
-	for stopping(last) {
-		pending := last.GetPending()
-		byHand := last.GetByHand()
-		timeout := inv.Timeout
-		text := "Stopping the " + last.GetPhase()
-		switch {
-		case last.GetPhase() == lastPhase && len(byHand) > 0 && len(byHand) == len(pending):
-			return last, nil
-		case last.GetPhase() == lastPhase && len(pending) == 0:
-			timeout = stoppedAfter
-		case last.GetPhase() == lastPhase:
-			timeout = min(timeout, callTimeout) // long enough for a failover
-		case len(byHand) > 0:
-			text += ": stop " + format.List(byHand) + " by hand now"
-		case len(pending) > 0:
-			text += ": " + format.List(pending)
+	if !stopping(last) {
+		return nil, errShutdownEnded
+	}
+	w := work{Name: "the shutdown", Resume: "ashlar cluster shutdown", Cancel: "ashlar cluster shutdown --cancel", Start: shutdownProgress(last)}
+	err := inv.follow(ctx, w, func(step context.Context) (progress, error) {
+		ending := last.GetPhase() == lastPhase
+		if ending {
+			timeout := callTimeout // long enough for a failover
+			if len(last.GetPending()) == 0 {
+				timeout = stoppedAfter
+			}
+			var cancel context.CancelFunc
+			step, cancel = context.WithTimeout(step, timeout)
+			defer cancel()
 		}
-		progress.note(last.GetPhase(), text)
-		select {
-		case <-ctx.Done():
-		case <-time.After(pollEvery):
-		}
-		call, cancel := context.WithTimeout(ctx, timeout)
-		r, err := inv.Admin.ClusterStatus(call, &metav1.ClusterStatusRequest{})
-		cancel()
+		r, err := inv.Admin.ClusterStatus(step, &metav1.ClusterStatusRequest{})
 		switch {
-		case ctx.Err() != nil:
-			return nil, errors.New("the shutdown continues: follow it with ashlar cluster shutdown, or cancel it with --cancel")
-		case err != nil && last.GetPhase() == lastPhase:
-			return last, nil
+		case err != nil && ending && ctx.Err() == nil: // this outage is the goal
+			return progress{Done: true}, nil
 		case err != nil:
-			return nil, fmt.Errorf("the shutdown continues when a metaserver is active, so run the command again: %w", err)
+			return progress{}, err
+		case !stopping(r.GetShutdown()):
+			return progress{}, errShutdownEnded
 		}
 		last = r.GetShutdown()
+		return shutdownProgress(last), nil
+	})
+	return last, err
+}
+
+var errShutdownEnded = errors.New("the shutdown has ended early, because it was canceled or took too long, or a machine was started: see ashlar cluster events")
+
+// shutdownProgress describes a shutdown. It is done when only the administrator can stop the remaining metaservers.
+func shutdownProgress(s *metav1.Shutdown) progress {
+	p := progress{Text: "Stopping the " + s.GetPhase(), Stage: s.GetPhase()}
+	switch byHand := s.GetByHand(); {
+	case s.GetPhase() == lastPhase:
+		p.Done = len(byHand) > 0 && len(byHand) == len(s.GetPending())
+	case len(byHand) > 0:
+		p.Text += ": stop " + format.List(byHand) + " by hand now"
+	case len(s.GetPending()) > 0:
+		p.Text += ": " + format.List(s.GetPending())
 	}
-	return nil, errors.New("the shutdown has ended early, because it was canceled or took too long, or a machine was started: see ashlar cluster events")
+	return p
 }

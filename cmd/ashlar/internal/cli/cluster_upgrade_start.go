@@ -11,20 +11,15 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
-const (
-	// planPatience is how long a plan is asked for again while it allows nothing. A machine needs about 3 s to report a new
-	// package, and a new metaserver 1 s to hear from all machines.
-	planPatience = 4 * time.Second
-	// upgradePollEvery is the interval at which the progress is read.
-	upgradePollEvery = 500 * time.Millisecond
-)
+// planPatience is how long a plan is asked for again while it allows nothing. A machine needs about 3 s to report a new
+// package, and a new metaserver 1 s to hear from all machines.
+const planPatience = 4 * time.Second
 
 // upgradePlanOut is the plan of a rolling upgrade in JSON.
 type upgradePlanOut struct {
@@ -179,14 +174,14 @@ func addUpgradeWait(c *cobra.Command, wait *bool) {
 // planUpgrade returns the plan. It gives the machines time to report a package that was installed just before.
 func (inv *invocation) planUpgrade(ctx context.Context) (plan *metav1.UpgradePlan, err error) {
 	until := time.Now().Add(planPatience)
-	err = pollUntil(ctx, func() (bool, error) {
+	err = wait.Until(ctx, retryPause, func() (bool, error) {
 		ask, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
 		plan, err = inv.Admin.PlanUpgrade(ask, &metav1.PlanUpgradeRequest{})
-		work := slices.ContainsFunc(plan.GetMachines(), func(m *metav1.UpgradeMachine) bool { return m.GetState() != "done" })
-		return work && len(plan.GetObstacles()) == 0 || len(plan.GetMachines()) == 0 || time.Now().After(until), err
+		pending := slices.ContainsFunc(plan.GetMachines(), func(m *metav1.UpgradeMachine) bool { return m.GetState() != "done" })
+		return pending && len(plan.GetObstacles()) == 0 || len(plan.GetMachines()) == 0 || time.Now().After(until), err
 	})
-	return plan, err
+	return plan, asCallError(err)
 }
 
 // showUpgradePlan prints a plan, and returns its obstacles as an error. JSON has the plan only if nothing follows.
@@ -235,30 +230,19 @@ func (inv *invocation) followUpgrade(ctx context.Context, p *metav1.UpgradeProgr
 
 // awaitUpgrade waits while the upgrade p is running, and prints its steps on stderr. It outlasts the restarts of the
 // metaservers and consoles.
-func (inv *invocation) awaitUpgrade(ctx context.Context, p *metav1.UpgradeProgress) (*metav1.UpgradeStatusReply, error) {
-	tick := time.NewTicker(upgradePollEvery)
-	defer tick.Stop()
-	last := ""
+func (inv *invocation) awaitUpgrade(ctx context.Context, p *metav1.UpgradeProgress) (r *metav1.UpgradeStatusReply, err error) {
 	done := map[string]bool{}
 	for _, m := range p.GetMachines() {
 		done[m.GetName()] = m.GetState() == "done"
 	}
-	for {
-		ask, cancel := context.WithTimeout(ctx, callTimeout)
-		r, err := inv.Admin.UpgradeStatus(ask, &metav1.UpgradeStatusRequest{})
-		cancel()
+	w := work{Name: "the upgrade", Resume: inv.sameCommand(), Cancel: "ashlar cluster upgrade pause"}
+	err = inv.follow(ctx, w, func(ctx context.Context) (_ progress, err error) {
+		if r, err = inv.Admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{}); err != nil {
+			return progress{}, err
+		}
 		now := r.GetProgress()
-		code := status.Code(err)
-		switch {
-		case ctx.Err() != nil:
-			return nil, fmt.Errorf("the upgrade continues in the background: see ashlar cluster upgrade status, or pause it with "+
-				"ashlar cluster upgrade pause: %w", ctx.Err())
-		case code == codes.Unavailable || code == codes.DeadlineExceeded:
-			now = &metav1.UpgradeProgress{State: "running", Step: "No metaserver responds. If that lasts, see systemctl status ashlar on their machines."}
-		case err != nil:
-			return nil, err
-		case now.GetStartedUnixMs() != p.GetStartedUnixMs():
-			return nil, errors.New("the upgrade was replaced by another one, or by a metadata restore: see ashlar cluster upgrade status")
+		if now.GetStartedUnixMs() != p.GetStartedUnixMs() {
+			return progress{}, errors.New("the upgrade was replaced by another one, or by a metadata restore: see ashlar cluster upgrade status")
 		}
 		for i, m := range now.GetMachines() {
 			if m.GetState() == "done" && !done[m.GetName()] {
@@ -266,18 +250,9 @@ func (inv *invocation) awaitUpgrade(ctx context.Context, p *metav1.UpgradeProgre
 				inv.Err.Note("Machine %s is done (%d of %d).", m.GetName(), i+1, len(now.GetMachines()))
 			}
 		}
-		if now.GetState() != "running" {
-			return r, nil
-		}
-		if step := now.GetStep(); step != "" && step != last {
-			last = step
-			inv.Err.Note("%s", step)
-		}
-		select {
-		case <-ctx.Done():
-		case <-tick.C:
-		}
-	}
+		return progress{Text: now.GetStep(), Stage: now.GetStep(), Done: now.GetState() != "running"}, nil
+	})
+	return r, err
 }
 
 func upgradePause() *cobra.Command {

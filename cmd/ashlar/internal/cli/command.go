@@ -46,13 +46,9 @@ type invocation struct {
 	JSON          bool
 	// Timeout is the value of --timeout. A long-running command bounds each of its calls by it.
 	Timeout time.Duration
-	// connection holds the connection flags of the command line, quoted for a shell.
-	connection []string
-}
-
-// commandLine returns a command with the connection flags of this one, so that it reaches the same cluster.
-func (inv *invocation) commandLine(command string) string {
-	return strings.Join(append([]string{command}, inv.connection...), " ")
+	// command is the command that runs, and args are its arguments.
+	command *cobra.Command
+	args    []string
 }
 
 // newGroup returns a command that only groups subcommands.
@@ -105,6 +101,7 @@ func newCommand(use, short string, args cobra.PositionalArgs, f func(context.Con
 	addIdentityFlag(c)
 	addAPIFlags(c)
 	c.Flags().String("context", os.Getenv(adminapi.ContextEnv), "use the cluster and token of the context `NAME` (or $"+adminapi.ContextEnv+")")
+	c.SetUsageFunc(printUsage)
 	return c
 }
 
@@ -137,7 +134,7 @@ func (o *commonFlags) run(c *cobra.Command, args []string, f func(context.Contex
 	}
 	ctx, stderr := startStatus(ctx, c.OutOrStdout(), c.ErrOrStderr(), o.output == "json")
 	defer stderr.Stop()
-	inv := &invocation{Out: c.OutOrStdout(), Err: stderr, JSON: o.output == "json", Timeout: o.timeout, connection: givenConnectionFlags(c)}
+	inv := &invocation{Out: c.OutOrStdout(), Err: stderr, JSON: o.output == "json", Timeout: o.timeout, command: c, args: args}
 	defer inv.close()
 	err := f(ctx, inv, args)
 	if code := status.Code(err); inv.Console && (code == codes.DeadlineExceeded || code == codes.Unavailable) {

@@ -9,12 +9,12 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/flagrepeat"
-	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -43,14 +43,23 @@ type caller struct {
 // connectionFlags are the names of the flags that select the cluster and the credentials.
 var connectionFlags = []string{"api", "api-fingerprint", "context", "identity-dir", "meta", "token-file"}
 
-// givenConnectionFlags returns the connection flags on a command line with their values, quoted for a shell.
-func givenConnectionFlags(c *cobra.Command) (words []string) {
+// printUsage prints cobra's usage of a command, but with the connection flags in a section of their own.
+func printUsage(c *cobra.Command) error {
+	section := pflag.NewFlagSet("", pflag.ContinueOnError)
 	for _, name := range connectionFlags {
-		if f := c.Flag(name); f != nil && f.Changed {
-			words = append(words, "--"+name, action.Quote(f.Value.String()))
+		if f := c.Flag(name); !f.Hidden {
+			visible := *f
+			section.AddFlag(&visible)
+			f.Hidden = true
+			defer func() { f.Hidden = false }()
 		}
 	}
-	return words
+	standard := new(cobra.Command).UsageFunc()
+	if err := standard(c); err != nil {
+		return err
+	}
+	c.Print("\nConnection flags:\n", section.FlagUsages())
+	return nil
 }
 
 // addMetaFlag adds --meta to a command.

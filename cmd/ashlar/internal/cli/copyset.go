@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,9 +15,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/internal/format"
 )
-
-// pollEvery is the polling interval of --wait.
-const pollEvery = 500 * time.Millisecond
 
 // waitDefault is the default --timeout with --wait: copying a copyset can take hours.
 const waitDefault = 6 * time.Hour
@@ -191,17 +189,26 @@ func (inv *invocation) printCopyset(c *metav1.Copyset) error {
 }
 
 func copysetShow() *cobra.Command {
-	return newCommand("show COPYSET", "Show a copyset", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
+	var wait bool
+	c := newCommand("show COPYSET", "Show a copyset", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
 		id, err := parseID("copyset", args[0])
 		if err != nil {
 			return err
 		}
-		c, err := inv.Admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: id})
+		r, err := inv.Admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: id})
 		if err != nil {
 			return err
 		}
-		return inv.printCopyset(c)
+		if wait {
+			if r, err = inv.awaitOperation(ctx, r); err != nil {
+				return err
+			}
+		}
+		return inv.printCopyset(r)
 	})
+	c.Flags().BoolVar(&wait, "wait", false, "first wait for the rebuild or move in progress, if any (--timeout then defaults to 6h)")
+	extendTimeoutForWait(c, &wait, waitDefault)
+	return c
 }
 
 func copysetReplacePeer() *cobra.Command {
@@ -221,7 +228,10 @@ func copysetReplacePeer() *cobra.Command {
 				return err
 			}
 			if wait {
-				if r, err = inv.awaitReplacement(ctx, r); err != nil {
+				if r.GetOperation().GetNewPeer() == 0 {
+					return errors.New("the replacement ended before its progress could be observed: see ashlar copyset show")
+				}
+				if r, err = inv.awaitOperation(ctx, r); err != nil {
 					return err
 				}
 			}
@@ -251,45 +261,30 @@ func extendTimeoutForWait(c *cobra.Command, wait *bool, timeout time.Duration) {
 	}
 }
 
-// awaitReplacement waits for a replacement to finish and prints its progress on stderr.
-func (inv *invocation) awaitReplacement(ctx context.Context, c *metav1.Copyset) (*metav1.Copyset, error) {
+// awaitOperation waits until the current operation of a copyset has ended, and prints its progress on stderr. It fails
+// if the operation was to add a peer, and has not.
+func (inv *invocation) awaitOperation(ctx context.Context, c *metav1.Copyset) (*metav1.Copyset, error) {
+	id := c.GetId()
 	peer := c.GetOperation().GetNewPeer()
 	last := ""
-	tick := time.NewTicker(pollEvery)
-	defer tick.Stop()
-	for {
+	describe := func() progress {
 		op := c.GetOperation()
 		if op == nil || op.GetNewPeer() != peer {
-			return c, replacementError(c, peer, last)
+			return progress{Done: true}
 		}
-		if text := newCopysetOut(c).Operation.text(); text != last {
-			last = text
-			fmt.Fprintln(inv.Err, text)
-		}
-		select {
-		case <-ctx.Done():
-			return nil, fmt.Errorf("the replacement is still in progress (%s): see ashlar copyset show %d: %w", last, c.GetId(), ctx.Err())
-		case <-tick.C:
-		}
-		ask, cancel := context.WithTimeout(ctx, callTimeout)
-		next, err := inv.Admin.ShowCopyset(ask, &metav1.ShowCopysetRequest{Id: c.GetId()})
-		cancel()
-		if err != nil {
-			return nil, err
-		}
-		c = next
+		last = newCopysetOut(c).Operation.text()
+		return progress{Text: last, Stage: op.GetStep()}
 	}
-}
-
-// replacementError returns an error unless the new peer of a finished operation is a member of the copyset.
-func replacementError(c *metav1.Copyset, peer uint64, last string) error {
-	for _, p := range c.GetPeers() {
-		if p.GetId() == peer {
-			return nil
-		}
+	w := work{Name: fmt.Sprintf("the change of copyset %d", id), Resume: fmt.Sprintf("ashlar copyset show %d --wait", id), Start: describe()}
+	err := inv.follow(ctx, w, func(ctx context.Context) (_ progress, err error) {
+		c, err = inv.Admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: id})
+		return describe(), err
+	})
+	if err != nil {
+		return nil, err
 	}
-	if peer == 0 {
-		return errors.New("the replacement ended before its progress could be observed: see ashlar copyset show")
+	if peer != 0 && !slices.ContainsFunc(c.GetPeers(), func(p *metav1.Peer) bool { return p.GetId() == peer }) {
+		return nil, fmt.Errorf("the replacement was abandoned (%s): see ashlar cluster status", last)
 	}
-	return fmt.Errorf("the replacement was abandoned (%s): see ashlar cluster status", last)
+	return c, nil
 }

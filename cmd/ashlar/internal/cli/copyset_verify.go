@@ -19,6 +19,7 @@ import (
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
 
@@ -271,7 +272,7 @@ func (inv *invocation) verify(ctx context.Context, id uint64, last bool) (*verif
 // startDigest asks a copyset's leader to start a comparison, and returns the index at which the replicas are compared.
 // During a leader change it waits briefly for the new leader.
 func (inv *invocation) startDigest(ctx context.Context, id uint64) (uint64, error) {
-	wait, cancel := context.WithTimeout(ctx, scrubRequestTimeout)
+	patience, cancel := context.WithTimeout(ctx, scrubRequestTimeout)
 	defer cancel()
 	defer awaited.On(ctx, awaited.Named(fmt.Sprintf("a leader of copyset %d", id)))()
 	for {
@@ -291,10 +292,8 @@ func (inv *invocation) startDigest(ctx context.Context, id uint64) (uint64, erro
 				return 0, err
 			}
 		}
-		select {
-		case <-wait.Done():
+		if wait.Sleep(patience, retryPause) != nil {
 			return 0, err
-		case <-time.After(pollEvery):
 		}
 	}
 }
@@ -312,10 +311,8 @@ func (inv *invocation) awaitDigest(ctx context.Context, cs uint64, address strin
 		if err != nil && (index == 0 || status.Code(err) != codes.NotFound) {
 			return nil, err
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, digestPoll) != nil {
 			return nil, fmt.Errorf("chunkserver %d: no digest for index %d within %v", cs, index, scrubRequestTimeout)
-		case <-time.After(digestPoll):
 		}
 	}
 }

@@ -62,3 +62,11 @@ func explainError(err error, meta string) error {
 	}
 	return &callError{st.Message(), err}
 }
+
+// asCallError converts the error of a context into that of a call, which explainError explains. It keeps other errors.
+func asCallError(err error) error {
+	if _, ok := status.FromError(err); ok {
+		return err
+	}
+	return status.FromContextError(err).Err()
+}

@@ -79,3 +79,18 @@ func TestHelpHasUsualTerms(t *testing.T) {
 		}
 	}
 }
+
+// TestHelpSeparatesConnectionFlags: the help lists each connection flag once, after the command's own flags.
+func TestHelpSeparatesConnectionFlags(t *testing.T) {
+	out, err := runLine(t, "chunkserver", "drain", "--help")
+	own, connection, found := strings.Cut(out, "\nConnection flags:\n")
+	if err != nil || !found || !strings.Contains(own, "  --cancel ") || !strings.Contains(own, "  --timeout ") {
+		t.Fatalf("%v:\n%s", err, out)
+	}
+	for _, name := range connectionFlags {
+		flag := "  --" + name + " "
+		if strings.Contains(own, flag) || strings.Count(connection, flag) != 1 {
+			t.Errorf("--%s is misplaced:\n%s", name, out)
+		}
+	}
+}

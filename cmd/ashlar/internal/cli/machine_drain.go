@@ -10,6 +10,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
@@ -85,17 +86,13 @@ func (inv *invocation) drainMachine(ctx context.Context, q *metav1.DrainMachineR
 	for _, w := range r.GetWarnings() {
 		inv.Err.Note("Warning: %s", w)
 	}
-	progress := progressNotes{inv: inv}
-	m, err := inv.awaitMachine(ctx, q.GetName(), func(m *metav1.Machine) bool {
-		more := wait && m.GetDrain() != nil && !m.GetDrain().GetDone()
-		if more {
-			progress.note("draining", machineDrainText(m))
-		}
-		return !more
-	})
+	var m *metav1.Machine
+	if wait {
+		m, err = inv.awaitMachineDrain(ctx, q.GetName())
+	} else {
+		m, err = inv.existingMachine(ctx, q.GetName())
+	}
 	switch {
-	case err != nil && m != nil && ctx.Err() != nil:
-		return fmt.Errorf("the drain continues in the background: see ashlar machine show %s", m.GetName())
 	case err != nil:
 		return err
 	case !q.GetCancel() && m.GetDrain() == nil:
@@ -111,4 +108,17 @@ func (inv *invocation) drainMachine(ctx context.Context, q *metav1.DrainMachineR
 			writeRow(w, fmt.Sprintf("%s is being drained. To follow the progress: ashlar machine drain %[1]s --wait", m.GetName()))
 		}
 	})
+}
+
+// awaitMachineDrain returns a machine once its drain is done or canceled.
+func (inv *invocation) awaitMachineDrain(ctx context.Context, name string) (m *metav1.Machine, err error) {
+	w := work{Name: "the drain of " + name, Resume: inv.sameCommand(), Cancel: "ashlar machine drain " + action.Quote(name) + " --cancel"}
+	err = inv.follow(ctx, w, func(ctx context.Context) (_ progress, err error) {
+		m, err = inv.existingMachine(ctx, name)
+		if m.GetDrain() == nil || m.GetDrain().GetDone() {
+			return progress{Done: true}, err
+		}
+		return progress{Text: machineDrainText(m), Stage: "draining"}, nil
+	})
+	return m, err
 }

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
@@ -78,18 +78,13 @@ func (inv *invocation) setMaintenance(ctx context.Context, q *metav1.SetMaintena
 	for _, w := range r.GetWarnings() {
 		inv.Err.Note("Warning: %s", w)
 	}
-	progress := progressNotes{inv: inv}
-	m, err := inv.awaitMachine(ctx, q.GetName(), func(m *metav1.Machine) bool {
-		pending := m.GetMaintenance().GetPending()
-		if q.GetOn() && len(pending) > 0 {
-			progress.note("moving", "Moving away: "+format.List(pending))
-		}
-		return !q.GetOn() || len(pending) == 0
-	})
+	var m *metav1.Machine
+	if q.GetOn() {
+		m, err = inv.awaitMaintenance(ctx, q.GetName())
+	} else {
+		m, err = inv.existingMachine(ctx, q.GetName())
+	}
 	switch {
-	case err != nil && ctx.Err() != nil && m.GetMaintenance() != nil:
-		return fmt.Errorf("%s is in maintenance, but has not handed over %s yet: run the command again, or see ashlar cluster status",
-			m.GetName(), strings.Join(m.GetMaintenance().GetPending(), " and "))
 	case err != nil:
 		return err
 	case q.GetOn() && m.GetMaintenance() == nil:
@@ -105,18 +100,26 @@ func (inv *invocation) setMaintenance(ctx context.Context, q *metav1.SetMaintena
 	})
 }
 
-// awaitMachine polls a machine until done returns true. It returns the last state that it has seen, even with an error.
-func (inv *invocation) awaitMachine(ctx context.Context, name string, done func(*metav1.Machine) bool) (last *metav1.Machine, err error) {
-	err = poll(ctx, func(ctx context.Context) (bool, error) {
-		m, err := findMachine(ctx, inv, name)
-		switch {
-		case err != nil:
-			return false, err
-		case m == nil:
-			return false, fmt.Errorf("%s was removed: see ashlar machine list", name)
-		}
-		last = m
-		return done(m), nil
+// awaitMaintenance returns a machine once it has handed over its work, or its maintenance has ended.
+func (inv *invocation) awaitMaintenance(ctx context.Context, name string) (m *metav1.Machine, err error) {
+	w := work{
+		Name:   "moving work away from " + name,
+		Resume: inv.sameCommand(),
+		Cancel: "ashlar machine maintenance " + action.Quote(name) + " off",
+	}
+	err = inv.follow(ctx, w, func(ctx context.Context) (_ progress, err error) {
+		m, err = inv.existingMachine(ctx, name)
+		pending := m.GetMaintenance().GetPending()
+		return progress{Text: "Moving away: " + format.List(pending), Stage: "moving", Done: len(pending) == 0}, err
 	})
-	return last, err
+	return m, err
+}
+
+// existingMachine returns a machine that the command has just changed, or an error if it was removed since.
+func (inv *invocation) existingMachine(ctx context.Context, name string) (*metav1.Machine, error) {
+	m, err := findMachine(ctx, inv, name)
+	if err == nil && m == nil {
+		return nil, fmt.Errorf("%s was removed: see ashlar machine list", name)
+	}
+	return m, err
 }

@@ -1,16 +1,12 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/format"
@@ -68,27 +64,35 @@ its address in "ashlar chunkserver list".`
 
 // checkStop returns the result of the check. With wait, it repeats the check until that succeeds or the time is up.
 func (inv *invocation) checkStop(ctx context.Context, names []string, wait bool) (*metav1.CheckStopReply, error) {
-	var last *metav1.CheckStopReply
-	progress := progressNotes{inv: inv}
-	err := poll(ctx, func(ctx context.Context) (bool, error) {
-		if last != nil { // each check waits for the daemons, which is not worth another line
-			ctx, _ = awaited.Watch(ctx)
-		}
-		r, err := inv.Admin.CheckStop(ctx, &metav1.CheckStopRequest{Names: names})
+	q := &metav1.CheckStopRequest{Names: names}
+	last, err := inv.Admin.CheckStop(ctx, q)
+	if err != nil || !wait {
+		return last, err
+	}
+	w := work{Name: "the check", Resume: inv.sameCommand(), Start: stopCheckProgress(last)}
+	err = inv.follow(ctx, w, func(ctx context.Context) (progress, error) {
+		ctx, _ = awaited.Watch(ctx) // each check waits for the daemons, which is not worth another line
+		r, err := inv.Admin.CheckStop(ctx, q)
 		if err != nil {
-			return false, err
+			return progress{}, err
 		}
 		last = r
-		if wait && !r.GetOk() {
-			why := r.GetReasons()[0]
-			progress.note(why.GetId(), "Waiting: "+why.GetText()+" "+why.GetRemedy())
-		}
-		return r.GetOk() || !wait, nil
+		return stopCheckProgress(r), nil
 	})
-	if err != nil && (last == nil || ctx.Err() == nil) {
-		return nil, err
+	if err != nil && ctx.Err() != nil { // no work continues, and the last check is the result
+		inv.Err.Note("To wait again: %s", inv.commandLine(w.Resume))
+		return last, nil
 	}
-	return last, nil
+	return last, err
+}
+
+// stopCheckProgress describes the first reason against a stop.
+func stopCheckProgress(r *metav1.CheckStopReply) progress {
+	if r.GetOk() {
+		return progress{Done: true}
+	}
+	why := r.GetReasons()[0]
+	return progress{Text: "Waiting: " + why.GetText() + " " + why.GetRemedy(), Stage: why.GetId()}
 }
 
 func (o *stopCheckOut) table(w io.Writer) {
@@ -100,40 +104,5 @@ func (o *stopCheckOut) table(w io.Writer) {
 	writeRow(w, names+" cannot be stopped now:")
 	for _, r := range o.Reasons {
 		writeRow(w, "- "+r.Text+" "+r.Remedy)
-	}
-}
-
-// poll calls done every pollEvery until it returns true or an error. Each call has its own timeout, and is repeated if no
-// metaserver has responded.
-func poll(ctx context.Context, done func(context.Context) (bool, error)) error {
-	for {
-		call, cancel := context.WithTimeout(ctx, callTimeout)
-		ok, err := done(call)
-		cancel()
-		if code := status.Code(err); ok || err != nil && code != codes.DeadlineExceeded && code != codes.Unavailable {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return cmp.Or(err, ctx.Err())
-		case <-time.After(pollEvery):
-		}
-	}
-}
-
-// progressNotes prints the progress of a wait.
-type progressNotes struct {
-	inv        *invocation
-	step, text string
-	at         time.Time
-}
-
-// note prints text if it belongs to a new step. Within a step, it prints changes at most every progressEvery.
-func (p *progressNotes) note(step, text string) {
-	if step != p.step || text != p.text && time.Since(p.at) >= progressEvery {
-		p.step = step
-		p.text = text
-		p.at = time.Now()
-		p.inv.Err.Note("%s", text)
 	}
 }

@@ -11,7 +11,6 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
-	"github.com/ashlar-storage/ashlar/storage/awaited"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -61,15 +60,12 @@ func removeMachine(ctx context.Context, inv *invocation, name string, force bool
 	if len(m.GetDaemons()) > 0 {
 		inv.Err.Note("Stopping these daemons: %s.", format.List(m.GetDaemons()))
 	}
-	end := awaited.On(ctx, awaited.Named(name+" to leave etcd and stop its daemons"))
-	err = pollUntil(ctx, func() (bool, error) {
+	w := work{Name: "the removal of " + name, Resume: inv.sameCommand()}
+	err = inv.follow(ctx, w, func(ctx context.Context) (progress, error) {
 		left, err := findMachine(ctx, inv, m.GetId())
-		return left == nil, err
+		text := "waiting for " + name + " to leave etcd and stop its daemons; ashlar cluster status has the details"
+		return progress{Text: text, Done: left == nil}, err
 	})
-	end()
-	if err != nil && ctx.Err() != nil {
-		return fmt.Errorf("the removal of %s continues in the background: ashlar cluster status shows what it waits for", name)
-	}
 	if err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // selftestClones returns the command that tests snapshots, clones and rollbacks in a cluster.
@@ -225,11 +226,13 @@ func (r *cloneTest) flatten(ctx context.Context) error {
 	if _, err := r.admin.DeleteSnapshot(ctx, &metav1.DeleteSnapshotRequest{Volumes: []string{r.volume}, Name: cloneTestSnapshot}); err != nil {
 		return err
 	}
-	v, err := r.admin.FlattenVolume(ctx, &metav1.FlattenVolumeRequest{Name: r.clone})
-	for err == nil && v.GetBase() != nil {
-		time.Sleep(cloneTestPoll)
-		v, err = r.admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: r.clone})
+	if _, err := r.admin.FlattenVolume(ctx, &metav1.FlattenVolumeRequest{Name: r.clone}); err != nil {
+		return err
 	}
+	err := wait.Until(ctx, cloneTestPoll, func() (bool, error) {
+		v, err := r.admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: r.clone})
+		return v.GetBase() == nil, err
+	})
 	if err != nil {
 		return err
 	}

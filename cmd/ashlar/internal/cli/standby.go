@@ -230,6 +230,9 @@ func standbyPromote() *cobra.Command {
 			before, err := inv.findStandby(ctx, volumes[0])
 			if err == nil && wait && before != nil && len(volumes) == len(before.GetVolumes()) { // otherwise the call explains the mistake
 				before, err = inv.awaitStandby(ctx, volumes[0], nil)
+				if ctx.Err() != nil || isOutage(err) {
+					inv.Err.Note("Nothing was promoted.")
+				}
 			}
 			if err != nil {
 				return err

@@ -6,10 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 )
 
 // standbyPatience is how long --wait tolerates an error of a standby that has no job.
@@ -25,8 +23,7 @@ func (inv *invocation) findStandby(ctx context.Context, volume string) (*metav1.
 }
 
 // awaitStandby waits until the standby of a volume has applied the newest backup. If it has just been created, created is
-// its state then, and the newest backup of that time is enough. It prints the progress on stderr, and tolerates an
-// unreachable cluster for the invocation's timeout.
+// its state then, and the newest backup of that time is enough.
 func (inv *invocation) awaitStandby(ctx context.Context, volume string, created *metav1.Standby) (*metav1.Standby, error) {
 	var since int64
 	if created == nil {
@@ -44,37 +41,37 @@ func (inv *invocation) awaitStandby(ctx context.Context, volume string, created 
 		}
 		return current && b.GetCheckedUnixMs() >= since && b.GetError() == ""
 	}
-	reached, healthy := time.Now(), time.Now()
-	for {
-		b, err := inv.findStandby(ctx, volume)
-		switch code := status.Code(err); {
-		case ctx.Err() != nil:
-			return nil, &callError{"interrupted, but the standby continues: see ashlar standby list", ctx.Err()}
-		case err != nil && (code != codes.Unavailable && code != codes.DeadlineExceeded || time.Since(reached) >= inv.Timeout):
-			return nil, err
+	var b *metav1.Standby
+	var meter rateMeter
+	healthy := time.Now()
+	w := work{Name: "the standby of volume " + volume, Resume: inv.sameCommand()}
+	err := inv.follow(ctx, w, func(ctx context.Context) (_ progress, err error) {
+		if b.GetJob() != 0 {
+			j, err := inv.Admin.ShowJob(ctx, &metav1.ShowJobRequest{Id: b.GetJob()})
+			if err == nil && !adminapi.JobEnded(j) {
+				return jobProgress(j, &meter), nil
+			}
+			if j.GetState() == "done" { // the standby reports any error of the job
+				healthy = time.Now()
+			}
+		}
+		b, err = inv.findStandby(ctx, volume)
+		if b.GetError() == "" { // time without a metaserver does not count either
+			healthy = time.Now()
+		}
+		switch {
 		case err != nil:
+			return progress{}, err
 		case b == nil:
-			return nil, fmt.Errorf("volume %q is no longer a standby volume: see ashlar standby list", volume)
+			return progress{}, fmt.Errorf("volume %q is no longer a standby volume: see ashlar standby list", volume)
 		case done(b):
-			return b, nil
-		case b.GetError() != "" && time.Since(healthy) >= standbyPatience:
-			return nil, fmt.Errorf("standby %s cannot follow, and keeps trying: %s", standbyName(b), b.GetError())
-		case b.GetJob() != 0:
-			if j, err := callWithTimeout(ctx, inv, inv.Admin.ShowJob, &metav1.ShowJobRequest{Id: b.GetJob()}); err == nil {
-				if j, _ = inv.pollJob(ctx, j); j.GetState() == "done" { // the next round reports an error
-					healthy = time.Now()
-				}
-			}
-			reached = time.Now()
-		default:
-			reached = time.Now()
-			if b.GetError() == "" {
-				healthy = reached
-			}
+			return progress{Done: true}, nil
+		case time.Since(healthy) >= standbyPatience:
+			return progress{}, fmt.Errorf("standby %s cannot follow, and keeps trying: %s", standbyName(b), b.GetError())
+		case b.GetError() != "":
+			return progress{Text: "retrying after an error: " + b.GetError()}, nil
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(jobPoll):
-		}
-	}
+		return progress{Text: "waiting for the standby to find and apply the newest backup"}, nil
+	})
+	return b, err
 }

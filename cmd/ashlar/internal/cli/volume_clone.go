@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
@@ -20,8 +21,6 @@ const (
 	workTimeout = time.Minute
 	// cloneDepthMax is the inheritance depth at which a volume's snapshots can no longer be cloned.
 	cloneDepthMax = 8
-	// flattenPoll is the polling interval of flatten --wait.
-	flattenPoll = 250 * time.Millisecond
 )
 
 // baseOut is the base of a volume in JSON.
@@ -188,11 +187,13 @@ func volumeFlatten() *cobra.Command {
 		func(ctx context.Context, inv *invocation, args []string) error {
 			q.Name = args[0]
 			v, err := callWithTimeout(ctx, inv, inv.Admin.FlattenVolume, q)
-			if err == nil && wait {
-				v, err = inv.awaitFlatten(ctx, v)
-			}
 			if err != nil {
 				return inv.explainUnfinished(err, "flatten", q.GetName())
+			}
+			if wait && v.GetWork().GetKind() == "flatten" {
+				if v, err = inv.awaitFlatten(ctx, v.GetName()); err != nil {
+					return err
+				}
 			}
 			return inv.Print(newVolumeOut(v), func(w io.Writer) {
 				switch {
@@ -218,16 +219,19 @@ base, but its earlier snapshots still do.`
 }
 
 // awaitFlatten waits for a flatten to finish and prints its progress.
-func (inv *invocation) awaitFlatten(ctx context.Context, v *metav1.Volume) (_ *metav1.Volume, err error) {
-	for reported := time.Now(); err == nil && v.GetWork().GetKind() == "flatten"; {
-		if time.Since(reported) >= progressEvery-2*flattenPoll {
-			inv.Err.Note("%v", newWorkOut(v.GetWork()))
-			reported = time.Now()
+func (inv *invocation) awaitFlatten(ctx context.Context, name string) (v *metav1.Volume, err error) {
+	w := work{Name: "the flatten of volume " + name, Resume: inv.sameCommand(), Cancel: "ashlar volume flatten " + action.Quote(name) + " --cancel"}
+	err = inv.follow(ctx, w, func(ctx context.Context) (_ progress, err error) {
+		v, err = inv.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: name})
+		switch {
+		case err != nil:
+			return progress{}, err
+		case v.GetWork().GetKind() == "flatten":
+			return progress{Text: fmt.Sprint(newWorkOut(v.GetWork()))}, nil
+		case v.GetBase() != nil:
+			return progress{}, fmt.Errorf("the flatten of volume %s was cancelled, or stopped by a rollback", name)
 		}
-		time.Sleep(flattenPoll)
-		if v, err = callWithTimeout(ctx, inv, inv.Admin.ShowVolume, &metav1.ShowVolumeRequest{Name: v.GetName()}); err == nil && v.GetWork().GetKind() != "flatten" && v.GetBase() != nil {
-			err = fmt.Errorf("the flatten of volume %s was cancelled, or stopped by a rollback", v.GetName())
-		}
-	}
+		return progress{Done: true}, nil
+	})
 	return v, err
 }

@@ -16,9 +16,11 @@ import (
 const (
 	// followPoll is the pause between two steps of follow.
 	followPoll = 250 * time.Millisecond
-	// followReport is the interval between the progress lines of one stage. With the pause and a step, a command is
-	// silent for less than progressEvery.
+	// followReport is the interval between the progress lines of one stage. It leaves room for a pause and a step, so
+	// that a change is printed within progressEvery.
 	followReport = progressEvery - 2*followPoll
+	// retryPause is the pause between attempts to start something that is not possible yet.
+	retryPause = 500 * time.Millisecond
 )
 
 // outageText is the progress while steps fail for lack of a metaserver.
