@@ -131,12 +131,8 @@ func (b *Backups) admit(q *CreateRequest) (volumes []*catalog.VolumeRecord, err 
 		if slices.Contains(volumes, v) {
 			return nil, apierr.New(apierr.Invalid, "volume %q is specified twice", v.Name)
 		}
-		if err := snapshots.CheckUsable(v.Name, &v.Clone); err != nil {
+		if err := b.o.Catalog.Admit(v, catalog.OpBackup); err != nil {
 			return nil, err
-		}
-		if v.Withheld() {
-			return nil, apierr.New(apierr.Precondition, "volume %q has been salvaged, and a new backup could replace newer data in the latest one or in a standby: "+
-				"accept the volume first (ashlar volume accept %[1]s)", v.Name)
 		}
 		if queued := running[jobs.FamilyKey(q.Repository, Family(v))]; len(queued) >= queuedMax {
 			return nil, apierr.New(apierr.Exhausted, "volume %q already has %d unfinished backups to repository %q: wait for job %d, or cancel some (see ashlar backup jobs)",

@@ -9,6 +9,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -65,11 +66,13 @@ func (d *backupJob) backup(j *jobs.Job) *backup {
 func (b *Backups) readable(version layout.Base, name string) (*metav1.VolumeVersion, error) {
 	v := b.o.Catalog.Volumes.Record(version.Volume)
 	r := b.snapshot(version)
-	switch {
-	case v == nil || r == nil:
+	if v == nil || r == nil {
 		return nil, apierr.New(apierr.Precondition, "a snapshot of volume %q was deleted during the backup: start another backup", name)
-	case v.Restore.Pending != "":
-		return nil, apierr.New(apierr.Precondition, "volume %q is being compared with its copysets: try again in a moment, or see ashlar cluster status", v.Name)
+	}
+	if err := b.o.Catalog.Admit(v, catalog.OpReadBackup); err != nil {
+		return nil, err
+	}
+	switch {
 	case len(r.Lost) > 0:
 		return nil, apierr.New(apierr.Precondition, "snapshot %s@%s has lost blocks, and cannot be backed up: restore an earlier backup, or overwrite "+
 			"the lost blocks of the volume (see ashlar volume show %[1]s) and start another backup", v.Name, r.Name)

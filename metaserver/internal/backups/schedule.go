@@ -111,7 +111,10 @@ func (b *Backups) dueCut(c *snapshots.Schedule, running map[string][]*jobs.Job) 
 	needed := false
 	for _, v := range volumes {
 		f := l.family(Family(v))
-		if len(running[jobs.FamilyKey(l.repository, f.Family)]) > 0 || v.Restore.Pending != "" || snapshots.CheckUsable(v.Name, &v.Clone) != nil || b.pausing(f, r.Cut) {
+		if len(running[jobs.FamilyKey(l.repository, f.Family)]) > 0 || b.pausing(f, r.Cut) {
+			return 0
+		}
+		if b.o.Catalog.Admit(v, catalog.OpBackup) != nil || b.o.Catalog.Admit(v, catalog.OpReadBackup) != nil {
 			return 0
 		}
 		// The newest backup must not be older than an earlier one, or than what the volume was promoted from.

@@ -3,13 +3,11 @@ package catalog
 import (
 	"context"
 	mrand "math/rand/v2"
-	"slices"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -116,14 +114,12 @@ func (vs *Volumes) Accept(ctx context.Context, name string) (*VolumeRecord, erro
 		if err != nil {
 			return err
 		}
+		if err := vs.cat.Admit(old, OpAccept); err != nil {
+			return err
+		}
 		next := *old
 		rec = old
 		switch {
-		case old.NeedsConfirmation == ConfirmDeleted:
-			return apierr.New(apierr.Precondition, "volume %q was deleted after the metadata backup was taken, and its data is gone: delete it (ashlar volume delete %s --now)",
-				name, name)
-		case slices.ContainsFunc(old.copysets(), vs.cat.o.Salvaging):
-			return apierr.New(apierr.Precondition, "volume %q is still being salvaged: accept it when that has finished (ashlar cluster tasks)", name)
 		case old.Salvage.Withheld:
 			next.Salvage.Withheld = false
 		case old.NeedsConfirmation != "":

@@ -11,7 +11,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
@@ -46,11 +45,8 @@ func (a *Access) right(volume layout.VolumeID, initiator string, binding uint64)
 	if err != nil {
 		return accessRight{}, err
 	}
-	if v.AwaitsAcceptance() {
-		return accessRight{}, apierr.New(apierr.Precondition, "volume %q must be accepted first (ashlar volume accept %s)", v.Name, v.Name)
-	}
-	if v.Clone.Inbound.Kind != "" {
-		return accessRight{}, snapshots.CheckUsable(v.Name, &v.Clone)
+	if err := a.cat.Admit(v, OpAttach); err != nil {
+		return accessRight{}, err
 	}
 	by := a.cat.Targets.allowed(volume, initiator, binding)
 	if initiator == reservation.SanitizeInitiator && a.cat.Reservations.sanitizes(volume) {

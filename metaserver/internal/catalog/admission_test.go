@@ -37,6 +37,16 @@ func TestAdmission(t *testing.T) {
 	})
 }
 
+// TestAdmissionTableIsComplete fails if a new state lacks a cell in some row.
+func TestAdmissionTableIsComplete(t *testing.T) {
+	t.Parallel()
+	for op, row := range admissionTable {
+		if len(row) != len(volumeStates) {
+			t.Errorf("operation %s has %d cells for %d states", op, len(row), len(volumeStates))
+		}
+	}
+}
+
 // tryOperations runs each operation on a volume of its own in the given states, and groups the operations by result.
 func (r *rig) tryOperations(states []datadriven.CmdArg) string {
 	operations := r.operations()
@@ -239,11 +249,7 @@ func (r *rig) operations() []testOperation {
 			return errorOf(r.Snapshots.Delete(ctx, []string{v.Name}, "s"))
 		}},
 		{"delete-recovered", func(ctx context.Context, v *VolumeRecord) error {
-			all, err := r.Snapshots.List(v.Name)
-			if err != nil {
-				return err
-			}
-			return errorOf(r.Snapshots.DeleteRecovered(ctx, all[0]))
+			return errorOf(r.Snapshots.DeleteRecovered(ctx, v.Name))
 		}},
 		{"schedule", inTurn(func(_ *metastore.Tx, v *VolumeRecord) error {
 			if why := r.Snapshots.Schedules.Paused(&snapshots.Schedule{Volumes: []layout.VolumeID{v.ID}}); why != "" {
@@ -265,8 +271,8 @@ func (r *rig) operations() []testOperation {
 			}
 			return nil
 		}},
-		{"receive", inTurn(func(_ *metastore.Tx, v *VolumeRecord) error { return r.Inbound.Settled(v) })},
-		{"adopt", inTurn(func(_ *metastore.Tx, v *VolumeRecord) error { return r.Inbound.CheckAdopt(v) })},
+		{"receive", inTurn(func(_ *metastore.Tx, v *VolumeRecord) error { return r.Admit(v, OpReceive) })},
+		{"adopt", inTurn(func(_ *metastore.Tx, v *VolumeRecord) error { return r.Inbound.AdmitStandby(v) })},
 		{"discard", inTurn(r.Inbound.Discard)},
 		{"delete", func(ctx context.Context, v *VolumeRecord) error {
 			return errorOf(r.Trash.Delete(ctx, DeleteRequest{Name: v.Name, WithSnapshots: true}))
@@ -279,15 +285,9 @@ func (r *rig) operations() []testOperation {
 		}},
 		{"purge", func(ctx context.Context, v *VolumeRecord) error { return errorOf(r.Trash.Purge(ctx, v.Name)) }},
 		{"write-import", func(ctx context.Context, v *VolumeRecord) error {
-			if err := r.Volumes.CheckImport(v.ID); err != nil {
-				return err
-			}
 			return r.Clones.Imports.Write(ctx, v.ID, nil)
 		}},
 		{"finish-import", func(ctx context.Context, v *VolumeRecord) error {
-			if err := r.Volumes.CheckImport(v.ID); err != nil {
-				return err
-			}
 			return r.Clones.Imports.Finish(ctx, v.ID)
 		}},
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -105,8 +104,8 @@ func (ts *Targets) bindingTarget(v *VolumeRecord) (*TargetRecord, error) {
 				"unmap that first (ashlar target unmap %s --lun %[2]d)", v.Name, l.LUN, ts.cat.Volumes.nameOf(l.Volume), t.IQN)
 		}
 	}
-	if v.Clone.Preparing() {
-		return nil, snapshots.CheckUsable(v.Name, &v.Clone)
+	if err := ts.cat.Admit(v, OpMap); err != nil {
+		return nil, err
 	}
 	t.LUNs = slices.Insert(t.LUNs, 0, LUN{Volume: v.ID})
 	return t, nil

@@ -3,7 +3,6 @@ package catalog
 import (
 	"context"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -15,16 +14,15 @@ type cloneVolumes struct {
 	cat *Catalog
 }
 
-func (c cloneVolumes) Named(name string) (*snapshots.CloneVolume, error) {
+func (c cloneVolumes) Named(name string, op Operation) (*snapshots.CloneVolume, error) {
 	v, err := c.cat.Volumes.named(name)
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case v.NeedsConfirmation == ConfirmDeleted:
-		return nil, apierr.New(apierr.Precondition, "volume %q was permanently deleted after the metadata backup was taken, and its data is gone", v.Name)
 	}
-	out := c.Get(v.ID)
-	return out, out.Reconciled()
+	if err := c.cat.Admit(v, op); err != nil {
+		return nil, err
+	}
+	return c.Get(v.ID), nil
 }
 
 func (c cloneVolumes) Get(id layout.VolumeID) *snapshots.CloneVolume {
@@ -34,6 +32,10 @@ func (c cloneVolumes) Get(id layout.VolumeID) *snapshots.CloneVolume {
 	}
 	v := c.cat.Volumes.any(id)
 	return &snapshots.CloneVolume{Volume: s, Access: v.Access, CloneState: v.Clone}
+}
+
+func (c cloneVolumes) Admit(id layout.VolumeID, op Operation) error {
+	return snapshotVolumes{c.cat}.Admit(id, op)
 }
 
 func (c cloneVolumes) Add(x *metastore.Tx, name string, labels map[string]string, m *layout.Map, s snapshots.CloneState) (layout.VolumeID, error) {
@@ -90,20 +92,4 @@ func (cat *Catalog) followLocked(old, v *VolumeRecord) {
 		now = snapshots.CloneState{} // the operation resumes afterwards
 	}
 	cat.Clones.Follow(v.ID, now)
-}
-
-// unawaited rejects the deletion of a volume while it is being cloned or rolled back. A permanent deletion does not
-// have to wait for the volume's own rollback. The caller holds the turn.
-func (cat *Catalog) unawaited(v *VolumeRecord, forGood bool) error {
-	users := 0
-	for _, count := range cat.awaited[v.ID] {
-		users += count
-	}
-	if forGood && v.Clone.Work.Kind == snapshots.WorkRollback {
-		users -= len(v.Clone.Awaited())
-	}
-	if users > 0 {
-		return apierr.New(apierr.Precondition, "a clone or rollback from a snapshot of volume %q is in progress: try again in a moment", v.Name)
-	}
-	return nil
 }

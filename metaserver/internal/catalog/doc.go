@@ -31,6 +31,8 @@
 //		return nil
 //	})
 //
+// Catalog.Admit says whether the state of a volume allows an operation. All those rules are one table, in admission.go.
+//
 // The changes of a user with a prefix have a context from Catalog.Within, which checks each of them against the user's Scope.
 //
 // # Revoking access

@@ -157,7 +157,7 @@ func (in *Inbound) Resized(v *VolumeRecord, size uint64) (*VolumeRecord, error) 
 
 // Discard adds the permanent deletion of a volume to x.
 func (in *Inbound) Discard(x *metastore.Tx, v *VolumeRecord) error {
-	if err := cmp.Or(in.cat.uncut(v), in.cat.unawaited(v, true), in.cat.Snapshots.Holds.Unheld(v.ID)); err != nil {
+	if err := in.cat.Admit(v, OpDeleteNow); err != nil {
 		return err
 	}
 	in.cat.Volumes.put(x, in.cat.Trash.gone(v))
@@ -165,26 +165,12 @@ func (in *Inbound) Discard(x *metastore.Tx, v *VolumeRecord) error {
 	return nil
 }
 
-// Settled returns an error while a volume is being reconciled or salvaged.
-func (in *Inbound) Settled(v *VolumeRecord) error {
-	if slices.ContainsFunc(v.copysets(), in.cat.o.Salvaging) {
-		return apierr.New(apierr.Precondition, "volume %q is being salvaged: wait for that to finish (ashlar cluster tasks)", v.Name)
+// AdmitStandby returns an error if a new standby cannot take over an existing volume now.
+func (in *Inbound) AdmitStandby(v *VolumeRecord) error {
+	if v.Clone.Inbound.Kind == snapshots.InboundStandby {
+		return in.cat.Admit(v, OpChangeStandby)
 	}
-	return snapshotVolumes{in.cat}.Get(v.ID).Reconciled()
-}
-
-// CheckAdopt returns an error if an existing volume cannot become a standby volume now.
-func (in *Inbound) CheckAdopt(v *VolumeRecord) error {
-	if err := cmp.Or(in.Settled(v), in.cat.uncut(v)); err != nil || v.Clone.Inbound.Kind == snapshots.InboundStandby {
-		return err
-	}
-	if v.Clone.Work.Kind == snapshots.WorkFlatten {
-		return apierr.New(apierr.Precondition, "volume %q is being flattened: wait for that (ashlar volume flatten %[1]s --wait)", v.Name)
-	}
-	if snapshots.Truncated(v.Size, v.DataEnd) {
-		return apierr.New(apierr.Precondition, "volume %q has data beyond its size: enlarge it first (ashlar volume resize %[1]s --size %dKiB)", v.Name, v.DataEnd>>10)
-	}
-	return cmp.Or(snapshots.CheckUsable(v.Name, &v.Clone), snapshotVolumes{in.cat}.Blocker(v.ID, true))
+	return in.cat.Admit(v, OpBecomeStandby)
 }
 
 // Mark stores a mark in all copysets of a volume.

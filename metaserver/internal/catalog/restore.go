@@ -69,9 +69,7 @@ func (r *Restore) end() {
 func (v *VolumeRecord) reconciling() bool { return v.Restore.Pending != "" && !v.Deleting }
 
 // ImportUnknown reports whether the volume has an import from before a restore, which may have finished since.
-func (v *VolumeRecord) ImportUnknown() bool {
-	return v.Clone.Work.Kind == snapshots.WorkImport && v.Restore.UnixMs != 0 && v.Clone.Inbound.Kind == ""
-}
+func (v *VolumeRecord) ImportUnknown() bool { return v.importing() && v.Restore.UnixMs != 0 }
 
 // Replicas reads what copysets hold. *snapshots.Replicas implements it.
 type Replicas interface {
@@ -212,7 +210,7 @@ func (rc *Reconciler) request(ctx context.Context, id layout.VolumeID) {
 		if rc.cat.o.Replicas == nil || rc.requested[id] || old == nil || old.Deleting || old.reconciling() {
 			return nil
 		}
-		if err := rc.cat.uncut(old); err != nil {
+		if err := rc.cat.Admit(old, OpReconcile); err != nil {
 			return err
 		}
 		next := *old
@@ -232,7 +230,7 @@ func (rc *Reconciler) skip(v *VolumeRecord) error {
 	failed := rc.mu.errors[v.ID] != ""
 	rc.mu.RUnlock()
 	if v.Clone.Inbound.Kind != "" {
-		return snapshotVolumes{rc.cat}.Get(v.ID).Reconciled() // only the copysets know whether hosts have used it
+		return errReconciling(v) // only the copysets know whether hosts have used it
 	}
 	if !failed {
 		return apierr.New(apierr.Precondition, "volume %q is still being compared with its copysets, and no action is needed: see ashlar cluster status", v.Name)

@@ -227,10 +227,7 @@ func TestRestoreWaitsForCopysets(t *testing.T) {
 		r.until(func() bool { return r.listed("a") == "t ready, recovered-7 incomplete, recovered-8 ready, " })
 		r.changes("drop 1@1", "drop 1@1")
 		r.refused("some of its data may be gone")(r.Clones.Clone(ctx, &snapshots.CloneRequest{Volume: "a", Snapshot: "recovered-7", Name: "b"}))
-		all, err := r.Snapshots.List("a")
-		r.must(err)
-		_, err = r.Snapshots.DeleteRecovered(ctx, all[0])
-		r.must(err)
+		r.must(errorOf(r.Snapshots.DeleteRecovered(ctx, "a")))
 		r.until(func() bool { return r.listed("a") == "t ready, " })
 		if below := (snapshotVolumes{r.Catalog}).Get(1).KeepBelow; below <= 8 {
 			t.Errorf("schedules may delete the snapshots from %d on", below)

@@ -5,9 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -68,17 +66,6 @@ func (vs *Volumes) Withhold(ctx context.Context, salvage uint64, affected func(*
 		if err != nil {
 			return err
 		}
-	}
-	return nil
-}
-
-// CheckImport rejects an import that a salvage has affected, because some of its acknowledged writes may be missing.
-func (vs *Volumes) CheckImport(id layout.VolumeID) error {
-	vs.mu.RLock()
-	defer vs.mu.RUnlock()
-	if v := vs.get(id); v != nil && v.Clone.Work.Kind == snapshots.WorkImport && v.Salvage.Number != 0 && v.Clone.Inbound.Kind == "" {
-		return apierr.New(apierr.Precondition, "a salvage may have lost part of the import of volume %q: delete the volume "+
-			"(ashlar volume delete %s), and import it again", v.Name, v.Name)
 	}
 	return nil
 }

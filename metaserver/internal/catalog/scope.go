@@ -136,7 +136,7 @@ func (cat *Catalog) TargetsIn(s *Scope) map[string]bool {
 func (cat *Catalog) Within(ctx context.Context, s *Scope, q *Subjects) context.Context {
 	vs := cat.Volumes
 	return cat.w.Guarded(ctx, func(change func() error) error {
-		if err := cmp.Or(cat.checkScope(s, q, false), cat.checkNotInbound(q)); err != nil {
+		if err := cmp.Or(cat.checkScope(s, q, false), cat.admitLimitedUser(q)); err != nil {
 			return err
 		}
 		vs.written = map[layout.VolumeID]*VolumeRecord{}
@@ -148,12 +148,15 @@ func (cat *Catalog) Within(ctx context.Context, s *Scope, q *Subjects) context.C
 	})
 }
 
-// checkNotInbound rejects a change to a volume that receives backups. Its job or standby may include other volumes.
-func (cat *Catalog) checkNotInbound(q *Subjects) error {
+// admitLimitedUser returns an error if the state of a volume forbids changes by a user with a prefix.
+func (cat *Catalog) admitLimitedUser(q *Subjects) error {
 	for _, name := range q.Volumes {
-		if v, err := cat.Volumes.named(name); err == nil && v.Clone.Inbound.Kind != "" {
-			return apierr.New(apierr.Precondition, "volume %q is a standby or is being restored: wait for that to end, "+
-				"or ask an operator without a prefix", v.Name)
+		v, _ := cat.Volumes.named(name) // the change itself reports a missing volume
+		if v == nil {
+			continue
+		}
+		if err := cat.Admit(v, OpLimitedUser); err != nil {
+			return err
 		}
 	}
 	return nil

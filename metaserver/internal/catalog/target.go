@@ -10,7 +10,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -223,8 +222,8 @@ func (ts *Targets) MapLUN(ctx context.Context, iqn string, lun uint32, volume st
 		if err != nil {
 			return false, err
 		}
-		if v.Clone.Preparing() {
-			return false, snapshots.CheckUsable(v.Name, &v.Clone)
+		if err := ts.cat.Admit(v, OpMap); err != nil {
+			return false, err
 		}
 		want := LUN{LUN: lun, Volume: v.ID, ReadOnly: readOnly}
 		for _, l := range t.LUNs {

@@ -166,7 +166,11 @@ func (t *Trash) Delete(ctx context.Context, q DeleteRequest) (DeleteResult, erro
 			return apierr.New(apierr.Precondition, "volume %q has snapshots (%d): delete them first (ashlar volume snapshot list %s), or delete them with the volume (--with-snapshots)",
 				name, s.Ready-s.ForBackup, name)
 		}
-		if err := cmp.Or(t.cat.uncut(old), t.cat.unawaited(old, q.Now), t.cat.Snapshots.Holds.Unheld(old.ID)); err != nil {
+		op := OpDelete
+		if q.Now {
+			op = OpDeleteNow
+		}
+		if err := t.cat.Admit(old, op); err != nil {
 			return err
 		}
 		worthless := old.Clone.Preparing() && !old.ImportUnknown() && !old.reconciling() && old.Clone.Inbound.Kind != snapshots.InboundStandby
@@ -226,8 +230,8 @@ func (t *Trash) Undelete(ctx context.Context, which, as, request string) (*Volum
 		if err != nil {
 			return err
 		}
-		if old.NeedsConfirmation == ConfirmDeleted {
-			return apierr.New(apierr.Precondition, "volume %q was permanently deleted after the metadata backup was taken, and its data is gone", old.Name)
+		if err := t.cat.Admit(old, OpUndelete); err != nil {
+			return err
 		}
 		if twin := t.cat.Inbound.WithIdentity(old.NAA); twin != nil && twin.Trash == nil { // a metadata restore has revived old
 			name := twin.Name

@@ -85,6 +85,11 @@ func (v *VolumeRecord) layoutMap() *layout.Map {
 	}
 }
 
+// importing reports whether the volume is being imported. An inbound volume only looks so (snapshots.CloneState.Seal).
+func (v *VolumeRecord) importing() bool {
+	return v.Clone.Work.Kind == snapshots.WorkImport && v.Clone.Inbound.Kind == ""
+}
+
 // Content returns the volume's current content as a version.
 func (v *VolumeRecord) Content() snapshots.Version { return snapshots.Version{Map: v.layoutMap()} }
 
@@ -366,7 +371,7 @@ func (vs *Volumes) Rename(ctx context.Context, name, to string) (*VolumeRecord, 
 		if _, taken := vs.mu.names[to]; taken {
 			return apierr.New(apierr.Exists, "volume %q already exists: choose another name", to)
 		}
-		if err := snapshots.CheckUsable(old.Name, &old.Clone); err != nil {
+		if err := vs.cat.Admit(old, OpRename); err != nil {
 			return err
 		}
 		next := *old
@@ -409,7 +414,10 @@ func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (*Volum
 		if next.Size >= next.DataEnd {
 			next.DataEnd = 0
 		}
-		if err := cmp.Or(snapshotVolumes{vs.cat}.Get(old.ID).Reconciled(), vs.cat.uncut(old), snapshots.CheckUsable(old.Name, &old.Clone), vs.extend(&next)); err != nil {
+		if err := vs.cat.Admit(old, OpResize); err != nil {
+			return err
+		}
+		if err := vs.extend(&next); err != nil {
 			return err
 		}
 		if err := next.layoutMap().Validate(); err != nil {

@@ -108,9 +108,6 @@ func (a *adminServer) BeginImport(ctx context.Context, r *metav1.CreateVolumeReq
 func (a *adminServer) WriteImport(ctx context.Context, r *metav1.WriteImportRequest) (*metav1.WriteImportReply, error) {
 	t := termOf(ctx)
 	id := layout.VolumeID(r.GetVolumeId())
-	if err := t.Catalog.Volumes.CheckImport(id); err != nil {
-		return nil, err
-	}
 	if err := a.noteWriter(ctx, id); err != nil {
 		return nil, err
 	}
@@ -134,8 +131,5 @@ func (a *adminServer) noteWriter(ctx context.Context, id layout.VolumeID) error 
 func (a *adminServer) FinishImport(ctx context.Context, r *metav1.FinishImportRequest) (*metav1.Volume, error) {
 	t := termOf(ctx)
 	id := layout.VolumeID(r.GetVolumeId())
-	if err := t.Catalog.Volumes.CheckImport(id); err != nil {
-		return nil, err
-	}
 	return a.changedVolume(ctx, id, "", t.Catalog.Clones.Imports.Finish(ctx, id))
 }

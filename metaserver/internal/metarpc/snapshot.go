@@ -135,7 +135,7 @@ func (a *adminServer) deleteUnrecorded(ctx context.Context, r *metav1.DeleteSnap
 	if err != nil {
 		return nil, err
 	}
-	recovered, err := t.Catalog.Snapshots.DeleteRecovered(ctx, all[0])
+	recovered, err := t.Catalog.Snapshots.DeleteRecovered(ctx, all[0].Name)
 	if err != nil {
 		return nil, err
 	}

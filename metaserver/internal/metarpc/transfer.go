@@ -140,9 +140,6 @@ func (t *activeTerm) transferOf(k ticket, grant bool) (*metav1.ResolveTransferRe
 		}
 		return &metav1.ResolveTransferReply{Volume: direct.VersionMessage(m, k.cut)}, nil
 	}
-	if err := t.Catalog.Volumes.CheckImport(k.volume); err != nil {
-		return nil, err
-	}
 	if !grant {
 		v, err := t.Catalog.Clones.Imports.Volume(k.volume)
 		if err != nil {

@@ -149,7 +149,7 @@ func (m *Manager) addMembers(x *metastore.Tx, s *standby, volumes []*catalog.Vol
 
 // takeOver adds an existing volume to a new standby. losers collects the standbys that lose a member.
 func (m *Manager) takeOver(x *metastore.Tx, s *standby, v *catalog.VolumeRecord, b *metav1.VolumeBackup, local map[string]member, losers map[uint64]*standby) error {
-	if err := m.volumes.CheckAdopt(v); err != nil {
+	if err := m.volumes.AdmitStandby(v); err != nil {
 		return err
 	}
 	family := b.GetRef().GetFamily()

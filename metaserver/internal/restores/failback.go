@@ -40,7 +40,7 @@ func (m *Manager) checkFailback(ctx context.Context, repository *jobs.Repository
 			if v == nil || v.Trash != nil || v.Clone.Inbound.Kind == snapshots.InboundStandby {
 				continue
 			}
-			if err := m.volumes.CheckAdopt(v); err != nil {
+			if err := m.volumes.AdmitStandby(v); err != nil {
 				return err
 			}
 			if len(v.Clone.Origin.Bases) > adoptDepthMax {

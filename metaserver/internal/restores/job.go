@@ -144,7 +144,7 @@ func (m *Manager) allWritten(j *jobs.Job) (all []*catalog.VolumeRecord, err erro
 		if err != nil {
 			return nil, err
 		}
-		if err := m.volumes.Settled(v); err != nil {
+		if err := m.o.Catalog.Admit(v, catalog.OpReceive); err != nil {
 			return nil, jobs.Wait("%v", err)
 		}
 		all = append(all, v)

@@ -65,7 +65,7 @@ func TestMetadataOfEarlierLevelDuringFailback(t *testing.T) {
 		a.loadMetadata(old)
 		before := a.volume("db")
 		if !silent {
-			a.refused(snapshots.CheckUsable("db", &before.Clone), "ashlar standby create")
+			a.refused(a.checkUsable(before), "ashlar standby create")
 			a.refused(last(a.active().cat.Volumes.Accept(t.Context(), "db")), "being compared")
 		}
 		a.data.unmarked.Store(nil)
@@ -120,7 +120,7 @@ func (s *site) withhold(name string, all bool) (await func()) {
 
 // usable returns the names of the usable volumes.
 func (s *site) usable() []string {
-	return sortedNames(slices.DeleteFunc(s.volumes(), func(v *catalog.VolumeRecord) bool { return snapshots.CheckUsable(v.Name, &v.Clone) != nil }))
+	return sortedNames(slices.DeleteFunc(s.volumes(), func(v *catalog.VolumeRecord) bool { return s.checkUsable(v) != nil }))
 }
 
 // A promotion has marked only db when the metadata is restored to before the failback, to before the promotion, or to that moment.

@@ -266,11 +266,20 @@ func (s *site) createVolume(name string) {
 	}))
 }
 
+// checkUsable returns an error if a volume is inbound, or is being cloned, imported or rolled back. Exactly those states
+// forbid a rename.
+func (s *site) checkUsable(v *catalog.VolumeRecord) error {
+	cat := s.active().cat
+	cat.Writer().RLock()
+	defer cat.Writer().RUnlock()
+	return cat.Admit(v, catalog.OpRename)
+}
+
 // write writes to a volume as a host does.
 func (s *site) write(name string, data content) {
 	s.t.Helper()
 	v := s.volume(name)
-	s.must(snapshots.CheckUsable(name, &v.Clone))
+	s.must(s.checkUsable(v))
 	for index, text := range data {
 		c, _ := v.Content().Map.Copyset(index)
 		s.must(s.data.put(c, v.ID, snapshots.Grant{Initiator: 1, Epoch: 1, Access: v.Access}, index, text))
@@ -298,7 +307,7 @@ func (s *site) images(names ...string) (out []image) {
 	s.stalledMu.Unlock()
 	for _, name := range names {
 		v := s.volume(name)
-		s.must(snapshots.CheckUsable(name, &v.Clone))
+		s.must(s.checkUsable(v))
 		out = append(out, image{v.Size, s.data.read(v.ID, 0)})
 	}
 	return out

@@ -203,7 +203,7 @@ func (m *Manager) volumesOf(s *standby) (out []*catalog.VolumeRecord) {
 func (m *Manager) settled(s *standby) ([]*catalog.VolumeRecord, error) {
 	volumes := m.volumesOf(s)
 	for _, v := range volumes {
-		if err := m.volumes.Settled(v); err != nil {
+		if err := m.o.Catalog.Admit(v, catalog.OpReceive); err != nil {
 			return nil, err
 		}
 	}
@@ -242,7 +242,7 @@ func (m *Manager) find(names []string, verb string) (s *standby, err error) {
 		case slices.Contains(names[:i], name):
 			return nil, apierr.New(apierr.Invalid, "volume %q is specified twice", name)
 		case own == nil && v.Clone.Inbound.Kind == snapshots.InboundStandby:
-			return nil, snapshots.CheckUsable(name, &v.Clone)
+			return nil, v.Clone.Inbound.Refusal(name)
 		case own == nil:
 			return nil, apierr.New(apierr.NotFound, "volume %q is not a standby volume: see ashlar standby list", name)
 		case s != nil && s != own:

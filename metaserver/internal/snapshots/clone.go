@@ -35,7 +35,7 @@ type CloneRequest struct {
 // origin returns a volume, and the Origin for inheriting from one of its snapshots. The caller holds the turn or the
 // lock.
 func (c *Clones) origin(volume, snapshot string, kind WorkKind) (*CloneVolume, Origin, error) {
-	v, err := c.o.Volumes.Named(volume)
+	v, err := c.o.Volumes.Named(volume, OpClone)
 	if err != nil {
 		return nil, Origin{}, err
 	}
@@ -44,7 +44,7 @@ func (c *Clones) origin(volume, snapshot string, kind WorkKind) (*CloneVolume, O
 		return nil, Origin{}, err
 	}
 	if v.Inbound.Owns(r) {
-		return nil, Origin{}, v.Inbound.refusal(v.Name)
+		return nil, Origin{}, v.Inbound.Refusal(v.Name)
 	}
 	o := OriginOf(v.Name, r)
 	depthMax := CloneDepthMax
@@ -99,7 +99,7 @@ func (c *Clones) source(q *CloneRequest) (*CloneVolume, Origin, error) {
 func (c *Clones) begun(name, call string) layout.VolumeID {
 	c.o.Writer.RLock()
 	defer c.o.Writer.RUnlock()
-	if v, err := c.o.Volumes.Named(name); err == nil && call != "" && v.Request == call {
+	if v, err := c.o.Volumes.Named(name, OpClone); err == nil && call != "" && v.Request == call {
 		return v.Map.Volume
 	}
 	return 0

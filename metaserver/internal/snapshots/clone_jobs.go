@@ -69,10 +69,12 @@ type CloneChange struct {
 // CloneVolumes provides access to volume records. Unless a method says otherwise, the caller holds the turn or, for
 // reading, the lock.
 type CloneVolumes interface {
-	// Named returns a volume outside the trash that is available to hosts, or an error.
-	Named(name string) (*CloneVolume, error)
+	// Named returns a volume outside the trash whose state allows an operation, or an error.
+	Named(name string, op Operation) (*CloneVolume, error)
 	// Get returns a volume, or nil.
 	Get(id layout.VolumeID) *CloneVolume
+	// Admit is as in Volumes.
+	Admit(id layout.VolumeID, op Operation) error
 	// Add adds a volume with the geometry and placement of m, which belongs to a snapshot. If an earlier attempt of
 	// s.Request created the volume, it returns that one.
 	Add(x *metastore.Tx, name string, labels map[string]string, m *layout.Map, s CloneState) (layout.VolumeID, error)
@@ -289,22 +291,6 @@ func (c *Clones) await(ctx context.Context, id layout.VolumeID, request string) 
 			return ctx.Err()
 		}
 	}
-}
-
-// CheckUsable returns an error if a volume cannot be changed because it is still being cloned, imported or rolled back,
-// or is inbound.
-func CheckUsable(name string, s *CloneState) error {
-	if s.Inbound.Kind != "" {
-		return s.Inbound.refusal(name)
-	}
-	switch s.Work.Kind {
-	case WorkImport:
-		return apierr.New(apierr.Precondition, "the import of volume %q has not finished: wait for it, or delete the volume if the import command is no longer running", name)
-	case WorkClone, WorkRollback:
-		return apierr.New(apierr.Precondition, "the %s of volume %q is in progress: see ashlar volume show %s", s.Work.Kind, name, name)
-	case WorkFlatten:
-	}
-	return nil
 }
 
 // askCopysets calls ask for all copysets concurrently, with the timeout most. The first error cancels the other calls.

@@ -204,6 +204,10 @@ func (c *creator) admit(q *CreateRequest) ([]*Volume, error) {
 	if n := c.s.mu.records; n+len(volumes) > clusterMax {
 		return nil, apierr.New(apierr.Exhausted, "the cluster has %d snapshots, and the limit is %d: delete some (ashlar volume snapshot list)", n, clusterMax)
 	}
+	op := OpSnapshot
+	if q.Rollback {
+		op = OpRollbackSnapshot
+	}
 	for _, v := range volumes {
 		id := v.Map.Volume
 		if r := c.s.find(id, q.Name); r != nil && r.State != Cutting {
@@ -216,7 +220,7 @@ func (c *creator) admit(q *CreateRequest) ([]*Volume, error) {
 			return nil, apierr.New(apierr.Exhausted, "volume %q has %d snapshots, and clones keep %d deleted ones. The limit is %d in total: delete a snapshot "+
 				"without clones, or flatten or delete clones%s", v.Name, n.Ready, n.Retained, perVolumeMax, c.s.trashRemedy(id))
 		}
-		if err := c.s.o.Volumes.Blocker(id, q.Rollback); err != nil {
+		if err := c.s.o.Volumes.Admit(id, op); err != nil {
 			return nil, err
 		}
 	}

@@ -35,15 +35,13 @@ type Differ interface {
 // base.
 func (c *Clones) Flatten(ctx context.Context, name string, cancel bool) (id layout.VolumeID, err error) {
 	err = c.o.Writer.Update(ctx, func(x *metastore.Tx) error {
-		v, err := c.o.Volumes.Named(name)
+		v, err := c.o.Volumes.Named(name, OpFlatten)
 		if err != nil {
 			return err
 		}
 		id = v.Map.Volume
 		x.Quiet = true
-		switch err := CheckUsable(name, &v.CloneState); {
-		case err != nil:
-			return err
+		switch {
 		case cancel && v.Work.Kind != WorkFlatten:
 			return apierr.New(apierr.Precondition, "volume %q is not being flattened", name)
 		case cancel && v.Work.Done >= v.Origin.Size && c.Errors()[id] == "":

@@ -57,11 +57,14 @@ type Imports struct {
 
 // importing returns a volume that is being imported. The caller holds the turn or the lock.
 func (c *Imports) importing(id layout.VolumeID) (*CloneVolume, error) {
-	switch v := c.o.Volumes.Get(id); {
-	case v == nil:
+	v := c.o.Volumes.Get(id)
+	if v == nil {
 		return nil, apierr.New(apierr.NotFound, "volume %d was deleted during its import", id)
-	case v.Inbound.Kind != "":
-		return nil, v.Inbound.refusal(v.Name)
+	}
+	if err := c.o.Volumes.Admit(id, OpImport); err != nil {
+		return nil, err
+	}
+	switch {
 	case v.Work.Kind != WorkImport:
 		return nil, apierr.New(apierr.Precondition, "volume %q is not being imported", v.Name)
 	case v.Failure != "":

@@ -40,8 +40,8 @@ func (in Inbound) Owns(r *Record) bool {
 	return in.Kind == InboundStandby && (strings.HasPrefix(r.Request, StandbyCall) || r.Recovered && r.Cut > in.Mark)
 }
 
-// refusal returns the error for a call that would use or change the volume.
-func (in Inbound) refusal(name string) error {
+// Refusal returns the error for a call that would use or change the volume.
+func (in Inbound) Refusal(name string) error {
 	switch {
 	case in.Kind == InboundRestore:
 		return apierr.New(apierr.Precondition, "volume %q is being restored from a backup: wait for the restore (ashlar cluster tasks)", name)

@@ -34,15 +34,6 @@ func withoutCopysets(m *layout.Map, absent []layout.CopysetID) *layout.Map {
 	return &out
 }
 
-// Reconciled returns an error if the volume cannot be changed because it has yet to be reconciled with its copysets.
-func (v *Volume) Reconciled() error {
-	if !v.Reconciling {
-		return nil
-	}
-	return apierr.New(apierr.Precondition, "volume %q is being compared with its copysets after a metadata restore: try again in a moment, "+
-		"or see ashlar cluster status", v.Name)
-}
-
 // Records returns all records of a volume, sorted by cut. The caller holds the turn or the lock, and must not modify
 // them.
 func (s *Snapshots) Records(id layout.VolumeID) []*Record { return s.of(id) }
@@ -69,7 +60,7 @@ func (s *Snapshots) Replace(ctx context.Context, records []*Record) error {
 
 // deletable returns the named snapshot of a volume, or an error if it cannot be deleted.
 func (s *Snapshots) deletable(v *Volume, name string) (*Record, error) {
-	if err := v.Reconciled(); err != nil {
+	if err := s.o.Volumes.Admit(v.Map.Volume, OpDeleteSnapshot); err != nil {
 		return nil, err
 	}
 	switch r := s.find(v.Map.Volume, name); {
@@ -83,7 +74,11 @@ func (s *Snapshots) deletable(v *Volume, name string) (*Record, error) {
 
 // DeleteRecovered deletes the snapshots of a volume that were found in its copysets after a metadata restore. The
 // result is as for Delete.
-func (s *Snapshots) DeleteRecovered(ctx context.Context, v VolumeSnapshots) (pending []layout.CopysetID, err error) {
+func (s *Snapshots) DeleteRecovered(ctx context.Context, volume string) (pending []layout.CopysetID, err error) {
+	v, err := s.listDeletable(volume)
+	if err != nil {
+		return nil, err
+	}
 	for _, r := range v.Records {
 		if !r.Recovered || r.State == Deleting || v.Receiving.Owns(r) {
 			continue
@@ -94,5 +89,19 @@ func (s *Snapshots) DeleteRecovered(ctx context.Context, v VolumeSnapshots) (pen
 		}
 		pending = append(pending, left...)
 	}
-	return pending, v.Reconciled()
+	return pending, nil
+}
+
+// listDeletable returns a volume with its records, or an error if its state forbids deleting snapshots.
+func (s *Snapshots) listDeletable(name string) (VolumeSnapshots, error) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	v, err := s.o.Volumes.Named(name)
+	if err != nil {
+		return VolumeSnapshots{}, err
+	}
+	if err := s.o.Volumes.Admit(v.Map.Volume, OpDeleteSnapshot); err != nil {
+		return VolumeSnapshots{}, err
+	}
+	return VolumeSnapshots{v, s.of(v.Map.Volume)}, nil
 }

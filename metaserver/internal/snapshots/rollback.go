@@ -52,16 +52,12 @@ func (c *Clones) plan(q *RollbackRequest) (*CloneVolume, Work, error) {
 	if w.KeepAs == "" {
 		w.KeepAs = c.o.Snapshots.freeName(v.Map.Volume, "before-rollback-"+now.UTC().Format("20060102-150405"))
 	}
-	if err := CheckUsable(v.Name, &v.CloneState); err != nil {
+	if err := c.o.Volumes.Admit(v.Map.Volume, OpRollback); err != nil {
 		return nil, w, err
 	}
-	switch {
-	case len(v.Origin.Bases) >= undoDepthMax:
+	if len(v.Origin.Bases) >= undoDepthMax {
 		return nil, w, apierr.New(apierr.Exhausted, "volume %q inherits through %d snapshots, so this rollback could not be undone: "+
 			"flatten the volume first (ashlar volume flatten %[1]s --wait)", v.Name, len(v.Origin.Bases))
-	case Truncated(v.Map.Size, v.DataEnd):
-		return nil, w, apierr.New(apierr.Precondition, "volume %q has data beyond its size, which this rollback would lose: "+
-			"enlarge the volume first (ashlar volume resize %[1]s --size %dKiB)", v.Name, v.DataEnd>>10)
 	}
 	if err := c.o.Snapshots.admit(&CreateRequest{Volumes: []string{v.Name}, Name: w.KeepAs, Rollback: true}); err != nil {
 		return nil, w, keeps(err)

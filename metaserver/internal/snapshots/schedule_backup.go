@@ -63,14 +63,12 @@ func (cs *Schedules) All() iter.Seq[*Schedule] { return maps.Values(cs.mu.all) }
 // The caller holds the turn or the lock.
 func (cs *Schedules) Paused(c *Schedule) string {
 	for _, id := range c.Volumes {
-		switch v := cs.s.o.Volumes.Get(id); {
-		case v == nil || v.InTrash:
-		case v.Receiving.Kind == InboundStandby:
-			return "volume " + v.Name + " is a standby volume"
-		case v.Receiving.Kind != "":
-			return "volume " + v.Name + " is being restored"
-		case v.Withheld:
-			return "volume " + v.Name + " has not been accepted after a salvage"
+		v := cs.s.o.Volumes.Get(id)
+		if v == nil || v.InTrash {
+			continue
+		}
+		if err := cs.s.o.Volumes.Admit(id, OpSchedule); err != nil {
+			return err.Error()
 		}
 	}
 	return ""

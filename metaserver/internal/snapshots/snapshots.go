@@ -114,8 +114,6 @@ type Volume struct {
 	KeepBelow uint64
 	// Receiving is CloneState.Inbound.
 	Receiving Inbound
-	// Withheld is true from a salvage until the volume is accepted.
-	Withheld bool
 }
 
 // Volumes provides access to volumes. The caller of each method holds the turn or the lock.
@@ -126,9 +124,8 @@ type Volumes interface {
 	Get(id layout.VolumeID) *Volume
 	// Trashed returns the ids of the volumes in the trash.
 	Trashed() []layout.VolumeID
-	// Blocker returns an error if no snapshot of the volume may be taken. rollback is true for the snapshot that a
-	// rollback takes.
-	Blocker(id layout.VolumeID, rollback bool) error
+	// Admit returns an error if the state of an existing volume forbids an operation.
+	Admit(id layout.VolumeID, op Operation) error
 	// Awaited reports whether a clone or rollback from a snapshot is in progress.
 	Awaited(b layout.Base) bool
 }

@@ -107,7 +107,7 @@ func (r *rig) Get(id layout.VolumeID) *Volume {
 
 func (r *rig) Trashed() []layout.VolumeID { return []layout.VolumeID{farFirst + 1, farFirst} }
 
-func (r *rig) Blocker(layout.VolumeID, bool) error { return nil }
+func (r *rig) Admit(layout.VolumeID, Operation) error { return nil }
 
 func (r *rig) Awaited(layout.Base) bool { return false }
 
