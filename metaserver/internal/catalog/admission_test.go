@@ -87,12 +87,7 @@ func (r *rig) tryOperations(states []datadriven.CmdArg) string {
 var variableParts = regexp.MustCompile(`(db)-\d+|(volume) \d+|, started at [\d :-]+ UTC`)
 
 // try runs an operation, and describes its result.
-func (r *rig) try(run func(context.Context, *VolumeRecord) error, v *VolumeRecord) (result string) {
-	defer func() {
-		if recover() != nil {
-			result = "panics"
-		}
-	}()
+func (r *rig) try(run func(context.Context, *VolumeRecord) error, v *VolumeRecord) string {
 	ctx, cancel := context.WithTimeout(r.t.Context(), 3*time.Second)
 	defer cancel()
 	err := run(ctx, v)
@@ -107,9 +102,9 @@ func (r *rig) try(run func(context.Context, *VolumeRecord) error, v *VolumeRecor
 			apierr.Invalid: "Invalid", apierr.NotFound: "NotFound", apierr.Exists: "Exists",
 			apierr.Precondition: "Precondition", apierr.Exhausted: "Exhausted", apierr.Denied: "Denied",
 		}
-		result = kinds[refusal.Kind] + ": "
+		err = fmt.Errorf("%s: %w", kinds[refusal.Kind], err)
 	}
-	return result + variableParts.ReplaceAllString(err.Error(), "$1$2")
+	return variableParts.ReplaceAllString(err.Error(), "$1$2")
 }
 
 // enter puts a volume into a state, in addition to those that it is in.

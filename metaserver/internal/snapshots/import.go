@@ -59,7 +59,7 @@ type Imports struct {
 func (c *Imports) importing(id layout.VolumeID) (*CloneVolume, error) {
 	v := c.o.Volumes.Get(id)
 	if v == nil {
-		return nil, apierr.New(apierr.NotFound, "volume %d was deleted during its import", id)
+		return nil, errImportDeleted(id)
 	}
 	if err := c.o.Volumes.Admit(id, OpImport); err != nil {
 		return nil, err
@@ -67,12 +67,18 @@ func (c *Imports) importing(id layout.VolumeID) (*CloneVolume, error) {
 	switch {
 	case v.Work.Kind != WorkImport:
 		return nil, apierr.New(apierr.Precondition, "volume %q is not being imported", v.Name)
+	case v.InTrash:
+		return nil, errImportDeleted(id)
 	case v.Failure != "":
 		return nil, apierr.New(apierr.Precondition, "the import of volume %q cannot finish: %s. Delete the volume (ashlar volume delete %[1]s --now), "+
 			"and import it again", v.Name, v.Failure)
 	default:
 		return v, nil
 	}
+}
+
+func errImportDeleted(id layout.VolumeID) error {
+	return apierr.New(apierr.NotFound, "volume %d was deleted during its import", id)
 }
 
 // Volume returns a volume that is being imported.
