@@ -112,24 +112,8 @@ var volumeStates = []func(admissionCheck) error{
 	admissionCheck.diskFull,
 }
 
-// checkedFirst lists the states that an operation reports out of the order of the columns.
-var checkedFirst = map[Operation][]func(admissionCheck) error{
-	OpAttach:                     {admissionCheck.dataGone, admissionCheck.withheld, admissionCheck.unconfirmed},
-	snapshots.OpSnapshot:         {admissionCheck.reconciling, admissionCheck.inbound, admissionCheck.importing, admissionCheck.cloning, admissionCheck.rollingBack, admissionCheck.sanitizing},
-	snapshots.OpRollbackSnapshot: {admissionCheck.reconciling, admissionCheck.sanitizing},
-	OpBecomeStandby: {
-		admissionCheck.salvaging, admissionCheck.reconciling, admissionCheck.cutting, admissionCheck.flattening, admissionCheck.truncated,
-		admissionCheck.inbound, admissionCheck.importing, admissionCheck.cloning, admissionCheck.rollingBack, admissionCheck.sanitizing,
-	},
-}
-
 // Admit returns an error if the state of a volume forbids an operation. The caller holds the turn or the lock.
 func (cat *Catalog) Admit(v *VolumeRecord, op Operation) error {
-	for _, state := range checkedFirst[op] {
-		if err := state(admissionCheck{cat, v, op}); err != nil {
-			return err
-		}
-	}
 	row := admissionTable[op]
 	for column, state := range volumeStates {
 		if row[column] != no {
@@ -153,10 +137,9 @@ func (a admissionCheck) dataGone() error {
 	switch {
 	case a.v.NeedsConfirmation != ConfirmDeleted:
 		return nil
-	case a.op == OpAttach:
-		return errNotAccepted(a.v)
 	case a.op == OpAccept:
-		return apierr.New(apierr.Precondition, "volume %q was deleted after the metadata backup was taken, and its data is gone: delete it (ashlar volume delete %[1]s --now)", a.v.Name)
+		return apierr.New(apierr.Precondition, "volume %q was deleted after the metadata backup was taken, and its data is gone: "+
+			"delete it (ashlar volume delete %[1]s --now)", a.v.Name)
 	}
 	return apierr.New(apierr.Precondition, "volume %q was permanently deleted after the metadata backup was taken, and its data is gone", a.v.Name)
 }
@@ -172,11 +155,8 @@ func (a admissionCheck) salvaging() error {
 }
 
 func (a admissionCheck) reconciling() error {
-	switch {
-	case !a.v.reconciling():
+	if !a.v.reconciling() {
 		return nil
-	case a.op == OpReadBackup:
-		return apierr.New(apierr.Precondition, "volume %q is being compared with its copysets: try again in a moment, or see ashlar cluster status", a.v.Name)
 	}
 	return errReconciling(a.v)
 }
@@ -200,7 +180,8 @@ func (a admissionCheck) inbound() error {
 	case in.Kind == "":
 		return nil
 	case a.op == OpLimitedUser:
-		return apierr.New(apierr.Precondition, "volume %q is a standby or is being restored: wait for that to end, or ask an operator without a prefix", a.v.Name)
+		return apierr.New(apierr.Precondition, "volume %q is a standby or is being restored: "+
+			"wait for that to end, or ask an operator without a prefix", a.v.Name)
 	case a.op == snapshots.OpSchedule && in.Kind == snapshots.InboundStandby:
 		return apierr.New(apierr.Precondition, "volume %s is a standby volume", a.v.Name)
 	case a.op == snapshots.OpSchedule:
@@ -213,7 +194,8 @@ func (a admissionCheck) importing() error {
 	if !a.v.importing() {
 		return nil
 	}
-	return apierr.New(apierr.Precondition, "the import of volume %q has not finished: wait for it, or delete the volume if the import command is no longer running", a.v.Name)
+	return apierr.New(apierr.Precondition, "the import of volume %q has not finished: "+
+		"wait for it, or delete the volume if the import command is no longer running", a.v.Name)
 }
 
 // importSalvaged is the state of an import whose acknowledged writes may be missing.
@@ -221,7 +203,8 @@ func (a admissionCheck) importSalvaged() error {
 	if !a.v.importing() || a.v.Salvage.Number == 0 {
 		return nil
 	}
-	return apierr.New(apierr.Precondition, "a salvage may have lost part of the import of volume %q: delete the volume (ashlar volume delete %[1]s), and import it again", a.v.Name)
+	return apierr.New(apierr.Precondition, "a salvage may have lost part of the import of volume %q: "+
+		"delete the volume (ashlar volume delete %[1]s), and import it again", a.v.Name)
 }
 
 func (a admissionCheck) cloning() error {
@@ -279,7 +262,8 @@ func (a admissionCheck) truncated() error {
 		return apierr.New(apierr.Precondition, "volume %q has data beyond its size, which this rollback would lose: "+
 			"enlarge the volume first (ashlar volume resize %[1]s --size %dKiB)", a.v.Name, a.v.DataEnd>>10)
 	}
-	return apierr.New(apierr.Precondition, "volume %q has data beyond its size: enlarge it first (ashlar volume resize %[1]s --size %dKiB)", a.v.Name, a.v.DataEnd>>10)
+	return apierr.New(apierr.Precondition, "volume %q has data beyond its size: "+
+		"enlarge it first (ashlar volume resize %[1]s --size %dKiB)", a.v.Name, a.v.DataEnd>>10)
 }
 
 // withheld is the state from the start of a salvage until the volume is accepted.
@@ -313,7 +297,8 @@ func (a admissionCheck) sanitizing() error {
 	if r == nil || r.State.Sanitize == nil {
 		return nil
 	}
-	return apierr.New(apierr.Precondition, "a host has started a SANITIZE of volume %q, and a snapshot would preserve the old data: see ashlar volume show %[1]s", a.v.Name)
+	return apierr.New(apierr.Precondition, "a host has started a SANITIZE of volume %q, and a snapshot would preserve the old data: "+
+		"see ashlar volume show %[1]s", a.v.Name)
 }
 
 func (a admissionCheck) diskFull() error {
