@@ -12,6 +12,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
@@ -116,7 +117,7 @@ func (re *metadataRestorer) spool(r io.Reader) (*os.File, error) {
 	}
 	n, err := io.Copy(file, io.LimitReader(r, restoreMax))
 	if err == nil && n == restoreMax {
-		err = apierr.New(apierr.Invalid, "the file is larger than %s: use a file written by ashlar cluster backup", apierr.FormatBytes(restoreMax))
+		err = apierr.New(apierr.Invalid, "the file is larger than %s: use a file written by ashlar cluster backup", format.ExactSize(restoreMax))
 	}
 	if err == nil {
 		_, err = file.Seek(0, io.SeekStart)

@@ -5,7 +5,6 @@ package apierr
 import (
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/ashlar-storage/ashlar/internal/advice"
 )
@@ -55,30 +54,4 @@ func New(k Kind, format string, args ...any) error {
 func Is(err error, k Kind) bool {
 	var e *Error
 	return errors.As(err, &e) && e.Kind == k
-}
-
-// FormatBytes formats a size in the largest binary unit that divides it evenly.
-func FormatBytes(n uint64) string {
-	for _, u := range []struct {
-		name string
-		size uint64
-	}{{"PiB", 1 << 50}, {"TiB", 1 << 40}, {"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}} {
-		if n > 0 && n%u.size == 0 {
-			return fmt.Sprintf("%d%s", n/u.size, u.name)
-		}
-	}
-	return fmt.Sprintf("%d bytes", n)
-}
-
-// RoundBytes formats a size with at most one decimal, in the largest binary unit that it reaches.
-func RoundBytes(n uint64) string {
-	size := float64(n)
-	unit := " bytes"
-	for _, u := range []string{"KiB", "MiB", "GiB", "TiB", "PiB"} {
-		if size >= 1024 {
-			size = size / 1024
-			unit = u
-		}
-	}
-	return strings.TrimSuffix(fmt.Sprintf("%.1f", size), ".0") + unit
 }

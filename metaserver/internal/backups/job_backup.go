@@ -5,9 +5,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
@@ -223,7 +223,7 @@ func (b *Backups) recordOutcome(x *metastore.Tx, j *jobs.Job, d *backupJob) {
 		}
 		b.putFamily(x, f)
 	}
-	what := fmt.Sprintf("Backup %s of %s to repository %s", j.Backup, few(d.backup(j).volumes()), j.Repository)
+	what := fmt.Sprintf("Backup %s of %s to repository %s", j.Backup, format.Few(d.backup(j).volumes(), namesMax), j.Repository)
 	switch {
 	case j.Outcome == jobs.Failed && (!d.Scheduled || before.Count == 0 || before.Kind != j.Failure):
 		b.record(x, j.Repository, "failed", events.Warning, "%s failed: %s.", what, text)
@@ -243,11 +243,5 @@ func (b *Backups) record(x *metastore.Tx, repository, action string, severity ev
 	})
 }
 
-// few joins some names, and counts the others.
-func few(names []string) string {
-	const most = 8
-	if len(names) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
-	}
-	return strings.Join(names, ", ")
-}
+// namesMax bounds the names that a message lists.
+const namesMax = 8

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
@@ -79,7 +80,7 @@ func (b *Backups) Delete(ctx context.Context, sel *metav1.BackupSelector, call s
 			names[r.Members[i].Family] = r.Members[i].Volume
 		}
 		b.put(x, b.deletion(x, r, 0))
-		b.record(x, repository, "deleted", events.Info, "Backup %s of %s was deleted from repository %s.", id, few(r.volumes()), repository)
+		b.record(x, repository, "deleted", events.Info, "Backup %s of %s was deleted from repository %s.", id, format.Few(r.volumes(), namesMax), repository)
 		return b.startPrune(x, jobs.Job{Repository: repository, Backup: id, Call: call}, names, jobs.PartsMax)
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/advice"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -145,7 +146,7 @@ func (b *Backups) checkSchedule(c *snapshots.Schedule, force bool) (expiring []s
 	slices.Sort(expiring)
 	if kept := slices.DeleteFunc(slices.Clone(expiring), func(id string) bool { return !lost[id] }); len(kept) > 0 && !force {
 		return nil, apierr.New(apierr.Precondition, "the new schedule would delete backups that are currently kept (%d): %s. Nothing was changed: %s, or %s",
-			len(kept), few(kept), advice.KeepBackups.Say("specify --keep-backups rules that keep them"), deleteBackups)
+			len(kept), format.Few(kept, namesMax), advice.KeepBackups.Say("specify --keep-backups rules that keep them"), deleteBackups)
 	}
 	return expiring, nil
 }
@@ -178,7 +179,7 @@ func (b *Backups) SetSchedule(ctx context.Context, p *snapshots.ScheduleRequest,
 	for repository, names := range ended {
 		b.o.Record(events.Event{
 			Kind: events.Backup, Action: "unscheduled", Subject: repository,
-			Text: fmt.Sprintf("Scheduled backups of %s to repository %s have ended. Existing backups are kept.", few(names), repository),
+			Text: fmt.Sprintf("Scheduled backups of %s to repository %s have ended. Existing backups are kept.", format.Few(names, namesMax), repository),
 		})
 	}
 	b.wake()

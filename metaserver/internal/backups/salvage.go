@@ -7,6 +7,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/backuporder"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
@@ -72,7 +73,7 @@ func (b *Backups) noteSalvages(x *metastore.Tx, volumes []*catalog.VolumeRecord,
 	for repository, ids := range kept {
 		if len(ids) > 0 {
 			b.record(x, repository, "kept", events.Info, "Repository %s keeps the last backups from before a salvage until you delete them: %s.",
-				repository, few(slices.Compact(slices.Sorted(slices.Values(ids)))))
+				repository, format.Few(slices.Compact(slices.Sorted(slices.Values(ids))), namesMax))
 		}
 	}
 }

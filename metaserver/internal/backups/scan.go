@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
@@ -315,7 +316,7 @@ func (b *Backups) reconcile(ctx context.Context, l *list, found map[string][]*me
 			}
 			if len(lost) > 0 {
 				b.record(x, l.repository, "missing", events.Warning, "Repository %s no longer has a readable manifest for all volumes of these backups: %s.",
-					l.repository, few(lost))
+					l.repository, format.Few(lost, namesMax))
 			}
 			done = len(ids) == 0
 			if done {
@@ -435,7 +436,7 @@ func (b *Backups) removeRepository(x *metastore.Tx, r *jobs.Repository) error {
 		slices.Sort(volumes)
 		if c.Backup != nil && c.Backup.Repository == r.Name && len(volumes) > 0 {
 			return apierr.New(apierr.Precondition, "a schedule backs up %s to repository %q: end its backups first (ashlar volume snapshot schedule %s --no-backup)",
-				few(volumes), r.Name, strings.Join(volumes, ","))
+				format.Few(volumes, namesMax), r.Name, strings.Join(volumes, ","))
 		}
 	}
 	if l := b.list(r.Name); len(l.deleted) > 0 {

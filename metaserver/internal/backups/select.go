@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 )
@@ -165,7 +166,7 @@ func (r *backup) has(f volumeFilter) bool {
 
 func incompleteText(r *backup) string {
 	return fmt.Sprintf("backup %s of %s in repository %q is incomplete, because a manifest is missing or unreadable: "+
-		"put the manifest back and run ashlar backup list --scan, or run ashlar backup delete %[1]s", r.ID, few(r.volumes()), r.Repository)
+		"put the manifest back and run ashlar backup list --scan, or run ashlar backup delete %[1]s", r.ID, format.Few(r.volumes(), namesMax), r.Repository)
 }
 
 // foreignCandidates is like ownCandidates for other clusters. A repository that cannot be read matters only if the

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
@@ -30,7 +31,7 @@ func (vs *Volumes) checkOvercommit(pool string, more int64) error {
 	}
 	needed := math.Floor(provisioned/float64(capacity)*100+1) / 100
 	return apierr.New(apierr.Exhausted, "the volumes of pool %q would total more than %g times its usable capacity of %s: delete a volume, "+
-		"add chunkservers, or raise the limit (ashlar pool set %s --overcommit-max %.2f)", pool, limit, apierr.RoundBytes(capacity), names.Shell(pool), needed)
+		"add chunkservers, or raise the limit (ashlar pool set %s --overcommit-max %.2f)", pool, limit, format.RoundedSize(capacity), names.Shell(pool), needed)
 }
 
 // WhileEmpty calls f if a pool has no volume, not even a deleted one. No volume is created until f returns.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -179,7 +180,7 @@ func (vs *Volumes) checkWritten(s *Scope) error {
 	if total := used + uint64(more); total > s.Quota {
 		return apierr.New(apierr.Exhausted, "user %s has a quota of %s, of which %s are provisioned, and this needs %s more: delete a volume, "+
 			"or ask an admin to raise the quota (ashlar user quota %[1]s %[5]dGiB)",
-			s.User, apierr.RoundBytes(s.Quota), apierr.RoundBytes(used), apierr.RoundBytes(uint64(more)), (total+1<<30-1)>>30)
+			s.User, format.RoundedSize(s.Quota), format.RoundedSize(used), format.RoundedSize(uint64(more)), (total+1<<30-1)>>30)
 	}
 	return nil
 }

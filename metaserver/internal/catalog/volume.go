@@ -12,6 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
@@ -402,7 +403,7 @@ func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (*Volum
 		case int64(size) == old.Size:
 			return nil
 		case int64(size) < old.Size:
-			return apierr.New(apierr.Invalid, "volume %q is %s and cannot shrink, because hosts would lose data", old.Name, apierr.FormatBytes(uint64(old.Size)))
+			return apierr.New(apierr.Invalid, "volume %q is %s and cannot shrink, because hosts would lose data", old.Name, format.ExactSize(uint64(old.Size)))
 		}
 		if old.DataEnd == 0 { // otherwise the volume regains a size that a metadata restore has lost
 			if err := vs.checkOvercommit(old.Pool, int64(size)-old.Size); err != nil {

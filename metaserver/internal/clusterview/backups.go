@@ -6,6 +6,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/action"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
@@ -14,7 +15,7 @@ import (
 func (p *problems) backupProblems() {
 	h := &p.m.Backups
 	for _, b := range h.Damaged {
-		p.raise(alarm.BackupDamaged, alarm.With{"repository": b.Repository, "backups": few(b.Backups), "cause": sentence(b.Cause)})
+		p.raise(alarm.BackupDamaged, alarm.With{"repository": b.Repository, "backups": format.Few(b.Backups, listMax), "cause": sentence(b.Cause)})
 		p.about("volume", b.Volumes...)
 		p.advise(damageRemedy(b))
 	}

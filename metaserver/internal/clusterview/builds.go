@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
 // buildDaemonsMax limits the daemons that mixedBuilds names for each version.
@@ -29,12 +30,7 @@ func mixedBuilds(daemons []*metav1.UpgradeDaemon) string {
 	for _, version := range slices.SortedFunc(maps.Keys(names), func(a, b string) int {
 		return cmp.Or(len(names[a])-len(names[b]), strings.Compare(a, b))
 	}) {
-		all := names[version]
-		list := strings.Join(all[:min(len(all), buildDaemonsMax)], ", ")
-		if len(all) > buildDaemonsMax {
-			list += fmt.Sprintf(" and %d more", len(all)-buildDaemonsMax)
-		}
-		builds = append(builds, fmt.Sprintf("%s (%s)", version, list))
+		builds = append(builds, fmt.Sprintf("%s (%s)", version, format.Few(names[version], buildDaemonsMax)))
 	}
 	return "The daemons run different builds: " + strings.Join(builds, "; ") +
 		". Install the same build on all machines, and restart the daemons that run another one, one machine at a time."

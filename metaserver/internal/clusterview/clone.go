@@ -5,6 +5,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/action"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -68,6 +69,6 @@ func (p *View) clones(out *metav1.ClusterStatusReply) {
 	}
 	if held > 0 {
 		addNotes(out, action.Format("Clones still use %s per replica from deleted volumes. Clones in the trash count too. "+
-			"To see which they are and how to free the space: %s", about(held), action.Space))
+			"To see which they are and how to free the space: %s", format.EstimatedSize(held), action.Space))
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/action"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
@@ -86,9 +87,9 @@ func (p *problems) hostProblems(down []string) {
 		volumes := p.volumesOf(distinct(s.targets))
 		gateways := distinct(s.gateways)
 		p.raise(alarm.HostWithoutPath, alarm.With{
-			"hosts":   fmt.Sprintf(one(len(hosts), "Host %s has lost its", "Hosts %s have lost their"), few(hosts)),
-			"volumes": one(len(volumes), "volume ", "volumes ") + few(volumes),
-			"cause":   fmt.Sprintf(one(len(gateways), "gateway %s is down", "gateways %s are down"), few(gateways)),
+			"hosts":   fmt.Sprintf(one(len(hosts), "Host %s has lost its", "Hosts %s have lost their"), format.Few(hosts, listMax)),
+			"volumes": one(len(volumes), "volume ", "volumes ") + format.Few(volumes, listMax),
+			"cause":   fmt.Sprintf(one(len(gateways), "gateway %s is down", "gateways %s are down"), format.Few(gateways, listMax)),
 		})
 		p.out[len(p.out)-1].With["initiator"] = hosts[0] // the alarm's subject
 		p.about("initiator", hosts[1:]...)

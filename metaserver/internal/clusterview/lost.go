@@ -2,7 +2,7 @@ package clusterview
 
 import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -34,7 +34,7 @@ func (p *problems) lostProblems() {
 		}
 		amount := "Part"
 		if lost.GetBytes() > 0 {
-			amount = apierr.FormatBytes(lost.GetBytes())
+			amount = format.ExactSize(lost.GetBytes())
 		}
 		count++
 		if count <= listMax {

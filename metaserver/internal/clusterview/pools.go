@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
@@ -76,7 +76,7 @@ func (p *View) poolWarnings(m *metav1.Pool, stored uint64) (out []string) {
 	}
 	if fits := m.UsableCapacity / 100 * placement.FullShare; m.CopysetsBelow > 0 && stored > fits {
 		out = append(out, fmt.Sprintf("Pool %q stores %s, but with %d replicas only %s fit below %d %% of its disks. Add chunkservers or delete data.",
-			m.Name, apierr.RoundBytes(stored), m.Replicas, apierr.RoundBytes(fits), placement.FullShare))
+			m.Name, format.RoundedSize(stored), m.Replicas, format.RoundedSize(fits), placement.FullShare))
 	}
 	return out
 }

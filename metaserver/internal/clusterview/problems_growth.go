@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/ashlar-storage/ashlar/internal/action"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -46,7 +46,7 @@ func (p *View) growthRemedy(pool topology.Pool) action.Text {
 			pool.Replicas, one(pool.Replicas, "replica", "replicas"), action.PoolReplicas.With(pool.Name, pool.Replicas).If(action.Otherwise))
 	case g.Stored > g.Fits:
 		return action.Format("Add disks to the smallest zones, or delete data: the pool stores %s, but with %d replicas only %s fit below %d %% of its disks. "+
-			"It goes to %d replicas by itself when they fit.", apierr.RoundBytes(g.Stored), next, apierr.RoundBytes(g.Fits), placement.GrowShare, next)
+			"It goes to %d replicas by itself when they fit.", format.RoundedSize(g.Stored), next, format.RoundedSize(g.Fits), placement.GrowShare, next)
 	}
 	return action.Format("Wait a few seconds: the pool has disks in %d zones, and is about to go to %d replicas.", len(g.Zones), next)
 }

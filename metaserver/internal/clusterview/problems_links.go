@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -27,10 +28,10 @@ func (p *View) named(all []placement.Daemon, more ...string) string {
 		}
 	}
 	if n := len(chunkservers); n > 0 {
-		parts = append(parts, one(n, "chunkserver ", "chunkservers ")+few(chunkservers))
+		parts = append(parts, one(n, "chunkserver ", "chunkservers ")+format.Few(chunkservers, listMax))
 	}
 	if n := len(gateways); n > 0 {
-		parts = append(parts, one(n, "gateway ", "gateways ")+few(gateways))
+		parts = append(parts, one(n, "gateway ", "gateways ")+format.Few(gateways, listMax))
 	}
 	return strings.Join(append(parts, more...), " and ")
 }

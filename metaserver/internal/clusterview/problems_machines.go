@@ -10,6 +10,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/action"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -173,7 +174,7 @@ func (p *View) startAll(ids []layout.ChunkserverID) (out []action.Text) {
 	}
 	machines = distinct(machines)
 	if len(machines) > 0 {
-		out = append(out, action.Format(one(len(machines), "Start machine %s and its daemons%s.", "Start machines %s and their daemons%s."), few(machines), service))
+		out = append(out, action.Format(one(len(machines), "Start machine %s and its daemons%s.", "Start machines %s and their daemons%s."), format.Few(machines, listMax), service))
 	}
 	if len(others) > 0 {
 		out = append(out, action.Format("Start %s.", chunkserverList(others)))

@@ -7,6 +7,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/action"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -31,10 +32,10 @@ func (p *problems) plannedProblems() {
 	case p.planned.Shutdown.Stopping():
 		p.raise(alarm.ClusterShutdown, alarm.With{"phase": s.GetPhase()})
 		if len(s.GetByHand()) > 0 {
-			p.advise(action.Format("Stop %s by hand, or cancel the shutdown (%s).", few(s.GetByHand()), action.ShutdownCancel.If(action.Otherwise)))
+			p.advise(action.Format("Stop %s by hand, or cancel the shutdown (%s).", format.Few(s.GetByHand(), listMax), action.ShutdownCancel.If(action.Otherwise)))
 		}
 	case len(s.GetPending()) > 0:
-		p.raise(alarm.ClusterStarting, alarm.With{"missing": few(s.GetPending()), "until": clockTime(s.GetUntilUnixMs())})
+		p.raise(alarm.ClusterStarting, alarm.With{"missing": format.Few(s.GetPending(), listMax), "until": clockTime(s.GetUntilUnixMs())})
 	}
 	p.out = append(p.out, others...)
 }

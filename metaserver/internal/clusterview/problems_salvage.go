@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/ashlar-storage/ashlar/internal/action"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -108,7 +109,7 @@ func (p *problems) salvageProblems() {
 		}
 	}
 	if len(withheld) > 0 {
-		p.raise(alarm.VolumeSalvaged, alarm.With{"volumes": one(len(withheld), "volume ", "volumes ") + few(withheld)})
+		p.raise(alarm.VolumeSalvaged, alarm.With{"volumes": one(len(withheld), "volume ", "volumes ") + format.Few(withheld, listMax)})
 		p.about("volume", withheld...)
 	}
 }

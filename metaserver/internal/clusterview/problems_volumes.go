@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -85,7 +86,7 @@ func (p *problems) workProblems(cat *catalog.Catalog) {
 		if c.Failure != "" {
 			failing++
 			if failing <= listMax {
-				p.raise(alarm.ScheduleFails, alarm.With{"volumes": few(c.Names), "cause": c.Failure})
+				p.raise(alarm.ScheduleFails, alarm.With{"volumes": format.Few(c.Names, listMax), "cause": c.Failure})
 				p.about("volume", c.Names...)
 			}
 		}

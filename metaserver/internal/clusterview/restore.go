@@ -6,6 +6,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/action"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -45,7 +46,7 @@ func (p *problems) restoreProblems() {
 		}
 	}
 	if len(stuck) > 0 {
-		p.raise(alarm.VolumeUnreconciled, alarm.With{"volumes": one(len(stuck), "volume ", "volumes ") + few(stuck), "volume": stuck[0], "cause": cause})
+		p.raise(alarm.VolumeUnreconciled, alarm.With{"volumes": one(len(stuck), "volume ", "volumes ") + format.Few(stuck, listMax), "volume": stuck[0], "cause": cause})
 		p.about("volume", stuck...)
 	}
 }
@@ -74,16 +75,16 @@ func (p *View) restoreNotes(out *metav1.ClusterStatusReply) {
 		}
 	}
 	if len(reconciling) > 0 {
-		addNotes(out, action.Format("After the metadata restore, these volumes are still being compared with their copysets: %s.", few(reconciling)))
+		addNotes(out, action.Format("After the metadata restore, these volumes are still being compared with their copysets: %s.", format.Few(reconciling, listMax)))
 	}
 	if len(recovered) > 0 {
 		addNotes(out, action.Format("Snapshots taken after the metadata backup were recovered under new names, for %s (%s). To delete them: %s",
-			few(recovered), action.SnapshotListAny, action.DeleteUnrecordedAny))
+			format.Few(recovered, listMax), action.SnapshotListAny, action.DeleteUnrecordedAny))
 	}
 	if len(trashed) > 0 {
 		addNotes(out, action.Format("The restored metadata has these volumes in the trash: %s. They may have been in use since the backup, so a full disk "+
 			"does not purge them. Undelete each one (%s), or free its space (%s).",
-			few(trashed), action.VolumeUndeleteAny, action.VolumePurgeAnyName.If(action.Otherwise)))
+			format.Few(trashed, listMax), action.VolumeUndeleteAny, action.VolumePurgeAnyName.If(action.Otherwise)))
 	}
 	if !until.IsZero() {
 		addNotes(out, action.Format("For another %s, schedules delete no snapshot from before the metadata restore. "+

@@ -1,12 +1,11 @@
 package clusterview
 
 import (
-	"fmt"
-	"strings"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/action"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 )
 
@@ -63,14 +62,6 @@ func (p *View) snapshots(out *metav1.ClusterStatusReply) {
 	}
 	if len(unrecorded) > 0 {
 		addNotes(out, action.Format("Copysets hold snapshots of %s that are not in the metadata. They were taken after the "+
-			"metadata backup that was restored, and cannot be read. To free their space: %s", few(unrecorded), action.DeleteUnrecordedAny))
+			"metadata backup that was restored, and cannot be read. To free their space: %s", format.Few(unrecorded, listMax), action.DeleteUnrecordedAny))
 	}
-}
-
-// few joins up to listMax names, and counts the rest.
-func few(names []string) string {
-	if len(names) > listMax {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:listMax], ", "), len(names)-listMax)
-	}
-	return strings.Join(names, ", ")
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -88,7 +89,7 @@ func (p *View) PoolSpace(u *metav1.UsableSpace, holders map[layout.VolumeID]*cat
 		out.Total = out.GetTotal() + row.GetBytes()
 	}
 	if len(missing) > 0 {
-		out.Notes = append(out.Notes, fmt.Sprintf("Chunkservers that are down or have failed are left out: %s.", few(missing)))
+		out.Notes = append(out.Notes, fmt.Sprintf("Chunkservers that are down or have failed are left out: %s.", format.Few(missing, listMax)))
 	}
 	if r.uncounted {
 		out.Notes = append(out.Notes, "Some snapshots have not been counted yet, so their space may be in the wrong row. Try again in a moment.")

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
@@ -84,7 +85,7 @@ func (p *problems) forecastProblems() {
 	for _, u := range p.Usable(p.m.Forecasts) {
 		if forecast := p.m.Forecasts.of(u.GetPool()); u.GetFree() > 0 && forecast.Warning(u.GetFree()+trash[u.GetPool()]) {
 			p.raise(alarm.PoolFilling, alarm.With{
-				"pool": u.GetPool(), "free": about(u.GetFree()), "growth": about(u.GetTrend().GetBytesPerDay()),
+				"pool": u.GetPool(), "free": format.EstimatedSize(u.GetFree()), "growth": format.EstimatedSize(u.GetTrend().GetBytesPerDay()),
 				"time": hours(time.Duration(u.GetTrend().GetFullInSeconds()) * time.Second),
 			})
 		}

@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
@@ -205,7 +206,7 @@ func baseName(h *catalog.Holder) string {
 	slices.Sort(names)
 	switch {
 	case len(names) > 0:
-		return few(slices.Compact(names))
+		return format.Few(slices.Compact(names), listMax)
 	case h.Record != nil:
 		return "snapshots of " + h.Record.Name
 	}
@@ -273,7 +274,7 @@ func (r *spaceReport) release(item *metav1.SpaceItem, users []catalog.User) *met
 	for id, bytes := range copies {
 		cost += uint64(float64(bytes) * r.replicas[id])
 	}
-	item.Note = "base of " + few(names)
+	item.Note = "base of " + format.Few(names, listMax)
 	item.Frees = item.GetFrees() - min(cost, item.GetFrees())
 	switch short := r.counter.Shortage(copies); {
 	case !known && len(heirs) == 1:
@@ -284,7 +285,7 @@ func (r *spaceReport) release(item *metav1.SpaceItem, users []catalog.User) *met
 		item.Frees = 0
 		return item
 	case short.Disk != 0:
-		item.Note += fmt.Sprintf("; a flatten first needs %s more on chunkserver %d", about(short.Need-short.Free), short.Disk)
+		item.Note += fmt.Sprintf("; a flatten first needs %s more on chunkserver %d", format.EstimatedSize(short.Need-short.Free), short.Disk)
 		item.Commands = nil
 		item.Frees = 0
 		return item

@@ -9,6 +9,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/action"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -39,7 +40,7 @@ func (p *View) trash(out *metav1.ClusterStatusReply, cat *catalog.Catalog) {
 	out.DeletedVolumes = uint32(len(p.Catalog.Trash))
 	if out.DeletedBytes > 0 {
 		addNotes(out, action.Format("Deleted volumes hold %s per replica. The space is freed within %s, or when a disk needs it "+
-			"(%s).", about(out.DeletedBytes), hours(left), action.VolumeListDeleted))
+			"(%s).", format.EstimatedSize(out.DeletedBytes), hours(left), action.VolumeListDeleted))
 	}
 }
 
@@ -71,19 +72,8 @@ func (p *View) unrecorded(out *metav1.ClusterStatusReply) {
 			ids = append(ids[:listMax], fmt.Sprintf("and %d more", n-listMax))
 		}
 		addNotes(out, action.Format("Volumes that are not in the metadata hold %s per replica: %s. They were created after the "+
-			"metadata backup that was restored, and cannot be read. To free their space: %s", about(bytes), strings.Join(ids, ", "), action.VolumePurgeAnyID))
+			"metadata backup that was restored, and cannot be read. To free their space: %s", format.EstimatedSize(bytes), strings.Join(ids, ", "), action.VolumePurgeAnyID))
 	}
-}
-
-// about formats a size in the largest unit in which it is at least 1.
-func about(bytes uint64) string {
-	n := float64(bytes) / (1 << 10)
-	unit := 0
-	units := []string{"KiB", "MiB", "GiB", "TiB", "PiB"}
-	for ; n >= 1<<10 && unit < len(units)-1; unit++ {
-		n /= 1 << 10
-	}
-	return fmt.Sprintf("%.1f %s", n, units[unit])
 }
 
 // hours formats a duration, rounded up, such as "23h" or "5m".

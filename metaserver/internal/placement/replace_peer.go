@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -62,7 +63,7 @@ func (l *loads) fits(s *setLoad, old Peer, to layout.ChunkserverID) error {
 	case s.zones().taken(d.Zone, old.ID):
 		return fmt.Errorf("another peer of the copyset is in zone %q", d.Zone)
 	case !holds(d.free(), s.CopysetState):
-		return fmt.Errorf("the replica of %s would fill chunkserver %d to more than %d %%: choose another one", apierr.FormatBytes(s.Bytes), to, FullShare)
+		return fmt.Errorf("the replica of %s would fill chunkserver %d to more than %d %%: choose another one", format.ExactSize(s.Bytes), to, FullShare)
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -48,10 +49,10 @@ func (q *Geometry) Complete() error {
 		return apierr.New(apierr.Invalid, "the logical block size must be 512 or 4096 bytes, not %d", q.LogicalBlock)
 	case bits.OnesCount32(q.ChunkSize) != 1 || q.ChunkSize < chunkSizeMin || q.ChunkSize > chunkSizeMax:
 		return apierr.New(apierr.Invalid, "the chunk size must be a power of two from %s to %s, not %s",
-			apierr.FormatBytes(chunkSizeMin), apierr.FormatBytes(chunkSizeMax), apierr.FormatBytes(uint64(q.ChunkSize)))
+			format.ExactSize(chunkSizeMin), format.ExactSize(chunkSizeMax), format.ExactSize(uint64(q.ChunkSize)))
 	case q.StripeUnit%layout.BlockSize != 0 || q.ChunkSize%q.StripeUnit != 0:
 		return apierr.New(apierr.Invalid, "the stripe unit, %s, is not a multiple of %s that divides the chunk size, %s",
-			apierr.FormatBytes(uint64(q.StripeUnit)), apierr.FormatBytes(layout.BlockSize), apierr.FormatBytes(uint64(q.ChunkSize)))
+			format.ExactSize(uint64(q.StripeUnit)), format.ExactSize(layout.BlockSize), format.ExactSize(uint64(q.ChunkSize)))
 	case q.StripeCount > stripeCountMax:
 		return apierr.New(apierr.Invalid, "a stripe must span 1 to %d chunks, not %d", stripeCountMax, q.StripeCount)
 	}
@@ -64,11 +65,11 @@ func CheckSize(size uint64, block, chunk, stripes uint32) error {
 	case size == 0:
 		return apierr.New(apierr.Invalid, "the volume size is missing: specify one, for example 4GiB")
 	case size%uint64(block) != 0:
-		return apierr.New(apierr.Invalid, "the size, %s, is not a multiple of the logical block size, %d bytes", apierr.FormatBytes(size), block)
+		return apierr.New(apierr.Invalid, "the size, %s, is not a multiple of the logical block size, %d bytes", format.ExactSize(size), block)
 	case size > volumeSizeMax:
-		return apierr.New(apierr.Invalid, "the size, %s, exceeds the maximum volume size, %s", apierr.FormatBytes(size), apierr.FormatBytes(volumeSizeMax))
+		return apierr.New(apierr.Invalid, "the size, %s, exceeds the maximum volume size, %s", format.ExactSize(size), format.ExactSize(volumeSizeMax))
 	case layout.ChunksFor(int64(size), chunk, stripes) >= math.MaxUint32:
-		return apierr.New(apierr.Invalid, "a volume of %s needs too many chunks of %s: choose larger chunks", apierr.FormatBytes(size), apierr.FormatBytes(uint64(chunk)))
+		return apierr.New(apierr.Invalid, "a volume of %s needs too many chunks of %s: choose larger chunks", format.ExactSize(size), format.ExactSize(uint64(chunk)))
 	}
 	return nil
 }

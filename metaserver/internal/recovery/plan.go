@@ -9,6 +9,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
@@ -304,21 +305,21 @@ func (p *plan) planAccess(out *targetPlan, t *target, old *catalog.TargetRecord)
 		}
 	}
 	if len(added) > 0 {
-		out.access = p.add("access-list", t.IQN, create, few(added))
+		out.access = p.add("access-list", t.IQN, create, format.Few(added, namesMax))
 	} else if len(t.Initiators) > len(lost)+len(replaced) {
 		p.add("access-list", t.IQN, keep, "it has all entries")
 	}
 	if len(lost) > 0 {
-		p.add("access-list", t.IQN, skip, "the CHAP secrets of "+few(lost)+" were lost with a seal key: set new ones with ashlar target allow")
+		p.add("access-list", t.IQN, skip, "the CHAP secrets of "+format.Few(lost, namesMax)+" were lost with a seal key: set new ones with ashlar target allow")
 	}
 	if len(replaced) > 0 {
-		p.add("access-list", t.IQN, skip, "the volume was bound anew in this cluster, so it is not bound to "+few(replaced)+" again")
+		p.add("access-list", t.IQN, skip, "the volume was bound anew in this cluster, so it is not bound to "+format.Few(replaced, namesMax)+" again")
 	}
 	if len(weaker) > 0 {
-		p.note("Target %s allows %s here without CHAP, which it required before: set the secrets with ashlar target allow.", t.IQN, few(weaker))
+		p.note("Target %s allows %s here without CHAP, which it required before: set the secrets with ashlar target allow.", t.IQN, format.Few(weaker, namesMax))
 	}
 	if len(extra) > 0 && len(old.LUNs) < len(t.LUNs) {
-		p.note("Target %s also allows %s here, which it did not before.", t.IQN, few(slices.Sorted(maps.Keys(extra))))
+		p.note("Target %s also allows %s here, which it did not before.", t.IQN, format.Few(slices.Sorted(maps.Keys(extra)), namesMax))
 	}
 }
 
@@ -405,10 +406,5 @@ func (t timing) text() string {
 	return "every " + strings.TrimSuffix(every, " 0 min") + ", keep " + t.Keep
 }
 
-// few lists up to three names, and counts the others.
-func few(names []string) string {
-	if len(names) > 3 {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:3], ", "), len(names)-3)
-	}
-	return strings.Join(names, ", ")
-}
+// namesMax bounds the names that a message lists.
+const namesMax = 3

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/cut"
@@ -102,7 +103,7 @@ func (c *Imports) Write(ctx context.Context, id layout.VolumeID, pieces []Import
 		total += len(p.Data)
 		if !ok || i >= importPiecesMax || total > importBytesMax || p.Offset%layout.BlockSize != 0 || len(p.Data) != len(p.CRCs)*layout.BlockSize {
 			return apierr.New(apierr.Invalid, "cannot write %d bytes at offset %d: send at most %d pieces of whole blocks within the volume, each block with "+
-				"its checksum, and at most %s in total", len(p.Data), p.Offset, importPiecesMax, apierr.FormatBytes(importBytesMax))
+				"its checksum, and at most %s in total", len(p.Data), p.Offset, importPiecesMax, format.ExactSize(importBytesMax))
 		}
 		if bad := layout.VerifyBlocks(p.Data, p.CRCs); bad >= 0 {
 			return apierr.New(apierr.Invalid, "the block at offset %d was corrupted in transit", p.Offset+int64(bad)*layout.BlockSize)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/internal/volumeio"
 	"github.com/ashlar-storage/ashlar/internal/volumeio/replicas"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
@@ -68,7 +69,7 @@ func (r *Replicas) Read(ctx context.Context, m *layout.Map, n uint64, ranges []R
 	for i, c := range ranges {
 		if i >= readRangesMax || c.Length <= 0 || c.Length > readBytesMax-total || !replicas.Inside(m, c.Offset, replicas.WholeBlocks(c.Length)) {
 			return nil, nil, apierr.New(apierr.Invalid, "cannot read %d bytes at offset %d: request at most %d ranges within the snapshot, aligned to %d bytes, and at most %s in total",
-				c.Length, c.Offset, readRangesMax, layout.BlockSize, apierr.FormatBytes(readBytesMax))
+				c.Length, c.Offset, readRangesMax, layout.BlockSize, format.ExactSize(readBytesMax))
 		}
 		total += replicas.WholeBlocks(c.Length)
 	}

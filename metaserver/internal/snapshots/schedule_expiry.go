@@ -1,13 +1,12 @@
 package snapshots
 
 import (
-	"fmt"
 	"iter"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/advice"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -105,14 +104,6 @@ func (cs *Schedules) Of(id layout.VolumeID) *Schedule {
 // lossError returns the error for a schedule that would delete snapshots.
 func lossError(lost []string) error {
 	return apierr.New(apierr.Precondition, "the new schedule would delete snapshots that are currently kept (%d): %s. A volume has one schedule, whose rules apply "+
-		"to all its scheduled snapshots. Nothing was changed: %s, or %s", len(lost), few(lost),
+		"to all its scheduled snapshots. Nothing was changed: %s, or %s", len(lost), format.Few(lost, namedMax),
 		advice.KeepSnapshots.Say("specify --keep rules that keep them"), advice.DeleteSnapshots.Say("add --delete-snapshots"))
-}
-
-// few lists up to namedMax names, and counts the others.
-func few(names []string) string {
-	if len(names) > namedMax {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:namedMax], ", "), len(names)-namedMax)
-	}
-	return strings.Join(names, ", ")
 }

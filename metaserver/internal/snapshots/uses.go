@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -50,5 +51,5 @@ func (s *Snapshots) trashRemedy(id layout.VolumeID) string {
 		return " (with --now, because a clone in the trash counts too)"
 	}
 	return fmt.Sprintf(". Clones in the trash count too (%d, with ids %s): purge them (ashlar volume purge %s), and delete short-lived clones with --now",
-		len(ids), few(ids), ids[0])
+		len(ids), format.Few(ids, namedMax), ids[0])
 }

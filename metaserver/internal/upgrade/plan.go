@@ -9,6 +9,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
@@ -68,7 +69,7 @@ func planVersion(p *metav1.UpgradePlan, c *Cluster) {
 	}
 	var list []string
 	for _, v := range slices.Sorted(maps.Keys(where)) {
-		p.Version, list = v, append(list, v+" on "+few(where[v]))
+		p.Version, list = v, append(list, v+" on "+format.Few(where[v], namesMax))
 	}
 	if len(list) > 1 {
 		p.Version = ""
@@ -119,15 +120,8 @@ func planByHand(p *metav1.UpgradePlan, c *Cluster) {
 	}
 	if len(others) > 0 {
 		p.Notes = append(p.Notes, fmt.Sprintf("The upgrade omits daemons that were started by hand: %s. Upgrade them before or after it, not "+
-			"during it. %s", few(others), byHandSteps))
+			"during it. %s", format.Few(others, namesMax), byHandSteps))
 	}
-}
-
-func few(names []string) string {
-	if n := len(names) - namesMax; n > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:namesMax], ", "), n)
-	}
-	return strings.Join(names, ", ")
 }
 
 // machines lists the machines that are done, and then the queue.
@@ -193,5 +187,5 @@ func Available(c *Cluster) string {
 	if len(names) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("The installed package is not running yet on %s. Once all machines have it, run ashlar cluster upgrade start.", few(names))
+	return fmt.Sprintf("The installed package is not running yet on %s. Once all machines have it, run ashlar cluster upgrade start.", format.Few(names, namesMax))
 }

@@ -80,20 +80,12 @@ func JobProgress(j *metav1.Job) string {
 		if j.GetDeletedObjects() == 1 {
 			objects = "object"
 		}
-		return fmt.Sprintf("%d %s deleted, %s freed", j.GetDeletedObjects(), objects, SizeWithUnit(j.GetDeletedBytes()))
+		return fmt.Sprintf("%d %s deleted, %s freed", j.GetDeletedObjects(), objects, format.SizeWithUnit(j.GetDeletedBytes()))
 	case j.GetTotal() == 0:
 		return ""
 	}
 	done := min(j.GetDone(), j.GetTotal())
 	return fmt.Sprintf("%s of %s (%d %%)", format.Size(done), format.Size(j.GetTotal()), int(100*float64(done)/float64(j.GetTotal())))
-}
-
-// SizeWithUnit is like format.Size, but also names the unit of a size below 1 KiB.
-func SizeWithUnit(n uint64) string {
-	if n < 1<<10 {
-		return fmt.Sprintf("%d bytes", n)
-	}
-	return format.Size(n)
 }
 
 // BackupCheck describes the last verification of a backup.

@@ -159,7 +159,7 @@ func jobStatus(j *metav1.Job, rate float64) string {
 		text += ", " + progress
 	}
 	if rate >= 1 {
-		text += ", " + adminapi.SizeWithUnit(uint64(rate)) + "/s"
+		text += ", " + format.SizeWithUnit(uint64(rate)) + "/s"
 		if j.GetTotal() > j.GetDone() && j.GetError() == "" {
 			const yearSeconds = 365 * 24 * 3600
 			left := min(float64(j.GetTotal()-j.GetDone())/rate, yearSeconds)
@@ -181,13 +181,13 @@ func jobResult(j *metav1.Job) string {
 	text := fmt.Sprintf("%s finished in %s: ", jobTitle(j), format.Duration(max(took, time.Second)))
 	switch j.GetKind() {
 	case "backup":
-		return text + adminapi.SizeWithUnit(j.GetTransferred()) + " uploaded"
+		return text + format.SizeWithUnit(j.GetTransferred()) + " uploaded"
 	case "verify":
-		return text + "no damage found, " + adminapi.SizeWithUnit(j.GetTransferred()) + " downloaded"
+		return text + "no damage found, " + format.SizeWithUnit(j.GetTransferred()) + " downloaded"
 	case "prune":
 		return text + adminapi.JobProgress(j)
 	}
-	return text + adminapi.SizeWithUnit(j.GetTransferred()) + " downloaded"
+	return text + format.SizeWithUnit(j.GetTransferred()) + " downloaded"
 }
 
 // jobFailure returns why a job has failed or was canceled, or nil.

@@ -158,9 +158,9 @@ func (o *volumeBackupOut) writeGroup(w io.Writer) {
 }
 
 func (o *volumeBackupOut) writeVolume(w io.Writer) {
-	uploaded := adminapi.SizeWithUnit(o.UploadedBytes) + ", full backup"
+	uploaded := format.SizeWithUnit(o.UploadedBytes) + ", full backup"
 	if o.Parent != "" {
-		uploaded = adminapi.SizeWithUnit(o.UploadedBytes) + ", changes since " + o.Parent
+		uploaded = format.SizeWithUnit(o.UploadedBytes) + ", changes since " + o.Parent
 	}
 	writeField(w, "Volume", o.Volume)
 	writeField(w, "Snapshot", o.Snapshot)

@@ -392,10 +392,5 @@ func (inv *invocation) warnAffectedHosts(what string, hosts []string) {
 	if len(hosts) == 0 {
 		return
 	}
-	more := ""
-	if n := len(hosts) - hostsShown; n > 0 {
-		hosts = hosts[:hostsShown]
-		more = fmt.Sprintf(" and %d more", n)
-	}
-	_, _ = fmt.Fprintf(inv.Err, "%s: %s%s\n", what, strings.Join(hosts, ", "), more)
+	_, _ = fmt.Fprintf(inv.Err, "%s: %s\n", what, format.Few(hosts, hostsShown))
 }

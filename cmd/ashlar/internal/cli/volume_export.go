@@ -7,8 +7,6 @@ import (
 	"io"
 	"iter"
 	"os"
-	"regexp"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -16,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/internal/worker/transfer"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -328,16 +327,13 @@ func (s *streamSink) put(offset int64, data []byte) error {
 
 func (s *streamSink) end() error { return s.put(s.size, nil) }
 
-// shellWord matches an argument that a shell takes literally.
-var shellWord = regexp.MustCompile(`^[\w./@:+-]+$`)
-
 // noteImport prints the command that imports the export as the same disk. A raw image records neither its format nor its block size.
 func (x *exporter) noteImport(ctx context.Context) {
 	from := x.out.File
 	if from == "-" {
 		from = fmt.Sprint("- --size ", x.m.GetSize())
-	} else if !shellWord.MatchString(from) {
-		from = "'" + strings.ReplaceAll(from, "'", `'\''`) + "'"
+	} else {
+		from = action.QuoteUnless(from, "_./@:+-")
 	}
 	ctx, cancel := context.WithTimeout(ctx, progressEvery) // the export is complete, and does not wait long for a hint
 	defer cancel()
