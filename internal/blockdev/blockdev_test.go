@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"unicode"
@@ -104,5 +105,16 @@ func TestTextOfDevicesIsCleaned(t *testing.T) {
 	l = l.Clean()
 	if again := l.Clean(); len(l.Drives) != drivesMax || !again.Equal(&l) || strings.ContainsFunc(l.String(), unicode.IsControl) {
 		t.Errorf("%q", l)
+	}
+}
+
+func TestOddMountHidesNoOther(t *testing.T) {
+	long := "2 1 0:50 / /overlay rw - overlay overlay rw,lowerdir=" + strings.Repeat("/layer:", 20000)
+	var points []string
+	for _, m := range ParseMountinfo("malformed\n" + long + "\n3 1 8:1 / /a\\040b rw - xfs /dev/sda1 rw\n") {
+		points = append(points, m.Mountpoint)
+	}
+	if !slices.Equal(points, []string{"/overlay", "/a b"}) {
+		t.Errorf("the mount points are %q", points)
 	}
 }

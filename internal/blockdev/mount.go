@@ -1,11 +1,15 @@
 package blockdev
 
 import (
+	"bufio"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/moby/sys/mountinfo"
 )
 
 // Mount is a mounted file system.
@@ -22,25 +26,35 @@ type Mount struct {
 // Mounts is a mount table.
 type Mounts []Mount
 
-// Mounts returns the mounts of this process. proc(5) describes the format of mountinfo.
+// Mounts returns the mounts of this process.
 func (s System) Mounts() (Mounts, error) {
 	text, err := os.ReadFile(s.path("proc/self/mountinfo"))
 	if err != nil {
 		return nil, err
 	}
 	var all Mounts
-	for line := range strings.Lines(string(text)) {
-		first, second, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " - ")
-		a, b := strings.Split(first, " "), strings.Split(second, " ")
-		if len(a) < 6 || len(b) < 3 {
-			continue
-		}
+	for _, m := range ParseMountinfo(string(text)) {
 		all = append(all, Mount{
-			id: a[0], parent: a[1], Number: a[2], Root: Unescape(a[3]), Point: Unescape(a[4]), Type: b[0], Source: Unescape(b[1]),
-			ReadOnly: slices.Contains(strings.Split(a[5]+","+b[2], ","), "ro"),
+			id: strconv.Itoa(m.ID), parent: strconv.Itoa(m.Parent), Number: fmt.Sprintf("%d:%d", m.Major, m.Minor),
+			Root: m.Root, Point: m.Mountpoint, Type: m.FSType, Source: m.Source,
+			ReadOnly: slices.Contains(strings.Split(m.Options+","+m.VFSOptions, ","), "ro"),
 		})
 	}
 	return all, nil
+}
+
+// ParseMountinfo parses the content of /proc/PID/mountinfo. It skips malformed lines, and truncates the options of a very
+// long one, such as that of an overlay with many layers. The library would reject the whole table for either.
+func ParseMountinfo(text string) []*mountinfo.Info {
+	var all []*mountinfo.Info
+	for line := range strings.Lines(text) {
+		line = line[:min(len(line), bufio.MaxScanTokenSize-1)]
+		mounts, err := mountinfo.GetMountsFromReader(strings.NewReader(line), nil)
+		if err == nil {
+			all = append(all, mounts...)
+		}
+	}
+	return all
 }
 
 // Unescape decodes the octal escapes in a field of mountinfo or fstab, such as \040 for a space.

@@ -2,12 +2,15 @@ package host
 
 import (
 	"cmp"
+	"fmt"
 	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/ashlar-storage/ashlar/internal/blockdev"
 )
 
 // readText returns the trimmed content of a file, or "" if it cannot be read. Kernel objects can vanish at any time.
@@ -150,17 +153,13 @@ type mounted struct {
 	options, superOptions []string
 }
 
-var unescapeMount = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-
 // mounts returns the mounts of our namespace, the lowest first.
 func (m *Manager) mounts() (out []mounted) {
-	for line := range strings.SplitSeq(readText(m.root, "/proc/self/mountinfo"), "\n") {
-		left, right, _ := strings.Cut(line, " - ")
-		if a, b := strings.Split(left, " "), strings.Split(right, " "); len(a) >= 6 && len(b) >= 3 {
-			out = append(out, mounted{
-				a[2], a[3], unescapeMount.Replace(a[4]), b[0], unescapeMount.Replace(b[1]), strings.Split(a[5], ","), strings.Split(b[2], ","),
-			})
-		}
+	for _, i := range blockdev.ParseMountinfo(readText(m.root, "/proc/self/mountinfo")) {
+		out = append(out, mounted{
+			number: fmt.Sprintf("%d:%d", i.Major, i.Minor), root: i.Root, dir: i.Mountpoint, fsType: i.FSType, source: i.Source,
+			options: strings.Split(i.Options, ","), superOptions: strings.Split(i.VFSOptions, ","),
+		})
 	}
 	return out
 }

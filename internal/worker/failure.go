@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/blockdev"
 	"github.com/ashlar-storage/ashlar/internal/bucket"
 	"github.com/ashlar-storage/ashlar/internal/repository"
 	"github.com/ashlar-storage/ashlar/internal/volumeio"
@@ -107,7 +108,8 @@ func checkPrivateTemp(dir string) error {
 	if !isBelow(dir, "/tmp", "/var/tmp") {
 		return nil
 	}
-	if mounts, _ := os.ReadFile("/proc/self/mountinfo"); hasPrivateTemp(string(mounts)) { // without the file there is no systemd
+	mounts, _ := os.ReadFile("/proc/self/mountinfo") // without the file there is no systemd
+	if hasPrivateTemp(string(mounts)) {
 		return fmt.Errorf("%s: %w", dir, errPrivateTemp)
 	}
 	return nil
@@ -115,8 +117,8 @@ func checkPrivateTemp(dir string) error {
 
 // hasPrivateTemp examines the content of /proc/PID/mountinfo.
 func hasPrivateTemp(mounts string) bool {
-	for line := range strings.Lines(mounts) {
-		if f := strings.Fields(line); len(f) > 4 && f[4] == "/tmp" && strings.Contains(f[3], "/systemd-private-") {
+	for _, m := range blockdev.ParseMountinfo(mounts) {
+		if m.Mountpoint == "/tmp" && strings.Contains(m.Root, "/systemd-private-") {
 			return true
 		}
 	}

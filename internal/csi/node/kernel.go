@@ -16,6 +16,8 @@ import (
 
 	"golang.org/x/sys/unix"
 	"k8s.io/mount-utils"
+
+	"github.com/ashlar-storage/ashlar/internal/blockdev"
 )
 
 // kernel is the node's mounts and block devices.
@@ -100,9 +102,6 @@ func (linux) mount(ctx context.Context, d device, dir, fsType string, options []
 	return nil
 }
 
-// unescape undoes the escapes of mountinfo.
-var unescape = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-
 func (linux) mounts() (table, error) {
 	infos, err := mount.ParseMountInfo("/proc/self/mountinfo")
 	if err != nil {
@@ -110,7 +109,8 @@ func (linux) mounts() (table, error) {
 	}
 	t := make(table, len(infos))
 	for i, info := range infos {
-		info.MountPoint, info.Root = unescape.Replace(info.MountPoint), unescape.Replace(info.Root)
+		info.MountPoint = blockdev.Unescape(info.MountPoint)
+		info.Root = blockdev.Unescape(info.Root)
 		t[i] = entry{info}
 	}
 	return t, nil
