@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-
 	"github.com/ashlar-storage/ashlar/internal/testenv"
 )
 

@@ -18,7 +18,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-
 	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 

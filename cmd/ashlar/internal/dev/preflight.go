@@ -16,9 +16,8 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
-	"github.com/ashlar-storage/ashlar/internal/wait"
-
 	"github.com/ashlar-storage/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // A dev cluster's resource needs are checked before it starts. A shortage is reported in one sentence, with its remedy.

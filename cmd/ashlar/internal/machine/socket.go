@@ -13,7 +13,6 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-
 	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
