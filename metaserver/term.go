@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
@@ -230,16 +231,7 @@ func (t *term) volumeWork(ctx context.Context) error {
 
 // awaitMajority waits until a majority of the chunkservers has reported.
 func (t *term) awaitMajority(ctx context.Context) error {
-	tick := time.NewTicker(majorityPoll)
-	defer tick.Stop()
-	for !t.topology.MajorityReported() {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-		}
-	}
-	return nil
+	return wait.Until(ctx, majorityPoll, func() (bool, error) { return t.topology.MajorityReported(), nil })
 }
 
 // presence returns the prober for chunkservers whose heartbeats are overdue.
@@ -253,22 +245,16 @@ func (t *term) presence() *topology.PresenceProber {
 // updateDirectory updates the router's directory until ctx is done. It then closes the router, because requests to slow
 // copysets that have outlasted their deadlines would delay the end of the term.
 func (t *term) updateDirectory(ctx context.Context) error {
-	if t.router != nil {
-		defer t.router.Close()
+	if t.router == nil {
+		<-ctx.Done()
+		return ctx.Err()
 	}
-	tick := time.NewTicker(directoryEvery)
-	defer tick.Stop()
-	for {
-		if t.router != nil {
-			t.router.SetDirectory(t.directory())
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-t.kick:
-		case <-tick.C:
-		}
+	defer t.router.Close()
+	step := func(context.Context) error {
+		t.router.SetDirectory(t.directory())
+		return nil
 	}
+	return metastore.Loop{Every: directoryEvery, Wake: t.kick, StepFirst: true, Step: step}.Run(ctx)
 }
 
 // directory returns the members of all copysets and the addresses of chunkservers.

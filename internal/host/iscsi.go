@@ -10,6 +10,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // Exit statuses of iscsiadm(8).
@@ -69,7 +71,7 @@ func (v *volume) breakDatabaseLock(ctx context.Context, root string) error {
 			}
 			break
 		}
-		if err := sleep(ctx, 20*time.Millisecond); err != nil {
+		if err := wait.Sleep(ctx, 20*time.Millisecond); err != nil {
 			return fmt.Errorf("waiting for %s: %w", databaseLock, err)
 		}
 	}

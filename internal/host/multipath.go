@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/atomicfile"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // configFile is written if multipathd has no settings for our devices.
@@ -257,7 +258,7 @@ func (v *volume) unblocked(ctx context.Context, d *device, f func() error) error
 	watching, stop := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for seen := time.Now(); sleep(watching, pollMax) == nil; {
+		for seen := time.Now(); wait.Sleep(watching, pollMax) == nil; {
 			if slices.ContainsFunc(v.own(), v.usable) {
 				seen = time.Now()
 			} else if time.Since(seen) >= pathGrace && v.disableQueueing(ctx, d) == nil {

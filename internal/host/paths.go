@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // candidates returns the portals that may be used, best first.
@@ -92,7 +94,7 @@ func isDown(s session) bool { return !s.loggedIn }
 func (v *volume) connectPatiently(ctx context.Context) error {
 	err := v.connect(ctx)
 	for pause := time.Second; pause <= 4*time.Second && errors.Is(err, ErrNoPath); pause *= 2 {
-		if late := sleep(ctx, pause); late != nil {
+		if late := wait.Sleep(ctx, pause); late != nil {
 			return errors.Join(err, late)
 		}
 		err = v.connect(ctx)

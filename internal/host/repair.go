@@ -9,6 +9,8 @@ import (
 
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // Resize grows the paths, the multipath device and the file system that Attach has mounted to the size of the volume. It
@@ -197,7 +199,7 @@ func (m *Manager) Watch(ctx context.Context, passed func()) {
 		}
 		last = problems
 		passed()
-		if sleep(ctx, ReconcileInterval) != nil {
+		if wait.Sleep(ctx, ReconcileInterval) != nil {
 			return
 		}
 	}

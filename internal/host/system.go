@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // system is what tests replace. Files in /sys, /proc and /dev are read below Manager.root instead.
@@ -348,21 +350,10 @@ func await(ctx context.Context, timeout time.Duration, what string, done func() 
 		}
 		err := context.DeadlineExceeded
 		if began.Before(end) {
-			err = sleep(ctx, max(pause, min(time.Since(began), time.Second))) // a poll that runs a tool must not occupy a CPU
+			err = wait.Sleep(ctx, max(pause, min(time.Since(began), time.Second))) // a poll that runs a tool must not occupy a CPU
 		}
 		if err != nil {
 			return fmt.Errorf("waiting for %s: %w", what, err)
 		}
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/apistate"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
 // preparePoll is the interval at which a retry checks the clone that an earlier attempt has started.
@@ -230,10 +231,8 @@ func (c *creation) dropTemporary(ctx context.Context) error {
 func (c *creation) finish(ctx context.Context, v *metav1.Volume) (_ *metav1.Volume, err error) {
 	id := volumeID(v)
 	for v.GetState() == metav1.VolumeState_VOLUME_STATE_PREPARING {
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, preparePoll) != nil {
 			return nil, status.Errorf(codes.Unavailable, "the clone has not finished yet: see ashlar volume show %s", c.name)
-		case <-time.After(preparePoll):
 		}
 		if v, err = c.volume(ctx, id); err != nil {
 			return nil, err

@@ -17,6 +17,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
@@ -236,11 +237,8 @@ func (r *rig) volume(name string) *VolumeRecord {
 
 func (r *rig) until(holds func() bool) {
 	r.t.Helper()
-	for began := time.Now(); !holds(); time.Sleep(5 * time.Millisecond) {
-		if time.Since(began) > time.Minute {
-			r.t.Fatalf("it does not come: %q", r.requests())
-		}
-	}
+	details := func() string { return fmt.Sprintf("requests: %q", r.requests()) }
+	testenv.Poll{Every: 5 * time.Millisecond, Details: details}.Eventually(r.t, "a condition", holds)
 }
 
 // stuck runs a call until its work fails at a request, and ends the call.

@@ -17,6 +17,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 )
 
 // waitMax limits each command and each wait. It only guards against a hang: the node's processor is emulated.
@@ -94,15 +96,7 @@ func decode[T any](t *testing.T, text string) (value T) {
 // eventually repeats a check until it passes.
 func eventually(t *testing.T, check func() error) {
 	t.Helper()
-	for deadline := time.Now().Add(waitMax); ; time.Sleep(3 * time.Second) {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("after %v: %v", waitMax, err)
-		}
-	}
+	testenv.Poll{Limit: waitMax, Every: 3 * time.Second}.Succeeds(t, "a check to pass", check)
 }
 
 // inPod runs a script of sh in a pod.

@@ -16,6 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/cli"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 	"github.com/ashlar-storage/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
@@ -236,10 +237,8 @@ func retryUntilReady(ctx context.Context, waits func(error), step func(context.C
 		if waited > reportAfter {
 			waits(err)
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, 2*pollEvery) != nil {
 			return fmt.Errorf("%w (%w)", err, context.Cause(ctx))
-		case <-time.After(2 * pollEvery):
 		}
 	}
 }
