@@ -13,7 +13,6 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/format"
-	"github.com/ashlar-storage/ashlar/internal/repository"
 )
 
 // rateWindow is the period over which the rate of a job is averaged. Workers report only every few seconds.
@@ -206,7 +205,7 @@ func jobFailure(j *metav1.Job) error {
 
 // damageRemedy returns lines that say what to do if a job has failed on a damaged backup, or "".
 func damageRemedy(j *metav1.Job) string {
-	if !strings.Contains(j.GetError(), repository.ErrDamaged.Error()) {
+	if j.GetFailure() != metav1.FailureKind_FAILURE_KIND_DAMAGED {
 		return ""
 	}
 	const others = "\nOther backups may share the damaged object. Check those that you need: ashlar backup verify BACKUP --data --wait"

@@ -116,8 +116,7 @@ func diskDrainText(d setup.Drain) string {
 	text := drainText(d.Chunkserver)
 	id := d.Chunkserver.GetId()
 	for _, t := range d.Tasks {
-		own := t.GetChunkserver() == id || t.GetSubject() == fmt.Sprintf("chunkserver %d", id) // 0.3.0 sets only the subject
-		if x := t.GetTransfer(); own && x.GetTotalBytes() > 0 {
+		if x := t.GetTransfer(); t.GetChunkserver() == id && x.GetTotalBytes() > 0 {
 			text += fmt.Sprintf(", %s of %s copied", format.Size(x.GetDoneBytes()), format.Size(x.GetTotalBytes()))
 			if x.GetSecondsLeft() > 0 {
 				text += fmt.Sprintf(", about %v left", time.Duration(min(x.GetSecondsLeft(), 1<<30))*time.Second)

@@ -81,7 +81,7 @@ func standbyCreate() *cobra.Command {
 		}
 		line := fmt.Sprintf("standby %s follows cluster %s in repository %s", standbyName(b), b.GetCluster(), b.GetRepository())
 		if wait {
-			inv.Err.Note("Created %s.", strings.Replace(line, " follows ", ", which follows ", 1))
+			inv.Err.Note("Created standby %s, which follows cluster %s in repository %s.", standbyName(b), b.GetCluster(), b.GetRepository())
 			if b, err = inv.awaitStandby(ctx, b.GetVolumes()[0], b); err != nil {
 				return err
 			}

@@ -13,14 +13,13 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/action"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
 const (
 	// workTimeout allows for raising the feature level and a metaserver failover.
 	workTimeout = time.Minute
-	// cloneDepthMax is the inheritance depth at which a volume's snapshots can no longer be cloned.
-	cloneDepthMax = 8
 )
 
 // baseOut is the base of a volume in JSON.
@@ -98,8 +97,9 @@ func (inv *invocation) explainUnfinished(err error, work, volume string) error {
 
 // warnDepth warns if a volume's snapshots can no longer be cloned.
 func (inv *invocation) warnDepth(v *metav1.Volume) {
-	if n := v.GetBase().GetDepth(); n >= cloneDepthMax {
-		inv.Err.Note("%s inherits through %d snapshots, so its own snapshots cannot be cloned. To allow that, run: ashlar volume flatten %s", v.GetName(), n, v.GetName())
+	if apistate.FlattenRequired(v) {
+		inv.Err.Note("%s inherits through %d snapshots, so its own snapshots cannot be cloned. To allow that, run: ashlar volume flatten %[1]s",
+			v.GetName(), v.GetBase().GetDepth())
 	}
 }
 
