@@ -6,6 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
 )
 
@@ -49,10 +50,10 @@ func collectBackups(t *metarpc.Term, ch chan<- prometheus.Metric) {
 	}
 	// A counter must start at 0, or rate() misses the first job.
 	for _, kind := range []string{"backup", "restore", "standby", "verify", "prune"} {
-		for _, state := range []string{"waiting", "running"} {
+		for _, state := range []string{apistate.JobWaiting, apistate.JobRunning} {
 			send(jobsDesc, prometheus.GaugeValue, jobs[[2]string{kind, state}], kind, state)
 		}
-		for _, outcome := range []string{"done", "failed", "canceled"} {
+		for _, outcome := range []string{apistate.JobDone, apistate.JobFailed, apistate.JobCanceled} {
 			send(jobsEndedDesc, prometheus.CounterValue, jobs[[2]string{kind, outcome}], kind, outcome)
 		}
 		send(jobBytesDesc, prometheus.CounterValue, bytes[kind], kind)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
@@ -274,7 +275,7 @@ func (o *observation) standbyProblems(h *Health, standbys []*metav1.Standby) {
 func (b *Backups) startProbes(ctx context.Context, wg *sync.WaitGroup) {
 	doubted := map[string]bool{}
 	for _, j := range b.o.Jobs.List(false) {
-		doubted[j.GetRepository()] = doubted[j.GetRepository()] || j.GetError() != "" && j.GetState() == "running"
+		doubted[j.GetRepository()] = doubted[j.GetRepository()] || j.GetError() != "" && j.GetState() == apistate.JobRunning
 	}
 	b.watch.Lock()
 	defer b.watch.Unlock()

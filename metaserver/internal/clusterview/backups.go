@@ -6,6 +6,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/action"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -99,7 +100,7 @@ func markWorkers(out *metav1.ClusterStatusReply) {
 	for _, a := range out.GetAlarms() {
 		for _, m := range out.GetMachines() {
 			failing := func(d *metav1.MachineDaemon) bool { return d.GetFailing() && d.GetRole() == roleWorker }
-			if a.GetId() == alarm.NoWorker.ID && m.GetState() != stateDown && slices.ContainsFunc(m.GetKnownDaemons(), failing) {
+			if a.GetId() == alarm.NoWorker.ID && m.GetState() != apistate.MachineDown && slices.ContainsFunc(m.GetKnownDaemons(), failing) {
 				a.PartOf = alarm.DaemonFailing.ID
 				a.Machine = m.GetName()
 				a.Objects = append(a.Objects, &metav1.AlarmObject{Kind: "machine", Name: m.GetName()})

@@ -8,22 +8,11 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-)
-
-// The states of machines, daemons and disks in API messages.
-const (
-	stateUp       = "up"
-	stateDown     = "down"
-	stateUnknown  = "unknown"
-	stateDegraded = "degraded"
-	stateLeaving  = "leaving"
-	stateIdle     = "idle"
-	stateFailed   = "failed"
-	stateReplaced = "replaced"
 )
 
 // The roles of daemons.
@@ -86,7 +75,7 @@ func (p *View) Leaving(machine string) bool { return p.machines().byID[machine].
 func (p *View) HasStandbyBesides(machine string) bool {
 	return slices.ContainsFunc(p.Machines(), func(m *metav1.Machine) bool {
 		return m.GetId() != machine && !m.GetLeaving() && slices.ContainsFunc(m.GetKnownDaemons(), func(d *metav1.MachineDaemon) bool {
-			return d.GetRole() == roleMetaserver && d.GetState() == stateUp && d.GetName() != "" // only a candidate has a name
+			return d.GetRole() == roleMetaserver && d.GetState() == apistate.DaemonUp && d.GetName() != "" // only a candidate has a name
 		})
 	})
 }
@@ -113,7 +102,7 @@ func (p *View) indexMachines(all []*inventory.Machine, candidates []election.Can
 		b.out.ConsoleUrl = m.ConsoleURL
 		b.out.ConfigError = m.ConfigError
 		x.downMetaservers = append(x.downMetaservers, b.addMetaservers(candidates)...)
-		if m.Order.GetState() == inventory.OrderRunning {
+		if m.Order.GetState() == apistate.OrderRunning {
 			x.ordered = append(x.ordered, m.ID)
 		}
 		b.addChunkservers()
@@ -147,11 +136,11 @@ type machineBuilder struct {
 func (b *machineBuilder) add(d *metav1.MachineDaemon, up bool, version string, last, seen time.Time) {
 	switch {
 	case up:
-		d.State = stateUp
+		d.State = apistate.DaemonUp
 	case last.IsZero() && b.Cluster.Age < b.grace:
-		d.State = stateUnknown
+		d.State = apistate.DaemonUnknown
 	default:
-		d.State = stateDown
+		d.State = apistate.DaemonDown
 	}
 	if !last.IsZero() {
 		b.silent = min(b.silent, b.Cluster.Now.Sub(last))
@@ -200,19 +189,19 @@ func (b *machineBuilder) addChunkservers() {
 func (p *View) diskState(c topology.Chunkserver) string {
 	switch {
 	case c.Successor != 0:
-		return stateReplaced
+		return apistate.DiskReplaced
 	case !c.Heard && (c.Silent || p.Cluster.Age < p.grace):
-		return stateUnknown
+		return apistate.DiskUnknown
 	case c.DiskError != "":
-		return stateFailed
+		return apistate.DiskFailed
 	case !c.Up && !c.Silent:
-		return stateDown
+		return apistate.DiskDown
 	case c.Draining:
-		return "draining"
+		return apistate.DiskDraining
 	case c.Slow != "":
-		return "slow"
+		return apistate.DiskSlow
 	}
-	return "ok"
+	return apistate.DiskOK
 }
 
 func (b *machineBuilder) addGateways(all []topology.Gateway) {
@@ -232,14 +221,14 @@ func (b *machineBuilder) down() bool {
 	if b.serving || slices.ContainsFunc(b.out.GetKnownDaemons(), (*metav1.MachineDaemon).GetActive) {
 		return false
 	}
-	return b.silent > limit && !b.has(stateUp) || b.silent > limit-silenceSpread && b.has(stateDown)
+	return b.silent > limit && !b.has(apistate.DaemonUp) || b.silent > limit-silenceSpread && b.has(apistate.DaemonDown)
 }
 
 // addSupervised adds what the supervisor knows of each daemon, and the daemons that have not registered.
 func (b *machineBuilder) addSupervised() {
 	registered := slices.Clone(b.out.GetKnownDaemons())
 	for i, s := range b.in.Daemons {
-		d := &metav1.MachineDaemon{Role: s.Role, Address: s.Address, State: stateUnknown}
+		d := &metav1.MachineDaemon{Role: s.Role, Address: s.Address, State: apistate.DaemonUnknown}
 		if known := match(registered, s); known != nil {
 			d = known
 		} else {
@@ -257,7 +246,7 @@ func (b *machineBuilder) addSupervised() {
 	}
 	for _, name := range b.in.Following {
 		if address, ok := strings.CutPrefix(name, roleEtcd+" "); ok && !b.in.Supervised {
-			b.out.KnownDaemons = append(b.out.KnownDaemons, &metav1.MachineDaemon{Role: roleEtcd, Address: address, State: stateUp})
+			b.out.KnownDaemons = append(b.out.KnownDaemons, &metav1.MachineDaemon{Role: roleEtcd, Address: address, State: apistate.DaemonUp})
 		}
 	}
 	slices.SortStableFunc(b.out.KnownDaemons, func(x, y *metav1.MachineDaemon) int {
@@ -283,41 +272,41 @@ func addProcess(d *metav1.MachineDaemon, p inventory.Process) {
 	d.Error = p.Error
 	d.Restarts = p.Restarts
 	switch {
-	case p.State == inventory.Failed:
-		d.State = stateFailed
-	case p.State == inventory.Stopped:
-		d.State = stateDown
-	case p.State != inventory.Running && d.GetState() != stateUp:
-		d.State = inventory.Starting
-	case d.GetState() == stateUnknown:
-		d.State = stateUp
+	case p.State == apistate.ProcessFailed:
+		d.State = apistate.DaemonFailed
+	case p.State == apistate.ProcessStopped:
+		d.State = apistate.DaemonDown
+	case p.State != apistate.ProcessRunning && d.GetState() != apistate.DaemonUp:
+		d.State = apistate.DaemonStarting
+	case d.GetState() == apistate.DaemonUnknown:
+		d.State = apistate.DaemonUp
 	}
 }
 
 func (b *machineBuilder) setState(down bool) {
 	m := b.out
-	broken := slices.ContainsFunc(m.GetKnownDaemons(), (*metav1.MachineDaemon).GetFailing) || b.has(stateDown) || b.has(stateFailed) ||
-		b.has(inventory.Starting) || slices.ContainsFunc(m.GetDisks(), func(d *metav1.MachineDisk) bool { return d.GetState() == stateFailed })
+	broken := slices.ContainsFunc(m.GetKnownDaemons(), (*metav1.MachineDaemon).GetFailing) || b.has(apistate.DaemonDown) || b.has(apistate.DaemonFailed) ||
+		b.has(apistate.DaemonStarting) || slices.ContainsFunc(m.GetDisks(), func(d *metav1.MachineDisk) bool { return d.GetState() == apistate.DiskFailed })
 	switch {
 	case m.GetLeaving():
-		m.State = stateLeaving
+		m.State = apistate.MachineLeaving
 	case !m.GetSupervised() && len(m.GetKnownDaemons()) == 0 && (down || !b.heard):
-		m.State = stateIdle
+		m.State = apistate.MachineIdle
 	case down:
-		m.State = stateDown
+		m.State = apistate.MachineDown
 		for _, d := range m.GetKnownDaemons() {
-			d.State = stateDown
+			d.State = apistate.DaemonDown
 		}
 		for _, d := range m.GetDisks() {
-			if d.GetState() != stateFailed && d.GetState() != stateReplaced {
-				d.State = stateDown
+			if d.GetState() != apistate.DiskFailed && d.GetState() != apistate.DiskReplaced {
+				d.State = apistate.DiskDown
 			}
 		}
-	case !b.heard && !b.serving && !b.has(stateUp):
-		m.State = stateUnknown
+	case !b.heard && !b.serving && !b.has(apistate.DaemonUp):
+		m.State = apistate.MachineUnknown
 	case broken:
-		m.State = stateDegraded
+		m.State = apistate.MachineDegraded
 	default:
-		m.State = stateUp
+		m.State = apistate.MachineUp
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/action"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -31,16 +32,16 @@ var effectAlarms = []string{alarm.Degraded.ID, alarm.MoveWaits.ID, alarm.Unreach
 func (p *problems) machineProblems() {
 	for _, m := range p.Machines() {
 		switch m.GetState() {
-		case stateLeaving:
+		case apistate.MachineLeaving:
 			continue
-		case stateDown:
+		case apistate.MachineDown:
 			p.machineDown(m)
 		}
 		if m.GetConfigError() != "" {
 			p.raise(alarm.MachineConfig, alarm.With{"machine": m.GetName(), "cause": sentence(m.GetConfigError())})
 		}
 		for _, d := range m.GetKnownDaemons() {
-			if d.GetFailing() && m.GetState() != stateDown {
+			if d.GetFailing() && m.GetState() != apistate.MachineDown {
 				p.daemonFailing(m, d)
 			}
 			blocked := slices.ContainsFunc(p.m.Blocked, func(b Blocked) bool { return b.Name == d.GetName() })
@@ -161,7 +162,7 @@ func (p *View) startAll(ids []layout.ChunkserverID) (out []action.Text) {
 		switch m := p.MachineOf(id); {
 		case p.Servers[id].Orphaned:
 			orphans = append(orphans, id)
-		case m.GetState() == stateDown:
+		case m.GetState() == apistate.MachineDown:
 			machines = append(machines, m.GetName())
 			if m.GetSupervised() {
 				service = " (systemctl start ashlar)"
@@ -224,7 +225,7 @@ func (p *View) degradedBy() (m *metav1.Machine) {
 			continue
 		}
 		m = p.MachineOf(v.Chunkserver)
-		if m.GetState() != stateDown {
+		if m.GetState() != apistate.MachineDown {
 			return nil
 		}
 	}
@@ -246,9 +247,9 @@ func MarkConsequences(out *metav1.ClusterStatusReply) {
 			return d.GetFailing() && d.GetRole() == role && d.GetChunkserver() == a.GetChunkserver()
 		}
 		switch {
-		case m.GetState() == stateDown && (down || slices.Contains(effectAlarms, a.GetId())):
+		case m.GetState() == apistate.MachineDown && (down || slices.Contains(effectAlarms, a.GetId())):
 			a.PartOf = alarm.MachineDown.ID
-		case down && m.GetState() != stateLeaving && slices.ContainsFunc(m.GetKnownDaemons(), failing):
+		case down && m.GetState() != apistate.MachineLeaving && slices.ContainsFunc(m.GetKnownDaemons(), failing):
 			a.PartOf = alarm.DaemonFailing.ID
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/action"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -45,9 +46,9 @@ func clockTime(unixMs int64) string { return time.UnixMilli(unixMs).UTC().Format
 // maintenanceState describes a machine in maintenance.
 func maintenanceState(m *metav1.Machine) string {
 	switch pending := m.GetMaintenance().GetPending(); {
-	case m.GetState() == stateDown:
+	case m.GetState() == apistate.MachineDown:
 		return "It is down"
-	case m.GetState() != stateUp:
+	case m.GetState() != apistate.MachineUp:
 		return "Not all of its daemons are up"
 	case len(pending) > 0:
 		return "It is handing over " + strings.Join(pending, " and ")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/stopcheck"
@@ -116,7 +117,7 @@ func (p *View) stopMetaservers(m *Metaserver) (out []stopcheck.Daemon) {
 		d := stopcheck.Daemon{Name: "metaserver " + c.Name, Machine: p.placeOf(at.machine, c.Address), Last: p.Cluster.Now}
 		if i > 0 && at.machine != nil {
 			d.Last = p.lastSeen(at.machine)
-			d.Down = at.daemon.GetState() != stateUp
+			d.Down = at.daemon.GetState() != apistate.DaemonUp
 		}
 		d.Down = d.Down || i > 0 && slices.ContainsFunc(m.Blocked, func(b Blocked) bool { return b.Name == c.Name })
 		out = append(out, d)

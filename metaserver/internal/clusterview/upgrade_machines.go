@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
@@ -63,10 +64,10 @@ func upgradeMachine(in *inventory.Machine, state *metav1.Machine) *upgrade.Machi
 	for _, d := range state.GetKnownDaemons() {
 		u.Active = u.Active || d.GetActive()
 		switch managed := d.GetDir() != "" || d.GetRole() != roleChunkserver; {
-		case d.GetFailing() && d.GetState() != stateUp: // one that is up may have been repaired since
+		case d.GetFailing() && d.GetState() != apistate.DaemonUp: // one that is up may have been repaired since
 			u.Crashing = cmp.Or(u.Crashing, daemonName(d)+" keeps failing: "+cmp.Or(d.GetError(), "it has exited several times"))
 			fallthrough
-		case d.GetState() != stateUp && managed:
+		case d.GetState() != apistate.DaemonUp && managed:
 			u.Unready = cmp.Or(u.Unready, daemonName(d)+" is not up")
 		case d.GetRole() == roleMetaserver && d.GetName() == "": // only a candidate has a name
 			u.Unready = cmp.Or(u.Unready, "its metaserver has not joined the election")

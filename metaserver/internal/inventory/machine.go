@@ -64,7 +64,7 @@ func (m Metaserver) Is(c election.Candidate) bool { return m.Name == c.Name && m
 
 // Process is the state of a supervised daemon.
 type Process struct {
-	// State is Starting, Running, Failed or Stopped.
+	// State is as in metav1.DaemonStatus.
 	State    string
 	Version  string
 	Restarts uint32

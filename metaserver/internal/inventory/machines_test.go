@@ -7,6 +7,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -14,7 +15,7 @@ import (
 
 func TestRecordOutlivesMachineAndTerm(t *testing.T) {
 	test(t, func(t *testing.T, v *bench) {
-		v.report(v.a, daemon("gateway", Running))
+		v.report(v.a, daemon("gateway", apistate.ProcessRunning))
 		seen := time.Now()
 		if m := v.machine(v.a); !m.Heard || m.Run != "run" || len(m.Processes) != 1 {
 			t.Errorf("after a report: %+v", m)
@@ -43,7 +44,7 @@ func TestUnchangedReportsAreStoredRarely(t *testing.T) {
 	test(t, func(t *testing.T, v *bench) {
 		_, before := v.stored(machineTable)
 		for range 3 * refreshEvery / time.Second {
-			v.report(v.a, daemon("gateway", Running))
+			v.report(v.a, daemon("gateway", apistate.ProcessRunning))
 			v.must(v.Step(t.Context()))
 			time.Sleep(time.Second)
 		}
@@ -54,7 +55,7 @@ func TestUnchangedReportsAreStoredRarely(t *testing.T) {
 
 func TestDaemonsWithoutSupervisor(t *testing.T) {
 	test(t, func(t *testing.T, v *bench) {
-		v.report(v.a, daemon("gateway", Running))
+		v.report(v.a, daemon("gateway", apistate.ProcessRunning))
 		time.Sleep(unsupervisedAfter)
 		v.follow(v.a, "gateway g")
 		v.is("supervised during a restart", v.machine(v.a).Supervised, "true")
@@ -79,28 +80,28 @@ func TestFailingDaemon(t *testing.T) {
 		}
 		crash := func(d time.Duration, cause string) Process {
 			restarts++
-			after(d, Failed, cause)
-			return after(time.Second, Running, "")
+			after(d, apistate.ProcessFailed, cause)
+			return after(time.Second, apistate.ProcessRunning, "")
 		}
-		after(0, Failed, "the port is in use")
-		v.is("before the limit", after(failingAfter-time.Second, Starting, "").Failing, "false")
-		v.is("at the limit", after(time.Second, Starting, ""), "{starting  0 true the port is in use}")
-		v.is("once it runs", after(time.Second, Running, "").Failing, "false")
+		after(0, apistate.ProcessFailed, "the port is in use")
+		v.is("before the limit", after(failingAfter-time.Second, apistate.ProcessStarting, "").Failing, "false")
+		v.is("at the limit", after(time.Second, apistate.ProcessStarting, ""), "{starting  0 true the port is in use}")
+		v.is("once it runs", after(time.Second, apistate.ProcessRunning, "").Failing, "false")
 		for range 2 * crashesMax {
 			v.is("after rare crashes", crash(crashWindow, "killed").Failing, "false")
 		}
 		crash(time.Second, "killed")
 		v.is("after frequent crashes", crash(time.Second, "out of memory"), "{running  8 true out of memory}")
-		v.is("when it is stable", after(stableAfter, Running, "").Failing, "false")
-		after(0, Failed, "killed")
-		v.is("when it is stopped", after(failingAfter, Stopped, "").Failing, "false")
+		v.is("when it is stable", after(stableAfter, apistate.ProcessRunning, "").Failing, "false")
+		after(0, apistate.ProcessFailed, "killed")
+		v.is("when it is stopped", after(failingAfter, apistate.ProcessStopped, "").Failing, "false")
 	})
 }
 
 func TestMetaserversOfMachines(t *testing.T) {
 	test(t, func(t *testing.T, v *bench) {
 		v.candidates = []election.Candidate{{Name: "m", Address: "metaserver:1"}}
-		v.report(v.a, daemon("metaserver", Running))
+		v.report(v.a, daemon("metaserver", apistate.ProcessRunning))
 		v.refused(v.RemoveMetaserver(t.Context(), "m"), "is up")
 		v.failover()
 		v.candidates = nil
@@ -125,7 +126,7 @@ func TestMetaserversOfMachines(t *testing.T) {
 func TestBadReports(t *testing.T) {
 	test(t, func(t *testing.T, v *bench) {
 		v.refused(v.Report(&trust.Machine{}, &metav1.ReportMachineRequest{}), "only a machine with a certificate")
-		many := slices.Repeat([]*metav1.DaemonStatus{daemon("chunkserver", Running)}, daemonsMax+1)
+		many := slices.Repeat([]*metav1.DaemonStatus{daemon("chunkserver", apistate.ProcessRunning)}, daemonsMax+1)
 		v.refused(v.Report(v.a, &metav1.ReportMachineRequest{Daemons: many}), "remove some of its disks")
 		v.is("the reports", len(v.Reports()), "0")
 
@@ -153,7 +154,7 @@ func TestReportNeedsRoleForConsole(t *testing.T) {
 		v.b.Roles = []trust.Role{trust.Gateway}
 		for _, m := range []*trust.Machine{v.a, v.b} {
 			v.must(v.Report(m, &metav1.ReportMachineRequest{ConsoleUrl: "https://192.0.2.1/", Daemons: []*metav1.DaemonStatus{
-				daemon("console", Running), daemon("etcd", Running), daemon("metaserver", Running), daemon("gateway", Running),
+				daemon("console", apistate.ProcessRunning), daemon("etcd", apistate.ProcessRunning), daemon("metaserver", apistate.ProcessRunning), daemon("gateway", apistate.ProcessRunning),
 			}}))
 		}
 		if m := v.machine(v.a); m.ConsoleURL == "" || len(m.Daemons) != 4 {
@@ -175,12 +176,12 @@ func TestOrders(t *testing.T) {
 		v.Give(v.a.ID, &metav1.MachineOrder{Id: "second"})
 		v.Withdraw(v.a.ID, "first")
 		v.is("the order of another machine", v.Pending(v.b.ID).GetId(), "")
-		v.is("after the end of the replaced order", pending("first", OrderDone), "second")
+		v.is("after the end of the replaced order", pending("first", apistate.OrderDone), "second")
 		v.is("the status of an order that was not reported", v.OrderStatus(v.a.ID, "second").GetState(), "")
-		v.is("while it runs", pending("second", OrderRunning), "second")
-		v.is("after its end", pending("second", OrderFailed), "")
+		v.is("while it runs", pending("second", apistate.OrderRunning), "second")
+		v.is("after its end", pending("second", apistate.OrderFailed), "")
 		time.Sleep(2 * reportLife)
-		v.is("its status after a silence", v.OrderStatus(v.a.ID, "second").GetState(), OrderFailed)
+		v.is("its status after a silence", v.OrderStatus(v.a.ID, "second").GetState(), apistate.OrderFailed)
 		v.is("after a restart", pending("", ""), "")
 		v.Give(v.a.ID, &metav1.MachineOrder{Id: "third"})
 		v.Withdraw(v.a.ID, "third")

@@ -2,14 +2,8 @@ package inventory
 
 import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
-)
-
-// The states of an OrderStatus.
-const (
-	OrderRunning = "running"
-	OrderDone    = "done"
-	OrderFailed  = "failed"
 )
 
 // Give sets the order for the machine with an id, until the term ends. It replaces any other. The caller must not modify o.
@@ -44,7 +38,7 @@ func (v *Inventory) OrderStatus(machine, order string) *metav1.OrderStatus {
 func (v *Inventory) Pending(machine string) *metav1.MachineOrder {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if s := v.mu.supervisors[machine]; s != nil && s.GetOrder().GetId() == v.mu.orders[machine].GetId() && s.GetOrder().GetState() != OrderRunning {
+	if s := v.mu.supervisors[machine]; s != nil && s.GetOrder().GetId() == v.mu.orders[machine].GetId() && s.GetOrder().GetState() != apistate.OrderRunning {
 		delete(v.mu.orders, machine)
 	}
 	return v.mu.orders[machine]

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -22,14 +23,6 @@ const (
 	textMax    = 255
 	errorMax   = 1024
 	offerMax   = 16 << 10
-)
-
-// The states of a DaemonStatus.
-const (
-	Starting = "starting"
-	Running  = "running"
-	Failed   = "failed"
-	Stopped  = "stopped"
 )
 
 // A daemon is failing if it has not run for failingAfter since it exited. It is also failing if it has run and exited
@@ -71,12 +64,12 @@ func (h history) next(d *metav1.DaemonStatus, now time.Time) history {
 	if exited && h.running {
 		h.crashes = append(slices.Clone(h.crashes[max(len(h.crashes)-crashesMax+1, 0):]), now)
 	}
-	h.running = d.GetState() == Running
+	h.running = d.GetState() == apistate.ProcessRunning
 	h.restarts = d.GetRestarts()
 	switch {
-	case h.running || d.GetState() == Stopped:
+	case h.running || d.GetState() == apistate.ProcessStopped:
 		h.failed = time.Time{}
-	case d.GetState() == Failed || exited && d.GetError() != "":
+	case d.GetState() == apistate.ProcessFailed || exited && d.GetError() != "":
 		h.failed, h.cause = cmp.Or(h.failed, now), cmp.Or(d.GetError(), h.cause)
 	}
 	return h

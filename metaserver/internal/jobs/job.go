@@ -7,6 +7,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -15,9 +16,9 @@ type Outcome string
 
 // The outcomes. A job that is waiting or running has the empty one.
 const (
-	Done     Outcome = "done"
-	Failed   Outcome = "failed"
-	Canceled Outcome = "canceled"
+	Done     Outcome = apistate.JobDone
+	Failed   Outcome = apistate.JobFailed
+	Canceled Outcome = apistate.JobCanceled
 )
 
 // Job is the record of a job. The Engine never modifies a Job that it has returned, and neither may the caller.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
@@ -101,7 +102,7 @@ func (e *Engine) trimLocked(x *metastore.Tx, limit int) {
 // messageLocked returns the message of a job that is not closed.
 func (e *Engine) messageLocked(s *state) *metav1.Job {
 	m := summarize(s.job, s, e.o.Now()).message()
-	m.State = "running"
+	m.State = apistate.JobRunning
 	m.EndedUnixMs = 0
 	m.Error = cmp.Or(s.waiting, s.lastError, s.job.Error)
 	for _, c := range s.claims {
@@ -114,10 +115,10 @@ func (e *Engine) messageLocked(s *state) *metav1.Job {
 		return m
 	}
 	if reason := e.obstacleLocked(s); reason != "" {
-		m.State = "waiting"
+		m.State = apistate.JobWaiting
 		m.Error = reason
 	} else if s.lastClaim == 0 && m.GetDone() == 0 {
-		m.State = "waiting"
+		m.State = apistate.JobWaiting
 	}
 	return m
 }

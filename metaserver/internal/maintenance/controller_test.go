@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
@@ -89,7 +90,7 @@ func (c *controller) report(m *trust.Machine, gateway string, order *metav1.Mach
 	c.t.Helper()
 	request := &metav1.ReportMachineRequest{Run: "run", Daemons: []*metav1.DaemonStatus{{Name: "gateway", Role: "gateway", State: gateway}}}
 	if order != nil {
-		request.Order = &metav1.OrderStatus{Id: order.GetId(), State: inventory.OrderDone}
+		request.Order = &metav1.OrderStatus{Id: order.GetId(), State: apistate.OrderDone}
 	}
 	c.must(c.inventory.Report(m, request))
 	c.must(c.Step(c.t.Context()))
@@ -99,9 +100,9 @@ func (c *controller) report(m *trust.Machine, gateway string, order *metav1.Mach
 // stopGateway begins a shutdown, and returns the first order of a machine.
 func (c *controller) stopGateway(m *trust.Machine) *metav1.MachineOrder {
 	c.t.Helper()
-	c.report(m, inventory.Running, nil)
+	c.report(m, apistate.ProcessRunning, nil)
 	c.must(c.Shutdown(c.t.Context(), time.Hour))
-	order := c.report(m, inventory.Running, nil)
+	order := c.report(m, apistate.ProcessRunning, nil)
 	if !slices.Equal(order.GetStop().GetRoles(), []string{"gateway"}) {
 		c.t.Fatalf("the first order is %v", order)
 	}
@@ -194,7 +195,7 @@ func TestRestoreForgetsPlannedWork(t *testing.T) {
 		if s := c.State(); len(s.Maintenance) > 0 || s.Shutdown != nil {
 			t.Errorf("after the restore: %+v", s)
 		}
-		c.wantResume(c.report(m, inventory.Stopped, stop))
+		c.wantResume(c.report(m, apistate.ProcessStopped, stop))
 		if metabackup.Includes("maintenance") || metabackup.Includes("shutdown") {
 			t.Error("a backup includes the records")
 		}
@@ -208,14 +209,14 @@ func TestUpgradeAfterCanceledShutdown(t *testing.T) {
 		m := c.machines[0]
 		stop := c.stopGateway(m)
 		c.must(c.CancelShutdown(t.Context()))
-		c.wantResume(c.report(m, inventory.Stopped, stop))
+		c.wantResume(c.report(m, apistate.ProcessStopped, stop))
 		says(t, c.Claimable(m.ID), "is starting its daemons")
 
 		upgrade := &metav1.MachineOrder{Id: "upgrade-1", Action: &metav1.MachineOrder_Upgrade{}}
 		c.inventory.Give(m.ID, upgrade)
-		resume := c.report(m, inventory.Stopped, upgrade)
+		resume := c.report(m, apistate.ProcessStopped, upgrade)
 		c.wantResume(resume)
-		if order := c.report(m, inventory.Running, resume); order != nil {
+		if order := c.report(m, apistate.ProcessRunning, resume); order != nil {
 			t.Errorf("a machine that is running has the order %v", order)
 		}
 		c.must(c.Claimable(m.ID))

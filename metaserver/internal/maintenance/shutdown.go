@@ -10,6 +10,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
@@ -21,10 +22,10 @@ import (
 
 // The phases of a shutdown, in their order.
 const (
-	Gateways     = "gateways"
-	Chunkservers = "chunkservers"
-	Metaservers  = "metaservers"
-	Starting     = "starting"
+	Gateways     = apistate.ShutdownGateways
+	Chunkservers = apistate.ShutdownChunkservers
+	Metaservers  = apistate.ShutdownMetaservers
+	Starting     = apistate.ShutdownStarting
 )
 
 // stoppedRoles has the daemons that are stopped in each phase.
@@ -222,8 +223,8 @@ func (c *Controller) giveOrders() {
 	}
 	for machine, r := range c.o.Inventory.Reports() {
 		// Another order may have taken the place of the one that was to start the daemons.
-		replaced := r.GetOrder().GetState() != inventory.OrderRunning &&
-			slices.ContainsFunc(r.GetDaemons(), func(d *metav1.DaemonStatus) bool { return d.GetState() == inventory.Stopped })
+		replaced := r.GetOrder().GetState() != apistate.OrderRunning &&
+			slices.ContainsFunc(r.GetDaemons(), func(d *metav1.DaemonStatus) bool { return d.GetState() == apistate.ProcessStopped })
 		id := strings.TrimPrefix(r.GetOrder().GetId(), stopPrefix)
 		if isStopOrder(r.GetOrder()) || replaced {
 			c.o.Inventory.Give(machine, &metav1.MachineOrder{Id: resumePrefix + id, Action: &metav1.MachineOrder_Stop{Stop: &metav1.StopOrder{Run: r.GetRun()}}})

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -59,8 +60,8 @@ func (n *nodes) stopping(s *Shutdown) (p Progress) {
 	for _, m := range n.machines {
 		o := n.order(m.ID, s.order())
 		switch {
-		case s.Runs[m.ID] == "" || m.Silent > silenceMax || o.GetState() == inventory.OrderDone:
-		case o.GetState() == inventory.OrderFailed:
+		case s.Runs[m.ID] == "" || m.Silent > silenceMax || o.GetState() == apistate.OrderDone:
+		case o.GetState() == apistate.OrderFailed:
 			p.add(fmt.Sprintf("%s (%s)", m.Name, o.GetError()), false, false)
 		case o == nil || s.Phase != Metaservers:
 			p.Pending = append(p.Pending, m.Name)
@@ -109,7 +110,7 @@ func (n *nodes) missing(s *Shutdown) *Shutdown {
 	next.Chunkservers = nil
 	next.Gateways = nil
 	for _, m := range n.machines {
-		idle := slices.ContainsFunc(m.Processes, func(p inventory.Process) bool { return p.State != inventory.Running && !p.Failing })
+		idle := slices.ContainsFunc(m.Processes, func(p inventory.Process) bool { return p.State != apistate.ProcessRunning && !p.Failing })
 		if slices.Contains(s.Machines, m.ID) && !m.Leaving && (!m.Heard || m.Silent > silenceMax || idle || n.obeys(s, m)) {
 			next.Machines = append(next.Machines, m.ID)
 		}

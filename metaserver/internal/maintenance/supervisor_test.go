@@ -9,8 +9,8 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/testcluster"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
@@ -66,7 +66,7 @@ func (m *machine) supervise(ctx context.Context, run string) {
 	for ctx.Err() == nil {
 		if pending != nil && !time.Now().Before(due) {
 			m.stopOnly(pending.GetRoles())
-			m.setOrder(m.order.Load().GetId(), inventory.OrderDone)
+			m.setOrder(m.order.Load().GetId(), apistate.OrderDone)
 			m.halted.Store(slices.Contains(pending.GetRoles(), "etcd"))
 			pending = nil
 		}
@@ -74,9 +74,9 @@ func (m *machine) supervise(ctx context.Context, run string) {
 		case o == nil || o.GetId() == m.order.Load().GetId():
 			time.Sleep(time.Second)
 		case o.GetStop().GetRun() != run:
-			m.setOrder(o.GetId(), inventory.OrderFailed)
+			m.setOrder(o.GetId(), apistate.OrderFailed)
 		default:
-			m.setOrder(o.GetId(), inventory.OrderRunning)
+			m.setOrder(o.GetId(), apistate.OrderRunning)
 			pending = o.GetStop()
 			due = time.Now().Add(time.Duration(pending.GetDelayMs()) * time.Millisecond)
 		}
@@ -91,9 +91,9 @@ func (m *machine) setOrder(id, state string) {
 func (m *machine) report(ctx context.Context, run string) *metav1.MachineOrder {
 	request := &metav1.ReportMachineRequest{Address: m.IP, Zone: m.Zone, Run: run, Order: m.order.Load()}
 	for _, role := range roles {
-		d := &metav1.DaemonStatus{Name: role, Role: role, Address: m.daemons[role].Address, State: inventory.Stopped}
+		d := &metav1.DaemonStatus{Name: role, Role: role, Address: m.daemons[role].Address, State: apistate.ProcessStopped}
 		if m.daemons[role].Running() {
-			d.State = inventory.Running
+			d.State = apistate.ProcessRunning
 		}
 		request.Daemons = append(request.Daemons, d)
 	}

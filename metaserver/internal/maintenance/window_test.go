@@ -5,8 +5,8 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/testcluster"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/stopcheck"
 )
 
@@ -61,11 +61,11 @@ func TestOrderOutlastsClaim(t *testing.T) {
 		c := newCluster(t, 3)
 		m := c.machines[0]
 		other := c.machines[1]
-		m.setOrder("upgrade-1", inventory.OrderRunning)
+		m.setOrder("upgrade-1", apistate.OrderRunning)
 		c.awaitReasons(other, stopcheck.CopysetQuorum)
 		says(t, c.begin(other.Name, 0), "cannot be stopped now", "--force")
 		c.awaitReasons(m, "")
-		m.setOrder("upgrade-1", inventory.OrderFailed)
+		m.setOrder("upgrade-1", apistate.OrderFailed)
 		c.awaitReasons(other, "")
 		c.awaitReasons(m, "")
 	})

@@ -9,6 +9,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/advice"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
@@ -136,7 +137,7 @@ func (a *adminServer) SetMaintenance(ctx context.Context, r *metav1.SetMaintenan
 		out.Warnings, err = a.s.beginMaintenance(ctx, m, r)
 	default:
 		err = t.Maintenance.End(ctx, m.GetId())
-		if m.GetMaintenance() != nil && (m.GetState() == "down" || m.GetState() == "degraded") {
+		if m.GetMaintenance() != nil && (m.GetState() == apistate.MachineDown || m.GetState() == apistate.MachineDegraded) {
 			out.Warnings = []string{fmt.Sprintf("%s is %s. Replicas that have been down for longer than recover-after are now rebuilt.", m.GetName(), m.GetState())}
 		}
 	}

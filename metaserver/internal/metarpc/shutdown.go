@@ -8,6 +8,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/advice"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/maintenance"
 )
@@ -50,7 +51,7 @@ func (s *Server) checkShutdown(ctx context.Context, force bool) (hosts []string,
 	err = awaitReports(ctx, began, func() bool {
 		hosts, silent = s.stopState(t.Term, nil).Hosts(began)
 		return len(silent) == 0 && t.Topology.Heard() && !slices.ContainsFunc(s.viewOf(ctx).Machines(), func(m *metav1.Machine) bool {
-			return m.GetSupervised() && m.GetState() != "down" && t.Inventory.Reports()[m.GetId()].At.IsZero()
+			return m.GetSupervised() && m.GetState() != apistate.MachineDown && t.Inventory.Reports()[m.GetId()].At.IsZero()
 		})
 	})
 	addForce := advice.ForceShutdown.Say("add --force")

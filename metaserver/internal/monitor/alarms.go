@@ -7,6 +7,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/notify"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -187,5 +188,5 @@ func (s *status) hidden(r alarmRecord) bool {
 	}
 	machineDown := alarm.MachineDown.Raise(nil).On(r.Machine)
 	ofMachine := r.ID == alarm.DaemonFailing.ID || r.Subject == machineDown.Subject()
-	return ofMachine && (m.GetState() == "down" || m.GetState() == "unknown")
+	return ofMachine && (m.GetState() == apistate.MachineDown || m.GetState() == apistate.MachineUnknown)
 }

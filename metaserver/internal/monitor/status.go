@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
@@ -42,7 +43,9 @@ func newStatus(r *metav1.ClusterStatusReply) *status {
 // console returns the address of a console that is up, or "" if there is none. It prefers the machine of the active
 // metaserver, which is certain to be running.
 func (s *status) console() (url string) {
-	up := func(d *metav1.MachineDaemon) bool { return d.GetRole() == "console" && d.GetState() == "up" }
+	up := func(d *metav1.MachineDaemon) bool {
+		return d.GetRole() == "console" && d.GetState() == apistate.DaemonUp
+	}
 	for _, m := range s.GetMachines() {
 		active := slices.ContainsFunc(m.GetKnownDaemons(), (*metav1.MachineDaemon).GetActive)
 		if m.GetConsoleUrl() != "" && slices.ContainsFunc(m.GetKnownDaemons(), up) && (url == "" || active) {

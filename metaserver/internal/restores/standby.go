@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
@@ -478,13 +479,13 @@ func (m *Manager) message(s *standby, clones []*catalog.VolumeRecord) *metav1.St
 	}
 	switch {
 	case s.Promoting != "":
-		out.State = "promoting"
+		out.State = apistate.StandbyPromoting
 	case s.adopting():
-		out.State = "preparing"
+		out.State = apistate.StandbyPreparing
 	case out.Applied == "":
-		out.State = "syncing"
+		out.State = apistate.StandbySyncing
 	default:
-		out.State = "following"
+		out.State = apistate.StandbyFollowing
 	}
 	for _, b := range s.Members {
 		v := m.volumes.Get(b.Volume)

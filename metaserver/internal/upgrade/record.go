@@ -5,24 +5,26 @@ import (
 	"encoding/json"
 	"maps"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 )
 
 // The states of an upgrade.
 const (
-	Running  = "running"
-	Paused   = "paused"
-	Stopped  = "stopped"
-	Canceled = "canceled"
-	Done     = "done"
+	Running  = apistate.UpgradeRunning
+	Paused   = apistate.UpgradePaused
+	Stopped  = apistate.UpgradeStopped
+	Canceled = apistate.UpgradeCanceled
+	Done     = apistate.UpgradeDone
 )
 
 // The states of a machine, besides Done. Restarting, CatchingUp and Failed are also the phases of a Record.
 const (
-	Pending    = "pending"
-	Waiting    = "waiting"
-	Restarting = "restarting"
-	CatchingUp = "catching-up"
-	Failed     = "failed"
+	Pending    = apistate.UpgradeMachinePending
+	Waiting    = apistate.UpgradeMachineWaiting
+	Restarting = apistate.UpgradeMachineRestarting
+	CatchingUp = apistate.UpgradeMachineCatchingUp
+	Failed     = apistate.UpgradeMachineFailed
 )
 
 // timeoutDefault is how long a machine may make no progress, unless the administrator chooses another time.

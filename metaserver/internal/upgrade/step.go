@@ -7,7 +7,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 )
 
 // steadyFor is how long a restarted machine must be in service before the next one follows. Heartbeats and the checks
@@ -73,7 +73,7 @@ func Step(r *Record, c *Cluster, t Timers) Decision {
 
 // ended reports whether an order can no longer restart anything on a machine.
 func ended(m *Machine, order string) bool {
-	return m.Order.GetState() != inventory.OrderRunning && (m.Order.GetId() == order || m.settled())
+	return m.Order.GetState() != apistate.OrderRunning && (m.Order.GetId() == order || m.settled())
 }
 
 // restarting offers the order, and waits for its end.
@@ -82,12 +82,12 @@ func (s *stepper) restarting(m *Machine) {
 	switch taken := m.Order.GetId() == s.r.Order; {
 	case !m.Reporting:
 		s.wait(fmt.Sprintf("Waiting for %s to report.", m.Name), silent(m))
-	case taken && m.Order.GetState() == inventory.OrderDone:
+	case taken && m.Order.GetState() == apistate.OrderDone:
 		s.Record = s.r.with(func(n *Record) {
 			n.Phase = CatchingUp
 			n.Order = ""
 		})
-	case taken && m.Order.GetState() == inventory.OrderFailed:
+	case taken && m.Order.GetState() == apistate.OrderFailed:
 		s.stop(orderFailed(m))
 	case taken:
 		if t := &s.Timers; !t.taken {
@@ -206,7 +206,7 @@ func (s *stepper) awaitOthers(first *Machine) bool {
 			s.wait(fmt.Sprintf("Waiting for %s to report.", m.Name), silent(m))
 		case m == first: // its new order replaces any other
 			continue
-		case m.Order.GetState() == inventory.OrderRunning:
+		case m.Order.GetState() == apistate.OrderRunning:
 			step := cmp.Or(m.Order.GetStep(), "starting")
 			s.wait(fmt.Sprintf("Machine %s: %s.", m.Name, step), stuck(m, step))
 		case m.runs(s.r.Version) && m.Unready != "":

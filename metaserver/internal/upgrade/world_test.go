@@ -10,7 +10,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
@@ -171,7 +171,7 @@ func (w *world) take(b *box, o *metav1.MachineOrder) {
 		return
 	}
 	w.note("%s takes %s", b.name, o.GetId())
-	b.order = &metav1.OrderStatus{Id: o.GetId(), State: inventory.OrderRunning, Step: "restarting a daemon"}
+	b.order = &metav1.OrderStatus{Id: o.GetId(), State: apistate.OrderRunning, Step: "restarting a daemon"}
 	b.target = o.GetUpgrade().GetVersion()
 	if b.target != b.installed || b.running == b.target || b.target == refused {
 		return
@@ -201,10 +201,10 @@ func (w *world) supervise(b *box) {
 	if b.off {
 		return
 	}
-	if b.order.GetState() == inventory.OrderRunning && w.tick >= b.upAt {
-		b.order = &metav1.OrderStatus{Id: b.order.GetId(), State: inventory.OrderDone}
+	if b.order.GetState() == apistate.OrderRunning && w.tick >= b.upAt {
+		b.order = &metav1.OrderStatus{Id: b.order.GetId(), State: apistate.OrderDone}
 		if b.running != b.target || b.running == crashes {
-			b.order.State = inventory.OrderFailed
+			b.order.State = apistate.OrderFailed
 			b.order.Step = "switching to " + b.target
 			b.order.Error = "it does not work"
 		}
@@ -370,5 +370,5 @@ func (w *world) hasRestarted(want string) {
 // reaches runs until a machine has taken its order.
 func (w *world) reaches(b *box) {
 	w.t.Helper()
-	w.until("the turn of "+b.name, func() bool { return b.order.GetState() == inventory.OrderRunning })
+	w.until("the turn of "+b.name, func() bool { return b.order.GetState() == apistate.OrderRunning })
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
@@ -69,7 +70,7 @@ func AllBackups(ctx context.Context, q *metav1.ListBackupsRequest,
 
 // JobEnded reports whether a job is done, has failed or was canceled.
 func JobEnded(j *metav1.Job) bool {
-	return j.GetState() == "done" || j.GetState() == "failed" || j.GetState() == "canceled"
+	return j.GetState() == apistate.JobDone || j.GetState() == apistate.JobFailed || j.GetState() == apistate.JobCanceled
 }
 
 // JobProgress describes how far a job has come, such as "1GiB of 4GiB (25 %)". It is empty if that is not known.

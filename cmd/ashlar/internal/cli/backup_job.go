@@ -12,6 +12,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
@@ -168,7 +169,7 @@ func jobStatus(j *metav1.Job, rate float64) string {
 	switch {
 	case j.GetError() == "":
 		return text
-	case j.GetState() == "waiting":
+	case j.GetState() == apistate.JobWaiting:
 		return text + ": " + j.GetError()
 	}
 	return text + "; retrying after an error: " + j.GetError()
@@ -191,7 +192,7 @@ func jobResult(j *metav1.Job) string {
 
 // jobFailure returns why a job has failed or was canceled, or nil.
 func jobFailure(j *metav1.Job) error {
-	verb := map[string]string{"failed": "failed", "canceled": "was canceled"}[j.GetState()]
+	verb := map[string]string{apistate.JobFailed: "failed", apistate.JobCanceled: "was canceled"}[j.GetState()]
 	switch {
 	case verb == "":
 		return nil
@@ -296,12 +297,12 @@ func backupCancel() *cobra.Command {
 			if j, err = inv.Admin.CancelJob(ctx, &metav1.CancelJobRequest{Id: j.GetId()}); err != nil {
 				return err
 			}
-			if j.GetState() == "done" {
+			if j.GetState() == apistate.JobDone {
 				return fmt.Errorf("job %d was not canceled: the %s has already finished", j.GetId(), jobTitle(j))
 			}
 			return inv.Print(newJobOut(j), func(w io.Writer) {
 				state := "canceled"
-				if j.GetState() == "failed" {
+				if j.GetState() == apistate.JobFailed {
 					state = "had already failed"
 				}
 				writeRow(w, fmt.Sprintf("job %d %s: %s", j.GetId(), state, jobTitle(j)))

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
@@ -91,7 +92,7 @@ func (o *statusOut) writeDaemons(w io.Writer) {
 					d.Address = m.ConsoleURL
 				}
 				state := d.state()
-				if d.Role == "etcd" && state == "up" && len(o.Etcd) > 0 {
+				if d.Role == "etcd" && state == apistate.DaemonUp && len(o.Etcd) > 0 {
 					state = "idle (not a member)"
 				}
 				writeField(w, "  "+strings.ToUpper(title[:1])+title[1:], d.Address+", "+state)

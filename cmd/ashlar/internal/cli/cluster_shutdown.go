@@ -13,11 +13,12 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
 // lastPhase is the phase of a shutdown whose end no metaserver reports.
-const lastPhase = "metaservers"
+const lastPhase = apistate.ShutdownMetaservers
 
 // stoppedAfter is the time without a response after which metaservers that have confirmed their stop count as stopped.
 const stoppedAfter = 2 * time.Second
@@ -106,7 +107,7 @@ func (inv *invocation) cancelShutdown(ctx context.Context) error {
 }
 
 // stopping reports whether a shutdown is stopping daemons.
-func stopping(s *metav1.Shutdown) bool { return s != nil && s.GetPhase() != "starting" }
+func stopping(s *metav1.Shutdown) bool { return s != nil && s.GetPhase() != apistate.ShutdownStarting }
 
 func (inv *invocation) shutDown(ctx context.Context, q *metav1.ShutdownClusterRequest, in io.Reader, yes bool) error {
 	r, err := inv.requestShutdown(ctx, &metav1.ShutdownClusterRequest{Check: true, Force: q.GetForce(), StartSeconds: q.GetStartSeconds()})

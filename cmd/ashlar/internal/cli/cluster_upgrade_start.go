@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/internal/wait"
 )
@@ -178,7 +179,7 @@ func (inv *invocation) planUpgrade(ctx context.Context) (plan *metav1.UpgradePla
 		ask, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
 		plan, err = inv.Admin.PlanUpgrade(ask, &metav1.PlanUpgradeRequest{})
-		pending := slices.ContainsFunc(plan.GetMachines(), func(m *metav1.UpgradeMachine) bool { return m.GetState() != "done" })
+		pending := slices.ContainsFunc(plan.GetMachines(), func(m *metav1.UpgradeMachine) bool { return m.GetState() != apistate.UpgradeMachineDone })
 		return pending && len(plan.GetObstacles()) == 0 || len(plan.GetMachines()) == 0 || time.Now().After(until), err
 	})
 	return plan, asCallError(err)
@@ -210,7 +211,7 @@ func (inv *invocation) followUpgrade(ctx context.Context, p *metav1.UpgradeProgr
 	}
 	o := newUpgradeProgressOut(r.GetProgress())
 	if err := inv.Print(o, func(w io.Writer) {
-		if o.State == "done" {
+		if o.State == apistate.UpgradeDone {
 			o.summary(w)
 			writeField(w, "Next", r.GetNext())
 		}
@@ -218,11 +219,11 @@ func (inv *invocation) followUpgrade(ctx context.Context, p *metav1.UpgradeProgr
 		return err
 	}
 	switch o.State {
-	case "done":
+	case apistate.UpgradeDone:
 		return nil
-	case "stopped":
+	case apistate.UpgradeStopped:
 		return fmt.Errorf("the upgrade has stopped. %s\n%s", o.Problem, o.Remedy)
-	case "paused":
+	case apistate.UpgradePaused:
 		return errors.New("the upgrade was paused: continue it with ashlar cluster upgrade resume")
 	}
 	return fmt.Errorf("the upgrade was %s: see ashlar cluster upgrade status", o.State)
@@ -233,7 +234,7 @@ func (inv *invocation) followUpgrade(ctx context.Context, p *metav1.UpgradeProgr
 func (inv *invocation) awaitUpgrade(ctx context.Context, p *metav1.UpgradeProgress) (r *metav1.UpgradeStatusReply, err error) {
 	done := map[string]bool{}
 	for _, m := range p.GetMachines() {
-		done[m.GetName()] = m.GetState() == "done"
+		done[m.GetName()] = m.GetState() == apistate.UpgradeMachineDone
 	}
 	w := work{Name: "the upgrade", Resume: inv.sameCommand(), Cancel: "ashlar cluster upgrade pause"}
 	err = inv.follow(ctx, w, func(ctx context.Context) (_ progress, err error) {
@@ -245,12 +246,12 @@ func (inv *invocation) awaitUpgrade(ctx context.Context, p *metav1.UpgradeProgre
 			return progress{}, errors.New("the upgrade was replaced by another one, or by a metadata restore: see ashlar cluster upgrade status")
 		}
 		for i, m := range now.GetMachines() {
-			if m.GetState() == "done" && !done[m.GetName()] {
+			if m.GetState() == apistate.UpgradeMachineDone && !done[m.GetName()] {
 				done[m.GetName()] = true
 				inv.Err.Note("Machine %s is done (%d of %d).", m.GetName(), i+1, len(now.GetMachines()))
 			}
 		}
-		return progress{Text: now.GetStep(), Stage: now.GetStep(), Done: now.GetState() != "running"}, nil
+		return progress{Text: now.GetStep(), Stage: now.GetStep(), Done: now.GetState() != apistate.UpgradeRunning}, nil
 	})
 	return r, err
 }

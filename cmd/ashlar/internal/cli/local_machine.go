@@ -12,6 +12,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 )
 
 // machineUpgradeOut is the result of "machine upgrade" in JSON.
@@ -39,7 +40,7 @@ func machineUpgrade() *cobra.Command {
 			return errors.New("interrupted, but the service continues the upgrade: run the command again to wait for it")
 		case err != nil:
 			return err
-		case st.GetState() != machine.OrderDone:
+		case st.GetState() != apistate.OrderDone:
 			return fmt.Errorf("the upgrade has failed while %s: %s", st.GetStep(), st.GetError())
 		}
 		o := machineUpgradeOut{daemon.Version, st.GetHandedOver(), st.GetPauseMs(), st.GetDroppedSessions()}

@@ -15,6 +15,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/setup"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/blockdev"
 	"github.com/ashlar-storage/ashlar/internal/format"
 )
@@ -92,9 +93,9 @@ func newLocalDiskOut(cfg *machine.Config, d machine.Disk, disk setup.DiskState, 
 	case !service.Running || service.Removed:
 		o.Error = service.Ready().Error()
 		o.State = "stopped"
-	case service.Daemon(d.Name()).GetState() != machine.Running:
+	case service.Daemon(d.Name()).GetState() != apistate.ProcessRunning:
 		daemon := service.Daemon(d.Name())
-		o.State = cmp.Or(daemon.GetState(), machine.Starting)
+		o.State = cmp.Or(daemon.GetState(), apistate.ProcessStarting)
 		o.Error = daemon.GetError()
 	case c.GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DRAINING:
 		o.State = "draining"

@@ -8,6 +8,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/setup"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/blockdev"
 )
 
@@ -56,7 +57,7 @@ func TestChunkserverOfDisk(t *testing.T) {
 func TestListedDisk(t *testing.T) {
 	cfg, d := machineWithDisk()
 	cluster := &metav1.ClusterStatusReply{Chunkservers: []*metav1.Chunkserver{chunkserverAt(4, "192.0.2.1:7500", "m1", "/srv/d1")}}
-	running := &machine.State{Running: true, Daemons: []*metav1.DaemonStatus{{Name: d.Name(), State: machine.Running}}}
+	running := &machine.State{Running: true, Daemons: []*metav1.DaemonStatus{{Name: d.Name(), State: apistate.ProcessRunning}}}
 	present := blockdev.Location{Device: "/dev/sdc", Drives: []blockdev.Drive{{Serial: "NOW"}}}
 	sound := setup.DiskState{Location: present, Owner: chunkserver.DirOwner{ID: 4}}
 	for _, c := range []struct {

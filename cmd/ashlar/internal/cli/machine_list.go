@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
@@ -123,7 +124,7 @@ func (m *machineStateOut) daemons() string {
 	}
 	var out []string
 	for _, d := range m.KnownDaemons {
-		if state := d.state(); state != "up" && state != m.State {
+		if state := d.state(); state != apistate.DaemonUp && state != m.State {
 			out = append(out, d.title()+" ("+state+")")
 		} else {
 			out = append(out, d.title())
@@ -134,7 +135,7 @@ func (m *machineStateOut) daemons() string {
 
 // state describes the state of a machine, with the time of its last call if it is down.
 func (m *machineStateOut) state() string {
-	if m.State == "down" && m.LastSeenUnixMs != 0 {
+	if m.State == apistate.MachineDown && m.LastSeenUnixMs != 0 {
 		return "down" + m.planned() + ", last seen " + format.Age(m.LastSeenUnixMs)
 	}
 	return format.OrDash(m.State) + m.planned()
@@ -158,7 +159,7 @@ func (m *machineStateOut) planned() (text string) {
 func (m *machineStateOut) space() string {
 	var used, capacity uint64
 	for _, d := range m.Disks {
-		if d.State != "failed" && d.State != "replaced" {
+		if d.State != apistate.DiskFailed && d.State != apistate.DiskReplaced {
 			used += d.UsedBytes
 			capacity += d.CapacityBytes
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -97,7 +98,7 @@ func servesReplicas(ctx context.Context, inv *invocation, m *metav1.Machine) boo
 
 // explainRemoval says what is left to do after the removal of m.
 func explainRemoval(ctx context.Context, inv *invocation, m *metav1.Machine) {
-	if m.GetSupervised() && m.GetState() != "down" {
+	if m.GetSupervised() && m.GetState() != apistate.MachineDown {
 		inv.Err.Note("The service on %s is now idle. To turn it off, run there: systemctl disable --now ashlar", m.GetName())
 	}
 	if len(m.GetDisks()) == 0 {

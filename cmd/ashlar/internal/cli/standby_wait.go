@@ -8,6 +8,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 )
 
 // standbyPatience is how long --wait tolerates an error of a standby that has no job.
@@ -51,7 +52,7 @@ func (inv *invocation) awaitStandby(ctx context.Context, volume string, created 
 			if err == nil && !adminapi.JobEnded(j) {
 				return jobProgress(j, &meter), nil
 			}
-			if j.GetState() == "done" { // the standby reports any error of the job
+			if j.GetState() == apistate.JobDone { // the standby reports any error of the job
 				healthy = time.Now()
 			}
 		}

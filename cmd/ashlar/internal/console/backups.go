@@ -13,6 +13,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 )
 
 // endedJobsShown is the number of ended jobs on the Backups page. The Jobs page has all.
@@ -30,13 +31,13 @@ func (j job) Progress() string { return adminapi.JobProgress(j.Job) }
 // Badge returns the job's state.
 func (j job) Badge() badge {
 	switch state := j.GetState(); {
-	case state == "failed":
+	case state == apistate.JobFailed:
 		return badge{state, "critical"}
-	case state == "running" && j.GetError() != "":
+	case state == apistate.JobRunning && j.GetError() != "":
 		return badge{"retrying", "warning"}
-	case state == "waiting" && j.GetError() != "":
+	case state == apistate.JobWaiting && j.GetError() != "":
 		return badge{state, "warning"}
-	case state == "waiting" || state == "canceled":
+	case state == apistate.JobWaiting || state == apistate.JobCanceled:
 		return badge{state, "idle"}
 	}
 	return badge{Word: j.GetState()}
@@ -72,7 +73,7 @@ func cancelJobPage(ctx context.Context, v *visit) (data, error) {
 
 func cancelJob(ctx context.Context, v *visit) (string, error) {
 	j, err := v.admin.CancelJob(ctx, &metav1.CancelJobRequest{Id: v.jobID()})
-	if j.GetState() == "done" {
+	if j.GetState() == apistate.JobDone {
 		err = fmt.Errorf("job %d was not canceled, because it has already finished", j.GetId())
 	}
 	return "/backups?done=job-canceled", err

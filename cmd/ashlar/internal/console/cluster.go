@@ -12,6 +12,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 )
 
 // disk is a chunkserver in a table.
@@ -203,7 +204,7 @@ func chartsPage(ctx context.Context, v *visit) (data, error) {
 		d, err := v.disk(ctx, v.Field("id"), f)
 		m := findMachine(s, func(m machine) bool { return m.hasDisk(d.GetId()) })
 		alarms := slices.DeleteFunc(shownAlarms(s), func(a *metav1.Alarm) bool {
-			return a.GetChunkserver() != d.GetId() && (m == nil || m.GetState() != "down" || a.GetMachine() != m.GetName())
+			return a.GetChunkserver() != d.GetId() && (m == nil || m.GetState() != apistate.MachineDown || a.GetMachine() != m.GetName())
 		})
 		return data{"Title": capital(d.Name()), "Disk": d, "Machine": m, "Alarms": alarms, "Figures": d.Figures, "Charts": v.charts("disk", d.GetId())}, err
 	}

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -24,13 +25,19 @@ type machine struct {
 
 // stateSeverities has the severity of each state of a machine or daemon, except up.
 var stateSeverities = map[string]string{
-	"down": "critical", "failed": "critical", "degraded": "warning", "starting": "warning", "leaving": "warning", "unknown": "idle", "idle": "idle",
-	"stopped": "idle",
+	apistate.MachineDown:     "critical", // and DaemonDown
+	apistate.MachineDegraded: "warning",
+	apistate.MachineLeaving:  "warning",
+	apistate.MachineIdle:     "idle",
+	apistate.MachineUnknown:  "idle", // and DaemonUnknown
+	apistate.DaemonFailed:    "critical",
+	apistate.DaemonStarting:  "warning",
+	apistate.ProcessStopped:  "idle",
 }
 
 // Badge returns the machine's state. A machine in maintenance is expected to be down.
 func (m machine) Badge() badge {
-	if m.GetState() == "down" && m.GetMaintenance() != nil {
+	if m.GetState() == apistate.MachineDown && m.GetMaintenance() != nil {
 		return badge{"down", "warning"}
 	}
 	return badge{m.GetState(), stateSeverities[m.GetState()]}
@@ -52,7 +59,7 @@ func (m machine) Summary() string {
 // Space returns the used and the total bytes of the machine's disks, without those that were replaced.
 func (m machine) Space() (out struct{ Used, Capacity uint64 }) {
 	for _, d := range m.GetDisks() {
-		if d.GetState() != "replaced" {
+		if d.GetState() != apistate.DiskReplaced {
 			out.Used += d.GetUsed()
 			out.Capacity += d.GetCapacity()
 		}
@@ -69,7 +76,7 @@ func (m machine) Expired() bool { return time.Now().UnixMilli() > m.GetExpiresUn
 // Troubled returns the names of the daemons that do not work, unless the whole machine is down.
 func (m machine) Troubled() (out []string) {
 	for _, d := range m.GetKnownDaemons() {
-		if m.GetState() == "degraded" && (daemon{MachineDaemon: d}).Badge().Severity != "" {
+		if m.GetState() == apistate.MachineDegraded && (daemon{MachineDaemon: d}).Badge().Severity != "" {
 			out = append(out, daemon{MachineDaemon: d}.Title())
 		}
 	}
@@ -123,7 +130,7 @@ func (d daemon) Title() string {
 
 // Badge returns the daemon's state.
 func (d daemon) Badge() badge {
-	if d.GetFailing() && d.GetState() == "up" {
+	if d.GetFailing() && d.GetState() == apistate.DaemonUp {
 		return badge{"unstable", "warning"}
 	}
 	return badge{d.GetState(), stateSeverities[d.GetState()]}
@@ -133,7 +140,7 @@ func (d daemon) Badge() badge {
 func (m machine) daemons(s *metav1.ClusterStatusReply) (out []daemon) {
 	for _, known := range m.GetKnownDaemons() {
 		d := daemon{MachineDaemon: known}
-		switch up := d.GetState() == "up"; {
+		switch up := d.GetState() == apistate.DaemonUp; {
 		case d.GetChunkserver() != 0:
 			d.URL = diskAddress(d.GetChunkserver())
 		case d.GetRole() == "gateway":
@@ -249,7 +256,7 @@ func (v *visit) machineRemoval(ctx context.Context) (*removal, error) {
 	}
 	subject := leavingMachine{machine: m, Here: m.GetId() == v.c.o.Identity.Machine().ID && m.GetSupervised()}
 	for _, other := range machines(v.health) {
-		if other.GetId() != m.GetId() && other.GetState() == "up" {
+		if other.GetId() != m.GetId() && other.GetState() == apistate.MachineUp {
 			subject.Elsewhere = cmp.Or(subject.Elsewhere, other.GetConsoleUrl())
 		}
 	}

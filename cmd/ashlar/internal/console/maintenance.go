@@ -8,6 +8,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/format"
 )
 
@@ -22,9 +23,9 @@ func (m machine) Work() (out []badge) {
 		out = append(out, badge{"draining", "warning"})
 	}
 	switch m.upgrade {
-	case "restarting", "catching-up":
+	case apistate.UpgradeMachineRestarting, apistate.UpgradeMachineCatchingUp:
 		out = append(out, badge{"upgrading", "warning"})
-	case "failed":
+	case apistate.UpgradeMachineFailed:
 		out = append(out, badge{"upgrade failed", "critical"})
 	}
 	return out

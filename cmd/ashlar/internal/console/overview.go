@@ -9,6 +9,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
@@ -62,11 +63,13 @@ func overviewMachines(s *metav1.ClusterStatusReply) []machine {
 	if len(all) <= most {
 		return all
 	}
-	up := func(m machine) bool { return m.GetState() == "up" && m.Work() == nil }
+	up := func(m machine) bool { return m.GetState() == apistate.MachineUp && m.Work() == nil }
 	return slices.Concat(slices.DeleteFunc(slices.Clone(all), up), slices.DeleteFunc(all, func(m machine) bool { return !up(m) }))[:most]
 }
 
-func running(m *metav1.Machine) bool { return m.GetState() == "up" || m.GetState() == "degraded" }
+func running(m *metav1.Machine) bool {
+	return m.GetState() == apistate.MachineUp || m.GetState() == apistate.MachineDegraded
+}
 
 // status returns the cluster status, which is fetched once per visit.
 func (v *visit) status(ctx context.Context) (s *metav1.ClusterStatusReply, err error) {

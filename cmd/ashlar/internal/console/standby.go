@@ -11,6 +11,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 )
 
 // standby is a group of standby volumes in a page.
@@ -33,7 +34,7 @@ func (s standby) Badge() badge {
 	switch {
 	case s.GetError() != "":
 		return badge{"delayed", "warning"}
-	case s.GetState() != "following":
+	case s.GetState() != apistate.StandbyFollowing:
 		return badge{s.GetState(), "idle"}
 	case s.GetJob() != 0 || s.Behind():
 		return badge{Word: "updating"}

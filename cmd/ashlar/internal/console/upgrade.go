@@ -7,19 +7,27 @@ import (
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 )
 
 // upgradeSeverities has the severity of each state of an upgrade or of one of its machines, except done.
 var upgradeSeverities = map[string]string{
-	"running": "warning", "paused": "warning", "stopped": "critical", "canceled": "idle",
-	"pending": "idle", "waiting": "warning", "restarting": "warning", "catching-up": "warning", "failed": "critical",
+	apistate.UpgradeRunning:           "warning",
+	apistate.UpgradePaused:            "warning",
+	apistate.UpgradeStopped:           "critical",
+	apistate.UpgradeCanceled:          "idle",
+	apistate.UpgradeMachinePending:    "idle",
+	apistate.UpgradeMachineWaiting:    "warning",
+	apistate.UpgradeMachineRestarting: "warning",
+	apistate.UpgradeMachineCatchingUp: "warning",
+	apistate.UpgradeMachineFailed:     "critical",
 }
 
 func upgradeBadge(state string) badge {
 	return badge{strings.ReplaceAll(state, "-", " "), upgradeSeverities[state]}
 }
 
-func machineDone(m *metav1.UpgradeMachine) bool { return m.GetState() == "done" }
+func machineDone(m *metav1.UpgradeMachine) bool { return m.GetState() == apistate.UpgradeMachineDone }
 
 // upgraded counts the machines of an upgrade that are done.
 func upgraded(p *metav1.UpgradeProgress) int { return countIf(p.GetMachines(), machineDone) }
@@ -35,7 +43,7 @@ type upgrade struct {
 
 // Active reports whether an upgrade has started, and has neither ended nor been canceled.
 func (u upgrade) Active() bool {
-	return slices.Contains([]string{"running", "paused", "stopped"}, u.GetProgress().GetState())
+	return slices.Contains([]string{apistate.UpgradeRunning, apistate.UpgradePaused, apistate.UpgradeStopped}, u.GetProgress().GetState())
 }
 
 // Pending reports whether a machine does not run what is installed on it.
@@ -63,7 +71,7 @@ func upgradePage(ctx context.Context, v *visit) (data, error) {
 		return nil, err
 	}
 	u := upgrade{UpgradeStatusReply: s}
-	if s.GetProgress().GetState() != "running" {
+	if s.GetProgress().GetState() != apistate.UpgradeRunning {
 		u.Plan, err = v.admin.PlanUpgrade(ctx, &metav1.PlanUpgradeRequest{})
 		u.Older = older(err)
 	}

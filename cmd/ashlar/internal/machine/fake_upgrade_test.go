@@ -22,6 +22,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -137,7 +138,7 @@ func (r *rig) upgrade(version string, restartGateway bool) *metav1.OrderStatus {
 // expect checks that an order is done or, if failure is not empty, has failed with that text.
 func (r *rig) expect(o *metav1.OrderStatus, failure string) {
 	r.t.Helper()
-	if (o.GetState() == OrderDone) != (failure == "") || !strings.Contains(o.GetError(), failure) {
+	if (o.GetState() == apistate.OrderDone) != (failure == "") || !strings.Contains(o.GetError(), failure) {
 		r.t.Fatalf("the order is %v, but the expected failure is %q", o, failure)
 	}
 }
@@ -200,7 +201,7 @@ func (r *rig) outcome(c *fakeCluster, o *metav1.MachineOrder) (status *metav1.Or
 	c.give(o)
 	r.await("order "+o.GetId(), func(*State) bool {
 		status = c.report.Load().GetOrder()
-		return status.GetId() == o.GetId() && status.GetState() != OrderRunning
+		return status.GetId() == o.GetId() && status.GetState() != apistate.OrderRunning
 	})
 	return status
 }

@@ -14,14 +14,8 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine/internal/reexec"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/wait"
-)
-
-// The values of OrderStatus.State.
-const (
-	OrderRunning = "running"
-	OrderDone    = "done"
-	OrderFailed  = "failed"
 )
 
 const (
@@ -42,7 +36,7 @@ type order struct {
 	restartGateway bool
 }
 
-func (o *order) running() bool { return o.status.GetState() == OrderRunning }
+func (o *order) running() bool { return o.status.GetState() == apistate.OrderRunning }
 
 // change replaces the status of a running order.
 func (o *order) change(f func(*metav1.OrderStatus)) {
@@ -67,11 +61,11 @@ func (s *supervisor) accept(m *metav1.MachineOrder, restartGateway bool) {
 	}
 	for _, old := range s.orders {
 		old.change(func(st *metav1.OrderStatus) {
-			st.State = OrderFailed
+			st.State = apistate.OrderFailed
 			st.Error = "it was replaced by a later order, from the cluster or from ashlar machine upgrade"
 		})
 	}
-	o := &order{status: &metav1.OrderStatus{Id: m.GetId(), State: OrderRunning}, upgrade: m.GetUpgrade(), stop: m.GetStop(), restartGateway: restartGateway}
+	o := &order{status: &metav1.OrderStatus{Id: m.GetId(), State: apistate.OrderRunning}, upgrade: m.GetUpgrade(), stop: m.GetStop(), restartGateway: restartGateway}
 	s.orders = append(s.orders[max(len(s.orders)+1-ordersMax, 0):], o)
 	s.log.Info("accepted an order", zap.Stringer("order", m))
 	switch {
@@ -110,11 +104,11 @@ func (s *supervisor) begin(o *order, work func(context.Context, *order) error) {
 func (s *supervisor) finish(o *order, err error) {
 	o.change(func(st *metav1.OrderStatus) {
 		if err != nil {
-			st.State, st.Error = OrderFailed, err.Error()
+			st.State, st.Error = apistate.OrderFailed, err.Error()
 			s.log.Error("an order has failed", zap.String("id", st.GetId()), zap.String("step", st.GetStep()), zap.Error(err))
 			return
 		}
-		st.State = OrderDone
+		st.State = apistate.OrderDone
 		st.Step = ""
 		s.log.Info("an order is done", zap.String("id", st.GetId()))
 	})

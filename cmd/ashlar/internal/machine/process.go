@@ -20,6 +20,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/child"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
@@ -88,11 +89,11 @@ func (s *supervisor) stop(p *process) {
 		p.stopping = time.Now()
 		log.Info("stopping a daemon", zap.Error(child.Terminate(p.running)))
 	case s.stuck(p):
-		if p.set(Failed, "it does not exit even after SIGKILL, probably because a disk hangs: see dmesg") {
+		if p.set(apistate.ProcessFailed, "it does not exit even after SIGKILL, probably because a disk hangs: see dmesg") {
 			log.Error("a daemon does not exit", zap.String("why", p.reason))
 		}
 	case time.Since(p.stopping) > s.stopMax:
-		if p.set(Failed, fmt.Sprintf("it did not stop within %v, and was killed", s.stopMax)) {
+		if p.set(apistate.ProcessFailed, fmt.Sprintf("it did not stop within %v, and was killed", s.stopMax)) {
 			log.Warn("killing a daemon that did not stop in time", zap.Error(p.running.Kill()))
 		}
 	}
@@ -103,15 +104,15 @@ func (s *supervisor) start(p *process) {
 	if time.Now().Before(p.next) {
 		return
 	}
-	state := Starting
+	state := apistate.ProcessStarting
 	err := s.checkCertificate(p.spec.role)
 	if err == nil {
-		state = Failed
+		state = apistate.ProcessFailed
 		err = s.cfg.checkPorts(p.spec)
 	}
 	if err != nil {
 		level := zap.WarnLevel
-		if state == Starting { // usual during setup
+		if state == apistate.ProcessStarting { // usual during setup
 			level = zap.InfoLevel
 		}
 		if p.set(state, err.Error()) {
@@ -124,7 +125,7 @@ func (s *supervisor) start(p *process) {
 		s.failed(p, fmt.Sprintf("cannot start its process: %v", err))
 		return
 	}
-	p.set(Starting, p.exited)
+	p.set(apistate.ProcessStarting, p.exited)
 	s.log.Info("started a daemon", zap.String("name", p.spec.name), zap.Int("pid", p.running.Pid))
 }
 
@@ -137,7 +138,7 @@ func (s *supervisor) failed(p *process, reason string) {
 	p.next = time.Now().Add(p.delay)
 	p.exited = reason
 	p.restarts++
-	p.set(Failed, reason)
+	p.set(apistate.ProcessFailed, reason)
 	s.log.Error("a daemon has failed", zap.String("name", p.spec.name), zap.String("why", reason), zap.Duration("restart in", p.delay))
 }
 
@@ -215,7 +216,7 @@ func (s *supervisor) spawn(p *process) error {
 func (s *supervisor) watch(p *process) {
 	run, out := p.running, p.output
 	ctx, cancel := context.WithCancel(context.Background())
-	if p.state != Running {
+	if p.state != apistate.ProcessRunning {
 		go s.awaitReady(ctx, p, run, p.admin, p.spec)
 	}
 	if p.spec.role == roleGateway {
@@ -243,10 +244,10 @@ func (s *supervisor) exited(p *process, printed string) {
 	p.build = build{}
 	p.handover = nil
 	if planned {
-		p.set(Starting, "")
+		p.set(apistate.ProcessStarting, "")
 		return
 	}
-	log.crashed(p.state == Running)
+	log.crashed(p.state == apistate.ProcessRunning)
 	s.failed(p, exitReason(state, printed))
 }
 
@@ -261,11 +262,11 @@ func (s *supervisor) awaitReady(ctx context.Context, p *process, run *os.Process
 			switch {
 			case p.running != run || !p.stopping.IsZero():
 			case why != nil:
-				p.set(Starting, cmp.Or(p.exited, strings.TrimPrefix(why.Error(), spec.role+": ")))
+				p.set(apistate.ProcessStarting, cmp.Or(p.exited, strings.TrimPrefix(why.Error(), spec.role+": ")))
 			default:
 				p.exited = ""
 				p.awaited = false
-				p.set(Running, "")
+				p.set(apistate.ProcessRunning, "")
 				s.log.Info("a daemon is ready", zap.String("name", spec.name))
 			}
 		})

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
@@ -134,7 +135,7 @@ func Upgrade(ctx context.Context, c *Config, to *metav1.UpgradeOrder, restartGat
 		switch o := s.Order(r.Order); {
 		case !s.Running:
 			return nil, errors.New("the service is not running: systemctl start ashlar starts the installed version")
-		case o != nil && o.GetState() != OrderRunning:
+		case o != nil && o.GetState() != apistate.OrderRunning:
 			return o, nil
 		case o.GetStep() != step && o.GetStep() != "":
 			step = o.GetStep()

@@ -15,19 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/atomicfile"
-)
-
-// The values of DaemonStatus.State.
-const (
-	// Starting means that the daemon is not ready yet, or waits for the machine's certificate.
-	Starting = "starting"
-	// Running means that the daemon has become ready.
-	Running = "running"
-	// Failed means that the daemon has exited or cannot start. It is retried.
-	Failed = "failed"
-	// Stopped means that the daemon has exited for a shutdown of the cluster.
-	Stopped = "stopped"
 )
 
 // SupervisorName is the name of the supervisor among the daemons.
@@ -90,11 +79,11 @@ func (s *State) Ready() error {
 	var starting error
 	for _, d := range s.Daemons {
 		switch d.GetState() {
-		case Failed:
+		case apistate.ProcessFailed:
 			return fmt.Errorf("%s has failed: %s", d.GetName(), d.GetError())
-		case Stopped:
+		case apistate.ProcessStopped:
 			return fmt.Errorf("%s is stopped for a shutdown of the cluster: to start it, run systemctl restart ashlar", d.GetName())
-		case Starting:
+		case apistate.ProcessStarting:
 			starting = cmp.Or(starting, fmt.Errorf("%s is starting: %s", d.GetName(), cmp.Or(d.GetError(), "it is not ready yet")))
 		}
 	}

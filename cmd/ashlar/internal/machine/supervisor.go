@@ -17,6 +17,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine/internal/reexec"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -218,7 +219,7 @@ func (s *supervisor) wanted() []*spec {
 func (s *supervisor) reconcile(wanted []*spec) bool {
 	var kept, obsolete []*process
 	for _, w := range wanted {
-		p := &process{spec: w, state: Starting, since: time.Now()}
+		p := &process{spec: w, state: apistate.ProcessStarting, since: time.Now()}
 		if i := slices.IndexFunc(s.processes, func(p *process) bool { return p.spec.name == w.name }); i >= 0 {
 			p = s.processes[i]
 		}
@@ -265,7 +266,7 @@ func (s *supervisor) state() *State {
 	}
 	for _, w := range s.specs {
 		if slices.Contains(s.stopped, w.role) && state.Daemon(w.name) == nil {
-			state.Daemons = append(state.Daemons, (&process{spec: w, state: Stopped, since: s.stoppedAt}).status())
+			state.Daemons = append(state.Daemons, (&process{spec: w, state: apistate.ProcessStopped, since: s.stoppedAt}).status())
 		}
 	}
 	for _, o := range s.orders {

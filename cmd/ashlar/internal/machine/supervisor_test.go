@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 	"github.com/ashlar-storage/ashlar/storage/trust/trusttest"
 )
@@ -38,9 +39,9 @@ func TestStartAndStopOrder(t *testing.T) {
 		}
 	}()
 	r.start(hangGuard, "NOTIFY_SOCKET="+name, "ASHLAR_ADMIN_LISTEN=127.0.0.1:1")
-	r.awaitReason("metaserver", Running, "")
+	r.awaitReason("metaserver", apistate.ProcessRunning, "")
 	for _, name := range []string{"chunkserver-1", "gateway", "console", "worker"} {
-		r.awaitReason(name, Starting, "waits for the machine's certificate")
+		r.awaitReason(name, apistate.ProcessStarting, "waits for the machine's certificate")
 	}
 	for state, late := "", time.After(hangGuard); state != "READY=1"; {
 		select {
@@ -119,7 +120,7 @@ func TestChangesRestartOnlyWhatChanged(t *testing.T) {
 		return !slices.ContainsFunc(append(r.pids("gateway"), r.pids("chunkserver")...), alive)
 	})
 	r.start(hangGuard)
-	r.awaitReason("chunkserver-2", Running, "")
+	r.awaitReason("chunkserver-2", apistate.ProcessRunning, "")
 	r.write("machine.yaml", valid)
 	r.awaitReady()
 	starts("a restart", 3, 3)
@@ -132,7 +133,7 @@ func TestFailuresAreExplainedAndRetried(t *testing.T) {
 	r.write("chunkserver.fail", "is the disk mounted?\nMount it.")
 	r.save()
 	r.start(100 * time.Millisecond)
-	r.awaitReason("gateway", Failed, "another program listens on "+r.cfg.HostPort(PortGateway))
+	r.awaitReason("gateway", apistate.ProcessFailed, "another program listens on "+r.cfg.HostPort(PortGateway))
 	s := r.await("a restart", func(s *State) bool { return s.Daemon("chunkserver-1").GetRestarts() >= 2 })
 	if got := s.Daemon("chunkserver-1").GetError(); got != "is the disk mounted?; Mount it." {
 		t.Errorf("the reason is %q", got)

@@ -13,6 +13,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/wait"
 )
 
@@ -93,7 +94,7 @@ type rollout struct {
 func (u *rollout) check() error {
 	for p, n := range u.exits {
 		if p.restarts > n {
-			p.awaited = p.state != Running
+			p.awaited = p.state != apistate.ProcessRunning
 			return fmt.Errorf("%s has exited after its upgrade (%s): %s", p.spec.name, cmp.Or(p.exited, "see its log"), wayBack)
 		}
 	}
@@ -116,7 +117,7 @@ func (u *rollout) replace(ctx context.Context, p *process) error {
 		return u.await(ctx, p)
 	}
 	responds, why := probe(ctx, was.admin, was.spec)
-	unready := responds && why != nil || !responds && was.state != Running
+	unready := responds && why != nil || !responds && was.state != apistate.ProcessRunning
 	// A gateway that is not ready has no hosts yet.
 	if was.spec.role == roleGateway && !unready && !u.order.restartGateway && was.stopping.IsZero() {
 		return u.handOver(ctx, p, &was)
@@ -144,7 +145,7 @@ func (u *rollout) awaitElections(ctx context.Context, p *process) error {
 		}
 		u.order.setStep("waiting for the copysets to elect their leaders")
 		return !slices.ContainsFunc(u.processes, func(c *process) bool {
-			return c.spec.role == roleChunkserver && c.state == Running && time.Since(c.since) < electionsMax
+			return c.spec.role == roleChunkserver && c.state == apistate.ProcessRunning && time.Since(c.since) < electionsMax
 		}), nil
 	})
 }

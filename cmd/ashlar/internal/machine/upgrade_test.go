@@ -14,6 +14,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 )
 
 // restartOf are the events of one restart.
@@ -294,7 +295,7 @@ func TestStopOrders(t *testing.T) {
 	r.awaitReady()
 	r.expect(r.outcome(cluster, stopOrderOf("a", "", "gateway")), "")
 	run := cluster.report.Load().GetRun()
-	if s := r.await("", func(*State) bool { return true }); s.Daemon("gateway").GetState() != Stopped || s.Daemon("chunkserver-1").GetState() != Running {
+	if s := r.await("", func(*State) bool { return true }); s.Daemon("gateway").GetState() != apistate.ProcessStopped || s.Daemon("chunkserver-1").GetState() != apistate.ProcessRunning {
 		t.Errorf("%+v", s)
 	}
 	r.expect(r.upgrade(daemon.Version, false), "shutting down")

@@ -19,6 +19,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/configs"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/atomicfile"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -296,12 +297,12 @@ func (r *run) awaitSuccessor(ctx context.Context, cfg *machine.Config, d *handSt
 	var again error
 	err := awaitState(ctx, cfg, func(state *machine.State) error {
 		s := state.Daemon(d.name)
-		if s.GetState() == machine.Running {
+		if s.GetState() == apistate.ProcessRunning {
 			return nil
 		}
 		others, _ := runningDaemons() // its errors were reported at the start
 		for _, o := range others {
-			if o.role.Name == d.role.Name && o.listen() == d.listen() && s.GetState() == machine.Failed {
+			if o.role.Name == d.role.Name && o.listen() == d.listen() && s.GetState() == apistate.ProcessFailed {
 				again = fmt.Errorf("%s has restarted %s: stop it there for good, and the service takes over", describeProcess(o.parent), o)
 				return nil
 			}
@@ -336,7 +337,7 @@ func (r *run) finishAdoption(ctx context.Context, cfg *machine.Config, outcome O
 	return r.Print(result)
 }
 
-func hasFailed(d *metav1.DaemonStatus) bool { return d.GetState() == machine.Failed }
+func hasFailed(d *metav1.DaemonStatus) bool { return d.GetState() == apistate.ProcessFailed }
 
 func adoptionAdvice(cfg *machine.Config, service *Service) []string {
 	next := []string{"The daemons now read " + machine.DefaultFile + ". Remove any script or cron job that starts them."}

@@ -9,6 +9,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -147,11 +148,11 @@ func (a *diskAddition) await(ctx context.Context, d PlannedDisk) error {
 		}
 		daemon := state.Daemon(d.Name())
 		reason = cmp.Or(daemon.GetError(), "it has not registered with the cluster")
-		if daemon.GetState() == machine.Failed && !d.Known { // the failure of a known disk may be from before it was mounted
+		if daemon.GetState() == apistate.ProcessFailed && !d.Known { // the failure of a known disk may be from before it was mounted
 			return false, errChunkserverExited
 		}
-		if daemon.GetState() != machine.Running || a.status == nil {
-			return daemon.GetState() == machine.Running, nil
+		if daemon.GetState() != apistate.ProcessRunning || a.status == nil {
+			return daemon.GetState() == apistate.ProcessRunning, nil
 		}
 		r, _ := a.cluster.Status(starting, a.cfg, metaclient.AdminTimeout) // retried
 		c := ChunkserverOfDisk(r, a.cfg, d.Disk, uint64(InspectDisk(d.Dir).Owner.ID))

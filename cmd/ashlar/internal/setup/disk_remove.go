@@ -11,6 +11,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
@@ -104,7 +105,7 @@ func (r *DiskRemoval) Advance(ctx context.Context) (Drain, error) {
 	c := ChunkserverOfDisk(cluster, r.cfg, r.Disk, uint64(disk.Owner.ID))
 	if c == nil {
 		r.Chunkserver = nil
-		if daemonState(r.cfg, r.Disk) == machine.Running {
+		if daemonState(r.cfg, r.Disk) == apistate.ProcessRunning {
 			return Drain{}, fmt.Errorf("a chunkserver is running in %s, but the cluster does not list it there: see ashlar cluster status, and retry", r.Disk.Dir)
 		}
 		r.mayStop = true
@@ -179,7 +180,7 @@ func diskIsDead(cfg *machine.Config, d machine.Disk, disk DiskState, c *metav1.C
 	if !IsDown(c) {
 		return c.GetDiskError() != ""
 	}
-	return disk.Owner.ID == 0 || c.GetRemoving() || daemonState(cfg, d) == machine.Failed
+	return disk.Owner.ID == 0 || c.GetRemoving() || daemonState(cfg, d) == apistate.ProcessFailed
 }
 
 // daemonState returns the state of a disk's process, or "" if the service does not run it.

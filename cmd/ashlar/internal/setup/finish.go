@@ -13,6 +13,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/apistate"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -97,7 +98,7 @@ func (r *run) closeCluster(ctx context.Context, cfg *machine.Config) error {
 		return err
 	}
 	err = awaitState(ctx, cfg, func(s *machine.State) error {
-		if s.Daemon(string(trust.Metaserver)).GetState() == machine.Running {
+		if s.Daemon(string(trust.Metaserver)).GetState() == apistate.ProcessRunning {
 			return nil
 		}
 		return s.Ready()
