@@ -108,7 +108,9 @@ func digestReply(d *digest.Result, asked uint64) *chunkv1.DigestReply {
 	out.Format = d.Format
 	out.Sum = d.Sum[:]
 	out.State = d.State[:]
-	out.EndedUnixMs, out.Blocks, out.TookUs = unixMs(d.Ended), d.Blocks, uint64(d.Took.Microseconds())
+	out.EndedUnixMs = unixMs(d.Ended)
+	out.Blocks = d.Blocks
+	out.TookUs = uint64(d.Took.Microseconds())
 	out.Chunks = make([]*chunkv1.ChunkDigest, 0, len(d.Chunks))
 	for _, c := range d.Chunks {
 		out.Chunks = append(out.Chunks, &chunkv1.ChunkDigest{

@@ -227,7 +227,10 @@ func (v *volume) establish(ctx context.Context, connect func(context.Context) er
 			return err
 		}
 	}
-	v.Step, v.Boot, v.Refused, v.Revoked = stepAttached, v.bootID(), time.Time{}, false
+	v.Step = stepAttached
+	v.Boot = v.bootID()
+	v.Refused = time.Time{}
+	v.Revoked = false
 	return v.save()
 }
 

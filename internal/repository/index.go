@@ -156,7 +156,9 @@ func parseExtents(ref sliceRef, packs []*pack, entries []byte, volumeSize int64)
 			e.offset < headerSize || e.length <= tagSize || e.length > blockBytes(e.blocks)+tagSize || int64(e.offset+e.length) > packs[field(1)].Size {
 			return nil, damaged(ref.Index, "an entry of its extent table is not valid")
 		}
-		e.pack, x[e.number], last = packs[field(1)], e, e.number
+		e.pack = packs[field(1)]
+		x[e.number] = e
+		last = e.number
 	}
 	return x, nil
 }

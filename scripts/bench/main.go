@@ -282,7 +282,10 @@ func measureTarget(ctx context.Context, opt options, name string, round int, eac
 		if err != nil {
 			return all, fmt.Errorf("%s: %w", wl.name, err)
 		}
-		r.Target, r.Workload, r.Round, r.At = name, wl.name, round, time.Now().UTC()
+		r.Target = name
+		r.Workload = wl.name
+		r.Round = round
+		r.At = time.Now().UTC()
 		all = append(all, r)
 		if err := each(r); err != nil {
 			return all, err

@@ -155,7 +155,9 @@ func (l *streamLink) take() {
 	clear(l.taken)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.taken, l.next, l.mu.queue, l.mu.queued = l.mu.queue, 0, l.taken[:0], 0
+	l.taken, l.mu.queue = l.mu.queue, l.taken[:0]
+	l.next = 0
+	l.mu.queued = 0
 }
 
 func (l *streamLink) Close() {

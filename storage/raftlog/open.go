@@ -41,7 +41,10 @@ func Open(fs vfs.FS, dir string, opts Options) (*Log, error) {
 // newLog returns a log that has read nothing yet.
 func newLog(fs vfs.FS, dir string, opts Options) *Log {
 	l := &Log{fresh: map[layout.CopysetID]*Group{}}
-	l.fs, l.dir, l.opts, l.pool = fs, dir, opts, newSparePool(fs, dir)
+	l.fs = fs
+	l.dir = dir
+	l.opts = opts
+	l.pool = newSparePool(fs, dir)
 	l.cache.limit = max(0, opts.CacheBytes)
 	l.mu.groups = map[layout.CopysetID]*Group{}
 	return l

@@ -63,7 +63,11 @@ func (r *recovery) run(numbers []uint64) error {
 	if err := r.walk(lastSeg, &chain, r.apply); err != nil {
 		return err
 	}
-	l.active, l.off, l.seq, l.floor, l.sealed = lastSeg, int64(tail.Off), tail.Seq, tail.Floor, tail.Sealed()
+	l.active = lastSeg
+	l.off = int64(tail.Off)
+	l.seq = tail.Seq
+	l.floor = tail.Floor
+	l.sealed = tail.Sealed()
 	l.nextSeq = max(seen, tail.Seq) + seqJump
 	r.begun = slices.Clone(lastBuf[tail.Off&^(pageSize-1) : tail.Off])
 	return r.finish()

@@ -24,7 +24,9 @@ func Dial(ctx context.Context, id *trust.Identity, address string, h Hello, limi
 	if err != nil {
 		return nil, fmt.Errorf("stream: %w", err)
 	}
-	h.lowest, h.highest, h.flags = VersionMin, VersionMax, h.flags|wantedFlags(id, nc, h.Purpose)
+	h.lowest = VersionMin
+	h.highest = VersionMax
+	h.flags |= wantedFlags(id, nc, h.Purpose)
 	c, err := greet(ctx, nc, &h, limit)
 	if err != nil {
 		_ = nc.Close() // the error is irrelevant

@@ -69,7 +69,9 @@ type sender struct {
 }
 
 func (s *sender) init(c *Conn) {
-	s.c, s.bell, s.alive = c, make(chan struct{}, 1), NewFrame(0)
+	s.c = c
+	s.bell = make(chan struct{}, 1)
+	s.alive = NewFrame(0)
 	s.step = s.write
 	s.state.Store(left) // no goroutine writes before Run
 }

@@ -169,7 +169,9 @@ func move(a *metav1.ClusterAddresses, m *metav1.MachineAddresses, host string) {
 		return address
 	}
 	a.Metaservers = slices.DeleteFunc(a.Metaservers, func(address string) bool { return slices.Contains(m.GetMetaservers(), address) })
-	m.Address, m.Etcd, m.ChangedUnixMs = host, at(m.GetEtcd()), max(m.GetChangedUnixMs()+1, clock().UnixMilli())
+	m.Address = host
+	m.Etcd = at(m.GetEtcd())
+	m.ChangedUnixMs = max(m.GetChangedUnixMs()+1, clock().UnixMilli())
 	for n, address := range m.GetMetaservers() {
 		m.Metaservers[n] = at(address)
 	}

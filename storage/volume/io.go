@@ -148,7 +148,9 @@ func (o *operation) do(ctx context.Context, op chunkwire.Op, data []byte, off, l
 	h.mu.Lock()
 	placement := h.mu.placement
 	h.mu.Unlock()
-	o.volume, o.bytes, o.waited = placement.Volume, h.client.chargeFor(data), 0
+	o.volume = placement.Volume
+	o.bytes = h.client.chargeFor(data)
+	o.waited = 0
 	defer h.client.free(o)
 	var ok bool
 	if o.extents, ok = placement.Split(o.extents[:0], off, length); !ok {

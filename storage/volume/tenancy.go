@@ -244,7 +244,9 @@ func (h *Handle) attached(a Attachment, had layout.Epoch, doubts uint64) (move *
 	h.mu.id = a.Initiator
 	h.mu.fence = layout.Fence{Epoch: a.Epoch}
 	h.mu.seen = a.Epoch
-	h.mu.overtaken, h.mu.sure, h.mu.hangs = false, doubts, h.client.hangs.count()
+	h.mu.overtaken = false
+	h.mu.sure = doubts
+	h.mu.hangs = h.client.hangs.count()
 	h.mu.pace.next()
 	h.raiseAccessLocked(a.Access)
 	return move

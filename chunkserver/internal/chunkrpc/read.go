@@ -68,7 +68,9 @@ func (se *session) serveCached() {
 			se.sendServed(weight)
 			weight, size = 0, 0
 		}
-		se.served, weight, size = append(se.served, p), weight+r.weight, size+length(p)
+		se.served = append(se.served, p)
+		weight += r.weight
+		size += length(p)
 		r.free()
 	}
 	queueCold(missed)

@@ -103,7 +103,9 @@ func (e *encoder) exchanges(list []exchange) {
 func (d *decoder) exchanges() (list []exchange) {
 	for range d.count(22) {
 		x := exchange{initiator: layout.InitiatorID(d.u()), epoch: layout.Epoch(d.u()), seq: layout.Seq(d.u())}
-		x.chunk, x.offset, x.length = uint32(d.u()), uint32(d.u()), uint32(d.u())
+		x.chunk = uint32(d.u())
+		x.offset = uint32(d.u())
+		x.length = uint32(d.u())
 		copy(x.digest[:], d.bytes(len(x.digest)))
 		list = append(list, x)
 	}

@@ -25,7 +25,9 @@ func (f *flow) add(bytes int) {
 
 // rate returns the traffic since the Tick that had the same span.
 func (f *flow) rate(span int, now time.Duration) Rate {
-	l, operations, bytes := &f.last[span], f.operations.Load(), f.bytes.Load()
+	l := &f.last[span]
+	operations := f.operations.Load()
+	bytes := f.bytes.Load()
 	seconds := max(now-l.at, time.Millisecond).Seconds()
 	r := Rate{float64(operations-l.operations) / seconds, float64(bytes-l.bytes) / seconds}
 	l.operations = operations

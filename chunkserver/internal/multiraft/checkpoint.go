@@ -61,7 +61,9 @@ func (g *Group) Truncate(applied uint64, how checkpoint.TruncateOptions) {
 	if how.NoTail { // a tail for a voter that needs a raft snapshot anyway would only pin the space
 		least = first - 1
 	}
-	entries, bytes, r := g.host.cfg.TailEntries, g.host.cfg.TailBytes, g.node.Report()
+	entries := g.host.cfg.TailEntries
+	bytes := g.host.cfg.TailBytes
+	r := g.node.Report()
 	index := g.tail.Upto(applied, first, g.neededFrom(r, least), entries, bytes, how)
 	index = g.images.Keep(index, g.host.now(), r.Commit, r.Match)
 	if index < first {

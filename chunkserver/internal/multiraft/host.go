@@ -68,7 +68,9 @@ func New(cfg Config) (*Host, error) {
 	for range cfg.Appliers {
 		h.appliers = append(h.appliers, h.newApplier())
 	}
-	h.writer, h.checkpoints, h.images = h.newWriter(), h.newCheckpointer(), h.newSender()
+	h.writer = h.newWriter()
+	h.checkpoints = h.newCheckpointer()
+	h.images = h.newSender()
 	h.repairs = apply.NewRepairer(cfg.Self, cfg.Transport, h.clock, h.stopped, h.contentEvent)
 	h.groups.Store(&groupSet{})
 	var err error

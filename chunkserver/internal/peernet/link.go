@@ -148,7 +148,9 @@ func (l *link) take() {
 	clear(l.taken)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.taken, l.next, l.mu.queue, l.mu.bytes = l.mu.queue, 0, l.taken[:0], 0
+	l.taken, l.mu.queue = l.mu.queue, l.taken[:0]
+	l.next = 0
+	l.mu.bytes = 0
 }
 
 // drop forgets the waiting messages.

@@ -79,7 +79,10 @@ func (a *Workers) New(id layout.CopysetID, peer layout.PeerID, replica Replica, 
 	n.proposals = newProposals(limits, &a.proposed)
 	n.seen = map[layout.PeerID]layout.ChunkserverID{}
 	n.report.Store(&Report{})
-	n.readLease.n, n.leaderTransfer.n, n.quiescence.n, n.installation.n = n, n, n, n
+	n.readLease.n = n
+	n.leaderTransfer.n = n
+	n.quiescence.n = n
+	n.installation.n = n
 	return n
 }
 

@@ -9,7 +9,9 @@ import (
 
 // inquiry is INQUIRY (SPC-4 6.6): standard data, or a vital product data page.
 func inquiry(_ context.Context, a *attachment, c *Command) {
-	evpd, page, allocation := c.CDB[1]&0x01 != 0, c.CDB[2], uint64(c.u16(3))
+	evpd := c.CDB[1]&0x01 != 0
+	page := c.CDB[2]
+	allocation := uint64(c.u16(3))
 	switch {
 	case evpd:
 		a.inquiryVPD(c, page, allocation)

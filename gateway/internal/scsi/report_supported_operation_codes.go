@@ -16,7 +16,10 @@ import (
 //
 // NOMINAL COMMAND PROCESSING TIMEOUT is not reported. RECOMMENDED COMMAND TIMEOUT is in seconds.
 func reportSupportedOperationCodes(_ context.Context, a *attachment, c *Command) {
-	rctd, option, opcode, action := c.CDB[2]&0x80 != 0, c.CDB[2]&7, c.CDB[3], c.u16(4)
+	rctd := c.CDB[2]&0x80 != 0
+	option := c.CDB[2] & 7
+	opcode := c.CDB[3]
+	action := c.u16(4)
 	p, ok := a.nexus.operations.appendReport(c.small[:0], option, opcode, action, rctd)
 	if !ok {
 		c.refuse(sense.InvalidFieldInCDB, sense.InCDB(2, 2))

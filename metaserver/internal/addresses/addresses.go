@@ -158,7 +158,9 @@ func (l *List) entry(m *Machine, old *metav1.MachineAddresses) *metav1.MachineAd
 			e.Etcd = m.Report.GetEtcd().GetClientAddress()
 		}
 	case len(running) > 0 && e.GetEtcd() == "": // started by hand; otherwise the supervisor is about to report
-		e.Address, e.Metaservers, e.Confirmed = hostOf(running[0]), withNeighbors(running, old.GetMetaservers()), true
+		e.Address = hostOf(running[0])
+		e.Metaservers = withNeighbors(running, old.GetMetaservers())
+		e.Confirmed = true
 	case len(m.Daemons) > 0 && len(e.GetMetaservers()) == 0 && old.GetChangedUnixMs() == 0:
 		e.Address = m.From
 	}

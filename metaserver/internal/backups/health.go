@@ -191,7 +191,9 @@ func (o *observation) schedule(h *Health, c *snapshots.Schedule) {
 		if r := l.latest(family); r != nil {
 			last = r.member(family).TakenUnixMs
 		}
-		p.Volumes, p.LastUnixMs, late = append(p.Volumes, v.Name), min(p.LastUnixMs, last), late || o.late(c, v)
+		p.Volumes = append(p.Volumes, v.Name)
+		p.LastUnixMs = min(p.LastUnixMs, last)
+		late = late || o.late(c, v)
 		if f := l.families[family].Failure; f.Scheduled && f.Count > 1 {
 			p.Cause = cmp.Or(p.Cause, f.Text)
 		}

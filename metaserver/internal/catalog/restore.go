@@ -199,7 +199,9 @@ func (rc *Reconciler) begin(old *VolumeRecord, above uint64, safe, failback bool
 	}
 	next.Restore = Restore{UnixMs: rc.cat.o.Now().UnixMilli(), Above: above}
 	if inspects {
-		next.Restore.Pending, next.Restore.Unsafe, next.Restore.Hold = Restored, !safe, !safe && rc.cat.o.Store.Level() >= level.Clones
+		next.Restore.Pending = Restored
+		next.Restore.Unsafe = !safe
+		next.Restore.Hold = !safe && rc.cat.o.Store.Level() >= level.Clones
 	}
 	return &next
 }

@@ -39,7 +39,9 @@ func Schedules(all []snapshots.ScheduleInfo) *metav1.ListSchedulesReply {
 			LastUnixMs: c.LastUnixMs, NextUnixMs: c.Next(time.Now()).UnixMilli(), Error: c.Failure, Paused: c.Paused,
 		}
 		if k := c.Calendar; k != nil {
-			m.EveryMonths, m.TimeOfDay, m.TimeZone = uint32(k.Months), k.At(), k.Zone
+			m.EveryMonths = uint32(k.Months)
+			m.TimeOfDay = k.At()
+			m.TimeZone = k.Zone
 		}
 		if k := c.Backup; k != nil {
 			m.BackupRepository, m.KeepBackups = k.Repository, k.Keep.String()

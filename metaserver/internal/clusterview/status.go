@@ -83,7 +83,9 @@ func (p *View) Status(cluster topology.ClusterID, cat *catalog.Catalog, m Metase
 	for _, g := range p.Cluster.Gateways {
 		out.Gateways = append(out.Gateways, Gateway(g))
 	}
-	out.Machines, out.DownMetaservers, out.LostPaths = p.Machines(), p.machines().downMetaservers, p.lastPathsFirst()
+	out.Machines = p.Machines()
+	out.DownMetaservers = p.machines().downMetaservers
+	out.LostPaths = p.lastPathsFirst()
 	for _, v := range p.Catalog.Volumes {
 		if !v.Deleting {
 			out.Volumes++

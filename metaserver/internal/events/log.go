@@ -62,7 +62,9 @@ func (l *Log) Record(e Event) {
 	}
 	now := time.Now()
 	e.Time, e.Severity = cmp.Or(e.Time, now), cmp.Or(e.Severity, Info)
-	e.Action, e.Machine, e.Subject = Shorten(e.Action, nameMax), Shorten(e.Machine, nameMax), Shorten(e.Subject, nameMax)
+	e.Action = Shorten(e.Action, nameMax)
+	e.Machine = Shorten(e.Machine, nameMax)
+	e.Subject = Shorten(e.Subject, nameMax)
 	e.Text = Shorten(e.Text, textMax)
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -57,7 +57,9 @@ func checkClaim(
 		if err != nil {
 			return "", nil, id.Refuse(&claim.Caller, claim.Subject, err)
 		}
-		caller, claim.Rank, scope = "user "+u.Name, rank, userScope(u)
+		caller = "user " + u.Name
+		claim.Rank = rank
+		scope = userScope(u)
 	}
 	return caller, scope, id.Check(claim)
 }

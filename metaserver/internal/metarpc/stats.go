@@ -97,7 +97,9 @@ func (t *statsTable) show(cluster *topology.View, volumes []*catalog.VolumeRecor
 	out := &metav1.ShowFiguresReply{}
 	total := &statsSum{}
 	for _, g := range cluster.Gateways {
-		row, own, traffic := &metav1.NamedFigures{Id: g.ID, Name: g.Name}, &statsSum{}, gateways[g.ID].fresh()
+		row := &metav1.NamedFigures{Id: g.ID, Name: g.Name}
+		own := &statsSum{}
+		traffic := gateways[g.ID].fresh()
 		for _, v := range traffic.GetVolumes() {
 			if id := v.GetVolume(); shown[id] != nil {
 				if sums[id] == nil {

@@ -105,7 +105,9 @@ func newLoads(c *Cluster) *loads {
 			d.peak = max(d.peak, d.stored) // Used may be a second old
 			p.unsure = p.unsure || (d.Expected || !d.Up && d.Down < awayMax) && d.count > 0 && d.Successor == 0
 			if d.member() {
-				members, count, size = members+1, count+float64(d.count), size+d.size()
+				members++
+				count += float64(d.count)
+				size += d.size()
 			}
 		}
 		p.meanCount, p.meanSize = max(count/max(members, 1), 1), max(size/max(members, 1), 1)

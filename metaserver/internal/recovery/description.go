@@ -151,7 +151,9 @@ func (o *Options) describe() *description {
 	for _, c := range o.Catalog.Snapshots.Schedules.List() {
 		s := schedule{timing: timing{EverySeconds: int64(c.Every / time.Second), Keep: c.Keep.String()}}
 		if k := c.Calendar; k != nil {
-			s.Months, s.At, s.Zone = k.Months, k.At(), k.Zone
+			s.Months = k.Months
+			s.At = k.At()
+			s.Zone = k.Zone
 		}
 		if c.Backup != nil {
 			if r, err := o.Jobs.Repositories.Find(c.Backup.Repository); err == nil {

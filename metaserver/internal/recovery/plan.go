@@ -153,7 +153,9 @@ func (p *plan) planVolumes() {
 		case old != nil && isStandby(old):
 			v.step.Detail = "it is a standby volume here: promote it first (ashlar standby list), and run this command again"
 		case old != nil:
-			v.id, v.step.Action, v.step.Detail = old.ID, keep, existing(c.Name, old)
+			v.id = old.ID
+			v.step.Action = keep
+			v.step.Detail = existing(c.Name, old)
 		case c.Standby:
 			v.step.Detail = "it was a standby volume: create it again with ashlar standby create"
 		case b == nil:

@@ -188,7 +188,9 @@ func (p *Publisher) publish(ctx context.Context, repository string, s *published
 	v := version{changes: p.o.Store.Changes()}
 	d := p.o.describe()
 	v.description = d.sum()
-	d.UnixMs, d.LastBackup, s.id = now.UnixMilli(), last, p.o.Jobs.DocumentID(s.id)
+	d.UnixMs = now.UnixMilli()
+	d.LastBackup = last
+	s.id = p.o.Jobs.DocumentID(s.id)
 	content, err := d.encode()
 	if err == nil {
 		err = p.put(ctx, repository, kindDescription, s.id, content)

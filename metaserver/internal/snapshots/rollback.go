@@ -139,6 +139,9 @@ func (c *Clones) decide(ctx context.Context, v *CloneVolume, age time.Duration) 
 		// Every copyset has accepted the snapshot's number as new, so a later number is higher than that of every
 		// earlier REBASE, even one that is missing from the metadata.
 		w := &next.State.Work
-		x.Quiet, w.Decided, w.Kept, w.To.Number = true, true, taken[0].Records[0].Cut, c.o.Snapshots.Number(x)
+		x.Quiet = true
+		w.Decided = true
+		w.Kept = taken[0].Records[0].Cut
+		w.To.Number = c.o.Snapshots.Number(x)
 	})
 }

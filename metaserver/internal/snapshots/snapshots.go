@@ -193,7 +193,10 @@ func Open(ctx context.Context, o Options) (*Snapshots, error) {
 	s.mu.RWMutex = &o.Writer.RWMutex
 	s.mu.volumes = map[layout.VolumeID]*list{}
 	s.mu.uses = Uses{}
-	s.creator, s.deleter, s.Schedules, s.Holds = newCreator(s), newDeleter(s), newSchedules(s), newHolds(s)
+	s.creator = newCreator(s)
+	s.deleter = newDeleter(s)
+	s.Schedules = newSchedules(s)
+	s.Holds = newHolds(s)
 	var err error
 	if s.ids, err = metastore.LoadIDs(ctx, o.Store, "snapshots", ids{Cut: 1, Schedule: 1}); err != nil {
 		return nil, err

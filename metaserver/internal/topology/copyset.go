@@ -153,7 +153,9 @@ func (cs *Copysets) report(s *server, r *CopysetReport) bool {
 	}
 	c.reports[s.rec.ID] = &rep
 	if rep.Leader && r.Usage != nil {
-		c.usage, c.kept, c.bytes = r.Usage, r.Kept, r.sum()
+		c.usage = r.Usage
+		c.kept = r.Kept
+		c.bytes = r.sum()
 	}
 	cs.look(r.Copyset)
 	if c.digests.Add(r.Digest) {

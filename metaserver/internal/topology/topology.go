@@ -145,8 +145,13 @@ func Open(ctx context.Context, o Options) (*Topology, error) {
 	}
 	// The parts call o.Changed themselves, because most updates concern no gateway.
 	t := &Topology{o: o, began: o.Now(), w: metastore.NewWriter(o.Store, func() {}), kick: make(chan struct{}, 1)}
-	t.Chunkservers, t.Copysets, t.Gateways, t.planner = newChunkservers(t), newCopysets(t), newGateways(t), newPlanner(t)
-	t.Pools, t.Salvages, t.meter.tasks = newPools(t), newSalvages(t), map[TaskID]*metered{}
+	t.Chunkservers = newChunkservers(t)
+	t.Copysets = newCopysets(t)
+	t.Gateways = newGateways(t)
+	t.planner = newPlanner(t)
+	t.Pools = newPools(t)
+	t.Salvages = newSalvages(t)
+	t.meter.tasks = map[TaskID]*metered{}
 	var err error
 	if t.ids, err = metastore.LoadIDs(ctx, o.Store, "topology", ids{Chunkserver: 1, Copyset: 1, Peer: 1, Gateway: 1}); err != nil {
 		return nil, err

@@ -122,7 +122,9 @@ func (t *Topology) View() *View {
 	v := &View{Now: now, Age: now.Sub(t.began), Links: t.links.State(cl, now), Usage: map[layout.VolumeID]uint64{}, Kept: map[layout.VolumeID]placement.VersionUsage{}}
 	t.metering.Lock()
 	defer t.metering.Unlock()
-	v.Placement, v.Replicas, v.Progress = cl, t.o.Arrange.Replicas, t.meter.progress()
+	v.Placement = cl
+	v.Replicas = t.o.Arrange.Replicas
+	v.Progress = t.meter.progress()
 	v.Pools = slices.SortedFunc(maps.Values(t.Pools.all()), func(a, b Pool) int { return cmp.Compare(a.Name, b.Name) })
 	v.Salvage = t.Salvages.view()
 	if f := t.foreign.Load(); f != nil {

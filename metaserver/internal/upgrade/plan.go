@@ -69,7 +69,8 @@ func planVersion(p *metav1.UpgradePlan, c *Cluster) {
 	}
 	var list []string
 	for _, v := range slices.Sorted(maps.Keys(where)) {
-		p.Version, list = v, append(list, v+" on "+format.Few(where[v], namesMax))
+		p.Version = v
+		list = append(list, v+" on "+format.Few(where[v], namesMax))
 	}
 	if len(list) > 1 {
 		p.Version = ""

@@ -24,7 +24,9 @@ func (t *port) giveBack(m *multiraft.Message) {
 	if raftnode.Payload(m.Raft.GetEntries()) < sideload.Min {
 		return
 	}
-	original, sent, lent := m.Raft, clone(m.Raft), m.Lent
+	original := m.Raft
+	sent := clone(m.Raft)
+	lent := m.Lent
 	m.Raft = sent
 	m.Lent = nil
 	t.cl.After(time.Duration(sent.GetIndex()%8)*holdStep, func() {

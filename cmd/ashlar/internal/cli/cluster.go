@@ -78,7 +78,9 @@ func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
 	for _, m := range r.GetMetaservers() {
 		out.Metaservers = append(out.Metaservers, metaserverOut{m.GetName(), m.GetAddress(), m.GetActive(), m.GetVersion(), m.GetSinceUnixMs()})
 	}
-	out.Machines, out.DownMetaservers, out.LostPaths = newMachinesOut(r.GetMachines()), []metaserverOut{}, newLostPathsOut(r.GetLostPaths())
+	out.Machines = newMachinesOut(r.GetMachines())
+	out.DownMetaservers = []metaserverOut{}
+	out.LostPaths = newLostPathsOut(r.GetLostPaths())
 	for _, m := range r.GetDownMetaservers() {
 		out.DownMetaservers = append(out.DownMetaservers, metaserverOut{Name: m.GetName(), Address: m.GetAddress(), Version: m.GetVersion()})
 	}

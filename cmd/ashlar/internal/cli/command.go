@@ -156,7 +156,11 @@ func (inv *invocation) Connect(addresses []string, id *trust.Identity) error {
 
 func (inv *invocation) use(client *metaclient.Client, meta []string, id *trust.Identity) {
 	inv.close()
-	inv.Client, inv.Admin, inv.Trust, inv.Identity, inv.Meta = client, client.Admin(), client.Trust(), id, meta
+	inv.Client = client
+	inv.Admin = client.Admin()
+	inv.Trust = client.Trust()
+	inv.Identity = id
+	inv.Meta = meta
 }
 
 func (inv *invocation) close() {

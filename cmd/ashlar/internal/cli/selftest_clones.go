@@ -91,7 +91,9 @@ func runCloneTest(ctx context.Context, admin metav1.AdminClient) (_ *selftest.Re
 			x.Verdict = selftest.Skip
 			x.Found = "depends on the failed check"
 		} else if err := c.do(ctx); err != nil {
-			x.Verdict, x.Found, x.Advice = selftest.Fail, status.Convert(err).Message(), "See ashlar cluster status."
+			x.Verdict = selftest.Fail
+			x.Found = status.Convert(err).Message()
+			x.Advice = "See ashlar cluster status."
 		} else {
 			x.Found = time.Since(began).Round(time.Millisecond).String()
 		}

@@ -39,7 +39,9 @@ func salvagePage(ctx context.Context, v *visit) (data, error) {
 		v.Error = sentence(err)
 		return out, nil // the form stays, so that the ids can be corrected
 	}
-	out["Plan"], out["Rows"], out["Confirmation"] = plan, adminapi.SalvageRows(plan), adminapi.SalvageConfirmation(plan)
+	out["Plan"] = plan
+	out["Rows"] = adminapi.SalvageRows(plan)
+	out["Confirmation"] = adminapi.SalvageConfirmation(plan)
 	out["Empty"] = adminapi.JoinIDs(adminapi.WithoutSurvivor(plan))
 	return out, nil
 }

@@ -27,7 +27,9 @@ func shutdownPage(ctx context.Context, v *visit) (data, error) {
 		return out, unlessOlder(err)
 	}
 	hosts := plan.GetHosts()
-	out["Plan"], out["Hosts"], out["MoreHosts"] = plan, hosts[:min(len(hosts), shutdownHostsMax)], max(len(hosts)-shutdownHostsMax, 0)
+	out["Plan"] = plan
+	out["Hosts"] = hosts[:min(len(hosts), shutdownHostsMax)]
+	out["MoreHosts"] = max(len(hosts)-shutdownHostsMax, 0)
 	out["Force"] = len(hosts) > 0
 	if len(hosts) == 0 { // without force, the check also fails if a gateway cannot say who is logged in
 		_, err = v.admin.ShutdownCluster(ctx, &metav1.ShutdownClusterRequest{Check: true})

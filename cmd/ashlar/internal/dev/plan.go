@@ -100,7 +100,9 @@ func plan(o *options) ([]*instance, error) {
 	}
 	if len(o.etcd) == 0 {
 		c := daemon.Etcd.Config().(*daemon.EtcdConfig)
-		c.Dir, c.Listen, c.PeerListen = filepath.Join(o.dir, "etcd-1"), mustAddPort(o.meta, portEtcd), mustAddPort(o.meta, portEtcdPeer)
+		c.Dir = filepath.Join(o.dir, "etcd-1")
+		c.Listen = mustAddPort(o.meta, portEtcd)
+		c.PeerListen = mustAddPort(o.meta, portEtcdPeer)
 		add(daemon.Etcd, 1, c, portEtcdAdmin)
 	}
 	for n := range o.metaservers {
@@ -111,7 +113,9 @@ func plan(o *options) ([]*instance, error) {
 	}
 	for n := range o.gateways {
 		c := gateway.Default()
-		c.Name, c.Portals, c.Metaservers = gatewayName(n), []string{mustAddPort(o.portal, n)}, o.metaAddresses()
+		c.Name = gatewayName(n)
+		c.Portals = []string{mustAddPort(o.portal, n)}
+		c.Metaservers = o.metaAddresses()
 		add(daemon.Gateway, n+1, &daemon.GatewayConfig{Config: c}, portGatewayAdmin+n)
 	}
 	for n := range o.workers {
@@ -138,7 +142,10 @@ func plan(o *options) ([]*instance, error) {
 
 func (o *options) metaserver(n int, seal string) metaserver.Config {
 	c := metaserver.Default()
-	c.Name, c.Listen, c.Etcd, c.SealKeyFile = fmt.Sprintf("metaserver-%d", n+1), mustAddPort(o.meta, n), o.etcdAddresses(), seal
+	c.Name = fmt.Sprintf("metaserver-%d", n+1)
+	c.Listen = mustAddPort(o.meta, n)
+	c.Etcd = o.etcdAddresses()
+	c.SealKeyFile = seal
 	c.Dir = filepath.Join(o.dir, fmt.Sprintf("metaserver-%d", n+1))
 	c.CopysetsPerChunkserver = copysetsPerChunkserver
 	c.CopysetSettle = time.Second

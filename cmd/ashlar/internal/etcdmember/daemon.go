@@ -333,7 +333,9 @@ func (d *Daemon) followEtcd(ctx context.Context) error {
 		d.setState(s)
 		return d.stopEtcd()
 	}
-	s.Phase, s.ClusterId, s.Members = etcdwire.Member, uint64(server.Cluster().ID()), nil
+	s.Phase = etcdwire.Member
+	s.ClusterId = uint64(server.Cluster().ID())
+	s.Members = nil
 	s.Generation = d.peers.generationOf(s)
 	s.Self.Id = uint64(self.ID)
 	s.Self.Learner = self.IsLearner

@@ -42,7 +42,9 @@ func (c *Config) Adopt(daemons []daemon.Config) error {
 			if d.Pool != defaults(roleChunkserver).(*daemon.ChunkserverConfig).Pool {
 				disk.Pool = d.Pool
 			}
-			byName[disk.Name()], roles[trust.Chunkserver], c.Disks = d, true, append(c.Disks, disk)
+			byName[disk.Name()] = d
+			roles[trust.Chunkserver] = true
+			c.Disks = append(c.Disks, disk)
 		}
 	}
 	c.Roles = nil

@@ -27,7 +27,9 @@ func (c *Config) FoundEtcd() error { return etcdmember.Found(c.EtcdDir()) }
 // EtcdConfig returns the configuration of the built-in etcd, without overrides.
 func (c *Config) EtcdConfig() *daemon.EtcdConfig {
 	cfg := daemon.Etcd.Config().(*daemon.EtcdConfig)
-	cfg.Dir, cfg.Listen, cfg.Managed = c.EtcdDir(), c.HostPort(EtcdPort), true
+	cfg.Dir = c.EtcdDir()
+	cfg.Listen = c.HostPort(EtcdPort)
+	cfg.Managed = true
 	return cfg
 }
 

@@ -75,8 +75,12 @@ func decode(dec *daemon.Decoder, root *yaml.Node) (*Config, error) {
 		"open": false, "standalone-etcd": false, "disks": nil, "overrides": nil,
 	})
 	c := Default()
-	c.Name, c.Zone, c.Address = value(v, "name", ""), value(v, "zone", ""), value(v, "address", "")
-	c.Portals, c.Roles, c.Etcd = value(v, "portals", c.Portals), value(v, "roles", c.Roles), value(v, "etcd", c.Etcd)
+	c.Name = value(v, "name", "")
+	c.Zone = value(v, "zone", "")
+	c.Address = value(v, "address", "")
+	c.Portals = value(v, "portals", c.Portals)
+	c.Roles = value(v, "roles", c.Roles)
+	c.Etcd = value(v, "etcd", c.Etcd)
 	c.Dir, c.IdentityDir = value(v, "dir", c.Dir), value(v, "identity-dir", c.IdentityDir)
 	c.Open, c.StandaloneEtcd = value(v, "open", false), value(v, "standalone-etcd", false)
 	if node, ok := v["disks"].(*yaml.Node); ok {

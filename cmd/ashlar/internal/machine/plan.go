@@ -121,7 +121,9 @@ func (c *Config) generate(s *spec, cfg daemon.Config, adminPort int) error {
 		s.args = []string{"--" + daemon.LocalUntilJoinedFlag}
 	}
 	text, bad := daemon.MarshalConfig(cfg)
-	s.text, s.admin, s.check = string(text), cfg.Base().AdminListen, func() error { return daemon.Check(cfg) }
+	s.text = string(text)
+	s.admin = cfg.Base().AdminListen
+	s.check = func() error { return daemon.Check(cfg) }
 	return cmp.Or(err, bad)
 }
 
@@ -157,7 +159,9 @@ func (c *Config) etcdSpec() (*spec, error) {
 func (c *Config) metaserverSpec() (*spec, error) {
 	s := &spec{name: roleMetaserver, role: roleMetaserver}
 	cfg := daemon.Metaserver.Config().(*daemon.MetaserverConfig)
-	cfg.Name, cfg.Listen, cfg.Dir = c.Name, c.HostPort(PortMetaserver), filepath.Join(c.Dir, "metaserver")
+	cfg.Name = c.Name
+	cfg.Listen = c.HostPort(PortMetaserver)
+	cfg.Dir = filepath.Join(c.Dir, "metaserver")
 	cfg.GrowReplicas = true
 	c.UseEtcd(&cfg.Config)
 	err := c.generate(s, cfg, PortMetaserverAdmin)
@@ -171,7 +175,9 @@ func (c *Config) chunkserverSpec(index int) (*spec, error) {
 	d := c.Disks[index]
 	s := &spec{name: d.Name(), role: roleChunkserver, disk: index, dir: d.Dir}
 	cfg := daemon.Chunkserver.Config().(*daemon.ChunkserverConfig)
-	cfg.Dir, cfg.Listen, cfg.Metaservers = d.Dir, c.HostPort(PortChunkserver+d.Number-1), c.ownMetaserver()
+	cfg.Dir = d.Dir
+	cfg.Listen = c.HostPort(PortChunkserver + d.Number - 1)
+	cfg.Metaservers = c.ownMetaserver()
 	cfg.Pool = cmp.Or(d.Pool, cfg.Pool)
 	cfg.Zone = c.Zone
 	cfg.Server = c.Name
@@ -185,7 +191,9 @@ func (c *Config) chunkserverSpec(index int) (*spec, error) {
 func (c *Config) gatewaySpec() (*spec, error) {
 	s := &spec{name: roleGateway, role: roleGateway}
 	cfg := daemon.Gateway.Config().(*daemon.GatewayConfig)
-	cfg.Name, cfg.Portals, cfg.Metaservers = c.Name, slices.Clone(c.Portals), c.ownMetaserver()
+	cfg.Name = c.Name
+	cfg.Portals = slices.Clone(c.Portals)
+	cfg.Metaservers = c.ownMetaserver()
 	if len(c.Portals) == 0 {
 		cfg.Portals = []string{c.HostPort(PortGateway)}
 	}
@@ -208,7 +216,9 @@ func (c *Config) workerSpec(others []*spec) (*spec, error) {
 	s := &spec{name: roleWorker, role: roleWorker, mayBeRefused: c.Open}
 	cfg := daemon.Worker.Config().(*daemon.WorkerConfig)
 	port := unused(PortWorker)
-	cfg.Name, cfg.Listen, cfg.Metaservers = c.Name, c.HostPort(port), c.ownMetaserver()
+	cfg.Name = c.Name
+	cfg.Listen = c.HostPort(port)
+	cfg.Metaservers = c.ownMetaserver()
 	err := c.generate(s, cfg, unused(max(PortWorkerAdmin, port+1)))
 	s.advertised = cfg.Advertise
 	s.listens("listen", "administrators, for exports and imports", cfg.Listen)

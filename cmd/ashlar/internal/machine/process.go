@@ -206,7 +206,9 @@ func (s *supervisor) spawn(p *process) error {
 	if err := cmd.Start(); err != nil {
 		return errors.Join(err, pipe.Close())
 	}
-	p.running, p.build, p.admin = cmd.Process, ownBuild(), admin
+	p.running = cmd.Process
+	p.build = ownBuild()
+	p.admin = admin
 	p.output = &output{name: p.spec.name, pipe: pipe, log: s.logs.of(p.spec.name)}
 	s.watch(p)
 	return nil

@@ -114,7 +114,9 @@ func runCheck(p *Probe, c targetCheck) Result {
 		return r
 	}
 	if err := p.EnsureSession(); err != nil {
-		r.Verdict, r.Found, r.Advice = Fail, err.Error(), "This host cannot log in again: see the target's log."
+		r.Verdict = Fail
+		r.Found = err.Error()
+		r.Advice = "This host cannot log in again: see the target's log."
 		return r
 	}
 	began := time.Now()
@@ -134,7 +136,9 @@ func verdictOf(c targetCheck, found string, err error) Result {
 		r.Verdict = Skip
 		r.Found = s.Why
 	case err != nil:
-		r.Verdict, r.Found, r.Advice = Fail, err.Error(), c.Advice
+		r.Verdict = Fail
+		r.Found = err.Error()
+		r.Advice = c.Advice
 	}
 	return r
 }

@@ -238,7 +238,9 @@ func (q *sendQueue) takeStatus(t *Task, p *PDU) (done bool) {
 		q.stampData(p)
 		return false
 	}
-	d.HasStatus, d.Status, d.Residual = true, uint8(t.cmd.Status), t.residual()
+	d.HasStatus = true
+	d.Status = uint8(t.cmd.Status)
+	d.Residual = t.residual()
 	d.AppendHeader(p.Header[:0], n)
 	q.retireSent(t, p)
 	return true

@@ -245,7 +245,9 @@ func (s *Session) addConn(r *login.Result) (*Conn, error) {
 			statSN: r.StatSN, acked: r.StatSN, sentMax: r.MaxCmdSN,
 		},
 	}
-	c.sendQueue.conn, c.pinger.conn, c.ping = c, c, pdu.ReservedTag
+	c.sendQueue.conn = c
+	c.pinger.conn = c
+	c.ping = pdu.ReservedTag
 	c.proven.Store(uint64(s.cfg.Marks.Now())) // its PDUs will be sent after the Login Response
 	s.conns = append(s.conns, c)
 	return c, nil

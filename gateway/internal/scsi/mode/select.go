@@ -64,7 +64,9 @@ func find(list []byte, at int) (*page, *Fault) {
 	length := int(p[1]) + 2
 	where := 1
 	if !short {
-		subpage, length, where = p[1], int(binary.BigEndian.Uint16(p[2:]))+4, 2
+		subpage = p[1]
+		length = int(binary.BigEndian.Uint16(p[2:])) + 4
+		where = 2
 	}
 	for i := range pages {
 		g := &pages[i]

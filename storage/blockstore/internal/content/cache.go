@@ -75,7 +75,9 @@ func (k *Cache) Trim() {
 		} else {
 			k.at = k.round[0].evict(k.at)
 			if k.at < 0 {
-				k.round[0], k.round, k.at = nil, k.round[1:], 0
+				k.round[0] = nil
+				k.round = k.round[1:]
+				k.at = 0
 			}
 		}
 	}

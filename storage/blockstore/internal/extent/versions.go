@@ -253,7 +253,9 @@ func (c *Lineage) Next(incarnation uint64, id LeafID, l *Leaf) error {
 		}
 	}
 	if id.Version != 0 {
-		c.inc, c.id, c.old = incarnation, id, l.Clone(0, 0)
+		c.inc = incarnation
+		c.id = id
+		c.old = l.Clone(0, 0)
 	}
 	return nil
 }

@@ -73,7 +73,9 @@ func (m *Map) Load(id layout.ChunkID, i uint32, l *extent.Leaf) {
 	if ch == nil || ch.Leaf(i) != nil {
 		return
 	}
-	l.Gen, l.Seq, l.Clean = m.Gen, m.Seq, allClean(l)
+	l.Gen = m.Gen
+	l.Seq = m.Seq
+	l.Clean = allClean(l)
 	m.setDirty(ch, i, l)
 }
 

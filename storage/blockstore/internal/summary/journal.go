@@ -97,7 +97,9 @@ func (j *Journal) AddTo(b *pebble.Batch) error {
 	defer j.mu.Unlock()
 	n := uint64(pageFactor*len(j.changes)+pageBytes-1) / pageBytes
 	if j.whole {
-		j.cycle, j.page, n = j.next, 0, j.pagesLocked()
+		n = j.pagesLocked()
+		j.cycle = j.next
+		j.page = 0
 	} else if n == 0 {
 		return nil
 	}

@@ -119,7 +119,10 @@ func ParseSegment(p []byte) (h Segment, ok bool) {
 	}
 	h.Version = le.Uint32(p[8:])
 	copy(h.Identity[:], p[16:])
-	h.Number, h.Prev, h.Floor, h.Size = le.Uint64(p[32:]), le.Uint64(p[40:]), le.Uint64(p[48:]), le.Uint64(p[56:])
+	h.Number = le.Uint64(p[32:])
+	h.Prev = le.Uint64(p[40:])
+	h.Floor = le.Uint64(p[48:])
+	h.Size = le.Uint64(p[56:])
 	return h, true
 }
 
