@@ -265,10 +265,12 @@ func (w *Writer) write(ctx context.Context, reqs []request) {
 	if len(w.waiting) > 0 {
 		reqs = w.sift(reqs)
 	}
-	for alone := 0; len(reqs) > 0; alone-- { // the next alone requests are written one by one
+	alone := 0 // the number of requests that are written one by one next
+	for len(reqs) > 0 {
 		most := len(reqs)
 		if alone > 0 {
 			most = 1
+			alone--
 		}
 		n := w.take(reqs, most)
 		err := w.failure
@@ -280,14 +282,14 @@ func (w *Writer) write(ctx context.Context, reqs []request) {
 		case errors.As(err, new(*raftlog.NoSpaceError)):
 			w.why = err
 			alone = 0
-			if by := w.sift(reqs); len(by) < len(reqs) {
-				reqs = by
+			if passing := w.sift(reqs); len(passing) < len(reqs) {
+				reqs = passing
 				continue
 			}
 			w.wait(reqs) // the reserve is exhausted too
 			return
 		case errors.As(err, &bug) && n > 1:
-			alone = n + 1 // one of them is invalid; do not fail the others
+			alone = n // one of them is invalid; do not fail the others
 			continue
 		case bug != nil:
 			w.log.Unload(&w.updates[0])

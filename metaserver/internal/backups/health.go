@@ -202,10 +202,12 @@ func (o *observation) schedule(h *Health, c *snapshots.Schedule) {
 			stuck = cmp.Or(stuck, o.shown[j.ID].GetError())
 		}
 	}
-	o.held(scheduleKey("late", c), late && !working, 0)
-	// A schedule that cannot take snapshots has an alarm of its own.
-	overdue := o.held(scheduleKey("overdue", c), late && !working && !h.explains(l.repository) && !o.o.Catalog.Snapshots.Schedules.Failing(c), alarmAfter)
-	failing := o.held(scheduleKey("failing", c), p.Cause != "" && !h.explains(l.repository), alarmAfter)
+	idleAndLate := late && !working
+	explained := h.explains(l.repository)
+	lacksSnapshots := o.o.Catalog.Snapshots.Schedules.Failing(c) // this has an alarm of its own
+	o.held(scheduleKey("late", c), idleAndLate, 0)
+	overdue := o.held(scheduleKey("overdue", c), idleAndLate && !explained && !lacksSnapshots, alarmAfter)
+	failing := o.held(scheduleKey("failing", c), p.Cause != "" && !explained, alarmAfter)
 	// A job that is working postpones the report of earlier failures, but only its success ends the report.
 	_, reported := o.was[scheduleKey("reported", c)]
 	switch {

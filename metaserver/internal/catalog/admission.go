@@ -114,9 +114,9 @@ var volumeStates = []func(admissionCheck) error{
 
 // Admit returns an error if the state of a volume forbids an operation. The caller holds the turn or the lock.
 func (cat *Catalog) Admit(v *VolumeRecord, op Operation) error {
-	row := admissionTable[op]
+	refusedIn := admissionTable[op]
 	for column, state := range volumeStates {
-		if row[column] != no {
+		if !refusedIn[column] {
 			continue
 		}
 		if err := state(admissionCheck{cat, v, op}); err != nil {

@@ -71,7 +71,8 @@ func BeginDiskRemoval(ctx context.Context, cluster Cluster, path string, force b
 	if err != nil {
 		return nil, err
 	}
-	r := &DiskRemoval{Disk: disk, cluster: cluster, cfg: cfg, service: service, force: force, mayStop: force || disk.Number == 0}
+	r := &DiskRemoval{Disk: disk, cluster: cluster, cfg: cfg, service: service, force: force}
+	r.mayStop = force || disk.Number == 0
 	if err := r.beginDrain(ctx); err != nil {
 		return nil, err
 	}
@@ -114,7 +115,8 @@ func (r *DiskRemoval) Advance(ctx context.Context) (Drain, error) {
 	if diskIsDead(r.cfg, r.Disk, disk, c) {
 		return Drain{}, r.confirmStop(ctx, c)
 	}
-	if first := r.Chunkserver == nil; first || IsDown(c) { // the state "down" hides whether the drain was canceled
+	first := r.Chunkserver == nil
+	if first || IsDown(c) { // the state "down" hides whether the drain was canceled
 		c, err = r.cluster.drain(ctx, &metav1.DrainChunkserverRequest{Id: c.GetId(), IfPossible: true})
 		if err != nil {
 			return Drain{}, err
