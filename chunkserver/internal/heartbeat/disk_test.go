@@ -20,7 +20,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// stuckDisk is a file system on which nothing is written while it is held.
+// stuckDisk is a file system on which everything but reads blocks while held is set.
 type stuckDisk struct {
 	vfs.FS
 	held    atomic.Bool
@@ -38,15 +38,15 @@ func newStuckDisk() *stuckDisk {
 	return d
 }
 
-// beats returns how many heartbeats came, and the last one.
+// last returns the number of heartbeats received, and the latest one.
 func (m *fakeMeta) last() (int, *metav1.ChunkserverHeartbeatRequest) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return len(m.beats), m.beats[len(m.beats)-1]
 }
 
-// TestStuckDisk: while the disk does not answer heartbeats go on and tell so, and leaders are moved; what has to be stored
-// first is not obeyed, and is when the disk answers again.
+// TestStuckDisk: while the disk is stalled, heartbeats continue and report the stall, and leaders are transferred. Orders that have
+// to be stored first wait until the disk responds again.
 func TestStuckDisk(t *testing.T) {
 	disk := newStuckDisk()
 	i, err := OpenIdentity(disk, "d")
@@ -101,7 +101,8 @@ func TestStuckDisk(t *testing.T) {
 	}
 }
 
-// TestGeneration: it rises once an answer came and not before, is on the disk when it is told, and survives.
+// TestGeneration: the generation increases only after a metaserver has responded. It is stored before it is reported, and survives a
+// restart.
 func TestGeneration(t *testing.T) {
 	b, m, _, fs := newBeat(t)
 	first := b.id.Generation()
@@ -132,7 +133,7 @@ func TestGeneration(t *testing.T) {
 	}
 }
 
-// TestRefusedWhileServing: an older copy that started without a metaserver ends when one answers.
+// TestRefusedWhileServing: a stale copy that started without a metaserver stops when one rejects it.
 func TestRefusedWhileServing(t *testing.T) {
 	for _, at := range []string{"heartbeat", "registration"} {
 		b, m, _, _ := newBeat(t)
@@ -148,7 +149,7 @@ func TestRefusedWhileServing(t *testing.T) {
 	}
 }
 
-// TestNews: what is not kept is no news, or each heartbeat would wait for the disk.
+// TestNews: addresses that would not be stored do not count as new. Otherwise every heartbeat would wait for the disk.
 func TestNews(t *testing.T) {
 	b, _, _, _ := newBeat(t)
 	long := map[layout.ChunkserverID]string{3: strings.Repeat("a", addressMax+1)}
@@ -165,8 +166,8 @@ func TestNews(t *testing.T) {
 	}
 }
 
-// TestOrdersThatComeAgain: what became of an order is told soon, but not faster and faster, and one that was refused waits for the
-// next heartbeat that is due.
+// TestOrdersThatComeAgain: the result of an order is reported early, but a repeated order does not keep speeding up the heartbeats.
+// A rejected order waits for the next regular heartbeat.
 func TestOrdersThatComeAgain(t *testing.T) {
 	for _, c := range []struct {
 		what           string

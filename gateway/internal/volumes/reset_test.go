@@ -19,7 +19,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
-// AwaitReset takes awaiting and answers awaitReply, or fails with awaitErr.
+// AwaitReset returns awaitReply after the delay awaiting, or fails with awaitErr.
 func (f *fakeMeta) AwaitReset(ctx context.Context, m *metav1.AwaitResetRequest, _ ...grpc.CallOption) (*metav1.AwaitResetReply, error) {
 	f.mu.Lock()
 	f.awaited = append(f.awaited, m.GetVersion())
@@ -33,7 +33,7 @@ func (f *fakeMeta) AwaitReset(ctx context.Context, m *metav1.AwaitResetRequest, 
 	return reply, err
 }
 
-// ResetAwaited says left after asking.
+// ResetAwaited returns left after the delay asking.
 func (f *fakeMeta) ResetAwaited(
 	ctx context.Context, m *metav1.ResetAwaitedRequest, _ ...grpc.CallOption,
 ) (*metav1.ResetAwaitedReply, error) {
@@ -45,8 +45,8 @@ func (f *fakeMeta) ResetAwaited(
 	return &metav1.ResetAwaitedReply{LeftMs: uint32(f.left.Milliseconds())}, err
 }
 
-// TestResetIsAnswered: a reset is answered when the copysets refuse what came before it, or all gateways serve under its access
-// generation, and not when nobody knows that.
+// TestResetIsAnswered: a reset completes when the copysets reject earlier commands, or when all gateways serve under its access
+// generation. It does not complete while neither is known.
 func TestResetIsAnswered(t *testing.T) {
 	const never = -1
 	const took = 30 * time.Millisecond
@@ -56,7 +56,7 @@ func TestResetIsAnswered(t *testing.T) {
 		lose   int
 		reply  *metav1.AwaitResetReply
 		err    error
-		access layout.AccessGeneration // that this gateway serves under; it is 3 after a second
+		access layout.AccessGeneration // this gateway's generation; it becomes 3 after a second
 		want   time.Duration
 	}{
 		{"refused by the copysets", 0, &metav1.AwaitResetReply{Raised: true}, nil, 2, took},
@@ -99,7 +99,7 @@ func TestResetIsAnswered(t *testing.T) {
 	}
 }
 
-// TestResetEndsFences: a fence for which a copyset does not answer is done when a reset that came after it is complete.
+// TestResetEndsFences: a fence that waits for an unresponsive copyset is done when a later reset of its volume completes.
 func TestResetEndsFences(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, r := newFakeMeta(3)
@@ -130,7 +130,7 @@ func TestResetEndsFences(t *testing.T) {
 	})
 }
 
-// TestResetsAreJoined: resets that come while one waits to be sent are told with it; one that comes later is told by itself.
+// TestResetsAreJoined: resets that arrive while one is queued are sent as one request. A later reset is sent separately.
 func TestResetsAreJoined(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, r := newFakeMeta(3)
@@ -151,8 +151,8 @@ func TestResetsAreJoined(t *testing.T) {
 	})
 }
 
-// TestResetBehindOthers: a reset that had to wait for a metaserver, because something else was to be told first, is told when there
-// is one again. It is not answered any more: its host was told long ago that it was not done.
+// TestResetBehindOthers: a reset that is queued behind another request during a metaserver outage is sent afterwards. Its callback
+// is not called, because its host has long since received a failure.
 func TestResetBehindOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, r := newFakeMeta(3)
@@ -177,7 +177,8 @@ func TestResetBehindOthers(t *testing.T) {
 	})
 }
 
-// TestResetsOfTwoUnits: the word about one logical unit is acted on while it holds, however long that about another one takes.
+// TestResetsOfTwoUnits: the response to ResetAwaited for one logical unit is acted on before it expires, however long the response
+// for another unit takes.
 func TestResetsOfTwoUnits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, r := newFakeMeta(3)
@@ -208,7 +209,8 @@ func TestResetsOfTwoUnits(t *testing.T) {
 	})
 }
 
-// TestResetElsewhere: commands are ended by the reset of another gateway as long as its answer waits, counted from the question.
+// TestResetElsewhere: a reset through another gateway aborts commands only while its response is still waiting. That time counts
+// from the call of ResetAwaited.
 func TestResetElsewhere(t *testing.T) {
 	for _, c := range []struct {
 		name         string

@@ -19,17 +19,17 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/volume"
 )
 
-// record is the metaserver's record of a volume, which all gateways of a test are told of.
+// record is the metaserver's reservation state of a volume. All gateways of a test are notified of its changes.
 type record struct {
 	mu       sync.Mutex
 	store    *fakeStore
 	state    *reservation.State
 	gateways []*backends
-	// conflicts counts the requests that were answered so.
+	// conflicts counts the requests that got a reservation conflict.
 	conflicts int
 }
 
-// gateway makes the backends of one more gateway, whose relative target port is its number.
+// gateway adds a gateway and returns its backends. Relative target ports are numbered from 1.
 func (r *record) gateway(t *testing.T) *backends {
 	t.Helper()
 	port := uint16(len(r.gateways) + 1)
@@ -70,8 +70,8 @@ func (r *record) change(
 	return res.Status, &backend.Reservations{Access: uint64(access), State: r.state}, nil
 }
 
-// loses has a gateway lose the first answer to a request of one kind. Its repetition is answered as a metaserver does, GOOD with
-// what is on record when meanwhile has returned.
+// loses makes a gateway lose the first successful response to action a. It calls meanwhile, and then responds as a metaserver does
+// to the retry: GOOD, with the current state.
 func (r *record) loses(bs *backends, a reservation.Action, meanwhile func()) {
 	var lost atomic.Bool
 	bs.sanitizer.change = func(ctx context.Context, id layout.VolumeID, q *reservation.Request) (reservation.Status, *backend.Reservations, error) {
@@ -94,7 +94,7 @@ func (r *record) sanitize() *reservation.Sanitize {
 	return r.state.Sanitize
 }
 
-// written returns how many bytes were written, and under which epochs, the latest last.
+// written returns the number of bytes written, and the epoch of each write in order.
 func (f *fakeStore) written() (bytes uint64, epochs []layout.Epoch) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -119,14 +119,14 @@ func (f *fakeStore) writtenBy(initiator string) (bytes uint64) {
 	return bytes
 }
 
-// hold has requests kept for which keep returns true: Start takes them up again. Nil: none is.
+// hold makes the store hold the requests for which keep returns true. Passing one to Start resumes it. A nil keep holds none.
 func (f *fakeStore) hold(keep func(*chunkclient.Call) bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.keep = keep
 }
 
-// begin begins an overwrite of size bytes.
+// begin starts an overwrite of size bytes.
 func begin(t *testing.T, m *volumeBackend, passes int, size int64) <-chan struct{} {
 	t.Helper()
 	done, err := m.Sanitize(t.Context(), sanitizeNexus, sanitize.Order{Passes: passes, Block: make([]byte, 512), Exit: true}, size)
@@ -149,8 +149,8 @@ func awaitDone(t *testing.T, done <-chan struct{}) {
 // soon waits for a condition.
 var soon = testenv.Poll{Limit: 30 * time.Second, Every: time.Millisecond}.Eventually
 
-// TestSanitizeGoesOverAllOfIt: an overwrite writes each byte as often as it says, an erasure unmaps all and writes the tail
-// that is no whole block; every backend of the volume, also of other gateways, sees how it is.
+// TestSanitizeGoesOverAllOfIt: an overwrite writes each byte once per pass. An erase unmaps all whole blocks and writes the partial
+// block at the end. All backends of the volume see the state, also on other gateways.
 func TestSanitizeGoesOverAllOfIt(t *testing.T) {
 	r := newRecord()
 	bs, elsewhere := r.gateway(t), r.gateway(t)
@@ -177,11 +177,11 @@ func TestSanitizeGoesOverAllOfIt(t *testing.T) {
 	}
 }
 
-// TestSanitizeOutlivesItsSession: what was begun goes on when the session has gone, and nobody begins a second one.
+// TestSanitizeOutlivesItsSession: a SANITIZE continues after its session has ended, and a second one is rejected meanwhile.
 func TestSanitizeOutlivesItsSession(t *testing.T) {
 	r := newRecord()
 	bs, elsewhere := r.gateway(t), r.gateway(t)
-	bs.sanitizer.rate = 1 // never gets on after the first piece
+	bs.sanitizer.rate = 1 // stalls after the first piece
 	m := bs.open(testVolume, "iqn.a")
 	other := elsewhere.open(testVolume, "iqn.b")
 	begin(t, m, 2, 1<<20)
@@ -193,7 +193,7 @@ func TestSanitizeOutlivesItsSession(t *testing.T) {
 	if _, err := other.Sanitize(t.Context(), sanitizeNexus, sanitize.Order{}, 1<<20); !errors.Is(err, backend.ErrSanitizing) {
 		t.Fatal(err)
 	}
-	if err := other.ExitSanitize(t.Context(), sanitizeNexus); !errors.Is(err, backend.ErrSanitizing) { // is for failures
+	if err := other.ExitSanitize(t.Context(), sanitizeNexus); !errors.Is(err, backend.ErrSanitizing) { // applies only to a failed SANITIZE
 		t.Fatal(err)
 	}
 	bs.sanitizer.stop()
@@ -205,7 +205,8 @@ func TestSanitizeOutlivesItsSession(t *testing.T) {
 	}
 }
 
-// takes has a gateway claim the SANITIZE of testVolume as often as it takes until it holds the claim with that number.
+// takes makes a gateway try to claim the SANITIZE of testVolume until it holds the claim with that number, or the SANITIZE has
+// ended.
 func (r *record) takes(t *testing.T, bs *backends, claim uint64) {
 	t.Helper()
 	soon(t, "it is not taken over", func() bool {
@@ -215,8 +216,8 @@ func (r *record) takes(t *testing.T, bs *backends, claim uint64) {
 	})
 }
 
-// TestSanitizeOfALostAnswer: a gateway that learns only by the repetition of a request that it was taken, when another one has the
-// claim by then, leaves it to that one.
+// TestSanitizeOfALostAnswer: a gateway learns only from a retry that its request succeeded. If another gateway holds the claim by
+// then, the first leaves the work to it.
 func TestSanitizeOfALostAnswer(t *testing.T) {
 	const passes, size = 3, 1 << 20
 	setup := func(t *testing.T) (r *record, one, two *backends) {
@@ -231,7 +232,7 @@ func TestSanitizeOfALostAnswer(t *testing.T) {
 		two.sanitizer.rate = 1
 		r.loses(one, reservation.SanitizeBegin, func() { r.takes(t, two, 2) })
 		done := begin(t, one.open(testVolume, "iqn.a"), passes, size)
-		one.sanitizer.wg.Wait() // nothing runs here
+		one.sanitizer.wg.Wait() // this gateway runs no worker
 		select {
 		case <-done:
 			t.Error("the end is told while it runs")
@@ -283,7 +284,7 @@ func TestSanitizeOfALostAnswer(t *testing.T) {
 	})
 }
 
-// delayed has a gateway reach the backend for a SANITIZE only when goOn is called: no copyset hears of its epoch before.
+// delayed blocks a gateway from opening the volume for a SANITIZE until goOn is called, so no copyset learns its epoch before that.
 func delayed(bs *backends) (goOn func()) {
 	open := bs.sanitizer.open
 	gate := make(chan struct{})
@@ -294,7 +295,7 @@ func delayed(bs *backends) (goOn func()) {
 	return func() { close(gate) }
 }
 
-// TestSanitizeIsTakenOver: another gateway goes on from what was recorded when the claim is not renewed.
+// TestSanitizeIsTakenOver: if the claim is not renewed, another gateway resumes from the recorded progress.
 func TestSanitizeIsTakenOver(t *testing.T) {
 	r := newRecord()
 	one, two := r.gateway(t), r.gateway(t)
@@ -309,7 +310,7 @@ func TestSanitizeIsTakenOver(t *testing.T) {
 	two.sanitizer.after = 0
 	r.takes(t, two, 2)
 	awaitDone(t, done)
-	one.sanitizer.wg.Wait() // was told
+	one.sanitizer.wg.Wait() // it has learned that it lost the claim
 	two.sanitizer.wg.Wait()
 	bytes, epochs := r.store.written()
 	if r.sanitize() != nil || bytes != passes*size || epochs[0] != 1 || epochs[1] != 2 || epochs[passes-1] != 2 {
@@ -317,8 +318,8 @@ func TestSanitizeIsTakenOver(t *testing.T) {
 	}
 }
 
-// TestSanitizeOfOneThatHung: what a gateway had under way when its claim was taken is refused, before the one that took it writes
-// anything (by the access generation alone then) and when that has ended.
+// TestSanitizeOfOneThatHung: the store rejects a write that was in flight when its gateway lost the claim. That holds before the new
+// holder's first write, by the access generation alone, and after the SANITIZE has ended.
 func TestSanitizeOfOneThatHung(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, ended := range []bool{false, true} {
@@ -332,7 +333,7 @@ func TestSanitizeOfOneThatHung(t *testing.T) {
 				case stuck <- c:
 					return true
 				default:
-					return false // of two
+					return false // a request of the second gateway
 				}
 			})
 			const size = 1 << 20
@@ -359,7 +360,7 @@ func TestSanitizeOfOneThatHung(t *testing.T) {
 	})
 }
 
-// TestSanitizeGoesOnAfterARestart: a gateway that finds its own claim takes it anew, and does what was not recorded again.
+// TestSanitizeGoesOnAfterARestart: a restarted gateway retakes its own claim, and repeats the work that was not recorded.
 func TestSanitizeGoesOnAfterARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRecord()
@@ -384,7 +385,7 @@ func TestSanitizeGoesOnAfterARestart(t *testing.T) {
 	})
 }
 
-// TestSanitizeUnderReservations: it goes on when the access generation rises for another reason.
+// TestSanitizeUnderReservations: a SANITIZE continues when the access generation increases for another reason.
 func TestSanitizeUnderReservations(t *testing.T) {
 	r := newRecord()
 	bs := r.gateway(t)
@@ -400,7 +401,8 @@ func TestSanitizeUnderReservations(t *testing.T) {
 	}
 }
 
-// TestSanitizeFails: no space leaves the volume as failed until somebody says so, on all gateways.
+// TestSanitizeFails: a lack of space leaves the volume in the failed state on all gateways, until an initiator exits the failure
+// mode.
 func TestSanitizeFails(t *testing.T) {
 	r := newRecord()
 	bs, elsewhere := r.gateway(t), r.gateway(t)
@@ -408,7 +410,7 @@ func TestSanitizeFails(t *testing.T) {
 	other := elsewhere.open(testVolume, "iqn.b")
 	r.store.answer = chunkwire.NoSpace
 	awaitDone(t, begin(t, m, 1, 1<<20))
-	r.sanitize() // waits until the other gateway has been told, too
+	r.sanitize() // waits until the other gateway has been notified too
 	for _, m := range []*volumeBackend{m, other} {
 		if s := m.Sanitizing(); s.State != sanitize.Failed || !s.Exit {
 			t.Fatalf("%+v", s)

@@ -26,14 +26,14 @@ import (
 
 const (
 	hosts     = 3
-	chunks    = 4 // of each host in a volume
+	chunks    = 4 // per host and volume
 	chunkSize = 64 << 10
 	target    = "iqn.2026-11.com.example:t"
 )
 
 func hostName(n int) string { return fmt.Sprint("iqn.2026-11.com.example:h", n) }
 
-// cluster is an etcd and a metaserver that are stopped and started again.
+// cluster is an etcd with a metaserver that the test restarts.
 type cluster struct {
 	t       *testing.T
 	etcd    *embed.Etcd
@@ -100,7 +100,7 @@ func (c *cluster) start() {
 	c.stop = func() { cancel(); <-done }
 }
 
-// records returns the records of the cluster without the election.
+// records returns the cluster's metadata, without the election keys.
 func (c *cluster) records() map[string]string {
 	c.t.Helper()
 	r, err := c.c.Get(c.t.Context(), "/ashlar/", clientv3.WithPrefix())
@@ -116,7 +116,7 @@ func (c *cluster) records() map[string]string {
 	return out
 }
 
-// setBack makes the records those of an earlier time.
+// setBack replaces the metadata with an earlier state.
 func (c *cluster) setBack(to map[string]string) {
 	c.t.Helper()
 	var err error
@@ -135,7 +135,7 @@ func (c *cluster) setBack(to map[string]string) {
 	}
 }
 
-// host writes to chunks of its own in all volumes, through either gateway.
+// host writes to its own chunks in all volumes, through either gateway.
 type host struct {
 	t        *testing.T
 	n        int
@@ -143,9 +143,9 @@ type host struct {
 	gateways [2]*gateway
 	servers  *servers
 	text     int
-	// has is what each chunk may hold: what the last answered write wrote, and what those without an answer since may have written.
+	// has holds the possible contents of each chunk: the last acknowledged write, and all unacknowledged ones since.
 	has map[layout.ChunkID]map[string]bool
-	// good counts the writes that were answered, moves those that went through another gateway than the one before.
+	// good counts the acknowledged writes, and moves counts the changes of gateway.
 	good, moves int
 }
 
@@ -199,7 +199,7 @@ func (h *host) write(ctx context.Context, gateway int, c layout.ChunkID) {
 	attempt, cancel := context.WithTimeout(ctx, 300*time.Millisecond+time.Duration(h.rnd.IntN(3000))*time.Millisecond)
 	err := disk.WriteAt(attempt, []byte(text), int64(c.Index)*chunkSize)
 	cancel()
-	if err != nil { // the host aborts the command, and goes on when that is done
+	if err != nil { // the host aborts the command, and waits for the abort
 		done := make(chan struct{})
 		disk.Fence(func() { close(done) })
 		select {
@@ -230,7 +230,7 @@ func (s *servers) holds(c layout.ChunkID) string {
 	return ""
 }
 
-// deliver has requests arrive that were on their way for long.
+// deliver applies the requests that were delayed in transit.
 func (g *gateway) deliver() {
 	g.mu.Lock()
 	late := g.late
@@ -241,7 +241,7 @@ func (g *gateway) deliver() {
 	}
 }
 
-// administrator makes volumes and takes access away.
+// administrator creates volumes and revokes access.
 type administrator struct {
 	t       *testing.T
 	admin   metav1.AdminClient
@@ -256,7 +256,7 @@ func (a *administrator) must(err error) {
 	}
 }
 
-// create makes a volume, whose id and data nobody has had.
+// create creates a volume, and checks that its id and data were never used before.
 func (a *administrator) create() {
 	a.t.Helper()
 	name := fmt.Sprint("v", len(a.made))
@@ -277,7 +277,7 @@ func (a *administrator) allow(host int) {
 	a.must(err)
 }
 
-// takeAway raises the access generations of all volumes, by denying a host that does nothing.
+// takeAway raises the access generations of all volumes by denying an idle host.
 func (a *administrator) takeAway() {
 	a.t.Helper()
 	a.allow(hosts)
@@ -288,10 +288,11 @@ func (a *administrator) takeAway() {
 // eventually waits for a condition.
 var eventually = testenv.Poll{Limit: 30 * time.Second, Every: 20 * time.Millisecond}.Eventually
 
-// TestSetBack sets etcd back again and again while hosts write through two gateways: to records of any age, also of a history that was lost before.
-// No answered write is missing, no aborted or late one lands, hosts go on, and no volume has an id or data of another one.
+// TestSetBack repeatedly restores etcd to metadata of any age, including that of a history that was lost earlier, while hosts write
+// through two gateways. No acknowledged write is lost, no aborted or late write takes effect, hosts continue, and no volume gets the
+// id or the data of another.
 func TestSetBack(t *testing.T) {
-	restores := 6 // eight within ten minutes are taken for two etcds
+	restores := 6 // after eight in ten minutes, the metaserver assumes that two etcds are in use
 	if testing.Short() {
 		restores = 2
 	}
@@ -342,7 +343,7 @@ func TestSetBack(t *testing.T) {
 		kept = append(kept, c.records())
 		time.Sleep(time.Duration(rand.IntN(300)) * time.Millisecond) // a few epochs are lost
 		c.stop()
-		time.Sleep(time.Duration(rand.IntN(1000)) * time.Millisecond) // hosts go on
+		time.Sleep(time.Duration(rand.IntN(1000)) * time.Millisecond) // hosts keep writing
 		to := len(kept) - 1
 		if rand.IntN(2) == 0 {
 			to = rand.IntN(len(kept))

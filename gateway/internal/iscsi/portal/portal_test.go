@@ -97,7 +97,7 @@ func TestReadWrite(t *testing.T) {
 	}
 }
 
-// answerR2T sends what an R2T asks for, 64 KiB at a time.
+// answerR2T sends the data that an R2T requests, 64 KiB at a time.
 func (i *initiator) answerR2T(a answer, data []byte) {
 	i.t.Helper()
 	r, err := pdu.ParseR2T(&a.Header, nil, a.data)
@@ -130,8 +130,8 @@ func (i *initiator) readData() []byte {
 	}
 }
 
-// TestReinstatement logs in twice with one name: the first session is closed and its running write is fenced before the
-// second login is answered.
+// TestReinstatement logs in twice with the same name and ISID. The first session is closed, and its running write fenced, before the
+// second login completes.
 func TestReinstatement(t *testing.T) {
 	p, r, m := testServer(t, nil)
 	gate := make(chan struct{})
@@ -170,7 +170,7 @@ func TestReinstatement(t *testing.T) {
 	c.logout()
 }
 
-// TestAbort aborts a write that the backend does not finish: the answer comes at once.
+// TestAbort aborts a write that is stuck in the backend. The response is immediate.
 func TestAbort(t *testing.T) {
 	p, _, m := testServer(t, nil)
 	gate := make(chan struct{})
@@ -198,7 +198,7 @@ func TestAbort(t *testing.T) {
 	i.logout()
 }
 
-// TestTwoNexuses resets a logical unit under another session's running write.
+// TestTwoNexuses resets a logical unit while another session has a write running.
 func TestTwoNexuses(t *testing.T) {
 	p, _, m := testServer(t, nil)
 	gate := make(chan struct{})
@@ -219,7 +219,7 @@ func TestTwoNexuses(t *testing.T) {
 		t.Errorf("notes %q", got)
 	}
 	eventually(t, "abort", func() bool { return p.Stats().Session.Aborted == 1 })
-	a.ready() // its first answer is the unit attention, and no status of the write comes
+	a.ready() // its next response is the unit attention; the write gets no status
 	a.logout()
 	b.logout()
 }
@@ -273,8 +273,8 @@ func TestApply(t *testing.T) {
 	eventually(t, "sessions end", func() bool { return len(r.Sessions()) == 0 })
 }
 
-// TestUnmapInFlight takes a LUN away under a running write: the write ends with a status, and a command on another LUN of
-// the session, which runs at that time, is not disturbed.
+// TestUnmapInFlight unmaps a LUN while a write to it is running. The write ends with a status, and a concurrent command on another
+// LUN of the session is unaffected.
 func TestUnmapInFlight(t *testing.T) {
 	p, r, m := testServer(t, nil)
 	c := exported("x:1", testSize, 512)
@@ -332,7 +332,7 @@ func TestClose(t *testing.T) {
 	i.closed()
 }
 
-// TestLimits holds connections beyond each limit off.
+// TestLimits: connections beyond each limit are refused.
 func TestLimits(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
@@ -356,7 +356,7 @@ func TestLimits(t *testing.T) {
 	})
 }
 
-// TestPing pings an initiator that is silent; one that answers stays, one that does not is dropped.
+// TestPing: an idle initiator is pinged. Its connection stays open while it replies, and is closed when it stops.
 func TestPing(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
@@ -377,7 +377,7 @@ func TestPing(t *testing.T) {
 	})
 }
 
-// TestKilledOnce: a connection that is killed again before its reader has seen the first time counts once, for the first reason.
+// TestKilledOnce: a connection that is killed again before its reader notices is counted once, with the first reason.
 func TestKilledOnce(t *testing.T) {
 	var pings, sends atomic.Uint64
 	first := errors.New("no answer")
@@ -390,8 +390,8 @@ func TestKilledOnce(t *testing.T) {
 	}
 }
 
-// TestSilentReader sends commands and reads no answer: the target holds what it may and drops the initiator, but not
-// because of a ping.
+// TestSilentReader sends commands and reads no responses. The target buffers up to its limit, and closes the connection because of
+// the send timeout, not the ping timeout.
 func TestSilentReader(t *testing.T) {
 	t.Parallel() // it waits most of the time
 	p, _, _ := testServer(t, func(c *Config) {
@@ -405,7 +405,7 @@ func TestSilentReader(t *testing.T) {
 		t.Fatal(err)
 	}
 	i.ready()
-	if err := i.nc.(*net.TCPConn).SetReadBuffer(64 << 10); err != nil { // so that little fills the socket
+	if err := i.nc.(*net.TCPConn).SetReadBuffer(64 << 10); err != nil { // the socket fills quickly
 		t.Fatal(err)
 	}
 	for range 4 {
@@ -418,7 +418,7 @@ func TestSilentReader(t *testing.T) {
 	eventually(t, "memory", func() bool { return p.Stats().MemoryUsed == 0 })
 }
 
-// TestProtocolError checks that the Reject arrives before the connection closes, also when more is on its way.
+// TestProtocolError checks that the Reject arrives before the connection closes, even if the initiator has sent more data.
 func TestProtocolError(t *testing.T) {
 	p, _, _ := testServer(t, nil)
 	i := dial(t, p)
@@ -434,7 +434,7 @@ func TestProtocolError(t *testing.T) {
 	i.closed()
 }
 
-// TestPanic has a backend panic: that session ends, the next one works.
+// TestPanic: a panic in a backend ends only its session, and the next session works.
 func TestPanic(t *testing.T) {
 	p, _, m := testServer(t, nil)
 	m.disks[testVolume].data = m.disks[testVolume].data[:512] // reading beyond it panics
@@ -456,7 +456,7 @@ func TestPanic(t *testing.T) {
 	j.logout()
 }
 
-// TestGarbage throws bytes at the portal, before and after a login.
+// TestGarbage sends random bytes to the portal, before and after a login.
 func TestGarbage(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		p, _, _ := testServer(t, func(c *Config) { c.LoginTimeout = time.Second })
@@ -517,8 +517,8 @@ func TestDrainAndClose(t *testing.T) {
 	})
 }
 
-// TestDrainFinishes stops under an initiator that does not log out: what is in flight is answered whole, what it sends then
-// is not done, and it is told before the connection closes.
+// TestDrainFinishes stops the portal while an initiator does not log out. Commands in flight get complete responses, later ones are
+// not executed, and the initiator is notified before the connection closes.
 func TestDrainFinishes(t *testing.T) {
 	t.Parallel()
 	for _, stalled := range []bool{false, true} {
