@@ -124,9 +124,10 @@ func (r *rig) Step(ctx context.Context, c layout.CopysetID, step cut.Step, n uin
 	defer r.mu.Unlock()
 	for _, v := range volumes {
 		key := fmt.Sprint(c, v, n)
-		if step == cut.Drop {
+		switch step {
+		case cut.Drop:
 			delete(r.versions, key)
-		} else if step == cut.Hold {
+		case cut.Hold:
 			r.versions[key] = true
 		}
 	}

@@ -343,8 +343,8 @@ func (inv *invocation) awaitScrub(ctx context.Context, o *scrubOut, address stri
 			return progress{}, err
 		case isOutage(err) && inv.Identity != nil: // a metaserver forwards the request, and reports a silent chunkserver as Aborted
 			return progress{}, err
-		case err != nil: // the chunkserver may come back
-			return progress{Text: err.Error(), Stage: "unreachable"}, nil
+		case err != nil:
+			return progress{Text: err.Error(), Stage: "unreachable"}, nil //nolint:nilerr // the chunkserver may come back
 		}
 		o = now
 		idle++

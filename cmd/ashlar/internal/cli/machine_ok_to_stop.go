@@ -79,9 +79,9 @@ func (inv *invocation) checkStop(ctx context.Context, names []string, wait bool)
 		last = r
 		return stopCheckProgress(r), nil
 	})
-	if err != nil && ctx.Err() != nil { // no work continues, and the last check is the result
+	if err != nil && ctx.Err() != nil {
 		inv.Err.Note("To wait again: %s", inv.commandLine(w.Resume))
-		return last, nil
+		return last, nil //nolint:nilerr // no work continues, and the last check is the result
 	}
 	return last, err
 }
