@@ -104,7 +104,7 @@ func (e *Engine) messageLocked(s *state) *metav1.Job {
 	m := summarize(s.job, s, e.o.Now()).message()
 	m.State = apistate.JobRunning
 	m.EndedUnixMs = 0
-	m.Error = cmp.Or(s.waiting, s.lastError, s.job.Error)
+	m.Error = cmp.Or(s.waiting, s.lastError) // not the job's final error, which clients would show as being retried
 	for _, c := range s.claims {
 		m.Workers = append(m.Workers, c.Worker)
 		m.Error = cmp.Or(c.trouble, m.GetError())
