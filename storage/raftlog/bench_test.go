@@ -100,8 +100,7 @@ func (a *appender) step(keep uint64) error {
 			u.Entries = append(u.Entries, &e.Entry)
 			a.next[g]++
 		}
-		commit := a.next[g] - 1
-		vote := uint64(1)
+		commit, vote := a.next[g]-1, uint64(1) // declared together, they are one allocation
 		u.HardState = &raftpb.HardState{Term: &vote, Vote: &vote, Commit: &commit}
 		if last := a.next[g] - 1 - uint64(a.per); last > keep {
 			u.TruncateTo = last - keep

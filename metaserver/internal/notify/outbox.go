@@ -89,7 +89,7 @@ func (o *outbox) told(key string) bool { _, ok := o.Told[key]; return ok }
 // queueStarts queues the alarms of at least a severity that are due and new to the channel.
 func (o *outbox) queueStarts(v *view, s *Settings, least events.Severity) {
 	due := func(key string) bool { return v.alarms[key].due }
-	ownFailure := alarm.ChannelFailing.Raise(alarm.With{"channel": s.Name})
+	ownFailure := alarm.Alarm{Kind: alarm.ChannelFailing, With: alarm.With{"channel": s.Name}} // only for its subject
 	for _, key := range slices.Sorted(maps.Keys(v.alarms)) {
 		h := v.alarms[key]
 		milder, worse := h.otherStages()
