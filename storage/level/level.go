@@ -8,6 +8,7 @@
 //	5  pools and salvage: records of pools, changes to the number of replicas, forced memberships, lost blocks;
 //	   I/O limits and weights in the records of volumes;
 //	   deltas in the index of a disk; numbered bindings; labels; users with a prefix and a quota; unannounced gateways
+//	6  moves of volumes: copy ids in records and exports, sealed volumes in logs and states
 //
 // Rules for a new level:
 //
@@ -49,6 +50,8 @@ const (
 	Labels Level = 5
 	// Unannounced is the level at which a gateway can serve only its own machine.
 	Unannounced Level = 5
+	// Moves is the level at which volumes can move to other copysets.
+	Moves Level = 6
 	// Newest is the newest level that this release supports. New clusters start at it.
 	Newest = Salvage
 )

@@ -157,6 +157,7 @@ var methods = map[string]Right{
 	metav1.Admin_SetSchedule_FullMethodName:      operate,
 	metav1.Admin_CloneVolume_FullMethodName:      operate,
 	metav1.Admin_FlattenVolume_FullMethodName:    operate,
+	metav1.Admin_MoveVolume_FullMethodName:       operate,
 	metav1.Admin_RollbackVolume_FullMethodName:   operate,
 	metav1.Admin_BeginImport_FullMethodName:      operate,
 	metav1.Admin_WriteImport_FullMethodName:      operate,
@@ -298,6 +299,8 @@ var operations = map[chunkv1.Op]Right{
 	chunkv1.Op_OP_DETACH:            metaservers,
 	chunkv1.Op_OP_FILL:              metaservers,
 	chunkv1.Op_OP_LOSE:              metaservers,
+	chunkv1.Op_OP_PAUSE:             metaservers,
+	chunkv1.Op_OP_SEAL:              metaservers,
 	chunkv1.Op_OP_CONFIRM_LEADER:    writers,
 	chunkv1.Op_OP_FIND_CHUNKS:       writers,
 }

@@ -91,6 +91,14 @@ const (
 	// one such chunk, with its index as the offset, in ascending order. The request is fenced like a read, and follows all
 	// mutations that the copyset has accepted before it. Releases up to 0.3.0 respond with STATUS_INVALID.
 	Op_OP_FIND_CHUNKS Op = 21
+	// OP_PAUSE and OP_SEAL are the steps of a move, on behalf of the metaserver (package storage/cut). They need feature
+	// level 6. OP_KEEP and OP_DROP undo both.
+	//
+	// OP_PAUSE is like OP_HOLD for one volume, but its version stays if the hold times out or a later one replaces it.
+	Op_OP_PAUSE Op = 22
+	// OP_SEAL makes the hold of the OP_PAUSE with this seq permanent: reads and mutations of the volume get STATUS_SEALED,
+	// even after its deletion. data holds the id of the copy that replaces it, 8 bytes, little endian.
+	Op_OP_SEAL Op = 23
 )
 
 // Enum value maps for Op.
@@ -116,6 +124,8 @@ var (
 		19: "OP_OPEN",
 		20: "OP_CONFIRM_LEADER",
 		21: "OP_FIND_CHUNKS",
+		22: "OP_PAUSE",
+		23: "OP_SEAL",
 	}
 	Op_value = map[string]int32{
 		"OP_UNSPECIFIED":       0,
@@ -138,6 +148,8 @@ var (
 		"OP_OPEN":              19,
 		"OP_CONFIRM_LEADER":    20,
 		"OP_FIND_CHUNKS":       21,
+		"OP_PAUSE":             22,
+		"OP_SEAL":              23,
 	}
 )
 
@@ -203,6 +215,9 @@ const (
 	// STATUS_STALE_CUT: the number of an OP_HOLD was used before, the hold ended before an OP_KEEP, the base of an
 	// OP_REBASE does not exist, or the volume of an OP_DETACH has a later base.
 	Status_STATUS_STALE_CUT Status = 15
+	// STATUS_SEALED: the volume is switching to another copy, or has done so. Neither this request nor an earlier one with
+	// its sequence number has had an effect.
+	Status_STATUS_SEALED Status = 16
 )
 
 // Enum value maps for Status.
@@ -224,6 +239,7 @@ var (
 		13: "STATUS_VERSION",
 		14: "STATUS_IO",
 		15: "STATUS_STALE_CUT",
+		16: "STATUS_SEALED",
 	}
 	Status_value = map[string]int32{
 		"STATUS_UNSPECIFIED":     0,
@@ -242,6 +258,7 @@ var (
 		"STATUS_VERSION":         13,
 		"STATUS_IO":              14,
 		"STATUS_STALE_CUT":       15,
+		"STATUS_SEALED":          16,
 	}
 )
 
@@ -846,7 +863,7 @@ const file_api_chunk_v1_chunk_proto_rawDesc = "" +
 	"\x03Run\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\rR\x06offset\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\rR\x06length\x12\x1c\n" +
-	"\tallocated\x18\x03 \x01(\bR\tallocated*\xe1\x02\n" +
+	"\tallocated\x18\x03 \x01(\bR\tallocated*\xfc\x02\n" +
 	"\x02Op\x12\x12\n" +
 	"\x0eOP_UNSPECIFIED\x10\x00\x12\v\n" +
 	"\aOP_READ\x10\x01\x12\f\n" +
@@ -868,9 +885,11 @@ const file_api_chunk_v1_chunk_proto_rawDesc = "" +
 	"\aOP_LOSE\x10\x12\x12\v\n" +
 	"\aOP_OPEN\x10\x13\x12\x15\n" +
 	"\x11OP_CONFIRM_LEADER\x10\x14\x12\x12\n" +
-	"\x0eOP_FIND_CHUNKS\x10\x15\"\x04\b\n" +
+	"\x0eOP_FIND_CHUNKS\x10\x15\x12\f\n" +
+	"\bOP_PAUSE\x10\x16\x12\v\n" +
+	"\aOP_SEAL\x10\x17\"\x04\b\n" +
 	"\x10\n" +
-	"\"\x04\b\x0e\x10\x0e*\xde\x02\n" +
+	"\"\x04\b\x0e\x10\x0e*\xf1\x02\n" +
 	"\x06Status\x12\x16\n" +
 	"\x12STATUS_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tSTATUS_OK\x10\x01\x12\x15\n" +
@@ -888,7 +907,8 @@ const file_api_chunk_v1_chunk_proto_rawDesc = "" +
 	"\x10STATUS_NOT_READY\x10\f\x12\x12\n" +
 	"\x0eSTATUS_VERSION\x10\r\x12\r\n" +
 	"\tSTATUS_IO\x10\x0e\x12\x14\n" +
-	"\x10STATUS_STALE_CUT\x10\x0fB7Z5github.com/ashlar-storage/ashlar/api/chunk/v1;chunkv1b\x06proto3"
+	"\x10STATUS_STALE_CUT\x10\x0f\x12\x11\n" +
+	"\rSTATUS_SEALED\x10\x10B7Z5github.com/ashlar-storage/ashlar/api/chunk/v1;chunkv1b\x06proto3"
 
 var (
 	file_api_chunk_v1_chunk_proto_rawDescOnce sync.Once

@@ -792,7 +792,9 @@ type InspectCopysetRequest struct {
 	FirstVolume uint64 `protobuf:"varint,2,opt,name=first_volume,json=firstVolume,proto3" json:"first_volume,omitempty"`
 	// closed permits a copyset that a salvage has closed. Its state does not match the metadata yet, so it is otherwise
 	// UNAVAILABLE, as it is for ListChunks and ListLost.
-	Closed        bool `protobuf:"varint,85,opt,name=closed,proto3" json:"closed,omitempty"`
+	Closed bool `protobuf:"varint,85,opt,name=closed,proto3" json:"closed,omitempty"`
+	// only limits the reply to first_volume.
+	Only          bool `protobuf:"varint,580,opt,name=only,proto3" json:"only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -844,6 +846,13 @@ func (x *InspectCopysetRequest) GetFirstVolume() uint64 {
 func (x *InspectCopysetRequest) GetClosed() bool {
 	if x != nil {
 		return x.Closed
+	}
+	return false
+}
+
+func (x *InspectCopysetRequest) GetOnly() bool {
+	if x != nil {
+		return x.Only
 	}
 	return false
 }
@@ -916,7 +925,11 @@ type VolumeInCopyset struct {
 	Versions    []*VersionInCopyset `protobuf:"bytes,7,rep,name=versions,proto3" json:"versions,omitempty"`
 	// lost means that the content may have lost blocks, because its bases end in a lost base. That one is not reported as
 	// a base.
-	Lost          bool `protobuf:"varint,85,opt,name=lost,proto3" json:"lost,omitempty"`
+	Lost bool `protobuf:"varint,85,opt,name=lost,proto3" json:"lost,omitempty"`
+	// successor is the copy that an OP_SEAL has named, or 0 if the volume is not sealed.
+	Successor uint64 `protobuf:"varint,580,opt,name=successor,proto3" json:"successor,omitempty"`
+	// exchanges identifies each successful compare and write whose response its initiator may not have received.
+	Exchanges     []uint64 `protobuf:"fixed64,581,rep,packed,name=exchanges,proto3" json:"exchanges,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1007,6 +1020,20 @@ func (x *VolumeInCopyset) GetLost() bool {
 	return false
 }
 
+func (x *VolumeInCopyset) GetSuccessor() uint64 {
+	if x != nil {
+		return x.Successor
+	}
+	return 0
+}
+
+func (x *VolumeInCopyset) GetExchanges() []uint64 {
+	if x != nil {
+		return x.Exchanges
+	}
+	return nil
+}
+
 type VersionInCopyset struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Number      uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
@@ -1015,8 +1042,10 @@ type VersionInCopyset struct {
 	// kept: the copyset has applied the OP_KEEP of the version, and no OP_DROP.
 	Kept bool `protobuf:"varint,4,opt,name=kept,proto3" json:"kept,omitempty"`
 	// lost is as in VolumeInCopyset. missed means that all blocks are lost, because OP_LOSE added the version.
-	Lost          bool `protobuf:"varint,85,opt,name=lost,proto3" json:"lost,omitempty"`
-	Missed        bool `protobuf:"varint,86,opt,name=missed,proto3" json:"missed,omitempty"`
+	Lost   bool `protobuf:"varint,85,opt,name=lost,proto3" json:"lost,omitempty"`
+	Missed bool `protobuf:"varint,86,opt,name=missed,proto3" json:"missed,omitempty"`
+	// temporary means that an OP_PAUSE took the version, so it is not a snapshot.
+	Temporary     bool `protobuf:"varint,580,opt,name=temporary,proto3" json:"temporary,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1089,6 +1118,13 @@ func (x *VersionInCopyset) GetLost() bool {
 func (x *VersionInCopyset) GetMissed() bool {
 	if x != nil {
 		return x.Missed
+	}
+	return false
+}
+
+func (x *VersionInCopyset) GetTemporary() bool {
+	if x != nil {
+		return x.Temporary
 	}
 	return false
 }
@@ -1437,15 +1473,16 @@ const file_api_chunk_v1_versions_proto_rawDesc = "" +
 	"\fVersionCount\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x12\n" +
 	"\x04used\x18\x02 \x01(\x04R\x04used\x12\x16\n" +
-	"\x06unique\x18\x03 \x01(\x04R\x06unique\"l\n" +
+	"\x06unique\x18\x03 \x01(\x04R\x06unique\"\x81\x01\n" +
 	"\x15InspectCopysetRequest\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12!\n" +
 	"\ffirst_volume\x18\x02 \x01(\x04R\vfirstVolume\x12\x16\n" +
-	"\x06closed\x18U \x01(\bR\x06closed\"r\n" +
+	"\x06closed\x18U \x01(\bR\x06closed\x12\x13\n" +
+	"\x04only\x18\xc4\x04 \x01(\bR\x04only\"r\n" +
 	"\x13InspectCopysetReply\x12:\n" +
 	"\avolumes\x18\x01 \x03(\v2 .ashlar.chunk.v1.VolumeInCopysetR\avolumes\x12\x1f\n" +
 	"\vnext_volume\x18\x02 \x01(\x04R\n" +
-	"nextVolume\"\x9b\x02\n" +
+	"nextVolume\"\xd9\x02\n" +
 	"\x0fVolumeInCopyset\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12+\n" +
 	"\x11access_generation\x18\x02 \x01(\x04R\x10accessGeneration\x12\x12\n" +
@@ -1455,7 +1492,9 @@ const file_api_chunk_v1_versions_proto_rawDesc = "" +
 	"baseVolume\x12!\n" +
 	"\fbase_version\x18\x06 \x01(\x04R\vbaseVersion\x12=\n" +
 	"\bversions\x18\a \x03(\v2!.ashlar.chunk.v1.VersionInCopysetR\bversions\x12\x12\n" +
-	"\x04lost\x18U \x01(\bR\x04lost\"\xae\x01\n" +
+	"\x04lost\x18U \x01(\bR\x04lost\x12\x1d\n" +
+	"\tsuccessor\x18\xc4\x04 \x01(\x04R\tsuccessor\x12\x1d\n" +
+	"\texchanges\x18\xc5\x04 \x03(\x06R\texchanges\"\xcd\x01\n" +
 	"\x10VersionInCopyset\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1f\n" +
 	"\vbase_volume\x18\x02 \x01(\x04R\n" +
@@ -1463,7 +1502,8 @@ const file_api_chunk_v1_versions_proto_rawDesc = "" +
 	"\fbase_version\x18\x03 \x01(\x04R\vbaseVersion\x12\x12\n" +
 	"\x04kept\x18\x04 \x01(\bR\x04kept\x12\x12\n" +
 	"\x04lost\x18U \x01(\bR\x04lost\x12\x16\n" +
-	"\x06missed\x18V \x01(\bR\x06missed\"[\n" +
+	"\x06missed\x18V \x01(\bR\x06missed\x12\x1d\n" +
+	"\ttemporary\x18\xc4\x04 \x01(\bR\ttemporary\"[\n" +
 	"\x11ListChunksRequest\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\x04R\x06volume\x12\x14\n" +

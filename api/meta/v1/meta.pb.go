@@ -472,7 +472,11 @@ type Volume struct {
 	// backup_gap is set by ListVolumes and ShowVolume if the cluster has a repository, but no schedule backs up the volume.
 	BackupGap *BackupGap `protobuf:"bytes,350,opt,name=backup_gap,json=backupGap,proto3" json:"backup_gap,omitempty"`
 	// reservation is set by ShowVolume if a host is registered with the volume or has reserved it.
-	Reservation   *ReservationStatus `protobuf:"bytes,440,opt,name=reservation,proto3" json:"reservation,omitempty"`
+	Reservation *ReservationStatus `protobuf:"bytes,440,opt,name=reservation,proto3" json:"reservation,omitempty"`
+	// move is the move in progress, or else the last one.
+	Move *VolumeMove `protobuf:"bytes,580,opt,name=move,proto3" json:"move,omitempty"`
+	// copy_id is the id under which the copysets store the volume since its last move. It is 0 if they use id.
+	CopyId        uint64 `protobuf:"varint,581,opt,name=copy_id,json=copyId,proto3" json:"copy_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -785,6 +789,20 @@ func (x *Volume) GetReservation() *ReservationStatus {
 		return x.Reservation
 	}
 	return nil
+}
+
+func (x *Volume) GetMove() *VolumeMove {
+	if x != nil {
+		return x.Move
+	}
+	return nil
+}
+
+func (x *Volume) GetCopyId() uint64 {
+	if x != nil {
+		return x.CopyId
+	}
+	return 0
 }
 
 type Range struct {
@@ -9652,7 +9670,7 @@ var File_api_meta_v1_meta_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
-	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x18api/meta/v1/backup.proto\x1a\x19api/meta/v1/binding.proto\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/disk.proto\x1a\x17api/meta/v1/event.proto\x1a\x16api/meta/v1/host.proto\x1a\x1aapi/meta/v1/incident.proto\x1a\x15api/meta/v1/job.proto\x1a\x17api/meta/v1/label.proto\x1a\x17api/meta/v1/limit.proto\x1a\x16api/meta/v1/lost.proto\x1a\x19api/meta/v1/machine.proto\x1a\x1dapi/meta/v1/maintenance.proto\x1a\x18api/meta/v1/notify.proto\x1a\x16api/meta/v1/pool.proto\x1a\x19api/meta/v1/recover.proto\x1a\x18api/meta/v1/report.proto\x1a\x1capi/meta/v1/repository.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x19api/meta/v1/salvage.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/space.proto\x1a\x19api/meta/v1/standby.proto\x1a\x1aapi/meta/v1/transfer.proto\x1a\x17api/meta/v1/trust.proto\x1a\x19api/meta/v1/upgrade.proto\x1a$api/meta/v1/volume_reservation.proto\x1a\x17api/meta/v1/watch.proto\x1a\x16api/meta/v1/work.proto\"\x8b\x01\n" +
+	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x18api/meta/v1/backup.proto\x1a\x19api/meta/v1/binding.proto\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/disk.proto\x1a\x17api/meta/v1/event.proto\x1a\x16api/meta/v1/host.proto\x1a\x1aapi/meta/v1/incident.proto\x1a\x15api/meta/v1/job.proto\x1a\x17api/meta/v1/label.proto\x1a\x17api/meta/v1/limit.proto\x1a\x16api/meta/v1/lost.proto\x1a\x19api/meta/v1/machine.proto\x1a\x1dapi/meta/v1/maintenance.proto\x1a\x16api/meta/v1/move.proto\x1a\x18api/meta/v1/notify.proto\x1a\x16api/meta/v1/pool.proto\x1a\x19api/meta/v1/recover.proto\x1a\x18api/meta/v1/report.proto\x1a\x1capi/meta/v1/repository.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x19api/meta/v1/salvage.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/space.proto\x1a\x19api/meta/v1/standby.proto\x1a\x1aapi/meta/v1/transfer.proto\x1a\x17api/meta/v1/trust.proto\x1a\x19api/meta/v1/upgrade.proto\x1a$api/meta/v1/volume_reservation.proto\x1a\x17api/meta/v1/watch.proto\x1a\x16api/meta/v1/work.proto\"\x8b\x01\n" +
 	"\tNotActive\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\tR\x06active\x12\x10\n" +
 	"\x03why\x18\x02 \x01(\tR\x03why\x125\n" +
@@ -9660,7 +9678,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\tnotifying\x18\x85\x02 \x01(\bR\tnotifying\"2\n" +
 	"\x06Advice\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12\x12\n" +
-	"\x04text\x18\x02 \x01(\tR\x04text\"\xcf\f\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\"\x9a\r\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -9705,7 +9723,9 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x11allocated_unknown\x18\xfb\x01 \x01(\bR\x10allocatedUnknown\x129\n" +
 	"\n" +
 	"backup_gap\x18\xde\x02 \x01(\v2\x19.ashlar.meta.v1.BackupGapR\tbackupGap\x12D\n" +
-	"\vreservation\x18\xb8\x03 \x01(\v2!.ashlar.meta.v1.ReservationStatusR\vreservation\x1a9\n" +
+	"\vreservation\x18\xb8\x03 \x01(\v2!.ashlar.meta.v1.ReservationStatusR\vreservation\x12/\n" +
+	"\x04move\x18\xc4\x04 \x01(\v2\x1a.ashlar.meta.v1.VolumeMoveR\x04move\x12\x18\n" +
+	"\acopy_id\x18\xc5\x04 \x01(\x04R\x06copyId\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Q\n" +
@@ -10468,7 +10488,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bPeerRole\x12\x19\n" +
 	"\x15PEER_ROLE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fPEER_ROLE_VOTER\x10\x01\x12\x15\n" +
-	"\x11PEER_ROLE_LEARNER\x10\x022\x87D\n" +
+	"\x11PEER_ROLE_LEARNER\x10\x022\xd9D\n" +
 	"\x05Admin\x12K\n" +
 	"\fCreateVolume\x12#.ashlar.meta.v1.CreateVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12S\n" +
 	"\vListVolumes\x12\".ashlar.meta.v1.ListVolumesRequest\x1a .ashlar.meta.v1.ListVolumesReply\x12G\n" +
@@ -10492,7 +10512,9 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rDiffSnapshots\x12$.ashlar.meta.v1.DiffSnapshotsRequest\x1a\".ashlar.meta.v1.DiffSnapshotsReply\x12V\n" +
 	"\fReadSnapshot\x12#.ashlar.meta.v1.ReadSnapshotRequest\x1a!.ashlar.meta.v1.ReadSnapshotReply\x12I\n" +
 	"\vCloneVolume\x12\".ashlar.meta.v1.CloneVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12M\n" +
-	"\rFlattenVolume\x12$.ashlar.meta.v1.FlattenVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12O\n" +
+	"\rFlattenVolume\x12$.ashlar.meta.v1.FlattenVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12P\n" +
+	"\n" +
+	"MoveVolume\x12!.ashlar.meta.v1.MoveVolumeRequest\x1a\x1f.ashlar.meta.v1.MoveVolumeReply\x12O\n" +
 	"\x0eRollbackVolume\x12%.ashlar.meta.v1.RollbackVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12J\n" +
 	"\vBeginImport\x12#.ashlar.meta.v1.CreateVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12S\n" +
 	"\vWriteImport\x12\".ashlar.meta.v1.WriteImportRequest\x1a .ashlar.meta.v1.WriteImportReply\x12K\n" +
@@ -10753,154 +10775,157 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*Binding)(nil),                       // 127: ashlar.meta.v1.Binding
 	(*BackupGap)(nil),                     // 128: ashlar.meta.v1.BackupGap
 	(*ReservationStatus)(nil),             // 129: ashlar.meta.v1.ReservationStatus
-	(*BindingCredentials)(nil),            // 130: ashlar.meta.v1.BindingCredentials
-	(*DiskLocation)(nil),                  // 131: ashlar.meta.v1.DiskLocation
-	(*LostPath)(nil),                      // 132: ashlar.meta.v1.LostPath
-	(*RefusedLogin)(nil),                  // 133: ashlar.meta.v1.RefusedLogin
-	(*Alarm)(nil),                         // 134: ashlar.meta.v1.Alarm
-	(*Note)(nil),                          // 135: ashlar.meta.v1.Note
-	(*Task)(nil),                          // 136: ashlar.meta.v1.Task
-	(*UsableSpace)(nil),                   // 137: ashlar.meta.v1.UsableSpace
-	(*Machine)(nil),                       // 138: ashlar.meta.v1.Machine
-	(*Shutdown)(nil),                      // 139: ashlar.meta.v1.Shutdown
-	(*UpgradeProgress)(nil),               // 140: ashlar.meta.v1.UpgradeProgress
-	(*DownPortal)(nil),                    // 141: ashlar.meta.v1.DownPortal
-	(*Links)(nil),                         // 142: ashlar.meta.v1.Links
-	(*Figures)(nil),                       // 143: ashlar.meta.v1.Figures
-	(*Scrubbing)(nil),                     // 144: ashlar.meta.v1.Scrubbing
-	(*Traffic)(nil),                       // 145: ashlar.meta.v1.Traffic
-	(*VolumeReservations)(nil),            // 146: ashlar.meta.v1.VolumeReservations
-	(*LimitVolumeRequest)(nil),            // 147: ashlar.meta.v1.LimitVolumeRequest
-	(*LabelVolumeRequest)(nil),            // 148: ashlar.meta.v1.LabelVolumeRequest
-	(*ShowVolumeReservationRequest)(nil),  // 149: ashlar.meta.v1.ShowVolumeReservationRequest
-	(*ClearVolumeReservationRequest)(nil), // 150: ashlar.meta.v1.ClearVolumeReservationRequest
-	(*CreateSnapshotRequest)(nil),         // 151: ashlar.meta.v1.CreateSnapshotRequest
-	(*ListSnapshotsRequest)(nil),          // 152: ashlar.meta.v1.ListSnapshotsRequest
-	(*ShowSnapshotRequest)(nil),           // 153: ashlar.meta.v1.ShowSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),         // 154: ashlar.meta.v1.DeleteSnapshotRequest
-	(*SetScheduleRequest)(nil),            // 155: ashlar.meta.v1.SetScheduleRequest
-	(*ListSchedulesRequest)(nil),          // 156: ashlar.meta.v1.ListSchedulesRequest
-	(*DiffSnapshotsRequest)(nil),          // 157: ashlar.meta.v1.DiffSnapshotsRequest
-	(*ReadSnapshotRequest)(nil),           // 158: ashlar.meta.v1.ReadSnapshotRequest
-	(*CloneVolumeRequest)(nil),            // 159: ashlar.meta.v1.CloneVolumeRequest
-	(*FlattenVolumeRequest)(nil),          // 160: ashlar.meta.v1.FlattenVolumeRequest
-	(*RollbackVolumeRequest)(nil),         // 161: ashlar.meta.v1.RollbackVolumeRequest
-	(*WriteImportRequest)(nil),            // 162: ashlar.meta.v1.WriteImportRequest
-	(*FinishImportRequest)(nil),           // 163: ashlar.meta.v1.FinishImportRequest
-	(*OpenTransferRequest)(nil),           // 164: ashlar.meta.v1.OpenTransferRequest
-	(*AddRepositoryRequest)(nil),          // 165: ashlar.meta.v1.AddRepositoryRequest
-	(*UpdateRepositoryRequest)(nil),       // 166: ashlar.meta.v1.UpdateRepositoryRequest
-	(*ListRepositoriesRequest)(nil),       // 167: ashlar.meta.v1.ListRepositoriesRequest
-	(*RemoveRepositoryRequest)(nil),       // 168: ashlar.meta.v1.RemoveRepositoryRequest
-	(*ListWorkersRequest)(nil),            // 169: ashlar.meta.v1.ListWorkersRequest
-	(*ListJobsRequest)(nil),               // 170: ashlar.meta.v1.ListJobsRequest
-	(*ShowJobRequest)(nil),                // 171: ashlar.meta.v1.ShowJobRequest
-	(*CancelJobRequest)(nil),              // 172: ashlar.meta.v1.CancelJobRequest
-	(*CreateBackupRequest)(nil),           // 173: ashlar.meta.v1.CreateBackupRequest
-	(*ListBackupsRequest)(nil),            // 174: ashlar.meta.v1.ListBackupsRequest
-	(*ShowBackupRequest)(nil),             // 175: ashlar.meta.v1.ShowBackupRequest
-	(*VerifyBackupRequest)(nil),           // 176: ashlar.meta.v1.VerifyBackupRequest
-	(*DeleteBackupRequest)(nil),           // 177: ashlar.meta.v1.DeleteBackupRequest
-	(*PruneRepositoryRequest)(nil),        // 178: ashlar.meta.v1.PruneRepositoryRequest
-	(*RestoreBackupRequest)(nil),          // 179: ashlar.meta.v1.RestoreBackupRequest
-	(*CreateStandbyRequest)(nil),          // 180: ashlar.meta.v1.CreateStandbyRequest
-	(*ListStandbysRequest)(nil),           // 181: ashlar.meta.v1.ListStandbysRequest
-	(*TestStandbyRequest)(nil),            // 182: ashlar.meta.v1.TestStandbyRequest
-	(*PromoteStandbyRequest)(nil),         // 183: ashlar.meta.v1.PromoteStandbyRequest
-	(*DeleteStandbyRequest)(nil),          // 184: ashlar.meta.v1.DeleteStandbyRequest
-	(*RecoverClusterRequest)(nil),         // 185: ashlar.meta.v1.RecoverClusterRequest
-	(*BindVolumeRequest)(nil),             // 186: ashlar.meta.v1.BindVolumeRequest
-	(*UnbindVolumeRequest)(nil),           // 187: ashlar.meta.v1.UnbindVolumeRequest
-	(*ClusterSpaceRequest)(nil),           // 188: ashlar.meta.v1.ClusterSpaceRequest
-	(*ShowFiguresRequest)(nil),            // 189: ashlar.meta.v1.ShowFiguresRequest
-	(*ListTasksRequest)(nil),              // 190: ashlar.meta.v1.ListTasksRequest
-	(*ListEventsRequest)(nil),             // 191: ashlar.meta.v1.ListEventsRequest
-	(*AddChannelRequest)(nil),             // 192: ashlar.meta.v1.AddChannelRequest
-	(*ListChannelsRequest)(nil),           // 193: ashlar.meta.v1.ListChannelsRequest
-	(*RemoveChannelRequest)(nil),          // 194: ashlar.meta.v1.RemoveChannelRequest
-	(*TestChannelRequest)(nil),            // 195: ashlar.meta.v1.TestChannelRequest
-	(*ListPoolsRequest)(nil),              // 196: ashlar.meta.v1.ListPoolsRequest
-	(*ShowPoolRequest)(nil),               // 197: ashlar.meta.v1.ShowPoolRequest
-	(*CreatePoolRequest)(nil),             // 198: ashlar.meta.v1.CreatePoolRequest
-	(*SetPoolRequest)(nil),                // 199: ashlar.meta.v1.SetPoolRequest
-	(*DeletePoolRequest)(nil),             // 200: ashlar.meta.v1.DeletePoolRequest
-	(*PlanSalvageRequest)(nil),            // 201: ashlar.meta.v1.PlanSalvageRequest
-	(*SalvageRequest)(nil),                // 202: ashlar.meta.v1.SalvageRequest
-	(*RemoveMetaserverRequest)(nil),       // 203: ashlar.meta.v1.RemoveMetaserverRequest
-	(*CheckStopRequest)(nil),              // 204: ashlar.meta.v1.CheckStopRequest
-	(*SetMaintenanceRequest)(nil),         // 205: ashlar.meta.v1.SetMaintenanceRequest
-	(*DrainMachineRequest)(nil),           // 206: ashlar.meta.v1.DrainMachineRequest
-	(*ShutdownClusterRequest)(nil),        // 207: ashlar.meta.v1.ShutdownClusterRequest
-	(*PlanUpgradeRequest)(nil),            // 208: ashlar.meta.v1.PlanUpgradeRequest
-	(*StartUpgradeRequest)(nil),           // 209: ashlar.meta.v1.StartUpgradeRequest
-	(*PauseUpgradeRequest)(nil),           // 210: ashlar.meta.v1.PauseUpgradeRequest
-	(*ResumeUpgradeRequest)(nil),          // 211: ashlar.meta.v1.ResumeUpgradeRequest
-	(*CancelUpgradeRequest)(nil),          // 212: ashlar.meta.v1.CancelUpgradeRequest
-	(*CollectFilesRequest)(nil),           // 213: ashlar.meta.v1.CollectFilesRequest
-	(*ShareLimitsRequest)(nil),            // 214: ashlar.meta.v1.ShareLimitsRequest
-	(*ReserveRequest)(nil),                // 215: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),       // 216: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),             // 217: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),           // 218: ashlar.meta.v1.ResetAwaitedRequest
-	(*ReportWorkerRequest)(nil),           // 219: ashlar.meta.v1.ReportWorkerRequest
-	(*ClaimWorkRequest)(nil),              // 220: ashlar.meta.v1.ClaimWorkRequest
-	(*FinishClaimRequest)(nil),            // 221: ashlar.meta.v1.FinishClaimRequest
-	(*ShowRoutesRequest)(nil),             // 222: ashlar.meta.v1.ShowRoutesRequest
-	(*ResolveTransferRequest)(nil),        // 223: ashlar.meta.v1.ResolveTransferRequest
-	(*ClearVolumeReservationReply)(nil),   // 224: ashlar.meta.v1.ClearVolumeReservationReply
-	(*CreateSnapshotReply)(nil),           // 225: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),            // 226: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                      // 227: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),           // 228: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),            // 229: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),            // 230: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),             // 231: ashlar.meta.v1.ReadSnapshotReply
-	(*WriteImportReply)(nil),              // 232: ashlar.meta.v1.WriteImportReply
-	(*OpenTransferReply)(nil),             // 233: ashlar.meta.v1.OpenTransferReply
-	(*Repository)(nil),                    // 234: ashlar.meta.v1.Repository
-	(*ListRepositoriesReply)(nil),         // 235: ashlar.meta.v1.ListRepositoriesReply
-	(*RemoveRepositoryReply)(nil),         // 236: ashlar.meta.v1.RemoveRepositoryReply
-	(*ListWorkersReply)(nil),              // 237: ashlar.meta.v1.ListWorkersReply
-	(*ListJobsReply)(nil),                 // 238: ashlar.meta.v1.ListJobsReply
-	(*Job)(nil),                           // 239: ashlar.meta.v1.Job
-	(*ListBackupsReply)(nil),              // 240: ashlar.meta.v1.ListBackupsReply
-	(*ShowBackupReply)(nil),               // 241: ashlar.meta.v1.ShowBackupReply
-	(*Standby)(nil),                       // 242: ashlar.meta.v1.Standby
-	(*ListStandbysReply)(nil),             // 243: ashlar.meta.v1.ListStandbysReply
-	(*TestStandbyReply)(nil),              // 244: ashlar.meta.v1.TestStandbyReply
-	(*PromoteStandbyReply)(nil),           // 245: ashlar.meta.v1.PromoteStandbyReply
-	(*DeleteStandbyReply)(nil),            // 246: ashlar.meta.v1.DeleteStandbyReply
-	(*RecoverClusterReply)(nil),           // 247: ashlar.meta.v1.RecoverClusterReply
-	(*BindVolumeReply)(nil),               // 248: ashlar.meta.v1.BindVolumeReply
-	(*UnbindVolumeReply)(nil),             // 249: ashlar.meta.v1.UnbindVolumeReply
-	(*ClusterSpaceReply)(nil),             // 250: ashlar.meta.v1.ClusterSpaceReply
-	(*ShowFiguresReply)(nil),              // 251: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),                // 252: ashlar.meta.v1.ListTasksReply
-	(*ListEventsReply)(nil),               // 253: ashlar.meta.v1.ListEventsReply
-	(*Channel)(nil),                       // 254: ashlar.meta.v1.Channel
-	(*ListChannelsReply)(nil),             // 255: ashlar.meta.v1.ListChannelsReply
-	(*RemoveChannelReply)(nil),            // 256: ashlar.meta.v1.RemoveChannelReply
-	(*TestChannelReply)(nil),              // 257: ashlar.meta.v1.TestChannelReply
-	(*ListPoolsReply)(nil),                // 258: ashlar.meta.v1.ListPoolsReply
-	(*Pool)(nil),                          // 259: ashlar.meta.v1.Pool
-	(*DeletePoolReply)(nil),               // 260: ashlar.meta.v1.DeletePoolReply
-	(*SalvagePlan)(nil),                   // 261: ashlar.meta.v1.SalvagePlan
-	(*RemoveMetaserverReply)(nil),         // 262: ashlar.meta.v1.RemoveMetaserverReply
-	(*CheckStopReply)(nil),                // 263: ashlar.meta.v1.CheckStopReply
-	(*SetMaintenanceReply)(nil),           // 264: ashlar.meta.v1.SetMaintenanceReply
-	(*DrainMachineReply)(nil),             // 265: ashlar.meta.v1.DrainMachineReply
-	(*ShutdownClusterReply)(nil),          // 266: ashlar.meta.v1.ShutdownClusterReply
-	(*UpgradePlan)(nil),                   // 267: ashlar.meta.v1.UpgradePlan
-	(*CollectFilesReply)(nil),             // 268: ashlar.meta.v1.CollectFilesReply
-	(*ShareLimitsReply)(nil),              // 269: ashlar.meta.v1.ShareLimitsReply
-	(*ReserveReply)(nil),                  // 270: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),               // 271: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),             // 272: ashlar.meta.v1.ResetAwaitedReply
-	(*ReportWorkerReply)(nil),             // 273: ashlar.meta.v1.ReportWorkerReply
-	(*ClaimWorkReply)(nil),                // 274: ashlar.meta.v1.ClaimWorkReply
-	(*FinishClaimReply)(nil),              // 275: ashlar.meta.v1.FinishClaimReply
-	(*ShowRoutesReply)(nil),               // 276: ashlar.meta.v1.ShowRoutesReply
-	(*ResolveTransferReply)(nil),          // 277: ashlar.meta.v1.ResolveTransferReply
+	(*VolumeMove)(nil),                    // 130: ashlar.meta.v1.VolumeMove
+	(*BindingCredentials)(nil),            // 131: ashlar.meta.v1.BindingCredentials
+	(*DiskLocation)(nil),                  // 132: ashlar.meta.v1.DiskLocation
+	(*LostPath)(nil),                      // 133: ashlar.meta.v1.LostPath
+	(*RefusedLogin)(nil),                  // 134: ashlar.meta.v1.RefusedLogin
+	(*Alarm)(nil),                         // 135: ashlar.meta.v1.Alarm
+	(*Note)(nil),                          // 136: ashlar.meta.v1.Note
+	(*Task)(nil),                          // 137: ashlar.meta.v1.Task
+	(*UsableSpace)(nil),                   // 138: ashlar.meta.v1.UsableSpace
+	(*Machine)(nil),                       // 139: ashlar.meta.v1.Machine
+	(*Shutdown)(nil),                      // 140: ashlar.meta.v1.Shutdown
+	(*UpgradeProgress)(nil),               // 141: ashlar.meta.v1.UpgradeProgress
+	(*DownPortal)(nil),                    // 142: ashlar.meta.v1.DownPortal
+	(*Links)(nil),                         // 143: ashlar.meta.v1.Links
+	(*Figures)(nil),                       // 144: ashlar.meta.v1.Figures
+	(*Scrubbing)(nil),                     // 145: ashlar.meta.v1.Scrubbing
+	(*Traffic)(nil),                       // 146: ashlar.meta.v1.Traffic
+	(*VolumeReservations)(nil),            // 147: ashlar.meta.v1.VolumeReservations
+	(*LimitVolumeRequest)(nil),            // 148: ashlar.meta.v1.LimitVolumeRequest
+	(*LabelVolumeRequest)(nil),            // 149: ashlar.meta.v1.LabelVolumeRequest
+	(*ShowVolumeReservationRequest)(nil),  // 150: ashlar.meta.v1.ShowVolumeReservationRequest
+	(*ClearVolumeReservationRequest)(nil), // 151: ashlar.meta.v1.ClearVolumeReservationRequest
+	(*CreateSnapshotRequest)(nil),         // 152: ashlar.meta.v1.CreateSnapshotRequest
+	(*ListSnapshotsRequest)(nil),          // 153: ashlar.meta.v1.ListSnapshotsRequest
+	(*ShowSnapshotRequest)(nil),           // 154: ashlar.meta.v1.ShowSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),         // 155: ashlar.meta.v1.DeleteSnapshotRequest
+	(*SetScheduleRequest)(nil),            // 156: ashlar.meta.v1.SetScheduleRequest
+	(*ListSchedulesRequest)(nil),          // 157: ashlar.meta.v1.ListSchedulesRequest
+	(*DiffSnapshotsRequest)(nil),          // 158: ashlar.meta.v1.DiffSnapshotsRequest
+	(*ReadSnapshotRequest)(nil),           // 159: ashlar.meta.v1.ReadSnapshotRequest
+	(*CloneVolumeRequest)(nil),            // 160: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),          // 161: ashlar.meta.v1.FlattenVolumeRequest
+	(*MoveVolumeRequest)(nil),             // 162: ashlar.meta.v1.MoveVolumeRequest
+	(*RollbackVolumeRequest)(nil),         // 163: ashlar.meta.v1.RollbackVolumeRequest
+	(*WriteImportRequest)(nil),            // 164: ashlar.meta.v1.WriteImportRequest
+	(*FinishImportRequest)(nil),           // 165: ashlar.meta.v1.FinishImportRequest
+	(*OpenTransferRequest)(nil),           // 166: ashlar.meta.v1.OpenTransferRequest
+	(*AddRepositoryRequest)(nil),          // 167: ashlar.meta.v1.AddRepositoryRequest
+	(*UpdateRepositoryRequest)(nil),       // 168: ashlar.meta.v1.UpdateRepositoryRequest
+	(*ListRepositoriesRequest)(nil),       // 169: ashlar.meta.v1.ListRepositoriesRequest
+	(*RemoveRepositoryRequest)(nil),       // 170: ashlar.meta.v1.RemoveRepositoryRequest
+	(*ListWorkersRequest)(nil),            // 171: ashlar.meta.v1.ListWorkersRequest
+	(*ListJobsRequest)(nil),               // 172: ashlar.meta.v1.ListJobsRequest
+	(*ShowJobRequest)(nil),                // 173: ashlar.meta.v1.ShowJobRequest
+	(*CancelJobRequest)(nil),              // 174: ashlar.meta.v1.CancelJobRequest
+	(*CreateBackupRequest)(nil),           // 175: ashlar.meta.v1.CreateBackupRequest
+	(*ListBackupsRequest)(nil),            // 176: ashlar.meta.v1.ListBackupsRequest
+	(*ShowBackupRequest)(nil),             // 177: ashlar.meta.v1.ShowBackupRequest
+	(*VerifyBackupRequest)(nil),           // 178: ashlar.meta.v1.VerifyBackupRequest
+	(*DeleteBackupRequest)(nil),           // 179: ashlar.meta.v1.DeleteBackupRequest
+	(*PruneRepositoryRequest)(nil),        // 180: ashlar.meta.v1.PruneRepositoryRequest
+	(*RestoreBackupRequest)(nil),          // 181: ashlar.meta.v1.RestoreBackupRequest
+	(*CreateStandbyRequest)(nil),          // 182: ashlar.meta.v1.CreateStandbyRequest
+	(*ListStandbysRequest)(nil),           // 183: ashlar.meta.v1.ListStandbysRequest
+	(*TestStandbyRequest)(nil),            // 184: ashlar.meta.v1.TestStandbyRequest
+	(*PromoteStandbyRequest)(nil),         // 185: ashlar.meta.v1.PromoteStandbyRequest
+	(*DeleteStandbyRequest)(nil),          // 186: ashlar.meta.v1.DeleteStandbyRequest
+	(*RecoverClusterRequest)(nil),         // 187: ashlar.meta.v1.RecoverClusterRequest
+	(*BindVolumeRequest)(nil),             // 188: ashlar.meta.v1.BindVolumeRequest
+	(*UnbindVolumeRequest)(nil),           // 189: ashlar.meta.v1.UnbindVolumeRequest
+	(*ClusterSpaceRequest)(nil),           // 190: ashlar.meta.v1.ClusterSpaceRequest
+	(*ShowFiguresRequest)(nil),            // 191: ashlar.meta.v1.ShowFiguresRequest
+	(*ListTasksRequest)(nil),              // 192: ashlar.meta.v1.ListTasksRequest
+	(*ListEventsRequest)(nil),             // 193: ashlar.meta.v1.ListEventsRequest
+	(*AddChannelRequest)(nil),             // 194: ashlar.meta.v1.AddChannelRequest
+	(*ListChannelsRequest)(nil),           // 195: ashlar.meta.v1.ListChannelsRequest
+	(*RemoveChannelRequest)(nil),          // 196: ashlar.meta.v1.RemoveChannelRequest
+	(*TestChannelRequest)(nil),            // 197: ashlar.meta.v1.TestChannelRequest
+	(*ListPoolsRequest)(nil),              // 198: ashlar.meta.v1.ListPoolsRequest
+	(*ShowPoolRequest)(nil),               // 199: ashlar.meta.v1.ShowPoolRequest
+	(*CreatePoolRequest)(nil),             // 200: ashlar.meta.v1.CreatePoolRequest
+	(*SetPoolRequest)(nil),                // 201: ashlar.meta.v1.SetPoolRequest
+	(*DeletePoolRequest)(nil),             // 202: ashlar.meta.v1.DeletePoolRequest
+	(*PlanSalvageRequest)(nil),            // 203: ashlar.meta.v1.PlanSalvageRequest
+	(*SalvageRequest)(nil),                // 204: ashlar.meta.v1.SalvageRequest
+	(*RemoveMetaserverRequest)(nil),       // 205: ashlar.meta.v1.RemoveMetaserverRequest
+	(*CheckStopRequest)(nil),              // 206: ashlar.meta.v1.CheckStopRequest
+	(*SetMaintenanceRequest)(nil),         // 207: ashlar.meta.v1.SetMaintenanceRequest
+	(*DrainMachineRequest)(nil),           // 208: ashlar.meta.v1.DrainMachineRequest
+	(*ShutdownClusterRequest)(nil),        // 209: ashlar.meta.v1.ShutdownClusterRequest
+	(*PlanUpgradeRequest)(nil),            // 210: ashlar.meta.v1.PlanUpgradeRequest
+	(*StartUpgradeRequest)(nil),           // 211: ashlar.meta.v1.StartUpgradeRequest
+	(*PauseUpgradeRequest)(nil),           // 212: ashlar.meta.v1.PauseUpgradeRequest
+	(*ResumeUpgradeRequest)(nil),          // 213: ashlar.meta.v1.ResumeUpgradeRequest
+	(*CancelUpgradeRequest)(nil),          // 214: ashlar.meta.v1.CancelUpgradeRequest
+	(*CollectFilesRequest)(nil),           // 215: ashlar.meta.v1.CollectFilesRequest
+	(*ShareLimitsRequest)(nil),            // 216: ashlar.meta.v1.ShareLimitsRequest
+	(*ReserveRequest)(nil),                // 217: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),       // 218: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),             // 219: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),           // 220: ashlar.meta.v1.ResetAwaitedRequest
+	(*ReportWorkerRequest)(nil),           // 221: ashlar.meta.v1.ReportWorkerRequest
+	(*ClaimWorkRequest)(nil),              // 222: ashlar.meta.v1.ClaimWorkRequest
+	(*FinishClaimRequest)(nil),            // 223: ashlar.meta.v1.FinishClaimRequest
+	(*ShowRoutesRequest)(nil),             // 224: ashlar.meta.v1.ShowRoutesRequest
+	(*ResolveTransferRequest)(nil),        // 225: ashlar.meta.v1.ResolveTransferRequest
+	(*ClearVolumeReservationReply)(nil),   // 226: ashlar.meta.v1.ClearVolumeReservationReply
+	(*CreateSnapshotReply)(nil),           // 227: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),            // 228: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                      // 229: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),           // 230: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),            // 231: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),            // 232: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),             // 233: ashlar.meta.v1.ReadSnapshotReply
+	(*MoveVolumeReply)(nil),               // 234: ashlar.meta.v1.MoveVolumeReply
+	(*WriteImportReply)(nil),              // 235: ashlar.meta.v1.WriteImportReply
+	(*OpenTransferReply)(nil),             // 236: ashlar.meta.v1.OpenTransferReply
+	(*Repository)(nil),                    // 237: ashlar.meta.v1.Repository
+	(*ListRepositoriesReply)(nil),         // 238: ashlar.meta.v1.ListRepositoriesReply
+	(*RemoveRepositoryReply)(nil),         // 239: ashlar.meta.v1.RemoveRepositoryReply
+	(*ListWorkersReply)(nil),              // 240: ashlar.meta.v1.ListWorkersReply
+	(*ListJobsReply)(nil),                 // 241: ashlar.meta.v1.ListJobsReply
+	(*Job)(nil),                           // 242: ashlar.meta.v1.Job
+	(*ListBackupsReply)(nil),              // 243: ashlar.meta.v1.ListBackupsReply
+	(*ShowBackupReply)(nil),               // 244: ashlar.meta.v1.ShowBackupReply
+	(*Standby)(nil),                       // 245: ashlar.meta.v1.Standby
+	(*ListStandbysReply)(nil),             // 246: ashlar.meta.v1.ListStandbysReply
+	(*TestStandbyReply)(nil),              // 247: ashlar.meta.v1.TestStandbyReply
+	(*PromoteStandbyReply)(nil),           // 248: ashlar.meta.v1.PromoteStandbyReply
+	(*DeleteStandbyReply)(nil),            // 249: ashlar.meta.v1.DeleteStandbyReply
+	(*RecoverClusterReply)(nil),           // 250: ashlar.meta.v1.RecoverClusterReply
+	(*BindVolumeReply)(nil),               // 251: ashlar.meta.v1.BindVolumeReply
+	(*UnbindVolumeReply)(nil),             // 252: ashlar.meta.v1.UnbindVolumeReply
+	(*ClusterSpaceReply)(nil),             // 253: ashlar.meta.v1.ClusterSpaceReply
+	(*ShowFiguresReply)(nil),              // 254: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),                // 255: ashlar.meta.v1.ListTasksReply
+	(*ListEventsReply)(nil),               // 256: ashlar.meta.v1.ListEventsReply
+	(*Channel)(nil),                       // 257: ashlar.meta.v1.Channel
+	(*ListChannelsReply)(nil),             // 258: ashlar.meta.v1.ListChannelsReply
+	(*RemoveChannelReply)(nil),            // 259: ashlar.meta.v1.RemoveChannelReply
+	(*TestChannelReply)(nil),              // 260: ashlar.meta.v1.TestChannelReply
+	(*ListPoolsReply)(nil),                // 261: ashlar.meta.v1.ListPoolsReply
+	(*Pool)(nil),                          // 262: ashlar.meta.v1.Pool
+	(*DeletePoolReply)(nil),               // 263: ashlar.meta.v1.DeletePoolReply
+	(*SalvagePlan)(nil),                   // 264: ashlar.meta.v1.SalvagePlan
+	(*RemoveMetaserverReply)(nil),         // 265: ashlar.meta.v1.RemoveMetaserverReply
+	(*CheckStopReply)(nil),                // 266: ashlar.meta.v1.CheckStopReply
+	(*SetMaintenanceReply)(nil),           // 267: ashlar.meta.v1.SetMaintenanceReply
+	(*DrainMachineReply)(nil),             // 268: ashlar.meta.v1.DrainMachineReply
+	(*ShutdownClusterReply)(nil),          // 269: ashlar.meta.v1.ShutdownClusterReply
+	(*UpgradePlan)(nil),                   // 270: ashlar.meta.v1.UpgradePlan
+	(*CollectFilesReply)(nil),             // 271: ashlar.meta.v1.CollectFilesReply
+	(*ShareLimitsReply)(nil),              // 272: ashlar.meta.v1.ShareLimitsReply
+	(*ReserveReply)(nil),                  // 273: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),               // 274: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),             // 275: ashlar.meta.v1.ResetAwaitedReply
+	(*ReportWorkerReply)(nil),             // 276: ashlar.meta.v1.ReportWorkerReply
+	(*ClaimWorkReply)(nil),                // 277: ashlar.meta.v1.ClaimWorkReply
+	(*FinishClaimReply)(nil),              // 278: ashlar.meta.v1.FinishClaimReply
+	(*ShowRoutesReply)(nil),               // 279: ashlar.meta.v1.ShowRoutesReply
+	(*ResolveTransferReply)(nil),          // 280: ashlar.meta.v1.ResolveTransferReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	120, // 0: ashlar.meta.v1.NotActive.incident:type_name -> ashlar.meta.v1.Incident
@@ -10917,350 +10942,353 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	117, // 11: ashlar.meta.v1.Volume.labels:type_name -> ashlar.meta.v1.Volume.LabelsEntry
 	128, // 12: ashlar.meta.v1.Volume.backup_gap:type_name -> ashlar.meta.v1.BackupGap
 	129, // 13: ashlar.meta.v1.Volume.reservation:type_name -> ashlar.meta.v1.ReservationStatus
-	118, // 14: ashlar.meta.v1.CreateVolumeRequest.labels:type_name -> ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
-	6,   // 15: ashlar.meta.v1.ListVolumesReply.volumes:type_name -> ashlar.meta.v1.Volume
-	21,  // 16: ashlar.meta.v1.Target.luns:type_name -> ashlar.meta.v1.LUN
-	22,  // 17: ashlar.meta.v1.Target.initiators:type_name -> ashlar.meta.v1.Initiator
-	20,  // 18: ashlar.meta.v1.Target.redirects:type_name -> ashlar.meta.v1.Redirect
-	19,  // 19: ashlar.meta.v1.ListTargetsReply.targets:type_name -> ashlar.meta.v1.Target
-	22,  // 20: ashlar.meta.v1.AllowInitiatorRequest.initiator:type_name -> ashlar.meta.v1.Initiator
-	34,  // 21: ashlar.meta.v1.AllowHostsRequest.hosts:type_name -> ashlar.meta.v1.Host
-	130, // 22: ashlar.meta.v1.AllowHostsRequest.credentials:type_name -> ashlar.meta.v1.BindingCredentials
-	22,  // 23: ashlar.meta.v1.ShowHostSecretsReply.initiators:type_name -> ashlar.meta.v1.Initiator
-	20,  // 24: ashlar.meta.v1.RedirectTargetRequest.redirect:type_name -> ashlar.meta.v1.Redirect
-	1,   // 25: ashlar.meta.v1.Chunkserver.state:type_name -> ashlar.meta.v1.ChunkserverState
-	40,  // 26: ashlar.meta.v1.Chunkserver.disk:type_name -> ashlar.meta.v1.DiskHealth
-	41,  // 27: ashlar.meta.v1.Chunkserver.space:type_name -> ashlar.meta.v1.DiskSpace
-	131, // 28: ashlar.meta.v1.Chunkserver.location:type_name -> ashlar.meta.v1.DiskLocation
-	2,   // 29: ashlar.meta.v1.Peer.role:type_name -> ashlar.meta.v1.PeerRole
-	42,  // 30: ashlar.meta.v1.Copyset.peers:type_name -> ashlar.meta.v1.Peer
-	45,  // 31: ashlar.meta.v1.Copyset.operation:type_name -> ashlar.meta.v1.Operation
-	44,  // 32: ashlar.meta.v1.Copyset.comparison:type_name -> ashlar.meta.v1.Comparison
-	39,  // 33: ashlar.meta.v1.ListChunkserversReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
-	39,  // 34: ashlar.meta.v1.ShowChunkserverReply.chunkserver:type_name -> ashlar.meta.v1.Chunkserver
-	43,  // 35: ashlar.meta.v1.ShowChunkserverReply.copysets:type_name -> ashlar.meta.v1.Copyset
-	50,  // 36: ashlar.meta.v1.ShowChunkserverReply.damaged:type_name -> ashlar.meta.v1.DamagedRange
-	72,  // 37: ashlar.meta.v1.ListGatewaysReply.gateways:type_name -> ashlar.meta.v1.Gateway
-	43,  // 38: ashlar.meta.v1.ListCopysetsReply.copysets:type_name -> ashlar.meta.v1.Copyset
-	66,  // 39: ashlar.meta.v1.ListSessionsReply.sessions:type_name -> ashlar.meta.v1.Session
-	132, // 40: ashlar.meta.v1.ListSessionsReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
-	133, // 41: ashlar.meta.v1.ListSessionsReply.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
-	67,  // 42: ashlar.meta.v1.Session.connections:type_name -> ashlar.meta.v1.Connection
-	119, // 43: ashlar.meta.v1.Session.keys:type_name -> ashlar.meta.v1.Session.KeysEntry
-	71,  // 44: ashlar.meta.v1.ClusterStatusReply.metaservers:type_name -> ashlar.meta.v1.Metaserver
-	39,  // 45: ashlar.meta.v1.ClusterStatusReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
-	72,  // 46: ashlar.meta.v1.ClusterStatusReply.gateways:type_name -> ashlar.meta.v1.Gateway
-	70,  // 47: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
-	134, // 48: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
-	120, // 49: ashlar.meta.v1.ClusterStatusReply.incidents:type_name -> ashlar.meta.v1.Incident
-	135, // 50: ashlar.meta.v1.ClusterStatusReply.notes_with_actions:type_name -> ashlar.meta.v1.Note
-	136, // 51: ashlar.meta.v1.ClusterStatusReply.tasks:type_name -> ashlar.meta.v1.Task
-	137, // 52: ashlar.meta.v1.ClusterStatusReply.usable:type_name -> ashlar.meta.v1.UsableSpace
-	138, // 53: ashlar.meta.v1.ClusterStatusReply.machines:type_name -> ashlar.meta.v1.Machine
-	71,  // 54: ashlar.meta.v1.ClusterStatusReply.down_metaservers:type_name -> ashlar.meta.v1.Metaserver
-	132, // 55: ashlar.meta.v1.ClusterStatusReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
-	139, // 56: ashlar.meta.v1.ClusterStatusReply.shutdown:type_name -> ashlar.meta.v1.Shutdown
-	140, // 57: ashlar.meta.v1.ClusterStatusReply.upgrade:type_name -> ashlar.meta.v1.UpgradeProgress
-	133, // 58: ashlar.meta.v1.ClusterStatusReply.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
-	141, // 59: ashlar.meta.v1.Gateway.down_portals:type_name -> ashlar.meta.v1.DownPortal
-	76,  // 60: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
-	140, // 61: ashlar.meta.v1.UpgradeStatusReply.progress:type_name -> ashlar.meta.v1.UpgradeProgress
-	131, // 62: ashlar.meta.v1.RegisterChunkserverRequest.location:type_name -> ashlar.meta.v1.DiskLocation
-	80,  // 63: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
-	40,  // 64: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
-	41,  // 65: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
-	142, // 66: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	143, // 67: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
-	144, // 68: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
-	131, // 69: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
-	42,  // 70: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
-	82,  // 71: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
-	81,  // 72: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	85,  // 73: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
-	84,  // 74: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
-	87,  // 75: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
-	88,  // 76: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
-	90,  // 77: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
-	91,  // 78: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
-	92,  // 79: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
-	86,  // 80: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
-	42,  // 81: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
-	89,  // 82: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
-	3,   // 83: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
-	81,  // 84: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	142, // 85: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	145, // 86: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
-	97,  // 87: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
-	96,  // 88: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
-	141, // 89: ashlar.meta.v1.GatewayHeartbeatRequest.down_portals:type_name -> ashlar.meta.v1.DownPortal
-	99,  // 90: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
-	66,  // 91: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
-	132, // 92: ashlar.meta.v1.ReportSessionsRequest.timed_out:type_name -> ashlar.meta.v1.LostPath
-	133, // 93: ashlar.meta.v1.ReportSessionsRequest.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
-	19,  // 94: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
-	6,   // 95: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
-	43,  // 96: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
-	84,  // 97: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
-	72,  // 98: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
-	146, // 99: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	105, // 100: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
-	104, // 101: ashlar.meta.v1.Exports.host_paths:type_name -> ashlar.meta.v1.HostPaths
-	110, // 102: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
-	110, // 103: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
-	110, // 104: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
-	9,   // 105: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	10,  // 106: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
-	12,  // 107: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
-	13,  // 108: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
-	16,  // 109: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
-	18,  // 110: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
-	15,  // 111: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
-	147, // 112: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
-	148, // 113: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
-	14,  // 114: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	149, // 115: ashlar.meta.v1.Admin.ShowVolumeReservation:input_type -> ashlar.meta.v1.ShowVolumeReservationRequest
-	150, // 116: ashlar.meta.v1.Admin.ClearVolumeReservation:input_type -> ashlar.meta.v1.ClearVolumeReservationRequest
-	151, // 117: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
-	152, // 118: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
-	153, // 119: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
-	154, // 120: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
-	155, // 121: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
-	156, // 122: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
-	157, // 123: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
-	158, // 124: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
-	159, // 125: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
-	160, // 126: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
-	161, // 127: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
-	9,   // 128: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	162, // 129: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
-	163, // 130: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
-	164, // 131: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
-	165, // 132: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
-	166, // 133: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
-	167, // 134: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
-	168, // 135: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
-	169, // 136: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
-	170, // 137: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
-	171, // 138: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
-	172, // 139: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
-	173, // 140: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
-	174, // 141: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
-	175, // 142: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
-	176, // 143: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
-	177, // 144: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
-	178, // 145: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
-	179, // 146: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
-	180, // 147: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
-	181, // 148: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
-	182, // 149: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
-	183, // 150: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
-	184, // 151: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
-	185, // 152: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
-	186, // 153: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
-	187, // 154: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
-	23,  // 155: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	24,  // 156: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	26,  // 157: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	27,  // 158: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	29,  // 159: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	30,  // 160: ashlar.meta.v1.Admin.MapVolumes:input_type -> ashlar.meta.v1.MapVolumesRequest
-	31,  // 161: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	32,  // 162: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	33,  // 163: ashlar.meta.v1.Admin.AllowHosts:input_type -> ashlar.meta.v1.AllowHostsRequest
-	35,  // 164: ashlar.meta.v1.Admin.ShowHostSecrets:input_type -> ashlar.meta.v1.ShowHostSecretsRequest
-	37,  // 165: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	38,  // 166: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	64,  // 167: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	68,  // 168: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	188, // 169: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
-	189, // 170: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
-	190, // 171: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
-	191, // 172: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
-	192, // 173: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
-	193, // 174: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
-	194, // 175: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
-	195, // 176: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
-	196, // 177: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
-	197, // 178: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
-	198, // 179: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
-	199, // 180: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
-	200, // 181: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
-	46,  // 182: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	48,  // 183: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	51,  // 184: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	52,  // 185: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	201, // 186: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
-	202, // 187: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
-	54,  // 188: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	56,  // 189: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	203, // 190: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
-	204, // 191: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
-	205, // 192: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
-	206, // 193: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
-	207, // 194: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
-	60,  // 195: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	62,  // 196: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	63,  // 197: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	58,  // 198: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	73,  // 199: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	74,  // 200: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	208, // 201: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
-	209, // 202: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
-	210, // 203: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
-	211, // 204: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
-	212, // 205: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
-	213, // 206: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
-	111, // 207: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	113, // 208: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	77,  // 209: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	79,  // 210: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	93,  // 211: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	93,  // 212: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	95,  // 213: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	100, // 214: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	214, // 215: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
-	102, // 216: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	106, // 217: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	108, // 218: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	215, // 219: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	216, // 220: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	217, // 221: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	218, // 222: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	115, // 223: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	219, // 224: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
-	220, // 225: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
-	221, // 226: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
-	222, // 227: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
-	223, // 228: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
-	6,   // 229: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	11,  // 230: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	6,   // 231: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 232: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	17,  // 233: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	6,   // 234: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 235: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 236: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 237: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 238: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	129, // 239: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
-	224, // 240: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
-	225, // 241: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	226, // 242: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	227, // 243: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	228, // 244: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	229, // 245: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	229, // 246: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	230, // 247: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	231, // 248: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	6,   // 249: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 250: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 251: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 252: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	232, // 253: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	6,   // 254: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	233, // 255: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
-	234, // 256: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
-	234, // 257: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
-	235, // 258: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
-	236, // 259: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
-	237, // 260: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
-	238, // 261: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
-	239, // 262: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
-	239, // 263: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
-	239, // 264: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
-	240, // 265: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
-	241, // 266: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
-	239, // 267: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
-	239, // 268: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
-	239, // 269: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
-	239, // 270: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
-	242, // 271: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
-	243, // 272: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
-	244, // 273: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
-	245, // 274: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
-	246, // 275: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
-	247, // 276: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
-	248, // 277: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
-	249, // 278: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
-	19,  // 279: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	25,  // 280: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	19,  // 281: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	28,  // 282: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	19,  // 283: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 284: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
-	19,  // 285: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 286: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 287: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
-	36,  // 288: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
-	19,  // 289: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 290: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	65,  // 291: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	69,  // 292: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	250, // 293: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
-	251, // 294: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	252, // 295: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	253, // 296: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
-	254, // 297: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
-	255, // 298: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
-	256, // 299: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
-	257, // 300: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
-	258, // 301: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
-	259, // 302: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
-	259, // 303: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
-	259, // 304: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
-	260, // 305: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
-	47,  // 306: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	49,  // 307: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	39,  // 308: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	53,  // 309: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	261, // 310: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
-	261, // 311: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
-	55,  // 312: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	57,  // 313: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	262, // 314: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
-	263, // 315: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
-	264, // 316: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
-	265, // 317: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
-	266, // 318: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
-	61,  // 319: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	43,  // 320: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	43,  // 321: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	59,  // 322: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	75,  // 323: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	75,  // 324: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	267, // 325: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
-	140, // 326: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	140, // 327: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	140, // 328: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	140, // 329: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	268, // 330: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
-	112, // 331: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	114, // 332: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	78,  // 333: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	83,  // 334: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	94,  // 335: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	94,  // 336: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	98,  // 337: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	101, // 338: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	269, // 339: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
-	103, // 340: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	107, // 341: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	109, // 342: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	270, // 343: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	146, // 344: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	271, // 345: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	272, // 346: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	116, // 347: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	273, // 348: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
-	274, // 349: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
-	275, // 350: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
-	276, // 351: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
-	277, // 352: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
-	229, // [229:353] is the sub-list for method output_type
-	105, // [105:229] is the sub-list for method input_type
-	105, // [105:105] is the sub-list for extension type_name
-	105, // [105:105] is the sub-list for extension extendee
-	0,   // [0:105] is the sub-list for field type_name
+	130, // 14: ashlar.meta.v1.Volume.move:type_name -> ashlar.meta.v1.VolumeMove
+	118, // 15: ashlar.meta.v1.CreateVolumeRequest.labels:type_name -> ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
+	6,   // 16: ashlar.meta.v1.ListVolumesReply.volumes:type_name -> ashlar.meta.v1.Volume
+	21,  // 17: ashlar.meta.v1.Target.luns:type_name -> ashlar.meta.v1.LUN
+	22,  // 18: ashlar.meta.v1.Target.initiators:type_name -> ashlar.meta.v1.Initiator
+	20,  // 19: ashlar.meta.v1.Target.redirects:type_name -> ashlar.meta.v1.Redirect
+	19,  // 20: ashlar.meta.v1.ListTargetsReply.targets:type_name -> ashlar.meta.v1.Target
+	22,  // 21: ashlar.meta.v1.AllowInitiatorRequest.initiator:type_name -> ashlar.meta.v1.Initiator
+	34,  // 22: ashlar.meta.v1.AllowHostsRequest.hosts:type_name -> ashlar.meta.v1.Host
+	131, // 23: ashlar.meta.v1.AllowHostsRequest.credentials:type_name -> ashlar.meta.v1.BindingCredentials
+	22,  // 24: ashlar.meta.v1.ShowHostSecretsReply.initiators:type_name -> ashlar.meta.v1.Initiator
+	20,  // 25: ashlar.meta.v1.RedirectTargetRequest.redirect:type_name -> ashlar.meta.v1.Redirect
+	1,   // 26: ashlar.meta.v1.Chunkserver.state:type_name -> ashlar.meta.v1.ChunkserverState
+	40,  // 27: ashlar.meta.v1.Chunkserver.disk:type_name -> ashlar.meta.v1.DiskHealth
+	41,  // 28: ashlar.meta.v1.Chunkserver.space:type_name -> ashlar.meta.v1.DiskSpace
+	132, // 29: ashlar.meta.v1.Chunkserver.location:type_name -> ashlar.meta.v1.DiskLocation
+	2,   // 30: ashlar.meta.v1.Peer.role:type_name -> ashlar.meta.v1.PeerRole
+	42,  // 31: ashlar.meta.v1.Copyset.peers:type_name -> ashlar.meta.v1.Peer
+	45,  // 32: ashlar.meta.v1.Copyset.operation:type_name -> ashlar.meta.v1.Operation
+	44,  // 33: ashlar.meta.v1.Copyset.comparison:type_name -> ashlar.meta.v1.Comparison
+	39,  // 34: ashlar.meta.v1.ListChunkserversReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
+	39,  // 35: ashlar.meta.v1.ShowChunkserverReply.chunkserver:type_name -> ashlar.meta.v1.Chunkserver
+	43,  // 36: ashlar.meta.v1.ShowChunkserverReply.copysets:type_name -> ashlar.meta.v1.Copyset
+	50,  // 37: ashlar.meta.v1.ShowChunkserverReply.damaged:type_name -> ashlar.meta.v1.DamagedRange
+	72,  // 38: ashlar.meta.v1.ListGatewaysReply.gateways:type_name -> ashlar.meta.v1.Gateway
+	43,  // 39: ashlar.meta.v1.ListCopysetsReply.copysets:type_name -> ashlar.meta.v1.Copyset
+	66,  // 40: ashlar.meta.v1.ListSessionsReply.sessions:type_name -> ashlar.meta.v1.Session
+	133, // 41: ashlar.meta.v1.ListSessionsReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
+	134, // 42: ashlar.meta.v1.ListSessionsReply.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
+	67,  // 43: ashlar.meta.v1.Session.connections:type_name -> ashlar.meta.v1.Connection
+	119, // 44: ashlar.meta.v1.Session.keys:type_name -> ashlar.meta.v1.Session.KeysEntry
+	71,  // 45: ashlar.meta.v1.ClusterStatusReply.metaservers:type_name -> ashlar.meta.v1.Metaserver
+	39,  // 46: ashlar.meta.v1.ClusterStatusReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
+	72,  // 47: ashlar.meta.v1.ClusterStatusReply.gateways:type_name -> ashlar.meta.v1.Gateway
+	70,  // 48: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
+	135, // 49: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
+	120, // 50: ashlar.meta.v1.ClusterStatusReply.incidents:type_name -> ashlar.meta.v1.Incident
+	136, // 51: ashlar.meta.v1.ClusterStatusReply.notes_with_actions:type_name -> ashlar.meta.v1.Note
+	137, // 52: ashlar.meta.v1.ClusterStatusReply.tasks:type_name -> ashlar.meta.v1.Task
+	138, // 53: ashlar.meta.v1.ClusterStatusReply.usable:type_name -> ashlar.meta.v1.UsableSpace
+	139, // 54: ashlar.meta.v1.ClusterStatusReply.machines:type_name -> ashlar.meta.v1.Machine
+	71,  // 55: ashlar.meta.v1.ClusterStatusReply.down_metaservers:type_name -> ashlar.meta.v1.Metaserver
+	133, // 56: ashlar.meta.v1.ClusterStatusReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
+	140, // 57: ashlar.meta.v1.ClusterStatusReply.shutdown:type_name -> ashlar.meta.v1.Shutdown
+	141, // 58: ashlar.meta.v1.ClusterStatusReply.upgrade:type_name -> ashlar.meta.v1.UpgradeProgress
+	134, // 59: ashlar.meta.v1.ClusterStatusReply.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
+	142, // 60: ashlar.meta.v1.Gateway.down_portals:type_name -> ashlar.meta.v1.DownPortal
+	76,  // 61: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
+	141, // 62: ashlar.meta.v1.UpgradeStatusReply.progress:type_name -> ashlar.meta.v1.UpgradeProgress
+	132, // 63: ashlar.meta.v1.RegisterChunkserverRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	80,  // 64: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
+	40,  // 65: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
+	41,  // 66: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
+	143, // 67: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	144, // 68: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
+	145, // 69: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
+	132, // 70: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	42,  // 71: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
+	82,  // 72: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
+	81,  // 73: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	85,  // 74: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
+	84,  // 75: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
+	87,  // 76: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
+	88,  // 77: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
+	90,  // 78: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
+	91,  // 79: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
+	92,  // 80: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
+	86,  // 81: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
+	42,  // 82: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
+	89,  // 83: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
+	3,   // 84: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
+	81,  // 85: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	143, // 86: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	146, // 87: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
+	97,  // 88: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
+	96,  // 89: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
+	142, // 90: ashlar.meta.v1.GatewayHeartbeatRequest.down_portals:type_name -> ashlar.meta.v1.DownPortal
+	99,  // 91: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
+	66,  // 92: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
+	133, // 93: ashlar.meta.v1.ReportSessionsRequest.timed_out:type_name -> ashlar.meta.v1.LostPath
+	134, // 94: ashlar.meta.v1.ReportSessionsRequest.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
+	19,  // 95: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
+	6,   // 96: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
+	43,  // 97: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
+	84,  // 98: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
+	72,  // 99: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
+	147, // 100: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	105, // 101: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
+	104, // 102: ashlar.meta.v1.Exports.host_paths:type_name -> ashlar.meta.v1.HostPaths
+	110, // 103: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
+	110, // 104: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
+	110, // 105: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
+	9,   // 106: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	10,  // 107: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
+	12,  // 108: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
+	13,  // 109: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
+	16,  // 110: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
+	18,  // 111: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
+	15,  // 112: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
+	148, // 113: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
+	149, // 114: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
+	14,  // 115: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
+	150, // 116: ashlar.meta.v1.Admin.ShowVolumeReservation:input_type -> ashlar.meta.v1.ShowVolumeReservationRequest
+	151, // 117: ashlar.meta.v1.Admin.ClearVolumeReservation:input_type -> ashlar.meta.v1.ClearVolumeReservationRequest
+	152, // 118: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
+	153, // 119: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
+	154, // 120: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
+	155, // 121: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
+	156, // 122: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
+	157, // 123: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
+	158, // 124: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
+	159, // 125: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
+	160, // 126: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
+	161, // 127: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
+	162, // 128: ashlar.meta.v1.Admin.MoveVolume:input_type -> ashlar.meta.v1.MoveVolumeRequest
+	163, // 129: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
+	9,   // 130: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	164, // 131: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
+	165, // 132: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
+	166, // 133: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
+	167, // 134: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
+	168, // 135: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
+	169, // 136: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
+	170, // 137: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
+	171, // 138: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
+	172, // 139: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
+	173, // 140: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
+	174, // 141: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
+	175, // 142: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
+	176, // 143: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
+	177, // 144: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
+	178, // 145: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
+	179, // 146: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
+	180, // 147: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
+	181, // 148: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
+	182, // 149: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
+	183, // 150: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
+	184, // 151: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
+	185, // 152: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
+	186, // 153: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
+	187, // 154: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
+	188, // 155: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
+	189, // 156: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
+	23,  // 157: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	24,  // 158: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	26,  // 159: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	27,  // 160: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	29,  // 161: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	30,  // 162: ashlar.meta.v1.Admin.MapVolumes:input_type -> ashlar.meta.v1.MapVolumesRequest
+	31,  // 163: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	32,  // 164: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	33,  // 165: ashlar.meta.v1.Admin.AllowHosts:input_type -> ashlar.meta.v1.AllowHostsRequest
+	35,  // 166: ashlar.meta.v1.Admin.ShowHostSecrets:input_type -> ashlar.meta.v1.ShowHostSecretsRequest
+	37,  // 167: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	38,  // 168: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	64,  // 169: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	68,  // 170: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	190, // 171: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
+	191, // 172: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
+	192, // 173: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
+	193, // 174: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
+	194, // 175: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
+	195, // 176: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
+	196, // 177: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
+	197, // 178: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
+	198, // 179: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
+	199, // 180: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
+	200, // 181: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
+	201, // 182: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
+	202, // 183: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
+	46,  // 184: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	48,  // 185: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	51,  // 186: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	52,  // 187: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	203, // 188: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
+	204, // 189: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
+	54,  // 190: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	56,  // 191: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	205, // 192: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
+	206, // 193: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
+	207, // 194: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
+	208, // 195: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
+	209, // 196: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
+	60,  // 197: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	62,  // 198: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	63,  // 199: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	58,  // 200: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	73,  // 201: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	74,  // 202: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	210, // 203: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
+	211, // 204: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
+	212, // 205: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
+	213, // 206: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
+	214, // 207: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
+	215, // 208: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
+	111, // 209: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	113, // 210: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	77,  // 211: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	79,  // 212: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	93,  // 213: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	93,  // 214: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	95,  // 215: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	100, // 216: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	216, // 217: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
+	102, // 218: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	106, // 219: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	108, // 220: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	217, // 221: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	218, // 222: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	219, // 223: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	220, // 224: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	115, // 225: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	221, // 226: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
+	222, // 227: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
+	223, // 228: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
+	224, // 229: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
+	225, // 230: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
+	6,   // 231: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	11,  // 232: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	6,   // 233: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 234: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	17,  // 235: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	6,   // 236: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 237: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 238: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 239: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 240: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	129, // 241: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
+	226, // 242: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
+	227, // 243: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	228, // 244: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	229, // 245: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	230, // 246: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	231, // 247: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	231, // 248: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	232, // 249: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	233, // 250: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	6,   // 251: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 252: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	234, // 253: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
+	6,   // 254: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 255: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	235, // 256: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	6,   // 257: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	236, // 258: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
+	237, // 259: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
+	237, // 260: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
+	238, // 261: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
+	239, // 262: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
+	240, // 263: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
+	241, // 264: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
+	242, // 265: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
+	242, // 266: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
+	242, // 267: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
+	243, // 268: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
+	244, // 269: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
+	242, // 270: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
+	242, // 271: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
+	242, // 272: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
+	242, // 273: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
+	245, // 274: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
+	246, // 275: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
+	247, // 276: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
+	248, // 277: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
+	249, // 278: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
+	250, // 279: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
+	251, // 280: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
+	252, // 281: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
+	19,  // 282: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	25,  // 283: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	19,  // 284: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	28,  // 285: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	19,  // 286: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 287: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
+	19,  // 288: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 289: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 290: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
+	36,  // 291: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
+	19,  // 292: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 293: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	65,  // 294: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	69,  // 295: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	253, // 296: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
+	254, // 297: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	255, // 298: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	256, // 299: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
+	257, // 300: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
+	258, // 301: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
+	259, // 302: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
+	260, // 303: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
+	261, // 304: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
+	262, // 305: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
+	262, // 306: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
+	262, // 307: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
+	263, // 308: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
+	47,  // 309: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	49,  // 310: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	39,  // 311: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	53,  // 312: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	264, // 313: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
+	264, // 314: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
+	55,  // 315: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	57,  // 316: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	265, // 317: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
+	266, // 318: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
+	267, // 319: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
+	268, // 320: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
+	269, // 321: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
+	61,  // 322: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	43,  // 323: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	43,  // 324: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	59,  // 325: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	75,  // 326: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	75,  // 327: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	270, // 328: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
+	141, // 329: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	141, // 330: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	141, // 331: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	141, // 332: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	271, // 333: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
+	112, // 334: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	114, // 335: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	78,  // 336: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	83,  // 337: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	94,  // 338: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	94,  // 339: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	98,  // 340: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	101, // 341: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	272, // 342: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
+	103, // 343: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	107, // 344: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	109, // 345: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	273, // 346: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	147, // 347: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	274, // 348: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	275, // 349: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	116, // 350: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	276, // 351: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
+	277, // 352: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
+	278, // 353: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
+	279, // 354: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
+	280, // 355: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
+	231, // [231:356] is the sub-list for method output_type
+	106, // [106:231] is the sub-list for method input_type
+	106, // [106:106] is the sub-list for extension type_name
+	106, // [106:106] is the sub-list for extension extendee
+	0,   // [0:106] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_meta_proto_init() }
@@ -11281,6 +11309,7 @@ func file_api_meta_v1_meta_proto_init() {
 	file_api_meta_v1_lost_proto_init()
 	file_api_meta_v1_machine_proto_init()
 	file_api_meta_v1_maintenance_proto_init()
+	file_api_meta_v1_move_proto_init()
 	file_api_meta_v1_notify_proto_init()
 	file_api_meta_v1_pool_proto_init()
 	file_api_meta_v1_recover_proto_init()

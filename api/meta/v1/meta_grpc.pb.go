@@ -48,6 +48,7 @@ const (
 	Admin_ReadSnapshot_FullMethodName           = "/ashlar.meta.v1.Admin/ReadSnapshot"
 	Admin_CloneVolume_FullMethodName            = "/ashlar.meta.v1.Admin/CloneVolume"
 	Admin_FlattenVolume_FullMethodName          = "/ashlar.meta.v1.Admin/FlattenVolume"
+	Admin_MoveVolume_FullMethodName             = "/ashlar.meta.v1.Admin/MoveVolume"
 	Admin_RollbackVolume_FullMethodName         = "/ashlar.meta.v1.Admin/RollbackVolume"
 	Admin_BeginImport_FullMethodName            = "/ashlar.meta.v1.Admin/BeginImport"
 	Admin_WriteImport_FullMethodName            = "/ashlar.meta.v1.Admin/WriteImport"
@@ -283,6 +284,14 @@ type AdminClient interface {
 	// Errors: NOT_FOUND if the volume does not exist. FAILED_PRECONDITION if it is being cloned, rolled back, imported or
 	// reconciled, or if cancel is set and no flatten is running or all data has already been copied.
 	FlattenVolume(ctx context.Context, in *FlattenVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
+	// MoveVolume starts or cancels copying a volume and its snapshots to a fresh placement, and returns immediately.
+	// ShowVolume reports the progress. If the volume is already moving to that pool, it returns that move. It first raises
+	// the cluster's feature level if that is too low for moves.
+	//
+	// Errors: NOT_FOUND if the volume or the pool does not exist. RESOURCE_EXHAUSTED if the copy does not fit.
+	// FAILED_PRECONDITION if the state of the volume forbids a move, if it is moving to another pool, or if cancel is set
+	// and no move is running.
+	MoveVolume(ctx context.Context, in *MoveVolumeRequest, opts ...grpc.CallOption) (*MoveVolumeReply, error)
 	// RollbackVolume takes a snapshot of a volume's current content, and then reverts the volume to the content and size
 	// of an earlier snapshot. It first raises the cluster's feature level if that is too low for rollbacks.
 	//
@@ -886,6 +895,16 @@ func (c *adminClient) FlattenVolume(ctx context.Context, in *FlattenVolumeReques
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Volume)
 	err := c.cc.Invoke(ctx, Admin_FlattenVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) MoveVolume(ctx context.Context, in *MoveVolumeRequest, opts ...grpc.CallOption) (*MoveVolumeReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(MoveVolumeReply)
+	err := c.cc.Invoke(ctx, Admin_MoveVolume_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1875,6 +1894,14 @@ type AdminServer interface {
 	// Errors: NOT_FOUND if the volume does not exist. FAILED_PRECONDITION if it is being cloned, rolled back, imported or
 	// reconciled, or if cancel is set and no flatten is running or all data has already been copied.
 	FlattenVolume(context.Context, *FlattenVolumeRequest) (*Volume, error)
+	// MoveVolume starts or cancels copying a volume and its snapshots to a fresh placement, and returns immediately.
+	// ShowVolume reports the progress. If the volume is already moving to that pool, it returns that move. It first raises
+	// the cluster's feature level if that is too low for moves.
+	//
+	// Errors: NOT_FOUND if the volume or the pool does not exist. RESOURCE_EXHAUSTED if the copy does not fit.
+	// FAILED_PRECONDITION if the state of the volume forbids a move, if it is moving to another pool, or if cancel is set
+	// and no move is running.
+	MoveVolume(context.Context, *MoveVolumeRequest) (*MoveVolumeReply, error)
 	// RollbackVolume takes a snapshot of a volume's current content, and then reverts the volume to the content and size
 	// of an earlier snapshot. It first raises the cluster's feature level if that is too low for rollbacks.
 	//
@@ -2329,6 +2356,9 @@ func (UnimplementedAdminServer) CloneVolume(context.Context, *CloneVolumeRequest
 }
 func (UnimplementedAdminServer) FlattenVolume(context.Context, *FlattenVolumeRequest) (*Volume, error) {
 	return nil, status.Error(codes.Unimplemented, "method FlattenVolume not implemented")
+}
+func (UnimplementedAdminServer) MoveVolume(context.Context, *MoveVolumeRequest) (*MoveVolumeReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method MoveVolume not implemented")
 }
 func (UnimplementedAdminServer) RollbackVolume(context.Context, *RollbackVolumeRequest) (*Volume, error) {
 	return nil, status.Error(codes.Unimplemented, "method RollbackVolume not implemented")
@@ -2989,6 +3019,24 @@ func _Admin_FlattenVolume_Handler(srv interface{}, ctx context.Context, dec func
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServer).FlattenVolume(ctx, req.(*FlattenVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_MoveVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(MoveVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).MoveVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_MoveVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).MoveVolume(ctx, req.(*MoveVolumeRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -4545,6 +4593,10 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "FlattenVolume",
 			Handler:    _Admin_FlattenVolume_Handler,
+		},
+		{
+			MethodName: "MoveVolume",
+			Handler:    _Admin_MoveVolume_Handler,
 		},
 		{
 			MethodName: "RollbackVolume",

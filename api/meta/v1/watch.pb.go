@@ -1210,7 +1210,7 @@ func (x *ListTasksReply) GetTasks() []*Task {
 type Task struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// kind is rebuild, replicas (a change of the replica count), drain, rebalance, move, scrub, sanitize, clone,
-	// rollback, flatten, import or salvage. A salvage is listed first.
+	// rollback, flatten, import, volume-move or salvage. A salvage is listed first.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// subject is, for example, "pool default", "chunkserver 3", "copyset 7" or "volume db".
 	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
