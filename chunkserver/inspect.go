@@ -2,11 +2,13 @@ package chunkserver
 
 import (
 	"context"
+	"slices"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -16,16 +18,16 @@ import (
 const inspectMax = 16 << 10
 
 // leader returns the replica of a copyset if it leads and is current. closed permits a closed copyset.
-func (v *versionService) leader(ctx context.Context, copyset uint64, closed bool) (*multiraft.Group, error) {
-	g := v.p.host.Group(layout.CopysetID(copyset))
+func (v *versionService) leader(ctx context.Context, id uint64, closed bool) (*multiraft.Group, error) {
+	g := v.p.host.Group(layout.CopysetID(id))
 	if g == nil {
-		return nil, status.Errorf(codes.Unavailable, "copyset %d has no peer here", copyset)
+		return nil, status.Errorf(codes.Unavailable, "copyset %d has no peer here", id)
 	}
 	if err := g.AwaitLease(ctx); err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
 	if g.Closed() && !closed {
-		return nil, status.Errorf(codes.Unavailable, "copyset %d is being salvaged", copyset)
+		return nil, status.Errorf(codes.Unavailable, "copyset %d is being salvaged", id)
 	}
 	return g, nil
 }
@@ -36,19 +38,30 @@ func (v *versionService) InspectCopyset(ctx context.Context, q *chunkv1.InspectC
 	if err != nil {
 		return nil, err
 	}
-	volumes, next, err := g.Inspect(ctx, layout.VolumeID(q.GetFirstVolume()), inspectMax)
+	first := layout.VolumeID(q.GetFirstVolume())
+	limit := inspectMax
+	if q.GetOnly() {
+		limit = 1
+	}
+	volumes, next, err := g.Inspect(ctx, first, limit)
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
+	}
+	if q.GetOnly() {
+		volumes = slices.DeleteFunc(volumes, func(info copyset.VolumeInfo) bool { return info.ID != first })
+		next = 0
 	}
 	out := &chunkv1.InspectCopysetReply{NextVolume: uint64(next)}
 	for _, info := range volumes {
 		m := &chunkv1.VolumeInCopyset{
 			Volume: uint64(info.ID), AccessGeneration: uint64(info.Access), Last: info.Last, Rebased: info.Rebased,
 			BaseVolume: uint64(info.Base.Volume), BaseVersion: info.Base.Version, Lost: info.Lost,
+			Successor: uint64(info.Successor), Exchanges: info.Exchanges,
 		}
 		for _, x := range info.Versions {
 			m.Versions = append(m.Versions, &chunkv1.VersionInCopyset{
 				Number: x.Number, BaseVolume: uint64(x.Base.Volume), BaseVersion: x.Base.Version, Kept: x.Kept, Lost: x.Lost, Missed: x.Missed,
+				Temporary: x.Temporary,
 			})
 		}
 		out.Volumes = append(out.Volumes, m)

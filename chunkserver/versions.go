@@ -70,6 +70,13 @@ func (v *versionService) DiffVersions(ctx context.Context, q *chunkv1.DiffVersio
 	diff := func(h blockstore.History) ([]blockstore.Change, uint32, error) {
 		return h.Diff(q.GetFrom(), q.GetTo(), first, q.GetLeast())
 	}
+	if g := v.p.host.Group(layout.CopysetID(q.GetCopyset())); g != nil {
+		if chunks, known := g.Changed(first.Volume, q.GetFrom(), q.GetTo()); known {
+			diff = func(h blockstore.History) ([]blockstore.Change, uint32, error) {
+				return h.DiffChunks(q.GetFrom(), q.GetTo(), first, q.GetLeast(), chunks)
+			}
+		}
+	}
 	if v.inherits(ctx, q) {
 		diff = func(h blockstore.History) ([]blockstore.Change, uint32, error) {
 			return h.Inherited(layout.ChunkID{Volume: layout.VolumeID(q.GetInheritor()), Index: q.GetFirst()}, q.GetLeast())

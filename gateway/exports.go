@@ -151,7 +151,7 @@ func newDirectory(m *metav1.Exports) chunkclient.Directory {
 func newMap(v *metav1.Volume) *layout.Map {
 	m := &layout.Map{
 		Volume: layout.VolumeID(v.GetId()), Size: int64(v.GetSize()), ChunkSize: v.GetChunkSize(),
-		StripeUnit: v.GetStripeUnit(), StripeCount: v.GetStripeCount(),
+		StripeUnit: v.GetStripeUnit(), StripeCount: v.GetStripeCount(), Copy: layout.VolumeID(v.GetCopyId()),
 	}
 	for _, r := range v.GetRanges() {
 		lr := layout.Range{First: r.GetFirst(), Chunks: r.GetChunks()}

@@ -37,6 +37,33 @@ type Change struct {
 // A block that is lost in either version always differs, because nobody knows what it held. Compared with version 0, so
 // do the blocks that were lost and then discarded, which a Fill has to visit.
 func (h History) Diff(from, to uint64, first layout.ChunkID, least uint32) (changes []Change, next uint32, err error) {
+	return h.diff(from, to, first, stepEnd{least, stepLeaves})
+}
+
+// DiffChunks is Diff for versions that differ only in the given chunks, which are in ascending order. Its time does not
+// depend on the other chunks.
+func (h History) DiffChunks(from, to uint64, first layout.ChunkID, least uint32, chunks []uint32) (changes []Change, next uint32, err error) {
+	at, _ := slices.BinarySearch(chunks, first.Index)
+	for _, chunk := range chunks[at:] {
+		if chunk >= least && len(changes) >= stepRuns {
+			return changes, chunk, nil
+		}
+		found, _, err := h.diff(from, to, layout.ChunkID{Volume: first.Volume, Index: chunk}, stepEnd{least: chunk + 1})
+		if err != nil {
+			return nil, 0, err
+		}
+		changes = append(changes, slices.DeleteFunc(found, func(c Change) bool { return c.Chunk != chunk })...)
+	}
+	return changes, NoChunk, nil
+}
+
+// stepEnd says where a step ends: after the chunk in which it reaches a number of leaves, and not before chunk least.
+type stepEnd struct {
+	least  uint32
+	leaves int
+}
+
+func (h History) diff(from, to uint64, first layout.ChunkID, end stepEnd) (changes []Change, next uint32, err error) {
 	err = h.c.content.ReadMaps(func(m content.Moment) func() error {
 		a, errFrom := m.Bases(layout.Base{Volume: first.Volume, Version: from})
 		b, errTo := m.Bases(layout.Base{Volume: first.Volume, Version: to})
@@ -47,7 +74,7 @@ func (h History) Diff(from, to uint64, first layout.ChunkID, least uint32) (chan
 			stacks := [2]stack{stackOf(m, a, first.Index), stackOf(m, b, first.Index)}
 			return func() (err error) {
 				changes = nil
-				next, err = eachPlace(stacks, first.Index, least, func(at extent.LeafID, older, l *extent.Leaf) {
+				next, err = eachPlace(stacks, first.Index, end, func(at extent.LeafID, older, l *extent.Leaf) {
 					changed := extent.Moved(older, l) | older.Lost() | l.Lost()
 					if from == 0 {
 						changed |= l.Loss
@@ -60,7 +87,7 @@ func (h History) Diff(from, to uint64, first layout.ChunkID, least uint32) (chan
 		w := m.Walk(first)
 		return func() (err error) {
 			changes = nil
-			next, err = step(w, least, func(c extent.Chain) bool {
+			next, err = step(w, end, func(c extent.Chain) bool {
 				l := c.At(to)
 				changes = appendChanges(changes, c.Place(), extent.Moved(c.At(from), l), l)
 				return len(changes) < stepRuns
@@ -85,7 +112,7 @@ func (h History) Inherited(first layout.ChunkID, least uint32) (changes []Change
 		stacks := [2]stack{stackOf(m, bases[:1], first.Index), stackOf(m, bases, first.Index)}
 		return func() (err error) {
 			changes = nil
-			next, err = eachPlace(stacks, first.Index, least, func(at extent.LeafID, own, l *extent.Leaf) {
+			next, err = eachPlace(stacks, first.Index, stepEnd{least, stepLeaves}, func(at extent.LeafID, own, l *extent.Leaf) {
 				changes = appendChanges(changes, at, l.Allocated&^own.Allocated, l)
 			})
 			return err
@@ -125,12 +152,12 @@ type placeFunc func(at extent.LeafID, from, to *extent.Leaf)
 
 // eachPlace passes the places of one step to fn, in order. The step starts at chunk first, and ends at the earliest
 // chunk at which any layer's step ends.
-func eachPlace(stacks [2]stack, first, least uint32, fn placeFunc) (next uint32, err error) {
+func eachPlace(stacks [2]stack, first uint32, limit stepEnd, fn placeFunc) (next uint32, err error) {
 	next = NoChunk
 	places := map[extent.LeafID]*[2]extent.Leaf{}
 	for k, s := range stacks {
 		for _, y := range s.layers {
-			end, err := step(y.walk, least, func(c extent.Chain) bool {
+			end, err := step(y.walk, limit, func(c extent.Chain) bool {
 				at := c.Place()
 				at.Chunk.Volume = 0
 				if places[at] == nil {
@@ -146,7 +173,7 @@ func eachPlace(stacks [2]stack, first, least uint32, fn placeFunc) (next uint32,
 		}
 	}
 	if stacks[0].loss.Is() || stacks[1].loss.Is() {
-		next = eachLosablePlace(stacks, places, first, least, next, fn)
+		next = eachLosablePlace(stacks, places, first, limit.least, next, fn)
 	}
 	for _, at := range slices.SortedFunc(maps.Keys(places), extent.LeafID.Compare) {
 		l := places[at]
@@ -208,7 +235,7 @@ func (h History) CountLifetimes(first layout.ChunkID) (counts []Count, lifetimes
 			for i, n := range live.Numbers {
 				counts[i].Version = n
 			}
-			next, err = step(w, 0, func(c extent.Chain) bool {
+			next, err = step(w, stepEnd{leaves: stepLeaves}, func(c extent.Chain) bool {
 				c.Count(counts)
 				c.Lifetimes(live.Numbers, lifetimes)
 				return true
@@ -224,14 +251,14 @@ func (h History) CountLifetimes(first layout.ChunkID) (counts []Count, lifetimes
 }
 
 // step passes the places of one step to fn, which reports whether it can take another chunk.
-func step(w *content.Walk, least uint32, fn func(extent.Chain) bool) (next uint32, err error) {
+func step(w *content.Walk, end stepEnd, fn func(extent.Chain) bool) (next uint32, err error) {
 	next = NoChunk
 	chunk := NoChunk
 	leaves := 0
 	room := true
 	err = w.Each(func(c extent.Chain) bool {
 		at := c.Place().Chunk.Index
-		if at != chunk && at >= least && (!room || leaves >= stepLeaves) {
+		if at != chunk && at >= end.least && (!room || leaves >= end.leaves) {
 			next = at
 			return false
 		}

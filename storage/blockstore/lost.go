@@ -36,7 +36,7 @@ func (h History) Lost(n uint64, first layout.ChunkID) (lost []Change, next uint3
 		}
 		stacks := [2]stack{1: stackOf(m, bases, first.Index)}
 		return func() (err error) {
-			next, err = eachPlace(stacks, first.Index, 0, func(at extent.LeafID, _, l *extent.Leaf) {
+			next, err = eachPlace(stacks, first.Index, stepEnd{leaves: stepLeaves}, func(at extent.LeafID, _, l *extent.Leaf) {
 				lost = appendChanges(lost, at, l.Lost(), l)
 			})
 			return err

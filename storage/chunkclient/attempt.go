@@ -46,11 +46,17 @@ type Attempt struct {
 	err     error
 	open    bool
 	sent    bool // call has been started
+	// endIfSealed makes chunkwire.Sealed a final response.
+	endIfSealed bool
 }
 
 // Open reports whether an earlier try of the request may have taken effect, or still may, because it got no response or
 // an inconclusive one.
 func (a *Attempt) Open() bool { return a.open }
+
+// EndIfSealed makes chunkwire.Sealed final for the tries that follow. Until then it is retried, because the move that has
+// sealed the volume may still be given up.
+func (a *Attempt) EndIfSealed() { a.endIfSealed = true }
 
 // Sent reports whether the request is in flight. If not, it has to be sent by Send or End.
 func (a *Attempt) Sent() bool { return a.sent }
@@ -294,7 +300,10 @@ func (a *Attempt) judge(c *Call) (chunkwire.Result, bool) {
 		n.leader.Add(1)
 		a.avoid(fmt.Errorf("chunkserver %d has no peer of copyset %d", a.cs, id))
 		return chunkwire.Result{}, false
-	case chunkwire.Busy, chunkwire.NotReady:
+	case chunkwire.Busy, chunkwire.NotReady, chunkwire.Sealed:
+		if c.Response.Status == chunkwire.Sealed && a.endIfSealed {
+			break
+		}
 		n.busy.Add(1)
 		a.open = a.open || c.Response.Status == chunkwire.NotReady
 		a.err = fmt.Errorf("chunkserver %d: copyset %d: %s", a.cs, id, c.Response.Message)

@@ -36,6 +36,8 @@ const (
 	Open
 	ConfirmLeader
 	FindChunks
+	Pause
+	Seal
 )
 
 // FindChunksMax limits the chunks that one FindChunks covers.

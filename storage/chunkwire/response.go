@@ -31,6 +31,7 @@ const (
 	BadVersion
 	IO
 	StaleCut
+	Sealed
 )
 
 // Result is the part of a response that does not alias the receive buffer.

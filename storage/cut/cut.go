@@ -20,6 +20,8 @@
 // contains every write that was acknowledged before the barrier began. If it contains a write, it also contains every
 // write that was acknowledged, or read, before that one was sent. The argument uses no clock: the timeouts below only
 // bound how long hosts wait.
+//
+// Switch uses a write barrier to end the move of a volume.
 package cut
 
 import (
@@ -41,6 +43,9 @@ const (
 	Hold
 	Keep
 	Drop
+	// Pause and Seal are the steps of a Switch.
+	Pause
+	Seal
 )
 
 // Timeouts of the steps.

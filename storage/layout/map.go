@@ -1,6 +1,7 @@
 package layout
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -16,7 +17,7 @@ type Range struct {
 	Copysets []CopysetID
 }
 
-// Map is the placement of a volume. It is immutable: a resize creates a new one. Validate checks its invariants:
+// Map is the placement of a volume. It is immutable: a resize or a move creates a new one. Validate checks its invariants:
 //   - ChunkSize is a multiple of BlockSize, and StripeUnit divides it.
 //   - The ranges are contiguous from chunk 0 and cover Size.
 //   - Every range has at least one copyset.
@@ -34,7 +35,13 @@ type Map struct {
 	StripeCount uint32
 	// Ranges is the placement of the chunks, in order.
 	Ranges []Range
+	// Copy is the id under which the copysets store the volume since its last move, and 0 before the first. Each move
+	// gives it a higher one. Use CopyID.
+	Copy VolumeID
 }
+
+// CopyID returns the id that names the volume in requests to its copysets.
+func (m *Map) CopyID() VolumeID { return cmp.Or(m.Copy, m.Volume) }
 
 // Extent is a run of bytes within one chunk.
 type Extent struct {
@@ -131,7 +138,7 @@ func (m *Map) Locate(off, length int64) (Extent, bool) {
 		return Extent{}, false
 	}
 	return Extent{
-		Chunk:   ChunkID{Volume: m.Volume, Index: index},
+		Chunk:   ChunkID{Volume: m.CopyID(), Index: index},
 		Copyset: copyset,
 		Offset:  uint32(unitNo/count*unit + within),
 		Length:  uint32(min(length, unit-within)),

@@ -14,13 +14,15 @@ import (
 // claim is a handle's state for one copyset. The handle's mutex guards all fields except asking.
 type claim struct {
 	copyset layout.CopysetID
+	copyID  layout.VolumeID
 	asking  chan struct{} // held while asking the copyset to confirm an epoch
 
 	// epoch is the last epoch that the copyset has confirmed, and since is the first tenancy that began after that.
 	epoch layout.Epoch
 	since tenancy
 
-	window window
+	// window passes to the claim for the next copy of the volume.
+	window *window
 
 	// open counts the pieces with requests in flight. left is the highest fence of a request whose piece ended without
 	// a response, or zero.
@@ -49,9 +51,15 @@ func (f *fence) release() {
 func (h *Handle) claimLocked(id layout.CopysetID) *claim {
 	c := h.mu.claims[id]
 	if c == nil {
-		c = &claim{copyset: id, asking: make(chan struct{}, 1), window: window{next: 1, low: 1}}
-		h.mu.claims[id] = c
+		c = h.newClaimLocked(id, &window{next: 1, low: 1})
 	}
+	return c
+}
+
+// newClaimLocked adds a claim for the current copy of the volume.
+func (h *Handle) newClaimLocked(id layout.CopysetID, w *window) *claim {
+	c := &claim{copyset: id, copyID: h.mu.placement.CopyID(), asking: make(chan struct{}, 1), window: w}
+	h.mu.claims[id] = c
 	return c
 }
 
@@ -68,21 +76,21 @@ func (c *claim) settle(p *piece, now layout.Fence) {
 // initiator still wants the operation.
 func (o *operation) prove(ctx context.Context, p *piece) error {
 	if p.request.Seq != 0 {
-		if err := o.confirm(ctx, p.request.Copyset); err != nil {
+		if err := o.confirm(ctx, p.request.Copyset, p.request.Chunk.Volume); err != nil {
 			return err
 		}
 	}
 	return o.enter(ctx)
 }
 
-// confirm makes a copyset confirm the current epoch, unless it already has.
-func (o *operation) confirm(ctx context.Context, id layout.CopysetID) error {
+// confirm makes a copyset confirm the current epoch, unless it already has or the copy has been replaced.
+func (o *operation) confirm(ctx context.Context, id layout.CopysetID, copyID layout.VolumeID) error {
 	h := o.handle
 	known := func() (*claim, bool) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		c := h.claimLocked(id)
-		return c, h.usableLocked() && c.epoch == h.mu.fence.Epoch
+		return c, c.copyID != copyID || h.usableLocked() && c.epoch == h.mu.fence.Epoch
 	}
 	c, ok := known()
 	if ok {
@@ -99,8 +107,8 @@ func (o *operation) confirm(ctx context.Context, id layout.CopysetID) error {
 	if _, ok = known(); ok {
 		return nil
 	}
-	p := &piece{request: h.raise(id)}
-	if _, err := o.finish(ctx, p); err != nil {
+	p := &piece{request: c.raise()}
+	if _, err := o.finish(ctx, p); err != nil || !p.done {
 		return err
 	}
 	h.mu.Lock()
@@ -112,10 +120,8 @@ func (o *operation) confirm(ctx context.Context, id layout.CopysetID) error {
 }
 
 // raise returns a request that only raises the copyset's fence. Its fence is not filled in yet.
-func (h *Handle) raise(id layout.CopysetID) chunkwire.Request {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return chunkwire.Request{Op: chunkwire.Raise, Copyset: id, Chunk: layout.ChunkID{Volume: h.mu.placement.Volume}}
+func (c *claim) raise() chunkwire.Request {
+	return chunkwire.Request{Op: chunkwire.Raise, Copyset: c.copyset, Chunk: layout.ChunkID{Volume: c.copyID}}
 }
 
 // certain returns err, the outcome of a piece, once that outcome is final. After a rejection that the copyset does not
@@ -191,17 +197,22 @@ func (h *Handle) confirmFences(c *claim) {
 		r.Fence = h.mu.fence
 		r.AccessGeneration = h.mu.access
 		at = r.Fence
-		return nil
+		return h.checkCopyLocked(r)
 	}
 	for h.owed(c) {
-		r := h.raise(c.copyset)
-		_ = stamp(&r)
-		var a chunkclient.Attempt
-		h.client.doer.Begin(&a, &r, nil)
-		resp, err := a.End(context.Background(), nil, stamp)
+		r := c.raise()
+		var resp chunkwire.Result
+		err := stamp(&r)
+		if err == nil {
+			var a chunkclient.Attempt
+			h.client.doer.Begin(&a, &r, nil)
+			resp, err = a.End(context.Background(), nil, stamp)
+		}
 		switch {
 		case errors.Is(err, chunkclient.ErrClosed):
 			return
+		case errors.Is(err, errReplaced):
+			h.confirmed(c, at) // the old copy rejects all requests
 		case err == nil && (resp.Status == chunkwire.OK || resp.Status == chunkwire.StaleFence || resp.Status == chunkwire.StaleAccess):
 			h.confirmed(c, at) // each of these statuses means that the copyset rejects older requests
 		default:

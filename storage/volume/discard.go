@@ -52,7 +52,7 @@ func chunkExtents(dst []layout.Extent, m *layout.Map, off, length int64) []layou
 			if from == to {
 				continue
 			}
-			id := layout.ChunkID{Volume: m.Volume, Index: uint32(start/stripe*count + column)}
+			id := layout.ChunkID{Volume: m.CopyID(), Index: uint32(start/stripe*count + column)}
 			copyset, _ := m.Copyset(id.Index) // a valid map places every chunk
 			dst = append(dst, layout.Extent{Chunk: id, Copyset: copyset, Offset: uint32(from), Length: uint32(to - from)})
 		}

@@ -23,6 +23,7 @@ type exchange struct {
 	epoch     layout.Epoch
 	seq       layout.Seq
 	copyset   layout.CopysetID
+	copyID    layout.VolumeID
 }
 
 // acknowledge notifies the copyset of e that the initiator has the response. It does not wait.
@@ -41,14 +42,14 @@ func (h *Handle) acknowledge(e exchange) {
 func (h *Handle) sendReceipt(e exchange) {
 	h.mu.Lock()
 	r := chunkwire.Request{
-		Op: chunkwire.Raise, Copyset: e.copyset, Chunk: layout.ChunkID{Volume: h.mu.placement.Volume}, Initiator: e.initiator,
+		Op: chunkwire.Raise, Copyset: e.copyset, Chunk: layout.ChunkID{Volume: e.copyID}, Initiator: e.initiator,
 		Fence: layout.Fence{Epoch: e.epoch}, AccessGeneration: h.mu.access, Seq: e.seq,
 	}
 	h.mu.Unlock()
 	h.client.background.Go(func() {
 		var a chunkclient.Attempt
 		h.client.doer.Begin(&a, &r, nil)
-		_, _ = a.End(context.Background(), h.lost, nil) // retries until the copyset responds or the handle ends
+		_, _ = a.End(context.Background(), h.lost, h.checkCopy) // retries until the copyset responds, or no longer matters
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		if at := slices.Index(h.mu.receipts, e); at >= 0 {

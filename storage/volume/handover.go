@@ -67,7 +67,9 @@ func (h *Handle) Freeze() HandleState {
 	}
 	slices.SortFunc(s.Copysets, func(a, b CopysetState) int { return cmp.Compare(a.Copyset, b.Copyset) })
 	for _, e := range h.mu.receipts {
-		s.Receipts = append(s.Receipts, Receipt{e.copyset, e.initiator, e.epoch, e.seq})
+		if e.copyID == h.mu.placement.CopyID() {
+			s.Receipts = append(s.Receipts, Receipt{e.copyset, e.initiator, e.epoch, e.seq})
+		}
 	}
 	return s
 }
@@ -102,7 +104,7 @@ func (c *Client) Restore(placement *layout.Map, initiator string, s *HandleState
 		}
 	}
 	for _, r := range s.Receipts {
-		h.mu.receipts = append(h.mu.receipts, exchange{r.Initiator, r.Epoch, r.Seq, r.Copyset})
+		h.mu.receipts = append(h.mu.receipts, exchange{r.Initiator, r.Epoch, r.Seq, r.Copyset, placement.CopyID()})
 	}
 	return h
 }

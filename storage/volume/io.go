@@ -40,7 +40,7 @@ type piece struct {
 // exchange returns the compare and write as its copyset identifies it.
 func (p *piece) exchange() exchange {
 	r := &p.request
-	return exchange{r.Initiator, r.Fence.Epoch, r.Seq, r.Copyset}
+	return exchange{r.Initiator, r.Fence.Epoch, r.Seq, r.Copyset, r.Chunk.Volume}
 }
 
 // operation is one call to a Handle's method. It checks that the initiator still wants it, sends its pieces, and
@@ -209,7 +209,7 @@ func (o *operation) runPieces(ctx context.Context, op chunkwire.Op, data []byte,
 	return runs, firstErr
 }
 
-// begin sends one piece. If it first needs an epoch confirmation or a liveness check, finish sends it instead.
+// begin sends one piece. If it first needs an epoch confirmation, a liveness check or a new copyset, finish sends it instead.
 func (o *operation) begin(ctx context.Context, p *piece, op chunkwire.Op, e layout.Extent, part []byte) error {
 	h := o.handle
 	p.dst = nil
@@ -245,7 +245,7 @@ func (o *operation) begin(ctx context.Context, p *piece, op chunkwire.Op, e layo
 		}
 		p.request.Seq = seq
 	}
-	if err := o.send(ctx, p); err != nil && !errors.Is(err, errNotProven) {
+	if err := o.send(ctx, p); err != nil && !errors.Is(err, errNotProven) && !errors.Is(err, errReplaced) {
 		h.settlePiece(p)
 		return err
 	}
@@ -263,6 +263,8 @@ func (o *operation) stamp(ctx context.Context, p *piece, r *chunkwire.Request) e
 		return h.mu.dead
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
+	case h.replacedLocked(r):
+		return errReplaced
 	case !h.usableLocked() || o.tenancy < h.mu.first:
 		return errNotProven
 	}
@@ -307,6 +309,11 @@ func (o *operation) prepareRetry(ctx context.Context, p *piece, r *chunkwire.Req
 		return h.mu.dead
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
+	case h.replacedLocked(r) && !p.attempt.Open():
+		return errReplaced
+	case h.replacedLocked(r): // only the old copy knows whether an earlier try took effect
+		p.attempt.EndIfSealed()
+		return nil
 	case r.AccessGeneration.Era() != h.mu.access.Era():
 		return nil // its initiator id may be forgotten, so a newer generation would let it bypass later epochs of the same host
 	case r.Fence.Epoch == h.mu.fence.Epoch:
@@ -346,16 +353,21 @@ func (h *Handle) progress(t tenancy) {
 }
 
 // finish waits for one piece and evaluates its response. It resends the piece where that is safe: under newer fencing
-// numbers, or in another tenancy after a new liveness check.
+// numbers, in another tenancy after a new liveness check, or to the volume's new copy.
 func (o *operation) finish(ctx context.Context, p *piece) (chunkwire.Result, error) {
 	h := o.handle
 	defer h.settlePiece(p)
 	for {
 		if !p.sent {
 			err := o.send(ctx, p)
-			if errors.Is(err, errNotProven) {
+			switch {
+			case errors.Is(err, errNotProven):
 				h.client.free(o)
 				err = o.prove(ctx, p)
+			case errors.Is(err, errReplaced) && !p.relocatable():
+				return chunkwire.Result{Status: chunkwire.Sealed}, nil
+			case errors.Is(err, errReplaced):
+				err = o.relocate(ctx, p)
 			}
 			if err != nil {
 				return chunkwire.Result{}, err
@@ -364,7 +376,7 @@ func (o *operation) finish(ctx context.Context, p *piece) (chunkwire.Result, err
 		}
 		resp, err := o.await(ctx, p)
 		switch {
-		case errors.Is(err, errNotProven):
+		case errors.Is(err, errNotProven), errors.Is(err, errReplaced):
 		case err != nil:
 			return resp, h.cause(err)
 		default:
@@ -396,8 +408,10 @@ func (h *Handle) judge(ctx context.Context, p *piece, resp *chunkwire.Result) (a
 	case chunkwire.StaleFence:
 		return h.staleFence(ctx, p, resp.Fence)
 	case chunkwire.StaleAccess:
-		h.client.refused.note(p.request.Chunk.Volume, resp.AccessGeneration)
+		h.client.refused.note(h.volume, resp.AccessGeneration)
 		return h.awaitAccess(ctx, resp.AccessGeneration)
+	case chunkwire.Sealed:
+		return true, nil
 	case chunkwire.Miscompare:
 		return false, &MiscompareError{Offset: int(resp.Offset)}
 	case chunkwire.NoSpace:

@@ -72,7 +72,6 @@ func (h *Handle) number() bool {
 		return true
 	}
 	h.mu.Lock()
-	volume := h.mu.placement.Volume
 	needs := h.mu.dead == nil && h.mu.fence.Epoch == 0
 	h.mu.Unlock()
 	if !needs {
@@ -80,7 +79,7 @@ func (h *Handle) number() bool {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), optionalTimeout)
 	defer cancel()
-	a, err := h.client.attacher.Number(ctx, volume, h.initiator)
+	a, err := h.client.attacher.Number(ctx, h.volume, h.initiator)
 	if err != nil {
 		return ctx.Err() == nil // a refusal counts as a response
 	}

@@ -170,7 +170,6 @@ func (h *Handle) attach(ctx context.Context) error {
 		defer h.mu.Unlock()
 		return h.mu.dead
 	}
-	volume := h.mu.placement.Volume
 	id := h.mu.id
 	doubts := h.mu.doubts
 	own := h.mu.fence.Epoch
@@ -188,7 +187,7 @@ func (h *Handle) attach(ctx context.Context) error {
 	if err := h.sleep(ctx, pause); err != nil {
 		return err
 	}
-	q := attachCall{path{volume, h.initiator}, had, seen}
+	q := attachCall{path{h.volume, h.initiator}, had, seen}
 	if next {
 		q.had = 0
 	}
@@ -200,7 +199,7 @@ func (h *Handle) attach(ctx context.Context) error {
 	switch {
 	case err == nil:
 	case own == 0 || ctx.Err() != nil || had == 0 && errors.Is(err, ErrAccessRevoked):
-		return fmt.Errorf("volume: attach %d for %s: %w", volume, h.initiator, err)
+		return fmt.Errorf("volume: attach %d for %s: %w", h.volume, h.initiator, err)
 	default:
 		a = (Attachment{Initiator: id, Epoch: own})
 		if next {
@@ -236,7 +235,7 @@ func (h *Handle) attached(a Attachment, had layout.Epoch, doubts uint64) (move *
 		a.Epoch = a.Epoch.Above(h.mu.seen)
 	}
 	if h.mu.overtaken {
-		move = &Move{h.mu.placement.Volume, h.initiator, h.mu.pace.lasted, h.mu.pace.pause}
+		move = &Move{h.volume, h.initiator, h.mu.pace.lasted, h.mu.pace.pause}
 	}
 	h.releaseLocked(0)
 	h.beginLocked()

@@ -43,7 +43,7 @@
 //
 // Each mutation has its own sequence number. A copyset remembers the outcomes from the low-water mark on, which is the
 // lowest number that the handle has not settled. At most windowSize numbers are unsettled. Numbers continue across
-// epochs.
+// epochs, and across a move of the volume to other copysets (placement.go).
 package volume
 
 import (
@@ -128,6 +128,7 @@ func New(doer Doer, attacher Attacher, inFlight int64, moved func(Move)) *Client
 // Handle gives one initiator access to one volume. It is safe for concurrent use.
 type Handle struct {
 	client    *Client
+	volume    layout.VolumeID
 	initiator string
 	newProof  func() Proof
 	asking    chan struct{} // held while calling the attacher
@@ -174,7 +175,7 @@ type Handle struct {
 // first epoch, because there is no way to ask whether the initiator still wants an operation.
 func (c *Client) Open(placement *layout.Map, initiator string, access layout.AccessGeneration, newProof func() Proof) *Handle {
 	h := &Handle{
-		client: c, initiator: initiator, newProof: newProof, asking: make(chan struct{}, 1), lost: make(chan struct{}),
+		client: c, volume: placement.Volume, initiator: initiator, newProof: newProof, asking: make(chan struct{}, 1), lost: make(chan struct{}),
 	}
 	h.mu.placement = placement
 	h.mu.access = access
@@ -205,13 +206,6 @@ func (h *Handle) dieLocked(err error) {
 		close(h.lost)
 		h.mu.room.Broadcast()
 	}
-}
-
-// SetMap replaces the placement after a resize.
-func (h *Handle) SetMap(m *layout.Map) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.mu.placement = m
 }
 
 // SetAccess tells the handle that its initiator may still use the volume under access generation a. Commands that a

@@ -26,7 +26,7 @@ func (o *operation) take(ctx context.Context, id layout.CopysetID) (layout.Seq, 
 	h := o.handle
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	w := &h.claimLocked(id).window
+	w := h.claimLocked(id).window
 	if w.full() {
 		h.releaseLocked(id)
 	}
@@ -55,7 +55,7 @@ func (o *operation) take(ctx context.Context, id layout.CopysetID) (layout.Seq, 
 
 // settleLocked records that seq will never be sent to the copyset again.
 func (h *Handle) settleLocked(id layout.CopysetID, seq layout.Seq) {
-	w := &h.claimLocked(id).window
+	w := h.claimLocked(id).window
 	full := w.full()
 	w.settled[seq%windowSize/64] |= 1 << (seq % 64)
 	for w.low < w.next && w.settled[w.low%windowSize/64]&(1<<(w.low%64)) != 0 {

@@ -153,6 +153,10 @@ func op(o chunkwire.Op) (copyset.Op, bool) {
 		return copyset.OpLose, true
 	case chunkwire.Open:
 		return copyset.OpOpen, true
+	case chunkwire.Pause:
+		return copyset.OpPause, true
+	case chunkwire.Seal:
+		return copyset.OpSeal, true
 	}
 	return 0, false
 }
@@ -315,6 +319,9 @@ func outcome(p *chunkwire.Response, o *copyset.Outcome) {
 	case copyset.Closed:
 		p.Status = chunkwire.Busy
 		p.Message = "the copyset is being salvaged"
+	case copyset.Sealed:
+		p.Status = chunkwire.Sealed
+		p.Message = "the volume is moving to other copysets"
 	case copyset.StaleCut:
 		p.Status = chunkwire.StaleCut
 		p.Cut = o.Cut

@@ -38,6 +38,9 @@ const (
 	OpLose Op = 18
 	// OpOpen lets hosts use a copyset after a salvage (salvage.go).
 	OpOpen Op = 19
+	// The steps of a move (move.go).
+	OpPause Op = 22
+	OpSeal  Op = 23
 )
 
 // Mutates reports whether the op changes data on behalf of an initiator.
@@ -119,6 +122,9 @@ func (c *Command) Validate() error {
 	}
 	if c.Op.IsBaseOp() {
 		return c.validateBase()
+	}
+	if c.Op.IsMoveOp() {
+		return c.validateMove()
 	}
 	if c.Chunk.Volume == 0 && c.Op != OpDigest {
 		return errors.New("no volume")
@@ -276,7 +282,7 @@ func (c *Command) Decode(data []byte, crcs []uint32) error {
 	}
 	switch c.Op {
 	case OpWrite, OpDiscard, OpWriteZeroes, OpCompareAndWrite, OpRaise, OpRaiseAccess, OpDeleteVolume, OpDigest, OpOpen:
-	case OpHold, OpKeep, OpDrop, OpAbandon, OpRebase, OpDetach, OpFill, OpLose:
+	case OpHold, OpKeep, OpDrop, OpAbandon, OpRebase, OpDetach, OpFill, OpLose, OpPause, OpSeal:
 	default:
 		return fmt.Errorf("%w: op %d", ErrVersion, data[1])
 	}

@@ -26,6 +26,8 @@ type version struct {
 	base layout.Base
 	// dropped is set if the version remains only because it is a base.
 	dropped bool
+	// temporary is set if an OpPause took the version.
+	temporary bool
 }
 
 // cuts is the state of a volume's cuts. Package storage/cut has the protocol and its proof.
@@ -85,11 +87,12 @@ func (s *State) cut(c *Command, index uint64, d Data) (Outcome, error) {
 	case OpAbandon:
 		for _, id := range slices.Sorted(maps.Keys(s.holds)) {
 			if s.holds[id] == n {
-				ids = append(ids, id)
+				s.endHold(id, d)
 			}
 		}
 	}
 	for _, id := range ids {
+		s.unseal(id, n)
 		s.drop(id, n, d)
 	}
 	return Outcome{Code: OK}, nil
@@ -107,6 +110,8 @@ func (s *State) hold(n uint64, ids []layout.VolumeID, index uint64, d Data) (Out
 		case v == nil:
 		case v.deleted:
 			return Outcome{Code: StaleAccess, Access: layout.DeletedAccess}, nil
+		case v.sealed():
+			return Outcome{Code: Held, Cut: v.seal.number}, nil
 		case len(v.cuts.versions) >= versionsMax:
 			return Outcome{Code: Invalid}, nil
 		default:
@@ -122,9 +127,7 @@ func (s *State) hold(n uint64, ids []layout.VolumeID, index uint64, d Data) (Out
 		}
 	}
 	for _, id := range ids {
-		if earlier := s.holds[id]; earlier != 0 {
-			s.drop(id, earlier, d)
-		}
+		s.endHold(id, d)
 		v := s.volume(id)
 		v.cuts.last = n
 		v.cuts.versions = append(v.cuts.versions, version{number: n, index: index, base: v.cuts.base})
@@ -136,8 +139,8 @@ func (s *State) hold(n uint64, ids []layout.VolumeID, index uint64, d Data) (Out
 	return Outcome{Code: OK}, nil
 }
 
-// keep releases the holds of cut n. A hold otherwise ends only with its version, so an existing version proves that the
-// hold lasted until the first KEEP.
+// keep releases the holds of cut n. The hold of a snapshot otherwise ends only with its version, so an existing version
+// proves that it lasted until the first KEEP.
 func (s *State) keep(n uint64, ids []layout.VolumeID) Outcome {
 	for _, id := range ids {
 		if v := s.volumes[id]; v == nil || v.cuts.find(n) < 0 {
@@ -146,6 +149,7 @@ func (s *State) keep(n uint64, ids []layout.VolumeID) Outcome {
 	}
 	for _, id := range ids {
 		s.lift(id, n)
+		s.unseal(id, n)
 	}
 	return Outcome{Code: OK}
 }

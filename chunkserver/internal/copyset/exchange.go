@@ -1,6 +1,7 @@
 package copyset
 
 import (
+	"encoding/binary"
 	"slices"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -26,6 +27,14 @@ type exchange struct {
 	offset    uint32
 	length    uint32
 	digest    [16]byte // of both halves of the payload
+}
+
+// id returns a hash of the request that e remembers.
+func (e *exchange) id() uint64 {
+	var b encoder
+	b.u(uint64(e.initiator), uint64(e.epoch), uint64(e.seq), uint64(e.chunk))
+	sum := digest(b.b)
+	return binary.LittleEndian.Uint64(sum[:])
 }
 
 // touches reports whether the range of c overlaps e.

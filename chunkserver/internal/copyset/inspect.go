@@ -17,6 +17,10 @@ type VolumeInfo struct {
 	Base     layout.Base
 	Lost     bool
 	Versions []VersionInfo
+	// Successor is the copy that the volume's seal names, or 0.
+	Successor layout.VolumeID
+	// Exchanges identifies the compare and writes whose responses the initiators may not have received.
+	Exchanges []uint64
 }
 
 // VersionInfo describes a version. Kept is false while its cut holds the volume, and after it was dropped.
@@ -26,6 +30,7 @@ type VersionInfo struct {
 	Kept   bool
 	// Lost is as in VolumeInfo. Missed means that it is a lost version.
 	Lost, Missed bool
+	Temporary    bool
 }
 
 // Inspect returns the volumes from first on, by id, until it has returned limit volumes and versions together. next is the
@@ -39,10 +44,13 @@ func (s *State) Inspect(first layout.VolumeID, limit int) (out []VolumeInfo, nex
 			return out, id
 		}
 		v := s.volumes[id]
-		info := VolumeInfo{ID: id, Access: v.access, Last: v.cuts.last, Rebased: v.cuts.rebased}
+		info := VolumeInfo{ID: id, Access: v.access, Last: v.cuts.last, Rebased: v.cuts.rebased, Successor: v.seal.successor}
+		for i := range v.exchanges {
+			info.Exchanges = append(info.Exchanges, v.exchanges[i].id())
+		}
 		info.Base, info.Lost = s.describe(v.cuts.base)
 		for _, x := range v.cuts.versions {
-			one := VersionInfo{Number: x.number, Kept: !x.dropped && s.holds[id] != x.number, Missed: x.lost()}
+			one := VersionInfo{Number: x.number, Kept: !x.dropped && s.holds[id] != x.number, Missed: x.lost(), Temporary: x.temporary}
 			one.Base, one.Lost = s.describe(x.base)
 			info.Versions = append(info.Versions, one)
 		}

@@ -40,9 +40,7 @@ func (s *State) loseVersion(id layout.VolumeID, n uint64, base layout.Base, d Da
 	if err := d.Versions().TakeLost(id, n, base); err != nil {
 		return Outcome{}, err
 	}
-	if earlier := s.holds[id]; earlier != 0 {
-		s.drop(id, earlier, d)
-	}
+	s.endHold(id, d)
 	c := &s.volume(id).cuts
 	c.last = n
 	c.versions = append(c.versions, version{number: n, base: base})

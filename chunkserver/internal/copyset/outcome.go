@@ -26,7 +26,7 @@ const (
 	Invalid Code = 6
 	// Held: the cut Outcome.Cut holds the volume. The mutation had no effect and may be retried.
 	Held Code = 7
-	// StaleCut: a HOLD has a number up to Outcome.Cut, all of which are used; a KEEP found that the hold had not
+	// StaleCut: a HOLD has a number up to Outcome.Cut, all of which are used; a KEEP or a SEAL found that the hold had not
 	// lasted; the base of an OpRebase does not exist; or an OpDetach is not for the last OpRebase, Outcome.Cut.
 	// An OpOpen gets it if it is not for the last salvage, Outcome.Cut.
 	StaleCut Code = 8
@@ -34,6 +34,8 @@ const (
 	Closed Code = 9
 	// Lost: the command changes part of a lost block, or compares one. It had no effect.
 	Lost Code = 10
+	// Sealed: the volume is sealed, and has no outcome for the command. The command had no effect.
+	Sealed Code = 11
 )
 
 // String names the code as the data protocol does.
@@ -59,6 +61,8 @@ func (c Code) String() string {
 		return "CLOSED"
 	case Lost:
 		return "LOST"
+	case Sealed:
+		return "SEALED"
 	}
 	return fmt.Sprintf("code %d", uint8(c))
 }

@@ -96,7 +96,7 @@ func (v *View) Salvaged() Salvaged { return v.salvaged }
 // Rejects reports whether the copyset is closed for a command: one of an initiator, or one that changes versions or bases
 // and is not part of the salvage. A step of the salvage has its number as the epoch.
 func (s Salvaged) Rejects(c *Command) bool {
-	if c.Op.IsCutOp() || c.Op.IsBaseOp() {
+	if c.Op.IsCutOp() || c.Op.IsBaseOp() || c.Op.IsMoveOp() {
 		return s.Closed && uint64(c.Fence.Epoch) != s.Number
 	}
 	return s.Closed && (c.Op.Mutates() || c.Op == OpRaise)

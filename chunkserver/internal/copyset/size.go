@@ -8,8 +8,8 @@ package copyset
 // The maximum encoded size of each part of a state (see Marshal), in bytes. An outcome other than OK counts with its
 // size in memory, which is larger.
 const (
-	volumeBytes   = 69
-	versionBytes  = 41
+	volumeBytes   = 89
+	versionBytes  = 42
 	pairBytes     = 43
 	doneBytes     = 3
 	otherBytes    = 88
@@ -41,8 +41,8 @@ func (v *volume) counted() int {
 // much as it adds. That is true of a write with the lowest unacknowledged sequence number, which every client has. This
 // allows one extra outcome per initiator.
 func (v *View) Grows(c *Command) bool {
-	if c.Op.IsCutOp() || c.Op.IsBaseOp() {
-		return c.Op == OpHold || c.Op == OpRebase // not OpLose, for which a closed copyset could never make room
+	if c.Op.IsCutOp() || c.Op.IsBaseOp() || c.Op.IsMoveOp() {
+		return c.Op == OpHold || c.Op == OpPause || c.Op == OpRebase // not OpLose, for which a closed copyset could never make room
 	}
 	vol := v.volumes[c.Chunk.Volume]
 	if vol == nil {

@@ -71,6 +71,8 @@ type volume struct {
 	exchanges  []exchange // in the order in which they took effect
 	bytes      int        // of exchanges in Size
 	cuts       cuts
+	seal       seal
+	recent     recentChanges
 }
 
 type initiator struct {
@@ -185,8 +187,10 @@ func (s *State) run(c *Command, index uint64, d Data) (Outcome, error) {
 	id := c.Chunk.Volume
 	vol := s.volumes[id]
 	switch {
+	case vol.sealed() && c.Op.Mutates():
+		return vol.refuseSealed(c), nil
 	case vol != nil && vol.deleted:
-		if c.Op == OpDeleteVolume {
+		if c.Op == OpDeleteVolume || c.Op == OpRaise && vol.sealed() { // a sealed volume has nothing left to fence
 			return Outcome{Code: OK}, nil
 		}
 		return Outcome{Code: StaleAccess, Access: layout.DeletedAccess}, nil
@@ -194,6 +198,10 @@ func (s *State) run(c *Command, index uint64, d Data) (Outcome, error) {
 		return s.deleteVolume(id, d)
 	case c.Op.IsBaseOp():
 		return s.runBase(c, d)
+	case c.Op == OpPause:
+		return s.pause(id, uint64(c.Seq), index, d)
+	case c.Op == OpSeal:
+		return s.seal(id, seal{uint64(c.Seq), c.successor()}), nil
 	case c.Op == OpRaiseAccess:
 		v := s.volume(id)
 		if c.Access > v.access {
@@ -291,14 +299,19 @@ func (s *State) deleteVolume(id layout.VolumeID, d Data) (Outcome, error) {
 		return Outcome{}, err
 	}
 	v := s.volume(id)
-	s.pairs -= len(v.initiators)
-	s.bytes -= v.counted()
+	if v.sealed() {
+		s.bytes -= v.bytes
+	} else {
+		s.pairs -= len(v.initiators)
+		s.bytes -= v.counted()
+		v.initiators = nil
+	}
 	v.bytes = 0
 	delete(s.holds, id)
 	v.deleted = true
 	v.access = layout.DeletedAccess
-	v.initiators = nil
 	v.exchanges = nil
+	v.recent = recentChanges{}
 	s.stale[id] = struct{}{}
 	return Outcome{Code: OK, Access: layout.DeletedAccess}, nil
 }
@@ -318,6 +331,7 @@ func (v *volume) mutate(ini *initiator, c *Command, held uint64, d Data) (Outcom
 	case held != 0:
 		return Outcome{Code: Held, Cut: held}, nil
 	}
+	v.recent.note(c.Chunk.Index)
 	out := Outcome{Code: OK}
 	err := error(nil)
 	switch c.Op {

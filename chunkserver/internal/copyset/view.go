@@ -19,6 +19,8 @@ const (
 	// RefuseFence and RefuseAccess: the request is stale; the view has the newer number.
 	RefuseFence
 	RefuseAccess
+	// RefuseSealed: the volume is sealed.
+	RefuseSealed
 )
 
 // View holds a copyset's fences and holds at one applied index. It is immutable, so any goroutine may read it.
@@ -34,7 +36,9 @@ func (v *View) Holds() iter.Seq2[layout.VolumeID, uint64] { return maps.All(v.ho
 type volumeView struct {
 	access  layout.AccessGeneration
 	deleted bool
+	sealed  bool
 	fences  map[layout.InitiatorID]layout.Fence
+	changes *Changes
 }
 
 // Check checks an initiator's request against the fences.
@@ -42,6 +46,9 @@ func (v *View) Check(vol layout.VolumeID, ini layout.InitiatorID, f layout.Fence
 	vv := v.volumes[vol]
 	if vv == nil {
 		return Behind, Outcome{}
+	}
+	if vv.sealed {
+		return RefuseSealed, Outcome{Code: Sealed}
 	}
 	if vv.deleted {
 		return RefuseAccess, Outcome{Code: StaleAccess, Access: layout.DeletedAccess}
@@ -93,7 +100,8 @@ func (s *State) View() *View {
 }
 
 func (v *volume) view() *volumeView {
-	vv := &volumeView{access: v.access, deleted: v.deleted, fences: make(map[layout.InitiatorID]layout.Fence, len(v.initiators))}
+	vv := &volumeView{access: v.access, deleted: v.deleted, sealed: v.sealed(), changes: v.recent.last}
+	vv.fences = make(map[layout.InitiatorID]layout.Fence, len(v.initiators))
 	for id, ini := range v.initiators {
 		vv.fences[id] = ini.fence
 	}

@@ -207,7 +207,7 @@ func ids[ID ~uint64](numbers []uint64) []ID {
 // VersionMessage returns the message for a snapshot of a volume, or with cut 0 for the volume.
 func VersionMessage(m *layout.Map, cut uint64) *metav1.VolumeVersion {
 	v := &metav1.VolumeVersion{
-		Volume: uint64(m.Volume), Version: cut, Size: uint64(m.Size), ChunkSize: m.ChunkSize, StripeUnit: m.StripeUnit, StripeCount: m.StripeCount,
+		Volume: uint64(m.CopyID()), Version: cut, Size: uint64(m.Size), ChunkSize: m.ChunkSize, StripeUnit: m.StripeUnit, StripeCount: m.StripeCount,
 	}
 	for _, r := range m.Ranges {
 		v.Ranges = append(v.Ranges, &metav1.ChunkRange{First: r.First, Chunks: r.Chunks, Copysets: layout.Numbers(r.Copysets)})

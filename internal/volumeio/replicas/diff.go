@@ -68,7 +68,7 @@ func (r *Client) compare(ctx context.Context, from, to Version, offset int64) (c
 	copysets := slices.Compact(slices.Sorted(slices.Values(slices.Concat(older, newer))))
 	replies := make([]*chunkv1.DiffVersionsReply, len(copysets))
 	err = Parallel(ctx, len(copysets), func(ctx context.Context, i int) error {
-		q := &chunkv1.DiffVersionsRequest{Copyset: uint64(copysets[i]), Volume: uint64(m.Volume), First: first, Least: first + m.StripeCount}
+		q := &chunkv1.DiffVersionsRequest{Copyset: uint64(copysets[i]), Volume: uint64(m.CopyID()), First: first, Least: first + m.StripeCount}
 		q.Paced = r.o.Share != nil
 		if slices.Contains(older, copysets[i]) {
 			q.From = from.Cut

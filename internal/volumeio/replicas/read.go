@@ -48,7 +48,7 @@ func (r *Client) Read(ctx context.Context, v Version, buffers ...Buffer) error {
 // readExtent reads an extent into its parts.
 func (r *Client) readExtent(ctx context.Context, v Version, e layout.Extent, parts []Buffer) error {
 	q := &chunkv1.ReadVersionRequest{
-		Copyset: uint64(e.Copyset), Volume: uint64(v.Map.Volume), Version: v.Cut, Chunk: e.Chunk.Index, Offset: e.Offset, Length: e.Length, Paced: r.o.Share != nil,
+		Copyset: uint64(e.Copyset), Volume: uint64(v.Map.CopyID()), Version: v.Cut, Chunk: e.Chunk.Index, Offset: e.Offset, Length: e.Length, Paced: r.o.Share != nil,
 	}
 	data := parts[0].Data
 	if len(parts) > 1 {

@@ -33,7 +33,7 @@ func Extents(m *layout.Map, offset, length int64, most uint32) iter.Seq[layout.E
 	return func(yield func(layout.Extent) bool) {
 		for start := offset / stripe * stripe; start < offset+length; start += stripe {
 			for k := range m.StripeCount {
-				e := layout.Extent{Chunk: layout.ChunkID{Volume: m.Volume, Index: uint32(start/stripe)*m.StripeCount + k}, Offset: below(offset-start, k)}
+				e := layout.Extent{Chunk: layout.ChunkID{Volume: m.CopyID(), Index: uint32(start/stripe)*m.StripeCount + k}, Offset: below(offset-start, k)}
 				e.Copyset, _ = m.Copyset(e.Chunk.Index)
 				for end := below(offset+length-start, k); e.Offset < end; e.Offset += e.Length {
 					e.Length = min(end-e.Offset, most)
