@@ -204,10 +204,13 @@ func (s *Server) beatConfig(p *parts) heartbeat.Config {
 
 // upgrade switches the store to the formats that the cluster's feature level allows.
 func upgrade(store *blockstore.Store, l level.Level) error {
-	if l < level.Deltas {
-		return nil
+	switch {
+	case l >= level.Moves:
+		return store.AllowSeals()
+	case l >= level.Deltas:
+		return store.Upgrade()
 	}
-	return store.Upgrade()
+	return nil
 }
 
 // lacksCertificate reports whether the chunkserver has no certificate. Unreadable files count as none.

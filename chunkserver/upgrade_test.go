@@ -10,7 +10,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
-// TestStoreFollowsLevel: the store keeps the format that earlier releases read until the cluster is at level.Deltas.
+// TestStoreFollowsLevel: the store keeps the format that earlier releases read until the cluster's level excludes them.
+// It never goes back, although a metadata restore can lower the level.
 func TestStoreFollowsLevel(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		b := newTestbed(t, 1)
@@ -21,11 +22,11 @@ func TestStoreFollowsLevel(t *testing.T) {
 			}
 			return identity[8]
 		}
-		for _, step := range []struct {
+		for i, step := range []struct {
 			level  level.Level
 			format byte
-		}{{level.Deltas - 1, 2}, {level.Deltas, 3}} {
-			revision := int64(step.level)
+		}{{level.Deltas - 1, 2}, {level.Deltas, 3}, {level.Moves, 4}, {level.Deltas, 4}} {
+			revision := int64(i + 1)
 			m := &salvageMeta{reply: &metav1.ChunkserverHeartbeatReply{ElectionRevision: revision, IntervalMs: 50, Level: uint32(step.level)}}
 			if err := b.restartWith(1, m); err != nil {
 				t.Fatal(err)

@@ -92,14 +92,14 @@ func TestUpgrade(t *testing.T) {
 				t.Errorf("%v", s)
 			}
 		}
-		if f := formatOf(t); f != "5" {
+		if f := formatOf(t); f != "6" {
 			t.Errorf("format %s", f)
 		}
 		if l := told(); l != known {
 			t.Errorf("after the upgrade a chunkserver is told level %d", l)
 		}
 
-		const sentence = "The cluster is at level 5, which cannot be lowered. Install the release that the metaservers run, and restart it"
+		const sentence = "The cluster is at level 6, which cannot be lowered. Install the release that the metaservers run, and restart it"
 		_, err = node.RegisterChunkserver(ctx, &metav1.RegisterChunkserverRequest{Uuid: append(make([]byte, 15), 9), Address: "127.0.0.1:9", Version: "0.0.9"})
 		wantCode(t, err, codes.InvalidArgument, "the chunkserver at 127.0.0.1:9 runs a release that is too old (version 0.0.9, feature level 1). "+sentence)
 		_, err = node.ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Id: 2})
@@ -137,6 +137,30 @@ func TestSnapshotRaises(t *testing.T) {
 		c.AwaitStatus("the failure of the schedule", time.Minute, func(st *metav1.ClusterStatusReply) bool {
 			return strings.Contains(strings.Join(st.GetProblems(), " "), "The snapshot schedule of v is failing")
 		})
+	})
+}
+
+// TestRaiseBesidePreviousRelease: a feature of level 5 raises the level only that far, so daemons of that level do not
+// prevent it. They do prevent the finish.
+func TestRaiseBesidePreviousRelease(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		ctx := t.Context()
+		c := oneDisk(t, startingAt(t, "4"))
+		c.CreateVolume("v", 1<<20)
+		upgrade := c.addOlder(5)
+		must(c.Admin.LabelVolume(ctx, &metav1.LabelVolumeRequest{Name: "v", Set: map[string]string{"app": "db"}}))(t)
+		if f := formatOf(t); f != "5" {
+			t.Errorf("format %s", f)
+		}
+		c.addOlder(5) // the new term has not heard of it
+		eventually(t, "the older chunkserver is the obstacle", func() bool {
+			_, err := c.Admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
+			return err != nil && strings.Contains(err.Error(), "Chunkserver 2 (10.0.0.99:7500) runs an older release")
+		})
+		upgrade()
+		if s := must(c.Admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{}))(t); s.GetLevel() != known {
+			t.Errorf("%v", s)
+		}
 	})
 }
 

@@ -183,14 +183,19 @@ func keptFirst(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	first := &metav1.CreateSnapshotRequest{Name: "first"} // it finishes the upgrade
+	first := &metav1.CreateSnapshotRequest{Name: "first"} // it raises the level
 	for _, v := range volumes.GetVolumes() {
 		first.Volumes = append(first.Volumes, v.GetName())
 	}
 	if _, err := c.Admin.CreateSnapshot(ctx, first); err != nil {
 		t.Fatal(err)
 	}
-	look("after that", level.Newest)
+	look("after that", level.Raised(level.Snapshots))
+	await(t, "the upgrade is finished", func() bool {
+		_, err := c.Admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
+		return err == nil
+	})
+	look("after the finish", level.Newest)
 	for _, v := range volumes.GetVolumes() {
 		s, err := c.Admin.ShowSnapshot(ctx, &metav1.ShowSnapshotRequest{Volume: v.GetName(), Name: first.GetName()})
 		if err != nil || v.GetAllocated() > 0 && s.GetSpace() != nil && s.GetSpace().GetUsed() == 0 {

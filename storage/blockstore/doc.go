@@ -51,11 +51,12 @@
 //	index/    a Pebble store without a write-ahead log
 //
 // Packages internal/disk and internal/extent describe the formats. IDENTITY holds the format version of the whole
-// directory. A new store has format 2, and Store.Upgrade changes it to 3. Any other version is rejected.
+// directory. A new store has format 2, Store.Upgrade changes it to 3, and Store.AllowSeals to 4. Any other version is
+// rejected.
 //
 // # Deltas
 //
-// In format 3, a checkpoint stores a leaf with few changes as a delta: the new state of the changed blocks. Deltas are
+// From format 3 on, a checkpoint stores a leaf with few changes as a delta: the new state of the changed blocks. Deltas are
 // Pebble merge operands. Compactions combine those of a leaf, and fold them into it when they reach its level. Lookups
 // and scans fold the rest, so every reader sees whole leaves. Invariants:
 //
@@ -63,7 +64,7 @@
 //     even if they are repeated for lack of space.
 //  2. A delta is used only for a head's leaf that existed before and was changed by Leaf.Set alone (Leaf.Clean). A
 //     leaf that is new, set aside for a version, swept, defragmented or installed is stored whole.
-//  3. IDENTITY has format 3, durably, before the index has a delta. Releases that cannot fold deltas refuse that format.
+//  3. IDENTITY has format 3 or 4, durably, before the index has a delta. Releases that cannot fold deltas refuse that format.
 //
 // A write still needs its leaf in memory, to free the old block. If the leaf is not cached, the lookup costs several
 // times as much CPU time as the rest of the write in the store.

@@ -50,11 +50,17 @@ const (
 	Labels Level = 5
 	// Unannounced is the level at which a gateway can serve only its own machine.
 	Unannounced Level = 5
+	// BuiltinEtcd is the level from which all daemons can use the built-in etcd.
+	BuiltinEtcd Level = 5
 	// Moves is the level at which volumes can move to other copysets.
 	Moves Level = 6
 	// Newest is the newest level that this release supports. New clusters start at it.
-	Newest = Salvage
+	Newest = Moves
 )
+
+// Raised returns the level to which the first use of a feature of level l raises a cluster. The features up to level 5
+// share that one, so none of them excludes release 0.3.0.
+func Raised(l Level) Level { return max(l, Salvage) }
 
 // Told returns a daemon's level from the value that it reported. Daemons at the first level report none.
 func Told(n uint32) Level { return max(Level(n), First) }

@@ -275,8 +275,8 @@ func (b *salvagePlan) warnings() {
 
 // upgrade adds what raising the feature level means.
 func (b *salvagePlan) upgrade(m Metaserver) {
-	b.warn("The cluster's feature level is raised to %d first. After that, no daemon can be downgraded.", level.Newest)
-	for _, l := range b.lateDaemons(m, b.named...) {
+	b.warn("The cluster's feature level is raised to %d first. After that, no daemon can be downgraded.", level.Salvage)
+	for _, l := range b.lateDaemons(m, level.Salvage, b.named...) {
 		b.out.Obstacles = append(b.out.Obstacles, "A salvage requires the new release on all daemons. "+l.why+" "+l.remedy)
 	}
 }

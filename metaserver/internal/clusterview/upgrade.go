@@ -14,12 +14,12 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
-// late is a daemon whose release is too old for the newest feature level.
+// late is a daemon whose release is too old for a feature level.
 type late struct{ why, remedy string }
 
-// lateDaemons returns the daemons that do not support the newest feature level, metaservers first. A chunkserver that
+// lateDaemons returns the daemons that do not support the feature level to, metaservers first. A chunkserver that
 // is down counts as long as it has replicas, because it would come back with them, unless it is lost.
-func (p *View) lateDaemons(m Metaserver, lost ...layout.ChunkserverID) []late {
+func (p *View) lateDaemons(m Metaserver, to level.Level, lost ...layout.ChunkserverID) []late {
 	var out []late
 	quorum := p.lostQuorum()
 	older := func(name, address, version string, knows level.Level) {
@@ -29,13 +29,13 @@ func (p *View) lateDaemons(m Metaserver, lost ...layout.ChunkserverID) []late {
 		})
 	}
 	for _, c := range m.Candidates {
-		if level.Told(c.Level) < level.Newest {
+		if level.Told(c.Level) < to {
 			older("Metaserver "+c.Name, c.Address, c.Version, level.Told(c.Level))
 		}
 	}
 	for _, c := range p.Cluster.Chunkservers {
 		switch {
-		case c.Level >= level.Newest:
+		case c.Level >= to:
 		case c.Up:
 			older(fmt.Sprintf("Chunkserver %d", c.ID), c.Address, c.Version, c.Level)
 		case c.Copysets > 0 && !slices.Contains(lost, c.ID):
@@ -48,7 +48,7 @@ func (p *View) lateDaemons(m Metaserver, lost ...layout.ChunkserverID) []late {
 		}
 	}
 	for _, g := range p.Cluster.Gateways {
-		if g.Up && g.Level < level.Newest {
+		if g.Up && g.Level < to {
 			older("Gateway "+g.Name, strings.Join(g.Addresses(), ", "), g.Version, g.Level)
 		}
 	}
@@ -56,9 +56,12 @@ func (p *View) lateDaemons(m Metaserver, lost ...layout.ChunkserverID) []late {
 }
 
 // Upgrade returns the progress of the upgrade to this metaserver's release.
-func (p *View) Upgrade(m Metaserver) *metav1.UpgradeStatusReply {
+func (p *View) Upgrade(m Metaserver) *metav1.UpgradeStatusReply { return p.UpgradeTo(m, level.Newest) }
+
+// UpgradeTo is like Upgrade, but reports only the obstacles to the feature level to.
+func (p *View) UpgradeTo(m Metaserver, to level.Level) *metav1.UpgradeStatusReply {
 	out := &metav1.UpgradeStatusReply{Level: uint32(m.Level), Newest: uint32(level.Newest), Daemons: p.daemons(m)}
-	if m.Level >= level.Newest {
+	if m.Level >= to {
 		out.Next = cmp.Or(mixedBuilds(out.Daemons), "Nothing is left to do.")
 		return out
 	}
@@ -68,7 +71,7 @@ func (p *View) Upgrade(m Metaserver) *metav1.UpgradeStatusReply {
 		out.Next = fmt.Sprintf("Retry in %v.", wait)
 		return out
 	}
-	all := p.lateDaemons(m)
+	all := p.lateDaemons(m, to)
 	for _, l := range all {
 		out.Obstacles = append(out.Obstacles, l.why)
 	}

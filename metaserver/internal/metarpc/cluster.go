@@ -90,17 +90,17 @@ func (a *adminServer) FinishUpgrade(ctx context.Context, _ *metav1.FinishUpgrade
 	case err != nil || termOf(ctx).Level >= level.Newest:
 		return r, err
 	}
-	return nil, a.s.raiseLevel(ctx)
+	return nil, a.s.raiseLevel(ctx, level.Newest)
 }
 
-// raiseLevel stores the newest feature level and ends the term. It returns the error that makes the caller retry.
-func (s *Server) raiseLevel(ctx context.Context) error {
+// raiseLevel stores a higher feature level and ends the term. It returns the error that makes the caller retry.
+func (s *Server) raiseLevel(ctx context.Context, to level.Level) error {
 	t := termOf(ctx)
-	raise := func() error { return t.RaiseLevel(ctx, level.Newest) }
-	if err := t.Upgrades.RaiseLevel(ctx, s.observer(ctx), raise); err != nil && !alreadyApplied(ctx, err) {
+	raise := func() error { return t.RaiseLevel(ctx, to) }
+	if err := t.Upgrades.RaiseLevel(ctx, s.observer(ctx), to, raise); err != nil && !alreadyApplied(ctx, err) {
 		return err
 	}
-	s.o.Log.Info("feature level raised", zap.Uint32("level", uint32(level.Newest)))
+	s.o.Log.Info("feature level raised", zap.Uint32("level", uint32(to)))
 	t.End()
 	return metastore.ErrFenced
 }
@@ -115,13 +115,14 @@ func (s *Server) requireLevel(ctx context.Context, l level.Level, feature string
 	if err := check(); err != nil {
 		return err
 	}
-	if r := s.view(ctx).Upgrade(clusterview.Metaserver{Level: t.Level, Candidates: s.o.Candidates()}); len(r.GetObstacles()) > 0 {
+	to := level.Raised(l)
+	if r := s.view(ctx).UpgradeTo(clusterview.Metaserver{Level: t.Level, Candidates: s.o.Candidates()}, to); len(r.GetObstacles()) > 0 {
 		return apierr.New(apierr.Precondition, "%s require the new release on all daemons. %s\n%s", feature, strings.Join(r.GetObstacles(), " "), r.GetNext())
 	}
-	return s.raiseLevelFirst(ctx)
+	return s.raiseLevelFirst(ctx, to)
 }
 
 // raiseLevelFirst is raiseLevel for a call that has yet to make its own change.
-func (s *Server) raiseLevelFirst(ctx context.Context) error {
-	return s.raiseLevel(metastore.WithRequest(ctx, ""))
+func (s *Server) raiseLevelFirst(ctx context.Context, to level.Level) error {
+	return s.raiseLevel(metastore.WithRequest(ctx, ""), to)
 }

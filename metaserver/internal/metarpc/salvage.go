@@ -62,7 +62,7 @@ func (s *Server) beginSalvage(ctx context.Context, plan *metav1.SalvagePlan, agr
 	}
 	t := termOf(ctx)
 	if t.Level < level.Salvage {
-		return s.raiseLevelFirst(ctx)
+		return s.raiseLevelFirst(ctx, level.Salvage)
 	}
 	return t.Topology.Salvages.Begin(ctx, chunkserverIDs(plan.GetLost()), copysets, empty)
 }

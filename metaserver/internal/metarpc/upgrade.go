@@ -10,6 +10,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/stopcheck"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/upgrade"
+	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // UpgradeObserver returns the function with which a rolling upgrade sees the cluster.
@@ -42,7 +43,7 @@ func (a *adminServer) UpgradeStatus(ctx context.Context, _ *metav1.UpgradeStatus
 	observe := sync.OnceValue(a.s.observer(ctx))
 	out := a.s.view(ctx).Upgrade(clusterview.Metaserver{Level: t.Level, Candidates: a.s.o.Candidates()})
 	out.Progress = t.Upgrades.Progress(observe)
-	if why, remedy := upgrade.Unfinished(t.Upgrades.Record(), observe()); why != "" {
+	if why, remedy := upgrade.Unfinished(t.Upgrades.Record(), observe(), level.Newest); why != "" {
 		out.Obstacles = slices.Insert(out.Obstacles, 0, why)
 		out.Next = remedy
 	} else if next := upgrade.Available(observe()); next != "" {

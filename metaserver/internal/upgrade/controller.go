@@ -11,6 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 const table, key = "upgrade", "current"
@@ -211,13 +212,14 @@ func (c *Controller) Cancel(ctx context.Context, observe func() *Cluster) error 
 	return c.change(ctx, observe, func(r *Record, cluster *Cluster) (*Record, error) { return cancel(r, cluster.Now.UnixMilli()) })
 }
 
-// RaiseLevel calls raise unless an upgrade is in progress. No upgrade starts in this term after it has succeeded.
-func (c *Controller) RaiseLevel(ctx context.Context, observe func() *Cluster, raise func() error) error {
+// RaiseLevel calls raise unless an upgrade is in progress, or a machine could not start at the level to. No upgrade
+// starts in this term after it has succeeded.
+func (c *Controller) RaiseLevel(ctx context.Context, observe func() *Cluster, to level.Level, raise func() error) error {
 	if c == nil {
 		return raise()
 	}
 	return c.w.Update(ctx, func(*metastore.Tx) error {
-		if why, remedy := Unfinished(c.record, observe()); why != "" {
+		if why, remedy := Unfinished(c.record, observe(), to); why != "" {
 			return apierr.New(apierr.Precondition, "this command needs a higher feature level, after which there is no way back to the "+
 				"previous release. %s\n%s", why, remedy)
 		}

@@ -159,8 +159,8 @@ func progress(r *Record, c *Cluster, step string) *metav1.UpgradeProgress {
 	}
 }
 
-// Unfinished says why the feature level must not rise now, and what to do. It returns "" if it may.
-func Unfinished(r *Record, c *Cluster) (why, remedy string) {
+// Unfinished says why the feature level must not rise to the given one now, and what to do. It returns "" if it may.
+func Unfinished(r *Record, c *Cluster, to level.Level) (why, remedy string) {
 	switch {
 	case r.State == Running || r.Busy():
 		return fmt.Sprintf("The upgrade to %s is in progress.", r.Version), "Wait until it is done (ashlar cluster upgrade status)."
@@ -169,8 +169,8 @@ func Unfinished(r *Record, c *Cluster) (why, remedy string) {
 			"Continue it (ashlar cluster upgrade resume), or cancel it (ashlar cluster upgrade cancel)."
 	}
 	for _, m := range c.Machines {
-		if l := level.Level(m.Installed.GetLevel()); l != 0 && l < level.Newest && c.Level < level.Newest {
-			return fmt.Sprintf("Machine %s has version %s installed, which could not start at feature level %d.", m.Name, m.Installed.GetVersion(), level.Newest),
+		if l := level.Level(m.Installed.GetLevel()); l != 0 && l < to && c.Level < to {
+			return fmt.Sprintf("Machine %s has version %s installed, which could not start at feature level %d.", m.Name, m.Installed.GetVersion(), to),
 				"Install the new package there, or go back (ashlar cluster upgrade start)."
 		}
 	}

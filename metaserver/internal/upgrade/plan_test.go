@@ -73,12 +73,16 @@ func TestPlan(t *testing.T) {
 func TestUnfinished(t *testing.T) {
 	c := installed(v2)
 	for state, blocks := range map[string]bool{"": false, Running: true, Paused: true, Stopped: true, "future": true, Canceled: false, Done: false} {
-		if why, _ := Unfinished(&Record{State: state}, c); (why != "") != blocks {
+		if why, _ := Unfinished(&Record{State: state}, c, level.Newest); (why != "") != blocks {
 			t.Errorf("state %q: %q", state, why)
 		}
 	}
 	c.Machines[2].Installed.Level--
-	if why, _ := Unfinished(&Record{}, c); !strings.Contains(why, "m3") {
+	if why, _ := Unfinished(&Record{}, c, level.Newest); !strings.Contains(why, "m3") {
 		t.Errorf("with an older package on m3: %q", why)
+	}
+	c.Level--
+	if why, _ := Unfinished(&Record{}, c, level.Newest-1); why != "" {
+		t.Errorf("for a level that the older package supports: %q", why)
 	}
 }

@@ -12,12 +12,13 @@ import (
 	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
 )
 
-// setUpWithTwoPortals sets up three machines whose gateways each have a portal in two subnets, and returns the portals.
-func (s *site) setUpWithTwoPortals() (machines []*machine, portals []string) {
+// setUpWithTwoPortals sets up three machines with a build. Their gateways each have a portal in two subnets, which it returns.
+func (s *site) setUpWithTwoPortals(b build) (machines []*machine, portals []string) {
 	second := func(n int) string { return fmt.Sprintf("10.%d.1.%d", s.number, n) }
 	system(s.t, "ip", "address", "add", second(100)+"/24", "dev", s.bridge())
 	for _, name := range []string{"m1", "m2", "m3"} {
 		m := s.add(name)
+		install(b, m)
 		m.run("ip address add " + second(m.number) + "/24 dev eth0")
 		line := fmt.Sprintf("ashlar setup --disk /srv/d1 --address %s --portal %[1]s --portal %s", m.address, second(m.number))
 		if len(machines) > 0 {
@@ -38,8 +39,9 @@ func TestFaultHypervisors(t *testing.T) {
 	long(t)
 	s := newSite(t)
 	release := s.release030()
-	machines, portals := s.setUpWithTwoPortals()
+	machines, portals := s.setUpWithTwoPortals(release) // a new cluster of this build would be at a level that excludes the release
 	c := &installed{t: t, machines: machines}
+	c.upgrade("the first upgrade", s.current(), "", func() {})
 	m1 := machines[0]
 
 	cfg := load.HypervisorsConfig{Portals: portals, Datastores: 16, ClusterDisks: 4, Every: 3 * time.Second}

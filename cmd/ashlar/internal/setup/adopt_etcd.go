@@ -67,7 +67,7 @@ func checkBuiltinEtcd(ctx context.Context, cfg *machine.Config) error {
 	if err != nil {
 		return callError(err)
 	}
-	if level.Told(s.GetLevel()) < level.Newest {
+	if level.Told(s.GetLevel()) < level.BuiltinEtcd {
 		return errors.New(`the upgrade is not finished: adopt all machines, run "ashlar cluster upgrade finish", and then this command again`)
 	}
 	if cfg.StandaloneEtcd {

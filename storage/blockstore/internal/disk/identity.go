@@ -23,9 +23,11 @@ const (
 
 	identityMagic = "ashlarbs"
 	identityLen   = 60
-	// The format versions of the directory: the oldest that can be read, and the one whose index may have deltas.
+	// The format versions of the directory: the oldest that can be read, the one whose index may have deltas, and the
+	// one in which volumes may also be sealed.
 	formatOldest = 2
 	formatDeltas = 3
+	formatSeals  = 4
 
 	StateFormatting = 1
 	StateFormatted  = 2
@@ -46,6 +48,8 @@ type Header struct {
 	Store [16]byte
 	// Deltas means that the index may have deltas.
 	Deltas bool
+	// Seals means that the states of groups may have sealed volumes. It implies Deltas.
+	Seals bool
 }
 
 // appendTo appends the encoding to b.
@@ -53,7 +57,10 @@ func (i *Header) appendTo(b []byte) []byte {
 	start := len(b)
 	b = append(b, identityMagic...)
 	format := uint16(formatOldest)
-	if i.Deltas {
+	switch {
+	case i.Seals:
+		format = formatSeals
+	case i.Deltas:
 		format = formatDeltas
 	}
 	b = binary.LittleEndian.AppendUint16(b, format)
@@ -71,13 +78,13 @@ func parseIdentity(b []byte) (Header, error) {
 	}
 	// A newer format may have another length or checksum, so check the version first.
 	format := uint32(binary.LittleEndian.Uint16(b[8:]))
-	if format < formatOldest || format > formatDeltas {
-		return Header{}, &extent.VersionError{What: "IDENTITY", Have: format, Knows: formatDeltas}
+	if format < formatOldest || format > formatSeals {
+		return Header{}, &extent.VersionError{What: "IDENTITY", Have: format, Knows: formatSeals}
 	}
 	if len(b) != identityLen || binary.LittleEndian.Uint32(b[56:]) != extent.Checksum(b[:56]) {
 		return Header{}, &extent.CorruptError{What: "IDENTITY: the checksum does not match"}
 	}
-	i := Header{State: b[10], Store: [16]byte(b[40:56]), Deltas: format == formatDeltas}
+	i := Header{State: b[10], Store: [16]byte(b[40:56]), Deltas: format >= formatDeltas, Seals: format >= formatSeals}
 	i.Owner.Cluster = [16]byte(b[16:32])
 	i.Owner.Chunkserver = layout.ChunkserverID(binary.LittleEndian.Uint64(b[32:]))
 	if i.State != StateFormatting && i.State != StateFormatted {
