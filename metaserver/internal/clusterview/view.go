@@ -113,6 +113,7 @@ func (p *View) Volume(v *catalog.VolumeRecord, paths []*catalog.Attachment) *met
 	out.Allocated = p.Cluster.Usage[v.ID]
 	out.AllocatedUnknown = p.allocatedUnknown(v)
 	out.Labels = v.Labels
+	out.Pool = v.Pool
 	out.Snapshots = uint32(p.Catalog.Snapshots[v.ID].Ready)
 	out.SnapshotBytes = p.Cluster.Kept[v.ID].Bytes
 	p.addClone(out, v)
