@@ -74,7 +74,7 @@ func clusterTasks() *cobra.Command {
 A rebuild, a change of the replica count ("replicas"), a drain and a rebalance
 are one task each. The replicas that they are copying now follow as tasks of the
 kind "move". Other tasks are scrubs, SANITIZE commands, clones, rollbacks,
-flattens and imports.`
+flattens, imports and moves of volumes ("volume-move").`
 	c.Example = "  ashlar cluster tasks"
 	return c
 }

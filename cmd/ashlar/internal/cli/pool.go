@@ -225,8 +225,9 @@ func poolDelete() *cobra.Command {
 	})
 	c.Long = c.Short + `.
 
-Purge the pool's volumes, then stop its chunkservers. They are removed with the
-pool, and their data directories cannot be used again.`
+Move the pool's volumes (ashlar volume move) or purge them, then stop its
+chunkservers. They are removed with the pool, and their data directories cannot
+be used again.`
 	c.Example = "  ashlar pool delete scratch --force"
 	c.Flags().BoolVar(&q.Force, "force", false, "confirm that the pool's chunkservers are removed")
 	return c

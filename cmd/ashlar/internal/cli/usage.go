@@ -291,6 +291,7 @@ var synonyms = map[string][]string{
 	"unmap":  {"detach", "unexport"},
 	"allow":  {"grant", "acl", "chap"},
 	"deny":   {"revoke", "disallow"},
+	"move":   {"migrate", "relocate"},
 	"drain":  {"evacuate", "evict", "out"},
 	"verify": {"compare", "check"},
 	"finish": {"finalize", "complete", "end"},

@@ -71,6 +71,14 @@ type volumeOut struct {
 	BackupGap *backupGapOut `json:"backup_gap,omitempty"`
 	// Reservation is set when one volume is shown, if a host is registered with it or has reserved it.
 	Reservation *reservationOut `json:"reservation,omitempty"`
+	// Pool is empty if the metaserver is too old to report it.
+	Pool string `json:"pool,omitempty"`
+	// Move is the move in progress, or else the last one.
+	Move *volumeMoveOut `json:"move,omitempty"`
+	// CopyID is the id under which the copysets store a volume that has moved.
+	CopyID uint64 `json:"copy_id,omitempty"`
+
+	move *metav1.VolumeMove
 }
 
 type rangeOut struct {
@@ -102,6 +110,7 @@ func newVolumeOut(v *metav1.Volume) volumeOut {
 		PendingGateways: v.GetPendingGateways(), DeletedUnixMs: v.GetDeletedUnixMs(), UntilUnixMs: v.GetUntilUnixMs(),
 		Backups: newBackupStatusesOut(v.GetBackups()), Labels: v.GetLabels(), AllocatedUnknown: v.GetAllocatedUnknown(),
 		BackupGap: newBackupGapOut(v.GetBackupGap()), Reservation: newReservationOut(v.GetReservation()),
+		Pool: v.GetPool(), Move: newVolumeMoveOut(v.GetMove()), CopyID: v.GetCopyId(), move: v.GetMove(),
 	}
 	switch v.GetState() {
 	case metav1.VolumeState_VOLUME_STATE_DELETING:
@@ -148,7 +157,7 @@ func sanitizeText(z *metav1.Sanitize) string {
 func volumeCommand() *cobra.Command {
 	return newGroup("volume", "Manage volumes, snapshots and clones",
 		volumeCreate(), volumeList(), volumeShow(), volumeStats(), volumeResize(), volumeRename(), volumeAccept(), volumeDelete(), volumeUndelete(), volumePurge(),
-		volumeBind(), volumeUnbind(), volumeLimit(), volumeLabel(), volumeClone(), volumeRollback(), volumeFlatten(),
+		volumeBind(), volumeUnbind(), volumeLimit(), volumeLabel(), volumeClone(), volumeRollback(), volumeFlatten(), volumeMove(),
 		snapshotCommand(), reservationCommand(), volumeDiff(), volumeExport())
 }
 
@@ -255,6 +264,10 @@ func (inv *invocation) printVolumeOut(o volumeOut) error {
 		if o.Work != nil {
 			writeField(w, "Under way", o.Work)
 		}
+		if o.Pool != "" {
+			writeField(w, "Pool", o.Pool)
+		}
+		writeMove(w, o.move)
 		if o.Limit != nil {
 			writeField(w, "Limit", o.Limit)
 		}
@@ -311,6 +324,10 @@ func volumeList() *cobra.Command {
 		return inv.Print(out, func(w io.Writer) {
 			heads := []any{"NAME", "SIZE", "ALLOCATED", "STATE", "MAPPED TO"}
 			limits := slices.ContainsFunc(out, func(v volumeOut) bool { return v.Limit != nil })
+			pools := slices.ContainsFunc(out, func(v volumeOut) bool { return v.Pool != out[0].Pool })
+			if pools {
+				heads = append(heads, "POOL")
+			}
 			if limits {
 				heads = append(heads, "LIMIT")
 			}
@@ -329,8 +346,13 @@ func volumeList() *cobra.Command {
 					state = "standby"
 				case v.Work != nil && v.Work.TotalBytes > 0:
 					state = fmt.Sprintf("flattening, %d %%", v.Work.percent())
+				case state == "active" && adminapi.Moving(v.move):
+					state = fmt.Sprintf("moving, %d %%", adminapi.MovePercent(v.move))
 				}
 				cells := []any{v.Name, format.Size(v.SizeBytes), adminapi.SizeText(v.AllocatedBytes, v.AllocatedUnknown), state, format.List(v.MappedTo)}
+				if pools {
+					cells = append(cells, v.Pool)
+				}
 				if limits {
 					cells = append(cells, v.Limit)
 				}
