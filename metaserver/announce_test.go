@@ -61,7 +61,7 @@ func TestUnannouncedGateways(t *testing.T) {
 		eventually(t, "exports with only g1, and without the redirect", func() bool {
 			watch, stop := context.WithCancel(ctx)
 			defer stop()
-			x := must(must(node.WatchExports(watch, &metav1.WatchExportsRequest{Gateway: g1}))(t).Recv())(t)
+			x := must(must(node.WatchExports(watch, &metav1.WatchExportsRequest{Gateway: g1, Level: known}))(t).Recv())(t)
 			return len(x.GetGateways()) == 1 && x.GetGateways()[0].GetId() == g1 && len(x.GetTargets()) == 1 && len(x.GetTargets()[0].GetRedirects()) == 0
 		})
 	})

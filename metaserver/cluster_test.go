@@ -215,7 +215,7 @@ func (g *gateway) exports() *metav1.Exports {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	stream := must(g.cluster.Client.Node().WatchExports(ctx, &metav1.WatchExportsRequest{Gateway: g.id}))(t)
+	stream := must(g.cluster.Client.Node().WatchExports(ctx, &metav1.WatchExportsRequest{Gateway: g.id, Level: known}))(t)
 	return must(stream.Recv())(t)
 }
 

@@ -51,7 +51,7 @@ func TestLimit(t *testing.T) {
 		report.Gateway = must(node.RegisterGateway(ctx, &metav1.RegisterGatewayRequest{Level: known, Name: "g"}))(t).GetId()
 		watch, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
-		exports := must(node.WatchExports(watch, &metav1.WatchExportsRequest{Gateway: report.GetGateway()}))(t)
+		exports := must(node.WatchExports(watch, &metav1.WatchExportsRequest{Gateway: report.GetGateway(), Level: known}))(t)
 		var exported []*metav1.Volume
 		for len(exported) == 0 {
 			exported = must(exports.Recv())(t).GetVolumes()

@@ -87,6 +87,7 @@ func TestUpgrade(t *testing.T) {
 		if l := told(); l != 1 {
 			t.Errorf("before the upgrade a chunkserver is told level %d", l)
 		}
+		must(must(node.WatchExports(ctx, &metav1.WatchExportsRequest{Gateway: gateway}))(t).Recv())(t) // as an older release asks
 		for range 2 { // the second time nothing is left to do
 			if s := must(admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{}))(t); s.GetLevel() != known || s.GetNext() != "Nothing is left to do." {
 				t.Errorf("%v", s)
@@ -108,6 +109,8 @@ func TestUpgrade(t *testing.T) {
 		wantCode(t, err, codes.InvalidArgument, "gateway old runs a release that is too old")
 		_, err = node.GatewayHeartbeat(ctx, &metav1.GatewayHeartbeatRequest{Id: gateway})
 		wantCode(t, err, codes.NotFound, "gateway g runs a release that is too old")
+		_, err = must(node.WatchExports(ctx, &metav1.WatchExportsRequest{Gateway: gateway}))(t).Recv()
+		wantCode(t, err, codes.FailedPrecondition, "too old for feature level 6")
 	})
 }
 

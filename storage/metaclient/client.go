@@ -20,6 +20,7 @@ import (
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/storage/exports"
+	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -271,7 +272,8 @@ func (c *Client) watchOnce(ctx context.Context, gateway uint64, seen *int64, f f
 	defer cancel()
 	since := time.Now()
 	wg.Go(func() { c.leave(ctx, addr, since, func() {}, cancel) })
-	stream, err := metav1.NewNodeClient(conn).WatchExports(outgoing(ctx, newRequestID()), &metav1.WatchExportsRequest{Gateway: gateway, Differences: true})
+	q := &metav1.WatchExportsRequest{Gateway: gateway, Differences: true, Level: uint32(level.Newest)}
+	stream, err := metav1.NewNodeClient(conn).WatchExports(outgoing(ctx, newRequestID()), q)
 	if err != nil {
 		c.redirect(addr, err)
 		return false, err

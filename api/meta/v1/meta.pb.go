@@ -8652,7 +8652,9 @@ type WatchExportsRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Gateway uint64                 `protobuf:"varint,1,opt,name=gateway,proto3" json:"gateway,omitempty"`
 	// differences means that the gateway accepts incremental Exports, split into parts.
-	Differences   bool `protobuf:"varint,2,opt,name=differences,proto3" json:"differences,omitempty"`
+	Differences bool `protobuf:"varint,2,opt,name=differences,proto3" json:"differences,omitempty"`
+	// level is the newest feature level that the gateway supports. Releases below feature level 6 omit it.
+	Level         uint32 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8699,6 +8701,13 @@ func (x *WatchExportsRequest) GetDifferences() bool {
 		return x.Differences
 	}
 	return false
+}
+
+func (x *WatchExportsRequest) GetLevel() uint32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
 }
 
 // Exports is either everything that gateways serve, or one part of the changes since the previous message of the
@@ -10399,10 +10408,11 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bsessions\x18\x02 \x03(\v2\x17.ashlar.meta.v1.SessionR\bsessions\x126\n" +
 	"\ttimed_out\x18\xfa\x01 \x03(\v2\x18.ashlar.meta.v1.LostPathR\btimedOut\x12D\n" +
 	"\x0erefused_logins\x18\xfb\x01 \x03(\v2\x1c.ashlar.meta.v1.RefusedLoginR\rrefusedLogins\"\x15\n" +
-	"\x13ReportSessionsReply\"Q\n" +
+	"\x13ReportSessionsReply\"g\n" +
 	"\x13WatchExportsRequest\x12\x18\n" +
 	"\agateway\x18\x01 \x01(\x04R\agateway\x12 \n" +
-	"\vdifferences\x18\x02 \x01(\bR\vdifferences\"\xef\x04\n" +
+	"\vdifferences\x18\x02 \x01(\bR\vdifferences\x12\x14\n" +
+	"\x05level\x18\x03 \x01(\rR\x05level\"\xef\x04\n" +
 	"\aExports\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12\x1d\n" +
 	"\n" +

@@ -13,6 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/internal/testcluster"
 	"github.com/ashlar-storage/ashlar/metaserver"
+	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -207,7 +208,7 @@ func (c *cluster) avoids(want ...string) {
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
 	last := c.machines[len(c.machines)-1]
-	stream, err := last.client.Node().WatchExports(ctx, &metav1.WatchExportsRequest{Gateway: uint64(len(c.machines))})
+	stream, err := last.client.Node().WatchExports(ctx, &metav1.WatchExportsRequest{Gateway: uint64(len(c.machines)), Level: uint32(level.Newest)})
 	c.must(err)
 	exports, err := stream.Recv()
 	c.must(err)

@@ -228,6 +228,12 @@ func (n *nodeServer) WatchExports(r *metav1.WatchExportsRequest, stream grpc.Ser
 	if t.Topology.Gateways.Name(r.GetGateway()) == "" {
 		return apierr.New(apierr.NotFound, "gateway %d is not registered: register first", r.GetGateway())
 	}
+	// A gateway that was cut off when the level rose is still running. It would ignore the copy id of a moved volume,
+	// and serve an empty volume from its new copysets.
+	if t.Level >= level.Moves && level.Level(r.GetLevel()) < t.Level {
+		return apierr.New(apierr.Precondition, "gateway %d runs a release that is too old for feature level %d: install the release that the "+
+			"metaservers run, and restart it", r.GetGateway(), t.Level)
+	}
 	var sent *metav1.Exports
 	for {
 		e, next := t.Exports.last()
