@@ -38,6 +38,8 @@ type fakeCluster struct {
 	numbers  uint64 // that were given
 	// old holds the copysets whose leaders do not know FindChunks.
 	old map[layout.CopysetID]bool
+	// sealed rejects reads, and mutations without a stored outcome.
+	sealed bool
 	// hold, if set, keeps writes from being applied until it is closed.
 	hold chan struct{}
 	wg   sync.WaitGroup
@@ -244,6 +246,9 @@ func (f *fakeCluster) serve(id layout.ChunkserverID, r *chunkwire.Request) ([]by
 	if r.Op == chunkwire.Raise && r.Seq != 0 {
 		f.known = append(f.known, exchanged{r.Copyset, r.Initiator, r.Fence.Epoch, r.Seq})
 		return nil, chunkwire.Result{Status: chunkwire.OK}
+	}
+	if _, stored := f.outcomes[r.Copyset][r.Seq]; f.sealed && !stored && r.Op != chunkwire.Raise {
+		return nil, chunkwire.Result{Status: chunkwire.Sealed}
 	}
 	switch r.Fence.Compare(f.fences[r.Copyset]) {
 	case -1:
