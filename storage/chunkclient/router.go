@@ -98,10 +98,18 @@ func NewRouter(opts Options) *Router {
 }
 
 // SetDirectory replaces the router's directory. It retains d, which the caller must not modify afterwards.
+//
+// A copyset that d lacks keeps its last members. After a move, the old copy of a volume is no longer exported, but only it
+// knows the outcomes of the requests that got no response.
 func (r *Router) SetDirectory(d Directory) {
 	r.mu.Lock()
 	var old []*link
-	r.mu.dir = r.withoutLostLocked(d)
+	members := make(map[layout.CopysetID][]layout.ChunkserverID, len(d.Members))
+	maps.Copy(members, r.mu.dir.Members)
+	maps.Copy(members, d.Members)
+	d.Members = members
+	r.removeLostLocked(d)
+	r.mu.dir = d
 	for id, l := range r.mu.links {
 		if d.Addresses[id] != l.address || !r.allowedLocked(id, l) {
 			old = append(old, l)
@@ -114,24 +122,21 @@ func (r *Router) SetDirectory(d Directory) {
 	}
 }
 
-// withoutLostLocked records the lost chunkservers of d. It forgets them as leaders, and returns d without them as
-// members.
-func (r *Router) withoutLostLocked(d Directory) Directory {
+// removeLostLocked records the lost chunkservers of d. It forgets them as leaders, and removes them from d.Members.
+func (r *Router) removeLostLocked(d Directory) {
 	for _, cs := range d.Lost {
 		r.mu.lost[cs] = true
 	}
 	if len(r.mu.lost) == 0 {
-		return d
+		return
 	}
 	lost := func(cs layout.ChunkserverID) bool { return r.mu.lost[cs] }
 	maps.DeleteFunc(r.mu.leaders, func(_ layout.CopysetID, cs layout.ChunkserverID) bool { return lost(cs) })
-	d.Members = maps.Clone(d.Members)
 	for id, members := range d.Members {
 		if slices.ContainsFunc(members, lost) {
 			d.Members[id] = slices.DeleteFunc(slices.Clone(members), lost)
 		}
 	}
-	return d
 }
 
 // allowedLocked reports whether a link cannot reach a lost chunkserver.

@@ -303,3 +303,20 @@ func TestFenceAcrossSwitch(t *testing.T) {
 }
 
 func isForNewCopy(r chunkwire.Request) bool { return r.Chunk.Volume == newCopy && r.Seq != 0 }
+
+// TestOldCopysetIsNotExported: the old copy is still asked when the directory no longer has its copysets.
+func TestOldCopysetIsNotExported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMoving(t)
+		m.setFate(responseLost)
+		wait := m.start(m.lock)
+		m.seal(true)
+		d := m.new.directory()
+		delete(d.Members, 1)
+		m.router.SetDirectory(d)
+		m.SetMap(movedPlacement())
+		m.setFate(delivered)
+		must(t, wait())
+		m.want(2, 0)
+	})
+}
