@@ -21,8 +21,7 @@ type claim struct {
 	epoch layout.Epoch
 	since tenancy
 
-	// window passes to the claim for the next copy of the volume.
-	window *window
+	window window
 
 	// open counts the pieces with requests in flight. left is the highest fence of a request whose piece ended without
 	// a response, or zero.
@@ -51,14 +50,14 @@ func (f *fence) release() {
 func (h *Handle) claimLocked(id layout.CopysetID) *claim {
 	c := h.mu.claims[id]
 	if c == nil {
-		c = h.newClaimLocked(id, &window{next: 1, low: 1})
+		c = h.newClaimLocked(id, 1)
 	}
 	return c
 }
 
-// newClaimLocked adds a claim for the current copy of the volume.
-func (h *Handle) newClaimLocked(id layout.CopysetID, w *window) *claim {
-	c := &claim{copyset: id, copyID: h.mu.placement.CopyID(), asking: make(chan struct{}, 1), window: w}
+// newClaimLocked adds a claim for the current copy of the volume. next is its first sequence number.
+func (h *Handle) newClaimLocked(id layout.CopysetID, next layout.Seq) *claim {
+	c := &claim{copyset: id, copyID: h.mu.placement.CopyID(), asking: make(chan struct{}, 1), window: window{next: next, low: next}}
 	h.mu.claims[id] = c
 	return c
 }

@@ -31,7 +31,7 @@ func (h *Handle) acknowledge(e exchange) {
 	h.mu.Lock()
 	if at := slices.Index(h.mu.exchanges, e); at >= 0 { // otherwise its number is already settled
 		h.mu.exchanges = slices.Delete(h.mu.exchanges, at, at+1)
-		h.settleLocked(e.copyset, e.seq)
+		h.settleLocked(e.copyset, e.copyID, e.seq)
 	}
 	h.mu.receipts = append(h.mu.receipts, e)
 	h.mu.Unlock()
@@ -65,7 +65,7 @@ func (h *Handle) releaseLocked(id layout.CopysetID) {
 		if id != 0 && e.copyset != id {
 			return false
 		}
-		h.settleLocked(e.copyset, e.seq)
+		h.settleLocked(e.copyset, e.copyID, e.seq)
 		return true
 	})
 }

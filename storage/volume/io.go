@@ -238,18 +238,21 @@ func (o *operation) begin(ctx context.Context, p *piece, op chunkwire.Op, e layo
 	case chunkwire.CompareAndWrite:
 		p.request.Data = part
 	}
-	if op != chunkwire.Read && op != chunkwire.Allocation && op != chunkwire.FindChunks {
-		seq, err := o.take(ctx, e.Copyset)
-		if err != nil {
+	if mutates(op) {
+		if err := o.take(ctx, &p.request); err != nil {
 			return err
 		}
-		p.request.Seq = seq
 	}
 	if err := o.send(ctx, p); err != nil && !errors.Is(err, errNotProven) && !errors.Is(err, errReplaced) {
 		h.settlePiece(p)
 		return err
 	}
 	return nil
+}
+
+// mutates reports whether the op of an operation needs sequence numbers.
+func mutates(op chunkwire.Op) bool {
+	return op != chunkwire.Read && op != chunkwire.Allocation && op != chunkwire.FindChunks
 }
 
 // stamp puts the handle's current fencing numbers into a request. An operation that was canceled before a call to Fence
@@ -336,7 +339,7 @@ func (h *Handle) settlePiece(p *piece) {
 			h.mu.doubts++
 		}
 	} else {
-		h.settleLocked(p.request.Copyset, p.request.Seq)
+		h.settleLocked(p.request.Copyset, p.request.Chunk.Volume, p.request.Seq)
 	}
 	if p.claim != nil {
 		p.claim.settle(p, h.mu.fence)

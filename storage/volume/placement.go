@@ -18,6 +18,8 @@ import (
 //     response proves nothing, because that seal may have been released.
 //  2. The copysets of the new copy confirm the epoch again, even those that also stored the old one.
 //  3. A sequence number is used once in a copyset, whichever copy it was for.
+//  4. The numbers of the old copy take no space in the windows of the new one. Otherwise a piece could wait for a later
+//     piece of its own operation.
 
 // errReplaced means that a request is for the volume's old copy, and has had no effect. It never leaves the package.
 var errReplaced = errors.New("volume: the volume has moved to other copysets")
@@ -36,8 +38,9 @@ func (h *Handle) SetMap(m *layout.Map) {
 		return
 	}
 	for id, c := range h.mu.claims {
-		h.newClaimLocked(id, c.window)
+		h.newClaimLocked(id, c.window.next)
 	}
+	h.mu.room.Broadcast()
 }
 
 // replacedLocked reports whether r is for an old copy.
@@ -65,10 +68,9 @@ func (p *piece) relocatable() bool {
 }
 
 // relocate addresses a piece that had no effect to the current copy. A move keeps the chunks and their offsets.
-func (o *operation) relocate(ctx context.Context, p *piece) (err error) {
+func (o *operation) relocate(ctx context.Context, p *piece) error {
 	h := o.handle
 	r := &p.request
-	mutation := r.Seq != 0
 	h.settlePiece(p)
 	p.claim = nil
 	r.Seq = 0
@@ -81,8 +83,8 @@ func (o *operation) relocate(ctx context.Context, p *piece) (err error) {
 	}
 	r.Copyset = copyset
 	r.Chunk.Volume = m.CopyID()
-	if mutation {
-		r.Seq, err = o.take(ctx, copyset)
+	if mutates(r.Op) {
+		return o.take(ctx, r)
 	}
-	return err
+	return nil
 }

@@ -320,3 +320,27 @@ func TestOldCopysetIsNotExported(t *testing.T) {
 		m.want(2, 0)
 	})
 }
+
+// TestRelocationIntoFullWindow: the first piece of a write moves to the copyset of the second, whose number has filled the
+// window there.
+func TestRelocationIntoFullWindow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMoving(t)
+		m.setFate(requestLost)
+		write := m.start(func(ctx context.Context) error {
+			return m.WriteAt(ctx, slices.Concat(blockOf(2), blockOf(2)), chunkSize-layout.BlockSize)
+		})
+		const windowSize = 4096
+		discard := func(ctx context.Context) error { return m.Discard(ctx, 4*chunkSize, layout.BlockSize) }
+		for range windowSize - 1 {
+			must(t, discard(t.Context()))
+		}
+		blocked := m.start(discard)
+		m.seal(true)
+		m.SetMap(movedPlacement())
+		must(t, blocked())
+		m.setFate(delivered)
+		must(t, write())
+		m.want(1, 2)
+	})
+}

@@ -3,6 +3,7 @@ package volume
 import (
 	"context"
 
+	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -21,14 +22,15 @@ type window struct {
 
 func (w *window) full() bool { return w.next-w.low >= windowSize }
 
-// take allocates a sequence number in a copyset for o. It waits while the copyset's window is full.
-func (o *operation) take(ctx context.Context, id layout.CopysetID) (layout.Seq, error) {
+// take gives a mutation of o a sequence number. It waits while the copyset's window is full. A request for an old copy gets
+// none, because it is never sent.
+func (o *operation) take(ctx context.Context, r *chunkwire.Request) error {
 	h := o.handle
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	w := h.claimLocked(id).window
+	w := &h.claimLocked(r.Copyset).window
 	if w.full() {
-		h.releaseLocked(id)
+		h.releaseLocked(r.Copyset)
 	}
 	if w.full() && ctx.Done() != nil {
 		stop := context.AfterFunc(ctx, func() {
@@ -38,24 +40,30 @@ func (o *operation) take(ctx context.Context, id layout.CopysetID) (layout.Seq, 
 		})
 		defer stop()
 	}
-	for w.full() {
+	for w.full() && !h.replacedLocked(r) {
 		if h.mu.dead != nil {
-			return 0, h.mu.dead
+			return h.mu.dead
 		}
 		if ctx.Err() != nil {
-			return 0, context.Cause(ctx)
+			return context.Cause(ctx)
 		}
 		h.client.free(o)
 		h.mu.room.Wait()
 	}
-	seq := w.next
-	w.next++
-	return seq, nil
+	if !h.replacedLocked(r) {
+		r.Seq = w.next
+		w.next++
+	}
+	return nil
 }
 
 // settleLocked records that seq will never be sent to the copyset again.
-func (h *Handle) settleLocked(id layout.CopysetID, seq layout.Seq) {
-	w := h.claimLocked(id).window
+func (h *Handle) settleLocked(id layout.CopysetID, copyID layout.VolumeID, seq layout.Seq) {
+	c := h.claimLocked(id)
+	if c.copyID != copyID {
+		return
+	}
+	w := &c.window
 	full := w.full()
 	w.settled[seq%windowSize/64] |= 1 << (seq % 64)
 	for w.low < w.next && w.settled[w.low%windowSize/64]&(1<<(w.low%64)) != 0 {
