@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
+
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 	sets "github.com/ashlar-storage/ashlar/storage/exports"
@@ -32,6 +34,25 @@ func newExportIndex() *exportIndex {
 		targets: map[string]*metav1.Target{}, volumes: map[uint64]*metav1.Volume{},
 		reservations: map[uint64]*metav1.VolumeReservations{}, targetsOf: map[uint64][]string{},
 	}
+}
+
+// keepCopies returns m, except that no volume returns to an earlier copy, as it does in restored metadata. Its handles stay
+// with the later copy, and a successor restores them with the placement in the exports.
+func (x *exportIndex) keepCopies(m *metav1.Exports) *metav1.Exports {
+	earlier := func(v *metav1.Volume) bool { return v.GetCopyId() < x.volumes[v.GetId()].GetCopyId() }
+	if !slices.ContainsFunc(m.GetVolumes(), earlier) {
+		return m
+	}
+	m = proto.CloneOf(m)
+	for _, v := range m.GetVolumes() {
+		if earlier(v) {
+			later := x.volumes[v.GetId()]
+			v.CopyId = later.GetCopyId()
+			v.Ranges = later.GetRanges()
+			v.Size = later.GetSize()
+		}
+	}
+	return m
 }
 
 // next records new exports, and returns the part that has to be applied. It replaces the targets and volumes in scope.

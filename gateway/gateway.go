@@ -286,6 +286,7 @@ func (g *Gateway) watch(ctx context.Context, first chan<- struct{}) error {
 
 // apply passes what has changed in new exports to all components. It returns an error if they are invalid.
 func (g *Gateway) apply(ctx context.Context, m *metav1.Exports) error {
+	m = g.index.keepCopies(m)
 	part, scope := g.index.next(m)
 	e, err := g.convert(part)
 	if err != nil {

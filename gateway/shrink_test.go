@@ -131,3 +131,25 @@ func TestExportsOfAnotherCluster(t *testing.T) {
 	other := &metav1.Exports{ClusterId: bytes.Repeat([]byte{7}, 16)}
 	servesWithOneError(t, &exporter{confirmed: make(chan int64, 1), sets: []*metav1.Exports{own, other, proto.Clone(own).(*metav1.Exports)}}, "another cluster")
 }
+
+// TestEarlierCopy: restored metadata predates a move. The exports that a successor would get keep the later copy, to which
+// the state of the handles belongs.
+func TestEarlierCopy(t *testing.T) {
+	at := func(copyID, copyset uint64) *metav1.Exports {
+		v := exportedVolume(1 << 30)
+		v.CopyId = copyID
+		v.Ranges[0].Copysets[0] = copyset
+		return &metav1.Exports{ClusterId: make([]byte, 16), Volumes: []*metav1.Volume{v}}
+	}
+	meta := &exporter{confirmed: make(chan int64, 1), sets: []*metav1.Exports{at(0, 1), at(7, 2), at(0, 1)}}
+	g, stop := runGateway(t, meta, zap.NewNop())
+	for deadline := time.Now().Add(30 * time.Second); g.applied.Load() < 3; time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("the gateway serves by revision %d of 3", g.applied.Load())
+		}
+	}
+	stop()
+	if got := g.mu.exports.GetVolumes()[0]; !proto.Equal(got, at(7, 2).GetVolumes()[0]) {
+		t.Errorf("the volume is %v", got)
+	}
+}
