@@ -254,6 +254,7 @@ var allPages = map[string]page{
 		"resize": resize, "rename": rename, "snapshot": snapshot, "clone": clone, "flatten": flatten, "limit": setLimit,
 		"schedule": setSchedule, "unschedule": stopSchedule, "backup": backUp, "label": setLabel, "unlabel": removeLabel,
 	}},
+	"/move":     {name: "move", show: movePage, actions: actions{"move": startMove, "cancel": cancelMove}},
 	"/bind":     {name: "bind", show: bindPage, actions: actions{"bind": bind}},
 	"/export":   {name: "bind", show: bindPage, actions: actions{"bind": bind}}, // its address in earlier releases
 	"/targets":  {name: "targets", show: targetsPage, actions: actions{"create": createTarget}},

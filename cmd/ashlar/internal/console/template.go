@@ -45,6 +45,9 @@ var templateFuncs = template.FuncMap{
 	"bytes":         func(f *metav1.Figures) string { return format.Megabytes(adminapi.Throughput(f)) },
 	"latency":       func(us uint64) string { return format.Latency(float64(us)) },
 	"state":         volumeState,
+	"moving":        adminapi.Moving,
+	"movePercent":   adminapi.MovePercent,
+	"moveFailed":    moveFailed,
 	"fullIn":        adminapi.FullIn,
 	"limit":         adminapi.LimitText,
 	"labels":        labelsText,
@@ -163,6 +166,8 @@ func volumeState(v *metav1.Volume) badge {
 		return badge{v.GetWork().GetKind(), "warning"}
 	case v.GetSanitize() != nil:
 		return badge{"sanitize", "warning"}
+	case adminapi.Moving(v.GetMove()):
+		return badge{"moving", "idle"}
 	case len(v.GetMappedTo()) == 0:
 		return badge{"not mapped", "idle"}
 	}

@@ -130,7 +130,7 @@ var successMessages = map[string]string{
 	"pool-created": "Pool created.", "pool-set": "Pool changed.", "pool-deleted": "Pool deleted.",
 	"salvage": "Salvage started.", "accepted": "Volume accepted. Check its file system before you mount it.",
 	"removed": "User removed.", "password": "Password set.", "renamed": "Volume renamed. Hosts are not affected.",
-	"labeled":  "Labels saved.",
+	"labeled": "Labels saved.", "move": "Move started.", "move-canceled": "Move canceled. The volume is unchanged.",
 	"schedule": "Schedule saved.", "unschedule": "Schedule stopped. The snapshots are kept.",
 	"target-created": "Target created. Now map volumes and allow hosts.", "target-deleted": "Target deleted.",
 	"mapped": "Volume mapped. Hosts see it after they rescan their disks.", "unmapped": "Volume unmapped.",
