@@ -230,3 +230,15 @@ func TestInvalidParameters(t *testing.T) {
 		}
 	}
 }
+
+// TestCloneOfMovedSource: the class of a clone may name the pool of its source's class, or the one to which that has moved.
+func TestCloneOfMovedSource(t *testing.T) {
+	source := &metav1.Volume{Pool: "ssd", LogicalBlock: 512, Labels: map[string]string{labelPool: "hdd"}}
+	for pool, accepted := range map[string]bool{"hdd": true, "ssd": true, "other": false} {
+		c := &creation{class: class{pool: pool}}
+		err := c.checkSource(source, 1<<20)
+		if (err == nil) != accepted || err != nil && !strings.Contains(err.Error(), `is in pool "ssd"`) {
+			t.Errorf("a class with pool %s: %v", pool, err)
+		}
+	}
+}

@@ -189,7 +189,10 @@ func (c *creation) clone(ctx context.Context) (*metav1.Volume, error) {
 
 // checkSource returns an error if a clone of the given size cannot satisfy the request.
 func (c *creation) checkSource(from *metav1.Volume, size uint64) error {
-	if pool := from.GetLabels()[labelPool]; pool != "" && pool != c.pool {
+	// A source that was moved keeps its StorageClass, so both that pool and the present one are accepted.
+	classPool := from.GetLabels()[labelPool]
+	pool := cmp.Or(from.GetPool(), classPool)
+	if classPool != "" && c.pool != classPool && c.pool != pool {
 		return invalid("the source is in pool %q, and a clone stays in the pool of its source: use a StorageClass with that pool, not %q", pool, c.pool)
 	}
 	if c.blockSize != 0 && c.blockSize != from.GetLogicalBlock() {
