@@ -132,7 +132,7 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 		TrashKeep: t.s.cfg.TrashKeep, Copysets: copysetClient{t.router}, Revision: t.history.Revision(), Replicas: replicas, Counter: t.counter,
 		Seed: uint64(t.history.Revision()), Fences: t.fences(), Cluster: t.topology.Cluster(), MarkNAA: t.topology.Gateways.AllReadNAAMark,
 		Publish: func(ctx context.Context) error { return t.exports.Publish(ctx, t.topology) },
-		Owners:  t.credentials.Users.Owners,
+		Owners:  t.credentials.Users.Owners, Pools: t.topology.PoolNames,
 	})
 	if err == nil && !t.s.cfg.AcceptLostSecrets && !t.credentials.HasClusterKey() && t.catalog.Targets.SecretsLost() {
 		return &blocker{text: "the stored CHAP secrets were encrypted with another key: give this metaserver the seal-key-file of the others, or the newest " +
@@ -230,6 +230,7 @@ func (t *term) volumeWork(ctx context.Context) error {
 	g.Go(func() error { return t.catalog.Snapshots.Run(ctx) })
 	g.Go(func() error { return t.catalog.Clones.Run(ctx, t.replicas) })
 	g.Go(func() error { return t.catalog.Clones.Losses.Run(ctx, t.replicas) })
+	g.Go(func() error { return t.runMoves(ctx) })
 	g.Go(func() error { return t.catalog.Reconciler.Run(ctx) })
 	g.Go(func() error { return t.salvager().Run(ctx) })
 	return g.Wait()

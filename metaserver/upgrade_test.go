@@ -88,7 +88,7 @@ func TestUpgrade(t *testing.T) {
 			t.Errorf("before the upgrade a chunkserver is told level %d", l)
 		}
 		must(must(node.WatchExports(ctx, &metav1.WatchExportsRequest{Gateway: gateway}))(t).Recv())(t) // as an older release asks
-		for range 2 { // the second time nothing is left to do
+		for range 2 {                                                                                  // the second time nothing is left to do
 			if s := must(admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{}))(t); s.GetLevel() != known || s.GetNext() != "Nothing is left to do." {
 				t.Errorf("%v", s)
 			}

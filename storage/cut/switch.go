@@ -8,12 +8,13 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// pauseMax bounds a Switch up to its last SEAL. It leaves time for the commit and for the retries of gateways, so that
-// hosts wait for less than a second.
-const pauseMax = 600 * time.Millisecond
+// SwitchQuick is a limit for Switch that leaves time for the commit and for the retries of gateways, so that hosts wait
+// for less than a second.
+const SwitchQuick = 500 * time.Millisecond
 
 // Switch prepares the end of a move, which replaces a volume with a copy of it in other copysets. The number of its
-// version must never have been used.
+// version must never have been used. most limits the time from PAUSE to the end of catchUp. Whatever it is, a write that
+// has waited for HoldMax ends the pause, and the switch fails.
 //
 //	WAKE ──► PAUSE n to all ──► catchUp ──► SEAL n to all ──► the caller stores the new placement, and tells the gateways
 //	              └────────────────┴──────────────┴─────────────────► KEEP n to all
@@ -26,19 +27,19 @@ const pauseMax = 600 * time.Millisecond
 // new placement and never send KEEP or DROP n, or call Release. After an error it must call Release. Hosts wait for that
 // only in the copysets that were sealed, so the successor of a caller that dies must call it too. A late PAUSE or SEAL
 // has no lasting effect: the first times out, and the second finds no hold.
-func Switch(ctx context.Context, send Sender, catchUp func(context.Context) error) error {
+func Switch(ctx context.Context, send Sender, most time.Duration, catchUp func(context.Context) error) error {
 	if err := send(ctx, Wake, wakeMax); err != nil {
 		return &Error{Wake, err}
 	}
-	ctx, cancel := context.WithTimeout(ctx, pauseMax)
+	paused, cancel := context.WithTimeout(ctx, most)
 	defer cancel()
-	if err := send(ctx, Pause, pauseMax); err != nil {
+	if err := send(paused, Pause, answerMax); err != nil {
 		return &Error{Pause, err}
 	}
-	if err := catchUp(ctx); err != nil {
+	if err := catchUp(paused); err != nil {
 		return err
 	}
-	if err := send(ctx, Seal, pauseMax); err != nil {
+	if err := send(ctx, Seal, answerMax); err != nil {
 		return &Error{Seal, err}
 	}
 	return nil

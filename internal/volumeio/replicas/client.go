@@ -214,7 +214,12 @@ func (r *Client) Ask(ctx context.Context, c layout.CopysetID, f Call) error {
 
 func (r *Client) ask(ctx context.Context, c layout.CopysetID, f serverCall) error {
 	failure := &UnavailableError{Copyset: c, Last: errors.New("its chunkservers are down")}
-	for _, address := range r.order(c) {
+	addresses := r.order(c)
+	if urgent(ctx) {
+		addresses = slices.Clone(r.o.Where(c))
+		slices.Reverse(addresses)
+	}
+	for _, address := range addresses {
 		failure.Last = r.call(ctx, address, f)
 		if failure.Last == nil || ctx.Err() != nil {
 			return ctx.Err()

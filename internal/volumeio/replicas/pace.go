@@ -33,8 +33,19 @@ type pace struct {
 	took atomic.Int64
 }
 
+type urgentKey struct{}
+
+// Urgent returns a context for calls that hosts are waiting for. They take no pauses, and go to the leader first, which
+// has a new version before the followers do.
+func Urgent(ctx context.Context) context.Context { return context.WithValue(ctx, urgentKey{}, true) }
+
+func urgent(ctx context.Context) bool { return ctx.Value(urgentKey{}) != nil }
+
 // Step calls f, which makes one request to a copyset, outside the pauses. Without Options.Share there are none.
 func (r *Client) Step(ctx context.Context, c layout.CopysetID, f func() error) error {
+	if urgent(ctx) {
+		return f()
+	}
 	servers := r.pacers(c)
 	r.refreshLoads(ctx, servers)
 	var load, took int64

@@ -8,6 +8,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/volumeio/direct"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
@@ -80,14 +81,7 @@ func (b *Backups) readable(version layout.Base, name string) (*metav1.VolumeVers
 		return nil, apierr.New(apierr.Precondition, "snapshot %s@%s has data beyond its size, which a backup would lack: enlarge the volume "+
 			"(ashlar volume resize %[1]s --size %[3]dKiB), and start another backup", v.Name, r.Name, r.DataEnd>>10)
 	}
-	m := r.Map(&snapshots.Volume{Map: v.Content().Map})
-	out := &metav1.VolumeVersion{
-		Volume: uint64(m.Volume), Version: r.Cut, Size: uint64(m.Size), ChunkSize: m.ChunkSize, StripeUnit: m.StripeUnit, StripeCount: m.StripeCount,
-	}
-	for _, g := range m.Ranges {
-		out.Ranges = append(out.Ranges, &metav1.ChunkRange{First: g.First, Chunks: g.Chunks, Copysets: layout.Numbers(g.Copysets)})
-	}
-	return out, nil
+	return direct.VersionMessage(r.Map(&snapshots.Volume{Map: v.Content().Map}), r.Cut), nil
 }
 
 // prepareBackup chooses the parents and bases. The earlier jobs of the volumes have ended by now.

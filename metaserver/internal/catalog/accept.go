@@ -35,8 +35,8 @@ const (
 )
 
 // confirmReasons compares the access generations in the metadata with those in the copysets. A higher generation in a
-// copyset means that a host was fenced or the volume was deleted.
-func (vs *Volumes) confirmReasons(ctx context.Context) map[layout.VolumeID]ConfirmReason {
+// copyset means that a host was fenced or the volume was deleted. inv is what the copysets have reported.
+func (vs *Volumes) confirmReasons(ctx context.Context, inv snapshots.Inventory) map[layout.VolumeID]ConfirmReason {
 	out := map[layout.VolumeID]ConfirmReason{}
 	if vs.cat.o.Raiser == nil {
 		return out
@@ -51,7 +51,7 @@ func (vs *Volumes) confirmReasons(ctx context.Context) map[layout.VolumeID]Confi
 			continue
 		}
 		g.Go(func() error {
-			if d := vs.confirmReason(ctx, v); d != "" {
+			if d := vs.confirmReason(ctx, v, inv[v.CopyID()]); d != "" {
 				mu.Lock()
 				defer mu.Unlock()
 				out[v.ID] = d
@@ -63,13 +63,29 @@ func (vs *Volumes) confirmReasons(ctx context.Context) map[layout.VolumeID]Confi
 	return out
 }
 
-func (vs *Volumes) confirmReason(ctx context.Context, v *VolumeRecord) ConfirmReason {
-	reserved := vs.cat.Reservations.registered(v.ID) || vs.cat.Targets.passesNamesOn(v)
+// fencesHosts reports whether a volume has hosts that may fence each other.
+func (vs *Volumes) fencesHosts(v *VolumeRecord) bool {
+	return vs.cat.Reservations.registered(v.ID) || vs.cat.Targets.passesNamesOn(v)
+}
+
+// movedReason is confirmReason for a volume that may have moved, so that its recorded copysets prove nothing.
+func (vs *Volumes) movedReason(v *VolumeRecord) ConfirmReason {
+	if vs.fencesHosts(v) {
+		return ConfirmReserved
+	}
+	return ""
+}
+
+func (vs *Volumes) confirmReason(ctx context.Context, v *VolumeRecord, states snapshots.CopysetStates) ConfirmReason {
+	if sealedIn(states) {
+		return vs.movedReason(v)
+	}
+	reserved := vs.fencesHosts(v)
 	copysets := v.copysets()
 	mrand.Shuffle(len(copysets), func(i, j int) { copysets[i], copysets[j] = copysets[j], copysets[i] })
 	for _, c := range copysets[:min(len(copysets), probeCopysets)] {
 		attempt, cancel := context.WithTimeout(ctx, revokeTimeout)
-		has, err := vs.cat.o.Raiser.RaiseAccess(attempt, c, v.ID, v.Access)
+		has, err := vs.cat.o.Raiser.RaiseAccess(attempt, c, v.CopyID(), v.Access)
 		cancel()
 		switch {
 		case err != nil:

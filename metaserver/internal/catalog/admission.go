@@ -37,6 +37,10 @@ const (
 	// OpBecomeStandby turns an ordinary volume into a standby volume, and OpChangeStandby moves one to another standby.
 	OpBecomeStandby Operation = "become-standby"
 	OpChangeStandby Operation = "change-standby"
+	// OpMove starts a move. OpMoveRound lets it take a temporary version, and OpMoveSwitch lets it switch to its copy.
+	OpMove       Operation = "move"
+	OpMoveRound  Operation = "move-round"
+	OpMoveSwitch Operation = "move-switch"
 )
 
 // The cells of admissionTable.
@@ -66,29 +70,33 @@ var admissionTable = map[Operation][]bool{
 	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   |   unconfirmed
 	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   sanitizing
 	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   diskFull
-	OpAttach:                     {no, __, __, __, no, __, __, __, __, __, __, __, __, no, no, __, __},
-	OpMap:                        {__, __, __, __, no, no, __, no, __, __, __, __, __, __, __, __, __},
-	OpRename:                     {__, __, __, __, no, no, __, no, no, __, __, __, __, __, __, __, __},
-	OpResize:                     {__, __, no, no, no, no, __, no, no, __, __, __, __, __, __, __, __},
-	OpAccept:                     {no, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpLimitedUser:                {__, __, __, __, no, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpDelete:                     {__, __, __, no, __, __, __, __, no, __, no, no, __, __, __, __, __},
-	OpDeleteNow:                  {__, __, __, no, __, __, __, __, __, __, no, no, __, __, __, __, __},
-	OpUndelete:                   {no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpReconcile:                  {__, __, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	snapshots.OpSnapshot:         {no, __, no, __, no, no, __, no, no, __, __, __, __, __, __, no, no},
-	snapshots.OpRollbackSnapshot: {no, __, no, __, __, __, __, __, __, __, __, __, __, __, __, no, __},
-	snapshots.OpDeleteSnapshot:   {__, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	snapshots.OpSchedule:         {__, __, __, __, no, __, __, __, __, __, __, __, __, no, __, __, __},
-	snapshots.OpClone:            {no, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	snapshots.OpRollback:         {no, __, no, __, no, no, __, no, no, __, __, __, no, __, __, __, __},
-	snapshots.OpFlatten:          {no, __, no, __, no, no, __, no, no, __, __, __, __, __, __, __, __},
-	snapshots.OpImport:           {__, __, __, __, no, __, no, __, __, __, __, __, __, __, __, __, __},
-	OpBackup:                     {__, __, __, __, no, no, __, no, no, __, __, __, __, no, __, __, __},
-	OpReadBackup:                 {__, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpReceive:                    {__, no, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpBecomeStandby:              {no, no, no, no, no, no, __, no, no, no, __, __, no, __, __, no, __},
-	OpChangeStandby:              {__, no, no, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   moving
+	OpAttach:                     {no, __, __, __, no, __, __, __, __, __, __, __, __, no, no, __, __, __},
+	OpMap:                        {__, __, __, __, no, no, __, no, __, __, __, __, __, __, __, __, __, __},
+	OpRename:                     {__, __, __, __, no, no, __, no, no, __, __, __, __, __, __, __, __, __},
+	OpResize:                     {__, __, no, no, no, no, __, no, no, __, __, __, __, __, __, __, __, __},
+	OpAccept:                     {no, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpLimitedUser:                {__, __, __, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpDelete:                     {__, __, __, no, __, __, __, __, no, __, no, no, __, __, __, __, __, __},
+	OpDeleteNow:                  {__, __, __, no, __, __, __, __, __, __, no, no, __, __, __, __, __, __},
+	OpUndelete:                   {no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpReconcile:                  {__, __, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	snapshots.OpSnapshot:         {no, __, no, __, no, no, __, no, no, __, __, __, __, __, __, no, no, __},
+	snapshots.OpRollbackSnapshot: {no, __, no, __, __, __, __, __, __, __, __, __, __, __, __, no, __, __},
+	snapshots.OpDeleteSnapshot:   {__, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	snapshots.OpSchedule:         {__, __, __, __, no, __, __, __, __, __, __, __, __, no, __, __, __, __},
+	snapshots.OpClone:            {no, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	snapshots.OpRollback:         {no, __, no, __, no, no, __, no, no, __, __, __, no, __, __, __, __, __},
+	snapshots.OpFlatten:          {no, __, no, __, no, no, __, no, no, __, __, __, __, __, __, __, __, no},
+	snapshots.OpImport:           {__, __, __, __, no, __, no, __, __, __, __, __, __, __, __, __, __, __},
+	OpBackup:                     {__, __, __, __, no, no, __, no, no, __, __, __, __, no, __, __, __, __},
+	OpReadBackup:                 {__, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpReceive:                    {__, no, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpBecomeStandby:              {no, no, no, no, no, no, __, no, no, no, __, __, no, __, __, no, __, no},
+	OpChangeStandby:              {__, no, no, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpMove:                       {no, no, no, __, no, no, __, no, no, no, __, __, no, no, no, no, __, __},
+	OpMoveRound:                  {__, no, no, no, __, __, __, __, no, __, __, __, __, __, __, __, __, __},
+	OpMoveSwitch:                 {__, no, no, no, __, __, __, __, no, no, no, no, __, __, __, __, __, __},
 }
 
 // volumeStates are the columns of admissionTable. Each returns the refusal if the volume is in that state, and nil otherwise.
@@ -110,6 +118,7 @@ var volumeStates = []func(admissionCheck) error{
 	admissionCheck.unconfirmed,
 	admissionCheck.sanitizing,
 	admissionCheck.diskFull,
+	admissionCheck.moving,
 }
 
 // Admit returns an error if the state of a volume forbids an operation. The caller holds the turn or the lock.
@@ -234,7 +243,7 @@ func (a admissionCheck) flattening() error {
 // cloneSource is the state of a volume while another one is being cloned from it.
 func (a admissionCheck) cloneSource() error {
 	users := 0
-	for _, count := range a.cat.awaited[a.v.ID] {
+	for _, count := range a.cat.awaited[a.v.CopyID()] {
 		users += count
 	}
 	if a.v.Clone.Work.Kind == snapshots.WorkRollback {
@@ -308,4 +317,12 @@ func (a admissionCheck) diskFull() error {
 	}
 	return apierr.New(apierr.Exhausted, "volume %q uses chunkserver %d, whose disk is more than %d %% full. After another snapshot, every write "+
 		"would need new space: free some first (ashlar cluster space), or add a disk to the zone of that chunkserver", a.v.Name, disk, placement.FullShare)
+}
+
+func (a admissionCheck) moving() error {
+	if !a.v.Move.Running() {
+		return nil
+	}
+	return apierr.New(apierr.Precondition, "volume %q is being moved: wait for that (ashlar volume move %[1]s --wait), "+
+		"or cancel it (ashlar volume move %[1]s --cancel)", a.v.Name)
 }

@@ -69,6 +69,8 @@ type Options struct {
 	Fences snapshots.Fences
 	// Counter counts the space of versions. It may be nil.
 	Counter *snapshots.SpaceCounter
+	// Pools returns the names of all pools. It may be nil if no volume moves.
+	Pools func() []string
 	// Salvaging reports whether a copyset is being salvaged. It may be nil.
 	Salvaging func(layout.CopysetID) bool
 	// MarkNAA reports whether a new NAA designator gets the mark of package naa. It may be nil.
@@ -116,6 +118,7 @@ type Catalog struct {
 	Clones       *snapshots.Clones
 	Reconciler   *Reconciler
 	Inbound      *Inbound
+	Moves        *Moves
 
 	o Options
 	// w serializes the changes of all parts.
@@ -143,6 +146,9 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 	if o.Salvaging == nil {
 		o.Salvaging = func(layout.CopysetID) bool { return false }
 	}
+	if o.Pools == nil {
+		o.Pools = func() []string { return nil }
+	}
 	if o.Owners == nil {
 		o.Owners = func() []string { return nil }
 	}
@@ -160,6 +166,7 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 	cat.Access = newAccess(cat)
 	cat.Reconciler = newReconciler(cat)
 	cat.Inbound = &Inbound{cat: cat}
+	cat.Moves = newMoves(cat)
 	cat.revoker = newRevoker(revokerOptions{
 		Log: o.Log, Raiser: o.Raiser, Retry: o.RaiseRetry, Now: o.Now,
 		Next: cat.Access.raiseTargets, Publish: o.Publish, Acked: cat.Access.recordAcks,

@@ -39,7 +39,7 @@ func (c cloneVolumes) Admit(id layout.VolumeID, op Operation) error {
 }
 
 func (c cloneVolumes) Add(x *metastore.Tx, name string, labels map[string]string, m *layout.Map, s snapshots.CloneState) (layout.VolumeID, error) {
-	vs, from := c.cat.Volumes, c.cat.Volumes.get(m.Volume)
+	vs, from := c.cat.Volumes, c.cat.Volumes.get(c.cat.Snapshots.OwnerOf(m.Volume))
 	rec, err := vs.vacant(name, s.Request)
 	if rec == nil && err == nil {
 		rec = &VolumeRecord{
@@ -76,8 +76,8 @@ func (c cloneVolumes) Reconcile(ctx context.Context, id layout.VolumeID) {
 	c.cat.Reconciler.request(ctx, id)
 }
 
-// followLocked passes a volume's new record to the parts that track its bases and its operation in progress. old may be
-// nil.
+// followLocked passes a volume's new record to the parts that track its copy, its bases and its operation in
+// progress. old may be nil.
 func (cat *Catalog) followLocked(old, v *VolumeRecord) {
 	var was, now snapshots.CloneState
 	if old != nil && !old.Deleting {
@@ -86,6 +86,10 @@ func (cat *Catalog) followLocked(old, v *VolumeRecord) {
 	if !v.Deleting {
 		now = v.Clone
 	}
+	if v.Copy != 0 && !v.Deleting {
+		cat.Snapshots.SetCopy(v.ID, v.Copy)
+	}
+	cat.Moves.followLocked(old, v)
 	cat.Snapshots.Use(was.Bases(), now.Bases())
 	cat.awaited.Change(was.Awaited(), now.Awaited())
 	if v.Trash != nil || v.reconciling() {

@@ -11,6 +11,7 @@
 //	Attachments    see attachments.go   which gateway owns the path of an initiator to a volume
 //	Snapshots      package snapshots    snapshots and their schedules
 //	Clones         package snapshots    clones, rollbacks, flattens and imports; their state is in VolumeRecord
+//	Moves          package moves        moves to other copysets; their state is in VolumeRecord
 //	Reconciler     no table             reconciles volumes with their copysets after a metadata restore
 //	Inbound        package restores     volumes that receive backups; their state is in VolumeRecord
 //

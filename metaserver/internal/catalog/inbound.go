@@ -178,12 +178,12 @@ func (in *Inbound) Mark(ctx context.Context, v *VolumeRecord, m snapshots.Mark) 
 	if in.cat.o.Fences == nil {
 		return errors.New("this metaserver has no connection to the copysets")
 	}
-	_, err := snapshots.ExchangeMark(ctx, in.cat.o.Fences, v.copysets(), v.ID, v.Access, m)
+	_, err := snapshots.ExchangeMark(ctx, in.cat.o.Fences, v.copysets(), v.CopyID(), v.Access, m)
 	return err
 }
 
 // KeptBytes returns the space per replica that only the versions of a volume use.
 func (in *Inbound) KeptBytes(v *VolumeRecord) uint64 {
-	_, kept := in.cat.o.Space.Stored(v.ID, v.copysets())
+	_, kept := in.cat.o.Space.Stored(v.CopyID(), v.copysets())
 	return kept
 }

@@ -8,12 +8,12 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Limit returns the I/O limit of a volume. It is zero for a volume that is unknown or in the trash.
+// Limit returns the HostLimit of a volume. It is zero for a volume that is unknown or in the trash.
 func (vs *Volumes) Limit(id layout.VolumeID) qos.Limit {
 	vs.mu.RLock()
 	defer vs.mu.RUnlock()
 	if v := vs.get(id); v != nil {
-		return v.Limit
+		return v.HostLimit()
 	}
 	return qos.Limit{}
 }

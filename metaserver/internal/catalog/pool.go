@@ -22,7 +22,7 @@ func (vs *Volumes) checkOvercommit(pool string, more int64) error {
 	}
 	provisioned := float64(more)
 	for _, v := range vs.mu.records {
-		if v.Pool == pool && !v.Deleting {
+		if v.Pool == pool && !v.Deleting || v.Move.Running() && v.Move.Pool == pool {
 			provisioned += float64(v.Size)
 		}
 	}
@@ -39,13 +39,16 @@ func (vs *Volumes) WhileEmpty(ctx context.Context, pool string, f func() error) 
 	return vs.cat.w.Update(ctx, func(*metastore.Tx) error {
 		for v := range vs.all() {
 			switch {
+			case v.Move.Running() && v.Move.Pool == pool:
+				return apierr.New(apierr.Precondition, "volume %q is moving to pool %q: cancel that first (ashlar volume move %[1]s --cancel)", v.Name, pool)
 			case v.Pool != pool:
 			case v.Deleting:
 				return apierr.New(apierr.Precondition, "volume %q of pool %q is still being deleted: keep the pool's chunkservers running, and retry in a moment", v.Name, pool)
 			case v.Trash != nil:
 				return apierr.New(apierr.Precondition, "volume %q of pool %q is in the trash: purge it first (ashlar volume purge %d)", v.Name, pool, v.ID)
 			default:
-				return apierr.New(apierr.Precondition, "pool %q has the volume %q: delete its volumes first (ashlar volume delete %s --now)", pool, v.Name, v.Name)
+				return apierr.New(apierr.Precondition, "pool %q has the volume %q: move its volumes to another pool (ashlar volume move %[2]s --pool POOL), "+
+					"or delete them (ashlar volume delete %[2]s --now)", pool, v.Name)
 			}
 		}
 		return f()

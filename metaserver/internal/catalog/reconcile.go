@@ -23,9 +23,11 @@ type reconciliation struct {
 	inv snapshots.Inventory
 	// states is this volume's part of inv.
 	states snapshots.CopysetStates
-	// old is the restored record, and next becomes the corrected one.
-	old  *VolumeRecord
-	next VolumeRecord
+	// stored is the restored record. old is the same with the volume's current copy, and next becomes the corrected one.
+	stored, old *VolumeRecord
+	next        VolumeRecord
+	// replaced are the copies that the volume has left since, if any.
+	replaced []layout.VolumeID
 	// ownEnd is the end of the volume's own, not inherited, blocks. It may be too low if it is below the size of the
 	// volume or of its rollback.
 	ownEnd int64
@@ -43,12 +45,24 @@ func (rc *Reconciler) reconcile(ctx context.Context, id layout.VolumeID, s *surv
 	if old == nil || !old.reconciling() {
 		return nil
 	}
-	for _, c := range old.copysets() {
+	r := &reconciliation{cat: rc.cat, inv: s.inv, stored: old, old: old, snapshots: map[uint64]*snapshots.Record{}}
+	if s.all != nil && s.mayHaveMoved(old, s.all.errors) {
+		if err := r.follow(ctx, s); err != nil {
+			return err
+		}
+	}
+	for _, c := range r.old.copysets() {
 		if !s.replied[c] {
 			return fmt.Errorf("copyset %d is not in the metadata, and no leader has reported it", c)
 		}
 	}
-	r := &reconciliation{cat: rc.cat, inv: s.inv, states: s.inv[id], old: old, next: *old, snapshots: map[uint64]*snapshots.Record{}}
+	r.states = s.inv[r.old.CopyID()]
+	r.next = *r.old
+	r.next.NeedsConfirmation = ""
+	records = slices.Clone(records)
+	for i, record := range records {
+		records[i] = record.InCopy(r.old.CopyID())
+	}
 	if r.deleted() {
 		r.lose(records)
 	} else {
@@ -75,14 +89,7 @@ func (rc *Reconciler) reconcile(ctx context.Context, id layout.VolumeID, s *surv
 }
 
 // deleted reports whether the volume's data is gone, in whole or in part.
-func (r *reconciliation) deleted() bool {
-	for _, in := range r.states {
-		if in.Access == layout.DeletedAccess {
-			return true
-		}
-	}
-	return r.cloneLost()
-}
+func (r *reconciliation) deleted() bool { return deletedIn(r.states) || r.cloneLost() }
 
 // lose drops the base, the operation in progress and the snapshots of a volume whose data is gone.
 func (r *reconciliation) lose(records []*snapshots.Record) {
@@ -104,7 +111,7 @@ func (r *reconciliation) fence(ctx context.Context) error {
 			continue
 		}
 		attempt, cancel := context.WithTimeout(ctx, revokeTimeout)
-		_, err := r.cat.o.Raiser.RaiseAccess(attempt, c, r.old.ID, r.old.Access)
+		_, err := r.cat.o.Raiser.RaiseAccess(attempt, c, r.old.CopyID(), r.old.Access)
 		cancel()
 		if err != nil {
 			return fmt.Errorf("copyset %d is not responding, see ashlar copyset show %[1]d", c)
@@ -118,10 +125,14 @@ func (r *reconciliation) placement(ctx context.Context) error {
 	m := r.old.layoutMap()
 	size := min(m.Size, cmp.Or(r.old.Clone.Work.To.Size, m.Size))
 	first := uint32(size/(int64(m.ChunkSize)*int64(m.StripeCount))) * m.StripeCount
-	if r.old.Restore.Unsafe {
+	switch {
+	case !r.old.Restore.Unsafe:
+	case m.Copy == 0:
 		first = min(first, m.Ranges[0].Chunks) // the first range is the same in all backups
+	default:
+		first = 0
 	}
-	chunks, err := r.cat.o.Replicas.Chunks(ctx, m.Volume, slices.Collect(maps.Keys(r.states)), first)
+	chunks, err := r.cat.o.Replicas.Chunks(ctx, m.CopyID(), slices.Collect(maps.Keys(r.states)), first)
 	if err != nil {
 		return err
 	}
@@ -172,7 +183,9 @@ func (r *reconciliation) locate(m *layout.Map, chunks []snapshots.Chunk) (stored
 }
 
 // moved reports whether the placement has changed.
-func (r *reconciliation) moved() bool { return !reflect.DeepEqual(r.old.Ranges, r.next.Ranges) }
+func (r *reconciliation) moved() bool {
+	return len(r.replaced) > 0 || !reflect.DeepEqual(r.old.Ranges, r.next.Ranges)
+}
 
 // lacking returns the copysets of the new placement for which has is false.
 func (r *reconciliation) lacking(has func(layout.CopysetID) bool) []layout.CopysetID {
@@ -241,9 +254,14 @@ func (r *reconciliation) place(s *snapshots.Record) {
 func (r *reconciliation) recover(ctx context.Context, number uint64) (*snapshots.Record, error) {
 	s := &snapshots.Record{
 		Volume: r.old.ID, Cut: number, Name: fmt.Sprint("recovered-", number), State: r.stateOf(number), Recovered: true,
-		CreatedUnixMs: r.cat.o.Now().UnixMilli(), Lost: r.states.Lost(number),
+		CreatedUnixMs: r.cat.o.Now().UnixMilli(), Lost: r.states.Lost(number), Copy: r.old.Copy,
 	}
-	s.Bases = r.inv.Bases(s.Version())
+	s.Bases = r.inv.Bases(s.Base())
+	if r.states.Temporary(number) {
+		s.Name = ""
+		s.State = snapshots.Deleting
+		s.Temporary = true
+	}
 	r.place(s)
 	m := r.next.layoutMap()
 	last := m.Ranges[len(m.Ranges)-1]
@@ -280,7 +298,7 @@ func (r *reconciliation) store(x *metastore.Tx) error {
 	if now == nil || !now.reconciling() {
 		return nil
 	}
-	if !reflect.DeepEqual(now.Clone, r.old.Clone) {
+	if !reflect.DeepEqual(now.Clone, r.stored.Clone) {
 		return errors.New("the import finished during the comparison")
 	}
 	next := *now
@@ -293,6 +311,7 @@ func (r *reconciliation) store(x *metastore.Tx) error {
 	next.Ranges = r.next.Ranges
 	next.Clone = r.next.Clone
 	next.Restore.end()
+	r.storeMove(x, &next)
 	if r.moved() {
 		next.Pending = next.copysets()
 	}

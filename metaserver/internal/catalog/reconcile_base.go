@@ -148,7 +148,7 @@ func (r *reconciliation) adopt(number uint64, base layout.Base) {
 		r.next.Size = max(r.next.Size, s.Origin.Size)
 		return
 	}
-	if base.Volume == r.old.ID { // only a clone's first REBASE names another volume's snapshot, and that one is recorded
+	if base.Volume == r.old.CopyID() { // only a clone's first REBASE names another volume's snapshot, and that one is recorded
 		s.Origin = snapshots.OriginOf(r.old.Name, r.snapshots[base.Version])
 	}
 	r.next.Size = max(r.next.Size, s.Origin.Size)

@@ -43,15 +43,15 @@ func (rc *Reconciler) mayBeMarked(v *VolumeRecord, states snapshots.CopysetState
 func (rc *Reconciler) failbacks(ctx context.Context, inv snapshots.Inventory) map[layout.VolumeID]bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	fenced := map[layout.VolumeID][]layout.CopysetID{}
+	fenced := map[*VolumeRecord][]layout.CopysetID{}
 	rc.mu.RLock()
 	for v := range rc.cat.Volumes.all() {
-		if v.Clone.Inbound.Kind != "" || !rc.mayBeMarked(v, inv[v.ID]) {
+		if v.Clone.Inbound.Kind != "" || !rc.mayBeMarked(v, inv[v.CopyID()]) {
 			continue
 		}
-		for c, in := range inv[v.ID] {
+		for c, in := range inv[v.CopyID()] {
 			if in.Access > v.Access && slices.Contains(v.copysets(), c) {
-				fenced[v.ID] = append(fenced[v.ID], c)
+				fenced[v] = append(fenced[v], c)
 			}
 		}
 	}
@@ -60,7 +60,8 @@ func (rc *Reconciler) failbacks(ctx context.Context, inv snapshots.Inventory) ma
 	var g errgroup.Group
 	g.SetLimit(reconcileConcurrency)
 	out := map[layout.VolumeID]bool{}
-	for id, copysets := range fenced {
+	for v, copysets := range fenced {
+		id := v.CopyID()
 		g.Go(func() (err error) {
 			var m snapshots.Mark
 			for _, c := range copysets { // one response is enough, because a failback marks all of them before it writes
@@ -70,7 +71,7 @@ func (rc *Reconciler) failbacks(ctx context.Context, inv snapshots.Inventory) ma
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			out[id] = err == nil && m.Number != 0 && !m.Complete
+			out[v.ID] = err == nil && m.Number != 0 && !m.Complete
 			return err
 		})
 	}
@@ -83,7 +84,7 @@ func (rc *Reconciler) completeMarks(ctx context.Context, inv snapshots.Inventory
 	var volumes []*VolumeRecord
 	rc.mu.RLock()
 	for v := range rc.cat.Volumes.all() {
-		states, surveyed := inv[v.ID]
+		states, surveyed := inv[v.CopyID()]
 		if !v.Deleting && v.NeedsConfirmation != ConfirmDeleted && (!surveyed || rc.mayBeMarked(v, states)) {
 			volumes = append(volumes, v)
 		}
@@ -95,8 +96,8 @@ func (rc *Reconciler) completeMarks(ctx context.Context, inv snapshots.Inventory
 	out := map[uint64]bool{}
 	for _, v := range volumes {
 		g.Go(func() error {
-			copysets := slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(slices.Clone(v.copysets()), maps.Keys(inv[v.ID])))))
-			m, err := snapshots.ExchangeMark(ctx, rc.cat.o.Fences, copysets, v.ID, v.Access, snapshots.Mark{})
+			copysets := slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(slices.Clone(v.copysets()), maps.Keys(inv[v.CopyID()])))))
+			m, err := snapshots.ExchangeMark(ctx, rc.cat.o.Fences, copysets, v.CopyID(), v.Access, snapshots.Mark{})
 			if err != nil {
 				return fmt.Errorf("cannot tell whether it was promoted together with volume %q: %w", v.Name, err)
 			}
@@ -112,7 +113,7 @@ func (rc *Reconciler) completeMarks(ctx context.Context, inv snapshots.Inventory
 // mark returns the volume's mark. If a promotion has completed that mark for another volume, it does so for this one.
 func (r *reconciliation) mark(ctx context.Context, completeMarks func() (map[uint64]bool, error)) (snapshots.Mark, error) {
 	exchange := func(m snapshots.Mark) (snapshots.Mark, error) {
-		return snapshots.ExchangeMark(ctx, r.cat.o.Fences, slices.Collect(maps.Keys(r.states)), r.old.ID, r.old.Access, m)
+		return snapshots.ExchangeMark(ctx, r.cat.o.Fences, slices.Collect(maps.Keys(r.states)), r.old.CopyID(), r.old.Access, m)
 	}
 	m, err := exchange(snapshots.Mark{})
 	if err != nil || m.Complete || m.Number <= r.old.Clone.Inbound.Mark {

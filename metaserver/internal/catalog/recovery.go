@@ -25,8 +25,8 @@ func (cat *Catalog) RecoverAfterRestore(ctx context.Context, above uint64) error
 	if err != nil {
 		return err
 	}
-	reasons := cat.Volumes.confirmReasons(ctx)
 	safe, inv := cat.Reconciler.safe(ctx)
+	reasons := cat.Volumes.confirmReasons(ctx, inv)
 	failbacks := cat.Reconciler.failbacks(ctx, inv)
 	all := slices.SortedFunc(cat.Volumes.all(), func(a, b *VolumeRecord) int { return cmp.Compare(a.ID, b.ID) })
 	for len(all) > 0 {

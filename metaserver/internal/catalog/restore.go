@@ -90,6 +90,7 @@ type Replicas interface {
 //  3. Each chunk of a volume has data in at most one copyset, and the placement lists every copyset that has versions
 //     or a base of the volume. Reconciliation preserves this, so it also holds for a later restore of any backup.
 //  4. Reconciliation deletes no data that anything could still read.
+//  5. A volume that has moved gets its latest copy (reconcile_move.go).
 type Reconciler struct {
 	cat *Catalog
 	// requested holds the volumes that were marked for reconciliation in this term because of a contradiction. The turn
@@ -135,7 +136,7 @@ func (rc *Reconciler) safe(ctx context.Context) (out map[layout.VolumeID]bool, i
 	out = map[layout.VolumeID]bool{}
 	failed := rc.cat.o.Replicas.Inspect(ctx, slices.Collect(maps.Keys(used)), inv)
 	for v := range rc.cat.Volumes.all() {
-		out[v.ID] = !v.Restore.Unsafe && servable(v, inv[v.ID], failed) && !rc.mayRollBack(v, inv[v.ID])
+		out[v.ID] = !v.Restore.Unsafe && servable(v, inv[v.CopyID()], failed) && !rc.mayRollBack(v, inv[v.CopyID()])
 	}
 	return out, inv
 }
@@ -156,8 +157,8 @@ func (rc *Reconciler) mayRollBack(v *VolumeRecord, states snapshots.CopysetState
 }
 
 // servable reports whether the copysets in a restored record show that it gives hosts the right data. That is not the
-// case in the middle of a rollback, or if the volume has grown and another restore may since have placed its chunks
-// elsewhere.
+// case in the middle of a rollback, after a move, or if the volume has grown or moved and another restore may since have
+// placed its chunks elsewhere.
 func servable(v *VolumeRecord, states snapshots.CopysetStates, failed map[layout.CopysetID]error) bool {
 	for _, c := range v.copysets() {
 		if err := failed[c]; err != nil {
@@ -166,7 +167,7 @@ func servable(v *VolumeRecord, states snapshots.CopysetStates, failed map[layout
 			}
 			return false
 		}
-		if len(v.Ranges) > 1 && states[c].Access.Era() > v.Access.Era() {
+		if states[c].Successor != 0 || (len(v.Ranges) > 1 || v.Copy != 0) && states[c].Access.Era() > v.Access.Era() {
 			return false
 		}
 	}
@@ -239,6 +240,9 @@ func (rc *Reconciler) skip(v *VolumeRecord) error {
 		return apierr.New(apierr.Precondition, "volume %q is still being compared with its copysets, and no action is needed: see ashlar cluster status", v.Name)
 	}
 	v.Restore.end()
+	if v.Move.Running() { // its copy stays, because the move may have finished
+		rc.cat.Moves.end(v, MoveFailed, metadataRestored)
+	}
 	if v.Clone.Work.Kind == snapshots.WorkRollback && !v.Clone.Work.Decided {
 		v.Clone.GiveUp(metadataRestored)
 	}
@@ -264,6 +268,17 @@ type survey struct {
 	replied map[layout.CopysetID]bool
 	// completeMarks calls Reconciler.completeMarks at most once per attempt.
 	completeMarks func() (map[uint64]bool, error)
+	// all is set if the attempt has asked the copysets of all pools.
+	all *allPools
+}
+
+// allPools is what it takes to find a volume that has moved.
+type allPools struct {
+	// pools has the pool of each copyset, and errors a failure of each pool that has not responded completely.
+	pools  map[layout.CopysetID]string
+	errors map[string]error
+	// owners is the result of Reconciler.owners.
+	owners map[layout.VolumeID]layout.VolumeID
 }
 
 // Run reconciles volumes until ctx is done.
@@ -290,28 +305,50 @@ func (rc *Reconciler) Run(ctx context.Context) error {
 	}
 }
 
-// ask queries the copysets in the volumes' pools that have not responded yet. It returns an error for each pool in
-// which a query fails.
+// ask queries the copysets in the volumes' pools that have not responded yet, and those of all pools if a volume may
+// have moved. It returns an error for each pool in which a query fails.
 func (rc *Reconciler) ask(ctx context.Context, s *survey, pending []*VolumeRecord) map[string]error {
-	pools := map[string]error{}
+	all := &allPools{pools: map[layout.CopysetID]string{}, errors: map[string]error{}}
 	for _, v := range pending {
 		s.volumes[v.ID] = true
-		pools[v.Pool] = nil
+		rc.askPool(ctx, s, v.Pool, all)
 	}
-	for pool := range pools {
-		candidates, _ := rc.cat.o.Space.Candidates(pool)
-		var missing []layout.CopysetID
-		for _, r := range candidates {
-			if !s.replied[r.ID] {
-				missing = append(missing, r.ID)
-			}
+	s.all = nil
+	if rc.cat.o.Fences != nil && slices.ContainsFunc(pending, func(v *VolumeRecord) bool { return s.mayHaveMoved(v, all.errors) }) {
+		for _, pool := range rc.cat.o.Pools() {
+			rc.askPool(ctx, s, pool, all)
 		}
-		failed := rc.cat.o.Replicas.Inspect(ctx, missing, s.inv)
-		for _, c := range missing {
-			s.replied[c], pools[pool] = failed[c] == nil, cmp.Or(pools[pool], failed[c])
+		all.owners = rc.owners(ctx, s.inv)
+		s.all = all
+	}
+	return all.errors
+}
+
+// askPool queries the copysets of a pool that have not responded yet, once in an attempt.
+func (rc *Reconciler) askPool(ctx context.Context, s *survey, pool string, all *allPools) {
+	if _, asked := all.errors[pool]; asked {
+		return
+	}
+	candidates, _ := rc.cat.o.Space.Candidates(pool)
+	var missing []layout.CopysetID
+	for _, r := range candidates {
+		all.pools[r.ID] = pool
+		if !s.replied[r.ID] {
+			missing = append(missing, r.ID)
 		}
 	}
-	return pools
+	failed := rc.cat.o.Replicas.Inspect(ctx, missing, s.inv)
+	var err error
+	for _, c := range missing {
+		s.replied[c] = failed[c] == nil
+		err = cmp.Or(err, failed[c])
+	}
+	all.errors[pool] = err
+}
+
+// mayHaveMoved reports whether the recorded copy of a volume is sealed, or cannot be inspected.
+func (s *survey) mayHaveMoved(v *VolumeRecord, pools map[string]error) bool {
+	return pools[v.Pool] != nil || sealedIn(s.inv[v.CopyID()])
 }
 
 // attempt reconciles the pending volumes, and reports whether all of them are done.
@@ -323,7 +360,7 @@ func (rc *Reconciler) attempt(ctx context.Context, s *survey, pending []*VolumeR
 	g.SetLimit(reconcileConcurrency)
 	for i, v := range pending {
 		errs[i] = pools[v.Pool]
-		if errs[i] == nil {
+		if errs[i] == nil || s.all != nil {
 			g.Go(func() error { errs[i] = rc.reconcile(ctx, v.ID, s); return nil })
 		}
 	}

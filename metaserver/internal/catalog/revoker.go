@@ -50,7 +50,9 @@ type Raiser interface {
 
 // Revocation describes a volume whose access generation has not reached all its copysets.
 type Revocation struct {
-	ID     layout.VolumeID
+	ID layout.VolumeID
+	// Copy is as in layout.Map.
+	Copy   layout.VolumeID
 	Name   string
 	Access layout.AccessGeneration
 	// Deleting is true if the volume is permanently deleted and the copysets must free its space.
@@ -352,9 +354,9 @@ func (r *revoker) notify(ctx context.Context, v Revocation, s *revocationState) 
 			defer cancel()
 			var err error
 			if v.Deleting {
-				err = r.o.Raiser.DeleteVolume(attempt, c, v.ID)
+				err = r.o.Raiser.DeleteVolume(attempt, c, cmp.Or(v.Copy, v.ID))
 			} else {
-				_, err = r.o.Raiser.RaiseAccess(attempt, c, v.ID, v.Access)
+				_, err = r.o.Raiser.RaiseAccess(attempt, c, cmp.Or(v.Copy, v.ID), v.Access)
 			}
 			if err != nil {
 				if ctx.Err() == nil {

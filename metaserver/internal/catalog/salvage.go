@@ -88,6 +88,9 @@ func UsedCopysets(volumes []*VolumeRecord) map[layout.CopysetID]bool {
 				used[id] = used[id] || !v.Deleting
 			}
 		}
+		for _, id := range v.Move.Copysets {
+			used[id] = true
+		}
 	}
 	return used
 }

@@ -28,6 +28,9 @@ func (s snapshotVolumes) Get(id layout.VolumeID) *snapshots.Volume {
 		Name: v.Name, Serial: v.Serial, Map: v.layoutMap(), InTrash: v.Trash != nil, Bases: v.Clone.Origin.Bases,
 		DataEnd: v.DataEnd, Reconciling: v.reconciling(), MayHaveLost: v.Clone.Lost, Receiving: v.Clone.Inbound,
 	}
+	if v.Move.Running() {
+		out.Pinned = []uint64{v.Move.From, v.Move.To}
+	}
 	if v.Restore.Recent(s.cat.o.Now()) {
 		out.KeepBelow = v.Restore.Above
 	}
@@ -47,9 +50,9 @@ func (s snapshotVolumes) Admit(id layout.VolumeID, op Operation) error {
 // outlivesSanitize reports whether data of a volume would survive a SANITIZE. The caller holds the turn.
 func (cat *Catalog) outlivesSanitize(v *VolumeRecord) bool {
 	s := cat.Snapshots.Summary(v.ID)
-	if s.Ready+s.Cutting+s.Incomplete+s.Bases+len(v.Clone.Bases()) > 0 || v.reconciling() || snapshots.Truncated(v.Size, v.DataEnd) {
+	if s.Ready+s.Cutting+s.Incomplete+s.Bases+len(v.Clone.Bases()) > 0 || v.reconciling() || v.Move.Running() || snapshots.Truncated(v.Size, v.DataEnd) {
 		return true
 	}
 	// After a restore, a clone that is missing from the metadata may keep a deleted snapshot alive.
-	return v.Access.Era() > 0 && cat.o.Space.Versioned(v.ID)
+	return v.Access.Era() > 0 && cat.o.Space.Versioned(v.CopyID())
 }

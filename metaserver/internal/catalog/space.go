@@ -13,8 +13,9 @@ import (
 // Holder is a volume that has blocks on the disks, with the records that keep its versions alive. A version lives as
 // long as its snapshot exists or anything inherits from it, even if the volume is permanently deleted.
 type Holder struct {
+	// ID is that of the volume's copy.
 	ID layout.VolumeID
-	// Record is nil if the volume is permanently deleted.
+	// Record is nil if the volume is permanently deleted, or has moved to another copy.
 	Record *VolumeRecord
 	// Snapshots are those that are not deleted, oldest first.
 	Snapshots []*snapshots.Record
@@ -56,7 +57,7 @@ func (cat *Catalog) Holders() map[layout.VolumeID]*Holder {
 			if v.Deleting {
 				continue
 			}
-			h := get(v.ID)
+			h := get(v.CopyID())
 			h.Record, h.Snapshots = v, cat.Snapshots.Existing(v.ID)
 			use(v.Clone.Bases(), User{Volume: v})
 			for _, r := range h.Snapshots {

@@ -214,8 +214,8 @@ func (t *Trash) gone(v *VolumeRecord) *VolumeRecord {
 	next.Trash = nil
 	next.Deleting = true
 	next.Access = layout.DeletedAccess
-	next.Pending = slices.Compact(slices.Sorted(slices.Values(append(v.copysets(), t.cat.o.Space.Holding(v.ID)...))))
-	t.leaving.Add(v.ID, t.cat.o.Space.Held(v.ID, next.Pending), t.cat.o.Now())
+	next.Pending = slices.Compact(slices.Sorted(slices.Values(append(v.copysets(), t.cat.o.Space.Holding(v.CopyID())...))))
+	t.leaving.Add(v.ID, t.cat.o.Space.Held(v.CopyID(), next.Pending), t.cat.o.Now())
 	return &next
 }
 
@@ -285,8 +285,13 @@ func (t *Trash) undeleted(request string) *VolumeRecord {
 func (t *Trash) unrecorded(which string) *VolumeRecord {
 	number, err := strconv.ParseUint(which, 10, 64)
 	id := layout.VolumeID(number)
-	if err != nil || t.cat.Volumes.any(id) != nil {
+	if err != nil || t.mu.volumes[id] != nil {
 		return nil
+	}
+	for v := range t.cat.Volumes.all() {
+		if v.CopyID() == id || v.Move.Running() && v.Move.ID == id {
+			return nil
+		}
 	}
 	copysets := t.cat.o.Space.Holding(id)
 	if len(copysets) == 0 {
@@ -301,6 +306,10 @@ func (t *Trash) Purge(ctx context.Context, which string) ([]layout.CopysetID, er
 	var id layout.VolumeID
 	err := t.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		v := t.unrecorded(which)
+		if v != nil && t.cat.Volumes.any(v.ID) != nil { // the first copy of a volume that has moved
+			v.Copy = v.ID
+			v.ID = t.cat.Volumes.newID(x)
+		}
 		if v == nil {
 			var err error
 			if v, err = t.find(which); err != nil {

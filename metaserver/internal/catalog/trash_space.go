@@ -44,7 +44,10 @@ func (t *Trash) holdings(ctx context.Context) (out []placement.Holding, complete
 		if freed == 0 {
 			continue
 		}
-		held := placement.Holding{Of: id, On: t.cat.o.Space.Held(id, copysets)}
+		held := placement.Holding{On: t.cat.o.Space.Held(id, copysets)}
+		if h.Record != nil {
+			held.Of = h.Record.ID
+		}
 		for disk, bytes := range held.On {
 			held.On[disk] = uint64(float64(bytes) * float64(freed) / float64(h.Content+h.Kept))
 		}

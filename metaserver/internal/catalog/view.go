@@ -19,11 +19,15 @@ type View struct {
 	Mapped  map[layout.VolumeID][]string
 	// Sanitizing holds the SANITIZE operations that are in progress or have failed.
 	Sanitizing map[layout.VolumeID]*reservation.Sanitize
-	Snapshots  map[layout.VolumeID]snapshots.Summary
+	// Snapshots is by VolumeRecord.CopyID, and MoveTroubles by Move.ID.
+	Snapshots    map[layout.VolumeID]snapshots.Summary
+	MoveTroubles map[layout.VolumeID]MoveTrouble
 	// BaseNames maps each base of a volume to VOLUME@NAME, or to "" if it is deleted. WorkErrors is
 	// snapshots.Clones.Errors.
 	BaseNames  map[layout.Base]string
 	WorkErrors map[layout.VolumeID]string
+	// BaseOwners maps each of those bases to snapshots.Snapshots.OwnerOf its copy.
+	BaseOwners map[layout.Base]layout.VolumeID
 	// Losses has the last count of each volume with lost blocks.
 	Losses map[layout.VolumeID]*snapshots.Loss
 	// ReconcileErrors maps each volume whose reconciliation cannot finish to the reason.
@@ -48,7 +52,7 @@ func (cat *Catalog) ViewOf(ids ...layout.VolumeID) *View {
 	for _, id := range ids {
 		if r := cat.Volumes.mu.records[id]; r != nil {
 			volumes = append(volumes, r)
-			summaries[id] = cat.Snapshots.Summary(id)
+			summaries[r.CopyID()] = cat.Snapshots.Summary(id)
 		}
 	}
 	v := cat.view(volumes, nil, cat.Targets.mapping(ids...))
@@ -60,12 +64,13 @@ func (cat *Catalog) ViewOf(ids ...layout.VolumeID) *View {
 func (cat *Catalog) view(volumes, trash []*VolumeRecord, targets []*TargetRecord) *View {
 	v := &View{
 		Volumes: volumes, Trash: trash, Targets: targets, Mapped: map[layout.VolumeID][]string{}, WorkErrors: cat.Clones.Errors(),
-		Sanitizing: map[layout.VolumeID]*reservation.Sanitize{}, BaseNames: map[layout.Base]string{},
-		ReconcileErrors: cat.Reconciler.mu.errors, Losses: cat.Clones.Losses.Last(),
+		Sanitizing: map[layout.VolumeID]*reservation.Sanitize{}, BaseNames: map[layout.Base]string{}, BaseOwners: map[layout.Base]layout.VolumeID{},
+		ReconcileErrors: cat.Reconciler.mu.errors, Losses: cat.Clones.Losses.Last(), MoveTroubles: maps.Clone(cat.Moves.mu.troubles),
 	}
 	for _, r := range slices.Concat(volumes, trash) {
 		if b := r.Clone.Origin.Base(); b.Is() && v.BaseNames[b] == "" {
 			v.BaseNames[b] = cat.Snapshots.NameOf(b)
+			v.BaseOwners[b] = cat.Snapshots.OwnerOf(b.Volume)
 		}
 		if res := cat.Reservations.mu.records[r.ID]; res != nil && res.State.Sanitize != nil {
 			v.Sanitizing[r.ID] = res.State.Sanitize

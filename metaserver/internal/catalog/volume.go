@@ -76,6 +76,18 @@ type VolumeRecord struct {
 	// DataEnd is the end of the volume's data, in bytes, if a metadata restore left data beyond Size. Otherwise it is
 	// 0.
 	DataEnd int64 `json:"data_end,omitempty"`
+	// Copy is as in layout.Map.
+	Copy layout.VolumeID `json:"copy,omitempty"`
+	Move Move            `json:"move,omitzero"`
+}
+
+// CopyID returns the id that names the volume in requests to its copysets, in their reports, and in bases.
+func (v *VolumeRecord) CopyID() layout.VolumeID { return cmp.Or(v.Copy, v.ID) }
+
+// chunks returns the number of chunks in the volume's placement.
+func (v *VolumeRecord) chunks() uint32 {
+	last := v.Ranges[len(v.Ranges)-1]
+	return last.First + last.Chunks
 }
 
 // copysets returns the copysets in which the volume may have chunks, sorted by id and without duplicates.
@@ -85,6 +97,7 @@ func (v *VolumeRecord) copysets() []layout.CopysetID { return v.layoutMap().Copy
 func (v *VolumeRecord) layoutMap() *layout.Map {
 	return &layout.Map{
 		Volume: v.ID, Size: v.Size, ChunkSize: v.ChunkSize, StripeUnit: v.StripeUnit, StripeCount: v.StripeCount, Ranges: v.Ranges,
+		Copy: v.Copy,
 	}
 }
 
@@ -145,6 +158,9 @@ func (vs *Volumes) load(ctx context.Context) error {
 func (vs *Volumes) put(x *metastore.Tx, v *VolumeRecord) {
 	id := key(uint64(v.ID))
 	v.Clone.Seal()
+	if v.Move.Running() && (v.Deleting || v.Trash != nil && !v.reconciling()) {
+		vs.cat.Moves.abandon(x, v, MoveCanceled, "")
+	}
 	if vs.written != nil {
 		vs.written[v.ID] = v
 	}
@@ -185,7 +201,7 @@ func (vs *Volumes) setLocked(v *VolumeRecord) {
 		}
 	}
 	vs.cat.Trash.setLocked(v)
-	vs.cat.revoker.set(Revocation{ID: v.ID, Name: v.Name, Access: v.Access, Deleting: v.Deleting, Copysets: v.Pending})
+	vs.cat.revoker.set(Revocation{ID: v.ID, Copy: v.Copy, Name: v.Name, Access: v.Access, Deleting: v.Deleting, Copysets: v.Pending})
 }
 
 // forget adds the removal of a volume's record to x.
@@ -195,6 +211,7 @@ func (vs *Volumes) forget(x *metastore.Tx, id layout.VolumeID) {
 		vs.cat.changes.volumes[id] = true
 		vs.sortLocked(vs.get(id), nil)
 		delete(vs.mu.records, id)
+		vs.cat.Snapshots.ForgetCopy(id)
 	})
 }
 
@@ -326,8 +343,7 @@ func (vs *Volumes) add(x *metastore.Tx, rec *VolumeRecord) error {
 	if err := vs.checkOvercommit(rec.Pool, rec.Size); err != nil {
 		return err
 	}
-	ids := vs.cat.ids.In(x)
-	rec.ID = max(ids.Volume, vs.cat.o.Space.LastVolume()+1)
+	rec.ID = vs.newID(x)
 	rec.Access = firstAccess
 	rec.Rights = firstAccess
 	rec.CreatedUnixMs = vs.cat.o.Now().UnixMilli()
@@ -335,9 +351,16 @@ func (vs *Volumes) add(x *metastore.Tx, rec *VolumeRecord) error {
 	if rec.NAA == [16]byte{} {
 		rec.NAA, rec.Serial = vs.identity()
 	}
-	ids.Volume = rec.ID + 1
 	vs.put(x, rec)
 	return rec.layoutMap().Validate()
+}
+
+// newID allocates the id of a volume or a copy.
+func (vs *Volumes) newID(x *metastore.Tx) layout.VolumeID {
+	ids := vs.cat.ids.In(x)
+	id := max(ids.Volume, vs.cat.o.Space.LastVolume()+1)
+	ids.Volume = id + 1
+	return id
 }
 
 // identity generates an unused NAA designator and serial number.
@@ -453,10 +476,7 @@ func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (*Volum
 
 // extend appends a range if the volume's chunks do not cover its size.
 func (vs *Volumes) extend(v *VolumeRecord) error {
-	var have uint64
-	for _, r := range v.Ranges {
-		have += uint64(r.Chunks)
-	}
+	have := uint64(v.chunks())
 	want := layout.ChunksFor(v.Size, v.ChunkSize, v.StripeCount)
 	if want <= have {
 		return nil

@@ -22,7 +22,7 @@ func (p *View) addClone(out *metav1.Volume, v *catalog.VolumeRecord) {
 	if b := s.Origin.Base(); b.Is() {
 		name := p.Catalog.BaseNames[b]
 		out.Base = &metav1.Base{
-			VolumeId: uint64(b.Volume), Cut: b.Version, Name: cmp.Or(name, s.Origin.Name), Deleted: name == "", Depth: uint32(len(s.Origin.Bases)),
+			VolumeId: uint64(cmp.Or(p.Catalog.BaseOwners[b], b.Volume)), Cut: b.Version, Name: cmp.Or(name, s.Origin.Name), Deleted: name == "", Depth: uint32(len(s.Origin.Bases)),
 			Flatten: flattenAdvice(len(s.Origin.Bases)),
 		}
 	}
@@ -68,7 +68,7 @@ func (p *View) clones(out *metav1.ClusterStatusReply) {
 		}
 	}
 	if held > 0 {
-		addNotes(out, action.Format("Clones still use %s per replica from deleted volumes. Clones in the trash count too. "+
+		addNotes(out, action.Format("Clones still use %s per replica from deleted or moved volumes. Clones in the trash count too. "+
 			"To see which they are and how to free the space: %s", format.EstimatedSize(held), action.Space))
 	}
 }

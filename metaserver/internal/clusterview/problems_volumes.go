@@ -95,10 +95,14 @@ func (p *problems) workProblems(cat *catalog.Catalog) {
 		p.raise(alarm.SchedulesFail, alarm.With{"count": failing - listMax})
 	}
 	for _, v := range p.Catalog.Volumes {
-		if why := p.Catalog.WorkErrors[v.ID]; why != "" {
+		work, why := string(v.Clone.Work.Kind), p.Catalog.WorkErrors[v.ID]
+		if t := p.Catalog.MoveTroubles[v.Move.ID]; why == "" && t.Stuck {
+			work, why = "move", t.Text
+		}
+		if why != "" {
 			stuck++
 			if stuck <= listMax {
-				p.raise(alarm.WorkStuck, alarm.With{"work": v.Clone.Work.Kind, "volume": v.Name, "cause": why})
+				p.raise(alarm.WorkStuck, alarm.With{"work": work, "volume": v.Name, "cause": why})
 			}
 		}
 	}

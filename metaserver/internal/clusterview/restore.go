@@ -62,7 +62,7 @@ func (p *View) restoreNotes(out *metav1.ClusterStatusReply) {
 		if v.Restore.Pending != "" {
 			reconciling = append(reconciling, v.Name)
 		}
-		if s := p.Catalog.Snapshots[v.ID]; v.Restore.Recent(time.Now()) && s.Ready+s.Incomplete > 0 {
+		if s := p.Catalog.Snapshots[v.CopyID()]; v.Restore.Recent(time.Now()) && s.Ready+s.Incomplete > 0 {
 			until = v.Restore.Until()
 			if s.Recovered > 0 {
 				recovered = append(recovered, v.Name)

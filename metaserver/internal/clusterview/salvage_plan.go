@@ -164,7 +164,7 @@ func (b *salvagePlan) volumes() {
 	}
 	for _, v := range slices.Concat(b.Catalog.Volumes, b.Catalog.Trash) {
 		m := &metav1.SalvageOfVolume{
-			Id: uint64(v.ID), Name: v.Name, Deleted: v.Trash != nil, Snapshots: uint32(b.Catalog.Snapshots[v.ID].Ready), MappedTo: b.Catalog.Mapped[v.ID],
+			Id: uint64(v.ID), Name: v.Name, Deleted: v.Trash != nil, Snapshots: uint32(b.Catalog.Snapshots[v.CopyID()].Ready), MappedTo: b.Catalog.Mapped[v.ID],
 		}
 		for _, id := range (&layout.Map{Ranges: v.Ranges}).Copysets() {
 			if c := planned[id]; c != nil {

@@ -58,7 +58,7 @@ const reportsLate = 15 * time.Second
 func (p *View) snapshots(out *metav1.ClusterStatusReply) {
 	var unrecorded []string
 	for _, v := range p.Catalog.Volumes {
-		if s := p.Catalog.Snapshots[v.ID]; !v.Deleting && p.Cluster.Kept[v.ID].Versions > s.Records+s.Retained && time.Since(s.Changed) > reportsLate {
+		if s := p.Catalog.Snapshots[v.CopyID()]; !v.Deleting && p.Cluster.Kept[v.CopyID()].Versions > s.Records+s.Retained && time.Since(s.Changed) > reportsLate {
 			unrecorded = append(unrecorded, v.Name)
 		}
 	}

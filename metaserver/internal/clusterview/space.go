@@ -26,7 +26,7 @@ func Spaces(cluster *topology.View, volumes []*catalog.VolumeRecord) []*metav1.V
 			continue
 		}
 		if s := spaceOf(v, cluster.Placement.Servers, copysets); s != nil {
-			s.Used = cluster.Usage[v.ID]
+			s.Used = cluster.Usage[v.CopyID()]
 			s.Available = min(s.GetAvailable(), usable[v.Pool].Free)
 			out = append(out, s)
 		}
@@ -98,8 +98,8 @@ func (p *View) Usable(forecasts *Forecasts) (out []*metav1.UsableSpace) {
 func (p *View) trashByPool() map[string]uint64 {
 	out := map[string]uint64{}
 	for _, v := range p.Catalog.Trash {
-		if p.Catalog.Snapshots[v.ID].Bases == 0 {
-			out[v.Pool] += p.Cluster.Usage[v.ID] + p.Cluster.Kept[v.ID].Bytes
+		if p.Catalog.Snapshots[v.CopyID()].Bases == 0 {
+			out[v.Pool] += p.Cluster.Usage[v.CopyID()] + p.Cluster.Kept[v.CopyID()].Bytes
 		}
 	}
 	return out

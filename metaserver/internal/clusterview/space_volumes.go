@@ -126,7 +126,13 @@ func spaceItems(all []spacePart) (out []*metav1.SpaceItem) {
 // unknownVolume returns the row and the part of a volume that has data, but neither a record nor users.
 func (r *spaceReport) unknownVolume(id layout.VolumeID, restored bool) (row int, part spacePart) {
 	part.bytes = r.raw(id, r.Cluster.Usage[id]+r.Cluster.Kept[id].Bytes)
-	if !restored || r.volumes[id] != nil || r.Cluster.Usage[id] == 0 && r.Cluster.Kept[id].Versions == 0 {
+	if v := r.targets[id]; v != nil {
+		part.item = func() *metav1.SpaceItem {
+			return &metav1.SpaceItem{Name: v.Name, Note: "the copy that a move is filling"}
+		}
+		return rowVolumes, part
+	}
+	if !restored || r.copies[id] != nil || r.Cluster.Usage[id] == 0 && r.Cluster.Kept[id].Versions == 0 {
 		return rowFreeing, part
 	}
 	item := &metav1.SpaceItem{
@@ -139,12 +145,12 @@ func (r *spaceReport) unknownVolume(id layout.VolumeID, restored bool) (row int,
 
 func (r *spaceReport) volumeItem(h *catalog.Holder) *metav1.SpaceItem {
 	item := &metav1.SpaceItem{Name: h.Record.Name}
-	if mapped := r.Catalog.Mapped[h.ID]; len(mapped) > 0 {
+	if mapped := r.Catalog.Mapped[h.Record.ID]; len(mapped) > 0 {
 		item.Note = "mapped as " + mapped[0]
 		return item
 	}
 	item.Frees = r.freed(h, func(n uint64) bool {
-		return !slices.ContainsFunc(h.Users[n], func(u catalog.User) bool { return u.Volume.ID != h.ID })
+		return !slices.ContainsFunc(h.Users[n], func(u catalog.User) bool { return u.Volume.ID != h.Record.ID })
 	})
 	command := "ashlar volume delete " + h.Record.Name + " --now"
 	switch {

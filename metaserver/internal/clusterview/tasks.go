@@ -37,6 +37,11 @@ func Tasks(p *View, scrubs map[layout.ChunkserverID]*metav1.Scrubbing) *metav1.L
 				Kind: w.GetKind(), Subject: "volume " + v.Name, Done: w.GetDone(), Total: w.GetTotal(), StartedUnixMs: w.GetStartedUnixMs(), Error: w.GetError(),
 			})
 		}
+		if m := p.move(v); v.Move.Running() {
+			out = append(out, &metav1.Task{
+				Kind: "volume-move", Subject: "volume " + v.Name, Done: m.GetDone(), Total: m.GetTotal(), StartedUnixMs: m.GetStartedUnixMs(), Error: m.GetError(),
+			})
+		}
 		if z := p.Catalog.Sanitizing[v.ID]; z != nil {
 			t := &metav1.Task{Kind: "sanitize", Subject: "volume " + v.Name, Done: uint64(z.Done), Total: uint64(z.Total())}
 			if z.Failed {

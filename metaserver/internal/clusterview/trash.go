@@ -30,7 +30,7 @@ func (p *View) Deleted(cat *catalog.Catalog, v *catalog.VolumeRecord) *metav1.Vo
 func (p *View) trash(out *metav1.ClusterStatusReply, cat *catalog.Catalog) {
 	var left time.Duration
 	for _, v := range p.Catalog.Trash {
-		out.DeletedBytes += p.Cluster.Usage[v.ID] + p.Cluster.Kept[v.ID].Bytes
+		out.DeletedBytes += p.Cluster.Usage[v.CopyID()] + p.Cluster.Kept[v.CopyID()].Bytes
 		left = max(left, cat.Trash.Left(v))
 	}
 	out.DeletedVolumes = uint32(len(p.Catalog.Trash))
@@ -44,11 +44,11 @@ func (p *View) trash(out *metav1.ClusterStatusReply, cat *catalog.Catalog) {
 func (p *View) unrecordedVolumes() (ids []layout.VolumeID) {
 	known := map[layout.VolumeID]bool{}
 	for _, v := range p.Catalog.Trash {
-		known[v.ID] = true
+		known[v.CopyID()] = true
 	}
 	for _, id := range slices.Sorted(maps.Keys(p.Cluster.Usage)) {
 		k := p.Cluster.Kept[id]
-		if p.volumes[id] == nil && !known[id] && (p.Cluster.Usage[id] > 0 || k.Based || k.Versions > p.Catalog.Snapshots[id].Bases) {
+		if p.copies[id] == nil && p.targets[id] == nil && !known[id] && (p.Cluster.Usage[id] > 0 || k.Based || k.Versions > p.Catalog.Snapshots[id].Bases) {
 			ids = append(ids, id)
 		}
 	}

@@ -24,7 +24,9 @@ type View struct {
 	Servers  map[layout.ChunkserverID]topology.Chunkserver
 	copysets map[layout.CopysetID]topology.Copyset
 	volumes  map[layout.VolumeID]*catalog.VolumeRecord
-	gateways map[uint64]string
+	// copies has the same volumes by the id of their copy, and targets by that of the copy to which they are moving.
+	copies, targets map[layout.VolumeID]*catalog.VolumeRecord
+	gateways        map[uint64]string
 	// young is true if the metaserver became active too recently to tell whether a node without heartbeats is down.
 	young bool
 	grace time.Duration
@@ -51,6 +53,8 @@ func New(c *topology.View, n *catalog.View, grace time.Duration) *View {
 		Servers:  map[layout.ChunkserverID]topology.Chunkserver{},
 		copysets: map[layout.CopysetID]topology.Copyset{},
 		volumes:  map[layout.VolumeID]*catalog.VolumeRecord{},
+		copies:   map[layout.VolumeID]*catalog.VolumeRecord{},
+		targets:  map[layout.VolumeID]*catalog.VolumeRecord{},
 		gateways: map[uint64]string{},
 	}
 	p.violations = sync.OnceValue(p.findViolations)
@@ -69,6 +73,10 @@ func New(c *topology.View, n *catalog.View, grace time.Duration) *View {
 	}
 	for _, v := range n.Volumes {
 		p.volumes[v.ID] = v
+		p.copies[v.CopyID()] = v
+		if v.Move.Running() {
+			p.targets[v.Move.ID] = v
+		}
 	}
 	for _, g := range c.Gateways {
 		p.gateways[g.ID] = g.Name
@@ -83,7 +91,8 @@ func Exported(v *catalog.VolumeRecord) *metav1.Volume {
 		Id: uint64(v.ID), Name: v.Name, Size: uint64(v.Size), ChunkSize: v.ChunkSize, StripeUnit: v.StripeUnit,
 		StripeCount: v.StripeCount, LogicalBlock: v.LogicalBlock, Naa: v.NAA[:], Serial: v.Serial,
 		AccessGeneration: uint64(v.Access), CreatedUnixMs: v.CreatedUnixMs, State: metav1.VolumeState_VOLUME_STATE_ACTIVE,
-		Rollbacks: v.Clone.Rollbacks, Salvage: v.Salvage.Number, Withheld: v.Withheld(), Limit: Limit(v.Limit),
+		Rollbacks: v.Clone.Rollbacks, Salvage: v.Salvage.Number, Withheld: v.Withheld(), Limit: Limit(v.HostLimit()),
+		CopyId: uint64(v.Copy),
 	}
 	switch {
 	case v.Deleting:
@@ -110,12 +119,14 @@ func Exported(v *catalog.VolumeRecord) *metav1.Volume {
 // Volume converts a volume to the API message for administrators, with the given paths.
 func (p *View) Volume(v *catalog.VolumeRecord, paths []*catalog.Attachment) *metav1.Volume {
 	out := Exported(v)
-	out.Allocated = p.Cluster.Usage[v.ID]
+	out.Allocated = p.Cluster.Usage[v.CopyID()]
 	out.AllocatedUnknown = p.allocatedUnknown(v)
 	out.Labels = v.Labels
 	out.Pool = v.Pool
-	out.Snapshots = uint32(p.Catalog.Snapshots[v.ID].Ready)
-	out.SnapshotBytes = p.Cluster.Kept[v.ID].Bytes
+	out.Limit = Limit(v.Limit)
+	out.Move = p.move(v)
+	out.Snapshots = uint32(p.Catalog.Snapshots[v.CopyID()].Ready)
+	out.SnapshotBytes = p.Cluster.Kept[v.CopyID()].Bytes
 	p.addClone(out, v)
 	addRestore(out, v)
 	out.MappedTo = p.Catalog.Mapped[v.ID]

@@ -30,7 +30,12 @@ func (s *Server) view(ctx context.Context) *clusterview.View {
 // viewOf is like view, for a response about a few volumes. Its cost hardly grows with the number of other volumes.
 func (s *Server) viewOf(ctx context.Context, ids ...layout.VolumeID) *clusterview.View {
 	t := termOf(ctx)
-	return clusterview.New(t.Topology.ViewOf(ids...), t.Catalog.ViewOf(ids...), s.o.StartGrace).WithInventory(t.Inventory, s.o.Candidates).
+	volumes := t.Catalog.ViewOf(ids...)
+	var copies []layout.VolumeID
+	for _, v := range volumes.Volumes {
+		copies = append(copies, v.CopyID())
+	}
+	return clusterview.New(t.Topology.ViewOf(copies...), volumes, s.o.StartGrace).WithInventory(t.Inventory, s.o.Candidates).
 		WithMaintenance(t.Maintenance, t.EtcdMembers)
 }
 

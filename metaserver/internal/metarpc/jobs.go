@@ -10,6 +10,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -51,7 +52,11 @@ func (n *nodeServer) FinishClaim(ctx context.Context, r *metav1.FinishClaimReque
 
 // ShowRoutes implements metav1.NodeServer. It omits the copysets that do not exist.
 func (n *nodeServer) ShowRoutes(ctx context.Context, r *metav1.ShowRoutesRequest) (*metav1.ShowRoutesReply, error) {
-	t := termOf(ctx).Topology
+	return Routes(termOf(ctx).Topology, r), nil
+}
+
+// Routes returns the replicas of copysets, and their addresses.
+func Routes(t *topology.Topology, r *metav1.ShowRoutesRequest) *metav1.ShowRoutesReply {
 	cluster := t.Cluster()
 	addresses := t.Chunkservers.Addresses()
 	out := &metav1.ShowRoutesReply{ClusterId: cluster[:], Addresses: map[uint64]string{}}
@@ -77,7 +82,7 @@ func (n *nodeServer) ShowRoutes(ctx context.Context, r *metav1.ShowRoutesRequest
 		}
 		out.Copysets = append(out.Copysets, route)
 	}
-	return out, nil
+	return out
 }
 
 // AddRepository implements metav1.AdminServer.

@@ -84,3 +84,21 @@ func (l Limit) check() error {
 	}
 	return nil
 }
+
+// Within returns l with each rate no higher than that of another limit. If there is one, the burst is the default.
+func (l Limit) Within(other Limit) Limit {
+	if !other.Limited() {
+		return l
+	}
+	lower := func(a, b uint64) uint64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
+	return Limit{IOPS: lower(l.IOPS, other.IOPS), BytesPerSecond: lower(l.BytesPerSecond, other.BytesPerSecond), Weight: l.Weight}
+}
+
+// Halved returns a limit for half of l, and for at most half of a rate in bytes per second. Below the lowest bandwidth it
+// limits the commands, starting with as many of 4 KiB. At the lowest limit it returns l.
+func (l Limit) Halved(rate uint64) Limit {
+	if l.BytesPerSecond != bandwidthMin {
+		return Limit{BytesPerSecond: max(min(cmp.Or(l.BytesPerSecond, bandwidthMax), rate)/2, bandwidthMin)}
+	}
+	return Limit{BytesPerSecond: bandwidthMin, IOPS: max(cmp.Or(l.IOPS, bandwidthMin>>12)/2, iopsMin)}
+}

@@ -53,7 +53,7 @@ func (m *Manager) addClone(x *metastore.Tx, s *standby, volume, name, call strin
 	}
 	from := s.Members[slices.IndexFunc(s.Members, func(b member) bool { return b.Volume == v.ID })].Applied
 	if clone, err := m.volumes.Named(name); err == nil && call != "" && clone.Request == call {
-		if !slices.Contains(clone.Clone.Bases(), layout.Base{Volume: v.ID, Version: from.Cut}) {
+		if !slices.Contains(clone.Clone.Bases(), layout.Base{Volume: v.CopyID(), Version: from.Cut}) {
 			from = applied{} // the standby has moved on
 		}
 		return clone.ID, from, nil
@@ -68,7 +68,7 @@ func (m *Manager) addClone(x *metastore.Tx, s *standby, volume, name, call strin
 	if r == nil {
 		return 0, from, apierr.New(apierr.Precondition, "no backup of volume %q has been applied yet: wait for that (ashlar standby list)", volume)
 	}
-	if err := m.checkTests(s, v.ID); err != nil {
+	if err := m.checkTests(s, v.CopyID()); err != nil {
 		return 0, from, err
 	}
 	id, err := m.o.Catalog.Clones.AddClone(x, r, name, call)

@@ -200,7 +200,7 @@ func (m *Manager) rewound(s *standby, volumes []*catalog.VolumeRecord) bool {
 	defer m.w.RUnlock()
 	for i, v := range volumes {
 		b := &s.Members[i]
-		rolledBack := v.Clone.Origin.Base() == layout.Base{Volume: v.ID, Version: b.Applied.Cut} && m.snapshot(v.ID, b.Applied.Cut) != nil
+		rolledBack := v.Clone.Origin.Base() == layout.Base{Volume: v.CopyID(), Version: b.Applied.Cut} && m.snapshot(v.ID, b.Applied.Cut) != nil
 		if !b.clean(v) && !rolledBack {
 			return false
 		}

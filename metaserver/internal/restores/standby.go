@@ -473,7 +473,7 @@ func (m *Manager) Standbys() (out []*metav1.Standby) {
 func (m *Manager) testClones() map[uint64][]*catalog.VolumeRecord {
 	out := map[uint64][]*catalog.VolumeRecord{}
 	for _, v := range m.volumes.All() {
-		if from := m.volumes.Get(v.Clone.Origin.Base().Volume); from != nil && from != v && v.Clone.Origin.Base().Version > from.Clone.Inbound.Mark {
+		if from := m.volumes.Get(m.o.Catalog.Snapshots.OwnerOf(v.Clone.Origin.Base().Volume)); from != nil && from != v && v.Clone.Origin.Base().Version > from.Clone.Inbound.Mark {
 			out[from.Clone.Inbound.Owner] = append(out[from.Clone.Inbound.Owner], v)
 		}
 	}

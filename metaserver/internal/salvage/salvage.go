@@ -163,6 +163,9 @@ func (s *Salvager) resume(ctx context.Context, closed []topology.ClosedCopyset) 
 }
 
 func (s *Salvager) withhold(ctx context.Context, run *topology.SalvageRun, affected func(*catalog.VolumeRecord) bool) error {
+	if err := s.o.Volumes.FailMoves(ctx, run.Has); err != nil {
+		return err
+	}
 	return s.o.Volumes.Withhold(s.audited(ctx, "withhold", fields{"salvage": run.Number}), run.Number, affected)
 }
 
@@ -201,18 +204,18 @@ func (s *Salvager) open(ctx context.Context, run *topology.SalvageRun, c topolog
 		return v.Uses(func(id layout.CopysetID) bool { return id == c.ID })
 	}
 	// After a restore, a volume may have grown into a copyset that its record lacks.
-	affected := func(v *catalog.VolumeRecord) bool { return unrecorded[v.ID] || placed(v) }
+	affected := func(v *catalog.VolumeRecord) bool { return unrecorded[v.CopyID()] || placed(v) }
 	if err := s.withhold(ctx, run, affected); err != nil {
 		return err
 	}
 	access := map[layout.VolumeID]layout.AccessGeneration{}
 	var repair []layout.VolumeID
 	for _, v := range s.o.Volumes.Select(affected) {
-		access[v.ID] = v.Access
+		access[v.CopyID()] = v.Access
 		if placed(v) && !v.Deleting {
 			repair = append(repair, v.ID)
 		}
-		delete(unrecorded, v.ID)
+		delete(unrecorded, v.CopyID())
 	}
 	for id := range unrecorded {
 		if uint64(id) >= s.o.RestoredBelow { // otherwise the volume may be newer than the backup

@@ -146,7 +146,7 @@ func (c *Clones) rebase(ctx context.Context, v *CloneVolume) error {
 		if slices.Contains(have, id) {
 			base = to.Base()
 		}
-		return c.o.Copysets.Rebase(ctx, id, v.Map.Volume, to.Number, base)
+		return c.o.Copysets.Rebase(ctx, id, v.Map.CopyID(), to.Number, base)
 	})
 	trimmed := to.DataEnd > to.Size
 	if err == nil && trimmed {
@@ -165,7 +165,7 @@ func (c *Clones) rebase(ctx context.Context, v *CloneVolume) error {
 		}
 		s.Replaced = Replacement{to.Number, len(v.Map.Ranges)}
 		s.Lost = nil
-		if r := c.o.Snapshots.numbered(to.Base().Volume, to.Base().Version); r != nil {
+		if r := c.o.Snapshots.numbered(c.o.Snapshots.OwnerOf(to.Base().Volume), to.Base().Version); r != nil {
 			s.Lost = r.Lost
 		}
 		s.Origin = to

@@ -67,7 +67,7 @@ func (o *Origin) Base() layout.Base {
 // OriginOf returns the Origin for inheriting from snapshot r of the named volume.
 func OriginOf(volume string, r *Record) Origin {
 	return Origin{
-		Bases: slices.Concat([]layout.Base{r.Version()}, r.Bases), Name: volume + "@" + r.Name, Size: r.Size, DataEnd: r.DataEnd,
+		Bases: slices.Concat([]layout.Base{r.Base()}, r.Bases), Name: volume + "@" + r.Name, Size: r.Size, DataEnd: r.DataEnd,
 		Ranges: r.Ranges, Absent: r.Absent,
 	}
 }
@@ -76,6 +76,7 @@ func OriginOf(volume string, r *Record) Origin {
 func (o *Origin) Placed(m *layout.Map) *layout.Map {
 	base := *m
 	base.Volume = o.Base().Volume
+	base.Copy = 0
 	base.Size = o.Size
 	base.Ranges = m.Ranges[:o.Ranges]
 	return withoutCopysets(&base, o.Absent)

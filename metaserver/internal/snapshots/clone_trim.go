@@ -28,7 +28,7 @@ func (c *Clones) trim(ctx context.Context, v *CloneVolume, to *Origin) error {
 			return
 		}
 		w := &ChunkWrite{Initiator: importer, Epoch: c.o.Epoch, Access: v.Access}
-		w.Extent = layout.Extent{Chunk: layout.ChunkID{Volume: m.Volume, Index: chunk}, Copyset: copyset, Offset: from, Length: until - from}
+		w.Extent = layout.Extent{Chunk: layout.ChunkID{Volume: m.CopyID(), Index: chunk}, Copyset: copyset, Offset: from, Length: until - from}
 		g.Go(func() error {
 			ctx, cancel := context.WithTimeout(ctx, stepMax)
 			defer cancel()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -29,13 +30,14 @@ func (e *UsedError) Error() string {
 	return fmt.Sprintf("write barrier numbers up to %d are already used", e.Last)
 }
 
-// spread maps each copyset to the volumes of a cut that it stores, in ascending order.
+// spread maps each copyset to the copies of a cut that it stores, in ascending order.
 type spread map[layout.CopysetID][]layout.VolumeID
 
-// add adds a volume, whose id must be higher than those already added.
-func (s spread) add(m *layout.Map) {
-	for _, c := range m.Copysets() {
-		s[c] = append(s[c], m.Volume)
+// add adds a copy to some copysets.
+func (s spread) add(id layout.VolumeID, copysets []layout.CopysetID) {
+	for _, c := range copysets {
+		at, _ := slices.BinarySearch(s[c], id)
+		s[c] = slices.Insert(s[c], at, id)
 	}
 }
 

@@ -161,7 +161,7 @@ func (c *creator) create(term, call context.Context, q *CreateRequest) ([]Volume
 		n := all[0].Records[0].Cut
 		where := spread{}
 		for _, v := range all {
-			where.add(v.Map)
+			where.add(v.Map.CopyID(), v.Map.Copysets())
 		}
 		var failed *cut.Error
 		if !errors.As(cut.Take(term, where.sender(c.s.o.Copysets, n)), &failed) {
@@ -250,6 +250,7 @@ func (c *creator) begin(ctx context.Context, q *CreateRequest, least uint64) (al
 			r := &Record{
 				Volume: v.Map.Volume, Cut: n, Name: q.Name, State: Cutting, Size: v.Map.Size, Ranges: len(v.Map.Ranges), Bases: v.Bases,
 				CreatedUnixMs: c.s.o.Now().UnixMilli(), Scheduled: q.scheduled, ForBackup: q.ForBackup, Request: q.Call, DataEnd: v.DataEnd,
+				Copy: v.Map.Copy,
 			}
 			c.s.put(x, r)
 			all = append(all, VolumeSnapshots{v, []*Record{r}})

@@ -47,7 +47,7 @@ func (s *Snapshots) remove(ctx context.Context, volumes []string, name string, f
 			if err != nil {
 				return err
 			}
-			if s.o.Volumes.Awaited(r.Version()) {
+			if s.o.Volumes.Awaited(r.Base()) {
 				return apierr.New(apierr.Precondition, "a clone or rollback from %s@%s is in progress: try again in a moment", v.Name, name)
 			}
 			if err := s.Holds.checkUnheld(v, r); err != nil && !force {
@@ -76,7 +76,7 @@ func (s *Snapshots) DeleteUnrecorded(ctx context.Context, id layout.VolumeID, cu
 					continue
 				}
 				s.RaiseNextCut(x, n+1)
-				gone = append(gone, &Record{Volume: id, Cut: n, State: Deleting, Size: v.Map.Size, Ranges: len(v.Map.Ranges)})
+				gone = append(gone, &Record{Volume: id, Copy: v.Map.Copy, Cut: n, State: Deleting, Size: v.Map.Size, Ranges: len(v.Map.Ranges)})
 				s.put(x, gone[len(gone)-1])
 			}
 			return nil
@@ -101,7 +101,7 @@ type deleter struct {
 
 // deletion holds the records of one cut that are being deleted.
 type deletion struct {
-	// acked holds, for each volume, the copysets that have acknowledged.
+	// acked holds, for each copy, the copysets that have acknowledged.
 	acked   map[layout.VolumeID]map[layout.CopysetID]bool
 	records map[layout.VolumeID]*Record
 	// running is true during a round. last is when a round last ended without all acknowledgements.
@@ -134,7 +134,7 @@ func (d *deleter) setLocked(r *Record, there bool) {
 			d.mu.cuts[r.Cut] = c
 		}
 		c.records[r.Volume] = r
-		c.acked[r.Volume] = map[layout.CopysetID]bool{}
+		c.acked[r.CopyID()] = map[layout.CopysetID]bool{}
 		c.last = time.Time{}
 		d.wake()
 	case c != nil:
@@ -157,20 +157,19 @@ func (d *deleter) pendingCopysets(c *deletion) (where spread, done []*Record) {
 		return where, nil
 	}
 	for _, id := range slices.Sorted(maps.Keys(c.records)) {
+		r := c.records[id]
 		var left []layout.CopysetID
 		v := d.s.o.Volumes.Get(id)
-		if v != nil && v.Reconciling {
+		if v != nil && (v.Reconciling || slices.Contains(v.Pinned, r.Cut)) {
 			c.last = time.Now() // delays the next round
 			continue
 		}
 		if v != nil { // otherwise the volume's deletion frees the versions
-			left = slices.DeleteFunc(c.records[id].Map(v).Copysets(), func(cs layout.CopysetID) bool { return c.acked[id][cs] })
+			left = slices.DeleteFunc(r.Map(v).Copysets(), func(cs layout.CopysetID) bool { return c.acked[r.CopyID()][cs] })
 		}
-		for _, cs := range left {
-			where[cs] = append(where[cs], id)
-		}
+		where.add(r.CopyID(), left)
 		if len(left) == 0 {
-			done = append(done, c.records[id])
+			done = append(done, r)
 		}
 	}
 	return where, done
@@ -274,7 +273,9 @@ func (d *deleter) forget(ctx context.Context, records []*Record) bool {
 	for part := range slices.Chunk(records, volumesMax) {
 		err := d.s.update(ctx, func(x *metastore.Tx) error {
 			for _, r := range part {
-				d.s.forget(x, r)
+				if now := d.s.numbered(r.Volume, r.Cut); now == nil || now.Copy == r.Copy { // a new copy has to drop it too
+					d.s.forget(x, r)
+				}
 			}
 			return nil
 		})

@@ -141,7 +141,7 @@ func (c *Clones) fits(ctx context.Context, maps Differ, base Version, offset int
 
 // Inherited returns the base of a volume with the placement m, for finding the blocks that the volume still inherits.
 func (o *Origin) Inherited(m *layout.Map) Version {
-	return Version{Cut: o.Base().Version, Map: o.Placed(m), Inheritor: m.Volume, Rebased: o.Number}
+	return Version{Cut: o.Base().Version, Map: o.Placed(m), Inheritor: m.CopyID(), Rebased: o.Number}
 }
 
 // CountInherited returns the bytes that a flatten from offset on has to copy in each copyset, at most. base is from
@@ -250,7 +250,7 @@ func (c *Clones) filled(ctx context.Context, v *CloneVolume, offset int64) error
 // detach removes the base in all copysets, and then finishes the flatten.
 func (c *Clones) detach(ctx context.Context, v *CloneVolume) error {
 	err := askCopysets(ctx, v.Map.Copysets(), stepMax, func(ctx context.Context, id layout.CopysetID) error {
-		return c.o.Copysets.Detach(ctx, id, v.Map.Volume, v.Origin.Number)
+		return c.o.Copysets.Detach(ctx, id, v.Map.CopyID(), v.Origin.Number)
 	})
 	if err != nil {
 		return err

@@ -24,7 +24,7 @@ func (hs *Holds) Guard(guard func(*Record) Protection) { hs.guards = append(hs.g
 
 // inUse reports whether a snapshot must not be deleted automatically. The caller holds the turn or the lock.
 func (s *Snapshots) inUse(r *Record) bool {
-	return s.o.Volumes.Awaited(r.Version()) || s.Holds.holder(r, true) != nil ||
+	return s.o.Volumes.Awaited(r.Base()) || s.Holds.holder(r, true) != nil ||
 		slices.ContainsFunc(s.Holds.guards, func(guard func(*Record) Protection) bool { return guard(r) != Protection{} })
 }
 

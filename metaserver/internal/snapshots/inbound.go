@@ -126,7 +126,7 @@ func (c *Clones) Trim(ctx context.Context, id layout.VolumeID, access layout.Acc
 
 // DropOwned adds the deletion of a standby's snapshot to x. It does nothing while the snapshot is being cloned or exported.
 func (s *Snapshots) DropOwned(x *metastore.Tx, r *Record) {
-	if (r.State == Ready || r.State == Incomplete) && !s.o.Volumes.Awaited(r.Version()) && s.Holds.holder(r, false) == nil {
+	if (r.State == Ready || r.State == Incomplete) && !s.o.Volumes.Awaited(r.Base()) && s.Holds.holder(r, false) == nil {
 		s.put(x, r.in(Deleting))
 	}
 }

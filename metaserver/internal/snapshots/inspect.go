@@ -1,6 +1,7 @@
 package snapshots
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -22,14 +23,15 @@ type CopysetState struct {
 	Base          layout.Base
 	Lost          bool
 	Versions      map[uint64]VersionState
+	Successor     layout.VolumeID
 }
 
 // VersionState is the state of a version in one copyset. Kept is false during its cut, and after its deletion.
 type VersionState struct {
 	Base layout.Base
 	Kept bool
-	// Lost and Missed are as in chunkv1.VersionInCopyset.
-	Lost, Missed bool
+	// Lost, Missed and Temporary are as in chunkv1.VersionInCopyset.
+	Lost, Missed, Temporary bool
 }
 
 // CopysetStates holds the state of one volume in each copyset that knows it. Other copysets have the zero CopysetState.
@@ -50,7 +52,17 @@ func (s CopysetStates) Numbers() []uint64 {
 	return slices.Sorted(maps.Keys(all))
 }
 
-// Inventory holds the CopysetStates of all volumes.
+// Temporary reports whether a move took a version for itself.
+func (s CopysetStates) Temporary(version uint64) bool {
+	for _, in := range s {
+		if in.Versions[version].Temporary {
+			return true
+		}
+	}
+	return false
+}
+
+// Inventory holds the CopysetStates of all copies of volumes.
 type Inventory map[layout.VolumeID]CopysetStates
 
 // Bases returns the bases of a version, nearest first.
@@ -128,6 +140,7 @@ func stateOf(m *chunkv1.VolumeInCopyset) CopysetState {
 	s := CopysetState{
 		Access: layout.AccessGeneration(m.GetAccessGeneration()), Last: m.GetLast(), Rebased: m.GetRebased(),
 		Base: layout.Base{Volume: layout.VolumeID(m.GetBaseVolume()), Version: m.GetBaseVersion()}, Lost: m.GetLost(),
+		Successor: layout.VolumeID(m.GetSuccessor()),
 	}
 	if s.Rebased == firstNumber { // the lost base of a volume that never had a REBASE
 		s.Rebased = 0
@@ -138,9 +151,38 @@ func stateOf(m *chunkv1.VolumeInCopyset) CopysetState {
 		}
 		s.Versions[v.GetNumber()] = VersionState{
 			Base: layout.Base{Volume: layout.VolumeID(v.GetBaseVolume()), Version: v.GetBaseVersion()}, Kept: v.GetKept(), Lost: v.GetLost(), Missed: v.GetMissed(),
+			Temporary: v.GetTemporary(),
 		}
 	}
 	return s
+}
+
+// Exchange identifies a compare and write whose response its initiator may not have received.
+type Exchange struct {
+	Copyset layout.CopysetID
+	ID      uint64
+}
+
+// Exchanges returns the Exchanges of a volume.
+func (r *Replicas) Exchanges(ctx context.Context, m *layout.Map) (map[Exchange]bool, error) {
+	var mu sync.Mutex
+	out := map[Exchange]bool{}
+	copysets := m.Copysets()
+	err := replicas.Parallel(ctx, len(copysets), func(ctx context.Context, i int) error {
+		q := &chunkv1.InspectCopysetRequest{Copyset: uint64(copysets[i]), FirstVolume: uint64(m.CopyID()), Only: true}
+		return r.askLeader(ctx, copysets[i], func(ctx context.Context, client chunkv1.VersionsClient) error {
+			a, err := client.InspectCopyset(ctx, q)
+			mu.Lock()
+			defer mu.Unlock()
+			for _, v := range a.GetVolumes() {
+				for _, id := range v.GetExchanges() {
+					out[Exchange{copysets[i], id}] = true
+				}
+			}
+			return err
+		})
+	})
+	return out, cmp.Or(ctx.Err(), err)
 }
 
 // Chunk is a chunk in which a volume or one of its versions has blocks of its own.

@@ -44,7 +44,7 @@ type Loss struct {
 func (r *Replicas) Lost(ctx context.Context, v Version, in []layout.CopysetID) (Loss, error) {
 	runs, bytes := make([][]*chunkv1.ChangedBlocks, len(in)), make([]int64, len(in))
 	err := replicas.Parallel(ctx, len(in), func(ctx context.Context, i int) error {
-		q := &chunkv1.ListLostRequest{Copyset: uint64(in[i]), Volume: uint64(v.Map.Volume), Version: v.Cut}
+		q := &chunkv1.ListLostRequest{Copyset: uint64(in[i]), Volume: uint64(v.Map.CopyID()), Version: v.Cut}
 		for q.GetFirst() != replicas.NoChunk {
 			err := r.askLeader(ctx, in[i], func(ctx context.Context, c chunkv1.VersionsClient) error {
 				a, err := c.ListLost(ctx, q)

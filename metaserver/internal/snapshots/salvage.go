@@ -86,7 +86,7 @@ func (c *Clones) Salvaged(ctx context.Context, replicas Inspector, q Salvage) er
 			c.o.Writer.RLock()
 			v := &salvagedVolume{c.o.Volumes.Get(id), c.o.Snapshots.of(id)}
 			c.o.Writer.RUnlock()
-			if v.CloneVolume == nil || inv[id][q.Copyset].Access == layout.DeletedAccess || !slices.Contains(v.Map.Copysets(), q.Copyset) {
+			if v.CloneVolume == nil || inv[v.Map.CopyID()][q.Copyset].Access == layout.DeletedAccess || !slices.Contains(v.Map.Copysets(), q.Copyset) {
 				continue
 			}
 			if err := pass(ctx, v, inv); err != nil && c.get(id) != nil {
@@ -111,7 +111,7 @@ func (s *salvager) send(ctx context.Context, step SalvageStep) error {
 // replay sends the steps that the copyset missed. With a survivor they go in the order of their numbers, so that
 // CopysetState.Last still shows what is missing after an interruption.
 func (s *salvager) replay(ctx context.Context, v *salvagedVolume, inv Inventory) error {
-	in := inv[v.Map.Volume][s.Copyset]
+	in := inv[v.Map.CopyID()][s.Copyset]
 	number := s.replaced(v.CloneVolume)
 	missed := !s.Empty && in.Last < number
 	for _, r := range v.records {
@@ -126,7 +126,7 @@ func (s *salvager) replay(ctx context.Context, v *salvagedVolume, inv Inventory)
 		if r.State != Ready || have.Kept || !slices.Contains(m.Copysets(), s.Copyset) {
 			continue
 		}
-		step := SalvageStep{Volume: r.Volume, Number: r.Cut, Cut: cut.Keep}
+		step := SalvageStep{Volume: m.CopyID(), Number: r.Cut, Cut: cut.Keep}
 		if !ok {
 			step.Cut = 0
 			step.Base = layout.LostVersionBase(m)
@@ -164,7 +164,7 @@ func inRanges(m *layout.Map, n int, c layout.CopysetID) bool {
 // replace repeats the REBASE with the given number. If its base is no longer known or stored, the content is lost.
 func (s *salvager) replace(ctx context.Context, v *CloneVolume, number uint64) error {
 	if o := &v.Origin; o.Number == number && o.Base().Is() {
-		step := SalvageStep{Volume: v.Map.Volume, Number: number}
+		step := SalvageStep{Volume: v.Map.CopyID(), Number: number}
 		if inRanges(v.Map, o.Ranges, s.Copyset) {
 			step.Base = o.Base()
 		}
@@ -179,12 +179,12 @@ func (s *salvager) replace(ctx context.Context, v *CloneVolume, number uint64) e
 func (s *salvager) lose(ctx context.Context, v *CloneVolume, number uint64) error {
 	m := *v.Map
 	m.Size = max(m.Size, v.DataEnd)
-	return s.send(ctx, SalvageStep{Volume: m.Volume, Number: number, Base: layout.LostBase(&m)})
+	return s.send(ctx, SalvageStep{Volume: m.CopyID(), Number: number, Base: layout.LostBase(&m)})
 }
 
 // drop drops the versions whose snapshots were deleted.
 func (s *salvager) drop(ctx context.Context, v *salvagedVolume, inv Inventory) error {
-	id := v.Map.Volume
+	id := v.Map.CopyID()
 	numbers := slices.DeleteFunc(slices.Sorted(maps.Keys(inv[id][s.Copyset].Versions)), func(n uint64) bool {
 		return slices.ContainsFunc(v.records, func(r *Record) bool { return r.Cut == n && r.State != Deleting })
 	})
@@ -211,7 +211,7 @@ func (s *salvager) drop(ctx context.Context, v *salvagedVolume, inv Inventory) e
 func (s *salvager) record(ctx context.Context, was *salvagedVolume, inv Inventory) error {
 	id := was.Map.Volume
 	snapshots := s.c.o.Snapshots
-	in := inv[id][s.Copyset]
+	in := inv[was.Map.CopyID()][s.Copyset]
 	for part := range slices.Chunk(was.records, volumesMax) {
 		err := snapshots.update(ctx, func(x *metastore.Tx) error {
 			for _, r := range part {
@@ -255,7 +255,7 @@ func (s *salvager) record(ctx context.Context, was *salvagedVolume, inv Inventor
 // inherit makes the volume's origin say whether the copyset has its base, and has a flatten copy what the copyset may
 // still inherit.
 func (s *salvager) inherit(v *CloneVolume, inv Inventory) {
-	in := inv[v.Map.Volume][s.Copyset]
+	in := inv[v.Map.CopyID()][s.Copyset]
 	o := &v.Origin
 	w := &v.Work
 	others := slices.DeleteFunc(v.Map.Copysets(), func(c layout.CopysetID) bool { return c == s.Copyset })

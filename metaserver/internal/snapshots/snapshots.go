@@ -73,11 +73,15 @@ type Record struct {
 	ForBackup bool `json:"for_backup,omitempty"`
 	// Request identifies the call that took the snapshot, so that a retry gets the same response.
 	Request string `json:"request,omitempty"`
+	// Copy is layout.Map.Copy of the copy that Ranges, Absent, Lost and Bases describe.
+	Copy layout.VolumeID `json:"copy,omitempty"`
+	// Temporary is true for a version that a move took for itself. It is not a snapshot.
+	Temporary bool `json:"temporary,omitempty"`
 }
 
 func (r *Record) key() string { return fmt.Sprintf("%016x/%016x", uint64(r.Volume), r.Cut) }
 
-// Version returns the snapshot as a base for other volumes.
+// Version identifies the snapshot, whichever copy has it.
 func (r *Record) Version() layout.Base { return layout.Base{Volume: r.Volume, Version: r.Cut} }
 
 // in returns a copy of the record in state s.
@@ -114,6 +118,8 @@ type Volume struct {
 	KeepBelow uint64
 	// Receiving is CloneState.Inbound.
 	Receiving Inbound
+	// Pinned are the versions that a move needs. Their deletion waits.
+	Pinned []uint64
 }
 
 // Volumes provides access to volumes. The caller of each method holds the turn or the lock.
@@ -172,6 +178,8 @@ type Snapshots struct {
 		records       int
 		// uses counts the volumes and snapshots that have each version among their bases.
 		uses Uses
+		// copies maps each volume that has moved to its copy, and owners is the inverse.
+		copies, owners map[layout.VolumeID]layout.VolumeID
 	}
 }
 
@@ -206,6 +214,8 @@ func Open(ctx context.Context, o Options) (*Snapshots, error) {
 	s.mu.RWMutex = &o.Writer.RWMutex
 	s.mu.volumes = map[layout.VolumeID]*list{}
 	s.mu.uses = Uses{}
+	s.mu.copies = map[layout.VolumeID]layout.VolumeID{}
+	s.mu.owners = map[layout.VolumeID]layout.VolumeID{}
 	s.creator = newCreator(s)
 	s.deleter = newDeleter(s)
 	s.Schedules = newSchedules(s)
@@ -250,7 +260,7 @@ func (s *Snapshots) Number(x *metastore.Tx) uint64 {
 func (s *Snapshots) Use(was, now []layout.Base) {
 	s.mu.uses.Change(was, now)
 	for _, b := range was {
-		if l := s.mu.volumes[b.Volume]; l != nil && !s.mu.uses.Has(b) {
+		if l := s.mu.volumes[s.OwnerOf(b.Volume)]; l != nil && !s.mu.uses.Has(b) {
 			l.Changed = s.o.Now()
 		}
 	}
@@ -342,39 +352,46 @@ func (s *Snapshots) find(id layout.VolumeID, name string) *Record {
 }
 
 // Summary counts the records of a volume.
-func (s *Snapshots) Summary(id layout.VolumeID) (out Summary) {
+func (s *Snapshots) Summary(id layout.VolumeID) Summary { return s.summary(id, s.copyOf(id)) }
+
+// summary counts the records of a volume, and the bases in a copy of it.
+func (s *Snapshots) summary(id, copyID layout.VolumeID) (out Summary) {
 	if l := s.mu.volumes[id]; l != nil {
 		out = l.Summary
 	}
-	out.Bases = len(s.mu.uses[id])
+	out.Bases = len(s.mu.uses[copyID])
 	if out.Bases == 0 {
 		return out
 	}
 	out.Retained, out.Gone = out.Bases, s.o.Volumes.Get(id) == nil
 	for _, r := range s.of(id) {
-		if r.State == Ready && s.mu.uses.Has(r.Version()) {
+		if r.State == Ready && s.mu.uses.Has(r.Base()) {
 			out.Retained--
 		}
 	}
 	return out
 }
 
-// Summaries counts the records of each volume that has or had any, or has a version that is a base.
+// Summaries counts the records of each volume that has or had any, or has a version that is a base. The keys are the
+// ids of copies.
 func (s *Snapshots) Summaries() map[layout.VolumeID]Summary {
 	out := make(map[layout.VolumeID]Summary, len(s.mu.volumes))
-	for _, id := range slices.AppendSeq(slices.Collect(maps.Keys(s.mu.volumes)), maps.Keys(s.mu.uses)) {
-		out[id] = s.Summary(id)
+	for id := range s.mu.volumes {
+		out[s.copyOf(id)] = s.Summary(id)
+	}
+	for id := range s.mu.uses {
+		out[id] = s.summary(s.OwnerOf(id), id)
 	}
 	return out
 }
 
-// NameOf returns VOLUME@NAME for a version, or "" if its snapshot or volume is deleted.
+// NameOf returns VOLUME@NAME for a base, or "" if its snapshot or volume is deleted or has moved.
 func (s *Snapshots) NameOf(b layout.Base) string {
-	for _, r := range s.of(b.Volume) {
+	for _, r := range s.of(s.OwnerOf(b.Volume)) {
 		if r.Cut != b.Version || r.State != Ready {
 			continue
 		}
-		if v := s.o.Volumes.Get(b.Volume); v != nil && !v.InTrash {
+		if v := s.o.Volumes.Get(r.Volume); v != nil && !v.InTrash {
 			return v.Name + "@" + r.Name
 		}
 	}
@@ -443,16 +460,20 @@ func (s *Snapshots) List(name string) ([]VolumeSnapshots, error) {
 		if err != nil {
 			return nil, err
 		}
-		return []VolumeSnapshots{{v, s.of(v.Map.Volume)}}, nil
+		return []VolumeSnapshots{{v, withoutTemporary(s.of(v.Map.Volume))}}, nil
 	}
 	var out []VolumeSnapshots
 	for id, l := range s.mu.volumes {
-		if v := s.o.Volumes.Get(id); v != nil && !v.InTrash && len(l.records) > 0 {
-			out = append(out, VolumeSnapshots{v, l.records})
+		if v, records := s.o.Volumes.Get(id), withoutTemporary(l.records); v != nil && !v.InTrash && len(records) > 0 {
+			out = append(out, VolumeSnapshots{v, records})
 		}
 	}
 	slices.SortFunc(out, func(a, b VolumeSnapshots) int { return cmp.Compare(a.Name, b.Name) })
 	return out, nil
+}
+
+func withoutTemporary(records []*Record) []*Record {
+	return slices.DeleteFunc(slices.Clone(records), func(r *Record) bool { return r.Temporary })
 }
 
 // Show returns a volume with all its records, and its named snapshot. together lists the other volumes with a snapshot

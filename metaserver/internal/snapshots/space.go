@@ -52,7 +52,7 @@ func (r *Replicas) count(ctx context.Context, m *layout.Map, known []Version, su
 	return replicas.Parallel(ctx, len(copysets), func(ctx context.Context, i int) error {
 		for first := uint32(0); first != replicas.NoChunk; {
 			err := r.ask(ctx, copysets[i], func(ctx context.Context, c chunkv1.VersionsClient) error {
-				a, err := c.CountVersions(ctx, &chunkv1.CountVersionsRequest{Copyset: uint64(copysets[i]), Volume: uint64(m.Volume), First: first})
+				a, err := c.CountVersions(ctx, &chunkv1.CountVersionsRequest{Copyset: uint64(copysets[i]), Volume: uint64(m.CopyID()), First: first})
 				n := due[copysets[i]]
 				switch {
 				case err != nil:
@@ -165,8 +165,8 @@ func (c *SpaceCounter) Count(ctx context.Context, m *layout.Map, known []Version
 	}
 	for asked := time.Now(); ; {
 		c.mu.Lock()
-		last := c.mu.last[m.Volume]
-		done := c.mu.running[m.Volume]
+		last := c.mu.last[m.CopyID()]
+		done := c.mu.running[m.CopyID()]
 		good = slices.Equal(last.cuts, cuts) && (!last.At.Before(asked) || last.Err == nil && time.Since(last.At) < min(goodShare*last.took, goodMax))
 		var start chan func(context.Context)
 		if !good && done == nil {
@@ -190,10 +190,10 @@ func (c *SpaceCounter) Count(ctx context.Context, m *layout.Map, known []Version
 // count counts a volume, unless it is already being counted. It closes begun once a count is running.
 func (c *SpaceCounter) count(ctx context.Context, m *layout.Map, known []Version, cuts []uint64, begun chan struct{}) {
 	c.mu.Lock()
-	other := c.mu.running[m.Volume] != nil
+	other := c.mu.running[m.CopyID()] != nil
 	done := make(chan struct{})
 	if !other {
-		c.mu.running[m.Volume] = done
+		c.mu.running[m.CopyID()] = done
 	}
 	c.mu.Unlock()
 	close(begun)
@@ -208,7 +208,7 @@ func (c *SpaceCounter) count(ctx context.Context, m *layout.Map, known []Version
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.mu.last, func(_ layout.VolumeID, old SpaceCount) bool { return time.Since(old.At) > 2*goodMax })
-	c.mu.last[m.Volume] = sum
-	delete(c.mu.running, m.Volume)
+	c.mu.last[m.CopyID()] = sum
+	delete(c.mu.running, m.CopyID())
 	close(done)
 }

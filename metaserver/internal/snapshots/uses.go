@@ -38,7 +38,7 @@ func (u Uses) Has(b layout.Base) bool { return u[b.Volume][b.Version] > 0 }
 // volume alive. The caller holds the turn or the lock.
 func (s *Snapshots) trashRemedy(id layout.VolumeID) string {
 	deleted := func(b layout.Base) bool {
-		return b.Volume == id && !slices.ContainsFunc(s.of(id), func(r *Record) bool { return r.Cut == b.Version && r.State == Ready })
+		return b.Volume == s.copyOf(id) && !slices.ContainsFunc(s.of(id), func(r *Record) bool { return r.Cut == b.Version && r.State == Ready })
 	}
 	var ids []string
 	for _, clone := range slices.Sorted(slices.Values(s.o.Volumes.Trashed())) {

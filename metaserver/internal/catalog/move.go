@@ -1,0 +1,308 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/ashlar-storage/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// MoveState says whether a Move is running, or how it has ended.
+type MoveState string
+
+// The states.
+const (
+	MoveRunning  MoveState = "running"
+	MoveDone     MoveState = "done"
+	MoveCanceled MoveState = "canceled"
+	MoveFailed   MoveState = "failed"
+)
+
+// Move is the part of a volume's record about its last move. Package moves runs it, and has the invariants.
+type Move struct {
+	// ID is also the id of the new copy.
+	ID    layout.VolumeID `json:"id"`
+	State MoveState       `json:"state"`
+	Pool  string          `json:"pool"`
+	// Copysets is the list of the new copy's only range.
+	Copysets      []layout.CopysetID `json:"copysets,omitempty"`
+	StartedUnixMs int64              `json:"started_unix_ms"`
+	EndedUnixMs   int64              `json:"ended_unix_ms,omitempty"`
+	// Request identifies the call that started the move. Snapshots is the number of snapshots at that time.
+	Request   string `json:"request,omitempty"`
+	Snapshots int    `json:"snapshots,omitempty"`
+	Failure   string `json:"failure,omitempty"`
+	// Done and Total are the progress, in bytes per replica. Total is an estimate.
+	Done  uint64 `json:"done,omitempty"`
+	Total uint64 `json:"total,omitempty"`
+	// The content of the new copy is version To below Offset, and a mix of To and From after it. From is 0 for a version
+	// without blocks, and To is 0 between two steps.
+	From   uint64 `json:"from,omitempty"`
+	To     uint64 `json:"to,omitempty"`
+	Offset int64  `json:"offset,omitempty"`
+	// Versions are the snapshots that the new copy has, in ascending order.
+	Versions []uint64 `json:"versions,omitempty"`
+	// Limit slows hosts that write faster than the move copies.
+	Limit qos.Limit `json:"limit,omitzero"`
+}
+
+// Running reports whether the move has started and not ended.
+func (m *Move) Running() bool { return m.State == MoveRunning }
+
+// Target returns the placement of the new copy.
+func (v *VolumeRecord) Target() *layout.Map {
+	m := v.layoutMap()
+	m.Copy = v.Move.ID
+	m.Ranges = []layout.Range{{Chunks: v.chunks(), Copysets: v.Move.Copysets}}
+	return m
+}
+
+// HostLimit returns the limit that gateways apply to the volume.
+func (v *VolumeRecord) HostLimit() qos.Limit { return v.Limit.Within(v.Move.Limit) }
+
+// remaining returns the bytes that the move has yet to write to each of its copysets, if they are spread evenly.
+func (m *Move) remaining() map[layout.CopysetID]uint64 {
+	out := map[layout.CopysetID]uint64{}
+	for _, c := range m.Copysets {
+		out[c] = (m.Total - min(m.Done, m.Total)) / uint64(len(m.Copysets))
+	}
+	return out
+}
+
+// MoveTrouble is why a running move is not making progress.
+type MoveTrouble struct {
+	Text string
+	// Stuck is false while the move waits for other work, or may get past the cause by itself.
+	Stuck bool
+}
+
+// Moves starts and ends the moves of volumes, and stores their progress.
+type Moves struct {
+	cat *Catalog
+	// changed is signaled when a move starts, ends, or is suspended or resumed.
+	changed chan struct{}
+
+	mu struct {
+		*sync.RWMutex // the Writer's
+		// running maps the id of each running move to its volume.
+		running  map[layout.VolumeID]*VolumeRecord
+		troubles map[layout.VolumeID]MoveTrouble
+	}
+}
+
+func newMoves(cat *Catalog) *Moves {
+	ms := &Moves{cat: cat, changed: make(chan struct{}, 1)}
+	ms.mu.RWMutex = &cat.w.RWMutex
+	ms.mu.running = map[layout.VolumeID]*VolumeRecord{}
+	ms.mu.troubles = map[layout.VolumeID]MoveTrouble{}
+	return ms
+}
+
+// followLocked tracks a change of a volume's record. old may be nil.
+func (ms *Moves) followLocked(old, v *VolumeRecord) {
+	was := old != nil && old.Move.Running()
+	if was && (!v.Move.Running() || v.Move.ID != old.Move.ID) {
+		delete(ms.mu.running, old.Move.ID)
+		delete(ms.mu.troubles, old.Move.ID)
+	}
+	if v.Move.Running() {
+		ms.mu.running[v.Move.ID] = v
+	}
+	if was || v.Move.Running() {
+		select {
+		case ms.changed <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// Changed is signaled when the result of Runnable may have changed. Only one goroutine may receive from it.
+func (ms *Moves) Changed() <-chan struct{} { return ms.changed }
+
+// Runnable returns the ids of the running moves that need not wait for a reconciliation, oldest first.
+func (ms *Moves) Runnable() []layout.VolumeID {
+	ms.mu.RLock()
+	defer ms.mu.RUnlock()
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(ms.mu.running)), func(id layout.VolumeID) bool { return ms.mu.running[id].reconciling() })
+}
+
+// SetTrouble records why a move is not making progress. The zero value means that it is.
+func (ms *Moves) SetTrouble(id layout.VolumeID, t MoveTrouble) {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	if ms.mu.running[id] != nil {
+		ms.mu.troubles[id] = t
+	}
+}
+
+// MoveRequest asks for a move.
+type MoveRequest struct {
+	Name string
+	// Pool defaults to the volume's.
+	Pool string
+	// Inherited is the data that the volume and its snapshots have in bases, in bytes.
+	Inherited uint64
+	// DryRun only returns the plan, as a Move without an id.
+	DryRun  bool
+	Request string
+}
+
+// Start starts a move, or finds the one that is running. It returns the volume's record with that move.
+func (ms *Moves) Start(ctx context.Context, q *MoveRequest) (rec *VolumeRecord, err error) {
+	err = ms.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		old, err := ms.cat.Volumes.named(q.Name)
+		if err != nil {
+			return err
+		}
+		rec = old
+		switch m := &old.Move; {
+		case q.Request != "" && m.Request == q.Request, m.Running() && cmp.Or(q.Pool, m.Pool) == m.Pool:
+			return nil
+		case m.Running():
+			return apierr.New(apierr.Precondition, "volume %q is already moving to pool %q: cancel that first (ashlar volume move %[1]s --cancel)", old.Name, m.Pool)
+		}
+		rec = new(*old)
+		if rec.Move, err = ms.plan(old, q); err != nil || q.DryRun {
+			return err
+		}
+		rec.Move.ID = ms.cat.Volumes.newID(x)
+		rec.Move.State = MoveRunning
+		rec.Move.StartedUnixMs = ms.cat.o.Now().UnixMilli()
+		rec.Move.Request = q.Request
+		x.Quiet = true
+		ms.cat.Volumes.put(x, rec)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return rec, nil
+}
+
+// plan checks that a volume can move, and chooses its copysets. The caller holds the turn.
+func (ms *Moves) plan(v *VolumeRecord, q *MoveRequest) (m Move, err error) {
+	vs := ms.cat.Volumes
+	if err := cmp.Or(ms.cat.Admit(v, OpMove), ms.checkReadable(v)); err != nil {
+		return m, err
+	}
+	m.Pool = cmp.Or(q.Pool, v.Pool)
+	if m.Copysets, err = vs.place(m.Pool, v.chunks()); err != nil {
+		return m, err
+	}
+	if m.Pool != v.Pool {
+		if err := vs.checkOvercommit(m.Pool, v.Size); err != nil {
+			return m, err
+		}
+	}
+	content, kept := ms.cat.o.Space.Stored(v.CopyID(), v.copysets())
+	m.Total = content + kept + q.Inherited
+	m.Snapshots = ms.cat.Snapshots.Summary(v.ID).Ready
+	need := m.remaining()
+	for _, other := range ms.mu.running {
+		for c, bytes := range other.Move.remaining() {
+			if other.Move.Pool == m.Pool {
+				need[c] += bytes
+			}
+		}
+	}
+	if short := ms.cat.o.Space.Shortage(need); short.Disk != 0 {
+		return m, apierr.New(apierr.Exhausted, "volume %q does not fit into pool %q: the move copies about %s per replica, and chunkserver %d "+
+			"lacks %s for that. Free some space (ashlar cluster space), or add disks", v.Name, m.Pool, format.EstimatedSize(m.Total), short.Disk,
+			format.EstimatedSize(short.Need-short.Free))
+	}
+	return m, nil
+}
+
+// checkReadable returns an error if a volume or one of its snapshots lacks data.
+func (ms *Moves) checkReadable(v *VolumeRecord) error {
+	if len(v.Clone.Lost) > 0 {
+		return apierr.New(apierr.Precondition, "volume %q has blocks that were lost in a salvage: overwrite them first (see ashlar volume show %[1]s)", v.Name)
+	}
+	for _, r := range ms.cat.Snapshots.Records(v.ID) {
+		if r.State == snapshots.Incomplete || r.State == snapshots.Ready && len(r.Lost) > 0 {
+			return apierr.New(apierr.Precondition, "snapshot %s@%s lacks some of its data, and cannot be copied: "+
+				"delete it first (ashlar volume snapshot delete %[1]s@%[2]s)", v.Name, r.Name)
+		}
+	}
+	return nil
+}
+
+// Cancel ends the running move of a volume, and returns the volume's record.
+func (ms *Moves) Cancel(ctx context.Context, name string) (rec *VolumeRecord, err error) {
+	err = ms.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		old, err := ms.cat.Volumes.named(name)
+		if err != nil {
+			return err
+		}
+		if !old.Move.Running() {
+			return apierr.New(apierr.Precondition, "volume %q is not being moved", old.Name)
+		}
+		if old.reconciling() { // the move may have finished
+			return errReconciling(old)
+		}
+		rec = new(*old)
+		ms.abandon(x, rec, MoveCanceled, "")
+		ms.cat.Volumes.put(x, rec)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return rec, nil
+}
+
+// Fail gives up a move, unless it has ended.
+func (ms *Moves) Fail(ctx context.Context, id layout.VolumeID, why string) error {
+	return ms.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		if old := ms.mu.running[id]; old != nil && !old.reconciling() {
+			next := *old
+			ms.abandon(x, &next, MoveFailed, why)
+			ms.cat.Volumes.put(x, &next)
+		}
+		return nil
+	})
+}
+
+// FailMoves gives up the moves from or to the copysets for which salvaged is true.
+func (vs *Volumes) FailMoves(ctx context.Context, salvaged func(layout.CopysetID) bool) error {
+	for _, v := range vs.Select(func(v *VolumeRecord) bool {
+		return v.Move.Running() && (v.Uses(salvaged) || slices.ContainsFunc(v.Move.Copysets, salvaged))
+	}) {
+		if err := vs.cat.Moves.Fail(ctx, v.Move.ID, "one of its copysets had to be salvaged"); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// abandon ends the running move of v, and adds the deletion of its copy to x. The caller adds v.
+func (ms *Moves) abandon(x *metastore.Tx, v *VolumeRecord, state MoveState, why string) {
+	ms.discard(x, v.Name+" (unused copy)", v.Move.Pool, v.Move.ID, v.Move.Copysets)
+	ms.end(v, state, why)
+}
+
+// end ends the running move of v, which releases its versions and its limit.
+func (ms *Moves) end(v *VolumeRecord, state MoveState, why string) {
+	m := v.Move
+	v.Move = Move{
+		ID: m.ID, State: state, Failure: why, Pool: m.Pool, Request: m.Request, Snapshots: m.Snapshots, Done: m.Done, Total: m.Total,
+		StartedUnixMs: m.StartedUnixMs, EndedUnixMs: ms.cat.o.Now().UnixMilli(),
+	}
+}
+
+// discard adds the deletion of a copy to x, as a record of its own.
+func (ms *Moves) discard(x *metastore.Tx, name, pool string, id layout.VolumeID, copysets []layout.CopysetID) {
+	v := &VolumeRecord{
+		ID: ms.cat.Volumes.newID(x), Copy: id, Name: name, Pool: pool, Ranges: []layout.Range{{Chunks: uint32(len(copysets)), Copysets: copysets}},
+	}
+	ms.cat.Volumes.put(x, ms.cat.Trash.gone(v))
+	x.Apply(ms.cat.revoker.wake)
+}

@@ -1,0 +1,90 @@
+package metarpc
+
+import (
+	"context"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/level"
+)
+
+// inheritedWait bounds how long a call counts the data that a volume inherits.
+const inheritedWait = 2 * time.Second
+
+// MoveVolume implements metav1.AdminServer.
+func (a *adminServer) MoveVolume(ctx context.Context, r *metav1.MoveVolumeRequest) (*metav1.MoveVolumeReply, error) {
+	v, err := a.moveVolume(ctx, r)
+	if alreadyApplied(ctx, err) {
+		v, err = termOf(ctx).Catalog.Volumes.Find(r.GetName())
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &metav1.MoveVolumeReply{VolumeId: uint64(v.ID), Move: clusterview.Move(&v.Move)}, nil
+}
+
+func (a *adminServer) moveVolume(ctx context.Context, r *metav1.MoveVolumeRequest) (*catalog.VolumeRecord, error) {
+	moves := termOf(ctx).Catalog.Moves
+	if r.GetCancel() && !r.GetDryRun() {
+		return moves.Cancel(ctx, r.GetName())
+	}
+	q := &catalog.MoveRequest{Name: r.GetName(), Pool: r.GetPool(), Inherited: countInherited(ctx, r.GetName()), DryRun: true}
+	plan, err := moves.Start(ctx, q)
+	if r.GetDryRun() {
+		return plan, err
+	}
+	if err := a.s.requireLevel(ctx, level.Moves, "moves", func() error { return err }); err != nil {
+		return nil, err
+	}
+	q.DryRun = false
+	q.Request = requestOf(ctx)
+	return moves.Start(ctx, q)
+}
+
+// countInherited returns the bytes that a move copies from the bases of a volume or of its oldest snapshot. If they
+// cannot be counted in time, it returns all the data of those bases.
+func countInherited(ctx context.Context, name string) (bytes uint64) {
+	t := termOf(ctx)
+	v, err := t.Catalog.Volumes.Find(name)
+	all, listErr := t.Catalog.Snapshots.List(name)
+	if err != nil || listErr != nil || v.Move.Running() {
+		return 0
+	}
+	bases := v.Clone.Origin.Bases
+	var version snapshots.Version
+	if len(bases) > 0 {
+		version = v.Inherited()
+	}
+	for _, r := range all[0].Records {
+		if r.State == snapshots.Ready && len(r.Bases) > 0 {
+			bases = r.Bases
+			version = snapshots.Version{Cut: r.Cut, Map: r.Map(all[0].Volume)}
+			break
+		}
+	}
+	if len(bases) == 0 {
+		return 0
+	}
+	ctx, cancel := context.WithTimeout(ctx, inheritedWait)
+	defer cancel()
+	counted, err := snapshots.CountInherited(ctx, t.Replicas, version, 0)
+	for _, n := range counted {
+		bytes += n
+	}
+	if err == nil {
+		return bytes
+	}
+	seen := map[layout.VolumeID]bool{}
+	for _, b := range bases {
+		if !seen[b.Volume] {
+			content, kept := t.Topology.Stored(b.Volume, version.Map.Copysets())
+			bytes += content + kept
+		}
+		seen[b.Volume] = true
+	}
+	return min(bytes, uint64(version.Map.Size))
+}

@@ -1,0 +1,64 @@
+package moves
+
+import (
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
+	"github.com/ashlar-storage/ashlar/storage/cut"
+)
+
+const (
+	// A round is short if it takes less than roundShort, or copies at most roundSmall bytes.
+	roundShort = 200 * time.Millisecond
+	roundSmall = 256 << 10
+	// roundLong is the length from which a single round that has not shrunk slows the hosts. Shorter ones vary too much.
+	roundLong = 10 * time.Second
+	// quickSwitches is the number of switches that are tried within cut.SwitchQuick.
+	quickSwitches = 4
+)
+
+// pace decides when a move tries to switch, and when it slows the hosts.
+type pace struct {
+	// caughtUp is set if the next round should be the last.
+	caughtUp bool
+	// bytes is the size of the last round. behind counts the rounds in a row that have not shrunk.
+	bytes  uint64
+	behind int
+	// switches counts the switches that were too slow, and slowedAt is that count at the last change of the limit.
+	switches, slowedAt int
+}
+
+// round takes the size and the duration of a round, and returns the limit for the hosts.
+func (p *pace) round(bytes uint64, took time.Duration, limit qos.Limit) qos.Limit {
+	shrunk := p.bytes == 0 || bytes <= p.bytes/4*3
+	p.bytes = bytes
+	p.caughtUp = took < roundShort || bytes <= roundSmall
+	p.behind++
+	if shrunk || p.caughtUp {
+		p.behind = 0
+	}
+	outrun := p.behind > 1 || p.behind > 0 && took >= roundLong
+	if !outrun && (p.switches < p.slowedAt+2 || bytes <= roundSmall) {
+		return limit
+	}
+	p.behind = 0
+	p.slowedAt = p.switches
+	lower := limit.Halved(uint64(float64(bytes) / max(took, time.Millisecond).Seconds()))
+	p.caughtUp = lower == limit // nothing else would help
+	return lower
+}
+
+// unlimit removes the limit from a move.
+func (p *pace) unlimit(m *catalog.Move) {
+	m.Limit = qos.Limit{}
+	p.slowedAt = p.switches
+}
+
+// pauseMax returns how long the next switch may take.
+func (p *pace) pauseMax() time.Duration {
+	if p.switches < quickSwitches {
+		return cut.SwitchQuick
+	}
+	return requestMax
+}

@@ -1,0 +1,105 @@
+package moves
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ashlar-storage/ashlar/internal/volumeio/replicas"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/cut"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// prepareSwitch returns an error if a switch would pause the hosts in vain.
+func (j *job) prepareSwitch(ctx context.Context, m *catalog.Moving) error {
+	if err := j.o.Moves.CheckSwitch(j.id); err != nil {
+		j.pace.switches = 0
+		if m.Move.Limit.Limited() { // the wait may be long
+			return errors.Join(err, j.o.Moves.Advance(ctx, j.id, j.pace.unlimit))
+		}
+		return err
+	}
+	return j.awaitExchanges(ctx, m)
+}
+
+// switchOver takes the temporary version Move.To while hosts wait, copies it, and switches the volume to the new copy.
+// It returns catalog.ErrMoveEnded if it succeeds.
+func (j *job) switchOver(ctx context.Context, m *catalog.Moving) error {
+	began := time.Now()
+	var bytes uint64
+	err := cut.Switch(ctx, j.sender(m), j.pace.pauseMax(), func(ctx context.Context) error {
+		g, ctx := errgroup.WithContext(replicas.Urgent(ctx))
+		g.Go(func() error { return j.awaitExchanges(ctx, m) })
+		g.Go(func() error {
+			c := j.newCopier(m)
+			if err := c.run(ctx); err != nil {
+				return err
+			}
+			_, bytes = c.progress()
+			return j.drop(ctx, m, m.To.Cut) // shows a salvage that the replica has the whole copy
+		})
+		return g.Wait()
+	})
+	if err == nil {
+		err = j.o.Moves.Switch(j.term, j.id, j.writer.grant.Access, bytes)
+	}
+	if metastore.Final(err) || j.term.Err() != nil {
+		return errors.Join(err, j.term.Err())
+	}
+	if err != nil {
+		_ = cut.Release(j.term, j.sender(m)) // the next attempt repeats it, or else the deletion of the version
+		return j.switchFailed(cause(err))
+	}
+	j.o.Log.Info("volume moved", zap.String("volume", m.Name), zap.String("pool", m.Move.Pool), zap.Uint64("move", uint64(j.id)),
+		zap.Duration("switch", time.Since(began)), zap.Int("failed_switches", j.pace.switches))
+	j.nameOwner(m)
+	return catalog.ErrMoveEnded
+}
+
+// switchFailed counts a switch that was too slow, and returns its error.
+func (j *job) switchFailed(err error) error {
+	if errors.As(err, new(*catalog.MoveWaitError)) || errors.Is(err, catalog.ErrMoveEnded) {
+		return err
+	}
+	j.pace.switches++
+	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, snapshots.ErrNoVersion) {
+		return errors.New("the last changes could not be copied in the time for which hosts may wait")
+	}
+	return fmt.Errorf("cannot switch to the new copy: %w", err)
+}
+
+// nameOwner stores the volume's id in its new copy, where restored metadata can find it without the old copysets. One
+// copyset is enough, and without any the seals still lead there.
+func (j *job) nameOwner(m *catalog.Moving) {
+	g := snapshots.Grant{Initiator: snapshots.MoveOwner, Epoch: layout.Epoch(m.ID + 1), Access: m.Access}
+	_ = j.each(j.term, m.Move.Copysets, time.Second, func(ctx context.Context, c layout.CopysetID) error {
+		_, err := j.o.Copysets.RaiseEpoch(ctx, c, j.id, g)
+		return err
+	})
+}
+
+// sender returns the cut.Sender for the version Move.To of the old copy.
+func (j *job) sender(m *catalog.Moving) cut.Sender {
+	id := m.CopyID()
+	n := m.To.Cut
+	copysets := m.Version(m.To).Map.Copysets()
+	return func(ctx context.Context, step cut.Step, most time.Duration) error {
+		return j.each(ctx, copysets, most, func(ctx context.Context, c layout.CopysetID) error {
+			switch step {
+			case cut.Pause:
+				return j.o.Copysets.Pause(ctx, c, id, n)
+			case cut.Seal:
+				return j.o.Copysets.Seal(ctx, c, id, n, j.id)
+			default:
+				return j.o.Copysets.Step(ctx, c, step, n, []layout.VolumeID{id})
+			}
+		})
+	}
+}
