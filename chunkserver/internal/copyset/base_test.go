@@ -23,7 +23,15 @@ func baseCommand(line string) *Command {
 	_, _ = fmt.Sscan(line, &op, &id, &n, &base.Volume, &base.Version) // the rest stays 0
 	c := &Command{Chunk: layout.ChunkID{Volume: id}, Seq: n}
 	switch op {
-	case "hold", "drop":
+	case "pause":
+		c.Op = OpPause
+	case "seal":
+		c.Op = OpSeal
+		c.Payload = cut.Successor(9)
+	case "abandon":
+		c.Op = OpAbandon
+		c.Chunk.Volume = 0
+	case "hold", "keep", "drop":
 		c.Op = opNames[op]
 		c.Chunk.Volume = 0
 		c.Payload = cut.Volumes([]layout.VolumeID{id})
@@ -84,7 +92,12 @@ func TestBases(t *testing.T) {
 			"hold 1 3: OK; ; 1@3", "miss 1 5: OK; ; 1@5", "miss 1 5: OK; ; 1@5", "miss 1 4: STALE_CUT; ; 1@5",
 			"rebase 2 6 1 5: OK; rebase 2 as 6 to 1@5; 1@5", "drop 1 5: OK; ; 1@5", "delete 2: OK; ; ", "miss 1 5: STALE_CUT; ; ",
 		},
-		"refusals": {"rebase 2 6 1 5: STALE_CUT; ; ", "rebase 2 5 1 5: INVALID; ; ", "rebase 2: INVALID; ; ", "rebase 0 6: INVALID; ; "},
+		"the sealed copy of a moved volume keeps only bases": {
+			"hold 1 5: OK; ; 1@5", "keep 1 5: OK; ; 1@5", "rebase 2 6 1 5: OK; rebase 2 as 6 to 1@5; 1@5", "pause 1 7: OK; ; 1@5 1@7",
+			"seal 1 7: OK; ; 1@5 1@7", "delete 1: OK; rebase 1 as 8 to 0@0; 1@5", "delete 2: OK; ; ",
+		},
+		"refusals of a move": {"pause 1: INVALID; ; ", "pause 0 5: INVALID; ; ", "seal 9 5: INVALID; ; ", "seal 1 5: STALE_CUT; ; "},
+		"refusals":           {"rebase 2 6 1 5: STALE_CUT; ; ", "rebase 2 5 1 5: INVALID; ; ", "rebase 2: INVALID; ; ", "rebase 0 6: INVALID; ; "},
 	} {
 		x := &machine{New(founding(), 1, 1), newMem()}
 		for _, want := range steps {

@@ -103,6 +103,8 @@ func FuzzCommand(f *testing.F) {
 	ofVolume := raise.AppendTo(nil)
 	ofVolume[1] = byte(OpDigest)
 	f.Add(ofVolume)
+	f.Add(baseCommand("pause 1 5").AppendTo(nil))
+	f.Add(baseCommand("seal 1 5").AppendTo(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var c Command
 		if c.Decode(b, nil) != nil {

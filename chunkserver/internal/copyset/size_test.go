@@ -32,6 +32,9 @@ func TestSize(t *testing.T) {
 		empty := len(x.s.Marshal())
 		for i := range 1000 {
 			c := cl.command()
+			if seed%2 == 1 && i%7 == 0 {
+				c = randomStep(cl.rng, i)
+			}
 			if c.Op == OpDeleteVolume && i%100 > 0 {
 				continue
 			}
@@ -122,6 +125,8 @@ func TestGrowsByRule(t *testing.T) {
 		{at(OpRaiseAccess, 2, 0, 0, 0), true},
 		{at(OpDeleteVolume, 1, 0, 0, 0), false},
 		{at(OpDeleteVolume, 2, 0, 0, 0), true},
+		{at(OpPause, 1, 0, 9, 0), true},
+		{at(OpSeal, 1, 0, 9, 0), false},
 		{at(OpDigest, 0, 0, 0, 0), false},
 	} {
 		if got := x.s.View().Grows(c.Command); got != c.grows {

@@ -42,10 +42,11 @@ var opNames = map[string]Op{
 	"write": OpWrite, "discard": OpDiscard, "zero": OpWriteZeroes, "cas": OpCompareAndWrite, "exact": OpCompareAndWrite, "raise": OpRaise,
 	"known":        OpRaise,
 	"raise-access": OpRaiseAccess, "delete": OpDeleteVolume, "hold": OpHold, "keep": OpKeep, "drop": OpDrop, "abandon": OpAbandon,
+	"pause": OpPause, "seal": OpSeal, "rebase": OpRebase,
 }
 
 // line runs "OP [at=SECTOR] [data=TEXT] [was=TEXT] [ini=N] [epoch=N] [gen=N] [access=N] [seq=N] [low=N]". A text fills
-// one sector. A cut is of the volumes 1 and 2.
+// one sector. A cut is of the volumes 1 and 2, or with "only" of volume 1. A seal names the successor 9.
 func (x *machine) line(t *testing.T, line string) string {
 	fields := strings.Fields(line)
 	c := &Command{
@@ -53,6 +54,7 @@ func (x *machine) line(t *testing.T, line string) string {
 		Fence: layout.Fence{Epoch: 1}, Access: 1, Exact: fields[0] == "exact" || fields[0] == "known",
 	}
 	var data, was string
+	volumes := []layout.VolumeID{1, 2}
 	for _, f := range fields[1:] {
 		key, value, _ := strings.Cut(f, "=")
 		var n uint64
@@ -76,6 +78,8 @@ func (x *machine) line(t *testing.T, line string) string {
 			c.Access = layout.AccessGeneration(n)
 		case "seq":
 			c.Seq = layout.Seq(n)
+		case "only":
+			volumes = volumes[:1]
 		case "low":
 			c.LowWater = layout.Seq(n)
 		default:
@@ -89,9 +93,13 @@ func (x *machine) line(t *testing.T, line string) string {
 		c.Payload = append(sector(was), sector(data)...)
 	case OpHold, OpKeep, OpDrop:
 		c.Chunk.Volume = 0
-		c.Payload = cut.Volumes([]layout.VolumeID{1, 2})
+		c.Payload = cut.Volumes(volumes)
 	case OpAbandon:
 		c.Chunk.Volume = 0
+	case OpSeal:
+		c.Payload = cut.Successor(9)
+	case OpRebase:
+		c.Payload = cut.Base(layout.Base{})
 	}
 	if c.Op == OpDeleteVolume || c.Op == OpRaiseAccess || c.Op == OpRaise {
 		c.Length = 0
@@ -121,7 +129,7 @@ func sector(text string) []byte {
 }
 
 // TestScenarios runs the files of testdata: "run" with one command per line, "read" of sectors, "restart" through the
-// state's encoding, "fail" and "heal" of the disk.
+// state's encoding, "view" of what readers and movers see, "fail" and "heal" of the disk.
 func TestScenarios(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		x := &machine{New(founding(), 1, 1), newMem()}
@@ -162,6 +170,10 @@ func TestScenarios(t *testing.T) {
 					out = append(out, fmt.Sprintf("%d: %v", v, state[v]))
 				}
 				return strings.Join(out, ", ")
+			case "view":
+				_, out := x.s.View().Check(1, 1, x.s.volumes[1].initiators[1].fence, 1)
+				info, _ := x.s.Inspect(1, 1)
+				return fmt.Sprintf("reads are sealed: %v, successor %d, %d exchanges", out.Code == Sealed, info[0].Successor, len(info[0].Exchanges))
 			case "fail", "heal":
 				x.m.fail = d.Cmd == "fail"
 				return ""
@@ -197,6 +209,9 @@ func TestReplicas(t *testing.T) {
 		b := &machine{New(founding(), 1, 1), newMem()}
 		for i := range 300 {
 			c := randomCommand(rng)
+			if seed%2 == 1 && rng.IntN(4) == 0 {
+				c = randomStep(rng, i)
+			}
 			x, err1 := a.apply(c)
 			y, err2 := b.apply(c)
 			if x != y || err1 != nil || err2 != nil {
@@ -208,6 +223,9 @@ func TestReplicas(t *testing.T) {
 					t.Fatal(err)
 				}
 				b.s = s
+			}
+			if a.s.Size() != b.s.Size() {
+				t.Fatalf("seed %d, command %d: sizes %d and %d", seed, i, a.s.Size(), b.s.Size())
 			}
 			checkView(t, a.s)
 		}
@@ -327,11 +345,23 @@ func randomCommand(rng *rand.Rand) *Command {
 	return c
 }
 
+// randomStep returns a step of a move. Its number grows with i, the number of commands so far.
+func randomStep(rng *rand.Rand, i int) *Command {
+	ops := []string{"pause", "pause", "pause", "seal", "seal", "seal", "keep", "drop", "hold", "abandon", "rebase", "delete"}
+	return baseCommand(fmt.Sprintln(ops[rng.IntN(len(ops))], 1+rng.IntN(3), 1+i/40))
+}
+
 // checkView compares what readers see with the state.
 func checkView(t *testing.T, s *State) {
 	t.Helper()
 	v := s.View()
 	for id, vol := range s.volumes {
+		if vol.sealed() {
+			if verdict, _ := v.Check(id, 1, layout.Fence{Epoch: 9}, 9); verdict != RefuseSealed {
+				t.Fatalf("a sealed volume reads: %v", verdict)
+			}
+			continue
+		}
 		if vol.deleted {
 			if verdict, _ := v.Check(id, 1, layout.Fence{Epoch: 9}, 9); verdict != RefuseAccess {
 				t.Fatalf("a deleted volume reads: %v", verdict)
@@ -379,6 +409,10 @@ func FuzzState(f *testing.F) {
 		_, _ = x.apply(randomCommand(rng)) // any state will do
 	}
 	f.Add(x.s.Marshal())
+	for _, line := range []string{"pause 1 5", "pause 2 6", "seal 1 5", "delete 1"} {
+		_, _ = x.apply(baseCommand(line))
+		f.Add(x.s.Marshal())
+	}
 	f.Add(New(nil, 0, 0).Marshal())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if len(b) >= 4 { // let the fuzzer get past the checksum
