@@ -76,6 +76,9 @@ func (s *State) runBase(c *Command, d Data) (Outcome, error) {
 		if b := s.volumes[base.Volume]; c.Op == OpRebase && base.Is() && (b == nil || b.cuts.find(base.Version) < 0) {
 			return Outcome{Code: StaleCut}, nil
 		}
+		if v := s.volumes[id]; c.Op == OpRebase && v.sealed() {
+			return Outcome{Code: Held, Cut: v.seal.number}, nil
+		}
 		if now.last >= ^uint64(0)-1 {
 			return Outcome{Code: Invalid}, nil
 		}
@@ -103,6 +106,9 @@ func (s *State) rebase(id layout.VolumeID, n uint64, base layout.Base, d Data) e
 		return err
 	}
 	v := s.volume(id)
+	if held := s.holds[id]; v.temporary(held) {
+		s.lift(id, held) // the content is no longer that version, so it must not be sealed
+	}
 	old := v.cuts.base
 	v.cuts.last = free
 	v.cuts.rebased = n

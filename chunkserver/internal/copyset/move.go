@@ -18,8 +18,9 @@ import (
 //
 //  1. A temporary version stays until its DROP, even if its hold is abandoned. The move may have copied a part of it, and
 //     needs it to copy the rest.
-//  2. A volume is sealed only while the hold of its OpPause is in force, so its content is that version.
-//  3. A sealed volume serves no read and takes no mutation or hold. Only the KEEP or DROP of its version ends the seal.
+//  2. A volume is sealed only while the hold of its OpPause is in force, so its content is that version. An OpRebase ends the
+//     hold.
+//  3. A sealed volume serves no read and takes no mutation, hold or OpRebase. Only the KEEP or DROP of its version ends the seal.
 //  4. A sealed volume still returns the stored outcomes of retries. It keeps them and its successor when it is deleted.
 
 // seal is the state of a sealed volume, and zero for any other.
