@@ -31,6 +31,9 @@ type seal struct {
 
 func (v *volume) sealed() bool { return v != nil && v.seal.successor != 0 }
 
+// Sealed reports whether a volume is sealed.
+func (v *View) Sealed(id layout.VolumeID) bool { return v.volumes[id] != nil && v.volumes[id].sealed }
+
 // IsMoveOp reports whether the op is a step of a move. Such a command has the number of its version in Seq.
 func (o Op) IsMoveOp() bool { return o == OpPause || o == OpSeal }
 

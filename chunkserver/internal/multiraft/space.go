@@ -110,7 +110,7 @@ func (g *Group) admitSpace(c *copyset.Command, cached bool) (Reply, bool) {
 	case verdict == diskspace.Open:
 		g.host.spend(need)
 	case c.Op == copyset.OpFill && !g.inherits(c):
-	case verdict == diskspace.Low:
+	case verdict == diskspace.Low, g.content.View().Sealed(c.Chunk.Volume): // a sealed volume's next copy may have space
 		return Reply{Status: Busy}, false
 	default:
 		return Reply{Status: NoSpace}, false

@@ -345,3 +345,21 @@ func TestLogShrinks(t *testing.T) {
 		c.until("a short log", func() bool { u := s.log.Usage(); return u.Segments == 1 && u.Spares <= 2 })
 	})
 }
+
+// TestSealedOnFullDisk: a write to a sealed volume is retried instead of failing, because the volume may have moved to
+// disks with space.
+func TestSealedOnFullDisk(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := unevenCluster(t, func(*Config) {})
+		write := c.large(c.fill()*largeBlocks, 2)
+		volume := layout.ChunkID{Volume: write.Chunk.Volume}
+		c.retry(copyset.Command{Op: copyset.OpPause, Chunk: volume, Seq: 1})
+		if out := c.retry(copyset.Command{Op: copyset.OpSeal, Chunk: volume, Seq: 1, Payload: cut.Successor(9)}); out.Code != copyset.OK {
+			t.Fatal(out.Code)
+		}
+		if r := c.propose(c.leader(), write); r.Status != Busy {
+			t.Errorf("%+v", r)
+		}
+	})
+}
