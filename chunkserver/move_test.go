@@ -54,7 +54,7 @@ func TestSealLasts(t *testing.T) {
 		for i := range multiraft.Default().TailEntries + 1 {
 			raises = append(raises, &chunkv1.Request{Id: i, Op: chunkv1.Op_OP_RAISE_ACCESS, Copyset: 1, Volume: 1, AccessGeneration: 1})
 		}
-		time.Sleep(time.Minute) // until the leader no longer keeps its log for the absent replica
+		time.Sleep(5 * time.Second) // until the leader no longer keeps its log for the absent replica
 		c.do(raises...)
 		index := b.nodes[leader].s.mu.host.Group(1).Applied()
 		b.awaitCheckpoint(leader, index)
