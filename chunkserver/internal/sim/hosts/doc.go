@@ -2,7 +2,7 @@
 // host that overwrites a newer write of another. It relies on package sim, which shows that a copyset behaves as one
 // state machine under all lower-level faults.
 //
-//	cluster   hosts, gateways with the real volume client, and models of the store and the metaserver
+//	cluster   hosts, gateways with the real volume client, and models of the store, the metaserver and its mover
 //	nemesis   injects the faults
 //	checker   checks the guarantees
 //
@@ -19,8 +19,8 @@
 // SIM_LOG=1 prints the events with their simulated time in seconds. A finding lists the commands on the block before
 // the impossible response. Each write has a unique value, which can be searched for in the trace.
 //
-//	0.030903 copyset 2: initiator 3 writes 2 in epoch 1.0: OK        epoch 1, generation 0
-//	9.845827 gateway 1 does not reach chunkservers [0 1 2] for 1.2s  a fault
+//	0.030903 copyset 2: initiator 3 writes 2 in epoch 1.0 to copy 1: OK   epoch 1, generation 0
+//	9.845827 gateway 1 does not reach chunkservers [0 1 2] for 1.2s       a fault
 //
 // # Adding a fault, a check or a deliberate bug
 //

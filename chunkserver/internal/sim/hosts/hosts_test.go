@@ -62,6 +62,9 @@ func TestHostsHandover(t *testing.T) { simulate(t, cluster.Options{Handovers: tr
 // TestHostsDiscard is TestHosts with discards, which skip the chunks that they find empty.
 func TestHostsDiscard(t *testing.T) { simulate(t, cluster.Options{Discards: true}) }
 
+// TestHostsMove is TestHosts with a volume that moves. Half of the seeds have handovers, and a third discards.
+func TestHostsMove(t *testing.T) { simulate(t, cluster.Options{Moves: true}) }
+
 func simulate(t *testing.T, o cluster.Options) {
 	count := uint64(seedsLong)
 	if testing.Short() {
@@ -71,7 +74,7 @@ func simulate(t *testing.T, o cluster.Options) {
 	switch {
 	case raced:
 		n = seedsRaced
-	case os.Getenv("SIM_SEED") == "" && (o.Handovers || o.Discards) && testing.Short():
+	case os.Getenv("SIM_SEED") == "" && (o.Handovers || o.Discards || o.Moves) && testing.Short():
 		n = seedsShort / 2
 	case os.Getenv("SIM_SEED") == "":
 		n = seedsShort
@@ -80,6 +83,10 @@ func simulate(t *testing.T, o cluster.Options) {
 	begin := time.Now()
 	for seed := first; seed < first+n; seed++ {
 		o.Seed = seed
+		if o.Moves {
+			o.Handovers = seed%2 == 0
+			o.Discards = seed%3 == 0
+		}
 		r, found := run(t, o)
 		sum.Add(&r.Stats)
 		for _, f := range found {
@@ -87,6 +94,9 @@ func simulate(t *testing.T, o cluster.Options) {
 		}
 	}
 	t.Logf("%d seeds from %d, %.0f per minute: %v", n, first, float64(n)/time.Since(begin).Minutes(), &sum)
+	if o.Moves && n >= seedsShort/2 && (sum.Moves < 2*int(n) || min(sum.Released, sum.Restores, sum.Asked) < int(n)/10) {
+		t.Error("the runs do not test moves enough")
+	}
 }
 
 // TestHostsRepeats: most seeds reproduce their trace, and no run leaks a goroutine.
@@ -116,6 +126,8 @@ func TestHostsRepeats(t *testing.T) {
 var seeds = [cluster.Bugs]uint64{
 	cluster.AbortedEarly: 195, cluster.LoggedOutEarly: 23, cluster.NobodyAsked: 4, cluster.EpochTwice: 1, cluster.NumberTwice: 18, cluster.EpochUnconfirmed: 5, cluster.SwapRemembered: 17, cluster.PreemptedEarly: 11,
 	cluster.Unbound: 29, cluster.SwapUnacknowledged: 5, cluster.SequenceRestarted: 1, cluster.EmptyRemembered: 1,
+	cluster.RelocatedUnasked: 14, cluster.SwitchUnsealed: 3, cluster.ExchangesIgnored: 207, cluster.AccessNotCopied: 39, cluster.AccessUnchecked: 134,
+	cluster.CopyUnfenced: 103,
 }
 
 // TestHostsBugs: the simulation finds each deliberate bug.
@@ -128,7 +140,7 @@ func TestHostsBugs(t *testing.T) {
 		seed := seeds[bug]
 		found := []checker.Finding(nil)
 		for ; found == nil && seed < seeds[bug]+tries; seed++ {
-			_, found = run(t, cluster.Options{Seed: seed, Bug: bug, Handovers: bug.NeedsHandovers(), Discards: bug.NeedsDiscards()})
+			_, found = run(t, cluster.Options{Seed: seed, Bug: bug, Handovers: bug.NeedsHandovers(), Discards: bug.NeedsDiscards(), Moves: bug.NeedsMoves()})
 		}
 		if found == nil {
 			t.Errorf("%v is not found by %d seeds from %d on", bug, tries, seeds[bug])

@@ -8,9 +8,12 @@
 //	its host was switched off               the start of its successor
 //	its initiator was preempted             the response to the preemption
 //
-// Later commands of a preempted initiator have no effect. Every command completes within progressMax after the last
-// fault. In some runs the metaserver stays down after the other faults end. Commands must complete anyway if the
-// gateway ever had an epoch or a number for them.
+// A write changes a block at most once each time that its gateway begins it, in all copies of the volume together
+// (cluster/once.go). Later commands of a preempted initiator have no effect.
+//
+// Every command completes within progressMax after the last fault. In some runs the metaserver stays down after the other
+// faults end. Commands must complete anyway if the gateway ever had an epoch or a number for them. If the volume moves, one
+// more move must complete after the last fault.
 //
 // # Compare and writes
 //
@@ -85,7 +88,7 @@ func (k *Checker) CheckAlone() {
 	}
 }
 
-// Finish waits for all commands in flight, and reads everything once more.
+// Finish waits for all commands in flight and for the last move, and reads everything once more.
 func (k *Checker) Finish() {
 	idle := make(chan struct{})
 	k.Tasks.Go(func() {
@@ -105,6 +108,7 @@ func (k *Checker) Finish() {
 		}
 		k.Mu.Unlock()
 	}
+	k.AwaitLastMove()
 	time.Sleep(settleFor)
 	k.audit()
 }

@@ -46,12 +46,25 @@ const (
 	SequenceRestarted
 	// EmptyRemembered: a discard skips a chunk that an earlier one has found empty.
 	EmptyRemembered
+	// RelocatedUnasked: a piece without a response goes to the new copy, without asking the old one for its outcome.
+	RelocatedUnasked
+	// SwitchUnsealed: a move switches to the new copy while the old one is only paused.
+	SwitchUnsealed
+	// ExchangesIgnored: a move switches although an initiator may retry a compare and write that only the old copy remembers.
+	ExchangesIgnored
+	// AccessNotCopied: the new copy keeps the access generation from before the switch.
+	AccessNotCopied
+	// AccessUnchecked: a move is committed although the access generation has changed during the switch.
+	AccessUnchecked
+	// CopyUnfenced: all attempts to write the new copy have the same epoch, so a late write of an earlier one takes effect.
+	CopyUnfenced
 	Bugs // their number
 )
 
 var bugNames = [Bugs]string{
 	"none", "AbortedEarly", "LoggedOutEarly", "NobodyAsked", "EpochTwice", "NumberTwice", "EpochUnconfirmed", "SwapRemembered",
-	"PreemptedEarly", "Unbound", "SwapUnacknowledged", "SequenceRestarted", "EmptyRemembered",
+	"PreemptedEarly", "Unbound", "SwapUnacknowledged", "SequenceRestarted", "EmptyRemembered", "RelocatedUnasked", "SwitchUnsealed",
+	"ExchangesIgnored", "AccessNotCopied", "AccessUnchecked", "CopyUnfenced",
 }
 
 // NeedsHandovers reports whether the bug shows only with Options.Handovers.
@@ -59,6 +72,9 @@ func (b Bug) NeedsHandovers() bool { return b == SequenceRestarted }
 
 // NeedsDiscards reports whether the bug shows only with Options.Discards.
 func (b Bug) NeedsDiscards() bool { return b == EmptyRemembered }
+
+// NeedsMoves reports whether the bug shows only with Options.Moves.
+func (b Bug) NeedsMoves() bool { return b >= RelocatedUnasked && b <= CopyUnfenced }
 
 // handOver changes the state that a gateway passes to its successor.
 func (b Bug) handOver(s *volume.HandleState) {

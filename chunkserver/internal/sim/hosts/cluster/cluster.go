@@ -5,8 +5,8 @@
 //	     └─ session ══► Gateway 2:              …                    ══ link ══► …
 //	                        └────────── metaserver: epochs, reservations ──────────────┘
 //
-// The code under test is storage/volume, storage/chunkclient and copyset. The session layer, the metaserver, the
-// chunkservers and the links are modeled. Deliberate bugs (Bug) are injected between the model and the real code.
+// The code under test is storage/volume, storage/chunkclient, storage/cut and copyset. The session layer, the metaserver,
+// the chunkservers and the links are modeled. Deliberate bugs (Bug) are injected between the model and the real code.
 package cluster
 
 import (
@@ -33,6 +33,9 @@ type Cluster struct {
 	Servers  []*process
 	Gateways []*Gateway
 	Meta     *metaserver
+	// moved is closed when the mover has ended. It and stopMover are nil without Options.Moves.
+	moved     <-chan struct{}
+	stopMover func()
 
 	Mu sync.Mutex
 	// moments counts the actions of initiators and the answers to them, in their order.
@@ -42,6 +45,10 @@ type Cluster struct {
 	connections, Initiators int
 	Hosts                   []*Host
 	Commands                []*Command
+	// written has the effects of all writes.
+	written map[effect]bool
+	// copies are the placements of all copies of the volume, by id.
+	copies []*layout.Map
 	// receipts are those that gateways have sent, deliveries the same in their order.
 	receipts   map[receipt]*delivery
 	deliveries []*delivery
@@ -60,7 +67,12 @@ const (
 	streamHost
 	streamUser
 	StreamHandover
+	streamMover
+	StreamDisks
 )
+
+// Moves reports whether the volume moves in this run.
+func (cl *Cluster) Moves() bool { return cl.opts.Moves }
 
 // Rand returns a source of random numbers of the seed.
 func (cl *Cluster) Rand(stream, id uint64) *rand.Rand {
@@ -139,6 +151,16 @@ func (cl *Cluster) TroubleLocked(d time.Duration) {
 	cl.trouble = max(cl.trouble, cl.Now()+d)
 }
 
+// calm reports whether the faults have ended.
+func (cl *Cluster) calm() bool {
+	select {
+	case <-cl.Calm:
+		return true
+	default:
+		return false
+	}
+}
+
 // Never is later than all moments.
 const Never = 1 << 62
 
@@ -177,17 +199,27 @@ const volumeID layout.VolumeID = 1
 
 // New starts the gateways and the first hosts.
 func New(o Options) *Cluster {
-	cl := &Cluster{opts: o, begin: time.Now(), Calm: make(chan struct{}), stir: make(chan struct{}), receipts: map[receipt]*delivery{}}
+	cl := &Cluster{opts: o, begin: time.Now(), Calm: make(chan struct{}), stir: make(chan struct{}), receipts: map[receipt]*delivery{}, written: map[effect]bool{}}
 	cl.Plan = draw(cl.Rand(streamPlan, 0))
 	cl.Meta = &metaserver{process: process{cl: cl}, epochs: map[int]layout.Epoch{}, state: &reservations{access: 1, barred: map[int]bool{}}}
 	for range Servers {
 		cl.Servers = append(cl.Servers, &process{cl: cl})
 	}
-	for i := range cl.Plan.copysets {
-		cl.Copysets = append(cl.Copysets, &Copyset{
-			cl: cl, ID: layout.CopysetID(i + 1), state: copyset.New(nil, 0, 0), values: map[place]uint32{}, Leader: layout.ChunkserverID(1 + i%Servers),
-		})
+	copysets := cl.Plan.copysets
+	if o.Moves {
+		copysets *= 2
+		cl.Plan.Alone = false // a sealed volume needs the metaserver
 	}
+	var ids []layout.CopysetID
+	for i := range copysets {
+		g := &Copyset{
+			cl: cl, ID: layout.CopysetID(i + 1), state: copyset.New(nil, 0, 0), values: map[place]uint32{}, Leader: layout.ChunkserverID(1 + i%Servers),
+		}
+		g.versions = versions{g: g, values: map[layout.Base]map[place]uint32{}}
+		cl.Copysets = append(cl.Copysets, g)
+		ids = append(ids, g.ID)
+	}
+	cl.Meta.placement = cl.addCopyLocked(ids[:cl.Plan.copysets])
 	for i := range Gateways {
 		cl.Gateways = append(cl.Gateways, cl.gateway(i+1))
 	}
@@ -195,6 +227,9 @@ func New(o Options) *Cluster {
 	for range cl.Plan.hosts {
 		cl.Initiators++
 		cl.Start(cl.Initiators)
+	}
+	if o.Moves {
+		cl.startMover()
 	}
 	return cl
 }
@@ -209,6 +244,9 @@ func (cl *Cluster) End() {
 		if !h.IsOff() {
 			h.SwitchOff()
 		}
+	}
+	if cl.opts.Moves {
+		cl.stopMover()
 	}
 	for _, gw := range cl.Gateways {
 		gw.close()

@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
+	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -17,7 +19,10 @@ type Copyset struct {
 	ID    layout.CopysetID
 	state *copyset.State
 	// values are the numbers at the start of the blocks.
-	values map[place]uint32
+	values   map[place]uint32
+	versions versions
+	// Full is set while the disks have no space for writes.
+	Full   bool
 	Leader layout.ChunkserverID // 0: none
 	// Cut is set while there is no quorum. tail has the proposals made since.
 	Cut  bool
@@ -64,12 +69,37 @@ func (g *Copyset) serveLocked(at layout.ChunkserverID, r *chunkwire.Request, ans
 		if r.Op == chunkwire.Raise && !p.command.Exact {
 			p.command.Seq = 0
 		}
-		if g.Cut {
-			g.tail = append(g.tail, p)
-			return
-		}
+		g.proposeLocked(p)
+	}
+}
+
+// proposeLocked appends a proposal to the log, unless the leader rejects it.
+func (g *Copyset) proposeLocked(p *proposal) {
+	c := &p.command
+	switch {
+	case c.Op.Mutates() && g.heldLocked(c.Chunk.Volume), g.Full && c.Need() > 0 && g.state.View().Sealed(c.Chunk.Volume):
+		p.answer(chunkwire.Result{Status: chunkwire.Busy})
+	case g.Full && c.Need() > 0:
+		p.answer(chunkwire.Result{Status: chunkwire.NoSpace})
+	case g.Cut:
+		g.tail = append(g.tail, p)
+	default:
 		g.applyLocked(p)
 	}
+}
+
+// heldLocked reports whether a pause holds a copy. Like a leader, it abandons a hold that is overdue.
+func (g *Copyset) heldLocked(id layout.VolumeID) bool {
+	for held, n := range g.state.View().Holds() {
+		if held != id {
+			continue
+		}
+		if g.cl.Now()-g.versions.taken > cut.HoldMax {
+			g.proposeLocked(&proposal{command: copyset.Command{Op: copyset.OpAbandon, Seq: layout.Seq(n)}})
+		}
+		return true
+	}
+	return false
 }
 
 // applyLocked has a proposal take effect, and answers it.
@@ -95,9 +125,13 @@ func (g *Copyset) runLocked(c *copyset.Command) (copyset.Outcome, error) {
 	if err == nil && res.Outcome.Code == copyset.Invalid {
 		err = fmt.Errorf("copyset %d: a command is not valid: %+v", g.ID, c)
 	}
-	if n := len(c.Payload); n > 0 && g.cl.opts.Log != nil {
-		g.cl.Logf("copyset %d: initiator %d writes %d in epoch %d.%d: %v", g.ID, c.Initiator, number(c.Payload[n-min(n, int(c.Length)):]),
-			c.Fence.Epoch, c.Fence.Generation, res.Outcome.Code)
+	switch n := len(c.Payload); {
+	case g.cl.opts.Log == nil:
+	case c.Op.IsCutOp() || c.Op.IsMoveOp():
+		g.cl.Logf("copyset %d: op %d of switch %d: %v", g.ID, c.Op, c.Seq, res.Outcome.Code)
+	case n > 0:
+		g.cl.Logf("copyset %d: initiator %d writes %d in epoch %d.%d to copy %d: %v", g.ID, c.Initiator, number(c.Payload[n-min(n, int(c.Length)):]),
+			c.Fence.Epoch, c.Fence.Generation, c.Chunk.Volume, res.Outcome.Code)
 	}
 	g.cl.note(uint64(g.ID), uint64(c.Initiator), uint64(c.Op), uint64(c.Seq), uint64(res.Outcome.Code))
 	return res.Outcome, err
@@ -106,7 +140,8 @@ func (g *Copyset) runLocked(c *copyset.Command) (copyset.Outcome, error) {
 func response(o *copyset.Outcome) chunkwire.Result {
 	st := map[copyset.Code]chunkwire.Status{
 		copyset.OK: chunkwire.OK, copyset.StaleFence: chunkwire.StaleFence, copyset.StaleAccess: chunkwire.StaleAccess,
-		copyset.Miscompare: chunkwire.Miscompare, copyset.Forgotten: chunkwire.Forgotten,
+		copyset.Miscompare: chunkwire.Miscompare, copyset.Forgotten: chunkwire.Forgotten, copyset.Held: chunkwire.Busy,
+		copyset.StaleCut: chunkwire.StaleCut, copyset.Sealed: chunkwire.Sealed,
 	}[o.Code]
 	return chunkwire.Result{Status: st, Fence: o.Fence, AccessGeneration: o.Access, Offset: o.Offset}
 }
@@ -144,7 +179,7 @@ func (g *Copyset) readLocked(r *chunkwire.Request, answer func([]byte, chunkwire
 // waits for an entry only if proposals are pending, or if the request's fence is new.
 func (g *Copyset) findLocked(r *chunkwire.Request, answer func([]byte, chunkwire.Result)) {
 	respond := func(result chunkwire.Result) {
-		chunk := r.Chunk // a copyset has only one
+		chunk := r.Chunk // a copyset has only one of each copy
 		for block := range uint32(Blocks) {
 			if result.Status == chunkwire.OK && g.values[place{chunk, block}] != 0 {
 				result.Runs = []layout.Run{{Offset: chunk.Index, Length: 1, Allocated: true}}
@@ -164,11 +199,7 @@ func (g *Copyset) findLocked(r *chunkwire.Request, answer func([]byte, chunkwire
 		p := &proposal{copyset.Command{
 			Op: copyset.OpRaise, Chunk: layout.ChunkID{Volume: r.Chunk.Volume}, Initiator: r.Initiator, Fence: r.Fence, Access: r.AccessGeneration,
 		}, respond}
-		if g.Cut {
-			g.tail = append(g.tail, p)
-			return
-		}
-		g.applyLocked(p)
+		g.proposeLocked(p)
 	default:
 		respond(response(&out))
 	}
@@ -219,16 +250,29 @@ func (g *Copyset) RegainLocked(leader layout.ChunkserverID) {
 	if g.Leader == 0 {
 		tail = tail[:g.cl.Draw(uint64(g.ID))%uint64(len(tail)+1)]
 		g.Leader = leader
+		g.restartLocked()
 	}
 	for _, p := range tail {
 		g.applyLocked(p)
 	}
 }
 
+// restartLocked passes the state through its encoding, as a restart or a raft snapshot does.
+func (g *Copyset) restartLocked() {
+	state, err := copyset.Unmarshal(g.state.Marshal())
+	if err != nil {
+		g.cl.FindLocked(err)
+		return
+	}
+	g.state = state
+}
+
 // Write implements copyset.Data.
 func (g *Copyset) Write(ch layout.ChunkID, off uint32, data []byte, _ []uint32) error {
 	for at := 0; at < len(data); at += layout.BlockSize {
-		g.values[place{ch, (off + uint32(at)) / layout.BlockSize}] = binary.LittleEndian.Uint32(data[at:])
+		p := place{ch, (off + uint32(at)) / layout.BlockSize}
+		g.values[p] = number(data[at:])
+		g.cl.writtenLocked(p, data[at:])
 	}
 	return nil
 }
@@ -254,10 +298,35 @@ func (g *Copyset) WriteZeroes(ch layout.ChunkID, off, length uint32) error {
 }
 
 // DeleteVolume implements copyset.Data.
-func (g *Copyset) DeleteVolume(layout.VolumeID) error { return nil }
+func (g *Copyset) DeleteVolume(id layout.VolumeID) error {
+	maps.DeleteFunc(g.values, func(p place, _ uint32) bool { return p.chunk.Volume == id })
+	return nil
+}
 
-// Versions implements copyset.Data. No cut comes here.
-func (g *Copyset) Versions() copyset.Versions { return nil }
+// Versions implements copyset.Data.
+func (g *Copyset) Versions() copyset.Versions { return &g.versions }
+
+// versions are the versions that pauses have taken.
+type versions struct {
+	copyset.Versions // nil, because no volume has a base
+
+	g      *Copyset
+	values map[layout.Base]map[place]uint32
+	// taken is the time of the last Take.
+	taken time.Duration
+}
+
+// Take implements copyset.Versions.
+func (v *versions) Take(id layout.VolumeID, n uint64) error {
+	v.values[layout.Base{Volume: id, Version: n}] = maps.Clone(v.g.values)
+	v.taken = v.g.cl.Now()
+	return nil
+}
+
+// Drop implements copyset.Versions.
+func (v *versions) Drop(id layout.VolumeID, n uint64) {
+	delete(v.values, layout.Base{Volume: id, Version: n})
+}
 
 // clone returns a request that shares no data with r.
 func clone(r *chunkwire.Request) *chunkwire.Request {

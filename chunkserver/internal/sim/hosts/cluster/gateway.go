@@ -31,6 +31,9 @@ type Gateway struct {
 	units    map[int]*unit
 	sessions map[int]*session // by initiator
 	known    *reservations
+	// exported is the placement in the exports of the given revision. placement is that of the latest copy in any exports.
+	revision            uint64
+	exported, placement *layout.Map
 	// resumed is closed at the end of the handover that is under way. It is nil if there is none.
 	resumed chan struct{}
 	// starts counts the gateway's processes.
@@ -51,7 +54,7 @@ const attemptMax = 1500 * time.Millisecond
 func (cl *Cluster) gateway(id int) *Gateway {
 	gw := &Gateway{
 		process: process{cl: cl}, watch: process{cl: cl}, ID: id, Links: make([]*link, Servers), units: map[int]*unit{},
-		sessions: map[int]*session{}, known: cl.Meta.state,
+		sessions: map[int]*session{}, known: cl.Meta.state, exported: cl.Meta.placement, placement: cl.Meta.placement,
 	}
 	gw.start(chunkclient.Learned{})
 	return gw
@@ -68,18 +71,10 @@ func (gw *Gateway) start(learned chunkclient.Learned) {
 	}
 	router := chunkclient.NewRouter(opts)
 	router.Learn(learned)
-	d := chunkclient.Directory{Members: map[layout.CopysetID][]layout.ChunkserverID{}, Addresses: map[layout.ChunkserverID]string{}}
-	for i := range cl.Servers {
-		s := layout.ChunkserverID(i + 1)
-		d.Addresses[s] = strconv.Itoa(i + 1)
-		for _, g := range cl.Copysets {
-			d.Members[g.ID] = append(d.Members[g.ID], s)
-		}
-	}
-	router.SetDirectory(d)
 	client := volume.New(router, attacher{gw, gw.starts + 1}, 1<<20, nil)
 	ctx, cancel := context.WithCancel(context.Background())
 	cl.Mu.Lock()
+	router.SetDirectory(directory(gw.exported))
 	gw.router = router
 	gw.client = client
 	gw.end = cancel
@@ -121,22 +116,11 @@ func (gw *Gateway) unitLocked(initiator int) *unit {
 	u := gw.units[initiator]
 	if u == nil {
 		u = &unit{}
-		u.handle.Store(gw.client.Open(gw.placement(), initiatorName(initiator), gw.known.access, gw.newProof))
+		u.handle.Store(gw.client.Open(gw.placement, initiatorName(initiator), gw.known.access, gw.newProof))
 		gw.units[initiator] = u
 		u.handle.Load().Prepare()
 	}
 	return u
-}
-
-func (gw *Gateway) placement() *layout.Map {
-	m := &layout.Map{
-		Volume: volumeID, Size: Blocks * layout.BlockSize, ChunkSize: Blocks * layout.BlockSize, StripeUnit: layout.BlockSize,
-		StripeCount: uint32(len(gw.cl.Copysets)), Ranges: []layout.Range{{Chunks: uint32(len(gw.cl.Copysets))}},
-	}
-	for _, g := range gw.cl.Copysets {
-		m.Ranges[0].Copysets = append(m.Ranges[0].Copysets, g.ID)
-	}
-	return m
 }
 
 func (gw *Gateway) newProof() volume.Proof { return &proof{gw: gw} }
@@ -239,7 +223,7 @@ const (
 	Good status = iota
 	Miscompare
 	Conflict
-	// Unsure: the path moved, and the command may already have been executed.
+	// Unsure: the path moved or the disks are full, and the command may already have been executed.
 	Unsure
 )
 
@@ -269,6 +253,7 @@ func (c *Command) do(ctx context.Context, h *volume.Handle) (out outcome) {
 		}
 		for i := range c.N {
 			put(data[i*layout.BlockSize:], c.Value)
+			putTry(data[i*layout.BlockSize:], c)
 		}
 		out.finding = h.WriteAt(ctx, data, off)
 	default:
@@ -283,7 +268,7 @@ func (c *Command) do(ctx context.Context, h *volume.Handle) (out outcome) {
 	switch {
 	case errors.As(out.finding, new(*volume.MiscompareError)):
 		return outcome{Status: Miscompare}
-	case errors.Is(out.finding, volume.ErrStaleEpoch):
+	case errors.Is(out.finding, volume.ErrStaleEpoch), errors.Is(out.finding, volume.ErrNoSpace):
 		return outcome{Status: Unsure}
 	case out.finding != nil && !errors.Is(out.finding, volume.ErrAccessChanged) && ctx.Err() == nil:
 		out.finding = fmt.Errorf("%v failed: %w", c, out.finding)

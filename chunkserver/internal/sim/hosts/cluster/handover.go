@@ -59,6 +59,7 @@ func (gw *Gateway) replace(d time.Duration) {
 	client := gw.client
 	router := gw.router
 	end := gw.end
+	placement := gw.placement
 	cl.Stats.Handovers++
 	cl.Mu.Unlock()
 	order := slices.Sorted(maps.Keys(units))
@@ -77,7 +78,7 @@ func (gw *Gateway) replace(d time.Duration) {
 	cl.Mu.Unlock()
 	gw.start(learned)
 	for _, i := range order {
-		old := units[i].handle.Swap(gw.client.Restore(gw.placement(), initiatorName(i), states[i], gw.newProof))
+		old := units[i].handle.Swap(gw.client.Restore(placement, initiatorName(i), states[i], gw.newProof))
 		old.Thaw()
 		old.Revoke(volume.ErrStaleEpoch)
 		cl.Mu.Lock()

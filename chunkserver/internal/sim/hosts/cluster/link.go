@@ -71,6 +71,13 @@ func (l *link) Start(c *chunkclient.Call) {
 		c.Finish(nil, chunkwire.Result{Status: chunkwire.OK, Fence: r.Fence}, nil)
 		return
 	}
+	if r.Op != chunkwire.Raise && r.Seq != 0 && r.Chunk.Volume < l.gw.placement.CopyID() {
+		cl.Stats.Asked++
+		if cl.opts.Bug == RelocatedUnasked {
+			c.Finish(nil, chunkwire.Result{Status: chunkwire.Sealed}, nil)
+			return
+		}
+	}
 	cl.sentLocked(r)
 	wire := l.Wire
 	wire.sent++

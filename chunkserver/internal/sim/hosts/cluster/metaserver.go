@@ -11,13 +11,18 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/volume"
 )
 
-// metaserver issues epochs and keeps the reservations.
+// metaserver issues epochs and keeps the reservations and the placement.
 type metaserver struct {
 	process
 	epochs map[int]layout.Epoch
 	// numbers counts the numbers that were given to gateways without an epoch.
 	numbers uint64
 	state   *reservations
+	// placement is the volume's, and revision counts its changes.
+	placement *layout.Map
+	revision  uint64
+	// recovered is closed when the placement is the one in use again, after a restore. It is nil at other times.
+	recovered chan struct{}
 	// Preempted are all preemptions, in their order.
 	Preempted []*preemption
 }
@@ -136,15 +141,25 @@ func (m *metaserver) changeLocked(initiator int, barred bool) {
 	if barred {
 		next.access++
 	}
+	m.reserveLocked(next)
+}
+
+// reserveLocked stores reservations and sends them to the gateways.
+func (m *metaserver) reserveLocked(next *reservations) {
 	m.state = next
 	for _, gw := range m.cl.Gateways {
-		m.cl.After(m.cl.Between(metaMin, pushMax, uint64(gw.ID)), func() {
-			m.Awake()
-			gw.Awake()
-			time.Sleep(m.cl.Between(1, Backlog, uint64(gw.ID))) // the gateway reads its streams in any order
-			gw.learn(next)
-		})
+		m.pushLocked(gw, pushMax, func() { gw.learn(next) })
 	}
+}
+
+// pushLocked has a gateway call take within most, or when both it and the metaserver run again.
+func (m *metaserver) pushLocked(gw *Gateway, most time.Duration, take func()) {
+	m.cl.After(m.cl.Between(metaMin, most, uint64(gw.ID)), func() {
+		m.Awake()
+		gw.Awake()
+		time.Sleep(m.cl.Between(1, Backlog, uint64(gw.ID))) // the gateway reads its streams in any order
+		take()
+	})
 }
 
 // pushMax is the longest time until a gateway is told of reservations. Another metaserver may have to take over
@@ -156,21 +171,24 @@ const pushMax = 8 * time.Second
 func (m *metaserver) Preempt(initiator int) {
 	m.Awake()
 	m.cl.Mu.Lock()
+	m.awaitRecoveryLocked()
 	m.changeLocked(initiator, true)
+	placement := m.placement
 	access := m.state.access
 	p := &preemption{Initiator: initiator, From: Never, To: Never}
 	m.Preempted = append(m.Preempted, p)
 	m.cl.Mu.Unlock()
-	told := make(chan struct{}, len(m.cl.Copysets))
-	for _, g := range m.cl.Copysets {
+	told := make(chan struct{}, m.cl.Plan.copysets)
+	for _, id := range copysetsOf(placement) {
+		g := m.cl.Copysets[id-1]
 		m.cl.Tasks.Go(func() {
-			for m.Awake(); !g.raise(access); m.Awake() {
+			for m.Awake(); !g.raise(placement.CopyID(), access); m.Awake() {
 				time.Sleep(m.cl.Between(raiseAgainMin, raiseAgainMax, uint64(g.ID)))
 			}
 			told <- struct{}{}
 		})
 	}
-	m.cl.opts.Bug.await(told, len(m.cl.Copysets))
+	m.cl.opts.Bug.await(told, m.cl.Plan.copysets)
 	m.Awake()
 	m.cl.Mu.Lock()
 	defer m.cl.Mu.Unlock()
@@ -182,14 +200,14 @@ func (m *metaserver) Preempt(initiator int) {
 const raiseAgainMin, raiseAgainMax = 50 * time.Millisecond, 500 * time.Millisecond
 
 // raise tells a copyset an access generation. It fails while the copyset does not answer.
-func (g *Copyset) raise(access layout.AccessGeneration) bool {
+func (g *Copyset) raise(copyID layout.VolumeID, access layout.AccessGeneration) bool {
 	time.Sleep(g.cl.Between(hopMin, commitMax, uint64(g.ID)))
 	g.cl.Mu.Lock()
 	defer g.cl.Mu.Unlock()
 	if g.Cut || g.Leader == 0 || g.cl.Servers[g.Leader-1].until > g.cl.Now() {
 		return false
 	}
-	_, err := g.runLocked(&copyset.Command{Op: copyset.OpRaiseAccess, Chunk: layout.ChunkID{Volume: volumeID}, Access: access})
+	_, err := g.runLocked(&copyset.Command{Op: copyset.OpRaiseAccess, Chunk: layout.ChunkID{Volume: copyID}, Access: access})
 	if err != nil {
 		g.cl.FindLocked(err)
 	}

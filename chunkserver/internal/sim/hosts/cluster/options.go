@@ -15,6 +15,8 @@ type Options struct {
 	Handovers bool
 	// Discards turns some writes into discards.
 	Discards bool
+	// Moves has the volume move to other copysets again and again, and adds full disks and metadata restores to the faults.
+	Moves bool
 	// Log, if not nil, receives the events of the run.
 	Log func(format string, args ...any)
 }
@@ -27,6 +29,10 @@ type Stats struct {
 	Epochs, Preempted int
 	// Handovers of gateways.
 	Handovers int
+	// Moves that were committed; switches that were Released; Restores of the metadata.
+	Moves, Released, Restores int
+	// Asked counts the mutations that a gateway with a later placement has sent to an old copy, to learn their outcome.
+	Asked int
 	// Unchecked blocks have too many possible histories to check.
 	Unchecked int
 	// Time is the simulated time.
@@ -42,12 +48,17 @@ func (s *Stats) Add(t *Stats) {
 	s.Epochs += t.Epochs
 	s.Preempted += t.Preempted
 	s.Handovers += t.Handovers
+	s.Moves += t.Moves
+	s.Released += t.Released
+	s.Restores += t.Restores
+	s.Asked += t.Asked
 	s.Unchecked += t.Unchecked
 	s.Time += t.Time
 }
 
 // String returns all counts in one line.
 func (s *Stats) String() string {
-	return fmt.Sprintf("%d commands (%d aborted one by one), %d sessions lost, %d hosts switched off, %d epochs, %d preemptions, %d handovers, %d blocks "+
-		"not checked; %v simulated", s.Commands, s.Aborted, s.Lost, s.Off, s.Epochs, s.Preempted, s.Handovers, s.Unchecked, s.Time.Round(time.Second))
+	return fmt.Sprintf("%d commands (%d aborted one by one), %d sessions lost, %d hosts switched off, %d epochs, %d preemptions, %d handovers, %d moves, "+
+		"%d released switches, %d restores, %d retries in old copies, %d blocks not checked; %v simulated",
+		s.Commands, s.Aborted, s.Lost, s.Off, s.Epochs, s.Preempted, s.Handovers, s.Moves, s.Released, s.Restores, s.Asked, s.Unchecked, s.Time.Round(time.Second))
 }

@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"slices"
+
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -17,6 +19,8 @@ type receipt struct {
 // delivery is the moment at which a receipt was first sent, and the moment at which it came to the copyset; 0: never.
 type delivery struct {
 	receipt
+	// chunk is the index of the copyset's chunk in the copy that the receipt is for.
+	chunk         int
 	sent, arrived uint64
 	taken         bool
 }
@@ -27,7 +31,8 @@ func (cl *Cluster) sentLocked(r *chunkwire.Request) {
 	if r.Op != chunkwire.Raise || r.Seq == 0 || cl.receipts[k] != nil {
 		return
 	}
-	cl.receipts[k] = &delivery{receipt: k, sent: cl.MomentLocked()}
+	chunk := slices.Index(copysetsOf(cl.copyOfLocked(r.Chunk.Volume)), r.Copyset)
+	cl.receipts[k] = &delivery{receipt: k, chunk: chunk, sent: cl.MomentLocked()}
 	cl.deliveries = append(cl.deliveries, cl.receipts[k])
 }
 
@@ -45,7 +50,7 @@ func (cl *Cluster) KnownLocked(c *Command) uint64 {
 		return Never
 	}
 	for _, x := range cl.deliveries {
-		if x.taken || x.sent < c.heard || int(x.initiator) != c.Initiator || x.copyset != cl.Copysets[c.First%len(cl.Copysets)].ID {
+		if x.taken || x.sent < c.heard || int(x.initiator) != c.Initiator || x.chunk != c.First%cl.Plan.copysets {
 			continue
 		}
 		x.taken = true

@@ -5,6 +5,8 @@
 //   - Links delay messages, lose some, and break.
 //   - Gateways hang, and forget initiators that have no session. The metaserver goes down.
 //   - Gateways are handed over, if Options.Handovers is set.
+//   - Disks are full, if Options.Moves is set. The mover then stalls, gives up, dies and has its metadata restored on its
+//     own (cluster/mover.go).
 //   - Hosts abort commands, log out, change paths, lose them without the gateway noticing, and are switched off. The
 //     hosts do most of this on their own (cluster/paths.go).
 //   - A host that is off restarts, or another initiator takes its place, either after replaceMin or as soon as a
@@ -59,6 +61,9 @@ func (x *Nemesis) Run() {
 			x.Faults.Go(func() { x.handOver(gw, last) })
 		}
 	}
+	if x.Moves() {
+		x.Faults.Go(func() { x.fillDisks(last) })
+	}
 	for i := range x.Plan.Faults {
 		if x.Plan.Alone && i >= x.Plan.Faults/2 {
 			x.LeaveAlone()
@@ -81,6 +86,29 @@ func (x *Nemesis) handOver(gw *cluster.Gateway, last <-chan struct{}) {
 			gw.HandOver(x.Between(faultMin, faultMax, uint64(gw.ID)))
 		}
 	}
+}
+
+// fillDisks has one copyset after another run out of space for a while, until last is closed.
+func (x *Nemesis) fillDisks(last <-chan struct{}) {
+	r := x.Rand(cluster.StreamDisks, 0)
+	for {
+		select {
+		case <-last:
+			return
+		case <-time.After(cluster.Drawn(r, faultMin, 4*faultMax)):
+		}
+		g := x.Copysets[r.IntN(len(x.Copysets))]
+		x.setFull(g, true)
+		time.Sleep(cluster.Drawn(r, faultMin, faultMax))
+		x.setFull(g, false)
+	}
+}
+
+func (x *Nemesis) setFull(g *cluster.Copyset, full bool) {
+	x.Logf("copyset %d is full: %v", g.ID, full)
+	x.Mu.Lock()
+	defer x.Mu.Unlock()
+	g.Full = full
 }
 
 // fault causes one fault. Faults that take time go on beside the next ones.
