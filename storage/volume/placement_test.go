@@ -140,7 +140,9 @@ func (m *moving) start(op func(context.Context) error) (wait func() error) {
 }
 
 // lock is a compare and write that replaces the ones in the first block with twos.
-func (m *moving) lock(ctx context.Context) error { return swap(ctx, m.Handle, blockOf(1), blockOf(2), 0) }
+func (m *moving) lock(ctx context.Context) error {
+	return swap(ctx, m.Handle, blockOf(1), blockOf(2), 0)
+}
 
 // want checks the first block, and the number of mutations that the new copy has applied.
 func (m *moving) want(first byte, mutations int) {
