@@ -6,7 +6,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ashlar-storage/ashlar/internal/volumeio/replicas"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -55,45 +59,63 @@ func successorOf(inv snapshots.Inventory, id layout.VolumeID) (next layout.Volum
 	return next
 }
 
-// owners returns the latest copy of each volume that names it, among the copies that the metadata does not have in use.
-func (rc *Reconciler) owners(ctx context.Context, inv snapshots.Inventory) map[layout.VolumeID]layout.VolumeID {
-	out := map[layout.VolumeID]layout.VolumeID{}
-	for _, id := range slices.Sorted(maps.Keys(inv)) {
+// findOwners adds the volumes that the copies without a record name to s.latest. It asks about each copy only once.
+func (rc *Reconciler) findOwners(ctx context.Context, s *survey) {
+	var mu sync.Mutex
+	var g errgroup.Group
+	g.SetLimit(reconcileConcurrency)
+	for id, states := range s.inv {
 		rc.mu.RLock()
 		known := rc.cat.Volumes.any(id) != nil || rc.cat.Snapshots.OwnerOf(id) != id
 		rc.mu.RUnlock()
-		if known || deletedIn(inv[id]) {
+		mu.Lock()
+		known = known || s.named[id]
+		mu.Unlock()
+		if known || deletedIn(states) {
 			continue
 		}
-		epochs, _ := rc.readEpochs(ctx, id, inv[id], snapshots.MoveOwner) // one response is enough, and the next attempt asks again
-		for _, epoch := range epochs {
-			out[layout.VolumeID(epoch-1)] = id
-		}
+		g.Go(func() error {
+			copysets := slices.Collect(maps.Keys(states))
+			epochs, err := rc.readEpochs(ctx, id, copysets[:min(len(copysets), probeCopysets)], snapshots.MoveOwner)
+			mu.Lock()
+			defer mu.Unlock()
+			s.named[id] = err == nil
+			for _, epoch := range epochs {
+				volume := layout.VolumeID(epoch - 1)
+				s.latest[volume] = max(s.latest[volume], id)
+			}
+			return nil
+		})
 	}
-	return out
+	_ = g.Wait() // the next attempt asks again
 }
 
-// readEpochs returns the epoch of an initiator in each copyset of a copy where it is above 1, the lowest.
+// readEpochs returns the epoch of an initiator in those of a copy's copysets where it is above 1, the lowest.
 func (rc *Reconciler) readEpochs(
-	ctx context.Context, id layout.VolumeID, states snapshots.CopysetStates, initiator layout.InitiatorID,
+	ctx context.Context, id layout.VolumeID, copysets []layout.CopysetID, initiator layout.InitiatorID,
 ) (map[layout.CopysetID]layout.Epoch, error) {
+	var mu sync.Mutex
 	out := map[layout.CopysetID]layout.Epoch{}
-	for c, in := range states {
-		attempt, cancel := context.WithTimeout(ctx, revokeTimeout)
-		access, err := rc.cat.o.Raiser.RaiseAccess(attempt, c, id, in.Access)
+	err := replicas.Parallel(ctx, len(copysets), func(ctx context.Context, i int) error {
+		ctx, cancel := context.WithTimeout(ctx, revokeTimeout)
+		defer cancel()
+		c := copysets[i]
+		access, err := rc.cat.o.Raiser.RaiseAccess(ctx, c, id, 0)
 		var epoch layout.Epoch
 		if err == nil {
-			epoch, err = rc.cat.o.Fences.RaiseEpoch(attempt, c, id, snapshots.Grant{Initiator: initiator, Epoch: 1, Access: access})
+			epoch, err = rc.cat.o.Fences.RaiseEpoch(ctx, c, id, snapshots.Grant{Initiator: initiator, Epoch: 1, Access: access})
 		}
-		cancel()
 		if err != nil {
-			return out, fmt.Errorf("copyset %d is not responding, see ashlar copyset show %[1]d", c)
+			return fmt.Errorf("copyset %d is not responding, see ashlar copyset show %[1]d", c)
 		}
+		mu.Lock()
+		defer mu.Unlock()
 		if epoch > 1 {
 			out[c] = epoch
 		}
-	}
-	return out, nil
+		return nil
+	})
+	return out, err
 }
 
 // copies returns the copies that a volume has had since its record was written, in order. The last is the current one.
@@ -103,7 +125,7 @@ func (s *survey) copies(v *VolumeRecord) []layout.VolumeID {
 		last := out[len(out)-1]
 		next := successorOf(s.inv, last)
 		if next == 0 {
-			next = s.all.owners[v.ID]
+			next = s.latest[v.ID]
 		}
 		if next <= last {
 			return out
@@ -130,7 +152,7 @@ func (r *reconciliation) follow(ctx context.Context, s *survey) error {
 		return err
 	}
 	if !deletedIn(s.inv[id]) {
-		written, err := r.cat.Reconciler.readEpochs(ctx, id, s.inv[id], snapshots.Mover)
+		written, err := r.cat.Reconciler.readEpochs(ctx, id, copysets, snapshots.Mover)
 		if err != nil {
 			return err
 		}

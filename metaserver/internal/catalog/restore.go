@@ -270,15 +270,23 @@ type survey struct {
 	completeMarks func() (map[uint64]bool, error)
 	// all is set if the attempt has asked the copysets of all pools.
 	all *allPools
+	// latest maps a volume to the latest copy without a record that names it. named has the copies that were asked.
+	latest map[layout.VolumeID]layout.VolumeID
+	named  map[layout.VolumeID]bool
 }
 
-// allPools is what it takes to find a volume that has moved.
+func newSurvey() survey {
+	return survey{
+		volumes: map[layout.VolumeID]bool{}, inv: snapshots.Inventory{}, replied: map[layout.CopysetID]bool{},
+		latest: map[layout.VolumeID]layout.VolumeID{}, named: map[layout.VolumeID]bool{},
+	}
+}
+
+// allPools is the outcome of asking pools in one attempt.
 type allPools struct {
 	// pools has the pool of each copyset, and errors a failure of each pool that has not responded completely.
 	pools  map[layout.CopysetID]string
 	errors map[string]error
-	// owners is the result of Reconciler.owners.
-	owners map[layout.VolumeID]layout.VolumeID
 }
 
 // Run reconciles volumes until ctx is done.
@@ -293,7 +301,7 @@ func (rc *Reconciler) Run(ctx context.Context) error {
 			pause = time.Second
 		case rc.cat.o.Space.Complete():
 			if slices.ContainsFunc(pending, func(v *VolumeRecord) bool { return !s.volumes[v.ID] }) {
-				s = survey{volumes: map[layout.VolumeID]bool{}, inv: snapshots.Inventory{}, replied: map[layout.CopysetID]bool{}}
+				s = newSurvey()
 			}
 			if !rc.attempt(ctx, &s, pending) {
 				pause = reconcileRetry
@@ -318,7 +326,7 @@ func (rc *Reconciler) ask(ctx context.Context, s *survey, pending []*VolumeRecor
 		for _, pool := range rc.cat.o.Pools() {
 			rc.askPool(ctx, s, pool, all)
 		}
-		all.owners = rc.owners(ctx, s.inv)
+		rc.findOwners(ctx, s)
 		s.all = all
 	}
 	return all.errors

@@ -15,6 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -24,7 +25,9 @@ const (
 	movesMax = 2
 	// retryMin and retryMax bound the delay after a failure, which doubles as long as the move fails.
 	retryMin, retryMax = 250 * time.Millisecond, 15 * time.Second
-	// stuckAfter is how long a move must keep failing before that is an alarm.
+	// waitEvery is the interval between rounds while a move waits for other work.
+	waitEvery = 3 * time.Second
+	// stuckAfter is how long a move must keep failing before that is an alarm, and its hosts lose their limit.
 	stuckAfter = time.Minute
 	// requestMax is the timeout for copysets to respond.
 	requestMax = 10 * time.Second
@@ -112,6 +115,8 @@ type job struct {
 	// failing is when the move began to fail, or zero. retry is the last delay since then.
 	failing time.Time
 	retry   time.Duration
+	// blocked is when other work began to keep the move from switching, or zero.
+	blocked time.Time
 }
 
 // errFatal marks an error that a retry does not fix.
@@ -129,7 +134,11 @@ func (j *job) run(ctx context.Context) {
 			j.o.Log.Warn("giving up the move of a volume", zap.Uint64("move", uint64(j.id)), zap.Error(err))
 			err = j.o.Moves.Fail(ctx, j.id, err.Error())
 		}
-		if wait.Sleep(ctx, j.failed(err)) != nil {
+		delay := j.failed(err)
+		if m, _ := j.get(); j.stuck() && m != nil && m.Move.Limit.Limited() {
+			_ = j.o.Moves.Advance(ctx, j.id, func(m *catalog.Move) { m.Limit = qos.Limit{} }) // the next failure tries again
+		}
+		if wait.Sleep(ctx, delay) != nil {
 			return
 		}
 	}
@@ -142,16 +151,19 @@ func (j *job) failed(err error) time.Duration {
 	}
 	if errors.As(err, new(*catalog.MoveWaitError)) {
 		j.o.Moves.SetTrouble(j.id, catalog.MoveTrouble{Text: err.Error()})
-		return time.Second
+		j.failing = time.Time{}
+		return waitEvery
 	}
 	if j.failing.IsZero() {
 		j.failing = time.Now()
 		j.o.Log.Info("a step of a move has failed, retrying", zap.Uint64("move", uint64(j.id)), zap.Error(err))
 	}
-	j.o.Moves.SetTrouble(j.id, catalog.MoveTrouble{Text: err.Error(), Stuck: time.Since(j.failing) >= stuckAfter})
+	j.o.Moves.SetTrouble(j.id, catalog.MoveTrouble{Text: err.Error(), Stuck: j.stuck()})
 	j.retry = min(max(2*j.retry, retryMin), retryMax)
 	return j.retry
 }
+
+func (j *job) stuck() bool { return !j.failing.IsZero() && time.Since(j.failing) >= stuckAfter }
 
 // progressed records that the move is copying. Rounds between failed switches are no progress.
 func (j *job) progressed() {

@@ -3,7 +3,6 @@ package moves
 import (
 	"time"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 )
@@ -47,12 +46,6 @@ func (p *pace) round(bytes uint64, took time.Duration, limit qos.Limit) qos.Limi
 	lower := limit.Halved(uint64(float64(bytes) / max(took, time.Millisecond).Seconds()))
 	p.caughtUp = lower == limit // nothing else would help
 	return lower
-}
-
-// unlimit removes the limit from a move.
-func (p *pace) unlimit(m *catalog.Move) {
-	m.Limit = qos.Limit{}
-	p.slowedAt = p.switches
 }
 
 // pauseMax returns how long the next switch may take.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -92,6 +93,9 @@ func (j *job) complete(ctx context.Context, m *catalog.Moving) error {
 	limit := m.Move.Limit
 	if m.To.Temporary {
 		limit = j.pace.round(bytes.all, time.Since(began), limit)
+	}
+	if m.To.Temporary && j.blockedLong() {
+		limit = qos.Limit{}
 	}
 	return j.o.Moves.Advance(ctx, j.id, func(next *catalog.Move) {
 		if snapshot {

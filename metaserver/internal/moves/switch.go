@@ -20,13 +20,21 @@ import (
 // prepareSwitch returns an error if a switch would pause the hosts in vain.
 func (j *job) prepareSwitch(ctx context.Context, m *catalog.Moving) error {
 	if err := j.o.Moves.CheckSwitch(j.id); err != nil {
-		j.pace.switches = 0
-		if m.Move.Limit.Limited() { // the wait may be long
-			return errors.Join(err, j.o.Moves.Advance(ctx, j.id, j.pace.unlimit))
-		}
 		return err
 	}
 	return j.awaitExchanges(ctx, m)
+}
+
+// blockedLong reports whether other work has kept the move from switching for long. Limiting the hosts is useless then.
+func (j *job) blockedLong() bool {
+	switch {
+	case j.o.Moves.CheckSwitch(j.id) == nil:
+		j.blocked = time.Time{}
+		return false
+	case j.blocked.IsZero():
+		j.blocked = time.Now()
+	}
+	return time.Since(j.blocked) >= stuckAfter
 }
 
 // switchOver takes the temporary version Move.To while hosts wait, copies it, and switches the volume to the new copy.
