@@ -121,6 +121,8 @@ func (r *rig) enter(id layout.VolumeID, state string) {
 		r.salvaging.Store(true)
 	case "disk-full":
 		r.diskFull.Store(true)
+	case "moving":
+		r.must(errorOf(r.Moves.Start(ctx, &MoveRequest{Name: name})))
 	case "exported":
 		r.must(r.Snapshots.Holds.Hold(ctx, own.Version(), "export"))
 	case "cutting":
@@ -259,6 +261,9 @@ func (r *rig) operations() []testOperation {
 			return r.Clones.CheckRollback(&snapshots.RollbackRequest{Volume: v.Name, Snapshot: "s"})
 		}},
 		{"flatten", func(ctx context.Context, v *VolumeRecord) error { return errorOf(r.Clones.Flatten(ctx, v.Name, false)) }},
+		{"move", func(ctx context.Context, v *VolumeRecord) error {
+			return errorOf(r.Moves.Start(ctx, &MoveRequest{Name: v.Name, DryRun: true}))
+		}},
 		{"reconcile", func(ctx context.Context, v *VolumeRecord) error {
 			r.Reconciler.request(ctx, v.ID)
 			if len(r.Volumes.Select(func(o *VolumeRecord) bool { return o.ID == v.ID && o.reconciling() })) == 0 {

@@ -21,7 +21,7 @@ var refusedCalls = strings.Fields(`
 	MapVolumes AllowHosts ShowHostSecrets
 	ClusterStatus ClusterSpace ListTasks ListEvents ListChannels AddChannel RemoveChannel TestChannel CollectFiles
 	CreatePool SetPool DeletePool ListChunkservers ShowChunkserver DrainChunkserver RemoveChunkserver RemoveGateway RemoveMetaserver
-	ShowCopyset ReplacePeer PlanSalvage Salvage Scrub Digest CheckStop DrainMachine SetMaintenance ShutdownCluster
+	MoveVolume ShowCopyset ReplacePeer PlanSalvage Salvage Scrub Digest CheckStop DrainMachine SetMaintenance ShutdownCluster
 	UpgradeStatus PlanUpgrade StartUpgrade PauseUpgrade ResumeUpgrade CancelUpgrade FinishUpgrade Backup Restore
 	AddRepository UpdateRepository ListRepositories RemoveRepository PruneRepository ListWorkers ListJobs ShowJob CancelJob
 	CreateBackup ListBackups ShowBackup VerifyBackup DeleteBackup RestoreBackup RecoverCluster

@@ -36,9 +36,12 @@ func (v *snapped) awaitMove(want metav1.MoveState) {
 	}
 }
 
-// awaitSeal returns while the first chunk is sealed, which only a read that waits reveals. It needs a slow etcd.
-func (v *snapped) awaitSeal() {
+// moveUntilSealed starts a move on a slow etcd, and returns while the switch is being stored. Only then do reads wait.
+func (v *snapped) moveUntilSealed(pool string) {
 	v.t.Helper()
+	v.whole("before the move")
+	v.rack.Etcd.SetWriteDelay(400 * time.Millisecond)
+	v.run("volume move VOL --pool " + pool)
 	s := v.session()
 	for range 1000 {
 		done := make(chan error, 1)
@@ -83,7 +86,7 @@ func TestMoveMeetsOtherChanges(t *testing.T) {
 		v.unmap(0, mib)
 		large := v.take("large")
 		v.run("volume clone VOL@large child")
-		v.run("volume rollback VOL@small --attached")
+		v.run("volume rollback VOL --to small --attached")
 		v.want = slices.Clone(small)
 		finish()
 		v.awaitMove(metav1.MoveState_MOVE_STATE_DONE)
@@ -95,7 +98,7 @@ func TestMoveMeetsOtherChanges(t *testing.T) {
 		v.run("volume resize VOL --size 30M")
 		v.want = append(v.want, make([]byte, 30*mib-len(v.want))...)
 		v.whole("enlarged again")
-		v.run("volume rollback VOL@large --attached")
+		v.run("volume rollback VOL --to large --attached")
 		v.want = large
 		v.whole("rolled back in the new copy")
 		time.Sleep(20 * time.Second)
@@ -112,9 +115,7 @@ func TestMoveFailoverWhileSealed(t *testing.T) {
 		r := newRack(t, threeDisks, "metaservers=2")
 		v := r.attach("golden", r.golden())
 		first := v.take("first")
-		r.Etcd.SetWriteDelay(400 * time.Millisecond)
-		v.run("volume move VOL")
-		v.awaitSeal()
+		v.moveUntilSealed("default")
 		r.Active().Kill()
 		r.Etcd.SetWriteDelay(0)
 		began := time.Now()
@@ -244,9 +245,7 @@ func TestMoveAndRestoredMetadata(t *testing.T) {
 	t.Run("while sealed", func(t *testing.T) {
 		scenario(t, func(t *testing.T) {
 			r, v, first := setup(t)
-			r.Etcd.SetWriteDelay(400 * time.Millisecond)
-			v.run("volume move VOL --pool fast")
-			v.awaitSeal()
+			v.moveUntilSealed("fast")
 			r.restoreMetadata("before", "golden")
 			expect(v, "fast", first)
 			r.awaitPoolData("default", 0)
@@ -271,7 +270,7 @@ func TestMoveAndSalvage(t *testing.T) {
 		r.salvage("4")
 		v.awaitMove(metav1.MoveState_MOVE_STATE_FAILED)
 		v.whole("after the salvage")
-		v.run("volume move VOL --pool fast --wait")
+		r.script.Must("wait ashlar volume move golden --pool fast --wait")
 		v.whole("moved")
 	})
 }
