@@ -151,6 +151,8 @@ func (ms *Moves) checkSwitch(m *Moving) error {
 		return &MoveWaitError{"a backup or an export is reading a snapshot of the volume"}
 	case ms.nextSnapshot(m.VolumeRecord) != nil || len(m.Deleted) > 0:
 		return &MoveWaitError{"the snapshots of the volume have just changed"}
+	case m.To != nil && (m.To.Size != m.Size || m.To.Ranges != len(m.Ranges)): // the version lacks what hosts write to the rest
+		return &MoveWaitError{"the size of the volume has just changed"}
 	case slices.ContainsFunc(m.Move.Copysets, ms.cat.o.Salvaging):
 		return &MoveWaitError{"a copyset is being salvaged"}
 	}

@@ -44,19 +44,37 @@ func deletedIn(states snapshots.CopysetStates) bool {
 
 // successorOf returns the copy that has replaced another one, or 0. While all copysets are sealed, the successor has
 // their content, so it counts even if the switch was never stored. The exception is a move that was canceled instead.
-func successorOf(inv snapshots.Inventory, id layout.VolumeID) (next layout.VolumeID) {
-	all := true
-	for _, in := range inv[id] {
+func (s *survey) successorOf(id layout.VolumeID) (next layout.VolumeID) {
+	all := s.settled[id]
+	for c, in := range s.inv[id] {
 		if in.Successor != 0 && in.Access == layout.DeletedAccess {
 			return in.Successor
 		}
-		all = all && in.Successor != 0
+		all = all && in.Successor != 0 && s.all.errors[s.all.pools[c]] == nil
 		next = max(next, in.Successor)
 	}
-	if !all || deletedIn(inv[next]) && !sealedIn(inv[next]) {
+	if !all || deletedIn(s.inv[next]) && !sealedIn(s.inv[next]) {
 		return 0
 	}
 	return next
+}
+
+// settleSeals inspects the copysets of sealed copies again, after each has committed an entry. A release that an earlier
+// metaserver has proposed is then visible.
+func (rc *Reconciler) settleSeals(ctx context.Context, s *survey) {
+	for _, id := range slices.Collect(maps.Keys(s.inv)) {
+		if s.settled[id] || !sealedIn(s.inv[id]) || deletedIn(s.inv[id]) {
+			continue
+		}
+		copysets := slices.Collect(maps.Keys(s.inv[id]))
+		err := replicas.Parallel(ctx, len(copysets), func(ctx context.Context, i int) error {
+			ctx, cancel := context.WithTimeout(ctx, revokeTimeout)
+			defer cancel()
+			_, err := rc.cat.o.Raiser.RaiseAccess(ctx, copysets[i], id, 0)
+			return err
+		})
+		s.settled[id] = err == nil && len(rc.cat.o.Replicas.Inspect(ctx, copysets, s.inv)) == 0
+	}
 }
 
 // findOwners adds the volumes that the copies without a record name to s.latest. It asks about each copy only once.
@@ -123,7 +141,7 @@ func (s *survey) copies(v *VolumeRecord) []layout.VolumeID {
 	out := []layout.VolumeID{v.CopyID()}
 	for {
 		last := out[len(out)-1]
-		next := successorOf(s.inv, last)
+		next := s.successorOf(last)
 		if next == 0 {
 			next = s.latest[v.ID]
 		}
@@ -140,6 +158,9 @@ func (r *reconciliation) follow(ctx context.Context, s *survey) error {
 	all := s.all
 	copies := s.copies(r.old)
 	id := copies[len(copies)-1]
+	if sealedIn(s.inv[id]) && !deletedIn(s.inv[id]) && !s.settled[id] {
+		return errors.New("a move has sealed it, and a copyset is not responding: see ashlar cluster status")
+	}
 	if len(copies) == 1 {
 		return all.errors[r.old.Pool]
 	}

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"errors"
 	"slices"
 	"testing"
 
@@ -24,6 +25,7 @@ func TestCopiesOfAVolume(t *testing.T) {
 		{"still copying", snapshots.Inventory{1: {1: live, 2: live}, 5: {3: live}}, 0, []layout.VolumeID{1}},
 		{"sealed in part", snapshots.Inventory{1: {1: to(5, live), 2: live}, 5: {3: live}}, 0, []layout.VolumeID{1}},
 		{"sealed everywhere", snapshots.Inventory{1: {1: to(5, live), 2: to(5, live)}, 5: {3: live}}, 0, []layout.VolumeID{1, 5}},
+		{"sealed wherever a copyset responds", snapshots.Inventory{1: {9: to(5, live)}, 5: {3: live}}, 0, []layout.VolumeID{1}},
 		{"canceled while sealed", snapshots.Inventory{1: {1: to(5, live), 2: to(5, live)}, 5: {3: deleted}}, 0, []layout.VolumeID{1}},
 		{"deleted, and salvaged since", snapshots.Inventory{1: {1: to(5, deleted), 2: deleted}, 5: {3: live}}, 0, []layout.VolumeID{1, 5}},
 		{"deleted by its user", snapshots.Inventory{1: {1: deleted}, 5: {3: live}}, 0, []layout.VolumeID{1}},
@@ -33,6 +35,8 @@ func TestCopiesOfAVolume(t *testing.T) {
 	} {
 		s := newSurvey()
 		s.inv = c.inv
+		s.settled[1] = true
+		s.all = &allPools{pools: map[layout.CopysetID]string{9: "silent"}, errors: map[string]error{"silent": errors.New("a copyset is not responding")}}
 		s.latest[1] = c.named
 		if got := s.copies(&VolumeRecord{ID: 1}); !slices.Equal(got, c.want) {
 			t.Errorf("%s: the copies are %v, want %v", c.name, got, c.want)

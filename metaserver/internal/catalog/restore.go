@@ -273,12 +273,14 @@ type survey struct {
 	// latest maps a volume to the latest copy without a record that names it. named has the copies that were asked.
 	latest map[layout.VolumeID]layout.VolumeID
 	named  map[layout.VolumeID]bool
+	// settled has the copies whose seals can no longer be released.
+	settled map[layout.VolumeID]bool
 }
 
 func newSurvey() survey {
 	return survey{
 		volumes: map[layout.VolumeID]bool{}, inv: snapshots.Inventory{}, replied: map[layout.CopysetID]bool{},
-		latest: map[layout.VolumeID]layout.VolumeID{}, named: map[layout.VolumeID]bool{},
+		latest: map[layout.VolumeID]layout.VolumeID{}, named: map[layout.VolumeID]bool{}, settled: map[layout.VolumeID]bool{},
 	}
 }
 
@@ -326,6 +328,7 @@ func (rc *Reconciler) ask(ctx context.Context, s *survey, pending []*VolumeRecor
 		for _, pool := range rc.cat.o.Pools() {
 			rc.askPool(ctx, s, pool, all)
 		}
+		rc.settleSeals(ctx, s)
 		rc.findOwners(ctx, s)
 		s.all = all
 	}

@@ -53,7 +53,10 @@ func (j *job) switchOver(ctx context.Context, m *catalog.Moving) error {
 			_, bytes = c.progress()
 			return j.drop(ctx, m, m.To.Cut) // shows a salvage that the replica has the whole copy
 		})
-		return g.Wait()
+		if err := g.Wait(); err != nil {
+			return err
+		}
+		return j.o.Moves.CheckSwitch(j.id) // restored metadata would take the seals for a switch
 	})
 	if err == nil {
 		err = j.o.Moves.Switch(j.term, j.id, j.writer.grant.Access, bytes)

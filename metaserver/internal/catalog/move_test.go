@@ -1,0 +1,56 @@
+package catalog
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+)
+
+// TestSwitchAfterChanges changes a volume after its last version was planned. The new copy may lack that change, so only
+// an unchanged volume switches.
+func TestSwitchAfterChanges(t *testing.T) {
+	for name, change := range map[string]func(*rig, *VolumeRecord) error{
+		"nothing":    func(*rig, *VolumeRecord) error { return nil },
+		"a resize":   func(r *rig, _ *VolumeRecord) error { return errorOf(r.Volumes.Resize(r.t.Context(), "a", 5<<20)) },
+		"a snapshot": func(r *rig, _ *VolumeRecord) error { return r.take("a", "late") },
+		"a revocation": func(r *rig, v *VolumeRecord) error {
+			return r.w.Update(r.t.Context(), func(x *metastore.Tx) error {
+				r.Volumes.put(x, r.Access.nextRights(v.ID))
+				return nil
+			})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			simnet.Test(t, func(t *testing.T) {
+				r := newRig(t)
+				ctx := t.Context()
+				v, err := r.Moves.Start(ctx, &MoveRequest{Name: "a"})
+				r.must(err)
+				id := v.Move.ID
+				r.must(r.Moves.BeginStep(ctx, id, 0))
+				r.must(r.Moves.Advance(ctx, id, func(m *Move) { m.From, m.To = m.To, 0 }))
+				r.must(r.Moves.BeginStep(ctx, id, 0))
+				r.must(change(r, v))
+				err = r.Moves.Switch(ctx, id, v.Access, 0)
+				r.term()
+				now, findErr := r.Volumes.Find("a")
+				r.must(findErr)
+				if name != "nothing" {
+					if !errors.As(err, new(*MoveWaitError)) || now.CopyID() != v.ID {
+						t.Errorf("the volume has the copy %d: %v", now.CopyID(), err)
+					}
+					return
+				}
+				r.must(err)
+				_, s, _, err := r.Snapshots.Show("a", "s")
+				r.must(err)
+				if now.CopyID() != id || s.CopyID() != id {
+					t.Errorf("in the next term the volume has the copy %d and its snapshot %d, want %d", now.CopyID(), s.CopyID(), id)
+				}
+			})
+		})
+	}
+}
