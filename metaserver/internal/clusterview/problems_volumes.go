@@ -97,7 +97,7 @@ func (p *problems) workProblems(cat *catalog.Catalog) {
 	for _, v := range p.Catalog.Volumes {
 		work, why := string(v.Clone.Work.Kind), p.Catalog.WorkErrors[v.ID]
 		if t := p.Catalog.MoveTroubles[v.Move.ID]; why == "" && t.Stuck {
-			work, why = "move", t.Text
+			work, why = "move", t.Text+". To give it up, run ashlar volume move "+v.Name+" --cancel"
 		}
 		if why != "" {
 			stuck++
