@@ -67,6 +67,7 @@ func (l *life) do(line string) transcript.Result {
 	}
 	l.truth.update()
 	l.truth.follow(strings.Fields(line))
+	l.countOverlap(strings.Fields(line))
 	began := time.Now()
 	r := l.run("%s", line)
 	l.truth.update()
@@ -195,7 +196,7 @@ func (l *life) salvage(c *command) {
 		c.changes = append(c.changes, back)
 		v.unusable = time.Now()
 		for _, s := range v.snapshots {
-			s.mayBeLost = s.mayBeLost || allLost || s.to.After(l.settled)
+			s.mayBeLost = s.mayBeLost || allLost || s.to.After(l.settled) || v.moved.After(l.settled)
 			s.mayVanish = s.mayVanish || l.restored
 		}
 	}

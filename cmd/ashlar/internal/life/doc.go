@@ -16,16 +16,22 @@
 //
 //	go test -tags invariants -run 'TestSeed$' -count 5 ./cmd/ashlar/internal/life -life.seed 17
 //
+// A seed with the feature "moves" also logs how its moves have ended, and which faults have met one that was running.
+//
 // # Steps
 //
 // These steps print nothing, and fail only if a property is violated.
 //
 //	life SETTING...        starts the cluster, as the step "cluster" does, and its model
+//	second-pool            adds the pool "second", with a disk in each of the first three machines
 //	do STEP                runs a command or a fault of package transcript, which may fail. The word backup~N stands for
 //	                       one of the listed backups; 0 is the newest
 //	io write|unmap|read VOLUME BLOCK COUNT
 //	                       I/O in blocks of 4 KiB. After a second, it continues in the background
 //	io path VOLUME         makes the host use its next gateway
+//	io burst VOLUME SEED COUNT
+//	                       runs that many random reads, writes and unmaps, one after the other
+//	latency DURATION       makes each sync of a healthy disk take that long, until the next settle, so that a move takes time
 //	damage VOLUME BLOCK CHUNKSERVER...
 //	                       flips a bit in the copies of a block
 //	repository away|back   unmounts or mounts the directory $DIR/repository

@@ -21,6 +21,7 @@ type generator struct {
 	features map[string]bool
 	// followed are the volumes that the standby follows. They keep their names, and are backed up together.
 	followed []string
+	pools    []string
 	names    int
 	// beforeStep is called when the script has recorded a step.
 	beforeStep func()
@@ -37,7 +38,7 @@ type move struct {
 
 // allFeatures returns the kinds of operations and faults.
 func allFeatures() (all []string) {
-	for _, m := range slices.Concat(operations, faults) {
+	for _, m := range slices.Concat(operations, faults, volumeMoves) {
 		if m.feature != "" && !slices.Contains(all, m.feature) {
 			all = append(all, m.feature)
 		}
@@ -129,6 +130,11 @@ func (g *generator) setUp(seed uint64) {
 		g.script.TB().Fatal(g.failure)
 	}
 	g.life = lifeOf(g.script)
+	g.pools = []string{"default"}
+	if g.features["moves"] && g.chance(3) {
+		g.step("second-pool")
+		g.pools = append(g.pools, secondPool)
+	}
 	for range pick(g, 1, 2) {
 		g.createVolume()
 	}
@@ -157,11 +163,13 @@ func (g *generator) incident() {
 	for range g.rnd.IntN(8) {
 		g.move(operations)
 	}
+	g.move(volumeMoves)
 	if g.chance(2) { // most disasters begin with a cluster that lacks a replica
 		g.withDaemon("do kill %s", "chunkserver-")
 		g.write()
 	}
 	for range 1 + g.rnd.IntN(3) {
+		g.move(volumeMoves)
 		g.move(faults)
 		g.write()
 		for range g.rnd.IntN(4) {

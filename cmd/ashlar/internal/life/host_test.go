@@ -67,12 +67,20 @@ func (l *life) ioStep(c *transcript.Call) {
 	case c.Args[0] == "path":
 		v.path++
 		v.initiator.Use(l.cluster.Gateways[v.path%len(l.cluster.Gateways)])
+	case c.Args[0] == "burst":
+		l.burst(v, number(c.Args[2]), number(c.Args[3]))
 	default:
-		o := l.startIO(v, c.Args[0], number(c.Args[2]), number(c.Args[3]))
-		select {
-		case <-o.done:
-		case <-time.After(foregroundMax):
-		}
+		l.startIO(v, c.Args[0], number(c.Args[2]), number(c.Args[3])).endsSoon()
+	}
+}
+
+// endsSoon waits for an operation for up to foregroundMax, and reports whether it has ended.
+func (o *operation) endsSoon() bool {
+	select {
+	case <-o.done:
+		return true
+	case <-time.After(foregroundMax):
+		return false
 	}
 }
 

@@ -63,9 +63,11 @@ func TestMain(m *testing.M) {
 
 func registerSteps() {
 	transcript.Register("life", transcript.Verb{Run: start})
+	register("second-pool", 0, func(l *life, _ *transcript.Call) { l.addSecondPool() })
 	register("do", 1, func(l *life, c *transcript.Call) { l.do(strings.Join(c.Args, " ")) })
 	register("io", 2, (*life).ioStep)
 	register("damage", 3, (*life).damageStep)
+	register("latency", 1, func(l *life, c *transcript.Call) { l.setLatency(c.Duration(0)) })
 	register("repository", 1, func(l *life, c *transcript.Call) { l.setRepositoryAway(c.Args[0] == "away") })
 	register("spoil", 3, (*life).spoilStep)
 	register("lose-metadata", 0, func(l *life, c *transcript.Call) { l.loseMetadata(strings.Join(c.Args, "")) })

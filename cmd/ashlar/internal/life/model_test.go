@@ -23,6 +23,8 @@ type model struct {
 	// lastSalvage is the time of the last salvage, and salvagedLosses the number of lost disks that it gave up.
 	lastSalvage    time.Time
 	salvagedLosses int
+	// moveCounts counts the results of moves, and the faults that they have met.
+	moveCounts map[string]int
 }
 
 type volume struct {
@@ -33,8 +35,10 @@ type volume struct {
 	host
 	// mayVanish is set once a command has tried to delete the volume, or a metadata restore may have dropped it.
 	mayVanish bool
-	// reshaped is the last time of a creation, rollback or flatten, which a replica that lags may lack.
+	// reshaped is the last time of a creation, rollback, flatten or move, which a replica that lags may lack.
 	reshaped time.Time
+	// moved is when a listing first showed the present placement, if that is the result of a move.
+	moved time.Time
 	// unusable is the last time at which hosts may have been refused because of the volume's state.
 	unusable time.Time
 	// salvages are the times at which listings first showed each salvage of the volume.
@@ -65,7 +69,7 @@ type schedule struct {
 }
 
 func newModel() model {
-	return model{volumes: map[uint64]*volume{}, planned: map[string]*image{}, backups: map[backupKey]*backup{}}
+	return model{volumes: map[uint64]*volume{}, planned: map[string]*image{}, backups: map[backupKey]*backup{}, moveCounts: map[string]int{}}
 }
 
 func (v *volume) name() string { return v.listed.GetName() }
@@ -117,6 +121,7 @@ func (m *model) learnVolume(listed *metav1.Volume) {
 	if listed.GetWork() != nil {
 		v.reshaped = time.Now()
 	}
+	m.learnMove(v, listed)
 	v.listed = listed
 }
 

@@ -54,7 +54,7 @@ func runSeed(t *testing.T, seed uint64) {
 		})
 		err := live(s, seed, saveSteps)
 		if err == nil {
-			t.Logf("passed %v of virtual time", age())
+			t.Logf("passed %v of virtual time%s", age(), lifeOf(s).moveSummary())
 			return
 		}
 		headline, _, _ := strings.Cut(err.Error(), "\n")

@@ -251,7 +251,11 @@ func (l *life) followWords(a *metav1.Alarm) bool {
 	if empty := first(l.cluster.Daemons(), l.hasEmptyDisk); empty != nil {
 		return l.revive(a.GetId(), empty)
 	}
-	return l.act(a.GetId(), "add machine") && l.act(a.GetId(), "add disk machine-%d", len(l.cluster.Machines))
+	pool := "default"
+	if strings.Contains(strings.ReplaceAll(a.GetText()+" "+a.GetRemedy(), `"`, ""), "pool "+secondPool) {
+		pool = secondPool
+	}
+	return l.act(a.GetId(), "add machine") && l.act(a.GetId(), "add disk machine-%d pool=%s", len(l.cluster.Machines), pool)
 }
 
 // logInAgain restores the paths that have timed out, as a real host does by itself.

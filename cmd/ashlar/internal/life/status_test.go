@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -173,7 +174,11 @@ func (l *life) checkRedundancy() error {
 	if err := errors.Join(copysetsErr, poolsErr); err != nil {
 		return err
 	}
-	l.replicas = int(pools.GetPools()[0].GetReplicas())
+	replicas := map[string]int{}
+	for _, p := range pools.GetPools() {
+		replicas[p.GetName()] = int(p.GetReplicas())
+	}
+	l.replicas = slices.Min(slices.Collect(maps.Values(replicas)))
 	for _, c := range copysets.GetCopysets() {
 		zones := map[string]bool{}
 		for _, p := range c.GetPeers() {
@@ -182,8 +187,8 @@ func (l *life) checkRedundancy() error {
 				zones[d.server.Config.Zone] = true
 			}
 		}
-		if len(zones) < l.replicas {
-			return fmt.Errorf("copyset %d has working replicas in %d zones, not %d", c.GetId(), len(zones), l.replicas)
+		if want := replicas[c.GetPool()]; len(zones) < want {
+			return fmt.Errorf("copyset %d has working replicas in %d zones, not %d", c.GetId(), len(zones), want)
 		}
 	}
 	return nil

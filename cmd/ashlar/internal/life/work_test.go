@@ -41,6 +41,7 @@ func (l *life) settle() {
 func (l *life) endFaults() {
 	const why = "without an alarm"
 	l.setRepositoryAway(false)
+	l.setLatency(0)
 	if l.slowEtcd {
 		l.act(why, "slow-etcd 0s")
 	}
