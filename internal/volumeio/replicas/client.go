@@ -206,6 +206,12 @@ func (e *UnavailableError) Error() string {
 	return fmt.Sprintf("no replica of copyset %d can serve the snapshot: see ashlar copyset show %[1]d. Last error: %s", e.Copyset, status.Convert(e.Last).Message())
 }
 
+// Damaged reports whether a read has failed on all replicas, and on the last one because of damaged data.
+func Damaged(err error) bool {
+	e, ok := errors.AsType[*UnavailableError](err)
+	return ok && status.Code(e.Last) == codes.DataLoss
+}
+
 // Ask calls f with each replica of a copyset in turn, until f returns nil. Otherwise it returns an *UnavailableError, or
 // the error of ctx.
 func (r *Client) Ask(ctx context.Context, c layout.CopysetID, f Call) error {

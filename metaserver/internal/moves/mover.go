@@ -12,6 +12,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/internal/volumeio"
 	"github.com/ashlar-storage/ashlar/internal/volumeio/direct"
+	"github.com/ashlar-storage/ashlar/internal/volumeio/replicas"
 	"github.com/ashlar-storage/ashlar/internal/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -129,6 +130,9 @@ func (j *job) run(ctx context.Context) {
 		j.writer = nil
 		if ctx.Err() != nil || metastore.Final(err) {
 			return
+		}
+		if j.stuck() && replicas.Damaged(err) { // the move holds the damaged version, so overwriting the block would not help
+			err = fmt.Errorf("%w: the volume or a snapshot has a block without a good copy, see ashlar cluster status", errFatal)
 		}
 		if errors.Is(err, errFatal) || errors.Is(err, volumeio.ErrLost) {
 			j.o.Log.Warn("giving up the move of a volume", zap.Uint64("move", uint64(j.id)), zap.Error(err))

@@ -23,6 +23,8 @@ type model struct {
 	// lastSalvage is the time of the last salvage, and salvagedLosses the number of lost disks that it gave up.
 	lastSalvage    time.Time
 	salvagedLosses int
+	// everDamaged reports whether a block on a disk has been damaged.
+	everDamaged bool
 	// moveCounts counts the results of moves, and the faults that they have met.
 	moveCounts map[string]int
 }

@@ -117,8 +117,8 @@ func (m *model) learnMove(v *volume, listed *metav1.Volume) {
 		m.moveCounts["canceled"]++
 	case metav1.MoveState_MOVE_STATE_FAILED:
 		m.moveCounts["failed"]++
-		if !m.salvaged && !m.restored {
-			violated("work", "the move of volume %s has failed without a salvage or a metadata restore: %s", v.name(), now.GetError())
+		if !m.salvaged && !m.restored && !m.everDamaged {
+			violated("work", "the move of volume %s has failed without a salvage, a metadata restore or damage: %s", v.name(), now.GetError())
 		}
 	}
 }

@@ -259,6 +259,7 @@ func (l *life) damageStep(c *transcript.Call) {
 			if err == nil && n > 0 {
 				l.damaged[blockCopy{s, block}]++
 				l.disturbed = true
+				l.everDamaged = true
 				l.note("damaged %v on %s", s, name)
 			}
 		}
