@@ -132,6 +132,20 @@ func TestSparseVolume(t *testing.T) {
 	})
 }
 
+// TestSliceAsksItsCopysets: the cost of a slice does not grow with the number of the volume's copysets.
+func TestSliceAsksItsCopysets(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		m := plain(1 << 30)
+		chunk := int64(m.ChunkSize)
+		s := w.snapshot(t, m, map[int64]byte{3 * chunk / block: 1, 5*chunk/block + 1: 2, 6 * chunk / block: 3})
+		var found []int64
+		must(t, s.Changes(t.Context(), nil, 5*chunk, chunk, func(r volumeio.Range) error { found = append(found, r.Offset); return nil }))
+		if calls := w.server(1).diffs.Load(); len(found) != 1 || found[0] != 5*chunk+block || calls != 1 {
+			t.Errorf("changes at %v in %d calls, want one change in one call", found, calls)
+		}
+	})
+}
+
 func TestLostBlocks(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		s := w.snapshot(t, striped(64*block), map[int64]byte{4: 1, 5: lostBlock})

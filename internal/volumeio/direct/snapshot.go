@@ -112,7 +112,7 @@ func (s *Snapshot) diff(ctx context.Context, base *Snapshot, offset, end int64, 
 		var changes []volumeio.Range
 		var next int64
 		err := s.c.retry(ctx, copysets, func() (err error) {
-			changes, next, err = s.c.replicas.Diff(ctx, from, s.version, at)
+			changes, next, err = s.c.replicas.DiffUpTo(ctx, from, s.version, at, end)
 			return err
 		})
 		if err != nil {

@@ -29,12 +29,16 @@ type Version struct {
 //
 // Blocks beyond the size of from do not belong to it, although copysets may store some after a metadata restore.
 func (r *Client) Diff(ctx context.Context, from, to Version, offset int64) (changes []volumeio.Range, next int64, err error) {
-	m := to.Map
-	stripe := StripeSize(m)
+	return r.DiffUpTo(ctx, from, to, offset, to.Map.Size)
+}
+
+// DiffUpTo is Diff for a caller that needs no changes beyond limit. It asks only the copysets with chunks before that.
+func (r *Client) DiffUpTo(ctx context.Context, from, to Version, offset, limit int64) (changes []volumeio.Range, next int64, err error) {
+	stripe := StripeSize(to.Map)
 	if from.Map == nil || offset >= from.Map.Size {
-		return r.compare(ctx, Version{}, to, offset)
+		return r.compare(ctx, Version{}, to, offset, limit)
 	}
-	changes, next, err = r.compare(ctx, from, to, offset)
+	changes, next, err = r.compare(ctx, from, to, offset, limit)
 	end := WholeBlocks(from.Map.Size)
 	if err != nil || next <= end {
 		return changes, next, err
@@ -43,7 +47,7 @@ func (r *Client) Diff(ctx context.Context, from, to Version, offset int64) (chan
 	if end%stripe == 0 {
 		return changes, end, nil
 	}
-	added, next, err := r.compare(ctx, Version{}, to, end/stripe*stripe)
+	added, next, err := r.compare(ctx, Version{}, to, end/stripe*stripe, limit)
 	return append(changes, Within(added, end, next)...), next, err
 }
 
@@ -57,8 +61,8 @@ func Within(changes []volumeio.Range, from, to int64) (out []volumeio.Range) {
 	return out
 }
 
-// compare is Diff for all blocks that the copysets store in the two versions.
-func (r *Client) compare(ctx context.Context, from, to Version, offset int64) (changes []volumeio.Range, next int64, err error) {
+// compare is DiffUpTo for all blocks that the copysets store in the two versions.
+func (r *Client) compare(ctx context.Context, from, to Version, offset, limit int64) (changes []volumeio.Range, next int64, err error) {
 	m := to.Map
 	stripe := StripeSize(m)
 	first := uint32(offset/stripe) * m.StripeCount
@@ -66,6 +70,14 @@ func (r *Client) compare(ctx context.Context, from, to Version, offset int64) (c
 	older := from.copysets(at)
 	newer := to.copysets(at)
 	copysets := slices.Compact(slices.Sorted(slices.Values(slices.Concat(older, newer))))
+	end := m.Ranges[at].First + m.Ranges[at].Chunks
+	if last := uint32(layout.ChunksFor(max(limit, offset+1), m.ChunkSize, m.StripeCount)); last < end && int(last-first) < len(copysets) {
+		end = last
+		needed := map[layout.CopysetID]bool{}
+		from.addCopysets(needed, first, end)
+		to.addCopysets(needed, first, end)
+		copysets = slices.DeleteFunc(copysets, func(c layout.CopysetID) bool { return !needed[c] })
+	}
 	replies := make([]*chunkv1.DiffVersionsReply, len(copysets))
 	err = Parallel(ctx, len(copysets), func(ctx context.Context, i int) error {
 		q := &chunkv1.DiffVersionsRequest{Copyset: uint64(copysets[i]), Volume: uint64(m.CopyID()), First: first, Least: first + m.StripeCount}
@@ -90,7 +102,6 @@ func (r *Client) compare(ctx context.Context, from, to Version, offset int64) (c
 	if err != nil {
 		return nil, 0, err
 	}
-	end := m.Ranges[at].First + m.Ranges[at].Chunks
 	var blocks []*chunkv1.ChangedBlocks
 	for i, a := range replies {
 		end = min(end, a.GetNext())
@@ -113,6 +124,15 @@ func (v Version) copysets(at int) []layout.CopysetID {
 	return v.Map.Ranges[at].Copysets
 }
 
+// addCopysets adds the copysets of the version's chunks from first to end to a set.
+func (v Version) addCopysets(set map[layout.CopysetID]bool, first, end uint32) {
+	for chunk := first; v.Map != nil && chunk < end; chunk++ {
+		if c, ok := v.Map.Copyset(chunk); ok {
+			set[c] = true
+		}
+	}
+}
+
 // Places reports whether the version has a chunk in a copyset.
 func (v Version) Places(chunk uint32, in layout.CopysetID) bool {
 	if v.Map == nil {
@@ -128,7 +148,7 @@ func (r *Client) End(ctx context.Context, v Version, offset int64) (end int64, e
 	stripe := StripeSize(v.Map)
 	for at := offset / stripe * stripe; at < v.Map.Size && err == nil; {
 		var data []volumeio.Range
-		if data, at, err = r.compare(ctx, Version{}, v, at); len(data) > 0 {
+		if data, at, err = r.compare(ctx, Version{}, v, at, v.Map.Size); len(data) > 0 {
 			end = data[len(data)-1].Offset + data[len(data)-1].Length
 		}
 	}
