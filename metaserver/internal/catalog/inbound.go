@@ -91,7 +91,7 @@ func (in *Inbound) Plan(specs []InboundSpec) (out []*VolumeRecord, err error) {
 			return nil, err
 		}
 		chunks := uint32(layout.ChunksFor(int64(q.Size), q.ChunkSize, q.StripeCount))
-		list, err := vs.place(q.Pool, chunks)
+		list, err := vs.place(q.Pool, chunks, q.ChunkSize)
 		sizes[q.Pool] += int64(q.Size)
 		if err == nil {
 			err = vs.checkOvercommit(q.Pool, sizes[q.Pool])

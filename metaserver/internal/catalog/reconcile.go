@@ -146,7 +146,7 @@ func (r *reconciliation) placement(ctx context.Context) error {
 	slices.Sort(keep)
 	spare := m.Ranges[0].Copysets
 	if len(stored) > 0 {
-		if list, err := r.cat.Volumes.place(r.old.Pool, stored[len(stored)-1].Chunk+1); err == nil { // fails in a full pool
+		if list, err := r.cat.Volumes.place(r.old.Pool, stored[len(stored)-1].Chunk+1, m.ChunkSize); err == nil { // fails in a full pool
 			spare = list
 		}
 	}

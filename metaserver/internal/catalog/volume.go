@@ -303,7 +303,7 @@ func (vs *Volumes) Create(ctx context.Context, q VolumeSpec) (rec *VolumeRecord,
 			return err
 		}
 		chunks := uint32(layout.ChunksFor(int64(q.Size), q.ChunkSize, q.StripeCount))
-		list, err := vs.place(q.Pool, chunks)
+		list, err := vs.place(q.Pool, chunks, q.ChunkSize)
 		if err != nil {
 			return err
 		}
@@ -385,13 +385,13 @@ func (vs *Volumes) identity() ([16]byte, string) {
 }
 
 // place chooses copysets for a range of chunks.
-func (vs *Volumes) place(pool string, chunks uint32) ([]layout.CopysetID, error) {
+func (vs *Volumes) place(pool string, chunks, chunkSize uint32) ([]layout.CopysetID, error) {
 	candidates, known := vs.cat.o.Space.Candidates(pool)
 	open := slices.DeleteFunc(slices.Clone(candidates), func(c placement.Candidate) bool { return vs.cat.o.Salvaging(c.ID) })
 	if 2*len(open) < len(candidates) { // the volume would stay on the few others
 		return nil, apierr.New(apierr.Precondition, "most copysets of pool %q are being salvaged: wait for that to finish (ashlar cluster tasks)", pool)
 	}
-	return placement.PlaceChunks(pool, open, known, chunks, mrand.New(mrand.NewPCG(vs.cat.o.Seed, vs.placed.Add(1))))
+	return placement.PlaceChunks(pool, open, known, chunks, chunkSize, mrand.New(mrand.NewPCG(vs.cat.o.Seed, vs.placed.Add(1))))
 }
 
 // Rename renames a volume. Renaming it to its current name is a no-op.
@@ -484,7 +484,7 @@ func (vs *Volumes) extend(v *VolumeRecord) error {
 	if len(v.Ranges) >= rangesMax {
 		return apierr.New(apierr.Exhausted, "volume %q has reached the limit of %d resizes: create another volume", v.Name, rangesMax)
 	}
-	list, err := vs.place(v.Pool, uint32(want-have))
+	list, err := vs.place(v.Pool, uint32(want-have), v.ChunkSize)
 	if err != nil {
 		return err
 	}

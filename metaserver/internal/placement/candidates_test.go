@@ -64,7 +64,7 @@ func TestPlacementIgnoresMomentaryState(t *testing.T) {
 		cl := sixDisks(test.percent)
 		test.change(cl)
 		candidates, known := Candidates(cl, "p")
-		list, err := PlaceChunks("p", candidates, known, 1000, rand.New(rand.NewPCG(1, 2)))
+		list, err := PlaceChunks("p", candidates, known, 1000, layout.DefaultChunkSize, rand.New(rand.NewPCG(1, 2)))
 		if err != nil || len(list) != test.want {
 			t.Errorf("%s: the volume has %d copysets, want %d: %v", test.name, len(list), test.want, err)
 		}

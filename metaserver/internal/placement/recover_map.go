@@ -55,11 +55,20 @@ func countBelow(stored []StoredChunk, end uint32) int {
 }
 
 // cover returns ranges of whole stripes from first to end. A range cycles through its list of copysets, so cover picks
-// the list length that explains the most chunks. This needs no more ranges than the lost placement had.
+// the list length that explains the most chunks. Any list explains as many chunks as it is long, so one that is longer
+// than rangeCopysetsMin must explain more in proportion. Otherwise the result could be much larger than the lost
+// placement.
 func cover(first, end, stripeCount uint32, stored []StoredChunk, vacant func(uint32) layout.CopysetID) (out []layout.Range) {
+	merit := func(chunks uint32, listed int) float64 {
+		return float64(chunks) / float64(max(listed, rangeCopysetsMin))
+	}
 	for first < end {
 		best := layout.Range{First: first}
-		for n := min(rangeCopysetsMax, end-first); n > 0 && best.Chunks < end-first; n-- {
+		for n := min(rangeCopysetsMax, end-first); n > 0; n-- {
+			least := merit(best.Chunks, len(best.Copysets))
+			if merit(end-first, int(n)) <= least {
+				continue
+			}
 			list := make([]layout.CopysetID, n)
 			chunks := end - first
 			for _, s := range stored {
@@ -70,7 +79,7 @@ func cover(first, end, stripeCount uint32, stored []StoredChunk, vacant func(uin
 				}
 				*slot = s.Copyset
 			}
-			if chunks > best.Chunks {
+			if merit(chunks, len(list)) > least {
 				best.Chunks, best.Copysets = chunks, list
 			}
 		}

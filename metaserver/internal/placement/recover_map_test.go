@@ -16,7 +16,7 @@ func grown(rnd *rand.Rand, m layout.Map, resizes int) *layout.Map {
 		if n := len(m.Ranges); n > 0 {
 			r.First = m.Ranges[n-1].First + m.Ranges[n-1].Chunks
 		}
-		for _, c := range rnd.Perm(300)[:min(1+rnd.IntN(rangeCopysetsMax), int(r.Chunks))] {
+		for _, c := range rnd.Perm(300)[:min(1+rnd.IntN(rangeCopysetsMin), int(r.Chunks))] {
 			r.Copysets = append(r.Copysets, layout.CopysetID(1+c))
 		}
 		m.Ranges = append(m.Ranges, r)
@@ -56,6 +56,30 @@ func TestRecover(t *testing.T) {
 		}
 		if slices.ContainsFunc(got.Ranges, func(r layout.Range) bool { return r.Chunks%got.StripeCount != 0 }) {
 			t.Fatalf("seed %d: a range ends within a stripe", seed)
+		}
+	}
+}
+
+// TestRecoverLongLists: a large range gets its long list back, and many small ranges do not get longer ones.
+func TestRecoverLongLists(t *testing.T) {
+	for _, test := range []struct{ ranges, chunks, copysets int }{{2, 50_000, rangeCopysetsMax}, {2, 50_000, 700}, {20, 1000, 100}} {
+		rnd := rand.New(rand.NewPCG(1, 0))
+		m := &layout.Map{StripeCount: 1, Ranges: []layout.Range{{Chunks: 1, Copysets: []layout.CopysetID{1}}}}
+		var stored []StoredChunk
+		for range test.ranges {
+			list := rnd.Perm(2 * rangeCopysetsMax)[:test.copysets]
+			for i := range test.chunks {
+				stored = append(stored, StoredChunk{uint32(1 + len(stored)), layout.CopysetID(1 + list[i%len(list)])})
+			}
+		}
+		m.Ranges = RecoverMap(m, stored, nil, []layout.CopysetID{1})
+		listed := 0
+		for _, r := range m.Ranges[1:] {
+			listed += len(r.Copysets)
+		}
+		misplaced := slices.ContainsFunc(stored, func(s StoredChunk) bool { c, _ := m.Copyset(s.Chunk); return c != s.Copyset })
+		if misplaced || listed > test.ranges*max(test.copysets, rangeCopysetsMin) {
+			t.Errorf("%+v: %d ranges list %d copysets, misplaced chunks: %v", test, len(m.Ranges)-1, listed, misplaced)
 		}
 	}
 }

@@ -19,9 +19,21 @@ const (
 	// chunkSizeMin and chunkSizeMax bound the chunk size, in bytes.
 	chunkSizeMin, chunkSizeMax = 64 << 10, 256 << 20
 	stripeCountMax             = 64
-	// rangeCopysetsMax bounds the list of copysets of one range.
-	rangeCopysetsMax = 256
 )
+
+// A range of chunks uses one copyset for each rangeCopysetBytes, within these bounds. The lower one spreads the I/O of a
+// small volume. The upper one bounds what involves all copysets of a volume: a write barrier has a second to reach them,
+// each step of a diff holds a response from each, and a restore stores the lists of 64 volumes in one transaction.
+const (
+	rangeCopysetBytes                  = 32 << 30
+	rangeCopysetsMin, rangeCopysetsMax = 256, 1024
+)
+
+// rangeCopysets returns the number of copysets for a range of chunks, if its pool has enough.
+func rangeCopysets(chunks, chunkSize uint32) int {
+	needed := (uint64(chunks)*uint64(chunkSize) + rangeCopysetBytes - 1) / rangeCopysetBytes
+	return int(min(max(needed, rangeCopysetsMin), rangeCopysetsMax, uint64(chunks)))
+}
 
 // Geometry is the size of a volume and its division into chunks and stripes. Zero fields select the default.
 type Geometry struct {
@@ -102,7 +114,7 @@ func eligible(candidates []Candidate) []Candidate {
 
 // PlaceChunks chooses distinct copysets of a pool for a range of chunks. It picks at random among the eligible copysets,
 // weighted by free space. Nearly full ones are chosen only if there are too few others.
-func PlaceChunks(pool string, candidates []Candidate, known bool, chunks uint32, rnd *rand.Rand) ([]layout.CopysetID, error) {
+func PlaceChunks(pool string, candidates []Candidate, known bool, chunks, chunkSize uint32, rnd *rand.Rand) ([]layout.CopysetID, error) {
 	switch {
 	case !known:
 		return nil, apierr.New(apierr.NotFound, "there is no pool %q: a pool is created when its first chunkserver registers (see ashlar "+
@@ -136,7 +148,7 @@ func PlaceChunks(pool string, candidates []Candidate, known bool, chunks uint32,
 	if full < len(choices) {
 		choices = choices[:max(len(choices)-full, len(choices)/spreadShare)]
 	}
-	choices = choices[:min(len(choices), rangeCopysetsMax, int(chunks))]
+	choices = choices[:min(len(choices), rangeCopysets(chunks, chunkSize))]
 	list := make([]layout.CopysetID, 0, len(choices))
 	for _, c := range choices {
 		list = append(list, c.id)
