@@ -2,8 +2,8 @@ package placement
 
 import "time"
 
-// outageMin is how long a chunkserver must have been down before new volumes avoid it. A volume keeps its copysets for
-// life, so a restart, an election or a metaserver failover must not influence their choice.
+// outageMin is how long a chunkserver must have been down before new volumes avoid it. A volume keeps its copysets until it
+// is moved, so a restart, an election or a metaserver failover must not influence their choice.
 const outageMin = time.Minute
 
 // Candidates returns the copysets of a pool, sorted by id, and whether the pool has any chunkserver.
@@ -12,11 +12,12 @@ func Candidates(cl *Cluster, pool string) (candidates []Candidate, known bool) {
 		known = known || s.Pool == pool
 	}
 	average := reportedUtilization(cl, pool)
+	limit, limited := sizeLimits(cl)[pool]
 	for _, st := range cl.Copysets {
 		if st.Record.Pool != pool {
 			continue
 		}
-		r := Candidate{ID: st.Record.ID, Free: 1<<64 - 1, Live: !st.outage(cl)}
+		r := Candidate{ID: st.Record.ID, Free: 1<<64 - 1, Live: !st.outage(cl), Large: limited && st.Bytes > limit.large()}
 		for _, p := range st.Record.Peers {
 			s := cl.Servers[p.Chunkserver]
 			if s == nil || s.Capacity == 0 {

@@ -33,7 +33,7 @@ func sixDisks(percent uint64) *Cluster {
 	return cl
 }
 
-// A volume keeps its copysets for life, so only a lasting outage of a minority may narrow its placement.
+// A volume keeps its copysets until it is moved, so only a lasting outage of a minority may narrow its placement.
 func TestPlacementIgnoresMomentaryState(t *testing.T) {
 	// down makes the first n disks look as they do to a metaserver that has not heard from them.
 	down := func(n layout.ChunkserverID, since time.Duration) func(*Cluster) {

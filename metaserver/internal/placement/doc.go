@@ -5,6 +5,7 @@
 // The package has no clock, no goroutine and no I/O. Time is passed as a value. Randomness comes from a seeded source.
 //
 //	volume_chunks.go   PlaceChunks        the copysets for the chunks of a new or resized volume
+//	oversized.go       Oversized          the copysets that are too large to balance, and the volumes to move out of them
 //	new_copysets.go    PlanCopysets       the chunkservers of new copysets
 //	violations.go      Violations         the copysets that break a rule of their pool, and what blocks each repair
 //	replacements.go    PlanReplacements   the operations to start or abort, and their destinations

@@ -232,7 +232,7 @@ func TestScenarios(t *testing.T) {
 		fmt.Println("| event | disks | copysets | rounds | parallel | copied, TiB | minimum, TiB | ratio | spread, points | ms per round: mean, max |")
 		fmt.Println("|---|--:|--:|--:|--:|--:|--:|--:|--:|--:|")
 	}
-	for _, scenario := range []func(*testing.T){simGrowth, simShapes, simReplicas, simFirstCopysets} {
+	for _, scenario := range []func(*testing.T){simGrowth, simShapes, simReplicas, simFirstCopysets, simClones} {
 		scenario(t)
 	}
 }

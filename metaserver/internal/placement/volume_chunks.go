@@ -95,21 +95,38 @@ type Candidate struct {
 	Live bool
 	// NearlyFull is true if one of its disks has reached FullShare.
 	NearlyFull bool
+	// Large is true if it holds so much more than the others that it is on its way to being oversized.
+	Large bool
 }
 
 // spreadShare: a volume may use at least one in so many copysets, even if they are nearly full. Otherwise it would make
 // the few others too large to move.
 const spreadShare = 8
 
-// eligible returns the copysets with free space. It omits those that are not live, unless they are the majority: the
-// outage will end, but the volume would stay on the few others.
+// eligible returns the copysets with free space. It omits those that are not live, and then the large ones, unless they
+// are the majority: an outage will end, but the volume would stay on the few others.
 func eligible(candidates []Candidate) []Candidate {
 	all := slices.DeleteFunc(slices.Clone(candidates), func(c Candidate) bool { return c.Free == 0 })
-	live := slices.DeleteFunc(slices.Clone(all), func(c Candidate) bool { return !c.Live })
-	if 2*len(live) < len(all) {
-		return all
+	for _, unwanted := range []func(Candidate) bool{func(c Candidate) bool { return !c.Live }, func(c Candidate) bool { return c.Large }} {
+		if rest := slices.DeleteFunc(slices.Clone(all), unwanted); 2*len(rest) >= len(all) {
+			all = rest
+		}
 	}
-	return live
+	return all
+}
+
+// spreadWidth returns how many of the eligible copysets a volume may use.
+func spreadWidth(eligible []Candidate) int {
+	spacious := 0
+	for _, c := range eligible {
+		if !c.NearlyFull {
+			spacious++
+		}
+	}
+	if spacious == 0 {
+		return len(eligible)
+	}
+	return max(spacious, len(eligible)/spreadShare)
 }
 
 // PlaceChunks chooses distinct copysets of a pool for a range of chunks. It picks at random among the eligible copysets,
@@ -130,13 +147,12 @@ func PlaceChunks(pool string, candidates []Candidate, known bool, chunks, chunkS
 		full int
 	}
 	var choices []choice
-	full := 0
-	for _, r := range eligible(candidates) {
+	candidates = eligible(candidates)
+	for _, r := range candidates {
 		// Efraimidis-Spirakis keys: the largest ones form a sample without replacement, weighted by free space.
 		c := choice{id: r.ID, weight: math.Log(1-rnd.Float64()) / float64(r.Free)}
 		if r.NearlyFull {
 			c.full = 1
-			full++
 		}
 		choices = append(choices, c)
 	}
@@ -145,10 +161,7 @@ func PlaceChunks(pool string, candidates []Candidate, known bool, chunks, chunkS
 			"chunkservers (see ashlar chunkserver list), or add chunkservers", pool)
 	}
 	slices.SortFunc(choices, func(a, b choice) int { return cmp.Or(cmp.Compare(a.full, b.full), cmp.Compare(b.weight, a.weight)) })
-	if full < len(choices) {
-		choices = choices[:max(len(choices)-full, len(choices)/spreadShare)]
-	}
-	choices = choices[:min(len(choices), rangeCopysets(chunks, chunkSize))]
+	choices = choices[:min(spreadWidth(candidates), rangeCopysets(chunks, chunkSize))]
 	list := make([]layout.CopysetID, 0, len(choices))
 	for _, c := range choices {
 		list = append(list, c.id)
