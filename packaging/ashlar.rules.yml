@@ -298,6 +298,14 @@ groups:
         annotations:
           summary: "Copysets have more replicas than their pool"
           description: "Set the replica count with ashlar pool set. Surplus replicas are deleted only after that. Run ashlar cluster status for the details."
+      - alert: AshlarCopysetsOversized
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"copysets-oversized\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: copysets-oversized, severity: warning}
+        annotations:
+          summary: "Copysets are too large to be balanced"
+          description: "Move the volumes that the status names to other copysets (ashlar volume move NAME). Run ashlar cluster status for the details."
       - alert: AshlarNoRedundancy
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"no-redundancy\"}) > 0"
         for: 2m

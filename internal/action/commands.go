@@ -102,6 +102,8 @@ var (
 	VolumeAccept        = changes("volume accept", "{volume}")
 	VolumeAcceptAll     = changes("volume accept", "--all")
 	VolumeDelete        = changes("volume delete", "{volume}")
+	VolumeMove          = changes("volume move", "{volume}")
+	VolumeMoveAny       = changesIfCompleted("volume move", "NAME")
 	VolumeResize        = changes("volume resize", "{volume}", "--size", "{size}")
 	VolumeUndeleteAny   = changesIfCompleted("volume undelete", "NAME")
 	VolumePurge         = changes("volume purge", "{volume}")

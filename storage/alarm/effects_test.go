@@ -40,6 +40,7 @@ var effects = map[string]string{
 	"zone-shared":             "The loss of that zone may stop I/O.",
 	"wrong-pool":              "They use the disks of another pool.",
 	"surplus-replicas":        "They use more space.",
+	"copysets-oversized":      "None yet. As they grow, some disks fill before the others, and a rebuild may find no disk with enough space.",
 	"no-redundancy":           "A failed disk loses data. With two machines, the disks of the second stay empty.",
 	"pool-growing":            "Until it is done, a failed disk may stop I/O or lose data.",
 	"pool-below-setting":      "None: the setting applies only to new pools.",

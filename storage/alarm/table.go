@@ -206,6 +206,10 @@ var (
 		ID: "surplus-replicas", Severity: Warning, Title: "Copysets have more replicas than their pool",
 		Text: "{copysets} more replicas than their pool's count, which is {count} for pool \"{pool}\".",
 	}, action.Format("Set the replica count with %s. Surplus replicas are deleted only after that.", action.PoolSetAny))
+	CopysetsOversized = row(Kind{
+		ID: "copysets-oversized", Severity: Warning, Title: "Copysets are too large to be balanced",
+		Text: "{copysets} much larger than the others in pool {pool}: up to {size}, which is {percent} % of a typical disk.",
+	}, action.Format("Move the volumes that the status names to other copysets (%s).", action.VolumeMoveAny))
 	NoRedundancy = row(Kind{
 		ID: "no-redundancy", Severity: Warning, Title: "A pool has no redundancy",
 		Text: "Pool {pool} has no redundancy: it keeps one replica, so a failed disk loses data.",

@@ -33,6 +33,7 @@ var fixedImpacts = []struct {
 }{
 	{alarm.GatewayCutOff, "Hosts without a path through another gateway have to wait."},
 	{alarm.BlocksDamaged, "Reads of the damaged blocks fail."},
+	{alarm.CopysetsOversized, "As the volumes grow, some disks fill before the others, and a rebuild may find no disk with enough space."},
 	{alarm.RepositoryUnreachable, "Its backups, restores and standbys make no progress."},
 	{alarm.NoWorker, "Backups, restores and standbys wait."},
 	{alarm.BackupFailing, "Changes since the last backup are not backed up."},

@@ -43,6 +43,7 @@ var families = []family{
 	{kinds: kinds{alarm.DiskSlow}, key: machineOf, title: naming("chunkserver", "disk %s is slow", "disks %s are slow")},
 	{kinds: kinds{alarm.ChunkserverReplaced}, title: naming("chunkserver", "disk %s has lost its data", "disks %s have lost their data")},
 	{kinds: spaceAlarms, key: poolOf, title: (*grouping).spaceTitle},
+	{kinds: kinds{alarm.CopysetsOversized}, title: naming("pool", "some volumes of pool %s have outgrown their placement", "")},
 	{kinds: kinds{alarm.BlocksDamaged}, key: together, title: naming("chunkserver", "disk %s has damaged blocks", "disks %s have damaged blocks")},
 	{kinds: kinds{alarm.IndexDamaged}, title: naming("chunkserver", "the index of disk %s is damaged", "")},
 	{kinds: kinds{alarm.Draining}, key: machineOf, title: naming("chunkserver", "disk %s is being drained", "disks %s are being drained")},

@@ -43,6 +43,7 @@ func (p *View) problems(cat *catalog.Catalog, m *Metaserver) []alarm.Alarm {
 		out.gatewayProblems(out.silenceProblems())
 		out.copysetProblems()
 		out.poolProblems()
+		out.oversizeProblems()
 		out.volumeProblems()
 		out.pendingProblems(cat.Access.Pending())
 	}

@@ -50,6 +50,8 @@ type Metaserver struct {
 	EtcdProblem string
 	// Forecasts has the growth of the pools. It may be nil.
 	Forecasts *Forecasts
+	// Oversized has the pools for which the alarm about oversized copysets is raised. It may be nil.
+	Oversized *OversizedPools
 	// Backups has the problems of backups and standbys.
 	Backups backups.Health
 }

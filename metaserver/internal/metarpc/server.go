@@ -97,6 +97,7 @@ type Term struct {
 	Counter  *snapshots.SpaceCounter
 	// forecasts is kept up to date by Forecast.
 	forecasts clusterview.Forecasts
+	oversized clusterview.OversizedPools
 	sessions  sessionTable
 	// Valid reports whether the term is certain not to have ended. It may be false for a while and then true again.
 	Valid func() bool

@@ -33,7 +33,8 @@ import (
 //	login, logout H… to G…; unbind H
 //	remove NAME [--force]   a machine, gateway or metaserver
 //
-// world.changeBackups has the lines about backups. The output has each change of the alarms with its second, and the status at the end.
+// world.changeBackups has the lines about backups, and world.changeVolumes those about data. The output has each change of the alarms with
+// its second, and the status at the end.
 func TestScenarios(t *testing.T) {
 	t.Parallel()
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {

@@ -48,6 +48,8 @@ type world struct {
 	broken   map[[2]string]time.Time // since
 	copysets map[uint64]*group
 	idle     bool
+	// perServer is the setting copysets-per-chunkserver of the next term.
+	perServer int
 
 	boxes map[string]*box // by name
 	// authority is the hash of the certificate authority, once there are machines.
@@ -80,6 +82,7 @@ type group struct {
 	peers        []*metav1.Peer
 	leader       uint64 // a chunkserver
 	term, commit uint64
+	usage        []*metav1.VolumeUsage
 }
 
 var metaservers = map[string]string{"m1": "192.0.2.1:7400", "m2": "192.0.2.2:7400"}
@@ -93,7 +96,7 @@ func (w *world) must(err error) {
 
 func newWorld(t *testing.T) *world {
 	w := &world{
-		t: t, now: time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC), boxes: map[string]*box{},
+		t: t, now: time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC), boxes: map[string]*box{}, perServer: 6,
 		daemons: map[string]*model{}, dropped: map[[2]string]bool{}, broken: map[[2]string]time.Time{}, copysets: map[uint64]*group{},
 	}
 	w.etcd = testetcd.New(t, "10.0.0.250:2379").Client()
@@ -157,7 +160,7 @@ func (w *world) elect(names ...string) {
 	t.History, err = metabackup.OpenHistory(ctx, store, time.Now)
 	w.must(err)
 	t.Topology, err = topology.Open(ctx, topology.Options{
-		Store: store, Log: log, Level: store.Level(), Arrange: placement.CopysetTargets{Replicas: 3, PerServer: 6}, DownAfter: 5 * time.Second,
+		Store: store, Log: log, Level: store.Level(), Arrange: placement.CopysetTargets{Replicas: 3, PerServer: w.perServer}, DownAfter: 5 * time.Second,
 		Limits: placement.Limits{Operations: 1, PerServer: 1}, Now: func() time.Time { return w.now }, Rand: rand.New(rand.NewPCG(1, 2)),
 	})
 	w.must(err)
@@ -288,6 +291,7 @@ func (w *world) beat(d *model, links *metav1.Links) {
 		own := g.peers[slices.IndexFunc(g.peers, func(p *metav1.Peer) bool { return p.Chunkserver == d.id })]
 		q.Copysets = append(q.Copysets, &metav1.CopysetReport{
 			Copyset: id, Peer: own.Id, Leader: g.leader == d.id, Term: g.term, Commit: own.Match, ConfVersion: 1, ConfKept: true, Peers: g.peers,
+			Usage: g.usage,
 		})
 	}
 	r, err := (&nodeServer{s: w.s}).ChunkserverHeartbeat(w.from(fmt.Sprint("c", d.id)), q)
@@ -307,7 +311,7 @@ func (w *world) beat(d *model, links *metav1.Links) {
 func (w *world) change(line string) {
 	verb, rest, _ := strings.Cut(line, " ")
 	subjects, objects, _ := strings.Cut(rest, " to ")
-	if w.changeMachines(verb, strings.Fields(subjects), objects) || w.changeBackups(verb, rest) {
+	if w.changeMachines(verb, strings.Fields(subjects), objects) || w.changeBackups(verb, rest) || w.changeVolumes(verb, strings.Fields(subjects), objects) {
 		return
 	}
 	switch verb {

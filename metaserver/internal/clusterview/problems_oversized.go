@@ -1,0 +1,107 @@
+package clusterview
+
+import (
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/ashlar-storage/ashlar/internal/action"
+	"github.com/ashlar-storage/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// OversizedPools remembers the pools with oversized copysets during one term, because the alarm ends at a smaller size
+// than it starts. The zero value is ready, and safe for concurrent use.
+type OversizedPools struct {
+	mu struct {
+		sync.Mutex
+		last map[string]placement.Oversize
+	}
+}
+
+// update returns the pools with oversized copysets in a view. o may be nil.
+func (o *OversizedPools) update(p *View) map[string]placement.Oversize {
+	if o == nil {
+		o = &OversizedPools{}
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.mu.last = placement.Oversized(p.Cluster.Placement, placement.Volumes{Staying: p.stayingVolumes, Stored: p.storedIn}, o.mu.last)
+	return o.mu.last
+}
+
+// stayingVolumes is placement.Volumes.Staying.
+func (p *View) stayingVolumes(pool string) (out []placement.Volume) {
+	stored := func(id layout.VolumeID) uint64 { return p.Cluster.Usage[id] + p.Cluster.Kept[id].Bytes }
+	for _, v := range p.Catalog.Volumes {
+		if v.Pool != pool || v.Deleting {
+			continue
+		}
+		var bases []layout.VolumeID
+		var inherited uint64
+		for _, b := range v.Clone.Bases() {
+			if b.Volume != v.ID && !slices.Contains(bases, b.Volume) {
+				bases = append(bases, b.Volume)
+				inherited += stored(b.Volume)
+			}
+		}
+		out = append(out, placement.Volume{
+			ID: v.ID, Map: v.Content().Map, Bases: bases, Bytes: stored(v.ID) + min(inherited, uint64(v.Size)), Fixed: v.Clone.Preparing(),
+		})
+	}
+	return out
+}
+
+// storedIn is placement.Volumes.Stored.
+func (p *View) storedIn(id layout.CopysetID) map[layout.VolumeID]uint64 {
+	c := p.copysets[id]
+	stored := make(map[layout.VolumeID]uint64, len(c.Usage))
+	maps.Copy(stored, c.Usage)
+	for volume, kept := range c.Kept {
+		stored[volume] += kept.Bytes
+	}
+	return stored
+}
+
+// oversizeProblems raises the alarm about each pool whose oversized copysets would shrink if volumes moved.
+func (p *problems) oversizeProblems() {
+	pools := p.m.Oversized.update(p.View)
+	for _, pool := range slices.Sorted(maps.Keys(pools)) {
+		o := pools[pool]
+		p.raise(alarm.CopysetsOversized, alarm.With{
+			"pool": pool, "copysets": copysetList(o.Copysets), "size": format.RoundedSize(o.Largest), "percent": 100 * o.Largest / o.Disk,
+		})
+		moves, templates := p.volumeNames(o.Moves), p.volumeNames(first(o.Templates, listMax))
+		p.about("volume", slices.Concat(templates, moves)...)
+		p.advise(moveRemedy(moves, templates))
+	}
+}
+
+func (p *View) volumeNames(ids []layout.VolumeID) (out []string) {
+	for _, id := range ids {
+		out = append(out, p.volumes[id].Name)
+	}
+	return out
+}
+
+// moveRemedy proposes the moves of templates, and the first of the other moves.
+func moveRemedy(moves, templates []string) action.Text {
+	commands := func(names []string) action.Text {
+		var all []action.Text
+		for _, name := range first(names, listMax) {
+			all = append(all, action.VolumeMove.With(name))
+		}
+		return action.Join(all, "; ")
+	}
+	text := action.Format("Move %s to other copysets, while hosts keep running: %s.", one(len(moves), "this volume", "these volumes"), commands(moves))
+	if rest := len(moves) - listMax; rest > 0 {
+		text = action.Format("%s The status then names the next ones, about %d more.", text, rest)
+	}
+	if len(templates) > 0 {
+		text = action.Format("%s New clones of %s would use the same copysets, so move %s too: %s.",
+			text, phrase("volume", templates), one(len(templates), "it", "them"), commands(templates))
+	}
+	return text
+}
