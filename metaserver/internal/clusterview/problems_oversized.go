@@ -36,19 +36,20 @@ func (o *OversizedPools) update(p *View) map[string]placement.Oversize {
 func (p *View) stayingVolumes(pool string) (out []placement.Volume) {
 	stored := func(id layout.VolumeID) uint64 { return p.Cluster.Usage[id] + p.Cluster.Kept[id].Bytes }
 	for _, v := range p.Catalog.Volumes {
-		if v.Pool != pool || v.Deleting {
+		if v.Pool != pool || v.Deleting || v.Move.Running() {
 			continue
 		}
 		var bases []layout.VolumeID
 		var inherited uint64
 		for _, b := range v.Clone.Bases() {
-			if b.Volume != v.ID && !slices.Contains(bases, b.Volume) {
+			if b.Volume != v.CopyID() && !slices.Contains(bases, b.Volume) {
 				bases = append(bases, b.Volume)
 				inherited += stored(b.Volume)
 			}
 		}
 		out = append(out, placement.Volume{
-			ID: v.ID, Map: v.Content().Map, Bases: bases, Bytes: stored(v.ID) + min(inherited, uint64(v.Size)), Fixed: v.Clone.Preparing(),
+			ID: v.CopyID(), Map: v.Content().Map, Bases: bases, Bytes: stored(v.CopyID()) + min(inherited, uint64(v.Size)),
+			Fixed: v.Clone.Preparing() || len(v.Clone.Lost) > 0 || v.DataEnd != 0,
 		})
 	}
 	return out
@@ -79,9 +80,10 @@ func (p *problems) oversizeProblems() {
 	}
 }
 
+// volumeNames returns the names of the volumes that have the given copies.
 func (p *View) volumeNames(ids []layout.VolumeID) (out []string) {
 	for _, id := range ids {
-		out = append(out, p.volumes[id].Name)
+		out = append(out, p.copies[id].Name)
 	}
 	return out
 }

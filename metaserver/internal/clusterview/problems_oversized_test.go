@@ -10,7 +10,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// TestOversizedByClones has what the scenario "oversized" of package metarpc lacks: clones and snapshots.
+// TestOversizedByClones has what the scenario "oversized" of package metarpc lacks: clones, snapshots and moved volumes.
 func TestOversizedByClones(t *testing.T) {
 	cluster := &topology.View{
 		Placement: &placement.Cluster{Servers: map[layout.ChunkserverID]*placement.Server{1: {ID: 1, Pool: "p", Up: true, Capacity: 2000 << 30}}},
@@ -32,6 +32,10 @@ func TestOversizedByClones(t *testing.T) {
 	}
 	for _, v := range names.Volumes[1:4] {
 		v.Clone.Origin.Bases = []layout.Base{{Volume: v.ID, Version: 2}, {Volume: 1, Version: 1}} // rolled back
+	}
+	for _, v := range names.Volumes { // all have been moved before
+		v.Copy = v.ID
+		v.ID += 100
 	}
 	names.Volumes[4].Clone.Inbound.Kind = "standby"
 

@@ -12,6 +12,7 @@ import (
 //
 //	store V… to N    new volumes, each with N GiB of data
 //	delete V…        the volumes are deleted, but the copysets still have their data
+//	move V…          their moves start, and make no progress
 //	copysets N       a new term with copysets-per-chunkserver: N
 func (w *world) changeVolumes(verb string, subjects []string, object string) bool {
 	cat := termOf(w.ctx).Catalog
@@ -31,6 +32,11 @@ func (w *world) changeVolumes(verb string, subjects []string, object string) boo
 	case "delete":
 		for _, name := range subjects {
 			_, err := cat.Trash.Delete(w.ctx, catalog.DeleteRequest{Name: name})
+			w.must(err)
+		}
+	case "move":
+		for _, name := range subjects {
+			_, err := cat.Moves.Start(w.ctx, &catalog.MoveRequest{Name: name})
 			w.must(err)
 		}
 	case "copysets":
