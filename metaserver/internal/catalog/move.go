@@ -194,7 +194,7 @@ func (ms *Moves) plan(v *VolumeRecord, q *MoveRequest) (m Move, err error) {
 		return m, err
 	}
 	m.Pool = cmp.Or(q.Pool, v.Pool)
-	if m.Copysets, err = vs.place(m.Pool, v.chunks()); err != nil {
+	if m.Copysets, err = vs.place(m.Pool, v.chunks(), v.ChunkSize); err != nil {
 		return m, err
 	}
 	if m.Pool != v.Pool {
