@@ -1,6 +1,7 @@
 package moves
 
 import (
+	"math"
 	"testing"
 	"time"
 
@@ -46,6 +47,36 @@ func TestPaceConverges(t *testing.T) {
 				t.Errorf("the last round takes %.2f s, with the limit %+v", last, limit)
 			}
 		})
+	}
+}
+
+// TestVariationIsNoProgress: rounds that alternate between two sizes never end, although every other one shrinks.
+func TestVariationIsNoProgress(t *testing.T) {
+	var p pace
+	var limit qos.Limit
+	for round := range 6 {
+		limit = p.round(uint64(60+round%2*40)<<20, time.Second, limit)
+	}
+	if !limit.Limited() {
+		t.Error("the hosts are not slowed")
+	}
+}
+
+// TestFinalRoundsDoNotPause: at the lowest backup share, a round that pauses takes a second however small it is. A host
+// that the move can easily follow is not slowed for that.
+func TestFinalRoundsDoNotPause(t *testing.T) {
+	const host, move = 4 << 20, 200 << 20 // bytes per second
+	var p pace
+	bytes := float64(1 << 30)
+	for !p.caughtUp {
+		took := 0.02 + bytes/move
+		if !p.final {
+			took = math.Ceil(10 * took)
+		}
+		if limit := p.round(uint64(bytes), time.Duration(took*float64(time.Second)), qos.Limit{}); limit.Limited() {
+			t.Fatalf("the limit is %+v after a round of %.0f bytes", limit, bytes)
+		}
+		bytes = host * took
 	}
 }
 

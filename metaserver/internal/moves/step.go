@@ -9,6 +9,9 @@ import (
 	"sync"
 	"time"
 
+	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/internal/volumeio/replicas"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
@@ -79,6 +82,9 @@ func (j *job) release(ctx context.Context) error {
 
 // complete copies the rest of the step in progress, and takes its snapshot in the new copy.
 func (j *job) complete(ctx context.Context, m *catalog.Moving) error {
+	if m.To.Temporary && j.pace.final {
+		ctx = replicas.Urgent(ctx)
+	}
 	began := time.Now()
 	bytes, err := j.copyWithProgress(ctx, m)
 	if err != nil {
@@ -92,7 +98,10 @@ func (j *job) complete(ctx context.Context, m *catalog.Moving) error {
 	}
 	limit := m.Move.Limit
 	if m.To.Temporary {
-		limit = j.pace.round(bytes.all, time.Since(began), limit)
+		took := time.Since(began)
+		limit = j.pace.round(bytes.all, took, limit)
+		j.o.Log.Debug("round of a move", zap.Uint64("move", uint64(j.id)), zap.Uint64("bytes", bytes.all), zap.Duration("took", took),
+			zap.Any("limit", limit))
 	}
 	if m.To.Temporary && j.blockedLong() {
 		limit = qos.Limit{}
