@@ -4,6 +4,7 @@
 #   --name NAME:TAG  by default localhost/ashlar, with the version as the tag
 #   --arch ARCH      amd64 or arm64; by default that of this machine
 #   --output FILE    by default bin/dist/ashlar-image_ARCH.tar
+#   --native FILE    the same build for this machine, which reports the version; by default BINARY, or it is compiled
 #   BINARY           an ashlar binary for ARCH; by default it is compiled
 set -euo pipefail
 shopt -s inherit_errexit
@@ -11,12 +12,13 @@ umask 022
 top=$(realpath "$(dirname "$0")/../..")
 export GO=${GO:-go} CGO_ENABLED=0
 host=$($GO env GOHOSTARCH)
-name='' arch=$host output=''
+name='' arch=$host output='' native=''
 while [ $# -gt 1 ]; do
   case $1 in
     --name) name=$2 ;;
     --arch) arch=$2 ;;
     --output) output=$2 ;;
+    --native) native=$2 ;;
     *) echo "build.sh: unknown option $1; the options are listed at the top of $0" >&2 && exit 1 ;;
   esac
   shift 2
@@ -36,13 +38,13 @@ programs=(
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 compile() { (cd "$top" && GOOS=linux GOARCH=$1 $GO build -trimpath -ldflags "-s -w ${LDFLAGS-}" -o "$work/$1" ./cmd/ashlar); }
-binary=${1:-$work/$arch} native=${1:-$work/$arch}
+binary=${1:-$work/$arch}
 [ $# = 1 ] || compile "$arch"
-if [ "$arch" != "$host" ]; then
+if [ -z "$native" ] && [ "$arch" != "$host" ]; then
   compile "$host"
   native=$work/$host
 fi
-field() { "$(realpath "$native")" version -o json | sed -n "s/^ *\"$1\": \"\(.*\)\",\$/\1/p"; }
+field() { "$(realpath "${native:-$binary}")" version -o json | sed -n "s/^ *\"$1\": \"\(.*\)\",\$/\1/p"; }
 version=$(field version) time=$(field commit_time)
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(date -d "${time:-now}" +%s)}
 bash "$top/packaging/third-party.sh" | gzip -9n >"$work/licenses.gz"

@@ -12,6 +12,9 @@
 #   --env NAME=VALUE     an environment variable (repeatable)
 #   --label NAME=VALUE   a label (repeatable)
 #   --user UID:GID       the user; root by default
+#
+# With --image FILE (repeatable), it joins files that it has built for different architectures into one image, and uses only
+# --name and --output. That file is not a Docker archive, which has no place for several architectures.
 set -euo pipefail
 shopt -s inherit_errexit
 umask 022
@@ -20,7 +23,7 @@ fail() {
   exit 1
 }
 name='' output='' arch=amd64 packages='' user=''
-keep=() files=() entrypoint=() labels=() env=()
+images=() keep=() files=() entrypoint=() labels=() env=()
 while [ $# -gt 0 ]; do
   [ $# -ge 2 ] || fail "$1 needs a value; the options are listed at the top of $0"
   case $1 in
@@ -34,6 +37,7 @@ while [ $# -gt 0 ]; do
     --env) env+=("$2") ;;
     --label) labels+=("$2") ;;
     --user) user=$2 ;;
+    --image) images+=("$2") ;;
     *) fail "unknown option $1; the options are listed at the top of $0" ;;
   esac
   shift 2
@@ -42,7 +46,7 @@ done
   fail "\"$name\" is not a full image name: give REGISTRY/NAME:TAG, such as localhost/ashlar:1"
 [[ $arch =~ ^(amd64|arm64)$ ]] || fail "architecture \"$arch\": choose amd64 or arm64"
 [ -n "$output" ] || fail "give --output FILE"
-[ -n "$packages" ] || [ ${#files[@]} -gt 0 ] || fail "give --packages or --file"
+[ -n "$packages" ] || [ ${#files[@]} -gt 0 ] || [ ${#images[@]} -gt 0 ] || fail "give --packages, --file or --image"
 [[ " ${env[*]}" = *" PATH="* ]] || env+=(PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin)
 command -v jq >/dev/null || fail "jq is missing; on Debian or Ubuntu: apt-get install jq"
 
@@ -65,6 +69,28 @@ blob() {
   chmod 644 "$file"
   mv "$file" "$image/blobs/sha256/$sum"
 }
+
+# index prints an image index of the descriptors on the standard input.
+index() { jq -cs '{schemaVersion: 2, mediaType: "application/vnd.oci.image.index.v1+json", manifests: .}'; }
+
+# finish DESCRIPTOR gives that blob the image's name, and writes the tar file.
+finish() {
+  jq --arg name "$name" --arg tag "${name##*:}" \
+    '.annotations = {"io.containerd.image.name": $name, "org.opencontainers.image.ref.name": $tag}' <<<"$1" | index >"$image/index.json"
+  echo '{"imageLayoutVersion":"1.0.0"}' >"$image/oci-layout"
+  (cd "$image" && archive -f - -- *) >"$output.tmp"
+  mv "$output.tmp" "$output"
+  echo "$output: $name"
+}
+
+if [ ${#images[@]} -gt 0 ]; then
+  joined=$(for file in "${images[@]}"; do
+    tar -xf "$file" -C "$image" blobs
+    tar -xOf "$file" index.json | jq '.manifests[] | del(.annotations)'
+  done | index | blob index.v1+json)
+  finish "$joined"
+  exit
+fi
 
 layers=()
 if [ -n "$packages" ]; then
@@ -91,18 +117,7 @@ config=$(jq -cn --arg architecture "$arch" --argjson epoch "$epoch" --argjson la
   }' | blob config.v1+json)
 manifest=$(jq -cn --argjson config "$config" --argjson layers "$descriptors" \
   '{schemaVersion: 2, mediaType: "application/vnd.oci.image.manifest.v1+json", $config, $layers}' | blob manifest.v1+json)
-jq -cn --argjson manifest "$manifest" --arg name "$name" --arg tag "${name##*:}" --arg architecture "$arch" '{
-    schemaVersion: 2, mediaType: "application/vnd.oci.image.index.v1+json",
-    manifests: [$manifest + {
-      platform: {$architecture, os: "linux"},
-      annotations: {"io.containerd.image.name": $name, "org.opencontainers.image.ref.name": $tag}
-    }]
-  }' >"$image/index.json"
-echo '{"imageLayoutVersion":"1.0.0"}' >"$image/oci-layout"
 jq -cn --argjson config "$config" --argjson layers "$descriptors" --arg name "$name" '
   def path: "blobs/" + (.digest | sub(":"; "/"));
   [{Config: ($config | path), RepoTags: [$name], Layers: ($layers | map(path))}]' >"$image/manifest.json"
-
-archive -C "$image" -f - blobs index.json manifest.json oci-layout >"$output.tmp"
-mv "$output.tmp" "$output"
-echo "$output: $name"
+finish "$(jq --arg architecture "$arch" '.platform = {$architecture, os: "linux"}' <<<"$manifest")"
