@@ -30,8 +30,11 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 stage=$work/stage
 
-# compile ARCH
-compile() { GOOS=linux GOARCH=$1 $GO build -trimpath -pgo=packaging/cpu.pgo -ldflags "-s -w ${LDFLAGS-}" -o "$work/$1/ashlar" ./cmd/ashlar; }
+# compile ARCH. The binary must not depend on the directory, or on the builder's choice of a CPU. LDFLAGS has the commit.
+compile() {
+  GOOS=linux GOARCH=$1 GOAMD64=v1 GOARM64=v8.0 \
+    $GO build -trimpath -buildvcs=false -pgo=packaging/cpu.pgo -ldflags "-s -w ${LDFLAGS-}" -o "$work/$1/ashlar" ./cmd/ashlar
+}
 
 # ashlar runs the binary for this machine, without the environment that the defaults of some flags come from.
 host=$($GO env GOHOSTARCH)
