@@ -29,6 +29,8 @@ PROTOC_GEN_GO_GRPC_VERSION := v1.6.2
 GOLANGCI_LINT_VERSION      := v2.15.0
 BENCHSTAT_VERSION          := v0.0.0-20260929162123-406019bb8b68
 NFPM_VERSION               := v2.48.0
+# helm packages the chart of a release.
+HELM_VERSION := 4.2.0
 # versitygw is the S3 server of the tests.
 VERSITYGW_VERSION := v1.8.0
 # ruff and mypy check the Cinder driver.
@@ -103,6 +105,12 @@ package: $(TOOLS)/nfpm ## build .deb, .rpm and .tar.gz with checksums in bin/dis
 image: ## build the CSI driver's container image as a tar file in bin/dist (IMAGE=NAME:TAG names it; see docs/kubernetes.md)
 	for arch in $(if $(filter file,$(origin ARCH)),$$($(GO) env GOHOSTARCH),$(ARCH)); do GO='$(GO)' LDFLAGS='$(LDFLAGS)' \
 	  bash packaging/image/build.sh --name '$(IMAGE)' --arch $$arch --output '$(DIST)'/ashlar-image_$$arch.tar || exit 1; done
+
+# Without KEY the script only reports that, and needs no tools.
+.PHONY: release
+release: DIST = bin/release
+release: $(if $(KEY),$(TOOLS)/nfpm $(TOOLS)/helm) ## write packages, apt and dnf repositories, image, chart and wheel to bin/release, signed with the GnuPG key KEY
+	@GO='$(GO)' LDFLAGS='$(LDFLAGS)' bash packaging/release.sh '$(DIST)' "$$KEY"
 
 .PHONY: run
 run: build ## build and run a whole cluster on this machine in the foreground (ashlar dev)
@@ -230,6 +238,11 @@ installed:
 test-package: ## not in make test-all: inspect the packages, then install, reboot, upgrade and remove in a VM with systemd
 	@bash scripts/test-deps.sh --check package
 	MAKE='$(MAKE)' bash scripts/e2e/vm/test-package.sh
+
+.PHONY: test-release
+test-release: ## not in make test-all: make release, its repositories and go install; apt upgrades release 0.3.0 in that VM
+	@bash scripts/test-deps.sh --check release
+	MAKE='$(MAKE)' GO='$(GO)' TOOLS='$(TOOLS)' bash scripts/e2e/vm/test-release.sh
 
 .PHONY: test-encryption
 test-encryption: ## not in make test-all: encrypted disks through kills, a power cut and a reinstallation, in a VM with systemd
@@ -401,11 +414,14 @@ $(AXE):
 	echo '$(AXE_SHA256)  $@.new' | sha256sum --check --quiet
 	mv $@.new $@
 
-# Without micromamba, make lint uses the ruff and mypy in PATH.
+# $(call conda,directory,packages,programs) installs programs from conda-forge. Without micromamba, those in PATH are used.
+conda = @if command -v micromamba >/dev/null; then \
+	  micromamba create --quiet --yes --prefix $(TOOLS)/$(1) --override-channels --channel conda-forge $(2) >/dev/null && \
+	  ln -sf $(addprefix $(1)/bin/,$(3)) $(TOOLS)/; fi
 $(TOOLS)/ruff:
-	@if command -v micromamba >/dev/null; then \
-	  micromamba create --quiet --yes --prefix $(TOOLS)/python --override-channels --channel conda-forge \
-	    ruff=$(RUFF_VERSION) mypy=$(MYPY_VERSION) >/dev/null && ln -sf python/bin/mypy python/bin/ruff $(TOOLS)/; fi
+	$(call conda,python,ruff=$(RUFF_VERSION) mypy=$(MYPY_VERSION),mypy ruff)
+$(TOOLS)/helm:
+	$(call conda,kubernetes-helm,kubernetes-helm=$(HELM_VERSION),helm)
 
 $(TOOLS)/protoc-gen-go:
 	GOBIN=$(TOOLS) $(GO) install google.golang.org/protobuf/cmd/protoc-gen-go@$(PROTOC_GEN_GO_VERSION)

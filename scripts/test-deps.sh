@@ -3,8 +3,8 @@
 # nothing if both are there. It needs root or sudo, and says what it will do first. With --check it installs nothing, and
 # fails if something is missing.
 #
-# GROUP adds what another target needs: package (make test-package and test-encryption), drill (make drill), and
-# kubernetes, openstack, libvirt or ocfs2 (make e2e-GROUP).
+# GROUP adds what another target needs: package (make test-package and test-encryption), release (make release and
+# test-release), drill (make drill), and kubernetes, openstack, libvirt or ocfs2 (make e2e-GROUP).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 PATH=$PATH:/usr/sbin:/sbin
@@ -40,18 +40,25 @@ declare -A packages=(
   [chromium]=chromium [npm]=npm
 )
 
+python_modules() {
+  for module; do packages[python3-${module/_/-}]=/usr/lib/python3/dist-packages/$module/__init__.py; done
+}
+
 builders=(build.sh)
 if [ "$group" = package ]; then
   packages+=([lintian]=lintian)
+  builders+=(build-systemd.sh)
+elif [ "$group" = release ]; then
+  packages+=([gnupg]=gpg-agent [apt-utils]=apt-ftparchive [createrepo-c]=createrepo_c [jq]=jq [binutils]=readelf)
+  python_modules pip setuptools wheel
+  packages+=([dnf]=dnf [skopeo]=skopeo [qemu-user]=qemu-aarch64) # only for the test
   builders+=(build-systemd.sh)
 elif [ "$group" = drill ]; then
   packages+=([postgresql]='/usr/lib/postgresql/*/bin/postgres')
 elif [ "$group" = kubernetes ]; then
   packages+=([jq]=jq [openssl]=openssl [binutils]=readelf)
 elif [ "$group" = openstack ]; then
-  for module in cinder os_brick pip setuptools wheel; do
-    packages[python3-${module/_/-}]=/usr/lib/python3/dist-packages/$module/__init__.py
-  done
+  python_modules cinder os_brick pip setuptools wheel
 elif [ "$group" = libvirt ]; then
   packages+=(
     [libvirt-daemon]=libvirtd [libvirt-clients]=virsh [qemu-guest-agent]=qemu-ga [jq]=jq
@@ -61,7 +68,7 @@ elif [ "$group" = libvirt ]; then
 elif [ "$group" = ocfs2 ]; then
   builders+=(build-ocfs2.sh)
 elif [ -n "$group" ]; then
-  echo "test-deps: unknown group $group: use package, drill, kubernetes, openstack, libvirt or ocfs2" >&2
+  echo "test-deps: unknown group $group: use package, release, drill, kubernetes, openstack, libvirt or ocfs2" >&2
   exit 2
 fi
 

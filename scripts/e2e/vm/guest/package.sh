@@ -1,5 +1,5 @@
 #!/bin/bash
-# package.sh STEP - one boot of a machine that runs ashlar from its package, and attaches one of its own volumes. The
+# package.sh STEP [ARGUMENT…] - one boot of a machine that runs ashlar from its package, and attaches one of its own volumes. The
 # share has the packages in old/ and new/.
 #   install   install, set up with --format, attach, write; ends with a reboot while the volume is mounted
 #   grow      read, add a device and a directory, upgrade without a new login, report, shut down and start; ends with a power cut
@@ -9,6 +9,7 @@
 #   recover   on a new system with the old devices: recover with the printed command, and read
 #   adopt     on a new system: adopt daemons that have units of their own
 #   adopted   they run after a reboot, and their units do not
+#   release   for test-release.sh: with the arguments URL and VERSION, apt upgrades old/ from that repository while the host writes
 set -eEuo pipefail
 trap 'echo "line $LINENO, called from ${BASH_LINENO[*]}: $BASH_COMMAND"; ashlar cluster status || true; journalctl -b -u ashlar -n 20 -o cat | cut -c1-300' ERR
 export DEBIAN_FRONTEND=noninteractive
@@ -66,6 +67,16 @@ step_install() {
   systemctl start ashlar # before setup, this does nothing
   [ "$(state)" = inactive ]
 
+  set_up
+  echo "$lun /volume ext4 _netdev,nofail,x-systemd.device-timeout=300s" >>/etc/fstab
+  systemctl daemon-reload
+  mount /volume
+  sysctl -qw vm.dirty_writeback_centisecs=0
+  write before-reboot # stays in the page cache until the shutdown unmounts the volume
+}
+
+# set_up creates a cluster and a volume, and attaches and formats it.
+set_up() {
   say setup
   ashlar setup --disk /dev/disk/by-id/virtio-one --format
   [ "$(state)" = active ]
@@ -77,11 +88,6 @@ step_install() {
   attach
   mkfs.ext4 -q "$lun"
   mkdir /volume
-  echo "$lun /volume ext4 _netdev,nofail,x-systemd.device-timeout=300s" >>/etc/fstab
-  systemctl daemon-reload
-  mount /volume
-  sysctl -qw vm.dirty_writeback_centisecs=0
-  write before-reboot # stays in the page cache until the shutdown unmounts the volume
 }
 
 # check_sandbox: the daemons have no more than CAP_SYS_NICE, cannot write elsewhere, and can still tune themselves.
@@ -110,9 +116,22 @@ check_aio() {
   await uses_aio
 }
 
-# check_upgrade VERSION: the service and the gateway keep their processes, and the host keeps its connection while it writes.
+# keep_writing writes blocks past the page cache and reads them back, until the upgrade is done. An error ends it.
+keep_writing() {
+  local rounds=0
+  until [ -e /run/upgraded ]; do
+    head -c 16K /dev/urandom >/run/blocks
+    dd if=/run/blocks of=/volume/busy bs=4K oflag=direct conv=notrunc status=none
+    dd if=/volume/busy bs=16K iflag=direct status=none | cmp - /run/blocks
+    rounds=$((rounds + 1))
+    sleep .2
+  done
+  echo "the host wrote and verified $rounds times"
+}
+
+# check_upgrade VERSION [COMMAND…] runs COMMAND and upgrades the cluster. The service and the gateway keep their processes, and the
+# host keeps its connection while it writes.
 check_upgrade() {
-  say cluster upgrade
   kept() {
     systemctl show --property MainPID,NRestarts,ActiveState ashlar
     pgrep -f 'ashlar gateway'
@@ -120,7 +139,9 @@ check_upgrade() {
   }
   kept | tee /run/kept
   dmesg --clear
-  { until [ -e /run/upgraded ]; do dd if=/dev/urandom of=/volume/busy bs=4K count=4 oflag=direct conv=notrunc status=none; sleep .2; done; } &
+  keep_writing &
+  "${@:2}"
+  say cluster upgrade
   ashlar cluster upgrade start --accept-pause # one machine has no redundancy
   touch /run/upgraded
   wait $!
@@ -359,6 +380,42 @@ step_adopted() {
   journalctl -b -u ashlar -o cat | not grep -i 'read-only\|permission denied'
 }
 
+# documented PATTERN runs the commands of docs/install.md that match.
+documented() { grep "^    .*$1" /mnt/install.md | bash -ex; }
+
+step_release() {
+  say install release 0.3.0
+  apt install /mnt/old/ashlar_*.deb
+  old=$(ashlar version -o json | jq -r .version)
+  set_up
+  mount "$lun" /volume
+  write before-upgrade
+  sync
+
+  say add the repository
+  cp /mnt/ashlar.asc .
+  URL=$1 documented /etc/apt/
+  upgrade_package() {
+    say apt upgrade
+    before=$(pids)
+    documented 'apt update'
+    still_running "$before"
+    runs "$old"
+  }
+  [ "$old" != "$2" ]
+  check_upgrade "$2" upgrade_package
+  ashlar cluster upgrade finish
+  check_sandbox
+
+  say read
+  umount /volume
+  e2fsck -fn "$lun"
+  mount "$lun" /volume
+  sha256sum --check sums
+  dmesg | not grep -iE 'connection|session|I/O error'
+  detach
+}
+
 check_removed() {
   hash -r
   not command -v ashlar
@@ -367,5 +424,5 @@ check_removed() {
   ls /etc/ashlar/machine.yaml /srv/ashlar/disk-{1,2}/store/IDENTITY /data/three/store/IDENTITY
 }
 
-"step_$1"
+"step_$1" "${@:2}"
 say "done"
