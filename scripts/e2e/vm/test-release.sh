@@ -51,7 +51,7 @@ make_in "$work/source" release KEY=test@example.com DIST="$release"
 [ -z "$(git -C "$work/source" status --porcelain)" ]
 
 say checksums
-(cd "$release" && grep '^    .*SHA256SUMS' "$top/docs/install.md" | bash -ex)
+(cd "$release" && grep '^    gpg' "$top/docs/install.md" | HOME=$work bash -ex)
 diff <(cd "$release" && find . -type f ! -name 'SHA256SUMS*' -printf '%P\n' | sort) <(cut -c67- "$release/SHA256SUMS" | sort)
 [ "$(gpg --with-colons --show-keys "$release/ashlar.asc" | grep -oE '^(pub|sec)')" = pub ]
 
