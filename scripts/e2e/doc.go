@@ -9,6 +9,7 @@
 //	vm_multipath_test.go dm-multipath over two gateways, in the VM
 //	ocfs2_test.go        OCFS2 and the fence agents in two VMs (make e2e-ocfs2)
 //	handover_*_test.go   gateway handovers under libiscsi, QEMU and Linux, and the session state that they carry
+//	volume_move_test.go  moves of volumes under QEMU, Linux, COMPARE AND WRITE and a host that outruns them
 //	fault_*_test.go      killed and hung daemons, network partitions, and full or corrupt disks, under verified load
 //	fault_history_test.go   linearizability of blocks that hosts share through two gateways
 //	fault_trust_test.go, strangers_test.go   closed clusters (mutual TLS and tokens), set up by fleet_test.go
@@ -30,7 +31,7 @@
 //	E2E_PORTAL, E2E_TARGET, E2E_LUN   run them against this logical unit, which is ERASED
 //	E2E_CONFORMANCE     1 runs TestConformance; any other value is a regular expression that selects its tests
 //	E2E_ROUNDS          rounds of TestFaultKillAll (default 4, or 2 with -short); clusters of TestFaultRestoreModel (default 1)
-//	                    handovers of TestHandoverHosts (default 100, or 4 with -short)
+//	                    handovers of TestHandoverHosts (default 100, or 4 with -short); rounds of the tests of moves
 //	E2E_OTHER_BINARY    the second build of TestHandoverHosts (default: this source with another version)
 //	E2E_SEED            first seed of TestFaultRestoreModel (default 1)
 //	E2E_SECONDS         duration of the load phases (each test has its own default)

@@ -123,13 +123,15 @@ func handOverAt(t *testing.T, u unit, step string) (reader func(line string), wa
 	}, wait
 }
 
-// TestVM attaches open-iscsi, makes a file system with files and runs fio with verify, while the gateway hands over. After a restart
-// of the whole cluster the files are still there, and fstrim frees the space of deleted ones.
+// TestVM attaches open-iscsi, makes a file system with files and runs fio with verify, while the gateway hands over and the volume
+// moves. After a restart of the whole cluster the files are still there, and fstrim frees the space of deleted ones.
 func TestVM(t *testing.T) {
 	u := newUnit(t, "256MiB")
-	reader, wait := handOverAt(t, u, "mkfs.ext4")
-	out := guestWith(t, reader, "basic.sh", u.portal, u.target, fmt.Sprint(u.lun))
-	wait()
+	handOver, awaitHandovers := handOverAt(t, u, "mkfs.ext4")
+	move, awaitMove := moveAt(t, u, "fio")
+	out := guestWith(t, func(line string) { handOver(line); move(line) }, "basic.sh", u.portal, u.target, fmt.Sprint(u.lun))
+	awaitHandovers()
+	awaitMove()
 	if !strings.Contains(out, "sums") && !strings.Contains(out, "file1: OK") {
 		t.Errorf("no checksums in the output:\n%s", out)
 	}
