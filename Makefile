@@ -378,7 +378,7 @@ bench-rebuild: build ## measure the rebuild of a replaced disk, idle and under l
 	$(GO) run ./scripts/bench/rebuild $(ARGS)
 
 .PHONY: bench-backup
-bench-backup: build $(TOOLS)/versitygw ## measure backups and restores beside restic, and exports and imports (ARGS: see scripts/bench/backup)
+bench-backup: build $(TOOLS)/versitygw ## measure backups and restores beside restic, and exports, imports and moves (ARGS: see scripts/bench/backup)
 	$(GO) run ./scripts/bench/backup $(ARGS)
 
 .PHONY: bench-handover

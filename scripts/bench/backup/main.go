@@ -1,4 +1,4 @@
-// Command backup measures backups, restores, exports and imports on this machine.
+// Command backup measures backups, restores, exports, imports and moves on this machine.
 //
 //	go run ./scripts/bench/backup [flags]          make bench-backup ARGS="-other OLD-BINARY"
 //
@@ -8,6 +8,7 @@
 //	full         a full backup and its restore, alternating with restic on an image with the same data
 //	host         a backup and a restore beside a light or a saturating host on another volume, alternating with no host
 //	incremental  a backup after 1 % of the data has changed, in a full volume and in a sparse one of 1 TiB
+//	move         an idle move, alternating with a restore of the same data, and the pause for a host on a moving volume
 //	scattered    the uploads of backups after scattered 4 KiB writes, and a restore after 1 and after 100 of them
 //	transfer     volume create --from and volume export, alternating with another binary
 package main
@@ -43,7 +44,7 @@ type bench struct {
 // parts are the parts by name.
 var parts = map[string]func(*bench, context.Context) error{
 	"full": (*bench).full, "host": (*bench).host, "incremental": (*bench).incremental, "transfer": (*bench).transfer,
-	"scattered": (*bench).scattered,
+	"scattered": (*bench).scattered, "move": (*bench).move,
 }
 
 func (b *bench) parse(args []string) error {
@@ -51,8 +52,8 @@ func (b *bench) parse(args []string) error {
 	f.StringVar(&b.other, "other", "", "another ashlar binary, for the part transfer")
 	f.StringVar(&b.restic, "restic", "restic", "restic, for the part full; empty to do without")
 	f.StringVar(&b.versitygw, "versitygw", "bin/tools/versitygw", "the S3 server")
-	list := f.String("parts", "full,host,incremental,scattered,transfer", "the parts to run")
-	f.IntVar(&b.mib, "mib", 1024, "data of the parts full and transfer, in MiB")
+	list := f.String("parts", "full,host,incremental,move,scattered,transfer", "the parts to run")
+	f.IntVar(&b.mib, "mib", 1024, "data of the parts full, move and transfer, in MiB")
 	f.IntVar(&b.hostMiB, "host-mib", 512, "data of the part host, in MiB")
 	f.IntVar(&b.incrementalMiB, "incremental-mib", 10240, "data of the part incremental, in MiB; the disk in $TMPDIR needs four times as much")
 	f.IntVar(&b.rounds, "rounds", 3, "rounds, of which the tables show the medians")
