@@ -110,6 +110,9 @@ func (m *model) learnMove(v *volume, listed *metav1.Volume) {
 	switch now.GetState() {
 	case metav1.MoveState_MOVE_STATE_DONE:
 		m.moveCounts["done"]++
+		if v.listed.GetPool() != now.GetPool() {
+			m.moveCounts["done to another pool"]++
+		}
 		if listed.GetPool() != now.GetPool() {
 			violated("work", "volume %s has moved to pool %s, but is in pool %s", v.name(), now.GetPool(), listed.GetPool())
 		}
