@@ -179,6 +179,7 @@ func (l *life) runActions(a *metav1.Incident) bool {
 		line := "ashlar " + action.GetCommand() + " " + strings.Join(action.GetArguments(), " ")
 		switch {
 		case action.GetIncomplete() || action.GetMachine() != "" || !l.applies(action):
+		case action.GetCommand() == "machine token": // followWords adds the machine
 		case action.GetCommand() == "cluster salvage":
 			if l.planAndSalvage(a.GetId(), line) {
 				return true
