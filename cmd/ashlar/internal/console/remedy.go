@@ -33,6 +33,7 @@ var commandButtons = map[string]struct {
 	"volume show":            {nil, volumeButton},
 	"volume resize":          {nil, volumeButton},
 	"volume delete":          {nil, volumeButton},
+	"volume move":            {(*visit).Changes, moveButton},
 	"backup create":          {nil, volumeButton},
 	"machine ok-to-stop":     {nil, machineButton},
 	"machine maintenance":    {nil, machineButton},
@@ -103,6 +104,15 @@ func volumeButton(_ *visit, a *metav1.Action) button {
 		return button{}
 	}
 	return button{Label: "Open volume " + name, To: address("/volume", "name", name)}
+}
+
+// moveButton opens the plan of a move, which changes nothing.
+func moveButton(_ *visit, a *metav1.Action) button {
+	name := operand(a)
+	if name == "" {
+		return button{}
+	}
+	return button{Label: "Move volume " + name, To: address("/move", "name", name)}
 }
 
 func machineButton(_ *visit, a *metav1.Action) button {

@@ -5,6 +5,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
 func TestMoveShowsItsPlanFirst(t *testing.T) {
@@ -25,6 +27,13 @@ func TestMoveShowsItsPlanFirst(t *testing.T) {
 	f.see("/move?name=db&pool=ssd", "", "The copy does not fit.", "Show the plan", "!Move to pool")
 	f.reply("MoveVolume", status.Error(codes.Unimplemented, "unknown method"))
 	f.see("/move?name=db", "", "older release", "!Move to pool")
+}
+
+func TestMoveButton(t *testing.T) {
+	actions := []*metav1.Action{{Command: "volume move", Arguments: []string{"db"}}, {Command: "volume move", Arguments: []string{"NAME"}, Incomplete: true}}
+	if got := (&visit{}).buttons(actions); len(got) != 1 || got[0].To != "/move?name=db" {
+		t.Errorf("the buttons are %v", got)
+	}
 }
 
 func TestMoveProgressAndCancel(t *testing.T) {
