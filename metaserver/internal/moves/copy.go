@@ -118,7 +118,7 @@ func (j *job) copyWithProgress(ctx context.Context, m *catalog.Moving) (copied, 
 		case <-tick.C:
 			if err := store(); err != nil {
 				cancel()
-				<-result
+				_ = <-result // only the cancellation
 				return copied{}, err
 			}
 		}
