@@ -302,6 +302,15 @@ func (l *list) unaccepted() []string {
 // damage returns the damaged backups of a repository, and those of their volumes that have no newer backup without damage.
 func (o *observation) damage(l *list) Problem {
 	p := Problem{Repository: l.repository, Backups: l.unaccepted()}
+	if len(p.Backups) == 0 {
+		return p
+	}
+	names := map[string]string{} // by family, for the volumes that can be backed up
+	for v := range o.o.Catalog.Volumes.Each() {
+		if v.Trash == nil && v.Clone.Inbound.Kind == "" {
+			names[Family(v)] = v.Name
+		}
+	}
 	needy := map[string]bool{}
 	latest := map[string]*backup{}
 	for _, id := range p.Backups {
@@ -309,7 +318,7 @@ func (o *observation) damage(l *list) Problem {
 		for i := range r.Members {
 			m := &r.Members[i]
 			p.Cause = cmp.Or(p.Cause, m.Damage)
-			if m.Damage == "" {
+			if m.Damage == "" || names[m.Family] == "" {
 				continue
 			}
 			if latest[m.Family] == nil {
@@ -323,12 +332,9 @@ func (o *observation) damage(l *list) Problem {
 			}
 		}
 	}
-	if len(needy) == 0 {
-		return p
-	}
-	for v := range o.o.Catalog.Volumes.Each() {
-		if needy[Family(v)] && v.Trash == nil && v.Clone.Inbound.Kind == "" {
-			p.Volumes = append(p.Volumes, v.Name)
+	for family := range needy {
+		if name := names[family]; name != "" {
+			p.Volumes = append(p.Volumes, name)
 		}
 	}
 	slices.Sort(p.Volumes)

@@ -11,6 +11,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
@@ -110,5 +111,28 @@ func TestPassReadsEachFamilyOnce(t *testing.T) {
 		r.wantDamaged()
 		must(r.e.Repositories.Update(r.ctx, &metav1.UpdateRepositoryRequest{Name: repo, ScrubDays: new(uint32(0))}))(t)
 		read(60*day, 3)
+	})
+}
+
+// No backup of the other volumes of its group repairs the damage of a deleted volume, so the alarm must not ask for one.
+func TestDamageOfDeletedVolume(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		id := idOf(r.backup("db", "log"))
+		r.scrubsFind(id, id)
+		db := Family(r.named("db"))
+		must(r.cat.Trash.Delete(r.ctx, catalog.DeleteRequest{Name: "db", Now: true}))(t)
+		r.must(r.update(r.ctx, func(x *metastore.Tx) error {
+			marked := r.list(repo).backups[id].clone()
+			marked.member(db).Damage = "injected"
+			x.Put(backupTable, marked.key(), marked)
+			return nil
+		}))
+		r.failover()
+		r.wantDamaged(id)
+		if volumes := r.Health().Damaged[0].Volumes; len(volumes) > 0 {
+			t.Errorf("the alarm asks for a backup of %v", volumes)
+		}
 	})
 }
