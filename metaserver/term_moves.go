@@ -38,7 +38,7 @@ func (r copysetClient) Pause(ctx context.Context, c layout.CopysetID, id layout.
 	return outcome(q, &resp, err)
 }
 
-// Seal implements moves.Copysets.
-func (r copysetClient) Seal(ctx context.Context, c layout.CopysetID, id layout.VolumeID, n uint64, successor layout.VolumeID) error {
+// SealCopy implements moves.Copysets.
+func (r copysetClient) SealCopy(ctx context.Context, c layout.CopysetID, id layout.VolumeID, n uint64, successor layout.VolumeID) error {
 	return r.send(ctx, &chunkwire.Request{Op: chunkwire.Seal, Copyset: c, Chunk: layout.ChunkID{Volume: id}, Seq: layout.Seq(n), Data: cut.Successor(successor)})
 }

@@ -104,6 +104,7 @@ var (
 	VolumeDelete        = changes("volume delete", "{volume}")
 	VolumeMove          = changes("volume move", "{volume}")
 	VolumeMoveAny       = changesIfCompleted("volume move", "NAME")
+	VolumeMoveCancel    = changes("volume move", "{volume}", "--cancel")
 	VolumeResize        = changes("volume resize", "{volume}", "--size", "{size}")
 	VolumeUndeleteAny   = changesIfCompleted("volume undelete", "NAME")
 	VolumePurge         = changes("volume purge", "{volume}")

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -95,15 +96,18 @@ func (p *problems) workProblems(cat *catalog.Catalog) {
 		p.raise(alarm.SchedulesFail, alarm.With{"count": failing - listMax})
 	}
 	for _, v := range p.Catalog.Volumes {
-		work, why := string(v.Clone.Work.Kind), p.Catalog.WorkErrors[v.ID]
-		if t := p.Catalog.MoveTroubles[v.Move.ID]; why == "" && t.Stuck {
-			work, why = "move", t.Text+". To give it up, run ashlar volume move "+v.Name+" --cancel"
+		why, move := p.Catalog.WorkErrors[v.ID], p.Catalog.MoveTroubles[v.Move.ID]
+		if why == "" && !move.Stuck {
+			continue
 		}
-		if why != "" {
-			stuck++
-			if stuck <= listMax {
-				p.raise(alarm.WorkStuck, alarm.With{"work": work, "volume": v.Name, "cause": why})
-			}
+		stuck++
+		switch {
+		case stuck > listMax:
+		case why != "":
+			p.raise(alarm.WorkStuck, alarm.With{"work": v.Clone.Work.Kind, "volume": v.Name, "cause": why})
+		default:
+			p.raise(alarm.WorkStuck, alarm.With{"work": "move", "volume": v.Name, "cause": move.Text})
+			p.advise(action.Format("The metaserver keeps retrying. To give up the move: %s", action.VolumeMoveCancel.With(v.Name).If(action.Checked)))
 		}
 	}
 	if stuck > listMax {

@@ -40,8 +40,8 @@ type Copysets interface {
 	snapshots.Fences
 	// Pause sends the PAUSE with the number n. It returns a *snapshots.UsedError if the copyset has seen that number.
 	Pause(ctx context.Context, c layout.CopysetID, id layout.VolumeID, n uint64) error
-	// Seal sends the SEAL. It returns snapshots.ErrNoVersion if the pause has ended.
-	Seal(ctx context.Context, c layout.CopysetID, id layout.VolumeID, n uint64, successor layout.VolumeID) error
+	// SealCopy sends the SEAL. It returns snapshots.ErrNoVersion if the pause has ended.
+	SealCopy(ctx context.Context, c layout.CopysetID, id layout.VolumeID, n uint64, successor layout.VolumeID) error
 }
 
 // Options configure a Mover.

@@ -107,7 +107,7 @@ func (j *job) sender(m *catalog.Moving) cut.Sender {
 			case cut.Pause:
 				return j.o.Copysets.Pause(ctx, c, id, n)
 			case cut.Seal:
-				return j.o.Copysets.Seal(ctx, c, id, n, j.id)
+				return j.o.Copysets.SealCopy(ctx, c, id, n, j.id)
 			default:
 				return j.o.Copysets.Step(ctx, c, step, n, []layout.VolumeID{id})
 			}
