@@ -10,8 +10,13 @@ import (
 	"github.com/ashlar-storage/ashlar/scripts/bench/internal/host"
 )
 
-// pauseMoves is the number of moves beside each host.
-const pauseMoves = 10
+// pauseMoves is the number of moves beside a host. One that saturates the cluster gets fewer, because each takes minutes.
+func pauseMoves(depth int) int {
+	if depth > 1 {
+		return 3
+	}
+	return 10
+}
 
 func (b *bench) move(ctx context.Context) error {
 	return b.withRepository(ctx, func(s *site) error {
@@ -64,7 +69,7 @@ func (b *bench) movePauses(ctx context.Context, s *site) error {
 	if err != nil {
 		return err
 	}
-	fmt.Printf("\n%d moves of %d MiB beside a host on that volume\n\n", pauseMoves, hostMiB)
+	fmt.Printf("\nMoves of %d MiB beside a host on that volume\n\n", hostMiB)
 	fmt.Print("| queue depth | host alone: IOPS, p50, p99 | move, s: median | slowest request, ms: median | highest |\n|--:|---|--:|--:|--:|\n")
 	for _, depth := range []int{1, b.depth} {
 		h := host.Start(ctx, session, hostMiB*mib, depth, 0)
@@ -80,7 +85,7 @@ func (s *site) pauseRow(ctx context.Context, h *host.Load, depth int) error {
 	time.Sleep(settleTime)
 	alone := h.Take()
 	var took, slowest []time.Duration
-	for range pauseMoves {
+	for range pauseMoves(depth) {
 		m, err := s.move(ctx, "host")
 		if err != nil {
 			return err
@@ -91,6 +96,6 @@ func (s *site) pauseRow(ctx context.Context, h *host.Load, depth int) error {
 	}
 	slices.Sort(took)
 	slices.Sort(slowest)
-	fmt.Printf("| %d | %v | %.1f | %d | %d |\n", depth, alone, took[pauseMoves/2].Seconds(), slowest[pauseMoves/2].Milliseconds(), slices.Max(slowest).Milliseconds())
+	fmt.Printf("| %d | %v | %.1f | %d | %d |\n", depth, alone, took[len(took)/2].Seconds(), slowest[len(slowest)/2].Milliseconds(), slices.Max(slowest).Milliseconds())
 	return nil
 }
