@@ -14,7 +14,7 @@ const (
 	// roundFinal is the length below which rounds stop keeping to the backup share, whose pauses take up to 0.95 s each.
 	roundFinal = 3 * time.Second
 	// roundLong is the length from which a single round that has not shrunk slows the hosts. Shorter ones vary too much.
-	roundLong = 10 * time.Second
+	roundLong = 2 * time.Second
 	// quickSwitches is the number of switches that are tried within cut.SwitchQuick.
 	quickSwitches = 4
 )
@@ -50,7 +50,7 @@ func (p *pace) round(bytes uint64, took time.Duration, limit qos.Limit) qos.Limi
 	if !outrun && (p.switches < p.slowedAt+2 || bytes <= roundSmall) {
 		return limit
 	}
-	p.bytes, p.behind = bytes, 0
+	p.bytes, p.behind = 0, 0 // the next round still has the writes from before the limit
 	p.slowedAt = p.switches
 	lower := limit.Halved(uint64(float64(bytes) / max(took, time.Millisecond).Seconds()))
 	p.caughtUp = lower == limit // nothing else would help

@@ -95,10 +95,12 @@ func (l Limit) Within(other Limit) Limit {
 }
 
 // Halved returns a limit for half of l, and for at most half of a rate in bytes per second. Below the lowest bandwidth it
-// limits the commands, starting with as many of 4 KiB. At the lowest limit it returns l.
+// also limits the commands, as if each had 4 KiB. At the lowest limit it returns l.
 func (l Limit) Halved(rate uint64) Limit {
-	if l.BytesPerSecond != bandwidthMin {
-		return Limit{BytesPerSecond: max(min(cmp.Or(l.BytesPerSecond, bandwidthMax), rate)/2, bandwidthMin)}
+	const block = 4096
+	half := min(cmp.Or(l.IOPS*block, l.BytesPerSecond, bandwidthMax), rate) / 2
+	if half >= bandwidthMin {
+		return Limit{BytesPerSecond: half}
 	}
-	return Limit{BytesPerSecond: bandwidthMin, IOPS: max(cmp.Or(l.IOPS, bandwidthMin>>12)/2, iopsMin)}
+	return Limit{BytesPerSecond: bandwidthMin, IOPS: max(half/block, iopsMin)}
 }

@@ -106,11 +106,14 @@ func volumeButton(_ *visit, a *metav1.Action) button {
 	return button{Label: "Open volume " + name, To: address("/volume", "name", name)}
 }
 
-// moveButton opens the plan of a move, which changes nothing.
+// moveButton opens the plan of a move, or the page on which it can be canceled. Neither changes anything.
 func moveButton(_ *visit, a *metav1.Action) button {
 	name := operand(a)
 	if name == "" {
 		return button{}
+	}
+	if slices.Contains(a.GetArguments(), "--cancel") {
+		return button{Label: "Open volume " + name, To: address("/volume", "name", name)}
 	}
 	return button{Label: "Move volume " + name, To: address("/move", "name", name)}
 }
