@@ -80,11 +80,13 @@ type copied struct{ all, unstored uint64 }
 
 // copyWithProgress copies the rest of the step in progress. For a snapshot it also stores that it has finished.
 func (j *job) copyWithProgress(ctx context.Context, m *catalog.Moving) (copied, error) {
+	var copying sync.WaitGroup
+	defer copying.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	c := j.newCopier(m)
 	result := make(chan error, 1)
-	go func() { result <- c.run(ctx) }()
+	copying.Go(func() { result <- c.run(ctx) })
 	var stored uint64
 	offset := m.Move.Offset
 	store := func() error {
@@ -117,8 +119,6 @@ func (j *job) copyWithProgress(ctx context.Context, m *catalog.Moving) (copied, 
 			return copied{bytes, bytes - stored}, err
 		case <-tick.C:
 			if err := store(); err != nil {
-				cancel()
-				_ = <-result // only the cancellation
 				return copied{}, err
 			}
 		}
