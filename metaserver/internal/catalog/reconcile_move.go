@@ -214,6 +214,9 @@ func (r *reconciliation) storeMove(x *metastore.Tx, next *VolumeRecord) {
 	}
 	next.Copy = r.old.Copy
 	next.Pool = r.old.Pool
+	if next.Move.ID != next.Copy { // the record has an earlier move
+		next.Move = Move{ID: next.Copy, State: MoveDone, Pool: next.Pool, EndedUnixMs: r.cat.o.Now().UnixMilli()}
+	}
 	if next.NeedsConfirmation == ConfirmDeleted { // only the old copy was
 		next.NeedsConfirmation = r.cat.Volumes.movedReason(next)
 	}

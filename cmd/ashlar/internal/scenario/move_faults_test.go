@@ -208,6 +208,9 @@ func TestMoveAndRestoredMetadata(t *testing.T) {
 			v.write(4*mib, mib)
 			r.restoreMetadata("before", "golden")
 			expect(v, "fast", first)
+			if m := r.shown("golden").GetMove(); m.GetPool() != "fast" || m.GetState() != metav1.MoveState_MOVE_STATE_DONE {
+				t.Errorf("the last move is %v", m)
+			}
 			says(t, v.run("volume snapshot list VOL"), "recovered-")
 			r.awaitPoolData("default", 0)
 			r.restoreMetadata("after", "golden")
