@@ -492,15 +492,21 @@ func stillDamaged(content Content, e *blockstore.ChecksumError) bool {
 // end of the alarm after an overwrite.
 func (s *Scrubber) retry(ctx context.Context) {
 	began := time.Now()
-	switch {
-	case s.disk.Err() != nil:
-	case !began.Before(s.retryAt):
-		s.recheck(ctx, true)
+	repair := !began.Before(s.retryAt)
+	if s.disk.Err() != nil || !repair && began.Before(s.recheckAt) {
+		return
+	}
+	bad := s.State().Bad
+	s.recheck(ctx, bad, repair)
+	if repair {
 		s.retryAt = nextRetry(began)
 		s.recheckAt = time.Now().Add(retrySoonest)
-	case !began.Before(s.recheckAt):
-		s.recheck(ctx, false)
+	} else {
 		s.recheckAt = nextRetry(began)
+	}
+	// The save comes last, because its syncs are slow on a busy disk and must not lengthen the pause.
+	if len(bad) > 0 && ctx.Err() == nil {
+		s.save()
 	}
 }
 
@@ -512,9 +518,8 @@ func nextRetry(began time.Time) time.Time {
 
 // recheck forgets the listed blocks that are no longer damaged, and optionally repairs the others. A requested pass
 // interrupts it.
-func (s *Scrubber) recheck(ctx context.Context, repair bool) {
+func (s *Scrubber) recheck(ctx context.Context, bad []Finding, repair bool) {
 	began := time.Now()
-	bad := s.State().Bad
 	for _, f := range bad {
 		if s.interrupted(ctx) || time.Since(began) > retryMax {
 			break
@@ -535,8 +540,5 @@ func (s *Scrubber) recheck(ctx context.Context, repair bool) {
 		}
 		s.change(func(st *State) { st.markRepaired(f.Place) })
 		s.Suspect(e) // after an overwrite, a version may still have the damaged block
-	}
-	if len(bad) > 0 && ctx.Err() == nil {
-		s.save()
 	}
 }

@@ -529,6 +529,31 @@ func TestOverwriteEndsDamageSoon(t *testing.T) {
 	})
 }
 
+// TestSlowSavesDoNotDelayChecks: only slow reads of the damaged blocks make their checks rare.
+func TestSlowSavesDoNotDelayChecks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		bad := Place{1, 3, 0, 5, 0}
+		d := &fakeDisk{copysets: map[layout.CopysetID]int{1: 1}, blocks: 1024, bad: map[Place]bool{bad: true}}
+		b := newBench(t, d, 7*day, 64*mib)
+		defer func() { b.stop() }()
+		b.stop()
+		b.cfg.FS = vfs.NewFault(b.fs, func(vfs.Op) vfs.Fault {
+			time.Sleep(3 * time.Second)
+			return vfs.Fault{}
+		})
+		b.start()
+		time.Sleep(5 * time.Minute)
+		if st := b.Status(); len(st.Bad) != 1 {
+			t.Fatalf("before the overwrite: %+v", st)
+		}
+		d.set(func() { delete(d.bad, bad) })
+		time.Sleep(3 * retrySoonest)
+		if st := b.Status(); len(st.Bad) != 0 {
+			t.Errorf("after the overwrite: %+v", st)
+		}
+	})
+}
+
 // TestTornChunk: a chunk with an unreadable extent map is reported as skipped, and its known damage stays on the list.
 func TestTornChunk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
