@@ -38,12 +38,27 @@ func (p *problems) damageProblems(holders func() map[layout.VolumeID]*catalog.Ho
 
 // unrecordedDamageRemedy returns the remedy for damaged blocks of a volume that is not in the metadata, if there are any.
 func (p *View) unrecordedDamageRemedy(scrub *metav1.Scrubbing) action.Text {
-	for _, id := range p.unrecordedVolumes() {
+	unrecorded := p.unrecordedVolumes()
+	for i, id := range unrecorded {
 		inVolume := func(b *metav1.DamagedBlock) bool { return b.GetVolume() == uint64(id) }
-		if slices.ContainsFunc(scrub.GetDamaged(), inVolume) {
-			return action.Format("They belong to volume %d, which is not in the restored metadata. If no newer metadata backup has it, "+
-				"free its space (%s).", id, action.VolumePurge.With(id).If(action.Checked))
+		if !slices.ContainsFunc(scrub.GetDamaged(), inVolume) {
+			continue
 		}
+		owner := fmt.Sprintf("They belong to volume %d, which is not in the restored metadata.", id)
+		// The reports do not name the base of a clone, but a clone has a higher id than its base. The newest one is no base
+		// itself, so its purge always frees it.
+		var purges []action.Text
+		for _, later := range slices.Backward(unrecorded[i+1:]) {
+			if p.Cluster.Kept[later].Based {
+				purges = append(purges, action.VolumePurge.With(later))
+			}
+		}
+		if len(purges) == 0 {
+			return action.Format("%s If no newer metadata backup has it, free its space (%s).", owner, action.VolumePurge.With(id).If(action.Checked))
+		}
+		purges = append(purges, action.VolumePurge.With(id))
+		return action.Format("%s Its clones keep its blocks, and some clones are not in the metadata either. If no newer metadata backup has "+
+			"them, free their space until this alarm ends (%s).", owner, action.Join(first(purges, listMax), ", then ").If(action.Checked))
 	}
 	return action.Text{}
 }
