@@ -167,6 +167,23 @@ func TestRaiseBesidePreviousRelease(t *testing.T) {
 	})
 }
 
+// TestFinishListsDaemonsAsUp: the finish ends the term, and the next one answers.
+func TestFinishListsDaemonsAsUp(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c := threeZones(t, startingAt(t, "5"))
+		c.CreateVolume("v", 1<<20)
+		s := must(c.Admin.FinishUpgrade(t.Context(), &metav1.FinishUpgradeRequest{}))(t)
+		if s.GetLevel() != known || len(s.GetDaemons()) < 4 {
+			t.Fatalf("%v", s)
+		}
+		for _, d := range s.GetDaemons() {
+			if !d.GetUp() {
+				t.Errorf("%s %s is listed as down", d.GetKind(), d.GetName())
+			}
+		}
+	})
+}
+
 // TestUpgradeDown: a chunkserver that is down counts while it has replicas, unless its level was heard.
 func TestUpgradeDown(t *testing.T) {
 	simulate(t, func(t *testing.T) {

@@ -85,6 +85,9 @@ func New(c *topology.View, n *catalog.View, grace time.Duration) *View {
 	return p
 }
 
+// Young reports whether the metaserver became active too recently to tell which daemons are down.
+func (p *View) Young() bool { return p.young }
+
 // Exported converts a volume to its API message, without the statistics that change with every heartbeat.
 func Exported(v *catalog.VolumeRecord) *metav1.Volume {
 	out := &metav1.Volume{
