@@ -226,6 +226,7 @@ func TestDamage(t *testing.T) {
 	t.Parallel()
 	Test(t, Small(), func(t *testing.T, c *Cluster) {
 		v := newVolume(t, c)
+		time.Sleep(time.Second) // the followers apply the write after the host has its response
 		for _, s := range c.Chunkservers {
 			s.Stop()
 			if blocks, err := s.Disk.Damage(v.want[:16]); blocks != 1 || err != nil {
