@@ -431,11 +431,12 @@ func (b *Backups) repositoryChanged(r *jobs.Repository) {
 	b.wake()
 }
 
-// changedSince reports whether the settings of a repository have changed after t.
+// changedSince reports whether the settings of a repository have changed after t. It compares milliseconds, as records
+// store them. Otherwise a change just before a failure would end the pause after it.
 func (b *Backups) changedSince(repository string, t time.Time) bool {
 	b.scans.Lock()
 	defer b.scans.Unlock()
-	return b.scans.changed[repository].After(t)
+	return b.scans.changed[repository].UnixMilli() > t.UnixMilli()
 }
 
 // removeRepository forgets the backups in a repository. Their bases are then no longer protected.

@@ -229,6 +229,19 @@ func TestFailingSchedule(t *testing.T) {
 	})
 }
 
+// TestFailureRightAfterChangePauses: the stored time of a failure has only milliseconds.
+func TestFailureRightAfterChangePauses(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.pass(500 * time.Microsecond)
+		must(r.e.Repositories.Update(r.ctx, &metav1.UpdateRepositoryRequest{Name: repo}))(t)
+		if !r.pausing(family{Repository: repo, Failure: failure{Count: 1, UnixMs: r.now().UnixMilli()}}, 1) {
+			t.Error("a change before the failure has ended the pause")
+		}
+	})
+}
+
 func TestUnreachableRepositoryIsOneProblem(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
