@@ -19,7 +19,7 @@ import (
 
 // previousRelease returns the program of the last release that had no setup. E2E_PREVIOUS_BINARY saves building it.
 func previousRelease(t *testing.T) string {
-	return releaseProgram(t, "95d1281", "E2E_PREVIOUS_BINARY")
+	return releaseProgram(t, commit020, "E2E_PREVIOUS_BINARY")
 }
 
 // startByHand writes the file of a daemon, and starts it in the background with the given command.

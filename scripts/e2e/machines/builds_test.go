@@ -5,6 +5,7 @@ package machines
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -29,20 +30,35 @@ func (s *site) program() string { return filepath.Join(s.dir, "ashlar") }
 
 func (s *site) current() build { return buildAt(s.t, s.program()) }
 
-// releaseProgram builds the program of a commit, unless an environment variable names it.
+// The commits of the earlier releases that the tests build.
+const commit020, commit030 = "95d1281", "152eb2d8"
+
+// downloadReleaseModules fetches the Go modules of those releases, because the tests have no network. If it fails, the
+// build of the release says what is missing.
+func downloadReleaseModules() {
+	const script = `cd "$(mktemp -d)" && trap 'rm -r "$PWD"' EXIT && git -C "$OLDPWD/../../.." archive "$0" go.mod go.sum | tar -x && go mod download`
+	for _, commit := range []string{commit020, commit030} {
+		if out, err := exec.Command("bash", "-o", "pipefail", "-c", script, commit).CombinedOutput(); err != nil {
+			fmt.Fprintf(os.Stderr, "machines: cannot download the modules of commit %s: %v\n%s", commit, err, out)
+		}
+	}
+}
+
+// releaseProgram builds the program of a commit, unless an environment variable names it. With -trimpath, a second
+// build comes from the cache.
 func releaseProgram(t *testing.T, commit, variable string) string {
 	if path := os.Getenv(variable); path != "" {
 		return path
 	}
 	dir := t.TempDir()
-	system(t, "bash", "-o", "pipefail", "-c", `git -C ../../.. archive "$1" | tar -x -C "$0" && cd "$0" && go build -o ashlar ./cmd/ashlar`, dir, commit)
+	system(t, "bash", "-o", "pipefail", "-c", `git -C ../../.. archive "$1" | tar -x -C "$0" && cd "$0" && go build -trimpath -o ashlar ./cmd/ashlar`, dir, commit)
 	return filepath.Join(dir, "ashlar")
 }
 
 // release030 returns release 0.3.0. E2E_030_BINARY saves building it.
 func (s *site) release030() build {
 	path := filepath.Join(s.dir, "ashlar-0.3.0")
-	system(s.t, "cp", releaseProgram(s.t, "152eb2d8", "E2E_030_BINARY"), path) // machines need hard links
+	system(s.t, "cp", releaseProgram(s.t, commit030, "E2E_030_BINARY"), path) // machines need hard links
 	return buildAt(s.t, path)
 }
 

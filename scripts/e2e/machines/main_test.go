@@ -5,6 +5,7 @@ package machines
 import (
 	"cmp"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -22,6 +23,10 @@ import (
 func TestMain(m *testing.M) {
 	if os.Getenv("E2E_ISOLATED") != "" || !testenv.Has(testenv.Root) {
 		os.Exit(m.Run())
+	}
+	flag.Parse()
+	if !testing.Short() {
+		downloadReleaseModules()
 	}
 	runtime.LockOSThread() // Pdeathsig follows the thread
 	cmd := exec.Command(os.Args[0], os.Args[1:]...)
