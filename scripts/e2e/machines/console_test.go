@@ -75,7 +75,8 @@ func (v *visitor) await(path, form string, texts ...string) (page string) {
 
 func (v *visitor) signIn(password string) {
 	v.m.t.Helper()
-	v.await("/sign-in", "do=password&user=admin&password="+url.QueryEscape(password), "admin (admin)")
+	v.await("/sign-in", "do=password&user=admin&password="+url.QueryEscape(password), "Overview")
+	v.await("/account", "", "Password for admin")
 }
 
 // TestConsoleOfMachines adds and removes machines through their consoles, which follow a rotation of the certificate
