@@ -46,6 +46,7 @@ func TestFaultBackupDamage(t *testing.T) {
 		r.fails(readers[first], name)
 		if name != b.id {
 			r.awaitAlarm("backup-damaged", b.id, name)
+			r.checkExtracted(r.awaitRepair(b))
 		}
 		r.checkExtracted(r.backUp(group...))
 		r.fails(readers[1-first], name)
@@ -93,6 +94,20 @@ func (r *backupRig) damage(b *expectedBackup, c objectDamage) string {
 	}
 	must(r.t, r.repo.bucket.Put(r.t.Context(), name, object))
 	return name
+}
+
+// awaitRepair waits until the cluster has backed up the snapshot of its latest backup again, and returns the new backup.
+func (r *backupRig) awaitRepair(damaged *expectedBackup) *expectedBackup {
+	r.t.Helper()
+	repair := &expectedBackup{volumes: damaged.volumes}
+	r.awaitSlowly("a backup that replaces "+damaged.id, func() bool {
+		for _, b := range backupCall(r, r.api.ListBackups, &metav1.ListBackupsRequest{}).GetBackups() {
+			repair.id = max(repair.id, b.GetRef().GetId())
+		}
+		return repair.id > damaged.id
+	})
+	r.backups = append(r.backups, repair)
+	return repair
 }
 
 // checkNoResult checks that a damaged backup has not yielded its damaged volume, and yields no image of it.

@@ -65,12 +65,21 @@ func TestFaultBackupRefused(t *testing.T) {
 			}
 			return buckettest.Pass
 		})
-		j := r.startBackup(&metav1.CreateBackupRequest{}, group...).end()
+		started := r.startBackup(&metav1.CreateBackupRequest{}, group...)
+		var j *metav1.Job
+		eventually(t, "the backup reports the full repository", func() bool {
+			j = backupCall(r, r.api.ShowJob, &metav1.ShowJobRequest{Id: started.job.GetId()})
+			return strings.Contains(j.GetError(), "no space left")
+		})
 		r.logf("full at %q: %v", kind, j)
-		if j.GetState() != "failed" {
-			t.Fatal("the backup has not failed")
+		want := "failed"
+		if kind == "create backup" { // it has finished slices, so it waits for space
+			want = "canceled"
+			backupCall(r, r.api.CancelJob, &metav1.CancelJobRequest{Id: j.GetId()})
 		}
-		says(t, j.GetError(), "no space left")
+		if j := started.end(); j.GetState() != want {
+			t.Fatalf("the backup is not %s: %v", want, j)
+		}
 		r.checkPrune()
 		r.release(trap)
 		r.checkListed(true)
