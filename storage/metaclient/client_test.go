@@ -256,6 +256,30 @@ func TestSlow(t *testing.T) {
 	})
 }
 
+// TestProbesHaveTheCallsToken: the console adds its visitor's token to each call, and a closed cluster refuses a probe
+// without one.
+func TestProbesHaveTheCallsToken(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		needToken := func(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+			if token := metadata.ValueFromIncomingContext(ctx, "authorization"); len(token) != 1 {
+				t.Errorf("%s has the tokens %q", info.FullMethod, token)
+			}
+			return next(ctx, req)
+		}
+		f := serve(t, grpc.ChainUnaryInterceptor(needToken))
+		c := client(t, Options{AttemptTimeout: slowDelete / 3}, f)
+		ctx := metadata.AppendToOutgoingContext(t.Context(), "authorization", "Bearer secret", RequestKey, "own")
+		if _, err := c.Admin().DeleteVolume(ctx, &metav1.DeleteVolumeRequest{}); err != nil {
+			t.Fatal(err)
+		}
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if probes := f.requests[1:]; len(probes) == 0 || strings.Contains(strings.Join(probes, " "), "own") {
+			t.Errorf("the requests have the ids %q", f.requests)
+		}
+	})
+}
+
 // Reserve waits for a copyset without a quorum.
 func (*fake) Reserve(ctx context.Context, _ *metav1.ReserveRequest) (*metav1.ReserveReply, error) {
 	<-ctx.Done()

@@ -139,7 +139,11 @@ func (c *Client) askState(ctx context.Context, addr string) error {
 	if err != nil {
 		return err
 	}
-	ctx = outgoing(metadata.NewOutgoingContext(ctx, nil), newRequestID()) // without the request id of the waiting call
+	// The probe needs the token of the waiting call, but a request id of its own.
+	md, _ := metadata.FromOutgoingContext(ctx)
+	md.Delete(ProtocolKey)
+	md.Delete(RequestKey)
+	ctx = outgoing(metadata.NewOutgoingContext(ctx, md), newRequestID())
 	_, err = metav1.NewNodeClient(conn).ShowReservations(ctx, &metav1.ShowReservationsRequest{})
 	return err
 }
