@@ -104,7 +104,7 @@ func TestConsoleOfMachines(t *testing.T) {
 		m.run(regexp.MustCompile(`ashlar setup --join \S+`).FindString(page) + " --disk /srv/d1")
 	}
 	m1.awaitHealthy()
-	v.await("/machine?name=m3", "", "State up", "etcd voting member", "m3:/srv/d1", "/dev/loop")
+	v.await("/machine?name=m3", "", "State up", "etcd voting member", "chunkserver 3 /srv/d1 up", "m3 /dev/loop")
 
 	m1.run("ashlar cluster rotate-ca")
 	v.await("/", "", "Machines 3 of 3 up")
