@@ -109,6 +109,14 @@ func (w *worker) append(n *Node, m *raftpb.Message) {
 	n.replica.Append(r.update, r)
 }
 
+// storeCommit syncs the commit index without waiting for the next entries, which an idle copyset does not get. Peers
+// that restart without knowing that a membership change is committed need a quorum of the old members.
+func (n *Node) storeCommit() {
+	r := &appendRequest{n: n, update: raftlog.Update{Copyset: n.id, HardState: n.hard, MustSync: true}}
+	n.appending.Add(1)
+	n.replica.Append(r.update, r)
+}
+
 // newAppend returns the request for a MsgStorageAppend, whose list of responses it reuses.
 func (n *Node) newAppend(m *raftpb.Message) *appendRequest {
 	r := &appendRequest{n: n, update: raftlog.Update{Copyset: n.id, Entries: m.GetEntries(), HardState: n.hard}}
