@@ -255,4 +255,6 @@ func (k *csiKiller) interrupt(t *testing.T, victim, name, point string, call fun
 	}
 	t.Logf("%s, killed at %q: %v", name, point, grpcstatus.Code(first))
 	retryCSICall(t, name, call)
+	// Not every call needs the session, but the next one may fail without it before it reaches its point.
+	k.g.sh(t, `up() { ! grep -qsvxE 'LOGGED_IN|running' /sys/class/iscsi_session/*/{state,device/target*/*/state}; }; await up`)
 }
