@@ -8,9 +8,9 @@ UNIT_BUDGET  ?= $(if $(SHORT),30m,45m)
 LINT_BUDGET  ?= 45m
 RACE_BUDGET  ?= $(if $(SHORT),45m,120m)
 SIM_BUDGET   ?= $(if $(SHORT),20m,60m)
-FAULT_BUDGET ?= $(if $(SHORT),22m,60m)
-E2E_BUDGET   ?= $(if $(SHORT),18m,100m)
-ROOT_BUDGET  ?= $(if $(SHORT),15m,90m)
+FAULT_BUDGET ?= $(if $(SHORT),22m,120m)
+E2E_BUDGET   ?= $(if $(SHORT),18m,150m)
+ROOT_BUDGET  ?= $(if $(SHORT),15m,150m)
 
 MAKEFLAGS += --no-print-directory
 GO      ?= go
@@ -169,9 +169,10 @@ test: $(LAYER) ## the tests that need only Go: all packages, simulations, whole 
 test-all: ## make test, then install what the other layers need and run them; the last line is a summary (needs root)
 	+@$(call each,test test-others)
 
+# At full size, the tests of real processes leave too little CPU time for the race layer: run "make test-race SHORT=" alone.
 .PHONY: test-long
-test-long: ## make test-all with the long tests, and with all seeds and rounds
-	@$(MAKE) test-all SHORT=
+test-long: test-deps ## test, test-sim, test-system and test-root with the long tests, and with all seeds and rounds (needs root)
+	+@$(call each,'SHORT= test' 'SHORT= -k -j3 test-e2e test-root test-fault test-sim'); passed=$$?; $(LAYER) -sum $(RESULTS) && exit $$passed
 
 # The tests of real processes wait much of the time. What does not depend on the real clock runs beside them at a low
 # priority, and its output follows theirs. The summary includes the preceding "make test".
