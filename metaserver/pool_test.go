@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -13,6 +14,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testcluster"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/internal/testenv"
 	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
@@ -197,7 +199,8 @@ func TestRecommendedRemoval(t *testing.T) {
 		admin := c.Admin
 		note := func(text string) (st *metav1.ClusterStatusReply) {
 			t.Helper()
-			eventually(t, text, func() bool {
+			often := testenv.Poll{Limit: 5 * time.Minute, Pause: func(time.Duration) time.Duration { return 250 * time.Millisecond }}
+			often.Eventually(t, text, func() bool {
 				st = must(admin.ClusterStatus(t.Context(), &metav1.ClusterStatusRequest{}))(t)
 				return strings.Contains(strings.Join(st.GetNotes(), " "), text)
 			})
@@ -205,11 +208,14 @@ func TestRecommendedRemoval(t *testing.T) {
 		}
 		c.Chunkservers[1].LoseDisk()
 		c.Chunkservers[1].Start()
+		// The other two replicas complete each change, so the new one stores it several syncs later.
+		c.Chunkservers[1].Disk.SetSyncDelay(1500 * time.Millisecond)
 		if st := note("It can be removed once"); !hasThreeDisks(st) {
 			t.Errorf("capacity %d", st.GetCapacity())
 		}
 		_, err := admin.RemoveChunkserver(t.Context(), &metav1.RemoveChunkserverRequest{Id: 2})
 		wantCode(t, err, codes.FailedPrecondition, "may still need")
+		c.Chunkservers[1].Disk.SetSyncDelay(0)
 		note("(ashlar chunkserver remove 2)")
 		awaitReplicas(t, admin, 3)
 		c.addDisk(3)
