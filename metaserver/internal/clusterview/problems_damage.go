@@ -57,8 +57,9 @@ func (p *View) unrecordedDamageRemedy(scrub *metav1.Scrubbing) action.Text {
 			return action.Format("%s If no newer metadata backup has it, free its space (%s).", owner, action.VolumePurge.With(id).If(action.Checked))
 		}
 		purges = append(purges, action.VolumePurge.With(id))
-		return action.Format("%s Its clones keep its blocks, and some clones are not in the metadata either. If no newer metadata backup has "+
-			"them, free their space until this alarm ends (%s).", owner, action.Join(first(purges, listMax), ", then ").If(action.Checked))
+		return action.Format("%s Its clones keep its blocks. Some clones are not in the metadata either, but they may be clones of other volumes. "+
+			"If no newer metadata backup has them, free their space one at a time until this alarm ends (%s).",
+			owner, action.Join(first(purges, listMax), ", then ").If(action.Checked))
 	}
 	return action.Text{}
 }
