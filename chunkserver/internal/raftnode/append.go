@@ -110,12 +110,8 @@ func (w *worker) append(n *Node, m *raftpb.Message) {
 }
 
 // storeCommit syncs the commit index without waiting for the next entries, which an idle copyset does not get. Peers
-// that restart without knowing that a membership change is committed need a quorum of the old members. A peer that the
-// change has removed is better off forgetting it: the others may still need it, and only a member can campaign.
-func (n *Node) storeCommit(after *copyset.Members) {
-	if _, member := after.Chunkservers[n.peer]; !member {
-		return
-	}
+// that restart without knowing that a membership change is committed need a quorum of the old members.
+func (n *Node) storeCommit() {
 	r := &appendRequest{n: n, update: raftlog.Update{Copyset: n.id, HardState: n.hard, MustSync: true}}
 	n.appending.Add(1)
 	n.replica.Append(r.update, r)

@@ -28,6 +28,7 @@ func (w *worker) step(n *Node, ev *event) {
 		if w.now < n.quarantine {
 			return // promises made before the restart are unknown
 		}
+		n.ignoreTailIfRemoved(m)
 	case raftpb.MsgApp, raftpb.MsgHeartbeat:
 		n.echo.Arrive(m.GetTerm(), from, ev.stamp)
 		n.asked(ev)

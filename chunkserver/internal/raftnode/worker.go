@@ -214,7 +214,7 @@ func (w *worker) handle(n *Node, ev *event) {
 		w.flushCommits(n)  // while a peer that the change removes is still known
 		if !n.installing { // otherwise raft has the members of a raft snapshot newer than the entry
 			n.changeConf(ev.conf)
-			n.storeCommit(ev.members)
+			n.storeCommit()
 		}
 		n.members = ev.members
 	case evUnreachable:
