@@ -207,6 +207,8 @@ type server struct {
 	log   *raftlog.Log
 	store *blockstore.Store
 	host  *Host
+	// logFault, if set, sees the log's operations from the next start on.
+	logFault vfs.Injector
 	// deferred is blockstore's Options.DeferredBytes from the next start on.
 	deferred int64
 	// capacity, if not 0, and reserve are the store's from the next start on.
@@ -253,7 +255,11 @@ func (c *cluster) start(id layout.ChunkserverID) {
 	if c.uncached {
 		logOpts.CacheBytes = -1
 	}
-	if s.log, err = raftlog.Open(s.fs, s.dir, logOpts); err != nil {
+	var logFS vfs.FS = s.fs
+	if s.logFault != nil {
+		logFS = vfs.NewFault(s.fs, s.logFault)
+	}
+	if s.log, err = raftlog.Open(logFS, s.dir, logOpts); err != nil {
 		c.t.Fatal(err)
 	}
 	s.store = s.openStore(c.t)

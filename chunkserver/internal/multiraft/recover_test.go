@@ -12,6 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 // TestCrashAfterImage: the store has an image, the log does not know it yet.
@@ -214,6 +215,44 @@ func TestMembersAreKept(t *testing.T) {
 		c.halt(lead)
 		c.restart(other)
 		c.until("the members after a restart", func() bool { return c.group(other).Members().Version == version })
+	})
+}
+
+// TestMembersOnSlowDisk: a follower with slow syncs learns that a change is committed while it still stores the entry. It
+// writes that commit index without a sync, and must not report the members as durable yet.
+func TestMembersOnSlowDisk(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
+		c.found(1, 2, 3)
+		c.retry(c.command(0, 1))
+		id := c.leader()%3 + 1
+		slow := c.servers[id]
+		slow.logFault = func(op vfs.Op) vfs.Fault {
+			if op.Kind == vfs.OpSync {
+				time.Sleep(time.Second)
+			}
+			return vfs.Fault{}
+		}
+		c.restart(id)
+		c.equal(1, 2, 3)
+
+		c.change(copyset.MemberChange{Peer: 40, Chunkserver: 4, Kind: copyset.AddLearner})
+		c.until("durable members", func() bool {
+			r := c.group(id).Report()
+			return r.Members.Has(40) && r.MembersDurable
+		})
+		log, err := raftlog.Open(slow.fs.Crash(nil), slow.dir, raftlog.Options{Identity: [16]byte{1}, SegmentSize: 1 << 20})
+		if err != nil {
+			t.Fatal(err)
+		}
+		recovered, _ := log.Group(testCopyset)
+		if commit, change := recovered.HardState().GetCommit(), c.group(id).content.Changed(); commit < change {
+			t.Errorf("after a power cut the commit index is %d, and the change is entry %d", commit, change)
+		}
+		if err := log.Close(); err != nil {
+			t.Error(err)
+		}
 	})
 }
 

@@ -70,7 +70,7 @@ func (g *Group) Report() Report {
 	changed := g.content.Changed()
 	if g.log != nil {
 		durable, _ := g.content.Store().Durable()
-		r.MembersDurable = max(durable, g.log.HardState().GetCommit()) >= changed
+		r.MembersDurable = max(durable, g.node.SyncedCommit()) >= changed
 		r.LastIndex, r.LastTerm = g.logEnd()
 	}
 	if period%2 == 1 && r.MembersDurable && len(g.content.Store().History().Unswept()) == 0 {

@@ -37,6 +37,9 @@ func (r *appendRequest) Written(err error) {
 		n.w.post(event{n: n, kind: evFail, err: err})
 		return
 	}
+	if r.update.MustSync || len(r.update.Entries) > 0 {
+		n.syncedCommit.Store(r.update.HardState.GetCommit())
+	}
 	for i, to := range r.to {
 		n.w.all.net.Send(to, r.remote[i:i+1])
 	}

@@ -56,6 +56,8 @@ type published struct {
 	report      atomic.Pointer[Report]
 	failure     atomic.Pointer[error]
 	appending   atomic.Int32 // appends pending in the log writer
+
+	syncedCommit atomic.Uint64 // see SyncedCommit
 }
 
 // owned is the node state that only its worker uses.
@@ -126,6 +128,7 @@ func (n *Node) Start(log *raftlog.Group, hard *raftpb.HardState, members *copyse
 	n.raftApplied.Store(index)
 	n.term, n.commit = hard.GetTerm(), hard.GetCommit()
 	n.hard = hard
+	n.syncedCommit.Store(hard.GetCommit())
 	return nil
 }
 
@@ -168,6 +171,9 @@ func (p *published) Err() error {
 
 // RaftApplied returns the last applied index that raft knows of. Raft may still read the entries after it.
 func (p *published) RaftApplied() uint64 { return p.raftApplied.Load() }
+
+// SyncedCommit returns a commit index that a power cut cannot take from the log.
+func (p *published) SyncedCommit() uint64 { return p.syncedCommit.Load() }
 
 func (p *published) notLeader() Reply {
 	return Reply{Status: NotLeader, Leader: layout.ChunkserverID(p.leader.Load())}
