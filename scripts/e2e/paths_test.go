@@ -129,6 +129,8 @@ func TestPathsAreToldOf(t *testing.T) {
 	first := [2]byte{optimized, nonOptimized}
 	second := [2]byte{nonOptimized, optimized}
 
+	// Until the first logins count, any gateway that is up may be optimized. That takes at most 5 s.
+	time.Sleep(6 * time.Second)
 	must(t, cl.Signal("gateway-2", syscall.SIGTERM))
 	all(2 * time.Second)
 	want("gateway 2 stopped", down, down)
