@@ -106,6 +106,17 @@ func TestMultipathIO(t *testing.T) {
 	cl := startCluster(t, cluster.Options{Gateways: 2})
 	awaitHealthy(t, cl, 30*time.Second)
 	u := createUnit(t, cl, "256MiB")
+	// The tool uses another initiator name at each gateway. After 3 s their optimized paths would follow, with a unit attention
+	// that it does not expect. With sessions at both gateways, nothing changes.
+	for _, name := range []string{"iscsi-test", "iscsi-test-2"} {
+		for _, portal := range cl.Portals {
+			s, err := initiator.Dial(t.Context(), initiator.Config{
+				Portal: portal, Target: u.target, Name: "iqn.2007-10.com.github:sahlberg:libiscsi:" + name,
+			})
+			must(t, err)
+			t.Cleanup(s.Close)
+		}
+	}
 	for _, name := range []string{"Simple", "Reset", "CompareAndWrite", "CompareAndWriteAsync"} {
 		if v, why := conform(t, u, "MultipathIO."+name); v != vPass {
 			t.Errorf("%s %s: %s", v, name, why)
