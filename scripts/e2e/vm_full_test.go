@@ -34,7 +34,7 @@ func TestVMFullPool(t *testing.T) {
 	awaited := make(chan string, 8)
 	go func() {
 		defer close(awaited)
-		out := bootFor(t, 10*time.Minute, nil, func(line string) {
+		out := guestWith(t, func(line string) {
 			if word, ok := strings.CutPrefix(line, "await "); ok {
 				awaited <- word
 			}

@@ -34,6 +34,6 @@ func TestVMScript(t *testing.T) {
 		}
 	}
 	for _, mode := range []string{"attach", "rebooted"} {
-		bootFor(t, 3*vmMax, disk, mapAnother, "script.sh", mode, script, chap.secret)
+		boot(t, disk, mapAnother, "script.sh", mode, script, chap.secret)
 	}
 }

@@ -22,9 +22,10 @@ import (
 	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
 )
 
-// Limits of one VM run under emulation on a busy machine, and of building the VM's image.
+// Limits of one VM run, and of building the VM's image. They only guard against a hang: beside other tests, the emulated VM
+// may get less than half a core.
 const (
-	vmMax      = 240 * time.Second
+	vmMax      = 12 * time.Minute
 	vmBuildMax = 4 * time.Minute
 )
 

@@ -119,7 +119,7 @@ for _ in $(seq 100); do
   [ "$(wc -w <<<"$disks")" = 2 ] && break
   sleep .1
 done
-udevadm settle --timeout 30
+udevadm settle
 multipathd
 map=
 for _ in $(seq 160); do
@@ -129,7 +129,7 @@ for _ in $(seq 160); do
 done
 map=/dev/mapper/$map
 [ -b "$map" ] || { echo "no map"; multipathd show paths; exit 1; }
-udevadm settle --timeout 30
+udevadm settle
 await 60 ready:50 ready:10
 tell default
 step mkfs

@@ -24,7 +24,7 @@ iscsiadm -m node -o new -T "$iqn" -p "$portal"
 iscsiadm -m node -T "$iqn" -p "$portal" -o update -n node.session.nr_sessions -v 2
 iscsiadm -m node -T "$iqn" -p "$portal" --login
 a=$(disk session2 0) b=$(disk session2 1) a2=$(disk session3 0) # session1 is the neighbour's
-udevadm settle --timeout 20
+udevadm settle
 udevadm control --exit # it reads a disk that somebody has written to, and so takes unit attentions away
 export a b a2
 mkdir /run/tools
