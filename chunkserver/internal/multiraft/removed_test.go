@@ -53,8 +53,30 @@ func TestRemovedPeerWithLongerLog(t *testing.T) {
 			t.Fatal("the new peer knows that the change is complete")
 		}
 
-		c.net.lose(nil)
+		responses := make(chan *raftpb.Message, 1)
+		c.net.lose(func(to layout.ChunkserverID, m *raftpb.Message) bool {
+			if to == 2 && m.GetType() == raftpb.MsgPreVoteResp {
+				responses <- m
+			}
+			return true
+		})
 		c.net.isolate(2, false)
+		term := old.Report().Term
+		grants := func(logTerm, index uint64) bool {
+			c.servers[1].host.Deliver(2, []Message{{Copyset: testCopyset, Raft: &raftpb.Message{
+				Type: raftpb.MsgPreVote.Enum(), From: new(uint64(20)), To: new(uint64(10)), Term: new(term + 1), LogTerm: &logTerm, Index: &index,
+			}}})
+			c.until("a response", func() bool { return len(responses) > 0 })
+			return !(<-responses).GetReject()
+		}
+		if grants(term, removal-1) {
+			t.Error("it votes for a candidate that lacks the removal")
+		}
+		if grants(term-1, removal) {
+			t.Error("it votes for a candidate with another entry in place of the removal")
+		}
+
+		c.net.lose(nil)
 		c.leader(1)
 		c.mustRead(0, 1)
 		c.retry(c.command(1, 3))
