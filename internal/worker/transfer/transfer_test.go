@@ -50,8 +50,8 @@ type cluster struct {
 	// relayed counts the calls whose data has passed through the metaserver.
 	relayed   int
 	fallbacks []string
-	// patience replaces stallMax and waitMax in new workers.
-	patience time.Duration
+	// slots, if it is set, replaces the slots of new workers.
+	slots *slots
 }
 
 func newCluster() *cluster {
@@ -170,8 +170,7 @@ func (c *cluster) addWorker(t *testing.T, id *trust.Identity) testWorker {
 			return &access{c: c, epoch: g.GetEpoch()}, nil
 		},
 	})
-	s.slots.stallMax = cmp.Or(c.patience, stallMax)
-	s.slots.waitMax = cmp.Or(c.patience, waitMax)
+	s.slots = cmp.Or(c.slots, s.slots)
 	l := listen(t)
 	w := testWorker{s, s.GRPC(), l.Addr().String()}
 	var wg sync.WaitGroup
