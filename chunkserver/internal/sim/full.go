@@ -47,10 +47,13 @@ func (s *simulation) fillUneven() {
 	}
 	bystander := cluster.StartBystander(s.Cluster, s.opts.Steady)
 	f := cluster.StartFiller(s.Cluster)
-	if !s.Until(s.Now+limit, func() bool { return f.Rounds >= unevenRounds }) && s.opts.Steady {
+	// The disks can be full so briefly that the bystander misses it. Then the run continues with more rounds.
+	missed := func() bool { return s.opts.Steady && bystander.WhileFull == 0 }
+	s.Until(s.Now+limit, func() bool { return f.Rounds >= unevenRounds && !missed() })
+	if s.opts.Steady && f.Rounds < unevenRounds {
 		s.Find("the disks were filled only %d times", f.Rounds)
 	}
-	if s.opts.Steady && bystander.WhileFull == 0 {
+	if missed() {
 		s.Find("nothing was overwritten on a full disk")
 	}
 	s.nemesis.Heal()
