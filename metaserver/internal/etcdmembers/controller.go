@@ -25,7 +25,7 @@ const (
 	roundEvery, busyEvery = time.Second, 250 * time.Millisecond
 	// callMax bounds a change of the membership. The next round sees whether it took effect.
 	callMax = 5 * time.Second
-	// listMax bounds the read of the membership, which waits for etcd's syncs.
+	// listMax bounds reading the membership and making it durable, which wait for etcd's syncs.
 	listMax = 20 * time.Second
 	// blindRounds is the number of rounds without a View after which the reason is logged.
 	blindRounds = 3
@@ -59,6 +59,8 @@ type Controller struct {
 	rotation etcdwire.Rotation
 	// idle has the last state of each idle daemon, by address, because a round asks only some of them.
 	idle map[string]*metav1.EtcdState
+	// durable is the last membership that is known to survive a power cut.
+	durable []*metav1.EtcdPeer
 	// failing is the step that failed last.
 	failing Step
 	// blind counts the consecutive rounds without a View.
@@ -145,7 +147,6 @@ func (c *Controller) observe(ctx context.Context) (*observation, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.now = time.Now()
 	o.cluster = list.Header.GetClusterId()
 	for _, m := range list.Members {
 		name := etcdwire.NameOf(m.GetPeerURLs())
@@ -157,6 +158,10 @@ func (c *Controller) observe(ctx context.Context) (*observation, error) {
 	if o.leader() == nil {
 		return nil, errors.New("the leader does not respond")
 	}
+	if err := c.makeDurable(ctx, o.members); err != nil {
+		return nil, err
+	}
+	o.now = time.Now()
 	return o, nil
 }
 

@@ -297,6 +297,21 @@ func TestMovedWithoutQuorum(t *testing.T) {
 	a.put("4")
 }
 
+// TestPromotionSurvivesKill: the controller follows a promotion with the deletion of a key that does not exist. Without
+// that, the two new voters restart with the previous membership, and wait for the first one.
+func TestPromotionSurvivesKill(t *testing.T) {
+	long(t)
+	t.Parallel()
+	a, b, c := newSite(t).three()
+	a.do("delete", func(ctx context.Context, c *clientv3.Client) error { _, err := c.Delete(ctx, "absent"); return err })
+	a.kill()
+	b.kill()
+	c.kill()
+	c.start()
+	b.start().put("2")
+	b.holds("1 2")
+}
+
 // TestLostLog: a member without its log never runs under its old name, and a second Found creates no cluster.
 func TestLostLog(t *testing.T) {
 	t.Parallel()

@@ -1,0 +1,35 @@
+package etcdmembers
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
+)
+
+// absentKey is never stored. Deleting it adds an entry to etcd's log and changes nothing, even when etcd is full.
+const absentKey = "ashlar-absent-key"
+
+// makeDurable returns once a majority of the voters would still know members after a power cut.
+//
+// An etcd member syncs its commit index only together with new entries. If a change of the membership is the last entry,
+// a restart can bring back the previous membership, whose quorum may no longer exist. So each change is followed by
+// another entry. The first call of a term adds one too, because the previous term may have ended in between.
+func (c *Controller) makeDurable(ctx context.Context, members []*metav1.EtcdPeer) error {
+	same := func(a, b *metav1.EtcdPeer) bool { return a.GetId() == b.GetId() && a.GetLearner() == b.GetLearner() }
+	if slices.EqualFunc(members, c.durable, same) {
+		return nil
+	}
+	_, err := etcdclient.Write(ctx, c.o.Etcd, func(ctx context.Context, e *clientv3.Client) (*clientv3.DeleteResponse, error) {
+		return e.Delete(ctx, absentKey)
+	})
+	if err != nil {
+		return fmt.Errorf("make the membership durable: %w", err)
+	}
+	c.durable = members
+	return nil
+}
