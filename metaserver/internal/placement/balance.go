@@ -17,8 +17,8 @@ import (
 //  3. The swap of a large copyset with a smaller one, where every single move would overshoot.
 //  4. Moves that even out the numbers of copysets (balance_counts.go).
 //
-// The first three lower the sum of capacity × deviation² over all disks, so rebalancing ends and never returns to an
-// earlier state.
+// The first three lower the sum of capacity × deviation² over all disks, and the fourth never widens the spread beyond
+// stopSpread. So rebalancing ends and never returns to an earlier state.
 
 // Thresholds of the spread, as fractions of a disk's capacity.
 const (
@@ -79,9 +79,10 @@ type balancer struct {
 	pool    *poolLoad
 	members []*diskLoad
 	spread  float64
-	// active is true if bytes are being balanced. The band of deviations is then [lo, lo+stopSpread].
+	// active is true if bytes are being balanced.
 	active bool
-	lo     float64
+	// lo places the band of deviations, [lo, lo+stopSpread].
+	lo float64
 	// limited is true while moves are started, and false while the balancer only asks whether there are any.
 	limited bool
 	// sources and targets rank the disks, the best one to give or to take a replica first.
@@ -117,6 +118,10 @@ func (p *planner) newBalancer(pool *poolLoad) *balancer {
 			}
 		}
 		b.lo = least
+	} else {
+		// The band is as near the targets as it can be while it contains all disks, or lies between the outermost ones.
+		// So a move that ends within it does not start rebalancing by bytes again.
+		b.lo = min(max(-stopSpread/2, min(least, most-stopSpread)), max(least, most-stopSpread))
 	}
 	return b
 }

@@ -44,8 +44,8 @@ func (b *balancer) typical(from, to *diskLoad, moves float64) *setLoad {
 	most := 0.0
 	if !b.active && from.target < startSpread {
 		// The spread must not grow beyond what rebalancing by bytes accepts.
-		high := max(from.deviation(), stopSpread/2)
-		low := min(to.deviation(), -stopSpread/2)
+		high := max(from.deviation(), b.lo+stopSpread)
+		low := min(to.deviation(), b.lo)
 		most = min((high-to.deviation())*to.size(), (from.deviation()-low)*from.size())
 	}
 	provisioned := (from.provisioned/from.size() - to.provisioned/to.size()) / (1/from.size() + 1/to.size()) / moves

@@ -363,6 +363,11 @@ func simFirstCopysets(t *testing.T) {
 	}
 }
 
+// foundSeeds are seeds of TestSimRandom that have found a fault.
+var foundSeeds = []uint64{
+	1798614875, // the moves by bytes and by number undid each other
+}
+
 // TestSimRandom injects events while operations run. Afterwards it supplies what the violations ask for, and the pool
 // must end healthy.
 func TestSimRandom(t *testing.T) {
@@ -370,7 +375,11 @@ func TestSimRandom(t *testing.T) {
 	if testing.Short() {
 		seeds = 3
 	}
-	for seed := simSeed(); seed < simSeed()+seeds; seed++ {
+	all := slices.Clone(foundSeeds)
+	for i := range seeds {
+		all = append(all, simSeed()+i)
+	}
+	for _, seed := range all {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			s := newSim(t, seed, 3, 12)
 			s.steps = 1
