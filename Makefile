@@ -317,7 +317,7 @@ sim: ## the simulations, SIM_COUNT times (20), each with another seed from SIM_S
 	$(call find-test,$(TAGS),$(SIM_PKGS))
 	@seed=$(or $(SIM_SEED),$$(date +%s)); for i in $$(seq $(SIM_COUNT)); do \
 	  echo "=== round $$i of $(SIM_COUNT): make sim SIM_COUNT=1 SIM_SEED=$$seed repeats it"; \
-	  SIM_SEED=$$seed $(GO) test -v -count=1 -tags $(TAGS) -timeout 10m -run '$(or $(RUN),$(SIM_RUN))' $(SIM_PKGS) || exit 1; \
+	  SIM_SEED=$$seed $(GO) test -v -count=1 -tags $(TAGS) -timeout 60m -run '$(or $(RUN),$(SIM_RUN))' $(SIM_PKGS) || exit 1; \
 	  seed=$$((seed + 1000)); done
 
 .PHONY: fuzz
