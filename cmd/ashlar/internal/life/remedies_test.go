@@ -186,6 +186,8 @@ func (l *life) runActions(a *metav1.Incident) bool {
 			}
 		case action.GetCommand() == "volume delete":
 			return l.act(a.GetId(), "ashlar volume unbind %s", action.GetArguments()[0]) && l.act(a.GetId(), "%s", line)
+		case action.GetCommand() == "chunkserver drain":
+			return l.drainAll(a)
 		case action.GetChanges():
 			if action.GetCondition() == "checked" && len(l.seen.schedules) > 0 { // only a schedule would act meanwhile
 				l.pause(checking)
@@ -194,6 +196,16 @@ func (l *life) runActions(a *metav1.Incident) bool {
 		}
 	}
 	return false
+}
+
+// drainAll runs all drains of an incident that apply. One alone may change nothing, and then stays in the remedy.
+func (l *life) drainAll(a *metav1.Incident) (acted bool) {
+	for _, action := range a.GetActions() {
+		if action.GetCommand() == "chunkserver drain" && !action.GetIncomplete() && l.applies(action) {
+			acted = l.act(a.GetId(), "ashlar chunkserver drain %s", strings.Join(action.GetArguments(), " "))
+		}
+	}
+	return acted
 }
 
 var widerSalvage = regexp.MustCompile(`ashlar cluster salvage --lost ([\d,]*\d)`)
