@@ -232,4 +232,5 @@ func (l *life) restoreMetadata(c *command) {
 		}
 	}
 	l.restored = true
+	l.restoredAt = time.Now()
 }

@@ -20,6 +20,8 @@ type model struct {
 	writes    stamp
 	// salvaged and restored report whether there has been a salvage, or a metadata restore.
 	salvaged, restored bool
+	// restoredAt is the time of the last metadata restore.
+	restoredAt time.Time
 	// lastSalvage is the time of the last salvage, and salvagedLosses the number of lost disks that it gave up.
 	lastSalvage    time.Time
 	salvagedLosses int

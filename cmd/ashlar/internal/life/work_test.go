@@ -9,6 +9,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/backuporder"
 )
 
 // workMax is how long work may take in a cluster without faults.
@@ -105,7 +106,11 @@ var unrecorded = regexp.MustCompile(`Volumes that are not in the metadata hold [
 // freeAll deletes everything in a settled cluster, and waits until the disks and the repository are empty.
 func (l *life) freeAll() {
 	l.promoteStandby()
+	requested := map[string]bool{}
 	l.await("work", workMax, func() error {
+		for _, b := range l.seen.backups {
+			requested[b.GetRef().GetId()] = true
+		}
 		l.deleteAll()
 		if n := len(l.seen.volumes) + len(l.seen.trash) + l.seen.deleting + len(l.seen.backups); n > 0 {
 			return fmt.Errorf("%d volumes and backups are left", n)
@@ -116,15 +121,38 @@ func (l *life) freeAll() {
 				return fmt.Errorf("chunkserver %d still uses space: %v", s.GetId(), space)
 			}
 		}
-		packs, _ := filepath.Glob(filepath.Join(l.script.Dir, "repository/*/*/data/*/*"))
-		indexes, _ := filepath.Glob(filepath.Join(l.script.Dir, "repository/*/*/index/*/*"))
-		if len(packs)+len(indexes) > 0 {
+		if garbage := l.garbage(requested); len(garbage) > 0 {
 			l.do("ashlar repository prune offsite --wait")
-			return fmt.Errorf("the repository still has the packs %v and the indexes %v", packs, indexes)
+			return fmt.Errorf("the repository still has the packs and indexes %v", garbage)
 		}
 		return nil
 	})
 	l.repair()
+}
+
+// garbage returns the packs and indexes that should be gone once the requested backups are deleted, and no other is
+// listed. A deletion from before a metadata restore waits for a day, and its backup may refer to all earlier ones.
+func (l *life) garbage(requested map[string]bool) (out []string) {
+	families, _ := filepath.Glob(filepath.Join(l.script.Dir, "repository/*/*"))
+	for _, family := range families {
+		waiting := ""
+		manifests, _ := filepath.Glob(filepath.Join(family, "backup/*"))
+		for _, manifest := range manifests {
+			id := filepath.Base(manifest)
+			if at, _, ok := backuporder.ParseID(id); ok && at.Before(l.restoredAt) && !requested[id] {
+				waiting = max(waiting, id)
+			}
+		}
+		for _, kind := range []string{"data", "index"} {
+			objects, _ := filepath.Glob(filepath.Join(family, kind, "*/*"))
+			for _, object := range objects {
+				if filepath.Base(filepath.Dir(object)) > waiting {
+					out = append(out, object)
+				}
+			}
+		}
+	}
+	return out
 }
 
 // deleteAll deletes the listed volumes and backups, and the volumes that only the status names.
