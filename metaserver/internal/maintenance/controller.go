@@ -11,6 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/iolock"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
@@ -59,7 +60,7 @@ type Controller struct {
 	w *metastore.Writer
 	// publishing keeps an older state from overwriting a newer one in the topology. Lock order: publishing, then the
 	// Writer's lock.
-	publishing sync.Mutex
+	publishing iolock.Mutex
 	// given is the shutdown whose orders were given last, or nil. Step owns it.
 	given *Shutdown
 

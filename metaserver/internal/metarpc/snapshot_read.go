@@ -7,6 +7,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/iolock"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -74,7 +75,7 @@ type auditedReader struct {
 type auditedReaders struct {
 	// storing is held while an entry is stored, because an export starts with several concurrent calls. Known readers
 	// do not wait for it.
-	storing sync.Mutex
+	storing iolock.Mutex
 	mu      sync.Mutex
 	noted   map[auditedReader]time.Time
 }

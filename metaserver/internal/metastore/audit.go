@@ -6,11 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/internal/iolock"
 )
 
 // The audit log stores one record per entry in auditTable, and its auditEnd under the same name in idsTable.
@@ -73,7 +74,7 @@ type Audit struct {
 	space auditSpace
 
 	// scan is held while old entries are counted. space does not yet include the entries numbered up to uncounted.
-	scan      sync.Mutex
+	scan      iolock.Mutex
 	uncounted uint64
 }
 

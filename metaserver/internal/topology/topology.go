@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/iolock"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
@@ -117,7 +118,7 @@ type Topology struct {
 	w   *metastore.Writer
 	ids *metastore.IDs[ids]
 	// ticking is held during Tick, and while copysets are deleted. Lock order: ticking, then the Writer.
-	ticking sync.Mutex
+	ticking iolock.Mutex
 	// metering guards meter. Lock order: the Writer's lock, then metering.
 	metering sync.Mutex
 	meter    meter
