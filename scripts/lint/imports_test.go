@@ -188,8 +188,8 @@ var table = []rule{
 		inside: []string{
 			"metaserver/...", "storage/...", "api/...", "configs", "internal/action", "internal/advice", "internal/apistate",
 			"internal/atomicfile", "internal/backuporder", "internal/blockdev", "internal/bucket", "internal/diskkey",
-			"internal/etcdwire", "internal/labels", "internal/lastpath", "internal/naa", "internal/network", "internal/outage", "internal/recoverykey",
-			"internal/volumeio/...",
+			"internal/etcdwire", "internal/iolock", "internal/labels", "internal/lastpath", "internal/naa", "internal/network", "internal/outage",
+			"internal/recoverykey", "internal/volumeio/...",
 		},
 		why: "daemons meet through api/",
 	},
