@@ -25,7 +25,7 @@ const (
 	roundEvery, busyEvery = time.Second, 250 * time.Millisecond
 	// callMax bounds a change of the membership. The next round sees whether it took effect.
 	callMax = 5 * time.Second
-	// listMax bounds reading the membership and making it durable, which wait for etcd's syncs.
+	// listMax bounds the read of the membership, which waits for etcd's syncs.
 	listMax = 20 * time.Second
 	// blindRounds is the number of rounds without a View after which the reason is logged.
 	blindRounds = 3
@@ -91,6 +91,12 @@ func (c *Controller) Run(ctx context.Context) error {
 // round observes etcd and executes at most one step. It reports whether the membership is changing.
 func (c *Controller) round(ctx context.Context) (busy bool) {
 	o, err := c.observe(ctx)
+	if err == nil && !c.isDurable(o.members) {
+		err = c.makeDurable(ctx, o.members)
+		if err == nil {
+			return true // the write may have been slow, so the next round observes again
+		}
+	}
 	if err != nil {
 		c.blind++
 		if c.blind == blindRounds && ctx.Err() == nil {
@@ -147,6 +153,7 @@ func (c *Controller) observe(ctx context.Context) (*observation, error) {
 	if err != nil {
 		return nil, err
 	}
+	o.now = time.Now()
 	o.cluster = list.Header.GetClusterId()
 	for _, m := range list.Members {
 		name := etcdwire.NameOf(m.GetPeerURLs())
@@ -158,10 +165,6 @@ func (c *Controller) observe(ctx context.Context) (*observation, error) {
 	if o.leader() == nil {
 		return nil, errors.New("the leader does not respond")
 	}
-	if err := c.makeDurable(ctx, o.members); err != nil {
-		return nil, err
-	}
-	o.now = time.Now()
 	return o, nil
 }
 

@@ -44,7 +44,11 @@ func TestMakeDurable(t *testing.T) {
 		{"a removal", []*metav1.EtcdPeer{{Id: 2}}, nil, 3},
 	} {
 		kv.err = step.err
-		if err := c.makeDurable(t.Context(), step.members); !errors.Is(err, step.err) || kv.count != step.want {
+		var err error
+		if !c.isDurable(step.members) {
+			err = c.makeDurable(t.Context(), step.members)
+		}
+		if !errors.Is(err, step.err) || kv.count != step.want {
 			t.Fatalf("%s: %d entries and the error %v, want %d and %v", step.name, kv.count, err, step.want, step.err)
 		}
 	}
