@@ -264,6 +264,7 @@ func (f *flow) done(c *Call, result *chunkwire.Result) {
 		f.mu.progress = now
 		f.mu.stalls = 0
 		t.progress = now
+		f.router.latest.note(t.sent, now)
 		if !t.listed && f.mu.first != nil && f.mu.first.ticket.sent >= t.sent {
 			f.mu.first.ticket.progress = now
 		}

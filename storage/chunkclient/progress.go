@@ -4,6 +4,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -14,6 +15,9 @@ import (
 //
 // A call without progress first stalls: it stops counting against the window, and counts only against further calls to
 // its copyset. Then it expires, and its caller retries it, unless the leader confirms that it is only slow (confirm.go).
+//
+// The calls to all chunkservers may queue at one bottleneck, such as the client's network. So a call does not stall while
+// the responses of the other chunkservers are to calls that were sent before it.
 
 const (
 	// checkEvery is how often a flow with waiting calls looks for stalled ones.
@@ -34,6 +38,23 @@ type stall struct {
 	load
 	// responded is when the copyset last responded meanwhile, or 0.
 	responded time.Duration
+}
+
+// latestResponse has the times of the latest response from any chunkserver, and of sending its call. A reader may get
+// them from two responses, which at most stalls a call one check earlier or later.
+type latestResponse struct{ sent, received atomic.Int64 }
+
+func (l *latestResponse) note(sent, received time.Duration) {
+	l.sent.Store(int64(sent))
+	l.received.Store(int64(received))
+}
+
+// aheadOf returns the time of the response if its call was sent no later than the given time, and otherwise 0.
+func (l *latestResponse) aheadOf(sent time.Duration) time.Duration {
+	if time.Duration(l.sent.Load()) > sent {
+		return 0
+	}
+	return time.Duration(l.received.Load())
 }
 
 // wakeLocked makes the timer fire no later than at.
@@ -108,7 +129,7 @@ func (f *flow) scanLocked(now time.Duration) (expired, asks []*Call) {
 		switch waited := now - max(progress, t.sent); {
 		case leader.busy && waited >= stallMin: // it waits for a sync, which further calls can share
 			f.stallLocked(c)
-		case waited >= patience:
+		case waited >= patience && now-f.router.latest.aheadOf(t.sent) >= patience:
 			f.stallLocked(c)
 			if t.sent >= f.mu.doubled { // calls that were in flight together count once
 				f.mu.stalls = min(stalls+1, stallDoublings)

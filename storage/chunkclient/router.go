@@ -55,6 +55,7 @@ type Router struct {
 	calls    sync.Pool // of cleared *Call
 	created  time.Time
 	sharing  sharing
+	latest   latestResponse
 	counters counters
 	mu       struct {
 		sync.RWMutex

@@ -150,6 +150,35 @@ func TestWeights(t *testing.T) {
 	}
 }
 
+// TestBurstsAreNoStall: on a slow network, each chunkserver is silent while the requests for the others pass. The client
+// does not keep taking that for a stall and sending more, which would move its queue to the network, where weights do not count.
+func TestBurstsAreNoStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t, 10*gigabit, 256*mib)
+		handles := [2]*volume.Handle{n.open(1, alwaysWanted), n.open(2, alwaysWanted)}
+		for _, h := range handles {
+			for copyset := range 3 {
+				must(t, h.WriteAt(n.ctx, zeroes[:4096], in(copyset+1)))
+			}
+		}
+		for chunkserver := 1; chunkserver <= 3; chunkserver++ {
+			for _, h := range handles {
+				n.load(h.WriteAt, 4096, 200, chunkserver, chunkserver+3)
+			}
+			synctest.Wait()
+		}
+		time.Sleep(time.Second)
+		const threeWindows = 3 * 52
+		most := 0
+		for _, a := range n.watch(3 * time.Second) { // the base delays are still those of the idle network
+			most = max(most, a.behind)
+		}
+		if most == 0 || most > threeWindows {
+			t.Errorf("up to %d requests are in flight; the smallest windows hold %d", most, threeWindows)
+		}
+	})
+}
+
 // TestLowWeightDoesNotTimeOut: the commands of the lowest weight beside the highest complete before a host gives up.
 func TestLowWeightDoesNotTimeOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
