@@ -128,7 +128,7 @@ func (r *csiRig) boot(t *testing.T, name string, options ...string) *csiGuest {
 	}
 	commands, commandsPort := listen()
 	relay, relayPort := listen()
-	options = append(options, "--smp", "1", "--share", r.dir, "--timeout", strconv.Itoa(int(csiGuestMax.Seconds())))
+	options = append(options, "--share", r.dir, "--timeout", strconv.Itoa(int(csiGuestMax.Seconds())))
 	cmd := exec.Command("vm/run.sh", append(options, "vm/guest/csi.sh", commandsPort, relayPort)...)
 	var output strings.Builder
 	cmd.Stdout = &output

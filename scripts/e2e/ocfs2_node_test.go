@@ -52,7 +52,7 @@ func (n *ocfsNode) boot() (wait func()) {
 	output, err := os.OpenFile(n.file("console", n.number), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	must(t, err)
 	defer output.Close()
-	cmd := exec.Command("vm/run.sh", "--ocfs2", "--smp", "1", "--timeout", strconv.Itoa(int(ocfsNodeMax.Seconds())),
+	cmd := exec.Command("vm/run.sh", "--ocfs2", "--timeout", strconv.Itoa(int(ocfsNodeMax.Seconds())),
 		"--disk", n.file("disk", n.number), "--link", n.file("link", n.number), n.file("link", 3-n.number),
 		"vm/guest/ocfs2.sh", strconv.Itoa(l.Addr().(*net.TCPAddr).Port), strconv.Itoa(n.number), n.initiator())
 	cmd.Stdout = output

@@ -151,7 +151,7 @@ func (r *pveRig) boot(name string) *pveNode {
 	}
 	return r.start(name, func(port string) *exec.Cmd {
 		limit := strconv.Itoa(int(pveNodeMax.Seconds()))
-		return exec.Command("vm/run.sh", "--smp", "1", "--share", r.dir, "--timeout", limit, "vm/guest/proxmox.sh", port, name)
+		return exec.Command("vm/run.sh", "--share", r.dir, "--timeout", limit, "vm/guest/proxmox.sh", port, name)
 	})
 }
 

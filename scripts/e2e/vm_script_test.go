@@ -27,7 +27,7 @@ func TestVMScript(t *testing.T) {
 	admin(t, cl, "target", "allow", target, "--initiator", "iqn.2026-11.dev.ashlar.test:vm", "--chap-user="+chap.user, "--chap-secret-file", file)
 	script := admin(t, cl, "target", "script", target, "--system", "linux")
 
-	disk := []string{"--smp", "1", "--disk", filepath.Join(t.TempDir(), "root.qcow2")}
+	disk := []string{"--disk", filepath.Join(t.TempDir(), "root.qcow2")}
 	mapAnother := func(line string) {
 		if strings.Contains(line, "map another volume") {
 			admin(t, cl, "target", "map", target, "--lun", "1", "--volume", "second")

@@ -132,7 +132,8 @@ start_node() {
   fi
   make_disk
   qemu-img create -q -f qcow2 -F raw -b "$(realpath "$built/node/root.img")" "$dir/root.qcow2"
-  start node qemu-system-x86_64 -M q35 -accel tcg,thread=multi -cpu Nehalem -smp 2 -m 3072 \
+  # One thread emulates both CPUs: see ../vm/run.sh.
+  start node qemu-system-x86_64 -M q35 -accel tcg,thread=single -cpu Nehalem -smp 2 -m 3072 \
     -nodefaults -no-user-config -display none -serial stdio \
     -kernel "$built/node/vmlinux" -initrd "$built/node/initrd" -append "$kernel" \
     -drive "file=$dir/root.qcow2,format=qcow2,if=virtio,cache=unsafe" -drive "file=$dir/data.img,format=raw,if=virtio,cache=unsafe" \

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # run.sh [options] SCRIPT [ARGS…] - boot the VM, run SCRIPT in it as root, exit with its status.
 #   --timeout S      default 300; then the VM is killed and the status is 124
-#   --accel tcg|kvm  default tcg       --smp N   default 2       --mem MB   default 768
+#   --accel tcg|kvm  default tcg
+#   --mem MB         default 768
 #   --disk FILE      keep the changes to the image in FILE; the next run with it is a reboot
 #   --verbose        kernel messages on the console
 #   --systemd        boot the image of build-systemd.sh, which has a loopback interface of its own
@@ -13,11 +14,10 @@
 # The status is 125 when the VM ended without reporting one. Without --disk, changes to the image are dropped.
 set -uo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-accel=tcg smp=2 mem=768 limit=300 log=4 disk= build=build.sh devices=() link=() options=
+accel=tcg mem=768 limit=300 log=4 disk= build=build.sh devices=() link=() options=
 while [[ ${1-} == --* ]]; do
   case $1 in
     --accel) accel=$2; shift ;;
-    --smp) smp=$2; shift ;;
     --mem) mem=$2; shift ;;
     --timeout) limit=$2; shift ;;
     --disk) disk=$2; shift ;;
@@ -64,13 +64,15 @@ input=/sys/firmware/qemu_fw_cfg/by_name/opt/ashlar
 install $input/neighbour/raw /run/neighbour && install $input/test/raw /run/test && exec /run/neighbour run "$@"
 START
 fi
+# The guest has one CPU. With two emulated in parallel, QEMU 7.2 can hang for good when the kernel patches its own code, as it does
+# while it boots and loads modules.
 case $accel in
-  tcg) machine=(-accel tcg,thread=multi -cpu Nehalem) ;;
+  tcg) machine=(-accel tcg -cpu Nehalem) ;;
   kvm) machine=(-accel kvm -cpu host) ;;
 esac
 # That guest runs a whole cluster, whose leases would expire on a busy host. So its clock counts instructions, 2 ns each.
 if [ $build = build-systemd.sh ] && [ "$accel" = tcg ]; then
-  machine=(-accel tcg -icount shift=1 -cpu Nehalem) smp=1
+  machine=(-accel tcg -icount shift=1 -cpu Nehalem)
 fi
 kernel="console=ttyS0 loglevel=$log panic=-1 net.ifnames=0 nokaslr mitigations=off nowatchdog random.trust_cpu=on tsc=reliable"
 kernel+=" no_timer_check" # on a busy host that check fails, and the kernel panics
@@ -78,7 +80,7 @@ kernel+=" no_timer_check" # on a busy host that check fails, and the kernel pani
 if [ $build != build-systemd.sh ] && [ "$(uname -m)" = x86_64 ] && ! [ -e /sys/devices/system/cpu/cpu0/cpufreq ]; then
   kernel+=$(awk '/^cpu MHz/ { printf " tsc_early_khz=%d", $4 * 1000; exit }' /proc/cpuinfo)
 fi
-timeout -k 5 "$limit" qemu-system-x86_64 -M q35 "${machine[@]}" -smp "$smp" -m "$mem" \
+timeout -k 5 "$limit" qemu-system-x86_64 -M q35 "${machine[@]}" -smp 1 -m "$mem" \
   -nodefaults -no-user-config -display none -no-reboot \
   -kernel "$image/vmlinux" -initrd "$image/initrd" -append "$kernel $options" \
   -drive "$root,if=none,id=root" -device virtio-blk-pci,drive=root "${devices[@]}" \
