@@ -90,14 +90,16 @@ func (cl *Cluster) CheckSlowDisks() {
 	cl.Until(cl.Now+time.Hour, func() bool { return done })
 }
 
-// leaderOf returns the process that confirms that it leads a copyset, or nil.
+// leaderOf returns the process that confirms that it leads a copyset, or nil. A quiesced leader counts too: it confirms
+// nothing until a request wakes it.
 func (cl *Cluster) leaderOf(s *Copyset) *Process {
 	for _, id := range s.Where() {
 		p := cl.Nodes[id-1].Process
 		if p == nil || p.Host == nil || p.Host.Group(s.ID) == nil {
 			continue
 		}
-		if r := p.Host.Group(s.ID).ConfirmLeader(); r.Status == multiraft.Done || r.Status == multiraft.Busy {
+		g := p.Host.Group(s.ID)
+		if r := g.ConfirmLeader(); r.Status == multiraft.Done || r.Status == multiraft.Busy || g.Leading() && g.Report().QuietPeriod != 0 {
 			return p
 		}
 	}
