@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -61,12 +62,13 @@ func bootFor(t *testing.T, most time.Duration, options []string, line func(strin
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = 2 * time.Second
 	out := console{line: line}
-	cmd.Stdout, cmd.Stderr = &out, &out
+	cmd.Stdout = io.MultiWriter(t.Output(), &out) // a test that is killed in a hang still shows how far the guest got
+	cmd.Stderr = cmd.Stdout
 	start := time.Now()
 	err := cmd.Run()
 	t.Logf("%s: %v", script, time.Since(start).Round(time.Millisecond))
 	if err != nil {
-		t.Fatalf("%s %s in the VM: %v\n%s", script, strings.Join(args, " "), err, out.text.String())
+		t.Fatalf("%s %s in the VM: %v", script, strings.Join(args, " "), err)
 	}
 	return out.text.String()
 }
