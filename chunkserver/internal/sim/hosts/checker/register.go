@@ -52,9 +52,9 @@ func (a *access) String() string {
 	return s
 }
 
-// alike reports whether b can stand for a: they write the same, and no repetition has missed a.
+// alike reports whether b can stand for a: both write the same, and no repetition has missed a.
 func (a *access) alike(b *access) bool {
-	return a.Kind == b.Kind && a.written() == b.written() && !a.missed
+	return a.Kind == b.Kind && a.written() == b.written() && !b.watches() && !a.missed
 }
 
 // holding is the state of a block.

@@ -69,7 +69,7 @@ func random(r *rand.Rand) []*access {
 				}
 			}
 			a.Known = uint64(r.IntN(100))
-			a.Miscompare = !a.Maybe && a.Expect != last.value
+			a.Miscompare = a.Expect != last.value && (!a.Maybe || r.IntN(2) == 0) // a lost response may have been a miscompare
 		default:
 			a.Seen = last.value
 			a.Value = 0
@@ -107,6 +107,18 @@ func TestRegisterAgainstSearch(t *testing.T) {
 	t.Logf("%d are linearizable", right)
 }
 
+// TestLostMiscompare: a lost command that wrote nothing cannot stand for an equal one that wrote.
+func TestLostMiscompare(t *testing.T) {
+	block := []*access{
+		{Kind: copyset.OpCompareAndWrite, Initiator: 1, Value: 1, Miscompare: true, Maybe: true, Call: 1, Ret: 5},
+		{Kind: copyset.OpCompareAndWrite, Initiator: 1, Value: 1, Maybe: true, Call: 2, Ret: 6},
+		{Kind: copyset.OpCompareAndWrite, Initiator: 2, Value: 1, Miscompare: true, Call: 3, Ret: 4},
+	}
+	if got := checkRegister(block); !judge(block) || got.GaveUp || got.Wrong != nil {
+		t.Errorf("%+v; the search finds it linearizable: %v", got, judge(block))
+	}
+}
+
 // TestRegisterAgainstLinearizability: without repeated commands, checkRegister and package linearizability agree.
 func TestRegisterAgainstLinearizability(t *testing.T) {
 	kinds := map[copyset.Op]linearizability.Kind{copyset.OpWrite: linearizability.Write, copyset.OpCompareAndWrite: linearizability.CompareAndWrite}
@@ -118,6 +130,7 @@ func TestRegisterAgainstLinearizability(t *testing.T) {
 		for i, a := range block {
 			a.Known = 0
 			a.Repeats = nil
+			a.Miscompare = a.Miscompare && !a.Maybe // that package knows no outcome of an open operation
 			ops[i] = &linearizability.Op{
 				Kind: kinds[a.Kind], N: 1, Value: uint64(a.Value), Expect: []uint64{uint64(a.Expect)}, Seen: []uint64{uint64(a.Seen)},
 				Miscompare: a.Miscompare, Open: a.Maybe, Call: int64(a.Call), Return: int64(a.Ret),
