@@ -88,12 +88,13 @@ func (o *operation) findChunks(ctx context.Context, extents []layout.Extent) ([]
 			}
 			started++
 		}
+		o.finishAll(ctx, o.pieces[:started])
 		for i := range started {
-			result, err := o.finish(ctx, &o.pieces[i])
-			if result.Status != chunkwire.Invalid { // the response of releases up to 0.3.0
-				failure = cmp.Or(failure, err)
+			p := &o.pieces[i]
+			if p.result.Status != chunkwire.Invalid { // the response of releases up to 0.3.0
+				failure = cmp.Or(failure, p.err)
 			}
-			results = append(results, result)
+			results = append(results, p.result)
 		}
 		if failure != nil {
 			return nil, failure

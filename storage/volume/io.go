@@ -35,6 +35,9 @@ type piece struct {
 	skip uint32
 	buf  []byte
 	dst  []byte
+	// result and err are the outcome, once finishAll has returned.
+	result chunkwire.Result
+	err    error
 }
 
 // exchange returns the compare and write as its copyset identifies it.
@@ -59,6 +62,9 @@ type operation struct {
 	waited  time.Duration
 	extents []layout.Extent
 	pieces  []piece
+	// later are the pieces that have begun and that nobody is finishing yet. helpers is nil until they are delegated.
+	later   []piece
+	helpers *helpers
 }
 
 var operations = sync.Pool{New: func() any { return &operation{} }}
@@ -194,12 +200,12 @@ func (o *operation) runPieces(ctx context.Context, op chunkwire.Op, data []byte,
 			}
 			started++
 		}
-		for i := range pieces[:started] {
-			resp, err := o.finish(ctx, &pieces[i])
-			if err != nil && firstErr == nil {
-				firstErr = err
+		o.finishAll(ctx, pieces[:started])
+		for i := range started {
+			if firstErr == nil {
+				firstErr = pieces[i].err
 			}
-			runs = appendRuns(runs, resp.Runs, off, extents[i])
+			runs = appendRuns(runs, pieces[i].result.Runs, off, extents[i])
 			off += int64(extents[i].Length)
 		}
 	}
@@ -362,6 +368,7 @@ func (o *operation) finish(ctx context.Context, p *piece) (chunkwire.Result, err
 	defer h.settlePiece(p)
 	for {
 		if !p.sent {
+			o.delegate(ctx)
 			err := o.send(ctx, p)
 			switch {
 			case errors.Is(err, errNotProven):

@@ -157,6 +157,9 @@ func (l networkLink) Start(c *chunkclient.Call) {
 	case r.Op == chunkwire.ConfirmLeader && n.sync > 0 && n.pending > 0:
 		c.Finish(nil, chunkwire.Result{Status: chunkwire.Busy}, nil)
 		return
+	case r.Op == chunkwire.Raise && n.sync > 0:
+		time.AfterFunc(n.sync, func() { c.Finish(nil, chunkwire.Result{Status: chunkwire.OK}, nil) })
+		return
 	case r.Op == chunkwire.Raise || r.Op == chunkwire.Discard || r.Op == chunkwire.ConfirmLeader:
 		c.Finish(nil, chunkwire.Result{Status: chunkwire.OK}, nil)
 		return

@@ -47,6 +47,43 @@ func slowSyncs(t *testing.T, each time.Duration, size, depth, syncs int) {
 	}
 }
 
+// TestSlowPiecesDoNotAddUp: the time of a write does not grow with its number of copysets, even if each piece has to wait
+// for an epoch or is sent again. Otherwise the host would time out and change its path, which needs another epoch.
+func TestSlowPiecesDoNotAddUp(t *testing.T) {
+	const each, unit = 3 * time.Second, 64 << 10
+	striped := &layout.Map{
+		Volume: 1, Size: networkCopysets * 16 * mib, ChunkSize: 16 * mib, StripeUnit: unit, StripeCount: networkCopysets,
+		Ranges: []layout.Range{{Chunks: networkCopysets, Copysets: []layout.CopysetID{1, 2, 3, 4, 5, 6}}},
+	}
+	for name, confirmed := range map[string]bool{"a new epoch": false, "new leaders": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := newNetwork(t, 0, 256*mib)
+				h := n.client.Open(striped, "iqn.a", 0, alwaysWanted)
+				data := zeroes[:networkCopysets*unit]
+				if confirmed {
+					must(t, h.WriteAt(n.ctx, data, 0))
+				}
+				before := len(n.arrivals())
+				n.change(func() {
+					n.sync = each
+					for id := range layout.CopysetID(networkCopysets) {
+						n.leaders[id+1] = layout.ChunkserverID((id+1)%3 + 1)
+					}
+				})
+				began := time.Now()
+				must(t, h.WriteAt(n.ctx, data, 0))
+				if took := time.Since(began); took > 4*each {
+					t.Errorf("the write took %v", took)
+				}
+				if sent := len(n.arrivals()) - before; sent != networkCopysets {
+					t.Errorf("%d pieces were sent %d times", networkCopysets, sent)
+				}
+			})
+		})
+	}
+}
+
 // TestSlowLeaderHangs: a leader that has confirmed for a while is given up as quickly as any other.
 func TestSlowLeaderHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

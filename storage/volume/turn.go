@@ -111,6 +111,7 @@ func (o *operation) await(ctx context.Context, p *piece) (chunkwire.Result, erro
 			return resp, err
 		}
 		o.handle.client.free(o)
+		o.delegate(ctx)
 		if err := o.retry(ctx, p); err != nil {
 			return chunkwire.Result{}, err
 		}
