@@ -227,6 +227,7 @@ func (l *life) collect(v *volume) {
 	if o.err != nil || o.end.Sub(o.start) > foregroundMax {
 		l.note("%v of %s from %s ended at %s with the error %v", o, v.name(), clock(o.start), clock(o.end), o.err)
 	}
+	l.truth.update() // a step may have waited for I/O during a fault that still lasts
 	excused := o.start.Before(l.hampered.Add(noticeMax)) || o.start.Before(v.unusable.Add(noticeMax))
 	switch {
 	case o.err == nil && o.kind == "read":
