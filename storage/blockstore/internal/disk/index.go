@@ -90,6 +90,8 @@ func OpenIndex(dir string, fs pebblevfs.FS, cacheSize int64, create bool, p *Poi
 		if err := fs.RemoveAll(dir); err != nil {
 			return nil, &IOError{Op: "index", Err: err}
 		}
+	} else if err := checkManifest(dir, fs); err != nil {
+		return nil, err
 	}
 	memtable := min(indexMemtable, max(cacheSize, indexMemtableMin))
 	cache := pebble.NewCache(cacheSize + indexMemtablesKept*memtable)

@@ -56,10 +56,14 @@ func (readOnlyIndex) MkdirAll(name string, _ os.FileMode) error { return refused
 
 // ReadIndex opens the Pebble store under dir read-only. It changes nothing and takes no lock.
 func ReadIndex(dir string, fs pebblevfs.FS, cacheSize int64) (*Index, error) {
+	dir += "/" + indexName
+	if err := checkManifest(dir, fs); err != nil {
+		return nil, err
+	}
 	x := &Index{poison: NewPoison(zap.NewNop())}
 	cache := pebble.NewCache(cacheSize)
 	defer cache.Unref()
-	db, err := pebble.Open(dir+"/"+indexName, &pebble.Options{
+	db, err := pebble.Open(dir, &pebble.Options{
 		FS: readOnlyIndex{fs}, Cache: cache, DisableWAL: true, ErrorIfNotExists: true, ReadOnly: true, Logger: indexLogger{x.poison},
 		Merger: leafMerger,
 		// Readers get an error anyway; without a listener Pebble would exit the process.
