@@ -322,6 +322,10 @@ func (c *Conn) readSocket(b []byte) (int, error) {
 	in.into = b
 	in.n = 0
 	in.err = nil
+	var began time.Duration
+	if c.late > 0 {
+		began = ticks.Now()
+	}
 	c.reads.Add(1)
 	err := c.raw.Read(in.step)
 	c.reads.Add(1)
@@ -330,6 +334,9 @@ func (c *Conn) readSocket(b []byte) (int, error) {
 		in.gap = now - in.read
 		in.read = now
 		in.wait = max(in.wait, in.gap)
+		if err == nil && in.n > 0 && now-began > c.late {
+			return 0, errLate // the peer may have hung, and its keepalive may precede a batch from before that
+		}
 	}
 	if err == nil {
 		err = in.err

@@ -655,6 +655,26 @@ func TestLate(t *testing.T) {
 	}
 }
 
+// TestLateSender: a sender that hung may send a keepalive before the batch that it was about to send. The batch is
+// rejected all the same.
+func TestLateSender(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		a, b := pair(t)
+		to := conn(t, b)
+		to.late = 3 * tick
+		r := run(t, to, func([]byte) error { return errors.New("it was taken") })
+		time.Sleep(to.late + tick)
+		from := run(t, conn(t, a), nil)
+		time.Sleep(2*tick + tick/2)
+		from.put(patterned(10))
+		from.Flush()
+		if err := r.end(t, patience); !errors.Is(err, errLate) {
+			t.Error(err)
+		}
+	})
+}
+
 // TestWatch: only a single read that blocks for many consecutive ticks counts as silence.
 func TestWatch(t *testing.T) {
 	var w watch

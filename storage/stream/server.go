@@ -29,8 +29,8 @@ type Service struct {
 	// Max is the maximum payload size, in bytes.
 	Max int
 	// LateMax, if not 0, limits how long a batch may have been delayed in transit: in the socket while this process was
-	// not running or reading, or in an interrupted network. The stream is closed rather than deliver a batch that may
-	// be older. LateMax must exceed 1 s, the longest gap between keepalives.
+	// not running or reading, in an interrupted network, or in a peer that hung. The stream is closed rather than
+	// deliver a batch that may be older. LateMax must exceed 1 s, the longest gap between keepalives.
 	LateMax time.Duration
 	// Check may reject a hello by returning an error from Refuse. It may be nil.
 	Check func(*Hello) error

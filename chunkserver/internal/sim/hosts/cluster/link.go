@@ -55,14 +55,20 @@ func (l *link) connectLocked() {
 // The time that a message takes between a gateway and a chunkserver.
 const hopMin, hopMax = 20 * time.Microsecond, 900 * time.Microsecond
 
-// Start implements chunkclient.Link. It blocks while the gateway is suspended.
+// Start implements chunkclient.Link. It blocks while the gateway is suspended. If that lasts longer than lateMax, the
+// chunkserver closes the connection (rule 8).
 func (l *link) Start(c *chunkclient.Call) {
 	if c.Request.Op == chunkwire.ConfirmLeader { // never confirmed, so that a request without a response is retried
 		c.Finish(nil, chunkwire.Result{Status: chunkwire.Invalid}, nil)
 		return
 	}
-	l.gw.Awake()
 	cl := l.cl
+	stamped := cl.Now()
+	l.gw.Awake()
+	if cl.Now()-stamped > lateMax {
+		c.Finish(nil, chunkwire.Result{}, ErrBroken)
+		return
+	}
 	r := clone(&c.Request)
 	cl.Mu.Lock()
 	defer cl.Mu.Unlock()

@@ -22,7 +22,7 @@ type addressed struct {
 var errRejected = errors.New("a copyset has rejected the step")
 
 const (
-	// lateMax is the longest time for which a request of the mover is in transit (rule 8). One in lateOneIn is slow.
+	// lateMax is the longest time for which a request is in transit (rule 8). One in lateOneIn of the mover's is slow.
 	lateMax, lateOneIn = 2 * time.Second, 40
 	// sendMax limits the wait for the responses to commands, and resendPause is the time until a retry.
 	sendMax, resendPause = 5 * time.Second, 200 * time.Millisecond
