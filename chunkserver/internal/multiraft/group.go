@@ -242,6 +242,9 @@ func (g *Group) Members() *copyset.Members { return g.content.Members() }
 // Leading reports whether this peer believes that it is the leader. Only Read and Propose can tell for certain.
 func (g *Group) Leading() bool { return g.node.Leading() }
 
+// Quiet reports whether this peer is quiesced.
+func (g *Group) Quiet() bool { return g.node.Quiet() }
+
 // ConfirmLeader reports whether this peer is still working on its pending requests; see raftnode.Node.ConfirmLeader.
 func (g *Group) ConfirmLeader() Reply { return g.node.ConfirmLeader() }
 

@@ -149,9 +149,10 @@ func simulate(t *testing.T, o Options, seeds uint64) {
 // TestSimFound reruns seeds that found a bug. 1240: a leader that lost the response to a raft snapshot resent it forever.
 // 1798625916: the check of slow disks did not find a leader that had quiesced.
 // 1798645284: an index with a damaged manifest opened, and hid its newer keys for a while.
+// 1798646412: the check of slow disks did not allow for a new log segment.
 func TestSimFound(t *testing.T) {
 	skipIfRacedAndShort(t)
-	for _, seed := range []uint64{1240, 1798625916, 1798645284} {
+	for _, seed := range []uint64{1240, 1798625916, 1798645284, 1798646412} {
 		if r := run(t, Options{Seed: seed}); r.Err != nil {
 			t.Errorf("seed %d: %v", seed, r.Err)
 		}

@@ -69,6 +69,8 @@ type Cluster struct {
 	values  uint32
 	Epochs  map[layout.InitiatorID]layout.Epoch // the newest of each client
 	logf    func(format string, args ...any)
+
+	slowSpareSyncs int // the syncs of spare log segments while allSlow was set
 }
 
 func (cl *Cluster) rand(s stream, n uint64) *rand.Rand { return random(cl.opts.Seed, s, n) }

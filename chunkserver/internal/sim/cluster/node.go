@@ -326,6 +326,9 @@ func (p *Process) delay(op vfs.Op) {
 	logSync := op.Kind == vfs.OpSync && strings.HasPrefix(op.Path, "log/") && p.Host != nil && t.Name() == taskHost
 	switch {
 	case logSync && cl.allSlow:
+		if strings.HasSuffix(op.Path, ".spare") {
+			cl.slowSpareSyncs++
+		}
 		cl.Sleep(p.Node.slowLogSync())
 	case cl.Quiet:
 	case logSync && p.Node.Slow > 0:

@@ -9,7 +9,8 @@ import (
 
 // Limits for a write while all disks are slow.
 const (
-	// writeSyncs is the limit with a leader: the sync in progress, and the write's own.
+	// writeSyncs is the limit with a leader: the sync in progress, and the write's own. A log that begins a new
+	// segment also syncs a spare.
 	writeSyncs = 2
 	// electionSyncs is the limit without one. Three are usual; each split vote, or election whose votes came too late,
 	// takes up to four more.
@@ -74,7 +75,13 @@ func (cl *Cluster) CheckSlowDisks() {
 		election := electionSyncs*cl.Plan.AllSlow + electionSlack
 		c.writeWithin(s, election, "before the disks are slow")
 		cl.setSlow(true)
-		c.writeWithin(s, writeSyncs*cl.Plan.AllSlow+writeSlack, "with a leader")
+		began, spares := cl.Now, cl.slowSpareSyncs
+		c.writeWithin(s, election, "with a leader")
+		syncs := writeSyncs + min(cl.slowSpareSyncs-spares, 1)
+		if took := cl.Now - began; took > time.Duration(syncs)*cl.Plan.AllSlow+writeSlack {
+			cl.Find("a write with a leader takes %v, more than %d syncs of %v", took, syncs, cl.Plan.AllSlow)
+			return
+		}
 		cl.leaderOf(s).Crash()
 		c.writeWithin(s, election, "after a crash of the leader")
 		for _, n := range cl.Nodes {
@@ -99,7 +106,7 @@ func (cl *Cluster) leaderOf(s *Copyset) *Process {
 			continue
 		}
 		g := p.Host.Group(s.ID)
-		if r := g.ConfirmLeader(); r.Status == multiraft.Done || r.Status == multiraft.Busy || g.Leading() && g.Report().QuietPeriod != 0 {
+		if r := g.ConfirmLeader(); r.Status == multiraft.Done || r.Status == multiraft.Busy || g.Leading() && g.Quiet() {
 			return p
 		}
 	}
