@@ -24,7 +24,7 @@ const manifestHead = 2
 func checkManifest(dir string, fs pebblevfs.FS) error {
 	desc, err := pebble.Peek(dir, fs)
 	if err != nil || !desc.Exists {
-		return nil //nolint:nilerr // pebble.Open reports both
+		return nil // pebble.Open reports both
 	}
 	f, err := fs.Open(desc.ManifestFilename)
 	if err != nil {
