@@ -125,7 +125,7 @@ END
 
 start_node() {
   local kernel="console=ttyS0 loglevel=4 net.ifnames=0 nokaslr mitigations=off nowatchdog random.trust_cpu=on tsc=reliable"
-  kernel+=" no_timer_check systemd.show_status=error systemd.service_watchdogs=no"
+  kernel+=" no_timer_check norandmaps systemd.show_status=error systemd.service_watchdogs=no"
   # On a busy host the guest measures the rate of its clock wrongly. If the host is a VM itself, /proc/cpuinfo has that rate.
   if grep -qw hypervisor /proc/cpuinfo; then
     kernel+=$(awk '/^cpu MHz/ { printf " tsc_early_khz=%d", $4 * 1000; exit }' /proc/cpuinfo)

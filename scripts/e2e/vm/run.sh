@@ -76,6 +76,7 @@ if [ $build = build-systemd.sh ] && [ "$accel" = tcg ]; then
 fi
 kernel="console=ttyS0 loglevel=$log panic=-1 net.ifnames=0 nokaslr mitigations=off nowatchdog random.trust_cpu=on tsc=reliable"
 kernel+=" no_timer_check" # on a busy host that check fails, and the kernel panics
+kernel+=" norandmaps"     # at random addresses, QEMU translates a program and its libraries again whenever it starts
 # The guest's clock is this machine's TSC. On a busy machine the guest would measure its rate wrongly.
 if [ $build != build-systemd.sh ] && [ "$(uname -m)" = x86_64 ] && ! [ -e /sys/devices/system/cpu/cpu0/cpufreq ]; then
   kernel+=$(awk '/^cpu MHz/ { printf " tsc_early_khz=%d", $4 * 1000; exit }' /proc/cpuinfo)
