@@ -111,7 +111,9 @@ func TestFaultReplacedDisks(t *testing.T) {
 
 	m2.breakDisk(disk1)
 	remove, add := m1.awaitDiskRemedy("m2:"+disk1+", "+a, b)
-	m2.run(remove + " && ! grep ashlar /etc/fstab /proc/mounts && " + add)
+	// /proc/mounts also lists what the test's own host has mounted.
+	unmounted := "! grep ashlar /etc/fstab && ! grep -e '^" + a + " ' -e ' /srv/ashlar' /proc/mounts"
+	m2.run(remove + " && " + unmounted + " && " + add)
 	m1.awaitDisks("m1:/srv/d1 m3:/srv/d1 m2:" + disk1)
 	h.verify("a failed disk was removed, and then a new one added")
 	m2.diskCommandFails("ashlar machine disk add "+a+" --format", "wipefs --all "+a)
