@@ -94,6 +94,12 @@ func etcdVoters(v *etcdmembers.View) (names []string) {
 	return names
 }
 
+// memberAnswers reports whether the status shows a member as responding. One that is briefly unhealthy counts while its daemon
+// responds, unless it is gone: the daemon also responds after it has lost the member's directory.
+func memberAnswers(m *etcdmembers.Member) bool {
+	return m.Healthy || m.Responds && !m.Gone && m.Down < memberDownAfter
+}
+
 // addEtcdMembers adds the machines and the learners of the built-in etcd to the status. v is nil for any other etcd.
 func addEtcdMembers(out *metav1.ClusterStatusReply, v *etcdmembers.View) {
 	if v == nil {
@@ -102,7 +108,7 @@ func addEtcdMembers(out *metav1.ClusterStatusReply, v *etcdmembers.View) {
 	polled := out.GetEtcd()
 	out.Etcd = nil
 	for _, m := range v.Members {
-		e := &metav1.EtcdMember{Endpoint: m.Address, Answers: m.Down < memberDownAfter && (m.Healthy || m.Responds), Learner: m.Learner, MachineName: m.MachineName}
+		e := &metav1.EtcdMember{Endpoint: m.Address, Answers: memberAnswers(&m), Learner: m.Learner, MachineName: m.MachineName}
 		if i := slices.IndexFunc(polled, func(p *metav1.EtcdMember) bool { return p.GetEndpoint() == m.Address }); i >= 0 {
 			e.Size = polled[i].GetSize()
 			e.InUse = polled[i].GetInUse()

@@ -77,7 +77,6 @@ func TestFaultEtcdMoves(t *testing.T) {
 	lost := m2.run(name)
 	m2.run("rm -r /var/lib/ashlar/etcd")
 	m1.awaitOutput("grep -c "+lost[:len(lost)-1]+" /var/lib/ashlar/etcd/member/ashlar.json", `^0\n`)
-	m2.awaitOutput(name, `"[0-9a-f]{16}"`) // until its new member is added, the status may still show the old one as a voter
 	m1.awaitEtcd("m1 m2 m3")
 
 	cutPower(m3)
