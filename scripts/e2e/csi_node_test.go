@@ -376,7 +376,8 @@ func TestCSINodeReboot(t *testing.T) {
 	deleted := start("deleted", "block")
 	sum := block.deviceSum(t)
 	id := g.id
-	g.sh(t, "sync -f /")
+	// The root file system has no journal, so ext4 may flush the disk before its last directory blocks are written.
+	g.sh(t, "sync -f /; sync /dev/vda")
 	must(t, syscall.Kill(g.qemu, syscall.SIGKILL))
 	<-g.ended
 	rebound.fence(t)
