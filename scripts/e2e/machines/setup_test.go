@@ -212,6 +212,15 @@ func TestSetupForgottenJoin(t *testing.T) {
 	m3.refusesSetup(join, "already used", "ashlar machine token")
 }
 
+// awaitOnlySupervisor waits until a removed machine has stopped its daemons.
+func (m *machine) awaitOnlySupervisor() {
+	m.t.Helper()
+	eventually(m.t, "the end of the daemons", func() error {
+		_, _, err := m.try(`! ss -Hltn | grep . && [ "$(pgrep -cx ashlar)" = 1 ]`)
+		return err
+	})
+}
+
 // TestSetupAfterRemoval: a removed machine joins again with its disks, and a new machine takes the name of a dead one.
 func TestSetupAfterRemoval(t *testing.T) {
 	long(t)
@@ -226,10 +235,7 @@ func TestSetupAfterRemoval(t *testing.T) {
 	}
 	m1.awaitHealthy()
 	m1.run("ashlar machine remove m3 --timeout 3m")
-	eventually(t, "the end of the daemons", func() error {
-		_, _, err := m3.try(`! ss -Hltn | grep . && [ "$(pgrep -cx ashlar)" = 1 ]`) // the supervisor stays
-		return err
-	})
+	m3.awaitOnlySupervisor()
 	m3.refusesSetup("--disk /srv/d1", "was removed", "ashlar machine token")
 	identity := m3.run("cksum /srv/d1/CHUNKSERVER")
 	m3.setup("--join "+m1.newToken(""), "joined") // its replicas had nowhere to go
@@ -251,6 +257,7 @@ func TestSetupAfterRemoval(t *testing.T) {
 		_, _, err := m3.try("{ ashlar setup 2>&1 || true; } | grep 'was removed'")
 		return err
 	})
+	m3.awaitOnlySupervisor()
 	join = "--name m5 --zone m5 --join " + m1.newToken("")
 	m3.refusesSetup(join, "outdated data of chunkserver 3", "--erase")
 	m3.setup(join+" --erase", "joined")
