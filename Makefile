@@ -170,10 +170,10 @@ test-all: ## make test, then install what the other layers need and run them; th
 	+@$(call each,test test-others)
 
 # The tests of real processes have time limits, which they miss on two cores beside more than one other layer at full size.
-# So two layers run at a time, and "make test-race SHORT=" is a separate command.
+# So two layers run at a time, and "make test-race SHORT=" is a separate command. The longest layer starts first.
 .PHONY: test-long
 test-long: test-deps ## test, test-sim, test-system and test-root with the long tests, and with all seeds and rounds (needs root)
-	+@$(call each,'SHORT= test' 'SHORT= -k -j2 test-sim test-e2e test-root test-fault'); passed=$$?; $(LAYER) -sum $(RESULTS) && exit $$passed
+	+@$(call each,'SHORT= test' 'SHORT= -k -j2 test-e2e test-fault test-root test-sim'); passed=$$?; $(LAYER) -sum $(RESULTS) && exit $$passed
 
 # The tests of real processes wait much of the time. What does not depend on the real clock runs beside them at a low
 # priority, and its output follows theirs. The summary includes the preceding "make test".
