@@ -23,7 +23,7 @@ our $TOKEN_DIR = '/etc/pve/priv/storage';
 
 # Time limits in seconds. pvestatd asks for the status every 10 s, and Proxmox VE aborts an operation that holds a storage's
 # lock after 60 s.
-our %TIMEOUT = (status => 3, list => 10, show => 10, map { $_ => 120 } qw(activate deactivate rollback resize import));
+our %TIMEOUT = (status => 3, list => 10, show => 10, check => 15, map { $_ => 120 } qw(activate deactivate rollback resize import));
 our $TIMEOUT_OTHER = 50;
 
 # A disk must never be copied to "another node" of the same storage, so this is not an option.
@@ -122,7 +122,7 @@ sub set_token {
     my ($storeid, $scfg, $token) = @_;
     die "storage '$storeid' needs a token: specify --keyring FILE, with the output of \"ashlar user create\" in the file\n"
         if !length $token;
-    my $prefix = ashlar($storeid, $scfg, 'check', 'token-file' => '-', input => $token, timeout => 15)->{prefix};
+    my $prefix = ashlar($storeid, $scfg, 'check', 'token-file' => '-', input => $token)->{prefix};
     mkdir $TOKEN_DIR;
     PVE::Tools::file_set_contents(token_file($storeid), $token, 0600);
     return $prefix;
@@ -153,7 +153,7 @@ sub on_update_hook_full {
     if (exists $sensitive->{keyring}) {
         set_token($storeid, \%next, $sensitive->{keyring});
     } elsif (defined $update->{pool}) {
-        ashlar($storeid, \%next, 'check', timeout => 15);
+        ashlar($storeid, \%next, 'check');
     }
     return;
 }

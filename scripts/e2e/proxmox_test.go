@@ -42,6 +42,19 @@ func TestProxmox(t *testing.T) {
 	n.refuses("the ashlar cluster does not respond", "volume_size_info", "tank:vm-100-disk-0", 1)
 	n.gives("/dev/ashlar/tank/vm-100-disk-0", "path", "tank:vm-100-disk-0")
 	n.deactivate("tank:vm-100-disk-0")
+	pveHangingProgram(r, n)
+}
+
+// pveHangingProgram replaces ashlar with a program that does not end. The node must kill it, and report the storage as inactive.
+func pveHangingProgram(r *pveRig, n *pveNode) {
+	program := filepath.Join(r.dir, "ashlar")
+	must(r.t, os.Remove(program))
+	must(r.t, os.WriteFile(program, []byte("#!/bin/sh\nexec sleep 60\n"), 0o755))
+	began := time.Now()
+	status, warnings := n.status("tank")
+	if fmt.Sprint(status["active"]) != "0" || !strings.Contains(warnings, "got timeout") || time.Since(began) > 30*time.Second {
+		r.t.Errorf("status after %v: %v, %s", time.Since(began), status, warnings)
+	}
 }
 
 // pveConfiguration adds the storage tank, and returns its prefix.

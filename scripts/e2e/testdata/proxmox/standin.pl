@@ -27,7 +27,12 @@ package PVE::Tools {
         }
         my ($select, $start, %text) = (IO::Select->new(grep { ref } $out, $err), time);
         while ($select->count) {
-            kill 'KILL', $pid if $o{timeout} && time > $start + $o{timeout};
+            # The timeout may be tainted, so "kill" needs a statement of its own.
+            if ($o{timeout} && time > $start + $o{timeout}) {
+                kill 'KILL', $pid;
+                waitpid($pid, 0);
+                die "command '@$command' failed: got timeout\n";
+            }
             for my $fh ($select->can_read(1)) {
                 sysread($fh, $text{$fh}, 65536, length($text{$fh} // '')) or $select->remove($fh);
             }
