@@ -116,7 +116,14 @@ func TestFaultReplacedDisks(t *testing.T) {
 	m2.run(remove + " && " + unmounted + " && " + add)
 	m1.awaitDisks("m1:/srv/d1 m3:/srv/d1 m2:" + disk1)
 	h.verify("a failed disk was removed, and then a new one added")
-	m2.diskCommandFails("ashlar machine disk add "+a+" --format", "wipefs --all "+a)
+	// If the disk failed soon after its first use, the chunkserver's identity is only in the log of its file system. The
+	// first attempt then learns of it too late to offer --erase, and replays the log.
+	again := "ashlar machine disk add " + a + " --format"
+	_, stderr, err := m2.try(again)
+	if err == nil || !strings.Contains(stderr, "add --erase") && !strings.Contains(stderr, "wipefs --all "+a) {
+		t.Fatalf("%s: want an error that says how to erase the disk, got %v", again, err)
+	}
+	m2.diskCommandFails(again, "add --erase")
 	m2.run("! grep " + a + "' ' /proc/mounts && wipefs --all " + a)
 
 	m3.run("sed -i 's/d1.img/pulled.img/' /etc/fstab && sync /etc/fstab /etc")
