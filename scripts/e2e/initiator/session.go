@@ -129,7 +129,7 @@ func (s *Session) wait(ctx context.Context, t *task) (int, error) {
 	case err := <-t.done:
 		return int(t.residual), err
 	case <-ctx.Done():
-		s.fail(ctx.Err())
+		s.fail(fmt.Errorf("no response to command % X for LUN field %016X: %w", t.cmd.CDB, t.lun, ctx.Err()))
 	case <-s.dead:
 	}
 	s.wg.Wait()

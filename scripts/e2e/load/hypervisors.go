@@ -115,6 +115,18 @@ func (h *Hypervisors) Logins() (n int64) {
 	return n
 }
 
+// LostPaths describes the last failure of each path that has had one. A host notices a failure at its next check.
+func (h *Hypervisors) LostPaths() (losses []string) {
+	for _, m := range h.hosts {
+		for _, p := range m.paths {
+			if loss := p.loss.Load(); loss != nil {
+				losses = append(losses, *loss)
+			}
+		}
+	}
+	return losses
+}
+
 // CheckPaths returns an error unless each host has exactly n working paths, which agree on an optimized one among them.
 func (h *Hypervisors) CheckPaths(ctx context.Context, n int) error {
 	for _, m := range h.hosts {

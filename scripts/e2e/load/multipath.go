@@ -34,6 +34,8 @@ type hostPath struct {
 	// session is nil while the path has failed.
 	session   atomic.Pointer[initiator.Session]
 	optimized atomic.Bool
+	// loss says when and why the path last failed, or is nil.
+	loss atomic.Pointer[string]
 }
 
 func newMultipath(name, target string, portals []string) *multipath {
@@ -51,14 +53,15 @@ func (m *multipath) maintain(ctx context.Context, p *hostPath) {
 		s, err := initiator.Dial(ctx, p.cfg)
 		if err == nil {
 			m.logins.Add(1)
-			p.watch(ctx, s)
+			err = p.watch(ctx, s)
+			p.loss.Store(new(fmt.Sprintf("%s %s at %s: %v", time.Now().UTC().Format(time.StampMilli), m.name, p.cfg.Portal, err)))
 		}
 		_ = wait.Sleep(ctx, pathCheckEvery) // the loop checks ctx
 	}
 }
 
-// watch follows the state of a path until its session fails, and closes that.
-func (p *hostPath) watch(ctx context.Context, s *initiator.Session) {
+// watch follows the state of a path until its session fails, closes that, and returns the reason.
+func (p *hostPath) watch(ctx context.Context, s *initiator.Session) error {
 	defer s.Close()
 	defer p.session.Store(nil)
 	group, err := portGroup(ctx, s)
@@ -66,12 +69,13 @@ func (p *hostPath) watch(ctx context.Context, s *initiator.Session) {
 		var states map[uint16]byte
 		states, err = accessStates(ctx, s)
 		if err != nil {
-			return
+			return err
 		}
 		p.optimized.Store(states[group] == activeOptimized)
 		p.session.Store(s)
 		err = wait.Sleep(ctx, pathCheckEvery)
 	}
+	return err
 }
 
 // live returns the session of a path, or nil.

@@ -77,7 +77,8 @@ func TestFaultHypervisors(t *testing.T) {
 	var sessions []struct{}
 	m1.runJSON("ashlar session list", &sessions)
 	if len(sessions) != 96 {
-		t.Errorf("%d sessions", len(sessions))
+		awaitPaths(6)
+		t.Fatalf("%d sessions; lost paths: %q", len(sessions), hosts.LostPaths())
 	}
 
 	logins := hosts.Logins()
@@ -86,7 +87,7 @@ func TestFaultHypervisors(t *testing.T) {
 	c.upgrade("the upgrade", s.current(), "", func() {})
 	survived("the upgrade", 6)
 	if n := hosts.Logins(); n != logins {
-		t.Errorf("%d new logins during the downgrade and the upgrade", n-logins)
+		t.Fatalf("%d new logins during the downgrade and the upgrade; lost paths: %q", n-logins, hosts.LostPaths())
 	}
 
 	m1.awaitHealthy()
