@@ -41,9 +41,6 @@ func TestVMLimit(t *testing.T) {
 			t.Errorf("%s: %+v", name, r)
 		}
 	}
-	if results["neighbour"].commands <= results["shared"].commands {
-		t.Error("the LUN without a limit is no faster than the one beside it")
-	}
 
 	var gateways []struct {
 		AdminAddress string `json:"admin_address"`

@@ -19,6 +19,22 @@ job() {
   fio --name="$name" --filename="$device" --ioengine=libaio --direct=1 --minimal "$@" |
     awk -F';' -v name="$name" 'NF > 49 { print "result", name, $8 + $49, $7 + $48 }'
 }
+# check_neighbour SYSFS DEVICE reads from DEVICE while the limited disk at SYSFS has more commands than a window of 128. A read
+# that was held up would wait for all the others. The rate of DEVICE would not show that: the emulated CPU bounds it.
+check_neighbour() {
+  local reads=8 before after passed
+  for _ in $(seq 600); do
+    [ "$(<"$1/device/device_busy")" -lt 200 ] || break
+    sleep .1
+  done
+  read -ra before <"$1/stat"
+  dd if="$2" of=/dev/null bs=4k count=$reads iflag=direct status=none
+  read -ra after <"$1/stat"
+  passed=$((after[0] + after[4] - before[0] - before[4]))
+  echo "$passed limited commands ended during $reads reads of the LUN without a limit"
+  [ $passed -lt $((reads * 50)) ] || { echo "the LUN without a limit is held up"; return 1; }
+  [ "$(<"$1/device/device_busy")" -gt 128 ] || { echo "the window has not grown beyond 128 commands of the limited LUN"; return 1; }
+}
 for iqn in "$own" "$shared"; do
   iscsiadm -m node -o new -T "$iqn" -p "$portal"
   iscsiadm -m node -T "$iqn" -p "$portal" -o update -n node.session.cmds_max -v 1024 -n node.session.queue_depth -v 255
@@ -35,9 +51,9 @@ for d in "$a" "$b"; do
 done
 
 echo "queue depth $(cat "/sys/block/${b#/dev/}/device/queue_depth"), hosts" $(cat /sys/class/scsi_host/host*/can_queue)
-job shared "$b" --rw=randrw --bs=4k --iodepth=255 --time_based --runtime=12 &
+job shared "$b" --rw=randrw --bs=4k --iodepth=255 --time_based --runtime=20 &
 limited=$!
-job neighbour "$free" --rw=randread --bs=4k --iodepth=16 --time_based --runtime=10
+check_neighbour "/sys/block/${b#/dev/}" "$free"
 wait $limited
 job small "$a" --rw=randrw --bs=4k --iodepth=512 --time_based --runtime=12
 blkdiscard -z "$b" & # 51 s of work at once, more than the timeout
