@@ -589,7 +589,7 @@ func TestSilence(t *testing.T) {
 		}
 		d.Flush()
 		a.Flush()
-		if err := d.end(t, (silentTicks+4)*tick); !errors.Is(err, errSilent) {
+		if err := d.end(t, (silentTicks+2)*tick+2*waitMax); !errors.Is(err, errSilent) {
 			t.Errorf("a dead end: %v", err)
 		}
 		if d := time.Since(began); d < silentTicks*tick {

@@ -249,6 +249,18 @@ func (c *Conn) send(ctx context.Context, source Source) {
 	timer := time.NewTimer(toTick())
 	defer timer.Stop()
 	var heard watch
+	onTick := func() {
+		timer.Reset(toTick())
+		if !s.wrote.Swap(false) {
+			s.due.Store(true)
+			c.Flush()
+		}
+		alive := heard.tick(c.reads.Load())
+		c.silent.Store(int32(heard.silent))
+		if !alive {
+			c.fail(errSilent)
+		}
+	}
 	for s.turn(); ; {
 		select {
 		case <-ctx.Done():
@@ -260,17 +272,17 @@ func (c *Conn) send(ctx context.Context, source Source) {
 			// queue. Otherwise it saves a frame, two system calls and the resulting wake-ups.
 			runtime.Gosched()
 			s.turn()
+			// While the socket is full, the bell is always ready. The outer select chooses at random, so it could pass
+			// over a tick until the next one is due, and notice a silent peer late.
+			if s.state.Load() == left {
+				select {
+				case <-timer.C:
+					onTick()
+				default:
+				}
+			}
 		case <-timer.C:
-			timer.Reset(toTick())
-			if !s.wrote.Swap(false) {
-				s.due.Store(true)
-				c.Flush()
-			}
-			alive := heard.tick(c.reads.Load())
-			c.silent.Store(int32(heard.silent))
-			if !alive {
-				c.fail(errSilent)
-			}
+			onTick()
 		}
 	}
 }
