@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/iscsiname"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -42,23 +41,22 @@ func (p *Attachments) Attach(
 ) (*Attachment, layout.AccessGeneration, error) {
 	var out *Attachment
 	var access layout.AccessGeneration
-	err := p.cat.w.Update(ctx, func(x *metastore.Tx) error {
-		x.Quiet = true
-		old, right, err := p.admit(x, volume, initiator, binding)
+	err := p.batched(ctx, func(b *attachBatch) (bool, error) {
+		old, right, err := b.admit(volume, initiator, binding)
 		if err != nil {
-			return err
+			return false, err
 		}
 		access = right.Access
 		if had != 0 && old.Gateway == gateway && old.Epoch == had && seen <= had {
 			out = old
-			return nil
+			return b.index(volume, old.InitiatorID) >= 0, nil
 		}
 		out = p.next(old, gateway, binding, seen)
 		if out.Epoch <= seen {
-			return apierr.New(apierr.Invalid, "the path has epoch %d, which cannot be increased", seen)
+			return false, apierr.New(apierr.Invalid, "the path has epoch %d, which cannot be increased", seen)
 		}
-		p.put(x, out)
-		return nil
+		b.put(out)
+		return true, nil
 	})
 	if err != nil {
 		return nil, 0, err
@@ -66,30 +64,25 @@ func (p *Attachments) Attach(
 	return out, access, nil
 }
 
-// admit returns the attachment of an initiator to a volume. A new attachment has no epoch and is not added to x, but a
-// newly allocated initiator id is.
-func (p *Attachments) admit(x *metastore.Tx, volume layout.VolumeID, initiator string, binding uint64) (*Attachment, accessRight, error) {
+// admit returns a copy of the attachment of an initiator to a volume. It does not change the batch, so a new attachment
+// has no epoch, and a new initiator has no id.
+func (b *attachBatch) admit(volume layout.VolumeID, initiator string, binding uint64) (*Attachment, accessRight, error) {
 	name := strings.ToLower(initiator)
 	if name == "" || len(name) > iscsiname.Max {
 		return nil, accessRight{}, apierr.New(apierr.Invalid, "an initiator name must be 1 to %d bytes long, not %d", iscsiname.Max, len(name))
 	}
-	right, err := p.cat.Access.right(volume, name, binding)
+	right, err := b.p.cat.Access.right(volume, name, binding)
 	if err != nil {
 		return nil, accessRight{}, err
 	}
-	id, known := p.mu.initiators[name]
-	if old := p.mu.attachments[volume][id]; old != nil {
+	id := b.initiator(name)
+	if old := b.get(volume, id); old != nil {
 		a := *old
 		a.Any = right.Any
 		return &a, right, nil
 	}
-	if err := p.checkLimits(volume, name, right, known); err != nil {
+	if err := b.checkLimits(volume, name, right, id != 0); err != nil {
 		return nil, accessRight{}, err
-	}
-	if !known {
-		id = p.cat.newInitiator(x)
-		x.Put(initiatorTable, name, initiatorRecord{ID: id, Name: name})
-		x.Apply(func() { p.mu.initiators[name] = id })
 	}
 	return &Attachment{Volume: volume, InitiatorID: id, Initiator: name, Any: right.Any}, right, nil
 }

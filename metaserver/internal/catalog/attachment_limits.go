@@ -23,45 +23,37 @@ const (
 )
 
 // checkLimits returns an error if a volume cannot take another attachment. known is true if the initiator already has
-// an id. The caller holds the turn.
-func (p *Attachments) checkLimits(volume layout.VolumeID, initiator string, right accessRight, known bool) error {
+// an id.
+func (b *attachBatch) checkLimits(volume layout.VolumeID, initiator string, right accessRight, known bool) error {
 	remedy := "delete unneeded volumes, which also removes their attachments and initiators"
 	pairs, ids := clusterAttachmentsMax, clusterInitiatorsMax
 	if right.Any {
 		remedy = "allow this one by name (ashlar target allow IQN --initiator " + initiator + ")"
 		pairs, ids = pairs/wildcardShare, ids/wildcardShare
-		if p.anyAttached(volume) >= volumeWildcardMax {
+		if b.anyAttached(volume) >= volumeWildcardMax {
 			return apierr.New(apierr.Exhausted, "volume %q has reached the limit of %d initiators that are allowed only by the wildcard entry: %s",
 				right.Volume, volumeWildcardMax, remedy)
 		}
 	}
+	cat := b.p.cat
+	usedPairs := b.p.mu.pairs + len(b.added())
+	usedIDs := len(b.p.mu.initiators) + len(b.initiators)
 	switch {
-	case len(p.mu.attachments[volume]) >= volumeAttachmentsMax:
+	case b.count(volume) >= volumeAttachmentsMax:
 		return apierr.New(apierr.Exhausted, "volume %q has reached its lifetime limit of %d initiators: create another volume",
 			right.Volume, volumeAttachmentsMax)
-	case p.mu.pairs >= pairs:
-		return apierr.New(apierr.Exhausted, "the cluster has reached the limit with %d attachments of initiators to volumes: %s", p.mu.pairs, remedy)
-	case !known && len(p.mu.initiators) >= ids:
-		return apierr.New(apierr.Exhausted, "the cluster has reached the limit with %d known initiators: %s", len(p.mu.initiators), remedy)
+	case usedPairs >= pairs:
+		return apierr.New(apierr.Exhausted, "the cluster has reached the limit with %d attachments of initiators to volumes: %s", usedPairs, remedy)
+	case !known && usedIDs >= ids:
+		return apierr.New(apierr.Exhausted, "the cluster has reached the limit with %d known initiators: %s", usedIDs, remedy)
 	}
-	u := Usage{What: "attachments of initiators to volumes", Used: p.mu.pairs, Max: pairs, Remedy: remedy}
-	err := p.cat.CheckShare(right.Volume, u, p.cat.perVolume(p.count))
+	u := Usage{What: "attachments of initiators to volumes", Used: usedPairs, Max: pairs, Remedy: remedy}
+	err := cat.CheckShare(right.Volume, u, cat.perVolume(b.count))
 	if err != nil || known {
 		return err
 	}
-	u = Usage{What: "known initiators", Used: len(p.mu.initiators), Max: ids, Remedy: remedy}
-	return p.cat.CheckShare(right.Volume, u, p.initiatorsOf)
-}
-
-// initiatorsOf counts the initiators that have an attachment to a volume with a prefix. The caller holds the turn.
-func (p *Attachments) initiatorsOf(prefix string) int {
-	seen := map[layout.InitiatorID]bool{}
-	for v := range p.cat.withPrefix(prefix) {
-		for id := range p.mu.attachments[v.ID] {
-			seen[id] = true
-		}
-	}
-	return len(seen)
+	u = Usage{What: "known initiators", Used: usedIDs, Max: ids, Remedy: remedy}
+	return cat.CheckShare(right.Volume, u, b.initiatorsOf)
 }
 
 // anyAttached counts the initiators of a volume that were allowed only by a wildcard entry. The caller holds the turn

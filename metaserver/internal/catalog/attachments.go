@@ -73,6 +73,7 @@ type accessRight struct {
 type Attachments struct {
 	cat     *Catalog
 	numbers earlyNumbers
+	queue   attachQueue
 
 	mu struct {
 		*sync.RWMutex // the Writer's
@@ -87,6 +88,7 @@ type Attachments struct {
 // openAttachments loads the attachments.
 func openAttachments(ctx context.Context, cat *Catalog) (*Attachments, error) {
 	p := &Attachments{cat: cat}
+	p.queue.token = make(chan struct{}, 1)
 	p.mu.RWMutex = &cat.w.RWMutex
 	p.mu.initiators = map[string]layout.InitiatorID{}
 	p.mu.attachments = map[layout.VolumeID]map[layout.InitiatorID]*Attachment{}
@@ -121,12 +123,6 @@ func (p *Attachments) setLocked(a *Attachment) {
 		p.mu.pairs++
 	}
 	m[a.InitiatorID] = a
-}
-
-// put adds an attachment to x.
-func (p *Attachments) put(x *metastore.Tx, a *Attachment) {
-	x.Put(attachmentTable, attachmentKey(a.Volume, a.InitiatorID), a)
-	x.Apply(func() { p.setLocked(a) })
 }
 
 // forget adds the removal of a volume's attachments to x. If x would exceed most changes, it removes only some and

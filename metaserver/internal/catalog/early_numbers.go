@@ -56,18 +56,21 @@ func (p *Attachments) Number(
 ) (layout.InitiatorID, layout.Epoch, error) {
 	var id layout.InitiatorID
 	var epoch layout.Epoch
-	err := p.cat.w.Update(ctx, func(x *metastore.Tx) error {
-		x.Quiet = true
-		a, _, err := p.admit(x, volume, initiator, binding)
+	err := p.batched(ctx, func(b *attachBatch) (bool, error) {
+		a, _, err := b.admit(volume, initiator, binding)
 		if err != nil {
-			return err
+			return false, err
 		}
-		if p.mu.attachments[volume][a.InitiatorID] == nil { // otherwise the id could be dropped and the name assigned another
-			p.put(x, a)
+		number, err := b.early()
+		if err != nil {
+			return false, err
+		}
+		if b.get(volume, a.InitiatorID) == nil { // otherwise the id could be dropped and the name assigned another
+			b.put(a)
 		}
 		id = a.InitiatorID
-		epoch, err = p.early(x)
-		return err
+		epoch = layout.Early(number)
+		return p.mu.attachments[volume][id] == nil || number >= p.numbers.bound, nil
 	})
 	if err != nil {
 		return 0, 0, err
@@ -75,17 +78,16 @@ func (p *Attachments) Number(
 	return id, epoch, nil
 }
 
-// early allocates the next early number, and raises the bound in x if the number reaches it.
-func (p *Attachments) early(x *metastore.Tx) (layout.Epoch, error) {
-	number := p.numbers.next
+// early allocates the next early number, and raises the bound in the batch if the number reaches it.
+func (b *attachBatch) early() (uint64, error) {
+	numbers := &b.p.numbers
+	number := numbers.next
 	if number >= layout.EarlyNumbers {
 		return 0, apierr.New(apierr.Exhausted, "all %d early epoch numbers for gateways are used up", layout.EarlyNumbers)
 	}
-	p.numbers.next++
-	if number >= p.numbers.bound {
-		bound := number + numbersStep
-		x.Put(numberTable, "early", numbersRecord{Bound: bound})
-		x.Apply(func() { p.numbers.bound = bound })
+	numbers.next++
+	if number >= numbers.bound {
+		b.bound = number + numbersStep
 	}
-	return layout.Early(number), nil
+	return number, nil
 }
