@@ -106,12 +106,29 @@ func (h diskHost) examine(ctx context.Context, mounts blockdev.Mounts, d *Planne
 			return deviceContent{uuid: sb.uuid}, point, nil
 		}
 	}
+	c, err = retryWhileBusy(func() (deviceContent, error) { return h.probe(ctx, d.device) })
+	if err != nil {
+		return c, "", fmt.Errorf("%s %w", d.Path, err)
+	}
+	return c, "", nil
+}
+
+// retryWhileBusy repeats a probe for up to busyMax while the device is open elsewhere. It then returns the most frequent
+// refusal, because the last one may name a process that had the device open only for a moment.
+func retryWhileBusy(probe func() (deviceContent, error)) (deviceContent, error) {
+	var frequent error
+	counts := map[string]int{}
 	for end := time.Now().Add(busyMax); ; time.Sleep(busyMax / 20) {
-		if c, err = h.probe(ctx, d.device); err == nil {
-			return c, "", nil
+		c, err := probe()
+		if refusal := (*unusableError)(nil); !errors.As(err, &refusal) || !refusal.busy {
+			return c, err
 		}
-		if refusal := (*unusableError)(nil); !errors.As(err, &refusal) || !refusal.busy || time.Now().After(end) {
-			return c, "", fmt.Errorf("%s %w", d.Path, err)
+		counts[err.Error()]++
+		if frequent == nil || counts[err.Error()] > counts[frequent.Error()] {
+			frequent = err
+		}
+		if time.Now().After(end) {
+			return c, frequent
 		}
 	}
 }

@@ -3,6 +3,7 @@ package setup
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -10,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -263,6 +266,35 @@ func TestUsedDeviceIsNeverFormatted(t *testing.T) {
 	l.refuses(l.loop("a"), "is the same disk as "+device)
 	dir, mounted := l.mounted("b")
 	l.refuses(mounted, "is mounted at "+dir)
+}
+
+func TestBusyDevice(t *testing.T) {
+	claimed := &unusableError{reason: "is in use", busy: true}
+	opened := &unusableError{reason: "is open in process 7 (blkid)", busy: true}
+	signed := unusable(useAnother, "has a signature")
+	for name, c := range map[string]struct{ first, between, last, want error }{
+		"opened for a moment":          {first: opened},
+		"opened, with a signature":     {first: opened, between: signed, want: signed},
+		"claimed, opened at the start": {first: opened, between: claimed, last: claimed, want: claimed},
+		"claimed, opened at the end":   {first: claimed, between: claimed, last: opened, want: claimed},
+		"open all the time":            {first: opened, between: opened, last: opened, want: opened},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			start := time.Now()
+			_, err := retryWhileBusy(func() (deviceContent, error) {
+				switch waited := time.Since(start); {
+				case waited == 0:
+					return deviceContent{}, c.first
+				case waited < busyMax:
+					return deviceContent{}, c.between
+				}
+				return deviceContent{}, c.last
+			})
+			if !errors.Is(err, c.want) {
+				t.Errorf("%s: got %v, want %v", name, err, c.want)
+			}
+		})
+	}
 }
 
 // TestDeviceKinds uses a fake sysfs. Each of its devices is refused before it is opened.
