@@ -400,6 +400,7 @@ func TestFaultUpgradeFullCluster(t *testing.T) {
 		}
 		m1.retry("ashlar metadata backup /var/lib/backup.gz")
 		full.run("rm /srv/d1/fill")
+		time.Sleep(2 * time.Second) // leaders learn of the space after a poll and a beat, of 200 ms each
 		c.awaitTurn(next, 1)
 		for _, h := range c.hosts { // writes may fail while a disk is full
 			if r := h.load.Report(); len(r.Violations) > 0 {
