@@ -271,13 +271,18 @@ func (l *life) followWords(a *metav1.Alarm) bool {
 	return l.act(a.GetId(), "add machine") && l.act(a.GetId(), "add disk machine-%d pool=%s", len(l.cluster.Machines), pool)
 }
 
-// logInAgain restores the paths that have timed out, as a real host does by itself.
+// logInAgain restores the paths that have timed out, as a real host does by itself. It starts a host that was shut
+// down, but only if its volume is still bound.
 func (l *life) logInAgain(why string) (acted bool) {
 	for _, path := range l.seen.status.GetLostPaths() {
 		gateway := first(l.cluster.Gateways, func(g *testcluster.Gateway) bool { return g.Name == path.GetGateway() })
 		for _, listed := range those(l.seen.volumes, isUsable) {
 			v := l.volumes[listed.GetId()]
-			if path.GetCause() != apistate.PathTimeout || v.initiator == nil || v.initiator.Config.Target != path.GetTarget() {
+			if path.GetCause() != apistate.PathTimeout || !slices.Contains(listed.GetMappedTo(), path.GetTarget()+"/0") {
+				continue
+			}
+			if err := l.bind(v); err != nil {
+				l.note("%s: the host of %s cannot start: %v", why, v.name(), err)
 				continue
 			}
 			l.note("%s: logging in to %s at %s", why, v.name(), gateway.Name)
