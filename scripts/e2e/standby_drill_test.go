@@ -108,6 +108,17 @@ func (c *writeChain) advance(t *testing.T, n uint64) uint64 {
 	return c.acked.Load()
 }
 
+// backUpDuring continues the chain up to write last, and starts a backup after write least. It returns the backup's id,
+// and the last write that it may hold.
+func (c *writeChain) backUpDuring(s *drillSite, least, last uint64) (backup string, most uint64) {
+	writing := c.start(s, last)
+	eventually(s.t, "more writes", func() bool { return c.acked.Load() >= least })
+	backup = s.backUp()
+	most = min(c.acked.Load()+1, last)
+	must(s.t, <-writing)
+	return backup, most
+}
+
 // prefix reads the volumes, which must hold exactly the first n writes, with least <= n <= most. It returns a new chain
 // that starts from that content.
 func (c *writeChain) prefix(s *drillSite, suffix string, least, most uint64) *writeChain {
@@ -177,9 +188,7 @@ func TestFaultStandbyDrill(t *testing.T) {
 	first.createVolumes(chainVolumeSize)
 	identities := first.identities()
 	chain := &writeChain{id: 1}
-	writing := chain.start(first, 1<<62)
-	chain.advance(t, 600)
-	first.backUp()
+	chain.backUpDuring(first, 600, 700)
 	second.run("standby create --volumes %s --wait", drillVolumes)
 	second.refused("target map "+second.cl.Target+" --lun 1 --volume data", "standby")
 	second.refused("volume bind data --to "+drillTarget, "standby")
@@ -187,9 +196,11 @@ func TestFaultStandbyDrill(t *testing.T) {
 		t.Errorf("the refused bind has left a target:\n%s", targets)
 	}
 
-	least := chain.advance(t, 50)
-	complete := first.backUp()
-	most := chain.acked.Load() + 1
+	// With about 400 writes between the two backups, only a quarter of the first one's packs would be in use. The failback
+	// could then upload that quarter again, beside its changes.
+	const least = 720
+	complete, most := chain.backUpDuring(first, least, 920)
+	writing := chain.start(first, 1<<62)
 	second.awaitApplied(complete)
 	second.run("standby test %s --suffix -test", drillVolumes)
 	second.export("-test")
