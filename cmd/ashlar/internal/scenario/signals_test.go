@@ -101,12 +101,13 @@ func TestPortalsWithoutLink(t *testing.T) {
 		w.Must("ashlar machine ok-to-stop machine-2")
 
 		w.Must("unplug gateway-1")
+		// The heartbeat raises the alarm. What it says about the hosts comes from the session report, which may arrive later.
+		w.prints("ashlar session list", `^gateway-1 .* no link$`)
 		says(t, w.alarms("gateway-down"), "although it is running: network interface eth1 has no link. Its hosts use their other paths.",
 			"Check the cable and the switch at eth1 on machine-1")
 		w.refusesStop()
 		w.awaitStates(second, 3, 0)
 		w.prints("ashlar gateway list", `^gateway-1 .* no link `)
-		w.prints("ashlar session list", `^gateway-1 .* no link$`)
 		w.Must("ashlar volume create other --size 64MiB")
 		bound, err := w.Admin.BindVolume(t.Context(), &metav1.BindVolumeRequest{Volume: "other", Host: "h", Initiator: hostName})
 		must(t, err)
