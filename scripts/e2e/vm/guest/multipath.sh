@@ -42,6 +42,19 @@ inuse() { # the disk of the path group in use
   multipath -ll "${map##*/}" |
     awk '/status=/ { on = /status=active/ } on && match($0, / sd[a-z]+ /) { print substr($0, RSTART + 1, RLENGTH - 2); exit }'
 }
+optimized() { # the disks with the priority of the optimized path
+  multipathd show paths raw format '%d %p %s' | awk '/ASHLAR/ && $2 == 50 { print $1 }'
+}
+# regains DISK: a path that has returned becomes the optimized one again, once it has worked for some seconds.
+regains() {
+  for _ in $(seq 240); do
+    [ "$(optimized)" = "$1" ] && return
+    sleep .25
+  done
+  echo "$1 does not become the optimized path again"
+  multipath -ll
+  return 1
+}
 address() { # of the portal that a disk is behind
   local session
   session=$(readlink -f "/sys/block/$1/device" | grep -o 'session[0-9]*')
@@ -102,6 +115,7 @@ lose() {
   await 60 failed ready:50
   tell "$1 with a path lost"
   echo "@@@ start $gone"
+  regains "$disk"
   await 60 ready:50 ready:10
   step "$1: $gone is back"
   progress "$1 on both paths"
