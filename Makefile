@@ -9,7 +9,7 @@ LINT_BUDGET  ?= 45m
 RACE_BUDGET  ?= $(if $(SHORT),45m,120m)
 SIM_BUDGET   ?= $(if $(SHORT),20m,60m)
 FAULT_BUDGET ?= $(if $(SHORT),22m,120m)
-E2E_BUDGET   ?= $(if $(SHORT),18m,150m)
+E2E_BUDGET   ?= $(if $(SHORT),18m,210m)
 ROOT_BUDGET  ?= $(if $(SHORT),15m,150m)
 
 MAKEFLAGS += --no-print-directory
