@@ -9,7 +9,8 @@ LINT_BUDGET  ?= 45m
 RACE_BUDGET  ?= $(if $(SHORT),45m,120m)
 SIM_BUDGET   ?= $(if $(SHORT),20m,60m)
 FAULT_BUDGET ?= $(if $(SHORT),22m,120m)
-E2E_BUDGET   ?= $(if $(SHORT),18m,210m)
+E2E_BUDGET   ?= $(if $(SHORT),18m,180m)
+TIMED_BUDGET ?= 30m
 ROOT_BUDGET  ?= $(if $(SHORT),15m,150m)
 
 MAKEFLAGS += --no-print-directory
@@ -171,9 +172,20 @@ test-all: ## make test, then install what the other layers need and run them; th
 
 # The tests of real processes have time limits, which they miss on two cores beside more than one other layer at full size.
 # So two layers run at a time, and "make test-race SHORT=" is a separate command. The longest layer starts first.
-.PHONY: test-long
+.PHONY: test-long test-timed test-long-foreground test-long-background
 test-long: test-deps ## test, test-sim, test-system and test-root with the long tests, and with all seeds and rounds (needs root)
-	+@$(call each,'SHORT= test' 'SHORT= -k -j2 test-e2e test-fault test-root test-sim'); passed=$$?; $(LAYER) -sum $(RESULTS) && exit $$passed
+	+@$(call each,'SHORT= test' 'SHORT= test-timed' 'SHORT= -k -j2 test-long-foreground test-long-background'); \
+	  passed=$$?; $(LAYER) -sum $(RESULTS) && exit $$passed
+test-long-foreground:
+	@$(MAKE) -k -j2 test-e2e test-fault test-root E2E_SKIP='$(E2E_SKIP)|$(TIMED_RUN)'
+test-long-background:
+	@nice -n 15 $(MAKE) test-sim
+
+# These tests of test-e2e measure a pause or a rate, so test-long runs them alone. Linux can divide the CPU evenly between
+# sessions (autogroup), and each machine of test-root is a session. Beside them, a gateway may get only an eighth of a core.
+TIMED_RUN = ^Test(Handover|VolumeMove|Limit|Paths|Reset|MultipathIO)
+test-timed: installed build $(LAYER) $(SYSTEM_TOOLS)
+	@$(call layer,timed,$(TIMED_BUDGET)) $(GO_TEST) -p 1 -tags e2e -run '$(TIMED_RUN)' -timeout $(TIMED_BUDGET) $(SYSTEM_PKGS)
 
 # The tests of real processes wait much of the time. What does not depend on the real clock runs beside them at a low
 # priority, and its output follows theirs. The summary includes the preceding "make test".
@@ -216,13 +228,14 @@ test-sim: $(LAYER) ## the simulations with other and more seeds than in make tes
 	@$(call layer,simulation,$(SIM_BUDGET)) env SIM_SEED=$(or $(SIM_SEED),1000) \
 	  $(GO_TEST) -tags $(TAGS) -timeout $(SIM_BUDGET) -run '$(SIM_RUN)' $(SEEDED_PKGS)
 
+E2E_SKIP = ^TestFault
 .PHONY: test-system test-fault test-e2e
 test-system: installed ## real processes: test-fault and test-e2e (needs make test-deps; a few tests need root)
 	+@$(call each,test-fault test-e2e)
 test-fault: installed build $(LAYER) $(SYSTEM_TOOLS) ## kill, stop and restart real processes, and break disks, under verified load
 	@$(call layer,faults,$(FAULT_BUDGET)) $(GO_TEST) -p 1 -tags e2e -run '^TestFault' -timeout $(FAULT_BUDGET) $(SYSTEM_PKGS)
 test-e2e: installed build $(LAYER) $(SYSTEM_TOOLS) ## libiscsi and QEMU on this host, open-iscsi in a Linux VM, the console in Chromium
-	@$(call layer,e2e,$(E2E_BUDGET)) env E2E_CONFORMANCE=1 $(GO_TEST) -tags e2e -skip '^TestFault' -timeout $(E2E_BUDGET) $(SYSTEM_PKGS)
+	@$(call layer,e2e,$(E2E_BUDGET)) env E2E_CONFORMANCE=1 $(GO_TEST) -tags e2e -skip '$(E2E_SKIP)' -timeout $(E2E_BUDGET) $(SYSTEM_PKGS)
 
 # The first two packages have tests that "make test" skips for an ordinary user.
 .PHONY: test-root
