@@ -20,12 +20,23 @@ disk() { # SESSION LUN: the disk appears some time after the login returned
   echo "no disk for LUN $2 of $1" >&2
   return 1
 }
+# udevd rescans a disk that was open for writing. That consumes unit attentions, and sets the size to 0 during a SANITIZE.
+# The exit status of udevadm does not prove that udevd has ended, so look for the process.
+stop_udev() {
+  for _ in $(seq 100); do
+    udevadm control --exit || true
+    grep -qs udev /proc/[0-9]*/comm || return 0
+    sleep .1
+  done
+  echo "udevd does not exit" >&2
+  return 1
+}
 iscsiadm -m node -o new -T "$iqn" -p "$portal"
 iscsiadm -m node -T "$iqn" -p "$portal" -o update -n node.session.nr_sessions -v 2
 iscsiadm -m node -T "$iqn" -p "$portal" --login
 a=$(disk session2 0) b=$(disk session2 1) a2=$(disk session3 0) # session1 is the neighbour's
 udevadm settle
-udevadm control --exit # it reads a disk that somebody has written to, and so takes unit attentions away
+stop_udev
 export a b a2
 mkdir /run/tools
 cd /run/tools
