@@ -146,11 +146,7 @@ func (x *Nemesis) fault(r *rand.Rand) {
 		}
 		x.Mu.Unlock()
 	case k < 50:
-		x.Logf("gateway %d loses its connection to chunkserver %d", gw.ID, server+1)
-		gw.Awake()
-		if l := gw.Links[server]; l != nil {
-			l.Fail(cluster.ErrBroken)
-		}
+		x.disconnect(gw, server)
 	case k < 62:
 		x.hold(gw, time.Duration(d*float64(holdMax)), server)
 	case k < 70:
@@ -169,6 +165,18 @@ func (x *Nemesis) fault(r *rand.Rand) {
 		x.preempt(r)
 	default:
 		x.power(r)
+	}
+}
+
+// disconnect breaks the connection from a gateway to a chunkserver, as soon as the gateway is running.
+func (x *Nemesis) disconnect(gw *cluster.Gateway, server int) {
+	x.Logf("gateway %d loses its connection to chunkserver %d", gw.ID, server+1)
+	gw.Awake()
+	x.Mu.Lock()
+	l := gw.Links[server]
+	x.Mu.Unlock()
+	if l != nil {
+		l.Fail(cluster.ErrBroken)
 	}
 }
 
