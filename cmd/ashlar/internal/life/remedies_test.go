@@ -148,7 +148,7 @@ func (l *life) bringBack(a *metav1.Alarm) bool {
 	case "repository-unreachable", "backup-failing", "backup-overdue":
 		away := l.repositoryAway
 		l.setRepositoryAway(false)
-		return away
+		return away || l.reconnectNamed(a)
 	}
 	for _, daemon := range daemons {
 		s := l.chunkserver(daemon.Name)
@@ -162,6 +162,17 @@ func (l *life) bringBack(a *metav1.Alarm) bool {
 			return l.act(id, "disk %s unfill", s.Name)
 		case id == "disk-failed" && d.failed:
 			return l.act(id, "disk %s repair", s.Name) && l.act(id, "stop %s", s.Name) && l.act(id, "start %s", s.Name)
+		}
+	}
+	return false
+}
+
+// reconnectNamed repairs the network if the text of an alarm has the address of a chunkserver that is cut off.
+// If only a worker cannot reach a chunkserver, the error of its job is the only sign of that.
+func (l *life) reconnectNamed(a *metav1.Alarm) bool {
+	for _, s := range l.cluster.Chunkservers {
+		if l.cutOff[s.Name] && strings.Contains(a.GetText(), s.Address) {
+			return l.act(a.GetId(), "heal")
 		}
 	}
 	return false
