@@ -154,6 +154,10 @@ func addUsers(t *testing.T, c *clientv3.Client) {
 
 // TestEtcdOfYourOwn: the metaserver reaches an etcd with TLS and users, and each wrong setting has an error that says the remedy.
 func TestEtcdOfYourOwn(t *testing.T) {
+	// Without etcd-ca, the first handshake loads the system's certificates. On a busy machine that can outlast the
+	// connect timeout, and put does not retry, so load them in advance.
+	must(x509.SystemCertPool())(t)
+
 	ca, stranger := newAuthority(t, "ours"), newAuthority(t, "theirs")
 	cert, key := ca.sign("metaserver", time.Hour)
 	foreignCert, foreignKey := stranger.sign("metaserver", time.Hour)
