@@ -15,6 +15,8 @@ import (
 // TestVolumes follows volumes from their claims to their deletion. Each step builds on the previous ones.
 func TestVolumes(t *testing.T) {
 	explainFailure(t)
+	// The classes exist before the resizer starts, because it never retries a claim whose class it had not seen yet.
+	kubectl(t, "apply", "-f", examples+"limits.yaml")
 	s := story{sums: map[place]string{}}
 	for _, step := range []struct {
 		name string
@@ -188,7 +190,6 @@ func (s story) expand(t *testing.T) {
 }
 
 func changeLimits(t *testing.T) {
-	kubectl(t, "apply", "-f", examples+"limits.yaml")
 	for _, c := range []struct {
 		class string
 		iops  int
