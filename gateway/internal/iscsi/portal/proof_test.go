@@ -4,10 +4,12 @@ import (
 	"context"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 )
 
 // proving is a backend whose commands come to a proof before they are served.
@@ -141,4 +143,27 @@ func TestUnwanted(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestDroppedKeepalive: a read that needs a liveness check completes although the initiator has dropped an earlier ping.
+func TestDroppedKeepalive(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		p, _, _ := provingServer(t, nil)
+		i := dial(t, p)
+		if err := i.login(testInitiator, 1); err != nil {
+			t.Fatal(err)
+		}
+		i.must(pdu.OpNOPIn)
+		dropped := time.Now()
+		i.ready()
+		i.read1(i.cmdSN, 0)
+		i.pong() // the keepalive again
+		i.pong() // the liveness check
+		i.readData()
+		if waited := time.Since(dropped); waited > 6*time.Second {
+			t.Errorf("the read took %v", waited)
+		}
+		i.logout()
+	})
 }

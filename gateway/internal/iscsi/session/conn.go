@@ -101,6 +101,7 @@ func (c *Conn) receive(h *pdu.Header, ahs []byte, pl Place) error {
 		pl.Release()
 		return protocolError("%v in full feature phase", op)
 	}
+	c.heard = true
 	c.acknowledge(h.ExpStatSN())
 	switch op {
 	case pdu.OpDataOut:

@@ -13,7 +13,9 @@ import (
 type pinger struct {
 	conn     *Conn
 	ping     pdu.TTT       // tag of the outstanding NOP-In, or reserved
-	pinged   backend.Mark  // when it was queued
+	pinged   backend.Mark  // when it was first queued
+	age      int           // ticks since it was last queued
+	heard    bool          // a PDU has arrived since it was last queued
 	asked    int           // 0 if no ping is waiting in pingWhenIdle, else 1 plus the ticks it has waited
 	heldBack []*Task       // tasks whose R2Ts were held back for the ping; they may have ended
 	answered chan struct{} // closed when the reply arrives; nil if no command is waiting for it
@@ -29,15 +31,34 @@ func nopIn(ttt pdu.TTT) pdu.Header {
 	return h
 }
 
-// Ping queues a NOP-In that requests a reply. It does nothing if another one is outstanding or the connection is
-// closing.
+// Ping queues a NOP-In that requests a reply. It does nothing if the connection is closing, or if another ping is
+// outstanding and not due to be resent. A resent ping keeps its tag and mark, because the reply may be to either copy.
 func (p *pinger) Ping() {
-	if p.conn.closing || !p.ping.IsReserved() {
+	if p.conn.closing || p.Pinging() && !p.resendDue() {
 		return
 	}
-	p.ping = p.conn.s.tags.next()
-	p.pinged = p.conn.s.cfg.Marks.Now()
+	if !p.Pinging() {
+		p.ping = p.conn.s.tags.next()
+		p.pinged = p.conn.s.cfg.Marks.Now()
+	}
+	p.age = 0
+	p.heard = false
 	p.conn.enqueueHeader(nopIn(p.ping), statNext)
+}
+
+// resendTicks is the number of ticks (5 s) after which a ping without a reply may be resent.
+const resendTicks = 20
+
+// resendDue reports whether the initiator appears to have dropped the ping: it has sent other PDUs, but no reply. Those
+// PDUs keep the connection from timing out, so commands would wait for the reply forever.
+func (p *pinger) resendDue() bool { return p.Pinging() && p.heard && p.age >= resendTicks }
+
+// tick advances the time, and asks pingWhenIdle to resend a dropped ping. A paused session may just not have read the reply.
+func (p *pinger) tick() {
+	p.age++
+	if p.asked > 0 || p.resendDue() && p.conn.s.pause.mode != paused {
+		p.asked++
+	}
 }
 
 // Pinging reports whether a ping is outstanding.
@@ -74,7 +95,7 @@ func (p *pinger) Prove(m backend.Mark) <-chan struct{} {
 	return p.answered
 }
 
-// pingWhenIdle sends the ping of Prove as soon as no write on the connection is about to send data. Common initiators
+// pingWhenIdle sends a requested ping as soon as no write on the connection is about to send data. Common initiators
 // (libiscsi before 1.20, and therefore QEMU) drop the connection if they have to reply while Data-Out PDUs are queued.
 // holdBack delays further R2Ts in the meantime. Unsolicited data may never stop, so the ping is sent after pingTicks
 // regardless.

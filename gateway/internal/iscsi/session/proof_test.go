@@ -412,3 +412,55 @@ func TestNoCommand(t *testing.T) {
 }
 
 var _ backend.Backend = (*proving)(nil)
+
+// pingsDuring lets some ticks pass, and returns the tags of the pings sent on c.
+func (p *peer) pingsDuring(t *testing.T, c *Conn, ticks int) []pdu.TTT {
+	t.Helper()
+	var tags []pdu.TTT
+	for range ticks {
+		p.s.Tick()
+		p.settle()
+		p.take(t, c, func(u *PDU) {
+			if u.Header.Opcode() == pdu.OpNOPIn && !u.Header.TTT().IsReserved() {
+				tags = append(tags, u.Header.TTT())
+			}
+		})
+	}
+	return tags
+}
+
+// TestDroppedPing: a ping is resent only to an initiator that has sent something since. Replies to its copies are no liveness check
+// for a command that arrived after the first copy.
+func TestDroppedPing(t *testing.T) {
+	p, _ := newProvingPeer(t)
+	c := p.conns[0]
+	c.Ping()
+	dropped := c.ping
+	wantCopies := func(when string, ticks, want int) {
+		t.Helper()
+		if tags := p.pingsDuring(t, c, ticks); len(tags) != want || want > 0 && tags[0] != dropped {
+			t.Fatalf("%s: pings %v, want %d with tag %v", when, tags, want, dropped)
+		}
+	}
+	wantCopies("silent initiator", 3*resendTicks, 1)
+	p.pong(t, c, pdu.ReservedTag)
+	wantCopies("after a keepalive", 1, 1)
+	task, ended := p.write(t, c, 1)
+	if ttt := p.pinged(t); !ttt.IsReserved() {
+		t.Fatalf("ping %v directly after another", ttt)
+	}
+	wantCopies("before the interval", resendTicks-1, 0)
+	wantCopies("after a command", 3*resendTicks, 1)
+	p.pong(t, c, dropped)
+	fresh := p.pinged(t)
+	p.pong(t, c, dropped)
+	if fresh.IsReserved() || !c.Pinging() || p.wrote(1) {
+		t.Fatalf("ping %v, outstanding %v, written %v", fresh, c.Pinging(), p.wrote(1))
+	}
+	p.pong(t, c, fresh)
+	p.complete(task, ended)
+	if !p.wrote(1) {
+		t.Error("not written")
+	}
+	wantCopies("after the reply", 3*resendTicks, 0)
+}

@@ -324,7 +324,7 @@ func (s *Session) Tick() {
 	s.ticks.Add(1)
 	s.fences.tick()
 	for _, c := range s.conns {
-		c.asked += min(c.asked, 1)
+		c.tick()
 	}
 	s.manager.pending.tick()
 	s.gate.poll()
