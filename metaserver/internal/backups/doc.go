@@ -38,7 +38,7 @@
 //     manifest is written by the last claim, so it is never written after either was lost or deleted by force.
 //  3. Only a complete group is a backup. A group is listed, retained and deleted as a whole.
 //  4. A deleted backup keeps a hidden record until all its tombstones are written. A scan changes no backup that has a
-//     job, or that has changed since the scan began. So a deleted backup never comes back.
+//     job (with the exception in 5), or that has changed since the scan began. So a deleted backup never comes back.
 //  5. A job that a worker may have seen, and that fails or is canceled, leaves the record of a deleted backup. The
 //     exception is a job that a metadata restore has ended, because it may have succeeded in the lost history.
 //  6. Backup ids, and the id before which a prune works, are allocated in the transaction that starts the job. Jobs of

@@ -59,6 +59,8 @@ type rig struct {
 		events []events.Event
 		hook   jobstest.Handler
 	}
+	// jobsDelay is how long a new term waits before it prepares and ends jobs.
+	jobsDelay time.Duration
 }
 
 // copysets is a cluster with one copyset that accepts everything. The nil interfaces have the methods that are not used.
@@ -143,8 +145,13 @@ func (r *rig) open(restored bool) {
 		r.must(r.cat.RecoverAfterRestore(ctx, r.era<<20))
 		r.must(r.e.RecoverAfterRestore(ctx, r.era<<20))
 	}
+	delay := r.jobsDelay
+	runJobs := func(ctx context.Context) error {
+		time.Sleep(delay)
+		return r.e.Run(ctx)
+	}
 	var wg sync.WaitGroup
-	for _, run := range []func(context.Context) error{r.cat.Snapshots.Run, r.e.Run, r.Backups.Run} {
+	for _, run := range []func(context.Context) error{r.cat.Snapshots.Run, runJobs, r.Backups.Run} {
 		wg.Go(func() { _ = run(ctx) }) // each returns the error of ctx
 	}
 	stopWorker := jobstest.Start(ctx, jobstest.Direct{Engine: r.e}, "w", r.do)

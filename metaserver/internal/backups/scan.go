@@ -345,11 +345,12 @@ func (b *Backups) reconcile(ctx context.Context, l *list, found map[string][]*me
 	return nil
 }
 
-// unfinished returns the ids of the backups that jobs are writing to a repository.
+// unfinished returns the ids of the backups that jobs are writing to a repository. A job that a metadata restore has failed
+// writes nothing and leaves no record, so only a scan can list what it finished in the lost history.
 func (b *Backups) unfinished(repository string) map[string]bool {
 	out := map[string]bool{}
 	for _, j := range b.o.Jobs.Jobs() {
-		if j.Kind == kindBackup && j.Repository == repository {
+		if j.Kind == kindBackup && j.Repository == repository && !j.Restored {
 			out[j.Backup] = true
 		}
 	}

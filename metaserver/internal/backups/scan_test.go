@@ -235,6 +235,30 @@ func TestMetadataRestore(t *testing.T) {
 	})
 }
 
+// TestScanBeforeRestoredJobEnds: the first scan after a metadata restore lists a backup that finished in the lost history, even if its
+// job has not ended yet.
+func TestScanBeforeRestoredJobEnds(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		reached, release := r.blocking(isSlice)
+		j := r.start("db")
+		reached()
+		restore := r.saveMetadata()
+		release()
+		r.ended(j, jobs.Done)
+
+		r.jobsDelay = 5 * time.Second
+		restore()
+		r.must(r.awaitScanned(r.ctx, repo))
+		if r.e.Job(j.GetId()) == nil {
+			t.Fatal("the job ended before the scan")
+		}
+		r.ended(j, jobs.Failed)
+		r.wantList("", false, j.GetBackup())
+	})
+}
+
 func TestRestoredDeletionWaits(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
