@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
@@ -94,6 +95,13 @@ func openSocket[T any, S io.Closer](u *resumption, index uint32, open func(*os.F
 	socket, ok := any(s).(T)
 	if !ok {
 		return socket, fmt.Errorf("descriptor %d is not a TCP socket", index)
+	}
+	listening, err := syscall.GetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_ACCEPTCONN)
+	if err != nil {
+		return socket, fmt.Errorf("descriptor %d: %w", index, err)
+	}
+	if _, wantListener := any(s).(net.Listener); wantListener != (listening != 0) {
+		return socket, fmt.Errorf("descriptor %d is the wrong kind of socket", index)
 	}
 	return socket, nil
 }

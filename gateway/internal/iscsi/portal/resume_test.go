@@ -248,6 +248,7 @@ func FuzzResume(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add(seed, input)
+	f.Add([]byte("\b\x01"), []byte("0")) // The state names a connected socket as its listener.
 	f.Fuzz(func(t *testing.T, b, input []byte) {
 		if state := new(sessionstate.Portal); proto.Unmarshal(b, state) == nil && len(input) < 64<<10 {
 			runState(t, g, state, sends(input))
