@@ -47,6 +47,9 @@ type fake struct {
 	dead   bool
 	mounts []string
 	calls  []string
+	// udevDelay is how long multipathd takes to notice that a path is gone. It then reloads the table, at reloadAt.
+	udevDelay time.Duration
+	reloadAt  time.Time
 	// daemonsLack is a tool that only our own namespaces have.
 	daemonsLack string
 	// hook may replace a call. run carries it out.
@@ -253,6 +256,9 @@ func (f *fake) iscsiadm(call string, args []string) error {
 
 func (f *fake) removeSession(id string) {
 	delete(f.sessions, id)
+	if f.mapped {
+		f.reloadAt = time.Now().Add(f.udevDelay)
+	}
 	for _, path := range []string{"class/iscsi_session/session", "block/sd", "block/dm-0/slaves/sd"} {
 		f.remove("sys/" + path + id)
 	}
@@ -305,10 +311,27 @@ func (f *fake) removeMap() {
 	f.remove("sys/block/dm-0")
 }
 
+// reloadIfDue is what multipathd does when a path is gone: it loads a table with the configured settings.
+func (f *fake) reloadIfDue() {
+	if f.reloadAt.IsZero() || time.Now().Before(f.reloadAt) {
+		return
+	}
+	f.reloadAt = time.Time{}
+	f.queueing = f.configured
+	f.dead = false
+}
+
 func (f *fake) multipath(call string) (string, error) {
+	f.reloadIfDue()
 	words := strings.Fields(call)
 	switch words[1] {
 	case "show":
+		if words[2] == "paths" {
+			if f.reloadAt.IsZero() && len(listDir(f.root, "sys/block/dm-0/slaves")) == 0 {
+				return "", nil
+			}
+			return "multipath\n" + wwid(testNAA) + "\n", nil
+		}
 		return map[bool]string{true: MultipathConfig}[f.configured], nil
 	case "reconfigure":
 		f.configured = exists(f.root, MultipathConfigFile)

@@ -247,6 +247,20 @@ func TestInUse(t *testing.T) {
 	})
 }
 
+func TestForcedDetachWithSlowUdev(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fake) {
+		f.attach(f.mountedSpec(""))
+		f.open = 1
+		f.udevDelay = time.Minute
+		f.must(f.detach(true))
+		time.Sleep(f.udevDelay)
+		f.reloadIfDue()
+		if !f.dead {
+			t.Error("multipathd has replaced the error table")
+		}
+	})
+}
+
 // TestDetachWithoutPaths: umount returns only when queueing is off, and the disks are gone.
 func TestDetachWithoutPaths(t *testing.T) {
 	simulate(t, func(t *testing.T, f *fake) {
@@ -278,6 +292,7 @@ func TestNewBinding(t *testing.T) {
 	simulate(t, func(t *testing.T, f *fake) {
 		f.attach(f.spec())
 		f.open = 1
+		f.udevDelay = time.Minute
 		f.rebind()
 		f.expectError(f.reconcile(), ErrNoPath)
 		if !f.queueing {
@@ -285,6 +300,8 @@ func TestNewBinding(t *testing.T) {
 		}
 		time.Sleep(ReconcileInterval)
 		f.expectError(f.reconcile(), ErrNoPath)
+		time.Sleep(f.udevDelay)
+		f.reloadIfDue()
 		if a := f.expect(Failed, ""); f.queueing || !strings.Contains(a.Problem, "revoked") {
 			t.Errorf("queueing %t: %s", f.queueing, a.Problem)
 		}

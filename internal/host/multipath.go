@@ -225,7 +225,7 @@ func (v *volume) rescan(ctx context.Context, disk string) error {
 	return err
 }
 
-// disableQueueing fails the I/O that waits for a path, now and in the future.
+// disableQueueing fails the I/O that waits for a path, until multipathd adds or removes a path.
 func (v *volume) disableQueueing(ctx context.Context, d *device) error {
 	v.NoQueue = true
 	if v.known {
@@ -356,7 +356,22 @@ func (v *volume) removeDevice(ctx context.Context, force bool) error {
 	if err := v.logout(ctx, v.own()); err != nil { // so that no command is in flight when the table is replaced
 		return err
 	}
+	if err := v.awaitPathRemoval(ctx, d); err != nil {
+		v.log.Warn(fmt.Sprintf(`%v. If a process hangs on the device, run "dmsetup remove --force --deferred %s"`, err, d.name))
+	}
 	return v.removeTable(ctx, d, "--force", "--deferred")
+}
+
+// awaitPathRemoval waits until multipathd has removed the paths of d after a logout. For each path it loads a new table,
+// with queueing enabled again. Until then, neither disableQueueing nor an error table lasts.
+func (v *volume) awaitPathRemoval(ctx context.Context, d *device) error {
+	return await(ctx, toolTimeout, "multipathd to remove the paths of "+d.path(), func() bool {
+		maps, err := v.ask(ctx, "show", "paths", "format", "%m")
+		if err != nil {
+			return errors.Is(err, ErrMissing)
+		}
+		return !slices.Contains(strings.Fields(maps), d.name)
+	})
 }
 
 func (v *volume) removeTable(ctx context.Context, d *device, flags ...string) error {

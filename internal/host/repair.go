@@ -173,7 +173,20 @@ func (v *volume) revoke(ctx context.Context) error {
 			return err
 		}
 	}
-	return v.dropPaths(ctx, v.own(), "is refused")
+	if err := v.dropPaths(ctx, v.own(), "is refused"); err != nil {
+		return err
+	}
+	d := v.multipath()
+	if d == nil || v.foreignDisk(d) != "" {
+		return nil
+	}
+	if err := v.awaitPathRemoval(ctx, d); err != nil {
+		return err
+	}
+	if err := v.disableQueueing(ctx, d); err != nil && v.multipath() != nil { // multipathd removes an unused device with its last path
+		return err
+	}
+	return nil
 }
 
 // Run calls Reconcile now and then every ReconcileInterval, until ctx is done. It logs each problem once.

@@ -39,7 +39,7 @@ func TestVMHost(t *testing.T) {
 		}
 	}
 	options := []string{"--share", share, "--disk", filepath.Join(t.TempDir(), "root.qcow2")}
-	for _, steps := range []string{"missing basic content killed resize gateways fenced container upgrade before_reboot", "rebooted"} {
+	for _, steps := range []string{"missing basic content killed resize gateways fenced forced container upgrade before_reboot", "rebooted"} {
 		bootFor(t, 3*vmMax, options, serve, "host.sh", append([]string{cl.Meta[0]}, strings.Fields(steps)...)...)
 	}
 }

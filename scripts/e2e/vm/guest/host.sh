@@ -283,6 +283,10 @@ step_fenced() {
   revoked() { ashlar host repair || true; field b .problem | grep -q "access revoked"; }
   await 120 revoked
   if wait $writer; then return 1; fi
+  say a later write fails too
+  udevadm settle
+  is "$(dmsetup table "$dev" | grep -c queue_if_no_path)" 0
+  refused "Input/output error" dd if=/dev/zero of="$dev" bs=4k count=1 oflag=direct
   refused "earlier binding" ashlar host attach b
   ashlar host detach b --force
   is "$(bound b)" ""
@@ -291,12 +295,25 @@ step_fenced() {
   dev=$(ashlar host attach b)
   cmp -n 4096 "$dev" /dev/zero
   ashlar host detach b
+  clean
+}
 
-  say force with a busy mount
-  ashlar host attach a --mount /mnt/a
+step_forced() {
+  say with a busy mount and a slow udev
+  dev=$(ashlar host attach a --fs ext4 --mount /mnt/a)
   exec 7>/mnt/a/open
   echo kept >&7
+  wrap iscsiadm 'if [[ $* == *--logout* ]]; then
+      udevadm control --stop-exec-queue
+      (sleep 10; udevadm control --start-exec-queue) &>/dev/null &
+    fi
+    exec $real "$@"'
+  wrap dmsetup '[ $1 != remove ] || $real deps "${!#}" >/run/paths; exec $real "$@"'
   ashlar host detach a --force
+  unwrap
+  udevadm settle
+  is "$(dmsetup table "$dev" | cut -d' ' -f3)" error
+  is "$(cut -d' ' -f1 /run/paths)" 0 # multipathd had no path left to remove, so it could not replace that table
   is "$({ ls /sys/class/iscsi_session; grep mapper /proc/mounts; } | /run/neighbour omit)" ""
   exec 7>&-
   ashlar host attach a --mount /mnt/a
