@@ -237,11 +237,11 @@ test-fault: installed build $(LAYER) $(SYSTEM_TOOLS) ## kill, stop and restart r
 test-e2e: installed build $(LAYER) $(SYSTEM_TOOLS) ## libiscsi and QEMU on this host, open-iscsi in a Linux VM, the console in Chromium
 	@$(call layer,e2e,$(E2E_BUDGET)) env E2E_CONFORMANCE=1 $(GO_TEST) -tags e2e -skip '$(E2E_SKIP)' -timeout $(E2E_BUDGET) $(SYSTEM_PKGS)
 
-# The first two packages have tests that "make test" skips for an ordinary user.
+# The first three packages have tests that "make test" skips for an ordinary user.
 .PHONY: test-root
 test-root: root installed build $(LAYER) $(SYSTEM_TOOLS) ## installed machines in namespaces, loop devices and file owners (needs make test-deps and root)
 	@$(call layer,root,$(ROOT_BUDGET)) $(GO_TEST) -p 1 -tags e2e -timeout $(ROOT_BUDGET) \
-	  ./storage/trust ./cmd/ashlar/internal/setup ./scripts/e2e/machines
+	  ./storage/trust ./internal/host ./cmd/ashlar/internal/setup ./scripts/e2e/machines
 
 .PHONY: root installed
 root:

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"go.uber.org/zap"
@@ -277,7 +276,7 @@ func (v *volume) teardown(ctx context.Context, force bool) error {
 		}
 	}
 	v.Step, v.Force = stepDetaching, force
-	if err := v.save(); err != nil && !errors.Is(err, syscall.ENOSPC) { // a full disk must not prevent a detach
+	if err := v.saveUnlessFull(); err != nil {
 		return err
 	}
 	if foreign == "" {

@@ -13,6 +13,9 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 )
 
 func (f *fake) detach(force bool) error {
@@ -257,6 +260,28 @@ func TestForcedDetachWithSlowUdev(t *testing.T) {
 		f.reloadIfDue()
 		if !f.dead {
 			t.Error("multipathd has replaced the error table")
+		}
+	})
+}
+
+func TestForcedDetachWarnsIfMultipathdFails(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fake) {
+		core, logs := observer.New(zap.WarnLevel)
+		f.m.log = zap.New(core)
+		f.attach(f.spec())
+		f.open = 1
+		f.hook = func(call string, run func() (string, error)) (string, error) {
+			if strings.Contains(call, "show paths") {
+				return "", errors.New("no reply")
+			}
+			return run()
+		}
+		f.must(f.detach(true))
+		if !f.dead {
+			t.Error("the device has no error table")
+		}
+		if logs.FilterMessageSnippet("no reply").FilterMessageSnippet("dmsetup remove").Len() != 1 {
+			t.Errorf("no warning has both the cause and the remedy: %v", logs.All())
 		}
 	})
 }

@@ -229,7 +229,7 @@ func (v *volume) rescan(ctx context.Context, disk string) error {
 func (v *volume) disableQueueing(ctx context.Context, d *device) error {
 	v.NoQueue = true
 	if v.known {
-		if err := v.save(); err != nil {
+		if err := v.saveUnlessFull(); err != nil {
 			return err
 		}
 	}
@@ -365,13 +365,19 @@ func (v *volume) removeDevice(ctx context.Context, force bool) error {
 // awaitPathRemoval waits until multipathd has removed the paths of d after a logout. For each path it loads a new table,
 // with queueing enabled again. Until then, neither disableQueueing nor an error table lasts.
 func (v *volume) awaitPathRemoval(ctx context.Context, d *device) error {
-	return await(ctx, toolTimeout, "multipathd to remove the paths of "+d.path(), func() bool {
-		maps, err := v.ask(ctx, "show", "paths", "format", "%m")
-		if err != nil {
-			return errors.Is(err, ErrMissing)
+	var failed error
+	late := await(ctx, toolTimeout, "multipathd to remove the paths of "+d.path(), func() bool {
+		var maps string
+		maps, failed = v.ask(ctx, "show", "paths", "format", "%m")
+		if failed != nil {
+			return errors.Is(failed, ErrMissing)
 		}
 		return !slices.Contains(strings.Fields(maps), d.name)
 	})
+	if late != nil {
+		return errors.Join(late, failed)
+	}
+	return nil
 }
 
 func (v *volume) removeTable(ctx context.Context, d *device, flags ...string) error {

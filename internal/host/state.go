@@ -166,6 +166,14 @@ func (v *volume) save() error {
 	return atomicfile.WriteVia(v.stateFile(v.NAA)+".new", v.stateFile(v.NAA), b, 0o600)
 }
 
+// saveUnlessFull is save for the steps of a detach, which a full disk must not prevent.
+func (v *volume) saveUnlessFull() error {
+	if err := v.save(); !errors.Is(err, unix.ENOSPC) {
+		return err
+	}
+	return nil
+}
+
 // forget removes the state file.
 func (v *volume) forget() error {
 	v.known = false
