@@ -85,12 +85,21 @@ func (g Gateway) awaitHandover(ctx context.Context, attempts int) (Handover, err
 		switch {
 		case err == nil && h.Attempts >= attempts && h.State != "running":
 			return h, nil
-		case !Running(g.PID):
+		case g.exited():
 			return h, fmt.Errorf("the gateway with the PID %d has exited", g.PID)
 		case ctx.Err() != nil:
 			return h, fmt.Errorf("waiting for handover %d: %w (last: %+v, %w)", attempts, ctx.Err(), h, err)
 		}
 	}
+}
+
+// exited reports whether the gateway's process has ended. It checks twice, because an exec by another thread briefly
+// makes the main thread a zombie. A call of Running that spans the replacement of that thread can return false.
+func (g Gateway) exited() bool {
+	if Running(g.PID) {
+		return false
+	}
+	return !Running(g.PID)
 }
 
 // StartHandover sends SIGHUP. wait returns the outcome, which may be a refusal.
