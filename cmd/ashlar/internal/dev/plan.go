@@ -118,12 +118,17 @@ func plan(o *options) ([]*instance, error) {
 		c.Metaservers = o.metaAddresses()
 		add(daemon.Gateway, n+1, &daemon.GatewayConfig{Config: c}, portGatewayAdmin+n)
 	}
+	ports := plannedPorts{}
+	ports.add(mustAddPort(o.meta, portConsole))
+	for _, c := range listenAddresses(all) {
+		ports.add(c.address)
+	}
 	for n := range o.workers {
-		others := listenAddresses(all)
 		c := daemon.Worker.Config().(*daemon.WorkerConfig)
 		c.Name, c.Metaservers = fmt.Sprintf("worker-%d", n+1), o.metaAddresses()
 		add(daemon.Worker, n+1, c, portWorkerAdmin+n)
-		c.Listen, c.AdminListen = availableAddress(mustAddPort(o.meta, portWorker+n), others), availableAddress(c.AdminListen, others)
+		c.Listen = ports.choose(mustAddPort(o.meta, portWorker+n))
+		c.AdminListen = ports.choose(c.AdminListen)
 	}
 	for _, i := range all {
 		if err := i.cfg.Validate(); err != nil {

@@ -161,24 +161,6 @@ func checkPorts(ctx context.Context, instances []*instance, wait time.Duration) 
 	return inUse(taken)
 }
 
-// availableAddress returns preferred, or the same host with a free port if another daemon or program has that one. Users
-// need not know a worker's ports, so these never prevent a start. checkPorts reports an address that is not usable at all.
-func availableAddress(preferred string, others []listenAddress) string {
-	host, port, _ := net.SplitHostPort(preferred)
-	planned := slices.ContainsFunc(others, func(c listenAddress) bool { return strings.HasSuffix(c.address, ":"+port) })
-	for _, address := range []string{preferred, net.JoinHostPort(host, "0")} {
-		if planned && address == preferred {
-			continue
-		}
-		if l, err := net.Listen("tcp", address); err == nil {
-			_, port, _ = net.SplitHostPort(l.Addr().String())
-			_ = l.Close() // it had no connections
-			break
-		}
-	}
-	return net.JoinHostPort(host, port)
-}
-
 // listenBy listens on an address. It waits until the deadline for the address to become free.
 func listenBy(ctx context.Context, address string, deadline time.Time) (net.Listener, error) {
 	for {
