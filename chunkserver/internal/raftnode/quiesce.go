@@ -193,11 +193,7 @@ func (q *quiescence) wake() {
 		q.calling = true
 		return
 	}
-	for _, p := range n.members.Others(n.peer) {
-		w.send(n, &raftpb.Message{
-			Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(n.peer)), To: new(uint64(p)), Term: new(n.term), Commit: new(n.commit),
-		})
-	}
+	n.beat()
 }
 
 // call wakes the leader with an unsolicited heartbeat response, which tells raft nothing false.

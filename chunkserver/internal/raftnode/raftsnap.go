@@ -16,7 +16,7 @@ func (n *Node) Receive(image *raftsnap.Arrival) { n.w.post(event{n: n, kind: evI
 // Offered reports that the raft snapshot that raft asked for is ready.
 func (n *Node) Offered() { n.w.post(event{n: n, kind: evSnapOffer}) }
 
-// beat makes a leader send its heartbeats early. Raft asks for the raft snapshot again when the follower responds.
+// beat makes a leader send its heartbeats early. Raft asks for a raft snapshot again when its follower responds.
 func (o *owned) beat() {
 	_ = o.raw.Step(&raftpb.Message{Type: raftpb.MsgBeat.Enum(), From: new(raft.LocalApplyThread)}) // only a leader reacts
 }
