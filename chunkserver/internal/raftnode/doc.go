@@ -25,6 +25,7 @@
 //	buffers.go      reusing the buffers of large entries
 //	resume.go       where a node resumes after a restart
 //	dircheck.go     a peer whose directory may be a stale copy
+//	removed.go      a removed peer tells candidates that its removal is committed
 //	raftsnap.go     installing a raft snapshot
 //	salvage.go      becoming the only voter after the quorum was lost
 //	leaderless.go   how long a peer has had no leader

@@ -50,21 +50,3 @@ func (b *ballot) withholdsTick(appending bool, now time.Duration) bool {
 	}
 	return appending || now < b.until
 }
-
-// ignoreTailIfRemoved lets a removed peer vote for a candidate that lacks only its uncommitted entries. Such a candidate
-// needs the vote if it does not know that the removal is committed. Raft would refuse because of the shorter log, and
-// a removed peer cannot campaign, so there might never be a leader.
-//
-// This is safe because the candidate has the entry of the removal. It therefore also needs a majority of the new members,
-// and every later entry is committed only when a majority of those has it.
-func (n *Node) ignoreTailIfRemoved(request *raftpb.Message) {
-	if n.members.Has(n.peer) || request.GetIndex() < n.commit {
-		return
-	}
-	term, err := n.log.Term(request.GetIndex())
-	if err != nil || term != request.GetLogTerm() {
-		return
-	}
-	end := n.position()
-	request.LogTerm, request.Index = &end.LogTerm, &end.Last
-}

@@ -25,8 +25,9 @@ import (
 // The old members never learn T, because the peer ignores messages of lower terms instead of rejecting them, and does
 // not campaign before it has applied the entry. So they cannot disturb the new group, even if they form a quorum.
 
-// salvageLeader is the sender of the salvage's entry. The two ids above it are raft's own.
-const salvageLeader = math.MaxUint64 - 2
+// absentLeader is the sender of a MsgApp that a node gives to its own raft. No peer has this id, so raft's response is
+// dropped. The two ids above it are raft's own.
+const absentLeader = math.MaxUint64 - 2
 
 // Reasons why a peer cannot salvage its copyset.
 var (
@@ -93,7 +94,7 @@ func (w *worker) beginSalvage(n *Node, c *copyset.Salvage, term uint64) error {
 	term = max(term, n.term+1)
 	index := n.end.Last + 1
 	err = n.raw.Step(&raftpb.Message{
-		Type: raftpb.MsgApp.Enum(), From: new(uint64(salvageLeader)), To: new(uint64(n.peer)), Term: &term,
+		Type: raftpb.MsgApp.Enum(), From: new(uint64(absentLeader)), To: new(uint64(n.peer)), Term: &term,
 		Index: new(n.end.Last), LogTerm: new(n.end.LogTerm), Commit: &index,
 		Entries: []*raftpb.Entry{{Type: raftpb.EntryConfChangeV2.Enum(), Term: &term, Index: &index, Data: data}},
 	})

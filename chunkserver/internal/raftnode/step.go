@@ -28,7 +28,10 @@ func (w *worker) step(n *Node, ev *event) {
 		if w.now < n.quarantine {
 			return // promises made before the restart are unknown
 		}
-		n.ignoreTailIfRemoved(m)
+		w.sendCommitNotice(n, m)
+	case msgCommitNotice:
+		n.receiveCommitNotice(m)
+		return
 	case raftpb.MsgApp, raftpb.MsgHeartbeat:
 		n.echo.Arrive(m.GetTerm(), from, ev.stamp)
 		n.asked(ev)
