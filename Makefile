@@ -130,7 +130,7 @@ alarms: reference
 
 .PHONY: api
 api: ## store the Go API of a release, which later code has to keep (RELEASE=name; FROM=DIR with the source of an earlier one)
-	$(if $(RELEASE),,$(error name the release: make api RELEASE=0.4.0))
+	$(if $(RELEASE),,$(error name the release: make api RELEASE=0.5.0))
 	$(GO) test -count=1 -tags lint ./scripts/lint -run '^TestAPI$$' -api.store '$(RELEASE)' -api.from '$(abspath $(FROM))'
 
 .PHONY: picture
@@ -255,7 +255,7 @@ test-package: ## not in make test-all: inspect the packages, then install, reboo
 	MAKE='$(MAKE)' bash scripts/e2e/vm/test-package.sh
 
 .PHONY: test-release
-test-release: ## not in make test-all: make release, its repositories and go install; apt upgrades release 0.3.0 in that VM
+test-release: ## not in make test-all: make release, its repositories and go install; apt upgrades release 0.4.0 in that VM
 	@bash scripts/test-deps.sh --check release
 	MAKE='$(MAKE)' GO='$(GO)' TOOLS='$(TOOLS)' bash scripts/e2e/vm/test-release.sh
 

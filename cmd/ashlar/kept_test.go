@@ -24,13 +24,24 @@ import (
 )
 
 // TestKeptClusters: this release opens the clusters that earlier ones wrote, finds everything in them again, finishes the upgrade, and finds it
-// once more. scripts/kept.sh has written them: level-1 with 8d75519, level-4 with 95d1281.
+// once more. scripts/kept.sh has written them: level-1 with 8d75519, level-4 with 95d1281, level-6 with d12c12e8.
 func TestKeptClusters(t *testing.T) {
 	t.Parallel()
-	for name, run := range map[string]func(*testing.T){"level-1": keptFirst, "level-4": keptClosed, "level-4-backup": keptBackup} {
-		t.Run(name, func(t *testing.T) {
+	for _, c := range []struct {
+		archive, suffix string
+		run             func(t *testing.T, dir, want string)
+	}{
+		{"level-1", "", keptFirst},
+		{"level-4", "", keptClosed},
+		{"level-4", "-backup", keptBackup},
+		{"level-6", "", keptClosed},
+		{"level-6", "-backup", keptBackup},
+		{"level-6", "-before-moves", keptBeforeMoves},
+	} {
+		t.Run(c.archive+c.suffix, func(t *testing.T) {
 			t.Parallel()
-			run(t)
+			dir, want := unpackKept(t, c.archive)
+			c.run(t, dir, want)
 		})
 	}
 }
@@ -119,10 +130,9 @@ func checkClosed(ctx context.Context, t *testing.T, c kept.Closed, want string, 
 }
 
 // keptClosed opens the closed cluster. Its schedule continues.
-func keptClosed(t *testing.T) {
+func keptClosed(t *testing.T, dir, want string) {
 	ctx, cancel := context.WithTimeout(t.Context(), keptTimeout)
 	defer cancel()
-	dir, want := unpackKept(t, "level-4")
 	c := startKept(ctx, t, dir, nil)
 	if err := c.AwaitSchedule(ctx); err != nil {
 		t.Error(err)
@@ -131,15 +141,30 @@ func keptClosed(t *testing.T) {
 }
 
 // keptBackup opens the closed cluster without its etcd, and restores its metadata backup.
-func keptBackup(t *testing.T) {
+func keptBackup(t *testing.T, dir, want string) {
 	ctx, cancel := context.WithTimeout(t.Context(), keptTimeout)
 	defer cancel()
-	dir, want := unpackKept(t, "level-4")
+	checkClosed(ctx, t, restoreKept(ctx, t, dir, kept.BackupFile), want, true)
+}
+
+// keptBeforeMoves restores metadata that has the moved volumes in their old places. They still have their latest data.
+func keptBeforeMoves(t *testing.T, dir, _ string) {
+	ctx, cancel := context.WithTimeout(t.Context(), keptTimeout)
+	defer cancel()
+	c := restoreKept(ctx, t, dir, "before-moves.gz")
+	if err := errors.Join(c.Check(ctx), c.CheckTrash(ctx)); err != nil {
+		t.Error(err)
+	}
+}
+
+// restoreKept starts a closed cluster without its etcd, and restores a metadata backup in its directory.
+func restoreKept(ctx context.Context, t *testing.T, dir, backup string) kept.Closed {
+	t.Helper()
 	if err := os.RemoveAll(filepath.Join(dir, "etcd-1")); err != nil {
 		t.Fatal(err)
 	}
 	c := startKept(ctx, t, dir, func(c kept.Closed) {
-		if _, err := c.Run(ctx, "cluster", "restore", filepath.Join(dir, kept.BackupFile), "--older"); err != nil {
+		if _, err := c.Run(ctx, "cluster", "restore", filepath.Join(dir, backup), "--older"); err != nil {
 			t.Fatal(err)
 		}
 	})
@@ -151,14 +176,13 @@ func keptBackup(t *testing.T) {
 	if _, err := c.Run(ctx, "volume", "accept", "ledger"); err != nil { // it has a reservation
 		t.Error(err)
 	}
-	checkClosed(ctx, t, c, want, true)
+	return c
 }
 
 // keptFirst checks the cluster of the first release before and after the end of the upgrade.
-func keptFirst(t *testing.T) {
+func keptFirst(t *testing.T, dir, want string) {
 	ctx, cancel := context.WithTimeout(t.Context(), keptTimeout)
 	defer cancel()
-	dir, want := unpackKept(t, "level-1")
 	c := startKept(ctx, t, dir, nil).Cluster
 	look := func(when string, at level.Level) {
 		t.Helper()

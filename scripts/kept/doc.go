@@ -6,7 +6,8 @@
 //	Check                                    verifies everything that Fill stored
 //
 // Cluster uses only the features of the first release. Closed adds users, machines, snapshots, a schedule, clones, a
-// rollback, the trash and a metadata backup. The keys, tokens and passwords in the fixtures protect nothing else.
+// rollback, the trash and a metadata backup. From feature level 6 on, it also moves volumes, and keeps a metadata backup
+// from before the moves. The keys, tokens and passwords in the fixtures protect nothing else.
 //
 // The data consists of repeated text and zeros, so it compresses well.
 package kept

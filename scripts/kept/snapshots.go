@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +14,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
+	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 const (
@@ -107,7 +109,28 @@ func (c Closed) fillVolumes(ctx context.Context) error {
 	if err := c.AwaitSchedule(ctx); err != nil {
 		return err
 	}
+	if err := c.moveVolumes(ctx); err != nil {
+		return err
+	}
 	return c.write(ctx, "log", logLast)
+}
+
+// moveVolumes moves a volume with snapshots, one that is also the base of clones, and a clone, if the cluster can.
+func (c Closed) moveVolumes(ctx context.Context) error {
+	status, err := c.Admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{})
+	if err != nil || level.Level(status.GetLevel()) < level.Moves {
+		return err
+	}
+	if _, err := c.Run(ctx, "cluster", "backup", filepath.Join(c.Dir, "before-moves.gz")); err != nil {
+		return err
+	}
+
+	for _, volume := range []string{"log", "db", "nested"} {
+		if _, err := c.Run(ctx, "volume", "move", volume, "--wait"); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (c Closed) mapVolume(ctx context.Context, volume string) error {

@@ -31,13 +31,13 @@ func (s *site) program() string { return filepath.Join(s.dir, "ashlar") }
 func (s *site) current() build { return buildAt(s.t, s.program()) }
 
 // The commits of the earlier releases that the tests build.
-const commit020, commit030 = "95d1281", "152eb2d8"
+const commit020, commit030, commit040 = "95d1281", "152eb2d8", "d12c12e8"
 
 // downloadReleaseModules fetches the Go modules of those releases, because the tests have no network. If it fails, the
 // build of the release says what is missing.
 func downloadReleaseModules() {
 	const script = `cd "$(mktemp -d)" && trap 'rm -r "$PWD"' EXIT && git -C "$OLDPWD/../../.." archive "$0" go.mod go.sum | tar -x && go mod download`
-	for _, commit := range []string{commit020, commit030} {
+	for _, commit := range []string{commit020, commit030, commit040} {
 		if out, err := exec.Command("bash", "-o", "pipefail", "-c", script, commit).CombinedOutput(); err != nil {
 			fmt.Fprintf(os.Stderr, "machines: cannot download the modules of commit %s: %v\n%s", commit, err, out)
 		}
@@ -55,10 +55,10 @@ func releaseProgram(t *testing.T, commit, variable string) string {
 	return filepath.Join(dir, "ashlar")
 }
 
-// release030 returns release 0.3.0. E2E_030_BINARY saves building it.
-func (s *site) release030() build {
-	path := filepath.Join(s.dir, "ashlar-0.3.0")
-	system(s.t, "cp", releaseProgram(s.t, commit030, "E2E_030_BINARY"), path) // machines need hard links
+// release returns an earlier release; see releaseProgram.
+func (s *site) release(commit, variable string) build {
+	path := filepath.Join(s.dir, "ashlar-"+commit)
+	system(s.t, "cp", releaseProgram(s.t, commit, variable), path) // machines need hard links
 	return buildAt(s.t, path)
 }
 

@@ -34,11 +34,17 @@ func (s *site) setUpWithTwoPortals(b build) (machines []*machine, portals []stri
 }
 
 // TestFaultHypervisors attaches 16 hosts to 20 volumes with two commands. They keep their locks and their data through a rolling
-// downgrade to release 0.3.0, the upgrade from there, and the loss of the active metaserver's machine.
+// downgrade to an earlier release, the upgrade from there, and the loss of the active metaserver's machine.
+// E2E_030_BINARY and E2E_040_BINARY save building the releases.
 func TestFaultHypervisors(t *testing.T) {
 	long(t)
+	t.Run("0.3.0", func(t *testing.T) { testHypervisors(t, commit030, "E2E_030_BINARY") })
+	t.Run("0.4.0", func(t *testing.T) { testHypervisors(t, commit040, "E2E_040_BINARY") })
+}
+
+func testHypervisors(t *testing.T, commit, variable string) {
 	s := newSite(t)
-	release := s.release030()
+	release := s.release(commit, variable)
 	machines, portals := s.setUpWithTwoPortals(release) // a new cluster of this build would be at a level that excludes the release
 	c := &installed{t: t, machines: machines}
 	c.upgrade("the first upgrade", s.current(), "", func() {})

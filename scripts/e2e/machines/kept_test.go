@@ -17,16 +17,15 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
 	"github.com/ashlar-storage/ashlar/scripts/kept"
+	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
-// keptArchive has the files of two installations and their repository. TestKeptWrite made it with release 0.3.0. Its keys
-// and passwords protect nothing else.
-const keptArchive = "testdata/level-5.tar.gz"
-
-// keptSite is the number of the archive's subnet, and keptFiles are the directories that it has of each machine.
+// keptSite is the number of an archive's subnet, and keptFiles are the directories that it has of each machine. keptKeyFile
+// is the recovery key file of its primary cluster.
 const (
-	keptSite  = 200
-	keptFiles = "etc/ashlar var/lib/ashlar srv/d1"
+	keptSite    = 200
+	keptFiles   = "etc/ashlar var/lib/ashlar srv/d1"
+	keptKeyFile = "recovery.key"
 )
 
 // installations are a cluster of three machines, and a standby site of one. They share the directory /srv/backup.
@@ -36,6 +35,8 @@ type installations struct {
 	machines []*machine
 	// primary and standby are a machine of each cluster.
 	primary, standby *machine
+	// luns has the LUN of each volume of the host group.
+	luns map[string]uint16
 }
 
 // keptManifest is what the release that wrote the archive has reported.
@@ -45,6 +46,17 @@ type keptManifest struct {
 	// Backup is the id of the first backup.
 	Backup   string
 	Listings []string
+
+	// Release 0.3.0 has none of the following.
+	LUNs       map[string]uint16
+	Snapshots  map[string]keptSnapshot
+	Passphrase string
+}
+
+// keptSnapshot has the arguments of keptContent for a snapshot.
+type keptSnapshot struct {
+	Volume string
+	Writes int
 }
 
 // newInstallations turns the machines on. dir has the repository.
@@ -70,8 +82,9 @@ func (in *installations) listings() (lines []string) {
 	}{
 		{in.primary, "volume list", "id name state size_bytes naa serial created_unix_ms mapped_to bindings ranges labels limit"},
 		{in.primary, "volume snapshot schedule", "volumes every_seconds keep backup_repository keep_backups"},
+		{in.primary, "target list", "iqn name luns initiators"},
 		{in.primary, "pool list", "name replicas overcommit_max"},
-		{in.primary, "repository list", "name id url read_only added_unix_ms"},
+		{in.primary, "repository list", "name id url read_only added_unix_ms format"},
 		{in.primary, "user list", "name role created_unix_ms expires_unix_ms has_password prefix quota_bytes"},
 		{in.primary, "machine list", "id name roles joined_unix_ms"},
 		{in.standby, "volume list", "id name state size_bytes naa serial"},
@@ -112,13 +125,14 @@ func keptContent(volume string, writes int) []byte {
 }
 
 // read logs in to the primary cluster, and returns a volume's content. It then writes the pieces in which next differs.
-func (in *installations) read(login wire.Login, next []byte) (content []byte) {
+func (in *installations) read(login wire.Login, lun uint16, next []byte) (content []byte) {
 	in.t.Helper()
 	h, err := wire.Open(in.t.Context(), in.primary.portal(), login)
 	check(in.t, err)
 	defer h.Close()
 	h.Timeout = hangGuard
 	h.Multipath = true
+	h.LUN = wire.LUN(lun)
 	do := func(opcode byte, at, length int, out []byte) []byte {
 		cdb := make([]byte, 16)
 		cdb[0] = opcode
@@ -148,7 +162,7 @@ func (in *installations) read(login wire.Login, next []byte) (content []byte) {
 func (in *installations) write(logins map[string]wire.Login, n int) {
 	in.t.Helper()
 	for volume, login := range logins {
-		if !bytes.Equal(in.read(login, keptContent(volume, n)), keptContent(volume, n-1)) {
+		if !bytes.Equal(in.read(login, in.luns[volume], keptContent(volume, n)), keptContent(volume, n-1)) {
 			in.t.Errorf("%s lacks its content after %d writes", volume, n-1)
 		}
 	}
@@ -165,19 +179,34 @@ func (m *machine) checkCopies(suffix string, writes int) {
 	}
 }
 
-// TestKeptInstallations starts this release on the files that 0.3.0 has stored. The metadata and the data are the same,
-// hosts log in with their secrets, the old backups can be restored, and the standby follows and takes over.
-func TestKeptInstallations(t *testing.T) {
+// unpackInstallations turns the machines of an archive on, and gives them some of their directories.
+func unpackInstallations(t *testing.T, archive, files string) (*installations, keptManifest) {
 	dir := t.TempDir()
-	check(t, kept.Unpack(keptArchive, dir))
+	check(t, kept.Unpack(filepath.Join("testdata", archive+".tar.gz"), dir))
 	text, err := os.ReadFile(filepath.Join(dir, "manifest.json"))
 	check(t, err)
-	var want keptManifest
-	check(t, json.Unmarshal(text, &want))
+	var manifest keptManifest
+	check(t, json.Unmarshal(text, &manifest))
+
 	in := newInstallations(t, dir)
+	in.luns = manifest.LUNs
 	for _, m := range in.machines {
-		m.run("cd " + filepath.Join(dir, m.name) + " && cp -a --parents " + keptFiles + " / && ashlar fsck /srv/d1")
+		m.run("cd " + filepath.Join(dir, m.name) + " && cp -a --parents " + files + " / && ashlar fsck /srv/d1")
 	}
+	return in, manifest
+}
+
+// TestKeptInstallations starts this release on the files that earlier ones have stored. The metadata and the data are the same,
+// hosts log in with their secrets, the old backups can be restored, and the standby follows and takes over.
+//
+// TestKeptWrite made level-5 with release 0.3.0, and level-6 with 0.4.0. Their keys and passwords protect nothing else.
+func TestKeptInstallations(t *testing.T) {
+	t.Run("level-5", func(t *testing.T) { testKeptInstallations(t, "level-5") })
+	t.Run("level-6", func(t *testing.T) { testKeptInstallations(t, "level-6") })
+}
+
+func testKeptInstallations(t *testing.T, archive string) {
+	in, want := unpackInstallations(t, archive, keptFiles)
 	for _, m := range in.machines {
 		m.run("setsid -f ashlar machine run >>/var/log/boot.log 2>&1 </dev/null")
 	}
@@ -192,13 +221,74 @@ func TestKeptInstallations(t *testing.T) {
 
 	in.standby.retry("ashlar standby test db,log --suffix -drill")
 	in.standby.checkCopies("-drill", 2)
-	in.primary.run("ashlar backup restore " + want.Backup + " --suffix -first --wait")
-	in.primary.checkCopies("-first", 1)
+	in.checkPrimary(want)
 
-	in.write(want.Logins, 4)
 	in.primary.run("ashlar backup create db,log --wait")
 	in.standby.run("ashlar standby promote db,log --wait")
 	in.standby.checkCopies("", 4)
+
+	in.primary.retry("ashlar cluster upgrade finish")
+	in.write(want.Logins, 5)
+	in.checkSnapshots(want)
+}
+
+// TestKeptRecovery recovers the cluster of release 0.4.0 from its data disks and its recovery key file alone.
+func TestKeptRecovery(t *testing.T) {
+	long(t)
+	in, want := unpackInstallations(t, "level-6", "srv/d1")
+	flags := "--recover --disk /srv/d1 --recovery-key-file " + filepath.Join(in.dir, keptKeyFile)
+	for i, command := range in.primary.setup(flags, "recovered").Commands {
+		in.machines[1+i].run(command + " --disk /srv/d1")
+	}
+	in.primary.retry("ashlar volume accept db") // it has a numbered binding
+	in.primary.awaitCluster(in.machines[:3]...)
+	in.checkPrimary(want)
+}
+
+// checkPrimary checks the keys, the snapshots, the first backup and the volumes of the primary cluster, and makes the fourth write.
+func (in *installations) checkPrimary(want keptManifest) {
+	if want.Passphrase != "" {
+		in.primary.run("ashlar metadata recovery-key - | cmp - " + filepath.Join(in.dir, keptKeyFile))
+		if in.passphrase() != want.Passphrase {
+			in.t.Error("an encrypted disk has another passphrase")
+		}
+	}
+
+	in.checkSnapshots(want)
+	in.primary.run("ashlar backup restore " + want.Backup + " --suffix -first --wait")
+	in.primary.checkCopies("-first", 1)
+	in.write(want.Logins, 4)
+}
+
+// checkSnapshots compares the content of the snapshots.
+func (in *installations) checkSnapshots(want keptManifest) {
+	for name, content := range want.Snapshots {
+		if in.primary.run("ashlar volume export "+name+" -") != string(keptContent(content.Volume, content.Writes)) {
+			in.t.Errorf("%s lacks the content of %s after %d writes", name, content.Volume, content.Writes)
+		}
+	}
+}
+
+// dial connects to the primary cluster with the certificate of its first machine, until the test ends.
+func (in *installations) dial() (context.Context, *metaclient.Client) {
+	dir := in.t.TempDir()
+	in.primary.run("cp -a /var/lib/ashlar/identity " + dir)
+	client, err := kept.Dial(dir, in.primary.address+":7400")
+	check(in.t, err)
+	in.t.Cleanup(func() { _ = client.Close() })
+
+	ctx, cancel := context.WithTimeout(in.t.Context(), hangGuard)
+	in.t.Cleanup(cancel)
+	return ctx, client
+}
+
+// passphrase returns the passphrase that the primary cluster has for an encrypted disk. The archive has no such disk, because
+// not every kernel has dm-crypt.
+func (in *installations) passphrase() string {
+	ctx, client := in.dial()
+	r, err := client.Trust().DiskPassphrase(ctx, &metav1.DiskPassphraseRequest{Uuid: "0f8fad5b-d9cb-469f-a165-70867728950e"})
+	check(in.t, err)
+	return r.GetSecret()
 }
 
 // hasListing reports whether the listings have a line's field, with a value that has everything of the line's value.
@@ -226,83 +316,4 @@ func includes(got, want any) bool {
 		return ok && slices.EqualFunc(list, want, includes)
 	}
 	return got == want
-}
-
-// TestKeptWrite makes an archive for TestKeptInstallations, if E2E_KEEP names its absolute path. E2E_BINARY is the release.
-func TestKeptWrite(t *testing.T) {
-	archive := os.Getenv("E2E_KEEP")
-	if archive == "" {
-		t.Skip("writes a fixture: set E2E_KEEP")
-	}
-	in := newInstallations(t, t.TempDir())
-	a, b := in.primary, in.standby
-	for i, token := range a.setup("--disk /srv/d1", "created").Tokens {
-		in.machines[1+i].join(token)
-	}
-	b.setup("--disk /srv/d1", "created")
-	a.awaitCluster(in.machines[:3]...)
-	for _, command := range []string{
-		"pool set default --overcommit-max 4",
-		"user create tenant --role operator --prefix tenant- --quota 1T --expires never",
-		"volume create db --size 2M --chunk-size 1M --label tier=gold --label example.com/owner=shop",
-		"volume create log --size 2M --chunk-size 1M",
-		"volume limit db --iops 5000 --bandwidth 200MiB --burst 10s --weight 300",
-		"repository add offsite /srv/backup --key-file /srv/backup.key",
-	} {
-		a.run("ashlar " + command)
-	}
-	manifest := keptManifest{Logins: in.bind()}
-	in.write(manifest.Logins, 1)
-	var job struct{ Backup string }
-	a.runJSON("ashlar backup create db,log --wait", &job)
-	manifest.Backup = job.Backup
-	in.write(manifest.Logins, 2)
-	a.run("ashlar backup create db,log --wait")
-
-	check(t, os.WriteFile(b.path("/srv/backup.key"), []byte(a.run("cat /srv/backup.key")), 0o600))
-	b.run("ashlar repository add offsite /srv/backup --key-file /srv/backup.key --existing")
-	b.run("ashlar standby create --volumes db,log --wait")
-
-	a.run("ashlar volume create archive --size 2M && ashlar volume snapshot schedule archive --every 1d --keep 3 --backup offsite --keep-backups 5")
-	in.write(manifest.Logins, 3)
-	manifest.Listings = in.listings()
-	in.pack(manifest, archive)
-}
-
-// bind gives db a numbered binding with a generated secret, as the platforms do, and log one from the command line.
-func (in *installations) bind() map[string]wire.Login {
-	dir := in.t.TempDir()
-	in.primary.run("cp -a /var/lib/ashlar/identity " + dir)
-	client, err := kept.Dial(dir, in.primary.address+":7400")
-	check(in.t, err)
-	defer client.Close()
-	ctx, cancel := context.WithTimeout(in.t.Context(), hangGuard)
-	defer cancel()
-	r, err := client.Admin().BindVolume(ctx, &metav1.BindVolumeRequest{Volume: "db", Host: "node-1", Note: "a note"})
-	check(in.t, err)
-	db := wire.Login{
-		Initiator: r.GetBinding().GetInitiator(), Target: r.GetBinding().GetTarget(),
-		User: r.GetCredentials().GetChapUser(), Secret: r.GetCredentials().GetChapSecret(),
-	}
-	log := wire.Login{Initiator: readmeHost, User: "host", Secret: "secret-of-host"}
-	var binding struct{ Target string }
-	in.primary.runJSON("echo "+log.Secret+" | ashlar volume bind log --to "+log.Initiator+" --chap-user host --chap-secret-file -", &binding)
-	log.Target = binding.Target
-	return map[string]wire.Login{"db": db, "log": log}
-}
-
-// pack stops the daemons as a power cut would, and archives the machines' files, the repository and the manifest.
-func (in *installations) pack(manifest keptManifest, archive string) {
-	for _, m := range in.machines {
-		m.run("kill -STOP $(" + processes(".") + " | cut -d/ -f3)")
-	}
-	for _, m := range in.machines {
-		to := filepath.Join(in.dir, m.name)
-		// The generated configuration and the spare segments of the raft log are made again.
-		m.run("mkdir " + to + " && cd / && rm -r var/lib/ashlar/run && find srv/d1 -name '*.spare' -delete && cp -a --sparse=always --parents " + keptFiles + " " + to)
-	}
-	text, err := json.MarshalIndent(manifest, "", "  ")
-	check(in.t, err)
-	check(in.t, os.WriteFile(filepath.Join(in.dir, "manifest.json"), text, 0o600))
-	system(in.t, "bash", "-o", "pipefail", "-c", `tar --sparse --sort=name --owner=0 --group=0 --numeric-owner --mtime=@0 -C "$0" -cf - . | gzip -9n >"$1"`, in.dir, archive)
 }

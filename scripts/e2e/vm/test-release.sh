@@ -5,7 +5,7 @@ set -eEuo pipefail
 trap 'echo "test-release.sh: FAIL in line $LINENO: $BASH_COMMAND" >&2' ERR
 cd "$(dirname "$0")/../../.."
 top=$PWD module=$($GO list -m)
-previous=152eb2d8 # release 0.3.0
+previous=d12c12e8 # release 0.4.0
 work=$(mktemp -d)
 release=$work/release server=
 export GNUPGHOME=$work/gnupg IMAGE_CACHE=$top/bin/image-cache MAINTAINER='Test <test@example.com>'
@@ -134,7 +134,7 @@ rm -rf "$work"/{modules,source,another,cache}
 [ "$(version_of "$work/gobin/ashlar")" = "$version" ]
 serves_lun "$work/gobin/ashlar"
 
-say the package of release 0.3.0
+say the package of release 0.4.0
 mkdir -p "$work"/{previous,share}
 git archive $previous | tar -x -C "$work/previous"
 make_in "$work/previous" package ARCH=amd64 DIST="$work/share/old" >/dev/null
