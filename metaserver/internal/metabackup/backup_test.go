@@ -33,6 +33,24 @@ func record(i int) Record {
 	return Record{Table: "volume", Key: fmt.Sprintf("%016x", i), Value: json.RawMessage(fmt.Sprintf(`{"id":%d,"name":"<vm & %d>"}`, i, i))}
 }
 
+// TestNullValue: release 0.4.0 stores an empty list as null when the seal key is replaced. Its backups are intact.
+func TestNullValue(t *testing.T) {
+	var out bytes.Buffer
+	b, err := NewWriter(&out, header)
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = errors.Join(b.Add(Record{Table: "exposed", Key: "1", Value: json.RawMessage("null")}), b.Close())
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	list, err := read(out.Bytes())
+	if err != nil || len(list) != 1 || string(list[0].Value) != "null" {
+		t.Errorf("%v, %v", list, err)
+	}
+}
+
 // read returns all records of a file.
 func read(b []byte) ([]Record, error) {
 	r, err := NewReader(bytes.NewReader(b))
@@ -155,7 +173,7 @@ func TestForeignFiles(t *testing.T) {
 		{"a JSON of something", "not a metadata backup", zipped(`{"format":1}`)},
 		{"a newer format", "format 2 and this release reads format 1", zipped(`{"ashlar":"records","format":2,"cluster":7}`)},
 		{"a line that is no record", "is not a record", zipped(first, `{}`)},
-		{"a record without a value", "is not a record", zipped(first, `{"table":"volume","key":"1","value":null}`)},
+		{"a record without a value", "is not a record", zipped(first, `{"table":"volume","key":"1"}`)},
 		{"another checksum", "checksum", zipped(first, `{"count":0,"records_sha256":"00"}`)},
 		{"a line without end", "too long", zipped(first, strings.Repeat("x", lineMax+1))},
 	} {

@@ -2,7 +2,6 @@ package metabackup
 
 import (
 	"bufio"
-	"bytes"
 	"compress/flate"
 	"compress/gzip"
 	"crypto/sha256"
@@ -98,7 +97,7 @@ func (b *Reader) Next() (Record, error) {
 		return Record{}, b.finish(l.trailer)
 	}
 	b.sums.lines.Write(line)
-	if l.Table == "" || len(l.Value) == 0 || bytes.Equal(l.Value, []byte("null")) {
+	if l.Table == "" || len(l.Value) == 0 { // null is a valid value, such as an empty list
 		return Record{}, &DamagedError{Why: "the backup is damaged: a line is not a record"}
 	}
 	if catalogTables[l.Table] {
