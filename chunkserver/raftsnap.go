@@ -56,6 +56,12 @@ func (i *imagePace) Begin() peernet.Pause {
 	}
 }
 
+// beginCheck throttles the reading of a replica like a raft snapshot. It implements multiraft.Config.Pace.
+func (i *imagePace) beginCheck(degraded bool) func(context.Context, int, time.Duration) {
+	pause := i.Begin()
+	return func(ctx context.Context, bytes int, took time.Duration) { pause(ctx, bytes, took, i.RateMin(degraded)) }
+}
+
 // Timings implements chunkrpc.Observer.
 func (i *imagePace) Timings(timings []chunkwire.Timing) {
 	now := time.Now()

@@ -243,6 +243,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	mcfg.Exact = p.net.Exact
 	mcfg.Clock = clock.New().Now
 	mcfg.Appended = p.pace.appended
+	mcfg.Pace = p.pace.beginCheck
 	mcfg.FS = data
 	mcfg.Dir = s.cfg.Dir
 	mcfg.DirUnconfirmed = p.meta != nil && !p.id.Confirmed()

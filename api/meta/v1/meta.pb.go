@@ -2970,7 +2970,7 @@ type Chunkserver struct {
 	// removing means that the chunkserver is removed automatically once it is drained and down.
 	Removing bool `protobuf:"varint,171,opt,name=removing,proto3" json:"removing,omitempty"`
 	// former_copysets is the number of copysets that removed the chunkserver's peer, but may need its vote until the
-	// other peers have stored that change.
+	// other peers have stored that change, or its blocks until a voter has confirmed that it has them.
 	FormerCopysets uint32 `protobuf:"varint,172,opt,name=former_copysets,json=formerCopysets,proto3" json:"former_copysets,omitempty"`
 	// level is the newest feature level that the daemon supports (package storage/level), 0 until it has reported one.
 	Level uint32 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"`
@@ -6826,8 +6826,15 @@ type CopysetReport struct {
 	// the last one has failed, while it is being retried.
 	SnapshotQueued bool   `protobuf:"varint,97,opt,name=snapshot_queued,json=snapshotQueued,proto3" json:"snapshot_queued,omitempty"`
 	SnapshotError  string `protobuf:"bytes,98,opt,name=snapshot_error,json=snapshotError,proto3" json:"snapshot_error,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// removal_checking means that the removal of a replica waits while a voter reads its own. removal_error is why it
+	// waits otherwise. A former peer reports them about itself, and a leader about the voter that it is to remove.
+	RemovalChecking bool   `protobuf:"varint,99,opt,name=removal_checking,json=removalChecking,proto3" json:"removal_checking,omitempty"`
+	RemovalError    string `protobuf:"bytes,100,opt,name=removal_error,json=removalError,proto3" json:"removal_error,omitempty"`
+	// unreadable means that removal_error or snapshot_error is a read error of the replica that would be deleted or
+	// overwritten, at a block that no other replica has.
+	Unreadable    bool `protobuf:"varint,101,opt,name=unreadable,proto3" json:"unreadable,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CopysetReport) Reset() {
@@ -7047,6 +7054,27 @@ func (x *CopysetReport) GetSnapshotError() string {
 		return x.SnapshotError
 	}
 	return ""
+}
+
+func (x *CopysetReport) GetRemovalChecking() bool {
+	if x != nil {
+		return x.RemovalChecking
+	}
+	return false
+}
+
+func (x *CopysetReport) GetRemovalError() string {
+	if x != nil {
+		return x.RemovalError
+	}
+	return ""
+}
+
+func (x *CopysetReport) GetUnreadable() bool {
+	if x != nil {
+		return x.Unreadable
+	}
+	return false
 }
 
 // ReplicaDigest is a checksum of a replica's content at an applied index. All replicas compute one at the same index,
@@ -7802,10 +7830,15 @@ func (x *MemberChange) GetKind() MemberChange_Kind {
 	return MemberChange_KIND_UNSPECIFIED
 }
 
-// RemoveReplica frees the space of a peer that is no longer a member.
+// RemoveReplica frees the space of a peer that is no longer a member. The chunkserver keeps the replica until a voter
+// confirms that it needs none of its blocks. Releases up to 0.4.0 delete it immediately.
 type RemoveReplica struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Peer          uint64                 `protobuf:"varint,1,opt,name=peer,proto3" json:"peer,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Peer  uint64                 `protobuf:"varint,1,opt,name=peer,proto3" json:"peer,omitempty"`
+	// voters are the chunkservers of the current voters. If there are none, the replica asks those that it knows.
+	Voters []uint64 `protobuf:"varint,2,rep,packed,name=voters,proto3" json:"voters,omitempty"`
+	// salvaged means that a salvage has given up the replica, so there is no voter to ask.
+	Salvaged      bool `protobuf:"varint,3,opt,name=salvaged,proto3" json:"salvaged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7845,6 +7878,20 @@ func (x *RemoveReplica) GetPeer() uint64 {
 		return x.Peer
 	}
 	return 0
+}
+
+func (x *RemoveReplica) GetVoters() []uint64 {
+	if x != nil {
+		return x.Voters
+	}
+	return nil
+}
+
+func (x *RemoveReplica) GetSalvaged() bool {
+	if x != nil {
+		return x.Salvaged
+	}
+	return false
 }
 
 type TransferLeader struct {
@@ -10251,7 +10298,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
 	"lost_known\x18) \x01(\rR\tlostKnown\x12\x19\n" +
 	"\blost_sum\x18* \x01(\x04R\alostSum\x12\x12\n" +
-	"\x04lost\x18P \x03(\x04R\x04lost\"\x8f\a\n" +
+	"\x04lost\x18P \x03(\x04R\x04lost\"\xff\a\n" +
 	"\rCopysetReport\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\x04R\x04peer\x12\x16\n" +
@@ -10284,7 +10331,12 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"outOfSpace\x12#\n" +
 	"\rreplica_bytes\x18` \x01(\x04R\freplicaBytes\x12'\n" +
 	"\x0fsnapshot_queued\x18a \x01(\bR\x0esnapshotQueued\x12%\n" +
-	"\x0esnapshot_error\x18b \x01(\tR\rsnapshotError\"O\n" +
+	"\x0esnapshot_error\x18b \x01(\tR\rsnapshotError\x12)\n" +
+	"\x10removal_checking\x18c \x01(\bR\x0fremovalChecking\x12#\n" +
+	"\rremoval_error\x18d \x01(\tR\fremovalError\x12\x1e\n" +
+	"\n" +
+	"unreadable\x18e \x01(\bR\n" +
+	"unreadable\"O\n" +
 	"\rReplicaDigest\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +
 	"\x06format\x18\x02 \x01(\rR\x06format\x12\x10\n" +
@@ -10344,9 +10396,11 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10KIND_ADD_LEARNER\x10\x01\x12\x10\n" +
 	"\fKIND_PROMOTE\x10\x02\x12\x0f\n" +
-	"\vKIND_REMOVE\x10\x03\"#\n" +
+	"\vKIND_REMOVE\x10\x03\"W\n" +
 	"\rRemoveReplica\x12\x12\n" +
-	"\x04peer\x18\x01 \x01(\x04R\x04peer\"$\n" +
+	"\x04peer\x18\x01 \x01(\x04R\x04peer\x12\x16\n" +
+	"\x06voters\x18\x02 \x03(\x04R\x06voters\x12\x1a\n" +
+	"\bsalvaged\x18\x03 \x01(\bR\bsalvaged\"$\n" +
 	"\x0eTransferLeader\x12\x12\n" +
 	"\x04peer\x18\x01 \x01(\x04R\x04peer\"\\\n" +
 	"\x0fDistrustReplica\x12\x12\n" +

@@ -657,6 +657,181 @@ func (x *Comparison) GetWritten() bool {
 	return false
 }
 
+type CheckRemovalRequest struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Version uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
+	Cluster []byte                 `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Copyset uint64                 `protobuf:"varint,3,opt,name=copyset,proto3" json:"copyset,omitempty"`
+	// peer is the former peer, and chunkserver the sender, which has its replica.
+	Peer        uint64 `protobuf:"varint,4,opt,name=peer,proto3" json:"peer,omitempty"`
+	Chunkserver uint64 `protobuf:"varint,5,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
+	// applied is the index of the last entry that the former peer has applied, and salvage is as in ReadBlocksRequest.
+	Applied uint64 `protobuf:"varint,6,opt,name=applied,proto3" json:"applied,omitempty"`
+	Salvage uint64 `protobuf:"varint,7,opt,name=salvage,proto3" json:"salvage,omitempty"`
+	// start makes the voter read its replica, if it cannot respond otherwise.
+	Start         bool `protobuf:"varint,8,opt,name=start,proto3" json:"start,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckRemovalRequest) Reset() {
+	*x = CheckRemovalRequest{}
+	mi := &file_api_raft_v1_raft_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckRemovalRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckRemovalRequest) ProtoMessage() {}
+
+func (x *CheckRemovalRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_raft_v1_raft_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckRemovalRequest.ProtoReflect.Descriptor instead.
+func (*CheckRemovalRequest) Descriptor() ([]byte, []int) {
+	return file_api_raft_v1_raft_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *CheckRemovalRequest) GetVersion() uint32 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *CheckRemovalRequest) GetCluster() []byte {
+	if x != nil {
+		return x.Cluster
+	}
+	return nil
+}
+
+func (x *CheckRemovalRequest) GetCopyset() uint64 {
+	if x != nil {
+		return x.Copyset
+	}
+	return 0
+}
+
+func (x *CheckRemovalRequest) GetPeer() uint64 {
+	if x != nil {
+		return x.Peer
+	}
+	return 0
+}
+
+func (x *CheckRemovalRequest) GetChunkserver() uint64 {
+	if x != nil {
+		return x.Chunkserver
+	}
+	return 0
+}
+
+func (x *CheckRemovalRequest) GetApplied() uint64 {
+	if x != nil {
+		return x.Applied
+	}
+	return 0
+}
+
+func (x *CheckRemovalRequest) GetSalvage() uint64 {
+	if x != nil {
+		return x.Salvage
+	}
+	return 0
+}
+
+func (x *CheckRemovalRequest) GetStart() bool {
+	if x != nil {
+		return x.Start
+	}
+	return false
+}
+
+type CheckRemovalReply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// allowed means that the replica may be deleted.
+	Allowed bool `protobuf:"varint,1,opt,name=allowed,proto3" json:"allowed,omitempty"`
+	// error is why it may not. If it is empty too, the voter has yet to read its replica.
+	Error string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	// unreadable means that error is a read error of the former peer's disk, at a block that the voter lacks.
+	Unreadable bool `protobuf:"varint,3,opt,name=unreadable,proto3" json:"unreadable,omitempty"`
+	// chunkserver is the sender.
+	Chunkserver   uint64 `protobuf:"varint,4,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckRemovalReply) Reset() {
+	*x = CheckRemovalReply{}
+	mi := &file_api_raft_v1_raft_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckRemovalReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckRemovalReply) ProtoMessage() {}
+
+func (x *CheckRemovalReply) ProtoReflect() protoreflect.Message {
+	mi := &file_api_raft_v1_raft_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckRemovalReply.ProtoReflect.Descriptor instead.
+func (*CheckRemovalReply) Descriptor() ([]byte, []int) {
+	return file_api_raft_v1_raft_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *CheckRemovalReply) GetAllowed() bool {
+	if x != nil {
+		return x.Allowed
+	}
+	return false
+}
+
+func (x *CheckRemovalReply) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *CheckRemovalReply) GetUnreadable() bool {
+	if x != nil {
+		return x.Unreadable
+	}
+	return false
+}
+
+func (x *CheckRemovalReply) GetChunkserver() uint64 {
+	if x != nil {
+		return x.Chunkserver
+	}
+	return 0
+}
+
 var File_api_raft_v1_raft_proto protoreflect.FileDescriptor
 
 const file_api_raft_v1_raft_proto_rawDesc = "" +
@@ -715,11 +890,28 @@ const file_api_raft_v1_raft_proto_rawDesc = "" +
 	"Comparison\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x18\n" +
 	"\adiffers\x18\x02 \x01(\x11R\adiffers\x12\x18\n" +
-	"\awritten\x18\x03 \x01(\bR\awritten2\x9e\x01\n" +
+	"\awritten\x18\x03 \x01(\bR\awritten\"\xe3\x01\n" +
+	"\x13CheckRemovalRequest\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\rR\aversion\x12\x18\n" +
+	"\acluster\x18\x02 \x01(\fR\acluster\x12\x18\n" +
+	"\acopyset\x18\x03 \x01(\x04R\acopyset\x12\x12\n" +
+	"\x04peer\x18\x04 \x01(\x04R\x04peer\x12 \n" +
+	"\vchunkserver\x18\x05 \x01(\x04R\vchunkserver\x12\x18\n" +
+	"\aapplied\x18\x06 \x01(\x04R\aapplied\x12\x18\n" +
+	"\asalvage\x18\a \x01(\x04R\asalvage\x12\x14\n" +
+	"\x05start\x18\b \x01(\bR\x05start\"\x85\x01\n" +
+	"\x11CheckRemovalReply\x12\x18\n" +
+	"\aallowed\x18\x01 \x01(\bR\aallowed\x12\x14\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\x12\x1e\n" +
+	"\n" +
+	"unreadable\x18\x03 \x01(\bR\n" +
+	"unreadable\x12 \n" +
+	"\vchunkserver\x18\x04 \x01(\x04R\vchunkserver2\xf6\x01\n" +
 	"\x04Raft\x12D\n" +
 	"\aInstall\x12\x19.ashlar.raft.v1.ImagePart\x1a\x1c.ashlar.raft.v1.InstallReply(\x01\x12P\n" +
 	"\n" +
-	"ReadBlocks\x12!.ashlar.raft.v1.ReadBlocksRequest\x1a\x1f.ashlar.raft.v1.ReadBlocksReplyB5Z3github.com/ashlar-storage/ashlar/api/raft/v1;raftv1b\x06proto3"
+	"ReadBlocks\x12!.ashlar.raft.v1.ReadBlocksRequest\x1a\x1f.ashlar.raft.v1.ReadBlocksReply\x12V\n" +
+	"\fCheckRemoval\x12#.ashlar.raft.v1.CheckRemovalRequest\x1a!.ashlar.raft.v1.CheckRemovalReplyB5Z3github.com/ashlar-storage/ashlar/api/raft/v1;raftv1b\x06proto3"
 
 var (
 	file_api_raft_v1_raft_proto_rawDescOnce sync.Once
@@ -733,25 +925,29 @@ func file_api_raft_v1_raft_proto_rawDescGZIP() []byte {
 	return file_api_raft_v1_raft_proto_rawDescData
 }
 
-var file_api_raft_v1_raft_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_api_raft_v1_raft_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_api_raft_v1_raft_proto_goTypes = []any{
-	(*Batch)(nil),             // 0: ashlar.raft.v1.Batch
-	(*Message)(nil),           // 1: ashlar.raft.v1.Message
-	(*ImagePart)(nil),         // 2: ashlar.raft.v1.ImagePart
-	(*InstallReply)(nil),      // 3: ashlar.raft.v1.InstallReply
-	(*ReadBlocksRequest)(nil), // 4: ashlar.raft.v1.ReadBlocksRequest
-	(*ReadBlocksReply)(nil),   // 5: ashlar.raft.v1.ReadBlocksReply
-	(*Comparison)(nil),        // 6: ashlar.raft.v1.Comparison
+	(*Batch)(nil),               // 0: ashlar.raft.v1.Batch
+	(*Message)(nil),             // 1: ashlar.raft.v1.Message
+	(*ImagePart)(nil),           // 2: ashlar.raft.v1.ImagePart
+	(*InstallReply)(nil),        // 3: ashlar.raft.v1.InstallReply
+	(*ReadBlocksRequest)(nil),   // 4: ashlar.raft.v1.ReadBlocksRequest
+	(*ReadBlocksReply)(nil),     // 5: ashlar.raft.v1.ReadBlocksReply
+	(*Comparison)(nil),          // 6: ashlar.raft.v1.Comparison
+	(*CheckRemovalRequest)(nil), // 7: ashlar.raft.v1.CheckRemovalRequest
+	(*CheckRemovalReply)(nil),   // 8: ashlar.raft.v1.CheckRemovalReply
 }
 var file_api_raft_v1_raft_proto_depIdxs = []int32{
 	1, // 0: ashlar.raft.v1.Batch.messages:type_name -> ashlar.raft.v1.Message
 	6, // 1: ashlar.raft.v1.ReadBlocksReply.found:type_name -> ashlar.raft.v1.Comparison
 	2, // 2: ashlar.raft.v1.Raft.Install:input_type -> ashlar.raft.v1.ImagePart
 	4, // 3: ashlar.raft.v1.Raft.ReadBlocks:input_type -> ashlar.raft.v1.ReadBlocksRequest
-	3, // 4: ashlar.raft.v1.Raft.Install:output_type -> ashlar.raft.v1.InstallReply
-	5, // 5: ashlar.raft.v1.Raft.ReadBlocks:output_type -> ashlar.raft.v1.ReadBlocksReply
-	4, // [4:6] is the sub-list for method output_type
-	2, // [2:4] is the sub-list for method input_type
+	7, // 4: ashlar.raft.v1.Raft.CheckRemoval:input_type -> ashlar.raft.v1.CheckRemovalRequest
+	3, // 5: ashlar.raft.v1.Raft.Install:output_type -> ashlar.raft.v1.InstallReply
+	5, // 6: ashlar.raft.v1.Raft.ReadBlocks:output_type -> ashlar.raft.v1.ReadBlocksReply
+	8, // 7: ashlar.raft.v1.Raft.CheckRemoval:output_type -> ashlar.raft.v1.CheckRemovalReply
+	5, // [5:8] is the sub-list for method output_type
+	2, // [2:5] is the sub-list for method input_type
 	2, // [2:2] is the sub-list for extension type_name
 	2, // [2:2] is the sub-list for extension extendee
 	0, // [0:2] is the sub-list for field type_name
@@ -768,7 +964,7 @@ func file_api_raft_v1_raft_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_raft_v1_raft_proto_rawDesc), len(file_api_raft_v1_raft_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

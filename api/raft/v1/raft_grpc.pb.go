@@ -24,8 +24,9 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Raft_Install_FullMethodName    = "/ashlar.raft.v1.Raft/Install"
-	Raft_ReadBlocks_FullMethodName = "/ashlar.raft.v1.Raft/ReadBlocks"
+	Raft_Install_FullMethodName      = "/ashlar.raft.v1.Raft/Install"
+	Raft_ReadBlocks_FullMethodName   = "/ashlar.raft.v1.Raft/ReadBlocks"
+	Raft_CheckRemoval_FullMethodName = "/ashlar.raft.v1.Raft/CheckRemoval"
 )
 
 // RaftClient is the client API for Raft service.
@@ -35,7 +36,13 @@ type RaftClient interface {
 	// Install sends a raft snapshot of a copyset to a peer that has fallen behind.
 	Install(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[ImagePart, InstallReply], error)
 	// ReadBlocks reads blocks of a peer's replica, to repair a damaged one.
+	//
+	// Errors: DATA_LOSS or NOT_FOUND if the replica has no good copy. ABORTED if its disk fails to read a block, which may
+	// still be intact; releases up to 0.4.0 return DATA_LOSS for that too.
 	ReadBlocks(ctx context.Context, in *ReadBlocksRequest, opts ...grpc.CallOption) (*ReadBlocksReply, error)
+	// CheckRemoval asks a voter whether a former peer's replica may be deleted, because the voter has every block that
+	// this replica could supply. It responds immediately. Releases up to 0.4.0 lack the call.
+	CheckRemoval(ctx context.Context, in *CheckRemovalRequest, opts ...grpc.CallOption) (*CheckRemovalReply, error)
 }
 
 type raftClient struct {
@@ -69,6 +76,16 @@ func (c *raftClient) ReadBlocks(ctx context.Context, in *ReadBlocksRequest, opts
 	return out, nil
 }
 
+func (c *raftClient) CheckRemoval(ctx context.Context, in *CheckRemovalRequest, opts ...grpc.CallOption) (*CheckRemovalReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CheckRemovalReply)
+	err := c.cc.Invoke(ctx, Raft_CheckRemoval_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // RaftServer is the server API for Raft service.
 // All implementations must embed UnimplementedRaftServer
 // for forward compatibility.
@@ -76,7 +93,13 @@ type RaftServer interface {
 	// Install sends a raft snapshot of a copyset to a peer that has fallen behind.
 	Install(grpc.ClientStreamingServer[ImagePart, InstallReply]) error
 	// ReadBlocks reads blocks of a peer's replica, to repair a damaged one.
+	//
+	// Errors: DATA_LOSS or NOT_FOUND if the replica has no good copy. ABORTED if its disk fails to read a block, which may
+	// still be intact; releases up to 0.4.0 return DATA_LOSS for that too.
 	ReadBlocks(context.Context, *ReadBlocksRequest) (*ReadBlocksReply, error)
+	// CheckRemoval asks a voter whether a former peer's replica may be deleted, because the voter has every block that
+	// this replica could supply. It responds immediately. Releases up to 0.4.0 lack the call.
+	CheckRemoval(context.Context, *CheckRemovalRequest) (*CheckRemovalReply, error)
 	mustEmbedUnimplementedRaftServer()
 }
 
@@ -92,6 +115,9 @@ func (UnimplementedRaftServer) Install(grpc.ClientStreamingServer[ImagePart, Ins
 }
 func (UnimplementedRaftServer) ReadBlocks(context.Context, *ReadBlocksRequest) (*ReadBlocksReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReadBlocks not implemented")
+}
+func (UnimplementedRaftServer) CheckRemoval(context.Context, *CheckRemovalRequest) (*CheckRemovalReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method CheckRemoval not implemented")
 }
 func (UnimplementedRaftServer) mustEmbedUnimplementedRaftServer() {}
 func (UnimplementedRaftServer) testEmbeddedByValue()              {}
@@ -139,6 +165,24 @@ func _Raft_ReadBlocks_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Raft_CheckRemoval_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CheckRemovalRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RaftServer).CheckRemoval(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Raft_CheckRemoval_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RaftServer).CheckRemoval(ctx, req.(*CheckRemovalRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Raft_ServiceDesc is the grpc.ServiceDesc for Raft service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -149,6 +193,10 @@ var Raft_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ReadBlocks",
 			Handler:    _Raft_ReadBlocks_Handler,
+		},
+		{
+			MethodName: "CheckRemoval",
+			Handler:    _Raft_CheckRemoval_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -17,6 +17,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -110,6 +111,8 @@ type Checkpointer[P Peer] struct {
 		reclaim bool
 		// changed asks for a checkpoint of all peers that have something to checkpoint.
 		changed bool
+		// requests wait for the next checkpoint.
+		requests []request
 	}
 	activity atomic.Int32        // active, unchanged or idle
 	since    map[P]time.Duration // owned by Run: when each dirty peer was first seen dirty
@@ -126,6 +129,12 @@ const (
 	unchanged
 	idle // until a peer is due, or NotifyChange rings the bell
 )
+
+// request asks for a checkpoint of one peer.
+type request struct {
+	id   layout.CopysetID
+	done chan error
+}
 
 // frozen is a peer's part of a checkpoint; f is nil when the peer has stopped.
 type frozen[P Peer] struct {
@@ -175,6 +184,17 @@ func (c *Checkpointer[P]) Force(ids []layout.CopysetID) {
 	c.bell.Ring()
 }
 
+// Request asks for a checkpoint of a peer, even of one that is not dirty. The channel delivers the result, unless the
+// disk fails or Run returns first.
+func (c *Checkpointer[P]) Request(id layout.CopysetID) <-chan error {
+	done := make(chan error, 1)
+	c.mu.Lock()
+	c.mu.requests = append(c.mu.requests, request{id, done})
+	c.mu.Unlock()
+	c.bell.Ring()
+	return done
+}
+
 // NotifyChange must be called after anything that may have made a peer dirty.
 func (c *Checkpointer[P]) NotifyChange() {
 	if c.activity.Load() != active && c.activity.Swap(active) == idle {
@@ -214,7 +234,8 @@ func (c *Checkpointer[P]) Run(ctx context.Context) {
 func (c *Checkpointer[P]) poll(ctx context.Context) (next time.Duration) {
 	u, reclaim, soon := c.hooks.Poll()
 	c.mu.Lock()
-	forced, changed := c.mu.forced, c.mu.changed
+	forced, changed, requests := c.mu.forced, c.mu.changed, c.mu.requests
+	c.mu.requests = nil
 	reclaim = reclaim || c.mu.reclaim
 	c.mu.forced = map[layout.CopysetID]bool{}
 	c.mu.reclaim = false
@@ -232,17 +253,22 @@ func (c *Checkpointer[P]) poll(ctx context.Context) (next time.Duration) {
 	changed = changed || next <= now
 	var due []P
 	for _, p := range peers {
-		if all || forced[p.ID()] || changed && p.Dirty() {
+		requested := slices.ContainsFunc(requests, func(r request) bool { return r.id == p.ID() })
+		if all || forced[p.ID()] || requested || changed && p.Dirty() {
 			due = append(due, p)
 		}
 	}
-	if len(due) == 0 && len(c.pending) == 0 {
+	if len(due) == 0 && len(c.pending) == 0 && len(requests) == 0 {
 		if soon {
 			return 0
 		}
 		return next
 	}
-	if err := c.checkpoint(ctx, due, forced, reclaim); err != nil && ctx.Err() == nil {
+	err := c.checkpoint(ctx, due, forced, reclaim)
+	for _, r := range requests {
+		r.done <- err
+	}
+	if err != nil && ctx.Err() == nil {
 		if errors.Is(err, blockstore.ErrNoSpace) {
 			c.hooks.NoSpace(err)
 			return 0

@@ -466,7 +466,7 @@ func (b *Beat) execute(ctx context.Context, orders []*metav1.Order) {
 		if err == nil && (o.GetChange() != nil || o.GetCreate().GetJoin()) {
 			b.Stepped()
 		}
-		if err != nil && ctx.Err() == nil {
+		if err != nil && ctx.Err() == nil && !errors.Is(err, multiraft.ErrRemovalWaits) { // the group logs that once
 			b.cfg.Logger.Info("order failed", zap.Uint64("copyset", o.GetCopyset()), zap.Stringer("order", o), zap.Error(err))
 		}
 	}
@@ -496,7 +496,7 @@ func (b *Beat) order(ctx context.Context, o *metav1.Order) error {
 		return b.host.Found(ctx, id, layout.PeerID(c.GetPeer()), members)
 	}
 	if r := o.GetRemove(); r != nil {
-		return b.host.Remove(ctx, id, layout.PeerID(r.GetPeer()))
+		return b.remove(ctx, id, r)
 	}
 	if d := o.GetDistrust(); d != nil {
 		return b.distrust(id, d)
@@ -517,6 +517,22 @@ func (b *Beat) order(ctx context.Context, o *metav1.Order) error {
 		return g.ChangeMembers(ctx, change(o.GetChange()))
 	}
 	return errors.New("chunkserver: this release does not support the order")
+}
+
+// remove deletes a former peer's replica, once a voter has confirmed that it needs none of its blocks.
+func (b *Beat) remove(ctx context.Context, id layout.CopysetID, o *metav1.RemoveReplica) error {
+	peer := layout.PeerID(o.GetPeer())
+	g := b.host.Group(id)
+	if g != nil && g.Peer() == peer && !o.GetSalvaged() {
+		var voters []layout.ChunkserverID
+		for _, cs := range o.GetVoters() {
+			voters = append(voters, layout.ChunkserverID(cs))
+		}
+		if err := g.PrepareRemoval(ctx, voters); err != nil {
+			return err
+		}
+	}
+	return b.host.Remove(ctx, id, peer)
 }
 
 // distrust stops a replica, unless the digest cited in the order is not the one it computed.

@@ -2,6 +2,7 @@ package heartbeat
 
 import (
 	"cmp"
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/digest"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -179,6 +181,11 @@ func copysetReport(g *multiraft.Report) *metav1.CopysetReport {
 	if g.SendErr != nil {
 		c.SnapshotError = strings.ToValidUTF8(g.SendErr.Error(), "?") // it may quote the receiver
 	}
+	c.RemovalChecking = errors.Is(g.RemovalErr, multiraft.ErrChecking)
+	if g.RemovalErr != nil && !c.RemovalChecking {
+		c.RemovalError = strings.ToValidUTF8(g.RemovalErr.Error(), "?")
+	}
+	c.Unreadable = errors.Is(g.RemovalErr, apply.ErrUnreadable) || errors.Is(g.SendErr, apply.ErrUnreadable)
 	if g.Err != nil {
 		c.Error = g.Err.Error()
 		c.OutOfSpace = g.OutOfSpace

@@ -191,11 +191,16 @@ func (p *port) ReadVersion(_ context.Context, to layout.ChunkserverID, id layout
 	if h == nil || h.Group(id) == nil {
 		return nil, ErrNoGroup
 	}
-	data := make([]byte, length)
-	return data, h.Group(id).History(func(h blockstore.History) error {
-		_, err := h.Read(n, ch, off, data, nil)
-		return err
-	})
+	c, err := h.Group(id).ReadVersion(n, ch, off, length)
+	return c.Data, err
+}
+
+func (p *port) CheckRemoval(_ context.Context, to layout.ChunkserverID, q Removal) error {
+	h := p.n.to(p.self, to)
+	if h == nil || h.Group(q.Copyset) == nil {
+		return ErrNoGroup
+	}
+	return h.Group(q.Copyset).CheckRemoval(q)
 }
 
 // server is one chunkserver of a test.

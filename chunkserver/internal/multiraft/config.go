@@ -25,6 +25,8 @@ type Transport interface {
 	// Install sends a raft snapshot with its MsgSnap, and returns once the receiver has installed or rejected it. It
 	// adds the transmitted bytes to sent.
 	Install(ctx context.Context, to layout.ChunkserverID, m Message, im *blockstore.Image, sent *atomic.Int64) error
+	// CheckRemoval calls Group.CheckRemoval on another chunkserver, or returns ErrNoRemovalCheck.
+	CheckRemoval(ctx context.Context, to layout.ChunkserverID, q Removal) error
 }
 
 // Config configures a Host. Default returns the values for production.
@@ -73,6 +75,9 @@ type Config struct {
 	// Damaged receives the damaged blocks that requests and raft snapshots have hit, and that no peer could repair. The
 	// block may be in any version of its volume. It must not block, and may be nil.
 	Damaged func(*blockstore.ChecksumError)
+	// Pace throttles the reading of a whole replica. It is called before each reading, and returns the function that
+	// pauses after each part of it. degraded is the result of Group.Degraded. Nil disables throttling.
+	Pace func(degraded bool) func(ctx context.Context, bytes int, took time.Duration)
 	// Clock measures leases. It must be monotonic and keep running while the machine is suspended; its origin is
 	// arbitrary. Nil means the time since New.
 	Clock func() time.Duration

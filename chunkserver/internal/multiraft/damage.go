@@ -24,13 +24,28 @@ func (h *Host) Repair(ctx context.Context, g *Group, e *blockstore.ChecksumError
 
 // Repair replaces a damaged block with another peer's copy; see apply.Repairer.
 func (g *Group) Repair(ctx context.Context, e *blockstore.ChecksumError) error {
-	return g.host.repairs.Repair(ctx, g.content, e)
+	err := g.host.repairs.Repair(ctx, g.content, e)
+	if err != nil {
+		g.setIntact(false)
+	}
+	return err
+}
+
+// setIntact records that all blocks of the replica are good, or that one is damaged.
+func (g *Group) setIntact(intact bool) {
+	g.damaged.Store(!intact)
+	if intact {
+		g.intact.Store(int64(g.host.now()))
+	} else {
+		g.intact.Store(0)
+	}
 }
 
 // Repaired returns how many damaged blocks were repaired from other peers since New.
 func (h *Host) Repaired() int64 { return h.repairs.Repaired() }
 
 func (g *Group) reportDamage(e *blockstore.ChecksumError) {
+	g.setIntact(false)
 	if report := g.host.cfg.Damaged; report != nil {
 		report(e)
 	}

@@ -38,6 +38,15 @@ type Group struct {
 	shortfall, overdrawn atomic.Pointer[shortfall]
 	resends              map[layout.ChunkserverID]resend // owned by the node's worker
 	tail                 checkpoint.LogTail
+	// intact is when the replica was last known to have no damaged block, on the host's clock, or 0. damaged is set if
+	// one has been found since.
+	intact  atomic.Int64
+	damaged atomic.Bool
+	// leaving is set once the replica is to be deleted.
+	leaving     atomic.Bool
+	removalWait atomic.Pointer[removalWait]
+	// obstacle is the damaged block at which the last raft snapshot has failed, or nil.
+	obstacle atomic.Pointer[apply.Damage]
 	// truncation orders log truncations before the log's removal. A truncation names only the copyset, which may have
 	// another peer here afterwards.
 	truncation struct {
@@ -190,6 +199,9 @@ func (g *Group) ReadBlocks(ctx context.Context, ch layout.ChunkID, off, length u
 			return c, err
 		}
 	}
+	if from == 0 && g.leaving.Load() {
+		return g.readLeaving(0, ch, off, length)
+	}
 	if err := g.node.Err(); err != nil {
 		return c, fmt.Errorf("multiraft: copyset %d is not running here: %w", g.id, err)
 	}
@@ -199,6 +211,37 @@ func (g *Group) ReadBlocks(ctx context.Context, ch layout.ChunkID, off, length u
 		return c, err
 	}
 	return g.content.Copy(ctx, ch, off, length, from)
+}
+
+// ReadVersion is like ReadBlocks for a version of the chunk's volume.
+func (g *Group) ReadVersion(version uint64, ch layout.ChunkID, off, length uint32) (c apply.Copy, err error) {
+	if g.leaving.Load() {
+		return g.readLeaving(version, ch, off, length)
+	}
+
+	c.Data = make([]byte, length)
+	err = g.History(func(h blockstore.History) (err error) {
+		c.CRCs, err = h.Read(version, ch, off, c.Data, nil)
+		return err
+	})
+	return c, err
+}
+
+// readLeaving reads a version, or the current content, of a replica that is to be deleted. The replica may have stopped
+// or be distrusted: this is the last chance for its blocks, and the caller accepts only those with the right checksum.
+func (g *Group) readLeaving(version uint64, ch layout.ChunkID, off, length uint32) (c apply.Copy, err error) {
+	cs, err := g.host.cfg.Store.Copyset(g.id)
+	if err != nil {
+		return c, err
+	}
+
+	c.Data = make([]byte, length)
+	if version == 0 {
+		c.CRCs, err = cs.Read(ch, off, c.Data, nil)
+	} else {
+		c.CRCs, err = cs.History().Read(version, ch, off, c.Data, nil)
+	}
+	return c, err
 }
 
 // errCatchingUp means that a repaired block is ahead of the applied index.
@@ -225,9 +268,12 @@ func (g *Group) Probe(ch layout.ChunkID, off, length uint32, all bool) error {
 	return apply.Probe(g.content.Store(), ch, off, length, all)
 }
 
-// ChangeMembers proposes a membership change without waiting for it to take effect. It returns ErrNotLeader, or the
-// reason why the change is invalid.
+// ChangeMembers proposes a membership change without waiting for it to take effect. It returns ErrNotLeader,
+// ErrRemovalWaits, or the reason why the change is invalid.
 func (g *Group) ChangeMembers(ctx context.Context, c *copyset.Change) error {
+	if err := g.checkChange(ctx, c); err != nil {
+		return err
+	}
 	return g.node.ChangeMembers(ctx, c)
 }
 

@@ -35,6 +35,7 @@ type Host struct {
 	checkpoints *checkpoint.Checkpointer[*Group]
 	repairs     *apply.Repairer
 	images      *raftsnap.Sender
+	checks      *checker
 	stopped     chan struct{} // closed when Run has stopped everything
 
 	orders iolock.Mutex // serializes creations and removals; held across I/O
@@ -71,6 +72,7 @@ func New(cfg Config) (*Host, error) {
 	h.writer = h.newWriter()
 	h.checkpoints = h.newCheckpointer()
 	h.images = h.newSender()
+	h.checks = newChecker(h.clock)
 	h.repairs = apply.NewRepairer(cfg.Self, cfg.Transport, h.clock, h.stopped, h.contentEvent)
 	h.groups.Store(&groupSet{})
 	var err error
@@ -196,6 +198,7 @@ func (h *Host) Run(ctx context.Context) error {
 	}
 	third.Run(h.checkpoints.Run)
 	third.Run(h.repairs.Run)
+	third.Run(h.checks.run)
 	for range h.cfg.ImagesMax {
 		third.Run(h.images.Run)
 	}

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
@@ -33,11 +34,14 @@ func (g snapSource) Image(ctx context.Context, offer func(*raftpb.SnapshotMetada
 	return im, err
 }
 
-func (g snapSource) Size() (n int64) {
-	for _, bytes := range g.content.Store().Usage() {
+func (g snapSource) Size() int64 { return contentBytes(g.content.Store()) }
+
+// contentBytes returns the allocated bytes of a replica, including its versions.
+func contentBytes(cs *blockstore.Copyset) (n int64) {
+	for _, bytes := range cs.Usage() {
 		n += bytes
 	}
-	for _, k := range g.content.Store().History().Kept() {
+	for _, k := range cs.History().Kept() {
 		n += k.Bytes
 	}
 	return n
@@ -45,13 +49,26 @@ func (g snapSource) Size() (n int64) {
 
 func (g snapSource) Leads(term uint64) bool { return g.node.Leading() && g.node.Report().Term == term }
 
-// Send replaces each damaged block with another peer's copy on the way, and sends it as damaged if there is none.
+// Send replaces each damaged block with another peer's copy on the way, and sends it as damaged if there is none. It
+// fails if the receiver may have one.
 func (g snapSource) Send(ctx context.Context, to layout.ChunkserverID, m *raftpb.Message, im *blockstore.Image, sent *atomic.Int64) error {
 	index, _ := im.Applied()
 	rescuer := g.host.repairs.NewRescuer(g.content, index, to)
+	if d := g.obstacle.Load(); d != nil { // first, or each retry would send everything up to that block again
+		_, err := rescuer.Restore(ctx, *d)
+		if errors.Is(err, apply.ErrUnreadable) {
+			return err
+		}
+		g.obstacle.Store(nil)
+	}
+
 	carried := false
 	im.OnDamage(func(e *blockstore.ChecksumError, crc uint32) ([]byte, error) {
-		good, err := rescuer.Find(ctx, e, crc)
+		d := apply.Damage{ChecksumError: e, CRC: crc}
+		good, err := rescuer.Find(ctx, d)
+		if errors.Is(err, apply.ErrUnreadable) {
+			g.obstacle.Store(&d)
+		}
 		if good == nil {
 			carried = carried || err == nil
 			g.reportDamage(e)
@@ -60,7 +77,7 @@ func (g snapSource) Send(ctx context.Context, to layout.ChunkserverID, m *raftpb
 		return good, err
 	})
 	err := g.host.cfg.Transport.Install(ctx, to, Message{Copyset: g.id, Raft: m, ImageBytes: g.Size()}, im, sent)
-	if err != nil && carried {
+	if err != nil && carried && !errors.Is(err, apply.ErrUnreadable) {
 		return fmt.Errorf("the replica has damaged blocks, which chunkserver %d accepts only if its release is newer than 0.3.0: %w", to, err)
 	}
 	return err
@@ -134,13 +151,22 @@ func (r *Incoming) Finish() error {
 	if err := r.in.Sync(); err != nil {
 		return err
 	}
+	damaged := r.in.Damaged()
+	if len(damaged) > 0 {
+		r.g.setIntact(false) // before the installation, from which on the replica is asked
+	}
+
 	r.g.node.Receive(r.in)
 	// Wait even if the sender gives up, because the applier may be about to install it.
 	result, err := sched.Recv(context.Background(), r.g.host.clock, r.in.Ended, r.g.host.stopped)
 	if err := cmp.Or(err, result); err != nil {
 		return err
 	}
-	for _, e := range r.in.Damaged() {
+
+	if len(damaged) == 0 && r.in.Installed() {
+		r.g.setIntact(true)
+	}
+	for _, e := range damaged {
 		r.g.reportDamage(e)
 	}
 	return nil

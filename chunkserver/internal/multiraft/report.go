@@ -46,6 +46,8 @@ type Report struct {
 	// SendQueued and SendErr are the results of raftsnap.Outgoing.Trouble.
 	SendQueued bool
 	SendErr    error
+	// RemovalErr is the reason why the removal of this replica waits, or on a leader that of a voter. It may be nil.
+	RemovalErr error
 	// Err is the reason why the group has stopped or is blocked, or nil.
 	Err error
 	// OutOfSpace is set if Err is due to a full disk. Bytes is then the space that the replica uses.
@@ -63,7 +65,7 @@ func (g *Group) Report() Report {
 	period := g.node.Period() // read first: if the state changes before the rest is read, so does the period
 	r := Report{
 		Copyset: g.id, Peer: g.peer, Applied: g.Applied(), Salvaged: g.content.View().Salvaged(), Members: g.Members(),
-		Sending: g.images.Sending(),
+		Sending: g.images.Sending(), RemovalErr: g.removalErr(),
 	}
 	r.SendQueued, r.SendErr = g.images.Trouble()
 	r.Leaderless, r.LeaderlessLonger = g.node.Leaderless()
@@ -73,7 +75,7 @@ func (g *Group) Report() Report {
 		r.MembersDurable = max(durable, g.node.SyncedCommit()) >= changed
 		r.LastIndex, r.LastTerm = g.logEnd()
 	}
-	if period%2 == 1 && r.MembersDurable && len(g.content.Store().History().Unswept()) == 0 {
+	if period%2 == 1 && r.MembersDurable && r.RemovalErr == nil && len(g.content.Store().History().Unswept()) == 0 {
 		r.QuietPeriod = period
 	}
 	r.Err = cmp.Or(g.content.Blocked(), g.refused(), g.spaceErr())

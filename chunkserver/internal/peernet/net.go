@@ -13,9 +13,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/keepalive"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	raftv1 "github.com/ashlar-storage/ashlar/api/raft/v1"
@@ -342,11 +340,8 @@ func (n *Net) ask(ctx context.Context, to layout.ChunkserverID, q *raftv1.ReadBl
 	q.Chunkserver = uint64(n.cfg.Self)
 	q.Salvage = n.salvageOf(layout.CopysetID(q.GetCopyset()))
 	r, err := raftv1.NewRaftClient(p.bulk).ReadBlocks(ctx, q)
-	if code := status.Code(err); code == codes.DataLoss || code == codes.NotFound {
-		return nil, fmt.Errorf("%w: %w", apply.ErrNoCopy, err)
-	}
 	if err != nil {
-		return nil, fmt.Errorf("peernet: %w", err)
+		return nil, readError(err)
 	}
 	if from := layout.ChunkserverID(r.GetChunkserver()); from != 0 && from != to || n.lost.refuses(from) {
 		return nil, fmt.Errorf("peernet: a lost or different chunkserver responded at the address of chunkserver %d", to)

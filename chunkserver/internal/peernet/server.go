@@ -179,17 +179,15 @@ func (n *Net) readBlocks(ctx context.Context, r *raftv1.ReadBlocksRequest) (*raf
 	ch := layout.ChunkID{Volume: layout.VolumeID(r.GetVolume()), Index: r.GetChunk()}
 	var c apply.Copy
 	if n := r.GetContentVersion(); n != 0 {
-		c.Data = make([]byte, r.GetLength())
-		err = g.History(func(h blockstore.History) (err error) {
-			c.CRCs, err = h.Read(n, ch, r.GetOffset(), c.Data, nil)
-			return err
-		})
+		c, err = g.ReadVersion(n, ch, r.GetOffset(), r.GetLength())
 	} else {
 		c, err = g.ReadBlocks(ctx, ch, r.GetOffset(), r.GetLength(), r.GetMinApplied())
 	}
 	switch {
 	case r.GetMinApplied() != 0 && r.GetSalvage() != g.Salvage():
 		return nil, status.Errorf(codes.FailedPrecondition, "peernet: the replica has salvage %d, not %d", g.Salvage(), r.GetSalvage())
+	case apply.Unreadable(err):
+		return nil, status.Errorf(codes.Aborted, "peernet: %v", err)
 	case apply.LacksCopy(err):
 		return nil, status.Errorf(codes.DataLoss, "peernet: %v", err)
 	case err != nil:

@@ -24,7 +24,13 @@ func Order(o placement.Order) *metav1.Order {
 		}
 		out.Do = &metav1.Order_Change{Change: c}
 	case placement.ActionRemove:
-		out.Do = &metav1.Order_Remove{Remove: &metav1.RemoveReplica{Peer: uint64(o.Peer)}}
+		r := &metav1.RemoveReplica{Peer: uint64(o.Peer), Salvaged: len(o.Peers) == 0}
+		for _, p := range o.Peers {
+			if p.Role == placement.Voter {
+				r.Voters = append(r.Voters, uint64(p.Chunkserver))
+			}
+		}
+		out.Do = &metav1.Order_Remove{Remove: r}
 	case placement.ActionTransfer:
 		out.Do = &metav1.Order_Transfer{Transfer: &metav1.TransferLeader{Peer: uint64(o.Peer)}}
 	case placement.ActionDistrust:

@@ -34,7 +34,8 @@ import (
 //
 // Replicas are only removed explicitly: RemoveReplica goes to the peers in Removed, never to one that is merely
 // unknown, and not before all voters durably know of the removal (CopysetState.needs). A peer gets there through a
-// completed change, or if the leader's report proves that it is a former one (Copyset.Supersedes).
+// completed change, or if the leader's report proves that it is a former one (Copyset.Supersedes). Its chunkserver
+// still keeps the replica until a voter confirms that it needs none of its blocks.
 
 // Action is the kind of an Order.
 type Action uint8
@@ -78,7 +79,7 @@ type Order struct {
 	Action  Action
 	// Peer is the peer to create, remove or make leader.
 	Peer layout.PeerID
-	// Peers is the membership, for ActionCreate and ActionJoin.
+	// Peers is the membership, for ActionCreate, ActionJoin and ActionRemove. A removal without it is part of a salvage.
 	Peers []Peer
 	// Replaces is the ConfVersion from which Changes start.
 	Replaces uint64
@@ -261,7 +262,7 @@ func Orders(dst []Order, s *CopysetState, cs layout.ChunkserverID, transfer layo
 	for _, p := range r.Removed {
 		_, back := r.Peer(p.ID) // a learner that was added late
 		if p.Chunkserver == cs && s.has(cs, p.ID) && !back && !s.needs(cs, replaced) {
-			dst = append(dst, Order{Copyset: r.ID, Action: ActionRemove, Peer: p.ID})
+			dst = append(dst, Order{Copyset: r.ID, Action: ActionRemove, Peer: p.ID, Peers: r.Peers})
 		}
 	}
 	if transfer != 0 && r.Op == nil && s.Leader != nil && s.LeaderOn == cs && s.Leader.Peer != transfer && s.Near(transfer) {

@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/loop"
@@ -94,6 +95,31 @@ func (d *Damage) Start() {
 		for _, p := range d.cl.Replicas(d.cl.Sets[0]) {
 			if d.cl.Dice.IntN(4) > 0 {
 				d.damage(p.Node, b)
+			}
+		}
+	}
+	d.cl.Spawn(nil, "sectors", d.giveUpSectors)
+}
+
+// giveUpSectors stands for the administrator, once the faults have ended. A replica is neither deleted nor overwritten
+// while it cannot read a block that the others lack. Its bad sectors then become readable, with their damaged content.
+func (d *Damage) giveUpSectors() {
+	s := d.cl.Sets[0]
+	for ; ; d.cl.Sleep(time.Second) {
+		for _, n := range d.cl.Nodes {
+			p := n.Process
+			if !d.cl.Quiet || p == nil || p.Host == nil || p.Host.Group(s.ID) == nil {
+				continue
+			}
+
+			r := p.Host.Group(s.ID).Report()
+			if errors.Is(r.RemovalErr, apply.ErrUnreadable) {
+				delete(d.unreadable, n)
+			}
+			if errors.Is(r.SendErr, apply.ErrUnreadable) {
+				for _, peer := range r.NeedSnapshot {
+					delete(d.unreadable, d.cl.Nodes[s.At(peer)-1])
+				}
 			}
 		}
 	}

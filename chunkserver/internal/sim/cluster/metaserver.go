@@ -250,7 +250,7 @@ func (m *Metaserver) place(p *Process) bool {
 	for _, s := range m.Sets {
 		for _, peer := range slices.Sorted(maps.Keys(s.gone)) {
 			if s.At(peer) == p.Node.ID {
-				err := p.Host.Remove(m.Ctx, s.ID, peer)
+				err := m.remove(p, s, peer)
 				obeyed("remove", s, err)
 				if err == nil {
 					p.Node.Erased[peer] = true
@@ -270,4 +270,15 @@ func (m *Metaserver) place(p *Process) bool {
 		}
 	}
 	return done
+}
+
+// remove deletes a former peer's replica, once a voter has confirmed that it needs none of its blocks.
+func (m *Metaserver) remove(p *Process, s *Copyset, peer layout.PeerID) error {
+	if g := p.Host.Group(s.ID); g != nil && g.Peer() == peer {
+		if err := g.PrepareRemoval(m.Ctx, s.Where()); err != nil {
+			return err
+		}
+	}
+	m.Park(func() bool { return p.syncing == 0 }, 0)
+	return p.Host.Remove(m.Ctx, s.ID, peer)
 }

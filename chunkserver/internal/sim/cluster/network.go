@@ -232,17 +232,25 @@ func (p *Process) take(m multiraft.Message, frames [][]byte) error {
 
 // ReadVersion implements multiraft.Transport.
 func (t *port) ReadVersion(_ context.Context, to layout.ChunkserverID, id layout.CopysetID, n uint64, ch layout.ChunkID, off, length uint32) ([]byte, error) {
-	data := make([]byte, length)
+	var c apply.Copy
 	err := errNoAnswer
 	t.cl.call(int(t.process.Node.ID), int(to), "readversion", readTimeout, true, func(p *Process) {
 		if g := p.Host.Group(id); g != nil {
-			err = g.History(func(h blockstore.History) error {
-				_, err := h.Read(n, ch, off, data, nil)
-				return err
-			})
+			c, err = g.ReadVersion(n, ch, off, length)
 		}
 	})
-	return data, err
+	return c.Data, err
+}
+
+// CheckRemoval implements multiraft.Transport.
+func (t *port) CheckRemoval(_ context.Context, to layout.ChunkserverID, q multiraft.Removal) error {
+	err := errNoAnswer
+	t.cl.call(int(t.process.Node.ID), int(to), "checkremoval", readTimeout, true, func(p *Process) {
+		if g := p.Host.Group(q.Copyset); g != nil {
+			err = g.CheckRemoval(q)
+		}
+	})
+	return err
 }
 
 // ReadBlocks implements multiraft.Transport.

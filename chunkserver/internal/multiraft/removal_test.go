@@ -1,0 +1,309 @@
+package multiraft
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+	"github.com/ashlar-storage/ashlar/storage/blockstore"
+	"github.com/ashlar-storage/ashlar/storage/cut"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
+)
+
+// The values of the two blocks of a removalTest.
+const onlyInVersion, inCurrent = 7, 8
+
+// removalTest is a cluster whose copyset has one block in its current content, and one that only a version has.
+type removalTest struct {
+	*cluster
+	chunk layout.ChunkID
+	// failing is the file system whose blocks cannot be read, or nil.
+	failing atomic.Pointer[vfs.Mem]
+}
+
+// oldPort makes some chunkservers respond to CheckRemoval like release 0.4.0.
+type oldPort struct {
+	Transport
+	old []layout.ChunkserverID
+}
+
+func (p oldPort) CheckRemoval(ctx context.Context, to layout.ChunkserverID, q Removal) error {
+	if slices.Contains(p.old, to) {
+		return ErrNoRemovalCheck
+	}
+	return p.Transport.CheckRemoval(ctx, to, q)
+}
+
+// testRemoval runs f on four chunkservers, with a copyset on the founders. The old ones have no removal check.
+func testRemoval(t *testing.T, founders, old []layout.ChunkserverID, f func(*testing.T, *removalTest)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		c := &removalTest{}
+		before := wrapFS
+		t.Cleanup(func() { wrapFS = before })
+		wrapFS = func(fs vfs.FS) vfs.FS {
+			return vfs.NewFault(fs, func(op vfs.Op) vfs.Fault {
+				if fs == c.failing.Load() && op.Kind == vfs.OpReadAt && op.Base() == "blocks" && op.Offset > 0 {
+					return vfs.Fault{Err: syscall.EIO}
+				}
+				return vfs.Fault{}
+			})
+		}
+		c.cluster = newCluster(t, 4, func(cfg *Config) {
+			cfg.Tick = 5 * testTick
+			cfg.TailEntries = 1
+			cfg.Transport = oldPort{cfg.Transport, old}
+		})
+
+		c.found(founders...)
+		first := c.command(0, onlyInVersion)
+		c.chunk = first.Chunk
+		c.retry(first)
+		for _, op := range []copyset.Op{copyset.OpHold, copyset.OpKeep} {
+			c.retry(copyset.Command{Op: op, Seq: 1, Payload: cut.Volumes([]layout.VolumeID{c.chunk.Volume})})
+		}
+		c.retry(c.command(0, inCurrent))
+		c.equal(founders...)
+		for _, id := range founders {
+			c.checkpointed(id)
+			c.until("the blocks are in the file", func() bool { return c.servers[id].store.Usage().Deferred == 0 })
+		}
+		f(t, c)
+	})
+}
+
+// hasBlocks reports whether a chunkserver can read both blocks.
+func (c *removalTest) hasBlocks(id layout.ChunkserverID) bool {
+	old, err := c.group(id).ReadVersion(1, c.chunk, 0, layout.BlockSize)
+	if err != nil || old.Data[0] != onlyInVersion {
+		return false
+	}
+	current, err := c.group(id).ReadBlocks(c.ctx(), c.chunk, 0, layout.BlockSize, 0)
+	return err == nil && current.Data[0] == inCurrent
+}
+
+func (c *removalTest) damageBlocks(ids ...layout.ChunkserverID) {
+	for _, id := range ids {
+		c.damage(id, onlyInVersion)
+		c.damage(id, inCurrent)
+	}
+}
+
+// growWithReadErrors adds voters while the only replica, on chunkserver 1, cannot be read. Its read errors continue.
+func (c *removalTest) growWithReadErrors(ids ...layout.ChunkserverID) {
+	c.failing.Store(c.servers[1].fs)
+	for _, id := range ids {
+		c.grow(1, id, layout.PeerID(id*10), true)
+	}
+	c.until("another leader", func() bool {
+		_ = c.group(1).Yield(c.ctx()) // retried
+		return !c.group(1).Leading()
+	})
+	c.leader(1)
+}
+
+func removePeer(id layout.ChunkserverID) copyset.MemberChange {
+	return copyset.MemberChange{Peer: layout.PeerID(id * 10), Kind: copyset.Remove}
+}
+
+// mustWait repeats an order for 20 s, in which it has to wait, finally for the given reason.
+func (c *removalTest) mustWait(reason error, order func() error) {
+	c.t.Helper()
+	var err error
+	for range 20 {
+		err = order()
+		if !errors.Is(err, ErrRemovalWaits) {
+			c.t.Fatalf("the order does not wait: %v", err)
+		}
+		time.Sleep(time.Second)
+	}
+	if !errors.Is(err, reason) {
+		c.t.Fatalf("the order waits for %q, not for %q", err, reason)
+	}
+}
+
+// prepare returns the order to prepare the removal of a chunkserver's replica.
+func (c *removalTest) prepare(id layout.ChunkserverID, voters ...layout.ChunkserverID) func() error {
+	return func() error { return c.group(id).PrepareRemoval(c.ctx(), voters) }
+}
+
+func (c *removalTest) mustSucceed(order func() error) {
+	c.t.Helper()
+	c.until("the order", func() bool { return order() == nil })
+}
+
+// TestRemovalWaitsForReadErrors: read errors do not stop the growth to three replicas. The first one is then kept, also
+// across restarts, until its blocks are durable on another one.
+func TestRemovalWaitsForReadErrors(t *testing.T) {
+	testRemoval(t, []layout.ChunkserverID{1}, nil, func(t *testing.T, c *removalTest) {
+		c.growWithReadErrors(2, 3)
+		c.change(removePeer(1))
+		order := c.prepare(1, 2, 3)
+		c.mustWait(apply.ErrUnreadable, order)
+		if err := c.group(1).Report().RemovalErr; !errors.Is(err, apply.ErrUnreadable) {
+			t.Errorf("the report has %v", err)
+		}
+
+		for id := range c.servers {
+			c.restart(id)
+		}
+		c.mustWait(apply.ErrUnreadable, order)
+
+		c.failing.Store(nil)
+		c.mustSucceed(order)
+		for _, id := range []layout.ChunkserverID{2, 3} {
+			c.crash(id, rand.New(rand.NewPCG(1, 1)))
+			c.start(id)
+		}
+		if !c.hasBlocks(2) && !c.hasBlocks(3) {
+			t.Error("the blocks are lost")
+		}
+	})
+}
+
+// TestRemovalOfLostBlocks: a block that is damaged on the former peer too delays nothing.
+func TestRemovalOfLostBlocks(t *testing.T) {
+	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, nil, func(_ *testing.T, c *removalTest) {
+		c.damageBlocks(1, 2, 3)
+		c.halt(3)
+		c.leader(3)
+		c.change(removePeer(3))
+		c.start(3)
+		c.mustSucceed(c.prepare(3, 1, 2))
+	})
+}
+
+// TestRemovalOfSilentMember: the only good copies are on a member that is down. It is rebuilt elsewhere, and supplies
+// them when it returns, even if it has stopped.
+func TestRemovalOfSilentMember(t *testing.T) {
+	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, nil, func(t *testing.T, c *removalTest) {
+		c.damageBlocks(1, 2)
+		if err := c.servers[3].host.Distrust(testCopyset, 30); err != nil {
+			t.Fatal(err)
+		}
+		c.halt(3)
+		c.grow(c.leader(3), 4, 40, false)
+		c.change(copyset.MemberChange{Peer: 40, Kind: copyset.Promote}, removePeer(3))
+
+		c.start(3)
+		c.mustSucceed(c.prepare(3, 1, 2, 4))
+		if !slices.ContainsFunc([]layout.ChunkserverID{1, 2, 4}, c.hasBlocks) {
+			t.Error("the blocks are lost")
+		}
+	})
+}
+
+// TestRemovalNeedsEvidence: silent, lagging and leaving replicas confirm nothing.
+func TestRemovalNeedsEvidence(t *testing.T) {
+	testRemoval(t, []layout.ChunkserverID{1}, nil, func(_ *testing.T, c *removalTest) {
+		c.grow(1, 2, 20, true)
+		c.grow(1, 3, 30, true)
+		c.net.isolate(2, true)
+		c.mustWait(ErrNoGroup, c.prepare(3, 2))
+
+		c.retry(c.command(1, 9))
+		c.equal(1, 3)
+		c.net.cut(3, 2, false)
+		c.mustWait(errCannotConfirm, c.prepare(3, 2))
+
+		c.net.cut(2, 3, false)
+		c.mustWait(errCannotConfirm, c.prepare(2, 3))
+	})
+}
+
+// TestLastReplicaIsChecked: before the replica count falls to one, the remaining replica finds and repairs damage that
+// nobody knew of.
+func TestLastReplicaIsChecked(t *testing.T) {
+	testRemoval(t, []layout.ChunkserverID{1, 2}, nil, func(t *testing.T, c *removalTest) {
+		stays := c.leader()
+		c.damageBlocks(stays)
+		c.change(removePeer(3 - stays))
+		if !c.hasBlocks(stays) {
+			t.Error("the blocks are lost")
+		}
+	})
+}
+
+// TestOldReleaseStaysMember: a chunkserver that would delete its replica without asking keeps its peer while it may
+// have the only copy.
+func TestOldReleaseStaysMember(t *testing.T) {
+	for _, others := range [][]layout.ChunkserverID{{2}, {2, 3}} {
+		testRemoval(t, []layout.ChunkserverID{1}, []layout.ChunkserverID{1}, func(t *testing.T, c *removalTest) {
+			c.growWithReadErrors(others...)
+			lead := c.leader(1)
+			change := &copyset.Change{Replaces: c.group(lead).Members().Version, Changes: []copyset.MemberChange{removePeer(1)}}
+			order := func() error { return c.group(lead).ChangeMembers(c.ctx(), change) }
+			c.mustWait(apply.ErrUnreadable, order)
+
+			c.failing.Store(nil)
+			c.mustSucceed(order)
+			if !c.hasBlocks(lead) {
+				t.Error("the blocks are lost")
+			}
+		})
+	}
+}
+
+// TestRemovalBesideOldRelease: if no voter can check itself, the former peer reads a voter's copies.
+func TestRemovalBesideOldRelease(t *testing.T) {
+	for _, value := range []byte{onlyInVersion, inCurrent} {
+		testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2}, func(_ *testing.T, c *removalTest) {
+			c.halt(3)
+			c.leader(3)
+			c.change(removePeer(3))
+			c.start(3)
+			c.damage(1, value)
+			c.mustWait(errOldVoter, c.prepare(3, 1))
+
+			for _, version := range []uint64{0, 1} {
+				_ = c.group(1).Repair(c.ctx(), &blockstore.ChecksumError{Copyset: testCopyset, Chunk: c.chunk, Version: version})
+			}
+			c.mustSucceed(c.prepare(3, 1))
+		})
+	}
+}
+
+// TestImageWaitsForReadErrors: a raft snapshot does not replace blocks that only its receiver may have with placeholders.
+func TestImageWaitsForReadErrors(t *testing.T) {
+	testRemoval(t, []layout.ChunkserverID{1}, nil, func(t *testing.T, c *removalTest) {
+		c.growWithReadErrors(2, 3)
+		c.net.isolate(1, true)
+		behind := c.group(1).Applied()
+		lead := c.leader(1)
+		c.until("the truncation of the log", func() bool {
+			c.retry(c.command(1, 9))
+			c.checkpointed(lead)
+			index, err := c.group(lead).log.FirstIndex()
+			return err == nil && index > behind+4
+		})
+
+		c.net.isolate(1, false)
+		c.until("the refusal", func() bool { return errors.Is(c.group(lead).Report().SendErr, apply.ErrUnreadable) })
+		c.failing.Store(nil)
+		c.equal(1, lead)
+		if !c.hasBlocks(1) || !c.hasBlocks(lead) {
+			t.Error("the blocks are lost")
+		}
+	})
+}
+
+// TestImageOutlastsReadErrors: a short fault of the sender's disk puts no placeholders into a raft snapshot.
+func TestImageOutlastsReadErrors(t *testing.T) {
+	testRemoval(t, []layout.ChunkserverID{1}, nil, func(t *testing.T, c *removalTest) {
+		c.failing.Store(c.servers[1].fs)
+		time.AfterFunc(3*time.Second, func() { c.failing.Store(nil) })
+		c.grow(1, 2, 20, true)
+		if !c.hasBlocks(2) {
+			t.Error("the new replica lacks blocks")
+		}
+	})
+}
