@@ -186,6 +186,14 @@ groups:
         annotations:
           summary: "Damaged blocks cannot be repaired"
           description: "Start any chunkservers that are down: they may have good copies. Otherwise overwrite the damaged ranges from a host, for example with the data of a backup, and delete the damaged snapshots. List the damage with ashlar chunkserver show ID. Run ashlar cluster status for the details."
+      - alert: AshlarReplicaKept
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"replica-kept\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: replica-kept, severity: warning}
+        annotations:
+          summary: "A replica may have blocks that the others lack"
+          description: "If the disk's read errors pass, this ends by itself. Otherwise overwrite the damaged ranges from a host, and delete the damaged snapshots. Run ashlar cluster status for the details."
       - alert: AshlarIndexDamaged
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"index-damaged\"}) > 0"
         for: 2m

@@ -89,6 +89,8 @@ var (
 	PoolReplicas        = changes("pool set", "{pool}", "--replicas", "{count}")
 	PoolReplicasForce   = changes("pool set", "{pool}", "--replicas", "{count}", "--force")
 	PoolOneReplica      = changes("pool set", "{pool}", "--replicas", "1")
+	CopysetShow         = shows("copyset show", "{copyset}")
+	CopysetReplacePeer  = changes("copyset replace-peer", "{copyset}", "--peer", "{peer}")
 	CopysetVerify       = changes("copyset verify", "{copyset}")
 	CopysetVerifyLast   = shows("copyset verify", "{copyset}", "--last")
 )

@@ -22,9 +22,10 @@ type Disk struct {
 	files *vfs.Mem
 	index *pebblevfs.MemFS
 
-	syncDelay atomic.Int64
-	failed    atomic.Bool
-	fault     atomic.Pointer[vfs.Injector]
+	syncDelay   atomic.Int64
+	failed      atomic.Bool
+	readsFailed atomic.Bool
+	fault       atomic.Pointer[vfs.Injector]
 }
 
 // newDisk returns an empty disk that is mounted at dir, a child of the root directory.
@@ -42,6 +43,9 @@ func (d *Disk) mount() (vfs.FS, pebblevfs.FS) { return vfs.NewFault(d.files, d.i
 
 func (d *Disk) inject(op vfs.Op) vfs.Fault {
 	if d.failed.Load() && op.Kind != vfs.OpClose {
+		return vfs.Fault{Err: syscall.EIO}
+	}
+	if d.readsFailed.Load() && op.Kind == vfs.OpReadAt && op.Base() == "blocks" && op.Offset > 0 { // not the file's header
 		return vfs.Fault{Err: syscall.EIO}
 	}
 	if op.Kind == vfs.OpSync || op.Kind == vfs.OpDirSync {
@@ -76,6 +80,9 @@ func (d *Disk) SetSyncDelay(delay time.Duration) { d.syncDelay.Store(int64(delay
 
 // SetFailed makes each operation fail with an I/O error, or work again.
 func (d *Disk) SetFailed(failed bool) { d.failed.Store(failed) }
+
+// SetReadsFailed makes each read of a block in the data file fail with an I/O error, or work again.
+func (d *Disk) SetReadsFailed(failed bool) { d.readsFailed.Store(failed) }
 
 // SetFault lets a function choose the fault of each further operation.
 func (d *Disk) SetFault(fault vfs.Injector) { d.fault.Store(&fault) }

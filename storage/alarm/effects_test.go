@@ -26,6 +26,7 @@ var effects = map[string]string{
 	"disk-full":               "Writes that need new space wait 2 s and then fail (sense 07/27/07). Reads, overwrites, locks, UNMAP, deletions and rollbacks still work.",
 	"pool-filling":            "None yet.",
 	"blocks-damaged":          "Reads of those blocks fail. Other I/O continues.",
+	"replica-kept":            "The replica keeps its space. If it lags or is replaced on its own disk, its copyset has one working replica fewer.",
 	"index-damaged":           "Some chunks cannot be read on that chunkserver.",
 	"chunkserver-unreached":   "If other chunkservers cannot reach it, its replicas fall behind. If a gateway cannot, I/O through that gateway pauses until leadership has moved.",
 	"chunkserver-silent":      "I/O continues. The chunkserver receives no instructions, and after recover-after its replicas are rebuilt elsewhere.",

@@ -137,6 +137,12 @@ var (
 		Text: "Chunkserver {chunkserver} ({disk}) has damaged blocks that no replica could repair: {count}.",
 	}, action.Format("Start any chunkservers that are down: they may have good copies. Otherwise overwrite the damaged ranges from a host, for "+
 		"example with the data of a backup, and delete the damaged snapshots. List the damage with %s.", action.ChunkserverShow))
+	ReplicaKept = row(Kind{
+		ID: "replica-kept", Severity: Warning, Title: "A replica may have blocks that the others lack",
+		Text: "Chunkserver {chunkserver} ({disk}) keeps {count} replicas that would be deleted or overwritten, because they may have blocks " +
+			"that the others lack. {cause}.",
+	}, action.Words("If the disk's read errors pass, this ends by itself. Otherwise overwrite the damaged ranges from a host, and delete the "+
+		"damaged snapshots."))
 	IndexDamaged = row(Kind{
 		ID: "index-damaged", Severity: Warning, Title: "A chunkserver's index is damaged",
 		Text: "The index of chunkserver {chunkserver} ({disk}) is damaged: {count} chunks cannot be read.",

@@ -45,6 +45,7 @@ var families = []family{
 	{kinds: spaceAlarms, key: poolOf, title: (*grouping).spaceTitle},
 	{kinds: kinds{alarm.CopysetsOversized}, title: naming("pool", "some volumes of pool %s have outgrown their placement", "")},
 	{kinds: kinds{alarm.BlocksDamaged}, key: together, title: naming("chunkserver", "disk %s has damaged blocks", "disks %s have damaged blocks")},
+	{kinds: kinds{alarm.ReplicaKept}, key: together, title: naming("chunkserver", "disk %s keeps old replicas", "disks %s keep old replicas")},
 	{kinds: kinds{alarm.IndexDamaged}, title: naming("chunkserver", "the index of disk %s is damaged", "")},
 	{kinds: kinds{alarm.Draining}, key: machineOf, title: naming("chunkserver", "disk %s is being drained", "disks %s are being drained")},
 	{kinds: kinds{alarm.DrainStuck}, key: machineOf, title: naming("chunkserver", "the drain of disk %s is stuck", "the drains of disks %s are stuck")},

@@ -94,7 +94,7 @@ func (p *View) drain(m *metav1.Machine) *metav1.MachineDrain {
 			out.Error = fmt.Sprintf("chunkserver %d is not being drained: run ashlar machine drain %s again", c.ID, names.Shell(m.GetName()))
 		case len(vs) > 0 && !proceeds(vs):
 			out.Error = cmp.Or(out.GetError(), obstacle(mostUrgent(vs)))
-		case c.Copysets == 0 && !p.removable(c):
+		case c.Copysets == 0 && (!p.removable(c) || c.FormerCopysets > 0):
 			out.Pending = append(out.Pending, fmt.Sprintf("former replicas on chunkserver %d", c.ID))
 		}
 	}

@@ -32,10 +32,11 @@ func (p *problems) chunkserverProblems() {
 		p.raise(alarm.NoCopysets, alarm.With{})
 		p.advise(p.noCopysetsRemedy())
 	}
+	kept := p.keptReplicas()
 	for _, c := range p.Cluster.Chunkservers {
 		switch {
 		case c.Up:
-			p.upProblems(c)
+			p.upProblems(c, kept[c.ID])
 		case retired(c) && p.lacksVoteOf(c):
 			p.raise(alarm.ChunkserverDown, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "since": lastHeard(c.Seen)})
 			p.advise(action.Format("%s. It was drained, but a copyset without a quorum may still need its vote.", p.restart(c.ID)))
@@ -99,11 +100,15 @@ func deadDisk(c topology.Chunkserver) bool {
 }
 
 // upProblems raises the alarms about a chunkserver that is up.
-func (p *problems) upProblems(c topology.Chunkserver) {
+func (p *problems) upProblems(c topology.Chunkserver, kept []keptReplica) {
 	if c.Skew.Abs() > skewMax {
 		p.raise(alarm.ChunkserverClock, alarm.With{"chunkserver": c.ID, "address": c.Address, "time": c.Skew.Round(time.Millisecond)})
 	}
-	p.drainProblems(c)
+	if len(kept) > 0 {
+		p.keptProblems(c, kept)
+	} else {
+		p.drainProblems(c)
+	}
 	if c.Strays > 0 {
 		p.raise(alarm.Strays, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": c.Strays})
 		p.adviseManaged(c, managedDisk.straysRemedy)

@@ -54,7 +54,11 @@ func (p *View) belowSetting(pool topology.Pool) bool {
 
 // drainProblems raises the alarms about the drain of a chunkserver that is up.
 func (p *problems) drainProblems(c topology.Chunkserver) {
-	if !c.Draining || c.Copysets == 0 || c.DiskError != "" {
+	if !c.Draining || c.DiskError != "" {
+		return
+	}
+	if c.Copysets == 0 {
+		p.checkProblems(c)
 		return
 	}
 	vs := p.violationsOn(c.ID)

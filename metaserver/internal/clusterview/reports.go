@@ -32,6 +32,7 @@ func Report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
 			Applied: c.GetApplied(), Commit: c.GetCommit(), ConfVersion: c.GetConfVersion(), ConfKept: c.GetConfKept(), Error: c.GetError(),
 			SnapshotPeer: layout.PeerID(c.GetSnapshotPeer()), SnapshotDone: c.GetSnapshotDone(), SnapshotTotal: c.GetSnapshotTotal(),
 			SnapshotQueued: c.GetSnapshotQueued(), SnapshotError: short(c.GetSnapshotError()),
+			RemovalChecking: c.GetRemovalChecking(), RemovalError: short(c.GetRemovalError()), Unreadable: c.GetUnreadable(),
 			SalvageReport: salvageReport(c),
 			OutOfSpace:    c.GetOutOfSpace(), Bytes: c.GetReplicaBytes(),
 		},

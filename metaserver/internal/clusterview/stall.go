@@ -16,7 +16,11 @@ func stall(c topology.Copyset) string {
 	}
 	op := c.Record.Op
 	text := fmt.Sprintf("no progress for %s in the step %q", roughly(c.NoProgress), c.Step)
+	kept := c.KeptReplicas()
+	i := slices.IndexFunc(kept, func(k placement.KeptReplica) bool { return op.Moves(k.Peer.Chunkserver) })
 	switch rep := c.Reports[op.NewChunkserver]; {
+	case i >= 0:
+		return fmt.Sprintf("%s: %s", text, kept[i].Cause)
 	case rep != nil && rep.Peer == op.NewPeer && rep.Error != "":
 		return fmt.Sprintf("%s: chunkserver %d: %s", text, op.NewChunkserver, rep.Error)
 	case c.Leader != nil && c.Leader.SnapshotError != "":

@@ -60,6 +60,8 @@ func (l *loads) fits(s *setLoad, old Peer, to layout.ChunkserverID) error {
 		return fmt.Errorf("chunkserver %d already has a peer of the copyset", to)
 	case s.needs(to, old.ID):
 		return fmt.Errorf("chunkserver %d keeps its former replica of the copyset until all voters know of its removal", to)
+	case s.keeps(to):
+		return fmt.Errorf("chunkserver %d keeps its former replica of the copyset, which may have blocks that the others lack", to)
 	case s.zones().taken(d.Zone, old.ID):
 		return fmt.Errorf("another peer of the copyset is in zone %q", d.Zone)
 	case !holds(d.free(), s.CopysetState):

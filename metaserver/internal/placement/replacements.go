@@ -251,7 +251,7 @@ func (s *setLoad) accepts(d *diskLoad, old layout.PeerID) bool {
 			return false
 		}
 	}
-	return d.healthy() && holds(d.free(), s.CopysetState) && !s.needs(d.ID, old) && (!d.Maintenance || s.rebuilds(old))
+	return d.healthy() && holds(d.free(), s.CopysetState) && !s.occupied(d.ID, old) && (!d.Maintenance || s.rebuilds(old))
 }
 
 // fitsInPlace reports whether the copyset's replica on a disk, which may be nil, can be replaced on that disk.
@@ -315,7 +315,7 @@ func (l *loads) unfit(s *setLoad, op *Operation) string {
 		return "has moved to another pool"
 	case !op.Same() && s.zones().taken(d.Zone, op.OldPeer):
 		return "is in the zone of another peer"
-	case !op.Same() && s.needs(op.NewChunkserver, op.OldPeer):
+	case !op.Same() && s.occupied(op.NewChunkserver, op.OldPeer):
 		return "has a former replica that may still be needed"
 	case op.NewSeen && s.newLost(op):
 		return "lost the replica before it caught up"

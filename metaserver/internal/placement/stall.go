@@ -58,7 +58,7 @@ func (a *Advancement) NoProgress(op *Operation) time.Duration {
 }
 
 // Observe takes the state after a report about a copyset that has an operation. Time does not count while there is no
-// leader, or while the operation waits for its first turn to send.
+// leader, while the operation waits for its first turn to send, or while a voter reads its replica before a removal.
 func (a *Advancement) Observe(s *CopysetState, now time.Time) {
 	if id := s.Record.Op.id(); id != a.of {
 		*a = Advancement{of: id, reported: now}
@@ -69,9 +69,17 @@ func (a *Advancement) Observe(s *CopysetState, now time.Time) {
 	case l == nil:
 	case a.advance(s):
 		a.without = 0
+	case s.checksRemoval():
 	case !l.SnapshotQueued || l.SnapshotError != "":
 		a.without += passed
 	}
+}
+
+// checksRemoval reports whether the operation waits for the check before a removal: that of the old peer, or that of a
+// former replica on the destination.
+func (s *CopysetState) checksRemoval() bool {
+	destination := s.Reports[s.Record.Op.NewChunkserver]
+	return s.Leader.RemovalChecking || destination != nil && destination.RemovalChecking
 }
 
 // advance records how far the operation is, and reports whether that is further than before.

@@ -178,6 +178,12 @@ type ReplicaReport struct {
 	// SnapshotQueued is true while a raft snapshot waits for a sender. SnapshotError is why the last one has failed.
 	SnapshotQueued bool
 	SnapshotError  string
+	// RemovalChecking is true while a removal waits for a voter to read its replica, and RemovalError is why it waits
+	// otherwise. It is the removal of this replica or, on a leader, that of the operation's old peer.
+	RemovalChecking bool
+	RemovalError    string
+	// Unreadable is true if RemovalError or SnapshotError is a read error at a block that no other replica has.
+	Unreadable bool
 	SalvageReport
 	// Error is the reason why the replica is unhealthy, or empty.
 	Error string
@@ -350,6 +356,55 @@ func (s *CopysetState) Quorum(c *Cluster) bool {
 func (s *CopysetState) needs(cs layout.ChunkserverID, replaced layout.PeerID) bool {
 	former := func(p Peer) bool { return p.Chunkserver == cs && p.Role == Voter && s.has(cs, p.ID) }
 	return slices.ContainsFunc(s.Record.Removed, former) && !s.failed(cs) && s.unsure(replaced)
+}
+
+// HasFormer reports whether a chunkserver that is up still has the replica of a former peer.
+func (s *CopysetState) HasFormer(cs layout.ChunkserverID) bool {
+	return slices.ContainsFunc(s.Record.Removed, func(p Peer) bool { return p.Chunkserver == cs && s.has(cs, p.ID) })
+}
+
+// keeps reports whether a chunkserver refuses to delete a former peer's replica, which may have a block that the members
+// lack.
+func (s *CopysetState) keeps(cs layout.ChunkserverID) bool {
+	return s.HasFormer(cs) && s.Reports[cs].RemovalError != ""
+}
+
+// occupied reports whether a former peer's replica keeps a chunkserver from taking a new one.
+func (s *CopysetState) occupied(cs layout.ChunkserverID, replaced layout.PeerID) bool {
+	return s.needs(cs, replaced) || s.keeps(cs)
+}
+
+// KeptReplica is a replica that is neither deleted nor overwritten, because it may have a block that the others lack.
+type KeptReplica struct {
+	Peer  Peer
+	Cause string
+	// Unreadable is true if the cause is a read error of its disk. Lagging is true if it is a voter that needs a raft
+	// snapshot.
+	Unreadable, Lagging bool
+}
+
+// KeptReplicas returns the replicas whose removal or raft snapshot waits for more than a check.
+func (s *CopysetState) KeptReplicas() (all []KeptReplica) {
+	for _, p := range s.Record.Removed {
+		if rep := s.Reports[p.Chunkserver]; s.has(p.Chunkserver, p.ID) && rep.RemovalError != "" {
+			all = append(all, KeptReplica{Peer: p, Cause: rep.RemovalError, Unreadable: rep.Unreadable})
+		}
+	}
+
+	l := s.Leader
+	if l == nil {
+		return all
+	}
+	for _, p := range s.Record.Peers {
+		m, _ := l.Member(p.ID)
+		switch {
+		case l.RemovalError != "" && s.Record.Op != nil && s.Record.Op.OldPeer == p.ID:
+			all = append(all, KeptReplica{Peer: p, Cause: l.RemovalError, Unreadable: l.Unreadable})
+		case l.Unreadable && l.SnapshotError != "" && m.NeedsSnapshot && p.Role == Voter:
+			all = append(all, KeptReplica{Peer: p, Cause: l.SnapshotError, Unreadable: true, Lagging: true})
+		}
+	}
+	return all
 }
 
 // Misses is like needs, for a chunkserver that is down: it reports whether the copyset may need a former peer's replica

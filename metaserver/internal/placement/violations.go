@@ -395,7 +395,7 @@ func (a *audit) reserve(r *repair) Blocker {
 				why = max(why, NoSpace)
 				break
 			}
-			if s.needs(d.ID, r.Peer) {
+			if s.occupied(d.ID, r.Peer) {
 				why = ReplicasBehind
 				continue
 			}

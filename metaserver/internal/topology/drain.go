@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -186,11 +187,21 @@ func (ss *Chunkservers) checkDrain(s *server, o DrainOptions) error {
 	return nil
 }
 
+// undeleted returns an error if a working chunkserver still has a former replica, which may have the only copy of a block.
+func undeleted(id layout.ChunkserverID, copysets []*placement.CopysetState) error {
+	i := slices.IndexFunc(copysets, func(c *placement.CopysetState) bool { return c.HasFormer(id) })
+	if i < 0 {
+		return nil
+	}
+	return apierr.New(apierr.Precondition, "chunkserver %d keeps its replica of copyset %d until another one is known to have all its blocks: "+
+		"wait, or see ashlar cluster status for the reason", id, copysets[i].Record.ID)
+}
+
 // dispensable returns why a chunkserver must not be stopped for good. One that works has to be unneeded. One that does
 // not work can be given up if its replicas can be rebuilt, even if no disk is available for that yet.
 func dispensable(s *server, c *placement.Cluster) error {
 	if s.up && s.diskError == "" {
-		return Needed(*s.rec, c.Copysets)
+		return cmp.Or(Needed(*s.rec, c.Copysets), undeleted(s.rec.ID, c.Copysets))
 	}
 	for _, cs := range c.Copysets {
 		if !cs.Record.Holds(s.rec.ID) {

@@ -33,7 +33,7 @@ type Chunkserver struct {
 	Space             Space
 	Skew              time.Duration
 	Copysets, Leaders int
-	// FormerCopysets is the number of copysets that may still need the vote of a removed peer on the chunkserver.
+	// FormerCopysets is the number of copysets that may still need the vote or the blocks of a removed peer on the chunkserver.
 	FormerCopysets int
 	// Strays is the number of replicas on the chunkserver that are not in the metadata.
 	Strays int
@@ -159,7 +159,8 @@ func (t *Topology) ViewOf(volumes ...layout.VolumeID) *View {
 			members[p.Chunkserver]++
 		}
 		for _, p := range st.Record.Removed {
-			if p.Role == placement.Voter && st.Misses(p.Chunkserver) {
+			undeleted := st.HasFormer(p.Chunkserver) && cl.Servers[p.Chunkserver].DiskError == "" // a failed disk deletes nothing
+			if undeleted || p.Role == placement.Voter && st.Misses(p.Chunkserver) {
 				former[p.Chunkserver]++
 			}
 		}

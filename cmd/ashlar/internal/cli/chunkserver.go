@@ -366,7 +366,8 @@ const drainStall = 10 * time.Second
 func drained(c *metav1.Chunkserver) bool { return c.GetCopysets() == 0 && c.GetFormerCopysets() == 0 }
 
 // storingChange describes the last step of a drain.
-const storingChange = "waiting until the other replicas have stored the change; this takes up to half a minute if all are up"
+const storingChange = "waiting until the other replicas have stored the change and have all blocks; " +
+	"if this takes more than a minute, see ashlar cluster status"
 
 // drainText describes the progress of a drain.
 func drainText(c *metav1.Chunkserver) string {

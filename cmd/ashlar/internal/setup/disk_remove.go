@@ -126,14 +126,14 @@ func (r *DiskRemoval) Advance(ctx context.Context) (Drain, error) {
 			return Drain{Chunkserver: c}, nil
 		}
 	}
+	stuck := alarmOf(cluster, alarm.DrainStuck, c.GetId())
 	if c.GetCopysets() == 0 {
 		err := r.confirmStop(ctx, c)
-		if status.Code(err) == codes.FailedPrecondition { // the other replicas have not stored the change yet
+		if status.Code(err) == codes.FailedPrecondition { // the other replicas may still need its vote or its blocks
 			err = nil
 		}
-		return Drain{Chunkserver: c}, err
+		return Drain{Chunkserver: c, Stuck: stuck}, err
 	}
-	stuck := alarmOf(cluster, alarm.DrainStuck, c.GetId())
 	if stuck == nil && !IsDown(c) && c.GetState() != metav1.ChunkserverState_CHUNKSERVER_STATE_DRAINING {
 		return Drain{}, ErrDrainCanceled
 	}

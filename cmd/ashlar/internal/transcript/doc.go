@@ -35,8 +35,8 @@
 //	system-disk MACHINE PERCENT            makes the machine report that usage; 0 ends the reports
 //	wipe etcd|METASERVER...                ends it, and deletes its data
 //	slow-etcd DURATION                     delays each write
-//	disk CHUNKSERVER FAULT                 slow DURATION, fail, repair, fill [LEAVE], unfill, resize SIZE, damage PATTERN OFFSET,
-//	                                       encrypt MAPPING, lose, or put-back; the last two kill the chunkserver
+//	disk CHUNKSERVER FAULT                 slow DURATION, fail, fail-reads (of blocks), repair, fill [LEAVE], unfill, resize SIZE,
+//	                                       damage PATTERN OFFSET, encrypt MAPPING, lose, or put-back; the last two kill the chunkserver
 //	add machine [metaserver]
 //	add gateway|worker|metaserver MACHINE
 //	add disk MACHINE [KEY=VALUE...]        starts another chunkserver

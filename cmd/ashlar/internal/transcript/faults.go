@@ -88,7 +88,10 @@ func diskFault(c *Call) error {
 		s.Disk.SetSyncDelay(c.Duration(2))
 	case "fail":
 		s.Disk.SetFailed(true)
+	case "fail-reads":
+		s.Disk.SetReadsFailed(true)
 	case "repair":
+		s.Disk.SetReadsFailed(false)
 		s.Disk.SetFailed(false)
 	case "fill":
 		return s.Disk.Fill(c.Size(2, 0))
