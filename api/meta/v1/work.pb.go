@@ -1130,7 +1130,10 @@ type ScanWork struct {
 	// newest, if not 0, limits the result to that many backups of each family of each cluster.
 	Newest uint32 `protobuf:"varint,3,opt,name=newest,proto3" json:"newest,omitempty"`
 	// id, if not empty, limits the result to that backup.
-	Id            string `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
+	Id string `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
+	// find_lost asks for WorkResult.lost in the families. known has the backups that the cluster knows to be finished.
+	FindLost      bool         `protobuf:"varint,370,opt,name=find_lost,json=findLost,proto3" json:"find_lost,omitempty"`
+	Known         []*BackupRef `protobuf:"bytes,371,rep,name=known,proto3" json:"known,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1191,6 +1194,20 @@ func (x *ScanWork) GetId() string {
 		return x.Id
 	}
 	return ""
+}
+
+func (x *ScanWork) GetFindLost() bool {
+	if x != nil {
+		return x.FindLost
+	}
+	return false
+}
+
+func (x *ScanWork) GetKnown() []*BackupRef {
+	if x != nil {
+		return x.Known
+	}
+	return nil
 }
 
 // VolumeVersion is a snapshot, or with version 0 a volume, and where its chunks are.
@@ -2258,7 +2275,9 @@ type WorkResult struct {
 	Notes         []string `protobuf:"bytes,330,rep,name=notes,proto3" json:"notes,omitempty"`
 	DeletedUnixMs []int64  `protobuf:"varint,331,rep,packed,name=deleted_unix_ms,json=deletedUnixMs,proto3" json:"deleted_unix_ms,omitempty"`
 	// damage is what the plan of a backup, the slice of a restore or a step of a scrub has found, if anything.
-	Damage        *BackupDamage `protobuf:"bytes,310,opt,name=damage,proto3" json:"damage,omitempty"`
+	Damage *BackupDamage `protobuf:"bytes,310,opt,name=damage,proto3" json:"damage,omitempty"`
+	// lost has the finished backups of this cluster that are not deleted, and whose manifest is missing or unreadable.
+	Lost          []*BackupRef `protobuf:"bytes,370,rep,name=lost,proto3" json:"lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2408,6 +2427,13 @@ func (x *WorkResult) GetDeletedUnixMs() []int64 {
 func (x *WorkResult) GetDamage() *BackupDamage {
 	if x != nil {
 		return x.Damage
+	}
+	return nil
+}
+
+func (x *WorkResult) GetLost() []*BackupRef {
+	if x != nil {
+		return x.Lost
 	}
 	return nil
 }
@@ -2734,12 +2760,14 @@ const file_api_meta_v1_work_proto_rawDesc = "" +
 	"\x06create\x18\x01 \x01(\bR\x06create\x12\x14\n" +
 	"\x05write\x18\x02 \x01(\bR\x05write\x12\x17\n" +
 	"\x06format\x18\xac\x02 \x01(\rR\x06format\x12\x19\n" +
-	"\aupgrade\x18\xad\x02 \x01(\bR\aupgrade\"h\n" +
+	"\aupgrade\x18\xad\x02 \x01(\bR\aupgrade\"\xb8\x01\n" +
 	"\bScanWork\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1a\n" +
 	"\bfamilies\x18\x02 \x03(\tR\bfamilies\x12\x16\n" +
 	"\x06newest\x18\x03 \x01(\rR\x06newest\x12\x0e\n" +
-	"\x02id\x18\x04 \x01(\tR\x02id\"\xec\x01\n" +
+	"\x02id\x18\x04 \x01(\tR\x02id\x12\x1c\n" +
+	"\tfind_lost\x18\xf2\x02 \x01(\bR\bfindLost\x120\n" +
+	"\x05known\x18\xf3\x02 \x03(\v2\x19.ashlar.meta.v1.BackupRefR\x05known\"\xec\x01\n" +
 	"\rVolumeVersion\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x12\n" +
@@ -2818,7 +2846,7 @@ const file_api_meta_v1_work_proto_rawDesc = "" +
 	"\x05claim\x18\x02 \x01(\x04R\x05claim\x122\n" +
 	"\x06result\x18\x03 \x01(\v2\x1a.ashlar.meta.v1.WorkResultR\x06result\x125\n" +
 	"\afailure\x18\x04 \x01(\v2\x1b.ashlar.meta.v1.WorkFailureR\afailure\"\x12\n" +
-	"\x10FinishClaimReply\"\x83\x05\n" +
+	"\x10FinishClaimReply\"\xb3\x05\n" +
 	"\n" +
 	"WorkResult\x12 \n" +
 	"\vtransferred\x18\x01 \x01(\x04R\vtransferred\x124\n" +
@@ -2838,7 +2866,8 @@ const file_api_meta_v1_work_proto_rawDesc = "" +
 	"\alast_id\x18\r \x01(\tR\x06lastId\x12\x15\n" +
 	"\x05notes\x18\xca\x02 \x03(\tR\x05notes\x12'\n" +
 	"\x0fdeleted_unix_ms\x18\xcb\x02 \x03(\x03R\rdeletedUnixMs\x125\n" +
-	"\x06damage\x18\xb6\x02 \x01(\v2\x1c.ashlar.meta.v1.BackupDamageR\x06damage\"g\n" +
+	"\x06damage\x18\xb6\x02 \x01(\v2\x1c.ashlar.meta.v1.BackupDamageR\x06damage\x12.\n" +
+	"\x04lost\x18\xf2\x02 \x03(\v2\x19.ashlar.meta.v1.BackupRefR\x04lost\"g\n" +
 	"\vWorkFailure\x12/\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1b.ashlar.meta.v1.FailureKindR\x04kind\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x13\n" +
@@ -2954,32 +2983,34 @@ var file_api_meta_v1_work_proto_depIdxs = []int32{
 	17, // 20: ashlar.meta.v1.AsOfWork.restore:type_name -> ashlar.meta.v1.RestoreWork
 	36, // 21: ashlar.meta.v1.AsOfWork.check:type_name -> ashlar.meta.v1.BackupRef
 	12, // 22: ashlar.meta.v1.AsOfWork.deletions:type_name -> ashlar.meta.v1.ScanWork
-	14, // 23: ashlar.meta.v1.VolumeVersion.ranges:type_name -> ashlar.meta.v1.ChunkRange
-	37, // 24: ashlar.meta.v1.BackupWork.backup:type_name -> ashlar.meta.v1.VolumeBackup
-	13, // 25: ashlar.meta.v1.BackupWork.snapshot:type_name -> ashlar.meta.v1.VolumeVersion
-	13, // 26: ashlar.meta.v1.BackupWork.base:type_name -> ashlar.meta.v1.VolumeVersion
-	36, // 27: ashlar.meta.v1.RestoreWork.backup:type_name -> ashlar.meta.v1.BackupRef
-	13, // 28: ashlar.meta.v1.RestoreWork.volume:type_name -> ashlar.meta.v1.VolumeVersion
-	16, // 29: ashlar.meta.v1.RestoreWork.grant:type_name -> ashlar.meta.v1.WriteGrant
-	13, // 30: ashlar.meta.v1.RestoreWork.current:type_name -> ashlar.meta.v1.VolumeVersion
-	13, // 31: ashlar.meta.v1.RestoreWork.base:type_name -> ashlar.meta.v1.VolumeVersion
-	36, // 32: ashlar.meta.v1.RestoreWork.base_backup:type_name -> ashlar.meta.v1.BackupRef
-	36, // 33: ashlar.meta.v1.VerifyWork.backup:type_name -> ashlar.meta.v1.BackupRef
-	2,  // 34: ashlar.meta.v1.FinishClaimRequest.worker:type_name -> ashlar.meta.v1.WorkerIdentity
-	29, // 35: ashlar.meta.v1.FinishClaimRequest.result:type_name -> ashlar.meta.v1.WorkResult
-	30, // 36: ashlar.meta.v1.FinishClaimRequest.failure:type_name -> ashlar.meta.v1.WorkFailure
-	25, // 37: ashlar.meta.v1.WorkResult.slices:type_name -> ashlar.meta.v1.PlannedSlice
-	37, // 38: ashlar.meta.v1.WorkResult.backups:type_name -> ashlar.meta.v1.VolumeBackup
-	24, // 39: ashlar.meta.v1.WorkResult.documents:type_name -> ashlar.meta.v1.Document
-	38, // 40: ashlar.meta.v1.WorkResult.damage:type_name -> ashlar.meta.v1.BackupDamage
-	1,  // 41: ashlar.meta.v1.WorkFailure.kind:type_name -> ashlar.meta.v1.FailureKind
-	33, // 42: ashlar.meta.v1.ShowRoutesReply.copysets:type_name -> ashlar.meta.v1.CopysetRoute
-	34, // 43: ashlar.meta.v1.ShowRoutesReply.addresses:type_name -> ashlar.meta.v1.ShowRoutesReply.AddressesEntry
-	44, // [44:44] is the sub-list for method output_type
-	44, // [44:44] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	36, // 23: ashlar.meta.v1.ScanWork.known:type_name -> ashlar.meta.v1.BackupRef
+	14, // 24: ashlar.meta.v1.VolumeVersion.ranges:type_name -> ashlar.meta.v1.ChunkRange
+	37, // 25: ashlar.meta.v1.BackupWork.backup:type_name -> ashlar.meta.v1.VolumeBackup
+	13, // 26: ashlar.meta.v1.BackupWork.snapshot:type_name -> ashlar.meta.v1.VolumeVersion
+	13, // 27: ashlar.meta.v1.BackupWork.base:type_name -> ashlar.meta.v1.VolumeVersion
+	36, // 28: ashlar.meta.v1.RestoreWork.backup:type_name -> ashlar.meta.v1.BackupRef
+	13, // 29: ashlar.meta.v1.RestoreWork.volume:type_name -> ashlar.meta.v1.VolumeVersion
+	16, // 30: ashlar.meta.v1.RestoreWork.grant:type_name -> ashlar.meta.v1.WriteGrant
+	13, // 31: ashlar.meta.v1.RestoreWork.current:type_name -> ashlar.meta.v1.VolumeVersion
+	13, // 32: ashlar.meta.v1.RestoreWork.base:type_name -> ashlar.meta.v1.VolumeVersion
+	36, // 33: ashlar.meta.v1.RestoreWork.base_backup:type_name -> ashlar.meta.v1.BackupRef
+	36, // 34: ashlar.meta.v1.VerifyWork.backup:type_name -> ashlar.meta.v1.BackupRef
+	2,  // 35: ashlar.meta.v1.FinishClaimRequest.worker:type_name -> ashlar.meta.v1.WorkerIdentity
+	29, // 36: ashlar.meta.v1.FinishClaimRequest.result:type_name -> ashlar.meta.v1.WorkResult
+	30, // 37: ashlar.meta.v1.FinishClaimRequest.failure:type_name -> ashlar.meta.v1.WorkFailure
+	25, // 38: ashlar.meta.v1.WorkResult.slices:type_name -> ashlar.meta.v1.PlannedSlice
+	37, // 39: ashlar.meta.v1.WorkResult.backups:type_name -> ashlar.meta.v1.VolumeBackup
+	24, // 40: ashlar.meta.v1.WorkResult.documents:type_name -> ashlar.meta.v1.Document
+	38, // 41: ashlar.meta.v1.WorkResult.damage:type_name -> ashlar.meta.v1.BackupDamage
+	36, // 42: ashlar.meta.v1.WorkResult.lost:type_name -> ashlar.meta.v1.BackupRef
+	1,  // 43: ashlar.meta.v1.WorkFailure.kind:type_name -> ashlar.meta.v1.FailureKind
+	33, // 44: ashlar.meta.v1.ShowRoutesReply.copysets:type_name -> ashlar.meta.v1.CopysetRoute
+	34, // 45: ashlar.meta.v1.ShowRoutesReply.addresses:type_name -> ashlar.meta.v1.ShowRoutesReply.AddressesEntry
+	46, // [46:46] is the sub-list for method output_type
+	46, // [46:46] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_work_proto_init() }
