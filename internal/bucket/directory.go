@@ -44,8 +44,11 @@ type directory struct {
 	system  blockdev.System
 	mounted atomic.Bool
 	device  atomic.Pointer[uint64]
-	// exclusiveMoves is a field so that tests can imitate other file systems.
+	// readFailed is set after ErrUnreadable. Later reads avoid the page cache, because they have to show whether the disk works.
+	readFailed atomic.Bool
+	// exclusiveMoves and readAt are fields so that tests can imitate other file systems.
 	exclusiveMoves []move
+	readAt         func(f *os.File, p []byte, offset int64) (int, error)
 	mu             struct {
 		sync.Mutex
 		swept time.Time
@@ -54,7 +57,10 @@ type directory struct {
 
 func newDirectory(path string) *directory {
 	slots, _ := directorySlots.LoadOrStore(path, make(chan struct{}, directoryCallsMax))
-	return &directory{path: path, slots: slots.(chan struct{}), exclusiveMoves: []move{(*os.Root).Link, renameNoReplace, lookAndRename}}
+	return &directory{
+		path: path, slots: slots.(chan struct{}),
+		exclusiveMoves: []move{(*os.Root).Link, renameNoReplace, lookAndRename}, readAt: (*os.File).ReadAt,
+	}
 }
 
 // call runs f in a goroutine, which it abandons when ctx ends, because a system call on a hung mount cannot be
@@ -160,14 +166,17 @@ func (d *directory) Get(ctx context.Context, dst []byte, name string, offset, le
 	out := &loan{data: dst}
 	err := d.call(ctx, "read", name, func(context.Context) error {
 		return d.inRoot(false, func(root *os.Root) error {
-			err := withFile(root, name, func(f *os.File) error { return readRange(f, out, len(dst), offset, length) })
+			err := withFile(root, name, func(f *os.File) error { return d.readRange(f, out, len(dst), offset, length) })
 			if isMissing(err) {
 				return ErrNotFound
 			}
-			return err
+			return explainFileRead(err)
 		})
 	})
 	data := out.end()
+	if errors.Is(err, ErrUnreadable) {
+		d.readFailed.Store(true)
+	}
 	if err != nil {
 		return dst, err
 	}
@@ -175,13 +184,16 @@ func (d *directory) Get(ctx context.Context, dst []byte, name string, offset, le
 }
 
 // readRange appends to the first keep bytes of out.
-func readRange(f *os.File, out *loan, keep int, offset, length int64) error {
+func (d *directory) readRange(f *os.File, out *loan, keep int, offset, length int64) error {
 	info, err := f.Stat()
 	if err != nil {
 		return err
 	}
 	if !info.Mode().IsRegular() {
 		return ErrNotFound
+	}
+	if d.readFailed.Load() {
+		dropCache(f, 0, 0)
 	}
 	length = max(0, min(length, info.Size()-offset))
 	if err := out.use(func(data []byte) []byte { return slices.Grow(data[:keep], int(length)) }); err != nil {
@@ -191,7 +203,7 @@ func readRange(f *os.File, out *loan, keep int, offset, length int64) error {
 	defer bulkBuffers.Put(buf)
 	for done := int64(0); done < length; done += bulkSize {
 		part := buf[:min(bulkSize, length-done)]
-		if _, err := f.ReadAt(part, offset+done); err != nil {
+		if _, err := d.readAt(f, part, offset+done); err != nil {
 			return err
 		}
 		if err := out.use(func(data []byte) []byte { return append(data, part...) }); err != nil {

@@ -31,3 +31,10 @@ func RefuseMoves(b Bucket, errs ...error) {
 		b.(*directory).exclusiveMoves[i] = func(*os.Root, string, string) error { return err }
 	}
 }
+
+// FailReads makes a directory fail the reads of all files.
+func FailReads(b Bucket, err error) {
+	b.(*directory).readAt = func(f *os.File, _ []byte, _ int64) (int, error) {
+		return 0, &os.PathError{Op: "read", Path: f.Name(), Err: err}
+	}
+}

@@ -161,7 +161,7 @@ func (b *s3Bucket) Get(ctx context.Context, dst []byte, name string, offset, len
 	var data []byte
 	err := b.retry(ctx, "read", name, func(ctx context.Context, a *attempt) (err error) {
 		data, err = b.get(ctx, a, dst, name, nil, offset, min(length, math.MaxInt64-offset))
-		return err
+		return b.explainRead(err)
 	})
 	if err != nil {
 		return dst, err
@@ -204,6 +204,9 @@ func (b *s3Bucket) get(ctx context.Context, a *attempt, dst []byte, name string,
 	}
 	if end < 0 && errors.Is(err, io.EOF) {
 		return dst, nil
+	}
+	if isClosed(err) {
+		return dst, &failure{text: b.server() + " closed the connection before the reply was complete", kind: ErrUnreadable, retry: true}
 	}
 	return dst, err
 }

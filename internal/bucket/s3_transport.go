@@ -105,7 +105,8 @@ func (b *s3Bucket) retry(ctx context.Context, verb, name string, f func(context.
 		} else if connectError(err) != nil {
 			left.connectAttempts--
 		}
-		if !last.retry || min(left.attempts, left.stalls, left.connectAttempts) == 0 {
+		callerRetries := errors.Is(last, ErrUnreadable) && !retriesReads(ctx)
+		if !last.retry || callerRetries || min(left.attempts, left.stalls, left.connectAttempts) == 0 {
 			return fmt.Errorf("%s %s: %w", verb, b.url(name), last)
 		}
 		observeRetry(ctx, fmt.Errorf("%s %s: %w", verb, b.url(name), last))

@@ -160,7 +160,7 @@ func (v *versions) Get(ctx context.Context, dst []byte, name string, offset, len
 		if hasCode(err, "NoSuchVersion") {
 			return final(ErrNotFound, "%v", ErrNotFound)
 		}
-		return err
+		return v.explainRead(err)
 	})
 	if err != nil {
 		return dst, err

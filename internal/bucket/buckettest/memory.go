@@ -76,6 +76,8 @@ type Memory struct {
 	late     []func() error
 	calls    int
 	counters Counters
+	// unreadable has the bad bytes of each object.
+	unreadable map[string][]int64
 }
 
 // NewMemory returns an empty bucket.
@@ -138,6 +140,23 @@ func (m *Memory) SetObject(name string, data []byte) {
 		return
 	}
 	m.objects[name] = object{bytes.Clone(data), time.Now()}
+}
+
+// SetUnreadable makes each Get that includes a byte of an object fail with bucket.ErrUnreadable, like a bad sector.
+func (m *Memory) SetUnreadable(name string, offset int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.unreadable == nil {
+		m.unreadable = map[string][]int64{}
+	}
+	m.unreadable[name] = append(m.unreadable[name], offset)
+}
+
+// ClearUnreadable undoes all calls of SetUnreadable.
+func (m *Memory) ClearUnreadable() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.unreadable = nil
 }
 
 // Clone returns an independent bucket with the same objects.
@@ -216,6 +235,9 @@ func (m *Memory) Get(ctx context.Context, dst []byte, name string, offset, lengt
 		o, ok := m.objects[name]
 		if !ok {
 			return bucket.ErrNotFound
+		}
+		if slices.ContainsFunc(m.unreadable[name], func(bad int64) bool { return bad >= offset && bad-offset < length }) {
+			return bucket.ErrUnreadable
 		}
 		data = o.data[min(offset, int64(len(o.data))):]
 		data = data[:min(length, int64(len(data)))]
