@@ -47,7 +47,7 @@ func (r *Repository) assemble(ctx context.Context, share *share, slice uint32, w
 		total += bits.OnesCount64(e.blocks)
 	}
 	sums := make([]uint32, total)
-	bad, err := findBad(ctx, assemblyDownloadsMax, r.pool.downloads(window), func(ctx context.Context, d download) error {
+	bad, err := r.findBad(ctx, assemblyDownloadsMax, r.pool.downloads(window), func(ctx context.Context, d download) error {
 		return r.fetch(ctx, share, d, p, func(data []byte, crcs []uint32) error {
 			start := 0
 			for _, e := range d {

@@ -160,6 +160,9 @@ func (r *Repository) FinishBackup(ctx context.Context, s BackupSpec, state []byt
 	if isMissing(err) {
 		m, err = r.writeManifest(ctx, s.Backup, plan, results)
 	}
+	if isUnreadable(err) { // ErrDamaged would fail the backup, and so delete all that it has uploaded
+		return Backup{}, fmt.Errorf("%w: %s. If that persists, cancel the backup and start another", bucket.ErrUnreadable, err.Error())
+	}
 	if err != nil {
 		return Backup{}, err
 	}

@@ -70,15 +70,19 @@ func TestDamageCostsOnlyItsBlocks(t *testing.T) {
 	intact := newSite(t)
 	v, refs := intact.history()
 	for i, name := range slices.Concat(intact.names("/data/"), intact.names("/index/")) {
-		for _, flip := range []bool{true, false} {
-			t.Run(fmt.Sprint(i, flip), func(t *testing.T) {
+		for _, fault := range []string{"flipped", "unreadable", "missing"} {
+			t.Run(fmt.Sprint(i, fault), func(t *testing.T) {
 				s := intact.clone()
 				s.t = t
 				size := int64(len(s.mem.Object(name)))
-				if flip {
+				switch fault {
+				case "flipped":
 					s.flip(name, -1)
 					size = extentSize
-				} else {
+				case "unreadable":
+					s.mem.SetUnreadable(name, size-2)
+					size = extentSize
+				default:
 					s.mem.SetObject(name, nil)
 				}
 				isPack := strings.Contains(name, "/data/")

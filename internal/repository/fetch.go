@@ -72,6 +72,7 @@ func (p *Pool) downloads(extents []*extent) []download {
 }
 
 // fetch downloads and checks extents, and calls f with their stored blocks, one after the other. f borrows data.
+// It is for findBad, which decides what bucket.ErrUnreadable means.
 func (r *Repository) fetch(ctx context.Context, share *share, d download, p *Progress, f func(data []byte, crcs []uint32) error) error {
 	buffer, put, err := r.pool.downloadBuffer(ctx, share, d)
 	if err != nil {
@@ -81,8 +82,9 @@ func (r *Repository) fetch(ctx context.Context, share *share, d download, p *Pro
 	half := len(buffer) / 2
 	pack := d[0].pack
 	start := d[0].offset
-	records, err := r.getExactly(ctx, buffer[:half:half], pack.Name, int64(start), int64(d.end()-start))
-	if err != nil {
+	length := int64(d.end() - start)
+	records, err := r.tryGet(ctx, buffer[:0:half], pack.Name, int64(start), length)
+	if err := checkLength(pack.Name, records, length, err); err != nil {
 		return err
 	}
 	p.add(0, int64(len(records)))
@@ -173,7 +175,7 @@ func (r *Repository) copyIntact(ctx context.Context, share *share, slice uint32,
 			whole = append(whole, window...)
 		}
 	}
-	bad, err := findBad(ctx, downloadsMax, r.pool.downloads(whole), func(ctx context.Context, d download) error {
+	bad, err := r.findBad(ctx, downloadsMax, r.pool.downloads(whole), func(ctx context.Context, d download) error {
 		return r.fetch(ctx, share, d, p, func(data []byte, crcs []uint32) error {
 			return forEach(ctx, writesMax, runsOf(slice, d), func(ctx context.Context, w run) error {
 				return write(ctx, w.offset, data[w.first*blockSize:][:w.count*blockSize], crcs[w.first:][:w.count])

@@ -29,6 +29,7 @@ func TestFormat2(t *testing.T) {
 		TestCostDoesNotDependOnAge, TestBackupRepairsOldRepository, TestMarkThenCollect, TestBackupsBesideCollection,
 		TestPruneWithOneIncompleteListing, TestPruneKeepsBackupWithoutManifest, TestRemovalOfDestroyedCluster,
 		TestOnePercentChanged, TestBackupBesidePruneOfItsParent, TestDamageCostsOnlyItsBlocks, TestScrubReadsDataOnce, TestDeletionIsNoDamage,
+		TestUnreadableObjectIsRevised, TestPruneKeepsWhatUnreadableObjectsMightName,
 	} {
 		_, name, _ := strings.Cut(runtime.FuncForPC(reflect.ValueOf(test).Pointer()).Name(), ".Test")
 		t.Run(name, test)

@@ -213,8 +213,8 @@ func (x *index) checkSize(ref sliceRef, volumeSize int64) error {
 
 // readIndexHead reads the first length bytes of an index, and returns its first record.
 func (r *Repository) readIndexHead(ctx context.Context, ref indexRef, slice uint32, length int64) (indexHead, objectCipher, []byte, error) {
-	object, err := r.getExactly(ctx, nil, ref.Index, 0, length)
-	if err != nil {
+	object, err := r.get(ctx, nil, ref.Index, 0, length)
+	if err := checkLength(ref.Index, object, length, err); err != nil {
 		return indexHead{}, objectCipher{}, nil, err
 	}
 	c, err := r.openHeader(ref.Index, object)

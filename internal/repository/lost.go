@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/ashlar-storage/ashlar/internal/bucket"
 	"github.com/ashlar-storage/ashlar/internal/volumeio"
 )
 
@@ -94,28 +95,31 @@ func (bad badRecords) loss(m *manifest, slice uint32) (l Loss) {
 	return l
 }
 
-// findBad calls read for each download, at most limit at a time. If that finds damage in a pack that exists, it calls
-// read for each record of the download.
-func findBad(ctx context.Context, limit int, downloads []download, read func(context.Context, download) error) (badRecords, error) {
+// findBad calls read for each download, at most limit at a time. If that fails in a pack that exists, it calls read for
+// each record of the download, so that only the bad ones are lost.
+func (r *Repository) findBad(ctx context.Context, limit int, downloads []download, read func(context.Context, download) error) (badRecords, error) {
 	var mu sync.Mutex
 	bad := badRecords{}
 	err := forEach(ctx, limit, downloads, func(ctx context.Context, d download) error {
+		found := badRecords{}
 		err := read(ctx, d)
-		if !errors.Is(err, ErrDamaged) {
-			return err
-		}
-		for _, e := range d {
-			if !isMissing(err) {
-				err = read(ctx, download{e})
+		switch {
+		case isMissing(err):
+			for _, e := range d {
+				found[e] = err
 			}
-			if errors.Is(err, ErrDamaged) {
-				mu.Lock()
-				bad[e] = err
-				mu.Unlock()
-			} else if err != nil {
+		case errors.Is(err, ErrDamaged), errors.Is(err, bucket.ErrUnreadable):
+			found, err = readAgain(ctx, r, d[0].pack.Name, d, func(ctx context.Context, e *extent) error { return read(ctx, download{e}) })
+			if err != nil {
 				return err
 			}
+		default:
+			return err
 		}
+
+		mu.Lock()
+		defer mu.Unlock()
+		maps.Copy(bad, found)
 		return nil
 	})
 	return bad, err

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/ashlar-storage/ashlar/internal/bucket"
 	"github.com/ashlar-storage/ashlar/internal/volumeio"
 )
 
@@ -24,6 +25,8 @@ type model struct {
 	stalled []*attempt
 	// finished backups must exist, and deleted ones must not.
 	finished, deleted map[Ref]bool
+	// spoiled means that some bytes are unreadable.
+	spoiled bool
 }
 
 type modelCluster struct {
@@ -83,6 +86,8 @@ func (m *model) act(c *modelCluster) {
 		m.mem.LandLate()
 	case n < 24:
 		m.dropCache()
+	case n >= 95:
+		m.spoil()
 	case n < 34 && len(m.stalled) > 0:
 		if i := m.rng.IntN(len(m.stalled)); m.stalled[i].advance(m.calls()) {
 			m.stalled = slices.Delete(m.stalled, i, i+1)
@@ -114,6 +119,30 @@ func (m *model) act(c *modelCluster) {
 }
 
 func (m *model) calls() int { return 1 + m.rng.IntN(1<<m.rng.IntN(6)) }
+
+// spoil makes a byte of a pack, an index or a manifest unreadable until the next check. Sometimes a scrub finds it.
+func (m *model) spoil() {
+	names := m.names([]string{"/data/", "/index/", "/backup/"}[m.rng.IntN(3)])
+	if len(names) == 0 {
+		return
+	}
+	name := names[m.rng.IntN(len(names))]
+	m.mem.SetUnreadable(name, m.rng.Int64N(int64(len(m.mem.Object(name)))))
+	m.spoiled = true
+	m.dropCache()
+	if m.rng.IntN(2) == 0 {
+		m.scrub(nil, nil)
+	}
+}
+
+// heal checks that the backups yield all but the ranges that they report as lost, and makes everything readable again.
+func (m *model) heal() {
+	if refs := m.existing(); m.spoiled && len(refs) > 0 {
+		m.checkRescue(refs[m.rng.IntN(len(refs))])
+	}
+	m.mem.ClearUnreadable()
+	m.spoiled = false
+}
 
 // change changes the volume near its start or near the border between its slices.
 func (m *model) change(c *modelCluster) {
@@ -148,7 +177,7 @@ func (m *model) advance(c *modelCluster, calls int) {
 	c.current = nil
 	if err == nil {
 		c.next()
-	} else if !errors.Is(err, errInjected) && !errors.Is(err, errRaced) {
+	} else if !errors.Is(err, errInjected) && !errors.Is(err, errRaced) && !errors.Is(err, bucket.ErrUnreadable) {
 		m.t.Fatalf("a step of cluster %s failed: %v", c.id, err)
 	}
 }
@@ -265,6 +294,7 @@ func (m *model) restoreMetadata(c *modelCluster) {
 
 // failOver gives the volume the content of any backup, and continues from there.
 func (m *model) failOver(c *modelCluster) {
+	m.heal()
 	refs := m.existing()
 	if len(refs) == 0 {
 		return
@@ -288,6 +318,7 @@ func (m *model) failOver(c *modelCluster) {
 }
 
 func (m *model) checkBackups() {
+	m.heal()
 	for _, ref := range m.checkAll(slices.Collect(maps.Keys(m.finished))...) {
 		if m.deleted[ref] {
 			m.t.Fatalf("%v was deleted, and exists again", ref)
@@ -305,6 +336,9 @@ func (m *model) settle() {
 	}
 	m.mem.LandLate()
 	m.checkBackups()
+	for _, name := range m.names("/state/damaged/") { // a report stays as long as its object
+		m.mem.SetObject(name, nil)
+	}
 	// A cluster keeps what the other has pinned until that one has pruned.
 	m.prune(clusterB)
 	for _, c := range m.clusters {

@@ -9,8 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-
-	"github.com/ashlar-storage/ashlar/internal/bucket"
 )
 
 // An object is a header and one or more records. A record is encrypted by itself, with its offset as the nonce.
@@ -30,10 +28,10 @@ const (
 	objectMemory = 64 << 20
 )
 
-// damageError names an object that is missing or fails a check. It is ErrDamaged.
+// damageError names an object that is missing, is unreadable or fails a check. It is ErrDamaged.
 type damageError struct {
-	name, reason string
-	missing      bool
+	name, reason        string
+	missing, unreadable bool
 }
 
 func (e *damageError) Error() string { return fmt.Sprintf("%v %s: %s", ErrDamaged, e.name, e.reason) }
@@ -174,20 +172,10 @@ func (r *Repository) getObject(ctx context.Context, name string, limit int) ([]b
 	return r.openCompressed(c, object[headerSize:], headerSize, limit)
 }
 
-// get reads from an object that should exist.
-func (r *Repository) get(ctx context.Context, dst []byte, name string, offset, length int64) ([]byte, error) {
-	data, err := r.bucket.Get(ctx, dst, name, offset, length)
-	if errors.Is(err, bucket.ErrNotFound) {
-		return nil, &damageError{name, "it does not exist", true}
-	}
-	return data, err
-}
-
-// getExactly reads a range that should exist into buffer, which may be nil.
-func (r *Repository) getExactly(ctx context.Context, buffer []byte, name string, offset, length int64) ([]byte, error) {
-	data, err := r.get(ctx, buffer[:0], name, offset, length)
+// checkLength turns the outcome of a read into damage if it has returned fewer bytes than should exist.
+func checkLength(name string, data []byte, length int64, err error) error {
 	if err == nil && int64(len(data)) != length {
-		return nil, damaged(name, "it is truncated")
+		return damaged(name, "it is truncated")
 	}
-	return data, err
+	return err
 }

@@ -5,6 +5,7 @@ import (
 	"hash/maphash"
 	"runtime"
 	"sync"
+	"time"
 
 	"github.com/klauspost/compress/zstd"
 	"golang.org/x/sync/semaphore"
@@ -36,6 +37,8 @@ type Pool struct {
 	packMax, batchMax int
 	packs, work       sync.Pool
 	windows, small    sync.Pool
+	// readPause is a field so that tests need not wait.
+	readPause time.Duration
 
 	encoder *zstd.Encoder
 	decoder *zstd.Decoder
@@ -45,7 +48,7 @@ type Pool struct {
 
 // NewPool returns a pool whose buffers take at most memory bytes, or what one slice needs. Its caches take 40 MiB more.
 func NewPool(memory int64) *Pool {
-	p := &Pool{packMax: packMax, batchMax: volumeio.TransferMax, seed: maphash.MakeSeed()}
+	p := &Pool{packMax: packMax, batchMax: volumeio.TransferMax, readPause: readPause, seed: maphash.MakeSeed()}
 	p.memory = semaphore.NewWeighted(max(memory, p.backupSize()))
 	p.objects = semaphore.NewWeighted(objectMemory)
 	coders := min(runtime.GOMAXPROCS(0), codersMax)

@@ -80,6 +80,9 @@ func (p *prune) collect(ctx context.Context) error {
 		return err
 	}
 	p.result.Warnings = used.found.warnings("; what it may refer to is kept until its backup is deleted")
+	for _, name := range used.own.unreadableRecords {
+		p.result.Warnings = append(p.result.Warnings, fmt.Sprintf("the storage cannot read the prune record %s, which is ignored and kept", name))
+	}
 	remaining, err := p.deleteManifests(ctx, used)
 	if err != nil {
 		return err
@@ -252,11 +255,12 @@ func (p *prune) cleanState(ctx context.Context, s *state, remaining map[string]b
 		return err
 	}
 	for _, report := range reports {
-		_, err := p.r.get(ctx, nil, report.object.String(), 0, 1)
-		if isMissing(err) {
-			names = append(names, damageReportName(p.spec.Cluster, report.object))
-		} else if err != nil {
+		exists, err := p.r.mayExist(ctx, report.object.String())
+		if err != nil {
 			return err
+		}
+		if !exists {
+			names = append(names, damageReportName(p.spec.Cluster, report.object))
 		}
 	}
 	_, err = p.delete(ctx, named(names), false)

@@ -179,3 +179,27 @@ func TestScheduleChecksLargeVolumePeriodically(t *testing.T) {
 	}
 	s.checkRestores(parent.Ref)
 }
+
+// Metadata that was restored knows neither the backup that has lost its manifest, nor the deletion of another one.
+func TestPruneKeepsForgottenBackupWithoutManifest(t *testing.T) {
+	s := newSite(t)
+	v, refs := s.chain(2)
+	s.prune(clusterA, refs[0])
+	unrecorded := s.backup(v, refs[1]).Ref
+	manifest := s.mem.Object(refs[1].manifestName())
+	s.mem.SetObject(refs[1].manifestName(), nil)
+	s.mem.SetObject(unrecorded.manifestName(), nil)
+	unreadable := s.backup(v, Ref{}).Ref
+	s.mem.SetUnreadable(unreadable.manifestName(), 0)
+
+	lost := must(s.FindLost(t.Context(), clusterA, []string{family}, []Ref{refs[0], unrecorded}))
+	slices.SortFunc(lost, func(a, b Ref) int { return strings.Compare(a.ID, b.ID) })
+	if !slices.Equal(lost, []Ref{refs[1], unrecorded, unreadable}) {
+		t.Errorf("lost backups: %v", lost)
+	}
+
+	s.mem.ClearUnreadable()
+	s.prune(clusterA)
+	s.mem.SetObject(refs[1].manifestName(), manifest)
+	s.checkAll(refs[1])
+}

@@ -21,7 +21,8 @@
 //  5. A backup writes a pin and then checks that its parent exists. A prune writes its tombstones and then reads the
 //     pins. So at least one of them sees the other. The pin stays until the backup is finished or deleted.
 //  6. A backup that the caller of a prune knows to be finished is deleted only by a tombstone, and never because a
-//     listing lacks it or its manifest is missing.
+//     listing lacks it or its manifest is missing. The same holds for one that a prune record keeps.
+//  7. An object that cannot be read is never deleted or replaced for that reason, and keeps all that it may refer to.
 //
 // The caller must give every FinishBackup of a backup the same plan and results.
 package repository
@@ -96,8 +97,8 @@ func Open(ctx context.Context, b bucket.Bucket, o Options) (*Repository, error) 
 		return nil, err
 	}
 	err := r.readConfig(ctx)
-	if missing := errors.Is(err, bucket.ErrNotFound); missing || errors.Is(err, ErrDamaged) {
-		err = r.openWithoutConfig(ctx, o, missing)
+	if errors.Is(err, ErrDamaged) {
+		err = r.openWithoutConfig(ctx, o, err)
 	} else if errors.Is(err, bucket.ErrNoBucket) && o.Create && o.ID == "" {
 		err = r.create(ctx) // an empty directory looks like a missing one
 	}
@@ -131,7 +132,7 @@ func (r *Repository) config() config {
 }
 
 func (r *Repository) readConfig(ctx context.Context) error {
-	text, err := r.bucket.Get(ctx, nil, configName, 0, configMax)
+	text, err := r.get(ctx, nil, configName, 0, configMax)
 	if err != nil {
 		return err
 	}
@@ -149,18 +150,24 @@ func (r *Repository) readConfig(ctx context.Context) error {
 	return nil
 }
 
-func (r *Repository) openWithoutConfig(ctx context.Context, o Options, missing bool) error {
+// openWithoutConfig handles the damage of ashlar.json. If the storage fails to read that file, the error includes
+// bucket.ErrUnreadable, because a retry may fix it.
+func (r *Repository) openWithoutConfig(ctx context.Context, o Options, damage error) error {
 	found, readable, err := r.recoverID(ctx)
 	switch {
 	case err != nil:
 		return err
 	case readable && o.WithoutConfig:
 		return nil
+	case readable && isUnreadable(damage):
+		return fmt.Errorf("%w (%w): if that persists, store this line there as %s: %s", ErrLostConfig, bucket.ErrUnreadable, configName, mustJSON(r.config()))
+	case isUnreadable(damage):
+		return fmt.Errorf("read %s: %w", configName, bucket.ErrUnreadable)
 	case readable:
 		return fmt.Errorf("%w: store this line there as %s: %s", ErrLostConfig, configName, mustJSON(r.config()))
 	case found:
 		return fmt.Errorf("%w, and the key does not open them: try again with their key, or use an empty location", ErrLostConfig)
-	case !missing:
+	case !isMissing(damage):
 		return fmt.Errorf("%w, and its %s is not valid: check the URL, or remove that file", ErrNoRepository, configName)
 	case !o.Create || o.ID != "":
 		return fmt.Errorf("%w (%s is missing): check the URL and the mount", ErrNoRepository, configName)
@@ -206,6 +213,10 @@ func (r *Repository) recoverID(ctx context.Context) (found, readable bool, err e
 	}
 	for _, name := range names {
 		header, err := r.bucket.Get(ctx, nil, name, 0, headerSize)
+		if errors.Is(err, bucket.ErrUnreadable) {
+			found = true
+			continue
+		}
 		if err != nil {
 			return false, false, err
 		}

@@ -148,6 +148,23 @@ func TestDocuments(t *testing.T) {
 	}
 }
 
+func TestDocumentStaysUntilSuccessorIsStored(t *testing.T) {
+	for _, fault := range faults {
+		s := newSite(t)
+		s.check(s.PutDocument(t.Context(), Document{clusterA, "metadata", "1", nil}, 1))
+		s.mem.SetHook(func(c buckettest.Call) buckettest.Fault {
+			if c.Op == buckettest.Create {
+				return fault
+			}
+			return buckettest.Fault{}
+		})
+		s.expect(s.PutDocument(t.Context(), Document{clusterA, "metadata", "2", nil}, 1), errInjected)
+		if len(s.names("/metadata/1")) != 1 {
+			t.Errorf("%+v: the only acknowledged document is gone", fault)
+		}
+	}
+}
+
 func TestKeyFile(t *testing.T) {
 	key := NewKey()
 	path := filepath.Join(t.TempDir(), "key")

@@ -3,6 +3,7 @@ package repository
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math"
 	"slices"
 	"sync"
@@ -93,4 +94,59 @@ func (s *scan) family(ctx context.Context, cluster, family string) error {
 	defer s.mu.Unlock()
 	s.lastIDs[cluster] = max(s.lastIDs[cluster], walk.lastID)
 	return nil
+}
+
+// FindLost returns the finished backups of a cluster in some families that are not deleted, and have no readable manifest.
+// A prune keeps all that they may need. known has the backups that the caller knows to be finished.
+func (r *Repository) FindLost(ctx context.Context, cluster string, families []string, known []Ref) ([]Ref, error) {
+	if err := checkNames(append([]string{cluster}, families...)); err != nil {
+		return nil, err
+	}
+	keep := map[string][]string{}
+	for _, ref := range known {
+		if err := ref.check(); err != nil {
+			return nil, err
+		}
+		keep[ref.Family] = append(keep[ref.Family], ref.ID)
+	}
+
+	var mu sync.Mutex
+	var all []Ref
+	err := forEach(ctx, scanFamiliesMax, families, func(ctx context.Context, family string) error {
+		lost, err := r.findLost(ctx, PruneSpec{Cluster: cluster, Family: family, Keep: keep[family]})
+		mu.Lock()
+		defer mu.Unlock()
+		all = append(all, lost...)
+		return err
+	})
+	return all, err
+}
+
+func (r *Repository) findLost(ctx context.Context, spec PruneSpec) ([]Ref, error) {
+	s, err := r.readState(ctx, spec.Cluster, spec.Family)
+	if err != nil {
+		return nil, err
+	}
+	found, missing, err := r.findManifests(ctx, spec, spec.Cluster, s)
+	if err != nil {
+		return nil, err
+	}
+	var lost []Ref
+	for _, l := range missing {
+		lost = append(lost, l.Ref)
+	}
+
+	var mu sync.Mutex
+	found = slices.DeleteFunc(found, func(l listedManifest) bool { return s.deleted(l.ID) })
+	err = forEach(ctx, requestsMax/2, found, func(ctx context.Context, l listedManifest) error {
+		_, err := r.listedManifest(ctx, l)
+		if !errors.Is(err, ErrDamaged) {
+			return err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		lost = append(lost, l.Ref)
+		return nil
+	})
+	return lost, err
 }

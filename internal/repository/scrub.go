@@ -206,7 +206,7 @@ func (s *sliceScrub) index(ctx context.Context, m *manifest, slice uint32) error
 			unread = append(unread, e.patched(e.number, blocks))
 		}
 	}
-	bad, err := findBad(ctx, downloadsMax, s.r.pool.downloads(unread), func(ctx context.Context, d download) error {
+	bad, err := s.r.findBad(ctx, downloadsMax, s.r.pool.downloads(unread), func(ctx context.Context, d download) error {
 		return s.r.verifyRecords(ctx, s.share, d, s.progress)
 	})
 	if err != nil {

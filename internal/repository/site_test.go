@@ -34,6 +34,7 @@ var smallPool = sync.OnceValue(func() *Pool {
 	p := NewPool(1 << 40)
 	p.packMax = mib + kib
 	p.batchMax = 2 * extentSize
+	p.readPause = 0
 	return p
 })
 

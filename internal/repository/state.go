@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -62,8 +63,8 @@ func damageReportName(cluster string, n objectName) string {
 type state struct {
 	tombstones map[string]bool
 	records    []*pruneRecord
-	// badRecords cannot be read, and are ignored.
-	badRecords []string
+	// badRecords have invalid content, and unreadableRecords may be readable again later. Both are ignored.
+	badRecords, unreadableRecords []string
 }
 
 // equal reports whether two states have the same tombstones and records.
@@ -91,6 +92,10 @@ func (s *state) lastID() (last string) {
 	}
 	for _, p := range s.records {
 		last = max(last, p.Before)
+	}
+	for _, name := range s.unreadableRecords {
+		before, _, _ := strings.Cut(path.Base(name), ".")
+		last = max(last, before)
 	}
 	return last
 }
@@ -151,6 +156,8 @@ func (r *Repository) tryReadRecords(ctx context.Context, cluster, family string)
 		switch {
 		case err == nil:
 			s.records = append(s.records, record)
+		case isUnreadable(err):
+			s.unreadableRecords = append(s.unreadableRecords, dir+file)
 		case errors.Is(err, ErrDamaged) && !isMissing(err):
 			s.badRecords = append(s.badRecords, dir+file)
 		default:
@@ -213,7 +220,7 @@ func (r *Repository) checkNotDeleted(ctx context.Context, ref Ref) error {
 	if err := ref.check(); err != nil {
 		return err
 	}
-	_, err := r.get(ctx, nil, tombstoneName(ref), 0, 1)
+	_, err := r.tryGet(ctx, nil, tombstoneName(ref), 0, 1)
 	if err == nil {
 		return gone(ref)
 	}

@@ -169,11 +169,11 @@ func (r *Repository) findManifests(ctx context.Context, spec PruneSpec, cluster 
 			}
 		}
 	}
-	// expected is true for a backup that is known to be finished. A record decides where the caller has no knowledge.
+	// expected has the backups that are known to be finished. The caller may have forgotten one that a record keeps.
 	expected := map[string]bool{}
 	for _, record := range s.records {
 		for _, id := range record.Keep {
-			expected[id] = cluster != spec.Cluster || id >= spec.Before
+			expected[id] = true
 		}
 	}
 	if cluster == spec.Cluster {
@@ -185,18 +185,16 @@ func (r *Repository) findManifests(ctx context.Context, spec PruneSpec, cluster 
 	var mu sync.Mutex
 	err = forEach(ctx, requestsMax, unlisted, func(ctx context.Context, id string) error {
 		l := listedManifest{Ref: Ref{cluster, spec.Family, id}}
-		_, err := r.get(ctx, nil, l.manifestName(), 0, 1)
+		exists, err := r.mayExist(ctx, l.manifestName())
 		mu.Lock()
 		defer mu.Unlock()
 		switch {
-		case err == nil:
+		case exists:
 			found = append(found, l)
-		case !isMissing(err):
-			return err
-		case expected[id]:
+		case err == nil:
 			lost = append(lost, l)
 		}
-		return nil
+		return err
 	})
 	return found, lost, err
 }

@@ -69,9 +69,13 @@ func (r *Repository) verifySlice(ctx context.Context, m *manifest, slice uint32,
 	if err != nil {
 		return err
 	}
-	return forEach(ctx, downloadsMax, r.pool.downloads(x.extents()), func(ctx context.Context, d download) error {
-		return found.note(r.verifyRecords(ctx, share, d, p))
+	bad, err := r.findBad(ctx, downloadsMax, r.pool.downloads(x.extents()), func(ctx context.Context, d download) error {
+		return r.verifyRecords(ctx, share, d, p)
 	})
+	for _, cause := range bad {
+		found.add(cause)
+	}
+	return err
 }
 
 func (r *Repository) verifyHeader(ctx context.Context, p *pack) error {

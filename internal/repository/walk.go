@@ -84,11 +84,8 @@ func (w *manifestWalk) loadByName(ctx context.Context) error {
 		return nil
 	}
 	ref := Ref{w.cluster, w.family, w.spec.ID}
-	_, err := w.r.get(ctx, nil, ref.manifestName(), 0, 1)
-	if isMissing(err) {
-		return nil
-	}
-	if err != nil {
+	exists, err := w.r.mayExist(ctx, ref.manifestName())
+	if !exists {
 		return err
 	}
 	err = w.r.checkNotDeleted(ctx, ref)

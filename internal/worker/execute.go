@@ -135,6 +135,18 @@ func (s *step) scan(ctx context.Context, w *metav1.ScanWork) (*metav1.WorkResult
 	for i := range found.Backups {
 		out.Backups = append(out.Backups, backupMessage(&found.Backups[i], s.Assignment))
 	}
+	if err != nil || !w.GetFindLost() {
+		return out, err
+	}
+
+	var known []repository.Ref
+	for _, m := range w.GetKnown() {
+		known = append(known, refOf(m))
+	}
+	lost, err := s.repo.FindLost(ctx, s.GetCluster(), w.GetFamilies(), known)
+	for _, ref := range lost {
+		out.Lost = append(out.Lost, refMessage(ref))
+	}
 	return out, err
 }
 

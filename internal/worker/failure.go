@@ -32,6 +32,7 @@ var failureKinds = []struct {
 	{repository.ErrGone, metav1.FailureKind_FAILURE_KIND_GONE},
 	{volumeio.ErrGone, metav1.FailureKind_FAILURE_KIND_GONE},
 	{repository.ErrDamaged, metav1.FailureKind_FAILURE_KIND_DAMAGED},
+	{bucket.ErrUnreadable, metav1.FailureKind_FAILURE_KIND_TEMPORARY},
 	{repository.ErrLostConfig, metav1.FailureKind_FAILURE_KIND_PERMANENT},
 	{repository.ErrNewerFormat, metav1.FailureKind_FAILURE_KIND_PERMANENT},
 	{repository.ErrInvalid, metav1.FailureKind_FAILURE_KIND_PERMANENT},

@@ -23,6 +23,8 @@ func TestFailureKinds(t *testing.T) {
 		volumeio.ErrLost:      metav1.FailureKind_FAILURE_KIND_PERMANENT,
 
 		errors.Join(bucket.ErrNotFound, repository.ErrDamaged): metav1.FailureKind_FAILURE_KIND_DAMAGED,
+		// A restore must not be given up because ashlar.json is unreadable for a while.
+		errors.Join(repository.ErrLostConfig, bucket.ErrUnreadable): metav1.FailureKind_FAILURE_KIND_TEMPORARY,
 		// An unmounted share is no reason to call a backup damaged.
 		errors.Join(repository.ErrDamaged, bucket.ErrNoBucket): metav1.FailureKind_FAILURE_KIND_NO_REPOSITORY,
 	} {
