@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -130,12 +131,28 @@ func (b *Backups) protect(r *snapshots.Record) snapshots.Protection {
 	}
 	if v := b.o.Catalog.Volumes.Record(r.Volume); v != nil {
 		for _, repository := range b.o.Jobs.Repositories.All() {
-			if b.parent(repository.Name, repository.ID, v).Cut == r.Cut {
+			if b.parent(repository.Name, repository.ID, v).Cut == r.Cut || b.outlivesManifest(repository, v, r.Cut) {
 				return snapshots.Protection{Retain: true}
 			}
 		}
 	}
 	return snapshots.Protection{}
+}
+
+// outlivesManifest reports whether a snapshot is that of a backup whose manifest is not found, and that no newer backup has
+// followed. It may be the only copy of that data.
+func (b *Backups) outlivesManifest(repository *jobs.Repository, v *catalog.VolumeRecord, cut uint64) bool {
+	l := b.list(repository.Name)
+	family := Family(v)
+	newest := l.newest(family)
+	for id := range l.damaged {
+		r := l.backups[id]
+		followed := newest != nil && newest.ID > id
+		if r.State == incomplete && !followed && r.member(family) != nil && b.match(repository.ID, r, v).Cut == cut {
+			return true
+		}
+	}
+	return false
 }
 
 // setReadsLocked replaces the snapshots that a job reads.

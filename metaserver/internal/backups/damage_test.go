@@ -136,3 +136,66 @@ func TestDamageOfDeletedVolume(t *testing.T) {
 		}
 	})
 }
+
+// continueScrub lets some time pass, and runs the scrubs that are due then.
+func (r *rig) continueScrub(after time.Duration) {
+	r.pass(after)
+	for range 2 {
+		r.must(r.continuePasses(r.ctx))
+		r.settle()
+	}
+}
+
+// The storage fails to read an object for a while.
+func TestLaterPassClearsMarks(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		first, second := idOf(r.backup("db")), idOf(r.backup("db"))
+		r.scrubsFind(first, first)
+		r.continueScrub(0)
+		r.continueScrub(day + time.Minute)
+		r.wantDamaged(first)
+
+		r.setHook(nil)
+		r.continueScrub(31 * day)
+		r.wantDamaged()
+		r.wantList("", false, first, second)
+	})
+}
+
+func TestPassMovesPastWhatKeepsFailing(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.backup("db", "log")
+		stuck := min(Family(r.named("db")), Family(r.named("log")))
+		plan := must(proto.Marshal(&metav1.ScrubPlan{Share: 1}))(t)
+		outage := func(a *metav1.Assignment) bool { return a.GetSpec().GetScrub() != nil || a.GetSpec().GetOpen() != nil }
+		others := func(a *metav1.Assignment) bool { return isScrubPlan(a) && a.GetSpec().GetScrub().GetFamily() != stuck }
+
+		r.failing(metav1.FailureKind_FAILURE_KIND_DENIED, outage)
+		r.continueScrub(0)
+		r.continueScrub(20 * day)
+		r.continueScrub(2 * damageRetry)
+		r.continueScrub(2 * damageRetry)
+		if len(r.assigned(others)) > 0 {
+			t.Fatal("the pass has moved on during an outage")
+		}
+
+		r.setHook(func(_ context.Context, a *metav1.Assignment) (*metav1.WorkResult, *metav1.WorkFailure) {
+			switch {
+			case a.GetSpec().GetScrub().GetFamily() != stuck:
+				return nil, nil
+			case isSlice(a):
+				return nil, &metav1.WorkFailure{Kind: metav1.FailureKind_FAILURE_KIND_DENIED, Text: "the object is in an archive"}
+			}
+			return &metav1.WorkResult{Plan: plan, Slices: []*metav1.PlannedSlice{{Bytes: 1}}}, nil
+		})
+		r.continueScrub(2 * damageRetry)
+		if len(r.assigned(others)) != 1 {
+			t.Errorf("the other volume was scrubbed %d times", len(r.assigned(others)))
+		}
+		r.wantDamaged()
+	})
+}

@@ -46,11 +46,13 @@
 //  7. No id is allocated for a repository before it has been scanned, after it was added or the metadata was restored.
 //     For a day after a restore, no backup from before it is deleted, except on a new request.
 //  8. Whatever finds damage in a family, a scrub of those slices follows, and decides which backups are marked. It is
-//     repeated until it has seen each backup whose parent is marked.
+//     repeated until it has seen each backup whose parent is marked, and after each regular pass. It clears the marks of
+//     the backups that it can read.
 //  9. Retention deletes only scheduled backups that the rules of all their volumes allow to delete, and never the newest
 //     of a volume, or its newest undamaged one.
 //  10. A prune is told which backups are finished. One whose manifest vanishes stays among them, as incomplete, until it is
-//     deleted or its manifest returns.
+//     deleted or its manifest returns. After a metadata restore, the first scan asks the repository which of the backups
+//     that it does not find are not deleted.
 //  11. Ids and times of different clusters are never compared. A volume that several have backed up has no latest backup.
 //  12. From a salvage until its acceptance, no backup of a volume starts, and retention deletes none. A job from before
 //     the salvage continues: its snapshot is either unchanged, or has lost blocks and fails the job.

@@ -312,6 +312,11 @@ func (l *list) finished(family string) (ids []string) {
 	return ids
 }
 
+// hasFinished reports whether a family has a backup, even if its manifest is not found.
+func (l *list) hasFinished(family string) bool {
+	return len(l.chains[family]) > 0 || len(l.finished(family)) > 0
+}
+
 // endPrune forgets the deleted backups that the job is certain to have given tombstones: those that were deleted
 // before it started.
 func (b *Backups) endPrune(ctx context.Context, j *jobs.Job, results []*metav1.WorkResult) error {

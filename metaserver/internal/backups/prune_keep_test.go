@@ -8,6 +8,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 )
 
@@ -61,5 +62,72 @@ func TestIDsFollowPruneRecords(t *testing.T) {
 		if id := idOf(r.backup("db")); id <= last {
 			t.Errorf("backup %s is below the prune record", id)
 		}
+	})
+}
+
+// Three manifests are gone after a metadata restore. One backup was deleted in the lost history, and one was made in it.
+func TestRestoredMetadataKeepsVanishedBackups(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		removed, vanished, intact := idOf(r.backup("db")), idOf(r.backup("db")), idOf(r.backup("db"))
+		restore := r.saveMetadata()
+		unknown := r.backup("db").GetBackup().GetRef()
+		for _, id := range []string{removed, vanished, unknown.GetId()} {
+			r.lose(id, "db")
+		}
+		r.setHook(func(ctx context.Context, a *metav1.Assignment) (*metav1.WorkResult, *metav1.WorkFailure) {
+			result, failure := r.bucket.Do(ctx, a)
+			if scan := a.GetSpec().GetScan(); scan.GetFindLost() {
+				result.Lost = slices.DeleteFunc(slices.Clone(scan.GetKnown()), func(ref *metav1.BackupRef) bool { return ref.GetId() != vanished })
+				result.Lost = append(result.Lost, unknown)
+			}
+			return result, failure
+		})
+		restore()
+		r.wantList("", true, intact)
+		r.wantList("", true, intact)
+		r.wantDamaged(vanished, unknown.GetId())
+
+		j := r.ended(must(r.Prune(r.ctx, repo, ""))(t), jobs.Done)
+		db := Family(r.named("db"))
+		work := r.assigned(func(a *metav1.Assignment) bool {
+			return a.GetJob() == j.GetId() && a.GetSpec().GetPrune().GetFamily() == db
+		})
+		if keep := work[0].GetSpec().GetPrune().GetKeep(); !slices.Equal(keep, []string{vanished, intact, unknown.GetId()}) {
+			t.Errorf("the prune keeps %v", keep)
+		}
+		r.ended(must(r.Delete(r.ctx, &metav1.BackupSelector{Id: unknown.GetId()}, ""))(t), jobs.Done)
+		r.wantDamaged(vanished)
+	})
+}
+
+// For a while, scans cannot read the manifests of a volume that exists, and of one that is deleted.
+func TestUnreadableManifestDeletesNothing(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		last := r.backup("db")
+		r.backup("log")
+		log := Family(r.named("log"))
+		must(r.cat.Trash.Delete(r.ctx, catalog.DeleteRequest{Name: "log", Now: true}))(t)
+		r.setHook(func(_ context.Context, a *metav1.Assignment) (*metav1.WorkResult, *metav1.WorkFailure) {
+			if a.GetSpec().GetScan() != nil {
+				return &metav1.WorkResult{Warnings: []string{"a manifest is unreadable"}}, nil
+			}
+			return nil, nil
+		})
+		r.wantList("", true)
+		r.must(r.cat.Snapshots.DeleteUnused(r.ctx))
+		r.must(r.forgetSettings(r.ctx))
+		r.settle()
+		if r.SettingsOf(log) == nil {
+			t.Error("the settings of the deleted volume are gone")
+		}
+
+		r.setHook(nil)
+		r.wantList("db", true, idOf(last))
+		r.wantDamaged()
+		r.wantParent(r.backup("db"), last, last)
 	})
 }

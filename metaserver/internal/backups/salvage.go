@@ -128,7 +128,7 @@ func (b *Backups) forgetSalvages(x *metastore.Tx, local map[string]bool) {
 	for family := range b.mu.salvages {
 		used := local[family]
 		for _, l := range b.mu.lists {
-			used = used || len(l.chains[family]) > 0
+			used = used || l.hasFinished(family)
 		}
 		if !used && x.Len() < changesMax {
 			x.Delete(salvageTable, family)

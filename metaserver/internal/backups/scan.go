@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -232,7 +233,7 @@ func (b *Backups) scan(ctx context.Context, repository string, all bool) (foreig
 		err = b.learnSalvages(ctx, repository, own)
 	}
 	if err == nil {
-		err = b.reconcile(ctx, l, own, len(result.GetWarnings()) > 0)
+		err = b.reconcile(ctx, l, own, result)
 	}
 	if err != nil && ctx.Err() == nil && !errors.Is(err, errRemoved) {
 		b.o.Log.Debug("cannot scan repository", zap.String("repository", repository), zap.Error(err))
@@ -253,10 +254,28 @@ func (b *Backups) read(ctx context.Context, l *list, cluster string) (*metav1.Wo
 	b.o.Jobs.ObserveBackupID(heads.GetLastId()) // a prune record would delete a new backup with a lower id
 	b.mu.RLock()
 	families := slices.Collect(maps.Keys(l.chains))
+	// The list may have backups that were deleted in a lost history, and may lack some that a prune keeps.
+	findLost := !b.scanned(l) || !l.pruneWarned.IsZero()
 	b.mu.RUnlock()
 	return readFamilies(l.repository, cluster, heads, families, func(work *metav1.ScanWork) (*metav1.WorkResult, error) {
+		if findLost {
+			work.FindLost = true
+			work.Known = b.finishedIn(l, work.GetFamilies())
+		}
 		return b.ask(ctx, l.repository, work)
 	})
+}
+
+// finishedIn returns the finished backups of some families.
+func (b *Backups) finishedIn(l *list, families []string) (refs []*metav1.BackupRef) {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	for _, family := range families {
+		for _, id := range l.finished(family) {
+			refs = append(refs, Ref{b.cluster, family, id}.Message())
+		}
+	}
+	return refs
 }
 
 // readFamilies lists the backups of some families, and of those in heads. It asks for a few at a time, because the size of
@@ -275,6 +294,7 @@ func readFamilies(repository, cluster string, heads *metav1.WorkResult, families
 			return nil, err
 		}
 		out.Backups = append(out.Backups, part.GetBackups()...)
+		out.Lost = append(out.Lost, part.GetLost()...)
 		out.Warnings = append(out.Warnings, part.GetWarnings()...)
 		if len(out.Backups) > scanBackupsMax {
 			return nil, apierr.New(apierr.Exhausted, "repository %q has more than %d volume backups, which is the limit of a scan: select a backup by its id",
@@ -290,9 +310,11 @@ func (b *Backups) ask(ctx context.Context, repository string, work *metav1.ScanW
 	return b.o.Jobs.Ask(ctx, repository, &metav1.WorkSpec{Work: &metav1.WorkSpec_Scan{Scan: work}})
 }
 
-// reconcile makes a list agree with the groups that a scan has found. partial means that some manifests were unreadable.
-func (b *Backups) reconcile(ctx context.Context, l *list, found map[string][]*metav1.VolumeBackup, partial bool) error {
-	var ids []string
+// reconcile makes a list agree with the groups that a scan has found. result is that of the whole scan.
+func (b *Backups) reconcile(ctx context.Context, l *list, found map[string][]*metav1.VolumeBackup, result *metav1.WorkResult) error {
+	partial := len(result.GetWarnings()) > 0 // some manifests were unreadable
+	lostMembers := lostMembersOf(result)
+	ids := slices.Collect(maps.Keys(lostMembers))
 	b.mu.RLock()
 	for id := range l.backups {
 		if found[id] == nil {
@@ -306,6 +328,7 @@ func (b *Backups) reconcile(ctx context.Context, l *list, found map[string][]*me
 	}
 	b.mu.RUnlock()
 	slices.Sort(ids)
+	ids = slices.Compact(ids)
 	for done := false; !done; {
 		err := b.update(ctx, func(x *metastore.Tx) error {
 			if b.mu.lists[l.repository] != l {
@@ -320,11 +343,15 @@ func (b *Backups) reconcile(ctx context.Context, l *list, found map[string][]*me
 				}
 				// Forgetting a backup whose manifest has vanished would let the next prune delete its data.
 				known := old != nil && (old.State == listed && b.scanned(l) || old.State == incomplete && old.damaged())
-				if next := reconciled(l.repository, old, found[id], partial || known); next != nil {
-					if old != nil && old.State == listed && b.scanned(l) { // after a restore, it may have been deleted on purpose
-						lost = append(lost, id)
-						markMissing(next, found[id])
-					}
+				next := reconciled(l.repository, old, found[id], partial || known || len(lostMembers[id]) > 0)
+				if next != nil && old != nil && old.State == listed && b.scanned(l) { // after a restore, it may have been deleted on purpose
+					lost = append(lost, id)
+					markMissing(next, found[id])
+				} else if marked := withLost(cmp.Or(next, old, &backup{Repository: l.repository, ID: id, State: incomplete}), lostMembers[id]); marked != nil {
+					lost = append(lost, id)
+					next = marked
+				}
+				if next != nil {
 					b.put(x, next)
 				}
 			}
@@ -383,8 +410,13 @@ func reconciled(repository string, old *backup, g []*metav1.VolumeBackup, keep b
 	next := &backup{Repository: repository, ID: g[0].GetRef().GetId(), Scheduled: g[0].GetScheduled()}
 	for _, found := range g {
 		m := memberOf(found)
-		if old != nil && old.member(m.Family) != nil && old.member(m.Family).Damage != missingManifest {
-			m.Damage, m.VerifiedUnixMs = old.member(m.Family).Damage, old.member(m.Family).VerifiedUnixMs
+		if old != nil && old.member(m.Family) != nil {
+			was := old.member(m.Family)
+			next.Era = old.Era
+			m.Source = was.Source
+			if was.Damage != missingManifest {
+				m.Damage, m.VerifiedUnixMs = was.Damage, was.VerifiedUnixMs
+			}
 		}
 		next.Members = append(next.Members, m)
 	}
@@ -402,6 +434,42 @@ func markMissing(r *backup, g []*metav1.VolumeBackup) {
 			m.Damage = missingManifest
 		}
 	}
+}
+
+// lostMembersOf returns, by backup id, the volumes whose manifests a scan reports as lost. A volume has its name in another
+// backup, or else is named by its family.
+func lostMembersOf(result *metav1.WorkResult) map[string][]member {
+	volumes := map[string]string{}
+	for _, m := range result.GetBackups() {
+		volumes[m.GetRef().GetFamily()] = m.GetVolume()
+	}
+	out := map[string][]member{}
+	for _, ref := range result.GetLost() {
+		family := ref.GetFamily()
+		out[ref.GetId()] = append(out[ref.GetId()], member{Volume: cmp.Or(volumes[family], family), Family: family})
+	}
+	return out
+}
+
+// withLost returns a copy of an incomplete backup in which some members are marked, or nil if that changes nothing.
+func withLost(r *backup, lost []member) *backup {
+	if r.State != incomplete {
+		return nil
+	}
+	next := r.clone()
+	for _, m := range lost {
+		if next.member(m.Family) == nil {
+			next.Members = append(next.Members, m)
+		}
+		if next.member(m.Family).Damage == "" {
+			next.mark(m.Family, missingManifest)
+		}
+	}
+	if slices.Equal(next.Members, r.Members) {
+		return nil
+	}
+	slices.SortFunc(next.Members, func(a, b member) int { return cmp.Compare(a.Volume, b.Volume) })
+	return next
 }
 
 // putScan adds the record of a finished scan to x. It allocates an id, which stores the highest one that was observed.

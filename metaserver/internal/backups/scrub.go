@@ -226,10 +226,15 @@ func (b *Backups) endScrub(ctx context.Context, j *jobs.Job, _ []*metav1.WorkRes
 			case d.Where != nil:
 				b.endSuspected(x, l, &d, found, finished)
 			default:
-				b.advancePass(x, j, &d, all.Plans[0], finished)
+				familyEnded := b.advancePass(x, j, &d, all.Plans[0], finished)
+				// Only a scrub of all suspected slices clears marks, so each pass is followed by one.
+				recheck := familyEnded && l.hasMarks(d.Family)
+				s.Due = s.Due || recheck
 				if found != nil {
 					s.add(found)
 					s.Through = min(cmp.Or(s.Through, d.Through), d.Through)
+				}
+				if found != nil || recheck {
 					b.putSuspicion(x, s)
 				}
 			}
@@ -294,24 +299,38 @@ func (b *Backups) endSuspected(x *metastore.Tx, l *list, d *scrubJob, found *met
 	b.putSuspicion(x, s)
 }
 
-// advancePass records the end of a job of the regular pass.
-func (b *Backups) advancePass(x *metastore.Tx, j *jobs.Job, d *scrubJob, state []byte, finished bool) {
+// advancePass records the end of a job of the regular pass, and reports whether the pass has left its family. The pass moves
+// past what has failed twice, unless the whole repository is the cause.
+func (b *Backups) advancePass(x *metastore.Tx, j *jobs.Job, d *scrubJob, state []byte, finished bool) (familyEnded bool) {
 	l := b.list(j.Repository)
 	now := b.o.Now().UnixMilli()
 	p := l.pass
 	plan := &metav1.ScrubPlan{}
-	if !finished || proto.Unmarshal(state, plan) != nil {
-		if j.Outcome == jobs.Failed && !j.Restored {
-			if p.Error == "" {
-				b.record(x, j.Repository, "failed", events.Warning, "The scrub of repository %s failed, and will be retried: %s.", j.Repository, j.Error)
-			}
+	planned := proto.Unmarshal(state, plan) == nil && len(state) > 0
+	failed := j.Outcome == jobs.Failed && !j.Restored
+	retried := p.Error != "" && p.PausedUnixMs != 0
+	trouble, _ := b.o.Jobs.Repositories.Trouble(j.Repository)
+	skipped := ""
+
+	switch {
+	case finished:
+	case failed && retried && (planned || trouble == ""):
+		skipped = events.Shorten(j.Error, textMax)
+		b.record(x, j.Repository, "failed", events.Warning, "The scrub of repository %s cannot read backups of %s, and skips them until its next pass: %s.",
+			j.Repository, j.Parts[0].Volume, j.Error)
+	default:
+		if failed && !retried {
+			b.record(x, j.Repository, "failed", events.Warning, "The scrub of repository %s failed, and will be retried: %s.", j.Repository, j.Error)
+		}
+		if failed {
 			p.Error = events.Shorten(j.Error, textMax)
 		}
 		p.PausedUnixMs = now
 		b.putPass(x, j.Repository, p)
-		return
+		return false
 	}
-	p = pass{StartedUnixMs: p.StartedUnixMs, FinishedUnixMs: p.FinishedUnixMs, Family: d.Family, Slice: plan.GetNextSlice(), Share: plan.GetShare()}
+
+	p = pass{StartedUnixMs: p.StartedUnixMs, FinishedUnixMs: p.FinishedUnixMs, Family: d.Family, Slice: plan.GetNextSlice(), Share: plan.GetShare(), Error: skipped}
 	if p.Slice == 0 {
 		p.Family += "-" // sorts directly after the family
 		p.Share = 0
@@ -320,6 +339,7 @@ func (b *Backups) advancePass(x *metastore.Tx, j *jobs.Job, d *scrubJob, state [
 		}
 	}
 	b.putPass(x, j.Repository, p)
+	return p.Slice == 0
 }
 
 func (b *Backups) describeScrub(m *metav1.Repository) {

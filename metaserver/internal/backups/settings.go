@@ -42,7 +42,7 @@ func (b *Backups) loadSettings(ctx context.Context) error {
 // mayHaveBackups reports whether a repository has backups of a family, or has not been read yet.
 func (b *Backups) mayHaveBackups(repository, family string) bool {
 	l := b.list(repository)
-	return !b.scanned(l) || len(l.chains[family]) > 0
+	return !b.scanned(l) || l.hasFinished(family)
 }
 
 // saveSettings adds the settings of a volume to the transaction that deletes it, if it has backups.
