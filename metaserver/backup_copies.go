@@ -20,7 +20,8 @@ import (
 )
 
 // The metaservers and some chunkservers keep automatic backups of the metadata. The active metaserver writes one to its
-// data directory after a change, and the others fetch it. Each metaserver keeps the newest one.
+// data directory after a change, and the others fetch it. Each metaserver keeps the newest one, and the last one before a
+// restore.
 
 const (
 	// copyAfter is the default of Options.CopyAfter.

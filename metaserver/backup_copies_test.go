@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"testing"
 	"time"
 
@@ -146,6 +147,32 @@ func TestCopyAfter(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		if all := must(filepath.Glob(filepath.Join(cfg.Dir, "records", "*", "*.gz")))(t); len(all) != 1 {
 			t.Errorf("the automatic backups are %q", all)
+		}
+	})
+}
+
+// TestCopyOutlastsOlderMetadata: the active metaserver and a standby keep the last copy of a history that etcd has lost.
+func TestCopyOutlastsOlderMetadata(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c := oneDisk(t)
+		standby := c.AddMetaserver(c.AddMachine())
+		old := recordsOf(t)
+		c.CreateVolume("v", 1<<20)
+		lost := map[*testcluster.Metaserver]string{c.meta: awaitCopy(t, c.meta, 1), standby: awaitCopy(t, standby, 1)}
+
+		standby.Stop()
+		c.meta.Stop()
+		setBack(t, old)
+		c.start()
+		standby.Start()
+
+		for m, file := range lost {
+			eventually(t, "a new copy on "+m.Name, func() bool {
+				return slices.ContainsFunc(copiesOf(t, m), func(other string) bool { return other != file })
+			})
+			if volumesIn(t, file) != 1 {
+				t.Errorf("%s has only %q", m.Name, copiesOf(t, m))
+			}
 		}
 	})
 }

@@ -8,5 +8,9 @@
 // A file is written under a temporary name, synced and renamed, so every file with such a name is complete. The
 // metaserver defines the file format, which is opaque to this package.
 //
-// Invariant: the newest copy is removed only in favor of a newer one.
+// Invariants:
+//
+//  1. The newest copy is removed only in favor of a newer one.
+//  2. A copy from after a metadata restore does not replace the last one before it, which may have records that the
+//     restored metadata lacks. Neither age nor size removes that copy, only many later restores.
 package recordcopy

@@ -51,48 +51,78 @@ func newestFirst(a, b File) int {
 	return cmp.Or(cmp.Compare(b.Term, a.Term), cmp.Compare(b.Revision, a.Revision), b.Time.Compare(a.Time))
 }
 
-// Limits is the retention policy for copies other than the newest.
+// Limits is the retention policy for copies other than the newest, and the last ones before restores.
 type Limits struct {
 	// Hours and Days are the numbers of hourly and daily copies to keep. The last copy of each hour or day is kept, and
 	// periods without a copy do not count.
 	Hours, Days int
-	// Bytes limits the total size of all copies.
+	// Bytes limits the total size of the copies, not counting the last ones before restores.
 	Bytes int64
 }
 
-// restoreStep is the minimum increase of the term after a metadata restore.
-const restoreStep = 1 << 26
+const (
+	// restoreGap is an increase of the term that indicates a metadata restore. A restore adds twice as much, but to the
+	// term of the older metadata.
+	restoreGap = 1 << 25
+	// restoresKept is the number of recent restores, and of days with a restore, whose preceding copy is kept.
+	restoresKept = 8
+)
 
-// period is an hour or a day. Copies from before and after a restore are never in one period: the wrong file may have
-// been restored.
-type period struct {
-	restores int
-	begin    time.Time
+// restoredBetween reports whether older metadata may have returned between two consecutive copies.
+func restoredBetween(before, after File) bool {
+	return after.Term-before.Term >= restoreGap || after.Revision < before.Revision
+}
+
+// day returns the start of the day of a copy, in UTC.
+func (f *File) day() time.Time { return f.Time.UTC().Truncate(24 * time.Hour) }
+
+// beforeRestores returns the copies to keep because each was the last one before a restore. A day's first restore counts
+// separately, so that a series of them does not displace the original history. files must be sorted newest first.
+func beforeRestores(files []File) (kept []File) {
+	var all []File
+	for i := 1; i < len(files); i++ {
+		if restoredBetween(files[i], files[i-1]) {
+			all = append(all, files[i])
+		}
+	}
+
+	days := 0
+	for i, f := range all {
+		firstOfDay := i == len(all)-1 || !all[i+1].day().Equal(f.day())
+		if i < restoresKept || firstOfDay && days < restoresKept {
+			kept = append(kept, f)
+		}
+		if firstOfDay {
+			days++
+		}
+	}
+	return kept
 }
 
 // superfluous returns the copies to remove. files must be sorted newest first.
 func (l Limits) superfluous(files []File) (out []File) {
-	var hours, days []period
+	exempt := beforeRestores(files)
+	var hours, days []time.Time
 	var size int64
-	restores := 0
 	for i, f := range files {
-		if i > 0 && files[i-1].Term-f.Term >= restoreStep {
-			restores++
+		if slices.Contains(exempt, f) {
+			continue
 		}
-		hour := period{restores, f.Time.UTC().Truncate(time.Hour)}
-		day := period{restores, f.Time.UTC().Truncate(24 * time.Hour)}
+
+		hour := f.Time.UTC().Truncate(time.Hour)
 		keep := i == 0
 		if !slices.Contains(hours, hour) && len(hours) < l.Hours {
 			hours = append(hours, hour)
 			keep = true
 		}
-		if !slices.Contains(days, day) && len(days) < l.Days {
-			days = append(days, day)
+		if !slices.Contains(days, f.day()) && len(days) < l.Days {
+			days = append(days, f.day())
 			keep = true
 		}
 		if i > 0 && size+f.Size > l.Bytes {
 			keep = false
 		}
+
 		if keep {
 			size += f.Size
 		} else {

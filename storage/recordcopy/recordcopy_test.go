@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"path"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -96,16 +97,56 @@ func TestNewest(t *testing.T) {
 	}
 }
 
-// TestRestored: the last copy before a restore stays for as long as one of another hour does, in case that the wrong file was restored.
+// raised is about how far a metadata restore raises the term.
+const raised = 1 << 26
+
+// TestRestored: the last copy before a restore may have records that no later one has, so it outlasts the limits.
 func TestRestored(t *testing.T) {
-	d := open(t, vfs.NewMem(), Limits{Hours: 24, Days: 30, Bytes: 1 << 20})
-	add(t, d, at(0, 900), "x")
-	add(t, d, at(time.Minute, 901), "x")
-	for i := range int64(3) {
-		add(t, d, &File{Time: begin.Add(time.Duration(2+i) * time.Minute), Term: 7 + restoreStep + i, Revision: 3 + i}, "x")
+	lost := &File{Time: begin, Term: 800, Revision: 900}
+	for name, restored := range map[string]File{
+		"from a file":                  {Term: lost.Term + raised, Revision: 3},
+		"from a member that lagged":    {Term: 700 + raised, Revision: 1000},
+		"from a member that was stale": {Term: lost.Term + 1, Revision: 3},
+	} {
+		for _, limits := range []Limits{{}, {Hours: 2, Days: 2, Bytes: 100}, {Hours: 24, Days: 30, Bytes: 1}} {
+			fs := vfs.NewMem()
+			d := open(t, fs, limits)
+			add(t, d, at(-time.Minute, 600), "x")
+			add(t, d, lost, "x")
+
+			for day := range 5 {
+				next := restored
+				next.Time = begin.Add(time.Minute).AddDate(0, 0, day)
+				next.Revision += int64(day)
+				add(t, d, &next, "x")
+				d = open(t, fs, limits)
+			}
+
+			if files := d.Files(); files[len(files)-1] != *lost {
+				t.Errorf("%s, with %+v: %+v", name, limits, files)
+			}
+		}
 	}
-	if f := d.Files(); len(f) != 2 || f[0].Revision != 5 || f[1].Revision != 901 {
-		t.Errorf("%+v", f)
+}
+
+// TestRestoredOften: a series of restores does not displace the copy from before the first one, or fill the disk.
+func TestRestoredOften(t *testing.T) {
+	d := open(t, vfs.NewMem(), Limits{})
+	term := int64(7)
+	for day := range 20 {
+		var first File
+		for minute := range 20 {
+			f := File{Time: begin.AddDate(0, 0, day).Add(time.Duration(minute) * time.Minute), Term: term}
+			add(t, d, &f, "x")
+			term += raised
+			if minute == 0 {
+				first = f
+			}
+		}
+
+		if files := d.Files(); !slices.Contains(files, first) || len(files) > 17 {
+			t.Fatalf("day %d: %+v", day, files)
+		}
 	}
 }
 
