@@ -473,3 +473,32 @@ func TestUnreadableLog(t *testing.T) {
 		t.Errorf("afterwards: got %v, %v, want %v", got, err, want)
 	}
 }
+
+// TestReplacedMemberIsKept: a member of a replaced cluster may have changes that no other one has. Members that this
+// machine gets and loses afterwards displace only each other.
+func TestReplacedMemberIsKept(t *testing.T) {
+	s := newSite(t)
+	d := directory{t.TempDir(), zap.NewNop()}
+	setAside := func(cluster uint64) {
+		s.check(os.MkdirAll(d.join(memberDir, "snap"), 0o700))
+		s.check(os.WriteFile(d.join(memberDir, "snap", "db"), fmt.Append(nil, cluster), 0o600))
+		s.check(d.save(memberDir, &metav1.EtcdState{Phase: etcdwire.Member, ClusterId: cluster}))
+		s.check(d.setAside("a test"))
+		time.Sleep(2 * time.Millisecond) // the resolution of the names
+	}
+
+	for _, cluster := range []uint64{1, 0, 0, 0, 0, 2, 2, 2, 2, 2} { // 0 is not known
+		setAside(cluster)
+	}
+
+	databases, _ := filepath.Glob(d.join(removedPrefix+"*", "snap", "db"))
+	var kept []byte
+	for _, file := range databases {
+		cluster, err := os.ReadFile(file)
+		s.check(err)
+		kept = append(kept, cluster...)
+	}
+	if string(kept) != "10000222" {
+		t.Errorf("the members that are kept are of the clusters %s", kept)
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -29,7 +30,7 @@ const (
 	removedPrefix = "removed-"
 )
 
-// removedKept is the number of former members whose data is kept.
+// removedKept is the number of former members of one etcd cluster whose data is kept.
 const removedKept = 3
 
 // directory is the data directory of a managed member.
@@ -84,7 +85,6 @@ func (d directory) load() (*metav1.EtcdState, error) {
 		return nil, err // HasData would take the log for lost
 	}
 	path := d.join(memberDir, stateFile)
-	s := &metav1.EtcdState{}
 	text, err := os.ReadFile(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && HasData(d.path): // a single member so far; its ids are known once it runs
@@ -94,7 +94,8 @@ func (d directory) load() (*metav1.EtcdState, error) {
 	case err != nil:
 		return nil, err
 	}
-	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(text, s); err != nil || !etcdwire.ValidName(s.GetSelf().GetName()) {
+	s, err := parseState(text)
+	if err != nil || !etcdwire.ValidName(s.GetSelf().GetName()) {
 		return nil, fmt.Errorf("%s is damaged: remove this file", path)
 	}
 	switch {
@@ -123,21 +124,55 @@ func (d directory) setAside(why string) error {
 	if !exists(d.join(memberDir, "snap", "db")) && !HasData(d.path) {
 		return os.RemoveAll(d.join(memberDir))
 	}
-	entries, err := os.ReadDir(d.path)
-	if err != nil {
+	if err := d.removeSuperseded(); err != nil {
 		return err
-	}
-	for i, kept := len(entries)-1, 1; i >= 0; i-- {
-		if name := entries[i].Name(); strings.HasPrefix(name, removedPrefix) {
-			kept++
-			if kept > removedKept {
-				_ = os.RemoveAll(d.join(name)) // it only takes space
-			}
-		}
 	}
 	name := removedPrefix + time.Now().UTC().Format("20060102T150405.000Z")
 	d.log.Warn("setting this machine's etcd member aside", zap.String("why", cmp.Or(why, "it is incomplete")), zap.String("to", d.join(name)))
 	return d.rename(memberDir, name)
+}
+
+// removeSuperseded deletes the oldest former members of the current member's cluster. That cluster has continued after
+// them, so it has all their changes. A member of another cluster may have the only copy of some, and stays.
+func (d directory) removeSuperseded() error {
+	entries, err := os.ReadDir(d.path)
+	if err != nil {
+		return err
+	}
+	cluster := d.clusterOf(memberDir)
+	if cluster == 0 {
+		return nil
+	}
+
+	kept := 1 // the current member
+	for _, e := range slices.Backward(entries) {
+		if !strings.HasPrefix(e.Name(), removedPrefix) || d.clusterOf(e.Name()) != cluster {
+			continue
+		}
+		kept++
+		if kept > removedKept {
+			_ = os.RemoveAll(d.join(e.Name())) // it only takes space
+		}
+	}
+	return nil
+}
+
+// clusterOf returns the id of the etcd cluster of the member in the subdirectory sub, or 0 if it is not known.
+func (d directory) clusterOf(sub string) uint64 {
+	text, err := os.ReadFile(d.join(sub, stateFile))
+	if err != nil {
+		return 0
+	}
+	s, err := parseState(text)
+	if err != nil {
+		return 0
+	}
+	return s.GetClusterId()
+}
+
+func parseState(text []byte) (*metav1.EtcdState, error) {
+	s := &metav1.EtcdState{}
+	return s, protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(text, s)
 }
 
 func (d directory) rename(from, to string) error {
