@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -99,6 +100,42 @@ func TestNoRetirementAfterRestore(t *testing.T) {
 		c.says(c.remove(1), mountOriginals)
 		c.apply(1, 2)
 		c.awaitEnd()
+	})
+}
+
+// Older metadata lacks the volume, and the only disk that could reveal that is not mounted. Its copysets are retired, but
+// it keeps their replicas when it returns.
+func TestRetiredByOlderMetadata(t *testing.T) {
+	test(t, func(t *testing.T) {
+		c := startCluster(t, 1, 1)
+		old, err := c.etcd.Get(c.ctx, storetest.Prefix, clientv3.WithPrefix())
+		c.must(err)
+		c.create("db").Logout()
+		time.Sleep(12 * time.Second) // a chunkserver stores its mark every 10 s
+		written := c.allocated()
+
+		c.Gateways[0].Stop()
+		c.disk(1).Stop()
+		c.Metaservers[0].Stop()
+		c.must(errorOf(c.etcd.Delete(c.ctx, storetest.Prefix, clientv3.WithPrefix())))
+		for _, kv := range old.Kvs {
+			if !strings.Contains(string(kv.Key), "/election/") {
+				c.must(errorOf(c.etcd.Put(c.ctx, string(kv.Key), string(kv.Value))))
+			}
+		}
+		c.Metaservers[0].Start()
+		original := c.replace(1)
+		c.Await("the retirement", patience, func() error { return lacks(c.steps(), "retire") })
+
+		c.disk(1).Kill()
+		c.disk(1).Disk = original
+		c.start(1)
+		c.Await("the data", time.Minute, func() error {
+			if got := c.allocated(); got != written || got == 0 {
+				return fmt.Errorf("the copysets hold %d bytes, want %d", got, written)
+			}
+			return nil
+		})
 	})
 }
 

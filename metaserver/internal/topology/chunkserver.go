@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -420,6 +421,9 @@ type HeartbeatReply struct {
 	// Copied is true if a copy of the directory was rejected, so the chunkserver has to raise its generation
 	// immediately.
 	Copied bool
+	// UsageDropped is true if the chunkserver leads a copyset that the metadata has yet to adopt. It must then send the
+	// usage again, although that has not changed.
+	UsageDropped bool
 }
 
 // Heartbeat stores the reports of a chunkserver in memory and returns its orders.
@@ -454,6 +458,10 @@ func (ss *Chunkservers) Heartbeat(ctx context.Context, b *Heartbeat) (HeartbeatR
 	}
 	a := HeartbeatReply{Orders: ss.t.Copysets.orders(s), Slow: s.slow.Slow(), Copied: s.dir.wasCopied(b.Generation)}
 	a.Interval = ss.interval(s, a.Orders)
+	a.UsageDropped = slices.ContainsFunc(b.Copysets, func(r CopysetReport) bool {
+		_, involved := s.copysets[r.Copyset]
+		return r.Leader && !involved
+	})
 	ss.t.Salvages.reply(s, &a)
 	ss.mu.Unlock()
 	if changed {

@@ -107,8 +107,7 @@ func (ss *Salvages) load(ctx context.Context) error {
 		return err
 	}
 	return metastore.LoadAll(ctx, store, retiredTable, func(_ string, v *retirement) error {
-		// An earlier release ignores the tombstone, and takes the copyset back if its replicas return.
-		ss.mu.retired[v.ID] = ss.t.Copysets.get(v.ID) == nil
+		ss.mu.retired[v.ID] = true
 		return nil
 	})
 }

@@ -27,7 +27,7 @@ type salvageHeard struct {
 	obsolete []placement.Order
 }
 
-// take applies a heartbeat, and removes the reports about retired copysets from it. The caller holds the lock.
+// take applies a heartbeat, and removes the reports about obsolete replicas from it. The caller holds the lock.
 func (ss *Salvages) take(s *server, b *Heartbeat) {
 	h := &salvageHeard{strays: map[layout.CopysetID]*placement.ReplicaReport{}}
 	var sum uint64
@@ -49,7 +49,7 @@ func (ss *Salvages) take(s *server, b *Heartbeat) {
 		if _, involved := s.copysets[r.Copyset]; involved {
 			return false
 		}
-		if ss.mu.retired[r.Copyset] {
+		if ss.obsolete(r.Copyset) {
 			h.obsolete = append(h.obsolete, placement.Order{Copyset: r.Copyset, Action: placement.ActionRemove, Peer: r.Peer})
 			return true
 		}

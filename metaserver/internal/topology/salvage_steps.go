@@ -154,7 +154,8 @@ func (ss *Salvages) SetFailure(text string) {
 	ss.mu.failure = text
 }
 
-// retirement is the tombstone of a retired copyset. Any replica of it that is reported later is removed.
+// retirement is the tombstone of a retired copyset. Any replica of it that is reported later is removed, unless the
+// metadata was restored meanwhile.
 type retirement struct {
 	ID layout.CopysetID `json:"id"`
 }
@@ -163,7 +164,19 @@ type retirement struct {
 func (ss *Salvages) Retired(id layout.CopysetID) bool {
 	ss.mu.RLock()
 	defer ss.mu.RUnlock()
-	return ss.mu.retired[id]
+	return ss.retired(id)
+}
+
+// retired is Retired for a caller that holds the lock. A copyset whose leader returns after a restore, or under an
+// earlier release, gets a record again and keeps its tombstone.
+func (ss *Salvages) retired(id layout.CopysetID) bool {
+	return ss.mu.retired[id] && ss.t.Copysets.get(id) == nil
+}
+
+// obsolete reports whether the replicas of a copyset are known to hold no volume. A tombstone from before a restore does
+// not prove that: it may have been written before the metadata was found to be old. The caller holds the lock.
+func (ss *Salvages) obsolete(id layout.CopysetID) bool {
+	return ss.retired(id) && uint64(id) >= ss.t.o.RestoredBelow
 }
 
 // Abandoned returns the copysets for which placement.Loss.Abandoned holds, ascending.
