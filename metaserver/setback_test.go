@@ -14,6 +14,8 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 )
 
 // recordsOf returns the records of a cluster without the election.
@@ -105,6 +107,73 @@ func TestGatewayRevealsSetBack(t *testing.T) {
 		eventually(t, "the volume needs confirmation", func() bool {
 			_, err := b.Client.Node().GatewayHeartbeat(t.Context(), beat)
 			return err == nil && b.show().GetState() == metav1.VolumeState_VOLUME_STATE_DOUBTED
+		})
+	})
+}
+
+// setBackUnnoticed sets the metadata of twoDisks back to before a change that only the first disk has seen. That disk
+// stays down for a while. It returns when the disk is back, and the metaserver has noticed.
+func (c *cluster) setBackUnnoticed(old map[string]string, change func()) {
+	c.t.Helper()
+	witness, other := c.Chunkservers[0], c.Chunkservers[1]
+	other.Stop()
+	change()
+	time.Sleep(12 * time.Second) // a chunkserver stores its mark every 10 s
+	witness.Stop()
+
+	c.meta.Stop()
+	setBack(c.t, old)
+	other.Start()
+	c.start()
+	time.Sleep(30 * time.Second)
+
+	witness.Start()
+	eventually(c.t, "the recovery", func() bool { return strings.Contains(c.meta.Log(), "raising ids and fencing numbers") })
+}
+
+// TestTrashWaitsForItsCopysets: a volume expires in the trash of older metadata, but it was undeleted since.
+func TestTrashWaitsForItsCopysets(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c := twoDisks(t)
+		c.meta.Config.TrashKeep = 15 * time.Second
+		c.restart()
+		c.CreateVolume("v", 1<<30)
+		verify := c.write("v", 1<<20)
+		must(c.Admin.DeleteVolume(t.Context(), &metav1.DeleteVolumeRequest{Name: "v"}))(t)
+		undelete := func() { must(c.Admin.UndeleteVolume(t.Context(), &metav1.UndeleteVolumeRequest{Volume: "v"}))(t) }
+
+		c.Gateways[0].Stop()
+		c.setBackUnnoticed(recordsOf(t), undelete)
+		c.Gateways[0].Start()
+
+		undelete()
+		verify()
+	})
+}
+
+// TestInterruptedSnapshotWaitsForItsCopysets: older metadata has a write barrier in progress, which has succeeded since.
+func TestInterruptedSnapshotWaitsForItsCopysets(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c := twoDisks(t)
+		c.CreateVolume("v", 1<<30)
+		must(c.Admin.CreateSnapshot(t.Context(), &metav1.CreateSnapshotRequest{Volumes: []string{"v"}, Name: "s"}))(t)
+		old := recordsOf(t)
+		for key, value := range old {
+			if strings.HasPrefix(key, prefix+"snapshot/") {
+				var r snapshots.Record
+				must(r, metastore.Decode([]byte(value), &r))(t)
+				r.State = snapshots.Cutting
+				old[key] = string(must(metastore.Encode(r))(t))
+			}
+		}
+
+		c.setBackUnnoticed(old, func() {
+			must(c.Admin.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: "iqn.2026-11.com.example:t"}))(t)
+		})
+
+		eventually(t, "the snapshot is ready", func() bool {
+			all := must(c.Admin.ListSnapshots(t.Context(), &metav1.ListSnapshotsRequest{}))(t).GetSnapshots()
+			return len(all) == 1 && all[0].GetState() == metav1.SnapshotState_SNAPSHOT_STATE_READY
 		})
 	})
 }

@@ -132,7 +132,7 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 		TrashKeep: t.s.cfg.TrashKeep, Copysets: copysetClient{t.router}, Revision: t.history.Revision(), Replicas: replicas, Counter: t.counter,
 		Seed: uint64(t.history.Revision()), Fences: t.fences(), Cluster: t.topology.Cluster(), MarkNAA: t.topology.Gateways.AllReadNAAMark,
 		Publish: func(ctx context.Context) error { return t.exports.Publish(ctx, t.topology) },
-		Owners:  t.credentials.Users.Owners, Pools: t.topology.PoolNames,
+		Owners:  t.credentials.Users.Owners, Pools: t.topology.PoolNames, Unreported: t.topology.Unreported,
 	})
 	if err == nil && !t.s.cfg.AcceptLostSecrets && !t.credentials.HasClusterKey() && t.catalog.Targets.SecretsLost() {
 		return &blocker{text: "the stored CHAP secrets were encrypted with another key: give this metaserver the seal-key-file of the others, or the newest " +

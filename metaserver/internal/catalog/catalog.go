@@ -73,6 +73,8 @@ type Options struct {
 	Pools func() []string
 	// Salvaging reports whether a copyset is being salvaged. It may be nil.
 	Salvaging func(layout.CopysetID) bool
+	// Unreported returns the copysets whose chunkservers have yet to show that the metadata is current. It may be nil.
+	Unreported func() map[layout.CopysetID]bool
 	// MarkNAA reports whether a new NAA designator gets the mark of package naa. It may be nil.
 	MarkNAA func() bool
 	// Owners returns the prefixes of the limited users who can change volumes. It is called with the turn or the lock held,
@@ -146,6 +148,9 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 	if o.Salvaging == nil {
 		o.Salvaging = func(layout.CopysetID) bool { return false }
 	}
+	if o.Unreported == nil {
+		o.Unreported = func() map[layout.CopysetID]bool { return nil }
+	}
 	if o.Pools == nil {
 		o.Pools = func() []string { return nil }
 	}
@@ -177,7 +182,7 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 	}
 	cat.Snapshots, err = snapshots.Open(ctx, snapshots.Options{
 		Store: o.Store, Writer: cat.w, Volumes: snapshotVolumes{cat}, Copysets: o.Copysets, Log: o.Log, Now: o.Now,
-		CheckShare: cat.checkVolumeShare,
+		CheckShare: cat.checkVolumeShare, Unreported: o.Unreported,
 	})
 	if err != nil {
 		return nil, err

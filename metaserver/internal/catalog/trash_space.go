@@ -66,7 +66,7 @@ func (t *Trash) due(holdings []placement.Holding, complete bool) (out []*VolumeR
 	over := t.leaving.Needed(nearlyFull, now, func(id layout.VolumeID) bool { return t.cat.Volumes.get(id) == nil })
 	var all []placement.TrashedVolume
 	owners := t.cat.o.Owners()
-	for _, v := range t.oldest() {
+	for _, v := range t.confirmed() {
 		if left := v.Trash.Until - t.clock(); purgeable(v) || left <= 0 && !v.reconciling() {
 			all = append(all, placement.TrashedVolume{
 				ID: v.ID, Owner: ownerOf(v.Name, owners), Left: left, Attachments: t.cat.Attachments.count(v.ID),
@@ -88,6 +88,22 @@ func (t *Trash) due(holdings []placement.Holding, complete bool) (out []*VolumeR
 	}
 	t.outlook.Store(next)
 	return out
+}
+
+// confirmed returns the volumes in the trash in order of expiry, without those in an unreported copyset. The metadata
+// may be older than the cluster, and lack that they were undeleted. The caller holds the turn.
+func (t *Trash) confirmed() []*VolumeRecord {
+	all := t.oldest()
+	if len(all) == 0 {
+		return nil
+	}
+	unreported := t.cat.o.Unreported()
+	if len(unreported) == 0 {
+		return all
+	}
+
+	isUnreported := func(id layout.CopysetID) bool { return unreported[id] }
+	return slices.DeleteFunc(all, func(v *VolumeRecord) bool { return v.Uses(isUnreported) })
 }
 
 // purgeOutlook is the result of a check of the trash.

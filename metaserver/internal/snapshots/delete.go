@@ -92,6 +92,8 @@ func (s *Snapshots) DeleteUnrecorded(ctx context.Context, id layout.VolumeID, cu
 type deleter struct {
 	s    *Snapshots
 	kick chan struct{}
+	// interrupted holds the cuts that were in progress at the start of the term. It does not change after Open.
+	interrupted map[uint64]bool
 	// mu is taken after the Writer's lock.
 	mu struct {
 		sync.Mutex
@@ -110,7 +112,7 @@ type deletion struct {
 }
 
 func newDeleter(s *Snapshots) *deleter {
-	d := &deleter{s: s, kick: make(chan struct{}, 1)}
+	d := &deleter{s: s, kick: make(chan struct{}, 1), interrupted: map[uint64]bool{}}
 	d.mu.cuts = map[uint64]*deletion{}
 	return d
 }
@@ -160,7 +162,7 @@ func (d *deleter) pendingCopysets(c *deletion) (where spread, done []*Record) {
 		r := c.records[id]
 		var left []layout.CopysetID
 		v := d.s.o.Volumes.Get(id)
-		if v != nil && (v.Reconciling || slices.Contains(v.Pinned, r.Cut)) {
+		if v != nil && (v.Reconciling || slices.Contains(v.Pinned, r.Cut) || d.mayHaveSucceeded(v, r)) {
 			c.last = time.Now() // delays the next round
 			continue
 		}
@@ -173,6 +175,15 @@ func (d *deleter) pendingCopysets(c *deletion) (where spread, done []*Record) {
 		}
 	}
 	return where, done
+}
+
+// mayHaveSucceeded reports whether an interrupted cut may have become a snapshot in a history that the metadata lacks.
+func (d *deleter) mayHaveSucceeded(v *Volume, r *Record) bool {
+	if !d.interrupted[r.Cut] {
+		return false
+	}
+	unreported := d.s.o.Unreported()
+	return slices.ContainsFunc(r.Map(v).Copysets(), func(id layout.CopysetID) bool { return unreported[id] })
 }
 
 // await waits briefly for records to be removed, and returns the copysets that have yet to be notified.

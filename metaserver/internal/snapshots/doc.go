@@ -32,7 +32,8 @@
 //  1. A number is stored before it is sent to any copyset, and is never reused.
 //  2. A record becomes ready only after every copyset has acknowledged KEEP, and only in the term that started the cut.
 //  3. DROP is sent only for a record that can no longer become ready. So a record that is cutting at the start of a
-//     term counts as deleting, and a failed cut needs no transaction before its DROP.
+//     term counts as deleting, and a failed cut needs no transaction before its DROP. The DROP of the former waits
+//     until all its copysets have reported, because the metadata may be older than the cut's end.
 //  4. A record is kept until all its copysets have acknowledged DROP, or until its volume is permanently deleted.
 //  5. A schedule never deletes a snapshot that an export holds. A call does so only with force.
 //  6. After a metadata restore no DROP is sent until the volume has been compared with its copysets. That comparison may

@@ -147,6 +147,8 @@ type Options struct {
 	// CheckShare returns an error if the owner of a volume may not take more of a limit. count returns how much one volume
 	// has. The caller holds the turn or the lock. It may be nil.
 	CheckShare func(volume layout.VolumeID, u Usage, count func(layout.VolumeID) int) error
+	// Unreported returns the copysets whose chunkservers have yet to show that the metadata is current. It may be nil.
+	Unreported func() map[layout.CopysetID]bool
 }
 
 // Usage is the use of a limit of the cluster.
@@ -210,6 +212,9 @@ func Open(ctx context.Context, o Options) (*Snapshots, error) {
 	if o.CheckShare == nil {
 		o.CheckShare = func(layout.VolumeID, Usage, func(layout.VolumeID) int) error { return nil }
 	}
+	if o.Unreported == nil {
+		o.Unreported = func() map[layout.CopysetID]bool { return nil }
+	}
 	s := &Snapshots{o: o}
 	s.mu.RWMutex = &o.Writer.RWMutex
 	s.mu.volumes = map[layout.VolumeID]*list{}
@@ -227,6 +232,7 @@ func Open(ctx context.Context, o Options) (*Snapshots, error) {
 	err = metastore.LoadAll(ctx, o.Store, snapshotTable, func(_ string, r *Record) error {
 		if r.State == Cutting {
 			r.State = Deleting
+			s.deleter.interrupted[r.Cut] = true
 		}
 		s.setLocked(r, true)
 		return nil
