@@ -430,3 +430,32 @@ func TestRequests(t *testing.T) {
 		t.Errorf("after a restore: got %v", got)
 	}
 }
+
+// TestSilentVoter: silence removes a voter only if no administrator could, because the metadata lacks its machine.
+func TestSilentVoter(t *testing.T) {
+	for _, registered := range []bool{true, false} {
+		o := &observation{now: time.Unix(1, 0), cluster: 1, removed: func(string) bool { return false }}
+		for i, name := range []string{"a", "b", "silent"} {
+			o.members = append(o.members, &metav1.EtcdPeer{Name: name, Id: uint64(i + 1), MachineId: name})
+			if name != "silent" || registered {
+				o.machines = append(o.machines, Machine{ID: name})
+			}
+		}
+		for _, self := range o.members[:2] {
+			o.states = append(o.states, &metav1.EtcdState{Self: self, Phase: etcdwire.Member, ClusterId: 1, Leader: 1, Members: o.members})
+		}
+
+		var b observer
+		first := Decide(b.view(o))
+		o.now = o.now.Add(24 * time.Hour)
+		later := Decide(b.view(o))
+		if first.Action != Wait || (later == Step{Remove, "silent"}) == registered {
+			t.Errorf("registered %v: %v, and after a day %v", registered, first, later)
+		}
+
+		o.states = o.states[:1]
+		if step := Decide(b.view(o)); step.Action != Wait {
+			t.Errorf("registered %v, with two silent voters: %v", registered, step)
+		}
+	}
+}

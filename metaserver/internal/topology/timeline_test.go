@@ -359,3 +359,23 @@ func must[T any](v T, err error) func(*testing.T) T {
 		return v
 	}
 }
+
+// TestSilentDiskIsNotFull: the last report of a disk that is down purges no volume from the trash.
+func TestSilentDiskIsNotFull(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		l := newTimeline(t)
+		l.step(10 * time.Second)
+		b := l.beat(3)
+		b.Used = b.Capacity
+		must(l.Chunkservers.Heartbeat(t.Context(), b))(t)
+		if full := l.NearlyFull(); len(full) != 1 {
+			t.Fatalf("after the report: %v", full)
+		}
+
+		l.silent[3] = true
+		l.step(10 * time.Second)
+		if full := l.NearlyFull(); len(full) != 0 {
+			t.Errorf("after down-after: %v", full)
+		}
+	})
+}

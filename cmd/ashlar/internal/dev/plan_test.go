@@ -104,3 +104,13 @@ func write(t *testing.T, path, text string) {
 		t.Fatal(err)
 	}
 }
+
+func TestUnreadableSealKeyIsKept(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "seal.key")
+	if err := os.Symlink("seal.key", path); err != nil { // a loop, which root cannot read either
+		t.Fatal(err)
+	}
+	if makeSealKey(path) == nil {
+		t.Error("the key was replaced")
+	}
+}

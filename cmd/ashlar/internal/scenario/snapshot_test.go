@@ -260,3 +260,29 @@ func TestRetention(t *testing.T) {
 		says(t, r.run(monthly+" --delete-snapshots"), "1mo at 02:30 America/Los_Angeles")
 	})
 }
+
+// TestExportOutlivesItsSnapshot: an export that has lost its hold fails. It does not continue with zeroes.
+func TestExportOutlivesItsSnapshot(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newRack(t, threeDisks)
+		want := transcript.Pattern("v", 0, 48*mib) // more than an export reads ahead
+		must(t, os.WriteFile(r.script.Dir+"/disk.raw", want, 0o600))
+		r.run("volume create v --from $DIR/disk.raw")
+		r.run("volume snapshot create v --name s")
+
+		out, in := io.Pipe()
+		defer out.Close()
+		export := r.background(t.Context(), in, "volume export v@s -")
+		_, err := io.ReadFull(out, make([]byte, 1))
+		must(t, err)
+		r.run("volume snapshot delete v@s --force")
+
+		rest, _ := io.ReadAll(out) // the export has the error
+		if !bytes.HasPrefix(want[1:], rest) {
+			t.Error("the export has other bytes")
+		}
+		if <-export == nil {
+			t.Error("the export has succeeded")
+		}
+	})
+}
