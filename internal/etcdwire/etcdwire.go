@@ -7,6 +7,7 @@
 package etcdwire
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -14,6 +15,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"regexp"
 	"strings"
 	"time"
@@ -44,7 +46,8 @@ const Unrestored = -1
 
 const (
 	urlPrefix    = "unix://"
-	socketSuffix = ".ashlar:0" // etcd requires a port
+	socketDomain = ".ashlar"
+	socketSuffix = socketDomain + ":0" // etcd requires a port
 )
 
 var nameForm = regexp.MustCompile(`^[0-9a-f]{16}$`)
@@ -58,6 +61,14 @@ func NewName() string {
 
 // ValidName reports whether name has the form of a member's name.
 func ValidName(name string) bool { return nameForm.MatchString(name) }
+
+// BypassHTTPProxy adds the members' URLs to NO_PROXY, because etcd applies HTTP_PROXY even to Unix sockets and has no option
+// against that. Call it before the process's first HTTP request, when Go reads these variables. They stay in effect for
+// other URLs, since "ashlar dev" sends webhooks from the same process.
+func BypassHTTPProxy() error {
+	list := cmp.Or(os.Getenv("NO_PROXY"), os.Getenv("no_proxy"))
+	return os.Setenv("NO_PROXY", strings.TrimPrefix(list+","+socketDomain, ","))
+}
 
 // Socket returns the name of the Unix socket through which etcd reaches a member.
 func Socket(name string) string { return name + socketSuffix }

@@ -46,9 +46,10 @@ func IsLoopback(host string) bool {
 var errFingerprint = errors.New("the console's certificate does not match the fingerprint")
 
 // Dial returns a client whose calls go to the console at address. token may be empty. If fingerprint is set, the
-// console's certificate must match it; otherwise this machine must trust the certificate.
+// console's certificate must match it; otherwise this machine must trust the certificate. The client uses the
+// environment's HTTP proxy, as a browser does.
 func Dial(address, token, fingerprint string) (*metaclient.Client, error) {
-	c, hostPort, err := newClient(address, token, fingerprint, 0)
+	c, hostPort, err := newClient(address, token, fingerprint, 0, http.ProxyFromEnvironment)
 	if err != nil {
 		return nil, err
 	}
@@ -64,8 +65,8 @@ func dialThrough(addresses []string, invoke grpc.UnaryClientInterceptor) (*metac
 }
 
 // newClient returns the client for one console, and the console's HOST:PORT. Unless it is 0, connectMax bounds connecting,
-// and then the TLS handshake.
-func newClient(address, token, fingerprint string, connectMax time.Duration) (*client, string, error) {
+// and then the TLS handshake. proxy may be nil.
+func newClient(address, token, fingerprint string, connectMax time.Duration, proxy func(*http.Request) (*url.URL, error)) (*client, string, error) {
 	u, err := url.Parse(address)
 	switch {
 	case err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http":
@@ -85,7 +86,7 @@ func newClient(address, token, fingerprint string, connectMax time.Duration) (*c
 	}
 	c := &client{base: strings.TrimSuffix(u.String(), "/"), token: token, http: &http.Client{
 		Transport: &http.Transport{
-			TLSClientConfig: secure, Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true,
+			TLSClientConfig: secure, Proxy: proxy, DisableKeepAlives: true,
 			DialContext: network.HTTPDialer(&net.Dialer{Timeout: connectMax}), TLSHandshakeTimeout: connectMax,
 		},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },

@@ -18,7 +18,8 @@ import (
 const failoverAfter = 4 * time.Second
 
 // DialAny is Dial for several consoles of one cluster. A call moves on to the next if one does not respond, and keeps its
-// request name. fingerprints is empty, has one entry for all consoles, or has one for each.
+// request name. fingerprints is empty, has one entry for all consoles, or has one for each. The client is for daemons, so it
+// ignores the environment's HTTP proxy.
 func DialAny(addresses []string, token string, fingerprints []string) (*metaclient.Client, error) {
 	if len(fingerprints) > 1 && len(fingerprints) != len(addresses) {
 		return nil, fmt.Errorf("there are %d fingerprints for %d consoles: specify one for all, or one for each", len(fingerprints), len(addresses))
@@ -34,7 +35,7 @@ func DialAny(addresses []string, token string, fingerprints []string) (*metaclie
 		if len(fingerprints) > 0 {
 			fingerprint = fingerprints[i%len(fingerprints)]
 		}
-		c, hostPort, err := newClient(address, token, fingerprint, connectMax)
+		c, hostPort, err := newClient(address, token, fingerprint, connectMax, nil)
 		if err != nil {
 			return nil, err
 		}

@@ -97,6 +97,9 @@ func (d *Daemon) Ready() error {
 
 // Run serves until ctx is done. After a fatal error, parts of etcd keep running until the process exits.
 func (d *Daemon) Run(ctx context.Context) (err error) {
+	if err := etcdwire.BypassHTTPProxy(); err != nil {
+		return err
+	}
 	if d.proxy, err = listen(&d.o); err != nil {
 		return err
 	}

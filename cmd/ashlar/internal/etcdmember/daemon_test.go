@@ -99,6 +99,7 @@ func (n *node) start() *node {
 	config, _ := json.Marshal(n)
 	n.cmd = exec.Command("/proc/self/exe")
 	n.cmd.Env = append(os.Environ(), nodeEnv+"="+string(config))
+	n.cmd.Env = append(n.cmd.Env, "HTTP_PROXY=http://127.0.0.1:9", "NO_PROXY=", "no_proxy=") // the members must ignore it
 	n.cmd.Stderr = log
 	n.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	n.s.check(n.cmd.Start())
