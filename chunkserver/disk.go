@@ -118,8 +118,8 @@ func (d *disk) report(failure error) heartbeat.Disk {
 	return r
 }
 
-// indexGrowth returns how much of the store's free space the index may take while the rest fills. The index needs up to 1 %
-// of the data's size. It costs nothing where the file system has space beyond what the store may use.
+// indexGrowth returns how much of the store's free space the index may take while the rest fills. Without snapshots, the index
+// needs up to 1 % of the data's size. It costs nothing where the file system has space beyond what the store may use.
 func indexGrowth(free int64, s heartbeat.Space) int64 {
 	if s.FileSystemSize == 0 {
 		return 0

@@ -115,6 +115,16 @@
 // and Open finds the blocks of a deleted volume free. Every release that supports this version of the directory can
 // read it.
 //
+// # Holes
+//
+// The index and the raft log share the file system with the data file, and cannot use its free blocks. When they grow
+// into the reserve, Store.RestoreReserve deallocates empty areas, and then the free runs of the emptiest ones. Invariants:
+//
+//  1. Only blocks that a write could overwrite are deallocated: neither the durable index, nor a reader, an image or a
+//     log entry has them. They cannot be allocated meanwhile. So it does not matter whether a hole survives a crash.
+//  2. A free block counts either in the file or in the file system. Holes are not recorded, so after Open the store
+//     deallocates the long free runs again, and asks the file system for the short holes.
+//
 // # Restart
 //
 // Open reads no leaves. Each checkpoint also updates a summary in the index: the blocks in use, the leaves that each

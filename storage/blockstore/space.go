@@ -42,8 +42,8 @@ func (s *Store) Space() Space {
 	return u
 }
 
-// RestoreReserve deallocates empty areas of the data file if the file system has less free space than Options.Reserve,
-// for example because the raft log has grown.
+// RestoreReserve deallocates free blocks of the data file if the file system has less free space than Options.Reserve,
+// for example because the raft log or the index has grown. The work of one call is bounded, so call it regularly.
 func (s *Store) RestoreReserve() {
 	if s.ready() == nil {
 		s.file.RestoreReserve()

@@ -302,6 +302,9 @@ func (f *faultFile) PunchHole(off, length int64) error {
 	})
 }
 
+// ListHoles implements HoleLister. It has no faults.
+func (f *faultFile) ListHoles(found func(off, length int64)) error { return ListHoles(f.below, found) }
+
 // Close always closes the underlying file. An injected error changes only the result.
 func (f *faultFile) Close() error {
 	op := Op{Kind: OpClose, Path: f.name}

@@ -134,7 +134,7 @@ func (osFS) Space(dir string) (Space, error) {
 		return Space{}, pathError("statfs", dir, err)
 	}
 	unit := st.Bsize
-	return Space{Total: int64(st.Blocks) * unit, Free: int64(st.Bavail) * unit}, nil
+	return Space{Total: int64(st.Blocks) * unit, Free: int64(st.Bavail) * unit, BlockSize: unit}, nil
 }
 
 type osFile struct {

@@ -205,6 +205,8 @@ type Space struct {
 	Total int64
 	// Free is the space that an unprivileged writer may still allocate.
 	Free int64
+	// BlockSize is the unit in which space is allocated, or 0 if it is unknown.
+	BlockSize int64
 }
 
 // SyncDir opens the directory name, syncs it and closes it.

@@ -186,6 +186,11 @@ func (f *watchedFile) Prefetch(off, length int64) {
 	}
 }
 
+// ListHoles implements vfs.HoleLister. It is not watched, because it may take long on a healthy disk.
+func (f *watchedFile) ListHoles(found func(off, length int64)) error {
+	return vfs.ListHoles(f.File, found)
+}
+
 type watchedDir struct {
 	vfs.Dir
 	f *watchedFS

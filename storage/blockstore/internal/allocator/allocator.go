@@ -7,7 +7,8 @@
 //	     ▲                                           │
 //	FillHole ◄── TakeHole ── hole ◄── ReleaseHole ───┘
 //
-// areas.go chooses the blocks, and logged.go tracks the blocks that the raft log also holds.
+// areas.go chooses the blocks, fragments.go turns short free runs into holes, and logged.go tracks the blocks that the
+// raft log also holds.
 package allocator
 
 import (
@@ -41,6 +42,8 @@ type Allocator struct {
 		settled bool
 		// next is the position of each stream in the area that it is filling.
 		next [streams]extent.Addr
+		// nextFragments is where TakeFragments continues.
+		nextFragments extent.Addr
 		// holes are free runs without disk space, and holeBlocks is their total size.
 		holes      []extent.Run
 		holeBlocks uint64

@@ -76,7 +76,7 @@ func (a *Allocator) nextInAreaLocked(s Stream) extent.Addr {
 	if b, ok := a.restLocked(s); ok {
 		return b
 	}
-	start := extent.Addr(a.emptiestLocked(s)) * AreaBlocks
+	start := extent.Addr(a.emptiestLocked(a.mu.next[s])) * AreaBlocks
 	b, _ := a.nextFreeLocked(start, a.areaEndLocked(start))
 	return b
 }
@@ -86,7 +86,7 @@ func (a *Allocator) fragmentedLocked(s Stream) bool {
 	if _, ok := a.restLocked(s); ok && s != Defrag {
 		return false
 	}
-	return a.mu.areas[a.emptiestLocked(s)] < fragmentedBelow[s]
+	return a.mu.areas[a.emptiestLocked(a.mu.next[s])] < fragmentedBelow[s]
 }
 
 // TakeContiguous allocates n contiguous blocks, at most one area, from the current Defrag area or an empty one. It
@@ -99,7 +99,7 @@ func (a *Allocator) TakeContiguous(n uint32) (extent.Run, bool) {
 	}
 	b, ok := a.restLocked(Defrag)
 	if !ok || a.runLenLocked(b, min(n, uint32(a.areaEndLocked(b)-b))) < n {
-		area := a.emptiestLocked(Defrag)
+		area := a.emptiestLocked(a.mu.next[Defrag])
 		b = extent.Addr(area) * AreaBlocks
 		if a.mu.areas[area] < AreaBlocks || n > AreaBlocks {
 			return extent.Run{}, false
@@ -119,11 +119,11 @@ func (a *Allocator) Fragmented(s Stream) bool {
 	return a.mu.freeBlocks == 0 || a.fragmentedLocked(s)
 }
 
-// emptiestLocked returns the area with the most free blocks among those that follow the position of s, preferring the
+// emptiestLocked returns the area with the most free blocks among those that follow block from, preferring the
 // nearest. There must be a free block.
-func (a *Allocator) emptiestLocked(s Stream) int {
+func (a *Allocator) emptiestLocked(from extent.Addr) int {
 	n := len(a.mu.areas)
-	at := int((a.mu.next[s] + AreaBlocks - 1) / AreaBlocks)
+	at := int((from + AreaBlocks - 1) / AreaBlocks)
 	var best int
 	var most uint16
 	for i := range n {

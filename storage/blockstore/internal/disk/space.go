@@ -13,10 +13,11 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/allocator"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 const (
-	// punchMin is the shortest run whose disk space is returned to the file system, in blocks.
+	// punchMin is the shortest run whose disk space is returned to the file system, in blocks, except by RestoreReserve.
 	punchMin = 1 << 20 / layout.BlockSize
 	// The free blocks that the file keeps to avoid fragmentation are limited to 1/spareShare of the file system's free
 	// space.
@@ -28,6 +29,9 @@ const (
 	holesPerGrowth = 64
 	// surplusRuns bounds the runs that one call of GiveBack deallocates.
 	surplusRuns = 1024
+	// fragmentRuns is the number of short runs after which one call of RestoreReserve begins no further area, because
+	// each one delays the writes. With less than half of the reserve left, that number is surplusRuns.
+	fragmentRuns = 256
 )
 
 // space allocates the blocks of the data file. It grows the file when free blocks run low, and returns disk space to
@@ -227,15 +231,44 @@ func (b *space) GiveBack() int64 {
 	})
 }
 
-// RestoreReserve returns the disk space of empty areas to the file system, as far as it has less than the reserve. The
-// raft log and the index cannot use free blocks inside the data file.
+// RestoreReserve returns the disk space of free blocks to the file system, as far as it has less than the reserve. The
+// raft log and the index cannot use free blocks inside the data file. Empty areas go first. The work of one call is
+// bounded, so it may take several.
 func (b *space) RestoreReserve() {
 	space, err := b.fs.Space(b.dir)
 	if err != nil || space.Free >= b.reserve || b.growing.Load() != nil {
 		return
 	}
-	missing := (b.reserve-space.Free)/layout.BlockSize + allocator.AreaBlocks - 1 // rounded up to areas
-	b.giveBack(func(given int64) int64 { return missing - given })
+	missing := (b.reserve - space.Free) / layout.BlockSize
+	missing -= b.giveBack(func(given int64) int64 { return missing - given + allocator.AreaBlocks - 1 }) // rounded up to areas
+
+	switch {
+	case space.BlockSize > layout.BlockSize: // a short hole would free nothing
+	case space.Free < b.reserve/2:
+		b.giveFragments(missing, surplusRuns)
+	default:
+		b.giveFragments(missing, fragmentRuns)
+	}
+}
+
+// giveFragments deallocates the free runs of partly used areas, until they amount to so many blocks or runs. They are
+// pending meanwhile, so nobody can allocate and write them.
+func (b *space) giveFragments(blocks int64, runsMax int) {
+	for left := runsMax; blocks > 0 && left > 0; {
+		runs := b.alloc.TakeFragments()
+		if len(runs) == 0 {
+			return
+		}
+		for i, r := range runs {
+			if !b.punch(r) {
+				b.alloc.Release(runs[i:], true)
+				return
+			}
+			b.alloc.ReleaseHole(r)
+			blocks -= int64(r.N)
+		}
+		left -= len(runs)
+	}
 }
 
 // giveBack deallocates empty areas as long as wanted returns at least one area. All sizes are in blocks.
@@ -275,22 +308,42 @@ func (b *space) ReserveAll(used allocator.Bitmap) { b.alloc.ReserveAll(used) }
 // markHoles runs after the last ReserveRun and Hold. If the file is sparse, it treats all long free runs as holes,
 // because it is unknown which of them have disk space. That leaves only short runs, so large writes are fragmented
 // until the holes are filled. The runs are then deallocated: any disk space that they kept would count as free neither
-// here nor in the file system.
+// here nor in the file system. If the file has further holes, giveFragments has made them. They would count as free in
+// both places, so it asks the file system where they are.
 func (b *space) markHoles() {
 	b.alloc.Settle()
-	info, err := b.fs.Stat(path.Join(b.dir, BlocksName))
-	if err == nil && info.Allocated >= info.Size {
+	sparse, err := b.sparseBlocks()
+	if err == nil && sparse <= 0 {
 		return
 	}
+
 	b.alloc.MarkHoles(punchMin)
-	if err == nil && info.Allocated <= info.Size-b.alloc.Counts().Holes*layout.BlockSize {
+	long := b.alloc.Counts().Holes
+	if err == nil && sparse == long {
 		return // all of them are holes already
 	}
 	for _, r := range b.alloc.Holes() {
 		if !b.punch(r) {
-			return
+			break
 		}
 	}
+
+	sparse, err = b.sparseBlocks()
+	if err == nil && sparse <= long {
+		return
+	}
+	b.alloc.MarkShortHoles(func(found func(from, end extent.Addr)) {
+		// A hole that is not found gets its disk space when it is written, or is deallocated again.
+		_ = vfs.ListHoles(b.f, func(off, length int64) {
+			found(extent.Addr((off+layout.BlockSize-1)/layout.BlockSize), extent.Addr((off+length)/layout.BlockSize))
+		})
+	})
+}
+
+// sparseBlocks returns the number of the file's blocks that have no disk space, less the file system's own blocks for it.
+func (b *space) sparseBlocks() (int64, error) {
+	info, err := b.fs.Stat(path.Join(b.dir, BlocksName))
+	return (info.Size - info.Allocated) / layout.BlockSize, err
 }
 
 // Usage returns the blocks in use and pending, and how much can still be allocated, the reserve included, in bytes.
