@@ -40,7 +40,7 @@ var spaceRows = [rowCount]struct{ kind, title, remedy string }{
 	rowFreeing:   {"freeing", "Being freed", "Deleted and overwritten data is freed automatically."},
 	rowMoving:    {"moving", "Moving replicas", "Freed automatically when the moves finish (ashlar cluster tasks)."},
 	rowLogs:      {"logs", "Raft logs", "Their size follows log-bytes on the chunkservers."},
-	rowIndex:     {"index", "Index", "It shrinks with the data."},
+	rowIndex:     {"index", "Index", "It shrinks with the data and the snapshots."},
 	rowReserve:   {"reserve", "Reserve", "It keeps full disks working, and follows reserve-bytes on the chunkservers."},
 	rowOther:     {"other-files", "Other files", "Remove other files from these file systems. Their own overhead counts here too."},
 	rowOverLimit: {"over-limit", "Beyond the limit", "Raise capacity-bytes on the chunkservers."},
@@ -151,9 +151,17 @@ func (r *spaceReport) addFileSystem(disks []topology.Chunkserver) {
 	reserve = min(reserve, empty)
 	free = min(free, empty-reserve)
 	r.rows[rowFree].Bytes += free
-	r.rows[rowReserve].Bytes += reserve
-	r.rows[rowOverLimit].Bytes += empty - free - reserve
 	r.rows[rowOther].Bytes += size - min(files+empty, size)
+
+	// The chunkservers set 1 % of the free space aside for their indexes.
+	rest := empty - free - reserve
+	forIndex := min(rest, (empty-reserve)/100)
+	r.rows[rowReserve].Bytes += reserve + forIndex
+	if empty < spare+reserve { // the data files have yet to return free blocks to the file system
+		r.rows[rowFreeing].Bytes += rest - forIndex
+	} else {
+		r.rows[rowOverLimit].Bytes += rest - forIndex
+	}
 }
 
 // splitFree moves the free space that hosts cannot use to its own row, and names the zones that limit them.

@@ -118,6 +118,32 @@ func TestSpaceOfSharedFileSystem(t *testing.T) {
 	}
 }
 
+// TestSpaceThatHostsCannotUse: free space is beyond the limit only if a higher limit would help.
+func TestSpaceThatHostsCannotUse(t *testing.T) {
+	const k = layout.BlockSize
+	for name, x := range map[string]struct {
+		writable, spare             uint64
+		reserve, freeing, overLimit uint64
+	}{
+		"no limit":            {writable: 990, reserve: 110},
+		"a limit":             {writable: 500, reserve: 110, overLimit: 490},
+		"a full file system":  {spare: 1090, reserve: 110, freeing: 990},
+		"the reserve is back": {writable: 990, spare: 1020, reserve: 110},
+	} {
+		cluster := spaceView([][2]uint64{{(1 + x.writable) * k, k}})
+		cluster.Chunkservers[0].Space = topology.Space{
+			DataFile: (1 + x.spare) * k, Spare: x.spare * k, Reserved: 100 * k, FileSystemSize: 1101 * k, FileSystemFree: (1100 - x.spare) * k,
+		}
+		view := New(cluster, &catalog.View{}, 0)
+		rows := view.PoolSpace(view.Usable(nil)[0], nil, nil, false).GetRows()
+		for row, want := range map[int]uint64{rowReserve: x.reserve, rowFreeing: x.freeing, rowOverLimit: x.overLimit} {
+			if rows[row].GetBytes() != want*k {
+				t.Errorf("%s: %s has %d blocks, want %d", name, rows[row].GetKind(), rows[row].GetBytes()/k, want)
+			}
+		}
+	}
+}
+
 // TestPurgeCommand: volume purge takes a number for the id of an unrecorded volume first, so such a name is not used.
 func TestPurgeCommand(t *testing.T) {
 	for name, want := range map[string]string{"db": "db", "12": "7"} {
