@@ -18,8 +18,21 @@ const (
 )
 
 // readPages fills b from the start of a file. Pages that the disk cannot read are zeroed, and their offsets returned in
-// unread.
-func readPages(f vfs.File, b []byte) (unread []int, err error) { return readRange(f, b, 0, nil) }
+// unread. They are tried again at the end, because a fault of the whole disk may have passed meanwhile.
+func readPages(f vfs.File, b []byte) (unread []int, err error) {
+	failed, err := readRange(f, b, 0, nil)
+	if err != nil {
+		return failed, err
+	}
+
+	for _, off := range failed {
+		unread, err = readRange(f, b[off:min(off+pageSize, len(b))], off, unread)
+		if err != nil {
+			return unread, err
+		}
+	}
+	return unread, nil
+}
 
 func readRange(f vfs.File, b []byte, off int, unread []int) ([]int, error) {
 	_, err := f.ReadAt(b, int64(off))
@@ -32,7 +45,7 @@ func readRange(f vfs.File, b []byte, off int, unread []int) ([]int, error) {
 		clear(b)
 		return append(unread, off), nil
 	}
-	const parts = 64 // so that one bad page in a segment costs only three failed reads, which can be slow
+	const parts = 64 // so that one bad page in a segment costs only a few failed reads, which can be slow
 	step := max(len(b)/parts&^(pageSize-1), pageSize)
 	for at := 0; at < len(b); at += step {
 		if unread, err = readRange(f, b[at:min(at+step, len(b))], off+at, unread); err != nil {

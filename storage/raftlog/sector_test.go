@@ -182,3 +182,30 @@ func TestUnreadableSectors(t *testing.T) {
 		t.Errorf("of a disk that reads nothing: %v", err)
 	}
 }
+
+// TestPassingReadErrors: read errors that end during the recovery cost no entry and no copyset.
+func TestPassingReadErrors(t *testing.T) {
+	for failures := 1; failures < 12; failures++ {
+		left := 0
+		fs := vfs.NewFault(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
+			if op.Kind != vfs.OpReadAt || op.Length < pageSize || left == 0 {
+				return vfs.Fault{}
+			}
+			left--
+			return vfs.Fault{Err: syscall.EIO}
+		})
+		opts := testOptions()
+		opts.SegmentSize = 1 << 20
+		opts.CacheBytes = -1
+		l := mustOpen(t, fs, opts)
+		mustAppend(t, l, Update{Copyset: 1, Entries: run(1, 3, 1, 10_000), HardState: hard(3, 2, 0)})
+		mustClose(t, l)
+
+		left = failures
+		l = mustOpen(t, fs, opts)
+		if _, ok := l.Group(1); !ok || len(l.Damaged()) > 0 {
+			t.Errorf("after %d read errors: the copyset exists: %v, damage: %v", failures, ok, l.Damaged())
+		}
+		mustClose(t, l)
+	}
+}
