@@ -164,6 +164,10 @@ func (h *Host) create(ctx context.Context, id layout.CopysetID, peer layout.Peer
 		return ErrRemoved
 	case h.Err() != nil:
 		return h.Err()
+	case have.State != peerlist.Creating && slices.Contains(h.cfg.Store.Copysets(), id):
+		// The next attempt would take it for the remains of this one, and erase it.
+		return fmt.Errorf("multiraft: the disk has a replica of copyset %d that the file %s does not list: restore that file, or "+
+			"give the chunkserver an empty directory if the other replicas are healthy", id, peerlist.Name)
 	case have.State == peerlist.Creating: // an earlier attempt failed halfway
 		if err := h.erase(ctx, id); err != nil {
 			return err

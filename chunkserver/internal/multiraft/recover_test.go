@@ -304,3 +304,32 @@ func TestCutAfterRemoval(t *testing.T) {
 		}
 	})
 }
+
+// TestLostPeerList: a replica that is missing from the peer list is not taken for a half-made one and erased.
+func TestLostPeerList(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, nil)
+		c.found(1)
+		c.retry(c.command(0, 1))
+		c.checkpointed(1)
+		c.halt(1)
+		if err := c.servers[1].fs.Remove("store/" + peerlist.Name); err != nil {
+			t.Fatal(err)
+		}
+
+		for range 2 {
+			c.start(1)
+			if err := c.servers[1].host.Join(c.ctx(), testCopyset, 11); err == nil {
+				t.Error("a peer was created over the replica")
+			}
+			c.halt(1)
+		}
+
+		c.start(1)
+		cs, err := c.servers[1].store.Copyset(testCopyset)
+		if err != nil || contentBytes(cs) == 0 {
+			t.Errorf("the replica is erased: %v", err)
+		}
+	})
+}
