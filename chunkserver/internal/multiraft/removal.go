@@ -38,6 +38,8 @@ var (
 	ErrChecking = errors.New("a voter is reading its replica")
 	// ErrNoRemovalCheck means that a chunkserver runs release 0.4.0 or earlier, which deletes a replica without asking.
 	ErrNoRemovalCheck = errors.New("multiraft: the chunkserver's release has no check before removals")
+	// errStillMember means that the voter has yet to apply the peer's removal, or that the order is stale.
+	errStillMember = errors.New("the peer is still a member")
 	// errCannotConfirm means that a replica's own future is uncertain, so no other one may rely on it.
 	errCannotConfirm = errors.New("its replica has stopped, is no voter, or lacks entries")
 )
@@ -139,9 +141,17 @@ func (g *Group) askAll(ctx context.Context, voters []layout.ChunkserverID, q Rem
 	return responses, false
 }
 
-// CheckRemoval returns nil if this replica has every block that the peer's replica could supply. It returns ErrChecking
-// until it has been read. It does not block.
+// CheckRemoval returns nil if a peer is no member, and this replica has every block that the peer's replica could supply.
+// It returns ErrChecking until it has been read. It does not block.
 func (g *Group) CheckRemoval(q Removal) error {
+	if g.Members().Has(q.Peer) {
+		return errStillMember
+	}
+	return g.checkBlocks(q)
+}
+
+// checkBlocks is CheckRemoval for a peer that may be a member.
+func (g *Group) checkBlocks(q Removal) error {
 	reliable := g.node.Err() == nil && !g.leaving.Load() && g.Members().Voter(g.peer)
 	behind := q.Salvage == g.Salvage() && g.Applied() < q.Applied // after a salvage, indexes cannot be compared
 	if !reliable || behind {
@@ -175,7 +185,7 @@ func (g *Group) checkChange(ctx context.Context, c *copyset.Change) error {
 		return g.noteRemoval(nil)
 	}
 
-	err := g.CheckRemoval(q)
+	err := g.checkBlocks(q)
 	if errors.Is(err, apply.ErrUnreadable) && !unprotected {
 		err = nil
 	}

@@ -202,21 +202,32 @@ func TestRemovalOfSilentMember(t *testing.T) {
 	})
 }
 
-// TestRemovalNeedsEvidence: silent, lagging and leaving replicas confirm nothing.
+// TestRemovalNeedsEvidence: no voter allows the removal of a member, which a stale order may ask for. Voters that are
+// silent, lag or are to be removed themselves allow nothing.
 func TestRemovalNeedsEvidence(t *testing.T) {
-	testRemoval(t, []layout.ChunkserverID{1}, nil, func(_ *testing.T, c *removalTest) {
+	testRemoval(t, []layout.ChunkserverID{1}, nil, func(t *testing.T, c *removalTest) {
 		c.grow(1, 2, 20, true)
 		c.grow(1, 3, 30, true)
-		c.net.isolate(2, true)
-		c.mustWait(ErrNoGroup, c.prepare(3, 2))
+		c.mustWait(errStillMember, c.prepare(3, 1, 2))
 
-		c.retry(c.command(1, 9))
-		c.equal(1, 3)
-		c.net.cut(3, 2, false)
-		c.mustWait(errCannotConfirm, c.prepare(3, 2))
+		c.change(removePeer(3))
+		c.net.isolate(3, true)
+		c.mustWait(ErrNoGroup, c.prepare(3, 1, 2))
 
-		c.net.cut(2, 3, false)
-		c.mustWait(errCannotConfirm, c.prepare(2, 3))
+		q := Removal{Copyset: testCopyset, Peer: 30, Chunkserver: 3, Applied: c.group(2).Applied()}
+		if err := c.group(2).CheckRemoval(q); err != nil {
+			t.Errorf("a voter that has just been copied: %v", err)
+		}
+		ahead := q
+		ahead.Applied += 100
+		if err := c.group(2).CheckRemoval(ahead); !errors.Is(err, errCannotConfirm) {
+			t.Errorf("a voter that lags: %v", err)
+		}
+
+		c.mustWait(errStillMember, c.prepare(2, 1))
+		if err := c.group(2).CheckRemoval(q); !errors.Is(err, errCannotConfirm) {
+			t.Errorf("a voter that is to be removed: %v", err)
+		}
 	})
 }
 
