@@ -14,7 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// inspectMax limits the volumes and versions in one InspectCopyset reply.
+// inspectMax limits the items in one InspectCopyset reply; see copyset.State.Inspect.
 const inspectMax = 16 << 10
 
 // leader returns the replica of a copyset if it leads and is current. closed permits a closed copyset.
@@ -57,6 +57,11 @@ func (v *versionService) InspectCopyset(ctx context.Context, q *chunkv1.InspectC
 			Volume: uint64(info.ID), AccessGeneration: uint64(info.Access), Last: info.Last, Rebased: info.Rebased,
 			BaseVolume: uint64(info.Base.Volume), BaseVersion: info.Base.Version, Lost: info.Lost,
 			Successor: uint64(info.Successor), Exchanges: info.Exchanges,
+		}
+		if !q.GetOnly() {
+			m.Description = info.Description
+			m.DescriptionEpoch = uint64(info.Described.Epoch)
+			m.DescriptionGeneration = uint64(info.Described.Generation)
 		}
 		for _, x := range info.Versions {
 			m.Versions = append(m.Versions, &chunkv1.VersionInCopyset{

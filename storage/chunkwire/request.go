@@ -38,6 +38,7 @@ const (
 	FindChunks
 	Pause
 	Seal
+	Describe
 )
 
 // FindChunksMax limits the chunks that one FindChunks covers.

@@ -7,6 +7,9 @@ import (
 	"slices"
 )
 
+// DescriptionMax limits the description of a volume that a copyset stores, in bytes.
+const DescriptionMax = 2 << 20
+
 // Range is a run of consecutive chunks that share one list of copysets.
 type Range struct {
 	// First is the index of the range's first chunk.

@@ -99,6 +99,9 @@ const (
 	// OP_SEAL makes the hold of the OP_PAUSE with this seq permanent: reads and mutations of the volume get STATUS_SEALED,
 	// even after its deletion. data holds the id of the copy that replaces it, 8 bytes, little endian.
 	Op_OP_SEAL Op = 23
+	// OP_DESCRIBE stores data as the description of the volume, on behalf of the metaserver, unless the copyset has one with a
+	// higher fence. InspectCopyset returns it until the volume is deleted. It needs feature level 7.
+	Op_OP_DESCRIBE Op = 24
 )
 
 // Enum value maps for Op.
@@ -126,6 +129,7 @@ var (
 		21: "OP_FIND_CHUNKS",
 		22: "OP_PAUSE",
 		23: "OP_SEAL",
+		24: "OP_DESCRIBE",
 	}
 	Op_value = map[string]int32{
 		"OP_UNSPECIFIED":       0,
@@ -150,6 +154,7 @@ var (
 		"OP_FIND_CHUNKS":       21,
 		"OP_PAUSE":             22,
 		"OP_SEAL":              23,
+		"OP_DESCRIBE":          24,
 	}
 )
 
@@ -863,7 +868,7 @@ const file_api_chunk_v1_chunk_proto_rawDesc = "" +
 	"\x03Run\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\rR\x06offset\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\rR\x06length\x12\x1c\n" +
-	"\tallocated\x18\x03 \x01(\bR\tallocated*\xfc\x02\n" +
+	"\tallocated\x18\x03 \x01(\bR\tallocated*\x8d\x03\n" +
 	"\x02Op\x12\x12\n" +
 	"\x0eOP_UNSPECIFIED\x10\x00\x12\v\n" +
 	"\aOP_READ\x10\x01\x12\f\n" +
@@ -887,7 +892,8 @@ const file_api_chunk_v1_chunk_proto_rawDesc = "" +
 	"\x11OP_CONFIRM_LEADER\x10\x14\x12\x12\n" +
 	"\x0eOP_FIND_CHUNKS\x10\x15\x12\f\n" +
 	"\bOP_PAUSE\x10\x16\x12\v\n" +
-	"\aOP_SEAL\x10\x17\"\x04\b\n" +
+	"\aOP_SEAL\x10\x17\x12\x0f\n" +
+	"\vOP_DESCRIBE\x10\x18\"\x04\b\n" +
 	"\x10\n" +
 	"\"\x04\b\x0e\x10\x0e*\xf1\x02\n" +
 	"\x06Status\x12\x16\n" +

@@ -929,9 +929,13 @@ type VolumeInCopyset struct {
 	// successor is the copy that an OP_SEAL has named, or 0 if the volume is not sealed.
 	Successor uint64 `protobuf:"varint,580,opt,name=successor,proto3" json:"successor,omitempty"`
 	// exchanges identifies each successful compare and write whose response its initiator may not have received.
-	Exchanges     []uint64 `protobuf:"fixed64,581,rep,packed,name=exchanges,proto3" json:"exchanges,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Exchanges []uint64 `protobuf:"fixed64,581,rep,packed,name=exchanges,proto3" json:"exchanges,omitempty"`
+	// description is the data of the last OP_DESCRIBE, and the other two fields are its fence. A request with only gets none.
+	Description           []byte `protobuf:"bytes,700,opt,name=description,proto3" json:"description,omitempty"`
+	DescriptionEpoch      uint64 `protobuf:"varint,701,opt,name=description_epoch,json=descriptionEpoch,proto3" json:"description_epoch,omitempty"`
+	DescriptionGeneration uint64 `protobuf:"varint,702,opt,name=description_generation,json=descriptionGeneration,proto3" json:"description_generation,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *VolumeInCopyset) Reset() {
@@ -1032,6 +1036,27 @@ func (x *VolumeInCopyset) GetExchanges() []uint64 {
 		return x.Exchanges
 	}
 	return nil
+}
+
+func (x *VolumeInCopyset) GetDescription() []byte {
+	if x != nil {
+		return x.Description
+	}
+	return nil
+}
+
+func (x *VolumeInCopyset) GetDescriptionEpoch() uint64 {
+	if x != nil {
+		return x.DescriptionEpoch
+	}
+	return 0
+}
+
+func (x *VolumeInCopyset) GetDescriptionGeneration() uint64 {
+	if x != nil {
+		return x.DescriptionGeneration
+	}
+	return 0
 }
 
 type VersionInCopyset struct {
@@ -1482,7 +1507,7 @@ const file_api_chunk_v1_versions_proto_rawDesc = "" +
 	"\x13InspectCopysetReply\x12:\n" +
 	"\avolumes\x18\x01 \x03(\v2 .ashlar.chunk.v1.VolumeInCopysetR\avolumes\x12\x1f\n" +
 	"\vnext_volume\x18\x02 \x01(\x04R\n" +
-	"nextVolume\"\xd9\x02\n" +
+	"nextVolume\"\xe2\x03\n" +
 	"\x0fVolumeInCopyset\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12+\n" +
 	"\x11access_generation\x18\x02 \x01(\x04R\x10accessGeneration\x12\x12\n" +
@@ -1494,7 +1519,10 @@ const file_api_chunk_v1_versions_proto_rawDesc = "" +
 	"\bversions\x18\a \x03(\v2!.ashlar.chunk.v1.VersionInCopysetR\bversions\x12\x12\n" +
 	"\x04lost\x18U \x01(\bR\x04lost\x12\x1d\n" +
 	"\tsuccessor\x18\xc4\x04 \x01(\x04R\tsuccessor\x12\x1d\n" +
-	"\texchanges\x18\xc5\x04 \x03(\x06R\texchanges\"\xcd\x01\n" +
+	"\texchanges\x18\xc5\x04 \x03(\x06R\texchanges\x12!\n" +
+	"\vdescription\x18\xbc\x05 \x01(\fR\vdescription\x12,\n" +
+	"\x11description_epoch\x18\xbd\x05 \x01(\x04R\x10descriptionEpoch\x126\n" +
+	"\x16description_generation\x18\xbe\x05 \x01(\x04R\x15descriptionGeneration\"\xcd\x01\n" +
 	"\x10VersionInCopyset\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1f\n" +
 	"\vbase_volume\x18\x02 \x01(\x04R\n" +

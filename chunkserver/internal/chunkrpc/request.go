@@ -157,6 +157,8 @@ func op(o chunkwire.Op) (copyset.Op, bool) {
 		return copyset.OpPause, true
 	case chunkwire.Seal:
 		return copyset.OpSeal, true
+	case chunkwire.Describe:
+		return copyset.OpDescribe, true
 	}
 	return 0, false
 }

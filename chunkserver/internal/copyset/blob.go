@@ -13,14 +13,15 @@ import (
 )
 
 // Versions of the encoding. blobVersion, which older releases can read too, is for a state without exchanges.
-// blobExchanges adds exchanges, blobCuts volumes that were in a cut, blobBases volumes that got a base, and blobMoves
-// temporary versions and seals.
+// blobExchanges adds exchanges, blobCuts volumes that were in a cut, blobBases volumes that got a base, blobMoves
+// temporary versions and seals, and blobDescriptions the descriptions of volumes.
 const (
-	blobVersion   = 1
-	blobExchanges = 2
-	blobCuts      = 3
-	blobBases     = 4
-	blobMoves     = 5
+	blobVersion      = 1
+	blobExchanges    = 2
+	blobCuts         = 3
+	blobBases        = 4
+	blobMoves        = 5
+	blobDescriptions = 6
 )
 
 // blobSalvaged is added to the version if the copyset was ever salvaged.
@@ -33,7 +34,7 @@ var errBlob = errors.New("copyset: malformed state")
 // Marshal returns the state as checkpoints and raft snapshots carry it. Equal states have equal encodings. v is an
 // unsigned varint; lists are preceded by their length and sorted by their first field.
 //
-//	version:1 (1 to 5)
+//	version:1 (1 to 6)
 //	index:v term:v
 //	configuration version:v  voters[v] learners[v] outgoing[v] learners next[v]  auto leave:1
 //	peers[ peer:v chunkserver:v ]
@@ -44,7 +45,8 @@ var errBlob = errors.New("copyset: malformed state")
 //	         from version 2 on: exchanges[ initiator:v epoch:v seq:v chunk:v offset:v length:v digest:16 ], not sorted
 //	         from version 3 on: last cut:v versions[ number:v index:v (from version 4 on: base dropped:1) ] the newest is held:1
 //	         from version 4 on: base  number of the last rebase:v
-//	         version 5: temporary:1 for each version  number of the seal:v successor:v ]
+//	         from version 5 on: temporary:1 for each version  number of the seal:v successor:v
+//	         version 6: bytes of the description:v (unless 0: epoch:v generation:v description) ]
 //	base: volume:v version:v, which may be a lost base
 //	if the version has blobSalvaged: number of the salvage:v term:v closed:1
 //	CRC32C:4, little endian, of all bytes before it
@@ -73,6 +75,9 @@ func (s *State) Marshal() []byte {
 		if version >= blobMoves {
 			b.move(v)
 		}
+		if version >= blobDescriptions {
+			b.description(v.description)
+		}
 	}
 	if s.salvaged.Number != 0 {
 		b.b[0] |= blobSalvaged
@@ -86,10 +91,12 @@ func versionFor(volumes map[layout.VolumeID]*volume) byte {
 	least := byte(blobVersion)
 	for _, v := range volumes {
 		switch {
+		case len(v.description.data) > 0:
+			return blobDescriptions
 		case v.moving():
-			return blobMoves
+			least = blobMoves
 		case v.cuts.rebased != 0 || slices.ContainsFunc(v.cuts.versions, version.lost):
-			least = blobBases
+			least = max(least, blobBases)
 		case v.cuts.last != 0:
 			least = max(least, blobCuts)
 		case len(v.exchanges) > 0:
@@ -156,7 +163,7 @@ func (ini *initiator) marshal(b *encoder) {
 // Unmarshal parses the output of Marshal. It does not retain b. It returns ErrVersion if a newer release wrote the
 // state.
 func Unmarshal(b []byte) (*State, error) {
-	if len(b) > 0 && (b[0]&^blobSalvaged < blobVersion || b[0]&^blobSalvaged > blobMoves) {
+	if len(b) > 0 && (b[0]&^blobSalvaged < blobVersion || b[0]&^blobSalvaged > blobDescriptions) {
 		return nil, fmt.Errorf("%w: state %d", ErrVersion, b[0])
 	}
 	if len(b) < 5 || layout.CRC(b[:len(b)-4]) != binary.LittleEndian.Uint32(b[len(b)-4:]) {
@@ -187,6 +194,9 @@ func Unmarshal(b []byte) (*State, error) {
 		}
 		if version >= blobMoves {
 			d.move(v)
+		}
+		if version >= blobDescriptions {
+			s.setDescription(v, d.description())
 		}
 		for _, ini := range v.initiators {
 			s.count(v, ini)

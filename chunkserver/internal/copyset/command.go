@@ -41,6 +41,8 @@ const (
 	// The steps of a move (move.go).
 	OpPause Op = 22
 	OpSeal  Op = 23
+	// OpDescribe stores the description of a volume (description.go).
+	OpDescribe Op = 24
 )
 
 // Mutates reports whether the op changes data on behalf of an initiator.
@@ -125,6 +127,9 @@ func (c *Command) Validate() error {
 	}
 	if c.Op.IsMoveOp() {
 		return c.validateMove()
+	}
+	if c.Op == OpDescribe {
+		return c.validateDescribe()
 	}
 	if c.Chunk.Volume == 0 && c.Op != OpDigest {
 		return errors.New("no volume")
@@ -282,7 +287,7 @@ func (c *Command) Decode(data []byte, crcs []uint32) error {
 	}
 	switch c.Op {
 	case OpWrite, OpDiscard, OpWriteZeroes, OpCompareAndWrite, OpRaise, OpRaiseAccess, OpDeleteVolume, OpDigest, OpOpen:
-	case OpHold, OpKeep, OpDrop, OpAbandon, OpRebase, OpDetach, OpFill, OpLose, OpPause, OpSeal:
+	case OpHold, OpKeep, OpDrop, OpAbandon, OpRebase, OpDetach, OpFill, OpLose, OpPause, OpSeal, OpDescribe:
 	default:
 		return fmt.Errorf("%w: op %d", ErrVersion, data[1])
 	}

@@ -26,7 +26,8 @@
 //	92  4  p, the bytes of payload
 //	96 4n  CRC32C of each whole block, in order
 //	 …  p  payload: the data of a write; the expected data, then the new data, of a compare and write;
-//	       the volumes of a cut, 8 bytes each; volume:8 version:8 of the base of a rebase; the successor:8 of a seal
+//	       the volumes of a cut, 8 bytes each; volume:8 version:8 of the base of a rebase; the successor:8 of a seal;
+//	       the description of a volume
 //
 // # Effects of an entry
 //
@@ -54,7 +55,8 @@
 // The steps of a cut, the write barrier of a snapshot (ops 11 to 14), name all its volumes in this copyset and have no
 // fences; see cut.go. The ops of clones and rollbacks (15 to 17) have none either; see base.go.
 // Op 18 marks data as lost; see lost.go. Ops 22 and 23 are the steps of a move, after which a mutation gets the result
-// of steps 2 to 4 for its fence, or else SEALED; see move.go.
+// of steps 2 to 4 for its fence, or else SEALED; see move.go. Op 24 stores the description of a volume; see
+// description.go.
 //
 // After a salvage, and until op 19 opens the copyset, the commands of hosts get CLOSED before step 1; see salvage.go.
 //

@@ -21,6 +21,9 @@ type VolumeInfo struct {
 	Successor layout.VolumeID
 	// Exchanges identifies the compare and writes whose responses the initiators may not have received.
 	Exchanges []uint64
+	// Description must not be modified. It is empty if the copyset has none. Described is the fence of its OpDescribe.
+	Description []byte
+	Described   layout.Fence
 }
 
 // VersionInfo describes a version. Kept is false while its cut holds the volume, and after it was dropped.
@@ -33,8 +36,11 @@ type VersionInfo struct {
 	Temporary    bool
 }
 
-// Inspect returns the volumes from first on, by id, until it has returned limit volumes and versions together. next is the
-// volume to continue with, 0 when none is left.
+// inspectUnit is the part of a description that counts as one item for the limit of Inspect, in bytes.
+const inspectUnit = 64
+
+// Inspect returns the volumes from first on, by id, until it has returned limit items: volumes, versions and parts of
+// descriptions. next is the volume to continue with, 0 when none is left.
 func (s *State) Inspect(first layout.VolumeID, limit int) (out []VolumeInfo, next layout.VolumeID) {
 	for _, id := range slices.Sorted(maps.Keys(s.volumes)) {
 		if id < first {
@@ -45,6 +51,7 @@ func (s *State) Inspect(first layout.VolumeID, limit int) (out []VolumeInfo, nex
 		}
 		v := s.volumes[id]
 		info := VolumeInfo{ID: id, Access: v.access, Last: v.cuts.last, Rebased: v.cuts.rebased, Successor: v.seal.successor}
+		info.Description, info.Described = v.description.data, v.description.fence
 		for i := range v.exchanges {
 			info.Exchanges = append(info.Exchanges, v.exchanges[i].id())
 		}
@@ -55,7 +62,7 @@ func (s *State) Inspect(first layout.VolumeID, limit int) (out []VolumeInfo, nex
 			info.Versions = append(info.Versions, one)
 		}
 		out = append(out, info)
-		limit = limit - 1 - len(info.Versions)
+		limit -= 1 + len(info.Versions) + len(info.Description)/inspectUnit
 	}
 	return out, 0
 }

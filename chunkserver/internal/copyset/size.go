@@ -8,7 +8,7 @@ package copyset
 // The maximum encoded size of each part of a state (see Marshal), in bytes. An outcome other than OK counts with its
 // size in memory, which is larger.
 const (
-	volumeBytes   = 89
+	volumeBytes   = 113
 	versionBytes  = 42
 	pairBytes     = 43
 	doneBytes     = 3
@@ -50,6 +50,9 @@ func (v *View) Grows(c *Command) bool {
 	}
 	if vol.deleted || c.Op == OpDeleteVolume || c.Op == OpRaiseAccess {
 		return false
+	}
+	if c.Op == OpDescribe {
+		return true
 	}
 	_, known := vol.fences[c.Initiator]
 	return !known || c.Op == OpCompareAndWrite || c.Op != OpRaise && c.LowWater < c.Seq

@@ -73,6 +73,8 @@ type volume struct {
 	cuts       cuts
 	seal       seal
 	recent     recentChanges
+
+	description description
 }
 
 type initiator struct {
@@ -202,6 +204,8 @@ func (s *State) run(c *Command, index uint64, d Data) (Outcome, error) {
 		return s.pause(id, uint64(c.Seq), index, d)
 	case c.Op == OpSeal:
 		return s.seal(id, seal{uint64(c.Seq), c.successor()}), nil
+	case c.Op == OpDescribe:
+		return s.storeDescription(c), nil
 	case c.Op == OpRaiseAccess:
 		v := s.volume(id)
 		if c.Access > v.access {
@@ -311,6 +315,7 @@ func (s *State) deleteVolume(id layout.VolumeID, d Data) (Outcome, error) {
 	v.deleted = true
 	v.access = layout.DeletedAccess
 	v.exchanges = nil
+	s.setDescription(v, description{})
 	v.recent = recentChanges{}
 	s.stale[id] = struct{}{}
 	return Outcome{Code: OK, Access: layout.DeletedAccess}, nil
