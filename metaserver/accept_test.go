@@ -1,7 +1,6 @@
 package metaserver_test
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 
@@ -75,17 +74,10 @@ func TestFencedBeforeRestore(t *testing.T) {
 			return strings.Contains(problems, "Hosts cannot access volume fenced") && strings.Contains(problems, "ashlar volume accept fenced") &&
 				strings.Contains(problems, "Volume gone was deleted")
 		})
-		id := fmt.Sprint(later.GetId())
-		note := func() bool {
-			notes := strings.Join(must(admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t).GetNotes(), "\n")
-			return strings.Contains(notes, "Volumes that are not in the metadata hold 16.0 KiB per replica: "+id)
-		}
-		eventually(t, "the volume without a record is named", note)
-		must(admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Deleted: id}))(t)
-		if !c.purged(later) {
-			t.Error("the copysets were not told to delete the volume without a record")
-		}
-		eventually(t, "nothing is left of it", func() bool { return !note() })
+		eventually(t, "the volume without a record is back", func() bool {
+			v, _ := admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: "later"})
+			return v.GetId() == later.GetId()
+		})
 		eventually(t, "the volume has been compared with its copysets", func() bool {
 			return !must(admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: "fenced"}))(t).GetReconciling()
 		})

@@ -101,6 +101,7 @@ func TestRestoreOlder(t *testing.T) {
 		c, _ := lossy(t)
 		admin := c.Admin
 		old, _ := save(t, admin)
+		must(admin.RenameVolume(t.Context(), &metav1.RenameVolumeRequest{Name: "v", NewName: "renamed"}))(t)
 		must(admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: "w", Size: 1 << 20}))(t)
 		newest := awaitCopy(t, c.meta, 2)
 		file := must(os.ReadFile(newest))(t)
@@ -109,15 +110,11 @@ func TestRestoreOlder(t *testing.T) {
 		_, err := restore(t.Context(), admin, old, false)
 		wantCode(t, err, codes.FailedPrecondition, newest)
 		must(restore(t.Context(), admin, old, true))(t)
-		if v := must(admin.ListVolumes(t.Context(), &metav1.ListVolumesRequest{}))(t); len(v.GetVolumes()) != 1 {
-			t.Errorf("%v", v)
-		}
+		must(admin.ShowVolume(t.Context(), &metav1.ShowVolumeRequest{Name: "v"}))(t)
 		loseEtcd(c.Etcd)
 		c.awaitBlocked("ashlar metadata restore")
 		must(restore(t.Context(), admin, file, true))(t)
-		if v := must(admin.ListVolumes(t.Context(), &metav1.ListVolumesRequest{}))(t); len(v.GetVolumes()) != 2 {
-			t.Errorf("%v", v)
-		}
+		must(admin.ShowVolume(t.Context(), &metav1.ShowVolumeRequest{Name: "renamed"}))(t)
 	})
 }
 

@@ -23,6 +23,13 @@ func (r copysetClient) RaiseEpoch(ctx context.Context, c layout.CopysetID, v lay
 	return g.Epoch, outcome(q, &resp, err)
 }
 
+// Describe implements catalog.Descriptions.
+func (r copysetClient) Describe(ctx context.Context, c layout.CopysetID, v layout.VolumeID, fence layout.Fence, data []byte) error {
+	q := &chunkwire.Request{Op: chunkwire.Describe, Copyset: c, Chunk: layout.ChunkID{Volume: v}, Fence: fence, Data: data}
+	resp, err := r.r.Do(ctx, q, nil)
+	return outcome(q, &resp, err)
+}
+
 // fences returns nil if the process passed its own Raiser, and has no router.
 func (t *term) fences() snapshots.Fences {
 	if t.router == nil {

@@ -45,7 +45,9 @@ type metadataRestorer struct {
 
 // restore reads a backup from r and returns once it is stored in etcd.
 func (re *metadataRestorer) restore(ctx context.Context, r io.Reader, older bool, progress func(metarpc.RestoreProgress)) error {
-	if err := re.vacant(ctx); err != nil {
+	if err := re.vacant(ctx); apierr.Is(err, apierr.Precondition) {
+		return re.supplement(ctx, r, err, progress)
+	} else if err != nil {
 		return err
 	}
 	file, err := re.spool(r)

@@ -119,12 +119,14 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	t.counter = snapshots.NewSpaceCounter(t.replicas)
 	raiser := t.s.o.Raiser
 	var replicas catalog.Replicas
+	var descriptions catalog.Descriptions
 	if raiser == nil {
 		cluster := t.topology.Cluster()
 		router := chunkclient.NewRouter(chunkclient.Options{Cluster: cluster[:], Identity: t.s.o.Identity, Patient: true})
 		t.router = &termRouter{router, t.election}
 		raiser = copysetClient{t.router}
 		replicas = t.replicas
+		descriptions = copysetClient{t.router}
 	}
 	t.catalog, err = catalog.Open(ctx, catalog.Options{
 		Raiser: salvage.Raiser{Raiser: raiser, Salvages: t.topology.Salvages}, Salvaging: t.topology.Salvages.Has,
@@ -132,7 +134,8 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 		TrashKeep: t.s.cfg.TrashKeep, Copysets: copysetClient{t.router}, Revision: t.history.Revision(), Replicas: replicas, Counter: t.counter,
 		Seed: uint64(t.history.Revision()), Fences: t.fences(), Cluster: t.topology.Cluster(), MarkNAA: t.topology.Gateways.AllReadNAAMark,
 		Publish: func(ctx context.Context) error { return t.exports.Publish(ctx, t.topology) },
-		Owners:  t.credentials.Users.Owners, Pools: t.topology.PoolNames, Unreported: t.topology.Unreported,
+		Owners:  t.credentials.Users.Owners, Unreported: t.topology.Unreported,
+		Descriptions: descriptions, Topology: t.topology, RestoredBelow: t.history.RestoredBelow(),
 	})
 	if err == nil && !t.s.cfg.AcceptLostSecrets && !t.credentials.HasClusterKey() && t.catalog.Targets.SecretsLost() {
 		return &blocker{text: "the stored CHAP secrets were encrypted with another key: give this metaserver the seal-key-file of the others, or the newest " +
@@ -232,6 +235,8 @@ func (t *term) volumeWork(ctx context.Context) error {
 	g.Go(func() error { return t.catalog.Clones.Losses.Run(ctx, t.replicas) })
 	g.Go(func() error { return t.runMoves(ctx) })
 	g.Go(func() error { return t.catalog.Reconciler.Run(ctx) })
+	g.Go(func() error { return t.catalog.Discovery.Run(ctx) })
+	g.Go(func() error { return t.catalog.Describer.Run(ctx) })
 	g.Go(func() error { return t.salvager().Run(ctx) })
 	return g.Wait()
 }

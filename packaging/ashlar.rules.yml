@@ -530,6 +530,14 @@ groups:
         annotations:
           summary: "A restored volume cannot be compared with its copysets"
           description: "Fix the cause of the failed comparison. If that is impossible, use the volume as the backup describes it: ashlar volume accept VOLUME. Run ashlar cluster status for the details."
+      - alert: AshlarVolumeUnrecorded
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"volume-unrecorded\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: volume-unrecorded, severity: warning}
+        annotations:
+          summary: "Copysets have data of unknown volumes"
+          description: "Start all machines, and the volumes return by themselves. Those from before feature level 7 need a later metadata backup, such as a copy in DIR/records of a chunkserver: ashlar metadata restore FILE. To give a volume up and free its space: ashlar volume purge ID. Run ashlar cluster status for the details."
       - alert: AshlarVolumeTruncated
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"volume-truncated\"}) > 0"
         for: 30s

@@ -147,18 +147,20 @@ func keptBackup(t *testing.T, dir, want string) {
 	checkClosed(ctx, t, restoreKept(ctx, t, dir, kept.BackupFile), want, true)
 }
 
-// keptBeforeMoves restores metadata that has the moved volumes in their old places. They still have their latest data.
+// keptBeforeMoves restores metadata that has the moved volumes in their old places. Their copysets have no layouts
+// at that level, so they wait for a later backup. They then have their latest data.
 func keptBeforeMoves(t *testing.T, dir, _ string) {
 	ctx, cancel := context.WithTimeout(t.Context(), keptTimeout)
 	defer cancel()
-	c := restoreKept(ctx, t, dir, "before-moves.gz")
+	c := restoreKept(ctx, t, dir, "before-moves.gz", kept.BackupFile)
 	if err := errors.Join(c.Check(ctx), c.CheckTrash(ctx)); err != nil {
 		t.Error(err)
 	}
 }
 
-// restoreKept starts a closed cluster without its etcd, and restores a metadata backup in its directory.
-func restoreKept(ctx context.Context, t *testing.T, dir, backup string) kept.Closed {
+// restoreKept starts a closed cluster without its etcd, and restores a metadata backup in its directory. The later
+// backups supply what that one lacks.
+func restoreKept(ctx context.Context, t *testing.T, dir, backup string, later ...string) kept.Closed {
 	t.Helper()
 	if err := os.RemoveAll(filepath.Join(dir, "etcd-1")); err != nil {
 		t.Fatal(err)
@@ -168,6 +170,12 @@ func restoreKept(ctx context.Context, t *testing.T, dir, backup string) kept.Clo
 			t.Fatal(err)
 		}
 	})
+	for _, file := range later {
+		await(t, "the cluster takes the later backup", func() bool {
+			_, err := c.Run(ctx, "metadata", "restore", filepath.Join(dir, file))
+			return err == nil
+		})
+	}
 	// "cluster restore" stops waiting if the chunkservers start so slowly that the alarm volume-unreconciled is raised.
 	await(t, "all volumes are reconciled", func() bool {
 		r, err := c.Admin.ListVolumes(ctx, &metav1.ListVolumesRequest{})

@@ -327,6 +327,12 @@ func (m *restoreModel) restore() {
 
 // verify compares all volumes with the model. It follows the advice of the status about deleted volumes and imports.
 func (m *restoreModel) verify() {
+	listed := slices.Concat(m.list(false), m.list(true))
+	for id := range m.volumes {
+		if !slices.ContainsFunc(listed, func(v *metav1.Volume) bool { return v.GetId() == id }) {
+			m.t.Fatalf("volume %d is gone", id)
+		}
+	}
 	for _, v := range m.list(false) {
 		if m.volumes[v.GetId()] != nil {
 			m.verifyVolume(v.GetName())
@@ -385,7 +391,7 @@ func (m *restoreModel) compare(what string, got, want []byte) {
 	}
 }
 
-// freeAll deletes every volume, also those that only the status names, and waits until the disks are empty.
+// freeAll deletes every volume, and waits until the disks are empty.
 func (m *restoreModel) freeAll() {
 	for _, v := range m.list(false) {
 		m.delete(v, true)
@@ -393,15 +399,7 @@ func (m *restoreModel) freeAll() {
 	for _, v := range m.list(true) {
 		m.run("volume purge %d", v.GetId())
 	}
-	unrecorded := regexp.MustCompile(`Volumes that are not in the metadata hold [^:]*: ([\d, ]+\d|\d)`)
 	eventually(m.t, "all space is free", func() bool {
-		if ids := unrecorded.FindStringSubmatch(admin(m.t, m.cl, "cluster", "status")); ids != nil {
-			for id := range strings.SplitSeq(ids[1], ", ") {
-				_, err := m.cl.Admin(m.t.Context(), "volume", "purge", id) // it fails if the status is a heartbeat behind
-				m.t.Logf("volume purge %s: %v", id, err)
-			}
-			return false
-		}
 		space := admin(m.t, m.cl, "chunkserver", "show", "1", "-o", "json")
 		return strings.Contains(space, `"versions_bytes": 0,`) && strings.Contains(space, `"content_bytes": 0,`)
 	})

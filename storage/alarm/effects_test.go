@@ -68,6 +68,7 @@ var effects = map[string]string{
 	"volume-doubted":          "No host can access it. A host may have been fenced after the metadata backup, so both sides of its cluster could write.",
 	"volume-salvaged":         "No host can access them, because their last writes may be missing. Their schedules are paused: a backup or a standby may be newer.",
 	"volume-gone":             "It was deleted after the metadata backup, but is listed again.",
+	"volume-unrecorded":       "The data is kept, but cannot be read.",
 	"volume-unreconciled":     "Snapshots, clones and resizes are refused, and hosts may wait.",
 	"volume-truncated":        "Hosts cannot reach the data beyond the old size.",
 	"volume-lost-blocks":      "Reads of those blocks fail.",

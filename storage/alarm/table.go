@@ -349,6 +349,13 @@ var (
 			"and hosts may wait.",
 	}, action.Format("Fix the cause of the failed comparison. If that is impossible, use the volume as the backup describes it: %s",
 		action.VolumeAccept.If(action.Otherwise)))
+	VolumeUnrecorded = row(Kind{
+		ID: "volume-unrecorded", Severity: Warning, Title: "Copysets have data of unknown volumes",
+		Text: "Volumes that are not in the metadata hold {amount} per replica: {ids}. They were created after the metadata backup, and no " +
+			"copyset has reported their layout.",
+	}, action.Format("Start all machines, and the volumes return by themselves. Those from before feature level 7 need a later metadata "+
+		"backup, such as a copy in DIR/records of a chunkserver: %s. To give a volume up and free its space: %s",
+		action.RestoreAny.If(action.Checked), action.VolumePurgeAnyID.If(action.Otherwise)))
 	VolumeTruncated = row(Kind{
 		ID: "volume-truncated", Severity: Critical, Title: "A restored volume has data beyond its size",
 		Text: "Volume {volume} was enlarged after the metadata backup, and hosts cannot reach its data beyond the old size.",

@@ -9,6 +9,7 @@
 //	   I/O limits and weights in the records of volumes;
 //	   deltas in the index of a disk; numbered bindings; labels; users with a prefix and a quota; unannounced gateways
 //	6  moves of volumes: copy ids in records and exports, sealed volumes in logs and states
+//	7  descriptions of volumes, with their layouts, in logs and states
 //
 // Rules for a new level:
 //
@@ -54,8 +55,10 @@ const (
 	BuiltinEtcd Level = 5
 	// Moves is the level at which volumes can move to other copysets.
 	Moves Level = 6
+	// Layouts is the level at which copysets store the layouts of their volumes.
+	Layouts Level = 7
 	// Newest is the newest level that this release supports. New clusters start at it.
-	Newest = Moves
+	Newest = Layouts
 )
 
 // Raised returns the level to which the first use of a feature of level l raises a cluster. The features up to level 5

@@ -382,8 +382,7 @@ type CheckJoinReply struct {
 	Disks []*KnownDisk `protobuf:"bytes,241,rep,name=disks,proto3" json:"disks,omitempty"`
 	// former is set if the caller takes the place of the machine with its name, or has taken it and not started yet.
 	Former *FormerMachine `protobuf:"bytes,242,opt,name=former,proto3" json:"former,omitempty"`
-	// recovered_from is set after "ashlar setup --recover" until a second machine is back. Until then, the recovery can be
-	// repeated from a newer backup.
+	// recovered_from is set only by releases 0.3.0 and 0.4.0, after "ashlar setup --recover" until a second machine is back.
 	RecoveredFrom *RecoveredFrom `protobuf:"bytes,245,opt,name=recovered_from,json=recoveredFrom,proto3" json:"recovered_from,omitempty"`
 	// portals has the HOST:PORT of each portal that the gateways announce to hosts.
 	Portals []string `protobuf:"bytes,270,rep,name=portals,proto3" json:"portals,omitempty"`

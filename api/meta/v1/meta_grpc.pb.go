@@ -665,11 +665,12 @@ type AdminClient interface {
 	// Errors: ABORTED if etcd compacted the revision being read, in which case the backup has to be restarted.
 	Backup(ctx context.Context, in *BackupRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BackupReply], error)
 	// Restore loads a backup file into an etcd that has lost the metadata. Only a metaserver that declines to become
-	// active for this reason accepts it.
+	// active for this reason accepts it. The active metaserver takes from it only the volumes and moves that an earlier
+	// restore has lost.
 	//
 	// Errors: INVALID_ARGUMENT if the file is damaged, too large or in a newer format. PERMISSION_DENIED if it belongs to
-	// another cluster. FAILED_PRECONDITION if the cluster still has its metadata, if the file needs a newer release, or
-	// if the metaserver has a newer copy and older is not set. ABORTED if the restore fails for another reason.
+	// another cluster. FAILED_PRECONDITION if the cluster has its metadata and lacks nothing in the file, if the file needs a
+	// newer release, or if the metaserver has a newer copy and older is not set. ABORTED if the restore fails for another reason.
 	Restore(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[RestoreRequest, RestoreReply], error)
 }
 
@@ -2275,11 +2276,12 @@ type AdminServer interface {
 	// Errors: ABORTED if etcd compacted the revision being read, in which case the backup has to be restarted.
 	Backup(*BackupRequest, grpc.ServerStreamingServer[BackupReply]) error
 	// Restore loads a backup file into an etcd that has lost the metadata. Only a metaserver that declines to become
-	// active for this reason accepts it.
+	// active for this reason accepts it. The active metaserver takes from it only the volumes and moves that an earlier
+	// restore has lost.
 	//
 	// Errors: INVALID_ARGUMENT if the file is damaged, too large or in a newer format. PERMISSION_DENIED if it belongs to
-	// another cluster. FAILED_PRECONDITION if the cluster still has its metadata, if the file needs a newer release, or
-	// if the metaserver has a newer copy and older is not set. ABORTED if the restore fails for another reason.
+	// another cluster. FAILED_PRECONDITION if the cluster has its metadata and lacks nothing in the file, if the file needs a
+	// newer release, or if the metaserver has a newer copy and older is not set. ABORTED if the restore fails for another reason.
 	Restore(grpc.BidiStreamingServer[RestoreRequest, RestoreReply]) error
 	mustEmbedUnimplementedAdminServer()
 }

@@ -2,8 +2,6 @@ package auth
 
 import (
 	"context"
-	"slices"
-	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -69,18 +67,4 @@ func (c *Credentials) ClusterKey() ([]byte, error) {
 		return nil, err
 	}
 	return c.SealKey(), nil
-}
-
-// OnlyOneBack reports whether a machine has joined after a metadata backup was taken, and the cluster has other machines,
-// none of which has called or got a certificate since.
-func (c *Credentials) OnlyOneBack(id string, backup time.Time) bool {
-	own := c.Find(id)
-	if own == nil || own.JoinedUnixMs < backup.UnixMilli() {
-		return false
-	}
-	all := c.Machines()
-	return len(all) > 1 && !slices.ContainsFunc(all, func(m *Machine) bool {
-		signed := time.UnixMilli(m.ExpiresUnixMs).Add(-trust.Life)
-		return m.ID != id && (signed.After(backup) || !c.Followers.LastCall(m.ID).IsZero())
-	})
 }

@@ -2,7 +2,6 @@ package auth
 
 import (
 	"testing"
-	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 )
@@ -39,30 +38,4 @@ func TestReclaim(t *testing.T) {
 			}
 		})
 	}
-}
-
-// TestOnlyOneBack: a recovery can be undone until another machine calls, or gets a certificate.
-func TestOnlyOneBack(t *testing.T) {
-	t.Parallel()
-	simnet.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		backup := b.now.Add(time.Second)
-		b.term(b.o)
-		check := func(when string, want bool) {
-			t.Helper()
-			if b.OnlyOneBack(b.Find("a").ID, backup) != want {
-				t.Errorf("%s: got %t", when, !want)
-			}
-		}
-		check("after a plain restore", false)
-		_, err := b.Reclaim(t.Context(), b.request("a"))
-		b.must(err)
-		b.report(0, "a")
-		check("after the recovery", true)
-		b.report(0, "b")
-		check("after a call", false)
-		b.must(b.renew("b"))
-		b.term(b.o)
-		check("after a new certificate", false)
-	})
 }

@@ -21,6 +21,8 @@ const (
 	targetTable      = "target"
 	grantTable       = "grant"
 	reservationTable = "reservation"
+	describedTable   = "described"
+	discoveryTable   = "discovery"
 )
 
 // Space provides information about copysets and their disks.
@@ -42,12 +44,20 @@ type Space interface {
 	Holding(volume layout.VolumeID) []layout.CopysetID
 	// Versioned reports whether a copyset reports versions or a base of a volume.
 	Versioned(volume layout.VolumeID) bool
-	// Complete reports whether chunkservers have had enough time to report the copysets missing from restored metadata.
+	// Complete reports whether the running chunkservers have had time to report their copysets.
 	Complete() bool
 	// Stored returns the bytes of a volume's content in the given copysets, and those that only its versions use.
 	Stored(volume layout.VolumeID, in []layout.CopysetID) (content, kept uint64)
 	// Held returns the number of bytes of a volume on each disk, in the given copysets.
 	Held(volume layout.VolumeID, in []layout.CopysetID) placement.DiskBytes
+}
+
+// Topology provides what the reconciliation needs to know about all copysets. *topology.Topology documents the methods.
+type Topology interface {
+	CopysetIDs() []layout.CopysetID
+	WithStrays(pool string) layout.ChunkserverID
+	LastSalvage() uint64
+	SalvageOf(layout.CopysetID) (number uint64, known bool)
 }
 
 // Options configure a Catalog.
@@ -69,8 +79,11 @@ type Options struct {
 	Fences snapshots.Fences
 	// Counter counts the space of versions. It may be nil.
 	Counter *snapshots.SpaceCounter
-	// Pools returns the names of all pools. It may be nil if no volume moves.
-	Pools func() []string
+	// Descriptions stores the descriptions of volumes in their copysets. It may be nil, and Topology may be nil if it is.
+	Descriptions Descriptions
+	Topology     Topology
+	// RestoredBelow is 0 unless the metadata was ever restored. It may then lack volumes and copysets with lower ids.
+	RestoredBelow uint64
 	// Salvaging reports whether a copyset is being salvaged. It may be nil.
 	Salvaging func(layout.CopysetID) bool
 	// Unreported returns the copysets whose chunkservers have yet to show that the metadata is current. It may be nil.
@@ -119,6 +132,8 @@ type Catalog struct {
 	Snapshots    *snapshots.Snapshots
 	Clones       *snapshots.Clones
 	Reconciler   *Reconciler
+	Describer    *Describer
+	Discovery    *Discovery
 	Inbound      *Inbound
 	Moves        *Moves
 
@@ -151,9 +166,6 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 	if o.Unreported == nil {
 		o.Unreported = func() map[layout.CopysetID]bool { return nil }
 	}
-	if o.Pools == nil {
-		o.Pools = func() []string { return nil }
-	}
 	if o.Owners == nil {
 		o.Owners = func() []string { return nil }
 	}
@@ -164,6 +176,8 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 		o.RaiseRetry = time.Second
 	}
 	cat := &Catalog{o: o, w: metastore.NewWriter(o.Store, o.Changed), awaited: snapshots.Uses{}, changes: newChangeSet()}
+	cat.Describer = newDescriber(cat)
+	cat.Discovery = newDiscovery(cat)
 	cat.Volumes = newVolumes(cat)
 	cat.Trash = newTrash(cat)
 	cat.Targets = newTargets(cat)
@@ -190,7 +204,9 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 	cat.Clones = snapshots.NewClones(snapshots.CloneOptions{
 		Writer: cat.w, Volumes: cloneVolumes{o.Space, cat}, Snapshots: cat.Snapshots, Copysets: o.Copysets, Epoch: layout.Epoch(o.Revision), Log: o.Log, Now: o.Now,
 	})
-	for _, load := range []func(context.Context) error{cat.Volumes.load, cat.Trash.load, cat.Reservations.load, cat.Targets.load} {
+	for _, load := range []func(context.Context) error{
+		cat.Volumes.load, cat.Trash.load, cat.Reservations.load, cat.Targets.load, cat.Discovery.load, cat.Describer.load,
+	} {
 		if err := load(ctx); err != nil {
 			return nil, err
 		}

@@ -13,6 +13,8 @@
 //	Clones         package snapshots    clones, rollbacks, flattens and imports; their state is in VolumeRecord
 //	Moves          package moves        moves to other copysets; their state is in VolumeRecord
 //	Reconciler     no table             reconciles volumes with their copysets after a metadata restore
+//	Describer      table "described"    key ID      the digest of the description that a volume's copysets have
+//	Discovery      table "discovery"    key "state" the copysets that were searched for volumes since the last restore
 //	Inbound        package restores     volumes that receive backups; their state is in VolumeRecord
 //
 // The table "ids" holds the next free ids under the key "namespace". Ids are 16 hexadecimal digits.

@@ -33,6 +33,7 @@ func (c changeSet) target(iqn string, t *TargetRecord) {
 // noteVolume records that the record old, which may be nil, is replaced with v. The caller holds the lock.
 func (cat *Catalog) noteVolume(old, v *VolumeRecord) {
 	cat.changes.volumes[v.ID] = true
+	cat.Describer.changed(v.ID)
 	if old == nil || old.Name != v.Name || v.Trash != nil { // the LUNs of a target have the names of their volumes
 		for _, t := range cat.Targets.mapping(v.ID) {
 			cat.changes.target(t.IQN, t)

@@ -138,7 +138,8 @@ func (in *Inbound) Fence(x *metastore.Tx, next *VolumeRecord) {
 	x.Apply(in.cat.revoker.wake)
 }
 
-// Resized returns a copy of a record with another size. The caller has zeroed the data beyond a smaller one.
+// Resized returns a copy of a record with another size. The caller has zeroed the data beyond a smaller one, and runs
+// the change within Describer.Growing.
 func (in *Inbound) Resized(v *VolumeRecord, size uint64) (*VolumeRecord, error) {
 	vs := in.cat.Volumes
 	next := *v

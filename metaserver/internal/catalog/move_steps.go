@@ -153,6 +153,8 @@ func (ms *Moves) checkSwitch(m *Moving) error {
 		return &MoveWaitError{"the snapshots of the volume have just changed"}
 	case m.To != nil && (m.To.Size != m.Size || m.To.Ranges != len(m.Ranges)): // the version lacks what hosts write to the rest
 		return &MoveWaitError{"the size of the volume has just changed"}
+	case !ms.cat.Describer.describesMove(m.VolumeRecord):
+		return &MoveWaitError{"the copysets have yet to store the layout of the new copy"}
 	case slices.ContainsFunc(m.Move.Copysets, ms.cat.o.Salvaging):
 		return &MoveWaitError{"a copyset is being salvaged"}
 	}

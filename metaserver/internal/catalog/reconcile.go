@@ -23,11 +23,15 @@ type reconciliation struct {
 	inv snapshots.Inventory
 	// states is this volume's part of inv.
 	states snapshots.CopysetStates
-	// stored is the restored record. old is the same with the volume's current copy, and next becomes the corrected one.
-	stored, old *VolumeRecord
-	next        VolumeRecord
-	// replaced are the copies that the volume has left since, if any.
-	replaced []layout.VolumeID
+	// old is the restored record with the volume's current copy, and next becomes the corrected one.
+	old  *VolumeRecord
+	next VolumeRecord
+	// described is the newest description of that copy, or nil.
+	described *Description
+	// unused are the copies to delete, with their copysets.
+	unused map[layout.VolumeID][]layout.CopysetID
+	// withhold is set if a salvage has affected the volume without knowing of it.
+	withhold bool
 	// ownEnd is the end of the volume's own, not inherited, blocks. It may be too low if it is below the size of the
 	// volume or of its rollback.
 	ownEnd int64
@@ -38,31 +42,29 @@ type reconciliation struct {
 
 // reconcile corrects the metadata of a volume. The record of the volume is stored last, so an interrupted attempt is retried.
 func (rc *Reconciler) reconcile(ctx context.Context, id layout.VolumeID, s *survey) error {
+	old, err := rc.relocate(ctx, id, s)
+	if old == nil || err != nil {
+		return err
+	}
+	r := &reconciliation{cat: rc.cat, inv: s.inv, old: old, snapshots: map[uint64]*snapshots.Record{}}
+	r.described = s.described[old.CopyID()]
+	r.states, err = s.statesOf(old)
+	if err != nil {
+		return err
+	}
+	if err := r.repairSalvaged(ctx); err != nil {
+		return err
+	}
+	if err := r.restoreAccess(ctx); err != nil {
+		return err
+	}
+	r.findUnused(s)
+
 	rc.mu.RLock()
-	old := rc.cat.Volumes.any(id)
-	records := rc.cat.Snapshots.Records(id)
+	records := slices.Clone(rc.cat.Snapshots.Records(id))
 	rc.mu.RUnlock()
-	if old == nil || !old.reconciling() {
-		return nil
-	}
-	r := &reconciliation{cat: rc.cat, inv: s.inv, stored: old, old: old, snapshots: map[uint64]*snapshots.Record{}}
-	if s.all != nil && s.mayHaveMoved(old, s.all.errors) {
-		if err := r.follow(ctx, s); err != nil {
-			return err
-		}
-	}
-	for _, c := range r.old.copysets() {
-		if !s.replied[c] {
-			return fmt.Errorf("copyset %d is not in the metadata, and no leader has reported it", c)
-		}
-	}
-	r.states = s.inv[r.old.CopyID()]
 	r.next = *r.old
 	r.next.NeedsConfirmation = ""
-	records = slices.Clone(records)
-	for i, record := range records {
-		records[i] = record.InCopy(r.old.CopyID())
-	}
 	if r.deleted() {
 		r.lose(records)
 	} else {
@@ -103,11 +105,16 @@ func (r *reconciliation) lose(records []*snapshots.Record) {
 	}
 }
 
+// copysets returns the copysets of the record, and all others that know the volume.
+func (r *reconciliation) copysets() []layout.CopysetID {
+	return slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(r.old.copysets(), maps.Keys(r.states)))))
+}
+
 // fence stops the writes of gateways that still use the lost placement, including those to copysets missing from the
 // record.
 func (r *reconciliation) fence(ctx context.Context) error {
-	for c, in := range r.states {
-		if in.Access >= r.old.Access {
+	for _, c := range r.copysets() {
+		if r.states[c].Access >= r.old.Access {
 			continue
 		}
 		attempt, cancel := context.WithTimeout(ctx, revokeTimeout)
@@ -122,9 +129,34 @@ func (r *reconciliation) fence(ctx context.Context) error {
 
 // placement puts each chunk where its data is, and finds the data beyond the volume's size.
 func (r *reconciliation) placement(ctx context.Context) error {
+	if r.described == nil {
+		return r.inferPlacement(ctx)
+	}
+	if ranges := r.described.Volume.Ranges; !isPrefix(ranges, r.old.Ranges) { // the record has a range that was never used
+		r.next.Ranges = ranges
+		r.next.Size = min(r.next.Size, int64(r.next.chunks())*int64(r.next.ChunkSize))
+	}
+	m := r.next.layoutMap()
+	chunks, err := r.cat.o.Replicas.Chunks(ctx, m.CopyID(), m.Copysets(), r.lastStripe())
+	for _, c := range chunks {
+		if at, _ := m.Copyset(c.Index); at == c.Copyset && c.End > 0 {
+			r.ownEnd = max(r.ownEnd, m.Offset(c.Index, c.End-1)+1)
+		}
+	}
+	return err
+}
+
+// lastStripe returns the first chunk that may have data beyond the size of the volume or of its rollback.
+func (r *reconciliation) lastStripe() uint32 {
+	v := &r.next
+	size := min(v.Size, cmp.Or(v.Clone.Work.To.Size, v.Size))
+	return uint32(size/(int64(v.ChunkSize)*int64(v.StripeCount))) * v.StripeCount
+}
+
+// inferPlacement is placement for a volume from before level.Layouts. It derives the ranges from the stored chunks.
+func (r *reconciliation) inferPlacement(ctx context.Context) error {
 	m := r.old.layoutMap()
-	size := min(m.Size, cmp.Or(r.old.Clone.Work.To.Size, m.Size))
-	first := uint32(size/(int64(m.ChunkSize)*int64(m.StripeCount))) * m.StripeCount
+	first := r.lastStripe()
 	switch {
 	case !r.old.Restore.Unsafe:
 	case m.Copy == 0:
@@ -184,7 +216,7 @@ func (r *reconciliation) locate(m *layout.Map, chunks []snapshots.Chunk) (stored
 
 // moved reports whether the placement has changed.
 func (r *reconciliation) moved() bool {
-	return len(r.replaced) > 0 || !reflect.DeepEqual(r.old.Ranges, r.next.Ranges)
+	return !reflect.DeepEqual(r.old.Ranges, r.next.Ranges)
 }
 
 // lacking returns the copysets of the new placement for which has is false.
@@ -298,8 +330,8 @@ func (r *reconciliation) store(x *metastore.Tx) error {
 	if now == nil || !now.reconciling() {
 		return nil
 	}
-	if !reflect.DeepEqual(now.Clone, r.stored.Clone) {
-		return errors.New("the import finished during the comparison")
+	if !reflect.DeepEqual(now.Clone, r.old.Clone) || now.Copy != r.old.Copy {
+		return errChanged
 	}
 	next := *now
 	if now.Clone.Inbound.Kind == "" && r.next.Clone.Inbound.Kind != "" { // hosts may have been using it
@@ -311,6 +343,7 @@ func (r *reconciliation) store(x *metastore.Tx) error {
 	next.Ranges = r.next.Ranges
 	next.Clone = r.next.Clone
 	next.Restore.end()
+	next.Salvage.Withheld = next.Salvage.Withheld || r.withhold
 	r.storeMove(x, &next)
 	if r.moved() {
 		next.Pending = next.copysets()

@@ -88,6 +88,7 @@ func (rs *Reservations) put(x *metastore.Tx, rec *reservationRecord) {
 	x.Apply(func() {
 		rs.mu.records[rec.Volume] = rec
 		rs.cat.changes.volumes[rec.Volume] = true
+		rs.cat.Describer.changed(rec.Volume)
 	})
 }
 

@@ -53,6 +53,11 @@ type Restore struct {
 	// UnixMs is the time of the restore. Above is higher than the number of any earlier cut.
 	UnixMs int64  `json:"unix_ms,omitempty"`
 	Above  uint64 `json:"above,omitempty"`
+	// Former are the copies that the volume has left since the backup. The end of the reconciliation deletes them.
+	Former []layout.VolumeID `json:"former,omitempty"`
+	// Discovered means that the metadata lacked the volume. Unmapped is set until it has got its LUNs back.
+	Discovered bool `json:"discovered,omitempty"`
+	Unmapped   bool `json:"unmapped,omitempty"`
 }
 
 // Until returns the end of the grace period, in which an administrator is expected to check the restored metadata.
@@ -65,9 +70,14 @@ func (r *Restore) end() {
 	r.Pending = ""
 	r.Unsafe = false
 	r.Hold = false
+	r.Former = nil
+	r.Unmapped = false
 }
 
 func (v *VolumeRecord) reconciling() bool { return v.Restore.Pending != "" && !v.Deleting }
+
+// MayHaveMoved reports whether the volume may have a later copy than its record, until it is reconciled.
+func (v *VolumeRecord) MayHaveMoved() bool { return v.reconciling() && v.Restore.Unsafe }
 
 // ImportUnknown reports whether the volume has an import from before a restore, which may have finished since.
 func (v *VolumeRecord) ImportUnknown() bool { return v.importing() && v.Restore.UnixMs != 0 }
@@ -85,12 +95,12 @@ type Replicas interface {
 // Invariants:
 //
 //  1. Until a volume is reconciled, nothing changes its versions, base or placement. It can only be deleted.
-//  2. A volume is reconciled only after every copyset of its pool has responded, because it may have grown into any of
-//     them.
+//  2. A volume is reconciled only after every copyset in its newest description has responded. One without a description
+//     may have grown into any copyset of its pool, so it waits for all that are known or have a stray replica.
 //  3. Each chunk of a volume has data in at most one copyset, and the placement lists every copyset that has versions
 //     or a base of the volume. Reconciliation preserves this, so it also holds for a later restore of any backup.
 //  4. Reconciliation deletes no data that anything could still read.
-//  5. A volume that has moved gets its latest copy (reconcile_move.go).
+//  5. A volume that has moved gets its latest copy (reconcile_layout.go). No layout of a copy is ever guessed.
 type Reconciler struct {
 	cat *Catalog
 	// requested holds the volumes that were marked for reconciliation in this term because of a contradiction. The turn
@@ -136,7 +146,8 @@ func (rc *Reconciler) safe(ctx context.Context) (out map[layout.VolumeID]bool, i
 	out = map[layout.VolumeID]bool{}
 	failed := rc.cat.o.Replicas.Inspect(ctx, slices.Collect(maps.Keys(used)), inv)
 	for v := range rc.cat.Volumes.all() {
-		out[v.ID] = !v.Restore.Unsafe && servable(v, inv[v.CopyID()], failed) && !rc.mayRollBack(v, inv[v.CopyID()])
+		out[v.ID] = !v.Restore.Unsafe && servable(v, inv[v.CopyID()], failed) && !rc.mayRollBack(v, inv[v.CopyID()]) &&
+			!outgrown(v, newestDescription(inv[v.CopyID()]))
 	}
 	return out, inv
 }
@@ -198,7 +209,9 @@ func (rc *Reconciler) begin(old *VolumeRecord, above uint64, safe, failback bool
 	if failback {
 		next.Clone.Inbound = snapshots.Inbound{Kind: snapshots.InboundStandby}
 	}
-	next.Restore = Restore{UnixMs: rc.cat.o.Now().UnixMilli(), Above: above}
+	next.Restore = Restore{
+		UnixMs: rc.cat.o.Now().UnixMilli(), Above: above, Former: old.Restore.Former, Discovered: old.Restore.Unmapped, Unmapped: old.Restore.Unmapped,
+	}
 	if inspects {
 		next.Restore.Pending = Restored
 		next.Restore.Unsafe = !safe
@@ -240,6 +253,7 @@ func (rc *Reconciler) skip(v *VolumeRecord) error {
 		return apierr.New(apierr.Precondition, "volume %q is still being compared with its copysets, and no action is needed: see ashlar cluster status", v.Name)
 	}
 	v.Restore.end()
+	v.Pending = v.copysets()
 	if v.Move.Running() { // its copy stays, because the move may have finished
 		rc.cat.Moves.end(v, MoveFailed, metadataRestored)
 	}
@@ -247,6 +261,16 @@ func (rc *Reconciler) skip(v *VolumeRecord) error {
 		v.Clone.GiveUp(metadataRestored)
 	}
 	return nil
+}
+
+// mayHaveMoved reports whether any volume may have a copy that its record lacks. The caller holds the turn or the lock.
+func (rc *Reconciler) mayHaveMoved() bool {
+	for v := range rc.cat.Volumes.all() {
+		if v.MayHaveMoved() {
+			return true
+		}
+	}
+	return false
 }
 
 // pending returns the volumes to reconcile.
@@ -259,36 +283,6 @@ func (rc *Reconciler) pending() (out []*VolumeRecord) {
 		}
 	}
 	return out
-}
-
-// survey holds what the copysets have reported about some volumes. It stays valid while they await reconciliation.
-type survey struct {
-	volumes map[layout.VolumeID]bool
-	inv     snapshots.Inventory
-	replied map[layout.CopysetID]bool
-	// completeMarks calls Reconciler.completeMarks at most once per attempt.
-	completeMarks func() (map[uint64]bool, error)
-	// all is set if the attempt has asked the copysets of all pools.
-	all *allPools
-	// latest maps a volume to the latest copy without a record that names it. named has the copies that were asked.
-	latest map[layout.VolumeID]layout.VolumeID
-	named  map[layout.VolumeID]bool
-	// settled has the copies whose seals can no longer be released.
-	settled map[layout.VolumeID]bool
-}
-
-func newSurvey() survey {
-	return survey{
-		volumes: map[layout.VolumeID]bool{}, inv: snapshots.Inventory{}, replied: map[layout.CopysetID]bool{},
-		latest: map[layout.VolumeID]layout.VolumeID{}, named: map[layout.VolumeID]bool{}, settled: map[layout.VolumeID]bool{},
-	}
-}
-
-// allPools is the outcome of asking pools in one attempt.
-type allPools struct {
-	// pools has the pool of each copyset, and errors a failure of each pool that has not responded completely.
-	pools  map[layout.CopysetID]string
-	errors map[string]error
 }
 
 // Run reconciles volumes until ctx is done.
@@ -315,70 +309,23 @@ func (rc *Reconciler) Run(ctx context.Context) error {
 	}
 }
 
-// ask queries the copysets in the volumes' pools that have not responded yet, and those of all pools if a volume may
-// have moved. It returns an error for each pool in which a query fails.
-func (rc *Reconciler) ask(ctx context.Context, s *survey, pending []*VolumeRecord) map[string]error {
-	all := &allPools{pools: map[layout.CopysetID]string{}, errors: map[string]error{}}
-	for _, v := range pending {
-		s.volumes[v.ID] = true
-		rc.askPool(ctx, s, v.Pool, all)
-	}
-	s.all = nil
-	if rc.cat.o.Fences != nil && slices.ContainsFunc(pending, func(v *VolumeRecord) bool { return s.mayHaveMoved(v, all.errors) }) {
-		for _, pool := range rc.cat.o.Pools() {
-			rc.askPool(ctx, s, pool, all)
-		}
-		rc.settleSeals(ctx, s)
-		rc.findOwners(ctx, s)
-		s.all = all
-	}
-	return all.errors
-}
+// errChanged means that a volume or its copysets have changed during an attempt. The next one begins with a new survey.
+var errChanged = errors.New("the volume has changed during the comparison")
 
-// askPool queries the copysets of a pool that have not responded yet, once in an attempt.
-func (rc *Reconciler) askPool(ctx context.Context, s *survey, pool string, all *allPools) {
-	if _, asked := all.errors[pool]; asked {
-		return
-	}
-	candidates, _ := rc.cat.o.Space.Candidates(pool)
-	var missing []layout.CopysetID
-	for _, r := range candidates {
-		all.pools[r.ID] = pool
-		if !s.replied[r.ID] {
-			missing = append(missing, r.ID)
-		}
-	}
-	failed := rc.cat.o.Replicas.Inspect(ctx, missing, s.inv)
-	var err error
-	for _, c := range missing {
-		s.replied[c] = failed[c] == nil
-		err = cmp.Or(err, failed[c])
-	}
-	all.errors[pool] = err
-}
-
-// mayHaveMoved reports whether the recorded copy of a volume is sealed, or cannot be inspected.
-func (s *survey) mayHaveMoved(v *VolumeRecord, pools map[string]error) bool {
-	return pools[v.Pool] != nil || sealedIn(s.inv[v.CopyID()])
-}
-
-// attempt reconciles the pending volumes, and reports whether all of them are done.
+// attempt reconciles the pending volumes, and reports whether none of them has failed.
 func (rc *Reconciler) attempt(ctx context.Context, s *survey, pending []*VolumeRecord) bool {
-	pools := rc.ask(ctx, s, pending)
+	rc.ask(ctx, s, pending)
 	s.completeMarks = sync.OnceValues(func() (map[uint64]bool, error) { return rc.completeMarks(ctx, s.inv) })
 	errs := make([]error, len(pending))
 	var g errgroup.Group
 	g.SetLimit(reconcileConcurrency)
 	for i, v := range pending {
-		errs[i] = pools[v.Pool]
-		if errs[i] == nil || s.all != nil {
-			g.Go(func() error { errs[i] = rc.reconcile(ctx, v.ID, s); return nil })
-		}
+		g.Go(func() error { errs[i] = rc.reconcile(ctx, v.ID, s); return nil })
 	}
 	_ = g.Wait() // each volume has its own error
 	failed := map[layout.VolumeID]string{}
 	for i, v := range pending {
-		if errs[i] != nil {
+		if errs[i] != nil && !errors.Is(errs[i], errChanged) {
 			failed[v.ID] = errs[i].Error()
 		} else {
 			delete(s.volumes, v.ID)

@@ -22,6 +22,7 @@ func (ts *Targets) setLocked(iqn string, t *TargetRecord) {
 	index := &ts.mu.index
 	ts.cat.changes.target(iqn, ts.mu.targets[iqn])
 	ts.cat.changes.target(iqn, t)
+	ts.cat.Describer.targetChanged(ts.mu.targets[iqn], t)
 	if old := ts.mu.targets[iqn]; old != nil {
 		for _, l := range old.LUNs {
 			index.byVolume[l.Volume] = slices.DeleteFunc(index.byVolume[l.Volume], func(name string) bool { return name == iqn })

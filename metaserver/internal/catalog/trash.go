@@ -306,6 +306,10 @@ func (t *Trash) Purge(ctx context.Context, which string) ([]layout.CopysetID, er
 	var id layout.VolumeID
 	err := t.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		v := t.unrecorded(which)
+		if v != nil && t.cat.Reconciler.mayHaveMoved() {
+			return apierr.New(apierr.Precondition, "volume %s may hold the data of a volume that has moved, and is still being compared with its "+
+				"copysets: see ashlar cluster status", which)
+		}
 		if v != nil && t.cat.Volumes.any(v.ID) != nil { // the first copy of a volume that has moved
 			v.Copy = v.ID
 			v.ID = t.cat.Volumes.newID(x)

@@ -32,6 +32,8 @@ type View struct {
 	Losses map[layout.VolumeID]*snapshots.Loss
 	// ReconcileErrors maps each volume whose reconciliation cannot finish to the reason.
 	ReconcileErrors map[layout.VolumeID]string
+	// Unrecorded are the copies of volumes that copysets had after the last restore, and that the metadata lacked then.
+	Unrecorded []layout.VolumeID
 }
 
 // View returns the current state.
@@ -40,6 +42,7 @@ func (cat *Catalog) View() *View {
 	defer cat.w.RUnlock()
 	v := cat.view(slices.Clone(cat.Volumes.mu.sorted), cat.Trash.oldest(), slices.Collect(maps.Values(cat.Targets.mu.targets)))
 	v.Snapshots = cat.Snapshots.Summaries()
+	v.Unrecorded = cat.Discovery.mu.rec.Unrecorded
 	return v
 }
 

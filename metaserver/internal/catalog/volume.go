@@ -209,6 +209,7 @@ func (vs *Volumes) forget(x *metastore.Tx, id layout.VolumeID) {
 	x.Delete(volumeTable, key(uint64(id)))
 	x.Apply(func() {
 		vs.cat.changes.volumes[id] = true
+		vs.cat.Describer.changed(id)
 		vs.sortLocked(vs.get(id), nil)
 		delete(vs.mu.records, id)
 		vs.cat.Snapshots.ForgetCopy(id)
@@ -428,7 +429,19 @@ func (vs *Volumes) Rename(ctx context.Context, name, to string) (*VolumeRecord, 
 }
 
 // Resize enlarges a volume. Resizing it to its current size is a no-op.
-func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (*VolumeRecord, error) {
+func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (rec *VolumeRecord, err error) {
+	err = vs.cat.Describer.Growing(ctx, func() error {
+		rec, err = vs.resize(ctx, name, size)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	vs.cat.Describer.await(ctx, rec.ID) // so that the copysets have the new size too
+	return rec, nil
+}
+
+func (vs *Volumes) resize(ctx context.Context, name string, size uint64) (*VolumeRecord, error) {
 	var rec *VolumeRecord
 	err := vs.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		old, err := vs.named(name)
@@ -474,7 +487,7 @@ func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (*Volum
 	return rec, nil
 }
 
-// extend appends a range if the volume's chunks do not cover its size.
+// extend appends a range if the volume's chunks do not cover its size. The change must run within Describer.Growing.
 func (vs *Volumes) extend(v *VolumeRecord) error {
 	have := uint64(v.chunks())
 	want := layout.ChunksFor(v.Size, v.ChunkSize, v.StripeCount)
@@ -484,22 +497,30 @@ func (vs *Volumes) extend(v *VolumeRecord) error {
 	if len(v.Ranges) >= rangesMax {
 		return apierr.New(apierr.Exhausted, "volume %q has reached the limit of %d resizes: create another volume", v.Name, rangesMax)
 	}
-	list, err := vs.place(v.Pool, uint32(want-have), v.ChunkSize)
-	if err != nil {
-		return err
+	added := layout.Range{First: uint32(have), Chunks: uint32(want - have)}
+	added.Copysets = vs.cat.Describer.planned(v, added)
+	if added.Copysets == nil {
+		var err error
+		added.Copysets, err = vs.place(v.Pool, added.Chunks, v.ChunkSize)
+		if err != nil {
+			return err
+		}
 	}
 	old := v.copysets()
-	v.Ranges = append(slices.Clone(v.Ranges), layout.Range{First: uint32(have), Chunks: uint32(want - have), Copysets: list})
+	v.Ranges = append(slices.Clone(v.Ranges), added)
 	if sizeOf(v.raised()) > metastore.BytesMax { // otherwise access to the volume could not be revoked
 		return apierr.New(apierr.Exhausted, "volume %q has been resized so often that its chunk map would be too large for etcd: enlarge it in "+
 			"fewer steps, or create another volume", v.Name)
+	}
+	if err := vs.cat.Describer.plan(v, added); err != nil {
+		return err
 	}
 	if v.Access == firstAccess {
 		return nil
 	}
 	// Copysets that are new to the volume must learn its access generation, so that they reject revoked rights.
 	v.Pending = slices.Clone(v.Pending)
-	for _, c := range list {
+	for _, c := range added.Copysets {
 		if !slices.Contains(old, c) {
 			v.Pending = append(v.Pending, c)
 		}

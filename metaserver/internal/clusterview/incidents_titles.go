@@ -62,8 +62,10 @@ var families = []family{
 	{kinds: kinds{alarm.VolumeSalvaged}, title: saying("salvaged volumes need to be accepted")},
 	{kinds: kinds{alarm.VolumeLostBlocks}, key: together, title: saying("a salvage has lost blocks")},
 	{
-		kinds: kinds{alarm.VolumeDoubted, alarm.VolumeGone, alarm.VolumeTruncated, alarm.VolumeUnreconciled, alarm.ImportUnknown, alarm.Strays},
-		key:   together, title: saying("the restored metadata is older than the data on the disks"),
+		kinds: kinds{
+			alarm.VolumeDoubted, alarm.VolumeGone, alarm.VolumeTruncated, alarm.VolumeUnreconciled, alarm.VolumeUnrecorded, alarm.ImportUnknown, alarm.Strays,
+		},
+		key: together, title: saying("the restored metadata is older than the data on the disks"),
 	},
 	{kinds: kinds{alarm.VolumeWaits}, key: together, title: saying("the data of some volumes is unavailable")},
 	{kinds: kinds{alarm.RepositoryUnreachable}, title: naming("repository", "repository %s cannot be accessed", "")},

@@ -49,11 +49,12 @@ func (p *problems) restoreProblems() {
 		p.raise(alarm.VolumeUnreconciled, alarm.With{"volumes": one(len(stuck), "volume ", "volumes ") + format.Few(stuck, listMax), "volume": stuck[0], "cause": cause})
 		p.about("volume", stuck...)
 	}
+	p.unrecordedProblems()
 }
 
 // restoreNotes adds what a recent metadata restore has changed, and what it keeps from being deleted.
 func (p *View) restoreNotes(out *metav1.ClusterStatusReply) {
-	var reconciling, recovered, trashed []string
+	var reconciling, discovered, recovered, trashed []string
 	var until time.Time
 	for _, v := range p.Catalog.Volumes {
 		if v.Deleting {
@@ -61,6 +62,9 @@ func (p *View) restoreNotes(out *metav1.ClusterStatusReply) {
 		}
 		if v.Restore.Pending != "" {
 			reconciling = append(reconciling, v.Name)
+		}
+		if v.Restore.Discovered && v.Restore.Recent(time.Now()) {
+			discovered = append(discovered, v.Name)
 		}
 		if s := p.Catalog.Snapshots[v.CopyID()]; v.Restore.Recent(time.Now()) && s.Ready+s.Incomplete > 0 {
 			until = v.Restore.Until()
@@ -76,6 +80,10 @@ func (p *View) restoreNotes(out *metav1.ClusterStatusReply) {
 	}
 	if len(reconciling) > 0 {
 		addNotes(out, action.Format("After the metadata restore, these volumes are still being compared with their copysets: %s.", format.Few(reconciling, listMax)))
+	}
+	if len(discovered) > 0 {
+		addNotes(out, action.Format("These volumes were created after the metadata backup, and have been recovered from their copysets: %s. "+
+			"Check their LUNs, and set their schedules again.", format.Few(discovered, listMax)))
 	}
 	if len(recovered) > 0 {
 		addNotes(out, action.Format("Snapshots taken after the metadata backup were recovered under new names, for %s (%s). To delete them: %s",

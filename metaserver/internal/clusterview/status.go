@@ -28,8 +28,6 @@ type Metaserver struct {
 	Level      level.Level
 	Candidates []election.Candidate
 	Blocked    []Blocked
-	// Restored is true if older metadata was ever restored.
-	Restored bool
 	// Etcd lists the etcd members. EtcdFull is true if etcd is full and rejects every change.
 	Etcd     []etcdclient.MemberStatus
 	EtcdFull bool
@@ -119,9 +117,6 @@ func (p *View) Status(cluster topology.ClusterID, cat *catalog.Catalog, m Metase
 	p.addRefusedLogins(out)
 	p.trash(out, cat)
 	p.restoreNotes(out)
-	if m.Restored {
-		p.unrecorded(out)
-	}
 	p.upgradeNotes(out, m)
 	if len(out.Metaservers)+len(out.DownMetaservers) < 2 {
 		addNotes(out, action.Format("There is no standby metaserver. If this one stops, volumes cannot be created or "+

@@ -4,13 +4,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/action"
 	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -55,20 +55,24 @@ func (p *View) unrecordedVolumes() (ids []layout.VolumeID) {
 	return ids
 }
 
-// unrecorded adds a note about the unrecorded volumes.
-func (p *View) unrecorded(out *metav1.ClusterStatusReply) {
+// unrecordedProblems raises the alarm about the data that a metadata restore has left without a volume.
+func (p *problems) unrecordedProblems() {
+	if len(p.Catalog.Unrecorded) == 0 {
+		return
+	}
+	if slices.ContainsFunc(slices.Concat(p.Catalog.Volumes, p.Catalog.Trash), (*catalog.VolumeRecord).MayHaveMoved) {
+		return
+	}
 	var ids []string
 	var bytes uint64
 	for _, id := range p.unrecordedVolumes() {
-		bytes += p.Cluster.Usage[id] + p.Cluster.Kept[id].Bytes
-		ids = append(ids, id.String())
-	}
-	if n := len(ids); n > 0 {
-		if n > listMax {
-			ids = append(ids[:listMax], fmt.Sprintf("and %d more", n-listMax))
+		if _, found := slices.BinarySearch(p.Catalog.Unrecorded, id); found {
+			bytes += p.Cluster.Usage[id] + p.Cluster.Kept[id].Bytes
+			ids = append(ids, id.String())
 		}
-		addNotes(out, action.Format("Volumes that are not in the metadata hold %s per replica: %s. They were created after the "+
-			"metadata backup that was restored, and cannot be read. To free their space: %s", format.EstimatedSize(bytes), strings.Join(ids, ", "), action.VolumePurgeAnyID))
+	}
+	if len(ids) > 0 {
+		p.raise(alarm.VolumeUnrecorded, alarm.With{"amount": format.EstimatedSize(bytes), "ids": format.Few(ids, listMax)})
 	}
 }
 

@@ -38,8 +38,6 @@ const (
 	numbersKey = "numbers"
 	// recoveryKey is the key of a PendingRecovery.
 	recoveryKey = "unsettled"
-	// sourceKey is the key of a Source.
-	sourceKey = "source"
 )
 
 const (
@@ -90,14 +88,6 @@ type PendingRecovery struct {
 	Raised bool `json:"raised,omitempty"`
 }
 
-// Source identifies the backup that was restored last. The fields are those of its Header, and Reader.Catalog.
-type Source struct {
-	Term     int64     `json:"term"`
-	Revision int64     `json:"revision"`
-	Time     time.Time `json:"time"`
-	Catalog  []byte    `json:"catalog"`
-}
-
 // SplitBrainError reports that stale metadata was detected too often.
 type SplitBrainError struct{}
 
@@ -124,7 +114,6 @@ type History struct {
 	numbers numbersRecord
 	// recovery is nil unless the metadata is suspected to be older than the cluster.
 	recovery *PendingRecovery
-	source   *Source
 }
 
 // OpenHistory records the start of a term. It must be the term's first write.
@@ -170,9 +159,6 @@ func (h *History) load(ctx context.Context) error {
 		case key == recoveryKey:
 			h.recovery = &PendingRecovery{}
 			return metastore.Decode(rec, h.recovery)
-		case key == sourceKey:
-			h.source = &Source{}
-			return metastore.Decode(rec, h.source)
 		case strings.HasPrefix(key, termPrefix):
 			var t termRecord
 			if err := metastore.Decode(rec, &t); err != nil {
@@ -221,9 +207,6 @@ func (h *History) Above() uint64 { return h.own.Number << layout.EraShift }
 
 // Restored reports whether the metadata was ever found to be older than the cluster.
 func (h *History) Restored() bool { return h.numbers.Since > 0 }
-
-// Source returns the backup that was restored last, or nil. The caller must not modify it.
-func (h *History) Source() *Source { return h.source }
 
 // RestoredBelow returns the lowest id of a volume or copyset that was created after the last restore, or 0 if there was
 // no restore.

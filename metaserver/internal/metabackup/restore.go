@@ -128,7 +128,6 @@ func Restore(ctx context.Context, s *metastore.Store, file io.Reader, term int64
 			last.Put(historyTable, recoveryKey, PendingRecovery{
 				Cause: "it was restored from a backup", Revision: max(term, r.Header().Term), Term: r.Header().Terms + termsScanMax,
 			})
-			last.Put(historyTable, sourceKey, Source{Term: r.Header().Term, Revision: r.Header().Revision, Time: r.Header().Time, Catalog: r.Catalog()})
 			last.Delete(restoreTable, begunKey)
 			last.DeleteAll(blockedTable, "") // metaservers that lacked the metadata; one with another blocker writes its key again
 			return s.Commit(ctx, &last)

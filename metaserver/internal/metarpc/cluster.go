@@ -20,7 +20,7 @@ func (a *adminServer) ClusterStatus(ctx context.Context, _ *metav1.ClusterStatus
 	t := termOf(ctx)
 	m := clusterview.Metaserver{
 		Version: a.s.o.Version, Level: t.Level, Candidates: a.s.o.Candidates(), Blocked: a.s.o.Blocked(ctx), EtcdProblem: t.EtcdProblem(),
-		Restored: t.History.Restored(), Address: a.s.o.Address, Lacks: a.s.names.Lacks, Scrubs: t.stats.lastScrubs(), Forecasts: &t.forecasts,
+		Address: a.s.o.Address, Lacks: a.s.names.Lacks, Scrubs: t.stats.lastScrubs(), Forecasts: &t.forecasts,
 		Oversized: &t.oversized,
 	}
 	m.Etcd, m.EtcdFull = a.s.o.Etcd()

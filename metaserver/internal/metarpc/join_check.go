@@ -56,7 +56,7 @@ func (ts *trustServer) CheckJoin(ctx context.Context, r *metav1.CheckJoinRequest
 	cluster, view := t.Topology.Cluster(), t.Topology.View()
 	out := &metav1.CheckJoinReply{
 		ClusterId: cluster[:], Level: uint32(t.Level), Version: ts.s.o.Version, CallerAddress: callerAddress(ctx), Daemons: ts.s.RunningMetaservers(),
-		Disks: j.knownDisks(), RecoveredFrom: ts.recoveredFrom(t),
+		Disks: j.knownDisks(),
 	}
 	out.Encrypted = t.Credentials.DiskKey() != nil || clusterview.NeedDiskKey(view.Chunkservers)
 	if !r.GetIdentify() {

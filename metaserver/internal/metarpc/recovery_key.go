@@ -28,16 +28,3 @@ func (ts *trustServer) ExportRecoveryKey(ctx context.Context, _ *metav1.ExportRe
 	_ = t.SealKeys.Exported(metastore.WithRequest(ctx, "")) // a full etcd must not withhold the key, and the alarm stays
 	return &metav1.ExportRecoveryKeyReply{Secret: key.Text(), ClusterId: key.Cluster[:], DiskKeyMissing: key.Disk == nil && t.needsDiskKey()}, nil
 }
-
-// recoveredFrom returns the backup from which this machine has recovered the cluster, or nil once another machine is back.
-// An external etcd keeps its metadata when a recovery is undone, so the recovery cannot be repeated there.
-func (ts *trustServer) recoveredFrom(t *activeTerm) *metav1.RecoveredFrom {
-	own := ts.s.o.Identity.Machine()
-	source := t.History.Source()
-	if source == nil || len(ts.s.o.ExternalEtcd()) > 0 || !t.Credentials.OnlyOneBack(own.ID, source.Time) {
-		return nil
-	}
-	return &metav1.RecoveredFrom{
-		Term: source.Term, Revision: source.Revision, TimeUnixMs: source.Time.UnixMilli(), Catalog: source.Catalog, Machine: own.Name,
-	}
-}

@@ -70,7 +70,6 @@ func (j *job) switchOver(ctx context.Context, m *catalog.Moving) error {
 	}
 	j.o.Log.Info("volume moved", zap.String("volume", m.Name), zap.String("pool", m.Move.Pool), zap.Uint64("move", uint64(j.id)),
 		zap.Duration("switch", time.Since(began)), zap.Int("failed_switches", j.pace.switches))
-	j.nameOwner(m)
 	return catalog.ErrMoveEnded
 }
 
@@ -84,16 +83,6 @@ func (j *job) switchFailed(err error) error {
 		return errors.New("the last changes could not be copied in the time for which hosts may wait")
 	}
 	return fmt.Errorf("cannot switch to the new copy: %w", err)
-}
-
-// nameOwner stores the volume's id in its new copy, where restored metadata can find it without the old copysets. One
-// copyset is enough, and without any the seals still lead there.
-func (j *job) nameOwner(m *catalog.Moving) {
-	g := snapshots.Grant{Initiator: snapshots.MoveOwner, Epoch: layout.Epoch(m.ID + 1), Access: m.Access}
-	_ = j.each(j.term, m.Move.Copysets, time.Second, func(ctx context.Context, c layout.CopysetID) error {
-		_, err := j.o.Copysets.RaiseEpoch(ctx, c, j.id, g)
-		return err
-	})
 }
 
 // sender returns the cut.Sender for the version Move.To of the old copy.

@@ -36,6 +36,9 @@ type SalvageOrder struct {
 // closed copyset shows it even if a restore has lost the order.
 func LostData(number uint64) bool { return number%2 == 1 }
 
+// SalvageRun returns the number of the salvage to which an order with this number belongs, or a higher one.
+func SalvageRun(number uint64) uint64 { return number / 2 }
+
 // salvageStep is the minimum distance between the term of a salvage and all known terms of its copyset. It is far more
 // than the elections that lost peers can have held unnoticed.
 const salvageStep = 1 << 24

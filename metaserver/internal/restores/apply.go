@@ -210,9 +210,14 @@ func (m *Manager) open(ctx context.Context, j *jobs.Job) (volumes []*catalog.Vol
 	return volumes, err
 }
 
+// updateSizes is update for a change that may enlarge volumes.
+func (m *Manager) updateSizes(ctx context.Context, change func(*metastore.Tx) error) error {
+	return m.o.Catalog.Describer.Growing(ctx, func() error { return m.update(ctx, change) })
+}
+
 // resize gives the volumes of a job the sizes in the backup.
 func (m *Manager) resize(ctx context.Context, j *jobs.Job) error {
-	return m.update(ctx, func(x *metastore.Tx) error {
+	return m.updateSizes(ctx, func(x *metastore.Tx) error {
 		_, volumes, err := m.fromJob(j)
 		for i, v := range volumes {
 			size := decode[part](j.Parts[i].Data).Size

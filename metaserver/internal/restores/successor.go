@@ -124,7 +124,7 @@ func (m *Manager) resizeRestored(ctx context.Context, j *jobs.Job, volumes []*ca
 	if err != nil {
 		return err
 	}
-	return m.update(ctx, func(x *metastore.Tx) error {
+	return m.updateSizes(ctx, func(x *metastore.Tx) error {
 		current, err := m.allWritten(j)
 		for i, v := range current {
 			if int64(group[i].GetSize()) == v.Size {

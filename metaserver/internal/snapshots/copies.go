@@ -89,8 +89,5 @@ func (c *Imports) MoveGrant(id layout.VolumeID, access layout.AccessGeneration) 
 	return g
 }
 
-// The initiator ids of moves. Mover writes the copy. The epoch of MoveOwner names the volume of a copy that is in use.
-const (
-	Mover     = marker - 1 - grantInitiators
-	MoveOwner = Mover - 1
-)
+// Mover is the initiator id with which a move writes its copy. Release 0.4.0 also used the next lower id.
+const Mover = marker - 1 - grantInitiators

@@ -24,6 +24,9 @@ type CopysetState struct {
 	Lost          bool
 	Versions      map[uint64]VersionState
 	Successor     layout.VolumeID
+	// Described is the fence of Description.
+	Description []byte
+	Described   layout.Fence
 }
 
 // VersionState is the state of a version in one copyset. Kept is false during its cut, and after its deletion.
@@ -140,7 +143,8 @@ func stateOf(m *chunkv1.VolumeInCopyset) CopysetState {
 	s := CopysetState{
 		Access: layout.AccessGeneration(m.GetAccessGeneration()), Last: m.GetLast(), Rebased: m.GetRebased(),
 		Base: layout.Base{Volume: layout.VolumeID(m.GetBaseVolume()), Version: m.GetBaseVersion()}, Lost: m.GetLost(),
-		Successor: layout.VolumeID(m.GetSuccessor()),
+		Successor: layout.VolumeID(m.GetSuccessor()), Description: m.GetDescription(),
+		Described: layout.Fence{Epoch: layout.Epoch(m.GetDescriptionEpoch()), Generation: layout.Generation(m.GetDescriptionGeneration())},
 	}
 	if s.Rebased == firstNumber { // the lost base of a volume that never had a REBASE
 		s.Rebased = 0

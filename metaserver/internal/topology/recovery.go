@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"time"
 
 	"go.uber.org/zap"
 
@@ -76,20 +75,53 @@ func (cs *Copysets) recoverAfterRestore(x *metastore.Tx, rec *placement.Copyset)
 	cs.t.Copysets.put(x, &next)
 }
 
-// straysMax is how long a term waits for the leaders of replicas that are not in the metadata.
-const straysMax = 30 * time.Second
-
-// Complete reports whether chunkservers have had time to report the copysets that restored metadata lacks.
+// Complete reports whether the running chunkservers have had time to report, and the copysets that their leaders have
+// reported are in the metadata. It says nothing about chunkservers that are down.
 func (t *Topology) Complete() bool {
 	t.w.RLock()
 	defer t.w.RUnlock()
-	age := t.o.Now().Sub(t.began)
-	for _, s := range t.Chunkservers.mu.servers {
-		if s.up && s.strays > 0 && age < straysMax {
-			return false
+	return t.o.Now().Sub(t.began) > t.o.DownAfter && len(t.Copysets.mu.found) == 0
+}
+
+// WithStrays returns a chunkserver of a pool that has replicas of unknown copysets, or 0 if there is none.
+func (t *Topology) WithStrays(pool string) layout.ChunkserverID {
+	t.w.RLock()
+	defer t.w.RUnlock()
+	for _, id := range slices.Sorted(maps.Keys(t.Chunkservers.mu.servers)) {
+		if s := t.Chunkservers.mu.servers[id]; s.up && s.strays > 0 && s.rec.Pool == pool {
+			return id
 		}
 	}
-	return age > t.o.DownAfter && len(t.Copysets.mu.found) == 0
+	return 0
+}
+
+// CopysetIDs returns all copysets in the metadata, in no particular order.
+func (t *Topology) CopysetIDs() []layout.CopysetID {
+	t.w.RLock()
+	defer t.w.RUnlock()
+	return slices.Collect(maps.Keys(t.Copysets.mu.copysets))
+}
+
+// LastSalvage returns the number of the cluster's last salvage.
+func (t *Topology) LastSalvage() uint64 {
+	t.w.RLock()
+	defer t.w.RUnlock()
+	return t.Salvages.mu.rec.Number
+}
+
+// SalvageOf returns the number of the last salvage order that a copyset has executed, or 0. known is false if none of its
+// replicas has reported.
+func (t *Topology) SalvageOf(id layout.CopysetID) (number uint64, known bool) {
+	t.w.RLock()
+	defer t.w.RUnlock()
+	c := t.Copysets.get(id)
+	if c == nil {
+		return 0, false
+	}
+	for _, r := range c.reports {
+		number = max(number, r.Salvage)
+	}
+	return number, len(c.reports) > 0
 }
 
 // MajorityReported reports whether enough chunkservers have sent a heartbeat in this term to reveal stale metadata: a

@@ -197,17 +197,6 @@ func (t *Topology) Candidates(pool string) (rooms []placement.Candidate, known b
 	return placement.Candidates(t.state(), pool)
 }
 
-// PoolNames returns the pools that have copysets, in order.
-func (t *Topology) PoolNames() []string {
-	t.w.RLock()
-	defer t.w.RUnlock()
-	names := map[string]bool{}
-	for _, c := range t.Copysets.mu.copysets {
-		names[c.rec.Pool] = true
-	}
-	return slices.Sorted(maps.Keys(names))
-}
-
 // LastVolume returns the highest volume id for which a chunkserver has reported data.
 func (t *Topology) LastVolume() layout.VolumeID {
 	t.w.RLock()

@@ -277,8 +277,8 @@ func TestRecoverMistakes(t *testing.T) {
 	c.checkRecovered(r, false)
 }
 
-// TestRecoverFromNewestCopy: the machine that recovers the cluster had failed before the others.
-func TestRecoverFromNewestCopy(t *testing.T) {
+// TestRecoverFromStaleCopy: the machine that recovers the cluster had failed before the others, and lacks a volume.
+func TestRecoverFromStaleCopy(t *testing.T) {
 	long(t)
 	c := newDoomedCluster(t, 3, "")
 	m1, m2, m3 := c.machines[0], c.machines[1], c.machines[2]
@@ -288,22 +288,16 @@ func TestRecoverFromNewestCopy(t *testing.T) {
 	key := " --recovery-key-file " + c.keyFile
 	m1.refusesSetup("--recover --disk /srv/d1"+key, "still running", "ashlar setup --join")
 	c.loseSystemDisks()
-	stale := m1.setup("--recover --disk /srv/d1"+key, "recovered")
-	join := strings.TrimPrefix(stale.Commands[0], "ashlar setup ")
-	m2.refusesSetup(join, `"ashlar setup --reset" on m1`, "--older")
-	flags := m2.recoverFlags(join)
-	m1.run("ashlar setup --reset")
-	m2.run("cd /srv/d1/records; echo damaged >records-20990101T000000Z-999999-1-0123456789abcdef.gz")
-	r := m2.setup(flags+key, "recovered")
+	m1.run("cd /srv/d1/records; echo damaged >records-20990101T000000Z-999999-1-0123456789abcdef.gz")
+	r := m1.setup("--recover --disk /srv/d1"+key, "recovered")
 	c.joinAll(r)
-	m1.run("ashlar volume show later")
-	m2.refusesSetup("--reset", "other machines")
-	c.machines = []*machine{m2, m1, m3}
+	eventually(t, "the later volume", func() error { _, _, err := m2.try("ashlar volume show later"); return err })
+	m1.refusesSetup("--reset", "other machines")
 	c.checkRecovered(r, false)
 }
 
 // TestRecoverQuestions: on a terminal, the recovery asks for the key and about the other machine. That one has newer
-// metadata, and joins anyway.
+// metadata.
 func TestRecoverQuestions(t *testing.T) {
 	long(t)
 	c := newDoomedCluster(t, 2, "")
@@ -315,8 +309,8 @@ func TestRecoverQuestions(t *testing.T) {
 	m1.onTerminal("! ashlar setup --recover --disk /srv/d1 && test ! -e /etc/ashlar/setup.json", "none", "no")
 	shown := m1.onTerminal("ashlar setup --recover --disk /srv/d1", c.keyFile, "yes")
 	join := "--name m2 --join " + joinTokens(t, shown, 1)[0]
-	m2.refusesSetup(join, "later changes", "--older")
-	m2.setup(join+" --older", "joined")
+	m2.setup(join+" --older", "joined") // as release 0.4.0 required
+	eventually(t, "the later volume", func() error { _, _, err := m2.try("ashlar volume show later"); return err })
 	eventually(t, "the data", func() error { return c.transfer(2, false) })
 	check(t, c.loginWithCHAP())
 }

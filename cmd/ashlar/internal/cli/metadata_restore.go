@@ -41,7 +41,10 @@ func metadataRestore() *cobra.Command {
 
 Use this command for disaster recovery, after etcd has lost the metadata. FILE
 is a file written by "ashlar metadata backup", or a copy from DIR/records of a
-chunkserver. If the volumes' data is lost too, use "ashlar cluster recover".`
+chunkserver. If the volumes' data is lost too, use "ashlar cluster recover".
+
+A cluster that has its metadata takes from FILE only the volumes and moves that
+an earlier restore has lost.`
 	c.Example = "  ashlar metadata restore records-2026-12-22.gz"
 	c.Flags().BoolVar(&older, "older", false, "restore FILE even if the metaserver has a newer backup")
 	setDefaultTimeout(c, backupWait)
@@ -243,7 +246,9 @@ func (inv *invocation) restoredUsers(ctx context.Context) *restoredUsersOut {
 const reconcileMax = 10 * time.Minute
 
 // restoreAlarms are the alarms that a restore can leave for the administrator.
-var restoreAlarms = []string{alarm.VolumeUnreconciled.ID, alarm.VolumeTruncated.ID, alarm.ImportUnknown.ID, alarm.VolumeDoubted.ID, alarm.VolumeGone.ID}
+var restoreAlarms = []string{
+	alarm.VolumeUnreconciled.ID, alarm.VolumeUnrecorded.ID, alarm.VolumeTruncated.ID, alarm.ImportUnknown.ID, alarm.VolumeDoubted.ID, alarm.VolumeGone.ID,
+}
 
 // awaitReconciled waits until the restored volumes have been compared with their copysets, or the comparison is stuck.
 // It returns what is left for the administrator to do.

@@ -154,7 +154,8 @@ func (f *setupFlags) add(flags *pflag.FlagSet, o *setup.Options) {
 	flags.StringVar(&f.recovery.KeyFile, "recovery-key-file", "", "with --recover, read the recovery key, or the seal key, from `FILE`")
 	flags.StringVar(&f.recovery.KeyFile, "seal-key-file", "", "the same as --recovery-key-file `FILE`")
 	flags.StringVar(&f.recovery.MetadataFile, "metadata-file", "", "with --recover, use the metadata backup in `FILE` if the disks have no newer copy")
-	flags.BoolVar(&o.Older, "older", false, "join a recovered cluster even if the disks have newer metadata")
+	flags.Bool("older", false, "has no effect; scripts for release 0.4.0 pass it")
+	_ = flags.MarkHidden("older") // the flag exists
 	flags.BoolVar(&f.adopt, "adopt", false, "let the service take over the daemons that were started by hand")
 	flags.StringArrayVar(&f.configs, "config", nil, "with --adopt, include the stopped daemon that `[ROLE=]FILE` configures (repeatable)")
 	flags.BoolVar(&f.builtinEtcd, "builtin-etcd", false, "switch an adopted machine from \"ashlar etcd\" to the built-in etcd")

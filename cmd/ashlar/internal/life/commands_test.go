@@ -217,7 +217,7 @@ func (l *life) acceptSalvage() {
 	}
 }
 
-// restoreMetadata changes no content. Volumes that are not in the metadata backup are no longer listed.
+// restoreMetadata changes no content. Volumes that are not in the metadata backup return when their copysets respond.
 func (l *life) restoreMetadata(c *command) {
 	l.acceptSalvage()                             // as docs/disaster-recovery.md says
 	if l.saved[c.args[0]].Before(l.lastSalvage) { // the copysets that the salvage retired are back, without their lost disks
@@ -225,7 +225,7 @@ func (l *life) restoreMetadata(c *command) {
 	}
 	for _, v := range l.volumes {
 		newer := time.UnixMilli(v.listed.GetCreatedUnixMs()).After(l.saved[c.args[0]].Add(-noticeMax))
-		v.mayVanish = v.mayVanish || newer || l.restored
+		v.unrecorded = v.unrecorded || newer || l.restored
 		l.unbind(v)
 		for _, s := range v.snapshots {
 			s.mayVanish = s.mayVanish || l.salvaged

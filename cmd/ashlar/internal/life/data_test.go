@@ -71,7 +71,8 @@ func (l *life) readVolume(v *volume) ([]stamp, error) {
 func (l *life) checkNothingIsMissing(all *listing) {
 	for id, v := range l.volumes {
 		present := slices.ContainsFunc(all.volumes, func(listed *metav1.Volume) bool { return listed.GetId() == id })
-		if !present && !v.mayVanish {
+		undescribed := v.unrecorded && l.salvaged
+		if !present && !v.mayVanish && !undescribed {
 			violated("data", "volume %s has vanished", v.name())
 		}
 		for cut, s := range v.snapshots {

@@ -37,8 +37,10 @@ type volume struct {
 	history
 	snapshots map[uint64]*snapshot // by write barrier
 	host
-	// mayVanish is set once a command has tried to delete the volume, or a metadata restore may have dropped it.
+	// mayVanish is set once a command has tried to delete the volume.
 	mayVanish bool
+	// unrecorded is set once restored metadata may have lacked the volume. A salvage can then lose its description.
+	unrecorded bool
 	// reshaped is the last time of a creation, rollback, flatten or move, which a replica that lags may lack.
 	reshaped time.Time
 	// moved is when a listing first showed the present placement, if that is the result of a move.

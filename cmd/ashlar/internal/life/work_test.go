@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"regexp"
-	"strings"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -101,8 +99,6 @@ func (l *life) checkWorkHasEnded() error {
 	return nil
 }
 
-var unrecorded = regexp.MustCompile(`Volumes that are not in the metadata hold [^:]*: (\d+(?:, \d+)*)`)
-
 // freeAll deletes everything in a settled cluster, and waits until the disks and the repository are empty.
 func (l *life) freeAll() {
 	l.promoteStandby()
@@ -155,7 +151,7 @@ func (l *life) garbage(requested map[string]bool) (out []string) {
 	return out
 }
 
-// deleteAll deletes the listed volumes and backups, and the volumes that only the status names.
+// deleteAll deletes the listed volumes and backups.
 func (l *life) deleteAll() {
 	for _, v := range l.seen.volumes {
 		l.do("ashlar volume unbind " + v.GetName())
@@ -163,11 +159,6 @@ func (l *life) deleteAll() {
 	}
 	for _, v := range l.seen.trash {
 		l.do(fmt.Sprint("ashlar volume purge ", v.GetId()))
-	}
-	if ids := unrecorded.FindStringSubmatch(strings.Join(l.seen.status.GetNotes(), "\n")); ids != nil {
-		for id := range strings.SplitSeq(ids[1], ", ") {
-			l.do("ashlar volume purge " + id)
-		}
 	}
 	for _, b := range l.seen.backups {
 		if b.GetVolume() == b.GetGroup()[0].GetVolume() {

@@ -16,8 +16,6 @@ type Options struct {
 	Token *trust.Invitation
 	// Recover is nil unless the machine recovers a cluster from its disks.
 	Recover *RecoverOptions
-	// Older lets a machine join a recovered cluster although its disks have newer metadata.
-	Older bool
 	// Meta are addresses of metaservers. They replace those in Token, or are added to those that a machine has learned.
 	Meta []string
 
@@ -56,9 +54,6 @@ func (o *Options) command() string {
 	line := commandLine{"ashlar", "setup"}
 	if o.Token != nil {
 		line.add("join", "TOKEN")
-	}
-	if o.Older {
-		line = append(line, "--older")
 	}
 	if o.Recover != nil {
 		line = append(line, "--recover")

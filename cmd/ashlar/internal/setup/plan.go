@@ -79,7 +79,7 @@ func (r *run) plan(ctx context.Context) (*plan, error) {
 	if err := r.planDisks(ctx, p, questions); err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(p.cfg.Validate(), r.checkNewerCopy(ctx, p)); err != nil {
+	if err := p.cfg.Validate(); err != nil {
 		return nil, err
 	}
 	if err := cmp.Or(checkDataDir(p.cfg.Dir), r.checkEtcd(ctx, p)); err != nil {

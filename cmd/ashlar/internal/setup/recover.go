@@ -337,15 +337,6 @@ func (r *run) discardAttempt(ctx context.Context, cfg *machine.Config) error {
 	return removeDirs(cfg.EtcdDir(), filepath.Join(cfg.Dir, "metaserver"))
 }
 
-// canUndoRecovery reports whether a reset would undo a recovery that can be repeated: it has not got as far as a
-// certificate, or the cluster's other machines have yet to join.
-func (r *run) canUndoRecovery(ctx context.Context, cfg *machine.Config) bool {
-	if identity(cfg).Machine().ID != "" {
-		return cfg.Has(trust.Metaserver) && running(cfg) && awaitsOthers(ctx, cfg)
-	}
-	return r.isUncertifiedAttempt(cfg)
-}
-
 // isUncertifiedAttempt reports whether the machine has begun a recovery, and has never had a certificate since. The journal
 // alone does not prove that.
 func (r *run) isUncertifiedAttempt(cfg *machine.Config) bool {

@@ -9,23 +9,14 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
-	"time"
 
 	"golang.org/x/sys/unix"
 
-	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/metaserver"
 )
 
-const (
-	// copyMax limits the size of a copy of the metadata, in bytes.
-	copyMax = 1 << 30
-	// sameHistory bounds the difference between the terms of two copies without a restore between them. A restore adds twice
-	// as much.
-	sameHistory = 1 << 25
-)
+// copyMax limits the size of a copy of the metadata, in bytes.
+const copyMax = 1 << 30
 
 // metadataCopy is an intact metadata backup.
 type metadataCopy struct {
@@ -99,13 +90,9 @@ func (r *run) eachCopy(d FoundDisk, dir string, use func(*metadataCopy)) error {
 	return nil
 }
 
-// newestCopy returns the newest of the intact copies on the disks that ok accepts, or nil.
-func (r *run) newestCopy(ctx context.Context, disks []FoundDisk, ok func(*metadataCopy) bool) (newest *metadataCopy, err error) {
-	use := func(c *metadataCopy) {
-		if ok(c) {
-			newest = newer(newest, c)
-		}
-	}
+// newestCopy returns the newest of the intact copies on the disks, or nil.
+func (r *run) newestCopy(ctx context.Context, disks []FoundDisk) (newest *metadataCopy, err error) {
+	use := func(c *metadataCopy) { newest = newer(newest, c) }
 	for _, d := range disks {
 		if err := r.host.read(ctx, d.Path, true, func(dir string) error { return r.eachCopy(d, dir, use) }); err != nil {
 			return nil, fmt.Errorf("cannot read the metadata on %s: %w", d.Path, err)
@@ -116,7 +103,7 @@ func (r *run) newestCopy(ctx context.Context, disks []FoundDisk, ok func(*metada
 
 // chooseCopy returns the newest metadata, from the disks or from --metadata-file.
 func (r *run) chooseCopy(ctx context.Context, disks []FoundDisk) (*metadataCopy, error) {
-	newest, err := r.newestCopy(ctx, disks, func(*metadataCopy) bool { return true })
+	newest, err := r.newestCopy(ctx, disks)
 	if err != nil {
 		return nil, err
 	}
@@ -135,42 +122,4 @@ func (r *run) chooseCopy(ctx context.Context, disks []FoundDisk) (*metadataCopy,
 			"or run this command on another machine and join this one afterwards, or add a metadata backup with --metadata-file FILE")
 	}
 	return newest, nil
-}
-
-// checkNewerCopy refuses the first join after a recovery if the disks know volumes, snapshots, targets or users that the
-// recovery did not. The recovering machine may have failed long before this one.
-func (r *run) checkNewerCopy(ctx context.Context, p *plan) error {
-	from := p.cluster.GetRecoveredFrom()
-	if from == nil {
-		return nil
-	}
-	disks := slices.DeleteFunc(r.host.identify(ctx, r.Disks), func(d FoundDisk) bool { return !bytes.Equal(d.Cluster[:], p.cluster.GetClusterId()) })
-	newest, err := r.newestCopy(ctx, disks, func(c *metadataCopy) bool { return c.Term < from.GetTerm()+sameHistory })
-	if err != nil {
-		return err
-	}
-	if newest == nil || !newest.newerThan(from.GetTerm(), from.GetRevision()) || bytes.Equal(newest.Catalog, from.GetCatalog()) {
-		return nil
-	}
-	problem := fmt.Sprintf("%s has recovered the cluster from metadata of %s, but these disks have later changes to volumes, snapshots, targets or users, up to %s",
-		from.GetMachine(), utc(time.UnixMilli(from.GetTimeUnixMs())), utc(newest.Time))
-	if r.Older {
-		r.warn(problem)
-		return nil
-	}
-	return fmt.Errorf(`%s: to keep them, run "ashlar setup --reset" on %s, which keeps its disks, and then "ashlar setup --recover %s" here, `+
-		"with --recovery-key-file if you have the key; to give them up, add --older", problem, from.GetMachine(), diskFlags(disks))
-}
-
-// awaitsOthers reports whether this machine has recovered its cluster, and no other machine is back yet.
-func awaitsOthers(ctx context.Context, cfg *machine.Config) bool {
-	client, err := dialCluster(cfg)
-	if err != nil {
-		return false
-	}
-	defer client.Close() //nolint:errcheck // nothing to flush
-	ctx, cancel := context.WithTimeout(ctx, membershipWait)
-	defer cancel()
-	reply, _ := client.Trust().CheckJoin(ctx, &metav1.CheckJoinRequest{}) // without a reply, nothing is known
-	return reply.GetRecoveredFrom().GetMachine() == cfg.Name
 }

@@ -42,8 +42,7 @@ func interruptedReset() string {
 }
 
 // Reset undoes the setup of a machine, if no data can be lost: the setup has not got as far as a certificate, the
-// machine was removed from its cluster, or it is the only machine of a cluster without volumes. It also undoes a recovery
-// that no other machine has joined yet.
+// machine was removed from its cluster, or it is the only machine of a cluster without volumes.
 func Reset(ctx context.Context, o *Options) error {
 	unlock, err := Lock()
 	if err != nil {
@@ -103,7 +102,7 @@ func (r *run) abandon(cfg *machine.Config) error {
 // beginReset checks the reset, stops the service, and returns the new name of machine.yaml.
 func (r *run) beginReset(ctx context.Context, cfg *machine.Config) (file string, err error) {
 	erase := false
-	if !r.canUndoRecovery(ctx, cfg) { // the next recovery needs the disks and the key
+	if identity(cfg).Machine().ID != "" || !r.isUncertifiedAttempt(cfg) { // the next recovery needs the disks and the key
 		if erase, err = r.checkReset(ctx, cfg); err != nil {
 			return "", err
 		}
@@ -176,12 +175,13 @@ func (r *run) checkReset(ctx context.Context, cfg *machine.Config) (erase bool, 
 
 // checkEmpty returns an error if a cluster holds data.
 func checkEmpty(s *metav1.ClusterStatusReply) error {
+	unlisted := []string{alarm.Strays.ID, alarm.VolumeUnrecorded.ID}
 	switch {
 	case s.GetVolumes()+s.GetDeletedVolumes() > 0:
 		return fmt.Errorf("this machine is the only one of a cluster with volumes (%d, and %d in the trash), which a reset would destroy: "+
 			`if they are not needed, run "ashlar volume delete NAME --now" for each, after "ashlar volume undelete NAME" for those in the trash`,
 			s.GetVolumes(), s.GetDeletedVolumes())
-	case slices.ContainsFunc(s.GetAlarms(), func(a *metav1.Alarm) bool { return a.GetId() == alarm.Strays.ID }):
+	case slices.ContainsFunc(s.GetAlarms(), func(a *metav1.Alarm) bool { return slices.Contains(unlisted, a.GetId()) }):
 		return errors.New(`the disks hold data that the cluster's metadata does not list, which a reset would destroy: see "ashlar status"`)
 	}
 	return nil

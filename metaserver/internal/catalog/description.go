@@ -1,0 +1,129 @@
+package catalog
+
+import (
+	"encoding/json"
+	"reflect"
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+const (
+	// descriptionFormat is the version of Description.
+	descriptionFormat = 1
+	// describingCopysets is the number of copysets that store the description of a copy. All copysets would cost the square
+	// of their number, in each checkpoint.
+	describingCopysets = 3
+	// describedLUNsMax bounds the LUNs and access lists in a description, in bytes.
+	describedLUNsMax = 128 << 10
+)
+
+// Description is what the copysets know about one copy of a volume, in JSON. It lets metadata that is older than the copy
+// find its data.
+type Description struct {
+	Format int `json:"format"`
+	// Volume is the volume's record with this copy, without its progress and its pending work.
+	Volume *VolumeRecord `json:"volume"`
+	// Partial means that a move was still building the copy. Only the seals of its predecessor say whether it is complete.
+	Partial bool `json:"partial,omitempty"`
+	InTrash bool `json:"in_trash,omitempty"`
+	// Reserved means that hosts had registered with the volume. The reservations are not described.
+	Reserved bool           `json:"reserved,omitempty"`
+	LUNs     []DescribedLUN `json:"luns,omitempty"`
+	// LastSalvage is the number of the cluster's last salvage when the description was stored.
+	LastSalvage uint64 `json:"last_salvage,omitempty"`
+}
+
+// DescribedLUN is a LUN of a described volume, with the access list of its target.
+type DescribedLUN struct {
+	Target   string        `json:"target"`
+	LUN      uint32        `json:"lun"`
+	ReadOnly bool          `json:"read_only,omitempty"`
+	Grants   []SealedGrant `json:"grants,omitempty"`
+}
+
+// describe returns the descriptions of a volume's copy, and of the one that a move is building. The caller holds the turn
+// or the lock.
+func (cat *Catalog) describe(v *VolumeRecord) []*Description {
+	plain := *v
+	plain.Pending = nil
+	plain.Restore = Restore{}
+	plain.Move = Move{}
+	plain.Clone.Work.Done = 0
+	own := &Description{
+		Format: descriptionFormat, Volume: &plain, InTrash: v.Trash != nil, Reserved: cat.Reservations.registered(v.ID),
+		LUNs: describeLUNs(v.ID, cat.Targets.mapping(v.ID)),
+	}
+	if !v.Move.Running() {
+		return []*Description{own}
+	}
+
+	moved := plain
+	moved.useCopy(v.Move.ID, v.Move.Pool, v.Target().Ranges)
+	return []*Description{own, {Format: descriptionFormat, Volume: &moved, Partial: true}}
+}
+
+// describeLUNs returns a volume's LUNs in some targets, as far as they fit.
+func describeLUNs(id layout.VolumeID, targets []*TargetRecord) (out []DescribedLUN) {
+	room := describedLUNsMax
+	for _, t := range targets {
+		l := t.LUNs[t.indexOf(id)]
+		described := DescribedLUN{Target: t.IQN, LUN: l.LUN, ReadOnly: l.ReadOnly, Grants: t.Grants}
+		if size := sizeOf(described); size <= room {
+			room -= size
+			out = append(out, described)
+		}
+	}
+	return out
+}
+
+// describers returns the copysets that store the description of a volume's copy. A resize can add some, and removes none.
+// The copy's id selects the first, because all clones of a snapshot have the same ranges.
+func (v *VolumeRecord) describers() (out []layout.CopysetID) {
+	for _, r := range v.Ranges {
+		first := int(uint64(v.CopyID()) % uint64(len(r.Copysets)))
+		for _, c := range slices.Concat(r.Copysets[first:], r.Copysets[:first]) {
+			if !slices.Contains(out, c) {
+				out = append(out, c)
+			}
+			if len(out) == describingCopysets {
+				return out
+			}
+		}
+	}
+	return out
+}
+
+// newestDescription returns the newest description of a copy that its copysets have reported, or nil.
+func newestDescription(states snapshots.CopysetStates) *Description {
+	var newest snapshots.CopysetState
+	for _, in := range states {
+		if in.Described.Compare(newest.Described) > 0 {
+			newest = in
+		}
+	}
+	d := &Description{}
+	if json.Unmarshal(newest.Description, d) != nil || d.Format != descriptionFormat || d.Volume == nil {
+		return nil
+	}
+	if d.Volume.layoutMap().Validate() != nil {
+		return nil
+	}
+	return d
+}
+
+// isPrefix reports whether the ranges b begin with the ranges a.
+func isPrefix(a, b []layout.Range) bool { return len(a) <= len(b) && reflect.DeepEqual(a, b[:len(a)]) }
+
+// outgrown reports whether a description, which may be nil, gives a volume a later copy, a larger size or other ranges than
+// its record.
+func outgrown(v *VolumeRecord, d *Description) bool {
+	switch {
+	case d == nil:
+		return false
+	case d.Volume.CopyID() != v.CopyID():
+		return d.Volume.CopyID() > v.CopyID() && !d.Partial
+	}
+	return d.Volume.Size > v.Size || !isPrefix(d.Volume.Ranges, v.Ranges)
+}

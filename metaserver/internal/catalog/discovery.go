@@ -1,0 +1,259 @@
+package catalog
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+const (
+	// discoverEvery is the interval between searches.
+	discoverEvery = time.Second
+	// unrecordedMax bounds discoveryRecord.Unrecorded.
+	unrecordedMax = 10_000
+	// discoveryKey is the only key of discoveryTable.
+	discoveryKey = "state"
+)
+
+// discoveryRecord is the progress of the search after the last restore. Its lists are sorted, and never modified.
+type discoveryRecord struct {
+	// Below is Options.RestoredBelow, which identifies the restore.
+	Below    uint64             `json:"below"`
+	Searched []layout.CopysetID `json:"searched,omitempty"`
+	// Unrecorded are the copies that these copysets had, and the metadata lacked.
+	Unrecorded []layout.VolumeID `json:"unrecorded,omitempty"`
+	// Described is set once a copyset has had a description.
+	Described bool `json:"described,omitempty"`
+}
+
+// Discovery finds the volumes that restored metadata lacks, by their descriptions. It searches each copyset from before the
+// restore once, whenever that copyset first responds, so the order in which machines return does not matter.
+//
+// Invariants:
+//
+//  1. A copyset counts as searched only when each of its descriptions is in the metadata, or is being reconciled.
+//  2. A volume that was found is reconciled like one from the backup, and no host can use it before that.
+//  3. A volume that is deleted during a search is not found again.
+type Discovery struct {
+	cat *Catalog
+
+	mu struct {
+		*sync.RWMutex // the Writer's
+		rec           discoveryRecord
+	}
+}
+
+func newDiscovery(cat *Catalog) *Discovery {
+	d := &Discovery{cat: cat}
+	d.mu.RWMutex = &cat.w.RWMutex
+	if cat.o.Descriptions != nil {
+		d.mu.rec.Below = cat.o.RestoredBelow
+	}
+	return d
+}
+
+func (d *Discovery) load(ctx context.Context) error {
+	return metastore.LoadAll(ctx, d.cat.o.Store, discoveryTable, func(_ string, r *discoveryRecord) error {
+		if r.Below == d.mu.rec.Below {
+			d.mu.rec = *r
+		}
+		return nil
+	})
+}
+
+// unsearchedError names a copyset that may have newer descriptions than the metadata.
+type unsearchedError layout.CopysetID
+
+func (e unsearchedError) Error() string {
+	return fmt.Sprintf("copyset %d has not responded yet, see ashlar copyset show %[1]d", uint64(e))
+}
+
+// unsearched returns one of the copysets that has yet to be searched, or 0. The caller holds the turn or the lock.
+func (d *Discovery) unsearched(copysets []layout.CopysetID) layout.CopysetID {
+	for _, c := range copysets {
+		if _, searched := slices.BinarySearch(d.mu.rec.Searched, c); !searched && uint64(c) < d.mu.rec.Below {
+			return c
+		}
+	}
+	return 0
+}
+
+// Run searches copysets until ctx is done or the store has failed permanently.
+func (d *Discovery) Run(ctx context.Context) error {
+	return metastore.Loop{
+		Every: discoverEvery, StepFirst: true, Step: d.search,
+		Log: d.cat.o.Log, Failure: "cannot recover volumes from their copysets, retrying",
+	}.Run(ctx)
+}
+
+// due returns the copysets to search.
+func (d *Discovery) due() []layout.CopysetID {
+	if d.cat.o.Descriptions == nil || d.cat.o.RestoredBelow == 0 {
+		return nil
+	}
+	all := d.cat.o.Topology.CopysetIDs()
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	return slices.DeleteFunc(all, func(c layout.CopysetID) bool { return d.unsearched([]layout.CopysetID{c}) == 0 })
+}
+
+// recorded returns the ids of all volumes and copies in the metadata.
+func (d *Discovery) recorded() map[layout.VolumeID]bool {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	ids := map[layout.VolumeID]bool{}
+	for v := range d.cat.Volumes.all() {
+		ids[v.ID] = true
+		ids[v.CopyID()] = true
+	}
+	return ids
+}
+
+// search searches the copysets that are due and respond.
+func (d *Discovery) search(ctx context.Context) error {
+	due := d.due()
+	if len(due) == 0 && !d.Lacking() {
+		return nil
+	}
+	recorded := d.recorded()
+	inv := snapshots.Inventory{}
+	failed := d.cat.o.Replicas.Inspect(ctx, due, inv)
+	searched := slices.DeleteFunc(due, func(c layout.CopysetID) bool { return failed[c] != nil })
+
+	described := false
+	unrecorded := map[layout.VolumeID]bool{}
+	for _, id := range slices.Backward(slices.Sorted(maps.Keys(inv))) { // the latest copy of a volume comes first
+		if uint64(id) >= d.cat.o.RestoredBelow {
+			continue
+		}
+		found := newestDescription(inv[id])
+		described = described || found != nil
+		if found != nil && !found.Partial {
+			if err := d.take(ctx, found, recorded[found.Volume.ID]); err != nil {
+				return err
+			}
+		}
+		if !recorded[id] && !deletedIn(inv[id]) {
+			unrecorded[id] = true
+		}
+	}
+	return d.record(ctx, searched, unrecorded, described)
+}
+
+// record adds the result of a search to the discoveryRecord, and removes the copies that have got a record.
+func (d *Discovery) record(ctx context.Context, searched []layout.CopysetID, unrecorded map[layout.VolumeID]bool, described bool) error {
+	recorded := d.recorded()
+	return d.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		next := d.mu.rec
+		if len(searched) > 0 {
+			next.Searched = slices.Sorted(slices.Values(slices.Concat(next.Searched, searched)))
+		}
+		next.Described = next.Described || described
+		for _, id := range next.Unrecorded {
+			unrecorded[id] = true
+		}
+		next.Unrecorded = slices.DeleteFunc(slices.Sorted(maps.Keys(unrecorded)), func(id layout.VolumeID) bool { return recorded[id] })
+		next.Unrecorded = next.Unrecorded[:min(len(next.Unrecorded), unrecordedMax)]
+
+		if len(searched) == 0 && len(next.Unrecorded) == len(d.mu.rec.Unrecorded) {
+			return nil
+		}
+
+		x.Quiet = true
+		x.Put(discoveryTable, discoveryKey, next)
+		x.Apply(func() {
+			if next.Described != d.mu.rec.Described {
+				d.cat.Describer.checkAll()
+			}
+			d.mu.rec = next
+		})
+		return nil
+	})
+}
+
+// take adds the volume of a description to the metadata, or has it reconciled again if its record is outdated. That happens
+// if an administrator has accepted it while these copysets were down. wasRecorded is true if the metadata had the volume
+// before the description was read.
+func (d *Discovery) take(ctx context.Context, found *Description, wasRecorded bool) error {
+	return d.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		old := d.cat.Volumes.any(found.Volume.ID)
+		if old == nil && !wasRecorded {
+			v := d.newRecord(found)
+			v.Restore.Unmapped = true
+			d.cat.Volumes.put(x, v)
+			return nil
+		}
+		if old == nil || old.Deleting || old.reconciling() || !outgrown(old, found) {
+			return nil
+		}
+		if err := d.cat.Admit(old, OpReconcile); err != nil {
+			return err
+		}
+		d.cat.Volumes.put(x, d.reconcileAgain(old))
+		return nil
+	})
+}
+
+// reconcileAgain returns a record whose hosts wait for another reconciliation.
+func (d *Discovery) reconcileAgain(old *VolumeRecord) *VolumeRecord {
+	return d.cat.Reconciler.begin(old, d.cat.o.RestoredBelow, false, false)
+}
+
+// newRecord returns the record for a described volume that the metadata lacks. The caller holds the turn.
+func (d *Discovery) newRecord(found *Description) *VolumeRecord {
+	vs := d.cat.Volumes
+	v := *found.Volume
+	if found.InTrash {
+		v.Trash = &TrashEntry{DeletedUnixMs: d.cat.o.Now().UnixMilli()}
+	}
+
+	// The job or standby that wrote to the volume is not in the metadata either.
+	v.Clone.Inbound.Owner = 0
+	if v.Clone.Inbound.Kind == snapshots.InboundRestore {
+		v.Clone.Inbound = snapshots.Inbound{} // leaves an import that an administrator has to accept
+		v.Clone.Failure = ""
+	}
+
+	if _, taken := vs.mu.names[v.Name]; taken && v.Trash == nil {
+		v.Name = d.freeName(&v)
+	}
+	if _, taken := vs.mu.naas[v.NAA]; taken && v.Trash == nil { // one of the two was restored from a backup of the other
+		d.cat.o.Log.Warn("a recovered volume gets a new identity, because another volume has its own",
+			zap.String("volume", v.Name), zap.String("naa", hex.EncodeToString(v.NAA[:])))
+		v.NAA, v.Serial = vs.identity()
+	}
+
+	// Its copysets get the new generation from the reconciliation, which first compares theirs with the description.
+	v.Access = max(v.Access+1, layout.AccessGeneration(d.cat.o.RestoredBelow))
+	v.Rights = v.Access
+	v.Pending = nil
+	next := d.reconcileAgain(&v)
+	next.Restore.Discovered = true
+	d.cat.o.Log.Warn("recovering a volume that the metadata lacks", zap.String("volume", v.Name), zap.Uint64("id", uint64(v.ID)))
+	return next
+}
+
+// freeName returns an unused name that begins like a volume's, and so has the same owner.
+func (d *Discovery) freeName(v *VolumeRecord) string {
+	stem := v.Name
+	for n := uint64(v.ID); ; n++ {
+		suffix := fmt.Sprint("-recovered-", n)
+		for stem != "" && names.Volume(stem+suffix) != nil {
+			stem = stem[:len(stem)-1]
+		}
+		if _, taken := d.cat.Volumes.mu.names[stem+suffix]; !taken {
+			return stem + suffix
+		}
+	}
+}
