@@ -105,6 +105,10 @@ const (
 	OpenedEarly
 	// LostUnchecked: lost chunkservers restart without the directory check.
 	LostUnchecked
+	// RemovedPeerVotes: a removed peer votes for a candidate that lacks entries that it does not know to be committed.
+	RemovedPeerVotes
+	// CommitNoticeLost: a removed peer does not tell a candidate that its removal is committed.
+	CommitNoticeLost
 	bugs
 )
 
@@ -115,6 +119,7 @@ var bugNames = [bugs]string{
 	"TicksMadeUp", "LeaseInTransfer", "CommitForgotten", "PromiseForgotten",
 	"OlderServes", "KeepEarly", "HoldLost", "AbandonUnnoticed", "HoldFirst", "NewerInVersion", "AheadInherited",
 	"TailDropped", "TermTooLow", "OldMembersAnswered", "OpenedEarly", "LostUnchecked",
+	"RemovedPeerVotes", "CommitNoticeLost",
 }
 
 func (b Bug) String() string { return bugNames[b] }

@@ -32,7 +32,9 @@ type Options struct {
 	Salvage bool
 	// Damage damages blocks on some or all replicas, before the copyset is salvaged or a peer is replaced.
 	Damage bool
-	// AllSlow makes all disks slow for a while. Some other runs without a bug, a salvage or damage draw that too.
+	// Changes keeps changing the membership of a copyset with one to five replicas. A bug in changes implies it.
+	Changes bool
+	// AllSlow makes all disks slow for a while. Some other runs without a bug, a salvage, damage or changes draw that too.
 	AllSlow bool
 	// CrashAt, if not 0, crashes the first chunkserver at that disk modification, counted from its first start. The run
 	// has no other faults. With CrashLate, the crash follows the modification.
@@ -58,7 +60,8 @@ type Result struct {
 const (
 	// foundMax limits the creation of the copysets, which runs without faults.
 	foundMax = 30 * time.Second
-	// faultsMax is the limit for the faults. They end earlier when the clients have done their operations.
+	// faultsMax is the limit for the faults. They end earlier when the clients have done their operations, and
+	// the changes of Plan.Changes are complete.
 	faultsMax = 90 * time.Second
 )
 
@@ -96,7 +99,10 @@ func (o *Options) choose() *cluster.Plan {
 	if o.Damage {
 		p.WithDamage(o.Seed)
 	}
-	if o.Bug == NoBug && o.CrashAt == 0 && !o.Uneven && !o.Damage && !p.Salvage {
+	if o.Changes || o.Bug.changes() {
+		p.WithChanges(o.Seed)
+	}
+	if o.Bug == NoBug && o.CrashAt == 0 && !o.Uneven && !o.Damage && !p.Salvage && !p.Changes {
 		p.WithSlowDisks(o.Seed, o.AllSlow)
 	}
 	if o.Bug == CommitForgotten { // the bug shows only when members change
@@ -112,7 +118,7 @@ type simulation struct {
 	disks   *nemesis.Disks
 	nemesis *nemesis.Nemesis
 	checker *checker.Checker
-	damage  *cluster.Damage // nil without Options.Damage
+	damage  *cluster.Damage // nil without Options.Damage or Plan.Changes
 }
 
 // newSimulation joins the parts of a run.
@@ -151,11 +157,17 @@ func newSimulation(o Options) *simulation {
 	h.Copy = b.copyBlocks
 	h.Left = s.nemesis.Relapse
 	h.Salvage = b.order
-	h.Sent = b.sent
+	h.Changing = s.nemesis.Disturb
+	h.Sent = func(p *cluster.Process, to layout.ChunkserverID, msgs []multiraft.Message) {
+		s.checker.Sent(p, msgs)
+		s.nemesis.Sent(p.Node.ID, to, msgs)
+		b.sent(p, to, msgs)
+	}
+	h.Arriving = b.arriving
 	h.Received = b.received
 	h.Read = b.read
 	h.Propose = b.propose
-	if o.Damage {
+	if o.Damage || cl.Plan.Changes {
 		s.attachDamage(h)
 	}
 	return s
@@ -209,6 +221,9 @@ func (s *simulation) live() {
 	if s.Plan.AllSlow > 0 {
 		s.Spawn(nil, "slow", s.SlowDownDisks)
 	}
+	if s.Plan.ReadOutages {
+		s.Spawn(nil, "outages", s.disks.ReadOutages)
+	}
 	if s.Plan.Copies {
 		s.Spawn(nil, "copies", s.disks.Copies)
 	}
@@ -219,7 +234,7 @@ func (s *simulation) live() {
 	if s.opts.Uneven {
 		s.fillUneven()
 	}
-	s.Until(s.Now+faultsMax, s.Done)
+	s.Until(s.Now+faultsMax, func() bool { return s.Done() && (!s.Plan.Changes || s.Meta.Moved()) })
 	s.nemesis.Heal()
 	s.checker.Check()
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // salvage reports whether the bug is one of salvages.
-func (b Bug) salvage() bool { return b >= TailDropped }
+func (b Bug) salvage() bool { return b >= TailDropped && b <= LostUnchecked }
 
 // order changes the order of a salvage by the bug.
 func (b *bugHooks) order(o *multiraft.Salvage) {

@@ -4,6 +4,7 @@
 //
 //   - A removed peer sends no messages, and a read never returns bytes that no client wrote. The cluster itself checks
 //     both.
+//   - No leader replaces a committed entry (commits.go).
 //   - Operations fail for lack of space or because of damage only in runs with such disks. Discards never fail for lack
 //     of space.
 //   - The digests that replicas compute at the same index are equal (digests.go).
@@ -21,7 +22,7 @@
 //     (history.go). So no acknowledged operation is lost, none takes partial effect, and a command of an old epoch
 //     changes nothing once the new one is known.
 //   - If a copyset loses its majority, or a block loses all its good copies (loss.go), the history of the completed
-//     operations is still linearizable.
+//     operations is still linearizable. Only disks that destroy data excuse a lost block; read errors never do.
 //   - After a salvage, each sector has a value that was once written to it, and no acknowledged write is missing if the
 //     survivor was current (salvage.go). All other guarantees then hold for the history that starts with this content.
 package checker
@@ -52,13 +53,15 @@ type Checker struct {
 	book    *book
 	// durable are the versions that were on the disk of a chunkserver when it crashed.
 	durable map[layout.ChunkserverID]kept
+	// committed is the last entry that a leader of each copyset has applied.
+	committed map[layout.CopysetID]committed
 }
 
 // New returns the checker of a cluster.
 func New(cl *cluster.Cluster) *Checker {
 	return &Checker{
 		Cluster: cl, digests: map[moment]map[layout.PeerID]*digest.Result{}, book: newBook(cluster.AreaBlocks * layout.BlockSize),
-		durable: map[layout.ChunkserverID]kept{},
+		durable: map[layout.ChunkserverID]kept{}, committed: map[layout.CopysetID]committed{},
 	}
 }
 
@@ -102,6 +105,8 @@ func (k *Checker) Check() {
 	case k.Finding != nil:
 	case missing == "":
 		k.rest()
+	case !k.Plan.Destroys() && k.Plan.Damages() && k.spoiled():
+		k.Find("a block is unreadable on all replicas, although no disk has damaged it")
 	case !k.Plan.Hopeless && (k.Plan.Salvage || !k.Meta.Doomed()) && !(k.Plan.Sick > 1 && k.spoiled()):
 		k.Find("no %s within %v after the last fault", missing, progressMax)
 	default: // some blocks, or most replicas, are lost: the answers given must still be right

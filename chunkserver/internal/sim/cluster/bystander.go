@@ -47,7 +47,7 @@ func StartBystander(cl *Cluster, steady bool) *Bystander {
 		allocated = true
 		for !cl.Quiet {
 			b.step()
-			cl.Sleep(cl.Within(thinkMax))
+			cl.Sleep(cl.Within(cl.Plan.ThinkMax))
 		}
 		for first := 0; first < len(b.values); first += BlockSectors {
 			b.lock(first)
@@ -110,7 +110,7 @@ func (b *Bystander) send(o *Operation, limit time.Duration) multiraft.Reply {
 	o.Value = b.cl.values
 	cmd := c.command(b.set, o)
 	cmd.Chunk.Volume = bystanderVolume
-	for end := b.cl.Now + limit; b.cl.Now < end || !b.steady; b.cl.Sleep(b.cl.Within(thinkMax)) {
+	for end := b.cl.Now + limit; b.cl.Now < end || !b.steady; b.cl.Sleep(b.cl.Within(b.cl.Plan.ThinkMax)) {
 		r, answered := c.proposeIn(b.set, c.where(b.set), &cmd, callMin)
 		if answered && (r.Status == multiraft.Done || b.steady && r.Status == multiraft.NoSpace) {
 			return r

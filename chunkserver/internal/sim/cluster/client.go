@@ -20,8 +20,6 @@ const (
 	// callMin and callMax are how long a client waits for an answer before it asks again.
 	callMin = 200 * time.Millisecond
 	callMax = 1500 * time.Millisecond
-	// thinkMax is the longest pause between two operations.
-	thinkMax = 60 * time.Millisecond
 	// patience is the longest time that a client waits for an answer. One request in patientEvery waits so long.
 	patience     = 6 * time.Second
 	patientEvery = 5
@@ -65,7 +63,7 @@ func (c *Client) fence() layout.Fence { return layout.Fence{Epoch: c.epoch} }
 // run does n operations.
 func (c *Client) run(n int) {
 	for range n {
-		c.cl.Sleep(1 + time.Duration(c.rng.Int64N(int64(thinkMax))))
+		c.cl.Sleep(1 + time.Duration(c.rng.Int64N(int64(c.cl.Plan.ThinkMax))))
 		c.cl.Park(func() bool { return c.cl.Now >= c.cl.Lull }, c.cl.Lull)
 		c.One(c.sets()[c.rng.IntN(len(c.sets()))], drawOperation(c.rng))
 	}

@@ -246,13 +246,13 @@ func (cl *Cluster) addClient(id int) *Client {
 	return c
 }
 
-// makeSet makes a copyset of three peers on random chunkservers.
+// makeSet makes a copyset on random chunkservers.
 func (cl *Cluster) makeSet(i int) *Copyset {
 	s := &Copyset{
 		ID: layout.CopysetID(i + 7), Chunk: layout.ChunkID{Volume: Volume, Index: uint32(i)},
 		Members: map[layout.PeerID]layout.ChunkserverID{}, joined: map[layout.PeerID]layout.ChunkserverID{}, gone: map[layout.PeerID]bool{},
 	}
-	for _, at := range cl.Dice.Perm(len(cl.Nodes))[:3] {
+	for _, at := range cl.Dice.Perm(len(cl.Nodes))[:cl.Plan.Replicas] {
 		id := cl.Nodes[at].ID
 		s.Members[layout.PeerID(id)*10+layout.PeerID(i)] = id
 	}

@@ -19,9 +19,12 @@ type Copyset struct {
 	// joined are the peers that came later, gone the removed ones of both.
 	joined map[layout.PeerID]layout.ChunkserverID
 	gone   map[layout.PeerID]bool
-	// moves: a healthy peer is to be replaced. change is the replacement under way.
+	// moves: planned changes of the membership remain. change is the replacement under way.
 	moves  bool
 	change *Replacement
+	// version is that of the membership after the last completed order. ordered is the first version that no leader has
+	// been ordered to replace.
+	version, ordered uint64
 	// salvaged: it has lost its quorum, and another Copyset with its id has taken its place.
 	salvaged bool
 	History  []*Operation

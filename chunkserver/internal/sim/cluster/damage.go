@@ -27,7 +27,7 @@ const (
 )
 
 // WithDamage makes the plan that of a Damage. Its copyset is salvaged from one replica in half of the runs, and has a
-// peer replaced in the others.
+// peer replaced in the others. In half of both, reads also fail on good copies.
 func (p *Plan) WithDamage(seed uint64) {
 	p.Cure()
 	p.Nodes = 4
@@ -35,13 +35,17 @@ func (p *Plan) WithDamage(seed uint64) {
 	p.Moves = true
 	p.Versions = false
 	p.CheckpointEvery = min(p.CheckpointEvery, 400*time.Millisecond)
-	if random(seed, planStream, 2).IntN(2) == 0 {
+	r := random(seed, planStream, 2)
+	if r.IntN(2) == 0 {
 		p.WithSalvage()
 	}
+	p.ReadOutages = r.IntN(2) == 0
+	p.DisturbChanges = p.ReadOutages && !p.Salvage
 }
 
 // Damage damages blocks of a volume, its snapshot and a clone, on some or all replicas, before the faults begin. The
-// other checks then require that replicas are rebuilt in spite of that. The clients use other blocks.
+// other checks then require that replicas are rebuilt in spite of that. The clients use other blocks, so no
+// overwrite hides a loss. With Plan.Changes no block is damaged, and all must remain readable.
 type Damage struct {
 	cl     *Cluster
 	client *Client
@@ -85,7 +89,7 @@ func (d *Damage) Start() {
 		d.send(copyset.Command{Op: copyset.OpRebase, Chunk: layout.ChunkID{Volume: damagedClone}, Seq: 2, Payload: base})
 		d.current = append(d.write(overwrittenBlocks), d.old[overwrittenBlocks:]...)
 	})
-	if !d.checkpointed() {
+	if !d.checkpointed() || d.cl.Plan.Changes {
 		return
 	}
 	for _, b := range slices.Concat(d.old, d.current[:overwrittenBlocks]) {
@@ -264,7 +268,7 @@ func (d *Damage) checkBlock(p *Process, g *multiraft.Group, of layout.Base, bloc
 		err = read()
 	}
 	switch {
-	case err == nil && bytes.Equal(got, want.data) && len(want.damaged) < replicas:
+	case err == nil && bytes.Equal(got, want.data) && len(want.damaged) < d.cl.Plan.Replicas:
 	case errors.As(err, &bad) && d.mayBeLost(want):
 		d.cl.Stats.Irreparable++
 	default:
@@ -273,10 +277,7 @@ func (d *Damage) checkBlock(p *Process, g *multiraft.Group, of layout.Base, bloc
 	}
 }
 
-// replicas is the number of a copyset's founding peers.
-const replicas = 3
-
 // mayBeLost reports whether a block was damaged on all replicas, or on the survivor of a salvage.
 func (d *Damage) mayBeLost(b *fragile) bool {
-	return len(b.damaged) == replicas || d.cl.Salvage != nil && slices.Contains(b.damaged, d.cl.Salvage.Survivor)
+	return len(b.damaged) == d.cl.Plan.Replicas || d.cl.Salvage != nil && slices.Contains(b.damaged, d.cl.Salvage.Survivor)
 }

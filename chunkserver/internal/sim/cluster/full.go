@@ -158,7 +158,7 @@ func (f *Filler) write(c *Client, s *Copyset, o *Operation) bool {
 		default:
 			c.leader[s] = 0
 		}
-		f.cl.Sleep(f.cl.Within(thinkMax))
+		f.cl.Sleep(f.cl.Within(f.cl.Plan.ThinkMax))
 	}
 	return false
 }
@@ -242,63 +242,9 @@ func (f *Filler) othersCurrent(s *Copyset, but layout.PeerID) bool {
 	return false
 }
 
-// replace replaces a peer in place: it is removed before a new one joins on the same chunkserver.
+// replace replaces a peer that is out of space.
 func (f *Filler) replace(s *Copyset, old layout.PeerID) {
-	m := f.cl.Meta
-	at := s.At(old)
-	peer := movedPeers + old%movedPeers + movedPeers*layout.PeerID(len(s.joined))
-	m.Say("copyset %d: peer %d on %d is out of space, and is replaced by %d", s.ID, old, at, peer)
-	var left uint64
-	f.change(s, func(g *multiraft.Group) *copyset.MemberChange {
-		if g.Members().Has(old) {
-			return &copyset.MemberChange{Peer: old, Kind: copyset.Remove}
-		}
-		left = g.Applied()
-		return nil
-	})
-	for !m.settled(s, old, left) {
-		m.Sleep(moveStep)
-	}
-	s.gone[old] = true
-	s.joined[peer] = at
-	m.wanted++
-	f.change(s, func(g *multiraft.Group) *copyset.MemberChange {
-		if g.Members().Has(peer) {
-			return nil
-		}
-		return &copyset.MemberChange{Peer: peer, Chunkserver: at, Kind: copyset.AddLearner}
-	})
-	for ready := false; !ready; m.Sleep(moveStep) {
-		g := m.Nodes[at-1].group(s)
-		ready = g != nil && g.Peer() == peer && g.Applied() > 0
-	}
-	f.change(s, func(g *multiraft.Group) *copyset.MemberChange {
-		if g.Members().Voter(peer) {
-			return nil
-		}
-		return &copyset.MemberChange{Peer: peer, Kind: copyset.Promote}
-	})
-	m.Stats.Replaced++
-}
-
-// change orders the leader to make the change that next returns, until that is nil.
-func (f *Filler) change(s *Copyset, next func(*multiraft.Group) *copyset.MemberChange) {
-	for done := false; !done; f.cl.Sleep(moveStep) {
-		for _, id := range s.Where() {
-			f.cl.call(Outside, int(id), "change", callMin, true, func(p *Process) {
-				g := p.Host.Group(s.ID)
-				if g == nil || !g.Leading() || done {
-					return
-				}
-				switch c := next(g); {
-				case c == nil:
-					done = true
-				case c.Peer == g.Peer():
-					_ = g.Yield(f.cl.Ctx) // retried
-				default:
-					_ = g.ChangeMembers(f.cl.Ctx, &copyset.Change{Replaces: g.Members().Version, Changes: []copyset.MemberChange{*c}}) // retried
-				}
-			})
-		}
-	}
+	f.cl.Say("copyset %d: peer %d on %d is out of space", s.ID, old, s.At(old))
+	f.cl.Meta.replaceInPlace(s, old)
+	f.cl.Stats.Replaced++
 }

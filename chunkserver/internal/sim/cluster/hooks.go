@@ -27,11 +27,15 @@ type Hooks struct {
 	Crashing func(p *Process)
 	// Crashed: the disk is as the next start finds it.
 	Crashed func(n *Node)
+	// Changing: a leader is about to get the first order for a membership change. The hook may sleep.
+	Changing func(s *Copyset, lead *Node)
 	// Left: a peer was replaced and is no longer a member. lead is the copyset's leader.
 	Left func(s *Copyset, c *Replacement, lead *Node)
 	// Sent: raft messages leave a chunkserver. Received: they have arrived at one.
 	Sent     func(p *Process, to layout.ChunkserverID, msgs []multiraft.Message)
 	Received func(p *Process, from layout.ChunkserverID, msgs []multiraft.Message)
+	// Arriving may alter a raft message before a chunkserver gets it.
+	Arriving func(p *Process, m *multiraft.Message)
 	// Read serves a read, Propose a mutation.
 	Read    func(p *Process, s *Copyset, o *Operation, a *multiraft.Access, dst []byte, g *multiraft.Group) multiraft.Reply
 	Propose func(p *Process, g *multiraft.Group, cmd *copyset.Command) multiraft.Reply
@@ -53,6 +57,8 @@ func NewHooks() *Hooks {
 		Configure: func(*Process, *multiraft.Config) {},
 		Crashing:  func(*Process) {},
 		Crashed:   func(*Node) {},
+		Changing:  func(*Copyset, *Node) {},
+		Arriving:  func(*Process, *multiraft.Message) {},
 		Left:      func(*Copyset, *Replacement, *Node) {},
 		Sent:      func(*Process, layout.ChunkserverID, []multiraft.Message) {},
 		Received:  func(*Process, layout.ChunkserverID, []multiraft.Message) {},

@@ -181,9 +181,7 @@ func (p *Process) replace(s *Copyset, c *Replacement) layout.PeerID {
 	default:
 		return 0
 	}
-	if err := g.ChangeMembers(ctx, order); err != nil {
-		p.Node.Cluster.Say("copyset %d: %v", s.ID, err)
-	}
+	p.changeMembers(s, g, order)
 	return 0
 }
 
@@ -228,8 +226,11 @@ func (m *Metaserver) Doomed() bool {
 // Serve starts the metaserver's work for each copyset.
 func (m *Metaserver) Serve() {
 	for _, s := range m.Sets {
-		s.moves = m.Plan.Moves && len(m.Nodes) > len(s.Members)
-		if m.opts.CrashAt == 0 {
+		s.moves = m.Plan.Changes || m.Plan.Moves && len(m.Nodes) > len(s.Members)
+		switch {
+		case m.Plan.Changes:
+			m.Spawn(nil, "changes", func() { m.keepChanging(s) })
+		case m.opts.CrashAt == 0:
 			m.Spawn(nil, "tend", func() { m.tend(s) })
 		}
 	}

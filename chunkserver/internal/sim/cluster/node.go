@@ -114,7 +114,7 @@ func (n *Node) Start() {
 	n.Cluster.Spawn(p, "boot", func() {
 		if err := p.run(); err != nil && !p.dead {
 			n.Cluster.Stats.Refused++
-			if n.Cluster.Plan.Damages() {
+			if n.Cluster.Plan.Ill != Healthy {
 				n.Cluster.Say("chunkserver %d does not start: %v", n.ID, err)
 				n.Lost = err
 				p.Crash()

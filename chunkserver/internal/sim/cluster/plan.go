@@ -40,6 +40,10 @@ type Plan struct {
 	Nodes, Copysets, Clients int
 	// Operations is the number of operations of each client.
 	Operations int
+	// ThinkMax is the longest pause between two operations of a client.
+	ThinkMax time.Duration
+	// Replicas is the number of a copyset's founding peers.
+	Replicas int
 	// Settings of the chunkservers. Groups quiesce after QuietTicks idle ticks.
 	CacheBytes, LeafCache int64
 	DeferBelow            int
@@ -55,11 +59,15 @@ type Plan struct {
 	AllSlow time.Duration
 	// StaysFast, if not 0, is the chunkserver whose disk is the exception. Its elections have to wait for the others.
 	StaysFast int
-	// Ill is the fault of the disks of the first Sick chunkservers. Hopeless is set if that is all of them. Tight makes
-	// disks full at times.
+	// Ill is the fault of the disks of the first Sick chunkservers. Hopeless is set if it destroys data on all of them.
+	// Tight makes disks full at times.
 	Ill             DiskFault
 	Sick            int
 	Hopeless, Tight bool
+	// ReadOutages: all reads of a data file fail for some seconds, at times. Its data stays intact.
+	ReadOutages bool
+	// Changes: the membership changes in every way. DisturbChanges: faults begin around the orders for changes.
+	Changes, DisturbChanges bool
 	// Sizes are those of the first chunkservers' disks, in bytes. The other disks are large.
 	Sizes []int64
 	// Moves: peers are replaced, if there is a chunkserver for that. Versions: replicas have versions of their own.
@@ -79,7 +87,7 @@ type Plan struct {
 // NewPlan returns the plan of a seed.
 func NewPlan(seed uint64) *Plan {
 	r := random(seed, planStream, 0)
-	p := &Plan{Nodes: 3, Copysets: 1 + r.IntN(2), Moves: true}
+	p := &Plan{Nodes: 3, Copysets: 1 + r.IntN(2), Replicas: 3, Moves: true, ThinkMax: 60 * time.Millisecond}
 	if r.IntN(3) == 0 {
 		p.Nodes = 4 + r.IntN(2)
 	}
@@ -102,7 +110,7 @@ func NewPlan(seed uint64) *Plan {
 	if n := r.IntN(6); n < 4 && p.Ill.repairable() {
 		p.Sick = []int{2, 2, 2, p.Nodes}[n]
 	}
-	p.Hopeless = p.Sick == p.Nodes
+	p.Hopeless = p.Sick == p.Nodes && p.Destroys()
 	p.Tight = r.IntN(4) == 0
 	// Damaged blocks that only the versions of one replica have cannot be repaired, and hold up images.
 	p.Versions = r.IntN(3) == 0 && p.Ill == Healthy
@@ -110,8 +118,11 @@ func NewPlan(seed uint64) *Plan {
 	return p
 }
 
-// Damages reports whether any disk is faulty.
-func (p *Plan) Damages() bool { return p.Ill != Healthy }
+// Damages reports whether any disk is faulty, at least at times.
+func (p *Plan) Damages() bool { return p.Ill != Healthy || p.ReadOutages }
+
+// Destroys reports whether any disk destroys data. A read error does not.
+func (p *Plan) Destroys() bool { return p.Ill != Healthy && p.Ill != ReadErrors }
 
 // Cure makes all disks healthy, with enough free space.
 func (p *Plan) Cure() {

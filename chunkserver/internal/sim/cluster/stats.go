@@ -19,6 +19,10 @@ type Stats struct {
 	DiskChanges, Images, Installed, Repaired int
 	// Replaced peers, and Digests of replicas.
 	Replaced, Digests int
+	// Voters Added and Removed without a counterpart, peers ReplacedInPlace, OnlyReplicaMoves, learners TakenBack.
+	Added, Removed, ReplacedInPlace, OnlyReplicaMoves, TakenBack int
+	// FailedReads of intact data during read outages.
+	FailedReads int
 	// Gathered: blocks moved by defragmentation. Versions of volumes taken.
 	Gathered, Versions int
 	// Cuts that succeeded, and CutsFailed.
@@ -50,6 +54,7 @@ func (s *Stats) counts() []*int {
 		&s.Packets, &s.Lost, &s.Doubled, &s.DiskChanges, &s.Images, &s.Installed, &s.Repaired, &s.Replaced, &s.Digests,
 		&s.Gathered, &s.Versions, &s.Cuts, &s.CutsFailed, &s.Clones, &s.Rollbacks, &s.Flattens, &s.Damages, &s.Full, &s.Refusals, &s.PutBack, &s.Hopeless, &s.Unchecked,
 		&s.Salvages, &s.SalvagesCurrent, &s.Irreparable, &s.AllSlow,
+		&s.Added, &s.Removed, &s.ReplacedInPlace, &s.OnlyReplicaMoves, &s.TakenBack, &s.FailedReads,
 	}
 }
 
@@ -66,11 +71,13 @@ func (s *Stats) Add(t *Stats) {
 func (s *Stats) String() string {
 	return fmt.Sprintf("%d operations (%d abandoned), %d faults: %d crashes, %d power cuts, %d partitions, %d stops, %d clock jumps, "+
 		"%d transfers; %d packets (%d lost, %d doubled), %d changes of disks, %d images (%d installed), %d peers replaced, %d digests, "+
+		"%d voters added, %d removed, %d replaced in place, %d moves of the only replica, %d learners taken back, %d failed reads, "+
 		"%d blocks gathered, %d versions, %d cuts (%d more failed), %d clones (%d rollbacks, %d flattens), "+
 		"%d damages of disks (%d runs beyond repair), %d repairs, %d full disks (%d refusals), "+
 		"%d runs on slow disks, %d older copies, %d salvages (%d from a current survivor), %d not checked; %v simulated",
 		s.Operations, s.Moves, s.Faults, s.Crashes, s.PowerCuts, s.Partitions, s.Pauses, s.Skips,
 		s.Transfers, s.Packets, s.Lost, s.Doubled, s.DiskChanges, s.Images, s.Installed, s.Replaced, s.Digests,
+		s.Added, s.Removed, s.ReplacedInPlace, s.OnlyReplicaMoves, s.TakenBack, s.FailedReads,
 		s.Gathered, s.Versions, s.Cuts, s.CutsFailed, s.Clones, s.Rollbacks, s.Flattens, s.Damages, s.Hopeless, s.Repaired, s.Full, s.Refusals,
 		s.AllSlow, s.PutBack, s.Salvages, s.SalvagesCurrent, s.Unchecked, s.Time.Round(time.Second))
 }

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"strings"
 	"syscall"
+	"time"
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 
@@ -30,6 +31,8 @@ type disk struct {
 	full    bool
 	ballast []blockstore.Blocks
 	copied  *copied // a copy of the disk, or nil
+	// unreadableUntil is when the reads of the data file work again.
+	unreadableUntil time.Duration
 }
 
 // Disks injects the faults of all disks.
@@ -84,11 +87,39 @@ func (x *Disks) ill(p *cluster.Process, every int) bool {
 	return true
 }
 
+// readOutageLimits are the limits from which the length of a read outage is drawn. The last one outlasts the rereads of a
+// raft snapshot.
+var readOutageLimits = []time.Duration{2 * time.Second, 5 * time.Second, 25 * time.Second}
+
+// readOutagePauseMax is the longest time between the beginnings of two read outages in the cluster.
+const readOutagePauseMax = 8 * time.Second
+
+// ReadOutages makes the reads of random disks fail at times, until the faults end.
+func (x *Disks) ReadOutages() {
+	for !x.Quiet {
+		x.failReads(x.Some())
+		x.Sleep(x.Within(readOutagePauseMax))
+	}
+}
+
+// failReads makes all reads of a data file fail for some seconds, as after a link reset. Writes and syncs still work.
+func (x *Disks) failReads(n *cluster.Node) {
+	lasts := x.Within(readOutageLimits[x.Dice.IntN(len(readOutageLimits))])
+	x.Say("reads on chunkserver %d fail for %v", n.ID, lasts)
+	x.disk(n).unreadableUntil = x.Now + lasts
+}
+
 // Fault returns the fault to inject into a disk operation.
 func (x *Disks) Fault(p *cluster.Process, op vfs.Op) vfs.Fault {
 	d := x.disk(p.Node)
 	rng := p.Node.Rand
 	blocks := op.Path == cluster.BlocksFile
+	outage := x.Now < d.unreadableUntil && !x.Quiet && p.Host != nil // a start that fails would only be repeated
+	if outage && blocks && op.Kind == vfs.OpReadAt {
+		x.Stats.FailedReads++
+		return vfs.Fault{Err: syscall.EIO}
+	}
+
 	once := func() bool {
 		if d.failed || !x.ill(p, seldom) {
 			return false

@@ -9,6 +9,8 @@
 //   - A gateway hangs, and delivers a command after another gateway has started a new epoch.
 //   - In some runs disks are faulty (disk.go). Those of one, two or all chunkservers flip bits, lose or misdirect
 //     writes, or fail reads. Or one disk fails a write or a sync, or flips bits in its log or index.
+//   - In some runs all reads of a data file fail for some seconds, although its data is intact (disk.go).
+//   - In some runs slow syncs, cut links, crashes and read errors begin around each membership change (changes.go).
 //   - In some runs many blocks of a follower are damaged at rest, so that it lags while it repairs them (rot.go).
 //   - A peer with a failed disk is replaced by one on another chunkserver. At that moment a remaining peer may restart,
 //     in contact only with the replaced one (Relapse).
@@ -49,10 +51,16 @@ type Nemesis struct {
 	*cluster.Cluster
 	duels int
 	disks *Disks
+	// disturbances counts the changes that were disturbed.
+	disturbances int
+	// appendsLeft counts the messages with entries that a link may carry before it fails.
+	appendsLeft map[link]int
 }
 
 // New returns the nemesis of a cluster. Disks fail by themselves.
-func New(cl *cluster.Cluster, d *Disks) *Nemesis { return &Nemesis{Cluster: cl, disks: d} }
+func New(cl *cluster.Cluster, d *Disks) *Nemesis {
+	return &Nemesis{Cluster: cl, disks: d, appendsLeft: map[link]int{}}
+}
 
 // Run injects one fault after another until Heal is called.
 func (x *Nemesis) Run() {
@@ -83,17 +91,13 @@ func (x *Nemesis) fault() {
 			x.Say("chunkserver %d is to crash in %d changes", n.ID, n.Process.CrashIn)
 		}
 	case 3:
-		if n.Process != nil {
-			n.Process.Crash()
-		}
+		crash(n)
 	case 4:
 		if x.Dice.IntN(3) == 0 {
 			x.Say("power cut")
 			x.Stats.PowerCuts++
 			for _, n := range x.Nodes {
-				if n.Process != nil {
-					n.Process.Crash()
-				}
+				crash(n)
 			}
 		}
 	case 5, 6, 7:
