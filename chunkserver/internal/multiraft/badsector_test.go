@@ -6,6 +6,7 @@ import (
 	"syscall"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
@@ -107,4 +108,39 @@ func TestRepairLeavesBadSector(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestCampaignDuringReadErrors: a replica restarts while its data file cannot be read, with a large write that it has yet
+// to apply. It campaigns meanwhile, and serves again once the errors have passed.
+func TestCampaignDuringReadErrors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var failing atomic.Bool
+		old := wrapFS
+		t.Cleanup(func() { wrapFS = old })
+		wrapFS = func(fs vfs.FS) vfs.FS {
+			return vfs.NewFault(fs, func(op vfs.Op) vfs.Fault {
+				if failing.Load() && op.Kind == vfs.OpReadAt && op.Base() == "blocks" && op.Offset >= layout.BlockSize {
+					return vfs.Fault{Err: syscall.EIO}
+				}
+				return vfs.Fault{}
+			})
+		}
+		c := newCluster(t, 1, nil)
+		c.found(1)
+		c.retry(c.large(0, 1))
+		c.checkpointed(1)
+
+		failing.Store(true)
+		partial := c.command(0, 2) // it needs the old block, and so holds up the later entries
+		partial.Length, partial.Payload, partial.CRCs = copyset.SectorSize, partial.Payload[:copyset.SectorSize], nil
+		for _, cmd := range []copyset.Command{partial, c.large(largeBlocks, 3), c.command(1, 4)} {
+			c.group(1).Propose(&cmd, make(waiter, 1))
+			synctest.Wait()
+		}
+		c.restart(1)
+		time.Sleep(100 * testTick)
+
+		failing.Store(false)
+		c.mustRead(largeBlocks, 3)
+	})
 }

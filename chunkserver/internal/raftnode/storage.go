@@ -28,11 +28,16 @@ func (s *storage) InitialState() (*raftpb.HardState, *raftpb.ConfState, error) {
 
 // Entries reads entries from the log. An entry may be damaged, for example by a bad sector under its payload. If it is
 // already applied here, it is treated as compacted, and the follower that needs it gets a raft snapshot. A damaged
-// entry that has yet to be applied stops the group, unless only its payload is damaged (sideload.Summed).
+// entry that has yet to be applied stops the group, unless only its payload is damaged (sideload.Summed) and no follower
+// needs it.
 func (s *storage) Entries(lo, hi, size uint64) ([]*raftpb.Entry, error) {
 	if s.n.applying { // payloads are read one at a time, so that a restart does not load those of all groups
 		return s.Heads(lo, hi, size)
 	}
+	if s.n.raw.BasicStatus().RaftState != raft.StateLeader { // before it campaigns, raft looks for membership changes
+		return s.Heads(lo, hi, size)
+	}
+
 	entries, err := s.Group.Entries(lo, hi, size)
 	if errors.As(err, new(*raftlog.CorruptError)) {
 		entries, err = s.Group.Entries(lo, lo+1, size) // the damage may be in a later entry

@@ -174,7 +174,11 @@ func (w *worker) queue(to layout.ChunkserverID, m Message) {
 // when the leader believes that this peer has entries that it lacks.
 func (w *worker) guard(n *Node, f func(*Node)) (ok bool) {
 	defer func() {
-		if r := recover(); r != nil {
+		switch r := recover().(type) {
+		case nil:
+		case error:
+			w.stop(n, fmt.Errorf("raftnode: raft panicked: %w", r))
+		default:
 			w.stop(n, fmt.Errorf("raftnode: raft panicked: %v", r))
 		}
 	}()
