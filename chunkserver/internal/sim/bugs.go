@@ -107,8 +107,6 @@ const (
 	LostUnchecked
 	// RemovedPeerVotes: a removed peer votes for a candidate that lacks entries that it does not know to be committed.
 	RemovedPeerVotes
-	// CommitNoticeLost: a removed peer does not tell a candidate that its removal is committed.
-	CommitNoticeLost
 	bugs
 )
 
@@ -119,7 +117,7 @@ var bugNames = [bugs]string{
 	"TicksMadeUp", "LeaseInTransfer", "CommitForgotten", "PromiseForgotten",
 	"OlderServes", "KeepEarly", "HoldLost", "AbandonUnnoticed", "HoldFirst", "NewerInVersion", "AheadInherited",
 	"TailDropped", "TermTooLow", "OldMembersAnswered", "OpenedEarly", "LostUnchecked",
-	"RemovedPeerVotes", "CommitNoticeLost",
+	"RemovedPeerVotes",
 }
 
 func (b Bug) String() string { return bugNames[b] }

@@ -13,11 +13,8 @@ func (b Bug) changes() bool { return b >= RemovedPeerVotes }
 // arriving alters a message by the bug, before its chunkserver gets it.
 func (b *bugHooks) arriving(p *cluster.Process, m *multiraft.Message) {
 	t := m.Raft.GetType()
-	switch {
-	case b.Bug == RemovedPeerVotes && (t == raftpb.MsgVote || t == raftpb.MsgPreVote):
+	if b.Bug == RemovedPeerVotes && (t == raftpb.MsgVote || t == raftpb.MsgPreVote) {
 		ignoreTail(p, m)
-	case b.Bug == CommitNoticeLost && t == raftpb.MsgForgetLeader:
-		m.Raft.Index = nil
 	}
 }
 

@@ -9,8 +9,11 @@ import (
 func TestSimChanges(t *testing.T) {
 	skipIfRacedAndShort(t)
 	n := uint64(seedsShort)
-	if os.Getenv("SIM_SEED") != "" && !testing.Short() {
-		n = seedsLong
+	switch {
+	case testing.Short():
+		n = seedsLags
+	case os.Getenv("SIM_SEED") != "":
+		n = seedsCuts
 	}
 	first := number(t, "SIM_SEED", 1)
 	n = number(t, "SIM_SEEDS", n)

@@ -102,6 +102,9 @@ func (o *Options) choose() *cluster.Plan {
 	if o.Changes || o.Bug.changes() {
 		p.WithChanges(o.Seed)
 	}
+	if o.Bug.changes() {
+		p.ReadOutages = false
+	}
 	if o.Bug == NoBug && o.CrashAt == 0 && !o.Uneven && !o.Damage && !p.Salvage && !p.Changes {
 		p.WithSlowDisks(o.Seed, o.AllSlow)
 	}

@@ -25,7 +25,7 @@ const (
 	seedsClones = 60
 	// seedsBrief replaces seedsLong with -short. The other tests then run seedsShort.
 	seedsBrief = 60
-	// seedsLags takes the place of seedsShort in TestSimLags, whose runs are longer.
+	// seedsLags takes the place of seedsShort in the tests whose runs are longer.
 	seedsLags = 6
 	// heapMax is the heap size in bytes below which no garbage is collected. A simulation allocates much and retains little. A limit
 	// relative to the live heap would keep growing, because pools keep finished stores alive for two collections.
@@ -227,7 +227,7 @@ var seeds = [bugs]uint64{
 	WritesLost: 1, ListNotSynced: 4, BlocksReusedEarly: 1, WrongByte: 1, ReplicaChanged: 2, LeaseTooLong: 614, ClockDrifts: 97,
 	NoQuarantine: 5527, TicksMadeUp: 169, LeaseInTransfer: 18, CommitForgotten: 139, PromiseForgotten: 23, OlderServes: 334,
 	KeepEarly: 21, HoldLost: 53, AbandonUnnoticed: 15, HoldFirst: 17, NewerInVersion: 238, AheadInherited: 50,
-	TailDropped: 200, TermTooLow: 50, OldMembersAnswered: 156, OpenedEarly: 5, LostUnchecked: 3,
+	TailDropped: 200, TermTooLow: 50, OldMembersAnswered: 156, OpenedEarly: 5, LostUnchecked: 3, RemovedPeerVotes: 86,
 }
 
 // TestSimBugs: the simulation finds each deliberate bug.

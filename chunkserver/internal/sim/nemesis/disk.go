@@ -1,17 +1,21 @@
 package nemesis
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cluster"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/raftlog"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
@@ -99,6 +103,19 @@ func (x *Disks) ReadOutages() {
 	for !x.Quiet {
 		x.failReads(x.Some())
 		x.Sleep(x.Within(readOutagePauseMax))
+		x.restartStopped()
+	}
+}
+
+// restartStopped restarts the chunkservers on which a read error has stopped a peer, as an administrator would. A leader
+// stops if it cannot read an entry that it has to send and has not applied.
+func (x *Disks) restartStopped() {
+	stopped := func(r multiraft.Report) bool { return errors.As(r.Err, new(*raftlog.CorruptError)) }
+	for _, n := range x.Nodes {
+		if p := n.Process; p != nil && p.Host != nil && slices.ContainsFunc(p.Host.Reports(), stopped) {
+			x.Say("chunkserver %d has a peer that a read error has stopped", n.ID)
+			p.Crash()
+		}
 	}
 }
 
