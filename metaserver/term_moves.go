@@ -22,6 +22,7 @@ func (t *term) runMoves(ctx context.Context) error {
 	defer data.Close()
 	return moves.New(moves.Options{
 		Moves: t.catalog.Moves, Copysets: copysetClient{t.router}, Replicas: t.replicas, Data: data, Log: t.s.log,
+		Gateways: metarpc.MoveGateways{Topology: t.topology, Catalog: t.catalog, Exports: t.exports, Paths: t.inventory.Paths},
 	}).Run(ctx)
 }
 

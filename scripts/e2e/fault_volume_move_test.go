@@ -5,6 +5,7 @@ package e2e
 import (
 	"bytes"
 	"context"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -50,8 +51,8 @@ func TestFaultVolumeMove(t *testing.T) {
 	r.verify("after the moves")
 }
 
-// pastStoppedGateway moves the volume while the gateway of stale is stopped. A read and a write wait in its socket when it
-// continues with the old placement. Both must reach the new one. The blocks get the values n and n+1.
+// pastStoppedGateway starts a move while the gateway of stale is stopped. The move must wait for it. A read and a write wait
+// in its socket when it continues. Both must be in the new copy. The blocks get the values n and n+1.
 func (m moving) pastStoppedGateway(stale, other unit, n byte) {
 	t := m.t
 	ctx, cancel := context.WithTimeout(t.Context(), moveMax)
@@ -66,7 +67,10 @@ func (m moving) pastStoppedGateway(stale, other unit, n byte) {
 
 	hang(t, stale.cl)
 	m.start()
-	m.finish()
+	waiting := m.until(func(move *metav1.VolumeMove) bool { return strings.Contains(move.GetError(), "gateway gateway-1") }).GetMove()
+	if waiting.GetState() != metav1.MoveState_MOVE_STATE_RUNNING {
+		t.Fatalf("the move has not waited for the stopped gateway: %v", waiting)
+	}
 	must(t, again(func() error { return b.Write(ctx, read, 512, fresh) }))
 	got := make([]byte, load.BlockLen)
 	done := make(chan error, 2)
@@ -79,6 +83,7 @@ func (m moving) pastStoppedGateway(stale, other unit, n byte) {
 	if !bytes.Equal(got, fresh) {
 		t.Errorf("the stopped gateway has read %d, want %d", got[0], fresh[0])
 	}
+	m.finish()
 	must(t, b.Read(ctx, written, 512, got))
 	if !bytes.Equal(got, fresh) {
 		t.Errorf("the stopped gateway has written %d, and the other reads %d", fresh[0], got[0])

@@ -7,6 +7,9 @@ import (
 
 // Broken returns the unreachable members of the directory's copysets. It connects to every member that has no link yet,
 // so that a fault is detected before a request needs the link.
+//
+// The result includes a member until its stream is established, except in the call that creates the link. The metaserver
+// therefore takes two results in a row that lack a member as proof that it was reached.
 func (r *Router) Broken() map[layout.ChunkserverID]stream.Break {
 	members := map[layout.ChunkserverID]struct{}{}
 	r.mu.RLock()

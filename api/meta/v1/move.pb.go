@@ -231,9 +231,11 @@ type VolumeMove struct {
 	// error is what a running move is waiting for, or why the move has failed.
 	Error string `protobuf:"bytes,10,opt,name=error,proto3" json:"error,omitempty"`
 	// slowed is set while the hosts of the volume are limited, because they write faster than the move copies.
-	Slowed        bool `protobuf:"varint,11,opt,name=slowed,proto3" json:"slowed,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Slowed bool `protobuf:"varint,11,opt,name=slowed,proto3" json:"slowed,omitempty"`
+	// waits_for_gateway is set while the move cannot switch, because a gateway is down or cannot reach the new placement.
+	WaitsForGateway bool `protobuf:"varint,12,opt,name=waits_for_gateway,json=waitsForGateway,proto3" json:"waits_for_gateway,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *VolumeMove) Reset() {
@@ -343,6 +345,13 @@ func (x *VolumeMove) GetSlowed() bool {
 	return false
 }
 
+func (x *VolumeMove) GetWaitsForGateway() bool {
+	if x != nil {
+		return x.WaitsForGateway
+	}
+	return false
+}
+
 var File_api_meta_v1_move_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_move_proto_rawDesc = "" +
@@ -355,7 +364,7 @@ const file_api_meta_v1_move_proto_rawDesc = "" +
 	"\adry_run\x18\x04 \x01(\bR\x06dryRun\"^\n" +
 	"\x0fMoveVolumeReply\x12\x1b\n" +
 	"\tvolume_id\x18\x01 \x01(\x04R\bvolumeId\x12.\n" +
-	"\x04move\x18\x02 \x01(\v2\x1a.ashlar.meta.v1.VolumeMoveR\x04move\"\xbf\x02\n" +
+	"\x04move\x18\x02 \x01(\v2\x1a.ashlar.meta.v1.VolumeMoveR\x04move\"\xeb\x02\n" +
 	"\n" +
 	"VolumeMove\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12/\n" +
@@ -369,7 +378,8 @@ const file_api_meta_v1_move_proto_rawDesc = "" +
 	"\rended_unix_ms\x18\t \x01(\x03R\vendedUnixMs\x12\x14\n" +
 	"\x05error\x18\n" +
 	" \x01(\tR\x05error\x12\x16\n" +
-	"\x06slowed\x18\v \x01(\bR\x06slowed*\x84\x01\n" +
+	"\x06slowed\x18\v \x01(\bR\x06slowed\x12*\n" +
+	"\x11waits_for_gateway\x18\f \x01(\bR\x0fwaitsForGateway*\x84\x01\n" +
 	"\tMoveState\x12\x1a\n" +
 	"\x16MOVE_STATE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12MOVE_STATE_RUNNING\x10\x01\x12\x13\n" +

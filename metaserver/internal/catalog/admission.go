@@ -38,6 +38,7 @@ const (
 	OpBecomeStandby Operation = "become-standby"
 	OpChangeStandby Operation = "change-standby"
 	// OpMove starts a move. OpMoveRound lets it take a temporary version, and OpMoveSwitch lets it switch to its copy.
+	// On nearly full disks they also depend on the volume's hosts: see move_space.go.
 	OpMove       Operation = "move"
 	OpMoveRound  Operation = "move-round"
 	OpMoveSwitch Operation = "move-switch"

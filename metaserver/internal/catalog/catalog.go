@@ -40,6 +40,8 @@ type Space interface {
 	FullDisk(in []layout.CopysetID) layout.ChunkserverID
 	// Shortage returns a disk on which more bytes in each replica of some copysets do not fit. Its Disk is 0 if they fit.
 	Shortage(more map[layout.CopysetID]uint64) placement.Shortage
+	// Excess is like Shortage, for the bytes that would make a disk nearly full.
+	Excess(more map[layout.CopysetID]uint64) placement.Shortage
 	// Holding returns the copysets that report data, versions or a base of a volume.
 	Holding(volume layout.VolumeID) []layout.CopysetID
 	// Versioned reports whether a copyset reports versions or a base of a volume.

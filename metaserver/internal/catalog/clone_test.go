@@ -124,6 +124,8 @@ func (r *rig) Shortage(more map[layout.CopysetID]uint64) placement.Shortage {
 	return placement.Shortage{}
 }
 
+func (r *rig) Excess(more map[layout.CopysetID]uint64) placement.Shortage { return r.Shortage(more) }
+
 func (r *rig) Held(layout.VolumeID, []layout.CopysetID) placement.DiskBytes {
 	return placement.DiskBytes{1: 1}
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
@@ -57,6 +56,11 @@ type Move struct {
 // Running reports whether the move has started and not ended.
 func (m *Move) Running() bool { return m.State == MoveRunning }
 
+// pinned returns the versions of the old copy that the move needs.
+func (m *Move) pinned() []uint64 {
+	return slices.DeleteFunc([]uint64{m.From, m.To}, func(n uint64) bool { return n == 0 })
+}
+
 // Target returns the placement of the new copy.
 func (v *VolumeRecord) Target() *layout.Map {
 	m := v.layoutMap()
@@ -82,6 +86,8 @@ type MoveTrouble struct {
 	Text string
 	// Stuck is false while the move waits for other work, or may get past the cause by itself.
 	Stuck bool
+	// Gateway is true if the move waits for a gateway.
+	Gateway bool
 }
 
 // Moves starts and ends the moves of volumes, and stores their progress.
@@ -95,6 +101,8 @@ type Moves struct {
 		// running maps the id of each running move to its volume.
 		running  map[layout.VolumeID]*VolumeRecord
 		troubles map[layout.VolumeID]MoveTrouble
+		// attached has the moves whose volume a host has begun to use while one of its disks was nearly full.
+		attached map[layout.VolumeID]bool
 	}
 }
 
@@ -103,6 +111,7 @@ func newMoves(cat *Catalog) *Moves {
 	ms.mu.RWMutex = &cat.w.RWMutex
 	ms.mu.running = map[layout.VolumeID]*VolumeRecord{}
 	ms.mu.troubles = map[layout.VolumeID]MoveTrouble{}
+	ms.mu.attached = map[layout.VolumeID]bool{}
 	return ms
 }
 
@@ -112,19 +121,25 @@ func (ms *Moves) followLocked(old, v *VolumeRecord) {
 	if was && (!v.Move.Running() || v.Move.ID != old.Move.ID) {
 		delete(ms.mu.running, old.Move.ID)
 		delete(ms.mu.troubles, old.Move.ID)
+		delete(ms.mu.attached, old.Move.ID)
+		ms.cat.Snapshots.Unpinned(old.Move.pinned()) // hosts may need their space
 	}
 	if v.Move.Running() {
 		ms.mu.running[v.Move.ID] = v
 	}
 	if was || v.Move.Running() {
-		select {
-		case ms.changed <- struct{}{}:
-		default:
-		}
+		ms.signal()
 	}
 }
 
-// Changed is signaled when the result of Runnable may have changed. Only one goroutine may receive from it.
+func (ms *Moves) signal() {
+	select {
+	case ms.changed <- struct{}{}:
+	default:
+	}
+}
+
+// Changed is signaled when the result of Runnable may have changed, or that of SpaceConflict. Only one goroutine may receive from it.
 func (ms *Moves) Changed() <-chan struct{} { return ms.changed }
 
 // Runnable returns the ids of the running moves that need not wait for a reconciliation, oldest first.
@@ -150,6 +165,8 @@ type MoveRequest struct {
 	Pool string
 	// Inherited is the data that the volume and its snapshots have in bases, in bytes.
 	Inherited uint64
+	// InUse is true if hosts are logged in to the volume.
+	InUse bool
 	// DryRun only returns the plan, as a Move without an id.
 	DryRun  bool
 	Request string
@@ -177,7 +194,6 @@ func (ms *Moves) Start(ctx context.Context, q *MoveRequest) (rec *VolumeRecord, 
 		rec.Move.State = MoveRunning
 		rec.Move.StartedUnixMs = ms.cat.o.Now().UnixMilli()
 		rec.Move.Request = q.Request
-		x.Quiet = true
 		ms.cat.Volumes.put(x, rec)
 		return nil
 	})
@@ -205,20 +221,7 @@ func (ms *Moves) plan(v *VolumeRecord, q *MoveRequest) (m Move, err error) {
 	content, kept := ms.cat.o.Space.Stored(v.CopyID(), v.copysets())
 	m.Total = content + kept + q.Inherited
 	m.Snapshots = ms.cat.Snapshots.Summary(v.ID).Ready
-	need := m.remaining()
-	for _, other := range ms.mu.running {
-		for c, bytes := range other.Move.remaining() {
-			if other.Move.Pool == m.Pool {
-				need[c] += bytes
-			}
-		}
-	}
-	if short := ms.cat.o.Space.Shortage(need); short.Disk != 0 {
-		return m, apierr.New(apierr.Exhausted, "volume %q does not fit into pool %q: the move copies about %s per replica, and chunkserver %d "+
-			"lacks %s for that. Free some space (ashlar cluster space), or add disks", v.Name, m.Pool, format.EstimatedSize(m.Total), short.Disk,
-			format.EstimatedSize(short.Need-short.Free))
-	}
-	return m, nil
+	return m, ms.checkPlannedSpace(v, &m, q.InUse)
 }
 
 // checkReadable returns an error if a volume or one of its snapshots lacks data.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/ashlar-storage/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -15,7 +14,7 @@ import (
 // ErrMoveEnded means that a move is no longer running, or waits for a reconciliation.
 var ErrMoveEnded = errors.New("the move has ended")
 
-// MoveWaitError means that a move has to wait for other work on its volume.
+// MoveWaitError means that a move has to wait for other work on its volume, or for a gateway.
 type MoveWaitError struct{ Why string }
 
 func (e *MoveWaitError) Error() string { return e.Why }
@@ -122,16 +121,6 @@ func (ms *Moves) admit(v *VolumeRecord, op Operation) error {
 		return &MoveWaitError{err.Error()}
 	}
 	return nil
-}
-
-// CheckSpace returns an error if the rest of a move does not fit. A part of it would free nothing, and take the space
-// that hosts need.
-func (ms *Moves) CheckSpace(m *Move) error {
-	short := ms.cat.o.Space.Shortage(m.remaining())
-	if short.Disk == 0 {
-		return nil
-	}
-	return fmt.Errorf("the rest of the data needs %s more on chunkserver %d (ashlar cluster space)", format.EstimatedSize(short.Need-short.Free), short.Disk)
 }
 
 // CheckSwitch returns an error if a move cannot switch to its copy now.

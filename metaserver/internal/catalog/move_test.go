@@ -2,10 +2,12 @@ package catalog
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // TestSwitchAfterChanges changes a volume after its last version was planned. The new copy may lack that change, so only
@@ -53,4 +55,23 @@ func TestSwitchAfterChanges(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestAttachEndsNoMove: gateways attach before the metadata is known to be current. The copy of a move that seems to be
+// running may then be in use, so only the mover may delete it.
+func TestAttachEndsNoMove(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		v, err := r.Moves.Start(t.Context(), &MoveRequest{Name: "a"})
+		r.must(err)
+		r.diskFull.Store(true)
+		r.Moves.MakeWay(t.Context(), v.ID)
+
+		r.must(errorOf(r.Moves.Get(v.Move.ID)))
+		conflict := r.Moves.SpaceConflict(v.Move.ID, func(layout.VolumeID) bool { return false })
+		if !strings.Contains(conflict, "hosts are logged in") {
+			t.Errorf("the mover is told %q", conflict)
+		}
+	})
 }

@@ -26,10 +26,7 @@ func (s snapshotVolumes) Get(id layout.VolumeID) *snapshots.Volume {
 	}
 	out := &snapshots.Volume{
 		Name: v.Name, Serial: v.Serial, Map: v.layoutMap(), InTrash: v.Trash != nil, Bases: v.Clone.Origin.Bases,
-		DataEnd: v.DataEnd, Reconciling: v.reconciling(), MayHaveLost: v.Clone.Lost, Receiving: v.Clone.Inbound,
-	}
-	if v.Move.Running() {
-		out.Pinned = []uint64{v.Move.From, v.Move.To}
+		DataEnd: v.DataEnd, Reconciling: v.reconciling(), MayHaveLost: v.Clone.Lost, Receiving: v.Clone.Inbound, Pinned: v.Move.pinned(),
 	}
 	if v.Restore.Recent(s.cat.o.Now()) {
 		out.KeepBelow = v.Restore.Above

@@ -19,6 +19,8 @@ type Holder struct {
 	Record *VolumeRecord
 	// Snapshots are those that are not deleted, oldest first.
 	Snapshots []*snapshots.Record
+	// Moving are the versions that only a running move keeps: its temporary ones, and snapshots that were deleted.
+	Moving []uint64
 	// Users has the versions that are inherited from, directly or through other bases.
 	Users map[uint64][]User
 	// Content is the space of the current content, and Kept the space that only versions use, in bytes per replica.
@@ -64,6 +66,10 @@ func (cat *Catalog) Holders() map[layout.VolumeID]*Holder {
 				use(r.Bases, User{v, r})
 			}
 		}
+	}
+	for _, v := range cat.Moves.mu.running {
+		h := get(v.CopyID())
+		h.Moving = slices.DeleteFunc(v.Move.pinned(), func(n uint64) bool { return h.Snapshot(n) != nil || len(h.Users[n]) > 0 })
 	}
 	return all
 }
@@ -115,7 +121,7 @@ func (v *VolumeRecord) Inherited() snapshots.Version { return v.Clone.Origin.Inh
 // snapshots.Content, the current content goes too. It calls count only if the result depends on which blocks the
 // versions share. If that returns nil, known is false.
 func (h *Holder) Freed(goes func(version uint64) bool, count func(*Holder) *snapshots.SpaceCount) (bytes uint64, known bool) {
-	versions := slices.Collect(maps.Keys(h.Users))
+	versions := slices.AppendSeq(slices.Clone(h.Moving), maps.Keys(h.Users))
 	for _, r := range h.Snapshots {
 		versions = append(versions, r.Cut)
 	}

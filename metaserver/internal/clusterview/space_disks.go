@@ -82,7 +82,8 @@ func (p *View) PoolSpace(u *metav1.UsableSpace, holders map[layout.VolumeID]*cat
 		}
 	}
 	data := r.addDisks()
-	r.rows[rowMoving].Bytes += data - min(r.addVolumes(restored), data) // replicas that are no longer members
+	attributed := r.addVolumes(restored)
+	r.rows[rowMoving].Bytes += data - min(attributed, data) // replicas that are no longer members
 	r.splitFree(u)
 	for _, row := range r.rows {
 		out.Rows = append(out.Rows, row)

@@ -61,9 +61,10 @@ func (r *spaceReport) freed(h *catalog.Holder, goes func(uint64) bool) uint64 {
 }
 
 // addVolumes fills the rows of volumes, snapshots, deleted bases and the trash. A block belongs to the first of these
-// that has it, except that it belongs to the trash only if purging frees it. It returns the bytes that it has added.
+// that has it, except that it belongs to the trash only if purging frees it, and to a volume's move if the end of that
+// frees it. It returns the bytes that it has added.
 func (r *spaceReport) addVolumes(restored bool) (sum uint64) {
-	var parts [rowFreeing + 1][]spacePart
+	var parts [rowMoving + 1][]spacePart
 	for _, id := range r.weigh() {
 		h := r.holders[id]
 		if h == nil {
@@ -82,6 +83,11 @@ func (r *spaceReport) addVolumes(restored bool) (sum uint64) {
 		if h.Record != nil && !inTrash(h.Record) {
 			bases = max(trash, r.freed(h, func(n uint64) bool { return len(h.Users[n]) > 0 && h.Snapshot(n) == nil }))
 			kept := r.raw(id, h.Kept) - bases
+			moving := min(kept, r.freed(h, func(n uint64) bool { return slices.Contains(h.Moving, n) }))
+			kept -= moving
+			parts[rowMoving] = append(parts[rowMoving], spacePart{bytes: moving, item: func() *metav1.SpaceItem {
+				return moveItem(h.Record, moving, "overwritten blocks that its move keeps")
+			}})
 			row := rowSnapshots
 			if len(h.Snapshots) == 0 && !restored {
 				row = rowFreeing
@@ -127,9 +133,7 @@ func spaceItems(all []spacePart) (out []*metav1.SpaceItem) {
 func (r *spaceReport) unknownVolume(id layout.VolumeID, restored bool) (row int, part spacePart) {
 	part.bytes = r.raw(id, r.Cluster.Usage[id]+r.Cluster.Kept[id].Bytes)
 	if v := r.targets[id]; v != nil {
-		part.item = func() *metav1.SpaceItem {
-			return &metav1.SpaceItem{Name: v.Name, Note: "the copy that a move is filling"}
-		}
+		part.item = func() *metav1.SpaceItem { return moveItem(v, part.bytes, "the copy that a move is filling") }
 		return rowVolumes, part
 	}
 	if !restored || r.copies[id] != nil || r.Cluster.Usage[id] == 0 && r.Cluster.Kept[id].Versions == 0 {
@@ -141,6 +145,11 @@ func (r *spaceReport) unknownVolume(id layout.VolumeID, restored bool) (row int,
 	}
 	part.item = func() *metav1.SpaceItem { return item }
 	return rowVolumes, part
+}
+
+// moveItem returns the item for space that the running move of a volume takes.
+func moveItem(v *catalog.VolumeRecord, bytes uint64, note string) *metav1.SpaceItem {
+	return &metav1.SpaceItem{Name: v.Name, Note: note, Frees: bytes, Commands: []string{"ashlar volume move " + v.Name + " --cancel"}}
 }
 
 func (r *spaceReport) volumeItem(h *catalog.Holder) *metav1.SpaceItem {

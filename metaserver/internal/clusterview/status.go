@@ -111,6 +111,7 @@ func (p *View) Status(cluster topology.ClusterID, cat *catalog.Catalog, m Metase
 	addEtcdMembers(out, m.EtcdMembers)
 	p.snapshots(out)
 	p.clones(out)
+	p.moveNotes(out)
 	out.Tasks = p.transfers()
 	addNotes(out, p.retiredNotes()...)
 	addNotes(out, p.poolNotes()...)

@@ -222,6 +222,23 @@ func (p *Paths) pruneLocked(serving map[uint64]bool) {
 	}
 }
 
+// GatewaysOf returns the gateways at which hosts are logged in to any of the targets. For a gateway that is down, its
+// last report counts, even if an earlier metaserver has received it.
+func (p *Paths) GatewaysOf(targets []string) map[uint64]bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	out := map[uint64]bool{}
+	for gateway, logins := range p.mu.logins {
+		for l, s := range logins {
+			if s.lost == "" && slices.Contains(targets, l.Target) {
+				out[gateway] = true
+				break
+			}
+		}
+	}
+	return out
+}
+
 // LostPath is a path that has ended without a logout.
 type LostPath struct {
 	Login

@@ -79,6 +79,15 @@ func (e *Exports) awaitGateways(ctx context.Context, who func() []topology.Servi
 	}
 }
 
+// probe sends a new revision to the gateways, even if nothing has changed. It returns those of the given ones that have
+// not confirmed it in time, as await does.
+func (e *Exports) probe(ctx context.Context, gateways []topology.Serving) ([]string, error) {
+	e.mu.Lock()
+	e.mu.probe = true
+	e.mu.Unlock()
+	return e.awaitGateways(ctx, func() []topology.Serving { return gateways }, time.Now().Add(confirmMax))
+}
+
 // unconfirmed returns the names of gateways, each with the time since its last heartbeat.
 func unconfirmed(list []topology.Serving) []string {
 	var out []string

@@ -36,9 +36,12 @@ type Exports struct {
 	// recheck names the targets whose messages depend on more than the catalog: those with redirects, or with a grant that
 	// could not be unsealed. Only Run uses it.
 	recheck []string
-	// volumes has the records of the exported volumes, and uses counts their references to each copyset. Only Run uses them.
-	volumes map[layout.VolumeID]*catalog.VolumeRecord
-	uses    map[layout.CopysetID]int
+	// volumes has the records of the exported volumes, and uses counts their references to each copyset. planned counts
+	// those of their moves. Only Run uses them.
+	volumes       map[layout.VolumeID]*catalog.VolumeRecord
+	uses, planned map[layout.CopysetID]int
+	// links holds what the gateways have reported about the exported chunkservers.
+	links gatewayLinks
 
 	mu struct {
 		sync.Mutex
@@ -48,6 +51,8 @@ type Exports struct {
 		// asked counts the requests for a new set (ask). built is the value of asked when the last build started, so
 		// last includes every change made before those requests.
 		asked, built uint64
+		// probe is set if the next set gets a new revision even if nothing has changed.
+		probe bool
 		// confirmed is the revision that each gateway has confirmed.
 		confirmed map[uint64]int64
 		news      chan struct{} // closed when built or confirmed changes
@@ -64,7 +69,7 @@ type step struct {
 func NewExports(log *zap.Logger) *Exports {
 	e := &Exports{
 		log: log, kick: make(chan struct{}, 1), sealed: map[string]bool{},
-		volumes: map[layout.VolumeID]*catalog.VolumeRecord{}, uses: map[layout.CopysetID]int{},
+		volumes: map[layout.VolumeID]*catalog.VolumeRecord{}, uses: map[layout.CopysetID]int{}, planned: map[layout.CopysetID]int{},
 	}
 	e.mu.next, e.mu.news = make(chan struct{}), make(chan struct{})
 	e.mu.confirmed = map[uint64]int64{}
@@ -95,7 +100,16 @@ func (e *Exports) parts(sent *metav1.Exports) (parts []*metav1.Exports, last *me
 	if sent != nil && sent.GetRevision() == s.from {
 		return s.parts, last
 	}
-	return exports.Parts(sent, last), last
+	return revisionParts(sent, last), last
+}
+
+// revisionParts is like exports.Parts, but returns a message even if only the revision differs.
+func revisionParts(old, now *metav1.Exports) []*metav1.Exports {
+	parts := exports.Parts(old, now)
+	if len(parts) == 0 {
+		return []*metav1.Exports{exports.Changes(old, now)}
+	}
+	return parts
 }
 
 // Run builds sets until ctx is done.
@@ -112,12 +126,18 @@ func (e *Exports) Run(ctx context.Context, t *topology.Topology, cat *catalog.Ca
 		began := time.Now()
 		e.mu.Lock()
 		asked := e.mu.asked
+		probe := e.mu.probe
+		e.mu.probe = false
 		e.mu.Unlock()
 		last, _ := e.last()
 		x := e.build(last, t, cat)
 		addHostPaths(x, paths.Candidates())
 		x.Revision = revision + 1
 		parts := exports.Parts(last, x)
+		if probe && len(parts) == 0 {
+			parts = revisionParts(last, x)
+		}
+		e.links.exported(x, func(c layout.CopysetID) bool { return e.uses[c] > 0 })
 		e.mu.Lock()
 		if len(parts) > 0 {
 			revision++
@@ -151,7 +171,7 @@ func (e *Exports) build(last *metav1.Exports, t *topology.Topology, cat *catalog
 		Targets: now.GetTargets(), Volumes: now.GetVolumes(), Reservations: now.GetReservations(),
 	}
 	for _, c := range p.Cluster.Copysets {
-		if e.uses[c.Record.ID] > 0 {
+		if e.uses[c.Record.ID] > 0 || e.planned[c.Record.ID] > 0 {
 			x.Copysets = append(x.Copysets, copysetMessage(c))
 		}
 	}
@@ -206,12 +226,15 @@ func (e *Exports) catalogChanges(p *clusterview.View, cat *catalog.Catalog, c *c
 	return x
 }
 
-// countUses adds n to the uses of a volume's copysets.
+// countUses adds n to the uses of a volume's copysets, and to those that its move plans.
 func (e *Exports) countUses(v *catalog.VolumeRecord, n int) {
 	for _, r := range v.Ranges {
 		for _, c := range r.Copysets {
 			e.uses[c] += n
 		}
+	}
+	for _, c := range v.Move.Copysets {
+		e.planned[c] += n
 	}
 }
 

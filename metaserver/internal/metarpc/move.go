@@ -33,6 +33,7 @@ func (a *adminServer) moveVolume(ctx context.Context, r *metav1.MoveVolumeReques
 		return moves.Cancel(ctx, r.GetName())
 	}
 	q := &catalog.MoveRequest{Name: r.GetName(), Pool: r.GetPool(), Inherited: countInherited(ctx, r.GetName()), DryRun: true}
+	q.InUse = a.hostsNeedSpace(ctx, r.GetName())
 	plan, err := moves.Start(ctx, q)
 	if r.GetDryRun() {
 		return plan, err
@@ -43,6 +44,20 @@ func (a *adminServer) moveVolume(ctx context.Context, r *metav1.MoveVolumeReques
 	q.DryRun = false
 	q.Request = requestOf(ctx)
 	return moves.Start(ctx, q)
+}
+
+// hostsNeedSpace reports whether a volume has a nearly full disk, and hosts are logged in to it. It waits for new session
+// reports, because the hosts may have just logged out.
+func (a *adminServer) hostsNeedSpace(ctx context.Context, name string) bool {
+	t := termOf(ctx)
+	v, err := t.Catalog.Volumes.Find(name)
+	if err != nil || !t.Catalog.Moves.SourceFull(v) {
+		return false
+	}
+
+	p := a.s.viewOf(ctx, v.ID)
+	hosts, _, _ := t.sessions.hostsOf(ctx, p.Cluster.Gateways, p.Catalog.Mapped[v.ID]) // the caller notices the end of ctx
+	return len(hosts) > 0 || MoveGateways{Catalog: t.Catalog, Paths: t.Inventory.Paths}.InUse(v.ID)
 }
 
 // countInherited returns the bytes that a move copies from the bases of a volume or of its oldest snapshot. If they

@@ -198,7 +198,8 @@ func (n *nodeServer) GatewayHeartbeat(ctx context.Context, r *metav1.GatewayHear
 		return nil, err
 	}
 	if r.GetLinks() != nil {
-		t.Topology.ReportLinks(placement.Daemon{Gateway: r.GetId()}, clusterview.Links(r.GetLinks(), 0))
+		t.Exports.links.record(r)
+		t.Topology.ReportLinks(placement.Daemon{Gateway: r.GetId()}, clusterview.Links(t.Exports.links.inUse(r.GetLinks()), 0))
 	}
 	t.stats.gateway(r.GetId(), r.GetTraffic())
 	t.Exports.confirmed(r.GetId(), r.GetExportsRevision())
@@ -269,6 +270,7 @@ func (n *nodeServer) Attach(ctx context.Context, r *metav1.AttachRequest) (*meta
 	if err != nil {
 		return nil, err
 	}
+	t.Catalog.Moves.MakeWay(ctx, layout.VolumeID(r.GetVolume()))
 	return &metav1.AttachReply{InitiatorId: uint64(a.InitiatorID), Epoch: uint64(a.Epoch), AccessGeneration: uint64(access)}, nil
 }
 

@@ -24,6 +24,10 @@
 //     which all other retries take effect once.
 //  7. Until the switch, the old copy is unchanged apart from temporary versions. A cancellation, a salvage or a metadata
 //     restore therefore only has to delete the new one.
+//  8. A move takes no space that hosts may need. It is given up when a disk of the new copy is nearly full, or one of the
+//     old copy while hosts are logged in (catalog/move_space.go).
+//  9. The volume switches only after the gateways have just confirmed exports, and those with sessions have reached
+//     the chunkservers of the new copy (metarpc/move_gateways.go). A gateway that is silent has confirmed nothing.
 //
 // The active metaserver copies the data itself. Hosts wait during the last round, which leaves no time to hand it to a
 // worker, and a cluster need not have one.

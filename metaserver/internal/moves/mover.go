@@ -32,6 +32,8 @@ const (
 	stuckAfter = time.Minute
 	// requestMax is the timeout for copysets to respond.
 	requestMax = 10 * time.Second
+	// spaceEvery is the interval at which the disks of running moves are checked.
+	spaceEvery = 200 * time.Millisecond
 )
 
 // Copysets sends requests to the leaders of copysets. Each method retries until ctx is done.
@@ -44,9 +46,19 @@ type Copysets interface {
 	SealCopy(ctx context.Context, c layout.CopysetID, id layout.VolumeID, n uint64, successor layout.VolumeID) error
 }
 
+// Gateways has what the gateways report about a volume.
+type Gateways interface {
+	// InUse reports whether hosts are logged in to a volume.
+	InUse(volume layout.VolumeID) bool
+	// CheckReady returns a *catalog.MoveWaitError unless the gateways have shown that they can serve a volume from some
+	// other copysets.
+	CheckReady(ctx context.Context, volume layout.VolumeID, copysets []layout.CopysetID) error
+}
+
 // Options configure a Mover.
 type Options struct {
 	Moves    *catalog.Moves
+	Gateways Gateways
 	Copysets Copysets
 	Replicas *snapshots.Replicas
 	// Data reads and writes the blocks.
@@ -90,12 +102,32 @@ func (m *Mover) Run(ctx context.Context) error {
 				j.run(own)
 			})
 		}
+		for _, id := range runnable {
+			m.giveWay(ctx, id)
+		}
+
+		var spaceDue <-chan time.Time
+		if len(runnable) > 0 {
+			spaceDue = time.After(spaceEvery)
+		}
 		select {
 		case <-m.o.Moves.Changed():
+		case <-spaceDue:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
+}
+
+// giveWay gives up a move if hosts may soon need the space that it takes. The job cannot do this itself, because a slow
+// copyset may keep it waiting.
+func (m *Mover) giveWay(ctx context.Context, id layout.VolumeID) {
+	conflict := m.o.Moves.SpaceConflict(id, m.o.Gateways.InUse)
+	if conflict == "" {
+		return
+	}
+	m.o.Log.Warn("giving up the move of a volume", zap.Uint64("move", uint64(id)), zap.String("why", conflict))
+	_ = m.o.Moves.Fail(ctx, id, conflict) // the store reports its own errors, and the next check tries again
 }
 
 // job runs one move.
@@ -118,6 +150,8 @@ type job struct {
 	retry   time.Duration
 	// blocked is when other work began to keep the move from switching, or zero.
 	blocked time.Time
+	// unready is when the gateways began to keep it from switching, or zero.
+	unready time.Time
 }
 
 // errFatal marks an error that a retry does not fix.
@@ -154,7 +188,7 @@ func (j *job) failed(err error) time.Duration {
 		return retryMin
 	}
 	if errors.As(err, new(*catalog.MoveWaitError)) {
-		j.o.Moves.SetTrouble(j.id, catalog.MoveTrouble{Text: err.Error()})
+		j.o.Moves.SetTrouble(j.id, catalog.MoveTrouble{Text: err.Error(), Stuck: lasted(j.unready), Gateway: !j.unready.IsZero()})
 		j.failing = time.Time{}
 		return waitEvery
 	}
@@ -167,11 +201,15 @@ func (j *job) failed(err error) time.Duration {
 	return j.retry
 }
 
-func (j *job) stuck() bool { return !j.failing.IsZero() && time.Since(j.failing) >= stuckAfter }
+func (j *job) stuck() bool { return lasted(j.failing) }
 
-// progressed records that the move is copying. Rounds between failed switches are no progress.
+// lasted reports whether a condition has lasted for stuckAfter. since is zero if it does not hold.
+func lasted(since time.Time) bool { return !since.IsZero() && time.Since(since) >= stuckAfter }
+
+// progressed records that the move is copying. Rounds between failed switches, or while it waits for gateways, are no
+// progress.
 func (j *job) progressed() {
-	if j.pace.switches == 0 {
+	if j.pace.switches == 0 && j.unready.IsZero() {
 		j.failing = time.Time{}
 		j.retry = 0
 		j.o.Moves.SetTrouble(j.id, catalog.MoveTrouble{})

@@ -1,6 +1,7 @@
 package moves
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,24 +18,30 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// prepareSwitch returns an error if a switch would pause the hosts in vain.
+// prepareSwitch returns an error if a switch would pause the hosts in vain, or leave them waiting afterwards.
 func (j *job) prepareSwitch(ctx context.Context, m *catalog.Moving) error {
+	unready := j.unready
+	j.unready = time.Time{}
 	if err := j.o.Moves.CheckSwitch(j.id); err != nil {
+		return err
+	}
+	if err := j.o.Gateways.CheckReady(ctx, m.ID, m.Move.Copysets); err != nil {
+		j.unready = cmp.Or(unready, time.Now())
 		return err
 	}
 	return j.awaitExchanges(ctx, m)
 }
 
-// blockedLong reports whether other work has kept the move from switching for long. Limiting the hosts is useless then.
+// blockedLong reports whether other work or a gateway has kept the move from switching for long. Limiting the hosts is
+// useless then.
 func (j *job) blockedLong() bool {
 	switch {
 	case j.o.Moves.CheckSwitch(j.id) == nil:
 		j.blocked = time.Time{}
-		return false
 	case j.blocked.IsZero():
 		j.blocked = time.Now()
 	}
-	return time.Since(j.blocked) >= stuckAfter
+	return lasted(j.blocked) || lasted(j.unready)
 }
 
 // switchOver takes the temporary version Move.To while hosts wait, copies it, and switches the volume to the new copy.

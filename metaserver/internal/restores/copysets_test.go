@@ -260,6 +260,7 @@ func (space) Overcommit(string) (float64, uint64)                           { re
 func (space) LastVolume() layout.VolumeID                                   { return 0 }
 func (space) NearlyFull() map[layout.ChunkserverID]placement.NearlyFullDisk { return nil }
 func (space) FullDisk([]layout.CopysetID) layout.ChunkserverID              { return 0 }
+func (space) Excess(map[layout.CopysetID]uint64) placement.Shortage         { return placement.Shortage{} }
 func (space) Shortage(map[layout.CopysetID]uint64) placement.Shortage       { return placement.Shortage{} }
 func (space) Holding(layout.VolumeID) []layout.CopysetID                    { return nil }
 func (space) Versioned(layout.VolumeID) bool                                { return false }

@@ -2,6 +2,7 @@ package snapshots
 
 import (
 	"cmp"
+	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -76,6 +77,20 @@ func (s *Snapshots) AddTemporary(x *metastore.Tx, volume layout.VolumeID, least 
 	}
 	s.put(x, r)
 	return r
+}
+
+// Unpinned resumes the deletion of versions that are no longer in Volume.Pinned, without the usual delay. The caller holds
+// the Writer's lock.
+func (s *Snapshots) Unpinned(cuts []uint64) {
+	d := s.deleter
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, n := range cuts {
+		if c := d.mu.cuts[n]; c != nil {
+			c.last = time.Time{}
+		}
+	}
+	d.wake()
 }
 
 // Numbered returns the record of a volume with the given cut, or nil. The caller holds the turn or the lock.

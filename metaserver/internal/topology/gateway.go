@@ -353,6 +353,15 @@ type Serving struct {
 	Silent time.Duration
 }
 
+func (g *gateway) serving(now time.Time) Serving {
+	return Serving{ID: g.rec.ID, Name: g.rec.Name, Heard: !g.beat.IsZero(), Silent: now.Sub(g.beat)}
+}
+
+// hasLeft reports whether the gateway has reported its stop, and no later heartbeat has contradicted that.
+func (g *gateway) hasLeft(downAfter time.Duration) bool {
+	return !g.left.IsZero() && g.beat.Sub(g.left) <= downAfter
+}
+
 // MayServe returns the gateways that may be serving, sorted by id: those that are up and, during the first DownAfter of
 // a term, those not seen yet.
 func (gs *Gateways) MayServe() []Serving {
@@ -360,12 +369,37 @@ func (gs *Gateways) MayServe() []Serving {
 	defer gs.mu.RUnlock()
 	now := gs.t.o.Now()
 	var out []Serving
-	for id, g := range gs.mu.gateways {
+	for _, g := range gs.mu.gateways {
 		if gs.mayServe(g, now) {
-			out = append(out, Serving{ID: id, Name: g.rec.Name, Heard: !g.beat.IsZero(), Silent: now.Sub(g.beat)})
+			out = append(out, g.serving(now))
 		}
 	}
 	slices.SortFunc(out, func(a, b Serving) int { return cmp.Compare(a.ID, b.ID) })
+	return out
+}
+
+// GatewayPresence is what is known about whether a gateway is running.
+type GatewayPresence struct {
+	Serving
+	// Down is true if its heartbeats are overdue. It may then be dead, or only cut off from the metaserver. Left is true
+	// if it has reported its stop.
+	Down, Left bool
+	// Sessions is the number in its last heartbeat.
+	Sessions uint32
+}
+
+// All returns all gateways, sorted by id.
+func (gs *Gateways) All() []GatewayPresence {
+	gs.mu.RLock()
+	defer gs.mu.RUnlock()
+	now := gs.t.o.Now()
+	var out []GatewayPresence
+	for _, g := range gs.mu.gateways {
+		out = append(out, GatewayPresence{
+			Serving: g.serving(now), Down: !gs.mayServe(g, now), Left: g.hasLeft(gs.t.o.DownAfter), Sessions: g.said.Sessions,
+		})
+	}
+	slices.SortFunc(out, func(a, b GatewayPresence) int { return cmp.Compare(a.ID, b.ID) })
 	return out
 }
 

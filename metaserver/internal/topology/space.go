@@ -46,7 +46,17 @@ func (ss *Chunkservers) addSpace(states map[layout.ChunkserverID]*placement.Serv
 
 // Shortage returns the disk that lacks the most space for more bytes in each replica of some copysets. Its Disk is 0 if
 // they fit.
-func (t *Topology) Shortage(more map[layout.CopysetID]uint64) (worst placement.Shortage) {
+func (t *Topology) Shortage(more map[layout.CopysetID]uint64) placement.Shortage {
+	return t.shortage(more, 100)
+}
+
+// Excess is like Shortage, but counts only the space below placement.FullShare of each disk's capacity.
+func (t *Topology) Excess(more map[layout.CopysetID]uint64) placement.Shortage {
+	return t.shortage(more, placement.FullShare)
+}
+
+// shortage is Shortage for disks that may be filled to a percentage of their capacity.
+func (t *Topology) shortage(more map[layout.CopysetID]uint64, percent uint64) (worst placement.Shortage) {
 	t.w.RLock()
 	defer t.w.RUnlock()
 	need := placement.DiskBytes{}
@@ -60,7 +70,9 @@ func (t *Topology) Shortage(more map[layout.CopysetID]uint64) (worst placement.S
 	}
 	for _, id := range slices.Sorted(maps.Keys(need)) {
 		if s := servers[id]; s != nil && s.Up && s.Capacity > 0 && s.DiskError == "" {
-			if _, free := s.Space(); need[id] > free+worst.Need-worst.Free {
+			_, free := s.Space()
+			free -= min(free, s.Capacity/100*(100-percent))
+			if need[id] > free+worst.Need-worst.Free {
 				worst = placement.Shortage{Disk: id, Need: need[id], Free: free}
 			}
 		}

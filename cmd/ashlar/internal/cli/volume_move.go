@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/codes"
@@ -18,17 +19,18 @@ import (
 
 // volumeMoveOut is a move of a volume in JSON. See metav1.VolumeMove for the fields.
 type volumeMoveOut struct {
-	ID            uint64 `json:"id"`
-	State         string `json:"state"`
-	Pool          string `json:"pool"`
-	Copysets      uint32 `json:"copysets"`
-	Snapshots     uint32 `json:"snapshots"`
-	DoneBytes     uint64 `json:"done_bytes"`
-	TotalBytes    uint64 `json:"total_bytes"`
-	StartedUnixMs int64  `json:"started_unix_ms"`
-	EndedUnixMs   int64  `json:"ended_unix_ms"`
-	Error         string `json:"error"`
-	Slowed        bool   `json:"slowed"`
+	ID              uint64 `json:"id"`
+	State           string `json:"state"`
+	Pool            string `json:"pool"`
+	Copysets        uint32 `json:"copysets"`
+	Snapshots       uint32 `json:"snapshots"`
+	DoneBytes       uint64 `json:"done_bytes"`
+	TotalBytes      uint64 `json:"total_bytes"`
+	StartedUnixMs   int64  `json:"started_unix_ms"`
+	EndedUnixMs     int64  `json:"ended_unix_ms"`
+	Error           string `json:"error"`
+	Slowed          bool   `json:"slowed"`
+	WaitsForGateway bool   `json:"waits_for_gateway"`
 }
 
 // moveResultOut is the result of "volume move" in JSON.
@@ -52,7 +54,7 @@ func newVolumeMoveOut(m *metav1.VolumeMove) *volumeMoveOut {
 	out := &volumeMoveOut{
 		ID: m.GetId(), State: moveStates[m.GetState()], Pool: m.GetPool(), Copysets: m.GetCopysets(), Snapshots: m.GetSnapshots(),
 		DoneBytes: m.GetDone(), TotalBytes: m.GetTotal(), StartedUnixMs: m.GetStartedUnixMs(), EndedUnixMs: m.GetEndedUnixMs(),
-		Error: m.GetError(), Slowed: m.GetSlowed(),
+		Error: m.GetError(), Slowed: m.GetSlowed(), WaitsForGateway: m.GetWaitsForGateway(),
 	}
 	if m.GetId() == 0 {
 		out.State = "planned"
@@ -117,6 +119,12 @@ Hosts stay logged in, and their I/O pauses briefly at the end. If they write
 faster than the move copies, they are slowed. The destination needs free space
 for the whole copy. The old copy is deleted afterwards.
 
+A move leaves the last 15 % of each disk to hosts: it is refused or given up
+if a disk of the destination is fuller, or one of the volume's while hosts are
+logged in. To leave a full pool, log the hosts out first. The move also waits
+until the gateways are up and reach the destination. --wait gives up if that
+takes longer than --timeout, and the move continues.
+
 The volume keeps its name, identity, snapshots, bindings, reservations, limits
 and schedules, and its next backup is incremental. A moved clone becomes
 independent of its base. Clones of a moved volume stay where they are.
@@ -155,7 +163,8 @@ func movingText(name string, m *metav1.VolumeMove) string {
 	return fmt.Sprintf("moving volume %s: copying %s", name, adminapi.MovePlan(m))
 }
 
-// awaitMove waits for a move to finish and prints its progress. It returns the moved volume.
+// awaitMove waits for a move to finish and prints its progress. It returns the moved volume. A gateway may need a repair,
+// so the wait for one counts as a step, which --timeout limits.
 func (inv *invocation) awaitMove(ctx context.Context, name string, started *metav1.MoveVolumeReply) (v *metav1.Volume, err error) {
 	w := work{
 		Name:   "the move of volume " + name,
@@ -163,13 +172,22 @@ func (inv *invocation) awaitMove(ctx context.Context, name string, started *meta
 		Cancel: "ashlar volume move " + action.Quote(name) + " --cancel",
 	}
 	inv.Err.Note("%s", movingText(name, started.GetMove()))
+	unblocked := time.Now()
 	err = inv.follow(ctx, w, func(ctx context.Context) (_ progress, err error) {
 		v, err = inv.findMovingVolume(ctx, name, started.GetVolumeId())
 		if err != nil {
 			return progress{}, err
 		}
 		name = v.GetName()
-		return inv.moveState(v, started.GetMove().GetId())
+
+		now, err := inv.moveState(v, started.GetMove().GetId())
+		switch {
+		case err != nil || !v.GetMove().GetWaitsForGateway():
+			unblocked = time.Now()
+		case time.Since(unblocked) >= inv.Timeout:
+			err = inv.stoppedWaiting(w, now, context.DeadlineExceeded)
+		}
+		return now, err
 	})
 	return v, err
 }

@@ -120,8 +120,9 @@ func (m *model) learnMove(v *volume, listed *metav1.Volume) {
 		m.moveCounts["canceled"]++
 	case metav1.MoveState_MOVE_STATE_FAILED:
 		m.moveCounts["failed"]++
-		if !m.salvaged && !m.restored && !m.everDamaged {
-			violated("work", "the move of volume %s has failed without a salvage, a metadata restore or damage: %s", v.name(), now.GetError())
+		gaveWay := strings.Contains(now.GetError(), "% full") // the volumes are too small to fill a disk
+		if !m.salvaged && !m.restored && !m.everDamaged && !gaveWay {
+			violated("work", "the move of volume %s has failed without a salvage, a metadata restore, damage or a full disk: %s", v.name(), now.GetError())
 		}
 	}
 }

@@ -129,15 +129,30 @@ func TestMoveFailoverWhileSealed(t *testing.T) {
 	})
 }
 
-// TestMoveWithStaleGateway: a gateway that misses the switch serves nothing until it has the new placement.
+// TestMoveCanceledWhileSealed: the switch is stored first, so a cancellation that has seen a running move deletes nothing.
+func TestMoveCanceledWhileSealed(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newRack(t, threeDisks)
+		v := r.attach("golden", r.golden())
+		v.moveUntilSealed("default")
+		v.refused("volume move VOL --cancel", "is not being moved")
+		r.Etcd.SetWriteDelay(0)
+		v.awaitMove(metav1.MoveState_MOVE_STATE_DONE)
+		r.awaitPoolData("default", 3*(4*mib+4096))
+		v.whole("moved")
+	})
+}
+
+// TestMoveWithStaleGateway: a gateway that is cut off during the switch serves nothing until it has the new placement.
 func TestMoveWithStaleGateway(t *testing.T) {
 	scenario(t, func(t *testing.T) {
 		r := newRack(t, threeDisks)
 		v := r.attach("golden", r.golden())
 		v.write(0, mib)
 		s := v.session()
+		v.moveUntilSealed("default")
 		r.Gateways[0].Cut(r.Active().Daemon)
-		v.run("volume move VOL --wait")
+		v.awaitMove(metav1.MoveState_MOVE_STATE_DONE)
 		copy(v.want, bytes.Repeat([]byte{7}, 4096))
 		done := make(chan error, 2)
 		go func() { done <- s.Write(t.Context(), 0, 512, v.want[:4096]) }()

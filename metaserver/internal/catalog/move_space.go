@@ -1,0 +1,153 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/wait"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// A move takes space for its new copy, and for the blocks that hosts overwrite while it has a version of the old one. It
+// can be repeated and a host's write cannot, so the space above placement.FullShare of a disk belongs to hosts:
+//
+//   - A move does not start or continue while a disk of its new copy is nearly full.
+//   - The same holds for the disks of the old copy while hosts are logged in. Without writes a version takes no space, so
+//     such a volume can leave a full pool.
+
+const (
+	// makeWayMax bounds MakeWay. After 1 s a gateway stops waiting, and issues an epoch itself.
+	makeWayMax  = 900 * time.Millisecond
+	makeWayPoll = 5 * time.Millisecond
+)
+
+// SourceFull reports whether a disk of a volume is nearly full.
+func (ms *Moves) SourceFull(v *VolumeRecord) bool { return ms.cat.o.Space.FullDisk(v.copysets()) != 0 }
+
+// sourceConflict says why a volume that is in use cannot move because of its own disks, or returns "".
+func (ms *Moves) sourceConflict(v *VolumeRecord) string {
+	disk := ms.cat.o.Space.FullDisk(v.copysets())
+	if disk == 0 {
+		return ""
+	}
+	return fmt.Sprintf("hosts are logged in, and the disk of chunkserver %d is more than %d %% full. During a move, their overwrites need new "+
+		"space there. Keep the hosts logged out (ashlar session list), or the volume unbound or unmapped, until it has moved. Or first free "+
+		"some space (ashlar cluster space), or add a disk to the zone of that chunkserver", disk, placement.FullShare)
+}
+
+// destinationConflict says why a move must not write to its copysets, or returns "".
+func (ms *Moves) destinationConflict(m *Move) string {
+	disk := ms.cat.o.Space.FullDisk(m.Copysets)
+	if disk == 0 {
+		return ""
+	}
+	return fmt.Sprintf("the disk of chunkserver %d in pool %q is more than %d %% full, and a move leaves the rest to hosts. "+
+		"Free some space (ashlar cluster space), or add disks", disk, m.Pool, placement.FullShare)
+}
+
+// checkPlannedSpace returns an error if a planned move would take space that hosts may need. The caller holds the turn.
+func (ms *Moves) checkPlannedSpace(v *VolumeRecord, m *Move, inUse bool) error {
+	conflict := ms.destinationConflict(m)
+	if conflict == "" && inUse {
+		conflict = ms.sourceConflict(v)
+	}
+	if conflict != "" {
+		return apierr.New(apierr.Exhausted, "volume %q cannot be moved: %s", v.Name, conflict)
+	}
+
+	need := m.remaining()
+	for _, other := range ms.mu.running {
+		for c, bytes := range other.Move.remaining() {
+			if other.Move.Pool == m.Pool {
+				need[c] += bytes
+			}
+		}
+	}
+	short := ms.cat.o.Space.Excess(need)
+	if short.Disk == 0 {
+		return nil
+	}
+	return apierr.New(apierr.Exhausted, "volume %q does not fit into pool %q: the move copies about %s per replica, and chunkserver %d "+
+		"lacks %s for that, because a move fills a disk to at most %d %%. Free some space (ashlar cluster space), or add disks",
+		v.Name, m.Pool, format.EstimatedSize(m.Total), short.Disk, format.EstimatedSize(short.Need-short.Free), placement.FullShare)
+}
+
+// CheckSpace returns an error if the rest of a move does not fit. A part of it would free nothing, and take the space
+// that hosts need.
+func (ms *Moves) CheckSpace(m *Move) error {
+	short := ms.cat.o.Space.Excess(m.remaining())
+	if short.Disk == 0 {
+		return nil
+	}
+	return fmt.Errorf("the rest of the data needs %s more on chunkserver %d, because a move fills a disk to at most %d %% (ashlar cluster space)",
+		format.EstimatedSize(short.Need-short.Free), short.Disk, placement.FullShare)
+}
+
+// SpaceConflict says why a running move has to be given up to leave space for hosts, or returns "". inUse reports whether
+// hosts are logged in to a volume. It is called without the lock.
+func (ms *Moves) SpaceConflict(id layout.VolumeID, inUse func(layout.VolumeID) bool) string {
+	ms.mu.RLock()
+	v := ms.mu.running[id]
+	attached := ms.mu.attached[id]
+	ms.mu.RUnlock()
+	if v == nil {
+		return ""
+	}
+
+	conflict := ms.sourceConflict(v)
+	if conflict != "" && (attached || inUse(v.ID)) {
+		return conflict
+	}
+	return ms.destinationConflict(&v.Move)
+}
+
+// MakeWay is called before the first I/O of a host's session, which may be earlier than the report of that session. If the
+// volume is moving from a nearly full disk, it waits briefly until the move has been given up, and its versions are gone.
+//
+// Package moves gives the move up, because it runs only once the metadata is known to be current. In older metadata, a
+// move may be running whose copy is already in use.
+func (ms *Moves) MakeWay(ctx context.Context, volume layout.VolumeID) {
+	ms.mu.RLock()
+	v := ms.cat.Volumes.get(volume)
+	ms.mu.RUnlock()
+	if v == nil || !v.Move.Running() || !ms.SourceFull(v) {
+		return
+	}
+
+	ms.mu.Lock()
+	if ms.mu.running[v.Move.ID] != nil {
+		ms.mu.attached[v.Move.ID] = true
+	}
+	ms.mu.Unlock()
+	ms.signal()
+
+	ctx, cancel := context.WithTimeout(ctx, makeWayMax)
+	defer cancel()
+	_ = wait.Until(ctx, makeWayPoll, func() (bool, error) { return ms.released(v), nil }) // the host continues anyway
+}
+
+// released reports whether the move in a record has ended, and the volume no longer has its versions.
+func (ms *Moves) released(v *VolumeRecord) bool {
+	ms.mu.RLock()
+	defer ms.mu.RUnlock()
+	deleting := func(r *snapshots.Record) bool { return r.State == snapshots.Deleting }
+	return ms.mu.running[v.Move.ID] == nil && !slices.ContainsFunc(ms.cat.Snapshots.Records(v.ID), deleting)
+}
+
+// OpenTargets returns the names of the targets through which some host may use a volume.
+func (ms *Moves) OpenTargets(volume layout.VolumeID) (iqns []string) {
+	ms.mu.RLock()
+	defer ms.mu.RUnlock()
+	for _, t := range ms.cat.Targets.mapping(volume) {
+		if len(t.Grants) > 0 {
+			iqns = append(iqns, t.IQN)
+		}
+	}
+	return iqns
+}
