@@ -262,6 +262,24 @@ func (ms *Moves) Cancel(ctx context.Context, name string) (rec *VolumeRecord, er
 	return rec, nil
 }
 
+// GiveUp is Fail for a decision of the metaserver. It returns a *MoveWaitError until the copysets of both copies have
+// reported in this term. Only they may know that the metadata is old, and that the new copy is already in use.
+func (ms *Moves) GiveUp(ctx context.Context, id layout.VolumeID, why string) error {
+	ms.mu.RLock()
+	v := ms.mu.running[id]
+	ms.mu.RUnlock()
+	unreported := ms.cat.o.Unreported()
+	if v != nil && v.moveUses(func(c layout.CopysetID) bool { return unreported[c] }) {
+		return &MoveWaitError{"a copyset has not reported since this metaserver became active: see ashlar cluster status"}
+	}
+	return ms.Fail(ctx, id, why)
+}
+
+// moveUses reports whether f is true for a copyset of the old or the new copy.
+func (v *VolumeRecord) moveUses(f func(layout.CopysetID) bool) bool {
+	return v.Uses(f) || slices.ContainsFunc(v.Move.Copysets, f)
+}
+
 // Fail gives up a move, unless it has ended.
 func (ms *Moves) Fail(ctx context.Context, id layout.VolumeID, why string) error {
 	return ms.cat.w.Update(ctx, func(x *metastore.Tx) error {
@@ -277,7 +295,7 @@ func (ms *Moves) Fail(ctx context.Context, id layout.VolumeID, why string) error
 // FailMoves gives up the moves from or to the copysets for which salvaged is true.
 func (vs *Volumes) FailMoves(ctx context.Context, salvaged func(layout.CopysetID) bool) error {
 	for _, v := range vs.Select(func(v *VolumeRecord) bool {
-		return v.Move.Running() && (v.Uses(salvaged) || slices.ContainsFunc(v.Move.Copysets, salvaged))
+		return v.Move.Running() && v.moveUses(salvaged)
 	}) {
 		if err := vs.cat.Moves.Fail(ctx, v.Move.ID, "one of its copysets had to be salvaged"); err != nil {
 			return err

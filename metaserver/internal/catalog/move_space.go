@@ -110,8 +110,8 @@ func (ms *Moves) SpaceConflict(id layout.VolumeID, inUse func(layout.VolumeID) b
 // MakeWay is called before the first I/O of a host's session, which may be earlier than the report of that session. If the
 // volume is moving from a nearly full disk, it waits briefly until the move has been given up, and its versions are gone.
 //
-// Package moves gives the move up, because it runs only once the metadata is known to be current. In older metadata, a
-// move may be running whose copy is already in use.
+// It leaves the decision to package moves, which starts only after chunkservers have reported. In older metadata, a move
+// may be running whose copy is already in use.
 func (ms *Moves) MakeWay(ctx context.Context, volume layout.VolumeID) {
 	ms.mu.RLock()
 	v := ms.cat.Volumes.get(volume)

@@ -75,3 +75,28 @@ func TestAttachEndsNoMove(t *testing.T) {
 		}
 	})
 }
+
+// TestGiveUpWaitsForCopysets: the new copy is not deleted while its copysets may know of a switch that the metadata lacks.
+func TestGiveUpWaitsForCopysets(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		v, err := r.Moves.Start(t.Context(), &MoveRequest{Name: "a"})
+		r.must(err)
+		unreported := map[layout.CopysetID]bool{v.Move.Copysets[0]: true}
+		r.Catalog.o.Unreported = func() map[layout.CopysetID]bool { return unreported }
+
+		err = r.Moves.GiveUp(t.Context(), v.Move.ID, "no space")
+		if !errors.As(err, new(*MoveWaitError)) {
+			t.Fatalf("before the reports: %v", err)
+		}
+		r.must(errorOf(r.Moves.Get(v.Move.ID)))
+
+		clear(unreported)
+		r.must(r.Moves.GiveUp(t.Context(), v.Move.ID, "no space"))
+		_, err = r.Moves.Get(v.Move.ID)
+		if !errors.Is(err, ErrMoveEnded) {
+			t.Errorf("after the reports: %v", err)
+		}
+	})
+}

@@ -126,8 +126,10 @@ func (m *Mover) giveWay(ctx context.Context, id layout.VolumeID) {
 	if conflict == "" {
 		return
 	}
-	m.o.Log.Warn("giving up the move of a volume", zap.Uint64("move", uint64(id)), zap.String("why", conflict))
-	_ = m.o.Moves.Fail(ctx, id, conflict) // the store reports its own errors, and the next check tries again
+	err := m.o.Moves.GiveUp(ctx, id, conflict)
+	if err == nil { // otherwise the next check tries again
+		m.o.Log.Warn("the move of a volume was given up", zap.Uint64("move", uint64(id)), zap.String("why", conflict))
+	}
 }
 
 // job runs one move.
@@ -170,7 +172,7 @@ func (j *job) run(ctx context.Context) {
 		}
 		if errors.Is(err, errFatal) || errors.Is(err, volumeio.ErrLost) {
 			j.o.Log.Warn("giving up the move of a volume", zap.Uint64("move", uint64(j.id)), zap.Error(err))
-			err = j.o.Moves.Fail(ctx, j.id, err.Error())
+			err = j.o.Moves.GiveUp(ctx, j.id, err.Error())
 		}
 		delay := j.failed(err)
 		if m, _ := j.get(); j.stuck() && m != nil && m.Move.Limit.Limited() {
