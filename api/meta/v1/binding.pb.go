@@ -290,8 +290,10 @@ type BindVolumeRequest struct {
 	Note string `protobuf:"bytes,7,opt,name=note,proto3" json:"note,omitempty"`
 	// replace_credentials is as in AllowInitiatorRequest. It requires credentials, which may be an empty message.
 	ReplaceCredentials bool `protobuf:"varint,8,opt,name=replace_credentials,json=replaceCredentials,proto3" json:"replace_credentials,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// refuse_reuse is as in MapLUNRequest. It matters only after MapLUN has made another volume LUN 0 of the volume's target.
+	RefuseReuse   bool `protobuf:"varint,9,opt,name=refuse_reuse,json=refuseReuse,proto3" json:"refuse_reuse,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BindVolumeRequest) Reset() {
@@ -376,6 +378,13 @@ func (x *BindVolumeRequest) GetNote() string {
 func (x *BindVolumeRequest) GetReplaceCredentials() bool {
 	if x != nil {
 		return x.ReplaceCredentials
+	}
+	return false
+}
+
+func (x *BindVolumeRequest) GetRefuseReuse() bool {
+	if x != nil {
+		return x.RefuseReuse
 	}
 	return false
 }
@@ -650,7 +659,7 @@ const file_api_meta_v1_binding_proto_rawDesc = "" +
 	"\rBindingPortal\x12\x18\n" +
 	"\agateway\x18\x01 \x01(\tR\agateway\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x0e\n" +
-	"\x02up\x18\x03 \x01(\bR\x02up\"\xa3\x02\n" +
+	"\x02up\x18\x03 \x01(\bR\x02up\"\xc6\x02\n" +
 	"\x11BindVolumeRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x16\n" +
@@ -659,7 +668,8 @@ const file_api_meta_v1_binding_proto_rawDesc = "" +
 	"\vcredentials\x18\x05 \x01(\v2\".ashlar.meta.v1.BindingCredentialsR\vcredentials\x12!\n" +
 	"\flong_secrets\x18\x06 \x01(\bR\vlongSecrets\x12\x12\n" +
 	"\x04note\x18\a \x01(\tR\x04note\x12/\n" +
-	"\x13replace_credentials\x18\b \x01(\bR\x12replaceCredentials\"\xac\x02\n" +
+	"\x13replace_credentials\x18\b \x01(\bR\x12replaceCredentials\x12!\n" +
+	"\frefuse_reuse\x18\t \x01(\bR\vrefuseReuse\"\xac\x02\n" +
 	"\x0fBindVolumeReply\x121\n" +
 	"\abinding\x18\x01 \x01(\v2\x17.ashlar.meta.v1.BindingR\abinding\x12D\n" +
 	"\vcredentials\x18\x02 \x01(\v2\".ashlar.meta.v1.BindingCredentialsR\vcredentials\x127\n" +

@@ -1994,7 +1994,7 @@ func (x *Initiator) GetChapGenerated() bool {
 type CreateTargetRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// iqn is the target's iSCSI name, in iqn, eui or naa format, or a short name of up to 63 letters, digits and hyphens,
-	// from which an iSCSI name is derived. It is converted to lower case.
+	// from which a new iSCSI name is derived each time. It is converted to lower case.
 	Iqn           string `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2298,7 +2298,11 @@ type MapLUNRequest struct {
 	// volume is the name of the volume.
 	Volume string `protobuf:"bytes,3,opt,name=volume,proto3" json:"volume,omitempty"`
 	// read_only prevents hosts from writing through this LUN.
-	ReadOnly      bool `protobuf:"varint,4,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	ReadOnly bool `protobuf:"varint,4,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	// refuse_reuse makes the call fail if the LUN last had another volume, also in a deleted target with the same iSCSI name.
+	// A host may still have that disk. The error is OUT_OF_RANGE, which the call returns for nothing else.
+	// Releases up to 0.4.0 ignore the field.
+	RefuseReuse   bool `protobuf:"varint,5,opt,name=refuse_reuse,json=refuseReuse,proto3" json:"refuse_reuse,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2361,6 +2365,13 @@ func (x *MapLUNRequest) GetReadOnly() bool {
 	return false
 }
 
+func (x *MapLUNRequest) GetRefuseReuse() bool {
+	if x != nil {
+		return x.RefuseReuse
+	}
+	return false
+}
+
 type MapVolumesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// iqn is the target's iSCSI name or short name.
@@ -2368,7 +2379,9 @@ type MapVolumesRequest struct {
 	// volumes are the names of the volumes. They get their LUNs in this order.
 	Volumes []string `protobuf:"bytes,2,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	// read_only prevents hosts from writing through these LUNs.
-	ReadOnly      bool `protobuf:"varint,3,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	ReadOnly bool `protobuf:"varint,3,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	// refuse_reuse is as in MapLUNRequest.
+	RefuseReuse   bool `protobuf:"varint,4,opt,name=refuse_reuse,json=refuseReuse,proto3" json:"refuse_reuse,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2420,6 +2433,13 @@ func (x *MapVolumesRequest) GetVolumes() []string {
 func (x *MapVolumesRequest) GetReadOnly() bool {
 	if x != nil {
 		return x.ReadOnly
+	}
+	return false
+}
+
+func (x *MapVolumesRequest) GetRefuseReuse() bool {
+	if x != nil {
+		return x.RefuseReuse
 	}
 	return false
 }
@@ -5007,7 +5027,10 @@ type Session struct {
 	// empty for a discovery session, and at a gateway of release 0.3.0 or earlier.
 	AccessState string `protobuf:"bytes,430,opt,name=access_state,json=accessState,proto3" json:"access_state,omitempty"`
 	// host is the readable name of the host, or empty. Gateways omit it in their reports.
-	Host          string `protobuf:"bytes,400,opt,name=host,proto3" json:"host,omitempty"`
+	Host string `protobuf:"bytes,400,opt,name=host,proto3" json:"host,omitempty"`
+	// hidden_luns are the LUNs that the session cannot use, because it has had another volume there. The host gets them when
+	// it has logged out and in again.
+	HiddenLuns    []uint32 `protobuf:"varint,500,rep,packed,name=hidden_luns,json=hiddenLuns,proto3" json:"hidden_luns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5194,6 +5217,13 @@ func (x *Session) GetHost() string {
 		return x.Host
 	}
 	return ""
+}
+
+func (x *Session) GetHiddenLuns() []uint32 {
+	if x != nil {
+		return x.HiddenLuns
+	}
+	return nil
 }
 
 // Connection is a TCP connection of a session.
@@ -9904,16 +9934,18 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x13DeleteTargetRequest\x12\x10\n" +
 	"\x03iqn\x18\x01 \x01(\tR\x03iqn\">\n" +
 	"\x11DeleteTargetReply\x12)\n" +
-	"\x10pending_gateways\x18\x01 \x03(\tR\x0fpendingGateways\"h\n" +
+	"\x10pending_gateways\x18\x01 \x03(\tR\x0fpendingGateways\"\x8b\x01\n" +
 	"\rMapLUNRequest\x12\x10\n" +
 	"\x03iqn\x18\x01 \x01(\tR\x03iqn\x12\x10\n" +
 	"\x03lun\x18\x02 \x01(\rR\x03lun\x12\x16\n" +
 	"\x06volume\x18\x03 \x01(\tR\x06volume\x12\x1b\n" +
-	"\tread_only\x18\x04 \x01(\bR\breadOnly\"\\\n" +
+	"\tread_only\x18\x04 \x01(\bR\breadOnly\x12!\n" +
+	"\frefuse_reuse\x18\x05 \x01(\bR\vrefuseReuse\"\x7f\n" +
 	"\x11MapVolumesRequest\x12\x10\n" +
 	"\x03iqn\x18\x01 \x01(\tR\x03iqn\x12\x18\n" +
 	"\avolumes\x18\x02 \x03(\tR\avolumes\x12\x1b\n" +
-	"\tread_only\x18\x03 \x01(\bR\breadOnly\"5\n" +
+	"\tread_only\x18\x03 \x01(\bR\breadOnly\x12!\n" +
+	"\frefuse_reuse\x18\x04 \x01(\bR\vrefuseReuse\"5\n" +
 	"\x0fUnmapLUNRequest\x12\x10\n" +
 	"\x03iqn\x18\x01 \x01(\tR\x03iqn\x12\x10\n" +
 	"\x03lun\x18\x02 \x01(\rR\x03lun\"\xcc\x01\n" +
@@ -10107,7 +10139,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"lost_paths\x18\x82\x01 \x03(\v2\x18.ashlar.meta.v1.LostPathR\tlostPaths\x12D\n" +
 	"\x0erefused_logins\x18\xfa\x01 \x03(\v2\x1c.ashlar.meta.v1.RefusedLoginR\rrefusedLogins\x12\x13\n" +
 	"\x04next\x18\xb8\x03 \x01(\tR\x04next\x12\x15\n" +
-	"\x05after\x18\xb9\x03 \x01(\tR\x05after\"\xd4\x05\n" +
+	"\x05after\x18\xb9\x03 \x01(\tR\x05after\"\xf6\x05\n" +
 	"\aSession\x12\x18\n" +
 	"\agateway\x18\x01 \x01(\tR\agateway\x12\x12\n" +
 	"\x04tsih\x18\x02 \x01(\rR\x04tsih\x12\x12\n" +
@@ -10133,7 +10165,9 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\funresponsive\x18\xfa\x01 \x01(\bR\funresponsive\x12\x18\n" +
 	"\ano_link\x18\xfb\x01 \x01(\bR\x06noLink\x12\"\n" +
 	"\faccess_state\x18\xae\x03 \x01(\tR\vaccessState\x12\x13\n" +
-	"\x04host\x18\x90\x03 \x01(\tR\x04host\x1a7\n" +
+	"\x04host\x18\x90\x03 \x01(\tR\x04host\x12 \n" +
+	"\vhidden_luns\x18\xf4\x03 \x03(\rR\n" +
+	"hiddenLuns\x1a7\n" +
 	"\tKeysEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9a\x01\n" +

@@ -446,14 +446,14 @@ type AdminClient interface {
 	//
 	// Errors: INVALID_ARGUMENT if iqn or the LUN is invalid. NOT_FOUND if the target or the volume does not exist.
 	// ALREADY_EXISTS if the LUN is mapped differently, or the volume is another LUN of the target. FAILED_PRECONDITION if
-	// the volume is an unfinished clone or import.
+	// the volume is an unfinished clone or import. OUT_OF_RANGE if refuse_reuse rejects the LUN.
 	MapLUN(ctx context.Context, in *MapLUNRequest, opts ...grpc.CallOption) (*Target, error)
 	// MapVolumes maps volumes to free LUNs of a target in one transaction. A volume that the target already maps keeps its
 	// LUN. A LUN that was unmapped goes to another volume only when no unused one is left.
 	//
 	// Errors: NOT_FOUND if the target or a volume does not exist. ALREADY_EXISTS if a volume is mapped with another value
 	// of read_only. FAILED_PRECONDITION if a volume is an unfinished clone or import, or would be writable while it is bound
-	// to one other host alone. RESOURCE_EXHAUSTED if too few LUNs are free.
+	// to one other host alone. RESOURCE_EXHAUSTED if too few LUNs are free. OUT_OF_RANGE if refuse_reuse rejects a LUN.
 	MapVolumes(ctx context.Context, in *MapVolumesRequest, opts ...grpc.CallOption) (*Target, error)
 	// UnmapLUN removes a LUN from a target and revokes access to its volume through that target.
 	//
@@ -2057,14 +2057,14 @@ type AdminServer interface {
 	//
 	// Errors: INVALID_ARGUMENT if iqn or the LUN is invalid. NOT_FOUND if the target or the volume does not exist.
 	// ALREADY_EXISTS if the LUN is mapped differently, or the volume is another LUN of the target. FAILED_PRECONDITION if
-	// the volume is an unfinished clone or import.
+	// the volume is an unfinished clone or import. OUT_OF_RANGE if refuse_reuse rejects the LUN.
 	MapLUN(context.Context, *MapLUNRequest) (*Target, error)
 	// MapVolumes maps volumes to free LUNs of a target in one transaction. A volume that the target already maps keeps its
 	// LUN. A LUN that was unmapped goes to another volume only when no unused one is left.
 	//
 	// Errors: NOT_FOUND if the target or a volume does not exist. ALREADY_EXISTS if a volume is mapped with another value
 	// of read_only. FAILED_PRECONDITION if a volume is an unfinished clone or import, or would be writable while it is bound
-	// to one other host alone. RESOURCE_EXHAUSTED if too few LUNs are free.
+	// to one other host alone. RESOURCE_EXHAUSTED if too few LUNs are free. OUT_OF_RANGE if refuse_reuse rejects a LUN.
 	MapVolumes(context.Context, *MapVolumesRequest) (*Target, error)
 	// UnmapLUN removes a LUN from a target and revokes access to its volume through that target.
 	//
