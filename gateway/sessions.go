@@ -168,6 +168,9 @@ func newSessions(list []portal.SessionInfo, links *portalLinks) []*metav1.Sessio
 			ReadBytes: s.Stats.ReadBytes, WriteBytes: s.Stats.WriteBytes,
 		}
 		m.Unresponsive, m.NoLink = sessionFaults(s, links)
+		for _, lun := range s.HiddenLUNs {
+			m.HiddenLuns = append(m.HiddenLuns, uint32(lun))
+		}
 		for _, c := range s.Conns {
 			m.Connections = append(m.Connections, &metav1.Connection{
 				Cid: uint32(c.Login.CID), Initiator: c.Initiator, Portal: c.Portal,

@@ -43,7 +43,8 @@ func NewLUNMap(mappings ...Mapping) (*LUNMap, error) {
 }
 
 // Update replaces all mappings. Running commands continue, unless the Backend rejects them and they are checked again.
-// The caller aborts the commands of removed LUNs. Every nexus gets unit attentions on the logical units that it keeps:
+// The caller aborts the commands of removed LUNs. A LUN is absent for a nexus that has had another disk there; see Disks.
+// Every nexus gets unit attentions on the logical units that it keeps:
 //
 //   - REPORTED LUNS DATA HAS CHANGED (3F/0E), if the set of LUNs or the logical unit at a LUN changed;
 //   - MODE PARAMETERS CHANGED (2A/01), if the LUN became read-only or writable;

@@ -24,6 +24,9 @@ type NexusConfig struct {
 
 	TargetPort vpd.Port
 
+	// Disks are those that the initiator port may still have from earlier nexuses. Nil means none.
+	Disks *Disks
+
 	// Attention is the first unit attention of every logical unit. It is AttentionPowerOn for a new session,
 	// AttentionNexusLoss for one that replaced another, and NoSense for none.
 	Attention sense.Code
@@ -59,6 +62,8 @@ type Nexus struct {
 type view struct {
 	byLUN  map[uint16]*attachment
 	sorted []*attachment
+	// hidden are the mapped LUNs that have no attachment, because the initiator port has had another disk there.
+	hidden []uint16
 }
 
 // listener is one I_T_L nexus. It survives a change of the mapping's other properties.
@@ -83,6 +88,9 @@ type attachment struct {
 
 // NewNexus connects a session to the logical units of luns. Close disconnects it.
 func NewNexus(config NexusConfig, luns *LUNMap) *Nexus {
+	if config.Disks == nil {
+		config.Disks = &Disks{}
+	}
 	n := &Nexus{config: config, luns: luns, operations: allOperations, unmapHelpers: make(chan struct{}, unmapHelpersMax)}
 	n.peer = lu.Peer{Reservation: config.Reservation, Aborted: config.Aborted}
 	luns.mu.Lock()
@@ -116,6 +124,9 @@ func (n *Nexus) InitiatorName() string { return n.config.InitiatorName }
 // Present reports whether a logical unit is mapped at lun; task management needs it (SAM-5 7.1, INCORRECT LOGICAL
 // UNIT NUMBER).
 func (n *Nexus) Present(lun sam.LUN) bool { return n.lookup(lun) != nil }
+
+// HiddenLUNs returns the mapped LUNs that are absent for this nexus; see Disks. The slice must not be modified.
+func (n *Nexus) HiddenLUNs() []uint16 { return n.view.Load().hidden }
 
 // Unit returns the current logical unit and backend at lun; ok is false if there is none.
 func (n *Nexus) Unit(lun sam.LUN) (unit *lu.Unit, backend backend.Backend, ok bool) {
@@ -202,6 +213,12 @@ func (n *Nexus) build(mappings []Mapping, old *view) *view {
 		sorted: make([]*attachment, 0, len(mappings)),
 	}
 	for _, m := range mappings {
+		accepted := n.config.Disks.Add(m.LUN, m.Unit.Identity().NAA)
+		if !accepted {
+			v.hidden = append(v.hidden, m.LUN)
+			continue
+		}
+
 		a := &attachment{blockDevice: blockDevice{unit: m.Unit, backend: m.Backend}, readOnly: m.ReadOnly, groups: m.Groups}
 		a.nonBlocking, _ = m.Backend.(backend.NonBlocking)
 		a.sanitizer, _ = m.Backend.(backend.Sanitizer)

@@ -103,7 +103,9 @@ type Registry struct {
 	// The logical units.
 	Units []*Unit `protobuf:"bytes,2,rep,name=units,proto3" json:"units,omitempty"`
 	// The ROD tokens.
-	Tokens        *Tokens `protobuf:"bytes,3,opt,name=tokens,proto3" json:"tokens,omitempty"`
+	Tokens *Tokens `protobuf:"bytes,3,opt,name=tokens,proto3" json:"tokens,omitempty"`
+	// The disks that the initiator ports may have. Those without a session are in the order of their eviction.
+	Disks         []*PortDisks `protobuf:"bytes,4,rep,name=disks,proto3" json:"disks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -159,6 +161,95 @@ func (x *Registry) GetTokens() *Tokens {
 	return nil
 }
 
+func (x *Registry) GetDisks() []*PortDisks {
+	if x != nil {
+		return x.Disks
+	}
+	return nil
+}
+
+// PortDisks are the disks that one initiator port may have from one target.
+type PortDisks struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// InitiatorName.
+	Initiator string `protobuf:"bytes,1,opt,name=initiator,proto3" json:"initiator,omitempty"`
+	// The ISID, 6 bytes.
+	Isid []byte `protobuf:"bytes,2,opt,name=isid,proto3" json:"isid,omitempty"`
+	// TargetName.
+	Target string `protobuf:"bytes,3,opt,name=target,proto3" json:"target,omitempty"`
+	// TargetPortalGroupTag.
+	PortalGroupTag uint32 `protobuf:"varint,4,opt,name=portal_group_tag,json=portalGroupTag,proto3" json:"portal_group_tag,omitempty"`
+	// The NAA designator of the first logical unit that the port had at each LUN.
+	Naas          map[uint32][]byte `protobuf:"bytes,5,rep,name=naas,proto3" json:"naas,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PortDisks) Reset() {
+	*x = PortDisks{}
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PortDisks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PortDisks) ProtoMessage() {}
+
+func (x *PortDisks) ProtoReflect() protoreflect.Message {
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PortDisks.ProtoReflect.Descriptor instead.
+func (*PortDisks) Descriptor() ([]byte, []int) {
+	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *PortDisks) GetInitiator() string {
+	if x != nil {
+		return x.Initiator
+	}
+	return ""
+}
+
+func (x *PortDisks) GetIsid() []byte {
+	if x != nil {
+		return x.Isid
+	}
+	return nil
+}
+
+func (x *PortDisks) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *PortDisks) GetPortalGroupTag() uint32 {
+	if x != nil {
+		return x.PortalGroupTag
+	}
+	return 0
+}
+
+func (x *PortDisks) GetNaas() map[uint32][]byte {
+	if x != nil {
+		return x.Naas
+	}
+	return nil
+}
+
 // Session is an entry of the session table.
 type Session struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -182,7 +273,7 @@ type Session struct {
 
 func (x *Session) Reset() {
 	*x = Session{}
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[2]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -194,7 +285,7 @@ func (x *Session) String() string {
 func (*Session) ProtoMessage() {}
 
 func (x *Session) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[2]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -207,7 +298,7 @@ func (x *Session) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Session.ProtoReflect.Descriptor instead.
 func (*Session) Descriptor() ([]byte, []int) {
-	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{2}
+	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Session) GetLogin() *Login {
@@ -292,7 +383,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[3]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -304,7 +395,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[3]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -317,7 +408,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{3}
+	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Login) GetDiscovery() bool {
@@ -447,7 +538,7 @@ type Params struct {
 
 func (x *Params) Reset() {
 	*x = Params{}
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[4]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -459,7 +550,7 @@ func (x *Params) String() string {
 func (*Params) ProtoMessage() {}
 
 func (x *Params) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[4]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -472,7 +563,7 @@ func (x *Params) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Params.ProtoReflect.Descriptor instead.
 func (*Params) Descriptor() ([]byte, []int) {
-	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{4}
+	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Params) GetHeaderDigest() uint32 {
@@ -613,7 +704,7 @@ type Socket struct {
 
 func (x *Socket) Reset() {
 	*x = Socket{}
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[5]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -625,7 +716,7 @@ func (x *Socket) String() string {
 func (*Socket) ProtoMessage() {}
 
 func (x *Socket) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[5]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -638,7 +729,7 @@ func (x *Socket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Socket.ProtoReflect.Descriptor instead.
 func (*Socket) Descriptor() ([]byte, []int) {
-	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{5}
+	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Socket) GetFd() uint32 {
@@ -689,7 +780,7 @@ type Discard struct {
 
 func (x *Discard) Reset() {
 	*x = Discard{}
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[6]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -701,7 +792,7 @@ func (x *Discard) String() string {
 func (*Discard) ProtoMessage() {}
 
 func (x *Discard) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[6]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -714,7 +805,7 @@ func (x *Discard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Discard.ProtoReflect.Descriptor instead.
 func (*Discard) Descriptor() ([]byte, []int) {
-	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{6}
+	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Discard) GetReject() uint32 {
@@ -764,7 +855,7 @@ type Engine struct {
 
 func (x *Engine) Reset() {
 	*x = Engine{}
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[7]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -776,7 +867,7 @@ func (x *Engine) String() string {
 func (*Engine) ProtoMessage() {}
 
 func (x *Engine) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[7]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -789,7 +880,7 @@ func (x *Engine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Engine.ProtoReflect.Descriptor instead.
 func (*Engine) Descriptor() ([]byte, []int) {
-	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{7}
+	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Engine) GetExpCmdSn() uint32 {
@@ -897,7 +988,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[8]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -909,7 +1000,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[8]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -922,7 +1013,7 @@ func (x *Connection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connection.ProtoReflect.Descriptor instead.
 func (*Connection) Descriptor() ([]byte, []int) {
-	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{8}
+	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Connection) GetStatSn() uint32 {
@@ -990,7 +1081,7 @@ type TextExchange struct {
 
 func (x *TextExchange) Reset() {
 	*x = TextExchange{}
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[9]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1002,7 +1093,7 @@ func (x *TextExchange) String() string {
 func (*TextExchange) ProtoMessage() {}
 
 func (x *TextExchange) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[9]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1015,7 +1106,7 @@ func (x *TextExchange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TextExchange.ProtoReflect.Descriptor instead.
 func (*TextExchange) Descriptor() ([]byte, []int) {
-	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{9}
+	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TextExchange) GetItt() uint32 {
@@ -1096,7 +1187,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[10]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1108,7 +1199,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[10]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1121,7 +1212,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{10}
+	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Task) GetCid() uint32 {
@@ -1209,7 +1300,7 @@ type Sequence struct {
 
 func (x *Sequence) Reset() {
 	*x = Sequence{}
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[11]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1221,7 +1312,7 @@ func (x *Sequence) String() string {
 func (*Sequence) ProtoMessage() {}
 
 func (x *Sequence) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[11]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1234,7 +1325,7 @@ func (x *Sequence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sequence.ProtoReflect.Descriptor instead.
 func (*Sequence) Descriptor() ([]byte, []int) {
-	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{11}
+	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Sequence) GetTtt() uint32 {
@@ -1275,7 +1366,7 @@ type Request struct {
 
 func (x *Request) Reset() {
 	*x = Request{}
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[12]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1287,7 +1378,7 @@ func (x *Request) String() string {
 func (*Request) ProtoMessage() {}
 
 func (x *Request) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[12]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1300,7 +1391,7 @@ func (x *Request) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Request.ProtoReflect.Descriptor instead.
 func (*Request) Descriptor() ([]byte, []int) {
-	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{12}
+	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Request) GetCid() uint32 {
@@ -1362,7 +1453,7 @@ type Stats struct {
 
 func (x *Stats) Reset() {
 	*x = Stats{}
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[13]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1374,7 +1465,7 @@ func (x *Stats) String() string {
 func (*Stats) ProtoMessage() {}
 
 func (x *Stats) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[13]
+	mi := &file_gateway_internal_sessionstate_iscsi_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1387,7 +1478,7 @@ func (x *Stats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stats.ProtoReflect.Descriptor instead.
 func (*Stats) Descriptor() ([]byte, []int) {
-	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{13}
+	return file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Stats) GetCommands() uint64 {
@@ -1476,11 +1567,21 @@ const file_gateway_internal_sessionstate_iscsi_proto_rawDesc = "" +
 	"\tlisteners\x18\x01 \x03(\rR\tlisteners\x12A\n" +
 	"\bregistry\x18\x02 \x01(\v2%.ashlar.gateway.sessionstate.RegistryR\bregistry\x12@\n" +
 	"\bsessions\x18\x03 \x03(\v2$.ashlar.gateway.sessionstate.SessionR\bsessions\x128\n" +
-	"\x05ended\x18\x04 \x01(\v2\".ashlar.gateway.sessionstate.StatsR\x05ended\"\x9d\x01\n" +
+	"\x05ended\x18\x04 \x01(\v2\".ashlar.gateway.sessionstate.StatsR\x05ended\"\xdb\x01\n" +
 	"\bRegistry\x12\x1b\n" +
 	"\tlast_tsih\x18\x01 \x01(\rR\blastTsih\x127\n" +
 	"\x05units\x18\x02 \x03(\v2!.ashlar.gateway.sessionstate.UnitR\x05units\x12;\n" +
-	"\x06tokens\x18\x03 \x01(\v2#.ashlar.gateway.sessionstate.TokensR\x06tokens\"\xd5\x02\n" +
+	"\x06tokens\x18\x03 \x01(\v2#.ashlar.gateway.sessionstate.TokensR\x06tokens\x12<\n" +
+	"\x05disks\x18\x04 \x03(\v2&.ashlar.gateway.sessionstate.PortDisksR\x05disks\"\xfe\x01\n" +
+	"\tPortDisks\x12\x1c\n" +
+	"\tinitiator\x18\x01 \x01(\tR\tinitiator\x12\x12\n" +
+	"\x04isid\x18\x02 \x01(\fR\x04isid\x12\x16\n" +
+	"\x06target\x18\x03 \x01(\tR\x06target\x12(\n" +
+	"\x10portal_group_tag\x18\x04 \x01(\rR\x0eportalGroupTag\x12D\n" +
+	"\x04naas\x18\x05 \x03(\v20.ashlar.gateway.sessionstate.PortDisks.NaasEntryR\x04naas\x1a7\n" +
+	"\tNaasEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xd5\x02\n" +
 	"\aSession\x128\n" +
 	"\x05login\x18\x01 \x01(\v2\".ashlar.gateway.sessionstate.LoginR\x05login\x12&\n" +
 	"\x0fsince_unix_nano\x18\x02 \x01(\x03R\rsinceUnixNano\x12\x12\n" +
@@ -1620,53 +1721,57 @@ func file_gateway_internal_sessionstate_iscsi_proto_rawDescGZIP() []byte {
 	return file_gateway_internal_sessionstate_iscsi_proto_rawDescData
 }
 
-var file_gateway_internal_sessionstate_iscsi_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_gateway_internal_sessionstate_iscsi_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_gateway_internal_sessionstate_iscsi_proto_goTypes = []any{
 	(*Portal)(nil),       // 0: ashlar.gateway.sessionstate.Portal
 	(*Registry)(nil),     // 1: ashlar.gateway.sessionstate.Registry
-	(*Session)(nil),      // 2: ashlar.gateway.sessionstate.Session
-	(*Login)(nil),        // 3: ashlar.gateway.sessionstate.Login
-	(*Params)(nil),       // 4: ashlar.gateway.sessionstate.Params
-	(*Socket)(nil),       // 5: ashlar.gateway.sessionstate.Socket
-	(*Discard)(nil),      // 6: ashlar.gateway.sessionstate.Discard
-	(*Engine)(nil),       // 7: ashlar.gateway.sessionstate.Engine
-	(*Connection)(nil),   // 8: ashlar.gateway.sessionstate.Connection
-	(*TextExchange)(nil), // 9: ashlar.gateway.sessionstate.TextExchange
-	(*Task)(nil),         // 10: ashlar.gateway.sessionstate.Task
-	(*Sequence)(nil),     // 11: ashlar.gateway.sessionstate.Sequence
-	(*Request)(nil),      // 12: ashlar.gateway.sessionstate.Request
-	(*Stats)(nil),        // 13: ashlar.gateway.sessionstate.Stats
-	(*Unit)(nil),         // 14: ashlar.gateway.sessionstate.Unit
-	(*Tokens)(nil),       // 15: ashlar.gateway.sessionstate.Tokens
-	(*Nexus)(nil),        // 16: ashlar.gateway.sessionstate.Nexus
-	(*Arrival)(nil),      // 17: ashlar.gateway.sessionstate.Arrival
+	(*PortDisks)(nil),    // 2: ashlar.gateway.sessionstate.PortDisks
+	(*Session)(nil),      // 3: ashlar.gateway.sessionstate.Session
+	(*Login)(nil),        // 4: ashlar.gateway.sessionstate.Login
+	(*Params)(nil),       // 5: ashlar.gateway.sessionstate.Params
+	(*Socket)(nil),       // 6: ashlar.gateway.sessionstate.Socket
+	(*Discard)(nil),      // 7: ashlar.gateway.sessionstate.Discard
+	(*Engine)(nil),       // 8: ashlar.gateway.sessionstate.Engine
+	(*Connection)(nil),   // 9: ashlar.gateway.sessionstate.Connection
+	(*TextExchange)(nil), // 10: ashlar.gateway.sessionstate.TextExchange
+	(*Task)(nil),         // 11: ashlar.gateway.sessionstate.Task
+	(*Sequence)(nil),     // 12: ashlar.gateway.sessionstate.Sequence
+	(*Request)(nil),      // 13: ashlar.gateway.sessionstate.Request
+	(*Stats)(nil),        // 14: ashlar.gateway.sessionstate.Stats
+	nil,                  // 15: ashlar.gateway.sessionstate.PortDisks.NaasEntry
+	(*Unit)(nil),         // 16: ashlar.gateway.sessionstate.Unit
+	(*Tokens)(nil),       // 17: ashlar.gateway.sessionstate.Tokens
+	(*Nexus)(nil),        // 18: ashlar.gateway.sessionstate.Nexus
+	(*Arrival)(nil),      // 19: ashlar.gateway.sessionstate.Arrival
 }
 var file_gateway_internal_sessionstate_iscsi_proto_depIdxs = []int32{
 	1,  // 0: ashlar.gateway.sessionstate.Portal.registry:type_name -> ashlar.gateway.sessionstate.Registry
-	2,  // 1: ashlar.gateway.sessionstate.Portal.sessions:type_name -> ashlar.gateway.sessionstate.Session
-	13, // 2: ashlar.gateway.sessionstate.Portal.ended:type_name -> ashlar.gateway.sessionstate.Stats
-	14, // 3: ashlar.gateway.sessionstate.Registry.units:type_name -> ashlar.gateway.sessionstate.Unit
-	15, // 4: ashlar.gateway.sessionstate.Registry.tokens:type_name -> ashlar.gateway.sessionstate.Tokens
-	3,  // 5: ashlar.gateway.sessionstate.Session.login:type_name -> ashlar.gateway.sessionstate.Login
-	16, // 6: ashlar.gateway.sessionstate.Session.nexus:type_name -> ashlar.gateway.sessionstate.Nexus
-	7,  // 7: ashlar.gateway.sessionstate.Session.engine:type_name -> ashlar.gateway.sessionstate.Engine
-	5,  // 8: ashlar.gateway.sessionstate.Session.sockets:type_name -> ashlar.gateway.sessionstate.Socket
-	4,  // 9: ashlar.gateway.sessionstate.Login.params:type_name -> ashlar.gateway.sessionstate.Params
-	3,  // 10: ashlar.gateway.sessionstate.Socket.login:type_name -> ashlar.gateway.sessionstate.Login
-	6,  // 11: ashlar.gateway.sessionstate.Socket.discard:type_name -> ashlar.gateway.sessionstate.Discard
-	8,  // 12: ashlar.gateway.sessionstate.Engine.connections:type_name -> ashlar.gateway.sessionstate.Connection
-	10, // 13: ashlar.gateway.sessionstate.Engine.tasks:type_name -> ashlar.gateway.sessionstate.Task
-	12, // 14: ashlar.gateway.sessionstate.Engine.held:type_name -> ashlar.gateway.sessionstate.Request
-	12, // 15: ashlar.gateway.sessionstate.Engine.deferred:type_name -> ashlar.gateway.sessionstate.Request
-	13, // 16: ashlar.gateway.sessionstate.Engine.stats:type_name -> ashlar.gateway.sessionstate.Stats
-	9,  // 17: ashlar.gateway.sessionstate.Connection.text:type_name -> ashlar.gateway.sessionstate.TextExchange
-	17, // 18: ashlar.gateway.sessionstate.Task.arrival:type_name -> ashlar.gateway.sessionstate.Arrival
-	11, // 19: ashlar.gateway.sessionstate.Task.sequences:type_name -> ashlar.gateway.sessionstate.Sequence
-	20, // [20:20] is the sub-list for method output_type
-	20, // [20:20] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	3,  // 1: ashlar.gateway.sessionstate.Portal.sessions:type_name -> ashlar.gateway.sessionstate.Session
+	14, // 2: ashlar.gateway.sessionstate.Portal.ended:type_name -> ashlar.gateway.sessionstate.Stats
+	16, // 3: ashlar.gateway.sessionstate.Registry.units:type_name -> ashlar.gateway.sessionstate.Unit
+	17, // 4: ashlar.gateway.sessionstate.Registry.tokens:type_name -> ashlar.gateway.sessionstate.Tokens
+	2,  // 5: ashlar.gateway.sessionstate.Registry.disks:type_name -> ashlar.gateway.sessionstate.PortDisks
+	15, // 6: ashlar.gateway.sessionstate.PortDisks.naas:type_name -> ashlar.gateway.sessionstate.PortDisks.NaasEntry
+	4,  // 7: ashlar.gateway.sessionstate.Session.login:type_name -> ashlar.gateway.sessionstate.Login
+	18, // 8: ashlar.gateway.sessionstate.Session.nexus:type_name -> ashlar.gateway.sessionstate.Nexus
+	8,  // 9: ashlar.gateway.sessionstate.Session.engine:type_name -> ashlar.gateway.sessionstate.Engine
+	6,  // 10: ashlar.gateway.sessionstate.Session.sockets:type_name -> ashlar.gateway.sessionstate.Socket
+	5,  // 11: ashlar.gateway.sessionstate.Login.params:type_name -> ashlar.gateway.sessionstate.Params
+	4,  // 12: ashlar.gateway.sessionstate.Socket.login:type_name -> ashlar.gateway.sessionstate.Login
+	7,  // 13: ashlar.gateway.sessionstate.Socket.discard:type_name -> ashlar.gateway.sessionstate.Discard
+	9,  // 14: ashlar.gateway.sessionstate.Engine.connections:type_name -> ashlar.gateway.sessionstate.Connection
+	11, // 15: ashlar.gateway.sessionstate.Engine.tasks:type_name -> ashlar.gateway.sessionstate.Task
+	13, // 16: ashlar.gateway.sessionstate.Engine.held:type_name -> ashlar.gateway.sessionstate.Request
+	13, // 17: ashlar.gateway.sessionstate.Engine.deferred:type_name -> ashlar.gateway.sessionstate.Request
+	14, // 18: ashlar.gateway.sessionstate.Engine.stats:type_name -> ashlar.gateway.sessionstate.Stats
+	10, // 19: ashlar.gateway.sessionstate.Connection.text:type_name -> ashlar.gateway.sessionstate.TextExchange
+	19, // 20: ashlar.gateway.sessionstate.Task.arrival:type_name -> ashlar.gateway.sessionstate.Arrival
+	12, // 21: ashlar.gateway.sessionstate.Task.sequences:type_name -> ashlar.gateway.sessionstate.Sequence
+	22, // [22:22] is the sub-list for method output_type
+	22, // [22:22] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_gateway_internal_sessionstate_iscsi_proto_init() }
@@ -1675,15 +1780,15 @@ func file_gateway_internal_sessionstate_iscsi_proto_init() {
 		return
 	}
 	file_gateway_internal_sessionstate_scsi_proto_init()
-	file_gateway_internal_sessionstate_iscsi_proto_msgTypes[8].OneofWrappers = []any{}
-	file_gateway_internal_sessionstate_iscsi_proto_msgTypes[10].OneofWrappers = []any{}
+	file_gateway_internal_sessionstate_iscsi_proto_msgTypes[9].OneofWrappers = []any{}
+	file_gateway_internal_sessionstate_iscsi_proto_msgTypes[11].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_gateway_internal_sessionstate_iscsi_proto_rawDesc), len(file_gateway_internal_sessionstate_iscsi_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

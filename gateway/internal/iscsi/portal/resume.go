@@ -61,6 +61,10 @@ func (u *resumption) restore(state *sessionstate.Portal) error {
 		}
 		p.listeners = append(p.listeners, newListener(l))
 	}
+	err := p.registry.RestoreDisks(state.GetRegistry())
+	if err != nil {
+		return err
+	}
 	for _, live := range []bool{false, true} { // in this order, so that a login replaces the live one of two
 		for _, s := range state.GetSessions() {
 			if live != (s.GetEngine() != nil) {

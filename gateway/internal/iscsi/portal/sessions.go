@@ -17,6 +17,8 @@ type SessionInfo struct {
 	// InFlight is the number of commands in flight, and Window its limit.
 	InFlight, Window int
 	Stats            session.Stats
+	// HiddenLUNs are those of scsi.Nexus.HiddenLUNs.
+	HiddenLUNs []uint16
 }
 
 // ConnInfo describes a connection of a session.
@@ -44,6 +46,9 @@ func (r *runner) info() SessionInfo {
 	defer r.mu.Unlock()
 	s := SessionInfo{
 		Login: r.login, Since: r.since, InFlight: r.engine.Busy(), Window: r.engine.Window(), Stats: r.engine.Stats(),
+	}
+	if r.nexus != nil {
+		s.HiddenLUNs = r.nexus.HiddenLUNs()
 	}
 	for _, c := range r.conns {
 		s.Conns = append(s.Conns, ConnInfo{c.login, peerOf(c.nc).String(), c.nc.LocalAddr().String(), c.heard(), c.overdue()})

@@ -127,6 +127,8 @@ func (p *peer) fenced(n int) {
 
 func (p *peer) ColdReset() { p.notes = append(p.notes, "cold reset") }
 
+func (*peer) LoggedOut() {}
+
 func (p *peer) Targets(initiator, name string) []login.TargetRecord {
 	if name != "" && name != "iqn.2026-11.dev.ashlar:t" {
 		return nil

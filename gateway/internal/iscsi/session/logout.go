@@ -13,6 +13,7 @@ func (c *Conn) receiveLogout(h *pdu.Header) error {
 	s := c.s
 	switch p.Reason {
 	case pdu.LogoutCloseSession:
+		s.cfg.Env.LoggedOut()
 		s.manager.abortWhere(anyTask)
 		for _, o := range append([]*Conn(nil), s.conns...) {
 			if o != c {
@@ -26,6 +27,9 @@ func (c *Conn) receiveLogout(h *pdu.Header) error {
 		case nil:
 			c.respondLogout(p.ITT, pdu.LogoutNoSuchCID)
 		case c:
+			if len(s.conns) == 1 {
+				s.cfg.Env.LoggedOut()
+			}
 			s.manager.abortWhere(func(t *Task) bool { return t.conn == c })
 			c.leave(p.ITT, s.manager.pending.all()) // tasks aborted earlier may have belonged to this connection
 		default:

@@ -44,6 +44,9 @@ type Env interface {
 
 	// ColdReset ends all sessions of the target. This one ends after its response has been sent.
 	ColdReset()
+
+	// LoggedOut is called when the initiator asks to close the session or its last connection, before the response.
+	LoggedOut()
 }
 
 // Config describes a session.

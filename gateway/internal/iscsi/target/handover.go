@@ -16,6 +16,7 @@ func (r *Registry) State() *sessionstate.Registry {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	state.LastTsih = uint32(r.mu.lastTSIH)
+	state.Disks = r.mu.disks.state()
 	for _, id := range slices.Sorted(maps.Keys(r.mu.units)) {
 		state.Units = append(state.Units, r.mu.units[id].State(id))
 	}

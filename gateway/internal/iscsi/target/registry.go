@@ -59,6 +59,7 @@ type Registry struct {
 		nexuses      map[nexusKey]*Session
 		perInitiator map[string]int
 		lastTSIH     pdu.TSIH
+		disks        diskTable
 	}
 }
 
@@ -84,6 +85,7 @@ func New(backends Backends, limits Limits) *Registry {
 	r.mu.sessions = map[pdu.TSIH]*Session{}
 	r.mu.nexuses = map[nexusKey]*Session{}
 	r.mu.perInitiator = map[string]int{}
+	r.mu.disks.ports = map[nexusKey]*portDisks{}
 	return r
 }
 

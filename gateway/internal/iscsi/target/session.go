@@ -54,6 +54,8 @@ type Session struct {
 	mixed atomic.Bool
 	// copyVolumes are the volumes of other targets that copies have used. Registry.mu guards it.
 	copyVolumes map[copyKey]copyVolume
+	// disks is set by Attach, except for a discovery session. Registry.mu guards it.
+	disks *portDisks
 
 	mu struct {
 		sync.Mutex
@@ -119,6 +121,7 @@ func (s *Session) Attach(control Control) (*scsi.Nexus, error) {
 			Group:      s.port.Group,
 			Protocol:   protocolISCSI,
 		},
+		Disks:          s.useDisks(),
 		Attention:      attention,
 		TaskManagement: s.taskManagement(),
 		Copies:         s.r.copies,
@@ -156,6 +159,14 @@ func (r *Registry) useMap(key mapKey) *scsi.LUNMap {
 	}
 	m.uses++
 	return m.luns
+}
+
+// useDisks returns the disks of the session's initiator port, and adds a reference to them.
+func (s *Session) useDisks() *scsi.Disks {
+	s.r.mu.Lock()
+	defer s.r.mu.Unlock()
+	s.disks = s.r.mu.disks.acquire(s.nexusKey())
+	return &s.disks.Disks
 }
 
 // Close asks the session to end for the reason why. It does not wait; see Done.
@@ -207,6 +218,10 @@ func (s *Session) End() {
 	}
 	for _, v := range s.copyVolumes {
 		r.backends.Release(v.backend)
+	}
+	if s.disks != nil {
+		r.mu.disks.release(s.disks)
+		s.disks = nil
 	}
 	r.mu.Unlock()
 	close(s.done)
