@@ -31,3 +31,13 @@ func TestManualHasGuestRule(t *testing.T) {
 		t.Errorf("docs/hosts.md lacks this block:\n%s", want)
 	}
 }
+
+// A multipathd that does not know recheck_wwid gets the other settings.
+func TestRecheckWWIDWhereKnown(t *testing.T) {
+	if got := multipathConfigFor("defaults {\n\trecheck_wwid \"no\"\n}\n"); !strings.Contains(got, "recheck_wwid yes") {
+		t.Errorf("a current multipathd gets:\n%s", got)
+	}
+	if got := multipathConfigFor("defaults {\n}\n"); strings.Contains(got, "recheck_wwid") || !ourDeviceSection.MatchString(got) {
+		t.Errorf("an old multipathd gets:\n%s", got)
+	}
+}

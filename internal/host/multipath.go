@@ -20,7 +20,8 @@ import (
 const MultipathConfigFile = "/etc/multipath/conf.d/ashlar.conf"
 
 // MultipathConfig is the text of MultipathConfigFile. It uses one gateway at a time, and queues I/O while there is none.
-// With one path in use the selector makes no difference, but Talos lacks the default one.
+// With one path in use the selector makes no difference, but Talos lacks the default one. A path that returns is used only
+// if its LUN still has the same volume.
 const MultipathConfig = `# Written by ashlar, because multipathd had no device section for its volumes. Your changes are kept.
 devices {
 	device {
@@ -33,9 +34,19 @@ devices {
 		failback immediate
 		no_path_retry queue
 		user_friendly_names no
+		recheck_wwid yes
 	}
 }
 `
+
+// multipathConfigFor returns MultipathConfig for the multipathd that shows config. Before version 0.8.6, it complains of
+// recheck_wwid.
+func multipathConfigFor(config string) string {
+	if strings.Contains(config, "recheck_wwid") {
+		return MultipathConfig
+	}
+	return strings.Replace(MultipathConfig, "\t\trecheck_wwid yes\n", "", 1)
+}
 
 var ourDeviceSection = regexp.MustCompile(`(?m)^\s*vendor\s+"?\^?ASHLAR`)
 
@@ -71,11 +82,12 @@ func (v *volume) configureMultipath(ctx context.Context) error {
 		return err
 	}
 	if file := root + MultipathConfigFile; !exists(file) {
+		text := multipathConfigFor(config)
 		if err = os.MkdirAll(filepath.Dir(file), 0o755); err == nil {
-			err = atomicfile.WriteVia(file+"."+v.NAA, file, []byte(MultipathConfig), 0o644)
+			err = atomicfile.WriteVia(file+"."+v.NAA, file, []byte(text), 0o644)
 		}
 		if err != nil {
-			return fmt.Errorf("%w\nAdd this to the configuration of multipathd:\n%s", err, MultipathConfig)
+			return fmt.Errorf("%w\nAdd this to the configuration of multipathd:\n%s", err, text)
 		}
 	}
 	if _, err := v.ask(ctx, "reconfigure"); err != nil {

@@ -29,7 +29,7 @@ func linuxScript(v *scriptValues) string {
 	config := strings.ReplaceAll(host.MultipathConfig, "\t", "    ") // a pasted tab would start a completion
 	return shellScript(v, "wwids="+quoteShell(strings.Join(v.wwids, "\n"))+"\n"+
 		"multipath_file="+quoteShell(host.MultipathConfigFile)+"\n"+
-		"multipath_text="+quoteShell(config)+"\n", linuxText)
+		"multipath_text="+quoteShell(strings.TrimSuffix(config, "\n"))+"\n", linuxText)
 }
 
 func esxiScript(v *scriptValues) string {

@@ -59,9 +59,17 @@ else
 fi
 identify "$(sed -n 's/^InitiatorName=\([^[:space:]]*\).*/\1/p' /etc/iscsi/initiatorname.iscsi | tr '[:upper:]' '[:lower:]')"
 
+# Before version 0.8.6, multipathd complains of recheck_wwid. A file that lacks only that setting is replaced.
+without_recheck=$(echo "$multipath_text" | grep -v recheck_wwid)
+if ! multipathd show config | grep -q recheck_wwid; then
+  multipath_text=$without_recheck
+elif [ -f "$multipath_file" ] && [ "$(tr -d ' \t' <"$multipath_file")" = "$(echo "$without_recheck" | tr -d ' ')" ]; then
+  echo "$multipath_text" >"$multipath_file"
+  multipathd reconfigure >/dev/null
+fi
 if ! configured; then
   mkdir -p "${multipath_file%/*}"
-  [ -s "$multipath_file" ] || printf %s "$multipath_text" >"$multipath_file"
+  [ -s "$multipath_file" ] || echo "$multipath_text" >"$multipath_file"
   multipathd reconfigure >/dev/null
   for _ in $(seq 30); do configured && break; sleep 1; done
   configured || fail "multipathd has not read a device section for ASHLAR from $multipath_file: check its config_dir"
