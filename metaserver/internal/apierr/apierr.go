@@ -26,6 +26,8 @@ const (
 	Exhausted
 	// Denied means that the caller belongs to another cluster or has the wrong identity.
 	Denied
+	// Reused means that a LUN has had another volume, and the request asks to be rejected then.
+	Reused
 )
 
 // Error is the rejection of a request. Nothing was changed.

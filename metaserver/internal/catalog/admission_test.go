@@ -217,7 +217,7 @@ func (r *rig) operations() []testOperation {
 			return errorOf(r.Attachments.Attach(ctx, 1, v.ID, testInitiator, binding, 0, 0))
 		}},
 		{"map", func(ctx context.Context, v *VolumeRecord) error {
-			return errorOf(r.Targets.MapLUN(ctx, target, 0, v.Name, false))
+			return errorOf(r.Targets.MapLUN(ctx, target, 0, v.Name, MapOptions{}))
 		}},
 		{"bind", r.bind},
 		{"create-same-name", func(_ context.Context, v *VolumeRecord) error { return r.Volumes.CheckVacant(v.Name) }},

@@ -78,7 +78,7 @@ func (r *rig) openVolumes() (a, b layout.VolumeID) {
 	ctx := r.t.Context()
 	r.must(r.createSmall("b"))
 	r.must(errorOf(r.Targets.Create(ctx, target, "")))
-	r.must(errorOf(r.Targets.MapVolumes(ctx, target, []string{"a", "b"}, false)))
+	r.must(errorOf(r.Targets.MapVolumes(ctx, target, []string{"a", "b"}, MapOptions{})))
 	r.must(errorOf(r.Targets.Allow(ctx, target, Grant{Name: "*"})))
 	return r.volume("a").ID, r.volume("b").ID
 }

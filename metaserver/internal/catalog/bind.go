@@ -50,7 +50,7 @@ func (ts *Targets) bind(x *metastore.Tx, q *BindRequest, out *BindResult) (err e
 		return err
 	}
 	v := out.Volume
-	t, err := ts.bindingTarget(v)
+	t, err := ts.bindingTarget(v, MapOptions{RefuseReuse: q.RefuseReuse})
 	if err != nil {
 		return err
 	}
@@ -84,12 +84,12 @@ func (ts *Targets) bind(x *metastore.Tx, q *BindRequest, out *BindResult) (err e
 }
 
 // bindingTarget returns a copy of a volume's own target, or a new one, with the volume as LUN 0.
-func (ts *Targets) bindingTarget(v *VolumeRecord) (*TargetRecord, error) {
+func (ts *Targets) bindingTarget(v *VolumeRecord, o MapOptions) (*TargetRecord, error) {
 	t := ts.get(v.BindingTarget())
 	if t != nil {
 		t = t.clone()
 	} else {
-		t = (&TargetRecord{IQN: v.BindingTarget(), CreatedUnixMs: ts.cat.o.Now().UnixMilli()})
+		t = ts.newRecord(v.BindingTarget())
 		if len(ts.mu.targets) >= targetsMax {
 			return nil, apierr.New(apierr.Exhausted, "the cluster has reached the limit of %d targets, and each bound volume needs one: "+
 				"unbind another volume, or map this one to an existing target", len(ts.mu.targets))
@@ -110,8 +110,7 @@ func (ts *Targets) bindingTarget(v *VolumeRecord) (*TargetRecord, error) {
 	if err := ts.cat.Admit(v, OpMap); err != nil {
 		return nil, err
 	}
-	t.LUNs = slices.Insert(t.LUNs, 0, LUN{Volume: v.ID})
-	return t, nil
+	return t, ts.reuseError(t, o, t.addLUN(LUN{Volume: v.ID}))
 }
 
 // bindingGrant returns the access entry for a request. old is the entry that the request repeats, or nil. An existing
@@ -222,7 +221,11 @@ func (ts *Targets) unbind(x *metastore.Tx, t *TargetRecord, r *UnbindResult, vol
 			ts.lists.delete(x, t, r.Left, g.Name)
 		}
 	} else {
-		t.LUNs = nil
+		for len(t.LUNs) > 0 {
+			t.removeLUN(0)
+		}
+		// The next binding has the same LUN 0, so the usual unbind leaves no record.
+		t.Freed = slices.DeleteFunc(t.Freed, func(l LUN) bool { return l.LUN == 0 && l.Volume == r.Volume.ID })
 		ts.lists.deleteAll(x, t)
 	}
 	// The volume itself must not wait in t.Raise. If it is not mapped, a restore may be writing under its generation.
@@ -233,7 +236,7 @@ func (ts *Targets) unbind(x *metastore.Tx, t *TargetRecord, r *UnbindResult, vol
 	}
 	ts.cat.Access.raiseListed(x, t)
 	if len(r.Left) == 0 && len(t.Raise) == 0 {
-		ts.forget(x, t.IQN)
+		ts.forget(x, t)
 		return false
 	}
 	ts.put(x, t)

@@ -62,6 +62,8 @@ type BindRequest struct {
 	Grant Grant
 	// Generate ignores the credentials in Grant. A new binding gets generated ones, and an existing one keeps its own.
 	Generate bool
+	// RefuseReuse is as in MapOptions.
+	RefuseReuse bool
 	// Limited means that the caller is a limited user.
 	Limited bool
 	// Idle means that no host is logged in to the volume. It is needed only if Targets.BindsExposed.

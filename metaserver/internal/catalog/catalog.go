@@ -16,13 +16,14 @@ import (
 
 // Tables of the store.
 const (
-	volumeTable      = "volume"
-	trashTable       = "trash"
-	targetTable      = "target"
-	grantTable       = "grant"
-	reservationTable = "reservation"
-	describedTable   = "described"
-	discoveryTable   = "discovery"
+	volumeTable        = "volume"
+	trashTable         = "trash"
+	targetTable        = "target"
+	grantTable         = "grant"
+	reservationTable   = "reservation"
+	describedTable     = "described"
+	discoveryTable     = "discovery"
+	deletedTargetTable = "deletedtarget"
 )
 
 // Space provides information about copysets and their disks.
@@ -67,8 +68,6 @@ type Options struct {
 	Store *metastore.Store
 	Log   *zap.Logger
 	Space Space
-	// Cluster is the id of the cluster.
-	Cluster [16]byte
 	// Raiser may be nil, in which case no copyset is notified.
 	Raiser Raiser
 	// Copysets sends the steps of write barriers, clones and rollbacks. Revision is higher than that of any earlier

@@ -275,7 +275,7 @@ func TestCloneInTheNextTerm(t *testing.T) {
 		_, err := r.Targets.Create(ctx, "iqn.2026-12.dev.ashlar:t", "")
 		r.must(err)
 		inProgress := r.refused("is in progress")
-		inProgress(r.Targets.MapLUN(ctx, "iqn.2026-12.dev.ashlar:t", 0, "b", false))
+		inProgress(r.Targets.MapLUN(ctx, "iqn.2026-12.dev.ashlar:t", 0, "b", MapOptions{}))
 		inProgress(r.Volumes.Resize(ctx, "b", 1<<30))
 		inProgress(r.take("b", "s"))
 		inProgress(r.Snapshots.Delete(ctx, []string{"a"}, "s"))

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -76,10 +77,31 @@ func TestShortNameOfAnotherCluster(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
 		r := newRig(t)
-		r.must(errorOf(r.Targets.Create(t.Context(), names.Derive("esx", [16]byte{1}), "")))
+		r.must(errorOf(r.Targets.Create(t.Context(), names.Derive("esx"), "")))
 		r.refused("already exists")(r.Targets.Create(t.Context(), "esx", ""))
-		r.must(errorOf(r.Targets.MapVolumes(t.Context(), "esx", []string{"a"}, false)))
-		r.must(errorOf(r.Targets.Create(t.Context(), names.Derive("esx", [16]byte{2}), "")))
-		r.refused("several targets")(r.Targets.MapVolumes(t.Context(), "esx", []string{"a"}, false))
+		r.must(errorOf(r.Targets.MapVolumes(t.Context(), "esx", []string{"a"}, MapOptions{})))
+		r.must(errorOf(r.Targets.Create(t.Context(), names.Derive("esx"), "")))
+		r.refused("several targets")(r.Targets.MapVolumes(t.Context(), "esx", []string{"a"}, MapOptions{}))
+	})
+}
+
+// TestReuseInAFullGroup: a chosen LUN is checked like a given one, and a refusal maps none of the volumes.
+func TestReuseInAFullGroup(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.must(errorOf(r.Targets.create(t.Context(), "esx", "", func(_ *metastore.Tx, target *TargetRecord) error {
+			for n := range uint32(chosenLUNMax) {
+				target.Freed = append(target.Freed, LUN{LUN: n, Volume: layout.VolumeID(1000 + n)})
+			}
+			return nil
+		})))
+
+		both := []string{"a", "b"}
+		r.refused("had a deleted volume at LUN 0")(r.Targets.MapVolumes(t.Context(), "esx", both, MapOptions{RefuseReuse: true}))
+		if mapped := r.Targets.List(nil)[0].LUNs; len(mapped) > 0 {
+			t.Errorf("the refused request has mapped %v", mapped)
+		}
+		r.must(errorOf(r.Targets.MapVolumes(t.Context(), "esx", both, MapOptions{})))
 	})
 }

@@ -38,6 +38,7 @@ type TargetRecord struct {
 	IQN  string `json:"iqn"`
 	LUNs []LUN  `json:"luns,omitempty"` // sorted by LUN
 	// Freed has the last volume of each LUN that was ever unmapped, in the order of the unmaps. The LUN may be in use again.
+	// That includes the LUNs of a deleted target with the same name.
 	Freed []LUN `json:"freed,omitempty"`
 	// Grants are the access entries, sorted by name. A shared list is never modified.
 	Grants []SealedGrant `json:"-"`
@@ -75,6 +76,7 @@ type Targets struct {
 		*sync.RWMutex // the Writer's
 		targets       map[string]*TargetRecord
 		index         targetIndex
+		deleted       map[string]*deletedTarget
 	}
 }
 
@@ -82,6 +84,7 @@ func newTargets(cat *Catalog) *Targets {
 	ts := &Targets{cat: cat, lists: accessLists{store: cat.o.Store, log: cat.o.Log}, secrets: grantSealer{Sealer: cat.o.Sealer}}
 	ts.mu.RWMutex = &cat.w.RWMutex
 	ts.mu.targets = map[string]*TargetRecord{}
+	ts.mu.deleted = map[string]*deletedTarget{}
 	ts.mu.index = targetIndex{byVolume: map[layout.VolumeID][]string{}, raise: map[string][]layout.VolumeID{}}
 	return ts
 }
@@ -92,6 +95,10 @@ func (ts *Targets) load(ctx context.Context) error {
 		ts.setLocked(v.IQN, v)
 		return nil
 	})
+	if err != nil {
+		return err
+	}
+	err = ts.loadDeleted(ctx)
 	if err != nil {
 		return err
 	}
@@ -206,7 +213,7 @@ func (ts *Targets) create(ctx context.Context, name, request string, fill func(*
 	}
 	iqn := low
 	if names.IsShort(low) {
-		iqn = names.Derive(low, ts.cat.o.Cluster)
+		iqn = names.Derive(low)
 	}
 	var rec *TargetRecord
 	err = ts.cat.w.Update(ctx, func(x *metastore.Tx) error {
@@ -220,7 +227,8 @@ func (ts *Targets) create(ctx context.Context, name, request string, fill func(*
 		if len(ts.mu.targets) >= targetsMax {
 			return apierr.New(apierr.Exhausted, "the cluster has reached the limit of %d targets: map the volume to an existing target", len(ts.mu.targets))
 		}
-		rec = &TargetRecord{IQN: iqn, CreatedUnixMs: ts.cat.o.Now().UnixMilli(), Request: request}
+		rec = ts.newRecord(iqn)
+		rec.Request = request
 		if err := fill(x, rec); err != nil {
 			return err
 		}
@@ -249,19 +257,20 @@ func (ts *Targets) Delete(ctx context.Context, iqn string) error {
 		}
 		ts.endReservations(x, t, t.Grants...)
 		ts.lists.deleteAll(x, t.clone())
-		ts.forget(x, t.IQN)
+		ts.forget(x, t)
 		return nil
 	})
 }
 
-// forget adds the removal of a target's record to x.
-func (ts *Targets) forget(x *metastore.Tx, iqn string) {
-	x.Delete(targetTable, iqn)
-	x.Apply(func() { ts.setLocked(iqn, nil) })
+// MapOptions are the options of a new mapping.
+type MapOptions struct {
+	ReadOnly bool
+	// RefuseReuse rejects a LUN that last had another volume.
+	RefuseReuse bool
 }
 
 // MapLUN maps a volume to a LUN of a target. It is idempotent.
-func (ts *Targets) MapLUN(ctx context.Context, iqn string, lun uint32, volume string, readOnly bool) (*TargetRecord, error) {
+func (ts *Targets) MapLUN(ctx context.Context, iqn string, lun uint32, volume string, o MapOptions) (*TargetRecord, error) {
 	if lun > lunMax {
 		return nil, apierr.New(apierr.Invalid, "a LUN must be a number from 0 to %d, not %d", lunMax, lun)
 	}
@@ -273,7 +282,7 @@ func (ts *Targets) MapLUN(ctx context.Context, iqn string, lun uint32, volume st
 		if err := ts.cat.Admit(v, OpMap); err != nil {
 			return false, err
 		}
-		want := LUN{LUN: lun, Volume: v.ID, ReadOnly: readOnly}
+		want := LUN{LUN: lun, Volume: v.ID, ReadOnly: o.ReadOnly}
 		for _, l := range t.LUNs {
 			switch {
 			case l == want:
@@ -285,8 +294,7 @@ func (ts *Targets) MapLUN(ctx context.Context, iqn string, lun uint32, volume st
 				return false, apierr.New(apierr.Exists, "volume %q is already LUN %d of %s: unmap it first to change its LUN", volume, l.LUN, t.IQN)
 			}
 		}
-		t.addLUN(want)
-		return true, nil
+		return true, ts.reuseError(t, o, t.addLUN(want))
 	})
 }
 

@@ -22,7 +22,7 @@ func (a *adminServer) BindVolume(ctx context.Context, r *metav1.BindVolumeReques
 	c := r.GetCredentials()
 	q := &catalog.BindRequest{
 		Volume: r.GetVolume(), Host: r.GetHost(), Note: r.GetNote(), Shared: r.GetShared(), Generate: c == nil,
-		Limited: scopeOf(ctx) != nil,
+		Limited: scopeOf(ctx) != nil, RefuseReuse: r.GetRefuseReuse(),
 		Grant: catalog.Grant{
 			Name: r.GetInitiator(), ChapUser: c.GetChapUser(), ChapSecret: c.GetChapSecret(), ChapOldSecret: c.GetChapOldSecret(),
 			MutualUser: c.GetMutualUser(), MutualSecret: c.GetMutualSecret(), LongSecrets: r.GetLongSecrets(),

@@ -28,7 +28,7 @@ func (a *adminServer) AllowHosts(ctx context.Context, r *metav1.AllowHostsReques
 
 func (a *adminServer) MapVolumes(ctx context.Context, r *metav1.MapVolumesRequest) (*metav1.Target, error) {
 	return a.changeTarget(ctx, r.GetIqn(), func(cat *catalog.Catalog) (*catalog.TargetRecord, error) {
-		return cat.Targets.MapVolumes(ctx, r.GetIqn(), r.GetVolumes(), r.GetReadOnly())
+		return cat.Targets.MapVolumes(ctx, r.GetIqn(), r.GetVolumes(), catalog.MapOptions{ReadOnly: r.GetReadOnly(), RefuseReuse: r.GetRefuseReuse()})
 	})
 }
 

@@ -496,6 +496,8 @@ func kindCode(k apierr.Kind) codes.Code {
 		return codes.AlreadyExists
 	case apierr.Precondition:
 		return codes.FailedPrecondition
+	case apierr.Reused: // clients need a code of its own, because the HTTP API carries no details
+		return codes.OutOfRange
 	case apierr.Denied:
 		return codes.PermissionDenied
 	case apierr.Exhausted:

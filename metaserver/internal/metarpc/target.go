@@ -98,7 +98,7 @@ func (a *adminServer) DeleteTarget(ctx context.Context, r *metav1.DeleteTargetRe
 
 func (a *adminServer) MapLUN(ctx context.Context, r *metav1.MapLUNRequest) (*metav1.Target, error) {
 	return a.changeTarget(ctx, r.GetIqn(), func(cat *catalog.Catalog) (*catalog.TargetRecord, error) {
-		return cat.Targets.MapLUN(ctx, r.GetIqn(), r.GetLun(), r.GetVolume(), r.GetReadOnly())
+		return cat.Targets.MapLUN(ctx, r.GetIqn(), r.GetLun(), r.GetVolume(), catalog.MapOptions{ReadOnly: r.GetReadOnly(), RefuseReuse: r.GetRefuseReuse()})
 	})
 }
 

@@ -118,7 +118,7 @@ func newWorld(t *testing.T) *world {
 	w.must(err)
 	_, err = cat.Targets.Create(w.ctx, "iqn.2026-12.com.example:db", "")
 	w.must(err)
-	_, err = cat.Targets.MapLUN(w.ctx, "iqn.2026-12.com.example:db", 0, "db", false)
+	_, err = cat.Targets.MapLUN(w.ctx, "iqn.2026-12.com.example:db", 0, "db", catalog.MapOptions{})
 	w.must(err)
 	return w
 }

@@ -1,6 +1,7 @@
 package names
 
 import (
+	"crypto/rand"
 	"encoding/hex"
 	"regexp"
 	"strings"
@@ -34,10 +35,12 @@ func TargetOrShort(name string) (string, error) {
 		"letters, digits and hyphens", name)
 }
 
-// Derive returns the iSCSI name for a short name. It contains a part of the cluster's id, because a host would take the
-// targets of two clusters for one if they had the same name.
-func Derive(short string, cluster [16]byte) string {
-	return derivedPrefix + short + "." + hex.EncodeToString(cluster[:4])
+// Derive returns a new iSCSI name for a short name. It has a random suffix, because a host takes two targets with one name
+// for the same, even if one was deleted or belongs to another cluster.
+func Derive(short string) string {
+	var suffix [4]byte
+	_, _ = rand.Read(suffix[:]) // crypto/rand.Read never fails: it crashes the process instead
+	return derivedPrefix + short + "." + hex.EncodeToString(suffix[:])
 }
 
 // Short returns the short name from which any cluster has derived an iSCSI name, or "".

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
@@ -167,7 +168,7 @@ func (r *Recoverer) export(ctx context.Context, p *pending, name string) error {
 		return err
 	}
 	for _, m := range p.LUNs {
-		_, err := r.o.Catalog.Targets.MapLUN(ctx, m.IQN, m.LUN, name, m.ReadOnly)
+		_, err := r.o.Catalog.Targets.MapLUN(ctx, m.IQN, m.LUN, name, catalog.MapOptions{ReadOnly: m.ReadOnly})
 		if err = r.report(err, "map volume "+name); err != nil {
 			return err
 		}

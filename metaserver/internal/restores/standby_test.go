@@ -10,6 +10,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -217,7 +218,7 @@ func TestFailback(t *testing.T) {
 		a, b := following(t)
 		ctx := t.Context()
 		cat := a.active().cat
-		a.must(errors.Join(last(cat.Targets.Create(ctx, target, "")), last(cat.Targets.MapLUN(ctx, target, 0, "db", false))))
+		a.must(errors.Join(last(cat.Targets.Create(ctx, target, "")), last(cat.Targets.MapLUN(ctx, target, 0, "db", catalog.MapOptions{}))))
 		b.must(last(b.promote("db", "log")))
 		a.backup("db", "log")
 		b.write("db", content{1: "at b"})

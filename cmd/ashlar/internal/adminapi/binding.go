@@ -69,6 +69,9 @@ func (e *AlreadyBoundError) Error() string {
 		e.Volume, e.Host)
 }
 
+// RefusedReuse reports whether err rejects a request with refuse_reuse, because a LUN last had another volume.
+func RefusedReuse(err error) bool { return status.Code(err) == codes.OutOfRange }
+
 // Bind gives the host with an initiator name access to a volume. It is idempotent, and never raises the feature level.
 func Bind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, q Access) (*Binding, Change, error) {
 	name := q.Initiator.GetName()
@@ -96,6 +99,7 @@ func bind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, t *me
 	i := q.Initiator
 	request := &metav1.BindVolumeRequest{
 		Volume: v.GetName(), Host: i.GetName(), Initiator: i.GetName(), Shared: !q.Alone, ReplaceCredentials: q.NoCHAP,
+		RefuseReuse: q.RefuseReuse,
 		Credentials: &metav1.BindingCredentials{ChapUser: i.GetChapUser(), ChapSecret: i.GetChapSecret()},
 	}
 	own := func(b *metav1.Binding) bool { return strings.EqualFold(b.GetInitiator(), i.GetName()) }

@@ -34,7 +34,7 @@ func bindInSteps(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume
 		}
 	}
 	if len(t.GetLuns()) == 0 {
-		if _, err := admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: v.GetName()}); err != nil {
+		if _, err := admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: v.GetName(), RefuseReuse: q.RefuseReuse}); err != nil {
 			if created && status.Code(err) == codes.FailedPrecondition { // such as a standby volume
 				_, _ = admin.DeleteTarget(ctx, &metav1.DeleteTargetRequest{Iqn: iqn}) // an empty target does no harm
 			}

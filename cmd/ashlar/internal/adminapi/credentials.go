@@ -20,6 +20,8 @@ type Access struct {
 	// Alone rejects the request if another host has access.
 	Alone       bool
 	LongSecrets bool
+	// RefuseReuse makes Bind fail if LUN 0 of the volume's target last had another volume; see RefusedReuse.
+	RefuseReuse bool
 }
 
 // keepsCHAP reports whether old, which may be nil, has credentials and the request leaves all of them unchanged.

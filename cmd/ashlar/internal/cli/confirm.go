@@ -35,27 +35,32 @@ func newHarmfulCommand(use, short string, args cobra.PositionalArgs, find harmFu
 		if err != nil {
 			return err
 		}
-		if len(h.Effects) == 0 {
-			return f(ctx, inv, args)
-		}
-		for _, effect := range h.Effects {
-			inv.Err.Note("Warning: %s", effect)
-		}
-		if inv.yes() || !inv.interactive() {
-			return f(ctx, inv, args)
-		}
-		for _, advice := range h.Safer {
-			inv.Err.Note("%s", advice)
-		}
-		if err := inv.askToType("Nothing has been changed yet.", h.Answer); err != nil {
-			return err
-		}
-		ctx, cancel := inv.restartTimeout(ctx)
-		defer cancel()
-		return f(ctx, inv, args)
+		return inv.afterConsent(ctx, h, func(ctx context.Context) error { return f(ctx, inv, args) })
 	})
 	addYesFlag(c)
 	return c
+}
+
+// afterConsent describes a harm and runs f. On a terminal, the user must first agree or have specified --yes.
+func (inv *invocation) afterConsent(ctx context.Context, h harm, f func(context.Context) error) error {
+	if len(h.Effects) == 0 {
+		return f(ctx)
+	}
+	for _, effect := range h.Effects {
+		inv.Err.Note("Warning: %s", effect)
+	}
+	if inv.yes() || !inv.interactive() {
+		return f(ctx)
+	}
+	for _, advice := range h.Safer {
+		inv.Err.Note("%s", advice)
+	}
+	if err := inv.askToType("Nothing has been changed yet.", h.Answer); err != nil {
+		return err
+	}
+	ctx, cancel := inv.restartTimeout(ctx)
+	defer cancel()
+	return f(ctx)
 }
 
 // addYesFlag adds --yes to a command.

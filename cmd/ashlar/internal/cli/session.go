@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -42,6 +43,8 @@ type sessionOut struct {
 	NoLink       bool `json:"no_link,omitempty"`
 	// AccessState is the ALUA state of the path.
 	AccessState string `json:"access_state,omitempty"`
+	// HiddenLUNs are those at which the session has had another volume.
+	HiddenLUNs []uint32 `json:"hidden_luns,omitempty"`
 }
 
 type connectionOut struct {
@@ -59,6 +62,7 @@ func newSessionOut(s *metav1.Session) sessionOut {
 		InFlight: s.GetInFlight(), Window: s.GetWindow(), Commands: s.GetCommands(), Failed: s.GetFailed(),
 		Aborted: s.GetAborted(), Rejected: s.GetRejected(), ReadBytes: s.GetReadBytes(), WriteBytes: s.GetWriteBytes(),
 		Unresponsive: s.GetUnresponsive(), NoLink: s.GetNoLink(), Host: s.GetHost(), AccessState: s.GetAccessState(),
+		HiddenLUNs: s.GetHiddenLuns(),
 	}
 	for _, c := range s.GetConnections() {
 		out.Connections = append(out.Connections, connectionOut{
@@ -133,7 +137,7 @@ func (inv *invocation) listSessions(ctx context.Context, r *metav1.ListSessionsR
 	return inv.sessionsOf(reply), nil
 }
 
-// sessionsOf returns the sessions in a reply, and reports the hosts that have lost their last path.
+// sessionsOf returns the sessions in a reply, and reports the hosts that have lost their last path or cannot use a LUN.
 func (inv *invocation) sessionsOf(reply *metav1.ListSessionsReply) []sessionOut {
 	for _, l := range reply.GetLostPaths() {
 		if l.GetLast() {
@@ -143,6 +147,10 @@ func (inv *invocation) sessionsOf(reply *metav1.ListSessionsReply) []sessionOut 
 	out := []sessionOut{}
 	for _, m := range reply.GetSessions() {
 		out = append(out, newSessionOut(m))
+		for _, lun := range m.GetHiddenLuns() {
+			inv.Err.Note("Host %s cannot use LUN %d of %s at %s, because it has had another volume there: remove that disk, and log out and in again.",
+				cmp.Or(m.GetHost(), m.GetInitiator()), lun, m.GetTarget(), m.GetGateway())
+		}
 	}
 	return out
 }

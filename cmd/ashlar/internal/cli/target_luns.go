@@ -25,13 +25,18 @@ func targetMap() *cobra.Command {
 			case len(volumes) == 0:
 				return errors.New("VOLUME is missing: " + usageLine(inv.command))
 			case !inv.command.Flags().Changed("lun"):
-				return inv.mapVolumes(ctx, &metav1.MapVolumesRequest{Iqn: args[0], Volumes: volumes, ReadOnly: q.GetReadOnly()})
+				return inv.confirmReuse(ctx, func(ctx context.Context, refuse bool) error {
+					return inv.mapVolumes(ctx, &metav1.MapVolumesRequest{Iqn: args[0], Volumes: volumes, ReadOnly: q.GetReadOnly(), RefuseReuse: refuse})
+				})
 			case len(volumes) > 1:
 				return errors.New("--lun is for one volume: omit it, and each volume gets a free LUN")
 			}
 			q.Iqn = args[0]
 			q.Volume = volumes[0]
-			return inv.mapLUN(ctx, q)
+			return inv.confirmReuse(ctx, func(ctx context.Context, refuse bool) error {
+				q.RefuseReuse = refuse
+				return inv.mapLUN(ctx, q)
+			})
 		})
 	c.Long = c.Short + `.
 
@@ -40,12 +45,15 @@ all volumes are added, or none. A volume that is already mapped keeps its LUN.
 The LUN of an unmapped volume goes to another one only when no unused LUN is left.
 
 Hosts that are logged in find the new volumes with a rescan. If the target has
-several hosts, they must use a file system designed for shared disks.`
+several hosts, they must use a file system designed for shared disks.
+
+` + reuseHelp
 	c.Example = "  ashlar target map esx datastore-1 datastore-2\n" +
 		"  ashlar target map iqn.2026-12.com.example:vm-1 --lun 0 --volume vm-1"
 	c.Flags().Uint32Var(&q.Lun, "lun", 0, "`LUN` from 0 to 255, for one volume (default: a free one)")
 	c.Flags().StringVar(&q.Volume, "volume", "", "`NAME` of a volume, in place of the argument")
 	c.Flags().BoolVar(&q.ReadOnly, "read-only", false, "reject writes to these LUNs")
+	addYesFlag(c)
 	return c
 }
 

@@ -44,6 +44,7 @@ For a cluster of hosts that share several volumes, use a host group instead of
 	o.chap.register(c)
 	c.Flags().BoolVar(&o.shared, "shared", false, "allow several hosts; they must use a file system designed for shared disks")
 	c.Flags().StringVar(&o.commands, "commands", "", "print only the commands for this `SYSTEM`: linux, windows, esxi or qemu")
+	addYesFlag(c)
 	requireFlag(c, "to")
 	return c
 }
@@ -89,13 +90,16 @@ func (inv *invocation) bind(ctx context.Context, volume string, o *bindFlags) er
 	err = forEachHost(hosts, func(host string) error {
 		q := access(host)
 		q.Alone = !o.shared
-		b, change, err := adminapi.Bind(ctx, inv.Admin, v, q)
-		if err != nil {
-			return err
-		}
-		bindings = append(bindings, b)
-		inv.warnOfChange(host, change)
-		return nil
+		return inv.confirmReuse(ctx, func(ctx context.Context, refuse bool) error {
+			q.RefuseReuse = refuse
+			b, change, err := adminapi.Bind(ctx, inv.Admin, v, q)
+			if err != nil {
+				return err
+			}
+			bindings = append(bindings, b)
+			inv.warnOfChange(host, change)
+			return nil
+		})
 	})
 	if err != nil {
 		return err

@@ -68,6 +68,7 @@ func bind(ctx context.Context, v *visit) (string, error) {
 		return "", err
 	}
 	q.Alone = v.Field("shared") == ""
+	q.RefuseReuse = v.Field("reuse") == ""
 	own := adminapi.BindingTarget(m) + "/0"
 	if at := slices.IndexFunc(m.GetMappedTo(), func(lun string) bool { return lun != own }); at >= 0 && q.Alone {
 		return "", alreadyMapped(m, m.GetMappedTo()[at])
@@ -79,7 +80,7 @@ func bind(ctx context.Context, v *visit) (string, error) {
 	if change.Warning != "" {
 		return "", errors.New(change.Warning)
 	}
-	return address("/connect", "name", m.GetName(), "host", q.Initiator.GetName(), "system", v.system().Key), err
+	return address("/connect", "name", m.GetName(), "host", q.Initiator.GetName(), "system", v.system().Key), v.askReuse(err)
 }
 
 // connectPage shows the commands that connect a host, and waits for its login. The commands are built from the

@@ -75,7 +75,10 @@ func mapVolumes(ctx context.Context, v *visit) (string, error) {
 			reserved = append(reserved, name)
 		}
 	}
-	t, err = v.admin.MapVolumes(ctx, &metav1.MapVolumesRequest{Iqn: t.GetIqn(), Volumes: names, ReadOnly: v.Field("read-only") != ""})
+	t, err = v.admin.MapVolumes(ctx, &metav1.MapVolumesRequest{
+		Iqn: t.GetIqn(), Volumes: names, ReadOnly: v.Field("read-only") != "", RefuseReuse: v.Field("reuse") == "",
+	})
+	err = v.askReuse(err)
 	if len(reserved) > 0 {
 		return address("/target", "iqn", t.GetIqn(), "done", "volumes-added", "reserved", strings.Join(reserved, ",")), err
 	}

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 
+	"google.golang.org/grpc/status"
+
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 )
@@ -100,8 +102,19 @@ func mapVolume(ctx context.Context, v *visit) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	t, err := v.admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: v.Field("iqn"), Lun: uint32(lun), Volume: m.GetName(), ReadOnly: v.Field("read-only") != ""})
-	return targetChanged(t, "mapped"), err
+	t, err := v.admin.MapLUN(ctx, &metav1.MapLUNRequest{
+		Iqn: v.Field("iqn"), Lun: uint32(lun), Volume: m.GetName(), ReadOnly: v.Field("read-only") != "", RefuseReuse: v.Field("reuse") == "",
+	})
+	return targetChanged(t, "mapped"), v.askReuse(err)
+}
+
+// askReuse returns err. If that refuses the reuse of a LUN, it adds the remedy, and the form offers to confirm the reuse.
+func (v *visit) askReuse(err error) error {
+	if !adminapi.RefusedReuse(err) {
+		return err
+	}
+	v.AskReuse = true
+	return fmt.Errorf("%s. Remove the old disk from all hosts, and then choose “Reuse the LUN”", status.Convert(err).Message())
 }
 
 // unmap takes the LUN from the confirmed volume, so that an old page cannot unmap another one.

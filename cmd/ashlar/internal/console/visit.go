@@ -67,6 +67,8 @@ type visit struct {
 	Data data
 	// Error explains why an action failed or why the page cannot be shown.
 	Error string
+	// AskReuse means that the action has failed because a LUN last had another volume.
+	AskReuse bool
 	// Token is a token that the action has created.
 	Token string
 	// Warnings come from an action that has succeeded.

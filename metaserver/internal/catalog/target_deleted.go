@@ -1,0 +1,67 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+)
+
+// deletedTargetsMax bounds the records of deleted targets. The oldest is dropped first.
+const deletedTargetsMax = 1000
+
+// deletedTarget is the record of a deleted target. Hosts take a new target with the same iSCSI name for the old one, so
+// it inherits the freed LUNs. The record only leads to a question, and needs no feature level.
+type deletedTarget struct {
+	IQN           string `json:"iqn"`
+	Freed         []LUN  `json:"freed"`
+	DeletedUnixMs int64  `json:"deleted_unix_ms"`
+}
+
+// loadDeleted reads the records of deleted targets.
+func (ts *Targets) loadDeleted(ctx context.Context) error {
+	return metastore.LoadAll(ctx, ts.cat.o.Store, deletedTargetTable, func(_ string, d *deletedTarget) error {
+		ts.mu.deleted[d.IQN] = d
+		return nil
+	})
+}
+
+// newRecord returns the record for a new target. The caller holds the turn.
+func (ts *Targets) newRecord(iqn string) *TargetRecord {
+	t := &TargetRecord{IQN: iqn, CreatedUnixMs: ts.cat.o.Now().UnixMilli()}
+	if d := ts.mu.deleted[iqn]; d != nil {
+		t.Freed = slices.Clone(d.Freed)
+	}
+	return t
+}
+
+// forget adds the removal of a target without LUNs to x, and keeps its freed LUNs.
+func (ts *Targets) forget(x *metastore.Tx, t *TargetRecord) {
+	x.Delete(targetTable, t.IQN)
+	x.Apply(func() { ts.setLocked(t.IQN, nil) })
+
+	deletedBefore := ts.mu.deleted[t.IQN] != nil
+	if len(t.Freed) == 0 {
+		if deletedBefore {
+			ts.dropDeleted(x, t.IQN)
+		}
+		return
+	}
+
+	if !deletedBefore && len(ts.mu.deleted) >= deletedTargetsMax {
+		oldest := slices.MinFunc(slices.Collect(maps.Values(ts.mu.deleted)), func(a, b *deletedTarget) int {
+			return cmp.Compare(a.DeletedUnixMs, b.DeletedUnixMs)
+		})
+		ts.dropDeleted(x, oldest.IQN)
+	}
+	d := &deletedTarget{IQN: t.IQN, Freed: t.Freed, DeletedUnixMs: ts.cat.o.Now().UnixMilli()}
+	x.Put(deletedTargetTable, d.IQN, d)
+	x.Apply(func() { ts.mu.deleted[d.IQN] = d })
+}
+
+func (ts *Targets) dropDeleted(x *metastore.Tx, iqn string) {
+	x.Delete(deletedTargetTable, iqn)
+	x.Apply(func() { delete(ts.mu.deleted, iqn) })
+}
