@@ -97,6 +97,7 @@ func TestReuseInAFullGroup(t *testing.T) {
 			return nil
 		})))
 
+		r.must(r.createSmall("b"))
 		both := []string{"a", "b"}
 		r.refused("had a deleted volume at LUN 0")(r.Targets.MapVolumes(t.Context(), "esx", both, MapOptions{RefuseReuse: true}))
 		if mapped := r.Targets.List(nil)[0].LUNs; len(mapped) > 0 {
