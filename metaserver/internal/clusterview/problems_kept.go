@@ -35,14 +35,11 @@ func (p *View) keptReplicas() map[layout.ChunkserverID][]keptReplica {
 // drained, they are the reason why the drain is stuck.
 func (p *problems) keptProblems(c topology.Chunkserver, kept []keptReplica) {
 	k := kept[0]
-	values := alarm.With{
-		"chunkserver": c.ID, "disk": diskName(c), "count": len(kept), "cause": fmt.Sprintf("Copyset %d: %s", k.copyset, k.Cause),
-	}
+	cause := fmt.Sprintf("Copyset %d: %s", k.copyset, k.Cause)
 	if c.Draining {
-		values["count"] = c.Copysets + c.FormerCopysets
-		p.raise(alarm.DrainStuck, values)
+		p.raise(alarm.DrainStuck, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": c.Copysets + c.FormerCopysets, "cause": cause})
 	} else {
-		p.raise(alarm.ReplicaKept, values)
+		p.raise(alarm.ReplicaKept, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": len(kept), "cause": cause})
 	}
 	p.advise(keptRemedy(k))
 }
