@@ -62,7 +62,7 @@ func (d *Discovery) mapLUN(x *metastore.Tx, v *VolumeRecord, l DescribedLUN) {
 	t := ts.get(l.Target)
 	switch {
 	case t == nil:
-		t = &TargetRecord{IQN: l.Target, CreatedUnixMs: d.cat.o.Now().UnixMilli()}
+		t = ts.newRecord(l.Target)
 		for _, g := range l.Grants { // the entries count only once the target has a record
 			ts.lists.put(x, t, l.Grants, g)
 			if x.Len() >= raiseBatch {
