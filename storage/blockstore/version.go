@@ -105,30 +105,50 @@ func (h History) Read(n uint64, ch layout.ChunkID, off uint32, dst []byte, crcs 
 	return appendCRCs(crcs, ents[from:from+whole]), nil
 }
 
-// Holders reports where a volume has a block with the given checksum: whether in its current content, and the newest
-// version that has it, or 0.
+// Holders is like AllHolders, but returns only the newest version, or 0.
 func (h History) Holders(ch layout.ChunkID, block, crc uint32) (current bool, version uint64, err error) {
+	current, versions, err := h.AllHolders(ch, block, crc)
+	if len(versions) > 0 {
+		version = versions[0]
+	}
+	return current, version, err
+}
+
+// AllHolders reports where a volume has a block with the given checksum: whether in its current content, and in which
+// versions, the newest first. Data that was written twice has two addresses. Of consecutive versions that share one,
+// only the newest and the oldest are listed.
+func (h History) AllHolders(ch layout.ChunkID, block, crc uint32) (current bool, versions []uint64, err error) {
 	var ent [1]extent.Entry
 	slot, err := h.c.content.Lookup(ch, block, ent[:])
 	if err != nil {
-		return false, 0, err
+		return false, nil, err
 	}
 	h.c.content.Unpin(slot)
 	current = ent[0].Addr != 0 && ent[0].CRC == crc
+
+	var previous, beforePrevious Addr
 	for _, n := range slices.Backward(h.Of(ch.Volume)) {
 		slot, err := h.c.content.LookupVersion(n, ch, block, ent[:])
 		if errors.Is(err, ErrNoVersion) { // dropped meanwhile
 			continue
 		}
 		if err != nil {
-			return false, 0, err
+			return false, nil, err
 		}
 		h.c.content.Unpin(slot)
-		if ent[0].Addr != 0 && ent[0].CRC == crc {
-			return current, n, nil
+
+		at := ent[0].Addr
+		switch {
+		case at == 0 || ent[0].CRC != crc:
+			at = 0
+		case at == previous && at == beforePrevious:
+			versions[len(versions)-1] = n
+		default:
+			versions = append(versions, n)
 		}
+		previous, beforePrevious = at, previous
 	}
-	return current, 0, nil
+	return current, versions, nil
 }
 
 // Repair is like Copyset.Repair for a block of version n. It writes the correct bytes in place, for all owners of the

@@ -73,16 +73,16 @@ type Damage struct {
 	CRC uint32
 }
 
-// holding says where this replica has a block: in the current content, and in a version unless that is 0.
+// holding says where this replica has a block: in the current content, and in versions.
 type holding struct {
 	Damage
-	current bool
-	version uint64
+	current  bool
+	versions []uint64
 }
 
 func (x *Rescuer) locate(d Damage) (holding, error) {
-	current, version, err := x.c.Store().History().Holders(d.Chunk, d.Block, d.CRC)
-	return holding{d, current, version}, err
+	current, versions, err := x.c.Store().History().AllHolders(d.Chunk, d.Block, d.CRC)
+	return holding{d, current, versions}, err
 }
 
 // Find returns a good copy of a block, and tries to repair this replica with it. It returns no data if there is no such
@@ -114,35 +114,51 @@ func (x *Rescuer) Restore(ctx context.Context, d Damage) (damaged bool, err erro
 	if err != nil {
 		return true, err
 	}
-	if !h.current && h.version == 0 {
+	if !h.current && len(h.versions) == 0 {
 		return false, nil
 	}
 
 	good, err := x.search(ctx, h)
-	if good != nil {
-		err = x.repair(ctx, h, good)
-		return err != nil, err
+	if good == nil {
+		own, everywhere := x.readOwn(h)
+		if everywhere {
+			return false, nil
+		}
+		good = own
 	}
-	if x.readOwn(h) != nil {
-		return false, nil
+	if good == nil {
+		return true, err
 	}
-	return true, err
+
+	err = x.repair(ctx, h, good)
+	return err != nil, err
 }
 
-// readOwn returns this replica's block if it is good.
-func (x *Rescuer) readOwn(h holding) []byte {
-	data := make([]byte, layout.BlockSize)
+// readOwn returns a good copy of the block from this replica, or nil, and reports whether all its copies are good.
+func (x *Rescuer) readOwn(h holding) (good []byte, everywhere bool) {
+	places := h.versions
+	if h.current {
+		places = append([]uint64{0}, places...)
+	}
+
+	everywhere = true
 	off := h.Block * layout.BlockSize
-	var err error
-	if h.version != 0 {
-		_, err = x.c.Store().History().Read(h.version, h.Chunk, off, data, nil)
-	} else {
-		_, err = x.c.Store().Read(h.Chunk, off, data, nil)
+	for _, version := range places {
+		data := make([]byte, layout.BlockSize)
+		var err error
+		if version != 0 {
+			_, err = x.c.Store().History().Read(version, h.Chunk, off, data, nil)
+		} else {
+			_, err = x.c.Store().Read(h.Chunk, off, data, nil)
+		}
+
+		if err == nil && layout.CRC(data) == h.CRC {
+			good = data
+		} else {
+			everywhere = false
+		}
 	}
-	if err != nil || layout.CRC(data) != h.CRC {
-		return nil
-	}
-	return data
+	return good, everywhere
 }
 
 // reread waits for a read error of this disk to pass, and returns the block if it does. Failed reads are fast, so
@@ -150,7 +166,8 @@ func (x *Rescuer) readOwn(h holding) []byte {
 func (x *Rescuer) reread(ctx context.Context, h holding) []byte {
 	for x.rereads < rereadsMax && x.r.clock.Sleep(ctx, rescuePause, x.r.stopped) == nil {
 		x.rereads++
-		if data := x.readOwn(h); data != nil {
+		data, _ := x.readOwn(h)
+		if data != nil {
 			return data
 		}
 	}
@@ -159,8 +176,9 @@ func (x *Rescuer) reread(ctx context.Context, h holding) []byte {
 
 // repair replaces this replica's block with a good copy.
 func (x *Rescuer) repair(ctx context.Context, h holding, good []byte) (err error) {
-	if h.version != 0 {
-		err = replaceInVersion(ctx, x.c, &blockstore.ChecksumError{Chunk: h.Chunk, Block: h.Block, Version: h.version}, good)
+	for _, version := range h.versions {
+		inVersion := replaceInVersion(ctx, x.c, &blockstore.ChecksumError{Chunk: h.Chunk, Block: h.Block, Version: version}, good)
+		err = errors.Join(err, inVersion)
 	}
 	if h.current {
 		inCurrent := x.c.Own(ctx, func(cs *blockstore.Copyset) error { return cs.Repair(h.Chunk, h.Block*layout.BlockSize, good) })
@@ -229,7 +247,7 @@ func (x *Rescuer) ask(ctx context.Context, h holding) (good []byte, open []copyR
 		return response{to: a, data: got.Data}, err
 	}
 
-	open = x.requests(h.version)
+	open = x.requests(h.versions)
 	put := func(r response) error {
 		if r.data != nil && layout.CRC(r.data) == h.CRC {
 			good = r.data
@@ -245,9 +263,9 @@ func (x *Rescuer) ask(ctx context.Context, h holding) (good []byte, open []copyR
 	return good, open, unreadable
 }
 
-// requests returns the requests for a block that a version, which may be 0, has here. A lagging replica has not taken the
-// version yet, so each is also asked for its current content.
-func (x *Rescuer) requests(version uint64) (all []copyRequest) {
+// requests returns the requests for a block that the given versions have here. A lagging replica may not have taken them
+// yet, so each is also asked for its current content.
+func (x *Rescuer) requests(versions []uint64) (all []copyRequest) {
 	replicas := x.r.others(x.c)
 	if !slices.Contains(replicas, x.target) {
 		replicas = append(replicas, x.target)
@@ -258,7 +276,7 @@ func (x *Rescuer) requests(version uint64) (all []copyRequest) {
 		if cs != x.target { // which may never catch up
 			all = append(all, copyRequest{of: cs, from: x.index})
 		}
-		if version != 0 {
+		for _, version := range versions {
 			all = append(all, copyRequest{of: cs, version: version})
 		}
 	}

@@ -42,8 +42,8 @@ type Group struct {
 	// one has been found since.
 	intact  atomic.Int64
 	damaged atomic.Bool
-	// leaving is set once the replica is to be deleted.
-	leaving     atomic.Bool
+	// leftAfter is set once the replica is to be deleted, to the number of its last salvage; see leaving.
+	leftAfter   atomic.Pointer[uint64]
 	removalWait atomic.Pointer[removalWait]
 	// obstacle is the damaged block at which the last raft snapshot has failed, or nil.
 	obstacle atomic.Pointer[apply.Damage]
@@ -199,7 +199,7 @@ func (g *Group) ReadBlocks(ctx context.Context, ch layout.ChunkID, off, length u
 			return c, err
 		}
 	}
-	if from == 0 && g.leaving.Load() {
+	if from == 0 && g.leaving() {
 		return g.readLeaving(0, ch, off, length)
 	}
 	if err := g.node.Err(); err != nil {
@@ -215,7 +215,7 @@ func (g *Group) ReadBlocks(ctx context.Context, ch layout.ChunkID, off, length u
 
 // ReadVersion is like ReadBlocks for a version of the chunk's volume.
 func (g *Group) ReadVersion(version uint64, ch layout.ChunkID, off, length uint32) (c apply.Copy, err error) {
-	if g.leaving.Load() {
+	if g.leaving() {
 		return g.readLeaving(version, ch, off, length)
 	}
 

@@ -66,7 +66,7 @@ type removalWait struct {
 // ErrRemovalWaits, and must be called again. voters are the chunkservers of the current voters, or nil if they are
 // unknown.
 func (g *Group) PrepareRemoval(ctx context.Context, voters []layout.ChunkserverID) error {
-	g.leaving.Store(true) // first, so that two former peers cannot rely on each other
+	g.leftAfter.Store(new(g.Salvage())) // first, so that two former peers cannot rely on each other
 
 	cs, err := g.host.cfg.Store.Copyset(g.id)
 	if errors.Is(err, blockstore.ErrNotFound) || err == nil && contentBytes(cs) == 0 {
@@ -86,6 +86,12 @@ func (g *Group) PrepareRemoval(ctx context.Context, voters []layout.ChunkserverI
 	return g.noteRemoval(g.askVoters(ctx, voters, q))
 }
 
+// leaving reports whether the replica is to be deleted. A later salvage makes its peer a member again.
+func (g *Group) leaving() bool {
+	salvage := g.leftAfter.Load()
+	return salvage != nil && *salvage == g.Salvage()
+}
+
 // askVoters returns nil if any voter allows a removal. Otherwise it has one of them read its replica.
 func (g *Group) askVoters(ctx context.Context, voters []layout.ChunkserverID, q Removal) error {
 	responses, allowed := g.askAll(ctx, voters, q)
@@ -103,8 +109,15 @@ func (g *Group) askVoters(ctx context.Context, voters []layout.ChunkserverID, q 
 	if i := first(apply.ErrUnreadable); i >= 0 {
 		return responses[i]
 	}
-	if i := first(ErrNoRemovalCheck); i >= 0 {
-		return g.host.checks.result(checkKey{g, g.peer}, true, func() checkFunc { return g.readThrough(voters[i]) })
+
+	var old []layout.ChunkserverID
+	for i, err := range responses {
+		if errors.Is(err, ErrNoRemovalCheck) {
+			old = append(old, voters[i])
+		}
+	}
+	if len(old) > 0 {
+		return g.host.checks.result(checkKey{g, g.peer}, true, func() checkFunc { return g.readThrough(old) })
 	}
 
 	if len(responses) == 0 {
@@ -152,7 +165,7 @@ func (g *Group) CheckRemoval(q Removal) error {
 
 // checkBlocks is CheckRemoval for a peer that may be a member.
 func (g *Group) checkBlocks(q Removal) error {
-	reliable := g.node.Err() == nil && !g.leaving.Load() && g.Members().Voter(g.peer)
+	reliable := g.node.Err() == nil && !g.leaving() && g.Members().Voter(g.peer)
 	behind := q.Salvage == g.Salvage() && g.Applied() < q.Applied // after a salvage, indexes cannot be compared
 	if !reliable || behind {
 		return errCannotConfirm

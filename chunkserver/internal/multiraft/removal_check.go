@@ -29,8 +29,8 @@ const (
 	missingMax = 1000
 )
 
-// errOldVoter means that a voter without the removal check has not served one of the former peer's blocks.
-var errOldVoter = errors.New("may lack a block, and must be upgraded to take it")
+// errOldVoter means that the voters have no removal check, and have not served one of the former peer's blocks.
+var errOldVoter = errors.New("the voters may lack a block, and one must be upgraded to take it")
 
 // checkFunc runs a check, or continues it after an error. It returns nil if the removal may proceed.
 type checkFunc func(context.Context) error
@@ -266,46 +266,70 @@ func (g *Group) frozenContent(ctx context.Context) (*blockstore.Image, error) {
 	return nil, err
 }
 
-// readThrough returns a former peer's check against a voter of release 0.4.0 or earlier, which cannot check itself. It
-// reads the voter's copy of each local block. Such a voter takes no repairs from a former peer, so any damage fails it.
-func (g *Group) readThrough(voter layout.ChunkserverID) checkFunc {
+// readThrough returns a former peer's check against voters of release 0.4.0 or earlier, which cannot check themselves. It
+// reads a voter's copy of each local block. Such voters take no repairs from a former peer, so it fails at a block that
+// only this replica may have.
+func (g *Group) readThrough(voters []layout.ChunkserverID) checkFunc {
+	r := &remoteReader{g: g, voters: voters}
 	return func(ctx context.Context) error {
-		im, err := g.frozenContent(ctx)
+		err := r.run(ctx)
 		if err != nil {
-			return err
-		}
-		defer im.Close()
-
-		r := remoteReader{g: g, voter: voter, pause: g.pace()}
-		r.applied, _ = im.Applied()
-		err = r.current(ctx, im)
-		if err == nil {
-			err = r.versions(ctx, im)
-		}
-		if err != nil {
-			return fmt.Errorf("chunkserver %d %w: %s", voter, errOldVoter, err.Error()) // not wrapped: the error is not this disk's
+			return fmt.Errorf("%w: %s", errOldVoter, err.Error()) // not wrapped: the error is not this disk's
 		}
 		return nil
 	}
 }
 
-// remoteReader reads a voter's copies of the blocks that a replica had at an applied index.
+// remoteReader reads the voters' copies of the blocks that a replica had at an applied index.
 type remoteReader struct {
-	g       *Group
-	voter   layout.ChunkserverID
+	g *Group
+	// voters begins with the one that has served the last read.
+	voters  []layout.ChunkserverID
 	applied uint64
 	pause   func(context.Context, int, time.Duration)
+	// obstacle is the block at which the last run has failed, or nil.
+	obstacle *blockRun
+}
+
+// blockRun is consecutive blocks of a version, or of the current content if that is 0.
+type blockRun struct {
+	version  uint64
+	chunk    layout.ChunkID
+	first, n uint32
+}
+
+func (r *remoteReader) run(ctx context.Context) error {
+	r.pause = r.g.pace()
+	if r.obstacle != nil { // first, or each retry would read everything up to that block again
+		err := r.confirm(ctx, *r.obstacle)
+		if err != nil && !errors.Is(err, blockstore.ErrNoVersion) {
+			return err
+		}
+		r.obstacle = nil
+	}
+
+	im, err := r.g.frozenContent(ctx)
+	if err != nil {
+		return err
+	}
+	defer im.Close()
+
+	r.applied, _ = im.Applied()
+	if err := r.current(ctx, im); err != nil {
+		return err
+	}
+	return r.versions(ctx, im)
 }
 
 // current reads the blocks of the current content. The voter takes them from its first version after that index.
-func (r remoteReader) current(ctx context.Context, im *blockstore.Image) error {
+func (r *remoteReader) current(ctx context.Context, im *blockstore.Image) error {
 	for {
 		run, err := im.NextSums()
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
 		if err == nil {
-			err = r.read(ctx, 0, run.Chunk, run.First, len(run.CRCs))
+			err = r.confirm(ctx, blockRun{chunk: run.Chunk, first: run.First, n: uint32(len(run.CRCs))})
 		}
 		if err != nil {
 			return err
@@ -314,7 +338,7 @@ func (r remoteReader) current(ctx context.Context, im *blockstore.Image) error {
 }
 
 // versions reads the blocks that only versions have.
-func (r remoteReader) versions(ctx context.Context, im *blockstore.Image) error {
+func (r *remoteReader) versions(ctx context.Context, im *blockstore.Image) error {
 	cs, err := r.g.host.cfg.Store.Copyset(r.g.id)
 	if err != nil {
 		return err
@@ -336,12 +360,12 @@ func (r remoteReader) versions(ctx context.Context, im *blockstore.Image) error 
 
 // readVersions reads a block from the version of a difference. If the voter has dropped that one, an older one may still
 // have the block.
-func (r remoteReader) readVersions(ctx context.Context, versions []uint64, d blockstore.Difference) error {
+func (r *remoteReader) readVersions(ctx context.Context, versions []uint64, d blockstore.Difference) error {
 	for _, version := range slices.Backward(versions) {
 		if version > d.Version {
 			continue
 		}
-		err := r.read(ctx, version, d.Chunk, d.Block, 1)
+		err := r.confirm(ctx, blockRun{version: version, chunk: d.Chunk, first: d.Block, n: 1})
 		if !errors.Is(err, blockstore.ErrNoVersion) {
 			return err
 		}
@@ -349,16 +373,53 @@ func (r remoteReader) readVersions(ctx context.Context, versions []uint64, d blo
 	return nil
 }
 
-func (r remoteReader) read(ctx context.Context, version uint64, ch layout.ChunkID, first uint32, blocks int) (err error) {
-	host := r.g.host
-	off := first * layout.BlockSize
-	length := blocks * layout.BlockSize
-	began := host.clock.Now()
-	if version == 0 {
-		_, err = host.cfg.Transport.ReadBlocks(ctx, r.voter, r.g.id, ch, off, uint32(length), r.applied)
-	} else {
-		_, err = host.cfg.Transport.ReadVersion(ctx, r.voter, r.g.id, version, ch, off, uint32(length))
+// confirm returns nil if each block is served by a voter, or is known to be damaged in this replica too.
+func (r *remoteReader) confirm(ctx context.Context, b blockRun) error {
+	err := r.readAny(ctx, b)
+	if err == nil || errors.Is(err, blockstore.ErrNoVersion) {
+		return err
 	}
-	r.pause(ctx, length, host.clock.Now()-began)
+
+	if b.n > 1 {
+		for i := range b.n {
+			if err := r.confirm(ctx, blockRun{version: b.version, chunk: b.chunk, first: b.first + i, n: 1}); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+
+	_, own := r.g.readLeaving(b.version, b.chunk, b.first*layout.BlockSize, layout.BlockSize)
+	if apply.LacksCopy(own) {
+		return nil
+	}
+	r.obstacle = &b
+	return err
+}
+
+// readAny reads blocks from the first voter that serves them.
+func (r *remoteReader) readAny(ctx context.Context, b blockRun) (err error) {
+	for i, voter := range r.voters {
+		err = r.read(ctx, voter, b)
+		if err == nil || errors.Is(err, blockstore.ErrNoVersion) {
+			r.voters[0], r.voters[i] = voter, r.voters[0]
+			return err
+		}
+		err = fmt.Errorf("chunkserver %d: %w", voter, err)
+	}
+	return err
+}
+
+func (r *remoteReader) read(ctx context.Context, voter layout.ChunkserverID, b blockRun) (err error) {
+	host := r.g.host
+	off := b.first * layout.BlockSize
+	length := b.n * layout.BlockSize
+	began := host.clock.Now()
+	if b.version == 0 {
+		_, err = host.cfg.Transport.ReadBlocks(ctx, voter, r.g.id, b.chunk, off, length, r.applied)
+	} else {
+		_, err = host.cfg.Transport.ReadVersion(ctx, voter, r.g.id, b.version, b.chunk, off, length)
+	}
+	r.pause(ctx, int(length), host.clock.Now()-began)
 	return err
 }

@@ -28,12 +28,25 @@ type removalTest struct {
 	chunk layout.ChunkID
 	// failing is the file system whose blocks cannot be read, or nil.
 	failing atomic.Pointer[vfs.Mem]
+	// served counts the blocks that were read from other chunkservers.
+	served atomic.Int64
 }
 
 // oldPort makes some chunkservers respond to CheckRemoval like release 0.4.0.
 type oldPort struct {
 	Transport
-	old []layout.ChunkserverID
+	old    []layout.ChunkserverID
+	served *atomic.Int64
+}
+
+func (p oldPort) ReadBlocks(
+	ctx context.Context, to layout.ChunkserverID, id layout.CopysetID, ch layout.ChunkID, off, length uint32, from uint64,
+) (apply.Copy, error) {
+	c, err := p.Transport.ReadBlocks(ctx, to, id, ch, off, length, from)
+	if err == nil {
+		p.served.Add(int64(length / layout.BlockSize))
+	}
+	return c, err
 }
 
 func (p oldPort) CheckRemoval(ctx context.Context, to layout.ChunkserverID, q Removal) error {
@@ -61,7 +74,7 @@ func testRemoval(t *testing.T, founders, old []layout.ChunkserverID, f func(*tes
 		c.cluster = newCluster(t, 4, func(cfg *Config) {
 			cfg.Tick = 5 * testTick
 			cfg.TailEntries = 1
-			cfg.Transport = oldPort{cfg.Transport, old}
+			cfg.Transport = oldPort{cfg.Transport, old, &c.served}
 		})
 
 		c.found(founders...)
@@ -167,6 +180,71 @@ func TestRemovalWaitsForReadErrors(t *testing.T) {
 		if !c.hasBlocks(2) && !c.hasBlocks(3) {
 			t.Error("the blocks are lost")
 		}
+	})
+}
+
+// TestRemovalRestoresEqualBlocks: a host has written the same data twice, so two versions have it at different addresses.
+func TestRemovalRestoresEqualBlocks(t *testing.T) {
+	testRemoval(t, []layout.ChunkserverID{1}, nil, func(t *testing.T, c *removalTest) {
+		c.keepAgain()
+		c.checkpointed(1)
+		c.until("the blocks are in the file", func() bool { return c.servers[1].store.Usage().Deferred == 0 })
+		c.growWithReadErrors(2, 3)
+		c.change(removePeer(1))
+
+		c.failing.Store(nil)
+		c.mustSucceed(c.prepare(1, 2))
+		if !c.hasBlocks(2) {
+			t.Error("the block of the older version is lost")
+		}
+		if _, err := c.group(2).ReadVersion(2, c.chunk, 0, layout.BlockSize); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// TestRemovalAsksForOlderVersion: the former peer has missed the newest version with a block, and has it in an older one.
+func TestRemovalAsksForOlderVersion(t *testing.T) {
+	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, nil, func(t *testing.T, c *removalTest) {
+		c.halt(3)
+		c.leader(3)
+		c.damage(1, onlyInVersion)
+		c.damage(2, onlyInVersion)
+		c.keepAgain()
+		c.change(removePeer(3))
+
+		c.start(3)
+		c.mustSucceed(c.prepare(3, 1))
+		if !c.hasBlocks(1) {
+			t.Error("the block of the older version is lost")
+		}
+	})
+}
+
+// keepAgain writes the block of version 1 again, and keeps it as version 2.
+func (c *removalTest) keepAgain() {
+	c.retry(c.command(0, onlyInVersion))
+	for _, op := range []copyset.Op{copyset.OpHold, copyset.OpKeep} {
+		c.retry(copyset.Command{Op: op, Seq: 2, Payload: cut.Volumes([]layout.VolumeID{c.chunk.Volume})})
+	}
+	c.retry(c.command(0, inCurrent))
+}
+
+// TestSalvagedPeerConfirms: a former peer that was waiting for its removal becomes the only voter.
+func TestSalvagedPeerConfirms(t *testing.T) {
+	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, nil, func(_ *testing.T, c *removalTest) {
+		c.halt(3)
+		c.leader(3)
+		c.change(removePeer(3))
+		c.halt(1)
+		c.halt(2)
+		c.start(3)
+		c.mustWait(ErrNoGroup, c.prepare(3, 1, 2))
+
+		c.salvage(3, salvageOrder(2, 30))
+		c.open(3, 2)
+		c.start(2)
+		c.mustSucceed(c.prepare(2, 3))
 	})
 }
 
@@ -281,6 +359,42 @@ func TestRemovalBesideOldRelease(t *testing.T) {
 			c.mustSucceed(c.prepare(3, 1))
 		})
 	}
+}
+
+// TestDamageBesideOldRelease: a block delays nothing if another voter has it, or if the former peer's copy is damaged too.
+func TestDamageBesideOldRelease(t *testing.T) {
+	for name, damaged := range map[string][]layout.ChunkserverID{"one voter": {1}, "all replicas": {1, 2, 3}} {
+		t.Run(name, func(t *testing.T) {
+			testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2}, func(t *testing.T, c *removalTest) {
+				if err := c.servers[3].host.Distrust(testCopyset, 30); err != nil {
+					t.Fatal(err)
+				}
+				c.halt(3)
+				c.leader(3)
+				c.change(removePeer(3))
+				c.start(3)
+				c.damageBlocks(damaged...)
+				c.mustSucceed(c.prepare(3, 1, 2))
+			})
+		})
+	}
+}
+
+// TestOldReleaseIsReadOnce: while the voters lack a block, the former peer does not read their other blocks again.
+func TestOldReleaseIsReadOnce(t *testing.T) {
+	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2}, func(t *testing.T, c *removalTest) {
+		c.halt(3)
+		c.leader(3)
+		c.change(removePeer(3))
+		c.start(3)
+		c.damage(1, onlyInVersion)
+		c.damage(2, onlyInVersion)
+
+		c.mustWait(errOldVoter, c.prepare(3, 1, 2))
+		if n := c.served.Load(); n != 1 {
+			t.Errorf("the current block was read %d times", n)
+		}
+	})
 }
 
 // TestImageWaitsForReadErrors: a raft snapshot does not replace blocks that only its receiver may have with placeholders.
