@@ -15,7 +15,7 @@ func TestFormsKeepCHAP(t *testing.T) {
 	f.see("/target?iqn=iqn.x", "do=allow&host=iqn.h&no-chap=on", "Host allowed")
 	f.called("AllowInitiator", `iqn: "iqn.x" initiator { name: "iqn.h" } replace_credentials: true`)
 
-	const request = `volume: "v" host: "iqn.h" initiator: "iqn.h" `
+	const request = `volume: "v" host: "iqn.h" initiator: "iqn.h" refuse_reuse: true `
 	f.reply("ShowVolume", `name: "v" bindings { host: "node" initiator: "iqn.h" number: 7 note: "cinder" }`)
 	f.see("/bind?name=v", "", "Remove CHAP")
 	f.see("/bind?name=v", "do=bind&host=iqn.h")

@@ -77,7 +77,7 @@ func TestAddVolumes(t *testing.T) {
 	f.reply("ShowVolume", `name: "ds1" mapped_to: "iqn.x/0" reservation { abandoned: true }`)
 	f.reply("ShowVolumeReservation", `abandoned: true`)
 	f.see("/add-volumes?iqn=iqn.g", "do=map&volume=ds1&volume=ds2&shared=on", "Volumes added", "holds the reservation of ds1")
-	f.called("MapVolumes", `iqn: "iqn.g" volumes: "ds1" volumes: "ds2"`)
+	f.called("MapVolumes", `iqn: "iqn.g" volumes: "ds1" volumes: "ds2" refuse_reuse: true`)
 }
 
 func TestOptimizedPaths(t *testing.T) {
