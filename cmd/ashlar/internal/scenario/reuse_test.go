@@ -101,6 +101,28 @@ func TestReusedLUN(t *testing.T) {
 	})
 }
 
+// TestReusedLUNAfterRedirect: a host that logs out because the gateway has asked it to keeps its disks, and logs in again by itself.
+func TestReusedLUNAfterRedirect(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r, target := newReuseRack(t)
+		host := r.logIn(target, 1).ready()
+		r.unexport("old")
+		r.run("target map %s new --lun 0", target)
+		r.run("target redirect %s --to 127.0.0.9:3260", target)
+		for range 3 {
+			_, err := host.Next() // the Async Messages of the unmap, the map and the redirect
+			must(t, err)
+		}
+		must(t, host.Logout())
+		r.run("target redirect %s --off", target)
+
+		host = r.logIn(target, 1)
+		host.absent("after a logout on request")
+		must(t, host.Logout())
+		r.logIn(target, 1).ready().holds(0, 0)
+	})
+}
+
 // TestReusedLUNAfterRestore: older metadata gives a LUN its earlier volume, and nobody is asked.
 func TestReusedLUNAfterRestore(t *testing.T) {
 	scenario(t, func(t *testing.T) {

@@ -19,6 +19,7 @@ func (q *sendQueue) enqueueAsync(p pdu.AsyncMessage) {
 // RequestLogout asks the initiator on every connection to log out within the given seconds (event 1). The caller
 // handles an initiator that does not.
 func (s *Session) RequestLogout(seconds uint16) {
+	s.logoutRequested = true
 	for _, c := range s.conns {
 		if !c.closing {
 			c.enqueueAsync(pdu.AsyncMessage{Event: pdu.AsyncLogout, Param3: seconds})

@@ -13,7 +13,7 @@ func (c *Conn) receiveLogout(h *pdu.Header) error {
 	s := c.s
 	switch p.Reason {
 	case pdu.LogoutCloseSession:
-		s.cfg.Env.LoggedOut()
+		s.loggedOut()
 		s.manager.abortWhere(anyTask)
 		for _, o := range append([]*Conn(nil), s.conns...) {
 			if o != c {
@@ -28,7 +28,7 @@ func (c *Conn) receiveLogout(h *pdu.Header) error {
 			c.respondLogout(p.ITT, pdu.LogoutNoSuchCID)
 		case c:
 			if len(s.conns) == 1 {
-				s.cfg.Env.LoggedOut()
+				s.loggedOut()
 			}
 			s.manager.abortWhere(func(t *Task) bool { return t.conn == c })
 			c.leave(p.ITT, s.manager.pending.all()) // tasks aborted earlier may have belonged to this connection
@@ -44,6 +44,14 @@ func (c *Conn) receiveLogout(h *pdu.Header) error {
 		c.respondLogout(p.ITT, pdu.LogoutRecoveryNotSupported)
 	}
 	return nil
+}
+
+// loggedOut reports a logout to the Env, unless the gateway has asked for it. The initiator then keeps its disks, and logs in
+// again by itself.
+func (s *Session) loggedOut() {
+	if !s.logoutRequested {
+		s.cfg.Env.LoggedOut()
+	}
 }
 
 // leave closes the connection with its Logout Response, which waits for fences. Until then the connection stays open

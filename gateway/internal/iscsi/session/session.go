@@ -46,6 +46,7 @@ type Env interface {
 	ColdReset()
 
 	// LoggedOut is called when the initiator asks to close the session or its last connection, before the response.
+	// It is not called after RequestLogout.
 	LoggedOut()
 }
 
@@ -115,6 +116,8 @@ type Session struct {
 	fences  responseFences
 	// wasReset puts a response fence on the next status, which reports a reset by another nexus.
 	wasReset bool
+	// logoutRequested is set by RequestLogout.
+	logoutRequested bool
 
 	effects  Effects
 	ctx      context.Context
