@@ -118,7 +118,7 @@ func (r *Repository) fillWindows(ctx context.Context, m *manifest, from int64, p
 			p.add(ref.DataBytes, 0)
 			continue
 		}
-		x, err := r.readIndex(ctx, m, ref.Slice)
+		x, err := r.readIndex(withFreshVerdicts(ctx), m, ref.Slice)
 		if errors.Is(err, ErrDamaged) {
 			select {
 			case w := <-free:

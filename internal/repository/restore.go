@@ -142,7 +142,7 @@ func (r *Repository) findDifference(ctx context.Context, share *share, s Restore
 		return d, Loss{}, nil
 	}
 	var lost Loss
-	want, err := r.readIndex(ctx, m, slice)
+	want, err := r.readIndex(withFreshVerdicts(ctx), m, slice)
 	if errors.Is(err, ErrDamaged) {
 		lost = lostSlice(m, slice, err)
 		want = new(index)

@@ -33,6 +33,14 @@ type verdict struct {
 	at             time.Time
 }
 
+type freshVerdictKey struct{}
+
+// withFreshVerdicts returns a context in which get ignores its earlier verdicts, because the storage may have recovered
+// since. It is for reads whose failure loses data of a restore.
+func withFreshVerdicts(ctx context.Context) context.Context {
+	return context.WithValue(ctx, freshVerdictKey{}, true)
+}
+
 func unreadable(name string, cause error) error {
 	return &damageError{name: name, reason: fmt.Sprintf("its reads keep failing, while other objects can be read (%v)", cause), unreadable: true}
 }
@@ -53,7 +61,8 @@ func (r *Repository) get(ctx context.Context, dst []byte, name string, offset, l
 	// A standby polls every few seconds, and must not wait for the same manifest or prune record each time.
 	key := name + " verdict"
 	last, _ := cached[verdict](r, key)
-	if last.offset == offset && last.length == length && time.Since(last.at) < verdictLife {
+	recent := last.offset == offset && last.length == length && time.Since(last.at) < verdictLife
+	if recent && ctx.Value(freshVerdictKey{}) == nil {
 		err := read(bucket.WithoutReadRetries(ctx), name)
 		if errors.Is(err, bucket.ErrUnreadable) {
 			return nil, unreadable(name, err)

@@ -93,6 +93,39 @@ func TestFailingStorageIsNoDamage(t *testing.T) {
 	}
 }
 
+// An index was unreadable, and has recovered. One failed read must not turn its slice into zeroes.
+func TestEarlierVerdictZeroesNothing(t *testing.T) {
+	s := newSite(t)
+	v, refs := s.chain(1)
+	name := s.names("/index/")[0]
+	var failures atomic.Int64
+	s.refuse(func(c buckettest.Call) bool { return c.Name == name && failures.Add(-1) >= 0 }, bucket.ErrUnreadable)
+
+	for reader, read := range map[string]func(lost *Loss) error{
+		"restore": func(lost *Loss) error {
+			return runRestore(t.Context(), s.Repository, RestoreSpec{Backup: refs[0], To: newVolume(v.size), Size: v.size, Lost: lost})
+		},
+		"extraction": func(lost *Loss) error {
+			_, err := s.read(ReadSpec{Backup: refs[0], Lost: func(l Loss) error {
+				lost.Add(l)
+				return nil
+			}})
+			return err
+		},
+	} {
+		s.dropCache()
+		failures.Store(1000)
+		s.expect(s.verify(VerifySpec{Backup: refs[0]}), ErrDamaged)
+
+		failures.Store(1)
+		var lost Loss
+		s.check(read(&lost))
+		if lost.Bytes > 0 {
+			t.Errorf("the %s has lost %d bytes", reader, lost.Bytes)
+		}
+	}
+}
+
 func isPackCall(c buckettest.Call) bool { return strings.Contains(c.Name, "/data/") }
 
 // The disk is dead, but the small objects are in a cache.
