@@ -103,7 +103,7 @@ func (j *job) complete(ctx context.Context, m *catalog.Moving) error {
 		j.o.Log.Debug("round of a move", zap.Uint64("move", uint64(j.id)), zap.Uint64("bytes", bytes.all), zap.Duration("took", took),
 			zap.Any("limit", limit))
 	}
-	if m.To.Temporary && j.blockedLong() {
+	if m.To.Temporary && j.blockedLong(ctx, m) {
 		limit = qos.Limit{}
 	}
 	return j.o.Moves.Advance(ctx, j.id, func(next *catalog.Move) {

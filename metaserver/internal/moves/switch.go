@@ -20,21 +20,35 @@ import (
 
 // prepareSwitch returns an error if a switch would pause the hosts in vain, or leave them waiting afterwards.
 func (j *job) prepareSwitch(ctx context.Context, m *catalog.Moving) error {
-	unready := j.unready
-	j.unready = time.Time{}
 	if err := j.o.Moves.CheckSwitch(j.id); err != nil {
+		j.unready = time.Time{}
 		return err
 	}
-	if err := j.o.Gateways.CheckReady(ctx, m.ID, m.Move.Copysets); err != nil {
-		j.unready = cmp.Or(unready, time.Now())
+	if err := j.checkGateways(ctx, m); err != nil {
 		return err
 	}
 	return j.awaitExchanges(ctx, m)
 }
 
+// checkGateways returns an error if a gateway keeps the move from switching, and updates j.unready.
+func (j *job) checkGateways(ctx context.Context, m *catalog.Moving) error {
+	err := j.o.Gateways.CheckReady(ctx, m.ID, m.Move.Copysets)
+	if err != nil {
+		j.unready = cmp.Or(j.unready, time.Now())
+		return err
+	}
+	j.unready = time.Time{}
+	return nil
+}
+
 // blockedLong reports whether other work or a gateway has kept the move from switching for long. Limiting the hosts is
 // useless then.
-func (j *job) blockedLong() bool {
+func (j *job) blockedLong(ctx context.Context, m *catalog.Moving) bool {
+	// Hosts without a limit may keep the move from catching up, and so from ever calling prepareSwitch again.
+	if !j.unready.IsZero() && !j.pace.caughtUp {
+		_ = j.checkGateways(ctx, m) // the status already says that the move waits
+	}
+
 	switch {
 	case j.o.Moves.CheckSwitch(j.id) == nil:
 		j.blocked = time.Time{}

@@ -211,3 +211,37 @@ func TestMoveWithSilentGateway(t *testing.T) {
 		v.whole("moved")
 	})
 }
+
+// TestMoveOutrunWhileWaiting: a move that has waited for a gateway notices its return, even if the hosts write so fast that
+// it does not try to switch.
+func TestMoveOutrunWhileWaiting(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newRack(t, threeDisks, "chunkservers=1 metaserver.replicas=1")
+		fast := r.addPool(1024)
+		v := r.attach("golden", r.golden())
+		v.write(0, mib)
+		r.Gateways[0].Cut(fast.Daemon)
+		v.run("volume move VOL --pool fast")
+		r.AwaitAlarm("work-stuck", waitMax)
+
+		writeFor := func(d time.Duration) {
+			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(400 * time.Millisecond) {
+				v.write(0, mib/2)
+			}
+		}
+		fast.Disk.SetSyncDelay(500 * time.Millisecond)
+		writeFor(10 * time.Second)
+		r.Heal()
+		healed := time.Now()
+		for !r.shown("golden").GetMove().GetSlowed() {
+			if time.Since(healed) > time.Minute {
+				t.Fatalf("the move does not slow the host: %v", r.shown("golden").GetMove())
+			}
+			writeFor(time.Second)
+		}
+
+		fast.Disk.SetSyncDelay(0)
+		v.awaitMove(metav1.MoveState_MOVE_STATE_DONE)
+		v.whole("moved")
+	})
+}
