@@ -126,6 +126,9 @@ func (d *Describer) enabled() bool {
 // required reports whether a change of a volume's layout has to wait for its description. The caller holds the turn or the
 // lock.
 func (d *Describer) required(v *VolumeRecord) bool {
+	if v.NeedsConfirmation == ConfirmDeleted { // its copysets store nothing for it
+		return false
+	}
 	return d.enabled() || d.cat.Discovery.unsearched(v.describers()) != 0
 }
 
@@ -297,7 +300,7 @@ func (d *Describer) job(id layout.VolumeID) (describeJob, error) {
 	d.cat.w.RLock()
 	defer d.cat.w.RUnlock()
 	v := d.cat.Volumes.any(id)
-	if v == nil || v.Deleting || v.reconciling() || v.NeedsConfirmation == ConfirmDeleted || !d.required(v) {
+	if v == nil || v.Deleting || v.reconciling() || !d.required(v) {
 		return describeJob{}, nil
 	}
 

@@ -61,7 +61,7 @@ func (cat *Catalog) describe(v *VolumeRecord) []*Description {
 
 	moved := plain
 	moved.useCopy(v.Move.ID, v.Move.Pool, v.Target().Ranges)
-	return []*Description{own, {Format: descriptionFormat, Volume: &moved, Partial: true}}
+	return []*Description{own, {Format: descriptionFormat, Volume: &moved, Partial: true, Reserved: own.Reserved, LUNs: own.LUNs}}
 }
 
 // describeLUNs returns a volume's LUNs in some targets, as far as they fit.

@@ -45,8 +45,11 @@ type discoveryRecord struct {
 //  1. A copyset counts as searched only when each of its descriptions is in the metadata, or is being reconciled.
 //  2. A volume that was found is reconciled like one from the backup, and no host can use it before that.
 //  3. A volume that is deleted during a search is not found again.
+//  4. A partial description counts only with a seal that shows the switch (discovery_switch.go).
 type Discovery struct {
 	cat *Catalog
+	// switches belongs to Run.
+	switches switchEvidence
 
 	mu struct {
 		*sync.RWMutex // the Writer's
@@ -55,7 +58,7 @@ type Discovery struct {
 }
 
 func newDiscovery(cat *Catalog) *Discovery {
-	d := &Discovery{cat: cat}
+	d := &Discovery{cat: cat, switches: newSwitchEvidence()}
 	d.mu.RWMutex = &cat.w.RWMutex
 	if cat.o.Descriptions != nil {
 		d.mu.rec.Below = cat.o.RestoredBelow
@@ -148,7 +151,10 @@ func (d *Discovery) search(ctx context.Context) error {
 			unrecorded[id] = true
 		}
 	}
-	return d.record(ctx, searched, unrecorded, described)
+	if err := d.record(ctx, searched, unrecorded, described); err != nil {
+		return err
+	}
+	return d.takeSwitched(ctx)
 }
 
 // record adds the result of a search to the discoveryRecord, and removes the copies that have got a record.
@@ -182,8 +188,8 @@ func (d *Discovery) record(ctx context.Context, searched []layout.CopysetID, unr
 	})
 }
 
-// take adds the volume of a description to the metadata, or has it reconciled again if its record is outdated. That happens
-// if an administrator has accepted it while these copysets were down. wasRecorded is true if the metadata had the volume
+// take adds the volume of a description to the metadata, or gives an outdated record its layout, because an administrator can
+// skip the reconciliation at any time. One that was skipped begins again. wasRecorded is true if the metadata had the volume
 // before the description was read.
 func (d *Discovery) take(ctx context.Context, found *Description, wasRecorded bool) error {
 	return d.cat.w.Update(ctx, func(x *metastore.Tx) error {
@@ -194,13 +200,23 @@ func (d *Discovery) take(ctx context.Context, found *Description, wasRecorded bo
 			d.cat.Volumes.put(x, v)
 			return nil
 		}
-		if old == nil || old.Deleting || old.reconciling() || !outgrown(old, found) {
+		if old == nil || old.Deleting || !outgrown(old, found) {
 			return nil
 		}
-		if err := d.cat.Admit(old, OpReconcile); err != nil {
-			return err
+
+		next := new(*old)
+		if !old.reconciling() {
+			if err := d.cat.Admit(old, OpReconcile); err != nil {
+				return err
+			}
+			next = d.reconcileAgain(old)
 		}
-		d.cat.Volumes.put(x, d.reconcileAgain(old))
+		if found.Volume.CopyID() == old.CopyID() {
+			next.growTo(found.Volume)
+		} else {
+			next.moveTo(found.Volume)
+		}
+		d.cat.Reconciler.putRelocated(x, old, next)
 		return nil
 	})
 }
@@ -212,7 +228,6 @@ func (d *Discovery) reconcileAgain(old *VolumeRecord) *VolumeRecord {
 
 // newRecord returns the record for a described volume that the metadata lacks. The caller holds the turn.
 func (d *Discovery) newRecord(found *Description) *VolumeRecord {
-	vs := d.cat.Volumes
 	v := *found.Volume
 	if found.InTrash {
 		v.Trash = &TrashEntry{DeletedUnixMs: d.cat.o.Now().UnixMilli()}
@@ -225,13 +240,8 @@ func (d *Discovery) newRecord(found *Description) *VolumeRecord {
 		v.Clone.Failure = ""
 	}
 
-	if _, taken := vs.mu.names[v.Name]; taken && v.Trash == nil {
-		v.Name = d.freeName(&v)
-	}
-	if _, taken := vs.mu.naas[v.NAA]; taken && v.Trash == nil { // one of the two was restored from a backup of the other
-		d.cat.o.Log.Warn("a recovered volume gets a new identity, because another volume has its own",
-			zap.String("volume", v.Name), zap.String("naa", hex.EncodeToString(v.NAA[:])))
-		v.NAA, v.Serial = vs.identity()
+	if v.Trash == nil {
+		d.avoidConflicts(&v)
 	}
 
 	// Its copysets get the new generation from the reconciliation, which first compares theirs with the description.
@@ -242,6 +252,19 @@ func (d *Discovery) newRecord(found *Description) *VolumeRecord {
 	next.Restore.Discovered = true
 	d.cat.o.Log.Warn("recovering a volume that the metadata lacks", zap.String("volume", v.Name), zap.Uint64("id", uint64(v.ID)))
 	return next
+}
+
+// avoidConflicts gives a record another name or identity if a volume has its own. The caller holds the turn.
+func (d *Discovery) avoidConflicts(v *VolumeRecord) {
+	vs := d.cat.Volumes
+	if _, taken := vs.mu.names[v.Name]; taken {
+		v.Name = d.freeName(v)
+	}
+	if _, taken := vs.mu.naas[v.NAA]; taken { // one of the two was restored from a backup of the other
+		d.cat.o.Log.Warn("a recovered volume gets a new identity, because another volume has its own",
+			zap.String("volume", v.Name), zap.String("naa", hex.EncodeToString(v.NAA[:])))
+		v.NAA, v.Serial = vs.identity()
+	}
 }
 
 // freeName returns an unused name that begins like a volume's, and so has the same owner.

@@ -16,11 +16,34 @@ func (r *reconciliation) restoreAccess(ctx context.Context) error {
 	if !r.old.Restore.Unmapped || r.described == nil || r.deleted() {
 		return nil
 	}
+	if err := r.leaveTrash(ctx); err != nil {
+		return err
+	}
+
 	doubted := r.described.Reserved
 	for _, in := range r.states {
 		doubted = doubted || in.Access > r.described.Volume.Access
 	}
 	return r.cat.Discovery.mapAgain(ctx, r.described, doubted)
+}
+
+// leaveTrash undeletes a discovered volume that only an outdated description has put into the trash.
+func (r *reconciliation) leaveTrash(ctx context.Context) error {
+	if r.described.InTrash || r.old.Trash == nil {
+		return nil
+	}
+	return r.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		old := r.cat.Volumes.any(r.old.ID)
+		if old == nil || old.Trash == nil || !old.Trash.Restored {
+			return nil
+		}
+		v := new(*old)
+		v.Trash = nil
+		v.Name = r.described.Volume.Name
+		r.cat.Discovery.avoidConflicts(v)
+		r.cat.Volumes.put(x, v)
+		return nil
+	})
 }
 
 // mapAgain gives a volume the LUNs in its description. doubted makes its hosts wait for a confirmation.
@@ -56,7 +79,7 @@ func (d *Discovery) mapAgain(ctx context.Context, found *Description, doubted bo
 }
 
 // mapLUN adds a described LUN to x, with its target if the metadata lacks that. It changes no access list, so it skips a
-// target that admits other hosts than the description says. It also skips a LUN that is in use.
+// target that admits other hosts or secrets than the description says. It also skips a LUN that is in use.
 func (d *Discovery) mapLUN(x *metastore.Tx, v *VolumeRecord, l DescribedLUN) {
 	ts := d.cat.Targets
 	t := ts.get(l.Target)
@@ -71,7 +94,7 @@ func (d *Discovery) mapLUN(x *metastore.Tx, v *VolumeRecord, l DescribedLUN) {
 		}
 	case t.indexOf(v.ID) >= 0:
 		return
-	case !l.fits(t):
+	case !l.fits(t, ts.secrets):
 		d.cat.o.Log.Warn("a recovered volume does not get its LUN back, because the target has changed",
 			zap.String("volume", v.Name), zap.String("target", t.IQN), zap.Uint32("lun", l.LUN))
 		return
@@ -82,14 +105,36 @@ func (d *Discovery) mapLUN(x *metastore.Tx, v *VolumeRecord, l DescribedLUN) {
 	ts.put(x, t)
 }
 
-// fits reports whether the LUN is free in a target, and all hosts of the target had access to it.
-func (l *DescribedLUN) fits(t *TargetRecord) bool {
+// fits reports whether the LUN is free in a target, and whoever can log in to the target had access to it.
+func (l *DescribedLUN) fits(t *TargetRecord, secrets grantSealer) bool {
 	if slices.ContainsFunc(t.LUNs, func(other LUN) bool { return other.LUN == l.LUN }) {
 		return false
 	}
-	admitted := map[string]bool{}
+	described := map[string]SealedGrant{}
 	for _, g := range l.Grants {
-		admitted[g.Name] = true
+		described[g.Name] = g
 	}
-	return !slices.ContainsFunc(t.Grants, func(g SealedGrant) bool { return !admitted[g.Name] })
+	for _, g := range t.Grants {
+		was, admitted := described[g.Name]
+		if !admitted || !acceptsAllOf(secrets, t.IQN, was, g) {
+			return false
+		}
+	}
+	return true
+}
+
+// acceptsAllOf reports whether the access entry a of a target accepts each login that its entry b does.
+func acceptsAllOf(secrets grantSealer, iqn string, a, b SealedGrant) bool {
+	if a.ChapSecret == nil {
+		return true
+	}
+	wide, errA := secrets.open(iqn, a)
+	narrow, errB := secrets.open(iqn, b)
+	if errA != nil || errB != nil {
+		return false
+	}
+	valid := func(secret string) bool {
+		return secret != "" && (secret == wide.ChapSecret || secret == wide.ChapOldSecret)
+	}
+	return narrow.ChapUser == wide.ChapUser && valid(narrow.ChapSecret) && (narrow.ChapOldSecret == "" || valid(narrow.ChapOldSecret))
 }

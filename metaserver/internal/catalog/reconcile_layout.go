@@ -3,6 +3,7 @@ package catalog
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"reflect"
 	"slices"
@@ -80,10 +81,45 @@ func (s *survey) successorOf(v *VolumeRecord) (next layout.VolumeID, err error) 
 		}
 		next = states[c].Successor
 	}
-	if canceled := deletedIn(s.inv[next]) && !sealedIn(s.inv[next]); canceled {
+	if sealedIn(s.inv[next]) { // it was in use
+		return next, nil
+	}
+	if deletedIn(s.inv[next]) || v.gaveUp(next) {
 		return 0, nil
 	}
+	if err := s.checkCopyExists(v, next); err != nil {
+		return 0, err
+	}
 	return next, nil
+}
+
+// gaveUp reports whether a record shows that a move has ended without a switch. An acceptance ends one without knowing that.
+func (v *VolumeRecord) gaveUp(move layout.VolumeID) bool {
+	if v.Move.ID == move {
+		return !v.Move.Running() && v.Move.Failure != metadataRestored
+	}
+	return v.Move.ID > move
+}
+
+// checkCopyExists returns an error if the copy that the seals of a volume name may have been deleted. The sealed copy then
+// has the only data.
+func (s *survey) checkCopyExists(v *VolumeRecord, id layout.VolumeID) error {
+	later := s.layoutOf(v, id)
+	if later == nil {
+		return errMovedAway
+	}
+	if err := s.awaited(later.copysets()); err != nil {
+		return err
+	}
+	if s.described[id] != nil { // repairSalvaged finds what a salvage has lost
+		return nil
+	}
+	for _, c := range later.copysets() {
+		if _, has := s.inv[id][c]; !has {
+			return fmt.Errorf("a move has sealed it, and copyset %d has lost the new copy, see ashlar copyset show %[1]d", c)
+		}
+	}
+	return nil
 }
 
 // follow changes a record to the latest copy and layout that the copysets have reported. An error means that there may be a

@@ -27,6 +27,7 @@ func TestCopiesOfAVolume(t *testing.T) {
 		{"sealed in part", snapshots.Inventory{1: {1: to(5, live), 2: live}, 5: {3: live}}, partial, 1, false},
 		{"sealed everywhere", snapshots.Inventory{1: {1: to(5, live), 2: to(5, live)}, 5: {3: live}}, partial, 5, false},
 		{"sealed wherever a copyset responds", snapshots.Inventory{1: {1: to(5, live)}, 5: {3: live}}, partial, 1, true},
+		{"sealed, and the new copy does not respond", snapshots.Inventory{1: {1: to(5, live), 2: to(5, live)}}, partial, 1, true},
 		{"canceled while sealed", snapshots.Inventory{1: {1: to(5, live), 2: to(5, live)}, 5: {3: deleted}}, nil, 1, false},
 		{"deleted, and salvaged since", snapshots.Inventory{1: {1: to(5, deleted), 2: deleted}, 5: {3: live}}, partial, 5, false},
 		{"deleted by its user", snapshots.Inventory{1: {1: deleted}, 5: {3: live}}, partial, 1, false},
@@ -44,8 +45,10 @@ func TestCopiesOfAVolume(t *testing.T) {
 		s.settled[1] = true
 		s.pools = map[string]error{"": nil}
 		s.readDescriptions()
-		for copyset := range c.inv[1] {
-			s.replied[copyset] = true
+		for _, states := range c.inv {
+			for copyset := range states {
+				s.replied[copyset] = true
+			}
 		}
 		for id, partial := range c.described {
 			s.described[id] = &Description{Volume: record(id, 3), Partial: partial}
