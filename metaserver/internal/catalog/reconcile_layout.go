@@ -242,7 +242,9 @@ func (r *reconciliation) findUnused(s *survey) {
 	for _, id := range s.copies[r.old.ID] {
 		d := s.described[id]
 		recorded := r.old.Move.Running() && r.old.Move.ID == id
-		if d.Partial && id > r.old.CopyID() && !recorded && s.awaited(d.Volume.copysets()) == nil {
+		replaced := id < r.old.CopyID() && sealedIn(s.inv[id])
+		unfinished := d.Partial && id != r.old.CopyID() && !recorded
+		if (replaced || unfinished) && r.unused[id] == nil && s.awaited(d.Volume.copysets()) == nil {
 			r.unused[id] = d.Volume.copysets()
 		}
 	}

@@ -32,7 +32,13 @@ func (cat *Catalog) RecoverAfterRestore(ctx context.Context, above uint64) error
 	for len(all) > 0 {
 		err := cat.w.Update(ctx, func(x *metastore.Tx) error {
 			for ; len(all) > 0 && x.Len()+3 <= raiseBatch && x.Bytes() < metastore.BytesMax/2; all = all[1:] {
-				cat.recoverVolume(x, cat.Reconciler.begin(all[0], above, safe[all[0].ID], failbacks[all[0].ID]), above, reasons[all[0].ID])
+				v := all[0]
+				if cat.Reconciler.takesOver(v) {
+					cat.Volumes.forget(x, v.ID)
+					x.Apply(func() { cat.revoker.forget(v.ID) })
+					continue
+				}
+				cat.recoverVolume(x, cat.Reconciler.begin(v, above, safe[v.ID], failbacks[v.ID]), above, reasons[v.ID])
 			}
 			return nil
 		})

@@ -186,6 +186,13 @@ func servable(v *VolumeRecord, states snapshots.CopysetStates, failed map[layout
 	return !halfDone(states, last) && !unfinished(v, states)
 }
 
+// takesOver reports whether a restored record is the deletion of a copy (Moves.discard) that no copyset is known to have
+// carried out. Another restore may have put that copy into use, so findUnused decides about it again.
+func (rc *Reconciler) takesOver(v *VolumeRecord) bool {
+	discardsCopy := v.Deleting && v.Size == 0 && v.Copy != 0
+	return discardsCopy && len(v.Pending) >= len(v.copysets()) && rc.cat.o.Replicas != nil && rc.cat.o.Store.Level() >= level.Layouts
+}
+
 // begin returns the record of a volume after a restore.
 func (rc *Reconciler) begin(old *VolumeRecord, above uint64, safe, failback bool) *VolumeRecord {
 	next := *old

@@ -87,6 +87,28 @@ func TestRestoreAfterCanceledSwitch(t *testing.T) {
 			v.whole("restored")
 		})
 	})
+	t.Run("another restore has chosen the copy that is about to be deleted", func(t *testing.T) {
+		scenario(t, func(t *testing.T) {
+			r := newRack(t, threeDisks)
+			fast := r.addPool(1024)
+			v := r.attach("golden", r.golden())
+			v.cancelSealedMove(fast.Stop)
+			r.run("metadata backup $DIR/canceled")
+			r.restartOldPool()
+
+			r.loseMetadata("during")
+			restart(fast)
+			r.awaitBack("golden")
+			r.awaitPoolData("default", 0)
+
+			r.loseMetadata("canceled")
+			if r.awaitBack("golden").GetPool() != "fast" {
+				t.Fatal("the volume has the deleted copy")
+			}
+			time.Sleep(time.Minute)
+			v.whole("restored twice")
+		})
+	})
 }
 
 // TestRestoreRightAfterSwitch: a volume that the metadata lacks has only the description from during its move.
