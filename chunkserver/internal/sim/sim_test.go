@@ -222,12 +222,12 @@ func TestSimEveryCrash(t *testing.T) {
 // seeds has a seed that finds each bug. Any code change may alter its run, so the search continues from there. Prefer a seed that
 // finds the bug quickly: one that ends in a livelock can take minutes.
 var seeds = [bugs]uint64{
-	LogNotSynced: 3, BlocksNotSynced: 4, NamesNotSynced: 4, AckBeforeQuorum: 1, AckBeforeSync: 1, AckBeforeCommit: 1,
-	VoteForgotten: 9, EpochUnchecked: 3, RetryTwice: 5, WriteSplit: 5, CompareApart: 24, FollowerReads: 1, LeaseUnchecked: 2,
-	WritesLost: 1, ListNotSynced: 4, BlocksReusedEarly: 1, WrongByte: 1, ReplicaChanged: 2, LeaseTooLong: 614, ClockDrifts: 97,
-	NoQuarantine: 5527, TicksMadeUp: 169, LeaseInTransfer: 18, CommitForgotten: 139, PromiseForgotten: 23, OlderServes: 334,
-	KeepEarly: 21, HoldLost: 53, AbandonUnnoticed: 15, HoldFirst: 17, NewerInVersion: 238, AheadInherited: 50,
-	TailDropped: 200, TermTooLow: 50, OldMembersAnswered: 156, OpenedEarly: 5, LostUnchecked: 3, RemovedPeerVotes: 86,
+	LogNotSynced: 3, BlocksNotSynced: 5, NamesNotSynced: 4, AckBeforeQuorum: 1, AckBeforeSync: 1, AckBeforeCommit: 1,
+	VoteForgotten: 9, EpochUnchecked: 3, RetryTwice: 9, WriteSplit: 5, CompareApart: 26, FollowerReads: 1, LeaseUnchecked: 2,
+	WritesLost: 1, ListNotSynced: 4, BlocksReusedEarly: 1, WrongByte: 1, ReplicaChanged: 2, LeaseTooLong: 749, ClockDrifts: 138,
+	NoQuarantine: 5570, TicksMadeUp: 172, LeaseInTransfer: 21, CommitForgotten: 169, PromiseForgotten: 25, OlderServes: 379,
+	KeepEarly: 22, HoldLost: 80, AbandonUnnoticed: 17, HoldFirst: 30, NewerInVersion: 258, AheadInherited: 56,
+	TailDropped: 560, TermTooLow: 88, OldMembersAnswered: 193, OpenedEarly: 13, LostUnchecked: 3, RemovedPeerVotes: 86,
 }
 
 // TestSimBugs: the simulation finds each deliberate bug.
