@@ -261,9 +261,10 @@ func (space) LastVolume() layout.VolumeID                                   { re
 func (space) NearlyFull() map[layout.ChunkserverID]placement.NearlyFullDisk { return nil }
 func (space) FullDisk([]layout.CopysetID) layout.ChunkserverID              { return 0 }
 func (space) Excess(map[layout.CopysetID]uint64) placement.Shortage         { return placement.Shortage{} }
-func (space) Shortage(map[layout.CopysetID]uint64) placement.Shortage       { return placement.Shortage{} }
-func (space) Holding(layout.VolumeID) []layout.CopysetID                    { return nil }
-func (space) Versioned(layout.VolumeID) bool                                { return false }
-func (space) Complete() bool                                                { return true }
-func (space) Stored(layout.VolumeID, []layout.CopysetID) (uint64, uint64)   { return 0, 0 }
-func (space) Held(layout.VolumeID, []layout.CopysetID) placement.DiskBytes  { return nil }
+
+func (space) Shortage(map[layout.CopysetID]uint64) placement.Shortage      { return placement.Shortage{} }
+func (space) Holding(layout.VolumeID) []layout.CopysetID                   { return nil }
+func (space) Versioned(layout.VolumeID) bool                               { return false }
+func (space) Complete() bool                                               { return true }
+func (space) Stored(layout.VolumeID, []layout.CopysetID) (uint64, uint64)  { return 0, 0 }
+func (space) Held(layout.VolumeID, []layout.CopysetID) placement.DiskBytes { return nil }
