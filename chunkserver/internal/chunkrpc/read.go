@@ -25,6 +25,8 @@ type read struct {
 	weight int
 	op     chunkwire.Op
 	tries  int
+	// repairedTo is the block after the last one that was repaired.
+	repairedTo uint32
 	// raised is set once a raise of this read has been applied.
 	raised bool
 }
@@ -163,9 +165,16 @@ func (r *read) run(ctx context.Context) {
 			release(p)
 			r.raise()
 			return
-		case res.Status == multiraft.Damaged && r.tries < triesMax && r.repair(ctx, res.Err):
-			release(p)
-			continue
+		case res.Status == multiraft.Damaged && r.tries < triesMax:
+			err := r.repair(ctx, res.Err)
+			if err == nil {
+				release(p)
+				continue
+			}
+			if errors.Is(err, multiraft.ErrDiskFailed) { // the client tries the next leader
+				release(p)
+				p = reply(r.id, &multiraft.Reply{Status: multiraft.Failed, Err: err})
+			}
 		}
 		r.finish(p)
 		return
@@ -217,13 +226,21 @@ func (r *read) Done(res multiraft.Reply) {
 	r.finish(reply(r.id, &res))
 }
 
-// repair replaces a damaged block with another peer's copy.
-func (r *read) repair(ctx context.Context, err error) bool {
+// repair replaces a damaged block with another peer's copy. An attempt that has reached a later block does not count
+// against triesMax, because bad sectors come in runs.
+func (r *read) repair(ctx context.Context, err error) error {
 	var damaged *blockstore.ChecksumError
 	if !errors.As(err, &damaged) {
-		return false
+		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, repairTimeout)
 	defer cancel()
-	return r.se.s.groups.repair(ctx, r.g, damaged) == nil
+	if err := r.se.s.groups.repair(ctx, r.g, damaged); err != nil {
+		return err
+	}
+	if damaged.Block >= r.repairedTo {
+		r.repairedTo = damaged.Block + 1
+		r.tries--
+	}
+	return nil
 }

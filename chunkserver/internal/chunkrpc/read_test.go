@@ -2,6 +2,7 @@ package chunkrpc
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -195,6 +196,60 @@ func TestRepairDelaysNoOtherRead(t *testing.T) {
 			t.Errorf("after the repair, the responses are %v", got)
 		}
 	})
+}
+
+// scratched is a disk whose blocks from first to end are damaged. A repair returns err, and mends one block if heals is set.
+type scratched struct {
+	*fake
+	first, end uint32
+	heals      bool
+	err        error
+}
+
+func (s *scratched) find(layout.CopysetID) group { return s }
+
+func (s *scratched) repair(context.Context, group, *blockstore.ChecksumError) error {
+	if s.heals {
+		s.first++
+	}
+	return s.err
+}
+
+func (s *scratched) ReadCached(_ layout.ChunkID, _ uint32, _ []byte, crcs []uint32, _ *multiraft.Access) ([]uint32, multiraft.Reply, bool) {
+	return crcs, multiraft.Reply{}, false
+}
+
+func (s *scratched) Read(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32, a *multiraft.Access) ([]uint32, multiraft.Reply) {
+	if s.first < s.end {
+		return crcs, multiraft.Reply{Status: multiraft.Damaged, Err: &blockstore.ChecksumError{Chunk: ch, Block: s.first}}
+	}
+	return s.fake.Read(ch, off, dst, crcs, a)
+}
+
+// TestReadOfDamagedRun: a host gets a medium error only for a block that cannot be repaired on a working disk.
+func TestReadOfDamagedRun(t *testing.T) {
+	for name, c := range map[string]struct {
+		disk scratched
+		want chunkwire.Status
+	}{
+		"all are repaired":       {scratched{heals: true}, chunkwire.OK},
+		"a repair has no effect": {scratched{}, chunkwire.Checksum},
+		"no peer has a copy":     {scratched{err: errors.New("no copy")}, chunkwire.Checksum},
+		"the disk has failed":    {scratched{err: multiraft.ErrDiskFailed}, chunkwire.IO},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c.disk.fake = newFake()
+			c.disk.end = 16
+			within(t, &c.disk, func(t *testing.T, se *session, take func(*chunkv1.Requests) chan error) {
+				take(&chunkv1.Requests{Version: 1, Requests: []*chunkv1.Request{readOf(1, 9, 0, 16*layout.BlockSize)}})
+				synctest.Wait()
+				se.Next()
+				if len(se.sent) != 1 || se.sent[0].Status != c.want {
+					t.Errorf("the responses are %v, want status %d", se.sent, c.want)
+				}
+			})
+		})
+	}
 }
 
 // flushes counts the calls of a stream.

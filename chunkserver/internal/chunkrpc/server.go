@@ -41,7 +41,7 @@ const (
 	// inlineReadMax is the longest read that the receiving goroutine serves itself if it is cached, and inlineBytesMax
 	// the total of such reads in a batch, in bytes. More would delay the next batch.
 	inlineReadMax, inlineBytesMax = 32 << 10, 256 << 10
-	// triesMax limits the attempts of a read, including retries after a raise or a repair.
+	// triesMax limits the attempts of a read, including retries after a raise or a repeated repair.
 	triesMax = 4
 	// repairTimeout limits the repair of a block hit by a read.
 	repairTimeout = 3 * time.Second

@@ -1,17 +1,26 @@
 package multiraft
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 )
 
-// Repair replaces a damaged block that a request has hit with another peer's copy. If that fails, it notifies
-// Config.Damaged.
+// ErrDiskFailed means that a repair has failed together with this disk. Another peer may have the block, and will lead.
+var ErrDiskFailed = errors.New("multiraft: the disk has failed")
+
+// Repair replaces a damaged block that a request has hit with another peer's copy. If that fails, it returns
+// ErrDiskFailed or notifies Config.Damaged.
 func (h *Host) Repair(ctx context.Context, g *Group, e *blockstore.ChecksumError) error {
 	err := g.Repair(ctx, e)
 	if err == nil {
 		return nil
+	}
+	if failure := cmp.Or(h.Err(), h.cfg.Store.Err()); failure != nil {
+		return fmt.Errorf("%w: %w", ErrDiskFailed, failure)
 	}
 	g.reportDamage(e)
 	for _, base := range g.content.Store().History().Bases(e.Chunk.Volume, e.Version) { // the block may be inherited
