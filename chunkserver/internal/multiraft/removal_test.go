@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.etcd.io/raft/v3/raftpb"
+
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
@@ -42,6 +44,8 @@ type oldPort struct {
 func (p oldPort) ReadBlocks(
 	ctx context.Context, to layout.ChunkserverID, id layout.CopysetID, ch layout.ChunkID, off, length uint32, from uint64,
 ) (apply.Copy, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // like the real transport, if the replica does not catch up
+	defer cancel()
 	c, err := p.Transport.ReadBlocks(ctx, to, id, ch, off, length, from)
 	if err == nil {
 		p.served.Add(int64(length / layout.BlockSize))
@@ -378,6 +382,58 @@ func TestDamageBesideOldRelease(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestLaggingOldVoter: a voter that has yet to take a version does not show that the version was dropped.
+func TestLaggingOldVoter(t *testing.T) {
+	const inNewVersion = 9
+	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2}, func(t *testing.T, c *removalTest) {
+		version := func(op copyset.Op) {
+			c.retry(copyset.Command{Op: op, Seq: 2, Payload: cut.Volumes([]layout.VolumeID{c.chunk.Volume})})
+		}
+		c.net.lose(func(to layout.ChunkserverID, m *raftpb.Message) bool { return to == 2 || m.GetFrom() == 20 })
+		c.until("a leader that stays", func() bool {
+			_ = c.group(3).Yield(c.ctx()) // retried
+			return leased(c.group(1))
+		})
+		c.retry(c.command(0, inNewVersion))
+		version(copyset.OpHold)
+		version(copyset.OpKeep)
+		c.retry(c.command(0, inCurrent))
+		c.equal(1, 3)
+		c.checkpointed(1)
+		c.until("the blocks are in the file", func() bool { return c.servers[1].store.Usage().Deferred == 0 })
+		change := &copyset.Change{Replaces: c.group(1).Members().Version, Changes: []copyset.MemberChange{removePeer(3)}}
+		if err := c.group(1).ChangeMembers(c.ctx(), change); err != nil {
+			t.Fatal(err)
+		}
+		c.until("the removal", func() bool { return !c.group(1).Members().Has(30) })
+
+		c.damage(1, inNewVersion)
+		c.mustWait(errOldVoter, c.prepare(3, 1, 2))
+	})
+}
+
+// TestOldVotersDropVersion: a version that the voters have dropped delays nothing, also if there is no current block.
+func TestOldVotersDropVersion(t *testing.T) {
+	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2}, func(t *testing.T, c *removalTest) {
+		discard := c.command(0, 0)
+		discard.Op, discard.Payload, discard.CRCs = copyset.OpDiscard, nil, nil
+		c.retry(discard)
+		c.equal(1, 2, 3)
+		c.checkpointed(3)
+		c.halt(3)
+		c.leader(3)
+		c.change(removePeer(3))
+		c.retry(copyset.Command{Op: copyset.OpDrop, Seq: 1, Payload: cut.Volumes([]layout.VolumeID{c.chunk.Volume})})
+		c.equal(1, 2)
+		if _, err := c.group(1).ReadVersion(1, c.chunk, 0, layout.BlockSize); !errors.Is(err, blockstore.ErrNoVersion) {
+			t.Fatalf("the version is not dropped: %v", err)
+		}
+
+		c.start(3)
+		c.mustSucceed(c.prepare(3, 1, 2))
+	})
 }
 
 // TestOldReleaseIsReadOnce: while the voters lack a block, the former peer does not read their other blocks again.
