@@ -167,7 +167,7 @@ func (g *Group) CheckRemoval(q Removal) error {
 func (g *Group) checkBlocks(q Removal) error {
 	reliable := g.node.Err() == nil && !g.leaving() && g.Members().Voter(g.peer)
 	behind := q.Salvage == g.Salvage() && g.Applied() < q.Applied // after a salvage, indexes cannot be compared
-	if !reliable || behind {
+	if !reliable || behind || g.Salvage() < q.Salvage {
 		return errCannotConfirm
 	}
 

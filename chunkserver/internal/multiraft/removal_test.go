@@ -252,6 +252,26 @@ func TestSalvagedPeerConfirms(t *testing.T) {
 	})
 }
 
+// TestSalvagedPeerIsKept: a stale order names voters from before a salvage. They lack the writes that have followed it.
+func TestSalvagedPeerIsKept(t *testing.T) {
+	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, nil, func(_ *testing.T, c *removalTest) {
+		c.halt(3)
+		c.leader(3)
+		c.change(removePeer(3))
+		c.halt(1)
+		c.halt(2)
+		c.start(3)
+		c.salvage(3, salvageOrder(2, 30))
+		c.open(3, 2)
+		c.retry(c.command(1, 9))
+
+		c.start(1)
+		c.start(2)
+		c.leader(3)
+		c.mustWait(errCannotConfirm, c.prepare(3, 1, 2))
+	})
+}
+
 // TestRemovalOfLostBlocks: a block that is damaged on the former peer too delays nothing.
 func TestRemovalOfLostBlocks(t *testing.T) {
 	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, nil, func(_ *testing.T, c *removalTest) {
