@@ -113,7 +113,7 @@ func TestFaultEtcdRecovery(t *testing.T) {
 	m1.awaitOutput("ashlar metadata recover --yes", "needs no recovery")
 
 	cutPower(m3)
-	m1.run("ashlar volume create lost --size 1G")
+	m1.run("ashlar volume create newer --size 1G")
 	h.verify("the loss of m3")
 	cutPower(m1, m2)
 	m3.boot()
@@ -121,14 +121,12 @@ func TestFaultEtcdRecovery(t *testing.T) {
 	m3.awaitOutput("ashlar metadata recover", "are lost(.|\n)*nothing was changed")
 	m3.run("ashlar metadata recover --yes")
 	m3.awaitEtcd("m3")
-	m3.run("grep -q 'raising ids and fencing numbers' /var/log/boot.log") // although no chunkserver here has seen the lost volume
+	m3.run("grep -q 'raising ids and fencing numbers' /var/log/boot.log") // although no chunkserver here has seen the newer volume
 	m1.boot()
 	m2.boot()
 	m2.awaitEtcd("m1 m2 m3")
 	m2.awaitOutput("ashlar cluster status", "Etcd was recovered")
-	if list := m1.run("ashlar volume list"); !strings.Contains(list, "kept") || strings.Contains(list, "lost") {
-		t.Errorf("the volumes are:\n%s", list)
-	}
+	m1.awaitOutput("ashlar volume list", `(?m)^kept .* active .*\nnewer .* active `) // the copysets have described it
 	m1.awaitHealthy()
 	h.verify("the recovery")
 
