@@ -99,7 +99,10 @@ func volumePurge() *cobra.Command {
 		})
 	c.Long = c.Short + `.
 
-Its space is freed immediately, and it can no longer be restored.`
+Its space is freed immediately, and it can no longer be restored.
+
+ID may also be that of a volume in the alarm volume-unrecorded, which has data
+but is missing from restored metadata.`
 	c.Example = "  ashlar volume purge vm-1"
 	return c
 }
