@@ -187,10 +187,11 @@ func servable(v *VolumeRecord, states snapshots.CopysetStates, failed map[layout
 }
 
 // takesOver reports whether a restored record is the deletion of a copy (Moves.discard) that no copyset is known to have
-// carried out. Another restore may have put that copy into use, so findUnused decides about it again.
+// carried out. Another restore may have put that copy into use, so findUnused decides about it again. The level of the
+// backup does not matter: a copy without a description is left to the administrator.
 func (rc *Reconciler) takesOver(v *VolumeRecord) bool {
 	discardsCopy := v.Deleting && v.Size == 0 && v.Copy != 0
-	return discardsCopy && len(v.Pending) >= len(v.copysets()) && rc.cat.o.Replicas != nil && rc.cat.o.Store.Level() >= level.Layouts
+	return discardsCopy && len(v.Pending) >= len(v.copysets()) && rc.cat.o.Replicas != nil
 }
 
 // begin returns the record of a volume after a restore.

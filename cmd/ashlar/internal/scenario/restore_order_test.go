@@ -8,6 +8,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testcluster"
 )
 
 // cancelSealedMove cancels a move to the pool "fast" that has sealed all copysets, while their disks are down. The seals stay.
@@ -94,12 +95,7 @@ func TestRestoreAfterCanceledSwitch(t *testing.T) {
 			v := r.attach("golden", r.golden())
 			v.cancelSealedMove(fast.Stop)
 			r.run("metadata backup $DIR/canceled")
-			r.restartOldPool()
-
-			r.loseMetadata("during")
-			restart(fast)
-			r.awaitBack("golden")
-			r.awaitPoolData("default", 0)
+			r.useCanceledCopy(fast)
 
 			r.loseMetadata("canceled")
 			if r.awaitBack("golden").GetPool() != "fast" {
@@ -109,6 +105,48 @@ func TestRestoreAfterCanceledSwitch(t *testing.T) {
 			v.whole("restored twice")
 		})
 	})
+}
+
+// useCanceledCopy restores the backup from before cancelSealedMove has canceled. That puts the new copy into use, and deletes
+// the old one.
+func (r *rack) useCanceledCopy(fast *testcluster.Chunkserver) {
+	r.t.Helper()
+	r.restartOldPool()
+	r.loseMetadata("during")
+	restart(fast)
+	r.awaitBack("golden")
+	r.awaitPoolData("default", 0)
+}
+
+// TestRestoreCanceledSwitchBelowLayouts: a backup from before the upgrade does not delete the copy that is now in use.
+func TestRestoreCanceledSwitchBelowLayouts(t *testing.T) {
+	for _, when := range []string{"before", "after"} {
+		t.Run(when+" the upgrade", func(t *testing.T) {
+			scenario(t, func(t *testing.T) {
+				r := newRack(t, threeDisks)
+				r.lowerLevel()
+				fast := r.addPool(1024)
+				v := r.attach("golden", r.golden())
+				v.cancelSealedMove(fast.Stop)
+				r.run("metadata backup $DIR/canceled")
+				r.useCanceledCopy(fast)
+				r.run("metadata backup $DIR/later")
+				if when == "after" {
+					r.run("cluster upgrade finish")
+					r.healthy()
+					time.Sleep(2 * time.Second)
+				}
+
+				r.loseMetadata("canceled")
+				time.Sleep(20 * time.Second)
+				if when == "before" {
+					r.run("metadata restore $DIR/later")
+				}
+				r.awaitBack("golden")
+				v.whole("restored twice")
+			})
+		})
+	}
 }
 
 // TestRestoreRightAfterSwitch: a volume that the metadata lacks has only the description from during its move.
