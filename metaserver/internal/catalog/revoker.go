@@ -3,6 +3,7 @@ package catalog
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -76,6 +77,8 @@ type revokerOptions struct {
 	Next func(context.Context) error
 	// Publish is Options.Publish.
 	Publish func(context.Context) error
+	// Unreported is Options.Unreported. A deletion waits for these copysets, because the metadata may be old.
+	Unreported func() map[layout.CopysetID]bool
 	// Acked records that copysets have acknowledged the access generation of v. It reports whether it must be called
 	// again.
 	Acked func(ctx context.Context, v Revocation, copysets map[layout.CopysetID]bool) (again bool, err error)
@@ -346,6 +349,10 @@ func (r *revoker) start(ctx context.Context, wg *sync.WaitGroup, slots chan stru
 
 // notify sends one request to each pending copyset of a volume, and records the acknowledgements in s.
 func (r *revoker) notify(ctx context.Context, v Revocation, s *revocationState) {
+	var unreported map[layout.CopysetID]bool
+	if v.Deleting {
+		unreported = r.o.Unreported()
+	}
 	var g errgroup.Group
 	g.SetLimit(revokeCopysetsMax)
 	for _, c := range v.Copysets {
@@ -353,9 +360,12 @@ func (r *revoker) notify(ctx context.Context, v Revocation, s *revocationState) 
 			attempt, cancel := context.WithTimeout(ctx, revokeTimeout)
 			defer cancel()
 			var err error
-			if v.Deleting {
+			switch {
+			case unreported[c]:
+				err = errors.New("most of its chunkservers have not reported since this metaserver became active")
+			case v.Deleting:
 				err = r.o.Raiser.DeleteVolume(attempt, c, cmp.Or(v.Copy, v.ID))
-			} else {
+			default:
 				_, err = r.o.Raiser.RaiseAccess(attempt, c, cmp.Or(v.Copy, v.ID), v.Access)
 			}
 			if err != nil {

@@ -60,6 +60,7 @@ func runRevoker(t *testing.T, c *copysets, confirm time.Duration) *revoker {
 	var r *revoker
 	r = newRevoker(revokerOptions{
 		Log: zap.NewNop(), Raiser: c, Retry: time.Second, Now: time.Now, Next: func(context.Context) error { return nil },
+		Unreported: func() map[layout.CopysetID]bool { return nil },
 		Publish: func(context.Context) error {
 			time.Sleep(confirm)
 			return nil

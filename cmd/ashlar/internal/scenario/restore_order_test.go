@@ -7,7 +7,10 @@ import (
 	"testing"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/network/simnet"
 	"github.com/ashlar-storage/ashlar/internal/testcluster"
 )
 
@@ -147,6 +150,42 @@ func TestRestoreCanceledSwitchBelowLayouts(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestDeletionWaitsForHeartbeats: etcd is set back with its own tools, to a pending deletion of the copy that is now in use. The
+// metaserver reaches the disk before any heartbeat shows that the metadata is old.
+func TestDeletionWaitsForHeartbeats(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newRack(t, threeDisks)
+		fast := r.addPool(1024)
+		v := r.attach("golden", r.golden())
+		v.cancelSealedMove(fast.Stop)
+		saved, err := r.Etcd.Client().Get(t.Context(), "/ashlar/", clientv3.WithPrefix())
+		must(t, err)
+		r.useCanceledCopy(fast)
+		time.Sleep(15 * time.Second) // until the disks have marks that the saved metadata lacks
+
+		meta := r.Metaservers[0]
+		meta.Kill()
+		r.Etcd.Wipe()
+		r.Etcd.Start()
+		etcd := r.Etcd.Client()
+		for _, kv := range saved.Kvs {
+			if kv.Lease == 0 {
+				_, err := etcd.Put(t.Context(), string(kv.Key), string(kv.Value))
+				must(t, err)
+			}
+		}
+		for _, s := range r.Chunkservers {
+			simnet.Current().Firewall(s.Node, meta.Node)
+		}
+		meta.Start()
+		time.Sleep(10 * time.Second)
+		simnet.Current().Heal()
+
+		r.await("the later copy", func() bool { return r.awaitBack("golden").GetPool() == "fast" })
+		v.whole("set back")
+	})
 }
 
 // TestRestoreRightAfterSwitch: a volume that the metadata lacks has only the description from during its move.
