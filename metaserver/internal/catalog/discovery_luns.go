@@ -10,8 +10,8 @@ import (
 )
 
 // restoreAccess gives a discovered volume its LUNs back, from its newest description. The volume needs confirmation if its
-// hosts had reservations, or if a copyset has seen a later revocation than the description. It runs before the copysets get
-// the new access generation.
+// hosts had reservations, or if a copyset has seen a later revocation than the description. It also does if its seal names a
+// deleted copy, which may have been in use. restoreAccess runs before the copysets get the new access generation.
 func (r *reconciliation) restoreAccess(ctx context.Context) error {
 	if !r.old.Restore.Unmapped || r.described == nil || r.deleted() {
 		return nil
@@ -22,7 +22,7 @@ func (r *reconciliation) restoreAccess(ctx context.Context) error {
 
 	doubted := r.described.Reserved
 	for _, in := range r.states {
-		doubted = doubted || in.Access > r.described.Volume.Access
+		doubted = doubted || in.Access > r.described.Volume.Access || deletedIn(r.inv[in.Successor])
 	}
 	return r.cat.Discovery.mapAgain(ctx, r.described, doubted)
 }

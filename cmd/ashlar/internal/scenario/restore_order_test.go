@@ -188,6 +188,36 @@ func TestDeletionWaitsForHeartbeats(t *testing.T) {
 	})
 }
 
+// switchWithoutOldDisk moves a new volume out of the pool "fast", whose disk fails before it has deleted the old copy.
+func (r *rack) switchWithoutOldDisk(fast *testcluster.Chunkserver) {
+	r.t.Helper()
+	image := r.golden()
+	r.run("volume create db --from $DIR/golden.raw --chunk-size 1M --pool fast")
+	v := r.attach("db", image)
+	v.moveUntilSealed("default")
+	fast.Kill()
+	r.Etcd.SetWriteDelay(0)
+	r.await("the switch", func() bool { return r.shown("db").GetPool() == "default" })
+	v.write(0, mib)
+}
+
+// TestRestoreFindsOldCopyOfDeletedVolume: the old copy has missed the last writes, and that the volume has lost its LUN.
+func TestRestoreFindsOldCopyOfDeletedVolume(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newRack(t, threeDisks)
+		fast := r.addPool(1024)
+		r.switchWithoutOldDisk(fast)
+		r.run("target unmap %sdb --lun 0", targetPrefix)
+		r.run("volume delete db --now")
+		r.run("metadata backup $DIR/deleted")
+
+		r.loseMetadata("deleted")
+		restart(fast)
+		r.awaitBack("db")
+		says(t, r.try("cluster status").Output, "ashlar volume accept db")
+	})
+}
+
 // TestRestoreRightAfterSwitch: a volume that the metadata lacks has only the description from during its move.
 func TestRestoreRightAfterSwitch(t *testing.T) {
 	for _, last := range []string{"old", "new"} {
