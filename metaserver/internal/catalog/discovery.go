@@ -112,15 +112,16 @@ func (d *Discovery) due() []layout.CopysetID {
 }
 
 // recorded returns the ids of all volumes and copies in the metadata.
-func (d *Discovery) recorded() map[layout.VolumeID]bool {
+// A volume that has moved has the id of its first copy, which may be left over.
+func (d *Discovery) recorded() (volumes, copies map[layout.VolumeID]bool) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
-	ids := map[layout.VolumeID]bool{}
+	volumes, copies = map[layout.VolumeID]bool{}, map[layout.VolumeID]bool{}
 	for v := range d.cat.Volumes.all() {
-		ids[v.ID] = true
-		ids[v.CopyID()] = true
+		volumes[v.ID] = true
+		copies[v.CopyID()] = true
 	}
-	return ids
+	return volumes, copies
 }
 
 // search searches the copysets that are due and respond.
@@ -129,7 +130,7 @@ func (d *Discovery) search(ctx context.Context) error {
 	if len(due) == 0 && !d.Lacking() {
 		return nil
 	}
-	recorded := d.recorded()
+	volumes, copies := d.recorded()
 	inv := snapshots.Inventory{}
 	failed := d.cat.o.Replicas.Inspect(ctx, due, inv)
 	searched := slices.DeleteFunc(due, func(c layout.CopysetID) bool { return failed[c] != nil })
@@ -143,11 +144,11 @@ func (d *Discovery) search(ctx context.Context) error {
 		found := newestDescription(inv[id])
 		described = described || found != nil
 		if found != nil && !found.Partial {
-			if err := d.take(ctx, found, recorded[found.Volume.ID]); err != nil {
+			if err := d.take(ctx, found, volumes[found.Volume.ID]); err != nil {
 				return err
 			}
 		}
-		if !recorded[id] && !deletedIn(inv[id]) {
+		if !copies[id] && !deletedIn(inv[id]) {
 			unrecorded[id] = true
 		}
 	}
@@ -159,7 +160,7 @@ func (d *Discovery) search(ctx context.Context) error {
 
 // record adds the result of a search to the discoveryRecord, and removes the copies that have got a record.
 func (d *Discovery) record(ctx context.Context, searched []layout.CopysetID, unrecorded map[layout.VolumeID]bool, described bool) error {
-	recorded := d.recorded()
+	_, recorded := d.recorded()
 	return d.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		next := d.mu.rec
 		if len(searched) > 0 {

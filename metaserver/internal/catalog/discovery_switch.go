@@ -66,7 +66,7 @@ func (d *Discovery) readSwitches(ctx context.Context, rec *discoveryRecord) {
 		return
 	}
 
-	recorded := d.recorded()
+	recorded, _ := d.recorded()
 	inv := snapshots.Inventory{}
 	failed := d.cat.o.Replicas.Inspect(ctx, due, inv)
 	for _, c := range due {

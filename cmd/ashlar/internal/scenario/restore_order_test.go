@@ -85,9 +85,9 @@ func TestRestoreAfterCanceledSwitch(t *testing.T) {
 			r.restartOldPool()
 
 			r.loseMetadata("canceled")
-			r.awaitBack("golden")
+			move := r.awaitBack("golden").GetMove()
 			restart(fast)
-			r.awaitPoolData("fast", 0)
+			r.purgeLeftover(move.GetId())
 			v.whole("restored")
 		})
 	})
@@ -216,6 +216,31 @@ func TestRestoreFindsOldCopyOfDeletedVolume(t *testing.T) {
 		r.awaitBack("db")
 		says(t, r.try("cluster status").Output, "ashlar volume accept db")
 	})
+}
+
+// TestRestoreReportsLeftoverCopy: the disk of a copy that the backup was about to delete returns after the reconciliation.
+func TestRestoreReportsLeftoverCopy(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newRack(t, threeDisks)
+		fast := r.addPool(1024)
+		r.switchWithoutOldDisk(fast)
+		r.run("metadata backup $DIR/moved")
+
+		r.loseMetadata("moved")
+		r.awaitBack("db")
+		restart(fast)
+		r.purgeLeftover(r.shown("db").GetId())
+	})
+}
+
+// purgeLeftover waits for the alarm about an unused copy in the pool "fast", and frees its space.
+func (r *rack) purgeLeftover(id uint64) {
+	r.t.Helper()
+	r.AwaitAlarm("volume-unrecorded", waitMax)
+	time.Sleep(10 * time.Second) // a purge covers only the copysets whose leaders have reported
+	r.run("volume purge %d", id)
+	r.awaitPoolData("fast", 0)
+	r.healthy()
 }
 
 // TestRestoreRightAfterSwitch: a volume that the metadata lacks has only the description from during its move.
