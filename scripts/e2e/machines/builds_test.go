@@ -57,6 +57,7 @@ func releaseProgram(t *testing.T, commit, variable string) string {
 
 // release returns an earlier release; see releaseProgram.
 func (s *site) release(commit, variable string) build {
+	s.withoutProxy = true
 	path := filepath.Join(s.dir, "ashlar-"+commit)
 	system(s.t, "cp", releaseProgram(s.t, commit, variable), path) // machines need hard links
 	return buildAt(s.t, path)

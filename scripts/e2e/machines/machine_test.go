@@ -119,7 +119,9 @@ func (m *machine) command(ctx context.Context, line string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "nsenter", "-t", m.pid(), "-n", "-m", "-u", "-p", "bash", "-o", "pipefail", "-c", line)
 	cmd.Env = []string{"HOME=" + filepath.Join(m.dir, "system/root"), "PATH=" + filepath.Join(m.dir, "bin") + ":/usr/sbin:/usr/bin:/sbin:/bin"}
 	// Nothing in a cluster may use a proxy, so every machine has a dead one. Only the test's own servers are exempt.
-	cmd.Env = append(cmd.Env, "HTTP_PROXY=http://127.0.0.1:9", "HTTPS_PROXY=http://127.0.0.1:9", "NO_PROXY="+m.site.address(100))
+	if !m.site.withoutProxy {
+		cmd.Env = append(cmd.Env, "HTTP_PROXY=http://127.0.0.1:9", "HTTPS_PROXY=http://127.0.0.1:9", "NO_PROXY="+m.site.address(100))
+	}
 	cmd.WaitDelay = time.Second
 	return cmd
 }

@@ -18,6 +18,8 @@ type site struct {
 	dir    string
 	// machines counts the machines that were added.
 	machines int
+	// withoutProxy is set if an earlier release runs here, whose built-in etcd obeys HTTP_PROXY.
+	withoutProxy bool
 }
 
 var sites atomic.Int32
