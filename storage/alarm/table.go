@@ -352,7 +352,7 @@ var (
 	VolumeUnrecorded = row(Kind{
 		ID: "volume-unrecorded", Severity: Warning, Title: "Copysets have data of unknown volumes",
 		Text: "Volumes that are not in the metadata hold {amount} per replica: {ids}. They were created after the metadata backup, and no " +
-			"copyset has reported their layout.",
+			"copyset has reported their layout. They may also be copies that a move has left behind.",
 	}, action.Format("Start all machines, and the volumes return by themselves. Those from before feature level 7 need a later metadata "+
 		"backup, such as a copy in DIR/records of a chunkserver: %s. To give a volume up and free its space: %s",
 		action.RestoreAny.If(action.Checked), action.VolumePurgeAnyID.If(action.Otherwise)))

@@ -77,3 +77,14 @@ func TestDamageOfUnrecordedVolume(t *testing.T) {
 		t.Errorf("%v", p.out)
 	}
 }
+
+// TestLeftoverOfDeletedVolume: no remedy purges a volume in the trash because its first copy is left over.
+func TestLeftoverOfDeletedVolume(t *testing.T) {
+	v := &View{
+		Cluster: &topology.View{Usage: map[layout.VolumeID]uint64{7: 4096, 8: 4096, 9: 4096}},
+		Catalog: &catalog.View{Trash: []*catalog.VolumeRecord{{ID: 7, Copy: 8}}},
+	}
+	if got := v.unrecordedVolumes(); len(got) != 1 || got[0] != 9 {
+		t.Errorf("the unrecorded volumes are %v", got)
+	}
+}

@@ -45,6 +45,7 @@ func (p *View) unrecordedVolumes() (ids []layout.VolumeID) {
 	known := map[layout.VolumeID]bool{}
 	for _, v := range p.Catalog.Trash {
 		known[v.CopyID()] = true
+		known[v.ID] = true // its first copy may be left over, but volume purge would take that id for the volume itself
 	}
 	for _, id := range slices.Sorted(maps.Keys(p.Cluster.Usage)) {
 		k := p.Cluster.Kept[id]
