@@ -270,7 +270,7 @@ func (g *Group) frozenContent(ctx context.Context) (*blockstore.Image, error) {
 // reads a voter's copy of each local block. Such voters take no repairs from a former peer, so it fails at a block that
 // only this replica may have.
 func (g *Group) readThrough(voters []layout.ChunkserverID) checkFunc {
-	r := &remoteReader{g: g, voters: voters, reached: map[layout.ChunkserverID]uint64{}}
+	r := &remoteReader{g: g, voters: voters, dropped: map[layout.Base]bool{}}
 	return func(ctx context.Context) error {
 		err := r.run(ctx)
 		if err != nil {
@@ -287,8 +287,8 @@ type remoteReader struct {
 	voters  []layout.ChunkserverID
 	applied uint64
 	pause   func(context.Context, int, time.Duration)
-	// reached has an index that each voter is known to have applied.
-	reached map[layout.ChunkserverID]uint64
+	// dropped are the versions that a voter has lacked after it had applied this replica's entries.
+	dropped map[layout.Base]bool
 	// obstacle is the block at which the last run has failed, or nil.
 	obstacle *blockRun
 }
@@ -415,8 +415,9 @@ func (r *remoteReader) readAny(ctx context.Context, b blockRun) (err error) {
 // readCaughtUp is like read, but returns ErrNoVersion only if the voter has dropped the version. One that lags may have
 // yet to take it.
 func (r *remoteReader) readCaughtUp(ctx context.Context, voter layout.ChunkserverID, b blockRun) error {
+	version := layout.Base{Volume: b.chunk.Volume, Version: b.version}
 	err := r.read(ctx, voter, b)
-	if !errors.Is(err, blockstore.ErrNoVersion) || r.reached[voter] >= r.applied {
+	if !errors.Is(err, blockstore.ErrNoVersion) || r.dropped[version] {
 		return err
 	}
 
@@ -425,7 +426,9 @@ func (r *remoteReader) readCaughtUp(ctx context.Context, voter layout.Chunkserve
 	if err := r.read(ctx, voter, current); err != nil {
 		return fmt.Errorf("it lacks version %d, and may lag: %s", b.version, err.Error()) // not wrapped: it may be ErrNoVersion
 	}
-	return r.read(ctx, voter, b)
+	err = r.read(ctx, voter, b)
+	r.dropped[version] = errors.Is(err, blockstore.ErrNoVersion)
+	return err
 }
 
 func (r *remoteReader) read(ctx context.Context, voter layout.ChunkserverID, b blockRun) (err error) {
@@ -435,9 +438,6 @@ func (r *remoteReader) read(ctx context.Context, voter layout.ChunkserverID, b b
 	began := host.clock.Now()
 	if b.version == 0 {
 		_, err = host.cfg.Transport.ReadBlocks(ctx, voter, r.g.id, b.chunk, off, length, r.applied)
-		if err == nil {
-			r.reached[voter] = r.applied
-		}
 	} else {
 		_, err = host.cfg.Transport.ReadVersion(ctx, voter, r.g.id, b.version, b.chunk, off, length)
 	}

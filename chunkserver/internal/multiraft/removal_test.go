@@ -456,6 +456,27 @@ func TestOldVotersDropVersion(t *testing.T) {
 	})
 }
 
+// TestOldVoterIsReplacedInPlace: a new replica that is still empty does not show that a version was dropped.
+func TestOldVoterIsReplacedInPlace(t *testing.T) {
+	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2}, func(t *testing.T, c *removalTest) {
+		c.halt(3)
+		c.leader(3)
+		c.change(removePeer(3))
+		c.start(3)
+		c.damage(1, onlyInVersion)
+		c.damage(2, onlyInVersion)
+		c.mustWait(errOldVoter, c.prepare(3, 1, 2))
+
+		if err := c.servers[1].host.Remove(c.ctx(), testCopyset, 10); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.servers[1].host.Join(c.ctx(), testCopyset, 11); err != nil {
+			t.Fatal(err)
+		}
+		c.mustWait(errOldVoter, c.prepare(3, 1, 2))
+	})
+}
+
 // TestOldReleaseIsReadOnce: while the voters lack a block, the former peer does not read their other blocks again.
 func TestOldReleaseIsReadOnce(t *testing.T) {
 	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2}, func(t *testing.T, c *removalTest) {
