@@ -421,9 +421,8 @@ func (r *remoteReader) readCaughtUp(ctx context.Context, voter layout.Chunkserve
 		return err
 	}
 
-	current := b
-	current.version = 0
-	if err := r.read(ctx, voter, current); err != nil {
+	// This read only waits for the applied index. Its block belongs to no volume, so it cannot be damaged.
+	if err := r.read(ctx, voter, blockRun{n: 1}); err != nil {
 		return fmt.Errorf("it lacks version %d, and may lag: %s", b.version, err.Error()) // not wrapped: it may be ErrNoVersion
 	}
 	err = r.read(ctx, voter, b)

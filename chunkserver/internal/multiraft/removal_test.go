@@ -477,6 +477,23 @@ func TestOldVoterIsReplacedInPlace(t *testing.T) {
 	})
 }
 
+// TestDroppedVersionOfLostBlock: a dropped version delays nothing, also if no replica has the block's current data.
+func TestDroppedVersionOfLostBlock(t *testing.T) {
+	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2}, func(_ *testing.T, c *removalTest) {
+		c.halt(3)
+		c.leader(3)
+		c.change(removePeer(3))
+		c.retry(copyset.Command{Op: copyset.OpDrop, Seq: 1, Payload: cut.Volumes([]layout.VolumeID{c.chunk.Volume})})
+		c.equal(1, 2)
+
+		c.start(3)
+		for _, id := range []layout.ChunkserverID{1, 2, 3} {
+			c.damage(id, inCurrent)
+		}
+		c.mustSucceed(c.prepare(3, 1, 2))
+	})
+}
+
 // TestOldReleaseIsReadOnce: while the voters lack a block, the former peer does not read their other blocks again.
 func TestOldReleaseIsReadOnce(t *testing.T) {
 	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2}, func(t *testing.T, c *removalTest) {
