@@ -117,7 +117,7 @@ func (g *Group) askVoters(ctx context.Context, voters []layout.ChunkserverID, q 
 		}
 	}
 	if len(old) > 0 {
-		return g.host.checks.result(checkKey{g, g.peer}, true, func() checkFunc { return g.readThrough(old) })
+		return g.host.checks.result(checkKey{g, g.peer, q.Salvage}, true, func() checkFunc { return g.readThrough(old) })
 	}
 
 	if len(responses) == 0 {
@@ -174,7 +174,7 @@ func (g *Group) checkBlocks(q Removal) error {
 	if at := time.Duration(g.intact.Load()); at != 0 && g.host.now()-at < checkValid {
 		return nil
 	}
-	return g.host.checks.result(checkKey{g, q.Peer}, q.Start, func() checkFunc { return g.restoreFrom(q.Chunkserver) })
+	return g.host.checks.result(checkKey{g, q.Peer, g.Salvage()}, q.Start, func() checkFunc { return g.restoreFrom(q.Chunkserver) })
 }
 
 // checkChange delays the removal of a voter in the two cases in which PrepareRemoval would come too late:

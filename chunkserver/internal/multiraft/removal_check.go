@@ -39,6 +39,8 @@ type checkFunc func(context.Context) error
 type checkKey struct {
 	g    *Group
 	peer layout.PeerID
+	// salvage is the number of the group's last salvage, which voids the checks before it.
+	salvage uint64
 }
 
 // check is the state of one check. err is its last result, and until says when that expires or is retried.

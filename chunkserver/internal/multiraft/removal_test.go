@@ -494,6 +494,24 @@ func TestDroppedVersionOfLostBlock(t *testing.T) {
 	})
 }
 
+// TestSalvageVoidsCheck: what the voters have served before a salvage says nothing about the writes that follow it.
+func TestSalvageVoidsCheck(t *testing.T) {
+	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2, 4}, func(_ *testing.T, c *removalTest) {
+		c.halt(3)
+		c.leader(3)
+		c.change(removePeer(3))
+		c.start(3)
+		c.mustSucceed(c.prepare(3, 1, 2))
+
+		c.halt(1)
+		c.halt(2)
+		c.salvage(3, salvageOrder(2, 30))
+		c.open(3, 2)
+		c.retry(c.command(1, 9))
+		c.mustWait(errOldVoter, c.prepare(3, 1, 2))
+	})
+}
+
 // TestOldReleaseIsReadOnce: while the voters lack a block, the former peer does not read their other blocks again.
 func TestOldReleaseIsReadOnce(t *testing.T) {
 	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2}, func(t *testing.T, c *removalTest) {
