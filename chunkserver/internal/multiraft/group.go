@@ -45,6 +45,8 @@ type Group struct {
 	// leftAfter is set once the replica is to be deleted, to the number of its last salvage; see leaving.
 	leftAfter   atomic.Pointer[uint64]
 	removalWait atomic.Pointer[removalWait]
+	// oldVoters are the voters without a removal check that have responded to the last order; see readThrough.
+	oldVoters atomic.Pointer[[]layout.ChunkserverID]
 	// obstacle is the damaged block at which the last raft snapshot has failed, or nil.
 	obstacle atomic.Pointer[apply.Damage]
 	// truncation orders log truncations before the log's removal. A truncation names only the copyset, which may have

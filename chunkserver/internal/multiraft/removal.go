@@ -117,7 +117,8 @@ func (g *Group) askVoters(ctx context.Context, voters []layout.ChunkserverID, q 
 		}
 	}
 	if len(old) > 0 {
-		return g.host.checks.result(checkKey{g, g.peer, q.Salvage}, true, func() checkFunc { return g.readThrough(old) })
+		g.oldVoters.Store(&old)
+		return g.host.checks.result(checkKey{g, g.peer, q.Salvage}, true, g.readThrough)
 	}
 
 	if len(responses) == 0 {

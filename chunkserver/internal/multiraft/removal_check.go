@@ -271,8 +271,8 @@ func (g *Group) frozenContent(ctx context.Context) (*blockstore.Image, error) {
 // readThrough returns a former peer's check against voters of release 0.4.0 or earlier, which cannot check themselves. It
 // reads a voter's copy of each local block. Such voters take no repairs from a former peer, so it fails at a block that
 // only this replica may have.
-func (g *Group) readThrough(voters []layout.ChunkserverID) checkFunc {
-	r := &remoteReader{g: g, voters: voters, dropped: map[layout.Base]bool{}}
+func (g *Group) readThrough() checkFunc {
+	r := &remoteReader{g: g, dropped: map[layout.Base]bool{}}
 	return func(ctx context.Context) error {
 		err := r.run(ctx)
 		if err != nil {
@@ -303,6 +303,7 @@ type blockRun struct {
 }
 
 func (r *remoteReader) run(ctx context.Context) error {
+	r.voters = slices.Clone(*r.g.oldVoters.Load()) // they may have changed since the last run
 	r.pause = r.g.pace()
 	if r.obstacle != nil { // first, or each retry would read everything up to that block again
 		err := r.confirm(ctx, *r.obstacle)

@@ -512,6 +512,30 @@ func TestSalvageVoidsCheck(t *testing.T) {
 	})
 }
 
+// TestOldVotersAreReplaced: the check continues with the voters of the last order.
+func TestOldVotersAreReplaced(t *testing.T) {
+	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2, 4}, func(_ *testing.T, c *removalTest) {
+		c.halt(3)
+		c.leader(3)
+		c.change(removePeer(3))
+		c.start(3)
+		c.net.isolate(3, true)
+		c.mustWait(errOldVoter, c.prepare(3, 1, 2))
+
+		c.grow(c.leader(3), 4, 40, true)
+		c.until("the new peer leads", func() bool {
+			_ = c.group(c.leader(3)).TransferLeader(c.ctx(), 40) // retried
+			return leased(c.group(4))
+		})
+		for _, id := range []layout.ChunkserverID{1, 2} {
+			c.change(removePeer(id))
+			c.halt(id)
+		}
+		c.net.isolate(3, false)
+		c.mustSucceed(c.prepare(3, 4))
+	})
+}
+
 // TestOldReleaseIsReadOnce: while the voters lack a block, the former peer does not read their other blocks again.
 func TestOldReleaseIsReadOnce(t *testing.T) {
 	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2}, func(t *testing.T, c *removalTest) {
