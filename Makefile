@@ -51,7 +51,7 @@ RACE_PKGS    = $(filter-out %/scripts/lint $(if $(SHORT),$(CLUSTER_PKGS)),$(shel
 # The packages whose tests run daemons or connections against the real clock. "make test-all" does not run them beside
 # other layers.
 REAL_TIME_PKGS = $(addprefix $(MODULE)/,chunkserver chunkserver/internal/multiraft chunkserver/internal/peernet \
-                 cmd/ashlar $(addprefix cmd/ashlar/internal/,daemon dev etcdmember machine setup) gateway \
+                 cmd/ashlar internal/admin/dev internal/machine $(addprefix internal/machine/,daemon etcdmember setup) gateway \
                  gateway/internal/iscsi/portal metaserver/internal/election storage/metaclient storage/stream)
 
 # The simulations: tests that draw operations and faults from a seed, and compare the result with a model or check the
@@ -77,10 +77,10 @@ SIM_COUNT ?= 20
 SYSTEM_PKGS = ./scripts/e2e ./scripts/e2e/browser
 E2E_PKGS    = $(SYSTEM_PKGS) ./scripts/e2e/machines
 
-# The stamp becomes the version: see cmd/ashlar/internal/daemon/version.go. It is empty outside a git clone.
+# The stamp becomes the version: see internal/machine/daemon/version.go. It is empty outside a git clone.
 STAMP ?= $(shell test -e .git && commit=$$(git log -1 --no-show-signature --format=%H,%ct 2>/dev/null) && \
   echo "$$(git describe --tags --match 'v[0-9]*' 2>/dev/null),$$commit$$(test -z "$$(git status --porcelain)" || echo ,dirty)")
-LDFLAGS = $(addprefix -X github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon.stamp=,$(STAMP))
+LDFLAGS = $(addprefix -X github.com/ashlar-storage/ashlar/internal/machine/daemon.stamp=,$(STAMP))
 
 .DEFAULT_GOAL := help
 .PHONY: help
@@ -121,7 +121,7 @@ run: build ## build and run a whole cluster on this machine in the foreground (a
 gen: $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc ## make the Go code of api/**/*.proto (needs protoc)
 	bash scripts/gen.sh
 
-# The tests that check the generated files also write them: see internal/reference.
+# The tests that check the generated files also write them: see internal/testsupport/reference.
 REFERENCE_PKGS = $(dir $(shell find . -path ./scripts/e2e/cache -prune -o -name reference_test.go -print))
 .PHONY: reference alarms
 reference: ## generate docs/reference and packaging/ashlar.rules.yml from the code
@@ -241,7 +241,7 @@ test-e2e: installed build $(LAYER) $(SYSTEM_TOOLS) ## libiscsi and QEMU on this 
 .PHONY: test-root
 test-root: root installed build $(LAYER) $(SYSTEM_TOOLS) ## installed machines in namespaces, loop devices and file owners (needs make test-deps and root)
 	@$(call layer,root,$(ROOT_BUDGET)) $(GO_TEST) -p 1 -tags e2e -timeout $(ROOT_BUDGET) \
-	  ./storage/trust ./internal/host ./cmd/ashlar/internal/setup ./scripts/e2e/machines
+	  ./storage/trust ./internal/hosts/host ./internal/machine/setup ./scripts/e2e/machines
 
 .PHONY: root installed
 root:
@@ -301,7 +301,7 @@ e2e-ocfs2: build ## not in make test-all: docs/ocfs2.md with OCFS2, fence_mpath 
 .PHONY: soak-life
 soak-life: ## random lives of a cluster in virtual time, for LIFE_TIME (1h) from LIFE_SEED on (the clock); failures stay in bin/life
 	@mkdir -p bin/life
-	$(GO) test -v -count=1 -tags $(TAGS) -timeout 0 -run '^TestSoak$$' ./cmd/ashlar/internal/life -life.dir '$(CURDIR)/bin/life' \
+	$(GO) test -v -count=1 -tags $(TAGS) -timeout 0 -run '^TestSoak$$' ./test/life -life.dir '$(CURDIR)/bin/life' \
 	  -life.time $(or $(LIFE_TIME),1h) -life.seed $(or $(LIFE_SEED),$$(date +%s)) -life.with '$(LIFE_WITH)'
 
 .PHONY: soak-restore

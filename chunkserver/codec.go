@@ -6,7 +6,7 @@ import (
 	"google.golang.org/grpc/mem"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
-	"github.com/ashlar-storage/ashlar/internal/volumeio/bulkcodec"
+	"github.com/ashlar-storage/ashlar/internal/base/bulkcodec"
 )
 
 // versionBuffers holds the data of the replies of ReadVersion.

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
-	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
-	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 

@@ -4,7 +4,7 @@ import (
 	"os"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/blockdev"
+	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
 )
 
 // location returns the machine, directory and device of the chunkserver.

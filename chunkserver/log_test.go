@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 )
 
 // TestDamagedLog: a chunkserver starts with a bad sector in a header of its raft log. With more damage than the log can make up for it says where that

@@ -6,7 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/ashlar-storage/ashlar/internal/wait"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/recordcopy"
 	"github.com/ashlar-storage/ashlar/storage/vfs"

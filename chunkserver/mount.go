@@ -9,7 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/diskmarker"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/heartbeat"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/smallfile"
-	"github.com/ashlar-storage/ashlar/internal/action"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )

@@ -7,7 +7,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/peernet"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/throttle"
-	"github.com/ashlar-storage/ashlar/internal/wait"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 )
 

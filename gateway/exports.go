@@ -12,7 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/vpd"
 	"github.com/ashlar-storage/ashlar/gateway/internal/volumes"
-	"github.com/ashlar-storage/ashlar/internal/naa"
+	"github.com/ashlar-storage/ashlar/internal/control/naa"
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )

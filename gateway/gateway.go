@@ -40,7 +40,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/volumes"
-	"github.com/ashlar-storage/ashlar/internal/wait"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testenv"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

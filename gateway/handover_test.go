@@ -20,7 +20,7 @@ import (
 // loadFixture returns the state of format 1, with new sockets: a listener, and the connection of its only session. That
 // session holds a persistent reservation, and has written to a volume with a limit. The file was made by
 //
-//	go test -run TestHandover/changes ./cmd/ashlar/internal/daemon -handover.fixture FILE
+//	go test -run TestHandover/changes ./internal/machine/daemon -handover.fixture FILE
 func loadFixture(t *testing.T) (*handoverstate.Gateway, Config) {
 	data, err := os.ReadFile("testdata/handover-1.binpb")
 	must(t, err)

@@ -8,7 +8,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/portal"
-	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/base/network"
 )
 
 // linkGrace is how long an address has to be without a link before it is down, so that a bond's failover does not count.

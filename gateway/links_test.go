@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/portal"
-	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/base/network"
 )
 
 func TestPortalLinks(t *testing.T) {

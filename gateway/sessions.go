@@ -15,9 +15,9 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/portal"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi"
-	"github.com/ashlar-storage/ashlar/internal/apistate"
-	"github.com/ashlar-storage/ashlar/internal/network"
-	"github.com/ashlar-storage/ashlar/internal/wait"
+	"github.com/ashlar-storage/ashlar/internal/base/network"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
 
 // Sessions are reported to the metaserver every second. With more than sessionsFew sessions, reports are less frequent

@@ -11,10 +11,10 @@ import (
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/diskkey"
-	"github.com/ashlar-storage/ashlar/internal/recoverykey"
-	"github.com/ashlar-storage/ashlar/internal/testcluster"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/internal/control/diskkey"
+	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/base/network"
 )
 
 // TestChannelsAreRestored: a backup has the channels with their secrets, and no events. The restore is an event.

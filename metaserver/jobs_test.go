@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs/jobstest"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"

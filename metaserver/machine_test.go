@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testetcd"
 )
 
 // TestReportMachine: only a machine reports, only about itself, and nothing that it says reaches a screen or the audit log as it is.

@@ -12,9 +12,9 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
-	"github.com/ashlar-storage/ashlar/internal/testenv"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 )
 

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testcluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
 	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/volumeio/direct"
+	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/direct"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/moves"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"

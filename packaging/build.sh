@@ -66,7 +66,7 @@ stage_files() {
   changelog ashlar | put changelog.gz
   changelog ashlar-proxmox | put proxmox-changelog.gz
   sed '/^Comment:/,+1d' packaging/copyright | put proxmox-copyright # the comment is about the binary
-  cp -r packaging internal/host/12-ashlar.rules "$stage/"
+  cp -r packaging internal/hosts/host/12-ashlar.rules "$stage/"
   chmod -R a+rX "$stage"
   find "$stage" -exec touch -d "@$SOURCE_DATE_EPOCH" {} +
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ashlar-storage/ashlar/internal/action"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 )
 
 // exampleValues has a valid value for each {name} in the commands of package action.

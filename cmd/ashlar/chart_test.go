@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ashlar-storage/ashlar/internal/csi"
+	"github.com/ashlar-storage/ashlar/internal/hosts/csi"
 )
 
 // These tests check the Helm chart and its page without helm. "make e2e-kubernetes" installs the chart.

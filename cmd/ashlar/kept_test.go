@@ -15,8 +15,8 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/dev"
-	"github.com/ashlar-storage/ashlar/internal/testenv"
+	"github.com/ashlar-storage/ashlar/internal/admin/dev"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
 	"github.com/ashlar-storage/ashlar/scripts/kept"
 	"github.com/ashlar-storage/ashlar/storage/level"

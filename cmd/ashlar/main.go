@@ -28,7 +28,7 @@
 //	internal/proxmox    the operations of the Proxmox VE storage plugin
 //	internal/report     the archive of "cluster report", shared by cli and console
 //	internal/flagrepeat flags that are given more than once
-//	internal/format     parsing and formatting of sizes, durations and text
+//	internal/base/format     parsing and formatting of sizes, durations and text
 //	internal/imagefile  the disk image formats that a volume can be created from
 //	internal/manpage    manual pages from the help texts
 //	internal/systemd    the connection to the packages' systemd unit
@@ -47,12 +47,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/cli"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/csicmd"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/dev"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/manpage"
+	"github.com/ashlar-storage/ashlar/internal/admin/cli"
+	"github.com/ashlar-storage/ashlar/internal/admin/csicmd"
+	"github.com/ashlar-storage/ashlar/internal/admin/dev"
+	"github.com/ashlar-storage/ashlar/internal/admin/manpage"
+	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
 )
 
 func main() {

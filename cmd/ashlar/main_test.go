@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
 )
 
 // enter runs a command line and returns what it printed on stdout.

@@ -10,9 +10,9 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/machine"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/systemd"
-	"github.com/ashlar-storage/ashlar/internal/testenv"
+	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/machine/systemd"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // These tests check the files in packaging/ without building a package. "make test-package" installs one in a VM.

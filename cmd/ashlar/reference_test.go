@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/ashlar-storage/ashlar/internal/reference"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/reference"
 )
 
 // commandDoc is the section of a command in cli.md. Description, Aliases and Common are Markdown.

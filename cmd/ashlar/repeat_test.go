@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/cli"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/flagrepeat"
+	"github.com/ashlar-storage/ashlar/internal/admin/cli"
+	"github.com/ashlar-storage/ashlar/internal/admin/flagrepeat"
 )
 
 // listUsage matches the help of a flag that takes a list.

@@ -1,7 +1,7 @@
 package PVE::Storage::Custom::AshlarPlugin;
 
 # The Proxmox VE storage type "ashlar". Each method that needs the cluster or a device runs "ashlar proxmox OPERATION",
-# which has the logic (cmd/ashlar/internal/proxmox). docs/proxmox.md is the manual.
+# which has the logic (internal/hosts/proxmox). docs/proxmox.md is the manual.
 
 use strict;
 use warnings;

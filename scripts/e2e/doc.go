@@ -1,6 +1,6 @@
 // Package e2e contains the end-to-end tests. They start bin/ashlar as a user would, and connect to it with common
 // initiators and with the project's own. All of them need the build tag e2e. A test that needs no real process or other
-// program belongs in cmd/ashlar/internal/scenario, which runs in virtual time.
+// program belongs in test/scenario, which runs in virtual time.
 //
 //	host_test.go         libiscsi's tools and QEMU's block layer
 //	vm_test.go           open-iscsi, ext4 and fio in a small Linux VM (see vm/)

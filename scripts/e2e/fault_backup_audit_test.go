@@ -22,7 +22,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/bucket"
+	"github.com/ashlar-storage/ashlar/internal/backup/bucket"
 )
 
 // auditedRepository reads a repository as docs/reference/backup-format.md describes it. It shares no code with package

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/bucket/buckettest"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/buckettest"
 )
 
 // requestKind returns the operation of a request and the kind of its object, such as "put data".

@@ -53,7 +53,7 @@ func otherBuild(t *testing.T) string {
 	}
 	path := filepath.Join(t.TempDir(), "ashlar")
 	tool(t, 10*time.Minute, "go", "build", "-o", path,
-		"-ldflags", "-X github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon.stamp=v9.9.9,000000000000,0", "../../cmd/ashlar")
+		"-ldflags", "-X github.com/ashlar-storage/ashlar/internal/machine/daemon.stamp=v9.9.9,000000000000,0", "../../cmd/ashlar")
 	return path
 }
 

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/bucket/buckettest"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/buckettest"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 )
 

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/bucket/buckettest"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/buckettest"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
 )
 

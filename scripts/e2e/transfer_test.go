@@ -18,8 +18,8 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/volumeio"
-	"github.com/ashlar-storage/ashlar/internal/volumeio/direct"
+	"github.com/ashlar-storage/ashlar/internal/backup/volumeio"
+	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/direct"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"

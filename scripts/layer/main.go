@@ -5,7 +5,7 @@
 //
 // The first form runs a command that prints the events of "go test -json", in a process group that is killed when the
 // budget expires. It prints one line per package and the output of failed tests, and appends the counts to FILE as a
-// line of JSON. It ends by naming what skipped tests lacked (see internal/testenv), and exits 1 if anything failed.
+// line of JSON. It ends by naming what skipped tests lacked (see internal/testsupport/testenv), and exits 1 if anything failed.
 //
 // The second form prints a table and, as its last line, "N passed, N failed, N skipped". It exits 1 if anything failed
 // or nothing ran.

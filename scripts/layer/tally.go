@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/testenv"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // outputMax is the most output of one failed test that is shown, in bytes. The end is shown, because it tells the

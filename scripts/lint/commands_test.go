@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/testenv"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // commandMax bounds one command. With cold caches, the linter compiles and analyzes every dependency. The limit is below

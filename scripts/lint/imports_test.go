@@ -23,7 +23,7 @@ var none = []string{}
 var noIO = []string{"net", "os", "syscall", "golang.org/x/sys"}
 
 // general are the packages that any package may import, unless its row allows none at all.
-var general = []string{"internal/format", "internal/wait"}
+var general = []string{"internal/base/format", "internal/base/wait"}
 
 // sessionState has the messages of a gateway's handover. Each package that has such state fills in its own.
 const sessionState = "gateway/internal/sessionstate"
@@ -36,39 +36,39 @@ var table = []rule{
 	{from: "storage/cut", inside: []string{"storage/layout"}, only: "std", ban: noIO, why: "the order of steps, which others send"},
 	{from: "storage/clock", inside: none, ban: []string{"net", "os"}, why: "a clock asks the kernel for the time, and nothing else"},
 	{from: "storage/iscsiname", inside: none, only: "std", ban: noIO, why: "a name is a string"},
-	{from: "internal/action", inside: none, only: "std", ban: noIO, why: "texts and a table"},
-	{from: "storage/alarm", inside: []string{"internal/action"}, only: "std", ban: noIO, why: "a table"},
+	{from: "internal/base/action", inside: none, only: "std", ban: noIO, why: "texts and a table"},
+	{from: "storage/alarm", inside: []string{"internal/base/action"}, only: "std", ban: noIO, why: "a table"},
 	{from: "storage/latency", inside: none, only: "std", ban: noIO, why: "buckets are arithmetic"},
 	{from: "storage/protofield", inside: none, ban: noIO, why: "a codec"},
 	{from: "storage/chunkwire", inside: []string{"storage/layout", "storage/protofield", "storage/stream"}, ban: noIO, why: "a codec"},
-	{from: "internal/atomicfile", inside: none, only: "std", why: "it writes files, for daemons and commands alike"},
-	{from: "internal/blockdev", inside: none, why: "it reads sysfs, for daemons and commands alike"},
+	{from: "internal/base/atomicfile", inside: none, only: "std", why: "it writes files, for daemons and commands alike"},
+	{from: "internal/base/blockdev", inside: none, why: "it reads sysfs, for daemons and commands alike"},
 	{
-		from: "internal/bucket", inside: []string{"internal/action", "internal/blockdev", "internal/network"}, ban: []string{"github.com/aws/aws-sdk-go-v2/config"},
+		from: "internal/backup/bucket", inside: []string{"internal/base/action", "internal/base/blockdev", "internal/base/network"}, ban: []string{"github.com/aws/aws-sdk-go-v2/config"},
 		why: "a bucket uses only the settings and credentials that it is given",
 	},
-	{from: "internal/backuporder", inside: none, only: "std", ban: noIO, why: "an order of ids and times"},
-	{from: "internal/labels", inside: none, only: "std", ban: noIO, why: "a label is a string"},
+	{from: "internal/backup/backuporder", inside: none, only: "std", ban: noIO, why: "an order of ids and times"},
+	{from: "internal/control/labels", inside: none, only: "std", ban: noIO, why: "a label is a string"},
 	{
-		from: "internal/host/...", inside: []string{"internal/host/...", "internal/atomicfile", "internal/blockdev", "cmd/ashlar/initiator/wire"},
+		from: "internal/hosts/host/...", inside: []string{"internal/hosts/host/...", "internal/base/atomicfile", "internal/base/blockdev", "cmd/ashlar/initiator/wire"},
 		why: "a host needs no metaserver to attach a volume",
 	},
 	{
-		from: "internal/csi/node", inside: []string{"internal/blockdev", "internal/csi/publish", "internal/host/..."},
+		from: "internal/hosts/csi/node", inside: []string{"internal/base/blockdev", "internal/hosts/csi/publish", "internal/hosts/host/..."},
 		why: "a node has no token, and never calls the cluster",
 	},
-	{from: "internal/network", inside: none, only: "std", why: "it opens sockets, for daemons and initiators alike"},
-	{from: "internal/format", inside: none, why: "text, for daemons and commands alike"},
-	{from: "internal/wait", inside: none, only: "std", ban: noIO, why: "timers"},
-	{from: "internal/iolock", inside: none, only: "std", ban: noIO, why: "a mutex"},
-	{from: "internal/payload", inside: none, only: "std", ban: noIO, why: "memory knows no holder"},
+	{from: "internal/base/network", inside: none, only: "std", why: "it opens sockets, for daemons and initiators alike"},
+	{from: "internal/base/format", inside: none, why: "text, for daemons and commands alike"},
+	{from: "internal/base/wait", inside: none, only: "std", ban: noIO, why: "timers"},
+	{from: "internal/base/iolock", inside: none, only: "std", ban: noIO, why: "a mutex"},
+	{from: "internal/base/payload", inside: none, only: "std", ban: noIO, why: "memory knows no holder"},
 	{
 		from:   "storage/stream",
-		inside: []string{"internal/network", "internal/payload", "storage/clock", "storage/layout", "storage/socket", "storage/trust", "storage/vfs"},
+		inside: []string{"internal/base/network", "internal/base/payload", "storage/clock", "storage/layout", "storage/socket", "storage/trust", "storage/vfs"},
 		ban:    []string{"google.golang.org/grpc"}, why: "streams know no batch",
 	},
 	{from: "storage/linearizability", inside: none, ban: noIO, why: "answers are judged by their text"},
-	{from: "storage/...", inside: []string{"storage/...", "api/...", "internal/action", "internal/iolock", "internal/network", "internal/payload"}, why: "the library never knows a daemon"},
+	{from: "storage/...", inside: []string{"storage/...", "api/...", "internal/base/action", "internal/base/iolock", "internal/base/network", "internal/base/payload"}, why: "the library never knows a daemon"},
 
 	{from: "gateway/internal/iscsi/pdu", inside: none, only: "std", ban: noIO, why: "pdu is a codec"},
 	{
@@ -124,7 +124,7 @@ var table = []rule{
 		from: "gateway/internal/...", except: []string{"gateway/internal/volumes"}, ban: []string{module + "/storage/volume"},
 		why: "only package volumes joins SCSI to storage/volume",
 	},
-	{from: "gateway/...", inside: []string{"gateway/...", "storage/...", "api/...", "configs", "internal/apistate", "internal/naa", "internal/network"}, why: "daemons meet through api/"},
+	{from: "gateway/...", inside: []string{"gateway/...", "storage/...", "api/...", "configs", "internal/control/apistate", "internal/control/naa", "internal/base/network"}, why: "daemons meet through api/"},
 
 	{from: "chunkserver/internal/copyset", ban: noIO, why: "copyset is pure"},
 	{
@@ -142,7 +142,7 @@ var table = []rule{
 		inside: []string{
 			"chunkserver/internal/copyset", "chunkserver/internal/groupcommit", "chunkserver/internal/raftsnap", "chunkserver/internal/lease",
 			"chunkserver/internal/quiesce", "chunkserver/internal/sched", "chunkserver/internal/sideload", "storage/layout", "storage/raftlog",
-			"chunkserver/internal/diskspace", "internal/payload",
+			"chunkserver/internal/diskspace", "internal/base/payload",
 		},
 		ban: noIO, why: "a raft node reaches the data through its Replica",
 	},
@@ -173,8 +173,8 @@ var table = []rule{
 	{
 		from: "chunkserver/...",
 		inside: []string{
-			"chunkserver/...", "storage/...", "api/...", "configs", "internal/action", "internal/blockdev", "internal/iolock", "internal/network",
-			"internal/payload", "internal/volumeio/bulkcodec",
+			"chunkserver/...", "storage/...", "api/...", "configs", "internal/base/action", "internal/base/blockdev", "internal/base/iolock", "internal/base/network",
+			"internal/base/payload", "internal/base/bulkcodec",
 		},
 		why: "daemons meet through api/",
 	},
@@ -186,30 +186,31 @@ var table = []rule{
 	{
 		from: "metaserver/...",
 		inside: []string{
-			"metaserver/...", "storage/...", "api/...", "configs", "internal/action", "internal/advice", "internal/apistate",
-			"internal/atomicfile", "internal/backuporder", "internal/blockdev", "internal/bucket", "internal/diskkey",
-			"internal/etcdwire", "internal/iolock", "internal/labels", "internal/lastpath", "internal/naa", "internal/network", "internal/outage",
-			"internal/recoverykey", "internal/volumeio/...",
+			"metaserver/...", "storage/...", "api/...", "configs", "internal/base/action", "internal/base/advice", "internal/control/apistate",
+			"internal/base/atomicfile", "internal/backup/backuporder", "internal/base/blockdev", "internal/backup/bucket", "internal/control/diskkey",
+			"internal/control/etcdwire", "internal/base/iolock", "internal/control/labels", "internal/control/lastpath", "internal/control/naa", "internal/base/network", "internal/control/outage",
+			"internal/control/recoverykey", "internal/backup/volumeio/...", "internal/base/bulkcodec",
 		},
 		why: "daemons meet through api/",
 	},
 
 	{from: "api/...", inside: []string{"api/..."}, why: "api holds generated code and nothing else"},
-	{from: "cmd/...", except: []string{"cmd/ashlar/internal/transcript"}, ban: []string{module + "/scripts"}, why: "the product knows no script"},
+	{from: "cmd/...", ban: []string{module + "/scripts"}, why: "the product knows no script"},
+	{from: "internal/...", except: []string{"internal/testsupport/..."}, ban: []string{module + "/scripts"}, why: "the product knows no script"},
 	{
-		from: "cmd/ashlar/initiator/...", inside: []string{"internal/network"}, only: "std",
+		from: "cmd/ashlar/initiator/...", inside: []string{"internal/base/network"}, only: "std",
 		why: "the initiator shares no code with the target",
 	},
 	{
-		from: "cmd/ashlar/internal/console", ban: []string{module + "/cmd/ashlar/internal/cli", "github.com/spf13/cobra"},
+		from: "internal/admin/console", ban: []string{module + "/internal/admin/cli", "github.com/spf13/cobra"},
 		why: "the console imports no CLI code",
 	},
 	{
-		from: "cmd/ashlar/internal/selftest/...", inside: []string{"cmd/ashlar/initiator/...", "cmd/ashlar/internal/selftest/..."}, only: "std",
+		from: "internal/hosts/selftest/...", inside: []string{"cmd/ashlar/initiator/...", "internal/hosts/selftest/..."}, only: "std",
 		why: "selftest knows no target",
 	},
 	{
-		from: "scripts/e2e/initiator/...", inside: []string{"scripts/e2e/initiator/...", "cmd/ashlar/initiator/...", "internal/network"},
+		from: "scripts/e2e/initiator/...", inside: []string{"scripts/e2e/initiator/...", "cmd/ashlar/initiator/...", "internal/base/network"},
 		only: "std", why: "the initiators of the tests share no code with the target",
 	},
 }
@@ -222,7 +223,7 @@ var apiImporters = []string{
 	"gateway/internal/handoverstate", // its messages contain the exports and the queued requests
 	"gateway/internal/volumes",
 	"storage/volume",
-	"internal/volumeio/...",
+	"internal/backup/volumeio/...",
 	"storage/chunkclient",
 	"storage/chunkwire", // its test
 	"storage/exports",
@@ -244,13 +245,13 @@ var apiImporters = []string{
 	"metaserver/internal/etcdmembers",
 	"metaserver/internal/maintenance",
 	"metaserver/internal/stopcheck",
-	"internal/worker/...",
-	"internal/testcluster/...",
-	"internal/csi/...",
-	"internal/apistate",
-	"internal/lastpath",
-	"internal/etcdwire",
-	"internal/outage",
+	"internal/backup/worker/...",
+	"internal/testsupport/testcluster/...",
+	"internal/hosts/csi/...",
+	"internal/control/apistate",
+	"internal/control/lastpath",
+	"internal/control/etcdwire",
+	"internal/control/outage",
 	"metaserver/internal/noquorum",
 	"metaserver/internal/metastore",
 	"metaserver/internal/clusterview",
@@ -263,6 +264,12 @@ var apiImporters = []string{
 	"metaserver/internal/topology",
 	"metaserver/internal/snapshots",
 	"cmd/ashlar/...",
+	"internal/admin/...",
+	"internal/machine/...",
+	"internal/hosts/hostcmd",
+	"internal/hosts/proxmox",
+	"internal/testsupport/transcript",
+	"test/...",
 }
 
 // isStd reports whether an import path is of the standard library: its first element has no dot.
@@ -325,7 +332,10 @@ func checkAPIImporters(files []source) []string {
 }
 
 // testOnly are packages for tests. They may import each other, and no binary has them.
-var testOnly = []string{"storage/linearizability", "storage/trust/trusttest", "storage/metaclient/metatest", "metaserver/internal/storetest", "metaserver/internal/jobs/jobstest", "chunkserver/internal/sim/...", "internal/reference", "internal/bucket/buckettest", "internal/testenv", "internal/network/simnet", "internal/testcluster/...", "cmd/ashlar/internal/transcript"}
+var testOnly = []string{
+	"storage/linearizability", "storage/trust/trusttest", "storage/metaclient/metatest", "metaserver/internal/storetest",
+	"metaserver/internal/jobs/jobstest", "chunkserver/internal/sim/...", "internal/testsupport/...", "test/...",
+}
 
 // checkTestOnly finds a part of the product that imports a package for tests.
 func checkTestOnly(files []source) []string {
@@ -413,8 +423,8 @@ func TestImportTableCatches(t *testing.T) {
 		{"the library runs a script", "storage/volume/x.go", []string{module + "/scripts/e2e/load"}, []string{"never knows a daemon"}},
 		{"initiator shares the codec", "cmd/ashlar/initiator/wire/x.go", []string{module + "/gateway/internal/iscsi/pdu"}, []string{"shares no code"}},
 		{"test initiator shares the codec", "scripts/e2e/initiator/x.go", []string{module + "/storage/layout"}, []string{"share no code"}},
-		{"selftest uses the tests", "cmd/ashlar/internal/selftest/x.go", []string{module + "/scripts/e2e/initiator/peer"}, []string{"knows no script", "knows no target"}},
-		{"selftest shares a package", "cmd/ashlar/internal/selftest/x.go", []string{module + "/storage/layout"}, []string{"knows no target"}},
+		{"selftest uses the tests", "internal/hosts/selftest/x.go", []string{module + "/scripts/e2e/initiator/peer"}, []string{"knows no script", "knows no target"}},
+		{"selftest shares a package", "internal/hosts/selftest/x.go", []string{module + "/storage/layout"}, []string{"knows no target"}},
 		{"metaserver imports cmd", "metaserver/x.go", []string{module + "/cmd/ashlar"}, []string{"daemons meet through api/"}},
 		{"fine", "gateway/x.go", []string{"net", module + "/storage/volume", module + "/api/meta/v1", module + "/gateway/internal/iscsi/pdu"}, nil},
 	} {

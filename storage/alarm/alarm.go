@@ -8,7 +8,7 @@ import (
 	"maps"
 	"strings"
 
-	"github.com/ashlar-storage/ashlar/internal/action"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 )
 
 // Severity indicates how soon an administrator has to act.

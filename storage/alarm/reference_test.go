@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ashlar-storage/ashlar/internal/reference"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/reference"
 )
 
 var name = regexp.MustCompile(`\{(\w+)\}`)

@@ -1,6 +1,6 @@
 package alarm
 
-import "github.com/ashlar-storage/ashlar/internal/action"
+import "github.com/ashlar-storage/ashlar/internal/base/action"
 
 // All lists every kind of alarm, in the order of docs/reference/alarms.md.
 //

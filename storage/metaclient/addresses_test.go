@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/network"
-	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/base/network"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 	"github.com/ashlar-storage/ashlar/storage/trust/trusttest"
 )

@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/network"
-	"github.com/ashlar-storage/ashlar/internal/payload"
+	"github.com/ashlar-storage/ashlar/internal/base/network"
+	"github.com/ashlar-storage/ashlar/internal/base/payload"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/socket"
 	"github.com/ashlar-storage/ashlar/storage/trust"

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testenv"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 	"github.com/ashlar-storage/ashlar/storage/trust/trusttest"
 )

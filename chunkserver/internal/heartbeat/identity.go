@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/smallfile"
-	"github.com/ashlar-storage/ashlar/internal/iolock"
+	"github.com/ashlar-storage/ashlar/internal/base/iolock"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )

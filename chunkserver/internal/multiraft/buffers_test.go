@@ -10,7 +10,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftnode"
-	"github.com/ashlar-storage/ashlar/internal/payload"
+	"github.com/ashlar-storage/ashlar/internal/base/payload"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 

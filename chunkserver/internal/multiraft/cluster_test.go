@@ -18,7 +18,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
-	"github.com/ashlar-storage/ashlar/internal/testenv"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"

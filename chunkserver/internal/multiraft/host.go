@@ -18,7 +18,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sideload"
-	"github.com/ashlar-storage/ashlar/internal/iolock"
+	"github.com/ashlar-storage/ashlar/internal/base/iolock"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 

@@ -19,7 +19,7 @@ import (
 	"slices"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/smallfile"
-	"github.com/ashlar-storage/ashlar/internal/iolock"
+	"github.com/ashlar-storage/ashlar/internal/base/iolock"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )

@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/ashlar-storage/ashlar/internal/payload"
+	"github.com/ashlar-storage/ashlar/internal/base/payload"
 )
 
 // The data of large entries is in pooled buffers. A node holds one reference to each, on behalf of all readers in this

@@ -6,7 +6,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/diskspace"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiesce"
-	"github.com/ashlar-storage/ashlar/internal/payload"
+	"github.com/ashlar-storage/ashlar/internal/base/payload"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 

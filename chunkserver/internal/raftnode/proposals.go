@@ -8,7 +8,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sideload"
-	"github.com/ashlar-storage/ashlar/internal/payload"
+	"github.com/ashlar-storage/ashlar/internal/base/payload"
 )
 
 // Waiter receives a reply exactly once. Done runs on a goroutine shared with other groups and must not block.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/smallfile"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/throttle"
-	"github.com/ashlar-storage/ashlar/internal/wait"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/ashlar-storage/ashlar/internal/advice"
+	"github.com/ashlar-storage/ashlar/internal/base/advice"
 )
 
 // Kind classifies an Error.

@@ -6,7 +6,7 @@ import (
 	"crypto/sha256"
 	"reflect"
 
-	"github.com/ashlar-storage/ashlar/internal/diskkey"
+	"github.com/ashlar-storage/ashlar/internal/control/diskkey"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )

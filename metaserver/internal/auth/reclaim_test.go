@@ -3,7 +3,7 @@ package auth
 import (
 	"testing"
 
-	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 )
 
 // TestReclaim: the machine takes its former place. The authority stays if the seal key fits, and is otherwise the only

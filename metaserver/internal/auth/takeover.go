@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ashlar-storage/ashlar/internal/action"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/trust"

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/advice"
+	"github.com/ashlar-storage/ashlar/internal/base/advice"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"

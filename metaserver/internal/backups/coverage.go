@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/apistate"
-	"github.com/ashlar-storage/ashlar/internal/labels"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
+	"github.com/ashlar-storage/ashlar/internal/control/labels"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"

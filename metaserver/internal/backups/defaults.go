@@ -10,9 +10,9 @@ import (
 	"unicode"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/advice"
-	"github.com/ashlar-storage/ashlar/internal/format"
-	"github.com/ashlar-storage/ashlar/internal/labels"
+	"github.com/ashlar-storage/ashlar/internal/base/advice"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/internal/control/labels"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"

@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/advice"
-	"github.com/ashlar-storage/ashlar/internal/backuporder"
+	"github.com/ashlar-storage/ashlar/internal/backup/backuporder"
+	"github.com/ashlar-storage/ashlar/internal/base/advice"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 )

@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/format"
-	"github.com/ashlar-storage/ashlar/internal/volumeio/direct"
+	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/direct"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"

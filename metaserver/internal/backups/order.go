@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/backuporder"
+	"github.com/ashlar-storage/ashlar/internal/backup/backuporder"
 )
 
 // OfEarlierSnapshot is as in backuporder.Age.

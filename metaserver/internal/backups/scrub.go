@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"

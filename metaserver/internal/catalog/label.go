@@ -4,7 +4,7 @@ import (
 	"context"
 	"maps"
 
-	"github.com/ashlar-storage/ashlar/internal/labels"
+	"github.com/ashlar-storage/ashlar/internal/control/labels"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )

@@ -7,7 +7,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/ashlar-storage/ashlar/internal/volumeio/replicas"
+	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/replicas"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )

@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/action"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -93,7 +93,7 @@ var (
 func TestRemediesSpellOutNoCommand(t *testing.T) {
 	inspectSources(t, remedySources, notInStatus, func(at token.Position, n ast.Node) {
 		if text, _ := constantText(n); countCommands(text) > 0 {
-			t.Errorf("%s: %q has a command without an action: use action.Format and internal/action/commands.go", at, text)
+			t.Errorf("%s: %q has a command without an action: use action.Format and internal/base/action/commands.go", at, text)
 		}
 	})
 }
@@ -105,7 +105,7 @@ func (anyOperand) Format(fmt.State, rune) {}
 
 // TestRemediesHaveTheirOperands does for action.Format and Text.With what go vet does for fmt.Sprintf.
 func TestRemediesHaveTheirOperands(t *testing.T) {
-	table, err := os.ReadFile("../../../internal/action/commands.go")
+	table, err := os.ReadFile("../../../internal/base/action/commands.go")
 	if err != nil {
 		t.Fatal(err)
 	}

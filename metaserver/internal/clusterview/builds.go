@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
 // buildDaemonsMax limits the daemons that mixedBuilds names for each version.

@@ -2,7 +2,7 @@ package clusterview
 
 import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/blockdev"
+	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 

@@ -3,8 +3,8 @@ package clusterview
 import (
 	"slices"
 
-	"github.com/ashlar-storage/ashlar/internal/action"
-	"github.com/ashlar-storage/ashlar/internal/apistate"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 

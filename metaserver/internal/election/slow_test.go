@@ -13,11 +13,11 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
-	"github.com/ashlar-storage/ashlar/internal/network"
-	"github.com/ashlar-storage/ashlar/internal/network/simnet"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
-	"github.com/ashlar-storage/ashlar/internal/testenv"
-	"github.com/ashlar-storage/ashlar/internal/wait"
+	"github.com/ashlar-storage/ashlar/internal/base/network"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 )
 

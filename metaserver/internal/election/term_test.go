@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/wait"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 )
 
 // testTerm returns a term whose short lease of one second was last renewed at the given time.

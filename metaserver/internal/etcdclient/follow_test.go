@@ -9,7 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/etcdwire"
+	"github.com/ashlar-storage/ashlar/internal/control/etcdwire"
 )
 
 // running returns the states of the given machines. In members, a * marks a learner.

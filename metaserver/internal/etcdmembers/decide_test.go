@@ -9,7 +9,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/etcdwire"
+	"github.com/ashlar-storage/ashlar/internal/control/etcdwire"
 )
 
 // parse reads members as NAME/ZONE with flags: l learner, L leader and local, d down, s stuck, g gone, e expected to be

@@ -3,7 +3,7 @@ package etcdmembers
 import (
 	"slices"
 
-	"github.com/ashlar-storage/ashlar/internal/advice"
+	"github.com/ashlar-storage/ashlar/internal/base/advice"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/lastpath"
+	"github.com/ashlar-storage/ashlar/internal/control/lastpath"
 )
 
 // settleTime is how long a login's candidates have to be outdated before they change. Gateways report at different moments,

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/apistate"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 )
 

@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/backuporder"
+	"github.com/ashlar-storage/ashlar/internal/backup/backuporder"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/recoverykey"
+	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/trust"

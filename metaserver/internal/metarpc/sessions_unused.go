@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/advice"
+	"github.com/ashlar-storage/ashlar/internal/base/advice"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"

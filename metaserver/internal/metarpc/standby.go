@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/outage"
+	"github.com/ashlar-storage/ashlar/internal/control/outage"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 )
 

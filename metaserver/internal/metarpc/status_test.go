@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
-	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 )
 
 // TestScenarios has the states of a cluster, each with the sentences that it gives. Each file of testdata begins with a healthy

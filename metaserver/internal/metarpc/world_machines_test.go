@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/base/network"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"

@@ -11,7 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/ashlar-storage/ashlar/internal/iolock"
+	"github.com/ashlar-storage/ashlar/internal/base/iolock"
 )
 
 // The audit log stores one record per entry in auditTable, and its auditEnd under the same name in idsTable.

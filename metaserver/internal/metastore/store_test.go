@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/ashlar-storage/ashlar/internal/network/simnet"
-	"github.com/ashlar-storage/ashlar/internal/testcluster/testetcd"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 )
 

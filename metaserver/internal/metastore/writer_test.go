@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 )
 
 // numbers are ids of two kinds.

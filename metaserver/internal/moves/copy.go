@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
-	"github.com/ashlar-storage/ashlar/internal/volumeio"
-	"github.com/ashlar-storage/ashlar/internal/volumeio/direct"
-	"github.com/ashlar-storage/ashlar/internal/volumeio/replicas"
+	"github.com/ashlar-storage/ashlar/internal/backup/volumeio"
+	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/direct"
+	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/replicas"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"

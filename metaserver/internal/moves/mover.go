@@ -10,10 +10,10 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/ashlar-storage/ashlar/internal/volumeio"
-	"github.com/ashlar-storage/ashlar/internal/volumeio/direct"
-	"github.com/ashlar-storage/ashlar/internal/volumeio/replicas"
-	"github.com/ashlar-storage/ashlar/internal/wait"
+	"github.com/ashlar-storage/ashlar/internal/backup/volumeio"
+	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/direct"
+	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/replicas"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"

@@ -11,7 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/ashlar-storage/ashlar/internal/volumeio/replicas"
+	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/replicas"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"

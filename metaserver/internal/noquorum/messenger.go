@@ -15,8 +15,8 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/atomicfile"
-	"github.com/ashlar-storage/ashlar/internal/outage"
+	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
+	"github.com/ashlar-storage/ashlar/internal/control/outage"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/notify"

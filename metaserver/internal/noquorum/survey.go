@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
-	"github.com/ashlar-storage/ashlar/internal/outage"
+	"github.com/ashlar-storage/ashlar/internal/control/outage"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/trust"

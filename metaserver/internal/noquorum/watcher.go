@@ -12,8 +12,8 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/outage"
-	"github.com/ashlar-storage/ashlar/internal/wait"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
+	"github.com/ashlar-storage/ashlar/internal/control/outage"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"

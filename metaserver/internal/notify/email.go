@@ -19,7 +19,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/base/network"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 )
 

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/base/network"
 )
 
 const (

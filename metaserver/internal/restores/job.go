@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/volumeio/direct"
+	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/direct"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 )
 
 // pruneDuringRestore starts a restore in b. After some chunks, a runs change and prunes the backup. It returns the job, and

@@ -12,7 +12,7 @@ import (
 	"encoding/hex"
 	"errors"
 
-	"github.com/ashlar-storage/ashlar/internal/advice"
+	"github.com/ashlar-storage/ashlar/internal/base/advice"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )

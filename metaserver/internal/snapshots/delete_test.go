@@ -3,7 +3,7 @@ package snapshots
 import (
 	"testing"
 
-	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )

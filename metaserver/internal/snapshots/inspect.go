@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
-	"github.com/ashlar-storage/ashlar/internal/volumeio/replicas"
+	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/replicas"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 )
 
 // TestScheduleSparesRestoredSnapshots: a restored schedule may keep fewer snapshots than the administrator has chosen since. So it

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/format"
-	"github.com/ashlar-storage/ashlar/internal/volumeio"
-	"github.com/ashlar-storage/ashlar/internal/volumeio/replicas"
+	"github.com/ashlar-storage/ashlar/internal/backup/volumeio"
+	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/replicas"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/trust"

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/advice"
-	"github.com/ashlar-storage/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/internal/base/advice"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 )
 
 // TestNewScheduleNamesWhatItDeletes: a schedule that would delete snapshots that are kept now is refused, and one that loses nothing is not.

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/network/simnet"
-	"github.com/ashlar-storage/ashlar/internal/testenv"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
-	"github.com/ashlar-storage/ashlar/internal/volumeio/replicas"
+	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/replicas"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 

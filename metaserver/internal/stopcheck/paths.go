@@ -7,7 +7,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/lastpath"
+	"github.com/ashlar-storage/ashlar/internal/control/lastpath"
 )
 
 // paths checks that each host of the machines' gateways keeps a path to each of its targets.

@@ -3,7 +3,7 @@ package topology_test
 import (
 	"testing"
 
-	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 

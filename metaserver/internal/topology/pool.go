@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/ashlar-storage/ashlar/internal/volumeio"
+	"github.com/ashlar-storage/ashlar/internal/backup/volumeio"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/level"

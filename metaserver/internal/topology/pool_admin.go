@@ -8,8 +8,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/ashlar-storage/ashlar/internal/advice"
-	"github.com/ashlar-storage/ashlar/internal/volumeio"
+	"github.com/ashlar-storage/ashlar/internal/backup/volumeio"
+	"github.com/ashlar-storage/ashlar/internal/base/advice"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"

@@ -6,7 +6,7 @@ import (
 	"maps"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/apistate"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
 
 // The states of an upgrade.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/apistate"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
 
 // steadyFor is how long a restarted machine must be in service before the next one follows. Heartbeats and the checks

@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/testenv"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // waitMax limits each command and each wait. It only guards against a hang: the node's processor is emulated.

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/testenv"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // TestMain runs the tests in a network and a mount namespace of their own, so they leave nothing behind. Without root,

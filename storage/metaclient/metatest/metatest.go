@@ -1,7 +1,7 @@
 // Package metatest serves fake metaservers to tests. Only tests import it.
 //
 // A fake implements the calls that a test needs, and embeds the Unimplemented server of each service for the others.
-// Prefer internal/testcluster wherever a real cluster can give the reply.
+// Prefer internal/testsupport/testcluster wherever a real cluster can give the reply.
 package metatest
 
 import (
@@ -13,7 +13,7 @@ import (
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/base/network"
 )
 
 // Serve serves a fake on a loopback address until the test ends, and returns the address. The fake may implement any of

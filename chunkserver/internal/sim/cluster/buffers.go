@@ -9,7 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftnode"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sideload"
-	"github.com/ashlar-storage/ashlar/internal/payload"
+	"github.com/ashlar-storage/ashlar/internal/base/payload"
 )
 
 // The network treats large entries as peernet does, so that their buffers are reused. A free buffer is overwritten, and

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/base/network"
 )
 
 // TimeoutDefault is the default timeout of each wait for the target.

@@ -20,7 +20,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 	"github.com/ashlar-storage/ashlar/gateway/internal/sessionstate"
-	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/base/network"
 	"github.com/ashlar-storage/ashlar/storage/iscsiname"
 )
 

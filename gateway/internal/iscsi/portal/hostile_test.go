@@ -14,7 +14,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
-	"github.com/ashlar-storage/ashlar/internal/network/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 )
 
 // rawLogin is the header of a first Login Request with a data segment of length bytes.

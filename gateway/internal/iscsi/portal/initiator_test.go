@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
-	"github.com/ashlar-storage/ashlar/internal/network"
+	"github.com/ashlar-storage/ashlar/internal/base/network"
 )
 
 // initiator is a small initiator over TCP.

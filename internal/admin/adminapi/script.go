@@ -1,0 +1,140 @@
+package adminapi
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
+)
+
+// ScriptRequest selects the script of a target.
+type ScriptRequest struct {
+	// System must have a script.
+	System *HostSystem
+	// Host is the readable name or the initiator name of one host. Empty selects all hosts.
+	Host string
+	// Portals replaces the portals that TargetScript would choose.
+	Portals []string
+}
+
+// Script attaches hosts to a target. The command line prints it as JSON.
+//
+// A script only adds paths. It never ends a session or changes its credentials, and it changes no setting that other
+// storage of the host uses. It fails unless the host is logged in at all portals afterwards.
+type Script struct {
+	Target   string   `json:"target"`
+	System   string   `json:"system"`
+	Portals  []string `json:"portals"`
+	FileName string   `json:"file_name"`
+	Text     string   `json:"text"`
+	// HasSecrets is set if Text has CHAP secrets.
+	HasSecrets bool `json:"has_secrets"`
+	// Notes are sentences for the administrator.
+	Notes []string `json:"notes"`
+}
+
+// scriptValues is what differs between the scripts of one system.
+type scriptValues struct {
+	// group is the name of the target in commands.
+	target, group string
+	portals       []portal
+	// hosts has the entry "*" last.
+	hosts []*metav1.Initiator
+	// wwids are the multipath identifiers of the volumes. Only Linux needs them.
+	wwids []string
+}
+
+// TargetScript returns the script that attaches the hosts of a target. It has the secrets that the cluster has generated
+// for them, and asks for any others when it runs.
+func TargetScript(ctx context.Context, admin metav1.AdminClient, trust metav1.TrustClient, t *metav1.Target, q ScriptRequest) (*Script, error) {
+	v := &scriptValues{target: t.GetIqn(), group: TargetName(t)}
+	s := &Script{Target: t.GetIqn(), System: q.System.Key}
+	s.FileName = strings.ReplaceAll(v.group, ":", "-") + "-" + q.System.Key + q.System.scriptSuffix
+	var err error
+	v.portals, s.Notes, err = scriptPortals(ctx, admin, trust, t, q.Portals)
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range v.portals {
+		s.Portals = append(s.Portals, p.String())
+	}
+	if q.System.Key == "linux" {
+		v.wwids, err = targetWWIDs(ctx, admin, t)
+		if err != nil {
+			return nil, err
+		}
+	}
+	v.hosts, err = scriptHosts(ctx, admin, t, q.Host)
+	if err != nil {
+		return nil, err
+	}
+	s.Text = q.System.script(v)
+	s.HasSecrets = slices.ContainsFunc(v.hosts, func(i *metav1.Initiator) bool { return i.GetChapSecret() != "" })
+	s.Notes = append(s.Notes, q.System.runScript)
+	if s.HasSecrets {
+		s.Notes = append(s.Notes, "The script has CHAP secrets: keep it from other users, and delete it afterwards.")
+	}
+	if slices.ContainsFunc(v.hosts, func(i *metav1.Initiator) bool { return i.GetChapUser() != "" && i.GetChapSecret() == "" }) {
+		s.Notes = append(s.Notes, "It asks for a CHAP secret that you have chosen, unless the environment variable CHAP_SECRET has it.")
+	}
+	if q.System.Key == "windows" && slices.ContainsFunc(v.hosts, func(i *metav1.Initiator) bool { return i.GetMutualUser() != "" }) {
+		s.Notes = append(s.Notes, "It sets up one-way CHAP, because Windows has one secret for mutual CHAP with all its storage.")
+	}
+	return s, nil
+}
+
+// scriptHosts returns the entries of the access list for one host or for all, with their generated secrets.
+func scriptHosts(ctx context.Context, admin metav1.AdminClient, t *metav1.Target, host string) ([]*metav1.Initiator, error) {
+	group := quoteShell(TargetName(t))
+	hosts := slices.DeleteFunc(slices.Clone(t.GetInitiators()), func(i *metav1.Initiator) bool {
+		return host != "" && !strings.EqualFold(host, i.GetName()) && !strings.EqualFold(host, i.GetHost())
+	})
+	switch {
+	case len(t.GetInitiators()) == 0:
+		return nil, fmt.Errorf(`target %s has no hosts: add them with "ashlar target allow %[1]s --host NAME=IQN"`, group)
+	case len(hosts) == 0:
+		return nil, fmt.Errorf(`target %s has no host %q: "ashlar target show %[1]s" lists its hosts`, group, host)
+	}
+	if slices.ContainsFunc(hosts, (*metav1.Initiator).GetChapGenerated) {
+		r, err := admin.ShowHostSecrets(ctx, &metav1.ShowHostSecretsRequest{Iqn: t.GetIqn(), Host: host})
+		if err != nil {
+			return nil, err
+		}
+		hosts = r.GetInitiators()
+	}
+	var named, wildcard []*metav1.Initiator
+	for _, i := range hosts {
+		// A terminal acts on a control character before the shell does. Earlier releases have stored such names.
+		if names := i.GetName() + i.GetChapUser() + i.GetMutualUser(); format.Escape(names) != names {
+			return nil, fmt.Errorf("the name of the host %q or of its CHAP user has invisible characters: change it, or select another host", i.GetName())
+		}
+		if i.GetName() == "*" {
+			wildcard = append(wildcard, i)
+		} else {
+			named = append(named, i)
+		}
+	}
+	return append(named, wildcard...), nil
+}
+
+// targetWWIDs returns the identifiers by which dm-multipath knows the volumes of a target.
+func targetWWIDs(ctx context.Context, admin metav1.AdminClient, t *metav1.Target) (wwids []string, err error) {
+	for _, l := range t.GetLuns() {
+		v, err := admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: l.GetVolume()})
+		if status.Code(err) == codes.NotFound { // it was renamed or deleted just now; the script finds any volume after the login
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		wwids = append(wwids, "3"+hex.EncodeToString(v.GetNaa()))
+	}
+	return wwids, nil
+}

@@ -1,0 +1,169 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+
+	"github.com/ashlar-storage/ashlar/internal/base/format"
+)
+
+// statusOut is the state of the cluster in JSON.
+type statusOut struct {
+	ClusterID             string            `json:"cluster_id"`
+	Version               string            `json:"version"`
+	Level                 uint32            `json:"level"`
+	Access                string            `json:"access"`
+	Healthy               bool              `json:"healthy"`
+	Problems              []string          `json:"problems"`
+	Alarms                []alarmOut        `json:"alarms"`
+	Incidents             []incidentOut     `json:"incidents"`
+	Notes                 []string          `json:"notes"`
+	Pools                 []usableOut       `json:"pools"`
+	Volumes               uint32            `json:"volumes"`
+	ProvisionedBytes      uint64            `json:"provisioned_bytes"`
+	CapacityBytes         uint64            `json:"capacity_bytes"`
+	UsedBytes             uint64            `json:"used_bytes"`
+	UsageUnknown          bool              `json:"usage_unknown"`
+	Copysets              uint32            `json:"copysets"`
+	CopysetsWithoutQuorum uint32            `json:"copysets_without_quorum"`
+	CopysetsDegraded      uint32            `json:"copysets_degraded"`
+	Machines              []machineStateOut `json:"machines"`
+	Metaservers           []metaserverOut   `json:"metaservers"`
+	DownMetaservers       []metaserverOut   `json:"down_metaservers"`
+	LostPaths             []lostPathOut     `json:"lost_paths"`
+	RefusedLogins         []refusedLoginOut `json:"refused_logins,omitempty"`
+	Chunkservers          []chunkserverOut  `json:"chunkservers"`
+	Gateways              []gatewayOut      `json:"gateways"`
+	Etcd                  []etcdOut         `json:"etcd"`
+	Tasks                 []taskOut         `json:"tasks"`
+	Shutdown              *shutdownOut      `json:"shutdown,omitempty"`
+}
+
+type etcdOut struct {
+	Endpoint   string `json:"endpoint"`
+	Answers    bool   `json:"answers"`
+	SizeBytes  uint64 `json:"size_bytes"`
+	InUseBytes uint64 `json:"in_use_bytes"`
+	QuotaBytes uint64 `json:"quota_bytes"`
+	Machine    string `json:"machine,omitempty"`
+	Learner    bool   `json:"learner"`
+}
+
+type metaserverOut struct {
+	Name        string `json:"name"`
+	Address     string `json:"address"`
+	Active      bool   `json:"active"`
+	Version     string `json:"version"`
+	SinceUnixMs int64  `json:"since_unix_ms"`
+}
+
+func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
+	out := statusOut{
+		ClusterID: r.GetClusterId(), Version: r.GetVersion(), Level: r.GetLevel(), Healthy: r.GetHealthy(), Problems: orEmpty(r.GetProblems()),
+		Notes: orEmpty(r.GetNotes()), Volumes: r.GetVolumes(), ProvisionedBytes: r.GetProvisioned(), CapacityBytes: r.GetCapacity(),
+		UsedBytes: r.GetUsed(), UsageUnknown: r.GetUsageUnknown(), Copysets: r.GetCopysets(), CopysetsWithoutQuorum: r.GetCopysetsWithoutQuorum(),
+		CopysetsDegraded: r.GetCopysetsDegraded(), Metaservers: []metaserverOut{}, Chunkservers: []chunkserverOut{}, Gateways: []gatewayOut{},
+		Alarms: newAlarmsOut(r.GetAlarms()), Etcd: []etcdOut{}, Access: cmp.Or(r.GetAccess(), "open"), Pools: []usableOut{},
+	}
+	out.Incidents = newIncidentsOut(r)
+	for _, u := range r.GetUsable() {
+		out.Pools = append(out.Pools, newUsableOut(u))
+	}
+	out.Tasks, out.Shutdown = collectTasks(r.GetTasks()), newShutdownOut(r.GetShutdown())
+	for _, m := range r.GetEtcd() {
+		out.Etcd = append(out.Etcd, etcdOut{m.GetEndpoint(), m.GetAnswers(), m.GetSize(), m.GetInUse(), m.GetQuota(), m.GetMachineName(), m.GetLearner()})
+	}
+	for _, m := range r.GetMetaservers() {
+		out.Metaservers = append(out.Metaservers, metaserverOut{m.GetName(), m.GetAddress(), m.GetActive(), m.GetVersion(), m.GetSinceUnixMs()})
+	}
+	out.Machines = newMachinesOut(r.GetMachines())
+	out.DownMetaservers = []metaserverOut{}
+	out.RefusedLogins = newRefusedLoginsOut(r.GetRefusedLogins())
+	out.LostPaths = newLostPathsOut(r.GetLostPaths())
+	for _, m := range r.GetDownMetaservers() {
+		out.DownMetaservers = append(out.DownMetaservers, metaserverOut{Name: m.GetName(), Address: m.GetAddress(), Version: m.GetVersion()})
+	}
+	for _, c := range r.GetChunkservers() {
+		out.Chunkservers = append(out.Chunkservers, newChunkserverOut(c))
+	}
+	for _, g := range r.GetGateways() {
+		out.Gateways = append(out.Gateways, newGatewayOut(g))
+	}
+	return out
+}
+
+func clusterCommand() *cobra.Command {
+	return newGroup("cluster", "Manage cluster health, security and upgrades",
+		clusterInit(), clusterSettings(), clusterSet(), clusterRotateCA(), clusterRotateSealKey(), clusterAudit(),
+		withAddressWarning(clusterStatus()), clusterRemoveMetaserver(), clusterSpace(), clusterTasks(), clusterEvents(), clusterNotify(),
+		clusterReport(), clusterSalvage(), clusterRecover(), clusterShutdown(), clusterUpgrade(),
+		earlierName("backup", metadataBackup()), earlierName("restore", metadataRestore()), earlierName("recover-etcd", metadataRecover()))
+}
+
+func clusterStatus() *cobra.Command {
+	var check, alarms bool
+	c := newCommand("status", "Show the health of the cluster", cobra.NoArgs,
+		func(ctx context.Context, inv *invocation, _ []string) error {
+			r, err := inv.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
+			if err != nil {
+				return err
+			}
+			addDamage(r, inv.requestScrubs(ctx, r.GetChunkservers()))
+			o := newStatusOut(r)
+			if check {
+				return o.printCheck(inv, alarms)
+			}
+			return inv.Print(o, func(w io.Writer) {
+				o.writeIncidents(w, alarms)
+				o.table(w)
+			})
+		})
+	c.Long = c.Short + `.
+
+The status begins with the incidents: each has one cause, its impact on volumes
+and hosts, and what to do next. The alarms (alerts) that follow from the cause
+are only counted; --alarms and -o json list them. Then come the space that hosts
+can still write, and the machines with their daemons. Use --check for a
+monitoring system such as Nagios.`
+	c.Flags().BoolVar(&alarms, "alarms", false, "list all alarms of each incident")
+	c.Flags().BoolVar(&check, "check", false, "for monitoring: exit with 0 (healthy), 1 (warning), 2 (critical or no response) or 3 (check failed)")
+	return c
+}
+
+func (o *statusOut) table(w io.Writer) {
+	health := "healthy"
+	if !o.Healthy {
+		health = fmt.Sprintf("problems: %d", len(o.Incidents))
+	}
+	writeField(w, "Cluster", o.ClusterID)
+	writeField(w, "State", health)
+	writeField(w, "Version", o.Version)
+	writeField(w, "Access", explainAccess(o.Access))
+	for _, p := range o.Pools {
+		if len(o.Pools) > 1 {
+			p.text = "pool " + p.Pool + ": " + p.text
+		}
+		writeField(w, "Usable space", p.text)
+	}
+	writeField(w, "Volumes", fmt.Sprintf("%d, %s provisioned", o.Volumes, format.Size(o.ProvisionedBytes)))
+	space := adminapi.UsageText(o.UsedBytes, o.CapacityBytes, o.UsageUnknown)
+	if !o.UsageUnknown {
+		space += ", all copies counted"
+	}
+	writeField(w, "Space", space)
+	writeField(w, "Copysets", fmt.Sprintf("%d, %d degraded, %d without quorum", o.Copysets, o.CopysetsDegraded, o.CopysetsWithoutQuorum))
+	for _, t := range o.Tasks {
+		writeField(w, "Task", t.progress.Summary())
+	}
+	o.writeDaemons(w)
+	for _, n := range o.Notes {
+		writeField(w, "Note", n)
+	}
+}

@@ -1,0 +1,207 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+)
+
+// Exit statuses of "cluster status --check", following the convention of monitoring systems.
+const (
+	checkWarning  = 1
+	checkCritical = 2
+	checkUnknown  = 3
+)
+
+// alarmOut is an alarm in JSON.
+type alarmOut struct {
+	ID       string `json:"id"`
+	Severity string `json:"severity"`
+	Title    string `json:"title"`
+	Text     string `json:"text"`
+	Remedy   string `json:"remedy"`
+	// Chunkserver is 0 unless the alarm is about one.
+	Chunkserver uint64 `json:"chunkserver"`
+	// Machine is empty unless the alarm is about one. PartOf is the id of the alarm that has caused this one, if any.
+	Machine string `json:"machine"`
+	PartOf  string `json:"part_of"`
+	// Actions are the commands in Remedy, and Objects what the alarm is about. An older metaserver reports neither.
+	Actions []actionOut `json:"actions"`
+	Objects []objectOut `json:"objects"`
+}
+
+// actionOut is a command of a remedy in JSON. See metav1.Action for the fields.
+type actionOut struct {
+	Command    string           `json:"command"`
+	Arguments  []string         `json:"arguments"`
+	Incomplete bool             `json:"incomplete"`
+	Changes    bool             `json:"changes"`
+	Condition  action.Condition `json:"condition"`
+	Machine    string           `json:"machine"`
+}
+
+// objectOut is a metav1.AlarmObject in JSON.
+type objectOut struct {
+	Kind string `json:"kind"`
+	Name string `json:"name"`
+}
+
+func newAlarmsOut(all []*metav1.Alarm) []alarmOut {
+	out := []alarmOut{}
+	for _, a := range all {
+		o := alarmOut{
+			ID: a.GetId(), Severity: a.GetSeverity(), Title: a.GetTitle(), Text: a.GetText(), Remedy: a.GetRemedy(),
+			Chunkserver: a.GetChunkserver(), Machine: a.GetMachine(), PartOf: a.GetPartOf(), Actions: newActionsOut(a.GetActions()), Objects: []objectOut{},
+		}
+		for _, x := range a.GetObjects() {
+			o.Objects = append(o.Objects, objectOut{x.GetKind(), x.GetName()})
+		}
+		out = append(out, o)
+	}
+	return out
+}
+
+func newActionsOut(all []*metav1.Action) []actionOut {
+	out := []actionOut{}
+	for _, x := range all {
+		out = append(out, actionOut{
+			Command: x.GetCommand(), Arguments: orEmpty(x.GetArguments()), Incomplete: x.GetIncomplete(), Changes: x.GetChanges(),
+			Condition: action.Condition(x.GetCondition()), Machine: x.GetMachine(),
+		})
+	}
+	return out
+}
+
+// damageAlarm converts an alarm that the CLI has raised about a chunkserver.
+func damageAlarm(a alarm.Alarm, chunkserver uint64) *metav1.Alarm {
+	out := &metav1.Alarm{
+		Id: a.Kind.ID, Severity: string(a.Kind.Severity), Title: a.Kind.Title, Text: a.Text(), Remedy: a.Remedy(), Chunkserver: chunkserver,
+		Objects: []*metav1.AlarmObject{{Kind: "chunkserver", Name: strconv.FormatUint(chunkserver, 10)}},
+	}
+	for _, x := range a.Advice().Actions() {
+		out.Actions = append(out.Actions, &metav1.Action{
+			Command: x.Command, Arguments: x.Arguments, Incomplete: x.Incomplete, Changes: x.Changes, Condition: string(x.Condition), Machine: x.Machine,
+		})
+	}
+	return out
+}
+
+// addDamage adds the alarms about disk damage that the metaserver has not raised. The heartbeats of the first release
+// do not include damage, so only the chunkservers themselves can report it. The metaserver's alarms stay as they are.
+func addDamage(r *metav1.ClusterStatusReply, scrubs map[uint64]*scrubOut) {
+	for _, c := range r.GetChunkservers() {
+		id := c.GetId()
+		scrub := scrubs[id]
+		if scrub == nil {
+			continue
+		}
+		disk := c.GetAddress()
+		if c.GetLocation() != nil {
+			disk += ", " + c.GetLocation().GetSummary()
+		}
+		if n := len(scrub.Unrepairable); n > 0 {
+			addMissingAlarm(r, damageAlarm(alarm.BlocksDamaged.Raise(alarm.With{"chunkserver": id, "disk": disk, "count": n}), id))
+		}
+		if n := scrub.Last.SkippedChunks; n > 0 {
+			addMissingAlarm(r, damageAlarm(alarm.IndexDamaged.Raise(alarm.With{"chunkserver": id, "disk": disk, "count": n}), id))
+		}
+	}
+}
+
+// addMissingAlarm adds an alarm about a chunkserver, unless the status has one of that kind about it.
+func addMissingAlarm(r *metav1.ClusterStatusReply, a *metav1.Alarm) {
+	same := func(b *metav1.Alarm) bool { return b.GetId() == a.GetId() && b.GetChunkserver() == a.GetChunkserver() }
+	if slices.ContainsFunc(r.GetAlarms(), same) {
+		return
+	}
+	r.Alarms = append(r.Alarms, a)
+	r.Problems = append(r.Problems, a.GetText()+" "+a.GetRemedy())
+	r.Healthy = false
+}
+
+// printCheck prints the status for a monitoring system: a summary in the first line, then one line for each incident.
+func (o *statusOut) printCheck(inv *invocation, withAlarms bool) error {
+	word := "OK"
+	exit := 0
+	switch {
+	case o.CopysetsWithoutQuorum > 0 && len(o.Alarms) == 0, // a metaserver of the first release reports no alarms
+		slices.ContainsFunc(o.Alarms, func(a alarmOut) bool { return a.Severity == string(alarm.Critical) }):
+		word = "CRITICAL"
+		exit = checkCritical
+	case !o.Healthy:
+		word = "WARNING"
+		exit = checkWarning
+	}
+	var ids []string
+	for _, a := range o.Alarms {
+		if !slices.Contains(ids, a.ID) {
+			ids = append(ids, a.ID)
+		}
+	}
+	summary := strings.Join(ids, ", ")
+	switch {
+	case o.Healthy:
+		summary = "the cluster is healthy"
+	case summary == "":
+		summary = fmt.Sprintf("problems: %d", len(o.Problems))
+	}
+	err := inv.Print(o, func(w io.Writer) {
+		writeRow(w, word+": "+summary)
+		for _, incident := range o.Incidents {
+			writeRow(w, incident.line())
+			if withAlarms {
+				o.writeAlarms(w, incident.Alarms)
+			}
+		}
+	})
+	if err != nil || exit == 0 {
+		return err
+	}
+	return &ExitError{Status: exit}
+}
+
+// CheckFailure reports a failed "cluster status --check" as monitoring systems expect: the reason is the first line on
+// stdout, a cluster that does not respond is CRITICAL, and anything else is UNKNOWN. c is the command that the command
+// line args selected, and err its result. The result of any other command is returned unchanged.
+func CheckFailure(c *cobra.Command, args []string, err error) error {
+	// The groups are selected if "status" is misspelled.
+	isStatus := slices.Contains([]string{"ashlar status", "ashlar cluster status", "ashlar", "ashlar cluster"}, c.CommandPath())
+	if err == nil || errors.As(err, new(*ExitError)) || !isStatus || !hasCheck(args) {
+		return err
+	}
+	word := "UNKNOWN"
+	exit := checkUnknown
+	if code := status.Code(err); code == codes.DeadlineExceeded || code == codes.Unavailable {
+		word = "CRITICAL"
+		exit = checkCritical
+	}
+	if output := c.Flag("output"); output == nil || output.Value.String() != "json" {
+		reason, _, _ := strings.Cut(err.Error(), "\n")
+		writeRow(c.OutOrStdout(), word+": "+reason)
+	}
+	return &ExitError{Status: exit, Err: err}
+}
+
+// hasCheck reports whether a command line contains --check. The parsed flag is unreliable, because parsing stops at the
+// first error.
+func hasCheck(args []string) bool {
+	check := false
+	for _, a := range args {
+		if name, value, _ := strings.Cut(a, "="); name == "--check" {
+			on, err := strconv.ParseBool(value)
+			check = on || err != nil
+		}
+	}
+	return check
+}

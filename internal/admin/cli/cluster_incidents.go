@@ -1,0 +1,198 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
+)
+
+// affectedMax bounds the volumes, and the hosts, that the text of an incident lists.
+const affectedMax = 5
+
+// incidentOut is an incident in JSON. See metav1.Incident for the fields.
+type incidentOut struct {
+	ID          string      `json:"id"`
+	Severity    string      `json:"severity"`
+	Title       string      `json:"title"`
+	Text        string      `json:"text"`
+	Impact      string      `json:"impact"`
+	Remedy      string      `json:"remedy"`
+	Actions     []actionOut `json:"actions"`
+	Volumes     []string    `json:"volumes"`
+	VolumeCount uint32      `json:"volume_count"`
+	Hosts       []string    `json:"hosts"`
+	HostCount   uint32      `json:"host_count"`
+	Alarms      []uint32    `json:"alarms"`
+}
+
+func newIncidentsOut(r *metav1.ClusterStatusReply) []incidentOut {
+	out := []incidentOut{}
+	for _, i := range apistate.Incidents(r) {
+		out = append(out, newIncidentOut(i))
+	}
+	return out
+}
+
+func newIncidentOut(i *metav1.Incident) incidentOut {
+	return incidentOut{
+		ID: i.GetId(), Severity: i.GetSeverity(), Title: i.GetTitle(), Text: i.GetText(), Impact: i.GetImpact(), Remedy: i.GetRemedy(),
+		Actions: newActionsOut(i.GetActions()), Volumes: orEmpty(i.GetVolumes()), VolumeCount: i.GetVolumeCount(),
+		Hosts: orEmpty(i.GetHosts()), HostCount: i.GetHostCount(), Alarms: orEmpty(i.GetAlarms()),
+	}
+}
+
+// line returns the incident on one line.
+func (i *incidentOut) line() string {
+	parts := []string{i.Title + ".", i.Impact, i.Text, i.Remedy}
+	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), " ")
+}
+
+// writeIncidents writes the beginning of the status. Its first line is a sentence about the whole cluster, which is the
+// title of the incident if there is only one.
+func (o *statusOut) writeIncidents(w io.Writer, withAlarms bool) {
+	if len(o.Incidents) != 1 {
+		writeRow(w, o.headline())
+		writeRow(w)
+	}
+	for _, incident := range o.Incidents {
+		incident.write(w)
+		if withAlarms {
+			o.writeAlarms(w, incident.Alarms)
+		} else if n := len(incident.Alarms); n > 1 {
+			writeLabeled(w, "Alarms", fmt.Sprintf("%d (--alarms lists them)", n))
+		}
+		writeRow(w)
+	}
+}
+
+// headline is the first sentence of a status that does not have exactly one incident.
+func (o *statusOut) headline() string {
+	critical := 0
+	for _, incident := range o.Incidents {
+		if incident.Severity == apistate.SeverityCritical {
+			critical++
+		}
+	}
+	switch {
+	case len(o.Incidents) == 0 && o.Healthy:
+		return "The cluster is healthy."
+	case len(o.Incidents) == 0:
+		return "The cluster is not healthy."
+	case critical == 0:
+		return fmt.Sprintf("The cluster has %d incidents, none of them critical.", len(o.Incidents))
+	}
+	return fmt.Sprintf("The cluster has %d incidents, %d of them critical.", len(o.Incidents), critical)
+}
+
+func (o *statusOut) writeAlarms(w io.Writer, indexes []uint32) {
+	for _, index := range indexes {
+		if int(index) < len(o.Alarms) {
+			a := o.Alarms[index]
+			writeLabeled(w, "Alarm", fmt.Sprintf("%s (%s): %s %s", a.ID, a.Severity, a.Text, a.Remedy))
+		}
+	}
+}
+
+// write writes an incident without its alarms.
+func (i *incidentOut) write(w io.Writer) {
+	severity := "Warning"
+	if i.Severity == apistate.SeverityCritical {
+		severity = "Critical"
+	}
+	writeRow(w, severity+": "+i.Title+".")
+	writeLabeled(w, "Impact", i.Impact)
+	writeLabeled(w, "Volumes", listAffected(i.Volumes, i.VolumeCount))
+	writeLabeled(w, "Hosts", listAffected(i.Hosts, i.HostCount))
+	writeLabeled(w, "Details", i.Text)
+	label := "Next"
+	for _, s := range remedySteps(i.Remedy, i.Actions) {
+		writeLabeled(w, label, s.sentence)
+		label = ""
+		for _, command := range s.commands {
+			writeLabeled(w, "", "    "+command)
+		}
+	}
+}
+
+// writeLabeled writes a line of an incident, unless text is empty. A line without a label continues the one before.
+func writeLabeled(w io.Writer, label, text string) {
+	if text == "" {
+		return
+	}
+	if label != "" {
+		label += ":"
+	}
+	writeRow(w, fmt.Sprintf("  %-9s %s", label, text))
+}
+
+// listAffected formats the first of count names.
+func listAffected(names []string, count uint32) string {
+	names = names[:min(len(names), affectedMax)]
+	if more := int(count) - len(names); more > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(names, ", "), more)
+	}
+	return strings.Join(names, ", ")
+}
+
+// remedyStep is a sentence of a remedy, with its commands. The sentence says when they apply.
+type remedyStep struct {
+	sentence string
+	commands []string
+}
+
+// remedySteps splits a remedy into its sentences. actions are its commands, in their order.
+func remedySteps(remedy string, actions []actionOut) (steps []remedyStep) {
+	var commands []string
+	start := 0
+	for at := 0; at < len(remedy); {
+		if command := commandAt(remedy[at:], actions); command != "" {
+			commands = append(commands, command)
+			actions = actions[1:]
+			at += len(command)
+		} else {
+			at++
+		}
+		if at == len(remedy) || strings.HasSuffix(remedy[:at], ". ") {
+			steps = append(steps, newRemedyStep(strings.TrimSpace(remedy[start:at]), commands))
+			commands = nil
+			start = at
+		}
+	}
+	return steps
+}
+
+// commandAt returns the command line of the first action, if text begins with it.
+func commandAt(text string, actions []actionOut) string {
+	if len(actions) == 0 || !strings.HasPrefix(text, "ashlar ") {
+		return ""
+	}
+	plain := []string{"ashlar", actions[0].Command}
+	quoted := slices.Clone(plain)
+	for _, argument := range actions[0].Arguments {
+		plain = append(plain, argument)
+		quoted = append(quoted, action.Quote(argument))
+	}
+	for _, line := range []string{strings.Join(quoted, " "), strings.Join(plain, " ")} { // placeholders are not quoted
+		if strings.HasPrefix(text, line) {
+			return line
+		}
+	}
+	return ""
+}
+
+// newRemedyStep takes the only command out of a sentence that reads well without it. Several commands stay, because the
+// sentence says which is for what.
+func newRemedyStep(sentence string, commands []string) remedyStep {
+	if len(commands) == 1 {
+		sentence = strings.Replace(sentence, " ("+commands[0]+")", "", 1)
+		if before, ends := strings.CutSuffix(strings.TrimSuffix(sentence, "."), ": "+commands[0]); ends {
+			sentence = before + ":"
+		}
+	}
+	return remedyStep{sentence, commands}
+}

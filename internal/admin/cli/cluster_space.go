@@ -1,0 +1,159 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
+)
+
+// usableOut is the usable space of a pool in JSON. The growth and the time until it is full are null while they are unknown.
+type usableOut struct {
+	Pool                string  `json:"pool"`
+	Replicas            uint32  `json:"replicas"`
+	UsableFreeBytes     uint64  `json:"usable_free_bytes"`
+	UsableCapacityBytes uint64  `json:"usable_capacity_bytes"`
+	ProvisionedBytes    uint64  `json:"provisioned_bytes"`
+	ProvisionedRatio    float64 `json:"provisioned_ratio"`
+	GrowthBytesPerDay   *uint64 `json:"growth_bytes_per_day"`
+	FullInSeconds       *uint64 `json:"full_in_seconds"`
+	// Unknown means that the usable sizes are 0 only because the disks are not reporting.
+	Unknown bool `json:"usable_unknown,omitempty"`
+	text    string
+}
+
+func newUsableOut(u *metav1.UsableSpace) usableOut {
+	out := usableOut{
+		Pool: u.GetPool(), Replicas: u.GetReplicas(), UsableFreeBytes: u.GetFree(), UsableCapacityBytes: u.GetCapacity(),
+		ProvisionedBytes: u.GetProvisioned(), ProvisionedRatio: adminapi.ProvisionedRatio(u), Unknown: u.GetUnknown(), text: adminapi.UsableText(u),
+	}
+	if t := u.GetTrend(); t != nil {
+		out.GrowthBytesPerDay = new(t.GetBytesPerDay())
+		if t.GetFullInSeconds() > 0 {
+			out.FullInSeconds = new(t.GetFullInSeconds())
+		}
+	}
+	return out
+}
+
+// poolSpaceOut is the account of a pool's disks in JSON.
+type poolSpaceOut struct {
+	usableOut
+	TotalBytes uint64        `json:"total_bytes"`
+	Rows       []spaceRowOut `json:"rows"`
+	Notes      []string      `json:"notes"`
+}
+
+type spaceRowOut struct {
+	Kind   string         `json:"kind"`
+	Bytes  uint64         `json:"bytes"`
+	Remedy string         `json:"remedy"`
+	Items  []spaceItemOut `json:"items"`
+}
+
+type spaceItemOut struct {
+	Name       string   `json:"name"`
+	Bytes      uint64   `json:"bytes"`
+	FreesBytes uint64   `json:"frees_bytes"`
+	Commands   []string `json:"commands"`
+	Note       string   `json:"note"`
+}
+
+func newPoolSpaceOut(p *metav1.PoolSpace) poolSpaceOut {
+	out := poolSpaceOut{usableOut: newUsableOut(p.GetUsable()), TotalBytes: p.GetTotal(), Notes: orEmpty(p.GetNotes())}
+	for _, r := range p.GetRows() {
+		row := spaceRowOut{r.GetKind(), r.GetBytes(), r.GetRemedy(), []spaceItemOut{}}
+		for _, i := range r.GetItems() {
+			row.Items = append(row.Items, spaceItemOut{i.GetName(), i.GetBytes(), i.GetFrees(), orEmpty(i.GetCommands()), i.GetNote()})
+		}
+		out.Rows = append(out.Rows, row)
+	}
+	return out
+}
+
+// clusterSpace returns the command "cluster space".
+func clusterSpace() *cobra.Command {
+	var pool string
+	c := newCommand("space", "Show what uses the disks, and how to free space", cobra.NoArgs,
+		func(ctx context.Context, inv *invocation, _ []string) error {
+			r, err := inv.Admin.ClusterSpace(ctx, &metav1.ClusterSpaceRequest{Pool: pool})
+			if err != nil {
+				return err
+			}
+			out := []poolSpaceOut{}
+			for _, p := range r.GetPools() {
+				out = append(out, newPoolSpaceOut(p))
+			}
+			return inv.Print(out, func(w io.Writer) {
+				if len(out) == 0 {
+					writeRow(w, "There are no chunkservers yet.")
+				}
+				for i, p := range r.GetPools() {
+					if i > 0 {
+						writeRow(w)
+					}
+					writePoolSpace(w, p)
+				}
+			})
+		})
+	c.Long = c.Short + `.
+
+The rows of a pool count every replica, and add up to the size of its file
+systems. Below a row are its largest items, with the commands that free them.
+Those commands delete data permanently. This command changes nothing.`
+	c.Example = "  ashlar cluster space\n  ashlar cluster space --pool default -o json"
+	c.Flags().StringVar(&pool, "pool", "", "show only the pool `NAME`")
+	return c
+}
+
+// commandsShown limits the commands of an item in the table.
+const commandsShown = 8
+
+func writePoolSpace(w io.Writer, p *metav1.PoolSpace) {
+	u := p.GetUsable()
+	writeRow(w, fmt.Sprintf("Usable space of pool %s: %s", u.GetPool(), adminapi.UsableText(u)))
+	writeRow(w)
+	writeRow(w, "USE", "ALL REPLICAS", "FREES", "HOW TO FREE IT")
+	for _, r := range p.GetRows() {
+		if r.GetBytes() == 0 && r.GetKind() != "free" {
+			continue
+		}
+		writeRow(w, r.GetTitle(), format.Size(r.GetBytes()), "", r.GetRemedy())
+		for _, item := range r.GetItems() {
+			writeSpaceItem(w, item)
+		}
+	}
+	writeRow(w, "Total", format.Size(p.GetTotal()))
+	for _, note := range p.GetNotes() {
+		writeRow(w, "Note: "+note)
+	}
+}
+
+func writeSpaceItem(w io.Writer, item *metav1.SpaceItem) {
+	var lines []string
+	if item.GetNote() != "" {
+		lines = append(lines, "("+item.GetNote()+")")
+	}
+	commands := item.GetCommands()
+	frees := "-"
+	lines = append(lines, commands[:min(len(commands), commandsShown)]...)
+	if len(commands) > commandsShown {
+		lines = append(lines, fmt.Sprintf("(and %d more, which -o json lists)", len(commands)-commandsShown))
+	}
+	if item.GetFrees() > 0 {
+		frees = format.Size(item.GetFrees())
+	}
+	name := "  " + item.GetName()
+	size := format.Size(item.GetBytes())
+	for _, line := range lines {
+		writeRow(w, name, size, frees, line)
+		name = ""
+		size = ""
+		frees = ""
+	}
+}

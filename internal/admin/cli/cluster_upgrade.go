@@ -1,0 +1,110 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
+)
+
+// upgradeOut is the progress of an upgrade, in JSON.
+type upgradeOut struct {
+	// Level is the cluster's feature level, and NewestLevel the highest that the active metaserver supports.
+	Level       uint32             `json:"level"`
+	NewestLevel uint32             `json:"newest_level"`
+	Finished    bool               `json:"finished"`
+	Next        string             `json:"next"`
+	Obstacles   []string           `json:"obstacles"`
+	Daemons     []upgradeDaemonOut `json:"daemons"`
+	// Progress is the current or last rolling upgrade.
+	Progress *upgradeProgressOut `json:"progress,omitempty"`
+}
+
+type upgradeDaemonOut struct {
+	Kind    string `json:"kind"`
+	Name    string `json:"name"`
+	Address string `json:"address"`
+	Version string `json:"version"`
+	// Level is 0 until the daemon has reported it.
+	Level uint32 `json:"level"`
+	Up    bool   `json:"up"`
+}
+
+func newUpgradeOut(r *metav1.UpgradeStatusReply) upgradeOut {
+	out := upgradeOut{
+		Level: r.GetLevel(), NewestLevel: r.GetNewest(), Finished: r.GetLevel() >= r.GetNewest(), Next: r.GetNext(),
+		Obstacles: orEmpty(r.GetObstacles()), Daemons: []upgradeDaemonOut{}, Progress: newUpgradeProgressOut(r.GetProgress()),
+	}
+	for _, d := range r.GetDaemons() {
+		out.Daemons = append(out.Daemons, upgradeDaemonOut{d.GetKind(), d.GetName(), d.GetAddress(), d.GetVersion(), d.GetLevel(), d.GetUp()})
+	}
+	return out
+}
+
+func (o *upgradeOut) table(w io.Writer) {
+	writeField(w, "Cluster", "level "+fmt.Sprint(o.Level))
+	writeField(w, "Release", "level "+fmt.Sprint(o.NewestLevel))
+	if o.Progress != nil {
+		o.Progress.summary(w)
+	}
+	for _, t := range o.Obstacles {
+		writeField(w, "In the way", t)
+	}
+	writeField(w, "Next", o.Next)
+	if o.Progress != nil {
+		writeUpgradeMachines(w, o.Progress.Machines)
+	}
+	writeRow(w)
+	writeRow(w, "DAEMON", "NAME", "ADDRESS", "STATE", "VERSION", "LEVEL")
+	for _, d := range o.Daemons {
+		state, level := "down", "-"
+		if d.Up {
+			state = "up"
+		}
+		if d.Level > 0 {
+			level = fmt.Sprint(d.Level)
+		}
+		writeRow(w, d.Kind, d.Name, format.OrDash(d.Address), state, format.OrDash(d.Version), level)
+	}
+}
+
+func clusterUpgrade() *cobra.Command {
+	return newGroup("upgrade", "Run, monitor and finish a rolling upgrade",
+		upgradeStart(), upgradeStatus(), upgradePause(), upgradeResume(), upgradeCancel(), upgradeFinish())
+}
+
+func upgradeStatus() *cobra.Command {
+	return newCommand("status", "Show the progress, the daemons' versions and feature levels, and the next step", cobra.NoArgs,
+		func(ctx context.Context, inv *invocation, _ []string) error {
+			r, err := inv.Admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{})
+			return inv.printUpgrade(r, err)
+		})
+}
+
+func upgradeFinish() *cobra.Command {
+	c := newCommand("finish", "Finish an upgrade and enable the features of the new release", cobra.NoArgs,
+		func(ctx context.Context, inv *invocation, _ []string) error {
+			r, err := inv.Admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
+			return inv.printUpgrade(r, err)
+		})
+	c.Long = c.Short + `.
+
+This raises the cluster's feature level. Afterwards, no daemon can be downgraded
+to the previous release. The command is refused while a rolling upgrade is
+running, paused or stopped.`
+	c.Example = "  ashlar cluster upgrade finish"
+	return c
+}
+
+// printUpgrade prints the progress of an upgrade.
+func (inv *invocation) printUpgrade(r *metav1.UpgradeStatusReply, err error) error {
+	if err != nil {
+		return err
+	}
+	o := newUpgradeOut(r)
+	return inv.Print(o, o.table)
+}

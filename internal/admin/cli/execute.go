@@ -1,0 +1,33 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ashlar-storage/ashlar/internal/base/format"
+)
+
+// Execute runs a command line.
+func Execute(ctx context.Context, root *cobra.Command, args []string) error {
+	root.SetArgs(args)
+	WarnOfDroppedValues(root, args)
+	c, err := root.ExecuteContextC(ctx)
+	return CheckFailure(c, args, err)
+}
+
+// Report prints the error of Execute, which may be nil, and returns the exit status.
+func Report(stderr io.Writer, err error) int {
+	if err == nil {
+		return 0
+	}
+	exit := &ExitError{Status: 1, Err: err}
+	errors.As(err, &exit)
+	if exit.Err != nil {
+		fmt.Fprintf(stderr, "ashlar: %s\n", format.EscapeLines(err.Error()))
+	}
+	return exit.Status
+}

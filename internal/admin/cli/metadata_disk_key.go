@@ -1,0 +1,80 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
+	"github.com/ashlar-storage/ashlar/storage/awaited"
+)
+
+// diskKeyOut is the result of "metadata restore-disk-key" in JSON.
+type diskKeyOut struct {
+	// Restored is false if the cluster had the key already.
+	Restored bool `json:"restored"`
+}
+
+func metadataRestoreDiskKey() *cobra.Command {
+	c := newCommand("restore-disk-key FILE", "Restore the key of the encrypted disks from a recovery key file", cobra.ExactArgs(1),
+		func(ctx context.Context, inv *invocation, args []string) error {
+			return inv.restoreDiskKey(ctx, args[0])
+		})
+	c.Long = c.Short + `.
+
+Use it if "ashlar status" reports that the cluster has lost that key. This
+happens if the seal key is lost, or if a new metaserver restores metadata that
+is older than the first encrypted disk. It never replaces a key that works.
+
+Only an admin can run it. If FILE is -, the file is read from stdin.`
+	c.Example = "  ashlar metadata restore-disk-key recovery.key"
+	return c
+}
+
+func (inv *invocation) restoreDiskKey(ctx context.Context, name string) error {
+	key, err := readRecoveryKey(ctx, name)
+	if err != nil {
+		return fmt.Errorf("cannot use %s: %w", name, err)
+	}
+	if key.Disk == nil {
+		return fmt.Errorf("%s has no disk key: use a recovery key file that was written after the cluster got its first encrypted disk", name)
+	}
+	reply, err := inv.Trust.CreateDiskKey(ctx, &metav1.CreateDiskKeyRequest{Secret: key.Disk, ClusterId: key.Cluster[:]})
+	if status.Code(err) == codes.Unimplemented {
+		return errors.New("the active metaserver runs a release without encrypted disks: upgrade the cluster first")
+	}
+	if err != nil {
+		return err
+	}
+	text := "The cluster already has this disk key."
+	if reply.GetCreated() {
+		text = "Restored the disk key."
+	}
+	return inv.Print(diskKeyOut{Restored: reply.GetCreated()}, func(w io.Writer) { writeRow(w, text) })
+}
+
+// readRecoveryKey reads the named file, or stdin for "-".
+func readRecoveryKey(ctx context.Context, name string) (key recoverykey.Key, err error) {
+	from := os.Stdin
+	if name == "-" {
+		defer awaited.On(ctx, awaited.Named("the recovery key file on stdin"))()
+	} else {
+		from, err = os.Open(name)
+		if err != nil {
+			return key, err
+		}
+		defer from.Close() //nolint:errcheck // only read
+	}
+	text, err := io.ReadAll(io.LimitReader(from, recoverykey.SizeMax+1))
+	if err != nil {
+		return key, err
+	}
+	return recoverykey.Parse(text)
+}

@@ -1,0 +1,180 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
+)
+
+// repositoryTimeout allows for a scan of a repository, and for a worker's retries with a server that does not respond.
+const repositoryTimeout = 3 * time.Minute
+
+// repositoryOut is a repository in JSON.
+type repositoryOut struct {
+	Name           string `json:"name"`
+	ID             string `json:"id"`
+	URL            string `json:"url"`
+	Endpoint       string `json:"endpoint"`
+	Region         string `json:"region"`
+	ReadOnly       bool   `json:"read_only"`
+	AddedUnixMs    int64  `json:"added_unix_ms"`
+	Backups        uint64 `json:"backups"`
+	MetadataUnixMs int64  `json:"metadata_unix_ms"`
+	Error          string `json:"error"`
+	Format         uint32 `json:"format"`
+	// Scrub is null for a cluster that has none.
+	Scrub *repositoryScrubOut `json:"scrub"`
+}
+
+func newRepositoryOut(r *metav1.Repository) repositoryOut {
+	return repositoryOut{
+		Name: r.GetName(), ID: r.GetId(), URL: r.GetUrl(), Endpoint: r.GetEndpoint(), Region: r.GetRegion(), ReadOnly: r.GetReadOnly(),
+		AddedUnixMs: r.GetAddedUnixMs(), Backups: r.GetBackups(), MetadataUnixMs: r.GetMetadataUnixMs(), Error: r.GetError(),
+		Format: max(r.GetFormat(), 1),
+		Scrub:  newRepositoryScrubOut(r.GetScrub()),
+	}
+}
+
+func (o repositoryOut) location() string {
+	if o.Endpoint != "" {
+		return o.URL + " on " + o.Endpoint
+	}
+	return o.URL
+}
+
+func repositoryCommand() *cobra.Command {
+	return newGroup("repository", "Manage the S3 buckets and directories that store backups",
+		repositoryAdd(), repositoryList(), repositoryUpdate(), repositoryUpgrade(), repositoryRemove(), repositoryPrune())
+}
+
+func repositoryList() *cobra.Command {
+	c := newCommand("list", "List repositories", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
+		r, err := inv.Admin.ListRepositories(ctx, &metav1.ListRepositoriesRequest{})
+		if err != nil {
+			return err
+		}
+		out := collect(r.GetRepositories(), newRepositoryOut)
+		return inv.Print(out, func(w io.Writer) {
+			writeRow(w, "NAME", "LOCATION", "FORMAT", "READ-ONLY", "BACKUPS", "METADATA", "SCRUB", "ERROR")
+			for i, o := range out {
+				m := r.GetRepositories()[i]
+				writeRow(w, o.Name, o.location(), o.Format, format.YesNo(o.ReadOnly), o.Backups, format.Age(o.MetadataUnixMs),
+					format.OrDash(adminapi.RepositoryScrub(m)), format.OrDash(cmp.Or(o.Error, m.GetScrub().GetError())))
+			}
+		})
+	})
+	c.Long = c.Short + `.
+
+FORMAT is as this cluster last found it; see ashlar repository upgrade --help.
+BACKUPS counts this cluster's backups of single volumes. METADATA is when the
+repository last received the cluster's metadata, and ERROR why the last access
+failed. SCRUB is how much of the data the current pass of the scrub has read.`
+	return c
+}
+
+func repositoryUpdate() *cobra.Command {
+	a := &accessFlags{}
+	readOnly := false
+	var scrub scrubFlags
+	c := newCommand("update REPOSITORY", "Change the credentials or the address of a repository", cobra.ExactArgs(1),
+		func(ctx context.Context, inv *invocation, args []string) (err error) {
+			q := &metav1.UpdateRepositoryRequest{Name: args[0]}
+			if q.Access, err = a.settings(ctx); err != nil {
+				return err
+			}
+			scrub.fill(a.c, q)
+			if a.c.Flag("read-only").Changed {
+				q.ReadOnly = &readOnly
+			} else if proto.Size(q.GetAccess()) == 0 && !changesScrub(q) {
+				return errors.New("nothing to change: specify --credentials-file, --url, --endpoint, --read-only or another flag from --help")
+			}
+			r, err := inv.Admin.UpdateRepository(ctx, q)
+			if err != nil {
+				return err
+			}
+			if changesScrub(q) && r.GetScrub() == nil {
+				return errors.New("the active metaserver knows neither --scrub-days nor --accept-damage: upgrade it")
+			}
+			o := newRepositoryOut(r)
+			if named := a.inFile.Endpoint; a.endpoint == "" && named != "" && named != strings.TrimRight(o.Endpoint, "/") {
+				inv.Err.Note("The credentials file names another endpoint, %s. Only --endpoint changes that of a repository.", named)
+			}
+			return inv.Print(o, func(w io.Writer) { writeRow(w, "repository "+o.Name+" updated; it is at "+o.location()) })
+		})
+	c.Long = c.Short + `.
+
+Only the specified settings change, and environment variables are ignored. A
+worker first checks that the new settings lead to the same repository. The
+encryption key cannot be changed.`
+	c.Example = "  ashlar repository update offsite --credentials-file s3.env\n  ashlar repository update offsite --read-only=false"
+	a.addBucket(c)
+	c.Flags().StringVar(&a.url, "url", "", "new `LOCATION` of a repository that was moved: s3://BUCKET/PREFIX or a directory")
+	c.Flags().BoolVar(&readOnly, "read-only", false, "never write to the repository; --read-only=false allows it again")
+	scrub.add(c)
+	setDefaultTimeout(c, repositoryTimeout)
+	return c
+}
+
+func repositoryRemove() *cobra.Command {
+	c := newCommand("remove REPOSITORY", "Remove a repository from the cluster, and keep its backups", cobra.ExactArgs(1),
+		func(ctx context.Context, inv *invocation, args []string) error {
+			r, err := callWithTimeout(ctx, inv, inv.Admin.ListRepositories, &metav1.ListRepositoriesRequest{})
+			if err != nil {
+				return err
+			}
+			for _, known := range r.GetRepositories() {
+				if known.GetName() != args[0] {
+					continue
+				}
+				warning := "The backups stay in " + known.GetUrl() + ", but the cluster forgets their key. Without your copy of the key file, they can never be restored."
+				if err := inv.confirmOrYes(warning, args[0]); err != nil {
+					return err
+				}
+			}
+			if _, err := callWithTimeout(ctx, inv, inv.Admin.RemoveRepository, &metav1.RemoveRepositoryRequest{Name: args[0]}); err != nil {
+				return err
+			}
+			return inv.printRemoved("repository", args[0])
+		})
+	c.Long = c.Short + `.
+
+Nothing is deleted from the bucket or directory, but the cluster forgets the
+credentials and the encryption key. Check that you have the key file: it is
+needed to add the repository again. No job, schedule or standby may be using it.
+
+The command asks for confirmation. Without a terminal, it needs --yes.`
+	c.Example = "  ashlar repository remove offsite"
+	addYesFlag(c)
+	markLongRunning(c)
+	return c
+}
+
+func repositoryPrune() *cobra.Command {
+	wait := false
+	c := newCommand("prune [REPOSITORY]", "Delete the objects that no backup needs", cobra.MaximumNArgs(1),
+		func(ctx context.Context, inv *invocation, args []string) error {
+			j, err := callWithTimeout(ctx, inv, inv.Admin.PruneRepository, &metav1.PruneRepositoryRequest{Name: firstArg(args)})
+			if err != nil {
+				return inv.explainUnstarted(err)
+			}
+			return inv.followJob(ctx, j, wait)
+		})
+	c.Long = c.Short + `.
+
+The cluster prunes by itself after it deletes a backup. Run this command if that
+has failed, for example because the credentials did not allow deletion. It never
+deletes a backup, or anything that another cluster has written.`
+	c.Example = "  ashlar repository prune offsite --wait"
+	addWaitFlag(c, &wait)
+	return c
+}

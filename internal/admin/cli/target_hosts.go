@@ -1,0 +1,317 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
+)
+
+// hostsFileMax bounds the file of --hosts-file, in bytes.
+const hostsFileMax = 1 << 20
+
+// hostsHelp describes the flags that groupFlags.register adds.
+const hostsHelp = `A host is its initiator name (IQN), optionally with a readable name as NAME=IQN.
+Sessions and alarms show that name, and commands accept it in place of the IQN.
+--hosts-file has one host in each line, and comments that begin with #. Either
+all hosts are added, or none.`
+
+// groupFlags are the flags with which "target create" and "target allow" add hosts.
+type groupFlags struct {
+	hosts    []string
+	file     string
+	chap     chapFlags
+	generate bool
+}
+
+func (f *groupFlags) register(c *cobra.Command) {
+	c.Flags().StringArrayVar(&f.hosts, "host", nil, "a host, as `[NAME=]IQN`; can be repeated")
+	c.Flags().StringVar(&f.file, "hosts-file", "", "read the hosts from `FILE`, or - for stdin")
+	f.chap.register(c)
+	c.Flags().BoolVar(&f.chap.long, "long-secrets", false, "allow secrets longer than 16 bytes, which Windows does not support")
+	c.Flags().StringVar(&f.chap.mutualUser, "mutual-user", "", "`USER` name of the target for mutual CHAP")
+	c.Flags().StringVar(&f.chap.mutualSecretFile, "mutual-secret-file", "", "read the target's secret (12 to 16 bytes, different from the initiator's) from `FILE`")
+}
+
+// given reports whether the flags name hosts.
+func (f *groupFlags) given() bool { return len(f.hosts) > 0 || f.file != "" }
+
+// request reads the files that the flags name, and returns the request for a target.
+func (f *groupFlags) request(ctx context.Context, inv *invocation, target string) (*metav1.AllowHostsRequest, error) {
+	if f.file == "-" && slices.Contains([]string{f.chap.secretFile, f.chap.oldSecretFile, f.chap.mutualSecretFile}, "-") {
+		return nil, errors.New("the hosts and a secret cannot both come from stdin: put one of them into a file")
+	}
+	hosts, err := distinctHosts("host", f.hosts)
+	if err != nil {
+		return nil, err
+	}
+	listed, err := readHosts(f.file, inv.command.InOrStdin())
+	if err != nil {
+		return nil, fmt.Errorf("--hosts-file: %w", err)
+	}
+	access, err := f.chap.read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c := access("").Initiator
+	return &metav1.AllowHostsRequest{
+		Iqn: target, Hosts: append(collect(hosts, adminapi.ParseHost), listed...),
+		NoChap: f.chap.none, GenerateChap: f.generate, LongSecrets: f.chap.long,
+		Credentials: &metav1.BindingCredentials{
+			ChapUser: c.GetChapUser(), ChapSecret: c.GetChapSecret(), ChapOldSecret: c.GetChapOldSecret(),
+			MutualUser: c.GetMutualUser(), MutualSecret: c.GetMutualSecret(),
+		},
+	}, nil
+}
+
+// readHosts reads a list of hosts from the named file, or from stdin for "-". It returns none if name is empty.
+func readHosts(name string, stdin io.Reader) ([]*metav1.Host, error) {
+	if name == "" {
+		return nil, nil
+	}
+	b, err := readInput(name, stdin, hostsFileMax)
+	if err != nil {
+		return nil, err
+	}
+	text, err := format.DecodeText(b)
+	if err != nil {
+		return nil, fmt.Errorf("%s %w", name, err)
+	}
+	return adminapi.ParseHosts(text)
+}
+
+func targetCreate() *cobra.Command {
+	f := &groupFlags{}
+	c := newCommand("create TARGET", "Create a target, such as a host group for a cluster of hypervisors", cobra.ExactArgs(1),
+		func(ctx context.Context, inv *invocation, args []string) error {
+			return inv.createTarget(ctx, args[0], f)
+		})
+	c.Long = c.Short + `.
+
+All hosts of a target see all its volumes, under the same LUNs. TARGET is a
+short name of letters, digits and hyphens, from which the iSCSI name is derived,
+or an iSCSI name. Every command accepts both.
+
+` + hostsHelp + `
+
+Each host gets a generated CHAP secret of its own, which "ashlar target script"
+puts into the host's script. To choose one secret for all hosts instead, specify
+--chap-user and --chap-secret-file. To use none, specify --no-chap.`
+	c.Example = "  ashlar target create esx --host esx01=iqn.1998-01.com.vmware:esx01 --host esx02=iqn.1998-01.com.vmware:esx02\n" +
+		"  ashlar target create esx --hosts-file hosts.txt\n" +
+		"  ashlar target create iqn.2026-12.com.example:vm-1"
+	f.register(c)
+	return c
+}
+
+// createTarget creates a target with the hosts in f, and prints it.
+func (inv *invocation) createTarget(ctx context.Context, target string, f *groupFlags) error {
+	t, err := f.create(ctx, inv, target)
+	if err != nil {
+		return err
+	}
+	if err := inv.printTarget(t, nil); err != nil {
+		return err
+	}
+	if f.given() || t.GetName() != "" {
+		inv.noteNextStep(t, t.GetInitiators())
+	}
+	return nil
+}
+
+// create creates a target with the hosts that the flags name. Without any, it uses a call that all releases have.
+func (f *groupFlags) create(ctx context.Context, inv *invocation, target string) (*metav1.Target, error) {
+	if !f.given() {
+		if f.chap != (chapFlags{}) {
+			return nil, errors.New("CHAP is a setting of each host: add --host or --hosts-file, or omit the CHAP flags")
+		}
+		return inv.Admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: target})
+	}
+	q, err := f.request(ctx, inv, target)
+	if err != nil {
+		return nil, err
+	}
+	q.Create = true
+	return inv.Admin.AllowHosts(ctx, q)
+}
+
+func targetAllow() *cobra.Command {
+	var initiators []string
+	f := &groupFlags{}
+	c := newCommand("allow TARGET --host [NAME=]IQN", "Allow hosts to access a target", cobra.ExactArgs(1),
+		func(ctx context.Context, inv *invocation, args []string) error {
+			switch {
+			case len(initiators) > 0 && (f.given() || f.generate):
+				return errors.New("--initiator excludes --host, --hosts-file and --generate-chap: specify all hosts with --host")
+			case len(initiators) > 0:
+				return inv.allowInitiators(ctx, args[0], initiators, &f.chap)
+			case f.given():
+				return inv.allowHosts(ctx, args[0], f)
+			}
+			return errors.New("specify the hosts with --host, --hosts-file or --initiator")
+		})
+	c.Long = c.Short + `.
+
+This adds the hosts to the target's access list (ACL, LUN masking).
+
+` + hostsHelp + `
+
+Without CHAP flags, a new --host gets the credentials that all other hosts of the
+target have in common, which may be none, and otherwise a generated secret. A new
+--initiator gets no CHAP. A host that is already allowed keeps the credentials
+that you omit: its own, and those for mutual CHAP. To remove them, use --no-chap.`
+	c.Example = "  ashlar target allow esx --host esx17=iqn.1998-01.com.vmware:esx17\n" +
+		"  ashlar target allow iqn.2026-12.com.example:vm-1 --initiator '*' --chap-user vm-1 --chap-secret-file secret.txt"
+	f.register(c)
+	c.Flags().BoolVar(&f.generate, "generate-chap", false, "give each host a generated CHAP secret, unless it has one")
+	c.Flags().StringArrayVar(&initiators, "initiator", nil, "iSCSI `NAME` of an initiator, or * for any; can be repeated")
+	c.Flags().StringVar(&f.chap.oldSecretFile, "chap-old-secret-file", "", "read the previous secret from `FILE`; it stays valid until the initiator uses the new one")
+	return c
+}
+
+// allowHosts adds the hosts in f to a target, and prints the target.
+func (inv *invocation) allowHosts(ctx context.Context, target string, f *groupFlags) error {
+	q, err := f.request(ctx, inv, target)
+	if err != nil {
+		return err
+	}
+	before, err := inv.Admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: target})
+	if err != nil {
+		return err
+	}
+	t, err := inv.Admin.AllowHosts(ctx, q)
+	if err != nil {
+		return err
+	}
+	var hosts []*metav1.Initiator
+	for _, h := range q.GetHosts() {
+		now := adminapi.FindHost(t, h.GetInitiator())
+		if now == nil { // the request has renamed it, or it has this name in another target
+			now = adminapi.FindHost(t, h.GetName())
+		}
+		if now == nil || slices.Contains(hosts, now) {
+			continue
+		}
+		hosts = append(hosts, now)
+		old := adminapi.FindHost(before, now.GetName())
+		inv.warnOfChange(adminapi.HostName(now), adminapi.Change{CHAPRemoved: old.GetChapUser() != "" && now.GetChapUser() == ""})
+		if old != nil && !old.GetChapGenerated() && now.GetChapGenerated() {
+			inv.Err.Note("%s has a new CHAP secret, and cannot log in again until it has run its script.", adminapi.HostName(now))
+		}
+	}
+	if err := inv.printTarget(t, nil); err != nil {
+		return err
+	}
+	inv.noteNextStep(t, hosts)
+	return nil
+}
+
+// noteNextStep says what a target still lacks, or else how to connect some of its hosts.
+func (inv *invocation) noteNextStep(t *metav1.Target, hosts []*metav1.Initiator) {
+	command := func(verb, rest string) string {
+		return inv.commandLine("ashlar target " + verb + " " + action.Quote(adminapi.TargetName(t)) + " " + rest)
+	}
+	const script = "Next, run on %s the script for its SYSTEM (linux, esxi or windows): %s"
+	switch {
+	case len(t.GetInitiators()) == 0:
+		inv.Err.Note("Next, add hosts: %s", command("allow", "--host NAME=IQN"))
+	case len(t.GetLuns()) == 0:
+		inv.Err.Note("Next, add volumes: %s", command("map", "VOLUME..."))
+	case len(hosts) == 1:
+		host := adminapi.HostName(hosts[0])
+		inv.Err.Note(script, host, command("script", "--host "+action.Quote(host)+" --system SYSTEM"))
+	default:
+		inv.Err.Note(script, "each host", command("script", "--system SYSTEM"))
+	}
+}
+
+// allowInitiators adds initiators to a target's access list one by one, and prints the target. Metaservers of all
+// releases support that.
+func (inv *invocation) allowInitiators(ctx context.Context, target string, initiators []string, chap *chapFlags) error {
+	initiators, err := distinctHosts("initiator", initiators)
+	if err != nil {
+		return err
+	}
+	access, err := chap.read(ctx)
+	if err != nil {
+		return err
+	}
+	t, err := inv.Admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: target})
+	if err != nil {
+		return err
+	}
+	generated := slices.ContainsFunc(t.GetInitiators(), (*metav1.Initiator).GetChapGenerated)
+	err = forEachHost(initiators, func(initiator string) error {
+		next, change, err := adminapi.Allow(ctx, inv.Admin, t, access(initiator))
+		if err != nil {
+			return err
+		}
+		t = next
+		inv.warnOfChange(initiator, change)
+		if generated && !chap.none && adminapi.FindHost(t, initiator).GetChapUser() == "" {
+			inv.Err.Note("Warning: %s needs no CHAP secret, unlike the other hosts. For a generated one, use --host and --generate-chap.", initiator)
+		}
+		return nil
+	})
+	return inv.printTarget(t, err)
+}
+
+func targetDeny() *cobra.Command {
+	var hosts, initiators []string
+	denied := func() ([]string, error) {
+		if len(hosts)+len(initiators) == 0 {
+			return nil, errors.New("specify the hosts with --host or --initiator")
+		}
+		checked, err := distinctHosts("host", hosts)
+		if err != nil {
+			return nil, err
+		}
+		return distinctHosts("initiator", append(checked, initiators...))
+	}
+	c := newHarmfulCommand("deny TARGET --host NAME", "Revoke the access of hosts to a target", cobra.ExactArgs(1),
+		func(ctx context.Context, inv *invocation, args []string) (harm, error) {
+			all, err := denied()
+			if err != nil {
+				return harm{}, err
+			}
+			return inv.denyHarm(ctx, args[0], all)
+		},
+		func(ctx context.Context, inv *invocation, args []string) error {
+			all, err := denied()
+			if err != nil {
+				return err
+			}
+			return inv.deny(ctx, args[0], all)
+		})
+	c.Long = c.Short + ".\n\n" + hostsQuestionHelp
+	c.Example = "  ashlar target deny esx --host esx17\n" +
+		"  ashlar target deny iqn.2026-12.com.example:vm-1 --initiator iqn.1991-05.com.microsoft:host-1"
+	c.Flags().StringArrayVar(&hosts, "host", nil, "readable `NAME` or IQN of a host; can be repeated")
+	c.Flags().StringArrayVar(&initiators, "initiator", nil, "iSCSI `NAME` of an initiator, or * for the wildcard entry; can be repeated")
+	return c
+}
+
+// deny removes hosts from a target's access list, and prints the target.
+func (inv *invocation) deny(ctx context.Context, target string, hosts []string) error {
+	var t *metav1.Target
+	err := forEachHost(hosts, func(host string) error {
+		next, err := inv.Admin.DenyInitiator(ctx, &metav1.DenyInitiatorRequest{Iqn: target, Initiator: host})
+		if err != nil {
+			return err
+		}
+		t = next
+		return nil
+	})
+	if err != nil {
+		inv.warnPendingRevocation(t.GetPendingGateways(), t.GetPendingCopysets())
+	}
+	return inv.printTarget(t, err)
+}

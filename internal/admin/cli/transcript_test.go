@@ -1,0 +1,29 @@
+package cli_test
+
+import (
+	"testing"
+
+	"go.uber.org/goleak"
+
+	"github.com/ashlar-storage/ashlar/internal/testsupport/transcript"
+)
+
+func TestMain(m *testing.M) {
+	transcript.Isolate()
+	registerCannedSteps()
+	goleak.VerifyTestMain(m)
+}
+
+// TestTranscripts runs the commands against real clusters. To update a file, add -rewrite, and read the diff.
+func TestTranscripts(t *testing.T) { transcript.Run(t, "testdata/*.txt") }
+
+// TestLongTranscripts is TestTranscripts for the files that wait for many minutes of virtual time.
+func TestLongTranscripts(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs with make test-long")
+	}
+	transcript.Run(t, "testdata/long/*.txt")
+}
+
+// TestCannedTranscripts runs the commands against replies that a cluster in a test cannot give. Each file says why.
+func TestCannedTranscripts(t *testing.T) { transcript.Run(t, "testdata/canned/*.txt") }

@@ -1,0 +1,104 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
+)
+
+// createUser creates a user, and describes the limits of the new token. It never returns a token that lacks the requested
+// limits.
+func (inv *invocation) createUser(ctx context.Context, q *metav1.CreateUserRequest) (*metav1.InviteReply, error) {
+	limited := q.GetPrefix() != "" || q.GetQuota() != 0
+	if limited {
+		if err := inv.requireLabelSupport(ctx, "--prefix and --quota"); err != nil {
+			return nil, err
+		}
+	}
+	r, err := inv.Trust.CreateUser(ctx, q)
+	if err != nil || !limited && (!q.GetReplace() || q.GetRole() == "admin") {
+		return r, err
+	}
+	list, err := inv.Trust.ListUsers(ctx, &metav1.ListUsersRequest{})
+	all := list.GetUsers()
+	switch i := slices.IndexFunc(all, func(u *metav1.User) bool { return u.GetName() == q.GetName() }); {
+	case i >= 0 && all[i].GetPrefix() != "":
+		inv.describeLimits(ctx, all[i], all)
+	case !limited:
+	case err != nil:
+		return nil, fmt.Errorf("user %s was created, but the token is not shown, because its limits could not be confirmed (%s): "+
+			"run the command again with --replace", q.GetName(), status.Convert(err).Message())
+	default: // an older metaserver has just become active. Nobody has the token
+		return nil, fmt.Errorf("user %s was created without limits, so the token is not shown: "+
+			"upgrade all metaservers, and run the command again with --replace", q.GetName())
+	}
+	return r, nil
+}
+
+// describeLimits notes what a user is limited to, and what weakens that.
+func (inv *invocation) describeLimits(ctx context.Context, u *metav1.User, all []*metav1.User) {
+	inv.Err.Note("%s is limited to volumes whose names begin with %q. %s", u.GetName(), u.GetPrefix(), quotaSentence(u))
+	for _, o := range all {
+		a := u.GetPrefix()
+		b := o.GetPrefix()
+		if b != "" && a != b && (strings.HasPrefix(a, b) || strings.HasPrefix(b, a)) {
+			inv.Err.Note("The prefix overlaps with %q of user %s: both can use the volumes whose names begin with %q.", b, o.GetName(), max(a, b))
+		}
+	}
+	if r, err := inv.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{}); err == nil && r.GetTrust().GetAccess() != metav1.Access_ACCESS_CLOSED {
+		inv.Err.Note("The cluster is not closed, so a caller without a token can use all volumes. To close it: ashlar cluster set access closed")
+	}
+}
+
+// quotaSentence describes the quota of a user with a prefix.
+func quotaSentence(u *metav1.User) string {
+	if u.GetQuota() == 0 {
+		return fmt.Sprintf("%s are provisioned, and there is no quota.", format.Size(u.GetProvisioned()))
+	}
+	return fmt.Sprintf("%s of the quota of %s are provisioned.", format.Size(u.GetProvisioned()), format.Size(u.GetQuota()))
+}
+
+// parseQuota parses a size, or "none" for 0.
+func parseQuota(text string) (uint64, error) {
+	if text == "none" {
+		return 0, nil
+	}
+	n, err := format.ParseSize(text)
+	if err == nil && n < smallVolumeSize { // 0 would mean no limit
+		err = errors.New("a quota must be at least 1MiB: specify a size with a unit, such as 500G")
+	}
+	return uint64(n), err
+}
+
+func userQuota() *cobra.Command {
+	c := newCommand("quota USER SIZE", "Change the quota of a user with a prefix", cobra.ExactArgs(2),
+		func(ctx context.Context, inv *invocation, args []string) error {
+			quota, err := parseQuota(args[1])
+			if err != nil {
+				return err
+			}
+			u, err := inv.Trust.SetQuota(ctx, &metav1.SetQuotaRequest{Name: args[0], Quota: quota})
+			if err != nil {
+				return err
+			}
+			if quota != 0 && u.GetProvisioned() > quota {
+				inv.Err.Note("The user's volumes exceed the quota. They keep working, but the user cannot create or grow any.")
+			}
+			return inv.Print(newUserOut(u), func(w io.Writer) { writeRow(w, "User "+u.GetName()+": "+quotaSentence(u)) })
+		})
+	c.Long = c.Short + `.
+
+The quota limits the total size of the volumes with the user's prefix. The SIZE
+"none" removes it. The user's token stays valid.`
+	c.Example = "  ashlar user quota k8s-prod 20T\n  ashlar user quota k8s-prod none"
+	return c
+}

@@ -1,0 +1,237 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
+)
+
+const (
+	// workTimeout allows for raising the feature level and a metaserver failover.
+	workTimeout = time.Minute
+)
+
+// baseOut is the base of a volume in JSON.
+type baseOut struct {
+	Snapshot string `json:"snapshot"`
+	VolumeID uint64 `json:"volume_id"`
+	Cut      uint64 `json:"cut"`
+	Deleted  bool   `json:"deleted"`
+	Depth    uint32 `json:"depth"`
+}
+
+func newBaseOut(b *metav1.Base) *baseOut {
+	if b == nil {
+		return nil
+	}
+	return &baseOut{b.GetName(), b.GetVolumeId(), b.GetCut(), b.GetDeleted(), b.GetDepth()}
+}
+
+func (b *baseOut) String() string {
+	text := b.Snapshot
+	if b.Deleted {
+		text += " (deleted; its data is kept until the volume is flattened)"
+	}
+	if b.Depth > 1 {
+		text += fmt.Sprintf(", depth %d", b.Depth)
+	}
+	return text
+}
+
+// workOut is the operation in progress on a volume, in JSON.
+type workOut struct {
+	Kind          string `json:"kind"`
+	DoneBytes     uint64 `json:"done_bytes"`
+	TotalBytes    uint64 `json:"total_bytes"`
+	StartedUnixMs int64  `json:"started_unix_ms"`
+	Error         string `json:"error"`
+}
+
+func newWorkOut(w *metav1.Work) *workOut {
+	if w == nil {
+		return nil
+	}
+	return &workOut{w.GetKind(), w.GetDone(), w.GetTotal(), w.GetStartedUnixMs(), w.GetError()}
+}
+
+func (w *workOut) percent() uint64 {
+	return uint64(100 * float64(w.DoneBytes) / float64(max(w.TotalBytes, 1)))
+}
+
+func (w *workOut) String() string {
+	text := w.Kind + ", started " + format.Age(w.StartedUnixMs)
+	switch w.Kind {
+	case "restore":
+		text += " (see ashlar backup jobs)"
+	case "standby":
+		text += " (see ashlar standby list)"
+	}
+	if w.TotalBytes > 0 {
+		text += fmt.Sprintf(", at %s of %s (%d %%)", format.Size(w.DoneBytes), format.Size(w.TotalBytes), w.percent())
+	}
+	if w.Error != "" {
+		text += "; blocked: " + w.Error
+	}
+	return text
+}
+
+// explainUnfinished notes that an operation may still be running if its call timed out or was cancelled. It returns
+// err.
+func (inv *invocation) explainUnfinished(err error, work, volume string) error {
+	if code := status.Code(err); code == codes.DeadlineExceeded || code == codes.Canceled {
+		inv.Err.Note("If the %s has started, it continues in the background: see ashlar volume show %s", work, volume)
+	}
+	return err
+}
+
+// warnDepth warns if a volume's snapshots can no longer be cloned.
+func (inv *invocation) warnDepth(v *metav1.Volume) {
+	if apistate.FlattenRequired(v) {
+		inv.Err.Note("%s inherits through %d snapshots, so its own snapshots cannot be cloned. To allow that, run: ashlar volume flatten %[1]s",
+			v.GetName(), v.GetBase().GetDepth())
+	}
+}
+
+func volumeClone() *cobra.Command {
+	var pairs []string
+	c := newCommand("clone VOLUME@NAME NEW-NAME", "Create a writable clone of a snapshot", cobra.ExactArgs(2),
+		func(ctx context.Context, inv *invocation, args []string) error {
+			volume, name, err := parseSnapshotName(args[0])
+			if err != nil {
+				return err
+			}
+			labels, err := inv.newLabels(ctx, pairs)
+			if err != nil {
+				return err
+			}
+			v, err := inv.Admin.CloneVolume(ctx, &metav1.CloneVolumeRequest{Volume: volume, Snapshot: name, Name: args[1], Labels: labels})
+			if err != nil {
+				return inv.explainUnfinished(err, "clone", args[1])
+			}
+			if err := checkLabeled(v, labels); err != nil {
+				return err
+			}
+			inv.warnDepth(v)
+			inv.warnLost(v)
+			return inv.printVolume(v)
+		})
+	c.Long = c.Short + `.
+
+The clone is available immediately, and no data is copied. It has its own
+identity and uses space only for its changes. The snapshot and its volume can be
+deleted: their data is kept for the clone. It inherits no labels.
+
+The first clone in a cluster finishes a pending upgrade.`
+	c.Example = "  ashlar volume clone golden@v1 vm-1"
+	labelFlag(c, &pairs)
+	setDefaultTimeout(c, workTimeout)
+	return c
+}
+
+func volumeRollback() *cobra.Command {
+	q := &metav1.RollbackVolumeRequest{}
+	c := newCommand("rollback VOLUME --to SNAPSHOT", "Roll a volume back to one of its snapshots", cobra.ExactArgs(1),
+		func(ctx context.Context, inv *invocation, args []string) error {
+			q.Name = args[0]
+			if strings.Contains(q.GetName(), "@") {
+				return fmt.Errorf("specify the snapshot with --to: ashlar volume rollback %s", strings.Replace(q.GetName(), "@", " --to ", 1))
+			}
+			q.Snapshot = strings.TrimPrefix(q.GetSnapshot(), q.GetName()+"@")
+			if strings.Contains(q.GetSnapshot(), "@") {
+				return fmt.Errorf("--to %s is not a snapshot of %s. To use another volume's snapshot, clone it (ashlar volume clone)", q.GetSnapshot(), q.GetName())
+			}
+			v, err := inv.Admin.RollbackVolume(ctx, q)
+			if err != nil {
+				return inv.explainUnfinished(err, "rollback", q.GetName())
+			}
+			inv.warnDepth(v)
+			inv.warnLost(v)
+			inv.warnPendingGateways(v.GetPendingGateways())
+			return inv.Print(newVolumeOut(v), func(w io.Writer) {
+				writeRow(w, fmt.Sprintf("volume %s rolled back to %s (%s)", v.GetName(), q.GetSnapshot(), format.Size(v.GetSize())))
+				writeRow(w, fmt.Sprintf("To undo that: ashlar volume rollback %s --to %s", v.GetName(), v.GetBeforeRollback()))
+			})
+		})
+	c.Long = c.Short + `.
+
+The current content is first saved as a new snapshot. The volume keeps its
+identity, its LUNs and all its snapshots, and takes the size of the snapshot. No
+data is copied.
+
+Unmount the volume on all hosts first, or their caches will corrupt the restored
+content. See docs/hosts.md for the steps on each host.`
+	c.Example = "  ashlar volume rollback vm-1 --to before-upgrade"
+	c.Flags().StringVar(&q.Snapshot, "to", "", "`NAME` of the snapshot")
+	c.Flags().BoolVar(&q.Attached, "attached", false, "roll back even if hosts are logged in; they must have unmounted the volume")
+	c.Flags().StringVar(&q.KeepAs, "keep-as", "", "save the current content as the snapshot `NAME` (default: before-rollback-DATE-TIME)")
+	requireFlag(c, "to")
+	setDefaultTimeout(c, workTimeout)
+	return c
+}
+
+func volumeFlatten() *cobra.Command {
+	q := &metav1.FlattenVolumeRequest{}
+	wait := false
+	c := newCommand("flatten VOLUME", "Make a volume independent of its base snapshot", cobra.ExactArgs(1),
+		func(ctx context.Context, inv *invocation, args []string) error {
+			q.Name = args[0]
+			v, err := callWithTimeout(ctx, inv, inv.Admin.FlattenVolume, q)
+			if err != nil {
+				return inv.explainUnfinished(err, "flatten", q.GetName())
+			}
+			if wait && v.GetWork().GetKind() == "flatten" {
+				if v, err = inv.awaitFlatten(ctx, v.GetName()); err != nil {
+					return err
+				}
+			}
+			return inv.Print(newVolumeOut(v), func(w io.Writer) {
+				switch {
+				case v.GetWork() != nil:
+					writeRow(w, fmt.Sprintf("volume %s is being flattened: see ashlar volume show %[1]s, or use --wait", v.GetName()))
+				case v.GetBase() != nil:
+					writeRow(w, fmt.Sprintf("the flatten of volume %s is cancelled; it still inherits from %s", v.GetName(), v.GetBase().GetName()))
+				default:
+					writeRow(w, fmt.Sprintf("volume %s has all its data itself", v.GetName()))
+				}
+			})
+		})
+	c.Long = c.Short + `.
+
+The data that a clone or a rolled-back volume inherits is copied into it in the
+background, while I/O continues. Afterwards the volume no longer depends on its
+base, but its earlier snapshots still do.`
+	c.Example = "  ashlar volume flatten vm-1 --wait"
+	c.Flags().BoolVar(&wait, "wait", false, "wait for completion and show progress")
+	c.Flags().BoolVar(&q.Cancel, "cancel", false, "cancel the flatten, keeping the data copied so far")
+	markLongRunning(c)
+	return c
+}
+
+// awaitFlatten waits for a flatten to finish and prints its progress.
+func (inv *invocation) awaitFlatten(ctx context.Context, name string) (v *metav1.Volume, err error) {
+	w := work{Name: "the flatten of volume " + name, Resume: inv.sameCommand(), Cancel: "ashlar volume flatten " + action.Quote(name) + " --cancel"}
+	err = inv.follow(ctx, w, func(ctx context.Context) (_ progress, err error) {
+		v, err = inv.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: name})
+		switch {
+		case err != nil:
+			return progress{}, err
+		case v.GetWork().GetKind() == "flatten":
+			return progress{Text: fmt.Sprint(newWorkOut(v.GetWork()))}, nil
+		case v.GetBase() != nil:
+			return progress{}, fmt.Errorf("the flatten of volume %s was cancelled, or stopped by a rollback", name)
+		}
+		return progress{Done: true}, nil
+	})
+	return v, err
+}

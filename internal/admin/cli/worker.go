@@ -1,0 +1,53 @@
+package cli
+
+import (
+	"context"
+	"io"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
+)
+
+// workerOut is a worker in JSON.
+type workerOut struct {
+	Name    string   `json:"name"`
+	Machine string   `json:"machine"`
+	Address string   `json:"address"`
+	Version string   `json:"version"`
+	Up      bool     `json:"up"`
+	Jobs    []uint64 `json:"jobs"`
+}
+
+func workerCommand() *cobra.Command { return newGroup("worker", "Show backup workers", workerList()) }
+
+func workerList() *cobra.Command {
+	c := newCommand("list", "List workers", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
+		r, err := inv.Admin.ListWorkers(ctx, &metav1.ListWorkersRequest{})
+		if err != nil {
+			return err
+		}
+		out := []workerOut{}
+		for _, k := range r.GetWorkers() {
+			out = append(out, workerOut{k.GetName(), k.GetMachine(), k.GetAddress(), k.GetVersion(), k.GetUp(), orEmpty(k.GetJobs())})
+		}
+		return inv.Print(out, func(w io.Writer) {
+			writeRow(w, "NAME", "STATE", "MACHINE", "ADDRESS", "VERSION", "JOBS")
+			for _, o := range out {
+				state := "down"
+				if o.Up {
+					state = "up"
+				}
+				jobs := collect(o.Jobs, func(id uint64) string { return strconv.FormatUint(id, 10) })
+				writeRow(w, o.Name, state, format.OrDash(o.Machine), format.OrDash(o.Address), format.OrDash(o.Version), format.List(jobs))
+			}
+		})
+	})
+	c.Long = c.Short + `.
+
+Workers transfer the data of backups, restores, exports and imports. See
+"ashlar backup jobs" for their jobs.`
+	return c
+}

@@ -1,0 +1,115 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+)
+
+func (v *visit) system() *adminapi.HostSystem {
+	return cmp.Or(adminapi.FindHostSystem(v.Field("system")), &adminapi.HostSystems[0])
+}
+
+// groupsOffered limits the host groups that the page of a bind links to.
+const groupsOffered = 10
+
+func bindPage(ctx context.Context, v *visit) (data, error) {
+	m, err := v.volume(ctx)
+	if err != nil {
+		return nil, err
+	}
+	sessions, err := v.admin.ListSessions(ctx, &metav1.ListSessionsRequest{})
+	if err != nil {
+		return nil, err
+	}
+	r, err := v.admin.ListTargets(ctx, &metav1.ListTargetsRequest{})
+	hosts := candidates(sessions, r.GetTargets())
+	groups := namedTargets(r.GetTargets())
+	return data{
+		"Volume": m, "Systems": adminapi.HostSystems, "System": v.system(), "Candidates": hosts, "Groups": groups[:min(len(groups), groupsOffered)],
+	}, err
+}
+
+// requestedAccess returns the request in a form. People paste the whole line of /etc/iscsi/initiatorname.iscsi.
+func (v *visit) requestedAccess() (adminapi.Access, error) {
+	i := &metav1.Initiator{
+		Name:     strings.TrimPrefix(v.Field("host"), "InitiatorName="),
+		ChapUser: v.Field("chap-user"), ChapSecret: v.r.PostForm.Get("chap-secret"),
+		MutualUser: v.Field("mutual-user"), MutualSecret: v.r.PostForm.Get("mutual-secret"),
+	}
+	q := adminapi.Access{Initiator: i, NoCHAP: v.Field("no-chap") != ""}
+	if q.NoCHAP && i.GetChapUser()+i.GetChapSecret()+i.GetMutualUser()+i.GetMutualSecret() != "" {
+		return q, errors.New("either enter credentials or choose “Remove CHAP”, not both")
+	}
+	return q, nil
+}
+
+func alreadyMapped(m *metav1.Volume, mapping string) error {
+	return fmt.Errorf("volume %s is already mapped as %s. Two hosts corrupt each other's data unless they use a cluster file system. "+
+		"If they do, choose “Share the volume”", m.GetName(), mapping)
+}
+
+func bind(ctx context.Context, v *visit) (string, error) {
+	m, err := v.volume(ctx)
+	if err != nil {
+		return "", err
+	}
+	q, err := v.requestedAccess()
+	if err != nil {
+		return "", err
+	}
+	q.Alone = v.Field("shared") == ""
+	q.RefuseReuse = v.Field("reuse") == ""
+	own := adminapi.BindingTarget(m) + "/0"
+	if at := slices.IndexFunc(m.GetMappedTo(), func(lun string) bool { return lun != own }); at >= 0 && q.Alone {
+		return "", alreadyMapped(m, m.GetMappedTo()[at])
+	}
+	_, change, err := adminapi.Bind(ctx, v.admin, m, q)
+	if taken, ok := errors.AsType[*adminapi.AlreadyBoundError](err); ok {
+		return "", fmt.Errorf("the volume is already bound to %s. Unbind that host first, or choose “Share the volume” if it has a cluster file system", taken.Host)
+	}
+	if change.Warning != "" {
+		return "", errors.New(change.Warning)
+	}
+	return address("/connect", "name", m.GetName(), "host", q.Initiator.GetName(), "system", v.system().Key), v.askReuse(err)
+}
+
+// connectPage shows the commands that connect a host, and waits for its login. The commands are built from the
+// cluster's metadata, never from the URL.
+func connectPage(ctx context.Context, v *visit) (data, error) {
+	m, err := v.volume(ctx)
+	if err != nil {
+		return nil, err
+	}
+	accesses, _, err := v.accesses(ctx, m)
+	if err != nil {
+		return nil, err
+	}
+	at := slices.IndexFunc(accesses, func(a access) bool { return a.Bound && strings.EqualFold(a.GetName(), v.Field("host")) })
+	if at < 0 {
+		return nil, status.Errorf(codes.NotFound, "volume %s is not bound to this host", m.GetName())
+	}
+	r, err := v.admin.ListGateways(ctx, &metav1.ListGatewaysRequest{})
+	b := adminapi.NewBinding(m, accesses[at].Initiator, r.GetGateways())
+	markLocal(accesses[at].Hosts, r.GetGateways())
+	var through []string
+	for _, h := range accesses[at].Hosts {
+		for _, g := range h.Gateways {
+			addOnce(&through, g)
+		}
+	}
+	return data{
+		"Binding": b, "Systems": adminapi.HostSystems, "System": v.system(), "Commands": strings.Join(b.Commands(v.system()), "\n"),
+		"Local":   slices.ContainsFunc(accesses[at].Hosts, func(h *host) bool { return h.Local }),
+		"Through": through, "Gateways": countIf(r.GetGateways(), announced), "Abandoned": m.GetReservation().GetAbandoned(),
+	}, err
+}

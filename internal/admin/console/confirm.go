@@ -1,0 +1,124 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+)
+
+// destructiveActions are the actions that destroy data, or take a volume or its reservation away from a host, keyed by the form field
+// "loss". The user confirms each by typing the volume name.
+var destructiveActions = actions{
+	"delete": deleteVolume, "purge": purge, "rollback": rollback, "delete-snapshot": deleteSnapshot, "unbind": unbind, "unmap": unmap,
+	"clear-reservation": clearReservation,
+}
+
+// affectedVolume returns the volume that a destructive action applies to. A deleted volume is identified by its id,
+// because its name may not be unique.
+func (v *visit) affectedVolume(ctx context.Context) (*metav1.Volume, error) {
+	if destructiveActions[v.Field("loss")] == nil {
+		return nil, status.Error(codes.NotFound, "page not found")
+	}
+	if v.Field("loss") != "purge" {
+		return v.volume(ctx)
+	}
+	r, err := v.admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Deleted: true})
+	if err != nil {
+		return nil, err
+	}
+	if at := slices.IndexFunc(r.GetVolumes(), func(m *metav1.Volume) bool { return text(m.GetId()) == v.Field("id") }); at >= 0 {
+		return r.GetVolumes()[at], nil
+	}
+	return nil, status.Error(codes.NotFound, "this volume is not in the trash")
+}
+
+func confirmation(ctx context.Context, v *visit) (data, error) {
+	m, err := v.affectedVolume(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var entries []access
+	var groups []group
+	if slices.Contains([]string{"unbind", "unmap", "clear-reservation"}, v.Field("loss")) {
+		entries, groups, err = v.accesses(ctx, m)
+		if err != nil {
+			return nil, err
+		}
+	}
+	target := v.Field("iqn")
+	if at := slices.IndexFunc(groups, func(g group) bool { return g.GetIqn() == target }); at >= 0 {
+		target = adminapi.TargetName(groups[at].Target)
+	}
+	r, err := v.admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Deleted: true})
+	registered := registrants(m.GetReservation(), entries)
+	return data{
+		"Volume": m, "Keep": trashRetention(r), "Hosts": v.cutOff(entries), "Target": target, "Registrants": registered,
+		"InUse": slices.ContainsFunc(registered, func(h *registrant) bool { return h.LoggedIn }),
+	}, err
+}
+
+// cutOff returns the logged-in hosts from which an unbind or an unmap takes a volume with these entries.
+func (v *visit) cutOff(entries []access) (out []*host) {
+	loss := v.Field("loss")
+	for _, a := range entries {
+		unbound := loss == "unbind" && a.Bound && (a.GetName() == v.Field("host") || a.Host == v.Field("host"))
+		if unbound || loss == "unmap" && a.Target == v.Field("iqn") {
+			out = append(out, a.Hosts...)
+		}
+	}
+	return out
+}
+
+func confirm(ctx context.Context, v *visit) (string, error) {
+	m, err := v.affectedVolume(ctx)
+	if err != nil {
+		return "", err
+	}
+	if v.r.PostForm.Get("typed") != m.GetName() {
+		return "", fmt.Errorf("nothing was changed: to confirm, type the volume name, %s", m.GetName())
+	}
+	return destructiveActions[v.Field("loss")](ctx, v)
+}
+
+func deleteVolume(ctx context.Context, v *visit) (string, error) {
+	r, err := v.admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: v.Field("name"), WithSnapshots: true})
+	if r.GetUntilUnixMs() != 0 {
+		return "/trash?done=delete", err
+	}
+	return "/volumes?done=purge", err
+}
+
+func purge(ctx context.Context, v *visit) (string, error) {
+	_, err := v.admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Deleted: v.Field("id"), Now: true})
+	return "/trash?done=purge", err
+}
+
+func rollback(ctx context.Context, v *visit) (string, error) {
+	_, err := v.admin.RollbackVolume(ctx, &metav1.RollbackVolumeRequest{
+		Name: v.Field("name"), Snapshot: v.Field("snapshot"), Attached: v.r.PostForm.Get("attached") != "",
+	})
+	return v.back("rollback"), err
+}
+
+func deleteSnapshot(ctx context.Context, v *visit) (string, error) {
+	_, err := v.admin.DeleteSnapshot(ctx, &metav1.DeleteSnapshotRequest{Volumes: []string{v.Field("name")}, Name: v.Field("snapshot")})
+	return v.back("delete-snapshot"), err
+}
+
+func unbind(ctx context.Context, v *visit) (string, error) {
+	m, err := v.volume(ctx)
+	if err != nil {
+		return "", err
+	}
+	r, err := adminapi.Unbind(ctx, v.admin, m, v.Field("host"))
+	if len(r.GetPendingCopysets()) > 0 {
+		return v.back("unbind-pending"), err
+	}
+	return v.back("unbind"), err
+}

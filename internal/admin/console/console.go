@@ -1,0 +1,330 @@
+package console
+
+import (
+	"context"
+	"crypto/tls"
+	"embed"
+	"errors"
+	"fmt"
+	"html/template"
+	"net"
+	"net/http"
+	"net/url"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/configs"
+	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/base/network"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
+	"github.com/ashlar-storage/ashlar/storage/metaclient"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+//go:embed pages static
+var files embed.FS
+
+// requestsMax limits concurrent requests, so that browsers cannot overload a metaserver.
+const requestsMax = 32
+
+// watchEvery is the time between two looks at the cluster's certificate authority.
+const watchEvery = 5 * time.Second
+
+// contentSecurityPolicy allows only the console's own scripts and styles, and forbids scripts to turn strings into
+// markup.
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; " +
+	"base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+
+// Options configure a Console.
+type Options struct {
+	// Listen is HOST:PORT.
+	Listen      string
+	Metaservers []string
+	// Stored adds the metaservers in the directory of Identity, and follows their changes.
+	Stored bool
+	// Identity is used to fetch statistics and the cluster's certificate authority, and never for a visitor. It may
+	// be nil unless the cluster is closed.
+	Identity *trust.Identity
+	// CertFile and KeyFile enable HTTPS. Without them, a console that does not listen on loopback keeps a self-signed
+	// certificate in Dir.
+	CertFile, KeyFile, Dir string
+	// Anonymous admits visitors without a token. It is implied for plain HTTP on loopback.
+	Anonymous bool
+	// LoopbackCalls names the admin calls that the metaservers of "ashlar dev" also permit without a token. It only decides
+	// which forms are shown.
+	LoopbackCalls []string
+}
+
+// Console is a web console.
+type Console struct {
+	o        Options
+	listener net.Listener
+	// keys is nil with HTTP.
+	keys    *keyPair
+	pages   map[string]*template.Template
+	history statsHistory
+	slots   chan struct{}
+	// own uses the console's credentials, and open uses none. signed carries visitors' tokens; it is nil until the
+	// cluster's certificate authority is known.
+	own, open *metaclient.Client
+	signed    atomic.Pointer[pinnedClient]
+	// anonymous is the identity of open. It only verifies the metaservers.
+	anonymous *trust.Identity
+	// statsError is a string that explains why the charts get no statistics, or is empty.
+	statsError atomic.Value
+	// outage is nil unless the cluster has no quorum.
+	outage atomic.Pointer[outageView]
+}
+
+// Listen creates a console and opens its port. The caller must then call Run.
+func Listen(o Options) (*Console, error) {
+	if err := configs.Listen("--listen", o.Listen); err != nil {
+		return nil, err
+	}
+	host, _, _ := net.SplitHostPort(o.Listen)
+	o.Anonymous = o.Anonymous || adminapi.IsLoopback(host) && o.CertFile == ""
+	c := &Console{o: o, pages: parsePages(), slots: make(chan struct{}, requestsMax)}
+	c.statsError.Store("")
+	var err error
+	if !adminapi.IsLoopback(host) || o.CertFile != "" || o.KeyFile != "" {
+		if c.keys, err = o.certificate(host); err != nil {
+			return nil, err
+		}
+	}
+	if c.own, err = metaclient.Dial(o.Metaservers, metaclient.Options{Identity: o.Identity, Stored: o.Stored}); err != nil {
+		return nil, err
+	}
+	if c.anonymous, err = o.Identity.Anonymous(); err != nil {
+		return nil, err
+	}
+	if c.open, err = metaclient.Dial(o.Metaservers, metaclient.Options{Identity: c.anonymous, Stored: o.Stored}); err != nil {
+		return nil, err
+	}
+	if c.listener, err = network.Listen(o.Listen); err != nil {
+		return nil, err
+	}
+	if c.keys != nil {
+		c.listener = tls.NewListener(c.listener, &tls.Config{GetCertificate: c.keys.get})
+	}
+	return c, nil
+}
+
+// URL returns the address for a browser.
+func (c *Console) URL() string {
+	u := url.URL{Scheme: "http", Host: c.listener.Addr().String(), Path: "/"}
+	_, port, _ := net.SplitHostPort(u.Host)
+	if configs.Wildcard(u.Host) {
+		u.Host = net.JoinHostPort("localhost", port)
+	}
+	if c.keys != nil {
+		u.Scheme = "https"
+	}
+	return u.String()
+}
+
+// Run serves until ctx is done.
+func (c *Console) Run(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	server := &http.Server{
+		Handler:           adminapi.WithTimeout(c.guard(http.NewCrossOriginProtection().Handler(c.routes()))),
+		BaseContext:       func(net.Listener) context.Context { return ctx },
+		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: 30 * time.Second, WriteTimeout: 2 * actionTimeout, IdleTimeout: time.Minute,
+		MaxHeaderBytes: 32 << 10,
+		ErrorLog:       zap.NewStdLog(zap.NewNop()), // every browser that distrusts the certificate would log a line
+	}
+	var wg sync.WaitGroup
+	wg.Go(func() { c.sample(ctx) })
+	wg.Go(func() { c.watch(ctx) })
+	wg.Go(func() {
+		<-ctx.Done()
+		_ = server.Close() // no data can be lost
+	})
+	err := server.Serve(c.listener)
+	cancel()
+	wg.Wait()
+	_ = c.own.Close()
+	_ = c.open.Close() // no data can be lost
+	if signed := c.signed.Load(); signed != nil {
+		_ = signed.Close()
+	}
+	if errors.Is(err, http.ErrServerClosed) {
+		return nil
+	}
+	return err
+}
+
+// sample adds statistics to the history until ctx is done.
+func (c *Console) sample(ctx context.Context) {
+	tick := time.NewTicker(sampleEvery)
+	defer tick.Stop()
+	for now := time.Now(); ; {
+		ask, cancel := context.WithTimeout(ctx, sampleEvery)
+		r, err := c.own.Admin().ShowFigures(ask, &metav1.ShowFiguresRequest{})
+		switch status.Code(err) {
+		case codes.OK:
+			c.history.Add(r, now)
+			c.statsError.Store("")
+		case codes.Unauthenticated, codes.PermissionDenied:
+			c.statsError.Store("The console has no valid token of its own, so the charts are not updated. Start it with a viewer's context (--context).")
+		}
+		cancel()
+		c.updateOutage(ctx, err)
+		select {
+		case <-ctx.Done():
+			return
+		case now = <-tick.C:
+		}
+	}
+}
+
+// watch follows the cluster's certificate authority until ctx is done.
+func (c *Console) watch(ctx context.Context) {
+	for {
+		ask, cancel := context.WithTimeout(ctx, 2*pageTimeout)
+		c.followAuthority(ask)
+		cancel()
+		if wait.Sleep(ctx, watchEvery) != nil {
+			return
+		}
+	}
+}
+
+// connect is an adminapi.ConnectFunc.
+func (c *Console) connect(ctx context.Context, secret string) (context.Context, grpc.ClientConnInterface, error) {
+	if secret == "" && c.o.Anonymous {
+		c.open.Learn(c.own.Addresses())
+		return ctx, c.open.Conn(), nil
+	}
+	if secret == "" {
+		return nil, nil, status.Error(codes.Unauthenticated, "this console requires authentication: send a token from ashlar user create")
+	}
+	client, err := c.trusted(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	return trust.WithToken(ctx, secret), client.Conn(), nil
+}
+
+// guard sets the headers common to all responses and limits concurrent requests. Over plain HTTP it rejects a Host
+// other than loopback, to prevent DNS rebinding.
+func (c *Console) guard(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		for name, value := range map[string]string{
+			"Content-Security-Policy": contentSecurityPolicy, "X-Content-Type-Options": "nosniff", "Referrer-Policy": "same-origin", "Cache-Control": "no-store",
+		} {
+			w.Header().Set(name, value)
+		}
+		if c.keys == nil && !adminapi.IsLoopback((&url.URL{Host: r.Host}).Hostname()) {
+			http.Error(w, "This console is only available at "+c.URL()+". To serve other machines, start it with --listen.", http.StatusMisdirectedRequest)
+			return
+		}
+		select {
+		case c.slots <- struct{}{}:
+			defer func() { <-c.slots }()
+			next.ServeHTTP(w, r)
+		case <-time.After(pageTimeout):
+			rejectBusy(w, r, status.Errorf(codes.Unavailable, "the console is busy with %d requests: try again", requestsMax))
+		case <-r.Context().Done():
+			rejectBusy(w, r, status.FromContextError(r.Context().Err()).Err())
+		}
+	})
+}
+
+// rejectBusy rejects a request that got no slot, in the format that its caller expects.
+func rejectBusy(w http.ResponseWriter, r *http.Request, err error) {
+	if adminapi.IsCall(r) {
+		adminapi.WriteError(w, err)
+		return
+	}
+	http.Error(w, sentence(err), adminapi.HTTPStatus(err))
+}
+
+// allPages has each page by its path.
+var allPages = map[string]page{
+	"/{$}":     {name: "overview", show: overview},
+	"/volumes": {name: "volumes", show: volumes, actions: actions{"create": createVolume}},
+	"/volume": {name: "volume", show: volume, actions: actions{
+		"resize": resize, "rename": rename, "snapshot": snapshot, "clone": clone, "flatten": flatten, "limit": setLimit,
+		"schedule": setSchedule, "unschedule": stopSchedule, "backup": backUp, "label": setLabel, "unlabel": removeLabel,
+	}},
+	"/move":     {name: "move", show: movePage, actions: actions{"move": startMove, "cancel": cancelMove}},
+	"/bind":     {name: "bind", show: bindPage, actions: actions{"bind": bind}},
+	"/export":   {name: "bind", show: bindPage, actions: actions{"bind": bind}}, // its address in earlier releases
+	"/targets":  {name: "targets", show: targetsPage, actions: actions{"create": createTarget}},
+	"/target":   {name: "target", show: targetPage, actions: actions{"map": mapVolume, "allow": allowHost, "rename": renameHost, "delete": deleteTarget}},
+	"/remove":   {name: "remove", show: removePage, actions: actions{"remove": remove}},
+	"/machines": {name: "machines", show: machinesPage, actions: actions{"invite": inviteMachine}},
+	"/machine": {name: "machine", show: machinePage, actions: actions{
+		"maintenance": startMaintenance, "end-maintenance": endMaintenance, "drain": drainMachine, "cancel-drain": cancelMachineDrain,
+	}},
+	"/upgrade": {name: "upgrade", show: upgradePage, actions: actions{
+		"start": startUpgrade, "pause": pauseUpgrade, "resume": resumeUpgrade, "cancel": cancelUpgrade, "finish": finishUpgrade,
+	}},
+	"/notifications": {name: "notifications", show: notificationsPage, actions: actions{"webhook": addWebhook, "email": addEmail, "test": testChannel}},
+
+	"/add-hosts":   {name: "add-hosts", show: addHostsPage, actions: actions{"allow": allowHosts, "refresh": showAgain}},
+	"/add-volumes": {name: "add-volumes", show: addVolumesPage, actions: actions{"map": mapVolumes}},
+	"/script":      {name: "script", show: scriptPage, download: sendScript},
+
+	"/backups":        {name: "backups", show: backupsPage},
+	"/scan":           {name: "scan", show: scanPage, slow: true},
+	"/backup":         {name: "backup", show: backupPage, actions: actions{"restore": restoreBackup, "verify": verifyBackup}, slow: true},
+	"/jobs":           {name: "jobs", show: jobsPage},
+	"/cancel-job":     {name: "cancel-job", show: cancelJobPage, actions: actions{"cancel": cancelJob}},
+	"/add-repository": {name: "add-repository", show: addRepositoryPage, actions: actions{"add": addRepository}},
+	"/repository":     {name: "repository", show: repositoryPage, actions: actions{"update": updateRepository, "upgrade": upgradeRepository, "prune": pruneRepository}},
+	"/standby":        {name: "standby", show: standbyPage, actions: actions{"create": createStandby}},
+	"/test-standby":   {name: "test-standby", show: standbyStepPage, actions: actions{"test": testStandby}},
+	"/promote":        {name: "promote", show: standbyStepPage, actions: actions{"promote": promoteStandby}},
+
+	"/default-schedules": {name: "default-schedules", show: defaultSchedulesPage, actions: actions{
+		"schedule": setDefaultSchedule, "unschedule": removeDefaultSchedule,
+	}},
+
+	"/shutdown": {name: "shutdown", show: shutdownPage, actions: actions{"shutdown": shutDown, "cancel": cancelShutdown}},
+	"/report":   {name: "report", show: reportPage, download: sendReport},
+	"/events":   {name: "events", show: eventsPage},
+	"/alarms":   {name: "events", show: alarmEventsPage},
+	"/connect":  {name: "connect", show: connectPage},
+	"/confirm":  {name: "confirm", show: confirmation, actions: actions{"confirm": confirm}},
+	"/trash":    {name: "trash", show: trash, actions: actions{"undelete": undelete}},
+	"/hosts":    {name: "hosts", show: hostsPage},
+	"/cluster":  {name: "cluster", show: cluster, actions: actions{"drain": drain}}, // earlier releases have the disks here
+	"/disks":    {name: "disks", show: disksPage, actions: actions{"drain": drain}},
+	"/gateways": {name: "gateways", show: gatewaysPage},
+	"/pools":    {name: "pools", show: poolsPage, actions: actions{"create": createPool, "set": setPool, "delete": deletePool}},
+	"/space":    {name: "space", show: spacePage},
+	"/salvage":  {name: "salvage", show: salvagePage, actions: actions{"apply": applySalvage, "accept": acceptSalvaged}},
+	"/charts":   {name: "charts", show: chartsPage},
+	"/work":     {name: "work", show: tasksPage},
+	"/users":    {name: "users", show: users, actions: actions{"create": createUser, "renew": renewUser, "remove": removeUser}},
+	"/audit":    {name: "audit", show: audit},
+	"/account":  {name: "account", show: account, actions: actions{"password": setPassword, "sign-out": signOut}},
+	"/link":     {name: "link", show: link, public: true},
+	"/sign-in":  {name: "sign-in", show: signInPage, actions: actions{"password": signIn, "token": signIn}, public: true},
+}
+
+func (c *Console) routes() http.Handler {
+	mux := http.NewServeMux()
+	for path, p := range allPages {
+		mux.HandleFunc("GET "+path, c.serve(p))
+		if p.actions != nil || p.download != nil {
+			mux.HandleFunc("POST "+path, c.serve(p))
+		}
+	}
+	mux.HandleFunc("GET /", c.serve(page{name: "trouble", show: missing, public: true}))
+	mux.Handle("GET /static/{file}", http.FileServerFS(files))
+	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
+	calls := adminapi.NewHandler(c.connect)
+	for _, service := range adminapi.Services {
+		mux.Handle("POST /"+service+"/", calls)
+	}
+	return mux
+}

@@ -1,0 +1,99 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/base/advice"
+)
+
+// defaultScheduleAdvice replaces formAdvice on the page of the default schedules, which has no volume name to type.
+var defaultScheduleAdvice = map[advice.Field]string{
+	advice.DeleteBackups:   "choose “Delete backups that are kept now”",
+	advice.DeleteSnapshots: "choose “Delete snapshots that are kept now”",
+}
+
+// defaultSchedulesPage lists the default schedules, and the volumes that no schedule backs up. The form has the values of
+// a refused attempt, or of the default schedule in the fields "selector" and "pool" if "edit" is set.
+func defaultSchedulesPage(ctx context.Context, v *visit) (data, error) {
+	r, err := adminapi.ListDefaultSchedules(ctx, v.admin)
+	if err != nil {
+		return data{"Older": true}, unlessOlder(err)
+	}
+	repositories, err := v.repositories(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var edited *metav1.Schedule
+	for _, c := range r.GetDefaults() {
+		if v.Field("edit") != "" && c.GetSelector().GetLabels() == v.Field("selector") && c.GetSelector().GetPool() == v.Field("pool") {
+			edited = c
+		}
+	}
+	volumes, err := v.admin.ListVolumes(ctx, &metav1.ListVolumesRequest{})
+	var gaps []*metav1.Volume
+	for _, m := range volumes.GetVolumes() {
+		if m.GetBackupGap() != nil {
+			gaps = append(gaps, m)
+		}
+	}
+	return data{
+		"Defaults": r.GetDefaults(), "Edited": edited, "Form": v.scheduleForm(edited), "Gaps": paged(v, gaps),
+		"HasRepositories": len(repositories) > 0, "Repositories": writable(repositories, edited.GetBackupRepository()),
+	}, err
+}
+
+// defaultScheduleRequest returns the request that removes the default schedule in the form.
+func (v *visit) defaultScheduleRequest() *metav1.SetScheduleRequest {
+	return &metav1.SetScheduleRequest{
+		Selector:        &metav1.VolumeSelector{Labels: v.Field("selector"), Pool: v.Field("pool")},
+		DeleteSnapshots: v.r.PostForm.Get("delete-snapshots") != "", DeleteBackups: v.r.PostForm.Get("delete-backups") != "",
+	}
+}
+
+func setDefaultSchedule(ctx context.Context, v *visit) (_ string, err error) {
+	f := v.scheduleForm(nil)
+	q := v.defaultScheduleRequest()
+	q.Keep = f.Keep
+	q.TimeOfDay = f.At
+	q.TimeZone = f.TimeZone
+	q.NoBackups = f.Backup == noBackups
+	if !q.GetNoBackups() {
+		q.BackupRepository = f.Backup
+		q.KeepBackups = f.KeepBackups
+	}
+	if q.EverySeconds, q.EveryMonths, err = adminapi.ParseEvery(f.Every); err != nil {
+		return "", fmt.Errorf("the interval %w", err)
+	}
+	return "/default-schedules?done=schedule", v.changeDefaultSchedule(ctx, q)
+}
+
+func removeDefaultSchedule(ctx context.Context, v *visit) (string, error) {
+	return "/default-schedules?done=unschedule", v.changeDefaultSchedule(ctx, v.defaultScheduleRequest())
+}
+
+func (v *visit) changeDefaultSchedule(ctx context.Context, q *metav1.SetScheduleRequest) error {
+	_, err := v.admin.SetSchedule(ctx, q)
+	return withAdvice(err, defaultScheduleAdvice)
+}
+
+// withAdvice rewords the advice about command-line flags in an error, which may be nil.
+func withAdvice(err error, words map[advice.Field]string) error {
+	st, ok := status.FromError(err)
+	if err == nil || !ok {
+		return err
+	}
+	p := st.Proto()
+	for _, detail := range st.Details() {
+		a, _ := detail.(*metav1.Advice)
+		if text := words[advice.Field(a.GetField())]; text != "" && a.GetText() != "" {
+			p.Message = strings.ReplaceAll(p.GetMessage(), a.GetText(), text)
+		}
+	}
+	return status.ErrorProto(p)
+}

@@ -1,0 +1,71 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+)
+
+// volumesNamedMax is the most volumes of a target that a table names one by one.
+const volumesNamedMax = 3
+
+// targetIndex has the targets by their iSCSI names.
+type targetIndex map[string]*metav1.Target
+
+// Links returns links to the volumes of a target, or one link to the target if it has many.
+func (x targetIndex) Links(iqn string) (out []piece) {
+	t := x[iqn]
+	if n := len(t.GetLuns()); n > volumesNamedMax {
+		return []piece{{Text: fmt.Sprintf("%d volumes of %s", n, adminapi.TargetName(t)), URL: address("/target", "iqn", iqn)}}
+	}
+	for _, l := range t.GetLuns() {
+		out = append(out, piece{Text: l.GetVolume(), URL: address("/volume", "name", l.GetVolume())})
+	}
+	return out
+}
+
+// Name returns the short name of a target, or else iqn.
+func (x targetIndex) Name(iqn string) string { return cmp.Or(x[iqn].GetName(), iqn) }
+
+// hostsPage lists all hosts, or shows the one in the field "host" with its sessions.
+func hostsPage(ctx context.Context, v *visit) (data, error) {
+	name := v.Field("host")
+	sessions, err := v.admin.ListSessions(ctx, &metav1.ListSessionsRequest{})
+	if err != nil {
+		return nil, err
+	}
+	targets, err := v.admin.ListTargets(ctx, &metav1.ListTargetsRequest{})
+	if err != nil {
+		return nil, err
+	}
+	gateways, err := v.admin.ListGateways(ctx, &metav1.ListGatewaysRequest{})
+	if err != nil {
+		return nil, err
+	}
+	index := targetIndex{}
+	labels := map[string]string{}
+	for _, t := range targets.GetTargets() {
+		index[t.GetIqn()] = t
+		for _, i := range t.GetInitiators() {
+			labels[i.GetName()] = cmp.Or(labels[i.GetName()], i.GetHost())
+		}
+	}
+	hosts := hostsOf(sessions)
+	refused := sessions.GetRefusedLogins()
+	var own []*metav1.Session
+	if name != "" {
+		hosts = slices.DeleteFunc(hosts, func(h *host) bool { return h.Name != name })
+		refused = slices.DeleteFunc(refused, func(r *metav1.RefusedLogin) bool { return r.GetInitiator() != name })
+		own = slices.DeleteFunc(sessions.GetSessions(), func(s *metav1.Session) bool { return s.GetInitiator() != name || s.GetTarget() == "" })
+	}
+	markLocal(hosts, gateways.GetGateways())
+	unlinked := slices.DeleteFunc(slices.Clone(gateways.GetGateways()), func(g *metav1.Gateway) bool { return !g.GetUp() || len(g.GetDownPortals()) == 0 })
+	return data{
+		"Hosts": paged(v, hosts), "Gateways": countIf(gateways.GetGateways(), announced), "Unlinked": unlinked, "Targets": index, "Labels": labels,
+		"Refused": pagedBy(v, "refused-from", refused), "Sessions": pagedBy(v, "sessions-from", own),
+	}, nil
+}

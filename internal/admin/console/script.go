@@ -1,0 +1,75 @@
+package console
+
+import (
+	"context"
+	"io"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+)
+
+// scriptSystem returns the system in the field "system". Its default is the one that the names of the hosts suggest.
+func (v *visit) scriptSystem(t *metav1.Target) *adminapi.HostSystem {
+	if s := adminapi.FindHostSystem(v.Field("system")); s != nil && s.HasScript() {
+		return s
+	}
+	for _, i := range t.GetInitiators() {
+		switch {
+		case strings.HasPrefix(i.GetName(), "iqn.1998-01.com.vmware:"):
+			return adminapi.FindHostSystem("esxi")
+		case strings.HasPrefix(i.GetName(), "iqn.1991-05.com.microsoft:"):
+			return adminapi.FindHostSystem("windows")
+		}
+	}
+	return adminapi.FindHostSystem("linux")
+}
+
+func (v *visit) script(ctx context.Context, t *metav1.Target) (*adminapi.Script, error) {
+	return adminapi.TargetScript(ctx, v.admin, v.trust, t, adminapi.ScriptRequest{System: v.scriptSystem(t), Host: v.Field("host")})
+}
+
+// scriptPage shows the script that attaches the hosts of a target. It is not refreshed, because the metaserver records
+// each reading of a secret in the audit log.
+func scriptPage(ctx context.Context, v *visit) (data, error) {
+	t, err := v.target(ctx)
+	if err != nil {
+		return nil, err
+	}
+	systems := slices.DeleteFunc(slices.Clone(adminapi.HostSystems), func(s adminapi.HostSystem) bool { return !s.HasScript() })
+	out := data{"Target": t, "Systems": systems, "System": v.scriptSystem(t)}
+	if len(t.GetInitiators()) == 0 {
+		return out, nil
+	}
+	if !v.Changes() && slices.ContainsFunc(t.GetInitiators(), (*metav1.Initiator).GetChapGenerated) {
+		out["Withheld"] = true // the metaserver would refuse the secrets, and record that
+		return out, nil
+	}
+	s, err := v.script(ctx, t)
+	if _, isStatus := status.FromError(err); !isStatus {
+		v.Error = sentence(err)
+		return out, nil
+	}
+	out["Script"] = s
+	return out, err
+}
+
+// sendScript sends the script as a file.
+func sendScript(ctx context.Context, v *visit) error {
+	ctx, cancel := context.WithTimeout(ctx, actionTimeout)
+	defer cancel()
+	t, err := v.target(ctx)
+	if err != nil {
+		return err
+	}
+	s, err := v.script(ctx, t)
+	if err != nil {
+		return err
+	}
+	d := &download{w: v.w, name: s.FileName, contentType: "application/octet-stream"}
+	_, _ = io.WriteString(d, s.Text) // fails only if the browser is gone
+	return nil
+}

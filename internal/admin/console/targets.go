@@ -1,0 +1,154 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+)
+
+// namedTargets returns the targets that do not belong to a binding.
+func namedTargets(all []*metav1.Target) []*metav1.Target {
+	return slices.DeleteFunc(slices.Clone(all), func(t *metav1.Target) bool { return strings.HasPrefix(t.GetIqn(), adminapi.BindingPrefix) })
+}
+
+// group is a target with a summary of its hosts.
+type group struct {
+	*metav1.Target
+	// Connected counts the hosts that have a path, Stranded those that have lost their last one, and Unoptimized those
+	// without an optimized one.
+	Connected, Stranded, Unoptimized int
+}
+
+// Open reports whether any initiator may log in.
+func (g group) Open() bool { return adminapi.FindHost(g.Target, "*") != nil }
+
+// groupOf summarizes the hosts of a target. hosts may include others.
+func groupOf(t *metav1.Target, hosts []*host) group {
+	g := group{Target: t}
+	for _, h := range hosts {
+		if slices.Contains(h.Targets, t.GetIqn()) {
+			g.Connected++
+		}
+		if slices.Contains(h.Stranded, t.GetIqn()) {
+			g.Stranded++
+		}
+		if slices.Contains(h.Unoptimized, t.GetIqn()) {
+			g.Unoptimized++
+		}
+	}
+	return g
+}
+
+func targetsPage(ctx context.Context, v *visit) (data, error) {
+	r, err := v.admin.ListTargets(ctx, &metav1.ListTargetsRequest{})
+	if err != nil {
+		return nil, err
+	}
+	hosts, err := v.hosts(ctx, &metav1.ListSessionsRequest{})
+	var groups []group
+	for _, t := range namedTargets(r.GetTargets()) {
+		groups = append(groups, groupOf(t, hosts))
+	}
+	return data{"Targets": paged(v, groups)}, err
+}
+
+func createTarget(ctx context.Context, v *visit) (string, error) {
+	t, err := v.admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: v.Field("iqn")})
+	return address("/target", "iqn", t.GetIqn(), "done", "target-created"), err
+}
+
+func (v *visit) target(ctx context.Context) (*metav1.Target, error) {
+	return v.admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: v.Field("iqn")})
+}
+
+// targetChanged returns the URL of a target's page after a change, with a success message.
+func targetChanged(t *metav1.Target, done string) string {
+	if len(t.GetPendingCopysets()) > 0 {
+		done = "revoke-pending"
+	}
+	return address("/target", "iqn", t.GetIqn(), "done", done)
+}
+
+func targetPage(ctx context.Context, v *visit) (data, error) {
+	t, err := v.target(ctx)
+	if err != nil {
+		return nil, err
+	}
+	accesses, g, err := v.accessList(ctx, t)
+	return data{
+		"Target": t, "Group": g, "Accesses": paged(v, accesses), "LUNs": pagedBy(v, "luns-from", t.GetLuns()),
+		"Binding": strings.HasPrefix(t.GetIqn(), adminapi.BindingPrefix), "Abandoned": v.abandonedVolumes(ctx, t),
+	}, err
+}
+
+func mapVolume(ctx context.Context, v *visit) (string, error) {
+	lun, err := strconv.ParseUint(v.Field("lun"), 10, 8)
+	if err != nil {
+		return "", errors.New("enter a LUN from 0 to 255")
+	}
+	m, err := v.admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: v.Field("volume")})
+	if err != nil {
+		return "", err
+	}
+	err = v.checkSharing(m, v.Field("iqn"))
+	if err != nil {
+		return "", err
+	}
+	t, err := v.admin.MapLUN(ctx, &metav1.MapLUNRequest{
+		Iqn: v.Field("iqn"), Lun: uint32(lun), Volume: m.GetName(), ReadOnly: v.Field("read-only") != "", RefuseReuse: v.Field("reuse") == "",
+	})
+	return targetChanged(t, "mapped"), v.askReuse(err)
+}
+
+// askReuse returns err. If that refuses the reuse of a LUN, it adds the remedy, and the form offers to confirm the reuse.
+func (v *visit) askReuse(err error) error {
+	if !adminapi.RefusedReuse(err) {
+		return err
+	}
+	v.AskReuse = true
+	return fmt.Errorf("%s. Remove the old disk from all hosts, and then choose “Reuse the LUN”", status.Convert(err).Message())
+}
+
+// unmap takes the LUN from the confirmed volume, so that an old page cannot unmap another one.
+func unmap(ctx context.Context, v *visit) (string, error) {
+	t, err := v.target(ctx)
+	if err != nil {
+		return "", err
+	}
+	at := slices.IndexFunc(t.GetLuns(), func(l *metav1.LUN) bool { return l.GetVolume() == v.Field("name") })
+	if at < 0 {
+		return "", fmt.Errorf("volume %s is not mapped in this target", v.Field("name"))
+	}
+	t, err = v.admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: t.GetIqn(), Lun: t.GetLuns()[at].GetLun()})
+	return targetChanged(t, "unmapped"), err
+}
+
+// allowHost adds or updates an entry of the access list.
+func allowHost(ctx context.Context, v *visit) (string, error) {
+	t, err := v.target(ctx)
+	if err != nil {
+		return "", err
+	}
+	q, err := v.requestedAccess()
+	if err != nil {
+		return "", err
+	}
+	t, change, err := adminapi.Allow(ctx, v.admin, t, q)
+	if change.Warning != "" {
+		return "", errors.New(change.Warning)
+	}
+	return targetChanged(t, "allowed"), err
+}
+
+func deleteTarget(ctx context.Context, v *visit) (string, error) {
+	_, err := v.admin.DeleteTarget(ctx, &metav1.DeleteTargetRequest{Iqn: v.Field("iqn")})
+	return "/targets?done=target-deleted", err
+}

@@ -1,0 +1,123 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
+)
+
+// volumeRow is a volume in the table of all volumes.
+type volumeRow struct {
+	*metav1.Volume
+	Figures *metav1.Figures
+	// Hosts are the names of the hosts that are logged in to its targets.
+	Hosts []string
+}
+
+// order is a sort order for volumes: by descending value, then by name.
+type order struct {
+	Key, Name string
+	value     func(volumeRow) float64
+}
+
+var orders = []order{
+	{"name", "By name", func(volumeRow) float64 { return 0 }},
+	{"size", "Largest first", func(l volumeRow) float64 { return float64(l.GetSize()) }},
+	{"written", "Most written first", func(l volumeRow) float64 { return float64(l.GetAllocated()) }},
+	{"iops", "Busiest first", func(l volumeRow) float64 { return adminapi.IOPS(l.Figures) }},
+	{"p99", "Slowest first", func(l volumeRow) float64 { return slowness(l.Figures) }},
+}
+
+func volumes(ctx context.Context, v *visit) (data, error) {
+	r, err := v.admin.ListVolumes(ctx, &metav1.ListVolumesRequest{})
+	if err != nil {
+		return nil, err
+	}
+	f, err := v.admin.ShowFigures(ctx, &metav1.ShowFiguresRequest{})
+	if err != nil {
+		return nil, err
+	}
+	hosts, err := v.hosts(ctx, &metav1.ListSessionsRequest{})
+	if err != nil {
+		return nil, err
+	}
+	var found []volumeRow
+	figures := byID(f.GetVolumes())
+	wanted := volumeSearch(v.Field("find"))
+	for _, m := range r.GetVolumes() {
+		if wanted(m) {
+			found = append(found, volumeRow{Volume: m, Figures: figures[m.GetId()]})
+		}
+	}
+	by := orders[max(slices.IndexFunc(orders, func(o order) bool { return o.Key == v.Field("order") }), 0)]
+	slices.SortStableFunc(found, func(a, b volumeRow) int { return cmp.Compare(by.value(b), by.value(a)) })
+	page := paged(v, found)
+	addHosts(page.Rows, hosts)
+	backups := slices.ContainsFunc(r.GetVolumes(), func(m *metav1.Volume) bool { return len(m.GetBackups()) > 0 || m.GetBackupGap() != nil })
+	return data{"Volumes": page, "Orders": orders, "Backups": backups}, nil
+}
+
+func addHosts(rows []volumeRow, hosts []*host) {
+	at := map[string][]string{} // by target
+	for _, h := range hosts {
+		for _, t := range h.Targets {
+			at[t] = append(at[t], h.Title())
+		}
+	}
+	for i := range rows {
+		for _, mapping := range rows[i].GetMappedTo() {
+			iqn, _ := cutMapping(mapping)
+			for _, name := range at[iqn] {
+				addOnce(&rows[i].Hosts, name)
+			}
+		}
+	}
+}
+
+// cutMapping splits an entry of Volume.MappedTo.
+func cutMapping(mapping string) (iqn, lun string) {
+	at := strings.LastIndex(mapping, "/")
+	return mapping[:max(at, 0)], mapping[at+1:]
+}
+
+// size parses the form's size field. A bare number means bytes, so a short one is rejected as a likely mistake.
+func (v *visit) size() (uint64, error) {
+	if text := v.Field("size"); strings.Trim(text, "0123456789.") == "" && len(text) < len("1048576") {
+		return 0, errors.New("enter the size with a unit, such as 100G or 1.5T")
+	}
+	n, err := format.ParseSize(v.Field("size"))
+	return uint64(n), err
+}
+
+func createVolume(ctx context.Context, v *visit) (string, error) {
+	n, err := v.size()
+	if err == nil {
+		_, err = v.admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: v.Field("name"), Size: n})
+	}
+	return address("/bind", "name", v.Field("name"), "done", "created"), err
+}
+
+func trash(ctx context.Context, v *visit) (data, error) {
+	r, err := v.admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Deleted: true})
+	return data{"Volumes": paged(v, r.GetVolumes()), "Keep": trashRetention(r)}, err
+}
+
+// trashRetention returns how long the trash keeps a volume, or "" if the trash is disabled.
+func trashRetention(r *metav1.ListVolumesReply) string {
+	if r.GetTrashKeepMs() == 0 {
+		return ""
+	}
+	return format.Duration(time.Duration(r.GetTrashKeepMs()) * time.Millisecond)
+}
+
+func undelete(ctx context.Context, v *visit) (string, error) {
+	m, err := v.admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: v.Field("id")})
+	return address("/volume", "name", m.GetName(), "done", "undeleted"), err
+}

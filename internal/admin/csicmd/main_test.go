@@ -1,0 +1,12 @@
+package csicmd
+
+import (
+	"testing"
+
+	"github.com/ashlar-storage/ashlar/internal/testsupport/transcript"
+)
+
+func TestMain(m *testing.M) {
+	transcript.Isolate()
+	m.Run()
+}

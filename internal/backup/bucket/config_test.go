@@ -1,0 +1,113 @@
+package bucket_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/ashlar-storage/ashlar/internal/backup/bucket"
+)
+
+func TestValidate(t *testing.T) {
+	for text, change := range map[string]func(*bucket.Config){
+		"absolute path":         func(c *bucket.Config) { c.URL = "backups" },
+		"as the endpoint":       func(c *bucket.Config) { c.URL = "https://key:hunter2@host/bucket" },
+		"given separately":      func(c *bucket.Config) { c.URL = "s3://key:hunter2@host/bucket" },
+		"prefix":                func(c *bucket.Config) { c.URL = "s3://bucket/a/../b" },
+		"is a directory":        func(c *bucket.Config) { c.URL = "/mnt/backups" },
+		"cannot be":             func(c *bucket.Config) { *c = bucket.Config{URL: "/mnt/.."} },
+		"endpoint must be":      func(c *bucket.Config) { c.Endpoint = "host:9000" },
+		"contain credentials":   func(c *bucket.Config) { c.Endpoint = "https://key:hunter2@host" },
+		"not an IP address":     func(c *bucket.Config) { c.Addressing = bucket.AddressingVirtualHost },
+		"addressing must":       func(c *bucket.Config) { c.Addressing = "dns" },
+		"not a region":          func(c *bucket.Config) { c.Region = "EU (Frankfurt)" },
+		"PEM":                   func(c *bucket.Config) { c.CAPEM = []byte("hunter2") },
+		"proxy must":            func(c *bucket.Config) { c.ProxySecret = "user:hunter2@host" },
+		"needs an access key":   func(c *bucket.Config) { c.AccessKeyID = "" },
+		"contains a line break": func(c *bucket.Config) { c.AccessKeySecret += "\n" },
+	} {
+		c := configFor("http://127.0.0.1:9000")
+		must(t, c.Validate())
+		change(&c)
+		err := c.Validate()
+		wantError(t, err, nil, text)
+		if strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("the error has the secret: %v", err)
+		}
+	}
+	if text := fmt.Sprintf("%+v", configFor("")); text != "s3://bucket/p" {
+		t.Errorf("a Config prints as %s", text)
+	}
+}
+
+func TestParseCredentials(t *testing.T) {
+	const profiles = "[other]\naws_access_key_id=A\naws_secret_access_key=B\naws_session_token=C\n[profile default]\naws_access_key_id = ID\naws_secret_access_key = s/+=\n"
+	for _, text := range []string{
+		profiles,
+		"[remote]\ntype = s3\naccess_key_id = ID ; note\nsecret_access_key = s/+=\nendpoint = http://host\n",
+		"# note\nexport AWS_ACCESS_KEY_ID='ID'\r\nexport AWS_SECRET_ACCESS_KEY=\"s/+=\" # note\r\n",
+		"$Env:AWS_ACCESS_KEY_ID=\"ID\"\n$Env:AWS_SECRET_ACCESS_KEY=\"s/+=\"",
+		"export AWS_ACCESS_KEY_ID=ID AWS_SECRET_ACCESS_KEY=s/+=",
+		"export AWS_ACCESS_KEY_ID=ID;\nexport AWS_SECRET_ACCESS_KEY=s/+=;",
+		"AWSAccessKeyId=ID\r\nAWSSecretKey=s/+=",
+		"Access Key: ID\nSecret Key: s/+=",
+		"\ufeffAccess key ID,Secret access key\r\nID,s/+=\r\n",
+		"User name;Password;Access key ID;Secret access key;Console login link\nbob;;ID;s/+=;https://host\n;;;;\n",
+		`{"url":"http://host","accessKey":"ID","secretKey":"s/+=","api":"s3v4","path":"auto"}`,
+		`{"AccessKey": {"UserName": "bob", "AccessKeyId": "ID", "SecretAccessKey": "s/+="}}`,
+		"ID:s/+=\n",
+		"\xff\xfeI\x00D\x00:\x00s\x00/\x00+\x00=\x00",
+	} {
+		if got, err := bucket.ParseCredentials([]byte(text), ""); err != nil || got.AccessKeyID != "ID" || got.AccessKeySecret != "s/+=" {
+			t.Errorf("%q: got %+v and %v", text, got, err)
+		}
+	}
+	for _, c := range [][3]string{
+		{"", "", "no credentials"},
+		{"hunter2", "", "no credentials"},
+		{"https://hunter2", "", "no credentials"},
+		{"{hunter2", "", "JSON"},
+		{"AWS_ACCESS_KEY_ID=hunter2", "", "no secret"},
+		{"AWS_SECRET_ACCESS_KEY=hunter2", "", "no access key"},
+		{"AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=${hunter2}", "", "variable"},
+		{"Access key ID,Secret access key\na,hunter2\nb,c", "", "several"},
+		{"my key:hunter2", "", "a space"},
+		{"a:hunter2", "work", "no profiles"},
+		{profiles, "work", "its profiles are default, other"},
+		{profiles, "other", "session token"},
+	} {
+		_, err := bucket.ParseCredentials([]byte(c[0]), c[1])
+		wantError(t, err, nil, c[2])
+		if strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("the error has the secret: %v", err)
+		}
+	}
+}
+
+func TestServerInCredentials(t *testing.T) {
+	const key = "aws_access_key_id=ID\naws_secret_access_key=hunter2\n"
+	for _, c := range []struct{ text, endpoint, region, problem string }{
+		{text: key},
+		{text: key + "AWS_ENDPOINT_URL=http://host:9000/\nAWS_DEFAULT_REGION=b", endpoint: "http://host:9000", region: "b"},
+		{text: key + "AWS_ENDPOINT_URL=http://a\nexport AWS_ENDPOINT_URL_S3='http://b' AWS_REGION=a AWS_DEFAULT_REGION=b", endpoint: "http://b", region: "a"},
+		{text: "[other]\nendpoint_url = http://a\nregion = a\n[work]\n" + key + "region = b", region: "b"},
+		{text: "[remote]\n" + key + "endpoint = s3.example.com\nregion = auto", endpoint: "https://s3.example.com", region: "auto"},
+		{text: "[default]\n" + key + "host_base = host:7480\nuse_https = False", endpoint: "http://host:7480"},
+		{text: "[default]\n" + key + "host_base = s3.amazonaws.com\nbucket_location = US"},
+		{text: `{"aliases": {"a": {"url": "http://host", "accessKey": "ID", "secretKey": "hunter2"}}}`, endpoint: "http://host"},
+		{text: `{"endpoint": "http://host", "key": {"accessKey": "ID", "secretKey": "hunter2"}}`, endpoint: "http://host"},
+		{text: "Access key ID,Secret access key,Endpoint,Region\nID,hunter2,https://host,a", endpoint: "https://host", region: "a"},
+		{text: key + "AWS_REGION=${REGION}"},
+		{text: key + "AWS_ENDPOINT_URL=http://$HOST", problem: "not a URL"},
+		{text: key + "AWS_ENDPOINT_URL=http://ID:hunter2@host", problem: "not a URL"},
+		{text: key + "AWS_ENDPOINT_URL=http://a\nAWS_ENDPOINT_URL=http://b", problem: "several"},
+		{text: `{"url": "http://host:9001/api/v1/service-account-credentials", "accessKey": "ID", "secretKey": "hunter2"}`, problem: "console"},
+	} {
+		got, err := bucket.ParseCredentials([]byte(c.text), "")
+		if err != nil || got.AccessKeyID != "ID" || got.Endpoint != c.endpoint || got.Region != c.region || (got.EndpointErr != nil) != (c.problem != "") {
+			t.Errorf("%q: got %+v and %v", c.text, got, err)
+		} else if c.problem != "" {
+			wantError(t, got.EndpointErr, nil, c.problem)
+		}
+	}
+}

@@ -1,0 +1,21 @@
+package worker
+
+import (
+	"context"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/backup/worker/transfer"
+)
+
+// serveTransfers adds the service for exports and imports.
+func (w *Worker) serveTransfers(v volumes) {
+	s := transfer.New(transfer.Options{
+		Identity: w.o.Identity, Snapshot: v.snapshot, Destination: v.destination,
+		Resolve: func(ctx context.Context, q *metav1.ResolveTransferRequest) (*metav1.ResolveTransferReply, error) {
+			return w.node.ResolveTransfer(ctx, q)
+		},
+	})
+	w.transfers = s.Active
+	w.listening.Add(1)
+	w.services = append(w.services, func(ctx context.Context) { w.serve(ctx, s.GRPC()) })
+}

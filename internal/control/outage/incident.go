@@ -1,0 +1,224 @@
+package outage
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+)
+
+// namesMax bounds each list of names, because an incident travels in the trailer of a gRPC error.
+const namesMax = 10
+
+// Facts are what one machine knows about a cluster without a quorum.
+type Facts struct {
+	// Self is the name of the machine that has collected the facts, or empty if it is unknown.
+	Self string
+	// Machines have been probed.
+	Machines []*Machine
+	// Etcd is nil if no metaserver responds.
+	Etcd *Etcd
+	// Data is nil without a copy of the metadata.
+	Data *Data
+}
+
+// Etcd says what etcd lacks for a quorum.
+type Etcd struct {
+	// External is set unless etcd is the built-in one. The other fields are then empty.
+	External bool
+	// Missing are the machines of the voters that do not respond, and Needed is how many of them a quorum needs.
+	Missing []string
+	Needed  int
+	// Survivor is the machine of the responding member with the newest metadata, or empty if none responds.
+	Survivor string
+}
+
+// Data says which volumes the chunkservers serve.
+type Data struct {
+	// Stopped are the volumes with a copyset of which no majority responds. All means that there is no other volume.
+	Stopped []string
+	All     bool
+	// Elsewhere means that such a copyset has a majority if the silent machines are running.
+	Elsewhere bool
+	// Unconfirmed means that most replicas of another copyset respond, but none as its leader.
+	Unconfirmed bool
+	// Gateway means that a gateway responds.
+	Gateway bool
+}
+
+// Incident returns the incident that follows from the facts. Its remedy has one step in each line, the safest first.
+func (f *Facts) Incident() *metav1.Incident {
+	incident := &metav1.Incident{
+		Id: alarm.NoMetaserver.ID, Severity: string(alarm.Critical),
+		Title: f.title(), Text: f.text(), Impact: f.impact(), Remedy: strings.Join(f.steps(), "\n"),
+	}
+	if f.Data != nil {
+		incident.Volumes = f.Data.Stopped[:min(len(f.Data.Stopped), namesMax)]
+		incident.VolumeCount = uint32(len(f.Data.Stopped))
+	}
+	return incident
+}
+
+// Public returns the part of an incident that anybody may see, or nil for nil.
+func Public(i *metav1.Incident) *metav1.Incident {
+	if i == nil {
+		return nil
+	}
+	return &metav1.Incident{Id: i.GetId(), Severity: i.GetSeverity(), Title: i.GetTitle(), Text: i.GetText(), Impact: i.GetImpact(), Remedy: i.GetRemedy()}
+}
+
+// Headline returns the title of an incident as the start of an error message.
+func Headline(i *metav1.Incident) string {
+	title := i.GetTitle()
+	first := min(len(title), 1)
+	return strings.ToLower(title[:first]) + title[first:]
+}
+
+// Short returns an incident in one line, for the error of any call.
+func Short(i *metav1.Incident) string {
+	return Headline(i) + ". " + i.GetImpact() + " Run ashlar status to see what to do"
+}
+
+// Steps returns the steps of an incident's remedy.
+func Steps(i *metav1.Incident) []string { return strings.Split(i.GetRemedy(), "\n") }
+
+// names returns the sorted names of the machines with one of the given results.
+func (f *Facts) names(results ...Reach) (out []string) {
+	for _, m := range f.Machines {
+		if slices.Contains(results, m.Reach) {
+			out = append(out, m.Name)
+		}
+	}
+	slices.Sort(out)
+	return out
+}
+
+func (f *Facts) self() string { return cmp.Or(f.Self, "this machine") }
+
+// list joins names as in "a, b and c".
+func list(names []string) string {
+	if len(names) < 2 || len(names) > namesMax {
+		return format.Few(names, namesMax)
+	}
+	last := len(names) - 1
+	return strings.Join(names[:last], ", ") + " and " + names[last]
+}
+
+func (f *Facts) title() string {
+	title := "The cluster has no quorum"
+	switch {
+	case f.Etcd == nil:
+		title = "No metaserver is available"
+	case f.Etcd.External:
+		title = "Etcd is unavailable"
+	}
+	switch down := f.names(Silent, Stopped); len(down) {
+	case 0:
+		return title
+	case 1:
+		return title + ": " + down[0] + " does not respond"
+	default:
+		return title + ": " + list(down) + " do not respond"
+	}
+}
+
+func (f *Facts) text() string {
+	reached := slices.DeleteFunc(f.names(Running, Stopped), func(name string) bool { return name == f.Self })
+	silent := f.names(Silent)
+	text := "This machine"
+	if f.Self != "" {
+		text = "Machine " + f.Self
+	}
+	switch {
+	case len(f.Machines) == 0:
+		text += " has no list of the other machines."
+	case len(silent) == 0:
+		text += " reaches all machines."
+	case len(reached) == 0:
+		text += " reaches no other machine."
+	default:
+		text += " reaches " + list(reached) + ", but not " + list(silent) + "."
+	}
+	if stopped := f.names(Stopped); len(stopped) > 0 {
+		text += " The ashlar service is not running on " + list(stopped) + "."
+	}
+	return text + " Nothing can be changed, and nobody can sign in."
+}
+
+func (f *Facts) impact() string {
+	d := f.Data
+	switch {
+	case d == nil:
+		return "Whether hosts can read and write is unknown, because " + f.self() + " cannot check the volumes."
+	case d.All || len(d.Stopped) > 0:
+		return f.stoppedImpact()
+	case d.Unconfirmed:
+		return "Whether hosts can read and write is unknown: enough disks respond, but not all of them confirm that they serve their data."
+	case !d.Gateway:
+		return "Whether hosts can read and write is unknown: the disks serve all volumes, but no gateway responds."
+	}
+	return "I/O continues for hosts that are logged in to a running gateway: the disks serve all volumes."
+}
+
+func (f *Facts) stoppedImpact() string {
+	which := "some volumes"
+	if f.Data.All {
+		which = "all volumes"
+	}
+	if f.Data.Elsewhere {
+		return fmt.Sprintf("I/O has stopped for %s, unless the other machines are still running and only cut off from %s.", which, f.self())
+	}
+	return "I/O has stopped for " + which + "."
+}
+
+// steps returns what to do, from the harmless to the destructive.
+func (f *Facts) steps() []string {
+	steps := []string{strings.Join(f.restart(), " ") + " The cluster then resumes by itself, and no data is lost."}
+	switch {
+	case f.Etcd == nil:
+		steps = append(steps, "If a machine no longer boots, keep its data disks, and see docs/tasks/reinstall-a-machine.md.")
+	case f.Etcd.External:
+		return append(steps, "If etcd is lost for good, restore the metadata (docs/disaster-recovery.md).")
+	case f.Etcd.Survivor == "":
+		return append(steps, "Only if all etcd members are lost for good, run "+action.RecoverEmptyEtcd.Plain()+" as root on "+f.self()+
+			", and restore a backup (docs/disaster-recovery.md).")
+	case f.Etcd.Needed <= 0:
+		return steps
+	default:
+		steps = append(steps, "If a machine no longer boots, keep its data disks. Run "+action.RecoverEtcd.Plain()+" as root on "+f.Etcd.Survivor+
+			". Then reinstall the machine, and run the command there that "+action.MachineToken.Plain()+" prints (docs/tasks/reinstall-a-machine.md).")
+	}
+	return append(steps, "Only if the data disks are lost too, see docs/disaster-recovery.md: a salvage can lose the last writes.")
+}
+
+// restart returns the sentences of the harmless step.
+func (f *Facts) restart() (sentences []string) {
+	if silent := f.names(Silent); len(silent) > 0 {
+		sentences = append(sentences, "Start "+list(silent)+", or repair the network.")
+	}
+	if stopped := f.names(Stopped); len(stopped) > 0 {
+		sentences = append(sentences, "Run systemctl start ashlar on "+list(stopped)+".")
+	}
+	if f.Etcd == nil {
+		if len(sentences) == 0 {
+			return []string{"Start a metaserver, and read its log if it exits."}
+		}
+		return sentences
+	}
+	running := f.names(Running)
+	idle := slices.DeleteFunc(slices.Clone(f.Etcd.Missing), func(name string) bool { return !slices.Contains(running, name) })
+	switch {
+	case f.Etcd.External:
+		sentences = append(sentences, "Check that etcd is running, and that the metaservers can reach it.")
+	case len(idle) > 0:
+		sentences = append(sentences, "Find out why etcd does not respond on "+list(idle)+": see journalctl -u ashlar there.")
+	case len(sentences) == 0:
+		sentences = append(sentences, "Check that the machines can reach each other's etcd port, and read the log of etcd on each (journalctl -u ashlar).")
+	}
+	return sentences
+}

@@ -1,0 +1,147 @@
+package setup
+
+import (
+	"bytes"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
+	"github.com/ashlar-storage/ashlar/internal/control/diskkey"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
+)
+
+// These tests need no device mapper, so they never open a disk. "make test-encryption" does.
+
+var labDiskKey = bytes.Repeat([]byte{1}, diskkey.Size)
+
+// newLUKSLab returns a lab with a device whose encryption was interrupted after cryptsetup had written the header.
+func newLUKSLab(t *testing.T) (l *diskLab, d blockdev.Device, uuid string) {
+	t.Helper()
+	testenv.Need(t, "cryptsetup")
+	l = newDiskLab(t)
+	if l == nil {
+		return nil, d, ""
+	}
+	info, err := os.Stat(l.loop("a"))
+	l.must(err)
+	d, err = l.device(info)
+	l.must(err)
+	l.source = derivedFrom(labDiskKey)
+	undo := l.tool("cryptsetup", `$real "$@"; exit 1`)
+	_, err = l.formatEncrypted(t.Context(), d)
+	undo()
+	l.says(err, "exit status 1")
+	return l, d, strings.TrimSpace(l.sh("cryptsetup luksUUID %s", d.Path))
+}
+
+func TestEncryptedDiskIsNeverFormatted(t *testing.T) {
+	l, d, uuid := newLUKSLab(t)
+	if l == nil {
+		return
+	}
+	l.sh("cryptsetup config --label %s %s", diskLabel, d.Path)
+	l.must(l.checkKeys(t.Context(), []string{d.Path, l.dir}))
+	l.source = nil // the key file
+	l.must(l.checkKeys(t.Context(), []string{d.Path}))
+	l.must(os.Remove(l.keyFile(uuid)))
+
+	for _, c := range []struct {
+		source passphraseSource
+		why    string
+	}{{nil, "its key is missing"}, {derivedFrom(nil), "its key is missing"}, {derivedFrom(diskkey.New()), "the key does not open it"}} {
+		l.source = c.source
+		l.refuses(d.Path, c.why)
+		_, err := l.check(t.Context(), DiskRequest{Paths: []string{d.Path}})
+		for _, err := range []error{err, l.checkKeys(t.Context(), []string{d.Path})} {
+			l.says(err, c.why)
+			if err != nil && regexp.MustCompile("format|wipefs|erase").MatchString(err.Error()) {
+				t.Errorf("an offer to destroy the disk: %v", err)
+			}
+		}
+	}
+
+	// One copy of the header is enough, even if the other one has the label of an unfinished disk.
+	l.sh("printf %s | dd of=%s bs=1 seek=24 conv=fsync status=none", unfinishedLabel, d.Path)
+	if c, err := l.probe(t.Context(), d); err != nil || c != (deviceContent{uuid: uuid, encrypted: true}) {
+		t.Errorf("with a torn header: %+v, %v", c, err)
+	}
+	l.sh("dd if=/dev/zero of=%s bs=4096 count=1 conv=fsync status=none", d.Path)
+	if !slices.Contains(l.unusedEncryptedDisks(t.Context()), d.Path) {
+		t.Error("the disk is not found without its first header")
+	}
+	_, err := l.plan(nil, d.Path) // cryptsetup restores the first copy
+	l.says(err, "is an encrypted disk")
+	l.source = derivedFrom(labDiskKey)
+	l.must(l.checkKeys(t.Context(), []string{d.Path}))
+
+	l.sh("printf x | cryptsetup luksFormat -q --pbkdf pbkdf2 --pbkdf-force-iterations 1000 --key-file - %s", d.Path)
+	l.refuses(d.Path, "has a signature (crypto_LUKS)")
+}
+
+func TestInterruptedEncryption(t *testing.T) {
+	l, d, uuid := newLUKSLab(t)
+	if l == nil {
+		return
+	}
+	dump := l.sh("cryptsetup luksDump %s", d.Path)
+	for _, want := range []string{"aes-xts-plain64", "512 [bytes]", "512 bits"} {
+		l.says(dump, want)
+	}
+	l.says(l.sh("stat -c %%a %s %s", l.keys, l.keyFile(uuid)), "700\n400\n")
+	_, err := l.check(t.Context(), DiskRequest{Paths: []string{d.Path}})
+	l.says(err, "add --format")
+
+	// The next attempt needs no key of the first, and this one does not encrypt.
+	l.source = derivedFrom(nil)
+	dir := l.add(nil, d.Path).Disks[0].Dir
+	if got := l.sh("wipefs -i -O TYPE %s; ls -A %s", d.Path, l.keys); got != "xfs\n" {
+		t.Errorf("signatures and keys: %q", got)
+	}
+
+	for path, why := range map[string]string{d.Path: "cannot be encrypted in place", dir: "on a disk that is not encrypted"} {
+		_, err = l.check(t.Context(), DiskRequest{Paths: []string{path}, Format: true, Encrypt: new(true)})
+		l.says(err, why)
+		p, err := l.check(t.Context(), DiskRequest{Paths: []string{path}, Format: true, ClusterEncrypts: true})
+		l.must(err)
+		l.says(p.Warnings, "is not encrypted, although")
+	}
+}
+
+func TestCrypttab(t *testing.T) {
+	h := diskHost{crypttab: t.TempDir() + "/crypttab", keys: "/keys"}
+	uuid := newUUID()
+	other := "# " + mappingName(uuid) + "\nroot UUID=1 none luks"
+	if err := os.WriteFile(h.crypttab, []byte(other), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	line := "ashlar-" + uuid + " UUID=" + uuid + " /keys/" + uuid + " " + crypttabOptions + "\n"
+	for _, open := range []bool{true, true, false, false} {
+		want := other + "\n"
+		if open {
+			want += line
+		}
+		if err := h.setCrypttab(uuid, open); err != nil {
+			t.Fatal(err)
+		}
+		if got, _ := os.ReadFile(h.crypttab); string(got) != want {
+			t.Errorf("open %v:\n%s", open, got)
+		}
+	}
+}
+
+// The UUID becomes the name of a file and a line of crypttab.
+func TestLUKSHeaderWithInvalidUUID(t *testing.T) {
+	valid := newUUID()
+	for uuid, want := range map[string]string{valid: valid, "": "", "../x": "", valid + "\nx": "", strings.ToUpper("a" + valid[1:]): ""} {
+		b := make([]byte, headerBytes)
+		copy(b, "LUKS\xba\xbe\x00\x02")
+		copy(b[24:], diskLabel)
+		copy(b[168:], uuid)
+		if got := parseLUKSHeader(b).uuid; got != want {
+			t.Errorf("%q gives %q", uuid, got)
+		}
+	}
+}

@@ -1,0 +1,109 @@
+package setup
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/chunkserver"
+	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
+	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
+)
+
+// inspectTimeout is the time after which a disk that is being read counts as not responding.
+const inspectTimeout = 5 * time.Second
+
+// DiskState is what the machine itself knows about one of its disks.
+type DiskState struct {
+	// Missing means that the disk is not mounted, or that its directory does not exist. Nothing else is set then.
+	Missing  bool
+	Location blockdev.Location
+	// Err is the reason why the disk cannot be read. Owner and Space are zero then.
+	Err   error
+	Owner chunkserver.DirOwner
+	Space vfs.Space
+}
+
+// InspectDisk reads the state of a data directory. It returns even if the disk does not respond.
+func InspectDisk(dir string) DiskState { return thisHost.inspect(dir) }
+
+func (h diskHost) inspect(dir string) DiskState {
+	mounts, _ := h.sys.Mounts() // without them, a missing disk looks empty
+	t, _ := readFstab(h.fstab)
+	resolved := blockdev.Resolve(dir)
+	if t.missing(resolved, mounts.Of(resolved)) != "" {
+		return DiskState{Missing: true}
+	}
+	location := h.sys.Locate(dir)
+	done := make(chan DiskState, 1)
+	go func() { // on a disk that hangs, it ends with the process
+		s := DiskState{Location: location}
+		s.Owner, s.Err = chunkserver.ReadDir(dir)
+		if s.Err == nil {
+			s.Space, s.Err = vfs.OS().Space(dir)
+		}
+		if errors.Is(s.Err, fs.ErrNotExist) {
+			s = DiskState{Missing: true}
+		}
+		done <- s
+	}()
+	select {
+	case s := <-done:
+		return s
+	case <-time.After(inspectTimeout):
+		return DiskState{Location: location, Err: errors.New("the disk does not respond")}
+	}
+}
+
+// FindDisk returns the disk that a directory or a device names. If an interrupted command has left a disk mounted that
+// is not among disks, the result has only its Dir.
+func FindDisk(disks []machine.Disk, path string) (machine.Disk, error) {
+	return thisHost.find(disks, path)
+}
+
+func (h diskHost) find(disks []machine.Disk, path string) (machine.Disk, error) {
+	abs, err1 := filepath.Abs(path)
+	mounts, err2 := h.sys.Mounts()
+	t, err3 := readFstab(h.fstab)
+	if err := cmp.Or(err1, err2, err3); err != nil {
+		return machine.Disk{}, err
+	}
+	abs = blockdev.Resolve(abs)
+	named := func(dir string) bool { return dir == abs }
+	if info, err := os.Stat(abs); err == nil && info.Mode().Type() == fs.ModeDevice {
+		device, _ := h.device(info) // an unknown device matches nothing
+		_, uuid := h.encryptedDisk(abs)
+		named = func(dir string) bool {
+			if line, listed := t.at(dir); listed && uuid != "" && mappingUUID(line.source) == uuid { // it may be closed
+				return true
+			}
+			d, ok := h.sys.DeviceOf(mounts.Of(dir))
+			return ok && h.outer(d).Number == device.Number && t.missing(dir, mounts.Of(dir)) == ""
+		}
+	}
+	var found []machine.Disk
+	for _, d := range disks {
+		if named(blockdev.Resolve(d.Dir)) {
+			found = append(found, d)
+		}
+	}
+	switch left, ok := t.find(func(l fstabLine) bool { return l.has(ownOption) && named(l.point) }); {
+	case len(found) == 1:
+		return found[0], nil
+	case len(found) > 1:
+		return machine.Disk{}, fmt.Errorf("%s holds both %s and %s: specify the directory", path, found[0].Dir, found[1].Dir)
+	case ok:
+		for _, d := range disks {
+			if blockdev.Within(blockdev.Resolve(d.Dir), left.point) {
+				return machine.Disk{}, fmt.Errorf("%s holds the disk %s: specify that directory", path, d.Dir)
+			}
+		}
+		return machine.Disk{Dir: left.point}, nil
+	}
+	return machine.Disk{}, fmt.Errorf("%s is not a disk of this machine, or was removed already: see ashlar machine disk list", path)
+}

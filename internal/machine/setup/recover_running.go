@@ -1,0 +1,141 @@
+package setup
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/metaserver"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// searchMax bounds the search for a metaserver at one address. It allows for one lost packet.
+const searchMax = 2500 * time.Millisecond
+
+// sighting is what listens at the address of a metaserver.
+type sighting int
+
+const (
+	// nobody includes a metaserver of another cluster.
+	nobody sighting = iota
+	// uncertified is a program without a certificate, such as a metaserver that is recovering.
+	uncertified
+	ownMetaserver
+)
+
+// checkClusterGone refuses to recover a cluster that has a metaserver at one of its old addresses, or at those of --meta.
+func (r *run) checkClusterGone(ctx context.Context, b *metaserver.BackupInfo) error {
+	addresses := slices.Clone(r.Meta)
+	for _, m := range b.Machines {
+		if slices.Contains(m.Roles, trust.Metaserver) && !isLocal(m.Address) {
+			addresses = append(addresses, net.JoinHostPort(m.Address, strconv.Itoa(machine.PortMetaserver)))
+		}
+	}
+	seen := make([]sighting, len(addresses))
+	var wg sync.WaitGroup
+	for n, address := range addresses {
+		wg.Go(func() { seen[n] = sight(ctx, address, b.Cluster) })
+	}
+	wg.Wait()
+	if n := slices.Index(seen, ownMetaserver); n >= 0 {
+		return fmt.Errorf(`the cluster is still running at %s, and needs no recovery: run "ashlar machine token" there, `+
+			`and then "ashlar setup --join TOKEN" here, which keeps the data on the disks`, addresses[n])
+	}
+	if n := slices.Index(seen, uncertified); n >= 0 && !r.Force {
+		return fmt.Errorf("a program listens at %s, where the cluster had a metaserver: if that machine is recovering the cluster, "+
+			"wait for the join command that it prints; if it has nothing to do with the cluster, add --force", addresses[n])
+	}
+	return ctx.Err()
+}
+
+// sight looks at the certificate at an address. It cannot verify it, because a recovery may have replaced the authority.
+func sight(ctx context.Context, address string, cluster [16]byte) sighting {
+	ctx, cancel := context.WithTimeout(ctx, searchMax)
+	defer cancel()
+	conn, err := dialer("").DialContext(ctx, "tcp", address)
+	if err != nil {
+		return nobody
+	}
+	defer conn.Close() //nolint:errcheck // no data was sent
+	secure := tls.Client(conn, &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS13})
+	if secure.HandshakeContext(ctx) != nil {
+		return uncertified
+	}
+	if slices.Contains(secure.ConnectionState().PeerCertificates[0].DNSNames, trust.DNSName(trust.Metaserver, cluster)) {
+		return ownMetaserver
+	}
+	return nobody
+}
+
+// confirmOthersLost asks about the other metaservers, which may be merely off, or at new addresses.
+func (r *run) confirmOthersLost(ctx context.Context, p *recoveryPlan) error {
+	var names []string
+	for _, m := range p.Others {
+		if slices.Contains(m.Roles, string(trust.Metaserver)) {
+			names = append(names, m.Name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	list := strings.Join(names, ", ")
+	r.warn("no metaserver responds at the last address of " + list + ". A machine that still has its system disk has the latest metadata, " +
+		"and makes this recovery unnecessary")
+	if r.Ask == nil {
+		return nil
+	}
+	answer, err := r.Ask(ctx, "Are the system disks of all these machines lost? Type yes or no", "no")
+	if err != nil || answer == "yes" {
+		return err
+	}
+	return errors.New(`nothing was changed: start a machine that has its system disk, and follow "ashlar status" there`)
+}
+
+// checkLostCluster keeps a machine from creating a new cluster, unnoticed, with or beside the disks of an existing one.
+func (r *run) checkLostCluster(ctx context.Context) error {
+	if r.Token != nil || r.journal != nil {
+		return nil
+	}
+	found := r.host.search(ctx)
+	named := r.host.identify(ctx, r.Disks)
+	disks := slices.Clone(named)
+	for _, d := range found {
+		if !slices.ContainsFunc(named, func(o FoundDisk) bool { return o.DirOwner == d.DirOwner }) {
+			disks = append(disks, d)
+		}
+	}
+	const choices = `if one of its machines still has its system disk, run "ashlar machine token" there, ` +
+		`and "ashlar setup --join TOKEN" here; if none has, run "ashlar setup --recover %s`
+	var advice, otherwise string
+	switch encrypted := r.host.unusedEncryptedDisks(ctx); {
+	case len(encrypted) > 0:
+		flags := strings.TrimSpace(pathFlags(encrypted) + " " + diskFlags(slices.DeleteFunc(disks, func(d FoundDisk) bool { return slices.Contains(encrypted, d.Path) })))
+		advice = fmt.Sprintf("%s is an encrypted disk of an existing cluster: "+choices+` --recovery-key-file FILE"`, encrypted[0], flags)
+	case len(disks) > 0:
+		advice = fmt.Sprintf("%s holds the data of cluster %x: "+choices+`", with --recovery-key-file FILE if you have the key`,
+			disks[0].Path, disks[0].Cluster, diskFlags(disks))
+		otherwise = ", or these emptied"
+	default:
+		return nil
+	}
+	if len(named) > 0 || len(r.host.encryptedDisks(r.Disks)) > 0 || len(r.Disks) == 0 && r.Ask == nil {
+		return errors.New(advice + ". Both keep the data. A new cluster needs other disks" + otherwise)
+	}
+	r.warn(advice)
+	if r.Ask == nil || len(r.Disks) == 0 { // the first question is whether to create a cluster
+		return nil
+	}
+	answer, err := r.Ask(ctx, "Create a new, empty cluster instead? Type yes or no", "no")
+	if err != nil || answer == "yes" {
+		return err
+	}
+	return errors.New("nothing was changed: run one of the commands above")
+}

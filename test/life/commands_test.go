@@ -1,0 +1,236 @@
+package life
+
+import (
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/transcript"
+)
+
+// lateMax is how long after its failure a command may still take effect.
+const lateMax = 2 * time.Minute
+
+// command is an ashlar command that is about to run.
+type command struct {
+	// args are the words after the command's name.
+	args []string
+	// changes are what the command does to the content of volumes.
+	changes []*change
+}
+
+// flag returns the value of a flag, or "".
+func (c *command) flag(name string) string {
+	n := slices.Index(c.args, name)
+	if n < 0 {
+		return ""
+	}
+	return c.args[n+1]
+}
+
+// effects tell the model what a command may do. They run before it, since even a command that fails may take effect.
+var effects = map[string]func(*life, *command){
+	"volume create":          (*life).planVolume,
+	"volume clone":           (*life).planClone,
+	"volume rename":          func(l *life, c *command) { l.planned[c.args[1]] = l.planned[c.args[0]] },
+	"volume rollback":        (*life).rollBack,
+	"volume flatten":         func(l *life, c *command) { l.named(c.args[0]).reshaped = time.Now() },
+	"volume unbind":          func(l *life, c *command) { l.unbind(l.named(c.args[0])) },
+	"volume delete":          func(l *life, c *command) { l.named(c.args[0]).mayVanish = true },
+	"volume accept":          func(l *life, _ *command) { l.acceptSalvage() },
+	"volume snapshot delete": (*life).deleteSnapshot,
+	"backup restore":         (*life).planRestore,
+	"backup delete":          (*life).deleteBackup,
+	"cluster salvage":        (*life).salvage,
+	"metadata restore":       (*life).restoreMetadata,
+	"metadata backup":        func(l *life, c *command) { l.saved[c.args[0]] = time.Now() },
+	"pool set":               func(l *life, c *command) { l.setReplicas(number(c.flag("--replicas"))) },
+	"chunkserver drain":      func(l *life, _ *command) { l.disturbed = true },
+}
+
+var backupWord = regexp.MustCompile(`backup~\d+`)
+
+// do runs a command or a fault, and lets the model follow.
+func (l *life) do(line string) transcript.Result {
+	line = backupWord.ReplaceAllStringFunc(line, func(word string) string { return l.backupNamed(word, strings.Contains(line, " restore ")) })
+	var c command
+	for name, effect := range effects {
+		if args, ok := strings.CutPrefix(line, "ashlar "+name+" "); ok {
+			c.args = strings.Fields(args)
+			effect(l, &c)
+		}
+	}
+	l.truth.update()
+	l.truth.follow(strings.Fields(line))
+	l.countOverlap(strings.Fields(line))
+	began := time.Now()
+	r := l.run("%s", line)
+	l.truth.update()
+	for _, ch := range c.changes {
+		ch.end = time.Now()
+		ch.certain = r.Err == nil && ch.accepted.IsZero()
+		if r.Err != nil {
+			ch.end = ch.end.Add(lateMax)
+		}
+	}
+	if r.Err != nil {
+		l.note("failed after %v: %s", time.Since(began).Round(time.Second), r.Stderr)
+	}
+	return r
+}
+
+// backupNamed returns the id of the backup that a word such as backup~2 stands for, optionally as VOLUME@ID.
+func (l *life) backupNamed(word string, withVolume bool) string {
+	all := l.seen.backups
+	if len(all) == 0 {
+		return "none"
+	}
+	b := all[len(all)-1-number(strings.TrimPrefix(word, "backup~"))%len(all)]
+	if withVolume {
+		return b.GetVolume() + "@" + b.GetRef().GetId()
+	}
+	return b.GetRef().GetId()
+}
+
+func number(text string) int {
+	n, _ := strconv.Atoi(text)
+	return n
+}
+
+// named returns the volume that last had a name. If there is none, the result belongs to no model.
+func (l *life) named(name string) *volume {
+	if listed := l.seen.volume(name); listed != nil {
+		return l.volumes[listed.GetId()]
+	}
+	for _, v := range l.volumes {
+		if v.name() == name {
+			return v
+		}
+	}
+	return &volume{}
+}
+
+// planVolume also writes the file of an import, whose name ends in its size.
+func (l *life) planVolume(c *command) {
+	l.planned[c.args[0]] = imageOf(zeros, 0)
+	file := c.flag("--from")
+	if file == "" {
+		return
+	}
+	size, err := format.ParseSize(file[strings.LastIndex(file, "-")+1:])
+	if err != nil {
+		l.script.TB().Fatalf("the name %s must end in a size, as in image-64KiB: %v", file, err)
+	}
+	l.writes++
+	l.planned[c.args[0]] = imageOf(l.writes, blocksIn(uint64(size)))
+	if err := os.WriteFile(file, contentOf(l.writes, 0, blocksIn(uint64(size))), 0o600); err != nil {
+		l.script.TB().Fatal(err)
+	}
+}
+
+// snapshotContent returns what a volume gets from the snapshot VOLUME@NAME. A snapshot that no listing has shown may be
+// from any time.
+func (l *life) snapshotContent(name string) *image {
+	listed := l.seen.snapshot(name)
+	if listed == nil {
+		owner, _, _ := strings.Cut(name, "@")
+		return l.named(owner).during(time.Time{}, never, never).or(zeros)
+	}
+	v := l.volumes[listed.GetVolumeId()]
+	return v.content(v.snapshots[listed.GetCut()]).cut(blocksIn(listed.GetSize()))
+}
+
+func (l *life) planClone(c *command) { l.planned[c.args[1]] = l.snapshotContent(c.args[0]) }
+
+func (l *life) rollBack(c *command) {
+	v := l.named(c.args[0])
+	v.reshaped = time.Now()
+	v.unusable = time.Now()
+	c.changes = append(c.changes, v.begin(0, blocksMax, l.snapshotContent(c.args[0]+"@"+c.flag("--to"))))
+}
+
+func (l *life) deleteSnapshot(c *command) {
+	if listed := l.seen.snapshot(c.args[0]); listed != nil {
+		l.volumes[listed.GetVolumeId()].snapshots[listed.GetCut()].mayVanish = true
+	}
+}
+
+func (l *life) planRestore(c *command) {
+	b := first(l.seen.backups, func(b *metav1.VolumeBackup) bool { return b.GetVolume()+"@"+b.GetRef().GetId() == c.args[0] })
+	if b != nil {
+		l.planned[c.flag("--to")] = l.contentOfBackup(b)
+	}
+}
+
+func (l *life) deleteBackup(c *command) {
+	for key, b := range l.backups {
+		b.deleted = b.deleted || key.id == c.args[0]
+	}
+}
+
+// salvage lets each block go back to the time when the cluster was last settled. Blocks may be lost only if all their
+// replicas may be gone, or if the survivor may not know their volume or snapshot.
+func (l *life) salvage(c *command) {
+	if !slices.Contains(c.args, "--apply") {
+		return
+	}
+	if l.losses <= l.tolerated() && !l.restored {
+		violated("remedies", "the status leads to a salvage, although only %d of at least %d replicas are lost\n%s", l.losses, l.replicasMin, l.describe())
+	}
+	l.salvaged = true
+	l.lastSalvage = time.Now()
+	l.salvagedLosses = l.losses
+	allLost := l.losses >= l.replicasMin || l.restored
+	for _, v := range l.volumes {
+		earlier := v.during(l.settled, time.Now(), never)
+		if allLost || v.reshaped.After(l.settled) {
+			earlier = earlier.or(unreadable)
+		}
+		back := v.begin(0, blocksMax, earlier)
+		back.accepted = never
+		c.changes = append(c.changes, back)
+		v.unusable = time.Now()
+		for _, s := range v.snapshots {
+			s.mayBeLost = s.mayBeLost || allLost || s.to.After(l.settled) || v.moved.After(l.settled)
+			s.mayVanish = s.mayVanish || l.restored
+		}
+	}
+	for name, content := range l.planned {
+		if content != nil {
+			l.planned[name] = content.or(unreadable) // for a volume that no listing has shown yet
+		}
+	}
+}
+
+func (l *life) acceptSalvage() {
+	for _, v := range l.volumes {
+		for _, c := range v.history {
+			if c.accepted.Equal(never) {
+				c.accepted = time.Now()
+			}
+		}
+	}
+}
+
+// restoreMetadata changes no content. Volumes that are not in the metadata backup return when their copysets respond.
+func (l *life) restoreMetadata(c *command) {
+	l.acceptSalvage()                             // as docs/disaster-recovery.md says
+	if l.saved[c.args[0]].Before(l.lastSalvage) { // the copysets that the salvage retired are back, without their lost disks
+		l.losses = max(l.losses, l.salvagedLosses)
+	}
+	for _, v := range l.volumes {
+		newer := time.UnixMilli(v.listed.GetCreatedUnixMs()).After(l.saved[c.args[0]].Add(-noticeMax))
+		v.unrecorded = v.unrecorded || newer || l.restored
+		l.unbind(v)
+		for _, s := range v.snapshots {
+			s.mayVanish = s.mayVanish || l.salvaged
+		}
+	}
+	l.restored = true
+	l.restoredAt = time.Now()
+}
