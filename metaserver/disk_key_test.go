@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/control/diskkey"
 	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testetcd"
@@ -45,7 +44,7 @@ func TestDiskKeyCallers(t *testing.T) {
 	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d, dir := trusting(t)
 		anonymous := dial(t, d.address).Trust()
-		_, err := createDiskKey(t, anonymous, diskkey.New())
+		_, err := createDiskKey(t, anonymous, recoverykey.NewDiskKey())
 		wantCode(t, err, codes.FailedPrecondition, "ashlar cluster init")
 		root := found(t, d, dir)
 		member := func(role string) metav1.TrustClient {
@@ -68,11 +67,11 @@ func TestDiskKeyCallers(t *testing.T) {
 			_, err = createDiskKey(t, c, nil)
 			wantCode(t, err, codes.PermissionDenied, "role admin")
 		}
-		_, err = createDiskKey(t, chunkserver, diskkey.New())
+		_, err = createDiskKey(t, chunkserver, recoverykey.NewDiskKey())
 		wantCode(t, err, codes.PermissionDenied, "role admin")
 		_, err = createDiskKey(t, root, []byte("short"))
 		wantCode(t, err, codes.InvalidArgument, "32 bytes")
-		_, err = root.CreateDiskKey(t.Context(), &metav1.CreateDiskKeyRequest{Secret: diskkey.New(), ClusterId: make([]byte, 16)})
+		_, err = root.CreateDiskKey(t.Context(), &metav1.CreateDiskKeyRequest{Secret: recoverykey.NewDiskKey(), ClusterId: make([]byte, 16)})
 		wantCode(t, err, codes.InvalidArgument, "the key is of cluster 0000")
 		if encrypts() || !must(createDiskKey(t, chunkserver, nil))(t) || !encrypts() {
 			t.Fatal("the first call does not make the cluster encrypt")
@@ -81,10 +80,10 @@ func TestDiskKeyCallers(t *testing.T) {
 		if must(createDiskKey(t, chunkserver, nil))(t) || must(createDiskKey(t, root, key))(t) {
 			t.Error("the key was created again")
 		}
-		_, err = createDiskKey(t, root, diskkey.New())
+		_, err = createDiskKey(t, root, recoverykey.NewDiskKey())
 		wantCode(t, err, codes.AlreadyExists, "another disk key")
 
-		want := diskkey.Passphrase(key, diskUUID)
+		want := recoverykey.DiskPassphrase(key, diskUUID)
 		v := invite(t, root, 0, "chunkserver")
 		invited := dialAs(t, trust.Invited(v), d.address).Trust()
 		if must(diskPassphrase(t, chunkserver, ""))(t) != want || must(diskPassphrase(t, invited, v.Secret))(t) != want {
@@ -150,7 +149,7 @@ func TestDiskKeySurvivesRestore(t *testing.T) {
 		})
 		c.Active()
 		c.restart()
-		if got := savedDiskKey(t, root); len(key) != diskkey.Size || !bytes.Equal(got, key) {
+		if got := savedDiskKey(t, root); len(key) != recoverykey.DiskKeySize || !bytes.Equal(got, key) {
 			t.Errorf("the key is %x, want %x", got, key)
 		}
 	})
@@ -161,7 +160,7 @@ func TestDiskKeyAfterLostSealKey(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c := newCluster(t, testcluster.Config{Chunkservers: 1}, func(m *metaserver.Config) { m.AcceptLostSecrets = true })
 		root := c.Client.Trust()
-		key := diskkey.New()
+		key := recoverykey.NewDiskKey()
 		must(createDiskKey(t, root, key))(t)
 		c.Chunkservers[0].Encrypt("ashlar-" + diskUUID)
 		if err := os.WriteFile(c.SealKeyFile, []byte(strings.Repeat("b2", 32)), 0o600); err != nil {
@@ -182,9 +181,9 @@ func TestDiskKeyAfterLostSealKey(t *testing.T) {
 		wantCode(t, err, codes.FailedPrecondition, "restore-disk-key")
 		_, err = createDiskKey(t, root, nil)
 		wantCode(t, err, codes.FailedPrecondition, "restore-disk-key")
-		_, err = createDiskKey(t, root, diskkey.New())
+		_, err = createDiskKey(t, root, recoverykey.NewDiskKey())
 		wantCode(t, err, codes.AlreadyExists, "another disk key")
-		if !must(createDiskKey(t, root, key))(t) || must(diskPassphrase(t, root, ""))(t) != diskkey.Passphrase(key, diskUUID) {
+		if !must(createDiskKey(t, root, key))(t) || must(diskPassphrase(t, root, ""))(t) != recoverykey.DiskPassphrase(key, diskUUID) {
 			t.Error("the key is not back")
 		}
 	})

@@ -186,9 +186,9 @@ var table = []rule{
 	{
 		from: "metaserver/...",
 		inside: []string{
-			"metaserver/...", "storage/...", "api/...", "configs", "internal/base/action", "internal/base/advice", "internal/control/apistate",
-			"internal/base/atomicfile", "internal/backup/backuporder", "internal/base/blockdev", "internal/backup/bucket", "internal/control/diskkey",
-			"internal/control/etcdwire", "internal/base/iolock", "internal/control/labels", "internal/control/lastpath", "internal/control/naa", "internal/base/network", "internal/control/outage",
+			"metaserver/...", "storage/...", "api/...", "configs", "internal/base/action", "internal/control/apistate",
+			"internal/base/atomicfile", "internal/backup/backuporder", "internal/base/blockdev", "internal/backup/bucket",
+			"internal/control/etcdwire", "internal/base/iolock", "internal/control/labels", "internal/control/naa", "internal/base/network", "internal/control/outage",
 			"internal/control/recoverykey", "internal/backup/volumeio/...", "internal/base/bulkcodec",
 		},
 		why: "daemons meet through api/",
@@ -249,7 +249,7 @@ var apiImporters = []string{
 	"internal/testsupport/testcluster/...",
 	"internal/hosts/csi/...",
 	"internal/control/apistate",
-	"internal/control/lastpath",
+
 	"internal/control/etcdwire",
 	"internal/control/outage",
 	"metaserver/internal/noquorum",

@@ -9,13 +9,13 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
-	"github.com/ashlar-storage/ashlar/internal/base/advice"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 )
 
 // defaultScheduleAdvice replaces formAdvice on the page of the default schedules, which has no volume name to type.
-var defaultScheduleAdvice = map[advice.Field]string{
-	advice.DeleteBackups:   "choose “Delete backups that are kept now”",
-	advice.DeleteSnapshots: "choose “Delete snapshots that are kept now”",
+var defaultScheduleAdvice = map[action.Field]string{
+	action.DeleteBackups:   "choose “Delete backups that are kept now”",
+	action.DeleteSnapshots: "choose “Delete snapshots that are kept now”",
 }
 
 // defaultSchedulesPage lists the default schedules, and the volumes that no schedule backs up. The form has the values of
@@ -83,7 +83,7 @@ func (v *visit) changeDefaultSchedule(ctx context.Context, q *metav1.SetSchedule
 }
 
 // withAdvice rewords the advice about command-line flags in an error, which may be nil.
-func withAdvice(err error, words map[advice.Field]string) error {
+func withAdvice(err error, words map[action.Field]string) error {
 	st, ok := status.FromError(err)
 	if err == nil || !ok {
 		return err
@@ -91,7 +91,7 @@ func withAdvice(err error, words map[advice.Field]string) error {
 	p := st.Proto()
 	for _, detail := range st.Details() {
 		a, _ := detail.(*metav1.Advice)
-		if text := words[advice.Field(a.GetField())]; text != "" && a.GetText() != "" {
+		if text := words[action.Field(a.GetField())]; text != "" && a.GetText() != "" {
 			p.Message = strings.ReplaceAll(p.GetMessage(), a.GetText(), text)
 		}
 	}

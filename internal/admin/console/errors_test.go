@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/base/advice"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
 )
 
@@ -25,7 +25,7 @@ func TestSentence(t *testing.T) {
 		check(t, err)
 		return st.Err()
 	}
-	say := func(field advice.Field, text string) *metav1.Advice {
+	say := func(field action.Field, text string) *metav1.Advice {
 		return &metav1.Advice{Field: string(field), Text: text}
 	}
 	for _, c := range []struct {
@@ -36,13 +36,13 @@ func TestSentence(t *testing.T) {
 		{"a local error", errors.New("enter a size."), "Enter a size."},
 		{"a call that the metaserver lacks", status.Error(codes.Unimplemented, "x"), "This is not available, because the active metaserver runs an older release."},
 		{"no detail, as from 0.3.0", refusal("in use: pass --attached"), "In use: pass --attached."},
-		{"any wording", refusal("in use: use -a now", say(advice.RollbackAttached, "use -a")), "In use: choose “Hosts may stay logged in” now."},
+		{"any wording", refusal("in use: use -a now", say(action.RollbackAttached, "use -a")), "In use: choose “Hosts may stay logged in” now."},
 		{
-			"two fields", refusal("use -k, or use -d", say(advice.KeepSnapshots, "use -k"), say(advice.DeleteSnapshots, "use -d")),
+			"two fields", refusal("use -k, or use -d", say(action.KeepSnapshots, "use -k"), say(action.DeleteSnapshots, "use -d")),
 			"Enter a retention that keeps them, or type the volume name in the form.",
 		},
 		{"a field of a later release", refusal("use --new", say("NewRequest.new", "use --new")), "Use --new."},
-		{"no text", refusal("in use", say(advice.RollbackAttached, "")), "In use."},
+		{"no text", refusal("in use", say(action.RollbackAttached, "")), "In use."},
 		{"another detail", refusal("a standby", &metav1.NotActive{}), "A standby."},
 	} {
 		if got := sentence(c.err); got != c.want {
@@ -50,7 +50,7 @@ func TestSentence(t *testing.T) {
 		}
 	}
 
-	wrapped := fmt.Errorf("pool p: %w", refusal("use -f", say(advice.ForceSetPool, "use -f")))
+	wrapped := fmt.Errorf("pool p: %w", refusal("use -f", say(action.ForceSetPool, "use -f")))
 	if got := sentence(wrapped); !strings.HasSuffix(got, "type the pool name in the form.") {
 		t.Errorf("a wrapped error: %q", got)
 	}

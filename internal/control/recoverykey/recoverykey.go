@@ -9,6 +9,8 @@
 //
 // A later release adds keys as lines with new names, which Parse skips. It raises the version only if a recovery without
 // those keys would do harm.
+//
+// The package also derives the passphrases of encrypted disks from the disk key.
 package recoverykey
 
 import (
@@ -19,7 +21,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/ashlar-storage/ashlar/internal/control/diskkey"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -90,7 +91,7 @@ func Parse(file []byte) (Key, error) {
 		return Key{}, err
 	}
 	if len(values["disk-key"]) > 0 {
-		key.Disk = make([]byte, diskkey.Size)
+		key.Disk = make([]byte, DiskKeySize)
 		if err := decode(key.Disk, values, "disk-key"); err != nil {
 			return Key{}, err
 		}

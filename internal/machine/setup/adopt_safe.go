@@ -17,7 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
-	"github.com/ashlar-storage/ashlar/internal/control/lastpath"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
@@ -217,7 +217,7 @@ func lastPath(sessions []*metav1.Session, gateways []*metav1.Gateway, name strin
 		!slices.ContainsFunc(sessions, func(s *metav1.Session) bool { return s.GetGateway() == name }) {
 		return fmt.Sprintf("the gateway %s has not reported its sessions", name)
 	}
-	if all := lastpath.Without(sessions, gateways, name); len(all) > 0 {
+	if all := apistate.StrandedWithout(sessions, gateways, name); len(all) > 0 {
 		return fmt.Sprintf("the host %s has no second path to %s", all[0].GetInitiator(), all[0].GetTarget())
 	}
 	return ""

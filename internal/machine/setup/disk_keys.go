@@ -14,7 +14,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
-	"github.com/ashlar-storage/ashlar/internal/control/diskkey"
+	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 )
 
 // The passphrase of an encrypted disk is derived from the cluster's disk key. A machine asks its cluster for it. Only one
@@ -45,7 +45,7 @@ func derivedFrom(key []byte) passphraseSource {
 		if key == nil {
 			return "", errNoKey
 		}
-		return diskkey.Passphrase(key, uuid), nil
+		return recoverykey.DiskPassphrase(key, uuid), nil
 	}
 }
 
@@ -90,7 +90,7 @@ func (h diskHost) pendingKey() ([]byte, error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, nil
-	case err == nil && len(key) != diskkey.Size:
+	case err == nil && len(key) != recoverykey.DiskKeySize:
 		return nil, fmt.Errorf(`%s is damaged: undo the setup with "ashlar setup --reset", and run it again`, h.pendingKeyFile())
 	}
 	return key, err
@@ -135,7 +135,7 @@ func (r *run) chooseDiskKey(ctx context.Context, p *plan) (err error) {
 		p.diskKey, err = r.host.pendingKey()
 	}
 	if p.diskKey == nil && r.Encrypt != nil && *r.Encrypt {
-		p.diskKey = diskkey.New()
+		p.diskKey = recoverykey.NewDiskKey()
 	}
 	r.host.source = derivedFrom(p.diskKey)
 	return err
@@ -234,7 +234,7 @@ func (h diskHost) forgetKeys(ctx context.Context) (kept []string, err error) {
 	}
 	for _, f := range files {
 		uuid := f.Name()
-		if !diskkey.ValidUUID(uuid) {
+		if !recoverykey.ValidDiskUUID(uuid) {
 			continue
 		}
 		if err := h.forgetDisk(ctx, t, uuid); err != nil {

@@ -17,7 +17,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
 	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
-	"github.com/ashlar-storage/ashlar/internal/control/diskkey"
+	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 )
 
 // An encrypted disk has LUKS2 below XFS. It is made in these steps, in place of steps 1 to 3 of disk_format.go:
@@ -66,7 +66,7 @@ func parseLUKSHeader(b []byte) (h luksHeader) {
 		}
 		label := text(header[24:72])
 		uuid := text(header[168:208])
-		if label != diskLabel && label != unfinishedLabel || !diskkey.ValidUUID(uuid) || h.uuid != "" && h.uuid != uuid {
+		if label != diskLabel && label != unfinishedLabel || !recoverykey.ValidDiskUUID(uuid) || h.uuid != "" && h.uuid != uuid {
 			return luksHeader{}
 		}
 		h.uuid = uuid
@@ -96,7 +96,7 @@ func (h luksHeader) content() deviceContent {
 // mappingUUID returns the UUID in the path of a mapping that ashlar has opened, or "".
 func mappingUUID(path string) string {
 	uuid, ok := strings.CutPrefix(path, mappingPrefix)
-	if !ok || !diskkey.ValidUUID(uuid) {
+	if !ok || !recoverykey.ValidDiskUUID(uuid) {
 		return ""
 	}
 	return uuid

@@ -9,13 +9,13 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
-	"github.com/ashlar-storage/ashlar/internal/control/diskkey"
+	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // These tests need no device mapper, so they never open a disk. "make test-encryption" does.
 
-var labDiskKey = bytes.Repeat([]byte{1}, diskkey.Size)
+var labDiskKey = bytes.Repeat([]byte{1}, recoverykey.DiskKeySize)
 
 // newLUKSLab returns a lab with a device whose encryption was interrupted after cryptsetup had written the header.
 func newLUKSLab(t *testing.T) (l *diskLab, d blockdev.Device, uuid string) {
@@ -51,7 +51,7 @@ func TestEncryptedDiskIsNeverFormatted(t *testing.T) {
 	for _, c := range []struct {
 		source passphraseSource
 		why    string
-	}{{nil, "its key is missing"}, {derivedFrom(nil), "its key is missing"}, {derivedFrom(diskkey.New()), "the key does not open it"}} {
+	}{{nil, "its key is missing"}, {derivedFrom(nil), "its key is missing"}, {derivedFrom(recoverykey.NewDiskKey()), "the key does not open it"}} {
 		l.source = c.source
 		l.refuses(d.Path, c.why)
 		_, err := l.check(t.Context(), DiskRequest{Paths: []string{d.Path}})

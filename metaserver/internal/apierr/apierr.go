@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/ashlar-storage/ashlar/internal/base/advice"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 )
 
 // Kind classifies an Error.
@@ -36,16 +36,16 @@ type Error struct {
 	// Text is the message, without a trailing period.
 	Text string
 	// Advice has the parts of Text that are about command-line flags.
-	Advice []advice.Advice
+	Advice []action.Advice
 }
 
 func (e *Error) Error() string { return e.Text }
 
-// New returns an *Error with a formatted message. The arguments of type advice.Advice become its Advice.
+// New returns an *Error with a formatted message. The arguments of type action.Advice become its Advice.
 func New(k Kind, format string, args ...any) error {
 	e := &Error{Kind: k, Text: fmt.Sprintf(format, args...)}
 	for _, arg := range args {
-		if a, ok := arg.(advice.Advice); ok {
+		if a, ok := arg.(action.Advice); ok {
 			e.Advice = append(e.Advice, a)
 		}
 	}

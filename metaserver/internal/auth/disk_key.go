@@ -6,7 +6,7 @@ import (
 	"crypto/sha256"
 	"reflect"
 
-	"github.com/ashlar-storage/ashlar/internal/control/diskkey"
+	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
@@ -59,8 +59,8 @@ func (c *Credentials) sealDiskKey(key []byte) *DiskKey {
 // CreateDiskKey stores the given key, or a random one if it is empty, unless the cluster has a usable one. inUse is true if
 // encrypted disks are known to depend on a disk key.
 func (c *Credentials) CreateDiskKey(ctx context.Context, given []byte, inUse bool) (created bool, err error) {
-	if len(given) != 0 && len(given) != diskkey.Size {
-		return false, apierr.New(apierr.Invalid, "a disk key has %d bytes, but this one has %d", diskkey.Size, len(given))
+	if len(given) != 0 && len(given) != recoverykey.DiskKeySize {
+		return false, apierr.New(apierr.Invalid, "a disk key has %d bytes, but this one has %d", recoverykey.DiskKeySize, len(given))
 	}
 	sum := sha256.Sum256(given)
 	err = c.update(ctx, func(x *metastore.Tx) error {
@@ -83,7 +83,7 @@ func (c *Credentials) CreateDiskKey(ctx context.Context, given []byte, inUse boo
 		case inUse:
 			return ErrDiskKeyMissing
 		default:
-			k = c.sealDiskKey(diskkey.New())
+			k = c.sealDiskKey(recoverykey.NewDiskKey())
 			k.Unsaved = true
 		}
 		c.putDiskKey(x, k)

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/base/advice"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
@@ -86,7 +86,7 @@ func (us *Users) plan(q UserSpec, old *User, n int) (*User, error) {
 		return nil, errOpen
 	case old != nil && !q.Replace:
 		return nil, apierr.New(apierr.Exists, "user %q already exists: if the token is lost or has expired, %s",
-			q.Name, advice.ReplaceUser.Say("add --replace, which revokes the old token"))
+			q.Name, action.ReplaceUser.Say("add --replace, which revokes the old token"))
 	case old == nil && n >= usersMax:
 		return nil, apierr.New(apierr.Exhausted, "there are %d users, which is the limit: remove some (ashlar user remove)", n)
 	}

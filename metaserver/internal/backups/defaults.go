@@ -10,7 +10,7 @@ import (
 	"unicode"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/base/advice"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/labels"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
@@ -329,11 +329,11 @@ func (e *Expiry) check(q *DefaultRequest) error {
 	case len(e.lostSnapshots) > 0 && !q.DeleteSnapshots:
 		return apierr.New(apierr.Precondition, "this would delete snapshots that are currently kept (%d): %s. Nothing was changed: %s, or %s",
 			len(e.lostSnapshots), format.Few(e.lostSnapshots, namesMax),
-			advice.KeepSnapshots.Say("specify --keep rules that keep them"), advice.DeleteSnapshots.Say("add --delete-snapshots"))
+			action.KeepSnapshots.Say("specify --keep rules that keep them"), action.DeleteSnapshots.Say("add --delete-snapshots"))
 	case len(e.lostBackups) > 0 && !q.DeleteBackups:
 		return apierr.New(apierr.Precondition, "this would delete backups that are currently kept (%d): %s. Nothing was changed: %s, or %s",
 			len(e.lostBackups), format.Few(e.lostBackups, namesMax),
-			advice.KeepBackups.Say("specify --keep-backups rules that keep them"), advice.DeleteBackups.Say("add --delete-backups"))
+			action.KeepBackups.Say("specify --keep-backups rules that keep them"), action.DeleteBackups.Say("add --delete-backups"))
 	}
 	return nil
 }

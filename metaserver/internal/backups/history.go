@@ -6,7 +6,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/backup/backuporder"
-	"github.com/ashlar-storage/ashlar/internal/base/advice"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 )
@@ -26,8 +26,8 @@ func CheckOneCluster(all []*metav1.VolumeBackup, subject, own string) error {
 		histories = append(histories, HistoryOf(m))
 	}
 	if err := backuporder.CheckOneCluster(histories, subject, own); err != nil {
-		choose := advice.BackupCluster.Say(backuporder.ChooseCluster)
-		return &apierr.Error{Kind: apierr.Precondition, Text: err.Error(), Advice: []advice.Advice{choose}}
+		choose := action.BackupCluster.Say(backuporder.ChooseCluster)
+		return &apierr.Error{Kind: apierr.Precondition, Text: err.Error(), Advice: []action.Advice{choose}}
 	}
 	return nil
 }

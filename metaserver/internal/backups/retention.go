@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/base/advice"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
@@ -106,7 +106,7 @@ func (b *Backups) retain(ctx context.Context) error {
 func (b *Backups) checkSchedule(c *snapshots.Schedule, force bool) (expiring []string, err error) {
 	l := b.list(c.Backup.Repository)
 	schedules := b.o.Catalog.Snapshots.Schedules
-	deleteBackups := advice.DeleteBackups.Say("add --delete-backups")
+	deleteBackups := action.DeleteBackups.Say("add --delete-backups")
 	if !b.scanned(l) && !force {
 		return nil, apierr.New(apierr.Precondition, "repository %q has not been read yet, so it is unknown which backups the schedule would delete: "+
 			"see ashlar repository list, or %s", l.repository, deleteBackups)
@@ -144,7 +144,7 @@ func (b *Backups) checkSchedule(c *snapshots.Schedule, force bool) (expiring []s
 	slices.Sort(expiring)
 	if kept := slices.DeleteFunc(slices.Clone(expiring), func(id string) bool { return !lost[id] }); len(kept) > 0 && !force {
 		return nil, apierr.New(apierr.Precondition, "the new schedule would delete backups that are currently kept (%d): %s. Nothing was changed: %s, or %s",
-			len(kept), format.Few(kept, namesMax), advice.KeepBackups.Say("specify --keep-backups rules that keep them"), deleteBackups)
+			len(kept), format.Few(kept, namesMax), action.KeepBackups.Say("specify --keep-backups rules that keep them"), deleteBackups)
 	}
 	return expiring, nil
 }

@@ -5,7 +5,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
-	"github.com/ashlar-storage/ashlar/internal/control/diskkey"
+	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -14,7 +14,9 @@ import (
 
 // NeedDiskKey reports whether the disk key opens the disk of one of the chunkservers.
 func NeedDiskKey(all []topology.Chunkserver) bool {
-	return slices.ContainsFunc(all, func(c topology.Chunkserver) bool { return c.Location != nil && diskkey.Opens(c.Location.Device) })
+	return slices.ContainsFunc(all, func(c topology.Chunkserver) bool {
+		return c.Location != nil && recoverykey.OpensDisk(c.Location.Device)
+	})
 }
 
 // AddDiskKey adds the alarms about the disk key to the status.

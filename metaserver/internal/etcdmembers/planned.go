@@ -3,7 +3,7 @@ package etcdmembers
 import (
 	"slices"
 
-	"github.com/ashlar-storage/ashlar/internal/base/advice"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 )
 
@@ -71,7 +71,7 @@ func (c *Controller) CheckDrain(machine, name string, draining func(machine stri
 		len(slices.DeleteFunc(slices.Clone(v.Spares), func(s Spare) bool { return !stays(s.Machine) }))
 	if v.has(func(m *Member) bool { return m.Machine == machine && !m.Learner }) && others < min(len(v.voters()), Wanted) {
 		return apierr.New(apierr.Precondition, "the etcd member of %s has nowhere to go: first add a machine with the role metaserver (ashlar machine token), "+
-			"or %s", name, advice.ForceDrain.Say("add --force to move everything else"))
+			"or %s", name, action.ForceDrain.Say("add --force to move everything else"))
 	}
 	return nil
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/control/lastpath"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
 
 // settleTime is how long a login's candidates have to be outdated before they change. Gateways report at different moments,
@@ -104,7 +104,7 @@ func (p *Paths) candidatesChangedLocked(l Login) {
 	p.o.CandidatesChanged()
 }
 
-// dueLocked returns the candidates that the reports call for. A new path has to work for lastpath.AgeMin first, unless the
+// dueLocked returns the candidates that the reports call for. A new path has to work for apistate.PathAgeMin first, unless the
 // host has no other. A host without a working path keeps its candidates, because there are no better ones.
 func (p *Paths) dueLocked(l Login, now time.Time) []uint64 {
 	current := p.mu.candidates[l].gateways
@@ -115,7 +115,7 @@ func (p *Paths) dueLocked(l Login, now time.Time) []uint64 {
 			continue
 		}
 		working = append(working, g)
-		if slices.Contains(current, g) || now.Sub(since) >= lastpath.AgeMin {
+		if slices.Contains(current, g) || now.Sub(since) >= apistate.PathAgeMin {
 			proven = append(proven, g)
 		}
 	}

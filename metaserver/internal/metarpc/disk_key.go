@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/control/diskkey"
+	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
@@ -56,10 +56,10 @@ func (ts *trustServer) DiskPassphrase(ctx context.Context, r *metav1.DiskPassphr
 	}
 	key := t.Credentials.DiskKey()
 	switch {
-	case !diskkey.ValidUUID(r.GetUuid()):
+	case !recoverykey.ValidDiskUUID(r.GetUuid()):
 		return nil, apierr.New(apierr.Invalid, "%.64q is not a UUID in lower case: use the one that cryptsetup luksUUID prints", r.GetUuid())
 	case key != nil:
-		return &metav1.DiskPassphraseReply{Secret: diskkey.Passphrase(key, r.GetUuid())}, nil
+		return &metav1.DiskPassphraseReply{Secret: recoverykey.DiskPassphrase(key, r.GetUuid())}, nil
 	case t.needsDiskKey():
 		return nil, auth.ErrDiskKeyMissing
 	}

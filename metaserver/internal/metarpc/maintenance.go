@@ -8,7 +8,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/base/advice"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
@@ -181,7 +181,7 @@ func (s *Server) beginMaintenance(ctx context.Context, m *metav1.Machine, r *met
 			return nil
 		}
 		return apierr.New(apierr.Precondition, "%s cannot be stopped now:\n%s\nWait until it can (ashlar machine ok-to-stop %s --wait), or %s",
-			m.GetName(), strings.Join(lines, "\n"), names.Shell(m.GetName()), advice.ForceMaintenance.Say("add --force to accept this"))
+			m.GetName(), strings.Join(lines, "\n"), names.Shell(m.GetName()), action.ForceMaintenance.Say("add --force to accept this"))
 	})
 	return warnings, err
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/base/advice"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -23,7 +23,7 @@ const (
 	namedMax = 3
 )
 
-var passAttached = advice.RollbackAttached.Say("pass --attached")
+var passAttached = action.RollbackAttached.Say("pass --attached")
 
 // checkUnused rejects the rollback of a volume unless every gateway reports, after the call began, that no host is
 // logged in to a target with one of the volume's LUNs ("IQN/LUN").

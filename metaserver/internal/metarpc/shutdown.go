@@ -7,7 +7,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/base/advice"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/maintenance"
@@ -54,7 +54,7 @@ func (s *Server) checkShutdown(ctx context.Context, force bool) (hosts []string,
 			return m.GetSupervised() && m.GetState() != apistate.MachineDown && t.Inventory.Reports()[m.GetId()].At.IsZero()
 		})
 	})
-	addForce := advice.ForceShutdown.Say("add --force")
+	addForce := action.ForceShutdown.Say("add --force")
 	switch {
 	case err != nil || force:
 		return hosts[:min(len(hosts), hostsListed)], err

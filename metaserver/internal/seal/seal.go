@@ -12,7 +12,7 @@ import (
 	"encoding/hex"
 	"errors"
 
-	"github.com/ashlar-storage/ashlar/internal/base/advice"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -30,7 +30,7 @@ func Check(secret string, long bool) error {
 		return apierr.New(apierr.Invalid, "a long CHAP secret must have at most %d bytes, but this one has %d", longSize, n)
 	case n < minSize || n > maxSize && !long:
 		return apierr.New(apierr.Invalid, "a CHAP secret must have %d to %d bytes (fewer are too weak without IPsec, and Windows accepts no more; "+
-			"%s permits up to %d), but this one has %d", minSize, maxSize, advice.LongSecrets.Say("--long-secrets"), longSize, n)
+			"%s permits up to %d), but this one has %d", minSize, maxSize, action.LongSecrets.Say("--long-secrets"), longSize, n)
 	}
 	return nil
 }

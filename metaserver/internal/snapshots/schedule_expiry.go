@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/base/advice"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -98,5 +98,5 @@ func (cs *Schedules) Of(id layout.VolumeID) *Schedule { return cs.mu.byVolume[id
 func lossError(lost []string) error {
 	return apierr.New(apierr.Precondition, "the new schedule would delete snapshots that are currently kept (%d): %s. A volume has one schedule, whose rules apply "+
 		"to all its scheduled snapshots. Nothing was changed: %s, or %s", len(lost), format.Few(lost, namedMax),
-		advice.KeepSnapshots.Say("specify --keep rules that keep them"), advice.DeleteSnapshots.Say("add --delete-snapshots"))
+		action.KeepSnapshots.Say("specify --keep rules that keep them"), action.DeleteSnapshots.Say("add --delete-snapshots"))
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/control/lastpath"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
 
 // paths checks that each host of the machines' gateways keeps a path to each of its targets.
@@ -33,12 +33,12 @@ func (k *check) paths() {
 		}
 	}
 	hopeless := map[*metav1.Session]bool{}
-	for _, s := range lastpath.Without(sessions, running, stopping...) {
+	for _, s := range apistate.StrandedWithout(sessions, running, stopping...) {
 		hopeless[s.Session] = !s.Soon
 	}
 	unreported := slices.ContainsFunc(k.Gateways, func(g Gateway) bool { return !g.Down && !g.Current && !k.stops(g.Daemon) })
 	var guests, only, young, unknown []string
-	for _, s := range lastpath.Without(sessions, reliable, stopping...) {
+	for _, s := range apistate.StrandedWithout(sessions, reliable, stopping...) {
 		host := cmp.Or(s.GetHost(), s.GetInitiator())
 		switch {
 		case s.Unannounced:
@@ -56,7 +56,7 @@ func (k *check) paths() {
 		cause:  "no other gateway that stays in service has a session",
 		remedy: "On each host, log in at another gateway (ashlar gateway list has the portals), or log out.",
 	})
-	k.hosts(young, fault{cause: fmt.Sprintf("the other path is less than %v old", lastpath.AgeMin), remedy: "Wait a moment.", temporary: true})
+	k.hosts(young, fault{cause: fmt.Sprintf("the other path is less than %v old", apistate.PathAgeMin), remedy: "Wait a moment.", temporary: true})
 	k.hosts(unknown, fault{"another gateway has not reported its sessions just now", waitRemedy, true, true})
 }
 

@@ -9,7 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/internal/backup/volumeio"
-	"github.com/ashlar-storage/ashlar/internal/base/advice"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
@@ -138,7 +138,7 @@ func (ps *Pools) confirmed(p Pool, n int) error {
 		effect = "With one replica, I/O stops whenever a chunkserver is down, and a failed disk or a damaged block loses data permanently"
 	}
 	return apierr.New(apierr.Precondition, "this deletes replicas of %d copysets in pool %q. %s. To confirm, %s",
-		copysets, p.Name, effect, advice.ForceSetPool.Say("pass --force"))
+		copysets, p.Name, effect, action.ForceSetPool.Say("pass --force"))
 }
 
 // CheckDelete returns the error with which Delete would reject the call now.
@@ -171,7 +171,7 @@ func (ps *Pools) CheckDelete(name string, force bool) error {
 	}
 	if len(servers) > 0 && !force {
 		return apierr.New(apierr.Precondition, "this also removes the chunkservers of pool %q (%d in all), whose data directories cannot be used again. "+
-			"To confirm, %s", name, len(servers), advice.ForceDeletePool.Say("pass --force"))
+			"To confirm, %s", name, len(servers), action.ForceDeletePool.Say("pass --force"))
 	}
 	return nil
 }

@@ -1,8 +1,8 @@
-// Package advice names the request fields with which a caller can avoid an error. The metaserver sends them in the error
-// detail metav1.Advice, so that a client without command-line flags can give the advice in its own words.
-package advice
+package action
 
-// Field is a field with the name of its message. The values are part of the API.
+// Field is a request field with which a caller can avoid an error, with the name of its message. The metaserver sends it in
+// the error detail metav1.Advice, so that a client without command-line flags can give the advice in its own words.
+// The values are part of the API.
 type Field string
 
 // The fields.
