@@ -1,5 +1,5 @@
 // Package testenv lets a test declare what it needs besides Go: programs, files or root. It also lets a test wait for a
-// condition (Eventually).
+// condition (Eventually), and stay out of "make test" (Slow).
 //
 // A test that lacks something is skipped, so "go test ./..." passes on any Linux. With ASHLAR_TEST_STRICT set it fails
 // instead. CI sets the variable for all layers but "make test", so that a skip cannot hide a test there.
