@@ -10,9 +10,9 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Holder is a volume that has blocks on the disks, with the records that keep its versions alive. A version lives as
-// long as its snapshot exists or anything inherits from it, even if the volume is permanently deleted.
-type Holder struct {
+// StoredCopy is a copy of a volume that has blocks on the disks, with the records that keep its versions alive. A version
+// lives as long as its snapshot exists or anything inherits from it, even if the volume is permanently deleted.
+type StoredCopy struct {
 	// ID is that of the volume's copy.
 	ID layout.VolumeID
 	// Record is nil if the volume is permanently deleted, or has moved to another copy.
@@ -21,75 +21,77 @@ type Holder struct {
 	Snapshots []*snapshots.Record
 	// Moving are the versions that only a running move keeps: its temporary ones, and snapshots that were deleted.
 	Moving []uint64
-	// Users has the versions that are inherited from, directly or through other bases.
-	Users map[uint64][]User
+	// Dependents has the versions that are inherited from, directly or through other bases.
+	Dependents map[uint64][]Dependent
 	// Content is the space of the current content, and Kept the space that only versions use, in bytes per replica.
-	// Holders leaves them to the caller.
+	// StoredCopies leaves them to the caller.
 	Content, Kept uint64
 }
 
-// User inherits from a version. It is a volume's snapshot, or its current content if Snapshot is nil.
-type User struct {
+// Dependent inherits from a version. It is a volume's snapshot, or its current content if Snapshot is nil.
+type Dependent struct {
 	Volume   *VolumeRecord
 	Snapshot *snapshots.Record
 }
 
-// Holders returns all volumes, including those in the trash and permanently deleted ones that are still inherited from.
-func (cat *Catalog) Holders() map[layout.VolumeID]*Holder {
+// StoredCopies returns all volumes, including those in the trash and permanently deleted ones that are still inherited from.
+func (cat *Catalog) StoredCopies() map[layout.VolumeID]*StoredCopy {
 	cat.w.RLock()
 	defer cat.w.RUnlock()
-	all := map[layout.VolumeID]*Holder{}
-	get := func(id layout.VolumeID) *Holder {
+	all := map[layout.VolumeID]*StoredCopy{}
+	get := func(id layout.VolumeID) *StoredCopy {
 		if all[id] == nil {
-			all[id] = &Holder{ID: id}
+			all[id] = &StoredCopy{ID: id}
 		}
 		return all[id]
 	}
-	use := func(bases []layout.Base, u User) {
+	use := func(bases []layout.Base, d Dependent) {
 		for _, b := range bases {
-			h := get(b.Volume)
-			if h.Users == nil {
-				h.Users = map[uint64][]User{}
+			sc := get(b.Volume)
+			if sc.Dependents == nil {
+				sc.Dependents = map[uint64][]Dependent{}
 			}
-			h.Users[b.Version] = append(h.Users[b.Version], u)
+			sc.Dependents[b.Version] = append(sc.Dependents[b.Version], d)
 		}
 	}
+
 	for _, table := range []map[layout.VolumeID]*VolumeRecord{cat.Volumes.mu.records, cat.Trash.mu.volumes} {
 		for _, v := range table {
 			if v.Deleting {
 				continue
 			}
-			h := get(v.CopyID())
-			h.Record, h.Snapshots = v, cat.Snapshots.Existing(v.ID)
-			use(v.Clone.Bases(), User{Volume: v})
-			for _, r := range h.Snapshots {
-				use(r.Bases, User{v, r})
+			sc := get(v.CopyID())
+			sc.Record, sc.Snapshots = v, cat.Snapshots.Existing(v.ID)
+			use(v.Clone.Bases(), Dependent{Volume: v})
+			for _, r := range sc.Snapshots {
+				use(r.Bases, Dependent{v, r})
 			}
 		}
 	}
+
 	for _, v := range cat.Moves.mu.running {
-		h := get(v.CopyID())
-		h.Moving = slices.DeleteFunc(v.Move.pinned(), func(n uint64) bool { return h.Snapshot(n) != nil || len(h.Users[n]) > 0 })
+		sc := get(v.CopyID())
+		sc.Moving = slices.DeleteFunc(v.Move.pinned(), func(n uint64) bool { return sc.Snapshot(n) != nil || len(sc.Dependents[n]) > 0 })
 	}
 	return all
 }
 
 // Snapshot returns the snapshot of a version, or nil if it is deleted.
-func (h *Holder) Snapshot(version uint64) *snapshots.Record {
-	i, ok := slices.BinarySearchFunc(h.Snapshots, version, func(r *snapshots.Record, n uint64) int { return cmp.Compare(r.Cut, n) })
+func (sc *StoredCopy) Snapshot(version uint64) *snapshots.Record {
+	i, ok := slices.BinarySearchFunc(sc.Snapshots, version, func(r *snapshots.Record, n uint64) int { return cmp.Compare(r.Cut, n) })
 	if !ok {
 		return nil
 	}
-	return h.Snapshots[i]
+	return sc.Snapshots[i]
 }
 
 // copysets returns the copysets that may have blocks of the volume. A clone is in the copysets of its bases.
-func (h *Holder) copysets() (out []layout.CopysetID) {
-	if h.Record != nil {
-		return h.Record.copysets()
+func (sc *StoredCopy) copysets() (out []layout.CopysetID) {
+	if sc.Record != nil {
+		return sc.Record.copysets()
 	}
-	for _, users := range h.Users {
-		out = append(out, users[0].Volume.copysets()...)
+	for _, dependents := range sc.Dependents {
+		out = append(out, dependents[0].Volume.copysets()...)
 	}
 	slices.Sort(out)
 	return slices.Compact(out)
@@ -97,15 +99,15 @@ func (h *Holder) copysets() (out []layout.CopysetID) {
 
 // Count returns the space of a volume's versions, or nil if it is not known before ctx is done. The count then
 // continues in the background.
-func (cat *Catalog) Count(ctx context.Context, h *Holder) *snapshots.SpaceCount {
+func (cat *Catalog) Count(ctx context.Context, sc *StoredCopy) *snapshots.SpaceCount {
 	if cat.o.Counter == nil {
 		return nil
 	}
-	m := &layout.Map{Volume: h.ID, Ranges: []layout.Range{{Copysets: h.copysets()}}}
+	m := &layout.Map{Volume: sc.ID, Ranges: []layout.Range{{Copysets: sc.copysets()}}}
 	var known []snapshots.Version
-	for _, r := range h.Snapshots {
+	for _, r := range sc.Snapshots {
 		if r.State == snapshots.Ready {
-			known = append(known, snapshots.Version{Cut: r.Cut, Map: r.Map(&snapshots.Volume{Map: h.Record.layoutMap()})})
+			known = append(known, snapshots.Version{Cut: r.Cut, Map: r.Map(&snapshots.Volume{Map: sc.Record.layoutMap()})})
 		}
 	}
 	if c, good := cat.o.Counter.Count(ctx, m, known); good && c.Err == nil {
@@ -117,55 +119,60 @@ func (cat *Catalog) Count(ctx context.Context, h *Holder) *snapshots.SpaceCount 
 // Inherited returns the base of a volume, for snapshots.CountInherited.
 func (v *VolumeRecord) Inherited() snapshots.Version { return v.Clone.Origin.Inherited(v.layoutMap()) }
 
-// Freed returns the bytes per replica that become free once some versions are gone. If goes is true for
-// snapshots.Content, the current content goes too. It calls count only if the result depends on which blocks the
+// Freed returns the bytes per replica that become free once some versions are deleted. If deleted is true for
+// snapshots.Content, that includes the current content. It calls count only if the result depends on which blocks the
 // versions share. If that returns nil, known is false.
-func (h *Holder) Freed(goes func(version uint64) bool, count func(*Holder) *snapshots.SpaceCount) (bytes uint64, known bool) {
-	versions := slices.AppendSeq(slices.Clone(h.Moving), maps.Keys(h.Users))
-	for _, r := range h.Snapshots {
+func (sc *StoredCopy) Freed(deleted func(version uint64) bool, count func(*StoredCopy) *snapshots.SpaceCount) (bytes uint64, known bool) {
+	versions := slices.AppendSeq(slices.Clone(sc.Moving), maps.Keys(sc.Dependents))
+	for _, r := range sc.Snapshots {
 		versions = append(versions, r.Cut)
 	}
-	most := h.Kept
-	content := goes(snapshots.Content)
+	most := sc.Kept
+	content := deleted(snapshots.Content)
 	if content {
-		most += h.Content
+		most += sc.Content
 	}
-	some := slices.ContainsFunc(versions, goes)
-	all := !slices.ContainsFunc(versions, func(n uint64) bool { return !goes(n) })
+
+	some := slices.ContainsFunc(versions, deleted)
+	all := !slices.ContainsFunc(versions, func(n uint64) bool { return !deleted(n) })
+	noneFreed := !some && (!content || sc.Content == 0)
 	switch {
 	case all && (some || content):
 		return most, true
-	case most == 0 || !some && (!content || h.Content == 0):
+	case most == 0 || noneFreed:
 		return 0, true
 	}
-	c := count(h)
+
+	c := count(sc)
 	if c == nil {
 		return 0, false
 	}
-	return min(c.Freed(goes, h.Content), most), true
+	return min(c.Freed(deleted, sc.Content), most), true
 }
 
-// Purged returns what goes, for Freed, once all volumes for which inTrash is true are purged. It also returns the
-// volumes that have to be purged for that, by id.
-func (h *Holder) Purged(inTrash func(*VolumeRecord) bool) (goes func(version uint64) bool, volumes []*VolumeRecord) {
-	own := h.Record != nil && inTrash(h.Record)
-	goes = func(version uint64) bool {
-		users := h.Users[version]
-		if len(users) == 0 || !own && h.Snapshot(version) != nil {
+// Purged returns, for Freed, which versions are deleted once all volumes for which inTrash is true are purged. It also
+// returns the volumes that have to be purged for that, by id.
+func (sc *StoredCopy) Purged(inTrash func(*VolumeRecord) bool) (deleted func(version uint64) bool, volumes []*VolumeRecord) {
+	own := sc.Record != nil && inTrash(sc.Record)
+	deleted = func(version uint64) bool {
+		dependents := sc.Dependents[version]
+		hasLiveSnapshot := !own && sc.Snapshot(version) != nil
+		if len(dependents) == 0 || hasLiveSnapshot {
 			return own
 		}
-		return !slices.ContainsFunc(users, func(u User) bool { return !inTrash(u.Volume) })
+		return !slices.ContainsFunc(dependents, func(d Dependent) bool { return !inTrash(d.Volume) })
 	}
+
 	if own {
-		volumes = append(volumes, h.Record)
+		volumes = append(volumes, sc.Record)
 	}
-	for version, users := range h.Users {
-		if goes(version) {
-			for _, u := range users {
-				volumes = append(volumes, u.Volume)
+	for version, dependents := range sc.Dependents {
+		if deleted(version) {
+			for _, d := range dependents {
+				volumes = append(volumes, d.Volume)
 			}
 		}
 	}
 	slices.SortFunc(volumes, func(a, b *VolumeRecord) int { return cmp.Compare(a.ID, b.ID) })
-	return goes, slices.Compact(volumes)
+	return deleted, slices.Compact(volumes)
 }

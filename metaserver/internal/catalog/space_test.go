@@ -32,9 +32,9 @@ func TestFlattenWaitsForSpace(t *testing.T) {
 	})
 }
 
-// TestHolderPurged: what purging the trash frees of a volume, and which volumes that takes. The volume has 1000 bytes
+// TestStoredCopyPurged: what purging the trash frees of a volume, and which volumes that takes. The volume has 1000 bytes
 // that only its content has, and other bytes in the versions 1 and 2.
-func TestHolderPurged(t *testing.T) {
+func TestStoredCopyPurged(t *testing.T) {
 	count := &snapshots.SpaceCount{
 		Space: map[uint64]snapshots.Space{1: {}, 2: {}},
 		Lifetimes: map[snapshots.Lifetime]uint64{
@@ -42,32 +42,32 @@ func TestHolderPurged(t *testing.T) {
 		},
 	}
 	trashed := func(id layout.VolumeID) *VolumeRecord { return &VolumeRecord{ID: id, Trash: &TrashEntry{}} }
-	live := []User{{Volume: &VolumeRecord{ID: 2}}}
-	clone := []User{{Volume: trashed(3)}}
+	live := []Dependent{{Volume: &VolumeRecord{ID: 2}}}
+	clone := []Dependent{{Volume: trashed(3)}}
 	second := []*snapshots.Record{{Cut: 2}}
 	both := []*snapshots.Record{{Cut: 1}, {Cut: 2}}
 	for _, test := range []struct {
 		name   string
-		holder Holder
+		stored StoredCopy
 		bytes  uint64
 		purged []layout.VolumeID
 	}{
-		{"in the trash", Holder{Record: trashed(1), Snapshots: both}, 1031, []layout.VolumeID{1}},
-		{"with its clone", Holder{Record: trashed(1), Snapshots: both, Users: map[uint64][]User{1: clone}}, 1031, []layout.VolumeID{1, 3}},
-		{"a live clone", Holder{Record: trashed(1), Snapshots: both, Users: map[uint64][]User{1: live}}, 1020, []layout.VolumeID{1}},
-		{"both clones", Holder{Record: trashed(1), Snapshots: both, Users: map[uint64][]User{2: slices.Concat(live, clone)}}, 1001, []layout.VolumeID{1}},
-		{"gone", Holder{Users: map[uint64][]User{1: clone, 2: clone}}, 7, []layout.VolumeID{3}},
-		{"gone, and needed", Holder{Users: map[uint64][]User{1: live, 2: live}}, 0, nil},
-		{"a deleted snapshot", Holder{Record: &VolumeRecord{ID: 1}, Snapshots: second, Users: map[uint64][]User{1: clone}}, 1, []layout.VolumeID{3}},
-		{"an existing snapshot", Holder{Record: &VolumeRecord{ID: 1}, Snapshots: both, Users: map[uint64][]User{1: clone}}, 0, nil},
+		{"in the trash", StoredCopy{Record: trashed(1), Snapshots: both}, 1031, []layout.VolumeID{1}},
+		{"with its clone", StoredCopy{Record: trashed(1), Snapshots: both, Dependents: map[uint64][]Dependent{1: clone}}, 1031, []layout.VolumeID{1, 3}},
+		{"a live clone", StoredCopy{Record: trashed(1), Snapshots: both, Dependents: map[uint64][]Dependent{1: live}}, 1020, []layout.VolumeID{1}},
+		{"both clones", StoredCopy{Record: trashed(1), Snapshots: both, Dependents: map[uint64][]Dependent{2: slices.Concat(live, clone)}}, 1001, []layout.VolumeID{1}},
+		{"gone", StoredCopy{Dependents: map[uint64][]Dependent{1: clone, 2: clone}}, 7, []layout.VolumeID{3}},
+		{"gone, and needed", StoredCopy{Dependents: map[uint64][]Dependent{1: live, 2: live}}, 0, nil},
+		{"a deleted snapshot", StoredCopy{Record: &VolumeRecord{ID: 1}, Snapshots: second, Dependents: map[uint64][]Dependent{1: clone}}, 1, []layout.VolumeID{3}},
+		{"an existing snapshot", StoredCopy{Record: &VolumeRecord{ID: 1}, Snapshots: both, Dependents: map[uint64][]Dependent{1: clone}}, 0, nil},
 	} {
-		h := test.holder
-		h.Kept = 7
-		if h.Record != nil {
-			h.Content = 1024
+		sc := test.stored
+		sc.Kept = 7
+		if sc.Record != nil {
+			sc.Content = 1024
 		}
-		goes, volumes := h.Purged(purgeable)
-		bytes, _ := h.Freed(goes, func(*Holder) *snapshots.SpaceCount { return count })
+		deleted, volumes := sc.Purged(purgeable)
+		bytes, _ := sc.Freed(deleted, func(*StoredCopy) *snapshots.SpaceCount { return count })
 		var purged []layout.VolumeID
 		for _, v := range volumes {
 			purged = append(purged, v.ID)

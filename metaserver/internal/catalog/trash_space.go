@@ -28,28 +28,28 @@ func (t *Trash) holdings(ctx context.Context) (out []placement.Holding, complete
 	}
 	ctx, cancel := context.WithTimeout(ctx, countWait)
 	defer cancel()
-	count := func(h *Holder) *snapshots.SpaceCount { return t.cat.Count(ctx, h) }
-	holders := t.cat.Holders()
+	count := func(sc *StoredCopy) *snapshots.SpaceCount { return t.cat.Count(ctx, sc) }
+	storedCopies := t.cat.StoredCopies()
 	complete = true
-	for _, id := range slices.Sorted(maps.Keys(holders)) {
-		h := holders[id]
-		goes, volumes := h.Purged(purgeable)
+	for _, id := range slices.Sorted(maps.Keys(storedCopies)) {
+		sc := storedCopies[id]
+		deleted, volumes := sc.Purged(purgeable)
 		if len(volumes) == 0 {
 			continue
 		}
-		copysets := h.copysets()
-		h.Content, h.Kept = t.cat.o.Space.Stored(id, copysets)
-		freed, known := h.Freed(goes, count)
+		copysets := sc.copysets()
+		sc.Content, sc.Kept = t.cat.o.Space.Stored(id, copysets)
+		freed, known := sc.Freed(deleted, count)
 		complete = complete && known
 		if freed == 0 {
 			continue
 		}
 		held := placement.Holding{On: t.cat.o.Space.Held(id, copysets)}
-		if h.Record != nil {
-			held.Of = h.Record.ID
+		if sc.Record != nil {
+			held.Of = sc.Record.ID
 		}
 		for disk, bytes := range held.On {
-			held.On[disk] = uint64(float64(bytes) * float64(freed) / float64(h.Content+h.Kept))
+			held.On[disk] = uint64(float64(bytes) * float64(freed) / float64(sc.Content+sc.Kept))
 		}
 		for _, v := range volumes {
 			held.Volumes = append(held.Volumes, v.ID)

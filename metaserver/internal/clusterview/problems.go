@@ -50,7 +50,7 @@ func (p *View) problems(cat *catalog.Catalog, m *Metaserver) []alarm.Alarm {
 	out.linkProblems()
 	out.diskProblems()
 	out.encryptionProblems()
-	out.damageProblems(cat.Holders)
+	out.damageProblems(cat.StoredCopies)
 	out.forecastProblems()
 	out.accessProblems(cat)
 	out.workProblems(cat)

@@ -18,14 +18,14 @@ import (
 const damagedMax = 1000
 
 // damageProblems raises the alarms about blocks that no replica could repair.
-func (p *problems) damageProblems(holders func() map[layout.VolumeID]*catalog.Holder) {
+func (p *problems) damageProblems(storedCopies func() map[layout.VolumeID]*catalog.StoredCopy) {
 	for _, c := range p.Cluster.Chunkservers {
 		scrub := p.m.Scrubs[c.ID]
 		if scrub.GetUnrepairable() == 0 || !c.Up {
 			continue
 		}
 		count := fmt.Sprint(scrub.GetUnrepairable())
-		ranges := DamagedRanges(scrub, holders())
+		ranges := DamagedRanges(scrub, storedCopies())
 		if len(ranges) > 0 { // 0.3.0 reports none
 			count += " (" + listRanges(ranges) + ")"
 		}
@@ -66,7 +66,7 @@ func (p *View) unrecordedDamageRemedy(scrub *metav1.Scrubbing) action.Text {
 
 // DamagedRanges returns the damaged blocks of a report as ranges of volumes and snapshots. The owners are in descending
 // order, so volumes come first.
-func DamagedRanges(scrub *metav1.Scrubbing, holders map[layout.VolumeID]*catalog.Holder) (out []*metav1.DamagedRange) {
+func DamagedRanges(scrub *metav1.Scrubbing, storedCopies map[layout.VolumeID]*catalog.StoredCopy) (out []*metav1.DamagedRange) {
 	type block struct {
 		owner  string
 		offset uint64
@@ -77,7 +77,7 @@ func DamagedRanges(scrub *metav1.Scrubbing, holders map[layout.VolumeID]*catalog
 		base := layout.Base{Volume: layout.VolumeID(b.GetVolume()), Version: b.GetContentVersion()}
 		owner, known := owners[base]
 		if !known {
-			owner = ownerOf(holders[base.Volume], base.Version)
+			owner = ownerOf(storedCopies[base.Volume], base.Version)
 			owners[base] = owner
 		}
 		if owner.volume != nil {
@@ -107,34 +107,34 @@ type damageOwner struct {
 
 // ownerOf returns the volume or snapshot for a version, which is 0 for the current content. For a version that exists
 // only as a base, it returns one of those that inherit from it.
-func ownerOf(h *catalog.Holder, version uint64) damageOwner {
-	if h == nil {
+func ownerOf(sc *catalog.StoredCopy, version uint64) damageOwner {
+	if sc == nil {
 		return damageOwner{}
 	}
-	v := h.Record
-	users := h.Users[version]
-	snapshot := h.Snapshot(version)
+	v := sc.Record
+	dependents := sc.Dependents[version]
+	snapshot := sc.Snapshot(version)
 	switch {
-	case v == nil && len(users) == 0:
-		return heirOf(slices.Concat(slices.Collect(maps.Values(h.Users))...))
+	case v == nil && len(dependents) == 0:
+		return heirOf(slices.Concat(slices.Collect(maps.Values(sc.Dependents))...))
 	case v == nil:
-		return heirOf(users)
+		return heirOf(dependents)
 	case v.Trash != nil:
 		return damageOwner{"deleted volume " + v.Name, v}
 	case version == 0:
 		return damageOwner{"volume " + v.Name, v}
 	case snapshot != nil:
 		return damageOwner{"snapshot " + v.Name + "@" + snapshot.Name, v}
-	case len(users) > 0:
-		return heirOf(users)
+	case len(dependents) > 0:
+		return heirOf(dependents)
 	}
 	return damageOwner{"a deleted snapshot of volume " + v.Name, v}
 }
 
-// heirOf names one of the users of a base, of which there must be some. Volumes come before snapshots.
-func heirOf(users []catalog.User) damageOwner {
+// heirOf names one of the dependents of a base, of which there must be some. Volumes come before snapshots.
+func heirOf(dependents []catalog.Dependent) damageOwner {
 	var all []damageOwner
-	for _, u := range users {
+	for _, u := range dependents {
 		name := "the base of volume " + u.Volume.Name
 		if u.Snapshot != nil && u.Volume.Trash == nil {
 			name = "the base of snapshot " + u.Volume.Name + "@" + u.Snapshot.Name

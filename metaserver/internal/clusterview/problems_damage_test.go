@@ -18,9 +18,9 @@ func TestDamageIsNamed(t *testing.T) {
 	db := &catalog.VolumeRecord{ID: 1, Name: "db", ChunkSize: 1 << 20, StripeUnit: 64 << 10, StripeCount: 2}
 	clone := &catalog.VolumeRecord{ID: 3, Name: "vm", ChunkSize: 1 << 20, StripeUnit: 1 << 20, StripeCount: 1}
 	monday := &snapshots.Record{Cut: 5, Name: "monday"}
-	holders := map[layout.VolumeID]*catalog.Holder{
-		1: {Record: db, Snapshots: []*snapshots.Record{monday}, Users: map[uint64][]catalog.User{3: {{Volume: db, Snapshot: monday}}}},
-		2: {Users: map[uint64][]catalog.User{4: {{Volume: clone}}}},
+	storedCopies := map[layout.VolumeID]*catalog.StoredCopy{
+		1: {Record: db, Snapshots: []*snapshots.Record{monday}, Dependents: map[uint64][]catalog.Dependent{3: {{Volume: db, Snapshot: monday}}}},
+		2: {Dependents: map[uint64][]catalog.Dependent{4: {{Volume: clone}}}},
 	}
 	var server topology.Chunkserver
 	server.ID = 7
@@ -36,7 +36,7 @@ func TestDamageIsNamed(t *testing.T) {
 			{Volume: 9},
 		}}}},
 	}
-	p.damageProblems(func() map[layout.VolumeID]*catalog.Holder { return holders })
+	p.damageProblems(func() map[layout.VolumeID]*catalog.StoredCopy { return storedCopies })
 	want := "repair: 6 (8192 bytes at offset 61440 of volume db, 4096 bytes at offset 2097152 of the base of volume vm, " +
 		"4096 bytes at offset 8192 of the base of snapshot db@monday, 4096 bytes at offset 4096 of snapshot db@monday)."
 	if len(p.out) != 1 || !strings.HasSuffix(p.out[0].Text(), want) {
@@ -72,7 +72,7 @@ func TestDamageOfUnrecordedVolume(t *testing.T) {
 		View: &View{Cluster: cluster, Catalog: &catalog.View{}},
 		m:    &Metaserver{Scrubs: map[layout.ChunkserverID]*metav1.Scrubbing{7: scrub}},
 	}
-	p.damageProblems(func() map[layout.VolumeID]*catalog.Holder { return nil })
+	p.damageProblems(func() map[layout.VolumeID]*catalog.StoredCopy { return nil })
 	if len(p.out) != 1 || !strings.HasSuffix(p.out[0].Remedy(), "(ashlar volume purge 9).") {
 		t.Errorf("%v", p.out)
 	}

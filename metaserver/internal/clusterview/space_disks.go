@@ -51,10 +51,10 @@ var spaceRows = [rowCount]struct{ kind, title, remedy string }{
 // spaceReport builds the account of one pool.
 type spaceReport struct {
 	*View
-	counter SpaceCounter
-	holders map[layout.VolumeID]*catalog.Holder
-	rows    [rowCount]*metav1.SpaceRow
-	disks   []topology.Chunkserver
+	counter      SpaceCounter
+	storedCopies map[layout.VolumeID]*catalog.StoredCopy
+	rows         [rowCount]*metav1.SpaceRow
+	disks        []topology.Chunkserver
 	// replicas is the number of each copyset's replicas on the disks. A replica that is behind counts in part.
 	replicas map[layout.CopysetID]float64
 	// scale converts the bytes of a volume from one replica to all.
@@ -65,8 +65,8 @@ type spaceReport struct {
 
 // PoolSpace accounts for every byte on a pool's disks. The totals come from the disks, and the copyset leaders' reports
 // divide up their data. restored is true if older metadata was ever restored.
-func (p *View) PoolSpace(u *metav1.UsableSpace, holders map[layout.VolumeID]*catalog.Holder, c SpaceCounter, restored bool) *metav1.PoolSpace {
-	r := &spaceReport{View: p, counter: c, holders: holders}
+func (p *View) PoolSpace(u *metav1.UsableSpace, storedCopies map[layout.VolumeID]*catalog.StoredCopy, c SpaceCounter, restored bool) *metav1.PoolSpace {
+	r := &spaceReport{View: p, counter: c, storedCopies: storedCopies}
 	out := &metav1.PoolSpace{Usable: u}
 	for i, row := range spaceRows {
 		r.rows[i] = &metav1.SpaceRow{Kind: row.kind, Title: row.title, Remedy: row.remedy}

@@ -104,7 +104,7 @@ func TestSpaceOfSharedFileSystem(t *testing.T) {
 	}
 	v := &catalog.VolumeRecord{ID: 1, Name: "db"}
 	view := New(cluster, &catalog.View{Volumes: []*catalog.VolumeRecord{v}}, 0)
-	got := view.PoolSpace(view.Usable(nil)[0], map[layout.VolumeID]*catalog.Holder{1: {ID: 1, Record: v}}, nil, false)
+	got := view.PoolSpace(view.Usable(nil)[0], map[layout.VolumeID]*catalog.StoredCopy{1: {ID: 1, Record: v}}, nil, false)
 	want := map[string]uint64{"volumes": 300, "logs": 30, "index": 3, "reserve": 42, "other-files": 158, "unusable": 201, "free": 597}
 	rows := map[string]*metav1.SpaceRow{}
 	for _, r := range got.GetRows() {

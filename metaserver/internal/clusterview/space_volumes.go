@@ -21,7 +21,7 @@ const flattensMax = 8
 // SpaceCounter gets the sizes that heartbeats do not carry.
 type SpaceCounter interface {
 	// Count returns the space of a volume's versions, or nil if it is not known in time.
-	Count(h *catalog.Holder) *snapshots.SpaceCount
+	Count(sc *catalog.StoredCopy) *snapshots.SpaceCount
 	// Inherited returns the bytes that a flatten would copy in each copyset, or nil if that is not known in time.
 	Inherited(v *catalog.VolumeRecord) map[layout.CopysetID]uint64
 	// Shortage returns a disk on which more bytes in each replica of some copysets do not fit.
@@ -48,16 +48,16 @@ func (r *spaceReport) raw(id layout.VolumeID, bytes uint64) uint64 {
 	return uint64(float64(bytes) * r.scale[id])
 }
 
-func (r *spaceReport) count(h *catalog.Holder) *snapshots.SpaceCount {
-	c := r.counter.Count(h)
+func (r *spaceReport) count(sc *catalog.StoredCopy) *snapshots.SpaceCount {
+	c := r.counter.Count(sc)
 	r.uncounted = r.uncounted || c == nil || c.Partial
 	return c
 }
 
-// freed is Holder.Freed for all replicas.
-func (r *spaceReport) freed(h *catalog.Holder, goes func(uint64) bool) uint64 {
-	bytes, _ := h.Freed(goes, r.count)
-	return r.raw(h.ID, bytes)
+// freed is StoredCopy.Freed for all replicas.
+func (r *spaceReport) freed(sc *catalog.StoredCopy, deleted func(uint64) bool) uint64 {
+	bytes, _ := sc.Freed(deleted, r.count)
+	return r.raw(sc.ID, bytes)
 }
 
 // addVolumes fills the rows of volumes, snapshots, deleted bases and the trash. A block belongs to the first of these
@@ -66,38 +66,38 @@ func (r *spaceReport) freed(h *catalog.Holder, goes func(uint64) bool) uint64 {
 func (r *spaceReport) addVolumes(restored bool) (sum uint64) {
 	var parts [rowMoving + 1][]spacePart
 	for _, id := range r.weigh() {
-		h := r.holders[id]
-		if h == nil {
+		sc := r.storedCopies[id]
+		if sc == nil {
 			row, part := r.unknownVolume(id, restored)
 			parts[row] = append(parts[row], part)
 			continue
 		}
-		h.Content = r.Cluster.Usage[id]
-		h.Kept = r.Cluster.Kept[id].Bytes
+		sc.Content = r.Cluster.Usage[id]
+		sc.Kept = r.Cluster.Kept[id].Bytes
 		var trash uint64
-		goes, purged := h.Purged(inTrash)
+		deleted, purged := sc.Purged(inTrash)
 		if len(purged) > 0 {
-			trash = r.freed(h, goes)
+			trash = r.freed(sc, deleted)
 		}
-		bases := r.raw(id, h.Content+h.Kept)
-		if h.Record != nil && !inTrash(h.Record) {
-			bases = max(trash, r.freed(h, func(n uint64) bool { return len(h.Users[n]) > 0 && h.Snapshot(n) == nil }))
-			kept := r.raw(id, h.Kept) - bases
-			moving := min(kept, r.freed(h, func(n uint64) bool { return slices.Contains(h.Moving, n) }))
+		bases := r.raw(id, sc.Content+sc.Kept)
+		if sc.Record != nil && !inTrash(sc.Record) {
+			bases = max(trash, r.freed(sc, func(n uint64) bool { return len(sc.Dependents[n]) > 0 && sc.Snapshot(n) == nil }))
+			kept := r.raw(id, sc.Kept) - bases
+			moving := min(kept, r.freed(sc, func(n uint64) bool { return slices.Contains(sc.Moving, n) }))
 			kept -= moving
 			parts[rowMoving] = append(parts[rowMoving], spacePart{bytes: moving, item: func() *metav1.SpaceItem {
-				return moveItem(h.Record, moving, "overwritten blocks that its move keeps")
+				return moveItem(sc.Record, moving, "overwritten blocks that its move keeps")
 			}})
 			row := rowSnapshots
-			if len(h.Snapshots) == 0 && !restored {
+			if len(sc.Snapshots) == 0 && !restored {
 				row = rowFreeing
 			}
-			parts[row] = append(parts[row], spacePart{bytes: kept, items: func() []spacePart { return r.snapshotParts(h, kept) }})
-			parts[rowVolumes] = append(parts[rowVolumes], spacePart{bytes: r.raw(id, h.Content), item: func() *metav1.SpaceItem { return r.volumeItem(h) }})
+			parts[row] = append(parts[row], spacePart{bytes: kept, items: func() []spacePart { return r.snapshotParts(sc, kept) }})
+			parts[rowVolumes] = append(parts[rowVolumes], spacePart{bytes: r.raw(id, sc.Content), item: func() *metav1.SpaceItem { return r.volumeItem(sc) }})
 		}
 		bases -= trash
-		parts[rowBases] = append(parts[rowBases], spacePart{bytes: bases, item: func() *metav1.SpaceItem { return r.baseItem(h, bases) }})
-		parts[rowTrash] = append(parts[rowTrash], spacePart{bytes: trash, item: func() *metav1.SpaceItem { return r.trashItem(h, purged, trash) }})
+		parts[rowBases] = append(parts[rowBases], spacePart{bytes: bases, item: func() *metav1.SpaceItem { return r.baseItem(sc, bases) }})
+		parts[rowTrash] = append(parts[rowTrash], spacePart{bytes: trash, item: func() *metav1.SpaceItem { return r.trashItem(sc, purged, trash) }})
 	}
 	for row, all := range parts {
 		for _, p := range all {
@@ -129,7 +129,7 @@ func spaceItems(all []spacePart) (out []*metav1.SpaceItem) {
 	return out
 }
 
-// unknownVolume returns the row and the part of a volume that has data, but neither a record nor users.
+// unknownVolume returns the row and the part of a volume that has data, but neither a record nor dependents.
 func (r *spaceReport) unknownVolume(id layout.VolumeID, restored bool) (row int, part spacePart) {
 	part.bytes = r.raw(id, r.Cluster.Usage[id]+r.Cluster.Kept[id].Bytes)
 	if v := r.targets[id]; v != nil {
@@ -152,20 +152,20 @@ func moveItem(v *catalog.VolumeRecord, bytes uint64, note string) *metav1.SpaceI
 	return &metav1.SpaceItem{Name: v.Name, Note: note, Frees: bytes, Commands: []string{"ashlar volume move " + v.Name + " --cancel"}}
 }
 
-func (r *spaceReport) volumeItem(h *catalog.Holder) *metav1.SpaceItem {
-	item := &metav1.SpaceItem{Name: h.Record.Name}
-	if mapped := r.Catalog.Mapped[h.Record.ID]; len(mapped) > 0 {
+func (r *spaceReport) volumeItem(sc *catalog.StoredCopy) *metav1.SpaceItem {
+	item := &metav1.SpaceItem{Name: sc.Record.Name}
+	if mapped := r.Catalog.Mapped[sc.Record.ID]; len(mapped) > 0 {
 		item.Note = "mapped as " + mapped[0]
 		return item
 	}
-	item.Frees = r.freed(h, func(n uint64) bool {
-		return !slices.ContainsFunc(h.Users[n], func(u catalog.User) bool { return u.Volume.ID != h.Record.ID })
+	item.Frees = r.freed(sc, func(n uint64) bool {
+		return !slices.ContainsFunc(sc.Dependents[n], func(u catalog.Dependent) bool { return u.Volume.ID != sc.Record.ID })
 	})
-	command := "ashlar volume delete " + h.Record.Name + " --now"
+	command := "ashlar volume delete " + sc.Record.Name + " --now"
 	switch {
 	case item.GetFrees() == 0:
 		item.Note = "clones inherit its data"
-	case len(h.Snapshots) > 0:
+	case len(sc.Snapshots) > 0:
 		item.Commands = []string{command + " --with-snapshots"}
 	default:
 		item.Commands = []string{command}
@@ -179,22 +179,22 @@ func deleteSnapshot(v *catalog.VolumeRecord, s *snapshots.Record) string {
 
 // snapshotParts divides the space of a volume's snapshots, which is all. Snapshots that mostly share their blocks form
 // one part, because deleting only one of them frees little.
-func (r *spaceReport) snapshotParts(h *catalog.Holder, all uint64) (parts []spacePart) {
-	together := &metav1.SpaceItem{Frees: r.freed(h, func(n uint64) bool { return h.Snapshot(n) != nil && len(h.Users[n]) == 0 })}
-	if len(h.Snapshots) == 0 {
-		together.Name = "unrecorded snapshots of " + h.Record.Name
+func (r *spaceReport) snapshotParts(sc *catalog.StoredCopy, all uint64) (parts []spacePart) {
+	together := &metav1.SpaceItem{Frees: r.freed(sc, func(n uint64) bool { return sc.Snapshot(n) != nil && len(sc.Dependents[n]) == 0 })}
+	if len(sc.Snapshots) == 0 {
+		together.Name = "unrecorded snapshots of " + sc.Record.Name
 		together.Frees = all
-		together.Commands = []string{"ashlar volume snapshot delete " + h.Record.Name + " --unrecorded"}
+		together.Commands = []string{"ashlar volume snapshot delete " + sc.Record.Name + " --unrecorded"}
 		return []spacePart{{bytes: all, item: func() *metav1.SpaceItem { return together }}}
 	}
 	var single []spacePart
 	var unique uint64
-	counted := cmp.Or(r.count(h), &snapshots.SpaceCount{})
-	for _, s := range h.Snapshots {
-		bytes := min(r.raw(h.ID, counted.Space[s.Cut].Unique), all)
-		item := &metav1.SpaceItem{Name: h.Record.Name + "@" + s.Name, Commands: []string{deleteSnapshot(h.Record, s)}, Frees: bytes}
-		if users := h.Users[s.Cut]; len(users) > 0 {
-			parts = append(parts, spacePart{bytes: bytes, item: func() *metav1.SpaceItem { return r.release(item, users) }})
+	counted := cmp.Or(r.count(sc), &snapshots.SpaceCount{})
+	for _, s := range sc.Snapshots {
+		bytes := min(r.raw(sc.ID, counted.Space[s.Cut].Unique), all)
+		item := &metav1.SpaceItem{Name: sc.Record.Name + "@" + s.Name, Commands: []string{deleteSnapshot(sc.Record, s)}, Frees: bytes}
+		if dependents := sc.Dependents[s.Cut]; len(dependents) > 0 {
+			parts = append(parts, spacePart{bytes: bytes, item: func() *metav1.SpaceItem { return r.release(item, dependents) }})
 			continue
 		}
 		together.Commands = append(together.Commands, item.GetCommands()...)
@@ -204,16 +204,16 @@ func (r *spaceReport) snapshotParts(h *catalog.Holder, all uint64) (parts []spac
 	if together.GetFrees() <= 2*unique {
 		return append(parts, single...)
 	}
-	together.Name = fmt.Sprintf("%d %s of %s", len(single), one(len(single), "snapshot", "snapshots"), h.Record.Name)
+	together.Name = fmt.Sprintf("%d %s of %s", len(single), one(len(single), "snapshot", "snapshots"), sc.Record.Name)
 	return append(parts, spacePart{bytes: together.GetFrees(), item: func() *metav1.SpaceItem { return together }})
 }
 
 // baseName names the deleted snapshots of a volume.
-func baseName(h *catalog.Holder) string {
+func baseName(sc *catalog.StoredCopy) string {
 	var names []string
-	for version, users := range h.Users {
-		for _, u := range users {
-			if o := &u.Volume.Clone.Origin; o.Base() == (layout.Base{Volume: h.ID, Version: version}) && (h.Snapshot(version) == nil || inTrash(h.Record)) {
+	for version, dependents := range sc.Dependents {
+		for _, u := range dependents {
+			if o := &u.Volume.Clone.Origin; o.Base() == (layout.Base{Volume: sc.ID, Version: version}) && (sc.Snapshot(version) == nil || inTrash(sc.Record)) {
 				names = append(names, o.Name)
 			}
 		}
@@ -222,31 +222,31 @@ func baseName(h *catalog.Holder) string {
 	switch {
 	case len(names) > 0:
 		return format.Few(slices.Compact(names), listMax)
-	case h.Record != nil:
-		return "snapshots of " + h.Record.Name
+	case sc.Record != nil:
+		return "snapshots of " + sc.Record.Name
 	}
-	return fmt.Sprintf("snapshots of volume %d", h.ID)
+	return fmt.Sprintf("snapshots of volume %d", sc.ID)
 }
 
-func (r *spaceReport) baseItem(h *catalog.Holder, bytes uint64) *metav1.SpaceItem {
-	item := &metav1.SpaceItem{Name: baseName(h), Frees: bytes}
-	trashed := h.Record != nil && inTrash(h.Record)
+func (r *spaceReport) baseItem(sc *catalog.StoredCopy, bytes uint64) *metav1.SpaceItem {
+	item := &metav1.SpaceItem{Name: baseName(sc), Frees: bytes}
+	trashed := sc.Record != nil && inTrash(sc.Record)
 	if trashed {
-		item.Commands = []string{r.purge(h.Record)}
+		item.Commands = []string{r.purge(sc.Record)}
 	}
-	var users []catalog.User
-	for _, version := range slices.Sorted(maps.Keys(h.Users)) {
-		if trashed || h.Snapshot(version) == nil {
-			users = append(users, h.Users[version]...)
+	var dependents []catalog.Dependent
+	for _, version := range slices.Sorted(maps.Keys(sc.Dependents)) {
+		if trashed || sc.Snapshot(version) == nil {
+			dependents = append(dependents, sc.Dependents[version]...)
 		}
 	}
-	return r.release(item, users)
+	return r.release(item, dependents)
 }
 
-func (r *spaceReport) trashItem(h *catalog.Holder, purged []*catalog.VolumeRecord, bytes uint64) *metav1.SpaceItem {
-	item := &metav1.SpaceItem{Name: baseName(h), Frees: bytes}
-	if h.Record != nil && inTrash(h.Record) {
-		item.Name = h.Record.Name
+func (r *spaceReport) trashItem(sc *catalog.StoredCopy, purged []*catalog.VolumeRecord, bytes uint64) *metav1.SpaceItem {
+	item := &metav1.SpaceItem{Name: baseName(sc), Frees: bytes}
+	if sc.Record != nil && inTrash(sc.Record) {
+		item.Name = sc.Record.Name
 	}
 	for _, v := range purged {
 		item.Commands = append(item.Commands, r.purge(v))
@@ -263,12 +263,12 @@ func (r *spaceReport) purge(v *catalog.VolumeRecord) string {
 	return "ashlar volume purge " + v.Name
 }
 
-// release adds the commands that remove the users of a base to its item, and subtracts the data that flattens copy. If
+// release adds the commands that remove the dependents of a base to its item, and subtracts the data that flattens copy. If
 // nothing is gained, or that data does not fit, it replaces the commands with a note.
-func (r *spaceReport) release(item *metav1.SpaceItem, users []catalog.User) *metav1.SpaceItem {
+func (r *spaceReport) release(item *metav1.SpaceItem, dependents []catalog.Dependent) *metav1.SpaceItem {
 	commands := item.GetCommands()
 	heirs := map[string]*catalog.VolumeRecord{}
-	for _, u := range users {
+	for _, u := range dependents {
 		switch {
 		case inTrash(u.Volume):
 			commands = append(commands, r.purge(u.Volume))

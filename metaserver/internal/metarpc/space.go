@@ -28,11 +28,11 @@ func (a *adminServer) ClusterSpace(ctx context.Context, r *metav1.ClusterSpaceRe
 	}
 	ctx, cancel := context.WithTimeout(ctx, countWait)
 	defer cancel()
-	holders := t.Catalog.Holders()
+	storedCopies := t.Catalog.StoredCopies()
 	counter := &spaceCounter{ctx, t.Term, map[layout.VolumeID]*snapshots.SpaceCount{}}
 	for _, u := range usable {
 		if r.GetPool() == "" || r.GetPool() == u.GetPool() {
-			out.Pools = append(out.Pools, view.PoolSpace(u, holders, counter, t.History.Restored()))
+			out.Pools = append(out.Pools, view.PoolSpace(u, storedCopies, counter, t.History.Restored()))
 		}
 	}
 	if len(out.GetPools()) == 0 && r.GetPool() != "" {
@@ -48,11 +48,11 @@ type spaceCounter struct {
 	counts map[layout.VolumeID]*snapshots.SpaceCount
 }
 
-func (c *spaceCounter) Count(h *catalog.Holder) *snapshots.SpaceCount {
-	if _, ok := c.counts[h.ID]; !ok {
-		c.counts[h.ID] = c.t.Catalog.Count(c.ctx, h)
+func (c *spaceCounter) Count(sc *catalog.StoredCopy) *snapshots.SpaceCount {
+	if _, ok := c.counts[sc.ID]; !ok {
+		c.counts[sc.ID] = c.t.Catalog.Count(c.ctx, sc)
 	}
-	return c.counts[h.ID]
+	return c.counts[sc.ID]
 }
 
 func (c *spaceCounter) Inherited(v *catalog.VolumeRecord) map[layout.CopysetID]uint64 {

@@ -28,7 +28,7 @@ func (a *adminServer) ShowChunkserver(ctx context.Context, r *metav1.ShowChunkse
 	out := &metav1.ShowChunkserverReply{Chunkserver: clusterview.Chunkserver(c)}
 	t := termOf(ctx)
 	if scrub := t.stats.lastScrubs()[c.ID]; scrub.GetUnrepairable() > 0 {
-		out.Damaged = clusterview.DamagedRanges(scrub, t.Catalog.Holders())
+		out.Damaged = clusterview.DamagedRanges(scrub, t.Catalog.StoredCopies())
 	}
 	for _, cs := range p.Cluster.Copysets {
 		if cs.Record.Holds(c.ID) {

@@ -100,10 +100,10 @@ type SpaceCount struct {
 	cuts []uint64
 }
 
-// Freed returns the space that deleting some versions frees at least. If goes is true for Content, the current content
+// Freed returns the space that deleting some versions frees at least. If deleted is true for Content, the current content
 // is deleted too. content is its size.
-func (c *SpaceCount) Freed(goes func(version uint64) bool, content uint64) (bytes uint64) {
-	staying := slices.DeleteFunc(append(slices.Sorted(maps.Keys(c.Space)), Content), goes)
+func (c *SpaceCount) Freed(deleted func(version uint64) bool, content uint64) (bytes uint64) {
+	staying := slices.DeleteFunc(append(slices.Sorted(maps.Keys(c.Space)), Content), deleted)
 	for l, n := range c.Lifetimes {
 		if l.Last == Content {
 			content -= min(n, content)
@@ -112,7 +112,7 @@ func (c *SpaceCount) Freed(goes func(version uint64) bool, content uint64) (byte
 			bytes += n
 		}
 	}
-	if goes(Content) && !c.Partial {
+	if deleted(Content) && !c.Partial {
 		bytes += content // what no version has
 	}
 	return bytes
