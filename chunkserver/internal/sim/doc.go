@@ -33,5 +33,5 @@
 //   - A check is a method of Checker that Check calls after the last fault. A check at another moment is called from a
 //     hook (cluster.Hooks, newSimulation). It reports violations with Cluster.Find.
 //   - A deliberate bug is a constant in bugs.go and a case in the hook where it acts. TestSimBugs fails until some seed
-//     finds it. Record that seed in sim_test.go and in docs/bugs.md.
+//     finds it. Record that seed in sim_test.go.
 package sim
