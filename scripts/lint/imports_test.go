@@ -268,6 +268,7 @@ var apiImporters = []string{
 	"internal/machine/...",
 	"internal/hosts/hostcmd",
 	"internal/hosts/proxmox",
+	"internal/testsupport/e2e",
 	"internal/testsupport/transcript",
 	"test/...",
 }

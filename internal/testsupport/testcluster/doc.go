@@ -22,5 +22,5 @@
 //	log.go         the daemons' logs
 //
 // The machines are as in docs/manual-setup.md: the supervisor, the built-in etcd and gateway handovers need real
-// processes, and are tested in scripts/e2e.
+// processes, and are tested in test/faults and test/machines.
 package testcluster

@@ -1,5 +1,4 @@
-// Package browser tests the console in headless Chromium, against "ashlar dev". The tests need the build tag e2e.
+// Package browser is empty. It remains because releases have it, so that a program that imports it still compiles.
 //
-// Each flow uses only the keyboard. axe-core checks each page for accessibility in light and dark mode, and each page
-// must fit a phone screen. E2E_PICTURES=DIR saves a screenshot of each page.
+// Deprecated: the tests of the console in a browser are in test/browser.
 package browser

@@ -1,6 +1,6 @@
 """Runs Cinder's API, scheduler and volume manager in this process, on SQLite.
 
-scripts/e2e/openstack_test.go starts the cluster and installs the driver. The services
+test/platforms/openstack_test.go starts the cluster and installs the driver. The services
 use oslo.messaging's in-memory transport. Keystone, Nova and Glance are absent.
 """
 

@@ -1,0 +1,420 @@
+//go:build e2e
+
+package faults
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
+	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
+	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
+	"github.com/ashlar-storage/ashlar/scripts/freeport"
+)
+
+// The volumes of these tests have 24 chunks, each filled with one value. Their content is a string with a character for
+// each chunk: the value, "0" for zeroes, or "?" if it is lost.
+const (
+	lossChunk  = 512 << 10
+	lossChunks = 24
+	lossSector = 512
+)
+
+// lossRack is a rack with a host for each volume.
+type lossRack struct {
+	*rack
+	hosts map[string]*load.Client
+}
+
+func newLossRack(t *testing.T, disks int, settings ...string) *lossRack {
+	r := &lossRack{newRack(t, append(settings, "down-after: 3s")...), map[string]*load.Client{}}
+	for i := range disks {
+		r.addDisk(fmt.Sprint("z", i), e2e.DiskSize)
+	}
+	r.awaitStatus("the cluster is healthy", time.Minute, func(s rackStatus) bool { return s.Healthy })
+	r.await("all copysets can take chunks", func() bool {
+		list := r.run("copyset list -o json")
+		return strings.Count(list, `"role": `) >= 6*disks && !strings.Contains(list, `"quorum": false`)
+	})
+	return r
+}
+
+func (r *lossRack) create(name string) {
+	line := fmt.Sprintf("volume create %s --size %dKiB --chunk-size %dKiB", name, lossChunks*lossChunk>>10, lossChunk>>10)
+	r.await("volume "+name+" is created", func() bool { return r.command("m1", line).Run() == nil })
+}
+
+// do sends commands to a volume, and repeats them after a unit attention or while the volume is not available yet. It
+// returns nil, or the sense data of a MEDIUM ERROR.
+func (r *lossRack) do(volume string, f func(*initiator.Session) error) (err error) {
+	r.t.Helper()
+	if r.hosts[volume] == nil {
+		r.hosts[volume] = r.export(volume)
+		r.t.Cleanup(r.hosts[volume].Close)
+	}
+	ctx, cancel := context.WithTimeout(r.t.Context(), time.Minute)
+	defer cancel()
+	for ; ; time.Sleep(100 * time.Millisecond) {
+		var s *initiator.Session
+		if s, err = r.hosts[volume].Session(ctx); err == nil {
+			stop := context.AfterFunc(ctx, s.Close)
+			err = f(s)
+			stop()
+		}
+		if status := new(initiator.StatusError); err == nil || errors.As(err, &status) && status.Key == 3 {
+			return err
+		}
+		if ctx.Err() != nil {
+			r.t.Fatalf("volume %s: %v", volume, err)
+		}
+	}
+}
+
+func (r *lossRack) write(volume string, offset int, data []byte) error {
+	r.t.Helper()
+	return r.do(volume, func(s *initiator.Session) error {
+		return s.Write(r.t.Context(), uint64(offset/lossSector), lossSector, data)
+	})
+}
+
+func (r *lossRack) fill(volume string, value byte) {
+	r.t.Helper()
+	for i := range lossChunks {
+		e2e.Must(r.t, r.write(volume, i*lossChunk, bytes.Repeat([]byte{value}, lossChunk)))
+	}
+}
+
+// chunkValue returns the character for the data of a chunk, or "!" if it is not uniform.
+func chunkValue(chunk []byte) byte {
+	if bytes.Count(chunk, chunk[:1]) != len(chunk) {
+		return '!'
+	}
+	return max(chunk[0], '0')
+}
+
+// content reads the first chunks of a volume.
+func (r *lossRack) content(volume string, chunks int) string {
+	r.t.Helper()
+	out, buf := make([]byte, chunks), make([]byte, lossChunk)
+	for i := range out {
+		err := r.do(volume, func(s *initiator.Session) error {
+			return s.Read(r.t.Context(), uint64(i*lossChunk/lossSector), lossSector, buf)
+		})
+		out[i] = chunkValue(buf)
+		if err != nil {
+			r.sense(err, "03/11/00")
+			out[i] = '?'
+		}
+	}
+	return string(out)
+}
+
+func (r *lossRack) sense(err error, want string) {
+	r.t.Helper()
+	if err == nil || !strings.Contains(err.Error(), want) {
+		r.t.Errorf("got %v, want sense %s", err, want)
+	}
+}
+
+// listed returns a content with the value, except in the lost ranges that a command lists.
+func (r *lossRack) listed(command string, value byte) string {
+	r.t.Helper()
+	var shown struct {
+		Lost struct {
+			Bytes  int
+			Ranges []struct {
+				Offset int `json:"offset_bytes"`
+				Length int `json:"length_bytes"`
+			}
+		}
+	}
+	r.await(command+" has counted the lost blocks", func() bool {
+		text := r.run("%s -o json", command)
+		return json.Unmarshal([]byte(text), &shown) == nil && !strings.Contains(text, `"lost"`) || shown.Lost.Bytes > 0
+	})
+	out := bytes.Repeat([]byte{value}, lossChunks)
+	for _, c := range shown.Lost.Ranges {
+		copy(out[c.Offset/lossChunk:], bytes.Repeat([]byte{'?'}, c.Length/lossChunk))
+	}
+	if shown.Lost.Bytes != bytes.Count(out, []byte{'?'})*lossChunk {
+		r.t.Errorf("%s: %+v", command, shown)
+	}
+	return string(out)
+}
+
+// has checks a volume's content, and the lost ranges that "volume show" lists.
+func (r *lossRack) has(volume, want string) {
+	r.t.Helper()
+	got := r.content(volume, len(want))
+	listed := r.listed("volume show "+volume, '.')
+	for i := range listed {
+		if got != want || (listed[i] == '?') != (want[i] == '?') {
+			r.t.Fatalf("volume %s has %s and lists %s, want %s", volume, got, listed, want)
+		}
+	}
+}
+
+// exported returns the content of a snapshot's export.
+func (r *lossRack) exported(snapshot, flags string) (out string) {
+	r.t.Helper()
+	file := r.path("export.raw")
+	r.run("volume export %s %s --force %s", snapshot, file, flags)
+	data, err := os.ReadFile(file)
+	e2e.Must(r.t, err)
+	for chunk := range slices.Chunk(data, lossChunk) {
+		out += string(chunkValue(chunk))
+	}
+	return out
+}
+
+// salvageDisks kills chunkservers for good, starts others, and salvages the cluster.
+func (r *lossRack) salvageDisks(lost []*rackDisk, start ...*rackDisk) {
+	r.t.Helper()
+	var ids []string
+	for _, d := range lost {
+		ids = append(ids, fmt.Sprint(r.id(d)))
+	}
+	for _, d := range lost {
+		r.kill(d.name)
+	}
+	for _, d := range start {
+		r.start(d.name)
+	}
+	line := "cluster salvage --lost " + strings.Join(ids, ",")
+	r.await("the salvage can be planned", func() bool { return r.command("m1", line).Run() == nil })
+	r.run("%s --apply", line)
+	r.run("volume accept --all")
+}
+
+func (r *lossRack) awaitLossAlarm(volume string, raised bool) {
+	r.t.Helper()
+	r.awaitStatus(fmt.Sprint("the alarm for ", volume, " is raised: ", raised), time.Minute, func(s rackStatus) (found bool) {
+		for _, a := range s.Alarms {
+			found = found || a.ID == "volume-lost-blocks" && strings.Contains(a.Text, "volume "+volume+" ")
+		}
+		return found == raised
+	})
+}
+
+// verifyAll compares the replicas of each copyset.
+func (r *lossRack) verifyAll() {
+	var copysets []struct{ ID uint64 }
+	e2e.Must(r.t, json.Unmarshal([]byte(r.run("copyset list -o json")), &copysets))
+	for _, c := range copysets {
+		r.run("copyset verify %d", c.ID)
+	}
+}
+
+// freeAll deletes the volumes, and waits until the cluster is healthy and its disks are empty.
+func (r *lossRack) freeAll(volumes ...string) {
+	r.t.Helper()
+	for _, name := range volumes {
+		if r.hosts[name] != nil {
+			r.hosts[name].Close()
+			r.run("target unmap iqn.2026-11.dev.ashlar.test:%s --lun 0", name)
+		}
+		r.run("volume delete %s --with-snapshots --now", name)
+	}
+	r.awaitStatus("all space is free", 2*time.Minute, func(s rackStatus) bool {
+		var used uint64
+		for _, c := range s.Chunkservers {
+			used += c.Used
+		}
+		return s.Healthy && used < lossChunk
+	})
+}
+
+// TestFaultLostBlocks: one of two disks of a pool with a single replica is lost. No reader gets bytes for its chunks, the
+// other chunks are intact, and each remedy of the alarm ends it.
+func TestFaultLostBlocks(t *testing.T) {
+	e2e.Long(t)
+	r := newLossRack(t, 2, "replicas: 1")
+	for _, name := range []string{"a", "old"} {
+		r.create(name)
+	}
+	r.fill("a", 'a')
+	r.run("volume snapshot create a@s")
+	r.run("volume clone a@s b")
+	r.fill("a", 'A')
+	r.has("b", strings.Repeat("a", lossChunks))
+	r.run("volume delete old")
+	r.run("metadata backup %s", r.path("backup.gz"))
+	r.salvageDisks(r.disks[:1])
+
+	now := r.listed("volume show a", 'A')
+	with := func(value string) string { return strings.ReplaceAll(now, "A", value) }
+	first := strings.Index(now, "?")
+	if first < 0 || !strings.Contains(now, "A") {
+		t.Fatalf("volume a lists %s", now)
+	}
+	r.has("a", now)
+	r.has("b", with("a"))
+	r.awaitLossAlarm("a", true)
+	r.checkLostInConsole("a", fmt.Sprintf("%d + ", first*lossChunk))
+
+	// Metadata from before the salvage learns of the loss from the copysets.
+	r.loseEtcd()
+	r.run("metadata restore %s --older", r.path("backup.gz"))
+	r.awaitLossAlarm("a", true)
+	r.awaitLossAlarm("b", true)
+	r.await("the volumes are reconciled", func() bool { return !strings.Contains(r.run("volume list --deleted -o json"), "reconciling") })
+	r.run("volume undelete old")
+	r.run("volume accept --all")
+	if got := r.listed("volume show old", '0'); !strings.Contains(got, "?") || r.content("old", lossChunks) != got {
+		t.Errorf("the volume from the trash lists %s", got)
+	}
+
+	e2e.Says(t, r.run("volume snapshot list"), "has lost blocks")
+	e2e.Says(t, r.run("volume diff a --from s --to s"), "data lost")
+	r.refused("m1", "volume export a@s "+r.path("a.raw"), fmt.Sprintf("at offset %d were lost", first*lossChunk), "--zero-lost")
+	if listed, got := r.listed("volume snapshot show a@s", 'a'), r.exported("a@s", "--zero-lost"); listed != with("a") || got != strings.ReplaceAll(listed, "?", "0") {
+		t.Errorf("the snapshot lists %s, and its export has %s", listed, got)
+	}
+	r.checkLostCommands("a", "b", first*lossChunk)
+
+	// A clone of a later snapshot has the same lost blocks, and the same zeroes, before and after a flatten.
+	e2e.Must(t, r.do("a", func(s *initiator.Session) error {
+		return s.Unmap(t.Context(), uint64(first*lossChunk/lossSector), lossChunk/lossSector)
+	}))
+	now = strings.Replace(now, "?", "0", 1)
+	r.run("volume snapshot create a@t")
+	out, err := r.command("m1", "volume clone a@t c").CombinedOutput()
+	e2e.Must(t, err)
+	e2e.Says(t, string(out), "was lost in a salvage")
+	r.has("c", now)
+	r.run("volume snapshot delete a@t")
+	r.run("volume flatten c --wait")
+	r.run("volume flatten b --wait")
+	r.run("volume resize c --size %dKiB", 2*lossChunks*lossChunk>>10)
+	r.has("c", now+strings.Repeat("0", lossChunks))
+
+	r.fill("a", 'N')
+	r.run("volume snapshot create a@good")
+	r.awaitLossAlarm("a", false)
+	r.run("volume rollback a --to s --attached")
+	r.awaitLossAlarm("a", true)
+	r.kill("m1/metaserver", "m2/metaserver", r.disks[1].name)
+	r.run("fsck %s", r.disks[1].dir)
+	for _, name := range []string{"m1/metaserver", "m2/metaserver", r.disks[1].name} {
+		r.start(name)
+	}
+	r.has("a", strings.ReplaceAll(with("a"), "0", "?"))
+	r.run("volume rollback a --to good --attached")
+	r.has("a", strings.Repeat("N", lossChunks))
+	r.awaitLossAlarm("a", false)
+	r.freeAll("a", "b", "c", "old")
+}
+
+// checkLostInConsole checks that the console's page of a volume has a lost range, and marks its snapshot.
+func (r *lossRack) checkLostInConsole(volume, lostRange string) {
+	address := freeport.Address(r.t)
+	cmd := r.command("m1", "console --listen "+address)
+	e2e.Must(r.t, cmd.Start())
+	defer func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+	}()
+	var page string
+	r.await("the console lists the lost ranges", func() bool {
+		page = e2e.HTTPText(address, "/volume?name="+volume)
+		return strings.Contains(page, "Lost ranges")
+	})
+	e2e.Says(r.t, page, "of the volume was lost in a salvage", lostRange, "has lost blocks")
+}
+
+// checkLostCommands sends the commands that need the content of the lost block at offset, and one that reports it.
+func (r *lossRack) checkLostCommands(volume, other string, offset int) {
+	ctx := r.t.Context()
+	lba := uint64(offset / lossSector)
+	sector := make([]byte, lossSector)
+	r.sense(r.write(volume, offset, sector), "03/0c/00")
+	r.sense(r.do(volume, func(s *initiator.Session) error { return s.CompareAndWrite(ctx, lba, sector, sector) }), "sense 03/")
+	status := &initiator.Command{CDB: [16]byte{0x9e, 0x12, 13: 24}, In: make([]byte, 24)}
+	binary.BigEndian.PutUint64(status.CDB[2:], lba)
+	e2e.Must(r.t, r.do(volume, func(s *initiator.Session) error { _, err := s.Do(ctx, status); return err }))
+	if status.In[20]&0xf != 0 {
+		r.t.Errorf("GET LBA STATUS of a lost block: % x", status.In)
+	}
+	e2e.Must(r.t, r.do(other, func(s *initiator.Session) error {
+		id := naa(ctx, r.t, s)
+		if err := extendedCopy(ctx, s, id, id, 0); err == nil || initiator.Retryable(err) {
+			r.t.Errorf("EXTENDED COPY of lost blocks: %v", err)
+		} else {
+			r.t.Logf("EXTENDED COPY of lost blocks: %v", err)
+		}
+		return nil
+	}))
+}
+
+// TestFaultSurvivorMissedClones: the only survivor has missed snapshots, clones, a rollback, a flatten, an import and a
+// deletion. It keeps what it has, and the rest is lost rather than wrong. Its new replicas agree with it.
+func TestFaultSurvivorMissedClones(t *testing.T) {
+	e2e.Long(t)
+	r := newLossRack(t, 3)
+	all := func(value string) string { return strings.Repeat(value, lossChunks) }
+	r.create("a")
+	r.fill("a", '1')
+	r.run("volume snapshot create a@one")
+	r.run("volume clone a@one flat")
+	r.fill("a", '2')
+	r.run("volume snapshot create a@gone")
+	r.fill("a", '3')
+	r.verifyAll() // all replicas have applied everything
+	r.kill(r.disks[2].name)
+
+	r.run("volume snapshot create a@missed")
+	r.run("volume clone a@missed b")
+	r.run("volume clone a@gone c")
+	r.run("volume snapshot delete a@gone")
+	r.run("volume flatten flat --wait")
+	r.run("volume rollback a --to one --attached --keep-as before")
+	e2e.Must(t, os.WriteFile(r.path("image.raw"), bytes.Repeat([]byte{'i'}, lossChunks*lossChunk), 0o600))
+	r.run("volume create imported --from %s --format raw", r.path("image.raw"))
+	r.salvageDisks(r.disks[:2], r.disks[2])
+
+	for name, want := range map[string]string{"a": "1", "b": "?", "c": "2", "flat": "1", "imported": "?"} {
+		r.has(name, all(want))
+	}
+	for name, want := range map[string]string{"one": "1", "missed": "?", "before": "?"} {
+		if got := r.listed("volume snapshot show a@"+name, '1'); got != all(want) {
+			t.Errorf("snapshot %s lists %s", name, got)
+		}
+	}
+	if got := r.exported("a@one", ""); got != all("1") {
+		t.Errorf("the export has %s", got)
+	}
+	r.await("the flatten has been repeated", func() bool { return !strings.Contains(r.run("volume show flat"), "Inherits from") })
+	r.has("flat", all("1"))
+
+	r.addDisk("z0", e2e.DiskSize)
+	r.addDisk("z1", e2e.DiskSize)
+	r.awaitStatus("only the lost blocks remain", 3*time.Minute, func(s rackStatus) bool {
+		return !slices.ContainsFunc(s.Alarms, func(a struct{ ID, Text, Remedy string }) bool { return a.ID != "volume-lost-blocks" })
+	})
+	r.verifyAll()
+	r.kill(r.disks[2].name)
+	r.has("b", all("?"))
+	r.has("c", all("2"))
+	r.start(r.disks[2].name)
+	r.freeAll("a", "b", "c", "flat", "imported")
+}
+
+// loseEtcd starts etcd again without its data.
+func (r *rack) loseEtcd() {
+	r.kill("m1/etcd")
+	e2e.Must(r.t, os.RemoveAll(r.path("m1/etcd")))
+	r.start("m1/etcd")
+	r.await("the metaservers notice", func() bool {
+		out, _ := r.command("m1", "cluster status --timeout 3s").CombinedOutput()
+		return strings.Contains(string(out), "metadata restore")
+	})
+}

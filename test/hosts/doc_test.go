@@ -1,0 +1,28 @@
+// Package hosts connects to real gateways with common initiators and with the project's own. The tests need the build tag e2e.
+//
+//	host_test.go          libiscsi's tools and QEMU's block layer
+//	vm_test.go            open-iscsi, ext4 and fio in a small Linux VM (see scripts/e2e/vm)
+//	vm_tools_test.go      sg3_utils in the VM
+//	vm_bind_test.go       the commands that "volume bind" prints, in the VM and in QEMU
+//	vm_multipath_test.go  dm-multipath over two gateways, in the VM
+//	handover_*_test.go    gateway handovers under libiscsi, QEMU and Linux, and the session state that they carry
+//	volume_move_test.go   moves of volumes under QEMU, Linux, COMPARE AND WRITE and a host that outruns them
+//	reset_test.go         LOGICAL UNIT RESET across two gateways
+//	sanitize_test.go      SANITIZE across two gateways
+//	paths_test.go         ALUA states of two gateways
+//	checks_test.go        valid and malformed protocol exchanges (scripts/e2e/initiator/checks and hostile)
+//	selftest_test.go      "ashlar selftest" for each kind of host
+//	conformance_test.go   libiscsi's iscsi-test-cu
+//
+// Environment, besides that of internal/testsupport/e2e:
+//
+//	E2E_ORACLE=tgt    run the tests against Debian's tgtd instead
+//	E2E_PORTAL, E2E_TARGET, E2E_LUN   run them against this logical unit, which is ERASED
+//	E2E_CONFORMANCE   1 runs TestConformance; any other value is a regular expression that selects its tests
+//	E2E_ROUNDS        handovers of TestHandoverHosts (default 100); rounds of the tests of moves
+//	E2E_OTHER_BINARY  the second build of TestHandoverHosts (default: this source with another version)
+//	CHECKS            regular expression that selects checks of TestChecks by suite/title
+//
+// Against another target, tests that need ashlar's CLI or daemons are skipped. The others must pass there too, which
+// exposes tests that demand more than the standards do.
+package hosts

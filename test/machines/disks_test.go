@@ -1,0 +1,172 @@
+//go:build e2e
+
+package machines
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
+)
+
+// blankDevice returns a loop device, which all machines see. It disappears with the test.
+func (s *site) blankDevice(name string) string {
+	s.t.Helper()
+	image := filepath.Join(s.dir, name+".img")
+	system(s.t, "truncate", "-s", "20G", image)
+	out, err := exec.Command("losetup", "--find", "--show", image).Output()
+	e2e.Must(s.t, err)
+	f, err := os.Open(strings.TrimSpace(string(out)))
+	e2e.Must(s.t, err)
+	s.t.Cleanup(func() { _ = f.Close() })
+	system(s.t, "losetup", "--detach", f.Name()) // takes effect at the last close
+	return f.Name()
+}
+
+// breakDisk makes every access to a file system fail.
+func (m *machine) breakDisk(dir string) {
+	m.t.Helper()
+	f, err := os.Open(m.path(dir))
+	e2e.Must(m.t, err)
+	e2e.Must(m.t, unix.IoctlSetPointerInt(int(f.Fd()), fsShutdown, fsShutdownNoLogFlush))
+	e2e.Must(m.t, f.Close())
+}
+
+// awaitDiskRemedy waits until the status names a disk and the commands that replace it, and returns those.
+func (m *machine) awaitDiskRemedy(disk, device string) (remove, add string) {
+	m.t.Helper()
+	remedy := regexp.MustCompile(regexp.QuoteMeta(disk) + `.*\((ashlar machine disk remove \S+)\) and add a new one there \((ashlar [^)]+)\)`)
+	eventually(m.t, "the remedy for "+disk, func() error {
+		out, _, err := m.try("ashlar cluster status --alarms")
+		match := remedy.FindStringSubmatch(out)
+		if match == nil {
+			return fmt.Errorf("%v\n%s", err, out) //nolint:errorlint // err may be nil
+		}
+		remove = match[1]
+		add = strings.Replace(match[2], "DEVICE", device, 1)
+		return nil
+	})
+	return remove, add
+}
+
+// awaitDisks waits until the cluster is healthy and has exactly these disks, given as MACHINE:DIR in the order of their ids.
+func (m *machine) awaitDisks(want string) {
+	m.t.Helper()
+	eventually(m.t, "the disks "+want, func() error {
+		var all []struct{ Location struct{ Machine, Dir string } }
+		out, _, err := m.try("ashlar chunkserver list -o json")
+		if err != nil {
+			return err
+		}
+		e2e.Must(m.t, json.Unmarshal([]byte(out), &all))
+		var got []string
+		for _, c := range all {
+			got = append(got, c.Location.Machine+":"+c.Location.Dir)
+		}
+		if strings.Join(got, " ") != want {
+			return fmt.Errorf("the cluster has %q", got)
+		}
+		return nil
+	})
+	m.awaitHealthy()
+}
+
+func (m *machine) diskCommandFails(line, why string) {
+	m.t.Helper()
+	if _, stderr, err := m.try(line); err == nil || !strings.Contains(stderr, why) {
+		m.t.Fatalf("%s: want an error with %q, got %v", line, why, err)
+	}
+}
+
+// TestFaultReplacedDisks replaces, moves and removes disks of three machines with one disk each, under verified load.
+func TestFaultReplacedDisks(t *testing.T) {
+	e2e.Long(t)
+	const disk1, disk2 = "/srv/ashlar/disk-1", "/srv/ashlar/disk-2"
+	s := newSite(t)
+	a := s.blankDevice("a")
+	b := s.blankDevice("b")
+	c := s.blankDevice("c")
+	m1 := s.add("m1")
+	m2 := s.add("m2")
+	m3 := s.add("m3")
+	var first struct {
+		Tokens []string `json:"join_tokens"`
+	}
+	m1.runJSON("ashlar setup --disk /srv/d1", &first)
+	m2.run("ashlar setup --join " + first.Tokens[0] + " --disk " + a + " --format")
+	m3.run("ashlar setup --join " + first.Tokens[1] + " --disk /srv/d1")
+	const name = "iqn.2026-12.test:host"
+	var binding struct{ Target string }
+	m1.run("ashlar volume create db --size 1G")
+	m1.runJSON("ashlar volume bind db --to "+name, &binding)
+	h := attach(t, name, binding.Target, m1.address+":3260")
+	m1.awaitDisks("m1:/srv/d1 m2:" + disk1 + " m3:/srv/d1")
+	m2.diskCommandFails("ashlar machine disk remove "+a, "nowhere to go")
+
+	m2.breakDisk(disk1)
+	remove, add := m1.awaitDiskRemedy("m2:"+disk1+", "+a, b)
+	// /proc/mounts also lists what the test's own host has mounted.
+	unmounted := "! grep ashlar /etc/fstab && ! grep -e '^" + a + " ' -e ' /srv/ashlar' /proc/mounts"
+	m2.run(remove + " && " + unmounted + " && " + add)
+	m1.awaitDisks("m1:/srv/d1 m3:/srv/d1 m2:" + disk1)
+	h.verify("a failed disk was removed, and then a new one added")
+	// If the disk failed soon after its first use, the chunkserver's identity is only in the log of its file system. The
+	// first attempt then learns of it too late to offer --erase, and replays the log.
+	again := "ashlar machine disk add " + a + " --format"
+	_, stderr, err := m2.try(again)
+	if err == nil || !strings.Contains(stderr, "add --erase") && !strings.Contains(stderr, "wipefs --all "+a) {
+		t.Fatalf("%s: want an error that says how to erase the disk, got %v", again, err)
+	}
+	m2.diskCommandFails(again, "add --erase")
+	m2.run("! grep " + a + "' ' /proc/mounts && wipefs --all " + a)
+
+	m3.run("sed -i 's/d1.img/pulled.img/' /etc/fstab && sync /etc/fstab /etc")
+	cutPower(m3)
+	m3.boot()
+	remove, add = m1.awaitDiskRemedy("m3:/srv/d1, /dev/loop", c)
+	m3.run(add + " && " + remove)
+	m1.awaitDisks("m1:/srv/d1 m2:" + disk1 + " m3:" + disk2)
+	h.verify("a new disk was added, and then a missing one removed")
+
+	m1.run("ashlar machine disk add " + a + " --format")
+	m1.run("ashlar machine disk remove /srv/d1")
+	m1.awaitDisks("m2:" + disk1 + " m3:" + disk2 + " m1:" + disk2)
+	h.verify("a working disk was drained")
+
+	cutPower(m1, m2, m3)
+	for _, m := range []*machine{m1, m2, m3} {
+		m.boot()
+	}
+	m1.awaitHealthy()
+	m3.run("ashlar machine disk remove --force " + c)
+	m2.run("ashlar machine disk add " + c)
+	m3.run("mkdir /srv/d2 && ashlar machine disk add /srv/d2")
+	m1.awaitDisks("m2:" + disk1 + " m2:" + disk2 + " m1:" + disk2 + " m3:/srv/d2")
+	h.verify("a disk has moved to another machine")
+}
+
+// TestDiskAddErase: the data of a removed chunkserver is deleted only with --erase, and no other data is.
+func TestDiskAddErase(t *testing.T) {
+	e2e.Long(t)
+	s := newSite(t)
+	m1 := s.add("m1")
+	device := s.blankDevice("a")
+	m1.run("ashlar setup --disk /srv/d1")
+	m1.run("ashlar machine disk add " + device + " --format")
+	m1.run("ashlar machine disk remove " + device)
+	m1.diskCommandFails("ashlar machine disk add "+device, "add --erase")
+	m1.run("ashlar machine disk add " + device + " --erase")
+	m1.run("ashlar chunkserver show 3")
+
+	m1.run("ashlar machine disk remove --force " + device)
+	m1.run("ashlar machine disk add " + device + " --erase")
+	m1.run("ashlar chunkserver show 3 && ! ashlar chunkserver show 4")
+}

@@ -1,0 +1,14 @@
+//go:build e2e
+
+package platforms
+
+import (
+	"os"
+	"testing"
+
+	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
+)
+
+func TestMain(m *testing.M) {
+	os.Exit(e2e.RunSuite(m))
+}
