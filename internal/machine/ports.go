@@ -5,7 +5,7 @@ import (
 	"net/url"
 	"strconv"
 
-	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/base/network"
 )
 
 // The ports on the machine's address. Chunkserver N adds N-1 to its two.
@@ -74,7 +74,7 @@ func (c *Config) ConsoleURL() string {
 	}
 	listen := value(c.Overrides[roleConsole], "listen", c.HostPort(PortConsole))
 	u := url.URL{Scheme: "https", Host: c.concrete(listen), Path: "/"}
-	if host, _, _ := net.SplitHostPort(listen); adminapi.IsLoopback(host) && value(c.Overrides[roleConsole], "tls-cert", "") == "" {
+	if host, _, _ := net.SplitHostPort(listen); network.IsLoopback(host) && value(c.Overrides[roleConsole], "tls-cert", "") == "" {
 		u.Scheme = "http"
 	}
 	return u.String()

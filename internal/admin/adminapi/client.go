@@ -13,7 +13,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"strings"
 	"sync/atomic"
@@ -34,12 +33,6 @@ import (
 func Fingerprint(certificate []byte) string {
 	sum := sha256.Sum256(certificate)
 	return hex.EncodeToString(sum[:])
-}
-
-// IsLoopback reports whether host, which has no port, is "localhost" or a loopback address.
-func IsLoopback(host string) bool {
-	a, err := netip.ParseAddr(host)
-	return strings.EqualFold(host, "localhost") || err == nil && a.Unmap().IsLoopback()
 }
 
 // errFingerprint aborts a connection to a server whose certificate does not match the fingerprint.
@@ -71,7 +64,7 @@ func newClient(address, token, fingerprint string, connectMax time.Duration, pro
 	switch {
 	case err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http":
 		return nil, "", fmt.Errorf("%q is not the address of a console, such as https://console.example.com:7490", address)
-	case u.Scheme == "http" && !IsLoopback(u.Hostname()):
+	case u.Scheme == "http" && !network.IsLoopback(u.Hostname()):
 		return nil, "", fmt.Errorf("%s is on another machine: use https", address)
 	}
 	secure := &tls.Config{MinVersion: tls.VersionTLS12}

@@ -89,11 +89,11 @@ func Listen(o Options) (*Console, error) {
 		return nil, err
 	}
 	host, _, _ := net.SplitHostPort(o.Listen)
-	o.Anonymous = o.Anonymous || adminapi.IsLoopback(host) && o.CertFile == ""
+	o.Anonymous = o.Anonymous || network.IsLoopback(host) && o.CertFile == ""
 	c := &Console{o: o, pages: parsePages(), slots: make(chan struct{}, requestsMax)}
 	c.statsError.Store("")
 	var err error
-	if !adminapi.IsLoopback(host) || o.CertFile != "" || o.KeyFile != "" {
+	if !network.IsLoopback(host) || o.CertFile != "" || o.KeyFile != "" {
 		if c.keys, err = o.certificate(host); err != nil {
 			return nil, err
 		}
@@ -221,7 +221,7 @@ func (c *Console) guard(next http.Handler) http.Handler {
 		} {
 			w.Header().Set(name, value)
 		}
-		if c.keys == nil && !adminapi.IsLoopback((&url.URL{Host: r.Host}).Hostname()) {
+		if c.keys == nil && !network.IsLoopback((&url.URL{Host: r.Host}).Hostname()) {
 			http.Error(w, "This console is only available at "+c.URL()+". To serve other machines, start it with --listen.", http.StatusMisdirectedRequest)
 			return
 		}

@@ -124,3 +124,23 @@ func SyncDir(dir string) error {
 	}
 	return errors.Join(err, f.Close())
 }
+
+// Remove removes a file durably, if it exists.
+func Remove(path string) error {
+	if err := os.Remove(path); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return SyncDir(filepath.Dir(path))
+}
+
+// MakeDir durably creates a directory, unless it exists. Every user can read a new one, whatever the umask is.
+func MakeDir(dir string) error {
+	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
+		if err := errors.Join(os.MkdirAll(dir, 0o755), os.Chmod(dir, 0o755)); err != nil {
+			return err
+		}
+	}
+	return SyncDir(filepath.Dir(dir))
+}

@@ -242,7 +242,7 @@ func (r *run) handOver(ctx context.Context, cfg *machine.Config, found []*handSt
 }
 
 func ownDir(dir string, owner Owner) error {
-	if err := makeDir(dir); err != nil {
+	if err := atomicfile.MakeDir(dir); err != nil {
 		return err
 	}
 	return cmp.Or(os.Lchown(dir, owner.UID, owner.GID), atomicfile.SyncDir(dir))

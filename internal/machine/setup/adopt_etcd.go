@@ -7,7 +7,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/configs"
-	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/base/network"
 	"github.com/ashlar-storage/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
@@ -91,7 +91,7 @@ func switchEtcd(cfg *machine.Config) {
 		listen, _ := keys["listen"].(string)
 		host, port, _ := net.SplitHostPort(listen)
 		switch {
-		case listen == "" || adminapi.IsLoopback(host):
+		case listen == "" || network.IsLoopback(host):
 			delete(keys, "listen")
 		case configs.Wildcard(listen):
 			keys["advertise"] = net.JoinHostPort(cfg.Address, port)

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
 	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
 	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 )
@@ -99,7 +100,7 @@ func (h diskHost) pendingKey() ([]byte, error) {
 // setPendingKey stores a disk key. nil removes it.
 func (h diskHost) setPendingKey(key []byte) error {
 	if key == nil {
-		return removeFile(h.pendingKeyFile())
+		return atomicfile.Remove(h.pendingKeyFile())
 	}
 	return h.storeKey(h.pendingKeyFile(), key)
 }

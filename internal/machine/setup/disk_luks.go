@@ -193,7 +193,7 @@ func (h diskHost) keyFile(uuid string) string { return filepath.Join(h.keys, uui
 
 // storeKey durably writes a file in the directory of the keys, which only root can read.
 func (h diskHost) storeKey(file string, key []byte) error {
-	if err := makeDir(filepath.Dir(h.keys)); err != nil {
+	if err := atomicfile.MakeDir(filepath.Dir(h.keys)); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(h.keys, 0o700); err != nil {
@@ -373,7 +373,7 @@ func (h diskHost) detach(ctx context.Context, uuid string) error {
 	if err := h.setCrypttab(uuid, false); err != nil {
 		return err
 	}
-	return removeFile(h.keyFile(uuid))
+	return atomicfile.Remove(h.keyFile(uuid))
 }
 
 // wipe durably removes the signatures of a device, even if it is open.

@@ -12,6 +12,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
@@ -47,7 +48,7 @@ func (r *run) finish(ctx context.Context, cfg *machine.Config) error {
 	if err := r.Print(result); err != nil {
 		return err
 	}
-	return removeFile(setupFile)
+	return atomicfile.Remove(setupFile)
 }
 
 // finishAsAdmin takes the steps that need the role metaserver.

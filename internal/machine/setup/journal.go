@@ -49,28 +49,8 @@ func (j *journal) write() error {
 	if err != nil {
 		return err
 	}
-	if err := makeDir(filepath.Dir(file)); err != nil {
+	if err := atomicfile.MakeDir(filepath.Dir(file)); err != nil {
 		return err
 	}
 	return atomicfile.Write(file, append(text, '\n'), 0o600)
-}
-
-// removeFile removes a file durably, if it exists.
-func removeFile(file string) error {
-	if err := os.Remove(file); errors.Is(err, fs.ErrNotExist) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	return atomicfile.SyncDir(filepath.Dir(file))
-}
-
-// makeDir durably creates a directory that the service can read, whatever the umask is.
-func makeDir(dir string) error {
-	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
-		if err := errors.Join(os.MkdirAll(dir, 0o755), os.Chmod(dir, 0o755)); err != nil {
-			return err
-		}
-	}
-	return atomicfile.SyncDir(filepath.Dir(dir))
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
 	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 	"github.com/ashlar-storage/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/metaserver"
@@ -331,7 +332,7 @@ func (r *run) discardAttempt(ctx context.Context, cfg *machine.Config) error {
 	if identity(cfg).Machine().ID != "" {
 		return errors.New("the earlier attempt has restored the metadata meanwhile, so only the last steps are left")
 	}
-	if err := removeFile(machine.DefaultFile); err != nil {
+	if err := atomicfile.Remove(machine.DefaultFile); err != nil {
 		return err
 	}
 	return removeDirs(cfg.EtcdDir(), filepath.Join(cfg.Dir, "metaserver"))

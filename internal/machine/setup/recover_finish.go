@@ -7,6 +7,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
 	"github.com/ashlar-storage/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -20,7 +21,7 @@ var decisionAlarms = []string{alarm.VolumeTruncated.ID, alarm.ImportUnknown.ID, 
 // finishRecovery ends the recovery on a machine that has its certificate.
 func (r *run) finishRecovery(ctx context.Context, cfg *machine.Config) error {
 	rec := r.journal.Recovery
-	if err := removeFile(metaserver.RecoveryMark(cfg.IdentityDir, rec.Cluster)); err != nil {
+	if err := atomicfile.Remove(metaserver.RecoveryMark(cfg.IdentityDir, rec.Cluster)); err != nil {
 		return err
 	}
 	client, err := dialCluster(cfg)
@@ -58,7 +59,7 @@ func (r *run) finishRecovery(ctx context.Context, cfg *machine.Config) error {
 	if err := r.Print(result); err != nil {
 		return err
 	}
-	return removeFile(setupFile)
+	return atomicfile.Remove(setupFile)
 }
 
 // awaitRecovered waits until the cluster uses the machine's disks. The only machine also gives the cluster time to compare

@@ -90,7 +90,7 @@ func (r *run) abandon(cfg *machine.Config) error {
 			return err
 		}
 	}
-	if err := removeFile(setupFile); err != nil {
+	if err := atomicfile.Remove(setupFile); err != nil {
 		return err
 	}
 	return r.Print(&Result{Outcome: WasReset, Next: []string{
@@ -106,7 +106,7 @@ func (r *run) beginReset(ctx context.Context, cfg *machine.Config) (file string,
 		if erase, err = r.checkReset(ctx, cfg); err != nil {
 			return "", err
 		}
-		if err := removeFile(recoveryKeyFile(identity(cfg).State().GetClusterId())); err != nil {
+		if err := atomicfile.Remove(recoveryKeyFile(identity(cfg).State().GetClusterId())); err != nil {
 			return "", err
 		}
 	}
@@ -235,10 +235,10 @@ func (r *run) reset(ctx context.Context, cfg *machine.Config, file string) error
 			return err
 		}
 	}
-	if err := removeFile(setupFile); err != nil {
+	if err := atomicfile.Remove(setupFile); err != nil {
 		return err
 	}
-	if err := removeFile(file); err != nil {
+	if err := atomicfile.Remove(file); err != nil {
 		return err
 	}
 	return r.Print(result)

@@ -40,7 +40,7 @@ func start(ctx context.Context, o *Options) (r *run, err error) {
 	if r.current, err = machine.Load(machine.DefaultFile); errors.Is(err, fs.ErrNotExist) {
 		r.current, err = nil, nil
 	} else if err == nil { // the machine is in use, so a reset that was interrupted is abandoned
-		err = errors.Join(removeFile(resetKeeping), removeFile(resetErasing))
+		err = errors.Join(atomicfile.Remove(resetKeeping), atomicfile.Remove(resetErasing))
 	}
 	if err != nil {
 		return nil, err
@@ -162,12 +162,12 @@ func (r *run) leave(ctx context.Context, cfg *machine.Config) error {
 	if err := r.service.Stop(ctx, cfg); err != nil {
 		return err
 	}
-	return removeFile(machine.DefaultFile)
+	return atomicfile.Remove(machine.DefaultFile)
 }
 
 // makeDirs creates the directories of the service. What root creates below them inherits their owner.
 func (r *run) makeDirs(cfg *machine.Config) error {
-	if err := makeDir(cfg.Dir); err != nil {
+	if err := atomicfile.MakeDir(cfg.Dir); err != nil {
 		return err
 	}
 	if r.service.Systemd {
@@ -212,7 +212,7 @@ func (r *run) join(ctx context.Context, cfg *machine.Config, disks []*metav1.Pre
 	reply, err := client.Trust().Join(ctx, &metav1.JoinRequest{Machine: request.CertificateRequest, Secret: r.Token.Secret, Disks: disks})
 	if code := status.Code(err); (code == codes.PermissionDenied || code == codes.AlreadyExists) && r.journal.Previous == nil {
 		// Another machine has taken the token or the name since the check.
-		if removeDirs(cfg.IdentityDir) == nil && removeFile(setupFile) == nil {
+		if removeDirs(cfg.IdentityDir) == nil && atomicfile.Remove(setupFile) == nil {
 			r.journal = nil
 		}
 	}
