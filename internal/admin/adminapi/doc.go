@@ -10,9 +10,6 @@
 // serves the API with NewHandler, and the command line calls it with Dial. Streams and the calls that daemons make are
 // not forwarded.
 //
-// A context holds what a user needs to reach one cluster: the addresses of its metaservers, its certificate authority
-// and the user's token. Contexts are stored in ~/.config/ashlar/contexts.yaml; see ContextFile.
-//
 // A binding gives a host access to a volume. It consists of a dedicated target, in which the volume is LUN 0, and an
 // access list entry for the host. The target is named after the volume's NAA, which does not change when the volume is
 // renamed; see Bind.

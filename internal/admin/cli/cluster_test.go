@@ -16,7 +16,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
-	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/control/contexts"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/transcript"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -84,7 +84,7 @@ func TestContextLearnsAddresses(t *testing.T) {
 		}
 		addresses := s.Cluster().MetaAddresses()
 		token.Metaservers = []string{moved, addresses[0], tunnel}
-		err = adminapi.UpdateContexts(func(f *adminapi.ContextFile) error {
+		err = contexts.Update(func(f *contexts.File) error {
 			f.Set("c", token)
 			f.SetListed("c", []string{moved, addresses[0]})
 			return nil
@@ -93,7 +93,7 @@ func TestContextLearnsAddresses(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.Must("wait 1m ashlar pool list --context c")
-		f, err := adminapi.LoadContexts()
+		f, err := contexts.Load()
 		if err != nil || !slices.Equal(f.Contexts["c"].Metaservers, append([]string{tunnel}, addresses...)) {
 			t.Errorf("%+v, %v", f, err)
 		}

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/control/contexts"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -101,7 +101,7 @@ func newCommand(use, short string, args cobra.PositionalArgs, f func(context.Con
 	addMetaFlag(c)
 	addIdentityFlag(c)
 	addAPIFlags(c)
-	c.Flags().String("context", os.Getenv(adminapi.ContextEnv), "use the cluster and token of the context `NAME` (or $"+adminapi.ContextEnv+")")
+	c.Flags().String("context", os.Getenv(contexts.Env), "use the cluster and token of the context `NAME` (or $"+contexts.Env+")")
 	c.SetUsageFunc(printUsage)
 	return c
 }

@@ -15,6 +15,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/internal/control/contexts"
 )
 
 // completeTimeout bounds the wait for names during tab completion.
@@ -71,7 +72,7 @@ func userNames(ctx context.Context, a completionClient, _ []string) ([]string, e
 }
 
 func contextNames(context.Context, completionClient, []string) ([]string, error) {
-	f, err := adminapi.LoadContexts()
+	f, err := contexts.Load()
 	if err != nil {
 		return nil, err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/admin/flagrepeat"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/internal/control/contexts"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -111,7 +112,7 @@ func callerOf(c *cobra.Command) (*caller, error) {
 
 // asUser loads the token of a context, if one applies.
 func (w *caller) asUser(c *cobra.Command) error {
-	file, err := adminapi.LoadContexts()
+	file, err := contexts.Load()
 	if err != nil {
 		return err
 	}

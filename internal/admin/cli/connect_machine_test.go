@@ -8,7 +8,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/control/contexts"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 	"github.com/ashlar-storage/ashlar/storage/trust/trusttest"
 )
@@ -17,7 +17,7 @@ import (
 func TestCallerOnJoinedMachine(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	t.Setenv(MetaEnv, "")
-	t.Setenv(adminapi.ContextEnv, "")
+	t.Setenv(contexts.Env, "")
 	for _, tc := range []struct {
 		access     metav1.Access
 		role       trust.Role

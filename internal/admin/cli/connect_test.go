@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/control/contexts"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 	"github.com/ashlar-storage/ashlar/storage/trust/trusttest"
 )
@@ -17,13 +17,13 @@ import (
 func TestCaller(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	dir := trusttest.Closed(t).Dir(t, time.Now(), trust.Metaserver)
-	err := adminapi.UpdateContexts(func(f *adminapi.ContextFile) error {
+	err := contexts.Update(func(f *contexts.File) error {
 		f.Set("one", &trust.Invitation{Metaservers: []string{"one:1", "one:2"}, Secret: "1"})
 		f.Set("two", &trust.Invitation{Metaservers: []string{"two:1"}, Secret: "2"})
 		f.Current = "one"
 		return nil
 	})
-	if info, _ := os.Stat(adminapi.ContextsPath()); err != nil || info.Mode() != 0o600 {
+	if info, _ := os.Stat(contexts.Path()); err != nil || info.Mode() != 0o600 {
 		t.Fatal(info, err)
 	}
 	for line, want := range map[string]string{
@@ -39,7 +39,7 @@ func TestCaller(t *testing.T) {
 		"--identity-dir=DIR/no":                 "has no certificate",
 		"--context=three":                       `context "three" not found`,
 	} {
-		for _, name := range []string{MetaEnv, adminapi.ContextEnv, identityEnv} {
+		for _, name := range []string{MetaEnv, contexts.Env, identityEnv} {
 			t.Setenv(name, "")
 		}
 		var flags []string

@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/admin/console"
+	"github.com/ashlar-storage/ashlar/internal/control/contexts"
 )
 
 // ConsoleCommand returns the command "console".
@@ -55,7 +55,7 @@ SIGHUP.`
 	f.StringVar(&o.Listen, "listen", "127.0.0.1:7490", "listen on `HOST:PORT`")
 	f.StringVar(&o.CertFile, "tls-cert", "", "read the TLS certificate from `FILE` (default: generate one)")
 	f.StringVar(&o.KeyFile, "tls-key", "", "read the private key for --tls-cert from `FILE`")
-	f.StringVar(&o.Dir, "dir", filepath.Join(filepath.Dir(adminapi.ContextsPath()), "console"), "store the generated certificate in `DIR`")
+	f.StringVar(&o.Dir, "dir", filepath.Join(filepath.Dir(contexts.Path()), "console"), "store the generated certificate in `DIR`")
 	f.BoolVar(&o.Anonymous, "anonymous", false, "allow access without sign-in on a non-loopback address, unless the cluster is closed")
 	for _, name := range []string{"output", "timeout", "api", "api-fingerprint", "token-file"} {
 		_ = f.MarkHidden(name) // they have no effect here

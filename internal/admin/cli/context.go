@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/internal/control/contexts"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -44,7 +44,7 @@ func contextAdd() *cobra.Command {
 			if _, err := inv.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{}); err != nil {
 				return err
 			}
-			return changeContexts(inv, func(f *adminapi.ContextFile) error {
+			return changeContexts(inv, func(f *contexts.File) error {
 				if old, ok := f.Contexts[args[0]]; ok && !old.SameCluster(v) {
 					return fmt.Errorf("the context %q already exists for the cluster at %s: choose another name, or remove it first", args[0], format.List(old.Metaservers))
 				}
@@ -75,7 +75,7 @@ func contextList() *cobra.Command {
 func contextUse() *cobra.Command {
 	c := newLocalCommand("use CONTEXT", "Set the current context", cobra.ExactArgs(1),
 		func(_ context.Context, inv *invocation, args []string) error {
-			return changeContexts(inv, func(f *adminapi.ContextFile) error {
+			return changeContexts(inv, func(f *contexts.File) error {
 				f.Current = args[0]
 				return f.CheckExists(args[0])
 			})
@@ -90,7 +90,7 @@ Commands use the current context unless --context or --meta is given.`
 func contextRemove() *cobra.Command {
 	c := newLocalCommand("remove CONTEXT", "Remove a context", cobra.ExactArgs(1),
 		func(_ context.Context, inv *invocation, args []string) error {
-			return changeContexts(inv, func(f *adminapi.ContextFile) error {
+			return changeContexts(inv, func(f *contexts.File) error {
 				err := f.CheckExists(args[0])
 				delete(f.Contexts, args[0])
 				if f.Current == args[0] {
@@ -108,15 +108,15 @@ The token remains valid until it expires or is revoked with
 }
 
 // changeContexts updates the contexts file and prints the contexts.
-func changeContexts(inv *invocation, change func(*adminapi.ContextFile) error) error {
-	if err := adminapi.UpdateContexts(change); err != nil {
+func changeContexts(inv *invocation, change func(*contexts.File) error) error {
+	if err := contexts.Update(change); err != nil {
 		return err
 	}
 	return printContexts(inv)
 }
 
 func printContexts(inv *invocation) error {
-	f, err := adminapi.LoadContexts()
+	f, err := contexts.Load()
 	if err != nil {
 		return err
 	}

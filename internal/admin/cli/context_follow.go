@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/control/contexts"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
@@ -47,7 +47,7 @@ func (w *caller) saveContext(client *metaclient.Client) error {
 	if !rotated && (len(listed) == 0 || slices.Equal(listed, w.listed)) {
 		return nil
 	}
-	err := adminapi.UpdateContexts(func(f *adminapi.ContextFile) error {
+	err := contexts.Update(func(f *contexts.File) error {
 		if f.Contexts[w.context].Token == w.token.Secret {
 			f.Learn(w.context, listed, met)
 		}

@@ -15,9 +15,9 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/chunkserver"
-	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
+	"github.com/ashlar-storage/ashlar/internal/control/contexts"
 	"github.com/ashlar-storage/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
@@ -45,12 +45,12 @@ func (r *run) watchCluster(cfg *machine.Config, old []*handStarted) (*clusterWat
 	}
 	id := identity(cfg)
 	if holder := id.Holder(); !holder.Has(trust.Metaserver) {
-		contexts, err := adminapi.LoadContexts()
+		file, err := contexts.Load()
 		if err != nil {
 			return nil, err
 		}
-		if name := cmp.Or(os.Getenv(adminapi.ContextEnv), contexts.ByAddress(addresses)); name != "" {
-			token, err := contexts.Get(name)
+		if name := cmp.Or(os.Getenv(contexts.Env), file.ByAddress(addresses)); name != "" {
+			token, err := file.Get(name)
 			if err != nil {
 				return nil, err
 			}

@@ -1,4 +1,6 @@
-package adminapi
+// Package contexts reads and writes ~/.config/ashlar/contexts.yaml. A context holds what a user needs to reach one
+// cluster: the addresses of its metaservers, its certificate authority and the user's token.
+package contexts
 
 import (
 	"crypto/sha256"
@@ -20,8 +22,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// ContextEnv names the environment variable that chooses a context.
-const ContextEnv = "ASHLAR_CONTEXT"
+// Env names the environment variable that chooses a context.
+const Env = "ASHLAR_CONTEXT"
 
 // Context holds the addresses and credentials for one cluster.
 type Context struct {
@@ -36,8 +38,8 @@ type Context struct {
 	Unknown map[string]any `yaml:",inline"`
 }
 
-// ContextFile is the content of the contexts file.
-type ContextFile struct {
+// File is the content of the contexts file.
+type File struct {
 	// Current is the context used by commands that specify neither a context nor metaservers.
 	Current  string             `yaml:"current"`
 	Contexts map[string]Context `yaml:"contexts"`
@@ -45,8 +47,8 @@ type ContextFile struct {
 	Unknown map[string]any `yaml:",inline"`
 }
 
-// ContextsPath returns the path of the contexts file, or "" if the user has no home directory.
-func ContextsPath() string {
+// Path returns the path of the contexts file, or "" if the user has no home directory.
+func Path() string {
 	dir, err := os.UserConfigDir()
 	if err != nil {
 		return ""
@@ -54,12 +56,12 @@ func ContextsPath() string {
 	return filepath.Join(dir, "ashlar", "contexts.yaml")
 }
 
-// LoadContexts reads the contexts file. A missing or unreachable file means no contexts, for example for a service
+// Load reads the contexts file. A missing or unreachable file means no contexts, for example for a service
 // whose HOME belongs to another user.
-func LoadContexts() (*ContextFile, error) {
-	f := &ContextFile{}
-	if _, err := os.Stat(ContextsPath()); err == nil {
-		text, err := format.ReadFile(ContextsPath(), format.SmallFileMax)
+func Load() (*File, error) {
+	f := &File{}
+	if _, err := os.Stat(Path()); err == nil {
+		text, err := format.ReadFile(Path(), format.SmallFileMax)
 		if err != nil {
 			return nil, err
 		}
@@ -77,8 +79,8 @@ func LoadContexts() (*ContextFile, error) {
 var yamlTypeError = regexp.MustCompile(`line (\d+): (?:.* (already) defined|.* into (\[\]string|string)$)?`)
 
 // parse fills f. Its errors name the line, and never quote the file.
-func (f *ContextFile) parse(text []byte) error {
-	doc, err := format.ParseYAML(ContextsPath(), text)
+func (f *File) parse(text []byte) error {
+	doc, err := format.ParseYAML(Path(), text)
 	if err != nil || doc.Root == nil {
 		return err
 	}
@@ -94,47 +96,47 @@ func (f *ContextFile) parse(text []byte) error {
 	}
 	switch m := yamlTypeError.FindStringSubmatch(message); {
 	case m == nil:
-		return fmt.Errorf("%s is not a list of contexts", ContextsPath())
+		return fmt.Errorf("%s is not a list of contexts", Path())
 	case m[2] != "":
-		return fmt.Errorf("%s:%s: the key appears twice", ContextsPath(), m[1])
+		return fmt.Errorf("%s:%s: the key appears twice", Path(), m[1])
 	case m[3] == "string":
-		return fmt.Errorf("%s:%s: expected a single value", ContextsPath(), m[1])
+		return fmt.Errorf("%s:%s: expected a single value", Path(), m[1])
 	case m[3] != "":
-		return fmt.Errorf("%s:%s: metaservers is a list: write [HOST:PORT, HOST:PORT]", ContextsPath(), m[1])
+		return fmt.Errorf("%s:%s: metaservers is a list: write [HOST:PORT, HOST:PORT]", Path(), m[1])
 	default:
-		return fmt.Errorf("%s:%s: expected KEY: VALUE, indented more than the key that it belongs to", ContextsPath(), m[1])
+		return fmt.Errorf("%s:%s: expected KEY: VALUE, indented more than the key that it belongs to", Path(), m[1])
 	}
 }
 
-// UpdateContexts modifies the contexts file under a lock. The file is readable only by its owner.
-func UpdateContexts(change func(*ContextFile) error) error {
-	if ContextsPath() == "" {
+// Update modifies the contexts file under a lock. The file is readable only by its owner.
+func Update(change func(*File) error) error {
+	if Path() == "" {
 		return errors.New("cannot locate the contexts file: set HOME or XDG_CONFIG_HOME")
 	}
-	if err := os.MkdirAll(filepath.Dir(ContextsPath()), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Dir(Path()), 0o700); err != nil {
 		return err
 	}
-	dir, err := os.Open(filepath.Dir(ContextsPath()))
+	dir, err := os.Open(filepath.Dir(Path()))
 	if err != nil {
 		return err
 	}
 	defer dir.Close()                           //nolint:errcheck // releases the lock
 	_ = unix.Flock(int(dir.Fd()), unix.LOCK_EX) // a home directory on NFS may not support the lock
-	f, err := LoadContexts()
+	f, err := Load()
 	if err != nil {
 		return err
 	}
 	if err := change(f); err != nil {
 		return err
 	}
-	return atomicfile.WriteFrom(ContextsPath(), 0o600, func(w io.Writer) error { return yaml.NewEncoder(w).Encode(f) })
+	return atomicfile.WriteFrom(Path(), 0o600, func(w io.Writer) error { return yaml.NewEncoder(w).Encode(f) })
 }
 
 // Names returns the sorted names of all contexts.
-func (f *ContextFile) Names() []string { return slices.Sorted(maps.Keys(f.Contexts)) }
+func (f *File) Names() []string { return slices.Sorted(maps.Keys(f.Contexts)) }
 
 // ByAddress returns the name of a context that has one of the addresses, or "". It prefers the current context.
-func (f *ContextFile) ByAddress(addresses []string) string {
+func (f *File) ByAddress(addresses []string) string {
 	for _, name := range append([]string{f.Current}, f.Names()...) {
 		if slices.ContainsFunc(f.Contexts[name].Metaservers, func(a string) bool { return slices.Contains(addresses, a) }) {
 			return name
@@ -144,7 +146,7 @@ func (f *ContextFile) ByAddress(addresses []string) string {
 }
 
 // CheckExists returns an error if there is no context with the given name.
-func (f *ContextFile) CheckExists(name string) error {
+func (f *File) CheckExists(name string) error {
 	if _, ok := f.Contexts[name]; !ok {
 		return fmt.Errorf("context %q not found: see ashlar context list", name)
 	}
@@ -152,7 +154,7 @@ func (f *ContextFile) CheckExists(name string) error {
 }
 
 // Get returns a context as the token that it was created from.
-func (f *ContextFile) Get(name string) (*trust.Invitation, error) {
+func (f *File) Get(name string) (*trust.Invitation, error) {
 	if err := f.CheckExists(name); err != nil {
 		return nil, err
 	}
@@ -168,18 +170,18 @@ func (f *ContextFile) Get(name string) (*trust.Invitation, error) {
 		missing = "token"
 	}
 	if missing != "" {
-		return nil, fmt.Errorf("the context %q in %s has no %s: correct the file, or recreate the context with ashlar context add", name, ContextsPath(), missing)
+		return nil, fmt.Errorf("the context %q in %s has no %s: correct the file, or recreate the context with ashlar context add", name, Path(), missing)
 	}
 	return &trust.Invitation{Metaservers: c.Metaservers, Authority: [sha256.Size]byte(sum), Secret: c.Token}, nil
 }
 
 // Set creates or replaces a context from a token.
-func (f *ContextFile) Set(name string, v *trust.Invitation) {
+func (f *File) Set(name string, v *trust.Invitation) {
 	f.Contexts[name] = Context{Metaservers: v.Metaservers, Authority: hex.EncodeToString(v.Authority[:]), Token: v.Secret}
 }
 
 // SetListed records which addresses of a context came from the cluster.
-func (f *ContextFile) SetListed(name string, listed []string) {
+func (f *File) SetListed(name string, listed []string) {
 	c := f.Contexts[name]
 	c.Listed = listed
 	f.Contexts[name] = c
@@ -189,7 +191,7 @@ func (f *ContextFile) SetListed(name string, listed []string) {
 const metaserversMax = 16
 
 // Learn stores the cluster's list of metaservers and its certificate authority in a context. Either may be nil.
-func (f *ContextFile) Learn(name string, listed []string, authority *[sha256.Size]byte) {
+func (f *File) Learn(name string, listed []string, authority *[sha256.Size]byte) {
 	c := f.Contexts[name]
 	if authority != nil {
 		c.Authority = hex.EncodeToString(authority[:])

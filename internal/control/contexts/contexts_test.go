@@ -1,4 +1,4 @@
-package adminapi
+package contexts
 
 import (
 	"os"
@@ -12,10 +12,10 @@ const sampleContexts = "current: a\ncontexts:\n  a:\n    metaservers: [127.0.0.1
 func writeContexts(t *testing.T, text string) {
 	t.Helper()
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
-	if err := os.Mkdir(filepath.Dir(ContextsPath()), 0o700); err != nil {
+	if err := os.Mkdir(filepath.Dir(Path()), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(ContextsPath(), []byte(text), 0o600); err != nil {
+	if err := os.WriteFile(Path(), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -34,7 +34,7 @@ func TestErrorsNameTheLine(t *testing.T) {
 		{"    token", "---\ntoken", ":6: a second YAML document"},
 	} {
 		writeContexts(t, strings.Replace(sampleContexts, c.old, c.now, 1))
-		if _, err := LoadContexts(); err == nil || !strings.Contains(err.Error(), "contexts.yaml"+c.want) || strings.Contains(err.Error(), "secret") {
+		if _, err := Load(); err == nil || !strings.Contains(err.Error(), "contexts.yaml"+c.want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%q: %v, want %s", c.now, err, c.want)
 		}
 	}
@@ -43,8 +43,8 @@ func TestErrorsNameTheLine(t *testing.T) {
 func TestUpdateKeepsMistypedKeys(t *testing.T) {
 	for _, key := range []string{"token", "contexts"} {
 		writeContexts(t, strings.Replace(sampleContexts, key, "typo", 1))
-		err := UpdateContexts(func(*ContextFile) error { return nil })
-		if text, _ := os.ReadFile(ContextsPath()); err != nil || !strings.Contains(string(text), "secret") {
+		err := Update(func(*File) error { return nil })
+		if text, _ := os.ReadFile(Path()); err != nil || !strings.Contains(string(text), "secret") {
 			t.Errorf("%s is mistyped: %v\n%s", key, err, text)
 		}
 	}
