@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/machine/setup"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -54,12 +54,12 @@ role metaserver also runs a worker.`
 // printJoinCommand prints the command for a person, and only the token for a program. A program's stderr often ends up
 // in a log, so the token is not repeated there.
 func printJoinCommand(inv *invocation, r *metav1.InviteReply, disks bool) error {
-	o := machineTokenOut{tokenOut{r.GetInvitation(), r.GetExpiresUnixMs()}, adminapi.JoinCommand(r.GetInvitation())}
+	o := machineTokenOut{tokenOut{r.GetInvitation(), r.GetExpiresUnixMs()}, setup.JoinCommand(r.GetInvitation())}
 	line := o.Command
 	advice := "Run this command as root on the new machine."
 	if !isTerminal(inv.Out) {
 		line = o.Token
-		advice = `As root on the new machine, run "` + adminapi.JoinCommand("TOKEN") + `".`
+		advice = `As root on the new machine, run "` + setup.JoinCommand("TOKEN") + `".`
 	}
 	if disks {
 		advice += " It asks for the disks, unless you add --disk. A reinstalled machine finds its own."

@@ -7,8 +7,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/admin/console"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/internal/machine/setup"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // setupOut is the result of "setup" in JSON.
@@ -42,7 +45,7 @@ type setupOut struct {
 func newSetupOut(r *setup.Result) setupOut {
 	o := setupOut{
 		Outcome: string(r.Outcome), Changed: r.Outcome != setup.Unchanged, ClusterID: hex.EncodeToString(r.ClusterID), Roles: []string{},
-		Portals: orEmpty(r.Portals), Disks: []string{}, Redundancy: r.Redundancy, ConsoleURL: r.ConsoleURL, ConsoleFingerprint: r.ConsoleFingerprint,
+		Portals: orEmpty(r.Portals), Disks: []string{}, Redundancy: r.Redundancy, ConsoleURL: r.ConsoleURL,
 		AdminPassword: r.Password, JoinTokens: []string{}, JoinCommands: []string{}, Next: orEmpty(r.Next), Unannounced: r.Unannounced,
 		RecoveryKeyFile: r.RecoveryKeyFile,
 	}
@@ -54,6 +57,7 @@ func newSetupOut(r *setup.Result) setupOut {
 		o.Zone = cfg.Zone
 		o.Address = cfg.Address
 		o.Roles = cfg.Roles
+		o.ConsoleFingerprint = consoleFingerprint(cfg)
 		for _, d := range cfg.Disks {
 			o.Disks = append(o.Disks, d.Dir)
 		}
@@ -67,6 +71,15 @@ func newSetupOut(r *setup.Result) setupOut {
 		o.JoinExpiresUnixMs = v.ExpiresUnixMs
 	}
 	return o
+}
+
+// consoleFingerprint returns "" unless the machine's console has a self-signed certificate.
+func consoleFingerprint(cfg *machine.Config) string {
+	if !cfg.Has(trust.Metaserver) || cfg.Overrides["console"]["tls-cert"] != nil {
+		return ""
+	}
+	fingerprint, _ := console.StoredFingerprint(cfg.ConsoleDir()) // the console may never have run
+	return fingerprint
 }
 
 // setupHeadlines has the first line of the output for each outcome.

@@ -15,6 +15,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/internal/machine/setup"
 )
 
 // templateFuncs are the functions available to templates.
@@ -29,7 +30,7 @@ var templateFuncs = template.FuncMap{
 	"time":          timeText,
 	"words":         splitWords,
 	"manual":        func(page string) string { return manualDir() + "docs/" + page },
-	"joinCommand":   adminapi.JoinCommand,
+	"joinCommand":   setup.JoinCommand,
 	"targetName":    adminapi.TargetName,
 	"hostName":      adminapi.HostName,
 	"titled":        titled,

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/machine"
@@ -149,7 +148,7 @@ func invite(ctx context.Context, cluster metav1.TrustClient, cfg *machine.Config
 		if err != nil {
 			return nil, err
 		}
-		command := strings.Join(append(commandLine{adminapi.JoinCommand(reply.GetInvitation())}, etcdOf(cfg).flags()...), " ")
+		command := strings.Join(append(commandLine{JoinCommand(reply.GetInvitation())}, etcdOf(cfg).flags()...), " ")
 		all = append(all, Invitation{Token: reply.GetInvitation(), Command: command, ExpiresUnixMs: reply.GetExpiresUnixMs()})
 	}
 	return all, nil

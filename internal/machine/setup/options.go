@@ -87,6 +87,9 @@ func (o *Options) command() string {
 	return append(line, o.Etcd.flags()...).String()
 }
 
+// JoinCommand returns the command with which a new machine joins. On a terminal it asks for the machine's disks.
+func JoinCommand(token string) string { return "ashlar setup --join " + token }
+
 // commandLine holds words that are quoted for a POSIX shell.
 type commandLine []string
 

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
 	"github.com/ashlar-storage/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/metaserver"
@@ -114,7 +113,7 @@ func addCredentials(ctx context.Context, client *metaclient.Client, cfg *machine
 		if err != nil {
 			return callError(err)
 		}
-		line := commandLine{adminapi.JoinCommand(reply.GetInvitation())}
+		line := commandLine{JoinCommand(reply.GetInvitation())}
 		line.add("name", m.Name)
 		if slices.Contains(m.Roles, string(trust.Metaserver)) {
 			line = append(line, etcdOf(cfg).flags()...)

@@ -3,9 +3,7 @@ package setup
 import (
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/admin/console"
 	"github.com/ashlar-storage/ashlar/internal/machine"
-	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // Outcome says what a command has done.
@@ -32,8 +30,7 @@ type Result struct {
 	Portals   []string
 	// Unannounced is true if the gateway serves only this machine.
 	Unannounced bool
-	// ConsoleFingerprint is empty unless the console has a self-signed certificate.
-	ConsoleURL, ConsoleFingerprint string
+	ConsoleURL  string
 	// Password is that of AdminUser. It and Invitations are set only for a new or recovered cluster.
 	Password    string
 	Invitations []Invitation
@@ -58,9 +55,6 @@ func (r *run) newResult(cfg *machine.Config, outcome Outcome) *Result {
 	result := &Result{
 		Outcome: outcome, Config: cfg, ClusterID: identity(cfg).State().GetClusterId(), Portals: portals(cfg), ConsoleURL: cfg.ConsoleURL(),
 		Unannounced: !announced(cfg),
-	}
-	if cfg.Has(trust.Metaserver) && cfg.Overrides["console"]["tls-cert"] == nil {
-		result.ConsoleFingerprint, _ = console.StoredFingerprint(cfg.ConsoleDir()) // the console may never have run
 	}
 	switch {
 	case !running(cfg):
