@@ -267,6 +267,7 @@ var apiImporters = []string{
 	"internal/admin/...",
 	"internal/machine/...",
 	"internal/hosts/hostcmd",
+	"internal/hosts/hostscript",
 	"internal/hosts/proxmox",
 	"internal/testsupport/e2e",
 	"internal/testsupport/transcript",

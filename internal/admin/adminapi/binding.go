@@ -11,27 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/hosts/hostscript"
 )
-
-// Binding describes how a host reaches a volume. The command line prints it as JSON.
-type Binding struct {
-	Volume    string   `json:"volume"`
-	Target    string   `json:"target"`
-	LUN       uint32   `json:"lun"`
-	Initiator string   `json:"initiator"`
-	ChapUser  string   `json:"chap_user"`
-	Portals   []string `json:"portals"`
-	// PendingGateways is set only when some gateways have not confirmed the binding.
-	PendingGateways []string `json:"pending_gateways,omitempty"`
-
-	// mutualUser is the name with which the target authenticates, if the host asks for it.
-	mutualUser string
-	// gateways holds the gateway name for each portal, and down the gateways whose portals are omitted because they are
-	// down.
-	gateways, down []string
-	// unannounced is true if the cluster has a gateway that serves only its own machine.
-	unannounced bool
-}
 
 // BindingPrefix begins the name of each target that holds bindings.
 const BindingPrefix = "iqn.2026-11.dev.ashlar:v."
@@ -39,26 +20,6 @@ const BindingPrefix = "iqn.2026-11.dev.ashlar:v."
 // BindingTarget returns the name of the target that holds a volume's bindings.
 func BindingTarget(v *metav1.Volume) string {
 	return BindingPrefix + hex.EncodeToString(v.GetNaa())
-}
-
-// NewBinding returns the binding that corresponds to an access list entry.
-func NewBinding(v *metav1.Volume, i *metav1.Initiator, gateways []*metav1.Gateway) *Binding {
-	b := &Binding{Volume: v.GetName(), Target: BindingTarget(v), Initiator: i.GetName(), ChapUser: i.GetChapUser(), Portals: []string{}}
-	b.mutualUser = i.GetMutualUser()
-	for _, g := range gateways {
-		if len(g.GetUnannouncedPortals()) > 0 {
-			b.unannounced = true
-			continue
-		}
-		if !g.GetUp() {
-			b.down = append(b.down, g.GetName())
-			continue
-		}
-		for _, p := range g.GetPortals() {
-			b.Portals, b.gateways = append(b.Portals, p), append(b.gateways, g.GetName())
-		}
-	}
-	return b
 }
 
 // AlreadyBoundError is returned when a second host is bound to a volume that is not shared.
@@ -73,7 +34,7 @@ func (e *AlreadyBoundError) Error() string {
 func RefusedReuse(err error) bool { return status.Code(err) == codes.OutOfRange }
 
 // Bind gives the host with an initiator name access to a volume. It is idempotent, and never raises the feature level.
-func Bind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, q Access) (*Binding, Change, error) {
+func Bind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, q Access) (*hostscript.Binding, Change, error) {
 	name := q.Initiator.GetName()
 	t, err := admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: BindingTarget(v)})
 	if ignoreNotFound(err) != nil {
@@ -88,7 +49,7 @@ func Bind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, q Acc
 		return nil, Change{}, err
 	}
 	entry := &metav1.Initiator{Name: name, ChapUser: r.GetCredentials().GetChapUser(), MutualUser: r.GetCredentials().GetMutualUser()}
-	b := NewBinding(v, entry, gateways.GetGateways())
+	b := hostscript.NewBinding(v.GetName(), BindingTarget(v), entry, gateways.GetGateways())
 	b.PendingGateways = r.GetPendingGateways()
 	return b, q.change(b.Target, entryOf(t, name), entry), nil
 }

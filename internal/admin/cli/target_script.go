@@ -8,15 +8,15 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/hosts/hostscript"
 )
 
 func targetScript() *cobra.Command {
-	var q adminapi.ScriptRequest
+	var q hostscript.Request
 	var system string
 	c := newCommand("script TARGET --system SYSTEM", "Print the script that connects the hosts of a target", cobra.ExactArgs(1),
 		func(ctx context.Context, inv *invocation, args []string) error {
-			q.System = adminapi.FindHostSystem(system)
+			q.System = hostscript.FindSystem(system)
 			if q.System == nil || !q.System.HasScript() {
 				return fmt.Errorf("--system %q: choose linux, esxi or windows", system)
 			}
@@ -42,12 +42,12 @@ variable CHAP_SECRET has it.`
 }
 
 // printScript prints only the script on stdout, and its notes on stderr.
-func (inv *invocation) printScript(ctx context.Context, target string, q adminapi.ScriptRequest) error {
+func (inv *invocation) printScript(ctx context.Context, target string, q hostscript.Request) error {
 	t, err := inv.Admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: target})
 	if err != nil {
 		return err
 	}
-	s, err := adminapi.TargetScript(ctx, inv.Admin, inv.Trust, t, q)
+	s, err := hostscript.ForTarget(ctx, inv.Admin, inv.Trust, t, q)
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/internal/hosts/hostscript"
 )
 
 // bindFlags are the flags of "volume bind".
@@ -74,7 +75,7 @@ func (inv *invocation) bind(ctx context.Context, volume string, o *bindFlags) er
 	if len(hosts) > 1 && !o.shared {
 		return errors.New("several hosts corrupt each other's data unless they use a cluster file system: if they do, add --shared")
 	}
-	system := adminapi.FindHostSystem(o.commands)
+	system := hostscript.FindSystem(o.commands)
 	if o.commands != "" && system == nil {
 		return fmt.Errorf("--commands %q: choose linux, windows, esxi or qemu", o.commands)
 	}
@@ -86,7 +87,7 @@ func (inv *invocation) bind(ctx context.Context, volume string, o *bindFlags) er
 	if err != nil {
 		return err
 	}
-	var bindings []*adminapi.Binding
+	var bindings []*hostscript.Binding
 	err = forEachHost(hosts, func(host string) error {
 		q := access(host)
 		q.Alone = !o.shared
@@ -116,7 +117,7 @@ func (inv *invocation) bind(ctx context.Context, volume string, o *bindFlags) er
 }
 
 // printBindings prints the bindings of one volume. If system is not nil, it prints only the commands for that system.
-func (inv *invocation) printBindings(bindings []*adminapi.Binding, system *adminapi.HostSystem) error {
+func (inv *invocation) printBindings(bindings []*hostscript.Binding, system *hostscript.System) error {
 	last := bindings[len(bindings)-1]
 	inv.warnPendingGateways(last.PendingGateways)
 	if system != nil {
@@ -149,7 +150,7 @@ func (inv *invocation) printBindings(bindings []*adminapi.Binding, system *admin
 }
 
 // noteOnCommands writes each remark and advice on the commands for a system once.
-func (inv *invocation) noteOnCommands(bindings []*adminapi.Binding, system *adminapi.HostSystem) {
+func (inv *invocation) noteOnCommands(bindings []*hostscript.Binding, system *hostscript.System) {
 	written := map[string]bool{}
 	for _, b := range bindings {
 		for _, note := range []string{b.Remark(), b.Advice(system)} {

@@ -13,10 +13,11 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/hosts/hostscript"
 )
 
-func (v *visit) system() *adminapi.HostSystem {
-	return cmp.Or(adminapi.FindHostSystem(v.Field("system")), &adminapi.HostSystems[0])
+func (v *visit) system() *hostscript.System {
+	return cmp.Or(hostscript.FindSystem(v.Field("system")), &hostscript.Systems[0])
 }
 
 // groupsOffered limits the host groups that the page of a bind links to.
@@ -35,7 +36,7 @@ func bindPage(ctx context.Context, v *visit) (data, error) {
 	hosts := candidates(sessions, r.GetTargets())
 	groups := namedTargets(r.GetTargets())
 	return data{
-		"Volume": m, "Systems": adminapi.HostSystems, "System": v.system(), "Candidates": hosts, "Groups": groups[:min(len(groups), groupsOffered)],
+		"Volume": m, "Systems": hostscript.Systems, "System": v.system(), "Candidates": hosts, "Groups": groups[:min(len(groups), groupsOffered)],
 	}, err
 }
 
@@ -99,7 +100,7 @@ func connectPage(ctx context.Context, v *visit) (data, error) {
 		return nil, status.Errorf(codes.NotFound, "volume %s is not bound to this host", m.GetName())
 	}
 	r, err := v.admin.ListGateways(ctx, &metav1.ListGatewaysRequest{})
-	b := adminapi.NewBinding(m, accesses[at].Initiator, r.GetGateways())
+	b := hostscript.NewBinding(m.GetName(), adminapi.BindingTarget(m), accesses[at].Initiator, r.GetGateways())
 	markLocal(accesses[at].Hosts, r.GetGateways())
 	var through []string
 	for _, h := range accesses[at].Hosts {
@@ -108,7 +109,7 @@ func connectPage(ctx context.Context, v *visit) (data, error) {
 		}
 	}
 	return data{
-		"Binding": b, "Systems": adminapi.HostSystems, "System": v.system(), "Commands": strings.Join(b.Commands(v.system()), "\n"),
+		"Binding": b, "Systems": hostscript.Systems, "System": v.system(), "Commands": strings.Join(b.Commands(v.system()), "\n"),
 		"Local":   slices.ContainsFunc(accesses[at].Hosts, func(h *host) bool { return h.Local }),
 		"Through": through, "Gateways": countIf(r.GetGateways(), announced), "Abandoned": m.GetReservation().GetAbandoned(),
 	}, err

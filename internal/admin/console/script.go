@@ -9,27 +9,27 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/hosts/hostscript"
 )
 
 // scriptSystem returns the system in the field "system". Its default is the one that the names of the hosts suggest.
-func (v *visit) scriptSystem(t *metav1.Target) *adminapi.HostSystem {
-	if s := adminapi.FindHostSystem(v.Field("system")); s != nil && s.HasScript() {
+func (v *visit) scriptSystem(t *metav1.Target) *hostscript.System {
+	if s := hostscript.FindSystem(v.Field("system")); s != nil && s.HasScript() {
 		return s
 	}
 	for _, i := range t.GetInitiators() {
 		switch {
 		case strings.HasPrefix(i.GetName(), "iqn.1998-01.com.vmware:"):
-			return adminapi.FindHostSystem("esxi")
+			return hostscript.FindSystem("esxi")
 		case strings.HasPrefix(i.GetName(), "iqn.1991-05.com.microsoft:"):
-			return adminapi.FindHostSystem("windows")
+			return hostscript.FindSystem("windows")
 		}
 	}
-	return adminapi.FindHostSystem("linux")
+	return hostscript.FindSystem("linux")
 }
 
-func (v *visit) script(ctx context.Context, t *metav1.Target) (*adminapi.Script, error) {
-	return adminapi.TargetScript(ctx, v.admin, v.trust, t, adminapi.ScriptRequest{System: v.scriptSystem(t), Host: v.Field("host")})
+func (v *visit) script(ctx context.Context, t *metav1.Target) (*hostscript.Script, error) {
+	return hostscript.ForTarget(ctx, v.admin, v.trust, t, hostscript.Request{System: v.scriptSystem(t), Host: v.Field("host")})
 }
 
 // scriptPage shows the script that attaches the hosts of a target. It is not refreshed, because the metaserver records
@@ -39,7 +39,7 @@ func scriptPage(ctx context.Context, v *visit) (data, error) {
 	if err != nil {
 		return nil, err
 	}
-	systems := slices.DeleteFunc(slices.Clone(adminapi.HostSystems), func(s adminapi.HostSystem) bool { return !s.HasScript() })
+	systems := slices.DeleteFunc(slices.Clone(hostscript.Systems), func(s hostscript.System) bool { return !s.HasScript() })
 	out := data{"Target": t, "Systems": systems, "System": v.scriptSystem(t)}
 	if len(t.GetInitiators()) == 0 {
 		return out, nil

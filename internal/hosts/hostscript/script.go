@@ -1,6 +1,7 @@
-package adminapi
+package hostscript
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"fmt"
@@ -14,13 +15,13 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
-// ScriptRequest selects the script of a target.
-type ScriptRequest struct {
+// Request selects the script of a target.
+type Request struct {
 	// System must have a script.
-	System *HostSystem
+	System *System
 	// Host is the readable name or the initiator name of one host. Empty selects all hosts.
 	Host string
-	// Portals replaces the portals that TargetScript would choose.
+	// Portals replaces the portals that ForTarget would choose.
 	Portals []string
 }
 
@@ -51,10 +52,10 @@ type scriptValues struct {
 	wwids []string
 }
 
-// TargetScript returns the script that attaches the hosts of a target. It has the secrets that the cluster has generated
+// ForTarget returns the script that attaches the hosts of a target. It has the secrets that the cluster has generated
 // for them, and asks for any others when it runs.
-func TargetScript(ctx context.Context, admin metav1.AdminClient, trust metav1.TrustClient, t *metav1.Target, q ScriptRequest) (*Script, error) {
-	v := &scriptValues{target: t.GetIqn(), group: TargetName(t)}
+func ForTarget(ctx context.Context, admin metav1.AdminClient, trust metav1.TrustClient, t *metav1.Target, q Request) (*Script, error) {
+	v := &scriptValues{target: t.GetIqn(), group: cmp.Or(t.GetName(), t.GetIqn())}
 	s := &Script{Target: t.GetIqn(), System: q.System.Key}
 	s.FileName = strings.ReplaceAll(v.group, ":", "-") + "-" + q.System.Key + q.System.scriptSuffix
 	var err error
@@ -71,7 +72,7 @@ func TargetScript(ctx context.Context, admin metav1.AdminClient, trust metav1.Tr
 			return nil, err
 		}
 	}
-	v.hosts, err = scriptHosts(ctx, admin, t, q.Host)
+	v.hosts, err = scriptHosts(ctx, admin, t, quoteShell(v.group), q.Host)
 	if err != nil {
 		return nil, err
 	}
@@ -90,9 +91,9 @@ func TargetScript(ctx context.Context, admin metav1.AdminClient, trust metav1.Tr
 	return s, nil
 }
 
-// scriptHosts returns the entries of the access list for one host or for all, with their generated secrets.
-func scriptHosts(ctx context.Context, admin metav1.AdminClient, t *metav1.Target, host string) ([]*metav1.Initiator, error) {
-	group := quoteShell(TargetName(t))
+// scriptHosts returns the entries of the access list for one host or for all, with their generated secrets. group
+// names the target in the commands that its errors propose.
+func scriptHosts(ctx context.Context, admin metav1.AdminClient, t *metav1.Target, group, host string) ([]*metav1.Initiator, error) {
 	hosts := slices.DeleteFunc(slices.Clone(t.GetInitiators()), func(i *metav1.Initiator) bool {
 		return host != "" && !strings.EqualFold(host, i.GetName()) && !strings.EqualFold(host, i.GetHost())
 	})

@@ -1,4 +1,4 @@
-package adminapi
+package hostscript
 
 import (
 	"strings"
@@ -26,7 +26,7 @@ func TestQuoted(t *testing.T) {
 		}
 	}
 	o.ChapUser = "o’neil"
-	if text := strings.Join(o.Commands(FindHostSystem("windows")), "\n"); !strings.Contains(text, "-ChapUsername 'o’’neil' -") {
+	if text := strings.Join(o.Commands(FindSystem("windows")), "\n"); !strings.Contains(text, "-ChapUsername 'o’’neil' -") {
 		t.Errorf("PowerShell ends the name early:\n%s", text)
 	}
 	o.ChapUser = "host-1"

@@ -1,4 +1,4 @@
-package adminapi
+package hostscript
 
 import (
 	"fmt"
@@ -11,8 +11,8 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
-// HostSystem is a host operating system or hypervisor.
-type HostSystem struct {
+// System is a host operating system or hypervisor.
+type System struct {
 	// Key identifies the system in flags and URLs.
 	Key, Name string
 	// Find is the command that shows the host's initiator name. It is empty if the name can be chosen freely.
@@ -25,8 +25,8 @@ type HostSystem struct {
 	runScript, scriptSuffix string
 }
 
-// HasScript reports whether TargetScript supports the system.
-func (s *HostSystem) HasScript() bool { return s.script != nil }
+// HasScript reports whether ForTarget supports the system.
+func (s *System) HasScript() bool { return s.script != nil }
 
 // findESXiAdapter prints the name of the software iSCSI adapter of an ESXi host, and esxiAdapter expands to it.
 const (
@@ -34,8 +34,8 @@ const (
 	esxiAdapter     = "$(" + findESXiAdapter + ")"
 )
 
-// HostSystems are the systems for which commands can be generated.
-var HostSystems = []HostSystem{
+// Systems are the systems for which commands can be generated.
+var Systems = []System{
 	{
 		Key: "linux", Name: "Linux", Find: "cat /etc/iscsi/initiatorname.iscsi", commands: linuxCommands,
 		run:       "Run the commands as root. In /etc/fstab, mount the volume with the _netdev option.",
@@ -62,10 +62,10 @@ var HostSystems = []HostSystem{
 	},
 }
 
-// FindHostSystem returns the system with the given key, or nil. "kvm" is an alias for "qemu".
-func FindHostSystem(key string) *HostSystem {
-	for i := range HostSystems {
-		if s := &HostSystems[i]; strings.EqualFold(key, s.Key) || strings.EqualFold(key, "kvm") && s.Key == "qemu" {
+// FindSystem returns the system with the given key, or nil. "kvm" is an alias for "qemu".
+func FindSystem(key string) *System {
+	for i := range Systems {
+		if s := &Systems[i]; strings.EqualFold(key, s.Key) || strings.EqualFold(key, "kvm") && s.Key == "qemu" {
 			return s
 		}
 	}
@@ -97,7 +97,7 @@ func (b *Binding) Remark() string {
 }
 
 // Advice explains how to run the commands on a system. It returns "" if there are no commands.
-func (b *Binding) Advice(s *HostSystem) string {
+func (b *Binding) Advice(s *System) string {
 	if b.Commands(s) == nil {
 		return ""
 	}
@@ -115,7 +115,7 @@ func (b *Binding) Advice(s *HostSystem) string {
 }
 
 // Commands returns the commands that attach the volume on a system. If there are none, Remark explains why.
-func (b *Binding) Commands(s *HostSystem) []string {
+func (b *Binding) Commands(s *System) []string {
 	portals, _ := b.usablePortals()
 	if len(portals) == 0 || !b.printable() {
 		return nil
@@ -128,8 +128,8 @@ func (b *Binding) All() (out []string) {
 	if r := b.Remark(); r != "" {
 		out = []string{"", r}
 	}
-	for i := range HostSystems {
-		if s := &HostSystems[i]; b.Commands(s) != nil {
+	for i := range Systems {
+		if s := &Systems[i]; b.Commands(s) != nil {
 			out = slices.Concat(out, []string{"", s.Name + ":", "# " + b.Advice(s)}, b.Commands(s))
 		}
 	}

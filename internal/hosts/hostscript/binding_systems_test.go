@@ -1,4 +1,4 @@
-package adminapi
+package hostscript
 
 import (
 	"os/exec"
@@ -9,7 +9,7 @@ import (
 )
 
 func bound(user string, gateways ...*metav1.Gateway) *Binding {
-	return NewBinding(&metav1.Volume{Name: "v", Naa: []byte{0xab}}, &metav1.Initiator{Name: "iqn.2026-11.test:h", ChapUser: user}, gateways)
+	return NewBinding("v", "iqn.2026-11.dev.ashlar:v.ab", &metav1.Initiator{Name: "iqn.2026-11.test:h", ChapUser: user}, gateways)
 }
 
 func up(name string, portals ...string) *metav1.Gateway {
@@ -27,7 +27,7 @@ func wantText(t *testing.T, got []string, want string) {
 // TestWindows: every portal gets a discovery and a persistent session, both with CHAP.
 func TestWindows(t *testing.T) {
 	const chap = " -AuthenticationType ONEWAYCHAP -ChapUsername '-Verbose' -ChapSecret $secret"
-	wantText(t, bound("-Verbose", up("a", "192.0.2.1:3260"), up("b", "[2001:db8::2]:3261")).Commands(FindHostSystem("windows")), `
+	wantText(t, bound("-Verbose", up("a", "192.0.2.1:3260"), up("b", "[2001:db8::2]:3261")).Commands(FindSystem("windows")), `
 Install-WindowsFeature Multipath-IO
 Enable-MSDSMAutomaticClaim -BusType iSCSI
 Set-Service MSiSCSI -StartupType Automatic
@@ -45,7 +45,7 @@ func TestESXi(t *testing.T) {
 		if [ "$*" = "iscsi adapter list" ]; then printf 'Adapter  Driver\nvmhba33  qedi\nvmhba65  iscsi_vmk\n'; else (IFS='|'; echo "$*"); fi
 	}
 	`
-	commands := bound("a $(b) 'c", up("a", "192.0.2.1:3260", "[2001:db8::2]:3261")).Commands(FindHostSystem("esxi"))
+	commands := bound("a $(b) 'c", up("a", "192.0.2.1:3260", "[2001:db8::2]:3261")).Commands(FindSystem("esxi"))
 	out, err := exec.CommandContext(t.Context(), "sh", "-e", "-c", esxcli+strings.Replace(strings.Join(commands, "\n"), "SECRET", "'s  *'", 1)).Output()
 	if err != nil {
 		t.Fatal(err)
@@ -64,7 +64,7 @@ storage|core|adapter|rescan|--adapter=vmhba65`)
 func TestPortals(t *testing.T) {
 	b := bound("", up("a", "0.0.0.0:3260"), up("b", "127.0.0.1$(id):3260", ":3260", "[fe80::1%eth0]:3260"),
 		&metav1.Gateway{Name: "c", Portals: []string{"192.0.2.3:3260"}})
-	wantText(t, b.Commands(FindHostSystem("linux")), `
+	wantText(t, b.Commands(FindSystem("linux")), `
 iscsiadm -m node -T TARGET -p GATEWAY:3260 -o new
 iscsiadm -m node -T TARGET -p GATEWAY2:3260 -o new
 iscsiadm -m node -T TARGET -p '[fe80::1]:3260' -o new
