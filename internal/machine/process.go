@@ -20,7 +20,6 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
-	"github.com/ashlar-storage/ashlar/internal/machine/child"
 	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
 )
 
@@ -87,7 +86,7 @@ func (s *supervisor) stop(p *process) {
 	switch {
 	case p.stopping.IsZero():
 		p.stopping = time.Now()
-		log.Info("stopping a daemon", zap.Error(child.Terminate(p.running)))
+		log.Info("stopping a daemon", zap.Error(daemon.Terminate(p.running)))
 	case s.stuck(p):
 		if p.set(apistate.ProcessFailed, "it does not exit even after SIGKILL, probably because a disk hangs: see dmesg") {
 			log.Error("a daemon does not exit", zap.String("why", p.reason))
@@ -179,13 +178,13 @@ func inUse(address string) bool {
 
 // spawn starts the process of a daemon, and the goroutines that watch it.
 func (s *supervisor) spawn(p *process) error {
-	cmd := child.Command(self(), environment(), append([]string{p.spec.role}, p.spec.args...)...)
+	cmd := daemon.ChildCommand(self(), environment(), append([]string{p.spec.role}, p.spec.args...)...)
 	cmd.Args[0], cmd.Dir = "ashlar", "/"
 	var roles []string
 	for _, d := range s.specs {
 		roles = append(roles, d.role)
 	}
-	child.ShareCPUs(cmd, p.spec.role, roles)
+	daemon.ShareCPUs(cmd, p.spec.role, roles)
 	if p.spec.role == roleGateway {
 		cmd.Env = append(cmd.Env, daemon.InstalledBinaryEnv+"="+s.installed.path)
 	}
@@ -207,7 +206,7 @@ func (s *supervisor) spawn(p *process) error {
 		admin = ""
 	}
 	// SIGKILL, because a daemon that hangs would keep its ports from the next supervisor. Daemons survive a crash.
-	child.Attach(cmd, syscall.SIGKILL)
+	daemon.AttachChild(cmd, syscall.SIGKILL)
 	if err := cmd.Start(); err != nil {
 		return errors.Join(err, pipe.Close())
 	}
@@ -290,7 +289,7 @@ func probe(ctx context.Context, admin string, s *spec) (responds bool, why error
 		return true, nil
 	}
 	if admin != "" {
-		return child.Ready(ctx, admin)
+		return daemon.ProbeReady(ctx, admin)
 	}
 	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", s.ports[0].Address)
 	if err != nil {

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
-	"github.com/ashlar-storage/ashlar/internal/machine/child"
 	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
 )
 
@@ -26,14 +25,14 @@ func daemonProcess(binary, dir, roleName string, number int) (*exec.Cmd, *os.Fil
 	if err != nil {
 		return nil, nil, err
 	}
-	cmd := child.Command(binary, os.Environ(), roleName, "--config", filepath.Join(dir, "conf", name+".yaml"))
+	cmd := daemon.ChildCommand(binary, os.Environ(), roleName, "--config", filepath.Join(dir, "conf", name+".yaml"))
 	cmd.Stdout, cmd.Stderr = out, out
 	var roles []string
 	for _, d := range daemonsOf(dir) {
 		role, _, _ := strings.Cut(d, "-")
 		roles = append(roles, role)
 	}
-	child.ShareCPUs(cmd, roleName, roles)
+	daemon.ShareCPUs(cmd, roleName, roles)
 	return cmd, out, nil
 }
 
@@ -86,7 +85,7 @@ func (i *instance) stop(dir string, hurry <-chan struct{}) error {
 		return nil
 	}
 	p, _ := os.FindProcess(pid) // never fails on Linux
-	if err := child.Terminate(p); err != nil {
+	if err := daemon.Terminate(p); err != nil {
 		return fmt.Errorf("stop %s: %w", i.name(), err)
 	}
 	late := time.After(stopTimeout)

@@ -17,7 +17,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/internal/admin/console"
 	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
-	"github.com/ashlar-storage/ashlar/internal/machine/child"
 	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -240,7 +239,7 @@ func awaitReady(ctx context.Context, o *options, r runner, inst *instance, repor
 
 // ready probes an instance's /readyz. It reports whether the instance responded and, if it is not ready, why.
 func (i *instance) ready(ctx context.Context) (answers bool, why error) {
-	return child.Ready(ctx, i.cfg.Base().AdminListen)
+	return daemon.ProbeReady(ctx, i.cfg.Base().AdminListen)
 }
 
 // waitReporter prints what the cluster is waiting for, once per reason.

@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/machine/child"
+	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
 )
 
 // restartPause is the delay before --restart restarts a daemon that has exited.
@@ -19,7 +19,7 @@ type separate struct {
 	hurry   <-chan struct{}
 	stderr  io.Writer
 	endings chan endedInstance
-	parent  *child.Parent
+	parent  *daemon.Parent
 	// stopping is closed when the first daemon is stopped. No daemon is started after that.
 	stopping chan struct{}
 	waits    sync.WaitGroup
@@ -34,7 +34,7 @@ type separate struct {
 func newSeparate(o *options, hurry <-chan struct{}, stderr io.Writer) *separate {
 	return &separate{
 		opts: o, hurry: hurry, stderr: stderr,
-		endings: make(chan endedInstance, 64), parent: child.NewParent(), stopping: make(chan struct{}),
+		endings: make(chan endedInstance, 64), parent: daemon.NewParent(), stopping: make(chan struct{}),
 	}
 }
 

@@ -10,5 +10,7 @@
 //
 // A gateway's process replaces itself with the installed binary on SIGHUP; see handover.go.
 //
+// "ashlar machine run" and "ashlar dev --separate" start, probe and stop daemons as child processes; see child.go.
+//
 // The settings of the Go runtime and the kernel in tuning.go only save CPU time. A daemon behaves the same without them.
 package daemon

@@ -19,7 +19,6 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/machine"
-	"github.com/ashlar-storage/ashlar/internal/machine/child"
 	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -281,7 +280,7 @@ func (d *handStarted) stop(ctx context.Context) error {
 	if d.unit != "" {
 		return stopUnit(ctx, d.unit)
 	}
-	if err := child.Terminate(d.process); err != nil {
+	if err := daemon.Terminate(d.process); err != nil {
 		return fmt.Errorf("cannot stop %s: %w", d, err)
 	}
 	return await(ctx, func() error {

@@ -1,5 +1,4 @@
-// Package child starts, probes and stops daemons as child processes. "ashlar machine run" and "ashlar dev --separate" use it.
-package child
+package daemon
 
 import (
 	"context"
@@ -12,21 +11,19 @@ import (
 	"strings"
 	"syscall"
 	"time"
-
-	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
 )
 
-// Command returns the command that runs a daemon with the given environment.
-func Command(binary string, env []string, args ...string) *exec.Cmd {
+// ChildCommand returns the command that runs a daemon with the given environment.
+func ChildCommand(binary string, env []string, args ...string) *exec.Cmd {
 	cmd := exec.Command(binary, args...) //nolint:noctx // the caller stops daemons in order, with signals
 	// A worker returns freed memory, to stay within its limit.
-	if len(args) > 0 && args[0] == daemon.Worker.Name {
+	if len(args) > 0 && args[0] == Worker.Name {
 		cmd.Env = append([]string{}, env...)
 		return cmd
 	}
-	// Setting GODEBUG here saves the daemon from re-executing itself (daemon.KeepFreedMemory), after which the kernel
+	// Setting GODEBUG here saves the daemon from re-executing itself (KeepFreedMemory), after which the kernel
 	// would no longer terminate it with its parent.
-	cmd.Env = append(env[:len(env):len(env)], "GODEBUG="+daemon.KeepFreedGODEBUG(os.Getenv("GODEBUG")))
+	cmd.Env = append(env[:len(env):len(env)], "GODEBUG="+KeepFreedGODEBUG(os.Getenv("GODEBUG")))
 	return cmd
 }
 
@@ -46,15 +43,15 @@ func NewParent() *Parent {
 	return p
 }
 
-// Attach makes the child of cmd get the signal orphaned when the thread that starts it exits. It has its own process group,
+// AttachChild makes the child of cmd get the signal orphaned when the thread that starts it exits. It has its own process group,
 // so that Ctrl-C reaches only this process, which stops the daemons in order.
-func Attach(cmd *exec.Cmd, orphaned syscall.Signal) {
+func AttachChild(cmd *exec.Cmd, orphaned syscall.Signal) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: orphaned, Setpgid: true}
 }
 
 // Start attaches cmd, and calls start, which must start cmd, on the thread.
 func (p *Parent) Start(cmd *exec.Cmd, orphaned syscall.Signal, start func() error) error {
-	Attach(cmd, orphaned)
+	AttachChild(cmd, orphaned)
 	result := make(chan error)
 	p.calls <- func() { result <- start() }
 	return <-result
@@ -75,8 +72,8 @@ func Terminate(p *os.Process) error {
 // probeTimeout is the timeout of one readiness probe.
 const probeTimeout = time.Second
 
-// Ready probes /readyz at a daemon's admin address. It reports whether the daemon responded and, if it is not ready, why.
-func Ready(ctx context.Context, admin string) (responds bool, why error) {
+// ProbeReady probes /readyz at a daemon's admin address. It reports whether the daemon responded and, if it is not ready, why.
+func ProbeReady(ctx context.Context, admin string) (responds bool, why error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+strings.ReplaceAll(admin, "%", "%25")+"/readyz", http.NoBody)

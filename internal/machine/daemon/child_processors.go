@@ -1,4 +1,4 @@
-package child
+package daemon
 
 import (
 	"fmt"
@@ -6,8 +6,6 @@ import (
 	"os/exec"
 	"runtime"
 	"slices"
-
-	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
 )
 
 // ShareCPUs limits the daemon of cmd to its share of the CPUs, unless the user has set GOMAXPROCS. roles has one element
@@ -27,7 +25,7 @@ func ShareCPUs(cmd *exec.Cmd, role string, roles []string) {
 
 // takesShare reports whether a role is busy while hosts are. A worker paces itself and may use all CPUs.
 func takesShare(role string) bool {
-	return slices.Contains([]string{daemon.Etcd.Name, daemon.Metaserver.Name, daemon.Chunkserver.Name, daemon.Gateway.Name}, role)
+	return slices.Contains([]string{Etcd.Name, Metaserver.Name, Chunkserver.Name, Gateway.Name}, role)
 }
 
 // processors returns GOMAXPROCS for each of the daemons that share a machine. It is twice the daemon's share, because
