@@ -50,7 +50,6 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/admin/cli"
 	"github.com/ashlar-storage/ashlar/internal/admin/csicmd"
 	"github.com/ashlar-storage/ashlar/internal/admin/dev"
-	"github.com/ashlar-storage/ashlar/internal/admin/manpage"
 	"github.com/ashlar-storage/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
 )
@@ -97,7 +96,7 @@ func newRoot() *cobra.Command {
 
 		DisableFlagsInUseLine: true,
 	}
-	root.AddCommand(cli.VersionCommand(), manpage.Command(daemon.ThisBuild.Time))
+	root.AddCommand(cli.VersionCommand(), cli.ManCommand(daemon.ThisBuild.Time))
 	root.AddCommand(cli.SetupCommand(), dev.Command(), cli.SelftestCommand(), cli.FsckCommand(), cli.ConsoleCommand(), csicmd.Command())
 	root.AddCommand(cli.ProxmoxCommand())
 	daemons := map[string]*cobra.Command{}

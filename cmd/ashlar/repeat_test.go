@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ashlar-storage/ashlar/internal/admin/cli"
-	"github.com/ashlar-storage/ashlar/internal/admin/flagrepeat"
 )
 
 // listUsage matches the help of a flag that takes a list.
@@ -25,8 +24,8 @@ func TestEveryListFlagAppends(t *testing.T) {
 				return
 			}
 			lists++
-			if !flagrepeat.Appends(f) {
-				t.Errorf("%s --%s takes a list, but keeps only its last value: define it with flagrepeat.List", c.CommandPath(), f.Name)
+			if !cli.FlagAppends(f) {
+				t.Errorf("%s --%s takes a list, but keeps only its last value: define it with cli.ListFlag", c.CommandPath(), f.Name)
 			}
 		})
 		for _, sub := range c.Commands() {

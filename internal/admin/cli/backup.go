@@ -12,7 +12,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
-	"github.com/ashlar-storage/ashlar/internal/admin/flagrepeat"
 )
 
 // backupNameHelp explains the argument BACKUP.
@@ -148,7 +147,7 @@ If the backup of a volume is damaged, the job lists the lost ranges, deletes
 that volume and fails. The other volumes of a group are kept. With --zero-lost,
 the volume is kept too, with zeroes in those ranges.`
 	c.Example = "  ashlar backup restore vm-1@latest --to vm-1-restored --wait\n  ashlar backup restore 20261227-103000-4f2a9c --suffix -restored"
-	c.Flags().Var(flagrepeat.List(&to), "to", "`NAME[,NAME...]` of the new volumes, in the order of ashlar backup show")
+	c.Flags().Var(ListFlag(&to), "to", "`NAME[,NAME...]` of the new volumes, in the order of ashlar backup show")
 	c.Flags().StringVar(&q.Suffix, "suffix", "", "append `TEXT` to the names in the backup")
 	c.Flags().StringVar(&q.Pool, "pool", "", "`NAME` of the chunkserver pool (default: the pool in the backup if it exists, or \"default\")")
 	c.Flags().BoolVar(&q.KeepIdentity, "keep-identity", false, "reuse the NAA identifiers and serial numbers, and restore labels, limits and schedules; the originals must be gone")

@@ -7,7 +7,7 @@
 //	execute.go   running a command line, and its exit status
 //	command.go   building a command, and its invocation
 //	connect.go   choosing the cluster and the credentials
-//	flags.go     parsing and validating flags and arguments
+//	flags.go     parsing and validating flags and arguments; flags_repeated.go has those that are given twice
 //	token.go     reading and printing tokens
 //	output.go    tables and JSON
 //	waiting.go   status lines on stderr
@@ -16,6 +16,7 @@
 //	terminal.go  reading answers from a terminal
 //	usage.go     errors for an invalid command line
 //	complete.go  shell completion
+//	manpage.go   manual pages
 //
 // Results go to stdout, in one of two formats:
 //

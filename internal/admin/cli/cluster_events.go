@@ -17,7 +17,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/admin/flagrepeat"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 )
@@ -85,7 +84,7 @@ With --follow, -o json prints one object per line.`
 	f := c.Flags()
 	f.StringVar(&since, "since", "", "only show events from the last `DURATION`, such as 12h or 7d")
 	f.StringVar(&q.Machine, "machine", "", "only show events about the machine with this `NAME`")
-	f.Var(flagrepeat.List(&kinds), "kind", "only show these `KINDS`, separated by commas: "+strings.Join(eventKinds, ", "))
+	f.Var(ListFlag(&kinds), "kind", "only show these `KINDS`, separated by commas: "+strings.Join(eventKinds, ", "))
 	f.StringVar(&q.Severity, "severity", "", "only show events of at least this `SEVERITY`: info, warning or critical")
 	f.Uint32Var(&q.Limit, "limit", 100, "show at most this `NUMBER` of past events, or 0 for all")
 	f.Uint64Var(&q.Before, "before", 0, "only show events before the one with this `ID`")

@@ -16,7 +16,6 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/admin/flagrepeat"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
@@ -79,7 +78,7 @@ man's switch). Such a channel gets no alarms.`
 	f.StringVar(&o.webhookFile, "webhook-file", "", "read the URL from `FILE`, or - for stdin")
 	f.StringVar(&o.authorizationFile, "authorization-file", "", "read the Authorization header, such as \"Bearer TOKEN\", from `FILE`, or - for stdin")
 	f.StringVar(&o.heartbeat, "heartbeat", "", "send a heartbeat instead of alarms, at this `INTERVAL` from 10s to 24h")
-	f.Var(flagrepeat.List(&o.email), "email", "send email to `ADDRESS[,...]`")
+	f.Var(ListFlag(&o.email), "email", "send email to `ADDRESS[,...]`")
 	f.StringVar(&o.smtp, "smtp", "", "`HOST:PORT` of the mail server")
 	f.StringVar(&o.smtpTLS, "smtp-tls", "", "TLS `MODE`: starttls, implicit or none (default implicit for port 465, otherwise starttls)")
 	f.StringVar(&o.smtpUser, "smtp-user", "", "sign in at the mail server as `USER`, which requires TLS")

@@ -16,7 +16,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
-	"github.com/ashlar-storage/ashlar/internal/admin/flagrepeat"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 )
@@ -176,7 +175,7 @@ for confirmation. If it is interrupted, the salvage continues.
 
 Chunkservers of an earlier salvage need not be named again.`
 	c.Example = "  ashlar cluster salvage --lost 1,2\n  ashlar cluster salvage --lost 1,2 --apply"
-	c.Flags().Var(flagrepeat.List(&lost), "lost", "the chunkservers whose data is permanently gone, as `ID,ID`")
+	c.Flags().Var(ListFlag(&lost), "lost", "the chunkservers whose data is permanently gone, as `ID,ID`")
 	c.Flags().BoolVar(&apply, "apply", false, "carry out the plan (requires the role admin)")
 	c.Flags().BoolVar(&yes, "yes", false, "with --apply, do not ask for confirmation on a terminal")
 	markLongRunning(c)

@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
-	"github.com/ashlar-storage/ashlar/internal/admin/flagrepeat"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/contexts"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
@@ -68,7 +67,7 @@ func printUsage(c *cobra.Command) error {
 // addMetaFlag adds --meta to a command.
 func addMetaFlag(c *cobra.Command) {
 	meta := cmp.Or(os.Getenv(MetaEnv), metaDefault)
-	c.Flags().Var(flagrepeat.List(&meta), "meta", "metaserver addresses as `HOST:PORT[,...]` (or $"+MetaEnv+"); not needed with a context or on a joined machine")
+	c.Flags().Var(ListFlag(&meta), "meta", "metaserver addresses as `HOST:PORT[,...]` (or $"+MetaEnv+"); not needed with a context or on a joined machine")
 }
 
 // metaAddresses returns the addresses in --meta, and reports whether the user set them.

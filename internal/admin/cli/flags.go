@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/ashlar-storage/ashlar/internal/admin/flagrepeat"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
@@ -66,23 +65,6 @@ func checkArgs(c *cobra.Command, args []string) error {
 		}
 	})
 	return err
-}
-
-// WarnOfDroppedValues prints a warning for each flag that takes one value, and has several in a command line. The values
-// are not shown, because they may be secret.
-func WarnOfDroppedValues(root *cobra.Command, args []string) {
-	c, rest, err := root.Find(args)
-	if err != nil {
-		return
-	}
-	c.Flags().AddFlagSet(c.InheritedFlags())
-	names, last := flagrepeat.Dropped(c.Flags(), rest)
-	if last["output"] == "json" && sameOutput(c.OutOrStdout(), c.ErrOrStderr()) {
-		return
-	}
-	for _, name := range names {
-		writeRow(c.ErrOrStderr(), "Warning: --"+name+" takes one value, but has several. Only the last one is used.")
-	}
 }
 
 // splitList splits a comma-separated list and drops empty elements.

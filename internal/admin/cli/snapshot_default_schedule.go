@@ -11,7 +11,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
-	"github.com/ashlar-storage/ashlar/internal/admin/flagrepeat"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/labels"
 )
@@ -61,7 +60,7 @@ func snapshotDefaultSchedule() *cobra.Command {
 		"  ashlar volume snapshot default-schedule --selector tier=gold --off"
 	f := c.Flags()
 	f.BoolVar(&flags.all, "all", false, "select all volumes")
-	f.VarP(flagrepeat.List(&q.Selector.Labels), "selector", "l", "select the volumes whose labels meet all `TERMS`: KEY=VALUE, KEY!=VALUE, KEY or !KEY")
+	f.VarP(ListFlag(&q.Selector.Labels), "selector", "l", "select the volumes whose labels meet all `TERMS`: KEY=VALUE, KEY!=VALUE, KEY or !KEY")
 	f.StringVar(&q.Selector.Pool, "pool", "", "select the volumes in the pool `NAME`")
 	addScheduleFlags(c, q, &flags.every)
 	f.BoolVar(&flags.off, "off", false, "remove the default schedule, and keep the snapshots and backups")

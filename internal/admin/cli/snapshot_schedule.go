@@ -13,7 +13,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
-	"github.com/ashlar-storage/ashlar/internal/admin/flagrepeat"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
@@ -127,10 +126,10 @@ func addScheduleFlags(c *cobra.Command, q *metav1.SetScheduleRequest, every *str
 	c.Flags().StringVar(every, "every", "", "take a snapshot every `DURATION`, such as 15m, 1h, 1d, 1w or 1mo")
 	c.Flags().StringVar(&q.TimeOfDay, "at", "", "time of day as `HH:MM`, if --every is in whole days, weeks or months (default 00:00)")
 	c.Flags().StringVar(&q.TimeZone, "time-zone", "", "time `ZONE` for --at and for the days in --keep, such as America/Los_Angeles (default UTC)")
-	c.Flags().Var(flagrepeat.List(&q.Keep), "keep", "retention `RULES`, such as 24h,7d,4w")
+	c.Flags().Var(ListFlag(&q.Keep), "keep", "retention `RULES`, such as 24h,7d,4w")
 	c.Flags().BoolVar(&q.DeleteSnapshots, "delete-snapshots", false, "allow the new rules to delete scheduled snapshots that are currently kept")
 	c.Flags().StringVar(&q.BackupRepository, "backup", "", "also back up each snapshot to `REPOSITORY`")
-	c.Flags().Var(flagrepeat.List(&q.KeepBackups), "keep-backups", "retention `RULES` for the backups, such as 30d,12mo (default: those of --keep)")
+	c.Flags().Var(ListFlag(&q.KeepBackups), "keep-backups", "retention `RULES` for the backups, such as 30d,12mo (default: those of --keep)")
 	c.Flags().BoolVar(&q.DeleteBackups, "delete-backups", false, "allow the new rules to delete scheduled backups that are currently kept")
 	c.Flags().BoolVar(&q.NoBackups, "no-backup", false, "stop the backups of the current schedule, and keep the existing ones")
 }

@@ -11,7 +11,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
-	"github.com/ashlar-storage/ashlar/internal/admin/flagrepeat"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
@@ -114,7 +113,7 @@ If both clusters have written, the command changes nothing and prints your choic
 Run it again with other volumes to change the group that a standby follows, or
 with --cluster to follow another cluster.`
 	c.Example = "  ashlar standby create --repository offsite --volumes db,db-log --wait"
-	c.Flags().Var(flagrepeat.List(&volumes), "volumes", "`NAME[,NAME...]` of the volumes in the backups (default: all, if they are one group)")
+	c.Flags().Var(ListFlag(&volumes), "volumes", "`NAME[,NAME...]` of the volumes in the backups (default: all, if they are one group)")
 	c.Flags().StringVar(&q.Repository, "repository", "", "`NAME` of the repository (default: the only one)")
 	c.Flags().StringVar(&q.Cluster, "cluster", "", "`ID` of the cluster to follow, or its first digits (default: the only other one with backups of the volumes)")
 	c.Flags().StringVar(&q.Pool, "pool", "", "`NAME` of the chunkserver pool (default: the pool in the backup if it exists, or \"default\")")

@@ -13,7 +13,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
-	"github.com/ashlar-storage/ashlar/internal/admin/flagrepeat"
 	"github.com/ashlar-storage/ashlar/internal/backup/imagefile"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/labels"
@@ -365,7 +364,7 @@ func volumeList() *cobra.Command {
 	})
 	c.Example = "  ashlar volume list --selector team=web,tier!=gold --show-labels"
 	c.Flags().BoolVar(&q.Deleted, "deleted", false, "list the deleted volumes in the trash instead")
-	c.Flags().VarP(flagrepeat.List(&q.Selector), "selector", "l", "list only volumes whose labels meet all `TERMS`: KEY=VALUE, KEY!=VALUE, KEY or !KEY, "+
+	c.Flags().VarP(ListFlag(&q.Selector), "selector", "l", "list only volumes whose labels meet all `TERMS`: KEY=VALUE, KEY!=VALUE, KEY or !KEY, "+
 		"separated by commas")
 	c.Flags().BoolVar(&showLabels, "show-labels", false, "add a column with the labels")
 	c.Flags().BoolVar(&noBackup, "no-backup", false, "list only volumes that have no backup, or that no schedule backs up")

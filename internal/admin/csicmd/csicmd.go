@@ -13,7 +13,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
-	"github.com/ashlar-storage/ashlar/internal/admin/flagrepeat"
+	"github.com/ashlar-storage/ashlar/internal/admin/cli"
 	"github.com/ashlar-storage/ashlar/internal/hosts/csi"
 	"github.com/ashlar-storage/ashlar/internal/hosts/csi/controller"
 	"github.com/ashlar-storage/ashlar/internal/hosts/csi/node"
@@ -62,12 +62,12 @@ multipathd, but no token.`,
 	f.StringVar(&o.prefix, "prefix", "", "start the names of new volumes with `PREFIX` (default: the prefix of the token's user)")
 	f.StringVar(&o.cluster.tokenFile, "token-file", os.Getenv("ASHLAR_TOKEN_FILE"), "read the controller's token from `FILE` (or $ASHLAR_TOKEN_FILE)")
 	o.cluster.api = os.Getenv("ASHLAR_API")
-	f.Var(flagrepeat.List(&o.cluster.api), "api", "connect to any of the consoles at `URL[,...]` (or $ASHLAR_API)")
+	f.Var(cli.ListFlag(&o.cluster.api), "api", "connect to any of the consoles at `URL[,...]` (or $ASHLAR_API)")
 	o.cluster.fingerprint = os.Getenv("ASHLAR_API_FINGERPRINT")
-	f.Var(flagrepeat.List(&o.cluster.fingerprint), "api-fingerprint",
+	f.Var(cli.ListFlag(&o.cluster.fingerprint), "api-fingerprint",
 		"expected fingerprints of their certificates, as `SHA256[,...]` (or $ASHLAR_API_FINGERPRINT)")
 	o.cluster.meta = os.Getenv("ASHLAR_META")
-	f.Var(flagrepeat.List(&o.cluster.meta), "meta",
+	f.Var(cli.ListFlag(&o.cluster.meta), "meta",
 		"without --api, connect to the metaservers at `HOST:PORT[,...]` (or $ASHLAR_META; default: those in the token)")
 	f.StringVar(&o.nodeOptions.Name, "node-name", os.Getenv("NODE_NAME"), "the node's `NAME` in Kubernetes (or $NODE_NAME; default: the host name)")
 	f.StringVar(&o.nodeOptions.StateDir, "state-dir", "/var/lib/ashlar/csi", "store the node's key and attachments in `DIR`")
