@@ -38,7 +38,7 @@ const commit020, commit030, commit040 = "95d1281", "152eb2d8", "d12c12e8"
 // downloadReleaseModules fetches the Go modules of those releases, because the tests have no network. If it fails, the
 // build of the release says what is missing.
 func downloadReleaseModules() {
-	const script = `cd "$(mktemp -d)" && trap 'rm -r "$PWD"' EXIT && git -C "$OLDPWD/../../.." archive "$0" go.mod go.sum | tar -x && go mod download`
+	const script = `cd "$(mktemp -d)" && trap 'rm -r "$PWD"' EXIT && git -C "$OLDPWD/../.." archive "$0" go.mod go.sum | tar -x && go mod download`
 	for _, commit := range []string{commit020, commit030, commit040} {
 		if out, err := exec.Command("bash", "-o", "pipefail", "-c", script, commit).CombinedOutput(); err != nil {
 			fmt.Fprintf(os.Stderr, "machines: cannot download the modules of commit %s: %v\n%s", commit, err, out)
@@ -53,7 +53,7 @@ func releaseProgram(t *testing.T, commit, variable string) string {
 		return path
 	}
 	dir := t.TempDir()
-	system(t, "bash", "-o", "pipefail", "-c", `git -C ../../.. archive "$1" | tar -x -C "$0" && cd "$0" && go build -trimpath -o ashlar ./cmd/ashlar`, dir, commit)
+	system(t, "bash", "-o", "pipefail", "-c", `git -C ../.. archive "$1" | tar -x -C "$0" && cd "$0" && go build -trimpath -o ashlar ./cmd/ashlar`, dir, commit)
 	return filepath.Join(dir, "ashlar")
 }
 

@@ -1,5 +1,5 @@
 #!/bin/bash
-# proxmox.sh PORT NAME - install the Proxmox VE storage plugin, and run testdata/proxmox/node.pl as the node NAME for the
+# proxmox.sh PORT NAME - install the Proxmox VE storage plugin, and run node.pl of test/platforms as the node NAME for the
 # test at PORT. The files are in the directory of "run.sh --share", with Proxmox's own modules in "libraries" if it exists.
 set -eEuo pipefail
 trap 'echo "line $LINENO: $BASH_COMMAND"' ERR
